@@ -136,6 +136,8 @@ func (s *state) alwaysAdmitted(cmd metadata.Command) bool {
 	switch c := cmd.(type) {
 	case metadata.PlaceCache:
 		return true // the cache was charged for its topic
+	case metadata.FinalizeMetadataVersion:
+		return true // it adds at most one config to each topic, once
 	case metadata.RefreshLogin:
 		return true // at worst it replaces the login with a revocation
 	case metadata.RevokePrincipal:

@@ -63,7 +63,9 @@ func (s *state) execute(b *metadata.Builder, position uint64, cmd metadata.Comma
 	var res metadata.Result
 	switch c := cmd.(type) {
 	case metadata.FinalizeMetadataVersion:
-		res = finalizeMetadataVersion(b, c)
+		if res = finalizeMetadataVersion(b, c); res.Err != nil {
+			b = metadata.NewBuilder(s.image)
+		}
 	case metadata.ChangeACLs:
 		if res = changeACLs(b, c); res.Err != nil {
 			b = metadata.NewBuilder(s.image)

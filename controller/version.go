@@ -3,6 +3,7 @@ package controller
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -92,8 +93,37 @@ func finalizeMetadataVersion(b *metadata.Builder, c metadata.FinalizeMetadataVer
 			return errorResult(errcode.PolicyViolation, "node %s is down: start or remove it first", n.ID)
 		}
 	}
+	var res metadata.Result
+	if current < metadata.MetadataV2 && v >= metadata.MetadataV2 {
+		if res.Items, res.Err = enableDeadLetterTopics(b); res.Err != nil {
+			return res
+		}
+	}
 	b.SetMetadataVersion(v)
-	return metadata.Result{}
+	return res
+}
+
+// enableDeadLetterTopics keeps the dead-letter topics of queues working, which must opt in from version 2. It returns
+// an item for each topic that it changes. It skips a Kafka group's topic, which had to opt in before.
+func enableDeadLetterTopics(b *metadata.Builder) (items []metadata.ItemResult, _ error) {
+	for _, tenant := range b.Current().Tenants() {
+		for _, c := range slices.Collect(b.Current().GroupConfigs(tenant.Name)) {
+			t := metadata.DisabledDeadLetterTopic(b.Current(), c.Tenant, c.Values[metadata.QueueDeadLetterTopic])
+			if t == nil {
+				continue
+			}
+			// This bypasses the size limit of putTopic, with which a tenant could prevent the upgrade.
+			next := *t
+			next.Overrides = map[string]string{}
+			maps.Copy(next.Overrides, t.Overrides)
+			next.Overrides[metadata.ConfigAcceptsDeadLetters] = "true"
+			if err := b.PutTopic(&next); err != nil {
+				return nil, err
+			}
+			items = append(items, metadata.ItemResult{Topic: &next})
+		}
+	}
+	return items, nil
 }
 
 // CheckMembers returns an error unless every controller is running and supports metadata version v. Call it before

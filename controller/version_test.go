@@ -6,6 +6,7 @@ import (
 
 	"github.com/felixlog/felix/controller/internal/metadatapb"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
@@ -44,7 +45,7 @@ func newVersion1State(t *testing.T) *state {
 func createWithOverrides(name string, overrides map[string]string) metadata.Command {
 	return metadata.CreateTopics{Topics: []metadata.NewTopic{{
 		ID: topicID(int(name[0])), Tenant: "default", Namespace: "default", Name: name, Partitions: 1, ReplicationFactor: 1,
-		Overrides: overrides,
+		Durable: true, Overrides: overrides,
 	}}}
 }
 
@@ -122,5 +123,38 @@ func TestVersionIsNotFinalizedWhileANodeIsDown(t *testing.T) {
 	err := s.applyNext(metadata.FinalizeMetadataVersion{Version: metadata.MetadataV2}).Err
 	if err == nil || !strings.Contains(err.Error(), "node b is down") {
 		t.Errorf("got %v, want an error that names the node", err)
+	}
+}
+
+func TestFinalizingEnablesTheDeadLetterTopicsOfQueues(t *testing.T) {
+	s := newVersion1State(t)
+	s.applyNext(createWithOverrides("dead", map[string]string{"retention.ms": "5"}))
+	s.applyNext(createWithOverrides("kafka", nil))
+	topic := func(name string) *metadata.Topic { return s.image.Topic("default", "default", name) }
+	set := func(source ids.TopicID, group, name, target string) {
+		t.Helper()
+		if err := s.applyNext(metadata.SetGroupConfig{
+			Tenant: "default", Topic: source, Group: group, Grant: metadata.DeadLetterGrant{Topic: target},
+			Changes: []kafkaconfig.ConfigChange{{Name: name, Op: kafkaconfig.ConfigSet, Value: target}},
+		}).Err; err != nil {
+			t.Fatal(err)
+		}
+	}
+	set(topic("old").ID, "a", metadata.QueueDeadLetterTopic, "dead")
+	set(topic("old").ID, "b", metadata.QueueDeadLetterTopic, "dead")
+	set(topic("old").ID, "c", metadata.QueueDeadLetterTopic, "missing")
+	set(ids.TopicID{}, "d", metadata.ShareDeadLetterTopic, "kafka")
+
+	finalize := metadata.FinalizeMetadataVersion{Version: metadata.MetadataV2}
+	if res := s.applyNext(finalize); res.Err != nil || len(res.Items) != 1 || res.Items[0].Topic.Name != "dead" {
+		t.Fatalf("got %+v, want one item for the topic dead", res)
+	}
+	target, err := metadata.DeadLetterTargetOf(s.image, topic("old"), "a")
+	if err != nil || target.Topic.Overrides["retention.ms"] != "5" {
+		t.Errorf("got %+v, %v; want the topic with its other configs", target, err)
+	}
+	set(topic("old").ID, "e", metadata.QueueDeadLetterTopic, "kafka")
+	if s.applyNext(finalize); topic("kafka").Config.AcceptsDeadLetters {
+		t.Error("a Kafka group's config, or finalizing again, has enabled a topic")
 	}
 }

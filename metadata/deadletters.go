@@ -11,6 +11,9 @@ import (
 	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
+// ConfigAcceptsDeadLetters is the topic config with which a dead-letter topic opts in.
+const ConfigAcceptsDeadLetters = "errors.deadletterqueue.group.enable"
+
 const (
 	// deadLetterSources is the key of DeadLetterGrant.Sources in GroupConfig.Values. It is not a setting, so clients
 	// can neither change nor describe it.
@@ -29,47 +32,66 @@ type DeadLetterTarget struct {
 // queue's own setting takes precedence over the Kafka group's config. If the topic is unusable, the error names the
 // cause and the remedy.
 func DeadLetterTargetOf(m *Image, source *Topic, group string) (DeadLetterTarget, error) {
-	if name := QueueConfig(m, source, group).DeadLetterTopic(); name != "" {
-		t, err := usableDeadLetterTopic(m, source, name)
-		return DeadLetterTarget{Topic: t, CopyRecord: err == nil}, err
+	c, copyRecord := QueueConfig(m, source, group), true
+	// No user's permissions are checked at the time of a copy, so the opt-in is the only control that the owner of the
+	// topic has. Felix 0.1.0 does not require it for a queue's own setting.
+	mustOptIn := m.MetadataVersion() >= MetadataV2
+	if c.DeadLetterTopic() == "" {
+		c, mustOptIn = m.GroupConfig(source.Tenant, group), true
+		copyRecord = c.Values[ShareDeadLetterCopy] == "true"
+		switch {
+		case c.DeadLetterTopic() == "" || !hasTopicName(source): // a Kafka group reaches only Kafka topics
+			return DeadLetterTarget{}, nil
+		case !c.CopiesFrom(source):
+			return DeadLetterTarget{}, errcode.Newf(errcode.UnauthorizedTopic,
+				"the user who set the group's dead-letter topic could not read %s; set %s again as a user who can",
+				source.FullName(), ShareDeadLetterTopic)
+		}
 	}
-	c := m.GroupConfig(source.Tenant, group)
 	name := c.DeadLetterTopic()
-	if name == "" || ids.TopicName(source.Namespace, source.Name) == "" { // a Kafka group reaches only Kafka topics
-		return DeadLetterTarget{}, nil
-	}
-	if !coversSource(c.Values[deadLetterSources], source) {
-		return DeadLetterTarget{}, errcode.Newf(errcode.UnauthorizedTopic,
-			"the user who set the group's dead-letter topic could not read %s; set %s again as a user who can",
-			source.FullName(), ShareDeadLetterTopic)
-	}
-	t, err := usableDeadLetterTopic(m, source, name)
-	if err != nil {
-		return DeadLetterTarget{}, err
-	}
-	if !t.Config.AcceptsDeadLetters {
-		return DeadLetterTarget{}, errcode.Newf(errcode.InvalidConfig,
-			"dead-letter topic %s is not enabled; set errors.deadletterqueue.group.enable=true on it", name)
-	}
-	return DeadLetterTarget{Topic: t, CopyRecord: c.Values[ShareDeadLetterCopy] == "true"}, nil
-}
-
-func usableDeadLetterTopic(m *Image, source *Topic, name string) (*Topic, error) {
 	namespace, stream := ids.ParseStreamName(name)
 	var problem string
 	switch t := m.Topic(source.Tenant, namespace, stream); {
+	case t == nil && mustOptIn && ids.TopicName(namespace, stream) != "":
+		return DeadLetterTarget{}, errcode.Newf(errcode.UnknownShard,
+			"dead-letter topic %s does not exist; run felixctl topic create %s --config %s=true",
+			name, name, ConfigAcceptsDeadLetters)
 	case t == nil:
-		return nil, errcode.Newf(errcode.UnknownShard, "dead-letter topic %s does not exist; create it", name)
+		return DeadLetterTarget{}, errcode.Newf(errcode.UnknownShard,
+			"dead-letter topic %s does not exist; create it", name)
 	case t.ID == source.ID:
 		problem = "is the queue's own stream; choose another topic"
 	case t.Internal || !t.Durable:
 		problem = "is not a durable stream; choose another topic"
 	case t.Config.CleanupCompact:
 		problem = "is compacted; set its cleanup.policy to delete"
+	case mustOptIn && !t.Config.AcceptsDeadLetters:
+		problem = "is not enabled; as a user who may change it, run " + optInCommand(source, group, t)
 	default:
-		return t, nil
+		return DeadLetterTarget{Topic: t, CopyRecord: copyRecord}, nil
 	}
-	return nil, errcode.Newf(errcode.InvalidConfig, "dead-letter topic %s %s", name, problem)
+	return DeadLetterTarget{}, errcode.Newf(errcode.InvalidConfig, "dead-letter topic %s %s", name, problem)
+}
+
+func hasTopicName(t *Topic) bool { return ids.TopicName(t.Namespace, t.Name) != "" }
+
+// optInCommand returns the command that makes target accept the dead letters of a queue.
+func optInCommand(source *Topic, group string, target *Topic) string {
+	if hasTopicName(target) {
+		return "felixctl topic set " + target.FullName() + " --set " + ConfigAcceptsDeadLetters + "=true"
+	}
+	// "topic set" changes this config through Kafka, which cannot name the stream.
+	quotedGroup := "'" + strings.ReplaceAll(group, "'", `'\''`) + "'"
+	return "felixctl queue set --dead-letter-topic " + target.FullName() + " -- " + source.FullName() + " " + quotedGroup
+}
+
+// DisabledDeadLetterTopic returns the named topic if it is a durable stream that has not opted in, and otherwise nil.
+func DisabledDeadLetterTopic(m *Image, tenant, name string) *Topic {
+	namespace, stream := ids.ParseStreamName(name)
+	if t := m.Topic(tenant, namespace, stream); t != nil && t.Durable && !t.Internal && !t.Config.AcceptsDeadLetters {
+		return t
+	}
+	return nil
 }
 
 // DeadLetterTopic returns the full name of the dead-letter topic that c sets, or "".
@@ -109,10 +131,14 @@ type DeadLetterGrant struct {
 	Sources []string
 }
 
-// coversSource reports whether space-separated patterns allow t, which must have a Kafka topic name.
-func coversSource(patterns string, t *Topic) (allowed bool) {
+// CopiesFrom reports whether the dead-letter configs of the Kafka group c apply to t, according to the stored
+// DeadLetterGrant.Sources.
+func (c *GroupConfig) CopiesFrom(t *Topic) (allowed bool) {
+	if !hasTopicName(t) {
+		return false
+	}
 	topic, stream := t.FullName(), t.Namespace+"/"+t.Name
-	for pattern := range strings.FieldsSeq(patterns) {
+	for pattern := range strings.FieldsSeq(c.Values[deadLetterSources]) {
 		pattern, deny := strings.CutPrefix(pattern, "!")
 		pattern, prefix := strings.CutSuffix(pattern, "*")
 		name := topic

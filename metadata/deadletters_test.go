@@ -39,6 +39,12 @@ func TestDeadLetterTargetMustBeUsable(t *testing.T) {
 			t.Errorf("group %s: got %v, %v", group, got, err)
 		}
 	}
+	b.SetMetadataVersion(MetadataV2)
+	const command = "felixctl topic set n.plain --set errors.deadletterqueue.group.enable=true"
+	got, err := DeadLetterTargetOf(b.Current(), topics[0], "g")
+	if got.Topic != nil || err == nil || !strings.Contains(err.Error(), command) {
+		t.Errorf("at version 2: got %v, %v; want an error with %q", got, err, command)
+	}
 }
 
 func TestDeadLetterSourcesChangeOnlyWithAGrant(t *testing.T) {

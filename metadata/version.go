@@ -82,6 +82,8 @@ func (n Node) Supports(v MetadataVersion) bool {
 }
 
 // FinalizeMetadataVersion raises the metadata version. It fails unless every registered node supports Version.
+//
+// For version 2, the result has an item for each dead-letter topic that it has enabled.
 type FinalizeMetadataVersion struct {
 	Version MetadataVersion
 }

@@ -264,6 +264,10 @@ func TestDeadLettersWaitForTheirTopicAndOutliveTheirRecords(t *testing.T) {
 		f.failOver()
 		f.wantAPI(queuePath+"/g/dead-letters", `"offset":2,"reason":"attempts_exhausted","attempts":1,"unix_ms":9`)
 		f.must(f.admin.CreateTopic(ctx, 1, -1, map[string]*string{"max.message.bytes": new("2000")}, "failed"))
+		f.wantAPI(queuePath, "3 dead letters wait for the dead-letter topic: dead-letter topic failed is not enabled")
+		f.wantAPI("/v1/placement/replication",
+			"felixctl topic set failed --set errors.deadletterqueue.group.enable=true")
+		f.setTopic("failed", "errors.deadletterqueue.group.enable", "true")
 		f.wantAPI(queuePath, "1 dead letters wait for the dead-letter topic: dead letter 0:0 is too large")
 		f.setTopic("failed", "max.message.bytes", "100000")
 		f.wantAPI(queuePath, `"removed":0}`)

@@ -127,7 +127,20 @@ func (f releaseFixture) finalizeVersion2(ctx context.Context) {
 	rejected := create()
 	f.want("true true", errors.Is(rejected.Err, kerr.PolicyViolation), strings.Contains(rejected.ErrMessage, command))
 	f.wantAPI(status, "is ready to finalize")
-	finalized := f.Nodes[0].CallAPI(http.MethodPost, "/v1/fleet/features/metadata_v2/finalize", nil)
+
+	// At version 1, a queue's dead-letter topic works without the opt-in.
+	const finalize = "/v1/fleet/features/metadata_v2/finalize"
+	const configs, optIn = "/v1/tenants/default/namespaces/default/streams/dead/configs", `group.enable":`
+	listed := []byte(`"dead_letter_topics":[{"tenant":"default","topic":"dead"}]`)
+	f.Nodes[0].CreateStream("dead", 1)
+	f.setQueue(map[string]any{"dead_letter_topic": "dead"})
+	f.want("false", bytes.Contains(f.Nodes[0].CallAPI(http.MethodGet, queuePath+"/g/settings", nil), []byte("warning")))
+	f.want("true", bytes.Contains(f.Nodes[0].CallAPI(http.MethodPost, finalize+"?dry_run=true", nil), listed))
+	f.wantAPI(configs, optIn+`"false"`)
+
+	finalized := f.Nodes[0].CallAPI(http.MethodPost, finalize, nil)
+	f.want("true", bytes.Contains(finalized, listed))
+	f.wantAPI(configs, optIn+`"true"`)
 	f.want("true", bytes.Contains(finalized, []byte("has not been released")))
 	f.must(nil, create().Err)
 	f.want("false", bytes.Contains(f.Nodes[0].CallAPI(http.MethodGet, status, nil), []byte(`"upgrade"`)))

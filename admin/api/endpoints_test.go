@@ -141,6 +141,9 @@ var endpoints = map[string]endpoint{
 	"GET /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}": {
 		exists: "ns s", missing: "ns x", perm: permStream, ok: 200, absent: 404,
 	},
+	"GET /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}/dead-letter-routes": {
+		exists: "ns s", missing: "ns x", perm: permStream, ok: 200, absent: 404,
+	},
 	"GET /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}/queue-groups": {
 		exists: "ns s", missing: "ns x", perm: permStream, ok: 200, absent: 404,
 	},
@@ -288,6 +291,7 @@ var tenantRoutes = []struct{ method, path, body string }{
 	{http.MethodGet, "/namespaces/ns/streams", ""},
 	{http.MethodPost, "/namespaces/ns/streams", `{"stream":"s"}`},
 	{http.MethodGet, "/namespaces/ns/streams/s", ""},
+	{http.MethodGet, "/namespaces/ns/streams/s/dead-letter-routes", ""},
 	{http.MethodGet, "/namespaces/ns/streams/s/queue-groups", ""},
 	{http.MethodGet, "/namespaces/ns/streams/s/queue-groups/g/dead-letters", ""},
 	{http.MethodGet, "/namespaces/ns/streams/s/queue-groups/g/settings", ""},

@@ -9,6 +9,7 @@ import (
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -130,17 +131,26 @@ func finalizeFeature(c *call) (response, error) {
 	case out.ServingNodes == 0:
 		err = metadata.Conflictf("feature_unsupported", "no broker is live: start one and retry")
 	default:
-		out.WouldEnable, out.Enabled, err = dryRun, !dryRun, c.finalize(cmd, dryRun)
+		out.WouldEnable, out.Enabled = dryRun, !dryRun
+		out.DeadLetterTopics, err = c.finalize(cmd, dryRun)
 	}
 	return ok(out), err
 }
 
-func (c *call) finalize(cmd metadata.Command, dryRun bool) error {
+// finalize applies or previews cmd, and returns the dead-letter topics that it enables.
+func (c *call) finalize(cmd metadata.Command, dryRun bool) (enabled []apitypes.TenantTopic, _ error) {
 	if f, isVersion := cmd.(metadata.FinalizeMetadataVersion); isVersion {
 		if err := c.server.opts.Controller.CheckMembers(c.ctx, f.Version); err != nil {
-			return err
+			return nil, err
 		}
 	}
-	_, err := c.applyOrPreview(cmd, dryRun)
-	return err
+	_, res := controller.Execute(c.image, cmd)
+	err := res.Err
+	if err == nil && !dryRun {
+		res, err = c.propose(cmd)
+	}
+	for _, item := range res.Items {
+		enabled = append(enabled, apitypes.TenantTopic{Tenant: item.Topic.Tenant, Topic: item.Topic.FullName()})
+	}
+	return enabled, err
 }

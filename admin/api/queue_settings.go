@@ -5,7 +5,7 @@ import (
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
-	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
@@ -50,6 +50,9 @@ func queueSettingsOf(c *call, image *metadata.Image, t *metadata.Topic) apitypes
 	if s.Effective.DeadLetterTopic == "" { // unlike the group's limits, this applies to native workers too
 		s.Effective.DeadLetterTopic = image.GroupConfig(t.Tenant, config.Group).DeadLetterTopic()
 	}
+	if _, err := metadata.DeadLetterTargetOf(image, t, config.Group); err != nil {
+		s.Warning = "dead letters are not copied: " + errcode.ClientMessage(err)
+	}
 	return s
 }
 
@@ -83,7 +86,11 @@ func patchQueueSettings(c *call) (response, error) {
 		}
 		cmd.Changes = append(cmd.Changes, change)
 	}
-	if err := authorizeDeadLetterTopic(c, t, cmd); err != nil {
+	target, err := cmd.DeadLetterTopicToAuthorize(c.image)
+	if err == nil && target != "" {
+		err = authorizeDeadLetterTopic(c, t, target)
+	}
+	if err != nil {
 		return response{}, err
 	}
 	if !t.Durable && len(cmd.Changes) > 0 {
@@ -92,24 +99,10 @@ func patchQueueSettings(c *call) (response, error) {
 	if _, err := c.propose(cmd); err != nil {
 		return response{}, err
 	}
-	return ok(queueSettingsOf(c, c.server.opts.Controller.Image(), t)), nil
-}
-
-// authorizeDeadLetterTopic checks that a caller who sets a dead-letter topic could also copy the records by hand.
-func authorizeDeadLetterTopic(c *call, source *metadata.Topic, cmd metadata.SetGroupConfig) error {
-	target, err := cmd.DeadLetterTopicToAuthorize(c.image)
-	if err != nil || target == "" {
-		return err
-	}
-	require := func(a auth.Action, namespace, stream string) error {
-		if c.identity.Grants.Allowed(a, source.Tenant, namespace, stream) {
-			return nil
+	if target != "" {
+		if err := enableDeadLetterTopic(c, t, target); err != nil {
+			return response{}, err
 		}
-		return c.forbid(a, "stream:"+source.Tenant+"/"+namespace+"/"+stream)
 	}
-	if err := require(auth.StreamSubscribe, source.Namespace, source.Name); err != nil {
-		return err
-	}
-	namespace, stream := ids.ParseStreamName(target)
-	return require(auth.StreamPublish, namespace, stream)
+	return ok(queueSettingsOf(c, c.server.opts.Controller.Image(), t)), nil
 }

@@ -25,8 +25,16 @@ type Queues interface {
 }
 
 func queueRoutes() []route {
-	const path = "/v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}/queue-groups"
+	const stream = "/v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}"
+	const path = stream + "/queue-groups"
 	return []route{
+		{
+			method: http.MethodGet, path: stream + "/dead-letter-routes",
+			auth: authPathTenant, perm: "stream.manage on the stream",
+			summary: "List the queues that copy dead letters into or out of a stream", handle: getDeadLetterRoutes,
+			responses:   map[int]any{http.StatusOK: apitypes.DeadLetterRoutes{}},
+			extraErrors: []int{http.StatusNotFound},
+		},
 		{
 			method: http.MethodGet, path: path,
 			auth: authPathTenant, perm: "stream.manage on the stream",
@@ -45,7 +53,8 @@ func queueRoutes() []route {
 		},
 		{
 			method: http.MethodGet, path: path + "/{group}/settings",
-			auth: authPathTenant, perm: "group.consume or group.manage on the queue, or Read on its topic and Kafka group",
+			auth: authPathTenant, perm: "group.consume or group.manage on the queue, " +
+				"or Read on its topic and Kafka group",
 			summary: "Get a queue's settings", handle: getQueueSettings,
 			responses:   map[int]any{http.StatusOK: apitypes.QueueSettings{}},
 			extraErrors: []int{http.StatusNotFound},

@@ -32,8 +32,8 @@ func startWithSASL(t *testing.T) *servertest.Server {
 		servertest.WithSetting("kafka.listeners", "SASL_PLAINTEXT://127.0.0.1:0"))
 }
 
-// queueUser is signed in with every protocol. Its methods send a request for the queue "resizers" on the topic "images".
-// They return the text of a denial, or "" for any other response.
+// queueUser is signed in with every protocol. Its methods send a request for the queue "resizers" on the topic
+// "images". They return the text of a denial, or "" for any other response.
 type queueUser struct {
 	t        *testing.T
 	queue    *client.Queue

@@ -39,7 +39,7 @@ var topicConfigs = []ConfigDef{
 		"How long a compacted topic retains a tombstone after compaction, so that consumers can observe the deletion.",
 		Synonym{Name: "log.cleaner.delete.retention.ms"}),
 	boolDef("errors.deadletterqueue.group.enable", "false", func(c *TopicConfig) *bool { return &c.AcceptsDeadLetters },
-		"Whether share groups may use this topic as their dead-letter topic."),
+		"Whether share groups and queues may use this topic as their dead-letter topic."),
 	consistencyDef(),
 	longDef("file.delete.delay.ms", "60000", 0, func(c *TopicConfig) *int64 { return &c.FileDeleteDelayMs },
 		"How long a deleted segment's file may remain on disk. Ignored.", Synonym{Name: "log.segment.delete.delay.ms"}),

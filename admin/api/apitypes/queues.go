@@ -49,6 +49,21 @@ type QueueLimits struct {
 type QueueSettings struct {
 	Effective QueueLimits `json:"effective" jsonschema_description:"Includes the node's defaults, but not a Kafka group's limits."`
 	Overrides QueueLimits `json:"overrides" jsonschema_description:"The settings that the queue has of its own."`
+
+	Warning string `json:"warning,omitzero" jsonschema_description:"Why the dead-letter topic is unusable."`
+}
+
+// DeadLetterRoute is a setting that copies the dead letters of a queue to a topic.
+type DeadLetterRoute struct {
+	Source string `json:"source,omitzero" jsonschema_description:"Absent for a Kafka group's config, which names none."`
+	Group  string `json:"group"`
+	Target string `json:"target"`
+}
+
+// DeadLetterRoutes lists the routes that end and start at one stream.
+type DeadLetterRoutes struct {
+	Into  []DeadLetterRoute `json:"into"`
+	OutOf []DeadLetterRoute `json:"out_of"`
 }
 
 // SettingRow is a setting in a form for display.

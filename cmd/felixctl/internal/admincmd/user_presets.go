@@ -80,6 +80,6 @@ func (p *presets) grants() (list []string) {
 // warnIfNoGroup points out the usual mistake. A consumer that assigns itself partitions needs no group.
 func (p *presets) warnIfNoGroup(a *cli.App) {
 	if len(p.consumer) > 0 && len(p.groups)+len(p.streams) == 0 {
-		a.Warnf("--consumer does not allow joining a Kafka consumer group or consuming a queue; add --group GROUP for that")
+		a.Warnf("--consumer does not allow joining a Kafka consumer group or consuming a queue; add --group GROUP")
 	}
 }

@@ -20,6 +20,13 @@ func TestQueueCommands(t *testing.T) {
 	expectRun(t, cli.ExitOK, "", queue("set", "--max-attempts=9", "--visibility=1m"), "9, set on this queue", "1m0s")
 	expectRun(t, cli.ExitOK, "", queue("set", "--max-attempts=default"), "5, node default", "1m0s")
 	expectRun(t, cli.ExitOK, "", queue("set", "--dead-letter-topic=dlq.jobs"), "dlq.jobs, set on this queue")
+	expectRun(t, cli.ExitOK, "", []string{"topic", "create", "dlq.jobs", c})
+	expectRun(t, cli.ExitOK, "", queue("set"),
+		"felixctl topic set dlq.jobs --set errors.deadletterqueue.group.enable=true")
+	expectRun(t, cli.ExitOK, "", queue("set", "--dead-letter-topic=dlq.jobs"))
+	expectRun(t, cli.ExitOK, "", []string{"topic", "describe", "dlq.jobs", c},
+		"errors.deadletterqueue.group.enable", "queue senders on emails")
+	expectRun(t, cli.ExitOK, "", []string{"topic", "describe", "emails", c}, "dlq.jobs, from queue senders")
 	expectRun(t, cli.ExitOK, "", queue("set", "--dead-letter-topic=default"), "none, node default")
 	expectRun(t, cli.ExitUsage, "", queue("set", "--backoff=soon"))
 	expectRun(t, cli.ExitOK, "", queue("nack", "0:0"))

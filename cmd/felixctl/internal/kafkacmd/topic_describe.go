@@ -5,11 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/internal/ids"
@@ -26,6 +28,8 @@ type TopicInfo struct {
 	Routing    string          `json:"routing,omitempty"`
 	Configs    configList      `json:"configs"` // as in "topic config"
 	Partitions []PartitionInfo `json:"partitions"`
+
+	DeadLetterRoutes apitypes.DeadLetterRoutes `json:"dead_letter_routes,omitzero"` // absent if unknown
 }
 
 // PartitionInfo describes one partition in the output of "topic describe". Unknown numbers are -1.
@@ -89,6 +93,14 @@ func (a *topicAdmin) describe(ctx context.Context, t *topic) (TopicInfo, error) 
 	info := TopicInfo{
 		Name: t.name.String(), Durable: t.durable(), Replicas: replicas, Routing: t.routing(),
 		Configs: configs.notable(),
+	}
+	if t.stream != nil {
+		// The caller may lack stream.manage, and a node of Felix 0.1.0 has no such path.
+		err := a.control.Do(ctx, http.MethodGet, a.control.StreamPath(t.name)+"/dead-letter-routes", nil,
+			&info.DeadLetterRoutes)
+		if status := cli.ExitStatusOf(err); err != nil && status != cli.ExitRejected && status != cli.ExitNotFound {
+			a.Warnf("cannot list the queues that copy dead letters: %v", err)
+		}
 	}
 	if t.detail == nil {
 		for p := range int32(partitions) {
@@ -159,6 +171,13 @@ func (a *app) printTopic(info TopicInfo, separator bool) error {
 	}, func(field []string) bool { return field[1] == "" })
 	for _, e := range info.Configs {
 		fields = append(fields, []string{cmp.Or(configLabels[e.Name], e.Name), info.Configs.effective(e)})
+	}
+	for _, r := range info.DeadLetterRoutes.Into {
+		source := cmp.Or(r.Source, "any topic (Kafka group config)")
+		fields = append(fields, []string{"dead letters from", fmt.Sprintf("queue %s on %s", r.Group, source)})
+	}
+	for _, r := range info.DeadLetterRoutes.OutOf {
+		fields = append(fields, []string{"dead letters to", fmt.Sprintf("%s, from queue %s", r.Target, r.Group)})
 	}
 	if err := errors.Join(a.PrintSeparator(separator), a.PrintFields(fields), a.PrintSeparator(true)); err != nil {
 		return err

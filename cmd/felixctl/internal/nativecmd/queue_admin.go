@@ -171,14 +171,15 @@ func (a *app) queueSetCommand() *cobra.Command {
 		Use: "set STREAM GROUP", Aliases: []string{"config"}, Short: "Show or change a queue's settings",
 		Long: `Change a queue's settings, or show them if no flag is given. The value "default" removes a setting. The
 settings apply to native workers and Kafka share consumers. Changing them requires group.manage on the queue.
-Setting a dead-letter topic also requires stream.publish on that topic and stream.subscribe on STREAM.`,
+Setting a dead-letter topic also requires stream.publish on that topic and stream.subscribe on STREAM. That
+topic must have errors.deadletterqueue.group.enable=true, which this command sets if you may change the topic.`,
 		Args: cli.ExactArgs(2), Example: "  felixctl queue set emails senders --max-attempts 10 --backoff 30s",
 	}, func(ctx context.Context, c *cli.ControlClient, args []string) error {
 		name, err := a.ResolveStream(ctx, args[0])
 		if err != nil {
 			return err
 		}
-		if patch.DeadLetterTopic, err = a.deadLetterTopicPatch(ctx, c, deadLetterTopic); err != nil {
+		if patch.DeadLetterTopic, err = a.deadLetterTopicPatch(ctx, deadLetterTopic); err != nil {
 			return err
 		}
 		method, body := http.MethodGet, any(nil)
@@ -192,6 +193,9 @@ Setting a dead-letter topic also requires stream.publish on that topic and strea
 		}
 		if queues, err := queuesOf(ctx, c, name); err == nil && queues[args[1]].Group == "" {
 			a.Warnf("%s has no queue group %q yet: see felixctl queue ls %[1]s", name, args[1])
+		}
+		if s.Warning != "" {
+			a.Warnf("%s", cli.EscapeUnprintable(s.Warning))
 		}
 		var fields [][]string
 		for _, row := range s.Rows() {
@@ -208,17 +212,14 @@ Setting a dead-letter topic also requires stream.publish on that topic and strea
 	return cmd
 }
 
-// deadLetterTopicPatch converts the value of --dead-letter-topic, and warns if that topic does not exist.
-func (a *app) deadLetterTopicPatch(ctx context.Context, c *cli.ControlClient, flag string) (apitypes.NamePatch, error) {
+// deadLetterTopicPatch converts the value of --dead-letter-topic.
+func (a *app) deadLetterTopicPatch(ctx context.Context, flag string) (apitypes.NamePatch, error) {
 	if flag == "" || flag == "default" {
 		return apitypes.NamePatch{Present: flag != ""}, nil
 	}
 	name, err := a.ResolveStream(ctx, flag)
 	if err != nil {
 		return apitypes.NamePatch{}, err
-	}
-	if _, err := c.Stream(ctx, name); err != nil && cli.ExitStatusOf(err) == cli.ExitNotFound {
-		a.Warnf("topic %s does not exist: dead letters are not copied until you create it", name)
 	}
 	return apitypes.NamePatch{Present: true, Value: new(name.String())}, nil
 }
