@@ -36,8 +36,7 @@ func (g *Grants) AllowedGroup(a Action, tenant, namespace, stream, group string)
 // QueueRequirement describes what the holder lacks after AllowedGroup has rejected a on the queue o.
 func (g *Grants) QueueRequirement(a Action, o Object) string {
 	denied := g.deniedQueue(a, o.Namespace, o.Name, o.Leaf)
-	text := fmt.Sprintf("requires permission %s on group:%s/%s/%s/%s",
-		a, truncate(o.Tenant), truncate(o.Namespace), truncate(o.Name), truncate(o.Leaf))
+	text := fmt.Sprintf("requires permission %s on group %q of this stream", a, truncate(o.Leaf))
 	switch {
 	case denied:
 		return text + ", which an ACL on the topic or the group denies"

@@ -192,8 +192,8 @@ func (n *Conn) serverError(op string, serverErr *client.Error) error {
 		hint = cli.TokenHint(n.token, auth.AudienceBroker, n.tenant)
 	case client.CodeForbidden:
 		hint = "check the token's permissions with felixctl token show"
-		if strings.Contains(serverErr.Message, "requires permission") {
-			hint = "see felixctl user grant --help"
+		if strings.Contains(serverErr.Message, "requires permission group.") {
+			hint = "grant it with felixctl user grant USER PERMISSION:NAMESPACE/STREAM/GROUP"
 		} else if n.app.User != "" {
 			hint = "find the rule with felixctl user explain " + n.app.User + " --producer NAME, or --consumer NAME"
 		}
