@@ -310,6 +310,6 @@ func (b *copyBatch) add(r *recordbatch.Record) {
 		headers = append(headers, recordbatch.RecordHeader{Key: []byte(errorHeaders + h[0]), Value: []byte(h[1])})
 	}
 	// With the original timestamp, retention could delete the copy together with the record.
-	b.builder.Append(m.s.nowMs(), r.Key, r.Value, headers...)
+	b.builder.Append(m.s.opts.LatestNow().UnixMilli(), r.Key, r.Value, headers...)
 	b.count++
 }
