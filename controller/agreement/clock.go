@@ -45,6 +45,13 @@ type Clock struct {
 type Reading struct {
 	Node     ids.NodeID // empty for this node
 	Wall, At time.Time
+	Error    time.Duration // how much later than Wall the clock may have been
+}
+
+// received returns the reading in a response that has just arrived. The clock was read at some point since the request
+// was sent, and rounded down to a millisecond.
+func received(from ids.NodeID, unixMs int64, sent time.Time) Reading {
+	return Reading{Node: from, Wall: time.UnixMilli(unixMs), At: time.Now(), Error: time.Since(sent) + time.Millisecond}
 }
 
 func (r Reading) now() time.Time { return r.Wall.Round(0).Add(time.Since(r.At)) }
@@ -61,7 +68,8 @@ const (
 	majority
 )
 
-// estimate is the range that contains the cluster's time. If it is confirmed, both ends are equal. It is immutable.
+// estimate is the range that contains the cluster's time. If it is confirmed, both ends are the same reading.
+// It is immutable.
 type estimate struct {
 	earliest, latest Reading
 	basis            basis
@@ -75,7 +83,7 @@ func (c *Clock) bounds() (earliest, latest time.Time) {
 	if e == nil {
 		return wall, wall
 	}
-	earliest, latest = e.earliest.now(), e.latest.now()
+	earliest, latest = e.earliest.now(), e.latest.now().Add(e.latest.Error)
 	// The wall clock may have been corrected since the comparison, so an unconfirmed range always includes it.
 	open := !e.confirmed()
 	if wall.Sub(earliest).Abs() <= clockTolerance || (open && wall.Before(earliest)) {
@@ -229,7 +237,7 @@ func (c *Checker) compareClocks(ctx context.Context) {
 		if time.Since(sent) > clockTimeout {
 			break // this process was paused during the call, so the reading is outdated
 		}
-		r := Reading{response.From.ID, time.UnixMilli(response.Value), sent}
+		r := received(response.From.ID, response.Value, sent)
 		readings = append(readings, r)
 		if c.Clock.Wall().Sub(r.now()).Abs() <= clockTolerance {
 			agreeing++

@@ -13,7 +13,7 @@ import (
 
 // reading returns a reading of another node's clock that is ahead by offset.
 func reading(offset time.Duration) Reading {
-	return Reading{"other", time.Now().Add(offset), time.Now()}
+	return Reading{Node: "other", Wall: time.Now().Add(offset), At: time.Now()}
 }
 
 func wantBounds(t *testing.T, c *Clock, earliest, latest time.Duration, problem string) {
@@ -49,6 +49,18 @@ func TestUnconfirmedClockSpansAllReadings(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestNetworkDelayMakesNothingExpireEarly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &Clock{Wall: func() time.Time { return time.Now().Add(time.Hour) }}
+		sent := time.Now()
+		time.Sleep(30 * time.Millisecond)
+		value := time.Now().UnixMilli()
+		time.Sleep(10 * time.Millisecond)
+		c.Update([]Reading{received("a", value, sent), received("b", value, sent)}, 3)
+		wantBounds(t, c, -10*time.Millisecond, 31*time.Millisecond, "differs from the cluster's")
+	})
 }
 
 func TestNodeThatRestartsAloneContinuesFromItsPreviousRun(t *testing.T) {
