@@ -94,7 +94,7 @@ func (h *jobHistory) work(p *simProcess, rnd *rand.Rand) {
 		case 1:
 			_ = q.Nack(s.t.Context(), r.Offset, r.Attempts, 0) // otherwise the claim expires
 		default:
-			err := q.Ack(s.t.Context(), r.Offset)
+			err := q.Ack(s.t.Context(), queue.Delivery{Offset: r.Offset})
 			h.update(r.Offset, func(j *simJob) {
 				j.maybeAcked = j.maybeAcked || err == nil || outcomeUnknown(err)
 				if err == nil && j.ackedAt == 0 {
@@ -165,14 +165,14 @@ func TestQueueStateSurvivesFailover(t *testing.T) {
 		s.hosts[1].stale.Store(s.Image())
 		s.hosts[1].state.Store(partitioned)
 		s.setUnreachable(1)
-		if old.Ack(ctx, 3) == nil {
+		if old.Ack(ctx, queue.Delivery{Offset: 3}) == nil {
 			t.Error("a replaced leader confirmed an ack")
 		}
 		q := open()
 		if dead, err := deadOffsets(t, q); !slices.Equal(dead, []ids.Offset{2}) {
 			t.Errorf("got dead letters %v, %v, want offset 2", dead, err)
 		}
-		s.must(q.Ack(ctx, 0))
+		s.must(q.Ack(ctx, queue.Delivery{Offset: 0}))
 		s.must(q.Redrive(ctx, 2, offsetReader{}))
 		wantPoll(q, 1, 2, 3)
 	})
@@ -203,7 +203,9 @@ func TestQueueRequiresLeadershipAndLease(t *testing.T) {
 		s.must(q.DeadLetter(ctx, 1, 1, 0))
 
 		c.nodes[1].leaseAge.Store(int64(testLease))
-		for i, err := range []error{q.Nack(ctx, 0, 1, 0), poll(q), q.Ack(ctx, 0), q.Redrive(ctx, 1, offsetReader{})} {
+		for i, err := range []error{
+			q.Nack(ctx, 0, 1, 0), poll(q), q.Ack(ctx, queue.Delivery{Offset: 0}), q.Redrive(ctx, 1, offsetReader{}),
+		} {
 			if err == nil || outcomeUnknown(err) {
 				t.Errorf("request %d without a lease: got %v, want a rejection", i, err)
 			}

@@ -13,13 +13,17 @@ import (
 // ackBatch holds the acks that share one request.
 type ackBatch struct {
 	offsets  []uint64
+	attempts []uint32
 	deadline time.Time
 	done     chan struct{}
 	err      error // valid once done is closed
 }
 
 // Ack finishes a job, and returns when the server has recorded that. It succeeds even if the claim has expired or the
-// job is already finished. Concurrent calls on one Queue share requests. If ctx ends, the ack may still take effect.
+// job is already finished, but returns ErrStaleClaim if the job has been delivered again. That check is skipped if
+// j.Attempts is 0, and by servers before 0.2.0.
+//
+// Concurrent calls on one Queue share requests. If ctx ends, the ack may still take effect.
 func (q *Queue) Ack(ctx context.Context, j Job) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -36,7 +40,7 @@ func (q *Queue) Ack(ctx context.Context, j Job) error {
 	if e, ok := errors.AsType[*Error](b.err); ok && len(b.offsets) > 1 &&
 		(e.Code == CodeStaleClaim || e.Code == CodeInvalidRequest || e.Code == CodeUnsupported) {
 		// The batch changed nothing. The cause may be another caller's offset, or a server without batches.
-		return q.ack(ctx, j.Shard, uint64(j.Offset))
+		return q.ack(ctx, j.Shard, []uint64{uint64(j.Offset)}, []uint32{uint32(j.Attempts)})
 	}
 	return b.err
 }
@@ -60,7 +64,7 @@ func (q *Queue) enqueueAck(j Job) (*ackBatch, error) {
 		q.acks[j.Shard] = batches
 	}
 	b := batches[len(batches)-1]
-	b.offsets = append(b.offsets, uint64(j.Offset))
+	b.offsets, b.attempts = append(b.offsets, uint64(j.Offset)), append(b.attempts, uint32(j.Attempts))
 	return b, nil
 }
 
@@ -73,7 +77,7 @@ func (q *Queue) sendAcks(shard uint32) {
 			return
 		}
 		ctx, cancel := context.WithDeadline(context.Background(), b.deadline) // Close also ends the request
-		b.err = q.ack(ctx, shard, b.offsets...)
+		b.err = q.ack(ctx, shard, b.offsets, b.attempts)
 		cancel()
 		close(b.done)
 	}
@@ -93,9 +97,9 @@ func (q *Queue) nextAckBatch(shard uint32) *ackBatch {
 	return b
 }
 
-func (q *Queue) ack(ctx context.Context, shard uint32, offsets ...uint64) error {
+func (q *Queue) ack(ctx context.Context, shard uint32, offsets []uint64, attempts []uint32) error {
 	if len(offsets) == 1 {
-		return q.update(ctx, true, &wire.GroupAck{GroupScope: q.scope(shard), Offset: offsets[0]})
+		return q.update(ctx, true, &wire.GroupAck{GroupScope: q.scope(shard), Offset: offsets[0], Attempts: attempts[0]})
 	}
-	return q.update(ctx, true, &wire.GroupAckBatch{GroupScope: q.scope(shard), Offsets: offsets})
+	return q.update(ctx, true, &wire.GroupAckBatch{GroupScope: q.scope(shard), Offsets: offsets, Attempts: attempts})
 }

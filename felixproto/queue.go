@@ -116,13 +116,9 @@ func (st *stream) updateQueue(
 	ok := &wire.CacheOK{RequestID: m.Scope().RequestID}
 	switch m := m.(type) {
 	case *wire.GroupAck:
-		return ok, q.Ack(ctx, clampOffset(m.Offset))
+		return ok, q.Ack(ctx, queue.Delivery{Offset: clampOffset(m.Offset), Attempt: m.Attempts})
 	case *wire.GroupAckBatch:
-		offsets := make([]ids.Offset, len(m.Offsets))
-		for i, o := range m.Offsets {
-			offsets[i] = clampOffset(o)
-		}
-		return ok, q.Ack(ctx, offsets...)
+		return ok, ackBatch(ctx, q, m)
 	case *wire.GroupNack:
 		return ok, q.Nack(ctx, clampOffset(m.Offset), m.Attempts, clampMillis(m.DelayMillis))
 	case *wire.GroupDeadLetter:
@@ -149,6 +145,20 @@ func (st *stream) updateQueue(
 		return &wire.GroupDeleted{RequestID: m.RequestID, Existed: existed}, err
 	}
 	return nil, invalidRequest("unknown queue group request")
+}
+
+func ackBatch(ctx context.Context, q queue.Queue, m *wire.GroupAckBatch) error {
+	if len(m.Attempts) != 0 && len(m.Attempts) != len(m.Offsets) {
+		return invalidRequest("attempts must have one entry for each offset")
+	}
+	deliveries := make([]queue.Delivery, len(m.Offsets))
+	for i, o := range m.Offsets {
+		deliveries[i].Offset = clampOffset(o)
+	}
+	for i, attempt := range m.Attempts {
+		deliveries[i].Attempt = attempt
+	}
+	return q.Ack(ctx, deliveries...)
 }
 
 func seekTarget(start wire.Start) ids.Offset {

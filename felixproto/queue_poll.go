@@ -1,6 +1,7 @@
 package felixproto
 
 import (
+	"cmp"
 	"context"
 	"math"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/groups/queue"
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/internal/ids"
 )
 
@@ -34,6 +36,7 @@ func (st *stream) handleGroupPoll(
 		Reader: reader, MaxRecords: int(min(m.MaxRecords, math.MaxInt32)),
 		Wait: clampMillis(m.WaitMillis), Visibility: clampMillis(m.VisibilityMillis), Reclaim: m.Reclaim,
 		Consumer: queue.Consumer{Principal: st.sess.identity.Principal, Name: m.Consumer.Value, Connection: st.c.id},
+		Worker:   st.sess.identity.Principal + "/" + cmp.Or(m.Consumer.Value, connlimit.IP(st.c.q.RemoteAddr()).String()),
 	})
 	response := &wire.GroupRecords{RequestID: m.RequestID, Records: make([]wire.GroupRecord, len(records))}
 	response.Whole = st.features.Has(wire.FeatureRecords)

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"slices"
+	"sync/atomic"
 
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -41,8 +42,8 @@ func (s *shard) advanceHandover() {
 	if h.successor == nil && h.cooldown == 0 {
 		if cutOff {
 			s.giveWay()
-		} else {
-			h.successor = s.chooseSuccessor()
+		} else if l := s.chooseSuccessor(); l != nil && s.preparedForHandover() {
+			h.successor = l
 		}
 		if h.successor != nil && s.phase == serving {
 			s.setPhase(draining)
@@ -140,9 +141,51 @@ func (s *shard) handoverDeferred() bool {
 	if s.deferrals.Load() == 0 {
 		return false
 	}
+	s.postponeHandover()
+	return true
+}
+
+func (s *shard) postponeHandover() {
 	s.lead.handover.cooldown = 1
 	s.m.ticking.push(s, &s.ticking)
-	return true
+}
+
+// BeforeHandover sets the function that is called before a planned handover, while the term still accepts appends. The
+// handover waits up to a second for it to call done. It may then be cancelled without notice; otherwise the term ends
+// within ten seconds of the latest call. prepare runs under the shard's lock, so it must not block or use the term.
+func (t *Term) BeforeHandover(prepare func(done func())) { t.prepare.Store(&prepare) }
+
+// preparation is one call to the function of BeforeHandover.
+type preparation struct {
+	startedAt int64 // a value of Manager.now
+	done      atomic.Bool
+}
+
+// preparedForHandover calls the functions of BeforeHandover, and reports whether the handover may begin. If not, the
+// next tick checks again.
+func (s *shard) preparedForHandover() bool {
+	if s.phase != serving || s.health() >= DiskFailing {
+		return true // nothing can be appended
+	}
+	prepared, now := true, s.m.now.Load()
+	for _, r := range s.logs {
+		t := r.Term()
+		if t == nil || t.prepare.Load() == nil {
+			continue
+		}
+		if t.preparation == nil || now-t.preparation.startedAt > int64(preparedTicks) {
+			p := &preparation{startedAt: now}
+			t.preparation = p
+			(*t.prepare.Load())(func() { p.done.Store(true) })
+		}
+		if !t.preparation.done.Load() && now-t.preparation.startedAt < int64(graceTicks) {
+			prepared = false
+		}
+	}
+	if !prepared {
+		s.postponeHandover()
+	}
+	return prepared
 }
 
 // bestFollower returns the first of the least lagging candidates that are eligible, or nil.

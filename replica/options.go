@@ -24,6 +24,7 @@ const (
 	idleTicks     ticks = 10 // without a write before the followers of a Leader stream are reinstated
 	drainTicks    ticks = 10 // for in-flight writes to commit in a handover
 	handoverTicks ticks = 30 // for a whole handover
+	preparedTicks ticks = 50 // after which the preparation for a handover is repeated
 	restartTicks  ticks = 50 // that a restarted leader waits for optional followers; others wait for graceTicks
 	steadyTicks   ticks = 30 // that a follower must be in sync before it receives the leadership without need
 

@@ -28,6 +28,9 @@ type Term struct {
 
 	// handedOver[n-1] is the offset that had reached Copies(n) when the term ended in a handover.
 	handedOver []ids.Offset
+
+	prepare     atomic.Pointer[func(done func())] // see BeforeHandover
+	preparation *preparation                      // the latest call to prepare; guarded by the shard's lock
 }
 
 // Ended returns nil while the term lasts. Afterwards it returns ErrClosed, ErrDeleted, or an *errcode.NotLeaderError

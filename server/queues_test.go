@@ -53,9 +53,11 @@ func TestQueueOfKafkaRecords(t *testing.T) {
 	n.stop(t)
 
 	n = startFixtureNode(t, dir)
-	jobs, err = n.connectQueue(t, "default", token, "g").Poll(ctx, 0, client.PollOptions{MaxJobs: 2})
-	if err != nil || len(jobs) != 2 || jobs[0].Offset != 51 || jobs[1].Offset != 54 || jobs[1].Attempts != 2 {
-		t.Fatalf("after a restart: got %+v, %v, want the second attempts of 51 and 54", jobs, err)
+	q = n.connectQueue(t, "default", token, "g")
+	noError(t, q.Nack(ctx, jobs[1], 0)) // a clean stop keeps the claims
+	jobs, err = q.Poll(ctx, 0, client.PollOptions{MaxJobs: 2})
+	if err != nil || len(jobs) != 2 || jobs[0].Offset != 51 || jobs[0].Attempts != 2 || jobs[1].Offset != 1050 {
+		t.Fatalf("after a restart: got %+v, %v, want the second attempt of 51, and 1050", jobs, err)
 	}
 
 	state := n.broker.Image().Topic("default", "default", "jobs").Shard(0).WithKind(ids.QueueLog)

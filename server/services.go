@@ -99,6 +99,9 @@ func (s *services) suspendClients(suspended bool) {
 func (s *services) drain(ctx context.Context, interrupt <-chan struct{}, deadline time.Time) error {
 	timeout := s.config.ShutdownDrain
 	closeTime := timeout / closeTimeDivisor
+	if s.queues != nil {
+		s.queues.PrepareStop()
+	}
 	s.closeCoordinators(ctx)
 	// API requests are short, and the controller that serves them closes last.
 	forced := s.drainAPI(ctx, closeTime)

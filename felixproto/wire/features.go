@@ -49,6 +49,8 @@ const (
 	FeatureRecords Features = 0x1_0000_0000_0000
 	// FeatureCacheFrames enables CacheCall. It is an extension, and requires FeatureRecords.
 	FeatureCacheFrames Features = 0x2_0000_0000_0000
+	// FeatureGroupAckAttempts means that the server checks the Attempts of GroupAck and GroupAckBatch. It is an extension.
+	FeatureGroupAckAttempts Features = 0x4_0000_0000_0000
 )
 
 // Has reports whether f includes all bits of other.

@@ -63,6 +63,8 @@ func (m *GroupPoll) codeFields(c *coder) {
 type GroupAck struct {
 	GroupScope
 	Offset uint64
+	// Attempts identifies the delivery attempt to finish. 0 means any. A server without FeatureGroupAckAttempts ignores it.
+	Attempts uint32
 }
 
 func (*GroupAck) wireType() string { return "group_ack" }
@@ -70,6 +72,7 @@ func (*GroupAck) wireType() string { return "group_ack" }
 func (m *GroupAck) codeFields(c *coder) {
 	m.codeGroupScope(c)
 	num(c, "offset", &m.Offset)
+	numOmitZero(c, "attempts", &m.Attempts)
 }
 
 // MaxGroupAcks limits the offsets of a GroupAckBatch.
@@ -79,7 +82,8 @@ const MaxGroupAcks = 1000
 // extension without a feature bit: other servers respond with Unsupported.
 type GroupAckBatch struct {
 	GroupScope
-	Offsets []uint64
+	Offsets  []uint64
+	Attempts []uint32 // empty, or the GroupAck.Attempts of each offset
 }
 
 func (*GroupAckBatch) wireType() string { return "group_ack_batch" }
@@ -87,6 +91,9 @@ func (*GroupAckBatch) wireType() string { return "group_ack_batch" }
 func (m *GroupAckBatch) codeFields(c *coder) {
 	m.codeGroupScope(c)
 	limitedNumbers(c, "offsets", &m.Offsets, MaxGroupAcks)
+	if c.encoding && len(m.Attempts) > 0 || !c.encoding && c.find("attempts") != nil {
+		limitedNumbers(c, "attempts", &m.Attempts, MaxGroupAcks)
+	}
 }
 
 // GroupNack is a request to release a claimed record for redelivery. The response is CacheOK.

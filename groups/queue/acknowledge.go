@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"time"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -48,7 +49,7 @@ func validateAcks(ranges []AckRange) error {
 // Acknowledge applies all of ranges, which must not be empty, or none. It does not wait for the commit: the caller
 // must call result once to get the outcome.
 //
-// Unlike Ack, it fails with InvalidRecordState unless c holds every job. Offsets below the group's position are
+// It fails with InvalidRecordState unless c holds every job. Offsets below the group's position are
 // ignored, unless they were redriven.
 func (q Queue) Acknowledge(ctx context.Context, c Consumer, ranges []AckRange) (result func() error) {
 	if err := validateAcks(ranges); err != nil {
@@ -59,37 +60,97 @@ func (q Queue) Acknowledge(ctx context.Context, c Consumer, ranges []AckRange) (
 		if err := m.checkPassed(g, ranges[len(ranges)-1].Last); err != nil {
 			return err
 		}
-		acks := g.findJobs(ranges)
-		if !g.holdsAll(c, ranges, acks) {
+		acks := g.findJobs(c, ranges)
+		if !g.coversRanges(acks, ranges) {
 			return errNotHolder
 		}
-		for i, a := range acks {
-			switch a.ackType {
-			case AckGap:
-				g.finish(a.job)
-				q.s.metrics.skipped.Inc()
-			case AckAccept:
-				g.finish(a.job)
-				q.s.metrics.acked.Inc()
-			case AckRelease:
-				a.job.nacked = true
-				g.fail(a.job, 0)
-			case AckReject:
-				g.deadLetter(a.job, Rejected)
-			case AckRenew:
-				g.setTimer(a.job, g.settings(q.Defaults).Visibility)
-			}
-			if (i+1)%maxPollRecords == 0 {
-				m.split() // a crash may then apply only some, but none of them has been confirmed
-			}
-		}
-		return nil
+		return q.acknowledge(g, acks, errNotHolder)
 	})
 }
 
+// jobAck is an acknowledgement of either protocol. It identifies its delivery by attempt or by session, or not at all.
 type jobAck struct {
-	job     *job
-	ackType int8
+	offset   ids.Offset
+	ackType  int8
+	duration time.Duration // the delay of a release or the timeout of a renewal; 0 selects the queue's setting
+	attempt  uint32        // from a native request, or 0
+	session  uint64        // the Consumer.ShareSession, or 0
+}
+
+// isStale reports whether a identifies a delivery on which it may no longer act.
+func (g *group) isStale(a *jobAck) bool {
+	j := g.jobs[a.offset]
+	inProgress := j != nil && j.state == claimed
+	if a.session != 0 {
+		return !inProgress || j.holder.ShareSession != a.session
+	}
+	var latest uint32
+	switch w, waiting := g.waiting.get(a.offset); {
+	case a.attempt == 0:
+		return a.ackType == AckRenew
+	case j != nil:
+		latest = j.attempts
+	case waiting:
+		latest = w.attempts
+	default:
+		// The job is finished. The request may be repeating the one that finished it, because the response was lost.
+		return a.ackType == AckRenew || a.ackType == AckRelease && a.offset >= g.position()
+	}
+	// A worker that is late may still report its outcome, unless the job has been delivered again.
+	finishes := a.ackType == AckAccept || a.ackType == AckReject
+	return a.attempt != latest || !finishes && !inProgress
+}
+
+// acknowledge applies acks to delivered offsets of g. If one is stale, it changes nothing and returns errStale.
+func (q Queue) acknowledge(g *group, acks []jobAck, errStale error) error {
+	for i := range acks {
+		if g.isStale(&acks[i]) {
+			return errStale
+		}
+	}
+	for i, a := range acks {
+		if j := g.jobs[a.offset]; j != nil {
+			q.acknowledgeJob(j, a)
+		} else if w, waiting := g.waiting.get(a.offset); waiting {
+			q.acknowledgeWaiting(g, w, a)
+		}
+		if (i+1)%maxPollRecords == 0 {
+			g.m.split() // a crash may then apply only some, but none of them has been confirmed
+		}
+	}
+	return nil
+}
+
+func (q Queue) acknowledgeJob(j *job, a jobAck) {
+	switch g := j.group; a.ackType {
+	case AckGap:
+		g.finish(j)
+		q.s.metrics.skipped.Inc()
+	case AckAccept:
+		g.finish(j)
+		q.s.metrics.acked.Inc()
+	case AckRelease:
+		if j.state != ready {
+			j.nacked = true
+			g.fail(j, a.duration)
+		}
+	case AckReject:
+		g.deadLetter(j, Rejected)
+	case AckRenew:
+		g.setTimer(j, cmp.Or(a.duration, g.settings(q.Defaults).Visibility))
+	}
+}
+
+// acknowledgeWaiting applies a to a job that is waiting for its next attempt.
+func (q Queue) acknowledgeWaiting(g *group, w waitingJob, a jobAck) {
+	switch a.ackType {
+	case AckAccept:
+		g.removeWaiting(a.offset)
+		q.s.metrics.acked.Inc()
+	case AckReject:
+		g.addDeadLetter(a.offset, w.attempts, Rejected)
+		g.removeWaiting(a.offset)
+	}
 }
 
 // countFrom returns the number of offsets in ranges that are at or after from.
@@ -100,14 +161,15 @@ func countFrom(ranges []AckRange, from ids.Offset) (n int64) {
 	return n
 }
 
-// findJobs returns the jobs in ranges. It scans the ranges or the jobs, whichever is smaller, because a client can
-// name billions of offsets.
-func (g *group) findJobs(ranges []AckRange) []jobAck {
+// findJobs returns c's acknowledgements of the jobs in ranges. It scans the ranges or the jobs, whichever is smaller,
+// because a client can name billions of offsets.
+func (g *group) findJobs(c Consumer, ranges []AckRange) []jobAck {
 	named := countFrom(ranges, 0)
 	acks := make([]jobAck, 0, min(named, int64(len(g.jobs))))
 	add := func(r *AckRange, j *job) {
 		if j != nil && j.offset >= r.First {
-			acks = append(acks, jobAck{j, r.Types[min(j.offset-r.First, ids.Offset(len(r.Types)-1))]})
+			ackType := r.Types[min(j.offset-r.First, ids.Offset(len(r.Types)-1))]
+			acks = append(acks, jobAck{offset: j.offset, ackType: ackType, session: c.ShareSession})
 		}
 	}
 	if named <= int64(len(g.jobs)) {
@@ -127,37 +189,37 @@ func (g *group) findJobs(ranges []AckRange) []jobAck {
 	return acks
 }
 
-// holdsAll reports whether c holds the jobs of acks, and the other offsets of ranges are below the group's position.
-func (g *group) holdsAll(c Consumer, ranges []AckRange, acks []jobAck) bool {
-	if slices.ContainsFunc(acks, func(a jobAck) bool { return !a.job.isHeldBy(c) }) {
-		return false
-	}
+// coversRanges reports whether each offset of ranges is in acks or below the group's position.
+func (g *group) coversRanges(acks []jobAck, ranges []AckRange) bool {
 	if countFrom(ranges, 0) == int64(len(acks)) {
 		return true
 	}
 	position := g.position()
 	missing := countFrom(ranges, position)
 	for _, a := range acks {
-		if a.job.offset >= position {
+		if a.offset >= position {
 			missing--
 		}
 	}
 	return missing == 0
 }
 
-func (j *job) isHeldBy(c Consumer) bool { return j.state == claimed && j.holder == c }
-
 // Abandon ends the claims of a consumer that has gone. Their deliveries count as attempts, so that a job that crashes
-// its consumers becomes a dead letter. It does not block.
+// its consumers becomes a dead letter, unless this node is stopping. It does not block.
 func (s *Service) Abandon(shard ids.ShardID, group string, c Consumer) {
 	// A shard that is not loaded has no claims.
 	_ = s.shards.Do(shard.WithKind(ids.QueueLog), func(m *machine, _ *projection.Tx) error {
 		if g := m.groups[group]; g != nil {
 			for _, j := range g.jobs {
-				if j.isHeldBy(c) {
+				switch {
+				case j.state != claimed || j.holder != c:
+					continue
+				case s.stopping.Load() && m.storing():
+					g.refund(j)
+				default:
 					g.fail(j, 0)
-					m.split()
 				}
+				m.split()
 			}
 		}
 		return nil

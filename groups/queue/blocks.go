@@ -38,10 +38,12 @@ type block struct {
 	base ids.Offset
 }
 
+func blockBase(offset ids.Offset) ids.Offset { return offset - offset%blockOffsets }
+
 // saveJob stores the job at offset, or its absence. The write waits for flush, so that consecutive changes to one block
 // share it. A split flushes first, which keeps the batches in the order of the changes.
 func (g *group) saveJob(offset ids.Offset) {
-	if b := (block{g, offset - offset%blockOffsets}); b != g.m.changed {
+	if b := (block{g, blockBase(offset)}); b != g.m.changed {
 		g.m.flush()
 		g.m.changed = b
 	}
@@ -56,6 +58,7 @@ func (m *machine) flush() {
 	m.changed = block{}
 	b.g.chargeJobs()
 	b.g.put(jobRecord, b.base, b.encode(m.value[:bitmapBytes]))
+	b.putClaims()
 }
 
 // split is projection.Tx.Split.

@@ -123,23 +123,18 @@ func (g *group) discardWhere(match func(DeadLetter) bool) (n int) {
 // DeadLetter finishes a record and lists it as a dead letter. It fails with ErrClaimLost if the record has been
 // delivered again: after the given attempt or, if that is 0, after its delivery to the given connection.
 func (q Queue) DeadLetter(ctx context.Context, offset ids.Offset, attempt uint32, connection uint64) error {
-	return q.updateJob(ctx, offset, func(g *group, j *job) error {
-		switch w, waiting := g.waiting.get(offset); {
-		case waiting && attempt != 0 && attempt != w.attempts:
-			return ErrClaimLost
-		case waiting:
-			g.addDeadLetter(offset, w.attempts, Rejected)
-			g.removeWaiting(offset)
-		case j == nil:
-			return errFinished
-		case attempt != 0 && attempt != j.attempts:
-			return ErrClaimLost
-		case attempt == 0 && j.previous == connection && j.holder.Connection != connection:
-			return ErrClaimLost
-		default:
-			g.deadLetter(j, Rejected)
+	return q.commit(ctx, func(m *machine) error {
+		g := m.groups[q.name]
+		if err := m.checkDelivered(g, offset); err != nil {
+			return err
 		}
-		return nil
+		switch j := g.jobs[offset]; {
+		case g.isFinished(offset):
+			return errFinished
+		case attempt == 0 && j != nil && j.previous == connection && j.holder.Connection != connection:
+			return ErrClaimLost
+		}
+		return q.acknowledge(g, []jobAck{{offset: offset, ackType: AckReject, attempt: attempt}}, ErrClaimLost)
 	})
 }
 

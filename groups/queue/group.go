@@ -34,6 +34,7 @@ type job struct {
 
 	// These describe the latest delivery.
 	nacked       bool             // the consumer ended it
+	carried      bool             // it began under an earlier leader, and has not been extended since
 	deliverySize uint32           // number of jobs
 	suspects     *suspectDelivery // while the job is claimed as a suspect
 	previous     uint64           // the connection of the delivery before it
@@ -54,6 +55,7 @@ type group struct {
 	waiting *schedule
 	dead    deadLetters
 	removed removals
+	claims  map[ids.Offset][]byte // the values of the claimsRecords, by block
 
 	own        metadata.QueueSettings // cached from the metadata with version ownVersion
 	ownVersion uint64
@@ -141,6 +143,7 @@ func (g *group) setState(j *job, to jobState) {
 		g.ready = slices.Delete(g.ready, i, i+1)
 	}
 	j.state = to
+	g.saveClaim(j)
 }
 
 func (g *group) endDelivery(j *job) {
@@ -148,7 +151,11 @@ func (g *group) endDelivery(j *job) {
 	j.suspects = nil
 }
 
-func (g *group) setTimer(j *job, d time.Duration) { g.m.timers.Set(j, &j.timer, g.m.tx.Now().Add(d)) }
+func (g *group) setTimer(j *job, d time.Duration) {
+	g.m.timers.Set(j, &j.timer, g.m.tx.Now().Add(d))
+	j.carried = false
+	g.saveClaim(j)
+}
 
 func (g *group) removeJob(j *job) {
 	if g.capped {
@@ -223,7 +230,7 @@ func (g *group) seek(to ids.Offset) {
 
 // delete removes the group and queues tombstones for all its records.
 func (g *group) delete() {
-	g.seek(0)
+	g.seek(0) // also deletes the stored claims
 	g.discardWhere(func(DeadLetter) bool { return true })
 	if g.dead.target != "" {
 		g.put(copyTargetRecord, 0, nil)

@@ -129,6 +129,15 @@ func (h *harness) snapshot(q Queue) string {
 	return fmt.Sprint(groups)
 }
 
+// Ack finishes any delivery of the offsets.
+func (h *harness) Ack(ctx context.Context, offsets ...ids.Offset) error {
+	deliveries := make([]Delivery, len(offsets))
+	for i, offset := range offsets {
+		deliveries[i].Offset = offset
+	}
+	return h.Queue.Ack(ctx, deliveries...)
+}
+
 func (h *harness) restart() {
 	h.s.opts.Host.Close(h.t.Context())
 	h.Queue = h.open(h.state)

@@ -32,6 +32,8 @@ type machine struct {
 	trimmed ids.Offset          // no job is below this offset
 	changed block               // see saveJob
 
+	storingUntil time.Time // zero unless claims are being stored; see storeClaims
+
 	// Scratch space.
 	key   []byte
 	value [bitmapBytes + blockOffsets*runBytes]byte
@@ -114,11 +116,13 @@ func (m *machine) removeGroup(g *group) {
 	g.changed.Broadcast()
 }
 
-// Start discards any state about records that the stream has lost, and makes the remaining jobs ready.
+// Start discards any state about records that the stream has lost. It carries the stored claims over, and makes
+// the remaining jobs ready.
 func (m *machine) Start(tx *projection.Tx) error {
 	m.tx = tx
 	for _, g := range m.groups {
 		g.usedAt = tx.Now()
+		claims := g.replayedClaims() // before a write deletes them
 		end := m.bounds().End
 		if _, epochEnd := m.stream.EndOfEpoch(g.epoch); epochEnd != ids.NoOffset {
 			end = min(end, epochEnd)
@@ -129,28 +133,44 @@ func (m *machine) Start(tx *projection.Tx) error {
 		}
 		g.dropWaiting(g.next, math.MaxInt64, 0)
 		for _, j := range g.jobs {
-			// A job is also waiting only if a repair has dropped state records.
-			if _, waiting := g.waiting.get(j.offset); waiting || j.offset >= g.next {
+			_, waiting := g.waiting.get(j.offset) // only if a repair has dropped state records
+			switch left, stored := claims[j.offset]; {
+			case waiting || j.offset >= g.next:
 				g.finish(j)
-			} else {
+			case stored:
+				g.carryOver(j, left)
+			default:
 				g.release(j, 0)
 			}
 			m.split()
 		}
 		g.scheduleCopy()
 	}
+	m.deleteStoredClaims() // if this leader crashes, the attempts count
 	return nil
 }
 
-// Deadline returns when the next claim ends.
-func (m *machine) Deadline() time.Time { return m.timers.Next() }
+// Deadline returns when the next claim ends, or when claims stop being stored.
+func (m *machine) Deadline() time.Time {
+	if next := m.timers.Next(); !m.storing() || !next.IsZero() && next.Before(m.storingUntil) {
+		return next
+	}
+	return m.storingUntil
+}
 
 // Tick releases the jobs whose claim has ended.
 func (m *machine) Tick(tx *projection.Tx) {
 	for j := m.timers.PopExpired(tx.Now()); j != nil; j = m.timers.PopExpired(tx.Now()) {
 		m.s.metrics.expired.Inc()
-		j.group.fail(j, 0)
+		if j.carried {
+			j.group.refund(j)
+		} else {
+			j.group.fail(j, 0)
+		}
 		m.split()
+	}
+	if m.storing() && !tx.Now().Before(m.storingUntil) {
+		m.deleteStoredClaims() // the handover was cancelled
 	}
 }
 

@@ -48,11 +48,14 @@ type Reader interface {
 
 // PollRequest holds the arguments of Poll. The service caps MaxRecords, Wait and Visibility.
 type PollRequest struct {
-	Reader       Reader
-	MaxRecords   int
-	Wait         time.Duration
-	Visibility   time.Duration // 0 selects the queue's setting
-	Consumer     Consumer
+	Reader     Reader
+	MaxRecords int
+	Wait       time.Duration
+	Visibility time.Duration // 0 selects the queue's setting
+	Consumer   Consumer
+	// Worker identifies the consumer's process in the same way on every node, or is empty. Processes that share it only
+	// take turns with suspects.
+	Worker       string
 	Reclaim      bool // redeliver the claims of Consumer's older connections first
 	MustExist    bool // fail with ErrNoGroup instead of creating the group
 	WholeBatches bool // round the number of new records up to a batch; see Span.Extra
@@ -185,14 +188,16 @@ func (p *Poller) tryClaim(ctx context.Context, maxRecords int) (records []Record
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	if err := p.do(ctx, func() error { return p.makePlan(maxRecords) }); err != nil || len(p.plan.spans) == 0 {
+	suspects, err := p.planDelivery(ctx, maxRecords)
+	defer p.q.s.suspects.release(suspects)
+	if err != nil || len(p.plan.spans) == 0 {
 		return nil, err
 	}
 	if err := cmp.Or(p.req.Reader.Read(p.plan.spans, p.plan.maxRecords), ctx.Err()); err != nil {
 		return nil, err
 	}
 	err = p.do(ctx, func() error {
-		records = p.claimSpans()
+		records = p.claimSpans(suspects)
 		p.committed = p.g.m.commitResult()
 		return nil
 	})
@@ -208,17 +213,11 @@ type delivery struct {
 	suspects    *suspectDelivery
 }
 
-func (p *Poller) claimSpans() []Record {
+func (p *Poller) claimSpans(suspects *suspectDelivery) []Record {
 	g, s := p.g, p.q.s
 	d := delivery{
-		consumer: p.req.Consumer, maxAttempts: uint16(p.q.Defaults.MaxAttempts),
+		consumer: p.req.Consumer, maxAttempts: uint16(p.q.Defaults.MaxAttempts), suspects: suspects,
 		visibility: min(cmp.Or(p.req.Visibility, p.plan.settings.Visibility), s.opts.MaxVisibility),
-	}
-	if p.plan.exclusive {
-		if d.suspects = s.suspects.acquire(suspectKeyOf(g, d.consumer)); d.suspects == nil {
-			return nil // the consumer has got suspects from another shard during the read
-		}
-		defer s.suspects.release(d.suspects)
 	}
 	for _, span := range p.plan.spans {
 		d.size += uint32(len(span.Records))
@@ -407,7 +406,7 @@ func (g *group) claim(j *job, d *delivery) uint32 {
 	j.previous, j.holder = j.holder.Connection, d.consumer
 	j.maxAttempts, j.deliverySize, j.suspects = d.maxAttempts, d.size, d.suspects
 	if d.suspects != nil {
-		d.suspects.refs++
+		d.suspects.refs.Add(1)
 	}
 	j.attempts++
 	j.nacked = false

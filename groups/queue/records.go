@@ -19,6 +19,7 @@ const (
 	waitingRecord
 	removalsRecord
 	copyTargetRecord
+	claimsRecord
 )
 
 const keyPrefixBytes = 9
@@ -86,7 +87,7 @@ func (m *machine) Apply(tx *projection.Tx, r *projection.Record) error {
 	}
 	t, offset, name := recordType(r.Key[0]), ids.Offset(binary.BigEndian.Uint64(r.Key[1:])), r.Key[keyPrefixBytes:]
 	size, fixed := valueBytes[t]
-	valid := t == userRecord || t == jobRecord || fixed && (r.Value == nil || len(r.Value) == size)
+	valid := t == userRecord || t == jobRecord || t == claimsRecord || fixed && (r.Value == nil || len(r.Value) == size)
 	if !valid || offset < 0 {
 		return fmt.Errorf("unknown queue record: type %d, offset %d, value of %d bytes", t, offset, len(r.Value))
 	}
@@ -113,6 +114,8 @@ func (g *group) apply(t recordType, offset ids.Offset, v []byte) error {
 		}
 	case jobRecord:
 		return block{g, offset}.apply(v)
+	case claimsRecord:
+		return block{g, offset}.applyClaims(v)
 	case deadLetterRecord:
 		if Reason(v[12]) >= numReasons {
 			return fmt.Errorf("unknown dead letter reason %d", v[12])
@@ -138,6 +141,8 @@ func (g *group) applyTombstone(t recordType, offset ids.Offset) error {
 		g.m.removeGroup(g)
 	case jobRecord:
 		return block{g, offset}.apply(nil)
+	case claimsRecord:
+		g.setClaims(offset, nil)
 	case deadLetterRecord:
 		g.removeDead(offset)
 	case waitingRecord:

@@ -58,6 +58,7 @@ func (l Remote) Serve(
 	stops := []func(){
 		groupsMethod.Handle(l.RPC, h.groups), deadLettersMethod.Handle(l.RPC, h.deadLetters),
 		describeMethod.Handle(l.RPC, h.describe), seekMethod.Handle(l.RPC, h.seek), deleteMethod.Handle(l.RPC, h.delete),
+		leaseMethod.Handle(l.RPC, h.lease),
 	}
 	return func() {
 		for _, stop := range stops {
@@ -114,6 +115,10 @@ func (h remoteHandler) describe(ctx context.Context, _ ids.NodeID, r queueRef) (
 		return Info{}, err
 	}
 	return q.Describe(ctx)
+}
+
+func (h remoteHandler) lease(_ context.Context, from ids.NodeID, r LeaseRequest) (leaseResponse, error) {
+	return leaseResponse{Refused: !h.s.leases.handle(from, r, h.s.opts.Now())}, nil
 }
 
 // isCoordinator reports whether a node leads a shard of the groups topic. That excludes a broker that has no business

@@ -8,15 +8,23 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// updateJob calls change for a delivered offset. j is nil if the record is finished or waiting.
-func (q Queue) updateJob(ctx context.Context, offset ids.Offset, change func(g *group, j *job) error) error {
+// acknowledgeOffsets applies the acknowledgements of a native request, or none of them.
+func (q Queue) acknowledgeOffsets(ctx context.Context, acks ...jobAck) error {
 	return q.commit(ctx, func(m *machine) error {
 		g := m.groups[q.name]
-		if err := m.checkDelivered(g, offset); err != nil {
-			return err
+		for _, a := range acks {
+			if err := m.checkDelivered(g, a.offset); err != nil {
+				return err
+			}
 		}
-		return change(g, g.jobs[offset])
+		return q.acknowledge(g, acks, ErrClaimLost)
 	})
+}
+
+// isFinished reports whether an offset below the cursor has no job.
+func (g *group) isFinished(offset ids.Offset) bool {
+	_, waiting := g.waiting.get(offset)
+	return !waiting && g.jobs[offset] == nil
 }
 
 // checkDelivered is like checkPassed, but also rejects a job that is waiting for its first delivery.
@@ -41,48 +49,26 @@ func (m *machine) checkPassed(g *group, offset ids.Offset) error {
 	return errNotDelivered
 }
 
-// isClaimed reports whether the given delivery of j is still in progress.
-func (j *job) isClaimed(attempt uint32) bool {
-	return j != nil && j.state == claimed && j.attempts == attempt
+// Delivery identifies a delivery of a record. An Attempt of 0 matches any.
+type Delivery struct {
+	Offset  ids.Offset
+	Attempt uint32
 }
 
-// Ack finishes records, regardless of which consumer holds them. It is idempotent. If it rejects an offset, it
-// changes nothing.
-func (q Queue) Ack(ctx context.Context, offsets ...ids.Offset) error {
-	return q.commit(ctx, func(m *machine) error {
-		g := m.groups[q.name]
-		for _, offset := range offsets {
-			if err := m.checkDelivered(g, offset); err != nil {
-				return err
-			}
-		}
-		for _, offset := range offsets {
-			if j := g.jobs[offset]; j != nil {
-				g.finish(j)
-				q.s.metrics.acked.Inc()
-			} else if _, waiting := g.waiting.get(offset); waiting {
-				g.removeWaiting(offset)
-				q.s.metrics.acked.Inc()
-			}
-		}
-		return nil
-	})
+// Ack finishes records, even if their claims have expired. It is idempotent. It returns ErrClaimLost if a record is
+// unfinished and has been delivered again. If it rejects a delivery, it changes nothing.
+func (q Queue) Ack(ctx context.Context, deliveries ...Delivery) error {
+	acks := make([]jobAck, len(deliveries))
+	for i, d := range deliveries {
+		acks[i] = jobAck{offset: d.Offset, ackType: AckAccept, attempt: d.Attempt}
+	}
+	return q.acknowledgeOffsets(ctx, acks...)
 }
 
 // Nack releases a record for redelivery after delay, or after the queue's backoff if that is 0. A nonzero
 // attempt restricts it to that delivery.
 func (q Queue) Nack(ctx context.Context, offset ids.Offset, attempt uint32, delay time.Duration) error {
-	return q.updateJob(ctx, offset, func(g *group, j *job) error {
-		switch {
-		case j == nil && (attempt == 0 || offset < g.position()):
-		case attempt != 0 && !j.isClaimed(attempt):
-			return ErrClaimLost
-		case j.state == claimed || j.state == reserved:
-			j.nacked = true
-			g.fail(j, delay)
-		}
-		return nil
-	})
+	return q.acknowledgeOffsets(ctx, jobAck{offset: offset, ackType: AckRelease, duration: delay, attempt: attempt})
 }
 
 // Extend makes a claim expire d from now, and returns d capped at Options.MaxVisibility.
@@ -91,13 +77,7 @@ func (q Queue) Extend(ctx context.Context, offset ids.Offset, attempt uint32, d 
 		return 0, errZeroExtension
 	}
 	d = min(d, q.s.opts.MaxVisibility)
-	err := q.updateJob(ctx, offset, func(g *group, j *job) error {
-		if !j.isClaimed(attempt) {
-			return ErrClaimLost
-		}
-		g.setTimer(j, d)
-		return nil
-	})
+	err := q.acknowledgeOffsets(ctx, jobAck{offset: offset, ackType: AckRenew, duration: d, attempt: attempt})
 	if errcode.Of(err) == errcode.StaleClaim { // includes claims that a seek has dropped
 		err = ErrClaimLost
 	}

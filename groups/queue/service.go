@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -47,6 +48,9 @@ type Options struct {
 	Image func() *metadata.Image
 	// Publish appends to a dead-letter topic on any node, and waits for the commit. See Remote.Publish.
 	Publish func(context.Context, Copy) error
+	// Lease sends a request to the group's arbiter, and returns false only if that refuses it. See Remote.Lease. Without
+	// it, suspects are isolated only among this node's shards.
+	Lease func(context.Context, LeaseRequest) bool
 
 	Visibility    time.Duration // default duration of a claim
 	MaxVisibility time.Duration // limit for claims and nack delays, at least Visibility
@@ -84,6 +88,8 @@ type Service struct {
 	metrics  *metrics
 	shards   *projection.Shards[*machine]
 	suspects suspectTable
+	leases   leaseTable
+	stopping atomic.Bool // see PrepareStop
 	copies   chan *copyPass
 	warnings warningCache
 }
@@ -103,6 +109,7 @@ func New(opts Options) *Service {
 		opts.LatestNow = opts.ClusterNow
 	}
 	s := &Service{opts: opts, suspects: suspectTable{deliveries: map[suspectKey]*suspectDelivery{}}}
+	s.leases.workers = map[leaseKey]*workerLeases{}
 	s.copies = make(chan *copyPass, maxQueuedCopies)
 	s.shards = projection.Register(opts.Host, projection.Options[*machine]{
 		Selects: func(_ *metadata.Topic, kind ids.LogKind) bool { return kind == ids.QueueLog },
@@ -131,14 +138,18 @@ func (s *Service) Run(ctx context.Context) {
 		workers.Go(func() { s.runCopies(ctx) })
 	}
 	workers.Go(func() { await.Every(ctx, warningLogInterval, func() { s.logWarnings(ctx) }) })
-	await.Every(ctx, maintenanceInterval, func() { s.shards.EachLoaded((*machine).maintain) })
+	await.Every(ctx, maintenanceInterval, func() {
+		s.shards.EachLoaded((*machine).maintain)
+		s.leases.sweep(s.opts.Now())
+	})
 }
 
-func (s *Service) newMachine(r *projection.Runtime[*machine], t *metadata.Topic, _ *replica.Term) (*machine, error) {
+func (s *Service) newMachine(r *projection.Runtime[*machine], t *metadata.Topic, term *replica.Term) (*machine, error) {
 	stream, err := s.opts.Stream(t, r.ID().Partition)
 	if err != nil {
 		return nil, err
 	}
+	term.BeforeHandover(func(done func()) { go prepareHandover(r, done) })
 	return &machine{s: s, shard: t.Shard(r.ID().Partition), stream: stream, topic: t, groups: map[string]*group{}}, nil
 }
 

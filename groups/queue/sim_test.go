@@ -2,10 +2,12 @@ package queue
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -14,35 +16,52 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 	"github.com/felixlog/felix/replica/projection/projectiontest"
 )
 
 const simAttempts = 3
 
-// simulation tracks the deliveries and acks that consumers have observed.
+// simulation tracks the deliveries, acks and dead-letter copies that clients have observed.
 type simulation struct {
 	*harness
 	rand     *rand.Rand
 	requests sync.WaitGroup
+	stop     func() // ends the current leader's background work
 
-	mu        sync.Mutex
-	held      []Record
-	due       map[ids.Offset]time.Time
-	attempts  map[ids.Offset][]uint32
-	ackSent   map[ids.Offset]bool
-	confirmed map[ids.Offset]bool
+	mu          sync.Mutex
+	held        []simDelivery
+	due         map[ids.Offset]time.Time
+	attempts    map[ids.Offset][]uint32 // delivered since the latest announcement of a handover
+	ackSent     map[ids.Offset]bool     // and not rejected as stale
+	confirmed   map[ids.Offset]bool
+	copied      map[ids.Offset]bool
+	copiesFail  bool
+	storesUntil time.Time // the end of the time in which a crash may cost no attempt
 }
 
-// TestCrashSimulation checks that every job ends acknowledged or as a dead letter, that none is redelivered after a
-// confirmed ack, and that none exceeds its attempts or arrives early.
+type simDelivery struct {
+	Record
+	consumer Consumer
+}
+
+// TestCrashSimulation checks that every job ends acknowledged or as a dead letter with a copy, that none is redelivered
+// after a confirmed ack, that none exceeds its attempts or arrives early, and that a planned change of leader costs none
+// an attempt.
 func TestCrashSimulation(t *testing.T) {
 	for _, seed := range testutil.SimSeeds(t, 30, 10) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			run(t, Options{MaxAttempts: simAttempts, MaxInFlight: 8}, 0, func(ctx context.Context, h *harness) {
+			runV2(t, Options{MaxAttempts: simAttempts, MaxInFlight: 8}, 0, func(ctx context.Context, h *harness) {
 				s := &simulation{
-					harness: h, rand: rand.New(rand.NewPCG(seed, 0)), attempts: map[ids.Offset][]uint32{},
-					ackSent: map[ids.Offset]bool{}, confirmed: map[ids.Offset]bool{}, due: map[ids.Offset]time.Time{},
+					harness: h, rand: rand.New(rand.NewPCG(seed, 0)), stop: func() {},
+					attempts: map[ids.Offset][]uint32{}, due: map[ids.Offset]time.Time{},
+					ackSent: map[ids.Offset]bool{}, confirmed: map[ids.Offset]bool{}, copied: map[ids.Offset]bool{},
 				}
+				defer func() { s.stop() }()
+				s.addDeadLetterTopic()
+				s.crash(ctx, false)
 				for range testutil.SimSteps(t, 300) {
 					s.step(ctx)
 					synctest.Wait()
@@ -53,21 +72,64 @@ func TestCrashSimulation(t *testing.T) {
 	}
 }
 
+func (s *simulation) addDeadLetterTopic() {
+	b := metadata.NewBuilder(s.image)
+	b.ReplaceTopic(nil, &metadata.Topic{
+		ID: ids.TopicID{2}, Namespace: ids.DefaultNamespace, Name: "dead", Durable: true,
+		Partitions: make([]metadata.Partition, 1),
+		Config:     &kafkaconfig.TopicConfig{AcceptsDeadLetters: true, MaxMessageBytes: 1 << 20},
+	})
+	b.PutGroupConfig(&metadata.GroupConfig{
+		Topic: ids.TopicID{1}, Group: "g", Values: map[string]string{metadata.QueueDeadLetterTopic: "dead"},
+	})
+	s.image, s.opts.Publish = b.Build(s.image.Version()+1), s.publishCopy
+}
+
+func (s *simulation) publishCopy(_ context.Context, c Copy) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.copiesFail {
+		return errcode.New(errcode.NoLeader, "the dead-letter topic has no leader")
+	}
+	r, err := recordbatch.NewRecordReader(c.Batch, 1<<20)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	for r.Next() {
+		headers := r.Record.Headers()
+		for h, ok := headers.Next(); ok; h, ok = headers.Next() {
+			if offset, err := strconv.Atoi(string(h.Value)); err == nil && string(h.Key) == errorHeaders+"offset" {
+				s.copied[ids.Offset(offset)] = true
+			}
+		}
+	}
+	return nil
+}
+
+func (s *simulation) locked(f func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f()
+}
+
 func (s *simulation) step(ctx context.Context) {
-	switch n := s.rand.IntN(100); {
+	switch n := s.rand.IntN(106); {
 	case n < 7:
 		due := time.Now().Add(time.Duration(n) * time.Second)
-		s.mu.Lock()
-		s.due[s.Term().Bounds().End] = due
-		s.mu.Unlock()
+		s.locked(func() { s.due[s.Term().Bounds().End] = due })
 		s.schedule(in(time.Until(due)), "")
 	case n < 15:
 		s.publish(2)
-	case n < 40:
+	case n < 28:
 		req := PollRequest{MaxRecords: 1 + n%4, Reclaim: true, Consumer: Consumer{Name: "w", Connection: s.rand.Uint64N(3)}}
 		s.requests.Go(func() { s.poll(ctx, req) })
+	case n < 40:
+		req := asSession(1+s.rand.Uint64N(2), 1+n%4)
+		s.requests.Go(func() { s.poll(ctx, req) })
 	case n < 75:
-		s.requests.Go(func() { s.respond(ctx, n < 65) })
+		types := []int8{AckAccept, AckAccept, AckAccept, AckAccept, AckRelease, AckRelease, AckReject, AckRenew}
+		s.requests.Go(func() { s.respond(ctx, types[n%len(types)]) })
 	case n < 80:
 		time.Sleep(time.Duration(s.rand.IntN(1500)) * time.Millisecond)
 	case n < 85:
@@ -77,8 +139,16 @@ func (s *simulation) step(ctx context.Context) {
 	case n < 96:
 		s.state.FailAppends(nil)
 		s.state.Resume()
-	default:
+	case n < 100:
 		s.crash(ctx, n%2 == 0)
+	case n < 102:
+		s.locked(func() { s.copiesFail = !s.copiesFail })
+	case n < 103:
+		s.s.Abandon(s.rt.ID(), "g", Consumer{ShareSession: 1})
+	case n < 104:
+		s.announce() // the handover is cancelled, or a crash interrupts it
+	default:
+		s.move(ctx)
 	}
 }
 
@@ -91,6 +161,7 @@ func (s *simulation) crash(ctx context.Context, keepUncommitted bool) {
 	}))
 	s.state.Resign()
 	s.requests.Wait()
+	s.stop()
 	s.s.opts.Host.Close(ctx)
 	if keepUncommitted {
 		s.state.Lead()
@@ -98,6 +169,55 @@ func (s *simulation) crash(ctx context.Context, keepUncommitted bool) {
 		s.state = committed
 	}
 	s.Queue = s.open(s.state)
+	runCtx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() { s.s.Run(runCtx) })
+	s.stop = func() {
+		cancel()
+		running.Wait()
+	}
+}
+
+// announce prepares a handover, after which an attempt's number may be used again.
+func (s *simulation) announce() {
+	s.announceHandover()
+	s.locked(func() {
+		clear(s.attempts)
+		s.storesUntil = time.Now().Add(storeClaimsFor)
+	})
+}
+
+// move makes a planned change of leader while no fault is active.
+func (s *simulation) move(ctx context.Context) {
+	s.state.FailAppends(nil)
+	s.state.Resume()
+	s.requests.Wait()
+	s.announce()
+	want := map[ids.Offset]string{}
+	err := s.commit(ctx, func(m *machine) error {
+		if g := m.groups["g"]; g != nil && m.storing() {
+			for offset, j := range g.jobs {
+				if j.state == claimed && j.holder.ShareSession != 0 {
+					want[offset] = fmt.Sprint(ready, j.attempts-1)
+				} else if j.state == claimed {
+					want[offset] = fmt.Sprint(claimed, j.attempts)
+				}
+			}
+		}
+		return nil
+	})
+	s.crash(ctx, false)
+	if err != nil {
+		return // the machine is still waiting to be loaded again after a fault
+	}
+	s.ok(s.commit(ctx, func(m *machine) error {
+		for offset, state := range want {
+			if j := m.groups["g"].jobs[offset]; j == nil || fmt.Sprint(j.state, j.attempts) != state {
+				s.t.Errorf("offset %d: got %+v after a planned move, want the state and attempts %s", offset, j, state)
+			}
+		}
+		return nil
+	}))
 }
 
 func (s *simulation) poll(ctx context.Context, req PollRequest) int {
@@ -116,43 +236,57 @@ func (s *simulation) poll(ctx context.Context, req PollRequest) int {
 		if confirmed[r.Offset] || r.Attempts > simAttempts || slices.Contains(earlier, r.Attempts) {
 			s.t.Errorf("offset %d: got attempt %d after %v; acked: %t", r.Offset, r.Attempts, earlier, confirmed[r.Offset])
 		}
-		s.attempts[r.Offset] = append(earlier, r.Attempts)
+		if time.Now().After(s.storesUntil) {
+			s.attempts[r.Offset] = append(earlier, r.Attempts)
+		}
+		s.held = append(s.held, simDelivery{r, req.Consumer})
 	}
-	s.held = append(s.held, records...)
 	return len(records)
 }
 
-// respond acks or nacks a random delivery, whose claim may have ended.
-func (s *simulation) respond(ctx context.Context, ack bool) {
+// respond acknowledges a random delivery, whose claim may have ended.
+func (s *simulation) respond(ctx context.Context, ackType int8) {
 	s.mu.Lock()
 	if len(s.held) == 0 {
 		s.mu.Unlock()
 		return
 	}
 	i, delay := s.rand.IntN(len(s.held)), time.Duration(s.rand.IntN(2))*time.Second
-	r := s.held[i]
-	s.held = slices.Delete(s.held, i, i+1)
-	s.ackSent[r.Offset] = s.ackSent[r.Offset] || ack
+	d := s.held[i]
+	if ackType != AckRenew {
+		s.held = slices.Delete(s.held, i, i+1)
+	}
 	s.mu.Unlock()
-	if !ack {
-		_ = s.Nack(ctx, r.Offset, r.Attempts, delay)
-	} else if s.Ack(ctx, r.Offset) == nil {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.confirmed[r.Offset] = true
+	var err error
+	switch {
+	case d.consumer.ShareSession != 0:
+		err = s.Acknowledge(ctx, d.consumer, []AckRange{{d.Offset, d.Offset, []int8{ackType}}})()
+	case ackType == AckAccept:
+		err = s.Queue.Ack(ctx, Delivery{d.Offset, d.Attempts})
+	case ackType == AckRelease:
+		err = s.Nack(ctx, d.Offset, d.Attempts, delay)
+	case ackType == AckReject:
+		err = s.DeadLetter(ctx, d.Offset, d.Attempts, d.consumer.Connection)
+	default:
+		_, err = s.Extend(ctx, d.Offset, d.Attempts, time.Second)
+	}
+	if ackType == AckAccept && !errors.Is(err, ErrClaimLost) && !errors.Is(err, errNotHolder) {
+		s.locked(func() { s.ackSent[d.Offset], s.confirmed[d.Offset] = true, s.confirmed[d.Offset] || err == nil })
 	}
 }
 
 // finish ends the faults, drains the queue and accounts for every record.
 func (s *simulation) finish(ctx context.Context) {
 	s.crash(ctx, false)
+	s.locked(func() { s.copiesFail, s.held = false, nil })
 	for s.poll(ctx, PollRequest{MaxRecords: 1, Wait: time.Minute}) > 0 {
-		s.respond(ctx, true)
+		s.respond(ctx, AckAccept)
 	}
 	dead, err := s.deadOffsets(0, MaxListedDeadLetters)
 	s.ok(err)
 	end := s.Term().Bounds().End
 	s.equal(s.info(), Info{Position: end, HighWatermark: end, DeadLetters: len(dead)})
+	s.locked(func() { s.equal(slices.Sorted(maps.Keys(s.copied)), dead) })
 	for offset := range end {
 		if !s.ackSent[offset] && !slices.Contains(dead, offset) {
 			s.t.Errorf("offset %d was lost after attempts %v", offset, s.attempts[offset])

@@ -1,7 +1,10 @@
 package queue
 
 import (
+	"context"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -11,9 +14,9 @@ import (
 //
 //   - As in Kafka's share groups, each delivery of suspects is half as large as the one before, and a job's last attempt
 //     is delivered alone.
-//   - A consumer holds one delivery of suspects at a time, on all shards of this node. Otherwise a worker with several
-//     handlers would collect them again with several polls. A nack shows that the worker survived, so a nacked
-//     job is exempt, and a backlog that failed during an outage is still processed concurrently.
+//   - A consumer holds one delivery of suspects at a time, on all shards; see leases.go for those of other nodes.
+//     Otherwise a worker with several handlers would collect them again with several polls. A nack shows that the worker
+//     survived, so a nacked job is exempt, and a backlog that failed during an outage is still processed concurrently.
 
 // maxDelivery returns the most jobs that j's next delivery may have, or 0 if j is not a suspect.
 func (j *job) maxDelivery(maxAttempts int) int {
@@ -54,6 +57,25 @@ func (p *Poller) selectReady(limit int) (offsets []ids.Offset) {
 	return offsets
 }
 
+// planDelivery makes a plan. If that is exclusive, it also starts the delivery, which the caller must release.
+func (p *Poller) planDelivery(ctx context.Context, maxRecords int) (*suspectDelivery, error) {
+	s := p.q.s
+	for {
+		if err := p.do(ctx, func() error { return p.makePlan(maxRecords) }); err != nil || !p.plan.exclusive {
+			return nil, err
+		}
+		d := s.suspects.acquire(suspectKeyOf(p.g, p.req.Consumer))
+		switch {
+		case d == nil: // the consumer has just got suspects from another shard
+		case s.lease(ctx, d, p.g.m.topic.Tenant+"/"+p.g.name, p.req.Worker):
+			return d, nil
+		default:
+			// The empty delivery makes the next plan pass over the suspects, and its end wakes the poll.
+			time.AfterFunc(leaseRetryInterval, func() { s.suspects.release(d) })
+		}
+	}
+}
+
 // suspectKey identifies a consumer of a group.
 type suspectKey struct {
 	group    string
@@ -62,10 +84,10 @@ type suspectKey struct {
 
 func suspectKeyOf(g *group, c Consumer) suspectKey { return suspectKey{g.name, c} }
 
-// suspectDelivery is a delivery of suspects that is in progress. The lock of its shard guards refs.
+// suspectDelivery is a delivery of suspects that is in progress.
 type suspectDelivery struct {
 	key  suspectKey
-	refs int           // the jobs that are still claimed, and the poll that is claiming them
+	refs atomic.Int32  // the jobs that are still claimed, and the poll that is claiming them
 	done chan struct{} // closed when refs reaches 0
 }
 
@@ -92,17 +114,15 @@ func (t *suspectTable) acquire(key suspectKey) *suspectDelivery {
 	if t.deliveries[key] != nil {
 		return nil
 	}
-	d := &suspectDelivery{key: key, refs: 1, done: make(chan struct{})}
+	d := &suspectDelivery{key: key, done: make(chan struct{})}
+	d.refs.Store(1)
 	t.deliveries[key] = d
 	return d
 }
 
 // release drops a reference to d, which may be nil.
 func (t *suspectTable) release(d *suspectDelivery) {
-	if d == nil {
-		return
-	}
-	if d.refs--; d.refs > 0 {
+	if d == nil || d.refs.Add(-1) > 0 {
 		return
 	}
 	t.mu.Lock()

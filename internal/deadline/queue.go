@@ -16,6 +16,9 @@ type Entry[T any] struct {
 // Queued reports whether e is in a queue.
 func (e *Entry[T]) Queued() bool { return e.elem != nil }
 
+// Deadline returns the time that was last set.
+func (e *Entry[T]) Deadline() time.Time { return e.deadline }
+
 // Queue is a min-heap of *T ordered by deadline. The order of equal deadlines is unspecified. The zero value is empty.
 //
 // Postponing a deadline takes constant time, because the entry is moved only when its old deadline passes. This makes

@@ -116,12 +116,11 @@ func (a *app) queueJobCommands() []*cobra.Command {
 	nack.Flags().DurationVar(&delay, "delay", 0, "time until the job can be delivered again")
 	reject := command("reject", "Make a job a dead letter", "rejected",
 		func(ctx context.Context, q *queueTarget, j client.Job) error { return q.DeadLetter(ctx, j) })
-	for _, cmd := range []*cobra.Command{nack, reject} {
+	ack := command("ack", "Finish a job", "acknowledged",
+		func(ctx context.Context, q *queueTarget, j client.Job) error { return q.Ack(ctx, j) })
+	commands := []*cobra.Command{nack, reject, ack}
+	for _, cmd := range commands {
 		cmd.Flags().IntVar(&attempt, "attempt", 0, "fail if the job was delivered again after this attempt, which poll prints")
 	}
-	return []*cobra.Command{
-		nack, reject,
-		command("ack", "Finish a job", "acknowledged",
-			func(ctx context.Context, q *queueTarget, j client.Job) error { return q.Ack(ctx, j) }),
-	}
+	return commands
 }

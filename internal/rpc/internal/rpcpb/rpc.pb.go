@@ -2766,6 +2766,118 @@ func (x *ResolveRequest) GetAbort() bool {
 	return false
 }
 
+type QueueLeaseRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Group         *string                `protobuf:"bytes,200,opt,name=group" json:"group,omitempty"`
+	Worker        *string                `protobuf:"bytes,201,opt,name=worker" json:"worker,omitempty"`
+	Id            *uint64                `protobuf:"varint,202,opt,name=id" json:"id,omitempty"`
+	Release       *bool                  `protobuf:"varint,203,opt,name=release" json:"release,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QueueLeaseRequest) Reset() {
+	*x = QueueLeaseRequest{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[48]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QueueLeaseRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QueueLeaseRequest) ProtoMessage() {}
+
+func (x *QueueLeaseRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[48]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QueueLeaseRequest.ProtoReflect.Descriptor instead.
+func (*QueueLeaseRequest) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{48}
+}
+
+func (x *QueueLeaseRequest) GetGroup() string {
+	if x != nil && x.Group != nil {
+		return *x.Group
+	}
+	return ""
+}
+
+func (x *QueueLeaseRequest) GetWorker() string {
+	if x != nil && x.Worker != nil {
+		return *x.Worker
+	}
+	return ""
+}
+
+func (x *QueueLeaseRequest) GetId() uint64 {
+	if x != nil && x.Id != nil {
+		return *x.Id
+	}
+	return 0
+}
+
+func (x *QueueLeaseRequest) GetRelease() bool {
+	if x != nil && x.Release != nil {
+		return *x.Release
+	}
+	return false
+}
+
+type QueueLeaseResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Refused       *bool                  `protobuf:"varint,200,opt,name=refused" json:"refused,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QueueLeaseResponse) Reset() {
+	*x = QueueLeaseResponse{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[49]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QueueLeaseResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QueueLeaseResponse) ProtoMessage() {}
+
+func (x *QueueLeaseResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[49]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QueueLeaseResponse.ProtoReflect.Descriptor instead.
+func (*QueueLeaseResponse) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{49}
+}
+
+func (x *QueueLeaseResponse) GetRefused() bool {
+	if x != nil && x.Refused != nil {
+		return *x.Refused
+	}
+	return false
+}
+
 type QueueRef struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Shard         *ShardID               `protobuf:"bytes,1,opt,name=shard" json:"shard,omitempty"`
@@ -2776,7 +2888,7 @@ type QueueRef struct {
 
 func (x *QueueRef) Reset() {
 	*x = QueueRef{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[48]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2788,7 +2900,7 @@ func (x *QueueRef) String() string {
 func (*QueueRef) ProtoMessage() {}
 
 func (x *QueueRef) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[48]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2801,7 +2913,7 @@ func (x *QueueRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueRef.ProtoReflect.Descriptor instead.
 func (*QueueRef) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{48}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *QueueRef) GetShard() *ShardID {
@@ -2830,7 +2942,7 @@ type QueueSeek struct {
 
 func (x *QueueSeek) Reset() {
 	*x = QueueSeek{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[49]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2842,7 +2954,7 @@ func (x *QueueSeek) String() string {
 func (*QueueSeek) ProtoMessage() {}
 
 func (x *QueueSeek) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[49]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2855,7 +2967,7 @@ func (x *QueueSeek) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueSeek.ProtoReflect.Descriptor instead.
 func (*QueueSeek) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{49}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *QueueSeek) GetShard() *ShardID {
@@ -2895,7 +3007,7 @@ type QueueGroups struct {
 
 func (x *QueueGroups) Reset() {
 	*x = QueueGroups{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[50]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2907,7 +3019,7 @@ func (x *QueueGroups) String() string {
 func (*QueueGroups) ProtoMessage() {}
 
 func (x *QueueGroups) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[50]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2920,7 +3032,7 @@ func (x *QueueGroups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueGroups.ProtoReflect.Descriptor instead.
 func (*QueueGroups) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{50}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *QueueGroups) GetGroups() map[string]*QueueInfo {
@@ -2950,7 +3062,7 @@ type QueueInfo struct {
 
 func (x *QueueInfo) Reset() {
 	*x = QueueInfo{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2962,7 +3074,7 @@ func (x *QueueInfo) String() string {
 func (*QueueInfo) ProtoMessage() {}
 
 func (x *QueueInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2975,7 +3087,7 @@ func (x *QueueInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueInfo.ProtoReflect.Descriptor instead.
 func (*QueueInfo) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{51}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *QueueInfo) GetPosition() int64 {
@@ -3075,7 +3187,7 @@ type DeadLetter struct {
 
 func (x *DeadLetter) Reset() {
 	*x = DeadLetter{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3087,7 +3199,7 @@ func (x *DeadLetter) String() string {
 func (*DeadLetter) ProtoMessage() {}
 
 func (x *DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3100,7 +3212,7 @@ func (x *DeadLetter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetter.ProtoReflect.Descriptor instead.
 func (*DeadLetter) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{52}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *DeadLetter) GetOffset() int64 {
@@ -3147,7 +3259,7 @@ type DeadLetterList struct {
 
 func (x *DeadLetterList) Reset() {
 	*x = DeadLetterList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3159,7 +3271,7 @@ func (x *DeadLetterList) String() string {
 func (*DeadLetterList) ProtoMessage() {}
 
 func (x *DeadLetterList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3172,7 +3284,7 @@ func (x *DeadLetterList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterList.ProtoReflect.Descriptor instead.
 func (*DeadLetterList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{53}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *DeadLetterList) GetValues() []*DeadLetter {
@@ -3194,7 +3306,7 @@ type DeadLetterCopy struct {
 
 func (x *DeadLetterCopy) Reset() {
 	*x = DeadLetterCopy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3206,7 +3318,7 @@ func (x *DeadLetterCopy) String() string {
 func (*DeadLetterCopy) ProtoMessage() {}
 
 func (x *DeadLetterCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3219,7 +3331,7 @@ func (x *DeadLetterCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterCopy.ProtoReflect.Descriptor instead.
 func (*DeadLetterCopy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{54}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *DeadLetterCopy) GetSource() *ShardID {
@@ -3262,7 +3374,7 @@ type DeadLetterQuery struct {
 
 func (x *DeadLetterQuery) Reset() {
 	*x = DeadLetterQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3274,7 +3386,7 @@ func (x *DeadLetterQuery) String() string {
 func (*DeadLetterQuery) ProtoMessage() {}
 
 func (x *DeadLetterQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3287,7 +3399,7 @@ func (x *DeadLetterQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterQuery.ProtoReflect.Descriptor instead.
 func (*DeadLetterQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{55}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *DeadLetterQuery) GetShard() *ShardID {
@@ -3329,7 +3441,7 @@ type BackupRead struct {
 
 func (x *BackupRead) Reset() {
 	*x = BackupRead{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3341,7 +3453,7 @@ func (x *BackupRead) String() string {
 func (*BackupRead) ProtoMessage() {}
 
 func (x *BackupRead) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3354,7 +3466,7 @@ func (x *BackupRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRead.ProtoReflect.Descriptor instead.
 func (*BackupRead) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{56}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *BackupRead) GetLog() *ShardID {
@@ -3388,7 +3500,7 @@ type BackupCut struct {
 
 func (x *BackupCut) Reset() {
 	*x = BackupCut{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3400,7 +3512,7 @@ func (x *BackupCut) String() string {
 func (*BackupCut) ProtoMessage() {}
 
 func (x *BackupCut) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3413,7 +3525,7 @@ func (x *BackupCut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupCut.ProtoReflect.Descriptor instead.
 func (*BackupCut) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{57}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *BackupCut) GetLog() *ShardID {
@@ -3445,7 +3557,7 @@ type NodeActivity struct {
 
 func (x *NodeActivity) Reset() {
 	*x = NodeActivity{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3457,7 +3569,7 @@ func (x *NodeActivity) String() string {
 func (*NodeActivity) ProtoMessage() {}
 
 func (x *NodeActivity) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3470,7 +3582,7 @@ func (x *NodeActivity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeActivity.ProtoReflect.Descriptor instead.
 func (*NodeActivity) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{58}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *NodeActivity) GetRecordsIn() float64 {
@@ -3533,7 +3645,7 @@ type FeedRequest struct {
 
 func (x *FeedRequest) Reset() {
 	*x = FeedRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3545,7 +3657,7 @@ func (x *FeedRequest) String() string {
 func (*FeedRequest) ProtoMessage() {}
 
 func (x *FeedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3558,7 +3670,7 @@ func (x *FeedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeedRequest.ProtoReflect.Descriptor instead.
 func (*FeedRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{59}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *FeedRequest) GetVersion() uint64 {
@@ -3594,7 +3706,7 @@ type FeedResponse struct {
 
 func (x *FeedResponse) Reset() {
 	*x = FeedResponse{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3606,7 +3718,7 @@ func (x *FeedResponse) String() string {
 func (*FeedResponse) ProtoMessage() {}
 
 func (x *FeedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3619,7 +3731,7 @@ func (x *FeedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeedResponse.ProtoReflect.Descriptor instead.
 func (*FeedResponse) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{60}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *FeedResponse) GetMembers() []*Member {
@@ -3659,7 +3771,7 @@ type MemberList struct {
 
 func (x *MemberList) Reset() {
 	*x = MemberList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3671,7 +3783,7 @@ func (x *MemberList) String() string {
 func (*MemberList) ProtoMessage() {}
 
 func (x *MemberList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3684,7 +3796,7 @@ func (x *MemberList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberList.ProtoReflect.Descriptor instead.
 func (*MemberList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{61}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *MemberList) GetMembers() []*Member {
@@ -3705,7 +3817,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3717,7 +3829,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3730,7 +3842,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{62}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Member) GetId() string {
@@ -3766,7 +3878,7 @@ type Leadership struct {
 
 func (x *Leadership) Reset() {
 	*x = Leadership{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3778,7 +3890,7 @@ func (x *Leadership) String() string {
 func (*Leadership) ProtoMessage() {}
 
 func (x *Leadership) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3791,7 +3903,7 @@ func (x *Leadership) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leadership.ProtoReflect.Descriptor instead.
 func (*Leadership) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{63}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Leadership) GetLeader() string {
@@ -3835,7 +3947,7 @@ type Proposal struct {
 
 func (x *Proposal) Reset() {
 	*x = Proposal{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3847,7 +3959,7 @@ func (x *Proposal) String() string {
 func (*Proposal) ProtoMessage() {}
 
 func (x *Proposal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3860,7 +3972,7 @@ func (x *Proposal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Proposal.ProtoReflect.Descriptor instead.
 func (*Proposal) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{64}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Proposal) GetRequestId() string {
@@ -3912,7 +4024,7 @@ type ClientCredential struct {
 
 func (x *ClientCredential) Reset() {
 	*x = ClientCredential{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3924,7 +4036,7 @@ func (x *ClientCredential) String() string {
 func (*ClientCredential) ProtoMessage() {}
 
 func (x *ClientCredential) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3937,7 +4049,7 @@ func (x *ClientCredential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientCredential.ProtoReflect.Descriptor instead.
 func (*ClientCredential) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{65}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ClientCredential) GetAddress() string {
@@ -4046,7 +4158,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4058,7 +4170,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4071,7 +4183,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{66}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Command) GetCommand() isCommand_Command {
@@ -4890,7 +5002,7 @@ type AbandonShard struct {
 
 func (x *AbandonShard) Reset() {
 	*x = AbandonShard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4902,7 +5014,7 @@ func (x *AbandonShard) String() string {
 func (*AbandonShard) ProtoMessage() {}
 
 func (x *AbandonShard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4915,7 +5027,7 @@ func (x *AbandonShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbandonShard.ProtoReflect.Descriptor instead.
 func (*AbandonShard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{67}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *AbandonShard) GetTopic() []byte {
@@ -4942,7 +5054,7 @@ type ActivateSigningKey struct {
 
 func (x *ActivateSigningKey) Reset() {
 	*x = ActivateSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4954,7 +5066,7 @@ func (x *ActivateSigningKey) String() string {
 func (*ActivateSigningKey) ProtoMessage() {}
 
 func (x *ActivateSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4967,7 +5079,7 @@ func (x *ActivateSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivateSigningKey.ProtoReflect.Descriptor instead.
 func (*ActivateSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{68}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ActivateSigningKey) GetTenant() string {
@@ -4993,7 +5105,7 @@ type AllocateProducerIDs struct {
 
 func (x *AllocateProducerIDs) Reset() {
 	*x = AllocateProducerIDs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5005,7 +5117,7 @@ func (x *AllocateProducerIDs) String() string {
 func (*AllocateProducerIDs) ProtoMessage() {}
 
 func (x *AllocateProducerIDs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5018,7 +5130,7 @@ func (x *AllocateProducerIDs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllocateProducerIDs.ProtoReflect.Descriptor instead.
 func (*AllocateProducerIDs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{69}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *AllocateProducerIDs) GetCount() int32 {
@@ -5044,7 +5156,7 @@ type AlterCredentials struct {
 
 func (x *AlterCredentials) Reset() {
 	*x = AlterCredentials{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5056,7 +5168,7 @@ func (x *AlterCredentials) String() string {
 func (*AlterCredentials) ProtoMessage() {}
 
 func (x *AlterCredentials) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5069,7 +5181,7 @@ func (x *AlterCredentials) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterCredentials.ProtoReflect.Descriptor instead.
 func (*AlterCredentials) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{70}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *AlterCredentials) GetTenant() string {
@@ -5138,7 +5250,7 @@ type AlterPartitions struct {
 
 func (x *AlterPartitions) Reset() {
 	*x = AlterPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5150,7 +5262,7 @@ func (x *AlterPartitions) String() string {
 func (*AlterPartitions) ProtoMessage() {}
 
 func (x *AlterPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5163,7 +5275,7 @@ func (x *AlterPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterPartitions.ProtoReflect.Descriptor instead.
 func (*AlterPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{71}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *AlterPartitions) GetBroker() int32 {
@@ -5190,7 +5302,7 @@ type ChangeACLs struct {
 
 func (x *ChangeACLs) Reset() {
 	*x = ChangeACLs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5202,7 +5314,7 @@ func (x *ChangeACLs) String() string {
 func (*ChangeACLs) ProtoMessage() {}
 
 func (x *ChangeACLs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5215,7 +5327,7 @@ func (x *ChangeACLs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeACLs.ProtoReflect.Descriptor instead.
 func (*ChangeACLs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{72}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ChangeACLs) GetRemove() []*Policy {
@@ -5243,7 +5355,7 @@ type CreateLogin struct {
 
 func (x *CreateLogin) Reset() {
 	*x = CreateLogin{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5255,7 +5367,7 @@ func (x *CreateLogin) String() string {
 func (*CreateLogin) ProtoMessage() {}
 
 func (x *CreateLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5268,7 +5380,7 @@ func (x *CreateLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateLogin.ProtoReflect.Descriptor instead.
 func (*CreateLogin) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{73}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *CreateLogin) GetLogin() *Login {
@@ -5303,7 +5415,7 @@ type CreateNamespace struct {
 
 func (x *CreateNamespace) Reset() {
 	*x = CreateNamespace{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5315,7 +5427,7 @@ func (x *CreateNamespace) String() string {
 func (*CreateNamespace) ProtoMessage() {}
 
 func (x *CreateNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5328,7 +5440,7 @@ func (x *CreateNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateNamespace.ProtoReflect.Descriptor instead.
 func (*CreateNamespace) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{74}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *CreateNamespace) GetTenant() string {
@@ -5362,7 +5474,7 @@ type CreatePartitions struct {
 
 func (x *CreatePartitions) Reset() {
 	*x = CreatePartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5374,7 +5486,7 @@ func (x *CreatePartitions) String() string {
 func (*CreatePartitions) ProtoMessage() {}
 
 func (x *CreatePartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5387,7 +5499,7 @@ func (x *CreatePartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreatePartitions.ProtoReflect.Descriptor instead.
 func (*CreatePartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{75}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *CreatePartitions) GetTopics() []*NewPartitions {
@@ -5414,7 +5526,7 @@ type CreateResources struct {
 
 func (x *CreateResources) Reset() {
 	*x = CreateResources{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5426,7 +5538,7 @@ func (x *CreateResources) String() string {
 func (*CreateResources) ProtoMessage() {}
 
 func (x *CreateResources) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5439,7 +5551,7 @@ func (x *CreateResources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResources.ProtoReflect.Descriptor instead.
 func (*CreateResources) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{76}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *CreateResources) GetStreams() []*NewStream {
@@ -5465,7 +5577,7 @@ type CreateStreams struct {
 
 func (x *CreateStreams) Reset() {
 	*x = CreateStreams{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5477,7 +5589,7 @@ func (x *CreateStreams) String() string {
 func (*CreateStreams) ProtoMessage() {}
 
 func (x *CreateStreams) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5490,7 +5602,7 @@ func (x *CreateStreams) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateStreams.ProtoReflect.Descriptor instead.
 func (*CreateStreams) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{77}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *CreateStreams) GetStreams() []*NewStream {
@@ -5511,7 +5623,7 @@ type CreateTenant struct {
 
 func (x *CreateTenant) Reset() {
 	*x = CreateTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5523,7 +5635,7 @@ func (x *CreateTenant) String() string {
 func (*CreateTenant) ProtoMessage() {}
 
 func (x *CreateTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5536,7 +5648,7 @@ func (x *CreateTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTenant.ProtoReflect.Descriptor instead.
 func (*CreateTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{78}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *CreateTenant) GetName() string {
@@ -5570,7 +5682,7 @@ type CreateTopics struct {
 
 func (x *CreateTopics) Reset() {
 	*x = CreateTopics{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5582,7 +5694,7 @@ func (x *CreateTopics) String() string {
 func (*CreateTopics) ProtoMessage() {}
 
 func (x *CreateTopics) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5595,7 +5707,7 @@ func (x *CreateTopics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTopics.ProtoReflect.Descriptor instead.
 func (*CreateTopics) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{79}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *CreateTopics) GetTopics() []*NewTopic {
@@ -5625,7 +5737,7 @@ type CreateUser struct {
 
 func (x *CreateUser) Reset() {
 	*x = CreateUser{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5637,7 +5749,7 @@ func (x *CreateUser) String() string {
 func (*CreateUser) ProtoMessage() {}
 
 func (x *CreateUser) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5650,7 +5762,7 @@ func (x *CreateUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUser.ProtoReflect.Descriptor instead.
 func (*CreateUser) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{80}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *CreateUser) GetUser() *User {
@@ -5700,7 +5812,7 @@ type DeleteCache struct {
 
 func (x *DeleteCache) Reset() {
 	*x = DeleteCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5712,7 +5824,7 @@ func (x *DeleteCache) String() string {
 func (*DeleteCache) ProtoMessage() {}
 
 func (x *DeleteCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5725,7 +5837,7 @@ func (x *DeleteCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCache.ProtoReflect.Descriptor instead.
 func (*DeleteCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{81}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *DeleteCache) GetTenant() string {
@@ -5765,7 +5877,7 @@ type DeleteGrouping struct {
 
 func (x *DeleteGrouping) Reset() {
 	*x = DeleteGrouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5777,7 +5889,7 @@ func (x *DeleteGrouping) String() string {
 func (*DeleteGrouping) ProtoMessage() {}
 
 func (x *DeleteGrouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5790,7 +5902,7 @@ func (x *DeleteGrouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteGrouping.ProtoReflect.Descriptor instead.
 func (*DeleteGrouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{82}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *DeleteGrouping) GetGrouping() *Grouping {
@@ -5810,7 +5922,7 @@ type DeleteIssuer struct {
 
 func (x *DeleteIssuer) Reset() {
 	*x = DeleteIssuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5822,7 +5934,7 @@ func (x *DeleteIssuer) String() string {
 func (*DeleteIssuer) ProtoMessage() {}
 
 func (x *DeleteIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5835,7 +5947,7 @@ func (x *DeleteIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteIssuer.ProtoReflect.Descriptor instead.
 func (*DeleteIssuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{83}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *DeleteIssuer) GetTenant() string {
@@ -5862,7 +5974,7 @@ type DeleteNamespace struct {
 
 func (x *DeleteNamespace) Reset() {
 	*x = DeleteNamespace{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5874,7 +5986,7 @@ func (x *DeleteNamespace) String() string {
 func (*DeleteNamespace) ProtoMessage() {}
 
 func (x *DeleteNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5887,7 +5999,7 @@ func (x *DeleteNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNamespace.ProtoReflect.Descriptor instead.
 func (*DeleteNamespace) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{84}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *DeleteNamespace) GetTenant() string {
@@ -5913,7 +6025,7 @@ type DeletePolicy struct {
 
 func (x *DeletePolicy) Reset() {
 	*x = DeletePolicy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5925,7 +6037,7 @@ func (x *DeletePolicy) String() string {
 func (*DeletePolicy) ProtoMessage() {}
 
 func (x *DeletePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5938,7 +6050,7 @@ func (x *DeletePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletePolicy.ProtoReflect.Descriptor instead.
 func (*DeletePolicy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{85}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *DeletePolicy) GetPolicy() *Policy {
@@ -5957,7 +6069,7 @@ type DeleteTenant struct {
 
 func (x *DeleteTenant) Reset() {
 	*x = DeleteTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5969,7 +6081,7 @@ func (x *DeleteTenant) String() string {
 func (*DeleteTenant) ProtoMessage() {}
 
 func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5982,7 +6094,7 @@ func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenant.ProtoReflect.Descriptor instead.
 func (*DeleteTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{86}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *DeleteTenant) GetName() string {
@@ -6001,7 +6113,7 @@ type DeleteTopics struct {
 
 func (x *DeleteTopics) Reset() {
 	*x = DeleteTopics{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6013,7 +6125,7 @@ func (x *DeleteTopics) String() string {
 func (*DeleteTopics) ProtoMessage() {}
 
 func (x *DeleteTopics) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6026,7 +6138,7 @@ func (x *DeleteTopics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTopics.ProtoReflect.Descriptor instead.
 func (*DeleteTopics) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{87}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *DeleteTopics) GetTopics() []*TopicRef {
@@ -6046,7 +6158,7 @@ type DeleteUser struct {
 
 func (x *DeleteUser) Reset() {
 	*x = DeleteUser{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6058,7 +6170,7 @@ func (x *DeleteUser) String() string {
 func (*DeleteUser) ProtoMessage() {}
 
 func (x *DeleteUser) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6071,7 +6183,7 @@ func (x *DeleteUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUser.ProtoReflect.Descriptor instead.
 func (*DeleteUser) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{88}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *DeleteUser) GetTenant() string {
@@ -6098,7 +6210,7 @@ type DrainNode struct {
 
 func (x *DrainNode) Reset() {
 	*x = DrainNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6110,7 +6222,7 @@ func (x *DrainNode) String() string {
 func (*DrainNode) ProtoMessage() {}
 
 func (x *DrainNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6123,7 +6235,7 @@ func (x *DrainNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNode.ProtoReflect.Descriptor instead.
 func (*DrainNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{89}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *DrainNode) GetId() string {
@@ -6149,7 +6261,7 @@ type FinalizeFeature struct {
 
 func (x *FinalizeFeature) Reset() {
 	*x = FinalizeFeature{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6161,7 +6273,7 @@ func (x *FinalizeFeature) String() string {
 func (*FinalizeFeature) ProtoMessage() {}
 
 func (x *FinalizeFeature) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6174,7 +6286,7 @@ func (x *FinalizeFeature) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeFeature.ProtoReflect.Descriptor instead.
 func (*FinalizeFeature) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{90}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *FinalizeFeature) GetFeature() uint32 {
@@ -6193,7 +6305,7 @@ type FinalizeMetadataVersion struct {
 
 func (x *FinalizeMetadataVersion) Reset() {
 	*x = FinalizeMetadataVersion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6205,7 +6317,7 @@ func (x *FinalizeMetadataVersion) String() string {
 func (*FinalizeMetadataVersion) ProtoMessage() {}
 
 func (x *FinalizeMetadataVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6218,7 +6330,7 @@ func (x *FinalizeMetadataVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeMetadataVersion.ProtoReflect.Descriptor instead.
 func (*FinalizeMetadataVersion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{91}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *FinalizeMetadataVersion) GetVersion() uint32 {
@@ -6242,7 +6354,7 @@ type InitializeTenant struct {
 
 func (x *InitializeTenant) Reset() {
 	*x = InitializeTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6254,7 +6366,7 @@ func (x *InitializeTenant) String() string {
 func (*InitializeTenant) ProtoMessage() {}
 
 func (x *InitializeTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6267,7 +6379,7 @@ func (x *InitializeTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitializeTenant.ProtoReflect.Descriptor instead.
 func (*InitializeTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{92}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *InitializeTenant) GetName() string {
@@ -6322,7 +6434,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6334,7 +6446,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6347,7 +6459,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{93}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *MoveShards) GetMoves() []*ShardMove {
@@ -6373,7 +6485,7 @@ type PausePlacement struct {
 
 func (x *PausePlacement) Reset() {
 	*x = PausePlacement{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6385,7 +6497,7 @@ func (x *PausePlacement) String() string {
 func (*PausePlacement) ProtoMessage() {}
 
 func (x *PausePlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6398,7 +6510,7 @@ func (x *PausePlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PausePlacement.ProtoReflect.Descriptor instead.
 func (*PausePlacement) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{94}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *PausePlacement) GetPaused() bool {
@@ -6419,7 +6531,7 @@ type PlaceCache struct {
 
 func (x *PlaceCache) Reset() {
 	*x = PlaceCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6431,7 +6543,7 @@ func (x *PlaceCache) String() string {
 func (*PlaceCache) ProtoMessage() {}
 
 func (x *PlaceCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6444,7 +6556,7 @@ func (x *PlaceCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceCache.ProtoReflect.Descriptor instead.
 func (*PlaceCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{95}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *PlaceCache) GetTenant() string {
@@ -6477,7 +6589,7 @@ type PutGrouping struct {
 
 func (x *PutGrouping) Reset() {
 	*x = PutGrouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6489,7 +6601,7 @@ func (x *PutGrouping) String() string {
 func (*PutGrouping) ProtoMessage() {}
 
 func (x *PutGrouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6502,7 +6614,7 @@ func (x *PutGrouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutGrouping.ProtoReflect.Descriptor instead.
 func (*PutGrouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{96}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *PutGrouping) GetGrouping() *Grouping {
@@ -6523,7 +6635,7 @@ type PutIssuer struct {
 
 func (x *PutIssuer) Reset() {
 	*x = PutIssuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6535,7 +6647,7 @@ func (x *PutIssuer) String() string {
 func (*PutIssuer) ProtoMessage() {}
 
 func (x *PutIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6548,7 +6660,7 @@ func (x *PutIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutIssuer.ProtoReflect.Descriptor instead.
 func (*PutIssuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{97}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *PutIssuer) GetTenant() string {
@@ -6581,7 +6693,7 @@ type PutPolicy struct {
 
 func (x *PutPolicy) Reset() {
 	*x = PutPolicy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6593,7 +6705,7 @@ func (x *PutPolicy) String() string {
 func (*PutPolicy) ProtoMessage() {}
 
 func (x *PutPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6606,7 +6718,7 @@ func (x *PutPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutPolicy.ProtoReflect.Descriptor instead.
 func (*PutPolicy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{98}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *PutPolicy) GetPolicy() *Policy {
@@ -6626,7 +6738,7 @@ type PutSigningKey struct {
 
 func (x *PutSigningKey) Reset() {
 	*x = PutSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6638,7 +6750,7 @@ func (x *PutSigningKey) String() string {
 func (*PutSigningKey) ProtoMessage() {}
 
 func (x *PutSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6651,7 +6763,7 @@ func (x *PutSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSigningKey.ProtoReflect.Descriptor instead.
 func (*PutSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{99}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *PutSigningKey) GetTenant() string {
@@ -6677,7 +6789,7 @@ type ReassignPartitions struct {
 
 func (x *ReassignPartitions) Reset() {
 	*x = ReassignPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6689,7 +6801,7 @@ func (x *ReassignPartitions) String() string {
 func (*ReassignPartitions) ProtoMessage() {}
 
 func (x *ReassignPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6702,7 +6814,7 @@ func (x *ReassignPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReassignPartitions.ProtoReflect.Descriptor instead.
 func (*ReassignPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{100}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *ReassignPartitions) GetChanges() []*Reassignment {
@@ -6726,7 +6838,7 @@ type RefreshLogin struct {
 
 func (x *RefreshLogin) Reset() {
 	*x = RefreshLogin{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6738,7 +6850,7 @@ func (x *RefreshLogin) String() string {
 func (*RefreshLogin) ProtoMessage() {}
 
 func (x *RefreshLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6751,7 +6863,7 @@ func (x *RefreshLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshLogin.ProtoReflect.Descriptor instead.
 func (*RefreshLogin) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{101}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *RefreshLogin) GetTenant() string {
@@ -6819,7 +6931,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6831,7 +6943,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6844,7 +6956,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{102}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *RegisterNode) GetId() string {
@@ -6963,7 +7075,7 @@ type RemoveNode struct {
 
 func (x *RemoveNode) Reset() {
 	*x = RemoveNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6975,7 +7087,7 @@ func (x *RemoveNode) String() string {
 func (*RemoveNode) ProtoMessage() {}
 
 func (x *RemoveNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6988,7 +7100,7 @@ func (x *RemoveNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNode.ProtoReflect.Descriptor instead.
 func (*RemoveNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{103}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *RemoveNode) GetId() string {
@@ -7022,7 +7134,7 @@ type RevokeNode struct {
 
 func (x *RevokeNode) Reset() {
 	*x = RevokeNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7034,7 +7146,7 @@ func (x *RevokeNode) String() string {
 func (*RevokeNode) ProtoMessage() {}
 
 func (x *RevokeNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7047,7 +7159,7 @@ func (x *RevokeNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeNode.ProtoReflect.Descriptor instead.
 func (*RevokeNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{104}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *RevokeNode) GetId() string {
@@ -7074,7 +7186,7 @@ type ReportLostReplicas struct {
 
 func (x *ReportLostReplicas) Reset() {
 	*x = ReportLostReplicas{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7086,7 +7198,7 @@ func (x *ReportLostReplicas) String() string {
 func (*ReportLostReplicas) ProtoMessage() {}
 
 func (x *ReportLostReplicas) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7099,7 +7211,7 @@ func (x *ReportLostReplicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLostReplicas.ProtoReflect.Descriptor instead.
 func (*ReportLostReplicas) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{105}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *ReportLostReplicas) GetBroker() int32 {
@@ -7126,7 +7238,7 @@ type RetireSigningKey struct {
 
 func (x *RetireSigningKey) Reset() {
 	*x = RetireSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7138,7 +7250,7 @@ func (x *RetireSigningKey) String() string {
 func (*RetireSigningKey) ProtoMessage() {}
 
 func (x *RetireSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7151,7 +7263,7 @@ func (x *RetireSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetireSigningKey.ProtoReflect.Descriptor instead.
 func (*RetireSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{106}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *RetireSigningKey) GetTenant() string {
@@ -7177,7 +7289,7 @@ type RevokePrincipal struct {
 
 func (x *RevokePrincipal) Reset() {
 	*x = RevokePrincipal{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7189,7 +7301,7 @@ func (x *RevokePrincipal) String() string {
 func (*RevokePrincipal) ProtoMessage() {}
 
 func (x *RevokePrincipal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7202,7 +7314,7 @@ func (x *RevokePrincipal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokePrincipal.ProtoReflect.Descriptor instead.
 func (*RevokePrincipal) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{107}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *RevokePrincipal) GetRevocation() *Revocation {
@@ -7222,7 +7334,7 @@ type SetClientQuotas struct {
 
 func (x *SetClientQuotas) Reset() {
 	*x = SetClientQuotas{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7234,7 +7346,7 @@ func (x *SetClientQuotas) String() string {
 func (*SetClientQuotas) ProtoMessage() {}
 
 func (x *SetClientQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7247,7 +7359,7 @@ func (x *SetClientQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetClientQuotas.ProtoReflect.Descriptor instead.
 func (*SetClientQuotas) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{108}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *SetClientQuotas) GetChanges() []*QuotaChange {
@@ -7278,7 +7390,7 @@ type SetGroupConfig struct {
 
 func (x *SetGroupConfig) Reset() {
 	*x = SetGroupConfig{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7290,7 +7402,7 @@ func (x *SetGroupConfig) String() string {
 func (*SetGroupConfig) ProtoMessage() {}
 
 func (x *SetGroupConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7303,7 +7415,7 @@ func (x *SetGroupConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetGroupConfig.ProtoReflect.Descriptor instead.
 func (*SetGroupConfig) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{109}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *SetGroupConfig) GetTenant() string {
@@ -7358,7 +7470,7 @@ type DeadLetterGrant struct {
 
 func (x *DeadLetterGrant) Reset() {
 	*x = DeadLetterGrant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7370,7 +7482,7 @@ func (x *DeadLetterGrant) String() string {
 func (*DeadLetterGrant) ProtoMessage() {}
 
 func (x *DeadLetterGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7383,7 +7495,7 @@ func (x *DeadLetterGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterGrant.ProtoReflect.Descriptor instead.
 func (*DeadLetterGrant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{110}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *DeadLetterGrant) GetTopic() string {
@@ -7410,7 +7522,7 @@ type SetNodeSettings struct {
 
 func (x *SetNodeSettings) Reset() {
 	*x = SetNodeSettings{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7422,7 +7534,7 @@ func (x *SetNodeSettings) String() string {
 func (*SetNodeSettings) ProtoMessage() {}
 
 func (x *SetNodeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7435,7 +7547,7 @@ func (x *SetNodeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeSettings.ProtoReflect.Descriptor instead.
 func (*SetNodeSettings) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{111}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *SetNodeSettings) GetId() string {
@@ -7467,7 +7579,7 @@ type SetQuota struct {
 
 func (x *SetQuota) Reset() {
 	*x = SetQuota{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7479,7 +7591,7 @@ func (x *SetQuota) String() string {
 func (*SetQuota) ProtoMessage() {}
 
 func (x *SetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7492,7 +7604,7 @@ func (x *SetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuota.ProtoReflect.Descriptor instead.
 func (*SetQuota) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *SetQuota) GetScope() *Scope {
@@ -7554,7 +7666,7 @@ type SetTopicConfigs struct {
 
 func (x *SetTopicConfigs) Reset() {
 	*x = SetTopicConfigs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7566,7 +7678,7 @@ func (x *SetTopicConfigs) String() string {
 func (*SetTopicConfigs) ProtoMessage() {}
 
 func (x *SetTopicConfigs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7579,7 +7691,7 @@ func (x *SetTopicConfigs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTopicConfigs.ProtoReflect.Descriptor instead.
 func (*SetTopicConfigs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{113}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *SetTopicConfigs) GetTopics() []*TopicConfigChange {
@@ -7607,7 +7719,7 @@ type SetTopicDefaults struct {
 
 func (x *SetTopicDefaults) Reset() {
 	*x = SetTopicDefaults{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7619,7 +7731,7 @@ func (x *SetTopicDefaults) String() string {
 func (*SetTopicDefaults) ProtoMessage() {}
 
 func (x *SetTopicDefaults) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7632,7 +7744,7 @@ func (x *SetTopicDefaults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTopicDefaults.ProtoReflect.Descriptor instead.
 func (*SetTopicDefaults) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{114}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *SetTopicDefaults) GetChanges() []*ConfigChange {
@@ -7665,7 +7777,7 @@ type StartRebalance struct {
 
 func (x *StartRebalance) Reset() {
 	*x = StartRebalance{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7677,7 +7789,7 @@ func (x *StartRebalance) String() string {
 func (*StartRebalance) ProtoMessage() {}
 
 func (x *StartRebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7690,7 +7802,7 @@ func (x *StartRebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRebalance.ProtoReflect.Descriptor instead.
 func (*StartRebalance) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{115}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *StartRebalance) GetUnpin() bool {
@@ -7711,7 +7823,7 @@ type StopNode struct {
 
 func (x *StopNode) Reset() {
 	*x = StopNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7723,7 +7835,7 @@ func (x *StopNode) String() string {
 func (*StopNode) ProtoMessage() {}
 
 func (x *StopNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7736,7 +7848,7 @@ func (x *StopNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopNode.ProtoReflect.Descriptor instead.
 func (*StopNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{116}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *StopNode) GetBroker() int32 {
@@ -7770,7 +7882,7 @@ type ThrottleMoves struct {
 
 func (x *ThrottleMoves) Reset() {
 	*x = ThrottleMoves{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7782,7 +7894,7 @@ func (x *ThrottleMoves) String() string {
 func (*ThrottleMoves) ProtoMessage() {}
 
 func (x *ThrottleMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7795,7 +7907,7 @@ func (x *ThrottleMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThrottleMoves.ProtoReflect.Descriptor instead.
 func (*ThrottleMoves) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{117}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *ThrottleMoves) GetBytesPerSecond() int64 {
@@ -7823,7 +7935,7 @@ type ThrottleNode struct {
 
 func (x *ThrottleNode) Reset() {
 	*x = ThrottleNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7835,7 +7947,7 @@ func (x *ThrottleNode) String() string {
 func (*ThrottleNode) ProtoMessage() {}
 
 func (x *ThrottleNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7848,7 +7960,7 @@ func (x *ThrottleNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThrottleNode.ProtoReflect.Descriptor instead.
 func (*ThrottleNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{118}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *ThrottleNode) GetBroker() int32 {
@@ -7886,7 +7998,7 @@ type UpdateCache struct {
 
 func (x *UpdateCache) Reset() {
 	*x = UpdateCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7898,7 +8010,7 @@ func (x *UpdateCache) String() string {
 func (*UpdateCache) ProtoMessage() {}
 
 func (x *UpdateCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7911,7 +8023,7 @@ func (x *UpdateCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateCache.ProtoReflect.Descriptor instead.
 func (*UpdateCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{119}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *UpdateCache) GetTenant() string {
@@ -7971,7 +8083,7 @@ type UpdateStream struct {
 
 func (x *UpdateStream) Reset() {
 	*x = UpdateStream{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7983,7 +8095,7 @@ func (x *UpdateStream) String() string {
 func (*UpdateStream) ProtoMessage() {}
 
 func (x *UpdateStream) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7996,7 +8108,7 @@ func (x *UpdateStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStream.ProtoReflect.Descriptor instead.
 func (*UpdateStream) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{120}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *UpdateStream) GetStream() *TopicRef {
@@ -8063,7 +8175,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8075,7 +8187,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8088,7 +8200,7 @@ func (x *Credential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Credential.ProtoReflect.Descriptor instead.
 func (*Credential) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{121}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *Credential) GetId() string {
@@ -8159,7 +8271,7 @@ type PartitionChange struct {
 
 func (x *PartitionChange) Reset() {
 	*x = PartitionChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8171,7 +8283,7 @@ func (x *PartitionChange) String() string {
 func (*PartitionChange) ProtoMessage() {}
 
 func (x *PartitionChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8184,7 +8296,7 @@ func (x *PartitionChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionChange.ProtoReflect.Descriptor instead.
 func (*PartitionChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{122}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *PartitionChange) GetTopic() []byte {
@@ -8280,7 +8392,7 @@ type Login struct {
 
 func (x *Login) Reset() {
 	*x = Login{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8292,7 +8404,7 @@ func (x *Login) String() string {
 func (*Login) ProtoMessage() {}
 
 func (x *Login) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8305,7 +8417,7 @@ func (x *Login) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Login.ProtoReflect.Descriptor instead.
 func (*Login) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{123}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *Login) GetTenant() string {
@@ -8375,7 +8487,7 @@ type NewPartitions struct {
 
 func (x *NewPartitions) Reset() {
 	*x = NewPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8387,7 +8499,7 @@ func (x *NewPartitions) String() string {
 func (*NewPartitions) ProtoMessage() {}
 
 func (x *NewPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8400,7 +8512,7 @@ func (x *NewPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewPartitions.ProtoReflect.Descriptor instead.
 func (*NewPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{124}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *NewPartitions) GetTopic() *TopicRef {
@@ -8442,7 +8554,7 @@ type NewStream struct {
 
 func (x *NewStream) Reset() {
 	*x = NewStream{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8454,7 +8566,7 @@ func (x *NewStream) String() string {
 func (*NewStream) ProtoMessage() {}
 
 func (x *NewStream) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8467,7 +8579,7 @@ func (x *NewStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewStream.ProtoReflect.Descriptor instead.
 func (*NewStream) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{125}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *NewStream) GetTopicRef() *TopicRef {
@@ -8556,7 +8668,7 @@ type NewCache struct {
 
 func (x *NewCache) Reset() {
 	*x = NewCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8568,7 +8680,7 @@ func (x *NewCache) String() string {
 func (*NewCache) ProtoMessage() {}
 
 func (x *NewCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8581,7 +8693,7 @@ func (x *NewCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewCache.ProtoReflect.Descriptor instead.
 func (*NewCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{126}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *NewCache) GetTopicRef() *TopicRef {
@@ -8650,7 +8762,7 @@ type NewSigningKey struct {
 
 func (x *NewSigningKey) Reset() {
 	*x = NewSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8662,7 +8774,7 @@ func (x *NewSigningKey) String() string {
 func (*NewSigningKey) ProtoMessage() {}
 
 func (x *NewSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8675,7 +8787,7 @@ func (x *NewSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewSigningKey.ProtoReflect.Descriptor instead.
 func (*NewSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{127}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *NewSigningKey) GetId() string {
@@ -8713,7 +8825,7 @@ type NewTopic struct {
 
 func (x *NewTopic) Reset() {
 	*x = NewTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8725,7 +8837,7 @@ func (x *NewTopic) String() string {
 func (*NewTopic) ProtoMessage() {}
 
 func (x *NewTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8738,7 +8850,7 @@ func (x *NewTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewTopic.ProtoReflect.Descriptor instead.
 func (*NewTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{128}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *NewTopic) GetId() []byte {
@@ -8843,7 +8955,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8855,7 +8967,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8868,7 +8980,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{129}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *User) GetTenant() string {
@@ -8904,7 +9016,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8916,7 +9028,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8929,7 +9041,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{130}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *Policy) GetTenant() string {
@@ -8971,7 +9083,7 @@ type Grouping struct {
 
 func (x *Grouping) Reset() {
 	*x = Grouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8983,7 +9095,7 @@ func (x *Grouping) String() string {
 func (*Grouping) ProtoMessage() {}
 
 func (x *Grouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8996,7 +9108,7 @@ func (x *Grouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grouping.ProtoReflect.Descriptor instead.
 func (*Grouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{131}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *Grouping) GetTenant() string {
@@ -9032,7 +9144,7 @@ type TopicRef struct {
 
 func (x *TopicRef) Reset() {
 	*x = TopicRef{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9044,7 +9156,7 @@ func (x *TopicRef) String() string {
 func (*TopicRef) ProtoMessage() {}
 
 func (x *TopicRef) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9057,7 +9169,7 @@ func (x *TopicRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicRef.ProtoReflect.Descriptor instead.
 func (*TopicRef) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{132}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *TopicRef) GetId() []byte {
@@ -9104,7 +9216,7 @@ type Issuer struct {
 
 func (x *Issuer) Reset() {
 	*x = Issuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9116,7 +9228,7 @@ func (x *Issuer) String() string {
 func (*Issuer) ProtoMessage() {}
 
 func (x *Issuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9129,7 +9241,7 @@ func (x *Issuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Issuer.ProtoReflect.Descriptor instead.
 func (*Issuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{133}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *Issuer) GetUrl() string {
@@ -9202,7 +9314,7 @@ type ShardMove struct {
 
 func (x *ShardMove) Reset() {
 	*x = ShardMove{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9214,7 +9326,7 @@ func (x *ShardMove) String() string {
 func (*ShardMove) ProtoMessage() {}
 
 func (x *ShardMove) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9227,7 +9339,7 @@ func (x *ShardMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardMove.ProtoReflect.Descriptor instead.
 func (*ShardMove) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{134}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *ShardMove) GetTopic() []byte {
@@ -9282,7 +9394,7 @@ type MoveLimits struct {
 
 func (x *MoveLimits) Reset() {
 	*x = MoveLimits{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9294,7 +9406,7 @@ func (x *MoveLimits) String() string {
 func (*MoveLimits) ProtoMessage() {}
 
 func (x *MoveLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9307,7 +9419,7 @@ func (x *MoveLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveLimits.ProtoReflect.Descriptor instead.
 func (*MoveLimits) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{135}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *MoveLimits) GetCluster() int64 {
@@ -9335,7 +9447,7 @@ type Reassignment struct {
 
 func (x *Reassignment) Reset() {
 	*x = Reassignment{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9347,7 +9459,7 @@ func (x *Reassignment) String() string {
 func (*Reassignment) ProtoMessage() {}
 
 func (x *Reassignment) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9360,7 +9472,7 @@ func (x *Reassignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reassignment.ProtoReflect.Descriptor instead.
 func (*Reassignment) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{136}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *Reassignment) GetTopic() []byte {
@@ -9395,7 +9507,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9407,7 +9519,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9420,7 +9532,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{137}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *Revocation) GetTenant() string {
@@ -9454,7 +9566,7 @@ type QuotaChange struct {
 
 func (x *QuotaChange) Reset() {
 	*x = QuotaChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9466,7 +9578,7 @@ func (x *QuotaChange) String() string {
 func (*QuotaChange) ProtoMessage() {}
 
 func (x *QuotaChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9479,7 +9591,7 @@ func (x *QuotaChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaChange.ProtoReflect.Descriptor instead.
 func (*QuotaChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{138}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *QuotaChange) GetEntity() *QuotaEntity {
@@ -9507,7 +9619,7 @@ type ConfigChange struct {
 
 func (x *ConfigChange) Reset() {
 	*x = ConfigChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9519,7 +9631,7 @@ func (x *ConfigChange) String() string {
 func (*ConfigChange) ProtoMessage() {}
 
 func (x *ConfigChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9532,7 +9644,7 @@ func (x *ConfigChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigChange.ProtoReflect.Descriptor instead.
 func (*ConfigChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{139}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *ConfigChange) GetName() string {
@@ -9567,7 +9679,7 @@ type NodeSettings struct {
 
 func (x *NodeSettings) Reset() {
 	*x = NodeSettings{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9579,7 +9691,7 @@ func (x *NodeSettings) String() string {
 func (*NodeSettings) ProtoMessage() {}
 
 func (x *NodeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9592,7 +9704,7 @@ func (x *NodeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSettings.ProtoReflect.Descriptor instead.
 func (*NodeSettings) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{140}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *NodeSettings) GetRetentionMs() int64 {
@@ -9626,7 +9738,7 @@ type Scope struct {
 
 func (x *Scope) Reset() {
 	*x = Scope{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9638,7 +9750,7 @@ func (x *Scope) String() string {
 func (*Scope) ProtoMessage() {}
 
 func (x *Scope) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9651,7 +9763,7 @@ func (x *Scope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scope.ProtoReflect.Descriptor instead.
 func (*Scope) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{141}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *Scope) GetTenant() string {
@@ -9679,7 +9791,7 @@ type TopicConfigChange struct {
 
 func (x *TopicConfigChange) Reset() {
 	*x = TopicConfigChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9691,7 +9803,7 @@ func (x *TopicConfigChange) String() string {
 func (*TopicConfigChange) ProtoMessage() {}
 
 func (x *TopicConfigChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9704,7 +9816,7 @@ func (x *TopicConfigChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicConfigChange.ProtoReflect.Descriptor instead.
 func (*TopicConfigChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{142}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *TopicConfigChange) GetTopic() *TopicRef {
@@ -9738,7 +9850,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9750,7 +9862,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9763,7 +9875,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{143}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *Retention) GetMs() int64 {
@@ -9794,7 +9906,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9806,7 +9918,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9819,7 +9931,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{144}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *Result) GetVersion() uint64 {
@@ -9875,7 +9987,7 @@ type QuotaEntity struct {
 
 func (x *QuotaEntity) Reset() {
 	*x = QuotaEntity{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9887,7 +9999,7 @@ func (x *QuotaEntity) String() string {
 func (*QuotaEntity) ProtoMessage() {}
 
 func (x *QuotaEntity) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9900,7 +10012,7 @@ func (x *QuotaEntity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaEntity.ProtoReflect.Descriptor instead.
 func (*QuotaEntity) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{145}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *QuotaEntity) GetTenant() string {
@@ -9934,7 +10046,7 @@ type RateChange struct {
 
 func (x *RateChange) Reset() {
 	*x = RateChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9946,7 +10058,7 @@ func (x *RateChange) String() string {
 func (*RateChange) ProtoMessage() {}
 
 func (x *RateChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9959,7 +10071,7 @@ func (x *RateChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RateChange.ProtoReflect.Descriptor instead.
 func (*RateChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{146}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *RateChange) GetRate() uint32 {
@@ -9988,7 +10100,7 @@ type ItemResult struct {
 
 func (x *ItemResult) Reset() {
 	*x = ItemResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10000,7 +10112,7 @@ func (x *ItemResult) String() string {
 func (*ItemResult) ProtoMessage() {}
 
 func (x *ItemResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10013,7 +10125,7 @@ func (x *ItemResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ItemResult.ProtoReflect.Descriptor instead.
 func (*ItemResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{147}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *ItemResult) GetErr() *Error {
@@ -10075,7 +10187,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10087,7 +10199,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10100,7 +10212,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{148}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *Node) GetId() string {
@@ -10274,7 +10386,7 @@ type QuotaName struct {
 
 func (x *QuotaName) Reset() {
 	*x = QuotaName{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10286,7 +10398,7 @@ func (x *QuotaName) String() string {
 func (*QuotaName) ProtoMessage() {}
 
 func (x *QuotaName) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10299,7 +10411,7 @@ func (x *QuotaName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaName.ProtoReflect.Descriptor instead.
 func (*QuotaName) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{149}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *QuotaName) GetKind() uint32 {
@@ -10339,7 +10451,7 @@ type Topic struct {
 
 func (x *Topic) Reset() {
 	*x = Topic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10351,7 +10463,7 @@ func (x *Topic) String() string {
 func (*Topic) ProtoMessage() {}
 
 func (x *Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10364,7 +10476,7 @@ func (x *Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topic.ProtoReflect.Descriptor instead.
 func (*Topic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{150}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *Topic) GetId() []byte {
@@ -10490,7 +10602,7 @@ type Cache struct {
 
 func (x *Cache) Reset() {
 	*x = Cache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10502,7 +10614,7 @@ func (x *Cache) String() string {
 func (*Cache) ProtoMessage() {}
 
 func (x *Cache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10515,7 +10627,7 @@ func (x *Cache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cache.ProtoReflect.Descriptor instead.
 func (*Cache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{151}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *Cache) GetId() []byte {
@@ -10602,7 +10714,7 @@ type Partition struct {
 
 func (x *Partition) Reset() {
 	*x = Partition{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10614,7 +10726,7 @@ func (x *Partition) String() string {
 func (*Partition) ProtoMessage() {}
 
 func (x *Partition) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10627,7 +10739,7 @@ func (x *Partition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Partition.ProtoReflect.Descriptor instead.
 func (*Partition) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{152}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *Partition) GetLeader() int32 {
@@ -10691,7 +10803,7 @@ type Transient struct {
 
 func (x *Transient) Reset() {
 	*x = Transient{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10703,7 +10815,7 @@ func (x *Transient) String() string {
 func (*Transient) ProtoMessage() {}
 
 func (x *Transient) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10716,7 +10828,7 @@ func (x *Transient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transient.ProtoReflect.Descriptor instead.
 func (*Transient) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{153}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *Transient) GetTarget() []int32 {
@@ -10807,7 +10919,7 @@ type Replacement struct {
 
 func (x *Replacement) Reset() {
 	*x = Replacement{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10819,7 +10931,7 @@ func (x *Replacement) String() string {
 func (*Replacement) ProtoMessage() {}
 
 func (x *Replacement) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10832,7 +10944,7 @@ func (x *Replacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replacement.ProtoReflect.Descriptor instead.
 func (*Replacement) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{154}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *Replacement) GetBroker() int32 {
@@ -10866,7 +10978,7 @@ type PublishRequest_Body struct {
 
 func (x *PublishRequest_Body) Reset() {
 	*x = PublishRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10878,7 +10990,7 @@ func (x *PublishRequest_Body) String() string {
 func (*PublishRequest_Body) ProtoMessage() {}
 
 func (x *PublishRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10918,7 +11030,7 @@ type PublishResults_Result struct {
 
 func (x *PublishResults_Result) Reset() {
 	*x = PublishResults_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10930,7 +11042,7 @@ func (x *PublishResults_Result) String() string {
 func (*PublishResults_Result) ProtoMessage() {}
 
 func (x *PublishResults_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10977,7 +11089,7 @@ type CacheRequest_Call struct {
 
 func (x *CacheRequest_Call) Reset() {
 	*x = CacheRequest_Call{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10989,7 +11101,7 @@ func (x *CacheRequest_Call) String() string {
 func (*CacheRequest_Call) ProtoMessage() {}
 
 func (x *CacheRequest_Call) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11078,7 +11190,7 @@ type CacheRequest_CallWithSteps struct {
 
 func (x *CacheRequest_CallWithSteps) Reset() {
 	*x = CacheRequest_CallWithSteps{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11090,7 +11202,7 @@ func (x *CacheRequest_CallWithSteps) String() string {
 func (*CacheRequest_CallWithSteps) ProtoMessage() {}
 
 func (x *CacheRequest_CallWithSteps) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11131,7 +11243,7 @@ type CacheRequest_Body struct {
 
 func (x *CacheRequest_Body) Reset() {
 	*x = CacheRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11143,7 +11255,7 @@ func (x *CacheRequest_Body) String() string {
 func (*CacheRequest_Body) ProtoMessage() {}
 
 func (x *CacheRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11198,7 +11310,7 @@ type CacheOutcomes_Result struct {
 
 func (x *CacheOutcomes_Result) Reset() {
 	*x = CacheOutcomes_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11210,7 +11322,7 @@ func (x *CacheOutcomes_Result) String() string {
 func (*CacheOutcomes_Result) ProtoMessage() {}
 
 func (x *CacheOutcomes_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11308,7 +11420,7 @@ type CacheOutcomes_Outcome struct {
 
 func (x *CacheOutcomes_Outcome) Reset() {
 	*x = CacheOutcomes_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11320,7 +11432,7 @@ func (x *CacheOutcomes_Outcome) String() string {
 func (*CacheOutcomes_Outcome) ProtoMessage() {}
 
 func (x *CacheOutcomes_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11376,7 +11488,7 @@ type ReleasedItems_Item struct {
 
 func (x *ReleasedItems_Item) Reset() {
 	*x = ReleasedItems_Item{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11388,7 +11500,7 @@ func (x *ReleasedItems_Item) String() string {
 func (*ReleasedItems_Item) ProtoMessage() {}
 
 func (x *ReleasedItems_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11443,7 +11555,7 @@ type Enlistment_Key struct {
 
 func (x *Enlistment_Key) Reset() {
 	*x = Enlistment_Key{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11455,7 +11567,7 @@ func (x *Enlistment_Key) String() string {
 func (*Enlistment_Key) ProtoMessage() {}
 
 func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11502,7 +11614,7 @@ type Enlistment_Producer struct {
 
 func (x *Enlistment_Producer) Reset() {
 	*x = Enlistment_Producer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11514,7 +11626,7 @@ func (x *Enlistment_Producer) String() string {
 func (*Enlistment_Producer) ProtoMessage() {}
 
 func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11559,7 +11671,7 @@ type MarkerRequest_Marker struct {
 
 func (x *MarkerRequest_Marker) Reset() {
 	*x = MarkerRequest_Marker{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11571,7 +11683,7 @@ func (x *MarkerRequest_Marker) String() string {
 func (*MarkerRequest_Marker) ProtoMessage() {}
 
 func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11646,7 +11758,7 @@ type MarkerRequest_Target struct {
 
 func (x *MarkerRequest_Target) Reset() {
 	*x = MarkerRequest_Target{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11658,7 +11770,7 @@ func (x *MarkerRequest_Target) String() string {
 func (*MarkerRequest_Target) ProtoMessage() {}
 
 func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11702,7 +11814,7 @@ type ResolveRequest_Transaction struct {
 
 func (x *ResolveRequest_Transaction) Reset() {
 	*x = ResolveRequest_Transaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11714,7 +11826,7 @@ func (x *ResolveRequest_Transaction) String() string {
 func (*ResolveRequest_Transaction) ProtoMessage() {}
 
 func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11782,7 +11894,7 @@ type NodeActivity_Bucket struct {
 
 func (x *NodeActivity_Bucket) Reset() {
 	*x = NodeActivity_Bucket{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11794,7 +11906,7 @@ func (x *NodeActivity_Bucket) String() string {
 func (*NodeActivity_Bucket) ProtoMessage() {}
 
 func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11807,7 +11919,7 @@ func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeActivity_Bucket.ProtoReflect.Descriptor instead.
 func (*NodeActivity_Bucket) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{58, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{60, 0}
 }
 
 func (x *NodeActivity_Bucket) GetSeconds() float64 {
@@ -11836,7 +11948,7 @@ type Proposal_Guard struct {
 
 func (x *Proposal_Guard) Reset() {
 	*x = Proposal_Guard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11848,7 +11960,7 @@ func (x *Proposal_Guard) String() string {
 func (*Proposal_Guard) ProtoMessage() {}
 
 func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11861,7 +11973,7 @@ func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Proposal_Guard.ProtoReflect.Descriptor instead.
 func (*Proposal_Guard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{64, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{66, 0}
 }
 
 func (x *Proposal_Guard) GetTenant() string {
@@ -12187,7 +12299,14 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"producerId\x12%\n" +
 	"\x0eproducer_epoch\x18\x04 \x01(\x05R\rproducerEpoch\x12+\n" +
 	"\x11coordinator_epoch\x18\x05 \x01(\x05R\x10coordinatorEpoch\x12\x14\n" +
-	"\x05start\x18\x06 \x01(\x03R\x05start\"J\n" +
+	"\x05start\x18\x06 \x01(\x03R\x05start\"o\n" +
+	"\x11QueueLeaseRequest\x12\x15\n" +
+	"\x05group\x18\xc8\x01 \x01(\tR\x05group\x12\x17\n" +
+	"\x06worker\x18\xc9\x01 \x01(\tR\x06worker\x12\x0f\n" +
+	"\x02id\x18\xca\x01 \x01(\x04R\x02id\x12\x19\n" +
+	"\arelease\x18\xcb\x01 \x01(\bR\arelease\"/\n" +
+	"\x12QueueLeaseResponse\x12\x19\n" +
+	"\arefused\x18\xc8\x01 \x01(\bR\arefused\"J\n" +
 	"\bQueueRef\x12(\n" +
 	"\x05shard\x18\x01 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\"o\n" +
@@ -12895,14 +13014,15 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\fTransactions\x124\n" +
 	"\x06Enlist\x12\x15.felix.rpc.Enlistment\x1a\x13.felix.rpc.Enlisted\x12B\n" +
 	"\fWriteMarkers\x12\x18.felix.rpc.MarkerRequest\x1a\x18.felix.rpc.MarkerResults\x126\n" +
-	"\aResolve\x12\x19.felix.rpc.ResolveRequest\x1a\x10.felix.rpc.Bytes2\xd4\x02\n" +
+	"\aResolve\x12\x19.felix.rpc.ResolveRequest\x1a\x10.felix.rpc.Bytes2\x9a\x03\n" +
 	"\x06Queues\x124\n" +
 	"\x06Groups\x12\x12.felix.rpc.ShardID\x1a\x16.felix.rpc.QueueGroups\x12D\n" +
 	"\vDeadLetters\x12\x1a.felix.rpc.DeadLetterQuery\x1a\x19.felix.rpc.DeadLetterList\x125\n" +
 	"\bDescribe\x12\x13.felix.rpc.QueueRef\x1a\x14.felix.rpc.QueueInfo\x12.\n" +
 	"\x04Seek\x12\x14.felix.rpc.QueueSeek\x1a\x10.felix.rpc.Int64\x12/\n" +
 	"\x06Delete\x12\x13.felix.rpc.QueueRef\x1a\x10.felix.rpc.Empty\x126\n" +
-	"\aPublish\x12\x19.felix.rpc.DeadLetterCopy\x1a\x10.felix.rpc.Empty2h\n" +
+	"\aPublish\x12\x19.felix.rpc.DeadLetterCopy\x1a\x10.felix.rpc.Empty\x12D\n" +
+	"\x05Lease\x12\x1c.felix.rpc.QueueLeaseRequest\x1a\x1d.felix.rpc.QueueLeaseResponse2h\n" +
 	"\x06Backup\x12/\n" +
 	"\x04Read\x12\x15.felix.rpc.BackupRead\x1a\x10.felix.rpc.Bytes\x12-\n" +
 	"\x03Cut\x12\x14.felix.rpc.BackupCut\x1a\x10.felix.rpc.Int642s\n" +
@@ -12932,7 +13052,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP() []byte {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescData
 }
 
-var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 178)
+var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 180)
 var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Empty)(nil),                      // 0: felix.rpc.Empty
 	(*Int64)(nil),                      // 1: felix.rpc.Int64
@@ -12982,314 +13102,316 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*MarkerRequest)(nil),              // 45: felix.rpc.MarkerRequest
 	(*MarkerResults)(nil),              // 46: felix.rpc.MarkerResults
 	(*ResolveRequest)(nil),             // 47: felix.rpc.ResolveRequest
-	(*QueueRef)(nil),                   // 48: felix.rpc.QueueRef
-	(*QueueSeek)(nil),                  // 49: felix.rpc.QueueSeek
-	(*QueueGroups)(nil),                // 50: felix.rpc.QueueGroups
-	(*QueueInfo)(nil),                  // 51: felix.rpc.QueueInfo
-	(*DeadLetter)(nil),                 // 52: felix.rpc.DeadLetter
-	(*DeadLetterList)(nil),             // 53: felix.rpc.DeadLetterList
-	(*DeadLetterCopy)(nil),             // 54: felix.rpc.DeadLetterCopy
-	(*DeadLetterQuery)(nil),            // 55: felix.rpc.DeadLetterQuery
-	(*BackupRead)(nil),                 // 56: felix.rpc.BackupRead
-	(*BackupCut)(nil),                  // 57: felix.rpc.BackupCut
-	(*NodeActivity)(nil),               // 58: felix.rpc.NodeActivity
-	(*FeedRequest)(nil),                // 59: felix.rpc.FeedRequest
-	(*FeedResponse)(nil),               // 60: felix.rpc.FeedResponse
-	(*MemberList)(nil),                 // 61: felix.rpc.MemberList
-	(*Member)(nil),                     // 62: felix.rpc.Member
-	(*Leadership)(nil),                 // 63: felix.rpc.Leadership
-	(*Proposal)(nil),                   // 64: felix.rpc.Proposal
-	(*ClientCredential)(nil),           // 65: felix.rpc.ClientCredential
-	(*Command)(nil),                    // 66: felix.rpc.Command
-	(*AbandonShard)(nil),               // 67: felix.rpc.AbandonShard
-	(*ActivateSigningKey)(nil),         // 68: felix.rpc.ActivateSigningKey
-	(*AllocateProducerIDs)(nil),        // 69: felix.rpc.AllocateProducerIDs
-	(*AlterCredentials)(nil),           // 70: felix.rpc.AlterCredentials
-	(*AlterPartitions)(nil),            // 71: felix.rpc.AlterPartitions
-	(*ChangeACLs)(nil),                 // 72: felix.rpc.ChangeACLs
-	(*CreateLogin)(nil),                // 73: felix.rpc.CreateLogin
-	(*CreateNamespace)(nil),            // 74: felix.rpc.CreateNamespace
-	(*CreatePartitions)(nil),           // 75: felix.rpc.CreatePartitions
-	(*CreateResources)(nil),            // 76: felix.rpc.CreateResources
-	(*CreateStreams)(nil),              // 77: felix.rpc.CreateStreams
-	(*CreateTenant)(nil),               // 78: felix.rpc.CreateTenant
-	(*CreateTopics)(nil),               // 79: felix.rpc.CreateTopics
-	(*CreateUser)(nil),                 // 80: felix.rpc.CreateUser
-	(*DeleteCache)(nil),                // 81: felix.rpc.DeleteCache
-	(*DeleteGrouping)(nil),             // 82: felix.rpc.DeleteGrouping
-	(*DeleteIssuer)(nil),               // 83: felix.rpc.DeleteIssuer
-	(*DeleteNamespace)(nil),            // 84: felix.rpc.DeleteNamespace
-	(*DeletePolicy)(nil),               // 85: felix.rpc.DeletePolicy
-	(*DeleteTenant)(nil),               // 86: felix.rpc.DeleteTenant
-	(*DeleteTopics)(nil),               // 87: felix.rpc.DeleteTopics
-	(*DeleteUser)(nil),                 // 88: felix.rpc.DeleteUser
-	(*DrainNode)(nil),                  // 89: felix.rpc.DrainNode
-	(*FinalizeFeature)(nil),            // 90: felix.rpc.FinalizeFeature
-	(*FinalizeMetadataVersion)(nil),    // 91: felix.rpc.FinalizeMetadataVersion
-	(*InitializeTenant)(nil),           // 92: felix.rpc.InitializeTenant
-	(*MoveShards)(nil),                 // 93: felix.rpc.MoveShards
-	(*PausePlacement)(nil),             // 94: felix.rpc.PausePlacement
-	(*PlaceCache)(nil),                 // 95: felix.rpc.PlaceCache
-	(*PutGrouping)(nil),                // 96: felix.rpc.PutGrouping
-	(*PutIssuer)(nil),                  // 97: felix.rpc.PutIssuer
-	(*PutPolicy)(nil),                  // 98: felix.rpc.PutPolicy
-	(*PutSigningKey)(nil),              // 99: felix.rpc.PutSigningKey
-	(*ReassignPartitions)(nil),         // 100: felix.rpc.ReassignPartitions
-	(*RefreshLogin)(nil),               // 101: felix.rpc.RefreshLogin
-	(*RegisterNode)(nil),               // 102: felix.rpc.RegisterNode
-	(*RemoveNode)(nil),                 // 103: felix.rpc.RemoveNode
-	(*RevokeNode)(nil),                 // 104: felix.rpc.RevokeNode
-	(*ReportLostReplicas)(nil),         // 105: felix.rpc.ReportLostReplicas
-	(*RetireSigningKey)(nil),           // 106: felix.rpc.RetireSigningKey
-	(*RevokePrincipal)(nil),            // 107: felix.rpc.RevokePrincipal
-	(*SetClientQuotas)(nil),            // 108: felix.rpc.SetClientQuotas
-	(*SetGroupConfig)(nil),             // 109: felix.rpc.SetGroupConfig
-	(*DeadLetterGrant)(nil),            // 110: felix.rpc.DeadLetterGrant
-	(*SetNodeSettings)(nil),            // 111: felix.rpc.SetNodeSettings
-	(*SetQuota)(nil),                   // 112: felix.rpc.SetQuota
-	(*SetTopicConfigs)(nil),            // 113: felix.rpc.SetTopicConfigs
-	(*SetTopicDefaults)(nil),           // 114: felix.rpc.SetTopicDefaults
-	(*StartRebalance)(nil),             // 115: felix.rpc.StartRebalance
-	(*StopNode)(nil),                   // 116: felix.rpc.StopNode
-	(*ThrottleMoves)(nil),              // 117: felix.rpc.ThrottleMoves
-	(*ThrottleNode)(nil),               // 118: felix.rpc.ThrottleNode
-	(*UpdateCache)(nil),                // 119: felix.rpc.UpdateCache
-	(*UpdateStream)(nil),               // 120: felix.rpc.UpdateStream
-	(*Credential)(nil),                 // 121: felix.rpc.Credential
-	(*PartitionChange)(nil),            // 122: felix.rpc.PartitionChange
-	(*Login)(nil),                      // 123: felix.rpc.Login
-	(*NewPartitions)(nil),              // 124: felix.rpc.NewPartitions
-	(*NewStream)(nil),                  // 125: felix.rpc.NewStream
-	(*NewCache)(nil),                   // 126: felix.rpc.NewCache
-	(*NewSigningKey)(nil),              // 127: felix.rpc.NewSigningKey
-	(*NewTopic)(nil),                   // 128: felix.rpc.NewTopic
-	(*User)(nil),                       // 129: felix.rpc.User
-	(*Policy)(nil),                     // 130: felix.rpc.Policy
-	(*Grouping)(nil),                   // 131: felix.rpc.Grouping
-	(*TopicRef)(nil),                   // 132: felix.rpc.TopicRef
-	(*Issuer)(nil),                     // 133: felix.rpc.Issuer
-	(*ShardMove)(nil),                  // 134: felix.rpc.ShardMove
-	(*MoveLimits)(nil),                 // 135: felix.rpc.MoveLimits
-	(*Reassignment)(nil),               // 136: felix.rpc.Reassignment
-	(*Revocation)(nil),                 // 137: felix.rpc.Revocation
-	(*QuotaChange)(nil),                // 138: felix.rpc.QuotaChange
-	(*ConfigChange)(nil),               // 139: felix.rpc.ConfigChange
-	(*NodeSettings)(nil),               // 140: felix.rpc.NodeSettings
-	(*Scope)(nil),                      // 141: felix.rpc.Scope
-	(*TopicConfigChange)(nil),          // 142: felix.rpc.TopicConfigChange
-	(*Retention)(nil),                  // 143: felix.rpc.Retention
-	(*Result)(nil),                     // 144: felix.rpc.Result
-	(*QuotaEntity)(nil),                // 145: felix.rpc.QuotaEntity
-	(*RateChange)(nil),                 // 146: felix.rpc.RateChange
-	(*ItemResult)(nil),                 // 147: felix.rpc.ItemResult
-	(*Node)(nil),                       // 148: felix.rpc.Node
-	(*QuotaName)(nil),                  // 149: felix.rpc.QuotaName
-	(*Topic)(nil),                      // 150: felix.rpc.Topic
-	(*Cache)(nil),                      // 151: felix.rpc.Cache
-	(*Partition)(nil),                  // 152: felix.rpc.Partition
-	(*Transient)(nil),                  // 153: felix.rpc.Transient
-	(*Replacement)(nil),                // 154: felix.rpc.Replacement
-	nil,                                // 155: felix.rpc.RelayRequest.HeaderEntry
-	nil,                                // 156: felix.rpc.UsageTotal.UsageEntry
-	nil,                                // 157: felix.rpc.UsageTotal.OwnEntry
-	nil,                                // 158: felix.rpc.UsageReport.TenantsEntry
-	nil,                                // 159: felix.rpc.TenantUsage.NamespacesEntry
-	(*PublishRequest_Body)(nil),        // 160: felix.rpc.PublishRequest.Body
-	(*PublishResults_Result)(nil),      // 161: felix.rpc.PublishResults.Result
-	(*CacheRequest_Call)(nil),          // 162: felix.rpc.CacheRequest.Call
-	(*CacheRequest_CallWithSteps)(nil), // 163: felix.rpc.CacheRequest.CallWithSteps
-	(*CacheRequest_Body)(nil),          // 164: felix.rpc.CacheRequest.Body
-	(*CacheOutcomes_Result)(nil),       // 165: felix.rpc.CacheOutcomes.Result
-	(*CacheOutcomes_Outcome)(nil),      // 166: felix.rpc.CacheOutcomes.Outcome
-	(*ReleasedItems_Item)(nil),         // 167: felix.rpc.ReleasedItems.Item
-	(*Enlistment_Key)(nil),             // 168: felix.rpc.Enlistment.Key
-	(*Enlistment_Producer)(nil),        // 169: felix.rpc.Enlistment.Producer
-	(*MarkerRequest_Marker)(nil),       // 170: felix.rpc.MarkerRequest.Marker
-	(*MarkerRequest_Target)(nil),       // 171: felix.rpc.MarkerRequest.Target
-	(*ResolveRequest_Transaction)(nil), // 172: felix.rpc.ResolveRequest.Transaction
-	nil,                                // 173: felix.rpc.QueueGroups.GroupsEntry
-	(*NodeActivity_Bucket)(nil),        // 174: felix.rpc.NodeActivity.Bucket
-	(*Proposal_Guard)(nil),             // 175: felix.rpc.Proposal.Guard
-	nil,                                // 176: felix.rpc.NewTopic.OverridesEntry
-	nil,                                // 177: felix.rpc.Topic.OverridesEntry
+	(*QueueLeaseRequest)(nil),          // 48: felix.rpc.QueueLeaseRequest
+	(*QueueLeaseResponse)(nil),         // 49: felix.rpc.QueueLeaseResponse
+	(*QueueRef)(nil),                   // 50: felix.rpc.QueueRef
+	(*QueueSeek)(nil),                  // 51: felix.rpc.QueueSeek
+	(*QueueGroups)(nil),                // 52: felix.rpc.QueueGroups
+	(*QueueInfo)(nil),                  // 53: felix.rpc.QueueInfo
+	(*DeadLetter)(nil),                 // 54: felix.rpc.DeadLetter
+	(*DeadLetterList)(nil),             // 55: felix.rpc.DeadLetterList
+	(*DeadLetterCopy)(nil),             // 56: felix.rpc.DeadLetterCopy
+	(*DeadLetterQuery)(nil),            // 57: felix.rpc.DeadLetterQuery
+	(*BackupRead)(nil),                 // 58: felix.rpc.BackupRead
+	(*BackupCut)(nil),                  // 59: felix.rpc.BackupCut
+	(*NodeActivity)(nil),               // 60: felix.rpc.NodeActivity
+	(*FeedRequest)(nil),                // 61: felix.rpc.FeedRequest
+	(*FeedResponse)(nil),               // 62: felix.rpc.FeedResponse
+	(*MemberList)(nil),                 // 63: felix.rpc.MemberList
+	(*Member)(nil),                     // 64: felix.rpc.Member
+	(*Leadership)(nil),                 // 65: felix.rpc.Leadership
+	(*Proposal)(nil),                   // 66: felix.rpc.Proposal
+	(*ClientCredential)(nil),           // 67: felix.rpc.ClientCredential
+	(*Command)(nil),                    // 68: felix.rpc.Command
+	(*AbandonShard)(nil),               // 69: felix.rpc.AbandonShard
+	(*ActivateSigningKey)(nil),         // 70: felix.rpc.ActivateSigningKey
+	(*AllocateProducerIDs)(nil),        // 71: felix.rpc.AllocateProducerIDs
+	(*AlterCredentials)(nil),           // 72: felix.rpc.AlterCredentials
+	(*AlterPartitions)(nil),            // 73: felix.rpc.AlterPartitions
+	(*ChangeACLs)(nil),                 // 74: felix.rpc.ChangeACLs
+	(*CreateLogin)(nil),                // 75: felix.rpc.CreateLogin
+	(*CreateNamespace)(nil),            // 76: felix.rpc.CreateNamespace
+	(*CreatePartitions)(nil),           // 77: felix.rpc.CreatePartitions
+	(*CreateResources)(nil),            // 78: felix.rpc.CreateResources
+	(*CreateStreams)(nil),              // 79: felix.rpc.CreateStreams
+	(*CreateTenant)(nil),               // 80: felix.rpc.CreateTenant
+	(*CreateTopics)(nil),               // 81: felix.rpc.CreateTopics
+	(*CreateUser)(nil),                 // 82: felix.rpc.CreateUser
+	(*DeleteCache)(nil),                // 83: felix.rpc.DeleteCache
+	(*DeleteGrouping)(nil),             // 84: felix.rpc.DeleteGrouping
+	(*DeleteIssuer)(nil),               // 85: felix.rpc.DeleteIssuer
+	(*DeleteNamespace)(nil),            // 86: felix.rpc.DeleteNamespace
+	(*DeletePolicy)(nil),               // 87: felix.rpc.DeletePolicy
+	(*DeleteTenant)(nil),               // 88: felix.rpc.DeleteTenant
+	(*DeleteTopics)(nil),               // 89: felix.rpc.DeleteTopics
+	(*DeleteUser)(nil),                 // 90: felix.rpc.DeleteUser
+	(*DrainNode)(nil),                  // 91: felix.rpc.DrainNode
+	(*FinalizeFeature)(nil),            // 92: felix.rpc.FinalizeFeature
+	(*FinalizeMetadataVersion)(nil),    // 93: felix.rpc.FinalizeMetadataVersion
+	(*InitializeTenant)(nil),           // 94: felix.rpc.InitializeTenant
+	(*MoveShards)(nil),                 // 95: felix.rpc.MoveShards
+	(*PausePlacement)(nil),             // 96: felix.rpc.PausePlacement
+	(*PlaceCache)(nil),                 // 97: felix.rpc.PlaceCache
+	(*PutGrouping)(nil),                // 98: felix.rpc.PutGrouping
+	(*PutIssuer)(nil),                  // 99: felix.rpc.PutIssuer
+	(*PutPolicy)(nil),                  // 100: felix.rpc.PutPolicy
+	(*PutSigningKey)(nil),              // 101: felix.rpc.PutSigningKey
+	(*ReassignPartitions)(nil),         // 102: felix.rpc.ReassignPartitions
+	(*RefreshLogin)(nil),               // 103: felix.rpc.RefreshLogin
+	(*RegisterNode)(nil),               // 104: felix.rpc.RegisterNode
+	(*RemoveNode)(nil),                 // 105: felix.rpc.RemoveNode
+	(*RevokeNode)(nil),                 // 106: felix.rpc.RevokeNode
+	(*ReportLostReplicas)(nil),         // 107: felix.rpc.ReportLostReplicas
+	(*RetireSigningKey)(nil),           // 108: felix.rpc.RetireSigningKey
+	(*RevokePrincipal)(nil),            // 109: felix.rpc.RevokePrincipal
+	(*SetClientQuotas)(nil),            // 110: felix.rpc.SetClientQuotas
+	(*SetGroupConfig)(nil),             // 111: felix.rpc.SetGroupConfig
+	(*DeadLetterGrant)(nil),            // 112: felix.rpc.DeadLetterGrant
+	(*SetNodeSettings)(nil),            // 113: felix.rpc.SetNodeSettings
+	(*SetQuota)(nil),                   // 114: felix.rpc.SetQuota
+	(*SetTopicConfigs)(nil),            // 115: felix.rpc.SetTopicConfigs
+	(*SetTopicDefaults)(nil),           // 116: felix.rpc.SetTopicDefaults
+	(*StartRebalance)(nil),             // 117: felix.rpc.StartRebalance
+	(*StopNode)(nil),                   // 118: felix.rpc.StopNode
+	(*ThrottleMoves)(nil),              // 119: felix.rpc.ThrottleMoves
+	(*ThrottleNode)(nil),               // 120: felix.rpc.ThrottleNode
+	(*UpdateCache)(nil),                // 121: felix.rpc.UpdateCache
+	(*UpdateStream)(nil),               // 122: felix.rpc.UpdateStream
+	(*Credential)(nil),                 // 123: felix.rpc.Credential
+	(*PartitionChange)(nil),            // 124: felix.rpc.PartitionChange
+	(*Login)(nil),                      // 125: felix.rpc.Login
+	(*NewPartitions)(nil),              // 126: felix.rpc.NewPartitions
+	(*NewStream)(nil),                  // 127: felix.rpc.NewStream
+	(*NewCache)(nil),                   // 128: felix.rpc.NewCache
+	(*NewSigningKey)(nil),              // 129: felix.rpc.NewSigningKey
+	(*NewTopic)(nil),                   // 130: felix.rpc.NewTopic
+	(*User)(nil),                       // 131: felix.rpc.User
+	(*Policy)(nil),                     // 132: felix.rpc.Policy
+	(*Grouping)(nil),                   // 133: felix.rpc.Grouping
+	(*TopicRef)(nil),                   // 134: felix.rpc.TopicRef
+	(*Issuer)(nil),                     // 135: felix.rpc.Issuer
+	(*ShardMove)(nil),                  // 136: felix.rpc.ShardMove
+	(*MoveLimits)(nil),                 // 137: felix.rpc.MoveLimits
+	(*Reassignment)(nil),               // 138: felix.rpc.Reassignment
+	(*Revocation)(nil),                 // 139: felix.rpc.Revocation
+	(*QuotaChange)(nil),                // 140: felix.rpc.QuotaChange
+	(*ConfigChange)(nil),               // 141: felix.rpc.ConfigChange
+	(*NodeSettings)(nil),               // 142: felix.rpc.NodeSettings
+	(*Scope)(nil),                      // 143: felix.rpc.Scope
+	(*TopicConfigChange)(nil),          // 144: felix.rpc.TopicConfigChange
+	(*Retention)(nil),                  // 145: felix.rpc.Retention
+	(*Result)(nil),                     // 146: felix.rpc.Result
+	(*QuotaEntity)(nil),                // 147: felix.rpc.QuotaEntity
+	(*RateChange)(nil),                 // 148: felix.rpc.RateChange
+	(*ItemResult)(nil),                 // 149: felix.rpc.ItemResult
+	(*Node)(nil),                       // 150: felix.rpc.Node
+	(*QuotaName)(nil),                  // 151: felix.rpc.QuotaName
+	(*Topic)(nil),                      // 152: felix.rpc.Topic
+	(*Cache)(nil),                      // 153: felix.rpc.Cache
+	(*Partition)(nil),                  // 154: felix.rpc.Partition
+	(*Transient)(nil),                  // 155: felix.rpc.Transient
+	(*Replacement)(nil),                // 156: felix.rpc.Replacement
+	nil,                                // 157: felix.rpc.RelayRequest.HeaderEntry
+	nil,                                // 158: felix.rpc.UsageTotal.UsageEntry
+	nil,                                // 159: felix.rpc.UsageTotal.OwnEntry
+	nil,                                // 160: felix.rpc.UsageReport.TenantsEntry
+	nil,                                // 161: felix.rpc.TenantUsage.NamespacesEntry
+	(*PublishRequest_Body)(nil),        // 162: felix.rpc.PublishRequest.Body
+	(*PublishResults_Result)(nil),      // 163: felix.rpc.PublishResults.Result
+	(*CacheRequest_Call)(nil),          // 164: felix.rpc.CacheRequest.Call
+	(*CacheRequest_CallWithSteps)(nil), // 165: felix.rpc.CacheRequest.CallWithSteps
+	(*CacheRequest_Body)(nil),          // 166: felix.rpc.CacheRequest.Body
+	(*CacheOutcomes_Result)(nil),       // 167: felix.rpc.CacheOutcomes.Result
+	(*CacheOutcomes_Outcome)(nil),      // 168: felix.rpc.CacheOutcomes.Outcome
+	(*ReleasedItems_Item)(nil),         // 169: felix.rpc.ReleasedItems.Item
+	(*Enlistment_Key)(nil),             // 170: felix.rpc.Enlistment.Key
+	(*Enlistment_Producer)(nil),        // 171: felix.rpc.Enlistment.Producer
+	(*MarkerRequest_Marker)(nil),       // 172: felix.rpc.MarkerRequest.Marker
+	(*MarkerRequest_Target)(nil),       // 173: felix.rpc.MarkerRequest.Target
+	(*ResolveRequest_Transaction)(nil), // 174: felix.rpc.ResolveRequest.Transaction
+	nil,                                // 175: felix.rpc.QueueGroups.GroupsEntry
+	(*NodeActivity_Bucket)(nil),        // 176: felix.rpc.NodeActivity.Bucket
+	(*Proposal_Guard)(nil),             // 177: felix.rpc.Proposal.Guard
+	nil,                                // 178: felix.rpc.NewTopic.OverridesEntry
+	nil,                                // 179: felix.rpc.Topic.OverridesEntry
 }
 var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	10,  // 0: felix.rpc.Error.details:type_name -> felix.rpc.ErrorDetail
-	155, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
-	65,  // 2: felix.rpc.SchemaRequest.credential:type_name -> felix.rpc.ClientCredential
+	157, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
+	67,  // 2: felix.rpc.SchemaRequest.credential:type_name -> felix.rpc.ClientCredential
 	24,  // 3: felix.rpc.SchemaRequest.verified:type_name -> felix.rpc.SchemaClient
 	27,  // 4: felix.rpc.AccountList.accounts:type_name -> felix.rpc.Account
 	29,  // 5: felix.rpc.NodeReport.faults:type_name -> felix.rpc.ReplicaReport
 	29,  // 6: felix.rpc.NodeReport.replicas:type_name -> felix.rpc.ReplicaReport
 	8,   // 7: felix.rpc.NodeReport.stalled_moves:type_name -> felix.rpc.ShardID
 	8,   // 8: felix.rpc.ReplicaReport.shard:type_name -> felix.rpc.ShardID
-	156, // 9: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
-	157, // 10: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
-	158, // 11: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
-	159, // 12: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
+	158, // 9: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
+	159, // 10: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
+	160, // 11: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
+	161, // 12: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
 	35,  // 13: felix.rpc.WatermarkList.watermarks:type_name -> felix.rpc.Watermark
 	36,  // 14: felix.rpc.PublishRequest.route:type_name -> felix.rpc.Route
-	160, // 15: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
-	161, // 16: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
+	162, // 15: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
+	163, // 16: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
 	36,  // 17: felix.rpc.CacheRequest.route:type_name -> felix.rpc.Route
-	164, // 18: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
-	166, // 19: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
+	166, // 18: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
+	168, // 19: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
 	8,   // 20: felix.rpc.ReleaseRequest.shard:type_name -> felix.rpc.ShardID
-	167, // 21: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
-	168, // 22: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
-	169, // 23: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
+	169, // 21: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
+	170, // 22: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
+	171, // 23: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
 	8,   // 24: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
 	8,   // 25: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
-	170, // 26: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
-	171, // 27: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
+	172, // 26: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
+	173, // 27: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
 	9,   // 28: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
-	172, // 29: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
+	174, // 29: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
 	8,   // 30: felix.rpc.QueueRef.shard:type_name -> felix.rpc.ShardID
 	8,   // 31: felix.rpc.QueueSeek.shard:type_name -> felix.rpc.ShardID
-	173, // 32: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
-	52,  // 33: felix.rpc.DeadLetterList.values:type_name -> felix.rpc.DeadLetter
+	175, // 32: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
+	54,  // 33: felix.rpc.DeadLetterList.values:type_name -> felix.rpc.DeadLetter
 	8,   // 34: felix.rpc.DeadLetterCopy.source:type_name -> felix.rpc.ShardID
 	8,   // 35: felix.rpc.DeadLetterCopy.target:type_name -> felix.rpc.ShardID
 	8,   // 36: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
 	8,   // 37: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
 	8,   // 38: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
-	174, // 39: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
-	62,  // 40: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
-	62,  // 41: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
-	66,  // 42: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
-	175, // 43: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
-	65,  // 44: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
-	67,  // 45: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
-	68,  // 46: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
-	69,  // 47: felix.rpc.Command.allocate_producer_ids:type_name -> felix.rpc.AllocateProducerIDs
-	70,  // 48: felix.rpc.Command.alter_credentials:type_name -> felix.rpc.AlterCredentials
-	71,  // 49: felix.rpc.Command.alter_partitions:type_name -> felix.rpc.AlterPartitions
-	73,  // 50: felix.rpc.Command.create_login:type_name -> felix.rpc.CreateLogin
-	74,  // 51: felix.rpc.Command.create_namespace:type_name -> felix.rpc.CreateNamespace
-	75,  // 52: felix.rpc.Command.create_partitions:type_name -> felix.rpc.CreatePartitions
-	76,  // 53: felix.rpc.Command.create_resources:type_name -> felix.rpc.CreateResources
-	77,  // 54: felix.rpc.Command.create_streams:type_name -> felix.rpc.CreateStreams
-	78,  // 55: felix.rpc.Command.create_tenant:type_name -> felix.rpc.CreateTenant
-	79,  // 56: felix.rpc.Command.create_topics:type_name -> felix.rpc.CreateTopics
-	80,  // 57: felix.rpc.Command.create_user:type_name -> felix.rpc.CreateUser
-	81,  // 58: felix.rpc.Command.delete_cache:type_name -> felix.rpc.DeleteCache
-	82,  // 59: felix.rpc.Command.delete_grouping:type_name -> felix.rpc.DeleteGrouping
-	83,  // 60: felix.rpc.Command.delete_issuer:type_name -> felix.rpc.DeleteIssuer
-	84,  // 61: felix.rpc.Command.delete_namespace:type_name -> felix.rpc.DeleteNamespace
-	85,  // 62: felix.rpc.Command.delete_policy:type_name -> felix.rpc.DeletePolicy
-	86,  // 63: felix.rpc.Command.delete_tenant:type_name -> felix.rpc.DeleteTenant
-	87,  // 64: felix.rpc.Command.delete_topics:type_name -> felix.rpc.DeleteTopics
-	88,  // 65: felix.rpc.Command.delete_user:type_name -> felix.rpc.DeleteUser
-	89,  // 66: felix.rpc.Command.drain_node:type_name -> felix.rpc.DrainNode
-	90,  // 67: felix.rpc.Command.finalize_feature:type_name -> felix.rpc.FinalizeFeature
-	91,  // 68: felix.rpc.Command.finalize_metadata_version:type_name -> felix.rpc.FinalizeMetadataVersion
-	92,  // 69: felix.rpc.Command.initialize_tenant:type_name -> felix.rpc.InitializeTenant
-	93,  // 70: felix.rpc.Command.move_shards:type_name -> felix.rpc.MoveShards
-	94,  // 71: felix.rpc.Command.pause_placement:type_name -> felix.rpc.PausePlacement
-	95,  // 72: felix.rpc.Command.place_cache:type_name -> felix.rpc.PlaceCache
-	96,  // 73: felix.rpc.Command.put_grouping:type_name -> felix.rpc.PutGrouping
-	97,  // 74: felix.rpc.Command.put_issuer:type_name -> felix.rpc.PutIssuer
-	98,  // 75: felix.rpc.Command.put_policy:type_name -> felix.rpc.PutPolicy
-	99,  // 76: felix.rpc.Command.put_signing_key:type_name -> felix.rpc.PutSigningKey
-	100, // 77: felix.rpc.Command.reassign_partitions:type_name -> felix.rpc.ReassignPartitions
-	101, // 78: felix.rpc.Command.refresh_login:type_name -> felix.rpc.RefreshLogin
-	102, // 79: felix.rpc.Command.register_node:type_name -> felix.rpc.RegisterNode
-	103, // 80: felix.rpc.Command.remove_node:type_name -> felix.rpc.RemoveNode
-	105, // 81: felix.rpc.Command.report_lost_replicas:type_name -> felix.rpc.ReportLostReplicas
-	106, // 82: felix.rpc.Command.retire_signing_key:type_name -> felix.rpc.RetireSigningKey
-	104, // 83: felix.rpc.Command.revoke_node:type_name -> felix.rpc.RevokeNode
-	107, // 84: felix.rpc.Command.revoke_principal:type_name -> felix.rpc.RevokePrincipal
-	108, // 85: felix.rpc.Command.set_client_quotas:type_name -> felix.rpc.SetClientQuotas
-	109, // 86: felix.rpc.Command.set_group_config:type_name -> felix.rpc.SetGroupConfig
-	111, // 87: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
-	112, // 88: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
-	113, // 89: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
-	114, // 90: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
-	115, // 91: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
-	116, // 92: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
-	117, // 93: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
-	118, // 94: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
-	119, // 95: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
-	120, // 96: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
-	72,  // 97: felix.rpc.Command.change_acls:type_name -> felix.rpc.ChangeACLs
-	121, // 98: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
-	121, // 99: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
-	122, // 100: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
-	130, // 101: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
-	130, // 102: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
-	123, // 103: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
-	124, // 104: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
-	125, // 105: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
-	126, // 106: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
-	125, // 107: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
-	127, // 108: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
-	128, // 109: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
-	129, // 110: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
-	130, // 111: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
-	131, // 112: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
-	130, // 113: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
-	132, // 114: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
-	127, // 115: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
-	130, // 116: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
-	131, // 117: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
-	133, // 118: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
-	134, // 119: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
-	135, // 120: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
-	131, // 121: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
-	133, // 122: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
-	130, // 123: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
-	127, // 124: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
-	136, // 125: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
+	176, // 39: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
+	64,  // 40: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
+	64,  // 41: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
+	68,  // 42: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
+	177, // 43: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
+	67,  // 44: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
+	69,  // 45: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
+	70,  // 46: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
+	71,  // 47: felix.rpc.Command.allocate_producer_ids:type_name -> felix.rpc.AllocateProducerIDs
+	72,  // 48: felix.rpc.Command.alter_credentials:type_name -> felix.rpc.AlterCredentials
+	73,  // 49: felix.rpc.Command.alter_partitions:type_name -> felix.rpc.AlterPartitions
+	75,  // 50: felix.rpc.Command.create_login:type_name -> felix.rpc.CreateLogin
+	76,  // 51: felix.rpc.Command.create_namespace:type_name -> felix.rpc.CreateNamespace
+	77,  // 52: felix.rpc.Command.create_partitions:type_name -> felix.rpc.CreatePartitions
+	78,  // 53: felix.rpc.Command.create_resources:type_name -> felix.rpc.CreateResources
+	79,  // 54: felix.rpc.Command.create_streams:type_name -> felix.rpc.CreateStreams
+	80,  // 55: felix.rpc.Command.create_tenant:type_name -> felix.rpc.CreateTenant
+	81,  // 56: felix.rpc.Command.create_topics:type_name -> felix.rpc.CreateTopics
+	82,  // 57: felix.rpc.Command.create_user:type_name -> felix.rpc.CreateUser
+	83,  // 58: felix.rpc.Command.delete_cache:type_name -> felix.rpc.DeleteCache
+	84,  // 59: felix.rpc.Command.delete_grouping:type_name -> felix.rpc.DeleteGrouping
+	85,  // 60: felix.rpc.Command.delete_issuer:type_name -> felix.rpc.DeleteIssuer
+	86,  // 61: felix.rpc.Command.delete_namespace:type_name -> felix.rpc.DeleteNamespace
+	87,  // 62: felix.rpc.Command.delete_policy:type_name -> felix.rpc.DeletePolicy
+	88,  // 63: felix.rpc.Command.delete_tenant:type_name -> felix.rpc.DeleteTenant
+	89,  // 64: felix.rpc.Command.delete_topics:type_name -> felix.rpc.DeleteTopics
+	90,  // 65: felix.rpc.Command.delete_user:type_name -> felix.rpc.DeleteUser
+	91,  // 66: felix.rpc.Command.drain_node:type_name -> felix.rpc.DrainNode
+	92,  // 67: felix.rpc.Command.finalize_feature:type_name -> felix.rpc.FinalizeFeature
+	93,  // 68: felix.rpc.Command.finalize_metadata_version:type_name -> felix.rpc.FinalizeMetadataVersion
+	94,  // 69: felix.rpc.Command.initialize_tenant:type_name -> felix.rpc.InitializeTenant
+	95,  // 70: felix.rpc.Command.move_shards:type_name -> felix.rpc.MoveShards
+	96,  // 71: felix.rpc.Command.pause_placement:type_name -> felix.rpc.PausePlacement
+	97,  // 72: felix.rpc.Command.place_cache:type_name -> felix.rpc.PlaceCache
+	98,  // 73: felix.rpc.Command.put_grouping:type_name -> felix.rpc.PutGrouping
+	99,  // 74: felix.rpc.Command.put_issuer:type_name -> felix.rpc.PutIssuer
+	100, // 75: felix.rpc.Command.put_policy:type_name -> felix.rpc.PutPolicy
+	101, // 76: felix.rpc.Command.put_signing_key:type_name -> felix.rpc.PutSigningKey
+	102, // 77: felix.rpc.Command.reassign_partitions:type_name -> felix.rpc.ReassignPartitions
+	103, // 78: felix.rpc.Command.refresh_login:type_name -> felix.rpc.RefreshLogin
+	104, // 79: felix.rpc.Command.register_node:type_name -> felix.rpc.RegisterNode
+	105, // 80: felix.rpc.Command.remove_node:type_name -> felix.rpc.RemoveNode
+	107, // 81: felix.rpc.Command.report_lost_replicas:type_name -> felix.rpc.ReportLostReplicas
+	108, // 82: felix.rpc.Command.retire_signing_key:type_name -> felix.rpc.RetireSigningKey
+	106, // 83: felix.rpc.Command.revoke_node:type_name -> felix.rpc.RevokeNode
+	109, // 84: felix.rpc.Command.revoke_principal:type_name -> felix.rpc.RevokePrincipal
+	110, // 85: felix.rpc.Command.set_client_quotas:type_name -> felix.rpc.SetClientQuotas
+	111, // 86: felix.rpc.Command.set_group_config:type_name -> felix.rpc.SetGroupConfig
+	113, // 87: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
+	114, // 88: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
+	115, // 89: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
+	116, // 90: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
+	117, // 91: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
+	118, // 92: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
+	119, // 93: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
+	120, // 94: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
+	121, // 95: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
+	122, // 96: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
+	74,  // 97: felix.rpc.Command.change_acls:type_name -> felix.rpc.ChangeACLs
+	123, // 98: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
+	123, // 99: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
+	124, // 100: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
+	132, // 101: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
+	132, // 102: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
+	125, // 103: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
+	126, // 104: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
+	127, // 105: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
+	128, // 106: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
+	127, // 107: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
+	129, // 108: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
+	130, // 109: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
+	131, // 110: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
+	132, // 111: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
+	133, // 112: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
+	132, // 113: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
+	134, // 114: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
+	129, // 115: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
+	132, // 116: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
+	133, // 117: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
+	135, // 118: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
+	136, // 119: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
+	137, // 120: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
+	133, // 121: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
+	135, // 122: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
+	132, // 123: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
+	129, // 124: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
+	138, // 125: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
 	8,   // 126: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
-	137, // 127: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
-	138, // 128: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
-	139, // 129: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
-	110, // 130: felix.rpc.SetGroupConfig.grant:type_name -> felix.rpc.DeadLetterGrant
-	140, // 131: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
-	141, // 132: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
-	142, // 133: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
-	139, // 134: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
-	132, // 135: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
-	132, // 136: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
+	139, // 127: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
+	140, // 128: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
+	141, // 129: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
+	112, // 130: felix.rpc.SetGroupConfig.grant:type_name -> felix.rpc.DeadLetterGrant
+	142, // 131: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
+	143, // 132: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
+	144, // 133: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
+	141, // 134: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
+	134, // 135: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
+	134, // 136: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
 	7,   // 137: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
-	132, // 138: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
-	143, // 139: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
-	132, // 140: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
+	134, // 138: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
+	145, // 139: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
+	134, // 140: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
 	7,   // 141: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
-	176, // 142: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
-	121, // 143: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
+	178, // 142: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
+	123, // 143: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
 	7,   // 144: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
-	145, // 145: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
-	146, // 146: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
-	132, // 147: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
-	139, // 148: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
-	147, // 149: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
-	148, // 150: felix.rpc.Result.node:type_name -> felix.rpc.Node
+	147, // 145: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
+	148, // 146: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
+	134, // 147: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
+	141, // 148: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
+	149, // 149: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
+	150, // 150: felix.rpc.Result.node:type_name -> felix.rpc.Node
 	9,   // 151: felix.rpc.Result.err:type_name -> felix.rpc.Error
-	149, // 152: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
-	149, // 153: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
+	151, // 152: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
+	151, // 153: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
 	9,   // 154: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
-	150, // 155: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
-	151, // 156: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
-	140, // 157: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
-	177, // 158: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
-	152, // 159: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
-	153, // 160: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
-	154, // 161: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
+	152, // 155: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
+	153, // 156: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
+	142, // 157: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
+	179, // 158: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
+	154, // 159: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
+	155, // 160: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
+	156, // 161: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
 	32,  // 162: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
 	32,  // 163: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
 	32,  // 164: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
 	33,  // 165: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
 	9,   // 166: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
-	162, // 167: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
-	162, // 168: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
-	163, // 169: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
+	164, // 167: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
+	164, // 168: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
+	165, // 169: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
 	9,   // 170: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
-	165, // 171: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
-	165, // 172: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
+	167, // 171: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
+	167, // 172: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
 	8,   // 173: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
 	8,   // 174: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
-	51,  // 175: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
+	53,  // 175: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
 	17,  // 176: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
 	0,   // 177: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
 	0,   // 178: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
@@ -13310,62 +13432,64 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	45,  // 193: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
 	47,  // 194: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
 	8,   // 195: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
-	55,  // 196: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
-	48,  // 197: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
-	49,  // 198: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
-	48,  // 199: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
-	54,  // 200: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
-	56,  // 201: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
-	57,  // 202: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
-	0,   // 203: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
-	0,   // 204: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
-	64,  // 205: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
-	0,   // 206: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
-	59,  // 207: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
-	2,   // 208: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
-	0,   // 209: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
-	3,   // 210: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
-	0,   // 211: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
-	0,   // 212: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
-	0,   // 213: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
-	1,   // 214: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
-	18,  // 215: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
-	20,  // 216: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
-	0,   // 217: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
-	22,  // 218: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
-	22,  // 219: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
-	28,  // 220: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
-	26,  // 221: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
-	2,   // 222: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
-	31,  // 223: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
-	0,   // 224: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
-	34,  // 225: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
-	38,  // 226: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
-	40,  // 227: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
-	42,  // 228: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
-	44,  // 229: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
-	46,  // 230: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
-	4,   // 231: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
-	50,  // 232: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
-	53,  // 233: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
-	51,  // 234: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
-	1,   // 235: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
-	0,   // 236: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
-	0,   // 237: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
-	4,   // 238: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
-	1,   // 239: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
-	4,   // 240: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
-	58,  // 241: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
-	144, // 242: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
-	2,   // 243: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
-	60,  // 244: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
-	4,   // 245: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
-	61,  // 246: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
-	0,   // 247: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
-	63,  // 248: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
-	2,   // 249: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
-	213, // [213:250] is the sub-list for method output_type
-	176, // [176:213] is the sub-list for method input_type
+	57,  // 196: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
+	50,  // 197: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
+	51,  // 198: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
+	50,  // 199: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
+	56,  // 200: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
+	48,  // 201: felix.rpc.Queues.Lease:input_type -> felix.rpc.QueueLeaseRequest
+	58,  // 202: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
+	59,  // 203: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
+	0,   // 204: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
+	0,   // 205: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
+	66,  // 206: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
+	0,   // 207: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
+	61,  // 208: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
+	2,   // 209: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
+	0,   // 210: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
+	3,   // 211: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
+	0,   // 212: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
+	0,   // 213: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
+	0,   // 214: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
+	1,   // 215: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
+	18,  // 216: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
+	20,  // 217: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
+	0,   // 218: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
+	22,  // 219: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
+	22,  // 220: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
+	28,  // 221: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
+	26,  // 222: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
+	2,   // 223: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
+	31,  // 224: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
+	0,   // 225: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
+	34,  // 226: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
+	38,  // 227: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
+	40,  // 228: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
+	42,  // 229: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
+	44,  // 230: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
+	46,  // 231: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
+	4,   // 232: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
+	52,  // 233: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
+	55,  // 234: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
+	53,  // 235: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
+	1,   // 236: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
+	0,   // 237: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
+	0,   // 238: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
+	49,  // 239: felix.rpc.Queues.Lease:output_type -> felix.rpc.QueueLeaseResponse
+	4,   // 240: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
+	1,   // 241: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
+	4,   // 242: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
+	60,  // 243: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
+	146, // 244: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
+	2,   // 245: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
+	62,  // 246: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
+	4,   // 247: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
+	63,  // 248: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
+	0,   // 249: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
+	65,  // 250: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
+	2,   // 251: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
+	214, // [214:252] is the sub-list for method output_type
+	176, // [176:214] is the sub-list for method input_type
 	176, // [176:176] is the sub-list for extension type_name
 	176, // [176:176] is the sub-list for extension extendee
 	0,   // [0:176] is the sub-list for field type_name
@@ -13376,7 +13500,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 	if File_internal_rpc_internal_rpcpb_rpc_proto != nil {
 		return
 	}
-	file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66].OneofWrappers = []any{
+	file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68].OneofWrappers = []any{
 		(*Command_AbandonShard)(nil),
 		(*Command_ActivateSigningKey)(nil),
 		(*Command_AllocateProducerIds)(nil),
@@ -13437,7 +13561,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc), len(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   178,
+			NumMessages:   180,
 			NumExtensions: 0,
 			NumServices:   15,
 		},

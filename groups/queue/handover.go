@@ -1,0 +1,175 @@
+package queue
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/replica/projection"
+)
+
+// Claims are normally kept only in memory, so a load ends them and their attempts count: the job may have crashed the
+// node. Before a planned change of leader or a clean stop, a machine stores its claims too, and keeps them current. The
+// next load carries them over:
+//
+//   - A native claim continues. If it expires before its worker has been heard from, its attempt does not count.
+//   - A share consumer's claim ends, because its session does not move. Its attempt does not count.
+
+const (
+	// storeClaimsFor is how long claims are stored after a handover is announced. It is well above the time within which
+	// the handover must complete; see replica.Term.BeforeHandover.
+	storeClaimsFor = 30 * time.Second
+	// claimBytes is the size of a stored claim. See FORMAT.md.
+	claimBytes = 5
+)
+
+var errInvalidClaims = errors.New("invalid block of queue claims")
+
+// prepareHandover stores the claims of a shard, and calls done when they are committed or cannot be.
+func prepareHandover(r *projection.Runtime[*machine], done func()) {
+	ctx, cancel := context.WithTimeout(context.Background(), storeClaimsFor)
+	defer cancel()
+	// A load that is in progress is about to delete the stored claims of the previous leader, so wait for it.
+	err := r.LoadAndDo(ctx, func(m *machine, tx *projection.Tx) error {
+		m.storeClaims()
+		tx.Reply(func(error) { done() })
+		return nil
+	})
+	if err != nil {
+		done()
+	}
+}
+
+// PrepareStop makes the deliveries that end with this process cost no attempt. Call it before a clean shutdown closes
+// the connections of consumers.
+func (s *Service) PrepareStop() {
+	s.stopping.Store(true)
+	s.shards.EachLoaded(func(m *machine, _ *projection.Tx) { m.storeClaims() })
+}
+
+// storeClaims writes all claims, and makes flush write their changes for a while.
+func (m *machine) storeClaims() {
+	if m.s.opts.Image().MetadataVersion() < metadata.MetadataV2 {
+		return // the next leader may be unable to load them
+	}
+	m.storingUntil = m.tx.Now().Add(storeClaimsFor)
+	for _, g := range m.groups {
+		for _, j := range g.jobs {
+			if _, stored := g.claims[blockBase(j.offset)]; j.state == claimed && !stored {
+				g.saveJob(j.offset)
+				m.split()
+			}
+		}
+	}
+}
+
+func (m *machine) storing() bool { return !m.storingUntil.IsZero() }
+
+// deleteStoredClaims undoes storeClaims, unless the node is stopping.
+func (m *machine) deleteStoredClaims() {
+	m.storingUntil = time.Time{}
+	if m.s.stopping.Load() {
+		m.storeClaims()
+	}
+	for _, g := range m.groups {
+		for base := range g.claims {
+			g.saveJob(base)
+			m.split()
+		}
+	}
+}
+
+// saveClaim is saveJob for a change of j's state or timer.
+func (g *group) saveClaim(j *job) {
+	if g.m.storing() {
+		g.saveJob(j.offset)
+	}
+}
+
+// putClaims writes or deletes the block's claims. They are in the same batch as its jobs, so the two always agree.
+func (b block) putClaims() {
+	g := b.g
+	var value []byte
+	if g.m.storing() {
+		value = b.appendClaims(nil)
+	}
+	if _, stored := g.claims[b.base]; stored || value != nil {
+		g.setClaims(b.base, value)
+		g.put(claimsRecord, b.base, value)
+	}
+}
+
+func (b block) appendClaims(dst []byte) []byte {
+	for i := range ids.Offset(blockOffsets) {
+		j := b.g.jobs[b.base+i]
+		if j == nil || j.state != claimed || !j.timer.Queued() {
+			continue
+		}
+		var leftMs int64
+		if j.holder.ShareSession == 0 {
+			leftMs = min(max(j.timer.Deadline().Sub(b.g.m.tx.Now()).Milliseconds(), 1), math.MaxUint32)
+		}
+		dst = binary.BigEndian.AppendUint32(append(dst, byte(i)), uint32(leftMs))
+	}
+	return dst
+}
+
+func (g *group) setClaims(base ids.Offset, value []byte) {
+	switch {
+	case value == nil:
+		delete(g.claims, base)
+	case g.claims == nil:
+		g.claims = map[ids.Offset][]byte{base: value}
+	default:
+		g.claims[base] = value
+	}
+}
+
+// applyClaims replays a block's claims. They take effect in Start, because compaction can put their jobs after them.
+func (b block) applyClaims(value []byte) error {
+	if b.base%blockOffsets != 0 || len(value) == 0 || len(value)%claimBytes != 0 {
+		return errInvalidClaims
+	}
+	for claim := range slices.Chunk(value, claimBytes) {
+		if claim[0] >= blockOffsets {
+			return errInvalidClaims
+		}
+	}
+	b.g.setClaims(b.base, slices.Clone(value))
+	return nil
+}
+
+// replayedClaims returns the time that was left of each stored claim, which is 0 for a share consumer's.
+func (g *group) replayedClaims() map[ids.Offset]time.Duration {
+	left := map[ids.Offset]time.Duration{}
+	for base, value := range g.claims {
+		for claim := range slices.Chunk(value, claimBytes) {
+			left[base+ids.Offset(claim[0])] = time.Duration(binary.BigEndian.Uint32(claim[1:])) * time.Millisecond
+		}
+	}
+	return left
+}
+
+// carryOver continues a stored claim.
+func (g *group) carryOver(j *job, left time.Duration) {
+	if left == 0 {
+		g.refund(j)
+		return
+	}
+	g.setState(j, claimed)
+	// The worker needs time to find this leader, however little of its claim was left.
+	g.setTimer(j, max(left, g.settings(metadata.QueueSettings{}).Visibility))
+	j.carried = true
+}
+
+// refund makes j ready without counting its latest delivery.
+func (g *group) refund(j *job) {
+	j.attempts -= min(j.attempts, 1)
+	g.setState(j, ready)
+	g.saveJob(j.offset)
+}
