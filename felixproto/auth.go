@@ -134,7 +134,7 @@ func (st *stream) handleAuth(ctx context.Context, a *wire.Auth) error {
 		ok.PublishWindow = wire.Some(uint32(st.pub.window))
 	}
 	if st.c.s.opts.Queues != nil {
-		served |= queueFeatures
+		served |= queueFeatures | features&wire.FeatureGroupWait
 	}
 	ok.SetFeatures(served, features)
 	st.reply(ok)

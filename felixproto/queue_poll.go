@@ -34,6 +34,7 @@ func (st *stream) handleGroupPoll(
 		Reader: reader, MaxRecords: int(min(m.MaxRecords, math.MaxInt32)),
 		Wait: clampMillis(m.WaitMillis), Visibility: clampMillis(m.VisibilityMillis), Reclaim: m.Reclaim,
 		Consumer: queue.Consumer{Principal: st.sess.identity.Principal, Name: m.Consumer.Value, Connection: st.c.id},
+		WaitOnly: m.MaxRecords == 0 && m.WaitMillis > 0 && st.features.Has(wire.FeatureGroupWait),
 	})
 	response := &wire.GroupRecords{RequestID: m.RequestID, Records: make([]wire.GroupRecord, len(records))}
 	response.Whole = st.features.Has(wire.FeatureRecords)

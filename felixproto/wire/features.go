@@ -49,6 +49,8 @@ const (
 	FeatureRecords Features = 0x1_0000_0000_0000
 	// FeatureCacheFrames enables CacheCall. It is an extension, and requires FeatureRecords.
 	FeatureCacheFrames Features = 0x2_0000_0000_0000
+	// FeatureGroupWait makes a GroupPoll for no records wait until one is available. It is an extension.
+	FeatureGroupWait Features = 0x8_0000_0000_0000
 )
 
 // Has reports whether f includes all bits of other.

@@ -56,6 +56,7 @@ type PollRequest struct {
 	Reclaim      bool // redeliver the claims of Consumer's older connections first
 	MustExist    bool // fail with ErrNoGroup instead of creating the group
 	WholeBatches bool // round the number of new records up to a batch; see Span.Extra
+	WaitOnly     bool // claim nothing, and return as soon as another poll may find a record
 }
 
 // plan lists the records that a poll should read or, if there are none, the events to wait for.
@@ -84,8 +85,13 @@ func (q Queue) Poll(ctx context.Context, req PollRequest) ([]Record, error) {
 	}
 	waitCtx, cancel := context.WithTimeout(ctx, min(req.Wait, q.s.opts.MaxWait))
 	defer cancel()
-	for req.MaxRecords > 0 {
-		records, err := p.Claim(ctx, req.MaxRecords)
+	for req.MaxRecords > 0 || req.WaitOnly {
+		var records []Record
+		if req.WaitOnly {
+			err = p.do(ctx, func() error { return p.makePlan(1) })
+		} else {
+			records, err = p.Claim(ctx, req.MaxRecords)
+		}
 		switch {
 		case len(records) > 0:
 			if err := p.Committed(); err != nil {
@@ -96,6 +102,8 @@ func (q Queue) Poll(ctx context.Context, req PollRequest) ([]Record, error) {
 			return nil, nil
 		case err != nil:
 			return nil, err
+		case req.WaitOnly && len(p.plan.spans) > 0:
+			return nil, nil
 		case !Wait(waitCtx, p):
 			return nil, nil
 		}

@@ -25,6 +25,23 @@ func TestLongPoll(t *testing.T) {
 	})
 }
 
+func TestWaitOnlyPollClaimsNothing(t *testing.T) {
+	run(t, Options{}, 0, func(_ context.Context, h *harness) {
+		wait := func(want time.Duration) {
+			start := time.Now()
+			h.wantPoll(PollRequest{WaitOnly: true, Wait: 10 * time.Second}, "")
+			h.equal(time.Since(start), want)
+		}
+		wait(10 * time.Second)
+		time.AfterFunc(time.Millisecond, func() { h.publish(1) })
+		wait(time.Millisecond)
+		wait(0)
+		h.wantPoll(PollRequest{MaxRecords: 1, Visibility: 5 * time.Second}, "0/1")
+		wait(5 * time.Second)
+		h.wantPoll(upTo(1), "0/2")
+	})
+}
+
 func TestInFlightLimit(t *testing.T) {
 	registry := prometheus.NewRegistry()
 	run(t, Options{MaxInFlight: 2, Registerer: registry}, 4, func(ctx context.Context, h *harness) {
