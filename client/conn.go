@@ -20,7 +20,8 @@ const (
 		wire.FeatureErrorCodes | wire.FeatureShardMoved | wire.FeatureUnsupported | wire.FeatureSequenceReused | wire.FeatureAtomicCommit |
 		wire.FeatureStreamPublishWindow | wire.FeatureShardOwners | wire.FeatureSubscriptionLagged | wire.FeatureRecordTimestamps |
 		wire.FeaturePublishConditional | wire.FeatureStreamRead | wire.FeatureSubscribeQueue | wire.FeatureInspect |
-		wire.FeatureExplicitShard | wire.FeatureGroupSkipped | wire.FeatureRecords | wire.FeatureCacheFrames
+		wire.FeatureExplicitShard | wire.FeatureGroupSkipped | wire.FeatureRecords | wire.FeatureCacheFrames |
+		wire.FeatureGroupWait
 )
 
 // noError is the QUIC error code for canceling streams and closing connections. The server ignores it.

@@ -14,6 +14,10 @@ import (
 // ErrStaleClaim means that the caller does not hold the job, for example because its visibility timeout has passed.
 var ErrStaleClaim error = &Error{Code: CodeStaleClaim}
 
+var errWaitUnsupported = &Error{
+	Code: CodeUnsupported, Class: ClassFatal, Message: "the server cannot wait for a job without claiming it",
+}
+
 // Queue reads a durable stream as a work queue. Consumers that use the same group name share the stream's records,
 // and each record is delivered until it is acknowledged or becomes a dead letter. A Queue is safe for concurrent use.
 //
@@ -60,10 +64,17 @@ type PollOptions struct {
 	Consumer string
 }
 
-// Poll claims jobs from a shard. An empty result means that none were available.
+// Poll claims jobs from a shard. An empty result means that none were available. If ctx ends while the response is in
+// flight, its jobs stay claimed until their visibility timeout.
 func (q *Queue) Poll(ctx context.Context, shard uint32, o PollOptions) ([]Job, error) {
-	jobs, _, err := q.poll(ctx, shard, o)
-	return jobs, err
+	if !utf8.ValidString(o.Consumer) {
+		return nil, errNotUTF8("a consumer name")
+	}
+	a, err := queueRequest[*wire.GroupRecords](ctx, q, true, q.newPoll(shard, o))
+	if err != nil {
+		return nil, err
+	}
+	return decodeJobs(shard, a)
 }
 
 // Join creates the group on a shard as a first poll would, but claims no job. Unlike Create, it requires only the
@@ -76,35 +87,54 @@ func (q *Queue) Join(ctx context.Context, shard uint32) error {
 // queueTimes holds a queue's settings. A field is 0 if the queue or the server does not have it.
 type queueTimes struct{ visibility, backoff time.Duration }
 
-func (q *Queue) poll(ctx context.Context, shard uint32, o PollOptions) ([]Job, queueTimes, error) {
+func (q *Queue) newPoll(shard uint32, o PollOptions) *wire.GroupPoll {
 	m := &wire.GroupPoll{
 		GroupScope: q.scope(shard), MaxRecords: uint32(min(max(o.MaxJobs, 1), math.MaxInt32)),
 		WaitMillis: millisRoundedUp(o.Wait), VisibilityMillis: millisRoundedUp(o.Visibility), Details: true,
 	}
-	if !utf8.ValidString(o.Consumer) {
-		return nil, queueTimes{}, errNotUTF8("a consumer name")
-	}
 	if o.Consumer != "" {
 		m.Consumer, m.Reclaim = wire.Some(o.Consumer), true
 	}
-	a, err := queueRequest[*wire.GroupRecords](ctx, q, true, m)
+	return m
+}
+
+// pollOnce is like Poll without retries, and also returns the queue's settings.
+func (q *Queue) pollOnce(ctx context.Context, shard uint32, o PollOptions) ([]Job, queueTimes, error) {
+	ctx, cancel := q.c.requestContext(ctx)
+	defer cancel()
+	a, err := expect[*wire.GroupRecords](q.c.requestOnce(ctx, q.stream, shard, true, q.newPoll(shard, o)))
 	if err != nil {
+		q.c.invalidateRoute(q.stream)
 		return nil, queueTimes{}, err
 	}
+	jobs, err := decodeJobs(shard, a)
+	millis := func(n uint64) time.Duration { return time.Duration(min(n, math.MaxInt32)) * time.Millisecond }
+	return jobs, queueTimes{millis(a.VisibilityMillis), millis(a.BackoffMillis)}, err
+}
+
+// awaitJob returns when a poll may find a job, or after o.Wait. It claims nothing, so it is safe to cancel. It returns
+// errWaitUnsupported if the shard's leader is too old for that.
+func (q *Queue) awaitJob(ctx context.Context, shard uint32, o PollOptions) error {
+	m := q.newPoll(shard, o)
+	m.MaxRecords = 0
+	_, err := queueRequest[*wire.GroupRecords](ctx, q, true, m)
+	return err
+}
+
+func decodeJobs(shard uint32, a *wire.GroupRecords) ([]Job, error) {
 	jobs := make([]Job, len(a.Records))
 	d := newPayloadDecoder(a.Whole, len(a.Records))
 	for i, r := range a.Records {
 		key, value, headers, err := d.decode(r.Payload)
 		if err != nil {
-			return nil, queueTimes{}, err
+			return nil, err
 		}
 		jobs[i] = Job{
 			Shard: shard, Offset: clampInt64(r.Offset), Key: key, Value: value, Headers: headers, Attempts: int(r.Attempts),
 			Time: time.UnixMicro(clampInt64(r.TimestampMicros.Value)), SkippedBefore: clampInt64(r.SkippedBefore),
 		}
 	}
-	millis := func(n uint64) time.Duration { return time.Duration(min(n, math.MaxInt32)) * time.Millisecond }
-	return jobs, queueTimes{millis(a.VisibilityMillis), millis(a.BackoffMillis)}, nil
+	return jobs, nil
 }
 
 // Nack releases a job for redelivery after delay, or after the queue's backoff if delay is 0. After its last attempt, the
@@ -322,7 +352,9 @@ func queueRequest[A wire.Message](ctx context.Context, q *Queue, idempotent bool
 		if err == nil || errors.Is(err, ErrStaleClaim) { // a retry could finish another consumer's delivery
 			return nil
 		}
-		q.c.invalidateRoute(q.stream)
+		if !errors.Is(err, errWaitUnsupported) {
+			q.c.invalidateRoute(q.stream)
+		}
 		return err
 	})
 	if retryErr != nil {

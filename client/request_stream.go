@@ -213,17 +213,17 @@ func (cn *conn) roundTrip(ctx context.Context, m wire.Message) (wire.Message, er
 // openRequest opens a stream and sends m on it. closeAfter closes the send side after m.
 func (cn *conn) openRequest(ctx context.Context, m wire.Message, closeAfter bool) (*requestStream, error) {
 	o := streamOptions{flags: defaultFlags, features: defaultFeatures}
-	if !hasExplicitShard(m) {
+	if feature, _ := requiredFeature(m); feature == 0 {
 		o.request, o.closeAfter = m, closeAfter
 		return cn.openStream(ctx, o)
 	}
-	// Do not pipeline the request: a server without the feature would silently ignore the shard.
+	// Do not pipeline the request: a server without the feature would silently ignore a part of it.
 	rs, err := cn.openStream(ctx, o)
 	if err != nil {
 		return nil, err
 	}
 	defer rs.abortOnDone(ctx)()
-	if err = errExplicitShardUnsupported; rs.accepts(m) {
+	if err = rs.checkSupport(m); err == nil {
 		err = rs.write(ctx, wire.AppendMessage(nil, m))
 	}
 	if err != nil {
@@ -236,9 +236,24 @@ func (cn *conn) openRequest(ctx context.Context, m wire.Message, closeAfter bool
 	return rs, nil
 }
 
-// accepts reports whether the server would honor m's explicit shard, if m has one.
-func (rs *requestStream) accepts(m wire.Message) bool {
-	return !hasExplicitShard(m) || rs.auth.Features().Has(wire.FeatureExplicitShard)
+// checkSupport returns an error if the server would ignore a part of m.
+func (rs *requestStream) checkSupport(m wire.Message) error {
+	if feature, err := requiredFeature(m); !rs.auth.Features().Has(feature) {
+		return err
+	}
+	return nil
+}
+
+// requiredFeature returns the feature without which a server would ignore a part of m, or 0, and the error for a server
+// that lacks it.
+func requiredFeature(m wire.Message) (wire.Features, error) {
+	if poll, ok := m.(*wire.GroupPoll); ok && poll.MaxRecords == 0 && poll.WaitMillis > 0 {
+		return wire.FeatureGroupWait, errWaitUnsupported
+	}
+	if hasExplicitShard(m) {
+		return wire.FeatureExplicitShard, errExplicitShardUnsupported
+	}
+	return 0, nil
 }
 
 // hasExplicitShard reports whether a key-routed request overrides its shard.

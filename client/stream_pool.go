@@ -70,9 +70,9 @@ func (p *streamPool) roundTrip(ctx context.Context, cn *conn, m wire.Message) (w
 		return nil, context.Cause(ctx)
 	}
 	if s := p.get(); s != nil {
-		if !s.accepts(m) {
+		if err := s.checkSupport(m); err != nil {
 			p.put(s)
-			return nil, errExplicitShardUnsupported
+			return nil, err
 		}
 		response, err := p.exchange(ctx, s, wire.AppendMessage(nil, m))
 		if e, ok := response.(*wire.Error); !ok || Code(e.Code) != CodeUnauthenticated && !isRevoked(e) {
