@@ -6,6 +6,7 @@ import (
 	"context"
 	cryptorand "crypto/rand"
 	"errors"
+	"maps"
 	"math/rand/v2"
 	"strings"
 	"time"
@@ -51,26 +52,18 @@ type Lock struct {
 }
 
 // TryLock acquires the lock that is stored under key, or returns ErrLocked. The cache should be durable, because an
-// in-memory one can evict the lock. ctx applies only to this call. After ErrOutcomeUnknown, the lock may stay
-// unavailable for its TTL.
+// in-memory one can evict the lock. ctx applies only to this call.
+//
+// A failed call may have acquired the lock, for example if ctx ended while its request was in flight. The client then
+// releases it in the background, for which Client.Close waits up to a second. If that fails too, the lock expires.
 func (c *Cache) TryLock(ctx context.Context, key string, o LockOptions) (*Lock, error) {
 	l := &Lock{cache: c, key: key, value: []byte(cryptorand.Text() + " " + o.Owner), ttl: cmp.Or(o.TTL, 15*time.Second)}
 	if l.ttl < 100*time.Millisecond {
 		return nil, errLockTTL
 	}
 	sent := time.Now()
-	applied, version, err := c.PutIf(ctx, key, l.value, l.ttl, NoVersion)
-	l.token, l.version = version, version
-	switch {
-	case errors.Is(err, ErrOutcomeUnknown):
-		_ = l.release(ctx) // if this fails too, the lock expires
+	if err := l.acquire(ctx, sent); err != nil {
 		return nil, err
-	case err != nil:
-		return nil, err
-	case !applied:
-		return nil, ErrLocked
-	case l.timeLeft(sent) <= 0:
-		return nil, ErrLockLost
 	}
 	c.c.mu.Lock()
 	defer c.c.mu.Unlock()
@@ -83,11 +76,103 @@ func (c *Cache) TryLock(ctx context.Context, key string, o LockOptions) (*Lock, 
 	return l, nil
 }
 
+// acquire writes the lock's key. The request continues after ctx has ended, because only its response shows when a
+// release can no longer overtake it.
+func (l *Lock) acquire(ctx context.Context, sent time.Time) error {
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	c := l.cache.c
+	result, done := make(chan error), make(chan struct{})
+	c.mu.Lock()
+	if c.closed {
+		c.mu.Unlock()
+		return ErrClosed
+	}
+	c.acquiring[done] = ctx.Done()
+	c.wg.Go(func() {
+		detached, cancel := c.timeoutContext(context.WithoutCancel(ctx), 2*c.cfg.RequestTimeout+l.ttl)
+		defer cancel()
+		err := l.put(detached, sent)
+		pending := errors.Is(err, ErrOutcomeUnknown) && !l.releaseIfWritten(detached)
+		select {
+		case result <- err:
+		case <-ctx.Done():
+			if err == nil {
+				_ = l.release(detached) // if this fails, the lock expires
+			}
+		}
+		c.mu.Lock()
+		delete(c.acquiring, done)
+		c.mu.Unlock()
+		close(done)
+		// A request whose response was lost can still be applied, for example by way of a server that forwards it.
+		for pause := 20 * time.Millisecond; pending && pause < l.ttl && await.Sleep(detached, pause) == nil; pause *= 2 {
+			pending = !l.releaseIfWritten(detached)
+		}
+	})
+	c.mu.Unlock()
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// put makes one attempt to write the lock's key.
+func (l *Lock) put(ctx context.Context, sent time.Time) error {
+	applied, version, err := l.cache.PutIf(ctx, l.key, l.value, l.ttl, NoVersion)
+	l.token, l.version = version, version
+	switch {
+	case err != nil:
+		return err
+	case !applied:
+		return ErrLocked
+	case l.timeLeft(sent) <= 0:
+		_ = l.release(ctx) // the server may have started the TTL only now
+		return ErrLockLost
+	}
+	return nil
+}
+
+// releaseIfWritten releases the lock after an acquisition with an unknown outcome, and reports whether it did.
+func (l *Lock) releaseIfWritten(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, l.ttl)
+	defer cancel()
+	e, _, err := l.cache.do(ctx, OpGet(l.key))
+	if err != nil || !bytes.Equal(e.Value, l.value) {
+		return false
+	}
+	l.version = e.Version
+	return l.release(ctx) == nil
+}
+
+// awaitCancelledLocks waits briefly until the locks of cancelled calls are released. A program that was interrupted
+// closes its client directly after such a call.
+func (c *Client) awaitCancelledLocks() {
+	c.mu.Lock()
+	acquiring := maps.Clone(c.acquiring)
+	c.mu.Unlock()
+	deadline := time.Now().Add(time.Second)
+	for done, cancelled := range acquiring {
+		select {
+		case <-cancelled:
+		default:
+			continue
+		}
+		select {
+		case <-done:
+		case <-time.After(time.Until(deadline)):
+		}
+	}
+}
+
 // Lock is like TryLock, but tries until it has the lock or ctx ends. Waiters are not served in order.
 func (c *Cache) Lock(ctx context.Context, key string, o LockOptions) (*Lock, error) {
 	const minPause, maxPause = 2 * time.Millisecond, 100 * time.Millisecond
 	for pause := minPause; ; pause = min(2*pause, maxPause) {
-		// Each attempt has its own ID, so one that is applied late is like a holder that has crashed.
+		// Each attempt has its own ID, so releasing one that is applied late cannot affect a later one.
 		l, err := c.TryLock(ctx, key, o)
 		busy := errors.Is(err, ErrLocked) || errors.Is(err, ErrLockLost)
 		transient := err != nil && (shouldRetry(err, true) || errors.Is(err, context.DeadlineExceeded))

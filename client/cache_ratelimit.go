@@ -15,7 +15,8 @@ type RateLimiter struct {
 }
 
 // RateLimiter returns a limiter that allows each key limit events per window. It uses the counter with that key, so
-// limiters with different settings need different keys.
+// limiters with different settings need different keys. If the counter has no expiry, or one beyond the window, the
+// limiter makes it expire after one window.
 func (c *Cache) RateLimiter(limit int64, window time.Duration) *RateLimiter {
 	return &RateLimiter{cache: c, limit: limit, window: window}
 }
@@ -47,5 +48,26 @@ func (l *RateLimiter) AllowN(ctx context.Context, key string, n int64) (RateDeci
 	if err != nil {
 		return RateDecision{}, err
 	}
+	window := time.Duration(ttlMillis(l.window)) * time.Millisecond
+	if e.Exists && (e.TTL == 0 || e.TTL-time.Duration(l.cache.c.ttlExcess.Load()) > window) {
+		// Another writer created the counter. An event that was counted is allowed even if the repair fails, and the
+		// next call repeats it.
+		if err := l.restartWindow(ctx, key, window); err != nil && !applied {
+			return RateDecision{}, err
+		}
+		e.TTL = window
+	}
 	return RateDecision{Allowed: applied, Remaining: max(l.limit-e.Counter, 0), ResetAfter: e.TTL}, nil
+}
+
+// restartWindow makes a counter expire after window.
+//
+// While the clocks of a cluster differ, the server adds the difference to every TTL. The client must learn that excess.
+// Otherwise each call would find the TTL too long and restart the window, which would then never end.
+func (l *RateLimiter) restartWindow(ctx context.Context, key string, window time.Duration) error {
+	res, err := l.cache.Transact(ctx, OpExpireCounter(key, window), OpCounter(key))
+	if err == nil && res.Applied && res.Entries[1].Exists {
+		l.cache.c.ttlExcess.Store(int64(max(res.Entries[1].TTL-window, 0)))
+	}
+	return err
 }

@@ -157,7 +157,7 @@ func TestLockIsRenewedUntilItIsLostAndThenReleasesNoOther(t *testing.T) {
 
 func TestLostResponsesLeaveNoLockBehind(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
-		f, lose := newFakeServer(t, "a"), map[int]bool{1: true, 6: true} // the first acquisition, and the unlock
+		f, lose := newFakeServer(t, "a"), map[int]bool{1: true, 5: true} // the first acquisition, and the unlock
 		var mu sync.Mutex
 		var stored wire.CacheOutcome
 		calls := 0

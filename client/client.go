@@ -64,6 +64,7 @@ type Client struct {
 	publishWaiters  sync.Pool // of *waiter
 	responseWaiters sync.Pool // of *responseWaiter
 
+	ttlExcess atomic.Int64   // a time.Duration; see RateLimiter.restartWindow
 	clustered atomic.Bool    // responses have named more than one node
 	wg        sync.WaitGroup // cache pipelines, background dials and discovery; incremented under mu
 
@@ -81,6 +82,10 @@ type Client struct {
 	cacheRoutes  map[wire.CacheScope]route // guarded by mu: at most maxRoutes entries
 	tails        map[streamShard]tail      // guarded by mu: at most maxRoutes entries
 	routeFetches map[Stream]*routeFetch    // guarded by mu
+
+	// acquiring, guarded by mu, has a channel for each lock acquisition in progress, which is closed when that ends. The
+	// value is the Done channel of the caller's context.
+	acquiring map[chan struct{}]<-chan struct{}
 }
 
 // aborter is a Publisher or Subscription, which Client.Close must stop.
@@ -133,6 +138,7 @@ func Connect(ctx context.Context, cfg Config) (*Client, error) {
 		servers: slices.Clone(cfg.Addrs), routes: map[Stream]*route{},
 		children: map[aborter]struct{}{}, newest: map[string]*conn{},
 		cacheRoutes: map[wire.CacheScope]route{}, routeFetches: map[Stream]*routeFetch{},
+		acquiring: map[chan struct{}]<-chan struct{}{},
 	}
 	c.ctx, c.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
 	if err = c.chooseSeed(ctx); err == nil {
@@ -148,6 +154,7 @@ func Connect(ctx context.Context, cfg Config) (*Client, error) {
 // Close stops all publishers and subscriptions, closes all connections and waits for their goroutines. Unacknowledged
 // records fail, so close publishers first to deliver them. Close may be called more than once.
 func (c *Client) Close() error {
+	c.awaitCancelledLocks()
 	c.mu.Lock()
 	c.closed = true
 	children := slices.Collect(maps.Keys(c.children))
