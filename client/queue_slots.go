@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 )
 
-// claimSlots is a semaphore that limits a worker's claims over all shards. Each unfinished job holds a slot, and so does
-// each job that a poll in flight may return.
+// claimSlots is a semaphore that limits a worker's claims over all shards. Each unfinished job holds a slot, and so
+// does each job that a poll in flight may return.
 type claimSlots struct {
 	used chan struct{}
 	// turn is held while a poll collects its slots. A channel serves its waiters in order, so no shard starves.

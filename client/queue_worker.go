@@ -53,8 +53,8 @@ const (
 )
 
 // Work calls handle for the jobs of all shards, and extends each claim until its handler returns. It keeps retrying
-// through server outages. Over all shards, it claims at most Concurrency plus Prefetch jobs at a time. Only a poll whose
-// response takes more than a second can exceed that.
+// through server outages. Over all shards, it claims at most Concurrency plus Prefetch jobs at a time. Only a poll
+// whose response takes more than a second can exceed that.
 //
 // When ctx ends, Work stops polling, finishes the jobs that it has claimed and returns nil. It stops in the same way
 // after a permanent error, such as ErrForbidden or ErrNotFound, and returns that error.
@@ -275,8 +275,8 @@ func (w *worker) run(ctx context.Context, c *claim) {
 	}
 }
 
-// keepClaimed extends a job's claim until ctx ends or the claim is lost, and returns the reason. Only the server decides
-// that a claim is lost, because a new leader may have taken it over.
+// keepClaimed extends a job's claim until ctx ends or the claim is lost, and returns the reason. Only the server
+// decides that a claim is lost, because a new leader may have taken it over.
 func (w *worker) keepClaimed(ctx context.Context, job Job, visibility time.Duration) error {
 	for wait, interval := time.Duration(0), visibility/3; await.Sleep(ctx, wait) == nil; {
 		// A former leader that does not respond must leave time to reach the new one.
