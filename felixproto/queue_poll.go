@@ -37,6 +37,7 @@ func (st *stream) handleGroupPoll(
 		Wait: clampMillis(m.WaitMillis), Visibility: clampMillis(m.VisibilityMillis), Reclaim: m.Reclaim,
 		Consumer: queue.Consumer{Principal: st.sess.identity.Principal, Name: m.Consumer.Value, Connection: st.c.id},
 		Worker:   st.sess.identity.Principal + "/" + cmp.Or(m.Consumer.Value, connlimit.IP(st.c.q.RemoteAddr()).String()),
+		WaitOnly: m.MaxRecords == 0 && m.WaitMillis > 0 && st.features.Has(wire.FeatureGroupWait),
 	})
 	response := &wire.GroupRecords{RequestID: m.RequestID, Records: make([]wire.GroupRecord, len(records))}
 	response.Whole = st.features.Has(wire.FeatureRecords)

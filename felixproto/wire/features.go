@@ -51,6 +51,8 @@ const (
 	FeatureCacheFrames Features = 0x2_0000_0000_0000
 	// FeatureGroupAckAttempts means that the server checks the Attempts of GroupAck and GroupAckBatch. It is an extension.
 	FeatureGroupAckAttempts Features = 0x4_0000_0000_0000
+	// FeatureGroupWait makes a GroupPoll for no records wait until one is available. It is an extension.
+	FeatureGroupWait Features = 0x8_0000_0000_0000
 )
 
 // Has reports whether f includes all bits of other.
