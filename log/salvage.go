@@ -99,6 +99,11 @@ func PlanSalvage(fsys vfs.FS, report *ShardReport, maxEpoch ids.LeaderEpoch) (*S
 	return s, nil
 }
 
+// HasFiles reports whether the log has a segment file with more than a blank header.
+func (s *Salvage) HasFiles() bool {
+	return slices.ContainsFunc(s.segments, func(seg *salvagedSegment) bool { return seg.exists })
+}
+
 // addLost adds lost to s.Lost, except for offsets below the log start offset.
 func (s *Salvage) addLost(lost OffsetRange) {
 	lost.Start = max(lost.Start, s.r.entry.Start)

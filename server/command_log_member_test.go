@@ -1,7 +1,9 @@
 package server
 
 import (
+	"errors"
 	"os"
+	"path/filepath"
 	"testing"
 
 	"github.com/felixlog/felix/metadata"
@@ -9,8 +11,10 @@ import (
 	"github.com/felixlog/felix/server/internal/datadir"
 )
 
-func TestRepairSalvagesReplicaOnlyOnRequest(t *testing.T) {
-	dir, segment := stoppedDataDir(t)
+// stoppedReplica is like stoppedDataDir, for a cluster member whose shard has a second replica.
+func stoppedReplica(t *testing.T) (dir, segment string) {
+	t.Helper()
+	dir, segment = stoppedDataDir(t)
 	n := startTestNode(t, dir)
 	img := n.controller.Image()
 	for _, cmd := range []metadata.Command{
@@ -20,9 +24,28 @@ func TestRepairSalvagesReplicaOnlyOnRequest(t *testing.T) {
 		_, err := n.seeder.Propose(t.Context(), cmd)
 		noError(t, err)
 	}
-	noError(t, n.Close(t.Context()), os.Truncate(segment, 100),
+	noError(t, n.Close(t.Context()),
 		datadir.Claim(dir, n.config.NodeID, datadir.Membership{ClusterID: img.ClusterID(), Incarnation: 2}))
+	return dir, segment
+}
 
+func TestRepairLeavesNoGapInPlaceOfAMissingReplica(t *testing.T) {
+	dir, segment := stoppedReplica(t)
+	noError(t, os.RemoveAll(filepath.Dir(segment)))
+	if status, out, stderr := runCommand(t, "log", "repair", dir, "--yes", "--last-copy"); status != 0 {
+		t.Fatalf("status %d\n%s%s", status, out, stderr)
+	}
+	if _, err := os.Stat(segment); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the repair wrote a segment: %v", err)
+	}
+	if status, out, stderr := runCommand(t, "log", "verify", dir); status != 0 {
+		t.Errorf("verify: status %d\n%s%s", status, out, stderr)
+	}
+}
+
+func TestRepairSalvagesReplicaOnlyOnRequest(t *testing.T) {
+	dir, segment := stoppedReplica(t)
+	noError(t, os.Truncate(segment, 100))
 	if status, out, stderr := runCommand(t, "log", "repair", dir, "--yes"); status != command.ExitCorrupt {
 		t.Errorf("without --last-copy: status %d\n%s%s", status, out, stderr)
 	}

@@ -130,19 +130,29 @@ func (d *Member) RecordIncarnation(incarnation uint64, clean bool) {
 // last is the node's last registration in the metadata.
 //
 // The controller takes a directory that has missed an incarnation for an outdated copy, which can take shards offline.
-// Describe therefore records the attempt, so that a crash before RecordIncarnation does not look like that.
+// Describe therefore records the attempt, so that a crash before RecordIncarnation does not look like that. If the disk
+// is full, it leaves that evidence in the registration instead.
 func (d *Member) Describe(r *metadata.RegisterNode, last metadata.Node, clean bool) {
 	m := d.Membership
 	interrupted := m.Process != 0 && m.Process == last.Process
-	if interrupted && m.Incarnation != 0 {
+	switch {
+	case interrupted && m.Incarnation != 0:
 		m.Incarnation = last.Incarnation
+	case last.Process>>32 == unrecordedPrefix(m.Incarnation):
+		// Nothing distinguishes this directory from a copy that was taken before that run, so it cannot vouch for its logs.
+		m.Incarnation = 0
 	}
-	m.Process = mathrand.Uint64() | 1
+	m.Process = mathrand.Uint64()>>1 | 1
 	if err := d.save(m); err != nil {
-		d.Logger.Warn("the next start may take the data directory for an outdated copy", zap.Error(err))
+		d.Logger.Warn("the next start will verify all replicas", zap.Error(err))
+		m.Process = unrecordedPrefix(d.Incarnation)<<32 | uint64(mathrand.Uint32())
 	}
 	r.Directory, r.PreviousIncarnation, r.Process = m.DirectoryID, m.Incarnation, m.Process
 	copied := m.Origin != "" && m.Origin != Origin(d.Config.DataDir)
 	rebooted := m.BootID == "" || m.BootID != BootID()
 	r.Rebooted = !clean && (rebooted && !m.Synced || copied)
 }
+
+// unrecordedPrefix returns the high half of the process ID of a run that could not write to a data directory with the
+// given incarnation. Other process IDs have their highest bit clear.
+func unrecordedPrefix(incarnation uint64) uint64 { return 1<<31 | incarnation%(1<<31) }

@@ -41,6 +41,7 @@ type Plan struct {
 	state      *State
 	quarantine quarantine
 	logs       []*log.Salvage
+	emptied    []ids.ShardID   // replicas without a segment file
 	image      *metadata.Image // replaces the metadata log if not nil
 	report     *log.Report
 
@@ -101,6 +102,13 @@ func (p *Plan) planLog(r *log.ShardReport, used *usage) error {
 	salvage, err := log.PlanSalvage(vfs.OS{}, r, maxEpoch)
 	if err != nil {
 		return err
+	}
+	if !salvage.HasFiles() && s.isReplicated(r.Shard) {
+		// A gap up to the old end would outrank a replica that has only some of the records, and hide them.
+		p.emptied = append(p.emptied, r.Shard)
+		p.step("Empty this node's replica of %s, which has no segment files. The shard continues with the most complete "+
+			"replica.\n  Lost: the records that no other replica has. Their offsets are assigned again.", s.Name(r.Shard))
+		return nil
 	}
 	if salvage.Epoch > maxEpoch && !s.member && !s.reported(raftName) {
 		s.report(log.WouldRefuse, raftName, "the metadata log is older than the log of %s", s.Name(r.Shard))
@@ -223,6 +231,11 @@ func (p *Plan) repairLogs(j *journal.Journal) error {
 					return err
 				}
 			}
+		}
+	}
+	for _, shard := range p.emptied {
+		if err := j.Drop(shard); err != nil {
+			return err
 		}
 	}
 	for _, salvage := range p.logs {
