@@ -10,6 +10,7 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/metadata/kafkaconfig"
 	"github.com/felixlog/felix/replica"
 )
@@ -235,7 +236,17 @@ func (s *Shard) validateOptions(cfg *kafkaconfig.TopicConfig, in AppendInput, no
 		Now:                now,
 		TimestampBeforeMax: cfg.TimestampBeforeMaxMs,
 		TimestampAfterMax:  cfg.TimestampAfterMaxMs,
+		DelayLimit:         s.delayLimit(cfg, now),
 		// Compacted topics need the records decompressed, to check that each has a key.
 		RequireKeys: cfg.CleanupCompact,
+	}
+}
+
+// delayLimit returns the limit on delivery times. Queues do not hold back retention, so a job that is due after its
+// record expires would be lost.
+func (s *Shard) delayLimit(cfg *kafkaconfig.TopicConfig, now int64) recordbatch.DelayLimit {
+	expires := s.Durable() && cfg.CleanupDelete && cfg.RetentionMs >= 0
+	return recordbatch.DelayLimit{
+		Enabled: expires && s.b.Image().MetadataVersion() >= metadata.MetadataV2, RetentionMs: cfg.RetentionMs, Now: now,
 	}
 }

@@ -45,6 +45,8 @@ type Publication struct {
 	Records int
 	Bytes   int // payload bytes, for quotas and metrics; the queue is charged the batch size
 	Mode    PublishMode
+	// HasHeaders must be set if a record has a client's headers. Only such a batch is scanned for delivery times.
+	HasHeaders bool
 	// Arrived is when the publish started waiting for capacity in the front end. The queue timeout counts from then.
 	// Zero means now.
 	Arrived time.Time
@@ -97,6 +99,14 @@ func (b *Broker) Publish(p *Publication) {
 	if err := s.checkPublishable(p); err != nil {
 		p.finish(err)
 		return
+	}
+	// This cannot wait for the append, because an OnAccept publish is acknowledged once it is queued.
+	if p.HasHeaders {
+		limit := s.delayLimit(s.Topic().Config, b.opts.LatestNow().UnixMilli())
+		if err := limit.CheckBatch(p.Batch.Bytes()); err != nil {
+			p.finish(err)
+			return
+		}
 	}
 	b.writes.admit(p)
 }

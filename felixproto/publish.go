@@ -55,6 +55,7 @@ type publishRequest struct {
 	payloads                  wire.Payloads
 	whole                     bool // the payloads are encoded records, which the parser has validated
 	recordBytes               int  // see wire.BinaryPublish.RecordBytes
+	hasHeaders                bool // see wire.BinaryPublish.HasHeaders
 	idempotent                bool
 	producer, sequence        uint64
 	expected                  ids.Offset               // offset required by a conditional publish, or NoOffset
@@ -134,7 +135,7 @@ func (pub *publisher) publish(r *publishRequest) error {
 	}
 	p.Caller, p.Shard, p.Mode = pub.st.sess.caller, shard, mode
 	p.Wait = mode == broker.FireAndForget && pub.c.s.opts.IngressWait
-	p.Records, p.Bytes = r.payloads.Count(), r.dataBytes()
+	p.Records, p.Bytes, p.HasHeaders = r.payloads.Count(), r.dataBytes(), r.hasHeaders
 	p.Arrived = startTime
 	p.Expected, p.needsHistory = r.expected, r.history.Set
 	p.Producer, p.Sequence = r.producer, r.sequence
@@ -384,6 +385,7 @@ func (pub *publisher) handleBinaryPublish(flags wire.Flags, payload []byte) erro
 		id: p.RequestID, tenant: p.TenantID, namespace: p.Namespace, stream: p.Stream, key: p.Key, payloads: p.Payloads,
 		idempotent: p.Idempotent, producer: p.ProducerID, sequence: p.Sequence, expected: ids.NoOffset,
 		whole: p.Whole, recordBytes: p.RecordBytes, shard: wire.Opt[uint32]{Value: p.Shard, Set: p.Whole},
+		hasHeaders: p.HasHeaders,
 	}
 	switch {
 	case p.Idempotent:

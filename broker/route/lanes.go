@@ -300,6 +300,7 @@ func (r *Router) servePublishes(
 		}
 		p.Batch, p.Records = r.opts.Pool.Get(len(batch)), int(checked.Header.RecordCount)
 		p.Batch.Shrink(copy(p.Batch.Bytes(), batch))
+		p.HasHeaders = checked.HasHeaders
 		r.opts.Broker.Publish(p)
 	}
 	for range results {

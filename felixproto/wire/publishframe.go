@@ -52,6 +52,8 @@ type BinaryPublish struct {
 	Shard uint32
 	// RecordBytes is the total size of the keys, values and headers. The parser sets it if Whole is true.
 	RecordBytes int
+	// HasHeaders reports whether any record has headers. The parser sets it.
+	HasHeaders bool
 }
 
 // Flags returns the frame flags implied by p's fields.
@@ -147,7 +149,7 @@ func ParseBinaryPublish(flags Flags, b []byte) (BinaryPublish, error) {
 		p.Payloads, r.fault = parsePayloads(r.b)
 	}
 	if r.fault == FaultNone && p.Whole {
-		p.RecordBytes, r.fault = validateRecords(p.Payloads)
+		p.RecordBytes, p.HasHeaders, r.fault = validateRecords(p.Payloads)
 	}
 	if r.fault == FaultNone {
 		return p, nil

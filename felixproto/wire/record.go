@@ -151,8 +151,9 @@ func parseRecordStart(b []byte) (key, value []byte, headers, next int) {
 	return key, value, headers, pos
 }
 
-// validateRecords checks the format and the limits of published records. It returns the total size of their fields.
-func validateRecords(p Payloads) (bytes int, _ Fault) {
+// validateRecords checks the format and the limits of published records. It returns the total size of their fields,
+// and whether any has headers.
+func validateRecords(p Payloads) (bytes int, hasHeaders bool, _ Fault) {
 	for b := range p.All() {
 		key, value, headers, pos := parseRecordStart(b)
 		headerBytes := 0
@@ -162,14 +163,15 @@ func validateRecords(p Payloads) (bytes int, _ Fault) {
 			headerBytes += len(k) + len(v)
 		}
 		if pos != len(b) {
-			return 0, FaultRecord
+			return 0, false, FaultRecord
 		}
 		if fault := checkLimits(len(key), len(value), headers, headerBytes); fault != FaultNone {
-			return 0, fault
+			return 0, false, fault
 		}
 		bytes += len(key) + len(value) + headerBytes
+		hasHeaders = hasHeaders || headers > 0
 	}
-	return bytes, FaultNone
+	return bytes, hasHeaders, FaultNone
 }
 
 // RecordDecoder decodes a sequence of records with few allocations. The zero value is ready to use. It is not safe for

@@ -47,7 +47,7 @@ func FuzzRecord(f *testing.F) {
 		h, _ := recordbatch.ParseHeader(batch)
 		stored := recordbatch.Records(h, batch[recordbatch.HeaderSize:])
 		valid := stored.Next()
-		_, fault := validateRecords(MakePayloads(b))
+		_, _, fault := validateRecords(MakePayloads(b))
 		key, value, headers, err := new(RecordDecoder).Decode(b)
 		if valid != (err == nil) || valid != (fault != FaultRecord) {
 			t.Fatalf("the log: %v; the decoder: %v; the validator: %v", stored.Err(), err, fault)

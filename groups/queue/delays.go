@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"math"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/felixlog/felix/internal/ids"
@@ -12,33 +11,12 @@ import (
 )
 
 const (
-	// maxDeliverAtMs is the end of the year 9999. It rejects times in microseconds or nanoseconds.
-	maxDeliverAtMs = 253_402_300_799_999
-	invalidTime    = -1
+	invalidTime = recordbatch.InvalidDeliveryTime
 
 	// One read passes over a limited number of withheld records, so that other polls get a turn.
 	maxWithheldRecords = 8192
 	maxWithheldBytes   = 16 << 20
 )
-
-// deliveryTime returns the time in r's last recordbatch.DeliverAtHeader, invalidTime, or 0 if it has no such header.
-func deliveryTime(r *recordbatch.Record) (unixMs int64) {
-	const maxDigits = 20
-	headers := r.Headers()
-	for h, ok := headers.Next(); ok; h, ok = headers.Next() {
-		if string(h.Key) != recordbatch.DeliverAtHeader {
-			continue
-		}
-		unixMs = invalidTime
-		if len(h.Value) > maxDigits {
-			continue
-		}
-		if ms, err := strconv.ParseUint(string(h.Value), 10, 64); err == nil && ms <= maxDeliverAtMs {
-			unixMs = int64(ms)
-		}
-	}
-	return unixMs
-}
 
 // withheldRecord is a record whose delivery time is in the future or is invalidTime.
 type withheldRecord struct {
@@ -61,7 +39,7 @@ func (s *Span) Withhold(r *recordbatch.Record) bool {
 	if s == nil || !s.fresh || r.HeaderCount == 0 {
 		return false
 	}
-	w, dueMs := &s.withheld, deliveryTime(r)
+	w, dueMs := &s.withheld, r.DeliveryTime()
 	if dueMs != invalidTime && dueMs <= w.nowMs {
 		return false
 	}

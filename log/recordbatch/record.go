@@ -309,10 +309,6 @@ func appendBytes(dst, b []byte) []byte {
 	return append(appendVarint(dst, int64(len(b))), b...)
 }
 
-// DeliverAtHeader is the key of the record header that holds the earliest time at which a queue may deliver the record,
-// as decimal Unix milliseconds. See docs/guides/queues.md.
-const DeliverAtHeader = "felix-deliver-at"
-
 // CommitHeader is the key of the record header that holds the state changes of a native commit.
 const CommitHeader = "felix.commit"
 

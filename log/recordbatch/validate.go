@@ -47,6 +47,8 @@ type ValidateOptions struct {
 	// TimestampAfterMax is how far after Now a timestamp may lie, in milliseconds (message.timestamp.after.max.ms, by
 	// default an hour). Not negative.
 	TimestampAfterMax int64
+	// DelayLimit is checked only if the individual records are validated.
+	DelayLimit DelayLimit
 }
 
 // Result describes a valid batch and the corrections it needs before it is appended.
@@ -63,6 +65,8 @@ type Result struct {
 	// FixOffsets is true if the offset deltas are not consecutive from 0. The caller must call Recompress with
 	// Renumber.
 	FixOffsets bool
+	// HasHeaders is true if a validated record has headers.
+	HasHeaders bool
 }
 
 // Validate performs a Kafka broker's stateless checks on b, which must be exactly one batch from a client. It does
@@ -77,6 +81,7 @@ func Validate(b []byte, o ValidateOptions) (Result, error) {
 	}
 	r := Result{Header: h, MaxTimestamp: h.MaxTimestamp}
 	w := recordValidator{h: &h, requireKeys: o.RequireKeys, low: math.MinInt64, high: math.MaxInt64, max: NoTimestamp}
+	w.delayLimit, w.logAppendTime = o.DelayLimit, o.LogAppendTime
 	if o.BoundTimestamps && !o.LogAppendTime {
 		w.setBounds(&o)
 	}
@@ -96,6 +101,7 @@ func Validate(b []byte, o ValidateOptions) (Result, error) {
 	r.MaxTimestamp = w.max
 	r.FixMaxTimestamp = !o.LogAppendTime && (w.max != h.MaxTimestamp || h.LogAppendTime())
 	r.FixOffsets = w.gaps
+	r.HasHeaders = w.hasHeaders
 	return r, nil
 }
 
@@ -189,6 +195,10 @@ type recordValidator struct {
 	gaps bool  // offset deltas are not 0, 1, 2, …
 
 	maxRecordBytes int // 0 means no limit
+
+	delayLimit    DelayLimit
+	logAppendTime bool
+	hasHeaders    bool
 }
 
 // setBounds computes the allowed timestamp range. A limit that is math.MaxInt64 or overflows leaves that side open.
@@ -252,6 +262,9 @@ func (w *recordValidator) checkRecords(records []byte) error {
 			return rejectRecord(errcode.InvalidRecord, i, "%s", parseMessages[badTimestamp])
 		}
 		largest = max(largest, ms)
+		if s.headerCount > 0 {
+			invalid = w.checkHeaders(invalid, i, HeaderIterator{records[s.headers:s.end], int(s.headerCount)}, ms)
+		}
 		if claimed {
 			ms = w.h.MaxTimestamp
 		}
@@ -268,6 +281,20 @@ func (w *recordValidator) checkRecords(records []byte) error {
 		return invalid
 	}
 	return nil
+}
+
+// checkHeaders adds a record whose headers the topic does not accept to invalid, like addError.
+func (w *recordValidator) checkHeaders(
+	invalid *errcode.RecordError, index int, headers HeaderIterator, timestamp int64,
+) *errcode.RecordError {
+	w.hasHeaders = true
+	if !w.delayLimit.Enabled {
+		return invalid
+	}
+	if w.logAppendTime {
+		timestamp = w.delayLimit.Now
+	}
+	return w.delayLimit.check(invalid, index, headers, timestamp)
 }
 
 // maxRecordErrors limits the invalid records reported for one batch, because a message can be much larger than its

@@ -337,6 +337,7 @@ func TestValidateResult(t *testing.T) {
 				t.Errorf("header %+v", got.Header)
 			}
 			got.Header = Header{}
+			c.want.HasHeaders = c.want.RecordsChecked && c.name != "gaps" // the other batches have headers
 			if diff := cmp.Diff(c.want, got); diff != "" {
 				t.Error(diff)
 			}

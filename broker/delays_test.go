@@ -1,0 +1,68 @@
+package broker
+
+import (
+	"cmp"
+	"maps"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
+)
+
+func TestDelayBeyondRetentionIsRejected(t *testing.T) {
+	type config = map[string]string
+	for name, c := range map[string]struct {
+		config     config
+		version    metadata.MetadataVersion
+		codec      recordbatch.Codec
+		age, delay time.Duration
+		rejected   bool
+	}{
+		"at the limit":      {delay: time.Hour},
+		"beyond the limit":  {delay: time.Hour + time.Millisecond, rejected: true},
+		"old timestamp":     {age: 50 * time.Minute, delay: 20 * time.Minute, rejected: true},
+		"already due":       {age: 2 * time.Hour, delay: -time.Minute},
+		"before finalizing": {version: metadata.MetadataV1, delay: 2 * time.Hour},
+		"no retention":      {config: config{"retention.ms": "-1"}, delay: 2 * time.Hour},
+		"compaction only":   {config: config{"cleanup.policy": "compact"}, delay: 2 * time.Hour},
+		"both policies":     {config: config{"cleanup.policy": "compact,delete"}, delay: 2 * time.Hour, rejected: true},
+		"append time": {
+			config: config{"message.timestamp.type": "LogAppendTime"}, age: 50 * time.Minute, delay: 20 * time.Minute,
+		},
+		"decompressed": {
+			config: config{"max.decompressed.message.bytes": "16000000"}, codec: recordbatch.CodecZstd,
+			delay: 2 * time.Hour, rejected: true,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t, log.SyncPeriodic)
+			f.meta.update(func(b *metadata.Builder) { b.SetMetadataVersion(cmp.Or(c.version, metadata.MetadataV2)) })
+			overrides := config{"retention.ms": "3600000"}
+			maps.Copy(overrides, c.config)
+			s := f.shard(t, f.meta.addTopic(t, "jobs", 1, overrides), 0)
+			b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{Codec: c.codec})
+			b.Append(f.now.Add(-c.age).UnixMilli(), []byte("key"), []byte("job"), recordbatch.RecordHeader{
+				Key: []byte(recordbatch.DeliverAtHeader), Value: strconv.AppendInt(nil, f.now.Add(c.delay).UnixMilli(), 10),
+			})
+			batch, err := b.Build()
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, err = s.Append(AppendInput{Records: batch, ZstdAllowed: true})
+			switch {
+			case !c.rejected && err != nil:
+				t.Error(err)
+			case !c.rejected:
+			case errcode.Of(err) != errcode.InvalidRecord || !strings.Contains(err.Error(), "retention.ms"):
+				t.Errorf("got %v, want an invalid record", err)
+			case s.Bounds().End != 0:
+				t.Error("the rejected record was stored")
+			}
+		})
+	}
+}

@@ -1,0 +1,84 @@
+package recordbatch
+
+import (
+	"strconv"
+	"time"
+
+	"github.com/felixlog/felix/internal/errcode"
+)
+
+// DeliverAtHeader is the key of the record header that holds the earliest time at which a queue may deliver the record,
+// as decimal Unix milliseconds. See docs/guides/queues.md.
+const DeliverAtHeader = "felix-deliver-at"
+
+// InvalidDeliveryTime is the result of Record.DeliveryTime for a header that is not a time.
+const InvalidDeliveryTime = -1
+
+// maxDeliverAtMs is the end of the year 9999. It rejects times in microseconds or nanoseconds.
+const maxDeliverAtMs = 253_402_300_799_999
+
+// DeliveryTime returns the time in r's last DeliverAtHeader, InvalidDeliveryTime, or 0 if it has no such header.
+func (r *Record) DeliveryTime() (unixMs int64) { return deliveryTime(r.Headers()) }
+
+func deliveryTime(headers HeaderIterator) (unixMs int64) {
+	const maxDigits = 20
+	for h, ok := headers.Next(); ok; h, ok = headers.Next() {
+		if string(h.Key) != DeliverAtHeader {
+			continue
+		}
+		unixMs = InvalidDeliveryTime
+		if len(h.Value) > maxDigits {
+			continue
+		}
+		if ms, err := strconv.ParseUint(string(h.Value), 10, 64); err == nil && ms <= maxDeliverAtMs {
+			unixMs = int64(ms)
+		}
+	}
+	return unixMs
+}
+
+// DelayLimit rejects a record that retention may delete before its delivery time. The zero value rejects nothing.
+type DelayLimit struct {
+	Enabled     bool
+	RetentionMs int64 // not negative
+	Now         int64 // Unix milliseconds
+}
+
+const delayMessage = "the record's " + DeliverAtHeader + " is %s, but retention.ms=%d may delete it from %s on: " +
+	"shorten the delay or raise the topic's retention.ms"
+
+// check adds a record that exceeds the limit to invalid, like addError. timestamp is the one that will be stored.
+func (l *DelayLimit) check(
+	invalid *errcode.RecordError, index int, headers HeaderIterator, timestamp int64,
+) *errcode.RecordError {
+	if timestamp < 0 {
+		timestamp = l.Now // retention uses the time of the write instead
+	}
+	// A job that is already due is no more at risk than one without a delivery time.
+	due := deliveryTime(headers)
+	if due <= l.Now || due-timestamp <= l.RetentionMs {
+		return invalid
+	}
+	return addError(invalid, errcode.InvalidRecord, index, delayMessage,
+		formatTime(due), l.RetentionMs, formatTime(timestamp+l.RetentionMs))
+}
+
+func formatTime(unixMs int64) string { return time.UnixMilli(unixMs).UTC().Format(time.RFC3339) }
+
+// CheckBatch applies the limit to an uncompressed batch whose records will all get the timestamp l.Now.
+func (l *DelayLimit) CheckBatch(batch []byte) error {
+	if !l.Enabled {
+		return nil
+	}
+	h, err := ParseHeader(batch)
+	if err != nil {
+		return err
+	}
+	it := Records(h, batch[HeaderSize:])
+	for it.Next() {
+		if invalid := l.check(nil, it.Record.Index, it.Record.Headers(), l.Now); invalid != nil {
+			return invalid
+		}
+	}
+	return it.Err()
+}
