@@ -13,6 +13,9 @@ const (
 	minShareReadBytes = 16 << 10
 	// maxShareReads limits the reads for one claim, which could otherwise scan any number of aborted batches.
 	maxShareReads = 64
+	// A batch of at least minRebuiltBatchBytes is rebuilt if at most one in rebuildRatio of its records is wanted.
+	minRebuiltBatchBytes = 4 << 10
+	rebuildRatio         = 4
 )
 
 // shareSpace counts the bytes of the batches in a ShareFetch response.
@@ -22,8 +25,9 @@ type shareSpace struct {
 	full        bool // a batch did not fit
 }
 
-// shareReader implements queue.Reader for one partition of a ShareFetch. It keeps the stored batches, each once. It can
-// return offsets that compaction has removed from within a batch, which clients acknowledge as gaps.
+// shareReader implements queue.Reader for one partition of a ShareFetch. It keeps the stored batches, each once, or a
+// copy with only the wanted records if these are few. It can return offsets that compaction has removed from within a
+// batch, which clients acknowledge as gaps.
 type shareReader struct {
 	ctx   context.Context //nolint:containedctx // scoped to the request
 	shard *broker.Shard
@@ -86,14 +90,38 @@ func (r *shareReader) addBatches(c broker.Chunk) error {
 			r.space.full = true
 			break
 		}
-		wanted := r.left
+		spans, left := r.spans, r.left
 		r.addRecords(&h, batch)
-		if end := len(c.Data) - len(rest); r.left < wanted { // otherwise all its records are withheld
-			r.keep(c, keptEnd, end-len(batch), end)
-			keptEnd = end
+		added := left - r.left
+		if added == 0 { // all its records are withheld
+			continue
 		}
+		if rebuilt := rebuildSparse(&h, batch, spans, added); rebuilt != nil {
+			r.keep(broker.Chunk{Data: rebuilt}, -1, 0, len(rebuilt))
+			continue
+		}
+		end := len(c.Data) - len(rest)
+		r.keep(c, keptEnd, end-len(batch), end)
+		keptEnd = end
 	}
 	return nil
+}
+
+// rebuildSparse returns a copy of batch with only the n records that were added to spans from it. It returns nil if the
+// stored batch should be sent. Otherwise each due job or retry would cost the consumer a whole batch.
+func rebuildSparse(h *recordbatch.Header, batch []byte, spans []queue.Span, n int) []byte {
+	if n*rebuildRatio > int(h.RecordCount) || len(batch) < minRebuiltBatchBytes {
+		return nil
+	}
+	offsets := make([]int64, 0, n)
+	for i := 0; i < len(spans) && len(offsets) < n; i++ {
+		for _, record := range spans[i].Records {
+			if int64(record.Offset) >= h.BaseOffset {
+				offsets = append(offsets, int64(record.Offset))
+			}
+		}
+	}
+	return recordbatch.Select(batch, offsets, len(batch)/2)
 }
 
 // keep adds c.Data[from:end] to the response without copying it. Adjacent batches become one chunk.
