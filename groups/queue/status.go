@@ -126,6 +126,10 @@ func newCollector(s *Service) *collector {
 	}
 	gauge("felix_queue_lag", "Unfinished records of a queue, in the shards that this node leads.",
 		func(q *status) float64 { return float64(q.Lag) })
+	gauge("felix_queue_due_jobs",
+		"Jobs of a queue that are due and unfinished, including claimed ones. A delayed job counts as due until a poll "+
+			"reaches it. Sum over the nodes to scale workers.",
+		func(q *status) float64 { return float64(q.Lag - int64(q.Waiting)) })
 	gauge("felix_queue_in_flight", "Jobs of a queue that are claimed.",
 		func(q *status) float64 { return float64(q.InFlight) })
 	gauge("felix_queue_waiting", "Delayed jobs of a queue that are not due. The lag includes them.",
