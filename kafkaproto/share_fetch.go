@@ -6,6 +6,7 @@ import (
 	"errors"
 	"math"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -25,8 +26,8 @@ import (
 //	2  acquire mode (KIP-1206), lock renewal (KIP-1222)
 //
 // The request applies its acknowledgements, as ShareAcknowledge does, and then acquires records in the partitions of its
-// session. The response has the stored batches of these records. While the handler waits for records, the connection
-// reads no other request, as in Kafka.
+// session. The response has the batches of these records; see shareReader. While the handler waits for records, the
+// connection reads no other request, as in Kafka.
 //
 // Differences from Kafka: only committed records are delivered. The fetch responds as soon as it has one record,
 // whatever MinBytes is. BatchSize has no effect, because each record has its own lock.
@@ -57,6 +58,9 @@ type shareFetch struct {
 	space    shareSpace
 	memory   *budget.Budget
 	charged  int64 // to memory, for the batches
+
+	originsMu sync.Mutex
+	origins   map[ids.TopicID]queue.Origin // see wasAdded
 }
 
 func handleShareFetch(c *call) {
@@ -224,7 +228,16 @@ func (f *shareFetch) openPoller(p *sharePart) (err error) {
 		config = f.c.image().GroupConfig(config.Tenant, config.Group)
 	}
 	to, start := queue.Latest, config.ShareStart()
-	if start.Earliest {
+	fromOldest := start.Earliest
+	if !fromOldest {
+		// The start rule is only for the partitions that the topic had when the group subscribed (KAFKA-20742).
+		if fromOldest, err = f.wasAdded(p); err != nil {
+			f.c.srv.peerLog.Warn("a share group cannot start on a partition while an earlier one is unavailable",
+				zap.String("group", f.key.group), zap.Error(err))
+			return queue.ErrNoGroup // the next fetch tries again
+		}
+	}
+	if fromOldest {
 		to = queue.Earliest
 	} else if start.MaxAge > 0 {
 		to = p.shard.Bounds().LastStable // before the search, so that no newer record is skipped
@@ -242,6 +255,27 @@ func (f *shareFetch) openPoller(p *sharePart) (err error) {
 	}
 	p.poller, err = p.queue.NewPoller(ctx, req)
 	return err
+}
+
+// wasAdded reports whether p may be newer than the group. It calls the topic's leaders once per fetch.
+func (f *shareFetch) wasAdded(p *sharePart) (bool, error) {
+	switch {
+	case p.id.Partition == 0:
+		return false, nil
+	case p.shard.Bounds().End == 0:
+		return true, nil // all start rules are the same for an empty partition
+	}
+	f.originsMu.Lock()
+	defer f.originsMu.Unlock()
+	origin, ok := f.origins[p.id.Topic]
+	if !ok {
+		origin = f.c.srv.opts.RemoteQueues.Origin(f.c.context(), p.topic, f.key.group)
+		if f.origins == nil {
+			f.origins = map[ids.TopicID]queue.Origin{}
+		}
+		f.origins[p.id.Topic] = origin
+	}
+	return origin.Added(p.id.Partition)
 }
 
 // pollers returns the pollers of the partitions that have no error.

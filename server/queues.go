@@ -20,6 +20,7 @@ func (n *Node) newQueueService(now func() time.Time) *queue.Service {
 	c := &n.config.Queues
 	return queue.New(queue.Options{
 		Host: n.broker.Projections(), Image: n.broker.Image, Publish: n.queueLister().Publish,
+		Extend:     n.queueLister().Extend,
 		Stream:     func(t *metadata.Topic, p int32) (queue.Stream, error) { return n.broker.Shard(t, p) },
 		Visibility: c.Visibility, MaxVisibility: c.MaxVisibility, MaxWait: c.MaxWait,
 		MaxAttempts: c.MaxAttempts, MaxInFlight: c.MaxInFlight, MaxDecodedBytes: n.maxStoredDecodedBytes(),

@@ -68,6 +68,8 @@ type group struct {
 	readSlot     chan struct{} // semaphore that stops concurrent polls from reading the same records
 	changed      await.Signal  // makes the waiting polls check for records again
 
+	partitions knownPartitions
+
 	oldest atomic.Pointer[offsetTime] // cached by status.complete
 }
 
@@ -230,6 +232,9 @@ func (g *group) delete() {
 	}
 	if g.removed != (removals{}) {
 		g.put(removalsRecord, 0, nil)
+	}
+	if g.partitions.stored {
+		g.put(partitionsRecord, 0, nil)
 	}
 	if g.user != "" {
 		g.put(userRecord, 0, nil)

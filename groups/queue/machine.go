@@ -25,7 +25,7 @@ type machine struct {
 	s       *Service
 	shard   ids.ShardID // of the stream
 	stream  Stream
-	topic   *metadata.Topic // as of the load; only its ID and names are used
+	topic   *metadata.Topic // as of the load; its config may be outdated
 	tx      *projection.Tx  // nil during the replay
 	groups  map[string]*group
 	timers  deadline.Queue[job] // claimed jobs
@@ -52,7 +52,7 @@ func (m *machine) addGroup(name string) *group {
 	g := &group{
 		m: m, name: name, epoch: ids.NoEpoch, memory: m.accountOf("").Child(budget.Unlimited),
 		jobs: map[ids.Offset]*job{}, waiting: newSchedule(), members: map[memberID]*member{},
-		readSlot: make(chan struct{}, 1),
+		readSlot: make(chan struct{}, 1), partitions: knownPartitions{count: len(m.topic.Partitions)},
 	}
 	g.memory.Charge(groupBytes)
 	m.groups[name] = g
@@ -68,6 +68,7 @@ func (m *machine) ensureGroup(name, user string) (*group, error) {
 		}
 		g = m.addGroup(name)
 		g.putCursor(0)
+		g.setPartitions(m.partitionCount())
 		if m.trimmed > 0 {
 			g.putRemovals(removals{end: m.trimmed})
 		}

@@ -19,12 +19,14 @@ const (
 	waitingRecord
 	removalsRecord
 	copyTargetRecord
+	partitionsRecord // from metadata version 2
 )
 
 const keyPrefixBytes = 9
 
 var valueBytes = map[recordType]int{
 	cursorRecord: 12, deadLetterRecord: 14, waitingRecord: 19, removalsRecord: 24, copyTargetRecord: 17,
+	partitionsRecord: 4,
 }
 
 // put writes a record for a change that the caller makes in memory.
@@ -128,6 +130,8 @@ func (g *group) apply(t recordType, offset ids.Offset, v []byte) error {
 		g.removed = removals{decodeInt64(v), decodeInt64(v[8:]), ids.Offset(decodeInt64(v[16:]))}
 	case copyTargetRecord:
 		g.dead.target = string(v)
+	case partitionsRecord:
+		g.partitions = knownPartitions{int(binary.BigEndian.Uint32(v)), true}
 	}
 	return nil
 }
@@ -147,6 +151,8 @@ func (g *group) applyTombstone(t recordType, offset ids.Offset) error {
 		g.removed = removals{}
 	case copyTargetRecord:
 		g.dead.target = ""
+	case partitionsRecord:
+		g.partitions = knownPartitions{count: len(g.m.topic.Partitions)}
 	case userRecord:
 		g.setUser("")
 	}

@@ -22,6 +22,7 @@ var (
 	describeMethod    = rpc.NewMethod[queueRef, Info]("Queues.Describe", rpc.Control)
 	seekMethod        = rpc.NewMethod[queueSeek, ids.Offset]("Queues.Seek", rpc.Control)
 	deleteMethod      = rpc.NewMethod[queueRef, struct{}]("Queues.Delete", rpc.Control)
+	extendMethod      = rpc.NewMethod[queueSeek, struct{}]("Queues.Extend", rpc.Control)
 	publishMethod     = rpc.NewMethod[Copy, struct{}]("Queues.Publish", rpc.Forwarding)
 
 	errNotSource      = errcode.New(errcode.NotReady, "the leader of the dead-letter topic has different metadata")
@@ -58,6 +59,7 @@ func (l Remote) Serve(
 	stops := []func(){
 		groupsMethod.Handle(l.RPC, h.groups), deadLettersMethod.Handle(l.RPC, h.deadLetters),
 		describeMethod.Handle(l.RPC, h.describe), seekMethod.Handle(l.RPC, h.seek), deleteMethod.Handle(l.RPC, h.delete),
+		extendMethod.Handle(l.RPC, h.extend),
 	}
 	return func() {
 		for _, stop := range stops {
@@ -113,7 +115,11 @@ func (h remoteHandler) describe(ctx context.Context, _ ids.NodeID, r queueRef) (
 	if err != nil {
 		return Info{}, err
 	}
-	return q.Describe(ctx)
+	info, err := q.Describe(ctx)
+	if err == nil {
+		info.Partitions, err = q.knownPartitions(ctx)
+	}
+	return info, err
 }
 
 // isCoordinator reports whether a node leads a shard of the groups topic. That excludes a broker that has no business

@@ -152,6 +152,8 @@ type Info struct {
 	// waiting job at the age when it will be due. From 100 on, retention may delete one.
 	RetentionPercent int
 	Warnings         []string // about retention and the dead-letter topic, each with its remedy
+
+	Partitions int // see knownPartitions; only Remote.Describe sets it
 }
 
 func (g *group) lag() int64 {

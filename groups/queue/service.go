@@ -38,7 +38,7 @@ type Stream interface {
 	Available(from ids.Offset, limit int) (bytes int)
 }
 
-// Options configures a Service. Host, Stream and Image are required, and Run requires Publish.
+// Options configures a Service. Host, Stream and Image are required, and Run requires Publish and Extend.
 type Options struct {
 	Host *projection.Host // runs the state logs
 	// Stream returns a shard that this node leads, and opens it if necessary.
@@ -47,6 +47,8 @@ type Options struct {
 	Image func() *metadata.Image
 	// Publish appends to a dead-letter topic on any node, and waits for the commit. See Remote.Publish.
 	Publish func(context.Context, Copy) error
+	// Extend creates a group at the oldest record of a shard on any node, unless it exists. See Remote.Extend.
+	Extend func(ctx context.Context, shard ids.ShardID, group, user string) error
 
 	Visibility    time.Duration // default duration of a claim
 	MaxVisibility time.Duration // limit for claims and nack delays, at least Visibility
@@ -122,8 +124,8 @@ func New(opts Options) *Service {
 	return s
 }
 
-// Run does the work that needs no request, until ctx is done. It copies dead letters, frees the state of deleted
-// records and logs warnings.
+// Run does the work that needs no request, until ctx is done. It copies dead letters, extends groups to added
+// partitions, frees the state of deleted records and logs warnings.
 func (s *Service) Run(ctx context.Context) {
 	var workers sync.WaitGroup
 	defer workers.Wait()
@@ -131,6 +133,7 @@ func (s *Service) Run(ctx context.Context) {
 		workers.Go(func() { s.runCopies(ctx) })
 	}
 	workers.Go(func() { await.Every(ctx, warningLogInterval, func() { s.logWarnings(ctx) }) })
+	workers.Go(func() { await.Every(ctx, maintenanceInterval, func() { s.extendGroups(ctx) }) })
 	await.Every(ctx, maintenanceInterval, func() { s.shards.EachLoaded((*machine).maintain) })
 }
 

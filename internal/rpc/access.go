@@ -50,6 +50,7 @@ var access = map[string]role{
 	"Queues.Seek":               broker, // only if the sender coordinates groups
 	"Queues.Delete":             broker, // likewise
 	"Queues.Publish":            broker, // only to the dead-letter topic of a queue that the sender leads
+	"Queues.Extend":             broker, // only if the sender leads an earlier partition; moves no existing queue
 
 	// These change nothing, and return no records, private keys or tokens.
 	"Controller.Feed":      broker, // the metadata without signing keys and logins

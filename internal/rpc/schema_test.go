@@ -10,7 +10,7 @@ import (
 
 // addedCalls holds the metadata version of each method and byte stream that was added after the last release. Callers
 // must check that version, because an older node rejects the call.
-var addedCalls = testutil.Schema{}
+var addedCalls = testutil.Schema{"rpc Queues.Extend(QueueSeek) Empty": 2}
 
 func TestCallsAreCompatibleWithTheLastRelease(t *testing.T) {
 	s := testutil.Schema{}

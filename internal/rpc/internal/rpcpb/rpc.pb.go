@@ -2944,6 +2944,7 @@ type QueueInfo struct {
 	Uncopied         *int64                 `protobuf:"varint,10,opt,name=uncopied" json:"uncopied,omitempty"`
 	RetentionPercent *int64                 `protobuf:"varint,11,opt,name=retention_percent,json=retentionPercent" json:"retention_percent,omitempty"`
 	Warnings         []string               `protobuf:"bytes,12,rep,name=warnings" json:"warnings,omitempty"`
+	Partitions       *int64                 `protobuf:"varint,200,opt,name=partitions" json:"partitions,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -3060,6 +3061,13 @@ func (x *QueueInfo) GetWarnings() []string {
 		return x.Warnings
 	}
 	return nil
+}
+
+func (x *QueueInfo) GetPartitions() int64 {
+	if x != nil && x.Partitions != nil {
+		return *x.Partitions
+	}
+	return 0
 }
 
 type DeadLetter struct {
@@ -12200,7 +12208,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x06groups\x18\x01 \x03(\v2\".felix.rpc.QueueGroups.GroupsEntryR\x06groups\x1aO\n" +
 	"\vGroupsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12*\n" +
-	"\x05value\x18\x02 \x01(\v2\x14.felix.rpc.QueueInfoR\x05value:\x028\x01\"\xf5\x02\n" +
+	"\x05value\x18\x02 \x01(\v2\x14.felix.rpc.QueueInfoR\x05value:\x028\x01\"\x96\x03\n" +
 	"\tQueueInfo\x12\x1a\n" +
 	"\bposition\x18\x01 \x01(\x03R\bposition\x12%\n" +
 	"\x0ehigh_watermark\x18\x02 \x01(\x03R\rhighWatermark\x12\x1b\n" +
@@ -12214,7 +12222,10 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\buncopied\x18\n" +
 	" \x01(\x03R\buncopied\x12+\n" +
 	"\x11retention_percent\x18\v \x01(\x03R\x10retentionPercent\x12\x1a\n" +
-	"\bwarnings\x18\f \x03(\tR\bwarnings\"\x89\x01\n" +
+	"\bwarnings\x18\f \x03(\tR\bwarnings\x12\x1f\n" +
+	"\n" +
+	"partitions\x18\xc8\x01 \x01(\x03R\n" +
+	"partitions\"\x89\x01\n" +
 	"\n" +
 	"DeadLetter\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x17\n" +
@@ -12895,14 +12906,15 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\fTransactions\x124\n" +
 	"\x06Enlist\x12\x15.felix.rpc.Enlistment\x1a\x13.felix.rpc.Enlisted\x12B\n" +
 	"\fWriteMarkers\x12\x18.felix.rpc.MarkerRequest\x1a\x18.felix.rpc.MarkerResults\x126\n" +
-	"\aResolve\x12\x19.felix.rpc.ResolveRequest\x1a\x10.felix.rpc.Bytes2\xd4\x02\n" +
+	"\aResolve\x12\x19.felix.rpc.ResolveRequest\x1a\x10.felix.rpc.Bytes2\x86\x03\n" +
 	"\x06Queues\x124\n" +
 	"\x06Groups\x12\x12.felix.rpc.ShardID\x1a\x16.felix.rpc.QueueGroups\x12D\n" +
 	"\vDeadLetters\x12\x1a.felix.rpc.DeadLetterQuery\x1a\x19.felix.rpc.DeadLetterList\x125\n" +
 	"\bDescribe\x12\x13.felix.rpc.QueueRef\x1a\x14.felix.rpc.QueueInfo\x12.\n" +
 	"\x04Seek\x12\x14.felix.rpc.QueueSeek\x1a\x10.felix.rpc.Int64\x12/\n" +
 	"\x06Delete\x12\x13.felix.rpc.QueueRef\x1a\x10.felix.rpc.Empty\x126\n" +
-	"\aPublish\x12\x19.felix.rpc.DeadLetterCopy\x1a\x10.felix.rpc.Empty2h\n" +
+	"\aPublish\x12\x19.felix.rpc.DeadLetterCopy\x1a\x10.felix.rpc.Empty\x120\n" +
+	"\x06Extend\x12\x14.felix.rpc.QueueSeek\x1a\x10.felix.rpc.Empty2h\n" +
 	"\x06Backup\x12/\n" +
 	"\x04Read\x12\x15.felix.rpc.BackupRead\x1a\x10.felix.rpc.Bytes\x12-\n" +
 	"\x03Cut\x12\x14.felix.rpc.BackupCut\x1a\x10.felix.rpc.Int642s\n" +
@@ -13315,57 +13327,59 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	49,  // 198: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
 	48,  // 199: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
 	54,  // 200: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
-	56,  // 201: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
-	57,  // 202: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
-	0,   // 203: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
-	0,   // 204: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
-	64,  // 205: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
-	0,   // 206: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
-	59,  // 207: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
-	2,   // 208: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
-	0,   // 209: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
-	3,   // 210: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
-	0,   // 211: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
-	0,   // 212: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
-	0,   // 213: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
-	1,   // 214: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
-	18,  // 215: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
-	20,  // 216: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
-	0,   // 217: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
-	22,  // 218: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
-	22,  // 219: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
-	28,  // 220: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
-	26,  // 221: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
-	2,   // 222: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
-	31,  // 223: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
-	0,   // 224: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
-	34,  // 225: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
-	38,  // 226: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
-	40,  // 227: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
-	42,  // 228: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
-	44,  // 229: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
-	46,  // 230: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
-	4,   // 231: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
-	50,  // 232: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
-	53,  // 233: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
-	51,  // 234: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
-	1,   // 235: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
-	0,   // 236: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
-	0,   // 237: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
-	4,   // 238: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
-	1,   // 239: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
-	4,   // 240: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
-	58,  // 241: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
-	144, // 242: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
-	2,   // 243: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
-	60,  // 244: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
-	4,   // 245: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
-	61,  // 246: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
-	0,   // 247: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
-	63,  // 248: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
-	2,   // 249: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
-	213, // [213:250] is the sub-list for method output_type
-	176, // [176:213] is the sub-list for method input_type
+	49,  // 201: felix.rpc.Queues.Extend:input_type -> felix.rpc.QueueSeek
+	56,  // 202: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
+	57,  // 203: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
+	0,   // 204: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
+	0,   // 205: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
+	64,  // 206: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
+	0,   // 207: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
+	59,  // 208: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
+	2,   // 209: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
+	0,   // 210: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
+	3,   // 211: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
+	0,   // 212: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
+	0,   // 213: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
+	0,   // 214: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
+	1,   // 215: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
+	18,  // 216: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
+	20,  // 217: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
+	0,   // 218: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
+	22,  // 219: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
+	22,  // 220: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
+	28,  // 221: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
+	26,  // 222: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
+	2,   // 223: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
+	31,  // 224: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
+	0,   // 225: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
+	34,  // 226: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
+	38,  // 227: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
+	40,  // 228: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
+	42,  // 229: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
+	44,  // 230: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
+	46,  // 231: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
+	4,   // 232: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
+	50,  // 233: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
+	53,  // 234: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
+	51,  // 235: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
+	1,   // 236: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
+	0,   // 237: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
+	0,   // 238: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
+	0,   // 239: felix.rpc.Queues.Extend:output_type -> felix.rpc.Empty
+	4,   // 240: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
+	1,   // 241: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
+	4,   // 242: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
+	58,  // 243: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
+	144, // 244: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
+	2,   // 245: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
+	60,  // 246: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
+	4,   // 247: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
+	61,  // 248: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
+	0,   // 249: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
+	63,  // 250: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
+	2,   // 251: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
+	214, // [214:252] is the sub-list for method output_type
+	176, // [176:214] is the sub-list for method input_type
 	176, // [176:176] is the sub-list for extension type_name
 	176, // [176:176] is the sub-list for extension extendee
 	0,   // [0:176] is the sub-list for field type_name

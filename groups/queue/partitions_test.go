@@ -1,0 +1,41 @@
+package queue
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/felixlog/felix/metadata"
+)
+
+func TestPartitionCountIsStoredFromVersion2(t *testing.T) {
+	run(t, Options{}, 1, func(ctx context.Context, h *harness) {
+		stored := func() (stored bool) {
+			h.restart()
+			h.ok(h.commit(ctx, func(m *machine) error {
+				stored = m.groups["g"].partitions.stored
+				return nil
+			}))
+			return stored
+		}
+		h.wantPoll(upTo(1), "0/1")
+		h.s.extendGroups(ctx)
+		h.equal(stored(), false)
+		b := metadata.NewBuilder(h.image)
+		b.SetMetadataVersion(metadata.MetadataV2)
+		h.image = b.Build(2)
+		h.s.extendGroups(ctx)
+		h.equal(results(h.knownPartitions(ctx)), "[1 <nil>]")
+		h.equal(stored(), true)
+		h.equal(results(h.Delete(ctx)), "[true <nil>]")
+	})
+}
+
+func TestOriginDoesNotGuess(t *testing.T) {
+	o := Origin{firstAdded: 3, errs: []error{nil, errors.ErrUnsupported, nil, nil}}
+	for p, want := range []struct{ added, fails bool }{{}, {}, {fails: true}, {added: true}} {
+		if added, err := o.Added(int32(p)); added != want.added || (err != nil) != want.fails {
+			t.Errorf("partition %d: got %v, %v", p, added, err)
+		}
+	}
+}
