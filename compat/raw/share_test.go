@@ -2,6 +2,7 @@ package raw_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -68,6 +69,11 @@ var _ = register(
 		ID:   "share.start",
 		What: "records that arrive between the join and the first fetch",
 		Want: "skipped: true",
+	},
+	Case{
+		ID:   "share.added-partition",
+		What: "first fetch from a partition that was added, and got 5 records, while the group had a member; had none",
+		Want: "0-4 delivery 1; 0-4 delivery 1",
 	},
 	Case{
 		ID:        "share.no-leader-hint",
@@ -191,6 +197,39 @@ func TestShareStartsAtFirstFetch(t *testing.T) {
 		return len(p.AcquiredRecords) > 0
 	})
 	expect(t, "share.start", fmt.Sprint("skipped: ", p.AcquiredRecords[0].FirstOffset >= 10))
+}
+
+func TestShareAddedPartition(t *testing.T) {
+	m := newShareQueue(t, 1)
+	m.acquire(1)
+	grow := func(partition int32) {
+		resp := do[*kmsg.CreatePartitionsResponse](m.client, &kmsg.CreatePartitionsRequest{
+			Version: 3, TimeoutMillis: 10000,
+			Topics: []kmsg.CreatePartitionsRequestTopic{{Topic: m.topic, Count: partition + 1}},
+		})
+		if code := resp.Topics[0].ErrorCode; code != 0 {
+			t.Fatalf("CreatePartitions: %s", codeName(code))
+		}
+		await(t, "the new partition", func() bool {
+			return m.produce(m.topic, partition, valueBatch("a", "b", "c", "d", "e")).ErrorCode == 0
+		})
+	}
+	fetch := func(partition int32) string {
+		await(t, "the new assignment", func() bool {
+			a := m.beat(m.epoch).Assignment
+			return a != nil && len(a.TopicPartitions) > 0 && slices.Contains(a.TopicPartitions[0].Partitions, partition)
+		})
+		reader := m.sibling()
+		req := reader.fetchRequest(5)
+		req.Topics[0].Partitions[0].Partition = partition
+		return formatAcquired(reader.awaitRecords(req))
+	}
+	grow(1)
+	running := fetch(1)
+	m.beat(-1)
+	grow(2)
+	m.epoch = 0
+	expect(t, "share.added-partition", running+"; "+fetch(2))
 }
 
 func TestShareAcquireModes(t *testing.T) {
