@@ -9,7 +9,7 @@ import (
 )
 
 func FuzzApply(f *testing.F) {
-	for t, size := range []int{0, 12, 5, 14, 1, 19, 24, 17, 5, 0} {
+	for t, size := range []int{0, 12, 5, 14, 1, 19, 24, 17, 4, 5, 0} {
 		f.Add([]byte{byte(t), 0, 0, 0, 0, 0, 0, 0, 0, 'g'}, make([]byte, size))
 	}
 	f.Add([]byte{2, 0, 0, 0, 0, 0, 0, 0, 64, 'g'}, []byte{0, 0, 0, 0, 0, 0, 0, 5, 2, 1, 0, 5, 0, 0, 0, 1})

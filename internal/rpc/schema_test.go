@@ -11,6 +11,7 @@ import (
 // addedCalls holds the metadata version of each method and byte stream that was added after the last release. Callers
 // must check that version, because an older node rejects the call.
 var addedCalls = testutil.Schema{
+	"rpc Queues.Extend(QueueSeek) Empty":                     2,
 	"rpc Queues.Lease(QueueLeaseRequest) QueueLeaseResponse": 2,
 }
 
