@@ -10,7 +10,6 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
-	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/metadata/kafkaconfig"
 	"github.com/felixlog/felix/replica"
 )
@@ -213,7 +212,8 @@ func (s *Shard) validate(batch []byte, options recordbatch.ValidateOptions) (res
 	tooLarge := hint > int64(options.MaxDecodedBytes)
 	// The hint comes from the producer, so it cannot prove that every record is within the topic's limit.
 	limitsRecords := options.MaxRecordBytes < kafkaconfig.UnlimitedRecordBytes
-	options.Decompress = options.RequireKeys || options.NeedsRecordTimestamps(&h) || tooLarge || limitsRecords
+	options.Decompress = options.RequireKeys || options.NeedsRecordTimestamps(&h) || tooLarge || limitsRecords ||
+		options.DelayLimit.Enabled && s.delays.selects(len(batch), options.Now)
 	if !options.Decompress {
 		return recordbatch.Validate(batch, options)
 	}
@@ -239,14 +239,5 @@ func (s *Shard) validateOptions(cfg *kafkaconfig.TopicConfig, in AppendInput, no
 		DelayLimit:         s.delayLimit(cfg, now),
 		// Compacted topics need the records decompressed, to check that each has a key.
 		RequireKeys: cfg.CleanupCompact,
-	}
-}
-
-// delayLimit returns the limit on delivery times. Queues do not hold back retention, so a job that is due after its
-// record expires would be lost.
-func (s *Shard) delayLimit(cfg *kafkaconfig.TopicConfig, now int64) recordbatch.DelayLimit {
-	expires := s.Durable() && cfg.CleanupDelete && cfg.RetentionMs >= 0
-	return recordbatch.DelayLimit{
-		Enabled: expires && s.b.Image().MetadataVersion() >= metadata.MetadataV2, RetentionMs: cfg.RetentionMs, Now: now,
 	}
 }

@@ -34,10 +34,7 @@ func TestDelayBeyondRetentionIsRejected(t *testing.T) {
 		"append time": {
 			config: config{"message.timestamp.type": "LogAppendTime"}, age: 50 * time.Minute, delay: 20 * time.Minute,
 		},
-		"decompressed": {
-			config: config{"max.decompressed.message.bytes": "16000000"}, codec: recordbatch.CodecZstd,
-			delay: 2 * time.Hour, rejected: true,
-		},
+		"compressed": {codec: recordbatch.CodecZstd, delay: 2 * time.Hour, rejected: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t, log.SyncPeriodic)
@@ -64,5 +61,16 @@ func TestDelayBeyondRetentionIsRejected(t *testing.T) {
 				t.Error("the rejected record was stored")
 			}
 		})
+	}
+}
+
+func TestCompressedBatchesAreCheckedAtALowRateWithoutAQueue(t *testing.T) {
+	var d delayChecks
+	const size, nowMs = 1 << 20, 1_000_000
+	if !d.selects(size, nowMs) || d.selects(1, nowMs+1000) || !d.selects(1, nowMs+size/delayCheckBytesPerMs) {
+		t.Error("without a queue, the checks must follow the rate")
+	}
+	if d.hasQueue.Store(true); !d.selects(size, nowMs) || !d.selects(size, nowMs) {
+		t.Error("with a queue, every batch must be checked")
 	}
 }

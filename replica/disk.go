@@ -75,9 +75,9 @@ func (s *shard) nextJob() func(*shard) {
 	case s.held && slices.ContainsFunc(s.logs[:], (*Replica).needsMarker):
 		return (*shard).storeMarkers
 	case d.setAside && s.awaitsDirectory:
-		return (*shard).preserveSetAside
+		return preserveSetAside
 	case d.setAside && !s.recovering():
-		return (*shard).removeSetAside
+		return removeSetAside
 	default:
 		return nil
 	}
@@ -156,26 +156,24 @@ func (s *shard) deleteFiles() {
 	}
 }
 
-// preserveSetAside runs if the shard goes offline during a rebuild. The old files may then hold the only copy of a
-// record, so they must outlast the rebuild even if an operator accepts the loss.
-func (s *shard) preserveSetAside() {
-	err := s.eachLogID(func(id ids.ShardID) error { return log.PreserveSetAside(s.m.opts.Storage.LogOptions(id)) })
-	if err != nil {
-		s.diskFailed("preserve discarded files", err)
-		return
+// settleSetAside returns the job that applies settle to the files that a rebuild has set aside.
+func settleSetAside(operation string, settle func(log.Options) error) func(*shard) {
+	return func(s *shard) {
+		if err := s.eachLogID(func(id ids.ShardID) error { return settle(s.m.opts.Storage.LogOptions(id)) }); err != nil {
+			s.diskFailed(operation, err)
+			return
+		}
+		s.disk.setAside = false
 	}
-	s.disk.setAside = false
 }
 
-// removeSetAside runs once the rebuilt replica has received and verified a copy of every record.
-func (s *shard) removeSetAside() {
-	err := s.eachLogID(func(id ids.ShardID) error { return log.RemoveSetAside(s.m.opts.Storage.LogOptions(id)) })
-	if err != nil {
-		s.diskFailed("remove discarded files", err)
-		return
-	}
-	s.disk.setAside = false
-}
+var (
+	// preserveSetAside runs if the shard goes offline during a rebuild. The old files may then hold the only copy of a
+	// record, so they must outlast the rebuild even if an operator accepts the loss.
+	preserveSetAside = settleSetAside("preserve discarded files", log.PreserveSetAside)
+	// removeSetAside runs once the rebuilt replica has received and verified a copy of every record.
+	removeSetAside = settleSetAside("remove discarded files", log.RemoveSetAside)
+)
 
 func (s *shard) advanceStarts() {
 	for _, r := range s.logs {

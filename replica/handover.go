@@ -42,7 +42,7 @@ func (s *shard) advanceHandover() {
 	if h.successor == nil && h.cooldown == 0 {
 		if cutOff {
 			s.giveWay()
-		} else if l := s.chooseSuccessor(); l != nil && s.preparedForHandover() {
+		} else if l := s.chooseSuccessor(); l != nil && l.prepareHandover() {
 			h.successor = l
 		}
 		if h.successor != nil && s.phase == serving {
@@ -77,7 +77,8 @@ func (s *shard) chooseSuccessor() *link {
 		return s.bestFollower(p.Replicas, (*link).mayLead)
 	case s.phase != serving || !s.m.leased.Load(): // without a lease, the controller is probably unreachable
 		return nil
-	case s.handoverDeferred():
+	case s.deferrals.Load() > 0:
+		s.postponeHandover()
 		return nil
 	case len(p.Target()) > 0:
 		if s.hasLearner() || slices.Contains(p.Target(), s.self()) {
@@ -136,15 +137,7 @@ func (t *Term) DeferHandover() { t.r.shard.deferrals.Add(1) }
 // AllowHandover undoes one call to DeferHandover. It does not lock.
 func (t *Term) AllowHandover() { t.r.shard.deferrals.Add(-1) }
 
-// handoverDeferred reports whether DeferHandover is in effect. If so, the next tick checks again.
-func (s *shard) handoverDeferred() bool {
-	if s.deferrals.Load() == 0 {
-		return false
-	}
-	s.postponeHandover()
-	return true
-}
-
+// postponeHandover makes the next tick check again.
 func (s *shard) postponeHandover() {
 	s.lead.handover.cooldown = 1
 	s.m.ticking.push(s, &s.ticking)
@@ -161,9 +154,10 @@ type preparation struct {
 	done      atomic.Bool
 }
 
-// preparedForHandover calls the functions of BeforeHandover, and reports whether the handover may begin. If not, the
+// prepareHandover calls the functions of BeforeHandover, and reports whether the handover to l may begin. If not, the
 // next tick checks again.
-func (s *shard) preparedForHandover() bool {
+func (l *link) prepareHandover() bool {
+	s := l.shard
 	if s.phase != serving || s.health() >= DiskFailing {
 		return true // nothing can be appended
 	}

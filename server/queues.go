@@ -22,12 +22,21 @@ func (n *Node) newQueueService(now func() time.Time) *queue.Service {
 		Host: n.broker.Projections(), Image: n.broker.Image, Publish: n.queueLister().Publish,
 		Extend:     n.queueLister().Extend,
 		Lease:      n.queueLister().Lease,
-		Stream:     func(t *metadata.Topic, p int32) (queue.Stream, error) { return n.broker.Shard(t, p) },
+		Stream:     n.queueStream,
 		Visibility: c.Visibility, MaxVisibility: c.MaxVisibility, MaxWait: c.MaxWait,
 		MaxAttempts: c.MaxAttempts, MaxInFlight: c.MaxInFlight, MaxDecodedBytes: n.maxStoredDecodedBytes(),
 		Memory: n.memory.Share(budget.Queues), Logger: n.rootLogger, Registerer: n.registry,
 		Now: now, ClusterNow: n.clock.Now, LatestNow: n.clock.Latest,
 	})
+}
+
+func (n *Node) queueStream(t *metadata.Topic, partition int32) (queue.Stream, error) {
+	shard, err := n.broker.Shard(t, partition)
+	if err != nil {
+		return nil, err
+	}
+	shard.MarkQueue()
+	return shard, nil
 }
 
 // appendDeadLetters writes a batch to a dead-letter topic as a producer with acks=all would.

@@ -3,6 +3,8 @@ package servertest_test
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
+	"errors"
 	"io"
 	"net/http"
 	"regexp"
@@ -14,6 +16,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -193,6 +196,20 @@ func TestDueJobIsSentWithoutItsBatch(t *testing.T) {
 		t.Errorf("received %q in %d bytes", got, fetched.Load())
 	}
 	j.awaitDueJobs(0, s)
+}
+
+func TestCompressedDelayBeyondRetentionIsRejectedAfterABulkLoad(t *testing.T) {
+	s := servertest.Start(t)
+	j := newJobTopic(t, []string{s.Addrs().Kafka}, 1)
+	j.createQueue(s.ClientConfig())
+	producer, value := j.dial(kgo.ProducerBatchCompression(kgo.SnappyCompression())), make([]byte, 900_000)
+	_, _ = rand.Read(value[:len(value)/2])
+	j.check(producer.ProduceSync(t.Context(), &kgo.Record{Topic: "jobs", Value: value}).FirstErr())
+	due := strconv.AppendInt(nil, time.Now().AddDate(1, 0, 0).UnixMilli(), 10)
+	late := &kgo.Record{Topic: "jobs", Value: value, Headers: []kgo.RecordHeader{{Key: "felix-deliver-at", Value: due}}}
+	if err := producer.ProduceSync(t.Context(), late).FirstErr(); !errors.Is(err, kerr.InvalidRecord) {
+		t.Errorf("a delay of a year: got %v", err)
+	}
 }
 
 func TestNativeDelayBeyondRetentionIsRejected(t *testing.T) {

@@ -1,0 +1,47 @@
+package broker
+
+import (
+	"sync/atomic"
+
+	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
+)
+
+// delayLimit returns the limit on delivery times. Queues do not hold back retention, so a job that is due after its
+// record expires would be lost.
+func (s *Shard) delayLimit(cfg *kafkaconfig.TopicConfig, now int64) recordbatch.DelayLimit {
+	expires := s.Durable() && cfg.CleanupDelete && cfg.RetentionMs >= 0
+	return recordbatch.DelayLimit{
+		Enabled: expires && s.b.Image().MetadataVersion() >= metadata.MetadataV2, RetentionMs: cfg.RetentionMs, Now: now,
+	}
+}
+
+// MarkQueue records that the shard has a queue, so that every compressed batch is checked for delivery times.
+func (s *Shard) MarkQueue() { s.delays.hasQueue.Store(true) }
+
+// The compressed bytes that are checked in a shard without a queue.
+const (
+	delayCheckBytesPerMs = 4
+	delayCheckBurstBytes = 64 << 10
+)
+
+// delayChecks selects the compressed batches that are decompressed to check their delivery times. That is too costly for
+// every topic. Jobs may be produced before their queue exists, so a shard without one is checked at a low rate.
+type delayChecks struct {
+	hasQueue    atomic.Bool
+	paidUntilMs atomic.Int64 // when the rate has made up for the batches checked so far
+}
+
+// selects reports whether to check a batch of the given size.
+func (d *delayChecks) selects(size int, nowMs int64) bool {
+	if d.hasQueue.Load() {
+		return true
+	}
+	paidUntil := max(d.paidUntilMs.Load(), nowMs)
+	if paidUntil-nowMs > delayCheckBurstBytes/delayCheckBytesPerMs {
+		return false
+	}
+	d.paidUntilMs.Store(paidUntil + int64(size/delayCheckBytesPerMs)) // a race only lets one more batch be checked
+	return true
+}
