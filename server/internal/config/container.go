@@ -42,7 +42,7 @@ func mountedConfig(dir string) string {
 // an attempt to secure it, and a warning in the log of a healthy container is easily missed.
 func checkOpenIntended(src Sources, env map[string]string, table []setting) error {
 	causes := unknownVariableWarnings(env, table)
-	// An empty path usually comes from a shell or template variable that was not set.
+	// An empty value usually comes from a shell or template variable that was not set.
 	if src.ConfigFlagGiven {
 		causes = append(causes, "--config has an empty path")
 	}
@@ -51,11 +51,37 @@ func checkOpenIntended(src Sources, env map[string]string, table []setting) erro
 			causes = append(causes, name+" has an empty path")
 		}
 	}
+	for _, name := range emptyAccessSettings(src, env, table) {
+		causes = append(causes, name+" is empty")
+	}
 	if len(causes) == 0 {
 		return nil
 	}
 	return fmt.Errorf("%s; the container would run without authentication: correct or remove that, or see %s",
 		strings.Join(causes, "; "), productionGuide)
+}
+
+// emptyAccessSettings returns the empty flags and variables that could have prevented open mode with a value.
+func emptyAccessSettings(src Sources, env map[string]string, table []setting) (names []string) {
+	for _, s := range table {
+		if !s.DisablesDevMode && !s.isClientAddress() && s.Key != developmentDirKey {
+			continue
+		}
+		if value, given := src.Flags[s.Flag]; given && value == "" {
+			names = append(names, "--"+s.Flag)
+		}
+		for _, name := range s.variables() {
+			if value, given := env[name]; given && value == "" {
+				names = append(names, name)
+			}
+		}
+	}
+	for _, kv := range src.Environ {
+		if key, v := parseKafkaVariable(kv); v.value == "" && slices.Contains(kafkaSecurityConfigs, key) {
+			names = append(names, v.name)
+		}
+	}
+	return names
 }
 
 // kafkaEquivalents maps Kafka's broker configs to settings. Those that are defaults of topic configs are not listed.
@@ -91,7 +117,21 @@ var kafkaListenerConfigs = []string{
 	"listeners", "advertised.listeners", "listener.security.protocol.map", "advertised.host.name", "advertised.port",
 }
 
+// kafkaSecurityConfigs lists the broker configs that can ask for TLS, SASL or ACLs, which open mode rejects.
+var kafkaSecurityConfigs = []string{
+	"listeners", "advertised.listeners", "listener.security.protocol.map", "authorizer.class.name",
+}
+
 type variable struct{ name, value string }
+
+// parseKafkaVariable parses an entry of the environment. key is the broker config's name, or "" for other variables.
+func parseKafkaVariable(kv string) (key string, v variable) {
+	name, value, _ := strings.Cut(kv, "=")
+	if suffix, ok := strings.CutPrefix(name, "KAFKA_"); ok {
+		key = strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(suffix, "CFG_"), "_", "."))
+	}
+	return key, variable{name, strings.TrimSpace(value)}
+}
 
 // kafkaVariables holds the KAFKA_ and KAFKA_CFG_ variables by broker config name.
 type kafkaVariables map[string]variable
@@ -100,16 +140,14 @@ type kafkaVariables map[string]variable
 func readKafkaVariables(environ []string) (kafkaVariables, error) {
 	vars, errs := kafkaVariables{}, errorList{}
 	for _, kv := range environ {
-		name, value, _ := strings.Cut(kv, "=")
-		key, ok := strings.CutPrefix(name, "KAFKA_")
-		if value = strings.TrimSpace(value); !ok || value == "" {
+		key, v := parseKafkaVariable(kv)
+		if key == "" || v.value == "" {
 			continue
 		}
-		key = strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(key, "CFG_"), "_", "."))
-		if other, seen := vars[key]; seen && other.name != name && other.value != value {
-			errs.addf("%s and %s give one setting different values: unset one of them", other.name, name)
+		if other, seen := vars[key]; seen && other.name != v.name && other.value != v.value {
+			errs.addf("%s and %s give one setting different values: unset one of them", other.name, v.name)
 		}
-		vars[key] = variable{name, value}
+		vars[key] = v
 	}
 	return vars, errors.Join(errs...)
 }

@@ -109,6 +109,39 @@ func TestOpenModeRejectsUnknownVariablesAndEmptyPaths(t *testing.T) {
 	}
 }
 
+func TestOpenModeRejectsEmptyAccessSettings(t *testing.T) {
+	dir, table := t.TempDir(), settings()
+	names := []string{
+		"FELIX_KAFKA_SASL_PLAIN_USERS_FILE", "KAFKA_LISTENERS", "KAFKA_ADVERTISED_LISTENERS",
+		"KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP", "KAFKA_AUTHORIZER_CLASS_NAME",
+	}
+	for _, s := range table {
+		// An invalid value gives no result, so ask the rule itself.
+		env := map[string]string{s.Env: "192.0.2.1:1"}
+		if devModeDisabledBy(table, Sources{}, env, nil, "") == "" && !sharesDevDir(table, Sources{}, env, nil) {
+			if l, err := loadInImage(dir, s.Env+"="); err != nil || !l.Config.Open {
+				t.Errorf("an empty %s is not ignored: %v", s.Env, err)
+			}
+			continue
+		}
+		names = append(names, s.variables()...)
+		if s.Flag != "" {
+			l, err := Load(Sources{Flags: map[string]string{s.Flag: ""}, Environ: []string{imageEnv + "=" + dir}})
+			if err == nil && l.Config.Open {
+				t.Errorf("the node is open with an empty --%s", s.Flag)
+			}
+		}
+	}
+	for _, name := range names {
+		if _, err := loadInImage(dir, name+"="); err == nil || !strings.Contains(err.Error(), name+" is empty") {
+			t.Errorf("%s: got %v", name, err)
+		}
+		if _, err := loadInImage("", name+"="); err != nil {
+			t.Errorf("%s outside the image: %v", name, err)
+		}
+	}
+}
+
 func TestOpenModeIgnoresVariablesOfClientsAndLinks(t *testing.T) {
 	l, err := loadInImage(t.TempDir(), `FELIX_BROKERS=felix:5000 FELIX_TRANSPORT=tcp
 		FELIX_SERVICE_HOST=10.0.0.1 FELIX_SERVICE_PORT=9092 FELIX_SERVICE_PORT_KAFKA_TLS=9093

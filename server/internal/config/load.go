@@ -173,6 +173,8 @@ func (l *Loaded) deriveDefaults() {
 // clientAddressKeys lists the settings that hold client-facing addresses.
 var clientAddressKeys = []string{"kafka.listen", "quic_bind", "api_bind", "client_advertise_addr"}
 
+func (s setting) isClientAddress() bool { return slices.Contains(clientAddressKeys, s.Key) }
+
 // accessEnvPrefixes lists prefixes of environment variables that configure access or cluster membership. Even an
 // unknown variable with such a prefix disables development mode, so that a typo cannot leave the server open.
 var accessEnvPrefixes = []string{
@@ -193,7 +195,7 @@ func devModeDisabledBy(table []setting, src Sources, env, file map[string]string
 			continue
 		}
 		_, inFile := file[s.Key]
-		if s.DisablesDevMode || slices.Contains(clientAddressKeys, s.Key) && text != "" && (inFile || !IsLoopback(text)) {
+		if s.DisablesDevMode || s.isClientAddress() && text != "" && (inFile || !IsLoopback(text)) {
 			return origin
 		}
 	}
