@@ -10,10 +10,6 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-// revocationSeconds is how long a revocation is kept. It far exceeds the lifetime of the tokens that a server issues.
-// The revocation of a user is kept forever, because it also applies to client certificates.
-const revocationSeconds = 30 * 24 * 60 * 60
-
 // putIssuer stores an issuer. The proposer validates its URLs, because those rules are configurable.
 func putIssuer(b *metadata.Builder, c metadata.PutIssuer) error {
 	old, err := findTenant(b.Current(), c.Tenant)
@@ -136,7 +132,7 @@ func revokePrincipal(b *metadata.Builder, c metadata.RevokePrincipal) error {
 		return err
 	}
 	for _, old := range slices.Collect(b.Current().Revocations(r.Tenant)) {
-		if old.At < r.At-revocationSeconds && !strings.HasPrefix(old.Principal, metadata.UserPrefix) {
+		if old.Expired(r.At) {
 			b.DeleteRevocation(old)
 		}
 	}

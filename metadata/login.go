@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"strings"
 )
 
 // Limits on identity providers and logins. Logins and revocations also count toward MaxRuleBytes.
@@ -110,6 +111,15 @@ type Revocation struct {
 	Owner string `rpc:"-"` // see Builder.ActAs
 }
 
+// RevocationSeconds is how long a revocation is kept. It far exceeds the lifetime of the tokens that a server issues.
+const RevocationSeconds = 30 * 24 * 60 * 60
+
+// Expired reports whether r may be deleted at the Unix time now. The revocation of a user is kept forever, because it
+// also applies to client certificates.
+func (r *Revocation) Expired(now int64) bool {
+	return r.At < now-RevocationSeconds && !strings.HasPrefix(r.Principal, UserPrefix)
+}
+
 // Bytes returns the revocation's size, as counted toward MaxRuleBytes.
 func (r *Revocation) Bytes() int { return textBytes(r.Tenant, r.Principal) }
 
@@ -164,7 +174,8 @@ type RefreshLogin struct {
 	Now                   int64
 }
 
-// RevokePrincipal stores a revocation and deletes the principal's logins.
+// RevokePrincipal stores a revocation and deletes the principal's logins. It also deletes the tenant's revocations that
+// have expired by the time of the new one.
 type RevokePrincipal struct{ Revocation Revocation }
 
 func (PutIssuer) command()       {}

@@ -64,7 +64,7 @@ func (n *Node) serveAPI(b *brokers.Client, now func() time.Time) error {
 			APIURL:    n.listeners.apiURL(),
 			Developer: developer, DeveloperPermissions: devmode.TenantPermissions,
 		},
-		Logger: n.rootLogger, Registerer: n.registry, Now: now, ClusterNow: n.clock.Now,
+		Logger: n.rootLogger, Registerer: n.registry, Now: now, ClusterNow: n.clock.Now, LatestNow: n.clock.Latest,
 	}
 	if n.config.Development {
 		opts.Hosts = new(n.listeners.allowedHosts())

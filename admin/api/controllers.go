@@ -55,5 +55,5 @@ func removeController(c *call) (response, error) {
 	if _, isBroker := c.image.NodeByID(c.nodeInPath()); isBroker {
 		return noContent(), nil // a broker keeps its certificate until it is removed as a broker
 	}
-	return c.execute(metadata.RevokeNode{ID: c.nodeInPath(), AtMs: c.server.opts.Now().UnixMilli()})
+	return c.execute(metadata.RevokeNode{ID: c.nodeInPath(), AtMs: c.server.opts.LatestNow().UnixMilli()})
 }

@@ -31,7 +31,7 @@ func (c *call) startLogin(req *apitypes.TokenRequest) (response, error) {
 		Tenant: t.Name, Principal: auth.ExternalPrincipal(issuer, subject.Name), ID: rand.Text(),
 		Issuer: issuer, Groups: subject.Groups,
 		// Refreshing does not extend a login, because the provider is not asked about the subject again.
-		Expires: c.server.opts.Now().Add(c.server.opts.RefreshTokenTTL).Unix(),
+		Expires: c.server.opts.LatestNow().Add(c.server.opts.RefreshTokenTTL).Unix(),
 	}
 	if l.Request, err = json.Marshal(req); err != nil {
 		return response{}, err
@@ -110,7 +110,8 @@ func (c *call) issueLoginTokens(l *metadata.Login, req *apitypes.TokenRequest) (
 	}
 	secret := rand.Text()
 	l.Digest = digestOf(secret)
-	token.RefreshToken, token.RefreshExpiresIn = l.Principal+"-"+l.ID+"."+secret, l.Expires-c.server.opts.Now().Unix()
+	token.RefreshToken = l.Principal + "-" + l.ID + "." + secret
+	token.RefreshExpiresIn = max(1, l.Expires-c.server.opts.LatestNow().Unix()) // zero would omit the field
 	return id, token, nil
 }
 
@@ -133,12 +134,11 @@ func refreshToken(c *call) (response, error) {
 	name, secret, _ := strings.Cut(req.RefreshToken, ".")
 	principal, id, _ := strings.Cut(name, "-")
 	l := c.image.Login(c.params["tenant"], principal, id)
-	if l == nil || l.Expires <= c.server.opts.Now().Unix() {
+	if l == nil || l.Expires <= c.server.opts.ClusterNow().Unix() {
 		return response{}, c.rejectRefresh("", "unknown or expired refresh token")
 	}
-	cmd := metadata.RefreshLogin{
-		Tenant: l.Tenant, Principal: principal, ID: id, Presented: digestOf(secret), Now: c.server.opts.Now().Unix(),
-	}
+	at, _ := c.revocationTime(l.Tenant) // the revocation of a login applies to all its tokens, whatever its time
+	cmd := metadata.RefreshLogin{Tenant: l.Tenant, Principal: principal, ID: id, Presented: digestOf(secret), Now: at}
 	var token apitypes.Token
 	problem := "replayed refresh token"
 	if subtle.ConstantTimeCompare(l.Digest, cmd.Presented) == 1 {
@@ -191,13 +191,41 @@ func revokePrincipal(c *call) (response, error) {
 	if err := c.authorizePrincipal(req.Principal); err != nil {
 		return response{}, err
 	}
-	r := metadata.Revocation{Tenant: c.params["tenant"], Principal: req.Principal, At: c.server.opts.Now().Unix()}
+	if err := c.syncImage(); err != nil { // revocationTime must see the latest revocations
+		return response{}, err
+	}
+	at, complete := c.revocationTime(c.params["tenant"])
+	r := metadata.Revocation{Tenant: c.params["tenant"], Principal: req.Principal, At: at}
+	now := c.server.opts.ClusterNow().Unix()
 	var out apitypes.Revoked
 	for l := range c.image.Logins(r.Tenant) {
-		if l.Principal == r.Principal && l.Expires > r.At {
+		if l.Principal == r.Principal && l.Expires > now {
 			out.Count++
 		}
 	}
 	_, err := c.propose(metadata.RevokePrincipal{Revocation: r})
+	if err == nil && !complete {
+		return response{}, newError(http.StatusServiceUnavailable, codeUnavailable, "the revocation may miss recent "+
+			"tokens, because the nodes' clocks differ by weeks: synchronize the clocks and repeat it")
+	}
 	return ok(out), err
+}
+
+// revocationTime returns the Unix time for a new revocation. That is the latest time that it may be, so that it covers
+// every token issued so far. The command also deletes older revocations by this time. If one of those may still be
+// needed, the result is lowered to keep it, and complete is false.
+func (c *call) revocationTime(tenant string) (at int64, complete bool) {
+	// Tokens expire long before a revocation does, so a smaller uncertainty than this is harmless.
+	const toleranceSeconds = metadata.RevocationSeconds / 2
+	earliest, latest := c.server.opts.ClusterNow().Unix(), c.server.opts.LatestNow().Unix()
+	if latest-earliest <= toleranceSeconds {
+		return latest, true
+	}
+	at = latest
+	for r := range c.image.Revocations(tenant) {
+		if r.Expired(at) && !r.Expired(earliest+toleranceSeconds) {
+			at = r.At + metadata.RevocationSeconds
+		}
+	}
+	return at, at == latest
 }

@@ -285,6 +285,40 @@ func TestReplayEndsTheTokensAndSessionsOfItsLogin(t *testing.T) {
 	r.expect(401, "GET", nsPath, thief, "")
 }
 
+func TestWrongClockDoesNotDeleteRevocations(t *testing.T) {
+	const wrong = 60 * 24 * time.Hour
+	for name, c := range map[string]struct {
+		latest time.Duration // ahead of the cluster's time
+		status int
+	}{"confirmed": {0, 200}, "slightly uncertain": {time.Hour, 200}, "very uncertain": {wrong, 503}} {
+		t.Run(name, func(t *testing.T) {
+			r := newProviderFixture(t)
+			right := r.now.Add(-wrong) // this node's wall clock is ahead
+			r.s.opts.ClusterNow = func() time.Time { return right }
+			r.s.opts.LatestNow = func() time.Time { return right.Add(c.latest) }
+			r.propose(metadata.RevokePrincipal{
+				Revocation: metadata.Revocation{Tenant: acme, Principal: "earlier", At: right.Unix()},
+			})
+			login := r.login(200, nil)
+			r.refresh(200, login)
+			r.refresh(403, login)
+			if r.c.Image().RevokedAt(acme, "earlier") == 0 {
+				t.Fatal("a replay deleted another revocation")
+			}
+			alice := auth.ExternalPrincipal(r.provider.URL, "alice")
+			r.expect(c.status, "POST", "/v1/tenants/acme/refresh-tokens/revoke", r.adminToken(acme),
+				fmt.Sprintf(`{"principal_id":%q}`, alice))
+			if r.c.Image().RevokedAt(acme, "earlier") == 0 {
+				t.Error("a revocation deleted another one")
+			}
+			want := right.Unix() + min(int64(c.latest.Seconds()), metadata.RevocationSeconds)
+			if at := r.c.Image().RevokedAt(acme, alice); at != want {
+				t.Errorf("revoked at %d, want %d", at, want)
+			}
+		})
+	}
+}
+
 func TestRevokedSubjectNeedsANewProviderToken(t *testing.T) {
 	r := newProviderFixture(t)
 	kept := object{"iat": r.now.Unix()}

@@ -114,7 +114,10 @@ type Options struct {
 	Logger     *zap.Logger
 	Registerer prometheus.Registerer // nil disables metrics
 	Now        func() time.Time      // defaults to time.Now
-	ClusterNow func() time.Time      // the time by which expired logins are deleted; defaults to Now
+	ClusterNow func() time.Time      // the time by which logins and revocations expire; defaults to Now
+	// LatestNow is the clock for new logins and revocations. It is ahead of ClusterNow while the time is uncertain.
+	// The default is ClusterNow.
+	LatestNow func() time.Time
 }
 
 // BootstrapOptions configures the bootstrap listener.
@@ -168,6 +171,9 @@ func (o Options) withDefaults() Options {
 	}
 	if o.ClusterNow == nil {
 		o.ClusterNow = o.Now
+	}
+	if o.LatestNow == nil {
+		o.LatestNow = o.ClusterNow
 	}
 	if o.Access == nil {
 		o.Access = access.New(o.Controller, o.Now)

@@ -124,7 +124,7 @@ func removeNode(c *call) (response, error) {
 	if err := cmp.Or(c.authorizeCluster(auth.NodeManage), err); err != nil {
 		return response{}, err
 	}
-	cmd := metadata.RemoveNode{ID: c.nodeInPath(), AtMs: c.server.opts.Now().UnixMilli()}
+	cmd := metadata.RemoveNode{ID: c.nodeInPath(), AtMs: c.server.opts.LatestNow().UnixMilli()}
 	n, _ := c.image.NodeByID(cmd.ID)
 	if n.Live && (n.Draining || dryRun) {
 		if cmd.Witnesses, err = c.remainingVoters(n.ID); err != nil {
@@ -148,7 +148,7 @@ func revokeNode(c *call) (response, error) {
 	if err := metadata.ValidateName("node", c.params["node"]); err != nil {
 		return response{}, badRequest("%s", err)
 	}
-	return c.execute(metadata.RevokeNode{ID: c.nodeInPath(), AtMs: c.server.opts.Now().UnixMilli()})
+	return c.execute(metadata.RevokeNode{ID: c.nodeInPath(), AtMs: c.server.opts.LatestNow().UnixMilli()})
 }
 
 // remainingVoters returns the running controllers other than id, or nil if id is not a voter. It fails unless they are
