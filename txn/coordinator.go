@@ -44,7 +44,7 @@ type Options struct {
 	Logger     *zap.Logger
 	Registerer prometheus.Registerer // nil disables metrics
 	Now        func() time.Time      // defaults to time.Now
-	// LatestNow is the clock from which timeouts count. It is ahead of Now while the time is uncertain. Default Now.
+	// LatestNow is the clock for stored times. It is ahead of Now while the time is uncertain. Default Now.
 	LatestNow func() time.Time
 }
 

@@ -40,6 +40,8 @@ type fixture struct {
 	producer    Producer
 	markers     chan replica.EndTransaction
 	unreachable atomic.Bool
+
+	nowOffset, latestOffset atomic.Int64 // the errors of the clocks, in nanoseconds
 }
 
 func newHost(term func(ids.ShardID) (*replica.Term, error)) *projection.Host {
@@ -65,7 +67,9 @@ func run(t *testing.T, test func(context.Context, *fixture)) {
 				f.markers <- m
 				return nil, nil
 			},
-			Memory: budget.New(32 << 10),
+			Memory:    budget.New(32 << 10),
+			Now:       func() time.Time { return time.Now().Add(time.Duration(f.nowOffset.Load())) },
+			LatestNow: func() time.Time { return time.Now().Add(time.Duration(f.latestOffset.Load())) },
 		})
 		defer f.Close(t.Context())
 		f.opts.Host.Start()
@@ -160,16 +164,43 @@ func TestTimeoutAndExpirySurviveFailover(t *testing.T) {
 	})
 }
 
-func TestTimeoutCountsFromTheLatestClock(t *testing.T) {
-	run(t, func(ctx context.Context, f *fixture) {
-		synctest.Wait()
-		start := time.Now()
-		f.opts.LatestNow = func() time.Time { return time.Now().Add(time.Second) }
-		f.want(f.Add(ctx, key, f.producer, partitions), nil)
-		if f.wantMarker(bumped(f.producer), false); time.Since(start) != timeoutMs*time.Millisecond+time.Second {
-			t.Errorf("aborted after %v", time.Since(start))
-		}
-	})
+func TestTimeoutIgnoresWrongClocks(t *testing.T) {
+	const timeout, step = timeoutMs * time.Millisecond, 10 * time.Second
+	type offsets struct{ now, latest time.Duration }
+	for name, c := range map[string]struct {
+		before, after offsets
+		failOver      bool
+		want          time.Duration
+	}{
+		"another clock is ahead":  {before: offsets{0, time.Hour}, want: timeout},
+		"another clock is behind": {before: offsets{-time.Hour, 0}, want: timeout},
+		"step forward":            {after: offsets{time.Hour, time.Hour}, want: timeout},
+		"step back":               {after: offsets{-time.Hour, -time.Hour}, want: timeout},
+		"failover while uncertain": {
+			before: offsets{0, time.Hour}, after: offsets{0, time.Hour}, failOver: true, want: step + timeout,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(ctx context.Context, f *fixture) {
+				setClocks := func(o offsets) {
+					f.nowOffset.Store(int64(o.now))
+					f.latestOffset.Store(int64(o.latest))
+				}
+				start := time.Now()
+				setClocks(c.before)
+				f.want(f.Add(ctx, key, f.producer, partitions[:1]), nil)
+				time.Sleep(step)
+				setClocks(c.after)
+				if c.failOver {
+					f.failOver()
+				}
+				f.want(f.Add(ctx, key, f.producer, partitions), nil)
+				if f.wantMarker(bumped(f.producer), false); time.Since(start) != c.want {
+					t.Errorf("aborted after %v, want %v", time.Since(start), c.want)
+				}
+			})
+		})
+	}
 }
 
 func TestMarkersWaitForTheCommittedDecision(t *testing.T) {

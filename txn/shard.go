@@ -35,7 +35,8 @@ type shard struct {
 	cancel  context.CancelFunc
 
 	entries   map[Key]*entry
-	deadlines deadline.Queue[entry]
+	timeouts  deadline.Queue[entry] // of ongoing transactions, on the monotonic clock
+	expiries  deadline.Queue[entry] // of idle IDs, by Options.Now
 	undecided map[ids.Offset]*entry // by the offset of a Prepare record that is not committed yet
 
 	// Requests cannot end a transaction until pause is done; see Coordinator.Pause.
@@ -62,7 +63,7 @@ type entry struct {
 	memory    *budget.Budget // the account of User
 	bytes     int64
 	markers   uint64                // a bit for each shard of the groups topic that any of its transactions has included
-	deadline  deadline.Entry[entry] // of the timeout or the expiry
+	deadline  deadline.Entry[entry] // in shard.timeouts if the state is Ongoing, otherwise in shard.expiries
 }
 
 // memoryBytes returns the charge for t as the state of k, and the new value of entry.markers.
@@ -98,25 +99,40 @@ func (s *shard) set(k Key, t Transaction) *entry {
 	bytes, markers := s.memoryBytes(k, &t)
 	e.memory.Release(e.bytes)
 	memory.Charge(bytes)
+	continues := e.State == Ongoing && t.State == Ongoing && e.StartedAt == t.StartedAt
+	if !continues {
+		s.clearDeadline(e)
+	}
 	e.Transaction, e.memory, e.bytes, e.markers, e.completed = t, memory, bytes, markers, nil
 	switch {
+	case continues:
+		// Adding partitions does not restart the timeout.
 	case t.State.preparing():
 		// A decided transaction neither times out nor expires, however long its markers take.
 		e.completed = make(chan struct{})
-		s.deadlines.Remove(&e.deadline)
 	case t.State == Ongoing:
-		// The previous coordinator's clock may have been ahead.
-		started := min(t.StartedAt, s.c.opts.LatestNow().UnixMilli())
-		s.deadlines.Set(e, &e.deadline, time.UnixMilli(started+int64(t.TimeoutMs)))
+		// An open transaction blocks read_committed consumers, so a wrong clock must not prolong it. The cluster's time
+		// only supplies the age that it certainly has, as after a failover. The rest runs on the monotonic clock.
+		ageMs := max(0, s.c.opts.Now().UnixMilli()-t.StartedAt)
+		remaining := time.Duration(max(0, int64(t.TimeoutMs)-ageMs)) * time.Millisecond
+		s.timeouts.Set(e, &e.deadline, time.Now().Add(remaining))
 	default:
-		s.deadlines.Set(e, &e.deadline, time.UnixMilli(t.UpdatedAt).Add(s.c.opts.IDExpiry))
+		s.expiries.Set(e, &e.deadline, time.UnixMilli(t.UpdatedAt).Add(s.c.opts.IDExpiry))
 	}
 	return e
 }
 
+func (s *shard) clearDeadline(e *entry) {
+	if e.State == Ongoing {
+		s.timeouts.Remove(&e.deadline)
+	} else {
+		s.expiries.Remove(&e.deadline)
+	}
+}
+
 func (s *shard) remove(e *entry) {
 	delete(s.entries, e.key)
-	s.deadlines.Remove(&e.deadline)
+	s.clearDeadline(e)
 	e.memory.Release(e.bytes)
 }
 
@@ -221,21 +237,33 @@ func (s *shard) Start(tx *projection.Tx) error {
 }
 
 // Deadline implements projection.Machine.
-func (s *shard) Deadline() time.Time { return s.deadlines.Next() }
+func (s *shard) Deadline() time.Time {
+	next := s.expiries.Next()
+	if s.timeouts.Len() > 0 {
+		// The runtime uses Options.Now, which may have jumped since the last call.
+		timeout := s.c.opts.Now().Add(time.Until(s.timeouts.Next()))
+		if next.IsZero() || timeout.Before(next) {
+			return timeout
+		}
+	}
+	return next
+}
 
 // Tick implements projection.Machine. It aborts transactions that have timed out and deletes idle IDs.
 func (s *shard) Tick(tx *projection.Tx) {
-	for e := s.deadlines.PopExpired(tx.Now()); e != nil; e = s.deadlines.PopExpired(tx.Now()) {
-		if t := e.Transaction; t.State == Ongoing {
-			s.c.logger.Info("aborting a transaction that timed out", e.key.logFields()...)
-			s.c.metrics.timeouts.Inc()
-			// The producer may still be running. The new epoch rejects its further batches and its commit, but lets it
-			// recover with Init. Like any other decision, the abort is committed before its markers are sent.
-			t.fence(t.Producer)
-			s.put(tx, e.key, t)
-		} else {
-			s.delete(tx, e)
-		}
+	now := time.Now()
+	for e := s.timeouts.PopExpired(now); e != nil; e = s.timeouts.PopExpired(now) {
+		s.c.logger.Info("aborting a transaction that timed out", e.key.logFields()...)
+		s.c.metrics.timeouts.Inc()
+		// The producer may still be running. The new epoch rejects its further batches and its commit, but lets it
+		// recover with Init. Like any other decision, the abort is committed before its markers are sent.
+		t := e.Transaction
+		t.fence(t.Producer)
+		s.put(tx, e.key, t)
+		tx.Split()
+	}
+	for e := s.expiries.PopExpired(tx.Now()); e != nil; e = s.expiries.PopExpired(tx.Now()) {
+		s.delete(tx, e)
 		tx.Split()
 	}
 }
