@@ -28,6 +28,12 @@ type Partition struct {
 // ConsistencyOf returns the consistency level in effect for partition p of t.
 func (t *Topic) ConsistencyOf(p *Partition) Consistency { return cmp.Or(p.Former(), t.CommitRule()) }
 
+// KeepsFormerLevel reports whether partition p has yet to adopt the level that was selected for t.
+func (t *Topic) KeepsFormerLevel(p *Partition) bool {
+	// ConsistencyReported is a form of Quorum, so only Leader tells the levels apart.
+	return (t.ConsistencyOf(p) == ConsistencyLeader) != (t.Consistency == ConsistencyLeader)
+}
+
 // CommitRule returns t.Consistency, or ConsistencyReported for a Quorum topic whose commits must be reported.
 func (t *Topic) CommitRule() Consistency {
 	if t.Reported && t.Consistency == ConsistencyQuorum {

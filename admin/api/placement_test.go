@@ -23,6 +23,23 @@ func newFixtureWithDownNode(t *testing.T, change ...func(*Options)) *fixture {
 	return r
 }
 
+func TestPendingConsistencyLevelIsReported(t *testing.T) {
+	r := newFixtureWithDownNode(t)
+	const path = "/v1/tenants/acme/namespaces/ns/streams/"
+	for stream, want := range map[string]any{"s0": nil, "s2": 1.0} { // s0 has a single replica
+		got := r.expect(200, "PATCH", path+stream, r.adminToken(acme), `{"consistency":"Quorum"}`)
+		if got.body["shards_at_former_level"] != want {
+			t.Errorf("%s: got %s", stream, got)
+		}
+	}
+	page := r.expect(200, "GET", "/v1/placement/replication", r.operatorToken(), "")
+	for i, want := range []any{nil, nil, "Leader"} {
+		if got := page.body["items"].([]any)[i].(map[string]any)["former_consistency"]; got != want {
+			t.Errorf("shard %d: got %v, want %v", i, got, want)
+		}
+	}
+}
+
 func TestPlacementReportsDownNode(t *testing.T) {
 	r := newFixtureWithDownNode(t)
 	operator := r.operatorToken()

@@ -190,6 +190,9 @@ func (h *healthView) replicationOf(s shard) apitypes.Replication {
 			out.Details = append(out.Details, apitypes.ReplicaDetail{Node: name, LagRecords: lag, Problem: problem})
 		}
 	}
+	if s.topic.KeepsFormerLevel(p) {
+		out.FormerConsistency = consistencyName(p.Former())
+	}
 	out.Remedy = remedyFor(&out, len(p.Replicas))
 	if s.topic.AwaitsDirectory(p) {
 		out.Remedy = "put the previous data directory of " + strings.Join(nodeNames(m, p.AwaitedBrokers()), " and ") +

@@ -29,6 +29,11 @@ func streamOf(t *metadata.Topic) apitypes.Stream {
 	if t.Routing == metadata.RoutingJumpHash {
 		b.Routing = t.Routing.String()
 	}
+	for i := range t.Partitions {
+		if t.KeepsFormerLevel(&t.Partitions[i]) {
+			b.ShardsAtFormerLevel++
+		}
+	}
 	return b
 }
 
@@ -65,7 +70,7 @@ const (
 )
 
 func consistencyName(c metadata.Consistency) string {
-	if c == metadata.ConsistencyQuorum {
+	if c == metadata.ConsistencyQuorum || c == metadata.ConsistencyReported {
 		return consistencyQuorum
 	}
 	return consistencyLeader

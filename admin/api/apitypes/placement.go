@@ -60,6 +60,8 @@ type Replication struct {
 	Withdrawn  []string        `json:"withdrawn,omitempty" jsonschema_description:"Followers of a Leader shard that cannot be promoted."`
 	Restoring  []string        `json:"restoring,omitempty" jsonschema_description:"Nodes that are copying the shard to become replicas."`
 	Details    []ReplicaDetail `json:"details,omitempty"`
+
+	FormerConsistency string `json:"former_consistency,omitempty" jsonschema:"enum=Leader,enum=Quorum" jsonschema_description:"The level in effect, if the shard has not adopted a new one yet."`
 }
 
 // ReplicaDetail describes a replica that lags or has a problem.

@@ -17,6 +17,8 @@ type Stream struct {
 	Routing           string    `json:"routing,omitempty" jsonschema:"enum=modulo,enum=jump_hash" jsonschema_description:"How the server routes keys. Omitted for modulo."`
 	Partitioner       string    `json:"partitioner" jsonschema:"enum=modulo,enum=jump_hash,enum=murmur2" jsonschema_description:"How the Go client and felixctl map keys to shards."`
 
+	ShardsAtFormerLevel int `json:"shards_at_former_level,omitempty" jsonschema_description:"Shards that still use the other consistency level."`
+
 	EffectiveRetention *EffectiveRetention `json:"effective_retention,omitempty" jsonschema_description:"The limits in effect, including defaults and topic configs. Omitted for an in-memory stream."`
 }
 

@@ -137,5 +137,8 @@ func describeProblems(r *apitypes.Replication) string {
 	add("copying", r.Restoring...)
 	add("recovering", r.Recovering...)
 	add("lagging", r.Lagging...)
+	if r.FormerConsistency != "" {
+		parts = append(parts, "consistency is still "+strings.ToLower(r.FormerConsistency))
+	}
 	return strings.Join(parts, "; ")
 }

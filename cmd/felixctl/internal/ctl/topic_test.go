@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"net/http"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -159,6 +160,21 @@ func TestTopicCommandsAgreeAcrossEndpoints(t *testing.T) {
 			run(cli.ExitOK, "stream rm t --yes", "deleted")
 			run(cli.ExitNotFound, "stream show t", "topic create "+name+".t")
 		})
+	}
+}
+
+func TestTopicCommandsShowAPendingConsistencyLevel(t *testing.T) {
+	t.Parallel()
+	run := runner(t, fakeAPI(t, func(w http.ResponseWriter, r *http.Request) {
+		if !strings.HasSuffix(r.URL.Path, "/streams/two") {
+			http.NotFound(w, r)
+			return
+		}
+		_, _ = w.Write([]byte(`{"tenant_id":"t","namespace":"default","stream":"two","shards":3,"replication_factor":2,
+			"durable":true,"consistency":"Quorum","shards_at_former_level":2}`))
+	})...)
+	for _, command := range []string{"topic set two --consistency quorum", "topic describe two", "topic config two"} {
+		run(cli.ExitOK, command, "leader still applies on 2 of 3 partitions, until a majority")
 	}
 }
 

@@ -37,6 +37,8 @@ type configEntry struct {
 	Value  string `json:"value"`
 	Source string `json:"source"`
 	Secret bool   `json:"sensitive,omitempty"`
+	// Pending describes where and until when the previous value still applies.
+	Pending string `json:"pending,omitempty"`
 }
 
 // configList holds the configs of one topic, sorted by name.
@@ -98,7 +100,26 @@ func (l configList) effective(e configEntry) string {
 	case strings.HasSuffix(e.Name, ".bytes"):
 		text = cli.FormatBytes(n)
 	}
+	if e.Pending != "" {
+		return text + ", " + e.Source + "; " + e.Pending
+	}
 	return text + ", " + e.Source
+}
+
+// pendingLevel describes the partitions of s that have not adopted its consistency level, or returns "".
+func pendingLevel(s *apitypes.Stream) string {
+	if s == nil || s.ShardsAtFormerLevel == 0 {
+		return ""
+	}
+	former, until := "leader", "a majority of the replicas is in sync"
+	switch {
+	case s.Consistency == "Leader":
+		former, until = "quorum", "a majority of the replicas is available"
+	case s.ReplicationFactor >= 3:
+		until = "at least three replicas exist and a majority is in sync"
+	}
+	return fmt.Sprintf("%s still applies on %d of %s, until %s", former, s.ShardsAtFormerLevel,
+		cli.CountNoun(s.Shards, "partition"), until)
 }
 
 var milliseconds = []units.Unit{
@@ -139,6 +160,9 @@ func (a *topicAdmin) configs(ctx context.Context, t *topic) (configList, error) 
 				level = t.stream.Consistency
 			}
 			list[i].Value = strings.ToLower(level)
+		}
+		if e.Name == configConsistency {
+			list[i].Pending = pendingLevel(t.stream)
 		}
 	}
 	return list, err
@@ -223,6 +247,8 @@ type ConfigChange struct {
 	Name  string `json:"name"`
 	Old   string `json:"before"`
 	New   string `json:"after"`
+	// Pending describes where and until when the old value still applies.
+	Pending string `json:"pending,omitempty"`
 }
 
 // update changes the configs of t, and its number of replicas unless that is nil. It prints the old and new values.
@@ -244,21 +270,48 @@ func (a *topicAdmin) update(ctx context.Context, t *topic, changes configChanges
 	}
 	var out []ConfigChange
 	var rows [][]string
-	add := func(name, from, to, effect string) {
-		out = append(out, ConfigChange{Topic: t.name.String(), Name: name, Old: from, New: to})
+	add := func(name, from, to, effect, pending string) {
+		out = append(out, ConfigChange{Topic: t.name.String(), Name: name, Old: from, New: to, Pending: pending})
 		rows = append(rows, []string{name, from, to, effect})
 	}
 	for _, e := range after {
 		old := before.get(e.Name)
-		if _, requested := changes[e.Name]; requested || e.Name == configConsistency && e != old {
-			add(e.Name, old.Value, e.Value, after.effective(e))
+		_, requested := changes[e.Name]
+		isLevel := e.Name == configConsistency
+		if !requested && (!isLevel || e.Value == old.Value && e.Source == old.Source) {
+			continue
 		}
+		if isLevel {
+			e.Pending = a.awaitLevel(ctx, t, e.Value)
+		}
+		add(e.Name, old.Value, e.Value, after.effective(e), e.Pending)
 	}
 	if replicas != nil {
-		add("replicas", fmt.Sprint(oldReplicas), fmt.Sprint(*replicas), "")
+		add("replicas", fmt.Sprint(oldReplicas), fmt.Sprint(*replicas), "", "")
 	}
 	a.warnIfCompacted(t.name, after)
 	return a.PrintResult(out, []string{"NAME", "BEFORE", "AFTER", "IN EFFECT"}, rows)
+}
+
+// awaitLevel gives the partitions of t a moment to adopt a new consistency level, and describes those that have not.
+func (a *topicAdmin) awaitLevel(ctx context.Context, t *topic, level string) string {
+	if _, replicas := t.counts(); replicas == 1 {
+		return "" // a single replica adopts a level at once
+	}
+	for retries := 10; a.control != nil; retries-- {
+		s, err := a.control.Stream(ctx, t.name)
+		if err != nil {
+			break // the caller may have only Kafka permissions
+		}
+		current := strings.EqualFold(s.Consistency, level)
+		if current && (s.ShardsAtFormerLevel == 0 || retries == 0) {
+			return pendingLevel(s)
+		}
+		if retries == 0 || await.Sleep(ctx, 100*time.Millisecond) != nil {
+			break
+		}
+	}
+	return "a partition keeps its previous level until a majority of its replicas is in sync"
 }
 
 // confirmRetention asks on a terminal before a retention limit is lowered. A script needs no --yes, as with Kafka's tools.

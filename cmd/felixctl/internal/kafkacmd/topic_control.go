@@ -29,7 +29,9 @@ func (a *topicAdmin) requireControl(feature string) error {
 
 // streamConfigs returns a stream's settings as topic configs, sorted by name.
 func streamConfigs(s *apitypes.Stream) configList {
-	list := configList{{Name: configConsistency, Value: strings.ToLower(s.Consistency), Source: sourceTopic}}
+	list := configList{
+		{Name: configConsistency, Value: strings.ToLower(s.Consistency), Source: sourceTopic, Pending: pendingLevel(s)},
+	}
 	effective := s.EffectiveRetention
 	if effective == nil {
 		return list // in memory
