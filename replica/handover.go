@@ -77,8 +77,7 @@ func (s *shard) chooseSuccessor() *link {
 		return s.bestFollower(p.Replicas, (*link).mayLead)
 	case s.phase != serving || !s.m.leased.Load(): // without a lease, the controller is probably unreachable
 		return nil
-	case s.deferrals.Load() > 0:
-		s.postponeHandover()
+	case s.postponeIf(s.deferrals.Load() > 0):
 		return nil
 	case len(p.Target()) > 0:
 		if s.hasLearner() || slices.Contains(p.Target(), s.self()) {
@@ -137,10 +136,13 @@ func (t *Term) DeferHandover() { t.r.shard.deferrals.Add(1) }
 // AllowHandover undoes one call to DeferHandover. It does not lock.
 func (t *Term) AllowHandover() { t.r.shard.deferrals.Add(-1) }
 
-// postponeHandover makes the next tick check again.
-func (s *shard) postponeHandover() {
-	s.lead.handover.cooldown = 1
-	s.m.ticking.push(s, &s.ticking)
+// postponeIf returns blocked. If that is true, the next tick checks for a handover again.
+func (s *shard) postponeIf(blocked bool) bool {
+	if blocked {
+		s.lead.handover.cooldown = 1
+		s.m.ticking.push(s, &s.ticking)
+	}
+	return blocked
 }
 
 // BeforeHandover sets the function that is called before a planned handover, while the term still accepts appends. The
@@ -176,10 +178,7 @@ func (l *link) prepareHandover() bool {
 			prepared = false
 		}
 	}
-	if !prepared {
-		s.postponeHandover()
-	}
-	return prepared
+	return !s.postponeIf(!prepared)
 }
 
 // bestFollower returns the first of the least lagging candidates that are eligible, or nil.

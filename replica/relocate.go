@@ -13,7 +13,7 @@ func (s *shard) advanceRelocation() {
 	if h.successor != nil && (!slices.Contains(target, h.successor.broker) || !h.successor.nodeAvailable()) {
 		s.cancelHandover()
 	}
-	if len(target) == 0 || s.phase != serving || h.cooldown > 0 || s.handoverDeferred() {
+	if len(target) == 0 || s.phase != serving || h.cooldown > 0 || s.postponeIf(s.deferrals.Load() > 0) {
 		return
 	}
 	if l := (&link{shard: s, broker: target[0]}); l.nodeAvailable() { // not in s.links, because no messages are needed

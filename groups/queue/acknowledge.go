@@ -78,7 +78,7 @@ type jobAck struct {
 }
 
 // isStale reports whether a identifies a delivery on which it may no longer act.
-func (g *group) isStale(a *jobAck) bool {
+func (a *jobAck) isStale(g *group) bool {
 	j := g.jobs[a.offset]
 	inProgress := j != nil && j.state == claimed
 	if a.session != 0 {
@@ -104,7 +104,7 @@ func (g *group) isStale(a *jobAck) bool {
 // acknowledge applies acks to delivered offsets of g. If one is stale, it changes nothing and returns errStale.
 func (q Queue) acknowledge(g *group, acks []jobAck, errStale error) error {
 	for i := range acks {
-		if g.isStale(&acks[i]) {
+		if acks[i].isStale(g) {
 			return errStale
 		}
 	}
@@ -215,7 +215,7 @@ func (s *Service) Abandon(shard ids.ShardID, group string, c Consumer) {
 				case j.state != claimed || j.holder != c:
 					continue
 				case s.stopping.Load() && m.storing():
-					g.refund(j)
+					j.refund()
 				default:
 					g.fail(j, 0)
 				}

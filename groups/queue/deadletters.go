@@ -128,8 +128,9 @@ func (q Queue) DeadLetter(ctx context.Context, offset ids.Offset, attempt uint32
 		if err := m.checkDelivered(g, offset); err != nil {
 			return err
 		}
+		_, waiting := g.waiting.get(offset)
 		switch j := g.jobs[offset]; {
-		case g.isFinished(offset):
+		case j == nil && !waiting:
 			return errFinished
 		case attempt == 0 && j != nil && j.previous == connection && j.holder.Connection != connection:
 			return ErrClaimLost

@@ -55,7 +55,7 @@ type group struct {
 	waiting *schedule
 	dead    deadLetters
 	removed removals
-	claims  map[ids.Offset][]byte // the values of the claimsRecords, by block
+	claims  storedClaims
 
 	own        metadata.QueueSettings // cached from the metadata with version ownVersion
 	ownVersion uint64
@@ -145,7 +145,7 @@ func (g *group) setState(j *job, to jobState) {
 		g.ready = slices.Delete(g.ready, i, i+1)
 	}
 	j.state = to
-	g.saveClaim(j)
+	j.saveClaim()
 }
 
 func (g *group) endDelivery(j *job) {
@@ -156,7 +156,7 @@ func (g *group) endDelivery(j *job) {
 func (g *group) setTimer(j *job, d time.Duration) {
 	g.m.timers.Set(j, &j.timer, g.m.tx.Now().Add(d))
 	j.carried = false
-	g.saveClaim(j)
+	j.saveClaim()
 }
 
 func (g *group) removeJob(j *job) {

@@ -31,9 +31,7 @@ const (
 var errInvalidClaims = errors.New("invalid block of queue claims")
 
 // prepareHandover stores the claims of a shard, and calls done when they are committed or cannot be.
-func prepareHandover(r *projection.Runtime[*machine], done func()) {
-	ctx, cancel := context.WithTimeout(context.Background(), storeClaimsFor)
-	defer cancel()
+func prepareHandover(ctx context.Context, r *projection.Runtime[*machine], done func()) {
 	// A load that is in progress is about to delete the stored claims of the previous leader, so wait for it.
 	err := r.LoadAndDo(ctx, func(m *machine, tx *projection.Tx) error {
 		m.storeClaims()
@@ -85,9 +83,9 @@ func (m *machine) deleteStoredClaims() {
 }
 
 // saveClaim is saveJob for a change of j's state or timer.
-func (g *group) saveClaim(j *job) {
-	if g.m.storing() {
-		g.saveJob(j.offset)
+func (j *job) saveClaim() {
+	if j.group.m.storing() {
+		j.group.saveJob(j.offset)
 	}
 }
 
@@ -99,7 +97,7 @@ func (b block) putClaims() {
 		value = b.appendClaims(nil)
 	}
 	if _, stored := g.claims[b.base]; stored || value != nil {
-		g.setClaims(b.base, value)
+		g.claims.set(b.base, value)
 		g.put(claimsRecord, b.base, value)
 	}
 }
@@ -119,14 +117,14 @@ func (b block) appendClaims(dst []byte) []byte {
 	return dst
 }
 
-func (g *group) setClaims(base ids.Offset, value []byte) {
-	switch {
-	case value == nil:
-		delete(g.claims, base)
-	case g.claims == nil:
-		g.claims = map[ids.Offset][]byte{base: value}
-	default:
-		g.claims[base] = value
+// storedClaims holds the values of a group's claimsRecords, by block.
+type storedClaims map[ids.Offset][]byte
+
+func (c storedClaims) set(base ids.Offset, value []byte) {
+	if value == nil {
+		delete(c, base)
+	} else {
+		c[base] = value
 	}
 }
 
@@ -140,14 +138,14 @@ func (b block) applyClaims(value []byte) error {
 			return errInvalidClaims
 		}
 	}
-	b.g.setClaims(b.base, slices.Clone(value))
+	b.g.claims.set(b.base, slices.Clone(value))
 	return nil
 }
 
-// replayedClaims returns the time that was left of each stored claim, which is 0 for a share consumer's.
-func (g *group) replayedClaims() map[ids.Offset]time.Duration {
+// timesLeft returns the time that was left of each claim, which is 0 for a share consumer's.
+func (c storedClaims) timesLeft() map[ids.Offset]time.Duration {
 	left := map[ids.Offset]time.Duration{}
-	for base, value := range g.claims {
+	for base, value := range c {
 		for claim := range slices.Chunk(value, claimBytes) {
 			left[base+ids.Offset(claim[0])] = time.Duration(binary.BigEndian.Uint32(claim[1:])) * time.Millisecond
 		}
@@ -156,9 +154,10 @@ func (g *group) replayedClaims() map[ids.Offset]time.Duration {
 }
 
 // carryOver continues a stored claim.
-func (g *group) carryOver(j *job, left time.Duration) {
+func (j *job) carryOver(left time.Duration) {
+	g := j.group
 	if left == 0 {
-		g.refund(j)
+		j.refund()
 		return
 	}
 	g.setState(j, claimed)
@@ -168,8 +167,8 @@ func (g *group) carryOver(j *job, left time.Duration) {
 }
 
 // refund makes j ready without counting its latest delivery.
-func (g *group) refund(j *job) {
+func (j *job) refund() {
 	j.attempts -= min(j.attempts, 1)
-	g.setState(j, ready)
-	g.saveJob(j.offset)
+	j.group.setState(j, ready)
+	j.group.saveJob(j.offset)
 }

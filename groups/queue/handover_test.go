@@ -17,7 +17,7 @@ func (h *harness) setVersion(v metadata.MetadataVersion) {
 // announceHandover does what the replica does before a planned change of leader.
 func (h *harness) announceHandover() {
 	done := make(chan struct{})
-	prepareHandover(h.rt, func() { close(done) })
+	prepareHandover(h.t.Context(), h.rt, func() { close(done) })
 	<-done
 }
 

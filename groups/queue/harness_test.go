@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -136,6 +137,18 @@ func (h *harness) Ack(ctx context.Context, offsets ...ids.Offset) error {
 		deliveries[i].Offset = offset
 	}
 	return h.Queue.Ack(ctx, deliveries...)
+}
+
+// startService starts the background work of the current Service.
+func (h *harness) startService() (stop func()) {
+	ctx, cancel := context.WithCancel(h.t.Context())
+	var running sync.WaitGroup
+	s := h.s
+	running.Go(func() { s.Run(ctx) })
+	return func() {
+		cancel()
+		running.Wait()
+	}
 }
 
 func (h *harness) restart() {

@@ -51,7 +51,7 @@ func (s *Service) lease(ctx context.Context, d *suspectDelivery, group, worker s
 	if !s.opts.Lease(ctx, req) {
 		return false
 	}
-	go func() {
+	s.tasks.start(func(ctx context.Context) {
 		renew := time.NewTicker(leaseDuration / 3)
 		defer renew.Stop()
 		for !req.Release {
@@ -59,10 +59,12 @@ func (s *Service) lease(ctx context.Context, d *suspectDelivery, group, worker s
 			case <-renew.C:
 			case <-d.done:
 				req.Release = true
+			case <-ctx.Done():
+				return // the lease expires
 			}
-			s.opts.Lease(context.WithoutCancel(ctx), req)
+			s.opts.Lease(ctx, req)
 		}
-	}()
+	})
 	return true
 }
 

@@ -22,6 +22,8 @@ func twoNodes(t *testing.T, test func(ctx context.Context, a, b *harness, arbite
 		b.opts.Lease, b.state = leaseFor("b"), projectiontest.NewLog()
 		b.Queue = b.open(b.state)
 		defer b.s.opts.Host.Close(ctx)
+		defer a.startService()()
+		defer b.startService()()
 		a.wantPoll(upTo(9), "0/1")
 		b.wantPoll(upTo(9), "0/1")
 		time.Sleep(time.Second)

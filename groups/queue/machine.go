@@ -53,7 +53,7 @@ func (m *machine) accountOf(user string) *budget.Budget {
 func (m *machine) addGroup(name string) *group {
 	g := &group{
 		m: m, name: name, epoch: ids.NoEpoch, memory: m.accountOf("").Child(budget.Unlimited),
-		jobs: map[ids.Offset]*job{}, waiting: newSchedule(), members: map[memberID]*member{},
+		jobs: map[ids.Offset]*job{}, waiting: newSchedule(), members: map[memberID]*member{}, claims: storedClaims{},
 		readSlot: make(chan struct{}, 1), partitions: knownPartitions{count: len(m.topic.Partitions)},
 	}
 	g.memory.Charge(groupBytes)
@@ -123,7 +123,7 @@ func (m *machine) Start(tx *projection.Tx) error {
 	m.tx = tx
 	for _, g := range m.groups {
 		g.usedAt = tx.Now()
-		claims := g.replayedClaims() // before a write deletes them
+		claims := g.claims.timesLeft() // before a write deletes them
 		end := m.bounds().End
 		if _, epochEnd := m.stream.EndOfEpoch(g.epoch); epochEnd != ids.NoOffset {
 			end = min(end, epochEnd)
@@ -139,7 +139,7 @@ func (m *machine) Start(tx *projection.Tx) error {
 			case waiting || j.offset >= g.next:
 				g.finish(j)
 			case stored:
-				g.carryOver(j, left)
+				j.carryOver(left)
 			default:
 				g.release(j, 0)
 			}
@@ -164,7 +164,7 @@ func (m *machine) Tick(tx *projection.Tx) {
 	for j := m.timers.PopExpired(tx.Now()); j != nil; j = m.timers.PopExpired(tx.Now()) {
 		m.s.metrics.expired.Inc()
 		if j.carried {
-			j.group.refund(j)
+			j.refund()
 		} else {
 			j.group.fail(j, 0)
 		}

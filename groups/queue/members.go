@@ -62,7 +62,7 @@ func (g *group) reclaim(c Consumer) error {
 			continue
 		}
 		j.state, j.holder = reserved, c // the timer keeps running
-		g.saveClaim(j)
+		j.saveClaim()
 		mem.reserved = append(mem.reserved, j.offset)
 	}
 	slices.Sort(mem.reserved)

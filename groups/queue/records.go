@@ -146,7 +146,7 @@ func (g *group) applyTombstone(t recordType, offset ids.Offset) error {
 	case jobRecord:
 		return block{g, offset}.apply(nil)
 	case claimsRecord:
-		g.setClaims(offset, nil)
+		g.claims.set(offset, nil)
 	case deadLetterRecord:
 		g.removeDead(offset)
 	case waitingRecord:

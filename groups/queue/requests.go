@@ -21,12 +21,6 @@ func (q Queue) acknowledgeOffsets(ctx context.Context, acks ...jobAck) error {
 	})
 }
 
-// isFinished reports whether an offset below the cursor has no job.
-func (g *group) isFinished(offset ids.Offset) bool {
-	_, waiting := g.waiting.get(offset)
-	return !waiting && g.jobs[offset] == nil
-}
-
 // checkDelivered is like checkPassed, but also rejects a job that is waiting for its first delivery.
 func (m *machine) checkDelivered(g *group, offset ids.Offset) error {
 	if err := m.checkPassed(g, offset); err != nil {

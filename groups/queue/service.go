@@ -91,6 +91,7 @@ type Service struct {
 	shards   *projection.Shards[*machine]
 	suspects suspectTable
 	leases   leaseTable
+	tasks    tasks
 	stopping atomic.Bool // see PrepareStop
 	copies   chan *copyPass
 	warnings warningCache
@@ -131,11 +132,41 @@ func New(opts Options) *Service {
 	return s
 }
 
+// tasks runs the goroutines that requests start, for as long as Run does. mu is a leaf lock.
+type tasks struct {
+	mu      sync.Mutex
+	ctx     context.Context //nolint:containedctx // that of run, or nil
+	running sync.WaitGroup
+}
+
+func (t *tasks) run(ctx context.Context) {
+	t.mu.Lock()
+	t.ctx = ctx
+	t.mu.Unlock()
+	<-ctx.Done()
+	t.mu.Lock()
+	t.ctx = nil
+	t.mu.Unlock()
+	t.running.Wait()
+}
+
+// start runs task in a goroutine. It returns false if the service is not running.
+func (t *tasks) start(task func(context.Context)) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	ctx := t.ctx
+	if ctx != nil {
+		t.running.Go(func() { task(ctx) })
+	}
+	return ctx != nil
+}
+
 // Run does the work that needs no request, until ctx is done. It copies dead letters, extends groups to added
 // partitions, frees the state of deleted records and logs warnings.
 func (s *Service) Run(ctx context.Context) {
 	var workers sync.WaitGroup
 	defer workers.Wait()
+	workers.Go(func() { s.tasks.run(ctx) })
 	for range copyWorkers {
 		workers.Go(func() { s.runCopies(ctx) })
 	}
@@ -152,7 +183,11 @@ func (s *Service) newMachine(r *projection.Runtime[*machine], t *metadata.Topic,
 	if err != nil {
 		return nil, err
 	}
-	term.BeforeHandover(func(done func()) { go prepareHandover(r, done) })
+	term.BeforeHandover(func(done func()) {
+		if !s.tasks.start(func(ctx context.Context) { prepareHandover(ctx, r, done) }) {
+			done()
+		}
+	})
 	return &machine{s: s, shard: t.Shard(r.ID().Partition), stream: stream, topic: t, groups: map[string]*group{}}, nil
 }
 

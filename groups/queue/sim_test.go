@@ -169,13 +169,7 @@ func (s *simulation) crash(ctx context.Context, keepUncommitted bool) {
 		s.state = committed
 	}
 	s.Queue = s.open(s.state)
-	runCtx, cancel := context.WithCancel(ctx)
-	var running sync.WaitGroup
-	running.Go(func() { s.s.Run(runCtx) })
-	s.stop = func() {
-		cancel()
-		running.Wait()
-	}
+	s.stop = s.startService()
 }
 
 // announce prepares a handover, after which an attempt's number may be used again.
