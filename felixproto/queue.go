@@ -149,7 +149,7 @@ func (st *stream) updateQueue(
 
 func ackBatch(ctx context.Context, q queue.Queue, m *wire.GroupAckBatch) error {
 	if len(m.Attempts) != 0 && len(m.Attempts) != len(m.Offsets) {
-		return invalidRequest("attempts must have one entry for each offset")
+		return invalidRequest("offset_attempts must have one entry for each offset")
 	}
 	deliveries := make([]queue.Delivery, len(m.Offsets))
 	for i, o := range m.Offsets {

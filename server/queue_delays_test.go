@@ -231,8 +231,8 @@ func TestOnePollGetsDueJobsThatAreScatteredOverBatches(t *testing.T) {
 func TestRetentionIsReportedBeforeAndAfterItRemovesJobs(t *testing.T) {
 	withBothProtocols(t, 1, func(_ context.Context, f *queueFixture) {
 		const status = "/v1/placement/replication"
-		f.setTopic("jobs", "retention.ms", "60000")
 		f.publish("waiting", f.at(120))
+		f.setTopic("jobs", "retention.ms", "60000")
 		f.publish("ready", "0")
 		f.work("ready", kgo.AckAccept)
 		f.wantAPI(status, "retention may delete unfinished or waiting jobs")

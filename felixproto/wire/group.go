@@ -91,8 +91,8 @@ func (*GroupAckBatch) wireType() string { return "group_ack_batch" }
 func (m *GroupAckBatch) codeFields(c *coder) {
 	m.codeGroupScope(c)
 	limitedNumbers(c, "offsets", &m.Offsets, MaxGroupAcks)
-	if c.encoding && len(m.Attempts) > 0 || !c.encoding && c.find("attempts") != nil {
-		limitedNumbers(c, "attempts", &m.Attempts, MaxGroupAcks)
+	if c.encoding && len(m.Attempts) > 0 || !c.encoding && c.find("offset_attempts") != nil {
+		limitedNumbers(c, "offset_attempts", &m.Attempts, MaxGroupAcks)
 	}
 }
 
