@@ -218,8 +218,8 @@ func (s *shard) wantsNewLevel() bool {
 		return false
 	default:
 		// Without a majority in sync, the new level would stop a shard that is serving.
-		inSync := func(l *link) bool { return l.replicating() && !l.lag.lagging }
-		return 1+s.countFollowers(inSync) >= s.majority()
+		current := func(l *link) bool { return l.replicating() && !l.lag.lagging }
+		return 1+s.countFollowers(current) >= s.majority()
 	}
 }
 

@@ -9,7 +9,12 @@ import (
 	"github.com/felixlog/felix/compat/campaign/internal/campaign"
 )
 
-const maxAttempts = 3
+const (
+	maxAttempts = 3
+	// maxRepeats limits the deliveries with one attempt number. A planned change of leader repeats it, and a client cannot
+	// tell those from other changes.
+	maxRepeats = 10
+)
 
 // queueChecker verifies the deliveries from one shard of a queue. It is safe for concurrent use.
 type queueChecker struct {
@@ -46,7 +51,8 @@ func (c *queueChecker) delivered(offset int64, attempt int, polled time.Time) {
 		if !j.confirmed.IsZero() && polled.After(j.confirmed) {
 			c.Failf("job %d was redelivered %v after a confirmed ack", offset, polled.Sub(j.confirmed))
 		}
-		if max(attempt, len(j.attempts)) > maxAttempts {
+		repeats := len(slices.DeleteFunc(slices.Clone(j.attempts), func(a int) bool { return a != attempt }))
+		if attempt > maxAttempts || repeats > maxRepeats {
 			c.Failf("job %d exceeded the attempt limit: delivered as attempts %v", offset, j.attempts)
 		}
 	})

@@ -18,7 +18,7 @@ func TestQueueCheckerDetectsRedeliveryAfterAck(t *testing.T) {
 
 func TestQueueCheckerCountsAttempts(t *testing.T) {
 	var c queueChecker
-	for range maxAttempts {
+	for range maxRepeats {
 		c.delivered(7, 1, time.Time{})
 	}
 	expect(t, c.Failures(), "")
