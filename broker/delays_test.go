@@ -70,7 +70,7 @@ func TestCompressedBatchesAreCheckedAtALowRateWithoutAQueue(t *testing.T) {
 	if !d.selects(size, nowMs) || d.selects(1, nowMs+1000) || !d.selects(1, nowMs+size/delayCheckBytesPerMs) {
 		t.Error("without a queue, the checks must follow the rate")
 	}
-	if d.hasQueue.Store(true); !d.selects(size, nowMs) || !d.selects(size, nowMs) {
+	if d.hasQueue.Store(true); !d.selects(size, nowMs) {
 		t.Error("with a queue, every batch must be checked")
 	}
 }

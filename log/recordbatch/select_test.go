@@ -24,7 +24,7 @@ func describeRecords(t *testing.T, batch []byte) (list []string) {
 }
 
 func TestSelectPreservesRecords(t *testing.T) {
-	for codec := range Codec(codecCount) {
+	for codec := range codecCount {
 		for _, logAppendTime := range []bool{false, true} {
 			b := NewBuilder(nil, BuilderOptions{Codec: codec})
 			for i := range 10 {
