@@ -19,6 +19,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/kafkaproto/internal/wire"
+	"github.com/felixlog/felix/metadata"
 )
 
 // ShareFetch (KIP-932), versions 1 and 2, flexible.
@@ -60,7 +61,7 @@ type shareFetch struct {
 	charged  int64 // to memory, for the batches
 
 	originsMu sync.Mutex
-	origins   map[ids.TopicID]queue.Origin // see wasAdded
+	origins   map[ids.TopicID]queue.Origin // see startTopic
 }
 
 func handleShareFetch(c *call) {
@@ -228,10 +229,10 @@ func (f *shareFetch) openPoller(p *sharePart) (err error) {
 		config = f.c.image().GroupConfig(config.Tenant, config.Group)
 	}
 	to, start := queue.Latest, config.ShareStart()
-	fromOldest := start.Earliest
-	if !fromOldest {
+	fromOldest := start.Earliest || p.shard.Bounds().End == 0 // all start rules are the same for an empty partition
+	if origin := f.startTopic(p, start); !fromOldest && p.id.Partition > 0 {
 		// The start rule is only for the partitions that the topic had when the group subscribed (KAFKA-20742).
-		if fromOldest, err = f.wasAdded(p); err != nil {
+		if fromOldest, err = origin.Added(p.id.Partition); err != nil {
 			f.c.srv.peerLog.Warn("a share group cannot start on a partition while an earlier one is unavailable",
 				zap.String("group", f.key.group), zap.Error(err))
 			return queue.ErrNoGroup // the next fetch tries again
@@ -257,25 +258,31 @@ func (f *shareFetch) openPoller(p *sharePart) (err error) {
 	return err
 }
 
-// wasAdded reports whether p may be newer than the group. It calls the topic's leaders once per fetch.
-func (f *shareFetch) wasAdded(p *sharePart) (bool, error) {
-	switch {
-	case p.id.Partition == 0:
-		return false, nil
-	case p.shard.Bounds().End == 0:
-		return true, nil // all start rules are the same for an empty partition
+// startTopic starts the group on all partitions of p's topic, and returns which are newer than the group. It calls the
+// topic's leaders once per fetch.
+func (f *shareFetch) startTopic(p *sharePart, start metadata.ShareStart) queue.Origin {
+	if len(p.topic.Partitions) == 1 {
+		return queue.Origin{}
 	}
 	f.originsMu.Lock()
 	defer f.originsMu.Unlock()
 	origin, ok := f.origins[p.id.Topic]
-	if !ok {
-		origin = f.c.srv.opts.RemoteQueues.Origin(f.c.context(), p.topic, f.key.group)
-		if f.origins == nil {
-			f.origins = map[ids.TopicID]queue.Origin{}
-		}
-		f.origins[p.id.Topic] = origin
+	if ok {
+		return origin
 	}
-	return origin.Added(p.id.Partition)
+	ctx, remote := f.c.context(), f.c.srv.opts.RemoteQueues
+	origin = remote.Origin(ctx, p.topic, f.key.group)
+	switch {
+	case start.Earliest:
+		remote.StartEverywhere(ctx, origin, p.topic, f.key.group, p.queue.User, queue.Earliest)
+	case start.MaxAge == 0:
+		remote.StartEverywhere(ctx, origin, p.topic, f.key.group, p.queue.User, queue.Latest)
+	}
+	if f.origins == nil {
+		f.origins = map[ids.TopicID]queue.Origin{}
+	}
+	f.origins[p.id.Topic] = origin
+	return origin
 }
 
 // pollers returns the pollers of the partitions that have no error.

@@ -32,7 +32,7 @@ const (
 	originTimeout = 3 * time.Second
 )
 
-var errNotEarlierLeader = errcode.New(errcode.NotReady, "queue: the sender leads no earlier partition of the topic")
+var errNotTopicLeader = errcode.New(errcode.NotReady, "queue: the sender leads no partition of the topic")
 
 // knownPartitions is the number of partitions that a group has accounted for.
 type knownPartitions struct {
@@ -121,28 +121,28 @@ func (s *Service) extend(ctx context.Context, e extension) (failure error) {
 
 // Extend implements Options.Extend.
 func (l Remote) Extend(ctx context.Context, shard ids.ShardID, group, user string) error {
-	_, err := callLeader(ctx, l, extendMethod, shard, queueSeek{Shard: shard, Group: group, User: user})
+	_, err := callLeader(ctx, l, extendMethod, shard, queueSeek{shard, group, user, Earliest})
 	return err
 }
 
 func (h remoteHandler) extend(ctx context.Context, from ids.NodeID, r queueSeek) (none struct{}, _ error) {
-	if !leadsEarlierPartition(h.remote.Image(), from, r.Shard) {
-		return none, errNotEarlierLeader
+	if !leadsPartition(h.remote.Image(), from, r.Shard.Topic) {
+		return none, errNotTopicLeader
 	}
 	q, err := h.queue(r.Shard, r.Group)
 	if err == nil {
 		q.User = r.User
-		_, _, err = q.Seek(ctx, Earliest, true)
+		_, _, err = q.Seek(ctx, r.To, true)
 	}
 	return none, err
 }
 
-func leadsEarlierPartition(image *metadata.Image, id ids.NodeID, shard ids.ShardID) bool {
-	t := image.TopicByID(shard.Topic)
+func leadsPartition(image *metadata.Image, id ids.NodeID, topic ids.TopicID) bool {
+	t := image.TopicByID(topic)
 	if t == nil || t.Internal {
 		return false
 	}
-	for p := range min(int(shard.Partition), len(t.Partitions)) {
+	for p := range t.Partitions {
 		if node, ok := image.Node(t.Partitions[p].Leader); ok && node.ID == id {
 			return true
 		}
@@ -153,6 +153,7 @@ func leadsEarlierPartition(image *metadata.Image, id ids.NodeID, shard ids.Shard
 // Origin records which partitions of a topic are newer than a group.
 type Origin struct {
 	firstAdded int     // the lowest count that a shard has reported
+	counts     []int   // by partition; 0 if the group does not exist there
 	errs       []error // by partition
 }
 
@@ -160,23 +161,50 @@ type Origin struct {
 func (l Remote) Origin(ctx context.Context, t *metadata.Topic, group string) Origin {
 	ctx, cancel := context.WithTimeout(ctx, originTimeout)
 	defer cancel()
-	o, counts := Origin{math.MaxInt, make([]error, len(t.Partitions))}, make([]int, len(t.Partitions))
+	o := Origin{math.MaxInt, make([]int, len(t.Partitions)), make([]error, len(t.Partitions))}
 	var calls errgroup.Group
 	calls.SetLimit(maxPartitionCalls)
 	for p := range t.Partitions {
 		calls.Go(func() error {
 			info, err := l.Describe(ctx, t.Shard(int32(p)), group)
-			counts[p], o.errs[p] = info.Partitions, err
+			o.counts[p], o.errs[p] = info.Partitions, err
 			return nil
 		})
 	}
 	_ = calls.Wait() // the errors are in o
-	for p, count := range counts {
+	for p, count := range o.counts {
 		if count > 0 && o.errs[p] == nil {
 			o.firstAdded = min(o.firstAdded, count)
 		}
 	}
 	return o
+}
+
+// StartEverywhere creates a group on the partitions of t that lack it, at Earliest or Latest. A busy consumer may not
+// reach another node for minutes, and would skip the jobs that arrive there meanwhile. A partition that is unavailable
+// is left to its first fetch.
+func (l Remote) StartEverywhere(ctx context.Context, o Origin, t *metadata.Topic, group, user string, to ids.Offset) {
+	if l.Image().MetadataVersion() < metadata.MetadataV2 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, originTimeout)
+	defer cancel()
+	var calls errgroup.Group
+	calls.SetLimit(maxPartitionCalls)
+	for p, count := range o.counts {
+		seek := queueSeek{t.Shard(int32(p)), group, user, to}
+		switch added, err := o.Added(int32(p)); {
+		case count > 0, o.errs[p] != nil, err != nil:
+			continue
+		case added:
+			seek.To = Earliest
+		}
+		calls.Go(func() error {
+			_, err := callLeader(ctx, l, extendMethod, seek.Shard, seek)
+			return err
+		})
+	}
+	_ = calls.Wait()
 }
 
 // Added reports whether a partition was added after the group was created. It fails if that depends on an earlier

@@ -228,3 +228,33 @@ func TestNativeDelayBeyondRetentionIsRejected(t *testing.T) {
 		t.Errorf("a delay of an hour: got offset %d, %v", ack.Offset, err)
 	}
 }
+
+func TestNewShareGroupStartsOnAllPartitionsAtItsFirstFetch(t *testing.T) {
+	nodes := servertest.StartCluster(t, 3)
+	j := newJobTopic(t, nodes.KafkaAddrs(), 3)
+	for partition := range int32(3) {
+		j.add(partition, "old")
+	}
+	topics, err := kadm.NewClient(j.kafka).ListTopics(t.Context(), "jobs")
+	j.check(err)
+	req := kmsg.NewPtrShareFetchRequest()
+	req.GroupID, req.MemberID, req.MaxRecords = new("g"), new("member"), 1
+	req.Topics = []kmsg.ShareFetchRequestTopic{
+		{TopicID: topics["jobs"].ID, Partitions: []kmsg.ShareFetchRequestTopicPartition{{Partition: 1}}},
+	}
+	resp, err := req.RequestWith(t.Context(), j.kafka.Broker(int(topics["jobs"].Partitions[1].Leader)))
+	j.check(err)
+	j.check(kerr.ErrorForCode(resp.ErrorCode))
+	for partition := range int32(3) {
+		j.add(partition, "new")
+	}
+	var got []string
+	consumer := j.shareConsumer()
+	testutil.Eventually(t, "a job of each partition arrives", func() bool {
+		got = append(got, j.poll(consumer)...)
+		return len(got) >= 3
+	})
+	if slices.Contains(got, "old") {
+		t.Errorf("received %q", got)
+	}
+}

@@ -52,7 +52,7 @@ go to another partition. Partitions cannot be removed.`,
 			return kafka.Wrap("add partitions to "+name, err, responses[name].ErrMessage)
 		}
 		a.Warnf("keys may move to other partitions, so a key's new records can be read before its older ones; " +
-			"groups that start at the latest offset can miss the first records of the new partitions")
+			"consumer groups that start at the latest offset can miss the first records of the new partitions")
 		return a.PrintDone(map[string]any{"topic": name, "partitions": total, "added": total - before},
 			"%s now has %d partitions (was %d)", name, total, before)
 	})

@@ -370,6 +370,10 @@ func (r *upgradeScenario) restore(ctx context.Context) (err error) {
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("felix restore: %w: %s", err, out)
 	}
+	// A backup of 0.1.0 does not record that its source ran in development mode.
+	if err := os.RemoveAll(filepath.Join(n.dataDir(), "production")); err != nil {
+		return err
+	}
 	if err := n.start(); err != nil {
 		return err
 	}
