@@ -1,5 +1,7 @@
 package schemas
 
+const usePermanent = "Set permanent=true to delete permanently"
+
 func deleteSubject(c *call) (any, error) {
 	list, err := c.findSubject(true)
 	live, permanent := c.versions(subjectKey(c.subject), false), c.flag("permanent")
@@ -7,9 +9,10 @@ func deleteSubject(c *call) (any, error) {
 	case err != nil:
 		return nil, err
 	case permanent && len(live) > 0:
-		return nil, newError(codeSubjectNotDeleted, "subject %q must be soft-deleted first", c.subject)
+		return nil, newError(codeSubjectNotDeleted, "Subject '%s' was not deleted first before being permanently deleted",
+			c.subject)
 	case !permanent && len(live) == 0:
-		return nil, newError(codeSubjectDeleted, "subject %q is already soft-deleted", c.subject)
+		return nil, newError(codeSubjectDeleted, "Subject '%s' was soft deleted."+usePermanent, c.subject)
 	case !permanent:
 		list = live
 	}
@@ -18,14 +21,17 @@ func deleteSubject(c *call) (any, error) {
 
 func deleteVersion(c *call) (any, error) {
 	permanent := c.flag("permanent")
-	v, err := c.findVersion(permanent || !c.wantsLatest())
+	// "latest" is always a live version. A repeated request must not go on to destroy older ones.
+	v, err := c.findVersion(!c.wantsLatest())
 	switch {
 	case err != nil:
 		return nil, err
 	case permanent && !v.Deleted:
-		return nil, newError(codeVersionNotDeleted, "version %d of subject %q must be soft-deleted first", v.number(), c.subject)
+		return nil, newError(codeVersionNotDeleted,
+			"Subject '%s' Version %d was not deleted first before being permanently deleted", c.subject, v.number())
 	case !permanent && v.Deleted:
-		return nil, newError(codeVersionDeleted, "version %d of subject %q is already soft-deleted", v.number(), c.subject)
+		return nil, newError(codeVersionDeleted, "Subject '%s' Version %d was soft deleted."+usePermanent, c.subject,
+			v.number())
 	}
 	return v.number(), c.deleteVersions([]version{v}, permanent)
 }
@@ -65,8 +71,7 @@ func (c *call) deleteVersions(list []version, permanent bool) error {
 		}
 	}
 	if permanent && len(list) == len(c.versions(subjectKey(c.subject), true)) {
-		c.delete(settingKey(kindLevel, c.subject))
-		c.delete(settingKey(kindMode, c.subject))
+		c.unset(&levelSetting, &normalizeSetting, &modeSetting)
 	}
 	return nil
 }

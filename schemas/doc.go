@@ -9,9 +9,11 @@
 // # Invariants
 //
 //   - Requests are linearizable, and the records of one request are committed together.
-//   - A generated ID is above every ID that the tenant has ever had.
+//   - A generated ID is above every ID that the tenant has ever had, until an import takes the highest one.
 //   - A schema is stored exactly as long as a version has its ID, even a soft-deleted one.
-//   - Every reference of a stored schema names a stored version. That version is older, so there are no cycles.
+//   - Every reference of a stored schema names a stored version, unless it was already missing when the schema was
+//     imported. References between versions form no cycles.
+//   - Protobuf texts in which a message has different indexes never share an ID, from metadata version 2.
 //
 // # Locking
 //

@@ -35,6 +35,11 @@ const (
 	codeUnavailable       = 503
 )
 
+// Some clients match the messages of "not found" errors, so those have Confluent's wording.
+func errNoSubject(subject string) error {
+	return newError(codeNoSubject, "Subject '%s' not found.", subject)
+}
+
 // apiError is an error response.
 type apiError struct {
 	Code    int    `json:"error_code"`

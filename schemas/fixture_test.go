@@ -43,6 +43,7 @@ func newFixture(t *testing.T, log *projectiontest.Log) *fixture {
 	b := metadata.NewBuilder(metadata.NewImage(nil))
 	b.PutNode(metadata.Node{ID: "n", Broker: projectiontest.Self})
 	_ = b.PutTopic(&metadata.Topic{ID: shardID.Topic, Partitions: []metadata.Partition{{Leader: projectiontest.Self}}})
+	b.SetMetadataVersion(metadata.MetadataLatest)
 	f.image.Store(b.Build(1))
 	host := projectiontest.NewHost(1, true, func(ids.ShardID) (*replica.Term, error) { return log.Term() })
 	f.Service = New(Options{
@@ -63,6 +64,12 @@ func newFixture(t *testing.T, log *projectiontest.Log) *fixture {
 	f.client = identity(t, "t", "tenant.manage:tenant:t")
 	synctest.Wait()
 	return f
+}
+
+func (f *fixture) setMetadataVersion(v metadata.MetadataVersion) {
+	b := metadata.NewBuilder(f.image.Load())
+	b.SetMetadataVersion(v)
+	f.image.Store(b.Build(f.image.Load().Version() + 1))
 }
 
 func identity(tb testing.TB, tenant string, permissions ...string) *auth.Identity {
@@ -90,6 +97,17 @@ func (f *fixture) send(line string) (result, message string) {
 	return fmt.Sprint("error ", e.Code), e.Message
 }
 
+// register registers the schema in the given JSON fields. The subject may be followed by a query.
+func (f *fixture) register(subject, fields string) (info versionInfo) {
+	f.t.Helper()
+	subject, query, _ := strings.Cut(subject, "?")
+	body, message := f.send("POST /subjects/" + subject + "/versions?" + query + " {" + fields + "}")
+	if err := json.Unmarshal([]byte(body), &info); err != nil {
+		f.t.Fatalf("%s: %s %s", fields, body, message)
+	}
+	return info
+}
+
 func schemaField(text string) string {
 	quoted, _ := json.Marshal(text)
 	return `"schema":` + string(quoted)
@@ -102,6 +120,7 @@ func record(name, fields string) string {
 var scriptVariables = strings.NewReplacer(
 	"$int", schemaField(`"int"`), "$long", schemaField(`"long"`), "$double", schemaField(`"double"`),
 	"$string", schemaField(`"string"`), "$part", record("Part", ""),
+	"$inlined", record("Whole", `{"name":"p","type":{"type":"record","name":"Part","fields":[]}}`),
 	"$whole", record("Whole", `{"name":"p","type":"Part"}`)+`,"references":[{"name":"Part","subject":"part","version":1}]`,
 )
 

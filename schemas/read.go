@@ -28,10 +28,15 @@ type versionInfo struct {
 	References []reference `json:"references,omitempty"`
 	Schema     string      `json:"schema"`
 	Deleted    bool        `json:"deleted,omitempty"`
+	Warning    string      `json:"warning,omitempty"` // not part of Confluent's API
 }
 
 func newVersionInfo(v version, s *schema) versionInfo {
-	return versionInfo{v.name(), v.ID, s.guid(), s.Type, s.References, s.Text, v.Deleted}
+	info := versionInfo{v.name(), v.ID, s.guid(), s.Type, s.References, s.Text, v.Deleted, ""}
+	if s.ParseError != "" {
+		info.Warning = "Felix cannot parse this schema: " + s.ParseError
+	}
+	return info
 }
 
 // describe returns a stored version in the requested format.
@@ -42,7 +47,7 @@ func (c *call) describe(v version) (any, error) {
 	}
 	info := newVersionInfo(v, s)
 	if s.Type == format.Protobuf && c.query.Get("format") == "serialized" {
-		parsed, err := c.parseStored(v)
+		parsed, err := c.parseStored(s)
 		if err != nil {
 			return nil, err
 		}
@@ -75,7 +80,7 @@ func (c *call) findReadable(schemas ...key) (version, error) {
 	if exists {
 		return version{}, c.deny(auth.SchemaRead, "a subject of schema "+c.id)
 	}
-	return version{}, newError(codeNoSchema, "schema %.64s not found", c.id)
+	return version{}, newError(codeNoSchema, "Schema %.64s not found", c.id)
 }
 
 func (c *call) findID() (version, error) {
@@ -174,7 +179,7 @@ func listSchemas(c *call) (any, error) {
 func (c *call) findSubject(withDeleted bool) ([]version, error) {
 	list := c.versions(subjectKey(c.subject), withDeleted)
 	if len(list) == 0 {
-		return nil, newError(codeNoSubject, "subject %q not found", c.subject)
+		return nil, errNoSubject(c.subject)
 	}
 	return list, nil
 }
@@ -204,7 +209,7 @@ func (c *call) findVersion(withDeleted bool) (version, error) {
 			return v, nil
 		}
 	}
-	return version{}, newError(codeNoVersion, "version %d of subject %q not found", n, c.subject)
+	return version{}, newError(codeNoVersion, "Version %d not found.", n)
 }
 
 func getVersion(c *call) (any, error) {

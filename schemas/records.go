@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/felixlog/felix/schemas/format"
@@ -23,6 +24,8 @@ const (
 	kindLevel   kind = 'c'
 	kindMode    kind = 'm'
 	kindLastID  kind = 'i'
+	// kindNormalize requires metadata version 2, even in a tombstone.
+	kindNormalize kind = 'n'
 )
 
 var errMalformedRecord = errors.New("schemas: malformed record, or one from a newer release")
@@ -85,7 +88,7 @@ func decodeRecord(rawKey, rawValue []byte) (t tenantID, k key, v *value, _ error
 		valid = len(k) == 1+numberBytes && (v == nil || v.Schema != nil)
 	case kindVersion:
 		valid = len(k) > 2+numberBytes
-	case kindLevel, kindMode, kindLastID:
+	case kindLevel, kindMode, kindLastID, kindNormalize:
 		valid = true
 	}
 	if !valid {
@@ -101,6 +104,31 @@ type schema struct {
 	References   []reference `json:"references,omitempty"`
 	Digest       []byte      `json:"digest"`
 	NormalDigest []byte      `json:"normal_digest"`
+	// Verbatim is set for Protobuf from metadata version 2. Without it, the digests are those of Felix 0.1.0's text.
+	Verbatim bool `json:"verbatim,omitempty"`
+	// ParseError says why an imported schema could not be parsed. Its digests are then those of its text.
+	ParseError string `json:"parse_error,omitempty"`
+}
+
+// hasVersion1Digests reports whether the digests are not those that the schema would get today.
+func (s *schema) hasVersion1Digests() bool {
+	return s.Type == format.Protobuf && !s.Verbatim && s.ParseError == ""
+}
+
+// setDigests sets the digests from the schema's canonical forms.
+func (s *schema) setDigests(plain, normal string) {
+	sorted := slices.SortedStableFunc(slices.Values(s.References), func(a, b reference) int {
+		return strings.Compare(a.Name, b.Name)
+	})
+	s.Digest, s.NormalDigest = digest(s.Type, plain, s.References), digest(s.Type, normal, sorted)
+}
+
+// term returns the search term for the schemas that are equal to s.
+func (s *schema) term(normalize bool) key {
+	if normalize {
+		return byNormalDigest(s.NormalDigest)
+	}
+	return byDigest(s.Digest)
 }
 
 // reference gives a version of a subject the name by which another schema imports it.

@@ -1,183 +1,21 @@
 package schemas
 
 import (
-	"bytes"
-	"cmp"
-	"errors"
 	"fmt"
 	"math"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/schemas/format"
 )
 
 const (
 	// maxVersions keeps the deletion of a subject within one batch.
-	maxVersions           = 10_000
-	maxReferenceNameBytes = 1024
+	maxVersions = 10_000
 	// maxCheckTime is the time after which a transitive check examines no further version.
-	maxCheckTime = 3 * time.Second
+	maxCheckTime = 2 * time.Second
 )
-
-// parser is format.Parse or format.ParseLenient.
-type parser func(format.Type, string, []format.Source) (*format.Schema, error)
-
-// submission is the schema in a request.
-type submission struct {
-	schema // as it would be stored
-	parsed *format.Schema
-	// term finds the stored schemas that are equal to this one.
-	term key
-	// id and version are positive if the request chooses them.
-	id, version int32
-}
-
-// readSubmission parses the request's schema. An import keeps its text, and may refer to soft-deleted versions.
-func (c *call) readSubmission(parse parser, importing bool) (*submission, error) {
-	var body versionInfo
-	if err := c.decodeBody(&body, "metadata", "ruleSet", "schemaTagsToAdd", "schemaTagsToRemove"); err != nil {
-		return nil, err
-	}
-	s := &submission{id: body.ID, version: body.Version}
-	s.Type, s.Text, s.References = cmp.Or(body.Type, format.Avro), body.Schema, body.References
-	if len(s.References) > format.MaxReferences {
-		return nil, errTooManyReferences
-	}
-	for i := range s.References {
-		if err := c.checkReference(&s.References[i], importing || c.flag("deleted")); err != nil {
-			return nil, err
-		}
-	}
-	var err error
-	// An error message can quote any schema that the parser sees, so indirect references require the permission too.
-	s.parsed, err = c.parse(parse, &s.schema, func(subject string) error { return c.require(subject, auth.SchemaRead) })
-	if err != nil {
-		return nil, err
-	}
-	text, normalText := s.parsed.Text(), s.parsed.Normalized()
-	sorted := slices.SortedStableFunc(slices.Values(s.References), func(a, b reference) int {
-		return strings.Compare(a.Name, b.Name)
-	})
-	s.Digest, s.NormalDigest = digest(s.Type, text, s.References), digest(s.Type, normalText, sorted)
-	s.term = byDigest(s.Digest)
-	switch {
-	case importing:
-	case c.flag("normalize"):
-		// The references keep their order, because one Avro schema may use the names of an earlier one.
-		s.Text, s.Digest, s.term = normalText, digest(s.Type, normalText, s.References), byNormalDigest(s.NormalDigest)
-	default:
-		s.Text = text
-	}
-	return s, nil
-}
-
-var errTooManyReferences = newError(codeTooLarge, "a schema is limited to %d direct and indirect references",
-	format.MaxReferences)
-
-// checkReference validates a reference of a submission, and replaces the version -1 by the latest one.
-func (c *call) checkReference(ref *reference, withDeleted bool) error {
-	if ref.Name == "" || len(ref.Name) > maxReferenceNameBytes || checkSubject(ref.Subject) != nil {
-		return newError(codeBadSchema, "a reference needs a subject, and a name of 1 to %d bytes", maxReferenceNameBytes)
-	}
-	if err := c.require(ref.Subject, auth.SchemaRead); err != nil {
-		return err
-	}
-	if ref.Version == -1 {
-		for _, v := range c.versions(subjectKey(ref.Subject), false) {
-			ref.Version = v.number()
-		}
-	}
-	if v := c.get(versionKey(ref.Subject, ref.Version)); v == nil || v.Deleted && !withDeleted {
-		return errNoReference(*ref)
-	}
-	return nil
-}
-
-func errNoReference(ref reference) error {
-	return newError(codeBadSchema, "the reference %q names version %d of subject %q, which does not exist", ref.Name,
-		ref.Version, ref.Subject)
-}
-
-// resolver collects the direct and indirect references of a schema.
-type resolver struct {
-	*registry
-	authorize func(subject string) error
-	seen      map[reference]bool
-	sources   []format.Source // each follows those that it depends on
-}
-
-func (r *resolver) addReferences(s *schema) error {
-	for _, ref := range s.References {
-		if r.seen[ref] {
-			continue
-		}
-		r.seen[ref] = true
-		if len(r.seen) > format.MaxReferences {
-			return errTooManyReferences
-		}
-		if err := r.authorize(ref.Subject); err != nil {
-			return err
-		}
-		k := versionKey(ref.Subject, ref.Version)
-		v := r.get(k)
-		if v == nil {
-			return errNoReference(ref)
-		}
-		target, err := r.schemaOf(version{k, v})
-		if err != nil {
-			return err
-		}
-		if target.Type != s.Type {
-			return newError(codeBadSchema, "the reference %q has the type %s", ref.Name, target.Type)
-		}
-		if err := r.addReferences(target); err != nil {
-			return err
-		}
-		r.sources = append(r.sources, format.Source{Name: ref.Name, Text: target.Text})
-	}
-	return nil
-}
-
-func (c *call) parse(parse parser, s *schema, authorize func(subject string) error) (*format.Schema, error) {
-	if err := c.worker.acquire(c.ctx); err != nil {
-		return nil, err
-	}
-	r := resolver{registry: c.registry, authorize: authorize, seen: map[reference]bool{}}
-	if err := r.addReferences(s); err != nil {
-		return nil, err
-	}
-	parsed, err := parse(s.Type, s.Text, r.sources)
-	switch {
-	case errors.Is(err, format.ErrTooLarge):
-		return nil, newError(codeTooLarge, "%.1000v", err)
-	case err != nil:
-		return nil, newError(codeBadSchema, "invalid %.16s schema: %.1000v", s.Type, err)
-	}
-	return parsed, nil
-}
-
-func anySubject(string) error { return nil }
-
-func (c *call) parseStored(v version) (*format.Schema, error) {
-	s, err := c.schemaOf(v)
-	if err != nil {
-		return nil, err
-	}
-	return c.parse(format.ParseLenient, s, anySubject)
-}
-
-// findEqual returns the last of the versions whose schema equals s.
-func (c *call) findEqual(list []version, s *submission) (version, bool) {
-	for _, v := range slices.Backward(list) {
-		if c.index.Contains(s.term + schemaKey(v.ID)) {
-			return v, true
-		}
-	}
-	return version{}, false
-}
 
 func lookUp(c *call) (any, error) {
 	list, err := c.findSubject(c.flag("deleted"))
@@ -188,10 +26,13 @@ func lookUp(c *call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if v, ok := c.findEqual(list, s); ok {
+	if v, ok := c.findInSubject(list, s, c.findEqual(s)); ok {
 		return c.describe(v)
 	}
-	return nil, newError(codeNoSchema, "subject %q does not have this schema", c.subject)
+	if s.parseErr != nil {
+		return nil, s.parseErr
+	}
+	return nil, newError(codeNoSchema, "Schema not found")
 }
 
 func register(c *call) (any, error) {
@@ -201,22 +42,27 @@ func register(c *call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	live := c.versions(subjectKey(c.subject), false)
-	v, exists := c.findEqual(live, s)
-	switch chosen := s.id > 0 || s.version > 0; {
-	case chosen && !importing:
+	live, equal := c.versions(subjectKey(c.subject), false), c.findEqual(s)
+	if s.id <= 0 && s.version <= 0 {
+		if v, ok := c.findInSubject(live, s, equal); ok {
+			return c.describe(v)
+		}
+	} else if !importing {
 		return nil, newError(codeNotPermitted, "id and version can be chosen only in IMPORT mode")
-	case exists && !chosen:
-		return c.describe(v)
-	case importing:
-		return c.importVersion(s)
+	}
+	if importing {
+		return c.importVersion(s, equal)
+	}
+	if s.parseErr != nil {
+		return nil, s.parseErr
 	}
 	if err := c.checkWritable(); err != nil {
 		return nil, err
 	}
-	// This also proves that the text to be stored, which can be longer than the submitted one, can be parsed later.
-	if _, err := c.parse(format.Parse, &s.schema, anySubject); err != nil {
-		return nil, err
+	if s.Type == format.Avro { // the other types have no stricter rules for a new schema
+		if _, err := c.parse(format.Parse, s.Type, s.Text, s.sources); err != nil {
+			return nil, err
+		}
 	}
 	if problems, err := c.incompatibilities(s, live); err != nil {
 		return nil, err
@@ -224,22 +70,22 @@ func register(c *call) (any, error) {
 		return nil, newError(codeIncompatible, "the schema is incompatible with subject %q at level %s: %s", c.subject,
 			levelSetting.of(c), strings.Join(problems, "; "))
 	}
-	if equal := slices.Collect(c.search(s.term)); len(equal) > 0 {
-		s.id = equal[0].number()
-	} else if c.lastID() < math.MaxInt32 {
-		s.id = c.lastID() + 1
-	} else {
-		return nil, newError(codeNotPermitted, "the highest ID has been used: register free IDs in IMPORT mode")
+	if s.id = c.nextID(); len(equal) > 0 {
+		s.id = equal[0]
 	}
 	return c.addVersion(s)
 }
 
-func (c *call) importVersion(s *submission) (any, error) {
-	if s.id <= 0 {
+// importVersion stores s under the ID that it has chosen. equal is the result of findEqual.
+func (c *call) importVersion(s *submission, equal []int32) (any, error) {
+	switch {
+	case s.id <= 0:
 		return nil, newError(codeNotPermitted, "subject %q is in IMPORT mode, which requires an id", c.subject)
+	case s.parseErr != nil && !format.IsStorable(s.Type, s.Text):
+		return nil, s.parseErr
 	}
 	stored := c.get(schemaKey(s.id))
-	if stored != nil && !bytes.Equal(stored.Schema.Digest, s.Digest) {
+	if stored != nil && !slices.Contains(equal, s.id) {
 		return nil, newError(codeNotPermitted, "ID %d belongs to another schema", s.id)
 	}
 	for _, v := range c.versions(subjectKey(c.subject), s.version > 0) {
@@ -247,7 +93,12 @@ func (c *call) importVersion(s *submission) (any, error) {
 		case v.number() == s.version && v.ID != s.id:
 			return nil, newError(codeNotPermitted, "version %d of subject %q has ID %d", s.version, c.subject, v.ID)
 		case stored != nil && v.ID == s.id && (s.version <= 0 || v.number() == s.version):
-			return c.describe(v) // an interrupted import can be repeated
+			// An interrupted import can be repeated, and a soft-deleted version is restored.
+			if v.Deleted {
+				v.value = &value{User: v.User, ID: v.ID}
+				c.changes = append(c.changes, change{v.key, v.value})
+			}
+			return c.describe(v)
 		}
 	}
 	return c.addVersion(s)
@@ -266,12 +117,24 @@ func (c *call) addVersion(s *submission) (any, error) {
 		s.version = last + 1
 	}
 	v := version{versionKey(c.subject, s.version), &value{ID: s.id}}
+	// An imported schema can refer to a version that is still missing. If the references of that version are incomplete
+	// too, they may lead back to it, and the versions in such a cycle could never be deleted.
+	if s.parseErr != nil && len(s.References) > 0 && c.has(byReference(v.key)) {
+		return nil, s.parseErr
+	}
 	c.put(v.key, *v.value)
 	if c.get(schemaKey(s.id)) != nil {
 		return c.describe(v)
 	}
-	c.put(schemaKey(s.id), value{Schema: new(s.schema)})
-	return newVersionInfo(v, &s.schema), nil
+	stored := new(s.schema)
+	if !c.isVersion2() {
+		var err error
+		if stored, err = s.asVersion1(); err != nil {
+			return nil, newError(codeBadSchema, "%v; %v", err, c.requireVersion2("storing this schema"))
+		}
+	}
+	c.put(schemaKey(s.id), value{Schema: stored})
+	return newVersionInfo(v, stored), nil
 }
 
 // incompatibilities applies the subject's level to s and its earlier versions. It stops at the first that fails.
@@ -285,8 +148,15 @@ func (c *call) incompatibilities(s *submission, earlier []version) (problems []s
 		if time.Since(start) > maxCheckTime {
 			return nil, newError(codeTooLarge, "checking all versions takes too long: delete old ones, or lower the level")
 		}
-		old, err := c.parseStored(v)
+		stored, err := c.schemaOf(v)
 		if err != nil {
+			return nil, err
+		}
+		old, err := c.parseStored(stored)
+		if isUnparsable(err) {
+			return []string{fmt.Sprintf("Felix cannot parse version %d (%v): delete it, or set the level to NONE",
+				v.number(), err)}, nil
+		} else if err != nil {
 			return nil, err
 		}
 		if direction != "FORWARD" {
@@ -320,6 +190,9 @@ func checkCompatibility(c *call) (any, error) {
 	s, err := c.readSubmission(format.Parse, false)
 	if err != nil {
 		return nil, err
+	}
+	if s.parseErr != nil {
+		return nil, s.parseErr
 	}
 	problems, err := c.incompatibilities(s, earlier)
 	result := map[string]any{"is_compatible": len(problems) == 0}

@@ -2,6 +2,8 @@ package schemas
 
 import (
 	"iter"
+	"math"
+	"math/rand/v2"
 	"strings"
 
 	"github.com/tidwall/btree"
@@ -33,16 +35,21 @@ func byDigest(d []byte) key       { return "d" + key(d) }
 func byNormalDigest(d []byte) key { return "n" + key(d) }
 func byReference(version key) key { return "r" + version }
 
+const withVersion1Digests key = "1"
+
 func searchTerms(k key, v *value) (terms []key) {
 	switch kind(k[0]) {
 	case kindVersion:
 		terms = []key{byID(v.ID)}
 	case kindSchema:
 		terms = []key{byGUID(v.Schema.guid()), byDigest(v.Schema.Digest), byNormalDigest(v.Schema.NormalDigest)}
+		if v.Schema.hasVersion1Digests() {
+			terms = append(terms, withVersion1Digests)
+		}
 		for _, ref := range v.Schema.References {
 			terms = append(terms, byReference(versionKey(ref.Subject, ref.Version)))
 		}
-	case kindLevel, kindMode, kindLastID:
+	case kindLevel, kindMode, kindLastID, kindNormalize:
 	}
 	return terms
 }
@@ -56,7 +63,7 @@ func memoryOf(k key, v *value) int64 {
 	}
 	n := overhead + 2*len(k)
 	if s := v.Schema; s != nil {
-		n += 2*overhead + len(s.Text)
+		n += 2*overhead + len(s.Text) + len(s.ParseError)
 		for _, ref := range s.References {
 			n += overhead + len(ref.Name) + 2*len(ref.Subject)
 		}
@@ -103,6 +110,14 @@ func (r *registry) search(term key) iter.Seq[key] {
 	}
 }
 
+// has reports whether any record has a search term.
+func (r *registry) has(term key) bool {
+	for range r.search(term) {
+		return true
+	}
+	return false
+}
+
 // version is a version of a subject.
 type version struct {
 	key
@@ -146,4 +161,19 @@ func (r *registry) lastID() int32 {
 		return v.ID
 	}
 	return 0
+}
+
+// nextID returns the ID for a new schema.
+func (r *registry) nextID() int32 {
+	if r.lastID() < math.MaxInt32 {
+		return r.lastID() + 1
+	}
+	// An import has taken the highest ID. The registry does not know which lower ones it has deleted permanently, and
+	// clients may have cached those. A random one out of a billion is very unlikely to be among them.
+	const lowest = 1 << 30
+	for {
+		if id := lowest + rand.Int32N(math.MaxInt32-lowest); r.get(schemaKey(id)) == nil { //nolint:gosec // not a secret
+			return id
+		}
+	}
 }

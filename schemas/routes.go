@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/schemas/format"
 )
 
@@ -58,8 +59,8 @@ var endpoints = []endpoint{
 	{"DELETE", "subjects/{subject}/versions/{version}", manage, deleteVersion},
 	{"GET", "config", nil, levelSetting.get},
 	{"GET", "config/{subject}", anyAction, levelSetting.get},
-	{"PUT", "config", manage, putLevel},
-	{"PUT", "config/{subject}", []auth.Action{auth.SchemaManage, auth.SchemaWrite}, putLevel},
+	{"PUT", "config", manage, putConfig},
+	{"PUT", "config/{subject}", []auth.Action{auth.SchemaManage, auth.SchemaWrite}, putConfig},
 	{"DELETE", "config", manage, levelSetting.reset},
 	{"DELETE", "config/{subject}", manage, levelSetting.reset},
 	{"GET", "mode", nil, modeSetting.get},
@@ -80,6 +81,8 @@ type call struct {
 	service *Service
 	client  *auth.Identity
 	worker  workerSlot
+	// metadataVersion decides which records the request may write.
+	metadataVersion metadata.MetadataVersion
 
 	subject, version, id string // path parameters; empty if the path lacks them
 	query                url.Values
@@ -93,6 +96,7 @@ func (s *Service) run(
 	ctx context.Context, client *auth.Identity, req *request, r *registry,
 ) (_ response, _ []change, err error) {
 	c := &call{registry: r, ctx: ctx, service: s, client: client, worker: s.workerFor(client.Tenant), body: req.Body}
+	c.metadataVersion = s.opts.Image().MetadataVersion()
 	defer c.worker.release()
 	defer func() {
 		if p := recover(); p != nil { // nothing has been changed, so a parser's bug need not stop the node
@@ -191,6 +195,16 @@ func (c *call) deny(a auth.Action, object string) error {
 	return newError(codeForbidden, "%s permission on %s is required", a, object)
 }
 
+func (c *call) isVersion2() bool { return c.metadataVersion >= metadata.MetadataV2 }
+
+// requireVersion2 fails while a node of Felix 0.1.0, which lacks the feature, may still become the leader.
+func (c *call) requireVersion2(feature string) error {
+	if err := c.metadataVersion.Require(metadata.MetadataV2, feature); err != nil {
+		return newError(codeNotPermitted, "%v", err)
+	}
+	return nil
+}
+
 func (c *call) flag(name string) bool { return strings.EqualFold(c.query.Get(name), "true") }
 
 // decodeBody parses the request's JSON object into v. It rejects the object if it uses one of the unsupported fields.
@@ -206,7 +220,7 @@ func (c *call) decodeBody(v any, unsupported ...string) error {
 	}
 	for _, name := range unsupported {
 		if !slices.Contains([]string{"", "null", "false", "{}", "[]", `""`}, string(fields[name])) {
-			return newError(codeNotPermitted, "this registry does not support %q", name)
+			return newError(codeNotPermitted, "this registry does not support %.64q", name)
 		}
 	}
 	return nil

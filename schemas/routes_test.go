@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"strings"
 	"testing"
 	"time"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/felixlog/felix/internal/audit"
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/metadata"
 )
 
 var scripts = map[string]string{
@@ -86,6 +88,80 @@ var scripts = map[string]string{
 		GET /schemas/ids/1 => int
 		GET /schemas/ids/2 => error 40403
 		POST /subjects/a/versions {$long} => "version":1,"id":3,`,
+	"a_permanent_delete_of_latest_destroys_nothing": `
+		POST /subjects/a/versions {$int}
+		POST /subjects/a/versions {$long}
+		DELETE /subjects/a/versions/latest => 2
+		DELETE /subjects/a/versions/latest?permanent=true => error 40407
+		DELETE /subjects/a/versions/-1 => 1
+		DELETE /subjects/a/versions/-1?permanent=true => error 40401
+		GET /subjects/a/versions?deleted=true => [1,2]`,
+	"unknown_settings_are_rejected": `
+		PUT /config {"compatibility":"NONE","compatibilityPolicy":"LENIENT"} => error 42205
+		PUT /config {"compatibilityLevel":"NONE"} => error 42205
+		PUT /config {"compatibility":"NONE","validateNewSchemas":false} => error 42205
+		PUT /config {} => error 42203
+		PUT /mode {"mode":"READONLY","recursive":true} => error 42205
+		GET /config => BACKWARD
+		PUT /config {"compatibility":"NONE","alias":null,"validateFields":false} => {"compatibility":"NONE"}`,
+	"normalize_is_a_setting": `
+		POST /subjects/j/versions {"schema":"{\"x\":1,\"a\":2}","schemaType":"JSON"} => "id":1,
+		POST /subjects/j {"schema":"{\"a\":2,\"x\":1}","schemaType":"JSON"} => error 40403
+		PUT /config {"normalize":true} => {"normalize":true}
+		GET /config => {"compatibilityLevel":"BACKWARD","normalize":true}
+		GET /config/j => error 40408
+		POST /subjects/j/versions {"schema":"{\"a\":2,\"x\":1}","schemaType":"JSON"} => "version":1,"id":1,
+		PUT /config/j {"normalize":false}
+		GET /config/j => {"normalize":false}
+		POST /subjects/j {"schema":"{\"a\":2,\"x\":1}","schemaType":"JSON"} => error 40403
+		POST /subjects/j?normalize=true {"schema":"{\"a\":2,\"x\":1}","schemaType":"JSON"} => "id":1,
+		PUT /config/j {"compatibility":"NONE"}
+		DELETE /config/j => {"compatibilityLevel":"NONE","normalize":false}
+		GET /config/j?defaultToGlobal=true => {"compatibilityLevel":"BACKWARD","normalize":true}
+		PUT /config/j {"normalize":false}
+		DELETE /subjects/j
+		DELETE /subjects/j?permanent=true
+		GET /config/j => error 40408`,
+	"an_import_restores_a_soft-deleted_version": `
+		POST /subjects/a/versions {$int}
+		DELETE /subjects/a
+		PUT /mode {"mode":"IMPORT"}
+		POST /subjects/a/versions {$long,"id":1,"version":1} => error 42205
+		POST /subjects/a/versions {$int,"id":1,"version":1} => "version":1,"id":1,
+		GET /subjects/a/versions => [1]`,
+	"an_import_stores_what_cannot_be_parsed": `
+		PUT /mode {"mode":"IMPORT"}
+		POST /subjects/a/versions {"schema":"{odd","id":3} => "warning":"Felix cannot parse this schema: invalid AVRO
+		POST /subjects/a/versions {"schema":"{odd","id":3,"version":1} => "version":1,"id":3,
+		POST /subjects/b/versions {"schema":"{other","id":3} => error 42205
+		POST /subjects/b/versions {"schema":"{odd","id":4,"schemaType":"XML"} => error 42201
+		POST /subjects/b/versions {"id":4} => error 42201
+		POST /subjects/deep/versions {"schemaType":"JSON","schema":"` + strings.Repeat("[", 99) + `","id":4} => too large
+		DELETE /mode
+		GET /schemas/ids/3/schema => {odd
+		GET /schemas?subjectPrefix=a => "warning"
+		POST /subjects/a {"schema":"{odd"} => "id":3,
+		POST /subjects/a/versions {"schema":"{odd"} => "id":3,
+		POST /subjects/b/versions {"schema":"{odd"} => error 42201
+		POST /compatibility/subjects/a/versions?verbose=true {$int} => false,"messages":["Felix cannot parse version 1 (invalid
+		POST /subjects/a/versions {$int} => error 40901
+		PUT /config/a {"compatibility":"NONE"}
+		POST /subjects/a/versions {$int} => "version":2,"id":5,`,
+	"an_import_stores_a_missing_reference_but_no_cycle": `
+		PUT /mode {"mode":"IMPORT"}
+		POST /subjects/whole/versions {$whole,"id":2} => which does not exist
+		POST /subjects/part/versions {$part,"id":1,"references":[{"name":"W","subject":"whole","version":1}]} => error 42201
+		POST /subjects/part/versions {$part,"id":1} => "id":1,
+		DELETE /mode
+		POST /subjects/whole/versions {$whole} => "version":1,"id":2,
+		DELETE /subjects/part => error 42206
+		DELETE /subjects/whole
+		DELETE /subjects/part`,
+	"inlined_references_find_the_schema": `
+		POST /subjects/part/versions {$part}
+		POST /subjects/whole/versions {$whole} => "id":2,
+		POST /subjects/whole {$inlined} => "id":2,
+		POST /subjects/whole/versions {$inlined} => "version":1,"id":2,`,
 	"references_outlive_their_referrers": `
 		POST /subjects/part/versions {$part}
 		POST /subjects/whole/versions {$whole} => "references":[{"name":"Part","subject":"part","version":1}]
@@ -195,6 +271,7 @@ func TestPermissionsLimitEveryEndpoint(t *testing.T) {
 			PUT /config/shop.a {"compatibility":"BACKWARD"}
 			GET /config/shop.a => error 40408
 			PUT /config/shop.a {"compatibility":"NONE"} => error 40301
+			PUT /config/shop.a {"compatibility":"BACKWARD","normalize":true} => error 40301
 			DELETE /subjects/shop.a => error 40301`)
 		f.client = identity(t, "t", "schema.manage:subject:t/shop.*")
 		f.script(`DELETE /subjects/shop.a
@@ -207,7 +284,7 @@ func TestOversizedAndHostileSchemasAreRejected(t *testing.T) {
 		for body, want := range map[string]string{
 			schemaField(`"int"` + strings.Repeat(" ", 1<<20)):                                                    "42209",
 			schemaField(strings.Repeat(" ", 4<<20)):                                                              "42209",
-			`$int,"references":[{}` + strings.Repeat(",{}", 100) + `]`:                                           "42209",
+			`$int,"references":[{}` + strings.Repeat(",{}", 1000) + `]`:                                          "42209",
 			`"schemaType":"JSON",` + schemaField(strings.Repeat(`{"not":`, 2000)+"{}"+strings.Repeat("}", 2000)): "42209",
 			`"schemaType":"PROTOBUF",` + schemaField(strings.Repeat("message A{", 50000)):                        "42209",
 			`"schemaType":"JSON",` + schemaField(`{"$ref":"file:///etc/passwd"}`):                                "42201",
@@ -221,7 +298,13 @@ func FuzzRequests(f *testing.F) {
 	for _, script := range scripts {
 		f.Add(scriptVariables.Replace(script))
 	}
-	s := New(Options{RequestMemory: budget.New(1), Audit: audit.New(zap.NewNop(), nil, time.Now), Logger: zap.NewNop()})
+	b := metadata.NewBuilder(metadata.NewImage(nil))
+	b.SetMetadataVersion(metadata.MetadataLatest)
+	image := b.Build(1)
+	s := New(Options{
+		Image: func() *metadata.Image { return image }, RequestMemory: budget.New(1),
+		Audit: audit.New(zap.NewNop(), nil, time.Now), Logger: zap.NewNop(),
+	})
 	client, memory := identity(f, "t", "tenant.manage:tenant:t"), budget.New(budget.Unlimited)
 	f.Fuzz(func(t *testing.T, script string) {
 		r := new(registry)
@@ -238,6 +321,39 @@ func FuzzRequests(f *testing.F) {
 					r.set(lastIDKey, &value{ID: max(r.lastID(), c.value.ID)}, memory)
 				}
 			}
+		}
+	})
+}
+
+func TestNotFoundErrorsHaveConfluentsWording(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.script("POST /subjects/a/versions {$int}")
+		for request, want := range map[string]string{
+			"GET /subjects/b/versions":   "Subject 'b' not found.",
+			"GET /subjects/a/versions/2": "Version 2 not found.",
+			"GET /schemas/ids/2":         "Schema 2 not found",
+			"POST /subjects/a {$long}":   "Schema not found",
+			"GET /config/a":              "Subject 'a' does not have subject-level compatibility configured",
+			"GET /mode/a":                "Subject 'a' does not have subject-level mode configured",
+		} {
+			if _, got := f.send(scriptVariables.Replace(request)); got != want {
+				t.Errorf("%s: got %q, want %q", request, got, want)
+			}
+		}
+	})
+}
+
+func TestRegistrationContinuesAfterTheHighestIDWasImported(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.script(`PUT /mode/mine {"mode":"IMPORT"}
+			POST /subjects/mine/versions {$string,"id":2147483647}`)
+		seen := map[int32]bool{math.MaxInt32: true}
+		for _, schema := range []string{"$int", "$long", "$double"} {
+			id := f.register("a", scriptVariables.Replace(schema)).ID
+			if id <= 0 || seen[id] {
+				t.Errorf("%s has ID %d", schema, id)
+			}
+			seen[id] = true
 		}
 	})
 }

@@ -1,7 +1,10 @@
 package schemas
 
 import (
+	"encoding/json"
+	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/felixlog/felix/auth"
@@ -17,17 +20,22 @@ type setting struct {
 	kind                   kind
 	field                  string   // in the responses to GET and DELETE
 	values                 []string // the first is the default
+	noun                   string   // in errors
 	codeUnset, codeInvalid int
+	// companion is another setting in the same resource, if any. It is a boolean, and is reported only if it is set.
+	companion *setting
 }
 
 var (
 	levelSetting = setting{
 		kind: kindLevel, field: "compatibilityLevel", codeUnset: codeNoLevel, codeInvalid: codeBadLevel,
 		values: []string{"BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE", "NONE"},
+		noun:   "compatibility", companion: &normalizeSetting,
 	}
-	modeSetting = setting{
+	normalizeSetting = setting{kind: kindNormalize, field: "normalize", values: []string{""}}
+	modeSetting      = setting{
 		kind: kindMode, field: "mode", codeUnset: codeNoMode, codeInvalid: codeBadMode,
-		values: []string{"READWRITE", modeReadOnly, modeImport},
+		values: []string{"READWRITE", modeReadOnly, modeImport}, noun: "mode",
 	}
 )
 
@@ -45,26 +53,49 @@ func (s *setting) isInherited(c *call) bool {
 	return c.subject != "" && c.get(settingKey(s.kind, c.subject)) == nil
 }
 
+// describe returns the fields of the resource. Without withInherited it omits those that the subject inherits.
+func (s *setting) describe(c *call, withInherited bool) map[string]any {
+	fields := map[string]any{}
+	if withInherited || !s.isInherited(c) {
+		fields[s.field] = s.of(c)
+	}
+	if other := s.companion; other != nil && other.of(c) != "" && (withInherited || !other.isInherited(c)) {
+		fields[other.field] = other.of(c) == "true"
+	}
+	return fields
+}
+
 func (s *setting) get(c *call) (any, error) {
 	if !c.client.Grants.AllowedAnySubject(c.client.Tenant) {
 		return nil, c.deny(auth.SchemaRead, "a subject")
 	}
-	if s.isInherited(c) && !c.flag("defaultToGlobal") {
-		return nil, newError(s.codeUnset, "subject %q has no %s of its own", c.subject, s.field)
+	fields := s.describe(c, c.flag("defaultToGlobal"))
+	if len(fields) == 0 {
+		return nil, newError(s.codeUnset, "Subject '%s' does not have subject-level %s configured", c.subject, s.noun)
 	}
-	return map[string]string{s.field: s.of(c)}, nil
+	return fields, nil
 }
 
-// reset deletes the value and returns the previous one.
+// reset deletes the values and returns the previous ones.
 func (s *setting) reset(c *call) (any, error) {
-	if s.isInherited(c) {
-		return nil, newError(codeNoSubject, "subject %q has no %s of its own", c.subject, s.field)
+	fields := s.describe(c, false)
+	if len(fields) == 0 {
+		return nil, errNoSubject(c.subject)
 	}
 	if err := c.checkWritable(); err != nil && s.kind != kindMode {
 		return nil, err
 	}
-	c.delete(settingKey(s.kind, c.subject))
-	return map[string]string{s.field: s.of(c)}, nil
+	c.unset(s, s.companion)
+	return fields, nil
+}
+
+// unset deletes those settings of the request's subject that exist. It skips nil.
+func (c *call) unset(settings ...*setting) {
+	for _, s := range settings {
+		if s != nil && c.get(settingKey(s.kind, c.subject)) != nil {
+			c.delete(settingKey(s.kind, c.subject))
+		}
+	}
 }
 
 func (s *setting) parse(text string) (string, error) {
@@ -81,25 +112,53 @@ func (c *call) checkWritable() error {
 	return nil
 }
 
-func putLevel(c *call) (_ any, err error) {
+// decodeSettings is like decodeBody, but rejects all fields that are not listed as known. Confluent's registry has many
+// more settings, and a client must not believe that one of them is in effect.
+func (c *call) decodeSettings(v any, known ...string) error {
+	var fields map[string]json.RawMessage
+	if err := c.decodeBody(&fields); err != nil {
+		return err
+	}
+	for _, name := range known {
+		delete(fields, name)
+	}
+	if string(fields["validateNewSchemas"]) == "false" { // unlike in the other settings, false is not the default
+		return newError(codeNotPermitted, "this registry always validates new schemas")
+	}
+	return c.decodeBody(v, slices.Sorted(maps.Keys(fields))...)
+}
+
+func putConfig(c *call) (_ any, err error) {
 	var body struct {
-		Level string `json:"compatibility"`
+		Level     string `json:"compatibility,omitempty"`
+		Normalize *bool  `json:"normalize,omitempty"`
 	}
-	if err := c.decodeBody(&body, "alias", "normalize", "validateFields", "validateRules", "compatibilityGroup",
-		"defaultMetadata", "overrideMetadata", "defaultRuleSet", "overrideRuleSet"); err != nil {
+	if err := c.decodeSettings(&body, "compatibility", "normalize"); err != nil {
 		return nil, err
 	}
-	if body.Level, err = levelSetting.parse(body.Level); err != nil {
-		return nil, err
+	if body.Level != "" || body.Normalize == nil {
+		if body.Level, err = levelSetting.parse(body.Level); err != nil {
+			return nil, err
+		}
 	}
-	if !c.may(auth.SchemaManage, c.subject) && body.Level == levelSetting.of(c) {
+	changesNormalize := body.Normalize != nil && *body.Normalize != (normalizeSetting.of(c) == "true")
+	if !c.may(auth.SchemaManage, c.subject) && body.Level == levelSetting.of(c) && !changesNormalize {
 		// KafkaJS sends this for each new subject. Storing it would exempt the subject from a stricter level later.
 		return body, nil
 	}
 	if err := c.require(c.subject, auth.SchemaManage); err != nil {
 		return nil, err
 	}
-	c.put(settingKey(kindLevel, c.subject), value{Setting: body.Level})
+	if body.Level != "" {
+		c.put(settingKey(kindLevel, c.subject), value{Setting: body.Level})
+	}
+	// Before version 2 nothing is normalized by default, so false needs no record.
+	if body.Normalize != nil && (*body.Normalize || c.isVersion2()) {
+		if err := c.requireVersion2("the normalize setting"); err != nil {
+			return nil, err
+		}
+		c.put(settingKey(kindNormalize, c.subject), value{Setting: strconv.FormatBool(*body.Normalize)})
+	}
 	return body, c.checkWritable()
 }
 
@@ -107,7 +166,7 @@ func putMode(c *call) (_ any, err error) {
 	var body struct {
 		Mode string `json:"mode"`
 	}
-	if err := c.decodeBody(&body); err != nil {
+	if err := c.decodeSettings(&body, "mode"); err != nil {
 		return nil, err
 	}
 	if body.Mode, err = modeSetting.parse(body.Mode); err != nil {

@@ -39,6 +39,7 @@ type schemaVersion struct {
 	Version, ID   int
 	SchemaType    format.Type
 	Deleted       bool
+	Warning       string // set if the registry cannot parse the schema
 }
 
 // Format returns the name of the schema's language.

@@ -64,7 +64,7 @@ func TestRecordsAreDecodedWithReadableSchemas(t *testing.T) {
 	b.get("/schemas?search=ITEM").want(http.StatusOK, "shop/item.proto", "Protobuf").without("orders-value")
 	b.get("/schemas?cursor=orders-value").want(http.StatusOK, "orders-value").without("orders-key")
 	b.get("/schemas/ids/2").want(http.StatusOK, "<h1>shop/item.proto", "string sku = 1;", "BACKWARD", "READWRITE")
-	b.get("/schemas/subject?name=..").want(http.StatusNotFound, `Subject ".." not found`)
+	b.get("/schemas/subject?name=..").want(http.StatusNotFound, "Subject '..' not found")
 
 	viewer := signIn(t, node, "viewer", createUser(t, node, "viewer", "stream.subscribe:stream:default/default/*"))
 	viewer.get(path).want(http.StatusOK, "schema.read permission", "00 00 00 00 01 54").without("cents", "sku")
@@ -78,4 +78,11 @@ func TestRecordsAreDecodedWithReadableSchemas(t *testing.T) {
 
 	must[[]int](t)(registry.DeleteSubject(t.Context(), "orders-value", sr.SoftDelete))
 	b.get("/schemas/ids/1").want(http.StatusOK, ">deleted<", `"cents"`)
+
+	if err := registry.SetMode(t.Context(), sr.ModeImport, "odd")[0].Err; err != nil {
+		t.Fatal(err)
+	}
+	must[int](t)(registry.RegisterSchema(t.Context(), "odd", sr.Schema{Schema: "{"}, 50, 1))
+	b.get("/schemas").want(http.StatusOK, "not parsed")
+	b.get("/schemas/ids/50").want(http.StatusOK, "Felix cannot parse this schema")
 }

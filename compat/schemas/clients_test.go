@@ -18,13 +18,18 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func TestClientsRegisterThroughOneNodeAndReadThroughAnother(t *testing.T) {
+func startCluster(t *testing.T) *harness.Cluster {
 	if cmp.Or(os.Getenv("PEER"), "felix") != "felix" {
 		t.Skip("Apache Kafka has no schema registry")
 	}
 	c, err := harness.StartCluster(t.Context(), harness.Felix, harness.ClusterOptions{})
 	must(t, err)
 	t.Cleanup(func() { must(t, c.Stop()) })
+	return c
+}
+
+func TestClientsRegisterThroughOneNodeAndReadThroughAnother(t *testing.T) {
+	c := startCluster(t)
 	addrs := c.Addrs("schema-registry")
 	writeURL, readURL := "http://"+addrs[0], "http://"+addrs[1]
 	for program, args := range map[string][]string{
@@ -55,4 +60,16 @@ func TestClientsRegisterThroughOneNodeAndReadThroughAnother(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestProtobufRecordsPassBetweenPythonAndFelixctl(t *testing.T) {
+	c := startCluster(t)
+	felix, err := harness.FelixBinary()
+	must(t, err)
+	cmd := exec.CommandContext(t.Context(), "../.cache/venv/bin/python", "records.py",
+		filepath.Join(filepath.Dir(felix), "felixctl"), c.Bootstrap(), "http://"+c.Addrs("schema-registry")[0])
+	cmd.Env = append(os.Environ(), "XDG_CONFIG_HOME="+t.TempDir())
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
 }

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -34,6 +36,11 @@ type avroField struct {
 	attributes map[string]any
 }
 
+func (f avroField) hasDefault() bool {
+	_, ok := f.attributes["default"]
+	return ok
+}
+
 func (t *avroType) label() string { return cmp.Or(t.name, t.kind) }
 
 func (t *avroType) number(key string) int {
@@ -48,8 +55,35 @@ func (t *avroType) elementKey() string {
 	return "items"
 }
 
+// maxDecimalPrecision is the library's limit.
+const maxDecimalPrecision = 1 << 16
+
+// isDecimal reports whether t is a valid decimal. The specification treats an invalid one as its underlying type.
 func (t *avroType) isDecimal() bool {
-	return t.attributes["logicalType"] == "decimal" && (t.kind == "bytes" || t.kind == "fixed")
+	if t.attributes["logicalType"] != "decimal" {
+		return false
+	}
+	limit := 0.0
+	switch t.kind {
+	case "bytes":
+		limit = maxDecimalPrecision
+	case "fixed":
+		limit = min(maxDecimalPrecision, (8*float64(t.number("size"))-1)*math.Log10(2))
+	}
+	precision, _ := as[json.Number](t.attributes["precision"]).Int64()
+	scale, err := as[json.Number](t.attributes["scale"]).Int64()
+	if _, present := t.attributes["scale"]; present && err != nil {
+		return false
+	}
+	return precision > 0 && float64(precision) <= limit && scale >= 0 && scale <= precision
+}
+
+// relativeAlias returns an alias of t, without its namespace if that is the namespace of t.
+func (t *avroType) relativeAlias(alias string) string {
+	if namespaceOf(alias) == namespaceOf(t.name) {
+		return shortName(alias)
+	}
+	return alias
 }
 
 func parseAvro(text string, refs []Source, lenient bool) (*Schema, error) {
@@ -62,47 +96,109 @@ func parseAvro(text string, refs []Source, lenient bool) (*Schema, error) {
 	if err != nil {
 		return nil, err
 	}
+	// Recent versions of Confluent's registry require ASCII, but subjects with other letters must be able to evolve.
 	names := avro.WithLaxNames(avro.JavaNaming)
+	costErr := r.checkDefaultCost()
 	if lenient {
 		names = avro.WithLaxNames(nil)
+	} else if costErr != nil {
+		return nil, costErr
+	} else if err := r.checkDefaults(); err != nil {
+		return nil, err
 	}
-	s := &avroSchema{root: root}
-	compile := func(defaults bool) (*avro.Schema, error) {
-		return avro.Parse(string(appendJSON(nil, root.inline(map[string]bool{}, defaults))), names)
+	compiled, repaired, err := compileAvro(root, costErr == nil, names)
+	if err != nil {
+		return nil, err
 	}
-	if err = r.checkDefaultCost(); err == nil {
-		s.compiled, err = compile(true)
+	return &Schema{
+		typ: Avro, text: plain, normalized: normalized, serialized: plain, codec: &avroSchema{root, compiled},
+		inlined: root.canonical(false), repaired: r.repaired || repaired,
+	}, nil
+}
+
+// compileAvro compiles the most complete form of root that the library accepts.
+func compileAvro(root *avroType, defaults bool, names avro.SchemaOpt) (s *avro.Schema, repaired bool, err error) {
+	// The library is stricter about defaults than Java. If it rejects one, Encode requires every field.
+	for _, form := range []libraryForm{{defaults: true}, {}, {repair: true, defaults: true}, {repair: true}} {
+		if form.defaults && !defaults {
+			continue
+		}
+		form.defined = map[string]bool{}
+		if s, err = avro.Parse(string(appendJSON(nil, form.ofType(root))), names); err == nil {
+			return s, form.repair, nil
+		}
 	}
-	if err != nil && lenient {
-		s.compiled, err = compile(false)
-	}
-	return &Schema{typ: Avro, text: plain, normalized: normalized, serialized: plain, codec: s}, err
+	return nil, false, err
 }
 
 // avroResolver builds the type graph and simplifies the schema's JSON. It leaves most validation to the library.
 type avroResolver struct {
 	qualify   bool
 	named     map[string]*avroType
-	local     map[string]bool // names defined by the current source
+	local     map[string]bool      // names defined by the current source
+	pending   map[string]*avroType // names that the current source has used and not yet defined
 	fields    []avroField
+	enums     []*avroType
+	repeats   []*avroType // later definitions of names in the current source
 	nameBytes int
 	steps     int
+	repaired  bool // a source has a comment, uses a type before its definition, or repeats a definition
 	err       error
 }
 
 func (r *avroResolver) resolveAll(text string, refs []Source) (root *avroType, printed string, err error) {
-	r.named = map[string]*avroType{}
+	r.named, r.pending = map[string]*avroType{}, map[string]*avroType{}
 	var v any
 	for _, source := range append(slices.Clone(refs), Source{Text: text}) {
-		if v, err = readJSON(source.Text, maxRecursion); err != nil {
+		v, err = readJSON(source.Text, maxRecursion)
+		if err != nil && !errors.Is(err, ErrTooLarge) {
+			r.repaired = true
+			v, err = readJSON(withoutComments(source.Text), maxRecursion)
+		}
+		if err != nil {
 			return nil, "", err
 		}
-		r.local = map[string]bool{}
+		r.local, r.repeats = map[string]bool{}, nil
 		if root, v = r.resolve(v, ""); r.err != nil {
 			return nil, "", r.err
 		}
+		if err := r.checkDefinitions(); err != nil {
+			return nil, "", err
+		}
 	}
 	return root, string(appendJSON(nil, v, "name", "type", "namespace", "doc")), nil
+}
+
+// checkDefinitions checks that the current source has defined each name that it uses, and in only one way.
+func (r *avroResolver) checkDefinitions() error {
+	if len(r.pending) > 0 {
+		name := slices.Min(slices.Collect(maps.Keys(r.pending)))
+		return fmt.Errorf("unknown type %q: define it or add a reference", name)
+	}
+	// Print each first definition once, because it can be much larger than its repeats.
+	first := map[string]string{}
+	for _, t := range r.repeats {
+		if first[t.name] == "" {
+			first[t.name] = r.named[t.name].canonical(true)
+		}
+		if t.canonical(true) != first[t.name] {
+			return fmt.Errorf("the type %q has two different definitions", t.name)
+		}
+	}
+	return nil
+}
+
+// stringOrComment also matches an unterminated string or comment, which keeps a scan of the text linear.
+var stringOrComment = regexp.MustCompile(`(?s)"(?:[^"\\]|\\.)*"?|//[^\n]*|/\*.*?(?:\*/|$)`)
+
+// withoutComments removes the comments that Java allows in a schema.
+func withoutComments(text string) string {
+	return stringOrComment.ReplaceAllStringFunc(text, func(match string) string {
+		if match[0] == '"' {
+			return match
+		}
+		return " "
+	})
 }
 
 func (r *avroResolver) fullName(name, namespace string) string {
@@ -130,10 +226,12 @@ func (r *avroResolver) resolve(v any, namespace string) (*avroType, any) {
 			t.kind = v
 			return t, v
 		}
-		named := cmp.Or(r.named[r.fullName(v, namespace)], r.named[v])
+		name := r.fullName(v, namespace)
+		named := cmp.Or(r.named[name], r.named[v], r.pending[name])
 		if named == nil {
-			r.err = fmt.Errorf("unknown type %q: define it first or add a reference", v)
-			return t, v
+			// Java allows the definition to follow. define completes this placeholder.
+			named = &avroType{name: name}
+			r.pending[name], r.repaired = named, true
 		}
 		if r.qualify && strings.Contains(named.name, ".") {
 			v = named.name
@@ -148,7 +246,7 @@ func (r *avroResolver) resolve(v any, namespace string) (*avroType, any) {
 		t.kind, t.attributes = as[string](v["type"]), v
 		switch t.kind {
 		case "record", "error", "enum", "fixed":
-			r.define(t, namespace)
+			t = r.define(t, namespace)
 		case "array", "map":
 			t.element, v[t.elementKey()] = r.resolve(v[t.elementKey()], namespace)
 		case "":
@@ -168,27 +266,44 @@ func (r *avroResolver) resolve(v any, namespace string) (*avroType, any) {
 	return t, v
 }
 
-func (r *avroResolver) define(t *avroType, enclosing string) {
+// define names the type t and resolves its fields. It returns the type that the name refers to.
+func (r *avroResolver) define(t *avroType, enclosing string) *avroType {
 	v := t.attributes
 	namespace, ok := v["namespace"].(string)
 	if !ok {
 		namespace = enclosing
 	}
 	t.name = r.fullName(as[string](v["name"]), namespace)
-	if shortName(t.name) == "" || t.name[0] == '.' || r.local[t.name] {
-		r.err = fmt.Errorf("invalid or duplicate type name %q", t.name)
+	if shortName(t.name) == "" || t.name[0] == '.' {
+		r.err = fmt.Errorf("invalid type name %q", t.name)
 	}
-	r.named[t.name], r.local[t.name] = t, true
-	namespace = t.name[:max(0, strings.LastIndexByte(t.name, '.'))]
-	v["name"], v["namespace"] = shortName(t.name), namespace
-	if namespace == enclosing {
+	if placeholder := r.pending[t.name]; placeholder != nil {
+		*placeholder = *t
+		t = placeholder
+		delete(r.pending, t.name)
+	}
+	if r.local[t.name] {
+		// Java allows a definition to be repeated.
+		r.repeats, r.repaired = append(r.repeats, t), true
+	} else {
+		r.named[t.name], r.local[t.name] = t, true
+	}
+	v["name"], v["namespace"] = shortName(t.name), namespaceOf(t.name)
+	if v["namespace"] == enclosing {
 		delete(v, "namespace")
 	}
-	if t.kind == "enum" || t.kind == "fixed" {
-		return
+	switch t.kind {
+	case "enum":
+		r.enums = append(r.enums, t)
+	case "record", "error":
+		r.resolveFields(t)
 	}
+	return r.named[t.name]
+}
+
+func (r *avroResolver) resolveFields(t *avroType) {
 	t.kind = "record"
-	for _, item := range as[[]any](v["fields"]) {
+	for _, item := range as[[]any](t.attributes["fields"]) {
 		field, ok := item.(map[string]any)
 		if !ok {
 			r.err = fmt.Errorf("a field of %s is not an object", t.name)
@@ -198,13 +313,15 @@ func (r *avroResolver) define(t *avroType, enclosing string) {
 		if len(f.name) > maxNameBytes {
 			r.err = tooLarge(maxNameBytes, "bytes in a name")
 		}
-		f.typ, field["type"] = r.resolve(field["type"], namespace)
+		f.typ, field["type"] = r.resolve(field["type"], namespaceOf(t.name))
 		t.fields = append(t.fields, f)
 	}
 	r.fields = append(r.fields, t.fields...)
 }
 
 func shortName(name string) string { return name[strings.LastIndexByte(name, '.')+1:] }
+
+func namespaceOf(name string) string { return name[:max(0, strings.LastIndexByte(name, '.'))] }
 
 // checkDefaultCost limits the library's work on defaults. It tries union branches and fills missing fields from
 // their own defaults, and both can take exponential time.
@@ -241,133 +358,118 @@ func (r *avroResolver) countDefault(t *avroType, v any, depth int) bool {
 	return ok
 }
 
-// inline returns a self-contained schema that defines each named type at its first use.
-func (t *avroType) inline(defined map[string]bool, defaults bool) any {
+// checkDefaults validates defaults as Java does. Call it only after checkDefaultCost, which also limits its work.
+func (r *avroResolver) checkDefaults() error {
+	for _, t := range r.enums {
+		symbol, ok := t.attributes["default"].(string)
+		if ok && !slices.Contains(as[[]any](t.attributes["symbols"]), any(symbol)) {
+			return fmt.Errorf("the default of enum %s is not one of its symbols", t.name)
+		}
+	}
+	for _, f := range r.fields {
+		if f.hasDefault() && !f.acceptsDefault() {
+			return fmt.Errorf("the default of field %q is not a valid %s", f.name, f.typ.label())
+		}
+	}
+	return nil
+}
+
+func (f avroField) acceptsDefault() bool {
+	v := f.attributes["default"]
+	if text, ok := v.(string); ok && (f.typ.kind == "float" || f.typ.kind == "double") {
+		// JSON has no literal for NaN or an infinity, so the default of a field may be a number in a string.
+		_, err := strconv.ParseFloat(text, 64)
+		return err == nil
+	}
+	return f.hasDefault() && f.typ.accepts(v)
+}
+
+// accepts reports whether v is a valid default of t. Java does not check the content or length of a string.
+func (t *avroType) accepts(v any) bool {
+	rejectsItem := func(item any) bool { return !t.element.accepts(item) }
+	object, isObject := v.(map[string]any)
+	switch t.kind {
+	case "null":
+		return v == nil
+	case "boolean":
+		return is[bool](v)
+	case "int", "long":
+		n, err := as[json.Number](v).Int64()
+		return err == nil && (t.kind == "long" || n == int64(int32(n)))
+	case "float", "double":
+		return is[json.Number](v)
+	case "union":
+		return slices.ContainsFunc(t.branches, func(branch *avroType) bool { return branch.accepts(v) })
+	case "array":
+		return is[[]any](v) && !slices.ContainsFunc(as[[]any](v), rejectsItem)
+	case "map":
+		return isObject && !slices.ContainsFunc(slices.Collect(maps.Values(object)), rejectsItem)
+	case "record":
+		return isObject && !slices.ContainsFunc(t.fields, func(f avroField) bool {
+			if item, present := object[f.name]; present {
+				return !f.typ.accepts(item)
+			}
+			return !f.acceptsDefault()
+		})
+	default:
+		return is[string](v)
+	}
+}
+
+// libraryForm builds the self-contained schema that the library compiles. It defines each named type at its first use.
+type libraryForm struct {
+	defined  map[string]bool
+	defaults bool // keep the defaults of fields
+	repair   bool // remove the flaws that Java tolerates and the library rejects
+}
+
+func (l libraryForm) ofType(t *avroType) any {
 	list := []any{}
 	if t.kind == "union" {
 		for _, branch := range t.branches {
-			list = append(list, branch.inline(defined, defaults))
+			list = append(list, l.ofType(branch))
 		}
 		return list
 	}
-	if t.attributes == nil || defined[t.name] {
+	if t.attributes == nil || l.defined[t.name] {
 		return t.label()
 	}
 	v := maps.Clone(t.attributes)
 	if t.name != "" {
-		defined[t.name] = true
+		l.defined[t.name] = true
 		v["name"], v["namespace"] = t.name, ""
 	}
 	if t.element != nil {
-		v[t.elementKey()] = t.element.inline(defined, defaults)
+		v[t.elementKey()] = l.ofType(t.element)
 	}
-	if !defaults {
-		delete(v, "default")
+	delete(v, "default") // only schema resolution uses the default of an enum
+	if l.repair && v["logicalType"] == "decimal" && !t.isDecimal() {
+		delete(v, "logicalType")
 	}
 	for _, f := range t.fields {
-		field := maps.Clone(f.attributes)
-		field["type"] = f.typ.inline(defined, defaults)
-		delete(field, "logicalType") // Java ignores it on a field, and so does decode
-		if !defaults {
-			delete(field, "default")
-		}
-		list = append(list, field)
+		list = append(list, l.ofField(f))
 		v["fields"] = list
 	}
 	return v
 }
 
-func (s *avroSchema) compare(c *comparison, writer codec) {
-	avroComparison{c, map[[2]*avroType]bool{}}.check("", s.root, writer.(*avroSchema).root)
-}
-
-// avroComparison applies the schema resolution rules of the Avro specification.
-type avroComparison struct {
-	*comparison
-	seen map[[2]*avroType]bool
-}
-
-func (c avroComparison) check(name string, r, w *avroType) {
-	c.push(name)
-	defer c.pop()
-	if !c.spend(2) || c.seen[[2]*avroType{r, w}] {
-		return
+func (l libraryForm) ofField(f avroField) any {
+	v := maps.Clone(f.attributes)
+	v["type"] = l.ofType(f.typ)
+	delete(v, "logicalType") // Java ignores it on a field, and so does decode
+	if !l.defaults {
+		delete(v, "default")
 	}
-	c.seen[[2]*avroType{r, w}] = true
-	switch {
-	case w.kind == "union":
-		for _, branch := range w.branches {
-			c.check("", r, branch)
-		}
-	case r.kind == "union":
-		c.spend(len(r.branches) / 4)
-		i := slices.IndexFunc(r.branches, func(b *avroType) bool { return b.label() == w.label() })
-		if i < 0 {
-			i = slices.IndexFunc(r.branches, func(b *avroType) bool { return c.matches(b, w) })
-		}
-		if i < 0 {
-			c.failf("the reader's union lacks %s", w.label())
-			return
-		}
-		c.check("", r.branches[i], w)
-	case !c.matches(r, w):
-		c.failf("%s cannot be read as %s", w.label(), r.label())
-	case r.element != nil:
-		c.check(r.elementKey(), r.element, w.element)
-	case r.kind == "record":
-		c.checkFields(r, w)
-	case r.kind == "enum" && r.attributes["default"] == nil:
-		known := map[string]bool{}
-		for _, symbol := range as[[]any](r.attributes["symbols"]) {
-			known[c.text(symbol)] = true
-		}
-		for _, symbol := range as[[]any](w.attributes["symbols"]) {
-			if !known[c.text(symbol)] {
-				c.failf("the reader's enum lacks %s and has no default", symbol)
-			}
-		}
-	case r.kind == "fixed" && r.number("size") != w.number("size"):
-		c.failf("the fixed sizes differ")
-	case r.isDecimal() && w.isDecimal():
-		if r.number("scale") != w.number("scale") || r.number("precision") < w.number("precision") {
-			c.failf("the reader's decimal has another scale or less precision")
-		}
+	if !l.repair {
+		return v
 	}
-}
-
-// text returns v as a string and counts the cost of reading it.
-func (c avroComparison) text(v any) string {
-	c.spend(1 + len(as[string](v))/64)
-	return as[string](v)
-}
-
-func (c avroComparison) matches(r, w *avroType) bool {
-	if r.kind != w.kind {
-		return slices.Contains([]string{
-			"int>long", "int>float", "int>double", "long>float", "long>double", "float>double",
-			"string>bytes", "bytes>string",
-		}, w.kind+">"+r.kind)
+	if order, ok := v["order"].(string); ok {
+		v["order"] = strings.ToLower(order)
 	}
-	want := shortName(w.name)
-	isWanted := func(name any) bool { return shortName(c.text(name)) == want }
-	return isWanted(r.name) || slices.ContainsFunc(as[[]any](r.attributes["aliases"]), isWanted)
-}
-
-func (c avroComparison) checkFields(r, w *avroType) {
-	c.spend(len(r.fields) + len(w.fields))
-	written := map[string]*avroType{}
-	for _, f := range w.fields {
-		written[f.name] = f.typ
+	// An alias may equal another name or alias. Malformed aliases stay for the library to reject.
+	aliases, ok := v["aliases"].([]any)
+	if ok && !slices.ContainsFunc(aliases, func(alias any) bool { return !is[string](alias) }) {
+		delete(v, "aliases")
 	}
-	for _, f := range r.fields {
-		t := written[f.name]
-		for _, alias := range as[[]any](f.attributes["aliases"]) {
-			t = cmp.Or(t, written[c.text(alias)])
-		}
-		if t != nil {
-			c.check(f.name, f.typ, t)
-		} else if _, ok := f.attributes["default"]; !ok {
-			c.failf("the reader's field %q has no default, and the writer lacks it", f.name)
-		}
-	}
+	return v
 }

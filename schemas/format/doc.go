@@ -3,5 +3,5 @@
 // It performs no I/O: references resolve only to the sources passed in and to built-in files. The parsing libraries
 // cannot be interrupted, so limits are checked before calling them. Comparisons and decoders count their steps.
 //
-// The printed text of a schema is its identity in the registry. Changing the output makes stored schemas look new.
+// The registry stores digests of the canonical forms. Changing those forms makes stored schemas look new.
 package format

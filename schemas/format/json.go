@@ -83,6 +83,11 @@ func compactJSON(data []byte) ([]byte, error) {
 	return b.Bytes(), err
 }
 
+func is[T any](v any) bool {
+	_, ok := v.(T)
+	return ok
+}
+
 // as returns v as a T, or the zero value if it has another type.
 func as[T any](v any) T {
 	t, _ := v.(T)

@@ -46,6 +46,27 @@ func parseJSONSchema(text string, refs []Source) (*Schema, error) {
 			return nil, err
 		}
 	}
+	compact, err := compactJSON([]byte(text))
+	if err != nil {
+		return nil, err
+	}
+	text = string(compact)
+	s := &Schema{typ: JSON, text: text, normalized: string(appendJSON(nil, documents[len(refs)])), serialized: text}
+	root, err := compileJSONSchema(sources, documents)
+	if err != nil && !errors.Is(err, ErrTooLarge) {
+		// The texts are already printed, so only the library sees the repairs.
+		before := appendJSON(nil, documents)
+		repairJSONSchemas(documents)
+		if s.repaired = !bytes.Equal(before, appendJSON(nil, documents)); s.repaired {
+			root, err = compileJSONSchema(sources, documents)
+		}
+	}
+	s.codec = &jsonSchema{root}
+	return s, err
+}
+
+// compileJSONSchema compiles the last of the documents, which are the decoded sources.
+func compileJSONSchema(sources []Source, documents []any) (*jsonschema.Schema, error) {
 	// A reference's name is relative to the document that uses it, which is one of the later sources.
 	loader, bases := &jsonLoader{documents: map[string]any{}}, []string{jsonRootURL}
 	for i, source := range slices.Backward(sources) {
@@ -68,10 +89,7 @@ func parseJSONSchema(text string, refs []Source) (*Schema, error) {
 	if err != nil {
 		return nil, cmp.Or(loader.limitErr, err)
 	}
-	compact, err := compactJSON([]byte(text))
-	text = string(compact)
-	normalized := string(appendJSON(nil, documents[len(refs)]))
-	return &Schema{typ: JSON, text: text, normalized: normalized, serialized: text, codec: &jsonSchema{root}}, err
+	return root, nil
 }
 
 // resolveURL returns ref relative to base, without a fragment. It returns ref if either is not a URL.

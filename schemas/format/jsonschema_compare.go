@@ -14,21 +14,15 @@ import (
 
 type subschema = jsonschema.Schema
 
-// jsonComparison checks that the reader only loosens the writer's constraints.
+// jsonComparison checks that the reader only loosens the writer's constraints. Like Confluent, it does not compare
+// the schemas of "if", "then", "else", "contains", "propertyNames" and "patternProperties".
 type jsonComparison struct {
-	*comparison
+	*search[subschema]
 	anything, nothing *subschema
-	// assumed holds the pairs that passed or are in progress, which ends cycles. trail lists them in order, so that a
-	// failed union branch can withdraw its assumptions.
-	assumed map[[2]*subschema]bool
-	trail   [][2]*subschema
 }
 
 func (s *jsonSchema) compare(c *comparison, writer codec) {
-	j := jsonComparison{
-		comparison: c, anything: &subschema{}, nothing: &subschema{Bool: new(false)},
-		assumed: map[[2]*subschema]bool{},
-	}
+	j := jsonComparison{search: newSearch[subschema](c), anything: &subschema{}, nothing: &subschema{Bool: new(false)}}
 	j.check("", s.root, writer.(*jsonSchema).root)
 }
 
@@ -42,20 +36,6 @@ func (c *jsonComparison) schema(v any) *subschema {
 		return c.nothing
 	}
 	return s
-}
-
-// passes reports whether check finds no problem, without recording any.
-func (c *jsonComparison) passes(check func()) bool {
-	problems, trail := len(c.problems), len(c.trail)
-	check()
-	if len(c.problems) == problems {
-		return true
-	}
-	for _, pair := range c.trail[trail:] {
-		delete(c.assumed, pair)
-	}
-	c.problems, c.trail = c.problems[:problems], c.trail[:trail]
-	return false
 }
 
 func (c *jsonComparison) reads(r, w *subschema) bool { return c.passes(func() { c.check("", r, w) }) }
@@ -81,25 +61,32 @@ func (c *jsonComparison) check(name string, reader, writer any) {
 	c.push(name)
 	defer c.pop()
 	r, w := c.schema(reader), c.schema(writer)
-	pair := [2]*subschema{r, w}
-	if r == c.anything || w == c.nothing || !c.spend(1) || c.assumed[pair] {
+	if r == c.anything || w == c.nothing || !c.spend(1) {
 		return
 	}
-	c.assumed[pair], c.trail = true, append(c.trail, pair)
-	// Each part of the reader must follow from some part of the writer. The last attempt reports its problems.
+	// Each part of the reader must follow from some part of the writer. The target of a reference is the most likely
+	// one and comes last, so the search starts there, and a failure reports its problems.
 	writers := c.conjuncts(w)
-	last := len(writers) - 1
+	slices.Reverse(writers)
 	for _, part := range c.conjuncts(r) {
-		implies := func(w *subschema) bool { return c.passes(func() { c.checkPart(part, w) }) }
-		if !slices.ContainsFunc(writers[:last], implies) {
-			c.checkPart(part, writers[last])
+		// Results are kept for parts, because many references lead to the same pair of targets.
+		visit := func(w *subschema) { c.visit(part, w, func() { c.checkPart(part, w) }) }
+		implies := func(w *subschema) bool { return c.passes(func() { visit(w) }) }
+		if len(writers) == 1 || !slices.ContainsFunc(writers, implies) {
+			visit(writers[0])
 		}
 	}
 }
 
 // checkPart compares two schemas without their references and allOf.
 func (c *jsonComparison) checkPart(r, w *subschema) {
-	if c.schema(w) == c.nothing || !c.spend(2) {
+	if c.schema(w) == c.nothing || !c.spend(1) {
+		return
+	}
+	mayOverlap := len(w.AnyOf) > 1 || w.Types != nil && len(w.Types.ToStrings()) > 1
+	if len(r.OneOf) > 0 && len(w.OneOf) == 0 && mayOverlap {
+		// oneOf rejects a value that matches two branches. Confluent does not check whether such a value exists.
+		c.failf("the reader has oneOf where the writer has anyOf or a list of types")
 		return
 	}
 	written := w.OneOf
@@ -138,7 +125,7 @@ func splitTypes(s *subschema) (branches []*subschema) {
 
 func (c *jsonComparison) covers(readers, writers []*subschema) bool {
 	for i, w := range writers {
-		reads := func(r *subschema) bool { return !c.spend(8) || c.reads(r, w) }
+		reads := func(r *subschema) bool { return c.reads(r, w) }
 		// Branches rarely move far, so start at the same position.
 		start := min(i, len(readers))
 		if !slices.ContainsFunc(readers[start:], reads) && !slices.ContainsFunc(readers[:start], reads) {
@@ -180,11 +167,7 @@ func (c *jsonComparison) checkKeywords(r, w *subschema) {
 	if r.Not != nil {
 		c.rejectIf(w.Not == nil || !c.reads(w.Not, r.Not), "not")
 	}
-	if r.If != nil {
-		c.rejectIf(w.If == nil || !c.reads(r.If, w.If) || !c.reads(w.If, r.If), "if")
-		c.check("then", r.Then, w.Then)
-		c.check("else", r.Else, w.Else)
-	}
+	c.rejectIf(r.If != nil && w.If == nil, "if")
 	if allows(w, "string") {
 		c.checkCount("Length", r.MinLength, w.MinLength, r.MaxLength, w.MaxLength)
 		if r.Pattern != nil && c.spend(len(r.Pattern.String())/1024) {
@@ -263,8 +246,8 @@ func itemAt(s *subschema, i int) (item any, last bool) {
 func (c *jsonComparison) checkArray(r, w *subschema) {
 	c.checkCount("Items", r.MinItems, w.MinItems, r.MaxItems, w.MaxItems)
 	c.rejectIf(r.UniqueItems && !w.UniqueItems, "uniqueItems")
-	if r.Contains != nil {
-		c.rejectIf(w.Contains == nil || !c.reads(r.Contains, w.Contains), "contains")
+	if r.Contains != nil && r.DraftVersion >= draft2019 {
+		c.rejectIf(w.Contains == nil, "contains")
 		one := new(1)
 		c.checkCount("Contains", cmp.Or(r.MinContains, one), cmp.Or(w.MinContains, one), r.MaxContains, w.MaxContains)
 	}
@@ -332,18 +315,30 @@ func (c *jsonComparison) missing(r, w []string) []string {
 	for _, name := range w {
 		present[name] = c.spend(1 + len(name)/64)
 	}
-	return slices.DeleteFunc(slices.Clone(r), func(name string) bool { return !c.spend(1+len(name)/64) || present[name] })
+	isPresent := func(name string) bool { return !c.spend(1+len(name)/64) || present[name] }
+	return slices.DeleteFunc(slices.Clone(r), isPresent)
 }
 
 func (c *jsonComparison) checkObject(r, w *subschema) {
 	c.checkCount("Properties", r.MinProperties, w.MinProperties, r.MaxProperties, w.MaxProperties)
 	hasDefault := func(s *subschema) bool { return s.Default != nil }
 	for _, name := range c.missing(r.Required, w.Required) {
-		if !slices.ContainsFunc(c.conjuncts(c.schema(r.Properties[name])), hasDefault) {
+		// Confluent ignores a required name that has no schema in "properties".
+		if p := r.Properties[name]; p != nil && !slices.ContainsFunc(c.conjuncts(p), hasDefault) {
 			c.failf("only the reader requires property %q, which has no default", name)
 		}
 	}
+	// A constant usually tells the branches of a union apart. Checking it first ends the trial of a wrong branch
+	// before it descends into other definitions.
+	var constants, others []string
 	for _, name := range sortedKeys(c, r.Properties, w.Properties) {
+		if p := r.Properties[name]; p != nil && (p.Const != nil || p.Enum != nil) {
+			constants = append(constants, name)
+		} else {
+			others = append(others, name)
+		}
+	}
+	for _, name := range append(constants, others...) {
 		read, written := c.schema(c.property(r, name)), c.schema(c.property(w, name))
 		if written != c.anything {
 			c.check(name, read, written)
@@ -351,13 +346,7 @@ func (c *jsonComparison) checkObject(r, w *subschema) {
 			c.failf("the reader adds property %q to an open object (additionalProperties is not false)", name)
 		}
 	}
-	rPatterns, wPatterns := c.patterns(r), c.patterns(w)
-	rOther, wOther := c.schema(otherProperties(r)), c.schema(otherProperties(w))
-	for _, source := range sortedKeys(c, rPatterns, wPatterns) {
-		c.check(source, cmp.Or(rPatterns[source], rOther), cmp.Or(wPatterns[source], wOther))
-	}
-	c.check("additionalProperties", rOther, wOther)
-	c.check("propertyNames", r.PropertyNames, w.PropertyNames)
+	c.check("additionalProperties", otherProperties(r), otherProperties(w))
 	checkDependencies(c, r.Dependencies, w.Dependencies)
 	checkDependencies(c, r.DependentRequired, w.DependentRequired)
 	checkDependencies(c, r.DependentSchemas, w.DependentSchemas)

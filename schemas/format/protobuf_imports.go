@@ -27,10 +27,12 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 )
 
-// These declarations match the files in confluent-kafka-go (Copyright Confluent Inc., Apache License 2.0).
+// These declarations match the files in Confluent's clients (Copyright Confluent Inc., Apache License 2.0).
 const (
 	confluentDecimal = `syntax = "proto3"; package confluent.type;
 message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }`
+	confluentVariant = `syntax = "proto3"; package confluent.type;
+message Variant { bytes metadata = 1; bytes value = 2; }`
 	confluentMeta = `syntax = "proto3"; package confluent; import "google/protobuf/descriptor.proto";
 message Meta { string doc = 1; map<string, string> params = 2; repeated string tags = 3; }
 extend google.protobuf.FileOptions { Meta file_meta = 1088; }
@@ -40,6 +42,8 @@ extend google.protobuf.EnumOptions { Meta enum_meta = 1088; }
 extend google.protobuf.EnumValueOptions { Meta enum_value_meta = 1088; }`
 )
 
+const variantPath = "confluent/type/variant.proto"
+
 // builtinImport returns a file that clients import without registering it.
 func builtinImport(path string) (result protocompile.SearchResult, err error) {
 	switch {
@@ -47,6 +51,8 @@ func builtinImport(path string) (result protocompile.SearchResult, err error) {
 		result.Source = strings.NewReader(confluentMeta)
 	case path == "confluent/type/decimal.proto", path == "confluent/types/decimal.proto":
 		result.Source = strings.NewReader(confluentDecimal)
+	case path == variantPath:
+		result.Source = strings.NewReader(confluentVariant)
 	case strings.HasPrefix(path, "google/protobuf/"), strings.HasPrefix(path, "google/type/"):
 		result.Desc, err = protoregistry.GlobalFiles.FindFileByPath(path)
 	default:

@@ -123,17 +123,28 @@ func fieldCost(f protoreflect.FieldDescriptor, valueBytes int) int {
 	return cost
 }
 
+// recordFile returns the file that message indexes refer to. As in Confluent's serializers, a file that consists of one
+// public import stands for the imported file.
+func (s *protoSchema) recordFile() protoreflect.FileDescriptor {
+	f := s.file
+	declarations := f.Messages().Len() + f.Enums().Len() + f.Services().Len() + f.Extensions().Len()
+	if declarations == 0 && f.Imports().Len() == 1 && f.Imports().Get(0).IsPublic {
+		return f.Imports().Get(0).FileDescriptor
+	}
+	return f
+}
+
 func (s *protoSchema) decode(payload []byte) ([]byte, error) {
 	// Message indexes use the same zigzag varints as Avro. An empty list selects the first message.
 	d := avroDecoder{in: payload}
-	count, messages := d.long(), s.file.Messages()
+	count, messages := d.long(), s.recordFile().Messages()
 	var m protoreflect.MessageDescriptor
 	for range max(count, 1) {
 		var i int64
 		if count > 0 {
 			i = d.long()
 		}
-		if !d.require(count >= 0 && i >= 0 && i < int64(messages.Len())) {
+		if !d.require(count >= 0 && i >= 0 && i < int64(messages.Len())) || messages.Get(int(i)).IsMapEntry() {
 			return nil, errors.New("the record's message indexes match no message in the schema")
 		}
 		m = messages.Get(int(i))
@@ -159,16 +170,17 @@ func (s *protoSchema) decode(payload []byte) ([]byte, error) {
 }
 
 func (s *protoSchema) encode(data []byte, name string) ([]byte, error) {
-	messages := s.file.Messages()
+	file := s.recordFile()
+	messages := file.Messages()
 	if name == "" && messages.Len() > 0 {
 		name = string(messages.Get(0).Name())
 	}
-	relative := strings.TrimPrefix(strings.TrimPrefix(name, "."), string(s.file.Package())+".")
+	relative := strings.TrimPrefix(strings.TrimPrefix(name, "."), string(file.Package())+".")
 	parts := strings.Split(relative, ".")
 	indexes := binary.AppendVarint(nil, int64(len(parts)))
 	var m protoreflect.MessageDescriptor
 	for _, part := range parts {
-		if m = messages.ByName(protoreflect.Name(part)); m == nil {
+		if m = messages.ByName(protoreflect.Name(part)); m == nil || m.IsMapEntry() {
 			return nil, fmt.Errorf("the schema has no message %q", name)
 		}
 		indexes, messages = binary.AppendVarint(indexes, int64(m.Index())), m.Messages()

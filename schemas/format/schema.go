@@ -1,6 +1,7 @@
 package format
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -48,6 +49,12 @@ type Schema struct {
 	typ                          Type
 	text, normalized, serialized string
 	codec                        codec
+	// These are set only for Protobuf, whose text is not canonical.
+	canonical, normalCanonical, numbering string
+	// inlined is set for Avro. It is equal for a schema with references and for that schema with them inlined.
+	inlined string
+	// repaired is set if the schema has a flaw that Confluent tolerates and that release 0.1.0 cannot parse.
+	repaired bool
 }
 
 // codec is the part of a schema that depends on its language.
@@ -69,10 +76,7 @@ func ParseLenient(t Type, text string, refs []Source) (*Schema, error) {
 
 func parse(t Type, text string, refs []Source, lenient bool) (s *Schema, err error) {
 	defer containFailure(&err)
-	available := MaxBytes
-	for _, ref := range refs {
-		available -= len(ref.Text)
-	}
+	available := availableBytes(refs)
 	switch {
 	case len(refs) > MaxReferences:
 		err = tooLarge(MaxReferences, "references")
@@ -94,9 +98,25 @@ func parse(t Type, text string, refs []Source, lenient bool) (s *Schema, err err
 	}
 	// Either form may be stored, and must then parse again.
 	if max(len(s.text), len(s.normalized)) > available {
-		return nil, tooLarge(MaxBytes, "bytes after formatting, including references")
+		return nil, errTooLargeFormatted
 	}
 	return s, nil
+}
+
+// availableBytes returns the size limit of a schema with the given references.
+func availableBytes(refs []Source) int {
+	available := MaxBytes
+	for _, ref := range refs {
+		available -= len(ref.Text)
+	}
+	return available
+}
+
+var errTooLargeFormatted = tooLarge(MaxBytes, "bytes after formatting, including references")
+
+// IsStorable reports whether text could be a schema of a supported type, and is within MaxBytes. It does not parse it.
+func IsStorable(t Type, text string) bool {
+	return (t == Avro || t == Protobuf || t == JSON) && strings.TrimSpace(text) != "" && len(text) <= MaxBytes
 }
 
 // containFailure turns a library's panic into an error, and shortens errors that quote large input. Defer it.
@@ -119,11 +139,43 @@ func shorten(s string) string {
 // Type returns the schema's language.
 func (s *Schema) Type() Type { return s.typ }
 
-// Text returns the text to store. Equal parsed forms have equal text, and parsing the text reproduces it.
+// Text returns the text to store. Parsing it reproduces it. Protobuf text is returned as it was submitted.
 func (s *Schema) Text() string { return s.text }
 
-// Normalized is like Text, with a fixed key order and qualified names.
+// Normalized returns the text to store for a client that asks for normalization. Avro and JSON get a fixed key order
+// and qualified names. In Protobuf text, the entry messages of maps move after the other messages, because a Java
+// serializer with normalize.schemas does not count them in its message indexes.
 func (s *Schema) Normalized() string { return s.normalized }
+
+// Canonical returns a form that is equal for equal schemas, and one that also ignores the differences that
+// normalization removes. They need not be text. Protobuf schemas with different Numbering differ in both.
+func (s *Schema) Canonical() (plain, normal string) {
+	return cmp.Or(s.canonical, s.text), cmp.Or(s.normalCanonical, s.normalized)
+}
+
+// Numbering is equal for two Protobuf schemas if the same message indexes select the same messages in both. It is empty
+// for the other types.
+func (s *Schema) Numbering() string { return s.numbering }
+
+// Inlined returns a form that is equal for an Avro schema with references and for the same schema with their
+// definitions in their place. It is empty for the other types.
+func (s *Schema) Inlined() string { return s.inlined }
+
+// Version1 returns the Text and Normalized of Felix 0.1.0, which were also its canonical forms. It fails if that
+// release cannot parse the schema. The arguments must be those that s was parsed from.
+func (s *Schema) Version1(text string, refs []Source) (plain, normal string, err error) {
+	defer containFailure(&err)
+	switch {
+	case s.repaired:
+		return "", "", errors.New("the schema violates its language's specification")
+	case s.typ != Protobuf:
+		return s.text, s.normalized, nil
+	}
+	if plain, err = printVersion1(text, refs); len(plain) > availableBytes(refs) {
+		return "", "", errTooLargeFormatted
+	}
+	return plain, plain, err
+}
 
 // Serialized returns a base64 FileDescriptorProto for Protobuf, and Text for the other types.
 func (s *Schema) Serialized() string { return s.serialized }

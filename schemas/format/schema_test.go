@@ -63,12 +63,13 @@ func mustParse(t testing.TB, typ Type, text string, refs ...Source) *Schema {
 		return s
 	}
 	s := parse(text)
+	parse(s.Serialized())
 	n := parse(s.Normalized())
 	for _, pair := range [][2]string{
 		{parse(s.Text()).Text(), s.Text()},
-		{parse(s.Serialized()).Text(), s.Text()},
+		{canonical(parse(s.Text())), canonical(s)},
 		{n.Text(), s.Normalized()},
-		{n.Normalized(), s.Normalized()},
+		{parse(n.Normalized()).Normalized(), n.Normalized()},
 	} {
 		if pair[0] != pair[1] {
 			t.Fatalf("got %s, want %s", pair[0], pair[1])
@@ -77,7 +78,12 @@ func mustParse(t testing.TB, typ Type, text string, refs ...Source) *Schema {
 	return s
 }
 
-func TestTextIsIdentity(t *testing.T) {
+func canonical(s *Schema) string {
+	plain, _ := s.Canonical()
+	return plain
+}
+
+func TestEqualSchemasHaveEqualCanonicalForms(t *testing.T) {
 	for _, c := range []struct {
 		typ   Type
 		a, b  string
@@ -95,12 +101,16 @@ func TestTextIsIdentity(t *testing.T) {
 		{Protobuf, message("map<string,M> a=1;"), message(`repeated AEntry a=1;
 			message AEntry {option map_entry=true; string key=1; M value=2;}`), true},
 		{Protobuf, proto3 + "message A{} message B{}", proto3 + "message B{} message A{}", false},
-		{Protobuf, message("oneof o {M b=2;} M a=1;"), message("M a=1; oneof o {M b=2;}"), false},
+		{Protobuf, message("oneof o {M b=2;} M a=1;"), message("M a=1; oneof o {M b=2;}"), true},
+		{Protobuf, message("M b=2; M a=1;"), message("M a=1; M b=2;"), false},
+		{Protobuf, message("option (a)=1; option (b)={c: 2};"), message("option (b) = { c:2 }; option (a)=1;"), true},
+		{Protobuf, message("option (a)=1;"), message("option (a)=2;"), false},
+		{Protobuf, `import "a";`, `import "b";`, false},
 		{Protobuf, "enum E {B=2; A=1;}", "enum E {A=1; B=2;}", false},
 	} {
 		t.Run(string(c.typ), func(t *testing.T) {
-			if a, b := mustParse(t, c.typ, c.a).Text(), mustParse(t, c.typ, c.b).Text(); (a == b) != c.equal {
-				t.Errorf("want equal=%v:\n%s\n%s", c.equal, a, b)
+			if a, b := canonical(mustParse(t, c.typ, c.a)), canonical(mustParse(t, c.typ, c.b)); (a == b) != c.equal {
+				t.Errorf("want equal=%v:\n%q\n%q", c.equal, a, b)
 			}
 		})
 	}
@@ -115,8 +125,8 @@ func TestCompatibility(t *testing.T) {
 	}{
 		{Avro, `"int"`, `"long"`, true, false},
 		{Avro, `"int"`, `["null","double"]`, true, false},
-		{Avro, decimal(4, 2), decimal(6, 2), true, false},
-		{Avro, decimal(4, 2), decimal(4, 1), false, false},
+		{Avro, decimal(4, 2), decimal(6, 2), true, true},
+		{Avro, decimal(4, 2), decimal(4, 1), true, true},
 		{Avro, enum + `["A"]}`, enum + `["A","B"]}`, true, false},
 		{Avro, enum + `["A"],"default":"A"}`, enum + `["A","B"]}`, true, true},
 		{Avro, record(""), record(`{"name":"a","type":"int"}`), false, true},
@@ -127,7 +137,15 @@ func TestCompatibility(t *testing.T) {
 		{Protobuf, message(""), message("map<string,M> a=1;"), true, true},
 		{Protobuf, "message M{}", "message M{required bool a=1;}", false, false},
 		{Protobuf, message("M a=1; message N{}"), message("N a=1; message N{}"), false, false},
-		{Protobuf, message("int32 a=1;"), message("repeated int32 a=1;"), false, false},
+		{Protobuf, message("optional int32 a=1;"), message("repeated int32 a=1;"), false, false},
+		{Protobuf, message("int32 a=1;"), message("repeated int32 a=1;"), true, true},
+		{Protobuf, message("oneof o{string a=1;}"), message("oneof o{int32 b=2;}"), false, false},
+		{Protobuf, message("oneof o{string a=1;}"), message("oneof p{int32 b=2;}"), true, true},
+		{Protobuf, message("oneof o{M a=1; M b=2;}"), message("oneof o{M a=1;} M b=2;"), true, false},
+		{Protobuf, message("oneof o{M a=1; M b=2;}"), message("M a=1;"), false, true},
+		{Protobuf, message("optional M a=1;"), message("optional M a=2;"), true, true},
+		{Protobuf, message("map<string,M> a=1;"), message(`repeated aEntry a=1;
+			message aEntry {option map_entry=true; string key=1; M value=2;}`), true, true},
 		{Protobuf, message("string a=1;"), message("repeated bytes a=1;"), true, true},
 		{Protobuf, message("int32 a=1;"), message("optional bool b=1;"), true, true},
 		{Protobuf, message("int32 a=1;"), message("sint32 a=1;"), false, false},
@@ -139,7 +157,7 @@ func TestCompatibility(t *testing.T) {
 		{JSON, `{"multipleOf":4}`, `{"multipleOf":2}`, true, false},
 		{JSON, `{"const":1}`, `{"enum":[1,2]}`, true, false},
 		{JSON, `{"pattern":"a"}`, `{"pattern":"b"}`, false, false},
-		{JSON, `{"required":["a"]}`, `{}`, true, false},
+		{JSON, `{"required":["a"]}`, `{}`, true, true},
 		{JSON, `{"dependencies":{"a":["b"]}}`, `{}`, true, false},
 		{JSON, `{}`, `{"required":["a"],"properties":{"a":{"default":1}}}`, true, true},
 		{JSON, `{"items":{"type":"null"}}`, `{"items":[{"type":"null"}]}`, true, false},
@@ -205,15 +223,6 @@ func TestRecordRoundTrip(t *testing.T) {
 	}
 }
 
-func TestMessageIndexesCountMapEntries(t *testing.T) {
-	s := mustParse(t, Protobuf, message("enum E{X=0;} message Z{} oneof o{M c=3;} map<string,M> a=1; message A{}"))
-	for name, want := range map[string]string{"": "\x00", "p.M.Z": "\x04\x00\x00", "M.A": "\x04\x00\x04"} {
-		if got, err := s.Encode([]byte("{}"), name); string(got) != want {
-			t.Errorf("%s: got %x, %v", name, got, err)
-		}
-	}
-}
-
 func TestInvalidSchemas(t *testing.T) {
 	for _, c := range []struct {
 		typ       Type
@@ -224,7 +233,8 @@ func TestInvalidSchemas(t *testing.T) {
 		{Avro, record(`{"name":"a","type":"int","default":null}`), true},
 		{Avro, `"Unknown"`, false},
 		{Protobuf, `import "default";`, false},
-		{Protobuf, `import "/dev/null";`, false},
+		{Protobuf, `import "/dev/null"; message M {optional N n=1;}`, false},
+		{Protobuf, message("M a=1; M b=1;"), false},
 		{JSON, `{"$ref":"file:///dev/zero"}`, false},
 		{JSON, `{"$ref":"http://example.com/a"}`, false},
 		{JSON, `{"type":"record"}`, false},
@@ -338,9 +348,16 @@ func FuzzParse(f *testing.F) {
 	for _, c := range samples {
 		f.Add(c.text)
 	}
+	for _, c := range tolerated {
+		f.Add(c.text)
+	}
+	for _, text := range slices.Concat(flawedAvroSchemas, flawedJSONSchemas) {
+		f.Add(text)
+	}
 	f.Fuzz(func(t *testing.T, text string) {
 		for _, typ := range []Type{Avro, Protobuf, JSON} {
 			if s, err := Parse(typ, text, nil); err == nil {
+				_, _, _ = s.Version1(text, nil)
 				s.CanRead(mustParse(t, typ, text))
 			}
 		}
@@ -376,23 +393,28 @@ func TestDescriptorWithoutJSONNamesEqualsItsText(t *testing.T) {
 		f.JsonName = nil
 	}
 	raw, _ = proto.Marshal(&file)
-	if got := mustParse(t, Protobuf, base64.StdEncoding.EncodeToString(raw)); got.Text() != want.Text() {
+	if got := mustParse(t, Protobuf, base64.StdEncoding.EncodeToString(raw)); canonical(got) != canonical(want) {
 		t.Errorf("got %s, want %s", got.Text(), want.Text())
 	}
 }
 
 // The registry stores digests of these texts, so a library that prints them differently would break its lookups.
 func TestTextsNeverChange(t *testing.T) {
-	var all strings.Builder
+	var all, version1 strings.Builder
 	for _, s := range []*Schema{
 		mustParse(t, Avro, record(`{"type":["null",{"type":"int"}],"name":"a","default":null}`)),
 		mustParse(t, JSON, closed(`"b": {}, "a": {"maximum": 1.0}`)),
 		mustParse(t, Protobuf, `syntax = "proto3"; package p; option go_package = "q"; enum E { Z = 0; }
 			message M { optional E e = 1 [deprecated = true]; oneof o { M m = 2; } map<string, M> n = 3; reserved 4; }`),
 	} {
-		all.WriteString(s.Text() + s.Normalized())
+		plain, normal, _ := s.Version1(s.Text(), nil)
+		version1.WriteString(plain + normal)
+		plain, normal = s.Canonical()
+		all.WriteString(plain + normal)
 	}
-	if sum := crc32.ChecksumIEEE([]byte(all.String())); sum != 0x4957e6ab {
-		t.Errorf("the checksum is %#x:\n%s", sum, &all)
+	for want, forms := range map[uint32]string{0x4957e6ab: version1.String(), 0xe6815d1e: all.String()} {
+		if sum := crc32.ChecksumIEEE([]byte(forms)); sum != want {
+			t.Errorf("the checksum is %#x:\n%q", sum, forms)
+		}
 	}
 }

@@ -13,6 +13,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/sr"
+
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 )
 
@@ -89,6 +91,10 @@ func TestSchemaImportCopiesARegistry(t *testing.T) {
 	to(cli.ExitOK, command, "imported 0 versions")
 	wantEqual()
 
+	to(cli.ExitOK, "schema rm same -y")
+	to(cli.ExitOK, command, "imported 1 version ")
+	wantEqual()
+
 	to(cli.ExitOK, "schema register own "+schemaFile(t, "s.avsc", `"long"`), "schema 8 ")
 	from(cli.ExitOK, "schema register early "+item)
 	from(cli.ExitOK, "schema register late "+schemaFile(t, "s.avsc", `"float"`))
@@ -101,9 +107,40 @@ func TestSchemaImportCopiesARegistry(t *testing.T) {
 		}[r.URL.Path], "{}"))
 	}))
 	defer foreign.Close()
-	to(cli.ExitRejected, "schema import "+foreign.URL, "5 problems", "context", "alias", "metadata", "ruleSet")
+	to(cli.ExitRejected, "schema import "+foreign.URL, "4 problems", "context", "alias", "metadata", "ruleSet")
 	to(cli.ExitNotFound, "schema show early")
 	to(cli.ExitOK, "schema mode", "READWRITE")
+}
+
+func TestSchemaImportCopiesOddSchemasAndReportsSettings(t *testing.T) {
+	target := newServer(t)
+	run := runner(t, target.configFlag())
+	source := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		io.WriteString(w, cmp.Or(map[string]string{
+			"/subjects": `["odd"]`, "/subjects/odd/versions": "[1,2,3]",
+			"/subjects/odd/versions/1": `{"id":7,"schema":"\"int\""}`,
+			"/subjects/odd/versions/2": `{"id":8,"schema":"\"G\"","references":[{"name":"G","subject":"gone","version":1}]}`,
+			"/subjects/odd/versions/3": `{"id":9,"schema":"{"}`,
+			"/config":                  `{"compatibilityLevel":"FULL","validateFields":true}`,
+			"/config/odd":              `{"normalize":true}`, "/mode/odd": `{"mode":"READONLY"}`,
+		}[r.URL.Path], "{}"))
+	}))
+	defer source.Close()
+	run(cli.ExitOK, "schema import "+source.URL, "imported 3 versions", "version 2 of odd was copied, but",
+		"version 3 of odd was copied, but", "validateFields=true", "the mode READONLY of odd was not copied")
+	run(cli.ExitOK, "schema import "+source.URL, "(3 already present)")
+	for _, line := range []string{"ls", "ls odd", "show --id 9"} {
+		run(cli.ExitOK, "schema "+line, "Felix cannot parse this schema")
+	}
+	run(cli.ExitRejected, "schema check odd "+schemaFile(t, "s.avsc", `"int"`), "cannot parse version 3")
+	var config struct{ Normalize bool }
+	registry, err := sr.NewClient(sr.URLs(target.registryURL()))
+	if err == nil {
+		err = registry.Do(t.Context(), http.MethodGet, "/config/odd", nil, &config)
+	}
+	if !config.Normalize {
+		t.Errorf("normalize was not copied: %v", err)
+	}
 }
 
 func TestRecordsWithSchemas(t *testing.T) {
@@ -124,12 +161,12 @@ func TestRecordsWithSchemas(t *testing.T) {
 	run(cli.ExitNotFound, "produce t 1 --schema a --schema-version 2")
 
 	for _, line := range []string{"consume t -c 5", "consume t -c 5 --protocol native", "queue poll t q --count 5"} {
-		if got := run(cli.ExitOK, line, `{"n":7}`, `{"b":8}`); strings.Count(got.err, "schema 99 not found") != 1 {
+		if got := run(cli.ExitOK, line, `{"n":7}`, `{"b":8}`); strings.Count(got.err, "Schema 99 not found") != 1 {
 			t.Errorf("%s: got %q, want one warning", line, got.err)
 		}
 	}
 	run(cli.ExitOK, `consume t -e --key "k" --grep "n":7`, "1 of 5")
-	run(cli.ExitOK, "consume t -e --json", `"key_schema":{"id":"2","type":"JSON"}`, `"error":"schema 99 not found"`)
+	run(cli.ExitOK, "consume t -e --json", `"key_schema":{"id":"2","type":"JSON"}`, `"error":"Schema 99 not found"`)
 	unused := " --schema-registry " + s.registryProxy(t, func(r *http.Request) int {
 		t.Errorf("unexpected request for %s", r.URL)
 		return 0

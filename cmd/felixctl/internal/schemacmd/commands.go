@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -65,10 +66,31 @@ type schemaRow struct {
 	Type       sr.SchemaType        `json:"type"`
 	References []sr.SchemaReference `json:"references,omitempty"`
 	Schema     string               `json:"schema"`
+	Warning    string               `json:"warning,omitempty"`
 }
 
-func rowOf(s sr.SubjectSchema) schemaRow {
-	return schemaRow{s.Subject, s.Version, s.ID, s.GUID, s.Type, s.References, s.Schema.Schema}
+// storedSchema is a version in a response of Felix's registry.
+type storedSchema struct {
+	sr.SubjectSchema
+	Warning string `json:"warning"`
+}
+
+func getVersion(ctx context.Context, c *sr.Client, subject string, version int) (s storedSchema, err error) {
+	err = c.Do(ctx, http.MethodGet, fmt.Sprintf("%s/%d", versionsPath(subject), version), nil, &s)
+	return s, err
+}
+
+func getVersions(ctx context.Context, c *sr.Client, subject string) ([]storedSchema, error) {
+	numbers, err := c.SubjectVersions(ctx, subject)
+	list := make([]storedSchema, len(numbers))
+	for i := 0; i < len(list) && err == nil; i++ {
+		list[i], err = getVersion(ctx, c, subject, numbers[i])
+	}
+	return list, err
+}
+
+func rowOf(s storedSchema) schemaRow {
+	return schemaRow{s.Subject, s.Version, s.ID, s.GUID, s.Type, s.References, s.Schema.Schema, s.Warning}
 }
 
 func (a *app) listCommand() *cobra.Command {
@@ -84,16 +106,20 @@ func (a *app) listCommand() *cobra.Command {
 		const pageSize = 100
 		list := a.NewListWriter("SUBJECT", "VERSION", "ID", "TYPE")
 		for offset := 0; ; offset += pageSize {
-			var page []sr.SubjectSchema
+			var page []storedSchema
 			if len(args) > 0 {
-				page, err = c.Schemas(ctx, args[0])
+				page, err = getVersions(ctx, c, args[0])
 			} else {
-				page, err = c.AllSchemas(sr.WithParams(ctx, sr.LatestOnly, sr.Offset(offset), sr.Limit(pageSize)))
+				pageCtx := sr.WithParams(ctx, sr.LatestOnly, sr.Offset(offset), sr.Limit(pageSize))
+				err = c.Do(pageCtx, http.MethodGet, "/schemas", nil, &page)
 			}
 			if err != nil {
 				return err
 			}
 			for _, s := range page {
+				if s.Warning != "" {
+					a.Warnf("%s: %s", versionKey{s.Subject, s.Version}, s.Warning)
+				}
 				err := list.Add(rowOf(s), s.Subject, strconv.Itoa(s.Version), strconv.Itoa(s.ID), s.Type.String())
 				if err != nil {
 					return err
@@ -116,10 +142,10 @@ func (a *app) showCommand() *cobra.Command {
 	version := cmd.Flags().Int("version", -1, "version of SUBJECT; -1 is the latest")
 	id := cmd.Flags().Int("id", 0, "show the schema with this ID")
 	cmd.RunE = a.withRegistry(func(ctx context.Context, c *sr.Client, args []string) (err error) {
-		s := sr.SubjectSchema{ID: *id}
+		var s storedSchema
 		switch {
 		case len(args) == 1 && *id == 0:
-			s, err = c.SchemaByVersion(ctx, args[0], *version)
+			s, err = getVersion(ctx, c, args[0], *version)
 		case len(args) == 0 && *id > 0 && *version == -1:
 			err = c.Do(ctx, "GET", "/schemas/ids/"+strconv.Itoa(*id), nil, &s)
 		default:
@@ -139,6 +165,9 @@ func (a *app) showCommand() *cobra.Command {
 			about += fmt.Sprintf("\nreference %s=%s:%d", ref.Name, ref.Subject, ref.Version)
 		}
 		a.Infof("%s", about)
+		if s.Warning != "" {
+			a.Warnf("%s", s.Warning)
+		}
 		for line := range strings.SplitSeq(strings.TrimSuffix(s.Schema.Schema, "\n"), "\n") {
 			if a.Proc.OutTerminal {
 				line = cli.EscapeUnprintable(strings.ReplaceAll(line, "\t", "  "))

@@ -1,6 +1,7 @@
 package schemacmd
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
@@ -21,8 +22,10 @@ func (a *app) importCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "import URL", Short: "Copy another registry, keeping its IDs", Args: cli.ExactArgs(1),
 		Long: `Copy the registry at URL, with its IDs, versions, references and soft-deleted versions. Its compatibility
-levels, including the global one, replace yours. Nothing is changed if an ID or version conflicts with yours,
-or if the source uses contexts, rules or metadata. Repeat the command to copy later changes.
+levels and normalize settings, including the global ones, replace yours. Its modes and other settings are
+listed as warnings. A schema that Felix cannot parse is copied too, with a warning. Nothing is changed if an ID
+or version conflicts with yours, or if the source uses contexts, rules or metadata. Repeat the command to copy
+later changes.
 
 Your registry is in IMPORT mode during the copy, and in READWRITE mode afterwards. An interrupted import stays
 in IMPORT mode until you repeat it, so that new schemas cannot take the remaining IDs.
@@ -51,14 +54,18 @@ The source receives only the credentials in URL and --source-secret-file.`,
 		}
 		defer source.Close()
 		m := importer{client: c, status: a.NewStatusLine()}
-		if err := m.run(ctx, source.Client); err != nil {
+		err = m.run(ctx, source.Client)
+		for _, warning := range m.warnings {
+			a.Warnf("%s", warning)
+		}
+		if err != nil {
 			if m.inImportMode {
 				a.Warnf("the registry may still be in IMPORT mode, which rejects new schemas: repeat the import, or run " +
 					"felixctl schema mode --set readwrite")
 			}
 			return err
 		}
-		subjects, present := len(m.source.levels)-1, len(m.source.versions)-m.imported
+		subjects, present := len(m.source.configs)-1, len(m.source.versions)-m.imported
 		return a.PrintDone(map[string]int{"subjects": subjects, "imported": m.imported, "already_present": present},
 			"imported %s of %s (%d already present)", cli.CountNoun(m.imported, "version"),
 			cli.CountNoun(subjects, "subject"), present)
@@ -73,6 +80,7 @@ type importer struct {
 	source, target *snapshot
 	inImportMode   bool
 	imported       int
+	warnings       []string
 }
 
 func (m *importer) run(ctx context.Context, source *sr.Client) (err error) {
@@ -99,14 +107,43 @@ func (m *importer) run(ctx context.Context, source *sr.Client) (err error) {
 	if err := m.copyVersions(ctx); err != nil {
 		return err
 	}
-	for subject, value := range m.source.levels {
-		if value != m.target.levels[subject] {
-			if err := level.set(ctx, m.client, subject, value); err != nil {
-				return err
-			}
-		}
+	if err := m.copySettings(ctx); err != nil {
+		return err
 	}
 	return mode.set(ctx, m.client, "", modeReadWrite)
+}
+
+func (m *importer) copySettings(ctx context.Context) error {
+	m.warnings = append(m.warnings, m.source.skipped...)
+	for _, subject := range m.source.subjects() {
+		owner := cmp.Or(subject, "the source")
+		// A source is often read-only only for the move, and a mode here would stop the next import.
+		if value := m.source.modes[subject]; value != "" && value != modeReadWrite {
+			m.warnings = append(m.warnings, fmt.Sprintf("the mode %s of %s was not copied: see felixctl schema mode --help",
+				value, owner))
+		}
+		want := m.source.configs[subject]
+		if want == m.target.configs[subject] {
+			continue
+		}
+		err := level.set(ctx, m.client, subject, "") // this also resets normalize
+		if err == nil && want.level != "" {
+			err = level.set(ctx, m.client, subject, want.level)
+		}
+		if err != nil {
+			return err
+		}
+		if want.normalize == nil {
+			continue
+		}
+		err = m.client.Do(ctx, http.MethodPut, level.pathOf(subject), map[string]any{"normalize": want.normalize}, nil)
+		if ignore(err, sr.ErrOperationNotPermitted) != nil {
+			return err
+		} else if err != nil {
+			m.warnings = append(m.warnings, fmt.Sprintf("the normalize setting of %s was not copied: %v", owner, err))
+		}
+	}
+	return nil
 }
 
 func (m *importer) conflicts() (problems []string) {
@@ -121,8 +158,6 @@ func (m *importer) conflicts() (problems []string) {
 		case existing == nil:
 		case existing.id != v.id:
 			problems = append(problems, fmt.Sprintf("%s has ID %d, but ID %d here", v, v.id, existing.id))
-		case existing.deleted && !v.deleted:
-			problems = append(problems, fmt.Sprintf("%s is soft-deleted here: delete it permanently", v))
 		}
 	}
 	return problems
@@ -159,8 +194,14 @@ func (m *importer) copyVersions(ctx context.Context) error {
 		}
 	}
 	for i, v := range m.source.versions {
-		if m.target.byKey[v.versionKey] == nil {
-			_, err := m.client.RegisterSchema(ctx, v.subject, v.schema, v.id, v.number)
+		// Registering a version again restores it.
+		if existing := m.target.byKey[v.versionKey]; existing == nil || existing.deleted && !v.deleted {
+			var stored storedSchema
+			body := sr.SubjectSchema{ID: v.id, Version: v.number, Schema: v.schema}
+			err := m.client.Do(ctx, http.MethodPost, versionsPath(v.subject), body, &stored)
+			if stored.Warning != "" {
+				m.warnings = append(m.warnings, fmt.Sprintf("%s was copied, but %s", v, stored.Warning))
+			}
 			if err == nil && v.deleted {
 				err = m.client.DeleteSchema(ctx, v.subject, v.number, sr.SoftDelete)
 			}

@@ -66,7 +66,7 @@ func (a *app) registerCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.PrintDone(rowOf(stored), "schema %d is version %d of %s", stored.ID, stored.Version, subject)
+		return a.PrintDone(rowOf(storedSchema{SubjectSchema: stored}), "schema %d is version %d of %s", stored.ID, stored.Version, subject)
 	})
 }
 

@@ -35,6 +35,8 @@ func (s *setting) pathOf(subject string) string {
 	return s.path + "/" + strings.ReplaceAll(url.PathEscape(subject), ".", "%2E") // "." must not mean the tenant
 }
 
+func versionsPath(subject string) string { return "/subjects/" + url.PathEscape(subject) + "/versions" }
+
 // get returns the value, which is empty if the subject inherits it, and all fields of the response.
 func (s *setting) get(ctx context.Context, c *sr.Client, subject string) (value string, fields map[string]any, _ error) {
 	err := c.Do(ctx, http.MethodGet, s.pathOf(subject), nil, &fields)

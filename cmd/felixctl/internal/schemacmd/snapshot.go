@@ -2,10 +2,10 @@ package schemacmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 
@@ -33,52 +33,51 @@ type version struct {
 type snapshot struct {
 	versions    []*version
 	byKey       map[versionKey]*version
-	levels      map[string]string // of every subject, empty if inherited; the key "" is the tenant
-	unsupported []string
+	configs     map[string]config // of every subject; the key "" is the tenant
+	modes       map[string]string // likewise; empty if inherited
+	unsupported []string          // reasons that the registry cannot be imported
+	skipped     []string          // settings that an import does not copy
+}
+
+// config holds the settings that an import copies. A zero field is inherited.
+type config struct {
+	level     string
+	normalize any // nil or a bool
 }
 
 func readSnapshot(ctx context.Context, c *sr.Client, name string, status *cli.StatusLine) (*snapshot, error) {
-	s := &snapshot{byKey: map[versionKey]*version{}, levels: map[string]string{}}
+	s := &snapshot{byKey: map[versionKey]*version{}, configs: map[string]config{}, modes: map[string]string{}}
 	// A registry may cap a page, or ignore the offset, so read until nothing is new.
-	for known := -1; known < len(s.levels); {
-		known = len(s.levels)
+	for known := -1; known < len(s.configs); {
+		known = len(s.configs)
 		page, err := c.Subjects(sr.WithParams(ctx, sr.ShowDeleted, sr.Offset(known)))
 		if err != nil {
 			return nil, cli.WithOp("read the "+name, cli.RegistryError(err))
 		}
 		for _, subject := range page {
-			s.levels[subject] = ""
+			s.configs[subject] = config{}
 		}
 	}
-	s.levels[""] = ""
+	s.configs[""] = config{}
 	for i, subject := range s.subjects() {
 		if err := s.readSubject(ctx, c, subject); err != nil {
 			return nil, cli.WithOp("read the "+name, cli.RegistryError(err))
 		}
-		status.Set(fmt.Sprintf("read %d of %d subjects of the %s", i, len(s.levels)-1, name))
+		status.Set(fmt.Sprintf("read %d of %d subjects of the %s", i, len(s.configs)-1, name))
 	}
 	return s, nil
 }
 
 // subjects returns "" for the tenant, followed by the subjects.
-func (s *snapshot) subjects() []string { return slices.Sorted(maps.Keys(s.levels)) }
+func (s *snapshot) subjects() []string { return slices.Sorted(maps.Keys(s.configs)) }
 
-func (s *snapshot) readSubject(ctx context.Context, c *sr.Client, subject string) (err error) {
+func (s *snapshot) readSubject(ctx context.Context, c *sr.Client, subject string) error {
 	if strings.HasPrefix(subject, ":.") {
 		s.unsupported = append(s.unsupported, subject+" is in a context, which Felix does not support")
 		return nil
 	}
-	var config map[string]any
-	if s.levels[subject], config, err = level.get(ctx, c, subject); err != nil {
+	if err := s.readSettings(ctx, c, subject); err != nil || subject == "" {
 		return err
-	}
-	for _, field := range []string{
-		"alias", "compatibilityGroup", "defaultMetadata", "overrideMetadata", "defaultRuleSet", "overrideRuleSet",
-	} {
-		s.rejectField(strings.TrimSuffix("/config/"+subject, "/"), field, config[field])
-	}
-	if subject == "" {
-		return nil
 	}
 	// List the live versions last, so that one that is registered meanwhile is not taken for deleted.
 	withDeleted := sr.WithParams(ctx, sr.ShowDeleted)
@@ -97,7 +96,7 @@ func (s *snapshot) readSubject(ctx context.Context, c *sr.Client, subject string
 			Metadata any `json:"metadata"`
 			RuleSet  any `json:"ruleSet"`
 		}
-		path := fmt.Sprintf("/subjects/%s/versions/%d", url.PathEscape(subject), number)
+		path := fmt.Sprintf("%s/%d", versionsPath(subject), number)
 		if err := c.Do(withDeleted, http.MethodGet, path, nil, &body); err != nil {
 			return err
 		}
@@ -107,6 +106,40 @@ func (s *snapshot) readSubject(ctx context.Context, c *sr.Client, subject string
 		s.versions, s.byKey[v.versionKey] = append(s.versions, v), v
 	}
 	return nil
+}
+
+func (s *snapshot) readSettings(ctx context.Context, c *sr.Client, subject string) error {
+	value, fields, err := level.get(ctx, c, subject)
+	if err != nil {
+		return err
+	}
+	s.configs[subject] = config{level: value}
+	owner := strings.TrimSuffix("/config/"+subject, "/")
+	for _, field := range slices.Sorted(maps.Keys(fields)) {
+		switch v := fields[field]; field {
+		case level.getField:
+		case "normalize":
+			if on, ok := v.(bool); ok {
+				s.configs[subject] = config{value, on}
+			}
+		case "alias", "compatibilityGroup", "defaultMetadata", "overrideMetadata", "defaultRuleSet", "overrideRuleSet":
+			// These change which schema a client gets, or how it encodes records.
+			s.rejectField(owner, field, v)
+		default:
+			if hasContent(v) {
+				s.skipped = append(s.skipped, fmt.Sprintf("%s has %s=%v, which Felix does not support", owner, field, v))
+			}
+		}
+	}
+	s.modes[subject], _, err = mode.get(ctx, c, subject)
+	if e, ok := errors.AsType[*sr.ResponseError](err); ok && e.StatusCode/100 == 4 {
+		// Not every registry has modes, or lets a reader see them.
+		if e.StatusCode != http.StatusNotFound && subject == "" {
+			s.skipped = append(s.skipped, fmt.Sprintf("the modes could not be read: %v", err))
+		}
+		return nil
+	}
+	return err
 }
 
 // rejectField records an unsupported field, unless its JSON value is empty.
@@ -126,44 +159,33 @@ func hasContent(value any) bool {
 	return value != nil && value != ""
 }
 
-// sortByDependency moves each version after those that it refers to. It also parses the schemas as the server will,
-// and records the failures as unsupported.
+// sortByDependency moves each version after those that it refers to. It records the versions that the target could
+// not store as unsupported.
 func (s *snapshot) sortByDependency() {
-	// A version has more direct and indirect references than any version that it refers to.
-	counts := map[*version]int{}
+	var sorted []*version
+	finished := map[*version]bool{} // false while the version's references are being visited
+	var visit func(v *version)
+	visit = func(v *version) {
+		if done, seen := finished[v]; seen {
+			if !done {
+				s.unsupported = append(s.unsupported, fmt.Sprintf("the references of %s are circular", v))
+			}
+			return
+		}
+		finished[v] = false
+		for _, ref := range v.schema.References {
+			// The target warns about a missing reference.
+			if target := s.byKey[versionKey{ref.Subject, ref.Version}]; target != nil {
+				visit(target)
+			}
+		}
+		if !format.IsStorable(format.Type(v.schema.Type.String()), v.schema.Schema) {
+			s.unsupported = append(s.unsupported, fmt.Sprintf("%s is empty, or larger than 1 MiB", v))
+		}
+		finished[v], sorted = true, append(sorted, v)
+	}
 	for _, v := range s.versions {
-		sources, err := s.appendReferences(nil, v, map[sr.SchemaReference]bool{})
-		if err == nil {
-			_, err = format.ParseLenient(format.Type(v.schema.Type.String()), v.schema.Schema, sources)
-		}
-		if err != nil {
-			s.unsupported = append(s.unsupported, fmt.Sprintf("%s: %v", v, err))
-		}
-		counts[v] = len(sources)
+		visit(v)
 	}
-	slices.SortStableFunc(s.versions, func(a, b *version) int { return counts[a] - counts[b] })
-}
-
-// appendReferences appends v's references in depth-first order. done is false for those on the current path.
-func (s *snapshot) appendReferences(
-	sources []format.Source, v *version, done map[sr.SchemaReference]bool,
-) (_ []format.Source, err error) {
-	for _, ref := range v.schema.References {
-		key := versionKey{ref.Subject, ref.Version}
-		target := s.byKey[key]
-		switch finished, seen := done[ref]; {
-		case finished:
-			continue
-		case seen:
-			return nil, fmt.Errorf("the reference to %s is circular", key)
-		case target == nil:
-			return nil, fmt.Errorf("it refers to %s, which is missing or not readable", key)
-		}
-		done[ref] = false
-		if sources, err = s.appendReferences(sources, target, done); err != nil {
-			return nil, err
-		}
-		done[ref], sources = true, append(sources, format.Source{Name: ref.Name, Text: target.schema.Schema})
-	}
-	return sources, nil
+	s.versions = sorted
 }

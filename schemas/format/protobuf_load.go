@@ -1,0 +1,160 @@
+package format
+
+import (
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"text/scanner"
+
+	"github.com/bufbuild/protocompile/parser"
+	"github.com/bufbuild/protocompile/reporter"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/descriptorpb"
+)
+
+const (
+	protoFileName    = "default"
+	maxProtoElements = 10000 // declarations and option values, including those of references
+)
+
+// protoFile is a file that is within the limits, but is not yet linked.
+type protoFile struct {
+	descriptor *descriptorpb.FileDescriptorProto
+	parsed     parser.Result // nil if the source is a descriptor
+	// entries holds the messages that the text declares with "option map_entry = true", as Java clients do. The option
+	// has been removed from them, because the linker rejects it.
+	entries map[*descriptorpb.DescriptorProto]bool
+}
+
+// loadProtoFiles reads a schema and its references. The schema's own name is protoFileName.
+func loadProtoFiles(text string, refs []Source) (map[string]*protoFile, error) {
+	var loader protoLoader
+	files, imports := map[string]*protoFile{}, importGraph{}
+	for _, source := range append(slices.Clone(refs), Source{protoFileName, text}) {
+		f, err := loader.load(source)
+		if err != nil {
+			return nil, err
+		}
+		files[source.Name], imports[source.Name] = f, f.descriptor
+	}
+	return files, imports.checkPaths()
+}
+
+// protoLoader reads the files of one schema and checks their limits.
+type protoLoader struct{ elements int }
+
+func (l *protoLoader) load(source Source) (*protoFile, error) {
+	if strings.TrimSpace(source.Text) == "" {
+		return nil, errors.New("the schema is empty")
+	}
+	f := &protoFile{entries: map[*descriptorpb.DescriptorProto]bool{}}
+	var err error
+	if raw, notBase64 := base64.StdEncoding.DecodeString(source.Text); notBase64 == nil {
+		f.descriptor, err = l.unmarshal(source.Name, raw)
+	} else if f.parsed, err = l.parse(source); err == nil {
+		f.descriptor = f.parsed.FileDescriptorProto()
+	}
+	if err != nil {
+		return nil, err
+	}
+	return f, f.prepare(f.descriptor.MessageType, len(f.descriptor.GetPackage()))
+}
+
+func (l *protoLoader) unmarshal(name string, raw []byte) (*descriptorpb.FileDescriptorProto, error) {
+	file := &descriptorpb.FileDescriptorProto{}
+	budget := wireBudget{messages: maxProtoElements - l.elements, nameBytes: maxDecodedBytes}
+	if err := budget.scan(raw, file.ProtoReflect().Descriptor(), 0); err != nil {
+		return nil, err
+	}
+	l.elements = maxProtoElements - budget.messages
+	if err := proto.Unmarshal(raw, file); err != nil {
+		return nil, fmt.Errorf("invalid file descriptor: %w", err)
+	}
+	file.Name, file.SourceCodeInfo = &name, nil
+	return file, nil
+}
+
+func (l *protoLoader) parse(source Source) (parser.Result, error) {
+	if err := l.scan(source.Text); err != nil {
+		return nil, err
+	}
+	handler := reporter.NewHandler(nil)
+	tree, err := parser.Parse(source.Name, strings.NewReader(source.Text), handler)
+	if err != nil {
+		return nil, err
+	}
+	return parser.ResultFromAST(tree, false, handler)
+}
+
+// prepare limits qualified names, fills f.entries, and adds the JSON names that generated code omits from its
+// descriptors.
+func (f *protoFile) prepare(messages []*descriptorpb.DescriptorProto, scopeBytes int) error {
+	if scopeBytes > maxNameBytes {
+		return tooLarge(maxNameBytes, "bytes in a name")
+	}
+	for _, m := range messages {
+		if i := slices.IndexFunc(m.GetOptions().GetUninterpretedOption(), isMapEntryOption); i >= 0 {
+			m.Options.UninterpretedOption = slices.Delete(m.Options.UninterpretedOption, i, i+1)
+			f.entries[m] = true
+		}
+		for _, field := range m.Field {
+			if field.JsonName == nil {
+				field.JsonName = new(defaultJSONName(field.GetName()))
+			}
+		}
+		if err := f.prepare(m.NestedType, scopeBytes+1+len(m.GetName())); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func isMapEntryOption(o *descriptorpb.UninterpretedOption) bool {
+	return len(o.Name) == 1 && o.Name[0].GetNamePart() == "map_entry" && o.GetIdentifierValue() == "true"
+}
+
+// defaultJSONName converts a field's name to camel case.
+func defaultJSONName(name string) string {
+	words := strings.Split(name, "_")
+	for i, word := range words {
+		if i > 0 && word != "" {
+			words[i] = strings.ToUpper(word[:1]) + word[1:]
+		}
+	}
+	return strings.Join(words, "")
+}
+
+// scan checks the limits of text. Protobuf's comments and strings end where Go's do.
+func (l *protoLoader) scan(text string) error {
+	var s scanner.Scanner
+	s.Init(strings.NewReader(text))
+	s.Mode = scanner.GoTokens &^ scanner.ScanRawStrings
+	s.Error = func(*scanner.Scanner, string) {}
+	depth, dots := 0, 0
+	for token := s.Scan(); token != scanner.EOF; token = s.Scan() {
+		switch token {
+		case '{', '[', '<':
+			depth++
+			l.elements++
+			dots = 0
+		case '}', ']', '>':
+			depth = max(0, depth-1)
+		case ';', ',', ':':
+			l.elements++
+			dots = 0
+		case '.':
+			dots++ // each part of an option's name nests its value
+		}
+		switch {
+		case max(depth, dots) > maxDepth:
+			return tooLarge(maxDepth, "levels of nesting")
+		case l.elements > maxProtoElements:
+			return tooLarge(maxProtoElements, "declarations")
+		case token == scanner.Ident && len(s.TokenText()) > maxNameBytes:
+			return tooLarge(maxNameBytes, "bytes in a name")
+		}
+	}
+	return nil
+}

@@ -1,0 +1,125 @@
+package format
+
+import (
+	"context"
+	"slices"
+
+	"github.com/bufbuild/protocompile"
+	"github.com/bufbuild/protocompile/linker"
+	"google.golang.org/protobuf/reflect/protodesc"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/descriptorpb"
+)
+
+// printVersion1 returns the text that Felix 0.1.0 stores for a Protobuf schema, or the error with which it rejects the
+// schema. That text has map<> in place of every entry message, which can change the message indexes.
+func printVersion1(text string, refs []Source) (string, error) {
+	printed, err := reprint(text, refs)
+	if err != nil || printed == text {
+		return printed, err
+	}
+	// A descriptor can hold things that text cannot express, so use only the text that will be stored.
+	return reprint(printed, refs)
+}
+
+func reprint(text string, refs []Source) (string, error) {
+	files, err := loadProtoFiles(text, refs)
+	if err != nil {
+		return "", err
+	}
+	resolve := func(path string) (protocompile.SearchResult, error) {
+		// Built-in files import each other, so a registered copy would define their symbols twice.
+		builtin, err := builtinImport(path)
+		if f := files[path]; f != nil && builtin.Desc == nil {
+			return f.strictInput(), nil
+		}
+		if path == variantPath { // it is built in since 0.2.0
+			return protocompile.SearchResult{}, protoregistry.NotFound
+		}
+		return builtin, err
+	}
+	compiler := protocompile.Compiler{Resolver: protocompile.ResolverFunc(resolve), MaxParallelism: 1}
+	compiled, err := compiler.Compile(context.Background(), protoFileName)
+	if err != nil {
+		return "", err
+	}
+	// Rebuilding the file drops the syntax tree and applies the runtime's stricter validation.
+	var registry protoregistry.Files
+	if err := registerImports(&registry, compiled[0]); err != nil {
+		return "", err
+	}
+	descriptor := compiled[0].(linker.Result).FileDescriptorProto()
+	descriptor.SourceCodeInfo = &descriptorpb.SourceCodeInfo{}
+	for i := range compiled[0].Messages().Len() {
+		locateMessage(descriptor.SourceCodeInfo, compiled[0].Messages().Get(i), []int32{fileMessagesTag, int32(i)})
+	}
+	file, err := protodesc.NewFile(descriptor, &registry)
+	if err != nil {
+		return "", err
+	}
+	return printProto(file)
+}
+
+// strictInput returns f for the compiler, which accepts the map_entry option only in a descriptor.
+func (f *protoFile) strictInput() protocompile.SearchResult {
+	if f.parsed != nil && len(f.entries) == 0 {
+		return protocompile.SearchResult{AST: f.parsed.AST()}
+	}
+	for m := range f.entries {
+		m.Options.MapEntry = new(true)
+	}
+	return protocompile.SearchResult{Proto: f.descriptor}
+}
+
+func registerImports(registry *protoregistry.Files, file protoreflect.FileDescriptor) error {
+	for i := range file.Imports().Len() {
+		imported := file.Imports().Get(i).FileDescriptor
+		if _, err := registry.FindFileByPath(imported.Path()); err == nil {
+			continue
+		}
+		if err := registerImports(registry, imported); err != nil {
+			return err
+		}
+		rebuilt, err := protodesc.NewFile(protodesc.ToFileDescriptorProto(imported), registry)
+		if err != nil {
+			return err
+		}
+		if err := registry.RegisterFile(rebuilt); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Field numbers in descriptor.proto, which form the paths of source locations.
+const (
+	fileMessagesTag  = 4
+	messageFieldsTag = 2
+	messageNestedTag = 3
+)
+
+// locateMessage assigns source lines that make the printer preserve message indexes. Map and group fields declare
+// nested messages implicitly, so they must keep their position among the explicit ones.
+func locateMessage(info *descriptorpb.SourceCodeInfo, m protoreflect.MessageDescriptor, path []int32) {
+	locate := func(path []int32) {
+		span := []int32{int32(len(info.Location) + 1), 0, 1}
+		info.Location = append(info.Location, &descriptorpb.SourceCodeInfo_Location{Path: path, Span: span})
+	}
+	next := 0
+	locateNested := func(end int) {
+		for ; next < end; next++ {
+			locateMessage(info, m.Messages().Get(next), append(slices.Clone(path), messageNestedTag, int32(next)))
+		}
+	}
+	locate(path)
+	for i := range m.Fields().Len() {
+		f := m.Fields().Get(i)
+		implicit := f.IsMap() || f.Kind() == protoreflect.GroupKind
+		if implicit && f.Message().Parent() == m {
+			locateNested(f.Message().Index() + 1)
+		}
+		locate(append(slices.Clone(path), messageFieldsTag, int32(i)))
+	}
+	locateNested(m.Messages().Len())
+}

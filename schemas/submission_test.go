@@ -1,0 +1,105 @@
+package schemas
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/felixlog/felix/metadata"
+)
+
+func protobuf(body string) string {
+	return `"schemaType":"PROTOBUF",` + schemaField(`syntax = "proto3"; message Order { `+body+" }")
+}
+
+const (
+	paid        = "message Paid { int64 paid = 1; }"
+	labelsEntry = "message LabelsEntry { option map_entry = true; string key = 1; string value = 2; }"
+)
+
+var (
+	// Paid has index 0 in the first and the third, and index 1 in the second.
+	byHand     = protobuf("map<string, string> labels = 1; " + paid)
+	entryFirst = protobuf("repeated LabelsEntry labels = 1; " + labelsEntry + paid)
+	entryLast  = protobuf("repeated LabelsEntry labels = 1; " + paid + labelsEntry)
+)
+
+func TestTextsThatNumberMessagesDifferentlyGetDifferentIDs(t *testing.T) {
+	for _, setting := range []string{"false", "true"} {
+		withFixture(t, func(f *fixture) {
+			f.script(`PUT /config {"normalize":` + setting + `}
+				POST /subjects/a/versions {` + byHand + `} => "version":1,"id":1,
+				POST /subjects/a {` + entryFirst + `} => error 40403
+				POST /subjects/a/versions {` + entryFirst + `} => ` + labelsEntry + paid + `
+				POST /subjects/b/versions {` + entryFirst + `} => "id":2,
+				POST /subjects/a/versions {` + entryLast + `} => "version":1,"id":1,
+				POST /subjects/a/versions?normalize=true {` + entryLast + `} => "version":1,"id":1,`)
+			f.checkReplay()
+		})
+	}
+}
+
+// With normalize.schemas, Java's serializer sends the entry, but does not count it in a record.
+func TestNormalizingClientGetsTextInWhichEntriesDoNotCount(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.register("a", byHand)
+		f.register("a", entryFirst)
+		got := f.register("a?normalize=true", entryFirst)
+		if got.ID != 3 || !strings.Contains(got.Schema, paid+"\n"+labelsEntry) {
+			t.Errorf("got %+v", got)
+		}
+		f.script(`POST /subjects/a?normalize=true {` + entryFirst + `} => "id":3,
+			POST /subjects/a {` + entryFirst + `} => "id":2,
+			POST /subjects/a {"schemaType":"PROTOBUF",` + schemaField(got.Schema) + `} => "id":3,`)
+	})
+}
+
+func TestSchemasOfVersion1AreFoundUnlessTheirNumberingDiffers(t *testing.T) {
+	oneofFirst, oneofLast := protobuf("oneof o { int32 a = 1; } int32 b = 2;"), protobuf("int32 b = 2; oneof o { int32 a = 1; }")
+	withFixture(t, func(f *fixture) {
+		f.setMetadataVersion(metadata.MetadataV1)
+		f.script(`POST /subjects/a/versions {` + entryFirst + `} => string, string\u003e labels = 1;\n  message Paid
+			POST /subjects/a/versions {` + entryFirst + `} => "version":1,"id":1,
+			POST /subjects/o/versions {` + oneofLast + `} => "id":2,`)
+		f.setMetadataVersion(metadata.MetadataV2)
+		f.script(`POST /subjects/a {` + byHand + `} => "id":1,
+			POST /subjects/a {` + entryLast + `} => "id":1,
+			POST /subjects/a?normalize=true {` + entryFirst + `} => "id":1,
+			POST /subjects/b/versions {` + byHand + `} => "id":1,
+			POST /subjects/o/versions {` + oneofFirst + `} => "version":1,"id":2,
+			POST /subjects/a {` + entryFirst + `} => error 40403
+			POST /subjects/a/versions {` + entryFirst + `} => "version":2,"id":3,
+			GET /schemas/ids/1/schema => map<string, string> labels`)
+		f.checkReplay()
+	})
+}
+
+func TestVersion1StoresOnlyWhatTheFirstReleaseCanRead(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.setMetadataVersion(metadata.MetadataV1)
+		f.script(`POST /subjects/a/versions {` + byHand + `}
+			PUT /config/a {"compatibility":"NONE","normalize":false}
+			DELETE /subjects/a
+			PUT /mode/i {"mode":"IMPORT"}`)
+		for _, request := range []string{
+			`PUT /config {"normalize":true}`,
+			`POST /subjects/a/versions {` + protobuf("option (unknown) = 1;") + `}`,
+			`POST /subjects/a/versions {` + schemaField(`{"type":"bytes","logicalType":"decimal","scale":9,"precision":1}`) + `}`,
+			`POST /subjects/i/versions {"schema":"{odd","id":7}`,
+		} {
+			if _, message := f.send(request); !strings.Contains(message, metadata.MetadataV2.FinalizeCommand()) {
+				t.Errorf("%s: %q", request, message)
+			}
+		}
+		r, _ := f.store.read(f.t.Context(), tenantID{name: f.client.Tenant})
+		if r.get(settingKey(kindNormalize, "a")) != nil || r.get(schemaKey(1)).Schema.Verbatim {
+			t.Errorf("the registry has %s", f.dump())
+		}
+		for _, uri := range []string{"/config/a", "/subjects/a?permanent=true"} {
+			_, changes, err := f.run(f.t.Context(), f.client, &request{Method: "DELETE", URI: uri}, r)
+			if err != nil || slices.ContainsFunc(changes, func(c change) bool { return kind(c.key[0]) == kindNormalize }) {
+				t.Errorf("%s: %v, %v", uri, changes, err)
+			}
+		}
+	})
+}
