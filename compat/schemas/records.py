@@ -90,5 +90,6 @@ for topic, indexes in JAVA_INDEXES.items():
     values = read(topic, 6 if topic == "generated" else 3)
     for value, message, index in zip(values, messages * 2, indexes * 2):
         assert value[5:].startswith(index), (topic, value, index)
-        deserialize = ProtobufDeserializer(type(message), schema_registry_client=registry)
+        # The first client has cached ORDER_TEXT, and would take it for a descriptor.
+        deserialize = ProtobufDeserializer(type(message), schema_registry_client=SchemaRegistryClient({"url": url}))
         assert deserialize(value, SerializationContext(topic, MessageField.VALUE)) == message, (topic, value)
