@@ -1,6 +1,7 @@
 package schemas
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 	"strings"
@@ -31,10 +32,10 @@ type versionInfo struct {
 	Warning    string      `json:"warning,omitempty"` // not part of Confluent's API
 }
 
-func newVersionInfo(v version, s *schema) versionInfo {
+func (c *call) newVersionInfo(v version, s *schema) versionInfo {
 	info := versionInfo{v.name(), v.ID, s.guid(), s.Type, s.References, s.Text, v.Deleted, ""}
 	if s.ParseError != "" {
-		info.Warning = "Felix cannot parse this schema: " + s.ParseError
+		info.Warning = "Felix cannot parse this schema: " + c.explain(s, s.ParseError)
 	}
 	return info
 }
@@ -45,13 +46,20 @@ func (c *call) describe(v version) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	info := newVersionInfo(v, s)
+	info := c.newVersionInfo(v, s)
 	if s.Type == format.Protobuf && c.query.Get("format") == "serialized" {
 		parsed, err := c.parseStored(s)
-		if err != nil {
+		if isUnparsable(err) {
+			return nil, newError(codeBadSchema, "Felix cannot parse this schema: %s", c.explain(s, err.Error()))
+		} else if err != nil {
 			return nil, err
 		}
 		info.Schema = parsed.Serialized()
+		if s.hasVersion1Digests() {
+			// Existing records may count the entry messages of this text, so keep the positions that 0.1.0 returned.
+			sources, _ := c.resolve(s, anySubject) // parseStored has resolved them
+			info.Schema = cmp.Or(format.SerializeVersion1(s.Text, sources), info.Schema)
+		}
 	}
 	return info, nil
 }
@@ -170,7 +178,7 @@ func listSchemas(c *call) (any, error) {
 		if size += memoryOf(v.key, &value{Schema: s}); size > maxListBytes {
 			return nil, newError(codeTooLarge, "the list is too large: use offset, and a limit of at most %d", len(out))
 		}
-		out = append(out, newVersionInfo(v, s))
+		out = append(out, c.newVersionInfo(v, s))
 	}
 	return out, err
 }

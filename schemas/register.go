@@ -134,7 +134,7 @@ func (c *call) addVersion(s *submission) (any, error) {
 		}
 	}
 	c.put(schemaKey(s.id), value{Schema: stored})
-	return newVersionInfo(v, stored), nil
+	return c.newVersionInfo(v, stored), nil
 }
 
 // incompatibilities applies the subject's level to s and its earlier versions. It stops at the first that fails.
@@ -154,8 +154,8 @@ func (c *call) incompatibilities(s *submission, earlier []version) (problems []s
 		}
 		old, err := c.parseStored(stored)
 		if isUnparsable(err) {
-			return []string{fmt.Sprintf("Felix cannot parse version %d (%v): delete it, or set the level to NONE",
-				v.number(), err)}, nil
+			return []string{fmt.Sprintf("Felix cannot parse version %d (%s): delete it, or set the level to NONE",
+				v.number(), c.explain(stored, err.Error()))}, nil
 		} else if err != nil {
 			return nil, err
 		}

@@ -73,8 +73,11 @@ func (c *call) readSubmission(parse parser, importing bool) (*submission, error)
 	return s, c.chooseText(s)
 }
 
-// unparsedPrefix keeps the digest of a text apart from those of canonical forms.
-const unparsedPrefix = "\x00unparsed "
+// These prefixes keep the digests of two kinds of schema apart from the others.
+const (
+	unparsedPrefix = "\x00unparsed "
+	movedPrefix    = "\x00moved "
+)
 
 // isUnparsable reports whether err is about a schema, rather than about the request or the registry.
 func isUnparsable(err error) bool {
@@ -93,14 +96,13 @@ func (c *call) chooseText(s *submission) (err error) {
 		s.Text, plain = normal, normal
 	case c.flag("normalize") && s.parsed.Normalized() != s.parsed.Text():
 		// A Java serializer that normalizes does not count the entry messages in its text, so they have to move. One
-		// that is only subject to the setting counts them. The submitted numbering stays part of the identity.
+		// that is only subject to the setting counts them. The prefix keeps it apart from a text with map<> fields.
 		s.Text = s.parsed.Normalized()
-		numbering := s.parsed.Numbering()
 		if s.parsed, err = c.parse(format.ParseLenient, s.Type, s.Text, s.sources); err != nil {
 			return err
 		}
 		plain, normal = s.parsed.Canonical()
-		plain, normal = numbering+plain, numbering+normal
+		plain, normal = movedPrefix+plain, movedPrefix+normal
 	default:
 		s.Text = s.parsed.Text()
 	}
@@ -130,6 +132,15 @@ func (c *call) findEqual(s *submission) []int32 {
 	var equal []int32
 	for k := range c.search(s.term(s.normalize)) {
 		equal = append(equal, k.number())
+	}
+	if s.parsed != nil && s.parsed.HasWrittenEntries() {
+		// A Java deserializer looks up the text that it has fetched, which may be one whose entries were moved.
+		moved := s.schema
+		plain, normal := s.parsed.Canonical()
+		moved.setDigests(movedPrefix+plain, movedPrefix+normal)
+		for k := range c.search(moved.term(s.normalize)) {
+			equal = append(equal, k.number())
+		}
 	}
 	// The same text is the same schema, even if it was stored by a release that parses it differently or not at all.
 	for k := range c.search(byGUID(s.guid())) {
@@ -291,8 +302,23 @@ func (c *call) parse(parse parser, t format.Type, text string, refs []format.Sou
 	return parsed, nil
 }
 
+// explain returns the reason that s cannot be parsed, unless it could quote a schema that the client may not read.
+func (c *call) explain(s *schema, reason string) string {
+	hidden := false
+	_, _ = c.resolve(s, func(subject string) error { // the parser saw no more than this visits
+		hidden = hidden || !c.may(auth.SchemaRead, subject)
+		return nil
+	})
+	if hidden {
+		return "the reason is shown only with permission to read its references"
+	}
+	return reason
+}
+
+func anySubject(string) error { return nil }
+
 func (c *call) parseStored(s *schema) (*format.Schema, error) {
-	sources, err := c.resolve(s, func(string) error { return nil })
+	sources, err := c.resolve(s, anySubject)
 	if err != nil {
 		return nil, err
 	}

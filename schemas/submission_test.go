@@ -1,6 +1,8 @@
 package schemas
 
 import (
+	"bytes"
+	"encoding/base64"
 	"slices"
 	"strings"
 	"testing"
@@ -50,7 +52,22 @@ func TestNormalizingClientGetsTextInWhichEntriesDoNotCount(t *testing.T) {
 		}
 		f.script(`POST /subjects/a?normalize=true {` + entryFirst + `} => "id":3,
 			POST /subjects/a {` + entryFirst + `} => "id":2,
-			POST /subjects/a {"schemaType":"PROTOBUF",` + schemaField(got.Schema) + `} => "id":3,`)
+			POST /subjects/a {"schemaType":"PROTOBUF",` + schemaField(got.Schema) + `} => "id":3,
+			POST /subjects/b/versions?normalize=true {` + entryFirst + `} => "id":3,
+			POST /subjects/b {` + entryLast + `} => "id":3,
+			POST /subjects/b?normalize=true {` + entryLast + `} => "id":3,
+			POST /subjects/b?normalize=true {` + byHand + `} => error 40403`)
+	})
+}
+
+func TestWarningDoesNotQuoteAReferenceThatTheClientMayNotRead(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.script(`PUT /mode {"mode":"IMPORT"}
+			POST /subjects/part/versions {"schema":"\"Secret\"","id":1}
+			POST /subjects/whole/versions {$whole,"id":2} => Secret`)
+		f.client = identity(t, "t", "schema.read:subject:t/whole")
+		f.script(`GET /schemas/ids/2 => only with permission
+			POST /compatibility/subjects/whole/versions?verbose=true {$int} => only with permission`)
 	})
 }
 
@@ -70,6 +87,12 @@ func TestSchemasOfVersion1AreFoundUnlessTheirNumberingDiffers(t *testing.T) {
 			POST /subjects/a {` + entryFirst + `} => error 40403
 			POST /subjects/a/versions {` + entryFirst + `} => "version":2,"id":3,
 			GET /schemas/ids/1/schema => map<string, string> labels`)
+		// Python's records count the entry, and so did the descriptor that 0.1.0 returned.
+		serialized, _ := f.send("GET /schemas/ids/1/schema?format=serialized")
+		raw, _ := base64.StdEncoding.DecodeString(serialized)
+		if bytes.LastIndex(raw, []byte("LabelsEntry")) > bytes.Index(raw, []byte("Paid")) {
+			t.Errorf("got the descriptor %q", raw)
+		}
 		f.checkReplay()
 	})
 }

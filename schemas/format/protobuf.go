@@ -9,6 +9,7 @@ package format
 //   - The linked descriptor has the written messages first, so an index in it is the index in a record.
 
 import (
+	"cmp"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -48,18 +49,23 @@ func parseProtobuf(text string, refs []Source) (*Schema, error) {
 	if root.printed != "" {
 		s.text, s.normalized = root.printed, root.printed
 	} else {
-		s.text, s.normalized = text, files[protoFileName].moveEntriesLast(text)
+		s.text, s.normalized = text, cmp.Or(files[protoFileName].moveEntriesLast(), text)
+		s.hasWrittenEntries = len(files[protoFileName].entries) > 0
 	}
 	s.numbering = string(appendNumbering(nil, root.file.Messages()))
 	if s.canonical, s.normalCanonical, err = canonicalForms(root, s.numbering); err != nil {
 		return nil, err
 	}
-	// Protobuf runtimes expect options to be interpreted.
-	descriptor := protodesc.ToFileDescriptorProto(root.file)
-	dropUninterpreted(descriptor)
-	raw, err := proto.MarshalOptions{Deterministic: true}.Marshal(descriptor)
-	s.serialized = base64.StdEncoding.EncodeToString(raw)
+	s.serialized, err = serializeProto(root.file)
 	return s, err
+}
+
+func serializeProto(file protoreflect.FileDescriptor) (string, error) {
+	descriptor := protodesc.ToFileDescriptorProto(file)
+	descriptor.SourceCodeInfo = nil
+	dropUninterpreted(descriptor) // Protobuf runtimes expect options to be interpreted
+	raw, err := proto.MarshalOptions{Deterministic: true}.Marshal(descriptor)
+	return base64.StdEncoding.EncodeToString(raw), err
 }
 
 // protoLinker links the files of one schema. Like Confluent's registry, it requires that all types resolve, but not
@@ -176,17 +182,33 @@ func (l *protoLinker) linkText(f *protoFile, dependencies linker.Files) (linker.
 	if linked == nil {
 		return nil, err
 	}
+	f.restoreMaps() // first, because the value of an option can have one of these maps
+	f.canonicalizeAggregates()
 	if _, err := options.InterpretOptionsLenient(linked); err != nil {
 		return nil, err
 	}
-	f.restoreMaps()
 	f.moveImplicitLast(f.descriptor.MessageType)
+	if f.descriptor.GetSyntax() == "proto3" {
+		moveZeroFirst(f.descriptor.EnumType)
+		forEachMessage(f.descriptor.MessageType, func(m *messageProto) { moveZeroFirst(m.EnumType) })
+	}
 	// Rebuilding the file drops the syntax tree, and rejects what no Protobuf runtime could load.
 	file, err := protodesc.NewFile(f.descriptor, &l.registry)
 	if err != nil {
 		return nil, err
 	}
 	return l.add(file, dependencies)
+}
+
+// moveZeroFirst undoes the sorting of negative enum values by Confluent's registry, which runtimes reject in proto3.
+func moveZeroFirst(enums []*descriptorpb.EnumDescriptorProto) {
+	for _, e := range enums {
+		if len(e.Value) > 0 && e.Value[0].GetNumber() != 0 {
+			slices.SortStableFunc(e.Value, func(a, b *descriptorpb.EnumValueDescriptorProto) int {
+				return falseFirst(a.GetNumber() != 0, b.GetNumber() != 0)
+			})
+		}
+	}
 }
 
 func dropUninterpreted(file *descriptorpb.FileDescriptorProto) {
@@ -229,12 +251,12 @@ func printDescriptor(descriptor *descriptorpb.FileDescriptorProto, imports *prot
 		return "", err
 	}
 	printed, err := printProto(file)
-	return dottedExtension.ReplaceAllString(printed, "$1$2"), err
+	return printerFlaws.ReplaceAllString(printed, "$1$2$3"), err
 }
 
-// dottedExtension matches a string literal, or the start of an extension's name within the value of an option. The
-// printer puts a dot before that name, which is a syntax error.
-var dottedExtension = regexp.MustCompile(`("(?:[^"\\]|\\.)*")|(\[)\.`)
+// printerFlaws matches a string literal, or one of two characters that the printer must not write: the dot before the
+// name of an extension within the value of an option, and the plus sign of an exponent, which Java cannot parse.
+var printerFlaws = regexp.MustCompile(`("(?:[^"\\]|\\.)*")|(\[)\.|(\de)\+`)
 
 func printProto(file protoreflect.FileDescriptor) (string, error) {
 	printer := protoprint.Printer{Compact: true, ForceFullyQualifiedNames: true}

@@ -2,9 +2,12 @@ package format
 
 import (
 	"cmp"
+	"fmt"
+	"math"
 	"slices"
 	"strings"
 
+	"github.com/bufbuild/protocompile/ast"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protodesc"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -43,6 +46,40 @@ func canonicalForms(root *linkedProto, numbering string) (plain, normal string, 
 	return string(plainBytes), string(normalBytes), err
 }
 
+// canonicalizeAggregates makes the {...} values of options independent of how they are written. This matters for the
+// options that stay uninterpreted, because Java clients print a text again before they look it up.
+func (f *protoFile) canonicalizeAggregates() {
+	editUninterpreted(f.descriptor.ProtoReflect(), func(list []*uninterpretedOption) []*uninterpretedOption {
+		for _, o := range list {
+			if o.AggregateValue != nil {
+				o.AggregateValue = new(string(appendOptionValue(nil, "", f.parsed.OptionNode(o).GetValue())))
+			}
+		}
+		return list
+	})
+}
+
+// appendOptionValue appends the field with the given name. A list counts as one field for each of its elements.
+func appendOptionValue(b []byte, name string, value ast.ValueNode) []byte {
+	switch value := value.(type) {
+	case *ast.ArrayLiteralNode:
+		for _, element := range value.Elements {
+			b = appendOptionValue(b, name, element)
+		}
+		return b
+	case *ast.MessageLiteralNode:
+		b = append(b, name+"{"...)
+		for _, field := range slices.SortedStableFunc(slices.Values(value.Elements), func(a, b *ast.MessageFieldNode) int {
+			return strings.Compare(a.Name.Value(), b.Name.Value())
+		}) {
+			b = appendOptionValue(b, field.Name.Value(), field.Val)
+		}
+		return append(b, '}')
+	default:
+		return fmt.Appendf(b, "%s=%q", name, fmt.Sprint(value.Value()))
+	}
+}
+
 func forEachMessage(messages []*messageProto, f func(*messageProto)) {
 	for _, m := range messages {
 		f(m)
@@ -52,12 +89,16 @@ func forEachMessage(messages []*messageProto, f func(*messageProto)) {
 
 // canonicalizeMessage removes the differences between the ways in which clients write the same message.
 func canonicalizeMessage(m *messageProto) {
-	// Java clients write each oneof after the other fields. The others keep the declared order.
+	// Java clients write each oneof after the other fields, and groups last. The others keep the declared order.
 	position := func(f *fieldProto) int32 {
-		if f.OneofIndex == nil || f.GetProto3Optional() {
+		switch {
+		case f.OneofIndex != nil && !f.GetProto3Optional():
+			return f.GetOneofIndex()
+		case f.GetType() == descriptorpb.FieldDescriptorProto_TYPE_GROUP:
+			return math.MaxInt32
+		default:
 			return -1
 		}
-		return f.GetOneofIndex()
 	}
 	slices.SortStableFunc(m.Field, func(a, b *fieldProto) int { return cmp.Compare(position(a), position(b)) })
 	// The position of an entry matters only if it changes the numbering of the other messages.

@@ -33,8 +33,10 @@ const (
 message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }`
 	confluentVariant = `syntax = "proto3"; package confluent.type;
 message Variant { bytes metadata = 1; bytes value = 2; }`
+	confluentMetaRules = `repeated Rule rules = 4; }
+message Rule { string name = 1; string doc = 2; string expr = 3; string sql = 4; `
 	confluentMeta = `syntax = "proto3"; package confluent; import "google/protobuf/descriptor.proto";
-message Meta { string doc = 1; map<string, string> params = 2; repeated string tags = 3; }
+message Meta { string doc = 1; map<string, string> params = 2; repeated string tags = 3; ` + confluentMetaRules + `}
 extend google.protobuf.FileOptions { Meta file_meta = 1088; }
 extend google.protobuf.MessageOptions { Meta message_meta = 1088; }
 extend google.protobuf.FieldOptions { Meta field_meta = 1088; }
@@ -42,12 +44,15 @@ extend google.protobuf.EnumOptions { Meta enum_meta = 1088; }
 extend google.protobuf.EnumValueOptions { Meta enum_value_meta = 1088; }`
 )
 
-const variantPath = "confluent/type/variant.proto"
+const (
+	metaPath    = "confluent/meta.proto"
+	variantPath = "confluent/type/variant.proto"
+)
 
 // builtinImport returns a file that clients import without registering it.
 func builtinImport(path string) (result protocompile.SearchResult, err error) {
 	switch {
-	case path == "confluent/meta.proto":
+	case path == metaPath:
 		result.Source = strings.NewReader(confluentMeta)
 	case path == "confluent/type/decimal.proto", path == "confluent/types/decimal.proto":
 		result.Source = strings.NewReader(confluentDecimal)

@@ -43,8 +43,17 @@ func falseFirst(a, b bool) int {
 
 // moveImplicitLast moves the messages of map<> fields and groups after those that are written out.
 func (f *protoFile) moveImplicitLast(messages []*messageProto) {
-	isImplicit := func(m *messageProto) bool { return as[*ast.MessageNode](f.parsed.MessageNode(m)) == nil }
-	slices.SortStableFunc(messages, func(a, b *messageProto) int { return falseFirst(isImplicit(a), isImplicit(b)) })
+	rank := func(m *messageProto) int {
+		switch f.parsed.MessageNode(m).(type) {
+		case *ast.MessageNode:
+			return 0
+		case *ast.SyntheticMapEntryNode:
+			return 2
+		default:
+			return 1
+		}
+	}
+	slices.SortStableFunc(messages, func(a, b *messageProto) int { return cmp.Compare(rank(a), rank(b)) })
 	for _, m := range messages {
 		f.moveImplicitLast(m.NestedType)
 	}
@@ -145,12 +154,13 @@ func isValidEntry(m *messageProto) bool {
 	}, protoreflect.Kind(m.Field[0].GetType()))
 }
 
-// moveEntriesLast returns the text of f with each written entry message after the other messages of its scope.
-func (f *protoFile) moveEntriesLast(text string) string {
+// moveEntriesLast returns the text of f with each written entry message after the other messages of its scope. It
+// returns "" if they are already there.
+func (f *protoFile) moveEntriesLast() string {
 	if len(f.entries) == 0 {
-		return text
+		return ""
 	}
-	tree := f.parsed.AST()
+	text, tree := f.text, f.parsed.AST()
 	offsets := itemOffsets(tree)
 	if strings.HasPrefix(text, byteOrderMark) { // the parser skips it
 		for i := range offsets {
@@ -193,6 +203,9 @@ func (f *protoFile) moveEntriesLast(text string) string {
 		}
 	}
 	visit(f.descriptor.MessageType)
+	if len(edits) == 0 {
+		return ""
+	}
 	slices.SortStableFunc(edits, func(a, b edit) int { return cmp.Compare(a.start, b.start) })
 	var out strings.Builder
 	copied := 0

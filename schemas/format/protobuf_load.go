@@ -23,6 +23,9 @@ const (
 type protoFile struct {
 	descriptor *descriptorpb.FileDescriptorProto
 	parsed     parser.Result // nil if the source is a descriptor
+	text       string        // as it was parsed
+	// hasListOptions is set if text differs from the source; see protoLoader.scan.
+	hasListOptions bool
 	// entries holds the messages that the text declares with "option map_entry = true", as Java clients do. The option
 	// has been removed from them, because the linker rejects it.
 	entries map[*descriptorpb.DescriptorProto]bool
@@ -53,8 +56,8 @@ func (l *protoLoader) load(source Source) (*protoFile, error) {
 	var err error
 	if raw, notBase64 := base64.StdEncoding.DecodeString(source.Text); notBase64 == nil {
 		f.descriptor, err = l.unmarshal(source.Name, raw)
-	} else if f.parsed, err = l.parse(source); err == nil {
-		f.descriptor = f.parsed.FileDescriptorProto()
+	} else {
+		err = l.parse(f, source)
 	}
 	if err != nil {
 		return nil, err
@@ -76,16 +79,19 @@ func (l *protoLoader) unmarshal(name string, raw []byte) (*descriptorpb.FileDesc
 	return file, nil
 }
 
-func (l *protoLoader) parse(source Source) (parser.Result, error) {
-	if err := l.scan(source.Text); err != nil {
-		return nil, err
+func (l *protoLoader) parse(f *protoFile, source Source) (err error) {
+	if f.text, err = l.scan(source.Text); err != nil {
+		return err
 	}
+	f.hasListOptions = len(f.text) != len(source.Text)
 	handler := reporter.NewHandler(nil)
-	tree, err := parser.Parse(source.Name, strings.NewReader(source.Text), handler)
+	tree, err := parser.Parse(source.Name, strings.NewReader(f.text), handler)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return parser.ResultFromAST(tree, false, handler)
+	f.parsed, err = parser.ResultFromAST(tree, false, handler)
+	f.descriptor = f.parsed.FileDescriptorProto()
+	return err
 }
 
 // prepare limits qualified names, fills f.entries, and adds the JSON names that generated code omits from its
@@ -126,14 +132,29 @@ func defaultJSONName(name string) string {
 	return strings.Join(words, "")
 }
 
-// scan checks the limits of text. Protobuf's comments and strings end where Go's do.
-func (l *protoLoader) scan(text string) error {
+// scan checks the limits of text. Protobuf's comments and strings end where Go's do. Confluent's parser accepts a list
+// as the value of an option, which ours does not, so scan returns the text with each such list inside {...}.
+func (l *protoLoader) scan(text string) (string, error) {
 	var s scanner.Scanner
 	s.Init(strings.NewReader(text))
 	s.Mode = scanner.GoTokens &^ scanner.ScanRawStrings
 	s.Error = func(*scanner.Scanner, string) {}
-	depth, dots := 0, 0
-	for token := s.Scan(); token != scanner.EOF; token = s.Scan() {
+	depth, dots, inOptionName := 0, 0, false
+	var out strings.Builder
+	copied, listDepth := 0, -1
+	insert := func(offset int, addition string) {
+		out.WriteString(text[copied:offset] + addition)
+		copied = offset
+	}
+	for previous, token := rune(0), s.Scan(); token != scanner.EOF; previous, token = token, s.Scan() {
+		switch {
+		case token == '[' && previous == '=' && listDepth < 0:
+			insert(s.Offset, "{list:")
+			listDepth = depth + 1
+		case token == ']' && depth == listDepth:
+			insert(s.Offset+1, "}")
+			listDepth = -1
+		}
 		switch token {
 		case '{', '[', '<':
 			depth++
@@ -145,16 +166,20 @@ func (l *protoLoader) scan(text string) error {
 			l.elements++
 			dots = 0
 		case '.':
-			dots++ // each part of an option's name nests its value
+			dots++
+			if inOptionName { // each part of an option's name nests its value
+				l.elements++
+			}
 		}
+		inOptionName = token == ')' || inOptionName && (token == '.' || token == '(' || token == scanner.Ident)
 		switch {
 		case max(depth, dots) > maxDepth:
-			return tooLarge(maxDepth, "levels of nesting")
+			return "", tooLarge(maxDepth, "levels of nesting")
 		case l.elements > maxProtoElements:
-			return tooLarge(maxProtoElements, "declarations")
+			return "", tooLarge(maxProtoElements, "declarations")
 		case token == scanner.Ident && len(s.TokenText()) > maxNameBytes:
-			return tooLarge(maxNameBytes, "bytes in a name")
+			return "", tooLarge(maxNameBytes, "bytes in a name")
 		}
 	}
-	return nil
+	return out.String() + text[copied:], nil
 }

@@ -70,7 +70,9 @@ var tolerated = map[string]struct{ text, json string }{
 	"entry with a message as its key": {
 		message("repeated E a=1; message E {option map_entry=true; M key=1; M value=2;}"), `{"a":[{"key":{}}]}`,
 	},
-	"variant": {proto3 + `import "confluent/type/variant.proto"; message M {confluent.type.Variant v=1;}`, `{"v":{"value":"AQ=="}}`},
+	"list as a value":            {message(`int32 n=1 [(confluent.field_meta).tags = ["PII", "]"], deprecated=true];`), `{"n":1}`},
+	"sorted negative enum value": {message("E e=1; enum E {BAD=-1; OK=0;}"), `{"e":"BAD"}`},
+	"variant":                    {proto3 + `import "confluent/type/variant.proto"; message M {confluent.type.Variant v=1;}`, `{"v":{"value":"AQ=="}}`},
 }
 
 func TestProtobufThatConfluentAcceptsIsKeptAndUsable(t *testing.T) {
@@ -97,6 +99,20 @@ func TestDescriptorKeepsItsImportsAndCustomOptions(t *testing.T) {
 	}
 	if got := mustParse(t, Protobuf, descriptor(t, `dependency:"v.proto"`)).Text(); !strings.Contains(got, `import "v.proto"`) {
 		t.Errorf("got %s", got)
+	}
+}
+
+func TestDescriptorIsPrintedWithAllItsContent(t *testing.T) {
+	for text, want := range map[string]string{
+		`import "confluent/meta.proto"; option (confluent.file_meta) = {rules: {expr: "[.1e+"}};`: `"[.1e+"`,
+		`import "google/protobuf/descriptor.proto"; message O {map<string,int32> m=1;}
+		extend google.protobuf.FileOptions {optional O o=5000;} option (o) = {m: {key: "k", value: 1}};`: `"k"`,
+		"message M {optional double d=1 [default=1000000];}": "1e06", // Java cannot parse 1e+06
+	} {
+		s := mustParse(t, Protobuf, text)
+		if got := mustParse(t, Protobuf, s.Serialized()); !strings.Contains(got.Text(), want) || canonical(got) != canonical(s) {
+			t.Errorf("got %s from %s", got.Text(), text)
+		}
 	}
 }
 

@@ -2,7 +2,9 @@ package format
 
 import (
 	"context"
+	"errors"
 	"slices"
+	"strings"
 
 	"github.com/bufbuild/protocompile"
 	"github.com/bufbuild/protocompile/linker"
@@ -24,52 +26,75 @@ func printVersion1(text string, refs []Source) (string, error) {
 }
 
 func reprint(text string, refs []Source) (string, error) {
-	files, err := loadProtoFiles(text, refs)
-	if err != nil {
-		return "", err
-	}
-	resolve := func(path string) (protocompile.SearchResult, error) {
-		// Built-in files import each other, so a registered copy would define their symbols twice.
-		builtin, err := builtinImport(path)
-		if f := files[path]; f != nil && builtin.Desc == nil {
-			return f.strictInput(), nil
-		}
-		if path == variantPath { // it is built in since 0.2.0
-			return protocompile.SearchResult{}, protoregistry.NotFound
-		}
-		return builtin, err
-	}
-	compiler := protocompile.Compiler{Resolver: protocompile.ResolverFunc(resolve), MaxParallelism: 1}
-	compiled, err := compiler.Compile(context.Background(), protoFileName)
-	if err != nil {
-		return "", err
-	}
-	// Rebuilding the file drops the syntax tree and applies the runtime's stricter validation.
-	var registry protoregistry.Files
-	if err := registerImports(&registry, compiled[0]); err != nil {
-		return "", err
-	}
-	descriptor := compiled[0].(linker.Result).FileDescriptorProto()
-	descriptor.SourceCodeInfo = &descriptorpb.SourceCodeInfo{}
-	for i := range compiled[0].Messages().Len() {
-		locateMessage(descriptor.SourceCodeInfo, compiled[0].Messages().Get(i), []int32{fileMessagesTag, int32(i)})
-	}
-	file, err := protodesc.NewFile(descriptor, &registry)
+	file, err := compileVersion1(text, refs)
 	if err != nil {
 		return "", err
 	}
 	return printProto(file)
 }
 
+// SerializeVersion1 returns the base64 descriptor that Felix 0.1.0 returns for a Protobuf text, or "" if it cannot
+// parse the text. Unlike in Schema.Serialized, the entry message of a map<> field has the position of that field.
+func SerializeVersion1(text string, refs []Source) string {
+	var err error
+	defer containFailure(&err)
+	file, err := compileVersion1(text, refs)
+	if err != nil {
+		return ""
+	}
+	serialized, _ := serializeProto(file)
+	return serialized
+}
+
+func compileVersion1(text string, refs []Source) (protoreflect.FileDescriptor, error) {
+	files, err := loadProtoFiles(text, refs)
+	if err != nil {
+		return nil, err
+	}
+	resolve := func(path string) (protocompile.SearchResult, error) {
+		// Built-in files import each other, so a registered copy would define their symbols twice.
+		builtin, err := builtinImport(path)
+		if f := files[path]; f != nil && builtin.Desc == nil {
+			return f.strictInput()
+		}
+		switch path { // these were extended in 0.2.0
+		case variantPath:
+			return protocompile.SearchResult{}, protoregistry.NotFound
+		case metaPath:
+			builtin.Source = strings.NewReader(strings.Replace(confluentMeta, confluentMetaRules, "", 1))
+		}
+		return builtin, err
+	}
+	compiler := protocompile.Compiler{Resolver: protocompile.ResolverFunc(resolve), MaxParallelism: 1}
+	compiled, err := compiler.Compile(context.Background(), protoFileName)
+	if err != nil {
+		return nil, err
+	}
+	// Rebuilding the file drops the syntax tree and applies the runtime's stricter validation.
+	var registry protoregistry.Files
+	if err := registerImports(&registry, compiled[0]); err != nil {
+		return nil, err
+	}
+	descriptor := compiled[0].(linker.Result).FileDescriptorProto()
+	descriptor.SourceCodeInfo = &descriptorpb.SourceCodeInfo{}
+	for i := range compiled[0].Messages().Len() {
+		locateMessage(descriptor.SourceCodeInfo, compiled[0].Messages().Get(i), []int32{fileMessagesTag, int32(i)})
+	}
+	return protodesc.NewFile(descriptor, &registry)
+}
+
 // strictInput returns f for the compiler, which accepts the map_entry option only in a descriptor.
-func (f *protoFile) strictInput() protocompile.SearchResult {
+func (f *protoFile) strictInput() (protocompile.SearchResult, error) {
+	if f.hasListOptions {
+		return protocompile.SearchResult{}, errors.New("the value of an option is a list")
+	}
 	if f.parsed != nil && len(f.entries) == 0 {
-		return protocompile.SearchResult{AST: f.parsed.AST()}
+		return protocompile.SearchResult{AST: f.parsed.AST()}, nil
 	}
 	for m := range f.entries {
 		m.Options.MapEntry = new(true)
 	}
-	return protocompile.SearchResult{Proto: f.descriptor}
+	return protocompile.SearchResult{Proto: f.descriptor}, nil
 }
 
 func registerImports(registry *protoregistry.Files, file protoreflect.FileDescriptor) error {

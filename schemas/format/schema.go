@@ -51,6 +51,7 @@ type Schema struct {
 	codec                        codec
 	// These are set only for Protobuf, whose text is not canonical.
 	canonical, normalCanonical, numbering string
+	hasWrittenEntries                     bool
 	// inlined is set for Avro. It is equal for a schema with references and for that schema with them inlined.
 	inlined string
 	// repaired is set if the schema has a flaw that Confluent tolerates and that release 0.1.0 cannot parse.
@@ -156,6 +157,9 @@ func (s *Schema) Canonical() (plain, normal string) {
 // Numbering is equal for two Protobuf schemas if the same message indexes select the same messages in both. It is empty
 // for the other types.
 func (s *Schema) Numbering() string { return s.numbering }
+
+// HasWrittenEntries reports whether a Protobuf text writes out the entry message of a map.
+func (s *Schema) HasWrittenEntries() bool { return s.hasWrittenEntries }
 
 // Inlined returns a form that is equal for an Avro schema with references and for the same schema with their
 // definitions in their place. It is empty for the other types.
