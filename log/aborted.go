@@ -95,6 +95,9 @@ func (s *segment) indexMarker(h *recordbatch.Header, batch []byte) {
 			Stable: ids.Offset(m.Stable),
 		})))
 		s.hasAborted.Store(true)
+		x.mu.Lock()
+		x.chargeLocked()
+		x.mu.Unlock()
 	}
 }
 

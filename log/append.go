@@ -182,10 +182,13 @@ func (l *Log) recordAppendLocked(in *AppendInput, pos int64, next ids.Offset, ep
 	s, h := l.active, &in.Header
 	base := ids.Offset(h.BaseOffset)
 	s.addBatch(pos, h, in.Batch, int64(l.cfg.IndexIntervalBytes))
+	backlog := int64(len(in.Batch))
 	if x := s.idx.Load(); x.lastEntryPos == pos {
+		backlog += entrySurcharge(l.cfg.IndexIntervalBytes)
 		list := x.view()
 		atomic.StoreUint32(&list[len(list)-1].verifiedAt, l.shared.cacheTime())
 	}
+	l.checkpoints.addBacklogLocked(backlog)
 	if h.MaxTimestamp < 0 {
 		s.lastWrite.Store(l.shared.stampMs())
 	}
@@ -300,6 +303,8 @@ func (l *Log) newSegmentLocked(end ids.Offset) error {
 	l.shared.Files.adopt(&s.h, f)
 	l.shared.Files.release(&s.h)
 	v := l.view.Load()
+	s.idx.Load().setBudget(l.shared.indexes.memory)
+	l.checkpoints.setBacklogLocked(0) // sealing the previous segment takes the place of a checkpoint
 	l.active = s
 	l.publishLocked(append(v.segments[:len(v.segments):len(v.segments)], s), v.epochs)
 	return nil

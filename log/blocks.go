@@ -39,11 +39,10 @@ func (b *blockRange) newOrderChecker(s *segment) orderChecker {
 // blockFits reports whether the index block that contains offset from is at most the given size.
 func (l *Log) blockFits(s *segment, from ids.Offset, bytes int) bool {
 	size := s.size.Load()
-	x, err := l.indexOf(s)
+	_, list, err := l.checkpoints.entriesFrom(s, from)
 	if err != nil {
 		return true // the read will report the error
 	}
-	list := x.view()
 	i := max(0, floorOffset(list, int64(from-s.base)))
 	if i >= len(list) {
 		return true
@@ -61,11 +60,11 @@ func (l *Log) blockFits(s *segment, from ids.Offset, bytes int) bool {
 func (l *Log) readBlocks(s *segment, from, limit ids.Offset, budget int) (blockRange, error) {
 	sealed := s.isRolled() // load before the size, which is final once the segment is rolled
 	size := s.size.Load()  // load before the index, so that the index covers size
-	x, err := l.indexOf(s)
+	x, entries, err := l.checkpoints.entriesFrom(s, from)
 	if err != nil {
 		return blockRange{}, err
 	}
-	b := blockRange{l: l, s: s, entries: x.view()}
+	b := blockRange{l: l, s: s, entries: entries}
 	if len(b.entries) == 0 || size <= segmentHeaderBytes {
 		return blockRange{}, nil
 	}

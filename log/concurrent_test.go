@@ -9,10 +9,16 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
+
+// withConstantEviction makes every append start a checkpoint, and leaves no memory for indexes.
+func withConstantEviction(e *env) {
+	e.shared.MaxBacklogBytes, e.shared.Memory = 1, budget.NewNode(100)
+}
 
 // TestConcurrentReadsAndMaintenance runs readers concurrently with appends, syncs, retention and compaction.
 func TestConcurrentReadsAndMaintenance(t *testing.T) {
@@ -20,7 +26,7 @@ func TestConcurrentReadsAndMaintenance(t *testing.T) {
 		e := newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) {
 			c.SegmentBytes, c.RetentionBytes, c.Compact, c.Delete = 3000, 12000, compact, !compact
 		}), func(e *env) { e.shared.Syncer = NewSyncer(SyncPeriodic, time.Millisecond, 2) },
-			withShared(func(s *Shared) { s.Tail = NewTailCache(nil, 5000, s.Pool, nil) }))
+			withShared(func(s *Shared) { s.Tail = NewTailCache(nil, 5000, s.Pool, nil) }), withConstantEviction)
 		e.shared.Syncer.Start()
 		l := e.open()
 		var done atomic.Bool
@@ -111,7 +117,10 @@ func readSome(t *testing.T, l *Log, rnd *rand.Rand, gaps bool) {
 // A reader must not combine a segment size loaded before a roll with the last block's checksum loaded after it. That
 // would falsely report corruption.
 func TestConcurrentReadsAndRolls(t *testing.T) {
-	e := newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) { c.SegmentBytes, c.IndexIntervalBytes = 1500, 256 }))
+	e := newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) { c.SegmentBytes, c.IndexIntervalBytes = 1500, 256 }),
+		withConstantEviction)
+	e.shared.Syncer.Start()
+	defer e.shared.Syncer.Close()
 	l := e.open()
 	mustAppend(t, l, batchSpec{size: 100})
 	var done atomic.Bool
@@ -144,7 +153,9 @@ func TestConcurrentReadsAndRolls(t *testing.T) {
 func TestConcurrentReadsAndTruncation(t *testing.T) {
 	e := newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) { c.SegmentBytes = 1500 }), withShared(func(s *Shared) {
 		s.Tail = NewTailCache(nil, 3000, s.Pool, nil)
-	}))
+	}), withConstantEviction)
+	e.shared.Syncer.Start()
+	defer e.shared.Syncer.Close()
 	l := e.open()
 	m := newModel()
 	for range 20 {

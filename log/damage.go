@@ -129,6 +129,7 @@ func (r *recovery) scanPastDamage(f *segmentFile, visit visitor) error {
 // detached returns a Log without segments, through which the files of a log that is not open can be accessed.
 func detached(opts Options) *Log {
 	l := &Log{shared: opts.Shared, dir: opts.Dir, shard: opts.Shard, name: opts.Name, cfg: opts.Config.withDefaults()}
+	l.checkpoints.l = l
 	l.view.Store(&view{})
 	return l
 }

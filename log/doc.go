@@ -7,8 +7,10 @@
 //
 //   - A segment is rolled when it stops being the active segment. It is sealed once it has been synced and its index
 //     and producer snapshot have been written.
-//   - The durable end is the offset after the last synced record. The durable mark is a checkpoint of it in the
+//   - The durable end is the offset after the last synced record. The durable mark is a copy of it in the
 //     node's journal, like Kafka's recovery point.
+//   - A checkpoint holds the index and producer state for a synced prefix of the active segment, so that recovery need
+//     not read that prefix. The backlog is the part of the segment after it.
 //   - The floor is the offset that retention and compaction must not pass. The replica sets it to the high watermark.
 //   - The commit offset is the offset that truncation must not pass. Unlike the floor, it is stored in the journal.
 //   - A block is the batches between two consecutive index entries.
@@ -25,6 +27,7 @@
 //   - The durable mark is recorded only after all segments up to it, and their directory entries, are synced.
 //   - Recovery truncates only at or after the durable mark. Without a mark it truncates only a recognizable torn
 //     write.
+//   - Recovery uses a checkpoint only if the batches after it lead to the durable mark's prefix checksum.
 //   - Every batch read from a file has its header, checksum, offset order and leader epoch verified. Only a
 //     Region skips this, for batches that this process recently wrote or verified and that are still in memory.
 //   - Retention and compaction never modify the active segment or a segment that extends past the floor.
@@ -41,9 +44,10 @@
 //   - Log.maintenanceMu serializes file changes other than appends. It is held across I/O, including an entire
 //     compaction pass; preemptCompaction interrupts the pass.
 //   - syncState.running admits one sync at a time. TruncateTo and Reset hold it to exclude syncs.
+//   - logCheckpoints.mu serializes access to the checkpoint and entries files. It is held across I/O.
 //   - Log.mu guards the log's state. It is held across page cache writes and segment creation, but never across a
 //     sync, read or callback. The exception is one directory sync if a new log rolls before its first sync.
 //   - FileCache.openMu is held while a file is opened.
 //   - The leaf locks are never held together: syncState.mu, Syncer.mu, TailCache.mu, FileCache.mu, dirSyncCache.mu,
-//     indexCache.mu and the journal's mutex.
+//     checkpointer.mu, index.mu and the journal's mutex. indexCache.mu precedes only index.mu.
 package log

@@ -87,8 +87,8 @@ func tryEnv(t testing.TB, fsys vfs.FS, setups ...envOption) (*env, error) {
 	e.shared = &Shared{
 		FS: fsys, Pool: pool, Journal: j, Syncer: NewSyncer(SyncPeriodic, time.Hour, 1),
 		Tail:    NewTailCache(nil, -1, pool, testMetrics), // disabled, so that reads use the files
-		Metrics: testMetrics,
-		Now:     func() time.Time { return e.now },
+		Metrics: testMetrics, keptEntries: 1,
+		Now: func() time.Time { return e.now },
 	}
 	for _, s := range setups {
 		s(e)

@@ -77,7 +77,11 @@ func (t epochTable) from(start ids.Offset) epochTable {
 	return kept
 }
 
-// between returns t trimmed to the offsets [from, limit).
+// between returns t trimmed to the offsets [from, limit), without epochs that have no records there.
 func (t epochTable) between(from, limit ids.Offset) epochTable {
+	// If all records were deleted, the table starts with their epoch, at the offset where a later one may start too.
+	if len(t) > 0 {
+		from = max(from, t[0].offset)
+	}
 	return t.from(from).truncated(limit)
 }

@@ -128,10 +128,13 @@ func TestSyncIsRetriedAfterDescriptorsReturn(t *testing.T) {
 
 func TestOpenDoesNotSkipSnapshotWithoutDescriptors(t *testing.T) {
 	mem, _ := multiSegmentLog(t, false)
-	disk := vfstest.NewFault(mem, vfstest.Rule{
-		Err: syscall.EMFILE, Match: func(op vfstest.Op) bool { return strings.HasSuffix(op.Path, producersSuffix) },
-	})
-	if _, err := newEnv(t, disk).tryOpen(); !vfs.IsOutOfDescriptors(err) {
-		t.Errorf("Open returned %v, want EMFILE", err)
+	for _, suffix := range []string{"checkpoint.0", producersSuffix} {
+		disk := vfstest.NewFault(mem, vfstest.Rule{
+			Err: syscall.EMFILE, Match: func(op vfstest.Op) bool { return strings.HasSuffix(op.Path, suffix) },
+		})
+		if _, err := newEnv(t, disk).tryOpen(); !vfs.IsOutOfDescriptors(err) {
+			t.Errorf("%s: Open returned %v, want EMFILE", suffix, err)
+		}
+		removeCheckpoints(t, mem)
 	}
 }

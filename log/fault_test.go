@@ -67,6 +67,9 @@ func exerciseLog(t testing.TB, e *env, l *Log, m *model) error {
 			if i%3 == 2 {
 				m.sync(l)
 			}
+			if i == 1 || i == 3 {
+				checkpointAndEvict(l)
+			}
 		}
 		return nil
 	}

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
+	"maps"
 	"os"
 	"path"
 	"path/filepath"
@@ -73,6 +74,8 @@ func TestFormats(t *testing.T) {
 	disk := vfstest.NewMem()
 	writeGoldenData(t, disk)
 	now := goldenFiles(t, disk, testData)
+	// These files were added later, and are optional. TestCheckpointFormat has them.
+	maps.DeleteFunc(now, func(name string, _ []byte) bool { return isCheckpointFile(name) })
 	kept := vfstest.NewMem()
 	found := 0
 	err := filepath.WalkDir(goldenDir, func(file string, d os.DirEntry, err error) error {
@@ -155,7 +158,7 @@ func TestNewerFormatVersions(t *testing.T) {
 			if !errors.As(err, &d) || d.File != name || !strings.Contains(err.Error(), "version") {
 				t.Errorf("%s: %v", name, err)
 			}
-		case indexSuffix, producersSuffix: // these can be rebuilt
+		case indexSuffix, producersSuffix, entriesSuffix, ".0", ".1": // these can be rebuilt
 			l := newEnv(t, corrupted).open()
 			if got := mustReadRecords(t, l, 1); len(got) == 0 {
 				t.Errorf("%s: nothing can be read", name)
@@ -172,6 +175,7 @@ func TestNewerFormatVersions(t *testing.T) {
 func TestOlderFormatsAreRejectedUnchanged(t *testing.T) {
 	disk := vfstest.NewMem()
 	writeGoldenData(t, disk)
+	removeCheckpoints(t, disk) // older builds have none
 	for _, suffix := range []string{producersSuffix, ".journal"} {
 		old := copyDisk(t, disk)
 		for name, b := range goldenFiles(t, old, testData) {

@@ -13,17 +13,25 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// maxIndexMemory limits the memory used by cached indexes of sealed segments.
-const maxIndexMemory = 32 << 20
+// minIndexCacheBytes is the least limit of the indexCache. A small memory budget still evicts earlier.
+const minIndexCacheBytes = 32 << 20
 
-// indexCache limits the memory used by the indexes of sealed segments, evicting in FIFO order. An evicted index stays
-// valid for readers that are using it.
+// indexCache limits the memory used by index entries that are also in files, evicting in FIFO order. An evicted index
+// stays valid for readers that are using it.
 type indexCache struct {
 	memory *budget.Budget // may be nil
+	limit  int64          // bytes; at least minIndexCacheBytes apply
 
 	mu    sync.Mutex
 	used  int64
-	order deque[*segment]
+	order deque[cachedIndex]
+}
+
+// cachedIndex is the whole index of a sealed segment, or some stored entries of another index.
+type cachedIndex struct {
+	sealed *segment
+	partOf *index // charges the budget itself
+	bytes  int64
 }
 
 // add installs x as the index of s and tracks it, unless s already has one.
@@ -40,10 +48,19 @@ func (c *indexCache) track(s *segment) {
 	if x == nil {
 		return
 	}
-	c.mu.Lock()
-	c.order.push(s)
-	c.used += x.memory()
 	c.memory.Charge(x.memory())
+	c.push(cachedIndex{sealed: s, bytes: x.memory()})
+}
+
+// trackStored is like track for n more entries of x that are both in memory and in its entries file.
+func (c *indexCache) trackStored(x *index, n int) {
+	c.push(cachedIndex{partOf: x, bytes: int64(n) * entryMemory})
+}
+
+func (c *indexCache) push(item cachedIndex) {
+	c.mu.Lock()
+	c.order.push(item)
+	c.used += item.bytes
 	c.mu.Unlock()
 	c.reclaim()
 }
@@ -52,25 +69,39 @@ func (c *indexCache) track(s *segment) {
 func (c *indexCache) reclaim() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for (c.used > maxIndexMemory || c.memory != nil && c.memory.Available() < 0) && c.order.len() > 1 {
+	for c.order.len() > 1 && c.isFullLocked() {
 		old := c.order.pop()
-		if x := old.idx.Swap(nil); x != nil {
-			c.used -= x.memory()
-			c.memory.Release(x.memory())
+		c.used -= old.bytes
+		if old.sealed != nil {
+			old.sealed.idx.Store(nil)
+			c.memory.Release(old.bytes)
+		} else {
+			old.partOf.evictStored()
 		}
 	}
 }
 
-// indexOf returns the index of a segment, loading or rebuilding it if it is not in memory.
+func (c *indexCache) isFullLocked() bool {
+	overBudget := c.memory != nil && c.memory.Available() < 0
+	return overBudget || c.used > max(c.limit, minIndexCacheBytes)
+}
+
+// indexOf returns the index of a segment, loading or rebuilding it if it is not in memory. It may omit entries.
 func (l *Log) indexOf(s *segment) (*index, error) {
 	x, err := l.loadIndex(s)
 	if !errors.Is(err, errIndex) && !errors.Is(err, fs.ErrNotExist) && !isEOF(err) {
 		return x, err
 	}
-	if x, err = l.rebuildIndex(s); err == nil {
-		l.shared.indexes.add(s, x)
+	fresh, err := l.rebuildIndex(s, s.size.Load(), s.endOffset())
+	if err != nil {
+		return nil, err
 	}
-	return x, err
+	if err := l.writeIndex(fresh, l.view.Load().epochs); err != nil {
+		l.logger().Warn("failed to write rebuilt index", zap.Int64("segment", int64(s.base)), zap.Error(err))
+	}
+	x = fresh.idx.Load()
+	l.shared.indexes.add(s, x)
+	return x, nil
 }
 
 // loadIndex is like indexOf, but fails if the index file is unusable.
@@ -89,8 +120,8 @@ func (l *Log) loadIndex(s *segment) (*index, error) {
 	return x, nil
 }
 
-// rebuildIndex rebuilds a sealed segment's index by scanning its batches, and tries to write it to disk.
-func (l *Log) rebuildIndex(s *segment) (*index, error) {
+// rebuildIndex scans the first size bytes of s, which end at offset end, and returns a segment that has their index.
+func (l *Log) rebuildIndex(s *segment, size int64, end ids.Offset) (*segment, error) {
 	f, err := l.shared.FS.OpenFile(offsetName(l.dir, s.base, segmentSuffix), os.O_RDONLY, 0)
 	if err != nil {
 		return nil, err
@@ -104,7 +135,7 @@ func (l *Log) rebuildIndex(s *segment) (*index, error) {
 	l.mu.Lock()
 	interval := int64(l.cfg.IndexIntervalBytes)
 	l.mu.Unlock()
-	good, bad, err := scanFile(f, s.size.Load(), &c, func(pos int64, h *recordbatch.Header, batch []byte) error {
+	good, bad, err := scanFile(f, size, &c, func(pos int64, h *recordbatch.Header, batch []byte) error {
 		if e := v.epochs.at(ids.Offset(h.BaseOffset)); e != ids.NoEpoch && e != ids.LeaderEpoch(h.LeaderEpoch) {
 			return l.corruptionAt(s, pos, "%v", errEpochMismatch)
 		}
@@ -120,13 +151,10 @@ func (l *Log) rebuildIndex(s *segment) (*index, error) {
 	if bad != nil {
 		return nil, l.corruptionAt(s, bad.suspect, "%v", bad.reason)
 	}
-	if fresh.endOffset() > s.endOffset() || !s.compacted && fresh.endOffset() != s.endOffset() {
-		return nil, l.corruptionAt(s, good, "segment ends at offset %d instead of %d", fresh.endOffset(), s.endOffset())
+	if fresh.endOffset() > end || !s.compacted && fresh.endOffset() != end {
+		return nil, l.corruptionAt(s, good, "segment ends at offset %d instead of %d", fresh.endOffset(), end)
 	}
 	l.shared.Metrics.IndexRebuilt.Inc()
-	fresh.setEnd(s.endOffset())
-	if err := l.writeIndex(fresh, v.epochs); err != nil {
-		l.logger().Warn("failed to write rebuilt index", zap.Int64("segment", int64(s.base)), zap.Error(err))
-	}
-	return fresh.idx.Load(), nil
+	fresh.setEnd(end)
+	return fresh, nil
 }

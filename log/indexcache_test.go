@@ -15,7 +15,7 @@ func TestIndexCacheEvictsOldest(t *testing.T) {
 		s := newSegment(ids.Offset(i))
 		x := newIndex()
 		prefix := make([]byte, batchPrefixBytes)
-		for n := range int64(maxIndexMemory / entryMemory / 4) {
+		for n := range int64(minIndexCacheBytes / entryMemory / 4) {
 			h := recordbatch.Header{BaseOffset: n}
 			x.add(n, segmentHeaderBytes+n*100, prefix, &h, 1)
 		}
@@ -29,7 +29,7 @@ func TestIndexCacheEvictsOldest(t *testing.T) {
 			loaded++
 		}
 	}
-	if loaded == 0 || loaded > 4 || all[4].idx.Load() == nil || all[0].idx.Load() != nil || c.used > maxIndexMemory {
+	if loaded == 0 || loaded > 4 || all[4].idx.Load() == nil || all[0].idx.Load() != nil || c.used > minIndexCacheBytes {
 		t.Errorf("%d are loaded, %d bytes", loaded, c.used)
 	}
 	empty := newSegment(9)

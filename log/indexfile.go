@@ -49,6 +49,16 @@ type indexHeader struct {
 	aborted        []AbortedTransaction // stored after the entries, so parseIndexHeader does not set it
 }
 
+// indexHeaderOf returns the header for the index x of s. If s is active, the caller must hold Log.mu.
+func indexHeaderOf(s *segment, x *index, epochs epochTable) indexHeader {
+	return indexHeader{
+		identity: s.identity, base: s.base, end: s.endOffset(), fileBytes: s.size.Load(),
+		maxTimestamp:   s.maxTimestamp.Load(),
+		firstTimestamp: s.firstTimestamp, blockCRC: x.blockCRC, prefixCRC: x.prefixCRC,
+		epochs: epochs.between(s.base, s.endOffset()), aborted: x.abortedView(),
+	}
+}
+
 // appendIndexFile encodes a whole index file.
 func appendIndexFile(dst []byte, h indexHeader, list []indexEntry) []byte {
 	at := len(dst)
@@ -59,11 +69,7 @@ func appendIndexFile(dst []byte, h indexHeader, list []indexEntry) []byte {
 	}
 	entriesAt := len(dst)
 	for i := range list {
-		e := &list[i] // a copy would race with updates of verifiedAt
-		dst = binary.BigEndian.AppendUint32(dst, e.rel)
-		dst = binary.BigEndian.AppendUint32(dst, e.pos)
-		dst = binary.BigEndian.AppendUint32(dst, e.prevBlockCRC)
-		dst = binary.BigEndian.AppendUint64(dst, uint64(e.maxTimestampBefore))
+		dst = appendIndexEntry(dst, &list[i]) // a copy would race with updates of verifiedAt
 	}
 	if len(h.aborted) > 0 {
 		dst = appendAborted(dst, h.aborted)
@@ -85,6 +91,21 @@ func appendIndexFile(dst []byte, h indexHeader, list []indexEntry) []byte {
 	binary.BigEndian.PutUint32(b[72:], crc32.Checksum(dst[entriesAt:], castagnoli))
 	binary.BigEndian.PutUint32(b[76:], indexHeaderCRC(b[:entriesAt-at]))
 	return dst
+}
+
+func appendIndexEntry(dst []byte, e *indexEntry) []byte {
+	dst = binary.BigEndian.AppendUint32(dst, e.rel)
+	dst = binary.BigEndian.AppendUint32(dst, e.pos)
+	dst = binary.BigEndian.AppendUint32(dst, e.prevBlockCRC)
+	return binary.BigEndian.AppendUint64(dst, uint64(e.maxTimestampBefore))
+}
+
+func parseIndexEntry(b []byte) indexEntry {
+	return indexEntry{
+		rel: binary.BigEndian.Uint32(b), pos: binary.BigEndian.Uint32(b[4:]),
+		prevBlockCRC:       binary.BigEndian.Uint32(b[8:]),
+		maxTimestampBefore: int64(binary.BigEndian.Uint64(b[12:])),
+	}
 }
 
 // indexHeaderCRC returns the checksum of an index header and its epochs, excluding the checksum field.
@@ -150,7 +171,10 @@ func (h *indexHeader) check() error {
 }
 
 // parseIndexFile decodes and validates an index file.
-func parseIndexFile(b []byte) (h indexHeader, x *index, err error) {
+func parseIndexFile(b []byte) (indexHeader, *index, error) { return parseIndex(b, 0, 0) }
+
+// parseIndex is like parseIndexFile for an index that omits entries; see entryList.
+func parseIndex(b []byte, omitted int, chain uint32) (h indexHeader, x *index, err error) {
 	h, need, err := parseIndexHeader(b)
 	if err != nil {
 		return h, nil, err
@@ -161,12 +185,7 @@ func parseIndexFile(b []byte) (h indexHeader, x *index, err error) {
 	}
 	list := make([]indexEntry, h.entries)
 	for i := range list {
-		p := b[need+i*indexEntryBytes:]
-		list[i] = indexEntry{
-			rel: binary.BigEndian.Uint32(p), pos: binary.BigEndian.Uint32(p[4:]),
-			prevBlockCRC:       binary.BigEndian.Uint32(p[8:]),
-			maxTimestampBefore: int64(binary.BigEndian.Uint64(p[12:])),
-		}
+		list[i] = parseIndexEntry(b[need+i*indexEntryBytes:])
 		low := int64(segmentHeaderBytes)
 		if i > 0 {
 			low = int64(list[i-1].pos) + 1
@@ -174,7 +193,10 @@ func parseIndexFile(b []byte) (h indexHeader, x *index, err error) {
 				return h, nil, errIndex
 			}
 		}
-		if int64(list[i].pos) < low || int64(list[i].pos) >= h.fileBytes || i == 0 && low != int64(list[i].pos) {
+		if int64(list[i].pos) < low || int64(list[i].pos) >= h.fileBytes {
+			return h, nil, errIndex
+		}
+		if startsSegment := i == 0 && omitted == 0; startsSegment != (list[i].pos == segmentHeaderBytes) {
 			return h, nil, errIndex
 		}
 	}
@@ -188,8 +210,10 @@ func parseIndexFile(b []byte) (h indexHeader, x *index, err error) {
 	x.blockCRC, x.prefixCRC, x.maxTimestamp = h.blockCRC, h.prefixCRC, h.maxTimestamp
 	if len(list) > 0 {
 		x.lastEntryPos = int64(list[len(list)-1].pos)
-		x.entries.Store(&list)
-		x.count.Store(int32(len(list)))
+		e := &entryList{omitted: omitted, chain: chain, list: list}
+		e.count.Store(int32(len(list)))
+		x.entries.Store(e)
+		x.stored, x.storedChain = omitted, chain
 	}
 	return h, x, nil
 }

@@ -22,7 +22,8 @@ const (
 	Clean Verdict = iota
 	// WouldRepair means that recovery would succeed after discarding unsynced data or rebuilding an index.
 	WouldRepair
-	// Damaged means that a sealed segment is corrupt. Only VerifyAll detects this. The log would open, unless
+	// Damaged means that a sealed segment, or the part of the active one before its checkpoint, is corrupt.
+	// Only VerifyAll detects this. The log would open, unless
 	// Shared.VerifyAllOnOpen is set, but reads of the corrupt records would fail.
 	Damaged
 	// WouldRefuse means that recovery would fail.

@@ -104,7 +104,9 @@ func (in *inspection) finish(i int, r *ShardReport) {
 // shardInspection holds the state of Inspect for one log.
 type shardInspection struct {
 	*recovery
-	report ShardReport
+	// hiddenByCheckpoint is set if a full scan fails, but recovery would skip the damage.
+	hiddenByCheckpoint bool
+	report             ShardReport
 
 	mu        sync.Mutex
 	remaining int            // segments still being scrubbed
@@ -121,6 +123,7 @@ func (in *inspection) inspectShard(i int) error {
 	if in.view != nil {
 		input.entry = in.view.Get(s.shard)
 	}
+	input.ignoreCheckpoints = in.opts.VerifyAll
 	x := &shardInspection{recovery: newRecovery(input)}
 	r := &x.report
 	*r = ShardReport{Shard: s.shard, Dir: s.dir, Mark: ids.NoOffset, Epoch: ids.NoEpoch, entry: input.entry}
@@ -138,6 +141,11 @@ func (in *inspection) inspectShard(i int) error {
 	case errors.As(err, &damaged):
 		x.reportUnrecoverable(damaged)
 		unread = len(r.Segments)
+		if input.ignoreCheckpoints {
+			input.ignoreCheckpoints = false
+			_, err := recoverLog(input)
+			x.hiddenByCheckpoint = err == nil
+		}
 	case err != nil:
 		return fmt.Errorf("%s: %w", s.dir, err)
 	default:
@@ -270,5 +278,8 @@ func (x *shardInspection) merge(all bool) {
 			Verdict: Damaged, File: file, Position: got.position, Reason: got.reason.Error(), Bytes: got.corruptBytes,
 			Regions: got.regions,
 		})
+	}
+	if x.hiddenByCheckpoint {
+		r.Verdict, r.Findings[0].Verdict = Damaged, Damaged
 	}
 }

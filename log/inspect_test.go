@@ -231,6 +231,10 @@ func TestInspectCountsCorruptRegions(t *testing.T) {
 		}
 		flipLast(b, at, 0)
 		overwriteFile(t, disk, newest, b)
+		if got := inspect(t, disk, InspectOptions{VerifyAll: true}).Shards[0]; got.Verdict != Damaged {
+			t.Errorf("with a checkpoint after the damage: got %+v", got)
+		}
+		removeCheckpoints(t, disk)
 		for _, all := range []bool{false, true} {
 			got := inspect(t, disk, InspectOptions{VerifyAll: all}).Shards[0]
 			if got.Verdict != WouldRefuse || got.Start != whole.Start || got.End != whole.End ||

@@ -114,8 +114,9 @@ type Log struct {
 	failed          error // wraps ErrFailed and the cause
 	appended        bool  // since Open
 
-	sync     syncState
-	startGap atomic.Pointer[startGap]
+	sync        syncState
+	checkpoints logCheckpoints
+	startGap    atomic.Pointer[startGap]
 
 	// maintenanceMu serializes sealing, retention, compaction, truncation and deletion. It is held across I/O and is
 	// acquired before mu.
@@ -138,6 +139,7 @@ func Open(opts Options) (*Log, error) {
 		shared: s, dir: opts.Dir, shard: opts.Shard, name: opts.Name, owner: opts.Owner,
 		cfg: opts.Config.withDefaults(), tail: &tailLog{}, onCorruption: opts.OnCorruption, replicated: opts.Replicated,
 	}
+	l.checkpoints.l = l
 	l.view.Store(&view{})
 	l.permit.Store(&Permit{})
 	l.purgeFloor.Store(int64(NoPurgeFloor))
@@ -268,8 +270,8 @@ func (l *Log) openFile(s *segment) (vfs.File, error) {
 	return l.shared.Files.acquire(&s.h, l.shared.FS, l.dir, s.base)
 }
 
-// Close closes the log and lets in-flight reads finish. If clean is true, it first syncs the log and seals rolled
-// segments. Otherwise it leaves the files as a process crash would. Close is idempotent.
+// Close closes the log and lets in-flight reads finish. If clean is true, it first syncs the log, seals rolled
+// segments and writes a checkpoint. Otherwise it leaves the files as a process crash would. Close is idempotent.
 func (l *Log) Close(clean bool) error {
 	var err error
 	if clean {
@@ -280,6 +282,9 @@ func (l *Log) Close(clean bool) error {
 		// An unsealed segment is safe, because the next Open rebuilds its index.
 		if sealErr := l.sealPending(); !vfs.IsExhausted(sealErr) || errors.Is(sealErr, ErrFailed) {
 			err = errors.Join(err, sealErr)
+		}
+		if err == nil {
+			l.checkpoints.writeFinal()
 		}
 	}
 	if !l.shutdown() {
@@ -304,15 +309,18 @@ func (l *Log) shutdown() bool {
 	l.pinned = nil
 	l.addUnsyncedLocked(-l.unsyncedBytes)
 	l.unsyncedBytes = 0
+	l.checkpoints.setBacklogLocked(0)
 	l.mu.Unlock()
 	if pinned != nil {
 		l.shared.Files.unpin(&pinned.h)
 	}
 	for _, s := range v.segments {
 		l.shared.Files.retire(&s.h)
+		s.releaseIndex()
 	}
 	l.shared.Tail.removeLog(l.tail)
 	l.waitSyncs()
+	l.checkpoints.wait()
 	return true
 }
 

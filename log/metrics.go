@@ -21,6 +21,9 @@ type Metrics struct {
 	WriteFailures       prometheus.Counter
 	DamageFound         prometheus.Counter
 	IndexRebuilt        prometheus.Counter
+	Checkpoints         prometheus.Counter
+	CheckpointFailures  prometheus.Counter
+	CheckpointBacklog   prometheus.Gauge
 	SegmentsRolled      prometheus.Counter
 	SegmentsDeleted     prometheus.Counter
 	CompactedBytes      prometheus.Counter
@@ -75,6 +78,11 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		DamageFound:   counter("felix_log_damage_found_total", "Reads and log recoveries that found corrupt data."),
 		IndexRebuilt: counter("felix_log_index_rebuilt_total",
 			"Missing or invalid segment indexes that were rebuilt."),
+		Checkpoints: counter("felix_log_checkpoints_total", "Checkpoints written for active segments."),
+		CheckpointFailures: counter("felix_log_checkpoint_failures_total",
+			"Checkpoints that could not be written or synced. The next start reads more records."),
+		CheckpointBacklog: gauge("felix_log_checkpoint_backlog_bytes",
+			"Estimated bytes of active segments that a start after a crash would read."),
 		SegmentsRolled:  counter("felix_log_segments_rolled_total", "Times a log rolled to a new segment."),
 		SegmentsDeleted: counter("felix_log_segments_deleted_total", "Segments removed by retention."),
 		CompactedBytes:  counter("felix_log_compaction_read_bytes_total", "Bytes read by compaction."),

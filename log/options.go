@@ -1,6 +1,7 @@
 package log
 
 import (
+	"cmp"
 	"errors"
 	"sync"
 	"time"
@@ -33,7 +34,7 @@ type Shared struct {
 	Journal *journal.Journal
 	// Reserve decides which writes are allowed on a full disk. It may be nil.
 	Reserve *diskreserve.Reserve
-	// Memory limits producer state and cached indexes. It may be nil.
+	// Memory limits producer state and indexes. It may be nil.
 	Memory *budget.Node
 	// Metrics may be nil.
 	Metrics *Metrics
@@ -68,6 +69,11 @@ type Shared struct {
 	// MaxCompactionKeys lowers the limit on distinct keys in one compaction pass, unless it is 0.
 	MaxCompactionKeys int
 
+	// MaxBacklogBytes is the size of the records after their logs' checkpoints at which new checkpoints are written.
+	// Default 512 MiB. Recovery reads about this much, plus what arrives while they are being written.
+	MaxBacklogBytes int64
+
+	keptEntries    int // lowered by tests
 	producerMemory *budget.Budget
 	started        time.Time
 	diskReads      chan struct{} // semaphore of size maxDiskReads
@@ -120,6 +126,13 @@ func (s *Shared) Init() error {
 			s.MaxDecodedBytes = recordbatch.DefaultMaxDecodedBytes
 		}
 		s.producerMemory, s.indexes.memory = s.Memory.Share(budget.Producers), s.Memory.Share(budget.SegmentIndexes)
+		if s.Memory != nil {
+			s.indexes.limit = s.indexes.memory.Guarantee() / 2
+		}
+		s.keptEntries = cmp.Or(s.keptEntries, defaultKeptEntries)
+		if s.MaxBacklogBytes <= 0 {
+			s.MaxBacklogBytes = defaultMaxBacklogBytes
+		}
 		s.indexes.memory.OnPressure(s.indexes.reclaim)
 		if s.MaxCompactionKeys <= 0 || s.MaxCompactionKeys > maxCompactionKeys {
 			s.MaxCompactionKeys = maxCompactionKeys

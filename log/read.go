@@ -319,11 +319,10 @@ func (l *Log) byteRange(s *segment, from, limit ids.Offset) (low, high int64) {
 	if from <= s.base && limit >= s.endOffset() {
 		return low, high
 	}
-	x, err := l.indexOf(s)
+	_, list, err := l.checkpoints.entriesFrom(s, from)
 	if err != nil {
 		return low, high
 	}
-	list := x.view()
 	if i := floorOffset(list, int64(from-s.base)); i >= 0 {
 		low = int64(list[i].pos)
 	}

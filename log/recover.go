@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
@@ -17,10 +18,12 @@ type recoveryInput struct {
 	dir, name string
 	entry     journal.Entry
 	verifyAll bool
-	interval  int64 // bytes between index entries
-	producers int   // limits of the producer table
-	batches   int
-	now       int64 // Unix milliseconds; used as the last write time of replayed producers
+	// ignoreCheckpoints makes recovery scan the active segment from its start.
+	ignoreCheckpoints bool
+	interval          int64 // bytes between index entries
+	producers         int   // limits of the producer table
+	batches           int
+	now               int64 // Unix milliseconds; used as the last write time of replayed producers
 }
 
 // repairKind is the file operation that a repairAction performs.
@@ -51,10 +54,11 @@ type recoveredState struct {
 	transactionsEnd  ids.Offset // end of the last scanned batch that affects a transaction
 	actions          []repairAction
 	seals            []pendingSeal
-	rebuilt          []*segment // sealed segments whose index files must be rewritten
-	producersRebuilt bool       // sealed segments were replayed because a snapshot was missing
-	scanned          int64      // bytes
-	unscanned        int        // number of leading segments loaded from their indexes without a scan
+	rebuilt          []*segment  // sealed segments whose index files must be rewritten
+	producersRebuilt bool        // sealed segments were replayed because a snapshot was missing
+	scanned          int64       // bytes
+	unscanned        int         // number of leading segments loaded from their indexes without a scan
+	checkpoint       *checkpoint // the one that the scan started from, or nil
 }
 
 // segmentFile describes a segment file found in the log directory, before its batches are validated.
@@ -73,6 +77,7 @@ type recovery struct {
 	files     []segmentFile
 	indexes   map[ids.Offset]bool
 	snapshots []ids.Offset
+	entries   []ids.Offset // segments that have an entries file
 	order     orderChecker
 }
 
@@ -80,8 +85,8 @@ type recovery struct {
 // it. It returns a *CorruptionError if the log cannot be repaired safely.
 //
 // Segments that end at or below the durable mark are loaded from their indexes and never truncated. Later segments
-// are scanned, and the log is truncated at the first invalid batch at or after the mark. Producer state comes from a
-// snapshot plus the scanned batches.
+// are scanned, from a checkpoint if there is one, and the log is truncated at the first invalid batch at or after the
+// mark. Producer state comes from that checkpoint or a snapshot, plus the scanned batches.
 func recoverLog(in recoveryInput) (*recoveredState, error) {
 	return newRecovery(in).run()
 }
@@ -113,11 +118,15 @@ func (r *recovery) run() (*recoveredState, error) {
 		}
 	}
 	r.unscanned = len(r.segments)
-	// The scan applies each batch to the producer state, so that must first reflect the segments that were skipped.
-	if err := r.loadProducers(); err != nil {
+	// The scan applies each batch to the producer state, so that must first reflect the batches that were skipped.
+	resumed, err := r.resume(&r.files[first])
+	if err == nil && resumed == nil {
+		err = r.loadProducers()
+	}
+	if err != nil {
 		return nil, err
 	}
-	if err := r.recoverSegments(first); err != nil {
+	if err := r.recoverSegments(first, resumed); err != nil {
 		return nil, err
 	}
 	return r.finish()
@@ -172,6 +181,8 @@ func (r *recovery) listFiles() error {
 			r.files = append(r.files, f)
 		} else if base, ok := parseOffsetName(e.Name, indexSuffix); ok {
 			indexes = append(indexes, base)
+		} else if base, ok := parseOffsetName(e.Name, entriesSuffix); ok {
+			r.entries = append(r.entries, base)
 		} else if off, ok := parseOffsetName(e.Name, producersSuffix); ok {
 			r.snapshots = append(r.snapshots, off)
 		} else if _, ok := parseOffsetName(e.Name, cleanedSuffix); ok {
@@ -347,6 +358,12 @@ func (r *recovery) dropOrphans() {
 	}
 	for base := range r.indexes {
 		r.remove(r.path(base, indexSuffix), "index without a segment", 0)
+	}
+	for _, base := range r.entries {
+		inUse := func(s *segment) bool { return s.base == base && !s.sealed && !slices.Contains(r.rebuilt, s) }
+		if !slices.ContainsFunc(r.segments, inUse) {
+			r.remove(r.path(base, entriesSuffix), "index entries of a sealed or deleted segment", 0)
+		}
 	}
 	// Such a snapshot describes truncated batches. Once the log has grown past it again, a later recovery would load
 	// it, and would reject the retries of those batches as duplicates.

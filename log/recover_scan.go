@@ -28,10 +28,20 @@ func (r *recovery) loadSealed(i int) error {
 	}
 	s := segmentFromFile(f)
 	head, err := r.usableIndex(f, r.files[i+1].base)
-	epochDecreases := len(head.epochs) > 0 && head.epochs[0].epoch < r.order.epoch
-	if err != nil || epochDecreases {
+	if err != nil || !r.skipIndexed(s, &head) {
 		// The index is derived data, so only the batches can show whether the segment itself is damaged.
 		return r.rebuildIndex(i, s)
+	}
+	s.sealed, s.synced = true, head.fileBytes
+	r.segments = append(r.segments, s)
+	return nil
+}
+
+// skipIndexed advances s and the recovery past the batches that head describes. It returns false and changes nothing if
+// their epochs cannot follow the earlier ones.
+func (r *recovery) skipIndexed(s *segment, head *indexHeader) bool {
+	if len(head.epochs) > 0 && head.epochs[0].epoch < r.order.epoch {
+		return false
 	}
 	// The index repeats the epoch in effect at the base offset. epochTable.with ignores the duplicate.
 	for _, e := range head.epochs {
@@ -42,9 +52,8 @@ func (r *recovery) loadSealed(i int) error {
 	s.setEnd(head.end)
 	s.maxTimestamp.Store(head.maxTimestamp)
 	s.hasAborted.Store(head.hasAborted)
-	s.firstTimestamp, s.sealed, s.synced = head.firstTimestamp, true, head.fileBytes
-	r.segments = append(r.segments, s)
-	return nil
+	s.firstTimestamp = head.firstTimestamp
+	return true
 }
 
 func segmentFromFile(f *segmentFile) *segment {
@@ -95,7 +104,7 @@ func (r *recovery) rebuildIndex(i int, s *segment) error {
 	return nil
 }
 
-// scan verifies a segment's batches, builds its index and advances r.order. It returns the first invalid batch, if
+// scan verifies the batches of f that s does not have yet, builds its index and advances r.order. It returns the first invalid batch, if
 // any. visit may be nil. A compacted segment's end offset comes from its header, not from its last batch.
 func (r *recovery) scan(f *segmentFile, s *segment, visit visitor) (*badBatch, error) {
 	file, err := r.fs.OpenFile(r.path(f.base, segmentSuffix), os.O_RDONLY, 0)
@@ -103,9 +112,10 @@ func (r *recovery) scan(f *segmentFile, s *segment, visit visitor) (*badBatch, e
 		return nil, err
 	}
 	defer file.Close()
-	s.idx.Store(newIndex())
+	s.idx.CompareAndSwap(nil, newIndex())
 	r.order.allowGaps = f.header.compacted
-	good, bad, err := scanFile(file, f.size, &r.order, func(pos int64, h *recordbatch.Header, batch []byte) error {
+	from := s.size.Load()
+	good, bad, err := scanFrom(file, from, f.size, &r.order, func(pos int64, h *recordbatch.Header, batch []byte) error {
 		s.addBatch(pos, h, batch, r.interval)
 		r.epochs = r.epochs.with(ids.LeaderEpoch(h.LeaderEpoch), ids.Offset(h.BaseOffset))
 		if visit != nil {
@@ -113,7 +123,7 @@ func (r *recovery) scan(f *segmentFile, s *segment, visit visitor) (*badBatch, e
 		}
 		return nil
 	})
-	r.scanned += good
+	r.scanned += good - (from - segmentHeaderBytes)
 	if bad == nil && err == nil && f.header.compacted {
 		if r.compactedTailMissing(f) {
 			return badBatchAt(good, recordbatch.ErrShort), nil
@@ -128,25 +138,27 @@ func (r *recovery) scan(f *segmentFile, s *segment, visit visitor) (*badBatch, e
 }
 
 // recoverSegments calls recoverSegment for each segment from index first until it finds the end of the log.
-func (r *recovery) recoverSegments(first int) error {
+// resumed is the result of resume for the first one.
+func (r *recovery) recoverSegments(first int, resumed *segment) error {
 	for i := first; i < len(r.files); i++ {
-		done, err := r.recoverSegment(i)
+		done, err := r.recoverSegment(i, resumed)
 		if err != nil || done {
 			return err
 		}
+		resumed = nil
 	}
 	return nil
 }
 
 // recoverSegment scans segment i and plans a truncation if it has a torn write. done reports that the log ends in or
-// before it.
-func (r *recovery) recoverSegment(i int) (done bool, err error) {
+// before it. If s is not nil, it holds the batches up to the durable mark.
+func (r *recovery) recoverSegment(i int, s *segment) (done bool, err error) {
 	f := &r.files[i]
 	name := r.path(f.base, segmentSuffix)
 	if f.headerErr != nil {
 		return r.handleBadHeader(i)
 	}
-	if f.base != r.order.next {
+	if s == nil && f.base != r.order.next {
 		// Rolling does not wait for a sync, so a power failure can shorten or lose any segment past the durable mark.
 		// Everything after the gap is discarded, even if valid: it was never synced, and offsets must be contiguous.
 		if i > 0 && !r.mayBeDurable(r.order.next) {
@@ -155,17 +167,10 @@ func (r *recovery) recoverSegment(i int) (done bool, err error) {
 		}
 		return false, r.gapBefore(f)
 	}
-	s := segmentFromFile(f)
-	bad, err := r.scan(f, s, func(pos int64, h *recordbatch.Header, batch []byte) error {
-		if h.AffectsTransaction() {
-			r.transactionsEnd = ids.Offset(h.NextOffset())
-		}
-		r.recoveredState.producers.countGenerationStarts(h)
-		if h.HasProducer() {
-			r.recoveredState.producers.apply(h, batch, r.now)
-		}
-		return r.verifyMark(f, s, pos, int64(len(batch)))
-	})
+	if s == nil {
+		s = segmentFromFile(f)
+	}
+	bad, err := r.replay(f, s)
 	if err != nil {
 		return false, err
 	}
@@ -191,6 +196,20 @@ func (r *recovery) recoverSegment(i int) (done bool, err error) {
 		return false, nil
 	}
 	return false, r.reseal(f, s)
+}
+
+// replay is like scan, but also applies the batches to the producer state and verifies the durable mark.
+func (r *recovery) replay(f *segmentFile, s *segment) (*badBatch, error) {
+	return r.scan(f, s, func(pos int64, h *recordbatch.Header, batch []byte) error {
+		if h.AffectsTransaction() {
+			r.transactionsEnd = ids.Offset(h.NextOffset())
+		}
+		r.recoveredState.producers.countGenerationStarts(h)
+		if h.HasProducer() {
+			r.recoveredState.producers.apply(h, batch, r.now)
+		}
+		return r.verifyMark(f, s, pos, int64(len(batch)))
+	})
 }
 
 // reseal schedules a scanned, inactive segment for sealing unless it has a matching index.

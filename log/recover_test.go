@@ -126,6 +126,7 @@ func (tc *tailCase) run(t *testing.T, markState string, want int) {
 	if err := errors.Join(l.Close(markState == "synced"), e.journal.Close()); err != nil {
 		t.Fatal(err)
 	}
+	removeCheckpoints(t, disk) // otherwise it is left to reads to find damage that keeps the size
 	name := segmentFiles(t, disk)[0]
 	overwriteFile(t, disk, name, tc.corrupt(readFile(t, disk, name), int(last)))
 	if markState == "unknown" {

@@ -77,11 +77,11 @@ func (r *reader) findRegion(v *view, s *segment, from ids.Offset, now uint32) *R
 	if from >= r.regionLimit || s.compacted || r.maxBytes-r.total < minRegionBytes {
 		return nil
 	}
-	x, err := r.l.indexOf(s)
+	_, list, err := r.l.checkpoints.entriesFrom(s, from)
 	if err != nil {
 		return nil // the copying read reports the error
 	}
-	list, epoch := x.view(), v.epochs.at(from)
+	epoch := v.epochs.at(from)
 	first := floorOffset(list, int64(from-s.base))
 	if first < 0 || epoch == ids.NoEpoch {
 		return nil

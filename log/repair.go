@@ -91,6 +91,10 @@ func (l *Log) applyRecovery(r *recoveredState, sync func() error) error {
 		}
 	}
 	l.seals = r.seals
+	for _, p := range r.seals {
+		p.segment.idx.Load().setBudget(l.shared.indexes.memory)
+	}
+	l.checkpoints.restoreLocked(r)
 	l.publishLocked(r.segments, r.epochs)
 	rewrite := entry.SyncFailed && l.active != nil
 	dirty := rewrite

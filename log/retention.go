@@ -226,6 +226,7 @@ func (l *Log) mayDelete(s *segment) bool {
 
 // cancelPendingWorkLocked removes s from the lists of segments waiting to be synced and sealed.
 func (l *Log) cancelPendingWorkLocked(s *segment) {
+	s.releaseIndex()
 	for i := range l.seals {
 		if l.seals[i].segment == s {
 			l.seals = append(l.seals[:i:i], l.seals[i+1:]...)
@@ -261,7 +262,7 @@ func (l *Log) deleteObsoleteSegments() error {
 		}
 		base := l.obsolete[0]
 		l.mu.Unlock()
-		for _, suffix := range []string{repairSuffix, indexSuffix, segmentSuffix} {
+		for _, suffix := range []string{repairSuffix, entriesSuffix, indexSuffix, segmentSuffix} {
 			if err := l.remove(offsetName(l.dir, base, suffix)); err != nil {
 				return err
 			}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"path"
+	"regexp"
 	"strconv"
 	"strings"
 	"syscall"
@@ -17,6 +18,8 @@ import (
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
+
+var leadingZeros = regexp.MustCompile(`^0+(\d)`)
 
 // TestScripts runs the scripts in testdata/scripts, each against a new log on an in-memory disk.
 func TestScripts(t *testing.T) {
@@ -164,11 +167,14 @@ func (s *scriptRunner) environmentStep(verb string, args map[string]string) {
 			if err != nil {
 				s.t.Fatal(err)
 			}
-			s.out.Printf("%s %d", strings.TrimLeft(f.Name[:nameDigits-1], "0")+f.Name[nameDigits-1:], info.Size)
+			s.out.Printf("%s %d", leadingZeros.ReplaceAllString(f.Name, "$1"), info.Size)
 		}
 	case "flip", "cut", "zero": // file= at=
 		name := testDir + "/" + strings.Repeat("0",
 			nameDigits-len(strings.SplitN(args["file"], ".", 2)[0])) + args["file"]
+		if isCheckpointFile(args["file"]) {
+			name = testDir + "/" + args["file"]
+		}
 		b := readFile(s.t, s.mem, name)
 		at := intArg(args, "at", 0)
 		if at < 0 {

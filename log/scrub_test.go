@@ -40,7 +40,7 @@ func TestInspectUnreadableBlocks(t *testing.T) {
 	for name, tt := range map[string]struct {
 		base    ids.Offset
 		verdict Verdict
-	}{"sealed": {segments[0].Base, Damaged}, "active": {segments[len(segments)-1].Base, WouldRefuse}} {
+	}{"sealed": {segments[0].Base, Damaged}, "active": {segments[len(segments)-1].Base, Damaged}} {
 		t.Run(name, func(t *testing.T) {
 			bad := offsetName(whole.Shards[0].Dir, tt.base, segmentSuffix)
 			faulty := vfstest.NewFault(disk, vfstest.Rule{Err: syscall.EIO, Match: func(op vfstest.Op) bool {

@@ -74,6 +74,9 @@ func (l *Log) sealSynced() error {
 			l.seals = nil
 		}
 		l.mu.Unlock()
+		if x := seal.segment.idx.Load(); x != nil {
+			x.setBudget(nil)
+		}
 		l.shared.indexes.track(seal.segment)
 	}
 }
@@ -87,7 +90,22 @@ func (l *Log) seal(p *pendingSeal, epochs epochTable) error {
 	if err := l.writeDerivedFile(offsetName(l.dir, p.end, producersSuffix), p.snapshot); err != nil {
 		return err
 	}
+	switch err := l.checkpoints.completeIndex(p.segment); {
+	case err == nil:
+	case errors.As(err, new(*CorruptionError)), isMediaError(err), errors.Is(err, fs.ErrNotExist):
+		// Both the entries file and the segment are damaged. Only a sealed segment can be repaired, so seal it without
+		// an index.
+		l.noteUnreadable(p.segment, err)
+		if x := p.segment.idx.Swap(nil); x != nil {
+			x.release()
+		}
+	default:
+		return err
+	}
 	if err := l.writeIndex(p.segment, epochs); err != nil {
+		return err
+	}
+	if err := l.remove(offsetName(l.dir, p.segment.base, entriesSuffix)); err != nil {
 		return err
 	}
 	if size := p.segment.size.Load(); p.segment.preallocated > size {
@@ -107,12 +125,7 @@ func (l *Log) writeIndex(s *segment, epochs epochTable) error {
 	if x == nil {
 		return nil
 	}
-	head := indexHeader{
-		identity: s.identity, base: s.base, end: s.endOffset(), fileBytes: s.size.Load(),
-		maxTimestamp:   s.maxTimestamp.Load(),
-		firstTimestamp: s.firstTimestamp, blockCRC: x.blockCRC, prefixCRC: x.prefixCRC,
-		epochs: epochs.between(s.base, s.endOffset()), aborted: x.abortedView(),
-	}
+	head := indexHeaderOf(s, x, epochs)
 	return l.writeDerivedFile(offsetName(l.dir, s.base, indexSuffix), appendIndexFile(nil, head, x.view()))
 }
 

@@ -18,6 +18,7 @@ import (
 const (
 	segmentSuffix   = ".log"
 	indexSuffix     = ".index"
+	entriesSuffix   = ".entries"
 	producersSuffix = ".producers"
 	cleanedSuffix   = ".cleaned"
 	repairSuffix    = ".repair"
@@ -149,6 +150,13 @@ type segment struct {
 	// unsyncedTruncate is true if the file may have been truncated since its last sync, so a crash could restore the
 	// removed bytes.
 	unsyncedTruncate bool
+}
+
+// releaseIndex ends the charge for the index of s when it leaves its log. It does nothing if s is sealed.
+func (s *segment) releaseIndex() {
+	if x := s.idx.Load(); x != nil {
+		x.release()
+	}
 }
 
 // unsynced reports whether the file has changes that need a sync.

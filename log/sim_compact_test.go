@@ -56,8 +56,10 @@ func (s *compactionSim) open() {
 
 func (s *compactionSim) step() error {
 	switch n := s.rnd.IntN(100); {
-	case n < 60:
+	case n < 57:
 		return s.append()
+	case n < 60:
+		checkpointAndEvict(s.l)
 	case n < 70:
 		if end, err := s.l.SyncNow(); err == nil {
 			s.synced = int64(end)

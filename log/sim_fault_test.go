@@ -72,6 +72,8 @@ func (s *faultSim) step() error {
 	switch n := s.rnd.IntN(100); {
 	case n < 12:
 		s.injectFault()
+	case n < 20:
+		checkpointAndEvict(s.l)
 	case n < 70:
 		end := s.m.end
 		err := s.m.append(s.l, batchSpec{

@@ -113,6 +113,8 @@ func (s *followerSim) step() {
 		}
 	case p < 51:
 		s.stalled = s.rnd.IntN(15)
+	case p < 54:
+		checkpointAndEvict(n.Log)
 	case p < 58:
 		n.syncInBackground()
 	case p < 66:

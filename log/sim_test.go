@@ -70,8 +70,11 @@ func (s *sim) trace(format string, args ...any) {
 
 func (s *sim) step() error {
 	switch n := s.rnd.IntN(100); {
-	case n < 60:
+	case n < 54:
 		return s.append()
+	case n < 60:
+		s.trace("checkpoint")
+		checkpointAndEvict(s.l)
 	case n < 75:
 		return s.read()
 	case n < 80:

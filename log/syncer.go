@@ -21,7 +21,7 @@ const (
 )
 
 // Syncer runs the background syncs for all logs of a node on a small worker pool. It handles periodic syncs,
-// RequestSync calls and rolled segments. It has no running timer while nothing is dirty.
+// RequestSync calls, rolled segments and checkpoints. It has no running timer while nothing is dirty.
 type Syncer struct {
 	mode     SyncMode
 	interval time.Duration
@@ -31,6 +31,8 @@ type Syncer struct {
 	now  chan struct{} // ends the interval early
 	stop chan struct{}
 	wg   sync.WaitGroup
+
+	checkpoints *checkpointer
 
 	mu      sync.Mutex
 	work    sync.Cond // signaled when the queue grows or the syncer closes
@@ -60,6 +62,7 @@ func NewSyncer(mode SyncMode, interval time.Duration, workers int) *Syncer {
 		kick: make(chan struct{}, 1), now: make(chan struct{}, 1), stop: make(chan struct{}),
 	}
 	s.work.L = &s.mu
+	s.checkpoints = newCheckpointer(s)
 	return s
 }
 
@@ -82,12 +85,13 @@ func (s *Syncer) Start() {
 	}
 	s.started = true
 	s.wg.Go(s.runInterval)
+	s.wg.Go(s.checkpoints.run)
 	for range s.workers {
 		s.wg.Go(s.runWorker)
 	}
 }
 
-// Close stops the goroutines and waits for them. It does not sync, so close the logs first.
+// Close stops the goroutines and waits for them. It syncs only checkpoints, so close the logs first.
 func (s *Syncer) Close() {
 	s.mu.Lock()
 	if s.closing {
@@ -100,6 +104,7 @@ func (s *Syncer) Close() {
 	s.work.Broadcast()
 	s.mu.Unlock()
 	s.wg.Wait()
+	s.checkpoints.syncFiles()
 	if s.volume != nil {
 		_ = s.volume.Close()
 	}
@@ -200,6 +205,7 @@ func (s *Syncer) syncDirty() {
 	if len(list) < syncfsThreshold || !s.syncfs(shared, list) {
 		s.inParallel(len(list), func(i int) { list[i].syncInBackground() })
 	}
+	shared.Metrics.CheckpointBacklog.Set(float64(s.checkpoints.backlog.Load()))
 	if err := shared.Journal.WriteMarks(); err != nil {
 		shared.Logger.Named("log").Warn("failed to write durable marks to the journal", zap.Error(err))
 	}
@@ -294,7 +300,7 @@ func (s *Syncer) runWorker() {
 	}
 }
 
-// RunQueued performs the requested syncs on the calling goroutine. Simulations call it instead of Start.
+// RunQueued performs the requested syncs and checkpoints on the calling goroutine. Simulations call it instead of Start.
 func (s *Syncer) RunQueued() {
 	s.mu.Lock()
 	for s.queue.len() > 0 {
@@ -304,4 +310,9 @@ func (s *Syncer) RunQueued() {
 		s.mu.Lock()
 	}
 	s.mu.Unlock() // not deferred, because a failing simulation exits the goroutine during a sync
+	select {
+	case <-s.checkpoints.kick:
+		s.checkpoints.runRound()
+	default:
+	}
 }

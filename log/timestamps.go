@@ -124,11 +124,10 @@ func (l *Log) maxTimestamp(v *view, start, limit ids.Offset, scanCompacted bool)
 // blockForTime returns the offset in s at which a search for timestamp ts should begin. The index stores a running
 // maximum, so binary search works even if timestamps are not monotonic.
 func (l *Log) blockForTime(s *segment, ts int64, start ids.Offset) (ids.Offset, error) {
-	x, err := l.indexOf(s)
+	_, list, err := l.checkpoints.entriesFrom(s, start)
 	if err != nil {
 		return 0, err
 	}
-	list := x.view()
 	if i := floorTime(list, ts); i >= 0 {
 		return max(start, s.base+ids.Offset(list[i].rel)), nil
 	}

@@ -54,11 +54,13 @@ func TestLastStableOffsetWaitsForCommittedMarkers(t *testing.T) {
 	endTransaction(t, l, 1, true)
 	rollAndSeal(t, l)
 	endTransaction(t, l, 2, false)
-	for range 2 {
+	// The first restart scans the last marker. The second restores it from a checkpoint.
+	for _, clean := range []bool{false, true} {
+		e, l = e.restart(l, clean)
 		for highWatermark, want := range []ids.Offset{0, 0, 0, 1, 4} {
 			wantLastStable(t, l, ids.Offset(highWatermark), want)
 		}
-		e, l = e.restart(l, true)
+		e, l = e.restart(l, false)
 	}
 	if err := l.TruncateTo(3); err != nil {
 		t.Fatal(err)

@@ -60,7 +60,7 @@ func (l *Log) raiseStartLocked(to ids.Offset, segments []*segment) {
 // TruncateTo durably removes the records at and after end. If end is inside a batch, it removes the entire batch. It
 // must not overlap Append, but reads below the new end may run concurrently.
 //
-// It waits for any running sync and rescans one segment, so the caller must not hold a lock that OnDurable acquires.
+// It waits for any running sync and rescans up to one segment, so the caller must not hold a lock that OnDurable acquires.
 //
 // It returns an *errcode.RangeError, ErrBelowCommit or ErrCompacted if it would remove a record that is below the log
 // start offset, committed or compacted. An error while changing files fails the log.
@@ -132,11 +132,14 @@ func (l *Log) rewriteFiles(op string, change func() error) error {
 	if err != nil {
 		return err
 	}
-	l.truncateSeq.Add(1) // makes concurrent readers retry if they fail
-	if err = change(); err == nil {
-		err = l.reload()
-	}
-	l.truncateSeq.Add(1)
+	err = l.checkpoints.exclude(func() error {
+		l.truncateSeq.Add(1) // makes concurrent readers retry if they fail
+		defer l.truncateSeq.Add(1)
+		if err := change(); err != nil {
+			return err
+		}
+		return l.reload()
+	})
 	if err != nil {
 		l.fail(err)
 		return errcode.Newf(errcode.StorageFailed, "%w: %s: %w", ErrFailed, op, err)
@@ -159,6 +162,7 @@ func (l *Log) reload() error {
 	err = l.applyRecovery(r, func() error { return nil })
 	for _, s := range old {
 		l.shared.Files.retire(&s.h) // the recovered segments have new handles
+		s.releaseIndex()
 	}
 	return err
 }
@@ -170,8 +174,11 @@ func (l *Log) reload() error {
 //   - It deletes segments newest first, so that the log never has a gap.
 func (l *Log) truncateFiles(v *view, m journal.Mark) error {
 	if l.durable.Load() > int64(m.End) || l.shared.Journal.Get(l.shard).Mark > m.End {
-		// The prefix checksum at m is unknown, so this mark covers no batch prefixes. The next sync replaces it.
-		rewound := journal.Mark{End: m.End, Segment: m.Segment, Bytes: segmentHeaderBytes}
+		rewound, ok := l.checkpoints.addChecksum(m)
+		if !ok {
+			// The prefix checksum at m is unknown, so this mark covers no batch prefixes. The next sync replaces it.
+			rewound = journal.Mark{End: m.End, Segment: m.Segment, Bytes: segmentHeaderBytes}
+		}
 		if err := l.shared.Journal.RewindMark(l.shard, rewound); err != nil {
 			return err
 		}

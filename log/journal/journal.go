@@ -220,6 +220,9 @@ func (j *Journal) WriteMarks() error {
 	return j.commit(false, true)
 }
 
+// SyncMarks is like WriteMarks, but makes all marks so far durable.
+func (j *Journal) SyncMarks() error { return j.commit(true, true) }
+
 // RewindMark durably sets a shard's mark, even to a lower offset. Call it before truncating the log.
 func (j *Journal) RewindMark(shard ids.ShardID, m Mark) error {
 	j.mu.Lock()
