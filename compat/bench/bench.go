@@ -72,6 +72,11 @@ var benchmarks = []benchmark{
 	{"cache", (*bench).keyValueCache, false},
 }
 
+// optionalBenchmarks take a long time and much disk space. They run only if -bench names them without a wildcard.
+var optionalBenchmarks = []benchmark{
+	{"storage", (*bench).storage, false},
+}
+
 // flags returns the command-line flags, which set the options of b.
 func (b *bench) flags(root string) *flag.FlagSet {
 	fs := flag.NewFlagSet("bench", flag.ContinueOnError)
@@ -81,7 +86,7 @@ func (b *bench) flags(root string) *flag.FlagSet {
 			return nil
 		})
 	}
-	list("bench", &b.patterns, "benchmarks or scenarios, such as produce,consume/tls,cache/tcp/*-1 (default all)")
+	list("bench", &b.patterns, "benchmarks or scenarios, such as produce,cache/tcp/*-1 (default all but storage)")
 	list("servers", &b.servers, "servers, such as kafka,felix (default all but the optional ones)")
 	fs.IntVar(&b.trials, "trials", 5, "trials per server")
 	fs.IntVar(&b.repeats, "repeats", 2, "maximum repetitions of a trial with too much steal time")
@@ -136,7 +141,10 @@ func selectBenchmarks(patterns []string) (selected []benchmark, _ error) {
 	for _, pattern := range patterns {
 		name, _, _ := strings.Cut(pattern, "/")
 		found := false
-		for _, r := range benchmarks {
+		for i, r := range slices.Concat(benchmarks, optionalBenchmarks) {
+			if optional := i >= len(benchmarks); optional && name != r.name {
+				continue
+			}
 			if (&report.Scenario{Benchmark: r.name}).Matches(name) {
 				found = true
 				if !slices.ContainsFunc(selected, func(other benchmark) bool { return other.name == r.name }) {

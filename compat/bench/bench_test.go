@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -83,6 +84,16 @@ func TestSelectionWithoutResultsIsRejected(t *testing.T) {
 	for _, b := range []*bench{testBench(t, "produce/juggle", "felix"), testBench(t, "produce/batch-1MB", "juggler")} {
 		if err := runSelected(t, b); err == nil {
 			t.Errorf("%v on %v: no error", b.patterns, b.servers)
+		}
+	}
+}
+
+func TestOptionalBenchmarkRunsOnlyWhenNamed(t *testing.T) {
+	for pattern, want := range map[string]bool{"*": false, "s*": false, "storage": true, "storage/restart-*": true} {
+		selected, err := selectBenchmarks([]string{pattern})
+		got := slices.ContainsFunc(selected, func(r benchmark) bool { return r.name == "storage" })
+		if err != nil || got != want {
+			t.Errorf("%s: selected %v, error %v", pattern, got, err)
 		}
 	}
 }

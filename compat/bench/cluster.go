@@ -175,18 +175,22 @@ func (c *cluster) stop() error { return errors.Join(c.Stop(), os.RemoveAll(c.dir
 
 // withClient calls f with an idempotent acks=all client that retries after 100 ms, the Java client's initial backoff.
 func (c *cluster) withClient(ctx context.Context, f func(context.Context, *kgo.Client) error) error {
-	const backoff = 100 * time.Millisecond
 	ctx, cancel := context.WithTimeout(ctx, clusterTimeout)
 	defer cancel()
-	cl, err := kgo.NewClient(kgo.SeedBrokers(c.Addrs("kafka")...),
-		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0), kgo.MaxBufferedRecords(1<<20),
-		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.UnknownTopicRetries(-1),
-		kgo.MetadataMinAge(backoff), kgo.RetryBackoffFn(func(int) time.Duration { return backoff }))
+	cl, err := newRetryingClient(100*time.Millisecond, c.Addrs("kafka")...)
 	if err != nil {
 		return err
 	}
 	defer cl.Close()
 	return f(ctx, cl)
+}
+
+// newRetryingClient returns a client that retries after a fixed delay. Its records must name their partition.
+func newRetryingClient(backoff time.Duration, addrs ...string) (*kgo.Client, error) {
+	return kgo.NewClient(kgo.SeedBrokers(addrs...),
+		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0), kgo.MaxBufferedRecords(1<<20),
+		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.UnknownTopicRetries(-1),
+		kgo.MetadataMinAge(backoff), kgo.RetryBackoffFn(func(int) time.Duration { return backoff }))
 }
 
 // await polls the metadata of all topics until done accepts it.

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -112,8 +113,8 @@ func createResource(ctx context.Context, srv *server.Server, kind string, fields
 	return nil
 }
 
-// metric returns the sum of a metric over its labels.
-func metric(ctx context.Context, srv *server.Server, name string) (float64, error) {
+// metric returns the sum of a metric over the series that have all the given labels, each written as key="value".
+func metric(ctx context.Context, srv *server.Server, name string, labels ...string) (float64, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+srv.Metrics+"/metrics", nil)
 	if err != nil {
 		return 0, err
@@ -127,6 +128,9 @@ func metric(ctx context.Context, srv *server.Server, name string) (float64, erro
 	for lines := bufio.NewScanner(resp.Body); lines.Scan(); {
 		rest, ok := strings.CutPrefix(lines.Text(), name)
 		if !ok || rest == "" || rest[0] != ' ' && rest[0] != '{' {
+			continue
+		}
+		if slices.ContainsFunc(labels, func(label string) bool { return !strings.Contains(rest, label) }) {
 			continue
 		}
 		v, err := strconv.ParseFloat(rest[strings.LastIndexByte(rest, ' ')+1:], 64)

@@ -56,6 +56,12 @@ func ResetPeakRSS(pid int) error {
 // OpenFiles returns the number of open file descriptors of a process.
 func OpenFiles(pid int) (int, error) { return readProc(pid, procfs.Proc.FileDescriptorsLen) }
 
+// DiskReadBytes returns the bytes that a process has caused to be read from storage, including read-ahead.
+func DiskReadBytes(pid int) (int64, error) {
+	stats, err := readProc(pid, procfs.Proc.IO)
+	return int64(stats.ReadBytes), err
+}
+
 // MachineCPU is CPU time summed over all cores.
 type MachineCPU struct {
 	Busy  time.Duration // user, nice, system and interrupt time

@@ -1,4 +1,4 @@
-// Package disk moves files into and out of the page cache.
+// Package disk moves files into and out of the page cache, and measures free space.
 package disk
 
 import (
@@ -45,6 +45,20 @@ func List(dir string, minBytes int64) ([]File, int64, error) {
 		return nil
 	})
 	return out, total, err
+}
+
+// FreeBytes returns the available space of the file system that holds dir. Preallocated blocks, and files that are
+// unlinked but still open, count as used.
+func FreeBytes(dir string) (int64, error) {
+	var stat unix.Statfs_t
+	err := unix.Statfs(dir, &stat)
+	return int64(stat.Bavail) * stat.Bsize, err
+}
+
+// DropCaches writes back all dirty pages, and empties the machine's page, inode and directory caches. It requires root.
+func DropCaches() error {
+	unix.Sync()
+	return os.WriteFile("/proc/sys/vm/drop_caches", []byte("3"), 0)
 }
 
 // Evict syncs the files and drops them from the page cache. It returns the fraction that stayed resident, for example

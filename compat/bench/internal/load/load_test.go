@@ -68,6 +68,15 @@ func TestLoadsReportRecordCounts(t *testing.T) {
 	}
 }
 
+func TestRawProduceObeysRate(t *testing.T) {
+	res, err := run(t, Spec{
+		Kind: Produce, Client: "raw", Partitions: 4, Producers: 2, RecordBytes: 100, Bytes: 20_000, Rate: 1000,
+	})
+	if err != nil || res.Records != 200 || res.Seconds < 0.19 {
+		t.Errorf("result %+v, error %v", res, err)
+	}
+}
+
 func TestUnknownLoadIsRejected(t *testing.T) {
 	if _, err := run(t, Spec{Kind: "juggle", Client: "franz"}); err == nil {
 		t.Error("no error")

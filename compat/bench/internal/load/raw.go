@@ -72,10 +72,15 @@ func (l limit) allows(ctx context.Context, records int64) bool {
 	return ctx.Err() == nil && (l.records == 0 || records < l.records) && (l.until.IsZero() || time.Now().Before(l.until))
 }
 
-// produce keeps inFlight requests in flight until the limit, and returns when all are acknowledged.
-func (c *rawClient) produce(ctx context.Context, inFlight int, l limit) (records int64, _ error) {
+// produce keeps inFlight requests in flight until the limit, and returns when all are acknowledged. A positive rate
+// limits the average number of records per second, so the client catches up after a stall.
+func (c *rawClient) produce(ctx context.Context, inFlight int, rate float64, l limit) (records int64, _ error) {
+	start := time.Now()
 	for pending := 0; ; pending-- {
 		for ; pending < inFlight && l.allows(ctx, records); pending++ {
+			if rate > 0 {
+				time.Sleep(time.Until(start.Add(seconds(float64(records) / rate))))
+			}
 			err := c.conn.SendBatch(c.partitions[c.turn], c.batch, c.producer, int32(c.positions[c.turn]), stallTimeout)
 			if err != nil {
 				return records, err
@@ -169,7 +174,7 @@ func runRawProduce(ctx context.Context, spec *Spec, out io.Writer) (*Result, err
 	}
 	const idempotentWindow = 5
 	return clients.measure(spec, out, func(c *rawClient, l limit) (int64, error) {
-		return c.produce(ctx, idempotentWindow, l)
+		return c.produce(ctx, idempotentWindow, spec.Rate/float64(len(clients)), l)
 	})
 }
 

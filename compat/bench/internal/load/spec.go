@@ -12,7 +12,7 @@ import (
 
 // Kinds of load.
 const (
-	Produce   = "produce"    // produce asynchronously at maximum rate
+	Produce   = "produce"    // produce asynchronously at maximum rate; the raw client obeys Spec.Rate
 	Consume   = "consume"    // consume from offset 0 at maximum rate
 	Latency   = "latency"    // measure end-to-end latency at a fixed rate
 	FixedRate = "fixed-rate" // run clients with default settings at a fixed rate

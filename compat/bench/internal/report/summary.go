@@ -35,6 +35,8 @@ var headlines = []headline{
 	{"Durable publish to delivery", "native-durable/delivery", "jetstream"},
 	{"Cache over TCP", "cache/tcp", "redis-tls*"},
 	{"Start-up with no data", "startup/empty", "kafka"},
+	{"Restart with 8 GB in 1,000 partitions", "storage/restart-8GB", "kafka"},
+	{"Restart with 24 GB in 1,000 partitions", "storage/restart-24GB", ""},
 	{"Idle memory", "footprint", "kafka"},
 }
 
@@ -130,7 +132,7 @@ func (h headline) includes(peer string) bool {
 // references holds the display names of the peers that are Felix itself.
 var references = map[string]string{
 	"baseline": "an earlier build of Felix", "felix, alone": "the tenant alone", "felix, leader": "the leader",
-	"felix, empty": "a cache with one key",
+	"felix, empty": "a cache with one key", "felix, 8 GB": "the restart with 8 GB",
 }
 
 func displayName(peer string) string { return cmp.Or(products[peer], references[peer], peer) }

@@ -150,8 +150,9 @@ func (in *Installation) felixArgs(cfg Config, s *Server) ([]string, error) {
 
 // felixEnv returns Felix's settings. With TLS, the main Kafka listener encrypts and a second one does not.
 func (in *Installation) felixEnv(cfg Config, s *Server) []string {
-	env := []string{
-		"FELIX_DURABLE_FSYNC_MODE=" + cmp.Or(cfg.Fsync, "periodic"), "FELIX_DURABLE_RETENTION_INTERVAL_SECONDS=5",
+	env := []string{"FELIX_DURABLE_FSYNC_MODE=" + cmp.Or(cfg.Fsync, "periodic")}
+	if !cfg.DefaultRetention {
+		env = append(env, "FELIX_DURABLE_RETENTION_INTERVAL_SECONDS=5")
 	}
 	if !cfg.TLS {
 		return env
