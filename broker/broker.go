@@ -38,6 +38,7 @@ type Broker struct {
 	health      Health
 	status      Status
 	scrubber    scrubber
+	retention   *retentionWatcher
 
 	applyMu  sync.Mutex
 	applied  atomic.Pointer[metadata.Image] // written under applyMu
@@ -89,6 +90,7 @@ func New(opts Options) (*Broker, error) {
 	b.status = Status{manager: b.manager, registry: b.registry, logger: logger}
 	b.status.summary.Store(&ReplicationSummary{})
 	b.scrubber = scrubber{registry: b.registry, bytesPerSecond: opts.ScrubBytesPerSecond, now: opts.Now, logger: logger}
+	b.retention = newRetentionWatcher(b)
 	b.status.registerMetrics(opts.Registerer)
 	if opts.Registerer != nil {
 		opts.Registerer.MustRegister(newTopicCollector(b.registry, maxReportedTopics))
@@ -151,6 +153,7 @@ func (b *Broker) Start(ctx context.Context) error {
 	// The compaction of a topic can take hours, so retention and the internal logs have their own loops. An internal log
 	// that grew meanwhile would delay every failover, which replays it.
 	b.wg.Go(func() { await.Every(loops, b.opts.MaintenanceInterval, func() { b.enforceRetention(loops) }) })
+	b.wg.Go(func() { b.retention.run(loops) })
 	for _, internal := range []bool{true, false} {
 		b.wg.Go(func() { await.Every(loops, b.opts.MaintenanceInterval, func() { b.compact(loops, internal) }) })
 	}
@@ -165,6 +168,9 @@ func (b *Broker) Start(ctx context.Context) error {
 	return nil
 }
 
+// minCloseWorkers is the least number of logs that are closed concurrently. Nothing else uses the disk by then.
+const minCloseWorkers = 8
+
 // Close stops the projections and the background goroutines, drains the publish queue and closes every log cleanly, so
 // the next start needs no recovery. Pending waiters are notified with an error. If ctx ends first, Close skips the
 // remaining syncs and returns an error.
@@ -177,7 +183,7 @@ func (b *Broker) Close(ctx context.Context) error {
 	shards := b.registry.close()
 	b.writes.close(ctx, shards)
 	var g errgroup.Group
-	g.SetLimit(8) // each close syncs; keep the disk busy without blocking many threads
+	g.SetLimit(max(b.opts.DiskConcurrency, minCloseWorkers)) // each close syncs
 	for _, s := range shards {
 		g.Go(func() error {
 			skipped := ctx.Err()

@@ -1,13 +1,17 @@
 package broker
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path"
+	"slices"
 	"sync"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
@@ -98,4 +102,46 @@ func (f *Files) handleOrphan(img *metadata.Image, id ids.TopicID) {
 	}
 	f.orphans.Inc()
 	f.logger.Warn("keeping files of unknown topic", zap.Stringer("topic_id", id))
+}
+
+// listShards returns the logs on disk that belong to the topics in img, and handles the other directories. It lists up
+// to workers topics concurrently.
+func (f *Files) listShards(ctx context.Context, img *metadata.Image, workers int) ([]ids.ShardID, error) {
+	topics, err := f.shared.FS.ReadDir(f.dir)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("list %s: %w", f.dir, err)
+	}
+	shards := make([][]ids.ShardID, len(topics))
+	var g errgroup.Group
+	g.SetLimit(workers)
+	for i, entry := range topics {
+		id, err := ids.ParseTopicID(entry.Name)
+		if err != nil {
+			f.finishRemoval(entry.Name)
+			continue // not a topic directory
+		}
+		if img.TopicByID(id) == nil {
+			f.handleOrphan(img, id)
+			continue
+		}
+		g.Go(func() error {
+			parts, err := f.shared.FS.ReadDir(f.topicDir(id))
+			if err != nil && !errors.Is(err, os.ErrNotExist) { // the topic may have been deleted concurrently
+				return fmt.Errorf("list %s: %w", f.topicDir(id), err)
+			}
+			for _, part := range parts {
+				if shard, ok := ids.ParseShardDir(id, part.Name); ok {
+					shards[i] = append(shards[i], shard)
+				}
+			}
+			return nil
+		})
+	}
+	if err := errors.Join(g.Wait(), ctx.Err()); err != nil {
+		return nil, err
+	}
+	return slices.Concat(shards...), nil
 }

@@ -270,7 +270,7 @@ func newTestBroker(t testing.TB, meta *stubMetadata, fs vfs.FS, mode log.SyncMod
 	tb := &testBroker{meta: meta, reg: prometheus.NewRegistry(), pool: buf.NewPool(1 << 20)}
 	opts := Options{
 		Metadata: meta, Self: self, Dir: "data/shards", CommitOnSync: mode == log.SyncOnCommit, Registerer: tb.reg,
-		Shared: &log.Shared{FS: fs, Journal: j, Syncer: syncer, Pool: tb.pool},
+		Shared: &log.Shared{FS: fs, Journal: j, Syncer: syncer, Pool: tb.pool, Reclaimer: new(log.Reclaimer)},
 	}
 	for _, c := range change {
 		c(&opts)
@@ -290,6 +290,7 @@ func newTestBroker(t testing.TB, meta *stubMetadata, fs vfs.FS, mode log.SyncMod
 			}
 			syncer.Close()
 			_ = j.Close()
+			opts.Shared.Reclaimer.Close()
 		})
 	}
 	t.Cleanup(tb.close)

@@ -2,8 +2,10 @@ package broker
 
 import (
 	"context"
+	"time"
 
 	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
@@ -42,22 +44,45 @@ func (b *Broker) issueCleanups(ctx context.Context) {
 			plans[s] = plan
 		}
 	}
-	if c := b.opts.Cluster; c != nil && len(plans) > 0 {
+	if len(plans) == 0 || !b.confirmCleanups(ctx, now, max(confirmTimeout, b.opts.MaintenanceInterval)) {
+		return
+	}
+	var g errgroup.Group
+	g.SetLimit(b.opts.DiskConcurrency) // concurrent plans share their syncs of the journal
+	for s, plan := range plans {
+		g.Go(func() error {
+			b.reportMaintenance(ctx, s, b.issueCleanup(ctx, s, plan))
+			return nil
+		})
+	}
+	_ = g.Wait()
+}
+
+// confirmCleanups applies the latest metadata, and reports whether the plans for the time now may be issued.
+func (b *Broker) confirmCleanups(ctx context.Context, now time.Time, timeout time.Duration) bool {
+	if c := b.opts.Cluster; c != nil {
+		call, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
 		// Without this, a partitioned node could act as a deposed leader, or on a limit that has since been raised.
-		if err := c.ConfirmCleanup(ctx, now); err != nil {
+		if err := c.ConfirmCleanup(call, now); err != nil {
 			if ctx.Err() == nil {
 				b.metrics.maintenanceFailures.Inc()
 				b.logger.Warn("retention and compaction are suspended", zap.Error(err))
 			}
-			return
+			return false
 		}
 	}
 	b.applyImage()
-	for s, plan := range plans {
-		if t := b.applied.Load().TopicByID(s.id.Topic); t != nil && ctx.Err() == nil {
-			b.reportMaintenance(ctx, s, plan.Issue(LogConfig(t, s.id.Kind)))
-		}
+	return true
+}
+
+// issueCleanup issues a plan that was made before a successful call to confirmCleanups.
+func (b *Broker) issueCleanup(ctx context.Context, s *localShard, plan replica.Cleanup) error {
+	t := b.applied.Load().TopicByID(s.id.Topic)
+	if t == nil || ctx.Err() != nil {
+		return nil
 	}
+	return plan.Issue(LogConfig(t, s.id.Kind))
 }
 
 // compact compacts either the internal logs or all other compacted logs, one at a time. The internal logs hold the

@@ -131,6 +131,11 @@ func (s *localShard) applyTopic(t *metadata.Topic) {
 	if old := s.topic.Swap(t); s.log != nil && old.Config != t.Config {
 		s.log.SetConfig(s.logConfig())
 		s.replica.SetSyncRecords(t.Config.SyncRecords())
+		was, now := old.Config, t.Config
+		limitsChanged := was.RetentionBytes != now.RetentionBytes || was.RetentionMs != now.RetentionMs
+		if limitsChanged || was.CleanupDelete != now.CleanupDelete {
+			s.b.retention.watch(s.id, true)
+		}
 	}
 }
 

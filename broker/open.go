@@ -3,13 +3,14 @@ package broker
 import (
 	"context"
 	"errors"
-	"fmt"
-	"os"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -105,6 +106,7 @@ func (s *localShard) openLog() (err error) {
 		Shared: b.opts.Shared, Dir: b.files.shardDir(id), Shard: id, Name: s.label(), Config: s.logConfig(),
 		Owner: streamOwner(s.topic.Load()), OnDurable: s.onDurable, OnCorruption: b.faults.pending.fire,
 		Replicated: func() bool { return len(s.assignment().Replicas) > 1 },
+		OnExcess:   func() { b.retention.watch(id, false) },
 	})
 	if err == nil {
 		err = checkLogEpoch(s.log, s.assignment().Epoch)
@@ -199,63 +201,49 @@ func (s *localShard) label() string {
 	return t.Tenant + "/" + t.FullName() + "/" + s.id.DirName()
 }
 
-const openWorkers = 4
+// openProgressInterval is the time between two reports of the progress of openExisting.
+const openProgressInterval = 5 * time.Second
 
-// openExisting opens every shard that has a directory on disk, openWorkers at a time.
+// openExisting opens every shard that has a directory on disk.
 func (b *Broker) openExisting(ctx context.Context) error {
-	fs := b.opts.Shared.FS
-	topics, err := fs.ReadDir(b.opts.Dir)
-	if errors.Is(err, os.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return fmt.Errorf("list %s: %w", b.opts.Dir, err)
-	}
 	start := b.opts.Now()
-	img := b.Image()
+	elapsed := func() time.Duration { return b.opts.Now().Sub(start).Round(time.Millisecond) }
+	shards, err := b.files.listShards(ctx, b.Image(), b.opts.DiskConcurrency)
+	if err != nil || len(shards) == 0 {
+		return err
+	}
+
+	var opened atomic.Int64
+	var reporter sync.WaitGroup
+	reporting, stopReporting := context.WithCancel(ctx)
+	reporter.Go(func() {
+		await.Every(reporting, openProgressInterval, func() {
+			b.logger.Info("opening shards", zap.Int64("opened", opened.Load()), zap.Int("shards", len(shards)),
+				zap.Duration("elapsed", elapsed()))
+		})
+	})
 	var g errgroup.Group
-	g.SetLimit(openWorkers)
-	opened := 0
-	for _, entry := range topics {
-		id, err := ids.ParseTopicID(entry.Name)
-		if err != nil {
-			b.files.finishRemoval(entry.Name)
-			continue // not a topic directory
+	g.SetLimit(b.opts.DiskConcurrency)
+	for _, shard := range shards {
+		if ctx.Err() != nil {
+			break
 		}
-		if img.TopicByID(id) == nil {
-			b.files.handleOrphan(img, id)
-			continue
-		}
-		parts, err := fs.ReadDir(b.files.topicDir(id))
-		if errors.Is(err, os.ErrNotExist) {
-			continue // the topic was deleted concurrently
-		}
-		if err != nil {
-			return fmt.Errorf("list %s: %w", b.files.topicDir(id), err)
-		}
-		for _, entry := range parts {
-			shard, ok := ids.ParseShardDir(id, entry.Name)
-			if !ok || ctx.Err() != nil {
-				continue
+		g.Go(func() error {
+			// A failure is logged by open and returned to the shard's clients. It must not fail startup.
+			if _, err := b.localShard(shard); err != nil {
+				b.dropIfUnassigned(shard)
+			} else {
+				b.host.TermChanged(shard) // a client may have opened the log before the host was started
 			}
-			opened++
-			g.Go(func() error {
-				// A failure is logged by open and returned to the shard's clients. It must not fail startup.
-				if _, err := b.localShard(shard); err != nil {
-					b.dropIfUnassigned(shard)
-				} else {
-					b.host.TermChanged(shard) // a client may have opened the log before the host was started
-				}
-				return nil
-			})
-		}
+			opened.Add(1)
+			return nil
+		})
 	}
-	err = g.Wait()
-	if opened > 0 {
-		b.logger.Info("shards opened", zap.Int("shards", opened),
-			zap.Duration("took", b.opts.Now().Sub(start).Round(time.Millisecond)))
-	}
-	return errors.Join(err, ctx.Err())
+	_ = g.Wait()
+	stopReporting()
+	reporter.Wait()
+	b.logger.Info("shards opened", zap.Int64("shards", opened.Load()), zap.Duration("took", elapsed()))
+	return ctx.Err()
 }
 
 // openMissing tries to open the shards that have synced records but were not found on disk, so that their loss is

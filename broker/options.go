@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"runtime"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -42,6 +43,9 @@ type Options struct {
 	MaxDecompressions int
 	// MaintenanceInterval is the time between retention and compaction passes.
 	MaintenanceInterval time.Duration
+	// DiskConcurrency limits the logs that are opened, closed or cleaned up concurrently, and the disk jobs of replicas.
+	// Each of these can use a scan buffer and two descriptors. Default log.DefaultSyncWorkers.
+	DiskConcurrency int
 	// ScrubBytesPerSecond limits the background verification of the logs. Zero disables it.
 	ScrubBytesPerSecond int64
 	// AutoCreateNamespaces lets any caller that may create a topic also create its namespace, as in single-node mode.
@@ -58,7 +62,7 @@ type Options struct {
 	// capacity beyond that.
 	PublishQueueDepth int
 	// PublishWorkers limits concurrent writes, separately for durable and ephemeral shards. The shared queue capacity
-	// is PublishWorkers times PublishQueueDepth.
+	// is PublishWorkers times PublishQueueDepth. The default is GOMAXPROCS, and at least 4.
 	PublishWorkers int
 	// TenantPublishBytes is the number of queued bytes guaranteed to each tenant.
 	TenantPublishBytes int64
@@ -108,7 +112,8 @@ func (o Options) WithDefaults() Options {
 	o.MaintenanceInterval = cmp.Or(o.MaintenanceInterval, time.Minute)
 	o.DefaultPartitions = cmp.Or(o.DefaultPartitions, 1)
 	o.PublishQueueDepth = cmp.Or(o.PublishQueueDepth, 512)
-	o.PublishWorkers = cmp.Or(o.PublishWorkers, 4)
+	o.PublishWorkers = cmp.Or(o.PublishWorkers, max(runtime.GOMAXPROCS(0), 4))
+	o.DiskConcurrency = cmp.Or(o.DiskConcurrency, log.DefaultSyncWorkers)
 	o.publishBytes = cmp.Or(o.publishBytes, 64<<20)
 	o.TenantPublishBytes = cmp.Or(o.TenantPublishBytes, 16<<20)
 	o.PublishQueueWait = cmp.Or(o.PublishQueueWait, DefaultPublishQueueWait)
@@ -141,7 +146,7 @@ func (o Options) validate() error {
 		return errors.New("broker: Options.Shared is required")
 	case o.Dir == "":
 		return errors.New("broker: Options.Dir is required")
-	case o.MaxDecodedBytes < 0 || o.MaintenanceInterval < 0 || o.DefaultPartitions < 0:
+	case o.MaxDecodedBytes < 0 || o.MaintenanceInterval < 0 || o.DefaultPartitions < 0 || o.DiskConcurrency < 0:
 		return errors.New("broker: options must not be negative")
 	case o.PublishQueueDepth < 0 || o.PublishWorkers < 0 || o.TenantPublishBytes < 0 ||
 		o.CommitConcurrency < 0 || o.PublishQueueWait < 0 || o.AckWait < 0 || o.QuorumTimeout < 0:

@@ -55,14 +55,11 @@ type ClusterOptions struct {
 	OnHung func(hung bool)
 }
 
-const (
-	diskWorkers     = 4
-	proposalTimeout = 5 * time.Second
-)
+const proposalTimeout = 5 * time.Second
 
 // initReplication creates the replica manager and, in a cluster, its transport.
 func (b *Broker) initReplication() {
-	b.jobsPending, b.proposalsPending = make(trigger, diskWorkers), make(trigger, 1)
+	b.jobsPending, b.proposalsPending = make(trigger, b.opts.DiskConcurrency), make(trigger, 1)
 	opts := replica.ManagerOptions{
 		Self: b.opts.Self, Storage: (*storage)(b), Logger: b.opts.Logger,
 		WakeProposer: b.proposalsPending.fire, WakeWorker: b.jobsPending.fire,
@@ -92,7 +89,7 @@ func (b *Broker) initReplication() {
 
 // startReplication starts the goroutines that drive the manager. A standalone node needs no timers.
 func (b *Broker) startReplication(ctx context.Context) {
-	for range diskWorkers {
+	for range b.opts.DiskConcurrency {
 		b.wg.Go(func() { b.jobsPending.serve(ctx, b.manager.RunJob) })
 	}
 	p := &proposer{

@@ -334,6 +334,9 @@ func (l *Log) rollLocked() error {
 	})
 	l.addUnsyncedSegmentLocked(old)
 	l.RequestSync()
+	if l.cfg.limitsSize() && l.onExcess != nil {
+		l.onExcess()
+	}
 	return nil
 }
 

@@ -30,7 +30,13 @@ func (l *Log) Grant(p Permit) {
 			Start: max(old.Start, p.Start), CompactEnd: max(old.CompactEnd, p.CompactEnd),
 			PurgeEnd: max(old.PurgeEnd, p.PurgeEnd), PurgeTime: max(old.PurgeTime, p.PurgeTime),
 		}
-		if next == *old || l.permit.CompareAndSwap(old, new(next)) {
+		if next == *old {
+			return
+		}
+		if l.permit.CompareAndSwap(old, new(next)) {
+			if next.Start > old.Start && l.onExcess != nil {
+				l.onExcess()
+			}
 			return
 		}
 	}
@@ -67,7 +73,7 @@ func (l *Log) retentionStart(segments []*segment, cfg *Config, floor ids.Offset,
 			break
 		}
 		remaining -= s.size.Load()
-		excess := cfg.Delete && cfg.RetentionBytes >= 0 && remaining >= cfg.RetentionBytes && i < len(segments)-1
+		excess := cfg.limitsSize() && remaining >= cfg.RetentionBytes && i < len(segments)-1
 		if excess || l.expired(s, cfg, now) {
 			start = end
 		} else if end > ids.Offset(l.start.Load()) {

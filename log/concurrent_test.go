@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"

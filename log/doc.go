@@ -49,5 +49,5 @@
 //     sync, read or callback. The exception is one directory sync if a new log rolls before its first sync.
 //   - FileCache.openMu is held while a file is opened.
 //   - The leaf locks are never held together: syncState.mu, Syncer.mu, TailCache.mu, FileCache.mu, dirSyncCache.mu,
-//     checkpointer.mu, index.mu and the journal's mutex. indexCache.mu precedes only index.mu.
+//     checkpointer.mu, Reclaimer.mu, index.mu and the journal's mutex. indexCache.mu precedes only index.mu.
 package log

@@ -36,10 +36,12 @@ type FileCache struct {
 	// files.
 	onPressure func()
 
-	openMu [16]sync.Mutex // striped locks that prevent concurrent opens of one handle
+	openMu [64]sync.Mutex // striped locks that prevent concurrent opens of one handle
 
 	pinned  atomic.Int64 // handles that stay open until their bytes are synced
 	regions atomic.Int64 // unreleased Regions, each of which keeps a handle open
+	// unlinked counts the deleted segments that a Reclaimer has yet to close. They count toward the limit.
+	unlinked atomic.Int64
 
 	mu   sync.Mutex
 	ring []*fileHandle // open handles, swept by the CLOCK hand
@@ -68,6 +70,8 @@ type fileHandle struct {
 	used    atomic.Bool  // CLOCK reference bit
 	retired atomic.Bool  // close permanently once idle
 	file    vfs.File     // valid while refs >= refsIdle
+	// deletion is set if closing the file may free its blocks.
+	deletion atomic.Pointer[deletion]
 }
 
 const (
@@ -172,6 +176,9 @@ func (h *fileHandle) detachIfIdle() vfs.File {
 	f := h.file
 	h.file = nil
 	h.refs.Store(refsClosed)
+	if d := h.deletion.Swap(nil); d != nil {
+		return unlinkedFile{f, d}
+	}
 	return f
 }
 
@@ -207,7 +214,7 @@ func (c *FileCache) insert(h *fileHandle) {
 	c.mu.Lock()
 	c.ring = append(c.ring, h)
 	c.mu.Unlock()
-	if !c.shrink(c.limit) && c.onPressure != nil {
+	if !c.shrink(c.limit-int(c.unlinked.Load())) && c.onPressure != nil {
 		c.onPressure()
 	}
 }

@@ -74,6 +74,7 @@ type Log struct {
 	name         string
 	onDurable    func(ids.Offset, error)
 	onCorruption func()
+	onExcess     func()
 	replicated   func() bool
 	tail         *tailLog
 
@@ -138,6 +139,7 @@ func Open(opts Options) (*Log, error) {
 	l := &Log{
 		shared: s, dir: opts.Dir, shard: opts.Shard, name: opts.Name, owner: opts.Owner,
 		cfg: opts.Config.withDefaults(), tail: &tailLog{}, onCorruption: opts.OnCorruption, replicated: opts.Replicated,
+		onExcess: opts.OnExcess,
 	}
 	l.checkpoints.l = l
 	l.view.Store(&view{})

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -30,6 +31,8 @@ type Shared struct {
 	Tail *TailCache
 	// Syncer runs background syncs and sets the sync mode. Required. The caller must start it.
 	Syncer *Syncer
+	// Reclaimer frees the space of deleted segments in the background. If it is nil, retention waits for that.
+	Reclaimer *Reclaimer
 	// Journal stores durable marks and log start offsets. Required.
 	Journal *journal.Journal
 	// Reserve decides which writes are allowed on a full disk. It may be nil.
@@ -77,6 +80,7 @@ type Shared struct {
 	producerMemory *budget.Budget
 	started        time.Time
 	diskReads      chan struct{} // semaphore of size maxDiskReads
+	deletingBytes  atomic.Int64  // see DeletingBytes
 
 	once    sync.Once
 	initErr error
@@ -179,6 +183,9 @@ type Options struct {
 	// OnCorruption, if set, is called when a log that can be opened turns out to have corrupt or missing records. It
 	// must not block.
 	OnCorruption func()
+	// OnExcess, if set, is called when the Excess may have grown: a log with a size limit has rolled, or Permit.Start
+	// has risen. It is called with locks held, so it must neither block nor call the log.
+	OnExcess func()
 	// Replicated, if set, reports whether the log has other replicas, from which damage can be repaired. It must not
 	// block.
 	Replicated func() bool

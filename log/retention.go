@@ -193,6 +193,7 @@ func (l *Log) applyRetention(ctx context.Context, res *MaintainResult) error {
 		l.cancelPendingWorkLocked(s)
 		l.mu.Unlock()
 		l.persistStart(start, epoch, oldEpoch)
+		deletion := beginDeletion(l, s)
 		l.shared.Files.retire(&s.h)
 		res.DeletedSegments++
 		res.DeletedBytes += s.size.Load()
@@ -202,7 +203,9 @@ func (l *Log) applyRetention(ctx context.Context, res *MaintainResult) error {
 		l.mu.Lock()
 		l.obsolete = append(l.obsolete, s.base)
 		l.mu.Unlock()
-		if err := l.deleteObsoleteSegments(); err != nil {
+		err := l.deleteObsoleteSegments()
+		deletion.end()
+		if err != nil {
 			return err
 		}
 	}

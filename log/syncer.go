@@ -16,8 +16,8 @@ const (
 	DefaultSyncInterval = 250 * time.Millisecond
 	// syncfsThreshold is the number of dirty logs at which one syncfs is cheaper than syncing each log.
 	syncfsThreshold = 64
-	// DefaultSyncWorkers is how many logs are synced at the same time.
-	DefaultSyncWorkers = 4
+	// DefaultSyncWorkers is how many logs are synced at the same time. It suits a disk with 2 ms of latency.
+	DefaultSyncWorkers = 32
 )
 
 // Syncer runs the background syncs for all logs of a node on a small worker pool. It handles periodic syncs,
@@ -49,7 +49,7 @@ type Syncer struct {
 	noSyncfs bool       // syncfs is unsupported
 }
 
-// NewSyncer returns a syncer that is not yet started. A zero interval means 250 ms, and zero workers means 4.
+// NewSyncer returns a syncer that is not yet started. Zero arguments select the defaults.
 func NewSyncer(mode SyncMode, interval time.Duration, workers int) *Syncer {
 	if interval <= 0 {
 		interval = DefaultSyncInterval

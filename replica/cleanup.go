@@ -13,11 +13,15 @@ import (
 // confirms both the leadership and the policy. The plan covers only records that were due before, so a pause at any
 // step cannot make it remove more.
 type Cleanup struct {
-	r      *Replica
-	epoch  ids.LeaderEpoch
-	policy log.Config
-	permit log.Permit
+	r       *Replica
+	epoch   ids.LeaderEpoch
+	policy  log.Config
+	permit  log.Permit
+	deletes bool
 }
+
+// Deletes reports whether the plan raises the log start offset.
+func (c Cleanup) Deletes() bool { return c.deletes }
 
 // PlanCleanup applies policy to the log at the time now. It returns false if this node is not the leader or there is
 // nothing to do.
@@ -32,7 +36,8 @@ func (r *Replica) PlanCleanup(policy log.Config, now time.Time) (Cleanup, bool) 
 		return Cleanup{}, false
 	}
 	permit := r.log.PlanCleanup(policy, now.UnixMilli())
-	return Cleanup{r, s.epoch, policy, permit}, permit.Start > r.start || permit.CompactEnd > 0
+	deletes := permit.Start > r.start
+	return Cleanup{r, s.epoch, policy, permit, deletes}, deletes || permit.CompactEnd > 0
 }
 
 // Issue grants the plan to all replicas, unless the leader epoch or the policy has changed. It syncs the new log start

@@ -30,6 +30,7 @@ func (n *Node) openBroker(self ids.BrokerID, now func() time.Time) error {
 		CommitOnSync:             n.config.Storage.SyncMode == "on_commit",
 		MaxDecodedBytes:          int(n.config.MaxBatchDecodedBytes),
 		MaintenanceInterval:      n.config.Storage.RetentionInterval,
+		DiskConcurrency:          n.diskConcurrency(),
 		ScrubBytesPerSecond:      n.config.Storage.ScrubBytesPerSec,
 		AutoCreateNamespaces:     autoCreateNamespaces,
 		DefaultPartitions:        int32(n.config.Kafka.DefaultPartitions),
@@ -69,8 +70,22 @@ func (n *Node) newLogResources(now func() time.Time) *log.Shared {
 		Tail:                     tail,
 		Memory:                   n.memory,
 		MaxCompactionKeys:        int(n.config.MemoryBudgetBytes / budgetBytesPerCompactionKey),
-		Syncer:                   log.NewSyncer(mode, s.SyncInterval, log.DefaultSyncWorkers),
+		Syncer:                   log.NewSyncer(mode, s.SyncInterval, n.diskConcurrency()),
+		Reclaimer:                new(log.Reclaimer),
 	}
+}
+
+const (
+	// minDiskConcurrency fits the smallest open file limit and memory budget.
+	minDiskConcurrency = 4
+	// budgetBytesPerDiskWorker keeps the 1 MiB scan buffers of one pool within a sixteenth of the memory budget.
+	budgetBytesPerDiskWorker = 16 << 20
+)
+
+// diskConcurrency returns the size of each pool of workers that sync, open, close, repair or clean up logs.
+func (n *Node) diskConcurrency() int {
+	fits := min(n.descriptors.diskWorkers, int(n.config.MemoryBudgetBytes/budgetBytesPerDiskWorker))
+	return max(min(fits, log.DefaultSyncWorkers), minDiskConcurrency)
 }
 
 // setUpReplication returns the broker's cluster options and makes the logs use a disk watchdog. On a standalone node

@@ -28,6 +28,7 @@ type descriptorLimits struct {
 	httpConnections  int // per listener
 	kafkaConnections int
 	nativeSockets    int // native clients over TCP
+	diskWorkers      int // per pool
 }
 
 // divideDescriptors splits total file descriptors among segment files, HTTP connections and clients.
@@ -39,6 +40,8 @@ func divideDescriptors(total, segmentFiles, kafkaConnections int, nativeTCP bool
 		httpConnections: min(total/32, maxHTTPConnections),
 	}
 	spare := max(total/8, 32) // listeners, metadata, directories, indexes and busy segments beyond the cache limit
+	// Five pools can be busy at once, and each worker can hold a segment and two other files.
+	d.diskWorkers = min(spare/16, d.segmentFiles/8)
 	rest := total - spare - d.segmentFiles - httpListeners*d.httpConnections
 	d.kafkaConnections = min(cmp.Or(kafkaConnections, rest), rest)
 	if nativeTCP {

@@ -132,6 +132,9 @@ func (n *Node) closeData(ctx context.Context) error {
 	if n.catalog != nil {
 		n.catalog.stop()
 	}
+	if n.shared != nil {
+		n.shared.Reclaimer.Close() // last, because it can be slow and the shutdown is clean without it
+	}
 	return failed
 }
 

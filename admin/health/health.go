@@ -90,7 +90,7 @@ func (n *Node) diskProblem() string {
 	case n.Broker.Health().DiskStalled():
 		return "disk is not responding" + remedy
 	case n.Broker.Health().DiskFull():
-		return "disk is full; enlarge it, delete a topic, lower a retention limit, or add two nodes"
+		return "disk is full; enlarge it, delete a topic, lower a topic's retention.ms, or add two nodes"
 	case n.Broker.Health().DiskSlow():
 		return "disk is slow" + remedy
 	default:

@@ -66,7 +66,7 @@ func TestFullVolumeAllowsRestartCommitAndDeletion(t *testing.T) {
 }
 
 // TestRecordsCanUseVolumeAndBeDeleted checks that records can fill 90% of the disk outside the server's reserve, and
-// that DeleteRecords frees the space. Every partition has only an active segment, large enough to be preallocated.
+// that DeleteRecords frees the space. Every partition has only an active segment.
 func TestRecordsCanUseVolumeAndBeDeleted(t *testing.T) {
 	const partitions, usableBytes = 40, 64 << 20 * 7 / 8
 	n := startNode(t, "size=64m", harness.Options{})

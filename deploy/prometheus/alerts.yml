@@ -49,7 +49,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The disk of {{ $labels.instance }} is over 80% full. Add disk space or lower a retention limit."
+          summary: "The disk of {{ $labels.instance }} is over 80% full. Add disk space or lower a topic's retention.ms."
       - alert: FelixDiskFull
         expr: felix_storage_disk_full > 0
         labels: {severity: critical}

@@ -16,7 +16,7 @@ const (
 )
 
 // topicConfigs defines every topic config that Apache Kafka 4.4 reports and the felix.* extensions, sorted by name.
-// The defaults match Kafka's, except that segments are 256 MiB and preallocated.
+// The defaults match Kafka's, except that segments are 256 MiB.
 var topicConfigs = []ConfigDef{
 	cleanupPolicyDef(),
 	gzipLevelDef(),
@@ -98,7 +98,7 @@ var topicConfigs = []ConfigDef{
 		"Minimum number of in-sync replicas required to accept and acknowledge a write with acks=all. "+
 			"It is capped at the replication factor.",
 		Synonym{Name: "min.insync.replicas"}),
-	boolDef("preallocate", "true", func(c *TopicConfig) *bool { return &c.Preallocate },
+	boolDef("preallocate", "false", func(c *TopicConfig) *bool { return &c.Preallocate },
 		"Whether disk space for segments is preallocated.", Synonym{Name: "log.preallocate"}),
 	sinceVersion(2, longDef("remote.copy.lag.bytes", "-1", -1, func(c *TopicConfig) *int64 { return &c.RemoteCopyLagBytes },
 		"Bytes that follow a segment before it is copied to tiered storage. Ignored, because tiered storage is not supported.",

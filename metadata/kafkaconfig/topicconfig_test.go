@@ -27,7 +27,7 @@ var kafkaTopicConfigs = map[string]struct {
 	"message.timestamp.before.max.ms": {TypeLong, "9223372036854775807"},
 	"message.timestamp.type":          {TypeString, "CreateTime"}, "min.cleanable.dirty.ratio": {TypeDouble, "0.5"},
 	"min.compaction.lag.ms": {TypeLong, "0"},
-	"min.insync.replicas":   {TypeInt, "1"}, "preallocate": {TypeBoolean, "true"},
+	"min.insync.replicas":   {TypeInt, "1"}, "preallocate": {TypeBoolean, "false"},
 	"remote.log.copy.disable":      {TypeBoolean, "false"},
 	"remote.log.delete.on.disable": {TypeBoolean, "false"}, "remote.storage.enable": {TypeBoolean, "false"},
 	"retention.bytes": {TypeLong, "-1"},

@@ -13,6 +13,10 @@ const (
 	minMemoryBudget = 16 * mib
 	// fallbackMemoryBudget is the default if the size of the machine's memory is unknown.
 	fallbackMemoryBudget = gib
+	// tailDivisor is the ratio of a large memory budget to the default size of the tail cache.
+	tailDivisor = 128
+	// maxDefaultTailBytes limits that default. A reader that lags by more is served from the page cache.
+	maxDefaultTailBytes = 256 * mib
 )
 
 // bindMemoryBudget binds memory_budget_bytes, which is a size or "auto".
@@ -41,15 +45,18 @@ func autoMemoryBudget(cgroup, machine memlimit.Provider) uint64 {
 	return max(bytes/mib*mib, minMemoryBudget)
 }
 
-// fitMemoryBudget caps the default kafka.max_request_bytes at an eighth of the memory budget. It also warns if the
-// tail cache is configured to be larger than even an idle node allows.
+// fitMemoryBudget caps the default kafka.max_request_bytes at an eighth of the memory budget, and sizes the default
+// tail cache. It also warns if that cache is configured to be larger than even an idle node allows.
 func (l *Loaded) fitMemoryBudget() {
 	c := &l.Config
 	if l.Origins["kafka.max_request_bytes"] == "default" {
 		c.Kafka.MaxRequestBytes = min(c.Kafka.MaxRequestBytes, c.MemoryBudgetBytes/8)
 	}
-	if l.Origins["storage.hot_tail_bytes"] == "default" && c.Cluster.Enabled() {
-		c.Storage.HotTailBytes *= 2 // the cache also holds the batches that have not been sent to followers yet
+	if l.Origins["storage.hot_tail_bytes"] == "default" {
+		c.Storage.HotTailBytes = max(c.Storage.HotTailBytes, min(c.MemoryBudgetBytes/tailDivisor, maxDefaultTailBytes))
+		if c.Cluster.Enabled() {
+			c.Storage.HotTailBytes *= 2 // the cache also holds the batches that have not been sent to followers yet
+		}
 	}
 	limit := budget.NewNode(c.MemoryBudgetBytes).Share(budget.TailCache).Limit()
 	if c.Storage.HotTailBytes > limit && l.Origins["storage.hot_tail_bytes"] != "default" {

@@ -39,3 +39,20 @@ func TestSmallMemoryBudgetLowersRequestLimitAndWarnsAboutTailCache(t *testing.T)
 		t.Errorf("want one warning about the tail cache, got %q", got)
 	}
 }
+
+func TestDefaultTailCacheGrowsWithTheMemoryBudget(t *testing.T) {
+	for environ, want := range map[string]int64{
+		"FELIX_MEMORY_BUDGET_BYTES=128MiB":                         16 * mib,
+		"FELIX_MEMORY_BUDGET_BYTES=8GiB":                           64 * mib,
+		"FELIX_MEMORY_BUDGET_BYTES=100GiB":                         256 * mib,
+		"FELIX_MEMORY_BUDGET_BYTES=8GiB FELIX_HOT_TAIL_BYTES=1MiB": mib,
+	} {
+		l, err := Load(Sources{ReadFile: noFile, Environ: strings.Fields(environ)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := l.Config.Storage.HotTailBytes; got != want {
+			t.Errorf("%s: %d bytes, want %d", environ, got, want)
+		}
+	}
+}

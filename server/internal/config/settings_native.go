@@ -124,10 +124,11 @@ func publishSettings() []setting {
 		},
 		{
 			Key: "pub_workers_per_conn", Env: "FELIX_BROKER_PUB_WORKERS_PER_CONN", Kind: "n",
-			Default: strconv.Itoa(brokerDefaults.PublishWorkers),
-			Doc: "Number of workers that write native publishes, per process despite the name. The total queue " +
-				"capacity is this value times `pub_queue_depth`.",
-			bind: func(c *Config) binding { return bindInt(&c.Native.Workers, 1, 1024) },
+			Default: "auto",
+			Doc: "Number of workers that append native publishes and Kafka batches, per process despite the name. " +
+				"`auto` is the number of cores, and at least 4. The total queue capacity is this value times " +
+				"`pub_queue_depth`.",
+			bind: bindPublishWorkers,
 		},
 		{
 			Key: "publish_queue_wait_timeout_ms", Env: "FELIX_PUBLISH_QUEUE_WAIT_MS", Kind: "ms",
@@ -187,4 +188,18 @@ func (n *NativeConfig) validate() error {
 			"all publishers: use a durable stream, on which subscribers resume without loss")
 	}
 	return nil
+}
+
+// bindPublishWorkers binds pub_workers_per_conn, which is a number or "auto".
+func bindPublishWorkers(c *Config) binding {
+	const maxWorkers = 1024
+	b := bindInt(&c.Native.Workers, 1, maxWorkers)
+	setNumber := b.set
+	b.set = func(text string) error {
+		if text == "auto" {
+			text = strconv.Itoa(min(brokerDefaults.PublishWorkers, maxWorkers))
+		}
+		return setNumber(text)
+	}
+	return b
 }

@@ -53,14 +53,14 @@ func storageSettings() []setting {
 		{
 			Key: "storage.retention_interval_seconds", Env: "FELIX_DURABLE_RETENTION_INTERVAL_SECONDS", Kind: "s",
 			Default: seconds(brokerDefaults.MaintenanceInterval),
-			Doc:     "Interval between retention and compaction checks.",
+			Doc:     "Interval between retention and compaction checks. A size limit is also checked at each new segment.",
 			bind: func(c *Config) binding {
 				return bindDuration(&c.Storage.RetentionInterval, time.Second, time.Second, day)
 			},
 		},
 		{
-			Key: "storage.preallocate", Env: "FELIX_DURABLE_PREALLOCATE", Kind: "bool", Default: "true",
-			Doc:  "Preallocate disk space as a segment grows.",
+			Key: "storage.preallocate", Env: "FELIX_DURABLE_PREALLOCATE", Kind: "bool", Default: "false",
+			Doc:  "Preallocate disk space as a segment grows. This can make segments slower to delete.",
 			bind: func(c *Config) binding { return bindBool(&c.Storage.Preallocate) },
 		},
 		{
@@ -98,7 +98,8 @@ func storageSettings() []setting {
 			Key: "storage.hot_tail_bytes", Env: "FELIX_HOT_TAIL_BYTES", Kind: "bytes",
 			Default: formatBytes(log.DefaultTailBytes),
 			Doc: "Size of the in-memory cache of recently written batches, shared by all logs. It shrinks when " +
-				"other components need the memory. The default is doubled in a cluster. 0 disables it.",
+				"other components need the memory. With a memory budget above 2GiB, the default is 1/128 of the " +
+				"budget, up to 256MiB. The default is doubled in a cluster. 0 disables it.",
 			bind: func(c *Config) binding { return bindBytes(&c.Storage.HotTailBytes, 0, 64*gib) },
 		},
 		{

@@ -1,0 +1,210 @@
+package broker
+
+import (
+	"context"
+	"maps"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/internal/diskreserve"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
+	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
+)
+
+const pendingDeletionMetric = "felix_storage_pending_deletion_bytes"
+
+// sizeLimited is the config of a topic that keeps only its active segment, which holds one largeValue.
+var (
+	sizeLimited = map[string]string{"segment.bytes": "1048576", "retention.bytes": "1", "retention.ms": "-1"}
+	largeValue  = strings.Repeat("x", 600_000)
+)
+
+func appendSegments(t *testing.T, s *Shard, n int) {
+	t.Helper()
+	for range n {
+		if _, err := appendInternal(s, internalBatch(t, "key", largeValue)); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// segmentFiles returns the names of the segment files of a log.
+func segmentFiles(t *testing.T, b *Broker, id ids.ShardID) (names []string) {
+	t.Helper()
+	entries, err := b.opts.Shared.FS.ReadDir(b.files.shardDir(id))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, e := range entries {
+		if strings.HasSuffix(e.Name, ".log") {
+			names = append(names, e.Name)
+		}
+	}
+	return names
+}
+
+func onSegments(kind vfstest.OpKind, dir string) func(vfstest.Op) bool {
+	return func(op vfstest.Op) bool {
+		return op.Kind == kind && strings.HasPrefix(op.Path, dir) && strings.HasSuffix(op.Path, ".log")
+	}
+}
+
+func runSizeLimitedCluster(t *testing.T, test func(*testing.T, *testCluster)) {
+	t.Helper()
+	runCluster(t, log.SyncNone, func(t *metadata.Topic) { quorumStream(t); t.Overrides = sizeLimited }, test)
+}
+
+// wantSegmentsAfter advances the time and checks the number of segment files on each node.
+func (c *testCluster) wantSegmentsAfter(d time.Duration, want int) {
+	c.t.Helper()
+	time.Sleep(d)
+	for b, n := range c.nodes {
+		if got := segmentFiles(c.t, n.b, c.id); len(got) != want {
+			c.t.Errorf("broker %d has the segments %v, want %d", b, got, want)
+		}
+	}
+}
+
+func TestAllReplicasEnforceTheSizeLimitWhenTheLogRolls(t *testing.T) {
+	runSizeLimitedCluster(t, func(t *testing.T, c *testCluster) {
+		_, s := c.leader()
+		appendSegments(t, s, 3)
+		c.wantSegmentsAfter(2*time.Second, 1)
+	})
+}
+
+func TestSizeLimitIsEnforcedOnceTheRolledSegmentCommits(t *testing.T) {
+	runSizeLimitedCluster(t, func(t *testing.T, c *testCluster) {
+		n, s := c.leader()
+		gate := make(chan struct{})
+		for _, b := range []ids.BrokerID{2, 3} {
+			c.nodes[b].disk.Add(vfstest.Rule{Block: gate, Match: onSegments(vfstest.OpWrite, "")})
+		}
+		appendSegments(t, s, 2)
+		time.Sleep(3 * retentionPause / 2)
+		if got := segmentFiles(t, n.b, c.id); len(got) != 2 {
+			t.Errorf("before the commit, the leader has the segments %v, want two", got)
+		}
+		if got := n.counter(t, pendingDeletionMetric); got < float64(len(largeValue)) {
+			t.Errorf("%v bytes await deletion, want one segment", got)
+		}
+		close(gate)
+		c.wantSegmentsAfter(2*time.Second, 1)
+	})
+}
+
+func TestRollsShareConfirmationsAndDeleteNothingWithoutOne(t *testing.T) {
+	runSizeLimitedCluster(t, func(t *testing.T, c *testCluster) {
+		n, s := c.leader()
+		var calls atomic.Int64
+		var cutOff atomic.Bool
+		n.b.opts.Cluster.ConfirmCleanup = func(context.Context, time.Time) error {
+			if calls.Add(1); cutOff.Load() {
+				return controller.ErrNotController
+			}
+			return nil
+		}
+		for range 5 {
+			appendSegments(t, s, 1)
+			time.Sleep(retentionPause / 10)
+		}
+		c.wantSegmentsAfter(2*time.Second, 1)
+		if got := calls.Swap(0); got > 2 {
+			t.Errorf("%d calls to the controller for four rolls, want at most 2", got)
+		}
+
+		cutOff.Store(true)
+		appendSegments(t, s, 1)
+		c.wantSegmentsAfter(confirmBackoff/2, 2)
+		if got := calls.Load(); got != 1 {
+			t.Errorf("%d failed calls to the controller, want 1", got)
+		}
+		cutOff.Store(false)
+		c.wantSegmentsAfter(confirmBackoff, 1)
+	})
+}
+
+func TestSlowDeletionDoesNotDelayOtherLogs(t *testing.T) {
+	// Blocks are freed by the close, or by the unlink if no descriptor can be spared.
+	for _, slow := range []vfstest.OpKind{vfstest.OpClose, vfstest.OpRemove} {
+		t.Run(slow.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				disk, gate := vfstest.NewFault(vfstest.NewMem()), make(chan struct{})
+				tb := newTestBroker(t, newStubMetadata(), disk, log.SyncNone)
+				topic := tb.meta.addTopic(t, "t", 2, sizeLimited)
+				stuck, other := tb.shard(t, topic, 0), tb.shard(t, topic, 1)
+				disk.Add(vfstest.Rule{Block: gate, Match: onSegments(slow, tb.b.files.shardDir(stuck.id))})
+				for _, s := range []*Shard{stuck, other} {
+					appendSegments(t, s, 3)
+					time.Sleep(2 * time.Second)
+				}
+				if got := segmentFiles(t, tb.b, other.id); len(got) != 1 {
+					t.Errorf("the other log has the segments %v, want one", got)
+				}
+				if got := int(tb.counter(t, pendingDeletionMetric)) / len(largeValue); got != 2 {
+					t.Errorf("%d segments await deletion, want 2", got)
+				}
+				close(gate)
+				time.Sleep(2 * time.Second)
+				if got := tb.counter(t, pendingDeletionMetric); got != 0 {
+					t.Errorf("%v bytes await deletion at the end", got)
+				}
+			})
+		})
+	}
+}
+
+// The status of a full disk advises a lower retention.ms, and not a lower retention.bytes.
+func TestOnlyALowerRetentionTimeFreesTheFirstSegmentOnAFullDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const firstSegment = "00000000000000000000.log"
+		mem := vfstest.NewMem()
+		disk, node := vfstest.NewFault(mem), &testNode{}
+		reserve, err := diskreserve.Open(diskreserve.Options{
+			FS: mem, Dir: "reserve", Space: node.space, Logger: zap.NewNop(),
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		tb := newTestBroker(t, newStubMetadata(), disk, log.SyncNone, func(o *Options) {
+			o.Shared.Reserve = reserve
+		})
+		config := map[string]string{"retention.ms": "-1"}
+		s := tb.shard(t, tb.meta.addTopic(t, "t", 1, config), 0)
+		appendSegments(t, s, 1)
+
+		// Only the released reserve is left, which has no capacity for records.
+		node.full.Store(true)
+		reserve.Check()
+		node.released.Store(64 << 10)
+		disk.Add(vfstest.Rule{Err: syscall.ENOSPC, Match: func(op vfstest.Op) bool {
+			return op.Kind == vfstest.OpWrite && op.Len > 4096
+		}})
+		if _, err := appendInternal(s, internalBatch(t, "key", "value")); err == nil {
+			t.Fatal("the full disk accepted a record")
+		}
+
+		freedBy := func(name string) bool {
+			config = maps.Clone(config)
+			config[name] = "1"
+			tb.meta.addTopic(t, "t", 1, config)
+			time.Sleep(2 * time.Second)
+			return segmentFiles(t, tb.b, s.id)[0] != firstSegment && tb.counter(t, pendingDeletionMetric) == 0
+		}
+		if freedBy("retention.bytes") {
+			t.Error("a lower retention.bytes deleted the only segment")
+		}
+		if !freedBy("retention.ms") {
+			t.Error("a lower retention.ms freed no space")
+		}
+	})
+}
