@@ -34,6 +34,14 @@ func (c *testCluster) corrupt(b ids.BrokerID) {
 	c.must(f.Close())
 }
 
+// removeCheckpoints makes the next start of a stopped node scan its active segment.
+func (c *testCluster) removeCheckpoints(b ids.BrokerID) {
+	n := c.nodes[b]
+	for _, name := range []string{"checkpoint.0", "checkpoint.1"} {
+		c.must(n.mem.RemoveAll(path.Join(n.b.files.shardDir(c.id), name)))
+	}
+}
+
 func (c *testCluster) rebuilds(b ids.BrokerID) float64 {
 	return c.nodes[b].counter(c.t, "felix_broker_replication_rebuilds_total")
 }
@@ -237,6 +245,7 @@ func TestPromotedReplicaThatCannotBeOpenedHandsBack(t *testing.T) {
 		c.nodes[1].stop()
 		c.nodes[2].stop()
 		c.corrupt(2)
+		c.removeCheckpoints(2)
 		// The failover marks broker 1 as lagging, although it has every record.
 		c.execute(metadata.StopNode{Broker: 1, Incarnation: 1, Surrender: true})
 		c.start(2)

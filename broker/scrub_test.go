@@ -72,6 +72,7 @@ func TestLogThatCannotBeOpenedIsRepaired(t *testing.T) {
 	runRepairCluster(t, func(_ *testing.T, c *testCluster) {
 		c.nodes[3].stop()
 		c.corrupt(3)
+		c.removeCheckpoints(3)
 		c.start(3)
 		c.awaitRepair(3)
 		c.write()

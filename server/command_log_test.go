@@ -86,6 +86,11 @@ func TestLogCommandVerdicts(t *testing.T) {
 			if err := os.WriteFile(segment, text, 0o600); err != nil {
 				t.Fatal(err)
 			}
+		}, command.ExitOK, command.ExitCorrupt, "damaged"},
+		{"truncated", func(t *testing.T, segment string) {
+			if err := os.Truncate(segment, 1000); err != nil {
+				t.Fatal(err)
+			}
 		}, command.ExitCorrupt, command.ExitCorrupt, "would_refuse"},
 	}
 	for _, tt := range tests {

@@ -52,6 +52,9 @@ func directory(removed, older damageOutcome) [4]damageOutcome {
 	return [...]damageOutcome{removed, notAFile, notAFile, older}
 }
 
+// activeSegment holds the expectations for a segment that has a checkpoint. Only a read finds damage that keeps its size.
+var activeSegment = [...]damageOutcome{shardOffline, shardOffline, shardDamaged, shardOffline}
+
 // damageMatrix must have a row for every kind of file and directory that a node creates.
 var damageMatrix = []damageRow{
 	{"lock file", "LOCK", always(recovers)},
@@ -72,12 +75,13 @@ var damageMatrix = []damageRow{
 	{"partition", "shards/{rolled}/0", directory(shardOffline, shardOffline)},
 	{"oldest segment", "shards/{rolled}/0/*00.log", [...]damageOutcome{shardDamaged, shardOffline, shardDamaged, recovers}},
 	{"sealed segment", "shards/{rolled}/0/*03.log", [...]damageOutcome{shardOffline, shardOffline, shardDamaged, shardOffline}},
-	{"active segment", "shards/{active}/0/*.log", always(shardOffline)},
-	{"consumer group segment", "shards/{groups}/*/*.log", always(shardOffline)},
+	{"active segment", "shards/{active}/0/*.log", activeSegment},
+	{"consumer group segment", "shards/{groups}/*/*.log", activeSegment},
 	{"queue state", "shards/{active}/0.queue", directory(shardOffline, shardOffline)},
-	{"queue state segment", "shards/{active}/0.queue/*.log", always(shardOffline)},
+	{"queue state segment", "shards/{active}/0.queue/*.log", activeSegment},
 	{"index", "shards/{rolled}/0/*.index", always(recovers)},
 	{"producer snapshot", "shards/{rolled}/0/*.producers", always(recovers)},
+	{"checkpoint", "shards/{active}/0/checkpoint.0", always(recovers)},
 	{"disk reserve", "reserve", directory(recovers, recovers)},
 	{"disk reserve file", "reserve/*", always(recovers)},
 	{"QUIC reset key", "native-reset.key", always(recovers)},
@@ -151,7 +155,7 @@ func wantCommand(t *testing.T, want int, args ...string) string {
 }
 
 // observe starts a node on dir, reads every record and returns how the node reacted.
-func (f *damageFixture) observe(t *testing.T, dir string) damageOutcome {
+func (f *damageFixture) observe(t *testing.T, dir string, want damageOutcome) damageOutcome {
 	t.Helper()
 	var n *fixtureNode
 	var err error
@@ -167,13 +171,17 @@ func (f *damageFixture) observe(t *testing.T, dir string) damageOutcome {
 		return noStart
 	}
 	defer n.stop(t)
-	if s := n.broker.ShardIfOpen(f.topic(rolledTopic), 0); s != nil {
-		for at := range ids.Offset(fixtureRecords) {
+	for _, topic := range []string{rolledTopic, activeTopic} {
+		s := n.broker.ShardIfOpen(f.topic(topic), 0)
+		for at := ids.Offset(0); s != nil && at < fixtureRecords; at++ {
 			chunks, _, _ := s.Read(context.Background(), at, 1, true, nil) // a failure becomes a fault
 			for _, c := range chunks {
 				c.Ref.Release()
 			}
 		}
+	}
+	if want == shardDamaged { // the logs of groups and queues are read in the background
+		testutil.Eventually(t, "the damage is found", func() bool { return len(n.broker.Faults().List()) > 0 })
 	}
 	faults := n.broker.Faults().List()
 	status, body, err := httpGet(t.Context(), n.Addrs().Metrics, "/health")
@@ -198,7 +206,7 @@ func (f *damageFixture) checkDamage(t *testing.T, dir string, want damageOutcome
 		}
 		return true
 	})
-	if got := f.observe(t, dir); got != want {
+	if got := f.observe(t, dir, want); got != want {
 		t.Fatalf("got outcome %q, want %q", got, want)
 	}
 	if want != recovers {
@@ -311,7 +319,7 @@ func (f *damageFixture) testConfirmation(t *testing.T) {
 func (f *damageFixture) testOfflineIsVisible(t *testing.T) {
 	dir := copyDir(t, f.dir)
 	f.damage(t, dir, "shards/{active}/0", "removed")
-	f.damage(t, dir, "shards/{groups}/*/*.log", "flipped")
+	f.damage(t, dir, "shards/{groups}/*/*.log", "truncated")
 	if out := wantCommand(t, command.ExitCorrupt, "log", "verify", dir); !strings.Contains(out, "default/active/0") {
 		t.Errorf("verify does not name the missing partition:\n%s", out)
 	}
@@ -343,7 +351,7 @@ func (f *damageFixture) testMetadataMovedBack(t *testing.T) {
 	dir := copyDir(t, f.dir)
 	raft, away := filepath.Join(dir, "raft"), filepath.Join(dir, "away")
 	noError(t, os.Rename(raft, away))
-	if got := f.observe(t, dir); got != noStart {
+	if got := f.observe(t, dir, noStart); got != noStart {
 		t.Fatalf("got outcome %q", got)
 	}
 	noError(t, os.Rename(away, raft))
@@ -377,7 +385,7 @@ func (f *damageFixture) testOnlyLogsRemain(t *testing.T) {
 	for _, part := range []string{"raft", "meta", "journal", "dev", "shards/catalog"} {
 		f.damage(t, dir, part, "removed")
 	}
-	if got := f.observe(t, dir); got != noStart {
+	if got := f.observe(t, dir, noStart); got != noStart {
 		t.Fatalf("got outcome %q", got)
 	}
 	f.adoptAll(t, dir, fixtureTopics...)
