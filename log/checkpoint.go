@@ -93,11 +93,16 @@ func (c *logCheckpoints) writeFinal() {
 	c.write(c.capture())
 }
 
-// prepare returns a checkpoint whose records are synced, or nil. Pass it to finish once the durable mark is stored.
+// prepare is like capture, and acquires c.mu. Pass the result to finish once the records are synced and the durable mark
+// is stored.
 func (c *logCheckpoints) prepare() *pendingCheckpoint {
 	c.mu.Lock()
-	p := c.capture()
-	c.mu.Unlock()
+	defer c.mu.Unlock()
+	return c.capture()
+}
+
+// syncRecords makes the records of p durable. It returns p, or nil if p is nil or the sync fails.
+func (c *logCheckpoints) syncRecords(p *pendingCheckpoint) *pendingCheckpoint {
 	if p != nil && c.l.Bounds().DurableEnd < p.end && c.l.Sync() != nil {
 		return nil
 	}

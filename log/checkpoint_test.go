@@ -22,7 +22,7 @@ import (
 
 // checkpointAndEvict does what a round of checkpoints does for l, and then evicts its stored index entries.
 func checkpointAndEvict(l *Log) {
-	if p := l.checkpoints.prepare(); l.shared.Journal.SyncMarks() == nil {
+	if p := l.checkpoints.syncRecords(l.checkpoints.prepare()); l.shared.Journal.SyncMarks() == nil {
 		l.checkpoints.finish(p)
 	}
 	l.shared.Syncer.checkpoints.syncFiles()

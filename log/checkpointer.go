@@ -29,6 +29,7 @@ const (
 type checkpointer struct {
 	syncer  *Syncer
 	backlog atomic.Int64
+	sealed  atomic.Int64 // bytes of the segments that were sealed since addSealed last synced the journal
 	kick    chan struct{}
 
 	mu       sync.Mutex
@@ -65,6 +66,23 @@ func (c *checkpointer) updateBacklog(l *Log, before, after int64) {
 	}
 }
 
+// addSealed counts a sealed segment, and syncs the journal from time to time. Recovery skips the segment only if the
+// stored mark is beyond it, and a power failure can otherwise lose the marks of the last half minute.
+func (c *checkpointer) addSealed(shared *Shared, bytes int64) {
+	if c.sealed.Add(bytes) > shared.MaxBacklogBytes/4 {
+		c.sealed.Store(0)
+		syncMarks(shared)
+	}
+}
+
+func syncMarks(shared *Shared) (ok bool) {
+	err := shared.Journal.SyncMarks()
+	if err != nil {
+		shared.Logger.Named("log").Warn("failed to write durable marks to the journal", zap.Error(err))
+	}
+	return err == nil
+}
+
 func (c *checkpointer) addUnsynced(l *Log, names []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -98,10 +116,13 @@ func (c *checkpointer) runRound() (ok bool) {
 	}
 	pending := make([]*pendingCheckpoint, len(logs))
 	c.syncer.inParallel(len(logs), func(i int) { pending[i] = logs[i].checkpoints.prepare() })
+	if len(logs) >= syncfsThreshold {
+		c.syncer.syncTogether(logs)
+	}
+	c.syncer.inParallel(len(logs), func(i int) { pending[i] = logs[i].checkpoints.syncRecords(pending[i]) })
 	// Recovery ignores a checkpoint beyond the stored mark, and each write replaces a checkpoint that it could use.
 	shared := logs[0].shared
-	if err := shared.Journal.SyncMarks(); err != nil {
-		shared.Logger.Named("log").Warn("failed to write durable marks to the journal", zap.Error(err))
+	if !syncMarks(shared) {
 		return false
 	}
 	c.syncer.inParallel(len(logs), func(i int) { logs[i].checkpoints.finish(pending[i]) })

@@ -26,15 +26,15 @@ func openMany(t *testing.T, e *env, n int) (logs []*Log) {
 }
 
 func TestRecoveryOfANodeReadsALimitedAmount(t *testing.T) {
-	const limit, batchBytes = 200 << 10, 4 << 10
+	const limit, batchBytes = 1600 << 10, 4 << 10
 	wideIndex := withConfig(func(c *Config) { c.IndexIntervalBytes = DefaultIndexIntervalBytes })
-	for _, count := range []int{3, 3 * syncfsThreshold} {
+	for count, mode := range map[int]SyncMode{1: SyncPeriodic, 3: SyncOnCommit, 150: SyncPeriodic, 151: SyncNone} {
 		synctest.Test(t, func(t *testing.T) {
 			mem := vfstest.NewMem()
-			e := newEnv(t, mem, wideIndex, withShared(func(s *Shared) { s.MaxBacklogBytes = limit }))
+			e := newEnv(t, mem, wideIndex, withMode(mode), withShared(func(s *Shared) { s.MaxBacklogBytes = limit }))
 			e.shared.Syncer.Start()
 			logs := openMany(t, e, count)
-			for i := range 600 {
+			for i := range 900 {
 				mustAppend(t, logs[i%count], batchSpec{size: batchBytes})
 				synctest.Wait()
 			}
@@ -51,7 +51,7 @@ func TestRecoveryOfANodeReadsALimitedAmount(t *testing.T) {
 				for _, l := range openMany(t, newEnv(t, disk, wideIndex), count) {
 					total += l.Bounds().End
 				}
-				if *read > limit || total != 600 {
+				if *read > limit || total != 900 {
 					t.Errorf("with %d logs, read %d bytes and found %d records", count, *read, total)
 				}
 			}

@@ -78,6 +78,7 @@ func (l *Log) sealSynced() error {
 			x.setBudget(nil)
 		}
 		l.shared.indexes.track(seal.segment)
+		l.shared.Syncer.checkpoints.addSealed(l.shared, seal.segment.size.Load())
 	}
 }
 

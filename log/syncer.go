@@ -40,6 +40,7 @@ type Syncer struct {
 	queue   deque[*Log]
 	dirty   []*Log            // to be synced when the interval ends
 	retries map[*Log]struct{} // logs whose last sync could not open a file
+	passed  chan struct{}     // closed after the next pass; nil if no goroutine waits for it
 	armed   bool              // the timer is running or about to start
 	started bool
 	closing bool
@@ -156,6 +157,30 @@ func (s *Syncer) syncEarly() {
 	}
 }
 
+// syncTogether ends the current interval and waits for its pass, which includes logs unless they are synced on every
+// commit. For many logs, this is much cheaper than a sync of each. The caller must check their durable ends afterwards.
+func (s *Syncer) syncTogether(logs []*Log) {
+	s.mu.Lock()
+	if !s.started || s.mode == SyncOnCommit {
+		s.mu.Unlock()
+		return
+	}
+	if s.mode == SyncNone { // otherwise they are in the list already
+		s.dirty = append(s.dirty, logs...)
+	}
+	if s.passed == nil {
+		s.passed = make(chan struct{})
+	}
+	passed := s.passed
+	s.armLocked()
+	s.mu.Unlock()
+	s.syncEarly()
+	select {
+	case <-passed:
+	case <-s.stop:
+	}
+}
+
 // enqueue queues l for an immediate sync by a worker.
 func (s *Syncer) enqueue(l *Log) {
 	s.mu.Lock()
@@ -193,6 +218,10 @@ func (s *Syncer) syncDirty() {
 	s.mu.Lock()
 	list, retries := s.dirty, s.retries
 	s.dirty, s.retries = nil, nil
+	if s.passed != nil {
+		defer close(s.passed)
+		s.passed = nil
+	}
 	s.armed = false
 	shared := s.shared
 	s.mu.Unlock()
