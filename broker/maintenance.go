@@ -78,11 +78,10 @@ func (b *Broker) confirmCleanups(ctx context.Context, now time.Time, timeout tim
 
 // issueCleanup issues a plan that was made before a successful call to confirmCleanups.
 func (b *Broker) issueCleanup(ctx context.Context, s *localShard, plan replica.Cleanup) error {
-	t := b.applied.Load().TopicByID(s.id.Topic)
-	if t == nil || ctx.Err() != nil {
-		return nil
+	if t := b.applied.Load().TopicByID(s.id.Topic); t != nil && ctx.Err() == nil {
+		return plan.Issue(LogConfig(t, s.id.Kind))
 	}
-	return plan.Issue(LogConfig(t, s.id.Kind))
+	return nil
 }
 
 // compact compacts either the internal logs or all other compacted logs, one at a time. The internal logs hold the

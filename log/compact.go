@@ -43,6 +43,7 @@ type cleaner struct {
 	purgeFloor ids.Offset    // tombstones at or after this offset are kept
 	purgedEnd  ids.Offset    // offset after the last tombstone dropped
 	limiter    *rate.Limiter // bytes read; nil if unlimited
+	sinceSeal  int           // bytes read since throttle last sealed segments
 
 	undecodable ids.Offset // offset of the first batch known to be undecodable, or math.MaxInt64
 
@@ -230,6 +231,12 @@ func (c *cleaner) throttle(n int) error {
 	c.l.shared.Metrics.CompactedBytes.Add(float64(n))
 	if c.ctx.Err() != nil || c.l.preemptors.Load() > 0 || c.l.isStopped() {
 		return errStopped
+	}
+	// The syncer cannot seal while a pass holds maintenanceMu. A pass can take hours, and recovery would have to read all
+	// segments that were rolled meanwhile.
+	if c.sinceSeal += n; c.sinceSeal >= scanBytes {
+		c.sinceSeal = 0
+		_ = c.l.sealSynced() // Maintain tries again after the pass, and reports the error
 	}
 	for ; c.limiter != nil && n > 0; n -= c.limiter.Burst() {
 		if c.limiter.WaitN(c.ctx, min(n, c.limiter.Burst())) != nil {

@@ -11,12 +11,13 @@ import "github.com/felixlog/felix/internal/vfs"
 // each batch. If the batches after a checkpoint extend its checksum to the mark's, the log has exactly the batches that
 // the checkpoint describes.
 func (r *recovery) resume(f *segmentFile) (*segment, error) {
+	isAppendable := f.headerErr == nil && !f.header.compacted
 	switch e := &r.entry; {
 	case r.verifyAll, r.ignoreCheckpoints:
 		return nil, nil
 	case !e.MarkKnown, e.MarkSegment != f.base:
 		return nil, nil // no mark can confirm a checkpoint
-	case f.headerErr != nil, f.header.compacted, f.base != r.order.next:
+	case !isAppendable, f.base != r.order.next:
 		return nil, nil
 	case f.size < e.MarkBytes:
 		return nil, nil // synced records are missing, which a checkpoint must not hide

@@ -154,6 +154,10 @@ func (l *Log) applyRetention(ctx context.Context, res *MaintainResult) error {
 		if !l.mayDelete(s) {
 			return nil
 		}
+		if res.DeletedSegments > 0 {
+			// This loop may never catch up with a fast producer, and the syncer cannot seal while it runs.
+			_ = l.sealSynced() // the caller tries again, and reports the error
+		}
 		l.mu.Lock()
 		if err := l.checkWritableLocked(); err != nil {
 			l.mu.Unlock()

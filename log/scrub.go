@@ -197,6 +197,9 @@ func (l *Log) Scrub(pace func(bytes int) error) error {
 			continue
 		}
 		err := l.scrubSegment(s, pace)
+		if errors.Is(err, errSegmentReplaced) {
+			continue
+		}
 		if !errors.As(err, new(*CorruptionError)) && !isMediaError(err) && !errors.Is(err, os.ErrNotExist) {
 			if err != nil {
 				return err
@@ -225,7 +228,13 @@ func (l *Log) scrubSegment(s *segment, pace func(bytes int) error) error {
 		return err
 	}
 	defer uncached.Close()
-	file := pacedFile{uncached, pace}
+	file := pacedFile{uncached, func(bytes int) error {
+		// The descriptor keeps the blocks of a deleted segment allocated, and a scrub of it can take minutes.
+		if l.isStopped() || !slices.Contains(l.view.Load().segments, s) {
+			return errSegmentReplaced
+		}
+		return pace(bytes)
+	}}
 	var header [segmentHeaderBytes]byte
 	if _, err := file.ReadAt(header[:], 0); err != nil && !isEOF(err) {
 		return err

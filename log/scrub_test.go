@@ -124,3 +124,26 @@ func FuzzScrub(f *testing.F) {
 		}
 	})
 }
+
+func TestScrubLetsGoOfADeletedSegment(t *testing.T) {
+	l := newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) { c.SegmentBytes = 8 * scanBytes })).open()
+	for range 4 {
+		mustAppend(t, l, batchSpec{size: scanBytes})
+	}
+	rollAndSeal(t, l)
+	reads := 0
+	err := l.Scrub(func(int) error {
+		if reads++; reads > 1 {
+			return nil
+		}
+		l.SetFloor(4)
+		if err := l.AdvanceStart(4); err != nil {
+			return err
+		}
+		_, err := l.Maintain(t.Context())
+		return err
+	})
+	if err != nil || reads != 1 || l.Damaged() {
+		t.Errorf("got %v after %d reads; damaged: %v", err, reads, l.Damaged())
+	}
+}

@@ -33,7 +33,7 @@ func (l *Log) sealPending() error {
 }
 
 // trySealPending is like sealPending but does nothing if maintenanceMu is held, so that a long compaction cannot
-// block the syncer. Maintain seals the segments when it finishes.
+// block the syncer. Compaction and retention seal the segments as they go.
 func (l *Log) trySealPending() error {
 	if !l.hasSeals() || !l.maintenanceMu.TryLock() {
 		return nil

@@ -155,3 +155,38 @@ func TestProducerOfDeletedBatchesIsRemembered(t *testing.T) {
 		}
 	}
 }
+
+// Otherwise a crash during a long pass would make recovery read everything that was written since it began.
+func TestSegmentsAreSealedDuringCompaction(t *testing.T) {
+	var rolled *segment
+	sealedBeforeRename := false
+	disk := vfstest.NewMem()
+	l := newEnv(t, vfstest.NewFault(disk, vfstest.Rule{Err: errors.ErrUnsupported, Match: func(op vfstest.Op) bool {
+		if op.Kind == vfstest.OpRename && rolled != nil {
+			sealedBeforeRename = rolled.sealed
+		}
+		return false
+	}}), withConfig(func(c *Config) { c.SegmentBytes, c.Compact, c.Delete = 8*scanBytes, true, false })).open()
+	for range 3 {
+		mustAppend(t, l, batchSpec{key: "k", size: scanBytes})
+	}
+	rollAndSeal(t, l)
+	l.SetFloor(3)
+	mustAppend(t, l, batchSpec{key: "k"})
+	cfg := l.currentConfig()
+	l.Grant(l.PlanCleanup(cfg, l.shared.nowMs()))
+
+	l.maintenanceMu.Lock()
+	defer l.maintenanceMu.Unlock()
+	l.mu.Lock()
+	rolled = l.active
+	err := l.rollLocked()
+	l.mu.Unlock()
+	l.syncInBackground()
+	if err := errors.Join(err, l.compact(t.Context(), &cfg, l.shared.nowMs(), &MaintainResult{})); err != nil {
+		t.Fatal(err)
+	}
+	if !sealedBeforeRename {
+		t.Error("the segment was not sealed during the pass")
+	}
+}

@@ -115,9 +115,10 @@ func splitList(s string) []string {
 
 func joinList(list []string) string { return strings.Join(list, ",") }
 
-func boolDef(name, def string, field func(*TopicConfig) *bool, doc string, synonyms ...Synonym) ConfigDef {
+// boolDef defines a config whose default is false.
+func boolDef(name string, field func(*TopicConfig) *bool, doc string, synonyms ...Synonym) ConfigDef {
 	return ConfigDef{
-		Name: name, Type: TypeBoolean, Default: def, Doc: doc, Synonyms: synonyms,
+		Name: name, Type: TypeBoolean, Default: "false", Doc: doc, Synonyms: synonyms,
 		set: func(c *TopicConfig, value string) (string, error) {
 			v, err := parseBool(value)
 			if err != nil {
