@@ -138,10 +138,11 @@ verify-fuzz: ## Run every fuzz target for two seconds.
 	$(MAKE) fuzz FUZZTIME=2s
 
 .PHONY: verify-campaigns
-verify-campaigns: ## Run short kill, cluster and upgrade campaigns with new seeds. It needs root.
+verify-campaigns: ## Run short kill, cluster, upgrade and maintenance campaigns with new seeds. It needs root.
 	$(MAKE) campaign KIND=kill N=10 SEED=$(RANDOM_SEED) ARGS=-ledger=
 	$(MAKE) campaign KIND=cluster N=26 SEED=$(RANDOM_SEED) ARGS=-ledger=
 	$(MAKE) campaign KIND=upgrade SEED=$(RANDOM_SEED) ARGS=-ledger=
+	$(MAKE) campaign KIND=maintenance ARGS=-ledger=
 
 .PHONY: lint
 lint: ## Check formatting, go.mod, generated files, vet and the linters; nothing is rewritten.
@@ -208,7 +209,7 @@ bench: release ## Run benchmarks and update docs/benchmarks.md: make bench ARGS=
 	cd compat/bench && $(GO) run . $(ARGS)
 
 .PHONY: campaign
-campaign: build ## A campaign: make campaign KIND=kill|disk|cluster|moves|resize|upgrade|sim|[cluster-]mutants|neighbours|groups|soak|streams[-eos]|connect[-eos]|flink|fuzz N=200 SEED=1; soak, fuzz: N minutes.
+campaign: build ## A campaign: make campaign KIND=kill|disk|cluster|moves|resize|upgrade|maintenance|sim|[cluster-]mutants|neighbours|groups|soak|streams[-eos]|connect[-eos]|flink|fuzz N=200 SEED=1; soak, fuzz: N minutes.
 	$(if $(filter sim mutants cluster-mutants upgrade neighbours fuzz,$(KIND)),,compat/install.sh $(filter flink,$(KIND)))
 	cd compat && $(GO) run ./campaign -kind '$(KIND)' -n '$(N)' -seed '$(SEED)' $(ARGS)
 

@@ -34,6 +34,8 @@ type ReplicaStatus struct {
 	Reason      string
 	Followers   []FollowerStatus // only on the leader
 	MoveStalled bool             // only on the leader: a change of the replica set makes no progress
+	// ChangingLeader is set if Reason is a brief, normal step of a change of leader.
+	ChangingLeader bool
 }
 
 // FollowerStatus is a leader's view of a follower or learner.
@@ -50,6 +52,7 @@ func (st *Status) Replicas() []ReplicaStatus {
 		r := ReplicaStatus{
 			Shard: led.Shard, Epoch: led.Epoch, Leader: true, Serving: led.Reason == "", Reason: string(led.Reason),
 			End: led.End, HighWatermark: led.HighWatermark, MoveStalled: led.MoveStalled,
+			ChangingLeader: led.ChangingLeader,
 		}
 		for _, f := range led.Followers {
 			r.Followers = append(r.Followers, FollowerStatus{Broker: f.Broker, Lag: f.Lag, Reason: string(f.Reason)})

@@ -122,6 +122,9 @@ func (r *shardReader) run(opened chan<- error) {
 	}
 }
 
+// addedShardPatience is how long the leader of an added shard may take to learn of it.
+const addedShardPatience = 30 * time.Second
+
 // open subscribes at the starting position. An added shard must not end the subscription of the others just because it
 // has no leader yet, or because that leader has not learned of it yet.
 func (r *shardReader) open(ctx context.Context, added bool) (src *eventStream, err error) {
@@ -134,7 +137,7 @@ func (r *shardReader) open(ctx context.Context, added bool) (src *eventStream, e
 		if rejected && firstRejection.IsZero() {
 			firstRejection = time.Now()
 		}
-		mayBeUnknown := rejected && time.Since(firstRejection) < shardCheckInterval
+		mayBeUnknown := rejected && time.Since(firstRejection) < addedShardPatience
 		temporary := mayBeUnknown || errors.Is(err, context.DeadlineExceeded)
 		if !added || !temporary || await.Sleep(ctx, wait.next(nil)) != nil {
 			return src, err

@@ -48,7 +48,7 @@ func (r *route) partition(p Partitioner, key []byte) uint32 {
 func (r *route) shardOf(key []byte) uint32 { return wire.ShardOf(key, r.shards, r.mapping) }
 
 // shardCheckInterval is how often subscriptions and workers check for added shards.
-const shardCheckInterval = 30 * time.Second
+const shardCheckInterval = 5 * time.Second
 
 // maxShards is the largest shard count accepted from a server.
 const maxShards = 1 << 20

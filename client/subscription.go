@@ -48,7 +48,7 @@ type SubscribeOptions struct {
 	// Histories identifies the records before Offsets, as returned by Subscription.Histories. If the server has lost
 	// any of them since, the subscription begins with a TruncatedError. Without it, Offsets is trusted.
 	Histories map[uint32]string
-	// Shards lists the shards to read. Default: all. The subscription then also finds added shards within 30 seconds,
+	// Shards lists the shards to read. Default: all. The subscription then also finds added shards within 5 seconds,
 	// and reads them from their oldest retained record unless Start is Since.
 	Shards []uint32
 	// QueueCapacity is how many published batches the server queues for each shard, 1 to 4,096. Default: the server's, 512.

@@ -28,6 +28,9 @@ type leaderState struct {
 	// outOfSpace is set if a full disk has kept this leader from storing records that it needs in order to serve reads.
 	outOfSpace bool
 
+	// pausedAt is the value of Manager.now at which this node took over, or last stopped accepting appends.
+	pausedAt int64
+
 	fencing  ticks // spent waiting for the followers, up to restartTicks
 	isolated ticks // since a Quorum shard lost its majority
 
@@ -40,7 +43,7 @@ type leaderState struct {
 // becomeLeader starts to take over the shard.
 func (s *shard) becomeLeader(epoch ids.LeaderEpoch) {
 	s.enterEpoch(epoch, s.self())
-	s.lead = leaderState{}
+	s.lead = leaderState{pausedAt: s.m.now.Load()}
 	for _, l := range s.links {
 		l.lag = lagTracker{lagging: l.recorded.lagging || !l.member}
 		if l.replaced && l.recorded.lagging {

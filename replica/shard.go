@@ -173,6 +173,9 @@ func (s *shard) enterEpoch(epoch ids.LeaderEpoch, leader ids.BrokerID) {
 }
 
 func (s *shard) setPhase(p phase) {
+	if s.phase == serving {
+		s.lead.pausedAt = s.m.now.Load()
+	}
 	s.phase = p
 	for _, r := range s.logs {
 		r.updateTerm()

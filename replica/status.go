@@ -40,6 +40,7 @@ type Status struct {
 	HighWatermark, End ids.Offset
 	Followers          []FollowerStatus
 	MoveStalled        bool // a change of the replica set has made no progress for ten seconds
+	ChangingLeader     bool // Reason is a normal step of a change of leader, which began less than three seconds ago
 }
 
 // FollowerStatus is a leader's view of a follower.
@@ -144,7 +145,7 @@ func (s *shard) status() Status {
 	st := Status{
 		Shard: s.id, Epoch: s.epoch, Reason: s.reason(),
 		HighWatermark: records.highWatermark, End: records.position.End,
-		MoveStalled: s.lead.move.elapsed >= moveStallTicks,
+		MoveStalled: s.lead.move.elapsed >= moveStallTicks, ChangingLeader: s.changingLeader(),
 	}
 	for _, l := range s.links {
 		f := FollowerStatus{Broker: l.broker, Learner: !l.member, Reason: l.reason()}
@@ -154,6 +155,15 @@ func (s *shard) status() Status {
 		st.Followers = append(st.Followers, f)
 	}
 	return st
+}
+
+// changingLeader reports whether this node is handing the shard over or taking it over, within the usual time.
+func (s *shard) changingLeader() bool {
+	if s.phase == serving || s.m.now.Load()-s.lead.pausedAt >= int64(handoverTicks) {
+		return false
+	}
+	// Replicas with failing disks can pass the leadership on forever, so that no single attempt lasts long.
+	return s.health() < DiskFailing
 }
 
 func (s *shard) reason() Reason {

@@ -121,6 +121,20 @@ func TestHandoverAcknowledgesWritesInFlight(t *testing.T) {
 	s.require(errors.As(term.Ended(), &notLeader) && notLeader.Leader == 2, "the term does not name its successor")
 }
 
+func TestOnlyABriefPauseCountsAsAChangeOfLeader(t *testing.T) {
+	s, m, _ := newScenario(t, metadata.ConsistencyLeader, true)
+	s.runFor(10 * time.Second)
+	p := m.leader()
+	s.require(!p.manager.Status()[0].ChangingLeader, "a serving leader is changing")
+	p.proposing = true // the controller never receives the proposal
+	p.manager.SetHealth(Draining)
+	st := p.manager.Status()[0]
+	s.require(st.Reason == ReasonHandover && st.ChangingLeader, "the handover is not reported as routine")
+	s.runFor(time.Duration(handoverTicks+1) * TickInterval)
+	st = p.manager.Status()[0]
+	s.require(st.Reason == "" || !st.ChangingLeader, "a stuck handover is reported as routine")
+}
+
 // A reader that sees a record below the high watermark must also find it below the last stable offset.
 func TestLastStableEqualsHighWatermarkWithoutTransactions(t *testing.T) {
 	const records = 5000

@@ -12,7 +12,7 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-// NodeReport is a node's own account of its health. Nodes exchange it as JSON.
+// NodeReport is a node's own account of its health.
 type NodeReport struct {
 	Node             ids.NodeID
 	Responding       bool // if false, only Node and Controller are set
@@ -20,6 +20,7 @@ type NodeReport struct {
 	ControllerLeader bool
 	Version          string
 	DiskFull         bool
+	CatchingUp       bool            // Problems has the details
 	HeartbeatAge     time.Duration   // 0 if the node has sent none
 	Faults           []ReplicaReport // storage faults
 	Replicas         []ReplicaReport // the node's own replicas, and their followers, that lag or have a problem
@@ -98,11 +99,14 @@ func getReplication(c *call) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
+	reports := c.server.opts.Reports(c.ctx)
+	// A node may have handed over its shards and exited meanwhile. In an older image it would still lead them.
+	c.image = c.server.opts.Controller.Image()
 	p, from, err := c.shardsPage("replication")
 	if err != nil {
 		return response{}, err
 	}
-	h := newHealthView(c.image, c.server.opts.Reports(c.ctx))
+	h := newHealthView(c.image, reports)
 	if only {
 		from = filter(from, h.underReplicated)
 	}
@@ -230,7 +234,7 @@ func (h *healthView) nodes() (out []apitypes.NodeHealth) {
 	for _, r := range h.reports {
 		row := apitypes.NodeHealth{
 			NodeID: string(r.Node), Roles: []string{}, Responding: r.Responding, ControllerLeader: r.ControllerLeader,
-			Version: r.Version, Problems: r.Problems, Notices: r.Notices,
+			Version: r.Version, CatchingUp: r.CatchingUp, Problems: r.Problems, Notices: r.Notices,
 		}
 		if r.HeartbeatAge > 0 {
 			row.HeartbeatAgeMillis = new(r.HeartbeatAge.Milliseconds())

@@ -137,14 +137,14 @@ func (n *Node) report(ctx context.Context) api.NodeReport {
 		r.Problems = append(r.Problems, problem)
 	}
 	if pending := n.CatchingUp(); pending != "" {
-		r.Problems = append(r.Problems, pending)
+		r.Problems, r.CatchingUp = append(r.Problems, pending), true
 	}
 	self, _ := n.Controller.Image().NodeByID(r.Node)
 	for _, f := range n.Broker.Faults().List() {
 		r.Faults = append(r.Faults, api.ReplicaReport{Shard: f.Shard, Broker: self.Broker, Problem: f.Fault.String()})
 	}
 	for _, s := range n.Broker.Status().Replicas() {
-		if s.Reason != "" {
+		if s.Reason != "" && !s.ChangingLeader {
 			r.Replicas = append(r.Replicas, api.ReplicaReport{Shard: s.Shard, Broker: self.Broker, Problem: s.Reason})
 		}
 		if s.MoveStalled {

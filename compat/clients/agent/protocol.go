@@ -74,6 +74,8 @@ type Request struct {
 	Group      *Group            `json:"group,omitempty"`
 	Repeat     int               `json:"repeat,omitempty"`     // further rounds of OpTransact; confluent-kafka only
 	TimeoutMS  int64             `json:"timeout_ms,omitempty"` // for the whole operation; 0 means 60 s
+	// LibraryDefaults makes the Java and librdkafka agents set nothing but Bootstrap and Config.
+	LibraryDefaults bool `json:"library_defaults,omitempty"`
 }
 
 // Load describes a continuous produce workload. Each value is "name/partition/sequence/" plus padding, so that a
@@ -84,6 +86,12 @@ type Load struct {
 	Size        int     `json:"size"`         // bytes per value
 	MaxInFlight int     `json:"max_inflight"` // maximum number of unacknowledged records
 	First       []int64 `json:"first"`        // first sequence number, one entry per partition
+	// Burst sends to all partitions at once instead of evenly over time, which needs fewer requests. Only the Java and
+	// librdkafka agents support it.
+	Burst bool `json:"burst,omitempty"`
+	// Transactional writes one record to each partition per transaction, and emits the acks after the commit. Config
+	// must have a transactional.id. Any error ends the load. Only the Java and librdkafka agents support it.
+	Transactional bool `json:"transactional,omitempty"`
 }
 
 // Group identifies a consumer group and configures a member. A member starts at the committed offset, or at the
@@ -94,6 +102,8 @@ type Group struct {
 	Assignor string `json:"assignor,omitempty"` // empty selects the library's default
 	// ConsumerProtocol selects the KIP-848 protocol, which excludes Assignor and SessionMS.
 	ConsumerProtocol bool `json:"consumer_protocol,omitempty"`
+	// Share joins a share group (KIP-932), and accepts every record. Only the Java agent supports it.
+	Share bool `json:"share,omitempty"`
 	// Commit makes the member commit emitted records after each poll and before a revocation. Otherwise the library's
 	// auto-commit applies, which usually runs every few seconds and on close.
 	Commit bool `json:"commit,omitempty"`

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"time"
 
 	"github.com/confluentinc/confluent-kafka-go/v2/kafka"
@@ -27,8 +28,8 @@ func (library) Version() string {
 // config returns defaults overridden by req.Config.
 func config(req agent.Request, defaults kafka.ConfigMap) *kafka.ConfigMap {
 	m := kafka.ConfigMap{"bootstrap.servers": req.Bootstrap}
-	for name, value := range defaults {
-		m[name] = value
+	if !req.LibraryDefaults {
+		maps.Copy(m, defaults)
 	}
 	for name, value := range req.Config {
 		m[name] = value
@@ -206,6 +207,9 @@ func (library) Load(ctx context.Context, req agent.Request, emit func(agent.Even
 		return nil, fmt.Errorf("producer: %w", err)
 	}
 	defer producer.Close()
+	if load.Transactional {
+		return transactionalLoad(ctx, producer, req, emit)
+	}
 	var (
 		next     = append([]int64(nil), load.First...)
 		reports  = make(chan kafka.Event, load.MaxInFlight)
@@ -219,8 +223,9 @@ func (library) Load(ctx context.Context, req agent.Request, emit func(agent.Even
 		}
 	}
 	pace := agent.NewPacer(load.Rate)
+	inBurst := func() bool { return load.Burst && pace.Sent()%int64(len(next)) != 0 }
 	for ctx.Err() == nil {
-		for inFlight < load.MaxInFlight && pace.Due() {
+		for inFlight < load.MaxInFlight && (pace.Due() || inBurst()) {
 			p := int32(pace.Sent() % int64(len(next)))
 			value := agent.LoadValue(load.Name, p, next[p], load.Size)
 			record := agent.Record{Partition: p, Value: value}
@@ -252,6 +257,44 @@ func (library) Load(ctx context.Context, req agent.Request, emit func(agent.Even
 		case <-producer.Events():
 		case <-limit.C:
 			return next, fmt.Errorf("load: %d records unacknowledged after %v", inFlight, agent.DrainTimeout)
+		}
+	}
+	return next, nil
+}
+
+// transactionalLoad commits transactions with one record for each partition until ctx is done.
+func transactionalLoad(ctx context.Context, p *kafka.Producer, req agent.Request, emit func(agent.Event)) ([]int64, error) {
+	load, next := req.Load, append([]int64(nil), req.Load.First...)
+	// The last transaction must finish although ctx is done.
+	unlimited := context.WithoutCancel(ctx)
+	if err := p.InitTransactions(unlimited); err != nil {
+		return next, withCode(err)
+	}
+	reports := make(chan kafka.Event, len(next))
+	tick := time.NewTicker(time.Duration(len(next)) * time.Second / time.Duration(max(1, load.Rate)))
+	defer tick.Stop()
+	for ctx.Err() == nil {
+		select {
+		case <-p.Events(): // connection errors; the commit reports those that matter
+			continue
+		case <-tick.C:
+		}
+		err := p.BeginTransaction()
+		for i, sequence := range next {
+			ack := agent.Ack{Partition: int32(i), Sequence: sequence}
+			record := agent.Record{Partition: ack.Partition, Value: agent.LoadValue(load.Name, ack.Partition, sequence, load.Size)}
+			err = errors.Join(err, p.Produce(message(req.Topic, record, ack), reports))
+			next[i]++
+		}
+		if err == nil {
+			err = p.CommitTransaction(unlimited)
+		}
+		if err != nil {
+			return next, withCode(err)
+		}
+		for inFlight := len(next); inFlight > 0; {
+			inFlight--
+			emit(agent.Event{Acks: drainReports(<-reports, reports, &inFlight, emit)})
 		}
 	}
 	return next, nil

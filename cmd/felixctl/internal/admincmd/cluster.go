@@ -44,12 +44,14 @@ type ClusterStatus struct {
 	Notices []string `json:"notices,omitempty"`
 	// Upgrade is the next step of an upgrade that is in progress. It does not affect Healthy.
 	Upgrade string `json:"upgrade,omitempty"`
+
+	joining []string // controllers that do not vote yet
 }
 
 // NodeRow describes one node in ClusterStatus.
 type NodeRow struct {
 	apitypes.NodeHealth
-	State string `json:"state"` // the lifecycle, "unreachable" or "not responding"
+	State string `json:"state"` // the lifecycle, "stopping", "unreachable" or "not responding"
 }
 
 // maxStatusExamples is the maximum number of under-replicated shards that "cluster status" lists.
@@ -58,19 +60,30 @@ const maxStatusExamples = 10
 func (a *app) clusterCommand() *cobra.Command {
 	status := &cobra.Command{
 		Use: "status", Short: "Show a summary of cluster health", Args: cli.NoArgs,
-		Example: "  felixctl cluster status -o json",
+		Example: "  felixctl cluster status -o json\n  felixctl cluster status --wait --timeout 30m",
 		Long: `Show the role, zone, state, replication lag and version of each node, and the offline and under-replicated shards
 with reasons and remedies. It also works while the controllers have no majority.
 
-The exit status is 0 even if the cluster is unhealthy. Check the first line of the output, or the
-"healthy" field in JSON.`,
-		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
+With --wait, the command waits until the cluster is healthy, even through restarts of the nodes that it asks. It gives
+up after --timeout, which is then 10 minutes by default, and exits with status 1, or with 3 if no node responds.
+--wait=in-sync waits only until all nodes run and all replicas are in sync, which is enough to stop the next node. It
+ignores other problems, such as settings that differ between nodes.
+
+Without --wait, the exit status is 0 even if the cluster is unhealthy.`,
+	}
+	goal := status.Flags().String("wait", "", "wait until the cluster is in this `state`: healthy or in-sync")
+	status.Flags().Lookup("wait").NoOptDefVal = goalHealthy
+	status.RunE = func(cmd *cobra.Command, args []string) error {
+		if cmd.Flags().Changed("wait") {
+			return a.waitForCluster(cmd, *goal)
+		}
+		return a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
 			s, err := getClusterStatus(ctx, c)
 			if err != nil {
 				return err
 			}
 			return a.printStatus(s)
-		}),
+		})(cmd, args)
 	}
 	return cli.ParentCommand("cluster", "Show cluster-wide status", nil, status)
 }
@@ -124,14 +137,30 @@ func getClusterStatus(ctx context.Context, c *cli.ControlClient) (*ClusterStatus
 				m.Shard, cli.NameOf(m.ShardName), m.TenantID, m.Problem, m.Remedy))
 		}
 	}
-	sh := &s.Shards
 	if s.ControlPlane != "ready" {
 		s.Problems = append(s.Problems, "the metadata cannot change; restart the missing controllers first, "+
 			"or see felix log recover-quorum if most of them are lost for good")
+	} else if err := s.addJoining(ctx, c); err != nil {
+		return nil, cli.WithOp("controllers", err)
 	}
-	s.Healthy = s.ControlPlane == "ready" && len(s.Nodes.Down)+len(s.Problems) == 0 &&
-		sh.Leaderless+sh.UnderReplicated+sh.Unplaceable+sh.Faulty == 0
+	s.Healthy = len(s.obstacles(goalHealthy)) == 0
 	return s, nil
+}
+
+// addJoining records the controllers that do not vote yet. They do not count toward the majority.
+func (s *ClusterStatus) addJoining(ctx context.Context, c *cli.ControlClient) error {
+	var list apitypes.Controllers
+	if err := c.Do(ctx, http.MethodGet, cli.JoinPath("v1", "controllers"), nil, &list); err != nil {
+		return err
+	}
+	for _, m := range list.Items {
+		if !m.Voter {
+			s.joining = append(s.joining, m.NodeID)
+			s.Problems = append(s.Problems, m.NodeID+": this controller does not vote until it has copied the metadata; "+
+				"do not stop another node, and see felixctl controller ls")
+		}
+	}
+	return nil
 }
 
 func (s *ClusterStatus) addUnhealthy(row apitypes.Replication) {
@@ -167,9 +196,13 @@ func (s *ClusterStatus) addNodes(nodes []apitypes.NodeHealth, states map[string]
 			s.Nodes.Total++
 			s.Nodes.Live++
 		}
-		if state == lifecycleLive && !n.Responding {
+		if running := state == lifecycleLive || state == "draining"; running && !n.Responding {
+			if state == lifecycleLive {
+				s.Nodes.Live--
+			} else {
+				s.Nodes.Draining--
+			}
 			state, s.Nodes.Down = "not responding", append(s.Nodes.Down, n.NodeID)
-			s.Nodes.Live--
 		}
 		s.Nodes.Items = append(s.Nodes.Items, NodeRow{n, state})
 		for _, problem := range n.Problems {
@@ -192,6 +225,8 @@ func countNodes(ctx context.Context, c *cli.ControlClient, s *ClusterStatus) (ma
 		state := n.Node.Status.Lifecycle
 		if slices.Contains(n.Placement.Reasons, "unreachable") {
 			state = "unreachable"
+		} else if slices.Contains(n.Placement.Reasons, "shutting down") {
+			state = "stopping" // unlike a drained node, it is about to be down
 		}
 		states[n.Node.NodeID] = state
 		switch state {

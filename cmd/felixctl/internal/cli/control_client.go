@@ -182,8 +182,11 @@ func (c *ControlClient) sendWithToken(ctx context.Context, method, path string, 
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.App.Timeout)
 	defer cancel()
-	return c.send(ctx, method, path, in, out)
+	return c.send(ctx, method, path, in, out, len(c.fallbacks))
 }
+
+// ChooseAgain makes the next request check which node is ready. Commands that wait for the cluster use it.
+func (c *ControlClient) ChooseAgain() { c.probed = false }
 
 // preferReady moves the first URL whose node is ready to the front. A node that is cut off from the controllers still
 // accepts connections, but has outdated metadata and cannot change it. If no node is ready, the order stays.
@@ -192,7 +195,7 @@ func (c *ControlClient) preferReady(ctx context.Context) {
 	for i, base := range urls {
 		probe := ControlClient{App: c.App, base: base, http: c.http}
 		ctx, cancel := context.WithTimeout(ctx, min(time.Second, c.App.AttemptTimeout(len(urls))))
-		_, err := probe.send(ctx, http.MethodGet, "/v1/system/ready", nil, nil)
+		_, err := probe.send(ctx, http.MethodGet, "/v1/system/ready", nil, nil, 0)
 		cancel()
 		if err == nil {
 			c.base, c.fallbacks = base, slices.Delete(urls, i, i+1)
@@ -201,8 +204,8 @@ func (c *ControlClient) preferReady(ctx context.Context) {
 	}
 }
 
-// send makes a request to the first URL that accepts a connection.
-func (c *ControlClient) send(ctx context.Context, method, path string, in, out any) (int, error) {
+// send makes a request to the first URL that accepts a connection. It tries up to retries fallbacks.
+func (c *ControlClient) send(ctx context.Context, method, path string, in, out any, retries int) (int, error) {
 	var body io.Reader
 	if in != nil {
 		text, err := json.Marshal(in)
@@ -228,9 +231,10 @@ func (c *ControlClient) send(ctx context.Context, method, path string, in, out a
 	var connected atomic.Bool
 	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }}
 	resp, err := c.http.Do(req.WithContext(httptrace.WithClientTrace(ctx, trace)))
-	if err != nil && !connected.Load() && len(c.fallbacks) > 0 {
-		c.base, c.fallbacks = c.fallbacks[0], c.fallbacks[1:] // nothing was sent, so a retry is safe
-		return c.send(ctx, method, path, in, out)
+	if err != nil && !connected.Load() && retries > 0 {
+		// Nothing was sent, so a retry is safe. The URL stays in the list, because its node may be restarting.
+		c.base, c.fallbacks = c.fallbacks[0], append(c.fallbacks[1:], c.base)
+		return c.send(ctx, method, path, in, out, retries-1)
 	}
 	if err != nil {
 		return 0, c.transportError(ctx, err)

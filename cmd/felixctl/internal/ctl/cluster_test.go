@@ -3,7 +3,9 @@ package ctl
 import (
 	"io"
 	"net/http"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -103,6 +105,82 @@ func TestUnhealthyCluster(t *testing.T) {
 	expectRun(t, cli.ExitOK, "", append([]string{"placement", "moves"}, flags...), "FROM  TO", "staged  7")
 }
 
+// scriptedStatus returns the flags for a control API with one healthy node. respond can replace any response.
+func scriptedStatus(t *testing.T, respond func(w http.ResponseWriter, path string) bool) []string {
+	t.Helper()
+	return fakeAPI(t, func(w http.ResponseWriter, r *http.Request) {
+		if !respond(w, r.URL.Path) {
+			_, _ = io.WriteString(w, `{"items":[]}`)
+		}
+	})
+}
+
+func TestStatusWaitsUntilItIsSafeToStopANode(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		path, body   string
+		want         string
+		blocksInSync bool
+	}{
+		"down": {
+			"/v1/nodes", `{"items":[{"node":{"node_id":"b","status":{"lifecycle":"left"}}}]}`, "b is down", true,
+		},
+		"stopping": {
+			"/v1/nodes",
+			`{"items":[{"node":{"node_id":"b","status":{"lifecycle":"draining"}},"placement":{"reasons":["shutting down"]}}]}`,
+			"b is down", true,
+		},
+		"catching up": {
+			"/v1/placement/replication", `{"nodes":[{"node_id":"b","responding":true,"catching_up":true,"problems":["copying"]}]}`,
+			"b: copying", true,
+		},
+		"not a voter": {"/v1/controllers", `{"items":[{"node_id":"b"}]}`, "b: this controller does not vote", true},
+		"settings differ": {
+			"/v1/placement/replication", `{"nodes":[{"node_id":"b","responding":true,"problems":["retention differs"]}]}`,
+			"b: retention differs", false,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			flags := scriptedStatus(t, func(w http.ResponseWriter, path string) bool {
+				if path == tc.path {
+					_, _ = io.WriteString(w, tc.body)
+				}
+				return path == tc.path
+			})
+			status := func(args ...string) []string { return slices.Concat([]string{"cluster", "status"}, args, flags) }
+			expectRun(t, cli.ExitFailure, "", status("--wait", "--timeout=2s"), "NOT healthy",
+				"timed out after 2s waiting for the cluster to be healthy: "+tc.want)
+			if tc.blocksInSync {
+				expectRun(t, cli.ExitFailure, "", status("--wait=in-sync", "--timeout=2s"), "to be in-sync: b ")
+			} else {
+				expectRun(t, cli.ExitOK, "", status("--wait=in-sync"), "NOT healthy")
+			}
+		})
+	}
+}
+
+func TestStatusWaitRetriesOnlyTemporaryErrors(t *testing.T) {
+	t.Parallel()
+	failing := func(status int, times int32) []string {
+		var calls atomic.Int32
+		return scriptedStatus(t, func(w http.ResponseWriter, path string) bool {
+			fail := path == "/v1/nodes" && calls.Add(1) <= times
+			if fail {
+				w.WriteHeader(status)
+				_, _ = io.WriteString(w, `{"code":"x","message":"not now"}`)
+			}
+			return fail
+		})
+	}
+	wait := []string{"cluster", "status", "--wait"}
+	expectRun(t, cli.ExitOK, "", slices.Concat(wait, failing(http.StatusServiceUnavailable, 2)), "  healthy")
+	expectRun(t, cli.ExitRejected, "", slices.Concat(wait, failing(http.StatusForbidden, 1)), "not now")
+	expectRun(t, cli.ExitUnreachable, "", slices.Concat(wait, failing(http.StatusServiceUnavailable, 1000),
+		[]string{"--timeout=2s"}), "waiting for the cluster to be healthy", "not now")
+	expectRun(t, cli.ExitUsage, "", []string{"cluster", "status", "--wait=5m"}, "expected healthy or in-sync")
+}
+
 func TestOperateCluster(t *testing.T) {
 	t.Parallel()
 	nodes := servertest.StartCluster(t, 3).Nodes
@@ -132,7 +210,7 @@ func TestOperateCluster(t *testing.T) {
 		await("cache put kv " + key + " value-" + key)
 	}
 	await("counter add kv n 0") // may be repeated
-	await("cluster status", "  healthy", "controller (leader)")
+	await("cluster status --wait", "  healthy", "controller (leader)")
 	nodes[2].Kill()
 	await("cache del kv b")
 	await("cache keys kv", "a\nc\nd\n")

@@ -45,12 +45,13 @@ type deployment struct {
 	binary   string           // the server that the nodes start with
 	ctl      string           // the felixctl binary
 	all      []*node          // one for each host
-	nodes    []*node          // the current members, a prefix of all
+	nodes    []*node          // the current members
 	clients  []*client.Client // at least three; each has one node as its only seed
 	replicas replicaChecker
 	// idleLeaderStreams pauses writes to Leader streams, whose followers then become promotable.
 	idleLeaderStreams atomic.Bool
 	retention         retentionPolicy
+	production        *production // nil in development mode
 }
 
 // open starts the nodes and connects the clients. The caller must call close, even after an error.
@@ -81,21 +82,36 @@ func (d *deployment) createNodes(ctx context.Context) (err error) {
 	if d.dir, err = os.MkdirTemp(d.o.Out, fmt.Sprintf("cluster-%d-", d.o.Seed)); err != nil {
 		return err
 	}
-	logf("fsync mode %s, seed %d, in %s", d.o.FsyncMode(), d.o.Seed, d.dir)
-	certs := exec.CommandContext(ctx, d.binary, "init", "--dir", filepath.Join(d.dir, "certs"))
+	logf("seed %d, in %s", d.o.Seed, d.dir)
 	for i := range d.hosts {
 		n := &node{host: host{name: fmt.Sprint("node-", i+1), ip: fmt.Sprint(subnet, i+1)}, dir: d.dir, binary: d.binary}
 		d.all, d.replicas.dataDirs = append(d.all, n), append(d.replicas.dataDirs, n.dataDir())
-		certs.Args = append(certs.Args, n.name+"@"+n.ip)
-	}
-	if out, err := certs.CombinedOutput(); err != nil {
-		return fmt.Errorf("felix init: %w: %s", err, out)
 	}
 	err = netns.Run("mount --make-rshared /") // see node.start
 	for _, n := range d.all {
 		err = errors.Join(err, n.create())
 	}
-	return errors.Join(err, d.setMembers(d.initial))
+	if d.production != nil {
+		d.nodes = slices.Clone(d.all[:d.initial])
+		return errors.Join(err, d.install(ctx, d.nodes...), d.production.open(d))
+	}
+	logf("fsync mode %s", d.o.FsyncMode())
+	return errors.Join(err, d.runInit(ctx, d.all), d.setMembers(d.initial))
+}
+
+// initDir is the output directory of felix init.
+func (d *deployment) initDir() string { return filepath.Join(d.dir, "certs") }
+
+// runInit issues certificates for nodes.
+func (d *deployment) runInit(ctx context.Context, nodes []*node) error {
+	cmd := exec.CommandContext(ctx, d.binary, "init", "--dir", d.initDir())
+	for _, n := range nodes {
+		cmd.Args = append(cmd.Args, n.name+"@"+n.ip)
+	}
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("felix init: %w: %s", err, out)
+	}
+	return nil
 }
 
 // setMembers makes the first count hosts the members, and writes their configuration files.
@@ -144,10 +160,14 @@ func (d *deployment) close() (err error) {
 }
 
 func (d *deployment) dialNative(ctx context.Context, seed *node) (*client.Client, error) {
-	return client.Connect(ctx, client.Config{
+	config := client.Config{
 		Addrs: []string{seed.ip + nativePort}, CAFile: d.credential("ca.pem"), Token: client.TokenFile(d.credential("token")),
 		IdleTimeout: callTimeout, DialTimeout: callTimeout, BackoffMax: 250 * time.Millisecond,
-	})
+	}
+	if p := d.production; p != nil {
+		config.CAFile, config.Token = p.caFile, p.brokerToken
+	}
+	return client.Connect(ctx, config)
 }
 
 func (d *deployment) dialKafka(opts ...kgo.Opt) (*kgo.Client, error) {
@@ -161,6 +181,9 @@ func (d *deployment) kafkaOptions(opts ...kgo.Opt) []kgo.Opt {
 		seeds = append(seeds, n.ip+kafkaPort)
 	}
 	defaults := []kgo.Opt{kgo.SeedBrokers(seeds...), kgo.RequestTimeoutOverhead(2 * callTimeout)}
+	if d.production != nil {
+		defaults = append(defaults, d.production.kafka...)
+	}
 	return campaign.ClientOptions(seeds[0], append(defaults, opts...)...)
 }
 
@@ -194,12 +217,16 @@ func (d *deployment) felixctl(ctx context.Context, format string, args ...any) e
 	})
 }
 
-// felixctlOn runs a command once against n's API and returns its output.
+// felixctlOn runs a command once and returns its output. It uses n's API, or in production the context of felix init.
 func (d *deployment) felixctlOn(ctx context.Context, n *node, line string) (string, error) {
-	out, err := exec.CommandContext(ctx, d.ctl, append(strings.Fields(line),
-		"--controlplane-url", "http://"+n.ip+apiPort, "--controlplane-token-file", d.credential("api-token"),
-		"--brokers", n.ip+kafkaPort, // for the topic commands
-	)...).CombinedOutput()
+	flags := []string{
+		"--controlplane-url", "http://" + n.ip + apiPort, "--controlplane-token-file", d.credential("api-token"),
+		"--brokers", n.ip + kafkaPort, // for the topic commands
+	}
+	if d.production != nil {
+		flags = []string{"--config", filepath.Join(d.initDir(), "felixctl.toml")}
+	}
+	out, err := exec.CommandContext(ctx, d.ctl, append(strings.Fields(line), flags...)...).CombinedOutput()
 	if err != nil {
 		err = fmt.Errorf("%w: %s", err, out)
 	}

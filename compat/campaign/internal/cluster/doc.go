@@ -10,7 +10,7 @@
 // end.
 //
 // RunMoves instead aims each fault at a step of a shard move, RunResize adds and removes nodes, and RunUpgrade replaces
-// their binaries.
+// their binaries. RunMaintenance injects no fault, and measures what planned operations cost ordinary clients.
 //
 // To extend the campaign, add an entry to faults or to newWorkloads.
 package cluster

@@ -14,6 +14,7 @@ import (
 	"syscall"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/client"
 )
 
 // get returns the body of a successful response from a node's API or metrics listener.
@@ -33,15 +34,22 @@ func (d *deployment) getJSON(ctx context.Context, n *node, path string, v any) e
 func (d *deployment) request(ctx context.Context, method, addr, path string, payload []byte) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*callTimeout)
 	defer cancel()
-	token, tokenErr := os.ReadFile(d.credential("api-token"))
-	req, err := http.NewRequestWithContext(ctx, method, "http://"+addr+path, bytes.NewReader(payload))
+	scheme, httpClient, tokens := "http://", http.DefaultClient, client.TokenSource(client.TokenFile(d.credential("api-token")))
+	if p := d.production; p != nil {
+		tokens = p.apiToken
+		if strings.HasSuffix(addr, apiPort) {
+			scheme, httpClient = "https://", p.http
+		}
+	}
+	token, tokenErr := tokens.Token(ctx)
+	req, err := http.NewRequestWithContext(ctx, method, scheme+addr+path, bytes.NewReader(payload))
 	if err := errors.Join(err, tokenErr); err != nil {
 		return nil, err
 	}
-	req.Close = true // a pooled connection may still be recovering from a partition
-	req.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(token)))
+	req.Close = d.production == nil // a pooled connection may still be recovering from a partition
+	req.Header.Set("Authorization", "Bearer "+token)
 	req.Header.Set("Content-Type", "application/json")
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := httpClient.Do(req)
 	if err != nil {
 		return nil, err
 	}
@@ -84,6 +92,12 @@ func (d *deployment) checkHealthy(ctx context.Context) error {
 		}
 	}
 	return d.checkVoters(ctx)
+}
+
+// waitUntilHealthy waits as the guides tell an operator to. It requires the current felixctl.
+func (d *deployment) waitUntilHealthy(ctx context.Context, via *node) error {
+	_, err := d.felixctlOn(ctx, via, "cluster status --wait --timeout "+recoveryTimeout.String())
+	return errors.Join(d.checkAlive(), err)
 }
 
 func (d *deployment) awaitReady(ctx context.Context, n *node) error {

@@ -34,6 +34,7 @@ type node struct {
 	binary  string           // used by the next start
 	process *harness.Process // nil while the node is stopped
 	nextEnv []string         // settings for the next start only
+	etc     string           // in production, the directory with felix.yml and the certificates
 	volume  volume
 	clock   wallClock
 }
@@ -87,10 +88,14 @@ func (n *node) start() (err error) {
 	// The boot ID is replaced in a mount namespace of the node's own. That namespace follows the campaign's, or it would
 	// keep the other nodes' volumes mounted.
 	const script = `mount --bind "$0" /proc/sys/kernel/random/boot_id && exec "$@"`
+	config, env := n.path(".yaml"), []string{"FELIX_ALLOW_INSECURE=true", clockFileEnv + "=" + n.clock.path}
+	if n.etc != "" {
+		config, env = filepath.Join(n.etc, configFile), nil
+	}
 	n.process, err = harness.Command{
 		Argv: append(strings.Fields(n.enter()+"unshare --mount --propagation slave sh -c"), script, n.path(".boot"),
-			n.binary, "serve", "--config", n.path(".yaml")),
-		Env:     append([]string{"FELIX_ALLOW_INSECURE=true", clockFileEnv + "=" + n.clock.path}, n.nextEnv...),
+			n.binary, "serve", "--config", config),
+		Env:     append(env, n.nextEnv...),
 		LogPath: n.path(".log"), NewSession: true,
 	}.Start()
 	n.nextEnv = nil

@@ -45,10 +45,7 @@ type upgradeScenario struct {
 // RunUpgrade upgrades three controllers and a broker from the previous release, one node at a time. It rolls them
 // back, upgrades them again and finalizes the metadata version.
 func RunUpgrade(ctx context.Context, o campaign.Options) (campaign.Result, error) {
-	previous, err := filepath.Abs(o.Previous)
-	if o.Previous == "" {
-		previous, err = buildPreviousRelease(ctx)
-	}
+	previous, err := previousRelease(ctx, o)
 	if err != nil {
 		return campaign.Result{}, err
 	}
@@ -158,16 +155,7 @@ func (r *upgradeScenario) restart(ctx context.Context, n *node, stop func(*node)
 	if err := n.start(); err != nil {
 		return err
 	}
-	return await(ctx, "a healthy status", func(ctx context.Context) error {
-		if err := r.checkAlive(); err != nil {
-			return permanentError{err}
-		}
-		out, err := r.felixctlOn(ctx, n, "cluster status -o json")
-		if !strings.Contains(out, `"healthy": true`) {
-			return errors.Join(err, errors.New(out))
-		}
-		return nil
-	})
+	return r.waitUntilHealthy(ctx, n)
 }
 
 // leadWith makes nodes that run binary lead the controllers and all shards, and uses the cluster in that state.

@@ -9,8 +9,17 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/felixlog/felix/compat/campaign/internal/campaign"
 	"github.com/felixlog/felix/compat/harness"
 )
+
+// previousRelease returns the server binary that an upgrade starts from.
+func previousRelease(ctx context.Context, o campaign.Options) (string, error) {
+	if o.Previous != "" {
+		return filepath.Abs(o.Previous)
+	}
+	return buildPreviousRelease(ctx)
+}
 
 // buildPreviousRelease returns the server of the commit in campaign/previous-release, with felixctl beside it. It
 // builds them on first use. The file holds a hash because a clone may lack the tags.

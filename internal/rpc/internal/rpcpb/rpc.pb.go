@@ -1596,6 +1596,7 @@ type NodeReport struct {
 	StalledMoves     []*ShardID             `protobuf:"bytes,10,rep,name=stalled_moves,json=stalledMoves" json:"stalled_moves,omitempty"`
 	DiskFull         *bool                  `protobuf:"varint,11,opt,name=disk_full,json=diskFull" json:"disk_full,omitempty"`
 	Notices          []string               `protobuf:"bytes,12,rep,name=notices" json:"notices,omitempty"`
+	CatchingUp       *bool                  `protobuf:"varint,200,opt,name=catching_up,json=catchingUp" json:"catching_up,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1712,6 +1713,13 @@ func (x *NodeReport) GetNotices() []string {
 		return x.Notices
 	}
 	return nil
+}
+
+func (x *NodeReport) GetCatchingUp() bool {
+	if x != nil && x.CatchingUp != nil {
+		return *x.CatchingUp
+	}
+	return false
 }
 
 type ReplicaReport struct {
@@ -12127,7 +12135,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"used_bytes\x18\x05 \x01(\x03R\tusedBytes\x12\x1f\n" +
 	"\vlimit_bytes\x18\x06 \x01(\x03R\n" +
 	"limitBytes\x12\x1a\n" +
-	"\brejected\x18\a \x01(\bR\brejected\"\xc0\x03\n" +
+	"\brejected\x18\a \x01(\bR\brejected\"\xe2\x03\n" +
 	"\n" +
 	"NodeReport\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1e\n" +
@@ -12146,7 +12154,9 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\rstalled_moves\x18\n" +
 	" \x03(\v2\x12.felix.rpc.ShardIDR\fstalledMoves\x12\x1b\n" +
 	"\tdisk_full\x18\v \x01(\bR\bdiskFull\x12\x18\n" +
-	"\anotices\x18\f \x03(\tR\anotices\"}\n" +
+	"\anotices\x18\f \x03(\tR\anotices\x12 \n" +
+	"\vcatching_up\x18\xc8\x01 \x01(\bR\n" +
+	"catchingUp\"}\n" +
 	"\rReplicaReport\x12(\n" +
 	"\x05shard\x18\x01 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x16\n" +
 	"\x06broker\x18\x02 \x01(\x05R\x06broker\x12\x10\n" +

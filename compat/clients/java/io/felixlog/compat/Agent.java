@@ -103,8 +103,10 @@ public final class Agent {
     static Properties config(JsonNode request, String... defaults) {
         Properties p = new Properties();
         p.put("bootstrap.servers", request.path("bootstrap").asText());
-        for (int i = 0; i < defaults.length; i += 2) {
-            p.put(defaults[i], defaults[i + 1]);
+        if (!request.path("library_defaults").asBoolean()) {
+            for (int i = 0; i < defaults.length; i += 2) {
+                p.put(defaults[i], defaults[i + 1]);
+            }
         }
         request.path("config").properties().forEach(f -> p.put(f.getKey(), f.getValue().asText()));
         return p;

@@ -7,6 +7,7 @@ import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.Future;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
@@ -14,6 +15,7 @@ import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.clients.producer.RecordMetadata;
 import org.apache.kafka.common.protocol.Errors;
 
 /** Produces numbered records at a steady rate with an idempotent producer that retries forever. */
@@ -32,6 +34,7 @@ final class Load {
         int size = load.path("size").asInt();
         int window = load.path("max_inflight").asInt();
         int rate = load.path("rate").asInt();
+        boolean burst = load.path("burst").asBoolean();
         long[] next = new long[load.path("first").size()];
         for (int i = 0; i < next.length; i++) {
             next[i] = load.path("first").get(i).asLong();
@@ -42,6 +45,9 @@ final class Load {
                 "linger.ms", "5", "delivery.timeout.ms", String.valueOf(Integer.MAX_VALUE),
                 "max.block.ms", String.valueOf(Integer.MAX_VALUE), "reconnect.backoff.max.ms", "500",
                 "retry.backoff.max.ms", "500")) {
+            if (load.path("transactional").asBoolean()) {
+                transact(producer, request, next, stop, emit);
+            }
             long start = System.nanoTime();
             long interval = rate > 0 ? 1_000_000_000L / rate : 0;
             long sent = 0;
@@ -55,7 +61,8 @@ final class Load {
                         throw new IllegalStateException("load: " + inFlight + " records unacknowledged");
                     }
                 }
-                while (!stop.get() && inFlight < window && System.nanoTime() - start >= sent * interval) {
+                while (!stop.get() && inFlight < window
+                        && (System.nanoTime() - start >= sent * interval || burst && sent % next.length != 0)) {
                     int partition = (int) (sent % next.length);
                     long sequence = next[partition]++;
                     byte[] value = value(name, partition, sequence, size);
@@ -69,7 +76,7 @@ final class Load {
                     }
                 }
                 List<SendResult> batch = new ArrayList<>();
-                SendResult first = results.poll(1, TimeUnit.MILLISECONDS);
+                SendResult first = results.poll(burst ? 10 : 1, TimeUnit.MILLISECONDS);
                 if (first != null) {
                     batch.add(first);
                     results.drainTo(batch);
@@ -83,6 +90,30 @@ final class Load {
         ArrayNode out = response.putArray("next");
         for (long n : next) {
             out.add(n);
+        }
+    }
+
+    /** Commits transactions with one record for each partition until stop is set. */
+    private static void transact(KafkaProducer<byte[], byte[]> producer, JsonNode request, long[] next, AtomicBoolean stop,
+            Consumer<ObjectNode> emit) throws Exception {
+        JsonNode load = request.path("load");
+        long interval = next.length * 1_000_000_000L / Math.max(1, load.path("rate").asInt());
+        producer.initTransactions();
+        while (!stop.get()) {
+            long due = System.nanoTime() + interval;
+            producer.beginTransaction();
+            List<Future<RecordMetadata>> sent = new ArrayList<>();
+            for (int p = 0; p < next.length; p++) {
+                byte[] value = value(load.path("name").asText(), p, next[p], load.path("size").asInt());
+                sent.add(producer.send(new ProducerRecord<>(request.path("topic").asText(), p, null, value)));
+            }
+            producer.commitTransaction();
+            List<SendResult> batch = new ArrayList<>();
+            for (int p = 0; p < next.length; p++) {
+                batch.add(new SendResult(p, next[p]++, sent.get(p).get().offset(), null));
+            }
+            report(batch, emit);
+            TimeUnit.NANOSECONDS.sleep(due - System.nanoTime());
         }
     }
 

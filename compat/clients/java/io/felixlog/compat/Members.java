@@ -23,6 +23,7 @@ import org.apache.kafka.clients.consumer.ConsumerRebalanceListener;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.config.ConfigResource;
@@ -70,6 +71,10 @@ final class Members {
 
     static void run(JsonNode request, AtomicBoolean stop, Consumer<ObjectNode> emit) {
         JsonNode group = request.path("group");
+        if (group.path("share").asBoolean()) {
+            share(request, stop, emit);
+            return;
+        }
         boolean commit = group.path("commit").asBoolean();
         List<String> config = new ArrayList<>(List.of("group.id", group.path("id").asText(), "auto.offset.reset", "earliest",
                 "enable.auto.commit", String.valueOf(!commit), "reconnect.backoff.max.ms", "500"));
@@ -94,11 +99,7 @@ final class Members {
             consumer.subscribe(List.of(request.path("topic").asText()), listener);
             while (!stop.get()) {
                 ConsumerRecords<byte[], byte[]> got = consumer.poll(Duration.ofMillis(100));
-                for (ConsumerRecord<byte[], byte[]> r : got) {
-                    ObjectNode event = Agent.JSON.createObjectNode().put("at", now());
-                    event.set("record", Records.toJson(r));
-                    emit.accept(event);
-                }
+                emitRecords(got, emit);
                 if (commit && !got.isEmpty()) {
                     try {
                         consumer.commitSync();
@@ -111,6 +112,26 @@ final class Members {
                 listener.emitChange("revoked", consumer.assignment());
             }
             listener.ended = true;
+        }
+    }
+
+    private static void share(JsonNode request, AtomicBoolean stop, Consumer<ObjectNode> emit) {
+        var bytes = new ByteArrayDeserializer();
+        try (var consumer = new KafkaShareConsumer<>(Agent.config(request, "group.id", request.at("/group/id").asText()),
+                bytes, bytes)) {
+            consumer.subscribe(List.of(request.path("topic").asText()));
+            while (!stop.get()) {
+                emitRecords(consumer.poll(Duration.ofMillis(100)), emit); // the next poll accepts them
+            }
+            consumer.commitSync();
+        }
+    }
+
+    private static void emitRecords(ConsumerRecords<byte[], byte[]> records, Consumer<ObjectNode> emit) {
+        for (ConsumerRecord<byte[], byte[]> r : records) {
+            ObjectNode event = Agent.JSON.createObjectNode().put("at", now());
+            event.set("record", Records.toJson(r));
+            emit.accept(event);
         }
     }
 

@@ -1,0 +1,248 @@
+package cluster
+
+import (
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/felixlog/felix/compat/campaign/internal/campaign"
+	"github.com/felixlog/felix/compat/clients/agent"
+)
+
+// recordID identifies a record by its value. No application sends a value twice.
+type recordID struct {
+	producer  string
+	partition int32
+	sequence  int64
+}
+
+type position struct {
+	partition int32
+	offset    int64
+}
+
+// deliveryChecker verifies that every acknowledged record of a topic is stored once and reaches every reader. Unlike
+// streamChecker, it allows what clients with default settings may do: read a record again, or read jobs out of order.
+// It is safe for concurrent use.
+type deliveryChecker struct {
+	campaign.Violations
+
+	mu        sync.Mutex
+	offsets   map[recordID]int64
+	records   map[position]recordID
+	acked     []recordID
+	delivered map[string]map[recordID]bool // by reader
+	repeated  map[string]int               // by reader, since the last call to takeRepeats
+}
+
+func newDeliveryChecker() *deliveryChecker {
+	return &deliveryChecker{
+		offsets: map[recordID]int64{}, records: map[position]recordID{}, delivered: map[string]map[recordID]bool{},
+		repeated: map[string]int{},
+	}
+}
+
+// addReader requires reader to receive every acknowledged record.
+func (c *deliveryChecker) addReader(reader string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.delivered[reader] == nil {
+		c.delivered[reader] = map[recordID]bool{}
+	}
+}
+
+func (c *deliveryChecker) ack(producer string, a agent.Ack) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	id := recordID{producer, a.Partition, a.Sequence}
+	c.acked = append(c.acked, id)
+	if a.Offset >= 0 {
+		c.locateLocked(id, a.Offset)
+	}
+}
+
+// forgetAcks stops requiring the delivery of the records that have been acknowledged so far.
+func (c *deliveryChecker) forgetAcks() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.acked = nil
+}
+
+func (c *deliveryChecker) deliver(reader string, partition int32, offset int64, value []byte) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	producer, intended, sequence, ok := agent.ParseLoadValue(value)
+	if !ok || intended != partition {
+		c.Failf("partition %d: %s got %.40q at offset %d", partition, reader, value, offset)
+		return
+	}
+	id := recordID{producer, partition, sequence}
+	c.locateLocked(id, offset)
+	if c.delivered[reader][id] {
+		c.repeated[reader]++
+	}
+	c.delivered[reader][id] = true
+}
+
+func (c *deliveryChecker) locateLocked(id recordID, offset int64) {
+	if known, ok := c.offsets[id]; ok && known != offset {
+		c.Failf("%+v was written twice, at offsets %d and %d", id, known, offset)
+	}
+	at := position{id.partition, offset}
+	if known, ok := c.records[at]; ok && known != id {
+		c.Failf("%+v at offset %d was replaced by %+v", known, offset, id)
+	}
+	c.offsets[id], c.records[at] = offset, id
+}
+
+// checkComplete returns an error unless every reader has received every acknowledged record, apart from those in the
+// partitions that exempt names.
+func (c *deliveryChecker) checkComplete(exempt func(reader string, partition int32) bool) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for reader, delivered := range c.delivered {
+		var missing []recordID
+		for _, id := range c.acked {
+			if !delivered[id] && !exempt(reader, id.partition) {
+				missing = append(missing, id)
+			}
+		}
+		if len(missing) > 0 {
+			return fmt.Errorf("%s lacks %d records, including %+v at offset %d",
+				reader, len(missing), missing[0], c.offsets[missing[0]])
+		}
+	}
+	return nil
+}
+
+func (c *deliveryChecker) ackCount() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.acked)
+}
+
+// takeRepeats returns how many records each reader has received again since the previous call.
+func (c *deliveryChecker) takeRepeats() (repeated map[string]int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	repeated, c.repeated = c.repeated, map[string]int{}
+	return repeated
+}
+
+// role is a column in the table of pauses.
+type role int
+
+const (
+	producerRole role = iota
+	consumerRole
+	workerRole
+	subscriberRole
+)
+
+var roleNames = [...]string{"Producers", "Consumer groups", "Share consumers and workers", "Go subscriber"}
+
+// flow is the traffic of one client in one partition.
+type flow struct {
+	role      role
+	client    string
+	partition int32
+}
+
+func (f flow) String() string { return fmt.Sprintf("%s, partition %d", f.client, f.partition) }
+
+// flowPause is a time in which a flow had no acknowledgement or delivery.
+type flowPause struct {
+	of     flow
+	length time.Duration
+}
+
+// pauseTracker measures pauses. The zero value is ready and safe for concurrent use.
+type pauseTracker struct {
+	mu      sync.Mutex
+	flows   map[flow]flowState
+	longest [len(roleNames)]flowPause
+}
+
+type flowState struct {
+	events int64
+	last   time.Time // of the last event, or of the call to expect
+}
+
+// expect starts a flow's first pause. Other flows are tracked from their first event.
+func (t *pauseTracker) expect(f flow, now time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.setLocked(f, flowState{t.flows[f].events, now})
+}
+
+func (t *pauseTracker) advance(f flow, now time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.measureLocked(f, now)
+	t.setLocked(f, flowState{t.flows[f].events + 1, now})
+}
+
+func (t *pauseTracker) setLocked(f flow, s flowState) {
+	if t.flows == nil {
+		t.flows = map[flow]flowState{}
+	}
+	t.flows[f] = s
+}
+
+// measureLocked counts the time since f's last event as a pause. The wait for its first event is not a pause, because
+// nothing was interrupted.
+func (t *pauseTracker) measureLocked(f flow, now time.Time) {
+	s := t.flows[f]
+	if length := now.Sub(s.last); s.events > 0 && length > t.longest[f.role].length {
+		t.longest[f.role] = flowPause{f, length}
+	}
+}
+
+// take returns the longest pause of each role since the previous call, including those that have not ended.
+func (t *pauseTracker) take(now time.Time) (longest [len(roleNames)]flowPause) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for f := range t.flows {
+		t.measureLocked(f, now)
+	}
+	longest, t.longest = t.longest, longest
+	return longest
+}
+
+// stalled returns the flows that have had no event for limit.
+func (t *pauseTracker) stalled(now time.Time, limit time.Duration) (flows []flow) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for f, s := range t.flows {
+		if now.Sub(s.last) >= limit {
+			flows = append(flows, f)
+		}
+	}
+	return flows
+}
+
+// tracks reports whether f is expected or has had an event.
+func (t *pauseTracker) tracks(f flow) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	_, ok := t.flows[f]
+	return ok
+}
+
+// progress returns the number of events of each flow.
+func (t *pauseTracker) progress() map[string]int64 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	counts := map[string]int64{}
+	for f, s := range t.flows {
+		counts[f.String()] = s.events
+	}
+	return counts
+}
+
+// reset forgets all flows.
+func (t *pauseTracker) reset() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	clear(t.flows)
+}
