@@ -11,9 +11,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/compat/campaign/internal/campaign"
+	"github.com/felixlog/felix/compat/clients/agent"
 )
 
 const (
@@ -135,7 +138,7 @@ func (a *applications) expect(r role, name string, first, end int32) {
 	}
 }
 
-// useAddedPartitions starts a producer that writes to t's new partitions at once, before its readers know them.
+// useAddedPartitions writes to t's new partitions before its readers know them, and starts a producer that continues.
 func (a *applications) useAddedPartitions(ctx context.Context, t *appTopic) error {
 	first := t.partitions
 	t.partitions += addedPartitions
@@ -143,6 +146,20 @@ func (a *applications) useAddedPartitions(ctx context.Context, t *appTopic) erro
 		if !r.slowToDiscover {
 			a.expect(r.role, r.name, first, t.partitions)
 		}
+	}
+	// An agent needs up to a second for its first record.
+	cl, err := a.d.dialKafka(kgo.DefaultProduceTopic(t.name), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	for p := first; p < t.partitions; p++ {
+		const name = "first writer"
+		r := &kgo.Record{Partition: p, Value: agent.LoadValue(name, p, 0, recordBytes)}
+		if err := cl.ProduceSync(ctx, r).FirstErr(); err != nil {
+			return err
+		}
+		t.ack(name, agent.Ack{Partition: p, Offset: r.Offset})
 	}
 	return a.startProducer(ctx, t, librdkafka, "late producer", false)
 }

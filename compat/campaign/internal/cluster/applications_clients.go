@@ -27,16 +27,17 @@ const (
 const agentStopTimeout = agent.DrainTimeout + 10*time.Second
 
 func (a *applications) startKafkaClients(ctx context.Context) (err error) {
-	for i, lib := range []library{java, librdkafka} {
+	for _, lib := range []library{java, librdkafka} {
 		err = errors.Join(err, a.startProducer(ctx, a.events, lib, "producer", false),
 			a.startProducer(ctx, a.events, lib, "transactional producer", true))
-		for j, protocol := range []string{"classic", "consumer"} {
-			// The racks differ, so that each zone has a consumer.
-			for _, rack := range []string{"", a.d.productionZone(a.d.all[(2*i+j)%3])} {
-				err = errors.Join(err, a.startMember(ctx, lib, protocol, rack))
-			}
+		for _, protocol := range []string{"classic", "consumer"} {
+			err = errors.Join(err, a.startMember(ctx, lib, protocol, ""))
 		}
 	}
+	// Which replica a consumer ends up with depends on its zone and on the order of the restarts.
+	err = errors.Join(err, a.startMember(ctx, java, "classic", "zone-1"), a.startMember(ctx, java, "consumer", "zone-2"),
+		a.startMember(ctx, librdkafka, "classic", "zone-1"), a.startMember(ctx, librdkafka, "consumer", "zone-2"),
+		a.startMember(ctx, librdkafka, "classic", "zone-3"))
 	deliver := a.addReader(a.jobs, reader{name: "Java share consumers", role: workerRole})
 	for range 2 {
 		request := agent.Request{

@@ -58,7 +58,9 @@ func (r *maintenanceScenario) play(ctx context.Context) error {
 	}
 	for _, op := range []operation{
 		{"renew certificates", r.renewCertificates},
-		{"rolling restart", r.restartAll},
+		// Only in the slower one do the leaderships return to each node before the next one stops.
+		{"rolling restart", func(ctx context.Context) error { return r.restartAll(ctx, afterOperation) }},
+		{"rolling restart at full speed", func(ctx context.Context) error { return r.restartAll(ctx, 0) }},
 		{"add partitions", r.addPartitions},
 		{"lower replicas", r.lowerReplicas},
 		{"raise replicas", r.raiseReplicas},
@@ -143,7 +145,7 @@ func (r *maintenanceScenario) upgrade(ctx context.Context) error {
 	for _, n := range r.all {
 		n.binary = r.binary
 	}
-	return r.restartAll(ctx)
+	return r.restartAll(ctx, 0)
 }
 
 func (r *maintenanceScenario) finalize(ctx context.Context) error {
@@ -160,9 +162,10 @@ func (r *maintenanceScenario) finalize(ctx context.Context) error {
 	return r.apps.becomeStrict(ctx)
 }
 
-func (r *maintenanceScenario) restartAll(ctx context.Context) error {
+// restartAll restarts one node after the other, at least interval apart.
+func (r *maintenanceScenario) restartAll(ctx context.Context, interval time.Duration) error {
 	for _, n := range r.nodes {
-		if err := r.restart(ctx, n, nil); err != nil {
+		if err := errors.Join(r.restart(ctx, n, nil), harness.Sleep(ctx, interval)); err != nil {
 			return err
 		}
 	}
