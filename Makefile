@@ -204,6 +204,11 @@ compat: build ## Run real clients and applications against a server: make compat
 	cd compat && PEER='$(PEER)' $(GO) test -count=1 -timeout 30m -p 1 -run '$(RUN)' ./streams/... ./connect/... ./native/... ./goclient/... ./queues/... ./schemas/... ./exhaustion/... ./production/... ./zones/... ./tour/... ./deploy/... ./backup/... ./console/...
 	cd compat && $(GO) test -count=1 -timeout 30m -run '$(RUN)' ./postgres/...
 
+.PHONY: test-kubernetes
+test-kubernetes: build ## Test the Helm chart on a private Kubernetes cluster (needs root), or on KUBE_CONTEXT; see deploy/README.md.
+	$(if $(KUBE_CONTEXT),,compat/install.sh kubernetes)
+	cd compat && FELIX_TEST_KUBERNETES=1 $(GO) test -count=1 -timeout 40m -parallel 4 -v -run '$(RUN)' ./kubernetes
+
 .PHONY: bench
 bench: release ## Run benchmarks and update docs/benchmarks.md: make bench ARGS='-bench startup,native-fanout'.
 	cd compat/bench && $(GO) run . $(ARGS)

@@ -42,7 +42,7 @@ require (
 	github.com/felixlog/felix v0.0.0
 	github.com/prometheus/procfs v0.22.0
 	golang.org/x/crypto v0.59.0 // indirect
-	golang.org/x/net v0.62.0 // indirect
+	golang.org/x/net v0.62.0
 	golang.org/x/sys v0.50.0
 )
 

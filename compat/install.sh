@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Installs the clients and the Apache Kafka 4.4.0 jars that the compatibility tests need.
 # "install.sh clients" installs only the client libraries, and "install.sh flink" also installs Flink.
+# "install.sh kubernetes" installs only what the Kubernetes test needs.
 # Steps that are up to date are skipped. Downloads go to compat/.cache and built programs to compat/bin.
 set -euo pipefail
 cd "$(dirname "$0")"
@@ -13,6 +14,23 @@ apt() {
   [ -n "$apt_updated" ] || { apt-get update -qq; apt_updated=1; }
   DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$1" >/dev/null
 }
+
+# --- the Kubernetes test: installed only by "install.sh kubernetes" ---
+if [ "${1:-}" = kubernetes ]; then
+  [ -x .cache/kubernetes/bin/kubelet ] || micromamba create -q -y -p "$PWD/.cache/kubernetes" --override-channels \
+    -c conda-forge kubernetes-{server,node,client}=1.34 kubernetes-helm=4 etcd
+  # Unpack the container runtime, because installing it would start a server.
+  if [ ! -e .cache/containerd/unpacked ]; then
+    apt-get update -qq
+    mkdir -p .cache/containerd
+    cd .cache/containerd
+    apt-get download -qq containerd runc containernetworking-plugins busybox-static
+    for package in *.deb; do dpkg-deb -x "$package" .; done
+    rm -- *.deb
+    touch unpacked
+  fi
+  exit 0
+fi
 
 # --- raw: kcat, Apache Kafka (broker, tools, Streams) ---
 apt kcat kcat

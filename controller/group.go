@@ -98,6 +98,9 @@ func (c *Controller) VerifyLeader(ctx context.Context, controllerTerm uint64) er
 // shutdown to avoid an election timeout.
 func (c *Controller) Resign(ctx context.Context) error { return c.group.Resign(ctx) }
 
+// KnownMembers returns this node's list of members, which may be outdated or empty. It does not block.
+func (c *Controller) KnownMembers() []Member { return c.group.Members() }
+
 // Members returns the leader's list of members, or this node's if no leader responds within a second.
 func (c *Controller) Members(ctx context.Context) []Member {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)

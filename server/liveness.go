@@ -6,6 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/admin/health"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/controller/liveness"
 )
@@ -20,7 +21,9 @@ type livenessState struct {
 	options  liveness.Options
 	mover    *liveness.Mover
 	agent    *liveness.Agent // nil on a standalone node and without the broker role
-	graceful bool            // announceStop was called
+	stopGate health.StopGate
+	failed   bool // the node cannot keep serving, so its shutdown must not wait
+	graceful bool // announceStop was called
 }
 
 // startLiveness monitors the brokers whenever this node leads the controllers.

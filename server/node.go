@@ -181,6 +181,7 @@ func (n *Node) serveCalls(ctx context.Context) {
 		ID: n.rpc.Self().ID, Version: Version, IsController: n.config.HasRole(config.RoleController),
 		Controller: n.controller, Agreement: n.agreement, Heartbeats: n.liveness.options.Metrics,
 		Broker: n.broker, Agent: n.liveness.agent, Memory: n.memory, QueueWarnings: n.services.queues.Warnings,
+		StopGate: &n.liveness.stopGate,
 	}
 	if n.admin != nil {
 		n.admin.faults, n.admin.diskFull, n.admin.problem = h.Faults, n.data.reserve.Full, h.Problem
@@ -213,7 +214,9 @@ func (n *Node) measureUsage(report metadata.UsageReport) {
 }
 
 func (n *Node) clusterHealth() health.Cluster {
-	return health.Cluster{RPC: n.rpc, Image: n.controller.Image, Seeds: controllerSeeds(&n.config)}
+	return health.Cluster{
+		RPC: n.rpc, Image: n.controller.Image, Seeds: controllerSeeds(&n.config), Members: n.controller.KnownMembers,
+	}
 }
 
 func (n *Node) brokers() broker.Cluster { return broker.Cluster{RPC: n.rpc, Image: n.controller.Image} }

@@ -79,6 +79,7 @@ func (n *Node) waitForStop(ctx context.Context, reloads <-chan os.Signal, reload
 		case <-ctx.Done():
 			return nil
 		case err := <-n.Failed():
+			n.liveness.failed = true
 			if errors.Is(err, liveness.ErrRemoved) { // a service manager would restart a process that fails
 				n.logger.Info("stopping because this node was removed from the cluster")
 				return nil

@@ -18,15 +18,17 @@ const closeTimeDivisor = 5
 // minCloseTime is the time allowed for closing logs even if draining clients used the whole shutdown timeout.
 const minCloseTime = 5 * time.Second
 
-// shutdown implements Close. It fails the readiness probe, waits for the predrain delay, drains clients, closes the
-// logs, writes the clean-shutdown marker and finally closes the metrics listener. Each value received from interrupt,
-// which may be nil, ends the predrain delay or the Kafka drain early.
+// shutdown implements Close. It waits for other nodes if configured, fails the readiness probe, waits for the predrain
+// delay, drains clients, closes the logs, writes the clean-shutdown marker and finally closes the metrics listener. Each
+// value received from interrupt, which may be nil, ends one of the waits early.
 func (n *Node) shutdown(ctx context.Context, interrupt <-chan struct{}) error {
 	n.closeOnce.Do(func() { n.closeErr = n.close(ctx, interrupt) })
 	return n.closeErr
 }
 
 func (n *Node) close(ctx context.Context, interrupt <-chan struct{}) error {
+	n.waitForPeers(ctx, interrupt)
+	n.liveness.stopGate.SetStopping()
 	start := time.Now()
 	if n.admin != nil {
 		n.admin.setState(draining)
@@ -62,6 +64,32 @@ func (n *Node) close(ctx context.Context, interrupt <-chan struct{}) error {
 	return errors.Join(forced, failed, n.finishClose())
 }
 
+// waitForPeers keeps serving while another node is down, up to the configured limit.
+func (n *Node) waitForPeers(ctx context.Context, interrupt <-chan struct{}) {
+	limit := n.config.Cluster.PeerWaitTimeout
+	if limit == 0 || n.peers == nil || n.liveness.failed {
+		return
+	}
+	ctx, cancel := n.interruptible(ctx, limit, interrupt)
+	defer cancel()
+	n.liveness.stopGate.Wait(ctx, n.clusterHealth(), n.logger)
+}
+
+// interruptible returns a context that ends after timeout, or with the next value from interrupt.
+func (n *Node) interruptible(
+	ctx context.Context, timeout time.Duration, interrupt <-chan struct{},
+) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	n.tasks.wg.Go(func() {
+		select {
+		case <-interrupt:
+			cancel()
+		case <-ctx.Done():
+		}
+	})
+	return ctx, cancel
+}
+
 // predrain keeps serving for the configured delay, so that load balancers can notice the failing readiness probe.
 func (n *Node) predrain(ctx context.Context, interrupt <-chan struct{}) {
 	if n.config.ShutdownPredrain == 0 {
@@ -85,15 +113,8 @@ func (n *Node) handOver(ctx context.Context, interrupt <-chan struct{}) {
 	if n.liveness.agent == nil || timeout == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := n.interruptible(ctx, timeout, interrupt)
 	defer cancel()
-	n.tasks.wg.Go(func() {
-		select {
-		case <-interrupt:
-			cancel()
-		case <-ctx.Done():
-		}
-	})
 	n.logger.Info("handing over leadership", zap.Duration("timeout", timeout))
 	if remaining := n.broker.Health().HandOver(ctx); remaining > 0 {
 		n.logger.Warn("some shards were not handed over and will fail over", zap.Int("shards", remaining))

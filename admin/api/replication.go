@@ -21,6 +21,8 @@ type NodeReport struct {
 	Version          string
 	DiskFull         bool
 	CatchingUp       bool            // Problems has the details
+	StopRequested    bool            // the node will stop when that is safe
+	Stopping         bool            // it is stopping, or is checking whether it may
 	HeartbeatAge     time.Duration   // 0 if the node has sent none
 	Faults           []ReplicaReport // storage faults
 	Replicas         []ReplicaReport // the node's own replicas, and their followers, that lag or have a problem
@@ -234,7 +236,8 @@ func (h *healthView) nodes() (out []apitypes.NodeHealth) {
 	for _, r := range h.reports {
 		row := apitypes.NodeHealth{
 			NodeID: string(r.Node), Roles: []string{}, Responding: r.Responding, ControllerLeader: r.ControllerLeader,
-			Version: r.Version, CatchingUp: r.CatchingUp, Problems: r.Problems, Notices: r.Notices,
+			Version: r.Version, CatchingUp: r.CatchingUp, Stopping: r.StopRequested,
+			Problems: r.Problems, Notices: r.Notices,
 		}
 		if r.HeartbeatAge > 0 {
 			row.HeartbeatAgeMillis = new(r.HeartbeatAge.Milliseconds())

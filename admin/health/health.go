@@ -35,6 +35,7 @@ type Node struct {
 	Heartbeats   *liveness.Metrics
 	Broker       *broker.Broker  // nil without the broker role
 	Agent        *liveness.Agent // nil on a standalone node and without the broker role
+	StopGate     *StopGate
 
 	QueueWarnings func(context.Context) []string // called only with a Broker
 }
@@ -127,6 +128,7 @@ func (n *Node) report(ctx context.Context) api.NodeReport {
 	if problem := n.Agreement.Problem(); problem != "" {
 		r.Problems = append(r.Problems, problem)
 	}
+	n.StopGate.addTo(&r)
 	if n.Broker == nil {
 		return r
 	}
@@ -165,6 +167,15 @@ type Cluster struct {
 	RPC   *rpc.Endpoint
 	Image func() *metadata.Image
 	Seeds []controller.Member // the configured controllers
+	// Members returns the current controllers, which differ from Seeds after one was added or removed.
+	Members func() []controller.Member
+}
+
+func (c Cluster) controllers() []controller.Member {
+	if members := c.Members(); len(members) > 0 {
+		return members
+	}
+	return c.Seeds
 }
 
 // FullDisks returns the brokers that report a full disk.
@@ -184,22 +195,23 @@ func (c Cluster) FullDisks(ctx context.Context) (full []ids.BrokerID) {
 	return full
 }
 
-// Reports asks all brokers and configured controllers about their health. It does not need a controller majority.
+// Reports asks all brokers and controllers about their health. It does not need a controller majority.
 func (c Cluster) Reports(ctx context.Context) []api.NodeReport {
-	reports := c.collect(ctx, c.targets())
+	controllers := c.controllers()
+	reports := c.collect(ctx, c.targets(controllers))
 	for i, r := range reports {
 		if !r.Responding {
-			reports[i].Controller = slices.ContainsFunc(c.Seeds, func(m controller.Member) bool { return m.ID == r.Node })
+			reports[i].Controller = slices.ContainsFunc(controllers, func(m controller.Member) bool { return m.ID == r.Node })
 		}
 	}
 	return reports
 }
 
-// targets returns this node, all brokers and the configured controllers.
-func (c Cluster) targets() (nodes []rpc.Target) {
+// targets returns this node, all brokers and the controllers.
+func (c Cluster) targets(controllers []controller.Member) (nodes []rpc.Target) {
 	addrs := map[ids.NodeID]string{c.RPC.Self().ID: ""}
-	for _, seed := range c.Seeds {
-		addrs[seed.ID] = seed.Addr
+	for _, m := range controllers {
+		addrs[m.ID] = m.Addr
 	}
 	for _, node := range c.Image().Nodes() {
 		if addrs[node.ID] = node.PeerAddr; node.Removed {

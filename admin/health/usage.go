@@ -67,7 +67,7 @@ func describeRejection(u budget.Usage) string {
 func (c Cluster) Accounts(ctx context.Context, tenant string) (all []apitypes.Account, missing []string) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	for r := range accountsMethod.Broadcast(ctx, c.RPC, c.targets(), tenant) {
+	for r := range accountsMethod.Broadcast(ctx, c.RPC, c.targets(c.controllers()), tenant) {
 		if all = append(all, r.Value...); r.Err != nil {
 			missing = append(missing, string(r.From.ID))
 		}

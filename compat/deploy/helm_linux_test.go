@@ -189,7 +189,7 @@ func TestHelmExternalAccess(t *testing.T) {
 	// The guide runs felix init a second time, to add the external names to the certificates.
 	var ctl container
 	guide := strings.NewReplacer("\\\n", "", "'", "").Replace(read(t, deployDir+"README.md"))
-	for _, m := range regexp.MustCompile(`(?m)^felix init (.*)`).FindAllStringSubmatch(guide, -1) {
+	for _, m := range regexp.MustCompile(`(?m)^felix init (.*felix-0.*)`).FindAllStringSubmatch(guide, -1) {
 		ctl = e.provision(strings.Fields(m[1])...)
 	}
 	var hosts []byte

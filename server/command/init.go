@@ -74,6 +74,6 @@ func nextSteps(d provision.Deployment, hosts []provision.Host, local bool) strin
 		}
 	}
 	fmt.Fprintf(&b, "Start each node:\n  felix serve --config %s\nThen connect as the administrator:\n"+
-		"  felixctl context add production --from %s --use\n  felixctl cluster status\n", file, d.ContextFile())
+		"  felixctl context add production --from %s --use\n  felixctl cluster status --wait\n", file, d.ContextFile())
 	return b.String()
 }

@@ -80,6 +80,7 @@ type NodeHealth struct {
 	HeartbeatAgeMillis *int64 `json:"heartbeat_age_ms,omitempty" jsonschema_description:"Time since the broker sent its last accepted heartbeat. Omitted if it did not respond or is standalone."`
 
 	CatchingUp bool `json:"catching_up,omitempty" jsonschema_description:"Whether the node is still copying or opening its replicas, so that no other node should be stopped."`
+	Stopping   bool `json:"stopping,omitempty" jsonschema_description:"Whether the node is shutting down, or is waiting until it may."`
 
 	Problems []string `json:"problems,omitempty" jsonschema_description:"Problems of the node as a whole, each with its remedy."`
 	Notices  []string `json:"notices,omitempty" jsonschema_description:"Findings that do not affect health, such as a user at its limit."`

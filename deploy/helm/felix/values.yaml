@@ -22,9 +22,14 @@ resources:
 
 # Requires a different machine for each pod. Turn it off only for a trial.
 onePodPerMachine: true
+# Spreads the pods evenly over the zones. ScheduleAnyway prefers that, DoNotSchedule requires it, and "" turns it off.
+zoneSpread: ScheduleAnyway
 nodeSelector: {}
 tolerations: []
 podAnnotations: {}
+
+# How long a pod that is told to stop keeps serving while another node is down. The grace period is 90 s longer.
+maxStopDelaySeconds: 3600
 
 # Serves the schema registry on port 8081 of each pod, with the TLS and users of the Kafka listener.
 schemaRegistry:

@@ -40,6 +40,7 @@ type ClusterConfig struct {
 	RestoreAfter       time.Duration
 	RebalanceAfter     time.Duration
 	HandoffTimeout     time.Duration     // 0 skips the handover
+	PeerWaitTimeout    time.Duration     // 0 stops without regard to other nodes
 	PendingFeatures    metadata.Features // not finalized when the cluster is created
 	QuorumReads        string            // "majority" or "lease"
 }

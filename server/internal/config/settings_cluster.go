@@ -142,6 +142,12 @@ func leadershipSettings() []setting {
 			bind: func(c *Config) binding { return bindMillis(&c.Cluster.HandoffTimeout, 0) },
 		},
 		{
+			Key: "shutdown_peer_wait_timeout_ms", Env: "FELIX_SHUTDOWN_PEER_WAIT_TIMEOUT_MS", Kind: "ms", Default: "0",
+			Doc: "How long the node keeps serving after SIGTERM while another node is down, stopping or catching up. " +
+				"It does not wait if all running nodes are told to stop. The Helm chart sets this.",
+			bind: func(c *Config) binding { return bindMillis(&c.Cluster.PeerWaitTimeout, 0) },
+		},
+		{
 			Key: "cluster_initial_features", Env: "FELIX_CLUSTER_INITIAL_FEATURES", Kind: "list", Default: "all",
 			Doc: "The fleet features that a new cluster starts with: `all`, `none`, or some of `generation_start`, " +
 				"`majority_ack`, `lease_free_reads`, `fenced_caches` and `dense_offsets`. In an existing cluster, use " +

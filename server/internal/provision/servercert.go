@@ -85,13 +85,32 @@ func (d Deployment) writeServerCert(h Host, own ownCert) error {
 	if err != nil {
 		return err
 	}
-	names := slices.Concat(certs.Hosts(h.addr(peerPort)), d.ExtraNames, d.currentNames(h))
+	names := slices.Concat(certs.Hosts(h.addr(peerPort)), kubernetesNames(h.Name), d.ExtraNames, d.currentNames(h))
 	slices.Sort(names)
 	cert, key, err := ca.IssueServer(slices.Compact(names), time.Now())
 	if err != nil {
 		return err
 	}
 	return writeFiles(d.path(h.Node), map[string][]byte{serverCertFile: cert, serverKeyFile: key, caFile: ca.PEM()})
+}
+
+// kubernetesNames returns the other names by which clients reach a pod of a StatefulSet, if host has the form
+// POD.SERVICE.NAMESPACE.svc, with or without the cluster's domain. Clients usually bootstrap from the Service.
+func kubernetesNames(host string) []string {
+	labels := strings.SplitN(host, ".", 5)
+	if len(labels) < 4 || labels[3] != "svc" {
+		return nil
+	}
+	domain := "cluster.local"
+	if len(labels) == 5 {
+		domain = labels[4]
+	}
+	pod, service, namespace := labels[0], labels[1], labels[2]
+	var names []string
+	for _, suffix := range []string{"", "." + namespace, "." + namespace + ".svc", "." + namespace + ".svc." + domain} {
+		names = append(names, service+suffix, pod+"."+service+suffix)
+	}
+	return names
 }
 
 // currentNames returns the names in a host's certificate, if it has one, so that a renewal keeps them.

@@ -29,3 +29,20 @@ func TestOwnCertificateIsCheckedAndKept(t *testing.T) {
 		t.Errorf("the added node has a certificate for %v", got)
 	}
 }
+
+func TestCertificateOfAPodCoversItsService(t *testing.T) {
+	d := Deployment{Dir: t.TempDir(), DataDir: "data"}
+	pod, other := Host{"felix-0", "felix-0.felix.prod.svc"}, Host{"felix-1", "a.b.example.com"}
+	if err := d.Add([]Host{pod, other}); err != nil {
+		t.Fatal(err)
+	}
+	names := d.currentNames(pod)
+	for _, want := range []string{"felix", "felix.prod.svc", "felix.prod.svc.cluster.local", pod.Name + ".cluster.local"} {
+		if !slices.Contains(names, want) {
+			t.Errorf("%q lacks %s", names, want)
+		}
+	}
+	if names := d.currentNames(other); slices.Contains(names, "b") {
+		t.Errorf("a host outside Kubernetes has the names %q", names)
+	}
+}

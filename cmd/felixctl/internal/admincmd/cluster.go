@@ -66,12 +66,12 @@ with reasons and remedies. It also works while the controllers have no majority.
 
 With --wait, the command waits until the cluster is healthy, even through restarts of the nodes that it asks. It gives
 up after --timeout, which is then 10 minutes by default, and exits with status 1, or with 3 if no node responds.
---wait=in-sync waits only until all nodes run and all replicas are in sync, which is enough to stop the next node. It
+--wait=in-sync waits only until all nodes run and all replicas are in sync, as a rolling restart requires. It
 ignores other problems, such as settings that differ between nodes.
 
 Without --wait, the exit status is 0 even if the cluster is unhealthy.`,
 	}
-	goal := status.Flags().String("wait", "", "wait until the cluster is in this `state`: healthy or in-sync")
+	goal := status.Flags().String("wait", "", "wait until the cluster is healthy; --wait=in-sync selects another `state`")
 	status.Flags().Lookup("wait").NoOptDefVal = goalHealthy
 	status.RunE = func(cmd *cobra.Command, args []string) error {
 		if cmd.Flags().Changed("wait") {
@@ -152,6 +152,10 @@ func (s *ClusterStatus) addJoining(ctx context.Context, c *cli.ControlClient) er
 	var list apitypes.Controllers
 	if err := c.Do(ctx, http.MethodGet, cli.JoinPath("v1", "controllers"), nil, &list); err != nil {
 		return err
+	}
+	if len(list.Items) == 2 {
+		s.Notices = append(s.Notices, "there are two controllers, so the metadata cannot change while either is stopped; "+
+			"add a third")
 	}
 	for _, m := range list.Items {
 		if !m.Voter {

@@ -51,6 +51,9 @@ func (s *ClusterStatus) obstacles(goal string) (reasons []string) {
 		if n.CatchingUp {
 			reasons = append(reasons, n.NodeID+" is catching up")
 		}
+		if n.Stopping {
+			reasons = append(reasons, n.NodeID+" is shutting down")
+		}
 	}
 	for _, name := range s.joining {
 		reasons = append(reasons, name+" does not vote yet")

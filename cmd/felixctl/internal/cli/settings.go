@@ -31,6 +31,7 @@ type Settings struct {
 	User           string
 	secret         string
 	secretFile     string
+	piped          *pipedSecret // shared by all copies of the settings
 	LoginFile      string
 	Token          string
 	TokenFile      string
@@ -220,6 +221,7 @@ func (a *App) ResolveSettings(cmd *cobra.Command) error {
 	if a.asJSON && cmd.Flags().Changed("output") && a.output != OutputJSON {
 		return UsageErrorf("--json and -o %s are mutually exclusive", a.output)
 	}
+	a.piped = new(pipedSecret)
 	env := parseEnviron(a.Proc.Environ)
 	for _, s := range settingTable[:2] { // --config and --context select the context, so resolve them first
 		// "topic create --config name=value" marks the flag as changed without setting a path.

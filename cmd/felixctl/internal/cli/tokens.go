@@ -3,6 +3,8 @@ package cli
 import (
 	"context"
 	"errors"
+	"os"
+	"sync"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/client"
@@ -56,7 +58,21 @@ func (a *App) KafkaLogin() (user, password string, err error) {
 	return a.Tenant + "/" + a.User, password, err
 }
 
-func (a *App) loadSecret() (string, error) { return LoadToken(a.secret, a.secretFile, "secret-file") }
+// loadSecret returns the user's secret. It reads a regular file each time, because the secret may have been rotated.
+func (a *App) loadSecret() (string, error) {
+	if info, err := os.Stat(a.secretFile); err != nil || info.Mode().IsRegular() || a.piped == nil {
+		return LoadToken(a.secret, a.secretFile, "secret-file")
+	}
+	a.piped.once.Do(func() { a.piped.secret, a.piped.err = LoadToken(a.secret, a.secretFile, "secret-file") })
+	return a.piped.secret, a.piped.err
+}
+
+// pipedSecret holds the secret from a pipe, such as standard input, which can be read only once.
+type pipedSecret struct {
+	once   sync.Once
+	secret string
+	err    error
+}
 
 // userTokens exchanges the user's secret for tokens, and converts failures to user-facing errors.
 type userTokens struct {

@@ -134,6 +134,10 @@ func TestStatusWaitsUntilItIsSafeToStopANode(t *testing.T) {
 			"/v1/placement/replication", `{"nodes":[{"node_id":"b","responding":true,"catching_up":true,"problems":["copying"]}]}`,
 			"b: copying", true,
 		},
+		"controller stopping": {
+			"/v1/placement/replication", `{"nodes":[{"node_id":"b","responding":true,"stopping":true,"problems":["stops"]}]}`,
+			"b: stops", true,
+		},
 		"not a voter": {"/v1/controllers", `{"items":[{"node_id":"b"}]}`, "b: this controller does not vote", true},
 		"settings differ": {
 			"/v1/placement/replication", `{"nodes":[{"node_id":"b","responding":true,"problems":["retention differs"]}]}`,

@@ -126,7 +126,11 @@ func (a *applications) addReader(t *appTopic, r reader) func(partition int32, of
 	t.addReader(r.name)
 	a.expect(r.role, r.name, 0, t.partitions)
 	return func(partition int32, offset int64, value []byte) {
-		t.deliver(r.name, partition, offset, value)
+		// A consumer commits every five seconds, so an older record means that its offsets were lost. A job returns
+		// when its lock expires.
+		if age := t.deliver(r.name, partition, offset, value); age > stallLimit && r.role != workerRole {
+			a.clientFailed(r.name, fmt.Errorf("went back %v in partition %d", age.Round(time.Second), partition))
+		}
 		a.pauses.advance(flow{r.role, r.name, partition}, time.Now())
 	}
 }
@@ -181,10 +185,15 @@ func (a *applications) becomeStrict(ctx context.Context) (err error) {
 			a.Failf("%v: no progress for %v", f, stallLimit)
 		}
 	})
-	observer := a.d.nodes[0]
+	a.expect(observerRole, "the status", 0, 1)
+	// The first two nodes are never removed, and one of them always runs.
+	observers, polls := a.d.all[:2], 0
 	a.watchers.repeat(ctx, 100*time.Millisecond, func(ctx context.Context) {
 		var page apitypes.ReplicationPage
-		_ = a.d.getJSON(ctx, observer, "/v1/placement/replication?under_replicated=true", &page) // fails during its restart
+		polls++
+		if a.d.getJSON(ctx, observers[polls%2], "/v1/placement/replication?under_replicated=true", &page) == nil {
+			a.pauses.advance(flow{observerRole, "the status", 0}, time.Now())
+		}
 		if i := slices.IndexFunc(page.Items, func(s apitypes.Replication) bool { return s.Offline != "" }); i >= 0 {
 			a.Failf("%s: the status shows an offline shard: %+v", time.Now().UTC().Format(timeFormat), page.Items[i])
 		}
@@ -235,7 +244,8 @@ func (a *applications) finish(ctx context.Context) (string, error) {
 	for _, t := range a.topics() {
 		// This reader proves that the records which the others have read are still stored.
 		t.addReader(finalReader)
-		if err := (streamReader{a.d, t.name, &finalReaders, t.deliver, a.Failf}).readKafka(ctx, finalReader); err != nil {
+		observe := func(reader string, p int32, offset int64, value []byte) { t.deliver(reader, p, offset, value) }
+		if err := (streamReader{a.d, t.name, &finalReaders, observe, a.Failf}).readKafka(ctx, finalReader); err != nil {
 			return "", err
 		}
 		exempt := func(reader string, partition int32) bool { return a.undiscovered(t, reader, partition) }

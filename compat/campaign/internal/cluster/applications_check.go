@@ -31,13 +31,13 @@ type deliveryChecker struct {
 	offsets   map[recordID]int64
 	records   map[position]recordID
 	acked     []recordID
-	delivered map[string]map[recordID]bool // by reader
-	repeated  map[string]int               // by reader, since the last call to takeRepeats
+	delivered map[string]map[recordID]time.Time // the first time, by reader
+	repeated  map[string]int                    // by reader, since the last call to takeRepeats
 }
 
 func newDeliveryChecker() *deliveryChecker {
 	return &deliveryChecker{
-		offsets: map[recordID]int64{}, records: map[position]recordID{}, delivered: map[string]map[recordID]bool{},
+		offsets: map[recordID]int64{}, records: map[position]recordID{}, delivered: map[string]map[recordID]time.Time{},
 		repeated: map[string]int{},
 	}
 }
@@ -47,7 +47,7 @@ func (c *deliveryChecker) addReader(reader string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.delivered[reader] == nil {
-		c.delivered[reader] = map[recordID]bool{}
+		c.delivered[reader] = map[recordID]time.Time{}
 	}
 }
 
@@ -68,20 +68,23 @@ func (c *deliveryChecker) forgetAcks() {
 	c.acked = nil
 }
 
-func (c *deliveryChecker) deliver(reader string, partition int32, offset int64, value []byte) {
+// deliver records a delivery. If it is a repeat, it returns the time since the first one.
+func (c *deliveryChecker) deliver(reader string, partition int32, offset int64, value []byte) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	producer, intended, sequence, ok := agent.ParseLoadValue(value)
 	if !ok || intended != partition {
 		c.Failf("partition %d: %s got %.40q at offset %d", partition, reader, value, offset)
-		return
+		return 0
 	}
 	id := recordID{producer, partition, sequence}
 	c.locateLocked(id, offset)
-	if c.delivered[reader][id] {
+	if first, ok := c.delivered[reader][id]; ok {
 		c.repeated[reader]++
+		return time.Since(first)
 	}
-	c.delivered[reader][id] = true
+	c.delivered[reader][id] = time.Now()
+	return 0
 }
 
 func (c *deliveryChecker) locateLocked(id recordID, offset int64) {
@@ -103,7 +106,7 @@ func (c *deliveryChecker) checkComplete(exempt func(reader string, partition int
 	for reader, delivered := range c.delivered {
 		var missing []recordID
 		for _, id := range c.acked {
-			if !delivered[id] && !exempt(reader, id.partition) {
+			if delivered[id].IsZero() && !exempt(reader, id.partition) {
 				missing = append(missing, id)
 			}
 		}
@@ -137,6 +140,7 @@ const (
 	consumerRole
 	workerRole
 	subscriberRole
+	observerRole // has no column
 )
 
 var roleNames = [...]string{"Producers", "Consumer groups", "Share consumers and workers", "Go subscriber"}
@@ -193,6 +197,9 @@ func (t *pauseTracker) setLocked(f flow, s flowState) {
 // nothing was interrupted.
 func (t *pauseTracker) measureLocked(f flow, now time.Time) {
 	s := t.flows[f]
+	if f.role == observerRole {
+		return
+	}
 	if length := now.Sub(s.last); s.events > 0 && length > t.longest[f.role].length {
 		t.longest[f.role] = flowPause{f, length}
 	}

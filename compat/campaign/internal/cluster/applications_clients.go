@@ -39,12 +39,19 @@ func (a *applications) startKafkaClients(ctx context.Context) (err error) {
 		a.startMember(ctx, librdkafka, "classic", "zone-1"), a.startMember(ctx, librdkafka, "consumer", "zone-2"),
 		a.startMember(ctx, librdkafka, "classic", "zone-3"))
 	deliver := a.addReader(a.jobs, reader{name: "Java share consumers", role: workerRole})
-	for range 2 {
+	for i := range 2 {
+		name := fmt.Sprint("Java share consumer ", i)
 		request := agent.Request{
 			Op: agent.OpMember, Topic: a.jobs.name, Group: &agent.Group{Share: true},
 			Config: map[string]string{"group.id": shareGroup},
 		}
-		err = errors.Join(err, a.startAgent(ctx, java, "share consumer", request, &a.consumers, onRecord(deliver)))
+		// The partitions move between the members, so each member needs progress only in any of them.
+		a.expect(observerRole, name, 0, 1)
+		err = errors.Join(err, a.startAgent(ctx, java, name, request, &a.consumers,
+			onRecord(func(partition int32, offset int64, value []byte) {
+				deliver(partition, offset, value)
+				a.pauses.advance(flow{observerRole, name, 0}, time.Now())
+			})))
 	}
 	return errors.Join(err, a.startProducer(ctx, a.jobs, librdkafka, "job producer", false))
 }

@@ -56,6 +56,7 @@ func (r *maintenanceScenario) play(ctx context.Context) error {
 		{"rolling upgrade", r.upgrade},
 		{"none", func(context.Context) error { return nil }},
 	}
+	always := len(operations)
 	for _, op := range []operation{
 		{"renew certificates", r.renewCertificates},
 		// Only in the slower one do the leaderships return to each node before the next one stops.
@@ -74,6 +75,9 @@ func (r *maintenanceScenario) play(ctx context.Context) error {
 		if slices.ContainsFunc(strings.Split(r.o.Only, ","), selects) {
 			operations = append(operations, op)
 		}
+	}
+	if len(operations) == always {
+		return fmt.Errorf("-only %q matches no operation", r.o.Only)
 	}
 	for i, op := range operations {
 		err := r.measure(ctx, op)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/compat/campaign/internal/campaign"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // The metadata versions of the two releases, and a topic config that requires the newer one.
@@ -55,6 +56,14 @@ func RunUpgrade(ctx context.Context, o campaign.Options) (campaign.Result, error
 	workloads := newMoveWorkloads()
 	workloads["queue"] = &queueWorkload{shareConsumers: 2}
 	return r.execute(ctx, r, workloads)
+}
+
+// previousRelease returns the server binary that an upgrade starts from.
+func previousRelease(ctx context.Context, o campaign.Options) (string, error) {
+	if o.Previous != "" {
+		return filepath.Abs(o.Previous)
+	}
+	return harness.PreviousRelease(ctx)
 }
 
 func (r *upgradeScenario) play(ctx context.Context) error {

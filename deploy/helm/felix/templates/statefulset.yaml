@@ -1,4 +1,10 @@
-{{- $files := splitList " " "felix.yml server.pem server.key peer.pem peer.key peer-ca.pem admin.hash" -}}
+{{- $required := list "felix.yml" "server.pem" "server.key" -}}
+{{- $optional := list "ca.pem" "peer.pem" "peer.key" "peer-ca.pem" "admin.hash" -}}
+{{- /* The seconds that a node may need to hand over its partitions and to stop. */ -}}
+{{- $stopSeconds := 90 -}}
+{{- /* helm upgrade --reuse-values ignores the defaults that values.yaml has gained since the installed version. */ -}}
+{{- $maxStopDelay := dig "maxStopDelaySeconds" 3600 .Values.AsMap -}}
+{{- $zoneSpread := dig "zoneSpread" "ScheduleAnyway" .Values.AsMap -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -21,10 +27,18 @@ spec:
       # Service links would add variables that look like settings, such as FELIX_PORT.
       enableServiceLinks: false
       automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 90
+      terminationGracePeriodSeconds: {{ add $stopSeconds $maxStopDelay }}
       imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
       nodeSelector: {{ toJson .Values.nodeSelector }}
       tolerations: {{ toJson .Values.tolerations }}
+      {{- with $zoneSpread }}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: {{ . }}
+          labelSelector:
+            matchLabels: {{- include "felix.labels" $ | nindent 14 }}
+      {{- end }}
       {{- if .Values.onePodPerMachine }}
       affinity:
         podAntiAffinity:
@@ -56,6 +70,9 @@ spec:
             # Native clients follow redirects only to IP addresses.
             - name: FELIX_CLIENT_ADVERTISE_ADDR
               value: $(POD_IP):5000
+            # With the Parallel policy, an update stops a pod even if one with a lower number is down.
+            - name: FELIX_SHUTDOWN_PEER_WAIT_TIMEOUT_MS
+              value: {{ mul 1000 $maxStopDelay | quote }}
             {{- if .Values.schemaRegistry.enabled }}
             - name: FELIX_SCHEMA_REGISTRY_LISTEN
               value: 0.0.0.0:8081
@@ -92,6 +109,7 @@ spec:
             httpGet: {path: /live, port: 8080}
             timeoutSeconds: 5
             failureThreshold: 6
+            terminationGracePeriodSeconds: {{ $stopSeconds }} # a node that hangs protects nothing by waiting
           resources: {{ toJson .Values.resources }}
           securityContext:
             allowPrivilegeEscalation: false
@@ -100,7 +118,7 @@ spec:
           volumeMounts:
             # All pods have the same volumes, but each container sees only its own node's files. A mounted directory
             # would become empty when a Secret changes.
-            {{- range $files }}
+            {{- range concat $required $optional }}
             - {name: config, mountPath: /etc/felix/{{ . }}, subPathExpr: "$(POD_NAME)/{{ . }}", readOnly: true}
             {{- end }}
             - {name: data, mountPath: /var/lib/felix}
@@ -111,11 +129,18 @@ spec:
             sources:
               {{- range until (int .Values.replicas) }}
               {{- $pod := printf "%s-%d" $.Release.Name . }}
+              # The pod waits for this Secret. If it started earlier, directories would take the place of its files.
+              - secret:
+                  name: {{ $pod }}
+                  items:
+                    {{- range $required }}
+                    - {key: {{ . }}, path: {{ $pod }}/{{ . }}}
+                    {{- end }}
               - secret:
                   name: {{ $pod }}
                   optional: true # not every node has every file
                   items:
-                    {{- range $files }}
+                    {{- range $optional }}
                     - {key: {{ . }}, path: {{ $pod }}/{{ . }}}
                     {{- end }}
               {{- end }}

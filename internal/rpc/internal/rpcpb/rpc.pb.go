@@ -1597,6 +1597,8 @@ type NodeReport struct {
 	DiskFull         *bool                  `protobuf:"varint,11,opt,name=disk_full,json=diskFull" json:"disk_full,omitempty"`
 	Notices          []string               `protobuf:"bytes,12,rep,name=notices" json:"notices,omitempty"`
 	CatchingUp       *bool                  `protobuf:"varint,200,opt,name=catching_up,json=catchingUp" json:"catching_up,omitempty"`
+	StopRequested    *bool                  `protobuf:"varint,201,opt,name=stop_requested,json=stopRequested" json:"stop_requested,omitempty"`
+	Stopping         *bool                  `protobuf:"varint,202,opt,name=stopping" json:"stopping,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1718,6 +1720,20 @@ func (x *NodeReport) GetNotices() []string {
 func (x *NodeReport) GetCatchingUp() bool {
 	if x != nil && x.CatchingUp != nil {
 		return *x.CatchingUp
+	}
+	return false
+}
+
+func (x *NodeReport) GetStopRequested() bool {
+	if x != nil && x.StopRequested != nil {
+		return *x.StopRequested
+	}
+	return false
+}
+
+func (x *NodeReport) GetStopping() bool {
+	if x != nil && x.Stopping != nil {
+		return *x.Stopping
 	}
 	return false
 }
@@ -12135,7 +12151,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"used_bytes\x18\x05 \x01(\x03R\tusedBytes\x12\x1f\n" +
 	"\vlimit_bytes\x18\x06 \x01(\x03R\n" +
 	"limitBytes\x12\x1a\n" +
-	"\brejected\x18\a \x01(\bR\brejected\"\xe2\x03\n" +
+	"\brejected\x18\a \x01(\bR\brejected\"\xa7\x04\n" +
 	"\n" +
 	"NodeReport\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1e\n" +
@@ -12156,7 +12172,9 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\tdisk_full\x18\v \x01(\bR\bdiskFull\x12\x18\n" +
 	"\anotices\x18\f \x03(\tR\anotices\x12 \n" +
 	"\vcatching_up\x18\xc8\x01 \x01(\bR\n" +
-	"catchingUp\"}\n" +
+	"catchingUp\x12&\n" +
+	"\x0estop_requested\x18\xc9\x01 \x01(\bR\rstopRequested\x12\x1b\n" +
+	"\bstopping\x18\xca\x01 \x01(\bR\bstopping\"}\n" +
 	"\rReplicaReport\x12(\n" +
 	"\x05shard\x18\x01 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x16\n" +
 	"\x06broker\x18\x02 \x01(\x05R\x06broker\x12\x10\n" +

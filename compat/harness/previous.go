@@ -1,4 +1,4 @@
-package cluster
+package harness
 
 import (
 	"context"
@@ -8,27 +8,22 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-
-	"github.com/felixlog/felix/compat/campaign/internal/campaign"
-	"github.com/felixlog/felix/compat/harness"
 )
 
-// previousRelease returns the server binary that an upgrade starts from.
-func previousRelease(ctx context.Context, o campaign.Options) (string, error) {
-	if o.Previous != "" {
-		return filepath.Abs(o.Previous)
-	}
-	return buildPreviousRelease(ctx)
+// PreviousCommit returns the commit of the previous release, from campaign/previous-release. The file holds a hash
+// because a clone may lack the tags.
+func PreviousCommit() (string, error) {
+	text, err := os.ReadFile(filepath.Join(ModuleDir(), "campaign", "previous-release"))
+	return strings.TrimSpace(string(text)), err
 }
 
-// buildPreviousRelease returns the server of the commit in campaign/previous-release, with felixctl beside it. It
-// builds them on first use. The file holds a hash because a clone may lack the tags.
-func buildPreviousRelease(ctx context.Context) (binary string, err error) {
-	text, err := os.ReadFile(filepath.Join(harness.ModuleDir(), "campaign", "previous-release"))
+// PreviousRelease returns the server of [PreviousCommit], with felixctl beside it. It builds them on first use.
+func PreviousRelease(ctx context.Context) (binary string, err error) {
+	commit, err := PreviousCommit()
 	if err != nil {
 		return "", err
 	}
-	commit, cache := strings.TrimSpace(string(text)), filepath.Join(harness.ModuleDir(), ".cache")
+	cache := filepath.Join(ModuleDir(), ".cache")
 	binary = filepath.Join(cache, "felix-"+commit, "felix")
 	if _, err := os.Stat(binary); err == nil {
 		return binary, nil
@@ -41,10 +36,10 @@ func buildPreviousRelease(ctx context.Context) (binary string, err error) {
 		}
 		return nil
 	}
-	repository := filepath.Dir(harness.ModuleDir())
+	repository := filepath.Dir(ModuleDir())
 	if err := run(repository, "git", "cat-file", "-e", commit+"^{commit}"); err != nil {
 		return "", fmt.Errorf("this clone lacks the previous release, commit %s: "+
-			"run git fetch --unshallow, or pass -previous BINARY: %w", commit, err)
+			"run git fetch --unshallow: %w", commit, err)
 	}
 	if err := os.MkdirAll(cache, 0o755); err != nil {
 		return "", err
@@ -54,7 +49,7 @@ func buildPreviousRelease(ctx context.Context) (binary string, err error) {
 		return "", err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(source)) }()
-	logf("building the previous release from commit %s; the first build takes a few minutes", commit)
+	fmt.Printf("building the previous release from commit %s; the first build takes a few minutes\n", commit)
 	for _, argv := range [][]string{
 		{"git", "-C", repository, "archive", "-o", filepath.Join(source, "source.tar"), commit},
 		{"tar", "-xf", "source.tar"},
