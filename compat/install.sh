@@ -146,6 +146,7 @@ fi
 
 # --- deploy: the tools that validate deploy/ ---
 apt systemd systemd-analyze
+CGO_ENABLED=0 go -C deploy/testcontainers test -c -o "$PWD/bin/testcontainers" . # the tests of deploy/ have no network
 if ! PATH=$PWD/.cache/deploy/bin:$PATH hash helm docker-compose 2>/dev/null; then
   rm -rf .cache/deploy
   micromamba create -q -y -p "$PWD/.cache/deploy" --override-channels -c conda-forge kubernetes-helm=4 docker-compose=5

@@ -66,6 +66,9 @@ func (n *Node) serveAPI(b *brokers.Client, now func() time.Time) error {
 		},
 		Logger: n.rootLogger, Registerer: n.registry, Now: now, ClusterNow: n.clock.Now, LatestNow: n.clock.Latest,
 	}
+	if n.config.Open && len(n.listeners.kafka) > 0 {
+		opts.AdvertiseKafka = (&advertiser{seeder: n.seeder, logger: n.logger, listeners: n.listeners}).advertise
+	}
 	if n.config.Development {
 		opts.Hosts = new(n.listeners.allowedHosts())
 	}

@@ -32,13 +32,7 @@ func (n *Node) register(ctx context.Context) (ids.BrokerID, error) {
 	if err := n.seeder.EnsureTenants(ctx); err != nil || !n.config.HasRole(config.RoleBroker) {
 		return ids.NoBroker, err
 	}
-	cmd := metadata.RegisterNode{
-		ID:    ids.NodeID(n.config.NodeID),
-		Clean: n.data.clean, MaxMetadataVersion: metadata.MetadataLatest,
-		NativeAddr: n.listeners.nativeAddress(), Rack: n.config.Cluster.Zone,
-		Expiry: n.config.Cluster.ExpiryTimeout, LeaseReads: n.config.Cluster.QuorumReads == "lease",
-	}
-	n.listeners.advertiseKafka(&cmd)
+	cmd := registration(&n.listeners, n.data.clean)
 	if n.peers != nil {
 		cmd.PeerAddr = n.peers.Addr()
 		last, _ := n.controller.Image().NodeByID(cmd.ID)
@@ -53,6 +47,18 @@ func (n *Node) register(ctx context.Context) (ids.BrokerID, error) {
 		n.liveness.agent = liveness.NewAgent(res.Node, n.liveness.options)
 	}
 	return res.Node.Broker, n.seeder.EnsureGroupsTopic(ctx)
+}
+
+// registration returns the command that registers a standalone node. A member of a cluster adds to it.
+func registration(ls *listeners, clean bool) metadata.RegisterNode {
+	c := ls.config
+	cmd := metadata.RegisterNode{
+		ID: ids.NodeID(c.NodeID), Clean: clean, MaxMetadataVersion: metadata.MetadataLatest,
+		NativeAddr: ls.nativeAddress(), Rack: c.Cluster.Zone,
+		Expiry: c.Cluster.ExpiryTimeout, LeaseReads: c.Cluster.QuorumReads == "lease",
+	}
+	ls.advertiseKafka(&cmd)
+	return cmd
 }
 
 // openController starts the controller on its metadata store. A single member elects itself immediately. In a

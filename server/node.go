@@ -181,7 +181,7 @@ func (n *Node) serveCalls(ctx context.Context) {
 		ID: n.rpc.Self().ID, Version: Version, IsController: n.config.HasRole(config.RoleController),
 		Controller: n.controller, Agreement: n.agreement, Heartbeats: n.liveness.options.Metrics,
 		Broker: n.broker, Agent: n.liveness.agent, Memory: n.memory, QueueWarnings: n.services.queues.Warnings,
-		StopGate: &n.liveness.stopGate,
+		StopGate: &n.liveness.stopGate, UnusedVolume: n.config.UnusedVolume,
 	}
 	if n.admin != nil {
 		n.admin.faults, n.admin.diskFull, n.admin.problem = h.Faults, n.data.reserve.Full, h.Problem
@@ -304,6 +304,9 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions) error {
 // startBroker opens the shards and serves the client protocols.
 func (n *Node) startBroker(ctx context.Context, self ids.BrokerID, opts nodeOptions) error {
 	if err := n.openBroker(self, opts.Now); err != nil {
+		return err
+	}
+	if err := createInitialTopics(ctx, n.broker, &n.config); err != nil {
 		return err
 	}
 	n.liveness.startHeartbeats(ctx, &n.tasks, n.broker)

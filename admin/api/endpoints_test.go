@@ -193,6 +193,8 @@ var endpoints = map[string]endpoint{
 	"GET /v1/nodes/{node}": {
 		exists: "node-1", missing: "none", perm: permNodeView, ok: 200, absent: 404,
 	},
+	"PUT /v1/system/advertised-listeners": {body: `{"listeners":"a:1"}`, perm: permNodeManage, ok: 409},
+
 	"GET /v1/controllers":           {perm: permNodeView, ok: 200},
 	"DELETE /v1/controllers/{node}": {exists: "node-1", missing: "none", perm: permNodeManage, ok: 404, absent: 404},
 	"GET /v1/fleet/features":        {perm: permNodeView, ok: 200},

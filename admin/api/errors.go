@@ -24,6 +24,7 @@ const (
 	codeRegionNotAllowed = "region_not_allowed"
 	codeLimitExceeded    = "limit_exceeded"
 	codeLockout          = "own_credential"
+	codeNotOpen          = "not_a_development_container"
 	codeThrottled        = "too_many_attempts"
 	codeUnavailable      = "unavailable"
 	codeDraining         = "draining"

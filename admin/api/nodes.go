@@ -2,6 +2,7 @@ package api
 
 import (
 	"net"
+	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -97,4 +98,23 @@ func getNode(c *call) (response, error) {
 		return response{}, notFound("node %s does not exist", truncate(c.params["node"]))
 	}
 	return ok(c.nodeOf(n)), nil
+}
+
+func advertiseListeners(c *call) (response, error) {
+	if err := c.authorizeCluster(auth.NodeManage); err != nil {
+		return response{}, err
+	}
+	var req apitypes.AdvertisedListeners
+	if err := c.readBody(&req); err != nil {
+		return response{}, err
+	}
+	advertise := c.server.opts.AdvertiseKafka
+	if advertise == nil {
+		return response{}, newError(http.StatusConflict, codeNotOpen, "only the open development container accepts a "+
+			"new address; set kafka.advertise_addr or kafka.advertised_listeners, and restart the node")
+	}
+	if err := advertise(c.ctx, req.Listeners); err != nil {
+		return response{}, err
+	}
+	return noContent(), nil
 }

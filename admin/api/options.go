@@ -78,6 +78,8 @@ type Options struct {
 	DefaultPartitions int
 	// Ready returns an error if this node cannot serve requests. If Ready is nil, the node is always ready.
 	Ready func(ctx context.Context) error
+	// AdvertiseKafka changes the advertised addresses of this node's Kafka listeners. If it is nil, that is rejected.
+	AdvertiseKafka func(ctx context.Context, listeners string) error
 	// Reports asks every node about its health. It is optional.
 	Reports func(ctx context.Context) []NodeReport
 	// Accounts returns the largest accounts in a tenant, or in all if it is empty, and the nodes that did not respond.

@@ -345,6 +345,13 @@ func newAPIRoutes() []route {
 			extraErrors: []int{http.StatusNotFound},
 		},
 		{
+			method: http.MethodPut, path: "/v1/system/advertised-listeners",
+			auth: authAnyTenant, perm: "node.manage on cluster:*",
+			summary: "Change the Kafka addresses that a development container advertises", handle: advertiseListeners,
+			request: apitypes.AdvertisedListeners{}, responses: map[int]any{http.StatusNoContent: nil},
+			extraErrors: []int{http.StatusConflict},
+		},
+		{
 			method: http.MethodGet, path: "/v1/controllers",
 			auth: authAnyTenant, perm: "node.view on cluster:*",
 			summary: "List the members of the metadata log", handle: listControllers,

@@ -36,6 +36,7 @@ type Node struct {
 	Broker       *broker.Broker  // nil without the broker role
 	Agent        *liveness.Agent // nil on a standalone node and without the broker role
 	StopGate     *StopGate
+	UnusedVolume string // a warning about the development container's mounts, or ""
 
 	QueueWarnings func(context.Context) []string // called only with a Broker
 }
@@ -129,6 +130,9 @@ func (n *Node) report(ctx context.Context) api.NodeReport {
 		r.Problems = append(r.Problems, problem)
 	}
 	n.StopGate.addTo(&r)
+	if n.UnusedVolume != "" {
+		r.Notices = append(r.Notices, n.UnusedVolume)
+	}
 	if n.Broker == nil {
 		return r
 	}

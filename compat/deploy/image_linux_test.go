@@ -24,6 +24,8 @@ func TestImage(t *testing.T) {
 	for name, test := range map[string]func(*testing.T){
 		"NoConfiguration":    testNoConfiguration,
 		"OtherHostPorts":     testOtherHostPorts,
+		"Testcontainers":     testTestcontainers,
+		"UnusedVolume":       testUnusedVolume,
 		"KafkaEnvironments":  testKafkaEnvironments,
 		"MessageSize":        testMessageSize,
 		"RejectsSecurity":    testRejectsSecurity,
@@ -109,6 +111,23 @@ func testOtherHostPorts(t *testing.T) {
 	sh(t, "echo hello | kcat -b 127.0.0.1:19092 -P -t greetings")
 	expectOutput(t, "hello", execFelixctl+"consume greetings --exit")
 	expectOutput(t, "hello", hostFelixctl(t, "127.0.0.1:15000")+"sub greetings --exit --transport tcp")
+}
+
+func testTestcontainers(t *testing.T) {
+	_, recipe, _ := strings.Cut(read(t, "../../docs/guides/testing-and-embedding.md"), "```go\n")
+	recipe, _, _ = strings.Cut(recipe, "```")
+	if !strings.Contains(read(t, "testcontainers/recipe_test.go"), recipe) {
+		t.Error("the guide's recipe differs from the one that is tested")
+	}
+	// Ryuk, which removes the containers of a crashed test, would need a registry.
+	expectOutput(t, "PASS", "TESTCONTAINERS_RYUK_DISABLED=true "+filepath.Join(harness.ModuleDir(), "bin", "testcontainers"))
+}
+
+func testUnusedVolume(t *testing.T) {
+	startNode(t, "-v kafka-data:/var/lib/kafka/data")
+	const remedy = "mount a new volume at /var/lib/felix"
+	expectOutput(t, remedy, "podman logs felix 2>&1")
+	expectOutput(t, remedy, execFelixctl+"cluster status")
 }
 
 // exchangeRecords writes from the host and from another container, and reads both records in both places.

@@ -85,3 +85,8 @@ type NodeHealth struct {
 	Problems []string `json:"problems,omitempty" jsonschema_description:"Problems of the node as a whole, each with its remedy."`
 	Notices  []string `json:"notices,omitempty" jsonschema_description:"Findings that do not affect health, such as a user at its limit."`
 }
+
+// AdvertisedListeners is the request to change the Kafka addresses of a development container.
+type AdvertisedListeners struct {
+	Listeners string `json:"listeners" jsonschema_description:"host:port for the first listener, or NAME://host:port,... for any. The other listeners keep their addresses."`
+}

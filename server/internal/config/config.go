@@ -50,7 +50,10 @@ type Config struct {
 	Development  bool
 	SharedDevDir string
 	// Open is development mode on all interfaces, which the container image uses if it has no configuration.
-	Open           bool
+	Open bool
+	// InitialTopics and UnusedVolume are set only in open mode. UnusedVolume warns of a volume at Kafka's data path.
+	InitialTopics  []InitialTopic
+	UnusedVolume   string
 	TopicOverrides map[string]string // defaults of topic configs from Kafka's variables, in open mode
 }
 

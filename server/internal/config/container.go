@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
@@ -86,24 +87,27 @@ func emptyAccessSettings(src Sources, env map[string]string, table []setting) (n
 
 // kafkaEquivalents maps Kafka's broker configs to settings. Those that are defaults of topic configs are not listed.
 var kafkaEquivalents = map[string]string{
-	"auto.create.topics.enable":           "kafka.auto_create_topics",
-	"broker.rack":                         "zone",
-	"group.initial.rebalance.delay.ms":    "kafka.group_initial_rebalance_delay_ms",
-	"group.max.session.timeout.ms":        "kafka.group_max_session_timeout_ms",
-	"group.max.size":                      "kafka.group_max_size",
-	"group.min.session.timeout.ms":        "kafka.group_min_session_timeout_ms",
-	"log.retention.check.interval.ms":     "storage.retention_interval_seconds",
-	"max.connections":                     "kafka.max_connections",
-	"max.connections.per.ip":              "kafka.max_connections_per_ip",
-	"num.partitions":                      "kafka.default_partitions",
-	"offset.metadata.max.bytes":           "kafka.offset_metadata_max_bytes",
-	"offsets.commit.timeout.ms":           "kafka.offsets_commit_timeout_ms",
-	"offsets.retention.check.interval.ms": "kafka.offsets_retention_check_interval_ms",
-	"offsets.retention.minutes":           "kafka.offsets_retention_minutes",
-	"producer.id.expiration.ms":           "storage.producer_expiry_seconds",
-	"socket.request.max.bytes":            "kafka.max_request_bytes",
-	"transaction.max.timeout.ms":          "kafka.transaction_max_timeout_ms",
-	"transactional.id.expiration.ms":      "kafka.transactional_id_expiration_ms",
+	"auto.create.topics.enable":              "kafka.auto_create_topics",
+	"broker.rack":                            "zone",
+	"group.initial.rebalance.delay.ms":       "kafka.group_initial_rebalance_delay_ms",
+	"group.max.session.timeout.ms":           "kafka.group_max_session_timeout_ms",
+	"group.max.size":                         "kafka.group_max_size",
+	"group.min.session.timeout.ms":           "kafka.group_min_session_timeout_ms",
+	"group.share.delivery.count.limit":       "group_max_attempts",
+	"group.share.partition.max.record.locks": "group_max_in_flight",
+	"group.share.record.lock.duration.ms":    "group_visibility_timeout_ms",
+	"log.retention.check.interval.ms":        "storage.retention_interval_seconds",
+	"max.connections":                        "kafka.max_connections",
+	"max.connections.per.ip":                 "kafka.max_connections_per_ip",
+	"num.partitions":                         "kafka.default_partitions",
+	"offset.metadata.max.bytes":              "kafka.offset_metadata_max_bytes",
+	"offsets.commit.timeout.ms":              "kafka.offsets_commit_timeout_ms",
+	"offsets.retention.check.interval.ms":    "kafka.offsets_retention_check_interval_ms",
+	"offsets.retention.minutes":              "kafka.offsets_retention_minutes",
+	"producer.id.expiration.ms":              "storage.producer_expiry_seconds",
+	"socket.request.max.bytes":               "kafka.max_request_bytes",
+	"transaction.max.timeout.ms":             "kafka.transaction_max_timeout_ms",
+	"transactional.id.expiration.ms":         "kafka.transactional_id_expiration_ms",
 }
 
 // topicDefaultSettings maps topic configs to the settings that hold their defaults.
@@ -152,11 +156,11 @@ func readKafkaVariables(environ []string) (kafkaVariables, error) {
 	return vars, errors.Join(errs...)
 }
 
-// unusedListenerWarnings returns one warning if Kafka's listener variables are set outside open mode.
+// unusedListenerWarnings returns one warning if Kafka's variables for listeners or topics are set outside open mode.
 func unusedListenerWarnings(environ []string) []string {
 	vars, _ := readKafkaVariables(environ) // none is used, so a conflict does not matter
 	var names []string
-	for _, key := range kafkaListenerConfigs {
+	for _, key := range append(slices.Clone(kafkaListenerConfigs), createTopicsKey) {
 		if v, ok := vars[key]; ok {
 			names = append(names, v.name)
 		}
@@ -175,6 +179,8 @@ type sourcedValue struct{ text, origin string }
 type openDefaults struct {
 	settings      map[string]sourcedValue // by key
 	topicDefaults map[string]string       // by broker config name
+	topics        []InitialTopic
+	dataDirs      []string // where a Kafka container would keep its data
 	warnings      []string
 }
 
@@ -184,13 +190,18 @@ func newOpenDefaults(environ []string) (openDefaults, error) {
 		"api_bind": {"0.0.0.0:8443", openOrigin}, "schema_registry.listen": {"0.0.0.0:8081", openOrigin},
 	}}
 	vars, err := readKafkaVariables(environ)
-	errs := errorList{err, o.addListeners(vars)}
+	if err := checkNoShellCommands(environ); err != nil {
+		return o, err // the other errors would only describe the command as a malformed value
+	}
+	errs := errorList{err, o.addListeners(vars, isBitnami(environ)), o.addTopics(vars, environ)}
+	o.dataDirs = slices.Concat(strings.Split(vars["log.dirs"].value, ","), []string{vars["log.dir"].value}, kafkaDataDirs)
 	var ignored []string
 	for _, key := range slices.Sorted(maps.Keys(vars)) {
 		v := vars[key]
 		topicConfig, _ := kafkaconfig.TopicConfigBySynonym(key)
 		switch setting := kafkaEquivalents[key]; {
 		case slices.Contains(kafkaListenerConfigs, key), key == "controller.listener.names":
+		case key == createTopicsKey, key == createTopicsKey+".separator":
 		case key == "authorizer.class.name":
 			errs = append(errs, securityError(v.name+" enables ACLs"))
 		case setting != "":
@@ -212,6 +223,18 @@ func newOpenDefaults(environ []string) (openDefaults, error) {
 			"cluster: run only one, or see "+productionGuide)
 	}
 	return o, errors.Join(errs...)
+}
+
+// limit returns v's text, or the setting's maximum if that is lower. Compose files often give Kafka its largest number to
+// turn a limit off.
+func (o *openDefaults) limit(s setting, v sourcedValue) string {
+	outside, ok := errors.AsType[*rangeError](s.bind(new(Config)).set(v.text))
+	if !ok || outside.value < outside.high {
+		return v.text
+	}
+	o.warnings = append(o.warnings, fmt.Sprintf("%s is lowered to the maximum of %s, which is %d",
+		strings.TrimPrefix(v.origin, "environment "), s.Key, outside.high))
+	return strconv.FormatInt(outside.high, 10)
 }
 
 // convertKafkaValue converts milliseconds for a setting in seconds, rounding up. The setting rejects an invalid value.
@@ -253,7 +276,7 @@ func securityError(cause string) error {
 }
 
 // listeners parses the variables of Kafka's listeners, and applies their defaults.
-func (vars kafkaVariables) listeners() (listen, advertised, protocols PerListener, _ error) {
+func (vars kafkaVariables) listeners(bitnami bool) (listen, advertised, protocols PerListener, _ error) {
 	var errs errorList
 	parse := func(into *PerListener, key, separator string, check func(string) error) {
 		if err := bindPerListener(into, separator, check).set(vars[key].value); err != nil {
@@ -261,14 +284,20 @@ func (vars kafkaVariables) listeners() (listen, advertised, protocols PerListene
 		}
 	}
 	parse(&listen, "listeners", "://", checkAddr)
-	parse(&advertised, "advertised.listeners", "://", checkAddr)
+	parse(&advertised, "advertised.listeners", "://", checkAdvertised)
 	parse(&protocols, "listener.security.protocol.map", ":", func(s string) error {
 		return checkProtocol(strings.ToUpper(strings.TrimSpace(s)))
 	})
 	if listen == nil && advertised == nil {
-		host, port := cmp.Or(vars["advertised.host.name"].value, "127.0.0.1"), vars["advertised.port"].value
-		listen = PerListener{{"PLAINTEXT", ":9092"}}
-		advertised = PerListener{{"PLAINTEXT", net.JoinHostPort(host, cmp.Or(port, "9092"))}}
+		host, port := vars["advertised.host.name"], vars["advertised.port"]
+		if host.value == "" && !bitnami { // Bitnami's image advertises the container's name
+			host.value = "127.0.0.1"
+		}
+		addr := net.JoinHostPort(host.value, cmp.Or(port.value, "9092"))
+		if err := checkAdvertised(addr); err != nil {
+			errs.addf("%s: %w", strings.TrimSpace(host.name+" "+port.name), err)
+		}
+		listen, advertised = PerListener{{"PLAINTEXT", ":9092"}}, PerListener{{"PLAINTEXT", addr}}
 	}
 	derive := listen == nil // as Confluent's image does
 	for _, l := range advertised {
@@ -283,8 +312,8 @@ func (vars kafkaVariables) listeners() (listen, advertised, protocols PerListene
 }
 
 // addListeners converts Kafka's listeners to named listeners, without those of KRaft controllers.
-func (o *openDefaults) addListeners(vars kafkaVariables) error {
-	listen, advertised, protocols, err := vars.listeners()
+func (o *openDefaults) addListeners(vars kafkaVariables, bitnami bool) error {
+	listen, advertised, protocols, err := vars.listeners(bitnami)
 	if err != nil {
 		return err
 	}
@@ -321,6 +350,39 @@ func (o *openDefaults) addListeners(vars kafkaVariables) error {
 	return nil
 }
 
+// checkAdvertised checks an address for clients. Its host may be empty, which stands for the container's name.
+func checkAdvertised(addr string) error {
+	if err := checkAddr(addr); err != nil {
+		return err
+	}
+	host, port, _ := net.SplitHostPort(addr)
+	if host != "" && net.ParseIP(host) == nil && !ids.ValidName(host) || port == "0" {
+		return fmt.Errorf("%q is not an address that clients can connect to", addr)
+	}
+	return nil
+}
+
+// ParseAdvertised parses the new addresses of some Kafka listeners: "NAME://host:port,...", or only "host:port" for the
+// listener named first. It returns them by the listener's name.
+func ParseAdvertised(text, first string) (map[string]string, error) {
+	if !strings.Contains(text, "://") {
+		text = first + "://" + text
+	}
+	var listeners PerListener
+	if err := bindPerListener(&listeners, "://", checkAdvertised).set(text); err != nil {
+		return nil, err
+	}
+	addrs := map[string]string{}
+	for _, l := range listeners {
+		addr, err := withHostname(l.value)
+		if err != nil {
+			return nil, err
+		}
+		addrs[l.name] = addr
+	}
+	return addrs, nil
+}
+
 // withHostname replaces a missing or wildcard host in addr by the name of the container.
 func withHostname(addr string) (string, error) {
 	host, port, err := net.SplitHostPort(addr)
@@ -348,6 +410,10 @@ func (o *openDefaults) apply(l *Loaded) (err error) {
 	l.Warnings = append(l.Warnings, "this development container is open: anyone who can reach its Kafka ports can read "+
 		"and change every topic; for TLS and authentication, see "+productionGuide)
 	l.Warnings = append(l.Warnings, o.warnings...)
+	c.InitialTopics, c.UnusedVolume = o.topics, unusedVolume(o.dataDirs, c.DataDir)
+	if c.UnusedVolume != "" {
+		l.Warnings = append(l.Warnings, c.UnusedVolume)
+	}
 	// Compose files often give Kafka a limit far above their needs, which should not stop a small container.
 	const requestKey = "kafka.max_request_bytes"
 	if l.Origins[requestKey] == o.settings[requestKey].origin && c.Kafka.MaxRequestBytes > c.MemoryBudgetBytes/2 {

@@ -97,7 +97,7 @@ func Load(src Sources) (*Loaded, error) {
 	err = l.bind(table, func(s setting) (string, string) {
 		text, origin := s.resolve(src, env, values, path, l.Config.Development)
 		if v, ok := open.settings[s.Key]; ok && (origin == "default" || origin == "development mode") {
-			return v.text, v.origin
+			return open.limit(s, v), v.origin
 		}
 		return text, origin
 	})

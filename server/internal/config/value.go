@@ -83,6 +83,14 @@ func checkAddr(s string) error {
 	return nil
 }
 
+// rangeError reports a number that a setting does not allow.
+type rangeError struct{ value, low, high int64 }
+
+// Error names the value and the range.
+func (e *rangeError) Error() string {
+	return fmt.Sprintf("%d is outside the range %d to %d", e.value, e.low, e.high)
+}
+
 func bindInt(p *int, low, high int) binding {
 	return binding{
 		set: func(s string) error {
@@ -91,7 +99,7 @@ func bindInt(p *int, low, high int) binding {
 				return fmt.Errorf("%q is not a whole number", s)
 			}
 			if n < low || n > high {
-				return fmt.Errorf("%d is outside the range %d to %d", n, low, high)
+				return &rangeError{int64(n), int64(low), int64(high)}
 			}
 			*p = n
 			return nil
@@ -171,7 +179,7 @@ func bindDuration(p *time.Duration, unit, low, high time.Duration) binding {
 			}
 			lowUnits, highUnits := int64(low/unit), int64(high/unit)
 			if n < lowUnits || n > highUnits {
-				return fmt.Errorf("%d is outside the range %d to %d", n, lowUnits, highUnits)
+				return &rangeError{n, lowUnits, highUnits}
 			}
 			*p = time.Duration(n) * unit
 			return nil

@@ -22,8 +22,24 @@ func nodesPath(*cli.ControlClient) string { return cli.JoinPath("v1", "nodes") }
 func (a *app) nodeCommand() *cobra.Command {
 	return cli.ParentCommand("node", "List, add, drain and remove brokers", []string{"nodes"},
 		a.nodeListCommand(), a.nodeInfoCommand(), a.nodeAddCommand(), a.nodeDrainCommand(), a.nodeUndrainCommand(),
-		a.nodeRevokeCommand(),
-		a.nodeRemoveCommand())
+		a.nodeRevokeCommand(), a.nodeRemoveCommand(), a.nodeAdvertiseCommand())
+}
+
+func (a *app) nodeAdvertiseCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "advertise ADDRESS", Short: "Tell a development container its Kafka address on the host", Args: cli.ExactArgs(1),
+		Long: `Change the address that a development container gives to Kafka clients, until the container stops. Use it if
+the host's port is chosen at random, as by Testcontainers. ADDRESS is HOST:PORT for the first listener, or has the form
+of KAFKA_ADVERTISED_LISTENERS. Other nodes reject this command.`,
+		Example: "  docker exec felix felixctl node advertise localhost:32768",
+		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
+			req := apitypes.AdvertisedListeners{Listeners: args[0]}
+			if err := c.Do(ctx, http.MethodPut, cli.JoinPath("v1", "system", "advertised-listeners"), req, nil); err != nil {
+				return err
+			}
+			return a.PrintDone(req, "Kafka clients are now sent to %s", cli.EscapeUnprintable(args[0]))
+		}),
+	}
 }
 
 // completeNodes returns a shell completion function for node IDs.

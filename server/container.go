@@ -1,0 +1,84 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/server/internal/config"
+	"github.com/felixlog/felix/server/internal/seed"
+)
+
+// createInitialTopics creates the topics of KAFKA_CREATE_TOPICS. It runs before the Kafka listener serves, so that no
+// client can auto-create one of them with other settings.
+func createInitialTopics(ctx context.Context, b *broker.Broker, c *config.Config) error {
+	for _, t := range c.InitialTopics {
+		topic := broker.NewTopic{Partitions: t.Partitions, ReplicationFactor: 1}
+		topic.Namespace, topic.Stream = ids.ParseStreamName(t.Name)
+		if metadata.IsReservedTopic(topic.Namespace, topic.Stream) {
+			continue // Felix manages its internal topics itself
+		}
+		if t.CleanupPolicy != "" {
+			topic.Configs = map[string]string{"cleanup.policy": t.CleanupPolicy}
+		}
+		err := b.Admin().CreateTopics(ctx, anonymousCaller(&c.Kafka), []broker.NewTopic{topic}, false)[0].Err
+		if err != nil && errcode.Of(err) != errcode.TopicExists {
+			return fmt.Errorf("KAFKA_CREATE_TOPICS: %s: %w", t.Name, err)
+		}
+	}
+	return nil
+}
+
+// advertiser changes the Kafka addresses of a development container, whose host ports are known only after its start.
+// The change lasts until the node stops.
+type advertiser struct {
+	seeder *seed.Seeder
+	logger *zap.Logger
+
+	mu        sync.Mutex // orders the changes
+	listeners listeners  // a copy, because the node's own is read without a lock
+}
+
+// advertise implements api.Options.AdvertiseKafka.
+func (a *advertiser) advertise(ctx context.Context, text string) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	next := a.listeners
+	next.kafka = slices.Clone(next.kafka)
+	addrs, err := config.ParseAdvertised(text, next.kafka[0].Name)
+	if err != nil {
+		return errcode.Newf(errcode.InvalidRequest, "advertised listeners: %v", err)
+	}
+	var names []string
+	for i, l := range next.kafka {
+		if l.Name == config.ToolsListener {
+			continue // felixctl needs its address in order to correct a mistake
+		}
+		names = append(names, l.Name)
+		if addr, ok := addrs[l.Name]; ok {
+			next.kafka[i].Advertise = addr
+			delete(addrs, l.Name)
+		}
+	}
+	if len(addrs) > 0 {
+		return errcode.Newf(errcode.InvalidRequest, "advertised listeners: there is no listener %.64q, only %s",
+			slices.Sorted(maps.Keys(addrs))[0], strings.Join(names, ", "))
+	}
+	// This has the effect of a clean restart: each partition gets a new leader epoch, and clients refresh their metadata.
+	cmd := registration(&next, true)
+	if _, err := a.seeder.Propose(ctx, cmd); err != nil {
+		return err
+	}
+	a.listeners = next
+	a.logger.Info("advertising new Kafka addresses", zap.String("listeners", string(cmd.KafkaListeners)))
+	return nil
+}

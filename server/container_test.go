@@ -1,0 +1,61 @@
+package server
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/metadata"
+)
+
+func openEnviron(t *testing.T, more ...string) []string {
+	return append(more, "FELIX_IMAGE_CONFIG_DIR="+t.TempDir(), "KAFKA_LISTENERS=PLAINTEXT://127.0.0.1:0",
+		"KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://kafka:9092")
+}
+
+func TestContainerCreatesTheListedTopicsOnce(t *testing.T) {
+	dir := t.TempDir()
+	for _, list := range []string{"orders:3:1,users:1:3:compact", "orders:9:1"} {
+		n := startTestNode(t, dir, openEnviron(t, "KAFKA_CREATE_TOPICS="+list)...)
+		image := n.controller.Image()
+		orders, users := image.Topic("default", "default", "orders"), image.Topic("default", "default", "users")
+		if len(orders.Partitions) != 3 || users.Overrides["cleanup.policy"] != "compact" {
+			t.Errorf("with %s, got %+v and %+v", list, orders, users)
+		}
+		if err := n.Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c := loadTestConfig(t, dir, openEnviron(t, "KAFKA_CREATE_TOPICS=a:1:1:never")...).Config
+	if _, err := openNode(t.Context(), c, nodeOptions{Logger: zap.NewNop()}); err == nil ||
+		!strings.Contains(err.Error(), "KAFKA_CREATE_TOPICS: a") {
+		t.Errorf("got %v for an unknown cleanup policy", err)
+	}
+}
+
+func TestContainerAdvertisesANewAddress(t *testing.T) {
+	n := startTestNode(t, t.TempDir(), openEnviron(t, "KAFKA_CREATE_TOPICS=orders:1:1")...)
+	a, addr := &advertiser{seeder: n.seeder, logger: n.logger, listeners: n.listeners}, n.Addrs().Kafka
+	for _, bad := range []string{"", "localhost", "a:0", "a b:1", "OTHER://a:1", "FELIXCTL://a:1", "PLAINTEXT://a:1,b:2"} {
+		if err := a.advertise(t.Context(), bad); err == nil {
+			t.Errorf("%q was accepted", bad)
+		}
+	}
+	// The second change meets a client that is already writing.
+	cl := newKafkaClient(t, addr)
+	for _, text := range []string{addr, "plaintext://" + addr} {
+		if err := a.advertise(t.Context(), text); err != nil {
+			t.Fatal(err)
+		}
+		produce(t, cl, "orders", 5)
+	}
+	if got := consume(t, addr, "orders", 10); len(got) != 10 {
+		t.Errorf("got %q", got)
+	}
+	brokers, err := kadm.NewClient(cl).ListBrokers(t.Context())
+	if host, port := metadata.Listeners("A://" + addr).Addr("A"); err != nil || brokers[0].Host != host || brokers[0].Port != port {
+		t.Errorf("got %v, %v; want %s", brokers, err, addr)
+	}
+}

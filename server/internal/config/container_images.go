@@ -1,0 +1,123 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/felixlog/felix/metadata"
+)
+
+// This file handles what the scripts in Kafka's images do, as opposed to Kafka's own configs.
+
+// createTopicsKey stands for KAFKA_CREATE_TOPICS, which the wurstmeister/kafka image introduced.
+const createTopicsKey = "create.topics"
+
+// InitialTopic is a topic that the development container creates at each start, unless it exists.
+type InitialTopic struct {
+	Name          string // as Kafka clients see it
+	Partitions    int32
+	CleanupPolicy string // empty selects the default
+}
+
+// addTopics parses a list of NAME:PARTITIONS:REPLICAS[:CLEANUP_POLICY].
+func (o *openDefaults) addTopics(vars kafkaVariables, environ []string) error {
+	v, separator := vars[createTopicsKey], ","
+	for _, kv := range environ { // vars omits a separator that is white space
+		if custom, ok := strings.CutPrefix(kv, "KAFKA_CREATE_TOPICS_SEPARATOR="); ok && custom != "" {
+			separator = strings.NewReplacer(`$'\n'`, "\n", `\n`, "\n").Replace(custom)
+		}
+	}
+	replicated := false
+	for entry := range strings.SplitSeq(v.value, separator) {
+		if entry = strings.TrimSpace(entry); entry == "" {
+			continue
+		}
+		t, replicas, err := parseInitialTopic(entry)
+		if err != nil {
+			return fmt.Errorf("%s: %q: %w", v.name, entry, err)
+		}
+		o.topics, replicated = append(o.topics, t), replicated || replicas > 1
+	}
+	if replicated {
+		o.warnings = append(o.warnings, "the topics in "+v.name+" get one replica, because there is only one node")
+	}
+	return nil
+}
+
+func parseInitialTopic(entry string) (t InitialTopic, replicas uint64, _ error) {
+	fields := strings.Split(entry, ":")
+	if len(fields) != 3 && len(fields) != 4 {
+		return t, 0, errors.New("expected NAME:PARTITIONS:REPLICAS, optionally followed by :CLEANUP_POLICY")
+	}
+	partitions, partitionsErr := strconv.ParseUint(fields[1], 10, 31)
+	replicas, replicasErr := strconv.ParseUint(fields[2], 10, 15)
+	if partitionsErr != nil || replicasErr != nil || partitions == 0 || replicas == 0 {
+		return t, 0, errors.New("the numbers of partitions and replicas must be positive")
+	}
+	t = InitialTopic{Name: fields[0], Partitions: int32(partitions)}
+	if len(fields) == 4 {
+		t.CleanupPolicy = fields[3]
+	}
+	return t, replicas, metadata.ValidateTopicName(t.Name)
+}
+
+// isBitnami reports whether the variables were written for Bitnami's image.
+func isBitnami(environ []string) bool {
+	return slices.ContainsFunc(environ, func(kv string) bool {
+		return strings.HasPrefix(kv, "KAFKA_CFG_") || strings.HasPrefix(kv, "ALLOW_PLAINTEXT_LISTENER=")
+	})
+}
+
+// commandVariables hold shell commands whose output the wurstmeister/kafka image puts into its configuration.
+var commandVariables = []string{"HOSTNAME_COMMAND", "PORT_COMMAND", "BROKER_ID_COMMAND", "RACK_COMMAND"}
+
+// substitution matches the syntax with which a shell or that image would put a command's output into a value.
+var substitution = regexp.MustCompile("\\$[({]|`|_\\{")
+
+// checkNoShellCommands returns an error if a variable that would take effect needs a shell, which the image lacks.
+func checkNoShellCommands(environ []string) error {
+	var names []string
+	for _, kv := range environ {
+		key, v := parseKafkaVariable(kv)
+		used := slices.Contains(kafkaListenerConfigs, key) || kafkaEquivalents[key] != "" || key == createTopicsKey
+		isCommand := slices.Contains(commandVariables, v.name) && v.value != ""
+		if isCommand || used && substitution.MatchString(v.value) {
+			names = append(names, v.name)
+		}
+	}
+	if names == nil {
+		return nil
+	}
+	return fmt.Errorf("%s: the image has no shell to run commands or to expand variables; use plain values, or set the "+
+		"address after the start with felixctl node advertise", strings.Join(names, ", "))
+}
+
+// kafkaDataDirs lists where Compose files mount the volumes of Kafka's images. Felix's image has none of them.
+var kafkaDataDirs = []string{
+	"/var/lib/kafka/data", "/var/lib/kafka", "/bitnami/kafka", "/bitnami", "/kafka", "/opt/kafka/data",
+	"/tmp/kafka-logs", "/tmp/kraft-combined-logs",
+}
+
+// unusedVolume returns a warning if one of dirs exists, and dataDir is not inside any of them.
+func unusedVolume(dirs []string, dataDir string) (warning string) {
+	for _, dir := range dirs {
+		dir = filepath.Clean(strings.TrimSpace(dir))
+		if info, err := os.Stat(dir); err != nil || !info.IsDir() || !filepath.IsAbs(dir) || dir == "/tmp" {
+			continue
+		}
+		if strings.HasPrefix(dataDir+"/", dir+"/") {
+			return ""
+		}
+		if warning == "" {
+			warning = fmt.Sprintf("the volume at %s is unused, so records may be lost with the container: "+
+				"mount a new volume at %s instead", dir, dataDir)
+		}
+	}
+	return warning
+}

@@ -1,0 +1,89 @@
+package config
+
+import (
+	"os"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestOpenModeParsesTopicsToCreate(t *testing.T) {
+	want := []InitialTopic{{"a", 3, ""}, {"b.c", 1, "compact"}}
+	for _, environ := range [][]string{
+		{"KAFKA_CREATE_TOPICS=a:3:1, b.c:1:3:compact,"},
+		{"KAFKA_CREATE_TOPICS=a:3:1\nb.c:1:3:compact\n", `KAFKA_CREATE_TOPICS_SEPARATOR=$'\n'`},
+		{"KAFKA_CREATE_TOPICS=a:3:1 b.c:1:3:compact", "KAFKA_CREATE_TOPICS_SEPARATOR= "},
+	} {
+		l, err := Load(Sources{Environ: append(environ, imageEnv+"="+t.TempDir())})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !slices.Equal(l.Config.InitialTopics, want) || !strings.Contains(strings.Join(l.Warnings, ""), "one replica") {
+			t.Errorf("%q: got %v and the warnings %q", environ, l.Config.InitialTopics, l.Warnings)
+		}
+	}
+}
+
+func TestOpenModeNamesTheVariableThatItRejects(t *testing.T) {
+	for _, variable := range []string{
+		"KAFKA_CREATE_TOPICS=orders", "KAFKA_CREATE_TOPICS=orders:0:1", "KAFKA_CREATE_TOPICS=a/b:1:1",
+		"KAFKA_CREATE_TOPICS=a:99999999999:1", "HOSTNAME_COMMAND=hostname",
+		"KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://_{HOSTNAME_COMMAND}:9092", "KAFKA_ADVERTISED_HOST_NAME=$(hostname)",
+		"KAFKA_ADVERTISED_HOST_NAME=a/b", "KAFKA_ADVERTISED_PORT=x", "KAFKA_CFG_ADVERTISED_LISTENERS=PLAINTEXT://a:0",
+		"KAFKA_GROUP_SHARE_DELIVERY_COUNT_LIMIT=-1",
+	} {
+		name, _, _ := strings.Cut(variable, "=")
+		if _, err := loadInImage(t.TempDir(), variable); err == nil || !strings.Contains(err.Error(), name) {
+			t.Errorf("%s: got %v", variable, err)
+		}
+	}
+	if _, err := loadInImage(t.TempDir(), "KAFKA_JMX_OPTS=-Dhost=$(hostname)"); err != nil {
+		t.Errorf("a variable that has no effect was rejected: %v", err)
+	}
+}
+
+func TestBitnamiWithoutListenersAdvertisesTheContainer(t *testing.T) {
+	host, _ := os.Hostname()
+	l, err := loadInImage(t.TempDir(), "ALLOW_PLAINTEXT_LISTENER=yes")
+	if err != nil || l.Config.Kafka.Listeners()[0].Advertise != host+":9092" {
+		t.Errorf("got %+v, %v", l, err)
+	}
+}
+
+func TestOpenModeAcceptsTheLargestValueOfEveryTime(t *testing.T) {
+	keys := []string{"log.retention.hours", "log.retention.minutes", "log.roll.hours", "log.roll.ms", "log.retention.ms",
+		"log.flush.interval.ms", "log.cleaner.delete.retention.ms", "log.cleaner.min.compaction.lag.ms",
+		"log.segment.delete.delay.ms", "log.message.timestamp.after.max.ms"}
+	for key := range kafkaEquivalents {
+		isMinimum := key == "group.min.session.timeout.ms" // must not exceed the maximum
+		if !isMinimum && (strings.HasSuffix(key, ".ms") || strings.HasSuffix(key, ".minutes")) {
+			keys = append(keys, key)
+		}
+	}
+	for _, key := range keys {
+		values := []string{"2147483647"}
+		if strings.HasSuffix(key, ".ms") {
+			values = append(values, "9223372036854775807")
+		}
+		for _, value := range values {
+			variable := "KAFKA_" + strings.ToUpper(strings.ReplaceAll(key, ".", "_")) + "=" + value
+			if _, err := loadInImage(t.TempDir(), variable); err != nil {
+				t.Errorf("%s: %v", variable, err)
+			}
+		}
+	}
+}
+
+func TestVolumeAtKafkasDataPathIsReported(t *testing.T) {
+	volume := t.TempDir()
+	for dataDir, want := range map[string]bool{"/var/lib/felix": true, volume + "/felix": false} {
+		l, err := loadInImage(t.TempDir(), "KAFKA_LOG_DIRS="+volume+" FELIX_DATA_DIR="+dataDir)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := l.Config.UnusedVolume
+		if want != (strings.Contains(got, volume) && strings.Contains(got, dataDir) && slices.Contains(l.Warnings, got)) {
+			t.Errorf("with the data in %s, got %q", dataDir, got)
+		}
+	}
+}
