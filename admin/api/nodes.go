@@ -108,6 +108,9 @@ func advertiseListeners(c *call) (response, error) {
 	if err := c.readBody(&req); err != nil {
 		return response{}, err
 	}
+	if req.Listeners == "" {
+		return response{}, badRequest("listeners is required")
+	}
 	advertise := c.server.opts.AdvertiseKafka
 	if advertise == nil {
 		return response{}, newError(http.StatusConflict, codeNotOpen, "only the open development container accepts a "+

@@ -270,3 +270,8 @@ func TestAbandonAllPreviewsBeforeItChangesAnything(t *testing.T) {
 		t.Errorf("got %s", got)
 	}
 }
+
+func TestOnlyAContainerAcceptsANewAddress(t *testing.T) {
+	c, _ := startDevNode(t)
+	expectRun(t, cli.ExitRejected, "", []string{"node", "advertise", "localhost:1", c}, "only the open development container")
+}

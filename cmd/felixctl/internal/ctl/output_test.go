@@ -65,6 +65,7 @@ var allCommandsScript = []string{
 // testedSeparately lists the commands that need a special token or another command's output. TestSigningKeys,
 // TestRemoveController, TestRemoveNodeAndAbandonShard and TestPlacement cover them.
 var testedSeparately = []string{
+	"node advertise",
 	"login",                                                 // needs an identity provider; see compat/native
 	"node add", "node drain", "node undrain", "node revoke", // TestScaleCluster
 	"txn describe", "txn abort", // TestAbortingATransactionUnblocksConsumers
