@@ -167,10 +167,15 @@ func (c *call) alterTopicDefaults(r *resourceChange, replace, validateOnly bool)
 	if err := r.validate(); err != nil {
 		return err
 	}
+	// Only the defaults of topic configs can be set, so deleting any other config has no effect.
+	changes := slices.DeleteFunc(r.changes, func(ch kafkaconfig.ConfigChange) bool {
+		def, _ := kafkaconfig.TopicConfigBySynonym(ch.Name)
+		return def == nil && ch.Op == kafkaconfig.ConfigDelete
+	})
 	ctx, cancel := c.adminContext(0)
 	defer cancel()
 	return c.admin().AlterTopicDefaults(ctx, c.caller(),
-		metadata.SetTopicDefaults{Changes: r.changes, Replace: replace, ValidateOnly: validateOnly})
+		metadata.SetTopicDefaults{Changes: changes, Replace: replace, ValidateOnly: validateOnly})
 }
 
 // alterableTopic returns the topic that r refers to, if the change is well formed and the caller is authorized.

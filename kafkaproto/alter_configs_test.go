@@ -147,6 +147,15 @@ func TestTopicDefaultsRequireClusterPermission(t *testing.T) {
 	wantCode(t, "set", alterTopicDefault(h, "log.retention.ms", new("1"), false), errcode.UnauthorizedCluster)
 }
 
+func TestDeletingAnUnsetClusterWideConfigSucceeds(t *testing.T) {
+	h := newBrokerHarness(t, func(o *Options) { o.Anonymous.ManagesCluster = true })
+	for _, name := range []string{"log.retention.ms", "log.cleaner.threads", leaderRateConfig} {
+		wantCode(t, name, alterTopicDefault(h, name, nil, false), errcode.OK)
+	}
+	code := alterTopicDefault(newBrokerHarness(t, nil), "log.cleaner.threads", nil, false)
+	wantCode(t, "without permission", code, errcode.UnauthorizedCluster)
+}
+
 func TestEveryTopicDefaultCanBeSetAndDeleted(t *testing.T) {
 	h := newBrokerHarness(t, func(o *Options) { o.Anonymous.ManagesCluster = true })
 	h.roundTrip(newCreateTopicsRequest(7, topicSpec{name: "t", partitions: 1, factor: 1}))
@@ -169,6 +178,7 @@ func TestEveryTopicDefaultCanBeSetAndDeleted(t *testing.T) {
 			wantCode(t, s.Name, alterTopicDefault(h, s.Name, nil, true), errcode.OK)
 			check(node, "", s.Name, value, dynamic)
 			check(node, fmt.Sprint(h.self), d.Synonyms[0].Name, effective, dynamic)
+			check(node, fmt.Sprint(h.self), s.Name, value, dynamic)
 			check(topic, "t", d.Name, effective, dynamic)
 			wantCode(t, s.Name, alterTopicDefault(h, s.Name, nil, false), errcode.OK)
 			check(topic, "t", d.Name, d.Default, builtIn)

@@ -9,11 +9,12 @@ import (
 	"github.com/felixlog/felix/kafkaproto/internal/wire"
 )
 
-// ApiVersions, versions 0 to 4.
+// ApiVersions, versions 0 to 5.
 //
 //	1  throttle_time_ms
 //	3  client software name and version, flexible request; the response header is never flexible
 //	4  features whose minimum is 0 may be listed
+//	5  the cluster and node that the client expects to reach (KIP-1242)
 //
 // A newer version gets UNSUPPORTED_VERSION in a version 0 response that lists the supported ApiVersions range
 // (KIP-511), and the connection stays open. The list of APIs is the same before and after authentication.
@@ -21,12 +22,12 @@ import (
 func handleAPIVersions(c *call) {
 	resp := c.emptyResponse().(*kmsg.ApiVersionsResponse)
 	req := c.req.(*kmsg.ApiVersionsRequest)
-	name := req.ClientSoftwareName
-	if c.version >= 3 && (!validSoftwareName(name) || !validSoftwareName(req.ClientSoftwareVersion)) {
-		resp.ErrorCode = c.kindCode(errcode.InvalidRequest)
+	if kind := c.checkAPIVersions(req); kind != errcode.OK {
+		resp.ErrorCode = c.kindCode(kind)
 		c.reply(resp)
 		return
 	}
+	name := req.ClientSoftwareName
 	c.conn.librdkafka.Store(strings.Contains(name, "rdkafka") || strings.HasPrefix(name, "confluent-kafka"))
 	c.addFeatures(resp)
 	resp.ApiKeys = make([]kmsg.ApiVersionsResponseApiKey, 0, len(c.srv.apis.sorted))
@@ -34,6 +35,25 @@ func handleAPIVersions(c *call) {
 		resp.ApiKeys = append(resp.ApiKeys, a.advertisement())
 	}
 	c.reply(resp)
+}
+
+// checkAPIVersions validates the client's software name, and the cluster and node that it expects.
+func (c *call) checkAPIVersions(req *kmsg.ApiVersionsRequest) errcode.Kind {
+	validSoftware := validSoftwareName(req.ClientSoftwareName) && validSoftwareName(req.ClientSoftwareVersion)
+	hasCluster, hasNode := req.ClusterID != nil, req.NodeID != -1
+	switch {
+	case c.version >= 3 && !validSoftware:
+		return errcode.InvalidRequest
+	case c.version < 5, !hasCluster && !hasNode:
+		return errcode.OK
+	case !hasCluster || !hasNode:
+		return errcode.InvalidRequest
+	case *req.ClusterID != c.srv.backend.Image().ClusterID() || req.NodeID != int32(c.srv.backend.Self()):
+		// The client's metadata is outdated: this address belonged to another broker.
+		return errcode.RebootstrapRequired
+	default:
+		return errcode.OK
+	}
 }
 
 // replyUnsupportedAPIVersions responds to an ApiVersions request whose version is not supported (KIP-511).

@@ -5,12 +5,14 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/internal/errcode"
 )
 
 func TestAPIVersions(t *testing.T) {
 	h := newHarness(t, nil)
 	c := h.dial()
-	for version := int16(0); version <= 4; version++ {
+	for version := int16(0); version <= 5; version++ {
 		req := kmsg.NewPtrApiVersionsRequest()
 		req.SetVersion(version)
 		req.ClientSoftwareName, req.ClientSoftwareVersion = "test-client", "1.0"
@@ -39,7 +41,7 @@ func TestAPIVersionsRespondsToUnsupportedVersion(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(b) != 4+2+4+6 || resp.ErrorCode != 35 || len(resp.ApiKeys) != 1 || resp.ApiKeys[0].ApiKey != 18 ||
-		resp.ApiKeys[0].MaxVersion != 4 {
+		resp.ApiKeys[0].MaxVersion != 5 {
 		t.Fatalf("response %x, want a version 0 response with error 35 and only key 18", b)
 	}
 	req := kmsg.NewPtrApiVersionsRequest()
@@ -60,5 +62,26 @@ func TestAPIVersionsRejectsInvalidSoftwareName(t *testing.T) {
 		if resp := c.roundTrip(req).(*kmsg.ApiVersionsResponse); resp.ErrorCode != 42 {
 			t.Errorf("name %q: error %d, want 42", name, resp.ErrorCode)
 		}
+	}
+}
+
+func TestAPIVersionsChecksTheExpectedClusterAndNode(t *testing.T) {
+	c := newHarness(t, nil).dial()
+	for _, tc := range []struct {
+		name    string
+		cluster *string
+		node    int32
+		want    errcode.Kind
+	}{
+		{"only a cluster", new("test-cluster"), -1, errcode.InvalidRequest},
+		{"only a node", nil, 1, errcode.InvalidRequest},
+		{"another cluster", new("other"), 1, errcode.RebootstrapRequired},
+		{"another node", new("test-cluster"), 2, errcode.RebootstrapRequired},
+		{"this node", new("test-cluster"), 1, errcode.OK},
+	} {
+		resp := c.roundTrip(&kmsg.ApiVersionsRequest{
+			Version: 5, ClientSoftwareName: "x", ClientSoftwareVersion: "1", ClusterID: tc.cluster, NodeID: tc.node,
+		})
+		wantCode(t, tc.name, resp.(*kmsg.ApiVersionsResponse).ErrorCode, tc.want)
 	}
 }

@@ -42,7 +42,7 @@ func dataAPIs() []api {
 			key: 17, name: "SaslHandshake", min: 0, max: 1, flexible: noVersion, preAuth: true,
 			handle: handleSASLHandshake,
 		},
-		{key: 18, name: "ApiVersions", min: 0, max: 4, flexible: 3, preAuth: true, handle: handleAPIVersions},
+		{key: 18, name: "ApiVersions", min: 0, max: 5, flexible: 3, preAuth: true, handle: handleAPIVersions},
 		{key: 36, name: "SaslAuthenticate", min: 0, max: 2, flexible: 2, preAuth: true, handle: handleSASLAuthenticate},
 	}
 }
@@ -137,7 +137,7 @@ func groupAPIs() []api {
 		{key: 14, name: "SyncGroup", min: 0, max: 5, flexible: 4, handle: handleSyncGroup},
 		{key: 15, name: "DescribeGroups", min: 0, max: 6, flexible: 5, handle: handleDescribeGroups},
 		{key: 16, name: "ListGroups", min: 0, max: 5, flexible: 3, handle: handleListGroups},
-		{key: 42, name: "DeleteGroups", min: 0, max: 2, flexible: 2, handle: handleDeleteGroups},
+		{key: 42, name: "DeleteGroups", min: 0, max: 3, flexible: 2, handle: handleDeleteGroups},
 		{key: 47, name: "OffsetDelete", min: 0, max: 0, flexible: noVersion, handle: handleOffsetDelete},
 		{key: 68, name: "ConsumerGroupHeartbeat", min: 0, max: 1, flexible: 0, handle: handleConsumerGroupHeartbeat},
 		{key: 69, name: "ConsumerGroupDescribe", min: 0, max: 1, flexible: 0, handle: handleConsumerGroupDescribe},

@@ -3,6 +3,7 @@ package kafkaproto
 import (
 	"cmp"
 	"maps"
+	"math"
 	"net"
 	"strconv"
 
@@ -48,17 +49,8 @@ func topicConfigSynonyms(d *kafkaconfig.ConfigDef, t *metadata.Topic, image *met
 		add(d.Synonyms[0].Name, v, kmsg.ConfigSourceStaticBrokerConfig)
 	}
 	last := d.Synonyms[len(d.Synonyms)-1]
-	add(last.Name, inUnit(d.Default, last.UnitMs), kmsg.ConfigSourceDefaultConfig)
+	add(last.Name, last.Convert(d.Default), kmsg.ConfigSourceDefaultConfig)
 	return out
-}
-
-// inUnit converts a value in milliseconds to units of unitMs. If unitMs is 0, it returns value unchanged.
-func inUnit(value string, unitMs int64) string {
-	ms, err := strconv.ParseInt(value, 10, 64)
-	if err != nil || unitMs == 0 {
-		return value
-	}
-	return strconv.FormatInt(ms/unitMs, 10)
 }
 
 // brokerConfigValues returns this node's settings, keyed by Kafka broker config name.
@@ -78,6 +70,15 @@ func (c *call) brokerConfigValues(image *metadata.Image) map[string]string {
 		"max.connections.per.ip":     strconv.Itoa(o.MaxConnectionsPerAddress),
 		"max.incremental.fetch.session.cache.slots": strconv.Itoa(maxFetchSessions),
 		"socket.request.max.bytes":                  strconv.Itoa(o.MaxRequestBytes),
+		"connections.max.reauth.ms":                 strconv.FormatInt(o.MaxSessionLifetime.Milliseconds(), 10),
+		"offsets.topic.num.partitions":              strconv.Itoa(metadata.GroupsPartitions),
+		"transaction.state.log.num.partitions":      strconv.Itoa(metadata.TransactionsPartitions),
+	}
+	if o.MaxConnectionsPerAddress < 0 {
+		values["max.connections.per.ip"] = strconv.Itoa(math.MaxInt32) // Kafka's value for no limit
+	}
+	if t := image.TopicByID(metadata.GroupsTopicID); t != nil {
+		values["offsets.topic.replication.factor"] = strconv.Itoa(int(t.ReplicationFactor))
 	}
 	maps.Copy(values, o.BrokerConfigs)
 	if n, ok := image.Node(c.admin().Self()); ok {

@@ -9,16 +9,17 @@ import (
 	"github.com/felixlog/felix/groups"
 )
 
-// DeleteGroups, versions 0 to 2.
+// DeleteGroups, versions 0 to 3.
 //
 //	1  throttle_time_ms
 //	2  flexible
+//	3  an error message for each group
 //
 // A group without members is deleted together with its offsets. The response has one result per distinct group and is
 // sent when all deletions are durable.
 //
 // Differences from Kafka: deleting a share group also requires Read on its topics, because native workers may use the
-// queues that it deletes.
+// queues that it deletes. Every error has a message.
 
 func handleDeleteGroups(c *call) {
 	req := c.req.(*kmsg.DeleteGroupsRequest)
@@ -36,10 +37,10 @@ func handleDeleteGroups(c *call) {
 		out.Group = name
 		key, err := c.authorizeGroup(name, broker.GroupManage)
 		if err != nil {
-			out.ErrorCode = c.errorCode(err)
+			out.ErrorCode, out.ErrorMessage = c.errorFields(err)
 		} else if _, err := c.srv.opts.Groups.ShareTopics(key); err == nil {
 			_, err = deleteQueues(c, &groups.ShareChange{Key: key, Kind: groups.DeleteShareGroup})
-			out.ErrorCode = c.errorCode(err)
+			out.ErrorCode, out.ErrorMessage = c.errorFields(err)
 		} else {
 			keys, indexes = append(keys, key), append(indexes, len(resp.Groups))
 		}
@@ -47,7 +48,7 @@ func handleDeleteGroups(c *call) {
 	}
 	done := deferResponse(c, batchResult{err: groups.ErrNotCoordinator}, func(c *call, res batchResult) {
 		for i, k := range indexes {
-			resp.Groups[k].ErrorCode = c.errorCode(res.errAt(i))
+			resp.Groups[k].ErrorCode, resp.Groups[k].ErrorMessage = c.errorFields(res.errAt(i))
 		}
 		c.reply(resp)
 	})

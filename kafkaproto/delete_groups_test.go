@@ -20,7 +20,7 @@ func TestDeleteGroups(t *testing.T) {
 		}
 	})
 	c := h.dial()
-	for v := int16(0); v <= 2; v++ {
+	for v := int16(0); v <= 3; v++ {
 		for _, held := range []bool{false, true} {
 			fake.set(func() { fake.deleted, fake.paused = nil, held })
 			req := withVersion(kmsg.NewPtrDeleteGroupsRequest(), v)
@@ -34,6 +34,9 @@ func TestDeleteGroups(t *testing.T) {
 			got := map[string]int16{}
 			for _, g := range resp.Groups {
 				got[g.Group] = g.ErrorCode
+				if want := v >= 3 && g.ErrorCode != 0; (g.ErrorMessage != nil) != want {
+					t.Errorf("version %d: group %s has message %q", v, g.Group, orEmpty(g.ErrorMessage))
+				}
 			}
 			want := map[string]int16{
 				"a": 0, "busy": errcode.NonEmptyGroup.Kafka(), "b": errcode.UnauthorizedGroup.Kafka(),

@@ -4,29 +4,32 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// features lists the finalized feature levels (KIP-584).
+// features lists the supported range of each feature (KIP-584). The highest level is always the finalized one.
 var features = []struct {
-	name  string
-	level int16
+	name        string
+	min, max    int16
+	needsGroups bool
 }{
-	{"group.version", 1},
-	{"share.version", 2},
-	{"transaction.version", 2},
+	{name: "group.version", max: 1, needsGroups: true},
+	// Tools display this level as the Kafka release, so it is Kafka 4.4's range: 3.3-IV3 to 4.4-IV2. It is unrelated
+	// to metadata.MetadataVersion.
+	{name: "metadata.version", min: 7, max: 33},
+	{name: "share.version", max: 2, needsGroups: true},
+	{name: "transaction.version", max: 2, needsGroups: true},
 }
 
 // addFeatures adds the supported and finalized features to an ApiVersions response.
 func (c *call) addFeatures(resp *kmsg.ApiVersionsResponse) {
-	if c.srv.opts.Groups == nil {
-		return
-	}
-	version := c.srv.backend.Image().MetadataVersion()
-	resp.FinalizedFeaturesEpoch = int64(version)
+	resp.FinalizedFeaturesEpoch = int64(c.srv.backend.Image().MetadataVersion())
 	for _, f := range features {
-		if c.version >= 4 { // older clients reject a minimum of 0
+		if f.needsGroups && c.srv.opts.Groups == nil {
+			continue
+		}
+		if f.min > 0 || c.version >= 4 { // older clients reject a minimum of 0
 			resp.SupportedFeatures = append(resp.SupportedFeatures,
-				kmsg.ApiVersionsResponseSupportedFeature{Name: f.name, MaxVersion: f.level})
+				kmsg.ApiVersionsResponseSupportedFeature{Name: f.name, MinVersion: f.min, MaxVersion: f.max})
 		}
 		resp.FinalizedFeatures = append(resp.FinalizedFeatures,
-			kmsg.ApiVersionsResponseFinalizedFeature{Name: f.name, MinVersionLevel: f.level, MaxVersionLevel: f.level})
+			kmsg.ApiVersionsResponseFinalizedFeature{Name: f.name, MinVersionLevel: f.max, MaxVersionLevel: f.max})
 	}
 }

@@ -375,6 +375,11 @@ func (f *fetchOp) read() int {
 func (f *fetchOp) fillGap(p *fetchPart) int {
 	offsets := min(p.end(p.bounds)-p.offset, math.MaxInt32)
 	batch := recordbatch.Empty(int64(p.offset), int32(offsets), int32(ids.NoEpoch))
+	if view, ok := p.shard.(*offsetsView); ok {
+		if batch, p.err = view.convertBatches(batch, p.maxBytes); p.err != nil { // adds the placeholder
+			return 0
+		}
+	}
 	f.chunks = append(f.chunks, broker.Chunk{Data: batch, Ref: buf.Wrap(batch)})
 	return len(batch)
 }

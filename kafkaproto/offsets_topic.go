@@ -18,9 +18,19 @@ import (
 // __consumer_offsets is a read-only view of the groups topic, which all tenants share. Each read converts the stored
 // records to Kafka's format and omits those that OffsetFetch or DescribeGroups would not show to the caller. Offsets
 // are preserved, so omitted records look as if compaction had removed them.
+//
+// Some lag monitors, such as kminion, wait until they have received a record at the offset before the end offset.
+// Every batch therefore has a record at its last offset: a placeholder, if the stored record is omitted or missing.
 
 // maxOffsetsReadBytes limits the stored bytes that one read converts.
 const maxOffsetsReadBytes = 128 << 10
+
+// placeholderKey is the key of an offset commit with an empty group and topic. A placeholder is its tombstone, which
+// monitors decode without a warning, unlike an unknown record type. It deletes nothing, because no topic has that name.
+var placeholderKey = (&kmsg.OffsetCommitKey{Version: 1}).AppendTo(nil)
+
+// maxPlaceholderBytes is the size of a placeholder with the longest timestamp and offset deltas.
+const maxPlaceholderBytes = 30
 
 var errDuplicateOffsetsPartition = errcode.New(errcode.InvalidRequest, "duplicate partition of "+metadata.GroupsKafkaName)
 
@@ -46,7 +56,7 @@ func (f *fetchOp) openOffsetsView(c *call, p *fetchPart) (shard, error) {
 }
 
 // Read implements shardReader. It returns at most one batch. The batch spans all the stored batches that were read,
-// even if it has no records, so the consumer always advances.
+// so the consumer always advances.
 func (v *offsetsView) Read(
 	ctx context.Context, from ids.Offset, maxBytes int, firstWhole bool, dst []broker.Chunk,
 ) ([]broker.Chunk, int, error) {
@@ -70,6 +80,18 @@ func (v *offsetsView) Read(
 type convertedBatch struct {
 	recordbatch.Header
 	data []byte
+	next int64 // offset after the last record in data
+}
+
+func (b *convertedBatch) appendRecord(offset, timestamp int64, key, value []byte) (err error) {
+	b.RecordCount++
+	if b.RecordCount == 1 {
+		b.BaseTimestamp = timestamp
+	}
+	b.MaxTimestamp, b.next = max(b.MaxTimestamp, timestamp), offset+1
+	b.data, err = recordbatch.AppendRecord(b.data, timestamp-b.BaseTimestamp, int32(offset-b.BaseOffset),
+		key, value, nil)
+	return err
 }
 
 // convertBatches merges the first stored batch, and as many more as fit in maxBytes, into one batch in Kafka's format.
@@ -93,10 +115,16 @@ func (v *offsetsView) convertBatches(stored []byte, maxBytes int) ([]byte, error
 		if err := v.appendBatch(&extended, h, batch); err != nil {
 			return nil, err
 		}
-		if len(extended.data) > maxBytes && h.BaseOffset != first.BaseOffset {
+		if len(extended.data)+maxPlaceholderBytes > maxBytes && h.BaseOffset != first.BaseOffset {
 			break
 		}
 		out, stored = extended, rest
+	}
+	if out.next != out.NextOffset() {
+		// The stored timestamp would reveal when another tenant wrote the record.
+		if err := out.appendRecord(out.LastOffset(), v.srv.opts.Now().UnixMilli(), placeholderKey, nil); err != nil {
+			return nil, err
+		}
 	}
 	out.Length = int32(len(out.data) - recordbatch.LengthEnd)
 	recordbatch.AppendHeader(out.data[:0], out.Header)
@@ -121,13 +149,7 @@ func (v *offsetsView) appendBatch(out *convertedBatch, h recordbatch.Header, bat
 		if key == nil {
 			continue
 		}
-		if out.RecordCount++; out.RecordCount == 1 {
-			out.BaseTimestamp = r.Timestamp
-		}
-		out.MaxTimestamp = max(out.MaxTimestamp, r.Timestamp)
-		out.data, err = recordbatch.AppendRecord(out.data, r.Timestamp-out.BaseTimestamp,
-			int32(r.Offset-out.BaseOffset), key, value, nil)
-		if err != nil {
+		if err := out.appendRecord(r.Offset, r.Timestamp, key, value); err != nil {
 			return err
 		}
 	}

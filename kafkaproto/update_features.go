@@ -12,7 +12,7 @@ import (
 //	1  kinds of downgrade, validate_only (KIP-778)
 //	2  no per-feature results
 //
-// Feature levels follow the metadata version, so every update gets INVALID_UPDATE_VERSION.
+// Feature levels are fixed, so every update gets INVALID_UPDATE_VERSION.
 // Updates are atomic, so the error is at the top level in every version.
 
 func handleUpdateFeatures(c *call) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -28,6 +29,7 @@ func (n *Node) serveKafka(now func() time.Time) (err error) {
 		AuthTimeout:              k.AuthTimeout,
 		MaxRequestBytes:          int(k.MaxRequestBytes),
 		CommitTimeout:            n.config.QuorumTimeout,
+		BrokerConfigs:            n.brokerConfigs(),
 		Now:                      now,
 	}
 	n.addClusterOptions(&opts)
@@ -47,6 +49,29 @@ func (n *Node) serveKafka(now func() time.Time) (err error) {
 	return nil
 }
 
+// brokerConfigs returns the settings of other components that DescribeConfigs reports, by Kafka name.
+func (n *Node) brokerConfigs() map[string]string {
+	g, q, s := &n.config.Groups, &n.config.Queues, &n.config.Storage
+	millis := func(d time.Duration) string { return strconv.FormatInt(d.Milliseconds(), 10) }
+	return map[string]string{
+		"group.initial.rebalance.delay.ms":       millis(g.InitialRebalanceDelay),
+		"group.max.session.timeout.ms":           millis(g.MaxSessionTimeout),
+		"group.max.size":                         strconv.Itoa(cmp.Or(g.MaxSize, math.MaxInt32)),
+		"group.min.session.timeout.ms":           millis(g.MinSessionTimeout),
+		"group.share.delivery.count.limit":       strconv.Itoa(q.MaxAttempts),
+		"group.share.partition.max.record.locks": strconv.Itoa(q.MaxInFlight),
+		"group.share.record.lock.duration.ms":    millis(q.Visibility),
+		"log.retention.check.interval.ms":        millis(s.RetentionInterval),
+		"offset.metadata.max.bytes":              strconv.Itoa(g.OffsetMetadataMax),
+		"offsets.commit.timeout.ms":              millis(g.OffsetsCommitTimeout),
+		"offsets.retention.check.interval.ms":    millis(g.OffsetsRetentionCheck),
+		"offsets.retention.minutes":              strconv.FormatInt(int64(g.OffsetsRetention/time.Minute), 10),
+		"producer.id.expiration.ms":              millis(s.ProducerExpiry),
+		"transaction.max.timeout.ms":             millis(g.TransactionMaxTimeout),
+		"transactional.id.expiration.ms":         millis(g.TransactionalIDExpiry),
+	}
+}
+
 // addClusterOptions connects the Kafka listener to the other nodes, if there are any.
 func (n *Node) addClusterOptions(opts *kafkaproto.Options) {
 	c := &n.config.Cluster
@@ -54,10 +79,8 @@ func (n *Node) addClusterOptions(opts *kafkaproto.Options) {
 		return
 	}
 	opts.SyncMetadata, opts.Quorum = n.controller.Sync, n.describeQuorum
-	opts.BrokerConfigs = map[string]string{
-		"process.roles":           strings.Join(n.config.Roles, ","),
-		"replica.lag.time.max.ms": strconv.FormatInt(c.ReplicaLagTime.Milliseconds(), 10),
-	}
+	opts.BrokerConfigs["process.roles"] = strings.Join(n.config.Roles, ",")
+	opts.BrokerConfigs["replica.lag.time.max.ms"] = strconv.FormatInt(c.ReplicaLagTime.Milliseconds(), 10)
 }
 
 func (n *Node) describeQuorum(ctx context.Context) (kafkaproto.Quorum, error) {

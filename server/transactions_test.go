@@ -40,7 +40,7 @@ func TestFeatureLevelsAreAdvertised(t *testing.T) {
 	for _, f := range startSecuredNode(t).login("default").want(req, 0).(*kmsg.ApiVersionsResponse).FinalizedFeatures {
 		levels[f.Name] = f.MaxVersionLevel
 	}
-	if levels["transaction.version"] != 2 || levels["group.version"] != 1 {
+	if levels["transaction.version"] != 2 || levels["group.version"] != 1 || levels["metadata.version"] != 33 {
 		t.Errorf("got %v", levels)
 	}
 }

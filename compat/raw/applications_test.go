@@ -47,6 +47,12 @@ var _ = register(
 		What: "records in `__consumer_offsets` after an offset commit and a rebalance",
 		Want: "partition 0 at 7; consumer group with 1 member",
 	},
+	Case{
+		ID: "offsets-topic.end",
+		What: "partitions of `__consumer_offsets` with no record just before the end offset, after a share group; " +
+			"a consumer-protocol group; an open, a committed and an aborted transaction; a deleted topic",
+		Want: "0; 0; 0; 0; 0; 0",
+	},
 )
 
 func TestTopicNamesWithoutNamespace(t *testing.T) {
@@ -123,4 +129,39 @@ func TestOffsetsTopic(t *testing.T) {
 		}
 	}
 	expect(t, "offsets-topic.records", commit+"; "+members)
+}
+
+// Lag monitors such as kminion export nothing until they have received the last record of every partition.
+func TestOffsetsTopicEndsWithARecord(t *testing.T) {
+	const name = "__consumer_offsets"
+	c := dial(t)
+	var got []string
+	check := func() {
+		incomplete := 0
+		for p := range int32(len(c.metadata(12, name).Topics[0].Partitions)) {
+			end := c.mustListOffset(name, p, -1)
+			if end > 0 && len(c.fetchRecords(name, p, end-1)) == 0 {
+				incomplete++
+			}
+		}
+		got = append(got, fmt.Sprint(incomplete))
+	}
+	newShareQueue(t, 1).acquire(1)
+	check()
+	topic := c.newTopic(1)
+	c.newConsumer(newGroup(t), topic).awaitPartitions(1)
+	check()
+	p, group := newTxnProducer(t, true), newGroup(t)
+	p.must(p.commitOffset(group, 1))
+	check()
+	p.must(p.end(true))
+	p.awaitMarkers()
+	check()
+	p.must(p.commitOffset(group, 2), p.end(false))
+	p.awaitMarkers()
+	check()
+	c.mustCommit(newGroup(t), topic, map[int32]int64{0: 7})
+	c.deleteTopic(topic)
+	check()
+	expect(t, "offsets-topic.end", strings.Join(got, "; "))
 }

@@ -60,6 +60,16 @@ var _ = register(
 		What: "a 2 MB batch before, with and after a cluster-wide message.max.bytes=10000000; an invalid value",
 		Want: "MESSAGE_TOO_LARGE (10); 0 with 10000000, source 3; MESSAGE_TOO_LARGE (10); INVALID_REQUEST (42)",
 	},
+	Case{
+		ID:   "configs.broker-limits",
+		What: "the broker's log.retention.hours; offsets.retention.minutes; transaction.max.timeout.ms",
+		Want: "168 INT; 10080 INT; 900000 INT",
+	},
+	Case{
+		ID:   "configs.delete-unset",
+		What: "deleting an unset config of the cluster: a topic default; another config; of one broker; of a group",
+		Want: "0; 0; 0; 0",
+	},
 	Case{ID: "configs.named", What: "DescribeConfigs with two names", Want: "only the requested configs"},
 	Case{
 		ID:   "configs.compact",
@@ -278,4 +288,26 @@ func TestClusterWideTopicDefault(t *testing.T) {
 	got += "; " + produce(true) + " with " + c.configWithSource(topic, "max.message.bytes")
 	alter(1, "")
 	expect(t, "configs.cluster-default", got+"; "+produce(false)+"; "+codeName(alter(0, "x")))
+}
+
+func TestBrokerReportsRetentionAndTransactionLimits(t *testing.T) {
+	c := dial(t)
+	_, configs := c.describeConfigs(kmsg.ConfigResourceTypeBroker, fmt.Sprint(c.metadata(9).Brokers[0].NodeID))
+	var got []string
+	for _, name := range []string{"log.retention.hours", "offsets.retention.minutes", "transaction.max.timeout.ms"} {
+		got = append(got, fmt.Sprint(stringOrNull(configs[name].Value), " ", configs[name].ConfigType))
+	}
+	expect(t, "configs.broker-limits", strings.Join(got, "; "))
+}
+
+func TestDeleteUnsetConfig(t *testing.T) {
+	c := dial(t)
+	remove := func(kind kmsg.ConfigResourceType, resource, key string) int16 {
+		return c.alterConfigs(kind, resource, false, configChange{op: 1, key: key})
+	}
+	const broker = kmsg.ConfigResourceTypeBroker
+	expect(t, "configs.delete-unset", codeNames(
+		remove(broker, "", "log.roll.ms"), remove(broker, "", "log.cleaner.threads"),
+		remove(broker, fmt.Sprint(c.metadata(9).Brokers[0].NodeID), "log.cleaner.threads"),
+		remove(kmsg.ConfigResourceTypeGroupConfig, newGroup(t), "streams.session.timeout.ms")))
 }

@@ -11,6 +11,13 @@ import (
 
 var _ = register(
 	Case{
+		ID:        "group-admin.delete-message",
+		What:      "DeleteGroups v3 of a group with a member; an unknown group; an empty group",
+		Want:      "NON_EMPTY_GROUP (68) with a message; GROUP_ID_NOT_FOUND (69) with a message; 0",
+		WantKafka: "NON_EMPTY_GROUP (68); GROUP_ID_NOT_FOUND (69); 0",
+		Why:       "the protocol allows a message for every error, and Kafka omits it for these",
+	},
+	Case{
 		ID:   "group-admin.list",
 		What: "ListGroups v5: a group with members; a group whose members left; a group with only offsets",
 		Want: "consumer Stable classic; consumer Empty classic; \"\" Empty classic",
@@ -347,6 +354,21 @@ func TestGroupDelete(t *testing.T) {
 	offset := c.mustFetchOffset(empty.group, topic, 0)
 	again := c.commit(commitRequest(8, empty.group, topic, map[int32]int64{0: 2}))
 	expect(t, "group-admin.deleted", fmt.Sprintf("%s; %d; %s; %s", codeName(code), offset, listed, codeNames(again...)))
+}
+
+func TestGroupDeleteExplainsErrors(t *testing.T) {
+	c, empty := dial(t), newGroup(t)
+	c.mustCommit(empty, c.newTopic(1), map[int32]int64{0: 1})
+	var got []string
+	for _, group := range []string{newStableGroup(t, 1, nil)[0].group, newGroup(t), empty} {
+		g := do[*kmsg.DeleteGroupsResponse](c, &kmsg.DeleteGroupsRequest{Version: 3, Groups: []string{group}}).Groups[0]
+		text := codeName(g.ErrorCode)
+		if g.ErrorMessage != nil {
+			text += " with a message"
+		}
+		got = append(got, text)
+	}
+	expect(t, "group-admin.delete-message", strings.Join(got, "; "))
 }
 
 // offsetDelete deletes the committed offset of partition 0 of each topic. It returns the group's error code and the

@@ -30,12 +30,17 @@ var _ = register(
 	Case{ID: "api-versions.v2", What: "ApiVersions v2", Want: "0, layout of v2"},
 	Case{ID: "api-versions.v3", What: "ApiVersions v3", Want: "0, layout of v3"},
 	Case{ID: "api-versions.v4", What: "ApiVersions v4", Want: "0, layout of v4"},
+	Case{ID: "api-versions.v5", What: "ApiVersions v5", Want: "0, layout of v5"},
+	Case{ID: "api-versions.ranges", What: "version ranges advertised by ApiVersions v4", Want: "same as Kafka 4.4"},
 	Case{
-		ID:        "api-versions.ranges",
-		What:      "version ranges advertised by ApiVersions v4",
-		Want:      "same as Kafka 4.3",
-		WantKafka: "ApiVersions 0-5 instead of 0-4; DeleteGroups 0-3 instead of 0-2",
-		Why:       "Felix does not support the versions that Kafka 4.4 added; clients negotiate the previous ones",
+		ID:   "api-versions.expected-node",
+		What: "ApiVersions v5 that names this node; another node; another cluster; only a cluster; only a node",
+		Want: "0; REBOOTSTRAP_REQUIRED (129); REBOOTSTRAP_REQUIRED (129); INVALID_REQUEST (42); INVALID_REQUEST (42)",
+	},
+	Case{
+		ID:   "api-versions.metadata-version",
+		What: "the feature `metadata.version` in ApiVersions v3 and v4",
+		Want: "supported 7-33; finalized 33-33; supported 7-33; finalized 33-33",
 	},
 	Case{
 		ID:   "api-versions.same",
@@ -43,11 +48,9 @@ var _ = register(
 		Want: "identical",
 	},
 	Case{
-		ID:        "api-versions.v99",
-		What:      "ApiVersions v99 with a random body",
-		Want:      "UNSUPPORTED_VERSION (35), v0 layout, only key 18, range 0-4; a v4 on the same connection: 0",
-		WantKafka: "UNSUPPORTED_VERSION (35), v0 layout, only key 18, range 0-5; a v4 on the same connection: 0",
-		Why:       "Felix does not support ApiVersions v5, which Kafka 4.4 added",
+		ID:   "api-versions.v99",
+		What: "ApiVersions v99 with a random body",
+		Want: "UNSUPPORTED_VERSION (35), v0 layout, only key 18, range 0-5; a v4 on the same connection: 0",
 	},
 	Case{
 		ID:   "api-versions.empty-name",
@@ -92,18 +95,18 @@ var _ = register(
 // versionRange is an inclusive range of API versions.
 type versionRange struct{ min, max int16 }
 
-// kafkaRanges holds the versions that Kafka 4.3 advertises for the APIs that Felix supports.
+// kafkaRanges holds the versions that Kafka 4.4 advertises for the APIs that Felix supports.
 var kafkaRanges = map[kmsg.Key]versionRange{
 	kmsg.ConsumerGroupHeartbeat: {0, 1}, kmsg.ConsumerGroupDescribe: {0, 1},
 	kmsg.Produce: {0, 13}, kmsg.Fetch: {4, 18}, kmsg.ListOffsets: {1, 11}, kmsg.Metadata: {0, 13},
-	kmsg.SASLHandshake: {0, 1}, kmsg.ApiVersions: {0, 4}, kmsg.CreateTopics: {2, 7}, kmsg.DeleteTopics: {1, 6},
+	kmsg.SASLHandshake: {0, 1}, kmsg.ApiVersions: {0, 5}, kmsg.CreateTopics: {2, 7}, kmsg.DeleteTopics: {1, 6},
 	kmsg.DeleteRecords: {0, 2}, kmsg.InitProducerID: {0, 5}, kmsg.OffsetForLeaderEpoch: {2, 4},
 	kmsg.DescribeConfigs: {1, 4}, kmsg.AlterConfigs: {0, 2}, kmsg.DescribeLogDirs: {1, 5}, kmsg.SASLAuthenticate: {0, 2},
 	kmsg.CreatePartitions: {0, 3}, kmsg.IncrementalAlterConfigs: {0, 1}, kmsg.DescribeCluster: {0, 2},
 	kmsg.DescribeProducers: {0, 0}, kmsg.DescribeTopicPartitions: {0, 0},
 	kmsg.OffsetCommit: {2, 10}, kmsg.OffsetFetch: {1, 10}, kmsg.FindCoordinator: {0, 6}, kmsg.JoinGroup: {0, 9},
 	kmsg.Heartbeat: {0, 4}, kmsg.LeaveGroup: {0, 5}, kmsg.SyncGroup: {0, 5}, kmsg.DescribeGroups: {0, 6},
-	kmsg.ListGroups: {0, 5}, kmsg.DeleteGroups: {0, 2}, kmsg.OffsetDelete: {0, 0},
+	kmsg.ListGroups: {0, 5}, kmsg.DeleteGroups: {0, 3}, kmsg.OffsetDelete: {0, 0},
 	kmsg.DescribeACLs: {1, 3}, kmsg.CreateACLs: {1, 3}, kmsg.DeleteACLs: {1, 3}, kmsg.AlterReplicaLogDirs: {1, 2},
 	kmsg.CreateDelegationToken: {1, 3}, kmsg.RenewDelegationToken: {1, 2}, kmsg.ExpireDelegationToken: {1, 2},
 	kmsg.DescribeDelegationToken: {1, 3}, kmsg.ElectLeaders: {0, 2}, kmsg.AlterPartitionAssignments: {0, 1},
@@ -138,7 +141,7 @@ func advertisedRanges(resp *kmsg.ApiVersionsResponse) map[kmsg.Key]versionRange 
 func (s versionRange) String() string { return fmt.Sprintf("%d-%d", s.min, s.max) }
 
 func TestApiVersions(t *testing.T) {
-	for version := range int16(5) {
+	for version := range int16(6) {
 		resp := dial(t).apiVersions(version)
 		expect(t, fmt.Sprintf("api-versions.v%d", version),
 			fmt.Sprintf("%s, layout of v%d", codeName(resp.ErrorCode), version))
@@ -156,7 +159,7 @@ func TestApiVersions(t *testing.T) {
 	}
 	slices.Sort(wrong)
 	if len(wrong) == 0 {
-		wrong = []string{"same as Kafka 4.3"}
+		wrong = []string{"same as Kafka 4.4"}
 	}
 	expect(t, "api-versions.ranges", strings.Join(wrong, "; "))
 	expect(t, "api-versions.produce-0", served[kmsg.Produce].String())
@@ -231,6 +234,36 @@ func TestClientSoftwareName(t *testing.T) {
 		req.Version, req.ClientSoftwareName, req.ClientSoftwareVersion = 3, nameAndVersion[0], nameAndVersion[1]
 		expect(t, id, codeName(do[*kmsg.ApiVersionsResponse](dial(t), req).ErrorCode))
 	}
+}
+
+func TestApiVersionsChecksExpectedNode(t *testing.T) {
+	m := dial(t).metadata(12)
+	cluster, node := m.ClusterID, m.Brokers[0].NodeID
+	send := func(cluster *string, node int32) int16 {
+		return do[*kmsg.ApiVersionsResponse](dial(t), &kmsg.ApiVersionsRequest{
+			Version: 5, ClientSoftwareName: "raw", ClientSoftwareVersion: "1", ClusterID: cluster, NodeID: node,
+		}).ErrorCode
+	}
+	expect(t, "api-versions.expected-node", codeNames(
+		send(cluster, node), send(cluster, node+1), send(new("other"), node), send(cluster, -1), send(nil, node)))
+}
+
+func TestApiVersionsReportsMetadataVersion(t *testing.T) {
+	var got []string
+	for _, version := range []int16{3, 4} {
+		resp := dial(t).apiVersions(version)
+		for _, f := range resp.SupportedFeatures {
+			if f.Name == "metadata.version" {
+				got = append(got, fmt.Sprintf("supported %d-%d", f.MinVersion, f.MaxVersion))
+			}
+		}
+		for _, f := range resp.FinalizedFeatures {
+			if f.Name == "metadata.version" {
+				got = append(got, fmt.Sprintf("finalized %d-%d", f.MinVersionLevel, f.MaxVersionLevel))
+			}
+		}
+	}
+	expect(t, "api-versions.metadata-version", strings.Join(got, "; "))
 }
 
 func TestApiVersionsOmitsLevelZeroFeatures(t *testing.T) {

@@ -120,6 +120,8 @@ const (
 	ShareSessionNotFound
 	InvalidShareSessionEpoch
 	ShareSessionLimitReached
+
+	RebootstrapRequired // the client has reached another cluster or node than it expected (KIP-1242)
 	kindCount
 )
 
@@ -219,6 +221,7 @@ var table = [kindCount]Info{
 	ShareSessionNotFound:         {"share_session_not_found", 122, true},
 	InvalidShareSessionEpoch:     {"invalid_share_session_epoch", 123, true},
 	ShareSessionLimitReached:     {"share_session_limit_reached", 133, true},
+	RebootstrapRequired:          {"rebootstrap_required", 129, false},
 	GroupSubscribedToTopic:       {"group_subscribed_to_topic", 86, false},
 	ResourceNotFound:             {"resource_not_found", 91, false},
 	SecurityDisabled:             {"security_disabled", 54, false},

@@ -30,11 +30,20 @@ var brokerConfigs = []brokerConfigDef{
 	{"broker.id", TypeInt, "", "This broker's ID, assigned by the controller when the node first registers."},
 	{"broker.rack", TypeString, "", "This broker's rack, for clients that prefer nearby replicas."},
 	{"connections.max.idle.ms", TypeLong, "600000", "Time after which an idle connection is closed."},
+	{"connections.max.reauth.ms", TypeLong, "0", "Time after which a SASL connection must authenticate again, or 0."},
 	{"default.replication.factor", TypeInt, "1", "Default replication factor of new topics."},
 	{"delete.topic.enable", TypeBoolean, "true", "Whether topics can be deleted."},
 	{"fetch.max.bytes", TypeInt, "57671680", "Maximum bytes of records in one fetch response."},
+	{"group.initial.rebalance.delay.ms", TypeInt, "3000", "Time that an empty group waits for more members to join."},
+	{"group.max.session.timeout.ms", TypeInt, "1800000", "Maximum session timeout that a group member may request."},
+	{"group.max.size", TypeInt, "2147483647", "Maximum number of members in one consumer group."},
+	{"group.min.session.timeout.ms", TypeInt, "6000", "Minimum session timeout that a group member may request."},
+	{"group.share.delivery.count.limit", TypeInt, "5", "Default deliveries before a record becomes a dead letter."},
+	{"group.share.partition.max.record.locks", TypeInt, "10000", "Default limit on a partition's acquired records."},
+	{"group.share.record.lock.duration.ms", TypeInt, "30000", "Default time for which a record is acquired."},
 	{"listeners", TypeList, "", "Addresses that the Kafka listener is bound to."},
 	{"log.dirs", TypeList, "", "Directory in which records are stored."},
+	{"log.retention.check.interval.ms", TypeLong, "60000", "Interval between retention and compaction checks."},
 	{"max.connections", TypeInt, "10000", "Maximum number of connections to the Kafka listener."},
 	{
 		"max.connections.per.ip", TypeInt, "1024",
@@ -43,15 +52,24 @@ var brokerConfigs = []brokerConfigDef{
 	{"max.incremental.fetch.session.cache.slots", TypeInt, "1000", "Maximum number of cached fetch sessions."},
 	{"node.id", TypeInt, "", "Alias of broker.id."},
 	{"num.partitions", TypeInt, "1", "Default number of partitions of new topics."},
+	{"offset.metadata.max.bytes", TypeInt, "4096", "Maximum size of the metadata of a committed offset."},
+	{"offsets.commit.timeout.ms", TypeInt, "5000", "Maximum time that an offset commit waits to be written."},
+	{"offsets.retention.check.interval.ms", TypeLong, "600000", "Interval between scans for expired offsets."},
+	{"offsets.retention.minutes", TypeInt, "10080", "How long the committed offsets of an empty group are kept."},
+	{"offsets.topic.num.partitions", TypeInt, "16", "Number of partitions of __consumer_offsets."},
+	{"offsets.topic.replication.factor", TypeShort, "1", "Current replication factor of __consumer_offsets."},
 	{"process.roles", TypeList, "broker,controller", "The roles that this process performs."},
 	{"producer.id.expiration.ms", TypeInt, "86400000", "Time after which an idle producer's sequence numbers expire."},
 	{"replica.lag.time.max.ms", TypeLong, "30000", "How long a replica may lag and still be reported as in sync."},
 	{"socket.request.max.bytes", TypeInt, "104857600", "Maximum size of a Kafka request."},
+	{"transaction.max.timeout.ms", TypeInt, "900000", "Maximum transaction timeout that a producer may request."},
+	{"transaction.state.log.num.partitions", TypeInt, "16", "Number of partitions that store transaction state."},
+	{"transactional.id.expiration.ms", TypeInt, "604800000", "How long an unused transactional ID is kept."},
 }
 
 // BrokerConfigs returns this node's broker settings, sorted by name. values overrides the built-in defaults; unknown
-// names in it are ignored. The result also includes the broker-level synonym of each topic config, with its value
-// taken from defaults.
+// names in it are ignored. The result also includes the broker-level synonyms of each topic config, with their
+// values taken from defaults.
 func BrokerConfigs(values map[string]string, defaults *TopicConfig) []BrokerConfig {
 	if defaults == nil {
 		defaults = DefaultTopicConfig()
@@ -66,14 +84,14 @@ func BrokerConfigs(values map[string]string, defaults *TopicConfig) []BrokerConf
 	}
 	for i := range topicConfigs {
 		d := &topicConfigs[i]
-		if len(d.Synonyms) == 0 {
-			continue
-		}
-		// Report only the highest-precedence synonym, which uses the topic config's unit.
 		v := d.Value(defaults)
-		out = append(out, BrokerConfig{
-			Name: d.Synonyms[0].Name, Type: d.Type, Value: v, Default: v == d.Default, Doc: d.Doc,
-		})
+		for _, s := range d.Synonyms {
+			c := BrokerConfig{Name: s.Name, Type: d.Type, Value: s.Convert(v), Default: v == d.Default, Doc: d.Doc}
+			if s.UnitMs != 0 {
+				c.Type, c.Doc = TypeInt, "The value of "+d.Synonyms[0].Name+" in a larger unit, rounded down."
+			}
+			out = append(out, c)
+		}
 	}
 	slices.SortFunc(out, func(a, b BrokerConfig) int { return strings.Compare(a.Name, b.Name) })
 	return out

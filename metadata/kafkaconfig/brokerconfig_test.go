@@ -2,6 +2,7 @@ package kafkaconfig
 
 import (
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -34,5 +35,20 @@ func TestBrokerConfigs(t *testing.T) {
 	}
 	if slices.Contains(slices.Collect(maps.Keys(byName)), "no.such") {
 		t.Error("an unknown name is listed")
+	}
+}
+
+func TestRetentionIsReportedInHours(t *testing.T) {
+	for ms, want := range map[int64]string{-1: "-1", 1000: "0", 5_400_000: "1", math.MaxInt64: "2147483647"} {
+		def := DefaultTopicConfig()
+		def.RetentionMs = ms
+		list := BrokerConfigs(nil, def)
+		i := slices.IndexFunc(list, func(c BrokerConfig) bool { return c.Name == "log.retention.hours" })
+		if i < 0 {
+			t.Fatal("log.retention.hours is missing")
+		}
+		if got := list[i]; got.Value != want || got.Type != TypeInt {
+			t.Errorf("%d ms: got %+v, want the integer %s", ms, got, want)
+		}
 	}
 }

@@ -113,7 +113,7 @@ func schemaOf(key int16) (requestSchema, bool) {
 	case 17: // SaslHandshake
 		return requestSchema{maxVersion, []field{text()}}, true
 	case 18: // ApiVersions
-		return requestSchema{3, []field{text().since(3), text().since(3)}}, true
+		return requestSchema{3, []field{text().since(3), text().since(3), text().since(5), i32().since(5)}}, true
 	case 19: // CreateTopics
 		return requestSchema{5, []field{
 			array(text(), i32(), i16(), array(i32(), list(i32())), array(text(), text())),
