@@ -320,6 +320,9 @@ func (a *Admin) AlterGroupConfig(
 	if err != nil {
 		return err
 	}
+	if cmd.SetsOrder() {
+		grant.Sources = caller.readableTopics()
+	}
 	cmd.Grant = grant // replaces one that a broker has forwarded
 	if validateOnly {
 		_, err := cmd.Resolve(a.metadata.Image())

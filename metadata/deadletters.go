@@ -125,6 +125,7 @@ func parseDeadLetterTopic(value string) (string, error) {
 
 // DeadLetterGrant records the permissions of the user who sets a Kafka group's dead-letter configs. Those configs name
 // no source, so without it the user could have records copied from a topic that only other members may read.
+// GroupOrder uses Sources for the same reason.
 type DeadLetterGrant struct {
 	Topic string // the dead-letter topic, which the user may write to
 	// Sources lists patterns of the topics that the user may read, in the syntax of auth.Grants.ReadableTopics.
@@ -133,12 +134,15 @@ type DeadLetterGrant struct {
 
 // CopiesFrom reports whether the dead-letter configs of the Kafka group c apply to t, according to the stored
 // DeadLetterGrant.Sources.
-func (c *GroupConfig) CopiesFrom(t *Topic) (allowed bool) {
+func (c *GroupConfig) CopiesFrom(t *Topic) bool { return coversTopic(c.Values[deadLetterSources], t) }
+
+// coversTopic reports whether stored DeadLetterGrant.Sources include t.
+func coversTopic(sources string, t *Topic) (allowed bool) {
 	if !hasTopicName(t) {
 		return false
 	}
 	topic, stream := t.FullName(), t.Namespace+"/"+t.Name
-	for pattern := range strings.FieldsSeq(c.Values[deadLetterSources]) {
+	for pattern := range strings.FieldsSeq(sources) {
 		pattern, deny := strings.CutPrefix(pattern, "!")
 		pattern, prefix := strings.CutSuffix(pattern, "*")
 		name := topic

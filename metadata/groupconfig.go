@@ -20,7 +20,7 @@ const maxConfiguredGroupBytes = 1024
 type GroupConfig struct {
 	Tenant, Group string
 	Topic         ids.TopicID       // the stream of a queue; zero for a Kafka group
-	Values        map[string]string // by the names in Settings, in canonical form; see also deadLetterSources
+	Values        map[string]string // by the names in Settings, in canonical form; see also DeadLetterGrant
 
 	Owner string `rpc:"-"` // see Builder.ActAs
 }
@@ -29,11 +29,11 @@ type GroupConfig struct {
 func (c *GroupConfig) IsSet() bool { return len(c.Values) > 0 }
 
 // Bytes returns the config's size, as counted toward MaxRuleBytes. It allows for every value, so that only a
-// dead-letter topic can need more space.
+// dead-letter topic or a Kafka group's order can need more space.
 func (c *GroupConfig) Bytes() int {
 	const valueBytes = 64
-	deadLetterBytes := len(c.DeadLetterTopic()) + len(c.Values[deadLetterSources])
-	return textBytes(c.Tenant, c.Group) + deadLetterBytes + valueBytes*len(c.Settings())
+	longBytes := len(c.DeadLetterTopic()) + len(c.Values[deadLetterSources]) + len(c.Values[orderSources])
+	return textBytes(c.Tenant, c.Group) + longBytes + valueBytes*len(c.Settings())
 }
 
 func (c *GroupConfig) compareKey(o *GroupConfig) int {
@@ -110,7 +110,7 @@ type SetGroupConfig struct {
 	Replace       bool        // unset the configs that Changes omits
 	Topic         ids.TopicID // see GroupConfig
 
-	Grant DeadLetterGrant // required to set a Kafka group's dead-letter configs; never chosen by a client
+	Grant DeadLetterGrant // required to set a Kafka group's dead-letter or order configs; never chosen by a client
 }
 
 func (SetGroupConfig) command() {}
@@ -121,7 +121,7 @@ func (s SetGroupConfig) Resolve(m *Image) (*GroupConfig, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := s.resolveDeadLetters(m, c); err != nil {
+	if err := cmp.Or(s.resolveDeadLetters(m, c), s.resolveOrder(m, c)); err != nil {
 		return nil, err
 	}
 	return c, nil

@@ -21,6 +21,7 @@ const (
 	QueueBackoffMs    = "backoff_ms"
 
 	QueueDeadLetterTopic = "dead_letter_topic"
+	QueueOrder           = "order"
 )
 
 // Names of the Kafka group configs for a dead-letter topic (KIP-1191).
@@ -67,6 +68,7 @@ var queueSettings = []GroupSetting{
 	},
 	intSetting(QueueMaxAttempts, "", 1, maxQueueAttempts, "Deliveries before a job becomes a dead letter."),
 	intSetting(QueueMaxInFlight, "", 1, maxQueueInFlight, "Claimed jobs in each shard."),
+	enumSetting(QueueOrder, kafkaconfig.TypeString, orderDoc, OrderNone, OrderKey),
 	intSetting(QueueVisibilityMs, "", 100, maxClaimMs, "Time after which an unacknowledged job is delivered again."),
 }
 
@@ -79,6 +81,7 @@ var kafkaGroupSettings = []GroupSetting{
 		Name: ShareDeadLetterTopic, Type: kafkaconfig.TypeString, parse: parseDeadLetterTopic,
 		Doc: "Topic that receives the share group's dead letters. Blank means none.",
 	},
+	enumSetting(GroupOrder, kafkaconfig.TypeString, orderDoc, OrderNone, OrderKey),
 	{
 		Name: shareOffsetReset, Type: kafkaconfig.TypeString, Default: "latest",
 		Doc: "Where a share group starts in a new partition: latest, earliest or by_duration:PnDTnHnMn.nS.",

@@ -142,10 +142,13 @@ func (s *shard) syncProblem() Reason {
 
 func (s *shard) status() Status {
 	records := s.logs[ids.RecordLog]
+	brief := s.m.now.Load()-s.lead.pausedAt < int64(handoverTicks)
+	// Replicas with failing disks can pass the leadership on forever, so that no single attempt lasts long.
+	changing := s.phase != serving && brief && s.health() < DiskFailing
 	st := Status{
 		Shard: s.id, Epoch: s.epoch, Reason: s.reason(),
 		HighWatermark: records.highWatermark, End: records.position.End,
-		MoveStalled: s.lead.move.elapsed >= moveStallTicks, ChangingLeader: s.changingLeader(),
+		MoveStalled: s.lead.move.elapsed >= moveStallTicks, ChangingLeader: changing,
 	}
 	for _, l := range s.links {
 		f := FollowerStatus{Broker: l.broker, Learner: !l.member, Reason: l.reason()}
@@ -155,15 +158,6 @@ func (s *shard) status() Status {
 		st.Followers = append(st.Followers, f)
 	}
 	return st
-}
-
-// changingLeader reports whether this node is handing the shard over or taking it over, within the usual time.
-func (s *shard) changingLeader() bool {
-	if s.phase == serving || s.m.now.Load()-s.lead.pausedAt >= int64(handoverTicks) {
-		return false
-	}
-	// Replicas with failing disks can pass the leadership on forever, so that no single attempt lasts long.
-	return s.health() < DiskFailing
 }
 
 func (s *shard) reason() Reason {

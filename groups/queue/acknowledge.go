@@ -214,6 +214,8 @@ func (s *Service) Abandon(shard ids.ShardID, group string, c Consumer) {
 				switch {
 				case j.state != claimed || j.holder != c:
 					continue
+				case s.stopping.Load() && m.storing() && j.mayStillRun():
+					continue // the next load holds its key, and then refunds the attempt
 				case s.stopping.Load() && m.storing():
 					j.refund()
 				default:

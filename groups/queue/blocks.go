@@ -21,15 +21,25 @@ type storedJob struct {
 	attempts    uint32
 	maxAttempts uint16 // from the Queue.Defaults of the latest delivery, or 0
 	redriven    bool   // the job does not affect the group's position
+	refunds     uint8  // the attempts that do not count, up to maxRefunds; see job.refund
 }
 
+const maxRefunds = 127
+
+// counted returns the attempts that count against the limit.
+func (j storedJob) counted() int { return int(j.attempts) - int(j.refunds) }
+
 func (j storedJob) encode(dst []byte) []byte {
-	dst = binary.BigEndian.AppendUint16(appendBool(dst, j.redriven), j.maxAttempts)
+	flags := j.refunds << 1
+	if j.redriven {
+		flags |= 1
+	}
+	dst = binary.BigEndian.AppendUint16(append(dst, flags), j.maxAttempts)
 	return binary.BigEndian.AppendUint32(dst, j.attempts)
 }
 
 func decodeJob(b []byte) storedJob {
-	return storedJob{binary.BigEndian.Uint32(b[3:]), binary.BigEndian.Uint16(b[1:]), b[0] != 0}
+	return storedJob{binary.BigEndian.Uint32(b[3:]), binary.BigEndian.Uint16(b[1:]), b[0]&1 != 0, b[0] >> 1}
 }
 
 // block identifies the record with the jobs of g from offset base on.
@@ -56,9 +66,10 @@ func (m *machine) flush() {
 		return
 	}
 	m.changed = block{}
-	b.g.chargeJobs()
 	b.g.put(jobRecord, b.base, b.encode(m.value[:bitmapBytes]))
 	b.putClaims()
+	b.putKeys()
+	b.g.chargeJobs()
 }
 
 // split is projection.Tx.Split.

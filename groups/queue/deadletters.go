@@ -192,7 +192,8 @@ func (q Queue) Redrive(ctx context.Context, offset ids.Offset, reader Reader) er
 // redrive replaces a dead letter by a waiting job that is due. That takes about as much memory, so it cannot fail.
 func (g *group) redrive(offset ids.Offset) {
 	// Otherwise a seek has already scheduled it.
-	if _, waiting := g.waiting.get(offset); offset < g.next && g.jobs[offset] == nil && !waiting {
+	_, waiting := g.waiting.get(offset)
+	if offset < g.next && g.jobs[offset] == nil && !waiting && !g.keys.isPending(offset) {
 		g.addWaiting(offset, waitingJob{storedJob: storedJob{redriven: true}, dueMs: g.m.s.nowMs()})
 	}
 	g.discard(offset)

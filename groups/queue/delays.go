@@ -2,6 +2,7 @@ package queue
 
 import (
 	"bytes"
+	"cmp"
 	"math"
 	"slices"
 	"time"
@@ -18,16 +19,19 @@ const (
 	maxWithheldBytes   = 16 << 20
 )
 
-// withheldRecord is a record whose delivery time is in the future or is invalidTime.
+// withheldRecord is a record whose delivery time is in the future or is invalidTime, or one that a scan has read.
 type withheldRecord struct {
 	offset         ids.Offset
-	dueMs, delayMs int64
+	dueMs, delayMs int64 // 0 for a scanned record that is due
+	key            keyHash
 }
 
 // withholding is the state of Span.Withhold.
 type withholding struct {
 	nowMs           int64
 	maxDecodedBytes int
+	scan            bool // withhold every record, and note its key; see order.go
+	maxRecords      int  // 0 selects maxWithheldRecords
 	records         []withheldRecord
 	bytes           int
 }
@@ -35,41 +39,54 @@ type withholding struct {
 // Withhold reports whether r must not be delivered now. A Reader calls it for each record of the span in order. It
 // passes over a withheld record, which does not count toward its limits. s may be nil, which withholds nothing.
 func (s *Span) Withhold(r *recordbatch.Record) bool {
+	if s == nil {
+		return false
+	}
+	w, withheld := &s.withheld, withheldRecord{offset: ids.Offset(r.Offset)}
 	// A job was checked when the cursor passed it. Checking it again would make a redriven invalid one fail again.
-	if s == nil || !s.fresh || r.HeaderCount == 0 {
+	var dueMs int64
+	if s.fresh && r.HeaderCount > 0 {
+		dueMs = r.DeliveryTime()
+	}
+	switch {
+	case dueMs == invalidTime || dueMs > w.nowMs:
+		since := w.nowMs
+		if r.Timestamp >= 0 {
+			since = r.Timestamp
+		}
+		withheld.dueMs, withheld.delayMs = dueMs, dueMs-since
+	case w.scan:
+		withheld.key = hashKey(r.Key)
+	default:
 		return false
 	}
-	w, dueMs := &s.withheld, r.DeliveryTime()
-	if dueMs != invalidTime && dueMs <= w.nowMs {
-		return false
-	}
-	since := w.nowMs
-	if r.Timestamp >= 0 {
-		since = r.Timestamp
-	}
-	w.records = append(w.records, withheldRecord{ids.Offset(r.Offset), dueMs, dueMs - since})
+	w.records = append(w.records, withheld)
 	w.bytes += r.Size()
 	return true
 }
 
 // Full reports whether so many records were withheld that the Reader must stop.
 func (s *Span) Full() bool {
-	return len(s.withheld.records) >= maxWithheldRecords || s.withheld.bytes >= maxWithheldBytes
+	w := &s.withheld
+	return len(w.records) >= cmp.Or(w.maxRecords, maxWithheldRecords) || w.bytes >= maxWithheldBytes
 }
 
 // AddBatch adds up to limit records of a batch without their payloads, for a Reader that sends stored batches. s.Next
-// must not be before the batch. The batch is decoded only if it may have a delivery time. Otherwise AddBatch also adds
-// the offsets that compaction has removed from it.
+// must not be before the batch. The batch is decoded only for a scan, or if it may have a delivery time. Otherwise
+// AddBatch also adds the offsets that compaction has removed from it.
 func (s *Span) AddBatch(h *recordbatch.Header, batch []byte, limit int) (added int) {
 	end, before := min(ids.Offset(h.NextOffset()), s.End), len(s.Records)
 	if s.Next >= end {
 		return 0
 	}
-	decode := s.fresh && (h.Codec() != recordbatch.CodecNone || bytes.Contains(batch, []byte(recordbatch.DeliverAtHeader)))
-	// The consumer decides what happens to the rest of a batch that cannot be decoded.
+	mayBeDelayed := func() bool {
+		return h.Codec() != recordbatch.CodecNone || bytes.Contains(batch, []byte(recordbatch.DeliverAtHeader))
+	}
+	decode := s.withheld.scan || s.fresh && mayBeDelayed()
+	// The consumer decides what happens to the rest of a batch that cannot be decoded, unless its keys are needed.
 	if !decode || s.addDecoded(batch, end, before+limit) != nil {
 		for ; s.Next < end && len(s.Records) < before+limit; s.Next++ {
-			s.Records = append(s.Records, Record{Offset: s.Next})
+			s.Records = append(s.Records, Record{Offset: s.Next, Undeliverable: s.withheld.scan})
 		}
 	}
 	return len(s.Records) - before
@@ -106,9 +123,12 @@ func (g *group) withhold(records []withheldRecord, end ids.Offset) []withheldRec
 	for ; len(records) > 0 && records[0].offset < end; records = records[1:] {
 		r := records[0]
 		g.pass(r.offset)
-		if r.dueMs == invalidTime {
+		switch r.dueMs {
+		case invalidTime:
 			g.addDeadLetter(r.offset, 0, InvalidDeliveryTime)
-		} else {
+		case 0:
+			g.addPending(r.offset, r.key, false)
+		default:
 			g.addWaiting(r.offset, waitingJob{dueMs: r.dueMs, delaySeconds: toSeconds(r.delayMs)})
 		}
 	}
@@ -138,6 +158,7 @@ func (g *group) removeWaiting(offset ids.Offset) {
 	g.waiting.remove(offset)
 	g.chargeJobs()
 	g.putWaiting(offset, nil)
+	g.releaseKey(offset)
 }
 
 // dropWaiting finishes the waiting jobs in [from, end) and returns their number. Those that were redriven and are below
@@ -154,17 +175,20 @@ func (g *group) dropWaiting(from, end, deadBelow ids.Offset) (n int64) {
 	return n
 }
 
-// resumeDue makes up to limit due jobs ready, the earliest first, and reports whether there were any.
-func (g *group) resumeDue(limit int) bool {
+// resumeDue makes up to limit jobs ready that are due at nowMs, the earliest first, and reports whether there were any.
+func (g *group) resumeDue(limit int, nowMs int64) bool {
 	if g.waiting.count == 0 {
 		return false
 	}
 	// One job is allowed even without memory, because finishing jobs is what frees it.
 	limit = min(limit, int(max(g.memory.Available()/jobBytes, 1)))
 	var offsets []ids.Offset
-	for nowMs := g.m.s.nowMs(); len(offsets) < limit && g.waiting.nextDueMs() <= nowMs; {
+	for len(offsets) < limit && g.waiting.nextDueMs() <= nowMs {
 		offset := g.waiting.earliest()
 		w, _ := g.waiting.get(offset)
+		if g.byKey && w.attempts == 0 {
+			break // a scan must read its key first
+		}
 		j := g.ensureJob(offset)
 		j.storedJob, j.deliverySize, j.nacked = w.storedJob, uint32(w.deliverySize), w.nacked
 		j.holder.Connection = w.connection

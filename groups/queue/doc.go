@@ -6,11 +6,13 @@
 //
 // # Invariants
 //
-//   - An offset below the cursor is finished unless it has a job or a waiting job. It never has both, and
-//     neither is at or above the cursor.
+//   - An offset below the cursor is finished unless it has a job, a waiting job or a pending job. It has at most one of
+//     them, and none is at or above the cursor.
+//   - A key has at most one active job, which is a job or a waiting job.
 //   - A delivery's attempt count is committed before the consumer receives the record.
 //   - The machine runs ahead of its log. Every response waits for the commit, and a rejected append causes a reload.
-//   - Claims and consumer names are not stored. After a load, every job that is not waiting is ready for delivery.
+//   - Claims and consumer names are not stored. After a load, every job that is not waiting is ready for delivery,
+//     unless it holds a key; see also handover.go.
 //
 // # Locking
 //

@@ -56,10 +56,12 @@ type group struct {
 	dead    deadLetters
 	removed removals
 	claims  storedClaims
+	keys    keyIndex
 
 	own        metadata.QueueSettings // cached from the metadata with version ownVersion
+	byKey      bool                   // likewise
 	ownVersion uint64
-	capped     bool // a poll may be waiting for the in-flight limit
+	capped     bool // a poll may be waiting for the in-flight limit, or for memory to scan
 
 	ready        []ids.Offset // ascending
 	skipped      int64        // number of offsets directly below next that had no record
@@ -77,10 +79,20 @@ type group struct {
 
 // settings returns the settings in effect for a handle with the given defaults.
 func (g *group) settings(defaults metadata.QueueSettings) metadata.QueueSettings {
-	if image := g.m.s.opts.Image(); image.Version() != g.ownVersion {
-		g.own, g.ownVersion = metadata.QueueConfig(image, g.m.topic, g.name).QueueSettings(), image.Version()
-	}
+	g.refreshSettings()
 	return g.m.s.resolve(g.own, defaults)
+}
+
+func (g *group) refreshSettings() {
+	image := g.m.s.opts.Image()
+	if image.Version() == g.ownVersion {
+		return
+	}
+	g.own, g.ownVersion = metadata.QueueConfig(image, g.m.topic, g.name).QueueSettings(), image.Version()
+	if byKey := metadata.QueueOrderOf(image, g.m.topic, g.name) == metadata.OrderKey; byKey != g.byKey {
+		g.byKey = byKey
+		g.changed.Broadcast()
+	}
 }
 
 // update runs change under the runtime's lock, unless g has been deleted or unloaded.
@@ -99,7 +111,7 @@ func (g *group) inFlight() int { return len(g.jobs) - len(g.ready) }
 
 // position returns the offset below which every record is finished or redriven.
 func (g *group) position() ids.Offset {
-	position := g.next
+	position := min(g.next, g.keys.firstPending(0, true))
 	for _, j := range g.jobs {
 		if !j.redriven {
 			position = min(position, j.offset)
@@ -124,7 +136,7 @@ func (g *group) ensureJob(offset ids.Offset) *job {
 
 // chargeJobs updates the memory that the jobs are charged. Doing so for each job would contend on the shared budget.
 func (g *group) chargeJobs() {
-	if bytes := int64(len(g.jobs))*jobBytes + g.waiting.bytes; bytes != g.chargedBytes {
+	if bytes := int64(len(g.jobs))*jobBytes + g.waiting.bytes + g.keys.totalBytes(); bytes != g.chargedBytes {
 		g.memory.Charge(bytes - g.chargedBytes)
 		g.chargedBytes = bytes
 	}
@@ -183,6 +195,7 @@ func (g *group) shrink() {
 func (g *group) finish(j *job) {
 	g.removeJob(j)
 	g.saveJob(j.offset)
+	g.releaseKey(j.offset)
 }
 
 // maxAttempts returns the limit of j's latest delivery.
@@ -190,13 +203,13 @@ func (g *group) maxAttempts(j *job) int {
 	return g.settings(metadata.QueueSettings{MaxAttempts: int(j.maxAttempts)}).MaxAttempts
 }
 
-func (g *group) exhausted(j *job) bool { return int(j.attempts) >= g.maxAttempts(j) }
+func (g *group) exhausted(j *job) bool { return j.counted() >= g.maxAttempts(j) }
 
 // fail releases j after a failed delivery. A delay of 0 selects the queue's backoff.
 func (g *group) fail(j *job, delay time.Duration) {
 	const maxDoublings = 10
 	if delay == 0 {
-		delay = g.settings(metadata.QueueSettings{}).Backoff << min(j.attempts-1, maxDoublings)
+		delay = g.settings(metadata.QueueSettings{}).Backoff << min(max(j.counted()-1, 0), maxDoublings)
 	}
 	g.release(j, min(delay, g.m.s.opts.MaxVisibility))
 }
@@ -217,6 +230,7 @@ func (g *group) release(j *job, delay time.Duration) {
 // redeliveries but cannot finish a record at or after to.
 func (g *group) seek(to ids.Offset) {
 	g.putCursor(to)
+	g.dropPending(math.MaxInt64, to)
 	for _, j := range g.jobs {
 		if j.redriven && j.offset < to {
 			g.deadLetter(j, SkippedBySeek) // otherwise it would be neither delivered nor listed

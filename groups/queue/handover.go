@@ -18,7 +18,8 @@ import (
 // next load carries them over:
 //
 //   - A native claim continues. If it expires before its worker has been heard from, its attempt does not count.
-//   - A share consumer's claim ends, because its session does not move. Its attempt does not count.
+//   - A share consumer's claim ends, because its session does not move. Its attempt does not count. In an ordered
+//     queue it lasts for another visibility timeout, because the consumer may still be running the job.
 
 const (
 	// storeClaimsFor is how long claims are stored after a handover is announced. It is well above the time within which
@@ -156,19 +157,28 @@ func (c storedClaims) timesLeft() map[ids.Offset]time.Duration {
 // carryOver continues a stored claim.
 func (j *job) carryOver(left time.Duration) {
 	g := j.group
-	if left == 0 {
+	switch {
+	case left > 0:
+		g.setState(j, claimed)
+		// The worker needs time to find this leader, however little of its claim was left.
+		g.setTimer(j, max(left, g.settings(metadata.QueueSettings{}).Visibility))
+	case j.mayStillRun():
+		j.holdKey()
+	default:
 		j.refund()
 		return
 	}
-	g.setState(j, claimed)
-	// The worker needs time to find this leader, however little of its claim was left.
-	g.setTimer(j, max(left, g.settings(metadata.QueueSettings{}).Visibility))
 	j.carried = true
 }
 
 // refund makes j ready without counting its latest delivery.
 func (j *job) refund() {
-	j.attempts -= min(j.attempts, 1)
+	if j.mayStillRun() && j.refunds < maxRefunds {
+		// The next delivery needs a new number. Otherwise a late acknowledgement could free the key while it runs.
+		j.refunds++
+	} else {
+		j.attempts -= min(j.attempts, 1)
+	}
 	j.group.setState(j, ready)
 	j.group.saveJob(j.offset)
 }

@@ -118,7 +118,7 @@ func (m *machine) removeGroup(g *group) {
 }
 
 // Start discards any state about records that the stream has lost. It carries the stored claims over, and makes
-// the remaining jobs ready.
+// the remaining jobs ready, unless they hold a key.
 func (m *machine) Start(tx *projection.Tx) error {
 	m.tx = tx
 	for _, g := range m.groups {
@@ -132,6 +132,7 @@ func (m *machine) Start(tx *projection.Tx) error {
 		if g.next > end {
 			g.putCursor(end)
 		}
+		g.loadKeys()
 		g.dropWaiting(g.next, math.MaxInt64, 0)
 		for _, j := range g.jobs {
 			_, waiting := g.waiting.get(j.offset) // only if a repair has dropped state records
@@ -140,6 +141,8 @@ func (m *machine) Start(tx *projection.Tx) error {
 				g.finish(j)
 			case stored:
 				j.carryOver(left)
+			case j.mayStillRun(): // the log does not show whether it was claimed
+				j.holdKey()
 			default:
 				g.release(j, 0)
 			}

@@ -91,6 +91,7 @@ func (q Queue) Poll(ctx context.Context, req PollRequest) ([]Record, error) {
 	for req.MaxRecords > 0 || req.WaitOnly {
 		var records []Record
 		if req.WaitOnly {
+			p.startRound()
 			err = p.do(ctx, func() error { return p.makePlan(1) })
 		} else {
 			records, err = p.Claim(ctx, req.MaxRecords)
@@ -120,7 +121,8 @@ type Poller struct {
 	q         Queue
 	g         *group
 	req       PollRequest
-	plan      plan   // of the latest Claim
+	plan      plan // of the latest Claim
+	round     claimRound
 	reclaimer uint64 // group.reclaimerOf the consumer when the poll began
 	committed <-chan error
 }
@@ -145,7 +147,7 @@ func (q Queue) NewPoller(ctx context.Context, req PollRequest) (*Poller, error) 
 // Claim claims the records that are available now, up to maxRecords. The caller must call Committed before it delivers
 // them.
 func (p *Poller) Claim(ctx context.Context, maxRecords int) ([]Record, error) {
-	for {
+	for p.startRound(); ; {
 		records, err := p.tryClaim(ctx, min(maxRecords, maxPollRecords))
 		if err == nil && len(records) > 0 {
 			return records, nil
@@ -154,8 +156,8 @@ func (p *Poller) Claim(ctx context.Context, maxRecords int) ([]Record, error) {
 		if err != nil && !isTrimmed(err) {
 			return nil, err
 		}
-		if n := len(p.plan.spans); err == nil && n > 0 && p.plan.spans[n-1].withheld.records != nil {
-			// Passing over many waiting jobs must not write faster than the state log commits.
+		if err == nil && p.plan.wroteMuch() {
+			// Passing over many jobs must not write faster than the state log commits.
 			if err := p.Committed(); err != nil {
 				return nil, err
 			}
@@ -165,6 +167,19 @@ func (p *Poller) Claim(ctx context.Context, maxRecords int) ([]Record, error) {
 			return nil, nil
 		}
 	}
+}
+
+func (p *Poller) startRound() { p.round = claimRound{dueMs: p.q.s.nowMs()} }
+
+// wroteMuch reports whether the plan has withheld delayed records, or has scanned more than a few.
+func (p *plan) wroteMuch() bool {
+	withheld, allowed := 0, 0
+	for i := range p.spans {
+		if withheld += len(p.spans[i].withheld.records); p.spans[i].withheld.scan {
+			allowed = uncommittedScanRecords
+		}
+	}
+	return withheld > allowed
 }
 
 // Committed waits until the attempt counts of the records that Claim returned are committed.
@@ -232,9 +247,12 @@ func (p *Poller) claimSpans(suspects *suspectDelivery) []Record {
 	}
 	records := p.plan.spans[0].Records[:0] // filters the first span in place
 	for _, span := range p.plan.spans {
-		if span.fresh {
+		switch {
+		case span.fresh:
 			records = g.claimFresh(records, span, &d)
-		} else {
+		case span.withheld.scan:
+			g.queueScanned(span)
+		default:
 			records = g.claimAgain(records, span, &d)
 		}
 	}
@@ -314,13 +332,24 @@ func (p *Poller) makePlan(maxRecords int) error {
 	p.plan = plan{settings: g.settings(p.q.Defaults)}
 	next := &p.plan
 	capacity := max(next.settings.MaxInFlight-g.inFlight(), 0)
+	mayActivate := true
+	if g.byKey && capacity > 0 {
+		if mayActivate = p.planScan(min(maxRecords, capacity)); len(next.spans) > 0 {
+			next.changed, next.until, next.dueMs = g.changed.Next(), g.next+1, g.waiting.nextDueMs()
+			return nil
+		}
+	}
 	left := min(maxRecords-next.add(g.reservedFor(c), maxRecords), capacity)
 	selected := p.selectReady(left)
-	if !next.suspects && g.resumeDue(left-len(selected)) {
+	if !next.suspects && g.resumeDue(left-len(selected), p.round.dueMs) {
+		selected = p.selectReady(left)
+	}
+	if !next.suspects && mayActivate && g.activate(left-len(selected)) {
 		selected = p.selectReady(left)
 	}
 	retries := next.add(selected, left)
-	if end := g.m.bounds().HighWatermark; left > retries && g.next < end && !next.suspects {
+	end := g.m.bounds().HighWatermark
+	if left > retries && g.next < end && !next.suspects && !g.byKey {
 		if g.memory.Admit(jobBytes) {
 			limit := int(max(min(int64(capacity-retries), g.memory.Available()/jobBytes), 1))
 			span, n := Span{From: g.next, Next: g.next, End: end, fresh: true}, min(left-retries, limit)
@@ -337,6 +366,12 @@ func (p *Poller) makePlan(maxRecords int) error {
 	next.dueMs = g.waiting.nextDueMs()
 	if next.capped {
 		next.until, next.dueMs, g.capped = replica.Never, never, true
+	} else if g.byKey && g.next < end && len(next.spans) == 0 {
+		// There are new records, but no memory to scan them until a job is finished.
+		if len(g.jobs)+g.keys.pending == 0 && !g.memory.Admit(jobBytes) {
+			return errMemoryFull
+		}
+		next.until, g.capped = replica.Never, true
 	}
 	return nil
 }

@@ -20,14 +20,16 @@ const (
 	removalsRecord
 	copyTargetRecord
 	partitionsRecord // from metadata version 2
-	claimsRecord     // likewise
+	claimsRecord     // likewise, as are the following
+	keyStatesRecord
+	keyHashesRecord
 )
 
 const keyPrefixBytes = 9
 
 var valueBytes = map[recordType]int{
 	cursorRecord: 12, deadLetterRecord: 14, waitingRecord: 19, removalsRecord: 24, copyTargetRecord: 17,
-	partitionsRecord: 4,
+	partitionsRecord: 4, keyStatesRecord: 24,
 }
 
 // put writes a record for a change that the caller makes in memory.
@@ -89,7 +91,8 @@ func (m *machine) Apply(tx *projection.Tx, r *projection.Record) error {
 	}
 	t, offset, name := recordType(r.Key[0]), ids.Offset(binary.BigEndian.Uint64(r.Key[1:])), r.Key[keyPrefixBytes:]
 	size, fixed := valueBytes[t]
-	valid := t == userRecord || t == jobRecord || t == claimsRecord || fixed && (r.Value == nil || len(r.Value) == size)
+	anySize := t == userRecord || t == jobRecord || t == claimsRecord || t == keyHashesRecord
+	valid := anySize || fixed && (r.Value == nil || len(r.Value) == size)
 	if !valid || offset < 0 {
 		return fmt.Errorf("unknown queue record: type %d, offset %d, value of %d bytes", t, offset, len(r.Value))
 	}
@@ -118,6 +121,8 @@ func (g *group) apply(t recordType, offset ids.Offset, v []byte) error {
 		return block{g, offset}.apply(v)
 	case claimsRecord:
 		return block{g, offset}.applyClaims(v)
+	case keyStatesRecord, keyHashesRecord:
+		return block{g, offset}.applyKeys(t, v)
 	case deadLetterRecord:
 		if Reason(v[12]) >= numReasons {
 			return fmt.Errorf("unknown dead letter reason %d", v[12])
@@ -147,6 +152,8 @@ func (g *group) applyTombstone(t recordType, offset ids.Offset) error {
 		return block{g, offset}.apply(nil)
 	case claimsRecord:
 		g.claims.set(offset, nil)
+	case keyStatesRecord, keyHashesRecord:
+		return block{g, offset}.applyKeys(t, nil)
 	case deadLetterRecord:
 		g.removeDead(offset)
 	case waitingRecord:

@@ -29,6 +29,11 @@ func (m *machine) checkDelivered(g *group, offset ids.Offset) error {
 	if w, waiting := g.waiting.get(offset); waiting && w.attempts == 0 && !w.redriven {
 		return errNotDelivered
 	}
+	// After a seek or a redrive, a late request can name such a job. Finishing it would break the order of its key.
+	j := g.jobs[offset]
+	if activated := j != nil && j.attempts == 0 && g.keys.isActive(offset); activated || g.keys.isPending(offset) {
+		return errNotDelivered
+	}
 	return nil
 }
 
@@ -127,12 +132,17 @@ type Info struct {
 	RetentionPercent int
 	Warnings         []string // about retention and the dead-letter topic, each with its remedy
 
+	// Blocked counts the jobs that wait for an earlier job of their key. BehindBlocker of them wait for the job at offset
+	// Blocker, which blocks the most. If that number is 0, Blocker is 0 too.
+	Blocked, BehindBlocker int
+	Blocker                ids.Offset
+
 	Partitions int // see knownPartitions; only Remote.Describe sets it
 }
 
 func (g *group) lag() int64 {
 	b := g.m.bounds()
-	return int64(max(b.HighWatermark-max(g.next, b.Start), 0)) + int64(len(g.jobs)+g.waiting.count)
+	return int64(max(b.HighWatermark-max(g.next, b.Start), 0)) + int64(len(g.jobs)+g.waiting.count+g.keys.pending)
 }
 
 // Groups describes all groups of a shard, by name. The caller must authorize the request first.

@@ -30,7 +30,7 @@ func (m *machine) trimJobs() {
 	}
 	m.trimmed = start
 	for _, g := range m.groups {
-		jobs := g.dropWaiting(0, start, 0)
+		jobs := g.dropPending(start, 0) + g.dropWaiting(0, start, 0)
 		for _, j := range g.jobs {
 			if j.offset < start {
 				g.finish(j)
@@ -50,8 +50,10 @@ func (m *machine) trimJobs() {
 
 // maintain is the periodic check of a shard.
 func (m *machine) maintain(*projection.Tx) {
+	defer m.flush()
 	m.trimJobs()
 	for _, g := range m.groups {
+		g.refreshSettings() // wakes the polls if the order was turned off
 		if g.dead.Len() > 0 {
 			g.updateTarget()
 		}

@@ -137,6 +137,27 @@ func (s *schedule) earliest() ids.Offset {
 	return b.offsetOf(&b.jobs[slices.IndexFunc(b.jobs, func(w waitingJob) bool { return w.dueMs == b.dueMs })])
 }
 
+// dueForFirstDelivery examines about limit jobs that are due at nowMs, and returns those that have not been delivered.
+// complete is false if more jobs are due.
+func (s *schedule) dueForFirstDelivery(nowMs int64, limit int) (offsets []ids.Offset, complete bool) {
+	complete = true
+	s.byTime.Scan(func(b *bucket) bool {
+		if b.dueMs > nowMs || limit <= 0 {
+			complete = b.dueMs > nowMs
+			return false
+		}
+		for i := range b.jobs {
+			if w := &b.jobs[i]; w.dueMs <= nowMs {
+				if limit--; w.attempts == 0 {
+					offsets = append(offsets, b.offsetOf(w))
+				}
+			}
+		}
+		return true
+	})
+	return offsets, complete
+}
+
 // from iterates in offset order over the jobs at or after an offset. The loop must not change the schedule.
 func (s *schedule) from(offset ids.Offset) iter.Seq2[ids.Offset, *waitingJob] {
 	return func(yield func(ids.Offset, *waitingJob) bool) {

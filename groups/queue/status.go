@@ -24,6 +24,7 @@ type status struct {
 	longestDelay uint32 // of the waiting jobs, in seconds
 	removedMs    int64
 	copyProblem  error
+	scanStopped  bool // blocked jobs have used up their memory
 }
 
 func (g *group) status() status {
@@ -42,6 +43,7 @@ func (g *group) status() status {
 		}
 	}
 	s.Ready = len(g.ready) + g.waiting.count - s.Waiting
+	g.addOrder(&s)
 	if target, err := g.target(); target.Topic != nil || err != nil {
 		s.Uncopied, s.copyProblem = g.dead.uncopied.Len(), cmp.Or(err, g.dead.copyProblem)
 	}
@@ -65,6 +67,8 @@ func (s *status) add(o *status) {
 	s.Lag += o.Lag
 	s.InFlight += o.InFlight
 	s.Waiting += o.Waiting
+	s.Blocked += o.Blocked
+	s.scanStopped = s.scanStopped || o.scanStopped
 	s.DeadLetters += o.DeadLetters
 	s.Uncopied += o.Uncopied
 	s.Removed += o.Removed
@@ -127,9 +131,11 @@ func newCollector(s *Service) *collector {
 	gauge("felix_queue_lag", "Unfinished records of a queue, in the shards that this node leads.",
 		func(q *status) float64 { return float64(q.Lag) })
 	gauge("felix_queue_due_jobs",
-		"Jobs of a queue that are due and unfinished, including claimed ones. A delayed job counts as due until a poll "+
-			"reaches it. Sum over the nodes to scale workers.",
-		func(q *status) float64 { return float64(q.Lag - int64(q.Waiting)) })
+		"Jobs of a queue that are due and unfinished, including claimed ones. A delayed or blocked job counts until a "+
+			"poll reaches it. Sum over the nodes to scale workers.",
+		func(q *status) float64 { return float64(q.Lag - int64(q.Waiting+q.Blocked)) })
+	gauge("felix_queue_blocked_jobs", "Jobs of an ordered queue that wait for an earlier job of their key.",
+		func(q *status) float64 { return float64(q.Blocked) })
 	gauge("felix_queue_in_flight", "Jobs of a queue that are claimed.",
 		func(q *status) float64 { return float64(q.InFlight) })
 	gauge("felix_queue_waiting", "Delayed jobs of a queue that are not due. The lag includes them.",

@@ -20,7 +20,7 @@ import (
 
 // maxDelivery returns the most jobs that j's next delivery may have, or 0 if j is not a suspect.
 func (j *job) maxDelivery(maxAttempts int) int {
-	switch attempts := int(j.attempts); {
+	switch attempts := j.counted(); {
 	case attempts > 0 && attempts+1 >= maxAttempts:
 		return 1
 	case attempts >= max(2, (maxAttempts+1)/2):

@@ -28,6 +28,10 @@ func (s *status) warnings(nowMs int64) (list []string) {
 		list = append(list, fmt.Sprintf("retention, compaction or a trim has removed %d unfinished jobs: "+
 			"raise the topic's retention, and publish them again", s.Removed))
 	}
+	if s.scanStopped {
+		list = append(list, fmt.Sprintf("%d blocked jobs fill half of the queue's memory, so later jobs of other keys wait "+
+			"too: finish or dead-letter the job that felixctl queue describe names, or add memory", s.Blocked))
+	}
 	if s.copyProblem != nil {
 		list = append(list, fmt.Sprintf("%d dead letters wait for the dead-letter topic: %v", s.Uncopied, s.copyProblem))
 	}

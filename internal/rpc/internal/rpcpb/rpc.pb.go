@@ -3081,6 +3081,9 @@ type QueueInfo struct {
 	RetentionPercent *int64                 `protobuf:"varint,11,opt,name=retention_percent,json=retentionPercent" json:"retention_percent,omitempty"`
 	Warnings         []string               `protobuf:"bytes,12,rep,name=warnings" json:"warnings,omitempty"`
 	Partitions       *int64                 `protobuf:"varint,200,opt,name=partitions" json:"partitions,omitempty"`
+	Blocked          *int64                 `protobuf:"varint,201,opt,name=blocked" json:"blocked,omitempty"`
+	BehindBlocker    *int64                 `protobuf:"varint,202,opt,name=behind_blocker,json=behindBlocker" json:"behind_blocker,omitempty"`
+	Blocker          *int64                 `protobuf:"varint,203,opt,name=blocker" json:"blocker,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -3202,6 +3205,27 @@ func (x *QueueInfo) GetWarnings() []string {
 func (x *QueueInfo) GetPartitions() int64 {
 	if x != nil && x.Partitions != nil {
 		return *x.Partitions
+	}
+	return 0
+}
+
+func (x *QueueInfo) GetBlocked() int64 {
+	if x != nil && x.Blocked != nil {
+		return *x.Blocked
+	}
+	return 0
+}
+
+func (x *QueueInfo) GetBehindBlocker() int64 {
+	if x != nil && x.BehindBlocker != nil {
+		return *x.BehindBlocker
+	}
+	return 0
+}
+
+func (x *QueueInfo) GetBlocker() int64 {
+	if x != nil && x.Blocker != nil {
+		return *x.Blocker
 	}
 	return 0
 }
@@ -12355,7 +12379,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x06groups\x18\x01 \x03(\v2\".felix.rpc.QueueGroups.GroupsEntryR\x06groups\x1aO\n" +
 	"\vGroupsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12*\n" +
-	"\x05value\x18\x02 \x01(\v2\x14.felix.rpc.QueueInfoR\x05value:\x028\x01\"\x96\x03\n" +
+	"\x05value\x18\x02 \x01(\v2\x14.felix.rpc.QueueInfoR\x05value:\x028\x01\"\xf4\x03\n" +
 	"\tQueueInfo\x12\x1a\n" +
 	"\bposition\x18\x01 \x01(\x03R\bposition\x12%\n" +
 	"\x0ehigh_watermark\x18\x02 \x01(\x03R\rhighWatermark\x12\x1b\n" +
@@ -12372,7 +12396,10 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\bwarnings\x18\f \x03(\tR\bwarnings\x12\x1f\n" +
 	"\n" +
 	"partitions\x18\xc8\x01 \x01(\x03R\n" +
-	"partitions\"\x89\x01\n" +
+	"partitions\x12\x19\n" +
+	"\ablocked\x18\xc9\x01 \x01(\x03R\ablocked\x12&\n" +
+	"\x0ebehind_blocker\x18\xca\x01 \x01(\x03R\rbehindBlocker\x12\x19\n" +
+	"\ablocker\x18\xcb\x01 \x01(\x03R\ablocker\"\x89\x01\n" +
 	"\n" +
 	"DeadLetter\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x17\n" +

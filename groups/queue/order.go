@@ -1,0 +1,251 @@
+package queue
+
+import (
+	"slices"
+	"time"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+)
+
+// An ordered queue runs the jobs of each key one at a time, in offset order. See docs/design/ordered-queues.md.
+//
+// A poll never delivers a record on its first read. It first scans records, which only reads their keys and makes them
+// pending. A pending job has no job struct, so it is small. It is runnable if it is the lowest pending job of a key that
+// has no active job, and blocked otherwise. A poll activates runnable jobs, which makes them ready. From then on they are
+// ordinary jobs, except that they hold their keys until they are finished.
+//
+// A job that waits for its first delivery, because it is delayed or redriven, has no key. It is scanned when it is due.
+
+const (
+	// maxDueScan limits the due jobs that one plan examines.
+	maxDueScan = maxPollRecords
+	// uncommittedScanRecords is the size up to which a poll does not wait for a scan's commit before it delivers.
+	uncommittedScanRecords = blockOffsets
+)
+
+// claimRound is the state of one attempt of a poll to find records.
+type claimRound struct {
+	// dueMs is the time up to which jobs count as due. It is fixed, or a steady supply of due jobs could keep the poll
+	// scanning.
+	dueMs   int64
+	scanned bool // the round has scanned new records
+}
+
+// ordered reports whether g keeps order per key.
+func (g *group) ordered() bool {
+	g.refreshSettings()
+	return g.byKey
+}
+
+// planScan adds spans to the plan if keys must be read before up to wanted jobs are delivered. mayActivate is false
+// while due jobs with unknown keys may remain, because one of them may be the next job of its key.
+func (p *Poller) planScan(wanted int) (mayActivate bool) {
+	g, next := p.g, &p.plan
+	scan := withholding{nowMs: g.m.s.nowMs(), maxDecodedBytes: g.m.s.opts.MaxDecodedBytes, scan: true}
+	due, complete := g.waiting.dueForFirstDelivery(p.round.dueMs, maxDueScan)
+	if len(due) > 0 {
+		slices.Sort(due)
+		next.add(due, len(due))
+		for i := range next.spans {
+			next.spans[i].withheld = scan
+		}
+		return false
+	}
+	// One scan for each round lets other keys overtake a busy one, and fast producers cannot keep the poll scanning.
+	available := g.keys.runnable.Len() + len(p.selectReady(wanted))
+	next.suspects, next.exclusive = false, false // selectReady has described a delivery that is not planned yet
+	if g.waiting.nextDueMs() <= p.round.dueMs || len(g.reservedFor(p.req.Consumer)) > 0 {
+		available++
+	}
+	enough := available >= wanted || available > 0 && p.round.scanned || !complete
+	if end := g.m.bounds().HighWatermark; !enough && g.next < end {
+		if scan.maxRecords = g.scanLimit(); scan.maxRecords > 0 {
+			p.round.scanned = true
+			next.spans = []Span{{From: g.next, Next: g.next, End: end, fresh: true, withheld: scan}}
+			next.maxRecords = maxPollRecords // only undeliverable records count
+		}
+	}
+	return complete
+}
+
+// scanLimit returns how many more pending jobs fit in half of the memory that g can use.
+func (g *group) scanLimit() int {
+	available := g.memory.Available()
+	free := min((available+g.memory.Used())/2-g.keys.totalBytes(), available)
+	if g.keys.pending == 0 && available >= jobBytes {
+		free = max(free, maxPendingBytes) // only active jobs use the memory, and the in-flight limit covers those
+	}
+	return int(min(max(free/maxPendingBytes, 0), maxWithheldRecords))
+}
+
+// queueScanned makes the due jobs of a scanned span pending, unless they have changed during the read.
+func (g *group) queueScanned(span Span) {
+	scanned, unreadable := span.withheld.records, span.Records
+	for o := span.From; o < span.Next; o++ {
+		w, waiting := g.waiting.get(o)
+		unchanged := waiting && w.attempts == 0 && w.dueMs <= span.withheld.nowMs
+		switch {
+		case len(scanned) > 0 && scanned[0].offset == o:
+			if unchanged {
+				g.addPending(o, scanned[0].key, w.redriven)
+			}
+			scanned = scanned[1:]
+		case len(unreadable) > 0 && unreadable[0].Offset == o:
+			if unchanged {
+				g.addDeadLetter(o, 0, Undeliverable)
+			}
+			unreadable = unreadable[1:]
+		case unchanged: // removed by compaction
+			g.m.s.metrics.skipped.Inc()
+			g.countRemoved(1)
+		}
+		if unchanged {
+			g.removeWaiting(o) // in the same batch as what replaces it
+		}
+	}
+}
+
+func (g *group) addPending(offset ids.Offset, key keyHash, redriven bool) {
+	before := g.keys.runnable.Len()
+	g.keys.add(offset, key, redriven)
+	g.saveJob(offset)
+	if before == 0 && g.keys.runnable.Len() > 0 {
+		g.changed.Broadcast()
+	}
+}
+
+// activate makes up to limit pending jobs ready, and reports whether there were any. If the order has been turned off,
+// it ignores their keys. It needs no admission: finishing known jobs is what frees memory.
+func (g *group) activate(limit int) (activated bool) {
+	for offset := ids.Offset(0); limit > 0 && g.keys.pending > 0; limit-- {
+		found := true
+		if g.byKey {
+			offset, found = g.keys.runnable.Min()
+		} else {
+			offset = g.keys.firstPending(offset, false)
+		}
+		if !found {
+			break
+		}
+		j := g.ensureJob(offset)
+		j.redriven = g.keys.take(offset, g.byKey)
+		g.setState(j, ready)
+		g.saveJob(offset)
+		activated = true
+	}
+	return activated
+}
+
+// releaseKey frees the key of offset once it has neither a job nor a waiting job.
+func (g *group) releaseKey(offset ids.Offset) {
+	if g.keys.blocks.Len() == 0 || !g.keys.isActive(offset) || g.jobs[offset] != nil {
+		return
+	}
+	if _, waiting := g.waiting.get(offset); waiting {
+		return // a job keeps its key until its retry
+	}
+	before := g.keys.runnable.Len()
+	g.keys.release(offset)
+	g.saveJob(offset)
+	if g.keys.runnable.Len() > before {
+		g.changed.Broadcast()
+	}
+}
+
+// dropPending finishes the pending jobs below end and returns their number. Those that were redriven and are below
+// deadBelow become dead letters again.
+func (g *group) dropPending(end, deadBelow ids.Offset) (n int64) {
+	for offset := g.keys.firstPending(0, false); offset < end; n++ {
+		if g.keys.take(offset, false) && offset < deadBelow {
+			g.addDeadLetter(offset, 0, SkippedBySeek)
+		}
+		g.saveJob(offset)
+		next := g.keys.firstPending(offset, false)
+		if blockBase(next) != blockBase(offset) {
+			g.m.split()
+		}
+		offset = next
+	}
+	if n > 0 {
+		g.changed.Broadcast() // the next job of a key may be runnable, or there may be memory for a scan
+	}
+	return n
+}
+
+// loadKeys indexes the replayed blocks. The cursor must be final. It drops what disagrees with the jobs, which happens
+// only if the stream has lost records or a repair has dropped state records.
+func (g *group) loadKeys() {
+	x := &g.keys
+	for _, base := range x.blocks.Keys() {
+		b := x.block(base)
+		before := b.pending | b.active
+		for offset := range offsetsIn(base, before|b.hashed) {
+			if !g.loadKey(b, offset) {
+				x.forget(b, bitOf(offset))
+			}
+		}
+		if after := b.pending | b.active; after != before || after == 0 {
+			g.saveJob(base)
+			g.m.split()
+		}
+	}
+	g.chargeJobs()
+}
+
+// loadKey indexes one offset of b, and returns false if the block should not have it.
+func (g *group) loadKey(b *keyBlock, offset ids.Offset) bool {
+	bit := bitOf(offset)
+	pending, active, hashed := b.pending&bit != 0, b.active&bit != 0, b.hashed&bit != 0
+	_, hasJob := g.waiting.get(offset)
+	hasJob = hasJob || g.jobs[offset] != nil
+	switch {
+	case offset >= g.next, pending && hasJob, !pending && !(active && hasJob):
+		return false
+	case !hashed:
+		if pending { // the job must not be lost with its key, so scan it again
+			g.addWaiting(offset, waitingJob{storedJob: storedJob{redriven: b.redriven&bit != 0}, dueMs: g.m.s.nowMs()})
+		}
+		return false
+	}
+	hash := b.hashes[b.index(bit)]
+	if pending {
+		g.keys.enqueue(offset, hash)
+		return true
+	}
+	if k := g.keys.keys[hash]; hash == noKey || k != nil && k.active != ids.NoOffset {
+		return false
+	}
+	k := g.keys.ensureKey(hash)
+	if k.active = offset; len(k.pending) > 0 {
+		g.keys.runnable.Delete(k.pending[0]) // a delayed job with a lower offset
+	}
+	return true
+}
+
+// mayStillRun reports whether j holds a key, and a worker may have received it from an earlier leader.
+func (j *job) mayStillRun() bool { return j.attempts > 0 && j.group.keys.isActive(j.offset) }
+
+// holdKey claims j for a worker of an earlier leader, so that neither j nor the next job of its key overlaps with it.
+func (j *job) holdKey() {
+	g := j.group
+	g.setState(j, claimed)
+	g.setTimer(j, g.longestVisibility())
+}
+
+// longestVisibility returns the visibility timeout of native workers or of share consumers, whichever is longer.
+func (g *group) longestVisibility() time.Duration {
+	share := g.m.s.opts.Image().GroupConfig(g.m.topic.Tenant, g.name).QueueSettings()
+	return max(g.settings(share).Visibility, g.settings(metadata.QueueSettings{}).Visibility)
+}
+
+// addOrder adds the fields about blocked jobs to s.
+func (g *group) addOrder(s *status) {
+	s.oldest = min(s.oldest, g.keys.firstPending(0, false))
+	if !g.ordered() {
+		return
+	}
+	s.Blocked = g.keys.pending - g.keys.runnable.Len()
+	s.Blocker, s.BehindBlocker = g.keys.blocker()
+	s.scanStopped = s.Blocked > 0 && g.next < s.HighWatermark && g.scanLimit() == 0
+}
