@@ -65,19 +65,30 @@ type Error struct {
 	RetryAfter time.Duration
 }
 
-// Error formats the code, reason and message.
+// Error formats the code, reason and message. It omits a code or reason that the message repeats at its start.
 func (e *Error) Error() string {
-	var b strings.Builder
-	b.WriteString("felix: ")
-	if e.Code != "" {
-		b.WriteString(string(e.Code))
-		if e.Reason != "" {
-			b.WriteString(" (" + e.Reason + ")")
-		}
-		b.WriteString(": ")
+	if e.Code == "" {
+		return "felix: " + e.Message
 	}
-	b.WriteString(e.Message)
-	return b.String()
+	text, message := "felix: "+string(e.Code), trimLabel(e.Message, string(e.Code))
+	if e.Reason != "" {
+		text += " (" + e.Reason + ")"
+		message = trimLabel(message, e.Reason)
+	}
+	if message == "" {
+		return text
+	}
+	return text + ": " + message
+}
+
+// trimLabel removes label from a message that is only the label, or that starts with the label and a colon. The
+// message may have spaces for the label's underscores.
+func trimLabel(message, label string) string {
+	first, rest, _ := strings.Cut(message, ": ")
+	if strings.ReplaceAll(first, " ", "_") == label {
+		return rest
+	}
+	return message
 }
 
 // Is matches the sentinel for e's code. It also matches ErrOutcomeUnknown if e has ClassOutcomeUnknown.

@@ -29,3 +29,19 @@ func TestRetryable(t *testing.T) {
 		}
 	}
 }
+
+func TestErrorDoesNotRepeatItsCode(t *testing.T) {
+	for want, err := range map[string]*client.Error{
+		"felix: forbidden":                  {Code: client.CodeForbidden, Message: "forbidden"},
+		"felix: forbidden: tenant mismatch": {Code: client.CodeForbidden, Message: "forbidden: tenant mismatch"},
+		"felix: not_found":                  {Code: client.CodeNotFound, Message: "not found"},
+		"felix: draining":                   {Code: client.CodeDraining},
+		"felix: overloaded (full): wait":    {Code: client.CodeOverloaded, Reason: "full", Message: "overloaded: full: wait"},
+		"felix: storage: storage is full":   {Code: client.CodeStorage, Message: "storage is full"},
+		"felix: no code":                    {Message: "no code"},
+	} {
+		if got := err.Error(); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

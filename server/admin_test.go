@@ -33,7 +33,7 @@ func httpGet(ctx context.Context, addr, path string) (status int, body string, e
 
 func TestAdminProbes(t *testing.T) {
 	reg := newRegistry()
-	a := newAdminServer(reg, newMetrics(reg), zap.NewNop(), false)
+	a := newAdminServer(reg.Registry, newMetrics(reg), zap.NewNop(), false)
 	ln, err := listen(t.Context(), "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -69,7 +69,7 @@ func TestAdminProbes(t *testing.T) {
 	check("/healthz", 404, "")
 	check("/debug/pprof/", 404, "")
 
-	b := newAdminServer(reg, a.metrics, zap.NewNop(), true)
+	b := newAdminServer(reg.Registry, a.metrics, zap.NewNop(), true)
 	ln, err = listen(t.Context(), "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -87,7 +87,7 @@ func TestAdminProbes(t *testing.T) {
 
 func TestLoopbackMetricsListenerRejectsForeignHosts(t *testing.T) {
 	reg := newRegistry()
-	handler := newAdminServer(reg, newMetrics(reg), zap.NewNop(), true).server.Handler
+	handler := newAdminServer(reg.Registry, newMetrics(reg), zap.NewNop(), true).server.Handler
 	for host, want := range map[string]int{"attacker.example:8080": 421, "localhost:8080": 200, "[::1]:8080": 200} {
 		for _, path := range []string{"/metrics", "/debug/pprof/cmdline"} {
 			w, req := httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), "GET", "http://"+host+path, nil)

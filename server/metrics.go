@@ -4,7 +4,6 @@ import (
 	"runtime/debug"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"github.com/felixlog/felix/internal/version"
@@ -68,16 +67,6 @@ func goVersion() string {
 		return info.GoVersion
 	}
 	return "unknown"
-}
-
-// newRegistry returns a registry with the Go runtime and process collectors.
-func newRegistry() *prometheus.Registry {
-	r := prometheus.NewRegistry()
-	r.MustRegister(
-		collectors.NewGoCollector(),
-		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
-	)
-	return r
 }
 
 // gauge returns the value of a registered gauge, or -1 if it does not exist.

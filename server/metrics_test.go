@@ -95,7 +95,7 @@ func metricsMarkdown(rows []metricRow) string {
 
 // TestMetricsDocument checks that docs/reference/metrics.md matches the metrics that a node registers.
 func TestMetricsDocument(t *testing.T) {
-	rows := registeredMetrics(t, startMember(t, planMembers(t, 1, 1)[0]).registry)
+	rows := registeredMetrics(t, startMember(t, planMembers(t, 1, 1)[0]).registry.Registry)
 	if len(rows) < 20 {
 		t.Fatalf("only %d felix_ metrics are registered", len(rows))
 	}
@@ -130,7 +130,7 @@ func TestNodeExportsMetrics(t *testing.T) {
 
 // The delivery guarantees rely on these metrics to report every dropped or rejected record.
 func TestGuaranteedMetricsExist(t *testing.T) {
-	rows := registeredMetrics(t, startTestNode(t, t.TempDir()).registry)
+	rows := registeredMetrics(t, startTestNode(t, t.TempDir()).registry.Registry)
 	for _, name := range []string{
 		"felix_broker_acked_publishes_dropped_total", "felix_sub_queue_dropped_total",
 		"felix_tenant_publish_queue_full_total",

@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
 
@@ -42,7 +41,7 @@ type Node struct {
 	config     config.Config
 	logger     *zap.Logger // named "node"
 	rootLogger *zap.Logger // parent of the components' loggers
-	registry   *prometheus.Registry
+	registry   *registry
 	metrics    *metrics
 	tasks      tasks
 
@@ -172,7 +171,13 @@ func (n *Node) openAPI(ctx context.Context, fresh bool, now func() time.Time) er
 		}
 	}
 	// Serve the API only after the development key is published, so that it never rejects a development token.
-	return n.serveAPI(consoleBrokers, now)
+	if err := n.serveAPI(consoleBrokers, now); err != nil {
+		return err
+	}
+	if n.services.console != nil {
+		n.tasks.run(ctx, n.services.console.Run)
+	}
+	return nil
 }
 
 // serveCalls lets the components respond to the probes, and to the API and the console of every node.
@@ -192,7 +197,7 @@ func (n *Node) serveCalls(ctx context.Context) {
 	}
 	n.tasks.run(ctx, func(ctx context.Context) { n.brokers().TrackUsage(ctx, n.broker.Quotas().Accounts().SetUsage) })
 	n.tasks.onStop(n.brokers().ServeWatermarks(n.broker), archive.Serve(n.rpc, n.broker, n.services.txns),
-		brokers.Serve(n.rpc, n.registry, n.nativeCertificate))
+		brokers.Serve(n.rpc, n.registry.activity, n.nativeCertificate))
 	n.tasks.onStop(release.Node{
 		Broker: n.broker, Transactions: n.services.txns.Coordinator,
 		Groups: n.services.groups, Queues: n.services.queues,
@@ -227,7 +232,7 @@ func (n *Node) openAdmin(ctx context.Context) error {
 	if err != nil {
 		return listenError("metrics", "metrics-listen", err)
 	}
-	n.admin = newAdminServer(n.registry, n.metrics, n.logger, config.IsLoopback(ln.Addr().String()))
+	n.admin = newAdminServer(n.registry.Registry, n.metrics, n.logger, config.IsLoopback(ln.Addr().String()))
 	if n.config.Development {
 		n.admin.server.Handler = n.listeners.allowedHosts().Protect(n.admin.server.Handler)
 	}

@@ -141,9 +141,9 @@ func planOf(m *metadata.Image, plan *placement.Plan, moves map[ids.ShardID]metad
 	_, unplaceable := slices.BinarySearchFunc(plan.Unplaceable, s.id(), ids.ShardID.Compare)
 	switch reason := m.Offline(s.topic, p); {
 	case reason == metadata.LeaderDown:
-		e.Action, e.Reason = actionWaiting, "node "+nodeName(m, p.Leader)+" hosts the shard and is not live"
+		e.Action, e.Reason = actionWaiting, "node "+nodeName(m, p.Leader)+" hosts the partition and is not live"
 	case reason != metadata.Online:
-		e.Action, e.Reason = actionWaiting, "the shard is offline: "+string(reason)
+		e.Action, e.Reason = actionWaiting, "the partition is offline: "+string(reason)
 	case len(p.Target()) > 0:
 		e.Action, e.Reason = stepOf(p), "the replicas are changing to "+strings.Join(nodeNames(m, p.Target()), ", ")
 	case unplaceable:

@@ -44,7 +44,7 @@ func TestPlacementReportsDownNode(t *testing.T) {
 	r := newFixtureWithDownNode(t)
 	operator := r.operatorToken()
 	checkJSON(t, r.expect(200, "GET", "/v1/placement/plan", operator, ""), `{"items":[
-		{"tenant_id":"acme","namespace":"ns","stream":"s1","shard":0,"kind":"stream","action":"waiting","reason":"node node-2 hosts the shard and is not live"}]}`)
+		{"tenant_id":"acme","namespace":"ns","stream":"s1","shard":0,"kind":"stream","action":"waiting","reason":"node node-2 hosts the partition and is not live"}]}`)
 	two := `{"tenant_id":"acme","namespace":"ns","stream":"s1","shard":0,"kind":"stream","leader":"node-2","desired_replicas":1,"current_replicas":0,
 			"under_replicated":true,"unavailable":["node-2"],"halted":[],"offline":"leader_down",
 			"remedy":"restart the leader, or lose records with felixctl placement abandon"},

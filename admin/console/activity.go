@@ -2,6 +2,8 @@ package console
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -21,22 +23,40 @@ type Activity struct {
 // Bucket is a bucket of a cumulative histogram.
 type Bucket struct{ Seconds, Count float64 }
 
-// NewActivity extracts an Activity from a node's metrics.
-func NewActivity(families []*dto.MetricFamily) (a Activity) {
-	counters := map[string]*float64{
+// The metrics that make up an Activity, apart from its counters.
+const (
+	latencyMetric    = "felix_storage_append_duration_seconds"
+	tlsExpiryMetric  = "felix_tls_certificate_expiry_timestamp_seconds"
+	peerExpiryMetric = "felix_peer_certificate_expiry_timestamp_seconds"
+)
+
+// counters returns the fields of a, by the name of the metrics that they sum.
+func (a *Activity) counters() map[string]*float64 {
+	return map[string]*float64{
 		"felix_tenant_published_messages_total": &a.RecordsIn, "felix_tenant_published_bytes_total": &a.BytesIn,
 		"felix_tenant_delivered_messages_total": &a.RecordsOut, "felix_tenant_delivered_bytes_total": &a.BytesOut,
 		"felix_kafka_fetch_records_total": &a.RecordsOut, "felix_kafka_fetch_bytes_total": &a.BytesOut,
 	}
+}
+
+// ActivityMetrics returns the names of the metrics that NewActivity reads.
+func ActivityMetrics() []string {
+	counters := slices.Collect(maps.Keys(new(Activity).counters()))
+	return append(counters, latencyMetric, tlsExpiryMetric, peerExpiryMetric)
+}
+
+// NewActivity extracts an Activity from a node's metrics.
+func NewActivity(families []*dto.MetricFamily) (a Activity) {
+	counters := a.counters()
 	for _, f := range families {
 		for _, m := range f.GetMetric() {
 			switch name := f.GetName(); name {
-			case "felix_storage_append_duration_seconds":
+			case latencyMetric:
 				a.Produces = float64(m.GetHistogram().GetSampleCount())
 				for _, b := range m.GetHistogram().GetBucket() {
 					a.Latency = append(a.Latency, Bucket{b.GetUpperBound(), float64(b.GetCumulativeCount())})
 				}
-			case "felix_tls_certificate_expiry_timestamp_seconds", "felix_peer_certificate_expiry_timestamp_seconds":
+			case tlsExpiryMetric, peerExpiryMetric:
 				if at := int64(m.GetGauge().GetValue()); at > 0 && (a.CertificateExpiry == 0 || at < a.CertificateExpiry) {
 					a.CertificateExpiry = at
 				}
@@ -53,27 +73,36 @@ func NewActivity(families []*dto.MetricFamily) (a Activity) {
 // rates holds the series of the overview's charts. They are empty until two samples have been taken.
 type rates struct{ Records, Bytes, Latency map[string]float64 }
 
-// rateTracker derives rates from the counters. It samples only while an overview is open, and its viewers share the
-// samples.
-type rateTracker struct {
-	mu       sync.Mutex // held while sampling
+// activitySample holds the counters of all nodes at one time, and their rates since the previous sample.
+type activitySample struct {
 	taken    time.Time
 	activity map[string]Activity
 	rates    rates
 }
 
-func (t *rateTracker) sample(ctx context.Context, opts *Options) (rates, map[string]Activity) {
-	const minAge, maxAge = time.Second, 30 * time.Second
+// next returns the sample that follows s.
+func (s activitySample) next(now time.Time, activity map[string]Activity) activitySample {
+	const maxInterval = 3 * historyInterval
+	next := activitySample{taken: now, activity: activity}
+	if interval := now.Sub(s.taken); interval > 0 && interval <= maxInterval {
+		next.rates = ratesBetween(s.activity, activity, interval)
+	}
+	return next
+}
+
+// rateTracker samples the counters at most once a second. The history and all viewers share the samples.
+type rateTracker struct {
+	mu     sync.Mutex // held while sampling
+	latest activitySample
+}
+
+func (t *rateTracker) sample(ctx context.Context, opts *Options) activitySample {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if now := opts.Now(); now.Sub(t.taken) >= minAge {
-		next := opts.Activity(context.WithoutCancel(ctx))
-		if t.rates = (rates{}); now.Sub(t.taken) <= maxAge {
-			t.rates = ratesBetween(t.activity, next, now.Sub(t.taken))
-		}
-		t.taken, t.activity = now, next
+	if now := opts.Now(); now.Sub(t.latest.taken).Abs() >= time.Second {
+		t.latest = t.latest.next(now, opts.Activity(ctx))
 	}
-	return t.rates, t.activity
+	return t.latest
 }
 
 // ratesBetween sums the changes of the nodes that have run for the whole interval.

@@ -65,7 +65,7 @@ func loadCaches(r *request) (any, error) {
 }
 
 func createCacheCommand(r *request) command {
-	return r.scoped(felixctl("cache", "create").arg(r.value("name")).flag("shards", r.value("shards")).
+	return r.scoped(felixctl("cache", "create").arg(r.value("name")).flag("partitions", r.value("shards")).
 		flag("replication", r.value("replication")).flag("consistency", strings.ToLower(r.value("consistency"))).
 		on("durable=false", r.value("memory") != ""))
 }

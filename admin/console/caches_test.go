@@ -48,7 +48,7 @@ func TestCaches(t *testing.T) {
 		}
 	}
 
-	t.Run("keys of all shards are paged in order", func(t *testing.T) {
+	t.Run("keys of all partitions are paged in order", func(t *testing.T) {
 		var want []string
 		for i := range 110 {
 			put(fmt.Sprintf("k%03d", 109-i), "v")

@@ -81,6 +81,7 @@ type Console struct {
 	links    linkIssuer
 	handler  func() http.Handler // built on first use
 	rates    rateTracker
+	history  rateHistory
 
 	reads, transfers *budget.Pool   // slots for reading records, and for downloads and large forms
 	largeBatch       chan struct{}  // semaphore for decompressing a large batch; it requires a slot of reads

@@ -40,7 +40,7 @@ func parseJob(text string) (client.Job, error) {
 	shard, shardErr := strconv.ParseUint(before, 10, 32)
 	offset, offsetErr := strconv.ParseUint(after, 10, 63)
 	if shardErr != nil || offsetErr != nil {
-		return client.Job{}, invalid("A position has the form SHARD:OFFSET, for example 0:42.")
+		return client.Job{}, invalid("A position has the form PARTITION:OFFSET, for example 0:42.")
 	}
 	return client.Job{Shard: uint32(shard), Offset: int64(offset)}, nil
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"net/url"
 	"slices"
 	"strings"
 
@@ -68,9 +69,6 @@ type groupTopic struct {
 }
 
 func (r *request) describeGroup(c *kafka.Client, described kafka.Group) group {
-	if described.IsShare() {
-		return group{Group: described, Lag: -1}
-	}
 	offsets, err := c.GroupOffsets(r.ctx, described)
 	if err != nil {
 		return group{Group: described, Lag: -1, Error: messageOf(err)}
@@ -113,6 +111,11 @@ func (g group) Tone() string {
 	default:
 		return "warn"
 	}
+}
+
+// QueueLink returns the page of the queue that a share group uses for a topic.
+func (g group) QueueLink(topic string) string {
+	return link("queues", "open") + "?" + url.Values{"stream": {topic}, "group": {g.Name}}.Encode()
 }
 
 // ProtocolName returns the name of the rebalance protocol.

@@ -124,7 +124,7 @@ func (r *request) browseMemory(stream apitypes.Stream, list *recordList) error {
 }
 
 func (r *request) findInMemory(stream apitypes.Stream, shard int32, digest string, use func(*record)) error {
-	missing := notFound("This record is no longer in the stream's memory.")
+	missing := notFound("This record is no longer in the topic's memory.")
 	err := r.replay(stream, fmt.Sprint(shard), func(rec *record) bool {
 		if digestOf(rec) == digest {
 			use(r.schemas.resolve(r.ctx, rec))

@@ -84,7 +84,7 @@ func startMove(r *request) (outcome, error) {
 		TenantID: shard[0], Namespace: shard[1], Stream: shard[2], Shard: &number,
 		Kind: new(cmp.Or(r.value("kind"), "stream")), Destination: r.value("destination"), Source: r.value("source"),
 	}
-	message := fmt.Sprintf("Started to move shard %d of %s to %s.", number, r.value("name"), in.Destination)
+	message := fmt.Sprintf("Started to move partition %d of %s to %s.", number, r.value("name"), in.Destination)
 	return outcome{message: message}, r.rest(http.MethodPost, apiPath("shard-moves"), in, nil)
 }
 

@@ -2,6 +2,7 @@ package console
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -33,6 +34,7 @@ func overviewScreens() []screen {
 type overview struct {
 	Reasons []reason
 	Rates   rates
+	History chartHistory
 
 	Nodes           []apitypes.NodeHealth
 	Responding      int
@@ -66,9 +68,10 @@ func loadOverview(r *request) (any, error) {
 		return nil, err
 	}
 	o := &overview{Nodes: report.Nodes, UnderReplicated: report.UnderReplicated, NextCursor: assignments.NextCursor}
-	var activity map[string]Activity
-	o.Rates, activity = r.console.rates.sample(r.ctx, &r.console.opts)
-	o.checkNodes(activity, r.console.opts.Now())
+	// Other viewers share the sample, so this request must not cancel it.
+	latest := r.console.rates.sample(context.WithoutCancel(r.ctx), &r.console.opts)
+	o.Rates, o.History = latest.rates, r.console.history.charts(r.console.opts.Now())
+	o.checkNodes(latest.activity, r.console.opts.Now())
 	o.checkShards(&report)
 	if report.Upgrade != "" {
 		o.add(levelInfo, "An upgrade is in progress.", sentence(report.Upgrade))
@@ -105,7 +108,7 @@ func (o *overview) checkNodes(activity map[string]Activity, now time.Time) {
 			o.add(levelWarn, "Node "+n.NodeID+" has a problem.", sentence(problem))
 		}
 		for _, notice := range n.Notices {
-			o.add(levelInfo, "Node "+n.NodeID+" has rejected requests at a limit.", sentence(notice))
+			o.add(levelInfo, noticeTitle(n.NodeID, notice), sentence(notice))
 		}
 		if n.Responding {
 			o.Responding++
@@ -119,6 +122,21 @@ func (o *overview) checkNodes(activity map[string]Activity, now time.Time) {
 			o.add(levelWarn, fmt.Sprintf("A certificate of %s is valid only until %s.",
 				n.NodeID, time.Unix(at, 0).UTC().Format("2006-01-02 15:04 MST")), "Renew it.")
 		}
+	}
+}
+
+// noticeTitle names the subject of a node's notice. Nodes report only the text, and another version may have other
+// kinds of notice.
+func noticeTitle(node, notice string) string {
+	switch {
+	case strings.HasPrefix(notice, "queue "):
+		return "A queue on node " + node + " needs attention."
+	case strings.Contains(notice, " more queue warnings"):
+		return "More queues on node " + node + " need attention."
+	case strings.Contains(notice, " has used up its share of "):
+		return "Node " + node + " has rejected requests at a limit."
+	default:
+		return "Node " + node + " has a notice."
 	}
 }
 
@@ -139,7 +157,7 @@ func (o *overview) checkShards(report *apitypes.ReplicationPage) {
 		if k.offline != "" {
 			level, state = levelBad, "Offline ("+strings.ReplaceAll(k.offline, "_", " ")+")"
 		}
-		count := plural(int64(len(groups[k])), "shard")
+		count := plural(int64(len(groups[k])), "partition")
 		if report.NextCursor != "" {
 			count = "at least " + count
 		}
@@ -147,7 +165,7 @@ func (o *overview) checkShards(report *apitypes.ReplicationPage) {
 	}
 	if len(report.Faults) > 0 {
 		f := report.Faults[0]
-		o.add(levelBad, fmt.Sprintf("Storage faults: %s, such as shard %d of %s on %s (%s).",
+		o.add(levelBad, fmt.Sprintf("Storage faults: %s, such as partition %d of %s on %s (%s).",
 			plural(int64(report.Faulty), "replica"), f.Shard, ownerName(f.ShardName), f.Node, f.Fault),
 			"Check that node's disk and log.")
 	}
@@ -173,16 +191,16 @@ func (o *overview) checkMoves(r *request) {
 	defer r.limitTimeTo(detailTimeout)()
 	var moves apitypes.Moves
 	if err := r.get(apiPath("shard-moves"), &moves); err != nil {
-		o.add(levelWarn, "The controllers did not report the shard moves.", messageOf(err))
+		o.add(levelWarn, "The controllers did not report the partition moves.", messageOf(err))
 		return
 	}
 	if o.Moves = len(moves.Items); o.Moves > 0 {
 		o.add(levelInfo, fmt.Sprintf("Moving %s, with %s waiting.",
-			plural(int64(o.Moves), "shard"), formatCount(int64(moves.Waiting))), "")
+			plural(int64(o.Moves), "partition"), formatCount(int64(moves.Waiting))), "")
 	}
 	if i := slices.IndexFunc(moves.Items, func(m apitypes.Move) bool { return m.Problem != "" }); i >= 0 {
 		m := moves.Items[i]
-		o.add(levelWarn, fmt.Sprintf("The move of shard %d of %s is not progressing.", m.Shard, ownerName(m.ShardName)),
+		o.add(levelWarn, fmt.Sprintf("The move of partition %d of %s is not progressing.", m.Shard, ownerName(m.ShardName)),
 			strings.TrimSpace(sentence(m.Problem)+" "+sentence(m.Remedy)))
 	}
 	if moves.Paused {

@@ -58,7 +58,8 @@ func TestSecuredClusterIsUsableThroughOneNodeAndShowsAFailover(t *testing.T) {
 	cluster.Nodes[2].Kill()
 	b.await("/nodes/node-3", "requires a running broker")
 	b.await("/nodes", " free</small>")
-	b.await("/", "node-3 is not responding", "Under-replicated: ", "Shard 0: down", "Shard 1: down", "Shard 2: down")
+	b.await("/", "node-3 is not responding", "Under-replicated: ", "Partition 0: down", "Partition 1: down",
+		"Partition 2: down")
 	b.await("/streams/default/orders", "value-0", "value-1", "value-2")
 
 	// An offline shard makes the totals of its own stream unknown.

@@ -78,10 +78,10 @@ func publish(r *request) (outcome, error) {
 	}
 	ack, err := send(page, rec)
 	if ack.Offset == client.NoOffset {
-		return outcome{message: fmt.Sprintf("Published a record to shard %d.", ack.Shard), next: page.Link}, err
+		return outcome{message: fmt.Sprintf("Published a record to partition %d.", ack.Shard), next: page.Link}, err
 	}
 	return outcome{
-		message: fmt.Sprintf("Published a record to shard %d at offset %d.", ack.Shard, ack.Offset), next: page.Link,
+		message: fmt.Sprintf("Published a record to partition %d at offset %d.", ack.Shard, ack.Offset), next: page.Link,
 	}, err
 }
 

@@ -113,7 +113,7 @@ func (q queue) Warnings() (warnings []string) {
 	const limit = 3
 	for _, s := range q.Shards {
 		for _, w := range s.Warnings {
-			warnings = append(warnings, "Shard "+strconv.Itoa(s.Shard)+": "+w)
+			warnings = append(warnings, "Partition "+strconv.Itoa(s.Shard)+": "+w)
 		}
 	}
 	if more := len(warnings) - limit; more > 0 {
@@ -235,7 +235,7 @@ func (r *request) describeQueue() (queue, error) {
 		return err
 	})
 	if err == nil && !slices.ContainsFunc(q.Shards, func(s apitypes.QueueGroup) bool { return s.Position >= 0 }) {
-		err = notFound("Stream %s has no queue group %s. The first poll creates a group.", q.StreamName(), q.Group)
+		err = notFound("Topic %s has no queue group %s. The first poll creates a group.", q.StreamName(), q.Group)
 	}
 	return q, err
 }

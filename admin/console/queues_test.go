@@ -31,7 +31,7 @@ func TestQueues(t *testing.T) {
 	}
 	const path = "/queues/mail/jobs/a%2Fb"
 
-	t.Run("dead letters of all shards are paged", func(t *testing.T) {
+	t.Run("dead letters of all partitions are paged", func(t *testing.T) {
 		if got, pages := b.collect(path+"/dead-letters", `name="job" value="([\d:]+)"`); !slices.Equal(got, dead) || pages != 2 {
 			t.Errorf("got %d pages with %v, want %v", pages, got, dead)
 		}
@@ -44,7 +44,7 @@ func TestQueues(t *testing.T) {
 			"to=time&value=1h":                           `value="0:0 1:0"`,
 			"to=time&value=2999-01-01":                   `value="0:20 1:20"`,
 			"to=time&value=noon":                         "Enter a time",
-			"to=latest&shards=2":                         "only shards 0 to 1",
+			"to=latest&shards=2":                         "only partitions 0 to 1",
 			fmt.Sprint("to=shift&value=", math.MaxInt64): `value="0:20 1:20"`,
 			fmt.Sprint("to=shift&value=", math.MinInt64): `value="0:0 1:0"`,
 		} {

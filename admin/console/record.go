@@ -33,7 +33,7 @@ func (r *request) findRecord(stream apitypes.Stream, use func(*record)) error {
 	if err != nil {
 		return err
 	}
-	missing := notFound("Shard %d has no committed record at offset %d. Retention or compaction may have removed it.",
+	missing := notFound("Partition %d has no committed record at offset %d. Retention or compaction may have removed it.",
 		shard, offset)
 	if int(shard) >= len(shards) {
 		return missing

@@ -76,7 +76,7 @@ func loadRecords(r *request) (any, error) {
 
 // readCommand returns the felixctl command that prints the selected records.
 func readCommand(r *request, page *streamPage) command {
-	c := felixctl("consume").arg(streamName(r)).flag("shard", r.value("shard"))
+	c := felixctl("consume").arg(streamName(r)).flag("partition", r.value("shard"))
 	if page.Topic != "" {
 		c = felixctl("consume").arg(page.Topic).flag("partition", r.value("shard"))
 	}
@@ -146,7 +146,7 @@ func (r *request) selectShards(src recordSource) ([]shardState, error) {
 	}
 	if r.value("shard") == "" {
 		if len(shards) > maxMergedShards {
-			return nil, invalid("This stream has more than %s. Select one.", plural(maxMergedShards, "shard"))
+			return nil, invalid("This topic has more than %s. Select one.", plural(maxMergedShards, "partition"))
 		}
 		return shards, nil
 	}
@@ -160,7 +160,7 @@ func (r *request) selectShards(src recordSource) ([]shardState, error) {
 func parseShard(text string, shards int) (int32, error) {
 	shard, err := strconv.ParseInt(text, 10, 32)
 	if err != nil || shard < 0 || shard >= int64(shards) {
-		return 0, invalid("The shard must be a number from 0 to %d.", shards-1)
+		return 0, invalid("The partition must be a number from 0 to %d.", shards-1)
 	}
 	return int32(shard), nil
 }

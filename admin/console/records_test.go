@@ -208,7 +208,7 @@ func TestStreamsWithoutAKafkaNameUseTheNativeProtocol(t *testing.T) {
 		node.CallAPI(http.MethodPost, streamsPath, map[string]any{"stream": name, "shards": 3, "durable": true})
 		for _, key := range []string{"a", "b", "c"} {
 			b.post("/streams/default/"+name+"/publish", "action", "publish", "key", key).
-				want(http.StatusOK, fmt.Sprintf("to shard %d at", routing.Modulo([]byte(key), 3)))
+				want(http.StatusOK, fmt.Sprintf("to partition %d at", routing.Modulo([]byte(key), 3)))
 		}
 	}
 }
@@ -260,7 +260,7 @@ func TestSearchStopsWhenTheBrowserDisconnects(t *testing.T) {
 	search.close()
 	testutil.Eventually(t, "the search has ended", func() bool { return metric(t, node, "felix_console_event_streams") == 0 })
 	if read := metric(t, node, "felix_console_read_bytes_total"); read == 0 || read > records*recordBytes/2 {
-		t.Errorf("the search read %v bytes, want a part of the stream", read)
+		t.Errorf("the search read %v bytes, want a part of the topic", read)
 	}
 }
 

@@ -94,7 +94,7 @@ func (r *request) seekShards() (shards []int32, _ error) {
 	for _, text := range splitList(r.value("shards")) {
 		n, err := strconv.ParseUint(text, 10, 31)
 		if err != nil {
-			return nil, invalid("Enter shard numbers such as 0,2, or leave the field empty to select all shards.")
+			return nil, invalid("Enter partition numbers such as 0,2, or leave the field empty to select all partitions.")
 		}
 		shards = append(shards, int32(n))
 	}
@@ -138,7 +138,7 @@ func planReset(r *request) (*kafka.Reset, error) {
 	if topic := r.value("topic"); topic != "" {
 		scope[topic] = shards
 	} else if shards != nil {
-		return nil, invalid("To select shards, also select a topic.")
+		return nil, invalid("To select partitions, also select a topic.")
 	}
 	c, err := r.groupAdmin()
 	if err != nil {
@@ -152,7 +152,7 @@ func resetGroup(r *request) (outcome, error) {
 	if err != nil {
 		return outcome{}, err
 	}
-	message := "Reset the offsets of " + plural(int64(len(plan.Rows)), "shard") + "."
+	message := "Reset the offsets of " + plural(int64(len(plan.Rows)), "partition") + "."
 	return outcome{message: message, next: link("groups", r.path("group"))}, plan.Commit(r.ctx)
 }
 
@@ -207,7 +207,7 @@ func planQueueSeek(r *request, q queue) ([]*kafka.ResetRow, error) {
 		}
 	}
 	if len(rows) < len(shards) {
-		return nil, invalid("The stream has only shards 0 to %d.", len(q.Shards)-1)
+		return nil, invalid("The topic has only partitions 0 to %d.", len(q.Shards)-1)
 	}
 	c, err := r.nativeForQueue(auth.GroupConsume)
 	if err != nil {
@@ -269,13 +269,13 @@ func seekQueue(r *request) (outcome, error) {
 		_, err := q.Seek(r.ctx, jobs[i].Shard, client.FromOffset(jobs[i].Offset))
 		return err
 	})
-	return outcome{message: "Moved the group on " + plural(int64(len(jobs)), "shard") + ".", next: r.queueLink()}, err
+	return outcome{message: "Moved the group on " + plural(int64(len(jobs)), "partition") + ".", next: r.queueLink()}, err
 }
 
 func seekQueueCommand(r *request) command {
 	c := r.queueCommand("seek")
 	for position := range strings.SplitSeq(r.value("positions"), " ") {
-		c = c.arg(cmp.Or(position, "SHARD:OFFSET"))
+		c = c.arg(cmp.Or(position, "PARTITION:OFFSET"))
 	}
 	return c.on("yes", true)
 }

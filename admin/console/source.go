@@ -159,7 +159,7 @@ func (n *nativeSource) describe(ctx context.Context) ([]shardState, error) {
 		s := &shards[i]
 		s.Shard, s.Leader, s.Epoch = int32(i), o.NodeID, int64(o.Generation) //nolint:gosec // both are small
 		if o.Unavailable != "" {
-			s.Err = unavailable("The shard is offline (%s).", o.Unavailable)
+			s.Err = unavailable("The partition is offline (%s).", o.Unavailable)
 		} else if n.stream.Durable {
 			var b client.Bounds
 			b, s.Err = n.client.Bounds(ctx, nativeName(n.stream), o.Shard)

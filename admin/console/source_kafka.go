@@ -30,7 +30,7 @@ const (
 // readCommitted is the isolation level that hides open and aborted transactions.
 const readCommitted = 1
 
-var errNoLeader = unavailable("The shard's leader is unavailable.")
+var errNoLeader = unavailable("The partition's leader is unavailable.")
 
 // kafkaSource reads committed records with single Fetch requests. A kgo consumer would prefetch without regard to the
 // console's limits, and would keep retrying a shard that is offline.

@@ -51,7 +51,7 @@ func (r *request) loadStream(tab string) (*streamPage, error) {
 func loadTopic(r *request, tab string) (*streamPage, error) {
 	page, err := r.loadStream(tab)
 	if err == nil && page.Topic == "" {
-		return nil, invalid("This operation requires a stream that Kafka clients can use.")
+		return nil, invalid("This operation requires a topic that Kafka clients can use.")
 	}
 	return page, err
 }

@@ -44,7 +44,7 @@ func parseTypedName(r *request, name string) (namespace, stream string) {
 func findStream(r *request, name string) (s apitypes.Stream, _ error) {
 	namespace, stream := parseTypedName(r, name)
 	if namespace == "" || stream == "" {
-		return s, invalid("Enter a stream name, such as shop.orders.")
+		return s, invalid("Enter a topic name, such as shop.orders.")
 	}
 	err := r.get(r.tenantPath("namespaces", namespace, "streams", stream)+"?visible=true", &s)
 	if err == nil && stream != name && !strings.Contains(name, "/") {
@@ -69,7 +69,7 @@ func findStream(r *request, name string) (s apitypes.Stream, _ error) {
 	if len(candidates) == 0 {
 		return s, err
 	}
-	return s, notFound("No stream that you may use is named %s. Use the full name: %s.", name,
+	return s, notFound("No topic that you may use is named %s. Use the full name: %s.", name,
 		strings.Join(candidates, " or "))
 }
 

@@ -88,7 +88,7 @@ func addShards(r *request) (outcome, error) {
 	if err != nil {
 		return outcome{}, err
 	}
-	message := fmt.Sprintf("The stream %s now has %s.", page.Name, plural(int64(total), "shard"))
+	message := fmt.Sprintf("The topic %s now has %s.", page.Name, plural(int64(total), "partition"))
 	return outcome{message: message, next: page.Link + "/shards"},
 		kafkaError(resp.Topics[0].ErrorCode, resp.Topics[0].ErrorMessage)
 }
@@ -150,5 +150,5 @@ func deleteStreamCommand(r *request) command {
 
 func deleteStream(r *request) (outcome, error) {
 	err := r.rest(http.MethodDelete, r.namespacePath("streams", r.path("stream")), nil, nil)
-	return outcome{message: "Deleted the stream " + streamName(r) + ".", next: link("streams")}, err
+	return outcome{message: "Deleted the topic " + streamName(r) + ".", next: link("streams")}, err
 }

@@ -110,9 +110,9 @@ func formatRetention(s apitypes.Stream) string {
 	case size == "" || s.EffectiveRetention.MaxSizeBytes == apitypes.Unlimited:
 		return age
 	case s.EffectiveRetention.MaxAgeSeconds == apitypes.Unlimited:
-		return size + " per shard"
+		return size + " per partition"
 	default:
-		return age + " or " + size + " per shard"
+		return age + " or " + size + " per partition"
 	}
 }
 
@@ -147,7 +147,7 @@ func createStream(r *request) (outcome, error) {
 	} else {
 		err = createNativeStream(r, s, settings)
 	}
-	return outcome{message: "Created the stream " + nameOf(s) + ".", next: link("streams", namespace, stream)}, err
+	return outcome{message: "Created the topic " + nameOf(s) + ".", next: link("streams", namespace, stream)}, err
 }
 
 // parseCount parses a field with a number from 1 to limit. It returns -1, Kafka's "default", if the field is empty.

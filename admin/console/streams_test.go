@@ -27,26 +27,26 @@ func TestStreamIsCreatedGrownAndDeletedByItsTopicName(t *testing.T) {
 	t.Parallel()
 	b, path := signInByLink(t, servertest.Start(t)), "/streams/shop/orders"
 	b.post("/streams", "action", "create", "name", "shop.orders", "shards", "3", "max_age", "36h").
-		want(http.StatusOK, "<h1>shop.orders", "3 shards",
+		want(http.StatusOK, "<h1>shop.orders", "3 partitions",
 			"topic create shop.orders --partitions 3 --retention-secs 36h")
 	b.post("/streams", "action", "create", "name", "shop.orders").want(http.StatusUnprocessableEntity, "already exists")
 	b.post(path+"/publish", "action", "publish", "shard", "2", "key", "k1", "value", "it's", "headers", "trace=t1").
-		want(http.StatusOK, "shard 2 at offset", "<dt>trace</dt><dd>t1</dd>",
+		want(http.StatusOK, "partition 2 at offset", "<dt>trace</dt><dd>t1</dd>",
 			`felixctl produce shop.orders 'it'\''s' --partition 2 --header trace=t1 --key k1`)
 	b.await("/streams?search=p.ord", ">shop.orders<", "36 h", `<td class="num">1</td>`, " B</td>").without(">0 B<")
 	b.await("/", ">shop.orders</a>")
 
 	grow := []string{"action", "add-shards", "shards", "5"}
-	b.post(path+"/settings", grow...).want(http.StatusOK, "Shard 4", "topic add-partitions shop.orders --count 5")
+	b.post(path+"/settings", grow...).want(http.StatusOK, "Partition 4", "topic add-partitions shop.orders --count 5")
 	b.post(path+"/settings", grow...).want(http.StatusUnprocessableEntity, "already has 5", "Keys move")
 
-	b.await(path+"/settings", "deletes shop.orders, with 1 record (", " B) in 5 shards")
+	b.await(path+"/settings", "deletes shop.orders, with 1 record (", " B) in 5 partitions")
 	b.post(path+"/settings", "action", "delete", "confirm", "orders").
 		want(http.StatusUnprocessableEntity, "Type shop.orders to confirm")
 	b.post(path+"/settings", "action", "delete", "confirm", "shop.orders", "show_command", "1").
 		want(http.StatusOK, "topic delete shop.orders --yes")
 	b.post(path+"/settings", "action", "delete", "confirm", "shop.orders").
-		want(http.StatusOK, "Deleted the stream shop.orders", "No streams yet")
+		want(http.StatusOK, "Deleted the topic shop.orders", "No topics yet")
 	b.get(path).want(http.StatusNotFound, "does not exist")
 }
 
@@ -82,7 +82,7 @@ func TestUserHasOnlyItsOwnPermissions(t *testing.T) {
 	}
 	b := signIn(t, node, "ann", createUser(t, node, "ann",
 		"stream.subscribe:stream:default/default/orders", "stream.publish:stream:default/default/inbox"))
-	b.get("/").want(http.StatusOK, "node.view").without("Shards on nodes")
+	b.get("/").want(http.StatusOK, "node.view").without("Partitions on nodes")
 	b.get("/streams").want(http.StatusOK, "/default/orders", "/default/inbox").without("payroll", `data-dialog="create"`)
 	b.get("/streams").want(http.StatusOK, "Sizes require").without(" B</td>")
 	b.get("/nodes").want(http.StatusForbidden)

@@ -100,13 +100,13 @@ func planTrim(r *request, topic string) (plan trimPlan, _ error) {
 func newTrimRow(shard int32, s shardUsage, before string) (trimRow, error) {
 	switch offset, err := strconv.ParseInt(before, 10, 64); {
 	case s.records() == unknown:
-		return trimRow{}, unavailable("Shard %d is unavailable. Try again, or select another shard.", shard)
+		return trimRow{}, unavailable("Partition %d is unavailable. Try again, or select another partition.", shard)
 	case before == trimToEnd:
 		return trimRow{s, shard, s.End}, nil
 	case err != nil || offset < 0:
 		return trimRow{}, invalid("Enter an offset, or %s to delete all records.", trimToEnd)
 	case offset > s.End:
-		return trimRow{}, invalid("Shard %d ends at offset %d. Enter a lower offset, or select another shard.",
+		return trimRow{}, invalid("Partition %d ends at offset %d. Enter a lower offset, or select another partition.",
 			shard, s.End)
 	default:
 		return trimRow{s, shard, max(offset, s.Start)}, nil
@@ -125,7 +125,7 @@ func submittedTrim(r *request, topic string) (rows []trimRow, _ error) {
 		return nil, errNoLeader
 	}
 	if r.value("topic_id") != hex.EncodeToString(usage.id[:]) {
-		return nil, invalid("The stream was deleted and created again since the preview. Check the new preview.")
+		return nil, invalid("The topic was deleted and created again since the preview. Check the new preview.")
 	}
 	for position := range strings.FieldsSeq(r.value("positions")) {
 		number, offset, _ := strings.Cut(position, ":")
@@ -173,7 +173,7 @@ func trim(r *request) (outcome, error) {
 	}
 	message := fmt.Sprintf("Deleted %s from %s.", plural(deleted, "record"), page.Name)
 	if failed > 0 && deleted > 0 {
-		err = unavailable("%s The trim failed on %s. %s", message, plural(failed, "shard"), messageOf(err))
+		err = unavailable("%s The trim failed on %s. %s", message, plural(failed, "partition"), messageOf(err))
 	}
 	return outcome{message: message, next: page.Link + "/shards"}, err
 }

@@ -23,7 +23,7 @@ func TestTrimDeletesOnlyThePreviewedRecords(t *testing.T) {
 	create()
 	preview := b.await(path+"/trim?before=end", "3 records to delete", `value="0:2 1:1"`)
 	for query, want := range map[string]string{
-		"before=1&shard=0": `value="0:1"`, "before=0": "0 records to delete", "before=2": "Shard 1 ends at offset 1",
+		"before=1&shard=0": `value="0:1"`, "before=0": "0 records to delete", "before=2": "Partition 1 ends at offset 1",
 		"before=-1": "Enter an offset", "before=1&shard=3": `notice bad`,
 	} {
 		b.get(path+"/trim?"+query).want(http.StatusOK, want)

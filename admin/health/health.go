@@ -85,7 +85,7 @@ func (n *Node) CatchingUp() string {
 
 // diskProblem describes a broker's stalled, full or slow disk and the remedy, or returns "".
 func (n *Node) diskProblem() string {
-	const remedy = "; check it, or move the node's shards away with felixctl node drain"
+	const remedy = "; check it, or move the node's partitions away with felixctl node drain"
 	switch {
 	case n.Broker.Health().DiskStalled():
 		return "disk is not responding" + remedy
@@ -108,11 +108,11 @@ func (n *Node) Problem() string {
 	case !n.Agent.Valid():
 		return "no lease; check the connection to the controllers"
 	case n.Broker.Status().Replication().Stuck > 0:
-		return "a shard that this node leads is offline; see felixctl cluster status"
+		return "a partition that this node leads is offline; see felixctl cluster status"
 	case n.Broker.Status().Replication().Halted > 0:
 		return "a follower has diverged and is halted; see felixctl cluster status"
 	case n.Broker.Status().Replication().StalledMoves > 0:
-		return "a shard move is stalled; see felixctl placement moves"
+		return "a partition move is stalled; see felixctl placement moves"
 	default:
 		return n.Agreement.Problem()
 	}

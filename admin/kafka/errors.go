@@ -69,7 +69,7 @@ func kafkaHint(err error) string {
 	switch {
 	case errors.Is(err, kerr.UnknownTopicOrPartition):
 		return "see felixctl topic list, or create it with felixctl topic create; " +
-			"in-memory streams (--durable=false) are not visible to Kafka clients: use the native listener"
+			"in-memory topics (--durable=false) are not visible to Kafka clients: use the native listener"
 	case errors.Is(err, kerr.LeaderNotAvailable):
 		return "see felixctl cluster status"
 	case errors.Is(err, kerr.TopicAlreadyExists):

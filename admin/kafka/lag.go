@@ -55,8 +55,11 @@ func (c *Client) FetchCommitted(ctx context.Context, group string) (map[Partitio
 }
 
 // GroupOffsets combines the group's committed offsets, member assignments and log ranges into one sorted row per
-// partition.
+// partition. The rows of a share group have its start offsets, and no owner.
 func (c *Client) GroupOffsets(ctx context.Context, v Group) ([]GroupOffset, error) {
+	if v.IsShare() {
+		return c.shareOffsets(ctx, v.Name)
+	}
 	commits, err := c.FetchCommitted(ctx, v.Name)
 	if err != nil {
 		return nil, err

@@ -1,10 +1,12 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
@@ -44,4 +46,37 @@ func (c *Client) addShareGroups(ctx context.Context, out map[string]Group, names
 		out[name] = v
 	}
 	return nil
+}
+
+// shareOffsets returns a sorted row for each partition of the share group's topics that the user may describe.
+func (c *Client) shareOffsets(ctx context.Context, group string) ([]GroupOffset, error) {
+	described, err := c.Admin.DescribeShareGroupOffsets(ctx, group)
+	if err = cmp.Or(err, described[group].Err); err != nil {
+		return nil, Wrap("read the offsets of share group "+group, err, "")
+	}
+	offsets := map[Partition]kadm.ShareOffset{}
+	for topic, partitions := range described[group].Offsets {
+		for index, o := range partitions {
+			offsets[Partition{topic, index}] = o
+		}
+	}
+	if len(offsets) == 0 { // LogRanges would request every topic
+		return nil, nil
+	}
+	ranges, err := c.LogRanges(ctx, TopicsOf(offsets))
+	if err != nil {
+		return nil, err
+	}
+	var out []GroupOffset
+	for _, key := range SortedPartitions(offsets) {
+		o := offsets[key]
+		r := GroupOffset{Topic: key.Topic, Partition: key.Index, Committed: o.StartOffset, Start: -1, End: -1}
+		if o.Err != nil {
+			r.Error = o.Err.Error()
+		}
+		r.setLogRange(LookupLogRange(ranges, key))
+		r.Lag = o.Lag // records after the start offset may be finished, so only the broker knows the lag
+		out = append(out, r)
+	}
+	return out, nil
 }

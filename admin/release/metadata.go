@@ -18,7 +18,7 @@ func (all *items) addMetadata(m *metadata.Image, tenant, user string) {
 		add(n.Owner, "namespace", n.Name, "use felixctl namespace rm")
 	}
 	m.TopicsOf(tenant, func(t *metadata.Topic) bool {
-		add(t.Owner, "stream", t.FullName(), "use felixctl stream rm")
+		add(t.Owner, "stream", t.FullName(), "use felixctl topic delete")
 		return true
 	})
 	for c := range m.CachesIn(metadata.Scope{Tenant: tenant}) {

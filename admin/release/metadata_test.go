@@ -20,7 +20,7 @@ func TestListsOnlyTheMetadataOfOneUser(t *testing.T) {
 	}
 	var all items
 	all.addMetadata(b.Build(1), "acme", "shop")
-	const want = "[{stream use felixctl stream rm 1 [ns.n0]} {policy use felixctl rbac policy rm 1 [n0 o a]}]"
+	const want = "[{stream use felixctl topic delete 1 [ns.n0]} {policy use felixctl rbac policy rm 1 [n0 o a]}]"
 	if got := fmt.Sprint(all); got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}

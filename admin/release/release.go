@@ -113,7 +113,7 @@ func (c Cluster) Release(ctx context.Context, r apitypes.Release, dryRun bool) a
 		defer mu.Unlock()
 		if err != nil {
 			if out.UnavailableShards++; len(out.Errors) < maxErrors {
-				out.Errors = append(out.Errors, fmt.Sprintf("shard %d of %s: %s",
+				out.Errors = append(out.Errors, fmt.Sprintf("partition %d of %s: %s",
 					id.Partition, m.TopicByID(id.Topic).FullName(), errcode.ClientMessage(err)))
 			}
 			return nil // found may list deletions that were not committed

@@ -14,7 +14,7 @@ func TestCacheKeysCanBeBrowsedAndEdited(t *testing.T) {
 	p.seeIn("dialog[open] [role=alert]", "name")
 	p.expectValue("shards", "2")
 	p.fill("name", "sessions")
-	p.seeIn("dialog[open]", "felixctl cache create sessions --shards 2")
+	p.seeIn("dialog[open]", "felixctl cache create sessions --partitions 2")
 	p.screenshot("cache-create")
 	p.submit()
 	p.see("No keys yet")

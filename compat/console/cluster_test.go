@@ -92,7 +92,7 @@ func (c cluster) admin(t *testing.T) *page {
 	t.Helper()
 	p := newPage(t, c.url(0))
 	p.open(c.link(t))
-	p.seeIn("nav", "Streams")
+	p.seeIn("nav", "Topics")
 	return p
 }
 
@@ -103,7 +103,7 @@ func signIn(t *testing.T, url, user, secret string) *page {
 	p.open("/signin")
 	p.fill("user", user, "password", secret)
 	p.click("Sign in")
-	p.seeIn("nav", "Streams")
+	p.seeIn("nav", "Topics")
 	return p
 }
 

@@ -64,7 +64,7 @@ func TestShardMoveCanBeStartedAndCancelled(t *testing.T) {
 	shared.run(t, "felixctl placement pause --copies")
 	p := shared.admin(t)
 	p.open("/moves")
-	p.click("Move a shard")
+	p.click("Move a partition")
 	p.fill("name", "logs.archive", "destination", destination)
 	p.submit()
 	p.seeRow("logs.archive", destination, "operator")
@@ -74,8 +74,8 @@ func TestShardMoveCanBeStartedAndCancelled(t *testing.T) {
 	p.see("felixctl placement cancel default logs.archive 0")
 	p.click("Resume")
 	p.submit()
-	p.see("No shards are moving", "Placement automatic")
+	p.see("No partitions are moving", "Placement automatic")
 	if after := shared.run(t, "felixctl shard ls --name logs.archive -o json"); strings.Contains(after, destination) {
-		t.Errorf("the shard has moved: %s", after)
+		t.Errorf("the partition has moved: %s", after)
 	}
 }

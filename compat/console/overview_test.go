@@ -5,6 +5,16 @@ import (
 	"testing"
 )
 
+func TestOverviewOpensWithEarlierTraffic(t *testing.T) {
+	shared.run(t, `felixctl topic create history; seq 100 | felixctl pub history`)
+	p := shared.admin(t)
+	eventually(t, "a new page has a chart of the traffic", func() bool {
+		p.open("/")
+		return p.eval(`String(charts.get(document.querySelector("[data-chart=records]")).points.some(
+			(point) => point.time < performance.timeOrigin / 1000 && point.values.in > 0))`) == "true"
+	})
+}
+
 func TestOverviewShowsAFailoverWithoutAReload(t *testing.T) {
 	c := newCluster(t, 3)
 	c.run(t, `felixctl stream create orders --shards 6 --consistency quorum

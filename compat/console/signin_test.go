@@ -16,7 +16,7 @@ func TestSignInLinkWorksOnce(t *testing.T) {
 	link := shared.link(t)
 	first, second := newPage(t, shared.url(0)), newPage(t, shared.url(0))
 	first.open(link)
-	first.seeIn("nav", "Streams")
+	first.seeIn("nav", "Topics")
 	if cookies := first.eval("document.cookie"); cookies != "" {
 		t.Errorf("scripts can read the cookies %q", cookies)
 	}
@@ -78,7 +78,7 @@ func TestSignInWithIdentityProvider(t *testing.T) {
 
 	p := signInAs("alice")
 	p.seeIn(".who", "alice")
-	p.click("Create stream")
+	p.click("Create topic")
 	p.fill("name", "by-alice")
 	p.submit()
 	c.expect(t, "felixctl stream ls", "by-alice")
@@ -126,7 +126,7 @@ func TestSecuredCluster(t *testing.T) {
 	check(t, err)
 	p := signIn(t, url, "admin", strings.TrimSpace(testutil.ReadFile(t, filepath.Join(dir, "admin.secret"))))
 	p.seeIn(".health", "Healthy")
-	p.click("Streams")
+	p.click("Topics")
 	p.seeRow("orders", "Quorum", "30")
 	p.click("Groups")
 	p.seeRow("packers", "orders 0 30")

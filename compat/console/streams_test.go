@@ -16,8 +16,8 @@ import (
 
 func TestStreamIsCreatedChangedAndDeleted(t *testing.T) {
 	p := shared.admin(t)
-	p.click("Streams")
-	p.click("Create stream")
+	p.click("Topics")
+	p.click("Create topic")
 	p.fill("name", "billing.invoices", "shards", "3", "max_age", "soon")
 	p.seeIn(".equivalent", "felixctl topic create billing.invoices --partitions 3")
 	p.submit()
@@ -52,18 +52,18 @@ func TestStreamIsCreatedChangedAndDeleted(t *testing.T) {
 	p.click("Trim records")
 	p.fill("before", "end")
 	p.click("Preview")
-	p.seeRow("Shard 1 0 – 1 2 0")
+	p.seeRow("Partition 1 0 – 1 2 0")
 	p.screenshot("stream-trim")
 	p.confirm("Delete records", "billing.invoices")
 	p.seeIn("#flash", "Deleted 2 records")
 
 	p.click("Settings")
-	p.click("Add shards")
+	p.click("Add partitions")
 	p.submit()
-	p.seeRow("Shard 3", "online")
+	p.seeRow("Partition 3", "online")
 	p.click("Settings")
-	p.confirm("Delete stream", "billing.invoices")
-	p.seeIn("#flash", "Deleted the stream billing.invoices")
+	p.confirm("Delete topic", "billing.invoices")
+	p.seeIn("#flash", "Deleted the topic billing.invoices")
 }
 
 func TestRecordsAreBrowsedAndSearched(t *testing.T) {
@@ -84,7 +84,7 @@ func TestRecordsAreBrowsedAndSearched(t *testing.T) {
 	p.screenshot("stream-records")
 	p.click("Open record")
 	p.click("HEX")
-	p.see("Shard 2, offset 7", "7b 22 70 61")
+	p.see("Partition 2, offset 7", "7b 22 70 61")
 
 	p.click("Records")
 	p.do(chromedp.KeyEvent("/"))
@@ -150,7 +150,7 @@ func TestThemeIsRemembered(t *testing.T) {
 	p := shared.admin(t)
 	before := p.eval(color)
 	p.click("Switch theme")
-	p.click("Streams")
+	p.click("Topics")
 	if after := p.eval(color); after == before {
 		t.Errorf("the text colour is still %s", after)
 	}

@@ -43,6 +43,7 @@ func TestProductionGuide(t *testing.T) {
 	s.run(generate)
 	s.serve(serve, hosts...)
 	s.run(connect + "rm */etc/felix/admin.hash")
+	s.eventually("felixctl schema ls")
 	s.run(addUser)
 	s.awaitSecret(asShop)
 	s.checkLeastPrivilege(properties[0])

@@ -85,7 +85,7 @@ func (s QueueSettings) Rows() []SettingRow {
 	}
 	return []SettingRow{
 		row("max attempts", strconv.FormatInt(e.MaxAttempts, 10), own.MaxAttempts),
-		row("max in flight", strconv.FormatInt(e.MaxInFlight, 10)+" per shard", own.MaxInFlight),
+		row("max in flight", strconv.FormatInt(e.MaxInFlight, 10)+" per partition", own.MaxInFlight),
 		row("visibility", millis(e.VisibilityMs), own.VisibilityMs), row("backoff", millis(e.BackoffMs), own.BackoffMs),
 		topic,
 	}

@@ -1,8 +1,9 @@
 // Time series charts. A data-chart element draws the values of the data-sample elements with the same name, which
-// arrive in live regions. The history is kept in the tab, so the server stores none.
+// arrive in live regions. A chart starts with the points in its data-history attribute. Without that attribute, its
+// history is kept in the tab.
 "use strict";
 
-const historySeconds = 300;
+const historySeconds = 900;
 const palette = ["#6e6ade", "#12a594", "#e5880c", "#d6409f", "#0090ff", "#8da315", "#e5484d", "#8b8d98"];
 const charts = new Map();
 
@@ -60,22 +61,35 @@ function drawChart(element, points) {
     chart = { names: names.join(), plot: createPlot(element, names) };
     charts.set(element, chart);
   }
+  chart.points = points;
   chart.plot.setData([points.map((p) => p.time), ...names.map((name) => points.map((p) => p.values[name] ?? null))]);
+}
+
+const storageKey = (element) => `felix-chart ${location.pathname} ${element.dataset.chart}`;
+
+function initialPoints(element, now) {
+  if (!element.dataset.history) return JSON.parse(sessionStorage.getItem(storageKey(element)) ?? "[]");
+  return (JSON.parse(element.dataset.history) ?? []).map((p) => ({ time: now - p.age, values: p.values ?? {} }));
+}
+
+function storePoints(element, points) {
+  try {
+    sessionStorage.setItem(storageKey(element), JSON.stringify(points));
+  } catch {
+    sessionStorage.clear(); // the quota is used up
+  }
 }
 
 function collectSamples(root) {
   for (const sample of root.querySelectorAll("[data-sample]")) {
     const element = document.querySelector(`[data-chart="${CSS.escape(sample.dataset.sample)}"]`);
     if (!element) continue;
-    const key = `felix-chart ${location.pathname} ${sample.dataset.sample}`, time = Date.now() / 1000;
-    const points = JSON.parse(sessionStorage.getItem(key) ?? "[]").filter((p) => p.time > time - historySeconds);
+    const time = Date.now() / 1000;
+    const earlier = charts.get(element)?.points ?? initialPoints(element, time);
+    const points = earlier.filter((p) => p.time > time - historySeconds);
     if (time - points.at(-1)?.time > 20) points.push({ time: time - 1, values: {} }); // the page was not open
     points.push({ time, values: JSON.parse(sample.dataset.values) ?? {} });
-    try {
-      sessionStorage.setItem(key, JSON.stringify(points));
-    } catch {
-      sessionStorage.clear(); // the quota is used up
-    }
+    if (!element.dataset.history) storePoints(element, points);
     drawChart(element, points);
   }
 }

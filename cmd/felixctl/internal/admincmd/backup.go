@@ -56,7 +56,7 @@ func (a *app) backupCreateCommand() *cobra.Command {
 		Example: "  felixctl backup create /mnt/backups/felix",
 	}
 	full := cmd.Flags().Bool("full", false, "copy everything, without using earlier backups")
-	retry := cmd.Flags().Duration("retry", 2*time.Minute, "how long to wait for an unavailable shard or node")
+	retry := cmd.Flags().Duration("retry", 2*time.Minute, "how long to wait for an unavailable partition or node")
 	cmd.RunE = a.withRepository(func(ctx context.Context, repo *backup.Repository) error {
 		source := &backupSource{app: a.App, retry: *retry}
 		defer source.close()

@@ -17,7 +17,7 @@ import (
 
 func (a *app) cacheCommand() *cobra.Command {
 	return cli.ParentCommand("cache", "Manage caches, and read, write and watch their keys", []string{"caches"},
-		a.cacheListCommand(), a.cacheInfoCommand(), a.cacheCreateCommand(), a.cacheSetCommand(), a.cacheRemoveCommand())
+		a.cacheListCommand(), a.cacheDescribeCommand(), a.cacheCreateCommand(), a.cacheSetCommand(), a.cacheRemoveCommand())
 }
 
 func cachesPath(c *cli.ControlClient) string { return c.NamespacePath("caches") }
@@ -35,7 +35,7 @@ func (a *app) cacheListCommand() *cobra.Command {
 		Use: "ls", Aliases: []string{"list"}, Short: "List the caches you can manage in a namespace", Args: cli.NoArgs,
 		Example: "  felixctl cache ls",
 		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
-			header := []string{"CACHE", "SHARDS", "REPLICAS", "CONSISTENCY", "DISPLAY NAME"}
+			header := []string{"CACHE", "PARTITIONS", "REPLICAS", "CONSISTENCY", "DISPLAY NAME"}
 			return printList(a, header, cli.ListItems[apitypes.Cache](ctx, c, cachesPath(c), nil),
 				func(r *apitypes.Cache) []string {
 					return []string{
@@ -47,11 +47,11 @@ func (a *app) cacheListCommand() *cobra.Command {
 	}
 }
 
-func (a *app) cacheInfoCommand() *cobra.Command {
+func (a *app) cacheDescribeCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "info NAME", Aliases: []string{"show"}, Short: "Show a cache", Args: cli.ExactArgs(1),
+		Use: "describe NAME", Aliases: []string{"info", "show"}, Short: "Show a cache", Args: cli.ExactArgs(1),
 		ValidArgsFunction: a.completeCaches(false),
-		Example:           "  felixctl cache info sessions",
+		Example:           "  felixctl cache describe sessions",
 		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 			r, err := getCache(ctx, c, args[0])
 			if err != nil {
@@ -63,7 +63,7 @@ func (a *app) cacheInfoCommand() *cobra.Command {
 				{"namespace", r.Namespace},
 				{"tenant", r.TenantID},
 				{"display name", cli.OrDash(r.DisplayName)},
-				{"shards", strconv.Itoa(r.Shards)},
+				{"partitions", strconv.Itoa(r.Shards)},
 				{"replicas", strconv.Itoa(r.ReplicationFactor)},
 				{"consistency", strings.ToLower(r.Consistency)},
 				{"durable", strconv.FormatBool(r.Durable)},
@@ -78,18 +78,19 @@ func (a *app) cacheCreateCommand() *cobra.Command {
 	var consistency string
 	create := &cobra.Command{
 		Use: "create NAME", Short: "Create a cache", Args: cli.ExactArgs(1),
-		Example: "  felixctl cache create sessions --shards 4",
+		Example: "  felixctl cache create sessions --partitions 4",
 		Long:    "Create a cache. If it already exists, the command succeeds only if its settings match.",
 	}
-	cli.AliasFlags(create, map[string]string{"partitions": "shards", "replicas": "replication"})
+	cli.AliasFlags(create, map[string]string{"shards": "partitions"})
+	cli.AliasReplicas(create)
 	fl := create.Flags()
-	fl.IntVar(&in.Shards, "shards", 1, "number of shards; cannot be changed later")
-	fl.IntVar(&in.ReplicationFactor, "replication", 0,
-		"number of replicas, chosen by the server if unset")
+	fl.IntVar(&in.Shards, "partitions", 1, "number of partitions; cannot be changed later")
+	fl.IntVar(&in.ReplicationFactor, "replicas", 0,
+		"number of replicas (alias --replication-factor), chosen by the server if unset")
 	fl.BoolVar(&in.Durable, "durable", true, "store the cache on disk; false keeps it in memory, with eviction")
 	fl.StringVar(&in.DisplayName, "display-name", "", "human-readable name")
 	fl.StringVar(&in.Routing, "routing", "",
-		"hash-tag (the default) keeps keys with the same {tag} in one shard; modulo hashes whole keys")
+		"hash-tag (the default) keeps keys with the same {tag} in one partition; modulo hashes whole keys")
 	cacheRoutings.RegisterCompletion(create, "routing")
 	cli.RegisterInitialLevel(create, &consistency)
 	create.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
@@ -109,7 +110,7 @@ func (a *app) cacheCreateCommand() *cobra.Command {
 			Cache: in.Cache, DisplayName: in.DisplayName, Consistency: &in.Consistency, Durable: &in.Durable,
 			Shards: new(int64(in.Shards)), Routing: &in.Routing,
 		}
-		if fl.Changed("replication") {
+		if fl.Changed("replicas") {
 			req.ReplicationFactor = new(int64(in.ReplicationFactor))
 		}
 		status, err := c.DoWithStatus(ctx, http.MethodPost, cachesPath(c), &req, &result.Cache)
@@ -121,7 +122,7 @@ func (a *app) cacheCreateCommand() *cobra.Command {
 		if status == http.StatusOK {
 			result.Result, text = "unchanged", "cache %s already exists with the same settings (%s)"
 		}
-		return a.PrintDone(result, text, in.Cache, cli.CountNoun(result.Shards, "shard"))
+		return a.PrintDone(result, text, in.Cache, cli.CountNoun(result.Shards, "partition"))
 	})
 	return create
 }
@@ -152,7 +153,7 @@ func explainCacheConflict(ctx context.Context, c *cli.ControlClient, err error, 
 	}
 	fields := func(r apitypes.Cache) [][]string {
 		return [][]string{
-			{"shards", strconv.Itoa(r.Shards)},
+			{"partitions", strconv.Itoa(r.Shards)},
 			{"replicas", strconv.Itoa(r.ReplicationFactor)},
 			{"consistency", strings.ToLower(r.Consistency)},
 			{"durable", strconv.FormatBool(r.Durable)},

@@ -61,8 +61,8 @@ func (a *app) clusterCommand() *cobra.Command {
 	status := &cobra.Command{
 		Use: "status", Short: "Show a summary of cluster health", Args: cli.NoArgs,
 		Example: "  felixctl cluster status -o json\n  felixctl cluster status --wait --timeout 30m",
-		Long: `Show the role, zone, state, replication lag and version of each node, and the offline and under-replicated shards
-with reasons and remedies. It also works while the controllers have no majority.
+		Long: `Show the role, zone, state, replication lag and version of each node, and the offline and under-replicated
+partitions with reasons and remedies. It also works while the controllers have no majority.
 
 With --wait, the command waits until the cluster is healthy, even through restarts of the nodes that it asks. It gives
 up after --timeout, which is then 10 minutes by default, and exits with status 1, or with 3 if no node responds.
@@ -103,11 +103,11 @@ func getClusterStatus(ctx context.Context, c *cli.ControlClient) (*ClusterStatus
 		return nil, cli.WithOp("nodes", err)
 	}
 	if s.Shards.Total, err = countItems(ctx, c, cli.ShardsPath(c)); err != nil {
-		return nil, cli.WithOp("shards", err)
+		return nil, cli.WithOp("partitions", err)
 	}
 	for row, err := range listReplication(ctx, c, true) {
 		if err != nil {
-			return nil, cli.WithOp("shards", err)
+			return nil, cli.WithOp("partitions", err)
 		}
 		s.addUnhealthy(row)
 	}
@@ -121,7 +121,7 @@ func getClusterStatus(ctx context.Context, c *cli.ControlClient) (*ClusterStatus
 	}
 	var report apitypes.ReplicationPage
 	if err := c.Do(ctx, http.MethodGet, "/v1/placement/replication?limit=1", nil, &report); err != nil {
-		return nil, cli.WithOp("shards", err)
+		return nil, cli.WithOp("partitions", err)
 	}
 	s.Shards.Faulty, s.Shards.Faults = report.Faulty, report.Faults
 	s.Shards.Internal, s.Upgrade = report.Internal, report.Upgrade
@@ -133,7 +133,7 @@ func getClusterStatus(ctx context.Context, c *cli.ControlClient) (*ClusterStatus
 	s.Moves, s.Paused = len(moves.Items), moves.Paused
 	for _, m := range moves.Items {
 		if m.Remedy != "" && len(s.Problems) < maxStatusExamples {
-			s.Problems = append(s.Problems, fmt.Sprintf("the move of shard %d of %s in tenant %s is stalled (%s); %s",
+			s.Problems = append(s.Problems, fmt.Sprintf("the move of partition %d of %s in tenant %s is stalled (%s); %s",
 				m.Shard, cli.NameOf(m.ShardName), m.TenantID, m.Problem, m.Remedy))
 		}
 	}
@@ -264,7 +264,7 @@ func (a *app) printStatus(s *ClusterStatus) error {
 		{"cluster", state},
 		{"control plane", s.ControlPlane},
 		{"nodes", nodes},
-		{"shards", fmt.Sprintf("%d, and %d internal", s.Shards.Total, s.Shards.Internal)},
+		{"partitions", fmt.Sprintf("%d, and %d internal", s.Shards.Total, s.Shards.Internal)},
 		{"offline", strconv.Itoa(s.Shards.Leaderless)},
 		{"under-replicated", strconv.Itoa(s.Shards.UnderReplicated)},
 		{"unplaceable", strconv.Itoa(s.Shards.Unplaceable)},
@@ -342,8 +342,8 @@ func (a *app) printUnhealthy(examples []apitypes.Replication, total int) error {
 func (a *app) printFaults(faults []apitypes.ShardFault) error {
 	rows := make([][]string, len(faults))
 	for i, f := range faults {
-		remedy := "fix any I/O error in the node's log; if no other replica can repair the shard, stop the node and run " +
-			"felix log repair, with --last-copy if the shard is replicated"
+		remedy := "fix any I/O error in the node's log; if no other replica can repair the partition, stop the node " +
+			"and run felix log repair, with --last-copy if the partition is replicated"
 		if f.Fault == "read_only" {
 			remedy = "check the disk and restart the node"
 		}

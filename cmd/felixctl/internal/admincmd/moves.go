@@ -34,7 +34,7 @@ func parseShard(
 	}
 	s = apitypes.ShardName{TenantID: args[0], Namespace: args[1], Stream: args[2], Kind: "cache"}
 	if s.Shard, err = strconv.Atoi(args[3]); err != nil {
-		return s, cli.UsageErrorf("invalid shard %q: must be a number", args[3])
+		return s, cli.UsageErrorf("invalid partition %q: must be a number", args[3])
 	}
 	if cache {
 		return s, nil
@@ -58,9 +58,9 @@ func shardPath(s apitypes.ShardName) string {
 
 func (a *app) placementMoveCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "move TENANT [NAMESPACE] NAME SHARD NODE", Short: "Move a shard to a broker", Args: shardArgs(1),
-		Long: `Make NODE the leader of a shard. If it has no replica, it replaces the leader's. Later rebalances leave the
-shard where it is. An in-memory shard loses its contents.`,
+		Use: "move TENANT [NAMESPACE] NAME PARTITION NODE", Short: "Move a partition to a broker", Args: shardArgs(1),
+		Long: `Make NODE the leader of a partition. If it has no replica, it replaces the leader's. Later rebalances leave the
+partition where it is. An in-memory partition loses its contents.`,
 		Example: "  felixctl placement move default shop.orders 3 node-4",
 	}
 	flags, cache := addMoveFlags(cmd), cmd.Flags().Bool("cache", false, "NAME is a cache")
@@ -76,10 +76,10 @@ shard where it is. An in-memory shard loses its contents.`,
 		}
 		var res apitypes.MoveResult
 		if err := c.Do(ctx, http.MethodPost, cli.JoinPath("v1", "shard-moves"), req, &res); err != nil {
-			return cli.WithOp("move shard", err)
+			return cli.WithOp("move partition", err)
 		}
 		if res.ZonesAfter < res.ZonesBefore {
-			a.Warnf("the move reduces the shard's zones from %d to %d", res.ZonesBefore, res.ZonesAfter)
+			a.Warnf("the move reduces the partition's zones from %d to %d", res.ZonesBefore, res.ZonesAfter)
 		}
 		state := "is moving"
 		if flags.dryRun {
@@ -90,7 +90,7 @@ shard where it is. An in-memory shard loses its contents.`,
 			}
 			state = "has moved"
 		}
-		return a.PrintDone(res, "shard %d of %s %s to %s", s.Shard, cli.NameOf(s),
+		return a.PrintDone(res, "partition %d of %s %s to %s", s.Shard, cli.NameOf(s),
 			state, plannedReplicas(&res.Assignment))
 	})
 	return cmd
@@ -128,9 +128,9 @@ func (a *app) followMove(ctx context.Context, c *cli.ControlClient, s apitypes.S
 
 func (a *app) placementCancelCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "cancel TENANT [NAMESPACE] NAME SHARD", Short: "Cancel a move and restore the original replicas",
-		Long: `Cancel a move and restore the shard's original replicas. A drain or a lost node starts the move again, unless
-placement is paused.`,
+		Use: "cancel TENANT [NAMESPACE] NAME PARTITION", Short: "Cancel a move and restore the original replicas",
+		Long: `Cancel a move and restore the partition's original replicas. A drain or a lost node starts the move again,
+unless placement is paused.`,
 		Args: shardArgs(0), Example: "  felixctl placement cancel default shop.orders 3",
 	}
 	cache := cmd.Flags().Bool("cache", false, "NAME is a cache")
@@ -144,7 +144,7 @@ placement is paused.`,
 		if err := c.Do(ctx, http.MethodDelete, path, nil, &res); err != nil {
 			return cli.WithOp("cancel move", err)
 		}
-		return a.PrintDone(res, "shard %d of %s returns to %s", s.Shard, cli.NameOf(s),
+		return a.PrintDone(res, "partition %d of %s returns to %s", s.Shard, cli.NameOf(s),
 			plannedReplicas(&res.Assignment))
 	})
 	return cmd

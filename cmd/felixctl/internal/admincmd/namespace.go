@@ -65,13 +65,13 @@ func (a *app) namespaceRemoveCommand() *cobra.Command {
 			// Listing requires additional permissions. Without them, omit the counts.
 			streams, err := countItems(ctx, c, c.TenantPath("namespaces", name, "streams"))
 			if err != nil {
-				return "and all its streams, records and caches", nil //nolint:nilerr // the counts are optional
+				return "and all its topics, records and caches", nil //nolint:nilerr // the counts are optional
 			}
 			caches, err := countItems(ctx, c, c.TenantPath("namespaces", name, "caches"))
 			if err != nil {
-				return fmt.Sprintf("and all data in its %s and its caches", cli.CountNoun(streams, "stream")), nil //nolint:nilerr // the counts are optional
+				return fmt.Sprintf("and all data in its %s and its caches", cli.CountNoun(streams, "topic")), nil //nolint:nilerr // the counts are optional
 			}
-			return fmt.Sprintf("and all data in its %s and %s", cli.CountNoun(streams, "stream"),
+			return fmt.Sprintf("and all data in its %s and %s", cli.CountNoun(streams, "topic"),
 				cli.CountNoun(caches, "cache")), nil
 		},
 	}

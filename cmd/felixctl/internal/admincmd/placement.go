@@ -16,27 +16,27 @@ import (
 
 // shardCells returns the table cells that identify a shard, followed by more.
 func shardCells(s apitypes.ShardName, more ...string) []string {
-	return append([]string{s.TenantID, s.Namespace, s.Kind, cli.NameOf(s), strconv.Itoa(s.Shard)}, more...)
+	return append([]string{s.TenantID, s.Namespace, kindName(s.Kind), cli.NameOf(s), strconv.Itoa(s.Shard)}, more...)
 }
 
 // shardHeader returns the table header that matches shardCells, followed by more.
 func shardHeader(more ...string) []string {
-	return append([]string{"TENANT", "NAMESPACE", "KIND", "NAME", "SHARD"}, more...)
+	return append([]string{"TENANT", "NAMESPACE", "KIND", "NAME", "PARTITION"}, more...)
 }
 
 const actionUnplaceable = "unplaceable"
 
 func (a *app) placementCommand() *cobra.Command {
-	return cli.ParentCommand("placement", "Inspect and control shard placement", nil,
+	return cli.ParentCommand("placement", "Inspect and control partition placement", nil,
 		a.placementPlanCommand(), a.placementReplicationCommand(), a.placementMovesCommand(), a.placementAbandonCommand(),
 		a.placementMoveCommand(), a.placementCancelCommand(), a.placementThrottleCommand(), a.placementRebalanceCommand(),
-		a.placementSwitchCommand("pause", "Stop starting shard moves; moves in progress continue", true),
-		a.placementSwitchCommand("resume", "Allow shard moves to start and continue", false))
+		a.placementSwitchCommand("pause", "Stop starting partition moves; moves in progress continue", true),
+		a.placementSwitchCommand("resume", "Allow partition moves to start and continue", false))
 }
 
 func (a *app) placementPlanCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "plan", Short: "List planned placement actions and shards that cannot be placed", Args: cli.NoArgs,
+		Use: "plan", Short: "List planned placement actions and partitions that cannot be placed", Args: cli.NoArgs,
 		Example: "  felixctl placement plan",
 		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
 			header := shardHeader("ACTION", "REASON")
@@ -62,10 +62,10 @@ func listReplication(ctx context.Context, c *cli.ControlClient, onlyUnder bool) 
 func (a *app) placementReplicationCommand() *cobra.Command {
 	var under bool
 	replication := &cobra.Command{
-		Use: "replication", Short: "List the current and desired replica count of each shard", Args: cli.NoArgs,
+		Use: "replication", Short: "List the current and desired replica count of each partition", Args: cli.NoArgs,
 		Example: "  felixctl placement replication --under-replicated",
 	}
-	replication.Flags().BoolVar(&under, "under-replicated", false, "list only under-replicated shards")
+	replication.Flags().BoolVar(&under, "under-replicated", false, "list only under-replicated partitions")
 	replication.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
 		return printList(a, replicationHeader(), listReplication(ctx, c, under), replicationCells)
 	})
@@ -79,7 +79,7 @@ func listMoves(ctx context.Context, c *cli.ControlClient) (v apitypes.Moves, err
 
 func (a *app) placementMovesCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "moves", Short: "List shard moves in progress and show whether placement is paused", Args: cli.NoArgs,
+		Use: "moves", Short: "List partition moves in progress and show whether placement is paused", Args: cli.NoArgs,
 		Example: "  felixctl placement moves",
 		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
 			v, err := listMoves(ctx, c)

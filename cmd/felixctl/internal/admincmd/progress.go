@@ -71,7 +71,8 @@ func (a *app) followMoves(ctx context.Context, c *cli.ControlClient, poll func(*
 }
 
 func progressBar(done, total int) string {
-	return fmt.Sprintf("[%-*s] %d of %d shards", progressBarWidth, strings.Repeat("#", progressBarWidth*done/total), done, total)
+	bar := strings.Repeat("#", progressBarWidth*done/total)
+	return fmt.Sprintf("[%-*s] %d of %d partitions", progressBarWidth, bar, done, total)
 }
 
 func awaitNextPoll(ctx context.Context) error {

@@ -95,7 +95,8 @@ func (a *app) quotaSetCommand() *cobra.Command {
 	flag(&limits.PublishRecords, "publish-records", count, "published `records` per second on each node")
 	flag(&limits.Subscriptions, "subscriptions", count, "`number` of subscriptions and cache watches on each node")
 	flag(&limits.CacheBytes, "cache-bytes", units.Bytes, "`bytes` of cache keys and values in the cluster")
-	flag(&limits.StorageBytes, "storage-bytes", units.Bytes, "`bytes` of durable streams in the cluster, before replication")
+	flag(&limits.StorageBytes, "storage-bytes", units.Bytes,
+		"`bytes` of durable topics in the cluster, before replication")
 	cmd.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 		if limits == (apitypes.QuotaLimits{}) {
 			return cli.UsageErrorf("nothing to change: specify a limit, such as --storage-bytes 10GiB")

@@ -20,13 +20,14 @@ const reusedOffsetsWarning = "new records reuse the lost offsets, so a consumer 
 func (a *app) placementAbandonCommand() *cobra.Command {
 	var cache, all, dryRun bool
 	abandon := &cobra.Command{
-		Use:   "abandon {TENANT [NAMESPACE] NAME SHARD | --all}",
-		Short: "Bring offline shards back by giving up lost records",
-		Long: `Bring an offline shard back with the furthest log of its live replicas, or with an empty log if it has none.
+		Use:   "abandon {TENANT [NAMESPACE] NAME PARTITION | --all}",
+		Short: "Bring offline partitions back by giving up lost records",
+		Long: `Bring an offline partition back with the furthest log of its live replicas, or with an empty log if it
+has none.
 It permanently loses the acknowledged records that exist only on other replicas or in replaced data directories.
 The command changes nothing without --yes.
 
---all selects every shard that cannot return without this command, including those that store consumer groups and
+--all selects every partition that cannot return without this command, including those that store consumer groups and
 transactions. It first lists them with the replicas that each would keep and lose.`,
 		Example: "  felixctl placement abandon default shop.orders 3 --yes\n" +
 			"  felixctl placement abandon --all --dry-run",
@@ -38,7 +39,7 @@ transactions. It first lists them with the replicas that each would keep and los
 		},
 	}
 	abandon.Flags().BoolVar(&cache, "cache", false, "NAME is a cache")
-	abandon.Flags().BoolVar(&all, "all", false, "abandon all offline shards of all tenants")
+	abandon.Flags().BoolVar(&all, "all", false, "abandon all offline partitions of all tenants")
 	abandon.Flags().BoolVar(&dryRun, "dry-run", false, "with --all, only list what would be lost")
 	abandon.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 		yes, _ := abandon.Flags().GetBool("yes")
@@ -48,7 +49,7 @@ transactions. It first lists them with the replicas that each would keep and los
 		case all:
 			return a.abandonAll(ctx, c, yes, dryRun)
 		case !yes:
-			return cli.UsageErrorf("abandoning a shard loses records: confirm with --yes")
+			return cli.UsageErrorf("abandoning a partition loses records: confirm with --yes")
 		}
 		shard, err := parseShard(ctx, c, args, cache)
 		if err != nil {
@@ -56,10 +57,10 @@ transactions. It first lists them with the replicas that each would keep and los
 		}
 		s, err := abandonShard(ctx, c, shard)
 		if err != nil {
-			return cli.WithOp("abandon shard", err)
+			return cli.WithOp("abandon partition", err)
 		}
 		a.Warnf(reusedOffsetsWarning)
-		return a.PrintDone(s, "node %s now leads shard %d of %s", s.Leader, s.Shard, cli.NameOf(s.ShardName))
+		return a.PrintDone(s, "node %s now leads partition %d of %s", s.Leader, s.Shard, cli.NameOf(s.ShardName))
 	})
 	return abandon
 }
@@ -75,7 +76,7 @@ func (a *app) abandonAll(ctx context.Context, c *cli.ControlClient, yes, dryRun 
 	shards, rows := []apitypes.Abandonment{}, [][]string{}
 	for s, err := range cli.ListItems[apitypes.Abandonment](ctx, c, cli.JoinPath("v1", "placement", "abandon"), nil) {
 		if err != nil {
-			return cli.WithOp("list offline shards", err)
+			return cli.WithOp("list offline partitions", err)
 		}
 		loses := "up to all records"
 		if len(s.Kept) > 0 {
@@ -88,7 +89,7 @@ func (a *app) abandonAll(ctx context.Context, c *cli.ControlClient, yes, dryRun 
 		return err
 	}
 	if !yes {
-		return cli.UsageErrorf("abandoning these shards loses records: confirm with --yes")
+		return cli.UsageErrorf("abandoning these partitions loses records: confirm with --yes")
 	}
 	abandoned := 0
 	for _, s := range shards {
@@ -96,12 +97,12 @@ func (a *app) abandonAll(ctx context.Context, c *cli.ControlClient, yes, dryRun 
 		if e, ok := errors.AsType[*cli.APIError](err); ok && e.Code == "not_stranded" {
 			continue // a replica has returned in the meantime
 		} else if err != nil {
-			return cli.WithOp(fmt.Sprintf("abandon shard %d of %s", s.Shard, cli.NameOf(s.ShardName)), err)
+			return cli.WithOp(fmt.Sprintf("abandon partition %d of %s", s.Shard, cli.NameOf(s.ShardName)), err)
 		}
 		abandoned++
 	}
 	a.Warnf(reusedOffsetsWarning)
-	a.Infof("abandoned %s", cli.CountNoun(abandoned, "shard"))
+	a.Infof("abandoned %s", cli.CountNoun(abandoned, "partition"))
 	return nil
 }
 

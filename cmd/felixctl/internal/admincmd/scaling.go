@@ -31,7 +31,7 @@ func (a *app) printForecast(f *apitypes.Forecast) error {
 	for i, m := range f.Moves {
 		rows[i] = shardCells(m.ShardName, cli.JoinCommas(m.From), cli.JoinCommas(m.To), m.Reason)
 	}
-	defer a.Infof("dry run: %s would move%s", cli.CountNoun(f.Total, "shard"), inMemoryNote(f))
+	defer a.Infof("dry run: %s would move%s", cli.CountNoun(f.Total, "partition"), inMemoryNote(f))
 	return a.PrintResult(f, shardHeader("FROM", "TO", "REASON"), rows)
 }
 
@@ -39,12 +39,13 @@ func inMemoryNote(f *apitypes.Forecast) string {
 	if f.InMemory == 0 {
 		return ""
 	}
-	return ", discarding the contents of " + cli.CountNoun(f.InMemory, "in-memory shard")
+	return ", discarding the contents of " + cli.CountNoun(f.InMemory, "in-memory partition")
 }
 
 func (a *app) nodeAddCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "add NODE", Short: "Wait for a broker to join, and move its share of the shards to it", Args: cli.ExactArgs(1),
+		Use: "add NODE", Short: "Wait for a broker to join, and move its share of the partitions to it",
+		Args: cli.ExactArgs(1),
 		Long: `Wait until a broker has started and joined the cluster, and move its share of the replicas and leaders to it.
 A dry run works before the broker exists.`,
 		Example: "  felixctl node add node-4\n  felixctl node add node-4 --dry-run --zone b",
@@ -82,7 +83,7 @@ func (a *app) awaitNode(ctx context.Context, c *cli.ControlClient, name string) 
 
 func (a *app) nodeUndrainCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "undrain NODE", Short: "End a drain, and move shards back to the broker", Args: cli.ExactArgs(1),
+		Use: "undrain NODE", Short: "End a drain, and move partitions back to the broker", Args: cli.ExactArgs(1),
 		ValidArgsFunction: a.completeNodes(), Example: "  felixctl node undrain node-3",
 	}
 	flags := addMoveFlags(cmd)
@@ -111,7 +112,7 @@ func (a *app) placementRebalanceCommand() *cobra.Command {
 		Use: "rebalance", Short: "Spread replicas and leaders evenly over the brokers", Args: cli.NoArgs,
 		Example: "  felixctl placement rebalance --dry-run",
 	}
-	flags, unpin := addMoveFlags(cmd), cmd.Flags().Bool("unpin", false, "also move shards that were placed by hand")
+	flags, unpin := addMoveFlags(cmd), cmd.Flags().Bool("unpin", false, "also move partitions that were placed by hand")
 	cmd.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
 		return a.rebalance(ctx, c, flags, apitypes.RebalanceRequest{Unpin: *unpin})
 	})
@@ -144,9 +145,9 @@ func (a *app) rebalance(ctx context.Context, c *cli.ControlClient, flags *moveFl
 
 func (a *app) nodeDrainCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "drain NODE", Short: "Move all shards off a broker", Args: cli.ExactArgs(1),
-		Long: `Move all shards off a broker, which keeps running. It receives no shards until "felixctl node undrain", even
-after a restart. In-memory shards lose their contents, which requires confirmation.`,
+		Use: "drain NODE", Short: "Move all partitions off a broker", Args: cli.ExactArgs(1),
+		Long: `Move all partitions off a broker, which keeps running. It receives no partitions until
+"felixctl node undrain", even after a restart. In-memory partitions lose their contents, which requires confirmation.`,
 		ValidArgsFunction: a.completeNodes(), Example: "  felixctl node drain node-3 --dry-run\n  felixctl node drain node-3",
 	}
 	flags := addMoveFlags(cmd)
@@ -183,7 +184,7 @@ func previewDrain(ctx context.Context, c *cli.ControlClient, name, method, suffi
 	}
 	if change.Unplaceable > 0 && (change.Placement.Routable || method != http.MethodDelete) {
 		return nil, cli.RejectedErrorf("without node %s, there are too few brokers for the replicas of %s: add a node first",
-			name, cli.CountNoun(change.Unplaceable, "shard"))
+			name, cli.CountNoun(change.Unplaceable, "partition"))
 	}
 	return change, nil
 }
@@ -220,7 +221,7 @@ and then exits. The replicas of a broker that is down are rebuilt on the others.
 			return err
 		}
 		if change.Unplaceable > 0 {
-			a.Warnf("%s will be under-replicated until a node is added", cli.CountNoun(change.Unplaceable, "shard"))
+			a.Warnf("%s will be under-replicated until a node is added", cli.CountNoun(change.Unplaceable, "partition"))
 		}
 		a.warnIfTwoControllersRemain(ctx, c, name)
 		if flags.dryRun {

@@ -3,6 +3,7 @@ package admincmd
 import (
 	"context"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -11,19 +12,20 @@ import (
 )
 
 func (a *app) shardCommand() *cobra.Command {
-	return cli.ParentCommand("shard", "Show shard assignments", []string{"shards"}, a.shardListCommand())
+	return cli.ParentCommand("partition", "Show partition assignments", []string{"partitions", "shard", "shards"},
+		a.shardListCommand())
 }
 
 func (a *app) shardListCommand() *cobra.Command {
 	var leader, name string
 	list := &cobra.Command{
-		Use: "ls", Aliases: []string{"list"}, Short: "List the leader and replicas of each shard", Args: cli.NoArgs,
-		Long: `List the leader and replicas of each shard across all tenants. --tenant and --namespace filter the list
+		Use: "ls", Aliases: []string{"list"}, Short: "List the leader and replicas of each partition", Args: cli.NoArgs,
+		Long: `List the leader and replicas of each partition across all tenants. --tenant and --namespace filter the list
 only when they are given as flags.`,
-		Example: "  felixctl shard ls --name orders\n  felixctl shard ls --leader node-1 -o json",
+		Example: "  felixctl partition ls --name orders\n  felixctl partition ls --leader node-1 -o json",
 	}
-	list.Flags().StringVar(&leader, "leader", "", "list only shards led by this node")
-	list.Flags().StringVar(&name, "name", "", "list only shards of this topic or cache")
+	list.Flags().StringVar(&leader, "leader", "", "list only partitions led by this node")
+	list.Flags().StringVar(&name, "name", "", "list only partitions of this topic or cache")
 	cli.Must(list.RegisterFlagCompletionFunc("leader", a.completeNodes()))
 	list.RunE = func(cmd *cobra.Command, args []string) error {
 		flag := cmd.Flags().Changed
@@ -35,7 +37,7 @@ only when they are given as flags.`,
 					return err
 				}
 			}
-			l := a.NewListWriter("TENANT", "NAMESPACE", "KIND", "NAME", "SHARD", "LEADER", "REPLICAS", "GENERATION",
+			l := a.NewListWriter("TENANT", "NAMESPACE", "KIND", "NAME", "PARTITION", "LEADER", "REPLICAS", "GENERATION",
 				"STATE", "IN SYNC")
 			for s, err := range cli.ListItems[apitypes.Assignment](ctx, c, cli.ShardsPath(c), filterQuery("leader", leader)) {
 				if err != nil {
@@ -49,8 +51,8 @@ only when they are given as flags.`,
 					s.Namespace != a.Namespace {
 					continue
 				}
-				err := l.Add(s, s.TenantID, s.Namespace, s.Kind, cli.NameOf(s.ShardName), strconv.Itoa(s.Shard),
-					cli.OrDash(s.Leader), cli.JoinCommas(s.Replicas),
+				err := l.Add(s, s.TenantID, s.Namespace, kindName(s.Kind), cli.NameOf(s.ShardName),
+					strconv.Itoa(s.Shard), cli.OrDash(s.Leader), cli.JoinCommas(s.Replicas),
 					strconv.FormatInt(s.Generation, 10), shardState(&s), cli.OrDash(cli.JoinCommas(s.InSync)))
 				if err != nil {
 					return err
@@ -60,6 +62,11 @@ only when they are given as flags.`,
 		})(cmd, args)
 	}
 	return list
+}
+
+// kindName returns felixctl's word for a kind of resource in the control API.
+func kindName(kind string) string {
+	return strings.NewReplacer("stream", "topic", "shard", "partition").Replace(kind)
 }
 
 func shardState(s *apitypes.Assignment) string {

@@ -101,7 +101,7 @@ func (a *app) tenantRemoveCommand() *cobra.Command {
 			if err == nil && name == cli.DevelopmentTenant && usesDevelopmentToken(c) {
 				a.Warnf("tenant %s holds the development node's signing key: %s", name, developmentKeyWarning)
 			}
-			return "and all its namespaces, streams, records, caches, access rules and signing keys", err
+			return "and all its namespaces, topics, records, caches, access rules and signing keys", err
 		},
 	}
 	return &cobra.Command{

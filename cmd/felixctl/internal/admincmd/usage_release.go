@@ -24,7 +24,7 @@ func (a *app) usageReleaseCommand() *cobra.Command {
 with their offsets and dead letters. Objects in use are kept unless --force is set. Open transactions are
 always kept.
 
-The account's streams, caches, users and access rules are listed, but not deleted. --json shows up to 1,000
+The account's topics, caches, users and access rules are listed, but not deleted. --json shows up to 1,000
 names in each row.`,
 	}
 	f := cmd.Flags()
@@ -51,12 +51,12 @@ func (a *app) release(ctx context.Context, c *cli.ControlClient, in apitypes.Rel
 	var deletions []string
 	for _, it := range res.Items {
 		if it.Kept == "" {
-			deletions = append(deletions, fmt.Sprintf("%s (%s)", cli.CountNoun(it.Count, it.Kind), someNames(it)))
+			deletions = append(deletions, fmt.Sprintf("%s (%s)", cli.CountNoun(it.Count, kindName(it.Kind)), someNames(it)))
 		}
 	}
 	if !dryRun && len(deletions) > 0 {
 		if n := res.UnavailableShards; n > 0 { // they may be available again by the time of the deletion
-			deletions = append(deletions, "the account's objects in "+cli.CountNoun(n, "shard")+" that did not respond")
+			deletions = append(deletions, "the account's objects in "+cli.CountNoun(n, "partition")+" that did not respond")
 		}
 		if err := a.Confirm("delete " + strings.Join(deletions, " and ")); err != nil {
 			return err
@@ -80,7 +80,7 @@ func (a *app) printReleased(res *apitypes.Released) error {
 		case res.DryRun:
 			result = "would be deleted"
 		}
-		rows = append(rows, []string{it.Kind, strconv.Itoa(it.Count), result, someNames(it)})
+		rows = append(rows, []string{kindName(it.Kind), strconv.Itoa(it.Count), result, someNames(it)})
 	}
 	if err := a.PrintResult(res, []string{"KIND", "COUNT", "RESULT", "NAMES"}, rows); err != nil {
 		return err
@@ -95,7 +95,7 @@ func (a *app) printReleased(res *apitypes.Released) error {
 		a.Warnf("%s", text)
 	}
 	return cli.WithStatus(cli.ExitFailure, fmt.Errorf("the result omits %s; see felixctl cluster status, and retry",
-		cli.CountNoun(res.UnavailableShards, "unavailable shard")))
+		cli.CountNoun(res.UnavailableShards, "unavailable partition")))
 }
 
 // someNames returns the first names of an item, for a terminal.

@@ -16,10 +16,10 @@ import (
 
 const grantHelp = `A grant has the form ACTION[,ACTION...]:OBJECT. In an object, * matches any name.
 
-  stream.publish, stream.subscribe, stream.manage   TOPIC or NAMESPACE/STREAM
+  stream.publish, stream.subscribe, stream.manage   TOPIC or NAMESPACE/TOPIC
   cache.read, cache.write, cache.manage             [NAMESPACE/]CACHE
   cache.read, cache.write                           NAMESPACE/CACHE/KEY or NAMESPACE/CACHE/PREFIX*
-  group.consume, group.manage                       NAMESPACE/STREAM/GROUP, a queue group
+  group.consume, group.manage                       NAMESPACE/TOPIC/GROUP, a queue group
   kafka.read, kafka.write, kafka.all, ...           topic/NAME, group/NAME, txn/ID (or a PREFIX*), or cluster
   schema.read, schema.write, schema.manage          SUBJECT or PREFIX*
   ns.manage                                         NAMESPACE
@@ -48,7 +48,7 @@ func (a *app) parseGrants(tenant string, grants []string) (list []auth.Permissio
 				return nil, cli.UsageErrorf("grant %q: %w%s", grant, err, cli.ActionsHint(action))
 			}
 			if qualified != object && strings.HasPrefix(action, "group.") && strings.HasPrefix(qualified, "stream:") {
-				a.Warnf("%q names a stream; to name a group, write %s:NAMESPACE/STREAM/GROUP", object, action)
+				a.Warnf("%q names a topic; to name a group, write %s:NAMESPACE/TOPIC/GROUP", object, action)
 			}
 			list = append(list, p)
 		}

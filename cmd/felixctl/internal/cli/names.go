@@ -40,7 +40,7 @@ func ParseStream(selected, name string) (StreamName, error) {
 	n.Namespace, n.Stream = ids.ParseStreamName(name)
 	switch {
 	case n.Namespace == "" || n.Stream == "" || strings.Contains(n.Stream, "/"):
-		return n, UsageErrorf("invalid name %q: expected a topic name, or NAMESPACE/STREAM", name)
+		return n, UsageErrorf("invalid name %q: expected a topic name, or NAMESPACE/TOPIC", name)
 	case n.Explicit, selected == ids.DefaultNamespace, selected == n.Namespace:
 		return n, nil
 	case n.Namespace == ids.DefaultNamespace:
@@ -64,7 +64,7 @@ func (a *App) ResolveStream(ctx context.Context, name string) (StreamName, error
 	literal := StreamName{Namespace: ids.DefaultNamespace, Stream: name}
 	if _, err := a.Control.ProbeStream(ctx, literal); err == nil {
 		if _, err := a.Control.ProbeStream(ctx, n); err != nil && ExitStatusOf(err) == ExitNotFound {
-			return n, NotFoundErrorf("topic %q does not exist: did you mean the stream %s?", name, literal)
+			return n, NotFoundErrorf("topic %q does not exist: did you mean %s?", name, literal)
 		}
 		return n, UsageErrorf("%s is ambiguous: write %s/%s for the Kafka topic, or %s",
 			name, n.Namespace, n.Stream, literal)

@@ -56,6 +56,11 @@ func ParseLimit(flag, s string, accepted []units.Unit) (*int64, error) {
 	return n, nil
 }
 
+// AliasReplicas makes cmd accept the other names of --replicas, including that of Kafka's tools.
+func AliasReplicas(cmd *cobra.Command) {
+	AliasFlags(cmd, map[string]string{"replication": "replicas", "replication-factor": "replicas"})
+}
+
 // FactorFlags are the flags that raise the replication factor of a stream or cache.
 type FactorFlags struct {
 	factor int64
@@ -64,8 +69,8 @@ type FactorFlags struct {
 
 // Register adds the flags to cmd.
 func (f *FactorFlags) Register(cmd *cobra.Command) {
-	AliasFlags(cmd, map[string]string{"replication": "replicas"})
-	cmd.Flags().Int64Var(&f.factor, "replicas", 0, "raise the number of replicas (alias --replication)")
+	AliasReplicas(cmd)
+	cmd.Flags().Int64Var(&f.factor, "replicas", 0, "raise the number of replicas (alias --replication-factor)")
 	cmd.Flags().BoolVar(&f.wait, "wait", true, "with --replicas, show progress until the new replicas are in sync")
 }
 
@@ -96,7 +101,7 @@ func (f *FactorFlags) Follow(ctx context.Context, c *ControlClient, name apitype
 			}
 		}
 		if done != last && len(shards) > 0 {
-			a.Infof("%d of %d shards have %d replicas", done, len(shards), f.factor)
+			a.Infof("%d of %d partitions have %d replicas", done, len(shards), f.factor)
 		}
 		if last = done; done == len(shards) {
 			break

@@ -19,7 +19,7 @@ func TestTenantsAndNamespaces(t *testing.T) {
 	expectRun(t, cli.ExitNotFound, "", []string{"cache", "ls", "-n", "none", c},
 		"namespace none does not exist: see felixctl namespace ls, or create it with felixctl namespace create none")
 	expectRun(t, cli.ExitUsage, "", []string{"namespace", "rm", "shop", c},
-		"namespace shop and all data in its 1 stream")
+		"namespace shop and all data in its 1 topic")
 	expectRun(t, cli.ExitNotFound, "", []string{"namespace", "rm", "none", "--yes", c}, "felixctl namespace ls")
 	gone := decode[[]cli.DeleteResult](t,
 		expectRun(t, cli.ExitOK, "", []string{"namespace", "rm", "shop", "--yes", "--json", c}))
@@ -123,12 +123,12 @@ func TestCaches(t *testing.T) {
 	c, _ := startDevNode(t)
 	expectRun(t, cli.ExitOK, "",
 		[]string{"cache", "create", "sessions", "--shards", "2", "--display-name", "Sessions", c},
-		"created cache sessions with 2 shards")
+		"created cache sessions with 2 partitions")
 	expectRun(t, cli.ExitOK, "",
 		[]string{"cache", "create", "sessions", "--shards", "2", "--display-name", "Sessions", "--json", c},
 		`"result": "unchanged"`)
 	expectRun(t, cli.ExitRejected, "", []string{"cache", "create", "sessions", "--shards", "3", c}, "409 exists")
-	expectRun(t, cli.ExitOK, "", []string{"cache", "ls", c}, "sessions  2       1         leader       Sessions")
+	expectRun(t, cli.ExitOK, "", []string{"cache", "ls", c}, "sessions  2           1         leader       Sessions")
 	expectRun(t, cli.ExitOK, "", []string{"cache", "info", "sessions", c}, "display name  Sessions")
 	if got := decode[map[string]any](t, expectRun(t, cli.ExitOK, "", []string{"cache", "info", "sessions", "--json", c})); got["cache"] != "sessions" || got["partitions"] != 2.0 {
 		t.Errorf("got %+v", got)

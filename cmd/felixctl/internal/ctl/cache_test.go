@@ -73,3 +73,19 @@ func TestCacheTransaction(t *testing.T) {
 	}
 	expectRun(t, cli.ExitOK, "add {a}n 0", txn, `"value": 5`)
 }
+
+func TestTopicsAndCachesAcceptTheSameNames(t *testing.T) {
+	t.Parallel()
+	run := runner(t, newServer(t).configFlag())
+	for _, kind := range []string{"topic", "cache"} {
+		run(cli.ExitOK, kind+" create new --partitions 2 --replication-factor 1")
+		run(cli.ExitOK, kind+" create old --shards 2 --replication 1")
+		run(cli.ExitOK, kind+" set new --replication-factor 1")
+		run(cli.ExitOK, kind+" describe new", "partitions")
+		run(cli.ExitOK, kind+" info old", "partitions")
+	}
+	for _, word := range []string{"partition", "shard"} {
+		run(cli.ExitOK, word+" ls", "PARTITION", "topic")
+		run(cli.ExitOK, "inspect "+word+" new --"+word+" 1", "new/1")
+	}
+}

@@ -38,7 +38,7 @@ func TestNodesShardsAndStatus(t *testing.T) {
 	if len(shards) != 2 || shards[1]["partition"] != 1.0 || shards[1]["state"] != "active" {
 		t.Errorf("got %+v", shards)
 	}
-	expectRun(t, cli.ExitOK, "", []string{"shard", "ls", c}, "default  default    stream  pairs   0")
+	expectRun(t, cli.ExitOK, "", []string{"shard", "ls", c}, "default  default    topic  pairs   0")
 	if got := decode[[]apitypes.Assignment](t, expectRun(t, cli.ExitOK, "", []string{"shard", "ls", "-n", "shop", "--json", c})); len(got) != 0 {
 		t.Errorf("got %+v", got)
 	}
@@ -54,7 +54,7 @@ func TestPlacement(t *testing.T) {
 	operator := "--controlplane-token=" + mintToken(t, dev, nil, "node.manage:cluster:*")
 	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "orders", "--shards", "2", c})
 	expectRun(t, cli.ExitOK, "", []string{"placement", "replication", c},
-		"default  default    stream  orders          1      node-1  1 of 1")
+		"default  default    topic  orders          1          node-1  1 of 1")
 	if got := decode[[]apitypes.Replication](t, expectRun(t, cli.ExitOK, "", []string{"placement", "replication", "--under-replicated", "--json", c})); len(got) != 0 {
 		t.Errorf("got %+v", got)
 	}
@@ -203,7 +203,7 @@ func TestOperateCluster(t *testing.T) {
 		}
 	}
 	await("stream create orders --shards 3 --replication 1")
-	await("stream set orders --replication 3 --consistency quorum", "3 of 3 shards have 3 replicas")
+	await("stream set orders --replication 3 --consistency quorum", "3 of 3 partitions have 3 replicas")
 	await("stream describe orders --shards", "IN SYNC", "node-3")
 	await("cache create kv --shards 3 --replication 3 --consistency quorum")
 	for _, key := range []string{"a", "b", "c", "d"} {
@@ -241,7 +241,7 @@ func TestRemoveNodeAndAbandonShard(t *testing.T) {
 		_, _ = io.WriteString(w, `{"stream":"orders","shard":3,"leader":"b"}`)
 	})
 	run(cli.ExitOK, "node rm a --yes", accepting, "deleted")
-	run(cli.ExitOK, "placement abandon t n orders 3 --yes", accepting, "node b now leads shard 3 of orders")
+	run(cli.ExitOK, "placement abandon t n orders 3 --yes", accepting, "node b now leads partition 3 of orders")
 }
 
 func TestAbandonAllPreviewsBeforeItChangesAnything(t *testing.T) {

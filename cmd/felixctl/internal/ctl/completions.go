@@ -40,7 +40,7 @@ __felixctl_init_completion()
 func (a *app) completionsCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "completions SHELL", Aliases: []string{"completion"}, Short: "Print a shell completion script",
-		Long: `Print a completion script for bash, zsh or fish. The script also completes the names of streams, topics,
+		Long: `Print a completion script for bash, zsh or fish. The script also completes the names of topics,
 groups and other resources by querying the configured server.`,
 		Example: "  source <(felixctl completions bash)\n  felixctl completions fish > " +
 			"~/.config/fish/completions/felixctl.fish",

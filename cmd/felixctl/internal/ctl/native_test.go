@@ -15,7 +15,7 @@ func TestTopologyInspectAndBench(t *testing.T) {
 	t.Parallel()
 	c, _ := startDevNode(t)
 	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "scratch", "--shards", "2", c})
-	expectRun(t, cli.ExitOK, "", []string{"topology", "scratch", c}, "SHARD  LEADER", "REPLICAS", "active",
+	expectRun(t, cli.ExitOK, "", []string{"topology", "scratch", c}, "PARTITION  LEADER", "REPLICAS", "active",
 		"BROKER  ADDR")
 	view := decode[nativecmd.TopologyView](t,
 		expectRun(t, cli.ExitOK, "", []string{"topology", "scratch", "--json", c}))
@@ -33,7 +33,7 @@ func TestTopologyInspectAndBench(t *testing.T) {
 	if len(shards) != 1 || !shards[0].Serving || *shards[0].Tail != 0 || shards[0].NodeID != "node-1" {
 		t.Errorf("got %+v", shards)
 	}
-	expectRun(t, cli.ExitNotFound, "", []string{"inspect", "shard", "scratch", "--shard", "2", c}, "no shard 2")
+	expectRun(t, cli.ExitNotFound, "", []string{"inspect", "shard", "scratch", "--shard", "2", c}, "no partition 2")
 
 	for _, args := range [][]string{{"latency"}, {"fanout", "--fanout", "2"}, {"ingest", "--concurrency", "4"}} {
 		args = append(append([]string{"bench"}, args...), "scratch", "--records", "50", "--warmup", "5", "--timeout",
@@ -105,7 +105,7 @@ func TestNativeConnectionErrors(t *testing.T) {
 	expectRun(t, cli.ExitUsage, "", []string{"sub", "orders", native}, "no broker token", "data/dev/felixctl.toml")
 	expectRun(t, cli.ExitOK, "", []string{"sub", "orders", "--exit", "--token", reading, c})
 	expectRun(t, cli.ExitOK, "", []string{"sub", "orders", "--exit", "--transport", "tcp", c})
-	expectRun(t, cli.ExitRejected, "", []string{"inspect", "shard", "orders", "--token", reading, c}, "inspect shard")
+	expectRun(t, cli.ExitRejected, "", []string{"inspect", "shard", "orders", "--token", reading, c}, "inspect partition")
 }
 
 // TestNativeUsageErrors checks that invalid arguments are rejected before connecting.
@@ -166,5 +166,5 @@ func TestWrongListenerHint(t *testing.T) {
 	expectRun(t, cli.ExitUnreachable, "",
 		[]string{"sub", "positions", native, "--brokers", s.Addrs().Kafka, "--timeout", "500ms", c},
 		"that is the Kafka listener", "the native listener, at "+s.Addrs().Native)
-	expectRun(t, cli.ExitUsage, "", []string{"produce", "positions", "x", "-z", "zstd", c}, "in-memory stream")
+	expectRun(t, cli.ExitUsage, "", []string{"produce", "positions", "x", "-z", "zstd", c}, "in-memory topic")
 }

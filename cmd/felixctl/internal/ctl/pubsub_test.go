@@ -128,8 +128,9 @@ func TestPubAndSub(t *testing.T) {
 	expectRun(t, cli.ExitNotFound, "", []string{"pub", "none", native, "x", "-n", "shop", c},
 		"does not exist",
 		"felixctl topic create shop.none")
-	expectRun(t, cli.ExitNotFound, "", []string{"sub", "orders", native, "--shard", "7", c}, "no shard 7 (shard count: 3)")
-	expectRun(t, cli.ExitUsage, "", []string{"sub", "orders", native, "--from", "0", c}, "select one with --shard")
+	expectRun(t, cli.ExitNotFound, "", []string{"sub", "orders", native, "--shard", "7", c},
+		"no partition 7 (partition count: 3)")
+	expectRun(t, cli.ExitUsage, "", []string{"sub", "orders", native, "--from", "0", c}, "select one with --partition")
 	expectRun(t, cli.ExitRejected, "", []string{"sub", "orders", native, "--from", "999", "--shard", "0", c},
 		"offset 999 is out of range", "--from latest")
 	expectRun(t, cli.ExitOK, "", []string{"__complete", "sub", c, "or"}, "orders\n")
@@ -140,15 +141,15 @@ func TestPubAndSub(t *testing.T) {
 func TestStreamInMemory(t *testing.T) {
 	c, _ := startDevNode(t)
 	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "mem", "--durable=false", c})
-	expectRun(t, cli.ExitOK, "", []string{"pub", "mem", "x", c}, "no offset: in-memory streams have no offsets")
+	expectRun(t, cli.ExitOK, "", []string{"pub", "mem", "x", c}, "no offset: in-memory topics have no offsets")
 	expectRun(t, cli.ExitOK, "", []string{"pub", "mem", "y", "--ack", "none", "--json", c}, `"first_offset": null`,
 		`"without_offset": 1`, "--acks 0")
 	expectRun(t, cli.ExitOK, "", []string{"sub", "mem", "--from", "earliest", "--count", "1", "--json", c},
 		`"offset":null,"timestamp":null`)
 	expectRun(t, cli.ExitOK, "",
 		[]string{"sub", "mem", "--from", "earliest", "--count", "1", "--format", `%o %T %d\n`, c}, "-1 -1 -\n")
-	expectRun(t, cli.ExitRejected, "", []string{"sub", "mem", "--exit", c}, "in-memory stream")
-	expectRun(t, cli.ExitRejected, "", []string{"sub", "mem", "--from", "-3", c}, "in-memory stream")
+	expectRun(t, cli.ExitRejected, "", []string{"sub", "mem", "--exit", c}, "in-memory topic")
+	expectRun(t, cli.ExitRejected, "", []string{"sub", "mem", "--from", "-3", c}, "in-memory topic")
 }
 
 // listSubscriptions returns the subscriptions to the stream "live", as reported by "inspect subs".

@@ -91,3 +91,18 @@ func TestQueueRedrivesAndDiscardsMany(t *testing.T) {
 	run(cli.ExitOK, "queue reject jobs workers 0:2")
 	run(cli.ExitOK, "queue discard jobs workers --all --yes", "discarded 1 job")
 }
+
+func TestQueueFinishesSeveralJobsAtOnce(t *testing.T) {
+	t.Parallel()
+	run := runner(t, newServer(t).configFlag())
+	run(cli.ExitOK, "topic create jobs --partitions 1")
+	run(cli.ExitOK, "produce jobs a --count 6")
+	run(cli.ExitOK, "queue poll jobs workers --count 6")
+	run(cli.ExitUsage, "queue ack jobs workers")
+	run(cli.ExitUsage, "queue ack jobs workers 0:0 1")
+	run(cli.ExitOK, "queue describe jobs workers -o json", `"in_flight": 6`)
+	run(cli.ExitOK, "queue ack jobs workers 0:0 0:1 0:1", "acknowledged 2 jobs")
+	run(cli.ExitOK, "queue reject jobs workers 0:2 0:3", "rejected 2 jobs")
+	run(cli.ExitOK, "queue nack jobs workers 0:4 0:5", "released 2 jobs")
+	run(cli.ExitOK, "queue describe jobs workers -o json", `"in_flight": 0`, `"dead_letters": 2`, `"lag": 2`)
+}

@@ -42,7 +42,7 @@ func Main(ctx context.Context, p cli.Process) int {
 // root builds the felixctl command tree.
 func (a *app) root() *cobra.Command {
 	root := &cobra.Command{
-		Use: "felixctl", Short: "Manage Felix streams, caches, records, consumer groups and clusters",
+		Use: "felixctl", Short: "Manage Felix topics, caches, records, consumer groups and clusters",
 		Version: cli.Version,
 		Long: `felixctl is the command-line client for Felix. Each command group uses a different server endpoint:
 

@@ -186,7 +186,7 @@ func TestInMemoryTopicUsesOnlyItsOwnControlAPI(t *testing.T) {
 	run(cli.ExitRejected, "topic create live.cars", "durable is false")
 	run(cli.ExitOK, "topic list", "live.cars", "in memory")
 	run(cli.ExitOK, "topic describe live.cars", "node-1")
-	run(cli.ExitUsage, "topic trim live.cars --before end", "durable stream")
+	run(cli.ExitUsage, "topic trim live.cars --before end", "durable topic")
 	other := newServer(t).brokersFlag()
 	run(cli.ExitNotFound, "topic delete live.cars --yes "+other)
 	run(cli.ExitUsage, "topic create more --durable=false "+other, "requires the control API")

@@ -70,12 +70,12 @@ func TestUsageReleaseFreesAnAccountOnAllNodes(t *testing.T) {
 		t.Errorf("the open transaction failed: %v", err)
 	}
 	await(cli.ExitOK, "usage,release,default,--no-user,--force,--yes", "transactional ID 1 deleted")
-	await(cli.ExitOK, releaseUser+",--yes", "queue group shard 3 kept: has jobs in flight or was polled")
+	await(cli.ExitOK, releaseUser+",--yes", "queue group partition 3 kept: has jobs in flight or was polled")
 
 	cluster.Nodes[2].Kill()
-	await(cli.ExitFailure, releaseUser+",--force,--yes", "omits 1 unavailable shard", "of jobs")
+	await(cli.ExitFailure, releaseUser+",--force,--yes", "omits 1 unavailable partition", "of jobs")
 	cluster.Nodes[2].Restart()
-	await(cli.ExitOK, releaseUser+",--force,--yes", "queue group shard 1 deleted")
+	await(cli.ExitOK, releaseUser+",--force,--yes", "queue group partition 1 deleted")
 	for _, a := range decode[[]apitypes.Account](t, await(cli.ExitOK, "usage,ls,--json")) {
 		if a.Resource == "queues" || a.Resource == "committed_offsets" {
 			t.Errorf("%+v remains", a)

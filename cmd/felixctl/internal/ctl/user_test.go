@@ -35,7 +35,7 @@ func TestGroupGrantWarnsIfItNamesAStream(t *testing.T) {
 		"packers": true, "orders/packers": true, "default/orders/packers": false, "stream:default/default/orders": false,
 	} {
 		got := expectRun(t, cli.ExitOK, "", []string{"user", "grant", "shop", "group.consume:" + object, c})
-		if strings.Contains(got.err, "names a stream") != want {
+		if strings.Contains(got.err, "names a topic") != want {
 			t.Errorf("%s: got %q, want a warning: %t", object, got.err, want)
 		}
 	}

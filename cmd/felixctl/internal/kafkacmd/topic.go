@@ -21,7 +21,7 @@ import (
 )
 
 func (a *app) topicCommand() *cobra.Command {
-	return cli.WithControlFallback(cli.ParentCommand("topic", "Manage topics, also called streams (alias stream)",
+	return cli.WithControlFallback(cli.ParentCommand("topic", "Manage topics (alias stream)",
 		[]string{"topics", "stream", "streams"},
 		a.topicListCommand(), a.topicCreateCommand(), a.topicDescribeCommand(), a.topicDeleteCommand(),
 		a.topicSetCommand(), a.topicConfigCommand(), a.topicAddPartitionsCommand(), a.topicTrimCommand()))
@@ -129,7 +129,7 @@ func (a *topicAdmin) lookup(ctx context.Context, name cli.StreamName) (*topic, e
 			return nil, err
 		}
 	}
-	if err := a.requireControl("the stream " + name.String()); err != nil {
+	if err := a.requireControl("the topic " + name.String()); err != nil {
 		return nil, err
 	}
 	s, err := a.control.Stream(ctx, name)
@@ -148,14 +148,14 @@ func (a *topicAdmin) addStream(ctx context.Context, t *topic) {
 
 func kafkaRequiredError(feature string) error {
 	return cli.UsageErrorf("%s requires the Kafka listener, with credentials for the same tenant, "+
-		"and a durable stream with a topic name", feature)
+		"and a durable topic that Kafka clients can name", feature)
 }
 
 // resolveTopic returns the Kafka topic that an argument names.
 func (a *app) resolveTopic(ctx context.Context, arg string) (string, error) {
 	name, err := a.ResolveStream(ctx, arg)
 	if err == nil && name.Topic() == "" {
-		err = cli.UsageErrorf("Kafka clients cannot name the stream %s", name)
+		err = cli.UsageErrorf("Kafka clients cannot name the topic %s", name)
 	}
 	return name.Topic(), err
 }

@@ -321,7 +321,7 @@ func (a *topicAdmin) confirmRetention(t *topic, before configList, changes confi
 			continue
 		}
 		if !t.durable() {
-			a.Warnf("%s has no effect on an in-memory stream", name)
+			a.Warnf("%s has no effect on an in-memory topic", name)
 			continue
 		}
 		from, _ := strconv.ParseInt(before.get(name).Value, 10, 64)

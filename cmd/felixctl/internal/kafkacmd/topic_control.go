@@ -124,7 +124,7 @@ func (a *topicAdmin) createTopicByAPI(ctx context.Context, name cli.StreamName, 
 // createStream creates a stream, and its namespace if necessary. Like CreateTopics, it returns
 // kerr.TopicAlreadyExists if the name is in use.
 func (a *topicAdmin) createStream(ctx context.Context, name cli.StreamName, f *createFlags) (CreateResult, error) {
-	if err := a.requireControl("--durable=false, --routing or a stream without a topic name"); err != nil {
+	if err := a.requireControl("--durable=false, --routing or a topic that Kafka clients cannot name"); err != nil {
 		return CreateResult{}, err
 	}
 	patch, err := streamPatch(f.changes)

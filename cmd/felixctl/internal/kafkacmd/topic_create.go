@@ -55,7 +55,8 @@ the requested settings.`,
 			"  felixctl topic create shop.profiles -c cleanup.policy=compact\n" +
 			"  felixctl topic create positions --durable=false",
 	}
-	cli.AliasFlags(cmd, map[string]string{"shards": "partitions", "replication": "replicas"})
+	cli.AliasFlags(cmd, map[string]string{"shards": "partitions"})
+	cli.AliasReplicas(cmd)
 	fl := cmd.Flags()
 	fl.Int32VarP(&f.partitions, "partitions", "p", serverDefault,
 		"number of partitions (alias --shards); -1 uses the server's default")
@@ -99,7 +100,7 @@ func (a *app) parseNewNames(args []string) (names []cli.StreamName, _ error) {
 			return nil, err
 		}
 		if name.Topic() == "" && !name.Explicit {
-			return nil, cli.UsageErrorf("Kafka clients could not name this stream: to create it anyway, write %s", name)
+			return nil, cli.UsageErrorf("Kafka clients could not name this topic: to create it anyway, write %s", name)
 		}
 		names = append(names, name)
 	}
@@ -151,7 +152,7 @@ func (a *topicAdmin) compareExisting(
 ) (r CreateResult, _ error) {
 	t, err := a.lookup(ctx, name)
 	if cli.ExitStatusOf(err) == cli.ExitNotFound {
-		return r, cli.RejectedErrorf("%s already exists, but is not visible: it may be an in-memory stream", name)
+		return r, cli.RejectedErrorf("%s already exists, but is not visible: it may be an in-memory topic", name)
 	} else if err != nil {
 		return r, err
 	}

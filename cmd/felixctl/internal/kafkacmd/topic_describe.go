@@ -52,7 +52,8 @@ func (a *app) topicDescribeCommand() *cobra.Command {
 		Short: "Show a topic's settings, partitions, offsets and sizes", Args: cli.OneToNArgs(0),
 		Example: "  felixctl topic describe orders", ValidArgsFunction: a.completeTopics,
 	}
-	nodes := cmd.Flags().Bool("shards", false,
+	cli.AliasFlags(cmd, map[string]string{"shards": "nodes"})
+	nodes := cmd.Flags().Bool("nodes", false,
 		"also show the node that leads each partition; requires the control API and node.view on the cluster")
 	cmd.RunE = a.withTopicAdmin(func(ctx context.Context, a *topicAdmin, args []string) error {
 		topics, err := a.find(ctx, args)
@@ -126,7 +127,7 @@ func (a *topicAdmin) describe(ctx context.Context, t *topic) (TopicInfo, error) 
 
 // addNodes adds the node name of each partition's leader.
 func (a *topicAdmin) addNodes(ctx context.Context, name cli.StreamName, partitions []PartitionInfo) error {
-	if err := a.requireControl("--shards"); err != nil {
+	if err := a.requireControl("--nodes"); err != nil {
 		return err
 	}
 	shards, err := a.control.StreamShards(ctx, a.control.Tenant, name.Namespace, name.Stream)

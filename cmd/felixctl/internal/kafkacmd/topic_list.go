@@ -53,7 +53,7 @@ func (a *app) topicListCommand() *cobra.Command {
 			if a.kafka == nil {
 				return err
 			}
-			a.Warnf("cannot list the streams that Kafka clients do not see: %v", err)
+			a.Warnf("cannot list the topics that Kafka clients do not see: %v", err)
 		}
 		slices.SortFunc(rows, func(x, y TopicRow) int { return strings.Compare(x.Name, y.Name) })
 		return a.printTopics(rows)

@@ -51,7 +51,7 @@ type BenchResult struct {
 }
 
 func (a *app) benchCommand() *cobra.Command {
-	return cli.ParentCommand("bench", "Benchmark latency, fan-out or ingest by writing records to a stream", nil,
+	return cli.ParentCommand("bench", "Benchmark latency, fan-out or ingest by writing records to a topic", nil,
 		a.benchSubcommand("latency", "Measure publish-to-delivery latency, one record at a time", 1,
 			(*Conn).benchLatency),
 		a.benchSubcommand("fanout", "Measure delivery latency and rate with several subscribers", 1,
@@ -67,9 +67,9 @@ func (a *app) benchSubcommand(
 ) *cobra.Command {
 	var f benchFlags
 	bench := &cobra.Command{
-		Use: name + " STREAM", Short: short, Args: cli.ExactArgs(1), ValidArgsFunction: a.completeStream,
+		Use: name + " TOPIC", Short: short, Args: cli.ExactArgs(1), ValidArgsFunction: a.completeStream,
 		Example: "  felixctl bench " + name + " scratch",
-		Long:    short + ".\n\nThe records remain in the stream, so use a scratch stream. Warm-up records are not measured.",
+		Long:    short + ".\n\nThe records remain in the topic, so use a scratch topic. Warm-up records are not measured.",
 	}
 	fl := bench.Flags()
 	fl.IntVar(&f.warmup, "warmup", 500, "number of warm-up records to publish before measuring")

@@ -228,7 +228,7 @@ func (a *app) cacheKeysCommand() *cobra.Command {
 
 func (a *app) cacheScanCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "scan CACHE [PREFIX]", Short: "List keys with their values, shard by shard", Args: cli.OneToNArgs(2),
+		Use: "scan CACHE [PREFIX]", Short: "List keys with their values, partition by partition", Args: cli.OneToNArgs(2),
 		Example: "  felixctl cache scan sessions user:", RunE: a.runScan(client.ScanOptions{}),
 	}
 }
@@ -290,7 +290,7 @@ func (a *app) formatCacheEvent(e *client.CacheEvent) []byte {
 	case e.Kind == client.CacheDelete:
 		return fmt.Appendf(nil, "delete %q\n", e.Key)
 	}
-	return fmt.Appendf(nil, "reset shard %d\n", e.Shard)
+	return fmt.Appendf(nil, "reset partition %d\n", e.Shard)
 }
 
 func (a *app) counterAddCommand() *cobra.Command {
@@ -324,7 +324,7 @@ func (a *app) counterDelCommand() *cobra.Command {
 
 func (a *app) counterListCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "ls CACHE [PREFIX]", Aliases: []string{"list"}, Short: "List counters with their sums, shard by shard",
+		Use: "ls CACHE [PREFIX]", Aliases: []string{"list"}, Short: "List counters with their sums, partition by partition",
 		Args: cli.OneToNArgs(2), Example: "  felixctl counter ls stats",
 		RunE: a.runScan(client.ScanOptions{Counters: true}),
 	}

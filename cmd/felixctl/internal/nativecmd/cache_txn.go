@@ -26,7 +26,7 @@ const cacheTxnHelp = `Apply the operations on standard input entirely or not at 
   add KEY DELTA [TTL]
 
 The operation add changes a counter. Write a word with spaces in double quotes, with backslash escapes.
-All keys must be in one shard, so give them the same {tag}. If a check fails, the exit status is 4.`
+All keys must be in one partition, so give them the same {tag}. If a check fails, the exit status is 4.`
 
 func (a *app) cacheTxnCommand() *cobra.Command {
 	return &cobra.Command{

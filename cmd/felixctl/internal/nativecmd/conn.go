@@ -130,7 +130,7 @@ func (n *Conn) shardCount(ctx context.Context, s client.Stream) (int, error) {
 	if errors.Is(err, client.ErrNotFound) {
 		return 0, cli.StreamName{Namespace: s.Namespace, Stream: s.Name}.NotFound()
 	}
-	return count, n.WrapError(ctx, "stream "+s.String(), err)
+	return count, n.WrapError(ctx, "topic "+s.String(), err)
 }
 
 // WrapError converts a client error from the operation op into a user-facing error with a hint and an exit status. It
@@ -154,13 +154,13 @@ func (n *Conn) WrapError(ctx context.Context, op string, err error) error {
 		if cursor.Reason == client.InFuture {
 			nearest = "latest"
 		}
-		return cli.RejectedErrorf("%s: shard %d: offset %d is out of range: start at the nearest offset, %d, "+
+		return cli.RejectedErrorf("%s: partition %d: offset %d is out of range: start at the nearest offset, %d, "+
 			"or use --from %s",
 			op, cursor.Shard, cursor.Requested, cursor.Available, nearest)
 	case errors.As(err, &connErr):
 		return n.connectionError(connErr)
 	case errors.Is(err, client.ErrTooLarge):
-		return cli.RejectedErrorf("%s: %w: the limits are 16 MiB per frame, including key and stream name, "+
+		return cli.RejectedErrorf("%s: %w: the limits are 16 MiB per frame, including key and topic name, "+
 			"and 65535 bytes per key", op, err)
 	case errors.Is(err, context.DeadlineExceeded):
 		return cli.UnreachableErrorf("%s: no response from the server at %s within %s: it may be overloaded; "+
@@ -179,7 +179,7 @@ func outcomeUnknownError(op string, err error) error {
 	}
 	return cli.WithMessage(status, err,
 		op+": outcome unknown, the record may have been stored: "+strings.TrimPrefix(reason, "felix: ")+
-			": check the end of the stream (felixctl sub --from -10 --exit) before publishing it again")
+			": check the end of the topic (felixctl sub --from -10 --exit) before publishing it again")
 }
 
 // serverError converts an error response from the broker into a user-facing error with a hint and an exit status.
@@ -193,7 +193,7 @@ func (n *Conn) serverError(op string, serverErr *client.Error) error {
 	case client.CodeForbidden:
 		hint = "check the token's permissions with felixctl token show"
 		if strings.Contains(serverErr.Message, "requires permission group.") {
-			hint = "grant it with felixctl user grant USER PERMISSION:NAMESPACE/STREAM/GROUP"
+			hint = "grant it with felixctl user grant USER PERMISSION:NAMESPACE/TOPIC/GROUP"
 		} else if n.app.User != "" {
 			hint = "find the rule with felixctl user explain " + n.app.User + " --producer NAME, or --consumer NAME"
 		}

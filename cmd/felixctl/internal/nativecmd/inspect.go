@@ -14,7 +14,7 @@ import (
 )
 
 func (a *app) inspectCommand() *cobra.Command {
-	return cli.ParentCommand("inspect", "Inspect broker shards and subscriptions (requires node.view on the cluster)",
+	return cli.ParentCommand("inspect", "Inspect broker partitions and subscriptions (requires node.view on the cluster)",
 		nil,
 		a.inspectShardCommand(), a.inspectSubsCommand())
 }
@@ -37,7 +37,7 @@ func (n *Conn) eachBroker(ctx context.Context, work func(addr string) error) err
 	return nil
 }
 
-// ShardView is the output of "inspect shard" for one broker.
+// ShardView is the output of "inspect partition" for one broker.
 type ShardView struct {
 	NodeID     string         `json:"node_id"`
 	Role       string         `json:"role"`
@@ -75,24 +75,26 @@ func nilIfNegative(n int64) *int64 {
 func (a *app) inspectShardCommand() *cobra.Command {
 	var shard uint32
 	inspect := &cobra.Command{
-		Use: "shard STREAM", Short: "Show the state of a shard on each broker", Args: cli.ExactArgs(1),
+		Use: "partition TOPIC", Aliases: []string{"shard"}, Args: cli.ExactArgs(1),
+		Short:             "Show the state of a partition on each broker",
 		ValidArgsFunction: a.completeStream,
-		Example:           "  felixctl inspect shard orders --shard 0",
+		Example:           "  felixctl inspect partition orders --partition 0",
 	}
-	inspect.Flags().Uint32Var(&shard, "shard", 0, "shard number")
+	cli.AliasFlags(inspect, map[string]string{"shard": "partition"})
+	inspect.Flags().Uint32Var(&shard, "partition", 0, "partition number")
 	inspect.RunE = a.withConn(func(ctx context.Context, n *Conn, args []string) error {
 		s, total, err := n.findStream(ctx, args[0])
 		if err != nil {
 			return err
 		}
 		if int64(shard) >= int64(total) {
-			return cli.NotFoundErrorf("stream %s has no shard %d (shard count: %d)", s, shard, total)
+			return cli.NotFoundErrorf("topic %s has no partition %d (partition count: %d)", s, shard, total)
 		}
 		views := []ShardView{}
 		err = n.eachBroker(ctx, func(addr string) error {
 			v, err := n.InspectShard(ctx, addr, s, shard)
 			if err != nil {
-				return n.WrapError(ctx, "inspect shard "+s.String(), err)
+				return n.WrapError(ctx, "inspect partition "+s.String(), err)
 			}
 			views = append(views, newShardView(&v))
 			return nil
@@ -152,7 +154,7 @@ func (a *app) printShardView(v *ShardView, s client.Stream, shard uint32, separa
 	}
 	err := a.PrintFields([][]string{
 		{"broker", v.NodeID},
-		{"shard", fmt.Sprintf("%s/%d", s, shard)},
+		{"partition", fmt.Sprintf("%s/%d", s, shard)},
 		{"role", v.Role},
 		{"phase", v.Phase},
 		{"serving", serving},
@@ -208,12 +210,13 @@ func (a *app) inspectSubsCommand() *cobra.Command {
 	var shard int64
 	var dropping bool
 	inspect := &cobra.Command{
-		Use: "subs [STREAM]", Short: "List the subscriptions on each broker", Args: cli.OptionalArg,
+		Use: "subs [TOPIC]", Short: "List the subscriptions on each broker", Args: cli.OptionalArg,
 		ValidArgsFunction: a.completeStream,
 		Example:           "  felixctl inspect subs orders --dropping",
-		Long:              "List the tenant's subscriptions. If STREAM is given, list only the subscriptions to that stream.",
+		Long:              "List the tenant's subscriptions. If TOPIC is given, list only the subscriptions to that topic.",
 	}
-	inspect.Flags().Int64Var(&shard, "shard", -1, "list only subscriptions to this shard; -1 means all shards")
+	cli.AliasFlags(inspect, map[string]string{"shard": "partition"})
+	inspect.Flags().Int64Var(&shard, "partition", -1, "list only subscriptions to this partition; -1 means all")
 	inspect.Flags().BoolVar(&dropping, "dropping", false,
 		"list only subscriptions that dropped records because their queue was full")
 	inspect.RunE = a.withConn(func(ctx context.Context, n *Conn, args []string) error {
@@ -251,7 +254,7 @@ func (a *app) inspectSubsCommand() *cobra.Command {
 			return err
 		}
 		return a.PrintResult(brokers, []string{
-			"NODE", "STREAM/SHARD", "SUB", "CONNECTION", "PRINCIPAL", "POLICY", "QUEUE", "DROPPED", "POSITION", "TAIL",
+			"NODE", "TOPIC/PARTITION", "SUB", "CONNECTION", "PRINCIPAL", "POLICY", "QUEUE", "DROPPED", "POSITION", "TAIL",
 			"BEHIND",
 		}, rows)
 	})

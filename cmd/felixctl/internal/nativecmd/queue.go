@@ -23,7 +23,7 @@ type queueTarget struct {
 }
 
 func (q *queueTarget) wrapError(ctx context.Context, shard uint32, err error) error {
-	return q.conn.WrapError(ctx, fmt.Sprintf("%s, shard %d", q.name, shard), err)
+	return q.conn.WrapError(ctx, fmt.Sprintf("%s, partition %d", q.name, shard), err)
 }
 
 // exists reports whether any shard has the group.
@@ -55,7 +55,7 @@ func (a *app) queueCommand() *cobra.Command {
 	commands := append(a.queueJobCommands(), a.queuePollCommand(), a.queueDescribeCommand(),
 		a.queueDeadLettersCommand(), a.queueSeekCommand(), a.queueDeleteCommand(), a.queueListCommand(),
 		a.queueSetCommand(), a.queueRedriveCommand(), a.queueDiscardCommand())
-	return cli.ParentCommand("queue", "Consume a stream as a work queue and manage dead letters", nil, commands...)
+	return cli.ParentCommand("queue", "Consume a topic as a work queue and manage dead letters", nil, commands...)
 }
 
 // withQueue completes cmd, whose first arguments are STREAM and GROUP. work receives the remaining arguments.
@@ -93,7 +93,7 @@ type QueueRow struct {
 
 func (a *app) queueDescribeCommand() *cobra.Command {
 	return a.withQueue(&cobra.Command{
-		Use: "describe STREAM GROUP", Short: "Show a queue group's position and counts on each shard",
+		Use: "describe TOPIC GROUP", Short: "Show a queue group's position and counts on each partition",
 		Args: cli.ExactArgs(2), Example: "  felixctl queue describe emails senders",
 	}, func(ctx context.Context, q *queueTarget, _ []string) error { return a.printQueue(ctx, q) })
 }
@@ -115,21 +115,21 @@ func (a *app) printQueue(ctx context.Context, q *queueTarget) error {
 		}
 		rows[i] = append(rows[i], cli.IntOrDash(info.Lag), formatAge(info.OldestUnixMs), cli.IntOrDash(info.Waiting))
 		for _, warning := range info.Warnings {
-			a.Warnf("shard %d: %s", shard, cli.EscapeUnprintable(warning))
+			a.Warnf("partition %d: %s", shard, cli.EscapeUnprintable(warning))
 		}
 	}
 	if !exists {
 		return q.notFound()
 	}
 	return a.PrintResult(view,
-		[]string{"SHARD", "POSITION", "END", "IN-FLIGHT", "TO-RETRY", "DEAD-LETTERS", "LAG", "OLDEST", "WAITING"}, rows)
+		[]string{"PARTITION", "POSITION", "END", "IN-FLIGHT", "TO-RETRY", "DEAD-LETTERS", "LAG", "OLDEST", "WAITING"}, rows)
 }
 
 func (a *app) queueSeekCommand() *cobra.Command {
 	return a.withQueue(&cobra.Command{
-		Use: "seek STREAM GROUP POSITION...", Short: "Move or create a queue group",
-		Long: `Move or create a queue group. POSITION is earliest or latest for all shards, or SHARD:OFFSET for one shard,
-which can be repeated. All claims end, and dead letters are kept.`,
+		Use: "seek TOPIC GROUP POSITION...", Short: "Move or create a queue group",
+		Long: `Move or create a queue group. POSITION is earliest or latest for all partitions, or PARTITION:OFFSET for
+one partition, which can be repeated. All claims end, and dead letters are kept.`,
 		Args: cli.MinArgs(3), Example: "  felixctl queue seek emails senders earliest --yes",
 	}, func(ctx context.Context, q *queueTarget, args []string) error {
 		starts, err := q.parseStarts(args)
@@ -162,7 +162,7 @@ func (q *queueTarget) parseStarts(args []string) (map[uint32]client.Start, error
 		}
 		job, err := parseJob(arg)
 		if err != nil {
-			return nil, cli.UsageErrorf("invalid position %s: use earliest, latest or SHARD:OFFSET", strconv.Quote(arg))
+			return nil, cli.UsageErrorf("invalid position %s: use earliest, latest or PARTITION:OFFSET", strconv.Quote(arg))
 		}
 		starts[job.Shard] = client.FromOffset(job.Offset)
 	}
@@ -171,7 +171,7 @@ func (q *queueTarget) parseStarts(args []string) (map[uint32]client.Start, error
 
 func (a *app) queueDeleteCommand() *cobra.Command {
 	return a.withQueue(&cobra.Command{
-		Use: "delete STREAM GROUP", Aliases: []string{"rm"}, Short: "Delete a queue group and its dead letters",
+		Use: "delete TOPIC GROUP", Aliases: []string{"rm"}, Short: "Delete a queue group and its dead letters",
 		Args: cli.ExactArgs(2), Example: "  felixctl queue delete emails senders --yes",
 	}, func(ctx context.Context, q *queueTarget, _ []string) error {
 		if err := a.Confirm("delete " + q.name + " and its dead letters"); err != nil {

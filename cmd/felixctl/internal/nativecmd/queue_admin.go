@@ -64,7 +64,7 @@ func queuesOf(ctx context.Context, c *cli.ControlClient, name cli.StreamName) (m
 		}
 		q := queues[g.Group]
 		for _, warning := range g.Warnings {
-			q.Warnings = append(q.Warnings, fmt.Sprintf("shard %d: %s", g.Shard, warning))
+			q.Warnings = append(q.Warnings, fmt.Sprintf("partition %d: %s", g.Shard, warning))
 		}
 		queues[g.Group] = QueueSummary{
 			Topic: name.String(), Group: g.Group, Lag: q.Lag + g.Lag, OldestUnixMs: g.Older(q.OldestUnixMs),
@@ -94,7 +94,7 @@ func (a *app) selectStreams(ctx context.Context, c *cli.ControlClient, args []st
 
 func (a *app) queueListCommand() *cobra.Command {
 	return a.withControlAPI(&cobra.Command{
-		Use: "ls [STREAM]", Aliases: []string{"list"}, Short: "List queues with their lag, oldest job and dead letters",
+		Use: "ls [TOPIC]", Aliases: []string{"list"}, Short: "List queues with their lag, oldest job and dead letters",
 		Long: `List queues, including those of Kafka share groups, with their lag, the age of their oldest job and their
 dead letters. It uses the control API and requires stream.manage.`,
 		Args: cli.OptionalArg, Example: "  felixctl queue ls",
@@ -168,10 +168,10 @@ func (a *app) queueSetCommand() *cobra.Command {
 	var patch apitypes.QueueSettingsPatch
 	var deadLetterTopic string
 	cmd := a.withControlAPI(&cobra.Command{
-		Use: "set STREAM GROUP", Aliases: []string{"config"}, Short: "Show or change a queue's settings",
+		Use: "set TOPIC GROUP", Aliases: []string{"config"}, Short: "Show or change a queue's settings",
 		Long: `Change a queue's settings, or show them if no flag is given. The value "default" removes a setting. The
 settings apply to native workers and Kafka share consumers. Changing them requires group.manage on the queue.
-Setting a dead-letter topic also requires stream.publish on that topic and stream.subscribe on STREAM. That
+Setting a dead-letter topic also requires stream.publish on that topic and stream.subscribe on TOPIC. That
 topic must have errors.deadletterqueue.group.enable=true, which this command sets if you may change the topic.`,
 		Args: cli.ExactArgs(2), Example: "  felixctl queue set emails senders --max-attempts 10 --backoff 30s",
 	}, func(ctx context.Context, c *cli.ControlClient, args []string) error {
@@ -205,7 +205,7 @@ topic must have errors.deadletterqueue.group.enable=true, which this command set
 	})
 	f := cmd.Flags()
 	f.Var(limitFlag{patch: &patch.MaxAttempts}, "max-attempts", "deliveries before a job becomes a dead letter")
-	f.Var(limitFlag{patch: &patch.MaxInFlight}, "max-in-flight", "claimed jobs in each shard")
+	f.Var(limitFlag{patch: &patch.MaxInFlight}, "max-in-flight", "claimed jobs in each partition")
 	f.Var(limitFlag{&patch.VisibilityMs, true}, "visibility", "how long a job stays claimed, such as 90s")
 	f.Var(limitFlag{&patch.BackoffMs, true}, "backoff", "delay after a job's first failure; it doubles with each attempt")
 	f.StringVar(&deadLetterTopic, "dead-letter-topic", "", "`name` of the topic that dead letters are copied to")

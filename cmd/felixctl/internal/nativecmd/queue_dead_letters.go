@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"strconv"
 	"time"
 
@@ -26,8 +25,8 @@ type DeadLetterRow struct {
 
 func (a *app) queueDeadLettersCommand() *cobra.Command {
 	return a.withQueue(&cobra.Command{
-		Use: "dead-letters STREAM GROUP", Short: "List a queue group's dead letters with their reasons",
-		Long: `List a queue group's dead letters as SHARD:OFFSET, with the reason, the number of attempts and the time of
+		Use: "dead-letters TOPIC GROUP", Short: "List a queue group's dead letters with their reasons",
+		Long: `List a queue group's dead letters as PARTITION:OFFSET, with the reason, the number of attempts and the time of
 the failure. COPIED shows whether a dead-letter topic has the record.`,
 		Args: cli.ExactArgs(2), Example: "  felixctl queue dead-letters emails senders",
 	}, func(ctx context.Context, q *queueTarget, _ []string) error {
@@ -84,15 +83,17 @@ func (a *app) queueDiscardCommand() *cobra.Command {
 func (a *app) deadLetterCommand(action deadLetterAction) *cobra.Command {
 	var all bool
 	cmd := a.withQueue(&cobra.Command{
-		Use: action.name + " STREAM GROUP [SHARD:OFFSET...]", Short: action.short, Args: cli.MinArgs(2),
+		Use: action.name + " TOPIC GROUP [PARTITION:OFFSET...]", Short: action.short, Args: cli.MinArgs(2),
 		Long:    action.short + ". Name the jobs or pass --all.\nThe command stops at the first error.",
 		Example: "  felixctl queue " + action.name + " emails senders 0:42 1:7",
 	}, func(ctx context.Context, q *queueTarget, args []string) error {
 		if all == (len(args) > 0) {
-			return cli.UsageErrorf("pass either jobs as SHARD:OFFSET or --all")
+			return cli.UsageErrorf("pass either jobs as PARTITION:OFFSET or --all")
 		}
 		if !all {
-			return a.updateDeadLetters(ctx, q, action, args)
+			return a.updateJobs(ctx, q, args, action.done, func(j client.Job) error {
+				return action.one(q.Queue, ctx, j.Shard, j.Offset)
+			})
 		}
 		if exists, err := q.exists(ctx); !exists {
 			return cmp.Or(err, q.notFound())
@@ -101,29 +102,6 @@ func (a *app) deadLetterCommand(action deadLetterAction) *cobra.Command {
 	})
 	cmd.Flags().BoolVar(&all, "all", false, action.name+" all dead letters of the group")
 	return cmd
-}
-
-func (a *app) updateDeadLetters(ctx context.Context, q *queueTarget, action deadLetterAction, args []string) error {
-	var jobs []JobRow
-	for _, arg := range args {
-		j, err := parseJob(arg)
-		if err != nil {
-			return err
-		}
-		if row := (JobRow{Shard: j.Shard, Offset: j.Offset}); !slices.Contains(jobs, row) {
-			jobs = append(jobs, row)
-		}
-	}
-	for i, j := range jobs {
-		if err := action.one(q.Queue, ctx, j.Shard, j.Offset); err != nil {
-			a.warnIfPartial(action.done, i)
-			return q.conn.WrapError(ctx, q.name+", job "+j.id(), err)
-		}
-	}
-	if len(args) == 1 {
-		return a.PrintDone(jobs[0], "%s job %s", action.done, jobs[0].id())
-	}
-	return a.PrintDone(jobs, "%s %s", action.done, cli.CountNoun(len(jobs), "job"))
 }
 
 func (a *app) warnIfPartial(done string, n int) {

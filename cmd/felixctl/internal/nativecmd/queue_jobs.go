@@ -3,6 +3,7 @@ package nativecmd
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -29,7 +30,7 @@ func parseJob(text string) (client.Job, error) {
 	shard, shardErr := strconv.ParseUint(before, 10, 32)
 	offset, offsetErr := strconv.ParseUint(after, 10, 63)
 	if shardErr != nil || offsetErr != nil {
-		return client.Job{}, cli.UsageErrorf("invalid job %q: use SHARD:OFFSET, for example 0:42", text)
+		return client.Job{}, cli.UsageErrorf("invalid job %q: use PARTITION:OFFSET, for example 0:42", text)
 	}
 	return client.Job{Shard: uint32(shard), Offset: int64(offset)}, nil
 }
@@ -38,7 +39,7 @@ func (a *app) queuePollCommand() *cobra.Command {
 	var o client.PollOptions
 	var decoder recordio.Decoder
 	cmd := &cobra.Command{
-		Use: "poll STREAM GROUP", Short: "Claim and print the next available jobs",
+		Use: "poll TOPIC GROUP", Short: "Claim and print the next available jobs",
 		Long: `Claim and print the next available jobs, without waiting for new ones. Each job is delivered again after the
 visibility timeout unless you acknowledge it with felixctl queue ack.`,
 		Args: cli.ExactArgs(2), Example: "  felixctl queue poll emails senders --count 10",
@@ -91,36 +92,59 @@ visibility timeout unless you acknowledge it with felixctl queue ack.`,
 	return cmd
 }
 
-// queueJobCommands returns the commands that act on one job.
+// updateJobs calls update once for each job in args, and stops at the first error. It changes nothing if an argument
+// is malformed. done is the action in the past tense.
+func (a *app) updateJobs(
+	ctx context.Context, q *queueTarget, args []string, done string, update func(client.Job) error,
+) error {
+	var jobs []JobRow
+	for _, arg := range args {
+		j, err := parseJob(arg)
+		if err != nil {
+			return err
+		}
+		if row := (JobRow{Shard: j.Shard, Offset: j.Offset}); !slices.Contains(jobs, row) {
+			jobs = append(jobs, row)
+		}
+	}
+	for i, j := range jobs {
+		if err := update(client.Job{Shard: j.Shard, Offset: j.Offset}); err != nil {
+			a.warnIfPartial(done, i)
+			return q.conn.WrapError(ctx, q.name+", job "+j.id(), err)
+		}
+	}
+	if len(args) == 1 {
+		return a.PrintDone(jobs[0], "%s job %s", done, jobs[0].id())
+	}
+	return a.PrintDone(jobs, "%s %s", done, cli.CountNoun(len(jobs), "job"))
+}
+
+// queueJobCommands returns the commands that act on claimed jobs.
 func (a *app) queueJobCommands() []*cobra.Command {
 	var attempt int
 	command := func(name, short, done string, act func(context.Context, *queueTarget, client.Job) error) *cobra.Command {
 		return a.withQueue(&cobra.Command{
-			Use: name + " STREAM GROUP SHARD:OFFSET", Short: short, Args: cli.ExactArgs(3),
-			Example: "  felixctl queue " + name + " emails senders 0:42",
+			Use: name + " TOPIC GROUP PARTITION:OFFSET...", Short: short, Args: cli.MinArgs(3),
+			Long:    short + ". The command stops at the first error.",
+			Example: "  felixctl queue " + name + " emails senders 0:42 1:7",
 		}, func(ctx context.Context, q *queueTarget, args []string) error {
-			job, err := parseJob(args[0])
-			if err != nil {
-				return err
-			}
-			job.Attempts = attempt
-			if err := act(ctx, q, job); err != nil {
-				return q.wrapError(ctx, job.Shard, err)
-			}
-			return a.PrintDone(JobRow{Shard: job.Shard, Offset: job.Offset}, "%s job %s", done, args[0])
+			return a.updateJobs(ctx, q, args, done, func(job client.Job) error {
+				job.Attempts = attempt
+				return act(ctx, q, job)
+			})
 		})
 	}
 	var delay time.Duration
-	nack := command("nack", "Release a job for another attempt", "released",
+	nack := command("nack", "Release jobs for another attempt", "released",
 		func(ctx context.Context, q *queueTarget, j client.Job) error { return q.Nack(ctx, j, delay) })
 	nack.Flags().DurationVar(&delay, "delay", 0, "time until the job can be delivered again")
-	reject := command("reject", "Make a job a dead letter", "rejected",
+	reject := command("reject", "Turn jobs into dead letters", "rejected",
 		func(ctx context.Context, q *queueTarget, j client.Job) error { return q.DeadLetter(ctx, j) })
-	ack := command("ack", "Finish a job", "acknowledged",
+	ack := command("ack", "Finish jobs", "acknowledged",
 		func(ctx context.Context, q *queueTarget, j client.Job) error { return q.Ack(ctx, j) })
 	commands := []*cobra.Command{nack, reject, ack}
 	for _, cmd := range commands {
-		cmd.Flags().IntVar(&attempt, "attempt", 0, "fail if the job was delivered again after this attempt, which poll prints")
+		cmd.Flags().IntVar(&attempt, "attempt", 0, "fail if a job was delivered again after this attempt, which poll prints")
 	}
 	return commands
 }

@@ -69,7 +69,7 @@ func selectShards(f *recordio.Printer, s client.Stream, total int) ([]uint32, er
 	var out []uint32
 	for _, shard := range f.Partitions {
 		if int(shard) >= total {
-			return nil, cli.NotFoundErrorf("stream %s has no shard %d (shard count: %d)", s, shard, total)
+			return nil, cli.NotFoundErrorf("topic %s has no partition %d (partition count: %d)", s, shard, total)
 		}
 		if !slices.Contains(out, uint32(shard)) {
 			out = append(out, uint32(shard))
@@ -81,11 +81,11 @@ func selectShards(f *recordio.Printer, s client.Stream, total int) ([]uint32, er
 		}
 	}
 	if from := f.From.Value; f.From.Kind == logpos.FromOffset && len(out) > 1 {
-		return nil, cli.UsageErrorf("--from %d applies to a single shard, but %s has %d: select one with --shard", from,
-			s, total)
+		return nil, cli.UsageErrorf("--from %d applies to a single partition, but %s has %d: select one with --partition",
+			from, s, total)
 	}
 	if until := f.Until.Value; f.HasUntil && f.Until.Kind == logpos.FromOffset && len(out) > 1 {
-		return nil, cli.UsageErrorf("--until %d applies to a single shard, but %s has %d: select one with --shard",
+		return nil, cli.UsageErrorf("--until %d applies to a single partition, but %s has %d: select one with --partition",
 			until, s, total)
 	}
 	return out, nil
@@ -155,10 +155,10 @@ func (r *subscriber) follow(ctx context.Context, shards []uint32) error {
 			}
 			continue
 		case errors.As(err, &gap):
-			r.app.Warnf("shard %d: records of this in-memory stream may have been missed while disconnected", gap.Shard)
+			r.app.Warnf("partition %d: records of this in-memory topic may have been missed while disconnected", gap.Shard)
 			continue
 		case errors.As(err, &truncated):
-			r.app.Warnf("shard %d: the log was truncated and offsets %d to %d were lost; continuing from offset %[2]d",
+			r.app.Warnf("partition %d: the log was truncated and offsets %d to %d were lost; continuing from offset %[2]d",
 				truncated.Shard, truncated.ResumeFrom, truncated.Position-1)
 			continue
 		case errors.Is(err, io.EOF):
@@ -189,7 +189,7 @@ func (r *subscriber) follow(ctx context.Context, shards []uint32) error {
 func (r *subscriber) bounds(ctx context.Context, shard uint32) (client.Bounds, error) {
 	b, err := r.Bounds(ctx, r.stream, shard)
 	if errors.Is(err, client.ErrInvalidRequest) {
-		return b, cli.RejectedErrorf("%s is an in-memory stream and has no offsets: use --from earliest or latest, "+
+		return b, cli.RejectedErrorf("%s is an in-memory topic and has no offsets: use --from earliest or latest, "+
 			"without --exit or --until", r.stream)
 	}
 	return b, r.WrapError(ctx, "get offsets of "+r.stream.String(), err)
@@ -253,8 +253,8 @@ func (r *subscriber) readShard(ctx context.Context, shard uint32, from, to int64
 		if err != nil || done {
 			return true, err
 		}
-		r.app.Progressf(&r.lastProgress, "%s read, shard %d at offset %d of %d", cli.CountNoun(int(r.flags.Read), "record"),
-			shard, rec.Offset, to)
+		r.app.Progressf(&r.lastProgress, "%s read, partition %d at offset %d of %d",
+			cli.CountNoun(int(r.flags.Read), "record"), shard, rec.Offset, to)
 	}
 	return false, nil
 }
@@ -289,7 +289,7 @@ func (r *subscriber) offsetRange(ctx context.Context, shard uint32) (from, to in
 		return 0, 0, err
 	}
 	if r.flags.From.Kind == logpos.FromOffset && from > b.End {
-		return 0, 0, cli.RejectedErrorf("read %s: shard %d: offset %d is past the end: start at the end offset, %d, "+
+		return 0, 0, cli.RejectedErrorf("read %s: partition %d: offset %d is past the end: start at the end offset, %d, "+
 			"or use --from latest",
 			r.stream, shard, from, b.End)
 	}

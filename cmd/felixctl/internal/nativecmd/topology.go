@@ -37,11 +37,11 @@ type TopologyView struct {
 
 func (a *app) topologyCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "topology STREAM", Short: "Show a stream's shard leaders and the available brokers",
+		Use: "topology TOPIC", Short: "Show a topic's partition leaders and the available brokers",
 		Args:              cli.ExactArgs(1),
 		ValidArgsFunction: a.completeStream,
-		Long: `Show the leader of each shard of a stream and the brokers that clients can connect to. If a control API
-token with sufficient permissions is configured, also show each shard's replicas and state.`,
+		Long: `Show the leader of each partition of a topic and the brokers that clients can connect to. If a control API
+token with sufficient permissions is configured, also show each partition's replicas and state.`,
 		Example: "  felixctl topology orders",
 		RunE: a.withConn(func(ctx context.Context, n *Conn, args []string) error {
 			view, err := n.topology(ctx, args[0])
@@ -60,7 +60,7 @@ func (n *Conn) topology(ctx context.Context, name string) (*TopologyView, error)
 	}
 	owners, err := n.Owners(ctx, s)
 	if err != nil {
-		return nil, n.WrapError(ctx, "stream "+s.String(), err)
+		return nil, n.WrapError(ctx, "topic "+s.String(), err)
 	}
 	view := &TopologyView{Stream: s.String(), Brokers: []BrokerRow{}}
 	for _, o := range owners {
@@ -87,14 +87,14 @@ func (a *app) addAssignments(ctx context.Context, n *Conn, view *TopologyView) b
 	}
 	c, err := a.NewControlClient()
 	if err != nil {
-		a.Warnf("cannot show replicas and shard states: %v", err)
+		a.Warnf("cannot show replicas and partition states: %v", err)
 		return false
 	}
 	defer c.Close()
 	namespace, stream := ids.ParseStreamName(view.Stream)
 	shards, err := c.StreamShards(ctx, n.tenant, namespace, stream)
 	if err != nil {
-		a.Warnf("cannot show replicas and shard states: %v", err)
+		a.Warnf("cannot show replicas and partition states: %v", err)
 		return false
 	}
 	for _, s := range shards {
@@ -111,7 +111,7 @@ func (a *app) printTopology(view *TopologyView, assigned bool) error {
 	if a.WantsJSON() {
 		return a.PrintResult(view, nil, nil)
 	}
-	header := []string{"SHARD", "LEADER", "ADDR", "GENERATION", "SERVED"}
+	header := []string{"PARTITION", "LEADER", "ADDR", "GENERATION", "SERVED"}
 	if assigned {
 		header = append(header, "REPLICAS", "STATE")
 	}

@@ -78,7 +78,7 @@ A record that is too large for the native protocol is reported on standard error
 With a schema registry, keys and values that carry a schema ID are decoded to JSON before they are filtered
 and formatted. If that fails, they are printed as stored.
 
-TIME is a date, an RFC 3339 time, Unix milliseconds, or a duration before now. In-memory streams have no
+TIME is a date, an RFC 3339 time, Unix milliseconds, or a duration before now. In-memory topics have no
 offsets, so they support only --from earliest and latest, without --exit.
 
 Formats: raw (the value), offsets (PARTITION:OFFSET and the value), json (one object per line), or a

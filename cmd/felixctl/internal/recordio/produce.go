@@ -284,7 +284,7 @@ func (w *producer) report(failure error) error {
 		}
 		ranges = append(ranges, span)
 	}
-	reason := "in-memory streams have no offsets"
+	reason := "in-memory topics have no offsets"
 	if w.acks.NoAcks {
 		reason = "nothing is acknowledged with --acks 0"
 	}

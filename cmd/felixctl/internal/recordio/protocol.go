@@ -98,7 +98,7 @@ func (a *Commands) open(cmd *cobra.Command, arg string, try func(Protocol, Targe
 	order := []*cli.App{native, kafka}
 	switch {
 	case !isTopic && (kafkaFlag != "" || native == nil):
-		return t, cli.UsageErrorf("Kafka clients cannot name %s, or it is an in-memory stream: "+
+		return t, cli.UsageErrorf("Kafka clients cannot name %s, or it is an in-memory topic: "+
 			"use the native listener, without flags that require Kafka", t.Name)
 	case kafkaFlag != "" && kafka == nil:
 		return t, cli.UsageErrorf("%s requires the Kafka listener, with credentials for the same tenant", kafkaFlag)
