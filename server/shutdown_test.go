@@ -91,6 +91,20 @@ func TestNodesThatAreStoppedTogetherTakeTurns(t *testing.T) {
 	})
 }
 
+func TestBriefSilenceOfTheLastOtherNodeDoesNotEndTheWait(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		_, nodes := startWaitingMembers(t)
+		nodes[0].Abort()
+		stopped := closeInBackground(t, nodes[2])
+		stopsWithin(time.Minute, stopped)
+		nodes[1].Abort()
+		if stopsWithin(10*time.Second, stopped) || !stopsWithin(2*time.Minute, stopped) {
+			t.Fatal("want the node to stop only after a long silence")
+		}
+	})
+}
+
 func TestNodeStopsCleanlyWhenItsWaitExpires(t *testing.T) {
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {

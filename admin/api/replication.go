@@ -158,6 +158,36 @@ func (h *healthView) current(s shard) (n int) {
 	return n
 }
 
+// ReplicaPeers returns the brokers that share a partition with the node self. The value is true if one of those replicas
+// is out of sync or cannot write, while that of self is working. The partition may then depend on self.
+func ReplicaPeers(m *metadata.Image, reports []NodeReport, self ids.NodeID) (behind map[ids.NodeID]bool) {
+	own, isBroker := m.NodeByID(self)
+	if !isBroker {
+		return nil
+	}
+	h, full := newHealthView(m, reports), map[ids.NodeID]bool{}
+	for _, r := range reports {
+		full[r.Node] = r.DiskFull
+	}
+	behind = map[ids.NodeID]bool{}
+	for s := range allShards(m) {
+		replicas := s.partition().Replicas
+		if !slices.Contains(replicas, own.Broker) {
+			continue
+		}
+		inSync := s.partition().InSync()
+		working := func(n metadata.Node) bool {
+			return slices.Contains(inSync, n.Broker) && !h.halted(s, n.Broker) && !full[n.ID]
+		}
+		for _, b := range replicas {
+			if n, ok := m.Node(b); ok && b != own.Broker {
+				behind[n.ID] = behind[n.ID] || working(own) && !working(n)
+			}
+		}
+	}
+	return behind
+}
+
 func (s shard) desiredReplicas() int {
 	if !s.topic.Durable {
 		return 1

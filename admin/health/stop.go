@@ -3,6 +3,7 @@ package health
 import (
 	"context"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -10,15 +11,19 @@ import (
 
 	"github.com/felixlog/felix/admin/api"
 	"github.com/felixlog/felix/internal/await"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 const (
 	// stopCheckInterval is the average time between two attempts to stop.
 	stopCheckInterval = time.Second
 	stopLogInterval   = 30 * time.Second
+	// maxSilence is how long the remaining nodes must have been silent before the cluster counts as stopped.
+	maxSilence = 30 * time.Second
 )
 
-// StopGate delays a node's shutdown while another node is down, so that the cluster keeps its majorities. It needs no
+// StopGate delays a node's shutdown while another node is down or out of sync, so that the cluster keeps its majorities. It needs no
 // controller. The zero value is ready and safe for concurrent use.
 //
 // Nodes that want to stop at the same time take turns. Each one first announces that it is about to stop, and then
@@ -34,16 +39,26 @@ type StopGate struct {
 func (g *StopGate) Wait(ctx context.Context, c Cluster, logger *zap.Logger) {
 	var obstacle string
 	var logged time.Time
-	for {
+	for lastStaying := time.Now(); ; {
 		g.update(true, obstacle)
 		// If ctx ended during the calls, all other nodes would seem to be down.
-		if obstacle = c.stopObstacle(c.Reports(context.WithoutCancel(ctx))); obstacle == "" {
+		reports := c.Reports(context.WithoutCancel(ctx))
+		check := checkStop(c.Image(), reports, c.RPC.Self().ID)
+		obstacle = check.obstacle
+		switch {
+		case obstacle == "":
+			return
+		case check.othersStay:
+			lastStaying = time.Now()
+		case !check.othersSilent || time.Since(lastStaying) > maxSilence:
+			// Waiting would protect nothing. One missed report does not show that, because a node may only have stalled.
+			logger.Info("shutting down, because all other nodes are down or stopping")
 			return
 		}
 		g.update(false, obstacle)
 		if time.Since(logged) >= stopLogInterval {
 			logged = time.Now()
-			logger.Warn("delaying the shutdown; restore the other node, or remove it with felixctl node rm",
+			logger.Warn("delaying the shutdown; restore the other node, or send another SIGTERM to stop now",
 				zap.String("reason", obstacle))
 		}
 		// The random delay separates two nodes that have seen each other.
@@ -75,38 +90,40 @@ func (g *StopGate) addTo(r *api.NodeReport) {
 	}
 }
 
-// stopObstacle returns the reason why this node should not stop now, or "".
-func (c Cluster) stopObstacle(reports []api.NodeReport) (obstacle string) {
-	image, self := c.Image(), c.RPC.Self().ID
-	needed := func(r api.NodeReport) bool {
-		n, isBroker := image.NodeByID(r.Node)
-		return r.Controller || isBroker && image.Copies(n.Broker) > 0
-	}
-	othersStay := false
+// stopCheck describes the nodes that have a role in common with a node that wants to stop.
+type stopCheck struct {
+	obstacle     string // why the node should not stop now, or ""
+	othersStay   bool   // one of them responds, and has not been told to stop
+	othersSilent bool   // one of them does not respond, and has not announced its stop
+}
+
+func checkStop(image *metadata.Image, reports []api.NodeReport, self ids.NodeID) (check stopCheck) {
+	isController := slices.ContainsFunc(reports, func(r api.NodeReport) bool { return r.Node == self && r.Controller })
+	_, isBroker := image.NodeByID(self)
+	peers := api.ReplicaPeers(image, reports, self)
 	for _, r := range reports {
-		switch {
-		case r.Node == self && !needed(r):
-			return ""
-		case r.Node == self || !needed(r):
+		n, bothBrokers := image.NodeByID(r.Node)
+		bothBrokers = bothBrokers && isBroker && image.Copies(n.Broker) > 0
+		bothControllers := isController && r.Controller
+		if r.Node == self || !bothBrokers && !bothControllers {
 			continue
 		}
-		// The metadata covers a node of 0.1.0, whose report has no such field.
-		n, _ := image.NodeByID(r.Node)
+		// The metadata covers a node that has exited, and a node of 0.1.0, whose report has no such field.
 		stopping := r.Stopping || n.Stopping
-		if r.Responding && !r.StopRequested && !stopping {
-			othersStay = true
-		}
-		switch {
+		check.othersStay = check.othersStay || r.Responding && !r.StopRequested && !stopping
+		check.othersSilent = check.othersSilent || !r.Responding && !stopping
+		switch behind, shares := peers[r.Node]; {
+		case !shares && !bothControllers:
+			// No majority depends on both nodes.
 		case !r.Responding:
-			obstacle = string(r.Node) + " is down"
+			check.obstacle = string(r.Node) + " is down"
 		case stopping:
-			obstacle = string(r.Node) + " is stopping"
-		case r.CatchingUp:
-			obstacle = string(r.Node) + " is catching up"
+			check.obstacle = string(r.Node) + " is stopping"
+		case shares && r.CatchingUp:
+			check.obstacle = string(r.Node) + " is catching up"
+		case behind:
+			check.obstacle = string(r.Node) + " has replicas that are out of sync"
 		}
 	}
-	if !othersStay {
-		return "" // the whole cluster is shutting down, so waiting would protect nothing
-	}
-	return obstacle
+	return check
 }

@@ -4,6 +4,9 @@
 {{- $stopSeconds := 90 -}}
 {{- /* helm upgrade --reuse-values ignores the defaults that values.yaml has gained since the installed version. */ -}}
 {{- $maxStopDelay := dig "maxStopDelaySeconds" 3600 .Values.AsMap -}}
+{{- if not (regexMatch "^[0-9]+$" (toString $maxStopDelay)) -}}
+{{- fail "maxStopDelaySeconds must be a number of seconds from 0 to 999999" -}}
+{{- end -}}
 {{- $zoneSpread := dig "zoneSpread" "ScheduleAnyway" .Values.AsMap -}}
 apiVersion: apps/v1
 kind: StatefulSet
