@@ -54,17 +54,24 @@ func (a *advertiser) advertise(ctx context.Context, text string) error {
 	defer a.mu.Unlock()
 	next := a.listeners
 	next.kafka = slices.Clone(next.kafka)
+	var names []string
+	for _, l := range next.kafka {
+		if l.Name != config.ToolsListener { // felixctl needs its address in order to correct a mistake
+			names = append(names, l.Name)
+		}
+	}
+	if len(names) > 1 && !strings.Contains(text, "://") {
+		return errcode.Newf(errcode.InvalidRequest, "advertised listeners: write NAME://HOST:PORT, with one of the names %s",
+			strings.Join(names, ", "))
+	}
 	addrs, err := config.ParseAdvertised(text, next.kafka[0].Name)
 	if err != nil {
 		return errcode.Newf(errcode.InvalidRequest, "advertised listeners: %v", err)
 	}
-	var names []string
+	changed := false
 	for i, l := range next.kafka {
-		if l.Name == config.ToolsListener {
-			continue // felixctl needs its address in order to correct a mistake
-		}
-		names = append(names, l.Name)
-		if addr, ok := addrs[l.Name]; ok {
+		if addr, ok := addrs[l.Name]; ok && slices.Contains(names, l.Name) {
+			changed = changed || addr != l.Advertise
 			next.kafka[i].Advertise = addr
 			delete(addrs, l.Name)
 		}
@@ -73,7 +80,11 @@ func (a *advertiser) advertise(ctx context.Context, text string) error {
 		return errcode.Newf(errcode.InvalidRequest, "advertised listeners: there is no listener %.64q, only %s",
 			slices.Sorted(maps.Keys(addrs))[0], strings.Join(names, ", "))
 	}
-	// This has the effect of a clean restart: each partition gets a new leader epoch, and clients refresh their metadata.
+	if !changed {
+		return nil
+	}
+	// This has the effect of a clean restart: each partition gets a new leader epoch, in-memory topics and caches become
+	// empty, and clients refresh their metadata.
 	cmd := registration(&next, true)
 	if _, err := a.seeder.Propose(ctx, cmd); err != nil {
 		return err

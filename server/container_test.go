@@ -1,12 +1,14 @@
 package server
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -38,18 +40,24 @@ func TestContainerCreatesTheListedTopicsOnce(t *testing.T) {
 func TestContainerAdvertisesANewAddress(t *testing.T) {
 	n := startTestNode(t, t.TempDir(), openEnviron(t, "KAFKA_CREATE_TOPICS=orders:1:1")...)
 	a, addr := &advertiser{seeder: n.seeder, logger: n.logger, listeners: n.listeners}, n.Addrs().Kafka
-	for _, bad := range []string{"", "localhost", "a:0", "a b:1", "OTHER://a:1", "FELIXCTL://a:1", "PLAINTEXT://a:1,b:2"} {
+	for _, bad := range []string{
+		"", "localhost", "PLAINTEXT://a:0", "PLAINTEXT://a b:1", "a:1", "OTHER://a:1", "FELIXCTL://a:1", "PLAINTEXT://a:1,b:2",
+	} {
 		if err := a.advertise(t.Context(), bad); err == nil {
 			t.Errorf("%q was accepted", bad)
 		}
 	}
-	// The second change meets a client that is already writing.
 	cl := newKafkaClient(t, addr)
-	for _, text := range []string{addr, "plaintext://" + addr} {
-		if err := a.advertise(t.Context(), text); err != nil {
+	var epochs []ids.LeaderEpoch
+	for _, text := range []string{strings.Replace(addr, "127.0.0.1", "0.0.0.0", 1), addr} {
+		if err := a.advertise(t.Context(), "plaintext://"+text); err != nil {
 			t.Fatal(err)
 		}
 		produce(t, cl, "orders", 5)
+		epochs = append(epochs, n.controller.Image().Topic("default", "default", "orders").Partitions[0].Epoch)
+	}
+	if epochs[0] != epochs[1] {
+		t.Errorf("an unchanged address restarted the partitions: epochs %v", epochs)
 	}
 	if got := consume(t, addr, "orders", 10); len(got) != 10 {
 		t.Errorf("got %q", got)
@@ -57,5 +65,13 @@ func TestContainerAdvertisesANewAddress(t *testing.T) {
 	brokers, err := kadm.NewClient(cl).ListBrokers(t.Context())
 	if host, port := metadata.Listeners("A://" + addr).Addr("A"); err != nil || brokers[0].Host != host || brokers[0].Port != port {
 		t.Errorf("got %v, %v; want %s", brokers, err, addr)
+	}
+}
+
+func TestAdvertisedHostNameAppliesToAGivenListener(t *testing.T) {
+	c := loadTestConfig(t, t.TempDir(), "FELIX_IMAGE_CONFIG_DIR="+t.TempDir(),
+		"KAFKA_LISTENERS=PLAINTEXT://0.0.0.0:9094", "KAFKA_ADVERTISED_HOST_NAME=localhost").Config
+	if got := fmt.Sprintf("%+v", c.Kafka); !strings.Contains(got, "localhost:9094") {
+		t.Errorf("got %s", got)
 	}
 }

@@ -45,7 +45,9 @@ func TestQueueDeadLettersUndeliverableRecords(t *testing.T) {
 
 // checkUndeliverable produces batch between two valid records, and consumes the stream as a queue.
 func checkUndeliverable(t *testing.T, f *cluster, batch []byte, wantJobs string, wantDead ...int64) {
-	ctx, l := timeoutContext(t), &memoryLoad{t: t, f: f, topic: f.createStream(t, streamConfig{})}
+	// With a retention time, the server would decompress the batch to check its delivery times, and find the damage.
+	config := streamConfig{kafka: map[string]*string{"retention.ms": new("-1")}}
+	ctx, l := timeoutContext(t), &memoryLoad{t: t, f: f, topic: f.createStream(t, config)}
 	batches := [][]byte{batchOfSize(1).Encode(), batch, batchOfSize(1).Encode()}
 	l.send(1, len(batches), func(i int) kmsg.Request { return produceRequest(l.topic, 1, batches[i]) })
 	q := newNativeClient(t, f).c.Queue(stream(l.topic), "g")

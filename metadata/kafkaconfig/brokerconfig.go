@@ -88,7 +88,7 @@ func BrokerConfigs(values map[string]string, defaults *TopicConfig) []BrokerConf
 		for _, s := range d.Synonyms {
 			c := BrokerConfig{Name: s.Name, Type: d.Type, Value: s.Convert(v), Default: v == d.Default, Doc: d.Doc}
 			if s.UnitMs != 0 {
-				c.Type, c.Doc = TypeInt, "The value of "+d.Synonyms[0].Name+" in a larger unit, rounded down."
+				c.Type, c.Doc = TypeInt, "The value of "+d.Synonyms[0].Name+" in a larger unit, rounded up."
 			}
 			out = append(out, c)
 		}

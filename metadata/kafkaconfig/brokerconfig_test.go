@@ -39,7 +39,7 @@ func TestBrokerConfigs(t *testing.T) {
 }
 
 func TestRetentionIsReportedInHours(t *testing.T) {
-	for ms, want := range map[int64]string{-1: "-1", 1000: "0", 5_400_000: "1", math.MaxInt64: "2147483647"} {
+	for ms, want := range map[int64]string{-1: "-1", 1000: "1", 3_600_000: "1", 5_400_000: "2", math.MaxInt64: "2147483647"} {
 		def := DefaultTopicConfig()
 		def.RetentionMs = ms
 		list := BrokerConfigs(nil, def)

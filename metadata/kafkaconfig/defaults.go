@@ -63,13 +63,18 @@ func (s Synonym) parse(d *ConfigDef, value string) (own, converted string, err e
 	return strconv.FormatInt(n, 10), converted, err
 }
 
-// Convert converts a value of the synonym's topic config to the synonym's unit, rounding down.
+// Convert converts a value of the synonym's topic config to the synonym's unit. It rounds up, so that a tool that
+// writes the result back cannot shorten a retention time.
 func (s Synonym) Convert(value string) string {
 	ms, err := strconv.ParseInt(value, 10, 64)
 	if err != nil || s.UnitMs == 0 || ms < 0 { // -1 means unlimited in every unit
 		return value
 	}
-	return strconv.FormatInt(min(ms/s.UnitMs, maxInt32), 10)
+	units := ms / s.UnitMs
+	if ms%s.UnitMs != 0 {
+		units++
+	}
+	return strconv.FormatInt(min(units, maxInt32), 10)
 }
 
 // DefaultsAsOverrides converts broker configs to topic configs. The synonym with the highest precedence wins.

@@ -288,16 +288,19 @@ func (vars kafkaVariables) listeners(bitnami bool) (listen, advertised, protocol
 	parse(&protocols, "listener.security.protocol.map", ":", func(s string) error {
 		return checkProtocol(strings.ToUpper(strings.TrimSpace(s)))
 	})
-	if listen == nil && advertised == nil {
-		host, port := vars["advertised.host.name"], vars["advertised.port"]
+	host, port := vars["advertised.host.name"], vars["advertised.port"]
+	if advertised == nil && (listen == nil || listen.get("PLAINTEXT") != "" && host.value+port.value != "") {
+		if listen == nil {
+			listen = PerListener{{"PLAINTEXT", ":9092"}}
+		}
 		if host.value == "" && !bitnami { // Bitnami's image advertises the container's name
 			host.value = "127.0.0.1"
 		}
-		addr := net.JoinHostPort(host.value, cmp.Or(port.value, "9092"))
+		addr := net.JoinHostPort(host.value, cmp.Or(port.value, portOf(listen.get("PLAINTEXT"))))
 		if err := checkAdvertised(addr); err != nil {
 			errs.addf("%s: %w", strings.TrimSpace(host.name+" "+port.name), err)
 		}
-		listen, advertised = PerListener{{"PLAINTEXT", ":9092"}}, PerListener{{"PLAINTEXT", addr}}
+		advertised = PerListener{{"PLAINTEXT", addr}}
 	}
 	derive := listen == nil // as Confluent's image does
 	for _, l := range advertised {
@@ -374,7 +377,11 @@ func ParseAdvertised(text, first string) (map[string]string, error) {
 	}
 	addrs := map[string]string{}
 	for _, l := range listeners {
-		addr, err := withHostname(l.value)
+		host, port, _ := net.SplitHostPort(l.value)
+		if net.ParseIP(host).IsUnspecified() {
+			host = "127.0.0.1" // "docker port" prints a wildcard for a port that is published on all of the host's addresses
+		}
+		addr, err := withHostname(net.JoinHostPort(host, port))
 		if err != nil {
 			return nil, err
 		}

@@ -29,8 +29,11 @@ func (a *app) nodeAdvertiseCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "advertise ADDRESS", Short: "Tell a development container its Kafka address on the host", Args: cli.ExactArgs(1),
 		Long: `Change the address that a development container gives to Kafka clients, until the container stops. Use it if
-the host's port is chosen at random, as by Testcontainers. ADDRESS is HOST:PORT for the first listener, or has the form
-of KAFKA_ADVERTISED_LISTENERS. Other nodes reject this command.`,
+the host's port is chosen at random, as by Testcontainers. ADDRESS is HOST:PORT if there is one listener, or has the
+form of KAFKA_ADVERTISED_LISTENERS. The host 0.0.0.0 stands for 127.0.0.1. Other nodes reject this command.
+
+Run it before the first client. Like a restart, a new address empties in-memory topics and caches, and ends the claims
+on jobs.`,
 		Example: "  docker exec felix felixctl node advertise localhost:32768",
 		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 			req := apitypes.AdvertisedListeners{Listeners: args[0]}
