@@ -302,8 +302,13 @@ type QueueInfo struct {
 	Removed int64
 	// Uncopied counts the dead letters that have yet to reach the queue's dead-letter topic, if it has one.
 	Uncopied int64
-	// Warnings describe problems with retention or the dead-letter topic.
+	// Warnings describe problems with retention, memory or the dead-letter topic.
 	Warnings []string
+	// Blocked counts the jobs of an ordered queue that wait for an earlier job of their key. Lag includes them.
+	Blocked int64
+	// Blocker is the offset of the job that blocks the most, and BehindBlocker is their number. If that is 0, there is no
+	// such job.
+	Blocker, BehindBlocker int64
 }
 
 // Describe returns the group's state on a shard. It does not create the group.
@@ -317,6 +322,7 @@ func (q *Queue) Describe(ctx context.Context, shard uint32) (QueueInfo, error) {
 		Ready: clampInt64(a.Owed), DeadLetters: clampInt64(a.DeadLetters),
 		Lag: clampInt64(a.Lag), OldestUnixMs: clampInt64(a.OldestUnixMillis), Waiting: clampInt64(a.Waiting),
 		Removed: clampInt64(a.Removed), Uncopied: clampInt64(a.Uncopied), Warnings: a.Warnings,
+		Blocked: clampInt64(a.Blocked), Blocker: clampInt64(a.Blocker), BehindBlocker: clampInt64(a.BehindBlocker),
 	}, nil
 }
 

@@ -187,6 +187,8 @@ func describeQueue(ctx context.Context, q queue.Queue, m *wire.GroupDescribe) (w
 		response.Lag, response.OldestUnixMillis = uint64(info.Lag), uint64(info.OldestUnixMs)
 		response.Waiting, response.Removed = uint64(info.Waiting), uint64(info.Removed)
 		response.Uncopied, response.Warnings = uint64(info.Uncopied), info.Warnings
+		response.Blocked, response.BehindBlocker = uint64(info.Blocked), uint64(info.BehindBlocker)
+		response.Blocker = uint64(info.Blocker)
 	}
 	if info.Position != ids.NoOffset {
 		response.Committed = wire.Some(uint64(info.Position))

@@ -79,6 +79,7 @@ func (l queueLister) Groups(ctx context.Context, shard ids.ShardID) (list []apit
 			Shard: int(shard.Partition), Group: name, Position: int64(g.Position), End: int64(g.HighWatermark),
 			InFlight: g.InFlight, ToRetry: g.Ready, DeadLetters: g.DeadLetters, Lag: g.Lag, OldestUnixMs: g.OldestUnixMs,
 			Waiting: g.Waiting, Removed: g.Removed, Warnings: g.Warnings,
+			Blocked: g.Blocked, Blocker: apitypes.NewBlocker(int64(g.Blocker), int64(g.BehindBlocker)),
 		})
 	}
 	return list, err

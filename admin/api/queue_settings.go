@@ -42,11 +42,12 @@ func queueSettingsOf(c *call, image *metadata.Image, t *metadata.Topic) apitypes
 		return apitypes.QueueLimits{
 			MaxAttempts: int64(s.MaxAttempts), MaxInFlight: int64(s.MaxInFlight),
 			VisibilityMs: s.Visibility.Milliseconds(), BackoffMs: s.Backoff.Milliseconds(),
-			DeadLetterTopic: config.DeadLetterTopic(),
+			DeadLetterTopic: config.DeadLetterTopic(), Order: config.Order(),
 		}
 	}
 	own := config.QueueSettings()
 	s := apitypes.QueueSettings{Overrides: limits(own), Effective: limits(own.Or(c.server.opts.QueueDefaults))}
+	s.Effective.Order = metadata.QueueOrderOf(image, t, config.Group)
 	if s.Effective.DeadLetterTopic == "" { // unlike the group's limits, this applies to native workers too
 		s.Effective.DeadLetterTopic = image.GroupConfig(t.Tenant, config.Group).DeadLetterTopic()
 	}
@@ -79,13 +80,17 @@ func patchQueueSettings(c *call) (response, error) {
 	add(metadata.QueueMaxInFlight, req.MaxInFlight)
 	add(metadata.QueueVisibilityMs, req.VisibilityMs)
 	add(metadata.QueueBackoffMs, req.BackoffMs)
-	if p := req.DeadLetterTopic; p.Present {
-		change := kafkaconfig.ConfigChange{Name: metadata.QueueDeadLetterTopic, Op: kafkaconfig.ConfigDelete}
+	addName := func(name string, p apitypes.NamePatch) {
+		change := kafkaconfig.ConfigChange{Name: name, Op: kafkaconfig.ConfigDelete}
 		if p.Value != nil {
 			change.Op, change.Value = kafkaconfig.ConfigSet, *p.Value
 		}
-		cmd.Changes = append(cmd.Changes, change)
+		if p.Present {
+			cmd.Changes = append(cmd.Changes, change)
+		}
 	}
+	addName(metadata.QueueDeadLetterTopic, req.DeadLetterTopic)
+	addName(metadata.QueueOrder, req.Order)
 	target, err := cmd.DeadLetterTopicToAuthorize(c.image)
 	if err == nil && target != "" {
 		err = authorizeDeadLetterTopic(c, t, target)

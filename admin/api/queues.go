@@ -79,6 +79,9 @@ func listQueueGroups(c *call) (response, error) {
 	key := func(g apitypes.QueueGroup) []string { return []string{strconv.Itoa(g.Shard), g.Group} }
 	read := func(shard ids.ShardID, after string, _ int) ([]apitypes.QueueGroup, error) {
 		groups, err := c.server.opts.Queues.Groups(c.ctx, shard)
+		for i, g := range groups {
+			groups[i].Ordered = metadata.QueueOrderOf(c.image, t, g.Group) == metadata.OrderKey
+		}
 		return slices.DeleteFunc(groups, func(g apitypes.QueueGroup) bool {
 			return g.Group <= after || !c.mayViewGroup(t, g.Group)
 		}), err

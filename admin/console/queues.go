@@ -83,7 +83,7 @@ type queueTotals struct {
 	Lag                            int64
 	InFlight, ToRetry, DeadLetters int
 	oldestUnixMs                   int64
-	Waiting                        int
+	Waiting, Blocked               int
 	Removed                        int64
 }
 
@@ -101,7 +101,7 @@ func (q queue) Total() (t queueTotals) {
 		if s.Position != client.NoOffset {
 			t = queueTotals{
 				t.Lag + q.Lag(s), t.InFlight + s.InFlight, t.ToRetry + s.ToRetry, t.DeadLetters + s.DeadLetters,
-				s.Older(t.oldestUnixMs), t.Waiting + s.Waiting, t.Removed + s.Removed,
+				s.Older(t.oldestUnixMs), t.Waiting + s.Waiting, t.Blocked + s.Blocked, t.Removed + s.Removed,
 			}
 		}
 	}
@@ -231,6 +231,7 @@ func (r *request) describeQueue() (queue, error) {
 			Shard: i, Position: info.Position, End: info.End, Lag: info.Lag, OldestUnixMs: info.OldestUnixMs,
 			InFlight: int(info.InFlight), ToRetry: int(info.Ready), DeadLetters: int(info.DeadLetters),
 			Waiting: int(info.Waiting), Removed: info.Removed, Warnings: info.Warnings,
+			Blocked: int(info.Blocked), Blocker: apitypes.NewBlocker(info.Blocker, info.BehindBlocker),
 		}
 		return err
 	})

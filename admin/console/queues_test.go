@@ -79,3 +79,18 @@ func TestQueues(t *testing.T) {
 		b.post(path, "action", "delete", "confirm", "a/b").want(http.StatusOK, "No queue groups found")
 	})
 }
+
+func TestOrderedQueueLinksToTheJobThatBlocksAKey(t *testing.T) {
+	node, ctx := servertest.Start(t), t.Context()
+	b, c, stream := signInByLink(t, node), connect(t, node), node.CreateStream("orders", 1)
+	node.CallAPI(http.MethodPatch, "/v1/tenants/default/namespaces/default/streams/orders/queue-groups/g/settings",
+		map[string]string{"order": "key"})
+	p := must[*client.Publisher](t)(c.NewPublisher(stream, client.PublisherOptions{}))
+	for range 3 {
+		must[client.Ack](t)(p.Publish(ctx, client.Record{Key: []byte("account-7")}))
+	}
+	must[[]client.Job](t)(c.Queue(stream, "g").Poll(ctx, 0, client.PollOptions{MaxJobs: 3}))
+	const record = "/streams/default/orders/records/0/0"
+	b.get("/queues/default/orders/g").want(http.StatusOK, "Blocked", record, "2 jobs")
+	b.get(record).want(http.StatusOK, "account-7")
+}

@@ -5,7 +5,9 @@
 // queue append these lines to one file, which orders their events:
 //
 //	delivered CLIENT PARTITION OFFSET ATTEMPT CRC32
+//	handled CLIENT PARTITION OFFSET ATTEMPT CRC32
 //	confirmed CLIENT PARTITION OFFSET ATTEMPT CRC32
 //
-// The second line follows a successful acknowledgement. Only share consumers print it.
+// The second line precedes an acknowledgement. The third follows a successful one, and only share consumers print it.
+// The variable QUEUE_WORKER_ID is appended to CLIENT, and QUEUE_WORKER_MAX_JOBS limits the jobs that a worker holds.
 package queues

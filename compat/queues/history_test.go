@@ -1,6 +1,7 @@
 package queues
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"os"
@@ -22,6 +23,8 @@ type jobHistory struct {
 	attempts  []int // of each delivery
 	confirmed int   // the attempt whose acknowledgement succeeded, or 0
 	crc       uint32
+
+	started, ended int // the lines of the first delivery and of the end of the last handler
 }
 
 // history follows the output of a queue's workers.
@@ -30,13 +33,16 @@ type history struct {
 	partial  string // an incomplete last line
 	jobs     map[jobID]jobHistory
 	byClient map[string]int // deliveries
+	lines    int
+	held     map[string]int // jobs that are being handled, by client
+	mostHeld int
 }
 
 func newHistory(t *testing.T) *history {
 	file, err := os.Create(filepath.Join(t.TempDir(), "workers.log"))
 	must(t, err)
 	t.Cleanup(func() { must(t, file.Close()) })
-	return &history{file: file, jobs: map[jobID]jobHistory{}, byClient: map[string]int{}}
+	return &history{file: file, jobs: map[jobID]jobHistory{}, byClient: map[string]int{}, held: map[string]int{}}
 }
 
 // update reads new events, and fails the test if a confirmed acknowledgement was undone.
@@ -57,7 +63,11 @@ func (h *history) update(t *testing.T) {
 			continue
 		}
 		j := h.jobs[id]
+		h.lines++
 		switch {
+		case event == "handled":
+			j.ended = h.lines
+			h.held[name]--
 		case event == "confirmed":
 			j.confirmed = max(j.confirmed, attempt)
 		case j.confirmed > 0 && attempt >= j.confirmed: // an earlier attempt may have waited in a client's buffer
@@ -65,6 +75,8 @@ func (h *history) update(t *testing.T) {
 		default:
 			j.attempts, j.crc = append(j.attempts, attempt), crc
 			h.byClient[name]++
+			h.held[name]++
+			j.started, h.mostHeld = cmp.Or(j.started, h.lines), max(h.mostHeld, h.held[name])
 		}
 		h.jobs[id] = j
 	}

@@ -1,12 +1,14 @@
 package queues
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"hash/crc32"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -27,6 +29,9 @@ const (
 	workerEnv = "QUEUE_WORKER"
 	devDirEnv = "QUEUE_WORKER_CREDENTIALS"
 
+	workerIDEnv = "QUEUE_WORKER_ID"
+	maxJobsEnv  = "QUEUE_WORKER_MAX_JOBS"
+
 	poison        = "poison"
 	workTime      = 20 * time.Millisecond
 	maxFetchBytes = 64 << 10
@@ -35,7 +40,7 @@ const (
 var allClients = []string{java, franz, confluent, native}
 
 // startWorker starts a process that runs until the test ends. outcome is "accept" or "reject".
-func (q *queue) startWorker(name, outcome string) *harness.Process {
+func (q *queue) startWorker(name, outcome string, env ...string) *harness.Process {
 	dir, argv, addrs := harness.ModuleDir(), []string{os.Args[0]}, q.kafkaAddrs
 	switch name {
 	case java:
@@ -50,7 +55,7 @@ func (q *queue) startWorker(name, outcome string) *harness.Process {
 	}
 	p, err := harness.Command{
 		Argv: append(argv, strings.Join(addrs, ","), q.topic, q.group, outcome),
-		Env:  []string{workerEnv + "=" + name, devDirEnv + "=" + q.devDir}, LogPath: q.history.file.Name(),
+		Env:  append(env, workerEnv+"="+name, devDirEnv+"="+q.devDir), LogPath: q.history.file.Name(),
 	}.Start()
 	must(q.t, err)
 	q.t.Cleanup(func() { must(q.t, p.Kill()) })
@@ -58,7 +63,7 @@ func (q *queue) startWorker(name, outcome string) *harness.Process {
 }
 
 func report(event, name string, id jobID, attempt int, value []byte) {
-	fmt.Println(event, name, id.partition, id.offset, attempt, crc32.ChecksumIEEE(value))
+	fmt.Println(event, name+os.Getenv(workerIDEnv), id.partition, id.offset, attempt, crc32.ChecksumIEEE(value))
 	if string(value) == poison {
 		os.Exit(1)
 	}
@@ -77,8 +82,11 @@ func runNativeWorker(ctx context.Context, addrs []string, topic, group string, r
 		return err
 	}
 	q := c.Queue(client.Stream{Name: topic}, group)
-	return q.Work(ctx, client.WorkOptions{Concurrency: 16}, func(ctx context.Context, j client.Job) error {
-		report("delivered", native, jobID{int32(j.Shard), j.Offset}, j.Attempts, j.Value)
+	maxJobs, _ := strconv.Atoi(os.Getenv(maxJobsEnv)) // it may be unset
+	return q.Work(ctx, client.WorkOptions{Concurrency: cmp.Or(maxJobs, 16)}, func(ctx context.Context, j client.Job) error {
+		id := jobID{int32(j.Shard), j.Offset}
+		report("delivered", native, id, j.Attempts, j.Value)
+		defer report("handled", native, id, j.Attempts, j.Value)
 		if reject {
 			return client.ErrDeadLetter
 		}
@@ -108,6 +116,9 @@ func runFranzWorker(ctx context.Context, addrs []string, topic, group string, re
 			report("delivered", franz, idOf(r), int(r.DeliveryCount()), r.Value)
 		}
 		err = harness.Sleep(ctx, workTime)
+		for _, r := range records {
+			report("handled", franz, idOf(r), int(r.DeliveryCount()), r.Value)
+		}
 		cl.MarkAcks(status, records...)
 		err = errors.Join(err, cl.FlushAcks(ctx))
 		for _, r := range records {

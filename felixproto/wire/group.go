@@ -400,6 +400,9 @@ type GroupInfo struct {
 	// letters that have yet to reach the dead-letter topic. They and Warnings require GroupDescribe.Details.
 	Waiting, Removed, Uncopied uint64
 	Warnings                   []string
+	// Blocked counts the jobs of an ordered queue that wait for an earlier job of their key. BehindBlocker of them wait
+	// for the job at offset Blocker. They require GroupDescribe.Details.
+	Blocked, BehindBlocker, Blocker uint64
 }
 
 func (*GroupInfo) wireType() string { return "group_info" }
@@ -416,6 +419,9 @@ func (m *GroupInfo) codeFields(c *coder) {
 	numOmitZero(c, "waiting", &m.Waiting)
 	numOmitZero(c, "removed", &m.Removed)
 	numOmitZero(c, "uncopied", &m.Uncopied)
+	numOmitZero(c, "blocked", &m.Blocked)
+	numOmitZero(c, "behind_blocker", &m.BehindBlocker)
+	numOmitZero(c, "blocker", &m.Blocker)
 	if hasWarnings := len(m.Warnings) > 0; c.present("warnings", &hasWarnings) {
 		c.strings("warnings", &m.Warnings)
 	}

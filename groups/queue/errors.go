@@ -14,7 +14,7 @@ var (
 	errRecordGone = errcode.New(errcode.InvalidRequest,
 		"the record was deleted by retention, compaction or a trim, so the dead letter can only be discarded")
 	errNotDelivered  = errcode.New(errcode.StaleClaim, "the group has not delivered this record yet")
-	errPastEnd       = errcode.New(errcode.InvalidRequest, "the offset is at or after the end of the shard")
+	errPastEnd       = errcode.New(errcode.InvalidRequest, "the offset is at or after the end of the partition")
 	errFinished      = errcode.New(errcode.InvalidRequest, "the record is already finished")
 	errNotDeadLetter = errcode.New(errcode.InvalidRequest, "the record is not a dead letter of this group")
 	errZeroExtension = errcode.New(errcode.InvalidRequest, "the extension must be positive")

@@ -123,6 +123,12 @@ func (h *harness) snapshot(q Queue) string {
 			for offset, w := range g.waiting.from(0) {
 				jobs[offset] += fmt.Sprint(w.storedJob, w.dueMs, w.delaySeconds)
 			}
+			for base, b := range g.keys.blocks.Scan {
+				for offset := range offsetsIn(base, b.pending|b.active) {
+					bit := bitOf(offset)
+					jobs[offset] += fmt.Sprint(" key", b.pending&bit, b.redriven&bit, b.hashes[b.index(bit)])
+				}
+			}
 			groups[name] = fmt.Sprint(g.next, jobs, g.dead.Values(), g.removed)
 		}
 		return nil

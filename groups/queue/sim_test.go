@@ -39,7 +39,9 @@ type simulation struct {
 	confirmed   map[ids.Offset]bool
 	copied      map[ids.Offset]bool
 	copiesFail  bool
-	storesUntil time.Time // the end of the time in which a crash may cost no attempt
+	moves       uint32      // announced handovers
+	order       *orderModel // nil unless the queue is ordered
+	storesUntil time.Time   // the end of the time in which a crash may cost no attempt
 }
 
 type simDelivery struct {
@@ -50,7 +52,13 @@ type simDelivery struct {
 // TestCrashSimulation checks that every job ends acknowledged or as a dead letter with a copy, that none is redelivered
 // after a confirmed ack, that none exceeds its attempts or arrives early, and that a planned change of leader costs none
 // an attempt.
-func TestCrashSimulation(t *testing.T) {
+func TestCrashSimulation(t *testing.T) { simulate(t, false) }
+
+// TestOrderedCrashSimulation also checks that the jobs of a key run in order, and never overlap while their workers can
+// rely on their claims.
+func TestOrderedCrashSimulation(t *testing.T) { simulate(t, true) }
+
+func simulate(t *testing.T, ordered bool) {
 	for _, seed := range testutil.SimSeeds(t, 30, 10) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			runV2(t, Options{MaxAttempts: simAttempts, MaxInFlight: 8}, 0, func(ctx context.Context, h *harness) {
@@ -61,6 +69,10 @@ func TestCrashSimulation(t *testing.T) {
 				}
 				defer func() { s.stop() }()
 				s.addDeadLetterTopic()
+				if ordered {
+					s.configure(metadata.QueueOrder, metadata.OrderKey)
+					s.order = &orderModel{errorf: t.Errorf}
+				}
 				s.crash(ctx, false)
 				for range testutil.SimSteps(t, 300) {
 					s.step(ctx)
@@ -116,13 +128,12 @@ func (s *simulation) locked(f func()) {
 func (s *simulation) step(ctx context.Context) {
 	switch n := s.rand.IntN(106); {
 	case n < 7:
-		due := time.Now().Add(time.Duration(n) * time.Second)
-		s.locked(func() { s.due[s.Term().Bounds().End] = due })
-		s.schedule(in(time.Until(due)), "")
+		s.publishPair(s.randomKey(), s.randomKey(), time.Duration(n)*time.Second)
 	case n < 15:
-		s.publish(2)
+		s.publishPair(s.randomKey(), s.randomKey(), 0)
 	case n < 28:
-		req := PollRequest{MaxRecords: 1 + n%4, Reclaim: true, Consumer: Consumer{Name: "w", Connection: s.rand.Uint64N(3)}}
+		req := PollRequest{MaxRecords: 1 + n%4, Consumer: Consumer{Name: "w", Connection: s.rand.Uint64N(3)}}
+		req.Reclaim = s.order == nil // it takes a job from a worker that may still be running it
 		s.requests.Go(func() { s.poll(ctx, req) })
 	case n < 40:
 		req := asSession(1+s.rand.Uint64N(2), 1+n%4)
@@ -144,12 +155,36 @@ func (s *simulation) step(ctx context.Context) {
 	case n < 102:
 		s.locked(func() { s.copiesFail = !s.copiesFail })
 	case n < 103:
-		s.s.Abandon(s.rt.ID(), "g", Consumer{ShareSession: 1})
+		all := simDelivery{Record{Offset: ids.NoOffset}, Consumer{ShareSession: 1}}
+		s.withOrder(func(m *orderModel) { m.responding(all)() })
+		s.s.Abandon(s.rt.ID(), "g", all.consumer)
 	case n < 104:
-		s.announce() // the handover is cancelled, or a crash interrupts it
+		s.state.Resume() // a load would wait for the commit
+		s.announce()     // the handover is cancelled, or a crash interrupts it
 	default:
 		s.move(ctx)
 	}
+}
+
+func (s *simulation) withOrder(f func(*orderModel)) {
+	if s.order != nil {
+		s.locked(func() { f(s.order) })
+	}
+}
+
+func (s *simulation) randomKey() string { return []string{"a", "b", "c", "-"}[s.rand.IntN(4)] }
+
+// publishPair publishes two jobs, and delays the first.
+func (s *simulation) publishPair(first, second string, delay time.Duration) {
+	now := time.Now()
+	s.locked(func() { s.due[s.Term().Bounds().End] = now.Add(delay) })
+	s.withOrder(func(m *orderModel) {
+		m.jobs = append(m.jobs, simJob{key: first, published: now, due: now.Add(delay)}, simJob{key: second, published: now})
+	})
+	if delay > 0 {
+		first += "@" + delay.String()
+	}
+	s.publishKeys(first + " " + second)
 }
 
 // crash fails the pending requests and restarts, with or without the uncommitted end of the state log.
@@ -177,6 +212,7 @@ func (s *simulation) announce() {
 	s.announceHandover()
 	s.locked(func() {
 		clear(s.attempts)
+		s.moves++
 		s.storesUntil = time.Now().Add(storeClaimsFor)
 	})
 }
@@ -191,7 +227,7 @@ func (s *simulation) move(ctx context.Context) {
 	err := s.commit(ctx, func(m *machine) error {
 		if g := m.groups["g"]; g != nil && m.storing() {
 			for offset, j := range g.jobs {
-				if j.state == claimed && j.holder.ShareSession != 0 {
+				if j.state == claimed && j.holder.ShareSession != 0 && !j.mayStillRun() {
 					want[offset] = fmt.Sprint(ready, j.attempts-1)
 				} else if j.state == claimed {
 					want[offset] = fmt.Sprint(claimed, j.attempts)
@@ -218,6 +254,8 @@ func (s *simulation) poll(ctx context.Context, req PollRequest) int {
 	s.mu.Lock()
 	confirmed := maps.Clone(s.confirmed)
 	s.mu.Unlock()
+	polled, polledAt := 0, time.Now()
+	s.withOrder(func(m *orderModel) { polled = m.tick() })
 	req.Reader = storedReader{s.harness}
 	records, _ := s.Poll(ctx, req) // the injected faults cause errors
 	s.mu.Lock()
@@ -227,7 +265,12 @@ func (s *simulation) poll(ctx context.Context, req PollRequest) int {
 			s.t.Errorf("offset %d arrived %v early", r.Offset, early)
 		}
 		earlier := s.attempts[r.Offset]
-		if confirmed[r.Offset] || r.Attempts > simAttempts || slices.Contains(earlier, r.Attempts) {
+		limit := uint32(simAttempts)
+		if s.order != nil {
+			s.order.delivered(simDelivery{r, req.Consumer}, polled, polledAt)
+			limit += s.moves // an attempt that does not count still has a number
+		}
+		if confirmed[r.Offset] || r.Attempts > limit || slices.Contains(earlier, r.Attempts) {
 			s.t.Errorf("offset %d: got attempt %d after %v; acked: %t", r.Offset, r.Attempts, earlier, confirmed[r.Offset])
 		}
 		if time.Now().After(s.storesUntil) {
@@ -251,8 +294,13 @@ func (s *simulation) respond(ctx context.Context, ackType int8) {
 		s.held = slices.Delete(s.held, i, i+1)
 	}
 	s.mu.Unlock()
+	if ackType != AckRenew {
+		done := func() {}
+		s.withOrder(func(m *orderModel) { done = m.responding(d) })
+		defer s.locked(done)
+	}
 	var err error
-	switch {
+	switch sent := time.Now(); {
 	case d.consumer.ShareSession != 0:
 		err = s.Acknowledge(ctx, d.consumer, []AckRange{{d.Offset, d.Offset, []int8{ackType}}})()
 	case ackType == AckAccept:
@@ -262,7 +310,9 @@ func (s *simulation) respond(ctx context.Context, ackType int8) {
 	case ackType == AckReject:
 		err = s.DeadLetter(ctx, d.Offset, d.Attempts, d.consumer.Connection)
 	default:
-		_, err = s.Extend(ctx, d.Offset, d.Attempts, time.Second)
+		if _, err = s.Extend(ctx, d.Offset, d.Attempts, time.Second); err == nil {
+			s.withOrder(func(m *orderModel) { m.extended(d, sent) })
+		}
 	}
 	if ackType == AckAccept && !errors.Is(err, ErrClaimLost) && !errors.Is(err, errNotHolder) {
 		s.locked(func() { s.ackSent[d.Offset], s.confirmed[d.Offset] = true, s.confirmed[d.Offset] || err == nil })
@@ -273,9 +323,16 @@ func (s *simulation) respond(ctx context.Context, ackType int8) {
 func (s *simulation) finish(ctx context.Context) {
 	s.crash(ctx, false)
 	s.locked(func() { s.copiesFail, s.held = false, nil })
-	for s.poll(ctx, PollRequest{MaxRecords: 1, Wait: time.Minute}) > 0 {
-		s.respond(ctx, AckAccept)
+	drain := func() {
+		for s.poll(ctx, PollRequest{MaxRecords: 1, Wait: time.Minute}) > 0 {
+			s.respond(ctx, AckAccept)
+		}
 	}
+	s.publishPair("a", "a", time.Hour)
+	drain()
+	s.equal(s.info().Lag, 1) // the delayed job has not blocked its key
+	time.Sleep(time.Hour)
+	drain()
 	dead, err := s.deadOffsets(0, MaxListedDeadLetters)
 	s.ok(err)
 	end := s.Term().Bounds().End

@@ -26,8 +26,28 @@ type QueueGroup struct {
 	Waiting int `json:"waiting"`
 	// Removed counts the unfinished records that were deleted from the stream.
 	Removed int64 `json:"removed"`
-	// Warnings describe problems with retention or the dead-letter topic.
+	// Warnings describe problems with retention, memory or the dead-letter topic.
 	Warnings []string `json:"warnings,omitzero"`
+	// Ordered means that the jobs of one key run one at a time and in order.
+	Ordered bool `json:"ordered,omitzero"`
+	// Blocked counts the jobs that wait for an earlier job of their key. Lag includes them.
+	Blocked int `json:"blocked,omitzero"`
+	// Blocker is the job that blocks the most, or nil.
+	Blocker *Blocker `json:"blocker,omitzero"`
+}
+
+// Blocker is an unfinished job of an ordered queue, with the number of jobs that wait for it.
+type Blocker struct {
+	Offset int64 `json:"offset"`
+	Jobs   int64 `json:"jobs"`
+}
+
+// NewBlocker returns nil if jobs is 0.
+func NewBlocker(offset, jobs int64) *Blocker {
+	if jobs == 0 {
+		return nil
+	}
+	return &Blocker{Offset: offset, Jobs: jobs}
 }
 
 // Older returns the earlier of g.OldestUnixMs and unixMs, ignoring one that is 0.
@@ -43,6 +63,7 @@ type QueueLimits struct {
 	BackoffMs    int64 `json:"backoff_ms,omitzero"`
 
 	DeadLetterTopic string `json:"dead_letter_topic,omitzero"`
+	Order           string `json:"order,omitzero" jsonschema_description:"none or key."`
 }
 
 // QueueSettings holds the settings of one group on one stream.
@@ -83,11 +104,15 @@ func (s QueueSettings) Rows() []SettingRow {
 	if e.DeadLetterTopic != own.DeadLetterTopic {
 		topic.Source = "Kafka group config"
 	}
+	order := row("order", cmp.Or(e.Order, "none"), int64(len(own.Order)))
+	if own.Order == "" && order.Value != "none" {
+		order.Source = "Kafka group config"
+	}
 	return []SettingRow{
 		row("max attempts", strconv.FormatInt(e.MaxAttempts, 10), own.MaxAttempts),
 		row("max in flight", strconv.FormatInt(e.MaxInFlight, 10)+" per partition", own.MaxInFlight),
 		row("visibility", millis(e.VisibilityMs), own.VisibilityMs), row("backoff", millis(e.BackoffMs), own.BackoffMs),
-		topic,
+		topic, order,
 	}
 }
 
@@ -99,6 +124,7 @@ type QueueSettingsPatch struct {
 	BackoffMs    LimitPatch `json:"backoff_ms,omitzero"`
 
 	DeadLetterTopic NamePatch `json:"dead_letter_topic,omitzero" jsonschema_description:"A full topic name."`
+	Order           NamePatch `json:"order,omitzero" jsonschema_description:"none or key."`
 }
 
 // NamePatch distinguishes an absent name, which is left unchanged, from null.

@@ -9,14 +9,16 @@ from confluent_kafka import AcknowledgeType, ShareConsumer
 
 
 def report(event, m):
-    line = f"{event} confluent-kafka {m.partition()} {m.offset()} {m.delivery_count()} {zlib.crc32(m.value())}\n"
+    name = "confluent-kafka" + os.getenv("QUEUE_WORKER_ID", "")
+    line = f"{event} {name} {m.partition()} {m.offset()} {m.delivery_count()} {zlib.crc32(m.value())}\n"
     os.write(1, line.encode())
 
 
 def main(servers, topic, group, outcome):
     consumer = ShareConsumer({
         "bootstrap.servers": servers, "group.id": group, "share.acknowledgement.mode": "explicit",
-        "max.poll.records": 50, "fetch.max.bytes": 65536, "message.max.bytes": 65536,
+        "max.poll.records": int(os.getenv("QUEUE_WORKER_MAX_JOBS", "50")),
+        "fetch.max.bytes": 65536, "message.max.bytes": 65536,
     })
     consumer.subscribe([topic])
     while True:
@@ -29,6 +31,8 @@ def main(servers, topic, group, outcome):
                 os._exit(1)
             consumer.acknowledge(m, AcknowledgeType[outcome.upper()])
         time.sleep(0.02)  # the work
+        for m in messages:
+            report("handled", m)
         confirmed = {p.partition for p, error in consumer.commit_sync().items() if error is None}
         for m in messages:
             if m.partition() in confirmed:

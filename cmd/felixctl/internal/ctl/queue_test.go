@@ -106,3 +106,20 @@ func TestQueueFinishesSeveralJobsAtOnce(t *testing.T) {
 	run(cli.ExitOK, "queue nack jobs workers 0:4 0:5", "released 2 jobs")
 	run(cli.ExitOK, "queue describe jobs workers -o json", `"in_flight": 0`, `"dead_letters": 2`, `"lag": 2`)
 }
+
+func TestOrderedQueueNamesItsBlockerAndGuardsNewPartitions(t *testing.T) {
+	t.Parallel()
+	run := runner(t, newServer(t).configFlag())
+	run(cli.ExitOK, "topic create orders --partitions 1")
+	run(cli.ExitUsage, "queue set orders billing --order value", "key, none or default")
+	run(cli.ExitOK, "queue set orders billing --order key", "key, set on this queue")
+	for _, key := range []string{"anna", "carl", "carl", "carl"} {
+		run(cli.ExitOK, "produce orders job --key "+key)
+	}
+	run(cli.ExitOK, "queue poll orders billing --count 2", "0:0", "0:1")
+	run(cli.ExitOK, "queue describe orders billing", "BLOCKED", "0:1 (2 jobs)")
+	run(cli.ExitUsage, "topic add-partitions orders --num 1", "keep order per key", "billing", "--yes")
+	run(cli.ExitOK, "topic add-partitions orders --num 1 --yes", "2 partitions")
+	run(cli.ExitOK, "queue set orders billing --order default", "none, node default")
+	run(cli.ExitOK, "topic add-partitions orders --num 1", "3 partitions")
+}

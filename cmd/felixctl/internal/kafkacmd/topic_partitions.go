@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
@@ -24,7 +25,8 @@ func (a *app) topicAddPartitionsCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "add-partitions NAME", Short: "Add partitions to a topic", Args: cli.ExactArgs(1),
 		Long: `Add partitions to a topic. Existing records stay where they are, but new records with the same key may
-go to another partition. Partitions cannot be removed.`,
+go to another partition. If a queue on the topic keeps order per key, the command asks for confirmation.
+Partitions cannot be removed.`,
 		Example: "  felixctl topic add-partitions orders --count 8", ValidArgsFunction: a.completeTopic,
 	}
 	count := cmd.Flags().Int32("count", 0, "new total number of partitions")
@@ -45,18 +47,44 @@ go to another partition. Partitions cannot be removed.`,
 			return cli.RejectedErrorf("%s already has %s: --count is the new total, and --num the number to add",
 				name, cli.CountNoun(before, "partition"))
 		}
+		a.Warnf("keys may move to other partitions, so a key's new records can be read before its older ones; " +
+			"consumer groups that start at the latest offset can miss the first records of the new partitions")
+		if groups := a.orderedQueues(ctx, t); len(groups) > 0 {
+			a.Warnf("these queues keep order per key, but not across this change: %s; to keep it, stop the producers "+
+				"and wait until felixctl queue ls shows no lag", cli.EscapeUnprintable(strings.Join(groups, ", ")))
+			if err := a.Confirm("add partitions to " + name); err != nil {
+				return err
+			}
+		}
 		ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 		defer cancel()
 		responses, err := a.kafka.Admin.UpdatePartitions(ctx, total, name)
 		if err := cmp.Or(err, responses.Error()); err != nil {
 			return kafka.Wrap("add partitions to "+name, err, responses[name].ErrMessage)
 		}
-		a.Warnf("keys may move to other partitions, so a key's new records can be read before its older ones; " +
-			"consumer groups that start at the latest offset can miss the first records of the new partitions")
 		return a.PrintDone(map[string]any{"topic": name, "partitions": total, "added": total - before},
 			"%s now has %d partitions (was %d)", name, total, before)
 	})
 	return cmd
+}
+
+// orderedQueues returns the groups of t that keep order per key, as far as the caller may list them.
+func (a *topicAdmin) orderedQueues(ctx context.Context, t *topic) []string {
+	if t.stream == nil {
+		return nil
+	}
+	groups := map[string]bool{}
+	path := a.control.StreamPath(t.name) + "/queue-groups"
+	for g, err := range cli.ListItems[apitypes.QueueGroup](ctx, a.control, path, nil) {
+		if err != nil {
+			a.Warnf("cannot check for queues that keep order per key: %v", err)
+			break
+		}
+		if g.Ordered {
+			groups[g.Group] = true
+		}
+	}
+	return slices.Sorted(maps.Keys(groups))
 }
 
 // TrimResult is the output of "topic trim" for one partition.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 )
@@ -89,6 +90,9 @@ type QueueRow struct {
 	Removed      int64    `json:"removed"`
 	Uncopied     int64    `json:"uncopied"`
 	Warnings     []string `json:"warnings,omitempty"`
+
+	Blocked int64             `json:"blocked"`
+	Blocker *apitypes.Blocker `json:"blocker,omitempty"`
 }
 
 func (a *app) queueDescribeCommand() *cobra.Command {
@@ -109,6 +113,7 @@ func (a *app) printQueue(ctx context.Context, q *queueTarget) error {
 		view[i] = QueueRow{
 			shard, info.Position, info.End, info.InFlight, info.Ready, info.DeadLetters, info.Lag, info.OldestUnixMs,
 			info.Waiting, info.Removed, info.Uncopied, info.Warnings,
+			info.Blocked, apitypes.NewBlocker(info.Blocker, info.BehindBlocker),
 		}
 		for _, n := range []int64{int64(shard), info.Position, info.End, info.InFlight, info.Ready, info.DeadLetters} {
 			rows[i] = append(rows[i], cli.IntOrDash(n))
@@ -121,8 +126,18 @@ func (a *app) printQueue(ctx context.Context, q *queueTarget) error {
 	if !exists {
 		return q.notFound()
 	}
-	return a.PrintResult(view,
-		[]string{"PARTITION", "POSITION", "END", "IN-FLIGHT", "TO-RETRY", "DEAD-LETTERS", "LAG", "OLDEST", "WAITING"}, rows)
+	header := []string{"PARTITION", "POSITION", "END", "IN-FLIGHT", "TO-RETRY", "DEAD-LETTERS", "LAG", "OLDEST", "WAITING"}
+	if slices.ContainsFunc(view, func(r QueueRow) bool { return r.Blocked > 0 }) {
+		header = append(header, "BLOCKED", "MOST-BLOCKED-BY")
+		for i, r := range view {
+			blocker := "-"
+			if r.Blocker != nil {
+				blocker = fmt.Sprintf("%d:%d (%s)", r.Shard, r.Blocker.Offset, cli.CountNoun(int(r.Blocker.Jobs), "job"))
+			}
+			rows[i] = append(rows[i], cli.IntOrDash(r.Blocked), blocker)
+		}
+	}
+	return a.PrintResult(view, header, rows)
 }
 
 func (a *app) queueSeekCommand() *cobra.Command {

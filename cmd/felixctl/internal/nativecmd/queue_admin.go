@@ -43,6 +43,7 @@ type QueueSummary struct {
 	InFlight     int      `json:"in_flight"`
 	DeadLetters  int      `json:"dead_letters"`
 	Waiting      int      `json:"waiting"`
+	Blocked      int      `json:"blocked"`
 	Removed      int64    `json:"removed"`
 	Warnings     []string `json:"warnings,omitempty"`
 }
@@ -69,7 +70,7 @@ func queuesOf(ctx context.Context, c *cli.ControlClient, name cli.StreamName) (m
 		queues[g.Group] = QueueSummary{
 			Topic: name.String(), Group: g.Group, Lag: q.Lag + g.Lag, OldestUnixMs: g.Older(q.OldestUnixMs),
 			InFlight: q.InFlight + g.InFlight, DeadLetters: q.DeadLetters + g.DeadLetters,
-			Waiting: q.Waiting + g.Waiting, Removed: q.Removed + g.Removed, Warnings: q.Warnings,
+			Waiting: q.Waiting + g.Waiting, Blocked: q.Blocked + g.Blocked, Removed: q.Removed + g.Removed, Warnings: q.Warnings,
 		}
 	}
 	return queues, nil
@@ -103,7 +104,7 @@ dead letters. It uses the control API and requires stream.manage.`,
 		if failed != nil {
 			return failed
 		}
-		list := a.NewListWriter("TOPIC", "GROUP", "LAG", "OLDEST", "IN-FLIGHT", "DEAD-LETTERS", "WAITING")
+		list := a.NewListWriter("TOPIC", "GROUP", "LAG", "OLDEST", "IN-FLIGHT", "DEAD-LETTERS", "WAITING", "BLOCKED")
 		lastProgress := time.Now()
 		for i, name := range names {
 			queues, err := queuesOf(ctx, c, name)
@@ -127,7 +128,7 @@ func (a *app) listQueue(list *cli.ListWriter, q QueueSummary) error {
 		a.Warnf("queue group %q of %s, %s", q.Group, q.Topic, cli.EscapeUnprintable(warning))
 	}
 	return list.Add(q, q.Topic, cli.EscapeUnprintable(q.Group), cli.IntOrDash(q.Lag), formatAge(q.OldestUnixMs),
-		strconv.Itoa(q.InFlight), strconv.Itoa(q.DeadLetters), strconv.Itoa(q.Waiting))
+		strconv.Itoa(q.InFlight), strconv.Itoa(q.DeadLetters), strconv.Itoa(q.Waiting), strconv.Itoa(q.Blocked))
 }
 
 // limitFlag is a pflag.Value for a queue's setting: a number or duration, or "default".
@@ -166,14 +167,15 @@ func (f limitFlag) Type() string {
 
 func (a *app) queueSetCommand() *cobra.Command {
 	var patch apitypes.QueueSettingsPatch
-	var deadLetterTopic string
+	var deadLetterTopic, order string
 	cmd := a.withControlAPI(&cobra.Command{
 		Use: "set TOPIC GROUP", Aliases: []string{"config"}, Short: "Show or change a queue's settings",
 		Long: `Change a queue's settings, or show them if no flag is given. The value "default" removes a setting. The
 settings apply to native workers and Kafka share consumers. Changing them requires group.manage on the queue.
 Setting a dead-letter topic also requires stream.publish on that topic and stream.subscribe on TOPIC. That
 topic must have errors.deadletterqueue.group.enable=true, which this command sets if you may change the topic.`,
-		Args: cli.ExactArgs(2), Example: "  felixctl queue set emails senders --max-attempts 10 --backoff 30s",
+		Args: cli.ExactArgs(2), Example: "  felixctl queue set emails senders --max-attempts 10 --backoff 30s\n" +
+			"  felixctl queue set orders billing --order key",
 	}, func(ctx context.Context, c *cli.ControlClient, args []string) error {
 		name, err := a.ResolveStream(ctx, args[0])
 		if err != nil {
@@ -181,6 +183,15 @@ topic must have errors.deadletterqueue.group.enable=true, which this command set
 		}
 		if patch.DeadLetterTopic, err = a.deadLetterTopicPatch(ctx, deadLetterTopic); err != nil {
 			return err
+		}
+		switch order {
+		case "":
+		case "default":
+			patch.Order = apitypes.NamePatch{Present: true}
+		case "none", "key":
+			patch.Order = apitypes.NamePatch{Present: true, Value: &order}
+		default:
+			return cli.UsageErrorf("--order must be key, none or default")
 		}
 		method, body := http.MethodGet, any(nil)
 		if patch != (apitypes.QueueSettingsPatch{}) {
@@ -209,6 +220,7 @@ topic must have errors.deadletterqueue.group.enable=true, which this command set
 	f.Var(limitFlag{&patch.VisibilityMs, true}, "visibility", "how long a job stays claimed, such as 90s")
 	f.Var(limitFlag{&patch.BackoffMs, true}, "backoff", "delay after a job's first failure; it doubles with each attempt")
 	f.StringVar(&deadLetterTopic, "dead-letter-topic", "", "`name` of the topic that dead letters are copied to")
+	f.StringVar(&order, "order", "", "`mode`: key runs the jobs of each key one at a time and in order; none does not")
 	return cmd
 }
 

@@ -35,6 +35,7 @@ func newWorkloads(nodes int) map[string]workload {
 		"offsets":  &offsetWorkload{},
 		"cache":    &cacheWorkload{name: "cache"},
 		"queue":    &queueWorkload{shareConsumers: 2},
+		"ordered":  &orderedWorkload{},
 		"growth":   &growthWorkload{},
 		"transfer": &transferWorkload{},
 		"owners":   &ownerWorkload{},

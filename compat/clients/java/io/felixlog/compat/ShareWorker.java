@@ -15,8 +15,11 @@ public final class ShareWorker {
     private ShareWorker() {}
 
     public static void main(String[] args) throws InterruptedException {
+        String maxJobs = System.getenv("QUEUE_WORKER_MAX_JOBS");
         Map<String, Object> config = Map.of("bootstrap.servers", args[0], "group.id", args[2],
-            "share.acknowledgement.mode", "explicit", "max.poll.records", 50, "fetch.max.bytes", 65536);
+            "share.acknowledgement.mode", "explicit", "fetch.max.bytes", 65536,
+            "max.poll.records", maxJobs == null ? "50" : maxJobs,
+            "share.acquire.mode", maxJobs == null ? "batch_optimized" : "record_limit");
         var type = args[3].equals("reject") ? AcknowledgeType.REJECT : AcknowledgeType.ACCEPT;
         var bytes = new ByteArrayDeserializer();
         try (var consumer = new KafkaShareConsumer<>(config, bytes, bytes)) {
@@ -31,6 +34,7 @@ public final class ShareWorker {
                     consumer.acknowledge(record, type);
                 }
                 Thread.sleep(20); // the work
+                records.forEach(r -> report("handled", r));
                 consumer.commitSync().forEach((partition, error) -> {
                     if (error.isEmpty()) {
                         records.records(partition.topicPartition()).forEach(r -> report("confirmed", r));
@@ -43,7 +47,8 @@ public final class ShareWorker {
     private static void report(String event, ConsumerRecord<byte[], byte[]> r) {
         var crc = new CRC32();
         crc.update(r.value());
-        System.out.print(event + " java " + r.partition() + " " + r.offset() + " " + r.deliveryCount().orElseThrow()
-            + " " + crc.getValue() + "\n");
+        String name = "java" + System.getenv().getOrDefault("QUEUE_WORKER_ID", "");
+        System.out.print(event + " " + name + " " + r.partition() + " " + r.offset() + " "
+            + r.deliveryCount().orElseThrow() + " " + crc.getValue() + "\n");
     }
 }
