@@ -51,6 +51,7 @@ func (b *orderBench) rate(stream client.Stream, jobs, workers int, o client.Work
 		queues[i] = b.server.connect().Queue(stream, "g")
 	}
 	ctx, stop := context.WithCancel(b.Context())
+	defer stop()
 	var (
 		wg      sync.WaitGroup
 		handled atomic.Int64

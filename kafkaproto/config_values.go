@@ -78,7 +78,7 @@ func (c *call) brokerConfigValues(image *metadata.Image) map[string]string {
 		values["max.connections.per.ip"] = strconv.Itoa(math.MaxInt32) // Kafka's value for no limit
 	}
 	if t := image.TopicByID(metadata.GroupsTopicID); t != nil {
-		values["offsets.topic.replication.factor"] = strconv.Itoa(int(t.ReplicationFactor))
+		values["offsets.topic.replication.factor"] = strconv.Itoa(t.ReplicationFactor)
 	}
 	maps.Copy(values, o.BrokerConfigs)
 	if n, ok := image.Node(c.admin().Self()); ok {

@@ -309,5 +309,6 @@ func TestDeleteUnsetConfig(t *testing.T) {
 	expect(t, "configs.delete-unset", codeNames(
 		remove(broker, "", "log.roll.ms"), remove(broker, "", "log.cleaner.threads"),
 		remove(broker, fmt.Sprint(c.metadata(9).Brokers[0].NodeID), "log.cleaner.threads"),
-		remove(kmsg.ConfigResourceTypeGroupConfig, newGroup(t), "streams.session.timeout.ms")))
+		remove(kmsg.ConfigResourceTypeGroupConfig, newGroup(t), "streams.session.timeout.ms"),
+	))
 }

@@ -245,7 +245,8 @@ func TestApiVersionsChecksExpectedNode(t *testing.T) {
 		}).ErrorCode
 	}
 	expect(t, "api-versions.expected-node", codeNames(
-		send(cluster, node), send(cluster, node+1), send(new("other"), node), send(cluster, -1), send(nil, node)))
+		send(cluster, node), send(cluster, node+1), send(new("other"), node), send(cluster, -1), send(nil, node),
+	))
 }
 
 func TestApiVersionsReportsMetadataVersion(t *testing.T) {

@@ -125,6 +125,7 @@ func (x *keyIndex) deleteBlock(base ids.Offset) {
 func (x *keyIndex) isPending(offset ids.Offset) bool {
 	return x.block(offset).pending&bitOf(offset) != 0
 }
+
 func (x *keyIndex) isActive(offset ids.Offset) bool { return x.block(offset).active&bitOf(offset) != 0 }
 
 // trimmed returns s, or a smaller copy if most of its capacity is unused.

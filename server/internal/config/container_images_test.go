@@ -51,9 +51,11 @@ func TestBitnamiWithoutListenersAdvertisesTheContainer(t *testing.T) {
 }
 
 func TestOpenModeAcceptsTheLargestValueOfEveryTime(t *testing.T) {
-	keys := []string{"log.retention.hours", "log.retention.minutes", "log.roll.hours", "log.roll.ms", "log.retention.ms",
+	keys := []string{
+		"log.retention.hours", "log.retention.minutes", "log.roll.hours", "log.roll.ms", "log.retention.ms",
 		"log.flush.interval.ms", "log.cleaner.delete.retention.ms", "log.cleaner.min.compaction.lag.ms",
-		"log.segment.delete.delay.ms", "log.message.timestamp.after.max.ms"}
+		"log.segment.delete.delay.ms", "log.message.timestamp.after.max.ms",
+	}
 	for key := range kafkaEquivalents {
 		isMinimum := key == "group.min.session.timeout.ms" // must not exceed the maximum
 		if !isMinimum && (strings.HasSuffix(key, ".ms") || strings.HasSuffix(key, ".minutes")) {

@@ -115,7 +115,8 @@ func (a *applications) startAgent(
 		open, security = driver.Java, map[string]string{
 			"ssl.truststore.type": "PEM", "ssl.truststore.location": a.d.production.caFile,
 			"sasl.jaas.config": fmt.Sprintf(
-				"org.apache.kafka.common.security.scram.ScramLoginModule required username=%q password=%q;", appUser, secret),
+				"org.apache.kafka.common.security.scram.ScramLoginModule required username=%q password=%q;", appUser, secret,
+			),
 		}
 	}
 	security["security.protocol"], security["sasl.mechanism"] = "SASL_SSL", "SCRAM-SHA-512"
