@@ -29,7 +29,7 @@ func (n *Node) serveKafka(now func() time.Time) (err error) {
 		AuthTimeout:              k.AuthTimeout,
 		MaxRequestBytes:          int(k.MaxRequestBytes),
 		CommitTimeout:            n.config.QuorumTimeout,
-		BrokerConfigs:            n.brokerConfigs(),
+		BrokerConfigs:            brokerConfigs(n),
 		Now:                      now,
 	}
 	n.addClusterOptions(&opts)
@@ -50,7 +50,7 @@ func (n *Node) serveKafka(now func() time.Time) (err error) {
 }
 
 // brokerConfigs returns the settings of other components that DescribeConfigs reports, by Kafka name.
-func (n *Node) brokerConfigs() map[string]string {
+func brokerConfigs(n *Node) map[string]string {
 	g, q, s := &n.config.Groups, &n.config.Queues, &n.config.Storage
 	millis := func(d time.Duration) string { return strconv.FormatInt(d.Milliseconds(), 10) }
 	return map[string]string{

@@ -70,17 +70,17 @@ func (n *Node) waitForPeers(ctx context.Context, interrupt <-chan struct{}) {
 	if limit == 0 || n.peers == nil || n.liveness.failed {
 		return
 	}
-	ctx, cancel := n.interruptible(ctx, limit, interrupt)
+	ctx, cancel := n.tasks.interruptible(ctx, limit, interrupt)
 	defer cancel()
 	n.liveness.stopGate.Wait(ctx, n.clusterHealth(), n.logger)
 }
 
 // interruptible returns a context that ends after timeout, or with the next value from interrupt.
-func (n *Node) interruptible(
+func (t *tasks) interruptible(
 	ctx context.Context, timeout time.Duration, interrupt <-chan struct{},
 ) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
-	n.tasks.wg.Go(func() {
+	t.wg.Go(func() {
 		select {
 		case <-interrupt:
 			cancel()
@@ -113,7 +113,7 @@ func (n *Node) handOver(ctx context.Context, interrupt <-chan struct{}) {
 	if n.liveness.agent == nil || timeout == 0 {
 		return
 	}
-	ctx, cancel := n.interruptible(ctx, timeout, interrupt)
+	ctx, cancel := n.tasks.interruptible(ctx, timeout, interrupt)
 	defer cancel()
 	n.logger.Info("handing over leadership", zap.Duration("timeout", timeout))
 	if remaining := n.broker.Health().HandOver(ctx); remaining > 0 {

@@ -32,8 +32,13 @@ type claimRound struct {
 	scanned bool // the round has scanned new records
 }
 
+// keyOrder is the part of a group that moves jobs between its key index and its other states.
+type keyOrder struct{ *group }
+
+func orderOf(g *group) keyOrder { return keyOrder{g} }
+
 // ordered reports whether g keeps order per key.
-func (g *group) ordered() bool {
+func (g keyOrder) ordered() bool {
 	g.refreshSettings()
 	return g.byKey
 }
@@ -41,7 +46,7 @@ func (g *group) ordered() bool {
 // planScan adds spans to the plan if keys must be read before up to wanted jobs are delivered. mayActivate is false
 // while due jobs with unknown keys may remain, because one of them may be the next job of its key.
 func (p *Poller) planScan(wanted int) (mayActivate bool) {
-	g, next := p.g, &p.plan
+	g, next := orderOf(p.g), &p.plan
 	scan := withholding{nowMs: g.m.s.nowMs(), maxDecodedBytes: g.m.s.opts.MaxDecodedBytes, scan: true}
 	due, complete := g.waiting.dueForFirstDelivery(p.round.dueMs, maxDueScan)
 	if len(due) > 0 {
@@ -70,7 +75,7 @@ func (p *Poller) planScan(wanted int) (mayActivate bool) {
 }
 
 // scanLimit returns how many more pending jobs fit in half of the memory that g can use.
-func (g *group) scanLimit() int {
+func (g keyOrder) scanLimit() int {
 	available := g.memory.Available()
 	free := min((available+g.memory.Used())/2-g.keys.totalBytes(), available)
 	if g.keys.pending == 0 && available >= jobBytes {
@@ -80,7 +85,7 @@ func (g *group) scanLimit() int {
 }
 
 // queueScanned makes the due jobs of a scanned span pending, unless they have changed during the read.
-func (g *group) queueScanned(span Span) {
+func (g keyOrder) queueScanned(span Span) {
 	scanned, unreadable := span.withheld.records, span.Records
 	for o := span.From; o < span.Next; o++ {
 		w, waiting := g.waiting.get(o)
@@ -106,7 +111,7 @@ func (g *group) queueScanned(span Span) {
 	}
 }
 
-func (g *group) addPending(offset ids.Offset, key keyHash, redriven bool) {
+func (g keyOrder) addPending(offset ids.Offset, key keyHash, redriven bool) {
 	before := g.keys.runnable.Len()
 	g.keys.add(offset, key, redriven)
 	g.saveJob(offset)
@@ -117,7 +122,7 @@ func (g *group) addPending(offset ids.Offset, key keyHash, redriven bool) {
 
 // activate makes up to limit pending jobs ready, and reports whether there were any. If the order has been turned off,
 // it ignores their keys. It needs no admission: finishing known jobs is what frees memory.
-func (g *group) activate(limit int) (activated bool) {
+func (g keyOrder) activate(limit int) (activated bool) {
 	for offset := ids.Offset(0); limit > 0 && g.keys.pending > 0; limit-- {
 		found := true
 		if g.byKey {
@@ -138,7 +143,7 @@ func (g *group) activate(limit int) (activated bool) {
 }
 
 // releaseKey frees the key of offset once it has neither a job nor a waiting job.
-func (g *group) releaseKey(offset ids.Offset) {
+func (g keyOrder) releaseKey(offset ids.Offset) {
 	if g.keys.blocks.Len() == 0 || !g.keys.isActive(offset) || g.jobs[offset] != nil {
 		return
 	}
@@ -155,7 +160,7 @@ func (g *group) releaseKey(offset ids.Offset) {
 
 // dropPending finishes the pending jobs below end and returns their number. Those that were redriven and are below
 // deadBelow become dead letters again.
-func (g *group) dropPending(end, deadBelow ids.Offset) (n int64) {
+func (g keyOrder) dropPending(end, deadBelow ids.Offset) (n int64) {
 	for offset := g.keys.firstPending(0, false); offset < end; n++ {
 		if g.keys.take(offset, false) && offset < deadBelow {
 			g.addDeadLetter(offset, 0, SkippedBySeek)
@@ -175,7 +180,7 @@ func (g *group) dropPending(end, deadBelow ids.Offset) (n int64) {
 
 // loadKeys indexes the replayed blocks. The cursor must be final. It drops what disagrees with the jobs, which happens
 // only if the stream has lost records or a repair has dropped state records.
-func (g *group) loadKeys() {
+func (g keyOrder) loadKeys() {
 	x := &g.keys
 	for _, base := range x.blocks.Keys() {
 		b := x.block(base)
@@ -194,7 +199,7 @@ func (g *group) loadKeys() {
 }
 
 // loadKey indexes one offset of b, and returns false if the block should not have it.
-func (g *group) loadKey(b *keyBlock, offset ids.Offset) bool {
+func (g keyOrder) loadKey(b *keyBlock, offset ids.Offset) bool {
 	bit := bitOf(offset)
 	pending, active, hashed := b.pending&bit != 0, b.active&bit != 0, b.hashed&bit != 0
 	_, hasJob := g.waiting.get(offset)
@@ -228,19 +233,19 @@ func (j *job) mayStillRun() bool { return j.attempts > 0 && j.group.keys.isActiv
 
 // holdKey claims j for a worker of an earlier leader, so that neither j nor the next job of its key overlaps with it.
 func (j *job) holdKey() {
-	g := j.group
+	g := orderOf(j.group)
 	g.setState(j, claimed)
 	g.setTimer(j, g.longestVisibility())
 }
 
 // longestVisibility returns the visibility timeout of native workers or of share consumers, whichever is longer.
-func (g *group) longestVisibility() time.Duration {
+func (g keyOrder) longestVisibility() time.Duration {
 	share := g.m.s.opts.Image().GroupConfig(g.m.topic.Tenant, g.name).QueueSettings()
 	return max(g.settings(share).Visibility, g.settings(metadata.QueueSettings{}).Visibility)
 }
 
 // addOrder adds the fields about blocked jobs to s.
-func (g *group) addOrder(s *status) {
+func (g keyOrder) addOrder(s *status) {
 	s.oldest = min(s.oldest, g.keys.firstPending(0, false))
 	if !g.ordered() {
 		return

@@ -251,7 +251,7 @@ func (p *Poller) claimSpans(suspects *suspectDelivery) []Record {
 		case span.fresh:
 			records = g.claimFresh(records, span, &d)
 		case span.withheld.scan:
-			g.queueScanned(span)
+			orderOf(g).queueScanned(span)
 		default:
 			records = g.claimAgain(records, span, &d)
 		}
@@ -344,7 +344,7 @@ func (p *Poller) makePlan(maxRecords int) error {
 	if !next.suspects && g.resumeDue(left-len(selected), p.round.dueMs) {
 		selected = p.selectReady(left)
 	}
-	if !next.suspects && mayActivate && g.activate(left-len(selected)) {
+	if !next.suspects && mayActivate && orderOf(g).activate(left-len(selected)) {
 		selected = p.selectReady(left)
 	}
 	retries := next.add(selected, left)
