@@ -70,7 +70,7 @@ Partitions cannot be removed.`,
 
 // orderedQueues returns the groups of t that keep order per key, as far as the caller may list them.
 func (a *topicAdmin) orderedQueues(ctx context.Context, t *topic) []string {
-	if t.stream == nil {
+	if a.control == nil {
 		return nil
 	}
 	groups := map[string]bool{}
