@@ -171,7 +171,7 @@ func (t *shareSessions) close(s *shareSession) {
 	t.mu.Lock()
 	t.removeLocked(s)
 	t.mu.Unlock()
-	t.abandon(s)
+	s.release(t.queues.Abandon)
 }
 
 // closeConn closes the sessions of a connection whose reader has stopped.
@@ -184,7 +184,7 @@ func (t *shareSessions) closeConn(c *conn) {
 	}
 	t.mu.Unlock()
 	for s := range sessions {
-		t.abandon(s)
+		s.release(t.queues.Disconnect)
 	}
 }
 
@@ -197,10 +197,10 @@ func (t *shareSessions) removeLocked(s *shareSession) {
 	}
 }
 
-// abandon needs no lock, because the partitions of a removed session no longer change.
-func (t *shareSessions) abandon(s *shareSession) {
+// release needs no lock, because the partitions of a removed session no longer change.
+func (s *shareSession) release(endClaims func(ids.ShardID, string, queue.Consumer)) {
 	for id := range s.delivered {
-		t.queues.Abandon(id, s.key.group, s.consumer)
+		endClaims(id, s.key.group, s.consumer)
 	}
 }
 

@@ -22,6 +22,9 @@ const (
 	maxDueScan = maxPollRecords
 	// uncommittedScanRecords is the size up to which a poll does not wait for a scan's commit before it delivers.
 	uncommittedScanRecords = blockOffsets
+	// Pending jobs leave a third of their user's memory free, except for minScanBytes in each partition.
+	reservedMemoryDivisor = 3
+	minScanBytes          = 32 << 10
 )
 
 // claimRound is the state of one attempt of a poll to find records.
@@ -48,6 +51,10 @@ func (g keyOrder) ordered() bool {
 func (p *Poller) planScan(wanted int) (mayActivate bool) {
 	g, next := orderOf(p.g), &p.plan
 	scan := withholding{nowMs: g.m.s.nowMs(), maxDecodedBytes: g.m.s.opts.MaxDecodedBytes, scan: true}
+	if g.keys.runnable.Len() > 0 && g.scanLimit() == 0 {
+		// Due jobs with new keys would exceed the memory limit. They can wait, because the runnable jobs will free memory.
+		return true
+	}
 	due, complete := g.waiting.dueForFirstDelivery(p.round.dueMs, maxDueScan)
 	if len(due) > 0 {
 		slices.Sort(due)
@@ -78,6 +85,9 @@ func (p *Poller) planScan(wanted int) (mayActivate bool) {
 func (g keyOrder) scanLimit() int {
 	available := g.memory.Available()
 	free := min((available+g.memory.Used())/2-g.keys.totalBytes(), available)
+	// Each partition takes half of what the others have left, so together they could still take everything.
+	spare := available - g.m.accountOf(g.user).Limit()/reservedMemoryDivisor
+	free = min(free, max(spare, minScanBytes-g.keys.totalBytes()))
 	if g.keys.pending == 0 && available >= jobBytes {
 		free = max(free, maxPendingBytes) // only active jobs use the memory, and the in-flight limit covers those
 	}

@@ -275,7 +275,7 @@ func TestBlockedJobsTakeAtMostHalfOfTheMemory(t *testing.T) {
 		if used := h.opts.Memory.Used(); used > limit*2/3 { // the last growth of a slice can exceed the half
 			t.Fatalf("%d blocked jobs use %d bytes", h.info().Blocked, used)
 		}
-		h.equal(strings.Contains(fmt.Sprint(h.s.Warnings(ctx)), "blocked jobs fill half of the queue's memory"), true)
+		h.equal(strings.Contains(fmt.Sprint(h.s.Warnings(ctx)), "blocked jobs fill their share of the queue's memory"), true)
 
 		others := h.opts.Memory.Available()
 		h.opts.Memory.Charge(others)
@@ -289,5 +289,49 @@ func TestBlockedJobsTakeAtMostHalfOfTheMemory(t *testing.T) {
 			h.equal(results(records[0].Offset, err), results(offset+1, nil))
 		}
 		h.equal(h.info().Warnings, "[]")
+	})
+}
+
+func TestDisconnectedConsumerKeepsItsKeyUntilItsClaimEnds(t *testing.T) {
+	runOrdered(t, Options{}, "a a - b", func(ctx context.Context, h *harness) {
+		h.wantPoll(asSession(1, 2), "0/1 2/1")
+		h.s.Disconnect(h.rt.ID(), "g", Consumer{ShareSession: 1})
+		h.wantPoll(upTo(9), "2/2 3/1") // a job without a key holds nothing up
+		h.ok(h.Ack(ctx, 2, 3))
+		time.Sleep(time.Second)
+		h.wantPoll(upTo(1), "0/2")
+	})
+}
+
+func TestDueJobsAreScannedOnlyWithinTheMemoryLimit(t *testing.T) {
+	const limit, jobs = 2 << 20, 30_000
+	runOrdered(t, Options{Memory: budget.New(limit)}, "", func(_ context.Context, h *harness) {
+		for first := 0; first < jobs; first += 1000 {
+			var keys strings.Builder
+			for i := range 1000 {
+				fmt.Fprint(&keys, first+i, "@1s ")
+			}
+			h.publishKeys(keys.String())
+		}
+		h.wantPoll(upTo(1), "")
+		time.Sleep(2 * time.Second)
+		h.wantPoll(upTo(1), "0/1")
+		if used := h.opts.Memory.Used(); used > limit {
+			t.Errorf("%d bytes are in use", used)
+		}
+	})
+}
+
+func TestBlockedJobsLeaveMemoryForTheirUsersOtherQueues(t *testing.T) {
+	const limit = 1 << 20
+	runOrdered(t, Options{Memory: budget.New(limit)}, "", func(_ context.Context, h *harness) {
+		h.opts.Memory.Charge(limit * 6 / 10) // the blocked jobs of other partitions
+		defer h.opts.Memory.Release(limit * 6 / 10)
+		h.publishBusyKey(30)
+		h.wantPoll(upTo(1), "0/1")
+		h.wantPoll(upTo(1), "")
+		if free := h.opts.Memory.Available(); free < limit*3/10 {
+			t.Errorf("only %d bytes are free", free)
+		}
 	})
 }
