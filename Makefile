@@ -201,7 +201,7 @@ fuzz: ## Run every fuzz target in turn for FUZZTIME each: make fuzz FUZZTIME=10m
 compat: build ## Run real clients and applications against a server: make compat PEER=felix|kafka|host:port.
 	compat/install.sh
 	cd compat && PEER='$(PEER)' $(GO) test -count=1 -timeout 30m -run '$(RUN)' ./raw/... ./clients/...
-	cd compat && PEER='$(PEER)' $(GO) test -count=1 -timeout 30m -p 1 -run '$(RUN)' ./streams/... ./connect/... ./native/... ./goclient/... ./queues/... ./schemas/... ./exhaustion/... ./production/... ./zones/... ./tour/... ./deploy/... ./backup/... ./console/...
+	cd compat && PEER='$(PEER)' $(GO) test -count=1 -timeout 30m -p 1 -run '$(RUN)' ./streams/... ./connect/... ./native/... ./goclient/... ./queues/... ./schemas/... ./exhaustion/... ./production/... ./zones/... ./tour/... ./deploy/... ./backup/... ./mirror/... ./console/...
 	cd compat && $(GO) test -count=1 -timeout 30m -run '$(RUN)' ./postgres/...
 
 .PHONY: test-kubernetes
@@ -214,7 +214,7 @@ bench: release ## Run benchmarks and update docs/benchmarks.md: make bench ARGS=
 	cd compat/bench && $(GO) run . $(ARGS)
 
 .PHONY: campaign
-campaign: build ## A campaign: make campaign KIND=kill|disk|cluster|moves|resize|upgrade|maintenance|sim|[cluster-]mutants|neighbours|groups|soak|streams[-eos]|connect[-eos]|flink|fuzz N=200 SEED=1; soak, fuzz: N minutes.
+campaign: build ## A campaign: make campaign KIND=kill|disk|cluster|moves|resize|upgrade|maintenance|mirror|sim|[cluster-]mutants|neighbours|groups|soak|streams[-eos]|connect[-eos]|flink|fuzz N=200 SEED=1; soak, fuzz: N minutes.
 	$(if $(filter sim mutants cluster-mutants upgrade neighbours fuzz,$(KIND)),,compat/install.sh $(filter flink,$(KIND)))
 	cd compat && $(GO) run ./campaign -kind '$(KIND)' -n '$(N)' -seed '$(SEED)' $(ARGS)
 

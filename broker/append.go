@@ -90,7 +90,7 @@ func (s *Shard) checkProducible(requireAll bool) (replica.Level, error) {
 	if s.Topic().Internal {
 		return 0, ErrInternal
 	}
-	if err := cmp.Or(s.RequireDurable(), s.term.Ended()); err != nil {
+	if err := cmp.Or(s.RequireDurable(), s.term.Ended(), s.Topic().CheckWritable()); err != nil {
 		return 0, err
 	}
 	if !requireAll {

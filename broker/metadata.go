@@ -163,6 +163,7 @@ func (s *localShard) logConfig() log.Config { return LogConfig(s.Topic(), s.id.K
 // LogConfig returns the config of a topic's logs. A queue state log takes only the sync settings from its topic.
 func LogConfig(t *metadata.Topic, kind ids.LogKind) log.Config {
 	c := logConfig(t.Config)
+	c.Delete = c.Delete && !t.ReadOnly() // the log start offset follows that of the source
 	if t.StoresCache() {
 		c.ReserveUse = log.ReserveForTombstones
 	} else if t.Internal {

@@ -158,6 +158,8 @@ func (s *Shard) checkPublishable(p *Publication) error {
 	switch {
 	case s.tenant == nil:
 		return ErrInternal
+	case s.Topic().ReadOnly(): // the replica would reject it too, but possibly after it was acknowledged
+		return s.Topic().CheckWritable()
 	case p.Records <= 0 || p.Batch == nil:
 		return ErrEmptyBatch
 	case p.Expected != ids.NoOffset && !s.Durable():

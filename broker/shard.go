@@ -229,6 +229,10 @@ func (s *Shard) EndOfEpoch(e ids.LeaderEpoch) (ids.LeaderEpoch, ids.Offset) {
 	case e < 0 || e > current || s.log == nil:
 		return ids.NoEpoch, ids.NoOffset
 	}
+	if m := s.Topic().Mirror; m != nil && e < m.FirstEpoch {
+		// The client has read from the source. Everything that was copied is valid for it, so it must not rewind.
+		return e, s.Bounds().HighWatermark
+	}
 	if epoch, end := s.log.EndOfEpoch(e); epoch != ids.NoEpoch {
 		return epoch, end
 	}

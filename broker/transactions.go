@@ -43,6 +43,11 @@ func (b *Broker) WriteMarker(
 	if err != nil {
 		return nil, err
 	}
+	if s.Topic().ReadOnly() {
+		// A producer can add the partition to its transaction, but cannot have written to it. An error would keep the
+		// coordinator from ever ending that transaction.
+		return func() error { return nil }, s.CheckEpoch(epoch)
+	}
 	level, err := s.checkProducible(true)
 	if err := cmp.Or(s.CheckEpoch(epoch), err); err != nil {
 		return nil, err
@@ -57,10 +62,11 @@ func (b *Broker) WriteMarker(
 	}, nil
 }
 
-// OpenTransactions returns the open transactions of the shards that this node leads.
+// OpenTransactions returns the open transactions of the shards that this node leads. It omits mirrored topics, whose
+// transactions only the source can end.
 func (b *Broker) OpenTransactions() (open []replica.OpenTransaction) {
 	for _, s := range b.registry.all() {
-		if s.log == nil {
+		if s.log == nil || s.Topic().ReadOnly() {
 			continue
 		}
 		epoch := s.replica.Epoch()

@@ -84,6 +84,9 @@ func (a *deltaApplier) remove(d *metadatapb.Delta) {
 	for _, g := range d.RemovedGroupings {
 		a.b.DeleteGrouping(decodeGrouping(g))
 	}
+	for _, name := range d.RemovedMirrors {
+		a.b.DeleteMirror(name)
+	}
 	if len(d.TopicTombstones) > 0 {
 		a.b.RecordDeletions(convert(d.TopicTombstones, a.id))
 	}
@@ -123,6 +126,9 @@ func (a *deltaApplier) put(d *metadatapb.Delta) {
 	}
 	for _, g := range d.Groupings {
 		a.b.PutGrouping(decodeGrouping(g))
+	}
+	for _, m := range d.Mirrors {
+		a.b.PutMirror(decodeMirror(m))
 	}
 }
 
@@ -172,6 +178,7 @@ func (a *deltaApplier) topic(t *metadatapb.Topic) *metadata.Topic {
 		Overrides:         t.Overrides,
 		Owner:             t.Owner,
 		Partitions:        convert(t.Partitions, a.partition),
+		Mirror:            a.mirroredTopic(t),
 	}
 }
 

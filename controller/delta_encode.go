@@ -51,6 +51,8 @@ func newDelta(from, to *metadata.Image) *metadatapb.Delta {
 	addIdentities(d, &put, &removed)
 	d.GroupConfigs = convert(put.GroupConfigs, encodeGroupConfig)
 	d.RemovedGroupConfigs = convert(removed.GroupConfigs, encodeGroupConfig)
+	d.Mirrors = convert(put.Mirrors, encodeMirror)
+	d.RemovedMirrors = convert(removed.Mirrors, func(m *metadata.Mirror) string { return m.Name })
 	for _, t := range put.Topics {
 		addTopic(d, from.TopicByID(t.ID), t)
 	}
@@ -129,7 +131,7 @@ func encodeTopicSettings(t *metadata.Topic) *metadatapb.Topic {
 		Durable: t.Durable, KafkaSemantics: t.KafkaSemantics, Internal: t.Internal,
 		ReplicationFactor: int32(t.ReplicationFactor), Consistency: uint32(t.Consistency), Reported: t.Reported,
 		Kind: uint32(t.Kind), Delivery: uint32(t.Delivery), Routing: uint32(t.Routing),
-		Overrides: t.Overrides, Owner: t.Owner,
+		Overrides: t.Overrides, Owner: t.Owner, Mirror: encodeMirroredTopic(t.Mirror),
 	}
 }
 

@@ -121,9 +121,28 @@ func (s *state) execute(b *metadata.Builder, position uint64, cmd metadata.Comma
 			b = metadata.NewBuilder(s.image)
 		}
 	default:
-		res = executeAccess(b, position, cmd)
+		res = s.executeMirrors(b, position, cmd)
 	}
 	return b, res
+}
+
+// executeMirrors applies a command that concerns mirrors, and passes others to executeAccess.
+func (s *state) executeMirrors(b *metadata.Builder, position uint64, cmd metadata.Command) (res metadata.Result) {
+	switch c := cmd.(type) {
+	case metadata.PutMirror:
+		res.Err = putMirror(b, c)
+	case metadata.PauseMirror:
+		res.Err = pauseMirror(b, c)
+	case metadata.DeleteMirror:
+		res.Err = s.deleteMirror(b, c)
+	case metadata.SyncMirror:
+		res = s.syncMirror(b, c)
+	case metadata.ReportMirroredShard:
+		res.Err = reportMirroredShard(b, c)
+	default:
+		res = executeAccess(b, position, cmd)
+	}
+	return res
 }
 
 // executeAccess applies a command that concerns credentials or access rules, and passes others to executeFleet.

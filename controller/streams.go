@@ -168,6 +168,9 @@ func updateStream(b *metadata.Builder, c *metadata.UpdateStream) metadata.ItemRe
 	if next.Overrides, err = checkOverrides(next.Overrides); err != nil {
 		return metadata.ItemResult{Err: err}
 	}
+	if err := checkMirroredConfigs(t, next.Overrides); err != nil {
+		return metadata.ItemResult{Err: err}
+	}
 	t, err = putTopic(b, &next)
 	return metadata.ItemResult{Topic: t, Err: err}
 }

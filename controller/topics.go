@@ -2,6 +2,7 @@ package controller
 
 import (
 	"maps"
+	"slices"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -199,6 +200,22 @@ func (s *state) growTopic(b *metadata.Builder, c *metadata.NewPartitions) (*meta
 	if err != nil {
 		return nil, err
 	}
+	if t.ReadOnly() {
+		return nil, errcode.Newf(errcode.PolicyViolation, "mirror %s copies the partitions of topic %s: add them on the source",
+			t.Mirror.Name, t.FullName())
+	}
+	next := *t
+	if next.Partitions, err = s.morePartitions(b.Current(), t, c); err != nil {
+		return nil, err
+	}
+	b.ReplaceTopic(t, &next)
+	return &next, nil
+}
+
+// morePartitions returns the partitions of t followed by those that c adds.
+func (s *state) morePartitions(
+	m *metadata.Image, t *metadata.Topic, c *metadata.NewPartitions,
+) (_ []metadata.Partition, err error) {
 	existing, added := len(t.Partitions), int(c.Count)-len(t.Partitions)
 	switch {
 	case !t.KafkaSemantics:
@@ -210,7 +227,7 @@ func (s *state) growTopic(b *metadata.Builder, c *metadata.NewPartitions) (*meta
 		return nil, errcode.Newf(errcode.InvalidPartitions, "the topic has %d partitions; %d would not be an increase",
 			existing, c.Count)
 	}
-	if err := s.checkPartitionLimits(b.Current(), existing, added); err != nil {
+	if err := s.checkPartitionLimits(m, existing, added); err != nil {
 		return nil, err
 	}
 	var more []metadata.Partition
@@ -219,17 +236,14 @@ func (s *state) growTopic(b *metadata.Builder, c *metadata.NewPartitions) (*meta
 			return nil, errcode.Newf(errcode.InvalidReplicaAssignment,
 				"request adds %d partitions but has %d assignments", added, len(c.Assignment))
 		}
-		more, err = s.assignManually(b.Current(), c.Assignment, t.ReplicationFactor)
+		more, err = s.assignManually(m, c.Assignment, t.ReplicationFactor)
 	} else {
-		more, err = s.place(b.Current(), candidates(b.Current(), t.ID, t.Partitions), added, t.ReplicationFactor)
+		more, err = s.place(m, candidates(m, t.ID, t.Partitions), added, t.ReplicationFactor)
 	}
 	if err != nil {
 		return nil, err
 	}
-	next := *t
-	next.Partitions = append(append(make([]metadata.Partition, 0, existing+added), t.Partitions...), more...)
-	b.ReplaceTopic(t, &next)
-	return &next, nil
+	return slices.Concat(t.Partitions, more), nil
 }
 
 func setTopicConfigs(b *metadata.Builder, list []metadata.TopicConfigChange) []metadata.ItemResult {
@@ -265,6 +279,9 @@ func setTopicConfig(b *metadata.Builder, c *metadata.TopicConfigChange) (*metada
 	}
 	next := *t
 	if next.Overrides, err = checkOverrides(overrides); err != nil {
+		return nil, err
+	}
+	if err := checkMirroredConfigs(t, next.Overrides); err != nil {
 		return nil, err
 	}
 	return putTopic(b, &next)

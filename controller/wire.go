@@ -59,6 +59,7 @@ type forwardable struct {
 	DeleteCache             *metadata.DeleteCache
 	DeleteGrouping          *metadata.DeleteGrouping
 	DeleteIssuer            *metadata.DeleteIssuer
+	DeleteMirror            *metadata.DeleteMirror
 	DeleteNamespace         *metadata.DeleteNamespace
 	DeletePolicy            *metadata.DeletePolicy
 	DeleteTenant            *metadata.DeleteTenant
@@ -69,10 +70,12 @@ type forwardable struct {
 	FinalizeMetadataVersion *metadata.FinalizeMetadataVersion
 	InitializeTenant        *metadata.InitializeTenant
 	MoveShards              *metadata.MoveShards
+	PauseMirror             *metadata.PauseMirror
 	PausePlacement          *metadata.PausePlacement
 	PlaceCache              *metadata.PlaceCache
 	PutGrouping             *metadata.PutGrouping
 	PutIssuer               *metadata.PutIssuer
+	PutMirror               *metadata.PutMirror
 	PutPolicy               *metadata.PutPolicy
 	PutSigningKey           *metadata.PutSigningKey
 	ReassignPartitions      *metadata.ReassignPartitions
@@ -80,6 +83,7 @@ type forwardable struct {
 	RegisterNode            *metadata.RegisterNode
 	RemoveNode              *metadata.RemoveNode
 	ReportLostReplicas      *metadata.ReportLostReplicas
+	ReportMirroredShard     *metadata.ReportMirroredShard
 	RetireSigningKey        *metadata.RetireSigningKey
 	RevokeNode              *metadata.RevokeNode
 	RevokePrincipal         *metadata.RevokePrincipal
@@ -91,6 +95,7 @@ type forwardable struct {
 	SetTopicDefaults        *metadata.SetTopicDefaults
 	StartRebalance          *metadata.StartRebalance
 	StopNode                *metadata.StopNode
+	SyncMirror              *metadata.SyncMirror
 	ThrottleMoves           *metadata.ThrottleMoves
 	ThrottleNode            *metadata.ThrottleNode
 	UpdateCache             *metadata.UpdateCache

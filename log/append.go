@@ -40,6 +40,9 @@ const (
 	// OriginCoordinator is a state or marker batch from a local coordinator. It may exceed the segment size, and then
 	// gets its own segment, so that even the largest group can be stored.
 	OriginCoordinator
+	// OriginMirror is a batch or marker that is copied from another cluster. The rules for producers do not apply, and
+	// it may exceed the segment size. Use AppendInput.Conditional to keep its offset.
+	OriginMirror
 )
 
 // AppendInput is one batch to append.
@@ -69,7 +72,8 @@ type AppendInput struct {
 	Expected    ids.Offset
 	// Verification is required for a client's batch that opens a transaction.
 	Verification Verification
-	// End, if not nil, appends a transaction marker instead of Batch. Only Epoch is used with it.
+	// End, if not nil, appends a transaction marker instead of Batch. With OriginMirror, the marker takes
+	// its timestamp from Header.
 	End *EndTransaction
 
 	inherited bool // see Transfer.Inherited

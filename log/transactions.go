@@ -104,41 +104,49 @@ func (t *producerTable) checkTransaction(h *recordbatch.Header, v Verification) 
 	return nil
 }
 
-// marker validates e and returns its marker for offset at.
-func (t *producerTable) marker(e *EndTransaction, at ids.Offset) (recordbatch.Marker, error) {
+// checkMarker validates the marker of a local coordinator.
+func (t *producerTable) checkMarker(e *EndTransaction) error {
+	switch p := t.byID[e.ProducerID]; {
+	case e.ProducerID < 0 || e.ProducerEpoch < 0 || IsNativeProducer(e.ProducerID):
+		return errcode.New(errcode.InvalidRequest, "log: invalid producer in a transaction marker")
+	case e.Start != nil && (!p.inTransaction() || p.txnStart != *e.Start):
+		return ErrTransactionEnded
+	case p == nil:
+	case e.ProducerEpoch < p.epoch, e.Bumped && e.ProducerEpoch == p.epoch && p.inTransaction():
+		return ErrInvalidProducerEpoch
+	case e.CoordinatorEpoch < p.coordinatorEpoch:
+		return ErrCoordinatorFenced
+	case e.CoordinatorEpoch == p.coordinatorEpoch && 0 < e.Serial && e.Serial <= p.markerSerial && p.inTransaction():
+		return ErrTransactionEnded
+	}
+	return nil
+}
+
+// marker returns the marker for e at offset at.
+func (t *producerTable) marker(e *EndTransaction, at ids.Offset) recordbatch.Marker {
 	m := recordbatch.Marker{
 		ProducerID: e.ProducerID, ProducerEpoch: e.ProducerEpoch, CoordinatorEpoch: e.CoordinatorEpoch,
 		Commit: e.Commit, First: -1, Stable: int64(at) + 1,
 	}
 	p := t.byID[e.ProducerID]
-	switch {
-	case e.ProducerID < 0 || e.ProducerEpoch < 0 || IsNativeProducer(e.ProducerID):
-		return m, errcode.New(errcode.InvalidRequest, "log: invalid producer in a transaction marker")
-	case e.Start != nil && (!p.inTransaction() || p.txnStart != *e.Start):
-		return m, ErrTransactionEnded
-	case p == nil:
-	case e.ProducerEpoch < p.epoch, e.Bumped && e.ProducerEpoch == p.epoch && p.inTransaction():
-		return m, ErrInvalidProducerEpoch
-	case e.CoordinatorEpoch < p.coordinatorEpoch:
-		return m, ErrCoordinatorFenced
-	case e.CoordinatorEpoch == p.coordinatorEpoch && 0 < e.Serial && e.Serial <= p.markerSerial && p.inTransaction():
-		return m, ErrTransactionEnded
-	default:
+	if p != nil {
 		m.First = int64(p.txnStart)
 	}
 	if i := slices.IndexFunc(t.open, func(other *producer) bool { return other != p }); i >= 0 {
 		m.Stable = int64(t.open[i].txnStart)
 	}
-	return m, nil
+	return m
 }
 
 // buildMarkerLocked replaces in.End with its batch.
-func (l *Log) buildMarkerLocked(in *AppendInput) error {
-	m, err := l.producers.marker(in.End, ids.Offset(l.end.Load()))
-	if err != nil {
+func (l *Log) buildMarkerLocked(in *AppendInput) (err error) {
+	timestamp := l.shared.stampMs()
+	if in.Origin == OriginMirror {
+		timestamp = in.Header.MaxTimestamp
+	} else if err := l.producers.checkMarker(in.End); err != nil {
 		return err
 	}
-	if in.Batch, err = m.Build(l.shared.stampMs()); err != nil {
+	if in.Batch, err = l.producers.marker(in.End, ids.Offset(l.end.Load())).Build(timestamp); err != nil {
 		return err
 	}
 	in.Origin = OriginCoordinator

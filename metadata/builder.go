@@ -136,8 +136,8 @@ func (b *Builder) DeleteNamespace(tenant, name string) {
 	b.deleteCaches(tenant, name)
 }
 
-// DeleteTenant removes a tenant and its namespaces, caches, access rules and client quotas. The caller must delete
-// its topics first.
+// DeleteTenant removes a tenant and its namespaces, caches, access rules, client quotas and mirrors. The caller must
+// delete its topics first.
 func (b *Builder) DeleteTenant(name string) {
 	i, ok := b.findTenant(name)
 	if !ok {
@@ -157,6 +157,11 @@ func (b *Builder) DeleteTenant(name string) {
 	b.ownNamespaces = true
 	b.deleteCaches(name, "")
 	b.deleteRules(name)
+	for _, m := range slices.Collect(b.m.Mirrors()) {
+		if m.Tenant == name {
+			b.DeleteMirror(m.Name)
+		}
+	}
 	if i, ok := b.m.findQuotas(name); ok {
 		if b.ownQuotas == nil {
 			b.ownQuotas = map[string]bool{}

@@ -98,6 +98,7 @@ type Resources struct {
 	Revocations []*Revocation
 
 	GroupConfigs []*GroupConfig
+	Mirrors      []*Mirror
 }
 
 // DiffResources compares two images. put holds the resources that are new or replaced in the second, and removed
@@ -130,6 +131,7 @@ func DiffResources(from, to *Image) (put, removed Resources) {
 	put.Logins, removed.Logins = from.logins.diff(to.logins)
 	put.Revocations, removed.Revocations = from.revocations.diff(to.revocations)
 	put.GroupConfigs, removed.GroupConfigs = from.groupConfigs.diff(to.groupConfigs)
+	put.Mirrors, removed.Mirrors = from.mirrors.diff(to.mirrors)
 	put.Policies, removed.Policies = from.policies.diff(to.policies)
 	put.Groupings, removed.Groupings = from.groupings.diff(to.groupings)
 	return put, removed

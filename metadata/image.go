@@ -34,6 +34,7 @@ type Image struct {
 	accessVersion uint64
 
 	groupConfigs sortedSet[*GroupConfig]
+	mirrors      sortedSet[*Mirror]
 
 	footprint Footprint
 	holdings  sortedSet[*Holding]
@@ -76,6 +77,7 @@ func NewImage(defaults *kafkaconfig.TopicConfig) *Image {
 		logins:       newSortedSet[*Login](),
 		revocations:  newSortedSet[*Revocation](),
 		groupConfigs: newSortedSet[*GroupConfig](),
+		mirrors:      newSortedSet[*Mirror](),
 		holdings:     newSortedSet[*Holding](),
 	}
 }

@@ -111,6 +111,8 @@ type Topic struct {
 	ReplicationFactor int
 	Partitions        []Partition
 
+	Mirror *MirroredTopic `rpc:"-"` // nil unless a mirror has created the topic
+
 	Owner string `rpc:"-"` // see Builder.ActAs
 }
 

@@ -27,3 +27,6 @@ var (
 	// ErrUnknownEpoch means that the caller's leader epoch is newer than the replica's (KIP-320).
 	ErrUnknownEpoch = errcode.New(errcode.UnknownEpoch, "replica: leader epoch is newer than the current one")
 )
+
+// ErrNotMirroring rejects a mirror's change to a topic that it no longer copies.
+var ErrNotMirroring = errcode.New(errcode.PolicyViolation, "replica: the topic is not being mirrored")

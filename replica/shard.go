@@ -45,7 +45,10 @@ type shard struct {
 	inMemory        bool // the shard is ephemeral
 	readsNeedLease  bool // reads fail without the lease
 	readsOnLease    bool // while the lease is held, it confirms reads even if they do not need it
+	copying         bool // see metadata.Topic.Copying
 	dense           bool // new terms begin with markers instead of generation-start batches
+
+	readOnly error // see metadata.Topic.CheckWritable
 
 	// compared is set once this process has led the shard or heard from its leader; see link.awaited.
 	compared bool
@@ -121,6 +124,7 @@ func (s *shard) assign(t *metadata.Topic, p *metadata.Partition) {
 	s.inMemory = !t.Durable
 	s.assignment, s.level, s.held = *p, t.ConsistencyOf(p), holds(t, p, s.self())
 	s.topicLevel = t.CommitRule()
+	s.readOnly, s.copying = t.CheckWritable(), t.Copying()
 	s.rule, s.awaitsDirectory = commitRuleOf(t, p), t.AwaitsDirectory(p)
 	s.dense = s.hasFeature(metadata.DenseOffsets) && s.rule != commitReported
 	self, _ := s.m.image.Load().Node(s.self())

@@ -44,12 +44,12 @@ func (t *Term) FirstEpoch() ids.LeaderEpoch { return t.firstEpoch }
 // Commit, then Await the result's Next on the same Term.
 //
 // See log.Log.Append for buffer ownership and storage errors. Append can also return ErrHandover, ErrLeaseExpired,
-// ErrStopped or the error from Ended.
+// ErrStopped or the error from Ended. The record log of a mirrored topic accepts only log.OriginMirror.
 func (t *Term) Append(in log.AppendInput) (log.AppendResult, error) {
 	s := t.r.shard
 	s.mu.Lock()
 	defer s.unlock()
-	if err := t.checkAppend(); err != nil {
+	if err := cmp.Or(t.checkAppend(), t.checkWriter(in.Origin == log.OriginMirror)); err != nil {
 		return log.AppendResult{}, err
 	}
 	res, err := t.r.append(in)
@@ -57,6 +57,19 @@ func (t *Term) Append(in log.AppendInput) (log.AppendResult, error) {
 		s.lead.withdrawal.onWrite(s.m.now.Load())
 	}
 	return res, err
+}
+
+// checkWriter ensures that a mirror and other writers never share a log. Any other record would take an offset that
+// belongs to the source.
+func (t *Term) checkWriter(isMirror bool) error {
+	switch s := t.r.shard; {
+	case isMirror && !s.copying:
+		return ErrNotMirroring
+	case isMirror || t.r.kind != ids.RecordLog:
+		return nil
+	default:
+		return s.readOnly
+	}
 }
 
 func (t *Term) checkAppend() error {
@@ -183,11 +196,18 @@ func (t *Term) CancelWait(w *Waiter) bool {
 }
 
 // AdvanceStart durably raises the leader's log start offset, which must not exceed the high watermark. To wait for the
-// followers, Await the offset at level Deleted.
-func (t *Term) AdvanceStart(to ids.Offset) error {
+// followers, Await the offset at level Deleted. It fails for the records of a mirrored topic.
+func (t *Term) AdvanceStart(to ids.Offset) error { return t.advanceStart(to, false) }
+
+// AdvanceMirroredStart is AdvanceStart for a mirror.
+func (t *Term) AdvanceMirroredStart(to ids.Offset) error { return t.advanceStart(to, true) }
+
+func (t *Term) advanceStart(to ids.Offset, isMirror bool) error {
 	r := t.r
 	r.startMu.Lock()
-	err := t.Ended()
+	r.shard.mu.Lock()
+	err := cmp.Or(t.Ended(), t.checkWriter(isMirror))
+	r.shard.mu.Unlock()
 	if err == nil {
 		err = r.store.AdvanceStart(to)
 	}

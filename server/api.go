@@ -55,7 +55,7 @@ func (n *Node) serveAPI(b *brokers.Client, now func() time.Time) error {
 		Usage:                    n.brokers().TenantUsage,
 		MoveLimits:               n.config.Cluster.MoveLimits, Lost: n.liveness.mover.Lost,
 
-		Queues: n.queueLister(), Console: web, QueueDefaults: n.config.Queues.Defaults(),
+		Mirrors: n.services.mirrors, Queues: n.queueLister(), Console: web, QueueDefaults: n.config.Queues.Defaults(),
 		Release: release.Cluster{Client: leader.Client{RPC: n.rpc, Image: n.controller.Image}}.Release,
 		Access:  n.auth.access, Audit: n.auth.audit, Providers: n.auth.providers,
 		TokenTTL: c.TokenTTL, RefreshTokenTTL: c.RefreshTokenTTL,

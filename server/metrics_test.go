@@ -75,6 +75,7 @@ func metricsMarkdown(rows []metricRow) string {
 		{"Cluster health", []string{"felix_node_count", "felix_node_transitions_", "felix_node_expiry_", "felix_shards_"}},
 		{"Cluster", []string{"felix_peer_", "felix_replica", "felix_shard", "felix_fleet_"}},
 		{"Work queues", []string{"felix_group_", "felix_queue_"}},
+		{"Mirrors", []string{"felix_mirror_"}},
 		{"Web console", []string{"felix_console_"}},
 		{"Native protocol and process", []string{"felix_"}},
 	}

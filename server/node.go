@@ -135,6 +135,7 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) (err error) {
 	if err := n.openData(ctx, opts); err != nil {
 		return errors.Join(err, n.listeners.closeClients(), n.listeners.closeAPI())
 	}
+	startMirrors(ctx, n)
 	n.serveCalls(ctx)
 	if err := n.openAPI(ctx, fresh, opts.Now); err != nil {
 		return errors.Join(err, n.listeners.closeAPI())
@@ -186,7 +187,7 @@ func (n *Node) serveCalls(ctx context.Context) {
 		ID: n.rpc.Self().ID, Version: Version, IsController: n.config.HasRole(config.RoleController),
 		Controller: n.controller, Agreement: n.agreement, Heartbeats: n.liveness.options.Metrics,
 		Broker: n.broker, Agent: n.liveness.agent, Memory: n.memory, QueueWarnings: n.services.queues.Warnings,
-		StopGate: &n.liveness.stopGate, UnusedVolume: n.config.UnusedVolume,
+		StopGate: &n.liveness.stopGate, UnusedVolume: n.config.UnusedVolume, MirrorWarnings: n.services.mirrors.Warnings,
 	}
 	if n.admin != nil {
 		n.admin.faults, n.admin.diskFull, n.admin.problem = h.Faults, n.data.reserve.Full, h.Problem

@@ -20,6 +20,7 @@ import (
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/groups/queue"
 	"github.com/felixlog/felix/kafkaproto"
+	"github.com/felixlog/felix/mirror"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/txn"
 )
@@ -49,11 +50,13 @@ type services struct {
 	native  *felixproto.Server // nil if disabled
 	api     *api.Server        // nil if the API and bootstrap listeners are disabled
 	console *console.Console   // nil if it or the API listener is disabled
-	schemas *http.Server       // nil if the schema registry's listener is disabled
+	mirrors *mirror.Service
+	schemas *http.Server // nil if the schema registry's listener is disabled
 	// localSchemas is the registry's API for this process. It requires a token.
 	localSchemas http.Handler
 
 	stopTxns          func() // stops the orphan check
+	stopMirrors       func() // nil until they start
 	stopMetadataWatch func() // nil until the watch starts
 	stopTokenRenewal  func() // nil outside development mode
 }
@@ -128,6 +131,9 @@ func (s *services) close(ctx context.Context) (failed error) {
 // closeCoordinators stops the coordinators while the broker can still write. It must run before the Kafka drain,
 // which would otherwise wait for members blocked in a rebalance.
 func (s *services) closeCoordinators(ctx context.Context) {
+	if s.stopMirrors != nil {
+		s.stopMirrors()
+	}
 	s.closeSchemas(ctx)
 	if s.stopTokenRenewal != nil {
 		s.stopTokenRenewal() // the token files stay valid until they expire

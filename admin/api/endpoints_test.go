@@ -195,9 +195,16 @@ var endpoints = map[string]endpoint{
 	},
 	"PUT /v1/system/advertised-listeners": {body: `{"listeners":"a:1"}`, perm: permNodeManage, ok: 409},
 
-	"GET /v1/controllers":           {perm: permNodeView, ok: 200},
-	"DELETE /v1/controllers/{node}": {exists: "node-1", missing: "none", perm: permNodeManage, ok: 404, absent: 404},
-	"GET /v1/fleet/features":        {perm: permNodeView, ok: 200},
+	"GET /v1/controllers":              {perm: permNodeView, ok: 200},
+	"DELETE /v1/controllers/{node}":    {exists: "node-1", missing: "none", perm: permNodeManage, ok: 404, absent: 404},
+	"GET /v1/mirrors":                  {perm: permNodeView, ok: 200},
+	"POST /v1/mirrors":                 {body: `{"name":"n"}`, perm: permNodeManage, ok: 201},
+	"GET /v1/mirrors/{mirror}":         {exists: "m", missing: "x", perm: permNodeView, ok: 200, absent: 404},
+	"PATCH /v1/mirrors/{mirror}":       {exists: "m", missing: "x", body: `{"tls":true}`, perm: permNodeManage, ok: 204, absent: 404},
+	"DELETE /v1/mirrors/{mirror}":      {exists: "m", missing: "x", perm: permNodeManage, ok: 204, absent: 404},
+	"POST /v1/mirrors/{mirror}/pause":  {exists: "m", missing: "x", perm: permNodeManage, ok: 204, absent: 404},
+	"POST /v1/mirrors/{mirror}/resume": {exists: "m", missing: "x", perm: permNodeManage, ok: 204, absent: 404},
+	"GET /v1/fleet/features":           {perm: permNodeView, ok: 200},
 	"POST /v1/fleet/features/{feature}/finalize": {
 		exists: "majority_ack", missing: "g", perm: permNodeManage, ok: 200, absent: 404,
 	},
@@ -244,6 +251,8 @@ var stagedKey = metadata.KeyFromSeed([]byte(strings.Repeat("k", 32)))
 
 // populate creates the resources that endpoints refers to.
 func populate(r *fixture) {
+	enableMirrors(r)
+	r.propose(metadata.PutMirror{Mirror: metadata.Mirror{Name: "m", Tenant: acme, ClusterID: "source"}, Create: true})
 	r.propose(metadata.CreateUser{User: metadata.User{Tenant: acme, Name: "u"}})
 	r.propose(metadata.PutIssuer{Tenant: acme, Issuer: metadata.Issuer{URL: "https://idp.example", Audiences: []string{"a"}}})
 	r.propose(metadata.PutSigningKey{Tenant: acme, Key: stagedKey})

@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -43,8 +44,9 @@ func TestHangingStoreFailsOnlyWrites(t *testing.T) {
 	for i := range apiRoutes {
 		rt := &apiRoutes[i]
 		e, exists := endpoints[rt.method+" "+rt.path]
-		// The first changes no metadata, and the fixture rejects the second.
-		if !exists || rt.responses == nil || rt.operationID() == "releaseAccount" || rt.operationID() == "advertiseListeners" {
+		// The first changes no metadata, the fixture rejects the second, and it has finalized every feature.
+		noWrite := []string{"releaseAccount", "advertiseListeners", "finalizeFeature"}
+		if !exists || rt.responses == nil || slices.Contains(noWrite, rt.operationID()) {
 			continue
 		}
 		missing := rt.operationID() == "createTenant" || rt.operationID() == "createPolicy" ||

@@ -42,6 +42,7 @@ var pathParameters = map[string]string{
 	"kid":       "Signing key ID.",
 	"node":      "Node ID.",
 	"shard":     "Zero-based shard index.",
+	"mirror":    "Mirror name.",
 	"feature":   "Feature name.",
 }
 

@@ -288,6 +288,9 @@ func TestDocumentedFieldsAreValidated(t *testing.T) {
 			good = "{}"
 		}
 		for _, f := range reflect.VisibleFields(reflect.TypeOf(rt.request)) {
+			if f.Anonymous {
+				continue // its fields are listed too
+			}
 			name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
 			var values map[string]any
 			if err := json.Unmarshal([]byte(good), &values); err != nil {

@@ -92,6 +92,8 @@ type Options struct {
 	Queues Queues
 	// QueueDefaults holds the settings of a queue that has none of its own.
 	QueueDefaults metadata.QueueSettings
+	// Mirrors serves the routes of mirrors. If it is nil, they are unavailable.
+	Mirrors Mirrors
 	// MoveLimits applies to moves that are started through this server.
 	MoveLimits metadata.MoveLimits
 	// Lost returns the brokers that have been down long enough to be replaced. It is optional.

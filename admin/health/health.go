@@ -38,7 +38,8 @@ type Node struct {
 	StopGate     *StopGate
 	UnusedVolume string // a warning about the development container's mounts, or ""
 
-	QueueWarnings func(context.Context) []string // called only with a Broker
+	QueueWarnings  func(context.Context) []string // called only with a Broker
+	MirrorWarnings func() []string                // optional
 }
 
 // Serve lets every node ask about this node's health.
@@ -132,6 +133,9 @@ func (n *Node) report(ctx context.Context) api.NodeReport {
 	n.StopGate.addTo(&r)
 	if n.UnusedVolume != "" {
 		r.Notices = append(r.Notices, n.UnusedVolume)
+	}
+	if n.MirrorWarnings != nil {
+		r.Notices = append(r.Notices, n.MirrorWarnings()...)
 	}
 	if n.Broker == nil {
 		return r

@@ -11,7 +11,7 @@ import (
 	"github.com/felixlog/felix/compat/harness"
 )
 
-func must(t *testing.T, err error) {
+func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
@@ -19,7 +19,7 @@ func must(t *testing.T, err error) {
 }
 
 // applicationClasspath returns a class path with Kafka Connect, MirrorMaker and Debezium.
-func applicationClasspath(t *testing.T) string {
+func applicationClasspath(t testing.TB) string {
 	t.Helper()
 	dir := filepath.Join(harness.ModuleDir(), ".cache", "connectors")
 	if _, err := os.Stat(dir); err != nil {
@@ -29,7 +29,7 @@ func applicationClasspath(t *testing.T) string {
 }
 
 // killOnCleanup kills app when the test ends, and logs its output if the test failed.
-func killOnCleanup(t *testing.T, app *harness.Process) {
+func killOnCleanup(t testing.TB, app *harness.Process) {
 	t.Cleanup(func() {
 		must(t, app.Kill())
 		if t.Failed() {
@@ -51,7 +51,7 @@ func await(t *testing.T, app *harness.Process, check func() error) {
 	}
 }
 
-func newClient(t *testing.T, addr string, opts ...kgo.Opt) *kgo.Client {
+func newClient(t testing.TB, addr string, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
 	cl, err := kgo.NewClient(append(opts, kgo.SeedBrokers(addr), kgo.MetadataMinAge(pollInterval),
 		kgo.MetadataMaxAge(10*pollInterval), kgo.FetchMaxWait(5*pollInterval),

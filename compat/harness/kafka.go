@@ -1,6 +1,7 @@
 package harness
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -46,7 +47,7 @@ func KafkaJars() string {
 func (k *kafkaServer) Addr() string               { return k.addr(0) }
 func (k *kafkaServer) ListenerAddr(string) string { return "" }
 func (k *kafkaServer) addr(i int) string {
-	return fmt.Sprintf("127.0.0.1:%d", k.ports[i])
+	return fmt.Sprintf("%s:%d", cmp.Or(k.o.KafkaHost, "127.0.0.1"), k.ports[i])
 }
 
 func (k *kafkaServer) SecureAddr(_ context.Context, s Security) (string, error) {

@@ -48,6 +48,8 @@ type Options struct {
 	FelixMaxDescriptors int
 	// KafkaProperties overrides entries of Kafka's server.properties.
 	KafkaProperties map[string]string
+	// KafkaHost is the IP address of Kafka's listeners. The default is 127.0.0.1.
+	KafkaHost string
 }
 
 func (o Options) withDefaults() Options {

@@ -103,3 +103,19 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Queue {{ $labels.group }} of {{ $labels.topic }} cannot copy dead letters. Run felixctl queue ls."
+      - alert: FelixMirrorLagging
+        expr: felix_mirror_lag_seconds > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} is over five minutes behind. Run felixctl mirror describe."
+      - alert: FelixMirrorTopicFailed
+        expr: max without (instance, pod) (felix_mirror_topics{state="failed"}) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} no longer copies a topic. Run felixctl mirror describe."
+      - alert: FelixMirrorMissedRecords
+        expr: max without (instance, pod) (delta(felix_mirror_missed_offsets[1h])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The source of mirror {{ $labels.mirror }} deleted records before they were copied."

@@ -147,3 +147,27 @@ tests:
       - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
         eval_time: 30m
         exp_samples: [{labels: '{alertname="FelixDeadLettersNotCopied",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_mirror_lag_seconds{job="felix",cluster="good"}', values: '1x60'}
+      - {series: 'felix_mirror_lag_seconds{job="felix",cluster="bad"}', values: '301x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixMirrorLagging",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_mirror_topics{state="failed",job="felix",cluster="good"}', values: '0x60'}
+      - {series: 'felix_mirror_topics{state="failed",job="felix",cluster="bad"}', values: '1x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixMirrorTopicFailed",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_mirror_missed_offsets{job="felix",cluster="good"}', values: '5x60'}
+      - {series: 'felix_mirror_missed_offsets{job="felix",cluster="bad"}', values: '0x10 5x50'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixMirrorMissedRecords",cluster="bad"}', value: 1}]

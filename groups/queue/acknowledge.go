@@ -206,11 +206,15 @@ func (g *group) coversRanges(acks []jobAck, ranges []AckRange) bool {
 
 // Abandon ends the claims of a consumer that has gone. Their deliveries count as attempts, so that a job that crashes
 // its consumers becomes a dead letter, unless this node is stopping. It does not block.
-func (s *Service) Abandon(shard ids.ShardID, group string, c Consumer) { s.endClaims(shard, group, c, false) }
+func (s *Service) Abandon(shard ids.ShardID, group string, c Consumer) {
+	s.endClaims(shard, group, c, false)
+}
 
 // Disconnect is like Abandon for a consumer that has only lost its connection. It may still be running its jobs, so
 // those that hold a key stay claimed until they time out.
-func (s *Service) Disconnect(shard ids.ShardID, group string, c Consumer) { s.endClaims(shard, group, c, true) }
+func (s *Service) Disconnect(shard ids.ShardID, group string, c Consumer) {
+	s.endClaims(shard, group, c, true)
+}
 
 func (s *Service) endClaims(shard ids.ShardID, group string, c Consumer, mayBeRunning bool) {
 	// A shard that is not loaded has no claims.

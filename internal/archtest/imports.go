@@ -18,7 +18,7 @@ var allowedImports = map[string][]string{
 
 	"server": {
 		"admin/api", "admin/api/apitypes", "admin/backup", "admin/backup/archive", "admin/console",
-		"admin/console/brokers", "admin/health", "admin/release", "kafkaproto", "felixproto", "schemas",
+		"admin/console/brokers", "admin/health", "admin/release", "kafkaproto", "felixproto", "schemas", "mirror",
 		"groups", "txn", "cache", "cache/service", "broker", "broker/route/leader", "log", "log/recordbatch",
 		"controller", "metadata", "auth",
 		"client", // server/servertest returns a client configuration
@@ -46,6 +46,7 @@ var allowedImports = map[string][]string{
 	"txn":           {"broker/route/leader", "replica", "log/recordbatch", "metadata"},
 	"cache":         {"replica", "log/recordbatch", "metadata"},
 	"schemas":       {"schemas/format", "broker", "broker/route/leader", "replica", "metadata", "auth"},
+	"mirror":        {"admin/api/apitypes", "broker", "log/recordbatch", "metadata"},
 	"cache/service": {"cache", "broker", "metadata", "auth"},
 
 	"broker":              {"broker/route/leader", "replica", "log", "log/recordbatch", "metadata", "auth"},
@@ -73,8 +74,8 @@ var allowedImports = map[string][]string{
 // restrictedModules confines third-party modules to the listed directories, so that their types do not spread into
 // internal APIs.
 var restrictedModules = map[string][]string{
-	"github.com/twmb/franz-go/pkg/kmsg": {"kafkaproto", "admin/console"},
-	"github.com/twmb/franz-go/pkg/kgo":  {"cmd/felixctl", "admin/kafka", "admin/console"},
+	"github.com/twmb/franz-go/pkg/kmsg": {"kafkaproto", "admin/console", "mirror"},
+	"github.com/twmb/franz-go/pkg/kgo":  {"cmd/felixctl", "admin/kafka", "admin/console", "mirror"},
 	"github.com/twmb/franz-go/pkg/kadm": {"cmd/felixctl", "admin/kafka", "admin/console"},
 	"github.com/quic-go/quic-go":        {"felixproto", "client"},
 	"github.com/hashicorp/raft":         {"controller/raftstore"},

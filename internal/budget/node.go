@@ -65,6 +65,7 @@ const (
 	NativeFrames
 	PublishQueue
 	SchemaRequests
+	MirrorFetches
 	KafkaResponses
 	SubscriberQueues
 	Replay
@@ -98,6 +99,7 @@ var components = [NumComponents]struct {
 	NativeFrames:      {"native_frames", requests},
 	PublishQueue:      {"publish_queue", requests},
 	SchemaRequests:    {"schema_requests", requests},
+	MirrorFetches:     {"mirror_fetches", requests},
 	KafkaResponses:    {"kafka_responses", responses},
 	SubscriberQueues:  {"subscriber_queues", responses},
 	Replay:            {"replay", responses},

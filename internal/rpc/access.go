@@ -69,6 +69,7 @@ var access = map[string]role{
 	"Queues.Describe":      broker,
 	"Queues.Groups":        broker,
 	"Queues.DeadLetters":   broker, // without their records
+	"Mirrors.Status":       broker,
 	"Console.Activity":     broker,
 	"Console.Certificate":  broker,
 }

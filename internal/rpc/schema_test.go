@@ -13,6 +13,7 @@ import (
 var addedCalls = testutil.Schema{
 	"rpc Queues.Extend(QueueSeek) Empty":                     2,
 	"rpc Queues.Lease(QueueLeaseRequest) QueueLeaseResponse": 2,
+	"rpc Mirrors.Status(Empty) MirrorReport":                 2,
 }
 
 func TestCallsAreCompatibleWithTheLastRelease(t *testing.T) {

@@ -70,6 +70,8 @@ type Delta struct {
 	RemovedLogins       []*Login           `protobuf:"bytes,61,rep,name=removed_logins,json=removedLogins" json:"removed_logins,omitempty"`
 	GroupConfigs        []*GroupConfig     `protobuf:"bytes,130,rep,name=group_configs,json=groupConfigs" json:"group_configs,omitempty"`
 	RemovedGroupConfigs []*GroupConfig     `protobuf:"bytes,131,rep,name=removed_group_configs,json=removedGroupConfigs" json:"removed_group_configs,omitempty"`
+	Mirrors             []*Mirror          `protobuf:"bytes,200,rep,name=mirrors" json:"mirrors,omitempty"`
+	RemovedMirrors      []string           `protobuf:"bytes,201,rep,name=removed_mirrors,json=removedMirrors" json:"removed_mirrors,omitempty"`
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -373,6 +375,20 @@ func (x *Delta) GetGroupConfigs() []*GroupConfig {
 func (x *Delta) GetRemovedGroupConfigs() []*GroupConfig {
 	if x != nil {
 		return x.RemovedGroupConfigs
+	}
+	return nil
+}
+
+func (x *Delta) GetMirrors() []*Mirror {
+	if x != nil {
+		return x.Mirrors
+	}
+	return nil
+}
+
+func (x *Delta) GetRemovedMirrors() []string {
+	if x != nil {
+		return x.RemovedMirrors
 	}
 	return nil
 }
@@ -1457,6 +1473,7 @@ type Topic struct {
 	Partitions        []*Partition           `protobuf:"bytes,15,rep,name=partitions" json:"partitions,omitempty"`
 	Reported          bool                   `protobuf:"varint,105,opt,name=reported" json:"reported,omitempty"` // Quorum commits wait for a report
 	Owner             string                 `protobuf:"bytes,140,opt,name=owner" json:"owner,omitempty"`
+	Mirror            *MirroredTopic         `protobuf:"bytes,200,opt,name=mirror" json:"mirror,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -1601,6 +1618,13 @@ func (x *Topic) GetOwner() string {
 		return x.Owner
 	}
 	return ""
+}
+
+func (x *Topic) GetMirror() *MirroredTopic {
+	if x != nil {
+		return x.Mirror
+	}
+	return nil
 }
 
 type Partition struct {
@@ -2332,11 +2356,319 @@ func (x *GroupConfig) GetOwner() string {
 	return ""
 }
 
+type Mirror struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Name           string                 `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
+	Tenant         string                 `protobuf:"bytes,2,opt,name=tenant" json:"tenant,omitempty"`
+	ClusterId      string                 `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId" json:"cluster_id,omitempty"`
+	Topics         []string               `protobuf:"bytes,4,rep,name=topics" json:"topics,omitempty"`
+	ExcludeTopics  []string               `protobuf:"bytes,5,rep,name=exclude_topics,json=excludeTopics" json:"exclude_topics,omitempty"`
+	BytesPerSecond int64                  `protobuf:"varint,6,opt,name=bytes_per_second,json=bytesPerSecond" json:"bytes_per_second,omitempty"`
+	Paused         bool                   `protobuf:"varint,7,opt,name=paused" json:"paused,omitempty"`
+	Addrs          []string               `protobuf:"bytes,8,rep,name=addrs" json:"addrs,omitempty"`
+	Tls            bool                   `protobuf:"varint,9,opt,name=tls" json:"tls,omitempty"`
+	Ca             string                 `protobuf:"bytes,10,opt,name=ca" json:"ca,omitempty"` // PEM, like the next two
+	Certificate    string                 `protobuf:"bytes,11,opt,name=certificate" json:"certificate,omitempty"`
+	Key            string                 `protobuf:"bytes,12,opt,name=key" json:"key,omitempty"`
+	Mechanism      string                 `protobuf:"bytes,13,opt,name=mechanism" json:"mechanism,omitempty"`
+	User           string                 `protobuf:"bytes,14,opt,name=user" json:"user,omitempty"`
+	Password       string                 `protobuf:"bytes,15,opt,name=password" json:"password,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *Mirror) Reset() {
+	*x = Mirror{}
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Mirror) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Mirror) ProtoMessage() {}
+
+func (x *Mirror) ProtoReflect() protoreflect.Message {
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
+func (*Mirror) Descriptor() ([]byte, []int) {
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *Mirror) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Mirror) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *Mirror) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+func (x *Mirror) GetTopics() []string {
+	if x != nil {
+		return x.Topics
+	}
+	return nil
+}
+
+func (x *Mirror) GetExcludeTopics() []string {
+	if x != nil {
+		return x.ExcludeTopics
+	}
+	return nil
+}
+
+func (x *Mirror) GetBytesPerSecond() int64 {
+	if x != nil {
+		return x.BytesPerSecond
+	}
+	return 0
+}
+
+func (x *Mirror) GetPaused() bool {
+	if x != nil {
+		return x.Paused
+	}
+	return false
+}
+
+func (x *Mirror) GetAddrs() []string {
+	if x != nil {
+		return x.Addrs
+	}
+	return nil
+}
+
+func (x *Mirror) GetTls() bool {
+	if x != nil {
+		return x.Tls
+	}
+	return false
+}
+
+func (x *Mirror) GetCa() string {
+	if x != nil {
+		return x.Ca
+	}
+	return ""
+}
+
+func (x *Mirror) GetCertificate() string {
+	if x != nil {
+		return x.Certificate
+	}
+	return ""
+}
+
+func (x *Mirror) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *Mirror) GetMechanism() string {
+	if x != nil {
+		return x.Mechanism
+	}
+	return ""
+}
+
+func (x *Mirror) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *Mirror) GetPassword() string {
+	if x != nil {
+		return x.Password
+	}
+	return ""
+}
+
+type MirroredTopic struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
+	SourceId      []byte                 `protobuf:"bytes,2,opt,name=source_id,json=sourceId" json:"source_id,omitempty"`
+	State         uint32                 `protobuf:"varint,3,opt,name=state" json:"state,omitempty"` // 0 mirroring, 1 failed
+	Failure       string                 `protobuf:"bytes,4,opt,name=failure" json:"failure,omitempty"`
+	FirstEpoch    int32                  `protobuf:"varint,5,opt,name=first_epoch,json=firstEpoch" json:"first_epoch,omitempty"`
+	SyncedMs      int64                  `protobuf:"varint,6,opt,name=synced_ms,json=syncedMs" json:"synced_ms,omitempty"`
+	Copied        bool                   `protobuf:"varint,7,opt,name=copied" json:"copied,omitempty"`
+	Shards        []*MirroredShard       `protobuf:"bytes,8,rep,name=shards" json:"shards,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MirroredTopic) Reset() {
+	*x = MirroredTopic{}
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MirroredTopic) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MirroredTopic) ProtoMessage() {}
+
+func (x *MirroredTopic) ProtoReflect() protoreflect.Message {
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MirroredTopic.ProtoReflect.Descriptor instead.
+func (*MirroredTopic) Descriptor() ([]byte, []int) {
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *MirroredTopic) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *MirroredTopic) GetSourceId() []byte {
+	if x != nil {
+		return x.SourceId
+	}
+	return nil
+}
+
+func (x *MirroredTopic) GetState() uint32 {
+	if x != nil {
+		return x.State
+	}
+	return 0
+}
+
+func (x *MirroredTopic) GetFailure() string {
+	if x != nil {
+		return x.Failure
+	}
+	return ""
+}
+
+func (x *MirroredTopic) GetFirstEpoch() int32 {
+	if x != nil {
+		return x.FirstEpoch
+	}
+	return 0
+}
+
+func (x *MirroredTopic) GetSyncedMs() int64 {
+	if x != nil {
+		return x.SyncedMs
+	}
+	return 0
+}
+
+func (x *MirroredTopic) GetCopied() bool {
+	if x != nil {
+		return x.Copied
+	}
+	return false
+}
+
+func (x *MirroredTopic) GetShards() []*MirroredShard {
+	if x != nil {
+		return x.Shards
+	}
+	return nil
+}
+
+type MirroredShard struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Accounted     int64                  `protobuf:"varint,1,opt,name=accounted" json:"accounted,omitempty"`
+	Missed        int64                  `protobuf:"varint,2,opt,name=missed" json:"missed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MirroredShard) Reset() {
+	*x = MirroredShard{}
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MirroredShard) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MirroredShard) ProtoMessage() {}
+
+func (x *MirroredShard) ProtoReflect() protoreflect.Message {
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MirroredShard.ProtoReflect.Descriptor instead.
+func (*MirroredShard) Descriptor() ([]byte, []int) {
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *MirroredShard) GetAccounted() int64 {
+	if x != nil {
+		return x.Accounted
+	}
+	return 0
+}
+
+func (x *MirroredShard) GetMissed() int64 {
+	if x != nil {
+		return x.Missed
+	}
+	return 0
+}
+
 var File_controller_internal_metadatapb_metadata_proto protoreflect.FileDescriptor
 
 const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\n" +
-	"-controller/internal/metadatapb/metadata.proto\x12\x0efelix.metadata\"\xab\x10\n" +
+	"-controller/internal/metadatapb/metadata.proto\x12\x0efelix.metadata\"\x88\x11\n" +
 	"\x05Delta\x12)\n" +
 	"\x10metadata_version\x18\x01 \x01(\rR\x0fmetadataVersion\x12#\n" +
 	"\rimage_version\x18\x02 \x01(\x04R\fimageVersion\x12\x12\n" +
@@ -2381,7 +2713,9 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x06logins\x18< \x03(\v2\x15.felix.metadata.LoginR\x06logins\x12<\n" +
 	"\x0eremoved_logins\x18= \x03(\v2\x15.felix.metadata.LoginR\rremovedLogins\x12A\n" +
 	"\rgroup_configs\x18\x82\x01 \x03(\v2\x1b.felix.metadata.GroupConfigR\fgroupConfigs\x12P\n" +
-	"\x15removed_group_configs\x18\x83\x01 \x03(\v2\x1b.felix.metadata.GroupConfigR\x13removedGroupConfigs\x1a@\n" +
+	"\x15removed_group_configs\x18\x83\x01 \x03(\v2\x1b.felix.metadata.GroupConfigR\x13removedGroupConfigs\x121\n" +
+	"\amirrors\x18\xc8\x01 \x03(\v2\x16.felix.metadata.MirrorR\amirrors\x12(\n" +
+	"\x0fremoved_mirrors\x18\xc9\x01 \x03(\tR\x0eremovedMirrors\x1a@\n" +
 	"\x12TopicDefaultsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9e\x06\n" +
@@ -2493,7 +2827,7 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\rsubscriptions\x18\x03 \x01(\x03R\rsubscriptions\x12\x1f\n" +
 	"\vcache_bytes\x18\x04 \x01(\x03R\n" +
 	"cacheBytes\x12#\n" +
-	"\rstorage_bytes\x18\x05 \x01(\x03R\fstorageBytes\"\xcb\x04\n" +
+	"\rstorage_bytes\x18\x05 \x01(\x03R\fstorageBytes\"\x83\x05\n" +
 	"\x05Topic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x1c\n" +
@@ -2513,7 +2847,8 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"partitions\x18\x0f \x03(\v2\x19.felix.metadata.PartitionR\n" +
 	"partitions\x12\x1a\n" +
 	"\breported\x18i \x01(\bR\breported\x12\x15\n" +
-	"\x05owner\x18\x8c\x01 \x01(\tR\x05owner\x1a<\n" +
+	"\x05owner\x18\x8c\x01 \x01(\tR\x05owner\x126\n" +
+	"\x06mirror\x18\xc8\x01 \x01(\v2\x1d.felix.metadata.MirroredTopicR\x06mirror\x1a<\n" +
 	"\x0eOverridesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xfe\x03\n" +
@@ -2589,7 +2924,38 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x05owner\x18\x8c\x01 \x01(\tR\x05owner\x1a9\n" +
 	"\vValuesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01BAZ8github.com/felixlog/felix/controller/internal/metadatapb\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8e\x03\n" +
+	"\x06Mirror\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x03 \x01(\tR\tclusterId\x12\x16\n" +
+	"\x06topics\x18\x04 \x03(\tR\x06topics\x12%\n" +
+	"\x0eexclude_topics\x18\x05 \x03(\tR\rexcludeTopics\x12(\n" +
+	"\x10bytes_per_second\x18\x06 \x01(\x03R\x0ebytesPerSecond\x12\x16\n" +
+	"\x06paused\x18\a \x01(\bR\x06paused\x12\x14\n" +
+	"\x05addrs\x18\b \x03(\tR\x05addrs\x12\x10\n" +
+	"\x03tls\x18\t \x01(\bR\x03tls\x12\x0e\n" +
+	"\x02ca\x18\n" +
+	" \x01(\tR\x02ca\x12 \n" +
+	"\vcertificate\x18\v \x01(\tR\vcertificate\x12\x10\n" +
+	"\x03key\x18\f \x01(\tR\x03key\x12\x1c\n" +
+	"\tmechanism\x18\r \x01(\tR\tmechanism\x12\x12\n" +
+	"\x04user\x18\x0e \x01(\tR\x04user\x12\x1a\n" +
+	"\bpassword\x18\x0f \x01(\tR\bpassword\"\xfd\x01\n" +
+	"\rMirroredTopic\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
+	"\tsource_id\x18\x02 \x01(\fR\bsourceId\x12\x14\n" +
+	"\x05state\x18\x03 \x01(\rR\x05state\x12\x18\n" +
+	"\afailure\x18\x04 \x01(\tR\afailure\x12\x1f\n" +
+	"\vfirst_epoch\x18\x05 \x01(\x05R\n" +
+	"firstEpoch\x12\x1b\n" +
+	"\tsynced_ms\x18\x06 \x01(\x03R\bsyncedMs\x12\x16\n" +
+	"\x06copied\x18\a \x01(\bR\x06copied\x125\n" +
+	"\x06shards\x18\b \x03(\v2\x1d.felix.metadata.MirroredShardR\x06shards\"E\n" +
+	"\rMirroredShard\x12\x1c\n" +
+	"\taccounted\x18\x01 \x01(\x03R\taccounted\x12\x16\n" +
+	"\x06missed\x18\x02 \x01(\x03R\x06missedBAZ8github.com/felixlog/felix/controller/internal/metadatapb\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_controller_internal_metadatapb_metadata_proto_rawDescOnce sync.Once
@@ -2603,7 +2969,7 @@ func file_controller_internal_metadatapb_metadata_proto_rawDescGZIP() []byte {
 	return file_controller_internal_metadatapb_metadata_proto_rawDescData
 }
 
-var file_controller_internal_metadatapb_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_controller_internal_metadatapb_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_controller_internal_metadatapb_metadata_proto_goTypes = []any{
 	(*Delta)(nil),           // 0: felix.metadata.Delta
 	(*Node)(nil),            // 1: felix.metadata.Node
@@ -2626,12 +2992,15 @@ var file_controller_internal_metadatapb_metadata_proto_goTypes = []any{
 	(*Policy)(nil),          // 18: felix.metadata.Policy
 	(*Grouping)(nil),        // 19: felix.metadata.Grouping
 	(*GroupConfig)(nil),     // 20: felix.metadata.GroupConfig
-	nil,                     // 21: felix.metadata.Delta.TopicDefaultsEntry
-	nil,                     // 22: felix.metadata.Topic.OverridesEntry
-	nil,                     // 23: felix.metadata.GroupConfig.ValuesEntry
+	(*Mirror)(nil),          // 21: felix.metadata.Mirror
+	(*MirroredTopic)(nil),   // 22: felix.metadata.MirroredTopic
+	(*MirroredShard)(nil),   // 23: felix.metadata.MirroredShard
+	nil,                     // 24: felix.metadata.Delta.TopicDefaultsEntry
+	nil,                     // 25: felix.metadata.Topic.OverridesEntry
+	nil,                     // 26: felix.metadata.GroupConfig.ValuesEntry
 }
 var file_controller_internal_metadatapb_metadata_proto_depIdxs = []int32{
-	21, // 0: felix.metadata.Delta.topic_defaults:type_name -> felix.metadata.Delta.TopicDefaultsEntry
+	24, // 0: felix.metadata.Delta.topic_defaults:type_name -> felix.metadata.Delta.TopicDefaultsEntry
 	9,  // 1: felix.metadata.Delta.receipts:type_name -> felix.metadata.Receipt
 	1,  // 2: felix.metadata.Delta.nodes:type_name -> felix.metadata.Node
 	2,  // 3: felix.metadata.Delta.tenants:type_name -> felix.metadata.Tenant
@@ -2655,21 +3024,24 @@ var file_controller_internal_metadatapb_metadata_proto_depIdxs = []int32{
 	8,  // 21: felix.metadata.Delta.removed_logins:type_name -> felix.metadata.Login
 	20, // 22: felix.metadata.Delta.group_configs:type_name -> felix.metadata.GroupConfig
 	20, // 23: felix.metadata.Delta.removed_group_configs:type_name -> felix.metadata.GroupConfig
-	3,  // 24: felix.metadata.Tenant.keys:type_name -> felix.metadata.SigningKey
-	7,  // 25: felix.metadata.Tenant.issuers:type_name -> felix.metadata.Issuer
-	11, // 26: felix.metadata.Tenant.quota:type_name -> felix.metadata.Limits
-	5,  // 27: felix.metadata.User.credentials:type_name -> felix.metadata.Credential
-	11, // 28: felix.metadata.Namespace.quota:type_name -> felix.metadata.Limits
-	22, // 29: felix.metadata.Topic.overrides:type_name -> felix.metadata.Topic.OverridesEntry
-	13, // 30: felix.metadata.Topic.partitions:type_name -> felix.metadata.Partition
-	14, // 31: felix.metadata.Partition.replaced:type_name -> felix.metadata.Replacement
-	13, // 32: felix.metadata.PartitionUpdate.partition:type_name -> felix.metadata.Partition
-	23, // 33: felix.metadata.GroupConfig.values:type_name -> felix.metadata.GroupConfig.ValuesEntry
-	34, // [34:34] is the sub-list for method output_type
-	34, // [34:34] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	21, // 24: felix.metadata.Delta.mirrors:type_name -> felix.metadata.Mirror
+	3,  // 25: felix.metadata.Tenant.keys:type_name -> felix.metadata.SigningKey
+	7,  // 26: felix.metadata.Tenant.issuers:type_name -> felix.metadata.Issuer
+	11, // 27: felix.metadata.Tenant.quota:type_name -> felix.metadata.Limits
+	5,  // 28: felix.metadata.User.credentials:type_name -> felix.metadata.Credential
+	11, // 29: felix.metadata.Namespace.quota:type_name -> felix.metadata.Limits
+	25, // 30: felix.metadata.Topic.overrides:type_name -> felix.metadata.Topic.OverridesEntry
+	13, // 31: felix.metadata.Topic.partitions:type_name -> felix.metadata.Partition
+	22, // 32: felix.metadata.Topic.mirror:type_name -> felix.metadata.MirroredTopic
+	14, // 33: felix.metadata.Partition.replaced:type_name -> felix.metadata.Replacement
+	13, // 34: felix.metadata.PartitionUpdate.partition:type_name -> felix.metadata.Partition
+	26, // 35: felix.metadata.GroupConfig.values:type_name -> felix.metadata.GroupConfig.ValuesEntry
+	23, // 36: felix.metadata.MirroredTopic.shards:type_name -> felix.metadata.MirroredShard
+	37, // [37:37] is the sub-list for method output_type
+	37, // [37:37] is the sub-list for method input_type
+	37, // [37:37] is the sub-list for extension type_name
+	37, // [37:37] is the sub-list for extension extendee
+	0,  // [0:37] is the sub-list for field type_name
 }
 
 func init() { file_controller_internal_metadatapb_metadata_proto_init() }
@@ -2683,7 +3055,7 @@ func file_controller_internal_metadatapb_metadata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_controller_internal_metadatapb_metadata_proto_rawDesc), len(file_controller_internal_metadatapb_metadata_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   24,
+			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

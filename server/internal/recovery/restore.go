@@ -160,7 +160,9 @@ func (r *Restore) plan(ctx context.Context) (*metadata.Image, error) {
 			n.PeerAddr, n.Directory, n.Incarnation = metadata.RestoredPeerAddr, restoredDirectoryID(n.ID), 1
 		}
 	}
-	return controller.Relocate(img, nodes, fmt.Sprintln(r.Manifest.ID, r.Name, r.founder()))
+	b := metadata.NewBuilder(img)
+	b.PauseMirrors() // a restored copy may be a test, and must not connect to the source unasked
+	return controller.Relocate(b.Build(img.Version()), nodes, fmt.Sprintln(r.Manifest.ID, r.Name, r.founder()))
 }
 
 func restoredDirectoryID(node ids.NodeID) string { return "restored-" + string(node) }

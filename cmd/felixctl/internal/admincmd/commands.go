@@ -24,7 +24,7 @@ func Commands(shared *cli.App) []*cobra.Command {
 	inNamespaces := a.WithNamespaceFlag(a.cacheCommand(), a.shardCommand())
 	return cli.ForServer(cli.ControlServer,
 		append(inNamespaces, a.tenantCommand(), a.namespaceCommand(), a.nodeCommand(), a.rbacCommand(), a.keyCommand(),
-			a.userCommand(), a.issuerCommand(), a.quotaCommand(), a.usageCommand(),
+			a.userCommand(), a.issuerCommand(), a.quotaCommand(), a.usageCommand(), mirrorCommands{a}.parent(),
 			a.placementCommand(), a.controllerCommand(), a.featuresCommand(), a.clusterCommand(), a.backupCommand())...)
 }
 

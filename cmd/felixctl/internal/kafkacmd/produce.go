@@ -113,7 +113,7 @@ func (w *producer) onAck(r *kgo.Record, err error) {
 	if err != nil {
 		var message string
 		if errors.Is(err, kerr.PolicyViolation) { // the client library drops the server's message
-			message = "a storage quota or another policy rejected the record: see felixctl quota ls"
+			message = "the topic is over a storage quota, or is a read-only mirror: see felixctl quota ls and mirror ls"
 		}
 		err = kafka.Wrap("produce to "+w.acks.Topic, err, message)
 	}

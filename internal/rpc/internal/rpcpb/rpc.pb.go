@@ -4207,6 +4207,11 @@ type Command struct {
 	//	*Command_UpdateCache
 	//	*Command_UpdateStream
 	//	*Command_ChangeAcls
+	//	*Command_PutMirror
+	//	*Command_PauseMirror
+	//	*Command_DeleteMirror
+	//	*Command_SyncMirror
+	//	*Command_ReportMirroredShard
 	Command       isCommand_Command `protobuf_oneof:"command"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4726,6 +4731,51 @@ func (x *Command) GetChangeAcls() *ChangeACLs {
 	return nil
 }
 
+func (x *Command) GetPutMirror() *PutMirror {
+	if x != nil {
+		if x, ok := x.Command.(*Command_PutMirror); ok {
+			return x.PutMirror
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetPauseMirror() *PauseMirror {
+	if x != nil {
+		if x, ok := x.Command.(*Command_PauseMirror); ok {
+			return x.PauseMirror
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetDeleteMirror() *DeleteMirror {
+	if x != nil {
+		if x, ok := x.Command.(*Command_DeleteMirror); ok {
+			return x.DeleteMirror
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetSyncMirror() *SyncMirror {
+	if x != nil {
+		if x, ok := x.Command.(*Command_SyncMirror); ok {
+			return x.SyncMirror
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetReportMirroredShard() *ReportMirroredShard {
+	if x != nil {
+		if x, ok := x.Command.(*Command_ReportMirroredShard); ok {
+			return x.ReportMirroredShard
+		}
+	}
+	return nil
+}
+
 type isCommand_Command interface {
 	isCommand_Command()
 }
@@ -4942,6 +4992,26 @@ type Command_ChangeAcls struct {
 	ChangeAcls *ChangeACLs `protobuf:"bytes,60,opt,name=change_acls,json=changeAcls,oneof"`
 }
 
+type Command_PutMirror struct {
+	PutMirror *PutMirror `protobuf:"bytes,200,opt,name=put_mirror,json=putMirror,oneof"`
+}
+
+type Command_PauseMirror struct {
+	PauseMirror *PauseMirror `protobuf:"bytes,201,opt,name=pause_mirror,json=pauseMirror,oneof"`
+}
+
+type Command_DeleteMirror struct {
+	DeleteMirror *DeleteMirror `protobuf:"bytes,202,opt,name=delete_mirror,json=deleteMirror,oneof"`
+}
+
+type Command_SyncMirror struct {
+	SyncMirror *SyncMirror `protobuf:"bytes,203,opt,name=sync_mirror,json=syncMirror,oneof"`
+}
+
+type Command_ReportMirroredShard struct {
+	ReportMirroredShard *ReportMirroredShard `protobuf:"bytes,204,opt,name=report_mirrored_shard,json=reportMirroredShard,oneof"`
+}
+
 func (*Command_AbandonShard) isCommand_Command() {}
 
 func (*Command_ActivateSigningKey) isCommand_Command() {}
@@ -5047,6 +5117,16 @@ func (*Command_UpdateCache) isCommand_Command() {}
 func (*Command_UpdateStream) isCommand_Command() {}
 
 func (*Command_ChangeAcls) isCommand_Command() {}
+
+func (*Command_PutMirror) isCommand_Command() {}
+
+func (*Command_PauseMirror) isCommand_Command() {}
+
+func (*Command_DeleteMirror) isCommand_Command() {}
+
+func (*Command_SyncMirror) isCommand_Command() {}
+
+func (*Command_ReportMirroredShard) isCommand_Command() {}
 
 type AbandonShard struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -11024,6 +11104,954 @@ func (x *Replacement) GetIncarnation() uint64 {
 	return 0
 }
 
+type MirrorReport struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Shards        []*MirrorShardStatus   `protobuf:"bytes,1,rep,name=shards" json:"shards,omitempty"`
+	Discoveries   []*MirrorDiscovery     `protobuf:"bytes,2,rep,name=discoveries" json:"discoveries,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MirrorReport) Reset() {
+	*x = MirrorReport{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MirrorReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MirrorReport) ProtoMessage() {}
+
+func (x *MirrorReport) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MirrorReport.ProtoReflect.Descriptor instead.
+func (*MirrorReport) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{157}
+}
+
+func (x *MirrorReport) GetShards() []*MirrorShardStatus {
+	if x != nil {
+		return x.Shards
+	}
+	return nil
+}
+
+func (x *MirrorReport) GetDiscoveries() []*MirrorDiscovery {
+	if x != nil {
+		return x.Discoveries
+	}
+	return nil
+}
+
+type MirrorShardStatus struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Shard         *ShardID               `protobuf:"bytes,1,opt,name=shard" json:"shard,omitempty"`
+	Epoch         *int32                 `protobuf:"varint,2,opt,name=epoch" json:"epoch,omitempty"`
+	Start         *int64                 `protobuf:"varint,3,opt,name=start" json:"start,omitempty"`
+	End           *int64                 `protobuf:"varint,4,opt,name=end" json:"end,omitempty"`
+	SourceStart   *int64                 `protobuf:"varint,5,opt,name=source_start,json=sourceStart" json:"source_start,omitempty"`
+	SourceEnd     *int64                 `protobuf:"varint,6,opt,name=source_end,json=sourceEnd" json:"source_end,omitempty"`
+	SyncedMs      *int64                 `protobuf:"varint,7,opt,name=synced_ms,json=syncedMs" json:"synced_ms,omitempty"`
+	LagMs         *int64                 `protobuf:"varint,8,opt,name=lag_ms,json=lagMs" json:"lag_ms,omitempty"`
+	Copied        *bool                  `protobuf:"varint,9,opt,name=copied" json:"copied,omitempty"`
+	Error         *string                `protobuf:"bytes,10,opt,name=error" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MirrorShardStatus) Reset() {
+	*x = MirrorShardStatus{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MirrorShardStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MirrorShardStatus) ProtoMessage() {}
+
+func (x *MirrorShardStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MirrorShardStatus.ProtoReflect.Descriptor instead.
+func (*MirrorShardStatus) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{158}
+}
+
+func (x *MirrorShardStatus) GetShard() *ShardID {
+	if x != nil {
+		return x.Shard
+	}
+	return nil
+}
+
+func (x *MirrorShardStatus) GetEpoch() int32 {
+	if x != nil && x.Epoch != nil {
+		return *x.Epoch
+	}
+	return 0
+}
+
+func (x *MirrorShardStatus) GetStart() int64 {
+	if x != nil && x.Start != nil {
+		return *x.Start
+	}
+	return 0
+}
+
+func (x *MirrorShardStatus) GetEnd() int64 {
+	if x != nil && x.End != nil {
+		return *x.End
+	}
+	return 0
+}
+
+func (x *MirrorShardStatus) GetSourceStart() int64 {
+	if x != nil && x.SourceStart != nil {
+		return *x.SourceStart
+	}
+	return 0
+}
+
+func (x *MirrorShardStatus) GetSourceEnd() int64 {
+	if x != nil && x.SourceEnd != nil {
+		return *x.SourceEnd
+	}
+	return 0
+}
+
+func (x *MirrorShardStatus) GetSyncedMs() int64 {
+	if x != nil && x.SyncedMs != nil {
+		return *x.SyncedMs
+	}
+	return 0
+}
+
+func (x *MirrorShardStatus) GetLagMs() int64 {
+	if x != nil && x.LagMs != nil {
+		return *x.LagMs
+	}
+	return 0
+}
+
+func (x *MirrorShardStatus) GetCopied() bool {
+	if x != nil && x.Copied != nil {
+		return *x.Copied
+	}
+	return false
+}
+
+func (x *MirrorShardStatus) GetError() string {
+	if x != nil && x.Error != nil {
+		return *x.Error
+	}
+	return ""
+}
+
+type MirrorDiscovery struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Mirror        *string                `protobuf:"bytes,1,opt,name=mirror" json:"mirror,omitempty"`
+	Error         *string                `protobuf:"bytes,2,opt,name=error" json:"error,omitempty"`
+	Skipped       []*MirrorSkipped       `protobuf:"bytes,3,rep,name=skipped" json:"skipped,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MirrorDiscovery) Reset() {
+	*x = MirrorDiscovery{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MirrorDiscovery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MirrorDiscovery) ProtoMessage() {}
+
+func (x *MirrorDiscovery) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MirrorDiscovery.ProtoReflect.Descriptor instead.
+func (*MirrorDiscovery) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{159}
+}
+
+func (x *MirrorDiscovery) GetMirror() string {
+	if x != nil && x.Mirror != nil {
+		return *x.Mirror
+	}
+	return ""
+}
+
+func (x *MirrorDiscovery) GetError() string {
+	if x != nil && x.Error != nil {
+		return *x.Error
+	}
+	return ""
+}
+
+func (x *MirrorDiscovery) GetSkipped() []*MirrorSkipped {
+	if x != nil {
+		return x.Skipped
+	}
+	return nil
+}
+
+type MirrorSkipped struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Topic         *string                `protobuf:"bytes,1,opt,name=topic" json:"topic,omitempty"`
+	Config        *string                `protobuf:"bytes,2,opt,name=config" json:"config,omitempty"`
+	Reason        *string                `protobuf:"bytes,3,opt,name=reason" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MirrorSkipped) Reset() {
+	*x = MirrorSkipped{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MirrorSkipped) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MirrorSkipped) ProtoMessage() {}
+
+func (x *MirrorSkipped) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MirrorSkipped.ProtoReflect.Descriptor instead.
+func (*MirrorSkipped) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{160}
+}
+
+func (x *MirrorSkipped) GetTopic() string {
+	if x != nil && x.Topic != nil {
+		return *x.Topic
+	}
+	return ""
+}
+
+func (x *MirrorSkipped) GetConfig() string {
+	if x != nil && x.Config != nil {
+		return *x.Config
+	}
+	return ""
+}
+
+func (x *MirrorSkipped) GetReason() string {
+	if x != nil && x.Reason != nil {
+		return *x.Reason
+	}
+	return ""
+}
+
+type PutMirror struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Mirror        *Mirror                `protobuf:"bytes,1,opt,name=mirror" json:"mirror,omitempty"`
+	Create        *bool                  `protobuf:"varint,2,opt,name=create" json:"create,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PutMirror) Reset() {
+	*x = PutMirror{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PutMirror) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PutMirror) ProtoMessage() {}
+
+func (x *PutMirror) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PutMirror.ProtoReflect.Descriptor instead.
+func (*PutMirror) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{161}
+}
+
+func (x *PutMirror) GetMirror() *Mirror {
+	if x != nil {
+		return x.Mirror
+	}
+	return nil
+}
+
+func (x *PutMirror) GetCreate() bool {
+	if x != nil && x.Create != nil {
+		return *x.Create
+	}
+	return false
+}
+
+type Mirror struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Name           *string                `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
+	Tenant         *string                `protobuf:"bytes,2,opt,name=tenant" json:"tenant,omitempty"`
+	Source         *MirrorSource          `protobuf:"bytes,3,opt,name=source" json:"source,omitempty"`
+	ClusterId      *string                `protobuf:"bytes,4,opt,name=cluster_id,json=clusterId" json:"cluster_id,omitempty"`
+	Topics         []string               `protobuf:"bytes,5,rep,name=topics" json:"topics,omitempty"`
+	ExcludeTopics  []string               `protobuf:"bytes,6,rep,name=exclude_topics,json=excludeTopics" json:"exclude_topics,omitempty"`
+	BytesPerSecond *int64                 `protobuf:"varint,7,opt,name=bytes_per_second,json=bytesPerSecond" json:"bytes_per_second,omitempty"`
+	Paused         *bool                  `protobuf:"varint,8,opt,name=paused" json:"paused,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *Mirror) Reset() {
+	*x = Mirror{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Mirror) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Mirror) ProtoMessage() {}
+
+func (x *Mirror) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
+func (*Mirror) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{162}
+}
+
+func (x *Mirror) GetName() string {
+	if x != nil && x.Name != nil {
+		return *x.Name
+	}
+	return ""
+}
+
+func (x *Mirror) GetTenant() string {
+	if x != nil && x.Tenant != nil {
+		return *x.Tenant
+	}
+	return ""
+}
+
+func (x *Mirror) GetSource() *MirrorSource {
+	if x != nil {
+		return x.Source
+	}
+	return nil
+}
+
+func (x *Mirror) GetClusterId() string {
+	if x != nil && x.ClusterId != nil {
+		return *x.ClusterId
+	}
+	return ""
+}
+
+func (x *Mirror) GetTopics() []string {
+	if x != nil {
+		return x.Topics
+	}
+	return nil
+}
+
+func (x *Mirror) GetExcludeTopics() []string {
+	if x != nil {
+		return x.ExcludeTopics
+	}
+	return nil
+}
+
+func (x *Mirror) GetBytesPerSecond() int64 {
+	if x != nil && x.BytesPerSecond != nil {
+		return *x.BytesPerSecond
+	}
+	return 0
+}
+
+func (x *Mirror) GetPaused() bool {
+	if x != nil && x.Paused != nil {
+		return *x.Paused
+	}
+	return false
+}
+
+type MirrorSource struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Addrs         []string               `protobuf:"bytes,1,rep,name=addrs" json:"addrs,omitempty"`
+	Tls           *bool                  `protobuf:"varint,2,opt,name=tls" json:"tls,omitempty"`
+	Ca            *string                `protobuf:"bytes,3,opt,name=ca" json:"ca,omitempty"`
+	Certificate   *string                `protobuf:"bytes,4,opt,name=certificate" json:"certificate,omitempty"`
+	Key           *string                `protobuf:"bytes,5,opt,name=key" json:"key,omitempty"`
+	Mechanism     *string                `protobuf:"bytes,6,opt,name=mechanism" json:"mechanism,omitempty"`
+	User          *string                `protobuf:"bytes,7,opt,name=user" json:"user,omitempty"`
+	Password      *string                `protobuf:"bytes,8,opt,name=password" json:"password,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MirrorSource) Reset() {
+	*x = MirrorSource{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MirrorSource) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MirrorSource) ProtoMessage() {}
+
+func (x *MirrorSource) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MirrorSource.ProtoReflect.Descriptor instead.
+func (*MirrorSource) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{163}
+}
+
+func (x *MirrorSource) GetAddrs() []string {
+	if x != nil {
+		return x.Addrs
+	}
+	return nil
+}
+
+func (x *MirrorSource) GetTls() bool {
+	if x != nil && x.Tls != nil {
+		return *x.Tls
+	}
+	return false
+}
+
+func (x *MirrorSource) GetCa() string {
+	if x != nil && x.Ca != nil {
+		return *x.Ca
+	}
+	return ""
+}
+
+func (x *MirrorSource) GetCertificate() string {
+	if x != nil && x.Certificate != nil {
+		return *x.Certificate
+	}
+	return ""
+}
+
+func (x *MirrorSource) GetKey() string {
+	if x != nil && x.Key != nil {
+		return *x.Key
+	}
+	return ""
+}
+
+func (x *MirrorSource) GetMechanism() string {
+	if x != nil && x.Mechanism != nil {
+		return *x.Mechanism
+	}
+	return ""
+}
+
+func (x *MirrorSource) GetUser() string {
+	if x != nil && x.User != nil {
+		return *x.User
+	}
+	return ""
+}
+
+func (x *MirrorSource) GetPassword() string {
+	if x != nil && x.Password != nil {
+		return *x.Password
+	}
+	return ""
+}
+
+type PauseMirror struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          *string                `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
+	Paused        *bool                  `protobuf:"varint,2,opt,name=paused" json:"paused,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PauseMirror) Reset() {
+	*x = PauseMirror{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PauseMirror) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PauseMirror) ProtoMessage() {}
+
+func (x *PauseMirror) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PauseMirror.ProtoReflect.Descriptor instead.
+func (*PauseMirror) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{164}
+}
+
+func (x *PauseMirror) GetName() string {
+	if x != nil && x.Name != nil {
+		return *x.Name
+	}
+	return ""
+}
+
+func (x *PauseMirror) GetPaused() bool {
+	if x != nil && x.Paused != nil {
+		return *x.Paused
+	}
+	return false
+}
+
+type DeleteMirror struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          *string                `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
+	DeleteTopics  *bool                  `protobuf:"varint,2,opt,name=delete_topics,json=deleteTopics" json:"delete_topics,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteMirror) Reset() {
+	*x = DeleteMirror{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteMirror) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteMirror) ProtoMessage() {}
+
+func (x *DeleteMirror) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteMirror.ProtoReflect.Descriptor instead.
+func (*DeleteMirror) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{165}
+}
+
+func (x *DeleteMirror) GetName() string {
+	if x != nil && x.Name != nil {
+		return *x.Name
+	}
+	return ""
+}
+
+func (x *DeleteMirror) GetDeleteTopics() bool {
+	if x != nil && x.DeleteTopics != nil {
+		return *x.DeleteTopics
+	}
+	return false
+}
+
+type SyncMirror struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          *string                `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
+	ClusterId     *string                `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId" json:"cluster_id,omitempty"`
+	Topics        []*SourceTopic         `protobuf:"bytes,3,rep,name=topics" json:"topics,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SyncMirror) Reset() {
+	*x = SyncMirror{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SyncMirror) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SyncMirror) ProtoMessage() {}
+
+func (x *SyncMirror) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SyncMirror.ProtoReflect.Descriptor instead.
+func (*SyncMirror) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{166}
+}
+
+func (x *SyncMirror) GetName() string {
+	if x != nil && x.Name != nil {
+		return *x.Name
+	}
+	return ""
+}
+
+func (x *SyncMirror) GetClusterId() string {
+	if x != nil && x.ClusterId != nil {
+		return *x.ClusterId
+	}
+	return ""
+}
+
+func (x *SyncMirror) GetTopics() []*SourceTopic {
+	if x != nil {
+		return x.Topics
+	}
+	return nil
+}
+
+type SourceTopic struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            []byte                 `protobuf:"bytes,1,opt,name=id" json:"id,omitempty"`
+	Partitions    *int32                 `protobuf:"varint,2,opt,name=partitions" json:"partitions,omitempty"`
+	Configs       map[string]string      `protobuf:"bytes,3,rep,name=configs" json:"configs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	SyncedMs      *int64                 `protobuf:"varint,4,opt,name=synced_ms,json=syncedMs" json:"synced_ms,omitempty"`
+	Copied        *bool                  `protobuf:"varint,5,opt,name=copied" json:"copied,omitempty"`
+	New           *NewSourceTopic        `protobuf:"bytes,6,opt,name=new" json:"new,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SourceTopic) Reset() {
+	*x = SourceTopic{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SourceTopic) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SourceTopic) ProtoMessage() {}
+
+func (x *SourceTopic) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SourceTopic.ProtoReflect.Descriptor instead.
+func (*SourceTopic) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{167}
+}
+
+func (x *SourceTopic) GetId() []byte {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *SourceTopic) GetPartitions() int32 {
+	if x != nil && x.Partitions != nil {
+		return *x.Partitions
+	}
+	return 0
+}
+
+func (x *SourceTopic) GetConfigs() map[string]string {
+	if x != nil {
+		return x.Configs
+	}
+	return nil
+}
+
+func (x *SourceTopic) GetSyncedMs() int64 {
+	if x != nil && x.SyncedMs != nil {
+		return *x.SyncedMs
+	}
+	return 0
+}
+
+func (x *SourceTopic) GetCopied() bool {
+	if x != nil && x.Copied != nil {
+		return *x.Copied
+	}
+	return false
+}
+
+func (x *SourceTopic) GetNew() *NewSourceTopic {
+	if x != nil {
+		return x.New
+	}
+	return nil
+}
+
+type NewSourceTopic struct {
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Name              *string                `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
+	SourceId          []byte                 `protobuf:"bytes,2,opt,name=source_id,json=sourceId" json:"source_id,omitempty"`
+	Epoch             *int32                 `protobuf:"varint,3,opt,name=epoch" json:"epoch,omitempty"`
+	Starts            []int64                `protobuf:"varint,4,rep,packed,name=starts" json:"starts,omitempty"`
+	ReplicationFactor *int32                 `protobuf:"varint,5,opt,name=replication_factor,json=replicationFactor" json:"replication_factor,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *NewSourceTopic) Reset() {
+	*x = NewSourceTopic{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NewSourceTopic) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NewSourceTopic) ProtoMessage() {}
+
+func (x *NewSourceTopic) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NewSourceTopic.ProtoReflect.Descriptor instead.
+func (*NewSourceTopic) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{168}
+}
+
+func (x *NewSourceTopic) GetName() string {
+	if x != nil && x.Name != nil {
+		return *x.Name
+	}
+	return ""
+}
+
+func (x *NewSourceTopic) GetSourceId() []byte {
+	if x != nil {
+		return x.SourceId
+	}
+	return nil
+}
+
+func (x *NewSourceTopic) GetEpoch() int32 {
+	if x != nil && x.Epoch != nil {
+		return *x.Epoch
+	}
+	return 0
+}
+
+func (x *NewSourceTopic) GetStarts() []int64 {
+	if x != nil {
+		return x.Starts
+	}
+	return nil
+}
+
+func (x *NewSourceTopic) GetReplicationFactor() int32 {
+	if x != nil && x.ReplicationFactor != nil {
+		return *x.ReplicationFactor
+	}
+	return 0
+}
+
+type ReportMirroredShard struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Broker        *int32                 `protobuf:"varint,1,opt,name=broker" json:"broker,omitempty"`
+	Topic         []byte                 `protobuf:"bytes,2,opt,name=topic" json:"topic,omitempty"`
+	Partition     *int32                 `protobuf:"varint,3,opt,name=partition" json:"partition,omitempty"`
+	Failure       *string                `protobuf:"bytes,4,opt,name=failure" json:"failure,omitempty"`
+	MissedFrom    *int64                 `protobuf:"varint,5,opt,name=missed_from,json=missedFrom" json:"missed_from,omitempty"`
+	MissedTo      *int64                 `protobuf:"varint,6,opt,name=missed_to,json=missedTo" json:"missed_to,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportMirroredShard) Reset() {
+	*x = ReportMirroredShard{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportMirroredShard) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportMirroredShard) ProtoMessage() {}
+
+func (x *ReportMirroredShard) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportMirroredShard.ProtoReflect.Descriptor instead.
+func (*ReportMirroredShard) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{169}
+}
+
+func (x *ReportMirroredShard) GetBroker() int32 {
+	if x != nil && x.Broker != nil {
+		return *x.Broker
+	}
+	return 0
+}
+
+func (x *ReportMirroredShard) GetTopic() []byte {
+	if x != nil {
+		return x.Topic
+	}
+	return nil
+}
+
+func (x *ReportMirroredShard) GetPartition() int32 {
+	if x != nil && x.Partition != nil {
+		return *x.Partition
+	}
+	return 0
+}
+
+func (x *ReportMirroredShard) GetFailure() string {
+	if x != nil && x.Failure != nil {
+		return *x.Failure
+	}
+	return ""
+}
+
+func (x *ReportMirroredShard) GetMissedFrom() int64 {
+	if x != nil && x.MissedFrom != nil {
+		return *x.MissedFrom
+	}
+	return 0
+}
+
+func (x *ReportMirroredShard) GetMissedTo() int64 {
+	if x != nil && x.MissedTo != nil {
+		return *x.MissedTo
+	}
+	return 0
+}
+
 type PublishRequest_Body struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Batches       [][]byte               `protobuf:"bytes,1,rep,name=batches" json:"batches,omitempty"`
@@ -11034,7 +12062,7 @@ type PublishRequest_Body struct {
 
 func (x *PublishRequest_Body) Reset() {
 	*x = PublishRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11046,7 +12074,7 @@ func (x *PublishRequest_Body) String() string {
 func (*PublishRequest_Body) ProtoMessage() {}
 
 func (x *PublishRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11086,7 +12114,7 @@ type PublishResults_Result struct {
 
 func (x *PublishResults_Result) Reset() {
 	*x = PublishResults_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11098,7 +12126,7 @@ func (x *PublishResults_Result) String() string {
 func (*PublishResults_Result) ProtoMessage() {}
 
 func (x *PublishResults_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11145,7 +12173,7 @@ type CacheRequest_Call struct {
 
 func (x *CacheRequest_Call) Reset() {
 	*x = CacheRequest_Call{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11157,7 +12185,7 @@ func (x *CacheRequest_Call) String() string {
 func (*CacheRequest_Call) ProtoMessage() {}
 
 func (x *CacheRequest_Call) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11246,7 +12274,7 @@ type CacheRequest_CallWithSteps struct {
 
 func (x *CacheRequest_CallWithSteps) Reset() {
 	*x = CacheRequest_CallWithSteps{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11258,7 +12286,7 @@ func (x *CacheRequest_CallWithSteps) String() string {
 func (*CacheRequest_CallWithSteps) ProtoMessage() {}
 
 func (x *CacheRequest_CallWithSteps) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11299,7 +12327,7 @@ type CacheRequest_Body struct {
 
 func (x *CacheRequest_Body) Reset() {
 	*x = CacheRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11311,7 +12339,7 @@ func (x *CacheRequest_Body) String() string {
 func (*CacheRequest_Body) ProtoMessage() {}
 
 func (x *CacheRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11366,7 +12394,7 @@ type CacheOutcomes_Result struct {
 
 func (x *CacheOutcomes_Result) Reset() {
 	*x = CacheOutcomes_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11378,7 +12406,7 @@ func (x *CacheOutcomes_Result) String() string {
 func (*CacheOutcomes_Result) ProtoMessage() {}
 
 func (x *CacheOutcomes_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11476,7 +12504,7 @@ type CacheOutcomes_Outcome struct {
 
 func (x *CacheOutcomes_Outcome) Reset() {
 	*x = CacheOutcomes_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11488,7 +12516,7 @@ func (x *CacheOutcomes_Outcome) String() string {
 func (*CacheOutcomes_Outcome) ProtoMessage() {}
 
 func (x *CacheOutcomes_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11544,7 +12572,7 @@ type ReleasedItems_Item struct {
 
 func (x *ReleasedItems_Item) Reset() {
 	*x = ReleasedItems_Item{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11556,7 +12584,7 @@ func (x *ReleasedItems_Item) String() string {
 func (*ReleasedItems_Item) ProtoMessage() {}
 
 func (x *ReleasedItems_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11611,7 +12639,7 @@ type Enlistment_Key struct {
 
 func (x *Enlistment_Key) Reset() {
 	*x = Enlistment_Key{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11623,7 +12651,7 @@ func (x *Enlistment_Key) String() string {
 func (*Enlistment_Key) ProtoMessage() {}
 
 func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11670,7 +12698,7 @@ type Enlistment_Producer struct {
 
 func (x *Enlistment_Producer) Reset() {
 	*x = Enlistment_Producer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11682,7 +12710,7 @@ func (x *Enlistment_Producer) String() string {
 func (*Enlistment_Producer) ProtoMessage() {}
 
 func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11727,7 +12755,7 @@ type MarkerRequest_Marker struct {
 
 func (x *MarkerRequest_Marker) Reset() {
 	*x = MarkerRequest_Marker{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11739,7 +12767,7 @@ func (x *MarkerRequest_Marker) String() string {
 func (*MarkerRequest_Marker) ProtoMessage() {}
 
 func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11814,7 +12842,7 @@ type MarkerRequest_Target struct {
 
 func (x *MarkerRequest_Target) Reset() {
 	*x = MarkerRequest_Target{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11826,7 +12854,7 @@ func (x *MarkerRequest_Target) String() string {
 func (*MarkerRequest_Target) ProtoMessage() {}
 
 func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11870,7 +12898,7 @@ type ResolveRequest_Transaction struct {
 
 func (x *ResolveRequest_Transaction) Reset() {
 	*x = ResolveRequest_Transaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11882,7 +12910,7 @@ func (x *ResolveRequest_Transaction) String() string {
 func (*ResolveRequest_Transaction) ProtoMessage() {}
 
 func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11950,7 +12978,7 @@ type NodeActivity_Bucket struct {
 
 func (x *NodeActivity_Bucket) Reset() {
 	*x = NodeActivity_Bucket{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11962,7 +12990,7 @@ func (x *NodeActivity_Bucket) String() string {
 func (*NodeActivity_Bucket) ProtoMessage() {}
 
 func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12004,7 +13032,7 @@ type Proposal_Guard struct {
 
 func (x *Proposal_Guard) Reset() {
 	*x = Proposal_Guard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12016,7 +13044,7 @@ func (x *Proposal_Guard) String() string {
 func (*Proposal_Guard) ProtoMessage() {}
 
 func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12484,7 +13512,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\n" +
 	"client_key\x18\x04 \x01(\tR\tclientKey\x12'\n" +
 	"\x0fstatic_password\x18\x05 \x01(\tR\x0estaticPassword\x12\"\n" +
-	"\fcertificates\x18\x06 \x01(\tR\fcertificates\"\x90\x1c\n" +
+	"\fcertificates\x18\x06 \x01(\tR\fcertificates\"\xd9\x1e\n" +
 	"\aCommand\x12>\n" +
 	"\rabandon_shard\x18\x01 \x01(\v2\x17.felix.rpc.AbandonShardH\x00R\fabandonShard\x12Q\n" +
 	"\x14activate_signing_key\x18\x02 \x01(\v2\x1d.felix.rpc.ActivateSigningKeyH\x00R\x12activateSigningKey\x12T\n" +
@@ -12549,7 +13577,14 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\fupdate_cache\x182 \x01(\v2\x16.felix.rpc.UpdateCacheH\x00R\vupdateCache\x12>\n" +
 	"\rupdate_stream\x183 \x01(\v2\x17.felix.rpc.UpdateStreamH\x00R\fupdateStream\x128\n" +
 	"\vchange_acls\x18< \x01(\v2\x15.felix.rpc.ChangeACLsH\x00R\n" +
-	"changeAclsB\t\n" +
+	"changeAcls\x126\n" +
+	"\n" +
+	"put_mirror\x18\xc8\x01 \x01(\v2\x14.felix.rpc.PutMirrorH\x00R\tputMirror\x12<\n" +
+	"\fpause_mirror\x18\xc9\x01 \x01(\v2\x16.felix.rpc.PauseMirrorH\x00R\vpauseMirror\x12?\n" +
+	"\rdelete_mirror\x18\xca\x01 \x01(\v2\x17.felix.rpc.DeleteMirrorH\x00R\fdeleteMirror\x129\n" +
+	"\vsync_mirror\x18\xcb\x01 \x01(\v2\x15.felix.rpc.SyncMirrorH\x00R\n" +
+	"syncMirror\x12U\n" +
+	"\x15report_mirrored_shard\x18\xcc\x01 \x01(\v2\x1e.felix.rpc.ReportMirroredShardH\x00R\x13reportMirroredShardB\t\n" +
 	"\acommand\"B\n" +
 	"\fAbandonShard\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x1c\n" +
@@ -13049,7 +14084,91 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\vReplacement\x12\x16\n" +
 	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12\x1c\n" +
 	"\tdirectory\x18\x02 \x01(\tR\tdirectory\x12 \n" +
-	"\vincarnation\x18\x03 \x01(\x04R\vincarnation2s\n" +
+	"\vincarnation\x18\x03 \x01(\x04R\vincarnation\"\x82\x01\n" +
+	"\fMirrorReport\x124\n" +
+	"\x06shards\x18\x01 \x03(\v2\x1c.felix.rpc.MirrorShardStatusR\x06shards\x12<\n" +
+	"\vdiscoveries\x18\x02 \x03(\v2\x1a.felix.rpc.MirrorDiscoveryR\vdiscoveries\"\x9f\x02\n" +
+	"\x11MirrorShardStatus\x12(\n" +
+	"\x05shard\x18\x01 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x14\n" +
+	"\x05epoch\x18\x02 \x01(\x05R\x05epoch\x12\x14\n" +
+	"\x05start\x18\x03 \x01(\x03R\x05start\x12\x10\n" +
+	"\x03end\x18\x04 \x01(\x03R\x03end\x12!\n" +
+	"\fsource_start\x18\x05 \x01(\x03R\vsourceStart\x12\x1d\n" +
+	"\n" +
+	"source_end\x18\x06 \x01(\x03R\tsourceEnd\x12\x1b\n" +
+	"\tsynced_ms\x18\a \x01(\x03R\bsyncedMs\x12\x15\n" +
+	"\x06lag_ms\x18\b \x01(\x03R\x05lagMs\x12\x16\n" +
+	"\x06copied\x18\t \x01(\bR\x06copied\x12\x14\n" +
+	"\x05error\x18\n" +
+	" \x01(\tR\x05error\"s\n" +
+	"\x0fMirrorDiscovery\x12\x16\n" +
+	"\x06mirror\x18\x01 \x01(\tR\x06mirror\x12\x14\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error\x122\n" +
+	"\askipped\x18\x03 \x03(\v2\x18.felix.rpc.MirrorSkippedR\askipped\"U\n" +
+	"\rMirrorSkipped\x12\x14\n" +
+	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x16\n" +
+	"\x06config\x18\x02 \x01(\tR\x06config\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"N\n" +
+	"\tPutMirror\x12)\n" +
+	"\x06mirror\x18\x01 \x01(\v2\x11.felix.rpc.MirrorR\x06mirror\x12\x16\n" +
+	"\x06create\x18\x02 \x01(\bR\x06create\"\x85\x02\n" +
+	"\x06Mirror\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12/\n" +
+	"\x06source\x18\x03 \x01(\v2\x17.felix.rpc.MirrorSourceR\x06source\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x04 \x01(\tR\tclusterId\x12\x16\n" +
+	"\x06topics\x18\x05 \x03(\tR\x06topics\x12%\n" +
+	"\x0eexclude_topics\x18\x06 \x03(\tR\rexcludeTopics\x12(\n" +
+	"\x10bytes_per_second\x18\a \x01(\x03R\x0ebytesPerSecond\x12\x16\n" +
+	"\x06paused\x18\b \x01(\bR\x06paused\"\xc8\x01\n" +
+	"\fMirrorSource\x12\x14\n" +
+	"\x05addrs\x18\x01 \x03(\tR\x05addrs\x12\x10\n" +
+	"\x03tls\x18\x02 \x01(\bR\x03tls\x12\x0e\n" +
+	"\x02ca\x18\x03 \x01(\tR\x02ca\x12 \n" +
+	"\vcertificate\x18\x04 \x01(\tR\vcertificate\x12\x10\n" +
+	"\x03key\x18\x05 \x01(\tR\x03key\x12\x1c\n" +
+	"\tmechanism\x18\x06 \x01(\tR\tmechanism\x12\x12\n" +
+	"\x04user\x18\a \x01(\tR\x04user\x12\x1a\n" +
+	"\bpassword\x18\b \x01(\tR\bpassword\"9\n" +
+	"\vPauseMirror\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06paused\x18\x02 \x01(\bR\x06paused\"G\n" +
+	"\fDeleteMirror\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12#\n" +
+	"\rdelete_topics\x18\x02 \x01(\bR\fdeleteTopics\"o\n" +
+	"\n" +
+	"SyncMirror\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x02 \x01(\tR\tclusterId\x12.\n" +
+	"\x06topics\x18\x03 \x03(\v2\x16.felix.rpc.SourceTopicR\x06topics\"\x9a\x02\n" +
+	"\vSourceTopic\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1e\n" +
+	"\n" +
+	"partitions\x18\x02 \x01(\x05R\n" +
+	"partitions\x12=\n" +
+	"\aconfigs\x18\x03 \x03(\v2#.felix.rpc.SourceTopic.ConfigsEntryR\aconfigs\x12\x1b\n" +
+	"\tsynced_ms\x18\x04 \x01(\x03R\bsyncedMs\x12\x16\n" +
+	"\x06copied\x18\x05 \x01(\bR\x06copied\x12+\n" +
+	"\x03new\x18\x06 \x01(\v2\x19.felix.rpc.NewSourceTopicR\x03new\x1a:\n" +
+	"\fConfigsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9e\x01\n" +
+	"\x0eNewSourceTopic\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
+	"\tsource_id\x18\x02 \x01(\fR\bsourceId\x12\x14\n" +
+	"\x05epoch\x18\x03 \x01(\x05R\x05epoch\x12\x16\n" +
+	"\x06starts\x18\x04 \x03(\x03R\x06starts\x12-\n" +
+	"\x12replication_factor\x18\x05 \x01(\x05R\x11replicationFactor\"\xb9\x01\n" +
+	"\x13ReportMirroredShard\x12\x16\n" +
+	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12\x14\n" +
+	"\x05topic\x18\x02 \x01(\fR\x05topic\x12\x1c\n" +
+	"\tpartition\x18\x03 \x01(\x05R\tpartition\x12\x18\n" +
+	"\afailure\x18\x04 \x01(\tR\afailure\x12\x1f\n" +
+	"\vmissed_from\x18\x05 \x01(\x03R\n" +
+	"missedFrom\x12\x1b\n" +
+	"\tmissed_to\x18\x06 \x01(\x03R\bmissedTo2s\n" +
 	"\bLiveness\x12:\n" +
 	"\tHeartbeat\x12\x1b.felix.rpc.HeartbeatRequest\x1a\x10.felix.rpc.Empty\x12+\n" +
 	"\x05Clock\x12\x10.felix.rpc.Empty\x1a\x10.felix.rpc.Int642r\n" +
@@ -13105,7 +14224,9 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\aMembers\x12\x10.felix.rpc.Empty\x1a\x15.felix.rpc.MemberList\x123\n" +
 	"\fRemoveMember\x12\x11.felix.rpc.String\x1a\x10.felix.rpc.Empty\x121\n" +
 	"\x06Leader\x12\x10.felix.rpc.Empty\x1a\x15.felix.rpc.Leadership\x129\n" +
-	"\x12MaxMetadataVersion\x12\x10.felix.rpc.Empty\x1a\x11.felix.rpc.Uint64B<Z5github.com/felixlog/felix/internal/rpc/internal/rpcpb\x92\x03\x02 \x03b\beditionsp\xe8\a"
+	"\x12MaxMetadataVersion\x12\x10.felix.rpc.Empty\x1a\x11.felix.rpc.Uint642>\n" +
+	"\aMirrors\x123\n" +
+	"\x06Status\x12\x10.felix.rpc.Empty\x1a\x17.felix.rpc.MirrorReportB<Z5github.com/felixlog/felix/internal/rpc/internal/rpcpb\x92\x03\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_internal_rpc_internal_rpcpb_rpc_proto_rawDescOnce sync.Once
@@ -13119,7 +14240,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP() []byte {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescData
 }
 
-var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 180)
+var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 194)
 var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Empty)(nil),                      // 0: felix.rpc.Empty
 	(*Int64)(nil),                      // 1: felix.rpc.Int64
@@ -13278,33 +14399,47 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Partition)(nil),                  // 154: felix.rpc.Partition
 	(*Transient)(nil),                  // 155: felix.rpc.Transient
 	(*Replacement)(nil),                // 156: felix.rpc.Replacement
-	nil,                                // 157: felix.rpc.RelayRequest.HeaderEntry
-	nil,                                // 158: felix.rpc.UsageTotal.UsageEntry
-	nil,                                // 159: felix.rpc.UsageTotal.OwnEntry
-	nil,                                // 160: felix.rpc.UsageReport.TenantsEntry
-	nil,                                // 161: felix.rpc.TenantUsage.NamespacesEntry
-	(*PublishRequest_Body)(nil),        // 162: felix.rpc.PublishRequest.Body
-	(*PublishResults_Result)(nil),      // 163: felix.rpc.PublishResults.Result
-	(*CacheRequest_Call)(nil),          // 164: felix.rpc.CacheRequest.Call
-	(*CacheRequest_CallWithSteps)(nil), // 165: felix.rpc.CacheRequest.CallWithSteps
-	(*CacheRequest_Body)(nil),          // 166: felix.rpc.CacheRequest.Body
-	(*CacheOutcomes_Result)(nil),       // 167: felix.rpc.CacheOutcomes.Result
-	(*CacheOutcomes_Outcome)(nil),      // 168: felix.rpc.CacheOutcomes.Outcome
-	(*ReleasedItems_Item)(nil),         // 169: felix.rpc.ReleasedItems.Item
-	(*Enlistment_Key)(nil),             // 170: felix.rpc.Enlistment.Key
-	(*Enlistment_Producer)(nil),        // 171: felix.rpc.Enlistment.Producer
-	(*MarkerRequest_Marker)(nil),       // 172: felix.rpc.MarkerRequest.Marker
-	(*MarkerRequest_Target)(nil),       // 173: felix.rpc.MarkerRequest.Target
-	(*ResolveRequest_Transaction)(nil), // 174: felix.rpc.ResolveRequest.Transaction
-	nil,                                // 175: felix.rpc.QueueGroups.GroupsEntry
-	(*NodeActivity_Bucket)(nil),        // 176: felix.rpc.NodeActivity.Bucket
-	(*Proposal_Guard)(nil),             // 177: felix.rpc.Proposal.Guard
-	nil,                                // 178: felix.rpc.NewTopic.OverridesEntry
-	nil,                                // 179: felix.rpc.Topic.OverridesEntry
+	(*MirrorReport)(nil),               // 157: felix.rpc.MirrorReport
+	(*MirrorShardStatus)(nil),          // 158: felix.rpc.MirrorShardStatus
+	(*MirrorDiscovery)(nil),            // 159: felix.rpc.MirrorDiscovery
+	(*MirrorSkipped)(nil),              // 160: felix.rpc.MirrorSkipped
+	(*PutMirror)(nil),                  // 161: felix.rpc.PutMirror
+	(*Mirror)(nil),                     // 162: felix.rpc.Mirror
+	(*MirrorSource)(nil),               // 163: felix.rpc.MirrorSource
+	(*PauseMirror)(nil),                // 164: felix.rpc.PauseMirror
+	(*DeleteMirror)(nil),               // 165: felix.rpc.DeleteMirror
+	(*SyncMirror)(nil),                 // 166: felix.rpc.SyncMirror
+	(*SourceTopic)(nil),                // 167: felix.rpc.SourceTopic
+	(*NewSourceTopic)(nil),             // 168: felix.rpc.NewSourceTopic
+	(*ReportMirroredShard)(nil),        // 169: felix.rpc.ReportMirroredShard
+	nil,                                // 170: felix.rpc.RelayRequest.HeaderEntry
+	nil,                                // 171: felix.rpc.UsageTotal.UsageEntry
+	nil,                                // 172: felix.rpc.UsageTotal.OwnEntry
+	nil,                                // 173: felix.rpc.UsageReport.TenantsEntry
+	nil,                                // 174: felix.rpc.TenantUsage.NamespacesEntry
+	(*PublishRequest_Body)(nil),        // 175: felix.rpc.PublishRequest.Body
+	(*PublishResults_Result)(nil),      // 176: felix.rpc.PublishResults.Result
+	(*CacheRequest_Call)(nil),          // 177: felix.rpc.CacheRequest.Call
+	(*CacheRequest_CallWithSteps)(nil), // 178: felix.rpc.CacheRequest.CallWithSteps
+	(*CacheRequest_Body)(nil),          // 179: felix.rpc.CacheRequest.Body
+	(*CacheOutcomes_Result)(nil),       // 180: felix.rpc.CacheOutcomes.Result
+	(*CacheOutcomes_Outcome)(nil),      // 181: felix.rpc.CacheOutcomes.Outcome
+	(*ReleasedItems_Item)(nil),         // 182: felix.rpc.ReleasedItems.Item
+	(*Enlistment_Key)(nil),             // 183: felix.rpc.Enlistment.Key
+	(*Enlistment_Producer)(nil),        // 184: felix.rpc.Enlistment.Producer
+	(*MarkerRequest_Marker)(nil),       // 185: felix.rpc.MarkerRequest.Marker
+	(*MarkerRequest_Target)(nil),       // 186: felix.rpc.MarkerRequest.Target
+	(*ResolveRequest_Transaction)(nil), // 187: felix.rpc.ResolveRequest.Transaction
+	nil,                                // 188: felix.rpc.QueueGroups.GroupsEntry
+	(*NodeActivity_Bucket)(nil),        // 189: felix.rpc.NodeActivity.Bucket
+	(*Proposal_Guard)(nil),             // 190: felix.rpc.Proposal.Guard
+	nil,                                // 191: felix.rpc.NewTopic.OverridesEntry
+	nil,                                // 192: felix.rpc.Topic.OverridesEntry
+	nil,                                // 193: felix.rpc.SourceTopic.ConfigsEntry
 }
 var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	10,  // 0: felix.rpc.Error.details:type_name -> felix.rpc.ErrorDetail
-	157, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
+	170, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
 	67,  // 2: felix.rpc.SchemaRequest.credential:type_name -> felix.rpc.ClientCredential
 	24,  // 3: felix.rpc.SchemaRequest.verified:type_name -> felix.rpc.SchemaClient
 	27,  // 4: felix.rpc.AccountList.accounts:type_name -> felix.rpc.Account
@@ -13312,41 +14447,41 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	29,  // 6: felix.rpc.NodeReport.replicas:type_name -> felix.rpc.ReplicaReport
 	8,   // 7: felix.rpc.NodeReport.stalled_moves:type_name -> felix.rpc.ShardID
 	8,   // 8: felix.rpc.ReplicaReport.shard:type_name -> felix.rpc.ShardID
-	158, // 9: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
-	159, // 10: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
-	160, // 11: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
-	161, // 12: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
+	171, // 9: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
+	172, // 10: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
+	173, // 11: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
+	174, // 12: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
 	35,  // 13: felix.rpc.WatermarkList.watermarks:type_name -> felix.rpc.Watermark
 	36,  // 14: felix.rpc.PublishRequest.route:type_name -> felix.rpc.Route
-	162, // 15: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
-	163, // 16: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
+	175, // 15: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
+	176, // 16: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
 	36,  // 17: felix.rpc.CacheRequest.route:type_name -> felix.rpc.Route
-	166, // 18: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
-	168, // 19: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
+	179, // 18: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
+	181, // 19: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
 	8,   // 20: felix.rpc.ReleaseRequest.shard:type_name -> felix.rpc.ShardID
-	169, // 21: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
-	170, // 22: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
-	171, // 23: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
+	182, // 21: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
+	183, // 22: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
+	184, // 23: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
 	8,   // 24: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
 	8,   // 25: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
-	172, // 26: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
-	173, // 27: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
+	185, // 26: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
+	186, // 27: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
 	9,   // 28: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
-	174, // 29: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
+	187, // 29: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
 	8,   // 30: felix.rpc.QueueRef.shard:type_name -> felix.rpc.ShardID
 	8,   // 31: felix.rpc.QueueSeek.shard:type_name -> felix.rpc.ShardID
-	175, // 32: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
+	188, // 32: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
 	54,  // 33: felix.rpc.DeadLetterList.values:type_name -> felix.rpc.DeadLetter
 	8,   // 34: felix.rpc.DeadLetterCopy.source:type_name -> felix.rpc.ShardID
 	8,   // 35: felix.rpc.DeadLetterCopy.target:type_name -> felix.rpc.ShardID
 	8,   // 36: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
 	8,   // 37: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
 	8,   // 38: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
-	176, // 39: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
+	189, // 39: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
 	64,  // 40: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
 	64,  // 41: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
 	68,  // 42: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
-	177, // 43: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
+	190, // 43: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
 	67,  // 44: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
 	69,  // 45: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
 	70,  // 46: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
@@ -13401,167 +14536,183 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	121, // 95: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
 	122, // 96: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
 	74,  // 97: felix.rpc.Command.change_acls:type_name -> felix.rpc.ChangeACLs
-	123, // 98: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
-	123, // 99: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
-	124, // 100: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
-	132, // 101: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
-	132, // 102: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
-	125, // 103: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
-	126, // 104: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
-	127, // 105: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
-	128, // 106: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
-	127, // 107: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
-	129, // 108: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
-	130, // 109: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
-	131, // 110: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
-	132, // 111: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
-	133, // 112: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
-	132, // 113: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
-	134, // 114: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
-	129, // 115: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
-	132, // 116: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
-	133, // 117: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
-	135, // 118: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
-	136, // 119: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
-	137, // 120: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
-	133, // 121: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
-	135, // 122: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
-	132, // 123: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
-	129, // 124: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
-	138, // 125: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
-	8,   // 126: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
-	139, // 127: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
-	140, // 128: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
-	141, // 129: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
-	112, // 130: felix.rpc.SetGroupConfig.grant:type_name -> felix.rpc.DeadLetterGrant
-	142, // 131: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
-	143, // 132: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
-	144, // 133: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
-	141, // 134: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
-	134, // 135: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
-	134, // 136: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
-	7,   // 137: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
-	134, // 138: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
-	145, // 139: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
-	134, // 140: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
-	7,   // 141: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
-	178, // 142: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
-	123, // 143: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
-	7,   // 144: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
-	147, // 145: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
-	148, // 146: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
-	134, // 147: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
-	141, // 148: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
-	149, // 149: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
-	150, // 150: felix.rpc.Result.node:type_name -> felix.rpc.Node
-	9,   // 151: felix.rpc.Result.err:type_name -> felix.rpc.Error
-	151, // 152: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
-	151, // 153: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
-	9,   // 154: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
-	152, // 155: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
-	153, // 156: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
-	142, // 157: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
-	179, // 158: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
-	154, // 159: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
-	155, // 160: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
-	156, // 161: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
-	32,  // 162: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
-	32,  // 163: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
-	32,  // 164: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
-	33,  // 165: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
-	9,   // 166: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
-	164, // 167: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
-	164, // 168: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
-	165, // 169: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
-	9,   // 170: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
-	167, // 171: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
-	167, // 172: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
-	8,   // 173: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
-	8,   // 174: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
-	53,  // 175: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
-	17,  // 176: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
-	0,   // 177: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
-	0,   // 178: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
-	19,  // 179: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
-	0,   // 180: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
-	21,  // 181: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
-	23,  // 182: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
-	0,   // 183: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
-	25,  // 184: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
-	0,   // 185: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
-	6,   // 186: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
-	30,  // 187: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
-	5,   // 188: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
-	37,  // 189: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
-	39,  // 190: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
-	41,  // 191: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
-	43,  // 192: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
-	45,  // 193: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
-	47,  // 194: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
-	8,   // 195: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
-	57,  // 196: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
-	50,  // 197: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
-	51,  // 198: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
-	50,  // 199: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
-	56,  // 200: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
-	51,  // 201: felix.rpc.Queues.Extend:input_type -> felix.rpc.QueueSeek
-	48,  // 202: felix.rpc.Queues.Lease:input_type -> felix.rpc.QueueLeaseRequest
-	58,  // 203: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
-	59,  // 204: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
-	0,   // 205: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
-	0,   // 206: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
-	66,  // 207: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
-	0,   // 208: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
-	61,  // 209: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
-	2,   // 210: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
-	0,   // 211: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
-	3,   // 212: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
-	0,   // 213: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
-	0,   // 214: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
-	0,   // 215: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
-	1,   // 216: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
-	18,  // 217: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
-	20,  // 218: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
-	0,   // 219: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
-	22,  // 220: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
-	22,  // 221: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
-	28,  // 222: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
-	26,  // 223: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
-	2,   // 224: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
-	31,  // 225: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
-	0,   // 226: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
-	34,  // 227: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
-	38,  // 228: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
-	40,  // 229: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
-	42,  // 230: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
-	44,  // 231: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
-	46,  // 232: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
-	4,   // 233: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
-	52,  // 234: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
-	55,  // 235: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
-	53,  // 236: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
-	1,   // 237: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
-	0,   // 238: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
-	0,   // 239: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
-	0,   // 240: felix.rpc.Queues.Extend:output_type -> felix.rpc.Empty
-	49,  // 241: felix.rpc.Queues.Lease:output_type -> felix.rpc.QueueLeaseResponse
-	4,   // 242: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
-	1,   // 243: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
-	4,   // 244: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
-	60,  // 245: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
-	146, // 246: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
-	2,   // 247: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
-	62,  // 248: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
-	4,   // 249: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
-	63,  // 250: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
-	0,   // 251: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
-	65,  // 252: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
-	2,   // 253: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
-	215, // [215:254] is the sub-list for method output_type
-	176, // [176:215] is the sub-list for method input_type
-	176, // [176:176] is the sub-list for extension type_name
-	176, // [176:176] is the sub-list for extension extendee
-	0,   // [0:176] is the sub-list for field type_name
+	161, // 98: felix.rpc.Command.put_mirror:type_name -> felix.rpc.PutMirror
+	164, // 99: felix.rpc.Command.pause_mirror:type_name -> felix.rpc.PauseMirror
+	165, // 100: felix.rpc.Command.delete_mirror:type_name -> felix.rpc.DeleteMirror
+	166, // 101: felix.rpc.Command.sync_mirror:type_name -> felix.rpc.SyncMirror
+	169, // 102: felix.rpc.Command.report_mirrored_shard:type_name -> felix.rpc.ReportMirroredShard
+	123, // 103: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
+	123, // 104: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
+	124, // 105: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
+	132, // 106: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
+	132, // 107: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
+	125, // 108: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
+	126, // 109: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
+	127, // 110: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
+	128, // 111: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
+	127, // 112: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
+	129, // 113: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
+	130, // 114: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
+	131, // 115: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
+	132, // 116: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
+	133, // 117: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
+	132, // 118: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
+	134, // 119: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
+	129, // 120: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
+	132, // 121: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
+	133, // 122: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
+	135, // 123: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
+	136, // 124: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
+	137, // 125: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
+	133, // 126: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
+	135, // 127: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
+	132, // 128: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
+	129, // 129: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
+	138, // 130: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
+	8,   // 131: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
+	139, // 132: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
+	140, // 133: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
+	141, // 134: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
+	112, // 135: felix.rpc.SetGroupConfig.grant:type_name -> felix.rpc.DeadLetterGrant
+	142, // 136: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
+	143, // 137: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
+	144, // 138: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
+	141, // 139: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
+	134, // 140: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
+	134, // 141: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
+	7,   // 142: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
+	134, // 143: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
+	145, // 144: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
+	134, // 145: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
+	7,   // 146: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
+	191, // 147: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
+	123, // 148: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
+	7,   // 149: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
+	147, // 150: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
+	148, // 151: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
+	134, // 152: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
+	141, // 153: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
+	149, // 154: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
+	150, // 155: felix.rpc.Result.node:type_name -> felix.rpc.Node
+	9,   // 156: felix.rpc.Result.err:type_name -> felix.rpc.Error
+	151, // 157: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
+	151, // 158: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
+	9,   // 159: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
+	152, // 160: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
+	153, // 161: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
+	142, // 162: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
+	192, // 163: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
+	154, // 164: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
+	155, // 165: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
+	156, // 166: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
+	158, // 167: felix.rpc.MirrorReport.shards:type_name -> felix.rpc.MirrorShardStatus
+	159, // 168: felix.rpc.MirrorReport.discoveries:type_name -> felix.rpc.MirrorDiscovery
+	8,   // 169: felix.rpc.MirrorShardStatus.shard:type_name -> felix.rpc.ShardID
+	160, // 170: felix.rpc.MirrorDiscovery.skipped:type_name -> felix.rpc.MirrorSkipped
+	162, // 171: felix.rpc.PutMirror.mirror:type_name -> felix.rpc.Mirror
+	163, // 172: felix.rpc.Mirror.source:type_name -> felix.rpc.MirrorSource
+	167, // 173: felix.rpc.SyncMirror.topics:type_name -> felix.rpc.SourceTopic
+	193, // 174: felix.rpc.SourceTopic.configs:type_name -> felix.rpc.SourceTopic.ConfigsEntry
+	168, // 175: felix.rpc.SourceTopic.new:type_name -> felix.rpc.NewSourceTopic
+	32,  // 176: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
+	32,  // 177: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
+	32,  // 178: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
+	33,  // 179: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
+	9,   // 180: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
+	177, // 181: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
+	177, // 182: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
+	178, // 183: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
+	9,   // 184: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
+	180, // 185: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
+	180, // 186: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
+	8,   // 187: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
+	8,   // 188: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
+	53,  // 189: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
+	17,  // 190: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
+	0,   // 191: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
+	0,   // 192: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
+	19,  // 193: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
+	0,   // 194: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
+	21,  // 195: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
+	23,  // 196: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
+	0,   // 197: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
+	25,  // 198: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
+	0,   // 199: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
+	6,   // 200: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
+	30,  // 201: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
+	5,   // 202: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
+	37,  // 203: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
+	39,  // 204: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
+	41,  // 205: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
+	43,  // 206: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
+	45,  // 207: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
+	47,  // 208: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
+	8,   // 209: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
+	57,  // 210: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
+	50,  // 211: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
+	51,  // 212: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
+	50,  // 213: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
+	56,  // 214: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
+	51,  // 215: felix.rpc.Queues.Extend:input_type -> felix.rpc.QueueSeek
+	48,  // 216: felix.rpc.Queues.Lease:input_type -> felix.rpc.QueueLeaseRequest
+	58,  // 217: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
+	59,  // 218: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
+	0,   // 219: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
+	0,   // 220: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
+	66,  // 221: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
+	0,   // 222: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
+	61,  // 223: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
+	2,   // 224: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
+	0,   // 225: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
+	3,   // 226: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
+	0,   // 227: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
+	0,   // 228: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
+	0,   // 229: felix.rpc.Mirrors.Status:input_type -> felix.rpc.Empty
+	0,   // 230: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
+	1,   // 231: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
+	18,  // 232: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
+	20,  // 233: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
+	0,   // 234: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
+	22,  // 235: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
+	22,  // 236: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
+	28,  // 237: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
+	26,  // 238: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
+	2,   // 239: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
+	31,  // 240: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
+	0,   // 241: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
+	34,  // 242: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
+	38,  // 243: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
+	40,  // 244: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
+	42,  // 245: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
+	44,  // 246: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
+	46,  // 247: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
+	4,   // 248: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
+	52,  // 249: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
+	55,  // 250: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
+	53,  // 251: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
+	1,   // 252: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
+	0,   // 253: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
+	0,   // 254: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
+	0,   // 255: felix.rpc.Queues.Extend:output_type -> felix.rpc.Empty
+	49,  // 256: felix.rpc.Queues.Lease:output_type -> felix.rpc.QueueLeaseResponse
+	4,   // 257: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
+	1,   // 258: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
+	4,   // 259: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
+	60,  // 260: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
+	146, // 261: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
+	2,   // 262: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
+	62,  // 263: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
+	4,   // 264: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
+	63,  // 265: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
+	0,   // 266: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
+	65,  // 267: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
+	2,   // 268: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
+	157, // 269: felix.rpc.Mirrors.Status:output_type -> felix.rpc.MirrorReport
+	230, // [230:270] is the sub-list for method output_type
+	190, // [190:230] is the sub-list for method input_type
+	190, // [190:190] is the sub-list for extension type_name
+	190, // [190:190] is the sub-list for extension extendee
+	0,   // [0:190] is the sub-list for field type_name
 }
 
 func init() { file_internal_rpc_internal_rpcpb_rpc_proto_init() }
@@ -13623,6 +14774,11 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 		(*Command_UpdateCache)(nil),
 		(*Command_UpdateStream)(nil),
 		(*Command_ChangeAcls)(nil),
+		(*Command_PutMirror)(nil),
+		(*Command_PauseMirror)(nil),
+		(*Command_DeleteMirror)(nil),
+		(*Command_SyncMirror)(nil),
+		(*Command_ReportMirroredShard)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -13630,9 +14786,9 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc), len(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   180,
+			NumMessages:   194,
 			NumExtensions: 0,
-			NumServices:   15,
+			NumServices:   16,
 		},
 		GoTypes:           file_internal_rpc_internal_rpcpb_rpc_proto_goTypes,
 		DependencyIndexes: file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs,

@@ -1,0 +1,78 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+)
+
+// fakeMirrors has a source that rejects the password "wrong".
+type fakeMirrors struct{}
+
+func (fakeMirrors) Validate(context.Context, *metadata.Mirror) error { return nil }
+
+func (fakeMirrors) Check(_ context.Context, m *metadata.Mirror) (apitypes.MirrorPlan, error) {
+	if m.Source.Password == "wrong" {
+		return apitypes.MirrorPlan{}, errors.New("rejected the user or password")
+	}
+	m.ClusterID = "source"
+	return apitypes.MirrorPlan{Topics: []apitypes.PlannedTopic{}}, nil
+}
+
+func (fakeMirrors) Describe(_ context.Context, _ *metadata.Image, list ...*metadata.Mirror) []apitypes.Mirror {
+	out := []apitypes.Mirror{}
+	for _, m := range list {
+		out = append(out, apitypes.Mirror{Name: m.Name, Addresses: []string{}, Topics: []apitypes.MirroredTopic{}})
+	}
+	return out
+}
+
+// enableMirrors finalizes the features that the fixture lacks.
+func enableMirrors(r *fixture) {
+	for _, name := range metadata.AllFeatures.Names() {
+		feature, _ := metadata.ParseFeature(name)
+		r.propose(metadata.FinalizeFeature{Feature: feature})
+	}
+}
+
+func TestMirrorChangesOnlyAfterItsSourceWasChecked(t *testing.T) {
+	r := newFixture(t)
+	token := r.token(acme, permNodeManage)
+	const create = `{"name":"m","addresses":["a:1"],"password":"right"}`
+	if res := r.expect(409, http.MethodPost, "/v1/mirrors", token, create); !strings.Contains(res.String(), "dense_offsets") {
+		t.Errorf("got %s", res)
+	}
+	enableMirrors(r)
+	r.expect(404, http.MethodPost, "/v1/mirrors", token, `{"name":"m","tenant_id":"missing"}`)
+	r.expect(409, http.MethodPost, "/v1/mirrors", token, `{"name":"m","password":"wrong"}`)
+	r.expect(200, http.MethodPost, "/v1/mirrors?dry_run=true", token, create)
+	r.expect(201, http.MethodPost, "/v1/mirrors", token, create)
+	r.expect(409, http.MethodPost, "/v1/mirrors", token, create)
+
+	r.expect(200, http.MethodGet, "/v1/mirrors/m", r.token(acme, permNodeView), "")
+	r.expect(403, http.MethodPatch, "/v1/mirrors/m", r.adminToken(acme), `{"addresses":["b:1"]}`)
+
+	r.expect(204, http.MethodPost, "/v1/mirrors/m/pause", token, "")
+	r.expect(409, http.MethodPatch, "/v1/mirrors/m", token, `{"password":"wrong"}`)
+	r.expect(204, http.MethodPatch, "/v1/mirrors/m", token, `{"bytes_per_second":5}`)
+	if m := r.c.Image().Mirror("m"); m.Source.Password != "right" || m.BytesPerSecond != 5 || !m.Paused || m.Tenant != acme {
+		t.Errorf("got %+v", m)
+	}
+	r.expect(204, http.MethodPost, "/v1/mirrors/m/resume", token, "")
+
+	id := ids.NewTopicID()
+	r.propose(metadata.SyncMirror{Name: "m", ClusterID: "source", Topics: []metadata.SourceTopic{{
+		ID: id, New: &metadata.NewSourceTopic{Name: "orders", Starts: []ids.Offset{0}, ReplicationFactor: 1},
+	}}})
+	r.expect(409, http.MethodDelete, "/v1/mirrors/m", token, "")
+	r.expect(204, http.MethodDelete, "/v1/mirrors/m?delete_topics=true", token, "")
+	if r.c.Image().TopicByID(id) != nil || r.c.Image().Mirror("m") != nil {
+		t.Error("the mirror or its topic remains")
+	}
+}

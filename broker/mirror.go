@@ -1,0 +1,64 @@
+package broker
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/log/recordbatch"
+)
+
+// MirrorWriter is the only way to change the records of a mirrored topic. Its appends keep their offsets, and check none
+// of the rules for producers. Calls must not overlap, and Commit must follow the last append.
+//
+// An append fails with an *OffsetMismatchError unless it begins at the log end offset. The other errors are those of
+// Shard.Append.
+type MirrorWriter struct{ *Shard }
+
+// AppendBatch appends a data batch, or one without records. It sets the leader epoch in place.
+func (w MirrorWriter) AppendBatch(h recordbatch.Header, batch []byte) error {
+	return w.appendAt(ids.Offset(h.BaseOffset), log.AppendInput{Batch: batch, Header: h, RejectNew: w.account.CheckStorage()})
+}
+
+// AppendMarker appends a marker with the producer and the outcome of m. timestamp is in Unix milliseconds.
+func (w MirrorWriter) AppendMarker(at ids.Offset, m recordbatch.Marker, timestamp int64) error {
+	return w.appendAt(at, log.AppendInput{End: &log.EndTransaction{
+		ProducerID: m.ProducerID, ProducerEpoch: m.ProducerEpoch, Commit: m.Commit,
+	}, Header: recordbatch.Header{MaxTimestamp: timestamp}})
+}
+
+func (w MirrorWriter) appendAt(at ids.Offset, in log.AppendInput) error {
+	in.Origin, in.Conditional, in.Expected = log.OriginMirror, true, at
+	_, err := w.appendScheduled(in)
+	return err
+}
+
+// AdvanceStart durably raises the log start offset, which must not exceed the high watermark.
+func (w MirrorWriter) AdvanceStart(to ids.Offset) error { return w.term.AdvanceMirroredStart(to) }
+
+// LastBatch returns a copy of the batch that ends the log, even if it is not committed. It returns nil if retention or
+// compaction has removed that batch.
+func (w MirrorWriter) LastBatch() ([]byte, error) {
+	b := w.log.Bounds()
+	if b.Start == b.End {
+		return nil, nil
+	}
+	chunks, _, err := w.log.Read(b.End-1, b.End, 1, true, nil)
+	defer releaseChunks(chunks)
+	if err := cmp.Or(w.term.Ended(), err); err != nil || len(chunks) == 0 {
+		return nil, err
+	}
+	return slices.Clone(chunks[0].Data), nil
+}
+
+// UncommittedBytes estimates the size of the records above the high watermark, up to limit.
+func (w MirrorWriter) UncommittedBytes(limit int) int {
+	if b := w.Bounds(); b.HighWatermark < b.End {
+		return w.log.Available(b.HighWatermark, b.End, limit)
+	}
+	return 0
+}
+
+// OpenTransactions returns the producers that have records but no marker, oldest first.
+func (w MirrorWriter) OpenTransactions() []ProducerState { return w.log.OpenTransactions() }

@@ -1,0 +1,220 @@
+package admincmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/units"
+)
+
+const maxPEMBytes = 256 << 10
+
+func mirrorPath(segments ...string) string {
+	return cli.JoinPath(append([]string{"v1", "mirrors"}, segments...)...)
+}
+
+// mirrorCommands builds the subcommands of felixctl mirror.
+type mirrorCommands struct{ *app }
+
+func (a mirrorCommands) parent() *cobra.Command {
+	named := []*cobra.Command{
+		a.describeCommand(), a.setCommand(), a.removeCommand(),
+		a.switchCommand("pause", "Stop copying, and keep the topics readable"),
+		a.switchCommand("resume", "Continue copying"),
+	}
+	for _, cmd := range named {
+		cmd.ValidArgsFunction = a.CompleteFrom(func(*cli.ControlClient) string { return mirrorPath() }, "name", false)
+	}
+	return cli.ParentCommand("mirror", "Copy topics from another Kafka or Felix cluster, with the same offsets",
+		[]string{"mirrors"}, append(named, a.withTargetTenant(a.createCommand())[0], a.listCommand())...)
+}
+
+// mirrorFlags registers the flags for the settings of a mirror. The result converts those that were given.
+func mirrorFlags(cmd *cobra.Command) func() (apitypes.MirrorSettings, error) {
+	f := cmd.Flags()
+	f.String("from", "", "comma-separated `HOST:PORT` addresses of the source's brokers")
+	f.StringSlice("topics", nil, "copy only topics whose whole name matches one of these regular `expressions`")
+	f.StringSlice("exclude-topics", nil, "do not copy topics that match one of these regular `expressions`")
+	f.String("rate", "", "limit on the `bytes` per second that each node copies, or \"unlimited\"")
+	f.Bool("source-tls", false, "connect with TLS, which any certificate file implies")
+	f.String("source-ca-file", "", "PEM `file` of CA certificates for verifying the source (default: the nodes' system CAs)")
+	f.String("source-cert-file", "", "PEM `file` with a client certificate")
+	f.String("source-key-file", "", "PEM `file` with the key of the client certificate")
+	f.String("source-user", "", "SASL user `name` on the source")
+	f.String("source-secret-file", "", "`file` containing the password of that user")
+	f.String("source-mechanism", "", "SASL `mechanism`: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512")
+	cli.CompleteFlag(cmd, "source-mechanism", "PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
+	return func() (s apitypes.MirrorSettings, err error) {
+		f.Visit(func(flag *pflag.Flag) { err = cmp.Or(err, setMirrorSetting(&s, f, flag.Name, flag.Value.String())) })
+		if s.TLS == nil && *cmp.Or(s.CA, new(string))+*cmp.Or(s.Certificate, new(string)) != "" {
+			s.TLS = new(true)
+		}
+		return s, err
+	}
+}
+
+// setMirrorSetting applies one flag. Files are read here, because the server never opens a file that a request names.
+func setMirrorSetting(s *apitypes.MirrorSettings, f *pflag.FlagSet, name, value string) (err error) {
+	var list []string
+	switch name {
+	case "from":
+		list, err = cli.ParseSeeds(value, "9092")
+		s.Addresses = &list
+	case "topics":
+		list, err = f.GetStringSlice(name)
+		s.Include = &list
+	case "exclude-topics":
+		list, err = f.GetStringSlice(name)
+		s.Exclude = &list
+	case "rate":
+		if s.BytesPerSecond = new(int64); value != "unlimited" {
+			s.BytesPerSecond, err = units.ParseLimit(value, units.Bytes)
+		}
+	case "source-tls":
+		s.TLS = new(value == "true")
+	case "source-ca-file":
+		s.CA, err = readOptional(value)
+	case "source-cert-file":
+		s.Certificate, err = readOptional(value)
+	case "source-key-file":
+		s.Key, err = readOptional(value)
+	case "source-secret-file":
+		if s.Password, err = readOptional(value); err == nil {
+			*s.Password = strings.TrimRight(*s.Password, "\r\n")
+		}
+	case "source-user":
+		s.User = &value
+	case "source-mechanism":
+		s.Mechanism = new(strings.ToUpper(value))
+	}
+	if err != nil {
+		return cli.UsageErrorf("--%s: %v", name, err)
+	}
+	return nil
+}
+
+// readOptional returns the text of a file, or an empty text if path is empty.
+func readOptional(path string) (*string, error) {
+	if path == "" {
+		return new(string), nil
+	}
+	text, err := cli.ReadLimited(path, maxPEMBytes)
+	return new(string(text)), err
+}
+
+func (a mirrorCommands) createCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "create NAME --from HOST:PORT", Short: "Start copying the topics of another cluster", Args: cli.ExactArgs(1),
+		Long: `Check the connection to the source, list what will be copied, and start copying. The mirror follows new
+topics, partitions and configs. Its topics are read-only here, and nothing is written to the source. The source's
+user needs the permissions Read and DescribeConfigs on the topics.`,
+		Example: "  felixctl mirror create old --from kafka.example.com:9092\n" +
+			"  felixctl mirror create old --from kafka.example.com:9093 --topics 'orders,shop\\..*' --source-tls \\\n" +
+			"    --source-mechanism SCRAM-SHA-512 --source-user reader --source-secret-file reader.secret",
+	}
+	settings := mirrorFlags(cmd)
+	dryRun := cmd.Flags().Bool("dry-run", false, "only check the connection and list what would be copied")
+	cmd.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) (err error) {
+		req := apitypes.MirrorRequest{Name: args[0], TenantID: a.targetTenant}
+		if req.MirrorSettings, err = settings(); err != nil {
+			return err
+		}
+		if req.Addresses == nil {
+			return cli.UsageErrorf("--from is required, as in --from kafka.example.com:9092")
+		}
+		var plan apitypes.MirrorPlan
+		if err := c.Do(ctx, http.MethodPost, fmt.Sprint(mirrorPath(), "?dry_run=", *dryRun), req, &plan); err != nil {
+			return cli.WithOp("create mirror "+args[0], err)
+		}
+		return a.printMirrorPlan(&plan, *dryRun)
+	})
+	return cmd
+}
+
+func (a mirrorCommands) printMirrorPlan(plan *apitypes.MirrorPlan, dryRun bool) error {
+	var rows [][]string
+	for _, t := range plan.Topics {
+		rows = append(rows, []string{t.Topic, fmt.Sprint(t.Partitions)})
+	}
+	if err := a.PrintResult(plan, []string{"TOPIC", "PARTITIONS"}, rows); err != nil || a.WantsJSON() {
+		return err
+	}
+	if err := a.printSkipped(plan.Skipped); err != nil {
+		return err
+	}
+	switch count := cli.CountNoun(len(plan.Topics), "topic"); {
+	case dryRun:
+		a.Infof("the connection works, and the mirror would copy %s; nothing was created", count)
+	case len(plan.Topics) == 0:
+		a.Warnf("created mirror %s, but it has nothing to copy yet: check its patterns and its user's permissions", plan.Name)
+	default:
+		a.Infof("created mirror %[1]s, which copies %[2]s: see felixctl mirror describe %[1]s", plan.Name, count)
+	}
+	return nil
+}
+
+func (a mirrorCommands) setCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "set NAME", Short: "Change the connection, patterns or rate of a mirror", Args: cli.ExactArgs(1),
+		Long: `Change the given settings. An empty value removes one. A new address or credential is checked first. The
+patterns select only which topics to start copying: to stop one, exclude it and then delete it.`,
+		Example: "  felixctl mirror set old --rate 20MB\n  felixctl mirror set old --source-secret-file new.secret",
+	}
+	settings := mirrorFlags(cmd)
+	cmd.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
+		req, err := settings()
+		if err != nil {
+			return err
+		}
+		if req == (apitypes.MirrorSettings{}) {
+			return cli.UsageErrorf("nothing to change: specify a setting, such as --rate 20MB")
+		}
+		if err := c.Do(ctx, http.MethodPatch, mirrorPath(args[0]), req, nil); err != nil {
+			return lookupError("mirror", args[0], err)
+		}
+		return a.PrintDone(map[string]string{"name": args[0]}, "changed mirror %s", args[0])
+	})
+	return cmd
+}
+
+func (a mirrorCommands) switchCommand(verb, short string) *cobra.Command {
+	return &cobra.Command{
+		Use: verb + " NAME", Short: short, Args: cli.ExactArgs(1), Example: "  felixctl mirror " + verb + " old",
+		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
+			if err := c.Do(ctx, http.MethodPost, mirrorPath(args[0], verb), nil, nil); err != nil {
+				return lookupError("mirror", args[0], err)
+			}
+			return a.PrintDone(map[string]any{"name": args[0], "paused": verb == "pause"}, "%sd mirror %s", verb, args[0])
+		}),
+	}
+}
+
+func (a mirrorCommands) removeCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "rm NAME", Aliases: []string{"remove", "delete"}, Short: "Delete a mirror that has no read-only topics",
+		Args: cli.ExactArgs(1), Example: "  felixctl mirror rm old --delete-topics --yes",
+	}
+	deleteTopics := cmd.Flags().Bool("delete-topics", false, "also delete its read-only topics, but not those of the source")
+	cmd.RunE = deleteSpec{
+		kind: "mirror",
+		path: func(_ *cli.ControlClient, name string) string {
+			return fmt.Sprint(mirrorPath(name), "?delete_topics=", *deleteTopics)
+		},
+		describe: func(ctx context.Context, c *cli.ControlClient, name string) (string, error) {
+			var m apitypes.Mirror
+			if err := c.Do(ctx, http.MethodGet, mirrorPath(name), nil, &m); err != nil || !*deleteTopics {
+				return "", err
+			}
+			return "and the records of its " + cli.CountNoun(len(m.Topics), "topic"), nil
+		},
+	}.run(a.app)
+	return cmd
+}

@@ -1,0 +1,260 @@
+package controller
+
+import (
+	"cmp"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/felixlog/felix/controller/internal/metadatapb"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+)
+
+func findMirror(m *metadata.Image, name string) (*metadata.Mirror, error) {
+	if mirror := m.Mirror(name); mirror != nil {
+		return mirror, nil
+	}
+	return nil, errcode.Newf(errcode.ResourceNotFound, "mirror %.128q does not exist", name)
+}
+
+func putMirror(b *metadata.Builder, c metadata.PutMirror) error {
+	m, next := b.Current(), c.Mirror
+	if next.Bytes() > metadata.MaxMirrorBytes {
+		return errcode.Newf(errcode.InvalidRequest, "the mirror's settings exceed %d bytes", metadata.MaxMirrorBytes)
+	}
+	if c.Create {
+		if err := checkNewMirror(m, &next); err != nil {
+			return err
+		}
+		b.PutMirror(&next)
+		return nil
+	}
+	old, err := findMirror(m, next.Name)
+	if err != nil {
+		return err
+	}
+	if old.Tenant != next.Tenant || old.ClusterID != next.ClusterID {
+		return metadata.Conflictf(metadata.ConflictExists, "mirror %s was replaced by another one", next.Name)
+	}
+	next.Paused = old.Paused
+	b.PutMirror(&next)
+	return nil
+}
+
+func checkNewMirror(m *metadata.Image, next *metadata.Mirror) error {
+	err := cmp.Or(m.MetadataVersion().Require(metadata.MetadataV2, "a mirror"), metadata.ValidateName("mirror", next.Name))
+	switch {
+	case err != nil:
+		return err
+	case !m.Features().Has(metadata.DenseOffsets):
+		// Without the feature, each new leader appends a batch, which would take an offset of the source.
+		return metadata.Conflictf("missing_prerequisite",
+			"a mirror requires the feature %[1]v: run felixctl features finalize %[1]v", metadata.DenseOffsets)
+	case m.Mirror(next.Name) != nil:
+		return metadata.Conflictf(metadata.ConflictExists, "mirror %s already exists", next.Name)
+	case m.Tenant(next.Tenant) == nil:
+		return errcode.Newf(errcode.ResourceNotFound, "tenant %.64q does not exist", next.Tenant)
+	case len(slices.Collect(m.Mirrors())) >= metadata.MaxMirrors:
+		return errcode.Newf(errcode.LimitExceeded, "the cluster has reached its limit of %d mirrors", metadata.MaxMirrors)
+	}
+	return nil
+}
+
+func pauseMirror(b *metadata.Builder, c metadata.PauseMirror) error {
+	old, err := findMirror(b.Current(), c.Name)
+	if err == nil && old.Paused != c.Paused {
+		next := *old
+		next.Paused = c.Paused
+		b.PutMirror(&next)
+	}
+	return err
+}
+
+func (s *state) deleteMirror(b *metadata.Builder, c metadata.DeleteMirror) error {
+	mirror, err := findMirror(b.Current(), c.Name)
+	if err != nil {
+		return err
+	}
+	inUse := func(t *metadata.Topic) bool { return t.ReadOnly() && t.Mirror.Name == c.Name }
+	topics := mirror.TopicsIn(b.Current())
+	if i := slices.IndexFunc(topics, inUse); i >= 0 && !c.DeleteTopics {
+		return metadata.Conflictf("mirror_in_use", "mirror %s still has read-only topics, such as %s: "+
+			"to delete them with it, run felixctl mirror rm --delete-topics", c.Name, topics[i].FullName())
+	}
+	s.deleteMatchingTopics(b, mirror.Tenant, inUse)
+	b.DeleteMirror(c.Name)
+	return nil
+}
+
+func (s *state) syncMirror(b *metadata.Builder, c metadata.SyncMirror) (res metadata.Result) {
+	mirror := b.Current().Mirror(c.Name)
+	if mirror == nil || mirror.ClusterID != c.ClusterID {
+		return errorResult(errcode.ResourceNotFound, "mirror %.128q no longer exists", c.Name)
+	}
+	res.Items = make([]metadata.ItemResult, len(c.Topics))
+	for i := range c.Topics {
+		if t := &c.Topics[i]; t.New != nil {
+			res.Items[i].Err = s.createMirroredTopic(b, mirror, t)
+		} else {
+			res.Items[i].Err = s.updateMirroredTopic(b, mirror, t)
+		}
+	}
+	return res
+}
+
+func (s *state) createMirroredTopic(b *metadata.Builder, mirror *metadata.Mirror, c *metadata.SourceTopic) error {
+	n := c.New
+	switch {
+	case mirror.Paused:
+		return errcode.New(errcode.PolicyViolation, "the mirror is paused")
+	case n.Epoch < 0 || n.Epoch > math.MaxInt32/2:
+		return errcode.Newf(errcode.InvalidRequest, "the source's leader epoch %d is out of range", n.Epoch)
+	}
+	namespace, name := ids.ParseStreamName(n.Name)
+	created, err := s.createTopic(b, &metadata.NewTopic{
+		ID: c.ID, Tenant: mirror.Tenant, Namespace: namespace, Name: name, CreateNamespace: true,
+		Partitions: int32(len(n.Starts)), ReplicationFactor: n.ReplicationFactor,
+		Durable: true, KafkaSemantics: true, Overrides: c.Configs,
+	})
+	if err != nil {
+		return err
+	}
+	next := *created
+	next.Mirror = &metadata.MirroredTopic{
+		Name: mirror.Name, SourceID: n.SourceID, FirstEpoch: n.Epoch + metadata.MirrorEpochMargin, SyncedMs: c.SyncedMs,
+	}
+	for _, start := range n.Starts {
+		next.Mirror.Shards = append(next.Mirror.Shards, metadata.MirroredShard{Accounted: start})
+	}
+	startMirroredPartitions(&next, 0)
+	b.ReplaceTopic(created, &next)
+	return nil
+}
+
+// startMirroredPartitions gives the new partitions of t, which begin at index from, their first leader epoch.
+func startMirroredPartitions(t *metadata.Topic, from int) {
+	t.Partitions = slices.Clone(t.Partitions)
+	for i := from; i < len(t.Partitions); i++ {
+		t.Partitions[i].Epoch, t.Partitions[i].TermStart = t.Mirror.FirstEpoch, t.Mirror.FirstEpoch
+	}
+}
+
+func (s *state) updateMirroredTopic(b *metadata.Builder, mirror *metadata.Mirror, c *metadata.SourceTopic) (err error) {
+	t := b.Current().TopicByID(c.ID)
+	if t == nil || !t.Copying() || t.Mirror.Name != mirror.Name {
+		return nil // it has changed since the source was read
+	}
+	next := t.Clone()
+	next.Mirror = t.Mirror.Clone()
+	next.Mirror.SyncedMs, next.Mirror.Copied = max(t.Mirror.SyncedMs, c.SyncedMs), t.Mirror.Copied || c.Copied
+	if existing := len(t.Partitions); int(c.Partitions) > existing {
+		if next.Partitions, err = s.morePartitions(b.Current(), t, &metadata.NewPartitions{Count: c.Partitions}); err != nil {
+			return err
+		}
+		startMirroredPartitions(next, existing)
+		next.Mirror.Shards = append(next.Mirror.Shards, make([]metadata.MirroredShard, int(c.Partitions)-existing)...)
+	}
+	if len(c.Configs) > 0 {
+		overrides := maps.Clone(c.Configs)
+		for name, value := range t.Overrides {
+			if !metadata.IsMirroredConfig(name) {
+				overrides[name] = value
+			}
+		}
+		if next.Overrides, err = checkOverrides(overrides); err != nil {
+			return err
+		}
+	}
+	_, err = putTopic(b, next)
+	return err
+}
+
+// checkMirroredConfigs rejects a client's change of a config that a mirror copies.
+func checkMirroredConfigs(t *metadata.Topic, overrides map[string]string) error {
+	if !t.ReadOnly() {
+		return nil
+	}
+	names := slices.AppendSeq(slices.Collect(maps.Keys(t.Overrides)), maps.Keys(overrides))
+	slices.Sort(names)
+	for _, name := range names {
+		if metadata.IsMirroredConfig(name) && overrides[name] != t.Overrides[name] {
+			return errcode.Newf(errcode.PolicyViolation, "mirror %s copies %s of topic %s: change it on the source",
+				t.Mirror.Name, name, t.FullName())
+		}
+	}
+	return nil
+}
+
+func reportMirroredShard(b *metadata.Builder, c metadata.ReportMirroredShard) error {
+	t, err := newPartitionEditor(b).topic(c.Topic, c.Partition)
+	switch {
+	case err != nil:
+		return err
+	case t.Partitions[c.Partition].Leader != c.Broker:
+		return errcode.Newf(errcode.FencedEpoch, "broker %d does not lead the shard", c.Broker)
+	case !t.Copying():
+		return errcode.New(errcode.PolicyViolation, "the topic is not being copied")
+	}
+	next := *t
+	next.Mirror = t.Mirror.Clone()
+	if shard := &next.Mirror.Shards[c.Partition]; c.Failure != "" {
+		text := c.Failure[:min(len(c.Failure), metadata.MaxMirrorFailureBytes)]
+		next.Mirror.State, next.Mirror.Failure = metadata.MirrorFailed, strings.ToValidUTF8(text, "")
+	} else if from := max(c.MissedFrom, shard.Accounted); from < c.MissedTo {
+		shard.Missed += int64(c.MissedTo - from)
+		shard.Accounted = c.MissedTo
+	}
+	b.ReplaceTopic(t, &next)
+	return nil
+}
+
+func encodeMirror(m *metadata.Mirror) *metadatapb.Mirror {
+	s := &m.Source
+	return &metadatapb.Mirror{
+		Name: m.Name, Tenant: m.Tenant, ClusterId: m.ClusterID, Topics: m.Topics, ExcludeTopics: m.ExcludeTopics,
+		BytesPerSecond: m.BytesPerSecond, Paused: m.Paused,
+		Addrs: s.Addrs, Tls: s.TLS, Ca: s.CA, Certificate: s.Certificate, Key: s.Key,
+		Mechanism: s.Mechanism, User: s.User, Password: s.Password,
+	}
+}
+
+func decodeMirror(m *metadatapb.Mirror) *metadata.Mirror {
+	return &metadata.Mirror{
+		Name: m.Name, Tenant: m.Tenant, ClusterID: m.ClusterId, Topics: m.Topics, ExcludeTopics: m.ExcludeTopics,
+		BytesPerSecond: m.BytesPerSecond, Paused: m.Paused,
+		Source: metadata.MirrorSource{
+			Addrs: m.Addrs, TLS: m.Tls, CA: m.Ca, Certificate: m.Certificate, Key: m.Key,
+			Mechanism: m.Mechanism, User: m.User, Password: m.Password,
+		},
+	}
+}
+
+func encodeMirroredTopic(m *metadata.MirroredTopic) *metadatapb.MirroredTopic {
+	if m == nil {
+		return nil
+	}
+	return &metadatapb.MirroredTopic{
+		Name: m.Name, SourceId: m.SourceID[:], State: uint32(m.State), Failure: m.Failure,
+		FirstEpoch: int32(m.FirstEpoch), SyncedMs: m.SyncedMs, Copied: m.Copied,
+		Shards: convert(m.Shards, func(s metadata.MirroredShard) *metadatapb.MirroredShard {
+			return &metadatapb.MirroredShard{Accounted: int64(s.Accounted), Missed: s.Missed}
+		}),
+	}
+}
+
+func (a *deltaApplier) mirroredTopic(t *metadatapb.Topic) *metadata.MirroredTopic {
+	m := t.Mirror
+	if m == nil || !a.check(len(m.Shards) == len(t.Partitions), "invalid mirrored topic") {
+		return nil
+	}
+	return &metadata.MirroredTopic{
+		Name: m.Name, SourceID: a.id(m.SourceId), State: decodeEnum(a, m.State, metadata.MirrorFailed), Failure: m.Failure,
+		FirstEpoch: ids.LeaderEpoch(m.FirstEpoch), SyncedMs: m.SyncedMs, Copied: m.Copied,
+		Shards: convert(m.Shards, func(s *metadatapb.MirroredShard) metadata.MirroredShard {
+			return metadata.MirroredShard{Accounted: ids.Offset(s.Accounted), Missed: s.Missed}
+		}),
+	}
+}

@@ -1,0 +1,143 @@
+package mirror
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/maphash"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log/recordbatch"
+)
+
+// batch is a verified record batch.
+type batch struct {
+	recordbatch.Header
+	data []byte
+}
+
+func (b *batch) base() ids.Offset { return ids.Offset(b.BaseOffset) }
+func (b *batch) next() ids.Offset { return ids.Offset(b.NextOffset()) }
+
+// splitBatches returns the complete batches in the records of a fetch response, up to the first invalid one. The source
+// may cut the last batch short, which is not an error.
+func splitBatches(records []byte, highWatermark ids.Offset, maxBatchBytes int) (batches []batch, _ error) {
+	var next int64
+	for len(records) > 0 {
+		h, data, rest, err := recordbatch.Next(records)
+		if errors.Is(err, recordbatch.ErrShort) {
+			break
+		}
+		if errors.Is(err, recordbatch.ErrOldFormat) {
+			if !isOldMessage(records) {
+				return batches, errors.New("the source sent a corrupt batch: its format version is invalid")
+			}
+			return batches, failf("the source has records in message format v0 or v1, which cannot be copied exactly")
+		}
+		if err == nil {
+			err = checkBatch(&h, data, next, int64(highWatermark))
+		}
+		if err != nil {
+			return batches, fmt.Errorf("the source sent a corrupt batch: %w", err)
+		}
+		if len(data) > maxBatchBytes {
+			return batches, failf("a batch has %d bytes, but this node accepts only %d", len(data), maxBatchBytes)
+		}
+		batches, records, next = append(batches, batch{h, data}), rest, h.NextOffset()
+	}
+	return batches, nil
+}
+
+// isOldMessage distinguishes a message in format v0 or v1 from a batch whose format version is corrupt. The version is
+// outside the checksum, so the rest of such a batch is still valid.
+func isOldMessage(records []byte) bool {
+	size := recordbatch.LengthEnd + int(binary.BigEndian.Uint32(records[recordbatch.LengthEnd-4:]))
+	if size < recordbatch.HeaderSize || size > len(records) {
+		return true
+	}
+	const versionPosition = 16
+	repaired := append([]byte(nil), records[:size]...)
+	repaired[versionPosition] = recordbatch.Magic
+	return recordbatch.CheckCRC(repaired) != nil
+}
+
+// checkBatch verifies a batch that must lie between the offsets from and end.
+func checkBatch(h *recordbatch.Header, data []byte, from, end int64) error {
+	switch span := int64(h.LastOffsetDelta) + 1; {
+	case span < 1 || h.RecordCount < 0 || int64(h.RecordCount) > span:
+		return errors.New("its record count does not fit its offsets")
+	case h.BaseOffset < from || h.BaseOffset > end-span:
+		// The base offset is outside the checksum. A wrong one would leave a gap that could never be filled.
+		return fmt.Errorf("its offset %d is out of order", h.BaseOffset)
+	case !h.Codec().Known():
+		return recordbatch.ErrCodec
+	}
+	return recordbatch.CheckCRC(data)
+}
+
+// marker returns the producer and the outcome of a transaction marker (KIP-98). It returns false for any other batch,
+// including a marker whose record compaction has removed.
+func (b *batch) marker() (recordbatch.Marker, bool) {
+	if !b.IsControl() || !b.HasProducer() || b.LastOffsetDelta != 0 || b.Codec() != recordbatch.CodecNone {
+		return recordbatch.Marker{}, false
+	}
+	it := recordbatch.Records(b.Header, b.data[recordbatch.HeaderSize:])
+	if !it.Next() || len(it.Record.Key) < 4 {
+		return recordbatch.Marker{}, false
+	}
+	const abort, commit = 0, 1
+	kind := binary.BigEndian.Uint16(it.Record.Key[2:])
+	m := recordbatch.Marker{ProducerID: b.ProducerID, ProducerEpoch: b.ProducerEpoch, Commit: kind == commit}
+	return m, kind == abort || kind == commit
+}
+
+// isEmpty reports whether b has neither records nor a marker. Such a batch only occupies offsets.
+func (b *batch) isEmpty() bool {
+	_, isMarker := b.marker()
+	return b.RecordCount == 0 || b.IsControl() && !isMarker
+}
+
+// sameBatch reports whether two batches that share an offset can be copies of each other. Either side may have been
+// compacted, so it compares only the records that both have.
+func sameBatch(local, remote *batch, maxDecodedBytes int) (bool, error) {
+	if local.isEmpty() || remote.isEmpty() {
+		return true, nil
+	}
+	sameOffsets := local.base() == remote.base() && local.next() == remote.next()
+	sameProducer := local.ProducerID == remote.ProducerID && local.ProducerEpoch == remote.ProducerEpoch &&
+		local.BaseSequence == remote.BaseSequence
+	switch {
+	case !sameOffsets || !sameProducer || local.IsControl() != remote.IsControl():
+		return false, nil
+	case local.CRC == remote.CRC:
+		return true, nil
+	case local.IsControl():
+		ours, _ := local.marker()
+		theirs, _ := remote.marker()
+		return ours == theirs, nil
+	}
+	// Two record readers must not be open at once, so the first batch is reduced to hashes.
+	seed, hashes, same := maphash.MakeSeed(), map[int64]uint64{}, true
+	hash := func(r *recordbatch.Record) uint64 { return maphash.Bytes(seed, r.Body()) ^ uint64(r.Timestamp) }
+	if err := eachRecord(local, maxDecodedBytes, func(r *recordbatch.Record) { hashes[r.Offset] = hash(r) }); err != nil {
+		return false, err
+	}
+	err := eachRecord(remote, maxDecodedBytes, func(r *recordbatch.Record) {
+		if h, shared := hashes[r.Offset]; shared && h != hash(r) {
+			same = false
+		}
+	})
+	return same, err
+}
+
+func eachRecord(b *batch, maxDecodedBytes int, visit func(*recordbatch.Record)) error {
+	r, err := recordbatch.NewRecordReader(b.data, maxDecodedBytes)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	for r.Next() {
+		visit(&r.Record)
+	}
+	return r.Err()
+}

@@ -1,0 +1,221 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/pattern"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
+)
+
+// topicsPerRequest limits the size of a DescribeConfigs response and of a metadata command.
+const topicsPerRequest = 200
+
+// sourceTopic is a topic of the source that a mirror copies or will copy.
+type sourceTopic struct {
+	name       string
+	id         ids.TopicID
+	partitions int32
+	epoch      ids.LeaderEpoch // the highest of its partitions
+	local      *metadata.Topic // nil if the copy does not exist yet
+
+	configs map[string]string // the mirrored ones; nil if they were not read
+	starts  []ids.Offset      // read only for a new topic
+}
+
+// discovery is the result of reading the source's topics.
+type discovery struct {
+	topics  []*sourceTopic
+	skipped []apitypes.MirrorSkipped
+}
+
+func (d *discovery) skip(topic string, reason error) {
+	d.skipped = append(d.skipped, apitypes.MirrorSkipped{Topic: topic, Reason: reason.Error()})
+}
+
+// discover reads the topics that m selects. It reads the configs of new topics, and with allConfigs those of all.
+func discover(
+	ctx context.Context, c *client, image *metadata.Image, m *metadata.Mirror, allConfigs bool,
+) (*discovery, error) {
+	resp, err := c.metadata(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
+	d, err := selectTopics(ctx, resp, image, m)
+	if err != nil {
+		return nil, err
+	}
+	var describe, created []*sourceTopic
+	for _, t := range d.topics {
+		if t.local == nil || allConfigs {
+			describe = append(describe, t)
+		}
+	}
+	for chunk := range slices.Chunk(describe, topicsPerRequest) {
+		if err := d.readConfigs(ctx, c, chunk); err != nil {
+			return nil, explain("the source", err)
+		}
+	}
+	for _, t := range d.topics {
+		if t.local == nil && t.configs != nil {
+			created = append(created, t)
+		}
+	}
+	d.readStarts(ctx, c, created)
+	d.topics = slices.DeleteFunc(d.topics, func(t *sourceTopic) bool { return t.local == nil && t.starts == nil })
+	return d, nil
+}
+
+// matching returns the names that match any of the expressions.
+func matching(ctx context.Context, expressions, names []string) (map[string]bool, error) {
+	matched := map[string]bool{}
+	for _, expr := range expressions {
+		found, err := pattern.Filter(ctx, expr, slices.Clone(names), func(name string) string { return name })
+		if err != nil {
+			return nil, fmt.Errorf("pattern %.64q: %w", expr, err)
+		}
+		for _, name := range found {
+			matched[name] = true
+		}
+	}
+	return matched, nil
+}
+
+// selectTopics returns the topics that are being copied, and those that the patterns of m add.
+func selectTopics(
+	ctx context.Context, resp *kmsg.MetadataResponse, image *metadata.Image, m *metadata.Mirror,
+) (*discovery, error) {
+	all := newLeaderTable(resp).topics
+	names := slices.Sorted(maps.Keys(all))
+	included, includeErr := matching(ctx, m.Topics, names)
+	excluded, excludeErr := matching(ctx, m.ExcludeTopics, names)
+	if err := cmp.Or(includeErr, excludeErr); err != nil {
+		return nil, err
+	}
+	d := &discovery{}
+	for _, name := range names {
+		remote := all[name]
+		namespace, stream := ids.ParseStreamName(name)
+		t := &sourceTopic{
+			name: name, id: remote.TopicID, partitions: int32(len(remote.Partitions)),
+			local: image.Topic(m.Tenant, namespace, stream),
+		}
+		for i := range remote.Partitions {
+			t.epoch = max(t.epoch, ids.LeaderEpoch(remote.Partitions[i].LeaderEpoch))
+		}
+		isCopy := t.local != nil && t.local.Mirror != nil && t.local.Mirror.Name == m.Name
+		selected := (len(m.Topics) == 0 || included[name]) && !excluded[name]
+		invalid := cmp.Or(metadata.ValidateTopicName(name), sourceError(remote.ErrorCode))
+		switch {
+		case isCopy:
+			// The copier detects a topic that was created again, whose partitions and configs must not be adopted.
+			if t.local.Copying() && invalid == nil && !isRecreated(t.local.Mirror.SourceID, t.id) {
+				d.topics = append(d.topics, t)
+			}
+		case !selected:
+		case remote.IsInternal || metadata.IsReservedTopic(namespace, stream) || name == "__remote_log_metadata":
+			d.skip(name, errors.New(apitypes.ReasonInternalTopic))
+		case invalid != nil:
+			d.skip(name[:min(len(name), metadata.MaxTopicLength)], invalid)
+		case t.local != nil:
+			d.skip(name, errors.New("a topic with this name exists here: delete it to have it copied"))
+		default:
+			d.topics = append(d.topics, t)
+		}
+	}
+	return d, nil
+}
+
+// readConfigs sets the configs of each topic, or lists the topic as skipped.
+func (d *discovery) readConfigs(ctx context.Context, c *client, topics []*sourceTopic) error {
+	req := kmsg.NewPtrDescribeConfigsRequest()
+	for _, t := range topics {
+		req.Resources = append(req.Resources,
+			kmsg.DescribeConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: t.name})
+	}
+	resp, err := req.RequestWith(ctx, c)
+	if err != nil {
+		return err
+	}
+	results := map[string]*kmsg.DescribeConfigsResponseResource{}
+	for i := range resp.Resources {
+		results[resp.Resources[i].ResourceName] = &resp.Resources[i]
+	}
+	for _, t := range topics {
+		switch r := results[t.name]; {
+		case r == nil:
+			d.skip(t.name, errors.New("the source did not describe its configs"))
+		case r.ErrorCode != 0:
+			d.skip(t.name, fmt.Errorf("its configs cannot be read: %w", sourceError(r.ErrorCode)))
+		default:
+			t.configs = d.selectConfigs(t.name, r.Configs)
+		}
+	}
+	return nil
+}
+
+// selectConfigs returns the effective values of the mirrored configs. Without those that the source's brokers supply,
+// this cluster's defaults would apply instead. It lists the other configs as skipped, unless they are built-in defaults.
+func (d *discovery) selectConfigs(topic string, list []kmsg.DescribeConfigsResponseResourceConfig) map[string]string {
+	configs := map[string]string{}
+	for _, c := range list {
+		if c.Value == nil {
+			continue
+		}
+		var reason string
+		switch def := kafkaconfig.TopicConfigByName(c.Name); {
+		case def == nil:
+			reason = "Felix does not have this config"
+		case def.Inapplicable() != "":
+			reason = "it has no effect in Felix"
+		case !metadata.IsMirroredConfig(c.Name):
+			reason = "replication is configured on each cluster"
+		default:
+			value, err := def.Check(*c.Value)
+			if err == nil {
+				configs[c.Name] = value
+				continue
+			}
+			reason = fmt.Sprintf("Felix does not accept the value %.64q", *c.Value)
+		}
+		if c.Source != kmsg.ConfigSourceDefaultConfig {
+			d.skipped = append(d.skipped, apitypes.MirrorSkipped{Topic: topic, Config: c.Name, Reason: reason})
+		}
+	}
+	return configs
+}
+
+// readStarts sets the log start offsets of each topic, or lists the topic as skipped. They distinguish the offsets that
+// were deleted before the mirror began from those that it has missed.
+func (d *discovery) readStarts(ctx context.Context, c *client, topics []*sourceTopic) {
+	var partitions []topicPartition
+	for _, t := range topics {
+		for p := range t.partitions {
+			partitions = append(partitions, topicPartition{t.name, p})
+		}
+	}
+	if len(partitions) == 0 {
+		return
+	}
+	offsets, err := listOffsets(ctx, c, earliestOffset, partitions)
+	for _, t := range topics {
+		for p := range t.partitions {
+			start, ok := offsets[topicPartition{t.name, p}]
+			if !ok {
+				t.starts = nil
+				d.skip(t.name, fmt.Errorf("partition %d is unavailable: %w", p, explain("the source", cmp.Or(err, errNoResult))))
+				break
+			}
+			t.starts = append(t.starts, start)
+		}
+	}
+}

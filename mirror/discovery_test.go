@@ -1,0 +1,69 @@
+package mirror
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+)
+
+func metadataOf(names ...string) *kmsg.MetadataResponse {
+	resp := &kmsg.MetadataResponse{Version: 12, Brokers: []kmsg.MetadataResponseBroker{{Host: "a", Port: 1}}}
+	for _, name := range names {
+		resp.Topics = append(resp.Topics,
+			kmsg.MetadataResponseTopic{Topic: &name, Partitions: make([]kmsg.MetadataResponseTopicPartition, 1)})
+	}
+	return resp
+}
+
+func TestPatternsSelectWholeNamesAndNeverInternalTopics(t *testing.T) {
+	resp := metadataOf("orders", "orders-eu", "my-orders", "shop.a", "shop.tmp", "shop/b", "__consumer_offsets")
+	m := &metadata.Mirror{Topics: []string{"orders", "shop.*", "__.*"}, ExcludeTopics: []string{".*tmp"}}
+	d, err := selectTopics(t.Context(), resp, metadata.NewImage(nil), m)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	for _, topic := range d.topics {
+		got = append(got, topic.name)
+	}
+	for _, s := range d.skipped {
+		got = append(got, "not "+s.Topic)
+	}
+	if want := []string{"orders", "shop.a", "not __consumer_offsets", "not shop/b"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func FuzzMetadataAndConfigs(f *testing.F) {
+	configs := kmsg.DescribeConfigsResponse{Version: 4, Resources: []kmsg.DescribeConfigsResponseResource{{
+		Configs: []kmsg.DescribeConfigsResponseResourceConfig{{Name: "retention.ms", Value: new("5")}},
+	}}}
+	f.Add(metadataOf("orders", "a.b").AppendTo(nil), configs.AppendTo(nil))
+	f.Fuzz(func(t *testing.T, topics, configs []byte) {
+		resp, described := kmsg.MetadataResponse{Version: 12}, kmsg.DescribeConfigsResponse{Version: 4}
+		if resp.ReadFrom(topics) != nil || described.ReadFrom(configs) != nil {
+			return
+		}
+		d, err := selectTopics(t.Context(), &resp, metadata.NewImage(nil), &metadata.Mirror{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, topic := range d.topics {
+			if err := metadata.ValidateTopicName(topic.name); err != nil {
+				t.Fatal(err)
+			}
+			_, _ = newLeaderTable(&resp).route(topicPartition{topic: topic.name}, ids.TopicID{1})
+		}
+		for _, r := range described.Resources {
+			for name := range d.selectConfigs("orders", r.Configs) {
+				if !metadata.IsMirroredConfig(name) {
+					t.Fatalf("copied %s", name)
+				}
+			}
+		}
+	})
+}

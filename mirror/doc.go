@@ -1,0 +1,20 @@
+// Package mirror copies topics from another cluster that speaks the Kafka protocol, with the same records at the same
+// offsets. docs/design/mirrors.md explains the rules.
+//
+// Every node runs a [Service]. For each mirror it runs up to two tasks:
+//
+//   - On a broker, a copier appends to the shards that the node leads. It has two fetchers for each source broker.
+//   - On the controllers' leader, a tracker makes topics, partitions and configs follow the source.
+//
+// # Invariants
+//
+//   - The log end offset is the only position of a partition, so a crash repeats nothing.
+//   - Nothing is appended until the last copied batch has been compared with the source. The comparison is valid for
+//     one local term, one leader epoch of the source and one connection.
+//   - Every connection has been checked against the mirror's cluster ID.
+//   - At most one fetcher works on a partition at a time.
+//
+// # Locking
+//
+// Service.mu, copier.mu and tracker.mu are leaves. None is held during I/O.
+package mirror

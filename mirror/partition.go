@@ -1,0 +1,360 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
+)
+
+const (
+	// confirmTime is how long a suspected failure must last.
+	confirmTime = 10 * time.Second
+	minBackoff  = 100 * time.Millisecond
+	maxBackoff  = 2 * time.Second
+	// maxGapOffsets limits the work for one gap, which takes a segment for every 2^31 offsets.
+	maxGapOffsets = 1 << 44
+)
+
+// errSourceBehind is usually temporary: a new leader's high watermark starts below that of its predecessor.
+var errSourceBehind = errors.New("the source's high watermark is below the end of the copy")
+
+// shardWriter is the part of broker.MirrorWriter that a partition uses.
+type shardWriter interface {
+	Topic() *metadata.Topic
+	Bounds() broker.Bounds
+	LastBatch() ([]byte, error)
+	OpenTransactions() []broker.ProducerState
+	UncommittedBytes(limit int) int
+	AppendBatch(recordbatch.Header, []byte) error
+	AppendMarker(at ids.Offset, m recordbatch.Marker, timestamp int64) error
+	AdvanceStart(ids.Offset) error
+	Commit(now bool)
+}
+
+// endpoint identifies a fetcher.
+type endpoint struct {
+	addr   string // of a source broker; empty if the partition's leader is unknown
+	byName bool   // the topic has no ID
+	lane   int    // below fetchersPerBroker
+}
+
+// route is where a partition is fetched from.
+type route struct {
+	endpoint
+	topicID ids.TopicID
+	epoch   int32 // the source's leader epoch
+}
+
+// link holds everything whose change could hide a truncation of either log.
+type link struct {
+	shard shardWriter
+	route route
+	conn  *net.Conn
+}
+
+// partition is the state of one partition's copy. A fetcher works on its own copy of the value; see copier.claim.
+type partition struct {
+	id    ids.ShardID
+	name  topicPartition
+	shard shardWriter
+	route route
+
+	checked link // over which the last batch was found to match the source
+	probing bool // the next fetch only tests whether the source has the log end offset
+
+	sourceStart, sourceEnd ids.Offset // as last reported; sourceEnd is NoOffset before that
+	progress               progress
+	served                 time.Time // when a response last had a batch
+
+	err            error // of the last attempt
+	backoff        time.Duration
+	retryAt        time.Time
+	suspectedSince time.Time
+	failure        string // once set, nothing more is copied
+}
+
+// progress tracks how far in time a copy is behind its source.
+type progress struct {
+	// synced is a time before which nothing was written to the source that the copy lacks. Until copied is set, it is
+	// the start of the first copy.
+	synced time.Time
+	copied bool
+	// At targetTime, the source ended at target. The time is zero if the copy has reached it.
+	target     ids.Offset
+	targetTime time.Time
+}
+
+// observe records that the source ended at sourceEnd at the time now, and that the copy ends at end.
+func (p *progress) observe(end, sourceEnd ids.Offset, now time.Time) {
+	if !p.targetTime.IsZero() && end >= p.target {
+		p.synced, p.copied, p.targetTime = p.targetTime, true, time.Time{}
+	}
+	if end >= sourceEnd {
+		p.synced, p.copied = now, true
+	} else if p.targetTime.IsZero() {
+		p.target, p.targetTime = sourceEnd, now
+	}
+}
+
+// fetchOffset returns the offset of the next fetch over conn.
+func (p *partition) fetchOffset(conn *net.Conn) ids.Offset {
+	end := p.shard.Bounds().End
+	if !p.probing && p.checked != (link{p.shard, p.route, conn}) {
+		end-- // fetch the last copied batch again
+	}
+	return max(end, p.sourceStart)
+}
+
+// fetched describes the request that a response belongs to.
+type fetched struct {
+	offset         ids.Offset
+	conn           *net.Conn
+	sent, received time.Time
+	maxBatchBytes  int
+	// reportMissed stores that the source has deleted the offsets [from, to) before they were copied.
+	reportMissed func(ctx context.Context, id ids.ShardID, from, to ids.Offset) error
+}
+
+// store applies the source's successful response for this partition, and returns the bytes of its batches.
+func (p *partition) store(ctx context.Context, f *fetched, r *kmsg.FetchResponseTopicPartition) (bytes int, _ error) {
+	if r.HighWatermark < 0 || r.LogStartOffset > r.HighWatermark {
+		return 0, errors.New("the source sent invalid offsets")
+	}
+	p.sourceStart, p.sourceEnd = max(ids.Offset(r.LogStartOffset), 0), ids.Offset(r.HighWatermark)
+	end := p.shard.Bounds().End
+	if p.sourceEnd < end {
+		// Only a fetch at the end reveals whether the source has also lost these records.
+		p.checked, p.probing = link{}, !p.probing
+		return 0, errSourceBehind
+	}
+	p.probing = false
+	batches, invalid := splitBatches(r.RecordBatches, p.sourceEnd, f.maxBatchBytes)
+	for i := range batches {
+		bytes += len(batches[i].data)
+		p.served = f.received
+	}
+	if ok, err := p.checkOverlap(f, end, batches); !ok {
+		if err == nil && end == p.sourceEnd {
+			p.progress.observe(end, end, f.received) // compaction may have removed the last batch from the source
+		}
+		return bytes, errors.Join(err, invalid)
+	}
+	defer p.shard.Commit(false)
+	if err := p.appendBatches(ctx, f, batches); err != nil {
+		return bytes, err
+	}
+	if invalid != nil {
+		return bytes, invalid
+	}
+	b := p.shard.Bounds()
+	p.progress.observe(b.End, p.sourceEnd, f.received)
+	if start := min(p.sourceStart, b.HighWatermark); start > b.Start {
+		return bytes, p.shard.AdvanceStart(start)
+	}
+	return bytes, nil
+}
+
+// checkOverlap reports whether the source is known to continue the copy, which ends at end.
+func (p *partition) checkOverlap(f *fetched, end ids.Offset, batches []batch) (ok bool, _ error) {
+	current := link{p.shard, p.route, f.conn}
+	switch {
+	case p.checked == current:
+		return true, nil
+	case end <= p.sourceStart:
+		// The source no longer has anything to compare.
+	case f.offset >= end || len(batches) == 0:
+		// The connection was replaced during the request, or other partitions have filled the response.
+		return false, nil
+	default:
+		for i := range batches {
+			// If no batch has the last offset, the source has compacted it.
+			if b := &batches[i]; b.base() < end && end <= b.next() {
+				if err := p.compareLast(b, f.maxBatchBytes); err != nil {
+					return false, err
+				}
+			}
+		}
+	}
+	p.checked = current
+	return true, nil
+}
+
+func (p *partition) compareLast(remote *batch, maxDecodedBytes int) error {
+	data, err := p.shard.LastBatch()
+	if err != nil || data == nil {
+		return err
+	}
+	h, data, _, err := recordbatch.Next(data)
+	if err != nil {
+		return err
+	}
+	same, err := sameBatch(&batch{h, data}, remote, maxDecodedBytes)
+	if err == nil && !same {
+		return errRewritten()
+	}
+	return err
+}
+
+func errRewritten() error {
+	return failf("the source has other records than those that were copied: it was truncated and written again")
+}
+
+// appendBatches appends the batches that follow the log end, and fills the gaps between them.
+func (p *partition) appendBatches(ctx context.Context, f *fetched, batches []batch) error {
+	end := p.shard.Bounds().End
+	for len(batches) > 0 && batches[0].next() <= end {
+		batches = batches[1:]
+	}
+	// The source's first batch may begin below its log start offset, so a gap must wait until that batch is known.
+	first := p.sourceStart
+	if len(batches) > 0 {
+		first = min(first, batches[0].base())
+	} else if p.sourceStart < p.sourceEnd {
+		return nil
+	}
+	if err := p.checkTombstones(f.sent, len(batches) > 0); err != nil {
+		return err
+	}
+	if end < first {
+		if err := p.skipDeleted(ctx, f, end, first); err != nil {
+			return err
+		}
+		end = first
+	}
+	for i := range batches {
+		if err := p.appendBatch(end, &batches[i]); err != nil {
+			return err
+		}
+		end = batches[i].next()
+	}
+	return nil
+}
+
+// checkTombstones fails if the source may have removed a tombstone or an abort marker that the copy needs. The copy
+// would keep a deleted key, or the producer's next commit marker would commit aborted records.
+func (p *partition) checkTombstones(requested time.Time, hasBatches bool) error {
+	config := p.shard.Topic().Config
+	if b := p.shard.Bounds(); b.End <= max(b.Start, p.sourceStart) {
+		p.progress.synced = requested // the copy keeps no record that a missing one could affect
+	}
+	lag := requested.Sub(p.progress.synced)
+	if !hasBatches || !config.CleanupCompact || lag.Milliseconds() <= config.DeleteRetentionMs {
+		return nil
+	}
+	return failf("the copy is %v behind, which exceeds delete.retention.ms (%d), so the source may have compacted "+
+		"deletions that it lacks", lag.Round(time.Millisecond), config.DeleteRetentionMs)
+}
+
+// skipDeleted fills the offsets [from, to), which the source has deleted.
+func (p *partition) skipDeleted(ctx context.Context, f *fetched, from, to ids.Offset) error {
+	open := p.shard.OpenTransactions()
+	if ids.Offset(len(open)) > to-from {
+		return failf("the source has deleted offsets that may have ended %d open transactions", len(open))
+	}
+	if to-from > maxGapOffsets {
+		return errGapTooLarge(to - from)
+	}
+	// Report first. After a crash in between, the log would no longer show that anything is missing.
+	if to > p.shard.Topic().Mirror.Shards[p.id.Partition].Accounted {
+		if err := f.reportMissed(ctx, p.id, from, to); err != nil {
+			return err
+		}
+	}
+	// The deleted offsets may have held the markers of these transactions, which would then block readers forever.
+	// Their records are about to be deleted here too. One that is still open begins again with its next batch.
+	for _, producer := range open {
+		m := recordbatch.Marker{ProducerID: producer.ID, ProducerEpoch: producer.Epoch}
+		if err := p.shard.AppendMarker(from, m, producer.LastTimestamp); err != nil {
+			return err
+		}
+		from++
+	}
+	return p.fillGap(from, to)
+}
+
+func errGapTooLarge(offsets ids.Offset) error {
+	return failf("the source skips %d offsets, but the limit is %d", offsets, maxGapOffsets)
+}
+
+// appendBatch appends b to a log that ends at end.
+func (p *partition) appendBatch(end ids.Offset, b *batch) error {
+	m, isMarker := b.marker()
+	switch {
+	case b.IsControl() && !isMarker, b.base() < end && b.isEmpty():
+		// Clients skip unknown control batches. Replicas of a Felix source may divide a gap differently.
+		return p.fillGap(end, b.next())
+	case b.base() < end:
+		return errRewritten()
+	}
+	if err := p.fillGap(end, b.base()); err != nil {
+		return err
+	}
+	if isMarker {
+		return p.shard.AppendMarker(b.base(), m, b.MaxTimestamp)
+	}
+	return p.shard.AppendBatch(b.Header, b.data)
+}
+
+// fillGap appends batches without records for the offsets [from, to).
+func (p *partition) fillGap(from, to ids.Offset) error {
+	if to-from > maxGapOffsets {
+		return errGapTooLarge(to - from)
+	}
+	for from < to {
+		n := min(to-from, math.MaxInt32)
+		data := recordbatch.Empty(int64(from), int32(n), 0)
+		h, err := recordbatch.ParseHeader(data)
+		if err == nil {
+			err = p.shard.AppendBatch(h, data)
+		}
+		if err != nil {
+			return err
+		}
+		from += n
+	}
+	return nil
+}
+
+// outOfRange handles OFFSET_OUT_OF_RANGE, given the source's log start offset and high watermark.
+func (p *partition) outOfRange(start, highWatermark ids.Offset) error {
+	moved := start != p.sourceStart
+	p.checked, p.probing, p.sourceStart, p.sourceEnd = link{}, false, start, highWatermark
+	switch {
+	case highWatermark < p.shard.Bounds().End:
+		return suspectf("the source ends at offset %d, before the copy: it was truncated", highWatermark)
+	case !moved:
+		return errors.New("the source rejected an offset that it has")
+	}
+	return nil
+}
+
+// finish records the outcome of an attempt to copy.
+func (p *partition) finish(err error, now time.Time) {
+	f, failed := errors.AsType[*failure](err)
+	switch {
+	case errors.Is(err, errSourceBehind):
+		// This alternates with the probe that confirms a truncation, so it must not end the suspicion.
+	case !failed:
+		p.suspectedSince = time.Time{}
+	case f.suspected && p.suspectedSince.IsZero():
+		p.suspectedSince = now
+	case !f.suspected || now.Sub(p.suspectedSince) >= confirmTime:
+		p.failure = fmt.Sprintf("partition %d at offset %d: %s", p.id.Partition, p.shard.Bounds().End, f.text)
+	}
+	if p.err = err; err == nil {
+		p.backoff = 0
+	} else {
+		p.backoff = min(max(2*p.backoff, minBackoff), maxBackoff)
+	}
+	p.retryAt = now.Add(p.backoff)
+}

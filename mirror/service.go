@@ -1,0 +1,230 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/network"
+	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/metadata"
+)
+
+// Options configures a Service. All fields but Broker and Registerer are required.
+type Options struct {
+	Controller broker.Metadata
+	Leading    func() bool    // reports whether this node leads the controllers
+	Broker     *broker.Broker // nil without the broker role
+	RPC        *rpc.Endpoint
+	Nodes      func() []rpc.Target // returns this node, the live brokers and the controllers' leader
+
+	DefaultReplicationFactor func() int
+	MaxBatchBytes            int            // the largest batch that replicas and readers accept
+	Memory                   *budget.Budget // for fetch responses
+
+	Logger     *zap.Logger
+	Registerer prometheus.Registerer
+	Now        func() time.Time // the cluster's time, which other nodes compare with theirs
+}
+
+// Service runs this node's part of every mirror. It is safe for concurrent use.
+type Service struct {
+	opts    Options
+	dialer  network.Dialer
+	metrics *metrics
+
+	mu      sync.Mutex
+	mirrors map[string]*running
+}
+
+// running holds the tasks of one mirror.
+type running struct {
+	copier  *copier // nil without the broker role
+	tracker *tracker
+
+	settings *metadata.Mirror // used only by Run
+	stop     func()           // waits for the tasks
+}
+
+// New returns a Service that dials on the network of ctx. It starts nothing.
+func New(ctx context.Context, opts Options) *Service {
+	opts.Logger = opts.Logger.Named("mirror")
+	s := &Service{opts: opts, dialer: network.DialerOr(ctx, &net.Dialer{}), mirrors: map[string]*running{}}
+	s.metrics = newMetrics(opts.Registerer, s)
+	return s
+}
+
+// Run follows the mirrors in the metadata until ctx is done. It must return before the broker is closed.
+func (s *Service) Run(ctx context.Context) {
+	defer statusMethod.Handle(s.opts.RPC, s.serveStatus)()
+	defer s.apply(ctx, metadata.NewImage(nil))
+	for ctx.Err() == nil {
+		changed := s.opts.Controller.Changed()
+		s.apply(ctx, s.opts.Controller.Image())
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// apply starts and stops tasks to match image. Only Run writes s.mirrors, so it reads the map without the lock.
+func (s *Service) apply(ctx context.Context, image *metadata.Image) {
+	for name, r := range s.mirrors {
+		if m := image.Mirror(name); m == nil || m.Tenant != r.settings.Tenant {
+			r.stop()
+			s.metrics.remove(name)
+			s.mu.Lock()
+			delete(s.mirrors, name)
+			s.mu.Unlock()
+		}
+	}
+	for m := range image.Mirrors() {
+		r := s.mirrors[m.Name]
+		switch {
+		case r == nil:
+			r = &running{tracker: &tracker{opts: &s.opts, logger: s.opts.Logger.With(zap.String("mirror", m.Name))}}
+			if s.opts.Broker != nil {
+				r.copier = newCopier(&s.opts, m, s.metrics)
+			}
+			s.mu.Lock()
+			s.mirrors[m.Name] = r
+			s.mu.Unlock()
+		case r.settings == m:
+			continue
+		default:
+			r.stop()
+		}
+		s.start(ctx, r, m)
+	}
+}
+
+func (s *Service) start(ctx context.Context, r *running, m *metadata.Mirror) {
+	var control *client
+	if !m.Paused {
+		var err error
+		if control, err = s.connect(m); err != nil { // another node has accepted these settings
+			s.opts.Logger.Error("cannot start a mirror: change its settings", zap.String("mirror", m.Name), zap.Error(err))
+			control = nil
+		}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var tasks sync.WaitGroup
+	tasks.Go(func() { r.tracker.run(ctx, m, control) })
+	if r.copier != nil {
+		tasks.Go(func() { r.copier.run(ctx, m, control) })
+	}
+	r.settings, r.stop = m, func() {
+		cancel()
+		tasks.Wait()
+		if control != nil {
+			control.Close()
+		}
+	}
+}
+
+func (s *Service) connect(m *metadata.Mirror) (*client, error) {
+	src, err := newSource(s.dialer, m)
+	if err != nil {
+		return nil, err
+	}
+	return src.connect(src.addrs)
+}
+
+// Validate checks the settings of m without connecting. Its errors are meant for the user.
+func (s *Service) Validate(ctx context.Context, m *metadata.Mirror) error {
+	_, sourceErr := newSource(s.dialer, m)
+	_, includeErr := matching(ctx, m.Topics, nil)
+	_, excludeErr := matching(ctx, m.ExcludeTopics, nil)
+	return cmp.Or(sourceErr, includeErr, excludeErr)
+}
+
+// Check connects to every broker of m's source, and returns what m would copy. It sets m.ClusterID if that is empty.
+// Its errors are meant for the user, and contain no secret.
+func (s *Service) Check(ctx context.Context, m *metadata.Mirror) (plan apitypes.MirrorPlan, _ error) {
+	image := s.opts.Controller.Image()
+	if err := s.checkBrokers(ctx, m, image.ClusterID()); err != nil {
+		return plan, err
+	}
+	control, err := s.connect(m)
+	if err != nil {
+		return plan, err
+	}
+	defer control.Close()
+	d, err := discover(ctx, control, image, m, true)
+	if err != nil {
+		return plan, err
+	}
+	plan = apitypes.MirrorPlan{Name: m.Name, ClusterID: m.ClusterID, Topics: []apitypes.PlannedTopic{}, Skipped: d.skipped}
+	for _, t := range d.topics {
+		plan.Topics = append(plan.Topics, apitypes.PlannedTopic{Topic: t.name, Partitions: int(t.partitions)})
+	}
+	return plan, nil
+}
+
+// checkBrokers requires one of the given addresses to work, and then all that the source advertises.
+func (s *Service) checkBrokers(ctx context.Context, m *metadata.Mirror, ownClusterID string) error {
+	src, err := newSource(s.dialer, m)
+	if err != nil {
+		return err
+	}
+	first, err := src.identifyAny(ctx)
+	if err != nil {
+		return err
+	}
+	if *first.ClusterID == ownClusterID {
+		return errors.New("the address leads to this cluster itself: give that of the source")
+	}
+	m.ClusterID, src.clusterID = *first.ClusterID, *first.ClusterID
+	const maxConcurrentChecks = 16
+	var group errgroup.Group
+	group.SetLimit(maxConcurrentChecks)
+	for i := range first.Brokers {
+		group.Go(func() error {
+			addr := brokerAddr(&first.Brokers[i])
+			if _, err := src.identify(ctx, addr); err != nil {
+				return fmt.Errorf("the source advertises the address %s (see its advertised.listeners), but %w", addr, err)
+			}
+			return nil
+		})
+	}
+	return group.Wait()
+}
+
+// identifyAny calls identify for all addresses at once, and returns the first success or the last error.
+func (s *source) identifyAny(ctx context.Context) (resp *kmsg.MetadataResponse, err error) {
+	type result struct {
+		resp *kmsg.MetadataResponse
+		err  error
+	}
+	var calls sync.WaitGroup
+	defer calls.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	results := make(chan result, len(s.addrs))
+	for _, addr := range s.addrs {
+		calls.Go(func() {
+			resp, err := s.identify(ctx, addr)
+			results <- result{resp, err}
+		})
+	}
+	for range s.addrs {
+		r := <-results
+		if resp, err = r.resp, r.err; err == nil {
+			break
+		}
+	}
+	return resp, err
+}

@@ -1,0 +1,264 @@
+package mirror
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
+	"github.com/twmb/franz-go/pkg/sasl"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/network"
+	"github.com/felixlog/felix/metadata"
+)
+
+const (
+	// connectTimeout covers the connection, the TLS handshake, SASL authentication and one request.
+	connectTimeout = 5 * time.Second
+	// requestTimeout is long enough for a full fetch over a slow link.
+	requestTimeout = 30 * time.Second
+	// maxControlBytes limits every response other than that of a fetch.
+	maxControlBytes = 16 << 20
+
+	// The versions of Kafka 2.1, which added the leader epoch to both requests (KIP-320).
+	minFetchVersion    = 9
+	minMetadataVersion = 7
+	// Fetch identifies topics by ID from version 13 (KIP-516).
+	fetchByNameVersion = 12
+	fetchByIDVersion   = 13
+)
+
+// source connects to the source of one mirror. It is immutable.
+type source struct {
+	addrs     []string
+	clusterID string // empty until the first contact
+	dialer    network.Dialer
+	tls       *tls.Config    // nil for plaintext
+	sasl      sasl.Mechanism // nil without authentication
+}
+
+// newSource validates the settings of m. It does not connect.
+func newSource(dialer network.Dialer, m *metadata.Mirror) (_ *source, err error) {
+	s := &source{addrs: m.Source.Addrs, clusterID: m.ClusterID, dialer: dialer}
+	if len(s.addrs) == 0 {
+		return nil, errors.New("the source has no address")
+	}
+	for _, addr := range s.addrs {
+		host, port, err := net.SplitHostPort(addr)
+		if _, portErr := strconv.ParseUint(port, 10, 16); err != nil || portErr != nil || host == "" {
+			return nil, fmt.Errorf("the source's address %.300q is not HOST:PORT", addr)
+		}
+	}
+	if s.tls, err = newTLSConfig(&m.Source); err != nil {
+		return nil, err
+	}
+	s.sasl, err = newMechanism(&m.Source)
+	return s, err
+}
+
+func newTLSConfig(s *metadata.MirrorSource) (*tls.Config, error) {
+	if !s.TLS {
+		if s.CA+s.Certificate+s.Key != "" {
+			return nil, errors.New("certificates require TLS")
+		}
+		return nil, nil
+	}
+	conf := &tls.Config{MinVersion: tls.VersionTLS12}
+	if s.CA != "" {
+		conf.RootCAs = x509.NewCertPool()
+		if !conf.RootCAs.AppendCertsFromPEM([]byte(s.CA)) {
+			return nil, errors.New("the CA has no PEM certificate")
+		}
+	}
+	if s.Certificate+s.Key != "" {
+		pair, err := tls.X509KeyPair([]byte(s.Certificate), []byte(s.Key))
+		if err != nil {
+			return nil, fmt.Errorf("the client certificate or its key is invalid: %w", err)
+		}
+		conf.Certificates = []tls.Certificate{pair}
+	}
+	return conf, nil
+}
+
+func newMechanism(s *metadata.MirrorSource) (sasl.Mechanism, error) {
+	if s.Mechanism+s.User+s.Password == "" {
+		return nil, nil
+	}
+	if s.User == "" || s.Password == "" {
+		return nil, errors.New("SASL requires a user and a password")
+	}
+	switch s.Mechanism {
+	case "PLAIN":
+		return plain.Auth{User: s.User, Pass: s.Password}.AsMechanism(), nil
+	case "SCRAM-SHA-256":
+		return scram.Auth{User: s.User, Pass: s.Password}.AsSha256Mechanism(), nil
+	case "SCRAM-SHA-512":
+		return scram.Auth{User: s.User, Pass: s.Password}.AsSha512Mechanism(), nil
+	}
+	return nil, errors.New("the SASL mechanism must be PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512")
+}
+
+// dial opens a connection without checking which cluster accepts it.
+func (s *source) dial(ctx context.Context, _, addr string) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	conn, err := s.dialer.DialContext(ctx, "tcp", addr)
+	if err != nil || s.tls == nil {
+		return conn, err
+	}
+	conf := s.tls.Clone()
+	conf.ServerName, _, _ = net.SplitHostPort(addr)
+	secure := tls.Client(conn, conf)
+	if err := secure.HandshakeContext(ctx); err != nil {
+		_ = conn.Close()
+		return nil, handshakeError{err}
+	}
+	return secure, nil
+}
+
+// newKafkaClient returns a client with the source's credentials. extra takes precedence over the other options.
+func (s *source) newKafkaClient(addrs []string, extra ...kgo.Opt) (*kgo.Client, error) {
+	oldest := new(kversion.Versions)
+	oldest.SetMaxKeyVersion(kmsg.Fetch.Int16(), minFetchVersion)
+	oldest.SetMaxKeyVersion(kmsg.Metadata.Int16(), minMetadataVersion)
+	opts := []kgo.Opt{
+		kgo.SeedBrokers(addrs...), kgo.Dialer(s.dial), kgo.ClientID("felix-mirror"), kgo.DisableClientMetrics(),
+		kgo.MinVersions(oldest), kgo.RequestTimeoutOverhead(requestTimeout), kgo.RequestRetries(2),
+		kgo.FetchMaxBytes(maxControlBytes), kgo.BrokerMaxReadBytes(maxControlBytes), // kgo compares the two
+	}
+	if s.sasl != nil {
+		opts = append(opts, kgo.SASL(s.sasl))
+	}
+	return kgo.NewClient(append(opts, extra...)...)
+}
+
+// identify returns the cluster ID and the brokers that the broker at addr reports. It fails if the ID is not the
+// source's.
+func (s *source) identify(ctx context.Context, addr string) (*kmsg.MetadataResponse, error) {
+	c, err := s.newKafkaClient([]string{addr})
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	resp, err := (&kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}}).RequestWith(ctx, c.SeedBrokers()[0])
+	if err != nil {
+		return nil, explain(addr, err)
+	}
+	return resp, s.checkCluster(addr, resp)
+}
+
+func (s *source) checkCluster(addr string, resp *kmsg.MetadataResponse) error {
+	switch {
+	case resp.ClusterID == nil || *resp.ClusterID == "" || len(resp.Brokers) == 0:
+		// A broker that has just started may not know its cluster yet. It would report every topic as missing.
+		return &connectError{text: addr + " reports no cluster ID or no brokers"}
+	case s.clusterID != "" && *resp.ClusterID != s.clusterID:
+		return suspectf("%s belongs to another cluster (%.64q), and not to the source (%s)", addr, *resp.ClusterID, s.clusterID)
+	}
+	return nil
+}
+
+// client is a Kafka client that connects only to brokers of the source. It is safe for concurrent use.
+type client struct {
+	*kgo.Client
+	source *source
+	latest atomic.Pointer[net.Conn] // identifies the newest connection
+}
+
+// connect returns a client that starts from addrs. It does no I/O. The caller must close the client.
+func (s *source) connect(addrs []string, extra ...kgo.Opt) (_ *client, err error) {
+	c := &client{source: s}
+	c.Client, err = s.newKafkaClient(addrs, append(extra, kgo.Dialer(c.dial))...)
+	return c, err
+}
+
+// dial checks the cluster at addr first. The address may have passed to another cluster since the last connection, or
+// the source may advertise one that means another machine here, such as localhost.
+func (c *client) dial(ctx context.Context, _, addr string) (net.Conn, error) {
+	if _, err := c.source.identify(ctx, addr); err != nil {
+		return nil, err
+	}
+	conn, err := c.source.dial(ctx, "tcp", addr)
+	if err != nil {
+		return nil, explain(addr, err)
+	}
+	c.latest.Store(&conn)
+	return conn, nil
+}
+
+// metadata describes the named topics, or all of them if names is nil. It never creates one.
+func (c *client) metadata(ctx context.Context, names []string) (*kmsg.MetadataResponse, error) {
+	req := kmsg.NewPtrMetadataRequest()
+	req.AllowAutoTopicCreation = false
+	for _, name := range names {
+		req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
+	}
+	resp, err := req.RequestWith(ctx, c)
+	if err != nil {
+		return nil, explain("the source", err)
+	}
+	return resp, c.source.checkCluster("a broker", resp)
+}
+
+// Timestamps of a ListOffsets request.
+const (
+	latestOffset   = -1
+	earliestOffset = -2
+)
+
+// topicPartition names a partition of the source.
+type topicPartition struct {
+	topic     string
+	partition int32
+}
+
+// listOffsets returns the log start offsets or the high watermarks of the partitions that have a working leader.
+func listOffsets(
+	ctx context.Context, to kmsg.Requestor, timestamp int64, partitions []topicPartition,
+) (map[topicPartition]ids.Offset, error) {
+	req, index := kmsg.NewPtrListOffsetsRequest(), map[string]int{}
+	for _, tp := range partitions {
+		if _, ok := index[tp.topic]; !ok {
+			index[tp.topic] = len(req.Topics)
+			req.Topics = append(req.Topics, kmsg.ListOffsetsRequestTopic{Topic: tp.topic})
+		}
+		p := kmsg.NewListOffsetsRequestTopicPartition()
+		p.Partition, p.Timestamp = tp.partition, timestamp
+		t := &req.Topics[index[tp.topic]]
+		t.Partitions = append(t.Partitions, p)
+	}
+	// A request that kgo has split among the leaders can have both results and an error.
+	resp, err := req.RequestWith(ctx, to)
+	offsets := map[topicPartition]ids.Offset{}
+	if resp == nil {
+		return offsets, err
+	}
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			if p.ErrorCode != 0 {
+				err = kerr.ErrorForCode(p.ErrorCode)
+			} else if p.Offset >= 0 {
+				offsets[topicPartition{t.Topic, p.Partition}] = ids.Offset(p.Offset)
+			}
+		}
+	}
+	return offsets, err
+}
+
+func brokerAddr(b *kmsg.MetadataResponseBroker) string {
+	return net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port)))
+}

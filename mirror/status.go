@@ -1,0 +1,222 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/metadata"
+)
+
+const (
+	statusTimeout = 2 * time.Second
+	// idleTime is how long a partition that has reached the source's end counts as current without another response.
+	idleTime = 4 * fetchWait
+	// maxWarnings limits the warnings about one mirror in the cluster's status.
+	maxWarnings = 3
+)
+
+var statusMethod = rpc.NewMethod[rpc.Empty, report]("Mirrors.Status", rpc.Control)
+
+// report is one node's status of all mirrors.
+type report struct {
+	Shards      []shardStatus
+	Discoveries []trackerStatus
+}
+
+// shardStatus is a leader's view of a mirrored partition.
+type shardStatus struct {
+	Shard                  ids.ShardID
+	Epoch                  ids.LeaderEpoch
+	Start, End             ids.Offset // End is the high watermark
+	SourceStart, SourceEnd ids.Offset // SourceEnd is NoOffset if the source has not responded yet
+	SyncedMs               int64      // see progress
+	LagMs                  int64
+	Copied                 bool
+	Error                  string
+}
+
+// lag returns the number of offsets that remain to be copied, or 0 if that is unknown.
+func (s *shardStatus) lag() int64 { return int64(max(s.SourceEnd-max(s.End, s.SourceStart), 0)) }
+
+// status returns the partitions that this node leads.
+func (c *copier) status() (list []shardStatus) {
+	now := c.opts.Now()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for id, s := range c.slots {
+		b := s.latest.Bounds()
+		st := shardStatus{
+			Shard: id, Epoch: b.Epoch, Start: b.Start, End: b.HighWatermark, SourceStart: s.sourceStart,
+			SourceEnd: s.sourceEnd, SyncedMs: s.progress.synced.UnixMilli(), Copied: s.progress.copied,
+		}
+		// The stored time can be hours old. It would overstate the lag of a partition that has just changed its leader.
+		lag := min(now.Sub(s.progress.synced), now.Sub(s.since))
+		if current := s.sourceEnd >= 0 && st.lag() == 0 && lag < idleTime; !current {
+			st.LagMs = max(lag.Milliseconds(), 0)
+		}
+		if s.err != nil && s.backoff > minBackoff { // one error is normal after a change of leader
+			st.Error = s.err.Error()
+		}
+		list = append(list, st)
+	}
+	return list
+}
+
+func (s *Service) snapshot() map[string]*running {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return maps.Clone(s.mirrors)
+}
+
+func (s *Service) serveStatus(context.Context, ids.NodeID, rpc.Empty) (r report, _ error) {
+	for _, m := range s.snapshot() {
+		if m.copier != nil {
+			r.Shards = append(r.Shards, m.copier.status()...)
+		}
+		if status := m.tracker.current(); status != nil {
+			r.Discoveries = append(r.Discoveries, *status)
+		}
+	}
+	return r, nil
+}
+
+// clusterStatus holds the reports of all nodes that responded.
+type clusterStatus struct {
+	shards   map[ids.ShardID]shardStatus
+	trackers map[string]trackerStatus
+}
+
+// collect asks the live brokers and the controllers' leader.
+func (o *Options) collect(ctx context.Context) clusterStatus {
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	all := clusterStatus{map[ids.ShardID]shardStatus{}, map[string]trackerStatus{}}
+	for r := range statusMethod.Broadcast(ctx, o.RPC, o.Nodes(), rpc.Empty{}) {
+		for _, s := range r.Value.Shards {
+			if s.Epoch >= all.shards[s.Shard].Epoch { // a deposed leader may report the shard too
+				all.shards[s.Shard] = s
+			}
+		}
+		for _, t := range r.Value.Discoveries {
+			all.trackers[t.Mirror] = t
+		}
+	}
+	return all
+}
+
+// Describe returns the settings and the state of mirrors in image. It waits at most two seconds for other nodes.
+func (s *Service) Describe(ctx context.Context, image *metadata.Image, mirrors ...*metadata.Mirror) []apitypes.Mirror {
+	list := []apitypes.Mirror{}
+	if len(mirrors) == 0 {
+		return list
+	}
+	status := s.opts.collect(ctx)
+	for _, m := range mirrors {
+		tracked := status.trackers[m.Name]
+		out := apitypes.Mirror{
+			Name: m.Name, TenantID: m.Tenant, ClusterID: m.ClusterID, Paused: m.Paused,
+			Addresses: m.Source.Addrs, TLS: m.Source.TLS, ClientCertificate: m.Source.Certificate != "",
+			Mechanism: m.Source.Mechanism, User: m.Source.User,
+			Include: m.Topics, Exclude: m.ExcludeTopics, BytesPerSecond: m.BytesPerSecond,
+			Topics: []apitypes.MirroredTopic{}, Error: tracked.Error, Skipped: tracked.Skipped,
+		}
+		for _, t := range m.TopicsIn(image) {
+			out.Topics = append(out.Topics, describeTopic(m, t, status.shards))
+		}
+		list = append(list, out)
+	}
+	return list
+}
+
+// stateOf returns the name of a topic's state.
+func stateOf(m *metadata.Mirror, t *metadata.Topic) string {
+	switch {
+	case t.Mirror.State == metadata.MirrorFailed:
+		return apitypes.MirrorFailed
+	case m.Paused:
+		return apitypes.MirrorPaused
+	}
+	return apitypes.Mirroring
+}
+
+func describeTopic(m *metadata.Mirror, t *metadata.Topic, shards map[ids.ShardID]shardStatus) apitypes.MirroredTopic {
+	out := apitypes.MirroredTopic{Topic: t.FullName(), State: stateOf(m, t), Error: t.Mirror.Failure}
+	var lag, total int64
+	known, copied := true, true
+	for i, stored := range t.Mirror.Shards {
+		p := apitypes.MirroredPartition{Partition: i, MissedOffsets: stored.Missed}
+		s, reported := shards[t.Shard(int32(i))]
+		if reported {
+			p.End, p.LagMillis, p.Error = new(int64(s.End)), s.LagMs, s.Error
+		} else {
+			p.Error = "its leader here is not serving it yet"
+		}
+		if reported && s.SourceEnd >= 0 {
+			p.SourceEnd = new(int64(s.SourceEnd))
+			lag, total = lag+s.lag(), total+int64(s.SourceEnd-s.SourceStart)
+		}
+		known, copied = known && p.SourceEnd != nil, copied && s.Copied
+		if p.Error != "" && out.State == apitypes.Mirroring {
+			out.Error = cmp.Or(out.Error, fmt.Sprintf("partition %d: %s", i, p.Error))
+		}
+		out.LagMillis, out.MissedOffsets = max(out.LagMillis, p.LagMillis), out.MissedOffsets+p.MissedOffsets
+		out.Partitions = append(out.Partitions, p)
+	}
+	if known {
+		out.LagRecords = &lag
+	}
+	if !t.Mirror.Copied && !copied {
+		out.FirstCopyPercent = new(0)
+		if known && total > 0 {
+			*out.FirstCopyPercent = min(int(100*float64(total-lag)/float64(total)), 99)
+		}
+	}
+	return out
+}
+
+// Warnings describes what keeps mirrors from copying, as far as this node is responsible for it.
+func (s *Service) Warnings() (warnings []string) {
+	image, mirrors := s.opts.Controller.Image(), s.snapshot()
+	for m := range image.Mirrors() {
+		r := mirrors[m.Name]
+		if r == nil {
+			continue
+		}
+		problems := r.problems(image, m)
+		for _, problem := range problems[:min(len(problems), maxWarnings)] {
+			warnings = append(warnings, fmt.Sprintf("mirror %s: %s; see felixctl mirror describe %[1]s", m.Name, problem))
+		}
+	}
+	return warnings
+}
+
+func (r *running) problems(image *metadata.Image, m *metadata.Mirror) (problems []string) {
+	if status := r.tracker.current(); status != nil {
+		if status.Error != "" {
+			problems = append(problems, status.Error)
+		}
+		for _, t := range m.TopicsIn(image) {
+			if t.Mirror.State == metadata.MirrorFailed {
+				problems = append(problems, "topic "+t.FullName()+" has failed")
+			}
+		}
+	}
+	if r.copier == nil {
+		return problems
+	}
+	delayed := slices.DeleteFunc(r.copier.status(), func(s shardStatus) bool {
+		t := image.TopicByID(s.Shard.Topic)
+		return s.Error == "" || t == nil || !t.Copying()
+	})
+	if len(delayed) > 0 {
+		problems = append(problems, fmt.Sprintf("partitions that are not being copied: %d", len(delayed)))
+	}
+	return problems
+}
