@@ -128,12 +128,13 @@ func (b *Broker) warnInapplicableDefaults(old, now *kafkaconfig.TopicConfig) {
 
 // applyTopic applies a new version of the shard's topic.
 func (s *localShard) applyTopic(t *metadata.Topic) {
-	if old := s.topic.Swap(t); s.log != nil && old.Config != t.Config {
+	old := s.topic.Swap(t)
+	if stopped := old.ReadOnly() != t.ReadOnly(); s.log != nil && (old.Config != t.Config || stopped) {
 		s.log.SetConfig(s.logConfig())
 		s.replica.SetSyncRecords(t.Config.SyncRecords())
 		was, now := old.Config, t.Config
 		limitsChanged := was.RetentionBytes != now.RetentionBytes || was.RetentionMs != now.RetentionMs
-		if limitsChanged || was.CleanupDelete != now.CleanupDelete {
+		if stopped || limitsChanged || was.CleanupDelete != now.CleanupDelete {
 			s.b.retention.watch(s.id, true)
 		}
 	}

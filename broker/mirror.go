@@ -2,11 +2,13 @@ package broker
 
 import (
 	"cmp"
+	"context"
 	"slices"
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/replica"
 )
 
 // MirrorWriter is the only way to change the records of a mirrored topic. Its appends keep their offsets, and check none
@@ -25,6 +27,7 @@ func (w MirrorWriter) AppendBatch(h recordbatch.Header, batch []byte) error {
 func (w MirrorWriter) AppendMarker(at ids.Offset, m recordbatch.Marker, timestamp int64) error {
 	return w.appendAt(at, log.AppendInput{End: &log.EndTransaction{
 		ProducerID: m.ProducerID, ProducerEpoch: m.ProducerEpoch, Commit: m.Commit,
+		CoordinatorEpoch: log.MirrorCoordinatorEpoch,
 	}, Header: recordbatch.Header{MaxTimestamp: timestamp}})
 }
 
@@ -62,3 +65,13 @@ func (w MirrorWriter) UncommittedBytes(limit int) int {
 
 // OpenTransactions returns the producers that have records but no marker, oldest first.
 func (w MirrorWriter) OpenTransactions() []ProducerState { return w.log.OpenTransactions() }
+
+// Settle syncs the log, waits until all of it is committed, and returns its end offset. It waits at most
+// Options.QuorumTimeout.
+func (w MirrorWriter) Settle(ctx context.Context) (ids.Offset, error) {
+	end := w.Bounds().End
+	if _, err := w.log.SyncNow(); err != nil {
+		return 0, err
+	}
+	return end, w.block(ctx, w.term.Await, &Waiter{Until: end, Level: replica.Committed}, ErrQuorumTimeout)
+}

@@ -231,7 +231,10 @@ func (s *Shard) EndOfEpoch(e ids.LeaderEpoch) (ids.LeaderEpoch, ids.Offset) {
 	}
 	if m := s.Topic().Mirror; m != nil && e < m.FirstEpoch {
 		// The client has read from the source. Everything that was copied is valid for it, so it must not rewind.
-		return e, s.Bounds().HighWatermark
+		if s.Topic().ReadOnly() {
+			return e, s.Bounds().HighWatermark
+		}
+		return e, s.Topic().StopOffset(s.id.Partition)
 	}
 	if epoch, end := s.log.EndOfEpoch(e); epoch != ids.NoEpoch {
 		return epoch, end

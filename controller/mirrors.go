@@ -29,7 +29,11 @@ func putMirror(b *metadata.Builder, c metadata.PutMirror) error {
 		if err := checkNewMirror(m, &next); err != nil {
 			return err
 		}
+		next.Cutover = metadata.Cutover{Importing: next.Registry.URL != ""}
 		b.PutMirror(&next)
+		if m.NextProducerID() < metadata.MinMirrorProducerID {
+			b.SetNextProducerID(min(max(c.NextProducerID, metadata.MinMirrorProducerID), metadata.MaxMirrorProducerID))
+		}
 		return nil
 	}
 	old, err := findMirror(m, next.Name)
@@ -39,7 +43,16 @@ func putMirror(b *metadata.Builder, c metadata.PutMirror) error {
 	if old.Tenant != next.Tenant || old.ClusterID != next.ClusterID {
 		return metadata.Conflictf(metadata.ConflictExists, "mirror %s was replaced by another one", next.Name)
 	}
-	next.Paused = old.Paused
+	if old.Cutover.FailedOver {
+		return errFailedOver(old)
+	}
+	next.Paused, next.Cutover = old.Paused, old.Cutover
+	if !slices.Equal(old.Topics, next.Topics) || !slices.Equal(old.ExcludeTopics, next.ExcludeTopics) {
+		next.Cutover.Closed = false // the operator asks for more topics
+	}
+	if next.Registry.URL != "" && old.Registry != next.Registry {
+		next.Cutover.Importing = true
+	}
 	b.PutMirror(&next)
 	return nil
 }
@@ -82,9 +95,13 @@ func (s *state) deleteMirror(b *metadata.Builder, c metadata.DeleteMirror) error
 	topics := mirror.TopicsIn(b.Current())
 	if i := slices.IndexFunc(topics, inUse); i >= 0 && !c.DeleteTopics {
 		return metadata.Conflictf("mirror_in_use", "mirror %s still has read-only topics, such as %s: "+
-			"to delete them with it, run felixctl mirror rm --delete-topics", c.Name, topics[i].FullName())
+			"promote them first, or delete them with felixctl mirror rm --delete-topics", c.Name, topics[i].FullName())
 	}
 	s.deleteMatchingTopics(b, mirror.Tenant, inUse)
+	for _, t := range mirror.TopicsIn(b.Current()) {
+		// A stopped topic keeps its stop offsets, but must not belong to a later mirror with the same name.
+		editMirroredTopic(b, t, func(m *metadata.MirroredTopic) { m.Name = "" })
+	}
 	b.DeleteMirror(c.Name)
 	return nil
 }
@@ -110,6 +127,8 @@ func (s *state) createMirroredTopic(b *metadata.Builder, mirror *metadata.Mirror
 	switch {
 	case mirror.Paused:
 		return errcode.New(errcode.PolicyViolation, "the mirror is paused")
+	case mirror.Cutover.Closed:
+		return errcode.New(errcode.PolicyViolation, "the mirror has stopped")
 	case n.Epoch < 0 || n.Epoch > math.MaxInt32/2:
 		return errcode.Newf(errcode.InvalidRequest, "the source's leader epoch %d is out of range", n.Epoch)
 	}
@@ -125,6 +144,12 @@ func (s *state) createMirroredTopic(b *metadata.Builder, mirror *metadata.Mirror
 	next := *created
 	next.Mirror = &metadata.MirroredTopic{
 		Name: mirror.Name, SourceID: n.SourceID, FirstEpoch: n.Epoch + metadata.MirrorEpochMargin, SyncedMs: c.SyncedMs,
+	}
+	if mirror.Cutover.PromoteAll {
+		next.Mirror.State = metadata.MirrorPromoting
+	}
+	if mirror.Registry.URL != "" && !mirror.Cutover.Importing { // all earlier topics had stopped
+		editCutover(b, mirror, func(c *metadata.Cutover) { c.Importing = true })
 	}
 	for _, start := range n.Starts {
 		next.Mirror.Shards = append(next.Mirror.Shards, metadata.MirroredShard{Accounted: start})
@@ -195,27 +220,38 @@ func reportMirroredShard(b *metadata.Builder, c metadata.ReportMirroredShard) er
 		return err
 	case t.Partitions[c.Partition].Leader != c.Broker:
 		return errcode.Newf(errcode.FencedEpoch, "broker %d does not lead the shard", c.Broker)
+	case c.Stopped || len(c.Aborting) > 0:
+		return reportStop(b, t, &c)
 	case !t.Copying():
 		return errcode.New(errcode.PolicyViolation, "the topic is not being copied")
 	}
+	editMirroredTopic(b, t, func(m *metadata.MirroredTopic) {
+		if shard := &m.Shards[c.Partition]; c.Failure != "" {
+			text := c.Failure[:min(len(c.Failure), metadata.MaxMirrorFailureBytes)]
+			m.State, m.Failure = metadata.MirrorFailed, strings.ToValidUTF8(text, "")
+		} else if from := max(c.MissedFrom, shard.Accounted); from < c.MissedTo {
+			shard.Missed += int64(c.MissedTo - from)
+			shard.Accounted = c.MissedTo
+		}
+	})
+	return nil
+}
+
+func editMirroredTopic(b *metadata.Builder, t *metadata.Topic, edit func(*metadata.MirroredTopic)) {
 	next := *t
 	next.Mirror = t.Mirror.Clone()
-	if shard := &next.Mirror.Shards[c.Partition]; c.Failure != "" {
-		text := c.Failure[:min(len(c.Failure), metadata.MaxMirrorFailureBytes)]
-		next.Mirror.State, next.Mirror.Failure = metadata.MirrorFailed, strings.ToValidUTF8(text, "")
-	} else if from := max(c.MissedFrom, shard.Accounted); from < c.MissedTo {
-		shard.Missed += int64(c.MissedTo - from)
-		shard.Accounted = c.MissedTo
-	}
+	edit(next.Mirror)
 	b.ReplaceTopic(t, &next)
-	return nil
 }
 
 func encodeMirror(m *metadata.Mirror) *metadatapb.Mirror {
 	s := &m.Source
 	return &metadatapb.Mirror{
 		Name: m.Name, Tenant: m.Tenant, ClusterId: m.ClusterID, Topics: m.Topics, ExcludeTopics: m.ExcludeTopics,
-		BytesPerSecond: m.BytesPerSecond, Paused: m.Paused,
+		Groups: m.Groups, ExcludeGroups: m.ExcludeGroups, BytesPerSecond: m.BytesPerSecond, Paused: m.Paused,
+		RegistryUrl: m.Registry.URL, RegistryUser: m.Registry.User, RegistryPassword: m.Registry.Password,
+		PromoteByMs: m.Cutover.PromoteByMs, PromoteAll: m.Cutover.PromoteAll, Stops: m.Cutover.Stops,
+		Closed: m.Cutover.Closed, FailedOver: m.Cutover.FailedOver, Importing: m.Cutover.Importing,
 		Addrs: s.Addrs, Tls: s.TLS, Ca: s.CA, Certificate: s.Certificate, Key: s.Key,
 		Mechanism: s.Mechanism, User: s.User, Password: s.Password,
 	}
@@ -224,7 +260,12 @@ func encodeMirror(m *metadata.Mirror) *metadatapb.Mirror {
 func decodeMirror(m *metadatapb.Mirror) *metadata.Mirror {
 	return &metadata.Mirror{
 		Name: m.Name, Tenant: m.Tenant, ClusterID: m.ClusterId, Topics: m.Topics, ExcludeTopics: m.ExcludeTopics,
-		BytesPerSecond: m.BytesPerSecond, Paused: m.Paused,
+		Groups: m.Groups, ExcludeGroups: m.ExcludeGroups, BytesPerSecond: m.BytesPerSecond, Paused: m.Paused,
+		Registry: metadata.MirrorRegistry{URL: m.RegistryUrl, User: m.RegistryUser, Password: m.RegistryPassword},
+		Cutover: metadata.Cutover{
+			PromoteByMs: m.PromoteByMs, PromoteAll: m.PromoteAll, Stops: m.Stops,
+			Closed: m.Closed, FailedOver: m.FailedOver, Importing: m.Importing,
+		},
 		Source: metadata.MirrorSource{
 			Addrs: m.Addrs, TLS: m.Tls, CA: m.Ca, Certificate: m.Certificate, Key: m.Key,
 			Mechanism: m.Mechanism, User: m.User, Password: m.Password,
@@ -238,23 +279,38 @@ func encodeMirroredTopic(m *metadata.MirroredTopic) *metadatapb.MirroredTopic {
 	}
 	return &metadatapb.MirroredTopic{
 		Name: m.Name, SourceId: m.SourceID[:], State: uint32(m.State), Failure: m.Failure,
-		FirstEpoch: int32(m.FirstEpoch), SyncedMs: m.SyncedMs, Copied: m.Copied,
+		FirstEpoch: int32(m.FirstEpoch), SyncedMs: m.SyncedMs, Copied: m.Copied, FailedOver: m.FailedOver,
 		Shards: convert(m.Shards, func(s metadata.MirroredShard) *metadatapb.MirroredShard {
-			return &metadatapb.MirroredShard{Accounted: int64(s.Accounted), Missed: s.Missed}
+			return &metadatapb.MirroredShard{
+				Accounted: int64(s.Accounted), Missed: s.Missed, Stopped: s.Stopped, Stop: int64(s.Stop),
+				Aborted: convert(s.Aborted, func(t metadata.AbortedTransaction) *metadatapb.AbortedTransaction {
+					return &metadatapb.AbortedTransaction{ProducerId: t.ProducerID, First: int64(t.First)}
+				}),
+			}
 		}),
 	}
 }
 
 func (a *deltaApplier) mirroredTopic(t *metadatapb.Topic) *metadata.MirroredTopic {
 	m := t.Mirror
-	if m == nil || !a.check(len(m.Shards) == len(t.Partitions), "invalid mirrored topic") {
+	if m == nil {
+		return nil
+	}
+	state := decodeEnum(a, m.State, metadata.MirrorStopped)
+	grown := state == metadata.MirrorStopped && len(m.Shards) < len(t.Partitions)
+	if !a.check(grown || len(m.Shards) == len(t.Partitions), "invalid mirrored topic") {
 		return nil
 	}
 	return &metadata.MirroredTopic{
-		Name: m.Name, SourceID: a.id(m.SourceId), State: decodeEnum(a, m.State, metadata.MirrorFailed), Failure: m.Failure,
+		Name: m.Name, SourceID: a.id(m.SourceId), State: state, Failure: m.Failure, FailedOver: m.FailedOver,
 		FirstEpoch: ids.LeaderEpoch(m.FirstEpoch), SyncedMs: m.SyncedMs, Copied: m.Copied,
 		Shards: convert(m.Shards, func(s *metadatapb.MirroredShard) metadata.MirroredShard {
-			return metadata.MirroredShard{Accounted: ids.Offset(s.Accounted), Missed: s.Missed}
+			return metadata.MirroredShard{
+				Accounted: ids.Offset(s.Accounted), Missed: s.Missed, Stopped: s.Stopped, Stop: ids.Offset(s.Stop),
+				Aborted: convert(s.Aborted, func(t *metadatapb.AbortedTransaction) metadata.AbortedTransaction {
+					return metadata.AbortedTransaction{ProducerID: t.ProducerId, First: ids.Offset(t.First)}
+				}),
+			}
 		}),
 	}
 }

@@ -135,6 +135,12 @@ func (s *state) executeMirrors(b *metadata.Builder, position uint64, cmd metadat
 		res.Err = pauseMirror(b, c)
 	case metadata.DeleteMirror:
 		res.Err = s.deleteMirror(b, c)
+	case metadata.StopMirror:
+		res.Err = stopMirror(b, c)
+	case metadata.EndPromotion:
+		res.Err = endPromotion(b, c)
+	case metadata.EndSchemaImport:
+		res.Err = endSchemaImport(b, c)
 	case metadata.SyncMirror:
 		res = s.syncMirror(b, c)
 	case metadata.ReportMirroredShard:

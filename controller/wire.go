@@ -66,6 +66,8 @@ type forwardable struct {
 	DeleteTopics            *metadata.DeleteTopics
 	DeleteUser              *metadata.DeleteUser
 	DrainNode               *metadata.DrainNode
+	EndPromotion            *metadata.EndPromotion
+	EndSchemaImport         *metadata.EndSchemaImport
 	FinalizeFeature         *metadata.FinalizeFeature
 	FinalizeMetadataVersion *metadata.FinalizeMetadataVersion
 	InitializeTenant        *metadata.InitializeTenant
@@ -94,6 +96,7 @@ type forwardable struct {
 	SetTopicConfigs         *metadata.SetTopicConfigs
 	SetTopicDefaults        *metadata.SetTopicDefaults
 	StartRebalance          *metadata.StartRebalance
+	StopMirror              *metadata.StopMirror
 	StopNode                *metadata.StopNode
 	SyncMirror              *metadata.SyncMirror
 	ThrottleMoves           *metadata.ThrottleMoves

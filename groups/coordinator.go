@@ -132,6 +132,11 @@ func anyTenantDeleted(before, img *metadata.Image) bool {
 // is part of the storage format and must never change.
 func (c *Coordinator) ShardOf(k Key) int32 { return shardOf(k) }
 
+// ShardIDOf is like Coordinator.ShardOf, for a node without a coordinator.
+func ShardIDOf(k Key) ids.ShardID {
+	return ids.ShardID{Topic: metadata.GroupsTopicID, Partition: shardOf(k)}
+}
+
 // shardOf maps a group to its shard by the FNV-1a hash of the tenant, a zero byte and the group ID.
 func shardOf(k Key) int32 {
 	const offset, prime = 14695981039346656037, 1099511628211

@@ -64,6 +64,9 @@ func (s *shard) expireGroupLocked(e *groupEntry) {
 		expireShareLocked(s, e)
 		return
 	}
+	if e.copied && len(e.offsets) > 0 { // its consumers may move here at any time
+		return
+	}
 	expired := s.expiredOffsetsLocked(e, s.tx.Now())
 	s.c.metrics.offsetsExpired.Add(float64(len(expired)))
 	if len(expired) == len(e.offsets) && e.idle() {

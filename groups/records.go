@@ -39,6 +39,7 @@ const (
 
 	kindTxnOffset = 16 // an offset in an open transaction
 	kindShare     = 32 // the header or a member of a share group
+	kindCopied    = 64 // marks a group that only mirrors have written; requires metadata version 2
 )
 
 // Limits on the lengths in a decoded record. They are far above anything that the coordinator accepts.
@@ -120,7 +121,9 @@ func parseKey(b []byte) (k recordKey, err error) {
 	if len(b) < 2 {
 		return k, errBadRecord
 	}
-	knownKind := slices.Contains([]byte{kindGroup, kindOffset, kindUser, kindConsumer, kindTxnOffset, kindShare}, b[1])
+	knownKind := slices.Contains(
+		[]byte{kindGroup, kindOffset, kindUser, kindConsumer, kindTxnOffset, kindShare, kindCopied}, b[1],
+	)
 	if !knownKind || b[0] != keyVersion && b[0] != incarnationKeyVersion {
 		return k, errUnknownRecord
 	}

@@ -38,6 +38,8 @@ func (s *shard) Apply(tx *projection.Tx, r *projection.Record) error {
 	case tx != nil:
 	case k.kind == kindUser:
 		err = s.replayUser(e, r.Value)
+	case k.kind == kindCopied:
+		e.copied = r.Value != nil
 	case k.kind == kindConsumer:
 		e.consumerRecords.replay(string(k.member), r.Value)
 	case k.kind == kindShare:
@@ -45,7 +47,7 @@ func (s *shard) Apply(tx *projection.Tx, r *projection.Record) error {
 	default:
 		e.hasRecord, e.replayed = r.Value != nil, append(e.replayed[:0], r.Value...)
 	}
-	if tx == nil && !e.hasRecord && !e.hasUserRecord &&
+	if tx == nil && !e.hasRecord && !e.hasUserRecord && !e.copied &&
 		len(e.consumerRecords)+len(e.shareRecords)+len(e.offsets) == 0 {
 		s.removeLocked(e)
 	}

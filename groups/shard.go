@@ -42,6 +42,7 @@ type groupEntry struct {
 	hasRecord  bool                 // a group record has been written or queued
 	replayed   []byte               // the latest encoded group record, until Start decodes it
 	changesEnd ids.Offset           // log offset after the latest offset change that was queued
+	copied     bool                 // only mirrors have written the group; see CopyOffsets
 	removed    bool                 // no longer in shard.groups
 
 	account       account
@@ -102,7 +103,7 @@ func (s *shard) hasPendingLocked(e *groupEntry) bool {
 
 // storedLocked reports whether the log has, or may soon have, records for e.
 func (s *shard) storedLocked(e *groupEntry) bool {
-	return e.hasRecord || e.hasUserRecord || e.assigned() != nil || len(e.offsets) > 0 || s.hasPendingLocked(e)
+	return e.hasRecord || e.hasUserRecord || e.copied || e.assigned() != nil || len(e.offsets) > 0 || s.hasPendingLocked(e)
 }
 
 // respondLocked sends responses after the lock is released.
@@ -137,9 +138,17 @@ func (s *shard) findLocked(k Key) *groupEntry {
 	return s.groups[string(s.key)]
 }
 
-// getOrCreateLocked returns the group for k. If necessary, it creates the group and charges it to user, or
-// returns ErrTooManyGroups if that exceeds a limit.
+// getOrCreateLocked returns the group for a local client's request; see claimLocked and ensureLocked.
 func (s *shard) getOrCreateLocked(k Key, user string) (*groupEntry, error) {
+	if err := s.claimLocked(k); err != nil {
+		return nil, err
+	}
+	return s.ensureLocked(k, user)
+}
+
+// ensureLocked returns the group for k. If necessary, it creates the group and charges it to user, or returns
+// ErrTooManyGroups if that exceeds a limit.
+func (s *shard) ensureLocked(k Key, user string) (*groupEntry, error) {
 	if e := s.findLocked(k); e != nil {
 		return e, nil
 	}

@@ -48,27 +48,39 @@ func (c *Coordinator) ShareHeartbeat(r *ShareHeartbeatRequest, done func(Consume
 		reply(err)
 		return
 	}
-	c.stepShare(r.Key, r.User, r.Epoch == consumer.JoinEpoch, step, reply)
+	c.stepShare(shareStep{Key: r.Key, user: r.User, create: r.Epoch == consumer.JoinEpoch}, step, reply)
 }
 
-// stepShare runs step on a share group, and calls done with its error or the result of committing its changes. With
-// create, a missing group is created and charged to user, unless step fails.
-func (c *Coordinator) stepShare(
-	k Key, user string, create bool, step func(*consumer.Env, *share.Group) error, done func(error),
-) {
+// shareStep selects the group for stepShare.
+type shareStep struct {
+	Key
+	user   string
+	create bool // a missing group is created and charged to user, unless the step fails
+	copied bool // the step is a mirror's
+}
+
+// stepShare runs step on a share group, and calls done with its error or the result of committing its changes.
+func (c *Coordinator) stepShare(r shareStep, step func(*consumer.Env, *share.Group) error, done func(error)) {
+	k := r.Key
 	err := c.do(k, func(s *shard) error {
 		switch e := s.findLocked(k); {
+		case r.copied && s.isLocalLocked(k):
+			return ErrLocalGroup
 		case strings.TrimSpace(k.Group) == "" || len(k.Group) > queue.MaxGroupNameBytes:
 			return errShareGroupID
 		case e != nil && e.share == nil, s.txns.offsets[k] != nil:
 			return errNotShareGroup
-		case e == nil && !create:
+		case e == nil && !r.create:
 			return ErrGroupNotFound
 		}
 		if err := s.tx.CheckCapacity(); err != nil {
 			return clientError(err)
 		}
-		e, err := s.getOrCreateLocked(k, user)
+		find := s.getOrCreateLocked
+		if r.copied {
+			find = s.ensureLocked
+		}
+		e, err := find(k, r.user)
 		if err != nil {
 			return err
 		}
@@ -78,6 +90,7 @@ func (c *Coordinator) stepShare(
 		}
 		if err = step(c.shareEnv(e, s.tx.Now()), g); err == nil {
 			e.share = g
+			s.setCopiedLocked(e, r.copied)
 		}
 		s.applyEffectsLocked(e, &effects{})
 		if err == nil {
@@ -162,6 +175,8 @@ type ShareChange struct {
 	Kind   ShareChangeKind
 	User   string        // see JoinRequest
 	Topics []ids.TopicID // authorized by the caller
+	// Copied is set for a mirror's SeekQueues, which fails with ErrLocalGroup like CopyOffsets.
+	Copied bool
 	// MayRead authorizes the topics of DeleteShareGroup. It is called under a lock.
 	MayRead func(ids.TopicID) bool
 	// Apply changes the queues of the topics on their leaders. It is called without locks.
@@ -188,7 +203,7 @@ func (c *Coordinator) ChangeShare(r *ShareChange) error {
 	var begun *share.Group
 	var topics []ids.TopicID
 	result := make(chan error, 1)
-	c.stepShare(r.Key, r.User, r.Kind == SeekQueues, func(env *consumer.Env, g *share.Group) (err error) {
+	c.stepShare(shareStep{r.Key, r.User, r.Kind == SeekQueues, r.Copied}, func(env *consumer.Env, g *share.Group) (err error) {
 		if topics, err = r.begin(env, g); err == nil {
 			begun = g
 		}

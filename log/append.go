@@ -65,6 +65,9 @@ type AppendInput struct {
 	User string
 	// RequireFirstSequence rejects the batch of an unknown Kafka producer unless it starts at sequence 0.
 	RequireFirstSequence bool
+	// StopOffset is the end of the batches that a mirror has copied. Their producers belong to another cluster, and a
+	// local producer with the same ID does not continue them.
+	StopOffset ids.Offset
 	// RejectNew, if not nil, fails the append unless the batch is a duplicate.
 	RejectNew error
 	// Conditional makes the append fail unless the log end offset equals Expected.
@@ -109,6 +112,7 @@ func (l *Log) Append(in AppendInput) (AppendResult, error) {
 	if err := l.checkWritableLocked(); err != nil {
 		return AppendResult{}, err
 	}
+	l.producers.stopOffset = in.StopOffset
 	if in.End != nil {
 		if err := l.buildMarkerLocked(&in); err != nil {
 			return AppendResult{}, err

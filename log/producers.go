@@ -96,6 +96,17 @@ type producerTable struct {
 	transactionTable
 	// generationStarts is the number of consecutive generation-start batches at the end of the log.
 	generationStarts uint32
+	stopOffset       ids.Offset // from the latest AppendInput
+}
+
+// local returns the producer with the given ID, unless its last batch was copied by a mirror that has stopped. Otherwise
+// a local producer's batch could be taken for a duplicate, and acknowledged without being stored.
+func (t *producerTable) local(id int64) *producer {
+	p := t.byID[id]
+	if p != nil && len(p.recent) > 0 && p.recent[len(p.recent)-1].base < t.stopOffset {
+		return nil
+	}
+	return p
 }
 
 func newProducerTable(limit, window int) *producerTable {
@@ -107,7 +118,7 @@ func (t *producerTable) len() int { return len(t.byID) }
 // check validates the epoch and sequence number of a Kafka producer's batch (KIP-360, KAFKA-15591). For a duplicate
 // it returns the original batch. If requireFirst is set, an unknown producer must start at sequence 0.
 func (t *producerTable) check(h *recordbatch.Header, requireFirst bool) (dup *batchMetadata, err error) {
-	p := t.byID[h.ProducerID]
+	p := t.local(h.ProducerID)
 	switch {
 	case p == nil:
 		if requireFirst && h.BaseSequence != 0 {
@@ -124,7 +135,7 @@ func (t *producerTable) check(h *recordbatch.Header, requireFirst bool) (dup *ba
 		return nil, nil
 	}
 	last := h.LastSequence()
-	for i := len(p.recent) - 1; i >= 0; i-- {
+	for i := len(p.recent) - 1; i >= 0 && p.recent[i].base >= t.stopOffset; i-- {
 		if p.recent[i].first == h.BaseSequence && p.recent[i].last == last {
 			p.retried = true
 			return &p.recent[i], nil
@@ -143,7 +154,7 @@ func (t *producerTable) check(h *recordbatch.Header, requireFirst bool) (dup *ba
 // checkNative validates a native producer's 64-bit sequence number. If seq matches a recent batch, it returns that
 // batch without comparing payloads.
 func (t *producerTable) checkNative(id int64, seq uint64) (dup *batchMetadata, err error) {
-	p := t.byID[id]
+	p := t.local(id)
 	if p == nil || p.lastSeq < 0 {
 		if seq != 0 {
 			return nil, &errcode.SequenceError{Reason: errcode.SequenceUnknownProducer}
@@ -158,7 +169,7 @@ func (t *producerTable) checkNative(id int64, seq uint64) (dup *batchMetadata, e
 		return nil, &errcode.SequenceError{Reason: errcode.SequenceGap, Expected: next}
 	}
 	if next-seq <= math.MaxInt32 { // beyond this, the stored 31 bits are ambiguous
-		for i := len(p.recent) - 1; i >= 0; i-- {
+		for i := len(p.recent) - 1; i >= 0 && p.recent[i].base >= t.stopOffset; i-- {
 			if p.recent[i].first == NativeSequence(seq) {
 				p.retried = true
 				return &p.recent[i], nil

@@ -39,6 +39,10 @@ func (l *Log) BeginVerification(producerID int64, epoch int16) (v Verification, 
 	return Verification{valid: true, end: ids.Offset(l.end.Load())}, true
 }
 
+// MirrorCoordinatorEpoch identifies the markers that a mirror has written. No coordinator has this epoch, and neither
+// has a marker from an administrator, which is -1.
+const MirrorCoordinatorEpoch = -2
+
 // EndTransaction describes a marker to append; see AppendInput.End. The marker is written even if the producer has no
 // open transaction, so that it fences delayed batches.
 type EndTransaction struct {
@@ -106,7 +110,7 @@ func (t *producerTable) checkTransaction(h *recordbatch.Header, v Verification) 
 
 // checkMarker validates the marker of a local coordinator.
 func (t *producerTable) checkMarker(e *EndTransaction) error {
-	switch p := t.byID[e.ProducerID]; {
+	switch p := t.local(e.ProducerID); {
 	case e.ProducerID < 0 || e.ProducerEpoch < 0 || IsNativeProducer(e.ProducerID):
 		return errcode.New(errcode.InvalidRequest, "log: invalid producer in a transaction marker")
 	case e.Start != nil && (!p.inTransaction() || p.txnStart != *e.Start):
@@ -174,6 +178,10 @@ func (t *producerTable) apply(h *recordbatch.Header, batch []byte, now int64) {
 	p := t.byID[h.ProducerID]
 	if m, ok := recordbatch.ParseMarker(h, batch); ok {
 		p.coordinatorEpoch = max(0, m.CoordinatorEpoch)
+		if m.CoordinatorEpoch == MirrorCoordinatorEpoch {
+			// The producer belongs to another cluster. Its epoch must not fence a local producer with the same ID.
+			p.epoch, p.lastSeq, p.recent = 0, -1, nil
+		}
 		if i := slices.Index(t.open, p); i >= 0 {
 			t.ended = append(t.ended, endedTransaction{marker: base, stableBefore: t.open[0].txnStart})
 			t.open, p.txnStart = slices.Delete(t.open, i, i+1), ids.NoOffset

@@ -16,6 +16,15 @@ const (
 	MaxMirrorBytes = 512 << 10 // of one mirror, including its certificates
 	// MaxMirrorFailureBytes limits MirroredTopic.Failure.
 	MaxMirrorFailureBytes = 1 << 10
+	// MaxAbortedTransactions limits MirroredShard.Aborted.
+	MaxAbortedTransactions = 100
+)
+
+// The first mirror moves the next producer ID to a random value in this range. Producers of the source keep their IDs if
+// they change clusters without a restart, and both clusters would otherwise count from 0.
+const (
+	MinMirrorProducerID = 1 << 32
+	MaxMirrorProducerID = 1 << 37
 )
 
 // MirrorEpochMargin is how far the leader epochs of a mirrored topic start above those of its source. Every epoch that
@@ -32,9 +41,34 @@ type Mirror struct {
 	// Topics and ExcludeTopics are RE2 expressions for whole names. They select the topics to start copying. If Topics
 	// is empty, it selects all.
 	Topics, ExcludeTopics []string
+	// Groups and ExcludeGroups likewise select the groups whose offsets are copied.
+	Groups, ExcludeGroups []string
+	Registry              MirrorRegistry
 	BytesPerSecond        int64 // on each node; 0 means unlimited
 	Paused                bool
+	Cutover               Cutover
 }
+
+// Cutover is the progress of the move from a mirror's source to this cluster.
+type Cutover struct {
+	// PromoteByMs is the time, in Unix milliseconds, at which the running promotion is abandoned. It is 0 if there is
+	// none.
+	PromoteByMs int64
+	PromoteAll  bool  // the running promotion includes the topics that appear meanwhile
+	Stops       int64 // counts the promotions that have succeeded, and the failovers
+	Closed      bool  // all topics were stopped, so the mirror starts no new ones
+	FailedOver  bool  // all topics have failed over, so the source is never contacted again
+	Importing   bool  // the mirror may have put the tenant's schema registry into IMPORT mode
+}
+
+// MirrorRegistry describes the schema registry of a mirror's source. URL is empty if schemas are not copied.
+type MirrorRegistry struct{ URL, User, Password string }
+
+// String keeps the secret out of formatted output.
+func (r MirrorRegistry) String() string { return r.URL }
+
+// GoString is like String.
+func (r MirrorRegistry) GoString() string { return r.String() }
 
 // MirrorSource describes how to connect to the source of a mirror.
 type MirrorSource struct {
@@ -54,8 +88,11 @@ func (s MirrorSource) GoString() string { return s.String() }
 // Bytes returns the size of the mirror's text.
 func (m *Mirror) Bytes() int {
 	s := &m.Source
-	fields := []string{m.Name, m.Tenant, m.ClusterID, s.CA, s.Certificate, s.Key, s.Mechanism, s.User, s.Password}
-	return textBytes(slices.Concat(fields, s.Addrs, m.Topics, m.ExcludeTopics)...)
+	fields := []string{
+		m.Name, m.Tenant, m.ClusterID, s.CA, s.Certificate, s.Key, s.Mechanism, s.User, s.Password,
+		m.Registry.URL, m.Registry.User, m.Registry.Password,
+	}
+	return textBytes(slices.Concat(fields, s.Addrs, m.Topics, m.ExcludeTopics, m.Groups, m.ExcludeGroups)...)
 }
 
 func (m *Mirror) compareKey(o *Mirror) int { return strings.Compare(m.Name, o.Name) }
@@ -104,13 +141,16 @@ type MirrorState uint8
 
 // The values are stored in the metadata.
 const (
-	Mirroring    MirrorState = iota // records are copied, unless the mirror is paused
-	MirrorFailed                    // the source can no longer be copied exactly
+	Mirroring       MirrorState = iota // records are copied, unless the mirror is paused
+	MirrorFailed                       // the source can no longer be copied exactly
+	MirrorPromoting                    // like Mirroring, until everything has been copied or the promotion times out
+	MirrorStopping                     // the leaders abort the open transactions and report their stop offsets
+	MirrorStopped                      // an ordinary topic
 )
 
 // MirroredTopic is the state of a topic that a mirror has created. It is immutable once it is part of an Image.
 type MirroredTopic struct {
-	Name     string      // of the mirror
+	Name     string      // of the mirror; empty once that has been deleted
 	SourceID ids.TopicID // zero if the source has no topic IDs
 	State    MirrorState
 	Failure  string // why the state is MirrorFailed
@@ -119,8 +159,10 @@ type MirroredTopic struct {
 	// SyncedMs is a time, in Unix milliseconds, before which nothing was written to the source that the copy lacks. It
 	// is updated rarely. Until Copied is set, it is the start of the first copy.
 	SyncedMs int64
-	Copied   bool            // every partition has reached the source's end at least once
-	Shards   []MirroredShard // one for each partition
+	Copied   bool // every partition has reached the source's end at least once
+	// FailedOver is set if the topic was stopped without waiting for the source.
+	FailedOver bool
+	Shards     []MirroredShard // one for each partition that was copied
 }
 
 // MirroredShard is the state of one partition of a MirroredTopic.
@@ -129,6 +171,16 @@ type MirroredShard struct {
 	// counted, or were deleted before the mirror began.
 	Accounted ids.Offset
 	Missed    int64
+
+	Stopped bool
+	Stop    ids.Offset           // the first offset that is written locally; 0 unless Stopped
+	Aborted []AbortedTransaction // by the stop; the oldest MaxAbortedTransactions
+}
+
+// AbortedTransaction is a transaction that was open in a partition when its mirror stopped.
+type AbortedTransaction struct {
+	ProducerID int64
+	First      ids.Offset
 }
 
 // Clone returns a copy of m that may be modified until it is passed to a Builder.
@@ -139,18 +191,37 @@ func (m *MirroredTopic) Clone() *MirroredTopic {
 }
 
 // ReadOnly reports whether only a mirror may change the records of t.
-func (t *Topic) ReadOnly() bool { return t.Mirror != nil }
+func (t *Topic) ReadOnly() bool { return t.Mirror != nil && t.Mirror.State != MirrorStopped }
 
-// Copying reports whether a mirror may append to t.
-func (t *Topic) Copying() bool { return t.Mirror != nil && t.Mirror.State == Mirroring }
+// InMirrorState reports whether a mirror has created t, and t is in one of the states.
+func (t *Topic) InMirrorState(states ...MirrorState) bool {
+	return t.Mirror != nil && slices.Contains(states, t.Mirror.State)
+}
 
-// CheckWritable returns a PolicyViolation error if t is read-only.
-func (t *Topic) CheckWritable() error {
-	if !t.ReadOnly() {
-		return nil
+// Copying reports whether a mirror may fetch records for t.
+func (t *Topic) Copying() bool { return t.InMirrorState(Mirroring, MirrorPromoting) }
+
+// StopOffset returns the offset below which the records of a partition came from a mirror that has stopped. It is 0 for
+// any other partition.
+func (t *Topic) StopOffset(partition int32) ids.Offset {
+	if t.Mirror == nil || int(partition) >= len(t.Mirror.Shards) {
+		return 0
 	}
-	return errcode.Newf(errcode.PolicyViolation, "topic %s is read-only, because mirror %s copies it from another cluster",
-		t.FullName(), t.Mirror.Name)
+	return t.Mirror.Shards[partition].Stop
+}
+
+// CheckWritable returns an error if t is read-only. Its kind is NotEnoughReplicas, which clients retry, if t is about to
+// become writable, and otherwise PolicyViolation.
+func (t *Topic) CheckWritable() error {
+	switch {
+	case !t.ReadOnly():
+		return nil
+	case t.InMirrorState(MirrorPromoting, MirrorStopping):
+		return errcode.Newf(errcode.NotEnoughReplicas, "topic %s becomes writable when mirror %s has stopped copying it",
+			t.FullName(), t.Mirror.Name)
+	}
+	return errcode.Newf(errcode.PolicyViolation, "topic %s is read-only, because mirror %s copies it from another "+
+		"cluster: see felixctl mirror promote --help", t.FullName(), t.Mirror.Name)
 }
 
 // IsMirroredConfig reports whether a mirror copies the named topic config. It does not copy those that concern
@@ -160,10 +231,35 @@ func IsMirroredConfig(name string) bool {
 	return d != nil && d.Inapplicable() == "" && name != "min.insync.replicas" && name != ConfigConsistency
 }
 
-// PutMirror creates a mirror or changes its settings. A change keeps the tenant, the cluster ID and Paused.
+// PutMirror creates a mirror or changes its settings. A change keeps the tenant, the cluster ID, Paused and the
+// progress in Cutover.
 type PutMirror struct {
 	Mirror Mirror
 	Create bool
+	// NextProducerID is a random value between MinMirrorProducerID and MaxMirrorProducerID. Only Create uses it.
+	NextProducerID int64
+}
+
+// StopMirror starts to make mirrored topics writable. It can be repeated.
+type StopMirror struct {
+	Name   string
+	Topics []ids.TopicID // empty means all
+	// PromoteByMs is the deadline of a promotion, in Unix milliseconds. 0 means a failover.
+	PromoteByMs int64
+}
+
+// EndPromotion ends the promotion of a mirror whose Cutover is still Observed. If Complete lists exactly the promoting
+// topics, they stop. If it is empty, they return to Mirroring.
+type EndPromotion struct {
+	Name     string
+	Observed Cutover
+	Complete []ids.TopicID
+}
+
+// EndSchemaImport clears Cutover.Importing of a mirror whose Cutover is still Observed.
+type EndSchemaImport struct {
+	Name     string
+	Observed Cutover
 }
 
 // PauseMirror pauses or resumes a mirror.
@@ -205,16 +301,22 @@ type NewSourceTopic struct {
 	ReplicationFactor int16
 }
 
-// ReportMirroredShard records an event of a mirrored partition that Broker leads. If Failure is set, the topic fails.
-// Otherwise the source has deleted the offsets [MissedFrom, MissedTo) before they were copied. It can be repeated.
+// ReportMirroredShard records one event of a mirrored partition that Broker leads. It can be repeated.
 type ReportMirroredShard struct {
-	Broker               ids.BrokerID
-	Topic                ids.TopicID
-	Partition            int32
-	Failure              string
-	MissedFrom, MissedTo ids.Offset
+	Broker    ids.BrokerID
+	Topic     ids.TopicID
+	Partition int32
+
+	Failure              string               // fails the topic
+	MissedFrom, MissedTo ids.Offset           // the source has deleted this range before it was copied
+	Aborting             []AbortedTransaction // the leader of a stopping topic is about to abort these
+	Stopped              bool                 // no transaction is open, and the log is committed up to its end, Stop
+	Stop                 ids.Offset
 }
 
+func (StopMirror) command()          {}
+func (EndPromotion) command()        {}
+func (EndSchemaImport) command()     {}
 func (PutMirror) command()           {}
 func (PauseMirror) command()         {}
 func (DeleteMirror) command()        {}

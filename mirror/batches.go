@@ -41,7 +41,8 @@ func splitBatches(records []byte, highWatermark ids.Offset, maxBatchBytes int) (
 			return batches, fmt.Errorf("the source sent a corrupt batch: %w", err)
 		}
 		if len(data) > maxBatchBytes {
-			return batches, failf("a batch has %d bytes, but this node accepts only %d", len(data), maxBatchBytes)
+			return batches, failf("a batch has %d bytes, but this node accepts only %d: raise memory_budget_bytes",
+				len(data), maxBatchBytes)
 		}
 		batches, records, next = append(batches, batch{h, data}), rest, h.NextOffset()
 	}

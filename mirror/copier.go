@@ -51,6 +51,7 @@ type slot struct {
 	partition             // as of the end of the last fetch
 	latest    shardWriter // of the current term, which may be newer than partition.shard
 	claimed   bool        // a fetcher has a copy of partition, and will overwrite it
+	dropped   bool        // this node no longer leads the shard, so the release removes the slot
 	since     time.Time   // when this node became the leader
 }
 
@@ -80,6 +81,8 @@ func (c *copier) run(ctx context.Context, m *metadata.Mirror, control *client) {
 		s.route, s.err, s.retryAt, s.suspectedSince = route{}, nil, time.Time{}, time.Time{}
 	}
 	c.mu.Unlock()
+
+	fetchers.Go(func() { c.runStops(ctx) })
 
 	var changed <-chan struct{}
 	var assigned time.Time
@@ -127,11 +130,14 @@ func (c *copier) assign(m *metadata.Mirror) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	maps.DeleteFunc(c.slots, func(id ids.ShardID, s *slot) bool {
+		// The slot of a deleted copy must never be claimed again. It would share a request with the next copy of the same
+		// source partition, which would take the response for the other's offset as a gap.
 		_, leads := led[id]
-		return !leads && !s.claimed
+		s.dropped = !leads
+		return s.dropped && !s.claimed
 	})
 	for id, shard := range led {
-		if shard == nil || int(id.Partition) >= len(shard.Topic().Partitions) {
+		if shard == nil || int(id.Partition) >= len(shard.Topic().Mirror.Shards) {
 			continue
 		}
 		w := broker.MirrorWriter{Shard: shard}
@@ -148,7 +154,7 @@ func newPartition(id ids.ShardID, w shardWriter) partition {
 	return partition{
 		id: id, name: topicPartition{t.FullName(), id.Partition}, shard: w,
 		sourceStart: t.Mirror.Shards[id.Partition].Accounted, sourceEnd: ids.NoOffset,
-		progress: progress{synced: time.UnixMilli(t.Mirror.SyncedMs), copied: t.Mirror.Copied},
+		progress: progress{synced: time.UnixMilli(t.Mirror.SyncedMs), copied: t.Mirror.Copied, stored: true},
 	}
 }
 
@@ -172,7 +178,9 @@ func (c *copier) release(claimed []*partition) {
 	defer c.mu.Unlock()
 	for _, p := range claimed {
 		s := c.slots[p.id]
-		s.partition, s.claimed = *p, false
+		if s.partition, s.claimed = *p, false; s.dropped {
+			delete(c.slots, p.id)
+		}
 	}
 }
 
@@ -186,11 +194,14 @@ func (c *copier) claim(to endpoint) (claimed []*partition, wait time.Duration, n
 			backlogged, wait = append(backlogged, p), shortWait
 			return true
 		}
-		if b := p.shard.Bounds(); b.Start < min(p.sourceStart, b.End) {
+		if b := p.shard.Bounds(); b.Start < min(p.firstCopied(), b.End) {
 			wait = shortWait // the log start offset can advance once the followers have reached it
 		}
 		return false
 	})
+	if i := slices.IndexFunc(claimed, func(p *partition) bool { return p.alone }); i >= 0 {
+		claimed, backlogged, wait = []*partition{claimed[i]}, slices.Concat(backlogged, claimed[:i], claimed[i+1:]), shortWait
+	}
 	c.release(backlogged)
 	if len(claimed) > 0 {
 		return claimed, wait, true
@@ -363,9 +374,13 @@ func (c *copier) reportMissed(ctx context.Context, id ids.ShardID, from, to ids.
 }
 
 func (c *copier) report(ctx context.Context, id ids.ShardID, cmd metadata.ReportMirroredShard) error {
+	cmd.Broker, cmd.Topic, cmd.Partition = c.opts.Broker.Self(), id.Topic, id.Partition
+	return c.opts.propose(ctx, cmd)
+}
+
+func (o *Options) propose(ctx context.Context, cmd metadata.Command) error {
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
-	cmd.Broker, cmd.Topic, cmd.Partition = c.opts.Broker.Self(), id.Topic, id.Partition
-	res, err := c.opts.Controller.Propose(ctx, cmd)
+	res, err := o.Controller.Propose(ctx, cmd)
 	return cmp.Or(err, res.Err)
 }

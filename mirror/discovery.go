@@ -36,6 +36,16 @@ type sourceTopic struct {
 type discovery struct {
 	topics  []*sourceTopic
 	skipped []apitypes.MirrorSkipped
+	// uncopied holds the selected topics that have partitions without a copy. A group's output may be in them.
+	uncopied map[string]bool
+}
+
+// postpone lists a topic that cannot be created or updated at present.
+func (d *discovery) postpone(t *sourceTopic, reason error) {
+	d.skip(t.name, reason)
+	if t.local == nil || int(t.partitions) > len(t.local.Partitions) {
+		d.uncopied[t.name] = true
+	}
 }
 
 func (d *discovery) skip(topic string, reason error) {
@@ -90,18 +100,30 @@ func matching(ctx context.Context, expressions, names []string) (map[string]bool
 	return matched, nil
 }
 
+// selectNames returns the names that match an expression in include, or all if it is empty, but none in exclude.
+func selectNames(ctx context.Context, include, exclude, names []string) (map[string]bool, error) {
+	included, includeErr := matching(ctx, include, names)
+	excluded, excludeErr := matching(ctx, exclude, names)
+	selected := map[string]bool{}
+	for _, name := range names {
+		if (len(include) == 0 || included[name]) && !excluded[name] {
+			selected[name] = true
+		}
+	}
+	return selected, cmp.Or(includeErr, excludeErr)
+}
+
 // selectTopics returns the topics that are being copied, and those that the patterns of m add.
 func selectTopics(
 	ctx context.Context, resp *kmsg.MetadataResponse, image *metadata.Image, m *metadata.Mirror,
 ) (*discovery, error) {
 	all := newLeaderTable(resp).topics
 	names := slices.Sorted(maps.Keys(all))
-	included, includeErr := matching(ctx, m.Topics, names)
-	excluded, excludeErr := matching(ctx, m.ExcludeTopics, names)
-	if err := cmp.Or(includeErr, excludeErr); err != nil {
+	selected, err := selectNames(ctx, m.Topics, m.ExcludeTopics, names)
+	if err != nil {
 		return nil, err
 	}
-	d := &discovery{}
+	d := &discovery{uncopied: map[string]bool{}}
 	for _, name := range names {
 		remote := all[name]
 		namespace, stream := ids.ParseStreamName(name)
@@ -113,21 +135,25 @@ func selectTopics(
 			t.epoch = max(t.epoch, ids.LeaderEpoch(remote.Partitions[i].LeaderEpoch))
 		}
 		isCopy := t.local != nil && t.local.Mirror != nil && t.local.Mirror.Name == m.Name
-		selected := (len(m.Topics) == 0 || included[name]) && !excluded[name]
 		invalid := cmp.Or(metadata.ValidateTopicName(name), sourceError(remote.ErrorCode))
 		switch {
+		case isCopy && !t.local.Copying():
+		case isCopy && (invalid != nil || isRecreated(t.local.Mirror.SourceID, t.id)):
+			// The copier detects a topic that was created again. Its partitions, configs and offsets must not be adopted.
+			d.uncopied[name] = true
 		case isCopy:
-			// The copier detects a topic that was created again, whose partitions and configs must not be adopted.
-			if t.local.Copying() && invalid == nil && !isRecreated(t.local.Mirror.SourceID, t.id) {
-				d.topics = append(d.topics, t)
-			}
-		case !selected:
+			d.topics = append(d.topics, t)
+		case !selected[name]:
 		case remote.IsInternal || metadata.IsReservedTopic(namespace, stream) || name == "__remote_log_metadata":
 			d.skip(name, errors.New(apitypes.ReasonInternalTopic))
-		case invalid != nil:
-			d.skip(name[:min(len(name), metadata.MaxTopicLength)], invalid)
 		case t.local != nil:
 			d.skip(name, errors.New("a topic with this name exists here: delete it to have it copied"))
+		case m.Cutover.Closed:
+			d.skip(name, errors.New("all topics have been promoted, so the mirror copies no further ones"))
+		case remote.ErrorCode != 0:
+			d.postpone(t, sourceError(remote.ErrorCode))
+		case invalid != nil:
+			d.skip(name[:min(len(name), metadata.MaxTopicLength)], invalid)
 		default:
 			d.topics = append(d.topics, t)
 		}
@@ -153,9 +179,9 @@ func (d *discovery) readConfigs(ctx context.Context, c *client, topics []*source
 	for _, t := range topics {
 		switch r := results[t.name]; {
 		case r == nil:
-			d.skip(t.name, errors.New("the source did not describe its configs"))
+			d.postpone(t, errors.New("the source did not describe its configs"))
 		case r.ErrorCode != 0:
-			d.skip(t.name, fmt.Errorf("its configs cannot be read: %w", sourceError(r.ErrorCode)))
+			d.postpone(t, fmt.Errorf("its configs cannot be read: %w", sourceError(r.ErrorCode)))
 		default:
 			t.configs = d.selectConfigs(t.name, r.Configs)
 		}
@@ -203,16 +229,13 @@ func (d *discovery) readStarts(ctx context.Context, c *client, topics []*sourceT
 			partitions = append(partitions, topicPartition{t.name, p})
 		}
 	}
-	if len(partitions) == 0 {
-		return
-	}
 	offsets, err := listOffsets(ctx, c, earliestOffset, partitions)
 	for _, t := range topics {
 		for p := range t.partitions {
 			start, ok := offsets[topicPartition{t.name, p}]
 			if !ok {
 				t.starts = nil
-				d.skip(t.name, fmt.Errorf("partition %d is unavailable: %w", p, explain("the source", cmp.Or(err, errNoResult))))
+				d.postpone(t, fmt.Errorf("partition %d is unavailable: %w", p, explain("the source", cmp.Or(err, errNoResult))))
 				break
 			}
 			t.starts = append(t.starts, start)

@@ -4,7 +4,8 @@
 // Every node runs a [Service]. For each mirror it runs up to two tasks:
 //
 //   - On a broker, a copier appends to the shards that the node leads. It has two fetchers for each source broker.
-//   - On the controllers' leader, a tracker makes topics, partitions and configs follow the source.
+//   - On the controllers' leader, a tracker makes topics, partitions, configs, group offsets and schemas follow the
+//     source, and completes promotions.
 //
 // # Invariants
 //
@@ -13,8 +14,9 @@
 //     one local term, one leader epoch of the source and one connection.
 //   - Every connection has been checked against the mirror's cluster ID.
 //   - At most one fetcher works on a partition at a time.
+//   - Group offsets and log start offsets apply only when every record that preceded them on the source is stable here.
 //
 // # Locking
 //
-// Service.mu, copier.mu and tracker.mu are leaves. None is held during I/O.
+// Service.mu, Gate.mu, copier.mu and tracker.mu are leaves. None is held during I/O.
 package mirror

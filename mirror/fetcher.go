@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -91,6 +92,7 @@ func (f *fetcher) fetch(ctx context.Context, claimed []*partition, wait time.Dur
 	if ctx.Err() != nil {
 		return 0
 	}
+	oversized := err != nil && strings.Contains(err.Error(), "invalid large response size") // kgo has no value for it
 	if err != nil {
 		err = explain(f.endpoint.addr, err)
 	} else {
@@ -98,6 +100,9 @@ func (f *fetcher) fetch(ctx context.Context, claimed []*partition, wait time.Dur
 	}
 	if err != nil {
 		for _, p := range claimed {
+			if oversized { // fetching each partition by itself shows which one has the batch
+				p.alone, p.oversized = true, len(claimed) == 1
+			}
 			p.route = route{}
 			c.finish(p, err)
 		}
@@ -119,7 +124,9 @@ func (f *fetcher) fetch(ctx context.Context, claimed []*partition, wait time.Dur
 			p.route = route{}
 			c.finish(p, sourceError(r.ErrorCode))
 		default:
-			round.offset = offsets[i]
+			if round.offset = offsets[i]; round.offset >= p.shard.Bounds().End {
+				p.alone, p.oversized = false, false
+			}
 			bytes, err := p.store(ctx, &round, r)
 			c.finish(p, err)
 			total += bytes

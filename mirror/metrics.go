@@ -1,10 +1,13 @@
 package mirror
 
 import (
+	"cmp"
+
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/metadata"
 )
 
 var (
@@ -18,6 +21,13 @@ var (
 		"Topics of a mirror in each state. Every node reports the same values.", []string{"mirror", "state"}, nil)
 	missedOffsets = prometheus.NewDesc("felix_mirror_missed_offsets",
 		"Offsets that the source deleted before they were copied. Every node reports the same value.", mirrorLabel, nil)
+	checkpointAge = prometheus.NewDesc("felix_mirror_checkpoint_age_seconds",
+		"Age of the group offsets that were copied last, or the time since copying them began. Only the controllers' "+
+			"leader reports it, and not after a failover of all topics.", mirrorLabel, nil)
+	writtenLater = prometheus.NewDesc("felix_mirror_topics_written_after_promotion",
+		"Promoted topics that have grown on the source. Only the controllers' leader reports it.", mirrorLabel, nil)
+	stalledGroups = prometheus.NewDesc("felix_mirror_stalled_groups",
+		"Groups that have waited on this node for more than 15 seconds for their offsets to be copied.", mirrorLabel, nil)
 )
 
 type metrics struct {
@@ -47,7 +57,9 @@ func (m *metrics) remove(mirror string) {
 
 // Describe implements prometheus.Collector.
 func (m *metrics) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{lagRecords, lagSeconds, topicCount, missedOffsets} {
+	for _, d := range []*prometheus.Desc{
+		lagRecords, lagSeconds, topicCount, missedOffsets, checkpointAge, writtenLater, stalledGroups,
+	} {
 		ch <- d
 	}
 }
@@ -74,6 +86,10 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 				}
 			}
 		}
+		if r := tasks[mirror.Name]; r != nil {
+			r.tracker.collectMetrics(mirror, gauge)
+		}
+		gauge(stalledGroups, float64(len(m.service.stalledGroups(mirror))))
 		gauge(lagRecords, float64(records))
 		gauge(lagSeconds, float64(lagMs)/1000)
 		gauge(missedOffsets, float64(missed))
@@ -81,4 +97,13 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 			gauge(topicCount, float64(states[state]), state)
 		}
 	}
+}
+
+func (t *tracker) collectMetrics(m *metadata.Mirror, gauge func(*prometheus.Desc, float64, ...string)) {
+	status, leading := t.report()
+	if !leading || m.Cutover.FailedOver {
+		return
+	}
+	gauge(writtenLater, float64(len(status.WrittenLater)))
+	gauge(checkpointAge, float64(t.opts.Now().UnixMilli()-cmp.Or(status.CheckpointMs, status.SinceMs))/1000)
 }

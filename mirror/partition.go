@@ -28,6 +28,8 @@ const (
 // errSourceBehind is usually temporary: a new leader's high watermark starts below that of its predecessor.
 var errSourceBehind = errors.New("the source's high watermark is below the end of the copy")
 
+var errOversized = errors.New("the source has a batch that is too large for this node: raise memory_budget_bytes")
+
 // shardWriter is the part of broker.MirrorWriter that a partition uses.
 type shardWriter interface {
 	Topic() *metadata.Topic
@@ -39,6 +41,7 @@ type shardWriter interface {
 	AppendMarker(at ids.Offset, m recordbatch.Marker, timestamp int64) error
 	AdvanceStart(ids.Offset) error
 	Commit(now bool)
+	Settle(context.Context) (ids.Offset, error)
 }
 
 // endpoint identifies a fetcher.
@@ -71,6 +74,9 @@ type partition struct {
 
 	checked link // over which the last batch was found to match the source
 	probing bool // the next fetch only tests whether the source has the log end offset
+	// alone is set after a response was too large, until a fetch at the log end offset succeeds. oversized is set if that
+	// response was for this partition only.
+	alone, oversized bool
 
 	sourceStart, sourceEnd ids.Offset // as last reported; sourceEnd is NoOffset before that
 	progress               progress
@@ -89,6 +95,7 @@ type progress struct {
 	// the start of the first copy.
 	synced time.Time
 	copied bool
+	stored bool // synced is from the metadata, and may be much older than the truth
 	// At targetTime, the source ended at target. The time is zero if the copy has reached it.
 	target     ids.Offset
 	targetTime time.Time
@@ -97,10 +104,10 @@ type progress struct {
 // observe records that the source ended at sourceEnd at the time now, and that the copy ends at end.
 func (p *progress) observe(end, sourceEnd ids.Offset, now time.Time) {
 	if !p.targetTime.IsZero() && end >= p.target {
-		p.synced, p.copied, p.targetTime = p.targetTime, true, time.Time{}
+		p.synced, p.copied, p.stored, p.targetTime = p.targetTime, true, false, time.Time{}
 	}
 	if end >= sourceEnd {
-		p.synced, p.copied = now, true
+		p.synced, p.copied, p.stored = now, true, false
 	} else if p.targetTime.IsZero() {
 		p.target, p.targetTime = sourceEnd, now
 	}
@@ -158,10 +165,16 @@ func (p *partition) store(ctx context.Context, f *fetched, r *kmsg.FetchResponse
 	}
 	b := p.shard.Bounds()
 	p.progress.observe(b.End, p.sourceEnd, f.received)
-	if start := min(p.sourceStart, b.HighWatermark); start > b.Start {
+	if start := min(p.firstCopied(), b.HighWatermark); start > b.Start {
 		return bytes, p.shard.AdvanceStart(start)
 	}
 	return bytes, nil
+}
+
+// firstCopied returns the offset since which the copy is complete. The log starts there at once, whereas the source's
+// later deletions wait for a checkpoint.
+func (p *partition) firstCopied() ids.Offset {
+	return p.shard.Topic().Mirror.Shards[p.id.Partition].Accounted
 }
 
 // checkOverlap reports whether the source is known to continue the copy, which ends at end.
@@ -222,7 +235,7 @@ func (p *partition) appendBatches(ctx context.Context, f *fetched, batches []bat
 	} else if p.sourceStart < p.sourceEnd {
 		return nil
 	}
-	if err := p.checkTombstones(f.sent, len(batches) > 0); err != nil {
+	if err := p.checkTombstones(f.sent, batches); err != nil {
 		return err
 	}
 	if end < first {
@@ -242,17 +255,34 @@ func (p *partition) appendBatches(ctx context.Context, f *fetched, batches []bat
 
 // checkTombstones fails if the source may have removed a tombstone or an abort marker that the copy needs. The copy
 // would keep a deleted key, or the producer's next commit marker would commit aborted records.
-func (p *partition) checkTombstones(requested time.Time, hasBatches bool) error {
+func (p *partition) checkTombstones(requested time.Time, batches []batch) error {
 	config := p.shard.Topic().Config
 	if b := p.shard.Bounds(); b.End <= max(b.Start, p.sourceStart) {
 		p.progress.synced = requested // the copy keeps no record that a missing one could affect
 	}
 	lag := requested.Sub(p.progress.synced)
-	if !hasBatches || !config.CleanupCompact || lag.Milliseconds() <= config.DeleteRetentionMs {
+	if len(batches) == 0 || !config.CleanupCompact || lag.Milliseconds() <= config.DeleteRetentionMs {
+		return nil
+	}
+	// A new leader knows only an upper limit of the lag, and a copy that keeps up still lags by a fetch. Neither is a
+	// reason to fail while the source has evidently removed nothing.
+	if (p.progress.stored || lag < idleTime) && isComplete(p.shard.Bounds().End, batches) {
 		return nil
 	}
 	return failf("the copy is %v behind, which exceeds delete.retention.ms (%d), so the source may have compacted "+
 		"deletions that it lacks", lag.Round(time.Millisecond), config.DeleteRetentionMs)
+}
+
+// isComplete reports whether the batches have a record for every offset from the given one.
+func isComplete(from ids.Offset, batches []batch) bool {
+	for i := range batches {
+		b := &batches[i]
+		if b.base() != from || b.RecordCount != b.LastOffsetDelta+1 {
+			return false
+		}
+		from = b.next()
+	}
+	return true
 }
 
 // skipDeleted fills the offsets [from, to), which the source has deleted.
@@ -340,6 +370,9 @@ func (p *partition) outOfRange(start, highWatermark ids.Offset) error {
 
 // finish records the outcome of an attempt to copy.
 func (p *partition) finish(err error, now time.Time) {
+	if p.oversized {
+		err = errOversized
+	}
 	f, failed := errors.AsType[*failure](err)
 	switch {
 	case errors.Is(err, errSourceBehind):

@@ -32,10 +32,11 @@ func (l *checkedLog) Topic() *metadata.Topic {
 func (l *checkedLog) Bounds() broker.Bounds {
 	return broker.Bounds{Start: l.start, HighWatermark: l.end, End: l.end}
 }
-func (l *checkedLog) LastBatch() ([]byte, error)               { return l.last, nil }
-func (l *checkedLog) OpenTransactions() []broker.ProducerState { return nil }
-func (l *checkedLog) UncommittedBytes(int) int                 { return 0 }
-func (l *checkedLog) Commit(bool)                              {}
+func (l *checkedLog) LastBatch() ([]byte, error)                 { return l.last, nil }
+func (l *checkedLog) OpenTransactions() []broker.ProducerState   { return nil }
+func (l *checkedLog) UncommittedBytes(int) int                   { return 0 }
+func (l *checkedLog) Settle(context.Context) (ids.Offset, error) { return l.end, nil }
+func (l *checkedLog) Commit(bool)                                {}
 
 func (l *checkedLog) AppendBatch(h recordbatch.Header, data []byte) error {
 	if h.IsControl() || recordbatch.CheckCRC(data) != nil {

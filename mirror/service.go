@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"sync"
 	"time"
 
@@ -16,19 +17,27 @@ import (
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/groups"
+	"github.com/felixlog/felix/groups/queue"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/network"
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/metadata"
 )
 
-// Options configures a Service. All fields but Broker and Registerer are required.
+// Options configures a Service. All fields but Broker, Groups and Registerer are required.
 type Options struct {
 	Controller broker.Metadata
 	Leading    func() bool    // reports whether this node leads the controllers
 	Broker     *broker.Broker // nil without the broker role
 	RPC        *rpc.Endpoint
 	Nodes      func() []rpc.Target // returns this node, the live brokers and the controllers' leader
+
+	Gate   *Gate
+	Groups *groups.Coordinator // nil without a Kafka listener
+	Queues queue.Remote
+	// Registry returns the API of the schema registry, with all permissions in the mirror's tenant.
+	Registry func(*metadata.Mirror) http.Handler
 
 	DefaultReplicationFactor func() int
 	MaxBatchBytes            int            // the largest batch that replicas and readers accept
@@ -69,6 +78,8 @@ func New(ctx context.Context, opts Options) *Service {
 // Run follows the mirrors in the metadata until ctx is done. It must return before the broker is closed.
 func (s *Service) Run(ctx context.Context) {
 	defer statusMethod.Handle(s.opts.RPC, s.serveStatus)()
+	defer copyGroupMethod.Handle(s.opts.RPC, s.serveCopyGroup)()
+	defer appliedMethod.Handle(s.opts.RPC, s.serveApplied)()
 	defer s.apply(ctx, metadata.NewImage(nil))
 	for ctx.Err() == nil {
 		changed := s.opts.Controller.Changed()
@@ -83,7 +94,7 @@ func (s *Service) Run(ctx context.Context) {
 // apply starts and stops tasks to match image. Only Run writes s.mirrors, so it reads the map without the lock.
 func (s *Service) apply(ctx context.Context, image *metadata.Image) {
 	for name, r := range s.mirrors {
-		if m := image.Mirror(name); m == nil || m.Tenant != r.settings.Tenant {
+		if m := image.Mirror(name); m == nil || m.Tenant != r.settings.Tenant || m.ClusterID != r.settings.ClusterID {
 			r.stop()
 			s.metrics.remove(name)
 			s.mu.Lock()
@@ -95,7 +106,9 @@ func (s *Service) apply(ctx context.Context, image *metadata.Image) {
 		r := s.mirrors[m.Name]
 		switch {
 		case r == nil:
-			r = &running{tracker: &tracker{opts: &s.opts, logger: s.opts.Logger.With(zap.String("mirror", m.Name))}}
+			r = &running{tracker: &tracker{
+				opts: &s.opts, dialer: s.dialer, logger: s.opts.Logger.With(zap.String("mirror", m.Name)),
+			}}
 			if s.opts.Broker != nil {
 				r.copier = newCopier(&s.opts, m, s.metrics)
 			}
@@ -113,7 +126,7 @@ func (s *Service) apply(ctx context.Context, image *metadata.Image) {
 
 func (s *Service) start(ctx context.Context, r *running, m *metadata.Mirror) {
 	var control *client
-	if !m.Paused {
+	if !m.Paused && !m.Cutover.FailedOver {
 		var err error
 		if control, err = s.connect(m); err != nil { // another node has accepted these settings
 			s.opts.Logger.Error("cannot start a mirror: change its settings", zap.String("mirror", m.Name), zap.Error(err))
@@ -143,12 +156,19 @@ func (s *Service) connect(m *metadata.Mirror) (*client, error) {
 	return src.connect(src.addrs)
 }
 
+// Now returns the cluster's time.
+func (s *Service) Now() time.Time { return s.opts.Now() }
+
 // Validate checks the settings of m without connecting. Its errors are meant for the user.
 func (s *Service) Validate(ctx context.Context, m *metadata.Mirror) error {
 	_, sourceErr := newSource(s.dialer, m)
-	_, includeErr := matching(ctx, m.Topics, nil)
-	_, excludeErr := matching(ctx, m.ExcludeTopics, nil)
-	return cmp.Or(sourceErr, includeErr, excludeErr)
+	_, topicsErr := selectNames(ctx, m.Topics, m.ExcludeTopics, nil)
+	_, groupsErr := selectNames(ctx, m.Groups, m.ExcludeGroups, nil)
+	var registryErr error
+	if m.Registry.URL != "" {
+		_, _, registryErr = newSourceRegistry(s.dialer, m)
+	}
+	return cmp.Or(sourceErr, topicsErr, groupsErr, registryErr)
 }
 
 // Check connects to every broker of m's source, and returns what m would copy. It sets m.ClusterID if that is empty.
@@ -156,6 +176,9 @@ func (s *Service) Validate(ctx context.Context, m *metadata.Mirror) error {
 func (s *Service) Check(ctx context.Context, m *metadata.Mirror) (plan apitypes.MirrorPlan, _ error) {
 	image := s.opts.Controller.Image()
 	if err := s.checkBrokers(ctx, m, image.ClusterID()); err != nil {
+		return plan, err
+	}
+	if err := s.checkRegistry(ctx, m); err != nil {
 		return plan, err
 	}
 	control, err := s.connect(m)

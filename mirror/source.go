@@ -218,6 +218,8 @@ func (c *client) metadata(ctx context.Context, names []string) (*kmsg.MetadataRe
 const (
 	latestOffset   = -1
 	earliestOffset = -2
+	// stableOffset is latestOffset with the isolation level read_committed.
+	stableOffset = -100
 )
 
 // topicPartition names a partition of the source.
@@ -226,11 +228,21 @@ type topicPartition struct {
 	partition int32
 }
 
-// listOffsets returns the log start offsets or the high watermarks of the partitions that have a working leader.
+func (tp topicPartition) String() string {
+	return fmt.Sprintf("partition %d of %s", tp.partition, tp.topic)
+}
+
+// listOffsets returns an offset for each of the partitions that have a working leader.
 func listOffsets(
 	ctx context.Context, to kmsg.Requestor, timestamp int64, partitions []topicPartition,
 ) (map[topicPartition]ids.Offset, error) {
+	if len(partitions) == 0 {
+		return nil, nil
+	}
 	req, index := kmsg.NewPtrListOffsetsRequest(), map[string]int{}
+	if timestamp == stableOffset {
+		timestamp, req.IsolationLevel = latestOffset, 1
+	}
 	for _, tp := range partitions {
 		if _, ok := index[tp.topic]; !ok {
 			index[tp.topic] = len(req.Topics)

@@ -28,6 +28,7 @@ var statusMethod = rpc.NewMethod[rpc.Empty, report]("Mirrors.Status", rpc.Contro
 type report struct {
 	Shards      []shardStatus
 	Discoveries []trackerStatus
+	Waiting     []waitingGroup
 }
 
 // shardStatus is a leader's view of a mirrored partition.
@@ -40,6 +41,7 @@ type shardStatus struct {
 	LagMs                  int64
 	Copied                 bool
 	Error                  string
+	LastStable             ids.Offset
 }
 
 // lag returns the number of offsets that remain to be copied, or 0 if that is unknown.
@@ -51,10 +53,13 @@ func (c *copier) status() (list []shardStatus) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for id, s := range c.slots {
+		if s.dropped {
+			continue
+		}
 		b := s.latest.Bounds()
 		st := shardStatus{
-			Shard: id, Epoch: b.Epoch, Start: b.Start, End: b.HighWatermark, SourceStart: s.sourceStart,
-			SourceEnd: s.sourceEnd, SyncedMs: s.progress.synced.UnixMilli(), Copied: s.progress.copied,
+			Shard: id, Epoch: b.Epoch, Start: b.Start, End: b.HighWatermark, LastStable: b.LastStable,
+			SourceStart: s.sourceStart, SourceEnd: s.sourceEnd, SyncedMs: s.progress.synced.UnixMilli(), Copied: s.progress.copied,
 		}
 		// The stored time can be hours old. It would overstate the lag of a partition that has just changed its leader.
 		lag := min(now.Sub(s.progress.synced), now.Sub(s.since))
@@ -80,10 +85,11 @@ func (s *Service) serveStatus(context.Context, ids.NodeID, rpc.Empty) (r report,
 		if m.copier != nil {
 			r.Shards = append(r.Shards, m.copier.status()...)
 		}
-		if status := m.tracker.current(); status != nil {
-			r.Discoveries = append(r.Discoveries, *status)
+		if status, leading := m.tracker.report(); leading {
+			r.Discoveries = append(r.Discoveries, status)
 		}
 	}
+	r.Waiting = s.opts.Gate.waiting(0)
 	return r, nil
 }
 
@@ -91,13 +97,14 @@ func (s *Service) serveStatus(context.Context, ids.NodeID, rpc.Empty) (r report,
 type clusterStatus struct {
 	shards   map[ids.ShardID]shardStatus
 	trackers map[string]trackerStatus
+	waiting  map[string][]waitingGroup // by mirror
 }
 
 // collect asks the live brokers and the controllers' leader.
 func (o *Options) collect(ctx context.Context) clusterStatus {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	all := clusterStatus{map[ids.ShardID]shardStatus{}, map[string]trackerStatus{}}
+	all := clusterStatus{map[ids.ShardID]shardStatus{}, map[string]trackerStatus{}, map[string][]waitingGroup{}}
 	for r := range statusMethod.Broadcast(ctx, o.RPC, o.Nodes(), rpc.Empty{}) {
 		for _, s := range r.Value.Shards {
 			if s.Epoch >= all.shards[s.Shard].Epoch { // a deposed leader may report the shard too
@@ -106,6 +113,9 @@ func (o *Options) collect(ctx context.Context) clusterStatus {
 		}
 		for _, t := range r.Value.Discoveries {
 			all.trackers[t.Mirror] = t
+		}
+		for _, w := range r.Value.Waiting {
+			all.waiting[w.Mirror] = append(all.waiting[w.Mirror], w)
 		}
 	}
 	return all
@@ -126,13 +136,43 @@ func (s *Service) Describe(ctx context.Context, image *metadata.Image, mirrors .
 			Mechanism: m.Source.Mechanism, User: m.Source.User,
 			Include: m.Topics, Exclude: m.ExcludeTopics, BytesPerSecond: m.BytesPerSecond,
 			Topics: []apitypes.MirroredTopic{}, Error: tracked.Error, Skipped: tracked.Skipped,
+			IncludeGroups: m.Groups, ExcludeGroups: m.ExcludeGroups, FailedOver: m.Cutover.FailedOver,
+			Offsets: describeOffsets(&tracked, status.waiting[m.Name], s.opts.Now()),
+		}
+		if m.Cutover.PromoteByMs != 0 {
+			out.Promotion = &apitypes.MirrorPromotion{
+				DeadlineMillis: m.Cutover.PromoteByMs, WaitingFor: cmp.Or(tracked.Promotion, "reading the source"),
+			}
+		}
+		if m.Registry.URL != "" || m.Cutover.Importing {
+			out.Schemas = &apitypes.MirrorSchemas{
+				URL: m.Registry.URL, User: m.Registry.User, Importing: m.Cutover.Importing,
+				Versions: tracked.Schemas, Error: tracked.SchemasProblem,
+			}
 		}
 		for _, t := range m.TopicsIn(image) {
-			out.Topics = append(out.Topics, describeTopic(m, t, status.shards))
+			topic := describeTopic(m, t, status.shards)
+			if slices.Contains(tracked.WrittenLater, topic.Topic) {
+				topic.Error = "it was written on the source after the promotion, and those records are not here"
+			}
+			out.Topics = append(out.Topics, topic)
 		}
 		list = append(list, out)
 	}
 	return list
+}
+
+func describeOffsets(tracked *trackerStatus, waiting []waitingGroup, now time.Time) apitypes.MirrorOffsets {
+	out := apitypes.MirrorOffsets{Groups: tracked.Groups, DelayedBy: tracked.OffsetsProblem, Errors: tracked.GroupProblems}
+	if tracked.CheckpointMs != 0 {
+		out.AgeMillis = new(max(now.UnixMilli()-tracked.CheckpointMs, 0))
+	}
+	for _, w := range waiting {
+		out.Waiting = append(out.Waiting, w.Group)
+	}
+	slices.Sort(out.Waiting)
+	out.Waiting = slices.Compact(out.Waiting)
+	return out
 }
 
 // stateOf returns the name of a topic's state.
@@ -140,6 +180,12 @@ func stateOf(m *metadata.Mirror, t *metadata.Topic) string {
 	switch {
 	case t.Mirror.State == metadata.MirrorFailed:
 		return apitypes.MirrorFailed
+	case t.Mirror.State == metadata.MirrorPromoting:
+		return apitypes.MirrorPromoting
+	case t.Mirror.State == metadata.MirrorStopping:
+		return apitypes.MirrorStopping
+	case t.Mirror.State == metadata.MirrorStopped:
+		return apitypes.MirrorStopped
 	case m.Paused:
 		return apitypes.MirrorPaused
 	}
@@ -147,6 +193,9 @@ func stateOf(m *metadata.Mirror, t *metadata.Topic) string {
 }
 
 func describeTopic(m *metadata.Mirror, t *metadata.Topic, shards map[ids.ShardID]shardStatus) apitypes.MirroredTopic {
+	if t.InMirrorState(metadata.MirrorStopping, metadata.MirrorStopped) {
+		return describeStop(m, t)
+	}
 	out := apitypes.MirroredTopic{Topic: t.FullName(), State: stateOf(m, t), Error: t.Mirror.Failure}
 	var lag, total int64
 	known, copied := true, true
@@ -163,7 +212,7 @@ func describeTopic(m *metadata.Mirror, t *metadata.Topic, shards map[ids.ShardID
 			lag, total = lag+s.lag(), total+int64(s.SourceEnd-s.SourceStart)
 		}
 		known, copied = known && p.SourceEnd != nil, copied && s.Copied
-		if p.Error != "" && out.State == apitypes.Mirroring {
+		if p.Error != "" && t.Copying() && !m.Paused {
 			out.Error = cmp.Or(out.Error, fmt.Sprintf("partition %d: %s", i, p.Error))
 		}
 		out.LagMillis, out.MissedOffsets = max(out.LagMillis, p.LagMillis), out.MissedOffsets+p.MissedOffsets
@@ -181,6 +230,23 @@ func describeTopic(m *metadata.Mirror, t *metadata.Topic, shards map[ids.ShardID
 	return out
 }
 
+func describeStop(m *metadata.Mirror, t *metadata.Topic) apitypes.MirroredTopic {
+	out := apitypes.MirroredTopic{Topic: t.FullName(), State: stateOf(m, t), FailedOver: t.Mirror.FailedOver}
+	for i, s := range t.Mirror.Shards {
+		p := apitypes.MirroredPartition{Partition: i, MissedOffsets: s.Missed}
+		if s.Stopped {
+			p.Stop = new(int64(s.Stop))
+		} else {
+			out.Error = cmp.Or(out.Error, fmt.Sprintf("partition %d has yet to commit its records", i))
+		}
+		for _, a := range s.Aborted {
+			p.Aborted = append(p.Aborted, apitypes.AbortedTransaction{ProducerID: a.ProducerID, FirstOffset: int64(a.First)})
+		}
+		out.MissedOffsets, out.Partitions = out.MissedOffsets+s.Missed, append(out.Partitions, p)
+	}
+	return out
+}
+
 // Warnings describes what keeps mirrors from copying, as far as this node is responsible for it.
 func (s *Service) Warnings() (warnings []string) {
 	image, mirrors := s.opts.Controller.Image(), s.snapshot()
@@ -190,6 +256,9 @@ func (s *Service) Warnings() (warnings []string) {
 			continue
 		}
 		problems := r.problems(image, m)
+		if waiting := s.stalledGroups(m); len(waiting) > 0 {
+			problems = slices.Insert(problems, 0, fmt.Sprintf("group %.200q cannot start until its offsets are copied", waiting[0]))
+		}
 		for _, problem := range problems[:min(len(problems), maxWarnings)] {
 			warnings = append(warnings, fmt.Sprintf("mirror %s: %s; see felixctl mirror describe %[1]s", m.Name, problem))
 		}
@@ -197,10 +266,30 @@ func (s *Service) Warnings() (warnings []string) {
 	return warnings
 }
 
+// stalledGroups returns the groups that have waited on this node for longer than a checkpoint should take.
+func (s *Service) stalledGroups(m *metadata.Mirror) (names []string) {
+	for _, w := range s.opts.Gate.waiting(3 * trackInterval) {
+		if w.Mirror == m.Name {
+			names = append(names, w.Group)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
 func (r *running) problems(image *metadata.Image, m *metadata.Mirror) (problems []string) {
-	if status := r.tracker.current(); status != nil {
+	if status, leading := r.tracker.report(); leading {
+		for _, topic := range status.WrittenLater {
+			problems = append(problems, "topic "+topic+" was written on the source after its promotion")
+		}
 		if status.Error != "" {
 			problems = append(problems, status.Error)
+		}
+		if status.SchemasProblem != "" {
+			problems = append(problems, "the schemas cannot be copied")
+		}
+		if len(status.GroupProblems) > 0 {
+			problems = append(problems, "the offsets of some groups cannot be copied")
 		}
 		for _, t := range m.TopicsIn(image) {
 			if t.Mirror.State == metadata.MirrorFailed {

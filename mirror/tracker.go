@@ -15,91 +15,205 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/network"
 	"github.com/felixlog/felix/metadata"
 )
 
 const (
 	trackInterval  = 5 * time.Second
+	minPause       = time.Second // between two rounds
 	configInterval = 30 * time.Second
 	// syncedWrites is how often MirroredTopic.SyncedMs is stored per delete.retention.ms. A new leader assumes that the
 	// copy is as old as the stored time, so it can lose that fraction of the allowed lag.
 	syncedWrites = 16
 )
 
-// tracker makes the topics of one mirror follow its source. It runs on the controllers' leader. Two trackers only cause
-// redundant commands.
+// tracker makes the topics, group offsets and schemas of one mirror follow its source, and completes its promotions. It
+// runs on the controllers' leader. Two trackers only cause redundant commands, and offsets that are briefly older.
 type tracker struct {
 	opts   *Options
+	dialer network.Dialer
 	logger *zap.Logger
 
-	mu     sync.Mutex
-	status *trackerStatus // nil unless this node is tracking
+	schemasMu sync.Mutex // serializes the changes of the registry
+
+	mu      sync.Mutex
+	leading bool
+	status  trackerStatus
 }
 
-// trackerStatus is the outcome of a tracker's last round. It is immutable.
+// trackerStatus is the outcome of a tracker's latest work. Its slices are immutable.
 type trackerStatus struct {
 	Mirror  string
 	Error   string
 	Skipped []apitypes.MirrorSkipped
+
+	CheckpointMs   int64  // when the latest checkpoint that has applied was read; 0 if none has
+	SinceMs        int64  // when this node began to track
+	Groups         int    // with offsets in that checkpoint
+	OffsetsProblem string // why no checkpoint can apply
+	GroupProblems  []string
+	Promotion      string   // what the promotion waits for
+	WrittenLater   []string // promoted topics that have grown on the source
+	Schemas        int      // versions in the source's registry
+	SchemasProblem string
 }
 
-func (t *tracker) current() *trackerStatus {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.status
+// round is the state that one round of a tracker passes to the next.
+type round struct {
+	configsRead   time.Time
+	pending       *checkpoint // the oldest that has not applied; a newer one might never be reached
+	promotion     promotion
+	schemasCopied time.Time // by the promotion
 }
 
-func (t *tracker) publish(status *trackerStatus) {
+func (t *tracker) current() trackerStatus {
+	status, _ := t.report()
+	return status
+}
+
+// report returns the status, and whether this node is tracking.
+func (t *tracker) report() (_ trackerStatus, leading bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.status = status
+	return t.status, t.leading
+}
+
+func (t *tracker) update(change func(*trackerStatus)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	change(&t.status)
+}
+
+func (t *tracker) setLeading(m *metadata.Mirror, leading bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.leading != leading {
+		t.leading, t.status = leading, trackerStatus{SinceMs: t.opts.Now().UnixMilli()}
+	}
+	// The other fields outlast a change of the mirror's settings.
+	t.status.Mirror, t.status.Error, t.status.Promotion, t.status.SchemasProblem = m.Name, "", "", ""
 }
 
 // run tracks m whenever this node leads the controllers, until ctx is done. If control is nil, it does not contact the
 // source.
 func (t *tracker) run(ctx context.Context, m *metadata.Mirror, control *client) {
-	defer t.publish(nil)
-	var configsRead time.Time
-	for ctx.Err() == nil {
-		if !t.opts.Leading() {
-			t.publish(nil)
-			configsRead = time.Time{}
-			_ = await.Sleep(ctx, time.Second)
-			continue
+	for ; ctx.Err() == nil; _ = await.Sleep(ctx, time.Second) {
+		leading := t.opts.Leading()
+		if t.setLeading(m, leading); leading {
+			t.lead(ctx, m, control)
 		}
-		allConfigs := time.Since(configsRead) >= configInterval
-		if t.track(ctx, m, control, allConfigs) && allConfigs {
-			configsRead = time.Now()
-		}
-		_ = await.Sleep(ctx, trackInterval)
 	}
 }
 
-// track runs one round, and reports whether it has read the source.
-func (t *tracker) track(ctx context.Context, m *metadata.Mirror, control *client, allConfigs bool) bool {
+// lead tracks m until ctx is done or this node no longer leads.
+func (t *tracker) lead(ctx context.Context, m *metadata.Mirror, control *client) {
+	var tasks sync.WaitGroup
+	defer tasks.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	tasks.Go(func() { t.runSchemas(ctx, m) })
+	tasks.Go(func() {
+		for r := new(round); ctx.Err() == nil; {
+			next := time.Now().Add(trackInterval)
+			t.track(ctx, m, control, r)
+			_ = await.Sleep(ctx, max(time.Until(next), minPause))
+		}
+	})
+	// A round can wait long for the source, and must not delay these.
+	for ; ctx.Err() == nil && t.opts.Leading(); _ = await.Sleep(ctx, time.Second) {
+		t.expirePromotion(ctx, m)
+	}
+}
+
+// track runs one round.
+func (t *tracker) track(ctx context.Context, m *metadata.Mirror, control *client, r *round) {
+	defer t.storeProgress(ctx, m)
+	if control == nil {
+		t.update(func(s *trackerStatus) {
+			s.Skipped, s.GroupProblems = keepSkipped(t.opts.Controller.Image(), m, s.Skipped, nil), nil
+		})
+		t.setBlocker(m, "")
+		return
+	}
+	if cp := t.read(ctx, m, control, r); r.pending == nil || r.pending.problem != "" {
+		r.pending = cp
+	}
+	// A copy that keeps up reaches the checkpoint almost at once.
+	for delay := superviseInterval; ctx.Err() == nil; delay *= 2 {
+		shards, topics := t.opts.collect(ctx).shards, m.TopicsIn(t.opts.Controller.Image())
+		cp := r.pending
+		blocker := cp.blocker(topics, shards)
+		if blocker == "" {
+			r.pending = nil
+			if !t.apply(ctx, m, cp, topics) {
+				t.update(func(s *trackerStatus) { s.Promotion = "some offsets cannot be copied: " + s.GroupProblems[0] })
+			} else if m.Cutover.PromoteByMs != 0 {
+				waitingFor := t.promote(ctx, m, r, cp, shards)
+				t.update(func(s *trackerStatus) { s.Promotion = waitingFor })
+			}
+			return
+		}
+		if cp.problem != "" || delay > trackInterval/2 {
+			t.setBlocker(m, blocker)
+			return
+		}
+		_ = await.Sleep(ctx, delay)
+	}
+}
+
+func (t *tracker) setBlocker(m *metadata.Mirror, blocker string) {
+	if m.Paused && !m.Cutover.FailedOver {
+		blocker = "the mirror is paused"
+	}
+	t.update(func(s *trackerStatus) { s.OffsetsProblem, s.Promotion = blocker, blocker })
+}
+
+// read follows the source's topics, and returns a new checkpoint.
+func (t *tracker) read(ctx context.Context, m *metadata.Mirror, control *client, r *round) *checkpoint {
 	limited, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	last, status := cmp.Or(t.current(), &trackerStatus{}), &trackerStatus{Mirror: m.Name}
-	var err error
-	if control != nil {
-		status.Skipped, err = t.followSource(limited, m, control, allConfigs)
-	}
-	if !allConfigs || err != nil {
-		status.Skipped = keepSkipped(t.opts.Controller.Image(), m, last.Skipped, status.Skipped)
+	allConfigs := time.Since(r.configsRead) >= configInterval
+	cp := t.readPositions(limited, m, control)
+	d, err := t.followSource(limited, m, control, allConfigs)
+	if ctx.Err() == nil {
+		t.publishDiscovery(m, d, allConfigs, err)
 	}
 	if err != nil {
-		status.Error = err.Error()
+		cp.problem = err.Error()
+		return cp
 	}
-	if status.Error != last.Error && ctx.Err() == nil {
-		if err != nil {
-			t.logger.Warn("cannot read the source's topics; will retry", zap.Error(err))
-		} else {
-			t.logger.Info("reading the source's topics again")
-		}
+	if allConfigs {
+		r.configsRead = time.Now()
 	}
-	t.publish(status)
-	t.storeProgress(ctx, m)
-	return err == nil
+	if len(d.uncopied) > 0 {
+		cp.problem = cmp.Or(cp.problem, fmt.Sprintf("topic %.300s is not being copied (to omit it, use --exclude-topics)",
+			slices.Min(slices.Collect(maps.Keys(d.uncopied)))))
+	}
+	topics := m.TopicsIn(t.opts.Controller.Image())
+	cp.readEnds(limited, control, topics)
+	t.announce(ctx, appliedCheckpoint{Mirror: m.Name, Admit: cp.absent(d.uncopied)})
+	t.watchPromoted(limited, control, topics)
+	return cp
+}
+
+// publishDiscovery stores the result of followSource. d may be nil after an error.
+func (t *tracker) publishDiscovery(m *metadata.Mirror, d *discovery, allConfigs bool, err error) {
+	last, skipped, problem := t.current(), cmp.Or(d, &discovery{}).skipped, ""
+	if !allConfigs || err != nil {
+		skipped = keepSkipped(t.opts.Controller.Image(), m, last.Skipped, skipped)
+	}
+	if err != nil {
+		problem = err.Error()
+	}
+	switch {
+	case problem == last.Error:
+	case err != nil:
+		t.logger.Warn("cannot read the source's topics; will retry", zap.Error(err))
+	default:
+		t.logger.Info("reading the source's topics again")
+	}
+	t.update(func(s *trackerStatus) { s.Error, s.Skipped = problem, skipped })
 }
 
 // keepSkipped adds the earlier entries about existing copies to now. They concern configs, which most rounds omit.
@@ -118,10 +232,8 @@ func keepSkipped(image *metadata.Image, m *metadata.Mirror, earlier, now []apity
 	return now
 }
 
-// followSource creates and updates topics, and returns what it has left out.
-func (t *tracker) followSource(
-	ctx context.Context, m *metadata.Mirror, control *client, allConfigs bool,
-) ([]apitypes.MirrorSkipped, error) {
+// followSource creates and updates topics.
+func (t *tracker) followSource(ctx context.Context, m *metadata.Mirror, control *client, allConfigs bool) (*discovery, error) {
 	started := t.opts.Now()
 	d, err := discover(ctx, control, t.opts.Controller.Image(), m, allConfigs)
 	if err != nil {
@@ -134,17 +246,17 @@ func (t *tracker) followSource(
 		}
 		results, err := t.propose(ctx, m, changes)
 		if err != nil {
-			return d.skipped, fmt.Errorf("cannot store the source's topics: %w", err)
+			return d, fmt.Errorf("cannot store the source's topics: %w", err)
 		}
 		for i, topic := range topics {
 			if results[i].Err != nil {
-				d.skip(topic.name, results[i].Err)
+				d.postpone(topic, results[i].Err)
 			} else if topic.local == nil {
 				t.logger.Info("copying a topic", zap.String("topic", topic.name), zap.Int32("partitions", topic.partitions))
 			}
 		}
 	}
-	return d.skipped, nil
+	return d, nil
 }
 
 // isCurrent reports whether the copy exists, and has the source's partitions and configs.

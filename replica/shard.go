@@ -45,10 +45,11 @@ type shard struct {
 	inMemory        bool // the shard is ephemeral
 	readsNeedLease  bool // reads fail without the lease
 	readsOnLease    bool // while the lease is held, it confirms reads even if they do not need it
-	copying         bool // see metadata.Topic.Copying
+	mirroring       bool // a mirror may append
 	dense           bool // new terms begin with markers instead of generation-start batches
 
-	readOnly error // see metadata.Topic.CheckWritable
+	readOnly   error      // see metadata.Topic.CheckWritable
+	stopOffset ids.Offset // see metadata.Topic.StopOffset
 
 	// compared is set once this process has led the shard or heard from its leader; see link.awaited.
 	compared bool
@@ -124,7 +125,8 @@ func (s *shard) assign(t *metadata.Topic, p *metadata.Partition) {
 	s.inMemory = !t.Durable
 	s.assignment, s.level, s.held = *p, t.ConsistencyOf(p), holds(t, p, s.self())
 	s.topicLevel = t.CommitRule()
-	s.readOnly, s.copying = t.CheckWritable(), t.Copying()
+	s.readOnly, s.stopOffset = t.CheckWritable(), t.StopOffset(s.id.Partition)
+	s.mirroring = t.Copying() || t.InMirrorState(metadata.MirrorStopping) // the stop aborts open transactions
 	s.rule, s.awaitsDirectory = commitRuleOf(t, p), t.AwaitsDirectory(p)
 	s.dense = s.hasFeature(metadata.DenseOffsets) && s.rule != commitReported
 	self, _ := s.m.image.Load().Node(s.self())

@@ -52,6 +52,9 @@ func (t *Term) Append(in log.AppendInput) (log.AppendResult, error) {
 	if err := cmp.Or(t.checkAppend(), t.checkWriter(in.Origin == log.OriginMirror)); err != nil {
 		return log.AppendResult{}, err
 	}
+	if t.r.kind == ids.RecordLog {
+		in.StopOffset = s.stopOffset
+	}
 	res, err := t.r.append(in)
 	if err == nil && s.rule == commitAfterWithdrawal {
 		s.lead.withdrawal.onWrite(s.m.now.Load())
@@ -63,7 +66,7 @@ func (t *Term) Append(in log.AppendInput) (log.AppendResult, error) {
 // belongs to the source.
 func (t *Term) checkWriter(isMirror bool) error {
 	switch s := t.r.shard; {
-	case isMirror && !s.copying:
+	case isMirror && !s.mirroring:
 		return ErrNotMirroring
 	case isMirror || t.r.kind != ids.RecordLog:
 		return nil

@@ -2,11 +2,16 @@ package server
 
 import (
 	"context"
+	"net/http"
+	"net/netip"
 	"slices"
 	"sync"
 
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/mirror"
 )
 
@@ -19,6 +24,9 @@ func startMirrors(ctx context.Context, n *Node) {
 			leadership, _ := n.controller.Leadership()
 			return leadership.Local
 		},
+		Gate: n.services.mirrorGate, Groups: n.services.groups, Queues: n.queueLister().Remote,
+		Registry: func(m *metadata.Mirror) http.Handler { return mirrorRegistry(n, m) },
+
 		DefaultReplicationFactor: n.seeder.DefaultReplicationFactor,
 		MaxBatchBytes:            n.maxStoredDecodedBytes(), Memory: n.memory.Share(budget.MirrorFetches),
 		Logger: n.rootLogger, Registerer: n.registry, Now: n.clock.Now,
@@ -40,4 +48,20 @@ func mirrorNodes(n *Node) []rpc.Target {
 		nodes = append(nodes, rpc.Target{ID: l.Leader, Addr: l.Addr})
 	}
 	return nodes
+}
+
+// mirrorRegistry implements mirror.Options.Registry. It sends no credential, so the registry's leader accepts it only
+// from a node with a controller's certificate.
+func mirrorRegistry(n *Node, m *metadata.Mirror) http.Handler {
+	return n.services.schemaService.Handler(func(*http.Request, netip.Addr) (_ *auth.Identity, none metadata.ClientCredential, _ error) {
+		tenant := n.controller.Image().Tenant(m.Tenant)
+		if tenant == nil {
+			return nil, none, errcode.New(errcode.ResourceNotFound, "the mirror's tenant does not exist")
+		}
+		all := auth.Permission{Action: auth.TenantManage, Object: auth.Object{Kind: auth.TenantObject, Tenant: m.Tenant}}
+		return &auth.Identity{
+			Tenant: m.Tenant, Incarnation: tenant.Incarnation, Principal: "mirror:" + m.Name,
+			Grants: auth.NewGrants(m.Tenant, []auth.Permission{all}),
+		}, none, nil
+	})
 }

@@ -29,6 +29,7 @@ import (
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/mirror"
 	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/datadir"
@@ -300,6 +301,7 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions) error {
 		return fmt.Errorf("create the administrator from admin.secret_file: %w", err)
 	}
 	n.startCatalog(ctx)
+	n.services.mirrorGate = mirror.NewGate(n.controller.Image)
 	n.data.watchSpace(ctx, &n.tasks) // before any record is accepted
 	if !n.config.HasRole(config.RoleBroker) {
 		return openSchemas(n, opts.Now)

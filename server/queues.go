@@ -22,6 +22,7 @@ func (n *Node) newQueueService(now func() time.Time) *queue.Service {
 		Host: n.broker.Projections(), Image: n.broker.Image, Publish: n.queueLister().Publish,
 		Extend:     n.queueLister().Extend,
 		Lease:      n.queueLister().Lease,
+		Admit:      n.services.mirrorGate.Admit,
 		Stream:     n.queueStream,
 		Visibility: c.Visibility, MaxVisibility: c.MaxVisibility, MaxWait: c.MaxWait,
 		MaxAttempts: c.MaxAttempts, MaxInFlight: c.MaxInFlight, MaxDecodedBytes: n.maxStoredDecodedBytes(),

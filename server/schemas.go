@@ -50,6 +50,7 @@ func openSchemas(n *Node, now func() time.Time) error {
 		opts.Host = n.broker.Projections()
 	}
 	service := schemas.New(opts)
+	n.services.schemaService = service
 	if n.broker != nil {
 		n.tasks.onStop(service.ServeRelayed())
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/felixlog/felix/groups/queue"
 	"github.com/felixlog/felix/kafkaproto"
 	"github.com/felixlog/felix/mirror"
+	"github.com/felixlog/felix/schemas"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/txn"
 )
@@ -41,17 +42,19 @@ type services struct {
 	registry prometheus.Gatherer
 	metrics  *metrics
 
-	groups  *groups.Coordinator // nil if the Kafka listener is disabled
-	txns    *txn.Service        // nil without the broker role
-	kafka   *kafkaproto.Server  // nil if disabled
-	router  *route.Router       // nil if the native listener is disabled
-	caches  *service.Caches     // nil if the native listener is disabled
-	queues  *queue.Service
-	native  *felixproto.Server // nil if disabled
-	api     *api.Server        // nil if the API and bootstrap listeners are disabled
-	console *console.Console   // nil if it or the API listener is disabled
-	mirrors *mirror.Service
-	schemas *http.Server // nil if the schema registry's listener is disabled
+	groups        *groups.Coordinator // nil if the Kafka listener is disabled
+	txns          *txn.Service        // nil without the broker role
+	kafka         *kafkaproto.Server  // nil if disabled
+	router        *route.Router       // nil if the native listener is disabled
+	caches        *service.Caches     // nil if the native listener is disabled
+	queues        *queue.Service
+	native        *felixproto.Server // nil if disabled
+	api           *api.Server        // nil if the API and bootstrap listeners are disabled
+	console       *console.Console   // nil if it or the API listener is disabled
+	mirrors       *mirror.Service
+	mirrorGate    *mirror.Gate
+	schemaService *schemas.Service
+	schemas       *http.Server // nil if the schema registry's listener is disabled
 	// localSchemas is the registry's API for this process. It requires a token.
 	localSchemas http.Handler
 

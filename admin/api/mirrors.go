@@ -3,14 +3,17 @@ package api
 import (
 	"cmp"
 	"context"
+	"math/rand/v2"
 	"net/http"
 	"reflect"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -21,12 +24,18 @@ type Mirrors interface {
 	// Check connects to the source of m, and sets m.ClusterID if that is empty.
 	Check(ctx context.Context, m *metadata.Mirror) (apitypes.MirrorPlan, error)
 	Describe(ctx context.Context, image *metadata.Image, mirrors ...*metadata.Mirror) []apitypes.Mirror
+	// EndImportMode lets clients register schemas again after m has been deleted.
+	EndImportMode(ctx context.Context, m *metadata.Mirror) error
+	// Now returns the time that the deadline of a promotion is compared with.
+	Now() time.Time
 }
 
 const (
 	// mirrorCheckTimeout is below the default timeout of felixctl, so that the user learns which step has failed.
 	mirrorCheckTimeout = 8 * time.Second
 	maxMirrorListItems = 64
+	// A promotion takes at least 10 seconds.
+	minPromotionTimeout, maxPromotionTimeout = 15 * time.Second, 24 * time.Hour
 
 	codeSourceUnavailable = "source_unavailable"
 )
@@ -75,6 +84,16 @@ func mirrorRoutes() []route {
 		{
 			method: http.MethodPost, path: one + "/resume", auth: authAnyTenant, perm: manage,
 			summary: "Resume a paused mirror", handle: resumeMirror, responses: done, extraErrors: missing,
+		},
+		{
+			method: http.MethodPost, path: one + "/promote", auth: authAnyTenant, perm: manage,
+			summary: "Start to make topics writable once everything has been copied", handle: promoteMirror,
+			request: apitypes.MirrorPromoteRequest{}, responses: done, extraErrors: conflicts,
+		},
+		{
+			method: http.MethodPost, path: one + "/failover", auth: authAnyTenant, perm: manage,
+			summary: "Start to make topics writable without contacting the source", handle: failOverMirror,
+			request: apitypes.MirrorFailoverRequest{}, responses: done, extraErrors: missing,
 		},
 	}
 }
@@ -136,7 +155,8 @@ func createMirror(c *call) (response, error) {
 	if err != nil || dryRun {
 		return ok(plan), err
 	}
-	_, err = c.propose(metadata.PutMirror{Mirror: m, Create: true})
+	nextProducerID := metadata.MinMirrorProducerID + rand.Int64N(metadata.MaxMirrorProducerID-metadata.MinMirrorProducerID)
+	_, err = c.propose(metadata.PutMirror{Mirror: m, Create: true, NextProducerID: nextProducerID})
 	return created(plan), err
 }
 
@@ -155,8 +175,11 @@ func patchMirror(c *call) (response, error) {
 	if err := applyMirrorSettings(c, &m, &settings); err != nil {
 		return response{}, err
 	}
+	if err := checkSecretsStay(old, &m, &settings); err != nil {
+		return response{}, err
+	}
 	// The other settings can change while the source is down.
-	if !reflect.DeepEqual(m.Source, old.Source) {
+	if !reflect.DeepEqual(m.Source, old.Source) || m.Registry != old.Registry && m.Registry.URL != "" {
 		if _, err := checkMirror(c, &m); err != nil {
 			return response{}, err
 		}
@@ -164,13 +187,30 @@ func patchMirror(c *call) (response, error) {
 	return c.execute(metadata.PutMirror{Mirror: m})
 }
 
+// checkSecretsStay requires a password to be given again if it would be sent elsewhere or with less protection. The
+// caller could otherwise read the stored one.
+func checkSecretsStay(old, m *metadata.Mirror, given *apitypes.MirrorSettings) error {
+	was, now := &old.Source, &m.Source
+	trust := was.TLS != now.TLS || was.CA != now.CA
+	switch {
+	case now.Password != "" && given.Password == nil && (trust || was.Mechanism != now.Mechanism || !slices.Equal(was.Addrs, now.Addrs)):
+		return badRequest("to change the source's addresses, TLS or mechanism, give its password again")
+	case m.Registry.URL != "" && m.Registry.Password != "" && given.RegistryPassword == nil && (trust || old.Registry.URL != m.Registry.URL):
+		return badRequest("to change the registry's URL or TLS, give its password again")
+	}
+	return nil
+}
+
 // redacted returns the settings as the audit log records them.
 func redacted(s apitypes.MirrorSettings) apitypes.MirrorSettings {
 	// A file of certificates may contain the key too.
-	for _, secret := range []**string{&s.CA, &s.Certificate, &s.Key, &s.Password} {
+	for _, secret := range []**string{&s.CA, &s.Certificate, &s.Key, &s.Password, &s.RegistryPassword} {
 		if *secret != nil {
 			*secret = new("(hidden)")
 		}
+	}
+	if s.RegistryURL != nil && strings.ContainsAny(*s.RegistryURL, "@?#") { // it is rejected, but may hold a password
+		s.RegistryURL = new("(hidden)")
 	}
 	return s
 }
@@ -182,12 +222,17 @@ func applyMirrorSettings(c *call, m *metadata.Mirror, s *apitypes.MirrorSettings
 	src.Mechanism, src.User = valueOr(s.Mechanism, src.Mechanism), valueOr(s.User, src.User)
 	src.Password = valueOr(s.Password, src.Password)
 	m.Topics, m.ExcludeTopics = valueOr(s.Include, m.Topics), valueOr(s.Exclude, m.ExcludeTopics)
+	m.Groups, m.ExcludeGroups = valueOr(s.IncludeGroups, m.Groups), valueOr(s.ExcludeGroups, m.ExcludeGroups)
+	m.Registry = metadata.MirrorRegistry{
+		URL: valueOr(s.RegistryURL, m.Registry.URL), User: valueOr(s.RegistryUser, m.Registry.User),
+		Password: valueOr(s.RegistryPassword, m.Registry.Password),
+	}
 	m.BytesPerSecond = valueOr(s.BytesPerSecond, m.BytesPerSecond)
 	switch {
 	case m.BytesPerSecond < 0:
 		return badRequest("bytes_per_second must not be negative")
-	case max(len(src.Addrs), len(m.Topics), len(m.ExcludeTopics)) > maxMirrorListItems:
-		return badRequest("addresses, include and exclude can each have at most %d items", maxMirrorListItems)
+	case max(len(src.Addrs), len(m.Topics), len(m.ExcludeTopics), len(m.Groups), len(m.ExcludeGroups)) > maxMirrorListItems:
+		return badRequest("addresses and each list of patterns can have at most %d items", maxMirrorListItems)
 	}
 	if err := c.server.opts.Mirrors.Validate(c.ctx, m); err != nil {
 		return badRequest("%s", err)
@@ -212,7 +257,61 @@ func deleteMirror(c *call) (response, error) {
 	if err := cmp.Or(err, queryErr); err != nil {
 		return response{}, err
 	}
-	return c.execute(metadata.DeleteMirror{Name: m.Name, DeleteTopics: deleteTopics})
+	resp, err := c.execute(metadata.DeleteMirror{Name: m.Name, DeleteTopics: deleteTopics})
+	if err != nil || !m.Cutover.Importing {
+		return resp, err
+	}
+	c.releaseFrom(0) // other requests must not wait for the registry
+	ctx, cancel := context.WithTimeout(c.request.Context(), mirrorCheckTimeout)
+	defer cancel()
+	if err := c.server.opts.Mirrors.EndImportMode(ctx, m); err != nil {
+		return response{}, newError(http.StatusConflict, "registry_unavailable", "the mirror was deleted, but the schema "+
+			"registry may still reject new schemas (%v): run felixctl schema mode --set readwrite", err)
+	}
+	return resp, nil
+}
+
+func promoteMirror(c *call) (response, error) {
+	var req apitypes.MirrorPromoteRequest
+	bodyErr := c.readBody(&req)
+	cmd, err := stopCommand(c, bodyErr, req.Topics)
+	if err != nil {
+		return response{}, err
+	}
+	timeout := cmp.Or(req.TimeoutMillis, apitypes.DefaultPromotionMillis)
+	if timeout < minPromotionTimeout.Milliseconds() || timeout > maxPromotionTimeout.Milliseconds() {
+		return response{}, badRequest("the timeout must be between %v and %v", minPromotionTimeout, maxPromotionTimeout)
+	}
+	cmd.PromoteByMs = c.server.opts.Mirrors.Now().UnixMilli() + timeout
+	return c.execute(cmd)
+}
+
+func failOverMirror(c *call) (response, error) {
+	var req apitypes.MirrorFailoverRequest
+	bodyErr := c.readBody(&req)
+	cmd, err := stopCommand(c, bodyErr, req.Topics)
+	if err != nil {
+		return response{}, err
+	}
+	return c.execute(cmd)
+}
+
+// stopCommand returns the command for the named topics of the mirror in the path.
+func stopCommand(c *call, bodyErr error, names []string) (cmd metadata.StopMirror, _ error) {
+	m, err := mirrorInPath(c, auth.NodeManage)
+	if err := cmp.Or(bodyErr, err); err != nil {
+		return cmd, err
+	}
+	cmd.Name = m.Name
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
+		namespace, stream := ids.ParseStreamName(name)
+		t := c.image.Topic(m.Tenant, namespace, stream)
+		if t == nil || t.Mirror == nil || t.Mirror.Name != m.Name {
+			return cmd, badRequest("mirror %s has no topic %s", m.Name, truncate(name))
+		}
+		cmd.Topics = append(cmd.Topics, t.ID)
+	}
+	return cmd, nil
 }
 
 func pauseMirror(c *call) (response, error)  { return setMirrorPaused(c, true) }

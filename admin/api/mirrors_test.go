@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/ids"
@@ -16,6 +17,10 @@ import (
 type fakeMirrors struct{}
 
 func (fakeMirrors) Validate(context.Context, *metadata.Mirror) error { return nil }
+
+func (fakeMirrors) Now() time.Time { return time.Now() }
+
+func (fakeMirrors) EndImportMode(context.Context, *metadata.Mirror) error { return nil }
 
 func (fakeMirrors) Check(_ context.Context, m *metadata.Mirror) (apitypes.MirrorPlan, error) {
 	if m.Source.Password == "wrong" {
@@ -58,6 +63,13 @@ func TestMirrorChangesOnlyAfterItsSourceWasChecked(t *testing.T) {
 	r.expect(200, http.MethodGet, "/v1/mirrors/m", r.token(acme, permNodeView), "")
 	r.expect(403, http.MethodPatch, "/v1/mirrors/m", r.adminToken(acme), `{"addresses":["b:1"]}`)
 
+	for _, exposing := range []string{`{"addresses":["b:1"]}`, `{"mechanism":"PLAIN"}`, `{"tls":true,"ca":"other"}`} {
+		r.expect(400, http.MethodPatch, "/v1/mirrors/m", token, exposing)
+	}
+	r.expect(204, http.MethodPatch, "/v1/mirrors/m", token, `{"addresses":["b:1"],"password":"right"}`)
+	r.expect(204, http.MethodPatch, "/v1/mirrors/m", token, `{"registry_url":"http://a","registry_password":"right"}`)
+	r.expect(400, http.MethodPatch, "/v1/mirrors/m", token, `{"registry_url":"http://b"}`)
+
 	r.expect(204, http.MethodPost, "/v1/mirrors/m/pause", token, "")
 	r.expect(409, http.MethodPatch, "/v1/mirrors/m", token, `{"password":"wrong"}`)
 	r.expect(204, http.MethodPatch, "/v1/mirrors/m", token, `{"bytes_per_second":5}`)
@@ -70,6 +82,13 @@ func TestMirrorChangesOnlyAfterItsSourceWasChecked(t *testing.T) {
 	r.propose(metadata.SyncMirror{Name: "m", ClusterID: "source", Topics: []metadata.SourceTopic{{
 		ID: id, New: &metadata.NewSourceTopic{Name: "orders", Starts: []ids.Offset{0}, ReplicationFactor: 1},
 	}}})
+	r.expect(400, http.MethodPost, "/v1/mirrors/m/promote", token, `{"topics":["other"]}`)
+	r.expect(400, http.MethodPost, "/v1/mirrors/m/promote", token, `{"timeout_ms":1}`)
+	r.expect(403, http.MethodPost, "/v1/mirrors/m/failover", r.adminToken(acme), `{}`)
+	r.expect(204, http.MethodPost, "/v1/mirrors/m/pause", token, "")
+	r.expect(409, http.MethodPost, "/v1/mirrors/m/promote", token, `{}`)
+	r.expect(204, http.MethodPost, "/v1/mirrors/m/resume", token, "")
+	r.expect(204, http.MethodPost, "/v1/mirrors/m/promote", token, `{"topics":["orders"]}`)
 	r.expect(409, http.MethodDelete, "/v1/mirrors/m", token, "")
 	r.expect(204, http.MethodDelete, "/v1/mirrors/m?delete_topics=true", token, "")
 	if r.c.Image().TopicByID(id) != nil || r.c.Image().Mirror("m") != nil {

@@ -57,6 +57,7 @@ type group struct {
 	removed removals
 	claims  storedClaims
 	keys    keyIndex
+	local   bool // see markLocal
 
 	own        metadata.QueueSettings // cached from the metadata with version ownVersion
 	byKey      bool                   // likewise
@@ -256,6 +257,9 @@ func (g *group) delete() {
 	}
 	if g.partitions.stored {
 		g.put(partitionsRecord, 0, nil)
+	}
+	if g.local {
+		g.put(localRecord, 0, nil)
 	}
 	if g.user != "" {
 		g.put(userRecord, 0, nil)

@@ -134,10 +134,14 @@ func (q Queue) NewPoller(ctx context.Context, req PollRequest) (*Poller, error) 
 		if req.MustExist && m.groups[q.name] == nil {
 			return ErrNoGroup
 		}
+		if err := admitPoll(m, q.name); err != nil {
+			return err
+		}
 		if p.g, err = m.ensureGroup(q.name, q.User); err == nil && req.Reclaim && req.Consumer.Name != "" {
 			err = p.g.reclaim(req.Consumer)
 		}
 		if err == nil {
+			markLocal(p.g)
 			p.reclaimer = p.g.reclaimerOf(req.Consumer)
 		}
 		return err

@@ -23,13 +23,14 @@ const (
 	claimsRecord     // likewise, as are the following
 	keyStatesRecord
 	keyHashesRecord
+	localRecord
 )
 
 const keyPrefixBytes = 9
 
 var valueBytes = map[recordType]int{
 	cursorRecord: 12, deadLetterRecord: 14, waitingRecord: 19, removalsRecord: 24, copyTargetRecord: 17,
-	partitionsRecord: 4, keyStatesRecord: 24,
+	partitionsRecord: 4, keyStatesRecord: 24, localRecord: 1,
 }
 
 // put writes a record for a change that the caller makes in memory.
@@ -138,6 +139,8 @@ func (g *group) apply(t recordType, offset ids.Offset, v []byte) error {
 		g.removed = removals{decodeInt64(v), decodeInt64(v[8:]), ids.Offset(decodeInt64(v[16:]))}
 	case copyTargetRecord:
 		g.dead.target = string(v)
+	case localRecord:
+		g.local = true
 	case partitionsRecord:
 		g.partitions = knownPartitions{int(binary.BigEndian.Uint32(v)), true}
 	}
@@ -165,6 +168,8 @@ func (g *group) applyTombstone(t recordType, offset ids.Offset) error {
 		g.dead.target = ""
 	case partitionsRecord:
 		g.partitions = knownPartitions{count: len(g.m.topic.Partitions)}
+	case localRecord:
+		g.local = false
 	case userRecord:
 		g.setUser("")
 	}

@@ -59,7 +59,7 @@ func (l Remote) Serve(
 	stops := []func(){
 		groupsMethod.Handle(l.RPC, h.groups), deadLettersMethod.Handle(l.RPC, h.deadLetters),
 		describeMethod.Handle(l.RPC, h.describe), seekMethod.Handle(l.RPC, h.seek), deleteMethod.Handle(l.RPC, h.delete),
-		extendMethod.Handle(l.RPC, h.extend), leaseMethod.Handle(l.RPC, h.lease),
+		extendMethod.Handle(l.RPC, h.extend), leaseMethod.Handle(l.RPC, h.lease), followMethod.Handle(l.RPC, h.follow),
 	}
 	return func() {
 		for _, stop := range stops {

@@ -108,6 +108,9 @@ func (q Queue) Seek(ctx context.Context, to ids.Offset, ifNew bool) (position id
 		if err == nil {
 			g.seek(to)
 			position, moved = to, true
+			if !ifNew {
+				markLocal(g)
+			}
 		}
 		return err
 	})

@@ -50,6 +50,9 @@ type Options struct {
 	Publish func(context.Context, Copy) error
 	// Extend creates a group at the oldest record of a shard on any node, unless it exists. See Remote.Extend.
 	Extend func(ctx context.Context, shard ids.ShardID, group, user string) error
+	// Admit fails while a queue on a mirrored topic must wait for its position on the source. It is called under a lock,
+	// and may be nil.
+	Admit func(tenant, group string) error
 	// Lease sends a request to the group's arbiter, and returns false only if that refuses it. See Remote.Lease. Without
 	// it, suspects are isolated only among this node's shards.
 	Lease func(context.Context, LeaseRequest) bool

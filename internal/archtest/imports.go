@@ -12,9 +12,12 @@ const Module = "github.com/felixlog/felix"
 // allowedImports maps each component (a directory tree) to the other components that it may import. A component may
 // also import its own packages and the leaf libraries in internal. A package belongs to its nearest listed ancestor.
 var allowedImports = map[string][]string{
-	"cmd/felix":    {"server"},
-	"cmd/felixctl": {"client", "auth", "admin/api/apitypes", "admin/backup", "admin/kafka", "schemas/serde", "schemas/format"},
-	"client":       {"felixproto/wire", "felixproto/transport"},
+	"cmd/felix": {"server"},
+	"cmd/felixctl": {
+		"client", "auth", "admin/api/apitypes", "admin/backup", "admin/kafka", "schemas/serde", "schemas/format",
+		"schemas/importer",
+	},
+	"client": {"felixproto/wire", "felixproto/transport"},
 
 	"server": {
 		"admin/api", "admin/api/apitypes", "admin/backup", "admin/backup/archive", "admin/console",
@@ -42,11 +45,14 @@ var allowedImports = map[string][]string{
 		"metadata", "auth",
 	},
 
-	"groups":        {"broker/route/leader", "replica", "log/recordbatch", "metadata"},
-	"txn":           {"broker/route/leader", "replica", "log/recordbatch", "metadata"},
-	"cache":         {"replica", "log/recordbatch", "metadata"},
-	"schemas":       {"schemas/format", "broker", "broker/route/leader", "replica", "metadata", "auth"},
-	"mirror":        {"admin/api/apitypes", "broker", "log/recordbatch", "metadata"},
+	"groups":  {"broker/route/leader", "replica", "log/recordbatch", "metadata"},
+	"txn":     {"broker/route/leader", "replica", "log/recordbatch", "metadata"},
+	"cache":   {"replica", "log/recordbatch", "metadata"},
+	"schemas": {"schemas/format", "broker", "broker/route/leader", "replica", "metadata", "auth"},
+	"mirror": {
+		"admin/api/apitypes", "groups", "groups/queue", "schemas/importer", "broker", "broker/route/leader",
+		"log/recordbatch", "metadata",
+	},
 	"cache/service": {"cache", "broker", "metadata", "auth"},
 
 	"broker":              {"broker/route/leader", "replica", "log", "log/recordbatch", "metadata", "auth"},
@@ -65,6 +71,7 @@ var allowedImports = map[string][]string{
 	"felixproto/transport": {},
 	"felixproto/wire":      {},
 	"log/recordbatch":      {},
+	"schemas/importer":     {"schemas/format"},
 	"schemas/serde":        {"schemas/format"},
 	"schemas/format":       {},
 
@@ -76,7 +83,7 @@ var allowedImports = map[string][]string{
 var restrictedModules = map[string][]string{
 	"github.com/twmb/franz-go/pkg/kmsg": {"kafkaproto", "admin/console", "mirror"},
 	"github.com/twmb/franz-go/pkg/kgo":  {"cmd/felixctl", "admin/kafka", "admin/console", "mirror"},
-	"github.com/twmb/franz-go/pkg/kadm": {"cmd/felixctl", "admin/kafka", "admin/console"},
+	"github.com/twmb/franz-go/pkg/kadm": {"cmd/felixctl", "admin/kafka", "admin/console", "mirror"},
 	"github.com/quic-go/quic-go":        {"felixproto", "client"},
 	"github.com/hashicorp/raft":         {"controller/raftstore"},
 	"github.com/minio/minio-go":         {"internal/objectstore"},

@@ -29,6 +29,9 @@ var access = map[string]role{
 	// These read any log and pause transactions.
 	"Backup.Read": controller,
 	"Backup.Cut":  controller,
+	// These set the offsets of groups, and delete records of mirrored topics.
+	"Mirrors.CopyGroup": controller,
+	"Mirrors.Applied":   controller,
 
 	// The receiver authenticates the client again, and authorizes the request for that client.
 	"API.Relay":       broker,
@@ -48,6 +51,7 @@ var access = map[string]role{
 	"Transactions.Enlist":       broker, // only partitions of which the sender has a replica
 	"Transactions.WriteMarkers": broker, // only if the sender has a replica of a coordinator's shard
 	"Queues.Seek":               broker, // only if the sender coordinates groups
+	"Queues.Follow":             broker, // likewise
 	"Queues.Delete":             broker, // likewise
 	"Queues.Publish":            broker, // only to the dead-letter topic of a queue that the sender leads
 	"Queues.Extend":             broker, // only if the sender leads a partition of the topic; moves no existing queue

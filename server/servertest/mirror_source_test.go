@@ -29,11 +29,13 @@ type fakeSource struct {
 	listener net.Listener
 	wg       sync.WaitGroup
 
-	mu           sync.Mutex
-	conns        []net.Conn
-	clusterID    string
-	fetchVersion int16
-	topics       map[string]*fakeTopic
+	mu                sync.Mutex
+	conns             []net.Conn
+	clusterID         string
+	fetchVersion      int16
+	topics            map[string]*fakeTopic
+	groups            map[string]map[string]int64 // offsets by group and topic
+	repeatedPartition bool                        // a fetch has named a partition twice
 	// tamper, if set, changes each encoded fetch response, including its length.
 	tamper func([]byte) []byte
 }
@@ -44,6 +46,8 @@ type fakeTopic struct {
 	start, end int64
 	batches    [][]byte
 	configs    map[string]string
+	open       map[int64]int64 // the first offset of each producer's open transaction
+	stalled    bool            // fetches return no records
 }
 
 func startFakeSource(t *testing.T, topics ...string) *fakeSource {
@@ -110,6 +114,12 @@ func (t *fakeTopic) append(o recordbatch.BuilderOptions, values ...string) {
 }
 
 func (t *fakeTopic) appendInTransaction(producer int64, values ...string) {
+	if t.open == nil {
+		t.open = map[int64]int64{}
+	}
+	if _, ok := t.open[producer]; !ok {
+		t.open[producer] = t.end
+	}
 	t.append(recordbatch.BuilderOptions{Transactional: true, Producer: &recordbatch.Producer{ID: producer}}, values...)
 }
 
@@ -121,6 +131,9 @@ const (
 )
 
 func (t *fakeTopic) appendControl(producer int64, kind byte) {
+	if kind != unknownControl {
+		delete(t.open, producer)
+	}
 	t.append(recordbatch.BuilderOptions{
 		Transactional: true, Control: true, Producer: &recordbatch.Producer{ID: producer, BaseSequence: -1},
 	}, string([]byte{0, 0, 0, kind}))
@@ -182,7 +195,7 @@ func (s *fakeSource) respond(req kmsg.Request) kmsg.Response {
 	case *kmsg.ApiVersionsResponse:
 		for key, version := range map[kmsg.Key]int16{
 			kmsg.ApiVersions: 3, kmsg.Metadata: s.fetchVersion - 3, kmsg.Fetch: s.fetchVersion, kmsg.ListOffsets: 4,
-			kmsg.DescribeConfigs: 2,
+			kmsg.DescribeConfigs: 2, kmsg.ListGroups: 2, kmsg.FindCoordinator: 2, kmsg.OffsetFetch: 5,
 		} {
 			resp.ApiKeys = append(resp.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: key.Int16(), MaxVersion: version})
 		}
@@ -199,10 +212,30 @@ func (s *fakeSource) respond(req kmsg.Request) kmsg.Response {
 			resp.Resources = append(resp.Resources, out)
 		}
 		return resp
+	case *kmsg.ListGroupsResponse:
+		for name := range s.groups {
+			resp.Groups = append(resp.Groups, kmsg.ListGroupsResponseGroup{Group: name, ProtocolType: "consumer"})
+		}
+		return resp
+	case *kmsg.FindCoordinatorResponse:
+		resp.Host, resp.Port = s.hostPort()
+		return resp
+	case *kmsg.OffsetFetchResponse:
+		for topic, offset := range s.groups[req.(*kmsg.OffsetFetchRequest).Group] {
+			resp.Topics = append(resp.Topics, kmsg.OffsetFetchResponseTopic{
+				Topic: topic, Partitions: []kmsg.OffsetFetchResponseTopicPartition{{Offset: offset, LeaderEpoch: 50}},
+			})
+		}
+		return resp
 	case *kmsg.ListOffsetsResponse:
 		for _, r := range req.(*kmsg.ListOffsetsRequest).Topics {
 			t := cmp.Or(s.topics[r.Topic], &fakeTopic{})
 			p := kmsg.ListOffsetsResponseTopicPartition{Offset: map[int64]int64{-1: t.end, -2: t.start}[r.Partitions[0].Timestamp]}
+			if req.(*kmsg.ListOffsetsRequest).IsolationLevel == 1 {
+				for _, first := range t.open {
+					p.Offset = min(p.Offset, first)
+				}
+			}
 			resp.Topics = append(resp.Topics,
 				kmsg.ListOffsetsResponseTopic{Topic: r.Topic, Partitions: []kmsg.ListOffsetsResponseTopicPartition{p}})
 		}
@@ -211,10 +244,28 @@ func (s *fakeSource) respond(req kmsg.Request) kmsg.Response {
 	panic(fmt.Sprintf("a mirror must not send %T", req))
 }
 
-func (s *fakeSource) describeTopics(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
+func (s *fakeSource) hostPort() (string, int32) {
 	host, port, _ := net.SplitHostPort(s.addr)
 	number, _ := strconv.Atoi(port)
-	resp.ClusterID, resp.Brokers = new(s.clusterID), []kmsg.MetadataResponseBroker{{Host: host, Port: int32(number)}}
+	return host, int32(number)
+}
+
+// commit sets a group's offset for a topic.
+func (s *fakeSource) commit(group, topic string, offset int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.groups == nil {
+		s.groups = map[string]map[string]int64{}
+	}
+	if s.groups[group] == nil {
+		s.groups[group] = map[string]int64{}
+	}
+	s.groups[group][topic] = offset
+}
+
+func (s *fakeSource) describeTopics(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
+	host, port := s.hostPort()
+	resp.ClusterID, resp.Brokers = new(s.clusterID), []kmsg.MetadataResponseBroker{{Host: host, Port: port}}
 	if req.Topics == nil {
 		for name := range s.topics {
 			req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
@@ -233,6 +284,7 @@ func (s *fakeSource) fetch(req *kmsg.FetchRequest) (_ *kmsg.FetchResponse, ready
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	resp, total := req.ResponseKind().(*kmsg.FetchResponse), 0
+	seen := map[*fakeTopic]bool{}
 	for _, r := range req.Topics {
 		t, want, p := s.topics[r.Topic], r.Partitions[0], kmsg.NewFetchResponseTopicPartition()
 		for _, candidate := range s.topics {
@@ -240,6 +292,7 @@ func (s *fakeSource) fetch(req *kmsg.FetchRequest) (_ *kmsg.FetchResponse, ready
 				t = candidate
 			}
 		}
+		s.repeatedPartition, seen[t] = s.repeatedPartition || t != nil && seen[t], true
 		switch {
 		case t == nil:
 			p.ErrorCode = kerr.UnknownTopicID.Code
@@ -264,7 +317,7 @@ func (t *fakeTopic) read(from int64, maxBytes int, firstWhole bool) (data []byte
 	first := slices.IndexFunc(t.batches, func(b []byte) bool {
 		return int64(binary.BigEndian.Uint64(b))+int64(binary.BigEndian.Uint32(b[23:])) >= from
 	})
-	if first < 0 {
+	if first < 0 || t.stalled {
 		return nil
 	}
 	if firstWhole {

@@ -140,7 +140,8 @@ func (m *mirrorTarget) read(topic string) (records []string) {
 func (m *mirrorTarget) expect(topic string, want ...string) {
 	m.t.Helper()
 	if got := m.read(topic); !slices.Equal(got, want) {
-		m.t.Errorf("%s has %.20q, want %.20q", topic, got, want)
+		starts, err := kadm.NewClient(m.kafka()).ListStartOffsets(m.t.Context(), topic)
+		m.t.Errorf("%s has %.20q, want %.20q; it starts at %+v, %v", topic, got, want, starts, err)
 	}
 }
 
@@ -307,6 +308,7 @@ func TestMirroredTopicsFailByNameAndKeepTheirRecords(t *testing.T) {
 				s.append(recordbatch.BuilderOptions{}, "old")
 				s.batches[3][16], s.batches[3][17] = 1, ^s.batches[3][17]
 			})
+			source.edit("compacted", func(s *fakeTopic) { s.end++ }) // a tombstone that has been removed
 			source.write("compacted", "d")
 			source.write("healthy", "d")
 			m.nodes[0].Restart()
@@ -373,11 +375,12 @@ func TestMirrorCountsWhatTheSourceDeletedWhileItWasDown(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		source := startFakeSource(t, "orders")
 		source.write("orders", "a", "b")
-		source.edit("orders", func(s *fakeTopic) { s.appendInTransaction(1, "ended unseen") })
 		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
-		m.awaitEnd("orders", 3)
+		m.awaitEnd("orders", 2)
 		source.edit("orders", func(s *fakeTopic) { s.start = 1 })
 		m.awaitStart("orders", 1)
+		source.edit("orders", func(s *fakeTopic) { s.appendInTransaction(1, "ended unseen") })
+		m.awaitEnd("orders", 3)
 
 		source.stop()
 		time.Sleep(time.Minute)
@@ -534,4 +537,67 @@ func tlsDialer(t *testing.T, ca *testcert.Cert) func(context.Context, string, st
 		}
 		return tls.Client(conn, &tls.Config{RootCAs: ca.Pool(), ServerName: "localhost"}), nil
 	}
+}
+
+func TestDeletedCopyIsCopiedAgainFromItsStart(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		source := startFakeSource(t, "orders")
+		source.write("orders", "a")
+		want := []string{"0=a"}
+		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		for i := range 3 {
+			m.awaitEnd("orders", int64(len(want)))
+			_, err := kadm.NewClient(m.kafka()).DeleteTopic(t.Context(), "orders")
+			must(t, err)
+			time.Sleep(2 * time.Second)
+			m.awaitEnd("orders", int64(len(want)))
+			time.Sleep(2 * time.Second)
+			source.write("orders", "b")
+			want = append(want, fmt.Sprint(i+1, "=b"))
+			m.awaitEnd("orders", int64(len(want)))
+			m.expect("orders", want...)
+			source.edit("orders", func(*fakeTopic) {
+				if source.repeatedPartition { // Kafka would respond only once, for either offset
+					t.Error("a fetch had the partition twice")
+				}
+			})
+		}
+	})
+}
+
+func TestCompactedCopyThatKeepsUpSurvivesNewLeaders(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		source := startFakeSource(t, "state")
+		source.topics["state"].configs = map[string]string{"cleanup.policy": "compact", "delete.retention.ms": "0"}
+		source.write("state", "a")
+		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		for i := range int64(3) {
+			m.awaitEnd("state", 2*i+1)
+			source.write("state", "b")
+			m.awaitEnd("state", 2*i+2)
+			m.nodes[0].Stop()
+			source.write("state", "c")
+			m.nodes[0].Restart()
+		}
+		m.awaitEnd("state", 7)
+	})
+}
+
+func TestOversizedBatchDelaysOnlyItsOwnTopic(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		source := startFakeSource(t, "huge", "fine")
+		source.write("huge", "a")
+		source.tamper = func(frame []byte) []byte {
+			if bytes.Contains(frame, []byte("enormous")) {
+				return binary.BigEndian.AppendUint32(nil, 1<<31-1)
+			}
+			return frame
+		}
+		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		m.awaitEnd("huge", 1)
+		source.write("huge", "enormous")
+		source.write("fine", "a")
+		m.awaitError("huge", apitypes.Mirroring, "memory_budget_bytes")
+		m.awaitEnd("fine", 1)
+	})
 }

@@ -24,9 +24,32 @@ type MirrorSettings struct {
 	// Include and Exclude are regular expressions for whole topic names. Without Include, all topics are included.
 	Include *[]string `json:"include,omitzero"`
 	Exclude *[]string `json:"exclude,omitzero"`
+	// IncludeGroups and ExcludeGroups likewise select the groups whose offsets are copied.
+	IncludeGroups *[]string `json:"include_groups,omitzero"`
+	ExcludeGroups *[]string `json:"exclude_groups,omitzero"`
+	// RegistryURL is the source's schema registry. Without it, no schemas are copied.
+	RegistryURL      *string `json:"registry_url,omitzero"`
+	RegistryUser     *string `json:"registry_user,omitzero"`
+	RegistryPassword *string `json:"registry_password,omitzero"`
 	// BytesPerSecond limits the copying on each node. 0 means unlimited.
 	BytesPerSecond *int64 `json:"bytes_per_second,omitzero"`
 }
+
+// MirrorFailoverRequest selects the topics of a failover.
+type MirrorFailoverRequest struct {
+	// Topics holds exact names. If it is empty, all topics stop, and the mirror copies no new ones.
+	Topics []string `json:"topics,omitzero"`
+}
+
+// MirrorPromoteRequest selects the topics of a promotion.
+type MirrorPromoteRequest struct {
+	MirrorFailoverRequest
+	// TimeoutMillis is the time after which the topics return to mirroring. The default is DefaultPromotionMillis.
+	TimeoutMillis int64 `json:"timeout_ms,omitzero"`
+}
+
+// DefaultPromotionMillis is the default timeout of a promotion. Kafka's producers retry for as long by default.
+const DefaultPromotionMillis = 120_000
 
 // MirrorPlan lists what a mirror copies and what it leaves out.
 type MirrorPlan struct {
@@ -65,11 +88,43 @@ type Mirror struct {
 	Include           []string `json:"include,omitzero"`
 	Exclude           []string `json:"exclude,omitzero"`
 	BytesPerSecond    int64    `json:"bytes_per_second,omitzero"`
+	IncludeGroups     []string `json:"include_groups,omitzero"`
+	ExcludeGroups     []string `json:"exclude_groups,omitzero"`
 	Paused            bool     `json:"paused"`
+	FailedOver        bool     `json:"failed_over"` // all topics have failed over, so the source is no longer contacted
+
+	Offsets   MirrorOffsets    `json:"offsets"`
+	Schemas   *MirrorSchemas   `json:"schemas,omitzero"`
+	Promotion *MirrorPromotion `json:"promotion,omitzero"`
 
 	Error   string          `json:"error,omitzero"` // why the source's topics cannot be read at present
 	Topics  []MirroredTopic `json:"topics"`
 	Skipped []MirrorSkipped `json:"skipped,omitzero"`
+}
+
+// MirrorOffsets is the state of the group offsets that a mirror copies.
+type MirrorOffsets struct {
+	Groups int `json:"groups"` // of the source, with offsets on the mirror's topics
+	// AgeMillis is the time since the copied offsets were read. It is absent if that is unknown, or if there are none.
+	AgeMillis *int64   `json:"age_ms,omitzero"`
+	DelayedBy string   `json:"delayed_by,omitzero"` // why no newer offsets can be applied
+	Errors    []string `json:"errors,omitzero"`     // of single groups
+	Waiting   []string `json:"waiting,omitzero"`    // groups that cannot start here until newer offsets are applied
+}
+
+// MirrorSchemas is the state of the schemas that a mirror copies.
+type MirrorSchemas struct {
+	URL       string `json:"url"`
+	User      string `json:"user,omitzero"`
+	Importing bool   `json:"importing"` // the registry here follows the source's, and rejects new schemas
+	Versions  int    `json:"versions"`
+	Error     string `json:"error,omitzero"`
+}
+
+// MirrorPromotion is a promotion that has not finished.
+type MirrorPromotion struct {
+	DeadlineMillis int64  `json:"deadline_unix_ms"`
+	WaitingFor     string `json:"waiting_for"`
 }
 
 // Mirrors lists all mirrors.
@@ -79,19 +134,25 @@ type Mirrors struct {
 
 // The values of MirroredTopic.State.
 const (
-	Mirroring    = "mirroring"
-	MirrorPaused = "paused"
-	MirrorFailed = "failed"
+	Mirroring       = "mirroring"
+	MirrorPaused    = "paused"
+	MirrorFailed    = "failed"
+	MirrorPromoting = "promoting"
+	MirrorStopping  = "stopping"
+	MirrorStopped   = "stopped"
 )
 
 // MirrorStates returns the values of MirroredTopic.State.
-func MirrorStates() []string { return []string{Mirroring, MirrorPaused, MirrorFailed} }
+func MirrorStates() []string {
+	return []string{Mirroring, MirrorPaused, MirrorFailed, MirrorPromoting, MirrorStopping, MirrorStopped}
+}
 
 // MirroredTopic is the state of a topic that a mirror has created.
 type MirroredTopic struct {
-	Topic string `json:"topic"`
-	State string `json:"state" jsonschema:"enum=mirroring,enum=paused,enum=failed"`
-	Error string `json:"error,omitzero"` // why the topic has failed, or what delays it
+	Topic      string `json:"topic"`
+	State      string `json:"state" jsonschema:"enum=mirroring,enum=paused,enum=failed,enum=promoting,enum=stopping,enum=stopped"`
+	FailedOver bool   `json:"failed_over,omitzero"` // it was stopped without waiting for the source
+	Error      string `json:"error,omitzero"`       // why the topic has failed, or what delays it
 	// LagRecords counts the offsets that remain to be copied. It is absent if that is unknown.
 	LagRecords *int64 `json:"lag_records,omitzero"`
 	LagMillis  int64  `json:"lag_ms"`
@@ -110,4 +171,13 @@ type MirroredPartition struct {
 	LagMillis     int64  `json:"lag_ms"`
 	MissedOffsets int64  `json:"missed_offsets"`
 	Error         string `json:"error,omitzero"`
+	// Stop is the first offset that is written on this cluster. Aborted lists up to 100 transactions that the stop ended.
+	Stop    *int64               `json:"stop_offset,omitzero"`
+	Aborted []AbortedTransaction `json:"aborted,omitzero"`
+}
+
+// AbortedTransaction is a transaction that was open in a partition when its mirror stopped.
+type AbortedTransaction struct {
+	ProducerID  int64 `json:"producer_id"`
+	FirstOffset int64 `json:"first_offset"`
 }

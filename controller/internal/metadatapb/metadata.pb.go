@@ -2357,24 +2357,35 @@ func (x *GroupConfig) GetOwner() string {
 }
 
 type Mirror struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Name           string                 `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
-	Tenant         string                 `protobuf:"bytes,2,opt,name=tenant" json:"tenant,omitempty"`
-	ClusterId      string                 `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId" json:"cluster_id,omitempty"`
-	Topics         []string               `protobuf:"bytes,4,rep,name=topics" json:"topics,omitempty"`
-	ExcludeTopics  []string               `protobuf:"bytes,5,rep,name=exclude_topics,json=excludeTopics" json:"exclude_topics,omitempty"`
-	BytesPerSecond int64                  `protobuf:"varint,6,opt,name=bytes_per_second,json=bytesPerSecond" json:"bytes_per_second,omitempty"`
-	Paused         bool                   `protobuf:"varint,7,opt,name=paused" json:"paused,omitempty"`
-	Addrs          []string               `protobuf:"bytes,8,rep,name=addrs" json:"addrs,omitempty"`
-	Tls            bool                   `protobuf:"varint,9,opt,name=tls" json:"tls,omitempty"`
-	Ca             string                 `protobuf:"bytes,10,opt,name=ca" json:"ca,omitempty"` // PEM, like the next two
-	Certificate    string                 `protobuf:"bytes,11,opt,name=certificate" json:"certificate,omitempty"`
-	Key            string                 `protobuf:"bytes,12,opt,name=key" json:"key,omitempty"`
-	Mechanism      string                 `protobuf:"bytes,13,opt,name=mechanism" json:"mechanism,omitempty"`
-	User           string                 `protobuf:"bytes,14,opt,name=user" json:"user,omitempty"`
-	Password       string                 `protobuf:"bytes,15,opt,name=password" json:"password,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Name             string                 `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
+	Tenant           string                 `protobuf:"bytes,2,opt,name=tenant" json:"tenant,omitempty"`
+	ClusterId        string                 `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId" json:"cluster_id,omitempty"`
+	Topics           []string               `protobuf:"bytes,4,rep,name=topics" json:"topics,omitempty"`
+	ExcludeTopics    []string               `protobuf:"bytes,5,rep,name=exclude_topics,json=excludeTopics" json:"exclude_topics,omitempty"`
+	BytesPerSecond   int64                  `protobuf:"varint,6,opt,name=bytes_per_second,json=bytesPerSecond" json:"bytes_per_second,omitempty"`
+	Paused           bool                   `protobuf:"varint,7,opt,name=paused" json:"paused,omitempty"`
+	Addrs            []string               `protobuf:"bytes,8,rep,name=addrs" json:"addrs,omitempty"`
+	Tls              bool                   `protobuf:"varint,9,opt,name=tls" json:"tls,omitempty"`
+	Ca               string                 `protobuf:"bytes,10,opt,name=ca" json:"ca,omitempty"` // PEM, like the next two
+	Certificate      string                 `protobuf:"bytes,11,opt,name=certificate" json:"certificate,omitempty"`
+	Key              string                 `protobuf:"bytes,12,opt,name=key" json:"key,omitempty"`
+	Mechanism        string                 `protobuf:"bytes,13,opt,name=mechanism" json:"mechanism,omitempty"`
+	User             string                 `protobuf:"bytes,14,opt,name=user" json:"user,omitempty"`
+	Password         string                 `protobuf:"bytes,15,opt,name=password" json:"password,omitempty"`
+	Groups           []string               `protobuf:"bytes,16,rep,name=groups" json:"groups,omitempty"`
+	ExcludeGroups    []string               `protobuf:"bytes,17,rep,name=exclude_groups,json=excludeGroups" json:"exclude_groups,omitempty"`
+	RegistryUrl      string                 `protobuf:"bytes,18,opt,name=registry_url,json=registryUrl" json:"registry_url,omitempty"`
+	RegistryUser     string                 `protobuf:"bytes,19,opt,name=registry_user,json=registryUser" json:"registry_user,omitempty"`
+	RegistryPassword string                 `protobuf:"bytes,20,opt,name=registry_password,json=registryPassword" json:"registry_password,omitempty"`
+	PromoteByMs      int64                  `protobuf:"varint,21,opt,name=promote_by_ms,json=promoteByMs" json:"promote_by_ms,omitempty"`
+	PromoteAll       bool                   `protobuf:"varint,22,opt,name=promote_all,json=promoteAll" json:"promote_all,omitempty"`
+	Stops            int64                  `protobuf:"varint,23,opt,name=stops" json:"stops,omitempty"`
+	Closed           bool                   `protobuf:"varint,24,opt,name=closed" json:"closed,omitempty"`
+	FailedOver       bool                   `protobuf:"varint,25,opt,name=failed_over,json=failedOver" json:"failed_over,omitempty"`
+	Importing        bool                   `protobuf:"varint,26,opt,name=importing" json:"importing,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Mirror) Reset() {
@@ -2512,16 +2523,94 @@ func (x *Mirror) GetPassword() string {
 	return ""
 }
 
+func (x *Mirror) GetGroups() []string {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+func (x *Mirror) GetExcludeGroups() []string {
+	if x != nil {
+		return x.ExcludeGroups
+	}
+	return nil
+}
+
+func (x *Mirror) GetRegistryUrl() string {
+	if x != nil {
+		return x.RegistryUrl
+	}
+	return ""
+}
+
+func (x *Mirror) GetRegistryUser() string {
+	if x != nil {
+		return x.RegistryUser
+	}
+	return ""
+}
+
+func (x *Mirror) GetRegistryPassword() string {
+	if x != nil {
+		return x.RegistryPassword
+	}
+	return ""
+}
+
+func (x *Mirror) GetPromoteByMs() int64 {
+	if x != nil {
+		return x.PromoteByMs
+	}
+	return 0
+}
+
+func (x *Mirror) GetPromoteAll() bool {
+	if x != nil {
+		return x.PromoteAll
+	}
+	return false
+}
+
+func (x *Mirror) GetStops() int64 {
+	if x != nil {
+		return x.Stops
+	}
+	return 0
+}
+
+func (x *Mirror) GetClosed() bool {
+	if x != nil {
+		return x.Closed
+	}
+	return false
+}
+
+func (x *Mirror) GetFailedOver() bool {
+	if x != nil {
+		return x.FailedOver
+	}
+	return false
+}
+
+func (x *Mirror) GetImporting() bool {
+	if x != nil {
+		return x.Importing
+	}
+	return false
+}
+
 type MirroredTopic struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
 	SourceId      []byte                 `protobuf:"bytes,2,opt,name=source_id,json=sourceId" json:"source_id,omitempty"`
-	State         uint32                 `protobuf:"varint,3,opt,name=state" json:"state,omitempty"` // 0 mirroring, 1 failed
+	State         uint32                 `protobuf:"varint,3,opt,name=state" json:"state,omitempty"` // 0 mirroring, 1 failed, 2 promoting, 3 stopping, 4 stopped
 	Failure       string                 `protobuf:"bytes,4,opt,name=failure" json:"failure,omitempty"`
 	FirstEpoch    int32                  `protobuf:"varint,5,opt,name=first_epoch,json=firstEpoch" json:"first_epoch,omitempty"`
 	SyncedMs      int64                  `protobuf:"varint,6,opt,name=synced_ms,json=syncedMs" json:"synced_ms,omitempty"`
 	Copied        bool                   `protobuf:"varint,7,opt,name=copied" json:"copied,omitempty"`
 	Shards        []*MirroredShard       `protobuf:"bytes,8,rep,name=shards" json:"shards,omitempty"`
+	FailedOver    bool                   `protobuf:"varint,9,opt,name=failed_over,json=failedOver" json:"failed_over,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2612,10 +2701,20 @@ func (x *MirroredTopic) GetShards() []*MirroredShard {
 	return nil
 }
 
+func (x *MirroredTopic) GetFailedOver() bool {
+	if x != nil {
+		return x.FailedOver
+	}
+	return false
+}
+
 type MirroredShard struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Accounted     int64                  `protobuf:"varint,1,opt,name=accounted" json:"accounted,omitempty"`
 	Missed        int64                  `protobuf:"varint,2,opt,name=missed" json:"missed,omitempty"`
+	Stopped       bool                   `protobuf:"varint,3,opt,name=stopped" json:"stopped,omitempty"`
+	Stop          int64                  `protobuf:"varint,4,opt,name=stop" json:"stop,omitempty"`
+	Aborted       []*AbortedTransaction  `protobuf:"bytes,5,rep,name=aborted" json:"aborted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2660,6 +2759,79 @@ func (x *MirroredShard) GetAccounted() int64 {
 func (x *MirroredShard) GetMissed() int64 {
 	if x != nil {
 		return x.Missed
+	}
+	return 0
+}
+
+func (x *MirroredShard) GetStopped() bool {
+	if x != nil {
+		return x.Stopped
+	}
+	return false
+}
+
+func (x *MirroredShard) GetStop() int64 {
+	if x != nil {
+		return x.Stop
+	}
+	return 0
+}
+
+func (x *MirroredShard) GetAborted() []*AbortedTransaction {
+	if x != nil {
+		return x.Aborted
+	}
+	return nil
+}
+
+type AbortedTransaction struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ProducerId    int64                  `protobuf:"varint,1,opt,name=producer_id,json=producerId" json:"producer_id,omitempty"`
+	First         int64                  `protobuf:"varint,2,opt,name=first" json:"first,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AbortedTransaction) Reset() {
+	*x = AbortedTransaction{}
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AbortedTransaction) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AbortedTransaction) ProtoMessage() {}
+
+func (x *AbortedTransaction) ProtoReflect() protoreflect.Message {
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AbortedTransaction.ProtoReflect.Descriptor instead.
+func (*AbortedTransaction) Descriptor() ([]byte, []int) {
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *AbortedTransaction) GetProducerId() int64 {
+	if x != nil {
+		return x.ProducerId
+	}
+	return 0
+}
+
+func (x *AbortedTransaction) GetFirst() int64 {
+	if x != nil {
+		return x.First
 	}
 	return 0
 }
@@ -2924,7 +3096,7 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x05owner\x18\x8c\x01 \x01(\tR\x05owner\x1a9\n" +
 	"\vValuesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8e\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf4\x05\n" +
 	"\x06Mirror\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x1d\n" +
@@ -2942,7 +3114,20 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x03key\x18\f \x01(\tR\x03key\x12\x1c\n" +
 	"\tmechanism\x18\r \x01(\tR\tmechanism\x12\x12\n" +
 	"\x04user\x18\x0e \x01(\tR\x04user\x12\x1a\n" +
-	"\bpassword\x18\x0f \x01(\tR\bpassword\"\xfd\x01\n" +
+	"\bpassword\x18\x0f \x01(\tR\bpassword\x12\x16\n" +
+	"\x06groups\x18\x10 \x03(\tR\x06groups\x12%\n" +
+	"\x0eexclude_groups\x18\x11 \x03(\tR\rexcludeGroups\x12!\n" +
+	"\fregistry_url\x18\x12 \x01(\tR\vregistryUrl\x12#\n" +
+	"\rregistry_user\x18\x13 \x01(\tR\fregistryUser\x12+\n" +
+	"\x11registry_password\x18\x14 \x01(\tR\x10registryPassword\x12\"\n" +
+	"\rpromote_by_ms\x18\x15 \x01(\x03R\vpromoteByMs\x12\x1f\n" +
+	"\vpromote_all\x18\x16 \x01(\bR\n" +
+	"promoteAll\x12\x14\n" +
+	"\x05stops\x18\x17 \x01(\x03R\x05stops\x12\x16\n" +
+	"\x06closed\x18\x18 \x01(\bR\x06closed\x12\x1f\n" +
+	"\vfailed_over\x18\x19 \x01(\bR\n" +
+	"failedOver\x12\x1c\n" +
+	"\timporting\x18\x1a \x01(\bR\timporting\"\x9e\x02\n" +
 	"\rMirroredTopic\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
 	"\tsource_id\x18\x02 \x01(\fR\bsourceId\x12\x14\n" +
@@ -2952,10 +3137,19 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"firstEpoch\x12\x1b\n" +
 	"\tsynced_ms\x18\x06 \x01(\x03R\bsyncedMs\x12\x16\n" +
 	"\x06copied\x18\a \x01(\bR\x06copied\x125\n" +
-	"\x06shards\x18\b \x03(\v2\x1d.felix.metadata.MirroredShardR\x06shards\"E\n" +
+	"\x06shards\x18\b \x03(\v2\x1d.felix.metadata.MirroredShardR\x06shards\x12\x1f\n" +
+	"\vfailed_over\x18\t \x01(\bR\n" +
+	"failedOver\"\xb1\x01\n" +
 	"\rMirroredShard\x12\x1c\n" +
 	"\taccounted\x18\x01 \x01(\x03R\taccounted\x12\x16\n" +
-	"\x06missed\x18\x02 \x01(\x03R\x06missedBAZ8github.com/felixlog/felix/controller/internal/metadatapb\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
+	"\x06missed\x18\x02 \x01(\x03R\x06missed\x12\x18\n" +
+	"\astopped\x18\x03 \x01(\bR\astopped\x12\x12\n" +
+	"\x04stop\x18\x04 \x01(\x03R\x04stop\x12<\n" +
+	"\aaborted\x18\x05 \x03(\v2\".felix.metadata.AbortedTransactionR\aaborted\"K\n" +
+	"\x12AbortedTransaction\x12\x1f\n" +
+	"\vproducer_id\x18\x01 \x01(\x03R\n" +
+	"producerId\x12\x14\n" +
+	"\x05first\x18\x02 \x01(\x03R\x05firstBAZ8github.com/felixlog/felix/controller/internal/metadatapb\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_controller_internal_metadatapb_metadata_proto_rawDescOnce sync.Once
@@ -2969,38 +3163,39 @@ func file_controller_internal_metadatapb_metadata_proto_rawDescGZIP() []byte {
 	return file_controller_internal_metadatapb_metadata_proto_rawDescData
 }
 
-var file_controller_internal_metadatapb_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
+var file_controller_internal_metadatapb_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_controller_internal_metadatapb_metadata_proto_goTypes = []any{
-	(*Delta)(nil),           // 0: felix.metadata.Delta
-	(*Node)(nil),            // 1: felix.metadata.Node
-	(*Tenant)(nil),          // 2: felix.metadata.Tenant
-	(*SigningKey)(nil),      // 3: felix.metadata.SigningKey
-	(*User)(nil),            // 4: felix.metadata.User
-	(*Credential)(nil),      // 5: felix.metadata.Credential
-	(*Revocation)(nil),      // 6: felix.metadata.Revocation
-	(*Issuer)(nil),          // 7: felix.metadata.Issuer
-	(*Login)(nil),           // 8: felix.metadata.Login
-	(*Receipt)(nil),         // 9: felix.metadata.Receipt
-	(*Namespace)(nil),       // 10: felix.metadata.Namespace
-	(*Limits)(nil),          // 11: felix.metadata.Limits
-	(*Topic)(nil),           // 12: felix.metadata.Topic
-	(*Partition)(nil),       // 13: felix.metadata.Partition
-	(*Replacement)(nil),     // 14: felix.metadata.Replacement
-	(*PartitionUpdate)(nil), // 15: felix.metadata.PartitionUpdate
-	(*Cache)(nil),           // 16: felix.metadata.Cache
-	(*Quota)(nil),           // 17: felix.metadata.Quota
-	(*Policy)(nil),          // 18: felix.metadata.Policy
-	(*Grouping)(nil),        // 19: felix.metadata.Grouping
-	(*GroupConfig)(nil),     // 20: felix.metadata.GroupConfig
-	(*Mirror)(nil),          // 21: felix.metadata.Mirror
-	(*MirroredTopic)(nil),   // 22: felix.metadata.MirroredTopic
-	(*MirroredShard)(nil),   // 23: felix.metadata.MirroredShard
-	nil,                     // 24: felix.metadata.Delta.TopicDefaultsEntry
-	nil,                     // 25: felix.metadata.Topic.OverridesEntry
-	nil,                     // 26: felix.metadata.GroupConfig.ValuesEntry
+	(*Delta)(nil),              // 0: felix.metadata.Delta
+	(*Node)(nil),               // 1: felix.metadata.Node
+	(*Tenant)(nil),             // 2: felix.metadata.Tenant
+	(*SigningKey)(nil),         // 3: felix.metadata.SigningKey
+	(*User)(nil),               // 4: felix.metadata.User
+	(*Credential)(nil),         // 5: felix.metadata.Credential
+	(*Revocation)(nil),         // 6: felix.metadata.Revocation
+	(*Issuer)(nil),             // 7: felix.metadata.Issuer
+	(*Login)(nil),              // 8: felix.metadata.Login
+	(*Receipt)(nil),            // 9: felix.metadata.Receipt
+	(*Namespace)(nil),          // 10: felix.metadata.Namespace
+	(*Limits)(nil),             // 11: felix.metadata.Limits
+	(*Topic)(nil),              // 12: felix.metadata.Topic
+	(*Partition)(nil),          // 13: felix.metadata.Partition
+	(*Replacement)(nil),        // 14: felix.metadata.Replacement
+	(*PartitionUpdate)(nil),    // 15: felix.metadata.PartitionUpdate
+	(*Cache)(nil),              // 16: felix.metadata.Cache
+	(*Quota)(nil),              // 17: felix.metadata.Quota
+	(*Policy)(nil),             // 18: felix.metadata.Policy
+	(*Grouping)(nil),           // 19: felix.metadata.Grouping
+	(*GroupConfig)(nil),        // 20: felix.metadata.GroupConfig
+	(*Mirror)(nil),             // 21: felix.metadata.Mirror
+	(*MirroredTopic)(nil),      // 22: felix.metadata.MirroredTopic
+	(*MirroredShard)(nil),      // 23: felix.metadata.MirroredShard
+	(*AbortedTransaction)(nil), // 24: felix.metadata.AbortedTransaction
+	nil,                        // 25: felix.metadata.Delta.TopicDefaultsEntry
+	nil,                        // 26: felix.metadata.Topic.OverridesEntry
+	nil,                        // 27: felix.metadata.GroupConfig.ValuesEntry
 }
 var file_controller_internal_metadatapb_metadata_proto_depIdxs = []int32{
-	24, // 0: felix.metadata.Delta.topic_defaults:type_name -> felix.metadata.Delta.TopicDefaultsEntry
+	25, // 0: felix.metadata.Delta.topic_defaults:type_name -> felix.metadata.Delta.TopicDefaultsEntry
 	9,  // 1: felix.metadata.Delta.receipts:type_name -> felix.metadata.Receipt
 	1,  // 2: felix.metadata.Delta.nodes:type_name -> felix.metadata.Node
 	2,  // 3: felix.metadata.Delta.tenants:type_name -> felix.metadata.Tenant
@@ -3030,18 +3225,19 @@ var file_controller_internal_metadatapb_metadata_proto_depIdxs = []int32{
 	11, // 27: felix.metadata.Tenant.quota:type_name -> felix.metadata.Limits
 	5,  // 28: felix.metadata.User.credentials:type_name -> felix.metadata.Credential
 	11, // 29: felix.metadata.Namespace.quota:type_name -> felix.metadata.Limits
-	25, // 30: felix.metadata.Topic.overrides:type_name -> felix.metadata.Topic.OverridesEntry
+	26, // 30: felix.metadata.Topic.overrides:type_name -> felix.metadata.Topic.OverridesEntry
 	13, // 31: felix.metadata.Topic.partitions:type_name -> felix.metadata.Partition
 	22, // 32: felix.metadata.Topic.mirror:type_name -> felix.metadata.MirroredTopic
 	14, // 33: felix.metadata.Partition.replaced:type_name -> felix.metadata.Replacement
 	13, // 34: felix.metadata.PartitionUpdate.partition:type_name -> felix.metadata.Partition
-	26, // 35: felix.metadata.GroupConfig.values:type_name -> felix.metadata.GroupConfig.ValuesEntry
+	27, // 35: felix.metadata.GroupConfig.values:type_name -> felix.metadata.GroupConfig.ValuesEntry
 	23, // 36: felix.metadata.MirroredTopic.shards:type_name -> felix.metadata.MirroredShard
-	37, // [37:37] is the sub-list for method output_type
-	37, // [37:37] is the sub-list for method input_type
-	37, // [37:37] is the sub-list for extension type_name
-	37, // [37:37] is the sub-list for extension extendee
-	0,  // [0:37] is the sub-list for field type_name
+	24, // 37: felix.metadata.MirroredShard.aborted:type_name -> felix.metadata.AbortedTransaction
+	38, // [38:38] is the sub-list for method output_type
+	38, // [38:38] is the sub-list for method input_type
+	38, // [38:38] is the sub-list for extension type_name
+	38, // [38:38] is the sub-list for extension extendee
+	0,  // [0:38] is the sub-list for field type_name
 }
 
 func init() { file_controller_internal_metadatapb_metadata_proto_init() }
@@ -3055,7 +3251,7 @@ func file_controller_internal_metadatapb_metadata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_controller_internal_metadatapb_metadata_proto_rawDesc), len(file_controller_internal_metadatapb_metadata_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   27,
+			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -26,7 +27,7 @@ type mirrorCommands struct{ *app }
 
 func (a mirrorCommands) parent() *cobra.Command {
 	named := []*cobra.Command{
-		a.describeCommand(), a.setCommand(), a.removeCommand(),
+		a.describeCommand(), a.setCommand(), a.promoteCommand(), a.failoverCommand(), a.removeCommand(),
 		a.switchCommand("pause", "Stop copying, and keep the topics readable"),
 		a.switchCommand("resume", "Continue copying"),
 	}
@@ -43,6 +44,11 @@ func mirrorFlags(cmd *cobra.Command) func() (apitypes.MirrorSettings, error) {
 	f.String("from", "", "comma-separated `HOST:PORT` addresses of the source's brokers")
 	f.StringSlice("topics", nil, "copy only topics whose whole name matches one of these regular `expressions`")
 	f.StringSlice("exclude-topics", nil, "do not copy topics that match one of these regular `expressions`")
+	f.StringSlice("groups", nil, "copy only the offsets of groups that match one of these regular `expressions`")
+	f.StringSlice("exclude-groups", nil, "do not copy the offsets of groups that match one of these regular `expressions`")
+	f.String("source-registry", "", "`URL` of the source's schema registry, whose schemas are then copied")
+	f.String("source-registry-user", "", "user `name` on that registry")
+	f.String("source-registry-secret-file", "", "`file` containing the password of that user")
 	f.String("rate", "", "limit on the `bytes` per second that each node copies, or \"unlimited\"")
 	f.Bool("source-tls", false, "connect with TLS, which any certificate file implies")
 	f.String("source-ca-file", "", "PEM `file` of CA certificates for verifying the source (default: the nodes' system CAs)")
@@ -74,6 +80,18 @@ func setMirrorSetting(s *apitypes.MirrorSettings, f *pflag.FlagSet, name, value 
 	case "exclude-topics":
 		list, err = f.GetStringSlice(name)
 		s.Exclude = &list
+	case "groups":
+		list, err = f.GetStringSlice(name)
+		s.IncludeGroups = &list
+	case "exclude-groups":
+		list, err = f.GetStringSlice(name)
+		s.ExcludeGroups = &list
+	case "source-registry":
+		s.RegistryURL = &value
+	case "source-registry-user":
+		s.RegistryUser = &value
+	case "source-registry-secret-file":
+		s.RegistryPassword, err = readSecret(value)
 	case "rate":
 		if s.BytesPerSecond = new(int64); value != "unlimited" {
 			s.BytesPerSecond, err = units.ParseLimit(value, units.Bytes)
@@ -87,9 +105,7 @@ func setMirrorSetting(s *apitypes.MirrorSettings, f *pflag.FlagSet, name, value 
 	case "source-key-file":
 		s.Key, err = readOptional(value)
 	case "source-secret-file":
-		if s.Password, err = readOptional(value); err == nil {
-			*s.Password = strings.TrimRight(*s.Password, "\r\n")
-		}
+		s.Password, err = readSecret(value)
 	case "source-user":
 		s.User = &value
 	case "source-mechanism":
@@ -110,12 +126,18 @@ func readOptional(path string) (*string, error) {
 	return new(string(text)), err
 }
 
+func readSecret(path string) (*string, error) {
+	text, err := readOptional(path)
+	return new(strings.TrimRight(*text, "\r\n")), err
+}
+
 func (a mirrorCommands) createCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "create NAME --from HOST:PORT", Short: "Start copying the topics of another cluster", Args: cli.ExactArgs(1),
 		Long: `Check the connection to the source, list what will be copied, and start copying. The mirror follows new
-topics, partitions and configs. Its topics are read-only here, and nothing is written to the source. The source's
-user needs the permissions Read and DescribeConfigs on the topics.`,
+topics, partitions, configs and the offsets of groups. Its topics are read-only here until they are promoted, and
+nothing is written to the source. The source's user needs the permissions Read and DescribeConfigs on the
+topics, and Describe on the groups.`,
 		Example: "  felixctl mirror create old --from kafka.example.com:9092\n" +
 			"  felixctl mirror create old --from kafka.example.com:9093 --topics 'orders,shop\\..*' --source-tls \\\n" +
 			"    --source-mechanism SCRAM-SHA-512 --source-user reader --source-secret-file reader.secret",
@@ -213,7 +235,8 @@ func (a mirrorCommands) removeCommand() *cobra.Command {
 			if err := c.Do(ctx, http.MethodGet, mirrorPath(name), nil, &m); err != nil || !*deleteTopics {
 				return "", err
 			}
-			return "and the records of its " + cli.CountNoun(len(m.Topics), "topic"), nil
+			readOnly := slices.DeleteFunc(m.Topics, func(t apitypes.MirroredTopic) bool { return t.State == apitypes.MirrorStopped })
+			return "and the records of its " + cli.CountNoun(len(readOnly), "read-only topic"), nil
 		},
 	}.run(a.app)
 	return cmd

@@ -28,7 +28,7 @@ func (a mirrorCommands) listCommand() *cobra.Command {
 				var records, millis int64
 				known := true
 				for _, t := range m.Topics {
-					known = known && t.LagRecords != nil
+					known = known && (t.LagRecords != nil || t.State == apitypes.MirrorStopped)
 					records, millis = records+*cmp.Or(t.LagRecords, new(int64)), max(millis, t.LagMillis)
 				}
 				if !known {
@@ -103,10 +103,7 @@ func mirrorFields(m *apitypes.Mirror) [][]string {
 	if m.Mechanism != "" {
 		security = append(security, m.Mechanism+" as "+m.User)
 	}
-	selection, rate := cmp.Or(strings.Join(m.Include, ", "), "all topics"), "unlimited"
-	if len(m.Exclude) > 0 {
-		selection += ", except " + strings.Join(m.Exclude, ", ")
-	}
+	selection, rate := formatPatterns(m.Include, m.Exclude, "all topics"), "unlimited"
 	if m.BytesPerSecond > 0 {
 		rate = cli.FormatBytes(m.BytesPerSecond) + "/s on each node"
 	}
@@ -119,10 +116,57 @@ func mirrorFields(m *apitypes.Mirror) [][]string {
 		{"rate", rate},
 		{"topics", mirrorSummary(m)},
 	}
-	if m.Error != "" {
-		fields = append(fields, []string{"problem", m.Error})
+	if len(m.IncludeGroups)+len(m.ExcludeGroups) > 0 {
+		fields = append(fields, []string{"groups", formatPatterns(m.IncludeGroups, m.ExcludeGroups, "all groups")})
+	}
+	fields = append(fields, []string{"offsets", offsetsSummary(m)})
+	if m.Schemas != nil {
+		fields = append(fields, []string{"schemas", schemasSummary(m.Schemas)})
+	}
+	if len(m.Offsets.Waiting) > 0 {
+		fields = append(fields, []string{"waiting groups", strings.Join(m.Offsets.Waiting, ", ")})
+	}
+	if m.Promotion != nil {
+		fields = append(fields, []string{"promotion", m.Promotion.WaitingFor})
+	}
+	for _, problem := range append([]string{m.Error}, m.Offsets.Errors...) {
+		if problem != "" {
+			fields = append(fields, []string{"problem", problem})
+		}
 	}
 	return fields
+}
+
+func formatPatterns(include, exclude []string, all string) string {
+	text := cmp.Or(strings.Join(include, ", "), all)
+	if len(exclude) > 0 {
+		text += ", except " + strings.Join(exclude, ", ")
+	}
+	return text
+}
+
+func offsetsSummary(m *apitypes.Mirror) string {
+	o, text := &m.Offsets, "not copied yet"
+	switch {
+	case m.FailedOver:
+		return "no longer copied"
+	case o.AgeMillis != nil:
+		text = fmt.Sprintf("%s, copied %s ago", cli.CountNoun(o.Groups, "group"), formatLag(*o.AgeMillis))
+	}
+	if o.DelayedBy != "" {
+		text += "; delayed because " + o.DelayedBy
+	}
+	return text
+}
+
+func schemasSummary(s *apitypes.MirrorSchemas) string {
+	switch {
+	case s.Error != "":
+		return s.URL + ": " + s.Error
+	case s.Importing:
+		return cli.CountNoun(s.Versions, "version") + " from " + s.URL
+	}
+	return "no longer copied from " + s.URL
 }
 
 func (a mirrorCommands) printMirroredTopics(topics []apitypes.MirroredTopic) error {
@@ -132,9 +176,11 @@ func (a mirrorCommands) printMirroredTopics(topics []apitypes.MirroredTopic) err
 	var rows [][]string
 	var firstCopy, missed, problems []string
 	for _, t := range topics {
-		rows = append(rows, []string{
-			t.Topic, t.State, fmt.Sprint(len(t.Partitions)), cli.PtrOrDash(t.LagRecords), formatLag(t.LagMillis),
-		})
+		behind := formatLag(t.LagMillis)
+		if hasStopped(t) {
+			behind = "-"
+		}
+		rows = append(rows, []string{t.Topic, t.State, fmt.Sprint(len(t.Partitions)), cli.PtrOrDash(t.LagRecords), behind})
 		var bar, count string
 		if p := t.FirstCopyPercent; p != nil {
 			bar = fmt.Sprintf("[%-*s] %d%%", progressBarWidth, strings.Repeat("#", progressBarWidth*max(*p, 0)/100), *p)
@@ -152,7 +198,7 @@ func (a mirrorCommands) printMirroredTopics(topics []apitypes.MirroredTopic) err
 		return err
 	}
 	if slices.ContainsFunc(topics, func(t apitypes.MirroredTopic) bool { return t.State == apitypes.MirrorFailed }) {
-		a.Infof("a failed topic keeps its records; delete it to have it copied again")
+		a.Infof("a failed topic keeps its records; delete it to have it copied again, or fail it over to make it writable")
 	}
 	return nil
 }

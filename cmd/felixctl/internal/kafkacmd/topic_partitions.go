@@ -202,7 +202,7 @@ func (a *topicAdmin) trim(ctx context.Context, plan []TrimResult) error {
 		}
 		var reason string
 		if errors.Is(response.Err, kerr.PolicyViolation) {
-			reason = "the topic's cleanup.policy must include delete"
+			reason = "the topic's cleanup.policy must include delete, and no mirror may be copying it"
 		}
 		err := kafka.Wrap(fmt.Sprintf("trim %s partition %d", r.Topic, r.Partition), response.Err, reason)
 		if err != nil {

@@ -2,7 +2,6 @@ package schemacmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -13,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sr"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/schemas/importer"
 )
 
 // app adds this package's commands to the shared CLI state.
@@ -23,7 +23,7 @@ func Commands(shared *cli.App) []*cobra.Command {
 	a := &app{shared}
 	return cli.ForServer(cli.RegistryServer, cli.ParentCommand("schema", "Manage Avro, Protobuf and JSON schemas",
 		[]string{"schemas"}, a.listCommand(), a.showCommand(), a.registerCommand(), a.checkCommand(), a.removeCommand(),
-		a.settingCommand(&level), a.settingCommand(&mode), a.importCommand()))
+		a.settingCommand(&importer.Level), a.settingCommand(&importer.Mode), a.importCommand()))
 }
 
 func (a *app) withRegistry(work func(context.Context, *sr.Client, []string) error) func(*cobra.Command, []string) error {
@@ -49,14 +49,6 @@ func Probe(cmd *cobra.Command, a *cli.App) (address, result string, err error) {
 	return cli.RedactURLs(a.RegistryURL), "connected", err
 }
 
-// ignore returns nil if err is a response with one of the codes.
-func ignore(err error, codes ...*sr.Error) error {
-	if e, ok := errors.AsType[*sr.ResponseError](err); ok && slices.Contains(codes, e.SchemaError()) {
-		return nil
-	}
-	return err
-}
-
 // schemaRow is the JSON form of a schema.
 type schemaRow struct {
 	Subject    string               `json:"subject,omitempty"`
@@ -76,7 +68,7 @@ type storedSchema struct {
 }
 
 func getVersion(ctx context.Context, c *sr.Client, subject string, version int) (s storedSchema, err error) {
-	err = c.Do(ctx, http.MethodGet, fmt.Sprintf("%s/%d", versionsPath(subject), version), nil, &s)
+	err = c.Do(ctx, http.MethodGet, fmt.Sprintf("%s/%d", importer.VersionsPath(subject), version), nil, &s)
 	return s, err
 }
 
@@ -118,7 +110,7 @@ func (a *app) listCommand() *cobra.Command {
 			}
 			for _, s := range page {
 				if s.Warning != "" {
-					a.Warnf("%s: %s", versionKey{s.Subject, s.Version}, s.Warning)
+					a.Warnf("version %d of %s: %s", s.Version, s.Subject, s.Warning)
 				}
 				err := list.Add(rowOf(s), s.Subject, strconv.Itoa(s.Version), strconv.Itoa(s.ID), s.Type.String())
 				if err != nil {
@@ -214,7 +206,7 @@ func (a *app) removeCommand() *cobra.Command {
 		if err := a.Confirm(verb + " " + target); err != nil {
 			return err
 		}
-		err = ignore(remove(sr.SoftDelete), sr.ErrSubjectSoftDeleted, sr.ErrSchemaVersionSoftDeleted)
+		err = importer.Ignore(remove(sr.SoftDelete), sr.ErrSubjectSoftDeleted, sr.ErrSchemaVersionSoftDeleted)
 		if err == nil && *permanent {
 			err = cli.WithOp(target+" is only soft-deleted", cli.RegistryError(remove(sr.HardDelete)))
 		}

@@ -1,22 +1,17 @@
 package schemacmd
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
-	"fmt"
+	"errors"
 	"net/http"
-	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/sr"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/schemas/importer"
 )
-
-// maxListedProblems limits the length of the error that rejects an import.
-const maxListedProblems = 20
 
 func (a *app) importCommand() *cobra.Command {
 	cmd := &cobra.Command{
@@ -53,164 +48,37 @@ The source receives only the credentials in URL and --source-secret-file.`,
 			return err
 		}
 		defer source.Close()
-		m := importer{client: c, status: a.NewStatusLine()}
-		err = m.run(ctx, source.Client)
-		for _, warning := range m.warnings {
+		status := a.NewStatusLine()
+		m := importer.Import{Source: source.Client, Target: c, Progress: status.Set}
+		if err = m.Run(ctx); err == nil {
+			err = importer.Mode.Set(ctx, c, "", importer.ModeReadWrite)
+		}
+		status.Close()
+		for _, warning := range m.Warnings {
 			a.Warnf("%s", warning)
 		}
 		if err != nil {
-			if m.inImportMode {
+			if m.InImportMode {
 				a.Warnf("the registry may still be in IMPORT mode, which rejects new schemas: repeat the import, or run " +
 					"felixctl schema mode --set readwrite")
 			}
-			return err
+			return importError(err)
 		}
-		subjects, present := len(m.source.configs)-1, len(m.source.versions)-m.imported
-		return a.PrintDone(map[string]int{"subjects": subjects, "imported": m.imported, "already_present": present},
-			"imported %s of %s (%d already present)", cli.CountNoun(m.imported, "version"),
-			cli.CountNoun(subjects, "subject"), present)
+		present := m.Versions - m.Imported
+		return a.PrintDone(map[string]int{"subjects": m.Subjects, "imported": m.Imported, "already_present": present},
+			"imported %s of %s (%d already present)", cli.CountNoun(m.Imported, "version"),
+			cli.CountNoun(m.Subjects, "subject"), present)
 	})
 	return cmd
 }
 
-// importer holds the state of one import.
-type importer struct {
-	client         *sr.Client // of the target
-	status         *cli.StatusLine
-	source, target *snapshot
-	inImportMode   bool
-	imported       int
-	warnings       []string
-}
-
-func (m *importer) run(ctx context.Context, source *sr.Client) (err error) {
-	defer m.status.Close()
-	if m.source, err = readSnapshot(ctx, source, "source", m.status); err != nil {
-		return err
+// importError gives the error of an import its exit status.
+func importError(err error) error {
+	if step, ok := errors.AsType[*importer.StepError](err); ok {
+		return cli.WithOp(step.Step, cli.RegistryError(step.Err))
 	}
-	m.source.sortByDependency()
-	if m.target, err = readSnapshot(ctx, m.client, "target", m.status); err != nil {
-		return err
+	if _, ok := errors.AsType[*importer.RejectedError](err); ok {
+		return cli.WithStatus(cli.ExitRejected, err)
 	}
-	if problems := slices.Concat(m.source.unsupported, m.conflicts()); len(problems) > 0 {
-		return cli.RejectedErrorf("nothing was imported because of %s:\n  %s", cli.CountNoun(len(problems), "problem"),
-			strings.Join(problems[:min(len(problems), maxListedProblems)], "\n  "))
-	}
-	if err := m.checkModes(ctx); err != nil {
-		return err
-	}
-	err = cli.RegistryError(mode.set(sr.WithParams(ctx, sr.Force), m.client, "", modeImport))
-	m.inImportMode = err == nil || cli.ExitStatusOf(err) != cli.ExitRejected
-	if err != nil {
-		return err
-	}
-	if err := m.copyVersions(ctx); err != nil {
-		return err
-	}
-	if err := m.copySettings(ctx); err != nil {
-		return err
-	}
-	return mode.set(ctx, m.client, "", modeReadWrite)
-}
-
-func (m *importer) copySettings(ctx context.Context) error {
-	m.warnings = append(m.warnings, m.source.skipped...)
-	for _, subject := range m.source.subjects() {
-		owner := cmp.Or(subject, "the source")
-		// A source is often read-only only for the move, and a mode here would stop the next import.
-		if value := m.source.modes[subject]; value != "" && value != modeReadWrite {
-			m.warnings = append(m.warnings, fmt.Sprintf("the mode %s of %s was not copied: see felixctl schema mode --help",
-				value, owner))
-		}
-		want := m.source.configs[subject]
-		if want == m.target.configs[subject] {
-			continue
-		}
-		err := level.set(ctx, m.client, subject, "") // this also resets normalize
-		if err == nil && want.level != "" {
-			err = level.set(ctx, m.client, subject, want.level)
-		}
-		if err != nil {
-			return err
-		}
-		if want.normalize == nil {
-			continue
-		}
-		err = m.client.Do(ctx, http.MethodPut, level.pathOf(subject), map[string]any{"normalize": want.normalize}, nil)
-		if ignore(err, sr.ErrOperationNotPermitted) != nil {
-			return err
-		} else if err != nil {
-			m.warnings = append(m.warnings, fmt.Sprintf("the normalize setting of %s was not copied: %v", owner, err))
-		}
-	}
-	return nil
-}
-
-func (m *importer) conflicts() (problems []string) {
-	byID := map[int]*version{}
-	for _, v := range m.target.versions {
-		byID[v.id] = v
-	}
-	for _, v := range m.source.versions {
-		switch existing, owner := m.target.byKey[v.versionKey], byID[v.id]; {
-		case owner != nil && !identical(owner.schema, v.schema):
-			problems = append(problems, fmt.Sprintf("%s has ID %d, which is another schema here (%s)", v, v.id, owner))
-		case existing == nil:
-		case existing.id != v.id:
-			problems = append(problems, fmt.Sprintf("%s has ID %d, but ID %d here", v, v.id, existing.id))
-		}
-	}
-	return problems
-}
-
-// identical compares texts instead of parsed forms, because the GUID depends on the text.
-func identical(a, b sr.Schema) bool {
-	return a.Type == b.Type && a.Schema == b.Schema && slices.Equal(a.References, b.References)
-}
-
-// checkModes rejects a read-only target, and subjects that would not inherit the tenant's mode.
-func (m *importer) checkModes(ctx context.Context) error {
-	for _, subject := range m.source.subjects() {
-		value, _, err := mode.get(ctx, m.client, subject)
-		if err != nil {
-			return err
-		}
-		hasOwnMode := subject != "" && value != ""
-		if hasOwnMode || value == modeReadOnly {
-			return cli.RejectedErrorf("nothing was imported because a mode is set to %s: run %s", value,
-				strings.TrimSpace("felixctl schema mode --reset "+subject))
-		}
-	}
-	return nil
-}
-
-// copyVersions never deletes a version after adding one that refers to it, which the registry would reject.
-func (m *importer) copyVersions(ctx context.Context) error {
-	for _, v := range slices.Backward(m.source.versions) {
-		if existing := m.target.byKey[v.versionKey]; existing != nil && v.deleted && !existing.deleted {
-			if err := m.client.DeleteSchema(ctx, v.subject, v.number, sr.SoftDelete); err != nil {
-				return err
-			}
-		}
-	}
-	for i, v := range m.source.versions {
-		// Registering a version again restores it.
-		if existing := m.target.byKey[v.versionKey]; existing == nil || existing.deleted && !v.deleted {
-			var stored storedSchema
-			body := sr.SubjectSchema{ID: v.id, Version: v.number, Schema: v.schema}
-			err := m.client.Do(ctx, http.MethodPost, versionsPath(v.subject), body, &stored)
-			if stored.Warning != "" {
-				m.warnings = append(m.warnings, fmt.Sprintf("%s was copied, but %s", v, stored.Warning))
-			}
-			if err == nil && v.deleted {
-				err = m.client.DeleteSchema(ctx, v.subject, v.number, sr.SoftDelete)
-			}
-			if err != nil {
-				return cli.WithOp("import "+v.String(), cli.RegistryError(err))
-			}
-			m.imported++
-		}
-		m.status.Set(fmt.Sprintf("copied %d of %d versions", i+1, len(m.source.versions)))
-	}
-	return nil
+	return err
 }

@@ -4212,6 +4212,9 @@ type Command struct {
 	//	*Command_DeleteMirror
 	//	*Command_SyncMirror
 	//	*Command_ReportMirroredShard
+	//	*Command_StopMirror
+	//	*Command_EndPromotion
+	//	*Command_EndSchemaImport
 	Command       isCommand_Command `protobuf_oneof:"command"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4776,6 +4779,33 @@ func (x *Command) GetReportMirroredShard() *ReportMirroredShard {
 	return nil
 }
 
+func (x *Command) GetStopMirror() *StopMirror {
+	if x != nil {
+		if x, ok := x.Command.(*Command_StopMirror); ok {
+			return x.StopMirror
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetEndPromotion() *EndPromotion {
+	if x != nil {
+		if x, ok := x.Command.(*Command_EndPromotion); ok {
+			return x.EndPromotion
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetEndSchemaImport() *EndSchemaImport {
+	if x != nil {
+		if x, ok := x.Command.(*Command_EndSchemaImport); ok {
+			return x.EndSchemaImport
+		}
+	}
+	return nil
+}
+
 type isCommand_Command interface {
 	isCommand_Command()
 }
@@ -5012,6 +5042,18 @@ type Command_ReportMirroredShard struct {
 	ReportMirroredShard *ReportMirroredShard `protobuf:"bytes,204,opt,name=report_mirrored_shard,json=reportMirroredShard,oneof"`
 }
 
+type Command_StopMirror struct {
+	StopMirror *StopMirror `protobuf:"bytes,205,opt,name=stop_mirror,json=stopMirror,oneof"`
+}
+
+type Command_EndPromotion struct {
+	EndPromotion *EndPromotion `protobuf:"bytes,206,opt,name=end_promotion,json=endPromotion,oneof"`
+}
+
+type Command_EndSchemaImport struct {
+	EndSchemaImport *EndSchemaImport `protobuf:"bytes,207,opt,name=end_schema_import,json=endSchemaImport,oneof"`
+}
+
 func (*Command_AbandonShard) isCommand_Command() {}
 
 func (*Command_ActivateSigningKey) isCommand_Command() {}
@@ -5127,6 +5169,12 @@ func (*Command_DeleteMirror) isCommand_Command() {}
 func (*Command_SyncMirror) isCommand_Command() {}
 
 func (*Command_ReportMirroredShard) isCommand_Command() {}
+
+func (*Command_StopMirror) isCommand_Command() {}
+
+func (*Command_EndPromotion) isCommand_Command() {}
+
+func (*Command_EndSchemaImport) isCommand_Command() {}
 
 type AbandonShard struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -11108,6 +11156,7 @@ type MirrorReport struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Shards        []*MirrorShardStatus   `protobuf:"bytes,1,rep,name=shards" json:"shards,omitempty"`
 	Discoveries   []*MirrorDiscovery     `protobuf:"bytes,2,rep,name=discoveries" json:"discoveries,omitempty"`
+	Waiting       []*WaitingGroup        `protobuf:"bytes,3,rep,name=waiting" json:"waiting,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -11156,6 +11205,269 @@ func (x *MirrorReport) GetDiscoveries() []*MirrorDiscovery {
 	return nil
 }
 
+func (x *MirrorReport) GetWaiting() []*WaitingGroup {
+	if x != nil {
+		return x.Waiting
+	}
+	return nil
+}
+
+type WaitingGroup struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Mirror        *string                `protobuf:"bytes,1,opt,name=mirror" json:"mirror,omitempty"`
+	Group         *string                `protobuf:"bytes,2,opt,name=group" json:"group,omitempty"`
+	Ticket        *uint64                `protobuf:"varint,3,opt,name=ticket" json:"ticket,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WaitingGroup) Reset() {
+	*x = WaitingGroup{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WaitingGroup) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WaitingGroup) ProtoMessage() {}
+
+func (x *WaitingGroup) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WaitingGroup.ProtoReflect.Descriptor instead.
+func (*WaitingGroup) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{158}
+}
+
+func (x *WaitingGroup) GetMirror() string {
+	if x != nil && x.Mirror != nil {
+		return *x.Mirror
+	}
+	return ""
+}
+
+func (x *WaitingGroup) GetGroup() string {
+	if x != nil && x.Group != nil {
+		return *x.Group
+	}
+	return ""
+}
+
+func (x *WaitingGroup) GetTicket() uint64 {
+	if x != nil && x.Ticket != nil {
+		return *x.Ticket
+	}
+	return 0
+}
+
+type CopiedGroup struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tenant        *string                `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
+	Incarnation   *uint64                `protobuf:"varint,2,opt,name=incarnation" json:"incarnation,omitempty"`
+	Group         *string                `protobuf:"bytes,3,opt,name=group" json:"group,omitempty"`
+	Share         *bool                  `protobuf:"varint,4,opt,name=share" json:"share,omitempty"`
+	Offsets       []*CopiedOffset        `protobuf:"bytes,5,rep,name=offsets" json:"offsets,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopiedGroup) Reset() {
+	*x = CopiedGroup{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopiedGroup) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopiedGroup) ProtoMessage() {}
+
+func (x *CopiedGroup) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopiedGroup.ProtoReflect.Descriptor instead.
+func (*CopiedGroup) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{159}
+}
+
+func (x *CopiedGroup) GetTenant() string {
+	if x != nil && x.Tenant != nil {
+		return *x.Tenant
+	}
+	return ""
+}
+
+func (x *CopiedGroup) GetIncarnation() uint64 {
+	if x != nil && x.Incarnation != nil {
+		return *x.Incarnation
+	}
+	return 0
+}
+
+func (x *CopiedGroup) GetGroup() string {
+	if x != nil && x.Group != nil {
+		return *x.Group
+	}
+	return ""
+}
+
+func (x *CopiedGroup) GetShare() bool {
+	if x != nil && x.Share != nil {
+		return *x.Share
+	}
+	return false
+}
+
+func (x *CopiedGroup) GetOffsets() []*CopiedOffset {
+	if x != nil {
+		return x.Offsets
+	}
+	return nil
+}
+
+type CopiedOffset struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Shard         *ShardID               `protobuf:"bytes,1,opt,name=shard" json:"shard,omitempty"`
+	Offset        *int64                 `protobuf:"varint,2,opt,name=offset" json:"offset,omitempty"`
+	Metadata      *string                `protobuf:"bytes,3,opt,name=metadata" json:"metadata,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopiedOffset) Reset() {
+	*x = CopiedOffset{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopiedOffset) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopiedOffset) ProtoMessage() {}
+
+func (x *CopiedOffset) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopiedOffset.ProtoReflect.Descriptor instead.
+func (*CopiedOffset) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{160}
+}
+
+func (x *CopiedOffset) GetShard() *ShardID {
+	if x != nil {
+		return x.Shard
+	}
+	return nil
+}
+
+func (x *CopiedOffset) GetOffset() int64 {
+	if x != nil && x.Offset != nil {
+		return *x.Offset
+	}
+	return 0
+}
+
+func (x *CopiedOffset) GetMetadata() string {
+	if x != nil && x.Metadata != nil {
+		return *x.Metadata
+	}
+	return ""
+}
+
+type AppliedCheckpoint struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Mirror        *string                `protobuf:"bytes,1,opt,name=mirror" json:"mirror,omitempty"`
+	Admit         []*WaitingGroup        `protobuf:"bytes,2,rep,name=admit" json:"admit,omitempty"`
+	Starts        []*CopiedOffset        `protobuf:"bytes,3,rep,name=starts" json:"starts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AppliedCheckpoint) Reset() {
+	*x = AppliedCheckpoint{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AppliedCheckpoint) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AppliedCheckpoint) ProtoMessage() {}
+
+func (x *AppliedCheckpoint) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AppliedCheckpoint.ProtoReflect.Descriptor instead.
+func (*AppliedCheckpoint) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{161}
+}
+
+func (x *AppliedCheckpoint) GetMirror() string {
+	if x != nil && x.Mirror != nil {
+		return *x.Mirror
+	}
+	return ""
+}
+
+func (x *AppliedCheckpoint) GetAdmit() []*WaitingGroup {
+	if x != nil {
+		return x.Admit
+	}
+	return nil
+}
+
+func (x *AppliedCheckpoint) GetStarts() []*CopiedOffset {
+	if x != nil {
+		return x.Starts
+	}
+	return nil
+}
+
 type MirrorShardStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Shard         *ShardID               `protobuf:"bytes,1,opt,name=shard" json:"shard,omitempty"`
@@ -11168,13 +11480,14 @@ type MirrorShardStatus struct {
 	LagMs         *int64                 `protobuf:"varint,8,opt,name=lag_ms,json=lagMs" json:"lag_ms,omitempty"`
 	Copied        *bool                  `protobuf:"varint,9,opt,name=copied" json:"copied,omitempty"`
 	Error         *string                `protobuf:"bytes,10,opt,name=error" json:"error,omitempty"`
+	LastStable    *int64                 `protobuf:"varint,11,opt,name=last_stable,json=lastStable" json:"last_stable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MirrorShardStatus) Reset() {
 	*x = MirrorShardStatus{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11186,7 +11499,7 @@ func (x *MirrorShardStatus) String() string {
 func (*MirrorShardStatus) ProtoMessage() {}
 
 func (x *MirrorShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11199,7 +11512,7 @@ func (x *MirrorShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorShardStatus.ProtoReflect.Descriptor instead.
 func (*MirrorShardStatus) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{158}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *MirrorShardStatus) GetShard() *ShardID {
@@ -11272,18 +11585,34 @@ func (x *MirrorShardStatus) GetError() string {
 	return ""
 }
 
+func (x *MirrorShardStatus) GetLastStable() int64 {
+	if x != nil && x.LastStable != nil {
+		return *x.LastStable
+	}
+	return 0
+}
+
 type MirrorDiscovery struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Mirror        *string                `protobuf:"bytes,1,opt,name=mirror" json:"mirror,omitempty"`
-	Error         *string                `protobuf:"bytes,2,opt,name=error" json:"error,omitempty"`
-	Skipped       []*MirrorSkipped       `protobuf:"bytes,3,rep,name=skipped" json:"skipped,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Mirror         *string                `protobuf:"bytes,1,opt,name=mirror" json:"mirror,omitempty"`
+	Error          *string                `protobuf:"bytes,2,opt,name=error" json:"error,omitempty"`
+	Skipped        []*MirrorSkipped       `protobuf:"bytes,3,rep,name=skipped" json:"skipped,omitempty"`
+	CheckpointMs   *int64                 `protobuf:"varint,4,opt,name=checkpoint_ms,json=checkpointMs" json:"checkpoint_ms,omitempty"`
+	Groups         *int64                 `protobuf:"varint,5,opt,name=groups" json:"groups,omitempty"`
+	OffsetsProblem *string                `protobuf:"bytes,6,opt,name=offsets_problem,json=offsetsProblem" json:"offsets_problem,omitempty"`
+	GroupProblems  []string               `protobuf:"bytes,7,rep,name=group_problems,json=groupProblems" json:"group_problems,omitempty"`
+	Promotion      *string                `protobuf:"bytes,8,opt,name=promotion" json:"promotion,omitempty"`
+	WrittenLater   []string               `protobuf:"bytes,9,rep,name=written_later,json=writtenLater" json:"written_later,omitempty"`
+	Schemas        *int64                 `protobuf:"varint,10,opt,name=schemas" json:"schemas,omitempty"`
+	SchemasProblem *string                `protobuf:"bytes,11,opt,name=schemas_problem,json=schemasProblem" json:"schemas_problem,omitempty"`
+	SinceMs        *int64                 `protobuf:"varint,12,opt,name=since_ms,json=sinceMs" json:"since_ms,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *MirrorDiscovery) Reset() {
 	*x = MirrorDiscovery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11295,7 +11624,7 @@ func (x *MirrorDiscovery) String() string {
 func (*MirrorDiscovery) ProtoMessage() {}
 
 func (x *MirrorDiscovery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11308,7 +11637,7 @@ func (x *MirrorDiscovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorDiscovery.ProtoReflect.Descriptor instead.
 func (*MirrorDiscovery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{159}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *MirrorDiscovery) GetMirror() string {
@@ -11332,6 +11661,69 @@ func (x *MirrorDiscovery) GetSkipped() []*MirrorSkipped {
 	return nil
 }
 
+func (x *MirrorDiscovery) GetCheckpointMs() int64 {
+	if x != nil && x.CheckpointMs != nil {
+		return *x.CheckpointMs
+	}
+	return 0
+}
+
+func (x *MirrorDiscovery) GetGroups() int64 {
+	if x != nil && x.Groups != nil {
+		return *x.Groups
+	}
+	return 0
+}
+
+func (x *MirrorDiscovery) GetOffsetsProblem() string {
+	if x != nil && x.OffsetsProblem != nil {
+		return *x.OffsetsProblem
+	}
+	return ""
+}
+
+func (x *MirrorDiscovery) GetGroupProblems() []string {
+	if x != nil {
+		return x.GroupProblems
+	}
+	return nil
+}
+
+func (x *MirrorDiscovery) GetPromotion() string {
+	if x != nil && x.Promotion != nil {
+		return *x.Promotion
+	}
+	return ""
+}
+
+func (x *MirrorDiscovery) GetWrittenLater() []string {
+	if x != nil {
+		return x.WrittenLater
+	}
+	return nil
+}
+
+func (x *MirrorDiscovery) GetSchemas() int64 {
+	if x != nil && x.Schemas != nil {
+		return *x.Schemas
+	}
+	return 0
+}
+
+func (x *MirrorDiscovery) GetSchemasProblem() string {
+	if x != nil && x.SchemasProblem != nil {
+		return *x.SchemasProblem
+	}
+	return ""
+}
+
+func (x *MirrorDiscovery) GetSinceMs() int64 {
+	if x != nil && x.SinceMs != nil {
+		return *x.SinceMs
+	}
+	return 0
+}
+
 type MirrorSkipped struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Topic         *string                `protobuf:"bytes,1,opt,name=topic" json:"topic,omitempty"`
@@ -11343,7 +11735,7 @@ type MirrorSkipped struct {
 
 func (x *MirrorSkipped) Reset() {
 	*x = MirrorSkipped{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11355,7 +11747,7 @@ func (x *MirrorSkipped) String() string {
 func (*MirrorSkipped) ProtoMessage() {}
 
 func (x *MirrorSkipped) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11368,7 +11760,7 @@ func (x *MirrorSkipped) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSkipped.ProtoReflect.Descriptor instead.
 func (*MirrorSkipped) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{160}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *MirrorSkipped) GetTopic() string {
@@ -11393,16 +11785,17 @@ func (x *MirrorSkipped) GetReason() string {
 }
 
 type PutMirror struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Mirror        *Mirror                `protobuf:"bytes,1,opt,name=mirror" json:"mirror,omitempty"`
-	Create        *bool                  `protobuf:"varint,2,opt,name=create" json:"create,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Mirror         *Mirror                `protobuf:"bytes,1,opt,name=mirror" json:"mirror,omitempty"`
+	Create         *bool                  `protobuf:"varint,2,opt,name=create" json:"create,omitempty"`
+	NextProducerId *int64                 `protobuf:"varint,3,opt,name=next_producer_id,json=nextProducerId" json:"next_producer_id,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *PutMirror) Reset() {
 	*x = PutMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11414,7 +11807,7 @@ func (x *PutMirror) String() string {
 func (*PutMirror) ProtoMessage() {}
 
 func (x *PutMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11427,7 +11820,7 @@ func (x *PutMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutMirror.ProtoReflect.Descriptor instead.
 func (*PutMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{161}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *PutMirror) GetMirror() *Mirror {
@@ -11444,6 +11837,329 @@ func (x *PutMirror) GetCreate() bool {
 	return false
 }
 
+func (x *PutMirror) GetNextProducerId() int64 {
+	if x != nil && x.NextProducerId != nil {
+		return *x.NextProducerId
+	}
+	return 0
+}
+
+type StopMirror struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          *string                `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
+	Topics        [][]byte               `protobuf:"bytes,2,rep,name=topics" json:"topics,omitempty"`
+	PromoteByMs   *int64                 `protobuf:"varint,3,opt,name=promote_by_ms,json=promoteByMs" json:"promote_by_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StopMirror) Reset() {
+	*x = StopMirror{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StopMirror) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StopMirror) ProtoMessage() {}
+
+func (x *StopMirror) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StopMirror.ProtoReflect.Descriptor instead.
+func (*StopMirror) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{166}
+}
+
+func (x *StopMirror) GetName() string {
+	if x != nil && x.Name != nil {
+		return *x.Name
+	}
+	return ""
+}
+
+func (x *StopMirror) GetTopics() [][]byte {
+	if x != nil {
+		return x.Topics
+	}
+	return nil
+}
+
+func (x *StopMirror) GetPromoteByMs() int64 {
+	if x != nil && x.PromoteByMs != nil {
+		return *x.PromoteByMs
+	}
+	return 0
+}
+
+type EndPromotion struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          *string                `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
+	Observed      *Cutover               `protobuf:"bytes,2,opt,name=observed" json:"observed,omitempty"`
+	Complete      [][]byte               `protobuf:"bytes,3,rep,name=complete" json:"complete,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EndPromotion) Reset() {
+	*x = EndPromotion{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndPromotion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndPromotion) ProtoMessage() {}
+
+func (x *EndPromotion) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndPromotion.ProtoReflect.Descriptor instead.
+func (*EndPromotion) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{167}
+}
+
+func (x *EndPromotion) GetName() string {
+	if x != nil && x.Name != nil {
+		return *x.Name
+	}
+	return ""
+}
+
+func (x *EndPromotion) GetObserved() *Cutover {
+	if x != nil {
+		return x.Observed
+	}
+	return nil
+}
+
+func (x *EndPromotion) GetComplete() [][]byte {
+	if x != nil {
+		return x.Complete
+	}
+	return nil
+}
+
+type EndSchemaImport struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          *string                `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
+	Observed      *Cutover               `protobuf:"bytes,2,opt,name=observed" json:"observed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EndSchemaImport) Reset() {
+	*x = EndSchemaImport{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndSchemaImport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndSchemaImport) ProtoMessage() {}
+
+func (x *EndSchemaImport) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndSchemaImport.ProtoReflect.Descriptor instead.
+func (*EndSchemaImport) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{168}
+}
+
+func (x *EndSchemaImport) GetName() string {
+	if x != nil && x.Name != nil {
+		return *x.Name
+	}
+	return ""
+}
+
+func (x *EndSchemaImport) GetObserved() *Cutover {
+	if x != nil {
+		return x.Observed
+	}
+	return nil
+}
+
+type Cutover struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	PromoteByMs   *int64                 `protobuf:"varint,1,opt,name=promote_by_ms,json=promoteByMs" json:"promote_by_ms,omitempty"`
+	PromoteAll    *bool                  `protobuf:"varint,2,opt,name=promote_all,json=promoteAll" json:"promote_all,omitempty"`
+	Stops         *int64                 `protobuf:"varint,3,opt,name=stops" json:"stops,omitempty"`
+	Closed        *bool                  `protobuf:"varint,4,opt,name=closed" json:"closed,omitempty"`
+	FailedOver    *bool                  `protobuf:"varint,5,opt,name=failed_over,json=failedOver" json:"failed_over,omitempty"`
+	Importing     *bool                  `protobuf:"varint,6,opt,name=importing" json:"importing,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Cutover) Reset() {
+	*x = Cutover{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Cutover) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Cutover) ProtoMessage() {}
+
+func (x *Cutover) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Cutover.ProtoReflect.Descriptor instead.
+func (*Cutover) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{169}
+}
+
+func (x *Cutover) GetPromoteByMs() int64 {
+	if x != nil && x.PromoteByMs != nil {
+		return *x.PromoteByMs
+	}
+	return 0
+}
+
+func (x *Cutover) GetPromoteAll() bool {
+	if x != nil && x.PromoteAll != nil {
+		return *x.PromoteAll
+	}
+	return false
+}
+
+func (x *Cutover) GetStops() int64 {
+	if x != nil && x.Stops != nil {
+		return *x.Stops
+	}
+	return 0
+}
+
+func (x *Cutover) GetClosed() bool {
+	if x != nil && x.Closed != nil {
+		return *x.Closed
+	}
+	return false
+}
+
+func (x *Cutover) GetFailedOver() bool {
+	if x != nil && x.FailedOver != nil {
+		return *x.FailedOver
+	}
+	return false
+}
+
+func (x *Cutover) GetImporting() bool {
+	if x != nil && x.Importing != nil {
+		return *x.Importing
+	}
+	return false
+}
+
+type MirrorRegistry struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Url           *string                `protobuf:"bytes,1,opt,name=url" json:"url,omitempty"`
+	User          *string                `protobuf:"bytes,2,opt,name=user" json:"user,omitempty"`
+	Password      *string                `protobuf:"bytes,3,opt,name=password" json:"password,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MirrorRegistry) Reset() {
+	*x = MirrorRegistry{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MirrorRegistry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MirrorRegistry) ProtoMessage() {}
+
+func (x *MirrorRegistry) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MirrorRegistry.ProtoReflect.Descriptor instead.
+func (*MirrorRegistry) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{170}
+}
+
+func (x *MirrorRegistry) GetUrl() string {
+	if x != nil && x.Url != nil {
+		return *x.Url
+	}
+	return ""
+}
+
+func (x *MirrorRegistry) GetUser() string {
+	if x != nil && x.User != nil {
+		return *x.User
+	}
+	return ""
+}
+
+func (x *MirrorRegistry) GetPassword() string {
+	if x != nil && x.Password != nil {
+		return *x.Password
+	}
+	return ""
+}
+
 type Mirror struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Name           *string                `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
@@ -11454,13 +12170,17 @@ type Mirror struct {
 	ExcludeTopics  []string               `protobuf:"bytes,6,rep,name=exclude_topics,json=excludeTopics" json:"exclude_topics,omitempty"`
 	BytesPerSecond *int64                 `protobuf:"varint,7,opt,name=bytes_per_second,json=bytesPerSecond" json:"bytes_per_second,omitempty"`
 	Paused         *bool                  `protobuf:"varint,8,opt,name=paused" json:"paused,omitempty"`
+	Groups         []string               `protobuf:"bytes,9,rep,name=groups" json:"groups,omitempty"`
+	ExcludeGroups  []string               `protobuf:"bytes,10,rep,name=exclude_groups,json=excludeGroups" json:"exclude_groups,omitempty"`
+	Registry       *MirrorRegistry        `protobuf:"bytes,11,opt,name=registry" json:"registry,omitempty"`
+	Cutover        *Cutover               `protobuf:"bytes,12,opt,name=cutover" json:"cutover,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11472,7 +12192,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11485,7 +12205,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{162}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *Mirror) GetName() string {
@@ -11544,6 +12264,34 @@ func (x *Mirror) GetPaused() bool {
 	return false
 }
 
+func (x *Mirror) GetGroups() []string {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+func (x *Mirror) GetExcludeGroups() []string {
+	if x != nil {
+		return x.ExcludeGroups
+	}
+	return nil
+}
+
+func (x *Mirror) GetRegistry() *MirrorRegistry {
+	if x != nil {
+		return x.Registry
+	}
+	return nil
+}
+
+func (x *Mirror) GetCutover() *Cutover {
+	if x != nil {
+		return x.Cutover
+	}
+	return nil
+}
+
 type MirrorSource struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Addrs         []string               `protobuf:"bytes,1,rep,name=addrs" json:"addrs,omitempty"`
@@ -11560,7 +12308,7 @@ type MirrorSource struct {
 
 func (x *MirrorSource) Reset() {
 	*x = MirrorSource{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11572,7 +12320,7 @@ func (x *MirrorSource) String() string {
 func (*MirrorSource) ProtoMessage() {}
 
 func (x *MirrorSource) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11585,7 +12333,7 @@ func (x *MirrorSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSource.ProtoReflect.Descriptor instead.
 func (*MirrorSource) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{163}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *MirrorSource) GetAddrs() []string {
@@ -11654,7 +12402,7 @@ type PauseMirror struct {
 
 func (x *PauseMirror) Reset() {
 	*x = PauseMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11666,7 +12414,7 @@ func (x *PauseMirror) String() string {
 func (*PauseMirror) ProtoMessage() {}
 
 func (x *PauseMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11679,7 +12427,7 @@ func (x *PauseMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseMirror.ProtoReflect.Descriptor instead.
 func (*PauseMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{164}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *PauseMirror) GetName() string {
@@ -11706,7 +12454,7 @@ type DeleteMirror struct {
 
 func (x *DeleteMirror) Reset() {
 	*x = DeleteMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11718,7 +12466,7 @@ func (x *DeleteMirror) String() string {
 func (*DeleteMirror) ProtoMessage() {}
 
 func (x *DeleteMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11731,7 +12479,7 @@ func (x *DeleteMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMirror.ProtoReflect.Descriptor instead.
 func (*DeleteMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{165}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *DeleteMirror) GetName() string {
@@ -11759,7 +12507,7 @@ type SyncMirror struct {
 
 func (x *SyncMirror) Reset() {
 	*x = SyncMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11771,7 +12519,7 @@ func (x *SyncMirror) String() string {
 func (*SyncMirror) ProtoMessage() {}
 
 func (x *SyncMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11784,7 +12532,7 @@ func (x *SyncMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncMirror.ProtoReflect.Descriptor instead.
 func (*SyncMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{166}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *SyncMirror) GetName() string {
@@ -11822,7 +12570,7 @@ type SourceTopic struct {
 
 func (x *SourceTopic) Reset() {
 	*x = SourceTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11834,7 +12582,7 @@ func (x *SourceTopic) String() string {
 func (*SourceTopic) ProtoMessage() {}
 
 func (x *SourceTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11847,7 +12595,7 @@ func (x *SourceTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceTopic.ProtoReflect.Descriptor instead.
 func (*SourceTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{167}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *SourceTopic) GetId() []byte {
@@ -11905,7 +12653,7 @@ type NewSourceTopic struct {
 
 func (x *NewSourceTopic) Reset() {
 	*x = NewSourceTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11917,7 +12665,7 @@ func (x *NewSourceTopic) String() string {
 func (*NewSourceTopic) ProtoMessage() {}
 
 func (x *NewSourceTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11930,7 +12678,7 @@ func (x *NewSourceTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewSourceTopic.ProtoReflect.Descriptor instead.
 func (*NewSourceTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{168}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *NewSourceTopic) GetName() string {
@@ -11976,13 +12724,16 @@ type ReportMirroredShard struct {
 	Failure       *string                `protobuf:"bytes,4,opt,name=failure" json:"failure,omitempty"`
 	MissedFrom    *int64                 `protobuf:"varint,5,opt,name=missed_from,json=missedFrom" json:"missed_from,omitempty"`
 	MissedTo      *int64                 `protobuf:"varint,6,opt,name=missed_to,json=missedTo" json:"missed_to,omitempty"`
+	Aborting      []*AbortedTransaction  `protobuf:"bytes,7,rep,name=aborting" json:"aborting,omitempty"`
+	Stopped       *bool                  `protobuf:"varint,8,opt,name=stopped" json:"stopped,omitempty"`
+	Stop          *int64                 `protobuf:"varint,9,opt,name=stop" json:"stop,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReportMirroredShard) Reset() {
 	*x = ReportMirroredShard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11994,7 +12745,7 @@ func (x *ReportMirroredShard) String() string {
 func (*ReportMirroredShard) ProtoMessage() {}
 
 func (x *ReportMirroredShard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12007,7 +12758,7 @@ func (x *ReportMirroredShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirroredShard.ProtoReflect.Descriptor instead.
 func (*ReportMirroredShard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{169}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *ReportMirroredShard) GetBroker() int32 {
@@ -12052,6 +12803,79 @@ func (x *ReportMirroredShard) GetMissedTo() int64 {
 	return 0
 }
 
+func (x *ReportMirroredShard) GetAborting() []*AbortedTransaction {
+	if x != nil {
+		return x.Aborting
+	}
+	return nil
+}
+
+func (x *ReportMirroredShard) GetStopped() bool {
+	if x != nil && x.Stopped != nil {
+		return *x.Stopped
+	}
+	return false
+}
+
+func (x *ReportMirroredShard) GetStop() int64 {
+	if x != nil && x.Stop != nil {
+		return *x.Stop
+	}
+	return 0
+}
+
+type AbortedTransaction struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ProducerId    *int64                 `protobuf:"varint,1,opt,name=producer_id,json=producerId" json:"producer_id,omitempty"`
+	First         *int64                 `protobuf:"varint,2,opt,name=first" json:"first,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AbortedTransaction) Reset() {
+	*x = AbortedTransaction{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AbortedTransaction) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AbortedTransaction) ProtoMessage() {}
+
+func (x *AbortedTransaction) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AbortedTransaction.ProtoReflect.Descriptor instead.
+func (*AbortedTransaction) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{179}
+}
+
+func (x *AbortedTransaction) GetProducerId() int64 {
+	if x != nil && x.ProducerId != nil {
+		return *x.ProducerId
+	}
+	return 0
+}
+
+func (x *AbortedTransaction) GetFirst() int64 {
+	if x != nil && x.First != nil {
+		return *x.First
+	}
+	return 0
+}
+
 type PublishRequest_Body struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Batches       [][]byte               `protobuf:"bytes,1,rep,name=batches" json:"batches,omitempty"`
@@ -12062,7 +12886,7 @@ type PublishRequest_Body struct {
 
 func (x *PublishRequest_Body) Reset() {
 	*x = PublishRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12074,7 +12898,7 @@ func (x *PublishRequest_Body) String() string {
 func (*PublishRequest_Body) ProtoMessage() {}
 
 func (x *PublishRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12114,7 +12938,7 @@ type PublishResults_Result struct {
 
 func (x *PublishResults_Result) Reset() {
 	*x = PublishResults_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12126,7 +12950,7 @@ func (x *PublishResults_Result) String() string {
 func (*PublishResults_Result) ProtoMessage() {}
 
 func (x *PublishResults_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12173,7 +12997,7 @@ type CacheRequest_Call struct {
 
 func (x *CacheRequest_Call) Reset() {
 	*x = CacheRequest_Call{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12185,7 +13009,7 @@ func (x *CacheRequest_Call) String() string {
 func (*CacheRequest_Call) ProtoMessage() {}
 
 func (x *CacheRequest_Call) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12274,7 +13098,7 @@ type CacheRequest_CallWithSteps struct {
 
 func (x *CacheRequest_CallWithSteps) Reset() {
 	*x = CacheRequest_CallWithSteps{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12286,7 +13110,7 @@ func (x *CacheRequest_CallWithSteps) String() string {
 func (*CacheRequest_CallWithSteps) ProtoMessage() {}
 
 func (x *CacheRequest_CallWithSteps) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12327,7 +13151,7 @@ type CacheRequest_Body struct {
 
 func (x *CacheRequest_Body) Reset() {
 	*x = CacheRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12339,7 +13163,7 @@ func (x *CacheRequest_Body) String() string {
 func (*CacheRequest_Body) ProtoMessage() {}
 
 func (x *CacheRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12394,7 +13218,7 @@ type CacheOutcomes_Result struct {
 
 func (x *CacheOutcomes_Result) Reset() {
 	*x = CacheOutcomes_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12406,7 +13230,7 @@ func (x *CacheOutcomes_Result) String() string {
 func (*CacheOutcomes_Result) ProtoMessage() {}
 
 func (x *CacheOutcomes_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12504,7 +13328,7 @@ type CacheOutcomes_Outcome struct {
 
 func (x *CacheOutcomes_Outcome) Reset() {
 	*x = CacheOutcomes_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12516,7 +13340,7 @@ func (x *CacheOutcomes_Outcome) String() string {
 func (*CacheOutcomes_Outcome) ProtoMessage() {}
 
 func (x *CacheOutcomes_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12572,7 +13396,7 @@ type ReleasedItems_Item struct {
 
 func (x *ReleasedItems_Item) Reset() {
 	*x = ReleasedItems_Item{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12584,7 +13408,7 @@ func (x *ReleasedItems_Item) String() string {
 func (*ReleasedItems_Item) ProtoMessage() {}
 
 func (x *ReleasedItems_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12639,7 +13463,7 @@ type Enlistment_Key struct {
 
 func (x *Enlistment_Key) Reset() {
 	*x = Enlistment_Key{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12651,7 +13475,7 @@ func (x *Enlistment_Key) String() string {
 func (*Enlistment_Key) ProtoMessage() {}
 
 func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12698,7 +13522,7 @@ type Enlistment_Producer struct {
 
 func (x *Enlistment_Producer) Reset() {
 	*x = Enlistment_Producer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12710,7 +13534,7 @@ func (x *Enlistment_Producer) String() string {
 func (*Enlistment_Producer) ProtoMessage() {}
 
 func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12755,7 +13579,7 @@ type MarkerRequest_Marker struct {
 
 func (x *MarkerRequest_Marker) Reset() {
 	*x = MarkerRequest_Marker{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12767,7 +13591,7 @@ func (x *MarkerRequest_Marker) String() string {
 func (*MarkerRequest_Marker) ProtoMessage() {}
 
 func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12842,7 +13666,7 @@ type MarkerRequest_Target struct {
 
 func (x *MarkerRequest_Target) Reset() {
 	*x = MarkerRequest_Target{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12854,7 +13678,7 @@ func (x *MarkerRequest_Target) String() string {
 func (*MarkerRequest_Target) ProtoMessage() {}
 
 func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12898,7 +13722,7 @@ type ResolveRequest_Transaction struct {
 
 func (x *ResolveRequest_Transaction) Reset() {
 	*x = ResolveRequest_Transaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12910,7 +13734,7 @@ func (x *ResolveRequest_Transaction) String() string {
 func (*ResolveRequest_Transaction) ProtoMessage() {}
 
 func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12978,7 +13802,7 @@ type NodeActivity_Bucket struct {
 
 func (x *NodeActivity_Bucket) Reset() {
 	*x = NodeActivity_Bucket{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12990,7 +13814,7 @@ func (x *NodeActivity_Bucket) String() string {
 func (*NodeActivity_Bucket) ProtoMessage() {}
 
 func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13032,7 +13856,7 @@ type Proposal_Guard struct {
 
 func (x *Proposal_Guard) Reset() {
 	*x = Proposal_Guard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13044,7 +13868,7 @@ func (x *Proposal_Guard) String() string {
 func (*Proposal_Guard) ProtoMessage() {}
 
 func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13512,7 +14336,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\n" +
 	"client_key\x18\x04 \x01(\tR\tclientKey\x12'\n" +
 	"\x0fstatic_password\x18\x05 \x01(\tR\x0estaticPassword\x12\"\n" +
-	"\fcertificates\x18\x06 \x01(\tR\fcertificates\"\xd9\x1e\n" +
+	"\fcertificates\x18\x06 \x01(\tR\fcertificates\"\xa0 \n" +
 	"\aCommand\x12>\n" +
 	"\rabandon_shard\x18\x01 \x01(\v2\x17.felix.rpc.AbandonShardH\x00R\fabandonShard\x12Q\n" +
 	"\x14activate_signing_key\x18\x02 \x01(\v2\x1d.felix.rpc.ActivateSigningKeyH\x00R\x12activateSigningKey\x12T\n" +
@@ -13584,7 +14408,11 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\rdelete_mirror\x18\xca\x01 \x01(\v2\x17.felix.rpc.DeleteMirrorH\x00R\fdeleteMirror\x129\n" +
 	"\vsync_mirror\x18\xcb\x01 \x01(\v2\x15.felix.rpc.SyncMirrorH\x00R\n" +
 	"syncMirror\x12U\n" +
-	"\x15report_mirrored_shard\x18\xcc\x01 \x01(\v2\x1e.felix.rpc.ReportMirroredShardH\x00R\x13reportMirroredShardB\t\n" +
+	"\x15report_mirrored_shard\x18\xcc\x01 \x01(\v2\x1e.felix.rpc.ReportMirroredShardH\x00R\x13reportMirroredShard\x129\n" +
+	"\vstop_mirror\x18\xcd\x01 \x01(\v2\x15.felix.rpc.StopMirrorH\x00R\n" +
+	"stopMirror\x12?\n" +
+	"\rend_promotion\x18\xce\x01 \x01(\v2\x17.felix.rpc.EndPromotionH\x00R\fendPromotion\x12I\n" +
+	"\x11end_schema_import\x18\xcf\x01 \x01(\v2\x1a.felix.rpc.EndSchemaImportH\x00R\x0fendSchemaImportB\t\n" +
 	"\acommand\"B\n" +
 	"\fAbandonShard\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x1c\n" +
@@ -14084,10 +14912,29 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\vReplacement\x12\x16\n" +
 	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12\x1c\n" +
 	"\tdirectory\x18\x02 \x01(\tR\tdirectory\x12 \n" +
-	"\vincarnation\x18\x03 \x01(\x04R\vincarnation\"\x82\x01\n" +
+	"\vincarnation\x18\x03 \x01(\x04R\vincarnation\"\xb5\x01\n" +
 	"\fMirrorReport\x124\n" +
 	"\x06shards\x18\x01 \x03(\v2\x1c.felix.rpc.MirrorShardStatusR\x06shards\x12<\n" +
-	"\vdiscoveries\x18\x02 \x03(\v2\x1a.felix.rpc.MirrorDiscoveryR\vdiscoveries\"\x9f\x02\n" +
+	"\vdiscoveries\x18\x02 \x03(\v2\x1a.felix.rpc.MirrorDiscoveryR\vdiscoveries\x121\n" +
+	"\awaiting\x18\x03 \x03(\v2\x17.felix.rpc.WaitingGroupR\awaiting\"T\n" +
+	"\fWaitingGroup\x12\x16\n" +
+	"\x06mirror\x18\x01 \x01(\tR\x06mirror\x12\x14\n" +
+	"\x05group\x18\x02 \x01(\tR\x05group\x12\x16\n" +
+	"\x06ticket\x18\x03 \x01(\x04R\x06ticket\"\xa6\x01\n" +
+	"\vCopiedGroup\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12 \n" +
+	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x14\n" +
+	"\x05group\x18\x03 \x01(\tR\x05group\x12\x14\n" +
+	"\x05share\x18\x04 \x01(\bR\x05share\x121\n" +
+	"\aoffsets\x18\x05 \x03(\v2\x17.felix.rpc.CopiedOffsetR\aoffsets\"l\n" +
+	"\fCopiedOffset\x12(\n" +
+	"\x05shard\x18\x01 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x16\n" +
+	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x1a\n" +
+	"\bmetadata\x18\x03 \x01(\tR\bmetadata\"\x8b\x01\n" +
+	"\x11AppliedCheckpoint\x12\x16\n" +
+	"\x06mirror\x18\x01 \x01(\tR\x06mirror\x12-\n" +
+	"\x05admit\x18\x02 \x03(\v2\x17.felix.rpc.WaitingGroupR\x05admit\x12/\n" +
+	"\x06starts\x18\x03 \x03(\v2\x17.felix.rpc.CopiedOffsetR\x06starts\"\xc0\x02\n" +
 	"\x11MirrorShardStatus\x12(\n" +
 	"\x05shard\x18\x01 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x05R\x05epoch\x12\x14\n" +
@@ -14100,18 +14947,56 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x06lag_ms\x18\b \x01(\x03R\x05lagMs\x12\x16\n" +
 	"\x06copied\x18\t \x01(\bR\x06copied\x12\x14\n" +
 	"\x05error\x18\n" +
-	" \x01(\tR\x05error\"s\n" +
+	" \x01(\tR\x05error\x12\x1f\n" +
+	"\vlast_stable\x18\v \x01(\x03R\n" +
+	"lastStable\"\xa1\x03\n" +
 	"\x0fMirrorDiscovery\x12\x16\n" +
 	"\x06mirror\x18\x01 \x01(\tR\x06mirror\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x122\n" +
-	"\askipped\x18\x03 \x03(\v2\x18.felix.rpc.MirrorSkippedR\askipped\"U\n" +
+	"\askipped\x18\x03 \x03(\v2\x18.felix.rpc.MirrorSkippedR\askipped\x12#\n" +
+	"\rcheckpoint_ms\x18\x04 \x01(\x03R\fcheckpointMs\x12\x16\n" +
+	"\x06groups\x18\x05 \x01(\x03R\x06groups\x12'\n" +
+	"\x0foffsets_problem\x18\x06 \x01(\tR\x0eoffsetsProblem\x12%\n" +
+	"\x0egroup_problems\x18\a \x03(\tR\rgroupProblems\x12\x1c\n" +
+	"\tpromotion\x18\b \x01(\tR\tpromotion\x12#\n" +
+	"\rwritten_later\x18\t \x03(\tR\fwrittenLater\x12\x18\n" +
+	"\aschemas\x18\n" +
+	" \x01(\x03R\aschemas\x12'\n" +
+	"\x0fschemas_problem\x18\v \x01(\tR\x0eschemasProblem\x12\x19\n" +
+	"\bsince_ms\x18\f \x01(\x03R\asinceMs\"U\n" +
 	"\rMirrorSkipped\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x16\n" +
 	"\x06config\x18\x02 \x01(\tR\x06config\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason\"N\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"x\n" +
 	"\tPutMirror\x12)\n" +
 	"\x06mirror\x18\x01 \x01(\v2\x11.felix.rpc.MirrorR\x06mirror\x12\x16\n" +
-	"\x06create\x18\x02 \x01(\bR\x06create\"\x85\x02\n" +
+	"\x06create\x18\x02 \x01(\bR\x06create\x12(\n" +
+	"\x10next_producer_id\x18\x03 \x01(\x03R\x0enextProducerId\"\\\n" +
+	"\n" +
+	"StopMirror\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06topics\x18\x02 \x03(\fR\x06topics\x12\"\n" +
+	"\rpromote_by_ms\x18\x03 \x01(\x03R\vpromoteByMs\"n\n" +
+	"\fEndPromotion\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12.\n" +
+	"\bobserved\x18\x02 \x01(\v2\x12.felix.rpc.CutoverR\bobserved\x12\x1a\n" +
+	"\bcomplete\x18\x03 \x03(\fR\bcomplete\"U\n" +
+	"\x0fEndSchemaImport\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12.\n" +
+	"\bobserved\x18\x02 \x01(\v2\x12.felix.rpc.CutoverR\bobserved\"\xbb\x01\n" +
+	"\aCutover\x12\"\n" +
+	"\rpromote_by_ms\x18\x01 \x01(\x03R\vpromoteByMs\x12\x1f\n" +
+	"\vpromote_all\x18\x02 \x01(\bR\n" +
+	"promoteAll\x12\x14\n" +
+	"\x05stops\x18\x03 \x01(\x03R\x05stops\x12\x16\n" +
+	"\x06closed\x18\x04 \x01(\bR\x06closed\x12\x1f\n" +
+	"\vfailed_over\x18\x05 \x01(\bR\n" +
+	"failedOver\x12\x1c\n" +
+	"\timporting\x18\x06 \x01(\bR\timporting\"R\n" +
+	"\x0eMirrorRegistry\x12\x10\n" +
+	"\x03url\x18\x01 \x01(\tR\x03url\x12\x12\n" +
+	"\x04user\x18\x02 \x01(\tR\x04user\x12\x1a\n" +
+	"\bpassword\x18\x03 \x01(\tR\bpassword\"\xa9\x03\n" +
 	"\x06Mirror\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12/\n" +
@@ -14121,7 +15006,12 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x06topics\x18\x05 \x03(\tR\x06topics\x12%\n" +
 	"\x0eexclude_topics\x18\x06 \x03(\tR\rexcludeTopics\x12(\n" +
 	"\x10bytes_per_second\x18\a \x01(\x03R\x0ebytesPerSecond\x12\x16\n" +
-	"\x06paused\x18\b \x01(\bR\x06paused\"\xc8\x01\n" +
+	"\x06paused\x18\b \x01(\bR\x06paused\x12\x16\n" +
+	"\x06groups\x18\t \x03(\tR\x06groups\x12%\n" +
+	"\x0eexclude_groups\x18\n" +
+	" \x03(\tR\rexcludeGroups\x125\n" +
+	"\bregistry\x18\v \x01(\v2\x19.felix.rpc.MirrorRegistryR\bregistry\x12,\n" +
+	"\acutover\x18\f \x01(\v2\x12.felix.rpc.CutoverR\acutover\"\xc8\x01\n" +
 	"\fMirrorSource\x12\x14\n" +
 	"\x05addrs\x18\x01 \x03(\tR\x05addrs\x12\x10\n" +
 	"\x03tls\x18\x02 \x01(\bR\x03tls\x12\x0e\n" +
@@ -14160,7 +15050,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\tsource_id\x18\x02 \x01(\fR\bsourceId\x12\x14\n" +
 	"\x05epoch\x18\x03 \x01(\x05R\x05epoch\x12\x16\n" +
 	"\x06starts\x18\x04 \x03(\x03R\x06starts\x12-\n" +
-	"\x12replication_factor\x18\x05 \x01(\x05R\x11replicationFactor\"\xb9\x01\n" +
+	"\x12replication_factor\x18\x05 \x01(\x05R\x11replicationFactor\"\xa2\x02\n" +
 	"\x13ReportMirroredShard\x12\x16\n" +
 	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12\x14\n" +
 	"\x05topic\x18\x02 \x01(\fR\x05topic\x12\x1c\n" +
@@ -14168,7 +15058,14 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\afailure\x18\x04 \x01(\tR\afailure\x12\x1f\n" +
 	"\vmissed_from\x18\x05 \x01(\x03R\n" +
 	"missedFrom\x12\x1b\n" +
-	"\tmissed_to\x18\x06 \x01(\x03R\bmissedTo2s\n" +
+	"\tmissed_to\x18\x06 \x01(\x03R\bmissedTo\x129\n" +
+	"\baborting\x18\a \x03(\v2\x1d.felix.rpc.AbortedTransactionR\baborting\x12\x18\n" +
+	"\astopped\x18\b \x01(\bR\astopped\x12\x12\n" +
+	"\x04stop\x18\t \x01(\x03R\x04stop\"K\n" +
+	"\x12AbortedTransaction\x12\x1f\n" +
+	"\vproducer_id\x18\x01 \x01(\x03R\n" +
+	"producerId\x12\x14\n" +
+	"\x05first\x18\x02 \x01(\x03R\x05first2s\n" +
 	"\bLiveness\x12:\n" +
 	"\tHeartbeat\x12\x1b.felix.rpc.HeartbeatRequest\x1a\x10.felix.rpc.Empty\x12+\n" +
 	"\x05Clock\x12\x10.felix.rpc.Empty\x1a\x10.felix.rpc.Int642r\n" +
@@ -14199,7 +15096,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\fTransactions\x124\n" +
 	"\x06Enlist\x12\x15.felix.rpc.Enlistment\x1a\x13.felix.rpc.Enlisted\x12B\n" +
 	"\fWriteMarkers\x12\x18.felix.rpc.MarkerRequest\x1a\x18.felix.rpc.MarkerResults\x126\n" +
-	"\aResolve\x12\x19.felix.rpc.ResolveRequest\x1a\x10.felix.rpc.Bytes2\xcc\x03\n" +
+	"\aResolve\x12\x19.felix.rpc.ResolveRequest\x1a\x10.felix.rpc.Bytes2\xfe\x03\n" +
 	"\x06Queues\x124\n" +
 	"\x06Groups\x12\x12.felix.rpc.ShardID\x1a\x16.felix.rpc.QueueGroups\x12D\n" +
 	"\vDeadLetters\x12\x1a.felix.rpc.DeadLetterQuery\x1a\x19.felix.rpc.DeadLetterList\x125\n" +
@@ -14207,6 +15104,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x04Seek\x12\x14.felix.rpc.QueueSeek\x1a\x10.felix.rpc.Int64\x12/\n" +
 	"\x06Delete\x12\x13.felix.rpc.QueueRef\x1a\x10.felix.rpc.Empty\x126\n" +
 	"\aPublish\x12\x19.felix.rpc.DeadLetterCopy\x1a\x10.felix.rpc.Empty\x120\n" +
+	"\x06Follow\x12\x14.felix.rpc.QueueSeek\x1a\x10.felix.rpc.Empty\x120\n" +
 	"\x06Extend\x12\x14.felix.rpc.QueueSeek\x1a\x10.felix.rpc.Empty\x12D\n" +
 	"\x05Lease\x12\x1c.felix.rpc.QueueLeaseRequest\x1a\x1d.felix.rpc.QueueLeaseResponse2h\n" +
 	"\x06Backup\x12/\n" +
@@ -14224,9 +15122,11 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\aMembers\x12\x10.felix.rpc.Empty\x1a\x15.felix.rpc.MemberList\x123\n" +
 	"\fRemoveMember\x12\x11.felix.rpc.String\x1a\x10.felix.rpc.Empty\x121\n" +
 	"\x06Leader\x12\x10.felix.rpc.Empty\x1a\x15.felix.rpc.Leadership\x129\n" +
-	"\x12MaxMetadataVersion\x12\x10.felix.rpc.Empty\x1a\x11.felix.rpc.Uint642>\n" +
+	"\x12MaxMetadataVersion\x12\x10.felix.rpc.Empty\x1a\x11.felix.rpc.Uint642\xb0\x01\n" +
 	"\aMirrors\x123\n" +
-	"\x06Status\x12\x10.felix.rpc.Empty\x1a\x17.felix.rpc.MirrorReportB<Z5github.com/felixlog/felix/internal/rpc/internal/rpcpb\x92\x03\x02 \x03b\beditionsp\xe8\a"
+	"\x06Status\x12\x10.felix.rpc.Empty\x1a\x17.felix.rpc.MirrorReport\x125\n" +
+	"\tCopyGroup\x12\x16.felix.rpc.CopiedGroup\x1a\x10.felix.rpc.Empty\x129\n" +
+	"\aApplied\x12\x1c.felix.rpc.AppliedCheckpoint\x1a\x10.felix.rpc.EmptyB<Z5github.com/felixlog/felix/internal/rpc/internal/rpcpb\x92\x03\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_internal_rpc_internal_rpcpb_rpc_proto_rawDescOnce sync.Once
@@ -14240,7 +15140,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP() []byte {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescData
 }
 
-var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 194)
+var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 204)
 var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Empty)(nil),                      // 0: felix.rpc.Empty
 	(*Int64)(nil),                      // 1: felix.rpc.Int64
@@ -14400,46 +15300,56 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Transient)(nil),                  // 155: felix.rpc.Transient
 	(*Replacement)(nil),                // 156: felix.rpc.Replacement
 	(*MirrorReport)(nil),               // 157: felix.rpc.MirrorReport
-	(*MirrorShardStatus)(nil),          // 158: felix.rpc.MirrorShardStatus
-	(*MirrorDiscovery)(nil),            // 159: felix.rpc.MirrorDiscovery
-	(*MirrorSkipped)(nil),              // 160: felix.rpc.MirrorSkipped
-	(*PutMirror)(nil),                  // 161: felix.rpc.PutMirror
-	(*Mirror)(nil),                     // 162: felix.rpc.Mirror
-	(*MirrorSource)(nil),               // 163: felix.rpc.MirrorSource
-	(*PauseMirror)(nil),                // 164: felix.rpc.PauseMirror
-	(*DeleteMirror)(nil),               // 165: felix.rpc.DeleteMirror
-	(*SyncMirror)(nil),                 // 166: felix.rpc.SyncMirror
-	(*SourceTopic)(nil),                // 167: felix.rpc.SourceTopic
-	(*NewSourceTopic)(nil),             // 168: felix.rpc.NewSourceTopic
-	(*ReportMirroredShard)(nil),        // 169: felix.rpc.ReportMirroredShard
-	nil,                                // 170: felix.rpc.RelayRequest.HeaderEntry
-	nil,                                // 171: felix.rpc.UsageTotal.UsageEntry
-	nil,                                // 172: felix.rpc.UsageTotal.OwnEntry
-	nil,                                // 173: felix.rpc.UsageReport.TenantsEntry
-	nil,                                // 174: felix.rpc.TenantUsage.NamespacesEntry
-	(*PublishRequest_Body)(nil),        // 175: felix.rpc.PublishRequest.Body
-	(*PublishResults_Result)(nil),      // 176: felix.rpc.PublishResults.Result
-	(*CacheRequest_Call)(nil),          // 177: felix.rpc.CacheRequest.Call
-	(*CacheRequest_CallWithSteps)(nil), // 178: felix.rpc.CacheRequest.CallWithSteps
-	(*CacheRequest_Body)(nil),          // 179: felix.rpc.CacheRequest.Body
-	(*CacheOutcomes_Result)(nil),       // 180: felix.rpc.CacheOutcomes.Result
-	(*CacheOutcomes_Outcome)(nil),      // 181: felix.rpc.CacheOutcomes.Outcome
-	(*ReleasedItems_Item)(nil),         // 182: felix.rpc.ReleasedItems.Item
-	(*Enlistment_Key)(nil),             // 183: felix.rpc.Enlistment.Key
-	(*Enlistment_Producer)(nil),        // 184: felix.rpc.Enlistment.Producer
-	(*MarkerRequest_Marker)(nil),       // 185: felix.rpc.MarkerRequest.Marker
-	(*MarkerRequest_Target)(nil),       // 186: felix.rpc.MarkerRequest.Target
-	(*ResolveRequest_Transaction)(nil), // 187: felix.rpc.ResolveRequest.Transaction
-	nil,                                // 188: felix.rpc.QueueGroups.GroupsEntry
-	(*NodeActivity_Bucket)(nil),        // 189: felix.rpc.NodeActivity.Bucket
-	(*Proposal_Guard)(nil),             // 190: felix.rpc.Proposal.Guard
-	nil,                                // 191: felix.rpc.NewTopic.OverridesEntry
-	nil,                                // 192: felix.rpc.Topic.OverridesEntry
-	nil,                                // 193: felix.rpc.SourceTopic.ConfigsEntry
+	(*WaitingGroup)(nil),               // 158: felix.rpc.WaitingGroup
+	(*CopiedGroup)(nil),                // 159: felix.rpc.CopiedGroup
+	(*CopiedOffset)(nil),               // 160: felix.rpc.CopiedOffset
+	(*AppliedCheckpoint)(nil),          // 161: felix.rpc.AppliedCheckpoint
+	(*MirrorShardStatus)(nil),          // 162: felix.rpc.MirrorShardStatus
+	(*MirrorDiscovery)(nil),            // 163: felix.rpc.MirrorDiscovery
+	(*MirrorSkipped)(nil),              // 164: felix.rpc.MirrorSkipped
+	(*PutMirror)(nil),                  // 165: felix.rpc.PutMirror
+	(*StopMirror)(nil),                 // 166: felix.rpc.StopMirror
+	(*EndPromotion)(nil),               // 167: felix.rpc.EndPromotion
+	(*EndSchemaImport)(nil),            // 168: felix.rpc.EndSchemaImport
+	(*Cutover)(nil),                    // 169: felix.rpc.Cutover
+	(*MirrorRegistry)(nil),             // 170: felix.rpc.MirrorRegistry
+	(*Mirror)(nil),                     // 171: felix.rpc.Mirror
+	(*MirrorSource)(nil),               // 172: felix.rpc.MirrorSource
+	(*PauseMirror)(nil),                // 173: felix.rpc.PauseMirror
+	(*DeleteMirror)(nil),               // 174: felix.rpc.DeleteMirror
+	(*SyncMirror)(nil),                 // 175: felix.rpc.SyncMirror
+	(*SourceTopic)(nil),                // 176: felix.rpc.SourceTopic
+	(*NewSourceTopic)(nil),             // 177: felix.rpc.NewSourceTopic
+	(*ReportMirroredShard)(nil),        // 178: felix.rpc.ReportMirroredShard
+	(*AbortedTransaction)(nil),         // 179: felix.rpc.AbortedTransaction
+	nil,                                // 180: felix.rpc.RelayRequest.HeaderEntry
+	nil,                                // 181: felix.rpc.UsageTotal.UsageEntry
+	nil,                                // 182: felix.rpc.UsageTotal.OwnEntry
+	nil,                                // 183: felix.rpc.UsageReport.TenantsEntry
+	nil,                                // 184: felix.rpc.TenantUsage.NamespacesEntry
+	(*PublishRequest_Body)(nil),        // 185: felix.rpc.PublishRequest.Body
+	(*PublishResults_Result)(nil),      // 186: felix.rpc.PublishResults.Result
+	(*CacheRequest_Call)(nil),          // 187: felix.rpc.CacheRequest.Call
+	(*CacheRequest_CallWithSteps)(nil), // 188: felix.rpc.CacheRequest.CallWithSteps
+	(*CacheRequest_Body)(nil),          // 189: felix.rpc.CacheRequest.Body
+	(*CacheOutcomes_Result)(nil),       // 190: felix.rpc.CacheOutcomes.Result
+	(*CacheOutcomes_Outcome)(nil),      // 191: felix.rpc.CacheOutcomes.Outcome
+	(*ReleasedItems_Item)(nil),         // 192: felix.rpc.ReleasedItems.Item
+	(*Enlistment_Key)(nil),             // 193: felix.rpc.Enlistment.Key
+	(*Enlistment_Producer)(nil),        // 194: felix.rpc.Enlistment.Producer
+	(*MarkerRequest_Marker)(nil),       // 195: felix.rpc.MarkerRequest.Marker
+	(*MarkerRequest_Target)(nil),       // 196: felix.rpc.MarkerRequest.Target
+	(*ResolveRequest_Transaction)(nil), // 197: felix.rpc.ResolveRequest.Transaction
+	nil,                                // 198: felix.rpc.QueueGroups.GroupsEntry
+	(*NodeActivity_Bucket)(nil),        // 199: felix.rpc.NodeActivity.Bucket
+	(*Proposal_Guard)(nil),             // 200: felix.rpc.Proposal.Guard
+	nil,                                // 201: felix.rpc.NewTopic.OverridesEntry
+	nil,                                // 202: felix.rpc.Topic.OverridesEntry
+	nil,                                // 203: felix.rpc.SourceTopic.ConfigsEntry
 }
 var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	10,  // 0: felix.rpc.Error.details:type_name -> felix.rpc.ErrorDetail
-	170, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
+	180, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
 	67,  // 2: felix.rpc.SchemaRequest.credential:type_name -> felix.rpc.ClientCredential
 	24,  // 3: felix.rpc.SchemaRequest.verified:type_name -> felix.rpc.SchemaClient
 	27,  // 4: felix.rpc.AccountList.accounts:type_name -> felix.rpc.Account
@@ -14447,41 +15357,41 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	29,  // 6: felix.rpc.NodeReport.replicas:type_name -> felix.rpc.ReplicaReport
 	8,   // 7: felix.rpc.NodeReport.stalled_moves:type_name -> felix.rpc.ShardID
 	8,   // 8: felix.rpc.ReplicaReport.shard:type_name -> felix.rpc.ShardID
-	171, // 9: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
-	172, // 10: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
-	173, // 11: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
-	174, // 12: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
+	181, // 9: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
+	182, // 10: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
+	183, // 11: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
+	184, // 12: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
 	35,  // 13: felix.rpc.WatermarkList.watermarks:type_name -> felix.rpc.Watermark
 	36,  // 14: felix.rpc.PublishRequest.route:type_name -> felix.rpc.Route
-	175, // 15: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
-	176, // 16: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
+	185, // 15: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
+	186, // 16: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
 	36,  // 17: felix.rpc.CacheRequest.route:type_name -> felix.rpc.Route
-	179, // 18: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
-	181, // 19: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
+	189, // 18: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
+	191, // 19: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
 	8,   // 20: felix.rpc.ReleaseRequest.shard:type_name -> felix.rpc.ShardID
-	182, // 21: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
-	183, // 22: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
-	184, // 23: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
+	192, // 21: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
+	193, // 22: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
+	194, // 23: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
 	8,   // 24: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
 	8,   // 25: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
-	185, // 26: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
-	186, // 27: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
+	195, // 26: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
+	196, // 27: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
 	9,   // 28: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
-	187, // 29: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
+	197, // 29: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
 	8,   // 30: felix.rpc.QueueRef.shard:type_name -> felix.rpc.ShardID
 	8,   // 31: felix.rpc.QueueSeek.shard:type_name -> felix.rpc.ShardID
-	188, // 32: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
+	198, // 32: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
 	54,  // 33: felix.rpc.DeadLetterList.values:type_name -> felix.rpc.DeadLetter
 	8,   // 34: felix.rpc.DeadLetterCopy.source:type_name -> felix.rpc.ShardID
 	8,   // 35: felix.rpc.DeadLetterCopy.target:type_name -> felix.rpc.ShardID
 	8,   // 36: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
 	8,   // 37: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
 	8,   // 38: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
-	189, // 39: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
+	199, // 39: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
 	64,  // 40: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
 	64,  // 41: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
 	68,  // 42: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
-	190, // 43: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
+	200, // 43: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
 	67,  // 44: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
 	69,  // 45: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
 	70,  // 46: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
@@ -14536,183 +15446,202 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	121, // 95: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
 	122, // 96: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
 	74,  // 97: felix.rpc.Command.change_acls:type_name -> felix.rpc.ChangeACLs
-	161, // 98: felix.rpc.Command.put_mirror:type_name -> felix.rpc.PutMirror
-	164, // 99: felix.rpc.Command.pause_mirror:type_name -> felix.rpc.PauseMirror
-	165, // 100: felix.rpc.Command.delete_mirror:type_name -> felix.rpc.DeleteMirror
-	166, // 101: felix.rpc.Command.sync_mirror:type_name -> felix.rpc.SyncMirror
-	169, // 102: felix.rpc.Command.report_mirrored_shard:type_name -> felix.rpc.ReportMirroredShard
-	123, // 103: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
-	123, // 104: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
-	124, // 105: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
-	132, // 106: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
-	132, // 107: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
-	125, // 108: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
-	126, // 109: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
-	127, // 110: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
-	128, // 111: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
-	127, // 112: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
-	129, // 113: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
-	130, // 114: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
-	131, // 115: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
-	132, // 116: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
-	133, // 117: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
-	132, // 118: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
-	134, // 119: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
-	129, // 120: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
-	132, // 121: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
-	133, // 122: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
-	135, // 123: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
-	136, // 124: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
-	137, // 125: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
-	133, // 126: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
-	135, // 127: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
-	132, // 128: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
-	129, // 129: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
-	138, // 130: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
-	8,   // 131: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
-	139, // 132: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
-	140, // 133: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
-	141, // 134: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
-	112, // 135: felix.rpc.SetGroupConfig.grant:type_name -> felix.rpc.DeadLetterGrant
-	142, // 136: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
-	143, // 137: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
-	144, // 138: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
-	141, // 139: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
-	134, // 140: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
-	134, // 141: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
-	7,   // 142: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
-	134, // 143: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
-	145, // 144: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
-	134, // 145: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
-	7,   // 146: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
-	191, // 147: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
-	123, // 148: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
-	7,   // 149: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
-	147, // 150: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
-	148, // 151: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
-	134, // 152: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
-	141, // 153: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
-	149, // 154: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
-	150, // 155: felix.rpc.Result.node:type_name -> felix.rpc.Node
-	9,   // 156: felix.rpc.Result.err:type_name -> felix.rpc.Error
-	151, // 157: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
-	151, // 158: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
-	9,   // 159: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
-	152, // 160: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
-	153, // 161: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
-	142, // 162: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
-	192, // 163: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
-	154, // 164: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
-	155, // 165: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
-	156, // 166: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
-	158, // 167: felix.rpc.MirrorReport.shards:type_name -> felix.rpc.MirrorShardStatus
-	159, // 168: felix.rpc.MirrorReport.discoveries:type_name -> felix.rpc.MirrorDiscovery
-	8,   // 169: felix.rpc.MirrorShardStatus.shard:type_name -> felix.rpc.ShardID
-	160, // 170: felix.rpc.MirrorDiscovery.skipped:type_name -> felix.rpc.MirrorSkipped
-	162, // 171: felix.rpc.PutMirror.mirror:type_name -> felix.rpc.Mirror
-	163, // 172: felix.rpc.Mirror.source:type_name -> felix.rpc.MirrorSource
-	167, // 173: felix.rpc.SyncMirror.topics:type_name -> felix.rpc.SourceTopic
-	193, // 174: felix.rpc.SourceTopic.configs:type_name -> felix.rpc.SourceTopic.ConfigsEntry
-	168, // 175: felix.rpc.SourceTopic.new:type_name -> felix.rpc.NewSourceTopic
-	32,  // 176: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
-	32,  // 177: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
-	32,  // 178: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
-	33,  // 179: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
-	9,   // 180: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
-	177, // 181: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
-	177, // 182: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
-	178, // 183: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
-	9,   // 184: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
-	180, // 185: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
-	180, // 186: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
-	8,   // 187: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
-	8,   // 188: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
-	53,  // 189: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
-	17,  // 190: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
-	0,   // 191: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
-	0,   // 192: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
-	19,  // 193: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
-	0,   // 194: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
-	21,  // 195: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
-	23,  // 196: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
-	0,   // 197: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
-	25,  // 198: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
-	0,   // 199: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
-	6,   // 200: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
-	30,  // 201: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
-	5,   // 202: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
-	37,  // 203: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
-	39,  // 204: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
-	41,  // 205: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
-	43,  // 206: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
-	45,  // 207: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
-	47,  // 208: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
-	8,   // 209: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
-	57,  // 210: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
-	50,  // 211: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
-	51,  // 212: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
-	50,  // 213: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
-	56,  // 214: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
-	51,  // 215: felix.rpc.Queues.Extend:input_type -> felix.rpc.QueueSeek
-	48,  // 216: felix.rpc.Queues.Lease:input_type -> felix.rpc.QueueLeaseRequest
-	58,  // 217: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
-	59,  // 218: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
-	0,   // 219: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
-	0,   // 220: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
-	66,  // 221: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
-	0,   // 222: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
-	61,  // 223: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
-	2,   // 224: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
-	0,   // 225: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
-	3,   // 226: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
-	0,   // 227: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
-	0,   // 228: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
-	0,   // 229: felix.rpc.Mirrors.Status:input_type -> felix.rpc.Empty
-	0,   // 230: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
-	1,   // 231: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
-	18,  // 232: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
-	20,  // 233: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
-	0,   // 234: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
-	22,  // 235: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
-	22,  // 236: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
-	28,  // 237: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
-	26,  // 238: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
-	2,   // 239: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
-	31,  // 240: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
-	0,   // 241: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
-	34,  // 242: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
-	38,  // 243: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
-	40,  // 244: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
-	42,  // 245: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
-	44,  // 246: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
-	46,  // 247: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
-	4,   // 248: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
-	52,  // 249: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
-	55,  // 250: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
-	53,  // 251: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
-	1,   // 252: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
-	0,   // 253: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
-	0,   // 254: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
-	0,   // 255: felix.rpc.Queues.Extend:output_type -> felix.rpc.Empty
-	49,  // 256: felix.rpc.Queues.Lease:output_type -> felix.rpc.QueueLeaseResponse
-	4,   // 257: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
-	1,   // 258: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
-	4,   // 259: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
-	60,  // 260: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
-	146, // 261: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
-	2,   // 262: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
-	62,  // 263: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
-	4,   // 264: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
-	63,  // 265: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
-	0,   // 266: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
-	65,  // 267: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
-	2,   // 268: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
-	157, // 269: felix.rpc.Mirrors.Status:output_type -> felix.rpc.MirrorReport
-	230, // [230:270] is the sub-list for method output_type
-	190, // [190:230] is the sub-list for method input_type
-	190, // [190:190] is the sub-list for extension type_name
-	190, // [190:190] is the sub-list for extension extendee
-	0,   // [0:190] is the sub-list for field type_name
+	165, // 98: felix.rpc.Command.put_mirror:type_name -> felix.rpc.PutMirror
+	173, // 99: felix.rpc.Command.pause_mirror:type_name -> felix.rpc.PauseMirror
+	174, // 100: felix.rpc.Command.delete_mirror:type_name -> felix.rpc.DeleteMirror
+	175, // 101: felix.rpc.Command.sync_mirror:type_name -> felix.rpc.SyncMirror
+	178, // 102: felix.rpc.Command.report_mirrored_shard:type_name -> felix.rpc.ReportMirroredShard
+	166, // 103: felix.rpc.Command.stop_mirror:type_name -> felix.rpc.StopMirror
+	167, // 104: felix.rpc.Command.end_promotion:type_name -> felix.rpc.EndPromotion
+	168, // 105: felix.rpc.Command.end_schema_import:type_name -> felix.rpc.EndSchemaImport
+	123, // 106: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
+	123, // 107: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
+	124, // 108: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
+	132, // 109: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
+	132, // 110: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
+	125, // 111: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
+	126, // 112: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
+	127, // 113: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
+	128, // 114: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
+	127, // 115: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
+	129, // 116: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
+	130, // 117: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
+	131, // 118: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
+	132, // 119: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
+	133, // 120: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
+	132, // 121: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
+	134, // 122: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
+	129, // 123: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
+	132, // 124: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
+	133, // 125: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
+	135, // 126: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
+	136, // 127: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
+	137, // 128: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
+	133, // 129: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
+	135, // 130: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
+	132, // 131: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
+	129, // 132: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
+	138, // 133: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
+	8,   // 134: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
+	139, // 135: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
+	140, // 136: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
+	141, // 137: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
+	112, // 138: felix.rpc.SetGroupConfig.grant:type_name -> felix.rpc.DeadLetterGrant
+	142, // 139: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
+	143, // 140: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
+	144, // 141: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
+	141, // 142: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
+	134, // 143: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
+	134, // 144: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
+	7,   // 145: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
+	134, // 146: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
+	145, // 147: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
+	134, // 148: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
+	7,   // 149: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
+	201, // 150: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
+	123, // 151: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
+	7,   // 152: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
+	147, // 153: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
+	148, // 154: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
+	134, // 155: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
+	141, // 156: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
+	149, // 157: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
+	150, // 158: felix.rpc.Result.node:type_name -> felix.rpc.Node
+	9,   // 159: felix.rpc.Result.err:type_name -> felix.rpc.Error
+	151, // 160: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
+	151, // 161: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
+	9,   // 162: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
+	152, // 163: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
+	153, // 164: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
+	142, // 165: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
+	202, // 166: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
+	154, // 167: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
+	155, // 168: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
+	156, // 169: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
+	162, // 170: felix.rpc.MirrorReport.shards:type_name -> felix.rpc.MirrorShardStatus
+	163, // 171: felix.rpc.MirrorReport.discoveries:type_name -> felix.rpc.MirrorDiscovery
+	158, // 172: felix.rpc.MirrorReport.waiting:type_name -> felix.rpc.WaitingGroup
+	160, // 173: felix.rpc.CopiedGroup.offsets:type_name -> felix.rpc.CopiedOffset
+	8,   // 174: felix.rpc.CopiedOffset.shard:type_name -> felix.rpc.ShardID
+	158, // 175: felix.rpc.AppliedCheckpoint.admit:type_name -> felix.rpc.WaitingGroup
+	160, // 176: felix.rpc.AppliedCheckpoint.starts:type_name -> felix.rpc.CopiedOffset
+	8,   // 177: felix.rpc.MirrorShardStatus.shard:type_name -> felix.rpc.ShardID
+	164, // 178: felix.rpc.MirrorDiscovery.skipped:type_name -> felix.rpc.MirrorSkipped
+	171, // 179: felix.rpc.PutMirror.mirror:type_name -> felix.rpc.Mirror
+	169, // 180: felix.rpc.EndPromotion.observed:type_name -> felix.rpc.Cutover
+	169, // 181: felix.rpc.EndSchemaImport.observed:type_name -> felix.rpc.Cutover
+	172, // 182: felix.rpc.Mirror.source:type_name -> felix.rpc.MirrorSource
+	170, // 183: felix.rpc.Mirror.registry:type_name -> felix.rpc.MirrorRegistry
+	169, // 184: felix.rpc.Mirror.cutover:type_name -> felix.rpc.Cutover
+	176, // 185: felix.rpc.SyncMirror.topics:type_name -> felix.rpc.SourceTopic
+	203, // 186: felix.rpc.SourceTopic.configs:type_name -> felix.rpc.SourceTopic.ConfigsEntry
+	177, // 187: felix.rpc.SourceTopic.new:type_name -> felix.rpc.NewSourceTopic
+	179, // 188: felix.rpc.ReportMirroredShard.aborting:type_name -> felix.rpc.AbortedTransaction
+	32,  // 189: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
+	32,  // 190: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
+	32,  // 191: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
+	33,  // 192: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
+	9,   // 193: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
+	187, // 194: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
+	187, // 195: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
+	188, // 196: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
+	9,   // 197: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
+	190, // 198: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
+	190, // 199: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
+	8,   // 200: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
+	8,   // 201: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
+	53,  // 202: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
+	17,  // 203: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
+	0,   // 204: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
+	0,   // 205: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
+	19,  // 206: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
+	0,   // 207: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
+	21,  // 208: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
+	23,  // 209: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
+	0,   // 210: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
+	25,  // 211: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
+	0,   // 212: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
+	6,   // 213: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
+	30,  // 214: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
+	5,   // 215: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
+	37,  // 216: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
+	39,  // 217: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
+	41,  // 218: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
+	43,  // 219: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
+	45,  // 220: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
+	47,  // 221: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
+	8,   // 222: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
+	57,  // 223: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
+	50,  // 224: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
+	51,  // 225: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
+	50,  // 226: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
+	56,  // 227: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
+	51,  // 228: felix.rpc.Queues.Follow:input_type -> felix.rpc.QueueSeek
+	51,  // 229: felix.rpc.Queues.Extend:input_type -> felix.rpc.QueueSeek
+	48,  // 230: felix.rpc.Queues.Lease:input_type -> felix.rpc.QueueLeaseRequest
+	58,  // 231: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
+	59,  // 232: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
+	0,   // 233: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
+	0,   // 234: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
+	66,  // 235: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
+	0,   // 236: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
+	61,  // 237: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
+	2,   // 238: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
+	0,   // 239: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
+	3,   // 240: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
+	0,   // 241: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
+	0,   // 242: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
+	0,   // 243: felix.rpc.Mirrors.Status:input_type -> felix.rpc.Empty
+	159, // 244: felix.rpc.Mirrors.CopyGroup:input_type -> felix.rpc.CopiedGroup
+	161, // 245: felix.rpc.Mirrors.Applied:input_type -> felix.rpc.AppliedCheckpoint
+	0,   // 246: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
+	1,   // 247: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
+	18,  // 248: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
+	20,  // 249: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
+	0,   // 250: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
+	22,  // 251: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
+	22,  // 252: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
+	28,  // 253: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
+	26,  // 254: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
+	2,   // 255: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
+	31,  // 256: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
+	0,   // 257: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
+	34,  // 258: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
+	38,  // 259: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
+	40,  // 260: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
+	42,  // 261: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
+	44,  // 262: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
+	46,  // 263: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
+	4,   // 264: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
+	52,  // 265: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
+	55,  // 266: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
+	53,  // 267: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
+	1,   // 268: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
+	0,   // 269: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
+	0,   // 270: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
+	0,   // 271: felix.rpc.Queues.Follow:output_type -> felix.rpc.Empty
+	0,   // 272: felix.rpc.Queues.Extend:output_type -> felix.rpc.Empty
+	49,  // 273: felix.rpc.Queues.Lease:output_type -> felix.rpc.QueueLeaseResponse
+	4,   // 274: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
+	1,   // 275: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
+	4,   // 276: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
+	60,  // 277: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
+	146, // 278: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
+	2,   // 279: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
+	62,  // 280: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
+	4,   // 281: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
+	63,  // 282: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
+	0,   // 283: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
+	65,  // 284: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
+	2,   // 285: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
+	157, // 286: felix.rpc.Mirrors.Status:output_type -> felix.rpc.MirrorReport
+	0,   // 287: felix.rpc.Mirrors.CopyGroup:output_type -> felix.rpc.Empty
+	0,   // 288: felix.rpc.Mirrors.Applied:output_type -> felix.rpc.Empty
+	246, // [246:289] is the sub-list for method output_type
+	203, // [203:246] is the sub-list for method input_type
+	203, // [203:203] is the sub-list for extension type_name
+	203, // [203:203] is the sub-list for extension extendee
+	0,   // [0:203] is the sub-list for field type_name
 }
 
 func init() { file_internal_rpc_internal_rpcpb_rpc_proto_init() }
@@ -14779,6 +15708,9 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 		(*Command_DeleteMirror)(nil),
 		(*Command_SyncMirror)(nil),
 		(*Command_ReportMirroredShard)(nil),
+		(*Command_StopMirror)(nil),
+		(*Command_EndPromotion)(nil),
+		(*Command_EndSchemaImport)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -14786,7 +15718,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc), len(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   194,
+			NumMessages:   204,
 			NumExtensions: 0,
 			NumServices:   16,
 		},

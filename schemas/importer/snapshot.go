@@ -1,4 +1,4 @@
-package schemacmd
+package importer
 
 import (
 	"context"
@@ -11,7 +11,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/sr"
 
-	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/schemas/format"
 )
 
@@ -45,14 +44,14 @@ type config struct {
 	normalize any // nil or a bool
 }
 
-func readSnapshot(ctx context.Context, c *sr.Client, name string, status *cli.StatusLine) (*snapshot, error) {
+func readSnapshot(ctx context.Context, c *sr.Client, name string, progress func(string)) (*snapshot, error) {
 	s := &snapshot{byKey: map[versionKey]*version{}, configs: map[string]config{}, modes: map[string]string{}}
 	// A registry may cap a page, or ignore the offset, so read until nothing is new.
 	for known := -1; known < len(s.configs); {
 		known = len(s.configs)
 		page, err := c.Subjects(sr.WithParams(ctx, sr.ShowDeleted, sr.Offset(known)))
 		if err != nil {
-			return nil, cli.WithOp("read the "+name, cli.RegistryError(err))
+			return nil, &StepError{"read the " + name, err}
 		}
 		for _, subject := range page {
 			s.configs[subject] = config{}
@@ -61,9 +60,9 @@ func readSnapshot(ctx context.Context, c *sr.Client, name string, status *cli.St
 	s.configs[""] = config{}
 	for i, subject := range s.subjects() {
 		if err := s.readSubject(ctx, c, subject); err != nil {
-			return nil, cli.WithOp("read the "+name, cli.RegistryError(err))
+			return nil, &StepError{"read the " + name, err}
 		}
-		status.Set(fmt.Sprintf("read %d of %d subjects of the %s", i, len(s.configs)-1, name))
+		progress(fmt.Sprintf("read %d of %d subjects of the %s", i, len(s.configs)-1, name))
 	}
 	return s, nil
 }
@@ -86,7 +85,7 @@ func (s *snapshot) readSubject(ctx context.Context, c *sr.Client, subject string
 		return err
 	}
 	live, err := c.SubjectVersions(ctx, subject)
-	if ignore(err, sr.ErrSubjectNotFound) != nil {
+	if Ignore(err, sr.ErrSubjectNotFound) != nil {
 		return err
 	}
 	for _, number := range all {
@@ -96,7 +95,7 @@ func (s *snapshot) readSubject(ctx context.Context, c *sr.Client, subject string
 			Metadata any `json:"metadata"`
 			RuleSet  any `json:"ruleSet"`
 		}
-		path := fmt.Sprintf("%s/%d", versionsPath(subject), number)
+		path := fmt.Sprintf("%s/%d", VersionsPath(subject), number)
 		if err := c.Do(withDeleted, http.MethodGet, path, nil, &body); err != nil {
 			return err
 		}
@@ -109,7 +108,7 @@ func (s *snapshot) readSubject(ctx context.Context, c *sr.Client, subject string
 }
 
 func (s *snapshot) readSettings(ctx context.Context, c *sr.Client, subject string) error {
-	value, fields, err := level.get(ctx, c, subject)
+	value, fields, err := Level.Get(ctx, c, subject)
 	if err != nil {
 		return err
 	}
@@ -117,7 +116,7 @@ func (s *snapshot) readSettings(ctx context.Context, c *sr.Client, subject strin
 	owner := strings.TrimSuffix("/config/"+subject, "/")
 	for _, field := range slices.Sorted(maps.Keys(fields)) {
 		switch v := fields[field]; field {
-		case level.getField:
+		case Level.getField:
 		case "normalize":
 			if on, ok := v.(bool); ok {
 				s.configs[subject] = config{value, on}
@@ -131,7 +130,7 @@ func (s *snapshot) readSettings(ctx context.Context, c *sr.Client, subject strin
 			}
 		}
 	}
-	s.modes[subject], _, err = mode.get(ctx, c, subject)
+	s.modes[subject], _, err = Mode.Get(ctx, c, subject)
 	if e, ok := errors.AsType[*sr.ResponseError](err); ok && e.StatusCode/100 == 4 {
 		// Not every registry has modes, or lets a reader see them.
 		if e.StatusCode != http.StatusNotFound && subject == "" {

@@ -1,0 +1,148 @@
+package controller
+
+import (
+	"slices"
+
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
+)
+
+func errFailedOver(m *metadata.Mirror) error {
+	return metadata.Conflictf("mirror_stopped", "mirror %s has failed over, and can only be deleted", m.Name)
+}
+
+// editCutover changes the current version of a mirror.
+func editCutover(b *metadata.Builder, m *metadata.Mirror, edit func(*metadata.Cutover)) {
+	old := b.Current().Mirror(m.Name)
+	next := *old
+	if edit(&next.Cutover); next.Cutover != old.Cutover {
+		b.PutMirror(&next)
+	}
+}
+
+func stopMirror(b *metadata.Builder, c metadata.StopMirror) error {
+	mirror, err := findMirror(b.Current(), c.Name)
+	if err != nil {
+		return err
+	}
+	topics, all := mirror.TopicsIn(b.Current()), len(c.Topics) == 0
+	topics = slices.DeleteFunc(topics, func(t *metadata.Topic) bool {
+		return !all && !slices.Contains(c.Topics, t.ID) || t.InMirrorState(metadata.MirrorStopping, metadata.MirrorStopped)
+	})
+	switch {
+	case c.PromoteByMs == 0:
+		failOver(b, mirror, topics, all)
+	case len(topics) > 0:
+		return startPromotion(b, mirror, topics, c.PromoteByMs, all)
+	case all && mirror.Cutover.Stops > 0: // before the first stop, the mirror may be about to create its topics
+		editCutover(b, mirror, func(c *metadata.Cutover) { c.Closed = true })
+	}
+	return nil
+}
+
+func failOver(b *metadata.Builder, mirror *metadata.Mirror, topics []*metadata.Topic, all bool) {
+	for _, t := range topics {
+		editMirroredTopic(b, t, func(m *metadata.MirroredTopic) { m.State, m.FailedOver = metadata.MirrorStopping, true })
+	}
+	editCutover(b, mirror, func(c *metadata.Cutover) {
+		if len(topics) > 0 || all && !c.FailedOver {
+			c.Stops++
+		}
+		if all {
+			c.Closed, c.FailedOver, c.PromoteByMs, c.PromoteAll = true, true, 0, false
+		}
+	})
+}
+
+func startPromotion(b *metadata.Builder, mirror *metadata.Mirror, topics []*metadata.Topic, deadlineMs int64, all bool) error {
+	if mirror.Paused {
+		return metadata.Conflictf("mirror_not_ready", "mirror %[1]s is paused: run felixctl mirror resume %[1]s", mirror.Name)
+	}
+	// A failed topic keeps group offsets from being copied, even if it is not being promoted itself.
+	for _, t := range mirror.TopicsIn(b.Current()) {
+		if t.InMirrorState(metadata.MirrorFailed) {
+			return metadata.Conflictf("mirror_not_ready", "topic %s has failed: delete it to have it copied again, or "+
+				"run felixctl mirror failover %s --topics %[1]s", t.FullName(), mirror.Name)
+		}
+	}
+	for _, t := range topics {
+		editMirroredTopic(b, t, func(m *metadata.MirroredTopic) { m.State = metadata.MirrorPromoting })
+	}
+	editCutover(b, mirror, func(c *metadata.Cutover) { c.PromoteByMs, c.PromoteAll = deadlineMs, c.PromoteAll || all })
+	return nil
+}
+
+// observedMirror returns a mirror unless its Cutover has changed since a command was decided.
+func observedMirror(m *metadata.Image, name string, observed metadata.Cutover) (*metadata.Mirror, error) {
+	mirror, err := findMirror(m, name)
+	if err == nil && mirror.Cutover != observed {
+		return nil, errMirrorChanged
+	}
+	return mirror, err
+}
+
+var errMirrorChanged = errcode.New(errcode.NotReady, "the mirror has changed")
+
+func endPromotion(b *metadata.Builder, c metadata.EndPromotion) error {
+	mirror, err := observedMirror(b.Current(), c.Name, c.Observed)
+	if err != nil {
+		return err
+	}
+	topics, state := mirror.TopicsIn(b.Current()), metadata.Mirroring
+	if len(c.Complete) > 0 {
+		// A topic that has appeared or failed since the last check may hold the output of records in the others.
+		unchecked := func(t *metadata.Topic) bool {
+			return t.InMirrorState(metadata.MirrorFailed) ||
+				t.InMirrorState(metadata.MirrorPromoting) != slices.Contains(c.Complete, t.ID)
+		}
+		if mirror.Paused || slices.ContainsFunc(topics, unchecked) {
+			return errMirrorChanged
+		}
+		state = metadata.MirrorStopping
+	}
+	for _, t := range topics {
+		if t.InMirrorState(metadata.MirrorPromoting) {
+			editMirroredTopic(b, t, func(m *metadata.MirroredTopic) { m.State = state })
+		}
+	}
+	editCutover(b, mirror, func(c *metadata.Cutover) {
+		if state == metadata.MirrorStopping {
+			c.Stops, c.Closed = c.Stops+1, c.Closed || c.PromoteAll
+		}
+		c.PromoteByMs, c.PromoteAll = 0, false
+	})
+	return nil
+}
+
+func endSchemaImport(b *metadata.Builder, c metadata.EndSchemaImport) error {
+	mirror, err := observedMirror(b.Current(), c.Name, c.Observed)
+	if err == nil {
+		editCutover(b, mirror, func(c *metadata.Cutover) { c.Importing = false })
+	}
+	return err
+}
+
+// reportStop stores a step of a partition's stop. The topic becomes writable when all its partitions have stopped.
+func reportStop(b *metadata.Builder, t *metadata.Topic, c *metadata.ReportMirroredShard) error {
+	switch {
+	case !t.InMirrorState(metadata.MirrorStopping, metadata.MirrorStopped):
+		return errcode.New(errcode.PolicyViolation, "the topic is not stopping")
+	case !t.ReadOnly() || t.Mirror.Shards[c.Partition].Stopped:
+		return nil // a stop offset never changes
+	}
+	editMirroredTopic(b, t, func(m *metadata.MirroredTopic) {
+		shard := &m.Shards[c.Partition]
+		for _, open := range c.Aborting {
+			if len(shard.Aborted) < metadata.MaxAbortedTransactions && !slices.Contains(shard.Aborted, open) {
+				shard.Aborted = append(slices.Clip(shard.Aborted), open)
+			}
+		}
+		if c.Stopped {
+			shard.Stopped, shard.Stop = true, max(c.Stop, 0)
+		}
+		if !slices.ContainsFunc(m.Shards, func(s metadata.MirroredShard) bool { return !s.Stopped }) {
+			m.State = metadata.MirrorStopped
+		}
+	})
+	return nil
+}

@@ -1,0 +1,272 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/broker/route/leader"
+	"github.com/felixlog/felix/groups"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/metadata"
+)
+
+// maxGroupProblems limits trackerStatus.GroupProblems.
+const maxGroupProblems = 10
+
+var appliedMethod = rpc.NewMethod[appliedCheckpoint, rpc.Empty]("Mirrors.Applied", rpc.Control)
+
+// appliedCheckpoint tells every node what may proceed now that the offsets of a checkpoint are stored.
+type appliedCheckpoint struct {
+	Mirror string
+	Admit  []waitingGroup
+	Starts []copiedOffset // the source's log start offsets
+}
+
+// checkpoint is a reading of the source, in the order of its fields. Whatever a group had written before it committed
+// an offset is therefore below the ends, and no group is behind a start unless it was so on the source.
+type checkpoint struct {
+	waiting []waitingGroup
+	read    time.Time
+	starts  map[topicPartition]ids.Offset
+	groups  map[string]*sourceGroup
+	// topics holds the copies by name. A copy that is deleted and created again has another ID.
+	topics map[string]ids.TopicID
+	stable map[topicPartition]ids.Offset // only during a promotion
+	ends   map[topicPartition]ids.Offset // high watermarks
+
+	problem string // why it can never apply
+}
+
+// partitionsOf returns the source's partitions of the topics that match.
+func partitionsOf(topics []*metadata.Topic, match func(*metadata.Topic) bool) (list []topicPartition) {
+	for _, t := range topics {
+		if match(t) {
+			for p := range int32(len(t.Mirror.Shards)) {
+				list = append(list, topicPartition{t.FullName(), p})
+			}
+		}
+	}
+	return list
+}
+
+func isPromoting(t *metadata.Topic) bool { return t.InMirrorState(metadata.MirrorPromoting) }
+
+func wasPromoted(t *metadata.Topic) bool {
+	return t.InMirrorState(metadata.MirrorStopped) && !t.Mirror.FailedOver
+}
+
+// readPositions reads the first half of a checkpoint. The topics must be discovered next, because the groups may have
+// written to new ones.
+func (t *tracker) readPositions(ctx context.Context, m *metadata.Mirror, control *client) *checkpoint {
+	cp := &checkpoint{waiting: t.opts.collect(ctx).waiting[m.Name], read: t.opts.Now()}
+	// A partition without a start keeps its records until the next checkpoint.
+	copying := partitionsOf(m.TopicsIn(t.opts.Controller.Image()), (*metadata.Topic).Copying)
+	cp.starts, _ = listOffsets(ctx, control, earliestOffset, copying)
+	var err error
+	if cp.groups, err = readGroups(ctx, control, m, cp.waiting); err != nil {
+		cp.problem = err.Error()
+	}
+	return cp
+}
+
+// readEnds completes cp with the ends of the mirror's topics.
+func (cp *checkpoint) readEnds(ctx context.Context, control *client, topics []*metadata.Topic) {
+	cp.topics = map[string]ids.TopicID{}
+	for _, t := range topics {
+		cp.topics[t.FullName()] = t.ID
+	}
+	// A partition without a result counts as having an open transaction.
+	cp.stable, _ = listOffsets(ctx, control, stableOffset, partitionsOf(topics, isPromoting))
+	var err error
+	cp.ends, err = listOffsets(ctx, control, latestOffset, partitionsOf(topics, (*metadata.Topic).Copying))
+	for _, tp := range partitionsOf(topics, (*metadata.Topic).Copying) {
+		if _, ok := cp.ends[tp]; !ok {
+			cp.problem = cmp.Or(cp.problem, fmt.Sprintf("the end of %v is unknown: %v", tp,
+				explain("the source", cmp.Or(err, errNoResult))))
+		}
+	}
+}
+
+// blocker describes what keeps cp from applying, or returns "". Limiting each offset to its own partition would not be
+// enough: a group would skip input whose output has not been copied.
+func (cp *checkpoint) blocker(topics []*metadata.Topic, shards map[ids.ShardID]shardStatus) string {
+	for _, t := range topics {
+		switch {
+		case t.InMirrorState(metadata.MirrorFailed):
+			return "topic " + t.FullName() + " has failed"
+		case t.InMirrorState(metadata.MirrorStopping): // its stop offsets are not known yet
+			return "topic " + t.FullName() + " is stopping"
+		}
+	}
+	if cp.problem != "" {
+		return cp.problem
+	}
+	for _, t := range topics {
+		if !t.Copying() || cp.topics[t.FullName()] != t.ID {
+			continue
+		}
+		for p := range int32(len(t.Partitions)) {
+			tp := topicPartition{t.FullName(), p}
+			switch s, reported := shards[t.Shard(p)]; {
+			case !reported:
+				return fmt.Sprintf("%v has no leader here", tp)
+			case s.LastStable >= cp.ends[tp]:
+			case s.End >= cp.ends[tp]:
+				return fmt.Sprintf("%v has an open transaction at offset %d", tp, s.LastStable)
+			case !t.Mirror.Copied:
+				return "topic " + t.FullName() + " is in its first copy"
+			default:
+				return fmt.Sprintf("%v is %d offsets behind", tp, cp.ends[tp]-s.End)
+			}
+		}
+	}
+	return ""
+}
+
+// resolve returns the offsets that belong to the topics, limited to the records that were copied.
+func (cp *checkpoint) resolve(topics map[string]*metadata.Topic, offsets map[topicPartition]copiedOffset) (list []copiedOffset) {
+	for tp, o := range offsets {
+		t := topics[tp.topic]
+		if t == nil || cp.topics[tp.topic] != t.ID || tp.partition < 0 || int(tp.partition) >= len(t.Mirror.Shards) {
+			continue
+		}
+		end, known := cp.ends[tp]
+		if !t.ReadOnly() {
+			end, known = t.StopOffset(tp.partition), true
+		}
+		if known {
+			list = append(list, copiedOffset{t.Shard(tp.partition), min(o.Offset, end), o.Metadata})
+		}
+	}
+	return list
+}
+
+// absent returns the waiting groups that have no offsets to wait for.
+func (cp *checkpoint) absent(uncopied map[string]bool) (list []waitingGroup) {
+	for _, w := range cp.waiting {
+		g := cp.groups[w.Group]
+		if g == nil || g.err != nil {
+			continue
+		}
+		matters := func(tp topicPartition) bool { return uncopied[tp.topic] || !cp.topics[tp.topic].IsZero() }
+		if !slices.ContainsFunc(slices.Collect(maps.Keys(g.offsets)), matters) {
+			list = append(list, w)
+		}
+	}
+	return list
+}
+
+// apply stores the offsets of a checkpoint that has no blocker, and reports whether all of them are stored.
+func (t *tracker) apply(ctx context.Context, m *metadata.Mirror, cp *checkpoint, topics []*metadata.Topic) bool {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	byName := map[string]*metadata.Topic{}
+	for _, topic := range topics {
+		byName[topic.FullName()] = topic
+	}
+	copied, failed := t.copyGroups(ctx, m, cp, byName)
+	applied := appliedCheckpoint{Mirror: m.Name}
+	for _, w := range cp.waiting {
+		if cp.groups[w.Group] != nil && failed[w.Group] == nil {
+			applied.Admit = append(applied.Admit, w)
+		}
+	}
+	var problems []string
+	for _, name := range slices.Sorted(maps.Keys(failed)) {
+		problems = append(problems, explainGroup(name, failed[name]))
+	}
+	// A group whose offsets are older than this checkpoint may still need the records below its starts.
+	complete := !slices.ContainsFunc(slices.Collect(maps.Keys(failed)), cp.isListed)
+	if complete {
+		starts := map[topicPartition]copiedOffset{}
+		for tp, start := range cp.starts {
+			starts[tp] = copiedOffset{Offset: start}
+		}
+		applied.Starts = cp.resolve(byName, starts)
+	}
+	t.announce(ctx, applied)
+	t.update(func(s *trackerStatus) {
+		s.Groups, s.GroupProblems, s.OffsetsProblem = copied, problems[:min(len(problems), maxGroupProblems)], ""
+		if complete {
+			s.CheckpointMs = cp.read.UnixMilli()
+		}
+	})
+	return complete
+}
+
+// isListed distinguishes a group that exists on the source from one that was read only because it waits here.
+func (cp *checkpoint) isListed(group string) bool { return cp.groups[group].listed }
+
+// copyGroups sends each group's offsets to its coordinator. It returns the number of groups that have any.
+func (t *tracker) copyGroups(
+	ctx context.Context, m *metadata.Mirror, cp *checkpoint, topics map[string]*metadata.Topic,
+) (copied int, failed map[string]error) {
+	var incarnation uint64
+	if tenant := t.opts.Controller.Image().Tenant(m.Tenant); tenant != nil {
+		incarnation = tenant.Incarnation
+	}
+	failed = map[string]error{}
+	var mu sync.Mutex
+	var calls errgroup.Group
+	calls.SetLimit(maxConcurrentCalls)
+	to := leader.Client{RPC: t.opts.RPC, Image: t.opts.Controller.Image, Timeout: proposeTimeout}
+	for name, g := range cp.groups {
+		req := copiedGroup{m.Tenant, incarnation, name, g.share, cp.resolve(topics, g.offsets)}
+		if len(req.Offsets) > 0 {
+			copied++
+		}
+		calls.Go(func() error {
+			err := g.err
+			if err == nil && len(req.Offsets) > 0 {
+				_, err = leader.Call(ctx, to, copyGroupMethod, groups.ShardIDOf(req.key()), req)
+			}
+			if err != nil {
+				mu.Lock()
+				defer mu.Unlock()
+				failed[name] = err
+			}
+			return nil
+		})
+	}
+	_ = calls.Wait() // the errors are in failed
+	return copied, failed
+}
+
+// announce sends applied to every node. One that misses it catches up with the next checkpoint.
+func (t *tracker) announce(ctx context.Context, applied appliedCheckpoint) {
+	if len(applied.Admit)+len(applied.Starts) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	for range appliedMethod.Broadcast(ctx, t.opts.RPC, t.opts.Nodes(), applied) { //nolint:revive // only waits for the calls
+	}
+}
+
+func (s *Service) serveApplied(_ context.Context, _ ids.NodeID, applied appliedCheckpoint) (none rpc.Empty, _ error) {
+	s.opts.Gate.release(applied.Admit)
+	b := s.opts.Broker
+	if b == nil {
+		return none, nil
+	}
+	for _, start := range applied.Starts {
+		t, p := b.Image().TopicByID(start.Shard.Topic), start.Shard.Partition
+		if t == nil || !t.Copying() || p < 0 || int(p) >= len(t.Partitions) || t.Partitions[p].Leader != b.Self() {
+			continue
+		}
+		if shard, err := b.Shard(t, p); err == nil && start.Offset > shard.Bounds().Start {
+			// The next checkpoint repeats this.
+			_ = broker.MirrorWriter{Shard: shard}.AdvanceStart(min(start.Offset, shard.Bounds().LastStable))
+		}
+	}
+	return none, nil
+}

@@ -1,0 +1,213 @@
+package mirror
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/sr"
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/await"
+	"github.com/felixlog/felix/internal/network"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/schemas/importer"
+)
+
+const (
+	schemaInterval = 30 * time.Second
+	// importTimeout limits one copy of a registry, which takes a request for each version.
+	importTimeout = 10 * time.Minute
+)
+
+// newSourceRegistry returns a client for the registry of m's source, and a function that closes its connections.
+func newSourceRegistry(dialer network.Dialer, m *metadata.Mirror) (_ *sr.Client, closeIdle func(), _ error) {
+	u, err := url.Parse(m.Registry.URL)
+	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || strings.ContainsAny(m.Registry.URL, "@?#") {
+		// The text is omitted, because it may contain a secret.
+		return nil, nil, errors.New("the schema registry's URL must be http(s)://HOST:PORT, without a user or password")
+	}
+	conf, err := registryTLS(&m.Source)
+	if err != nil {
+		return nil, nil, err
+	}
+	transport := &http.Transport{DialContext: dialer.DialContext, TLSClientConfig: conf, TLSHandshakeTimeout: connectTimeout}
+	opts := []sr.ClientOpt{sr.URLs(m.Registry.URL), sr.UserAgent("felix-mirror"), sr.HTTPClient(&http.Client{
+		Transport: limitedTransport{transport}, Timeout: requestTimeout,
+		// A redirect could pass the credential to another server.
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	})}
+	if m.Registry.User+m.Registry.Password != "" {
+		opts = append(opts, sr.BasicAuth(m.Registry.User, m.Registry.Password))
+	}
+	c, err := sr.NewClient(opts...)
+	return c, transport.CloseIdleConnections, err
+}
+
+// registryTLS uses the brokers' client certificate and CA. It trusts the system's CAs too, since a registry is often
+// served from elsewhere.
+func registryTLS(s *metadata.MirrorSource) (*tls.Config, error) {
+	conf, err := newTLSConfig(s)
+	if conf == nil {
+		return &tls.Config{MinVersion: tls.VersionTLS12}, err
+	}
+	if system, err := x509.SystemCertPool(); err == nil {
+		system.AppendCertsFromPEM([]byte(s.CA))
+		conf.RootCAs = system
+	}
+	return conf, nil
+}
+
+// limitedTransport limits the size of each response.
+type limitedTransport struct{ http.RoundTripper }
+
+func (t limitedTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+	resp, err := t.RoundTripper.RoundTrip(req)
+	if err == nil {
+		resp.Body = http.MaxBytesReader(nil, resp.Body, maxControlBytes)
+	}
+	return resp, err
+}
+
+// handlerTransport passes requests to a handler in this process.
+type handlerTransport struct{ http.Handler }
+
+func (t handlerTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+	w := &responseBuffer{header: http.Header{}, status: http.StatusOK}
+	t.ServeHTTP(w, req)
+	return &http.Response{StatusCode: w.status, Header: w.header, Body: io.NopCloser(&w.Buffer), Request: req}, nil
+}
+
+type responseBuffer struct {
+	bytes.Buffer
+	header http.Header
+	status int
+}
+
+func (w *responseBuffer) Header() http.Header    { return w.header }
+func (w *responseBuffer) WriteHeader(status int) { w.status = status }
+
+func (o *Options) localRegistry(m *metadata.Mirror) (*sr.Client, error) {
+	return sr.NewClient(sr.URLs("http://local"), sr.HTTPClient(&http.Client{Transport: handlerTransport{o.Registry(m)}}))
+}
+
+// checkRegistry tests the address and the credential of m's registry, if it has one.
+func (s *Service) checkRegistry(ctx context.Context, m *metadata.Mirror) error {
+	if m.Registry.URL == "" {
+		return nil
+	}
+	source, closeIdle, err := newSourceRegistry(s.dialer, m)
+	if err != nil {
+		return err
+	}
+	defer closeIdle()
+	if _, err := source.Subjects(ctx); err != nil {
+		return fmt.Errorf("cannot read the schema registry: check its URL, user and password: %s", summarize(err))
+	}
+	return nil
+}
+
+// summarize shortens an error that may quote a response.
+func summarize(err error) string {
+	return fmt.Sprintf("%.500s", strings.Join(strings.Fields(strings.ToValidUTF8(err.Error(), "")), " "))
+}
+
+// runSchemas makes the tenant's registry follow the source's until the last topic has stopped.
+func (t *tracker) runSchemas(ctx context.Context, m *metadata.Mirror) {
+	var copied time.Time
+	for ; m.Cutover.Importing && ctx.Err() == nil; _ = await.Sleep(ctx, time.Second) {
+		readOnly := slices.ContainsFunc(m.TopicsIn(t.opts.Controller.Image()), (*metadata.Topic).ReadOnly)
+		switch {
+		case m.Registry.URL == "" || m.Cutover.Stops > 0 && !readOnly:
+			t.schemasMu.Lock()
+			err := t.opts.endImportMode(ctx, m)
+			t.schemasMu.Unlock()
+			if err == nil {
+				err = t.opts.propose(ctx, metadata.EndSchemaImport{Name: m.Name, Observed: m.Cutover})
+			}
+			t.setSchemasProblem(ctx, err)
+		case !m.Paused && !m.Cutover.FailedOver && time.Since(copied) >= schemaInterval:
+			_ = t.copySchemas(ctx, m) // the status has the error
+			copied = time.Now()
+		}
+	}
+}
+
+// copySchemas copies the schemas that the tenant's registry lacks, and leaves it in IMPORT mode. A new local schema
+// could otherwise take the ID of the source's next one.
+func (t *tracker) copySchemas(ctx context.Context, m *metadata.Mirror) (err error) {
+	t.schemasMu.Lock()
+	defer t.schemasMu.Unlock()
+	defer func() { t.setSchemasProblem(ctx, err) }()
+	source, closeIdle, err := newSourceRegistry(t.dialer, m)
+	if err != nil {
+		return err
+	}
+	defer closeIdle()
+	target, err := t.opts.localRegistry(m)
+	if err != nil {
+		return err
+	}
+	limited, cancel := context.WithTimeout(ctx, importTimeout)
+	defer cancel()
+	run := importer.Import{Source: source, Target: target, Progress: func(string) {}}
+	if err := run.Run(limited); err != nil {
+		return errors.New(summarize(err))
+	}
+	if run.Imported > 0 {
+		t.logger.Info("copied schemas", zap.Int("versions", run.Imported), zap.Strings("warnings", run.Warnings))
+	}
+	t.update(func(s *trackerStatus) { s.Schemas = run.Versions })
+	return nil
+}
+
+func (t *tracker) setSchemasProblem(ctx context.Context, err error) {
+	if ctx.Err() != nil {
+		return
+	}
+	var problem string
+	if err != nil {
+		if problem = err.Error(); problem != t.current().SchemasProblem {
+			t.logger.Warn("cannot copy the schemas; will retry", zap.Error(err))
+		}
+	}
+	t.update(func(s *trackerStatus) { s.SchemasProblem = problem })
+}
+
+// EndImportMode lets clients register schemas again after m has been deleted.
+func (s *Service) EndImportMode(ctx context.Context, m *metadata.Mirror) error {
+	// An import that is still running could enter the mode again.
+	for s.snapshot()[m.Name] != nil && s.opts.Controller.Image().Mirror(m.Name) == nil {
+		if err := await.Sleep(ctx, superviseInterval); err != nil {
+			return err
+		}
+	}
+	return s.opts.endImportMode(ctx, m)
+}
+
+func (o *Options) endImportMode(ctx context.Context, m *metadata.Mirror) error {
+	for other := range o.Controller.Image().Mirrors() {
+		if other.Name != m.Name && other.Tenant == m.Tenant && other.Cutover.Importing && other.Registry.URL != "" &&
+			slices.ContainsFunc(other.TopicsIn(o.Controller.Image()), (*metadata.Topic).ReadOnly) {
+			return nil // that mirror still needs the mode
+		}
+	}
+	target, err := o.localRegistry(m)
+	if err != nil {
+		return err
+	}
+	mode, _, err := importer.Mode.Get(ctx, target, "")
+	if err != nil || mode != importer.ModeImport {
+		return err
+	}
+	return importer.Mode.Set(ctx, target, "", importer.ModeReadWrite)
+}
