@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -15,7 +16,7 @@ const (
 	// waiterLifetime is how long a group's turn lasts after its last request, and its admission after it was granted.
 	// A later request may follow newer commits on the source, so it waits again.
 	waiterLifetime = 15 * time.Second
-	// maxWaitAfterStop limits the wait once a topic has stopped, because the source may then be gone for good.
+	// maxWaitAfterStop limits the wait when the source may be gone for good.
 	maxWaitAfterStop = 30 * time.Second
 	maxWaiters       = 10_000
 )
@@ -79,9 +80,20 @@ func (g *Gate) admit(m *metadata.Mirror, group string) bool {
 	}
 	if !w.admitted {
 		w.expires = now.Add(waiterLifetime)
-		w.admitted = m.Cutover.Stops > 0 && now.Sub(w.since) >= maxWaitAfterStop
+		w.admitted = now.Sub(w.since) >= maxWaitAfterStop && sourceMayBeGone(g.image(), m)
 	}
 	return w.admitted
+}
+
+// sourceMayBeGone reports whether a topic has failed over, or all have been promoted. A promotion has copied the offsets
+// that matter, and a failover gives up on them.
+func sourceMayBeGone(image *metadata.Image, m *metadata.Mirror) bool {
+	if m.Cutover.Stops == 0 {
+		return false
+	}
+	topics := m.TopicsIn(image)
+	return !slices.ContainsFunc(topics, (*metadata.Topic).ReadOnly) ||
+		slices.ContainsFunc(topics, func(t *metadata.Topic) bool { return t.Mirror.FailedOver })
 }
 
 // waiting returns the groups that have waited for at least d.

@@ -32,9 +32,12 @@ func TestHangingStoreFailsOnlyWrites(t *testing.T) {
 	r := newFixture(t, func(o *Options) {
 		o.WriteTimeout = 50 * time.Millisecond
 		o.Controller = hangingController{o.Controller}
+		o.AdvertiseKafka = func(ctx context.Context, _ string) error { <-ctx.Done(); return ctx.Err() }
 		o.Ready = func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
 		o.readyTimeout = 50 * time.Millisecond
 	})
+	r.expect(http.StatusServiceUnavailable, http.MethodPost, "/v1/fleet/features/generation_start/finalize",
+		r.token(acme, permNodeManage), "")
 	populate(r)
 	// Make the requests to drain, move and cancel valid, so that they reach the store.
 	r.propose(metadata.RegisterNode{ID: "node-2", MaxMetadataVersion: metadata.MetadataLatest})
@@ -44,8 +47,8 @@ func TestHangingStoreFailsOnlyWrites(t *testing.T) {
 	for i := range apiRoutes {
 		rt := &apiRoutes[i]
 		e, exists := endpoints[rt.method+" "+rt.path]
-		// The first changes no metadata, the fixture rejects the second, and it has finalized every feature.
-		noWrite := []string{"releaseAccount", "advertiseListeners", "finalizeFeature"}
+		// The first changes no metadata, and the fixture has finalized every feature.
+		noWrite := []string{"releaseAccount", "finalizeFeature"}
 		if !exists || rt.responses == nil || slices.Contains(noWrite, rt.operationID()) {
 			continue
 		}
@@ -145,5 +148,20 @@ func TestFailedStoreFailsOnlyWrites(t *testing.T) {
 		r.expect(http.StatusServiceUnavailable, http.MethodPost, "/v1/placement/pause", operator, "")
 		r.expect(http.StatusServiceUnavailable, http.MethodPost, "/v1/placement/resume", operator, "")
 		r.expect(http.StatusOK, http.MethodGet, "/v1/system/live", "", "")
+	}
+}
+
+func TestOpenContainerAcceptsAnAdvertisedAddress(t *testing.T) {
+	var got string
+	r := newFixture(t, func(o *Options) {
+		o.AdvertiseKafka = func(_ context.Context, listeners string) error {
+			got = listeners
+			return nil
+		}
+	})
+	r.expect(http.StatusNoContent, http.MethodPut, "/v1/system/advertised-listeners", r.token(acme, permNodeManage),
+		`{"listeners":"a:1"}`)
+	if got != "a:1" {
+		t.Errorf("advertised %q", got)
 	}
 }

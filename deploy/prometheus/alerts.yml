@@ -119,3 +119,20 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The source of mirror {{ $labels.mirror }} deleted records before they were copied."
+      - alert: FelixMirrorWrittenAfterPromotion
+        expr: felix_mirror_topics_written_after_promotion > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Producers still write to the source of mirror {{ $labels.mirror }}. Run felixctl mirror describe."
+      - alert: FelixMirrorGroupStalled
+        expr: felix_mirror_stalled_groups > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A group waits for mirror {{ $labels.mirror }} to copy its offsets. Run felixctl mirror describe."
+      - alert: FelixMirrorOffsetsOutdated
+        expr: felix_mirror_checkpoint_age_seconds > 600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} neither copies group offsets nor deletes records. Run felixctl mirror describe."

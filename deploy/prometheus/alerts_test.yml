@@ -171,3 +171,27 @@ tests:
       - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
         eval_time: 30m
         exp_samples: [{labels: '{alertname="FelixMirrorMissedRecords",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_mirror_topics_written_after_promotion{job="felix",cluster="good"}', values: '0x60'}
+      - {series: 'felix_mirror_topics_written_after_promotion{job="felix",cluster="bad"}', values: '1x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixMirrorWrittenAfterPromotion",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_mirror_stalled_groups{job="felix",cluster="good"}', values: '0x60'}
+      - {series: 'felix_mirror_stalled_groups{job="felix",cluster="bad"}', values: '1x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixMirrorGroupStalled",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_mirror_checkpoint_age_seconds{job="felix",cluster="good"}', values: '0x60'}
+      - {series: 'felix_mirror_checkpoint_age_seconds{job="felix",cluster="bad"}', values: '601x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixMirrorOffsetsOutdated",cluster="bad"}', value: 1}]

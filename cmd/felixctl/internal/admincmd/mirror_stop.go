@@ -144,11 +144,11 @@ func (s *mirrorStop) confirmFailover(m *apitypes.Mirror) error {
 		return nil // the command is being repeated, or the server rejects its topics
 	}
 	for _, t := range topics {
-		lag := "an unknown number of offsets"
+		lag := "unknown"
 		if t.LagRecords != nil {
-			lag = "at least " + cli.CountNoun(int(*t.LagRecords), "offset")
+			lag = cli.CountNoun(int(*t.LagRecords), "offset")
 		}
-		s.Warnf("%s lacks %s, and whatever was written in the last %s or more", t.Topic, lag, formatLag(t.LagMillis))
+		s.Warnf("%s: the last known lag is %s and %s; later records are missing too", t.Topic, lag, formatLag(t.LagMillis))
 	}
 	if age := m.Offsets.AgeMillis; age != nil {
 		s.Warnf("the offsets of groups are %s old, so consumers repeat what they have read since", formatLag(*age))
