@@ -36,8 +36,8 @@ func main() {
 	driver.MaybeServe()
 	var o campaign.Options
 	flag.StringVar(&o.Kind, "kind", "kill",
-		"kill, disk, cluster, moves, resize, upgrade, maintenance, mirror, sim, cachesim, txnsim, mutants, cluster-mutants, "+
-			"neighbours, streams, streams-eos, flink, connect, connect-eos, groups, soak or fuzz")
+		"kill, disk, cluster, moves, resize, upgrade, maintenance, mirror, failover, sim, cachesim, txnsim, mutants, "+
+			"cluster-mutants, neighbours, streams, streams-eos, flink, connect, connect-eos, groups, soak or fuzz")
 	flag.IntVar(&o.Rounds, "n", 10, "number of rounds; minutes for soak; minutes per target for fuzz")
 	flag.Uint64Var(&o.Seed, "seed", 1, "random seed")
 	flag.StringVar(&o.Ledger, "ledger", filepath.Join(harness.ModuleDir(), "campaign", "LEDGER.md"),
@@ -75,7 +75,7 @@ func run(o campaign.Options) int {
 		"groups": groups.Run, "soak": soak.Run, "fuzz": fuzz.Run,
 		"upgrade": cluster.RunUpgrade, "cluster-mutants": simulation.RunClusterMutants,
 		"txnsim": simulation.RunTransactions, "neighbours": neighbours.Run, "maintenance": cluster.RunMaintenance,
-		"mirror": cluster.RunMirror,
+		"mirror": cluster.RunMirror, "failover": cluster.RunFailover,
 	}
 	runKind := kinds[o.Kind]
 	if runKind == nil || o.Rounds <= 0 {

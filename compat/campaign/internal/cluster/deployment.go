@@ -35,6 +35,7 @@ type layout struct {
 	hosts       int
 	initial     int // nodes that start with the run; a single one runs standalone
 	controllers int // the other nodes are only brokers
+	hostOffset  int // added to the hosts' numbers, so that a second deployment has other names and addresses
 }
 
 // deployment is the cluster under test.
@@ -84,7 +85,8 @@ func (d *deployment) createNodes(ctx context.Context) (err error) {
 	}
 	logf("seed %d, in %s", d.o.Seed, d.dir)
 	for i := range d.hosts {
-		n := &node{host: host{name: fmt.Sprint("node-", i+1), ip: fmt.Sprint(subnet, i+1)}, dir: d.dir, binary: d.binary}
+		number := d.hostOffset + i + 1
+		n := &node{host: host{name: fmt.Sprint("node-", number), ip: fmt.Sprint(subnet, number)}, dir: d.dir, binary: d.binary}
 		d.all, d.replicas.dataDirs = append(d.all, n), append(d.replicas.dataDirs, n.dataDir())
 	}
 	err = netns.Run("mount --make-rshared /") // see node.start

@@ -48,7 +48,7 @@ func (s *mirrorScenario) play(ctx context.Context) error {
 		if i%3 == 2 {
 			err = s.restartSource(ctx, random)
 		} else {
-			err = s.crashLeader(ctx, random, i%3 == 1)
+			err = s.crashLeader(ctx, random, mirroredTopic, i%3 == 1)
 		}
 		if err == nil {
 			err = s.awaitRecovery(ctx)
@@ -70,16 +70,24 @@ func (s *mirrorScenario) restartSource(ctx context.Context, random *rand.Rand) e
 	return s.workload.source.Restart(ctx)
 }
 
-// crashLeader restarts a leader of the copy. Half of the time, it returns before the failover.
-func (s *mirrorScenario) crashLeader(ctx context.Context, random *rand.Rand, losePower bool) error {
-	t := target{d: s.deployment}
-	err := await(ctx, "a leader", func(ctx context.Context) error {
-		m, err := kadm.NewClient(s.workload.reader).Metadata(ctx, mirroredTopic)
-		leader := m.Topics[mirroredTopic].Partitions[random.Int32N(mirroredPartitions)].Leader
-		if t.victim = s.node(fmt.Sprint("node-", leader)); t.victim == nil {
-			return errors.Join(err, errors.New("the partition has no leader"))
+// crashLeader restarts a leader of topic. Half of the time, it returns before its shards have new leaders.
+func (d *deployment) crashLeader(ctx context.Context, random *rand.Rand, topic string, losePower bool) error {
+	cl, err := d.dialKafka()
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	t := target{d: d}
+	err = await(ctx, "a leader", func(ctx context.Context) error {
+		m, err := kadm.NewClient(cl).Metadata(ctx, topic)
+		leader := m.Topics[topic].Partitions[random.Int32N(mirroredPartitions)].Leader
+		for _, b := range m.Brokers {
+			if i := slices.IndexFunc(d.nodes, func(n *node) bool { return n.ip == b.Host }); i >= 0 && b.NodeID == leader {
+				t.victim = d.nodes[i]
+				return nil
+			}
 		}
-		return nil
+		return errors.Join(err, errors.New("the partition has no leader"))
 	})
 	if err != nil {
 		return err
@@ -87,7 +95,7 @@ func (s *mirrorScenario) crashLeader(ctx context.Context, random *rand.Rand, los
 	if err = t.victim.kill(); err == nil && losePower {
 		err = withReboot(remount)(t)
 	}
-	return errors.Join(err, harness.Sleep(ctx, time.Duration(random.IntN(2))*nodeExpiry), s.startStopped())
+	return errors.Join(err, harness.Sleep(ctx, time.Duration(random.IntN(2))*nodeExpiry), d.startStopped())
 }
 
 func (s *mirrorScenario) summary() string { return formatCounts(s.byName) }
@@ -103,20 +111,24 @@ type mirrorWorkload struct {
 	consumer   loops
 
 	mu   sync.Mutex
-	seen [mirroredPartitions][]mirroredRecord
+	seen mirroredLog
 }
+
+// mirroredLog holds the records of each partition of a topic.
+type mirroredLog [mirroredPartitions][]mirroredRecord
 
 type mirroredRecord struct {
 	offset, timestamp int64
 	value             string
 }
 
+func (r mirroredRecord) isMarker() bool { return r.value[0] == 0 }
+
 func recordOf(r *kgo.Record) mirroredRecord {
 	return mirroredRecord{r.Offset, r.Timestamp.UnixMilli(), string(r.Value)}
 }
 
 func (w *mirrorWorkload) start(ctx context.Context, d *deployment) (err error) {
-	w.d = d
 	if w.source, err = harness.NewKafka(harness.Options{Dir: filepath.Join(d.dir, "source"), KafkaHost: clientIP}); err != nil {
 		return err
 	}
@@ -126,11 +138,17 @@ func (w *mirrorWorkload) start(ctx context.Context, d *deployment) (err error) {
 	if err := campaign.CreateTopic(ctx, w.source.Addr(), mirroredTopic, mirroredPartitions); err != nil {
 		return err
 	}
-	if err := d.felixctl(ctx, "mirror create source --from %s", w.source.Addr()); err != nil {
+	return w.startMirror(ctx, d, w.source.Addr(), campaign.ClientOptions(w.source.Addr()))
+}
+
+// startMirror creates the mirror on d, and starts the source's producers and the consumer of the copy.
+func (w *mirrorWorkload) startMirror(ctx context.Context, d *deployment, from string, source []kgo.Opt) (err error) {
+	w.d = d
+	if err := d.felixctl(ctx, "mirror create source --from %s --exclude-topics %s", from, probeTopic); err != nil {
 		return err
 	}
-	w.produce(ctx, "plain")
-	w.produce(ctx, "transactional", kgo.TransactionalID("producer"), kgo.TransactionTimeout(10*time.Second))
+	w.produce(ctx, source, "plain")
+	w.produce(ctx, source, "transactional", kgo.TransactionalID("producer"), kgo.TransactionTimeout(10*time.Second))
 	w.reader, err = d.dialKafka(kgo.ConsumeTopics(mirroredTopic), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.FetchMaxWait(time.Second))
 	if err == nil {
@@ -140,11 +158,11 @@ func (w *mirrorWorkload) start(ctx context.Context, d *deployment) (err error) {
 }
 
 // produce replaces its client after any error. The source's log shows what was written, so no outcome is recorded.
-func (w *mirrorWorkload) produce(ctx context.Context, name string, opts ...kgo.Opt) {
+func (w *mirrorWorkload) produce(ctx context.Context, source []kgo.Opt, name string, opts ...kgo.Opt) {
 	opts = append(opts, kgo.RecordPartitioner(kgo.RoundRobinPartitioner()), kgo.ProducerLinger(0))
 	transactional, sent := name == "transactional", 0
 	w.producers.repeat(ctx, 100*time.Millisecond, func(ctx context.Context) {
-		cl, err := kgo.NewClient(campaign.ClientOptions(w.source.Addr(), opts...)...)
+		cl, err := kgo.NewClient(slices.Concat(source, opts)...)
 		if err != nil {
 			return
 		}
@@ -184,12 +202,12 @@ func (w *mirrorWorkload) check() []string { return w.violations.Failures() }
 func (w *mirrorWorkload) finish(ctx context.Context) (string, error) {
 	w.producers.stop()
 	source := campaign.ClientOptions(w.source.Addr())
-	want, ends, err := readMirroredTopic(ctx, source, nil, kgo.ReadUncommitted())
+	want, ends, err := readMirroredTopic(ctx, source, mirroredTopic, nil, kgo.ReadUncommitted())
 	if err != nil {
 		return "", fmt.Errorf("read the source: %w", err)
 	}
-	got, _, copyErr := readMirroredTopic(ctx, w.d.kafkaOptions(), ends, kgo.ReadUncommitted())
-	committed, _, err := readMirroredTopic(ctx, source, ends, kgo.ReadCommitted())
+	got, _, copyErr := readMirroredTopic(ctx, w.d.kafkaOptions(), mirroredTopic, ends, kgo.ReadUncommitted())
+	committed, _, err := readMirroredTopic(ctx, source, mirroredTopic, ends, kgo.ReadCommitted())
 	if err := errors.Join(copyErr, err); err != nil {
 		return "", err
 	}
@@ -199,14 +217,21 @@ func (w *mirrorWorkload) finish(ctx context.Context) (string, error) {
 			w.violations.Failf("partition %d: the copy has %d records, which differ from the source's %d",
 				p, len(got[p]), len(want[p]))
 		}
-		committed[p] = slices.DeleteFunc(committed[p], func(r mirroredRecord) bool { return r.value[0] == 0 })
 	}
-	err = await(ctx, "the consumer", func(context.Context) error {
+	return fmt.Sprintf("%d offsets equal the source's", offsets), w.finishConsumer(ctx, committed)
+}
+
+// finishConsumer stops the consumer of the copy once it has seen exactly the committed records.
+func (w *mirrorWorkload) finishConsumer(ctx context.Context, committed mirroredLog) error {
+	for p := range committed {
+		committed[p] = slices.DeleteFunc(slices.Clone(committed[p]), mirroredRecord.isMarker)
+	}
+	err := await(ctx, "the consumer", func(context.Context) error {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		for p, seen := range w.seen {
 			if !slices.Equal(seen, committed[p]) {
-				return fmt.Errorf("partition %d: it has %d records, which differ from the source's %d committed ones",
+				return fmt.Errorf("partition %d: it has %d records, which differ from the %d committed ones",
 					p, len(seen), len(committed[p]))
 			}
 		}
@@ -214,15 +239,15 @@ func (w *mirrorWorkload) finish(ctx context.Context) (string, error) {
 	})
 	w.consumer.stop()
 	w.reader.Close()
-	return fmt.Sprintf("%d offsets equal the source's", offsets), err
+	return err
 }
 
 // readMirroredTopic reads up to ends, or else to the current end. A marker's value is its key, which starts with 0.
 func readMirroredTopic(
-	ctx context.Context, opts []kgo.Opt, ends map[int32]kadm.ListedOffset, level kgo.IsolationLevel,
-) (records [mirroredPartitions][]mirroredRecord, _ map[int32]kadm.ListedOffset, _ error) {
+	ctx context.Context, opts []kgo.Opt, topic string, ends map[int32]kadm.ListedOffset, level kgo.IsolationLevel,
+) (records mirroredLog, _ map[int32]kadm.ListedOffset, _ error) {
 	cl, err := kgo.NewClient(append(slices.Clone(opts),
-		kgo.ConsumeTopics(mirroredTopic), kgo.FetchIsolationLevel(level), kgo.KeepControlRecords())...)
+		kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(level), kgo.KeepControlRecords())...)
 	if err != nil {
 		return records, nil, err
 	}
@@ -230,11 +255,11 @@ func readMirroredTopic(
 	ctx, cancel := context.WithTimeout(ctx, recoveryTimeout)
 	defer cancel()
 	if ends == nil {
-		listed, err := kadm.NewClient(cl).ListEndOffsets(ctx, mirroredTopic)
+		listed, err := kadm.NewClient(cl).ListEndOffsets(ctx, topic)
 		if err := errors.Join(err, listed.Error()); err != nil {
 			return records, nil, err
 		}
-		ends = listed[mirroredTopic]
+		ends = listed[topic]
 	}
 	for p, end := range ends {
 		for len(records[p]) == 0 || records[p][len(records[p])-1].offset < end.Offset-1 {
