@@ -46,6 +46,7 @@ func allScreens() []screen {
 		queueScreens(),
 		transactionScreens(),
 		cacheScreens(),
+		mirrorScreens(),
 		nodeScreens(),
 		accessScreens(),
 	)
