@@ -70,8 +70,8 @@ func TestReadOnlyUserSeesDataAndChangesNothing(t *testing.T) {
 		"/": "Nodes responding", "/streams": "tickets", "/streams/default/tickets": `"order":1009`,
 		"/groups/support": "Total lag 6", "/queues/default/tickets/agents/dead-letters": `"order":1000`,
 		"/caches": "prices", "/caches/default/prices": "apple 0.95", "/nodes/node-2": "Heartbeat", "/moves": "Throttle",
-		"/access/roles/user:viewer": "own rule",
-		"/access":                   "You may not manage users", "/access/me": "stream:default/default/tickets stream.subscribe",
+		"/access/roles/user:viewer": "own rule", "/mirrors": "No mirrors yet",
+		"/access": "You may not manage users", "/access/me": "stream:default/default/tickets stream.subscribe",
 	} {
 		p.open(path)
 		p.see(want)

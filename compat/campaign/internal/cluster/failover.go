@@ -75,10 +75,20 @@ func (s *failoverScenario) failOver(ctx context.Context, random *rand.Rand) erro
 	if _, err := killAll(target{victim: source.nodes[0], others: source.nodes[1:]}); err != nil {
 		return err
 	}
+	// The victim is the node that must abort the open transaction.
+	victim, err := s.awaitLeader(ctx, mirroredTopic, 0)
+	if err != nil {
+		return err
+	}
+	survivor := s.nodes[(slices.Index(s.nodes, victim)+1)%len(s.nodes)]
 	done := make(chan error, 1)
-	go func() { done <- s.felixctl(ctx, "mirror failover source --yes") }()
-	victim := s.nodes[1+random.IntN(len(s.nodes)-1)] // felixctl uses the first node
-	err := harness.Sleep(ctx, time.Duration(random.IntN(300))*time.Millisecond)
+	go func() {
+		done <- await(ctx, "the failover", func(ctx context.Context) error {
+			_, err := s.felixctlOn(ctx, survivor, "mirror failover source --yes")
+			return err
+		})
+	}()
+	err = harness.Sleep(ctx, time.Duration(random.IntN(150))*time.Millisecond)
 	logf("killing %s during the failover", victim.name)
 	if err := errors.Join(err, victim.kill(), <-done); err != nil {
 		return err
@@ -180,7 +190,7 @@ func (w *failoverWorkload) leaveTransactionOpen(ctx context.Context) error {
 	defer cl.Close()
 	ctx, cancel := context.WithTimeout(ctx, recoveryTimeout)
 	defer cancel()
-	r := &kgo.Record{Topic: mirroredTopic, Value: []byte("abandoned")}
+	r := &kgo.Record{Topic: mirroredTopic, Partition: 0, Value: []byte("abandoned")}
 	if err := errors.Join(cl.BeginTransaction(), cl.ProduceSync(ctx, r).FirstErr()); err != nil {
 		return err
 	}

@@ -72,30 +72,35 @@ func (s *mirrorScenario) restartSource(ctx context.Context, random *rand.Rand) e
 
 // crashLeader restarts a leader of topic. Half of the time, it returns before its shards have new leaders.
 func (d *deployment) crashLeader(ctx context.Context, random *rand.Rand, topic string, losePower bool) error {
-	cl, err := d.dialKafka()
+	victim, err := d.awaitLeader(ctx, topic, random.Int32N(mirroredPartitions))
 	if err != nil {
 		return err
 	}
+	if err = victim.kill(); err == nil && losePower {
+		err = withReboot(remount)(target{d: d, victim: victim})
+	}
+	return errors.Join(err, harness.Sleep(ctx, time.Duration(random.IntN(2))*nodeExpiry), d.startStopped())
+}
+
+// awaitLeader returns the node that leads a partition.
+func (d *deployment) awaitLeader(ctx context.Context, topic string, partition int32) (leader *node, _ error) {
+	cl, err := d.dialKafka()
+	if err != nil {
+		return nil, err
+	}
 	defer cl.Close()
-	t := target{d: d}
 	err = await(ctx, "a leader", func(ctx context.Context) error {
 		m, err := kadm.NewClient(cl).Metadata(ctx, topic)
-		leader := m.Topics[topic].Partitions[random.Int32N(mirroredPartitions)].Leader
 		for _, b := range m.Brokers {
-			if i := slices.IndexFunc(d.nodes, func(n *node) bool { return n.ip == b.Host }); i >= 0 && b.NodeID == leader {
-				t.victim = d.nodes[i]
+			i := slices.IndexFunc(d.nodes, func(n *node) bool { return n.ip == b.Host })
+			if i >= 0 && b.NodeID == m.Topics[topic].Partitions[partition].Leader {
+				leader = d.nodes[i]
 				return nil
 			}
 		}
 		return errors.Join(err, errors.New("the partition has no leader"))
 	})
-	if err != nil {
-		return err
-	}
-	if err = t.victim.kill(); err == nil && losePower {
-		err = withReboot(remount)(t)
-	}
-	return errors.Join(err, harness.Sleep(ctx, time.Duration(random.IntN(2))*nodeExpiry), d.startStopped())
+	return leader, err
 }
 
 func (s *mirrorScenario) summary() string { return formatCounts(s.byName) }
