@@ -4,7 +4,9 @@ import "testing"
 
 func TestMirrorsPageFollowsCopyingAndFailover(t *testing.T) {
 	source, target := newCluster(t, 1), newCluster(t, 1)
-	source.run(t, `for topic in orders payments; do felixctl topic create $topic --partitions 3; seq 300 | felixctl pub $topic; done
+	source.run(t, `for topic in orders payments; do
+			felixctl topic create $topic --partitions 3; seq 300 | felixctl pub $topic
+		done
 		felixctl topic create clicks --partitions 1`)
 	p := target.admin(t)
 	p.click("Mirrors")

@@ -97,7 +97,8 @@ func (s *failoverScenario) failOver(ctx context.Context, random *rand.Rand) erro
 	if err := errors.Join(s.startStopped(), source.startStopped()); err != nil {
 		return err
 	}
-	return errors.Join(await(ctx, "the target to recover", s.checkHealthy), await(ctx, "the source to recover", source.checkHealthy))
+	return errors.Join(await(ctx, "the target to recover", s.checkHealthy),
+		await(ctx, "the source to recover", source.checkHealthy))
 }
 
 func (s *failoverScenario) summary() string { return formatCounts(s.byName) }
@@ -231,7 +232,8 @@ func (w *failoverWorkload) finish(ctx context.Context) (string, error) {
 			}
 			copied, aborted = copied+len(got[p.Partition])-len(p.Aborted), aborted+len(p.Aborted)
 		}
-		if committed[t.Topic], _, err = readMirroredTopic(ctx, w.d.kafkaOptions(), t.Topic, ends, kgo.ReadCommitted()); err != nil {
+		committed[t.Topic], _, err = readMirroredTopic(ctx, w.d.kafkaOptions(), t.Topic, ends, kgo.ReadCommitted())
+		if err != nil {
 			return "", err
 		}
 	}
