@@ -64,7 +64,7 @@ func (c *Coordinator) stepShare(r shareStep, step func(*consumer.Env, *share.Gro
 	k := r.Key
 	err := c.do(k, func(s *shard) error {
 		switch e := s.findLocked(k); {
-		case r.copied && s.isLocalLocked(k):
+		case r.copied && isLocalLocked(s, k):
 			return ErrLocalGroup
 		case strings.TrimSpace(k.Group) == "" || len(k.Group) > queue.MaxGroupNameBytes:
 			return errShareGroupID
@@ -76,11 +76,11 @@ func (c *Coordinator) stepShare(r shareStep, step func(*consumer.Env, *share.Gro
 		if err := s.tx.CheckCapacity(); err != nil {
 			return clientError(err)
 		}
-		find := s.getOrCreateLocked
+		find := (*shard).getOrCreateLocked
 		if r.copied {
-			find = s.ensureLocked
+			find = ensureLocked
 		}
-		e, err := find(k, r.user)
+		e, err := find(s, k, r.user)
 		if err != nil {
 			return err
 		}
@@ -90,7 +90,7 @@ func (c *Coordinator) stepShare(r shareStep, step func(*consumer.Env, *share.Gro
 		}
 		if err = step(c.shareEnv(e, s.tx.Now()), g); err == nil {
 			e.share = g
-			s.setCopiedLocked(e, r.copied)
+			setCopiedLocked(s, e, r.copied)
 		}
 		s.applyEffectsLocked(e, &effects{})
 		if err == nil {

@@ -50,7 +50,7 @@ var allowedImports = map[string][]string{
 	"cache":   {"replica", "log/recordbatch", "metadata"},
 	"schemas": {"schemas/format", "broker", "broker/route/leader", "replica", "metadata", "auth"},
 	"mirror": {
-		"admin/api/apitypes", "groups", "groups/queue", "schemas/importer", "broker", "broker/route/leader",
+		"admin/api/apitypes", "groups", "schemas/importer", "broker", "broker/route/leader",
 		"log/recordbatch", "metadata",
 	},
 	"cache/service": {"cache", "broker", "metadata", "auth"},

@@ -1,5 +1,3 @@
-// Package importer copies one schema registry into another through their REST APIs, with the same IDs. Both felixctl
-// and mirrors use it.
 package importer
 
 import (
@@ -20,6 +18,7 @@ const maxListedProblems = 20
 // RejectedError means that an import has changed nothing, because of a conflict or an unsupported feature.
 type RejectedError struct{ text string }
 
+// Error implements error.
 func (e *RejectedError) Error() string { return e.text }
 
 func rejectf(format string, args ...any) error { return &RejectedError{fmt.Sprintf(format, args...)} }
@@ -30,7 +29,10 @@ type StepError struct {
 	Err  error
 }
 
+// Error implements error.
 func (e *StepError) Error() string { return e.Step + ": " + e.Err.Error() }
+
+// Unwrap returns the error of the request.
 func (e *StepError) Unwrap() error { return e.Err }
 
 // Import is one copy of a registry. The caller sets the first three fields. It is not safe for concurrent use.
