@@ -19,7 +19,7 @@ const kafkaVersion = "4.4.0"
 // kafkaServer runs one KRaft node of Apache Kafka.
 type kafkaServer struct {
 	localServer
-	ports     []int // plaintext, SASL, TLS, controller
+	ports     []int // plaintext, SASL, TLS, controller, proxied
 	formatted bool  // the storage directory has been formatted
 }
 
@@ -28,7 +28,7 @@ func NewKafka(o Options) (Server, error) {
 	if found, _ := filepath.Glob(filepath.Join(KafkaJars(), "kafka-clients-*.jar")); len(found) == 0 {
 		return nil, fmt.Errorf("no Kafka jars in %s: run compat/install.sh, or set KAFKA_JARS", KafkaJars())
 	}
-	ports, err := FreePorts(4)
+	ports, err := FreePorts(5)
 	if err != nil {
 		return nil, err
 	}
@@ -44,8 +44,12 @@ func KafkaJars() string {
 	return filepath.Join(ModuleDir(), ".cache", "kafka-"+kafkaVersion, "lib")
 }
 
-func (k *kafkaServer) Addr() string               { return k.addr(0) }
-func (k *kafkaServer) ListenerAddr(string) string { return "" }
+func (k *kafkaServer) Addr() string { return k.addr(0) }
+
+func (k *kafkaServer) ListenerAddr(name string) string {
+	return map[string]string{"controller": k.addr(3), "proxied": k.addr(4)}[name]
+}
+
 func (k *kafkaServer) addr(i int) string {
 	return fmt.Sprintf("%s:%d", cmp.Or(k.o.KafkaHost, "127.0.0.1"), k.ports[i])
 }
@@ -131,6 +135,11 @@ func (k *kafkaServer) properties(keystore string) map[string]string {
 		"log.retention.check.interval.ms":                     "500",
 		"log.initial.task.delay.ms":                           "500",
 		"listener.name.sasl_plaintext.plain.sasl.jaas.config": jaas.String(),
+	}
+	if k.o.KafkaProxy != "" {
+		lines["listeners"] += ",PROXIED://" + k.addr(4)
+		lines["advertised.listeners"] += ",PROXIED://" + k.o.KafkaProxy
+		lines["listener.security.protocol.map"] += ",PROXIED:PLAINTEXT"
 	}
 	maps.Copy(lines, k.o.KafkaProperties)
 	return lines

@@ -50,6 +50,8 @@ type Options struct {
 	KafkaProperties map[string]string
 	// KafkaHost is the IP address of Kafka's listeners. The default is 127.0.0.1.
 	KafkaHost string
+	// KafkaProxy gives Kafka the plaintext listener "proxied", which advertises this address instead of its own.
+	KafkaProxy string
 }
 
 func (o Options) withDefaults() Options {
@@ -80,7 +82,8 @@ type Server interface {
 	Stop() error
 	// DataDir returns the data directory, or "" for a remote server.
 	DataDir() string
-	// ListenerAddr returns the address of Felix's "metrics", "native" or "api" listener, or "" if there is none.
+	// ListenerAddr returns the address of Felix's "metrics", "native" or "api" listener, or of Kafka's "controller" or
+	// "proxied" listener. It returns "" if there is none.
 	ListenerAddr(name string) string
 	// LogPath returns the path of the server's log file, or "" for a remote server.
 	LogPath() string

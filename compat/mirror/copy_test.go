@@ -53,6 +53,11 @@ func TestCopyOfKafka(t *testing.T) {
 		felix.awaitCopy(source, "transactions", 0)
 		expectReaders(t, felix, "transactions", source.read("transactions", 9))
 	})
+	// Start offsets are part of a checkpoint, so none applied while the transaction was open.
+	t.Run("follows the start although no record arrives", func(*testing.T) {
+		source.trim("shop.trimmed", 6)
+		felix.awaitCopy(source, "shop.trimmed", 0)
+	})
 	t.Run("rejects local writes", func(t *testing.T) {
 		if err := felix.client.ProduceSync(t.Context(), &kgo.Record{Topic: "codecs"}).FirstErr(); !errors.Is(err, kerr.PolicyViolation) {
 			t.Errorf("got %v", err)
@@ -82,11 +87,7 @@ func testSameBatches(t *testing.T, source *peer, felix *target) {
 	source.createTopic("shop.trimmed")
 	produce(t, source.client, "shop.trimmed", "a", "b", "c")
 	produce(t, source.client, "shop.trimmed", "d", "e", "f")
-	trim := func(at int64) {
-		res, err := source.admin.DeleteRecords(t.Context(), kadm.Offsets{"shop.trimmed": {0: {Topic: "shop.trimmed", At: at}}})
-		must(t, errors.Join(err, res.Error()))
-	}
-	trim(4)
+	source.trim("shop.trimmed", 4)
 	source.createTopic("compacted", "cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0")
 	for _, keys := range [][]string{{"a", "b"}, {"a"}, {"c", "d"}, {"a", "c"}, {"e"}, {"f"}} {
 		must(t, harness.Sleep(t.Context(), 10*time.Millisecond)) // a later timestamp rolls the segment
@@ -105,8 +106,6 @@ func testSameBatches(t *testing.T, source *peer, felix *target) {
 	for _, topic := range []string{"codecs", "stamped", "shop.trimmed", "compacted"} {
 		felix.awaitCopy(source, topic, 0)
 	}
-	trim(6) // the start follows although no record arrives
-	felix.awaitCopy(source, "shop.trimmed", 0)
 }
 
 func testFollows(t *testing.T, source *peer, felix *target) {
@@ -286,7 +285,7 @@ func TestConnectionErrorsNameTheWrongSetting(t *testing.T) {
 
 	felix.ctl("mirror create m --from " + secured + trusted + plain + user)
 	for _, change := range []string{
-		"--rate 1MB", scram,
+		"--rate 1MB", scram + user,
 		"--from " + kafka.Addrs["SSL"] + identity("client", kafka.CA) + " --source-mechanism= --source-user= --source-secret-file=",
 	} {
 		felix.ctl("mirror set m " + change)

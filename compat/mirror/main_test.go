@@ -75,10 +75,12 @@ func (p *peer) dial(opts ...kgo.Opt) *kgo.Client {
 	return c
 }
 
-// startKafka starts a broker whose cleaner runs at once.
-func startKafka(t *testing.T) (*peer, harness.Server) {
+func startKafka(t *testing.T) (*peer, harness.Server) { return startProxiedKafka(t, "") }
+
+// startProxiedKafka starts a broker whose cleaner runs at once. See harness.Options.KafkaProxy.
+func startProxiedKafka(t *testing.T, proxyAddr string) (*peer, harness.Server) {
 	t.Setenv("JDK_JAVA_OPTIONS", "-XX:TieredStopAtLevel=1") // the broker is too short-lived to gain from C2
-	kafka, err := harness.NewKafka(harness.Options{Dir: t.TempDir(), KafkaProperties: map[string]string{
+	kafka, err := harness.NewKafka(harness.Options{Dir: t.TempDir(), KafkaProxy: proxyAddr, KafkaProperties: map[string]string{
 		"log.cleaner.backoff.ms": "100", "log.retention.hours": "1000", "log.retention.ms": "3600000000",
 	}})
 	must(t, err)
@@ -96,6 +98,13 @@ func (p *peer) createTopic(name string, configs ...string) {
 	}
 	_, err := p.admin.CreateTopic(p.t.Context(), 1, 1, values, name)
 	must(p.t, err)
+}
+
+// trim deletes the records of partition 0 below start.
+func (p *peer) trim(topic string, start int64) {
+	p.t.Helper()
+	res, err := p.admin.DeleteRecords(p.t.Context(), kadm.Offsets{topic: {0: {Topic: topic, At: start}}})
+	must(p.t, errors.Join(err, res.Error()))
 }
 
 // produce writes one batch to partition 0. Each value is also its record's key.

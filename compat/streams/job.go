@@ -44,11 +44,7 @@ type Job struct {
 
 // NewJob creates the input and output topics for the application id.
 func NewJob(ctx context.Context, addr, id string, partitions int32, mode Mode) (*Job, error) {
-	cl, err := kgo.NewClient(kgo.SeedBrokers(addr), kgo.RecordPartitioner(kgo.ManualPartitioner()),
-		kgo.ProducerLinger(2*time.Millisecond),
-		kgo.RetryBackoffFn(func(int) time.Duration {
-			return 50 * time.Millisecond
-		}), kgo.MetadataMinAge(50*time.Millisecond))
+	cl, err := dial(addr)
 	if err != nil {
 		return nil, err
 	}
@@ -66,6 +62,26 @@ func NewJob(ctx context.Context, addr, id string, partitions int32, mode Mode) (
 		return nil, fmt.Errorf("create the topics of %s: %w", id, err)
 	}
 	return j, nil
+}
+
+func dial(addr string) (*kgo.Client, error) {
+	return kgo.NewClient(kgo.SeedBrokers(addr), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+		kgo.ProducerLinger(2*time.Millisecond),
+		kgo.RetryBackoffFn(func(int) time.Duration {
+			return 50 * time.Millisecond
+		}), kgo.MetadataMinAge(50*time.Millisecond))
+}
+
+// MoveTo continues the job on a cluster that has copies of its topics, with the same offsets. Instances use the new
+// address from their next start.
+func (j *Job) MoveTo(addr string) error {
+	cl, err := dial(addr)
+	if err != nil {
+		return err
+	}
+	j.cl.Close()
+	j.addr, j.cl, j.adm = addr, cl, kadm.NewClient(cl)
+	return nil
 }
 
 // Close closes the job's Kafka client. It does not delete the topics.
