@@ -146,7 +146,8 @@ func (p *peer) batches(topic string, partition int32) (list []string, _ error) {
 		for h, data, rest, err := recordbatch.Next(result.RecordBatches); err == nil; h, data, rest, err = recordbatch.Next(rest) {
 			next, h.LeaderEpoch = h.NextOffset(), 0
 			if it := recordbatch.Records(h, data[recordbatch.HeaderSize:]); h.IsControl() && it.Next() {
-				list = append(list, fmt.Sprint("marker ", h.BaseOffset, h.ProducerID, h.ProducerEpoch, h.MaxTimestamp, it.Record.Key))
+				key := fmt.Sprintf("%x", it.Record.Key)
+				list = append(list, fmt.Sprint("marker ", h.BaseOffset, h.ProducerID, h.ProducerEpoch, h.MaxTimestamp, "/", key))
 			} else if h.RecordCount > 0 || h.HasProducer() && !h.IsControl() {
 				list = append(list, fmt.Sprintf("%+v", h)) // includes the checksum
 			}
