@@ -49,6 +49,7 @@ linters:
           files:
             - "!**/kafkaproto/**"
             - "!**/admin/console/**"
+            - "!**/mirror/**"
             - "!**/compat/**"
             - "!$test"
           deny:

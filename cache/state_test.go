@@ -188,9 +188,9 @@ func TestIdleViewIsEvictedWhenOtherComponentsNeedMemory(t *testing.T) {
 	go node.Reclaim(t.Context())
 	s, m := newStates(t, Options{Memory: node.Share(budget.EntityState)}), &memoryShard{}
 	for i := range 10 {
-		m.commit(t, "e", Change{Key: strconv.Itoa(i), Value: make([]byte, 3000)})
+		m.commit(t, "e", Change{Key: strconv.Itoa(i), Value: make([]byte, 2500)})
 	}
-	if get(t, s, m, "e", "0"); s.UsedBytes() < 30_000 {
+	if get(t, s, m, "e", "0"); s.UsedBytes() < 25_000 {
 		t.Fatalf("the view has %d bytes on an idle node, want all values", s.UsedBytes())
 	}
 	node.Share(budget.Producers).Charge(60_000)

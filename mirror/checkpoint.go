@@ -248,7 +248,7 @@ func (t *tracker) announce(ctx context.Context, applied appliedCheckpoint) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	for range appliedMethod.Broadcast(ctx, t.opts.RPC, t.opts.Nodes(), applied) { //nolint:revive // only waits for the calls
+	for range appliedMethod.Broadcast(ctx, t.opts.RPC, t.opts.Nodes(), applied) { // waits for the calls
 	}
 }
 

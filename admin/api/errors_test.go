@@ -36,7 +36,7 @@ func TestHangingStoreFailsOnlyWrites(t *testing.T) {
 		o.Ready = func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
 		o.readyTimeout = 50 * time.Millisecond
 	})
-	r.expect(http.StatusServiceUnavailable, http.MethodPost, "/v1/fleet/features/generation_start/finalize",
+	r.expect(http.StatusServiceUnavailable, http.MethodPost, "/v1/fleet/features/majority_ack/finalize",
 		r.token(acme, permNodeManage), "")
 	populate(r)
 	// Make the requests to drain, move and cancel valid, so that they reach the store.

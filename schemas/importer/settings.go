@@ -19,7 +19,11 @@ type Setting struct {
 }
 
 // The values of Mode.
-const modeReadOnly, ModeReadWrite, ModeImport = "READONLY", "READWRITE", "IMPORT"
+const (
+	modeReadOnly  = "READONLY"
+	ModeReadWrite = "READWRITE"
+	ModeImport    = "IMPORT"
+)
 
 // The settings.
 var (

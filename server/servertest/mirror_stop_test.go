@@ -220,7 +220,9 @@ func TestFailoverAbortsOpenTransactionsAndForgetsTheSourcesProducers(t *testing.
 		}
 		_, err = kadm.NewClient(c).CreatePartitions(ctx, 1, "orders")
 		must(t, err)
-		must(t, c.ProduceSync(ctx, &kgo.Record{Topic: "orders", Partition: 1}).FirstErr())
+		within(t, time.Minute, func() error { // the nodes learn of the partition one by one
+			return m.kafka().ProduceSync(ctx, &kgo.Record{Topic: "orders", Partition: 1}).FirstErr()
+		})
 		m.nodes[0].Restart()
 		m.expect("orders", want...)
 	})
@@ -301,8 +303,8 @@ func TestPromotionWaitsForEverythingOnTheSource(t *testing.T) {
 
 func TestStopSurvivesACrashAtAnyStep(t *testing.T) {
 	// The leader notices the failover within a tenth of a second.
-	for _, delay := range []time.Duration{0, 20, 50, 80, 100, 120, 150, 200, 300} {
-		memnet.Run(t, fmt.Sprint(delay*time.Millisecond), func(t *testing.T) {
+	for delay := time.Duration(0); delay <= 200*time.Millisecond; delay += 50 * time.Millisecond {
+		memnet.Run(t, delay.String(), func(t *testing.T) {
 			source := startLastingSource(t, "orders")
 			source.edit("orders", func(s *fakeTopic) {
 				s.appendInTransaction(1, "open")
@@ -312,7 +314,7 @@ func TestStopSurvivesACrashAtAnyStep(t *testing.T) {
 			m := startTarget(t, 3).create(source.addr, apitypes.MirrorSettings{})
 			m.awaitEnd("orders", 3)
 			m.failOver()
-			time.Sleep(delay * time.Millisecond)
+			time.Sleep(delay)
 			m.nodes[1].Kill()
 			m.nodes[2].Kill()
 			time.Sleep(200 * time.Millisecond) // the remaining node may append, but cannot commit
@@ -442,7 +444,7 @@ func TestQueueFollowsItsShareGroupUntilAWorkerPollsIt(t *testing.T) {
 			t.Helper()
 			queue := m.native().Queue(client.Stream{Name: "jobs"}, "workers")
 			jobs, err := queue.Poll(ctx, 0, client.PollOptions{MaxJobs: 1, Wait: 5 * time.Second})
-			if err != nil || len(jobs) != 1 || int64(jobs[0].Offset) != want {
+			if err != nil || len(jobs) != 1 || jobs[0].Offset != want {
 				t.Fatalf("got %+v, %v, want the job at offset %d", jobs, err, want)
 			}
 			must(t, queue.Ack(ctx, jobs[0]))

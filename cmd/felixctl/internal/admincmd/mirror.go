@@ -133,14 +133,14 @@ func readSecret(path string) (*string, error) {
 
 func (a mirrorCommands) createCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "create NAME --from HOST:PORT", Short: "Start copying the topics of another cluster", Args: cli.ExactArgs(1),
+		Use: "create NAME", Short: "Start copying the topics of another cluster", Args: cli.ExactArgs(1),
 		Long: `Check the connection to the source, list what will be copied, and start copying. The mirror follows new
 topics, partitions, configs and the offsets of groups. Its topics are read-only here until they are promoted, and
 nothing is written to the source. The source's user needs the permissions Read and DescribeConfigs on the
 topics, and Describe on the groups.`,
 		Example: "  felixctl mirror create old --from kafka.example.com:9092\n" +
-			"  felixctl mirror create old --from kafka.example.com:9093 --topics 'orders,shop\\..*' --source-tls \\\n" +
-			"    --source-mechanism SCRAM-SHA-512 --source-user reader --source-secret-file reader.secret",
+			"  felixctl mirror create old --from kafka.example.com:9093 --topics 'orders,shop\\..*' --source-tls " +
+			"--source-mechanism SCRAM-SHA-512 --source-user reader --source-secret-file reader.secret",
 	}
 	settings := mirrorFlags(cmd)
 	dryRun := cmd.Flags().Bool("dry-run", false, "only check the connection and list what would be copied")

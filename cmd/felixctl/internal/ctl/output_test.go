@@ -19,7 +19,8 @@ import (
 )
 
 // allCommandsScript runs every command, ordered so that each finds the resources it needs. "#" is replaced by the round
-// number, DIR by a temporary directory, DEV by the node's dev directory and URL by its schema registry.
+// number, DIR by a temporary directory, DEV by the node's dev directory, URL by its schema registry and SOURCE by another
+// node's Kafka address.
 var allCommandsScript = []string{
 	"version", "completions bash", "man --out-dir DIR", "token mint --key DEV/signing-key.pem", "token show DEV/token",
 	"context ls", "context current", "context validate", "context add c# --kafka-brokers 127.0.0.1:1",
@@ -59,6 +60,8 @@ var allCommandsScript = []string{
 	"issuer revoke https://i#.example s", "issuer rm https://i#.example --yes",
 	"schema register v# DIR/s.avsc", "schema check v# DIR/s.avsc", "schema ls", "schema show v#",
 	"schema compatibility v# --set full", "schema mode", "schema import URL", "schema rm v# --permanent --yes",
+	"mirror create m# --from SOURCE", "mirror ls", "mirror describe m#", "mirror set m# --rate 1MB", "mirror pause m#",
+	"mirror resume m#", "mirror failover m# --yes", "mirror rm m# --yes",
 	"key create", "key ls", "topic delete k# --yes", "stream rm s# --yes",
 }
 
@@ -66,6 +69,7 @@ var allCommandsScript = []string{
 // TestRemoveController, TestRemoveNodeAndAbandonShard and TestPlacement cover them.
 var testedSeparately = []string{
 	"node advertise",
+	"mirror promote",                                        // takes ten seconds; see compat/mirror
 	"login",                                                 // needs an identity provider; see compat/native
 	"node add", "node drain", "node undrain", "node revoke", // TestScaleCluster
 	"txn describe", "txn abort", // TestAbortingATransactionUnblocksConsumers
@@ -85,14 +89,14 @@ func (fullDiskWriter) Write([]byte) (int, error) {
 
 // TestEveryCommandInEveryOutputMode runs each command with text output, JSON output, a closed pipe and a full disk.
 func TestEveryCommandInEveryOutputMode(t *testing.T) {
-	s := newServer(t)
+	s, source := newServer(t), newServer(t)
 	config, dev, dir := s.configFlag(), s.devDir(), filepath.Dir(schemaFile(t, "s.avsc", `"int"`))
 	var called []string
 	for round, form := range []string{"text", "json", "closed", "full"} {
 		t.Run(form, func(t *testing.T) {
 			for _, line := range allCommandsScript {
 				args := strings.Fields(strings.NewReplacer("#", strconv.Itoa(round), "DIR", dir, "DEV",
-					dev, "URL", s.registryURL()).Replace(line))
+					dev, "URL", s.registryURL(), "SOURCE", source.Addrs().Kafka).Replace(line))
 				found, _, err := (&app{&cli.App{}}).root().Find(args)
 				if err != nil {
 					t.Fatal(err)
