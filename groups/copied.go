@@ -91,6 +91,17 @@ func admitLocked(s *shard, k Key) error {
 	return s.c.opts.Admit(k.Tenant, k.Group)
 }
 
+// AdmitUnknown returns the error of Options.Admit if the group does not exist here. Call it before telling a consumer that
+// it has no offset, since it would then skip to the end.
+func (c *Coordinator) AdmitUnknown(k Key) error {
+	return c.do(k, func(s *shard) error {
+		if s.findLocked(k) != nil {
+			return nil
+		}
+		return admitLocked(s, k)
+	})
+}
+
 // claimLocked must precede a local client's join or commit. From then on, no mirror changes the group.
 func claimLocked(s *shard, k Key) error {
 	if err := admitLocked(s, k); err != nil {

@@ -99,6 +99,9 @@ func (f *offsetFetcher) fetchGroup(want *offsetQuery) kmsg.OffsetFetchResponseGr
 	out := kmsg.NewOffsetFetchResponseGroup()
 	out.Group = want.group
 	key, err := f.c.authorizeGroup(want.group, broker.GroupDescribe)
+	if err == nil && !want.all { // consumers name their partitions, whereas admin tools ask for all
+		err = f.c.srv.opts.Groups.AdmitUnknown(key)
+	}
 	if err == nil {
 		err = f.confirm(key) // a deposed coordinator must not return stale offsets
 	}

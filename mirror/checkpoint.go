@@ -19,8 +19,8 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-// maxGroupProblems limits trackerStatus.GroupProblems.
-const maxGroupProblems = 10
+// maxListedGroups limits each list of groups in a trackerStatus.
+const maxListedGroups = 100
 
 var appliedMethod = rpc.NewMethod[appliedCheckpoint, rpc.Empty]("Mirrors.Applied", rpc.Control)
 
@@ -173,7 +173,7 @@ func (t *tracker) apply(ctx context.Context, m *metadata.Mirror, cp *checkpoint,
 	for _, topic := range topics {
 		byName[topic.FullName()] = topic
 	}
-	copied, failed := t.copyGroups(ctx, m, cp, byName)
+	copied, local, failed := t.copyGroups(ctx, m, cp, byName)
 	applied := appliedCheckpoint{Mirror: m.Name}
 	for _, w := range cp.waiting {
 		if cp.groups[w.Group] != nil && failed[w.Group] == nil {
@@ -193,9 +193,12 @@ func (t *tracker) apply(ctx context.Context, m *metadata.Mirror, cp *checkpoint,
 		}
 		applied.Starts = cp.resolve(byName, starts)
 	}
-	t.announce(ctx, applied)
+	if len(applied.Admit)+len(applied.Starts) > 0 {
+		t.announce(ctx, applied)
+	}
 	t.update(func(s *trackerStatus) {
-		s.Groups, s.GroupProblems, s.OffsetsProblem = copied, problems[:min(len(problems), maxGroupProblems)], ""
+		s.Groups, s.GroupProblems, s.OffsetsProblem = copied, problems[:min(len(problems), maxListedGroups)], ""
+		s.LocalGroups = local[:min(len(local), maxListedGroups)]
 		if complete {
 			s.CheckpointMs = cp.read.UnixMilli()
 		}
@@ -206,10 +209,11 @@ func (t *tracker) apply(ctx context.Context, m *metadata.Mirror, cp *checkpoint,
 // isListed distinguishes a group that exists on the source from one that was read only because it waits here.
 func (cp *checkpoint) isListed(group string) bool { return cp.groups[group].listed }
 
-// copyGroups sends each group's offsets to its coordinator. It returns the number of groups that have any.
+// copyGroups sends each group's offsets to its coordinator. It returns the number of groups that have taken them, and
+// the sorted names of those that have run here.
 func (t *tracker) copyGroups(
 	ctx context.Context, m *metadata.Mirror, cp *checkpoint, topics map[string]*metadata.Topic,
-) (copied int, failed map[string]error) {
+) (copied int, local []string, failed map[string]error) {
 	var incarnation uint64
 	if tenant := t.opts.Controller.Image().Tenant(m.Tenant); tenant != nil {
 		incarnation = tenant.Incarnation
@@ -221,31 +225,34 @@ func (t *tracker) copyGroups(
 	to := leader.Client{RPC: t.opts.RPC, Image: t.opts.Controller.Image, Timeout: proposeTimeout}
 	for name, g := range cp.groups {
 		req := copiedGroup{m.Tenant, incarnation, name, g.share, cp.resolve(topics, g.offsets)}
-		if len(req.Offsets) > 0 {
-			copied++
+		if g.err == nil && len(req.Offsets) == 0 {
+			continue
 		}
 		calls.Go(func() error {
-			err := g.err
-			if err == nil && len(req.Offsets) > 0 {
-				_, err = leader.Call(ctx, to, copyGroupMethod, groups.ShardIDOf(req.key()), req)
+			res, err := copyResult{}, g.err
+			if err == nil {
+				res, err = leader.Call(ctx, to, copyGroupMethod, groups.ShardIDOf(req.key()), req)
 			}
-			if err != nil {
-				mu.Lock()
-				defer mu.Unlock()
+			mu.Lock()
+			defer mu.Unlock()
+			switch {
+			case err != nil:
 				failed[name] = err
+			case res.Local:
+				local = append(local, name)
+			default:
+				copied++
 			}
 			return nil
 		})
 	}
 	_ = calls.Wait() // the errors are in failed
-	return copied, failed
+	slices.Sort(local)
+	return copied, local, failed
 }
 
 // announce sends applied to every node. One that misses it catches up with the next checkpoint.
 func (t *tracker) announce(ctx context.Context, applied appliedCheckpoint) {
-	if len(applied.Admit)+len(applied.Starts) == 0 {
-		return
-	}
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	for range appliedMethod.Broadcast(ctx, t.opts.RPC, t.opts.Nodes(), applied) { // waits for the calls
@@ -253,7 +260,7 @@ func (t *tracker) announce(ctx context.Context, applied appliedCheckpoint) {
 }
 
 func (s *Service) serveApplied(_ context.Context, _ ids.NodeID, applied appliedCheckpoint) (none rpc.Empty, _ error) {
-	s.opts.Gate.release(applied.Admit)
+	s.opts.Gate.release(applied.Mirror, applied.Admit)
 	b := s.opts.Broker
 	if b == nil {
 		return none, nil

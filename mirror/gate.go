@@ -2,13 +2,18 @@ package mirror
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/logsample"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -16,21 +21,28 @@ const (
 	// waiterLifetime is how long a group's turn lasts after its last request, and its admission after it was granted.
 	// A later request may follow newer commits on the source, so it waits again.
 	waiterLifetime = 15 * time.Second
-	// maxWaitAfterStop limits the wait when the source may be gone for good.
-	maxWaitAfterStop = 30 * time.Second
-	maxWaiters       = 10_000
+	// maxSilence is how long a group waits for a source that does not respond and may be gone for good.
+	maxSilence = 30 * time.Second
+	// maxWaitingBytes limits the waiters of one mirror on one node. They are sent to the tracker and to the source.
+	maxWaitingBytes = 256 << 10
+	waiterBytes     = 128 // without its name
 )
 
 // Gate delays the first local request of a group until a checkpoint has applied that was read after that request. It is
 // safe for concurrent use.
 type Gate struct {
-	image func() *metadata.Image
+	image  func() *metadata.Image
+	logger *zap.Logger
 
 	mu      sync.Mutex
 	waiters map[waiterKey]*waiter
+	bytes   map[string]int       // of the waiters, by mirror
+	reached map[string]time.Time // when each mirror's source was last known to respond while a group waited
 }
 
 type waiterKey struct{ mirror, group string }
+
+func (k waiterKey) bytes() int { return waiterBytes + len(k.group) }
 
 type waiter struct {
 	ticket         uint64
@@ -45,8 +57,11 @@ type waitingGroup struct {
 }
 
 // NewGate returns a Gate for the mirrors in this node's metadata.
-func NewGate(image func() *metadata.Image) *Gate {
-	return &Gate{image: image, waiters: map[waiterKey]*waiter{}}
+func NewGate(image func() *metadata.Image, logger *zap.Logger) *Gate {
+	return &Gate{
+		image: image, logger: logsample.New(logger.Named("mirror"), maxWarnings, time.Second),
+		waiters: map[waiterKey]*waiter{}, bytes: map[string]int{}, reached: map[string]time.Time{},
+	}
 }
 
 // Admit returns a CoordinatorLoading error, which clients retry, while a group that has not run on this cluster must
@@ -71,21 +86,29 @@ func (g *Gate) admit(m *metadata.Mirror, group string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	w := g.waiters[key]
-	if w == nil && len(g.waiters) >= maxWaiters {
-		return false // the next call of waiting makes room
+	if w == nil {
+		if g.bytes[m.Name]+key.bytes() > maxWaitingBytes {
+			return false // the next call of waiting makes room
+		}
+		g.bytes[m.Name] += key.bytes()
 	}
 	if w == nil || now.After(w.expires) {
 		w = &waiter{ticket: rand.Uint64(), since: now}
-		g.waiters[key] = w
+		g.waiters[waiterKey{m.Name, strings.Clone(group)}] = w // the name may be part of a large request
 	}
 	if !w.admitted {
 		w.expires = now.Add(waiterLifetime)
-		w.admitted = now.Sub(w.since) >= maxWaitAfterStop && sourceMayBeGone(g.image(), m)
+		// A source that responds may have offsets for the group, so the wait then has no limit.
+		if min(now.Sub(w.since), now.Sub(g.reached[m.Name])) >= maxSilence && sourceMayBeGone(g.image(), m) {
+			w.admitted = true
+			g.logger.Warn("a group starts without fresh offsets, because the source does not respond: remove the mirror "+
+				"if the source is gone", zap.String("mirror", m.Name), zap.String("group", fmt.Sprintf("%.200s", group)))
+		}
 	}
 	return w.admitted
 }
 
-// sourceMayBeGone reports whether a topic has failed over, or all have been promoted. A promotion has copied the offsets
+// sourceMayBeGone reports whether all topics have stopped, or one has failed over. A promotion has copied the offsets
 // that matter, and a failover gives up on them.
 func sourceMayBeGone(image *metadata.Image, m *metadata.Mirror) bool {
 	if m.Cutover.Stops == 0 {
@@ -93,7 +116,7 @@ func sourceMayBeGone(image *metadata.Image, m *metadata.Mirror) bool {
 	}
 	topics := m.TopicsIn(image)
 	return !slices.ContainsFunc(topics, (*metadata.Topic).ReadOnly) ||
-		slices.ContainsFunc(topics, func(t *metadata.Topic) bool { return t.Mirror.FailedOver })
+		!m.Paused && slices.ContainsFunc(topics, func(t *metadata.Topic) bool { return t.Mirror.FailedOver })
 }
 
 // waiting returns the groups that have waited for at least d.
@@ -101,20 +124,26 @@ func (g *Gate) waiting(d time.Duration) (list []waitingGroup) {
 	now := time.Now()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	maps.DeleteFunc(g.waiters, func(_ waiterKey, w *waiter) bool { return now.After(w.expires) })
+	maps.DeleteFunc(g.reached, func(_ string, at time.Time) bool { return now.Sub(at) > maxSilence })
+	clear(g.bytes)
 	for key, w := range g.waiters {
-		if !w.admitted && now.Sub(w.since) >= d {
+		if now.After(w.expires) {
+			delete(g.waiters, key)
+			continue
+		}
+		if g.bytes[key.mirror] += key.bytes(); !w.admitted && now.Sub(w.since) >= d {
 			list = append(list, waitingGroup{key.mirror, key.group, w.ticket})
 		}
 	}
 	return list
 }
 
-// release admits those of the groups that still wait with the same ticket.
-func (g *Gate) release(groups []waitingGroup) {
+// release admits those of the groups that still wait with the same ticket. The mirror has just read its source.
+func (g *Gate) release(mirror string, groups []waitingGroup) {
 	now := time.Now()
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	g.reached[mirror] = now
 	for _, in := range groups {
 		if w := g.waiters[waiterKey{in.Mirror, in.Group}]; w != nil && w.ticket == in.Ticket && now.Before(w.expires) {
 			w.admitted, w.expires = true, now.Add(waiterLifetime)

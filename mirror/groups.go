@@ -25,7 +25,7 @@ const (
 	maxConcurrentCalls = 16
 )
 
-var copyGroupMethod = rpc.NewMethod[copiedGroup, rpc.Empty]("Mirrors.CopyGroup", rpc.Control)
+var copyGroupMethod = rpc.NewMethod[copiedGroup, copyResult]("Mirrors.CopyGroup", rpc.Control)
 
 // sourceGroup holds the positions of a group on the source.
 type sourceGroup struct {
@@ -46,6 +46,10 @@ type copiedGroup struct {
 
 func (g *copiedGroup) key() groups.Key {
 	return groups.Key{Tenant: g.Tenant, Incarnation: g.Incarnation, Group: g.Group}
+}
+
+type copyResult struct {
+	Local bool // the group has run on this cluster, so nothing was changed
 }
 
 type copiedOffset struct {
@@ -146,9 +150,8 @@ func explainGroup(name string, err error) string {
 	return fmt.Sprintf("group %.200q: %v (to omit it, use --exclude-groups)", name, err)
 }
 
-// serveCopyGroup stores a group's offsets on its coordinator. It succeeds without a change for a group that has run on
-// this cluster.
-func (s *Service) serveCopyGroup(ctx context.Context, _ ids.NodeID, g copiedGroup) (none rpc.Empty, err error) {
+// serveCopyGroup stores a group's offsets on its coordinator.
+func (s *Service) serveCopyGroup(ctx context.Context, _ ids.NodeID, g copiedGroup) (none copyResult, err error) {
 	switch {
 	case s.opts.Groups == nil:
 		return none, errcode.New(errcode.CoordinatorNotAvailable, "its coordinator has no Kafka listener")
@@ -164,7 +167,7 @@ func (s *Service) serveCopyGroup(ctx context.Context, _ ids.NodeID, g copiedGrou
 		err = s.opts.Groups.CopyOffsets(g.key(), offsets)
 	}
 	if errors.Is(err, groups.ErrLocalGroup) {
-		return none, nil
+		return copyResult{Local: true}, nil
 	}
 	return none, err
 }

@@ -163,7 +163,9 @@ func (s *Service) Describe(ctx context.Context, image *metadata.Image, mirrors .
 }
 
 func describeOffsets(tracked *trackerStatus, waiting []waitingGroup, now time.Time) apitypes.MirrorOffsets {
-	out := apitypes.MirrorOffsets{Groups: tracked.Groups, DelayedBy: tracked.OffsetsProblem, Errors: tracked.GroupProblems}
+	out := apitypes.MirrorOffsets{
+		Groups: tracked.Groups, Local: tracked.LocalGroups, DelayedBy: tracked.OffsetsProblem, Errors: tracked.GroupProblems,
+	}
 	if tracked.CheckpointMs != 0 {
 		out.AgeMillis = new(max(now.UnixMilli()-tracked.CheckpointMs, 0))
 	}

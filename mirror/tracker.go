@@ -50,9 +50,10 @@ type trackerStatus struct {
 
 	CheckpointMs   int64  // when the latest checkpoint that has applied was read; 0 if none has
 	SinceMs        int64  // when this node began to track
-	Groups         int    // with offsets in that checkpoint
+	Groups         int    // that have taken offsets from that checkpoint
 	OffsetsProblem string // why no checkpoint can apply
 	GroupProblems  []string
+	LocalGroups    []string // of the source, which have run here
 	Promotion      string   // what the promotion waits for
 	WrittenLater   []string // promoted topics that have grown on the source
 	Schemas        int      // versions in the source's registry
@@ -192,7 +193,9 @@ func (t *tracker) read(ctx context.Context, m *metadata.Mirror, control *client,
 	}
 	topics := m.TopicsIn(t.opts.Controller.Image())
 	cp.readEnds(limited, control, topics)
-	t.announce(ctx, appliedCheckpoint{Mirror: m.Name, Admit: cp.absent(d.uncopied)})
+	if len(cp.waiting) > 0 { // even if it admits none, this tells the gates that the source responds
+		t.announce(ctx, appliedCheckpoint{Mirror: m.Name, Admit: cp.absent(d.uncopied)})
+	}
 	t.watchPromoted(limited, control, topics)
 	return cp
 }

@@ -301,7 +301,7 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions) error {
 		return fmt.Errorf("create the administrator from admin.secret_file: %w", err)
 	}
 	n.startCatalog(ctx)
-	n.services.mirrorGate = mirror.NewGate(n.controller.Image)
+	n.services.mirrorGate = mirror.NewGate(n.controller.Image, n.rootLogger)
 	n.data.watchSpace(ctx, &n.tasks) // before any record is accepted
 	if !n.config.HasRole(config.RoleBroker) {
 		return openSchemas(n, opts.Now)

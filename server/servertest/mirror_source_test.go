@@ -36,6 +36,7 @@ type fakeSource struct {
 	topics            map[string]*fakeTopic
 	groups            map[string]map[string]int64 // offsets by group and topic
 	repeatedPartition bool                        // a fetch has named a partition twice
+	denyGroups        bool
 	// tamper, if set, changes each encoded fetch response, including its length.
 	tamper func([]byte) []byte
 }
@@ -213,6 +214,9 @@ func (s *fakeSource) respond(req kmsg.Request) kmsg.Response {
 		}
 		return resp
 	case *kmsg.ListGroupsResponse:
+		if s.denyGroups {
+			return resp
+		}
 		for name := range s.groups {
 			resp.Groups = append(resp.Groups, kmsg.ListGroupsResponseGroup{Group: name, ProtocolType: "consumer"})
 		}
@@ -221,6 +225,10 @@ func (s *fakeSource) respond(req kmsg.Request) kmsg.Response {
 		resp.Host, resp.Port = s.hostPort()
 		return resp
 	case *kmsg.OffsetFetchResponse:
+		if s.denyGroups {
+			resp.ErrorCode = kerr.GroupAuthorizationFailed.Code
+			return resp
+		}
 		for topic, offset := range s.groups[req.(*kmsg.OffsetFetchRequest).Group] {
 			resp.Topics = append(resp.Topics, kmsg.OffsetFetchResponseTopic{
 				Topic: topic, Partitions: []kmsg.OffsetFetchResponseTopicPartition{{Offset: offset, LeaderEpoch: 50}},

@@ -410,10 +410,47 @@ func TestGroupThatHasRunHereIsNeverOverwritten(t *testing.T) {
 				t.Errorf("group %s is at offset %d, want %d", group, got, want)
 			}
 		}
+		if o := m.describe().Offsets; o.Groups != 1 || !slices.Equal(o.Local, []string{"moved", "older"}) {
+			t.Errorf("the status is %+v", o)
+		}
 		m.call(http.MethodPost, mirrorPath+"/pause", nil)
 		time.Sleep(6 * time.Minute)
 		if got := m.offset("idle", "orders"); got != 4 {
 			t.Errorf("the copied offset has become %d", got)
+		}
+	})
+}
+
+func TestGroupNeverStartsWithoutOffsetsThatTheSourceMayHave(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		source := startLastingSource(t, "orders", "other")
+		source.write("orders", "a", "b")
+		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		m.awaitEnd("orders", 2)
+		expectWait := func(when string) {
+			t.Helper()
+			if got := m.consumeOne("g", "orders", 50*time.Second); got != "" {
+				t.Fatalf("%s, the group started with %s", when, got)
+			}
+		}
+		m.failOver("other")
+		m.call(http.MethodPost, mirrorPath+"/pause", nil)
+		source.edit("orders", func(*fakeTopic) { source.denyGroups = true })
+		source.commit("g", "orders", 1)
+		expectWait("while the mirror is paused")
+
+		// A consumer with assigned partitions need not join, or ask for stable offsets.
+		req := &kmsg.OffsetFetchRequest{Group: "g", Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "orders", Partitions: []int32{0}}}}
+		if resp, err := req.RequestWith(t.Context(), m.kafka(kgo.RequestRetries(0))); err == nil && resp.ErrorCode == 0 {
+			t.Errorf("got %+v", resp)
+		}
+		m.call(http.MethodPost, mirrorPath+"/resume", nil)
+		m.promote(time.Minute)
+		m.awaitState("orders", apitypes.MirrorStopped)
+		expectWait("while the source denies access")
+		source.edit("orders", func(*fakeTopic) { source.denyGroups = false })
+		if got := m.consumeOne("g", "orders", time.Minute); got != "1=b" {
+			t.Errorf("the group continues with %q", got)
 		}
 	})
 }

@@ -104,7 +104,9 @@ type Mirror struct {
 
 // MirrorOffsets is the state of the group offsets that a mirror copies.
 type MirrorOffsets struct {
-	Groups int `json:"groups"` // of the source, with offsets on the mirror's topics
+	Groups int `json:"groups"` // whose offsets follow the source
+	// Local lists up to 100 groups of the source that have run on this cluster, and therefore keep their own offsets.
+	Local []string `json:"local,omitzero"`
 	// AgeMillis is the time since the copied offsets were read. It is absent if that is unknown, or if there are none.
 	AgeMillis *int64   `json:"age_ms,omitzero"`
 	DelayedBy string   `json:"delayed_by,omitzero"` // why no newer offsets can be applied

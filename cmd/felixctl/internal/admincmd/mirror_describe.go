@@ -123,6 +123,9 @@ func mirrorFields(m *apitypes.Mirror) [][]string {
 	if m.Schemas != nil {
 		fields = append(fields, []string{"schemas", schemasSummary(m.Schemas)})
 	}
+	if len(m.Offsets.Local) > 0 {
+		fields = append(fields, []string{"groups that run here", strings.Join(m.Offsets.Local, ", ")})
+	}
 	if len(m.Offsets.Waiting) > 0 {
 		fields = append(fields, []string{"waiting groups", strings.Join(m.Offsets.Waiting, ", ")})
 	}

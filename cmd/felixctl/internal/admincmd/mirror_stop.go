@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -79,8 +80,12 @@ Interrupting the command does not end the promotion, and you can repeat it.`,
 		if err := s.printStopped(m); err != nil || m.FailedOver {
 			return err
 		}
-		a.Infof("the offsets of %s were copied, and follow the source until each first runs here",
-			cli.CountNoun(m.Offsets.Groups, "group"))
+		if o := &m.Offsets; o.Groups > 0 {
+			a.Infof("the offsets of %s follow the source until each first runs here", cli.CountNoun(o.Groups, "group"))
+		} else if len(o.Local) == 0 && o.AgeMillis != nil {
+			a.Warnf("no group's offsets were copied: if the source has groups, its user needs the permission Describe on them")
+		}
+		s.warnAboutOmissions(m)
 		a.Infof("restart the clients with this cluster's address; when none uses the source, run felixctl mirror rm %s", s.name)
 		return nil
 	})
@@ -137,6 +142,18 @@ func (s *mirrorStop) selected(m *apitypes.Mirror) []apitypes.MirroredTopic {
 	})
 }
 
+// warnAboutOmissions names the groups and topics that do not follow the source, although the mirror selects them.
+func (s *mirrorStop) warnAboutOmissions(m *apitypes.Mirror) {
+	if local := m.Offsets.Local; len(local) > 0 {
+		s.Warnf("these groups have run here, and keep their own offsets unless you delete them: %s", strings.Join(local, ", "))
+	}
+	for _, skipped := range m.Skipped {
+		if len(s.topics) == 0 && skipped.Config == "" && skipped.Reason != apitypes.ReasonInternalTopic {
+			s.Warnf("topic %s was not copied: %s", skipped.Topic, skipped.Reason)
+		}
+	}
+}
+
 // confirmFailover says what may be missing, and asks.
 func (s *mirrorStop) confirmFailover(m *apitypes.Mirror) error {
 	topics := slices.DeleteFunc(s.selected(m), hasStopped)
@@ -155,6 +172,8 @@ func (s *mirrorStop) confirmFailover(m *apitypes.Mirror) error {
 	} else {
 		s.Warnf("the offsets of groups have an unknown age, and may never have been copied")
 	}
+	s.Warnf("a group without a copied offset starts at its auto.offset.reset, and skips records unless that is earliest")
+	s.warnAboutOmissions(m)
 	return s.Confirm("stop copying " + cli.CountNoun(len(topics), "topic") + " for good, without the missing records")
 }
 

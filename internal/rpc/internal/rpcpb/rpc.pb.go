@@ -11348,6 +11348,50 @@ func (x *CopiedGroup) GetOffsets() []*CopiedOffset {
 	return nil
 }
 
+type CopyResult struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Local         *bool                  `protobuf:"varint,1,opt,name=local" json:"local,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopyResult) Reset() {
+	*x = CopyResult{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyResult) ProtoMessage() {}
+
+func (x *CopyResult) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopyResult.ProtoReflect.Descriptor instead.
+func (*CopyResult) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{160}
+}
+
+func (x *CopyResult) GetLocal() bool {
+	if x != nil && x.Local != nil {
+		return *x.Local
+	}
+	return false
+}
+
 type CopiedOffset struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Shard         *ShardID               `protobuf:"bytes,1,opt,name=shard" json:"shard,omitempty"`
@@ -11359,7 +11403,7 @@ type CopiedOffset struct {
 
 func (x *CopiedOffset) Reset() {
 	*x = CopiedOffset{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11371,7 +11415,7 @@ func (x *CopiedOffset) String() string {
 func (*CopiedOffset) ProtoMessage() {}
 
 func (x *CopiedOffset) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11384,7 +11428,7 @@ func (x *CopiedOffset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedOffset.ProtoReflect.Descriptor instead.
 func (*CopiedOffset) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{160}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *CopiedOffset) GetShard() *ShardID {
@@ -11419,7 +11463,7 @@ type AppliedCheckpoint struct {
 
 func (x *AppliedCheckpoint) Reset() {
 	*x = AppliedCheckpoint{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11431,7 +11475,7 @@ func (x *AppliedCheckpoint) String() string {
 func (*AppliedCheckpoint) ProtoMessage() {}
 
 func (x *AppliedCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11444,7 +11488,7 @@ func (x *AppliedCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedCheckpoint.ProtoReflect.Descriptor instead.
 func (*AppliedCheckpoint) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{161}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *AppliedCheckpoint) GetMirror() string {
@@ -11487,7 +11531,7 @@ type MirrorShardStatus struct {
 
 func (x *MirrorShardStatus) Reset() {
 	*x = MirrorShardStatus{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11499,7 +11543,7 @@ func (x *MirrorShardStatus) String() string {
 func (*MirrorShardStatus) ProtoMessage() {}
 
 func (x *MirrorShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11512,7 +11556,7 @@ func (x *MirrorShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorShardStatus.ProtoReflect.Descriptor instead.
 func (*MirrorShardStatus) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{162}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *MirrorShardStatus) GetShard() *ShardID {
@@ -11606,13 +11650,14 @@ type MirrorDiscovery struct {
 	Schemas        *int64                 `protobuf:"varint,10,opt,name=schemas" json:"schemas,omitempty"`
 	SchemasProblem *string                `protobuf:"bytes,11,opt,name=schemas_problem,json=schemasProblem" json:"schemas_problem,omitempty"`
 	SinceMs        *int64                 `protobuf:"varint,12,opt,name=since_ms,json=sinceMs" json:"since_ms,omitempty"`
+	LocalGroups    []string               `protobuf:"bytes,13,rep,name=local_groups,json=localGroups" json:"local_groups,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *MirrorDiscovery) Reset() {
 	*x = MirrorDiscovery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11624,7 +11669,7 @@ func (x *MirrorDiscovery) String() string {
 func (*MirrorDiscovery) ProtoMessage() {}
 
 func (x *MirrorDiscovery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11637,7 +11682,7 @@ func (x *MirrorDiscovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorDiscovery.ProtoReflect.Descriptor instead.
 func (*MirrorDiscovery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{163}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *MirrorDiscovery) GetMirror() string {
@@ -11724,6 +11769,13 @@ func (x *MirrorDiscovery) GetSinceMs() int64 {
 	return 0
 }
 
+func (x *MirrorDiscovery) GetLocalGroups() []string {
+	if x != nil {
+		return x.LocalGroups
+	}
+	return nil
+}
+
 type MirrorSkipped struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Topic         *string                `protobuf:"bytes,1,opt,name=topic" json:"topic,omitempty"`
@@ -11735,7 +11787,7 @@ type MirrorSkipped struct {
 
 func (x *MirrorSkipped) Reset() {
 	*x = MirrorSkipped{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11747,7 +11799,7 @@ func (x *MirrorSkipped) String() string {
 func (*MirrorSkipped) ProtoMessage() {}
 
 func (x *MirrorSkipped) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11760,7 +11812,7 @@ func (x *MirrorSkipped) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSkipped.ProtoReflect.Descriptor instead.
 func (*MirrorSkipped) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{164}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *MirrorSkipped) GetTopic() string {
@@ -11795,7 +11847,7 @@ type PutMirror struct {
 
 func (x *PutMirror) Reset() {
 	*x = PutMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11807,7 +11859,7 @@ func (x *PutMirror) String() string {
 func (*PutMirror) ProtoMessage() {}
 
 func (x *PutMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11820,7 +11872,7 @@ func (x *PutMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutMirror.ProtoReflect.Descriptor instead.
 func (*PutMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{165}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *PutMirror) GetMirror() *Mirror {
@@ -11855,7 +11907,7 @@ type StopMirror struct {
 
 func (x *StopMirror) Reset() {
 	*x = StopMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11867,7 +11919,7 @@ func (x *StopMirror) String() string {
 func (*StopMirror) ProtoMessage() {}
 
 func (x *StopMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11880,7 +11932,7 @@ func (x *StopMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopMirror.ProtoReflect.Descriptor instead.
 func (*StopMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{166}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *StopMirror) GetName() string {
@@ -11915,7 +11967,7 @@ type EndPromotion struct {
 
 func (x *EndPromotion) Reset() {
 	*x = EndPromotion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11927,7 +11979,7 @@ func (x *EndPromotion) String() string {
 func (*EndPromotion) ProtoMessage() {}
 
 func (x *EndPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11940,7 +11992,7 @@ func (x *EndPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndPromotion.ProtoReflect.Descriptor instead.
 func (*EndPromotion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{167}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *EndPromotion) GetName() string {
@@ -11974,7 +12026,7 @@ type EndSchemaImport struct {
 
 func (x *EndSchemaImport) Reset() {
 	*x = EndSchemaImport{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11986,7 +12038,7 @@ func (x *EndSchemaImport) String() string {
 func (*EndSchemaImport) ProtoMessage() {}
 
 func (x *EndSchemaImport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11999,7 +12051,7 @@ func (x *EndSchemaImport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndSchemaImport.ProtoReflect.Descriptor instead.
 func (*EndSchemaImport) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{168}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *EndSchemaImport) GetName() string {
@@ -12030,7 +12082,7 @@ type Cutover struct {
 
 func (x *Cutover) Reset() {
 	*x = Cutover{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12042,7 +12094,7 @@ func (x *Cutover) String() string {
 func (*Cutover) ProtoMessage() {}
 
 func (x *Cutover) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12055,7 +12107,7 @@ func (x *Cutover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cutover.ProtoReflect.Descriptor instead.
 func (*Cutover) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{169}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *Cutover) GetPromoteByMs() int64 {
@@ -12111,7 +12163,7 @@ type MirrorRegistry struct {
 
 func (x *MirrorRegistry) Reset() {
 	*x = MirrorRegistry{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12123,7 +12175,7 @@ func (x *MirrorRegistry) String() string {
 func (*MirrorRegistry) ProtoMessage() {}
 
 func (x *MirrorRegistry) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12136,7 +12188,7 @@ func (x *MirrorRegistry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorRegistry.ProtoReflect.Descriptor instead.
 func (*MirrorRegistry) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{170}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *MirrorRegistry) GetUrl() string {
@@ -12180,7 +12232,7 @@ type Mirror struct {
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12192,7 +12244,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12205,7 +12257,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{171}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *Mirror) GetName() string {
@@ -12308,7 +12360,7 @@ type MirrorSource struct {
 
 func (x *MirrorSource) Reset() {
 	*x = MirrorSource{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12320,7 +12372,7 @@ func (x *MirrorSource) String() string {
 func (*MirrorSource) ProtoMessage() {}
 
 func (x *MirrorSource) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12333,7 +12385,7 @@ func (x *MirrorSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSource.ProtoReflect.Descriptor instead.
 func (*MirrorSource) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{172}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *MirrorSource) GetAddrs() []string {
@@ -12402,7 +12454,7 @@ type PauseMirror struct {
 
 func (x *PauseMirror) Reset() {
 	*x = PauseMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12414,7 +12466,7 @@ func (x *PauseMirror) String() string {
 func (*PauseMirror) ProtoMessage() {}
 
 func (x *PauseMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12427,7 +12479,7 @@ func (x *PauseMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseMirror.ProtoReflect.Descriptor instead.
 func (*PauseMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{173}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *PauseMirror) GetName() string {
@@ -12454,7 +12506,7 @@ type DeleteMirror struct {
 
 func (x *DeleteMirror) Reset() {
 	*x = DeleteMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12466,7 +12518,7 @@ func (x *DeleteMirror) String() string {
 func (*DeleteMirror) ProtoMessage() {}
 
 func (x *DeleteMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12479,7 +12531,7 @@ func (x *DeleteMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMirror.ProtoReflect.Descriptor instead.
 func (*DeleteMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{174}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *DeleteMirror) GetName() string {
@@ -12507,7 +12559,7 @@ type SyncMirror struct {
 
 func (x *SyncMirror) Reset() {
 	*x = SyncMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12519,7 +12571,7 @@ func (x *SyncMirror) String() string {
 func (*SyncMirror) ProtoMessage() {}
 
 func (x *SyncMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12532,7 +12584,7 @@ func (x *SyncMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncMirror.ProtoReflect.Descriptor instead.
 func (*SyncMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{175}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *SyncMirror) GetName() string {
@@ -12570,7 +12622,7 @@ type SourceTopic struct {
 
 func (x *SourceTopic) Reset() {
 	*x = SourceTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12582,7 +12634,7 @@ func (x *SourceTopic) String() string {
 func (*SourceTopic) ProtoMessage() {}
 
 func (x *SourceTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12595,7 +12647,7 @@ func (x *SourceTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceTopic.ProtoReflect.Descriptor instead.
 func (*SourceTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{176}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *SourceTopic) GetId() []byte {
@@ -12653,7 +12705,7 @@ type NewSourceTopic struct {
 
 func (x *NewSourceTopic) Reset() {
 	*x = NewSourceTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12665,7 +12717,7 @@ func (x *NewSourceTopic) String() string {
 func (*NewSourceTopic) ProtoMessage() {}
 
 func (x *NewSourceTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12678,7 +12730,7 @@ func (x *NewSourceTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewSourceTopic.ProtoReflect.Descriptor instead.
 func (*NewSourceTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{177}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *NewSourceTopic) GetName() string {
@@ -12733,7 +12785,7 @@ type ReportMirroredShard struct {
 
 func (x *ReportMirroredShard) Reset() {
 	*x = ReportMirroredShard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12745,7 +12797,7 @@ func (x *ReportMirroredShard) String() string {
 func (*ReportMirroredShard) ProtoMessage() {}
 
 func (x *ReportMirroredShard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12758,7 +12810,7 @@ func (x *ReportMirroredShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirroredShard.ProtoReflect.Descriptor instead.
 func (*ReportMirroredShard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{178}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *ReportMirroredShard) GetBroker() int32 {
@@ -12834,7 +12886,7 @@ type AbortedTransaction struct {
 
 func (x *AbortedTransaction) Reset() {
 	*x = AbortedTransaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12846,7 +12898,7 @@ func (x *AbortedTransaction) String() string {
 func (*AbortedTransaction) ProtoMessage() {}
 
 func (x *AbortedTransaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12859,7 +12911,7 @@ func (x *AbortedTransaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortedTransaction.ProtoReflect.Descriptor instead.
 func (*AbortedTransaction) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{179}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *AbortedTransaction) GetProducerId() int64 {
@@ -12886,7 +12938,7 @@ type PublishRequest_Body struct {
 
 func (x *PublishRequest_Body) Reset() {
 	*x = PublishRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12898,7 +12950,7 @@ func (x *PublishRequest_Body) String() string {
 func (*PublishRequest_Body) ProtoMessage() {}
 
 func (x *PublishRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12938,7 +12990,7 @@ type PublishResults_Result struct {
 
 func (x *PublishResults_Result) Reset() {
 	*x = PublishResults_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12950,7 +13002,7 @@ func (x *PublishResults_Result) String() string {
 func (*PublishResults_Result) ProtoMessage() {}
 
 func (x *PublishResults_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12997,7 +13049,7 @@ type CacheRequest_Call struct {
 
 func (x *CacheRequest_Call) Reset() {
 	*x = CacheRequest_Call{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13009,7 +13061,7 @@ func (x *CacheRequest_Call) String() string {
 func (*CacheRequest_Call) ProtoMessage() {}
 
 func (x *CacheRequest_Call) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13098,7 +13150,7 @@ type CacheRequest_CallWithSteps struct {
 
 func (x *CacheRequest_CallWithSteps) Reset() {
 	*x = CacheRequest_CallWithSteps{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13110,7 +13162,7 @@ func (x *CacheRequest_CallWithSteps) String() string {
 func (*CacheRequest_CallWithSteps) ProtoMessage() {}
 
 func (x *CacheRequest_CallWithSteps) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13151,7 +13203,7 @@ type CacheRequest_Body struct {
 
 func (x *CacheRequest_Body) Reset() {
 	*x = CacheRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13163,7 +13215,7 @@ func (x *CacheRequest_Body) String() string {
 func (*CacheRequest_Body) ProtoMessage() {}
 
 func (x *CacheRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13218,7 +13270,7 @@ type CacheOutcomes_Result struct {
 
 func (x *CacheOutcomes_Result) Reset() {
 	*x = CacheOutcomes_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13230,7 +13282,7 @@ func (x *CacheOutcomes_Result) String() string {
 func (*CacheOutcomes_Result) ProtoMessage() {}
 
 func (x *CacheOutcomes_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13328,7 +13380,7 @@ type CacheOutcomes_Outcome struct {
 
 func (x *CacheOutcomes_Outcome) Reset() {
 	*x = CacheOutcomes_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13340,7 +13392,7 @@ func (x *CacheOutcomes_Outcome) String() string {
 func (*CacheOutcomes_Outcome) ProtoMessage() {}
 
 func (x *CacheOutcomes_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13396,7 +13448,7 @@ type ReleasedItems_Item struct {
 
 func (x *ReleasedItems_Item) Reset() {
 	*x = ReleasedItems_Item{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13408,7 +13460,7 @@ func (x *ReleasedItems_Item) String() string {
 func (*ReleasedItems_Item) ProtoMessage() {}
 
 func (x *ReleasedItems_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13463,7 +13515,7 @@ type Enlistment_Key struct {
 
 func (x *Enlistment_Key) Reset() {
 	*x = Enlistment_Key{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13475,7 +13527,7 @@ func (x *Enlistment_Key) String() string {
 func (*Enlistment_Key) ProtoMessage() {}
 
 func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13522,7 +13574,7 @@ type Enlistment_Producer struct {
 
 func (x *Enlistment_Producer) Reset() {
 	*x = Enlistment_Producer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13534,7 +13586,7 @@ func (x *Enlistment_Producer) String() string {
 func (*Enlistment_Producer) ProtoMessage() {}
 
 func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13579,7 +13631,7 @@ type MarkerRequest_Marker struct {
 
 func (x *MarkerRequest_Marker) Reset() {
 	*x = MarkerRequest_Marker{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13591,7 +13643,7 @@ func (x *MarkerRequest_Marker) String() string {
 func (*MarkerRequest_Marker) ProtoMessage() {}
 
 func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13666,7 +13718,7 @@ type MarkerRequest_Target struct {
 
 func (x *MarkerRequest_Target) Reset() {
 	*x = MarkerRequest_Target{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13678,7 +13730,7 @@ func (x *MarkerRequest_Target) String() string {
 func (*MarkerRequest_Target) ProtoMessage() {}
 
 func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13722,7 +13774,7 @@ type ResolveRequest_Transaction struct {
 
 func (x *ResolveRequest_Transaction) Reset() {
 	*x = ResolveRequest_Transaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13734,7 +13786,7 @@ func (x *ResolveRequest_Transaction) String() string {
 func (*ResolveRequest_Transaction) ProtoMessage() {}
 
 func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13802,7 +13854,7 @@ type NodeActivity_Bucket struct {
 
 func (x *NodeActivity_Bucket) Reset() {
 	*x = NodeActivity_Bucket{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13814,7 +13866,7 @@ func (x *NodeActivity_Bucket) String() string {
 func (*NodeActivity_Bucket) ProtoMessage() {}
 
 func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13856,7 +13908,7 @@ type Proposal_Guard struct {
 
 func (x *Proposal_Guard) Reset() {
 	*x = Proposal_Guard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13868,7 +13920,7 @@ func (x *Proposal_Guard) String() string {
 func (*Proposal_Guard) ProtoMessage() {}
 
 func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14926,7 +14978,10 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x14\n" +
 	"\x05group\x18\x03 \x01(\tR\x05group\x12\x14\n" +
 	"\x05share\x18\x04 \x01(\bR\x05share\x121\n" +
-	"\aoffsets\x18\x05 \x03(\v2\x17.felix.rpc.CopiedOffsetR\aoffsets\"l\n" +
+	"\aoffsets\x18\x05 \x03(\v2\x17.felix.rpc.CopiedOffsetR\aoffsets\"\"\n" +
+	"\n" +
+	"CopyResult\x12\x14\n" +
+	"\x05local\x18\x01 \x01(\bR\x05local\"l\n" +
 	"\fCopiedOffset\x12(\n" +
 	"\x05shard\x18\x01 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x1a\n" +
@@ -14949,7 +15004,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x05error\x18\n" +
 	" \x01(\tR\x05error\x12\x1f\n" +
 	"\vlast_stable\x18\v \x01(\x03R\n" +
-	"lastStable\"\xa1\x03\n" +
+	"lastStable\"\xc4\x03\n" +
 	"\x0fMirrorDiscovery\x12\x16\n" +
 	"\x06mirror\x18\x01 \x01(\tR\x06mirror\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x122\n" +
@@ -14963,7 +15018,8 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\aschemas\x18\n" +
 	" \x01(\x03R\aschemas\x12'\n" +
 	"\x0fschemas_problem\x18\v \x01(\tR\x0eschemasProblem\x12\x19\n" +
-	"\bsince_ms\x18\f \x01(\x03R\asinceMs\"U\n" +
+	"\bsince_ms\x18\f \x01(\x03R\asinceMs\x12!\n" +
+	"\flocal_groups\x18\r \x03(\tR\vlocalGroups\"U\n" +
 	"\rMirrorSkipped\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x16\n" +
 	"\x06config\x18\x02 \x01(\tR\x06config\x12\x16\n" +
@@ -15122,10 +15178,10 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\aMembers\x12\x10.felix.rpc.Empty\x1a\x15.felix.rpc.MemberList\x123\n" +
 	"\fRemoveMember\x12\x11.felix.rpc.String\x1a\x10.felix.rpc.Empty\x121\n" +
 	"\x06Leader\x12\x10.felix.rpc.Empty\x1a\x15.felix.rpc.Leadership\x129\n" +
-	"\x12MaxMetadataVersion\x12\x10.felix.rpc.Empty\x1a\x11.felix.rpc.Uint642\xb0\x01\n" +
+	"\x12MaxMetadataVersion\x12\x10.felix.rpc.Empty\x1a\x11.felix.rpc.Uint642\xb5\x01\n" +
 	"\aMirrors\x123\n" +
-	"\x06Status\x12\x10.felix.rpc.Empty\x1a\x17.felix.rpc.MirrorReport\x125\n" +
-	"\tCopyGroup\x12\x16.felix.rpc.CopiedGroup\x1a\x10.felix.rpc.Empty\x129\n" +
+	"\x06Status\x12\x10.felix.rpc.Empty\x1a\x17.felix.rpc.MirrorReport\x12:\n" +
+	"\tCopyGroup\x12\x16.felix.rpc.CopiedGroup\x1a\x15.felix.rpc.CopyResult\x129\n" +
 	"\aApplied\x12\x1c.felix.rpc.AppliedCheckpoint\x1a\x10.felix.rpc.EmptyB<Z5github.com/felixlog/felix/internal/rpc/internal/rpcpb\x92\x03\x02 \x03b\beditionsp\xe8\a"
 
 var (
@@ -15140,7 +15196,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP() []byte {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescData
 }
 
-var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 204)
+var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 205)
 var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Empty)(nil),                      // 0: felix.rpc.Empty
 	(*Int64)(nil),                      // 1: felix.rpc.Int64
@@ -15302,54 +15358,55 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*MirrorReport)(nil),               // 157: felix.rpc.MirrorReport
 	(*WaitingGroup)(nil),               // 158: felix.rpc.WaitingGroup
 	(*CopiedGroup)(nil),                // 159: felix.rpc.CopiedGroup
-	(*CopiedOffset)(nil),               // 160: felix.rpc.CopiedOffset
-	(*AppliedCheckpoint)(nil),          // 161: felix.rpc.AppliedCheckpoint
-	(*MirrorShardStatus)(nil),          // 162: felix.rpc.MirrorShardStatus
-	(*MirrorDiscovery)(nil),            // 163: felix.rpc.MirrorDiscovery
-	(*MirrorSkipped)(nil),              // 164: felix.rpc.MirrorSkipped
-	(*PutMirror)(nil),                  // 165: felix.rpc.PutMirror
-	(*StopMirror)(nil),                 // 166: felix.rpc.StopMirror
-	(*EndPromotion)(nil),               // 167: felix.rpc.EndPromotion
-	(*EndSchemaImport)(nil),            // 168: felix.rpc.EndSchemaImport
-	(*Cutover)(nil),                    // 169: felix.rpc.Cutover
-	(*MirrorRegistry)(nil),             // 170: felix.rpc.MirrorRegistry
-	(*Mirror)(nil),                     // 171: felix.rpc.Mirror
-	(*MirrorSource)(nil),               // 172: felix.rpc.MirrorSource
-	(*PauseMirror)(nil),                // 173: felix.rpc.PauseMirror
-	(*DeleteMirror)(nil),               // 174: felix.rpc.DeleteMirror
-	(*SyncMirror)(nil),                 // 175: felix.rpc.SyncMirror
-	(*SourceTopic)(nil),                // 176: felix.rpc.SourceTopic
-	(*NewSourceTopic)(nil),             // 177: felix.rpc.NewSourceTopic
-	(*ReportMirroredShard)(nil),        // 178: felix.rpc.ReportMirroredShard
-	(*AbortedTransaction)(nil),         // 179: felix.rpc.AbortedTransaction
-	nil,                                // 180: felix.rpc.RelayRequest.HeaderEntry
-	nil,                                // 181: felix.rpc.UsageTotal.UsageEntry
-	nil,                                // 182: felix.rpc.UsageTotal.OwnEntry
-	nil,                                // 183: felix.rpc.UsageReport.TenantsEntry
-	nil,                                // 184: felix.rpc.TenantUsage.NamespacesEntry
-	(*PublishRequest_Body)(nil),        // 185: felix.rpc.PublishRequest.Body
-	(*PublishResults_Result)(nil),      // 186: felix.rpc.PublishResults.Result
-	(*CacheRequest_Call)(nil),          // 187: felix.rpc.CacheRequest.Call
-	(*CacheRequest_CallWithSteps)(nil), // 188: felix.rpc.CacheRequest.CallWithSteps
-	(*CacheRequest_Body)(nil),          // 189: felix.rpc.CacheRequest.Body
-	(*CacheOutcomes_Result)(nil),       // 190: felix.rpc.CacheOutcomes.Result
-	(*CacheOutcomes_Outcome)(nil),      // 191: felix.rpc.CacheOutcomes.Outcome
-	(*ReleasedItems_Item)(nil),         // 192: felix.rpc.ReleasedItems.Item
-	(*Enlistment_Key)(nil),             // 193: felix.rpc.Enlistment.Key
-	(*Enlistment_Producer)(nil),        // 194: felix.rpc.Enlistment.Producer
-	(*MarkerRequest_Marker)(nil),       // 195: felix.rpc.MarkerRequest.Marker
-	(*MarkerRequest_Target)(nil),       // 196: felix.rpc.MarkerRequest.Target
-	(*ResolveRequest_Transaction)(nil), // 197: felix.rpc.ResolveRequest.Transaction
-	nil,                                // 198: felix.rpc.QueueGroups.GroupsEntry
-	(*NodeActivity_Bucket)(nil),        // 199: felix.rpc.NodeActivity.Bucket
-	(*Proposal_Guard)(nil),             // 200: felix.rpc.Proposal.Guard
-	nil,                                // 201: felix.rpc.NewTopic.OverridesEntry
-	nil,                                // 202: felix.rpc.Topic.OverridesEntry
-	nil,                                // 203: felix.rpc.SourceTopic.ConfigsEntry
+	(*CopyResult)(nil),                 // 160: felix.rpc.CopyResult
+	(*CopiedOffset)(nil),               // 161: felix.rpc.CopiedOffset
+	(*AppliedCheckpoint)(nil),          // 162: felix.rpc.AppliedCheckpoint
+	(*MirrorShardStatus)(nil),          // 163: felix.rpc.MirrorShardStatus
+	(*MirrorDiscovery)(nil),            // 164: felix.rpc.MirrorDiscovery
+	(*MirrorSkipped)(nil),              // 165: felix.rpc.MirrorSkipped
+	(*PutMirror)(nil),                  // 166: felix.rpc.PutMirror
+	(*StopMirror)(nil),                 // 167: felix.rpc.StopMirror
+	(*EndPromotion)(nil),               // 168: felix.rpc.EndPromotion
+	(*EndSchemaImport)(nil),            // 169: felix.rpc.EndSchemaImport
+	(*Cutover)(nil),                    // 170: felix.rpc.Cutover
+	(*MirrorRegistry)(nil),             // 171: felix.rpc.MirrorRegistry
+	(*Mirror)(nil),                     // 172: felix.rpc.Mirror
+	(*MirrorSource)(nil),               // 173: felix.rpc.MirrorSource
+	(*PauseMirror)(nil),                // 174: felix.rpc.PauseMirror
+	(*DeleteMirror)(nil),               // 175: felix.rpc.DeleteMirror
+	(*SyncMirror)(nil),                 // 176: felix.rpc.SyncMirror
+	(*SourceTopic)(nil),                // 177: felix.rpc.SourceTopic
+	(*NewSourceTopic)(nil),             // 178: felix.rpc.NewSourceTopic
+	(*ReportMirroredShard)(nil),        // 179: felix.rpc.ReportMirroredShard
+	(*AbortedTransaction)(nil),         // 180: felix.rpc.AbortedTransaction
+	nil,                                // 181: felix.rpc.RelayRequest.HeaderEntry
+	nil,                                // 182: felix.rpc.UsageTotal.UsageEntry
+	nil,                                // 183: felix.rpc.UsageTotal.OwnEntry
+	nil,                                // 184: felix.rpc.UsageReport.TenantsEntry
+	nil,                                // 185: felix.rpc.TenantUsage.NamespacesEntry
+	(*PublishRequest_Body)(nil),        // 186: felix.rpc.PublishRequest.Body
+	(*PublishResults_Result)(nil),      // 187: felix.rpc.PublishResults.Result
+	(*CacheRequest_Call)(nil),          // 188: felix.rpc.CacheRequest.Call
+	(*CacheRequest_CallWithSteps)(nil), // 189: felix.rpc.CacheRequest.CallWithSteps
+	(*CacheRequest_Body)(nil),          // 190: felix.rpc.CacheRequest.Body
+	(*CacheOutcomes_Result)(nil),       // 191: felix.rpc.CacheOutcomes.Result
+	(*CacheOutcomes_Outcome)(nil),      // 192: felix.rpc.CacheOutcomes.Outcome
+	(*ReleasedItems_Item)(nil),         // 193: felix.rpc.ReleasedItems.Item
+	(*Enlistment_Key)(nil),             // 194: felix.rpc.Enlistment.Key
+	(*Enlistment_Producer)(nil),        // 195: felix.rpc.Enlistment.Producer
+	(*MarkerRequest_Marker)(nil),       // 196: felix.rpc.MarkerRequest.Marker
+	(*MarkerRequest_Target)(nil),       // 197: felix.rpc.MarkerRequest.Target
+	(*ResolveRequest_Transaction)(nil), // 198: felix.rpc.ResolveRequest.Transaction
+	nil,                                // 199: felix.rpc.QueueGroups.GroupsEntry
+	(*NodeActivity_Bucket)(nil),        // 200: felix.rpc.NodeActivity.Bucket
+	(*Proposal_Guard)(nil),             // 201: felix.rpc.Proposal.Guard
+	nil,                                // 202: felix.rpc.NewTopic.OverridesEntry
+	nil,                                // 203: felix.rpc.Topic.OverridesEntry
+	nil,                                // 204: felix.rpc.SourceTopic.ConfigsEntry
 }
 var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	10,  // 0: felix.rpc.Error.details:type_name -> felix.rpc.ErrorDetail
-	180, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
+	181, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
 	67,  // 2: felix.rpc.SchemaRequest.credential:type_name -> felix.rpc.ClientCredential
 	24,  // 3: felix.rpc.SchemaRequest.verified:type_name -> felix.rpc.SchemaClient
 	27,  // 4: felix.rpc.AccountList.accounts:type_name -> felix.rpc.Account
@@ -15357,41 +15414,41 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	29,  // 6: felix.rpc.NodeReport.replicas:type_name -> felix.rpc.ReplicaReport
 	8,   // 7: felix.rpc.NodeReport.stalled_moves:type_name -> felix.rpc.ShardID
 	8,   // 8: felix.rpc.ReplicaReport.shard:type_name -> felix.rpc.ShardID
-	181, // 9: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
-	182, // 10: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
-	183, // 11: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
-	184, // 12: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
+	182, // 9: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
+	183, // 10: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
+	184, // 11: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
+	185, // 12: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
 	35,  // 13: felix.rpc.WatermarkList.watermarks:type_name -> felix.rpc.Watermark
 	36,  // 14: felix.rpc.PublishRequest.route:type_name -> felix.rpc.Route
-	185, // 15: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
-	186, // 16: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
+	186, // 15: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
+	187, // 16: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
 	36,  // 17: felix.rpc.CacheRequest.route:type_name -> felix.rpc.Route
-	189, // 18: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
-	191, // 19: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
+	190, // 18: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
+	192, // 19: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
 	8,   // 20: felix.rpc.ReleaseRequest.shard:type_name -> felix.rpc.ShardID
-	192, // 21: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
-	193, // 22: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
-	194, // 23: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
+	193, // 21: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
+	194, // 22: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
+	195, // 23: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
 	8,   // 24: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
 	8,   // 25: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
-	195, // 26: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
-	196, // 27: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
+	196, // 26: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
+	197, // 27: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
 	9,   // 28: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
-	197, // 29: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
+	198, // 29: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
 	8,   // 30: felix.rpc.QueueRef.shard:type_name -> felix.rpc.ShardID
 	8,   // 31: felix.rpc.QueueSeek.shard:type_name -> felix.rpc.ShardID
-	198, // 32: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
+	199, // 32: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
 	54,  // 33: felix.rpc.DeadLetterList.values:type_name -> felix.rpc.DeadLetter
 	8,   // 34: felix.rpc.DeadLetterCopy.source:type_name -> felix.rpc.ShardID
 	8,   // 35: felix.rpc.DeadLetterCopy.target:type_name -> felix.rpc.ShardID
 	8,   // 36: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
 	8,   // 37: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
 	8,   // 38: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
-	199, // 39: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
+	200, // 39: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
 	64,  // 40: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
 	64,  // 41: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
 	68,  // 42: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
-	200, // 43: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
+	201, // 43: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
 	67,  // 44: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
 	69,  // 45: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
 	70,  // 46: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
@@ -15446,14 +15503,14 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	121, // 95: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
 	122, // 96: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
 	74,  // 97: felix.rpc.Command.change_acls:type_name -> felix.rpc.ChangeACLs
-	165, // 98: felix.rpc.Command.put_mirror:type_name -> felix.rpc.PutMirror
-	173, // 99: felix.rpc.Command.pause_mirror:type_name -> felix.rpc.PauseMirror
-	174, // 100: felix.rpc.Command.delete_mirror:type_name -> felix.rpc.DeleteMirror
-	175, // 101: felix.rpc.Command.sync_mirror:type_name -> felix.rpc.SyncMirror
-	178, // 102: felix.rpc.Command.report_mirrored_shard:type_name -> felix.rpc.ReportMirroredShard
-	166, // 103: felix.rpc.Command.stop_mirror:type_name -> felix.rpc.StopMirror
-	167, // 104: felix.rpc.Command.end_promotion:type_name -> felix.rpc.EndPromotion
-	168, // 105: felix.rpc.Command.end_schema_import:type_name -> felix.rpc.EndSchemaImport
+	166, // 98: felix.rpc.Command.put_mirror:type_name -> felix.rpc.PutMirror
+	174, // 99: felix.rpc.Command.pause_mirror:type_name -> felix.rpc.PauseMirror
+	175, // 100: felix.rpc.Command.delete_mirror:type_name -> felix.rpc.DeleteMirror
+	176, // 101: felix.rpc.Command.sync_mirror:type_name -> felix.rpc.SyncMirror
+	179, // 102: felix.rpc.Command.report_mirrored_shard:type_name -> felix.rpc.ReportMirroredShard
+	167, // 103: felix.rpc.Command.stop_mirror:type_name -> felix.rpc.StopMirror
+	168, // 104: felix.rpc.Command.end_promotion:type_name -> felix.rpc.EndPromotion
+	169, // 105: felix.rpc.Command.end_schema_import:type_name -> felix.rpc.EndSchemaImport
 	123, // 106: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
 	123, // 107: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
 	124, // 108: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
@@ -15498,7 +15555,7 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	145, // 147: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
 	134, // 148: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
 	7,   // 149: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
-	201, // 150: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
+	202, // 150: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
 	123, // 151: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
 	7,   // 152: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
 	147, // 153: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
@@ -15514,40 +15571,40 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	152, // 163: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
 	153, // 164: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
 	142, // 165: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
-	202, // 166: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
+	203, // 166: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
 	154, // 167: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
 	155, // 168: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
 	156, // 169: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
-	162, // 170: felix.rpc.MirrorReport.shards:type_name -> felix.rpc.MirrorShardStatus
-	163, // 171: felix.rpc.MirrorReport.discoveries:type_name -> felix.rpc.MirrorDiscovery
+	163, // 170: felix.rpc.MirrorReport.shards:type_name -> felix.rpc.MirrorShardStatus
+	164, // 171: felix.rpc.MirrorReport.discoveries:type_name -> felix.rpc.MirrorDiscovery
 	158, // 172: felix.rpc.MirrorReport.waiting:type_name -> felix.rpc.WaitingGroup
-	160, // 173: felix.rpc.CopiedGroup.offsets:type_name -> felix.rpc.CopiedOffset
+	161, // 173: felix.rpc.CopiedGroup.offsets:type_name -> felix.rpc.CopiedOffset
 	8,   // 174: felix.rpc.CopiedOffset.shard:type_name -> felix.rpc.ShardID
 	158, // 175: felix.rpc.AppliedCheckpoint.admit:type_name -> felix.rpc.WaitingGroup
-	160, // 176: felix.rpc.AppliedCheckpoint.starts:type_name -> felix.rpc.CopiedOffset
+	161, // 176: felix.rpc.AppliedCheckpoint.starts:type_name -> felix.rpc.CopiedOffset
 	8,   // 177: felix.rpc.MirrorShardStatus.shard:type_name -> felix.rpc.ShardID
-	164, // 178: felix.rpc.MirrorDiscovery.skipped:type_name -> felix.rpc.MirrorSkipped
-	171, // 179: felix.rpc.PutMirror.mirror:type_name -> felix.rpc.Mirror
-	169, // 180: felix.rpc.EndPromotion.observed:type_name -> felix.rpc.Cutover
-	169, // 181: felix.rpc.EndSchemaImport.observed:type_name -> felix.rpc.Cutover
-	172, // 182: felix.rpc.Mirror.source:type_name -> felix.rpc.MirrorSource
-	170, // 183: felix.rpc.Mirror.registry:type_name -> felix.rpc.MirrorRegistry
-	169, // 184: felix.rpc.Mirror.cutover:type_name -> felix.rpc.Cutover
-	176, // 185: felix.rpc.SyncMirror.topics:type_name -> felix.rpc.SourceTopic
-	203, // 186: felix.rpc.SourceTopic.configs:type_name -> felix.rpc.SourceTopic.ConfigsEntry
-	177, // 187: felix.rpc.SourceTopic.new:type_name -> felix.rpc.NewSourceTopic
-	179, // 188: felix.rpc.ReportMirroredShard.aborting:type_name -> felix.rpc.AbortedTransaction
+	165, // 178: felix.rpc.MirrorDiscovery.skipped:type_name -> felix.rpc.MirrorSkipped
+	172, // 179: felix.rpc.PutMirror.mirror:type_name -> felix.rpc.Mirror
+	170, // 180: felix.rpc.EndPromotion.observed:type_name -> felix.rpc.Cutover
+	170, // 181: felix.rpc.EndSchemaImport.observed:type_name -> felix.rpc.Cutover
+	173, // 182: felix.rpc.Mirror.source:type_name -> felix.rpc.MirrorSource
+	171, // 183: felix.rpc.Mirror.registry:type_name -> felix.rpc.MirrorRegistry
+	170, // 184: felix.rpc.Mirror.cutover:type_name -> felix.rpc.Cutover
+	177, // 185: felix.rpc.SyncMirror.topics:type_name -> felix.rpc.SourceTopic
+	204, // 186: felix.rpc.SourceTopic.configs:type_name -> felix.rpc.SourceTopic.ConfigsEntry
+	178, // 187: felix.rpc.SourceTopic.new:type_name -> felix.rpc.NewSourceTopic
+	180, // 188: felix.rpc.ReportMirroredShard.aborting:type_name -> felix.rpc.AbortedTransaction
 	32,  // 189: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
 	32,  // 190: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
 	32,  // 191: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
 	33,  // 192: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
 	9,   // 193: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
-	187, // 194: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
-	187, // 195: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
-	188, // 196: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
+	188, // 194: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
+	188, // 195: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
+	189, // 196: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
 	9,   // 197: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
-	190, // 198: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
-	190, // 199: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
+	191, // 198: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
+	191, // 199: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
 	8,   // 200: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
 	8,   // 201: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
 	53,  // 202: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
@@ -15593,7 +15650,7 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	0,   // 242: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
 	0,   // 243: felix.rpc.Mirrors.Status:input_type -> felix.rpc.Empty
 	159, // 244: felix.rpc.Mirrors.CopyGroup:input_type -> felix.rpc.CopiedGroup
-	161, // 245: felix.rpc.Mirrors.Applied:input_type -> felix.rpc.AppliedCheckpoint
+	162, // 245: felix.rpc.Mirrors.Applied:input_type -> felix.rpc.AppliedCheckpoint
 	0,   // 246: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
 	1,   // 247: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
 	18,  // 248: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
@@ -15635,7 +15692,7 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	65,  // 284: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
 	2,   // 285: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
 	157, // 286: felix.rpc.Mirrors.Status:output_type -> felix.rpc.MirrorReport
-	0,   // 287: felix.rpc.Mirrors.CopyGroup:output_type -> felix.rpc.Empty
+	160, // 287: felix.rpc.Mirrors.CopyGroup:output_type -> felix.rpc.CopyResult
 	0,   // 288: felix.rpc.Mirrors.Applied:output_type -> felix.rpc.Empty
 	246, // [246:289] is the sub-list for method output_type
 	203, // [203:246] is the sub-list for method input_type
@@ -15718,7 +15775,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc), len(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   204,
+			NumMessages:   205,
 			NumExtensions: 0,
 			NumServices:   16,
 		},
