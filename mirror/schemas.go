@@ -27,6 +27,8 @@ const (
 	schemaInterval = 30 * time.Second
 	// importTimeout limits one copy of a registry, which takes a request for each version.
 	importTimeout = 10 * time.Minute
+	// skippedSchemaIDs is the number of IDs that a failover leaves to the schemas that only the source has.
+	skippedSchemaIDs = 10_000
 )
 
 // newSourceRegistry returns a client for the registry of m's source, and a function that closes its connections.
@@ -208,6 +210,12 @@ func (o *Options) endImportMode(ctx context.Context, m *metadata.Mirror) error {
 	mode, _, err := importer.Mode.Get(ctx, target, "")
 	if err != nil || mode != importer.ModeImport {
 		return err
+	}
+	// Copied records may refer to schemas that were not copied. With those IDs, new schemas would decode them wrongly.
+	if slices.ContainsFunc(m.TopicsIn(o.Controller.Image()), func(t *metadata.Topic) bool { return t.Mirror.FailedOver }) {
+		if err := importer.SkipIDs(ctx, target, skippedSchemaIDs); err != nil {
+			return err
+		}
 	}
 	return importer.Mode.Set(ctx, target, "", importer.ModeReadWrite)
 }

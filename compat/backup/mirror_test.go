@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
@@ -76,4 +77,27 @@ func TestMirrorContinuesAfterAMoveARestartAndARestore(t *testing.T) {
 			next++
 		})
 	}
+
+	// A stopped topic stays writable, and a copied group keeps its offset.
+	source.ctl(ctx, "group reset-offsets copied --topic "+topic+" --to-offset 2 --execute")
+	awaitOffset := func() {
+		t.Helper()
+		client, err := kgo.NewClient(kgo.SeedBrokers(c.Addrs("kafka")...))
+		must(t, err)
+		defer client.Close()
+		eventually(ctx, t, func() error {
+			if offsets, err := kadm.NewClient(client).FetchOffsets(ctx, "copied"); offsets[topic][0].At != 2 {
+				return fmt.Errorf("the offsets are %v: %w", offsets, err)
+			}
+			return nil
+		})
+	}
+	awaitOffset()
+	c.ctl(ctx, "mirror failover m --yes")
+	location = t.TempDir()
+	id = c.backUp(ctx, location).ID
+	c.destroy()
+	c.restore(ctx, location, id, nil)
+	awaitOffset()
+	c.ctl(ctx, "produce "+topic+" local")
 }

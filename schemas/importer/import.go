@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net/http"
 	"slices"
 	"strings"
@@ -184,4 +185,34 @@ func (m *Import) copyVersions(ctx context.Context) error {
 		m.Progress(fmt.Sprintf("copied %d of %d versions", i+1, len(m.source.versions)))
 	}
 	return nil
+}
+
+// SkipIDs makes a registry in IMPORT mode leave n IDs unused after its highest. It imports a placeholder and deletes it,
+// which works because Felix never lowers its next ID. It can be repeated.
+func SkipIDs(ctx context.Context, c *sr.Client, n int) error {
+	const subject = "felix.skipped-ids"
+	s, err := readSnapshot(ctx, c, "target", func(string) {})
+	if err != nil {
+		return err
+	}
+	if _, interrupted := s.configs[subject]; !interrupted {
+		var highest int
+		for _, v := range s.versions {
+			highest = max(highest, v.id)
+		}
+		if highest > math.MaxInt32-n {
+			return nil // the registry then chooses random IDs
+		}
+		placeholder := sr.SubjectSchema{ID: highest + n, Version: 1, Schema: sr.Schema{
+			Schema: fmt.Sprintf(`{"type":"fixed","name":"skipped","size":%d}`, highest+n),
+		}}
+		if err := c.Do(ctx, http.MethodPost, VersionsPath(subject), placeholder, nil); err != nil {
+			return err
+		}
+	}
+	if _, err := c.DeleteSubject(ctx, subject, sr.SoftDelete); Ignore(err, sr.ErrSubjectSoftDeleted) != nil {
+		return err
+	}
+	_, err = c.DeleteSubject(ctx, subject, sr.HardDelete)
+	return err
 }

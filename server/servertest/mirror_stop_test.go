@@ -569,3 +569,29 @@ func TestSchemasFollowTheSourceWithTheirIDsUntilTheLastTopicStops(t *testing.T) 
 		must(t, err)
 	})
 }
+
+func TestFailoverDoesNotReuseTheIDsOfUncopiedSchemas(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		source, m, ctx := startTarget(t, 1), startTarget(t, 1), t.Context()
+		_, err := kadm.NewClient(source.kafka()).CreateTopic(ctx, 1, 1, nil, "orders")
+		must(t, err)
+		m.create(source.nodes[0].Addrs().Kafka, apitypes.MirrorSettings{
+			RegistryURL: new("http://" + source.nodes[0].Addrs().SchemaRegistry),
+		})
+		m.awaitEnd("orders", 0)
+		time.Sleep(5 * time.Second)
+		lost, err := source.registry().CreateSchema(ctx, "lost", sr.Schema{Schema: `"int"`})
+		must(t, err)
+		m.failOver()
+		within(t, time.Minute, func() error {
+			local, err := m.registry().CreateSchema(ctx, "local", sr.Schema{Schema: `"string"`})
+			if err == nil && local.ID <= lost.ID {
+				t.Errorf("a local schema has the ID %d", local.ID)
+			}
+			return err
+		})
+		if subjects, err := m.registry().Subjects(sr.WithParams(ctx, sr.ShowDeleted)); !slices.Equal(subjects, []string{"local"}) {
+			t.Errorf("the subjects are %q, %v", subjects, err)
+		}
+	})
+}
