@@ -55,7 +55,7 @@ func (c cluster) backUp(ctx context.Context, location string) (s summary) {
 // destroy kills all nodes and takes their data away.
 func (c cluster) destroy() {
 	must(c.t, c.Each(func(n *harness.Node) error {
-		return errors.Join(n.Kill(), os.Rename(c.nodeDir(n), c.nodeDir(n)+".old"))
+		return errors.Join(n.Kill(), os.RemoveAll(c.nodeDir(n)+".old"), os.Rename(c.nodeDir(n), c.nodeDir(n)+".old"))
 	}))
 }
 
