@@ -88,6 +88,8 @@ test: ## Run the quick test suite and the fuzz corpora, with fixed seeds. It nee
 
 # These are slow with the race detector and have little concurrency of their own, so only verify-race includes them.
 NO_RACE = /cmd/felixctl/internal/ctl$$|/wire$$|/format$$|/recordbatch$$|/internal/pattern$$|/internal/archtest$$
+# These take minutes with it. The tests of broker, replica and server/servertest run most of their code.
+NO_RACE := $(NO_RACE)|/felix/log$$|/felix/server$$|/admin/api$$|/admin/console$$
 
 .PHONY: test-race
 test-race: ## Run the quick test suite with the race detector. It needs a C compiler.
