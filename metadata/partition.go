@@ -23,6 +23,9 @@ type Partition struct {
 
 	// Transient is nil in most healthy, idle shards, which keeps partitions small. Use the accessors of Partition.
 	Transient *Transient
+
+	// Tier is nil unless the topic is tiered and a leader has sent an UpdateTier. It changes independently of Version.
+	Tier *Tier `rpc:"-"`
 }
 
 // ConsistencyOf returns the consistency level in effect for partition p of t.
@@ -50,7 +53,8 @@ func (t *Topic) UsesQuorum(p *Partition) bool {
 // Equal reports whether all fields of two assignments are equal.
 func (p *Partition) Equal(o *Partition) bool {
 	return p.Version == o.Version && p.Leader == o.Leader && p.Epoch == o.Epoch && p.TermStart == o.TermStart &&
-		slices.Equal(p.Replicas, o.Replicas) && (p.Transient == o.Transient || p.transient().equal(o.transient()))
+		slices.Equal(p.Replicas, o.Replicas) && (p.Transient == o.Transient || p.transient().equal(o.transient())) &&
+		p.Tier.Equal(o.Tier)
 }
 
 // InSync returns the replicas that are neither lagging nor recovering. The result must not be modified.

@@ -113,6 +113,9 @@ type Topic struct {
 
 	Mirror *MirroredTopic `rpc:"-"` // nil unless a mirror has created the topic
 
+	// TierGeneration is 0 unless remote.storage.enable is true. It is higher each time that tiering is switched on.
+	TierGeneration uint64 `rpc:"-"`
+
 	Owner string `rpc:"-"` // see Builder.ActAs
 }
 

@@ -20,7 +20,7 @@ var largeTypes = map[string]int{
 	// Its pipeline, authentication and throttling all act on one connection's state.
 	"kafkaproto.conn": 82,
 	// An immutable value with a lookup for each kind of resource.
-	"metadata.Image": 79,
+	"metadata.Image": 80,
 	// The public API, with a method for each operation.
 	"client.Client": 74,
 }
