@@ -215,7 +215,7 @@ func (c Cluster) ServeWatermarks(b *Broker) (stop func()) {
 			}
 			for p := range int32(len(t.Partitions)) {
 				if s := b.ShardIfOpen(t, p); s != nil && s.Term().Ended() == nil {
-					marks = append(marks, watermark{t.ID, p, RecordView{Shard: s}.Bounds().HighWatermark})
+					marks = append(marks, watermark{t.ID, p, Reader{Shard: s}.Bounds().HighWatermark})
 				}
 			}
 		}

@@ -365,7 +365,7 @@ func (h *txnHistory) readShard(n *simProcess, partition int32) (writes []int64, 
 		return nil, false
 	}
 	bounds := shard.Bounds()
-	chunks, _, err := CommittedView{shard}.Read(context.Background(), 0, 1<<20, true, nil)
+	chunks, _, err := shard.Committed().Read(context.Background(), 0, 1<<20, true, nil)
 	if err != nil {
 		return nil, false
 	}

@@ -56,7 +56,7 @@ type Shard struct {
 	*localShard
 	term *replica.Term
 
-	lastRun, stableRun atomic.Pointer[generationRun] // cached by RecordView
+	lastRun, stableRun atomic.Pointer[generationRun] // cached by Reader
 }
 
 // localShard is the part of an open shard that survives leadership changes. The Shards of successive terms share it.

@@ -116,7 +116,7 @@ func (p *page) read(ctx context.Context, shard *broker.Shard) error {
 		if p.end == p.next+1 {
 			maxBytes = 1 // the batch of one job, which is returned whole
 		}
-		chunks, _, err := broker.CommittedView{Shard: shard}.Read(ctx, p.next, maxBytes, true, nil)
+		chunks, _, err := shard.Committed().Read(ctx, p.next, maxBytes, true, nil)
 		for _, c := range chunks {
 			if err == nil {
 				err = p.addChunk(c.Data)

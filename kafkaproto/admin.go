@@ -53,7 +53,7 @@ type replicaView interface {
 
 var (
 	_ adminBackend = brokerAdapter{}
-	_ adminShard   = broker.RecordView{}
+	_ adminShard   = broker.Reader{}
 )
 
 // admin returns the server's backend as an adminBackend. It panics on the fake backend of the Produce and Fetch

@@ -10,7 +10,7 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-// shard is the subset of broker.RecordView used by Produce and Fetch.
+// shard is the subset of broker.Reader used by Produce and Fetch.
 type shard interface {
 	CheckEpoch(known ids.LeaderEpoch) error
 	Append(in broker.AppendInput) (broker.AppendResult, error)
@@ -142,27 +142,27 @@ func adaptBroker(b *broker.Broker) brokerAdapter {
 
 var (
 	_ backend = brokerAdapter{}
-	_ shard   = broker.RecordView{}
+	_ shard   = broker.Reader{}
 )
 
 // Shard implements backend.
 func (b brokerAdapter) Shard(t *metadata.Topic, partition int32) (shard, error) {
-	return recordView(b.Broker.Shard(t, partition))
+	return kafkaReader(b.Broker.Shard(t, partition))
 }
 
 // InSyncFollower implements backend.
 func (b brokerAdapter) InSyncFollower(t *metadata.Topic, partition int32) (shard, error) {
-	return recordView(b.Broker.InSyncFollower(t, partition))
+	return kafkaReader(b.Broker.InSyncFollower(t, partition))
 }
 
 // AwaitShard implements backend.
 func (b brokerAdapter) AwaitShard(ctx context.Context, id ids.ShardID, arrived time.Time) (shard, error) {
-	return recordView(b.Leaders.AwaitShard(ctx, id, arrived))
+	return kafkaReader(b.Leaders.AwaitShard(ctx, id, arrived))
 }
 
-func recordView(s *broker.Shard, err error) (shard, error) {
+func kafkaReader(s *broker.Shard, err error) (shard, error) {
 	if err != nil {
 		return nil, err
 	}
-	return broker.RecordView{Shard: s}, nil
+	return broker.Reader{Shard: s}, nil
 }

@@ -97,7 +97,7 @@ type fetchPart struct {
 	topic    *metadata.Topic
 	shard    shard
 	follower bool  // shard is not the leader
-	stable   bool  // shard is a broker.StableView
+	stable   bool  // shard is a broker.Reader for broker.ReadStable
 	err      error // guarded by fetchOp.mu while the fetch waits
 	waiting  bool  // guarded by fetchOp.mu
 	waiter   broker.Waiter

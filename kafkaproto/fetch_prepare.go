@@ -81,12 +81,13 @@ func (f *fetchOp) openPartition(c *call, p *fetchPart) (err error) {
 	if err != nil {
 		return err
 	}
-	view, isLog := sh.(broker.RecordView)
+	view, isLog := sh.(broker.Reader)
 	if isLog {
 		view.TrustCache, view.Regions = true, f.sendfile
-		if sh = view; f.readCommitted {
-			sh, p.stable = broker.StableView{RecordView: view}, true
+		if f.readCommitted {
+			view.Isolation, p.stable = broker.ReadStable, true
 		}
+		sh = view
 	}
 	p.shard = sh
 	p.bounds = sh.Bounds()
@@ -131,8 +132,8 @@ func (p *fetchPart) end(b broker.Bounds) ids.Offset {
 func (f *fetchOp) findAborted() {
 	for i := range f.parts {
 		p := &f.parts[i]
-		view, ok := p.shard.(broker.StableView)
-		if !ok || p.bytes == 0 {
+		view, ok := p.shard.(broker.Reader)
+		if !ok || !p.stable || p.bytes == 0 {
 			continue
 		}
 		var err error

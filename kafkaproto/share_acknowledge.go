@@ -176,7 +176,7 @@ func (r *shareRequest) findQueue(p *sharePart) error {
 	if err != nil {
 		return err
 	}
-	view, ok := opened.(broker.RecordView)
+	view, ok := opened.(broker.Reader)
 	if !ok || c.srv.opts.Queues == nil {
 		return errcode.New(errcode.Internal, "this server has no queues")
 	}

@@ -46,7 +46,7 @@ func (r *shareReader) Read(spans []queue.Span, maxRecords int) error {
 	for reads := 0; reads < maxShareReads && r.wantsMore(); reads++ {
 		span := &r.spans[0]
 		size := r.shard.AvailableBelow(span.Next, min(span.End, span.Next+ids.Offset(r.left)), r.space.limit-r.space.used)
-		chunks, _, err := broker.CommittedView{Shard: r.shard}.Read(r.ctx, span.Next, size+minShareReadBytes, true, nil)
+		chunks, _, err := r.shard.Committed().Read(r.ctx, span.Next, size+minShareReadBytes, true, nil)
 		for _, c := range chunks {
 			if err == nil {
 				err = r.addBatches(c)

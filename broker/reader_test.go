@@ -10,15 +10,15 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-func TestRecordViewHidesGenerationStarts(t *testing.T) {
+func TestReaderHidesGenerationStarts(t *testing.T) {
 	runWithFakeTime(t, log.SyncPeriodic, func(t *testing.T, tb *testBroker) {
 		topic := tb.meta.addTopic(t, "orders", 1, nil)
-		v := RecordView{Shard: tb.shard(t, topic, 0)}
+		v := Reader{Shard: tb.shard(t, topic, 0)}
 		tb.mustPublish(t, v.Shard, "a", "b")
 		for range 2 {
 			tb.setLeader(t, topic, topic.Partitions[0].Leader, v.Bounds().Epoch+1)
 			synctest.Wait()
-			v = RecordView{Shard: tb.shard(t, tb.meta.Image().TopicByID(topic.ID), 0)}
+			v = Reader{Shard: tb.shard(t, tb.meta.Image().TopicByID(topic.ID), 0)}
 			b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{Control: true})
 			b.Append(recordbatch.NoTimestamp, []byte{0, 0, 0, 1}, make([]byte, 6))
 			batch, _ := b.Build()

@@ -5,17 +5,49 @@ import (
 
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/replica"
 )
 
-// RecordView is a Shard without its generation-start batches, for Kafka clients. Reads skip these batches, and the high
-// watermark stays below them until a record follows. Some clients would deliver them to the application, and others
-// would never reach the end of a log that ends in one. Only logs that were written without dense offsets have them.
-type RecordView struct {
+// AbortedTransaction identifies the records of an aborted Kafka transaction.
+type AbortedTransaction = log.AbortedTransaction
+
+// Isolation selects the records that a Reader sees.
+type Isolation uint8
+
+const (
+	// ReadUncommitted is for Kafka's consumers of that name. They read up to the high watermark.
+	ReadUncommitted Isolation = iota
+	// ReadStable is for Kafka's read_committed consumers. They read up to the last stable offset, and remove the aborted
+	// records themselves with the result of Reader.Aborted.
+	ReadStable
+	// ReadCommitted is for native readers and queues. They get the last stable offset as the high watermark, and an empty
+	// batch in place of each aborted one.
+	ReadCommitted
+)
+
+// Reader is a Shard as one kind of consumer sees it. It is a small comparable value, and is safe for concurrent use.
+//
+// Kafka's consumers do not see generation-start batches: reads skip them, and the high watermark stays below them until
+// a record follows. Some clients would deliver them to the application, and others would never reach the end of a log
+// that ends in one. Only logs that were written without dense offsets have them.
+type Reader struct {
 	*Shard
-	// TrustCache and Regions apply to Read; see replica.ReadOptions.
+	Isolation Isolation
+	// TrustCache and Regions apply to Read, except with ReadCommitted; see replica.ReadOptions.
 	TrustCache, Regions bool
+}
+
+// Committed returns the Reader for ReadCommitted.
+func (s *Shard) Committed() Reader { return Reader{Shard: s, Isolation: ReadCommitted} }
+
+// End returns the first offset in b, a result of Bounds, that v may not read.
+func (v Reader) End(b Bounds) ids.Offset {
+	if v.Isolation == ReadUncommitted {
+		return b.HighWatermark
+	}
+	return b.LastStable
 }
 
 // generationRun is the range [from, end) of the consecutive generation-start batches that precede a high watermark.
@@ -25,9 +57,11 @@ type generationRun struct {
 }
 
 // Bounds is like Shard.Bounds, but may read the log once per leader epoch.
-func (v RecordView) Bounds() Bounds {
+func (v Reader) Bounds() Bounds {
 	b := v.Shard.Bounds()
-	if end := v.recordsEnd(b, b.HighWatermark); b.LastStable >= end {
+	if v.Isolation == ReadCommitted {
+		b.HighWatermark = b.LastStable
+	} else if end := v.recordsEnd(b, b.HighWatermark); b.LastStable >= end {
 		b.LastStable, b.HighWatermark = end, end
 	} else {
 		b.LastStable, b.HighWatermark = v.recordsEnd(b, b.LastStable), end
@@ -37,7 +71,7 @@ func (v RecordView) Bounds() Bounds {
 
 // InDeletedGap reports whether from is below the log start offset, but only generation starts were deleted at and after
 // it. A consumer that has read all records of an idle shard waits before those batches.
-func (v RecordView) InDeletedGap(from ids.Offset) bool {
+func (v Reader) InDeletedGap(from ids.Offset) bool {
 	if v.log == nil || from >= v.log.Bounds().Start {
 		return false
 	}
@@ -47,7 +81,7 @@ func (v RecordView) InDeletedGap(from ids.Offset) bool {
 
 // recordsEnd returns hw, which is b's high watermark or last stable offset, less the generation-start batches directly
 // before it.
-func (v RecordView) recordsEnd(b Bounds, hw ids.Offset) ids.Offset {
+func (v Reader) recordsEnd(b Bounds, hw ids.Offset) ids.Offset {
 	cached := &v.lastRun
 	if hw < b.HighWatermark {
 		cached = &v.stableRun
@@ -77,36 +111,49 @@ func (v RecordView) recordsEnd(b Bounds, hw ids.Offset) ids.Offset {
 	return run.from
 }
 
-// Wait is like Shard.Wait, but generation-start batches do not satisfy w. It may raise w.Until.
-func (v RecordView) Wait(w *Waiter) (waiting bool, err error) {
-	if b := v.Shard.Bounds(); w.Until <= b.HighWatermark && w.Until > v.recordsEnd(b, b.HighWatermark) {
-		w.Until = b.HighWatermark + 1
+// Wait is like Shard.Wait, but waits for records that v may read. It may raise w.Until and overwrite w.Level.
+func (v Reader) Wait(w *Waiter) (waiting bool, err error) {
+	if v.Isolation != ReadUncommitted {
+		w.Level = replica.Stable
+	}
+	if v.Isolation != ReadCommitted {
+		b := v.Shard.Bounds()
+		if end := v.End(b); w.Until <= end && w.Until > v.recordsEnd(b, end) {
+			w.Until = end + 1
+		}
 	}
 	return v.Shard.Wait(w)
 }
 
-// Available is like Shard.Available, but returns 0 if only generation-start batches remain.
-func (v RecordView) Available(from ids.Offset, limit int) int {
+// Available is like Shard.Available for the records that v may read.
+func (v Reader) Available(from ids.Offset, limit int) int {
 	if v.InDeletedGap(from) {
 		return limit
 	}
-	if from >= v.Bounds().HighWatermark {
-		return 0
+	if end := v.End(v.Bounds()); from < end {
+		return v.AvailableBelow(from, end, limit)
 	}
-	return v.Shard.Available(from, limit)
+	return 0
 }
 
-// Read is like Shard.Read, but skips leading generation-start batches and stops at a later one. In a deleted gap it
-// returns an empty batch that ends at the log start offset, because a consumer advances only when it receives a batch.
-func (v RecordView) Read(
+// Aborted is replica.Reader.Aborted.
+func (v Reader) Aborted(from ids.Offset, chunks []Chunk) ([]AbortedTransaction, error) {
+	return v.term.Reader(replica.ReadOptions{}).Aborted(from, chunks)
+}
+
+// Read appends the batches that v may read to dst; see replica.Reader.Read.
+//
+// For a Kafka consumer, it skips leading generation-start batches and stops at a later one. In a deleted gap it returns
+// an empty batch that ends at the log start offset, because a consumer advances only when it receives a batch.
+func (v Reader) Read(
 	ctx context.Context, from ids.Offset, maxBytes int, firstWhole bool, dst []Chunk,
 ) ([]Chunk, int, error) {
-	return v.read(ctx, replica.ReadOptions{}, from, maxBytes, firstWhole, dst)
-}
-
-func (v RecordView) read(
-	ctx context.Context, opts replica.ReadOptions, from ids.Offset, maxBytes int, firstWhole bool, dst []Chunk,
-) ([]Chunk, int, error) {
+	source := v.term.Reader(replica.ReadOptions{
+		Stable: v.Isolation != ReadUncommitted, TrustCache: v.TrustCache, Regions: v.Regions,
+	})
+	if v.Isolation == ReadCommitted {
+		return source.ReadCommitted(ctx, from, maxBytes, firstWhole, dst)
+	}
 	if err := v.term.CheckRead(); err != nil {
 		return dst, 0, err
 	}
@@ -116,9 +163,8 @@ func (v RecordView) read(
 		return append(dst, Chunk{Data: batch, Ref: buf.Wrap(batch)}), len(batch), nil
 	}
 	first := len(dst)
-	opts.TrustCache, opts.Regions = v.TrustCache, v.Regions
 	for {
-		all, _, err := v.term.Reader(opts).Read(ctx, from, maxBytes, firstWhole, dst)
+		all, _, err := source.Read(ctx, from, maxBytes, firstWhole, dst)
 		kept, n, resume := cutAtGenerationStart(all[first:])
 		if dst = all[:first+len(kept)]; err != nil || n > 0 || resume == ids.NoOffset {
 			return dst, n, err
@@ -159,8 +205,8 @@ func releaseChunks(chunks []Chunk) {
 	clear(chunks)
 }
 
-// DeleteRecords is like Shard.DeleteRecords, but NoOffset means the view's high watermark.
-func (v RecordView) DeleteRecords(ctx context.Context, to ids.Offset) (ids.Offset, error) {
+// DeleteRecords is like Shard.DeleteRecords, but NoOffset means v's high watermark.
+func (v Reader) DeleteRecords(ctx context.Context, to ids.Offset) (ids.Offset, error) {
 	if to == ids.NoOffset {
 		to = v.Bounds().HighWatermark
 	}
@@ -168,7 +214,7 @@ func (v RecordView) DeleteRecords(ctx context.Context, to ids.Offset) (ids.Offse
 }
 
 // Confirmed reports whether Confirm would succeed immediately.
-func (v RecordView) Confirmed() bool { return v.term.Confirmed() }
+func (v Reader) Confirmed() bool { return v.term.Confirmed() }
 
 // NeedsWait reports whether the producer must not be acknowledged before a Wait at r.Level.
 func (r *AppendResult) NeedsWait() bool { return r.NeedsSync || r.Level != replica.Local }
