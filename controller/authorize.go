@@ -88,7 +88,11 @@ func maySend(m *metadata.Image, from ids.NodeID, cmd metadata.Command) (allowed,
 		return known && c.Broker == sender.Broker, true
 	case metadata.ReportMirroredShard: // likewise accepted only from the shard's leader
 		return known && c.Broker == sender.Broker, true
-	case metadata.AllocateProducerIDs:
+	case metadata.UpdateTier: // likewise
+		return known && c.Leader == sender.Broker, true
+	case metadata.ReportTierStore:
+		return known && c.Broker == sender.Broker, true
+	case metadata.AllocateProducerIDs, metadata.FinishTierDeletion:
 		return known, false
 	case metadata.CreateTopics:
 		return known && len(c.Topics) == 1 && isCoordinatorTopic(c.Topics[0]), false

@@ -37,6 +37,8 @@ func (s *state) applyDelta(version uint64, d *metadatapb.Delta) error {
 	a.updateIdentities(d)
 	a.groupConfigs(d)
 	a.updatePartitions(d.PartitionUpdates)
+	// This discards the deletions that removing topics has recorded. The delta has those that are still pending.
+	b.SetTiering(a.tiering(d.Tiering, base))
 	if a.err != nil {
 		return fmt.Errorf("%w: %w", ErrCorrupt, a.err)
 	}
@@ -179,6 +181,7 @@ func (a *deltaApplier) topic(t *metadatapb.Topic) *metadata.Topic {
 		Owner:             t.Owner,
 		Partitions:        convert(t.Partitions, a.partition),
 		Mirror:            a.mirroredTopic(t),
+		TierGeneration:    t.TierGeneration,
 	}
 }
 
@@ -186,7 +189,7 @@ func (a *deltaApplier) partition(p *metadatapb.Partition) metadata.Partition {
 	out := metadata.Partition{
 		Leader: ids.BrokerID(p.Leader), Epoch: ids.LeaderEpoch(p.Epoch),
 		TermStart: ids.LeaderEpoch(p.TermStart), Version: p.Version,
-		Replicas: a.brokers(p.Replicas),
+		Replicas: a.brokers(p.Replicas), Tier: decodeTier(p.Tier),
 	}
 	out.SetTransient(metadata.Transient{
 		Target: a.brokers(p.Target), Lagging: a.brokers(p.Lagging),

@@ -53,6 +53,9 @@ func newDelta(from, to *metadata.Image) *metadatapb.Delta {
 	d.RemovedGroupConfigs = convert(removed.GroupConfigs, encodeGroupConfig)
 	d.Mirrors = convert(put.Mirrors, encodeMirror)
 	d.RemovedMirrors = convert(removed.Mirrors, func(m *metadata.Mirror) string { return m.Name })
+	if !from.Tiering().Equal(to.Tiering()) {
+		d.Tiering = encodeTiering(to.Tiering())
+	}
 	for _, t := range put.Topics {
 		addTopic(d, from.TopicByID(t.ID), t)
 	}
@@ -131,7 +134,7 @@ func encodeTopicSettings(t *metadata.Topic) *metadatapb.Topic {
 		Durable: t.Durable, KafkaSemantics: t.KafkaSemantics, Internal: t.Internal,
 		ReplicationFactor: int32(t.ReplicationFactor), Consistency: uint32(t.Consistency), Reported: t.Reported,
 		Kind: uint32(t.Kind), Delivery: uint32(t.Delivery), Routing: uint32(t.Routing),
-		Overrides: t.Overrides, Owner: t.Owner, Mirror: encodeMirroredTopic(t.Mirror),
+		Overrides: t.Overrides, Owner: t.Owner, Mirror: encodeMirroredTopic(t.Mirror), TierGeneration: t.TierGeneration,
 	}
 }
 
@@ -142,7 +145,7 @@ func encodePartition(p metadata.Partition) *metadatapb.Partition {
 	}
 	return &metadatapb.Partition{
 		Leader: int32(p.Leader), Epoch: int32(p.Epoch),
-		TermStart: int32(p.TermStart), Version: p.Version,
+		TermStart: int32(p.TermStart), Version: p.Version, Tier: encodeTier(p.Tier),
 		Origin: encodeBrokers(origin), MoveReason: uint32(p.MoveReason()), Pinned: p.Pinned(),
 		Replicas: encodeBrokers(p.Replicas), Target: encodeBrokers(p.Target()), Lagging: encodeBrokers(p.Lagging()),
 		Withdrawn: encodeBrokers(p.Withdrawn()), Recovering: encodeBrokers(p.Recovering()),

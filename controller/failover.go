@@ -68,15 +68,22 @@ func (e *partitionEditor) replaceDownLeader(t *metadata.Topic, p *metadata.Parti
 	}
 }
 
-// placeAfresh assigns p to one available broker, without its records. It reports whether there was such a broker.
+// placeAfresh assigns p to one available broker, without its local records. It reports whether there was one.
 func (e *partitionEditor) placeAfresh(p *metadata.Partition) bool {
 	brokers := filter(convert(e.b.Current().Nodes(), func(n metadata.Node) ids.BrokerID { return n.Broker }), e.available)
 	if len(brokers) == 0 {
 		return false
 	}
-	*p = metadata.Partition{Epoch: p.Epoch, Version: p.Version, Replicas: []ids.BrokerID{e.best(p, brokers)}}
-	startTerm(p, p.Replicas[0])
+	startEmpty(p, e.best(p, brokers))
 	return true
+}
+
+// startEmpty makes b the leader and only replica of p, and drops the state of the old replicas. The epoch and the
+// version continue, so that requests for the old assignment are still rejected. The records in the object store do not
+// depend on any replica, so the Tier stays.
+func startEmpty(p *metadata.Partition, b ids.BrokerID) {
+	*p = metadata.Partition{Epoch: p.Epoch, Version: p.Version, Replicas: []ids.BrokerID{b}, Tier: p.Tier}
+	startTerm(p, b)
 }
 
 // suspicions maps each broker to the brokers that it cannot reach.

@@ -157,10 +157,7 @@ func (e *partitionEditor) relocate(p *metadata.Partition, to ids.BrokerID) error
 	if !p.Moving() || p.Target()[0] != to || !e.available(to) {
 		return errcode.Newf(errcode.EligibleLeadersNotAvailable, "broker %d is not an available destination", to)
 	}
-	// The shard starts empty, so no state of the old replicas applies. The epoch and the version continue, so that
-	// requests for the old assignment are still rejected.
-	*p = metadata.Partition{Epoch: p.Epoch, Version: p.Version, Replicas: []ids.BrokerID{to}}
-	startTerm(p, to)
+	startEmpty(p, to)
 	return nil
 }
 

@@ -226,5 +226,6 @@ func removeNode(b *metadata.Builder, c metadata.RemoveNode) error {
 	n.Removed, n.Live = true, false // a node without shards has no use for its lease
 	b.PutNode(n)
 	b.RevokeNode(metadata.RevokeNode{ID: c.ID, AtMs: c.AtMs})
+	forgetTierStore(b, n.Broker)
 	return nil
 }

@@ -59,6 +59,15 @@ func (c *Controller) Propose(ctx context.Context, cmd metadata.Command) (metadat
 		m := c.Image()
 		return c.scratch(m).apply(m.Version(), cmd), nil
 	}
+	if report, ok := cmd.(metadata.ReportTierStore); ok && isRecorded(c.Image(), report) {
+		// The image may be outdated, and Sync rules that out without a log entry.
+		if err := c.Sync(ctx); err != nil {
+			return metadata.Result{}, err
+		}
+		if m := c.Image(); isRecorded(m, report) {
+			return metadata.Result{Version: m.Version(), Unchanged: true}, nil
+		}
+	}
 	var res metadata.Result
 	var err error
 	switch {

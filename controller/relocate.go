@@ -12,11 +12,15 @@ import (
 // get new broker IDs and are down until they register. A shard has fewer replicas than its factor if there are too few
 // brokers.
 //
+// The objects of tiered topics belong to the old cluster, so the result has no Tier and no pending deletion. The topics
+// stay tiered, and upload their records again. The version of img must be above every TierGeneration.
+//
 // The result is deterministic. The cluster ID is a hash of salt and the result, so nodes that were given different
 // arguments reject each other.
 func Relocate(img *metadata.Image, nodes []metadata.Node, salt string) (*metadata.Image, error) {
 	s, b := newState(img), metadata.NewBuilder(img)
 	b.DeleteNodes()
+	b.SetTiering(metadata.Tiering{})
 	for _, n := range nodes {
 		n.Broker, n.Live, n.MaxMetadataVersion = b.Current().NextBroker(), true, img.MetadataVersion()
 		b.SetNextBroker(n.Broker + 1)

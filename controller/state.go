@@ -188,7 +188,7 @@ func executeAccess(b *metadata.Builder, position uint64, cmd metadata.Command) (
 	return res
 }
 
-// executeFleet applies a command that concerns nodes or shard assignments.
+// executeFleet applies a command that concerns nodes, shard assignments or tiered storage.
 func executeFleet(b *metadata.Builder, position uint64, cmd metadata.Command) (res metadata.Result) {
 	switch c := cmd.(type) {
 	case metadata.RegisterNode:
@@ -211,6 +211,12 @@ func executeFleet(b *metadata.Builder, position uint64, cmd metadata.Command) (r
 		res.Items = reportLostReplicas(b, c)
 	case metadata.AbandonShard:
 		res.Err = abandonShard(b, c)
+	case metadata.ReportTierStore:
+		res.Err = reportTierStore(b, c)
+	case metadata.UpdateTier:
+		res.Err = updateTier(b, &c)
+	case metadata.FinishTierDeletion:
+		res.Err = finishTierDeletion(b, c)
 	default:
 		res = executeMoves(b, cmd)
 	}

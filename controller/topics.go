@@ -119,7 +119,8 @@ func checkOverrides(m map[string]string) (map[string]string, error) {
 	return kafkaconfig.CanonicalOverrides(m)
 }
 
-// putTopic resolves t's consistency level, checks the config size limit and stores t. It returns t on success.
+// putTopic resolves t's consistency level, checks the config size limit, switches tiering on or off and stores t. It
+// returns t on success. Every command that creates a topic or changes a client's overrides must use it.
 func putTopic(b *metadata.Builder, t *metadata.Topic) (*metadata.Topic, error) {
 	level, err := kafkaconfig.ParseConsistency(t.Overrides[metadata.ConfigConsistency])
 	if err != nil {
@@ -143,6 +144,10 @@ func putTopic(b *metadata.Builder, t *metadata.Topic) (*metadata.Topic, error) {
 			level = streamConsistency(level)
 		}
 		setConsistency(t, level.Resolve(t.ReplicationFactor))
+	}
+	// A rejected topic must leave b unchanged. This is the last step that can fail, because it parses the overrides too.
+	if err := switchTiering(b, t); err != nil {
+		return nil, err
 	}
 	if err := b.PutTopic(t); err != nil {
 		return nil, err
@@ -293,6 +298,9 @@ func setTopicDefaults(b *metadata.Builder, c metadata.SetTopicDefaults) error {
 		return err
 	}
 	if err := b.Current().MetadataVersion().RequireConfigs(next); err != nil {
+		return err
+	}
+	if err := checkDefaultsForTiering(b.Current(), next); err != nil {
 		return err
 	}
 	return b.SetTopicDefaults(next)

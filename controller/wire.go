@@ -70,6 +70,7 @@ type forwardable struct {
 	EndSchemaImport         *metadata.EndSchemaImport
 	FinalizeFeature         *metadata.FinalizeFeature
 	FinalizeMetadataVersion *metadata.FinalizeMetadataVersion
+	FinishTierDeletion      *metadata.FinishTierDeletion
 	InitializeTenant        *metadata.InitializeTenant
 	MoveShards              *metadata.MoveShards
 	PauseMirror             *metadata.PauseMirror
@@ -86,6 +87,7 @@ type forwardable struct {
 	RemoveNode              *metadata.RemoveNode
 	ReportLostReplicas      *metadata.ReportLostReplicas
 	ReportMirroredShard     *metadata.ReportMirroredShard
+	ReportTierStore         *metadata.ReportTierStore
 	RetireSigningKey        *metadata.RetireSigningKey
 	RevokeNode              *metadata.RevokeNode
 	RevokePrincipal         *metadata.RevokePrincipal
@@ -103,6 +105,7 @@ type forwardable struct {
 	ThrottleNode            *metadata.ThrottleNode
 	UpdateCache             *metadata.UpdateCache
 	UpdateStream            *metadata.UpdateStream
+	UpdateTier              *metadata.UpdateTier
 }
 
 func newForwardedProposal(req request, cmd metadata.Command) (*forwardedProposal, error) {

@@ -21,6 +21,8 @@ type Builder struct {
 	ownNamespaces bool            // m.namespaces is not shared with base
 	ownLoads      bool            // m.loads is not shared with base
 	ownQuotas     map[string]bool // tenants whose quota lists have been copied; nil until m.quotas is copied
+
+	ownTierDeletions bool // m.tiering.Deletions is not shared with base
 }
 
 // NewBuilder returns a Builder that starts from base. It never modifies base.
@@ -196,9 +198,11 @@ func (b *Builder) PutTopic(t *Topic) error {
 // differ.
 func (b *Builder) ReplaceTopic(old, t *Topic) { b.replace(old, t) }
 
-// DeleteTopic removes an existing topic. For a client-requested deletion, also call RecordDeletions.
+// DeleteTopic removes an existing topic, and schedules the deletion of its tiered objects. For a client-requested
+// deletion, also call RecordDeletions.
 func (b *Builder) DeleteTopic(t *Topic) {
 	b.deleteQueueConfigs(t)
+	b.RecordTierDeletion(t)
 	b.replace(t, nil)
 }
 

@@ -23,6 +23,7 @@ const (
 	shardMemoryBytes  = 2 << 10 // includes the broker's state for the open shard
 	objectMemoryBytes = 1 << 10 // a tenant, namespace, topic, cache or client quota
 	ruleMemoryBytes   = 128     // excludes the rule's text
+	tierMemoryBytes   = 512     // a Tier with a typical epoch history
 
 	// IncludedConfigBytes is the size of the configs that every topic is charged for in advance. It lets a user who is
 	// at a limit set a config such as retention.ms.
@@ -155,6 +156,10 @@ func (t *Topic) account() (string, *string, Footprint) {
 	f := TopicFootprint(1, len(t.Partitions))
 	f[ConfigBytes] = int64(max(OverrideBytes(t.Overrides)-IncludedConfigBytes, 0))
 	f[MemoryBytes] += f[ConfigBytes]
+	if t.Tiered() {
+		// Each Tier is charged in advance, so an UpdateTier can neither exceed a limit nor change the topic's owner.
+		f[MemoryBytes] += int64(len(t.Partitions)) * tierMemoryBytes
+	}
 	return t.Tenant, &t.Owner, f
 }
 

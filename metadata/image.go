@@ -35,7 +35,7 @@ type Image struct {
 
 	groupConfigs sortedSet[*GroupConfig]
 	mirrors      sortedSet[*Mirror]
-	tiering      *Tiering // nil if it is empty
+	tiering      *Tiering // nil means empty
 
 	footprint Footprint
 	holdings  sortedSet[*Holding]

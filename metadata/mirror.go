@@ -225,10 +225,11 @@ func (t *Topic) CheckWritable() error {
 }
 
 // IsMirroredConfig reports whether a mirror copies the named topic config. It does not copy those that concern
-// replication, because they depend on the cluster, or those that have no effect.
+// replication or tiered storage, because they depend on the cluster, or those that have no effect.
 func IsMirroredConfig(name string) bool {
 	d := kafkaconfig.TopicConfigByName(name)
-	return d != nil && d.Inapplicable() == "" && name != "min.insync.replicas" && name != ConfigConsistency
+	return d != nil && d.Inapplicable() == "" && !d.ConfiguresTiering() &&
+		name != "min.insync.replicas" && name != ConfigConsistency
 }
 
 // PutMirror creates a mirror or changes its settings. A change keeps the tenant, the cluster ID, Paused and the

@@ -1,6 +1,7 @@
 package metadata
 
 import (
+	"maps"
 	"slices"
 	"sort"
 
@@ -62,7 +63,7 @@ func (t *Tier) EpochAt(off ids.Offset) ids.LeaderEpoch {
 
 // Tiering is the cluster-wide state of tiered storage. It is immutable.
 type Tiering struct {
-	// StoreID identifies the object store that holds the cluster's objects. It is empty until the first UpdateTier, and
+	// StoreID identifies the object store that holds the cluster's objects. It is empty until the first manifest, and
 	// again once no topic is tiered and no deletion is pending.
 	StoreID string
 	// Nodes has the ID of the store that each broker last found. A broker that has no store, or found no ID in it, has
@@ -70,6 +71,14 @@ type Tiering struct {
 	Nodes map[ids.BrokerID]string
 	// Deletions lists the topics whose objects must be deleted, oldest first.
 	Deletions []TierDeletion
+	// LastGeneration is the highest TierGeneration that has been assigned.
+	LastGeneration uint64
+}
+
+// Equal reports whether t and o have the same content.
+func (t *Tiering) Equal(o *Tiering) bool {
+	return t == o || t.StoreID == o.StoreID && t.LastGeneration == o.LastGeneration && maps.Equal(t.Nodes, o.Nodes) &&
+		slices.Equal(t.Deletions, o.Deletions)
 }
 
 // TierDeletion records that a tiered topic was deleted, or that its tiering was switched off. It covers the topic's
@@ -87,15 +96,43 @@ func (m *Image) Tiering() *Tiering {
 	return m.tiering
 }
 
-// ReportTierStore records which object store a broker uses.
+// SetTiering replaces the cluster-wide state of tiered storage.
+func (b *Builder) SetTiering(t Tiering) { b.m.tiering, b.ownTierDeletions = &t, false }
+
+// RecordTierDeletion schedules the deletion of the objects of t, if it is tiered. DeleteTopic calls it.
+func (b *Builder) RecordTierDeletion(t *Topic) {
+	if !t.Tiered() {
+		return
+	}
+	next := *b.m.Tiering()
+	if !b.ownTierDeletions {
+		next.Deletions = slices.Clone(next.Deletions)
+	}
+	next.Deletions = append(next.Deletions, TierDeletion{Topic: t.ID, Generation: t.TierGeneration})
+	b.m.tiering, b.ownTierDeletions = &next, true
+}
+
+// Limits of tiered storage.
+const (
+	// MaxTierNameLength limits a store ID and the name of a manifest, in bytes.
+	MaxTierNameLength = 128
+	// MaxTierDeletions is the number of pending deletions at which tiering can no longer be switched on.
+	MaxTierDeletions = 10_000
+)
+
+// ConflictTierStore is the ConflictError code of an UpdateTier whose manifest is not in the cluster's object store.
+const ConflictTierStore = "tier_store"
+
+// ReportTierStore records which object store a broker uses. Proposing the recorded value writes no log entry.
 type ReportTierStore struct {
 	Broker  ids.BrokerID
 	StoreID string // see Tiering.Nodes
 }
 
 // UpdateTier replaces a partition's Tier. It fails with NotLeader unless Leader has led the partition without
-// interruption since Epoch. It fails with Conflict unless Tier.Generation is the topic's, Tier.Version follows the
-// current one, and StoreID is the cluster's.
+// interruption since Epoch, and with InvalidUpdateVersion unless Tier.Generation is the topic's and Tier.Version
+// follows the current one. It fails with InvalidRequest if Tier is malformed, and with ConflictTierStore if it names a
+// new manifest and StoreID is not the cluster's.
 type UpdateTier struct {
 	Shard  ids.ShardID
 	Leader ids.BrokerID

@@ -203,6 +203,8 @@ func (d *discovery) selectConfigs(topic string, list []kmsg.DescribeConfigsRespo
 			reason = "Felix does not have this config"
 		case def.Inapplicable() != "":
 			reason = "it has no effect in Felix"
+		case def.ConfiguresTiering():
+			reason = "tiered storage is configured on each cluster"
 		case !metadata.IsMirroredConfig(c.Name):
 			reason = "replication is configured on each cluster"
 		default:

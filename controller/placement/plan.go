@@ -94,7 +94,7 @@ func samePlacement(a, b metadata.Partition) bool {
 	if a.Equal(&b) {
 		return true
 	}
-	b.Version = a.Version
+	b.Version, b.Tier = a.Version, a.Tier
 	b.SetLagging(a.Lagging())
 	b.SetWithdrawn(a.Withdrawn())
 	return a.Equal(&b)

@@ -227,9 +227,8 @@ func (d *ConfigDef) Inapplicable() string {
 		return "segment files are deleted immediately, which does not disturb readers"
 	case "follower.replication.throttled.replicas", "leader.replication.throttled.replicas":
 		return "throttles apply to all new replicas, and never to other followers"
-	case "local.retention.bytes", "local.retention.ms", "remote.log.copy.disable", "remote.log.delete.on.disable",
-		"remote.copy.lag.bytes", "remote.copy.lag.ms", "remote.storage.enable":
-		return "tiered storage is not supported"
+	case "remote.copy.lag.bytes", "remote.copy.lag.ms":
+		return "a segment is uploaded as soon as it has rolled"
 	case "segment.index.bytes":
 		return "index files are written once and never preallocated"
 	case "segment.jitter.ms":

@@ -54,13 +54,13 @@ type TopicConfig struct {
 	UncleanLeaderElection  bool    // unclean.leader.election.enable; ignored
 	AcceptsDeadLetters     bool    // errors.deadletterqueue.group.enable
 
-	LocalRetentionBytes   int64 // local.retention.bytes; ignored
-	LocalRetentionMs      int64 // local.retention.ms; ignored
-	RemoteStorage         bool  // remote.storage.enable; always false
+	LocalRetentionBytes   int64 // local.retention.bytes; see LocalRetention
+	LocalRetentionMs      int64 // local.retention.ms; see LocalRetention
+	RemoteStorage         bool  // remote.storage.enable
 	RemoteCopyLagBytes    int64 // remote.copy.lag.bytes; ignored
 	RemoteCopyLagMs       int64 // remote.copy.lag.ms; ignored
-	RemoteCopyDisable     bool  // remote.log.copy.disable; ignored
-	RemoteDeleteOnDisable bool  // remote.log.delete.on.disable; ignored
+	RemoteCopyDisable     bool  // remote.log.copy.disable
+	RemoteDeleteOnDisable bool  // remote.log.delete.on.disable
 
 	LeaderThrottled   string // leader.replication.throttled.replicas; ignored
 	FollowerThrottled string // follower.replication.throttled.replicas; ignored
@@ -178,14 +178,11 @@ func setConfig(c *TopicConfig, name, value string) (string, error) {
 	return text, nil
 }
 
-// validate checks constraints between configs and rejects unsupported features.
+// validate checks constraints between configs. Those of tiered storage depend on the defaults; see CheckTiering.
 func (c *TopicConfig) validate() error {
-	switch {
-	case c.MinCompactionLagMs > c.MaxCompactionLagMs:
+	if c.MinCompactionLagMs > c.MaxCompactionLagMs {
 		return errcode.Newf(errcode.InvalidConfig, "conflict: min.compaction.lag.ms (%d) > max.compaction.lag.ms (%d)",
 			c.MinCompactionLagMs, c.MaxCompactionLagMs)
-	case c.RemoteStorage:
-		return errcode.Newf(errcode.InvalidConfig, "remote.storage.enable: this cluster has no tiered storage")
 	}
 	return nil
 }

@@ -137,7 +137,7 @@ func TestConfigValueValidation(t *testing.T) {
 		{"leader.replication.throttled.replicas", "0:1:2", rejected},
 		{"leader.replication.throttled.replicas", "", ""},
 		{"remote.storage.enable", "false", "false"},
-		{"remote.storage.enable", "true", rejected},
+		{"remote.storage.enable", "true", "true"},
 		{"remote.log.copy.disable", "true", "true"},
 		{"local.retention.ms", "-3", rejected},
 		{"local.retention.ms", "100", "100"},

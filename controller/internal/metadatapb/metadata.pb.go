@@ -72,6 +72,7 @@ type Delta struct {
 	RemovedGroupConfigs []*GroupConfig     `protobuf:"bytes,131,rep,name=removed_group_configs,json=removedGroupConfigs" json:"removed_group_configs,omitempty"`
 	Mirrors             []*Mirror          `protobuf:"bytes,200,rep,name=mirrors" json:"mirrors,omitempty"`
 	RemovedMirrors      []string           `protobuf:"bytes,201,rep,name=removed_mirrors,json=removedMirrors" json:"removed_mirrors,omitempty"`
+	Tiering             *Tiering           `protobuf:"bytes,202,opt,name=tiering" json:"tiering,omitempty"` // absent if it has not changed
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -389,6 +390,13 @@ func (x *Delta) GetMirrors() []*Mirror {
 func (x *Delta) GetRemovedMirrors() []string {
 	if x != nil {
 		return x.RemovedMirrors
+	}
+	return nil
+}
+
+func (x *Delta) GetTiering() *Tiering {
+	if x != nil {
+		return x.Tiering
 	}
 	return nil
 }
@@ -1474,6 +1482,7 @@ type Topic struct {
 	Reported          bool                   `protobuf:"varint,105,opt,name=reported" json:"reported,omitempty"` // Quorum commits wait for a report
 	Owner             string                 `protobuf:"bytes,140,opt,name=owner" json:"owner,omitempty"`
 	Mirror            *MirroredTopic         `protobuf:"bytes,200,opt,name=mirror" json:"mirror,omitempty"`
+	TierGeneration    uint64                 `protobuf:"varint,201,opt,name=tier_generation,json=tierGeneration" json:"tier_generation,omitempty"` // 0 unless the topic is tiered
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -1627,6 +1636,13 @@ func (x *Topic) GetMirror() *MirroredTopic {
 	return nil
 }
 
+func (x *Topic) GetTierGeneration() uint64 {
+	if x != nil {
+		return x.TierGeneration
+	}
+	return 0
+}
+
 type Partition struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	Leader            int32                  `protobuf:"zigzag32,1,opt,name=leader" json:"leader,omitempty"` // -1 if there is none
@@ -1645,6 +1661,7 @@ type Partition struct {
 	Replaced          []*Replacement         `protobuf:"bytes,12,rep,name=replaced" json:"replaced,omitempty"`
 	LeaderComplete    bool                   `protobuf:"varint,13,opt,name=leader_complete,json=leaderComplete" json:"leader_complete,omitempty"`
 	Abandoned         []int32                `protobuf:"varint,14,rep,packed,name=abandoned" json:"abandoned,omitempty"`
+	Tier              *Tier                  `protobuf:"bytes,200,opt,name=tier" json:"tier,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -1787,6 +1804,13 @@ func (x *Partition) GetLeaderComplete() bool {
 func (x *Partition) GetAbandoned() []int32 {
 	if x != nil {
 		return x.Abandoned
+	}
+	return nil
+}
+
+func (x *Partition) GetTier() *Tier {
+	if x != nil {
+		return x.Tier
 	}
 	return nil
 }
@@ -2836,11 +2860,299 @@ func (x *AbortedTransaction) GetFirst() int64 {
 	return 0
 }
 
+type Tier struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Generation    uint64                 `protobuf:"varint,1,opt,name=generation" json:"generation,omitempty"`
+	Version       uint64                 `protobuf:"varint,2,opt,name=version" json:"version,omitempty"`
+	Start         int64                  `protobuf:"varint,3,opt,name=start" json:"start,omitempty"`
+	End           int64                  `protobuf:"varint,4,opt,name=end" json:"end,omitempty"`
+	First         int64                  `protobuf:"varint,5,opt,name=first" json:"first,omitempty"`
+	Manifest      string                 `protobuf:"bytes,6,opt,name=manifest" json:"manifest,omitempty"`
+	Objects       int64                  `protobuf:"varint,7,opt,name=objects" json:"objects,omitempty"`
+	Bytes         int64                  `protobuf:"varint,8,opt,name=bytes" json:"bytes,omitempty"`
+	MaxTimestamp  int64                  `protobuf:"varint,9,opt,name=max_timestamp,json=maxTimestamp" json:"max_timestamp,omitempty"`
+	Epochs        []*EpochStart          `protobuf:"bytes,10,rep,name=epochs" json:"epochs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Tier) Reset() {
+	*x = Tier{}
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Tier) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Tier) ProtoMessage() {}
+
+func (x *Tier) ProtoReflect() protoreflect.Message {
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Tier.ProtoReflect.Descriptor instead.
+func (*Tier) Descriptor() ([]byte, []int) {
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *Tier) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *Tier) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *Tier) GetStart() int64 {
+	if x != nil {
+		return x.Start
+	}
+	return 0
+}
+
+func (x *Tier) GetEnd() int64 {
+	if x != nil {
+		return x.End
+	}
+	return 0
+}
+
+func (x *Tier) GetFirst() int64 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *Tier) GetManifest() string {
+	if x != nil {
+		return x.Manifest
+	}
+	return ""
+}
+
+func (x *Tier) GetObjects() int64 {
+	if x != nil {
+		return x.Objects
+	}
+	return 0
+}
+
+func (x *Tier) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *Tier) GetMaxTimestamp() int64 {
+	if x != nil {
+		return x.MaxTimestamp
+	}
+	return 0
+}
+
+func (x *Tier) GetEpochs() []*EpochStart {
+	if x != nil {
+		return x.Epochs
+	}
+	return nil
+}
+
+type EpochStart struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Epoch         int32                  `protobuf:"varint,1,opt,name=epoch" json:"epoch,omitempty"`
+	Offset        int64                  `protobuf:"varint,2,opt,name=offset" json:"offset,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EpochStart) Reset() {
+	*x = EpochStart{}
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EpochStart) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EpochStart) ProtoMessage() {}
+
+func (x *EpochStart) ProtoReflect() protoreflect.Message {
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EpochStart.ProtoReflect.Descriptor instead.
+func (*EpochStart) Descriptor() ([]byte, []int) {
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *EpochStart) GetEpoch() int32 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *EpochStart) GetOffset() int64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+type TierDeletion struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Topic         []byte                 `protobuf:"bytes,1,opt,name=topic" json:"topic,omitempty"`
+	Generation    uint64                 `protobuf:"varint,2,opt,name=generation" json:"generation,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TierDeletion) Reset() {
+	*x = TierDeletion{}
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TierDeletion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TierDeletion) ProtoMessage() {}
+
+func (x *TierDeletion) ProtoReflect() protoreflect.Message {
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TierDeletion.ProtoReflect.Descriptor instead.
+func (*TierDeletion) Descriptor() ([]byte, []int) {
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *TierDeletion) GetTopic() []byte {
+	if x != nil {
+		return x.Topic
+	}
+	return nil
+}
+
+func (x *TierDeletion) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+type Tiering struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	StoreId        string                 `protobuf:"bytes,1,opt,name=store_id,json=storeId" json:"store_id,omitempty"`
+	Nodes          map[int32]string       `protobuf:"bytes,2,rep,name=nodes" json:"nodes,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // store IDs by broker ID
+	Deletions      []*TierDeletion        `protobuf:"bytes,3,rep,name=deletions" json:"deletions,omitempty"`
+	LastGeneration uint64                 `protobuf:"varint,4,opt,name=last_generation,json=lastGeneration" json:"last_generation,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *Tiering) Reset() {
+	*x = Tiering{}
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Tiering) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Tiering) ProtoMessage() {}
+
+func (x *Tiering) ProtoReflect() protoreflect.Message {
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Tiering.ProtoReflect.Descriptor instead.
+func (*Tiering) Descriptor() ([]byte, []int) {
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *Tiering) GetStoreId() string {
+	if x != nil {
+		return x.StoreId
+	}
+	return ""
+}
+
+func (x *Tiering) GetNodes() map[int32]string {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+func (x *Tiering) GetDeletions() []*TierDeletion {
+	if x != nil {
+		return x.Deletions
+	}
+	return nil
+}
+
+func (x *Tiering) GetLastGeneration() uint64 {
+	if x != nil {
+		return x.LastGeneration
+	}
+	return 0
+}
+
 var File_controller_internal_metadatapb_metadata_proto protoreflect.FileDescriptor
 
 const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\n" +
-	"-controller/internal/metadatapb/metadata.proto\x12\x0efelix.metadata\"\x88\x11\n" +
+	"-controller/internal/metadatapb/metadata.proto\x12\x0efelix.metadata\"\xbc\x11\n" +
 	"\x05Delta\x12)\n" +
 	"\x10metadata_version\x18\x01 \x01(\rR\x0fmetadataVersion\x12#\n" +
 	"\rimage_version\x18\x02 \x01(\x04R\fimageVersion\x12\x12\n" +
@@ -2887,7 +3199,8 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\rgroup_configs\x18\x82\x01 \x03(\v2\x1b.felix.metadata.GroupConfigR\fgroupConfigs\x12P\n" +
 	"\x15removed_group_configs\x18\x83\x01 \x03(\v2\x1b.felix.metadata.GroupConfigR\x13removedGroupConfigs\x121\n" +
 	"\amirrors\x18\xc8\x01 \x03(\v2\x16.felix.metadata.MirrorR\amirrors\x12(\n" +
-	"\x0fremoved_mirrors\x18\xc9\x01 \x03(\tR\x0eremovedMirrors\x1a@\n" +
+	"\x0fremoved_mirrors\x18\xc9\x01 \x03(\tR\x0eremovedMirrors\x122\n" +
+	"\atiering\x18\xca\x01 \x01(\v2\x17.felix.metadata.TieringR\atiering\x1a@\n" +
 	"\x12TopicDefaultsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9e\x06\n" +
@@ -2999,7 +3312,7 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\rsubscriptions\x18\x03 \x01(\x03R\rsubscriptions\x12\x1f\n" +
 	"\vcache_bytes\x18\x04 \x01(\x03R\n" +
 	"cacheBytes\x12#\n" +
-	"\rstorage_bytes\x18\x05 \x01(\x03R\fstorageBytes\"\x83\x05\n" +
+	"\rstorage_bytes\x18\x05 \x01(\x03R\fstorageBytes\"\xad\x05\n" +
 	"\x05Topic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x1c\n" +
@@ -3020,10 +3333,11 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"partitions\x12\x1a\n" +
 	"\breported\x18i \x01(\bR\breported\x12\x15\n" +
 	"\x05owner\x18\x8c\x01 \x01(\tR\x05owner\x126\n" +
-	"\x06mirror\x18\xc8\x01 \x01(\v2\x1d.felix.metadata.MirroredTopicR\x06mirror\x1a<\n" +
+	"\x06mirror\x18\xc8\x01 \x01(\v2\x1d.felix.metadata.MirroredTopicR\x06mirror\x12(\n" +
+	"\x0ftier_generation\x18\xc9\x01 \x01(\x04R\x0etierGeneration\x1a<\n" +
 	"\x0eOverridesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xfe\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa9\x04\n" +
 	"\tPartition\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\x11R\x06leader\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x05R\x05epoch\x12\x1a\n" +
@@ -3045,7 +3359,8 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	" \x01(\rR\x11formerConsistency\x127\n" +
 	"\breplaced\x18\f \x03(\v2\x1b.felix.metadata.ReplacementR\breplaced\x12'\n" +
 	"\x0fleader_complete\x18\r \x01(\bR\x0eleaderComplete\x12\x1c\n" +
-	"\tabandoned\x18\x0e \x03(\x05R\tabandoned\"e\n" +
+	"\tabandoned\x18\x0e \x03(\x05R\tabandoned\x12)\n" +
+	"\x04tier\x18\xc8\x01 \x01(\v2\x14.felix.metadata.TierR\x04tier\"e\n" +
 	"\vReplacement\x12\x16\n" +
 	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12\x1c\n" +
 	"\tdirectory\x18\x02 \x01(\tR\tdirectory\x12 \n" +
@@ -3149,7 +3464,39 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x12AbortedTransaction\x12\x1f\n" +
 	"\vproducer_id\x18\x01 \x01(\x03R\n" +
 	"producerId\x12\x14\n" +
-	"\x05first\x18\x02 \x01(\x03R\x05firstBAZ8github.com/felixlog/felix/controller/internal/metadatapb\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
+	"\x05first\x18\x02 \x01(\x03R\x05first\"\xa3\x02\n" +
+	"\x04Tier\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x01 \x01(\x04R\n" +
+	"generation\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x14\n" +
+	"\x05start\x18\x03 \x01(\x03R\x05start\x12\x10\n" +
+	"\x03end\x18\x04 \x01(\x03R\x03end\x12\x14\n" +
+	"\x05first\x18\x05 \x01(\x03R\x05first\x12\x1a\n" +
+	"\bmanifest\x18\x06 \x01(\tR\bmanifest\x12\x18\n" +
+	"\aobjects\x18\a \x01(\x03R\aobjects\x12\x14\n" +
+	"\x05bytes\x18\b \x01(\x03R\x05bytes\x12#\n" +
+	"\rmax_timestamp\x18\t \x01(\x03R\fmaxTimestamp\x122\n" +
+	"\x06epochs\x18\n" +
+	" \x03(\v2\x1a.felix.metadata.EpochStartR\x06epochs\":\n" +
+	"\n" +
+	"EpochStart\x12\x14\n" +
+	"\x05epoch\x18\x01 \x01(\x05R\x05epoch\x12\x16\n" +
+	"\x06offset\x18\x02 \x01(\x03R\x06offset\"D\n" +
+	"\fTierDeletion\x12\x14\n" +
+	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x02 \x01(\x04R\n" +
+	"generation\"\xfd\x01\n" +
+	"\aTiering\x12\x19\n" +
+	"\bstore_id\x18\x01 \x01(\tR\astoreId\x128\n" +
+	"\x05nodes\x18\x02 \x03(\v2\".felix.metadata.Tiering.NodesEntryR\x05nodes\x12:\n" +
+	"\tdeletions\x18\x03 \x03(\v2\x1c.felix.metadata.TierDeletionR\tdeletions\x12'\n" +
+	"\x0flast_generation\x18\x04 \x01(\x04R\x0elastGeneration\x1a8\n" +
+	"\n" +
+	"NodesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\x05R\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01BAZ8github.com/felixlog/felix/controller/internal/metadatapb\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_controller_internal_metadatapb_metadata_proto_rawDescOnce sync.Once
@@ -3163,7 +3510,7 @@ func file_controller_internal_metadatapb_metadata_proto_rawDescGZIP() []byte {
 	return file_controller_internal_metadatapb_metadata_proto_rawDescData
 }
 
-var file_controller_internal_metadatapb_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_controller_internal_metadatapb_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_controller_internal_metadatapb_metadata_proto_goTypes = []any{
 	(*Delta)(nil),              // 0: felix.metadata.Delta
 	(*Node)(nil),               // 1: felix.metadata.Node
@@ -3190,12 +3537,17 @@ var file_controller_internal_metadatapb_metadata_proto_goTypes = []any{
 	(*MirroredTopic)(nil),      // 22: felix.metadata.MirroredTopic
 	(*MirroredShard)(nil),      // 23: felix.metadata.MirroredShard
 	(*AbortedTransaction)(nil), // 24: felix.metadata.AbortedTransaction
-	nil,                        // 25: felix.metadata.Delta.TopicDefaultsEntry
-	nil,                        // 26: felix.metadata.Topic.OverridesEntry
-	nil,                        // 27: felix.metadata.GroupConfig.ValuesEntry
+	(*Tier)(nil),               // 25: felix.metadata.Tier
+	(*EpochStart)(nil),         // 26: felix.metadata.EpochStart
+	(*TierDeletion)(nil),       // 27: felix.metadata.TierDeletion
+	(*Tiering)(nil),            // 28: felix.metadata.Tiering
+	nil,                        // 29: felix.metadata.Delta.TopicDefaultsEntry
+	nil,                        // 30: felix.metadata.Topic.OverridesEntry
+	nil,                        // 31: felix.metadata.GroupConfig.ValuesEntry
+	nil,                        // 32: felix.metadata.Tiering.NodesEntry
 }
 var file_controller_internal_metadatapb_metadata_proto_depIdxs = []int32{
-	25, // 0: felix.metadata.Delta.topic_defaults:type_name -> felix.metadata.Delta.TopicDefaultsEntry
+	29, // 0: felix.metadata.Delta.topic_defaults:type_name -> felix.metadata.Delta.TopicDefaultsEntry
 	9,  // 1: felix.metadata.Delta.receipts:type_name -> felix.metadata.Receipt
 	1,  // 2: felix.metadata.Delta.nodes:type_name -> felix.metadata.Node
 	2,  // 3: felix.metadata.Delta.tenants:type_name -> felix.metadata.Tenant
@@ -3220,24 +3572,29 @@ var file_controller_internal_metadatapb_metadata_proto_depIdxs = []int32{
 	20, // 22: felix.metadata.Delta.group_configs:type_name -> felix.metadata.GroupConfig
 	20, // 23: felix.metadata.Delta.removed_group_configs:type_name -> felix.metadata.GroupConfig
 	21, // 24: felix.metadata.Delta.mirrors:type_name -> felix.metadata.Mirror
-	3,  // 25: felix.metadata.Tenant.keys:type_name -> felix.metadata.SigningKey
-	7,  // 26: felix.metadata.Tenant.issuers:type_name -> felix.metadata.Issuer
-	11, // 27: felix.metadata.Tenant.quota:type_name -> felix.metadata.Limits
-	5,  // 28: felix.metadata.User.credentials:type_name -> felix.metadata.Credential
-	11, // 29: felix.metadata.Namespace.quota:type_name -> felix.metadata.Limits
-	26, // 30: felix.metadata.Topic.overrides:type_name -> felix.metadata.Topic.OverridesEntry
-	13, // 31: felix.metadata.Topic.partitions:type_name -> felix.metadata.Partition
-	22, // 32: felix.metadata.Topic.mirror:type_name -> felix.metadata.MirroredTopic
-	14, // 33: felix.metadata.Partition.replaced:type_name -> felix.metadata.Replacement
-	13, // 34: felix.metadata.PartitionUpdate.partition:type_name -> felix.metadata.Partition
-	27, // 35: felix.metadata.GroupConfig.values:type_name -> felix.metadata.GroupConfig.ValuesEntry
-	23, // 36: felix.metadata.MirroredTopic.shards:type_name -> felix.metadata.MirroredShard
-	24, // 37: felix.metadata.MirroredShard.aborted:type_name -> felix.metadata.AbortedTransaction
-	38, // [38:38] is the sub-list for method output_type
-	38, // [38:38] is the sub-list for method input_type
-	38, // [38:38] is the sub-list for extension type_name
-	38, // [38:38] is the sub-list for extension extendee
-	0,  // [0:38] is the sub-list for field type_name
+	28, // 25: felix.metadata.Delta.tiering:type_name -> felix.metadata.Tiering
+	3,  // 26: felix.metadata.Tenant.keys:type_name -> felix.metadata.SigningKey
+	7,  // 27: felix.metadata.Tenant.issuers:type_name -> felix.metadata.Issuer
+	11, // 28: felix.metadata.Tenant.quota:type_name -> felix.metadata.Limits
+	5,  // 29: felix.metadata.User.credentials:type_name -> felix.metadata.Credential
+	11, // 30: felix.metadata.Namespace.quota:type_name -> felix.metadata.Limits
+	30, // 31: felix.metadata.Topic.overrides:type_name -> felix.metadata.Topic.OverridesEntry
+	13, // 32: felix.metadata.Topic.partitions:type_name -> felix.metadata.Partition
+	22, // 33: felix.metadata.Topic.mirror:type_name -> felix.metadata.MirroredTopic
+	14, // 34: felix.metadata.Partition.replaced:type_name -> felix.metadata.Replacement
+	25, // 35: felix.metadata.Partition.tier:type_name -> felix.metadata.Tier
+	13, // 36: felix.metadata.PartitionUpdate.partition:type_name -> felix.metadata.Partition
+	31, // 37: felix.metadata.GroupConfig.values:type_name -> felix.metadata.GroupConfig.ValuesEntry
+	23, // 38: felix.metadata.MirroredTopic.shards:type_name -> felix.metadata.MirroredShard
+	24, // 39: felix.metadata.MirroredShard.aborted:type_name -> felix.metadata.AbortedTransaction
+	26, // 40: felix.metadata.Tier.epochs:type_name -> felix.metadata.EpochStart
+	32, // 41: felix.metadata.Tiering.nodes:type_name -> felix.metadata.Tiering.NodesEntry
+	27, // 42: felix.metadata.Tiering.deletions:type_name -> felix.metadata.TierDeletion
+	43, // [43:43] is the sub-list for method output_type
+	43, // [43:43] is the sub-list for method input_type
+	43, // [43:43] is the sub-list for extension type_name
+	43, // [43:43] is the sub-list for extension extendee
+	0,  // [0:43] is the sub-list for field type_name
 }
 
 func init() { file_controller_internal_metadatapb_metadata_proto_init() }
@@ -3251,7 +3608,7 @@ func file_controller_internal_metadatapb_metadata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_controller_internal_metadatapb_metadata_proto_rawDesc), len(file_controller_internal_metadatapb_metadata_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   28,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -4215,6 +4215,9 @@ type Command struct {
 	//	*Command_StopMirror
 	//	*Command_EndPromotion
 	//	*Command_EndSchemaImport
+	//	*Command_ReportTierStore
+	//	*Command_UpdateTier
+	//	*Command_FinishTierDeletion
 	Command       isCommand_Command `protobuf_oneof:"command"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4806,6 +4809,33 @@ func (x *Command) GetEndSchemaImport() *EndSchemaImport {
 	return nil
 }
 
+func (x *Command) GetReportTierStore() *ReportTierStore {
+	if x != nil {
+		if x, ok := x.Command.(*Command_ReportTierStore); ok {
+			return x.ReportTierStore
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetUpdateTier() *UpdateTier {
+	if x != nil {
+		if x, ok := x.Command.(*Command_UpdateTier); ok {
+			return x.UpdateTier
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetFinishTierDeletion() *FinishTierDeletion {
+	if x != nil {
+		if x, ok := x.Command.(*Command_FinishTierDeletion); ok {
+			return x.FinishTierDeletion
+		}
+	}
+	return nil
+}
+
 type isCommand_Command interface {
 	isCommand_Command()
 }
@@ -5054,6 +5084,18 @@ type Command_EndSchemaImport struct {
 	EndSchemaImport *EndSchemaImport `protobuf:"bytes,207,opt,name=end_schema_import,json=endSchemaImport,oneof"`
 }
 
+type Command_ReportTierStore struct {
+	ReportTierStore *ReportTierStore `protobuf:"bytes,208,opt,name=report_tier_store,json=reportTierStore,oneof"`
+}
+
+type Command_UpdateTier struct {
+	UpdateTier *UpdateTier `protobuf:"bytes,209,opt,name=update_tier,json=updateTier,oneof"`
+}
+
+type Command_FinishTierDeletion struct {
+	FinishTierDeletion *FinishTierDeletion `protobuf:"bytes,210,opt,name=finish_tier_deletion,json=finishTierDeletion,oneof"`
+}
+
 func (*Command_AbandonShard) isCommand_Command() {}
 
 func (*Command_ActivateSigningKey) isCommand_Command() {}
@@ -5175,6 +5217,12 @@ func (*Command_StopMirror) isCommand_Command() {}
 func (*Command_EndPromotion) isCommand_Command() {}
 
 func (*Command_EndSchemaImport) isCommand_Command() {}
+
+func (*Command_ReportTierStore) isCommand_Command() {}
+
+func (*Command_UpdateTier) isCommand_Command() {}
+
+func (*Command_FinishTierDeletion) isCommand_Command() {}
 
 type AbandonShard struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -12768,6 +12816,398 @@ func (x *NewSourceTopic) GetReplicationFactor() int32 {
 	return 0
 }
 
+type ReportTierStore struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Broker        *int32                 `protobuf:"varint,1,opt,name=broker" json:"broker,omitempty"`
+	StoreId       *string                `protobuf:"bytes,2,opt,name=store_id,json=storeId" json:"store_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportTierStore) Reset() {
+	*x = ReportTierStore{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportTierStore) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportTierStore) ProtoMessage() {}
+
+func (x *ReportTierStore) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportTierStore.ProtoReflect.Descriptor instead.
+func (*ReportTierStore) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{179}
+}
+
+func (x *ReportTierStore) GetBroker() int32 {
+	if x != nil && x.Broker != nil {
+		return *x.Broker
+	}
+	return 0
+}
+
+func (x *ReportTierStore) GetStoreId() string {
+	if x != nil && x.StoreId != nil {
+		return *x.StoreId
+	}
+	return ""
+}
+
+type UpdateTier struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Shard         *ShardID               `protobuf:"bytes,1,opt,name=shard" json:"shard,omitempty"`
+	Leader        *int32                 `protobuf:"varint,2,opt,name=leader" json:"leader,omitempty"`
+	Epoch         *int32                 `protobuf:"varint,3,opt,name=epoch" json:"epoch,omitempty"`
+	StoreId       *string                `protobuf:"bytes,4,opt,name=store_id,json=storeId" json:"store_id,omitempty"`
+	Tier          *Tier                  `protobuf:"bytes,5,opt,name=tier" json:"tier,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateTier) Reset() {
+	*x = UpdateTier{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateTier) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateTier) ProtoMessage() {}
+
+func (x *UpdateTier) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateTier.ProtoReflect.Descriptor instead.
+func (*UpdateTier) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{180}
+}
+
+func (x *UpdateTier) GetShard() *ShardID {
+	if x != nil {
+		return x.Shard
+	}
+	return nil
+}
+
+func (x *UpdateTier) GetLeader() int32 {
+	if x != nil && x.Leader != nil {
+		return *x.Leader
+	}
+	return 0
+}
+
+func (x *UpdateTier) GetEpoch() int32 {
+	if x != nil && x.Epoch != nil {
+		return *x.Epoch
+	}
+	return 0
+}
+
+func (x *UpdateTier) GetStoreId() string {
+	if x != nil && x.StoreId != nil {
+		return *x.StoreId
+	}
+	return ""
+}
+
+func (x *UpdateTier) GetTier() *Tier {
+	if x != nil {
+		return x.Tier
+	}
+	return nil
+}
+
+type FinishTierDeletion struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	TierDeletion  *TierDeletion          `protobuf:"bytes,1,opt,name=tier_deletion,json=tierDeletion" json:"tier_deletion,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FinishTierDeletion) Reset() {
+	*x = FinishTierDeletion{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FinishTierDeletion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FinishTierDeletion) ProtoMessage() {}
+
+func (x *FinishTierDeletion) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FinishTierDeletion.ProtoReflect.Descriptor instead.
+func (*FinishTierDeletion) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{181}
+}
+
+func (x *FinishTierDeletion) GetTierDeletion() *TierDeletion {
+	if x != nil {
+		return x.TierDeletion
+	}
+	return nil
+}
+
+type Tier struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Generation    *uint64                `protobuf:"varint,1,opt,name=generation" json:"generation,omitempty"`
+	Version       *uint64                `protobuf:"varint,2,opt,name=version" json:"version,omitempty"`
+	Start         *int64                 `protobuf:"varint,3,opt,name=start" json:"start,omitempty"`
+	End           *int64                 `protobuf:"varint,4,opt,name=end" json:"end,omitempty"`
+	First         *int64                 `protobuf:"varint,5,opt,name=first" json:"first,omitempty"`
+	Manifest      *string                `protobuf:"bytes,6,opt,name=manifest" json:"manifest,omitempty"`
+	Objects       *int64                 `protobuf:"varint,7,opt,name=objects" json:"objects,omitempty"`
+	Bytes         *int64                 `protobuf:"varint,8,opt,name=bytes" json:"bytes,omitempty"`
+	MaxTimestamp  *int64                 `protobuf:"varint,9,opt,name=max_timestamp,json=maxTimestamp" json:"max_timestamp,omitempty"`
+	Epochs        []*EpochStart          `protobuf:"bytes,10,rep,name=epochs" json:"epochs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Tier) Reset() {
+	*x = Tier{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Tier) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Tier) ProtoMessage() {}
+
+func (x *Tier) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Tier.ProtoReflect.Descriptor instead.
+func (*Tier) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{182}
+}
+
+func (x *Tier) GetGeneration() uint64 {
+	if x != nil && x.Generation != nil {
+		return *x.Generation
+	}
+	return 0
+}
+
+func (x *Tier) GetVersion() uint64 {
+	if x != nil && x.Version != nil {
+		return *x.Version
+	}
+	return 0
+}
+
+func (x *Tier) GetStart() int64 {
+	if x != nil && x.Start != nil {
+		return *x.Start
+	}
+	return 0
+}
+
+func (x *Tier) GetEnd() int64 {
+	if x != nil && x.End != nil {
+		return *x.End
+	}
+	return 0
+}
+
+func (x *Tier) GetFirst() int64 {
+	if x != nil && x.First != nil {
+		return *x.First
+	}
+	return 0
+}
+
+func (x *Tier) GetManifest() string {
+	if x != nil && x.Manifest != nil {
+		return *x.Manifest
+	}
+	return ""
+}
+
+func (x *Tier) GetObjects() int64 {
+	if x != nil && x.Objects != nil {
+		return *x.Objects
+	}
+	return 0
+}
+
+func (x *Tier) GetBytes() int64 {
+	if x != nil && x.Bytes != nil {
+		return *x.Bytes
+	}
+	return 0
+}
+
+func (x *Tier) GetMaxTimestamp() int64 {
+	if x != nil && x.MaxTimestamp != nil {
+		return *x.MaxTimestamp
+	}
+	return 0
+}
+
+func (x *Tier) GetEpochs() []*EpochStart {
+	if x != nil {
+		return x.Epochs
+	}
+	return nil
+}
+
+type EpochStart struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Epoch         *int32                 `protobuf:"varint,1,opt,name=epoch" json:"epoch,omitempty"`
+	Offset        *int64                 `protobuf:"varint,2,opt,name=offset" json:"offset,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EpochStart) Reset() {
+	*x = EpochStart{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EpochStart) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EpochStart) ProtoMessage() {}
+
+func (x *EpochStart) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EpochStart.ProtoReflect.Descriptor instead.
+func (*EpochStart) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{183}
+}
+
+func (x *EpochStart) GetEpoch() int32 {
+	if x != nil && x.Epoch != nil {
+		return *x.Epoch
+	}
+	return 0
+}
+
+func (x *EpochStart) GetOffset() int64 {
+	if x != nil && x.Offset != nil {
+		return *x.Offset
+	}
+	return 0
+}
+
+type TierDeletion struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Topic         []byte                 `protobuf:"bytes,1,opt,name=topic" json:"topic,omitempty"`
+	Generation    *uint64                `protobuf:"varint,2,opt,name=generation" json:"generation,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TierDeletion) Reset() {
+	*x = TierDeletion{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TierDeletion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TierDeletion) ProtoMessage() {}
+
+func (x *TierDeletion) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TierDeletion.ProtoReflect.Descriptor instead.
+func (*TierDeletion) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{184}
+}
+
+func (x *TierDeletion) GetTopic() []byte {
+	if x != nil {
+		return x.Topic
+	}
+	return nil
+}
+
+func (x *TierDeletion) GetGeneration() uint64 {
+	if x != nil && x.Generation != nil {
+		return *x.Generation
+	}
+	return 0
+}
+
 type ReportMirroredShard struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Broker        *int32                 `protobuf:"varint,1,opt,name=broker" json:"broker,omitempty"`
@@ -12785,7 +13225,7 @@ type ReportMirroredShard struct {
 
 func (x *ReportMirroredShard) Reset() {
 	*x = ReportMirroredShard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12797,7 +13237,7 @@ func (x *ReportMirroredShard) String() string {
 func (*ReportMirroredShard) ProtoMessage() {}
 
 func (x *ReportMirroredShard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12810,7 +13250,7 @@ func (x *ReportMirroredShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirroredShard.ProtoReflect.Descriptor instead.
 func (*ReportMirroredShard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{179}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{185}
 }
 
 func (x *ReportMirroredShard) GetBroker() int32 {
@@ -12886,7 +13326,7 @@ type AbortedTransaction struct {
 
 func (x *AbortedTransaction) Reset() {
 	*x = AbortedTransaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12898,7 +13338,7 @@ func (x *AbortedTransaction) String() string {
 func (*AbortedTransaction) ProtoMessage() {}
 
 func (x *AbortedTransaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12911,7 +13351,7 @@ func (x *AbortedTransaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortedTransaction.ProtoReflect.Descriptor instead.
 func (*AbortedTransaction) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{180}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{186}
 }
 
 func (x *AbortedTransaction) GetProducerId() int64 {
@@ -12938,7 +13378,7 @@ type PublishRequest_Body struct {
 
 func (x *PublishRequest_Body) Reset() {
 	*x = PublishRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12950,7 +13390,7 @@ func (x *PublishRequest_Body) String() string {
 func (*PublishRequest_Body) ProtoMessage() {}
 
 func (x *PublishRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12990,7 +13430,7 @@ type PublishResults_Result struct {
 
 func (x *PublishResults_Result) Reset() {
 	*x = PublishResults_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13002,7 +13442,7 @@ func (x *PublishResults_Result) String() string {
 func (*PublishResults_Result) ProtoMessage() {}
 
 func (x *PublishResults_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13049,7 +13489,7 @@ type CacheRequest_Call struct {
 
 func (x *CacheRequest_Call) Reset() {
 	*x = CacheRequest_Call{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13061,7 +13501,7 @@ func (x *CacheRequest_Call) String() string {
 func (*CacheRequest_Call) ProtoMessage() {}
 
 func (x *CacheRequest_Call) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13150,7 +13590,7 @@ type CacheRequest_CallWithSteps struct {
 
 func (x *CacheRequest_CallWithSteps) Reset() {
 	*x = CacheRequest_CallWithSteps{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13162,7 +13602,7 @@ func (x *CacheRequest_CallWithSteps) String() string {
 func (*CacheRequest_CallWithSteps) ProtoMessage() {}
 
 func (x *CacheRequest_CallWithSteps) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13203,7 +13643,7 @@ type CacheRequest_Body struct {
 
 func (x *CacheRequest_Body) Reset() {
 	*x = CacheRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13215,7 +13655,7 @@ func (x *CacheRequest_Body) String() string {
 func (*CacheRequest_Body) ProtoMessage() {}
 
 func (x *CacheRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13270,7 +13710,7 @@ type CacheOutcomes_Result struct {
 
 func (x *CacheOutcomes_Result) Reset() {
 	*x = CacheOutcomes_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13282,7 +13722,7 @@ func (x *CacheOutcomes_Result) String() string {
 func (*CacheOutcomes_Result) ProtoMessage() {}
 
 func (x *CacheOutcomes_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13380,7 +13820,7 @@ type CacheOutcomes_Outcome struct {
 
 func (x *CacheOutcomes_Outcome) Reset() {
 	*x = CacheOutcomes_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13392,7 +13832,7 @@ func (x *CacheOutcomes_Outcome) String() string {
 func (*CacheOutcomes_Outcome) ProtoMessage() {}
 
 func (x *CacheOutcomes_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13448,7 +13888,7 @@ type ReleasedItems_Item struct {
 
 func (x *ReleasedItems_Item) Reset() {
 	*x = ReleasedItems_Item{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13460,7 +13900,7 @@ func (x *ReleasedItems_Item) String() string {
 func (*ReleasedItems_Item) ProtoMessage() {}
 
 func (x *ReleasedItems_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13515,7 +13955,7 @@ type Enlistment_Key struct {
 
 func (x *Enlistment_Key) Reset() {
 	*x = Enlistment_Key{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13527,7 +13967,7 @@ func (x *Enlistment_Key) String() string {
 func (*Enlistment_Key) ProtoMessage() {}
 
 func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13574,7 +14014,7 @@ type Enlistment_Producer struct {
 
 func (x *Enlistment_Producer) Reset() {
 	*x = Enlistment_Producer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13586,7 +14026,7 @@ func (x *Enlistment_Producer) String() string {
 func (*Enlistment_Producer) ProtoMessage() {}
 
 func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13631,7 +14071,7 @@ type MarkerRequest_Marker struct {
 
 func (x *MarkerRequest_Marker) Reset() {
 	*x = MarkerRequest_Marker{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13643,7 +14083,7 @@ func (x *MarkerRequest_Marker) String() string {
 func (*MarkerRequest_Marker) ProtoMessage() {}
 
 func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13718,7 +14158,7 @@ type MarkerRequest_Target struct {
 
 func (x *MarkerRequest_Target) Reset() {
 	*x = MarkerRequest_Target{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13730,7 +14170,7 @@ func (x *MarkerRequest_Target) String() string {
 func (*MarkerRequest_Target) ProtoMessage() {}
 
 func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13774,7 +14214,7 @@ type ResolveRequest_Transaction struct {
 
 func (x *ResolveRequest_Transaction) Reset() {
 	*x = ResolveRequest_Transaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13786,7 +14226,7 @@ func (x *ResolveRequest_Transaction) String() string {
 func (*ResolveRequest_Transaction) ProtoMessage() {}
 
 func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13854,7 +14294,7 @@ type NodeActivity_Bucket struct {
 
 func (x *NodeActivity_Bucket) Reset() {
 	*x = NodeActivity_Bucket{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13866,7 +14306,7 @@ func (x *NodeActivity_Bucket) String() string {
 func (*NodeActivity_Bucket) ProtoMessage() {}
 
 func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13908,7 +14348,7 @@ type Proposal_Guard struct {
 
 func (x *Proposal_Guard) Reset() {
 	*x = Proposal_Guard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13920,7 +14360,7 @@ func (x *Proposal_Guard) String() string {
 func (*Proposal_Guard) ProtoMessage() {}
 
 func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14388,7 +14828,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\n" +
 	"client_key\x18\x04 \x01(\tR\tclientKey\x12'\n" +
 	"\x0fstatic_password\x18\x05 \x01(\tR\x0estaticPassword\x12\"\n" +
-	"\fcertificates\x18\x06 \x01(\tR\fcertificates\"\xa0 \n" +
+	"\fcertificates\x18\x06 \x01(\tR\fcertificates\"\xfa!\n" +
 	"\aCommand\x12>\n" +
 	"\rabandon_shard\x18\x01 \x01(\v2\x17.felix.rpc.AbandonShardH\x00R\fabandonShard\x12Q\n" +
 	"\x14activate_signing_key\x18\x02 \x01(\v2\x1d.felix.rpc.ActivateSigningKeyH\x00R\x12activateSigningKey\x12T\n" +
@@ -14464,7 +14904,11 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\vstop_mirror\x18\xcd\x01 \x01(\v2\x15.felix.rpc.StopMirrorH\x00R\n" +
 	"stopMirror\x12?\n" +
 	"\rend_promotion\x18\xce\x01 \x01(\v2\x17.felix.rpc.EndPromotionH\x00R\fendPromotion\x12I\n" +
-	"\x11end_schema_import\x18\xcf\x01 \x01(\v2\x1a.felix.rpc.EndSchemaImportH\x00R\x0fendSchemaImportB\t\n" +
+	"\x11end_schema_import\x18\xcf\x01 \x01(\v2\x1a.felix.rpc.EndSchemaImportH\x00R\x0fendSchemaImport\x12I\n" +
+	"\x11report_tier_store\x18\xd0\x01 \x01(\v2\x1a.felix.rpc.ReportTierStoreH\x00R\x0freportTierStore\x129\n" +
+	"\vupdate_tier\x18\xd1\x01 \x01(\v2\x15.felix.rpc.UpdateTierH\x00R\n" +
+	"updateTier\x12R\n" +
+	"\x14finish_tier_deletion\x18\xd2\x01 \x01(\v2\x1d.felix.rpc.FinishTierDeletionH\x00R\x12finishTierDeletionB\t\n" +
 	"\acommand\"B\n" +
 	"\fAbandonShard\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x1c\n" +
@@ -15106,7 +15550,42 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\tsource_id\x18\x02 \x01(\fR\bsourceId\x12\x14\n" +
 	"\x05epoch\x18\x03 \x01(\x05R\x05epoch\x12\x16\n" +
 	"\x06starts\x18\x04 \x03(\x03R\x06starts\x12-\n" +
-	"\x12replication_factor\x18\x05 \x01(\x05R\x11replicationFactor\"\xa2\x02\n" +
+	"\x12replication_factor\x18\x05 \x01(\x05R\x11replicationFactor\"D\n" +
+	"\x0fReportTierStore\x12\x16\n" +
+	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12\x19\n" +
+	"\bstore_id\x18\x02 \x01(\tR\astoreId\"\xa4\x01\n" +
+	"\n" +
+	"UpdateTier\x12(\n" +
+	"\x05shard\x18\x01 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x16\n" +
+	"\x06leader\x18\x02 \x01(\x05R\x06leader\x12\x14\n" +
+	"\x05epoch\x18\x03 \x01(\x05R\x05epoch\x12\x19\n" +
+	"\bstore_id\x18\x04 \x01(\tR\astoreId\x12#\n" +
+	"\x04tier\x18\x05 \x01(\v2\x0f.felix.rpc.TierR\x04tier\"R\n" +
+	"\x12FinishTierDeletion\x12<\n" +
+	"\rtier_deletion\x18\x01 \x01(\v2\x17.felix.rpc.TierDeletionR\ftierDeletion\"\x9e\x02\n" +
+	"\x04Tier\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x01 \x01(\x04R\n" +
+	"generation\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x14\n" +
+	"\x05start\x18\x03 \x01(\x03R\x05start\x12\x10\n" +
+	"\x03end\x18\x04 \x01(\x03R\x03end\x12\x14\n" +
+	"\x05first\x18\x05 \x01(\x03R\x05first\x12\x1a\n" +
+	"\bmanifest\x18\x06 \x01(\tR\bmanifest\x12\x18\n" +
+	"\aobjects\x18\a \x01(\x03R\aobjects\x12\x14\n" +
+	"\x05bytes\x18\b \x01(\x03R\x05bytes\x12#\n" +
+	"\rmax_timestamp\x18\t \x01(\x03R\fmaxTimestamp\x12-\n" +
+	"\x06epochs\x18\n" +
+	" \x03(\v2\x15.felix.rpc.EpochStartR\x06epochs\":\n" +
+	"\n" +
+	"EpochStart\x12\x14\n" +
+	"\x05epoch\x18\x01 \x01(\x05R\x05epoch\x12\x16\n" +
+	"\x06offset\x18\x02 \x01(\x03R\x06offset\"D\n" +
+	"\fTierDeletion\x12\x14\n" +
+	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x02 \x01(\x04R\n" +
+	"generation\"\xa2\x02\n" +
 	"\x13ReportMirroredShard\x12\x16\n" +
 	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12\x14\n" +
 	"\x05topic\x18\x02 \x01(\fR\x05topic\x12\x1c\n" +
@@ -15196,7 +15675,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP() []byte {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescData
 }
 
-var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 205)
+var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 211)
 var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Empty)(nil),                      // 0: felix.rpc.Empty
 	(*Int64)(nil),                      // 1: felix.rpc.Int64
@@ -15377,36 +15856,42 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*SyncMirror)(nil),                 // 176: felix.rpc.SyncMirror
 	(*SourceTopic)(nil),                // 177: felix.rpc.SourceTopic
 	(*NewSourceTopic)(nil),             // 178: felix.rpc.NewSourceTopic
-	(*ReportMirroredShard)(nil),        // 179: felix.rpc.ReportMirroredShard
-	(*AbortedTransaction)(nil),         // 180: felix.rpc.AbortedTransaction
-	nil,                                // 181: felix.rpc.RelayRequest.HeaderEntry
-	nil,                                // 182: felix.rpc.UsageTotal.UsageEntry
-	nil,                                // 183: felix.rpc.UsageTotal.OwnEntry
-	nil,                                // 184: felix.rpc.UsageReport.TenantsEntry
-	nil,                                // 185: felix.rpc.TenantUsage.NamespacesEntry
-	(*PublishRequest_Body)(nil),        // 186: felix.rpc.PublishRequest.Body
-	(*PublishResults_Result)(nil),      // 187: felix.rpc.PublishResults.Result
-	(*CacheRequest_Call)(nil),          // 188: felix.rpc.CacheRequest.Call
-	(*CacheRequest_CallWithSteps)(nil), // 189: felix.rpc.CacheRequest.CallWithSteps
-	(*CacheRequest_Body)(nil),          // 190: felix.rpc.CacheRequest.Body
-	(*CacheOutcomes_Result)(nil),       // 191: felix.rpc.CacheOutcomes.Result
-	(*CacheOutcomes_Outcome)(nil),      // 192: felix.rpc.CacheOutcomes.Outcome
-	(*ReleasedItems_Item)(nil),         // 193: felix.rpc.ReleasedItems.Item
-	(*Enlistment_Key)(nil),             // 194: felix.rpc.Enlistment.Key
-	(*Enlistment_Producer)(nil),        // 195: felix.rpc.Enlistment.Producer
-	(*MarkerRequest_Marker)(nil),       // 196: felix.rpc.MarkerRequest.Marker
-	(*MarkerRequest_Target)(nil),       // 197: felix.rpc.MarkerRequest.Target
-	(*ResolveRequest_Transaction)(nil), // 198: felix.rpc.ResolveRequest.Transaction
-	nil,                                // 199: felix.rpc.QueueGroups.GroupsEntry
-	(*NodeActivity_Bucket)(nil),        // 200: felix.rpc.NodeActivity.Bucket
-	(*Proposal_Guard)(nil),             // 201: felix.rpc.Proposal.Guard
-	nil,                                // 202: felix.rpc.NewTopic.OverridesEntry
-	nil,                                // 203: felix.rpc.Topic.OverridesEntry
-	nil,                                // 204: felix.rpc.SourceTopic.ConfigsEntry
+	(*ReportTierStore)(nil),            // 179: felix.rpc.ReportTierStore
+	(*UpdateTier)(nil),                 // 180: felix.rpc.UpdateTier
+	(*FinishTierDeletion)(nil),         // 181: felix.rpc.FinishTierDeletion
+	(*Tier)(nil),                       // 182: felix.rpc.Tier
+	(*EpochStart)(nil),                 // 183: felix.rpc.EpochStart
+	(*TierDeletion)(nil),               // 184: felix.rpc.TierDeletion
+	(*ReportMirroredShard)(nil),        // 185: felix.rpc.ReportMirroredShard
+	(*AbortedTransaction)(nil),         // 186: felix.rpc.AbortedTransaction
+	nil,                                // 187: felix.rpc.RelayRequest.HeaderEntry
+	nil,                                // 188: felix.rpc.UsageTotal.UsageEntry
+	nil,                                // 189: felix.rpc.UsageTotal.OwnEntry
+	nil,                                // 190: felix.rpc.UsageReport.TenantsEntry
+	nil,                                // 191: felix.rpc.TenantUsage.NamespacesEntry
+	(*PublishRequest_Body)(nil),        // 192: felix.rpc.PublishRequest.Body
+	(*PublishResults_Result)(nil),      // 193: felix.rpc.PublishResults.Result
+	(*CacheRequest_Call)(nil),          // 194: felix.rpc.CacheRequest.Call
+	(*CacheRequest_CallWithSteps)(nil), // 195: felix.rpc.CacheRequest.CallWithSteps
+	(*CacheRequest_Body)(nil),          // 196: felix.rpc.CacheRequest.Body
+	(*CacheOutcomes_Result)(nil),       // 197: felix.rpc.CacheOutcomes.Result
+	(*CacheOutcomes_Outcome)(nil),      // 198: felix.rpc.CacheOutcomes.Outcome
+	(*ReleasedItems_Item)(nil),         // 199: felix.rpc.ReleasedItems.Item
+	(*Enlistment_Key)(nil),             // 200: felix.rpc.Enlistment.Key
+	(*Enlistment_Producer)(nil),        // 201: felix.rpc.Enlistment.Producer
+	(*MarkerRequest_Marker)(nil),       // 202: felix.rpc.MarkerRequest.Marker
+	(*MarkerRequest_Target)(nil),       // 203: felix.rpc.MarkerRequest.Target
+	(*ResolveRequest_Transaction)(nil), // 204: felix.rpc.ResolveRequest.Transaction
+	nil,                                // 205: felix.rpc.QueueGroups.GroupsEntry
+	(*NodeActivity_Bucket)(nil),        // 206: felix.rpc.NodeActivity.Bucket
+	(*Proposal_Guard)(nil),             // 207: felix.rpc.Proposal.Guard
+	nil,                                // 208: felix.rpc.NewTopic.OverridesEntry
+	nil,                                // 209: felix.rpc.Topic.OverridesEntry
+	nil,                                // 210: felix.rpc.SourceTopic.ConfigsEntry
 }
 var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	10,  // 0: felix.rpc.Error.details:type_name -> felix.rpc.ErrorDetail
-	181, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
+	187, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
 	67,  // 2: felix.rpc.SchemaRequest.credential:type_name -> felix.rpc.ClientCredential
 	24,  // 3: felix.rpc.SchemaRequest.verified:type_name -> felix.rpc.SchemaClient
 	27,  // 4: felix.rpc.AccountList.accounts:type_name -> felix.rpc.Account
@@ -15414,41 +15899,41 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	29,  // 6: felix.rpc.NodeReport.replicas:type_name -> felix.rpc.ReplicaReport
 	8,   // 7: felix.rpc.NodeReport.stalled_moves:type_name -> felix.rpc.ShardID
 	8,   // 8: felix.rpc.ReplicaReport.shard:type_name -> felix.rpc.ShardID
-	182, // 9: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
-	183, // 10: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
-	184, // 11: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
-	185, // 12: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
+	188, // 9: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
+	189, // 10: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
+	190, // 11: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
+	191, // 12: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
 	35,  // 13: felix.rpc.WatermarkList.watermarks:type_name -> felix.rpc.Watermark
 	36,  // 14: felix.rpc.PublishRequest.route:type_name -> felix.rpc.Route
-	186, // 15: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
-	187, // 16: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
+	192, // 15: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
+	193, // 16: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
 	36,  // 17: felix.rpc.CacheRequest.route:type_name -> felix.rpc.Route
-	190, // 18: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
-	192, // 19: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
+	196, // 18: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
+	198, // 19: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
 	8,   // 20: felix.rpc.ReleaseRequest.shard:type_name -> felix.rpc.ShardID
-	193, // 21: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
-	194, // 22: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
-	195, // 23: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
+	199, // 21: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
+	200, // 22: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
+	201, // 23: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
 	8,   // 24: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
 	8,   // 25: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
-	196, // 26: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
-	197, // 27: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
+	202, // 26: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
+	203, // 27: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
 	9,   // 28: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
-	198, // 29: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
+	204, // 29: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
 	8,   // 30: felix.rpc.QueueRef.shard:type_name -> felix.rpc.ShardID
 	8,   // 31: felix.rpc.QueueSeek.shard:type_name -> felix.rpc.ShardID
-	199, // 32: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
+	205, // 32: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
 	54,  // 33: felix.rpc.DeadLetterList.values:type_name -> felix.rpc.DeadLetter
 	8,   // 34: felix.rpc.DeadLetterCopy.source:type_name -> felix.rpc.ShardID
 	8,   // 35: felix.rpc.DeadLetterCopy.target:type_name -> felix.rpc.ShardID
 	8,   // 36: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
 	8,   // 37: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
 	8,   // 38: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
-	200, // 39: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
+	206, // 39: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
 	64,  // 40: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
 	64,  // 41: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
 	68,  // 42: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
-	201, // 43: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
+	207, // 43: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
 	67,  // 44: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
 	69,  // 45: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
 	70,  // 46: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
@@ -15507,198 +15992,205 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	174, // 99: felix.rpc.Command.pause_mirror:type_name -> felix.rpc.PauseMirror
 	175, // 100: felix.rpc.Command.delete_mirror:type_name -> felix.rpc.DeleteMirror
 	176, // 101: felix.rpc.Command.sync_mirror:type_name -> felix.rpc.SyncMirror
-	179, // 102: felix.rpc.Command.report_mirrored_shard:type_name -> felix.rpc.ReportMirroredShard
+	185, // 102: felix.rpc.Command.report_mirrored_shard:type_name -> felix.rpc.ReportMirroredShard
 	167, // 103: felix.rpc.Command.stop_mirror:type_name -> felix.rpc.StopMirror
 	168, // 104: felix.rpc.Command.end_promotion:type_name -> felix.rpc.EndPromotion
 	169, // 105: felix.rpc.Command.end_schema_import:type_name -> felix.rpc.EndSchemaImport
-	123, // 106: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
-	123, // 107: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
-	124, // 108: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
-	132, // 109: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
-	132, // 110: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
-	125, // 111: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
-	126, // 112: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
-	127, // 113: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
-	128, // 114: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
-	127, // 115: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
-	129, // 116: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
-	130, // 117: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
-	131, // 118: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
-	132, // 119: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
-	133, // 120: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
-	132, // 121: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
-	134, // 122: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
-	129, // 123: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
-	132, // 124: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
-	133, // 125: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
-	135, // 126: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
-	136, // 127: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
-	137, // 128: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
-	133, // 129: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
-	135, // 130: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
-	132, // 131: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
-	129, // 132: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
-	138, // 133: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
-	8,   // 134: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
-	139, // 135: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
-	140, // 136: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
-	141, // 137: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
-	112, // 138: felix.rpc.SetGroupConfig.grant:type_name -> felix.rpc.DeadLetterGrant
-	142, // 139: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
-	143, // 140: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
-	144, // 141: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
-	141, // 142: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
-	134, // 143: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
-	134, // 144: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
-	7,   // 145: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
-	134, // 146: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
-	145, // 147: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
-	134, // 148: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
-	7,   // 149: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
-	202, // 150: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
-	123, // 151: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
-	7,   // 152: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
-	147, // 153: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
-	148, // 154: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
-	134, // 155: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
-	141, // 156: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
-	149, // 157: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
-	150, // 158: felix.rpc.Result.node:type_name -> felix.rpc.Node
-	9,   // 159: felix.rpc.Result.err:type_name -> felix.rpc.Error
-	151, // 160: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
-	151, // 161: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
-	9,   // 162: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
-	152, // 163: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
-	153, // 164: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
-	142, // 165: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
-	203, // 166: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
-	154, // 167: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
-	155, // 168: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
-	156, // 169: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
-	163, // 170: felix.rpc.MirrorReport.shards:type_name -> felix.rpc.MirrorShardStatus
-	164, // 171: felix.rpc.MirrorReport.discoveries:type_name -> felix.rpc.MirrorDiscovery
-	158, // 172: felix.rpc.MirrorReport.waiting:type_name -> felix.rpc.WaitingGroup
-	161, // 173: felix.rpc.CopiedGroup.offsets:type_name -> felix.rpc.CopiedOffset
-	8,   // 174: felix.rpc.CopiedOffset.shard:type_name -> felix.rpc.ShardID
-	158, // 175: felix.rpc.AppliedCheckpoint.admit:type_name -> felix.rpc.WaitingGroup
-	161, // 176: felix.rpc.AppliedCheckpoint.starts:type_name -> felix.rpc.CopiedOffset
-	8,   // 177: felix.rpc.MirrorShardStatus.shard:type_name -> felix.rpc.ShardID
-	165, // 178: felix.rpc.MirrorDiscovery.skipped:type_name -> felix.rpc.MirrorSkipped
-	172, // 179: felix.rpc.PutMirror.mirror:type_name -> felix.rpc.Mirror
-	170, // 180: felix.rpc.EndPromotion.observed:type_name -> felix.rpc.Cutover
-	170, // 181: felix.rpc.EndSchemaImport.observed:type_name -> felix.rpc.Cutover
-	173, // 182: felix.rpc.Mirror.source:type_name -> felix.rpc.MirrorSource
-	171, // 183: felix.rpc.Mirror.registry:type_name -> felix.rpc.MirrorRegistry
-	170, // 184: felix.rpc.Mirror.cutover:type_name -> felix.rpc.Cutover
-	177, // 185: felix.rpc.SyncMirror.topics:type_name -> felix.rpc.SourceTopic
-	204, // 186: felix.rpc.SourceTopic.configs:type_name -> felix.rpc.SourceTopic.ConfigsEntry
-	178, // 187: felix.rpc.SourceTopic.new:type_name -> felix.rpc.NewSourceTopic
-	180, // 188: felix.rpc.ReportMirroredShard.aborting:type_name -> felix.rpc.AbortedTransaction
-	32,  // 189: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
-	32,  // 190: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
-	32,  // 191: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
-	33,  // 192: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
-	9,   // 193: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
-	188, // 194: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
-	188, // 195: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
-	189, // 196: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
-	9,   // 197: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
-	191, // 198: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
-	191, // 199: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
-	8,   // 200: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
-	8,   // 201: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
-	53,  // 202: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
-	17,  // 203: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
-	0,   // 204: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
-	0,   // 205: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
-	19,  // 206: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
-	0,   // 207: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
-	21,  // 208: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
-	23,  // 209: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
-	0,   // 210: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
-	25,  // 211: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
-	0,   // 212: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
-	6,   // 213: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
-	30,  // 214: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
-	5,   // 215: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
-	37,  // 216: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
-	39,  // 217: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
-	41,  // 218: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
-	43,  // 219: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
-	45,  // 220: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
-	47,  // 221: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
-	8,   // 222: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
-	57,  // 223: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
-	50,  // 224: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
-	51,  // 225: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
-	50,  // 226: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
-	56,  // 227: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
-	51,  // 228: felix.rpc.Queues.Follow:input_type -> felix.rpc.QueueSeek
-	51,  // 229: felix.rpc.Queues.Extend:input_type -> felix.rpc.QueueSeek
-	48,  // 230: felix.rpc.Queues.Lease:input_type -> felix.rpc.QueueLeaseRequest
-	58,  // 231: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
-	59,  // 232: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
-	0,   // 233: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
-	0,   // 234: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
-	66,  // 235: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
-	0,   // 236: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
-	61,  // 237: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
-	2,   // 238: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
-	0,   // 239: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
-	3,   // 240: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
-	0,   // 241: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
-	0,   // 242: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
-	0,   // 243: felix.rpc.Mirrors.Status:input_type -> felix.rpc.Empty
-	159, // 244: felix.rpc.Mirrors.CopyGroup:input_type -> felix.rpc.CopiedGroup
-	162, // 245: felix.rpc.Mirrors.Applied:input_type -> felix.rpc.AppliedCheckpoint
-	0,   // 246: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
-	1,   // 247: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
-	18,  // 248: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
-	20,  // 249: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
-	0,   // 250: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
-	22,  // 251: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
-	22,  // 252: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
-	28,  // 253: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
-	26,  // 254: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
-	2,   // 255: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
-	31,  // 256: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
-	0,   // 257: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
-	34,  // 258: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
-	38,  // 259: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
-	40,  // 260: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
-	42,  // 261: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
-	44,  // 262: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
-	46,  // 263: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
-	4,   // 264: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
-	52,  // 265: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
-	55,  // 266: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
-	53,  // 267: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
-	1,   // 268: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
-	0,   // 269: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
-	0,   // 270: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
-	0,   // 271: felix.rpc.Queues.Follow:output_type -> felix.rpc.Empty
-	0,   // 272: felix.rpc.Queues.Extend:output_type -> felix.rpc.Empty
-	49,  // 273: felix.rpc.Queues.Lease:output_type -> felix.rpc.QueueLeaseResponse
-	4,   // 274: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
-	1,   // 275: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
-	4,   // 276: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
-	60,  // 277: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
-	146, // 278: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
-	2,   // 279: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
-	62,  // 280: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
-	4,   // 281: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
-	63,  // 282: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
-	0,   // 283: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
-	65,  // 284: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
-	2,   // 285: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
-	157, // 286: felix.rpc.Mirrors.Status:output_type -> felix.rpc.MirrorReport
-	160, // 287: felix.rpc.Mirrors.CopyGroup:output_type -> felix.rpc.CopyResult
-	0,   // 288: felix.rpc.Mirrors.Applied:output_type -> felix.rpc.Empty
-	246, // [246:289] is the sub-list for method output_type
-	203, // [203:246] is the sub-list for method input_type
-	203, // [203:203] is the sub-list for extension type_name
-	203, // [203:203] is the sub-list for extension extendee
-	0,   // [0:203] is the sub-list for field type_name
+	179, // 106: felix.rpc.Command.report_tier_store:type_name -> felix.rpc.ReportTierStore
+	180, // 107: felix.rpc.Command.update_tier:type_name -> felix.rpc.UpdateTier
+	181, // 108: felix.rpc.Command.finish_tier_deletion:type_name -> felix.rpc.FinishTierDeletion
+	123, // 109: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
+	123, // 110: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
+	124, // 111: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
+	132, // 112: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
+	132, // 113: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
+	125, // 114: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
+	126, // 115: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
+	127, // 116: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
+	128, // 117: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
+	127, // 118: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
+	129, // 119: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
+	130, // 120: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
+	131, // 121: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
+	132, // 122: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
+	133, // 123: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
+	132, // 124: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
+	134, // 125: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
+	129, // 126: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
+	132, // 127: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
+	133, // 128: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
+	135, // 129: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
+	136, // 130: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
+	137, // 131: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
+	133, // 132: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
+	135, // 133: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
+	132, // 134: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
+	129, // 135: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
+	138, // 136: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
+	8,   // 137: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
+	139, // 138: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
+	140, // 139: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
+	141, // 140: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
+	112, // 141: felix.rpc.SetGroupConfig.grant:type_name -> felix.rpc.DeadLetterGrant
+	142, // 142: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
+	143, // 143: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
+	144, // 144: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
+	141, // 145: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
+	134, // 146: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
+	134, // 147: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
+	7,   // 148: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
+	134, // 149: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
+	145, // 150: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
+	134, // 151: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
+	7,   // 152: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
+	208, // 153: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
+	123, // 154: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
+	7,   // 155: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
+	147, // 156: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
+	148, // 157: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
+	134, // 158: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
+	141, // 159: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
+	149, // 160: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
+	150, // 161: felix.rpc.Result.node:type_name -> felix.rpc.Node
+	9,   // 162: felix.rpc.Result.err:type_name -> felix.rpc.Error
+	151, // 163: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
+	151, // 164: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
+	9,   // 165: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
+	152, // 166: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
+	153, // 167: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
+	142, // 168: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
+	209, // 169: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
+	154, // 170: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
+	155, // 171: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
+	156, // 172: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
+	163, // 173: felix.rpc.MirrorReport.shards:type_name -> felix.rpc.MirrorShardStatus
+	164, // 174: felix.rpc.MirrorReport.discoveries:type_name -> felix.rpc.MirrorDiscovery
+	158, // 175: felix.rpc.MirrorReport.waiting:type_name -> felix.rpc.WaitingGroup
+	161, // 176: felix.rpc.CopiedGroup.offsets:type_name -> felix.rpc.CopiedOffset
+	8,   // 177: felix.rpc.CopiedOffset.shard:type_name -> felix.rpc.ShardID
+	158, // 178: felix.rpc.AppliedCheckpoint.admit:type_name -> felix.rpc.WaitingGroup
+	161, // 179: felix.rpc.AppliedCheckpoint.starts:type_name -> felix.rpc.CopiedOffset
+	8,   // 180: felix.rpc.MirrorShardStatus.shard:type_name -> felix.rpc.ShardID
+	165, // 181: felix.rpc.MirrorDiscovery.skipped:type_name -> felix.rpc.MirrorSkipped
+	172, // 182: felix.rpc.PutMirror.mirror:type_name -> felix.rpc.Mirror
+	170, // 183: felix.rpc.EndPromotion.observed:type_name -> felix.rpc.Cutover
+	170, // 184: felix.rpc.EndSchemaImport.observed:type_name -> felix.rpc.Cutover
+	173, // 185: felix.rpc.Mirror.source:type_name -> felix.rpc.MirrorSource
+	171, // 186: felix.rpc.Mirror.registry:type_name -> felix.rpc.MirrorRegistry
+	170, // 187: felix.rpc.Mirror.cutover:type_name -> felix.rpc.Cutover
+	177, // 188: felix.rpc.SyncMirror.topics:type_name -> felix.rpc.SourceTopic
+	210, // 189: felix.rpc.SourceTopic.configs:type_name -> felix.rpc.SourceTopic.ConfigsEntry
+	178, // 190: felix.rpc.SourceTopic.new:type_name -> felix.rpc.NewSourceTopic
+	8,   // 191: felix.rpc.UpdateTier.shard:type_name -> felix.rpc.ShardID
+	182, // 192: felix.rpc.UpdateTier.tier:type_name -> felix.rpc.Tier
+	184, // 193: felix.rpc.FinishTierDeletion.tier_deletion:type_name -> felix.rpc.TierDeletion
+	183, // 194: felix.rpc.Tier.epochs:type_name -> felix.rpc.EpochStart
+	186, // 195: felix.rpc.ReportMirroredShard.aborting:type_name -> felix.rpc.AbortedTransaction
+	32,  // 196: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
+	32,  // 197: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
+	32,  // 198: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
+	33,  // 199: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
+	9,   // 200: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
+	194, // 201: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
+	194, // 202: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
+	195, // 203: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
+	9,   // 204: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
+	197, // 205: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
+	197, // 206: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
+	8,   // 207: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
+	8,   // 208: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
+	53,  // 209: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
+	17,  // 210: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
+	0,   // 211: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
+	0,   // 212: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
+	19,  // 213: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
+	0,   // 214: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
+	21,  // 215: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
+	23,  // 216: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
+	0,   // 217: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
+	25,  // 218: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
+	0,   // 219: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
+	6,   // 220: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
+	30,  // 221: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
+	5,   // 222: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
+	37,  // 223: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
+	39,  // 224: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
+	41,  // 225: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
+	43,  // 226: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
+	45,  // 227: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
+	47,  // 228: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
+	8,   // 229: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
+	57,  // 230: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
+	50,  // 231: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
+	51,  // 232: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
+	50,  // 233: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
+	56,  // 234: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
+	51,  // 235: felix.rpc.Queues.Follow:input_type -> felix.rpc.QueueSeek
+	51,  // 236: felix.rpc.Queues.Extend:input_type -> felix.rpc.QueueSeek
+	48,  // 237: felix.rpc.Queues.Lease:input_type -> felix.rpc.QueueLeaseRequest
+	58,  // 238: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
+	59,  // 239: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
+	0,   // 240: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
+	0,   // 241: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
+	66,  // 242: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
+	0,   // 243: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
+	61,  // 244: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
+	2,   // 245: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
+	0,   // 246: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
+	3,   // 247: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
+	0,   // 248: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
+	0,   // 249: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
+	0,   // 250: felix.rpc.Mirrors.Status:input_type -> felix.rpc.Empty
+	159, // 251: felix.rpc.Mirrors.CopyGroup:input_type -> felix.rpc.CopiedGroup
+	162, // 252: felix.rpc.Mirrors.Applied:input_type -> felix.rpc.AppliedCheckpoint
+	0,   // 253: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
+	1,   // 254: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
+	18,  // 255: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
+	20,  // 256: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
+	0,   // 257: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
+	22,  // 258: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
+	22,  // 259: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
+	28,  // 260: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
+	26,  // 261: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
+	2,   // 262: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
+	31,  // 263: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
+	0,   // 264: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
+	34,  // 265: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
+	38,  // 266: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
+	40,  // 267: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
+	42,  // 268: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
+	44,  // 269: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
+	46,  // 270: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
+	4,   // 271: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
+	52,  // 272: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
+	55,  // 273: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
+	53,  // 274: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
+	1,   // 275: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
+	0,   // 276: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
+	0,   // 277: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
+	0,   // 278: felix.rpc.Queues.Follow:output_type -> felix.rpc.Empty
+	0,   // 279: felix.rpc.Queues.Extend:output_type -> felix.rpc.Empty
+	49,  // 280: felix.rpc.Queues.Lease:output_type -> felix.rpc.QueueLeaseResponse
+	4,   // 281: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
+	1,   // 282: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
+	4,   // 283: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
+	60,  // 284: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
+	146, // 285: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
+	2,   // 286: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
+	62,  // 287: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
+	4,   // 288: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
+	63,  // 289: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
+	0,   // 290: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
+	65,  // 291: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
+	2,   // 292: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
+	157, // 293: felix.rpc.Mirrors.Status:output_type -> felix.rpc.MirrorReport
+	160, // 294: felix.rpc.Mirrors.CopyGroup:output_type -> felix.rpc.CopyResult
+	0,   // 295: felix.rpc.Mirrors.Applied:output_type -> felix.rpc.Empty
+	253, // [253:296] is the sub-list for method output_type
+	210, // [210:253] is the sub-list for method input_type
+	210, // [210:210] is the sub-list for extension type_name
+	210, // [210:210] is the sub-list for extension extendee
+	0,   // [0:210] is the sub-list for field type_name
 }
 
 func init() { file_internal_rpc_internal_rpcpb_rpc_proto_init() }
@@ -15768,6 +16260,9 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 		(*Command_StopMirror)(nil),
 		(*Command_EndPromotion)(nil),
 		(*Command_EndSchemaImport)(nil),
+		(*Command_ReportTierStore)(nil),
+		(*Command_UpdateTier)(nil),
+		(*Command_FinishTierDeletion)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -15775,7 +16270,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc), len(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   205,
+			NumMessages:   211,
 			NumExtensions: 0,
 			NumServices:   16,
 		},
