@@ -49,7 +49,7 @@ func (f testFleet) run(want errcode.Kind, cmd metadata.Command) {
 	}
 	err := f.applyEntry(next.Version(), mustEncodeEntry(f.image, next))
 	if err != nil || !reflect.DeepEqual(f.image.SortedTopics(), next.SortedTopics()) ||
-		!reflect.DeepEqual(f.image.Nodes(), next.Nodes()) {
+		!reflect.DeepEqual(f.image.Nodes(), next.Nodes()) || !f.image.Tiering().Equal(next.Tiering()) {
 		f.t.Fatalf("%+v: the log entry does not reproduce the image: %v", cmd, err)
 	}
 }

@@ -98,6 +98,7 @@ func localPart(t *metadata.Topic, b ids.BrokerID) (part *metadata.Topic) {
 			part.Partitions = make([]metadata.Partition, len(t.Partitions))
 		}
 		part.Partitions[i] = t.Partitions[i]
+		part.Partitions[i].Tier = nil // it changes with every upload, and no check reads it
 	}
 	return part
 }
