@@ -1,8 +1,12 @@
 package objectstore
 
 import (
+	"bytes"
 	"context"
+	"crypto/md5"
 	"errors"
+	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -13,37 +17,145 @@ import (
 // directory stores each object as a file that only its owner can read.
 type directory struct{ root string }
 
+// maxCreateAttempts limits how often a write creates a directory that Delete keeps removing.
+const maxCreateAttempts = 100
+
+// pendingFile is a temporary file that can atomically replace another file.
+type pendingFile interface {
+	io.Writer
+	CloseAtomicallyReplace() error // syncs and renames the file
+	Cleanup() error                // removes the file unless it was renamed
+}
+
 // Put implements Store.
-func (d *directory) Put(_ context.Context, name string, data []byte) error {
+func (d *directory) Put(ctx context.Context, name string, data []byte) error {
+	return opaque(d.write(ctx, name, func(w io.Writer) error {
+		_, err := w.Write(data)
+		return err
+	}))
+}
+
+// Upload implements Store.
+func (d *directory) Upload(ctx context.Context, name string, r io.Reader, size int64, sum [md5.Size]byte) error {
+	return opaque(d.write(ctx, name, func(w io.Writer) error {
+		hash := md5.New()
+		n, err := io.Copy(io.MultiWriter(w, hash), newUploadBody(ctx, r, size))
+		switch {
+		case err != nil:
+			return err
+		case n != size:
+			return fmt.Errorf("upload %s: got %d of %d bytes", name, n, size)
+		case !bytes.Equal(hash.Sum(nil), sum[:]):
+			return fmt.Errorf("upload %s: MD5 mismatch", name)
+		}
+		return nil
+	}))
+}
+
+// write stores the output of fill as an object.
+func (d *directory) write(ctx context.Context, name string, fill func(io.Writer) error) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
 	file := filepath.Join(d.root, name)
-	dir := filepath.Dir(file)
-	if err := vfs.MkdirAllSync(dir); err != nil {
+	f, err := createWithParents(file)
+	if err != nil {
 		return err
 	}
-	if err := replaceFile(dir, file, data); err != nil {
+	defer func() { _ = f.Cleanup() }()
+	if err := errors.Join(fill(f), ctx.Err()); err != nil {
 		return err
 	}
-	return vfs.OS{}.SyncDir(dir)
+	if err := f.CloseAtomicallyReplace(); err != nil {
+		return err
+	}
+	// Sync up to the root, because a concurrent write may have created a directory and not yet synced its parent.
+	for dir := name; dir != filepath.Dir(dir); {
+		dir = filepath.Dir(dir)
+		if err := (vfs.OS{}).SyncDir(filepath.Join(d.root, dir)); err != nil {
+			return errors.Join(err, os.Remove(file))
+		}
+	}
+	return nil
+}
+
+// createWithParents creates the temporary file for file, and its directory if necessary.
+func createWithParents(file string) (f pendingFile, err error) {
+	for range maxCreateAttempts {
+		if err = vfs.MkdirAllSync(filepath.Dir(file)); err == nil {
+			f, err = createPending(file)
+		}
+		// Delete, in any process, can remove the directory until it holds the temporary file. MkdirAll reports
+		// ErrExist if the directory is created and removed again while it runs.
+		if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrExist) {
+			break
+		}
+	}
+	return f, err
+}
+
+// open opens an object and returns its size.
+func (d *directory) open(ctx context.Context, name string) (*os.File, int64, error) {
+	if err := ctx.Err(); err != nil {
+		return nil, 0, err
+	}
+	f, err := os.Open(filepath.Join(d.root, name))
+	if errors.Is(err, fs.ErrNotExist) {
+		// Without the root, the volume may only be unmounted, so the object is not known to be lost.
+		if _, err := os.Stat(d.root); err != nil {
+			return nil, 0, opaque(err)
+		}
+	}
+	if err != nil {
+		return nil, 0, err
+	}
+	info, err := f.Stat()
+	if err != nil {
+		return nil, 0, errors.Join(err, f.Close())
+	}
+	return f, info.Size(), nil
 }
 
 // Get implements Store.
 func (d *directory) Get(ctx context.Context, name string) ([]byte, error) {
-	f, err := os.Open(filepath.Join(d.root, name))
+	f, size, err := d.open(ctx, name)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = f.Close() }()
-	info, err := f.Stat()
-	if err := errors.Join(err, ctx.Err()); err != nil {
-		return nil, err
+	return readObject(f, size)
+}
+
+// ReadAt implements Store.
+func (d *directory) ReadAt(ctx context.Context, name string, p []byte, off int64) error {
+	f, _, err := d.open(ctx, name)
+	if err != nil {
+		return err
 	}
-	return readObject(f, info.Size())
+	defer func() { _ = f.Close() }()
+	_, err = f.ReadAt(p, off)
+	if errors.Is(err, io.EOF) {
+		return errTooShort(name, off+int64(len(p)))
+	}
+	return err
+}
+
+// Size implements Store.
+func (d *directory) Size(ctx context.Context, name string) (int64, error) {
+	f, size, err := d.open(ctx, name)
+	if err != nil {
+		return 0, err
+	}
+	return size, f.Close()
 }
 
 // List implements Store.
-func (d *directory) List(_ context.Context, dir string) (map[string]int64, error) {
+func (d *directory) List(ctx context.Context, dir string) (map[string]int64, error) {
 	sizes := map[string]int64{}
 	return sizes, fs.WalkDir(os.DirFS(d.root), filepath.Clean(dir), func(name string, e fs.DirEntry, err error) error {
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
 		if err == nil && !e.IsDir() {
 			var info fs.FileInfo
 			if info, err = e.Info(); err == nil {
@@ -55,12 +167,17 @@ func (d *directory) List(_ context.Context, dir string) (map[string]int64, error
 }
 
 // Delete implements Store.
-func (d *directory) Delete(_ context.Context, name string) error {
+func (d *directory) Delete(ctx context.Context, name string) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
 	file := filepath.Join(d.root, name)
 	err := os.Remove(file)
 	if err == nil {
 		err = vfs.OS{}.SyncDir(filepath.Dir(file))
-		_ = os.Remove(filepath.Dir(file)) // succeeds only if it is empty
+		if dir := filepath.Dir(file); dir != d.root {
+			_ = os.Remove(dir) // succeeds only if it is empty
+		}
 	}
 	return ignoreMissing(err)
 }

@@ -2,23 +2,42 @@ package objectstore
 
 import (
 	"context"
+	"crypto/md5"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"path/filepath"
 	"strings"
+	"sync"
 )
 
 // MaxObjectBytes limits the size of an object that Get returns.
 const MaxObjectBytes = 2 << 30
 
 // Store holds named objects. Names are slash-separated paths. It must be safe for concurrent use.
+//
+// An error matches fs.ErrNotExist only if the store is accessible and does not have the object. A missing bucket, a
+// missing root directory and denied access are other errors. A write to S3 that failed may still take effect, even
+// after the call has returned.
 type Store interface {
 	// Put stores an object atomically and durably.
 	Put(ctx context.Context, name string, data []byte) error
+	// Upload stores size bytes from r as one object, atomically and durably, with one PUT (never multipart). sum is
+	// the MD5 of the bytes; the store rejects the object if it differs. r is read once, so there are no internal
+	// retries. Upload does not close r or use it after returning, so a Read that blocks must end with ctx.
+	Upload(ctx context.Context, name string, r io.Reader, size int64, sum [md5.Size]byte) error
 	// Get returns an error that matches fs.ErrNotExist if there is no such object.
 	Get(ctx context.Context, name string) ([]byte, error)
-	// List returns the size of each object below dir, which ends with a slash.
+	// ReadAt fills p from the object at off with one ranged GET. The error matches fs.ErrNotExist if there is no
+	// such object and io.ErrUnexpectedEOF if it is too short. If p is empty, it checks only that the object exists.
+	ReadAt(ctx context.Context, name string, p []byte, off int64) error
+	// Size returns the size of an object. The error matches fs.ErrNotExist if there is none.
+	Size(ctx context.Context, name string) (int64, error)
+	// List returns the size of each object below dir, which ends with a slash. A directory store also lists the
+	// temporary files of unfinished writes. The last element of their names starts with a dot.
 	List(ctx context.Context, dir string) (map[string]int64, error)
+	// Delete removes an object. It succeeds if there is none.
 	Delete(ctx context.Context, name string) error
 }
 
@@ -26,15 +45,71 @@ type Store interface {
 const Help = `LOCATION is a directory or s3://BUCKET/PREFIX. S3 uses AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID,
 AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN. Without a key, it uses ~/.aws/credentials or the IAM role.`
 
-// Open returns the store at location, without accessing it. environ holds NAME=value pairs.
+// Open returns the store at location, without accessing it. location is s3://BUCKET/PREFIX, file://DIR or the path of
+// a directory. environ holds NAME=value pairs.
 func Open(location string, environ []string) (Store, error) {
 	if rest, ok := strings.CutPrefix(location, "s3://"); ok {
 		return openS3(rest, environ)
 	}
-	if location == "" || strings.Contains(location, "://") {
-		return nil, errors.New("the backup location must be a directory or s3://BUCKET/PREFIX")
+	root, ok := Directory(location)
+	if !ok {
+		// The location is not quoted, because a URL can contain a password.
+		return nil, errors.New("the location must be a directory, file:///DIR or s3://BUCKET/PREFIX")
 	}
-	return &directory{root: location}, nil
+	return &directory{root: root}, nil
+}
+
+// Directory returns the directory that location names, if it names one. The text after file:// is a literal path,
+// which may be relative.
+func Directory(location string) (dir string, ok bool) {
+	dir = strings.TrimPrefix(location, "file://")
+	if dir == "" || strings.Contains(dir, "://") {
+		return "", false
+	}
+	return filepath.Clean(dir), true
+}
+
+// opaque returns err without its chain if callers would mistake it for a missing or short object.
+func opaque(err error) error {
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, io.ErrUnexpectedEOF) {
+		return errors.New(err.Error())
+	}
+	return err
+}
+
+func errTooShort(name string, end int64) error {
+	return fmt.Errorf("object %s has fewer than %d bytes: %w", name, end, io.ErrUnexpectedEOF)
+}
+
+// uploadBody limits a caller's reader to one upload. It hides Seek and Close, which the S3 client would call.
+type uploadBody struct {
+	ctx context.Context
+	mu  sync.Mutex // held during Read, so that release waits for it
+	r   io.Reader  // nil after release
+}
+
+func newUploadBody(ctx context.Context, r io.Reader, size int64) *uploadBody {
+	return &uploadBody{ctx: ctx, r: io.LimitReader(r, size)}
+}
+
+// Read implements io.Reader.
+func (b *uploadBody) Read(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.r == nil {
+		return 0, fs.ErrClosed
+	}
+	if err := b.ctx.Err(); err != nil {
+		return 0, err
+	}
+	return b.r.Read(p)
+}
+
+// release ends the use of the caller's reader. net/http can read a request body after the response has arrived.
+func (b *uploadBody) release() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.r = nil
 }
 
 func readObject(r io.Reader, size int64) ([]byte, error) {
@@ -43,5 +118,5 @@ func readObject(r io.Reader, size int64) ([]byte, error) {
 	}
 	b := make([]byte, size)
 	_, err := io.ReadFull(r, b)
-	return b, err
+	return b, opaque(err)
 }

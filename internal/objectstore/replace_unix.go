@@ -2,8 +2,13 @@
 
 package objectstore
 
-import "github.com/google/renameio/v2"
+import (
+	"path/filepath"
 
-func replaceFile(dir, file string, data []byte) error {
-	return renameio.WriteFile(file, data, 0o600, renameio.WithTempDir(dir))
+	"github.com/google/renameio/v2"
+)
+
+// createPending creates a temporary file beside file. Its name starts with a dot.
+func createPending(file string) (pendingFile, error) {
+	return renameio.NewPendingFile(file, renameio.WithPermissions(0o600), renameio.WithTempDir(filepath.Dir(file)))
 }

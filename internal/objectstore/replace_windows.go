@@ -2,6 +2,6 @@ package objectstore
 
 import "errors"
 
-func replaceFile(_, _ string, _ []byte) error {
-	return errors.New("backups to a directory are not supported on Windows: use S3")
+func createPending(string) (pendingFile, error) {
+	return nil, errors.New("writing to a directory is not supported on Windows: use S3")
 }

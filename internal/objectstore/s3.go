@@ -4,14 +4,23 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/md5"
+	"encoding/base64"
 	"errors"
+	"fmt"
+	"io"
 	"io/fs"
+	"net/http"
 	"net/url"
 	"strings"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/minio/minio-go/v7/pkg/s3utils"
 )
+
+// maxAttempts limits the tries of a request that can be repeated. The pauses between them total less than a second.
+const maxAttempts = 3
 
 // bucket stores objects below a prefix of an S3 bucket.
 type bucket struct {
@@ -19,7 +28,7 @@ type bucket struct {
 	name, prefix string
 }
 
-func openS3(location string, environ []string) (*bucket, error) {
+func openS3(location string, environ []string) (Store, error) {
 	env := map[string]string{}
 	for _, pair := range environ {
 		name, value, _ := strings.Cut(pair, "=")
@@ -35,27 +44,125 @@ func openS3(location string, environ []string) (*bucket, error) {
 	}
 	b := new(bucket)
 	b.name, b.prefix, _ = strings.Cut(strings.TrimRight(location, "/")+"/", "/")
-	b.client, err = minio.New(u.Host, &minio.Options{Creds: creds, Secure: u.Scheme == "https", Region: env["AWS_REGION"]})
-	return b, err
+	if s3utils.CheckValidBucketName(b.name) != nil || strings.Contains(b.name, ":") {
+		// The name is not quoted, because it may be the KEY:SECRET@ part of a URL.
+		return nil, errors.New("s3://BUCKET/PREFIX must have a valid bucket name, and no credentials or port")
+	}
+	// The client's default transport keeps 16 idle connections per host.
+	b.client, err = minio.New(u.Host, &minio.Options{
+		Creds: creds, Secure: u.Scheme == "https", Region: env["AWS_REGION"], MaxRetries: maxAttempts,
+	})
+	if err != nil {
+		return nil, err
+	}
+	return b, nil
 }
 
 // Put implements Store. The service verifies the upload against its MD5 checksum.
 func (b *bucket) Put(ctx context.Context, name string, data []byte) error {
 	_, err := b.client.PutObject(ctx, b.name, b.prefix+name, bytes.NewReader(data), int64(len(data)),
 		minio.PutObjectOptions{SendContentMd5: true, DisableMultipart: true})
-	return err
+	return opaque(err)
+}
+
+// Upload implements Store.
+func (b *bucket) Upload(ctx context.Context, name string, r io.Reader, size int64, sum [md5.Size]byte) error {
+	if size < 0 {
+		return fmt.Errorf("invalid object size %d", size)
+	}
+	body := newUploadBody(ctx, r, size)
+	defer body.release()
+	// The signature covers Content-MD5, so the payload needs no second hash.
+	_, err := minio.Core{Client: b.client}.PutObject(ctx, b.name, b.prefix+name, body, size,
+		base64.StdEncoding.EncodeToString(sum[:]), "", minio.PutObjectOptions{DisableContentSha256: true})
+	return opaque(err)
+}
+
+// get starts a GET request. byteRange is the Range header, or empty for the whole object.
+func (b *bucket) get(ctx context.Context, name, byteRange string) (io.ReadCloser, int64, http.Header, error) {
+	var opts minio.GetObjectOptions
+	if byteRange != "" {
+		opts.Set("Range", byteRange)
+	}
+	body, info, header, err := minio.Core{Client: b.client}.GetObject(ctx, b.name, b.prefix+name, opts)
+	// The client also reports NoSuchKey for a 404 without an S3 error document, which may come from a proxy.
+	if resp := minio.ToErrorResponse(err); resp.Code == minio.NoSuchKey && resp.XMLName.Local != "" {
+		return nil, 0, nil, fmt.Errorf("object %s: %w", name, fs.ErrNotExist)
+	}
+	return body, info.Size, header, opaque(err)
+}
+
+func isPastEnd(err error) bool {
+	return minio.ToErrorResponse(err).StatusCode == http.StatusRequestedRangeNotSatisfiable
 }
 
 // Get implements Store.
 func (b *bucket) Get(ctx context.Context, name string) ([]byte, error) {
-	body, info, _, err := minio.Core{Client: b.client}.GetObject(ctx, b.name, b.prefix+name, minio.GetObjectOptions{})
-	if minio.ToErrorResponse(err).Code == minio.NoSuchKey {
-		return nil, fs.ErrNotExist
-	} else if err != nil {
+	body, size, _, err := b.get(ctx, name, "")
+	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = body.Close() }()
-	return readObject(body, info.Size)
+	return readObject(body, size)
+}
+
+// ReadAt implements Store.
+func (b *bucket) ReadAt(ctx context.Context, name string, p []byte, off int64) error {
+	if off < 0 {
+		return fmt.Errorf("invalid offset %d", off)
+	}
+	if len(p) == 0 { // a range cannot be empty
+		_, err := b.Size(ctx, name)
+		return err
+	}
+	end := off + int64(len(p))
+	body, length, header, err := b.get(ctx, name, fmt.Sprintf("bytes=%d-%d", off, end-1))
+	if isPastEnd(err) {
+		return errTooShort(name, end)
+	} else if err != nil {
+		return err
+	}
+	defer func() { _ = body.Close() }()
+	first, size, err := parseRange(header, length)
+	switch {
+	case err != nil:
+		return err
+	case size < end:
+		return errTooShort(name, end)
+	case first != off:
+		return fmt.Errorf("object %s: the service ignored the requested range", name)
+	}
+	// The object is long enough, so a short body is a broken connection.
+	_, err = io.ReadFull(body, p)
+	return opaque(err)
+}
+
+// Size implements Store. It requests the first byte, because a response to HEAD does not distinguish a missing object
+// from a missing bucket.
+func (b *bucket) Size(ctx context.Context, name string) (int64, error) {
+	body, length, header, err := b.get(ctx, name, "bytes=0-0")
+	if isPastEnd(err) {
+		return 0, nil
+	} else if err != nil {
+		return 0, err
+	}
+	defer func() { _ = body.Close() }()
+	_, _ = io.CopyN(io.Discard, body, 1) // lets the connection be reused
+	_, size, err := parseRange(header, length)
+	return size, err
+}
+
+// parseRange returns the offset of a response body of the given length, and the size of the whole object.
+func parseRange(header http.Header, length int64) (first, size int64, err error) {
+	text := header.Get("Content-Range")
+	if text == "" && length >= 0 {
+		return 0, length, nil
+	}
+	var last int64
+	if _, err := fmt.Sscanf(text, "bytes %d-%d/%d", &first, &last, &size); err != nil {
+		return 0, 0, fmt.Errorf("invalid Content-Range %q", text)
+	}
+	return first, size, nil
 }
 
 // List implements Store.
@@ -63,7 +170,7 @@ func (b *bucket) List(ctx context.Context, dir string) (map[string]int64, error)
 	sizes := map[string]int64{}
 	for o := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix + dir, Recursive: true}) {
 		if o.Err != nil {
-			return nil, o.Err
+			return nil, opaque(o.Err)
 		}
 		sizes[strings.TrimPrefix(o.Key, b.prefix)] = o.Size
 	}
@@ -72,5 +179,5 @@ func (b *bucket) List(ctx context.Context, dir string) (map[string]int64, error)
 
 // Delete implements Store.
 func (b *bucket) Delete(ctx context.Context, name string) error {
-	return b.client.RemoveObject(ctx, b.name, b.prefix+name, minio.RemoveObjectOptions{})
+	return opaque(b.client.RemoveObject(ctx, b.name, b.prefix+name, minio.RemoveObjectOptions{}))
 }

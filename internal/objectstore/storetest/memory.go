@@ -1,0 +1,201 @@
+package storetest
+
+import (
+	"bytes"
+	"context"
+	"crypto/md5"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/felixlog/felix/internal/objectstore"
+)
+
+// Op is a kind of request.
+type Op string
+
+// The kinds of request.
+const (
+	OpPut    Op = "put" // Put and Upload
+	OpGet    Op = "get" // Get and ReadAt
+	OpSize   Op = "size"
+	OpList   Op = "list" // the name is the directory
+	OpDelete Op = "delete"
+)
+
+// Memory is an objectstore.Store in memory. Its methods are safe for concurrent use.
+type Memory struct {
+	bytesRead atomic.Int64
+
+	mu      sync.Mutex
+	objects map[string][]byte // the values are never modified
+	hook    func(ctx context.Context, op Op, name string, do func() error) error
+}
+
+var _ objectstore.Store = (*Memory)(nil)
+
+// NewMemory returns an empty store.
+func NewMemory() *Memory { return &Memory{objects: map[string][]byte{}} }
+
+// SetHook installs a function that runs around every request, without locks. It calls do to perform the request; it
+// may delay, fail before or after do, or keep do and call it later (a late PUT; the body has already been read by
+// then). nil removes it.
+//
+// do ignores ctx. A request whose context has already ended fails without reaching the hook.
+func (m *Memory) SetHook(hook func(ctx context.Context, op Op, name string, do func() error) error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.hook = hook
+}
+
+// Objects returns a copy of all objects. It bypasses the hook.
+func (m *Memory) Objects() map[string][]byte {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	objects := make(map[string][]byte, len(m.objects))
+	for name, data := range m.objects {
+		objects[name] = bytes.Clone(data)
+	}
+	return objects
+}
+
+// Set stores a copy of data, or deletes the object if data is nil. It bypasses the hook.
+func (m *Memory) Set(name string, data []byte) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if data == nil {
+		delete(m.objects, name)
+	} else {
+		m.objects[name] = bytes.Clone(data)
+	}
+}
+
+// BytesRead returns the number of bytes that Get and ReadAt have returned so far.
+func (m *Memory) BytesRead() int64 { return m.bytesRead.Load() }
+
+// request runs do through the hook. do runs with m.mu held.
+func (m *Memory) request(ctx context.Context, op Op, name string, do func() error) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	locked := func() error {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		return do()
+	}
+	m.mu.Lock()
+	hook := m.hook
+	m.mu.Unlock()
+	if hook == nil {
+		return locked()
+	}
+	return hook(ctx, op, name, locked)
+}
+
+// query is a request with a result. The result is passed indirectly, so that a late do cannot reach the caller.
+func query[T any](ctx context.Context, m *Memory, op Op, name string, do func() (T, error)) (zero T, _ error) {
+	var result atomic.Pointer[T]
+	err := m.request(ctx, op, name, func() error {
+		v, err := do()
+		if err == nil {
+			result.Store(&v)
+		}
+		return err
+	})
+	if err != nil {
+		return zero, err
+	}
+	if v := result.Load(); v != nil {
+		return *v, nil
+	}
+	return zero, errors.New("storetest: the hook returned nil for a read that did not succeed")
+}
+
+func (m *Memory) lookupLocked(name string) ([]byte, error) {
+	data, ok := m.objects[name]
+	if !ok {
+		return nil, fmt.Errorf("object %s: %w", name, fs.ErrNotExist)
+	}
+	return data, nil
+}
+
+// Put implements objectstore.Store.
+func (m *Memory) Put(ctx context.Context, name string, data []byte) error {
+	return m.Upload(ctx, name, bytes.NewReader(data), int64(len(data)), md5.Sum(data))
+}
+
+// Upload implements objectstore.Store.
+func (m *Memory) Upload(ctx context.Context, name string, r io.Reader, size int64, sum [md5.Size]byte) error {
+	data, err := io.ReadAll(io.LimitReader(r, size))
+	if err != nil {
+		return err
+	}
+	return m.request(ctx, OpPut, name, func() error {
+		if int64(len(data)) != size {
+			return fmt.Errorf("upload %s: got %d of %d bytes", name, len(data), size)
+		}
+		if md5.Sum(data) != sum {
+			return fmt.Errorf("upload %s: MD5 mismatch", name)
+		}
+		m.objects[name] = data
+		return nil
+	})
+}
+
+// Get implements objectstore.Store.
+func (m *Memory) Get(ctx context.Context, name string) ([]byte, error) {
+	data, err := query(ctx, m, OpGet, name, func() ([]byte, error) { return m.lookupLocked(name) })
+	m.bytesRead.Add(int64(len(data)))
+	return bytes.Clone(data), err
+}
+
+// ReadAt implements objectstore.Store.
+func (m *Memory) ReadAt(ctx context.Context, name string, p []byte, off int64) error {
+	if off < 0 {
+		return fmt.Errorf("invalid offset %d", off)
+	}
+	end := off + int64(len(p))
+	data, err := query(ctx, m, OpGet, name, func() ([]byte, error) {
+		data, err := m.lookupLocked(name)
+		if err != nil || end == off {
+			return nil, err
+		}
+		if int64(len(data)) < end {
+			return nil, fmt.Errorf("object %s has fewer than %d bytes: %w", name, end, io.ErrUnexpectedEOF)
+		}
+		return data[off:end], nil
+	})
+	m.bytesRead.Add(int64(copy(p, data)))
+	return err
+}
+
+// Size implements objectstore.Store.
+func (m *Memory) Size(ctx context.Context, name string) (int64, error) {
+	data, err := query(ctx, m, OpSize, name, func() ([]byte, error) { return m.lookupLocked(name) })
+	return int64(len(data)), err
+}
+
+// List implements objectstore.Store.
+func (m *Memory) List(ctx context.Context, dir string) (map[string]int64, error) {
+	return query(ctx, m, OpList, dir, func() (map[string]int64, error) {
+		sizes := map[string]int64{}
+		for name, data := range m.objects {
+			if strings.HasPrefix(name, dir) {
+				sizes[name] = int64(len(data))
+			}
+		}
+		return sizes, nil
+	})
+}
+
+// Delete implements objectstore.Store.
+func (m *Memory) Delete(ctx context.Context, name string) error {
+	return m.request(ctx, OpDelete, name, func() error {
+		delete(m.objects, name)
+		return nil
+	})
+}
