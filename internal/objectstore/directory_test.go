@@ -1,0 +1,74 @@
+package objectstore_test
+
+import (
+	"context"
+	"crypto/md5"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+)
+
+func TestMissingRootIsNotMissingObject(t *testing.T) {
+	t.Chdir(t.TempDir())
+	ctx, s := t.Context(), open(t, "file://relative/root")
+	expect(t, upload(ctx, s, "x", "1"), nil)
+	expect(t, os.RemoveAll("relative"), nil)
+	for _, err := range reads(ctx, s, "x") {
+		expectFailure(t, err)
+	}
+	expectList(t, s, "a/", nil)
+	expect(t, upload(ctx, s, "x", "1"), nil)
+	expect(t, s.Delete(ctx, "x"), nil) // keeps the empty root
+	for _, err := range reads(ctx, s, "x") {
+		expect(t, err, fs.ErrNotExist)
+	}
+}
+
+func TestUnfinishedUploadIsListedWithDot(t *testing.T) {
+	s := open(t, t.TempDir())
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	r, w := io.Pipe()
+	defer func() { _ = w.Close() }()
+	done := make(chan error, 1)
+	go func() { done <- s.Upload(ctx, "a/x", r, 2, md5.Sum([]byte("12"))) }()
+	_, err := w.Write([]byte("1"))
+	expect(t, err, nil)
+	found, err := s.List(ctx, "a/")
+	if err != nil || len(found) != 1 {
+		t.Fatalf("List = %v, %v", found, err)
+	}
+	for name := range found {
+		if !strings.HasPrefix(name, "a/.") {
+			t.Errorf("the temporary file is named %s", name)
+		}
+	}
+	cancel()
+	expect(t, w.Close(), nil)
+	expect(t, <-done, context.Canceled)
+	expectList(t, s, "a/", nil)
+}
+
+func TestUploadSurvivesRemovalOfEmptyDirectory(t *testing.T) {
+	s := open(t, filepath.Join(t.TempDir(), "root"))
+	var wg sync.WaitGroup
+	for i := range 3 {
+		wg.Go(func() {
+			name := "a/" + strconv.Itoa(i)
+			for range 30 {
+				if err := upload(t.Context(), s, name, "1"); err != nil {
+					t.Error(err)
+				}
+				if err := s.Delete(t.Context(), name); err != nil {
+					t.Error(err)
+				}
+			}
+		})
+	}
+	wg.Wait()
+}
