@@ -25,6 +25,7 @@ import (
 	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/network"
+	"github.com/felixlog/felix/internal/objectstore"
 	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/log"
@@ -63,6 +64,7 @@ type Node struct {
 	agreement   *agreement.Checker
 	catalog     *catalogWriter
 	auth        authenticators
+	tierStore   objectstore.Store // nil without tiered storage
 	shared      *log.Shared
 	broker      *broker.Broker // nil without the broker role
 	services    services
@@ -117,6 +119,9 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) (err error) {
 	if err := certs.Check(&n.config); err != nil {
 		return err
 	}
+	if n.tierStore, err = openTierStore(ctx, &n.config); err != nil {
+		return err
+	}
 	if n.descriptors, err = limitDescriptors(&n.config, n.logger); err != nil {
 		return err
 	}
@@ -156,6 +161,14 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) (err error) {
 		zap.String("schema_registry", addrs.SchemaRegistry),
 		zap.String("data_dir", n.config.DataDir), zap.String("start", n.data.startKind(fresh)))
 	return nil
+}
+
+// openTierStore returns the store that a test has put in ctx, or else the configured store, or nil.
+func openTierStore(ctx context.Context, c *config.Config) (objectstore.Store, error) {
+	if replaced := objectstore.From(ctx); replaced != nil {
+		return replaced, nil
+	}
+	return c.TieredStorage.OpenStore()
 }
 
 // openAPI completes what the API depends on, and serves it.

@@ -18,6 +18,7 @@ import (
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/network"
 	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/objectstore"
 	"github.com/felixlog/felix/server"
 	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/felixlog/felix/server/internal/devmode"
@@ -47,6 +48,8 @@ type Server struct {
 	opts  server.Options
 	addrs server.Addresses
 	node  *server.Node
+
+	tierStore objectstore.Store // nil unless it replaces tiered_storage.url
 }
 
 // Start starts a node and returns when it is ready for clients. The node is stopped when the test ends.
@@ -109,6 +112,10 @@ func (s *Server) Configure(options ...Option) {
 		option(&s.opts)
 	}
 }
+
+// SetTierStore replaces the node's object store for tiered storage, from its next start. It is for Felix's own tests.
+// Other tests set tiered_storage.url to a directory.
+func (s *Server) SetTierStore(store objectstore.Store) { s.tierStore = store }
 
 // ID returns the node's ID.
 func (s *Server) ID() string {

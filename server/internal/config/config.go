@@ -41,7 +41,8 @@ type Config struct {
 	Cluster  ClusterConfig
 	Postgres PostgresConfig
 
-	Inapplicable InapplicableConfig
+	TieredStorage TieredStorageConfig
+	Inapplicable  InapplicableConfig
 
 	NativeListen, APIListen string // "" disables the listener
 

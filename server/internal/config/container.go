@@ -211,6 +211,7 @@ func newOpenDefaults(environ []string) (openDefaults, error) {
 			if err := kafkaconfig.ChangeDefault(o.topicDefaults, change); err != nil {
 				errs.addf("%s: %w", v.name, err)
 			}
+		case isRemoteStorageConfig(key): // see remoteStorageWarnings
 		default:
 			ignored = append(ignored, v.name)
 		}

@@ -79,7 +79,8 @@ func (f *dataFlow) check(path string, files ...*ast.File) *types.Package {
 	f.packages[path], _ = conf.Check(path, f.fset, files, &f.info)
 	for _, file := range files {
 		name := filepath.Base(f.fset.File(file.Pos()).Name())
-		usesSettings := name == "logging.go" || name == "listeners.go" || name == "topic_defaults.go"
+		users := []string{"logging.go", "listeners.go", "tiered_storage.go", "topic_defaults.go"}
+		usesSettings := slices.Contains(users, name)
 		if file.Name.Name == "config" && !usesSettings || name == "configtable.go" {
 			continue // these files define the settings
 		}

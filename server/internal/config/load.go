@@ -105,7 +105,9 @@ func Load(src Sources) (*Loaded, error) {
 		return nil, err
 	}
 	l.deriveDefaults()
+	l.Config.TieredStorage.keepEnvironment(src.Environ)
 	l.Warnings = append(l.warnings(), unknownVariableWarnings(env, table)...)
+	l.Warnings = append(l.Warnings, remoteStorageWarnings(src.Environ)...)
 	l.fitMemoryBudget()
 	if !l.Config.Open {
 		l.Warnings = append(l.Warnings, unusedListenerWarnings(src.Environ)...)

@@ -65,8 +65,8 @@ const (
 func settings() []setting {
 	return slices.Concat(processSettings(), kafkaSettings(), groupSettings(), nativeSettings(), queueSettings(),
 		apiSettings(), consoleSettings(), adminSettings(), schemaRegistrySettings(),
-		tlsSettings(), quotaSettings(), storageSettings(), membershipSettings(), peerSettings(),
-		failureDetectionSettings(), leadershipSettings(), placementSettings(), postgresSettings(),
+		tlsSettings(), quotaSettings(), storageSettings(), tieredStorageSettings(), membershipSettings(),
+		peerSettings(), failureDetectionSettings(), leadershipSettings(), placementSettings(), postgresSettings(),
 		inapplicableSettings())
 }
 

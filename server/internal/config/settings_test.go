@@ -34,6 +34,7 @@ func settingsMarkdown() string {
 		{"TLS", tlsSettings()},
 		{"Publish quotas", quotaSettings()},
 		{"Storage", storageSettings()},
+		{"Tiered storage", tieredStorageSettings()},
 		{"Cluster", membershipSettings()},
 		{"Connections between nodes", peerSettings()},
 		{"Failure detection", failureDetectionSettings()},

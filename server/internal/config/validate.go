@@ -22,7 +22,7 @@ func (l *Loaded) validate() error {
 	if c.DataDir == "" {
 		errs.addf("data_dir must not be empty: set --data-dir")
 	}
-	errs = append(errs, c.Native.validate())
+	errs = append(errs, c.Native.validate(), c.TieredStorage.validate(c.DataDir))
 	if _, err := parseLevels(c.LogLevels); err != nil {
 		errs.addf("log: %w", err)
 	}

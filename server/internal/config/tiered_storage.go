@@ -1,0 +1,89 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/felixlog/felix/internal/objectstore"
+)
+
+// TieredStorageConfig configures the object store that holds the older records of tiered topics.
+type TieredStorageConfig struct {
+	URL                 string // "" if there is no store
+	CacheBytes          int64
+	UploadBytesPerSec   int64 // 0 unlimited
+	DownloadBytesPerSec int64 // 0 unlimited
+
+	// Environ holds the AWS_ variables that Load was given, if URL is set. They include secrets.
+	Environ []string
+}
+
+// OpenStore returns the configured store without accessing it, or nil if URL is empty.
+func (t *TieredStorageConfig) OpenStore() (objectstore.Store, error) {
+	if t.URL == "" {
+		return nil, nil
+	}
+	store, err := objectstore.Open(t.URL, t.Environ)
+	if err != nil {
+		return nil, fmt.Errorf("tiered_storage.url: %w", err)
+	}
+	return store, nil
+}
+
+func (t *TieredStorageConfig) keepEnvironment(environ []string) {
+	for _, kv := range environ {
+		if t.URL != "" && strings.HasPrefix(kv, "AWS_") {
+			t.Environ = append(t.Environ, kv)
+		}
+	}
+}
+
+// validate does not quote the URL in errors, because a mistaken one can contain credentials.
+func (t *TieredStorageConfig) validate(dataDir string) error {
+	if t.URL == "" {
+		return nil
+	}
+	if !strings.HasPrefix(t.URL, "s3://") && !strings.HasPrefix(t.URL, "file://") {
+		return errors.New("tiered_storage.url must have the form s3://BUCKET/PREFIX or file:///DIR")
+	}
+	// The node treats the contents of the shards directory as replicas, which it may delete.
+	if dir, ok := objectstore.Directory(t.URL); ok && isWithin(dir, filepath.Join(dataDir, "shards")) {
+		return errors.New("tiered_storage.url must be outside the shards directory of data_dir")
+	}
+	_, err := t.OpenStore()
+	return err
+}
+
+// isWithin reports whether path is dir or is below it. It does not follow symbolic links.
+func isWithin(path, dir string) bool {
+	path, pathErr := filepath.Abs(path)
+	dir, dirErr := filepath.Abs(dir)
+	rel, relErr := filepath.Rel(dir, path)
+	return errors.Join(pathErr, dirErr, relErr) == nil && filepath.IsLocal(rel)
+}
+
+// isRemoteStorageConfig reports whether key is a broker config of Kafka's tiered storage or its plugins (KIP-405).
+func isRemoteStorageConfig(key string) bool {
+	return strings.HasPrefix(key, "remote.log.") || strings.HasPrefix(key, "rsm.config.") ||
+		strings.HasPrefix(key, "rlmm.config.")
+}
+
+// remoteStorageWarnings returns one warning if Kafka's variables for tiered storage are set.
+func remoteStorageWarnings(environ []string) []string {
+	vars, _ := readKafkaVariables(environ) // none of these is used, so a conflict does not matter
+	var names []string
+	for _, key := range slices.Sorted(maps.Keys(vars)) {
+		if isRemoteStorageConfig(key) {
+			names = append(names, vars[key].name)
+		}
+	}
+	if names == nil {
+		return nil
+	}
+	return []string{"ignoring " + strings.Join(names, ", ") + ": configure tiered storage with tiered_storage.url " +
+		"(FELIX_TIERED_STORAGE_URL)"}
+}
