@@ -76,8 +76,10 @@ func fakeS3(t *testing.T) http.HandlerFunc {
 func TestInaccessibleBucketIsNotMissingObject(t *testing.T) {
 	for name, handler := range map[string]http.HandlerFunc{
 		"no bucket": func(w http.ResponseWriter, _ *http.Request) { writeError(w, http.StatusNotFound, "NoSuchBucket") },
-		"denied":    func(w http.ResponseWriter, _ *http.Request) { writeError(w, http.StatusForbidden, "AccessDenied") },
-		"proxy":     http.NotFound,
+		"denied": func(w http.ResponseWriter, _ *http.Request) {
+			writeError(w, http.StatusForbidden, "AccessDenied")
+		},
+		"proxy": http.NotFound,
 	} {
 		t.Run(name, func(t *testing.T) {
 			ctx, s := t.Context(), openS3(t, handler)
