@@ -151,7 +151,7 @@ func (s *Shard) append(in AppendInput) (AppendResult, error) {
 	}
 	out := AppendResult{
 		Base: res.Base, Next: res.Next, AppendTime: -1, Records: h.RecordCount, Duplicate: res.Duplicate,
-		Start: s.log.Bounds().Start, NeedsSync: s.replica.NeedsSync(), Level: level, size: len(batch),
+		Start: s.Bounds().Start, NeedsSync: s.replica.NeedsSync(), Level: level, size: len(batch),
 	}
 	if cfg.LogAppendTime {
 		out.AppendTime = res.MaxTimestamp

@@ -18,6 +18,7 @@ import (
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection"
 	"github.com/felixlog/felix/replica/transport"
+	"github.com/felixlog/felix/tier"
 )
 
 // Broker manages the shards on this node and serves reads and writes to them.
@@ -39,6 +40,7 @@ type Broker struct {
 	status      Status
 	scrubber    scrubber
 	retention   *retentionWatcher
+	tier        *tier.Service
 
 	applyMu  sync.Mutex
 	applied  atomic.Pointer[metadata.Image] // written under applyMu
@@ -84,6 +86,7 @@ func New(opts Options) (*Broker, error) {
 		Self: opts.Self, Term: b.Term, Following: b.registry.following,
 		Topic: func(id ids.TopicID) *metadata.Topic { return b.Image().TopicByID(id) },
 	})
+	b.tier = newTierService(b)
 	b.initReplication()
 	b.faults = Faults{registry: b.registry, manager: b.manager, pending: make(trigger, 1)}
 	b.health = Health{manager: b.manager, reserve: opts.Shared.Reserve, cluster: opts.Cluster, logger: logger}
@@ -154,6 +157,7 @@ func (b *Broker) Start(ctx context.Context) error {
 	// that grew meanwhile would delay every failover, which replays it.
 	b.wg.Go(func() { await.Every(loops, b.opts.MaintenanceInterval, func() { b.enforceRetention(loops) }) })
 	b.wg.Go(func() { b.retention.run(loops) })
+	b.wg.Go(func() { b.tier.Run(loops) })
 	for _, internal := range []bool{true, false} {
 		b.wg.Go(func() { await.Every(loops, b.opts.MaintenanceInterval, func() { b.compact(loops, internal) }) })
 	}
@@ -165,6 +169,7 @@ func (b *Broker) Start(ctx context.Context) error {
 	if b.opts.ScrubBytesPerSecond > 0 {
 		b.wg.Go(func() { b.scrubber.run(loops) })
 	}
+	b.awaitStoreCheck(ctx)
 	return nil
 }
 
@@ -175,7 +180,8 @@ const minCloseWorkers = 8
 // the next start needs no recovery. Pending waiters are notified with an error. If ctx ends first, Close skips the
 // remaining syncs and returns an error.
 func (b *Broker) Close(ctx context.Context) error {
-	b.host.Close(ctx) // first, because its pending writes need replication
+	b.tier.Close()    // releases the readers that wait for a download
+	b.host.Close(ctx) // before the rest, because its pending writes need replication
 	b.closeOnce.Do(func() { close(b.closing) })
 	b.cancel()
 	b.wg.Wait()

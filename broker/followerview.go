@@ -52,21 +52,27 @@ func (b *Broker) Follower(t *metadata.Topic, partition int32, known ids.LeaderEp
 // Bounds reports the log end offset as the high watermark and last stable offset, as Kafka does for such tools.
 func (v FollowerView) Bounds() Bounds {
 	b := v.s.log.Bounds()
-	return Bounds{Start: b.Start, End: b.End, HighWatermark: b.End, LastStable: b.End, Epoch: v.s.replica.Epoch()}
+	start := b.Start
+	if t := v.s.assignment().Tier; t != nil {
+		start = min(t.Start, start)
+	}
+	return Bounds{
+		Start: start, LocalStart: b.Start, End: b.End, HighWatermark: b.End, LastStable: b.End, Epoch: v.s.replica.Epoch(),
+	}
 }
 
-// OffsetForTime is like Shard.OffsetForTime, for the records that this copy knows to be committed.
+// OffsetForTime is like Shard.OffsetForTime, for the local records that this copy knows to be committed.
 func (v FollowerView) OffsetForTime(_ context.Context, ts int64) (TimeOffset, bool, error) {
 	return v.s.log.OffsetForTime(ts, v.s.log.Commit())
 }
 
-// MaxTimestamp is like Shard.MaxTimestamp, for the records that this copy knows to be committed.
+// MaxTimestamp is like Shard.MaxTimestamp, for the local records that this copy knows to be committed.
 func (v FollowerView) MaxTimestamp(context.Context) (TimeOffset, bool, error) {
 	return v.s.log.MaxTimestamp(v.s.log.Commit())
 }
 
 // EpochAt is like Shard.EpochAt.
-func (v FollowerView) EpochAt(off ids.Offset) ids.LeaderEpoch { return v.s.log.EpochAt(off) }
+func (v FollowerView) EpochAt(off ids.Offset) ids.LeaderEpoch { return v.s.replica.Term().EpochAt(off) }
 
 // Producers is like Shard.Producers.
 func (v FollowerView) Producers(yield func(ProducerState) bool) { v.s.log.Producers(yield) }

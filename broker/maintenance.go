@@ -60,20 +60,26 @@ func (b *Broker) issueCleanups(ctx context.Context) {
 
 // confirmCleanups applies the latest metadata, and reports whether the plans for the time now may be issued.
 func (b *Broker) confirmCleanups(ctx context.Context, now time.Time, timeout time.Duration) bool {
+	err := b.confirmMetadata(ctx, now, timeout)
+	if err != nil && ctx.Err() == nil {
+		b.metrics.maintenanceFailures.Inc()
+		b.logger.Warn("retention and compaction are suspended", zap.Error(err))
+	}
+	return err == nil
+}
+
+// confirmMetadata applies the latest metadata. It fails unless the cluster's time has reached now.
+func (b *Broker) confirmMetadata(ctx context.Context, now time.Time, timeout time.Duration) error {
 	if c := b.opts.Cluster; c != nil {
-		call, cancel := context.WithTimeout(ctx, timeout)
+		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		// Without this, a partitioned node could act as a deposed leader, or on a limit that has since been raised.
-		if err := c.ConfirmCleanup(call, now); err != nil {
-			if ctx.Err() == nil {
-				b.metrics.maintenanceFailures.Inc()
-				b.logger.Warn("retention and compaction are suspended", zap.Error(err))
-			}
-			return false
+		if err := c.ConfirmCleanup(ctx, now); err != nil {
+			return err
 		}
 	}
 	b.applyImage()
-	return true
+	return nil
 }
 
 // issueCleanup issues a plan that was made before a successful call to confirmCleanups.

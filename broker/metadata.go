@@ -134,7 +134,7 @@ func (s *localShard) applyTopic(t *metadata.Topic) {
 		s.replica.SetSyncRecords(t.Config.SyncRecords())
 		was, now := old.Config, t.Config
 		limitsChanged := was.RetentionBytes != now.RetentionBytes || was.RetentionMs != now.RetentionMs
-		if stopped || limitsChanged || was.CleanupDelete != now.CleanupDelete {
+		if stopped || limitsChanged || was.CleanupDelete != now.CleanupDelete || old.Tiered() != t.Tiered() {
 			s.b.retention.watch(s.id, true)
 		}
 	}
@@ -165,6 +165,9 @@ func (s *localShard) logConfig() log.Config { return LogConfig(s.Topic(), s.id.K
 func LogConfig(t *metadata.Topic, kind ids.LogKind) log.Config {
 	c := logConfig(t.Config)
 	c.Delete = c.Delete && !t.ReadOnly() // the log start offset follows that of the source
+	if t.Tiered() {
+		c.Delete, c.Compact = false, false // package tier decides the local start
+	}
 	if t.StoresCache() {
 		c.ReserveUse = log.ReserveForTombstones
 	} else if t.Internal {

@@ -38,7 +38,11 @@ func (w MirrorWriter) appendAt(at ids.Offset, in log.AppendInput) error {
 }
 
 // AdvanceStart durably raises the log start offset, which must not exceed the high watermark.
-func (w MirrorWriter) AdvanceStart(to ids.Offset) error { return w.term.AdvanceMirroredStart(to) }
+func (w MirrorWriter) AdvanceStart(to ids.Offset) error {
+	ctx, cancel := context.WithTimeout(context.Background(), w.b.opts.QuorumTimeout) // only a tiered shard waits
+	defer cancel()
+	return w.advanceStart(ctx, to, true)
+}
 
 // LastBatch returns a copy of the batch that ends the log, even if it is not committed. It returns nil if retention or
 // compaction has removed that batch.

@@ -15,6 +15,7 @@ import (
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/tier"
 )
 
 // Metadata is the broker's interface to the controller.
@@ -75,6 +76,9 @@ type Options struct {
 	// CommitConcurrency limits the publishes per shard that are written but not yet committed. These share a sync
 	// (group commit), so a low limit causes more syncs.
 	CommitConcurrency int
+
+	// Tier configures tiered storage.
+	Tier tier.Config
 
 	// Cluster is nil on a standalone node.
 	Cluster *ClusterOptions

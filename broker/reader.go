@@ -37,10 +37,17 @@ type Reader struct {
 	Isolation Isolation
 	// TrustCache and Regions apply to Read, except with ReadCommitted; see replica.ReadOptions.
 	TrustCache, Regions bool
+	// NoWait makes Read return a *DownloadPending instead of waiting for the object store.
+	NoWait bool
 }
 
 // Committed returns the Reader for ReadCommitted.
 func (s *Shard) Committed() Reader { return Reader{Shard: s, Isolation: ReadCommitted} }
+
+// CommittedNoWait is like Committed, with NoWait.
+func (s *Shard) CommittedNoWait() Reader {
+	return Reader{Shard: s, Isolation: ReadCommitted, NoWait: true}
+}
 
 // End returns the first offset in b, a result of Bounds, that v may not read.
 func (v Reader) End(b Bounds) ids.Offset {
@@ -72,7 +79,7 @@ func (v Reader) Bounds() Bounds {
 // InDeletedGap reports whether from is below the log start offset, but only generation starts were deleted at and after
 // it. A consumer that has read all records of an idle shard waits before those batches.
 func (v Reader) InDeletedGap(from ids.Offset) bool {
-	if v.log == nil || from >= v.log.Bounds().Start {
+	if v.log == nil || from >= v.log.Bounds().Start || from >= v.Shard.Bounds().Start {
 		return false
 	}
 	gap, _ := v.log.StartGap()
@@ -89,14 +96,15 @@ func (v Reader) recordsEnd(b Bounds, hw ids.Offset) ids.Offset {
 	switch run := cached.Load(); {
 	case run == nil:
 	case hw == run.end:
-		return max(run.from, b.Start)
+		return max(run.from, b.LocalStart)
 	case hw > run.end && run.epoch == b.Epoch:
 		return hw
 	}
 	run := &generationRun{from: hw, end: hw, epoch: v.EpochAt(hw - 1)}
 	// Only the first batch of an epoch can be a generation start.
-	for run.from > b.Start && (run.from-1 == b.Start || v.EpochAt(run.from-1) != v.EpochAt(run.from-2)) {
-		chunks, _, err := v.Shard.Read(context.Background(), run.from-1, 1, true, nil) // all clients share the result
+	for run.from > b.LocalStart && (run.from-1 == b.LocalStart || v.EpochAt(run.from-1) != v.EpochAt(run.from-2)) {
+		local := v.term.Reader(replica.ReadOptions{LocalOnly: true})
+		chunks, _, err := local.Read(context.Background(), run.from-1, 1, true, nil) // all clients share the result
 		kept, n, resume := cutAtGenerationStart(chunks)
 		releaseChunks(kept)
 		if err != nil {
@@ -149,7 +157,7 @@ func (v Reader) Read(
 	ctx context.Context, from ids.Offset, maxBytes int, firstWhole bool, dst []Chunk,
 ) ([]Chunk, int, error) {
 	source := v.term.Reader(replica.ReadOptions{
-		Stable: v.Isolation != ReadUncommitted, TrustCache: v.TrustCache, Regions: v.Regions,
+		Stable: v.Isolation != ReadUncommitted, TrustCache: v.TrustCache, Regions: v.Regions, NoWait: v.NoWait,
 	})
 	if v.Isolation == ReadCommitted {
 		return source.ReadCommitted(ctx, from, maxBytes, firstWhole, dst)

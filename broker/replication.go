@@ -61,7 +61,7 @@ const proposalTimeout = 5 * time.Second
 func (b *Broker) initReplication() {
 	b.jobsPending, b.proposalsPending = make(trigger, b.opts.DiskConcurrency), make(trigger, 1)
 	opts := replica.ManagerOptions{
-		Self: b.opts.Self, Storage: (*storage)(b), Logger: b.opts.Logger,
+		Self: b.opts.Self, Storage: (*storage)(b), Remote: b.tier, Logger: b.opts.Logger,
 		WakeProposer: b.proposalsPending.fire, WakeWorker: b.jobsPending.fire,
 		OnChange: func(id ids.ShardID) {
 			b.host.TermChanged(id)

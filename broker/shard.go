@@ -190,33 +190,19 @@ func (s *Shard) Available(from ids.Offset, limit int) int {
 	if from >= hw {
 		return 0
 	}
-	return s.store.Available(from, hw, limit)
+	return s.AvailableBelow(from, hw, limit)
 }
 
 // AvailableBelow is like Available for the committed records from offset from up to end.
 func (s *Shard) AvailableBelow(from, end ids.Offset, limit int) int {
-	return s.store.Available(from, end, max(limit, 0))
-}
-
-// OffsetForTime finds the first record below the high watermark whose timestamp is ts milliseconds or later.
-func (s *Shard) OffsetForTime(_ context.Context, ts int64) (TimeOffset, bool, error) {
-	found, ok, err := s.store.OffsetForTime(ts, s.term.ReadLimit())
-	return found, ok, cmp.Or(s.term.Ended(), err)
-}
-
-// MaxTimestamp finds the record with the largest timestamp below the high watermark (KIP-734).
-func (s *Shard) MaxTimestamp(_ context.Context) (TimeOffset, bool, error) {
-	found, ok, err := s.store.MaxTimestamp(s.term.ReadLimit())
-	return found, ok, cmp.Or(s.term.Ended(), err)
+	if n := s.store.Available(from, end, max(limit, 0)); n > 0 {
+		return n
+	}
+	return s.estimateTiered(from, end, max(limit, 0))
 }
 
 // EpochAt returns the leader epoch of the record at off, or NoEpoch if it is unknown.
-func (s *Shard) EpochAt(off ids.Offset) ids.LeaderEpoch {
-	if s.log == nil {
-		return ids.NoEpoch
-	}
-	return s.log.EpochAt(off)
-}
+func (s *Shard) EpochAt(off ids.Offset) ids.LeaderEpoch { return s.term.EpochAt(off) }
 
 // EndOfEpoch implements OffsetForLeaderEpoch. It returns the largest known epoch that is at most e, and that epoch's
 // end offset. The current epoch ends at the log end offset. For a future epoch it returns NoEpoch, NoOffset.
@@ -236,7 +222,7 @@ func (s *Shard) EndOfEpoch(e ids.LeaderEpoch) (ids.LeaderEpoch, ids.Offset) {
 		}
 		return e, s.Topic().StopOffset(s.id.Partition)
 	}
-	if epoch, end := s.log.EndOfEpoch(e); epoch != ids.NoEpoch {
+	if epoch, end := s.term.EndOfEpoch(e); epoch != ids.NoEpoch {
 		return epoch, end
 	}
 	// The log knows only the epochs that have records, and nothing was written in e or later.
@@ -258,17 +244,17 @@ func (s *Shard) DeleteRecords(ctx context.Context, to ids.Offset) (ids.Offset, e
 		return 0, &errcode.RangeError{Requested: int64(to), Start: int64(b.Start), End: int64(b.HighWatermark)}
 	}
 	// Even if retention has already passed the offset, that may not be durable yet.
-	if err := s.term.AdvanceStart(to); err != nil {
+	if err := s.advanceStart(ctx, to, false); err != nil {
 		return 0, err
 	}
 	if err := s.block(ctx, s.term.Await, &Waiter{Until: to, Level: replica.Deleted}, ErrQuorumTimeout); err != nil {
 		return 0, err
 	}
-	return s.store.Bounds().Start, nil
+	return s.Bounds().Start, nil
 }
 
 // Producers calls yield for each idempotent producer known to the shard, until yield returns false.
 func (s *Shard) Producers(yield func(ProducerState) bool) { s.store.Producers(yield) }
 
-// SizeBytes returns the size of the shard's data on disk, or in memory for an ephemeral shard.
+// SizeBytes returns the size of the shard's data on the local disk, or in memory for an ephemeral shard.
 func (s *Shard) SizeBytes() int64 { return s.store.Bounds().SizeBytes }

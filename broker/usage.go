@@ -25,8 +25,14 @@ func (b *Broker) MeasureUsage(report metadata.UsageReport) {
 			s.assignment().Leader != b.opts.Self {
 			continue
 		}
+		// Records that are in both tiers count once.
+		bounds := s.log.Bounds()
+		if tier := s.assignment().Tier; tier != nil && tier.Start < tier.End {
+			usage.Add(t.Namespace, metadata.Usage{StorageBytes: tier.Bytes})
+			bounds.Start = max(bounds.Start, tier.End)
+		}
 		// Deleted records stay on disk until their segment is removed, which may require further writes.
-		if bounds := s.log.Bounds(); bounds.Start < bounds.End {
+		if bounds.Start < bounds.End {
 			retained := int64(s.log.Available(bounds.Start, bounds.End, math.MaxInt))
 			usage.Add(t.Namespace, metadata.Usage{StorageBytes: min(bounds.SizeBytes, retained)})
 		}

@@ -112,7 +112,7 @@ func (s *Server) lastEventAt(
 	ctx context.Context, shard *broker.Shard, offset, tail ids.Offset,
 ) (from, last ids.Offset, err error) {
 	from, last = tail, -1
-	chunks, _, err := shard.Committed().Read(ctx, offset, 1, true, nil)
+	chunks, _, err := shard.CommittedNoWait().Read(ctx, offset, 1, true, nil)
 	for _, c := range chunks {
 		var (
 			h     recordbatch.Header

@@ -161,6 +161,10 @@ func (sess *session) publishTarget(r *publishRequest) (*metadata.Topic, int32, e
 	if (r.format == ackConditional || r.format == ackCommit) && !topic.Durable {
 		return nil, 0, invalidRequest("the stream is in memory only; conditional publishes and commits require a durable stream")
 	}
+	if r.format == ackCommit && topic.Tiered() {
+		return nil, 0, invalidRequest("the stream uses tiered storage; commits require a local one, " +
+			"because each new leader rebuilds their state from the whole log")
+	}
 	if !r.whole && maxPayloadSize(r.payloads) > MaxRecordBytes {
 		return nil, 0, invalidRequest("a record exceeds the maximum record size")
 	}

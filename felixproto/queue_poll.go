@@ -68,6 +68,9 @@ type queueReader struct {
 
 // Read implements queue.Reader.
 func (r *queueReader) Read(spans []queue.Span, maxRecords int) error {
+	if err := r.shard.AwaitDownload(r.st.c.q.Context(), spans[0].From); err != nil { // before it holds memory
+		return err
+	}
 	size := min(maxReadBytes, max(r.shard.Available(spans[0].From, maxReadBytes), delivery.PageBytes))
 	p := page{
 		s: r.st.c.s, shard: r.shard.ID(), whole: r.st.features.Has(wire.FeatureRecords),

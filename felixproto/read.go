@@ -2,6 +2,7 @@ package felixproto
 
 import (
 	"context"
+	"errors"
 	"math"
 	"slices"
 
@@ -48,6 +49,11 @@ func (st *stream) handleStreamRead(m *wire.StreamRead, memory *budget.Reservatio
 	if m.MaxBytes > 0 {
 		p.bytesLeft = int(min(uint64(p.bytesLeft), m.MaxBytes))
 	}
+	if p.next < p.end {
+		if err := shard.AwaitDownload(st.c.q.Context(), from); err != nil { // before it holds memory
+			return nil, err
+		}
+	}
 	// Estimate from the stored size. If batches decompress to more than that, the page ends early.
 	p.bytesLeft = min(p.bytesLeft, max(shard.Available(from, p.bytesLeft), delivery.PageBytes))
 	cost := memoryPerPayloadByte*int64(p.bytesLeft) + memoryPerRecord*min(int64(p.recordsLeft), int64(p.end-from))
@@ -90,20 +96,37 @@ type page struct {
 	spanStart int
 }
 
-// readPage fills p with records from shard. It first waits on the semaphore that limits the server's concurrent range
-// reads.
+// readPage fills p with records from shard. It waits for the object store only while p has none.
 func (st *stream) readPage(p *page, shard *broker.Shard) error {
+	for {
+		err := p.readAvailable(st.c.q.Context(), shard)
+		download, pending := errors.AsType[*broker.DownloadPending](err)
+		if !pending {
+			return err
+		}
+		if len(p.out) > 0 {
+			return nil
+		}
+		if err := download.Wait(st.c.q.Context()); err != nil {
+			return delivery.ErrClosed
+		}
+	}
+}
+
+// readAvailable fills p until it needs a download. It first waits on the semaphore that limits the server's concurrent
+// range reads.
+func (p *page) readAvailable(ctx context.Context, shard *broker.Shard) error {
 	select {
 	case p.s.readSlots <- struct{}{}:
 		defer func() { <-p.s.readSlots }()
 		first, bytes := len(p.out), 0
-		err := p.read(st.c.q.Context(), shard)
+		err := p.read(ctx, shard)
 		for i := first; i < len(p.out); i++ {
 			bytes += len(p.out[i].Payload)
 		}
 		shard.CountDelivered(bytes)
 		return err
-	case <-st.c.q.Context().Done():
+	case <-ctx.Done():
 		return delivery.ErrClosed
 	}
 }
@@ -116,7 +139,7 @@ func (p *page) read(ctx context.Context, shard *broker.Shard) error {
 		if p.end == p.next+1 {
 			maxBytes = 1 // the batch of one job, which is returned whole
 		}
-		chunks, _, err := shard.Committed().Read(ctx, p.next, maxBytes, true, nil)
+		chunks, _, err := shard.CommittedNoWait().Read(ctx, p.next, maxBytes, true, nil)
 		for _, c := range chunks {
 			if err == nil {
 				err = p.addChunk(c.Data)

@@ -96,7 +96,7 @@ func (st *stream) deliveryParams(
 ) delivery.Params {
 	c := st.c // OnClose must not keep the request stream alive
 	p := delivery.Params{
-		ID: id, Conn: c.q, ConnID: c.id, Topic: topic, Shard: shard.Committed(),
+		ID: id, Conn: c.q, ConnID: c.id, Topic: topic, Shard: shard.CommittedNoWait(),
 		ShardID: topic.Shard(int32(m.Shard)), Owner: st.owner(),
 		Capacity: c.s.opts.QueueCapacity, OnClose: func() { c.removeSubscription(sub) },
 	}

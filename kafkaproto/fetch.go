@@ -102,6 +102,10 @@ type fetchPart struct {
 	waiting  bool  // guarded by fetchOp.mu
 	waiter   broker.Waiter
 
+	// See fetch_tiered.go. Both are guarded by fetchOp.mu.
+	downloaded       bool
+	stopDownloadWait func() bool // not nil if the wait is for a download
+
 	// Response fields.
 	aborted              []broker.AbortedTransaction
 	bounds               broker.Bounds
@@ -319,7 +323,11 @@ func (f *fetchOp) read() int {
 			continue
 		}
 		p.bounds = p.shard.Bounds()
-		if p.diverges || p.redirected || left <= 0 || p.offset >= p.end(p.bounds) {
+		if p.diverges || p.redirected || p.offset >= p.end(p.bounds) {
+			continue
+		}
+		if _, err := p.download(); err != nil || left <= 0 {
+			p.err = readError(err)
 			continue
 		}
 		if seen != nil && seen.markHandled(p.topic.Shard(p.index)) {
@@ -339,7 +347,7 @@ func (f *fetchOp) read() int {
 			for j := p.firstChunk; j < len(f.chunks); j++ {
 				f.chunks[j].Ref.Release()
 			}
-			f.chunks = f.chunks[:p.firstChunk]
+			f.chunks, p.err = f.chunks[:p.firstChunk], readError(p.err)
 			continue
 		}
 		if n == 0 && total == 0 { // no size limit applied, so there is no batch below the high watermark

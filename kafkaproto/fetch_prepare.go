@@ -83,7 +83,7 @@ func (f *fetchOp) openPartition(c *call, p *fetchPart) (err error) {
 	}
 	view, isLog := sh.(broker.Reader)
 	if isLog {
-		view.TrustCache, view.Regions = true, f.sendfile
+		view.TrustCache, view.Regions, view.NoWait = true, f.sendfile, true
 		if f.readCommitted {
 			view.Isolation, p.stable = broker.ReadStable, true
 		}
@@ -106,6 +106,9 @@ func (f *fetchOp) openPartition(c *call, p *fetchPart) (err error) {
 	}
 	if p.offset < p.bounds.Start && !p.inDeletedGap() || p.offset > p.bounds.End {
 		return outOfRange(c, p)
+	}
+	if p.follower && p.offset < p.bounds.LocalStart && !p.inDeletedGap() {
+		return errAskLeader // only the leader reads from the object store
 	}
 	if isLog && f.zone != "" && !f.sameZone {
 		f.chooseReadReplica(p, view.Shard)
@@ -138,7 +141,7 @@ func (f *fetchOp) findAborted() {
 		}
 		var err error
 		if p.aborted, err = view.Aborted(p.offset, f.chunks[p.firstChunk:p.endChunk]); err != nil {
-			f.fail(p, err)
+			f.fail(p, readError(err))
 		}
 	}
 }

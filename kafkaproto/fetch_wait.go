@@ -113,6 +113,11 @@ func (f *fetchOp) claimLocked(final bool) bool {
 
 // available estimates the bytes that p could return now. It returns at least 1 if there are any records.
 func (p *fetchPart) available() int {
+	if tiered, err := p.download(); err != nil {
+		return 0
+	} else if tiered {
+		return max(p.maxBytes, 1) // more than a read may return, but waiting would add nothing to it
+	}
 	if n := p.shard.Available(p.offset, max(p.maxBytes, 1)); n > 0 {
 		return n
 	}
@@ -142,6 +147,9 @@ func (f *fetchOp) registerLocked(p *fetchPart) (needsCheck bool) {
 	}
 	before := p.end(p.bounds)
 	p.bounds = p.shard.Bounds()
+	if waiting, needsCheck := f.awaitDownloadLocked(p); waiting || needsCheck {
+		return needsCheck
+	}
 	p.waiter.Until = max(p.end(p.bounds), p.offset) + 1
 	f.refs.Add(1)
 	waiting, err := p.shard.Wait(&p.waiter)
@@ -182,7 +190,7 @@ func (f *fetchOp) onWake(i int, err error) {
 	p := &f.parts[i]
 	claimed := false
 	if p.waiting {
-		p.waiting = false
+		p.waiting, p.stopDownloadWait = false, nil
 		p.err = err
 		if f.batchesChecksLocked() {
 			if !f.checkPending {
@@ -230,7 +238,7 @@ func (f *fetchOp) cancelWaitsLocked() {
 			continue
 		}
 		p.waiting = false
-		if p.shard.CancelWait(&p.waiter) {
+		if p.cancelWait() {
 			f.refs.Add(-1)
 		}
 	}

@@ -1,10 +1,13 @@
 package kafkaproto
 
 import (
+	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/errcode"
@@ -21,10 +24,10 @@ import (
 //	7   timestamp -3: the record with the largest timestamp (KIP-734)
 //	8   -4: the earliest offset on local storage (KIP-405)
 //	9   -5: the latest offset in tiered storage (KIP-1005)
-//	10  timeout_ms, ignored
+//	10  timeout_ms, for lookups in tiered storage
 //	11  -6: the earliest offset not yet uploaded (KIP-1023)
 //
-// There is no tiered storage, so -4 returns the log start offset, and -5 and -6 return -1. If no record is at or after
+// For a topic that is not tiered, -4 returns the log start offset, and -5 and -6 return -1. If no record is at or after
 // the timestamp, the offset and timestamp are -1 with no error.
 //
 // A follower responds only to debuggingReplicaID, and its latest offset is its log end offset.
@@ -33,6 +36,9 @@ import (
 
 // debuggingReplicaID is the replica ID of tools that compare replicas. It requires no additional permission.
 const debuggingReplicaID = -2
+
+// defaultSearchTimeout is below the default request timeout of clients, so that they get an error and not a disconnect.
+const defaultSearchTimeout = 25 * time.Second
 
 // Special timestamp values in a ListOffsets request.
 const (
@@ -51,6 +57,7 @@ var timestampMinVersion = map[int64]int16{
 
 var (
 	errDuplicatePartition = errcode.New(errcode.InvalidRequest, "duplicate partition in request")
+	errSearchTimeout      = errcode.New(errcode.QuorumTimeout, "the object store has not responded in time")
 	errTimestamp          = errcode.New(errcode.UnsupportedVersion,
 		"the special timestamp is not supported in this request version")
 )
@@ -71,6 +78,7 @@ func handleListOffsets(c *call) {
 		}
 	}
 	var unconfirmed []unconfirmedOffset
+	var searches []tieredSearch
 	resp.Topics = make([]kmsg.ListOffsetsResponseTopic, 0, len(req.Topics))
 	for i := range req.Topics {
 		requested := &req.Topics[i]
@@ -81,16 +89,22 @@ func handleListOffsets(c *call) {
 		for j := range requested.Partitions {
 			p := &requested.Partitions[j]
 			var s replicaView
-			found, err := noOffset, topicErr
+			found, err, postponed := noOffset, topicErr, false
 			switch {
 			case seen.repeated(partitionKey{requested.Topic, p.Partition}):
 				err = errDuplicatePartition
 			case err == nil:
-				if s, err = c.shardToList(t, p, req.ReplicaID); err == nil {
-					found, err = c.listOffset(s, p, req.IsolationLevel == 1)
+				s, err = c.shardToList(t, p, req.ReplicaID)
+				postponed = err == nil && t.Tiered() && (p.Timestamp >= 0 || p.Timestamp == tsMax)
+				if err == nil && !postponed {
+					found, err = listOffset(c.context(), s, p, req.IsolationLevel == 1)
 				}
 			}
 			out.Partitions = append(out.Partitions, c.listOffsetResult(p.Partition, found, err))
+			if postponed {
+				searches = append(searches, tieredSearch{shard: s, request: p, result: &out.Partitions[j]})
+				continue
+			}
 			// An outdated log start offset is harmless, because retention can advance it at any time. Consumers can
 			// therefore start to read the committed records of a shard that has lost its majority.
 			earliest := p.Timestamp == tsEarliest || p.Timestamp == tsEarliestLocal
@@ -100,10 +114,52 @@ func handleListOffsets(c *call) {
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
+	if len(searches) > 0 {
+		unconfirmed = append(unconfirmed, c.searchTiers(req, searches)...)
+	}
 	if len(unconfirmed) > 0 {
 		c.confirmOffsets(unconfirmed)
 	}
 	c.reply(resp)
+}
+
+// tieredSearch is a lookup by timestamp that may wait for the object store.
+type tieredSearch struct {
+	shard   replicaView
+	request *kmsg.ListOffsetsRequestTopicPartition
+	result  *kmsg.ListOffsetsResponseTopicPartition
+	found   broker.TimeOffset
+	err     error
+}
+
+// searchTiers runs the searches concurrently, and returns the results that need a confirmation. The downloads outlast a
+// timeout, so a retry gets further.
+func (c *call) searchTiers(req *kmsg.ListOffsetsRequest, searches []tieredSearch) (unconfirmed []unconfirmedOffset) {
+	timeout := defaultSearchTimeout
+	if c.version >= 10 && req.TimeoutMillis > 0 {
+		timeout = min(time.Duration(req.TimeoutMillis)*time.Millisecond, maxAdminTimeout)
+	}
+	ctx, cancel := context.WithTimeout(c.context(), timeout)
+	defer cancel()
+	var g errgroup.Group
+	g.SetLimit(maxConcurrentConfirms)
+	for i := range searches {
+		g.Go(func() error {
+			s := &searches[i]
+			if s.found, s.err = listOffset(ctx, s.shard, s.request, req.IsolationLevel == 1); s.err != nil && ctx.Err() != nil {
+				s.err = errSearchTimeout
+			}
+			return nil
+		})
+	}
+	_ = g.Wait() // the errors are in the searches
+	for _, s := range searches {
+		*s.result = c.listOffsetResult(s.request.Partition, s.found, s.err)
+		if leader, leads := s.shard.(confirmer); leads && s.err == nil && !leader.Confirmed() {
+			unconfirmed = append(unconfirmed, unconfirmedOffset{shard: leader, result: s.result})
+		}
+	}
+	return unconfirmed
 }
 
 // unconfirmedOffset is a ListOffsets result from a shard that another node may already lead.
@@ -163,8 +219,8 @@ func (c *call) shardToList(
 	return c.lookupShard(t, p.Partition, ids.LeaderEpoch(p.CurrentLeaderEpoch))
 }
 
-func (c *call) listOffset(
-	s replicaView, p *kmsg.ListOffsetsRequestTopicPartition, committed bool,
+func listOffset(
+	ctx context.Context, s replicaView, p *kmsg.ListOffsetsRequestTopicPartition, committed bool,
 ) (broker.TimeOffset, error) {
 	b := s.Bounds()
 	visible := func(found broker.TimeOffset, ok bool, err error) (broker.TimeOffset, error) {
@@ -177,18 +233,40 @@ func (c *call) listOffset(
 			end = b.LastStable
 		}
 		return broker.TimeOffset{Offset: end, Timestamp: -1, Epoch: b.Epoch}, nil
-	case tsEarliest, tsEarliestLocal:
-		epoch := s.EpochAt(b.Start)
-		if b.Start == b.End {
-			epoch = b.Epoch // the log is empty, so its first record will have the current epoch
-		}
-		return broker.TimeOffset{Offset: b.Start, Timestamp: -1, Epoch: epoch}, nil
+	case tsEarliest:
+		return offsetWithEpoch(s, b, b.Start), nil
+	case tsEarliestLocal:
+		return offsetWithEpoch(s, b, b.LocalStart), nil
 	case tsLatestTiered, tsEarliestPending:
-		return noOffset, nil
+		return uploadOffset(s, b, p.Timestamp), nil
 	case tsMax:
-		return visible(s.MaxTimestamp(c.context()))
+		return visible(s.MaxTimestamp(ctx))
 	default:
-		return visible(s.OffsetForTime(c.context(), p.Timestamp))
+		return visible(s.OffsetForTime(ctx, p.Timestamp))
+	}
+}
+
+func offsetWithEpoch(s replicaView, b broker.Bounds, offset ids.Offset) broker.TimeOffset {
+	epoch := s.EpochAt(offset)
+	if offset >= b.End {
+		epoch = b.Epoch // the next record will have the current epoch
+	}
+	return broker.TimeOffset{Offset: offset, Timestamp: -1, Epoch: epoch}
+}
+
+// uploadOffset returns the result for tsLatestTiered or tsEarliestPending.
+func uploadOffset(s replicaView, b broker.Bounds, timestamp int64) broker.TimeOffset {
+	leader, ok := s.(broker.Reader)
+	if !ok || !leader.Topic().Tiered() || b.End == 0 {
+		return noOffset
+	}
+	switch end, uploaded := leader.UploadedEnd(); {
+	case timestamp == tsEarliestPending:
+		return offsetWithEpoch(s, b, max(end, b.Start))
+	case uploaded:
+		return offsetWithEpoch(s, b, end-1)
+	default:
+		return noOffset
 	}
 }
 

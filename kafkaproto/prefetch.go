@@ -181,7 +181,8 @@ func (a *prefetch) fill(ctx context.Context, parts []fetchPart) {
 	left := int(a.charge)
 	for i := range parts {
 		p := &parts[i]
-		if p.bytes == 0 || p.maxBytes <= 0 || left <= 0 {
+		// Tiered records have a read-ahead of their own, and a response may take them from only one chunk.
+		if p.bytes == 0 || p.maxBytes <= 0 || left <= 0 || p.next < p.bounds.LocalStart {
 			continue
 		}
 		from, n := len(a.chunks), 0

@@ -2,6 +2,7 @@ package kafkaproto
 
 import (
 	"context"
+	"errors"
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/groups/queue"
@@ -46,7 +47,10 @@ func (r *shareReader) Read(spans []queue.Span, maxRecords int) error {
 	for reads := 0; reads < maxShareReads && r.wantsMore(); reads++ {
 		span := &r.spans[0]
 		size := r.shard.AvailableBelow(span.Next, min(span.End, span.Next+ids.Offset(r.left)), r.space.limit-r.space.used)
-		chunks, _, err := r.shard.Committed().Read(r.ctx, span.Next, size+minShareReadBytes, true, nil)
+		chunks, _, err := r.shard.CommittedNoWait().Read(r.ctx, span.Next, size+minShareReadBytes, true, nil)
+		if _, pending := errors.AsType[*broker.DownloadPending](err); pending && reads > 0 {
+			return nil // the next claim waits for the download
+		}
 		for _, c := range chunks {
 			if err == nil {
 				err = r.addBatches(c)

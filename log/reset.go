@@ -29,8 +29,12 @@ type StartState struct {
 }
 
 // EmptyStartState returns the StartState of a log that was never written.
-func EmptyStartState() StartState {
-	return StartState{Epoch: ids.NoEpoch, Producers: newProducerTable(1, 1).appendSnapshot(nil, 0)}
+func EmptyStartState() StartState { return StartStateAt(0, ids.NoEpoch) }
+
+// StartStateAt returns the StartState of a log that knows no producers, and whose last deleted record has the given
+// epoch and precedes base.
+func StartStateAt(base ids.Offset, epoch ids.LeaderEpoch) StartState {
+	return StartState{Base: base, Epoch: epoch, Producers: newProducerTable(1, 1).appendSnapshot(nil, base)}
 }
 
 // StartState returns the argument for a follower's Reset. It interrupts compaction and must not overlap AdvanceStart.

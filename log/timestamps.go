@@ -74,7 +74,7 @@ func (l *Log) offsetForTime(v *view, ts int64, start, limit ids.Offset) (found T
 			if h.MaxTimestamp < ts {
 				return true, nil
 			}
-			l.eachTimestamp(h, batch, start, func(off, stamp int64) bool {
+			EachTimestamp(h, batch, start, l.shared.MaxDecodedBytes, func(off, stamp int64) bool {
 				if ok = stamp >= ts; ok {
 					found = TimeOffset{ids.Offset(off), stamp, ids.LeaderEpoch(h.LeaderEpoch)}
 				}
@@ -108,7 +108,7 @@ func (l *Log) maxTimestamp(v *view, start, limit ids.Offset, scanCompacted bool)
 				largest = max(largest, h.MaxTimestamp)
 				return true, nil
 			}
-			l.eachTimestamp(h, batch, start, func(_, stamp int64) bool { // the batch straddles start
+			EachTimestamp(h, batch, start, l.shared.MaxDecodedBytes, func(_, stamp int64) bool { // the batch straddles start
 				largest = max(largest, stamp)
 				return true
 			})
@@ -181,11 +181,13 @@ func (l *Log) walkBlocks(
 	return w.end, true, w.err
 }
 
-// eachTimestamp calls visit with the offset and timestamp of each record in batch at or after start, until visit
+// EachTimestamp calls visit with the offset and timestamp of each record in batch at or after start, until visit
 // returns false. A batch that cannot be decoded counts as one record with its first offset and max timestamp, so a
 // consumer that seeks to the result skips nothing.
-func (l *Log) eachTimestamp(h *recordbatch.Header, batch []byte, start ids.Offset, visit func(off, stamp int64) bool) {
-	it, err := recordbatch.NewRecordReader(batch, l.shared.MaxDecodedBytes)
+func EachTimestamp(
+	h *recordbatch.Header, batch []byte, start ids.Offset, maxDecodedBytes int, visit func(off, stamp int64) bool,
+) {
+	it, err := recordbatch.NewRecordReader(batch, maxDecodedBytes)
 	if err == nil {
 		defer it.Close()
 	}

@@ -49,8 +49,9 @@ func (c Cleanup) Issue(policy log.Config) error {
 	if s.epoch != c.epoch || r.closeErr != nil || policy != c.policy {
 		return nil
 	}
-	start := min(c.permit.Start, r.highWatermark)
-	c.permit.Start = 0 // advanceStart stores it first
+	// Tiering may have been switched on since the plan was made.
+	start := min(c.permit.Start, r.highWatermark, r.Term().localStartLimit())
+	c.permit.Start = 0                                                 // advanceStart stores it first
 	r.log.Grant(c.permit)
 	if start <= r.start {
 		return nil

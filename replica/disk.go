@@ -70,7 +70,7 @@ func (s *shard) nextJob() func(*shard) {
 		return nil
 	case d.files == dropping && d.write == nil:
 		return (*shard).deleteFiles
-	case d.files == unloaded && len(s.links) > 0: // other shards are opened on demand
+	case d.files == unloaded && (len(s.links) > 0 || s.tier.Load() != nil): // other shards are opened on demand
 		return (*shard).loadFiles
 	case s.held && slices.ContainsFunc(s.logs[:], (*Replica).needsMarker):
 		return (*shard).storeMarkers

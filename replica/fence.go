@@ -90,6 +90,9 @@ func (l *link) awaited() bool {
 // if this node already has the best version of each log.
 func (s *shard) source() (*link, ids.LogKind) {
 	for k, r := range s.logs {
+		if s.lead.restored && r.kind == ids.RecordLog {
+			continue // even the best log lacked committed records that this one now follows
+		}
 		// The highest rank wins, as in section 5.4.1 of the Raft paper. A complete fence includes a replica with the
 		// last commit. A log that ranks at least as high was written by the leader of that commit and is no shorter,
 		// or by a later leader, which started from such a log itself. So it has every committed record.
@@ -178,6 +181,11 @@ func (s *shard) maybeFinishFence() {
 		if source, _ := s.source(); source != nil || !s.mayCatchUp() {
 			return
 		}
+	}
+	if restoreFromTier(s) {
+		return
+	}
+	if s.rule.replicated() {
 		if err := s.markTermStart(); err != nil {
 			s.diskFailed("append generation start", err)
 			return

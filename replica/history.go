@@ -66,8 +66,8 @@ func (t *Term) History() History {
 	h := History{Epoch: t.CommittedEpoch()} // before the bounds, so that the marks cover at least this epoch
 	b := t.Bounds()
 	var marks []mark
-	for end := b.HighWatermark; end > b.Start && len(marks) < maxHistoryMarks; end = marks[len(marks)-1].start {
-		m := mark{epoch: l.EpochAt(end - 1), start: b.Start, offset: ids.NoOffset}
+	for end := b.HighWatermark; end > b.LocalStart && len(marks) < maxHistoryMarks; end = marks[len(marks)-1].start {
+		m := mark{epoch: l.EpochAt(end - 1), start: b.LocalStart, offset: ids.NoOffset}
 		if m.epoch == ids.NoEpoch {
 			break // retention has just deleted the rest
 		}
@@ -98,13 +98,12 @@ func (t *Term) History() History {
 func (t *Term) SharedEnd(token string) (ids.Offset, error) {
 	marks, err := parseHistory(token)
 	b := t.Bounds()
-	l, ok := t.r.store.(*log.Log)
-	if err != nil || !ok || len(marks) == 0 {
+	if err != nil || t.r.log == nil || len(marks) == 0 {
 		return b.End, err
 	}
 	shared := b.End
 	for _, m := range marks {
-		if _, end := l.EndOfEpoch(m.epoch); end != ids.NoOffset {
+		if _, end := t.EndOfEpoch(m.epoch); end != ids.NoOffset {
 			shared = min(shared, end) // this log continues with a later epoch
 		}
 		same, err := t.hasMark(m, shared)
@@ -139,8 +138,9 @@ func (t *Term) hasMark(m mark, end ids.Offset) (bool, error) {
 // sumRecord returns the offset and checksum of the first committed record at or after from, or NoOffset if it finds
 // none. The checksum covers only fields that compaction preserves, which a batch's CRC does not.
 func (t *Term) sumRecord(from ids.Offset) (offset ids.Offset, sum uint32, err error) {
-	// All clients share the History, so one that disconnects must not interrupt the read and weaken it.
-	chunks, _, err := t.Reader(ReadOptions{}).Read(context.Background(), from, markReadBytes, true, nil)
+	// All clients share the History, so one that disconnects must not interrupt the read and weaken it, and none should
+	// wait for the object store.
+	chunks, _, err := t.Reader(ReadOptions{LocalOnly: true}).Read(context.Background(), from, markReadBytes, true, nil)
 	defer release(chunks)
 	offset = ids.NoOffset
 	if err != nil {

@@ -23,6 +23,8 @@ type leaderState struct {
 	reported offsets
 	// comparing is set in a term without a generation start, until no promotable follower has diverging records.
 	comparing bool
+	// restored is set once the record log has been reset to the end of the object store; see restoreFromTier.
+	restored bool
 	// leasedReaders is set if the term may have readers that were admitted under the lease.
 	leasedReaders bool
 	// outOfSpace is set if a full disk has kept this leader from storing records that it needs in order to serve reads.

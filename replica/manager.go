@@ -101,7 +101,8 @@ func (m *Manager) ApplyImage(img *metadata.Image) {
 
 // applyTopic applies the partitions of t that differ from those of old, which may be nil.
 func (m *Manager) applyTopic(old, t *metadata.Topic) {
-	sameRules := old != nil && old.Consistency == t.Consistency && (t.Mirror == nil || old.InMirrorState(t.Mirror.State))
+	sameRules := old != nil && old.Consistency == t.Consistency && old.TierGeneration == t.TierGeneration &&
+		(t.Mirror == nil || old.InMirrorState(t.Mirror.State))
 	for i := range t.Partitions {
 		p, id := &t.Partitions[i], t.Shard(int32(i))
 		if sameRules && i < len(old.Partitions) && p.Equal(&old.Partitions[i]) {

@@ -80,6 +80,7 @@ const DefaultMaxLag = 30 * time.Second
 type ManagerOptions struct {
 	Self    ids.BrokerID
 	Storage Storage
+	Remote  Remote // required if any topic is tiered
 	Logger  *zap.Logger
 
 	// LeaseValid reports whether the node holds its lease. It is called with locks held. Nil means an infinite lease.

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"errors"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -24,6 +25,10 @@ type ReadOptions struct {
 	TrustCache bool
 	// Regions allows chunks that have a log.Region instead of data. It requires TrustCache.
 	Regions bool
+	// NoWait returns a *DownloadPending instead of waiting for records from the object store.
+	NoWait bool
+	// LocalOnly treats the records below the local start as deleted.
+	LocalOnly bool
 }
 
 // Reader returns a Reader whose calls fail once the term has ended.
@@ -37,7 +42,28 @@ func (t *Term) Reader(opts ReadOptions) Reader { return Reader{t, opts} }
 // committed record at from. It may also fail with CorruptBatch, StorageFailed or the error from ctx or Term.Ended. A
 // read of a local file cannot be interrupted once it has begun. The caller must release every chunk, even after an
 // error.
+//
+// Below the local start it reads from the object store. A failure there is a StorageFailed error that names the object.
 func (r Reader) Read(
+	ctx context.Context, from ids.Offset, maxBytes int, firstWhole bool, dst []log.Chunk,
+) ([]log.Chunk, int, error) {
+	for {
+		out, n, err := r.tryRead(ctx, from, maxBytes, firstWhole, dst)
+		if err == nil || r.opts.NoWait {
+			return out, n, err
+		}
+		pending, ok := errors.AsType[*DownloadPending](err)
+		if !ok {
+			return out, n, err
+		}
+		if err := pending.Wait(ctx); err != nil {
+			return dst, 0, err
+		}
+	}
+}
+
+// tryRead is Read with ReadOptions.NoWait.
+func (r Reader) tryRead(
 	ctx context.Context, from ids.Offset, maxBytes int, firstWhole bool, dst []log.Chunk,
 ) (_ []log.Chunk, n int, err error) {
 	if err := ctx.Err(); err != nil {
@@ -50,10 +76,15 @@ func (r Reader) Read(
 	if opts.Stable {
 		limit = b.LastStable
 	}
+	if opts.LocalOnly {
+		b.Start = b.LocalStart
+	}
 	first := len(dst)
 	switch {
 	case from < b.Start || from > b.End:
 		err = &errcode.RangeError{Requested: int64(from), Start: int64(b.Start), End: int64(b.End)}
+	case from < b.LocalStart:
+		dst, n, err = r.readRemote(from, limit, maxBytes, firstWhole, dst)
 	case from < limit:
 		if l, ok := t.r.store.(*log.Log); ok && opts.TrustCache {
 			regionLimit := limit
@@ -65,6 +96,10 @@ func (r Reader) Read(
 			dst, n, err = l.ReadRegions(from, limit, regionLimit, maxBytes, firstWhole, dst)
 		} else {
 			dst, n, err = t.r.store.Read(from, limit, maxBytes, firstWhole, dst)
+		}
+		if err != nil && errcode.Of(err) == errcode.OffsetOutOfRange && !opts.LocalOnly {
+			// The local start has passed from during the read, but the overall start may not have.
+			dst, n, err = r.readRemote(from, limit, maxBytes, firstWhole, dst)
 		}
 	case from < v.hiddenEnd:
 		err = ErrStopped // a caller with older bounds would take an empty result for a gap and skip the records

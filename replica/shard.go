@@ -33,6 +33,10 @@ type shard struct {
 	deferrals atomic.Int32 // see Term.DeferHandover
 	starting  atomic.Bool  // the replica existed when the process started, and has not been in sync since
 
+	// From the latest metadata, written under mu and read without it.
+	tierGeneration atomic.Uint64
+	tier           atomic.Pointer[metadata.Tier]
+
 	mu sync.Mutex
 
 	// From the latest metadata.
@@ -112,6 +116,9 @@ func holds(t *metadata.Topic, p *metadata.Partition, b ids.BrokerID) bool {
 
 // assign applies the shard's metadata.
 func (s *shard) assign(t *metadata.Topic, p *metadata.Partition) {
+	// This precedes the start of a term, whose readers would otherwise take tiered records for deleted ones.
+	s.tier.Store(p.Tier)
+	s.tierGeneration.Store(t.TierGeneration)
 	if p.Epoch < s.epoch {
 		// A message has revealed that this assignment is obsolete. Returning to its epoch would undo a fence.
 		return

@@ -3,7 +3,9 @@ package replica
 import (
 	"cmp"
 	"context"
+	"errors"
 
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
@@ -30,8 +32,8 @@ func (r *Replica) lastStable() ids.Offset {
 	return min(r.readLimit(), r.log.LastStable())
 }
 
-// Aborted returns the aborted transactions that overlap chunks, which a stable read returned for offset from. Its errors
-// are those of Read.
+// Aborted returns the aborted transactions that overlap chunks, which a stable read returned for offset from. It never
+// waits for the object store. Its errors are those of Read, and ErrReadAgain.
 func (r Reader) Aborted(from ids.Offset, chunks []log.Chunk) ([]log.AbortedTransaction, error) {
 	t, end := r.term, from
 	for i := range chunks {
@@ -53,15 +55,33 @@ func (r Reader) Aborted(from ids.Offset, chunks []log.Chunk) ([]log.AbortedTrans
 		return nil, nil
 	}
 	list, err := t.r.log.Aborted(from, end)
+	if tier := t.Tier(); errcode.Of(err) == errcode.OffsetOutOfRange && tier != nil {
+		var cached bool
+		if list, cached = t.r.shard.m.opts.Remote.Aborted(t.r.id(), tier, from, end); !cached {
+			return nil, ErrReadAgain
+		}
+		err = nil
+	}
 	return list, cmp.Or(t.Ended(), err)
 }
 
 // ReadCommitted is like Read, but stops at the last stable offset and replaces each aborted batch with an empty batch
-// that has the same offsets. It ignores the Reader's options.
+// that has the same offsets. Of the Reader's options, it uses only NoWait.
 func (r Reader) ReadCommitted(
 	ctx context.Context, from ids.Offset, maxBytes int, firstWhole bool, dst []log.Chunk,
 ) ([]log.Chunk, int, error) {
-	r.opts = ReadOptions{Stable: true}
+	r.opts = ReadOptions{Stable: true, NoWait: r.opts.NoWait}
+	for {
+		out, n, err := r.tryReadCommitted(ctx, from, maxBytes, firstWhole, dst)
+		if !errors.Is(err, ErrReadAgain) {
+			return out, n, err
+		}
+	}
+}
+
+func (r Reader) tryReadCommitted(
+	ctx context.Context, from ids.Offset, maxBytes int, firstWhole bool, dst []log.Chunk,
+) ([]log.Chunk, int, error) {
 	first := len(dst)
 	dst, n, err := r.Read(ctx, from, maxBytes, firstWhole, dst)
 	if err != nil {

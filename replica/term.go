@@ -199,7 +199,8 @@ func (t *Term) CancelWait(w *Waiter) bool {
 }
 
 // AdvanceStart durably raises the leader's log start offset, which must not exceed the high watermark. To wait for the
-// followers, Await the offset at level Deleted. It fails for the records of a mirrored topic.
+// followers, Await the offset at level Deleted. It fails for the records of a mirrored topic. In a tiered shard it raises
+// only the local start, and fails with ErrNotUploaded above the Tier's end.
 func (t *Term) AdvanceStart(to ids.Offset) error { return t.advanceStart(to, false) }
 
 // AdvanceMirroredStart is AdvanceStart for a mirror.
@@ -210,6 +211,9 @@ func (t *Term) advanceStart(to ids.Offset, isMirror bool) error {
 	r.startMu.Lock()
 	r.shard.mu.Lock()
 	err := cmp.Or(t.Ended(), t.checkWriter(isMirror))
+	if err == nil && to > t.localStartLimit() {
+		err = ErrNotUploaded
+	}
 	r.shard.mu.Unlock()
 	if err == nil {
 		err = r.store.AdvanceStart(to)
@@ -233,9 +237,10 @@ func (t *Term) advanceStart(to ids.Offset, isMirror bool) error {
 // synced records if a sync has failed. It stops advancing when the term ends.
 func (t *Term) ReadLimit() ids.Offset { return t.view.load().readLimit }
 
-// Bounds is a snapshot of a shard's offsets: Start <= LastStable <= HighWatermark <= End.
+// Bounds is a snapshot of a shard's offsets: Start <= LocalStart <= LastStable <= HighWatermark <= End.
 type Bounds struct {
 	Start         ids.Offset // log start offset
+	LocalStart    ids.Offset // the records below it are only in the object store
 	LastStable    ids.Offset // last stable offset; equals the high watermark without transactions
 	HighWatermark ids.Offset
 	End           ids.Offset // log end offset
@@ -248,8 +253,13 @@ func (t *Term) Bounds() Bounds { return t.bounds(t.view.load()) }
 
 func (t *Term) bounds(v view) Bounds {
 	b := t.r.store.Bounds()
+	start, local := b.Start, b.Start
+	if tier := t.Tier(); tier != nil {
+		start = min(tier.Start, b.End) // a follower may lag
+		local = max(local, start)
+	}
 	return Bounds{
-		Start: b.Start, LastStable: max(v.lastStable, b.Start), HighWatermark: max(v.readLimit, b.Start), End: b.End,
-		Epoch: v.epoch,
+		Start: start, LocalStart: local, LastStable: max(v.lastStable, local), HighWatermark: max(v.readLimit, local),
+		End: b.End, Epoch: v.epoch,
 	}
 }

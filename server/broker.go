@@ -5,12 +5,15 @@ import (
 	"fmt"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/tier"
 )
 
 var _ broker.Metadata = (*controller.Controller)(nil)
@@ -42,11 +45,19 @@ func (n *Node) openBroker(self ids.BrokerID, now func() time.Time) error {
 		MaxDecompressions:        max(1, int(n.config.MemoryBudgetBytes/budgetBytesPerDecompression)),
 		PublishQueueWait:         n.config.Native.EnqueueTimeout,
 		QuorumTimeout:            n.config.QuorumTimeout,
-		Logger:                   n.rootLogger, Registerer: n.registry, Now: now,
+		Tier: tier.Config{
+			Store: n.tierStore, CacheDir: n.data.path("tier-cache"), CacheBytes: n.config.TieredStorage.CacheBytes,
+			UploadBytesPerSecond:   n.config.TieredStorage.UploadBytesPerSec,
+			DownloadBytesPerSecond: n.config.TieredStorage.DownloadBytesPerSec,
+		},
+		Logger: n.rootLogger, Registerer: n.registry, Now: now,
 		ClusterNow: n.clock.Now, LatestNow: n.clock.Latest,
 	})
 	if err != nil {
 		return fmt.Errorf("create broker: %w", err)
+	}
+	if err := n.broker.Tier().ClearCache(); err != nil {
+		n.logger.Warn("cannot remove the old cache of tiered storage", zap.Error(err))
 	}
 	return nil
 }

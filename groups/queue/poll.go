@@ -70,7 +70,7 @@ type plan struct {
 	suspects   bool // the ready jobs in spans are suspects
 	exclusive  bool // the delivery must be in the suspectTable
 
-	unblocked <-chan struct{} // see suspectTable.held
+	unblocked <-chan struct{} // see suspectTable.held, or the end of a download
 	changed   <-chan struct{}
 	until     ids.Offset // high watermark to wait for
 	dueMs     int64      // Unix time to wait for, or never
@@ -157,6 +157,11 @@ func (p *Poller) Claim(ctx context.Context, maxRecords int) ([]Record, error) {
 			return records, nil
 		}
 		p.req.Reader.Discard()
+		if download, ok := errors.AsType[*replica.DownloadPending](err); ok {
+			// The caller can serve its other shards meanwhile.
+			p.plan.unblocked, p.plan.until, p.plan.dueMs = download.Done.Done(), replica.Never, never
+			return nil, download.Previous
+		}
 		if err != nil && !isTrimmed(err) {
 			return nil, err
 		}

@@ -90,7 +90,7 @@ func (s *status) readOldest(ctx context.Context) {
 		return
 	}
 	const maxReads = 3
-	reader := s.g.m.stream.Term().Reader(replica.ReadOptions{})
+	reader := s.g.m.stream.Term().Reader(replica.ReadOptions{NoWait: true})
 	for from, reads := s.oldest, 0; s.OldestUnixMs == 0 && reads < maxReads && ctx.Err() == nil; reads++ {
 		chunks, _, _ := reader.ReadCommitted(ctx, from, readBytes, true, nil) // after an error the time is unknown
 		for _, c := range chunks {

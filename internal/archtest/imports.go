@@ -22,7 +22,7 @@ var allowedImports = map[string][]string{
 	"server": {
 		"admin/api", "admin/api/apitypes", "admin/backup", "admin/backup/archive", "admin/console",
 		"admin/console/brokers", "admin/health", "admin/release", "kafkaproto", "felixproto", "schemas", "mirror",
-		"groups", "txn", "cache", "cache/service", "broker", "broker/route/leader", "log", "log/recordbatch",
+		"groups", "txn", "cache", "cache/service", "broker", "broker/route/leader", "tier", "log", "log/recordbatch",
 		"controller", "metadata", "auth",
 		"client", // server/servertest returns a client configuration
 	},
@@ -55,7 +55,8 @@ var allowedImports = map[string][]string{
 	},
 	"cache/service": {"cache", "broker", "metadata", "auth"},
 
-	"broker":              {"broker/route/leader", "replica", "log", "log/recordbatch", "metadata", "auth"},
+	"broker":              {"broker/route/leader", "tier", "replica", "log", "log/recordbatch", "metadata", "auth"},
+	"tier":                {"replica", "log", "log/recordbatch", "metadata"},
 	"broker/route/leader": {"metadata"},
 	"replica":             {"log", "log/recordbatch", "metadata"},
 	"controller":          {"metadata", "auth"},

@@ -69,6 +69,7 @@ const (
 	KafkaResponses
 	SubscriberQueues
 	Replay
+	TieredStorage
 	Producers
 	GroupMembers
 	CommittedOffsets
@@ -103,6 +104,7 @@ var components = [NumComponents]struct {
 	KafkaResponses:    {"kafka_responses", responses},
 	SubscriberQueues:  {"subscriber_queues", responses},
 	Replay:            {"replay", responses},
+	TieredStorage:     {"tiered_storage", responses},
 	Producers:         {"producers", state},
 	GroupMembers:      {"group_members", state},
 	CommittedOffsets:  {"committed_offsets", state},

@@ -2,6 +2,7 @@ package delivery
 
 import (
 	"context"
+	"errors"
 	"runtime"
 	"slices"
 	"sync"
@@ -191,6 +192,9 @@ func (h *hub) run() {
 // the oldest record. On a durable stream that case is an error, which ends the subscriptions.
 func (h *hub) readPage() ([]*frame, error) {
 	frames, err := h.encoder.readPage(context.Background(), h.shard) // no single subscriber may cancel it
+	if download, ok := errors.AsType[*broker.DownloadPending](err); ok {
+		return nil, download.Wait(context.Background())
+	}
 	if start, ok := logStartOf(err); ok && !h.topic.Durable {
 		h.m.metrics.overrun.Inc()
 		h.encoder.next = start

@@ -7,6 +7,7 @@ import (
 	"runtime"
 	"time"
 
+	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/stall"
@@ -68,6 +69,13 @@ func (s *Subscription) replay() error {
 func (r *replayer) sendPage() error {
 	for {
 		err := r.trySendPage()
+		if download, ok := errors.AsType[*broker.DownloadPending](err); ok {
+			// This wait holds neither memory nor a read slot, so a slow object store delays no other subscription.
+			if err = download.Wait(r.sub.w.out.Context()); err == nil {
+				continue
+			}
+			err = errors.Join(ErrClosed, err)
+		}
 		if err != nil && r.partial != nil {
 			return errors.Join(err, errPartialFrame)
 		}

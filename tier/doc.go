@@ -1,0 +1,20 @@
+// Package tier implements tiered storage: it copies the records of a topic to an object store, serves reads from there,
+// and applies retention to both tiers. See docs/design/tiered-storage.md for the design and FORMAT.md for the objects.
+//
+// The leader of a shard uploads immutable objects and a manifest that lists them. They count only once it has committed
+// the manifest's name to the cluster metadata, as a metadata.Tier. The controller fences that commit.
+//
+// # Invariants
+//
+//   - An object holds only committed records of decided transactions. An uploaded offset is never used again.
+//   - A local record is deleted only if a committed Tier covers it, and its object was found in the store just before.
+//   - An object is deleted only after a committed Tier has stopped listing it, or under a metadata.TierDeletion.
+//   - No record is served from an object before its checksum has been verified.
+//   - A record that cannot be read is an error. It is never skipped or reported as out of range.
+//
+// # Concurrency
+//
+// Each shard has at most one pass running, which does all of its writes to the store. Readers never wait for a pass.
+// Service.mu, worker.mu, cache.mu and downloader.mu are not held across I/O. Service.mu precedes worker.mu, and
+// downloader.mu precedes cache.mu.
+package tier

@@ -1,0 +1,229 @@
+package tier
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/replica"
+)
+
+var _ replica.Remote = (*Service)(nil)
+
+// Read implements replica.Remote. It returns batches of one chunk only.
+func (s *Service) Read(
+	id ids.ShardID, t *metadata.Tier, from ids.Offset, b replica.RemoteLimits, dst []log.Chunk,
+) ([]log.Chunk, int, error) {
+	p := position{id, t.Generation, from}
+	ch := s.cache.find(p)
+	if ch == nil {
+		return dst, 0, s.downloads.start(p)
+	}
+	result, next, err := s.cache.read(ch, from, b.End, b.MaxBytes, b.FirstWhole)
+	if err != nil {
+		s.cache.drop(ch)
+		if errors.Is(err, fs.ErrNotExist) { // it has just been evicted
+			return dst, 0, s.downloads.start(p)
+		}
+		// Another download could fail in the same way without end, so the reader must back off.
+		return dst, 0, errcode.Newf(errcode.StorageFailed, "read the cache of the object store: %w", err)
+	}
+	s.metrics.cacheHits.Inc()
+	if len(result.Data) == 0 {
+		result.Ref.Release()
+		return dst, 0, nil
+	}
+	// A lookup or a delayed job needs one batch, and must not download much more.
+	if b.MaxBytes > blockBytes && !ch.readAhead.Load() {
+		continuesChunk := s.cache.find(p.at(ch.base-1)) != nil
+		if (continuesChunk || next > ch.base+(ch.end.offset-ch.base)/2) && !ch.readAhead.Swap(true) {
+			s.downloads.readAhead(ch.end, t, s.readAheadChunks, b.LocalStart)
+		}
+	}
+	return append(dst, result), len(result.Data), nil
+}
+
+// Download returns nil if the record at offset from is cached. Otherwise it starts the download, and returns the error
+// that Read would.
+func (s *Service) Download(id ids.ShardID, t *metadata.Tier, from ids.Offset) error {
+	if p := (position{id, t.Generation, from}); s.cache.find(p) == nil {
+		return s.downloads.start(p)
+	}
+	return nil
+}
+
+// Aborted implements replica.Remote.
+func (s *Service) Aborted(id ids.ShardID, t *metadata.Tier, from, end ids.Offset) ([]log.AbortedTransaction, bool) {
+	ch := s.cache.find(position{id, t.Generation, from})
+	if ch == nil || end > ch.blocks[len(ch.blocks)-1].end {
+		return nil, false
+	}
+	var list []log.AbortedTransaction
+	for _, a := range ch.aborted {
+		if a.Marker >= from && a.First < end {
+			list = append(list, a)
+		}
+	}
+	return list, true
+}
+
+// search looks for timestamps among the records that are only in the object store.
+type search struct {
+	s          *Service
+	term       *replica.Term
+	bucket     bucket
+	start, end ids.Offset
+}
+
+// search calls f for the records of a term below its local start, end. It does nothing if their timestamps are all
+// below minTimestamp.
+func (s *Service) search(
+	ctx context.Context, id ids.ShardID, term *replica.Term, end ids.Offset, minTimestamp int64,
+	f func(q search, m manifest) error,
+) error {
+	t := term.Tier()
+	if t == nil || t.Start >= end || t.End >= end && t.MaxTimestamp < minTimestamp {
+		return nil
+	}
+	err := s.withLatestTier(position{id, t.Generation, end - 1}, func(t *metadata.Tier) error {
+		q := search{s: s, term: term, bucket: s.bucket(id), start: t.Start, end: end}
+		m, err := s.downloads.manifest(ctx, q.bucket, t)
+		if err != nil {
+			return err
+		}
+		return f(q, m.from(t.Start))
+	})
+	if ctx.Err() == nil {
+		s.readFailed(id, err)
+	}
+	return publicError(err)
+}
+
+// OffsetForTime is like log.Log.OffsetForTime for the records of a term below its local start, end. It may wait for
+// the object store, and returns the errors of replica.Reader.Read.
+func (s *Service) OffsetForTime(
+	ctx context.Context, id ids.ShardID, term *replica.Term, ts int64, end ids.Offset,
+) (found log.TimeOffset, ok bool, err error) {
+	err = s.search(ctx, id, term, end, ts, func(q search, m manifest) (err error) {
+		found, ok, err = q.firstAt(ctx, m, ts)
+		return err
+	})
+	return found, ok, err
+}
+
+// MaxTimestamp is like OffsetForTime, but finds the earliest record with the largest timestamp, if that is at least
+// minTimestamp.
+func (s *Service) MaxTimestamp(
+	ctx context.Context, id ids.ShardID, term *replica.Term, minTimestamp int64, end ids.Offset,
+) (found log.TimeOffset, ok bool, err error) {
+	err = s.search(ctx, id, term, end, minTimestamp, func(q search, m manifest) error {
+		largest, err := q.largest(ctx, m)
+		if err == nil && largest >= minTimestamp {
+			found, ok, err = q.firstAt(ctx, m, largest)
+		}
+		return err
+	})
+	return found, ok, err
+}
+
+func (q search) firstAt(ctx context.Context, m manifest, ts int64) (found log.TimeOffset, ok bool, err error) {
+	gap, gapEnd := m.firstGap(q.start, q.end)
+	for i := 0; i < len(m) && m[i].Offset < min(gap, q.end); i++ {
+		if m[i].MaxTimestamp < ts {
+			continue
+		}
+		chunks, err := q.chunks(ctx, &m[i])
+		for _, c := range chunks {
+			if err == nil && !ok && c.MaxTimestamp >= ts {
+				err = q.eachRecord(ctx, c, ts, func(r log.TimeOffset) bool {
+					found, ok = r, true
+					return false
+				})
+			}
+		}
+		if err != nil || ok {
+			return found, ok, err
+		}
+	}
+	if gap < gapEnd {
+		return found, false, gapError(gap, gapEnd) // a later record would make the caller skip the missing ones
+	}
+	return found, false, nil
+}
+
+// largest returns the largest timestamp, or -1. It may come from a local record of the last object.
+func (q search) largest(ctx context.Context, m manifest) (largest int64, _ error) {
+	largest = -1
+	for i := len(m) - 1; i >= 0; i-- {
+		switch e := &m[i]; {
+		case e.Offset >= q.end || e.MaxTimestamp <= largest:
+		case e.Offset >= q.start:
+			largest = e.MaxTimestamp
+		default: // the object's own maximum may belong to a deleted record
+			chunks, err := q.chunks(ctx, e)
+			for j := len(chunks) - 1; j >= 0 && err == nil; j-- {
+				if c := chunks[j]; c.Base >= q.start {
+					largest = max(largest, c.MaxTimestamp)
+				} else if c.MaxTimestamp > largest {
+					err = q.eachRecord(ctx, c, largest+1, func(r log.TimeOffset) bool {
+						largest = max(largest, r.Timestamp)
+						return true
+					})
+				}
+			}
+			if err != nil {
+				return 0, err
+			}
+		}
+	}
+	return largest, nil
+}
+
+// chunks describes the chunks of an object.
+func (q search) chunks(ctx context.Context, e *entry) ([]chunkInfo, error) {
+	if e.Bytes <= chunkBytes {
+		return []chunkInfo{{Base: e.Offset, End: e.End, MaxTimestamp: e.MaxTimestamp}}, nil
+	}
+	x, err := q.s.downloads.index(ctx, q.bucket, e)
+	if err != nil {
+		return nil, err
+	}
+	return x.chunks, nil
+}
+
+// eachRecord calls visit for the remaining records of a chunk whose timestamp is at least ts, until it returns false.
+func (q search) eachRecord(ctx context.Context, c chunkInfo, ts int64, visit func(log.TimeOffset) bool) error {
+	reader, more := q.term.Reader(replica.ReadOptions{}), true
+	for next := max(c.Base, q.start); more && next < c.End; {
+		chunks, _, err := reader.Read(ctx, next, blockBytes, true, nil)
+		if deleted, ok := errors.AsType[*errcode.RangeError](err); ok && ids.Offset(deleted.Start) > next {
+			next = ids.Offset(deleted.Start)
+			continue
+		}
+		if len(chunks) == 0 {
+			return err
+		}
+		transfer := log.Transfer{Chunks: chunks}
+		err = transfer.EachBatch(func(h recordbatch.Header, batch []byte) error {
+			if more && h.MaxTimestamp >= ts {
+				log.EachTimestamp(&h, batch, next, q.s.opts.MaxDecodedBytes, func(off, stamp int64) bool {
+					r := log.TimeOffset{Offset: ids.Offset(off), Timestamp: stamp, Epoch: ids.LeaderEpoch(h.LeaderEpoch)}
+					more = stamp < ts || visit(r)
+					return more
+				})
+			}
+			next = ids.Offset(h.NextOffset())
+			return nil
+		})
+		transfer.Release()
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,310 @@
+package tier
+
+import (
+	"context"
+	"errors"
+	"math"
+	"sync"
+	"time"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/replica"
+)
+
+const (
+	// maxUploadDelay is how long records wait for their segment to roll before they are uploaded anyway.
+	maxUploadDelay = time.Hour
+	// auditInterval is the time between two audits of a healthy shard, and minAuditInterval that of a damaged one.
+	auditInterval    = time.Hour
+	minAuditInterval = 10 * time.Second
+	// A failed operation is repeated with exponential backoff between these limits.
+	minBackoff = time.Second
+	maxBackoff = 15 * time.Second
+)
+
+// worker schedules the passes of a shard that this node leads. It has a goroutine only while there is work.
+type worker struct {
+	s  *Service
+	id ids.ShardID
+
+	mu      sync.Mutex
+	running bool
+	log     replica.TieredLog // the fields below are valid for it
+	// oldest is the first entry of the manifest with the name oldestOf. It lets retention wait without the manifest.
+	oldest   entry
+	oldestOf string
+	// unsentSince is when records were first seen that are not uploaded, and dueSince when some were first due.
+	unsentSince, dueSince time.Time
+	lagBytes              int64
+	auditedAt, auditAt    time.Time
+	failures              map[Operation]failure
+}
+
+// failure is the last result of an operation that has not succeeded since.
+type failure struct {
+	err     error
+	backoff time.Duration
+	retryAt time.Time
+}
+
+// plan is the work that is due for a shard, according to one version of its metadata.
+type plan struct {
+	log   replica.TieredLog
+	topic *metadata.Topic
+	tier  *metadata.Tier
+	now   time.Time // the cluster's time
+
+	audit    bool
+	uploadTo ids.Offset // above tier.End if there are records to upload
+	trimTo   ids.Offset // 0 unless the local start can rise
+	expire   bool
+}
+
+// step is one operation of a pass.
+type step struct {
+	op  Operation
+	due func(*plan) bool
+	run func(*pass, context.Context) error
+}
+
+// steps are ordered so that each can use the result of the previous one.
+var steps = []step{
+	{OpAudit, func(p *plan) bool { return p.audit }, (*pass).runAudit},
+	{OpUpload, func(p *plan) bool { return p.uploadTo > p.tier.End }, (*pass).upload},
+	{OpDelete, func(p *plan) bool { return p.expire }, (*pass).applyRetention},
+	{OpTrim, func(p *plan) bool { return p.trimTo > 0 }, (*pass).trim},
+}
+
+// pass runs one step of a plan.
+type pass struct {
+	*plan
+	s      *Service
+	w      *worker
+	bucket bucket
+}
+
+// plan returns nil if this node does not serve the shard as a tiered one. It waits for no I/O, unless wait is set.
+func (w *worker) plan(wait bool) *plan {
+	term, topic := w.s.opts.Term(w.id), w.s.opts.Metadata.Image().TopicByID(w.id.Topic)
+	if term == nil || topic == nil {
+		return nil
+	}
+	l, tiered := term.Tiered()
+	if !tiered || l.Generation != topic.TierGeneration {
+		return nil
+	}
+	// The local start is loaded first, so that it exceeds the Tier's end only if records are missing.
+	b := l.Bounds()
+	p := &plan{log: l, topic: topic, tier: l.Tier(), now: w.s.opts.Now()}
+	if p.tier == nil {
+		p.tier = &metadata.Tier{Start: b.LocalStart, End: b.LocalStart}
+	}
+	if wait {
+		var err error
+		if p.tier, err = l.Current(); err != nil {
+			return nil
+		}
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.log != l {
+		w.log, w.oldestOf, w.failures = l, "", map[Operation]failure{}
+		w.unsentSince, w.dueSince, w.auditedAt, w.auditAt = time.Time{}, time.Time{}, time.Time{}, time.Time{}
+	}
+	w.planLocked(p, b)
+	return p
+}
+
+func (w *worker) planLocked(p *plan, b replica.Bounds) {
+	t, local, config := p.tier, p.log.Local(), p.topic.Config
+	ms, bytes := config.LocalRetention()
+	unwanted := retentionStart(local, ms, bytes, p.now)
+	if start := max(t.Start, min(unwanted, t.End)); start > local.Bounds().Start {
+		p.trimTo = start
+	}
+	hasGap := b.LocalStart > t.End
+	if hasGap {
+		w.requestAuditLocked()
+	}
+	p.audit = !time.Now().Before(w.auditAt)
+	p.expire = t.Manifest != "" && (w.oldestOf != t.Manifest || p.expiredEnd(manifest{w.oldest}) > 0) ||
+		t.Manifest == "" && p.expiredLocalEnd() > t.Start
+
+	if b.LastStable <= t.End || config.RemoteCopyDisable {
+		w.unsentSince, w.dueSince, w.lagBytes = time.Time{}, time.Time{}, 0
+		return
+	}
+	if w.unsentSince.IsZero() {
+		w.unsentSince = time.Now()
+	}
+	// Retention may want the active segment too, and must not wait for it to fill up.
+	due := min(unwanted, b.LastStable)
+	if time.Since(w.unsentSince) >= maxUploadDelay {
+		due = b.LastStable
+	}
+	w.lagBytes = 0
+	for s := range log.Segments(local, t.End) {
+		if s.Rolled && s.End <= b.LastStable {
+			due = max(due, s.End)
+		}
+		if unsent := min(s.End, due) - max(s.Base, t.End); unsent > 0 {
+			w.lagBytes += int64(float64(s.Bytes) * float64(unsent) / float64(s.End-s.Base))
+		}
+	}
+	if due <= t.End {
+		w.dueSince = time.Time{}
+	} else if w.dueSince.IsZero() {
+		w.dueSince = time.Now()
+	}
+	if !hasGap { // the audit must account for the gap first
+		p.uploadTo = due
+	}
+}
+
+// retentionStart returns the end of the local segments that exceed the given limits, which are negative if unlimited.
+func retentionStart(l *log.Log, ms, bytes int64, now time.Time) ids.Offset {
+	policy := log.Config{Delete: true, RetentionBytes: bytes}
+	policy.RetentionAge = time.Duration(min(ms, math.MaxInt64/int64(time.Millisecond))) * time.Millisecond
+	if bytes == 0 {
+		policy.RetentionBytes = 1 // to the log, 0 means no limit
+	}
+	return l.PlanCleanup(policy, now.UnixMilli()).Start
+}
+
+// mayRun reports whether a step is due and is not backing off.
+func (w *worker) mayRun(st *step, p *plan) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !st.due(p) {
+		if st.op != OpAudit { // its result stands until the next one
+			delete(w.failures, st.op)
+		}
+		return false
+	}
+	return !time.Now().Before(w.failures[st.op].retryAt)
+}
+
+// begin reports whether the caller must call run.
+func (w *worker) begin() bool {
+	p := w.plan(false) // also while a pass runs, to keep the lag current
+	if p == nil {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.log, w.failures = replica.TieredLog{}, nil
+		return false
+	}
+	due := false
+	for i := range steps {
+		due = w.mayRun(&steps[i], p) || due
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	due = due && !w.running
+	w.running = w.running || due
+	return due
+}
+
+func (w *worker) isRunning() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.running
+}
+
+// run runs passes while they make progress. Between them it gives way to the other shards.
+func (w *worker) run(ctx context.Context) {
+	for more := true; more && w.s.passes.Acquire(ctx, 1) == nil; {
+		more = w.runPass(ctx)
+		w.s.passes.Release(1)
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.running = false
+}
+
+// runPass runs each step that is due, and reports whether the Tier has changed. One step's failure does not keep the
+// others from freeing space.
+func (w *worker) runPass(ctx context.Context) (changed bool) {
+	for i := range steps {
+		p := w.plan(true)
+		if p == nil || ctx.Err() != nil {
+			return false
+		}
+		if st := &steps[i]; w.mayRun(st, p) {
+			err := st.run(&pass{plan: p, s: w.s, w: w, bucket: w.s.bucket(w.id)}, ctx)
+			w.finish(ctx, st.op, p, err)
+			changed = changed || err == nil && p.log.Tier() != nil && p.log.Tier().Version != p.tier.Version
+		}
+	}
+	return changed
+}
+
+// finish records the result of a step.
+func (w *worker) finish(ctx context.Context, op Operation, p *plan, err error) {
+	if _, lost := p.log.Current(); lost != nil || ctx.Err() != nil {
+		return // the next leader starts with an audit
+	}
+	if err != nil && !errors.Is(err, errNotChecked) {
+		w.s.metrics.errors.WithLabelValues(string(op)).Inc()
+		w.s.warnings.Warn("tiered storage operation failed: "+string(op), w.s.shardFields(w.id, err)...)
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.log != p.log {
+		return
+	}
+	if op == OpAudit {
+		w.auditedAt = time.Now()
+		w.auditAt = w.auditedAt.Add(auditInterval)
+	}
+	if err == nil {
+		delete(w.failures, op)
+		if op == OpUpload && p.log.Tier().End >= p.uploadTo {
+			w.unsentSince, w.dueSince = time.Time{}, time.Time{}
+		}
+		return
+	}
+	backoff := min(max(2*w.failures[op].backoff, minBackoff), maxBackoff)
+	w.failures[op] = failure{err: err, backoff: backoff, retryAt: time.Now().Add(backoff)}
+	w.requestAuditLocked() // the step may have left objects behind, or have found damage
+}
+
+func (w *worker) requestAudit() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.requestAuditLocked()
+}
+
+func (w *worker) requestAuditLocked() {
+	if soon := w.auditedAt.Add(minAuditInterval); soon.Before(w.auditAt) {
+		w.auditAt = soon
+	}
+}
+
+// rememberOldest records the first entry of the manifest with the given name.
+func (w *worker) rememberOldest(name string, m manifest) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if len(m) > 0 {
+		w.oldest, w.oldestOf = m[0], name
+	}
+}
+
+func (w *worker) addStatus(st *Status) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.log.Term == nil || w.log.Ended() != nil {
+		return
+	}
+	shard := ShardStatus{Shard: w.id, LagBytes: w.lagBytes}
+	if !w.dueSince.IsZero() {
+		shard.Lag = time.Since(w.dueSince)
+	}
+	st.Shards = append(st.Shards, shard)
+	for op, f := range w.failures {
+		if !errors.Is(f.err, errNotChecked) {
+			st.Problems = append(st.Problems, newProblem(op, w.id, f.err))
+		}
+	}
+}
