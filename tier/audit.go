@@ -15,8 +15,8 @@ import (
 // runAudit compares the manifest with the store. If everything is there, it deletes the objects that the manifest does
 // not list. Otherwise it repairs the manifest as far as possible, and deletes nothing.
 func (p *pass) runAudit(ctx context.Context) error {
-	if _, err := p.s.store.current(); err != nil {
-		return err
+	if p.storeErr != nil {
+		return p.storeErr
 	}
 	listing, err := p.bucket.list(ctx)
 	if err != nil {
@@ -58,16 +58,17 @@ func (b bucket) checkListed(e *entry, listing map[string]int64) error {
 }
 
 // unlisted returns the objects of t's generation that neither t nor its manifest m refers to.
-func unlisted(t *metadata.Tier, m manifest, listing map[string]int64) (names []string) {
+func unlisted(storeID string, t *metadata.Tier, m manifest, listing map[string]int64) (names []string) {
 	listed := map[string]bool{t.Manifest: true}
 	for _, name := range m.names() {
 		listed[name] = true
 	}
 	for name := range listing {
 		id, suffix, ok := parseName(name)
+		ours := ok && id.Owner == ownerOf(storeID) && id.Generation == t.Generation
 		// Objects below First belong to a Tier that the metadata has lost, and may be the only copy of their records.
-		ours := ok && id.Generation == t.Generation && (id.Offset >= t.First || suffix == manifestSuffix)
-		if (ours || isTemporary(name)) && !listed[name] {
+		predatesTier := suffix == recordsSuffix && id.Offset < t.First
+		if (ours && !predatesTier || isTemporary(name)) && !listed[name] {
 			names = append(names, name)
 		}
 	}
@@ -77,13 +78,13 @@ func unlisted(t *metadata.Tier, m manifest, listing map[string]int64) (names []s
 
 // sweep deletes the objects that failed uploads, replaced leaders and interrupted deletions have left.
 func (p *pass) sweep(ctx context.Context, m manifest, listing map[string]int64) error {
-	names := unlisted(p.tier, m, listing)
+	names := unlisted(p.storeID, p.tier, m, listing)
 	if len(names) == 0 {
 		return nil
 	}
 	// This commit follows the listing. It proves that no later leader had uploaded anything by then, and it makes every
 	// update that is still in flight fail. No manifest can therefore come to list these objects.
-	err := p.s.commit(ctx, p.log, func(next *metadata.Tier) error {
+	err := p.s.commit(ctx, p.log, "", func(next *metadata.Tier) error {
 		if next.Manifest != p.tier.Manifest {
 			return errManifestChanged
 		}
@@ -164,7 +165,7 @@ func (r *repairer) findCandidates(ctx context.Context) error {
 	}
 	r.epochs = map[objectID][]metadata.EpochStart{}
 	var mu sync.Mutex
-	err := inParallel(ctx, unlisted(r.tier, r.listed, r.listing), func(ctx context.Context, name string) error {
+	err := inParallel(ctx, unlisted(r.storeID, r.tier, r.listed, r.listing), func(ctx context.Context, name string) error {
 		id, suffix, _ := parseName(name)
 		if suffix != recordsSuffix || isTemporary(name) {
 			return nil

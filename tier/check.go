@@ -60,7 +60,8 @@ func (s *Service) checkObjects(ctx context.Context, b bucket, t *metadata.Tier, 
 	if err != nil {
 		return Report{}, err
 	}
-	report := Report{Start: t.Start, End: t.End, Objects: t.Objects, Bytes: t.Bytes, Unlisted: len(unlisted(t, m, listing))}
+	report := Report{Start: t.Start, End: t.End, Objects: t.Objects, Bytes: t.Bytes}
+	report.Unlisted = len(unlisted(s.opts.Metadata.Image().Tiering().StoreID, t, m, listing))
 	var mu sync.Mutex
 	damage := map[entry]error{}
 	err = inParallel(ctx, m.from(t.Start), func(ctx context.Context, e entry) error {

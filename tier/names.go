@@ -2,6 +2,7 @@ package tier
 
 import (
 	"fmt"
+	"hash/crc32"
 	"net/url"
 	"path"
 	"strconv"
@@ -31,18 +32,24 @@ type objectID struct {
 	Offset     ids.Offset      // the first offset of records, or the end offset of a manifest
 	Epoch      ids.LeaderEpoch // in which the writer's term began
 	Generation uint64
+	Owner      uint32 // see ownerOf
 	Random     uint64
 }
 
+// ownerOf returns the tag of the objects that a cluster writes to the store with the given ID. Two restores of one backup
+// have the same cluster ID, topics and generations. Each has its own store ID, so neither deletes the other's objects.
+func ownerOf(storeID string) uint32 { return crc32.Checksum([]byte(storeID), castagnoli) }
+
 func (o objectID) name(suffix string) string {
-	return fmt.Sprintf("%020d-%d-%d-%016x%s", o.Offset, o.Epoch, o.Generation, o.Random, suffix)
+	return fmt.Sprintf("%020d-%d-%d-%08x-%016x%s", o.Offset, o.Epoch, o.Generation, o.Owner, o.Random, suffix)
 }
 
 // parseName is the inverse of objectID.name. It ignores the directory, and returns false for any other name.
 func parseName(name string) (o objectID, suffix string, ok bool) {
 	name = path.Base(name)
 	suffix = path.Ext(name)
-	_, err := fmt.Sscanf(strings.TrimSuffix(name, suffix), "%d-%d-%d-%x", &o.Offset, &o.Epoch, &o.Generation, &o.Random)
+	_, err := fmt.Sscanf(strings.TrimSuffix(name, suffix), "%d-%d-%d-%x-%x",
+		&o.Offset, &o.Epoch, &o.Generation, &o.Owner, &o.Random)
 	known := suffix == recordsSuffix || suffix == manifestSuffix
 	return o, suffix, err == nil && known && o.name(suffix) == name
 }

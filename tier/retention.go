@@ -85,8 +85,8 @@ func (p *pass) applyRetention(ctx context.Context) error {
 	if len(kept) == len(m) {
 		return nil
 	}
-	if _, err := p.s.store.current(); err != nil {
-		return err
+	if p.storeErr != nil {
+		return p.storeErr
 	}
 	if err := p.publish(ctx, kept, nil, nil); err != nil {
 		return err
@@ -125,8 +125,8 @@ func (p *pass) trim(ctx context.Context) error {
 // checkUploaded fails unless the store has objects for all offsets from from to to. They may have been uploaded days
 // ago, and this is the last chance to replace one.
 func (p *pass) checkUploaded(ctx context.Context, from, to ids.Offset) error {
-	if _, err := p.s.store.current(); err != nil {
-		return err
+	if p.storeErr != nil {
+		return p.storeErr
 	}
 	m, err := p.s.downloads.manifest(ctx, p.bucket, p.tier)
 	if err != nil {

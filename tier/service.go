@@ -271,7 +271,10 @@ func (e notCommitted) Unwrap() error { return e.error }
 
 // commit durably replaces the shard's Tier with the result of change, and applies that. If another update overtakes it,
 // change is called again with the newer Tier. Unless the error is a notCommitted, the update may still take effect.
-func (s *Service) commit(ctx context.Context, l replica.TieredLog, change func(next *metadata.Tier) error) error {
+// storeID is needed only for a new manifest.
+func (s *Service) commit(
+	ctx context.Context, l replica.TieredLog, storeID string, change func(next *metadata.Tier) error,
+) error {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
 	for attempt := 1; ; attempt++ {
@@ -289,7 +292,7 @@ func (s *Service) commit(ctx context.Context, l replica.TieredLog, change func(n
 			next.Epochs = next.Epochs[1:]
 		}
 		if next.Manifest != current.Manifest {
-			cmd.StoreID, _ = s.store.current()
+			cmd.StoreID = storeID
 		}
 		res, err := s.opts.Metadata.Propose(ctx, cmd)
 		s.opts.ApplyImage()
@@ -311,7 +314,7 @@ func (s *Service) AdvanceStart(ctx context.Context, l replica.TieredLog, to ids.
 		return err
 	}
 	epoch := l.EpochAt(to - 1)
-	return s.commit(ctx, l, func(next *metadata.Tier) error {
+	return s.commit(ctx, l, "", func(next *metadata.Tier) error {
 		if to > next.End { // the records in between are never uploaded
 			next.End, next.Epochs = to, withEpoch(next.Epochs, epoch, to-1)
 		}

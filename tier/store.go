@@ -86,7 +86,7 @@ func (m *storeMonitor) check(ctx context.Context, img *metadata.Image) error {
 	var id string
 	var err error
 	if s.opts.Store != nil {
-		id, err = m.find(ctx, tiering.StoreID)
+		id, err = m.find(ctx, tiering)
 	}
 	m.mu.Lock()
 	// An outage does not change which store this process uses.
@@ -110,13 +110,13 @@ func (m *storeMonitor) check(ctx context.Context, img *metadata.Image) error {
 	return cmp.Or(err, proposeErr, res.Err)
 }
 
-// find returns want if the store has that ID. If the cluster has not chosen a store yet, it returns the store's lowest
-// ID, so that nodes that create one at the same time agree in the end.
-func (m *storeMonitor) find(ctx context.Context, want string) (string, error) {
+// find returns the cluster's store ID if the store has it. If the cluster has not chosen one yet, it returns the lowest
+// in the store that a node has reported, so that nodes that create one at the same time agree in the end.
+func (m *storeMonitor) find(ctx context.Context, tiering *metadata.Tiering) (string, error) {
 	b := bucket{store: m.s.opts.Store, dir: m.s.layout().storeDir()}
 	ctx, cancel := withTimeout(ctx, 0)
 	defer cancel()
-	if want != "" {
+	if want := tiering.StoreID; want != "" {
 		_, err := b.store.Size(ctx, b.dir+want)
 		if errors.Is(err, fs.ErrNotExist) {
 			text := fmt.Sprintf("the object store is not the one that holds the cluster's records, because it lacks the "+
@@ -132,7 +132,11 @@ func (m *storeMonitor) find(ctx context.Context, want string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	maps.DeleteFunc(found, func(name string, _ int64) bool { return isTemporary(name) })
+	m.mu.Lock()
+	known := append(slices.Collect(maps.Values(tiering.Nodes)), m.id)
+	m.mu.Unlock()
+	// Any other ID belongs to another restore of the same backup.
+	maps.DeleteFunc(found, func(name string, _ int64) bool { return !slices.Contains(known, name) })
 	if len(found) > 0 {
 		return slices.Min(slices.Collect(maps.Keys(found))), nil
 	}
@@ -231,7 +235,7 @@ func (s *Service) purgeIfDue(ctx context.Context, d metadata.TierDeletion, purge
 		return nil
 	}
 	// A directory that is not mounted looks empty, and the objects would then be forgotten.
-	if _, err := s.store.find(ctx, s.opts.Metadata.Image().Tiering().StoreID); err != nil {
+	if _, err := s.store.find(ctx, s.opts.Metadata.Image().Tiering()); err != nil {
 		return err
 	}
 	res, err := s.opts.Metadata.Propose(ctx, metadata.FinishTierDeletion{TierDeletion: d})
@@ -241,6 +245,10 @@ func (s *Service) purgeIfDue(ctx context.Context, d metadata.TierDeletion, purge
 // purge deletes a topic's objects up to the given generation. Later ones belong to tiering that was switched on again.
 func (s *Service) purge(ctx context.Context, topic ids.TopicID, generation uint64) error {
 	b := bucket{store: s.opts.Store, dir: s.layout().topicDir(topic)}
+	storeID, err := s.store.current()
+	if err != nil {
+		return err
+	}
 	found, err := b.list(ctx)
 	if err != nil {
 		return err
@@ -249,7 +257,9 @@ func (s *Service) purge(ctx context.Context, topic ids.TopicID, generation uint6
 	uploading := t != nil && t.Tiered()
 	var names []string
 	for name := range found {
-		if id, _, ok := parseName(name); ok && id.Generation <= generation || isTemporary(name) && !uploading {
+		id, _, ok := parseName(name)
+		deleted := ok && id.Owner == ownerOf(storeID) && id.Generation <= generation
+		if deleted || isTemporary(name) && !uploading {
 			names = append(names, name)
 		}
 	}

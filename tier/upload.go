@@ -30,8 +30,8 @@ var (
 
 // upload copies the next segments to the store and commits them.
 func (p *pass) upload(ctx context.Context) error {
-	if _, err := p.s.store.current(); err != nil {
-		return err
+	if p.storeErr != nil {
+		return p.storeErr
 	}
 	m, err := p.s.downloads.manifest(ctx, p.bucket, p.tier)
 	if err != nil {
@@ -79,7 +79,10 @@ func (p *pass) uploadRange(
 }
 
 func (p *pass) newObjectID(offset ids.Offset) objectID {
-	return objectID{Offset: offset, Epoch: p.log.FirstEpoch(), Generation: p.log.Generation, Random: rand.Uint64()}
+	return objectID{
+		Offset: offset, Epoch: p.log.FirstEpoch(), Generation: p.log.Generation, Owner: ownerOf(p.storeID),
+		Random: rand.Uint64(),
+	}
 }
 
 // uploadObject reads the records twice, because a single PUT must begin with the object's size and checksum.
@@ -176,7 +179,7 @@ func (p *pass) publish(ctx context.Context, m, added manifest, change func(next 
 		}
 		p.s.cache.put(p.bucket.dir+name, m, manifestBytes(int64(len(m))))
 	}
-	err = p.s.commit(ctx, p.log, func(next *metadata.Tier) error {
+	err = p.s.commit(ctx, p.log, p.storeID, func(next *metadata.Tier) error {
 		if next.Manifest != p.tier.Manifest {
 			return errManifestChanged
 		}

@@ -83,6 +83,9 @@ type pass struct {
 	s      *Service
 	w      *worker
 	bucket bucket
+
+	storeID  string // of this node's store, unless storeErr is set
+	storeErr error
 }
 
 // plan returns nil if this node does not serve the shard as a tiered one. It waits for no I/O, unless wait is set.
@@ -232,7 +235,9 @@ func (w *worker) runPass(ctx context.Context) (changed bool) {
 			return false
 		}
 		if st := &steps[i]; w.mayRun(st, p) {
-			err := st.run(&pass{plan: p, s: w.s, w: w, bucket: w.s.bucket(w.id)}, ctx)
+			next := &pass{plan: p, s: w.s, w: w, bucket: w.s.bucket(w.id)}
+			next.storeID, next.storeErr = w.s.store.current()
+			err := st.run(next, ctx)
 			w.finish(ctx, st.op, p, err)
 			changed = changed || err == nil && p.log.Tier() != nil && p.log.Tier().Version != p.tier.Version
 		}

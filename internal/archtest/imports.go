@@ -29,7 +29,8 @@ var allowedImports = map[string][]string{
 
 	"admin/api": {"admin/api/apitypes", "admin/backup", "controller", "metadata", "auth"},
 	"admin/backup/archive": {
-		"admin/backup", "txn", "broker", "broker/route/leader", "log", "log/recordbatch", "controller", "metadata",
+		"admin/backup", "txn", "broker", "broker/route/leader", "replica", "log", "log/recordbatch", "controller",
+		"metadata",
 	},
 	"admin/health":          {"admin/api", "admin/api/apitypes", "broker", "controller", "metadata"},
 	"admin/release":         {"admin/api/apitypes", "groups", "txn", "broker", "broker/route/leader", "metadata"},

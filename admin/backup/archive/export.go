@@ -18,11 +18,21 @@ const (
 	maxTailBytes   = 64 << 10
 )
 
+// Log is the part of a *log.Log that Export reads.
+type Log interface {
+	Bounds() log.Bounds
+	PurgedEnd() ids.Offset
+	EpochAt(ids.Offset) ids.LeaderEpoch
+	StartState() (log.StartState, error)
+	Read(from, limit ids.Offset, maxBytes int, firstWhole bool, dst []log.Chunk) ([]log.Chunk, int, error)
+	ReadTransferBelow(from, limit ids.Offset, maxBytes int) (log.Transfer, error)
+}
+
 // Export implements backup.Source.Read for one log. It reads about maxBytes. committed returns the current high
 // watermark, and term is replica.Term.ID. The call must not overlap log.Log.AdvanceStart, and should be retried after
 // an error.
 func Export(
-	l *log.Log, term uint64, committed func() ids.Offset, from, limit ids.Offset, maxBytes int,
+	l Log, term uint64, committed func() ids.Offset, from, limit ids.Offset, maxBytes int,
 ) ([]byte, error) {
 	if from == ids.NoOffset {
 		return exportHead(l, committed)
@@ -74,7 +84,7 @@ func Export(
 
 // readTail hashes the headers of the batches before end, newest first. Each has the offsets, epoch and CRC of its
 // batch. It stops at a gap, because replicas store gaps differently and a gap proves nothing.
-func readTail(l *log.Log, term uint64, end ids.Offset) (backup.Tail, error) {
+func readTail(l Log, term uint64, end ids.Offset) (backup.Tail, error) {
 	tail, hash := backup.Tail{Term: term}, sha256.New()
 	for n, bytes := 0, 0; n < maxTailBatches && bytes < maxTailBytes && end > 0; n++ {
 		chunks, size, err := l.Read(end-1, end, 1, true, nil)
@@ -98,7 +108,7 @@ func readTail(l *log.Log, term uint64, end ids.Offset) (backup.Tail, error) {
 	return tail, nil
 }
 
-func exportHead(l *log.Log, committed func() ids.Offset) (_ []byte, err error) {
+func exportHead(l Log, committed func() ids.Offset) (_ []byte, err error) {
 	b, state := l.Bounds(), log.StartState{Epoch: ids.NoEpoch}
 	if b.Start > 0 { // otherwise there is no need to interrupt compaction
 		if state, err = l.StartState(); err != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/txn"
 )
 
@@ -151,9 +152,18 @@ func (s *logServer) read(ctx context.Context, _ ids.NodeID, req readRequest) (se
 		return nil, err
 	}
 	defer s.reads.Release(1)
-	err = term.ReadLog(func(l *log.Log, committed func() ids.Offset) (err error) {
-		sealed, err = Export(l, term.ID(), committed, from, req.Limit, backupChunkBytes)
-		return err
-	})
+	if _, tiered := term.Tiered(); !tiered {
+		err = term.ReadLog(func(l *log.Log, committed func() ids.Offset) (err error) {
+			sealed, err = Export(l, term.ID(), committed, from, req.Limit, backupChunkBytes)
+			return err
+		})
+	}
+	// Check again: if tiering has just been switched on, the local log may not have been the whole log.
+	if l, tiered := term.Tiered(); tiered {
+		sealed, err = Export(tieredLog{l, ctx}, term.ID(), term.ReadLimit, from, req.Limit, backupChunkBytes)
+		err = cmp.Or(term.Ended(), err)
+	} else if sealed == nil && err == nil {
+		err = replica.ErrNotTiered // the caller retries
+	}
 	return sealed, err
 }

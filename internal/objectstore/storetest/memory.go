@@ -29,17 +29,24 @@ const (
 
 // Memory is an objectstore.Store in memory. Its methods are safe for concurrent use.
 type Memory struct {
+	*content
+	hook func(ctx context.Context, op Op, name string, do func() error) error // guarded by mu
+}
+
+type content struct {
 	bytesRead atomic.Int64
 
 	mu      sync.Mutex
 	objects map[string][]byte // the values are never modified
-	hook    func(ctx context.Context, op Op, name string, do func() error) error
 }
 
 var _ objectstore.Store = (*Memory)(nil)
 
 // NewMemory returns an empty store.
-func NewMemory() *Memory { return &Memory{objects: map[string][]byte{}} }
+func NewMemory() *Memory { return &Memory{content: &content{objects: map[string][]byte{}}} }
+
+// View returns a store with the same objects and a hook of its own, as for one of several nodes.
+func (m *Memory) View() *Memory { return &Memory{content: m.content} }
 
 // SetHook installs a function that runs around every request, without locks. It calls do to perform the request; it
 // may delay, fail before or after do, or keep do and call it later (a late PUT; the body has already been read by

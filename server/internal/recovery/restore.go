@@ -68,6 +68,9 @@ func (r *Restore) Run(ctx context.Context) (_ Restored, err error) {
 		return Restored{}, err
 	}
 	share := r.share(img)
+	if err := r.checkSpace(share); err != nil {
+		return Restored{}, err
+	}
 	if err := r.Repository.Verify(ctx, share); err != nil {
 		return Restored{}, err
 	}
@@ -122,6 +125,25 @@ func (r *Restore) checkEmpty() error {
 		return fmt.Errorf("data directory %s already holds data: move it aside, or choose another --data-dir", r.Dir)
 	}
 	return err
+}
+
+// checkSpace fails if the node's share does not fit. A backup of tiered topics can be much larger than the disks that it
+// was taken from.
+func (r *Restore) checkSpace(share *backup.Manifest) error {
+	if isRestoring(r.Dir) {
+		return nil // the first attempt has passed, and its files are about to be removed
+	}
+	dir := r.Dir
+	space, err := vfs.VolumeSpace(dir)
+	for errors.Is(err, fs.ErrNotExist) && dir != filepath.Dir(dir) {
+		dir = filepath.Dir(dir)
+		space, err = vfs.VolumeSpace(dir)
+	}
+	if bytes, _ := share.Size(); err == nil && bytes > space.FreeBytes {
+		return fmt.Errorf("this node's share of the backup is %d MiB, with any tiered records, but %s has only %d MiB free: "+
+			"use a larger volume, or more nodes", bytes>>20, dir, space.FreeBytes>>20)
+	}
+	return nil
 }
 
 // clear removes the files of an incomplete restore.

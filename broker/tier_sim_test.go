@@ -1,0 +1,380 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/objectstore/storetest"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
+	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
+	"github.com/felixlog/felix/tier"
+)
+
+// tierFault is what happens to the node that reaches the chosen step of a tierSim.
+type tierFault string
+
+const (
+	killNode     tierFault = "kill"
+	failAllPower tierFault = "power failure"
+	pauseNode    tierFault = "pause" // the step continues after another leader has finished the work
+	failStep     tierFault = "error"
+)
+
+var errInjected = errors.New("injected failure")
+
+// tierSim uploads, trims and deletes the records of one shard. The moments before and after each request to the store,
+// and each commit of a Tier, are its steps. It checks at every step that no record is lost, and injects a fault at one.
+type tierSim struct {
+	*testCluster
+	store   *storetest.Memory
+	checker *tier.Service
+	rnd     *rand.Rand
+	fault   tierFault
+	faultAt int64
+	steps   atomic.Int64
+	hit     chan *tierProcess
+	resume  chan struct{}
+
+	faultySteps int64 // the steps before the final check, in a run without a fault
+
+	mu        sync.Mutex
+	processes map[ids.BrokerID]*tierProcess
+	values    []string // by offset
+}
+
+// tierProcess is the access of one broker process to the store and the metadata.
+type tierProcess struct {
+	*testCluster
+	sim    *tierSim
+	self   ids.BrokerID
+	broker atomic.Pointer[Broker]
+	dead   atomic.Bool
+}
+
+// Propose implements Metadata.
+func (p *tierProcess) Propose(ctx context.Context, cmd metadata.Command) (res metadata.Result, _ error) {
+	if _, ok := cmd.(metadata.UpdateTier); !ok {
+		return p.testCluster.Propose(ctx, cmd)
+	}
+	err := p.around(func() (err error) {
+		res, err = p.testCluster.Propose(ctx, cmd)
+		return err
+	})
+	return res, err
+}
+
+func (p *tierProcess) around(do func() error) error {
+	if err := p.step(); err != nil {
+		return err
+	}
+	return errors.Join(do(), p.step())
+}
+
+func (p *tierProcess) step() error {
+	s := p.sim
+	if p.dead.Load() {
+		return errInjected
+	}
+	s.checkNothingIsLost()
+	if s.steps.Add(1) != s.faultAt {
+		return nil
+	}
+	p.dead.Store(s.fault == killNode || s.fault == failAllPower)
+	s.hit <- p
+	if s.fault == pauseNode {
+		<-s.resume
+		return nil
+	}
+	return errInjected
+}
+
+// readOnlyMetadata keeps the checker from changing anything.
+type readOnlyMetadata struct{ *testCluster }
+
+func (readOnlyMetadata) Propose(context.Context, metadata.Command) (metadata.Result, error) {
+	return metadata.Result{}, nil
+}
+
+func newTierSim(c *testCluster, fault tierFault, faultAt int64) *tierSim {
+	s := &tierSim{
+		testCluster: c, store: storetest.NewMemory(), rnd: rand.New(rand.NewPCG(uint64(faultAt), 0)), fault: fault,
+		faultAt: faultAt, hit: make(chan *tierProcess, 1), resume: make(chan struct{}),
+		processes: map[ids.BrokerID]*tierProcess{}, values: []string{"0"},
+	}
+	c.configureBroker = func(o *Options) {
+		p := &tierProcess{testCluster: c, sim: s, self: o.Self}
+		o.Metadata, o.Logger = p, zap.NewNop()
+		store := s.store.View()
+		store.SetHook(func(_ context.Context, _ storetest.Op, name string, do func() error) error {
+			if strings.Contains(name, "/store/") {
+				return do()
+			}
+			return p.around(do)
+		})
+		o.Tier = tier.Config{Store: store, CacheDir: "data/cache", CacheBytes: 1 << 30}
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.processes[o.Self] = p
+	}
+	for b := ids.BrokerID(1); b <= 3; b++ {
+		c.nodes[b].stop()
+		s.startNode(b)
+	}
+	c.update(func(b *metadata.Builder) { b.SetMetadataVersion(metadata.MetadataV2) })
+	c.await("a shared store", func() bool {
+		nodes := c.Image().Tiering().Nodes
+		return nodes[1] != "" && nodes[1] == nodes[2] && nodes[1] == nodes[3]
+	})
+	s.checker = tier.New(tier.Options{
+		Config: tier.Config{Store: s.store}, Self: 99, Metadata: readOnlyMetadata{c}, Logger: zap.NewNop(), Now: time.Now,
+		Confirm: func(context.Context, time.Time) error { return nil }, Memory: budget.New(1 << 20),
+		DiskFull: func() bool { return false },
+	})
+	var running sync.WaitGroup
+	running.Go(func() { s.checker.Run(c.t.Context()) })
+	c.t.Cleanup(running.Wait)
+	<-s.checker.Checked()
+	return s
+}
+
+func (s *tierSim) startNode(b ids.BrokerID) {
+	s.start(b)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.processes[b].broker.Store(s.nodes[b].b)
+}
+
+// checkNothingIsLost checks that each record from the log start offset on is in the store or on every replica's disk.
+func (s *tierSim) checkNothingIsLost() {
+	var localStart ids.Offset
+	s.mu.Lock()
+	for _, p := range s.processes {
+		if b := p.broker.Load(); b != nil {
+			if local := b.registry.get(s.id); local != nil {
+				localStart = max(localStart, local.log.Bounds().Start)
+			}
+		}
+	}
+	s.mu.Unlock()
+	report, err := s.checker.Check(context.Background(), s.id, false)
+	if !s.Image().TopicByID(s.id.Topic).Tiered() {
+		return
+	}
+	if err != nil || len(report.Damage) > 0 || localStart > report.End {
+		s.t.Errorf("step %d: a replica starts at %d, and the store has %+v, %v", s.steps.Load(), localStart, report, err)
+	}
+}
+
+func (s *tierSim) setConfigs(configs ...string) {
+	change := metadata.TopicConfigChange{Topic: metadata.TopicRef{ID: s.id.Topic}}
+	for _, config := range configs {
+		name, value, _ := strings.Cut(config, "=")
+		change.Changes = append(change.Changes, kafkaconfig.ConfigChange{Name: name, Value: value})
+	}
+	s.execute(metadata.SetTopicConfigs{Topics: []metadata.TopicConfigChange{change}})
+}
+
+// writeLarge appends n records, of which three fill a segment.
+func (s *tierSim) writeLarge(n int) {
+	for n > 0 {
+		node, shard := s.leader()
+		value := fmt.Sprint(len(s.values), " ") + strings.Repeat("x", 300<<10)
+		if err := (<-node.publish(s.t, shard, OnCommit, value)).Err; !Holdable(err) {
+			s.must(err)
+			s.values, n = append(s.values, value), n-1
+		}
+	}
+}
+
+// failOver makes the controller replace b as the leader.
+func (s *tierSim) failOver(b ids.BrokerID) {
+	var update metadata.UpdateFleet
+	for _, n := range s.Image().Nodes() {
+		update.Nodes = append(update.Nodes, metadata.NodeState{
+			Broker: n.Broker, Incarnation: n.Incarnation, LiveChanged: n.LiveChanged, Live: true, Unreachable: n.Broker == b,
+		})
+	}
+	s.execute(update)
+}
+
+func (s *tierSim) crash(b ids.BrokerID, powerFailed bool) {
+	n := s.nodes[b]
+	s.processes[b].dead.Store(true)
+	if n.rebooted = powerFailed; powerFailed {
+		n.mem = n.mem.CrashImage(s.rnd)
+	} else {
+		n.mem = n.mem.ProcessKillImage()
+	}
+	n.disk = vfstest.NewFault(n.mem)
+}
+
+// settle waits until done holds, and injects the fault if its step is reached meanwhile.
+func (s *tierSim) settle(what string, done func() bool) {
+	s.t.Helper()
+	var p *tierProcess
+	s.await(what, func() bool {
+		select {
+		case p = <-s.hit:
+			return true
+		default:
+			return done()
+		}
+	})
+	switch {
+	case p == nil:
+		return
+	case s.fault == killNode:
+		s.crash(p.self, false)
+		s.nodes[p.self].stop()
+		s.failOver(p.self)
+		time.Sleep(time.Duration(s.rnd.IntN(3000)) * time.Millisecond)
+		s.startNode(p.self)
+	case s.fault == failAllPower:
+		for b := ids.BrokerID(1); b <= 3; b++ {
+			s.crash(b, true)
+		}
+		for b := ids.BrokerID(1); b <= 3; b++ {
+			s.nodes[b].stop()
+		}
+		for b := ids.BrokerID(1); b <= 3; b++ {
+			s.startNode(b)
+		}
+	case s.fault == pauseNode:
+		s.failOver(p.self)
+		time.Sleep(3 * time.Second)
+		close(s.resume)
+		s.failOver(ids.NoBroker)
+	}
+	s.settle(what, done)
+}
+
+// holds reports whether the metadata has the given offsets, and the leader has trimmed its log to the tiered end.
+func (s *tierSim) holds(start, end ids.Offset, objects int64) func() bool {
+	return func() bool {
+		t, leader := s.partition().Tier, s.nodes[s.partition().Leader].b.registry.get(s.id)
+		return t != nil && t.Start == start && t.End == end && t.Objects == objects &&
+			leader != nil && leader.log.Bounds().Start == end
+	}
+}
+
+// checkRecords reads the whole log from the leader.
+func (s *tierSim) checkRecords(start ids.Offset) {
+	s.t.Helper()
+	next := start
+	var reading sync.WaitGroup
+	var done atomic.Bool
+	reading.Go(func() {
+		defer done.Store(true)
+		for deadline := time.Now().Add(time.Minute); int(next) < len(s.values) && time.Now().Before(deadline); {
+			s.mu.Lock()
+			b := s.processes[s.partition().Leader].broker.Load()
+			s.mu.Unlock()
+			var chunks []Chunk
+			if b != nil {
+				if shard := b.ShardIfOpen(b.Image().TopicByID(s.id.Topic), 0); shard != nil {
+					chunks, _, _ = shard.Read(s.t.Context(), next, 1<<20, true, nil)
+				}
+			}
+			for _, value := range chunkValues(s.t, chunks, next) {
+				if value != s.values[next] {
+					s.t.Errorf("offset %d has %.10q, want %.10q", next, value, s.values[next])
+				}
+				next++
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
+	})
+	s.settle("the records", done.Load)
+	reading.Wait()
+	if int(next) != len(s.values) {
+		s.t.Fatalf("read up to offset %d of %d", next, len(s.values))
+	}
+}
+
+func (s *tierSim) countObjects() (n int64) {
+	for name := range s.store.Objects() {
+		if !strings.Contains(name, "/store/") {
+			n++
+		}
+	}
+	return n
+}
+
+func (s *tierSim) run() {
+	s.setConfigs("segment.bytes=1048576", "retention.ms=-1")
+	s.await("the config", func() bool { return s.nodes[3].b.AppliedVersion() == s.Image().Version() })
+	s.writeLarge(10) // the segments end at 4, 7 and 10
+	s.setConfigs("remote.storage.enable=true", "local.retention.bytes=1")
+	s.settle("the uploads", s.holds(0, 10, 3))
+	s.checkRecords(0)
+
+	var deleted atomic.Bool
+	var deleting sync.WaitGroup
+	deleting.Go(func() {
+		for ; !deleted.Load() && s.t.Context().Err() == nil; time.Sleep(10 * time.Millisecond) {
+			s.mu.Lock()
+			b := s.processes[s.partition().Leader].broker.Load()
+			s.mu.Unlock()
+			if b == nil {
+				continue
+			}
+			if shard := b.ShardIfOpen(b.Image().TopicByID(s.id.Topic), 0); shard != nil {
+				_, err := shard.DeleteRecords(s.t.Context(), 5)
+				deleted.Store(err == nil)
+			}
+		}
+	})
+	s.t.Cleanup(deleting.Wait)
+	s.settle("DeleteRecords", deleted.Load)
+	s.settle("the deletion", s.holds(5, 10, 2))
+	s.setConfigs("retention.bytes=1000000")
+	s.settle("retention", s.holds(7, 10, 1))
+	s.checkRecords(7)
+
+	// A new term begins with an audit, which leaves one object and the manifest.
+	s.faultySteps = s.steps.Add(s.faultAt) // no fault follows
+	s.settle("the last fault", func() bool { return true })
+	leader := s.partition().Leader
+	s.nodes[leader].stop()
+	s.startNode(leader)
+	s.await("the sweep", func() bool { return s.countObjects() == 2 })
+	s.checkRecords(7)
+}
+
+func TestSimTieredStorageSurvivesAFaultAtEachStep(t *testing.T) {
+	run := func(t *testing.T, fault tierFault, step int64) (steps int64) {
+		mode := log.SyncNone
+		if fault == failAllPower {
+			mode = log.SyncOnCommit // otherwise the unsynced tail may be lost, as in any topic
+		}
+		runCluster(t, mode, quorumStream, func(_ *testing.T, c *testCluster) {
+			s := newTierSim(c, fault, step)
+			s.run()
+			steps = s.faultySteps
+		})
+		return steps
+	}
+	steps := run(t, "", 0)
+	stride := int64(1)
+	if testing.Short() {
+		stride = 8
+	}
+	for i, fault := range []tierFault{killNode, failAllPower, pauseNode, failStep} {
+		for step := 1 + int64(2*i+i%2)%stride; step <= steps; step += stride {
+			t.Run(fmt.Sprint(fault, "/", step), func(t *testing.T) { run(t, fault, step) })
+		}
+	}
+}
