@@ -144,7 +144,7 @@ func (l TieredLog) ID() ids.ShardID { return l.r.shard.id }
 func (l TieredLog) Local() *log.Log { return l.r.log }
 
 // Current returns the shard's latest Tier. If the metadata has none yet, it returns an empty one of version 0 at the
-// log start offset. It fails with ErrNotTiered or the error from Ended.
+// log start offset. It fails with ErrNotTiered, ErrNotReady or the error from Ended.
 func (l TieredLog) Current() (*metadata.Tier, error) {
 	if t := l.Tier(); t != nil && t.Generation == l.Generation {
 		return t, l.Ended()
@@ -159,9 +159,19 @@ func (l TieredLog) Current() (*metadata.Tier, error) {
 	if s.tierGeneration.Load() != l.Generation {
 		return nil, ErrNotTiered
 	}
+	if s.tier.Load() == nil && r.mustWithholdHead(nil) {
+		return nil, ErrNotReady // the Tier would delete the records that this replica has lost from the others too
+	}
 	start := max(r.wantStart, r.store.Bounds().Start)
 	first := &metadata.Tier{Generation: l.Generation, First: start, Start: start, End: start, MaxTimestamp: -1}
 	return cmp.Or(s.tier.Load(), first), l.Ended()
+}
+
+// OthersMayHaveHead reports whether this replica has lost its oldest segments, and another one may still have them.
+func (l TieredLog) OthersMayHaveHead() bool {
+	l.r.shard.mu.Lock()
+	defer l.r.shard.mu.Unlock()
+	return l.r.mustWithholdHead(nil)
 }
 
 // CheckWriter returns the error with which Term.AdvanceStart, or AdvanceMirroredStart if isMirror is set, would reject

@@ -107,17 +107,20 @@ func (p *pass) repair(ctx context.Context, m manifest, listing map[string]int64,
 	if err := p.s.store.check(ctx, p.s.opts.Metadata.Image()); err != nil {
 		return err
 	}
+	if end > p.tier.End && p.log.OthersMayHaveHead() {
+		return damage // that replica takes over, and uploads the records
+	}
 	r := repairer{pass: p, listed: m, listing: listing, end: end}
 	if err := r.findCandidates(ctx); err != nil {
 		return err
 	}
-	if err := r.buildChain(ctx); err != nil {
-		return err
-	}
 	t := p.tier
-	if len(r.chain) == 0 && t.Start == t.End {
+	if len(r.candidates) == 0 && t.Start == t.End && end > t.End {
 		// Nothing was uploaded. The log has lost its oldest records by itself, and has reported that.
 		return p.s.AdvanceStart(ctx, p.log, end)
+	}
+	if err := r.buildChain(ctx); err != nil {
+		return err
 	}
 	unchanged := slices.Equal(r.chain, m.from(t.Start)) && end == t.End && int64(len(m)) == t.Objects
 	if unchanged {
@@ -231,9 +234,38 @@ func (r *repairer) buildChain(ctx context.Context) error {
 			r.chain, next = append(r.chain, e), e.End
 		case len(lost) > 0:
 			next = min(gapEnd, localStart, lost[0].Offset)
+		case next < r.tier.End:
+			next = min(gapEnd, localStart, r.tier.End)
 		default:
-			next = min(gapEnd, localStart)
+			end := min(gapEnd, localStart)
+			if err := r.addGap(ctx, next, end); err != nil {
+				return err
+			}
+			next = end
 		}
 	}
+	return nil
+}
+
+// addGap uploads an object without records, for offsets that were never uploaded and that no replica has. The log has
+// reported that loss, or felix log repair has. In a topic that is not tiered, readers would continue after them too.
+func (r *repairer) addGap(ctx context.Context, from, to ids.Offset) error {
+	// A consumer would take a lower epoch than the previous record's for a truncation.
+	epoch := r.tier.EpochAt(from - 1)
+	if n := len(r.chain); n > 0 {
+		epoch = max(epoch, (&metadata.Tier{Epochs: r.epochs[r.chain[n-1].objectID]}).EpochAt(from-1))
+	}
+	id := r.newObjectID(from)
+	object, x, err := encodeGap(r.bucket.shard, from, to, epoch, r.now.UnixMilli())
+	if err != nil {
+		return err
+	}
+	e := x.entry(id)
+	if err := r.bucket.put(ctx, e.name(), object); err != nil {
+		return err
+	}
+	r.s.opts.Logger.Error("records were lost before they were uploaded; readers continue after them",
+		r.s.shardFields(r.bucket.shard, gapError(from, to))...)
+	r.chain, r.uploaded, r.listing[e.name()] = append(r.chain, e), append(r.uploaded, e), e.Bytes
 	return nil
 }

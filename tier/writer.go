@@ -1,6 +1,7 @@
 package tier
 
 import (
+	"bytes"
 	"context"
 	"hash/crc32"
 	"io"
@@ -58,6 +59,20 @@ func writeObject(
 	return &w.index, err
 }
 
+// encodeGap returns an object that has the offsets from from to to, and no records.
+func encodeGap(shard ids.ShardID, from, to ids.Offset, epoch ids.LeaderEpoch, created int64) ([]byte, *index, error) {
+	var out bytes.Buffer
+	w := objectWriter{out: &out, chunk: chunkInfo{Base: from, End: from, MaxTimestamp: -1}}
+	w.index.indexHeader = indexHeader{Topic: shard.Topic, Partition: shard.Partition, Created: created}
+	for w.chunk.End < to {
+		if err := w.addEmpty(to, epoch); err != nil {
+			return nil, nil, err
+		}
+	}
+	w.index.chunks = append(w.index.chunks, w.chunk)
+	return append(out.Bytes(), w.index.encode()...), &w.index, nil
+}
+
 func (w *objectWriter) wantsMore(to ids.Offset) bool {
 	return w.chunk.End < to && w.bytes < maxObjectBytes
 }
@@ -80,9 +95,11 @@ func (w *objectWriter) addBatches(data []byte, to ids.Offset) error {
 }
 
 // fillGap adds an empty batch toward end, so that a reader can tell a removed record from a lost one.
-func (w *objectWriter) fillGap(end ids.Offset) error {
+func (w *objectWriter) fillGap(end ids.Offset) error { return w.addEmpty(end, w.log.EpochAt(w.chunk.End)) }
+
+func (w *objectWriter) addEmpty(end ids.Offset, epoch ids.LeaderEpoch) error {
 	from := w.chunk.End
-	batch := recordbatch.Empty(int64(from), int32(min(end-from, math.MaxInt32)), int32(max(w.log.EpochAt(from), 0)))
+	batch := recordbatch.Empty(int64(from), int32(min(end-from, math.MaxInt32)), int32(max(epoch, 0)))
 	h, err := recordbatch.ParseHeader(batch)
 	if err != nil {
 		return err

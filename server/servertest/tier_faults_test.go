@@ -1,0 +1,651 @@
+package servertest_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/await"
+	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/objectstore/storetest"
+	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/server"
+	"github.com/felixlog/felix/server/servertest"
+)
+
+// fill creates the topic "t" with 40 records, of which the first 30 are only in the store.
+func (c *tieredCluster) fill(configs ...string) {
+	c.t.Helper()
+	c.create("t", 1, configs...)
+	c.produce("t", 0, 40)
+	c.awaitOffset("t", atLocalStart, 30)
+}
+
+// failStore makes every request to the store fail.
+func (c *tieredCluster) failStore() {
+	c.store.SetHook(func(context.Context, storetest.Op, string, func() error) error { return errors.New("connection refused") })
+}
+
+func (c *tieredCluster) delayStore(d time.Duration) {
+	c.store.SetHook(func(ctx context.Context, _ storetest.Op, _ string, do func() error) error {
+		if err := await.Sleep(ctx, d); err != nil {
+			return err
+		}
+		return do()
+	})
+}
+
+// metric returns the value of a series on one node.
+func (c *tieredCluster) metric(s *servertest.Server, series string) float64 {
+	c.t.Helper()
+	transport := &http.Transport{DialContext: memnet.Of(c.t).DialContext, DisableKeepAlives: true}
+	resp, err := (&http.Client{Transport: transport}).Get("http://" + s.Addrs().Metrics + "/metrics")
+	must(c.t, err)
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	must(c.t, err)
+	match := regexp.MustCompile(`(?m)^` + regexp.QuoteMeta(series) + ` (.*)$`).FindSubmatch(text)
+	if match == nil {
+		c.t.Fatalf("there is no metric %s", series)
+	}
+	value, err := strconv.ParseFloat(string(match[1]), 64)
+	must(c.t, err)
+	return value
+}
+
+// toLeader sends a request to the leader of a topic's partition 0.
+func (c *tieredCluster) toLeader(topic string, build func(id [16]byte) kmsg.Request) kmsg.Response {
+	c.t.Helper()
+	var resp kmsg.Response
+	within(c.t, time.Minute, func() error {
+		m, err := c.admin.Metadata(c.t.Context(), topic)
+		if err == nil {
+			t := m.Topics[topic]
+			resp, err = c.kafka.Broker(int(t.Partitions[0].Leader)).Request(c.t.Context(), build(t.ID))
+		}
+		return err
+	})
+	return resp
+}
+
+func fetchRequest(topic string, id [16]byte, offsets ...int64) *kmsg.FetchRequest {
+	req := kmsg.NewPtrFetchRequest()
+	req.MinBytes, req.MaxWaitMillis = 1, 500
+	req.Topics = []kmsg.FetchRequestTopic{{Topic: topic, TopicID: id}}
+	for i, offset := range offsets {
+		p := kmsg.NewFetchRequestTopicPartition()
+		p.Partition, p.FetchOffset, p.PartitionMaxBytes = int32(i), offset, 1<<20
+		req.Topics[0].Partitions = append(req.Topics[0].Partitions, p)
+	}
+	return req
+}
+
+// fetch reads partition i at offsets[i].
+func (c *tieredCluster) fetch(topic string, offsets ...int64) []kmsg.FetchResponseTopicPartition {
+	c.t.Helper()
+	resp := c.toLeader(topic, func(id [16]byte) kmsg.Request { return fetchRequest(topic, id, offsets...) })
+	return resp.(*kmsg.FetchResponse).Topics[0].Partitions
+}
+
+func TestTieredLookupsMatchAnUntieredTwin(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c, ctx := startTiered(t, 3), t.Context()
+		c.create("t", 1)
+		c.create("twin", 1, "remote.storage.enable=false")
+		noCompression := kgo.ProducerBatchCompression(kgo.NoCompression())
+		aborter := c.dial(kgo.TransactionalID("a"), kgo.TransactionTimeout(10*time.Minute), noCompression)
+		committer := c.dial(kgo.TransactionalID("c"), noCompression)
+		base, n := time.Now().Add(-time.Hour), int64(0)
+		write := func(producer *kgo.Client, records int) {
+			for range records {
+				// The timestamps are not monotonic, and the largest ones are in the second object.
+				at := base.Add(time.Duration(n*7%23+100*min(n/10%3, 2-n/10%3)) * time.Second)
+				for _, topic := range []string{"t", "twin"} {
+					must(t, producer.ProduceSync(ctx, &kgo.Record{Topic: topic, Value: tieredValue(n), Timestamp: at}).FirstErr())
+				}
+				n++
+			}
+		}
+		write(c.kafka, 5)
+		must(t, aborter.BeginTransaction())
+		for range 3 {
+			write(aborter, 4)
+			must(t, committer.BeginTransaction())
+			write(committer, 3)
+			must(t, committer.EndTransaction(ctx, kgo.TryCommit))
+			write(c.kafka, 3)
+			for _, node := range c.cluster.Nodes {
+				node.Restart()
+			}
+		}
+		c.awaitOffset("t", atLocalStart, 0) // the open transaction holds the first segment back
+		must(t, aborter.EndTransaction(ctx, kgo.TryAbort))
+		write(c.kafka, 2)
+		c.awaitLocalSegments(3 + 1 + 1) // those of the twin, and the active one
+
+		readCommitted := func(topic string, from int64) (values []int64) {
+			consumer := c.consumer(topic, from, kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxPartitionBytes(250_000))
+			defer consumer.Close()
+			for !slices.Contains(values, n-1) {
+				fetches := consumer.PollFetches(ctx)
+				must(t, fetches.Err())
+				fetches.EachRecord(func(r *kgo.Record) { values = append(values, valueNumber(r.Value)) })
+			}
+			return values
+		}
+		compare := func(from int64) {
+			t.Helper()
+			for _, offset := range []int64{from, from + 7, 25} {
+				if got, want := readCommitted("t", offset), readCommitted("twin", offset); !slices.Equal(got, want) {
+					t.Errorf("from %d: read %v, want %v", offset, got, want)
+				}
+			}
+			timestamps := []int64{atStart, atEnd, atMaxTimestamp, 0}
+			for s := int64(0); s < 130; s += 3 {
+				timestamps = append(timestamps, base.UnixMilli()+1000*s)
+			}
+			for _, ts := range timestamps {
+				got, err := c.listOffset("t", ts)
+				want, twinErr := c.listOffset("twin", ts)
+				sameTime := got.Timestamp == want.Timestamp || got.Timestamp > base.Add(time.Hour).UnixMilli() // a marker
+				if err != nil || twinErr != nil || got.Offset != want.Offset || !sameTime {
+					t.Errorf("ListOffsets(%d) = %+v, %v; want %+v, %v", ts, got, err, want, twinErr)
+				}
+			}
+		}
+		compare(0)
+		var native []int64
+		for r, err := range c.native().Records(ctx, client.Stream{Name: "t"}, 0, client.ReadOptions{}) {
+			must(t, err)
+			native = append(native, valueNumber(r.Value))
+		}
+		if want := readCommitted("twin", 0); !slices.Equal(native, want) || len(want) != int(n)-12 {
+			t.Errorf("a native reader got %v, want %v", native, want)
+		}
+
+		// The two topics have different leaders, so the epochs are compared with those of the records.
+		epochEnds := map[int32]int64{}
+		consumer := c.consumer("t", 0, kgo.KeepControlRecords())
+		for last := int64(-1); last != n-1; {
+			consumer.PollFetches(ctx).EachRecord(func(r *kgo.Record) {
+				epochEnds[r.LeaderEpoch], last = r.Offset+1, valueNumber(r.Value)
+			})
+		}
+		for epoch, want := range epochEnds {
+			var request kadm.OffsetForLeaderEpochRequest
+			request.Add("t", 0, epoch)
+			ends, err := c.admin.OffsetForLeaderEpoch(ctx, request)
+			if got := ends["t"][0]; err != nil || got.LeaderEpoch != epoch || got.EndOffset != want || len(epochEnds) < 4 {
+				t.Errorf("epoch %d of %v: got %+v, %v", epoch, epochEnds, got, err)
+			}
+		}
+
+		_, err := c.admin.DeleteRecords(ctx, kadm.Offsets{"t": {0: {Topic: "t", At: 17}}, "twin": {0: {Topic: "twin", At: 17}}})
+		must(t, err)
+		compare(17)
+	})
+}
+
+func TestWipedReplicaCopiesOnlyTheTailAndThenServesEverything(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c := startTiered(t, 3)
+		c.create("t", 1)
+		first := &mirrorTarget{t, c.cluster.Nodes}
+		id, _, err := c.kafka.ProducerID(t.Context())
+		must(t, err)
+		producer := recordbatch.Producer{ID: id + 1}
+		first.produceAs("t", producer, "0 ")
+		c.produce("t", 1, 41)
+		c.awaitOffset("t", atLocalStart, 31)
+		for _, n := range c.cluster.Nodes {
+			n.Wipe()
+			n.Restart()
+			within(t, time.Minute, func() error {
+				m, err := c.admin.Metadata(t.Context(), "t")
+				if err != nil || len(m.Topics["t"].Partitions[0].ISR) < 3 || localSegments(n) == 0 {
+					return fmt.Errorf("not in sync: %w", err)
+				}
+				return nil
+			})
+			time.Sleep(15 * time.Second) // for its vote
+		}
+		c.awaitLocalSegments(1)
+		c.expect("t", 0, 41)
+		if offset := first.produceAs("t", producer, "0 "); offset != 0 {
+			t.Errorf("a duplicate batch got offset %d", offset)
+		}
+	})
+}
+
+func TestUploadedRecordsSurviveTheLossOfEveryReplica(t *testing.T) {
+	continues := func(c *tieredCluster, at int64) {
+		c.awaitOffset("t", atEnd, at)
+		c.kafka = c.dial(kgo.ProducerBatchCompression(kgo.NoCompression()))
+		c.produce("t", at, at+25)
+		c.awaitOffset("t", atLocalStart, at+20)
+		consumer := c.consumer("t", 0)
+		must(c.t, consume(c.t.Context(), consumer, 0, 30))
+		must(c.t, consume(c.t.Context(), consumer, at, at+25))
+	}
+	// The repair of a standalone node keeps the next offset.
+	for nodes, next := range map[int]int64{1: 40, 3: 30} {
+		t.Run(fmt.Sprint("repair of ", nodes), func(t *testing.T) {
+			memnet.Test(t, func(t *testing.T) {
+				c := startTiered(t, nodes)
+				c.fill()
+				for _, n := range c.cluster.Nodes {
+					n.Stop()
+					must(t, os.RemoveAll(filepath.Join(n.DataDir(), "shards")))
+					var out strings.Builder
+					args := []string{"log", "repair", n.DataDir(), "--last-copy", "--yes"}
+					if server.Main(t.Context(), server.Process{Args: args, Out: &out, Err: &out}) != 0 {
+						t.Fatal(out.String())
+					}
+				}
+				c.cluster.Start()
+				continues(c, next)
+			})
+		})
+	}
+	t.Run("abandon", func(t *testing.T) {
+		memnet.Test(t, func(t *testing.T) {
+			c := startTiered(t, 3, servertest.WithSetting("default_replication_factor", "1"))
+			c.fill()
+			lost := c.leader("t")
+			lost.Kill()
+			time.Sleep(20 * time.Second)
+			other := c.cluster.Nodes[slices.IndexFunc(c.cluster.Nodes, func(n *servertest.Server) bool { return n != lost })]
+			other.CallAPI(http.MethodPost, "/v1/placement/abandon/default/default/t/0", nil)
+			continues(c, 30)
+		})
+	})
+}
+
+func TestOutageOfTheStoreDeletesNothingAndResetsNoConsumer(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c := startTiered(t, 1)
+		c.fill("retention.bytes=5000000")
+		node := c.cluster.Nodes[0]
+		c.failStore()
+		node.Restart()
+		var waiting errgroup.Group
+		consumer := c.consumer("t", 0, kgo.FetchMaxWait(5*time.Second))
+		waiting.Go(func() error {
+			ctx, cancel := context.WithTimeout(t.Context(), 9*time.Minute)
+			defer cancel()
+			for ctx.Err() == nil {
+				fetches := consumer.PollFetches(ctx)
+				if err := fetches.Err(); fetches.NumRecords() > 0 || ctx.Err() == nil && !kerr.IsRetriable(err) {
+					return fmt.Errorf("got %d records and %w", fetches.NumRecords(), err)
+				}
+			}
+			return nil
+		})
+		c.produce("t", 40, 100)
+		must(t, waiting.Wait())
+		time.Sleep(time.Minute)
+		c.expect("t", 30, 100)
+		c.awaitOffset("t", atStart, 0)
+		c.awaitOffset("t", atLocalStart, 30)
+		if p := c.fetch("t", 0)[0]; p.ErrorCode != kerr.KafkaStorageError.Code {
+			t.Errorf("a fetch from the store got error %d", p.ErrorCode)
+		}
+		lagBytes, lag := c.metric(node, "felix_tier_upload_lag_bytes"), c.metric(node, "felix_tier_upload_lag_seconds")
+		if lagBytes < 60*tieredRecordBytes || lag < 590 || c.metric(node, "felix_tier_store_unusable") != 1 {
+			t.Errorf("the lag is %v bytes and %v s", lagBytes, lag)
+		}
+		c.alter("t", "retention.bytes=-1")
+		c.store.SetHook(nil)
+		must(t, consume(t.Context(), consumer, 0, 100))
+		c.awaitOffset("t", atLocalStart, 90)
+		if lag := c.metric(node, "felix_tier_upload_lag_seconds"); lag != 0 {
+			t.Errorf("the lag is still %v s", lag)
+		}
+	})
+}
+
+func TestSlowStoreDelaysOnlyItsReaders(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c, ctx := startTiered(t, 1), t.Context()
+		c.create("t", 2)
+		c.produce("t", 0, 40)
+		must(t, c.kafka.ProduceSync(ctx, &kgo.Record{Topic: "t", Partition: 1}).FirstErr())
+		c.awaitOffset("t", atLocalStart, 30)
+		c.cluster.Nodes[0].Restart()
+		c.fetch("t", 30)
+		c.delayStore(2 * time.Second)
+
+		start := time.Now()
+		parts := c.fetch("t", 0, 0)
+		if took := time.Since(start); took > 100*time.Millisecond || parts[0].ErrorCode != 0 ||
+			len(parts[0].RecordBatches) > 0 || len(parts[1].RecordBatches) == 0 {
+			t.Errorf("got %+v after %v", parts, took)
+		}
+		// Native readers that wait for the store must leave the read slots free.
+		native, stream := c.native(), client.Stream{Name: "t"}
+		var readers errgroup.Group
+		for range 64 {
+			readers.Go(func() error {
+				_, err := native.Read(ctx, stream, 0, client.ReadOptions{From: 15, MaxRecords: 1})
+				return err
+			})
+		}
+		time.Sleep(200 * time.Millisecond)
+		start = time.Now()
+		if _, err := c.native().Read(ctx, stream, 1, client.ReadOptions{}); err != nil || time.Since(start) > time.Second {
+			t.Errorf("a local read took %v, %v", time.Since(start), err)
+		}
+		must(t, readers.Wait())
+		must(t, consume(ctx, c.consumer("t", 0, kgo.FetchMaxWait(500*time.Millisecond)), 0, 40))
+
+		// A long wait ends with the download.
+		c.cluster.Nodes[0].Restart()
+		start = time.Now()
+		resp := c.toLeader("t", func(id [16]byte) kmsg.Request {
+			req := fetchRequest("t", id, 0)
+			req.MaxWaitMillis = 25_000
+			return req
+		})
+		if p := resp.(*kmsg.FetchResponse).Topics[0].Partitions[0]; len(p.RecordBatches) == 0 || time.Since(start) > 10*time.Second {
+			t.Errorf("got %d bytes after %v", len(p.RecordBatches), time.Since(start))
+		}
+	})
+}
+
+func TestDamagedObjectIsNamedAndNeverSkipped(t *testing.T) {
+	damages := map[string]func([]byte) []byte{
+		"deleted":   func([]byte) []byte { return nil },
+		"truncated": func(b []byte) []byte { return b[:len(b)-1] },
+		"offset":    func(b []byte) []byte { b[7] ^= 1; return b }, // no batch checksum covers it
+		"value":     func(b []byte) []byte { b[len(b)/2] ^= 1; return b },
+		"index":     func(b []byte) []byte { b[len(b)-20] ^= 1; return b },
+	}
+	memnet.Test(t, func(t *testing.T) {
+		c, ctx := startTiered(t, 1), t.Context()
+		c.fill()
+		node, name := c.cluster.Nodes[0], c.objects(".records")[1]
+		intact := c.store.Objects()[name]
+		for kind, damage := range damages {
+			c.store.Set(name, damage(slices.Clone(intact)))
+			node.Restart()
+			consumer := c.consumer("t", 0)
+			must(t, consume(ctx, consumer, 0, 10))
+			if p := c.fetch("t", 10)[0]; p.ErrorCode != kerr.KafkaStorageError.Code || len(p.RecordBatches) > 0 {
+				t.Errorf("%s: a fetch got error %d and %d bytes", kind, p.ErrorCode, len(p.RecordBatches))
+			}
+			_, err := c.native().Read(ctx, client.Stream{Name: "t"}, 0, client.ReadOptions{From: 10})
+			if !strings.Contains(fmt.Sprint(err), name) {
+				t.Errorf("%s: a native read got %v", kind, err)
+			}
+			if c.metric(node, "felix_tier_damaged_shards") != 1 {
+				t.Errorf("%s: the metric is not set", kind)
+			}
+			c.expect("t", 20, 40)
+			c.store.Set(name, intact)
+			must(t, consume(ctx, consumer, 10, 40))
+			consumer.Close()
+			within(t, time.Minute, func() error {
+				if c.metric(node, "felix_tier_damaged_shards") != 0 {
+					return errors.New(kind + ": the metric stays set")
+				}
+				return nil
+			})
+		}
+	})
+}
+
+func TestSubscriptionsAndWorkersOutlastAnOutageOfTheStore(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c, ctx := startTiered(t, 1), t.Context()
+		c.fill()
+		c.cluster.Nodes[0].Restart()
+		c.failStore()
+		time.AfterFunc(3*time.Minute, func() { c.store.SetHook(nil) })
+		native, stream := c.native(), client.Stream{Name: "t"}
+		ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
+		defer cancel()
+		var readers errgroup.Group
+		readers.Go(func() error {
+			sub, err := native.Subscribe(ctx, stream, client.SubscribeOptions{Start: client.Earliest()})
+			for want := int64(0); err == nil && want < 40; want++ {
+				var e client.Event
+				if e, err = sub.Next(ctx); err == nil && e.Offset != want {
+					err = fmt.Errorf("got offset %d, want %d", e.Offset, want)
+				}
+			}
+			return err
+		})
+		readers.Go(func() error {
+			ctx, done := context.WithCancel(ctx)
+			defer done()
+			var mu sync.Mutex
+			attempts := map[int64]int{}
+			err := native.Queue(stream, "g").Work(ctx, client.WorkOptions{}, func(_ context.Context, j client.Job) error {
+				mu.Lock()
+				defer mu.Unlock()
+				if attempts[j.Offset] = j.Attempts; j.Attempts > 1 || len(attempts) == 40 {
+					done()
+				}
+				return nil
+			})
+			if len(attempts) != 40 {
+				return fmt.Errorf("the worker got %v, %w", attempts, err)
+			}
+			return nil
+		})
+		must(t, readers.Wait())
+	})
+}
+
+func TestManifestIsRebuiltAndLocalRecordsAreUploadedAgain(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c := startTiered(t, 1)
+		c.fill()
+		node := c.cluster.Nodes[0]
+		c.store.Set(c.objects(".manifest")[0], nil)
+		node.Restart()
+		c.expect("t", 0, 40)
+		c.awaitObjects(time.Minute, 3)
+
+		c.alter("t", "local.retention.bytes=-2")
+		c.produce("t", 40, 61)
+		c.awaitObjects(time.Minute, 6)
+		c.store.Set(c.objects(".records")[4], nil)
+		c.alter("t", "local.retention.bytes=1")
+		c.awaitOffset("t", atLocalStart, 60)
+		node.Restart()
+		c.expect("t", 0, 61)
+		c.awaitObjects(time.Minute, 6)
+	})
+}
+
+func TestSweepDeletesOnlyOwnObjectsOfAnIntactShard(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c := startTiered(t, 1)
+		c.fill()
+		names, objects := c.objects(".records"), c.store.Objects()
+		dir, parts := path.Dir(names[0])+"/", strings.Split(path.Base(names[0]), "-")
+		orphan := dir + strings.Join(parts[:4], "-") + "-0000000000000001.records"
+		others := []string{dir + "notes.txt", dir + strings.Join(parts[:3], "-") + "-00000000-" + parts[4]}
+		for _, name := range append(others, orphan) {
+			c.store.Set(name, objects[names[0]])
+		}
+		c.store.Set(names[1], nil)
+		c.cluster.Nodes[0].Restart()
+		time.Sleep(time.Minute)
+		if got := c.objects(".records"); len(got) != 4 {
+			t.Errorf("while an object is missing, the store has %q", got)
+		}
+		c.store.Set(names[1], objects[names[1]])
+		c.awaitObjects(time.Minute, 4)
+		_, err := c.admin.DeleteTopic(t.Context(), "t")
+		must(t, err)
+		time.Sleep(2 * time.Minute)
+		left := slices.DeleteFunc(c.objects(""), func(name string) bool { return strings.Contains(name, "/store/") })
+		if slices.Sort(others); !slices.Equal(left, others) {
+			t.Errorf("the store has %q, want %q", left, others)
+		}
+	})
+}
+
+func TestNodeWithAnotherStoreDeletesNothing(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c, empty := startTiered(t, 3), storetest.NewMemory()
+		c.fill()
+		c.awaitLocalSegments(1)
+		i := slices.IndexFunc(c.cluster.Nodes, func(n *servertest.Server) bool { return n != c.leader("t") })
+		for round, n := range []*servertest.Server{c.cluster.Nodes[i], c.leader("t")} {
+			end := int64(60 + 20*round)
+			n.SetTierStore(empty)
+			n.Restart()
+			time.Sleep(30 * time.Second) // the leadership returns
+			c.produce("t", end-20, end)
+			time.Sleep(time.Minute)
+			c.awaitLocalSegments(3)
+			if c.metric(n, "felix_tier_store_unusable") != 1 || len(empty.Objects()) > 0 {
+				t.Errorf("%s does not report its store, or has written %d objects to it", n.ID(), len(empty.Objects()))
+			}
+			_, err := c.admin.CreateTopic(t.Context(), 1, -1, map[string]*string{"remote.storage.enable": new("true")}, "new")
+			if !errors.Is(err, kerr.InvalidConfig) {
+				t.Errorf("creating a tiered topic: %v", err)
+			}
+			n.SetTierStore(c.store)
+			n.Restart()
+			c.awaitLocalSegments(1)
+		}
+		c.expect("t", 0, 80)
+	})
+}
+
+func TestConsumersShareDownloadsWithinTheCacheLimit(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c := startTiered(t, 1)
+		c.create("t", 1, "segment.bytes=10500000") // several chunks per object
+		c.produce("t", 0, 211)
+		c.awaitOffset("t", atLocalStart, 208)
+		c.delayStore(50 * time.Millisecond)
+		before := c.store.BytesRead()
+		var consumers errgroup.Group
+		for range 10 {
+			consumer := c.consumer("t", 0)
+			consumers.Go(func() error { return consume(t.Context(), consumer, 0, 211) })
+		}
+		must(t, consumers.Wait())
+		if read := c.store.BytesRead() - before; read > 210*tieredRecordBytes {
+			t.Errorf("downloaded %d bytes", read)
+		}
+	})
+}
+
+func TestObjectsAreFreedWhileTheLeaderIsDown(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c := startTiered(t, 3)
+		c.create("t", 1, "retention.ms=600000", "local.retention.ms=1000")
+		c.produce("t", 0, 10)
+		c.awaitOffset("t", atLocalStart, 10) // local retention does not wait for the segment to fill up
+		c.produce("t", 10, 40)
+		c.awaitOffset("t", atLocalStart, 40)
+		c.awaitLocalSegments(0)
+		c.expect("t", 0, 40)
+		leader := c.leader("t")
+		leader.Kill()
+		c.alter("t", "retention.bytes=2500000", "local.retention.bytes=-2")
+		c.awaitOffset("t", atStart, 10)
+		c.awaitObjects(time.Minute, 3)
+		leader.Restart()
+		c.alter("t", "retention.ms=1000")
+		c.awaitOffset("t", atStart, 40)
+		c.awaitObjects(time.Minute, 0)
+
+		c.alter("t", "retention.ms=-1")
+		c.produce("t", 40, 50)
+		c.alter("t", "local.retention.ms=1000")
+		c.awaitLocalSegments(0)
+		c.awaitObjects(time.Minute, 1)
+		c.leader("t").Kill()
+		c.alter("t", "remote.storage.enable=false", "remote.log.delete.on.disable=true")
+		c.alter("t", "remote.storage.enable=true")
+		c.produce("t", 50, 70)
+		time.Sleep(90 * time.Second) // the deletion of the earlier generation must spare these
+		c.awaitObjects(time.Minute, 2)
+		c.expect("t", 50, 70)
+		c.cluster.Start()
+		c.leader("t").Kill()
+		within(t, time.Minute, func() error {
+			_, err := c.admin.DeleteTopic(t.Context(), "t")
+			return err
+		})
+		c.awaitObjects(time.Minute, 0)
+	})
+}
+
+func TestTieringStartsOnAnExistingTopicAndUploadsHourly(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c := startTiered(t, 1)
+		c.create("t", 1, "remote.storage.enable=false", "retention.ms=9223372036854775807")
+		c.produce("t", 0, 35)
+		_, err := c.admin.DeleteRecords(t.Context(), kadm.Offsets{"t": {0: {Topic: "t", At: 5}}})
+		must(t, err)
+		c.alter("t", "remote.storage.enable=true")
+		c.awaitOffset("t", atLocalStart, 30)
+		c.awaitOffset("t", atStart, 5)
+		time.Sleep(time.Hour)
+		c.awaitOffset("t", atNextUpload, 35)
+		c.produce("t", 35, 45)
+		c.awaitOffset("t", atLocalStart, 40)
+		c.expect("t", 5, 45)
+
+		// Without uploads, the total retention deletes the objects, and then the local segments.
+		c.alter("t", "remote.log.copy.disable=true", "local.retention.bytes=-2")
+		c.produce("t", 45, 70)
+		c.expect("t", 5, 70)
+		c.awaitOffset("t", atNextUpload, 40)
+		c.alter("t", "retention.bytes=1500000")
+		c.awaitOffset("t", atStart, 50)
+		c.awaitObjects(time.Minute, 0)
+		c.expect("t", 50, 70)
+	})
+}
+
+func TestOlderMetadataFindsTheObjectsThatWereUploadedSince(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c := startTiered(t, 1)
+		c.fill()
+		node, saved := c.cluster.Nodes[0], t.TempDir()
+		raft := filepath.Join(node.DataDir(), "raft")
+		node.Stop()
+		must(t, os.CopyFS(saved, os.DirFS(raft)))
+		node.Restart()
+		c.produce("t", 40, 70)
+		c.awaitOffset("t", atLocalStart, 60)
+		node.Stop()
+		must(t, errors.Join(os.RemoveAll(raft), os.CopyFS(raft, os.DirFS(saved))))
+		var out strings.Builder
+		args := []string{"log", "repair", node.DataDir(), "--yes"}
+		if server.Main(t.Context(), server.Process{Args: args, Out: &out, Err: &out}) != 0 {
+			t.Fatal(out.String())
+		}
+		node.Restart()
+		c.expect("t", 0, 70)
+		c.awaitObjects(time.Minute, 6)
+	})
+}

@@ -1,0 +1,179 @@
+package tier
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/buf"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/objectstore/storetest"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
+	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/replica"
+)
+
+const (
+	testCacheBytes = 16 << 20
+	// Each object has 1 MB.
+	recordsPerObject, testValueBytes = 10, 100_000
+)
+
+// readFixture is a Service with one tiered shard, and no leader.
+type readFixture struct {
+	*Service
+	store    *storetest.Memory
+	disk     *vfstest.Mem
+	diskFull atomic.Bool
+	image    *metadata.Image
+	tier     *metadata.Tier
+}
+
+func (f *readFixture) Image() *metadata.Image { return f.image }
+func (*readFixture) Changed() <-chan struct{} { return nil }
+
+func (*readFixture) Propose(context.Context, metadata.Command) (metadata.Result, error) {
+	return metadata.Result{}, errors.ErrUnsupported
+}
+
+func newReadFixture(t *testing.T, objects int, downloadRate int64) *readFixture {
+	f := &readFixture{store: storetest.NewMemory(), disk: vfstest.NewMem()}
+	dir, m := layout{"c"}.shardDir(testShard), manifest{}
+	for i := range objects {
+		id := objectID{Offset: ids.Offset(i * recordsPerObject), Generation: 1}
+		object, x := buildObject(t, id.Offset, 1, recordsPerObject, testValueBytes)
+		m = append(m, x.entry(id))
+		f.store.Set(dir+id.name(recordsSuffix), object)
+	}
+	f.store.Set(dir+"m", m.encode(testShard))
+	f.tier = &metadata.Tier{Generation: 1, Version: 1, End: m[len(m)-1].End}
+	m.summarize(f.tier, "m")
+	topic := &metadata.Topic{ID: testShard.Topic, Name: "t", Partitions: make([]metadata.Partition, 5), TierGeneration: 1}
+	topic.Partitions[testShard.Partition].Tier = f.tier
+	b := metadata.NewBuilder(metadata.NewImage(nil))
+	b.SetClusterID("c")
+	if err := b.PutTopic(topic); err != nil {
+		t.Fatal(err)
+	}
+	f.image = b.Build(1)
+	f.Service = New(Options{
+		Config:   Config{Store: f.store, CacheDir: "cache", CacheBytes: testCacheBytes, DownloadBytesPerSecond: downloadRate},
+		Metadata: f, FS: f.disk, DiskFull: f.diskFull.Load, Pool: buf.NewPool(1 << 20), Memory: budget.New(1 << 20),
+		Logger: zap.NewNop(),
+	})
+	t.Cleanup(func() {
+		f.Close()
+		if files, _ := f.disk.ReadDir("cache"); f.opts.Memory.Used() != 0 || len(files) > 0 {
+			t.Errorf("%d bytes of memory and %d files remain", f.opts.Memory.Used(), len(files))
+		}
+	})
+	return f
+}
+
+// read checks the record at off, as a sequential reader with a small limit would read it.
+func (f *readFixture) read(ctx context.Context, off ids.Offset) error {
+	limits := replica.RemoteLimits{End: f.tier.End, MaxBytes: testValueBytes, FirstWhole: true, LocalStart: f.tier.End}
+	for {
+		chunks, _, err := f.Read(testShard, f.tier, off, limits, nil)
+		if pending, ok := errors.AsType[*replica.DownloadPending](err); ok && pending.Wait(ctx) == nil {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		result := log.Transfer{Chunks: chunks}
+		defer result.Release()
+		if h, _, rest, err := recordbatch.Next(chunks[0].Data); err != nil || h.BaseOffset != int64(off) || len(rest) > 0 {
+			return fmt.Errorf("offset %d: got %+v and %d more bytes, %w", off, h, len(rest), err)
+		}
+		return nil
+	}
+}
+
+func TestThousandReadersStayWithinTheLimitsOfTheCache(t *testing.T) {
+	for _, diskFull := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			const objects = 60
+			f := newReadFixture(t, objects, 0)
+			f.diskFull.Store(diskFull)
+			f.store.SetHook(func(_ context.Context, _ storetest.Op, _ string, do func() error) error {
+				time.Sleep(20 * time.Millisecond)
+				if memory, disk := f.opts.Memory.Used(), f.cache.usedDiskBytes(); memory > 2*minMemoryBytes || disk > testCacheBytes {
+					t.Errorf("using %d bytes of memory and %d on disk", memory, disk)
+				}
+				return do()
+			})
+			var readers errgroup.Group
+			for i := range 1000 {
+				readers.Go(func() error {
+					from := ids.Offset(i * 7 % (objects*recordsPerObject - 2))
+					return errors.Join(f.read(t.Context(), from), f.read(t.Context(), from+1))
+				})
+			}
+			if err := readers.Wait(); err != nil {
+				t.Error(err)
+			}
+			if files, _ := f.disk.ReadDir("cache"); len(files) > testCacheBytes/1_000_000+1 || diskFull && len(files) > 0 {
+				t.Errorf("the cache has %d files", len(files))
+			}
+		})
+	}
+}
+
+func TestSequentialReaderGetsChunksInAdvanceWithinTheRateLimit(t *testing.T) {
+	for _, c := range []struct {
+		rate     int64
+		min, max time.Duration
+	}{{0, 0, 13 * time.Second}, {500_000, 39 * time.Second, time.Minute}} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newReadFixture(t, 20, c.rate)
+			f.store.SetHook(func(_ context.Context, _ storetest.Op, _ string, do func() error) error {
+				time.Sleep(time.Second)
+				return do()
+			})
+			start := time.Now()
+			for off := range f.tier.End {
+				if err := f.read(t.Context(), off); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if took, bytes := time.Since(start), f.store.BytesRead(); took < c.min || took > c.max || bytes > f.tier.Bytes+2000 {
+				t.Errorf("at the rate %d, %d bytes took %v", c.rate, bytes, took)
+			}
+		})
+	}
+}
+
+func TestCorruptCacheFileIsNeverServed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newReadFixture(t, 1, 0)
+		if err := f.read(t.Context(), 0); err != nil {
+			t.Fatal(err)
+		}
+		file, err := f.disk.OpenFile("cache/1", os.O_WRONLY, 0)
+		if err == nil {
+			_, err = file.WriteAt([]byte{1}, 7)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(f.read(t.Context(), 0), file.Close()); errcode.Of(err) != errcode.StorageFailed {
+			t.Errorf("got %v", err)
+		}
+		if err := f.read(t.Context(), 0); err != nil {
+			t.Errorf("the chunk was not downloaded again: %v", err)
+		}
+	})
+}
