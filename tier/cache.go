@@ -126,15 +126,12 @@ func (c *cache) forget(name string) {
 func (c *cache) find(p position) *chunk {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	var found *chunk
-	c.chunks.Ascend(&item{chunk: &chunk{end: p.at(p.offset + 1)}}, func(it *item) bool {
-		if it.chunk.end.at(p.offset) == p && it.chunk.base <= p.offset {
-			found = it.chunk
-			c.touchLocked(it)
-		}
-		return false
-	})
-	return found
+	it := c.nextLocked(p)
+	if it == nil || it.chunk.base > p.offset {
+		return nil
+	}
+	c.touchLocked(it)
+	return it.chunk
 }
 
 // putChunk adds ch with a copy of its batches.
@@ -175,11 +172,7 @@ func (c *cache) writeFile(name string, data []byte) error {
 func (c *cache) add(it *item, diskLimit int64) {
 	var files []string
 	c.mu.Lock()
-	old := c.named[it.name]
-	if it.chunk != nil {
-		old, _ = c.chunks.Get(it)
-	}
-	if old != nil {
+	for old := c.conflictLocked(it); old != nil; old = c.conflictLocked(it) {
 		files = c.removeLocked(old, files)
 	}
 	for c.inMemory.Len() > 0 && c.memoryBytes+it.memoryBytes > c.memoryLimit {
@@ -202,6 +195,29 @@ func (c *cache) add(it *item, diskLimit int64) {
 	c.memory.Charge(it.memoryBytes)
 	c.mu.Unlock()
 	c.removeFiles(files)
+}
+
+// conflictLocked returns an item that it must replace, or nil. After a repair, the chunks of different objects may
+// overlap, and one could hide another from find.
+func (c *cache) conflictLocked(it *item) *item {
+	if it.chunk == nil {
+		return c.named[it.name]
+	}
+	if next := c.nextLocked(it.chunk.end.at(it.chunk.base)); next != nil && next.chunk.base < it.chunk.end.offset {
+		return next
+	}
+	return nil
+}
+
+// nextLocked returns the first chunk of p's shard and generation that ends after p, or nil.
+func (c *cache) nextLocked(p position) (next *item) {
+	c.chunks.Ascend(&item{chunk: &chunk{end: p.at(p.offset + 1)}}, func(it *item) bool {
+		if it.chunk.end.at(p.offset) == p {
+			next = it
+		}
+		return false
+	})
+	return next
 }
 
 func (c *cache) touchLocked(it *item) {

@@ -64,6 +64,8 @@ func (d *downloader) start(p position) error {
 	switch {
 	case d.closed:
 		return replica.ErrClosed
+	case d.s.opts.Store == nil:
+		return errNoStore
 	case dl == nil && len(d.downloads) >= maxDownloads:
 		return errTooManyDownloads
 	case dl == nil:

@@ -177,3 +177,13 @@ func TestCorruptCacheFileIsNeverServed(t *testing.T) {
 		}
 	})
 }
+
+func TestCachedChunkIsNotHiddenByOneThatItOverlaps(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newReadFixture(t, 1, 0)
+		f.cache.putChunk(&chunk{base: 3, end: position{testShard, 1, 5}}, []byte("from before a repair"))
+		if err := f.read(t.Context(), 0); err != nil {
+			t.Error(err)
+		}
+	})
+}

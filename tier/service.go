@@ -124,7 +124,7 @@ func (s *Service) Run(ctx context.Context) {
 	defer wg.Wait()
 	wg.Go(func() { s.store.run(ctx) })
 	if s.opts.Store == nil {
-		return
+		return // without a store, all reads fail in the same way, and nothing is cached
 	}
 	wg.Go(func() { s.purgeDeleted(ctx) })
 	ticker := time.NewTicker(tickInterval)
@@ -244,7 +244,7 @@ func (s *Service) withLatestTier(p position, read func(*metadata.Tier) error) er
 
 // readFailed reports the error of a read from the store, unless it is nil.
 func (s *Service) readFailed(id ids.ShardID, err error) {
-	if _, fromStore := errors.AsType[*storeError](err); !fromStore && !errors.Is(err, errNoStore) || s.ctx.Err() != nil {
+	if _, fromStore := errors.AsType[*storeError](err); !fromStore || s.ctx.Err() != nil {
 		return
 	}
 	s.metrics.errors.WithLabelValues(string(OpRead)).Inc()

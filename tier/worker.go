@@ -247,7 +247,7 @@ func (w *worker) runPass(ctx context.Context) (changed bool) {
 
 // finish records the result of a step.
 func (w *worker) finish(ctx context.Context, op Operation, p *plan, err error) {
-	if _, lost := p.log.Current(); lost != nil || ctx.Err() != nil {
+	if _, lost := p.log.Current(); lost != nil || ctx.Err() != nil || w.s.ctx.Err() != nil {
 		return // the next leader starts with an audit
 	}
 	if err != nil && !errors.Is(err, errNotChecked) {
