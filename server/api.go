@@ -52,6 +52,7 @@ func (n *Node) serveAPI(b *brokers.Client, now func() time.Time) error {
 		RPC:                      n.rpc,
 		Reports:                  n.clusterHealth().Reports,
 		Accounts:                 n.clusterHealth().Accounts,
+		CheckTier:                n.clusterHealth().CheckTier,
 		Usage:                    n.brokers().TenantUsage,
 		MoveLimits:               n.config.Cluster.MoveLimits, Lost: n.liveness.mover.Lost,
 

@@ -159,6 +159,12 @@ var endpoints = map[string]endpoint{
 	"POST /v1/tenants/{tenant}/namespaces/{namespace}/topics": {
 		exists: "ns", missing: "n2", body: `{"stream":"s"}`, perm: permStream, ok: 409, absent: 201,
 	},
+	"GET /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}/tier": {
+		exists: "ns s", missing: "ns x", perm: permStream, ok: 200, absent: 404,
+	},
+	"GET /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}/tier/check": {
+		exists: "ns s", missing: "ns x", perm: permStream, ok: 409, absent: 404,
+	},
 	"GET /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}/configs": {
 		exists: "ns s", missing: "ns s2", perm: permStream, ok: 200, absent: 404,
 	},
@@ -311,6 +317,7 @@ var tenantRoutes = []struct{ method, path, body string }{
 	{http.MethodPatch, "/namespaces/ns/streams/s/queue-groups/g/settings", `{}`},
 	{http.MethodPost, "/namespaces/ns/topics", `{"stream":"t"}`},
 	{http.MethodGet, "/namespaces/ns/streams/s/configs", ""},
+	{http.MethodGet, "/namespaces/ns/streams/s/tier", ""},
 	{http.MethodPatch, "/namespaces/ns/streams/s", `{"delivery":"AtMostOnce"}`},
 	{http.MethodDelete, "/namespaces/ns/streams/s", ""},
 	{http.MethodPost, "/namespaces/ns/resources", `{"streams":[{"stream":"s"}]}`},

@@ -25,6 +25,7 @@ const (
 	codeLimitExceeded    = "limit_exceeded"
 	codeLockout          = "own_credential"
 	codeNotOpen          = "not_a_development_container"
+	codeNotTiered        = "not_tiered"
 	codeThrottled        = "too_many_attempts"
 	codeUnavailable      = "unavailable"
 	codeDraining         = "draining"

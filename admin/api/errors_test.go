@@ -62,7 +62,7 @@ func TestHangingStoreFailsOnlyWrites(t *testing.T) {
 			t.Errorf("%s %s took %s", rt.method, path, elapsed)
 		}
 		switch {
-		case rt.method == http.MethodGet && res.status != http.StatusOK:
+		case rt.method == http.MethodGet && res.status != e.ok:
 			t.Errorf("%s %s: %s", rt.method, path, res)
 		case rt.method != http.MethodGet &&
 			(res.status != http.StatusServiceUnavailable || res.code() != codeUnavailable):

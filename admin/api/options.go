@@ -94,6 +94,8 @@ type Options struct {
 	QueueDefaults metadata.QueueSettings
 	// Mirrors serves the routes of mirrors. If it is nil, they are unavailable.
 	Mirrors Mirrors
+	// CheckTier starts or polls a check on a broker, and returns within seconds. If it is nil, that is unavailable.
+	CheckTier func(context.Context, TierCheckRequest) (apitypes.TierCheck, error)
 	// MoveLimits applies to moves that are started through this server.
 	MoveLimits metadata.MoveLimits
 	// Lost returns the brokers that have been down long enough to be replaced. It is optional.

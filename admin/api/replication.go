@@ -29,6 +29,7 @@ type NodeReport struct {
 	Problems         []string        // of the node as a whole, each with its remedy
 	Notices          []string        // do not affect health
 	StalledMoves     []ids.ShardID   // shards that the node leads
+	Tier             []TierReport    // problems of tiered storage, at most one of each kind
 }
 
 // ReplicaReport describes one broker's replica of a shard.
@@ -124,6 +125,7 @@ func getReplication(c *call) (response, error) {
 		out.Internal += len(t.Partitions)
 	}
 	out.Faults, out.Faulty = h.faults()
+	out.TierProblems = h.tierProblems()
 	out.Upgrade = upgradeNotice(c.image, h.reports)
 	return ok(out), nil
 }

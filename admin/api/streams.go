@@ -21,7 +21,7 @@ func streamOf(t *metadata.Topic) apitypes.Stream {
 		TenantID: t.Tenant, Namespace: t.Namespace, Stream: t.Name, Kind: t.Kind.String(), Shards: len(t.Partitions),
 		ReplicationFactor: t.ReplicationFactor, Retention: retentionOf(t.Retention()),
 		Consistency: consistencyName(t.Consistency),
-		Delivery:    t.Delivery.String(), Durable: t.Durable, Partitioner: t.Routing.String(),
+		Delivery:    t.Delivery.String(), Durable: t.Durable, Partitioner: t.Routing.String(), Tiered: t.Tiered(),
 	}
 	if t.Durable {
 		b.EffectiveRetention = effectiveRetention(t.Config)
@@ -32,6 +32,9 @@ func streamOf(t *metadata.Topic) apitypes.Stream {
 	for i := range t.Partitions {
 		if t.KeepsFormerLevel(&t.Partitions[i]) {
 			b.ShardsAtFormerLevel++
+		}
+		if tier := t.Partitions[i].Tier; tier != nil {
+			b.RemoteBytes += tier.Bytes
 		}
 	}
 	return b
@@ -174,17 +177,22 @@ func streamNotFound(namespace, name string) error {
 	return notFound("stream %s does not exist", truncate(ids.StreamName(namespace, name)))
 }
 
-func getStream(c *call) (response, error) {
+// visibleStream returns the stream named in the path. With the visible parameter, any permission to use it suffices.
+func visibleStream(c *call) (*metadata.Topic, error) {
 	namespace, name := c.params["namespace"], c.params["stream"]
 	if visible, err := c.boolQuery("visible"); err != nil {
-		return response{}, err
+		return nil, err
 	} else if visible && c.identity.Grants.MayDescribeStream(c.params["tenant"], namespace, name) {
 		if t := c.image.Topic(c.params["tenant"], namespace, name); isUserStream(t) {
-			return ok(streamOf(t)), nil
+			return t, nil
 		}
-		return response{}, streamNotFound(namespace, name)
+		return nil, streamNotFound(namespace, name)
 	}
-	t, err := c.stream(auth.KafkaDescribe)
+	return c.stream(auth.KafkaDescribe)
+}
+
+func getStream(c *call) (response, error) {
+	t, err := visibleStream(c)
 	if err != nil {
 		return response{}, err
 	}

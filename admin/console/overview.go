@@ -73,6 +73,13 @@ func loadOverview(r *request) (any, error) {
 	o.Rates, o.History = latest.rates, r.console.history.charts(r.console.opts.Now())
 	o.checkNodes(latest.activity, r.console.opts.Now())
 	o.checkShards(&report)
+	for _, p := range report.TierProblems {
+		level := levelWarn
+		if p.Kind == apitypes.TierDamage {
+			level = levelBad
+		}
+		o.add(level, "Tiered storage: "+p.Problem+".", sentence(p.Remedy))
+	}
 	if report.Upgrade != "" {
 		o.add(levelInfo, "An upgrade is in progress.", sentence(report.Upgrade))
 	}

@@ -84,7 +84,16 @@ func (s shardState) IsLagging(node string) bool { return slices.Contains(s.Laggi
 type shardList struct {
 	Shards     []shardState
 	Usage      topicUsage
+	Remote     []apitypes.ShardTier // empty unless the topic is tiered
 	NextCursor string
+}
+
+// RemoteOf returns what a shard has in the object store.
+func (l shardList) RemoteOf(shard int32) apitypes.ShardTier {
+	if int(shard) >= len(l.Remote) {
+		return apitypes.ShardTier{End: unknown, Bytes: unknown}
+	}
+	return l.Remote[shard]
 }
 
 func loadShards(r *request) (any, error) {
@@ -105,6 +114,13 @@ func loadShards(r *request) (any, error) {
 	list := shardList{Shards: shards[first:]}
 	if page.Topic != "" {
 		list.Usage = measureTopics(r, page.Topic)[page.Topic]
+	}
+	if page.Tiered {
+		var tier apitypes.StreamTier
+		if err := r.get(r.namespacePath("streams", page.Stream.Stream, "tier")+"?visible=true", &tier); err != nil {
+			return nil, err
+		}
+		list.Remote = tier.Items
 	}
 	if len(list.Shards) > shardsPerPage {
 		list.Shards, list.NextCursor = list.Shards[:shardsPerPage], strconv.Itoa(int(first)+shardsPerPage)

@@ -49,7 +49,9 @@ func (n *Node) Serve(e *rpc.Endpoint) (stop func()) {
 	})
 	stopAccounts := accountsMethod.Handle(e, n.accounts)
 	stopVersions := imageVersionMethod.Handle(e, n.imageVersion)
+	stopChecks := n.serveTierChecks(e)
 	return func() {
+		stopChecks()
 		stopReports()
 		stopAccounts()
 		stopVersions()
@@ -93,7 +95,7 @@ func (n *Node) diskProblem() string {
 	case n.Broker.Health().DiskStalled():
 		return "disk is not responding" + remedy
 	case n.Broker.Health().DiskFull():
-		return "disk is full; enlarge it, delete a topic, lower a topic's retention.ms, or add two nodes"
+		return "disk is full; " + fullDiskRemedy(n.Broker.Tier().Status(), n.hasTieredTopics())
 	case n.Broker.Health().DiskSlow():
 		return "disk is slow" + remedy
 	default:
@@ -150,6 +152,7 @@ func (n *Node) report(ctx context.Context) api.NodeReport {
 		r.Problems, r.CatchingUp = append(r.Problems, pending), true
 	}
 	self, _ := n.Controller.Image().NodeByID(r.Node)
+	r.Tier = tierReports(n.Broker.Tier().Status(), n.Controller.Image().Tiering().Nodes[n.Broker.Self()] != "")
 	for _, f := range n.Broker.Faults().List() {
 		r.Faults = append(r.Faults, api.ReplicaReport{Shard: f.Shard, Broker: self.Broker, Problem: f.Fault.String()})
 	}

@@ -32,7 +32,7 @@ var allowedImports = map[string][]string{
 		"admin/backup", "txn", "broker", "broker/route/leader", "replica", "log", "log/recordbatch", "controller",
 		"metadata",
 	},
-	"admin/health":          {"admin/api", "admin/api/apitypes", "broker", "controller", "metadata"},
+	"admin/health":          {"admin/api", "admin/api/apitypes", "broker", "tier", "controller", "metadata"},
 	"admin/release":         {"admin/api/apitypes", "groups", "txn", "broker", "broker/route/leader", "metadata"},
 	"admin/console/brokers": {"admin/console", "client", "metadata"},
 	// The console is a client of the front ends, so it cannot bypass their authorization.

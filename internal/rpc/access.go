@@ -67,6 +67,7 @@ var access = map[string]role{
 	"Health.Report":        broker,
 	"Health.Accounts":      broker,
 	"Health.ImageVersion":  broker,
+	"Health.CheckTier":     broker,
 	"Broker.Usage":         broker,
 	"Broker.Watermarks":    broker,
 	"Transactions.Resolve": broker,

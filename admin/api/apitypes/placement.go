@@ -78,6 +78,7 @@ type ReplicationPage struct {
 	Internal        int           `json:"internal_shards,omitempty" jsonschema_description:"Number of shards of the consumer group topic."`
 	Faulty          int           `json:"faulty,omitempty" jsonschema_description:"Number of replicas with a storage fault."`
 	Faults          []ShardFault  `json:"faults,omitempty" jsonschema_description:"The first 100 of those replicas."`
+	TierProblems    []TierProblem `json:"tier_problems,omitempty" jsonschema_description:"The problems of tiered storage on all nodes, most urgent first."`
 	Upgrade         string        `json:"upgrade,omitempty" jsonschema_description:"The next step of an upgrade, if the nodes run different versions or the latest metadata version is not finalized."`
 	Items           []Replication `json:"items"`
 	NextCursor      string        `json:"next_cursor,omitempty"`

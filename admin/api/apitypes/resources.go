@@ -19,6 +19,9 @@ type Stream struct {
 
 	ShardsAtFormerLevel int `json:"shards_at_former_level,omitempty" jsonschema_description:"Shards that still use the other consistency level."`
 
+	Tiered      bool  `json:"tiered,omitempty" jsonschema_description:"Whether remote.storage.enable is set."`
+	RemoteBytes int64 `json:"remote_bytes,omitempty" jsonschema_description:"Size of the records in the object store, of all shards."`
+
 	EffectiveRetention *EffectiveRetention `json:"effective_retention,omitempty" jsonschema_description:"The limits in effect, including defaults and topic configs. Omitted for an in-memory stream."`
 }
 

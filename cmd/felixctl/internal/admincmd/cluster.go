@@ -38,7 +38,8 @@ type ClusterStatus struct {
 	} `json:"partitions"`
 	Moves  int  `json:"moves"`
 	Paused bool `json:"placement_paused"`
-	// Problems describes the nodes' own problems and a few stalled moves, each with its remedy.
+	// Problems describes the nodes' own problems, those of tiered storage and a few stalled moves, each with its
+	// remedy.
 	Problems []string `json:"problems,omitempty"`
 	// Notices do not affect Healthy. A user at its limit is an example.
 	Notices []string `json:"notices,omitempty"`
@@ -126,6 +127,9 @@ func getClusterStatus(ctx context.Context, c *cli.ControlClient) (*ClusterStatus
 	s.Shards.Faulty, s.Shards.Faults = report.Faulty, report.Faults
 	s.Shards.Internal, s.Upgrade = report.Internal, report.Upgrade
 	s.addNodes(report.Nodes, states)
+	for _, p := range report.TierProblems {
+		s.Problems = append(s.Problems, "tiered storage: "+p.Problem+"; "+p.Remedy)
+	}
 	moves, err := listMoves(ctx, c)
 	if err != nil {
 		return nil, cli.WithOp("moves", err)

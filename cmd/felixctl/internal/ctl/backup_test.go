@@ -11,7 +11,7 @@ func TestBackup(t *testing.T) {
 	dir := t.TempDir()
 	viewer := "--controlplane-token=" + mintToken(t, dev, nil, "node.view:cluster:*")
 	expectRun(t, cli.ExitRejected, "", []string{"backup", "create", dir, viewer, c}, "tenant.manage on cluster:*")
-	expectRun(t, cli.ExitUsage, "", []string{"backup", "create", "gs://bucket", c}, "a directory or s3://")
+	expectRun(t, cli.ExitUsage, "", []string{"backup", "create", "gs://bucket", c}, "s3://BUCKET/PREFIX")
 	expectRun(t, cli.ExitFailure, "", []string{"backup", "verify", dir}, "no complete backup")
 
 	created := decode[struct{ ID string }](t, expectRun(t, cli.ExitOK, "", []string{"backup", "create", dir, "--json", c}))

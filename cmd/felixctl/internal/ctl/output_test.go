@@ -42,7 +42,7 @@ var allCommandsScript = []string{
 	"bench fanout s# --records 5 --warmup 1 --fanout 2",
 	"topic create k#", "topic list", "topic describe k#", "topic config k# --set retention.ms=90000",
 	"produce k# hello", "consume k# --exit", "txn list",
-	"topic add-partitions k# --num 1", "topic trim k# --before end --yes",
+	"topic add-partitions k# --num 1", "topic verify", "topic trim k# --before end --yes",
 	"backup create DIR/b", "backup ls DIR/b", "backup verify DIR/b", "backup prune DIR/b --keep 1 --yes",
 	"group reset-offsets g# --topic k# --to-earliest --execute", "group list", "group describe g#",
 	"group delete-offsets g# --topic k# --yes",

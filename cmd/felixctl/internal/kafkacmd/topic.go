@@ -24,7 +24,8 @@ func (a *app) topicCommand() *cobra.Command {
 	return cli.WithControlFallback(cli.ParentCommand("topic", "Manage topics (alias stream)",
 		[]string{"topics", "stream", "streams"},
 		a.topicListCommand(), a.topicCreateCommand(), a.topicDescribeCommand(), a.topicDeleteCommand(),
-		a.topicSetCommand(), a.topicConfigCommand(), a.topicAddPartitionsCommand(), a.topicTrimCommand()))
+		a.topicSetCommand(), a.topicConfigCommand(), a.topicAddPartitionsCommand(), a.topicTrimCommand(),
+		a.topicVerifyCommand()))
 }
 
 // topicAdmin holds the clients of a topic command. One of them may be nil. Kafka is used wherever it suffices.

@@ -25,6 +25,7 @@ const (
 	configMaxAge      = "retention.ms"
 	configMaxSize     = "retention.bytes"
 	configCleanup     = "cleanup.policy"
+	configTiered      = "remote.storage.enable"
 	configConsistency = "felix.consistency"
 )
 

@@ -44,6 +44,15 @@ type PartitionInfo struct {
 	End       int64   `json:"high_watermark"`
 	Bytes     int64   `json:"size_bytes"`
 	Error     string  `json:"error,omitempty"`
+
+	Tier *PartitionTier `json:"tier,omitempty"` // absent unless the topic is tiered
+}
+
+// PartitionTier describes how a partition is divided between the disk and the object store. Unknown numbers are -1.
+type PartitionTier struct {
+	LocalStart  int64 `json:"local_start_offset"`
+	UploadedEnd int64 `json:"uploaded_end_offset"` // also -1 if the store has no records
+	RemoteBytes int64 `json:"remote_bytes"`
 }
 
 func (a *app) topicDescribeCommand() *cobra.Command {
@@ -65,6 +74,7 @@ func (a *app) topicDescribeCommand() *cobra.Command {
 			if infos[i], err = a.describe(ctx, t); err != nil {
 				return err
 			}
+			a.addTiers(ctx, t, &infos[i])
 			if *nodes || t.detail == nil {
 				if err := a.addNodes(ctx, t.name, infos[i].Partitions); err != nil && *nodes {
 					a.Warnf("cannot show nodes: %v", err)
@@ -125,6 +135,38 @@ func (a *topicAdmin) describe(ctx context.Context, t *topic) (TopicInfo, error) 
 	return info, nil
 }
 
+// addTiers describes the partitions of a tiered topic. Only Kafka reports the local start, and only the control API
+// reports the size in the store.
+func (a *topicAdmin) addTiers(ctx context.Context, t *topic, info *TopicInfo) {
+	tiered := info.Configs.get(configTiered).Value == "true" || t.stream != nil && t.stream.Tiered
+	if !tiered {
+		return
+	}
+	var remote apitypes.StreamTier
+	if t.stream != nil {
+		path := a.control.StreamPath(t.name) + "/tier?visible=true"
+		if err := a.control.Do(ctx, http.MethodGet, path, nil, &remote); err != nil {
+			a.Warnf("cannot show what is in the object store: %v", err)
+		}
+	}
+	var localStarts kadm.ListedOffsets
+	if t.detail != nil {
+		ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+		defer cancel()
+		localStarts, _ = a.kafka.Admin.ListLocalLogStartOffsets(ctx, info.Name) // the result can be partial
+	}
+	for i := range info.Partitions {
+		p := &info.Partitions[i]
+		p.Tier = &PartitionTier{LocalStart: -1, UploadedEnd: -1, RemoteBytes: -1}
+		if start, ok := localStarts.Lookup(info.Name, p.Partition); ok && start.Err == nil {
+			p.Tier.LocalStart = start.Offset
+		}
+		if i < len(remote.Items) {
+			p.Tier.UploadedEnd, p.Tier.RemoteBytes = remote.Items[i].End, remote.Items[i].Bytes
+		}
+	}
+}
+
 // addNodes adds the node name of each partition's leader.
 func (a *topicAdmin) addNodes(ctx context.Context, name cli.StreamName, partitions []PartitionInfo) error {
 	if err := a.requireControl("--nodes"); err != nil {
@@ -183,14 +225,24 @@ func (a *app) printTopic(info TopicInfo, separator bool) error {
 	if err := errors.Join(a.PrintSeparator(separator), a.PrintFields(fields), a.PrintSeparator(true)); err != nil {
 		return err
 	}
-	header := []string{"PARTITION", "LEADER", "EPOCH", "REPLICAS", "IN SYNC", "START", "HIGH WATERMARK", "SIZE"}
+	header := []string{"PARTITION", "LEADER", "EPOCH", "REPLICAS", "IN SYNC", "START"}
+	if len(info.Partitions) > 0 && info.Partitions[0].Tier != nil {
+		header = append(header, "LOCAL START", "UPLOADED END", "HIGH WATERMARK", "LOCAL SIZE", "REMOTE SIZE")
+	} else {
+		header = append(header, "HIGH WATERMARK", "SIZE")
+	}
 	rows, failures := make([][]string, len(info.Partitions)), make([]string, len(info.Partitions))
 	nodes := make([]string, len(rows))
 	for i, p := range info.Partitions {
 		rows[i] = []string{
 			fmt.Sprint(p.Partition), cli.IntOrDash(int64(p.Leader)), cli.IntOrDash(int64(p.Epoch)),
-			cli.OrDash(cli.JoinCommas(p.Replicas)), cli.OrDash(cli.JoinCommas(p.InSync)),
-			cli.IntOrDash(p.Start), cli.IntOrDash(p.End), cli.FormatBytes(p.Bytes),
+			cli.OrDash(cli.JoinCommas(p.Replicas)), cli.OrDash(cli.JoinCommas(p.InSync)), cli.IntOrDash(p.Start),
+		}
+		if t := p.Tier; t != nil {
+			rows[i] = append(rows[i], cli.IntOrDash(t.LocalStart), cli.IntOrDash(t.UploadedEnd), cli.IntOrDash(p.End),
+				cli.FormatBytes(p.Bytes), cli.FormatBytes(t.RemoteBytes))
+		} else {
+			rows[i] = append(rows[i], cli.IntOrDash(p.End), cli.FormatBytes(p.Bytes))
 		}
 		nodes[i], failures[i] = p.Node, p.Error
 	}

@@ -25,6 +25,8 @@ type TopicRow struct {
 	Durable    bool   `json:"durable"`
 	Records    int64  `json:"records"`
 	Bytes      int64  `json:"size_bytes"`
+	// RemoteBytes is the size in the object store. It is absent unless the control API lists the topic as tiered.
+	RemoteBytes *int64 `json:"remote_bytes,omitempty"`
 
 	Failed []FailedPartition `json:"failed,omitempty"`
 }
@@ -41,7 +43,7 @@ func (a *app) topicListCommand() *cobra.Command {
 		Use: "list", Aliases: []string{"ls"}, Short: "List topics", Args: cli.NoArgs,
 		Example: "  felixctl topic list -o json",
 		Long: "List topics with their offset count and disk usage. " +
-			"A compacted topic may have fewer records than offsets.",
+			"A compacted topic may have fewer records than offsets. REMOTE is the size in the object store.",
 	}
 	list.Flags().BoolVar(&internal, "internal", false, "include internal topics")
 	list.RunE = a.withTopicAdmin(func(ctx context.Context, a *topicAdmin, _ []string) error {
@@ -84,23 +86,31 @@ func (a *app) hides(name string) bool {
 	return !a.Selects(namespace)
 }
 
-// appendStreams appends the streams that only the control API lists. It returns the rows even if it fails.
+// appendStreams appends the streams that only the control API lists, and adds the sizes in the object store. It returns
+// the rows even if it fails.
 func (a *topicAdmin) appendStreams(ctx context.Context, rows []TopicRow) ([]TopicRow, error) {
 	if a.control == nil {
 		return rows, nil
 	}
-	listed := map[string]bool{}
-	for _, r := range rows {
-		listed[r.Name] = true
+	listed := map[string]int{}
+	for i, r := range rows {
+		listed[r.Name] = i
 	}
 	for s, err := range cli.ListItems[apitypes.Stream](ctx, a.control, cli.StreamsPath(a.control), nil) {
 		if err != nil {
 			return rows, err
 		}
-		if name := ids.StreamName(s.Namespace, s.Stream); !listed[name] && !a.hides(name) {
+		var remoteBytes *int64
+		if s.Tiered {
+			remoteBytes = &s.RemoteBytes
+		}
+		name := ids.StreamName(s.Namespace, s.Stream)
+		if i, ok := listed[name]; ok {
+			rows[i].RemoteBytes = remoteBytes
+		} else if !a.hides(name) {
 			rows = append(rows, TopicRow{
 				Name: name, Partitions: s.Shards, Replicas: s.ReplicationFactor, Durable: s.Durable,
-				Records: -1, Bytes: -1,
+				Records: -1, Bytes: -1, RemoteBytes: remoteBytes,
 			})
 		}
 	}
@@ -110,12 +120,15 @@ func (a *topicAdmin) appendStreams(ctx context.Context, rows []TopicRow) ([]Topi
 // printTopics prints the topic list. It marks topics with failed partitions and prints their errors to standard error.
 func (a *app) printTopics(rows []TopicRow) error {
 	header := []string{"NAME", "PARTITIONS", "REPLICAS", "OFFSETS", "SIZE"}
-	states := make([]string, len(rows))
+	states, remote := make([]string, len(rows)), make([]string, len(rows))
 	table := make([][]string, len(rows))
 	for i, r := range rows {
 		table[i] = []string{
 			r.Name, fmt.Sprint(r.Partitions), fmt.Sprint(r.Replicas), cli.IntOrDash(r.Records),
 			cli.FormatBytes(r.Bytes),
+		}
+		if r.RemoteBytes != nil {
+			remote[i] = cli.FormatBytes(*r.RemoteBytes)
 		}
 		if !r.Durable {
 			states[i] = "in memory"
@@ -124,6 +137,7 @@ func (a *app) printTopics(rows []TopicRow) error {
 			states[i] = fmt.Sprintf("%d of %d failed", len(r.Failed), r.Partitions)
 		}
 	}
+	header, table = cli.WithOptionalColumn(header, table, "REMOTE", remote)
 	header, table = cli.WithOptionalColumn(header, table, "STATE", states)
 	err := a.PrintResult(rows, header, table)
 	for _, r := range rows {

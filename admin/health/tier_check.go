@@ -1,0 +1,154 @@
+package health
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/felixlog/felix/admin/api"
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/tier"
+)
+
+const (
+	// checkPollWait is how long a request waits for the result of its check.
+	checkPollWait = 2 * time.Second
+	// checkIdleTime is how long a check and its result are kept after the last request for them.
+	checkIdleTime = 20 * time.Second
+	// maxChecksPerTenant limits the checks on one node. Further ones start when a later request finds capacity.
+	maxChecksPerTenant = 4
+)
+
+var checkTierMethod = rpc.NewMethod[api.TierCheckRequest, apitypes.TierCheck]("Health.CheckTier", rpc.Control)
+
+// tierChecker runs checks in the background, because reading a large shard takes far longer than a request may.
+type tierChecker struct {
+	image func() *metadata.Image
+	check func(ctx context.Context, id ids.ShardID, readAll bool) (tier.Report, error)
+	wg    sync.WaitGroup
+
+	mu     sync.Mutex
+	checks map[api.TierCheckRequest]*tierCheck
+}
+
+type tierCheck struct {
+	tenant string
+	cancel context.CancelFunc
+	idle   *time.Timer
+
+	done   chan struct{} // closed once report and err are set
+	report tier.Report
+	err    error
+}
+
+func (n *Node) serveTierChecks(e *rpc.Endpoint) (stop func()) {
+	if n.Broker == nil {
+		return func() {}
+	}
+	c := &tierChecker{
+		image: n.Controller.Image, check: n.Broker.Tier().Check, checks: map[api.TierCheckRequest]*tierCheck{},
+	}
+	stopCalls := checkTierMethod.Handle(e, c.poll)
+	return func() {
+		stopCalls()
+		c.close()
+	}
+}
+
+// poll starts the check if necessary, and waits a short time for its result. A result is returned only once.
+func (c *tierChecker) poll(ctx context.Context, _ ids.NodeID, req api.TierCheckRequest) (apitypes.TierCheck, error) {
+	// A node that lacks the topic would find no objects, and report it as intact.
+	t := c.image().TopicByID(req.Shard.Topic)
+	if t == nil || !t.Tiered() {
+		return apitypes.TierCheck{}, errcode.New(errcode.NotReady, "the topic has just changed; try again")
+	}
+	var done chan struct{}
+	check := c.findOrStart(ctx, t.Tenant, req)
+	if check != nil {
+		done = check.done
+	}
+	select {
+	case <-ctx.Done():
+		return apitypes.TierCheck{}, ctx.Err()
+	case <-time.After(checkPollWait):
+		return apitypes.TierCheck{}, nil
+	case <-done:
+	}
+	c.remove(req, check)
+	r := check.report
+	return apitypes.TierCheck{
+		Done: true, Objects: r.Objects, Bytes: r.Bytes, Unlisted: int64(r.Unlisted), Damage: r.Damage,
+	}, check.err
+}
+
+// findOrStart returns nil if the tenant has too many checks.
+func (c *tierChecker) findOrStart(ctx context.Context, tenant string, req api.TierCheckRequest) *tierCheck {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if check := c.checks[req]; check != nil {
+		check.idle.Reset(checkIdleTime)
+		return check
+	}
+	running := 0
+	for _, check := range c.checks {
+		if check.tenant == tenant {
+			running++
+		}
+	}
+	if running >= maxChecksPerTenant {
+		return nil
+	}
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	check := &tierCheck{tenant: tenant, cancel: cancel, done: make(chan struct{})}
+	check.idle = time.AfterFunc(checkIdleTime, func() { c.remove(req, check) })
+	c.checks[req] = check
+	c.wg.Go(func() {
+		defer close(check.done)
+		check.report, check.err = c.check(ctx, req.Shard, req.ReadAll)
+	})
+	return check
+}
+
+func (c *tierChecker) remove(req api.TierCheckRequest, check *tierCheck) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	check.idle.Stop()
+	check.cancel()
+	if c.checks[req] == check {
+		delete(c.checks, req)
+	}
+}
+
+// close cancels the checks and waits for them. No call of poll may overlap or follow it.
+func (c *tierChecker) close() {
+	c.mu.Lock()
+	for _, check := range c.checks {
+		check.idle.Stop()
+		check.cancel()
+	}
+	c.mu.Unlock()
+	c.wg.Wait()
+}
+
+// CheckTier implements api.Options.CheckTier. It prefers the shard's leader, which has the latest manifest. If the
+// choice of broker changes between two requests, the check starts again.
+func (c Cluster) CheckTier(ctx context.Context, req api.TierCheckRequest) (apitypes.TierCheck, error) {
+	image := c.Image()
+	candidates := image.Nodes()
+	if t := image.TopicByID(req.Shard.Topic); t != nil && int(req.Shard.Partition) < len(t.Partitions) {
+		if leader, ok := image.Node(t.Partitions[req.Shard.Partition].Leader); ok {
+			candidates = append([]metadata.Node{leader}, candidates...)
+		}
+	}
+	for _, n := range candidates {
+		if n.Available() && image.Tiering().Nodes[n.Broker] != "" {
+			return checkTierMethod.Call(ctx, c.RPC, rpc.Target{ID: n.ID, Addr: n.PeerAddr}, req)
+		}
+	}
+	return apitypes.TierCheck{}, errcode.New(errcode.NotReady,
+		"no live broker has found the object store; see felixctl cluster status")
+}

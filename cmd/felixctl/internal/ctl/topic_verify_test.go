@@ -1,0 +1,59 @@
+package ctl
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/cmd/felixctl/internal/kafkacmd"
+	"github.com/felixlog/felix/internal/testutil"
+)
+
+func TestTieredTopicIsDescribedAndVerified(t *testing.T) {
+	t.Parallel()
+	bucket := t.TempDir()
+	config := newServer(t, "tiered_storage.url=file://"+bucket).configFlag()
+	run := runner(t, config)
+	run(cli.ExitOK, "topic create plain")
+	run(cli.ExitOK, "topic verify", "no topic is tiered")
+	run(cli.ExitRejected, "topic verify plain", "plain is not tiered")
+
+	run(cli.ExitOK, "topic create t -c segment.bytes=1048576")
+	run(cli.ExitOK, "topic set t -c remote.storage.enable=true -c local.retention.bytes=1")
+	for range 3 { // one segment each
+		expectRun(t, cli.ExitOK, strings.Repeat("x", 600_000), []string{"produce", "t", "--compression=none", config})
+	}
+	var p kafkacmd.PartitionInfo
+	testutil.Eventually(t, "two segments are only in the store", func() bool {
+		p = decode[[]kafkacmd.TopicInfo](t, run(cli.ExitOK, "topic describe t -o json"))[0].Partitions[0]
+		return p.Tier.LocalStart == 2 && p.Tier.UploadedEnd == 2 && p.Bytes < 700_000
+	})
+	if p.Start != 0 || p.Tier.RemoteBytes/600_000 != 2 {
+		t.Errorf("got %+v with %+v", p, p.Tier)
+	}
+	run(cli.ExitOK, "topic describe t", "LOCAL START", "REMOTE SIZE", "1.1 MiB")
+	run(cli.ExitOK, "topic list", "REMOTE", "1.1 MiB")
+	run(cli.ExitOK, "topic verify --read-all", "intact", "1.1 MiB")
+
+	objects, err := filepath.Glob(filepath.Join(bucket, "*/*/0/*.records"))
+	if err != nil || len(objects) != 2 {
+		t.Fatal(objects, err)
+	}
+	data := []byte(testutil.ReadFile(t, objects[1]))
+	data[len(data)/2] ^= 1
+	if err := os.WriteFile(objects[1], data, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	run(cli.ExitOK, "topic verify t", "intact")
+	run(cli.ExitFailure, "topic verify t --read-all", "DAMAGED", filepath.Base(objects[1]), "corrupt")
+
+	if err := os.Remove(objects[0]); err != nil {
+		t.Fatal(err)
+	}
+	run(cli.ExitFailure, "topic verify t", filepath.Base(objects[0]), "missing", "put the object back")
+	run(cli.ExitFailure, "topic verify t --read-all", "found 2 damaged objects")
+	run(cli.ExitOK, "topic trim t --before 2 --yes")
+	run(cli.ExitOK, "topic verify t --read-all", "intact")
+}
