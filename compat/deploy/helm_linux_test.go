@@ -184,6 +184,22 @@ func TestHelmExternalAccessNeedsDomainAndSources(t *testing.T) {
 	}
 }
 
+func TestHelmTieredStorage(t *testing.T) {
+	plain := run(t, "helm", "template", "felix", chart, "--set=image=felix")
+	tiered := run(t, "helm", "template", "felix", chart, "--set=image=felix,serviceAccount.annotations.role=r",
+		"--set=tieredStorage.url=s3://b/p,tieredStorage.region=eu,tieredStorage.endpoint=https://s3.example.com",
+		"--set=tieredStorage.cacheSize=2GiB,tieredStorage.existingSecret=keys")
+	for _, want := range []string{
+		`FELIX_TIERED_STORAGE_URL\s+value: "s3://b/p"`, `FELIX_TIERED_STORAGE_CACHE_BYTES\s+value: "2GiB"`,
+		`AWS_REGION\s+value: "eu"`, `AWS_ENDPOINT_URL\s+value: "https://s3.example.com"`, `secretRef: {name: "keys"}`,
+		`serviceAccountName: felix`, `kind: ServiceAccount`,
+	} {
+		if re := regexp.MustCompile(want); !re.MatchString(tiered) || re.MatchString(plain) {
+			t.Errorf("%s must be rendered only if it is configured", want)
+		}
+	}
+}
+
 func TestHelmExternalAccess(t *testing.T) {
 	e, set, services := newEngine(t), renderChart(t, externalAccess), renderServices(t, externalAccess)
 	// The guide runs felix init a second time, to add the external names to the certificates.

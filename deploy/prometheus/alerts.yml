@@ -49,7 +49,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The disk of {{ $labels.instance }} is over 80% full. Add disk space or lower a topic's retention.ms."
+          summary: "The disk of {{ $labels.instance }} is over 80% full. Add space, or lower retention.ms (local.retention.ms if tiered)."
       - alert: FelixDiskFull
         expr: felix_storage_disk_full > 0
         labels: {severity: critical}
@@ -136,3 +136,27 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Mirror {{ $labels.mirror }} neither copies group offsets nor deletes records. Run felixctl mirror describe."
+      - alert: FelixTierStoreUnusable
+        expr: felix_tier_store_unusable > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the object store, so the disks grow. Run felixctl cluster status."
+      - alert: FelixTierUploadLagging
+        expr: felix_tier_upload_lag_seconds > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Uploads of {{ $labels.instance }} lag by over five minutes, so the disks grow. Run felixctl cluster status."
+      - alert: FelixTierDamaged
+        expr: felix_tier_damaged_shards > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has found a missing or corrupt object. Run felixctl topic verify --read-all."
+      - alert: FelixTierErrors
+        expr: increase(felix_tier_errors_total[5m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Tiered storage keeps failing to {{ $labels.operation }} on {{ $labels.instance }}. Run felixctl cluster status."

@@ -195,3 +195,35 @@ tests:
       - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
         eval_time: 30m
         exp_samples: [{labels: '{alertname="FelixMirrorOffsetsOutdated",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_tier_store_unusable{job="felix",cluster="good"}', values: '0x60'}
+      - {series: 'felix_tier_store_unusable{job="felix",cluster="bad"}', values: '1x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixTierStoreUnusable",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_tier_upload_lag_seconds{job="felix",cluster="good"}', values: '10x60'}
+      - {series: 'felix_tier_upload_lag_seconds{job="felix",cluster="bad"}', values: '301x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixTierUploadLagging",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_tier_damaged_shards{job="felix",cluster="good"}', values: '0x60'}
+      - {series: 'felix_tier_damaged_shards{job="felix",cluster="bad"}', values: '1x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixTierDamaged",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_tier_errors_total{operation="delete",job="felix",cluster="good"}', values: '0x27 1x33'}
+      - {series: 'felix_tier_errors_total{operation="delete",job="felix",cluster="bad"}', values: '0+1x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixTierErrors",cluster="bad"}', value: 1}]

@@ -12,6 +12,17 @@ storage:
   size: 100Gi # to change it later, see "Grow the disks" in deploy/README.md
   className: "" # empty selects the default class
 
+# The object store of topics with remote.storage.enable. See docs/guides/tiered-storage.md.
+tieredStorage:
+  url: "" # s3://BUCKET/PREFIX; empty turns it off
+  region: ""
+  endpoint: "" # for a store other than Amazon's, such as https://s3.example.com
+  existingSecret: "" # has AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; empty selects the IAM role
+  cacheSize: "" # on each pod's volume, such as 10GiB; the default is 1GiB
+
+serviceAccount:
+  annotations: {} # such as eks.amazonaws.com/role-arn; if there are any, the pods get a ServiceAccount named RELEASE
+
 # Felix derives its memory budget from the memory limit.
 resources:
   requests:

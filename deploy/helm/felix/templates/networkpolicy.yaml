@@ -7,7 +7,7 @@ metadata:
 spec:
   podSelector:
     matchLabels: {{- include "felix.labels" . | nindent 6 }}
-  # Egress stays open, because identity providers and Postgres can be anywhere.
+  # Egress stays open, because identity providers, Postgres and the object store can be anywhere.
   policyTypes: [Ingress]
   ingress:
     # The console of each node is also a native client of the others.

@@ -8,6 +8,7 @@
 {{- fail "maxStopDelaySeconds must be a number of seconds from 0 to 999999" -}}
 {{- end -}}
 {{- $zoneSpread := dig "zoneSpread" "ScheduleAnyway" .Values.AsMap -}}
+{{- $tier := dig "tieredStorage" dict .Values.AsMap -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -30,6 +31,9 @@ spec:
       # Service links would add variables that look like settings, such as FELIX_PORT.
       enableServiceLinks: false
       automountServiceAccountToken: false
+      {{- if dig "serviceAccount" "annotations" dict .Values.AsMap }}
+      serviceAccountName: {{ .Release.Name }}
+      {{- end }}
       terminationGracePeriodSeconds: {{ add $stopSeconds $maxStopDelay }}
       imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
       nodeSelector: {{ toJson .Values.nodeSelector }}
@@ -86,10 +90,21 @@ spec:
             - name: FELIX_KAFKA_ADVERTISED_LISTENERS
               value: EXTERNAL://$(POD_NAME).{{ .Values.external.domain }}:{{ .Values.external.port }}
             {{- end }}
+            {{- range $name, $value := dict "FELIX_TIERED_STORAGE_URL" $tier.url "AWS_REGION" $tier.region
+              "FELIX_TIERED_STORAGE_CACHE_BYTES" $tier.cacheSize "AWS_ENDPOINT_URL" $tier.endpoint }}
+            {{- if $value }}
+            - name: {{ $name }}
+              value: {{ quote $value }}
+            {{- end }}
+            {{- end }}
             {{- range $name, $value := .Values.env }}
             - name: {{ $name }}
               value: {{ quote $value }}
             {{- end }}
+          {{- with $tier.existingSecret }}
+          envFrom:
+            - secretRef: {name: {{ quote . }}}
+          {{- end }}
           ports:
             - {name: kafka, containerPort: 9092}
             {{- if .Values.external.enabled }}
