@@ -38,7 +38,7 @@ func (p *pass) runAudit(ctx context.Context) error {
 func (p *pass) findDamage(m manifest, listing map[string]int64, end ids.Offset) error {
 	for _, e := range m.from(p.tier.Start) {
 		if err := p.bucket.checkListed(&e, listing); err != nil {
-			return err
+			return e.withOffsets(err)
 		}
 	}
 	if base, end := m.firstGap(p.tier.Start, end); base < end {

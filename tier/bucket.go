@@ -47,6 +47,16 @@ func objectError(verb, name string, err error) error {
 	return &storeError{errcode.New(errcode.StorageFailed, fmt.Sprintf("cannot %s object %s: %s", verb, name, cause)), err}
 }
 
+// withOffsets adds e's offsets to an error about a missing or corrupt object, so that an operator can skip them.
+func (e *entry) withOffsets(err error) error {
+	damage, ok := errors.AsType[*storeError](err)
+	if !ok || !isDamage(err) {
+		return err
+	}
+	text := fmt.Sprintf("%s (offsets %d to %d)", damage.public, e.Offset, e.End-1)
+	return &storeError{errcode.New(errcode.StorageFailed, text), damage.cause}
+}
+
 // storeError has a public text and kind, and also matches its cause.
 type storeError struct {
 	public *errcode.Error

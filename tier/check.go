@@ -85,7 +85,7 @@ func (s *Service) checkObjects(ctx context.Context, b bucket, t *metadata.Tier, 
 	for _, e := range m {
 		// An object that has expired during the check is not lost.
 		if damage[e] != nil && !s.isObsolete(position{b.shard, t.Generation, e.End - 1}) {
-			report.Damage = append(report.Damage, damage[e].Error())
+			report.Damage = append(report.Damage, e.withOffsets(damage[e]).Error())
 		}
 	}
 	for base, end := m.firstGap(t.Start, t.End); base < end; base, end = m.firstGap(end, t.End) {

@@ -87,7 +87,7 @@ func (d *downloader) start(p position) error {
 			if err != nil {
 				return err
 			}
-			return d.fetchChunk(loc)
+			return loc.entry.withOffsets(d.fetchChunk(loc))
 		})
 		d.s.readFailed(p.shard, err)
 		d.mu.Lock()
@@ -192,7 +192,8 @@ func (d *downloader) manifest(ctx context.Context, b bucket, t *metadata.Tier) (
 
 func (d *downloader) index(ctx context.Context, b bucket, e *entry) (*index, error) {
 	return cached(ctx, d, b.dir+e.name(), int64(e.IndexBytes), func(ctx context.Context) (*index, error) {
-		return b.readIndex(ctx, e)
+		x, err := b.readIndex(ctx, e)
+		return x, e.withOffsets(err)
 	})
 }
 

@@ -393,7 +393,7 @@ func TestDamagedObjectIsNamedAndNeverSkipped(t *testing.T) {
 				t.Errorf("%s: a fetch got error %d and %d bytes", kind, p.ErrorCode, len(p.RecordBatches))
 			}
 			_, err := c.native().Read(ctx, client.Stream{Name: "t"}, 0, client.ReadOptions{From: 10})
-			if !strings.Contains(fmt.Sprint(err), name) {
+			if text := fmt.Sprint(err); !strings.Contains(text, name) || !strings.Contains(text, "offsets 10 to 19") {
 				t.Errorf("%s: a native read got %v", kind, err)
 			}
 			if c.metric(node, "felix_tier_damaged_shards") != 1 {
