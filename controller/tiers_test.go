@@ -282,7 +282,8 @@ func (f testFleet) randomAssignmentCommand(rng *rand.Rand) metadata.Command {
 		step.Replicas = with(p.Replicas, b)
 	}
 	commands := []metadata.Command{
-		fleet, f.registration(b), replaced, metadata.AbandonShard{Topic: id},
+		fleet, f.registration(b), replaced,
+		metadata.AbandonShard{Topic: id},
 		metadata.ReportLostReplicas{Broker: b, Shards: []ids.ShardID{{Topic: id}}},
 		metadata.ReassignPartitions{Changes: []metadata.Reassignment{{Topic: id, Replicas: brokerSet{b, b%4 + 1}}}},
 		metadata.AlterPartitions{Broker: p.Leader, Changes: []metadata.PartitionChange{step}},

@@ -51,7 +51,7 @@ func (c Cleanup) Issue(policy log.Config) error {
 	}
 	// Tiering may have been switched on since the plan was made.
 	start := min(c.permit.Start, r.highWatermark, r.Term().localStartLimit())
-	c.permit.Start = 0                                                 // advanceStart stores it first
+	c.permit.Start = 0 // advanceStart stores it first
 	r.log.Grant(c.permit)
 	if start <= r.start {
 		return nil

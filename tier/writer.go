@@ -95,7 +95,9 @@ func (w *objectWriter) addBatches(data []byte, to ids.Offset) error {
 }
 
 // fillGap adds an empty batch toward end, so that a reader can tell a removed record from a lost one.
-func (w *objectWriter) fillGap(end ids.Offset) error { return w.addEmpty(end, w.log.EpochAt(w.chunk.End)) }
+func (w *objectWriter) fillGap(end ids.Offset) error {
+	return w.addEmpty(end, w.log.EpochAt(w.chunk.End))
+}
 
 func (w *objectWriter) addEmpty(end ids.Offset, epoch ids.LeaderEpoch) error {
 	from := w.chunk.End

@@ -48,7 +48,8 @@ func (c *TopicConfig) CheckTiering(wasTiered bool) error {
 	}
 	return cmp.Or(
 		c.checkLocalLimit("retention.bytes", c.LocalRetentionBytes, c.RetentionBytes),
-		c.checkLocalLimit("retention.ms", c.LocalRetentionMs, c.RetentionMs))
+		c.checkLocalLimit("retention.ms", c.LocalRetentionMs, c.RetentionMs),
+	)
 }
 
 // checkLocalLimit compares the named retention config, whose value is total, with its local counterpart.

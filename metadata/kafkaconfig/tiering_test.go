@@ -25,9 +25,17 @@ func TestLocalLimitsAreCheckedOnlyForTieredTopics(t *testing.T) {
 		local, total       int64
 		copyDisable, valid bool
 	}{
-		{-2, 10, false, true}, {10, 10, false, true}, {11, 10, false, false}, {-1, 10, false, false},
-		{-1, -1, false, true}, {5, -1, false, true},
-		{-2, 10, true, true}, {10, 10, true, true}, {5, 10, true, false}, {5, -1, true, false}, {-1, -1, true, true},
+		{-2, 10, false, true},
+		{10, 10, false, true},
+		{11, 10, false, false},
+		{-1, 10, false, false},
+		{-1, -1, false, true},
+		{5, -1, false, true},
+		{-2, 10, true, true},
+		{10, 10, true, true},
+		{5, 10, true, false},
+		{5, -1, true, false},
+		{-1, -1, true, true},
 	} {
 		for _, config := range []TopicConfig{
 			{LocalRetentionMs: c.local, RetentionMs: c.total, LocalRetentionBytes: sameAsTotal},

@@ -42,7 +42,9 @@ func (c *tieredCluster) fill(configs ...string) {
 
 // failStore makes every request to the store fail.
 func (c *tieredCluster) failStore() {
-	c.store.SetHook(func(context.Context, storetest.Op, string, func() error) error { return errors.New("connection refused") })
+	c.store.SetHook(func(context.Context, storetest.Op, string, func() error) error {
+		return errors.New("connection refused")
+	})
 }
 
 func (c *tieredCluster) delayStore(d time.Duration) {
