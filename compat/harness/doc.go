@@ -13,4 +13,5 @@
 //	PEER_LOG    if set, temporary directories and their logs are kept
 //	FELIX_BIN   the Felix binary (default bin/felix in the repository)
 //	KAFKA_JARS  the directory of Kafka's jars (default: the cache that compat/install.sh fills)
+//	WEED_BIN    the SeaweedFS binary of [StartS3] (default: in the same cache)
 package harness
