@@ -104,6 +104,12 @@ build_java bin/java clients/java
 # --- native: the identity provider for felixctl login and the console ---
 install_node native/oidc
 
+# --- raw: the plug-in that gives Apache Kafka tiered storage in a directory ---
+if [ ! -e "$jars/tiered/kafka-storage-4.4.0-test-fixtures.jar" ]; then
+  mvn -q -B -f harness/pom.xml dependency:copy -Dartifact=org.apache.kafka:kafka-storage:4.4.0:jar:test-fixtures \
+    -DoutputDirectory="$PWD/$jars/tiered"
+fi
+
 # --- streams: the Kafka Streams word count application ---
 build_java bin/streams streams/java
 
@@ -115,7 +121,7 @@ apt e2fsprogs mkfs.ext4
 # --- console: the browser ---
 apt chromium chromium
 
-# --- backup: SeaweedFS, an S3 server ---
+# --- backup, tiered and the cluster campaign: SeaweedFS, an S3 server ---
 weed=.cache/seaweedfs-4.18
 if [ ! -x "$weed/bin/weed" ]; then
   command -v micromamba >/dev/null || { echo "install.sh: put micromamba on the PATH to install SeaweedFS" >&2; exit 1; }

@@ -21,9 +21,9 @@ var _ = register(
 	Case{ID: "list-offsets.disorder", What: "timestamps that descend: first offset with a timestamp >= t", Want: "0"},
 	Case{ID: "list-offsets.max", What: "ListOffsets -3 (v7)", Want: "3 with the maximum timestamp"},
 	Case{ID: "list-offsets.max-empty", What: "ListOffsets -3 on an empty topic", Want: "0; -1 at -1"},
-	Case{ID: "list-offsets.local", What: "ListOffsets -4 (v8)", Want: "0; 0 at -1"},
-	Case{ID: "list-offsets.tiered", What: "ListOffsets -5 (v9)", Want: "0; -1 at -1"},
-	Case{ID: "list-offsets.pending", What: "ListOffsets -6 (v11)", Want: "0; -1 at -1"},
+	Case{ID: "list-offsets.local", What: "ListOffsets -4 (v8) of an untiered topic", Want: "0; 0 at -1"},
+	Case{ID: "list-offsets.tiered", What: "ListOffsets -5 (v9) of an untiered topic", Want: "0; -1 at -1"},
+	Case{ID: "list-offsets.pending", What: "ListOffsets -6 (v11) of an untiered topic", Want: "0; -1 at -1"},
 	Case{ID: "list-offsets.max-v6", What: "ListOffsets -3 (v6)", Want: "UNSUPPORTED_VERSION (35)"},
 	Case{
 		ID:   "list-offsets.local-v7",
