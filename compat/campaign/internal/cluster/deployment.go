@@ -52,13 +52,19 @@ type deployment struct {
 	// idleLeaderStreams pauses writes to Leader streams, whose followers then become promotable.
 	idleLeaderStreams atomic.Bool
 	retention         retentionPolicy
-	production        *production // nil in development mode
+	production        *production  // nil in development mode
+	store             *objectStore // nil without tiered storage
 }
 
 // open starts the nodes and connects the clients. The caller must call close, even after an error.
 func (d *deployment) open(ctx context.Context) error {
 	if err := d.createNodes(ctx); err != nil {
 		return err
+	}
+	if d.store != nil {
+		if err := d.store.open(ctx, d); err != nil {
+			return err
+		}
 	}
 	if err := d.startStopped(); err != nil {
 		return err
@@ -157,6 +163,9 @@ func (d *deployment) close() (err error) {
 			err = errors.Join(err, n.process.Kill())
 		}
 		err = errors.Join(err, syscall.Unmount(n.volume.mountPoint, syscall.MNT_DETACH))
+	}
+	if d.store != nil {
+		err = errors.Join(err, d.store.close())
 	}
 	return err
 }

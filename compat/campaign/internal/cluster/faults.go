@@ -19,6 +19,7 @@ const (
 	oneNode  scope = iota // the victim's shards must fail over
 	degraded              // the victim may keep its shards
 	allNodes
+	noNode // only the object store
 )
 
 // fault is a failure that the cluster must survive.
@@ -83,6 +84,8 @@ var faults = []fault{
 	{name: "large-packets", scope: degraded, inject: dropLargePackets},
 	{name: "stalled-disk", inject: stallDisk(time.Hour)},
 	{name: "slow-disk", scope: degraded, inject: stallDisk(475 * time.Millisecond)},
+	{name: "store-outage", scope: noNode, inject: disturbStore((*harness.S3Proxy).Cut)},
+	{name: "store-stall", scope: noNode, inject: disturbStore((*harness.S3Proxy).Stall)},
 }
 
 func kill(t target) (func() error, error) { return nil, t.victim.kill() }

@@ -33,6 +33,7 @@ type node struct {
 	dir     string           // of the run
 	binary  string           // used by the next start
 	process *harness.Process // nil while the node is stopped
+	env     []string         // settings for every start
 	nextEnv []string         // settings for the next start only
 	etc     string           // in production, the directory with felix.yml and the certificates
 	volume  volume
@@ -95,7 +96,7 @@ func (n *node) start() (err error) {
 	n.process, err = harness.Command{
 		Argv: append(strings.Fields(n.enter()+"unshare --mount --propagation slave sh -c"), script, n.path(".boot"),
 			n.binary, "serve", "--config", config),
-		Env:     append(env, n.nextEnv...),
+		Env:     slices.Concat(env, n.env, n.nextEnv),
 		LogPath: n.path(".log"), NewSession: true,
 	}.Start()
 	n.nextEnv = nil

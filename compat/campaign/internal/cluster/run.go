@@ -52,6 +52,13 @@ func Run(ctx context.Context, o campaign.Options) (campaign.Result, error) {
 	r := &faultScenario{
 		runner: newRunner(o, layout{hosts: o.Nodes, initial: o.Nodes, controllers: o.Nodes}), byName: map[string]int{},
 	}
+	tiered, err := regexp.MatchString(o.Workloads, tieredStream)
+	if err != nil {
+		return campaign.Result{}, err
+	}
+	if tiered {
+		r.store = &objectStore{}
+	}
 	// Only the source can be built with an adjustable clock.
 	prebuilt := os.Getenv("FELIX_BIN") != ""
 	stepsClock := func(f fault) bool { return strings.HasPrefix(f.name, clockPrefix) }
@@ -61,6 +68,7 @@ func Run(ctx context.Context, o campaign.Options) (campaign.Result, error) {
 		case !slices.ContainsFunc(strings.Split(o.Only, ","), selects):
 		case f.fsyncModes != nil && !slices.Contains(f.fsyncModes, o.FsyncMode()):
 		case prebuilt && stepsClock(f):
+		case f.scope == noNode && !tiered:
 		default:
 			r.faults = append(r.faults, f)
 		}
@@ -69,7 +77,6 @@ func Run(ctx context.Context, o campaign.Options) (campaign.Result, error) {
 		return campaign.Result{}, errors.New("-only must match a fault that can run, and -nodes must be 3 or 5")
 	}
 	if slices.ContainsFunc(r.faults, stepsClock) {
-		var err error
 		if r.binary, err = buildWithAdjustableClock(ctx, o.Out); err != nil {
 			return campaign.Result{}, err
 		}
@@ -164,7 +171,16 @@ func shuffled[T any](random *rand.Rand, s []T) []T {
 	return s
 }
 
-// round injects one or two faults, ends them and waits for the cluster to recover.
+// drawStoreFault returns a fault of the object store for a third of the rounds, to overlap with first.
+func (r *faultScenario) drawStoreFault(random *rand.Rand, first fault) []fault {
+	candidates := slices.DeleteFunc(shuffled(random, r.faults), func(f fault) bool { return f.scope != noNode })
+	if len(candidates) == 0 || first.scope == noNode || random.IntN(3) != 0 {
+		return nil
+	}
+	return candidates[:1]
+}
+
+// round injects up to three faults, ends them and waits for the cluster to recover.
 func (r *faultScenario) round(ctx context.Context, random *rand.Rand) error {
 	drawn, nodes := r.draw(random), shuffled(random, r.nodes)
 	// A brief fault ends while the failover may still be in progress. The others outlast the lease.
@@ -188,7 +204,7 @@ func (r *faultScenario) round(ctx context.Context, random *rand.Rand) error {
 	}
 	var heals []func() error
 	var unavailable []*node
-	for i, f := range drawn {
+	for i, f := range slices.Concat(drawn, r.drawStoreFault(random, first)) {
 		heal, err := r.inject(ctx, f, targetOf(i))
 		if err != nil {
 			return fmt.Errorf("%s: %w", f.name, err)
@@ -255,7 +271,11 @@ func (r *faultScenario) inject(ctx context.Context, f fault, t target) (heal fun
 		}
 	}
 	r.injected++
-	logf("fault %d/%d: %s %s", r.injected, r.o.Rounds, f.name, t.victim.name)
+	victim := t.victim.name
+	if f.scope == noNode {
+		victim = "for all nodes"
+	}
+	logf("fault %d/%d: %s %s", r.injected, r.o.Rounds, f.name, victim)
 	if heal, err = f.inject(t); err == nil && f.damage != nil {
 		if reason := redundant(ctx); reason != nil {
 			logf("  keeping the data: %v", reason)

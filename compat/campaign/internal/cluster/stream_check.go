@@ -35,11 +35,21 @@ func newStreamChecker(readers ...string) *streamChecker {
 func (c *streamChecker) observe(reader string, shard int32, offset int64, value []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	i, got := c.read[reader][shard], readRecord{offset, string(value)}
+	c.observeLocked(reader, shard, c.read[reader][shard], readRecord{offset, string(value)})
 	c.read[reader][shard]++
+}
+
+// observeAt is like observe for a reader that counts its records itself. It has received i before this one.
+func (c *streamChecker) observeAt(reader string, shard int32, i int, offset int64, value []byte) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.observeLocked(reader, shard, i, readRecord{offset, string(value)})
+}
+
+func (c *streamChecker) observeLocked(reader string, shard int32, i int, got readRecord) {
 	if i == len(c.records[shard]) {
 		c.records[shard] = append(c.records[shard], got)
-		c.Record(shard, offset, value)
+		c.Record(shard, got.offset, []byte(got.value))
 	} else if want := c.records[shard][i]; got != want {
 		c.Failf("shard %d: %s got %.24q at offset %d, but an earlier reader got %.24q at offset %d",
 			shard, reader, got.value, got.offset, want.value, want.offset)

@@ -30,14 +30,19 @@ func (s streamReader) readKafka(ctx context.Context, reader string, opts ...kgo.
 	s.loops.repeat(ctx, 50*time.Millisecond, func(ctx context.Context) {
 		fetches := cl.PollFetches(ctx)
 		fetches.EachError(func(_ string, shard int32, err error) {
-			rejected := errors.As(err, new(*kerr.Error)) && !kerr.IsRetriable(err)
-			if rejected || errors.As(err, new(*kgo.ErrDataLoss)) {
+			if isFatalFetchError(err) {
 				s.failf("shard %d: %s: %v", shard, reader, err)
 			}
 		})
 		fetches.EachRecord(func(r *kgo.Record) { s.observe(reader, r.Partition, r.Offset, r.Value) })
 	})
 	return nil
+}
+
+// isFatalFetchError reports whether a consumer would have to stop or reset its position.
+func isFatalFetchError(err error) bool {
+	rejected := errors.As(err, new(*kerr.Error)) && !kerr.IsRetriable(err)
+	return rejected || errors.As(err, new(*kgo.ErrDataLoss))
 }
 
 func (s streamReader) readNative(ctx context.Context) error {

@@ -45,7 +45,8 @@ func newWorkloads(nodes int) map[string]workload {
 		"compaction-quorum": newCleanupWorkload("compaction-quorum", "Quorum", true),
 		"compaction-leader": newCleanupWorkload("compaction-leader", "Leader", true),
 
-		lockCache: &lockWorkload{},
+		lockCache:    &lockWorkload{},
+		tieredStream: newTieredWorkload(),
 
 		"default-stream": &streamWorkload{name: "default-stream", defaults: "stream"},
 		"default-topic":  &streamWorkload{name: "default-topic", defaults: "topic"},
