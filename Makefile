@@ -142,7 +142,7 @@ verify-fuzz: ## Run every fuzz target for two seconds.
 .PHONY: verify-campaigns
 verify-campaigns: ## Run short kill, cluster, upgrade and maintenance campaigns with new seeds. It needs root.
 	$(MAKE) campaign KIND=kill N=10 SEED=$(RANDOM_SEED) ARGS=-ledger=
-	$(MAKE) campaign KIND=cluster N=26 SEED=$(RANDOM_SEED) ARGS=-ledger=
+	$(MAKE) campaign KIND=cluster N=40 SEED=$(RANDOM_SEED) ARGS=-ledger=
 	$(MAKE) campaign KIND=upgrade SEED=$(RANDOM_SEED) ARGS=-ledger=
 	$(MAKE) campaign KIND=maintenance ARGS=-ledger=
 
@@ -203,7 +203,7 @@ fuzz: ## Run every fuzz target in turn for FUZZTIME each: make fuzz FUZZTIME=10m
 compat: build ## Run real clients and applications against a server: make compat PEER=felix|kafka|host:port.
 	compat/install.sh
 	cd compat && PEER='$(PEER)' $(GO) test -count=1 -timeout 30m -run '$(RUN)' ./raw/... ./clients/...
-	cd compat && PEER='$(PEER)' $(GO) test -count=1 -timeout 30m -p 1 -run '$(RUN)' ./streams/... ./connect/... ./native/... ./goclient/... ./queues/... ./schemas/... ./exhaustion/... ./production/... ./zones/... ./tour/... ./deploy/... ./backup/... ./mirror/... ./console/...
+	cd compat && PEER='$(PEER)' $(GO) test -count=1 -timeout 30m -p 1 -run '$(RUN)' ./streams/... ./connect/... ./native/... ./goclient/... ./queues/... ./schemas/... ./exhaustion/... ./production/... ./zones/... ./tour/... ./deploy/... ./backup/... ./tiered/... ./mirror/... ./console/...
 	cd compat && $(GO) test -count=1 -timeout 30m -run '$(RUN)' ./postgres/...
 
 .PHONY: test-kubernetes
