@@ -56,9 +56,10 @@ func StartS3(ctx context.Context, dir string) (*S3, error) {
 	}
 	s := &S3{p, host + ":8333"}
 	err = p.WaitReady(ctx, func() bool {
-		// Writing a file through the filer creates the bucket. Uploads may then wait 15 s while the master warms up.
+		// Writing a file through the filer creates the bucket. It is too large to be stored with the file's metadata, so
+		// it also waits for the first volume, which takes up to 15 s.
 		file := "http://" + host + ":8888/buckets/" + S3Bucket + "/ready"
-		if _, err := transfer(ctx, http.MethodPut, file, "ready", io.Discard); err != nil {
+		if _, err := transfer(ctx, http.MethodPut, file, strings.Repeat("ready", 200_000), io.Discard); err != nil {
 			return false
 		}
 		_, err := s.List(ctx, "")

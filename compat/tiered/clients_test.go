@@ -49,12 +49,11 @@ func (c *cluster) consume(name, isolation string, want []string) (wait func()) {
 	return func() {
 		c.t.Helper()
 		err := cmd.Wait()
-		got := strings.Fields(stdout.String())
-		if err != nil || !slices.Equal(got, want) {
-			same := 0
-			for same < min(len(got), len(want)) && got[same] == want[same] {
-				same++
-			}
+		got, same := slices.Collect(strings.Lines(stdout.String())), 0
+		for same < min(len(got), len(want)) && got[same] == string(value(want[same]))+"\n" {
+			same++
+		}
+		if err != nil || same != len(want) || same != len(got) {
 			c.t.Errorf("%s, %s: got %d of %d records, the first %d as expected: %v\n%s",
 				name, isolation, len(got), len(want), same, err, &stderr)
 		}

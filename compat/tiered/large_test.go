@@ -42,6 +42,8 @@ func TestDiskUseStaysBounded(t *testing.T) {
 
 	// The limit allows for two segments and for uploads that lag by five seconds.
 	const logLimit = largeLocalBytes + 2*largeSegmentBytes + 5*largeBytesPerSecond
+	// A download is written before it evicts older ones, and a reader has up to five of 4 MiB in flight.
+	const cacheLimit = largeCacheBytes + 20<<20
 	for _, phase := range []struct {
 		name string
 		run  func()
@@ -58,8 +60,8 @@ func TestDiskUseStaysBounded(t *testing.T) {
 		t.Logf("%s: %.1f s; peak %d MiB of logs and %d MiB of cache; peak RSS so far %d MiB; %.0f MB downloaded so far",
 			phase.name, time.Since(start).Seconds(), logs>>20, cache>>20, memory.PeakRSS>>20,
 			c.metric("felix_tier_downloaded_bytes_total")/1e6)
-		if logs == 0 || logs > logLimit || cache > largeCacheBytes {
-			t.Errorf("%s: want at most %d MiB of logs and %d MiB of cache", phase.name, logLimit>>20, largeCacheBytes>>20)
+		if logs == 0 || logs > logLimit || cache > cacheLimit {
+			t.Errorf("%s: want at most %d MiB of logs and %d MiB of cache", phase.name, logLimit>>20, cacheLimit>>20)
 		}
 	}
 }
@@ -69,8 +71,7 @@ func (c *cluster) peakDiskUse(f func()) (logs, cache int64) {
 	dir := filepath.Join(c.DataDir(), c.Nodes[0].ID)
 	ctx, cancel := context.WithCancel(c.t.Context())
 	var wg sync.WaitGroup
-	defer wg.Wait()
-	defer cancel()
+	defer cancel() // f may end the test
 	wg.Go(func() {
 		for harness.Sleep(ctx, 50*time.Millisecond) == nil {
 			logs = max(logs, directoryBytes(filepath.Join(dir, "shards")))

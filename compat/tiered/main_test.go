@@ -1,6 +1,7 @@
 package tiered
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -114,8 +115,15 @@ func (c *cluster) dial(opts ...kgo.Opt) *kgo.Client {
 	return cl
 }
 
-// value returns the value of a record, which is its label padded with spaces.
-func value(label string) []byte { return fmt.Appendf(nil, "%-*s", recordBytes, label) }
+// padding has no line break. It is random, because SeaweedFS spends much CPU time on data that looks compressible.
+var padding = func() []byte {
+	b := make([]byte, recordBytes)
+	_, _ = rand.Read(b) // never fails
+	return bytes.ReplaceAll(b, []byte("\n"), []byte(" "))
+}()
+
+// value returns the value of the record with the given label.
+func value(label string) []byte { return append([]byte(label+" "), padding[len(label)+1:]...) }
 
 // labels returns the labels kind-from to kind-end, exclusive.
 func labels(kind string, from, end int) (all []string) {
