@@ -12,63 +12,78 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"time"
 )
 
 // S3Bucket is the only bucket of an S3 server.
 const S3Bucket = "felix"
 
-// s3Identities lets anyone read, so that tests can inspect the bucket with plain HTTP. Writes must be signed.
+// s3Identities lets anyone read, so that tests can inspect the bucket with plain HTTP. Writes must be signed,
+// except that of the readiness check.
 const s3Identities = `{"identities": [
 	{"name": "felix", "actions": ["Admin"], "credentials": [{"accessKey": "felix", "secretKey": "test-secret"}]},
-	{"name": "anonymous", "actions": ["Read", "List"]}
+	{"name": "anonymous", "actions": ["Read", "List", "Write:felix/ready*"]}
 ]}`
-
-var s3Started atomic.Int64
 
 // S3 is a SeaweedFS server.
 type S3 struct {
 	*Process
 	Addr string // host and port of the S3 API
+
+	ports []int
 }
 
 // StartS3 starts SeaweedFS with its data and log in the existing directory dir, and waits until S3Bucket accepts
 // writes. The caller must kill it.
 func StartS3(ctx context.Context, dir string) (*S3, error) {
-	// No other process binds this address, and the default ports are below the ephemeral range.
-	host := fmt.Sprintf("127.%d.%d.%d", 128+s3Started.Add(1)%128, os.Getpid()>>8&255, os.Getpid()&255)
 	weed := cmp.Or(os.Getenv("WEED_BIN"), filepath.Join(ModuleDir(), ".cache", "seaweedfs-4.18", "bin", "weed"))
 	identities := filepath.Join(dir, "identities.json")
-	if err := os.WriteFile(identities, []byte(s3Identities), 0o600); err != nil {
+	// Each port must be unique, even on another address: SeaweedFS names its Unix sockets in /tmp after them.
+	services := []string{"s3", "filer", "master", "volume"}
+	ports, err := FreePorts(2 * len(services))
+	if err := errors.Join(err, os.WriteFile(identities, []byte(s3Identities), 0o600)); err != nil {
 		return nil, err
 	}
+	argv := []string{
+		weed, "-logtostderr", "server", "-s3", "-s3.config=" + identities, "-s3.port.iceberg=0", "-dir=" + dir,
+		"-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.peers=none", "-master.volumeSizeLimitMB=1024",
+		"-volume.max=64", "-volume.minFreeSpace=0",
+	}
+	for i, name := range services {
+		argv = append(argv, fmt.Sprintf("-%s.port=%d", name, ports[2*i]), fmt.Sprintf("-%s.port.grpc=%d", name, ports[2*i+1]))
+	}
 	p, err := Command{
-		Argv: []string{
-			weed, "-logtostderr", "server", "-s3", "-s3.config=" + identities, "-s3.port.iceberg=0", "-dir=" + dir,
-			"-ip=" + host, "-ip.bind=" + host, "-master.peers=none", "-master.volumeSizeLimitMB=1024",
-			"-volume.port=9340", "-volume.max=64", "-volume.minFreeSpace=0",
-		},
-		LogPath: filepath.Join(dir, "log"), NewSession: true, PollInterval: 100 * time.Millisecond,
+		Argv: argv, LogPath: filepath.Join(dir, "log"), NewSession: true, PollInterval: 100 * time.Millisecond,
 	}.Start()
 	if err != nil {
 		return nil, fmt.Errorf("%w (run compat/install.sh or set WEED_BIN)", err)
 	}
-	s := &S3{p, host + ":8333"}
+	s := &S3{Process: p, Addr: fmt.Sprint("127.0.0.1:", ports[0]), ports: ports}
+	// Writing a file through the filer creates the bucket. The first upload then waits up to 15 s for a volume.
 	err = p.WaitReady(ctx, func() bool {
-		// Writing a file through the filer creates the bucket. It is too large to be stored with the file's metadata, so
-		// it also waits for the first volume, which takes up to 15 s.
-		file := "http://" + host + ":8888/buckets/" + S3Bucket + "/ready"
-		if _, err := transfer(ctx, http.MethodPut, file, strings.Repeat("ready", 200_000), io.Discard); err != nil {
+		file := fmt.Sprintf("http://127.0.0.1:%d/buckets/%s/ready", ports[2], S3Bucket)
+		if _, err := transfer(ctx, http.MethodPut, file, "ready", io.Discard); err != nil {
 			return false
 		}
-		_, err := s.List(ctx, "")
+		_, err := transfer(ctx, http.MethodPut, s.url("/ready"), strings.Repeat("ready", 200_000), io.Discard)
 		return err == nil
 	})
 	if err != nil {
-		return nil, errors.Join(err, p.Kill())
+		return nil, errors.Join(err, s.Kill())
 	}
 	return s, nil
+}
+
+// Kill sends SIGKILL, waits for the server to exit and removes its Unix sockets.
+func (s *S3) Kill() error {
+	err := s.Process.Kill()
+	for _, port := range s.ports {
+		sockets, _ := filepath.Glob(fmt.Sprintf("/tmp/seaweedfs-*-%d.sock", port)) // the pattern is valid
+		for _, path := range sockets {
+			err = errors.Join(err, os.Remove(path))
+		}
+	}
+	return err
 }
 
 // S3Env returns the environment variables with which Felix reaches an S3 or an S3Proxy at addr.
