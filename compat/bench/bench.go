@@ -36,6 +36,9 @@ type bench struct {
 	quick    bool
 	profiles string // directory for CPU profiles; empty for none
 	run      report.Run
+	// The size and the replication factor of the partition in tiered/replace-disk.
+	replacedGB       float64
+	replacedReplicas int
 
 	scenarios []*report.Scenario
 	saved     int                       // number of scenarios that are complete
@@ -75,6 +78,7 @@ var benchmarks = []benchmark{
 // optionalBenchmarks take a long time and much disk space. They run only if -bench names them without a wildcard.
 var optionalBenchmarks = []benchmark{
 	{"storage", (*bench).storage, false},
+	{"tiered", (*bench).tiered, false},
 }
 
 // flags returns the command-line flags, which set the options of b.
@@ -86,7 +90,7 @@ func (b *bench) flags(root string) *flag.FlagSet {
 			return nil
 		})
 	}
-	list("bench", &b.patterns, "benchmarks or scenarios, such as produce,cache/tcp/*-1 (default all but storage)")
+	list("bench", &b.patterns, "benchmarks or scenarios, such as produce,cache/tcp/*-1 (default all but storage, tiered)")
 	list("servers", &b.servers, "servers, such as kafka,felix (default all but the optional ones)")
 	fs.IntVar(&b.trials, "trials", 5, "trials per server")
 	fs.IntVar(&b.repeats, "repeats", 2, "maximum repetitions of a trial with too much steal time")
@@ -96,6 +100,8 @@ func (b *bench) flags(root string) *flag.FlagSet {
 	fs.StringVar(&b.in.FelixBinary, "felix", filepath.Join(root, "bin", "felix"), "Felix's binary")
 	fs.StringVar(&b.baseline, "baseline", "", "a second Felix binary to compare with, in alternating trials")
 	fs.StringVar(&b.results, "results", "", "save results in this directory instead; implies -no-docs")
+	fs.Float64Var(&b.replacedGB, "tiered-gb", 10, "gigabytes in tiered/replace-disk")
+	fs.IntVar(&b.replacedReplicas, "tiered-replicas", 2, "replicas in tiered/replace-disk: 2 or 3")
 	return fs
 }
 

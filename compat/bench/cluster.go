@@ -223,13 +223,22 @@ func (c *cluster) awaitInSync(ctx context.Context, topic string, n int) error {
 // createTopic creates a topic with replicas on the first three nodes and returns its name. Only the first leaders nodes
 // lead its partitions.
 func (c *cluster) createTopic(ctx context.Context, partitions, leaders int) (string, error) {
+	return c.createTopicWith(ctx, partitions, leaders, min(clusterNodes, len(c.Nodes)), nil)
+}
+
+// createTopicWith is like createTopic, with replicas on the first factor nodes and the given configs.
+func (c *cluster) createTopicWith(
+	ctx context.Context, partitions, leaders, factor int, configs map[string]string,
+) (string, error) {
 	c.topics++
-	factor := min(clusterNodes, len(c.Nodes))
 	t := kmsg.CreateTopicsRequestTopic{Topic: "bench" + strconv.Itoa(c.topics), NumPartitions: -1, ReplicationFactor: -1}
 	for p := range partitions {
 		replicas := slices.Concat(c.brokerIDs[p%leaders:factor], c.brokerIDs[:p%leaders])
 		t.ReplicaAssignment = append(t.ReplicaAssignment,
 			kmsg.CreateTopicsRequestTopicReplicaAssignment{Partition: int32(p), Replicas: replicas})
+	}
+	for name, value := range configs {
+		t.Configs = append(t.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: name, Value: &value})
 	}
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.Topics = append(req.Topics, t)

@@ -49,6 +49,15 @@ func Values(size int) [][]byte {
 	return out
 }
 
+// RandomValues is like Values, but the values are not compressible.
+func RandomValues(size int) [][]byte {
+	values, rng := Values(size), rand.NewChaCha8([32]byte{})
+	for _, v := range values {
+		_, _ = rng.Read(v) // never fails
+	}
+	return values
+}
+
 // appendLine appends a JSON object that ends in an unterminated string, which Values pads or truncates.
 func appendLine(dst []byte, rng *rand.Rand, i int) []byte {
 	return fmt.Appendf(dst,

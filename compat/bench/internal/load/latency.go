@@ -13,7 +13,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/felixlog/felix/compat/bench/internal/gen"
 	"github.com/felixlog/felix/compat/bench/internal/hist"
 )
 
@@ -50,7 +49,7 @@ type openLoop struct {
 }
 
 func newOpenLoop(spec *Spec) *openLoop {
-	return &openLoop{spec: spec, values: gen.Values(spec.RecordBytes)}
+	return &openLoop{spec: spec, values: spec.values()}
 }
 
 func (f *openLoop) addProducer(ctx context.Context, opts ...kgo.Opt) error {

@@ -7,7 +7,6 @@ import (
 	"io"
 	"time"
 
-	"github.com/felixlog/felix/compat/bench/internal/gen"
 	"github.com/felixlog/felix/compat/bench/internal/rawkafka"
 )
 
@@ -165,7 +164,7 @@ func runRawProduce(ctx context.Context, spec *Spec, out io.Writer) (*Result, err
 	if err != nil {
 		return nil, err
 	}
-	values := gen.Values(spec.RecordBytes)
+	values := spec.values()
 	for _, c := range clients {
 		c.batch = rawkafka.NewBatch(values, spec.BatchBytes)
 		if c.producer, err = c.conn.InitProducer(stallTimeout); err != nil {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/felixlog/felix/compat/bench/internal/gen"
 	"github.com/felixlog/felix/compat/bench/internal/hist"
 )
 
@@ -52,6 +53,8 @@ type Spec struct {
 	// WarmSeconds and Seconds limit the same phases by time. Zero means no limit.
 	WarmSeconds float64 `json:"warm_seconds"`
 	Seconds     float64 `json:"seconds"`
+	// Random makes the values of the raw client and of open loops incompressible.
+	Random bool `json:"random,omitempty"`
 	// Once makes Consume stop at the end of the topic, instead of starting again.
 	Once bool    `json:"once,omitempty"`
 	Rate float64 `json:"rate"` // total records per second
@@ -81,6 +84,14 @@ func (s *Spec) TopicNames() []string {
 		names[i] = fmt.Sprintf("%s-%03d", s.Topic, i)
 	}
 	return names
+}
+
+// values returns the pool of record values.
+func (s *Spec) values() [][]byte {
+	if s.Random {
+		return gen.RandomValues(s.RecordBytes)
+	}
+	return gen.Values(s.RecordBytes)
 }
 
 // Quantiles are latencies in milliseconds.

@@ -139,6 +139,7 @@ func (c *Conn) ReceiveAck(timeout time.Duration) error {
 func (c *Conn) Fetch(from Partition, offset int64, timeout time.Duration) (*kmsg.FetchResponseTopicPartition, error) {
 	req := kmsg.NewPtrFetchRequest()
 	req.Version, req.MinBytes, req.MaxBytes, req.SessionEpoch = 11, 1, 50<<20, -1
+	req.MaxWaitMillis = 500 // otherwise a reader of tiered records would spin during each download
 	p := kmsg.NewFetchRequestTopicPartition()
 	p.Partition, p.FetchOffset, p.PartitionMaxBytes = from.Index, offset, 1<<20
 	req.Topics = []kmsg.FetchRequestTopic{{Topic: from.Topic, Partitions: []kmsg.FetchRequestTopicPartition{p}}}

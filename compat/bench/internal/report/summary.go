@@ -133,6 +133,7 @@ func (h headline) includes(peer string) bool {
 var references = map[string]string{
 	"baseline": "an earlier build of Felix", "felix, alone": "the tenant alone", "felix, leader": "the leader",
 	"felix, empty": "a cache with one key", "felix, 8 GB": "the restart with 8 GB",
+	"felix, untiered": "an untiered topic", "felix, HTTP download": "a plain download",
 }
 
 func displayName(peer string) string { return cmp.Or(products[peer], references[peer], peer) }
