@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -47,15 +48,18 @@ func objectError(verb, name string, err error) error {
 	return &storeError{errcode.New(errcode.StorageFailed, fmt.Sprintf("cannot %s object %s: %s", verb, name, cause)), err}
 }
 
-// withOffsets adds e's offsets to an error about a missing or corrupt object, so that an operator can skip them.
-func (e *entry) withOffsets(err error) error {
+// withOffsets adds the offsets from base to end to an error about a missing or corrupt object, so that an operator can
+// skip them. It keeps any offsets that err already has.
+func withOffsets(err error, base, end ids.Offset) error {
 	damage, ok := errors.AsType[*storeError](err)
-	if !ok || !isDamage(err) {
+	if !ok || !isDamage(err) || strings.HasSuffix(damage.Error(), ")") {
 		return err
 	}
-	text := fmt.Sprintf("%s (offsets %d to %d)", damage.public, e.Offset, e.End-1)
+	text := fmt.Sprintf("%s (offsets %d to %d)", damage.public, base, end-1)
 	return &storeError{errcode.New(errcode.StorageFailed, text), damage.cause}
 }
+
+func (e *entry) withOffsets(err error) error { return withOffsets(err, e.Offset, e.End) }
 
 // storeError has a public text and kind, and also matches its cause.
 type storeError struct {
@@ -156,20 +160,6 @@ func (b bucket) readUnlisted(ctx context.Context, id objectID, size int64) (*ind
 		return nil, b.corrupt(e.name())
 	}
 	return b.readIndex(ctx, &e)
-}
-
-// checkSize fails unless an object exists with the given size.
-func (b bucket) checkSize(ctx context.Context, name string, want int64) error {
-	ctx, cancel := withTimeout(ctx, 0)
-	defer cancel()
-	size, err := b.store.Size(ctx, b.dir+name)
-	if err == nil && size != want {
-		err = errCorrupt
-	}
-	if err != nil {
-		return objectError("find", b.dir+name, err)
-	}
-	return nil
 }
 
 func (b bucket) put(ctx context.Context, name string, data []byte) error {

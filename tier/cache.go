@@ -6,6 +6,7 @@ import (
 	"hash/crc32"
 	"os"
 	"path"
+	"slices"
 	"sort"
 	"strconv"
 	"sync"
@@ -26,6 +27,8 @@ import (
 const (
 	// cacheIdleTime is how long an unused item stays in the cache.
 	cacheIdleTime = 10 * time.Minute
+	// activeTime is how long after its last use a partly read chunk counts as being read.
+	activeTime = 30 * time.Second
 	// itemBytes and blockMemory approximate the memory that describes a cached item and one of its blocks.
 	itemBytes   = 256
 	blockMemory = 24
@@ -68,6 +71,7 @@ type chunk struct {
 	data    []byte
 
 	readAhead atomic.Bool // a read has started the download of the next chunks
+	finished  atomic.Bool // a read has reached the end
 }
 
 // cache holds downloaded data in two LRU lists, one limited by memory and one by disk space. Its files are never synced,
@@ -86,7 +90,8 @@ type cache struct {
 	named                  map[string]*item
 	chunks                 *btree.BTreeG[*item] // by end position
 	inMemory, onDisk       list.List[item]
-	memoryBytes, diskBytes int64
+	memoryBytes, diskBytes int64     // diskBytes includes the files that are being written
+	thrashedAt             time.Time // when a chunk that was being read had to be evicted
 }
 
 func newCache(opts *Options, memoryLimit int64) *cache {
@@ -110,7 +115,7 @@ func (c *cache) get(name string) any {
 }
 
 func (c *cache) put(name string, value any, bytes int64) {
-	c.add(&item{name: name, value: value, memoryBytes: itemBytes + bytes}, c.maxDiskBytes)
+	c.add(&item{name: name, value: value, memoryBytes: itemBytes + bytes})
 }
 
 // forget removes the item that is cached under name, if any.
@@ -137,39 +142,87 @@ func (c *cache) find(p position) *chunk {
 // putChunk adds ch with a copy of its batches.
 func (c *cache) putChunk(ch *chunk, batches []byte) {
 	it := &item{chunk: ch, memoryBytes: itemBytes + int64(blockMemory*len(ch.blocks)+abortedBytes*len(ch.aborted))}
-	ch.file = path.Join(c.dir, strconv.FormatInt(c.nextFile.Add(1), 10))
-	if c.diskFull() || c.writeFile(ch.file, batches) != nil {
-		// Consumers must be able to catch up while the disk is full.
-		ch.file, ch.data = "", append([]byte(nil), batches...)
-		it.memoryBytes += int64(len(batches))
-	} else {
-		it.diskBytes = int64(len(batches))
+	size := int64(len(batches))
+	if !c.diskFull() {
+		ch.file = c.reserveFile(size)
+		if c.writeFile(ch.file, batches) == nil {
+			it.diskBytes = size
+		} else {
+			c.mu.Lock()
+			c.diskBytes -= size
+			c.mu.Unlock()
+		}
 	}
-	diskLimit := c.maxDiskBytes
-	if space, err := vfs.VolumeSpace(c.dir); err == nil {
-		diskLimit = min(diskLimit, (space.FreeBytes+c.usedDiskBytes())/diskFraction)
+	if it.diskBytes == 0 { // consumers must be able to catch up while the disk is full
+		ch.file, ch.data = "", slices.Clone(batches)
+		it.memoryBytes += size
 	}
-	c.add(it, diskLimit)
+	c.add(it)
+}
+
+// reserveFile evicts chunks until size more bytes fit, and returns the name of a file for them. That is an evicted
+// chunk's if possible, because overwriting pages costs much less than freeing and allocating them.
+func (c *cache) reserveFile(size int64) string {
+	space, err := vfs.VolumeSpace(c.dir)
+	var files []string
+	c.mu.Lock()
+	limit := c.maxDiskBytes
+	if err == nil {
+		limit = min(limit, (space.FreeBytes+c.diskBytes)/diskFraction)
+	}
+	for c.onDisk.Len() > 0 && c.diskBytes+size > limit {
+		files = c.removeLocked(c.victimLocked(), files)
+	}
+	c.diskBytes += size
+	c.mu.Unlock()
+	if len(files) == 0 {
+		return path.Join(c.dir, strconv.FormatInt(c.nextFile.Add(1), 10))
+	}
+	c.removeFiles(files[1:])
+	return files[0]
+}
+
+// victimLocked returns the least recently used chunk on disk, but prefers one that no reader is in the middle of.
+func (c *cache) victimLocked() *item {
+	const maxScanned = 1024
+	now, scanned := time.Now(), 0
+	for it := range c.onDisk.All() {
+		if it.chunk.finished.Load() || now.Sub(it.usedAt) > activeTime {
+			return it
+		}
+		if scanned++; scanned == maxScanned {
+			break
+		}
+	}
+	c.thrashedAt = now
+	return c.onDisk.Front()
+}
+
+// isThrashing reports whether the cache is too small for the chunks that are being read.
+func (c *cache) isThrashing() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return !c.thrashedAt.IsZero() && time.Since(c.thrashedAt) < activeTime
 }
 
 func (c *cache) writeFile(name string, data []byte) error {
 	if err := c.fs.MkdirAll(c.dir, 0o700); err != nil {
 		return err
 	}
-	f, err := c.fs.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
+	f, err := c.fs.OpenFile(name, os.O_WRONLY|os.O_CREATE, 0o600)
+	if err == nil {
+		_, err = f.WriteAt(data, 0)
+		err = errors.Join(err, f.Truncate(int64(len(data))), f.Close())
 	}
-	_, err = f.WriteAt(data, 0)
-	if err = errors.Join(err, f.Close()); err != nil {
+	if err != nil {
 		_ = c.fs.Remove(name) // otherwise the next start does
 	}
 	return err
 }
 
-// add inserts it, and evicts the least recently used items that exceed the limits. The new item always stays, so that
-// its reader makes progress.
-func (c *cache) add(it *item, diskLimit int64) {
+// add inserts it, whose disk space is reserved, and evicts the least recently used items that exceed the memory limit.
+// The new item always stays, so that its reader makes progress.
+func (c *cache) add(it *item) {
 	var files []string
 	c.mu.Lock()
 	for old := c.conflictLocked(it); old != nil; old = c.conflictLocked(it) {
@@ -177,9 +230,6 @@ func (c *cache) add(it *item, diskLimit int64) {
 	}
 	for c.inMemory.Len() > 0 && c.memoryBytes+it.memoryBytes > c.memoryLimit {
 		files = c.removeLocked(c.inMemory.Front(), files)
-	}
-	for it.diskBytes > 0 && c.onDisk.Len() > 0 && c.diskBytes+it.diskBytes > diskLimit {
-		files = c.removeLocked(c.onDisk.Front(), files)
 	}
 	if it.chunk != nil {
 		c.chunks.Set(it)
@@ -191,7 +241,7 @@ func (c *cache) add(it *item, diskLimit int64) {
 		c.onDisk.PushBack(it, &it.onDisk)
 	}
 	it.usedAt = time.Now()
-	c.memoryBytes, c.diskBytes = c.memoryBytes+it.memoryBytes, c.diskBytes+it.diskBytes
+	c.memoryBytes += it.memoryBytes
 	c.memory.Charge(it.memoryBytes)
 	c.mu.Unlock()
 	c.removeFiles(files)
@@ -266,15 +316,17 @@ func (c *cache) expire(usedBy time.Time) {
 	c.removeFiles(files)
 }
 
-// drop removes ch, unless it has been evicted.
-func (c *cache) drop(ch *chunk) {
+// drop removes ch. It returns false if ch has been evicted.
+func (c *cache) drop(ch *chunk) bool {
 	var files []string
 	c.mu.Lock()
-	if it, ok := c.chunks.Get(&item{chunk: ch}); ok && it.chunk == ch {
+	it, ok := c.chunks.Get(&item{chunk: ch})
+	if ok = ok && it.chunk == ch; ok {
 		files = c.removeLocked(it, nil)
 	}
 	c.mu.Unlock()
 	c.removeFiles(files)
+	return ok
 }
 
 func (c *cache) usedDiskBytes() int64 {
@@ -332,7 +384,7 @@ func (c *cache) readBlocks(ch *chunk, blocks []block, p []byte) error {
 		return err
 	}
 	for _, b := range blocks {
-		if crc32.Checksum(p[:b.bytes], castagnoli) != b.checksum {
+		if crc32.Update(b.before, castagnoli, p[:b.bytes]) != b.after {
 			return errCorrupt
 		}
 		p = p[b.bytes:]

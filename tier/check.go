@@ -17,7 +17,7 @@ type Report struct {
 	// Start and End are the offsets that the store should have.
 	Start, End     ids.Offset
 	Objects, Bytes int64
-	// Damage has a message for each missing or corrupt object, and for each range of offsets without one.
+	// Damage has a message for each missing object or corrupt part of one, and for each range of offsets without one.
 	Damage []string
 	// Unlisted counts the objects that the manifest does not list. An upload in progress is among them.
 	Unlisted int
@@ -63,18 +63,26 @@ func (s *Service) checkObjects(ctx context.Context, b bucket, t *metadata.Tier, 
 	report := Report{Start: t.Start, End: t.End, Objects: t.Objects, Bytes: t.Bytes}
 	report.Unlisted = len(unlisted(s.opts.Metadata.Image().Tiering().StoreID, t, m, listing))
 	var mu sync.Mutex
-	damage := map[entry]error{}
+	damage := map[entry][]error{}
 	err = inParallel(ctx, m.from(t.Start), func(ctx context.Context, e entry) error {
-		err := b.checkListed(&e, listing)
-		if err == nil && readAll {
-			err = s.downloads.verify(ctx, b, &e)
-		}
-		if isDamage(err) {
+		record := func(err error) error {
+			if !isDamage(err) {
+				return err
+			}
 			mu.Lock()
 			defer mu.Unlock()
-			damage[e], err = err, nil
+			damage[e] = append(damage[e], e.withOffsets(err))
+			return nil
 		}
-		return err
+		if err := b.checkListed(&e, listing); err != nil || !readAll {
+			return record(err)
+		}
+		x, err := b.readIndex(ctx, &e)
+		for i := 0; err == nil && i < len(x.chunks) && x.chunks[i].Base < e.End; i++ {
+			// This bypasses the cache, which could hide damage.
+			err = record(s.downloads.readChunk(ctx, &location{bucket: b, entry: e, index: x, chunk: i}, func(*chunk, []byte) {}))
+		}
+		return record(err)
 	})
 	if err == nil && len(damage) > 0 {
 		err = s.opts.Confirm(ctx, s.opts.Now())
@@ -84,21 +92,12 @@ func (s *Service) checkObjects(ctx context.Context, b bucket, t *metadata.Tier, 
 	}
 	for _, e := range m {
 		// An object that has expired during the check is not lost.
-		if damage[e] != nil && !s.isObsolete(position{b.shard, t.Generation, e.End - 1}) {
-			report.Damage = append(report.Damage, e.withOffsets(damage[e]).Error())
+		for i := 0; i < len(damage[e]) && !s.isObsolete(position{b.shard, t.Generation, e.End - 1}); i++ {
+			report.Damage = append(report.Damage, damage[e][i].Error())
 		}
 	}
 	for base, end := m.firstGap(t.Start, t.End); base < end; base, end = m.firstGap(end, t.End) {
 		report.Damage = append(report.Damage, gapError(base, end).Error())
 	}
 	return report, nil
-}
-
-// verify downloads and verifies an object, without using the cache.
-func (d *downloader) verify(ctx context.Context, b bucket, e *entry) error {
-	x, err := b.readIndex(ctx, e)
-	for i := 0; err == nil && i < len(x.chunks); i++ {
-		err = d.readChunk(ctx, &location{bucket: b, entry: *e, index: x, chunk: i}, func(*chunk, []byte) {})
-	}
-	return err
 }

@@ -7,7 +7,7 @@
 // # Invariants
 //
 //   - An object holds only committed records of decided transactions. An uploaded offset is never used again.
-//   - A local record is deleted only if a committed Tier covers it, and its object was found in the store just before.
+//   - A local record is deleted only if a committed Tier covers it, and its object's index was read just before.
 //   - An object is deleted only after a committed Tier has stopped listing it, or under a metadata.TierDeletion.
 //   - No record is served from an object before its checksum has been verified.
 //   - A record that cannot be read is an error. It is never skipped or reported as out of range.

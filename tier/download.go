@@ -22,8 +22,10 @@ const (
 	maxDownloads = 8192
 	// downloadBackoff is how long readers get the error of a download before one of them repeats it.
 	downloadBackoff = time.Second
-	// failureMemory is how long a failed download is remembered and reported.
-	failureMemory = 5 * time.Minute
+	// A failed download is reported for failureMemory after its last attempt, or for damageMemory if an object is missing
+	// or corrupt.
+	failureMemory = 10 * time.Second
+	damageMemory  = time.Minute
 	// readAheadChunks is how far the downloads run ahead of a sequential reader.
 	readAheadChunks = 4
 )
@@ -89,7 +91,7 @@ func (d *downloader) start(p position) error {
 			}
 			return loc.entry.withOffsets(d.fetchChunk(loc))
 		})
-		d.s.readFailed(p.shard, err)
+		err = d.s.readFailed(p.shard, err)
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		d.running--
@@ -105,8 +107,8 @@ func (d *downloader) start(p position) error {
 func (d *downloader) readAhead(p position, t *metadata.Tier, n int, localStart ids.Offset) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	// A download in advance must not delay one for which a reader waits.
-	if d.closed || int64(d.running)*chunkBytes >= d.bufferBytes {
+	// A download in advance must not delay one for which a reader waits, or evict a chunk that is being read.
+	if d.closed || int64(d.running)*chunkBytes >= d.bufferBytes || d.s.cache.isThrashing() {
 		return
 	}
 	d.wg.Go(func() {
@@ -139,7 +141,9 @@ func (d *downloader) forget() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for p, dl := range d.downloads {
-		if dl.pending == nil && (time.Since(dl.failedAt) >= failureMemory || d.s.isObsolete(p) || d.s.cache.find(p) != nil) {
+		age := time.Since(dl.failedAt)
+		old := age >= damageMemory || age >= failureMemory && !isDamage(dl.err)
+		if dl.pending == nil && (old || d.s.isObsolete(p) || d.s.cache.find(p) != nil) {
 			delete(d.downloads, p)
 		}
 	}
@@ -287,7 +291,7 @@ func (d *downloader) readChunk(ctx context.Context, loc *location, use func(ch *
 	}
 	info, ch := &x.chunks[loc.chunk], &chunk{base: loc.base, end: loc.end}
 	if ch.blocks, ch.aborted, err = parseChunk(data, info); err != nil {
-		return b.corrupt(e.name())
+		return withOffsets(b.corrupt(e.name()), info.Base, min(info.End, e.End))
 	}
 	use(ch, data[:info.BatchBytes])
 	return nil

@@ -153,21 +153,22 @@ func parseIndex(b []byte, shard ids.ShardID) (*index, error) {
 
 // block is a range of whole batches in a cached chunk.
 type block struct {
-	end      ids.Offset
-	pos      uint32
-	bytes    uint32
-	checksum uint32
+	end   ids.Offset
+	pos   uint32
+	bytes uint32
+	// before and after are the checksums of the chunk up to the block's start and end.
+	before, after uint32
 }
 
 // parseChunk verifies a chunk, and divides its batches into blocks.
 func parseChunk(data []byte, info *chunkInfo) ([]block, []log.AbortedTransaction, error) {
-	if int64(len(data)) != info.bytes() || crc32.Checksum(data, castagnoli) != info.Checksum {
+	if int64(len(data)) != info.bytes() {
 		return nil, nil, errCorrupt
 	}
 	aborted, _, _ := cutValues[log.AbortedTransaction](data[info.BatchBytes:], info.Aborted)
 	batches := data[:info.BatchBytes]
 	var blocks []block
-	next, blockStart := info.Base, 0
+	next, blockStart, sum := info.Base, 0, uint32(0)
 	for rest := batches; len(rest) > 0; {
 		h, _, tail, err := recordbatch.Next(rest)
 		base, end := ids.Offset(h.BaseOffset), ids.Offset(h.NextOffset())
@@ -177,12 +178,12 @@ func parseChunk(data []byte, info *chunkInfo) ([]block, []log.AbortedTransaction
 		}
 		rest, next = tail, end
 		if pos := len(batches) - len(rest); pos-blockStart >= blockBytes || len(rest) == 0 {
-			sum := crc32.Checksum(batches[blockStart:pos], castagnoli)
-			blocks = append(blocks, block{end: next, pos: uint32(blockStart), bytes: uint32(pos - blockStart), checksum: sum})
-			blockStart = pos
+			b := block{end: next, pos: uint32(blockStart), bytes: uint32(pos - blockStart), before: sum}
+			b.after = crc32.Update(sum, castagnoli, batches[blockStart:pos])
+			blocks, blockStart, sum = append(blocks, b), pos, b.after
 		}
 	}
-	if next != info.End {
+	if next != info.End || crc32.Update(sum, castagnoli, data[info.BatchBytes:]) != info.Checksum {
 		return nil, nil, errCorrupt
 	}
 	return blocks, aborted, nil

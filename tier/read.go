@@ -26,8 +26,7 @@ func (s *Service) Read(
 	}
 	result, next, err := s.cache.read(ch, from, b.End, b.MaxBytes, b.FirstWhole)
 	if err != nil {
-		s.cache.drop(ch)
-		if errors.Is(err, fs.ErrNotExist) { // it has just been evicted
+		if evicted := !s.cache.drop(ch); evicted || errors.Is(err, fs.ErrNotExist) { // its file may have been reused
 			return dst, 0, s.downloads.start(p)
 		}
 		// Another download could fail in the same way without end, so the reader must back off.
@@ -37,6 +36,9 @@ func (s *Service) Read(
 	if len(result.Data) == 0 {
 		result.Ref.Release()
 		return dst, 0, nil
+	}
+	if next >= ch.end.offset {
+		ch.finished.Store(true)
 	}
 	// A lookup or a delayed job needs one batch, and must not download much more.
 	if b.MaxBytes > blockBytes && !ch.readAhead.Load() {
@@ -99,7 +101,7 @@ func (s *Service) search(
 		return f(q, m.from(t.Start))
 	})
 	if ctx.Err() == nil {
-		s.readFailed(id, err)
+		err = s.readFailed(id, err)
 	}
 	return publicError(err)
 }

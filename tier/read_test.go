@@ -187,3 +187,35 @@ func TestCachedChunkIsNotHiddenByOneThatItOverlaps(t *testing.T) {
 		}
 	})
 }
+
+func TestReaderOfManyRangesDownloadsLittleMoreThanItReads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const ranges, objectsPerRange = 12, 5 // one chunk of each range fits into the cache, but two do not
+		f := newReadFixture(t, ranges*objectsPerRange, 0)
+		for i := range ids.Offset(objectsPerRange * recordsPerObject) {
+			for r := range ids.Offset(ranges) {
+				if err := f.read(t.Context(), r*objectsPerRange*recordsPerObject+i); err != nil {
+					t.Fatal(err)
+				}
+				synctest.Wait()
+			}
+		}
+		if bytes := f.store.BytesRead(); bytes > f.tier.Bytes*3/2 {
+			t.Errorf("downloaded %d bytes of %d", bytes, f.tier.Bytes)
+		}
+	})
+}
+
+func TestFailedDownloadIsNotReportedForLong(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newReadFixture(t, 1, 0)
+		f.store.SetHook(func(context.Context, storetest.Op, string, func() error) error { return errors.New("timeout") })
+		if err := f.read(t.Context(), 0); err == nil || len(f.Status().Problems) != 1 {
+			t.Fatalf("got %v and %+v", err, f.Status())
+		}
+		time.Sleep(failureMemory)
+		if f.downloads.forget(); len(f.Status().Problems) > 0 {
+			t.Errorf("got %+v", f.Status())
+		}
+	})
+}

@@ -122,7 +122,7 @@ func (p *pass) trim(ctx context.Context) error {
 	return p.log.Trim(p.trimTo)
 }
 
-// checkUploaded fails unless the store has objects for all offsets from from to to. They may have been uploaded days
+// checkUploaded fails unless the store serves objects for all offsets from from to to. They may have been uploaded days
 // ago, and this is the last chance to replace one.
 func (p *pass) checkUploaded(ctx context.Context, from, to ids.Offset) error {
 	if p.storeErr != nil {
@@ -137,5 +137,8 @@ func (p *pass) checkUploaded(ctx context.Context, from, to ids.Offset) error {
 	}
 	m = m.from(from)
 	m = m[:min(len(m)-len(m.from(to-1))+1, len(m))]
-	return inParallel(ctx, m, func(ctx context.Context, e entry) error { return p.bucket.checkSize(ctx, e.name(), e.Bytes) })
+	return inParallel(ctx, m, func(ctx context.Context, e entry) error {
+		_, err := p.bucket.readIndex(ctx, &e) // it is at the object's end, and has a checksum
+		return e.withOffsets(err)
+	})
 }

@@ -242,10 +242,13 @@ func (s *Service) withLatestTier(p position, read func(*metadata.Tier) error) er
 	}
 }
 
-// readFailed reports the error of a read from the store, unless it is nil.
-func (s *Service) readFailed(id ids.ShardID, err error) {
+// readFailed reports the error of a read from the store, unless it is nil. It returns the error for the reader.
+func (s *Service) readFailed(id ids.ShardID, err error) error {
 	if _, fromStore := errors.AsType[*storeError](err); !fromStore || s.ctx.Err() != nil {
-		return
+		return err
+	}
+	if _, wrongStore := s.store.current(); isDamage(wrongStore) {
+		err = publicError(wrongStore) // the object may be intact in the right one
 	}
 	s.metrics.errors.WithLabelValues(string(OpRead)).Inc()
 	s.warnings.Error("cannot read from the object store", s.shardFields(id, err)...)
@@ -254,6 +257,7 @@ func (s *Service) readFailed(id ids.ShardID, err error) {
 	if w := s.workers[id]; w != nil && isDamage(err) {
 		w.requestAudit()
 	}
+	return err
 }
 
 func (s *Service) shardFields(id ids.ShardID, err error) []zap.Field {

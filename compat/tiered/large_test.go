@@ -42,8 +42,8 @@ func TestDiskUseStaysBounded(t *testing.T) {
 
 	// The limit allows for two segments and for uploads that lag by five seconds.
 	const logLimit = largeLocalBytes + 2*largeSegmentBytes + 5*largeBytesPerSecond
-	// A download is written before it evicts older ones, and a reader has up to five of 4 MiB in flight.
-	const cacheLimit = largeCacheBytes + 20<<20
+	// The measurement is not atomic, and a reused file briefly keeps its old size.
+	const cacheLimit = largeCacheBytes + 5<<20
 	for _, phase := range []struct {
 		name string
 		run  func()

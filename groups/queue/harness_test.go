@@ -102,6 +102,8 @@ func (h *harness) open(state *projectiontest.Log) Queue {
 func (h *harness) Term() *replica.Term { return h.stream.Replica.Term() }
 
 // Available assumes 100 bytes for each record.
+func (*harness) Download(ids.Offset) error { return nil }
+
 func (h *harness) Available(from ids.Offset, _ int) int { return 100 * int(h.Term().Bounds().End-from) }
 
 func (h *harness) EndOfEpoch(e ids.LeaderEpoch) (ids.LeaderEpoch, ids.Offset) {

@@ -70,11 +70,41 @@ type plan struct {
 	suspects   bool // the ready jobs in spans are suspects
 	exclusive  bool // the delivery must be in the suspectTable
 
-	unblocked <-chan struct{} // see suspectTable.held, or the end of a download
+	unblocked <-chan struct{} // see suspectTable.held
 	changed   <-chan struct{}
 	until     ids.Offset // high watermark to wait for
 	dueMs     int64      // Unix time to wait for, or never
 	capped    bool       // the group has reached its in-flight limit
+
+	// unavailable counts the ready jobs that were passed over because they must be downloaded, and downloadErr is the
+	// error of the first.
+	unavailable int
+	downloadErr error
+	downloaded  <-chan struct{} // closed when a download ends; nil if none is in progress
+}
+
+// isDownloaded reports whether a job below the local start can be read now. Otherwise it starts the download.
+func (p *plan) isDownloaded(s Stream, offset ids.Offset) bool {
+	const maxDownloads = 16
+	if p.unavailable >= maxDownloads {
+		return false
+	}
+	err := s.Download(offset)
+	if err != nil {
+		p.unavailable++
+		p.awaitDownload(err)
+	}
+	return err == nil
+}
+
+// awaitDownload records the result of a read from the object store that has not succeeded.
+func (p *plan) awaitDownload(err error) {
+	if download, ok := errors.AsType[*replica.DownloadPending](err); ok {
+		if err = download.Previous; p.downloaded == nil {
+			p.downloaded = download.Done.Done()
+		}
+	}
+	p.downloadErr = cmp.Or(p.downloadErr, err)
 }
 
 var errSuperseded = errors.New("queue: the consumer has a newer connection")
@@ -108,6 +138,11 @@ func (q Queue) Poll(ctx context.Context, req PollRequest) ([]Record, error) {
 			return nil, err
 		case req.WaitOnly && len(p.plan.spans) > 0:
 			return nil, nil
+		case p.plan.downloaded != nil && !req.WaitOnly:
+			// A job is ready, so even a poll that does not wait must not come back empty.
+			if !Wait(ctx, p) {
+				return nil, nil
+			}
 		case !Wait(waitCtx, p):
 			return nil, nil
 		}
@@ -157,10 +192,11 @@ func (p *Poller) Claim(ctx context.Context, maxRecords int) ([]Record, error) {
 			return records, nil
 		}
 		p.req.Reader.Discard()
-		if download, ok := errors.AsType[*replica.DownloadPending](err); ok {
-			// The caller can serve its other shards meanwhile.
-			p.plan.unblocked, p.plan.until, p.plan.dueMs = download.Done.Done(), replica.Never, never
-			return nil, download.Previous
+		if errors.As(err, new(*replica.DownloadPending)) {
+			// The caller can serve its other shards meanwhile. The planned records must not wake it.
+			p.plan.awaitDownload(err)
+			p.plan.until, p.plan.dueMs = replica.Never, never
+			return nil, p.plan.downloadErr
 		}
 		if err != nil && !isTrimmed(err) {
 			return nil, err
@@ -173,7 +209,7 @@ func (p *Poller) Claim(ctx context.Context, maxRecords int) ([]Record, error) {
 		}
 		// Otherwise the spans had no records or have changed during the read, and there may be more after them.
 		if spans := p.plan.spans; err == nil && (len(spans) == 0 || spans[0].Next == spans[0].From) {
-			return nil, nil
+			return nil, p.plan.downloadErr
 		}
 	}
 }
@@ -303,7 +339,7 @@ func wait(ctx context.Context, pollers []*Poller) bool {
 			return err == nil
 		}
 		registered++
-		cases = append(cases, receive(p.plan.changed), receive(p.plan.unblocked))
+		cases = append(cases, receive(p.plan.changed), receive(p.plan.unblocked), receive(p.plan.downloaded))
 	}
 	if dueMs != never {
 		timer := time.NewTimer(time.UnixMilli(dueMs).Sub(pollers[0].q.s.opts.ClusterNow()))

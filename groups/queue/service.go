@@ -37,6 +37,8 @@ type Stream interface {
 	Term() *replica.Term
 	EndOfEpoch(ids.LeaderEpoch) (ids.LeaderEpoch, ids.Offset)
 	Available(from ids.Offset, limit int) (bytes int)
+	// Download returns nil if a read at from need not wait for the object store; see broker.Shard.Download.
+	Download(from ids.Offset) error
 }
 
 // Options configures a Service. Host, Stream and Image are required, and Run requires Publish and Extend.

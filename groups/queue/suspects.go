@@ -37,7 +37,11 @@ func (p *Poller) selectReady(limit int) (offsets []ids.Offset) {
 		return nil
 	}
 	next.unblocked = g.m.s.suspects.held(suspectKeyOf(g, p.req.Consumer))
+	localStart := g.m.bounds().LocalStart
 	for _, o := range g.ready {
+		if o < localStart && !next.isDownloaded(g.m.stream, o) {
+			continue // an old job must not hold back the others while the object store is slow or down
+		}
 		j := g.jobs[o]
 		size := j.maxDelivery(next.settings.MaxAttempts)
 		suspect := size > 0

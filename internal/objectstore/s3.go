@@ -147,9 +147,11 @@ func (b *bucket) Size(ctx context.Context, name string) (int64, error) {
 		return 0, err
 	}
 	defer func() { _ = body.Close() }()
-	_, _ = io.CopyN(io.Discard, body, 1) // lets the connection be reused
 	_, size, err := parseRange(header, length)
-	return size, err
+	if err == nil {
+		_, err = io.CopyN(io.Discard, body, min(size, 1)) // a store may know an object's size but have lost its data
+	}
+	return size, opaque(err)
 }
 
 // parseRange returns the offset of a response body of the given length, and the size of the whole object.

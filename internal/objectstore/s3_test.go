@@ -133,3 +133,13 @@ func TestStalledRequestEndsWithContext(t *testing.T) {
 	})
 	expect(t, s.ReadAt(ctx, "x", make([]byte, 1), 0), context.Canceled)
 }
+
+func TestSizeFailsIfTheServiceCannotSendTheData(t *testing.T) {
+	s := openS3(t, func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Last-Modified", time.Unix(1e9, 0).UTC().Format(http.TimeFormat))
+		w.Header().Set("Content-Range", "bytes 0-0/10")
+		w.Header().Set("Content-Length", "1")
+	})
+	_, err := s.Size(t.Context(), "x")
+	expectFailure(t, err)
+}

@@ -651,3 +651,22 @@ func TestOlderMetadataFindsTheObjectsThatWereUploadedSince(t *testing.T) {
 		c.awaitObjects(time.Minute, 6)
 	})
 }
+
+func TestRecordsStayLocalUntilTheStoreServesTheirObject(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c := startTiered(t, 1)
+		c.store.SetHook(func(_ context.Context, op storetest.Op, name string, do func() error) error {
+			if op == storetest.OpGet && strings.HasSuffix(name, ".records") {
+				return errors.New("connection reset")
+			}
+			return do()
+		})
+		c.create("t", 1)
+		c.produce("t", 0, 20)
+		c.awaitOffset("t", atNextUpload, 10)
+		time.Sleep(time.Minute)
+		c.awaitOffset("t", atLocalStart, 0)
+		c.store.SetHook(nil)
+		c.awaitOffset("t", atLocalStart, 10)
+	})
+}

@@ -54,9 +54,18 @@ func TestDelayedJobsDeadLettersAndShareGroupsReadFromTheStore(t *testing.T) {
 			}
 		}
 		c.awaitOffset("t", atLocalStart, 30)
-		time.Sleep(11 * time.Minute) // the cache expires too
+		c.failStore()
+		c.cluster.Nodes[0].Restart()
+		time.Sleep(11 * time.Minute)
+		c.produce("t", 40, 41)
+		jobs, err := q.Poll(ctx, 0, client.PollOptions{})
+		if err != nil || len(jobs) != 1 || jobs[0].Offset != 40 {
+			t.Fatalf("while an old job is unavailable, got %d jobs, %v", len(jobs), err)
+		}
+		must(t, q.Ack(ctx, jobs[0]))
 		c.delayStore(2 * time.Second)
-		jobs, err := q.Poll(ctx, 0, client.PollOptions{Visibility: time.Hour})
+		time.Sleep(time.Minute)
+		jobs, err = q.Poll(ctx, 0, client.PollOptions{Visibility: time.Hour})
 		if err != nil || len(jobs) != 1 || jobs[0].Offset != 0 || jobs[0].Attempts != 1 {
 			t.Fatalf("got %d jobs, %v", len(jobs), err)
 		}

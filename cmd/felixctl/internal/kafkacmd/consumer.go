@@ -227,6 +227,9 @@ func (r *consumer) handleFetchErrors(ctx context.Context, fetches kgo.Fetches) e
 		} else if _, unfinished := r.ends[e.Partition]; r.flags.Exit && !unfinished {
 			continue // this partition is finished
 		}
+		if errors.Is(e.Err, kerr.KafkaStorageError) {
+			return kafka.Wrap(where, e.Err, "a disk or the object store has failed; see felixctl cluster status")
+		}
 		if !isTransient(e.Err) {
 			return kafka.Wrap(where, e.Err, "")
 		}
