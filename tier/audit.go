@@ -15,6 +15,7 @@ import (
 // runAudit compares the manifest with the store. If everything is there, it deletes the objects that the manifest does
 // not list. Otherwise it repairs the manifest as far as possible, and deletes nothing.
 func (p *pass) runAudit(ctx context.Context) error {
+	p.w.beginAudit()
 	if p.storeErr != nil {
 		return p.storeErr
 	}
@@ -26,7 +27,17 @@ func (p *pass) runAudit(ctx context.Context) error {
 	if damage != nil && !isDamage(damage) {
 		return damage
 	}
-	end := max(p.tier.End, p.log.Bounds().LocalStart)
+	for id := range p.w.knownCorrupt() {
+		if name := id.name(recordsSuffix); listing[name] > 0 {
+			listing[name] = -1 // like an object of the wrong size, it is replaced if its records are still local
+		}
+	}
+	// DeleteRecords may have raised both offsets meanwhile. It raises the Tier's first, so that is loaded last.
+	localStart := p.log.Bounds().LocalStart
+	if now := p.log.Tier(); now != nil && now.Manifest == p.tier.Manifest && now.Generation == p.tier.Generation {
+		p.tier = now
+	}
+	end := max(p.tier.End, localStart)
 	if damage = cmp.Or(damage, p.findDamage(m, listing, end)); damage != nil {
 		return p.repair(ctx, m, listing, end, damage)
 	}
@@ -104,7 +115,7 @@ func (p *pass) sweep(ctx context.Context, m manifest, listing map[string]int64) 
 // records. It returns an error for the first offset that none of them has.
 func (p *pass) repair(ctx context.Context, m manifest, listing map[string]int64, end ids.Offset, damage error) error {
 	// In a wrong or unmounted store, everything seems to be missing.
-	if err := p.s.store.check(ctx, p.s.opts.Metadata.Image()); err != nil {
+	if err := p.s.store.confirm(ctx, p.storeID); err != nil {
 		return err
 	}
 	if end > p.tier.End && p.log.OthersMayHaveHead() {

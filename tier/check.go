@@ -2,11 +2,13 @@ package tier
 
 import (
 	"context"
+	"errors"
 	"sync"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/replica"
 )
 
 // maxCheckAttempts limits how often Check starts again because retention or an upload has replaced the manifest.
@@ -23,9 +25,9 @@ type Report struct {
 	Unlisted int
 }
 
-// Check compares a shard's manifest with the store. Any node with a store can run it, and it changes nothing. If
-// readAll is set, it also downloads and verifies every object, within the node's rate limit. An error means that the
-// store could not be checked.
+// Check compares a shard's manifest with the store. Any node with a store can run it. The shard's leader then replaces
+// the damaged objects whose records are still local. If readAll is set, Check also downloads and verifies every object,
+// within the node's rate limit. An error means that the store could not be checked.
 func (s *Service) Check(ctx context.Context, id ids.ShardID, readAll bool) (Report, error) {
 	if _, err := s.store.current(); err != nil {
 		return Report{}, publicError(err)
@@ -90,14 +92,45 @@ func (s *Service) checkObjects(ctx context.Context, b bucket, t *metadata.Tier, 
 	if err != nil {
 		return Report{}, err
 	}
+	localStart := s.reportToWorker(b.shard, damage, readAll)
 	for _, e := range m {
+		note := ""
+		if e.Offset >= localStart {
+			note = "; no records are lost, because the leader still has them on disk and uploads them again"
+		}
 		// An object that has expired during the check is not lost.
 		for i := 0; i < len(damage[e]) && !s.isObsolete(position{b.shard, t.Generation, e.End - 1}); i++ {
-			report.Damage = append(report.Damage, damage[e][i].Error())
+			report.Damage = append(report.Damage, damage[e][i].Error()+note)
 		}
 	}
 	for base, end := m.firstGap(t.Start, t.End); base < end; base, end = m.firstGap(end, t.End) {
 		report.Damage = append(report.Damage, gapError(base, end).Error())
 	}
 	return report, nil
+}
+
+// reportToWorker passes the result of a check to the shard's worker, and returns the local start. If this node does not
+// lead the shard, it returns replica.Never.
+func (s *Service) reportToWorker(id ids.ShardID, damage map[entry][]error, readAll bool) (localStart ids.Offset) {
+	s.mu.Lock()
+	w := s.workers[id]
+	s.mu.Unlock()
+	if w == nil {
+		return replica.Never
+	}
+	if readAll {
+		corrupt := map[objectID]bool{}
+		for e, errs := range damage {
+			if errors.Is(errs[0], errCorrupt) {
+				corrupt[e.objectID] = true
+			}
+		}
+		w.setCorrupt(corrupt)
+	} else if len(damage) > 0 {
+		w.requestAudit()
+	}
+	if term := s.opts.Term(id); term != nil {
+		return term.Bounds().LocalStart
+	}
+	return replica.Never
 }

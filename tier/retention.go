@@ -137,8 +137,16 @@ func (p *pass) checkUploaded(ctx context.Context, from, to ids.Offset) error {
 	}
 	m = m.from(from)
 	m = m[:min(len(m)-len(m.from(to-1))+1, len(m))]
-	return inParallel(ctx, m, func(ctx context.Context, e entry) error {
+	corrupt := p.w.knownCorrupt()
+	err = inParallel(ctx, m, func(ctx context.Context, e entry) error {
+		if corrupt[e.objectID] {
+			return e.withOffsets(p.bucket.corrupt(e.name()))
+		}
 		_, err := p.bucket.readIndex(ctx, &e) // it is at the object's end, and has a checksum
 		return e.withOffsets(err)
 	})
+	if err != nil {
+		return err
+	}
+	return p.s.store.confirm(ctx, p.storeID) // otherwise a wrong store could vouch for what was just uploaded to it
 }

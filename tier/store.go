@@ -144,6 +144,16 @@ func (m *storeMonitor) find(ctx context.Context, tiering *metadata.Tiering) (str
 	return id, b.put(ctx, id, nil)
 }
 
+// confirm fails unless the store still has the given ID. A directory can be unmounted, or a bucket replaced, at any time
+// between two periodic checks.
+func (m *storeMonitor) confirm(ctx context.Context, id string) error {
+	_, err := m.find(ctx, &metadata.Tiering{StoreID: id})
+	if isDamage(err) {
+		_ = m.check(ctx, m.s.opts.Metadata.Image()) // stops all other writes, and reports the problem
+	}
+	return publicError(err)
+}
+
 // current returns the ID of this node's store. It fails unless the last check has found the cluster's store.
 func (m *storeMonitor) current() (string, error) {
 	chosen := m.s.opts.Metadata.Image().Tiering().StoreID

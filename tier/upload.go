@@ -177,6 +177,9 @@ func (p *pass) publish(ctx context.Context, m, added manifest, change func(next 
 		if err = p.bucket.put(ctx, name, m.encode(p.bucket.shard)); err != nil {
 			return err
 		}
+		if err := p.s.store.confirm(ctx, p.storeID); err != nil {
+			return err // the objects may have gone to another store
+		}
 		p.s.cache.put(p.bucket.dir+name, m, manifestBytes(int64(len(m))))
 	}
 	err = p.s.commit(ctx, p.log, p.storeID, func(next *metadata.Tier) error {

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
@@ -16,6 +17,9 @@ import (
 const (
 	// maxUploadDelay is how long records wait for their segment to roll before they are uploaded anyway.
 	maxUploadDelay = time.Hour
+	// Retention can want the active segment again after each record, if the timestamps are old. The pause between such
+	// uploads doubles up to maxEarlyPause, or the objects would be tiny.
+	maxEarlyPause = 5 * time.Minute
 	// auditInterval is the time between two audits of a healthy shard, and minAuditInterval that of a damaged one.
 	auditInterval    = time.Hour
 	minAuditInterval = 10 * time.Second
@@ -38,6 +42,9 @@ type worker struct {
 	// unsentSince is when records were first seen that are not uploaded, and dueSince when some were first due.
 	unsentSince, dueSince time.Time
 	lagBytes              int64
+	earlyAt               time.Time // of the last upload from the active segment
+	earlyPause            time.Duration
+	corrupt               map[objectID]bool // found by Check
 	auditedAt, auditAt    time.Time
 	failures              map[Operation]failure
 }
@@ -58,6 +65,7 @@ type plan struct {
 
 	audit    bool
 	uploadTo ids.Offset // above tier.End if there are records to upload
+	early    bool       // uploadTo is in the active segment
 	trimTo   ids.Offset // 0 unless the local start can rise
 	expire   bool
 }
@@ -113,7 +121,7 @@ func (w *worker) plan(wait bool) *plan {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.log != l {
-		w.log, w.oldestOf, w.failures = l, "", map[Operation]failure{}
+		w.log, w.oldestOf, w.corrupt, w.failures = l, "", nil, map[Operation]failure{}
 		w.unsentSince, w.dueSince, w.auditedAt, w.auditAt = time.Time{}, time.Time{}, time.Time{}, time.Time{}
 	}
 	w.planLocked(p, b)
@@ -124,6 +132,13 @@ func (w *worker) planLocked(p *plan, b replica.Bounds) {
 	t, local, config := p.tier, p.log.Local(), p.topic.Config
 	ms, bytes := config.LocalRetention()
 	unwanted := retentionStart(local, ms, bytes, p.now)
+	for s := range log.Segments(local, unwanted) {
+		// A timestamp in the future must not keep uploaded segments on disk (KAFKA-20609).
+		if !s.Rolled || ms < 0 || p.now.UnixMilli()-s.RolledAt <= ms {
+			break
+		}
+		unwanted = s.End
+	}
 	if start := max(t.Start, min(unwanted, t.End)); start > local.Bounds().Start {
 		p.trimTo = start
 	}
@@ -143,7 +158,10 @@ func (w *worker) planLocked(p *plan, b replica.Bounds) {
 		w.unsentSince = time.Now()
 	}
 	// Retention may want the active segment too, and must not wait for it to fill up.
-	due := min(unwanted, b.LastStable)
+	due := t.End
+	if time.Since(w.earlyAt) >= w.earlyPause {
+		due = min(unwanted, b.LastStable)
+	}
 	if time.Since(w.unsentSince) >= maxUploadDelay {
 		due = b.LastStable
 	}
@@ -152,6 +170,7 @@ func (w *worker) planLocked(p *plan, b replica.Bounds) {
 		if s.Rolled && s.End <= b.LastStable {
 			due = max(due, s.End)
 		}
+		p.early = !s.Rolled && due > s.Base
 		if unsent := min(s.End, due) - max(s.Base, t.End); unsent > 0 {
 			w.lagBytes += int64(float64(s.Bytes) * float64(unsent) / float64(s.End-s.Base))
 		}
@@ -236,7 +255,8 @@ func (w *worker) runPass(ctx context.Context) (changed bool) {
 		}
 		if st := &steps[i]; w.mayRun(st, p) {
 			next := &pass{plan: p, s: w.s, w: w, bucket: w.s.bucket(w.id)}
-			next.storeID, next.storeErr = w.s.store.current()
+			id, storeErr := w.s.store.current()
+			next.storeID, next.storeErr = id, publicError(storeErr) // a wrong store is no damage of this shard
 			err := st.run(next, ctx)
 			w.finish(ctx, st.op, p, err)
 			changed = changed || err == nil && p.log.Tier() != nil && p.log.Tier().Version != p.tier.Version
@@ -250,6 +270,9 @@ func (w *worker) finish(ctx context.Context, op Operation, p *plan, err error) {
 	if _, lost := p.log.Current(); lost != nil || ctx.Err() != nil || w.s.ctx.Err() != nil {
 		return // the next leader starts with an audit
 	}
+	if errcode.Of(err) == errcode.OffsetOutOfRange && p.log.Bounds().Start > p.tier.End {
+		return // DeleteRecords has overtaken the upload
+	}
 	if err != nil && !errors.Is(err, errNotChecked) {
 		w.s.metrics.errors.WithLabelValues(string(op)).Inc()
 		w.s.warnings.Warn("tiered storage operation failed: "+string(op), w.s.shardFields(w.id, err)...)
@@ -259,20 +282,30 @@ func (w *worker) finish(ctx context.Context, op Operation, p *plan, err error) {
 	if w.log != p.log {
 		return
 	}
-	if op == OpAudit {
-		w.auditedAt = time.Now()
-		w.auditAt = w.auditedAt.Add(auditInterval)
-	}
 	if err == nil {
 		delete(w.failures, op)
 		if op == OpUpload && p.log.Tier().End >= p.uploadTo {
 			w.unsentSince, w.dueSince = time.Time{}, time.Time{}
+			if p.early {
+				if time.Since(w.earlyAt) > 2*maxEarlyPause {
+					w.earlyPause = 0
+				}
+				w.earlyAt, w.earlyPause = time.Now(), min(max(2*w.earlyPause, tickInterval), maxEarlyPause)
+			}
 		}
 		return
 	}
 	backoff := min(max(2*w.failures[op].backoff, minBackoff), maxBackoff)
 	w.failures[op] = failure{err: err, backoff: backoff, retryAt: time.Now().Add(backoff)}
 	w.requestAuditLocked() // the step may have left objects behind, or have found damage
+}
+
+// beginAudit schedules the next audit. A request during this one still takes effect.
+func (w *worker) beginAudit() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.auditedAt = time.Now()
+	w.auditAt = w.auditedAt.Add(auditInterval)
 }
 
 func (w *worker) requestAudit() {
@@ -285,6 +318,21 @@ func (w *worker) requestAuditLocked() {
 	if soon := w.auditedAt.Add(minAuditInterval); soon.Before(w.auditAt) {
 		w.auditAt = soon
 	}
+}
+
+// setCorrupt replaces the set of objects whose content is known to be corrupt, and has them replaced if possible.
+func (w *worker) setCorrupt(objects map[objectID]bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.corrupt = objects
+	w.requestAuditLocked()
+}
+
+// knownCorrupt returns the argument of setCorrupt, which must not be modified.
+func (w *worker) knownCorrupt() map[objectID]bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.corrupt
 }
 
 // rememberOldest records the first entry of the manifest with the given name.

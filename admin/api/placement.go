@@ -102,6 +102,9 @@ func previewAbandon(c *call) (response, error) {
 		out := apitypes.Abandonment{
 			ShardName: s.name(), Offline: string(m.Offline(s.topic, p)), Kept: []string{}, Lost: []string{},
 		}
+		if p.Tier != nil && p.Tier.Start < p.Tier.End {
+			out.TieredEnd = int64(p.Tier.End)
+		}
 		for _, b := range p.Replicas {
 			n, _ := m.Node(b)
 			if n.Live && !p.IsReplaced(b) {

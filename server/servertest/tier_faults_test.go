@@ -670,3 +670,70 @@ func TestRecordsStayLocalUntilTheStoreServesTheirObject(t *testing.T) {
 		c.awaitOffset("t", atLocalStart, 10)
 	})
 }
+
+func TestStoreThatIsReplacedWhileTheNodeRunsGetsNoRecordDeleted(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c := startTiered(t, 1)
+		c.fill()
+		mounted := c.store.Objects()
+		swap := func(content map[string][]byte) {
+			for name := range c.store.Objects() {
+				c.store.Set(name, nil)
+			}
+			for name, data := range content {
+				c.store.Set(name, data)
+			}
+		}
+		swap(nil)
+		c.produce("t", 40, 70)
+		time.Sleep(20 * time.Second)
+		c.awaitOffset("t", atLocalStart, 30)
+		swap(mounted)
+		c.awaitOffset("t", atLocalStart, 60)
+		c.expect("t", 0, 70)
+	})
+}
+
+func TestCorruptObjectThatACheckFindsIsReplacedBeforeItsSegmentIsDeleted(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c := startTiered(t, 1)
+		c.create("t", 1, "local.retention.bytes=-2")
+		c.produce("t", 0, 21)
+		c.awaitObjects(time.Minute, 2)
+		name := c.objects(".records")[0]
+		object := c.store.Objects()[name]
+		object[1000] ^= 1
+		c.store.Set(name, object)
+		report := c.cluster.Nodes[0].CallAPI(http.MethodGet,
+			"/v1/tenants/default/namespaces/default/streams/t/tier/check?read_all=true", nil)
+		if !strings.Contains(string(report), "no records are lost") {
+			t.Errorf("got %s", report)
+		}
+		c.alter("t", "local.retention.bytes=1")
+		c.awaitOffset("t", atLocalStart, 20)
+		c.expect("t", 0, 21)
+		c.awaitObjects(time.Minute, 2)
+	})
+}
+
+func TestTimestampsCauseNeitherTinyObjectsNorKeptSegments(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c := startTiered(t, 1)
+		c.create("t", 1, "local.retention.ms=60000", "local.retention.bytes=-2")
+		write := func(at time.Time, value []byte) {
+			must(t, c.kafka.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Timestamp: at, Value: value}).FirstErr())
+		}
+		for range 100 {
+			write(time.Now().Add(-48*time.Hour), nil)
+			time.Sleep(time.Second)
+		}
+		if objects := c.objects(".records"); len(objects) > 8 {
+			t.Errorf("100 old records have made %d objects", len(objects))
+		}
+		c.awaitOffset("t", atLocalStart, 100)
+		write(time.Now().Add(50*time.Minute), tieredValue(100))
+		c.produce("t", 101, 125)
+		time.Sleep(5 * time.Minute)
+		c.awaitOffset("t", atLocalStart, 125)
+	})
+}

@@ -47,5 +47,6 @@ const (
 )
 
 // TierDamageRemedy is the advice for a missing or corrupt object.
-const TierDamageRemedy = "put the object back, for example from an earlier version in the bucket; otherwise its " +
-	"records are lost, so move the consumers past them, or delete the records up to there with felixctl topic trim"
+const TierDamageRemedy = "the leader replaces an object whose records are still on disk; put any other back, for " +
+	"example from an earlier version in the bucket; otherwise its records are lost, so move the consumers past " +
+	"them, or delete the records up to there with felixctl topic trim"

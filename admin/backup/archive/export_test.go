@@ -3,18 +3,16 @@ package archive
 import (
 	"context"
 	"fmt"
-	"io/fs"
 	"maps"
 	"math/rand/v2"
 	"slices"
-	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/felixlog/felix/admin/backup"
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/objectstore/storetest"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
@@ -27,36 +25,6 @@ func must(t *testing.T, err error) {
 	if err != nil {
 		t.Fatal(err)
 	}
-}
-
-// memoryStore implements backup.Store.
-type memoryStore struct{ objects sync.Map }
-
-func (s *memoryStore) Put(_ context.Context, name string, data []byte) error {
-	s.objects.Store(name, data)
-	return nil
-}
-
-func (s *memoryStore) Get(_ context.Context, name string) ([]byte, error) {
-	if data, ok := s.objects.Load(name); ok {
-		return data.([]byte), nil
-	}
-	return nil, fs.ErrNotExist
-}
-
-func (s *memoryStore) List(_ context.Context, dir string) (map[string]int64, error) {
-	sizes := map[string]int64{}
-	for name, data := range s.objects.Range {
-		if strings.HasPrefix(name.(string), dir) {
-			sizes[name.(string)] = int64(len(data.([]byte)))
-		}
-	}
-	return sizes, nil
-}
-
-func (s *memoryStore) Delete(_ context.Context, name string) error {
-	s.objects.Delete(name)
-	return nil
 }
 
 var testLog = backup.LogID{ShardID: ids.ShardID{Topic: ids.TopicID{1}}}
@@ -213,7 +181,7 @@ func newSimulation(t *testing.T, seed uint64) (*simulation, *backup.Repository) 
 	s := &simulation{t: t, rand: rand.New(rand.NewPCG(seed, 0)), now: time.Unix(1e9, 0), term: 1}
 	s.log, s.syncer = s.openLog()
 	s.append(10)
-	return s, &backup.Repository{Store: new(memoryStore)}
+	return s, &backup.Repository{Store: storetest.NewMemory()}
 }
 
 func TestSimBackupDuringCompaction(t *testing.T) {

@@ -82,6 +82,9 @@ func (a *app) abandonAll(ctx context.Context, c *cli.ControlClient, yes, dryRun 
 		if len(s.Kept) > 0 {
 			loses = "records that are only on " + cli.JoinCommas(s.Lost)
 		}
+		if s.TieredEnd > 0 {
+			loses += fmt.Sprintf(" from offset %d on", s.TieredEnd)
+		}
 		shards = append(shards, s)
 		rows = append(rows, shardCells(s.ShardName, cli.OrDash(cli.JoinCommas(s.Kept)), loses))
 	}
