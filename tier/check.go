@@ -126,7 +126,8 @@ func (s *Service) reportToWorker(id ids.ShardID, damage map[entry][]error, readA
 			}
 		}
 		w.setCorrupt(corrupt)
-	} else if len(damage) > 0 {
+	}
+	if len(damage) > 0 {
 		w.requestAudit()
 	}
 	if term := s.opts.Term(id); term != nil {

@@ -324,8 +324,10 @@ func (w *worker) requestAuditLocked() {
 func (w *worker) setCorrupt(objects map[objectID]bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if len(objects)+len(w.corrupt) > 0 {
+		w.requestAuditLocked()
+	}
 	w.corrupt = objects
-	w.requestAuditLocked()
 }
 
 // knownCorrupt returns the argument of setCorrupt, which must not be modified.

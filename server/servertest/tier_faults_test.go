@@ -116,11 +116,11 @@ func TestTieredLookupsMatchAnUntieredTwin(t *testing.T) {
 		noCompression := kgo.ProducerBatchCompression(kgo.NoCompression())
 		aborter := c.dial(kgo.TransactionalID("a"), kgo.TransactionTimeout(10*time.Minute), noCompression)
 		committer := c.dial(kgo.TransactionalID("c"), noCompression)
-		base, n := time.Now().Add(-time.Hour), int64(0)
+		base, n := time.Now().Add(30*time.Minute), int64(0) // later than the markers
 		write := func(producer *kgo.Client, records int) {
 			for range records {
 				// The timestamps are not monotonic, and the largest ones are in the second object.
-				at := base.Add(time.Duration(n*7%23+100*min(n/10%3, 2-n/10%3)) * time.Second)
+				at := base.Add(time.Duration(n*7%23+100*min(n/10%4, 1)-50*(n/20)) * time.Second)
 				for _, topic := range []string{"t", "twin"} {
 					must(t, producer.ProduceSync(ctx, &kgo.Record{Topic: topic, Value: tieredValue(n), Timestamp: at}).FirstErr())
 				}
@@ -134,6 +134,7 @@ func TestTieredLookupsMatchAnUntieredTwin(t *testing.T) {
 			must(t, committer.BeginTransaction())
 			write(committer, 3)
 			must(t, committer.EndTransaction(ctx, kgo.TryCommit))
+			time.Sleep(time.Second) // the markers follow the response, and must get the same offsets in both topics
 			write(c.kafka, 3)
 			for _, node := range c.cluster.Nodes {
 				node.Restart()
@@ -141,6 +142,7 @@ func TestTieredLookupsMatchAnUntieredTwin(t *testing.T) {
 		}
 		c.awaitOffset("t", atLocalStart, 0) // the open transaction holds the first segment back
 		must(t, aborter.EndTransaction(ctx, kgo.TryAbort))
+		time.Sleep(time.Second)
 		write(c.kafka, 2)
 		c.awaitLocalSegments(3 + 1 + 1) // those of the twin, and the active one
 
@@ -168,8 +170,7 @@ func TestTieredLookupsMatchAnUntieredTwin(t *testing.T) {
 			for _, ts := range timestamps {
 				got, err := c.listOffset("t", ts)
 				want, twinErr := c.listOffset("twin", ts)
-				sameTime := got.Timestamp == want.Timestamp || got.Timestamp > base.Add(time.Hour).UnixMilli() // a marker
-				if err != nil || twinErr != nil || got.Offset != want.Offset || !sameTime {
+				if err != nil || twinErr != nil || got.Offset != want.Offset || got.Timestamp != want.Timestamp {
 					t.Errorf("ListOffsets(%d) = %+v, %v; want %+v, %v", ts, got, err, want, twinErr)
 				}
 			}

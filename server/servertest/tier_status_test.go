@@ -86,7 +86,10 @@ func TestCheckOutlivesItsRequestsUntilItIsAbandoned(t *testing.T) {
 		c.awaitOffset("t", atLocalStart, 20)
 
 		var reads atomic.Int32
-		c.store.SetHook(func(ctx context.Context, _ storetest.Op, _ string, do func() error) error {
+		c.store.SetHook(func(ctx context.Context, _ storetest.Op, name string, do func() error) error {
+			if strings.Contains(name, "/store/") {
+				return do() // the node's periodic check
+			}
 			reads.Add(1)
 			defer reads.Add(-1)
 			select {

@@ -52,7 +52,7 @@ func TestTieredTopicIsDescribedAndVerified(t *testing.T) {
 	if err := os.Remove(objects[0]); err != nil {
 		t.Fatal(err)
 	}
-	run(cli.ExitFailure, "topic verify t", filepath.Base(objects[0]), "missing", "put the object back")
+	run(cli.ExitFailure, "topic verify t", filepath.Base(objects[0]), "missing", "put any other back")
 	run(cli.ExitFailure, "topic verify t --read-all", "found 2 damaged objects")
 	run(cli.ExitOK, "topic trim t --before 2 --yes")
 	run(cli.ExitOK, "topic verify t --read-all", "intact")
