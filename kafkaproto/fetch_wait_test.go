@@ -151,8 +151,13 @@ func TestWakingManyPartitionsIsNotQuadratic(t *testing.T) {
 		t.Errorf("%d Available calls for one append", calls)
 	}
 	appendValues(t, sh, "x")
-	if resp := c.receive(req, id).(*kmsg.FetchResponse); len(resp.Topics[0].Partitions[n-1].RecordBatches) != 2*size {
-		t.Errorf("got %d bytes", len(resp.Topics[0].Partitions[n-1].RecordBatches))
+	// A check that overlaps the append counts it for only some partitions, so the response may omit the last ones.
+	total := 0
+	for _, p := range c.receive(req, id).(*kmsg.FetchResponse).Topics[0].Partitions {
+		total += len(p.RecordBatches)
+	}
+	if total < int(req.MinBytes) {
+		t.Errorf("got %d bytes, want at least %d", total, req.MinBytes)
 	}
 	if sh.numWaiters() != 0 {
 		t.Error("waiters are still registered")
