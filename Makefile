@@ -25,8 +25,10 @@ TESTFLAGS   ?= -shuffle=$(SHUFFLE) -tags invariants -vet=off -timeout 20m
 QUICK        = -short -skip TestAllOverTCP
 # Tests with real nodes spend time waiting for disks and timers, so `make test` runs two per core.
 JOBS        ?= $(shell echo $$((2 * $$(getconf _NPROCESSORS_ONLN))))
-# The race detector would otherwise wait for a second at the end of each package.
-RACETEST     = CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(GO) test $(TESTFLAGS) -race
+# The race detector would otherwise wait for a second at the end of each package. It can crash when two threads run
+# timers of one synctest bubble at once (https://go.dev/issue/78156), so each package uses one CPU. It still reports
+# accesses that are not synchronised.
+RACETEST     = CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(GO) test $(TESTFLAGS) -race -cpu 1
 RUN         ?= .
 
 FUZZTIME    ?= 10s
@@ -91,9 +93,10 @@ NO_RACE = /cmd/felixctl/internal/ctl$$|/wire$$|/format$$|/recordbatch$$|/interna
 # These take minutes with it. The tests of broker, replica and server/servertest run most of their code.
 NO_RACE := $(NO_RACE)|/felix/log$$|/felix/server$$|/admin/api$$|/admin/console$$
 
+# The slowest package comes first, so that the others run beside it.
 .PHONY: test-race
 test-race: ## Run the quick test suite with the race detector. It needs a C compiler.
-	$(RACETEST) $(QUICK) -run '$(RUN)' $$($(GO) list ./... | grep -Ev '$(NO_RACE)')
+	$(RACETEST) $(QUICK) -run '$(RUN)' ./server/servertest $$($(GO) list ./... | grep -Ev '$(NO_RACE)')
 
 # Every client library produces, consumes, joins a group, runs transactions and survives a failover.
 CLIENT_TESTS = CodecMatrix|IdempotentProducer|GroupOfMixedClients|Transactions|Failover|Cluster(Routing|Failover)|ClientFollows.*
