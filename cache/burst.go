@@ -45,7 +45,8 @@ func (t Table) StartBurst(calls []*Call, pending *sync.WaitGroup) {
 func (m *machine) startCall(tx *projection.Tx, c *Call, appliedOnly bool, pending *sync.WaitGroup) bool {
 	err := m.table.validate(&c.Request)
 	if err == nil {
-		c.Result, err = m.execute(tx, &c.Request, appliedOnly, &valueLoader{})
+		c.Result, err = m.execute(tx, &c.Request, appliedOnly, &m.burstLoader)
+		m.burstLoader = valueLoader{}
 	}
 	if errors.Is(err, errNeedValue) || errors.Is(err, errNeedWrite) || c.Result.NeedBytes > 0 {
 		return false

@@ -51,6 +51,7 @@ type machine struct {
 	keyBuffer   [128]byte
 	valueBuffer [512]byte
 	writeBuffer [1]record
+	burstLoader valueLoader
 }
 
 // accounts are charged for a machine's entries.

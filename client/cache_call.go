@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"sync"
 	"time"
 	"unicode/utf8"
 
@@ -37,15 +38,20 @@ func (c *Cache) call(ctx context.Context, m *wire.CacheCall, isRead bool) (*wire
 	if !valid {
 		return nil, errInvalidKey
 	}
-	return cacheRequest[*wire.CacheResult](ctx, c, to, isRead, m.Append(nil))
+	buffer := cacheFrames.Get().(*[]byte)
+	*buffer = m.Append((*buffer)[:0])
+	return cacheRequest(ctx, c, to, isRead, buffer)
 }
 
-// cacheRequest sends frame to a shard's leader and expects a response of type A. A write is retried only if it
-// was certainly not applied.
-func cacheRequest[A wire.Message](
-	ctx context.Context, cache *Cache, to cacheTarget, isRead bool, frame []byte,
-) (a A, err error) {
-	c := cache.c
+// cacheFrames holds buffers for requests that are smaller than pipelineWriteBytes.
+var cacheFrames = sync.Pool{New: func() any { return new([]byte) }}
+
+// cacheRequest sends the frame in buffer, which it takes over, to a shard's leader. A write is retried only if it was
+// certainly not applied.
+func cacheRequest(
+	ctx context.Context, cache *Cache, to cacheTarget, isRead bool, buffer *[]byte,
+) (a *wire.CacheResult, err error) {
+	c, frame := cache.c, *buffer
 	if len(frame) > wire.DefaultMaxFrameBytes {
 		return a, fmt.Errorf("%w: a request of %d bytes", ErrTooLarge, len(frame))
 	}
@@ -55,7 +61,12 @@ func cacheRequest[A wire.Message](
 	owner, call.shard = cache.ownerOf(ctx, to)
 	first := errNotOpen
 	if cn := c.openConnection(owner); cn != nil {
-		if a, first = expect[A](cn.forCacheCalls(ctx).cacheRoundTrip(ctx, &call, false)); first == nil {
+		a, first = expect[*wire.CacheResult](cn.forCacheCalls(ctx).cacheRoundTrip(ctx, &call, false))
+		if first == nil {
+			// Only this case reuses the buffer. After a failed attempt, a pipeline may still be reading it.
+			if cap(frame) < pipelineWriteBytes {
+				cacheFrames.Put(buffer)
+			}
 			return a, nil
 		}
 	}
@@ -69,7 +80,7 @@ func cacheRequest[A wire.Message](
 		owner, call.shard = cache.ownerOf(ctx, to)
 		cn, err := c.connectAny(ctx, owner, roleRequests, 0)
 		if err == nil {
-			a, err = expect[A](cn.forCacheCalls(ctx).cacheRoundTrip(ctx, &call, true))
+			a, err = expect[*wire.CacheResult](cn.forCacheCalls(ctx).cacheRoundTrip(ctx, &call, true))
 		}
 		return err
 	})

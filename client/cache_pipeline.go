@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"hash/maphash"
@@ -113,10 +114,15 @@ func (l *cacheLane) open(ctx context.Context, cn *conn) (*pipeline, error) {
 		return nil, ErrClosed
 	}
 	p.ctx, p.fail = context.WithCancelCause(c.ctx)
-	c.wg.Go(func() { p.writeLoop(&cn.cacheCalls) })
 	c.wg.Go(func() {
-		p.fail(p.readLoop())
-		rs.abort()
+		var reading sync.WaitGroup
+		reading.Go(func() {
+			p.fail(p.readLoop())
+			rs.abort()
+		})
+		p.writeLoop(&cn.cacheCalls)
+		reading.Wait()
+		p.wakeCallers()
 	})
 	l.pipeline.Store(p)
 	return p, nil
@@ -124,40 +130,38 @@ func (l *cacheLane) open(ctx context.Context, cn *conn) (*pipeline, error) {
 
 func (p *pipeline) usable() bool { return p != nil && p.ctx.Err() == nil && !p.retired.Load() }
 
-// responseWaiter is the reusable state of a call that waits for a pipeline.
-type responseWaiter struct {
-	response chan wire.Message
-	timeout  *time.Timer
-}
-
 func (p *pipeline) roundTrip(ctx context.Context, call *cacheCall) (wire.Message, error) {
 	pool := &p.rs.cn.c.responseWaiters
 	w, ok := pool.Get().(*responseWaiter)
 	if !ok {
-		w = &responseWaiter{make(chan wire.Message, 1), time.NewTimer(time.Hour)}
+		w = newResponseWaiter()
 	}
-	w.timeout.Reset(time.Until(call.deadline))
+	w.setDeadline(call.deadline)
 	if err := p.enqueue(ctx, call.frame, w); err != nil {
-		w.timeout.Stop()
+		w.stop()
 		return nil, err
 	}
-	var err error
-	select {
-	case m := <-w.response:
-		w.timeout.Stop()
-		pool.Put(w)
+	// After a failure, wakeCallers may have finished before the request was queued.
+	var m wire.Message
+	if p.ctx.Err() == nil {
+		select {
+		case m = <-w.response:
+		case <-ctx.Done():
+		}
+	}
+	if m != nil {
+		if w.setDeadline(time.Time{}); len(w.response) == 0 { // otherwise the deadline has passed too
+			pool.Put(w)
+		}
 		return m, nil
-	case <-w.timeout.C:
-		err = context.DeadlineExceeded
-	case <-ctx.Done():
-		err = context.Cause(ctx)
-	case <-p.ctx.Done():
-		err = context.Cause(p.ctx)
 	}
-	if w.timeout.Stop(); len(w.response) > 0 {
-		return <-w.response, nil
+	for w.stop(); m == nil && len(w.response) > 0; {
+		m = <-w.response
 	}
-	return nil, markOutcomeUnknown(err, call.isRead)
+	if m != nil {
+		return m, nil
+	}
+	return nil, markOutcomeUnknown(cmp.Or(context.Cause(ctx), context.Cause(p.ctx), context.DeadlineExceeded), call.isRead)
 }
 
 // enqueue passes a request to writeLoop. After an error, the request was not sent.
@@ -171,12 +175,27 @@ func (p *pipeline) enqueue(ctx context.Context, frame []byte, w *responseWaiter)
 	select {
 	case p.requests <- request:
 		return nil
-	case <-w.timeout.C:
+	case <-w.response:
 		return context.DeadlineExceeded
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	case <-p.ctx.Done():
 		return context.Cause(p.ctx)
+	}
+}
+
+// wakeCallers ends the calls of a failed pipeline, whose loops have returned. They do not wait for p.ctx themselves,
+// because locking its channel would be a large part of their cost.
+func (p *pipeline) wakeCallers() {
+	for {
+		select {
+		case response := <-p.sent:
+			response <- nil
+		case call := <-p.requests:
+			call.response <- nil
+		default:
+			return
+		}
 	}
 }
 
@@ -190,24 +209,26 @@ func (p *pipeline) writeLoop(calls *atomic.Int32) {
 		case <-p.ctx.Done():
 			return
 		}
+		// A caller reuses a small frame once it has the response, so the frame is copied before readLoop knows the call.
+		frames := call.frame
+		if len(frames) < pipelineWriteBytes {
+			frames = append(combined[:0], frames...)
+		}
 		select {
 		case p.sent <- call.response:
 		case <-p.ctx.Done():
+			call.response <- nil
 			return
 		}
-		frames := call.frame
 		if calls.Load() > 1 {
 			// The scheduler runs this goroutine directly after the caller that woke it. Let the other callers send first.
 			runtime.Gosched()
 		}
-		if len(frames) < pipelineWriteBytes {
-			frames = append(combined[:0], frames...)
-		}
 		for more := true; more && len(frames) < pipelineWriteBytes && len(p.sent) < cap(p.sent); {
 			select {
 			case call = <-p.requests:
-				p.sent <- call.response
 				frames = append(frames, call.frame...)
+				p.sent <- call.response
 			default:
 				more = false
 			}

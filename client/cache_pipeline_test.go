@@ -3,8 +3,10 @@ package client_test
 import (
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/felixproto/wire"
@@ -106,6 +108,67 @@ func TestAbandonedCacheCallDoesNotAffectNext(t *testing.T) {
 		close(release)
 		if got, err := kv.Add(ctx, "k", 3); got != 3 || err != nil {
 			t.Errorf("next call: %d, %v", got, err)
+		}
+	})
+}
+
+// stallingServer responds to an add of 1, and to nothing that follows another add on its stream until the test ends.
+func stallingServer(t *testing.T) *fakeServer {
+	f := newFakeServer(t, "n1")
+	f.withLock(func() {
+		f.onRequest = func(st *fakeStream, m wire.Message) bool {
+			add, ok := m.(*fakeCacheCall)
+			if ok && add.Delta != 1 {
+				<-t.Context().Done()
+			} else if ok {
+				st.send(counterResult(1))
+			}
+			return ok
+		}
+	})
+	return f
+}
+
+func TestPipelinedCallHasItsOwnTimeoutAfterEarlierCalls(t *testing.T) {
+	const timeout = 10 * time.Second
+	for _, pause := range []time.Duration{0, timeout / 2, timeout, 2 * timeout} {
+		memnet.Test(t, func(t *testing.T) {
+			ctx := testContext(t)
+			kv := stallingServer(t).connect(func(c *client.Config) {
+				c.RequestTimeout, c.Transport = timeout, client.TransportQUIC // which pipelines a single call too
+			}).Cache("kv")
+			for range 3 {
+				_, err := kv.Add(ctx, "k", 1)
+				must(t, err)
+			}
+			time.Sleep(pause)
+			start := time.Now()
+			_, err := kv.Add(ctx, "k", 2)
+			if took := time.Since(start); !errors.Is(err, client.ErrOutcomeUnknown) ||
+				!errors.Is(err, context.DeadlineExceeded) || took != timeout {
+				t.Errorf("after a pause of %v: %v after %v", pause, err, took)
+			}
+		})
+	}
+}
+
+// Large calls share one lane, so some are sent, some are queued and some wait for a place in the queue.
+func TestCloseEndsAllCallsOfAStalledPipeline(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		ctx, c, value := testContext(t), stallingServer(t).connect(), make([]byte, 65<<10)
+		var calls sync.WaitGroup
+		for range 400 {
+			calls.Go(func() {
+				if err := c.Cache("kv").Put(ctx, "k", value, 0); !errors.Is(err, client.ErrClosed) {
+					t.Errorf("got %v", err)
+				}
+			})
+		}
+		time.Sleep(time.Second)
+		start := time.Now()
+		must(t, c.Close())
+		if calls.Wait(); time.Since(start) > time.Second {
+			t.Errorf("the calls ended after %v", time.Since(start))
 		}
 	})
 }

@@ -2,6 +2,7 @@ package felixproto
 
 import (
 	"context"
+	"sync"
 
 	"github.com/felixlog/felix/cache/service"
 	"github.com/felixlog/felix/felixproto/wire"
@@ -14,13 +15,33 @@ const (
 	cacheBurstBytes = 32 << 10
 )
 
+// cacheBurst is the memory for the cache requests that a stream executes together, and for their responses.
+type cacheBurst struct {
+	calls     []cacheCall
+	pointers  []*service.Call
+	responses []byte
+}
+
+// The streams share the memory, so that an idle one holds none.
+var cacheBursts = sync.Pool{New: func() any { return new(cacheBurst) }}
+
+func (b *cacheBurst) release() {
+	clear(b.calls)
+	clear(b.pointers)
+	b.calls, b.pointers = b.calls[:0], b.pointers[:0]
+	cacheBursts.Put(b)
+}
+
 // handleCacheCalls executes first together with the cache requests that have already arrived after it. Requests for
 // one key take effect in order. All responses stay in request order, because an error response has no request ID.
 func (st *stream) handleCacheCalls(ctx context.Context, first *cacheCall) {
-	calls := st.readCacheBurst(first)
-	burst := make([]*service.Call, len(calls))
-	for i, c := range calls {
-		burst[i] = &c.Call
+	b := cacheBursts.Get().(*cacheBurst)
+	defer b.release()
+	b.calls = append(b.calls, *first)
+	st.readCacheBurst(b)
+	for i := range b.calls {
+		c := &b.calls[i]
+		b.pointers = append(b.pointers, &c.Call)
 		if c.Done {
 			continue
 		}
@@ -28,27 +49,26 @@ func (st *stream) handleCacheCalls(ctx context.Context, first *cacheCall) {
 			c.Done, c.Err = true, markReadRetryable(err) // nothing was written
 		}
 	}
-	if len(calls) > 1 {
-		st.c.s.opts.Caches.Do(ctx, st.sess.identity, burst...)
+	if len(b.calls) > 1 {
+		st.c.s.opts.Caches.Do(ctx, st.sess.identity, b.pointers...)
 		defer st.frames.grow(cacheBurstBytes)
 	}
-	var frames []byte
-	for i, c := range calls {
-		if !c.Done || len(frames) >= cacheBurstBytes*3/4 {
-			st.send(frames)
-			frames = nil
+	for i := range b.calls {
+		c := &b.calls[i]
+		if !c.Done || len(b.responses) >= cacheBurstBytes*3/4 {
+			b.responses = st.sendBuffer(b.responses)
 			st.waitForCapacity() // a stopping stream still responds to the requests that it has read
 		}
 		if !c.Done {
 			st.handleCacheCall(ctx, c)
 			continue
 		}
-		if frames == nil {
-			frames = make([]byte, 0, min((len(calls)-i)*c.responseBytes(), cacheBurstBytes))
+		if b.responses == nil {
+			b.responses = make([]byte, 0, min((len(b.calls)-i)*c.responseBytes(), cacheBurstBytes))
 		}
-		frames = st.appendCacheResponse(frames, c)
+		b.responses = st.appendCacheResponse(b.responses, c)
 	}
-	st.send(frames)
+	b.responses = st.sendBuffer(b.responses)
 }
 
 // responseBytes estimates the size of the response to c.
@@ -60,25 +80,23 @@ func (c *cacheCall) responseBytes() int {
 }
 
 // readCacheBurst consumes buffered frames up to the first that is not a valid cache request. It does not block.
-func (st *stream) readCacheBurst(first *cacheCall) []*cacheCall {
-	calls := []*cacheCall{first}
-	for len(calls) < maxCacheBurst {
+func (st *stream) readCacheBurst(b *cacheBurst) {
+	for len(b.calls) < maxCacheBurst {
 		h, payload, ok := st.frames.peek(st.c.s.opts.MaxFrame)
-		if ok && first.binary && h.Flags == wire.FlagRecords {
-			calls = append(calls, st.parseCacheFrame(payload))
+		if ok && b.calls[0].binary && h.Flags == wire.FlagRecords {
+			b.calls = append(b.calls, st.sess.parseCacheFrame(payload))
 			st.frames.skip(payload)
 			continue
 		}
 		if !ok || h.Flags != 0 {
-			break
+			return
 		}
 		m, err := wire.ParseRequest(payload)
 		c := newCacheCall(m)
 		if err != nil || c == nil {
-			break
+			return
 		}
 		st.frames.skip(payload)
-		calls = append(calls, c)
+		b.calls = append(b.calls, *c)
 	}
-	return calls
 }

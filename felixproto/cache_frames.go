@@ -14,19 +14,25 @@ func (st *stream) handleCacheFrame(ctx context.Context, payload []byte) error {
 	if st.out == nil || !st.features.Has(wire.FeatureCacheFrames) {
 		return errFrameType
 	}
-	st.handleCacheCalls(ctx, st.parseCacheFrame(payload))
+	// The calls alias the read buffer. A small one is unchanged until they are done, because only this goroutine reads.
+	// A large one holds only this frame, and respondLarge may release it before the call is executed again.
+	if st.frames.isLarge() {
+		payload = bytes.Clone(payload)
+	}
+	first := st.sess.parseCacheFrame(payload)
+	st.handleCacheCalls(ctx, &first)
 	return nil
 }
 
-// parseCacheFrame returns a call that does not alias payload. It has already failed if the payload is malformed.
-func (st *stream) parseCacheFrame(payload []byte) *cacheCall {
-	scope := &st.sess.lastCache
-	m, c := wire.CacheCall{Namespace: scope.Namespace, Cache: scope.Cache}, &cacheCall{binary: true}
+// parseCacheFrame returns a call whose values alias payload. It has already failed if the payload is malformed.
+func (sess *session) parseCacheFrame(payload []byte) cacheCall {
+	scope := &sess.lastCache
+	m, c := wire.CacheCall{Namespace: scope.Namespace, Cache: scope.Cache}, cacheCall{binary: true}
 	if err := m.Parse(payload); err != nil {
 		c.Done, c.Err = true, invalidRequest("malformed cache call: "+err.Error())
 		return c
 	}
-	c.tenant, c.Namespace, c.Name = st.sess.identity.Tenant, m.Namespace, m.Cache
+	c.tenant, c.Namespace, c.Name = sess.identity.Tenant, m.Namespace, m.Cache
 	setRequest(&c.Request, &m.CacheStep)
 	c.Start, c.Shard, c.MaxBytes = m.Start, int32(min(m.Shard, math.MaxInt32)), smallResponseBytes
 	if len(m.Steps) > 0 {
@@ -39,7 +45,7 @@ func (st *stream) parseCacheFrame(payload []byte) *cacheCall {
 }
 
 func setRequest(r *cache.Request, s *wire.CacheStep) {
-	r.Op, r.Key, r.Value, r.TTL = cache.Op(s.Op), s.Key, bytes.Clone(s.Value), clampMillis(s.TTLMillis)
+	r.Op, r.Key, r.Value, r.TTL = cache.Op(s.Op), s.Key, s.Value, clampMillis(s.TTLMillis)
 	r.Version, r.Delta, r.Limit = s.Version, s.Delta, s.Limit
 }
 

@@ -1,6 +1,7 @@
 package felixproto
 
 import (
+	"bytes"
 	"testing"
 
 	"github.com/felixlog/felix/broker/route"
@@ -46,5 +47,31 @@ func TestRejectedBinaryCacheCallsChangeNothingAndKeepTheStream(t *testing.T) {
 	s.send(&wire.CacheGet{CacheScope: kvScope, Key: "rw"})
 	if expect[*wire.CacheValue](s).Value != nil {
 		t.Error("a part of a transaction was applied")
+	}
+}
+
+// The transaction returns a large value, so it is executed again after the stream has released its read buffer.
+func TestLargeBinaryCacheCallKeepsItsValuesUntilItIsDone(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	r.createCache(kvScope, 1)
+	s := r.connect().openAs("t1", "admin", defaultFlags, allFeatures|wire.FeatureRecords|wire.FeatureCacheFrames)
+	transact := func(steps ...wire.CacheStep) []wire.CacheOutcome {
+		m := wire.CacheCall{Namespace: kvScope.Namespace, Cache: kvScope.Cache, Steps: steps}
+		m.Op = wire.OpTransaction
+		s.write(m.Append(nil))
+		_, payload, err := s.frame()
+		must(t, err)
+		response, err := wire.ParseBinaryReply(payload)
+		must(t, err)
+		return response.(*wire.CacheResult).Steps
+	}
+	old, next := bytes.Repeat([]byte("o"), 2*smallFrameBytes), bytes.Repeat([]byte("n"), 2*smallFrameBytes)
+	get := wire.CacheStep{Op: wire.OpGet, Key: "k"}
+	transact(wire.CacheStep{Op: wire.OpPut, Key: "k", Value: old})
+	if got := transact(get, wire.CacheStep{Op: wire.OpPut, Key: "k", Value: next}); !bytes.Equal(got[0].Value, old) {
+		t.Error("the transaction did not return the old value")
+	}
+	if !bytes.Equal(transact(get)[0].Value, next) {
+		t.Error("the transaction did not store the new value")
 	}
 }

@@ -106,6 +106,9 @@ func (r *frameReader) grow(size int) {
 	r.ref, r.start, r.end = larger, 0, n
 }
 
+// isLarge reports whether shrink may release the buffer.
+func (r *frameReader) isLarge() bool { return r.ref.Cap() > smallFrameBytes }
+
 // shrink releases a large buffer once its unconsumed bytes fit in a small one.
 func (r *frameReader) shrink() {
 	if r.ref == nil {
@@ -113,7 +116,7 @@ func (r *frameReader) shrink() {
 	}
 	left := r.end - r.start
 	switch {
-	case r.ref.Cap() > smallFrameBytes && left <= smallFrameBytes:
+	case r.isLarge() && left <= smallFrameBytes:
 		old, at := r.ref, r.start
 		r.ref = nil
 		var kept *buf.Ref

@@ -16,6 +16,17 @@ func (st *stream) send(frame []byte) {
 	st.sendLocked(frame)
 }
 
+// sendBuffer is like send. It returns the emptied buffer if the caller may use it again, and otherwise nil.
+func (st *stream) sendBuffer(frames []byte) []byte {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	// Only the writer goroutine keeps a frame without copying it.
+	if st.sendLocked(frames); st.writing && len(frames) > 0 {
+		return nil
+	}
+	return frames[:0]
+}
+
 func (st *stream) sendLocked(frame []byte) {
 	if st.out == nil || st.broken || len(frame) == 0 {
 		return

@@ -2,6 +2,7 @@ package projection
 
 import (
 	"iter"
+	"sync"
 	"time"
 
 	"go.uber.org/zap"
@@ -27,7 +28,6 @@ type Tx struct {
 
 	batches []*batch   // not applied yet, oldest first
 	sent    int        // batches[:sent] have been passed to the log and accept no more records
-	spare   *batch     // for reuse
 	applied ids.Offset // end of the applied records
 	next    ids.Offset // offset of the next Put
 
@@ -55,6 +55,8 @@ type batch struct {
 	reloadIfRejected bool
 	transactionState bool
 }
+
+var spareBatches = sync.Pool{New: func() any { return &batch{data: []byte{}} }}
 
 // charge is the part of a batch that counts against one account.
 type charge struct {
@@ -256,11 +258,8 @@ func (tx *Tx) lastUnsent() *batch {
 }
 
 func (tx *Tx) addBatch() *batch {
-	b := tx.spare
-	if b == nil {
-		b = &batch{data: []byte{}}
-	}
-	tx.spare, b.deadline = nil, tx.Now().Add(tx.timeout)
+	b := spareBatches.Get().(*batch)
+	b.deadline = tx.Now().Add(tx.timeout)
 	tx.batches = append(tx.batches, b)
 	return b
 }

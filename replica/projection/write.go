@@ -16,7 +16,7 @@ const (
 	MaxInFlight = 4
 	// inlineSteps limits how long a caller runs the write loop for other requests before a goroutine takes over.
 	inlineSteps = 8
-	// maxSpareBytes is the size of the largest buffer that an idle runtime keeps for reuse.
+	// maxSpareBytes is the size of the largest buffer that is kept for reuse.
 	maxSpareBytes = 64 << 10
 )
 
@@ -222,7 +222,7 @@ func (r *Runtime[M]) finishHeadLocked(s *session[M]) {
 	s.complete(b, err)
 	if b.bytes <= maxSpareBytes {
 		*b = batch{records: b.records[:0], data: b.data[:0], replies: b.replies, charges: b.charges}
-		s.spare = b
+		spareBatches.Put(b)
 	}
 }
 
