@@ -3,16 +3,16 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
+	"github.com/felixlog/felix/compat/bench/internal/floor"
 	"github.com/felixlog/felix/compat/bench/internal/load"
 	"github.com/felixlog/felix/compat/bench/internal/report"
+	"github.com/felixlog/felix/compat/bench/internal/server"
 )
 
-const (
-	recordCost = "server µs/record"
-	rateColumn = "records/s"
-)
+const recordCost = "server µs/record"
 
 // applications measures workloads of many small requests, with the default settings of franz-go and Felix.
 func (b *bench) applications(ctx context.Context) {
@@ -23,9 +23,15 @@ func (b *bench) applications(ctx context.Context) {
 	b.stopSharedServers()
 	b.application(ctx, "producers-500", "500 producers write to 100 topics of 10 partitions, five to each topic. They "+
 		"take turns to send ten records with a new key, which form one batch. Latency ends at the acknowledgement.",
-		load.Spec{Producers: 500, Topics: 100, Partitions: 10, RecordsPerKey: 10, Rate: 20_000},
+		load.Spec{Producers: 500, Topics: 100, Partitions: floor.Partitions, RecordsPerKey: 10, Rate: 20_000},
 		func(spec load.Spec) comparison {
-			return comparison{variants: variants, jvmWarmUp: 3 * time.Minute, setUp: b.sameTopicTrials(spec, applicationFigures)}
+			setUp := func(ctx context.Context, v variant) (trial, error) {
+				if v.Kind == server.Floor {
+					return b.setUpFloor(ctx, spec)
+				}
+				return b.sameTopicTrials(spec, applicationFigures)(ctx, v)
+			}
+			return comparison{variants: append(slices.Clip(variants), floorVariant), jvmWarmUp: 3 * time.Minute, setUp: setUp}
 		})
 	b.application(ctx, "groups-50", "One producer writes records without keys to 4 partitions. 50 groups of one "+
 		"consumer each read all of them, and commit every 5 s at evenly spread times. Latency ends at each delivery. A "+
@@ -44,42 +50,27 @@ func (b *bench) applications(ctx context.Context) {
 		})
 }
 
-// application runs two scenarios that share a warm-up: the cost at spec.Rate, and the search for the highest rate.
+// application measures the server's CPU time at spec.Rate.
 func (b *bench) application(ctx context.Context, name, text string, spec load.Spec, build func(load.Spec) comparison) {
 	text += " Records have 256 B and are sent in an open loop. franz-go has its defaults: idempotent acks=all, Snappy, " +
 		"and a linger of 10 ms, which is part of the latency." + unequalSyncText
 	// Unlike real applications, all clients share one heap, so each garbage collection delays all of them.
-	spec.RecordBytes, spec.Env = 256, []string{"GOGC=400"}
-	run := func(s *report.Scenario, kind string, target report.Target) {
-		spec.Kind = kind
-		c := build(spec)
-		c.cost, c.family, c.reuseWarmUp, c.noProfile = recordCost, name, true, kind == load.MaxRate
-		c.discardFirst = kind == load.MaxRate
-		b.compare(ctx, s, c)
-		s.Compare("felix", "kafka", target)
-	}
-	s := b.newScenario("applications", name+"/cost", fmt.Sprintf("Server CPU time at %.0f records/s. %s", spec.Rate, text),
+	spec.Kind, spec.RecordBytes, spec.Env = load.FixedRate, 256, []string{"GOGC=400"}
+	s := b.newScenario("applications", name, fmt.Sprintf("Server CPU time at %.0f records/s. %s", spec.Rate, text),
 		recordCost, "p50 ms", "p99 ms", "krec/s", "other cores")
-	if s != nil {
-		run(s, load.FixedRate, report.Lower("CPU per record", recordCost, 1.0/3))
-	}
-	s = b.newScenario("applications", name+"/rate", fmt.Sprintf("The highest rate that keeps p99 below %d ms for a "+
-		"fifth of the window in one of two attempts, or 0 if none does. %s", load.MaxP99/time.Millisecond, text),
-		rateColumn, "p50 ms", "p99 ms", recordCost, report.ClientShare, "other cores")
 	if s == nil {
 		return
 	}
-	run(s, load.MaxRate, report.Higher("rate", rateColumn, 2))
-	for _, name := range []string{"felix", "kafka"} {
-		if s.Has(name, rateColumn) && s.Median(name, rateColumn) == 0 {
-			s.Notes = append(s.Notes, "no rate met the latency limit on "+name)
-		}
-	}
+	c := build(spec)
+	c.cost, c.family = recordCost, name
+	b.compare(ctx, s, c)
+	s.Compare("felix", "kafka", report.Lower("CPU per record", recordCost, 1.0/3))
+	s.Compare("felix", floorVariant.name, report.Lower("CPU per record", recordCost, 1.5))
 }
 
 func applicationFigures(res *load.Result) report.Figures {
 	f := throughput(res)
-	f[recordCost], f[rateColumn] = f["core-s/Mrec"], res.MaxRate
+	f[recordCost] = f["core-s/Mrec"]
 	quantiles(f, "", res.Latency())
 	return f
 }

@@ -96,7 +96,7 @@ func (b *bench) flags(root string) *flag.FlagSet {
 	fs.IntVar(&b.repeats, "repeats", 2, "maximum repetitions of a trial with too much steal time")
 	fs.DurationVar(&b.window, "window", 5*time.Second, "duration of a trial")
 	fs.BoolVar(&b.quick, "quick", false, "smoke test: one short trial per server and no warm-up; implies -no-docs")
-	fs.StringVar(&b.profiles, "cpuprofile", "", "directory for CPU profiles of Felix, taken in one extra trial")
+	fs.StringVar(&b.profiles, "cpuprofile", "", "directory for CPU profiles of Felix and the floor, taken in one extra trial")
 	fs.StringVar(&b.in.FelixBinary, "felix", filepath.Join(root, "bin", "felix"), "Felix's binary")
 	fs.StringVar(&b.baseline, "baseline", "", "a second Felix binary to compare with, in alternating trials")
 	fs.StringVar(&b.results, "results", "", "save results in this directory instead; implies -no-docs")

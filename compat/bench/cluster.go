@@ -109,15 +109,17 @@ func clusterTrials(run func(context.Context, *cluster, time.Duration) (report.Fi
 }
 
 // clusterProperties returns the settings of the brokers in a Kafka cluster.
-func clusterProperties() map[string]string {
+func clusterProperties(v variant) map[string]string {
 	properties := server.KafkaTuning()
 	maps.Copy(properties, map[string]string{
 		"replica.socket.receive.buffer.bytes": "-1", "replica.fetch.max.bytes": "4194304",
 		// Restore the preferred leaders between trials.
 		"leader.imbalance.check.interval.seconds": "3",
-		// By default, a transaction that closely follows another waits for 20 ms.
-		"add.partitions.to.txn.retry.backoff.ms": "1",
 	})
+	if v.fastRetries {
+		// By default, a transaction that closely follows another waits for 20 ms.
+		properties["add.partitions.to.txn.retry.backoff.ms"] = "1"
+	}
 	return properties
 }
 
@@ -130,7 +132,7 @@ func (b *bench) startCluster(ctx context.Context, v variant, nodes int) (*cluste
 		return nil, err
 	}
 	h, err := harness.StartCluster(ctx, harness.Kind(v.Kind), harness.ClusterOptions{
-		Dir: dir, Nodes: nodes, NewSession: true, KafkaPeerTLS: true, KafkaProperties: clusterProperties(),
+		Dir: dir, Nodes: nodes, NewSession: true, KafkaPeerTLS: true, KafkaProperties: clusterProperties(v),
 		FelixBinary: cmp.Or(v.Binary, b.in.FelixBinary),
 		FelixEnv:    append([]string{"FELIX_DURABLE_FSYNC_MODE=" + cmp.Or(v.Fsync, "periodic")}, v.Env...),
 	})

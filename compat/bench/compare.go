@@ -26,6 +26,8 @@ type variant struct {
 	durable  bool // Felix stores the native stream on disk
 	pipeline bool // the Redis client combines concurrent commands
 	zoned    bool // each Felix node is in its own zone, named by its ID
+	// fastRetries makes a Kafka cluster and its clients retry a transaction sooner than by default.
+	fastRetries bool
 
 	autoTransport bool          // Felix's Go client chooses the transport
 	backoff       time.Duration // the longest retry delay of Felix's Go client; zero for the default
@@ -250,11 +252,11 @@ func (b *bench) minJVMWarmUp(key warmKey, c comparison) time.Duration {
 
 // profile runs an extra trial with a CPU profile, if -cpuprofile is set and the server supports it.
 func (b *bench) profile(ctx context.Context, s *report.Scenario, one *contender) error {
-	if b.profiles == "" || one.Kind != server.Felix {
+	if b.profiles == "" || one.Kind != server.Felix && one.Kind != server.Floor {
 		return nil
 	}
 	path := filepath.Join(b.profiles, s.FileName()+"_"+strings.NewReplacer(",", "", " ", "-").Replace(one.name)+".pprof")
-	return errorOf(one.run(context.WithValue(ctx, profileKey{}, path), (profileSeconds+1)*time.Second))
+	return errorOf(one.run(context.WithValue(ctx, profileKey{}, path), b.profileTime()+time.Second))
 }
 
 // record adds a trial to s.

@@ -22,6 +22,8 @@ func main() {
 	switch {
 	case len(args) > 0 && args[0] == "load":
 		err = load.Run(ctx, os.Stdin, os.Stdout)
+	case len(args) == 4 && args[0] == "floor":
+		err = serveFloor(ctx, args[1], args[2], args[3])
 	case len(args) == 1 && args[0] == "report":
 		err = rewriteDocs(resultsDir(repoRoot()), repoRoot())
 	case len(args) == 3 && args[0] == "report":

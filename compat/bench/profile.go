@@ -9,10 +9,13 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"time"
 )
 
-// profileSeconds is the duration of a CPU profile.
-const profileSeconds = 3
+// profileTime returns the duration of a CPU profile, which ends before a trial of the usual length does.
+func (b *bench) profileTime() time.Duration {
+	return max(b.window-time.Second, time.Second).Truncate(time.Second)
+}
 
 // startProfile starts fetching a CPU profile if ctx has a profileKey. The returned function waits for it.
 func (b *bench) startProfile(ctx context.Context, metrics string) func() error {
@@ -22,15 +25,15 @@ func (b *bench) startProfile(ctx context.Context, metrics string) func() error {
 	}
 	var wg sync.WaitGroup
 	var err error
-	wg.Go(func() { err = fetchProfile(ctx, metrics, path) })
+	wg.Go(func() { err = fetchProfile(ctx, metrics, path, b.profileTime()) })
 	return func() error {
 		wg.Wait()
 		return err
 	}
 }
 
-func fetchProfile(ctx context.Context, metrics, path string) error {
-	url := fmt.Sprintf("http://%s/debug/pprof/profile?seconds=%d", metrics, profileSeconds)
+func fetchProfile(ctx context.Context, metrics, path string, d time.Duration) error {
+	url := fmt.Sprintf("http://%s/debug/pprof/profile?seconds=%.0f", metrics, d.Seconds())
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return err

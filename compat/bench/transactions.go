@@ -11,19 +11,26 @@ import (
 
 // transactions compares Felix with Kafka on one node.
 func (b *bench) transactions(ctx context.Context) {
-	all := b.newClusters(1, kafkaVariant, noSyncVariant, felixVariant.named(syncedName))
+	tuned := kafkaVariant.named(tunedName)
+	tuned.fastRetries = true
+	all := b.newClusters(1, kafkaVariant, tuned, noSyncVariant, felixVariant.named(syncedName))
 	b.transactionsOf(ctx, all, 16)
 	b.transactionsOf(ctx, all, 1)
 }
 
-// syncedName labels Felix with its default settings, which sync each step of a transaction.
-const syncedName = "felix-synced"
+const (
+	// syncedName labels Felix with its default settings, which sync each step of a transaction.
+	syncedName = "felix-synced"
+	// tunedName labels Kafka with shorter delays before retries.
+	tunedName = "kafka-tuned"
+)
 
 func (b *bench) transactionsOf(ctx context.Context, all clusters, producers int) {
 	s := b.newScenario("transactions", fmt.Sprint("nodes-1/producers-", producers),
 		"franz-go, KIP-890, consecutive transactions of ten 1 KiB records over 4 partitions. ack is the duration of the "+
 			"commit. e2e lasts from its start until a read_committed consumer has all ten records."+noSyncText+
-			" The exception is "+syncedName+", which has Felix's defaults.",
+			" The exception is "+syncedName+", which has Felix's defaults. "+tunedName+" retries a transaction after 1 ms "+
+			"instead of 20, and its clients retry sooner too. The others have the default retry settings.",
 		"txn/s", "e2e p50 ms", "e2e p99 ms", "ack p99 ms", "core-s/Mrec", report.ClientShare, "other cores")
 	if s == nil {
 		return
@@ -33,14 +40,20 @@ func (b *bench) transactionsOf(ctx context.Context, all clusters, producers int)
 		ReadCommitted: true,
 		LingerMS:      5, // ends as soon as all records of the transaction are buffered
 	}
-	c := b.clusterComparison(all, "core-s/Mrec", b.loadTrials(spec, func(res *load.Result) report.Figures {
+	figures := func(res *load.Result) report.Figures {
 		f := loadFigures(res)
 		f["txn/s"] = 1000 * f["krec/s"] / float64(spec.TransactionRecords)
 		return f
-	}))
+	}
+	c := b.clusterComparison(all, "core-s/Mrec", func(ctx context.Context, v variant, c *cluster) (trial, error) {
+		spec.FastRetries = v.fastRetries
+		return b.loadTrials(spec, figures)(ctx, v, c)
+	})
 	c.jvmWarmUp = 3 * time.Minute // Kafka still improved by a third after 100 s on one node
 	b.compare(ctx, s, c)
-	s.Compare("felix", "kafka",
-		report.Higher("rate", "txn/s", 2), report.Lower("commit-to-visible p99", "e2e p99 ms", 0.5))
-	s.Compare(syncedName, "kafka", report.Higher("rate with default syncing", "txn/s", 1))
+	s.Compare("felix", tunedName,
+		report.Higher("rate without syncing", "txn/s", 2), report.Lower("commit-to-visible p99 without syncing", "e2e p99 ms", 0.5))
+	s.Compare(syncedName, tunedName, report.Higher("rate with default syncing", "txn/s", 1))
+	s.Compare("felix", "kafka", report.Higher("rate without syncing", "txn/s", 0))
+	s.Compare(syncedName, "kafka", report.Higher("rate with default syncing", "txn/s", 0))
 }

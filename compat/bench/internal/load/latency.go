@@ -165,7 +165,7 @@ func (f *openLoop) step(ctx context.Context, rate float64, d time.Duration, out 
 	exact := f.spec.Kind == Latency && rate <= maxExactRate
 	before := f.sent
 	pace(ctx, exact, rate/float64(max(f.spec.RecordsPerKey, 1)), d, f.send(ctx))
-	res := &Result{Records: f.sent - before, AllRecords: f.sent, senderLag: time.Since(m.start) - d}
+	res := &Result{Records: f.sent - before, AllRecords: f.sent}
 	res.Bytes = res.Records * int64(f.spec.RecordBytes)
 	err = errors.Join(f.drain(ctx), m.end(res))
 	f.mu.Lock()

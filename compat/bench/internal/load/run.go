@@ -16,8 +16,8 @@ func Run(ctx context.Context, in io.Reader, out io.Writer) error {
 	run := map[string]func(context.Context, *Spec, io.Writer) (*Result, error){
 		Produce + "/franz": runProduce, Produce + "/raw": runRawProduce,
 		Consume + "/raw": runRawConsume, Latency + "/franz": runLatency, Transact + "/franz": runTransact,
-		FixedRate + "/franz": runApplication, MaxRate + "/franz": runApplication,
-		Deliver + "/pubsub": runDeliver, Fanout + "/pubsub": runFanout,
+		FixedRate + "/franz": runApplication,
+		Deliver + "/pubsub":  runDeliver, Fanout + "/pubsub": runFanout,
 	}[spec.Kind+"/"+spec.Client]
 	if run == nil {
 		return fmt.Errorf("no load %q with client %q", spec.Kind, spec.Client)

@@ -17,7 +17,6 @@ const (
 	Consume   = "consume"    // consume from offset 0 at maximum rate
 	Latency   = "latency"    // measure end-to-end latency at a fixed rate
 	FixedRate = "fixed-rate" // run clients with default settings at a fixed rate
-	MaxRate   = "max-rate"   // search for the highest rate at which those clients meet MaxP99
 	Transact  = "transact"   // run consecutive transactions beside a consumer
 	// The remaining kinds use Spec.PubSub.
 	Deliver = "deliver" // measure publish-to-subscriber latency at a fixed rate
@@ -58,12 +57,14 @@ type Spec struct {
 	// Once makes Consume stop at the end of the topic, instead of starting again.
 	Once bool    `json:"once,omitempty"`
 	Rate float64 `json:"rate"` // total records per second
-	// Groups is the number of consumer groups of FixedRate and MaxRate.
+	// Groups is the number of consumer groups of FixedRate.
 	Groups int `json:"groups,omitempty"`
 	// RecordsPerKey makes an open loop send that many records at once, with the same key.
 	RecordsPerKey int `json:"records_per_key,omitempty"`
 	// TransactionRecords is the size of a transaction.
 	TransactionRecords int `json:"transaction_records,omitempty"`
+	// FastRetries makes transactional producers retry sooner than by default.
+	FastRetries bool `json:"fast_retries,omitempty"`
 	// ReadCommitted selects the isolation level of franz-go consumers.
 	ReadCommitted bool `json:"read_committed,omitempty"`
 	// Rack is the zone of franz-go consumers.
@@ -126,8 +127,4 @@ type Result struct {
 	EndToEnd   *Quantiles `json:"end,omitempty"` // from the intended send time to the consumer
 	// BySize holds the latencies of Deliver by record size.
 	BySize map[int]Quantiles `json:"by_size,omitempty"`
-	// MaxRate is the result of the MaxRate load, in records per second. The other fields describe that step.
-	MaxRate float64 `json:"max_rate,omitempty"`
-
-	senderLag time.Duration // how long after its schedule an open loop finished sending
 }

@@ -53,12 +53,15 @@ func runTransact(ctx context.Context, spec *Spec, out io.Writer) (*Result, error
 	defer cancel()
 	producers := make([]transactor, max(spec.Producers, 1))
 	for i := range producers {
-		// Kafka rejects a transaction until the previous one is complete. The default backoff of 20 ms would dominate.
-		cl, err := kgo.NewClient(append(producerOpts(spec), kgo.TransactionalID(fmt.Sprint(spec.Topic, "-", i)),
-			kgo.ConcurrentTransactionsBackoff(time.Millisecond),
-			// By default, a retriable Produce error stalls the producer for up to 5 s, until the next metadata refresh.
-			kgo.MetadataMinAge(10*time.Millisecond),
-			kgo.RetryBackoffFn(func(int) time.Duration { return 10 * time.Millisecond }))...)
+		opts := append(producerOpts(spec), kgo.TransactionalID(fmt.Sprint(spec.Topic, "-", i)))
+		if spec.FastRetries {
+			// Kafka rejects a transaction until the previous one is complete. The default backoff is 20 ms.
+			opts = append(opts, kgo.ConcurrentTransactionsBackoff(time.Millisecond),
+				// By default, a retriable Produce error stalls the producer for up to 5 s, until the next metadata refresh.
+				kgo.MetadataMinAge(10*time.Millisecond),
+				kgo.RetryBackoffFn(func(int) time.Duration { return 10 * time.Millisecond }))
+		}
+		cl, err := kgo.NewClient(opts...)
 		if err != nil {
 			return nil, err
 		}

@@ -12,6 +12,7 @@ type headline struct{ workload, pattern, peer string }
 
 var headlines = []headline{
 	{"500 producers, 1,000 partitions", "applications/producers-500", "kafka"},
+	{"500 producers, 1,000 partitions", "applications/producers-500", "floor"},
 	{"50 consumer groups", "applications/groups-50", "kafka"},
 	{"Small batches with three replicas", "applications/replicas-3", "kafka"},
 	{"Produce, 64 KiB and 1 MB batches", "produce/batch-*", "kafka"},
@@ -28,7 +29,8 @@ var headlines = []headline{
 	{"Failover of a cache with two million keys", "followers/cache-failover", ""},
 	{"A quiet tenant beside one that saturates the node", "neighbour", "felix, alone"},
 	{"Share group with 64 consumers", "share", "kafka"},
-	{"Transactions, without syncing unless stated", "transactions/*/producers-*", "kafka"},
+	{"Transactions, 1 and 16 producers", "transactions/*/producers-*", "kafka"},
+	{"Transactions, 1 and 16 producers", "transactions/*/producers-*", "kafka-tuned"},
 	{"Native fan-out over TCP, in batches", "native-fanout/tcp", "nats-tls"},
 	{"Native latency over TCP", "native-latency/tcp", "nats-tls"},
 	{"Native fan-out over QUIC, in batches", "native-fanout/quic", "nats-tls"},
@@ -37,6 +39,9 @@ var headlines = []headline{
 	{"Start-up with no data", "startup/empty", "kafka"},
 	{"Restart with 8 GB in 1,000 partitions", "storage/restart-8GB", "kafka"},
 	{"Restart with 24 GB in 1,000 partitions", "storage/restart-24GB", ""},
+	{"Read from tiered storage", "tiered/cold-read", ""},
+	{"Produce while tiered storage uploads", "tiered/produce-latency", ""},
+	{"Replace a disk with tiered storage", "tiered/replace-disk", ""},
 	{"Idle memory", "footprint", "kafka"},
 }
 
@@ -44,6 +49,7 @@ var headlines = []headline{
 var products = map[string]string{
 	"kafka": "Kafka", "nats": "NATS without TLS", "nats-tls": "NATS with TLS", "jetstream": "JetStream",
 	"redis": "Redis without TLS", "redis-tls": "Redis with TLS", "redis-tls-pipelined": "pipelined Redis with TLS",
+	"kafka-tuned": "Kafka with 1 ms retries",
 }
 
 func (r Results) summary(images []string) string {
@@ -129,11 +135,12 @@ func (h headline) includes(peer string) bool {
 	return peer == h.peer || h.peer == "" && products[peer] == "" && !strings.HasPrefix(peer, "baseline")
 }
 
-// references holds the display names of the peers that are Felix itself.
+// references holds the display names of the peers that are not other systems.
 var references = map[string]string{
 	"baseline": "an earlier build of Felix", "felix, alone": "the tenant alone", "felix, leader": "the leader",
 	"felix, empty": "a cache with one key", "felix, 8 GB": "the restart with 8 GB",
 	"felix, untiered": "an untiered topic", "felix, HTTP download": "a plain download",
+	"floor": "a server that only appends requests to a file",
 }
 
 func displayName(peer string) string { return cmp.Or(products[peer], references[peer], peer) }

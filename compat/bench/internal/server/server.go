@@ -26,6 +26,7 @@ type Kind string
 const (
 	Kafka Kind = "kafka"
 	Felix Kind = "felix"
+	Floor Kind = "floor" // see package floor
 	// Baselines for the native protocol benchmarks.
 	NATS     Kind = "nats"
 	NATSTLS  Kind = "nats-tls"
@@ -57,7 +58,7 @@ type Config struct {
 // Installation holds the paths of the server programs.
 type Installation struct {
 	FelixBinary string // bin/felix
-	Self        string // this executable, which also runs the clients
+	Self        string // this executable, which also runs the clients and the floor server
 	CompatDir   string // the repository's compat directory
 	TLS         TLSDir
 	WorkDir     string // directory for server logs and the NATS server
@@ -68,7 +69,7 @@ type Server struct {
 	Kind    Kind
 	Addr    string // Kafka listener
 	TLSAddr string // Kafka listener with TLS, if enabled
-	Metrics string // metrics and profiles of Felix; empty for the others
+	Metrics string // metrics and profiles of Felix, profiles of the floor; empty for the others
 	Native  string // native protocol address, if enabled
 	API     string // Felix's REST API address, if enabled
 	DataDir string
@@ -114,6 +115,9 @@ func (in *Installation) Launch(ctx context.Context, cfg Config) (*Server, error)
 	case Felix:
 		argv, err = in.felixArgs(cfg, s)
 		cfg.Env = append(in.felixEnv(cfg, s), cfg.Env...)
+	case Floor:
+		s.Metrics = loopback(ports[2])
+		argv = []string{in.Self, "floor", cfg.DataDir, s.Addr, s.Metrics}
 	case NATS, NATSTLS:
 		argv, err = in.natsArgs(ctx, cfg, s)
 	case Redis, RedisTLS:
