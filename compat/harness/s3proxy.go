@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
-	"log"
+	"log" //nolint:depguard // httputil takes this logger
 	"net"
 	"net/http"
 	"net/http/httputil"
