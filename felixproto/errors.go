@@ -1,11 +1,13 @@
 package felixproto
 
 import (
+	"context"
 	"errors"
 	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/broker/route"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/connlimit"
@@ -57,6 +59,9 @@ func (r *requestError) Error() string {
 	}
 	return r.message
 }
+
+// Is matches the cause. There is no Unwrap, because the cause's kind does not determine the response.
+func (r *requestError) Is(target error) bool { return errors.Is(r.cause, target) }
 
 func invalidRequest(message string) error {
 	return &requestError{code: wire.CodeInvalidRequest, message: message}
@@ -161,6 +166,9 @@ func markReadRetryable(err error) error {
 // failure converts err to its wire form for this stream. A client that did not negotiate error codes gets only the
 // message.
 func (st *stream) failure(err error) wire.Failure {
+	if st.out != nil && errors.Is(err, context.Cause(st.out.Context())) {
+		err = broker.ErrUnacknowledged // the client has left and gets no response, which is no fault to log
+	}
 	f := st.c.s.failureOf(err)
 	if !st.features.Has(wire.FeatureErrorCodes) {
 		return wire.Failure{Message: f.Message}

@@ -1,6 +1,7 @@
 package felixproto
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -12,6 +13,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
@@ -37,6 +39,29 @@ func TestStorageErrorPathGoesToLogAndNotToClient(t *testing.T) {
 		if logs.Len() != 1 || !strings.Contains(fmt.Sprint(logs.All()[0].ContextMap()), path) {
 			t.Errorf("log has %v, want the path", logs.All())
 		}
+	}
+}
+
+// abandonedStream is a stream that its client has closed.
+type abandonedStream struct {
+	transport.Stream
+	cause error
+}
+
+func (s abandonedStream) Context() context.Context {
+	ctx, cancel := context.WithCancelCause(context.Background())
+	cancel(s.cause)
+	return ctx
+}
+
+func TestRequestThatItsClientAbandonsIsNotLogged(t *testing.T) {
+	core, logs := observer.New(zap.InfoLevel)
+	closed := errors.New("closed by the client")
+	st := &stream{c: &conn{s: &Server{peerLog: zap.New(core)}}, out: abandonedStream{cause: closed}}
+	st.failure(markReadRetryable(closed))
+	st.failure(closed)
+	if st.failure(syscall.EIO); logs.Len() != 1 {
+		t.Errorf("log has %v, want only the I/O error", logs.All())
 	}
 }
 
