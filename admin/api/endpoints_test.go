@@ -259,7 +259,7 @@ var stagedKey = metadata.KeyFromSeed([]byte(strings.Repeat("k", 32)))
 
 // populate creates the resources that endpoints refers to.
 func populate(r *fixture) {
-	enableMirrors(r)
+	finalizeAllFeatures(r)
 	r.propose(metadata.PutMirror{Mirror: metadata.Mirror{Name: "m", Tenant: acme, ClusterID: "source"}, Create: true})
 	r.propose(metadata.CreateUser{User: metadata.User{Tenant: acme, Name: "u"}})
 	r.propose(metadata.PutIssuer{Tenant: acme, Issuer: metadata.Issuer{URL: "https://idp.example", Audiences: []string{"a"}}})

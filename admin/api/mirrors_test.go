@@ -38,8 +38,8 @@ func (fakeMirrors) Describe(_ context.Context, _ *metadata.Image, list ...*metad
 	return out
 }
 
-// enableMirrors finalizes the features that the fixture lacks.
-func enableMirrors(r *fixture) {
+// finalizeAllFeatures finalizes the features that the fixture lacks.
+func finalizeAllFeatures(r *fixture) {
 	for _, name := range metadata.AllFeatures.Names() {
 		feature, _ := metadata.ParseFeature(name)
 		r.propose(metadata.FinalizeFeature{Feature: feature})
@@ -53,7 +53,7 @@ func TestMirrorChangesOnlyAfterItsSourceWasChecked(t *testing.T) {
 	if res := r.expect(409, http.MethodPost, "/v1/mirrors", token, create); !strings.Contains(res.String(), "dense_offsets") {
 		t.Errorf("got %s", res)
 	}
-	enableMirrors(r)
+	finalizeAllFeatures(r)
 	r.expect(404, http.MethodPost, "/v1/mirrors", token, `{"name":"m","tenant_id":"missing"}`)
 	r.expect(409, http.MethodPost, "/v1/mirrors", token, `{"name":"m","password":"wrong"}`)
 	r.expect(200, http.MethodPost, "/v1/mirrors?dry_run=true", token, create)

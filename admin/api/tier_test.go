@@ -1,0 +1,35 @@
+package api
+
+import (
+	"context"
+	"net/http"
+	"testing"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
+)
+
+func TestTierCheckPassesItsParametersAndReturnsTheResult(t *testing.T) {
+	var got TierCheckRequest
+	r := newFixture(t, func(o *Options) {
+		o.CheckTier = func(_ context.Context, req TierCheckRequest) (apitypes.TierCheck, error) {
+			got = req
+			return apitypes.TierCheck{Done: true, Objects: 3, Bytes: 100}, nil
+		}
+	})
+	finalizeAllFeatures(r)
+	admin := r.adminToken(acme)
+	r.expect(http.StatusCreated, http.MethodPost, nsPath+"/streams", admin, `{"stream":"s","durable":true,"shards":2}`)
+	topic := r.c.Image().Topic(acme, "ns", "s")
+	r.propose(metadata.ReportTierStore{Broker: topic.Partitions[0].Leader, StoreID: "store"})
+	r.propose(metadata.SetTopicConfigs{Topics: []metadata.TopicConfigChange{{
+		Topic:   metadata.TopicRef{ID: topic.ID},
+		Changes: []kafkaconfig.ConfigChange{{Name: "remote.storage.enable", Value: "true"}},
+	}}})
+	checkJSON(t, r.expect(http.StatusOK, http.MethodGet, nsPath+"/streams/s/tier/check?shard=1&read_all=true&id=a", admin, ""),
+		`{"done":true,"objects":3,"size_bytes":100,"unlisted_objects":0}`)
+	if want := (TierCheckRequest{Shard: topic.Shard(1), ReadAll: true, ID: "a"}); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
