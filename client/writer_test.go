@@ -123,7 +123,13 @@ func TestPublishFaults(t *testing.T) {
 			} {
 				memnet.Run(t, fmt.Sprintf("%s_%d_%s", fault.name, g, name), func(t *testing.T) {
 					f := newFakeServer(t, "n1")
-					f.onPublish, f.supportsExplicitShard = fault.do, partitioner == client.Murmur2
+					f.supportsExplicitShard = partitioner == client.Murmur2
+					f.onPublish = func(request int, p *wire.BinaryPublish) publishFault {
+						if request >= 5*n { // endless disconnects could discard every response to a full window
+							return publishFault{}
+						}
+						return fault.do(request, p)
+					}
 					out := publishAll(t, f.connect(), n,
 						client.PublisherOptions{
 							Guarantee: g, MaxBatchRecords: 2, MaxInFlight: maxInFlight,
