@@ -24,9 +24,11 @@ const (
 	Partitions = 10
 
 	maxRequestBytes = 16 << 20
+	produceVersion  = 13
+	noTags          = 0
 )
 
-var errMalformed = errors.New("malformed request")
+var errTooLarge = errors.New("request too large")
 
 // Serve appends the produce requests that arrive on l to file, until l is closed. l must be a TCP listener.
 func Serve(l net.Listener, file *os.File) error {
@@ -59,7 +61,7 @@ func (s server) serve(conn net.Conn) error {
 		}
 		size := 4 + int(binary.BigEndian.Uint32(prefix))
 		if size > maxRequestBytes {
-			return errMalformed
+			return errTooLarge
 		}
 		request = slices.Grow(request[:0], size)[:size]
 		if _, err := io.ReadFull(in, request); err != nil {
@@ -75,60 +77,68 @@ func (s server) serve(conn net.Conn) error {
 }
 
 // handle appends the response to dst. Both frames include their size.
-func (s server) handle(dst, frame []byte) ([]byte, error) {
+func (s server) handle(dst, frame []byte) (_ []byte, err error) {
 	r := kbin.Reader{Src: frame[4:]}
-	req, version, correlationID := kmsg.RequestForKey(r.Int16()), r.Int16(), r.Int32()
-	if r.UnsafeNullableString(); req == nil { // the client ID
-		return nil, errMalformed
+	key, version := kmsg.Key(r.Int16()), r.Int16()
+	dst = kbin.AppendInt32(kbin.AppendInt32(dst, 0), r.Int32())
+	r.Span(max(int(r.Int16()), 0)) // the client ID
+	// The client uses the latest versions, whose headers have tagged fields.
+	if skipTags(&r); key != kmsg.ApiVersions {
+		dst = append(dst, noTags)
 	}
-	if req.SetVersion(version); req.IsFlexible() {
-		kmsg.SkipTags(&r)
-	}
-	if err := errors.Join(r.Complete(), req.ReadFrom(r.Src)); err != nil {
-		return nil, err
-	}
-	var resp kmsg.Response
-	switch req := req.(type) {
-	case *kmsg.ProduceRequest:
-		if _, err := s.file.Write(frame); err != nil {
-			return nil, err
-		}
-		resp = acknowledge(req)
-	case *kmsg.MetadataRequest:
-		resp = s.metadata(req)
-	case *kmsg.InitProducerIDRequest:
-		resp = &kmsg.InitProducerIDResponse{}
-	case *kmsg.ApiVersionsRequest:
-		resp = apiVersions()
+	switch key {
+	case kmsg.Produce:
+		_, err = s.file.Write(frame)
+		dst = acknowledge(dst, &r)
+	case kmsg.Metadata:
+		req := kmsg.MetadataRequest{Version: version}
+		err = req.ReadFrom(r.Src)
+		dst = s.metadata(&req).AppendTo(dst)
+	case kmsg.InitProducerID:
+		dst = (&kmsg.InitProducerIDResponse{Version: version}).AppendTo(dst)
+	case kmsg.ApiVersions:
+		dst = apiVersions(version).AppendTo(dst)
 	default:
-		return nil, fmt.Errorf("unsupported request %s", kmsg.NameForKey(req.Key()))
+		err = fmt.Errorf("unsupported request %s", key.Name())
 	}
-	resp.SetVersion(version)
-	dst = kbin.AppendInt32(kbin.AppendInt32(dst, 0), correlationID)
-	if resp.IsFlexible() && resp.Key() != kmsg.ApiVersions.Int16() {
-		dst = append(dst, 0) // no tagged fields
-	}
-	dst = resp.AppendTo(dst)
 	binary.BigEndian.PutUint32(dst, uint32(len(dst)-4))
-	return dst, nil
+	return dst, errors.Join(err, r.Complete())
 }
 
-func acknowledge(req *kmsg.ProduceRequest) kmsg.Response {
-	resp := kmsg.NewPtrProduceResponse()
-	for _, t := range req.Topics {
-		topic := kmsg.ProduceResponseTopic{Topic: t.Topic, TopicID: t.TopicID}
-		for _, p := range t.Partitions {
-			partition := kmsg.NewProduceResponseTopicPartition()
-			partition.Partition = p.Partition
-			topic.Partitions = append(topic.Partitions, partition)
-		}
-		resp.Topics = append(resp.Topics, topic)
+func skipTags(r *kbin.Reader) {
+	for n := r.Uvarint(); n > 0 && r.Ok(); n-- {
+		r.Uvarint()
+		r.Span(int(r.Uvarint()))
 	}
-	return resp
+}
+
+// acknowledge appends the response to a request of produceVersion. Unlike kmsg, it allocates nothing.
+func acknowledge(dst []byte, r *kbin.Reader) []byte {
+	r.CompactNullableBytes() // the transactional ID
+	r.Span(2 + 4)            // acks and the timeout
+	topics := int(r.CompactArrayLen())
+	dst = kbin.AppendCompactArrayLen(dst, topics)
+	for range topics {
+		dst = append(dst, r.Span(16)...) // the topic ID
+		partitions := int(r.CompactArrayLen())
+		dst = kbin.AppendCompactArrayLen(dst, partitions)
+		for range partitions {
+			dst = kbin.AppendInt16(kbin.AppendInt32(dst, r.Int32()), 0)                     // the partition, and no error
+			dst = kbin.AppendInt64(kbin.AppendInt64(kbin.AppendInt64(dst, 0), -1), 0)       // offset, append time, log start
+			dst = kbin.AppendCompactNullableString(kbin.AppendCompactArrayLen(dst, 0), nil) // no record errors or message
+			dst = append(dst, noTags)
+			r.CompactNullableBytes() // the records
+			skipTags(r)
+		}
+		skipTags(r)
+		dst = append(dst, noTags)
+	}
+	return append(kbin.AppendInt32(dst, 0), noTags) // no throttling
 }
 
 func (s server) metadata(req *kmsg.MetadataRequest) kmsg.Response {
 	resp := kmsg.NewPtrMetadataResponse()
+	resp.Version = req.Version
 	resp.Brokers = []kmsg.MetadataResponseBroker{{Host: s.addr.IP.String(), Port: int32(s.addr.Port)}}
 	for _, t := range req.Topics {
 		if t.Topic == nil {
@@ -144,9 +154,11 @@ func (s server) metadata(req *kmsg.MetadataRequest) kmsg.Response {
 	return resp
 }
 
-func apiVersions() kmsg.Response {
+func apiVersions(version int16) kmsg.Response {
 	resp := kmsg.NewPtrApiVersionsResponse()
-	for _, key := range []kmsg.Key{kmsg.Produce, kmsg.Metadata, kmsg.ApiVersions, kmsg.InitProducerID} {
+	resp.Version = version
+	resp.ApiKeys = []kmsg.ApiVersionsResponseApiKey{{ApiKey: kmsg.Produce.Int16(), MaxVersion: produceVersion}}
+	for _, key := range []kmsg.Key{kmsg.Metadata, kmsg.ApiVersions, kmsg.InitProducerID} {
 		resp.ApiKeys = append(resp.ApiKeys,
 			kmsg.ApiVersionsResponseApiKey{ApiKey: key.Int16(), MaxVersion: key.Request().MaxVersion()})
 	}
