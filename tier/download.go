@@ -18,6 +18,8 @@ import (
 )
 
 const (
+	// maxLookups limits the concurrent requests for manifests and indexes.
+	maxLookups = 2 * maxParallelRequests
 	// maxDownloads limits the downloads that are waiting, running or have recently failed.
 	maxDownloads = 8192
 	// downloadBackoff is how long readers get the error of a download before one of them repeats it.
@@ -39,7 +41,7 @@ type downloader struct {
 	// buffers limits the memory of running downloads to bufferBytes, unless one alone is larger.
 	buffers     *semaphore.Weighted
 	bufferBytes int64
-	// lookups limits the requests for manifests and indexes.
+	// lookups has a weight of maxLookups.
 	lookups *semaphore.Weighted
 	rate    *rate.Limiter
 
@@ -154,6 +156,9 @@ func (d *downloader) close() {
 	d.closed = true
 	d.mu.Unlock()
 	d.wg.Wait()
+	// A request of cached outlives its callers. No new one begins, because the service's context has ended.
+	_ = d.lookups.Acquire(context.Background(), maxLookups)
+	d.lookups.Release(maxLookups)
 }
 
 // cached returns the manifest or index with the given full name, and calls read if it is not in the cache.

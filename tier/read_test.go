@@ -219,3 +219,24 @@ func TestFailedDownloadIsNotReportedForLong(t *testing.T) {
 		}
 	})
 }
+
+func TestCloseWaitsForARequestThatNoReaderAwaits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newReadFixture(t, 1, 0)
+		var requests atomic.Int32
+		f.store.SetHook(func(_ context.Context, _ storetest.Op, _ string, do func() error) error {
+			requests.Add(1)
+			defer requests.Add(-1)
+			time.Sleep(time.Minute)
+			return do()
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if err := f.read(ctx, 0); err == nil {
+			t.Error("the read did not wait for the manifest")
+		}
+		if f.Close(); requests.Load() != 0 {
+			t.Error("a request is still running")
+		}
+	})
+}

@@ -110,7 +110,7 @@ func New(opts Options) *Service {
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.downloads = &downloader{
-		s: s, buffers: semaphore.NewWeighted(memory), bufferBytes: memory, lookups: semaphore.NewWeighted(2 * maxParallelRequests),
+		s: s, buffers: semaphore.NewWeighted(memory), bufferBytes: memory, lookups: semaphore.NewWeighted(maxLookups),
 		rate: newLimiter(opts.DownloadBytesPerSecond), downloads: map[position]*download{},
 	}
 	s.store.s, s.store.checked = s, make(chan struct{})
