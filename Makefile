@@ -111,10 +111,11 @@ test-clients: build ## Run the main tests of real Kafka and native clients again
 test-alloc: ## Run the allocation tests without the race detector or invariant checks.
 	$(GO) test -run Alloc $$(git grep -l '^func Test.*Alloc' -- '*_test.go' ':!compat' | xargs dirname | sort -u | sed 's,^,./,')
 
+# The tests of compat/deploy run the Testcontainers recipe, because it needs a container engine.
 .PHONY: test-harness
 test-harness: build ## Test the compat harness, client agents, campaigns and benchmark tools.
 	$(GO) -C compat test ./harness/... ./campaign/...
-	for m in $(filter-out compat,$(COMPATGO)); do $(GO) -C $$m test ./...; done
+	for m in $(filter-out compat %/testcontainers,$(COMPATGO)); do $(GO) -C $$m test ./...; done
 
 .PHONY: check
 check: lint test ## Lint, then test.
