@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/compat/clients/agent"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // TestShareGroupTools runs kafka-share-groups and kafka-console-share-consumer.
@@ -28,7 +29,11 @@ func TestShareGroupTools(t *testing.T) {
 		"--group", group, "--topic", topic, "--max-messages", "10"), "job-0\n", "job-9\n")
 	produce(3)
 	wantRow(t, tool("--list", "--state"), group, "Empty")
-	wantRow(t, tool("--describe", "--group", group), group, topic, "0", "10", "3")
+	row := []string{group, topic, "0", "10", "3"} // partition, start offset and lag
+	if suite.server.Kind() == harness.Kafka {
+		row = []string{group, topic, "0", "3"} // Kafka 4.4 may still report the earlier start offset
+	}
+	wantRow(t, tool("--describe", "--group", group), row...)
 	wantRow(t, tool("--delete-offsets", "--group", group, "--topic", topic), topic, "Successful")
 	wantOutput(t, tool("--delete", "--group", group), "was successful")
 }
