@@ -82,9 +82,11 @@ func (s server) handle(dst, frame []byte) (_ []byte, err error) {
 	key, version := kmsg.Key(r.Int16()), r.Int16()
 	dst = kbin.AppendInt32(kbin.AppendInt32(dst, 0), r.Int32())
 	r.Span(max(int(r.Int16()), 0)) // the client ID
-	// The client uses the latest versions, whose headers have tagged fields.
-	if skipTags(&r); key != kmsg.ApiVersions {
-		dst = append(dst, noTags)
+	// Headers have tagged fields, except in the old version of Metadata that tests for readiness.
+	if key != kmsg.Metadata || (&kmsg.MetadataRequest{Version: version}).IsFlexible() {
+		if skipTags(&r); key != kmsg.ApiVersions {
+			dst = append(dst, noTags)
+		}
 	}
 	switch key {
 	case kmsg.Produce:
