@@ -88,7 +88,7 @@ func (r *shardReader) deliver(d *delivery) bool {
 // eventStream is the server-initiated QUIC stream that carries one shard's events.
 type eventStream struct {
 	cn   *conn
-	q    transport.ReceiveStream
+	q    transport.ReceiveStream // nil if the stream never arrived
 	in   *bufio.Reader
 	stop func() bool
 }
@@ -327,7 +327,11 @@ func (r *shardReader) subscribeOn(ctx context.Context, cn *conn) (src *eventStre
 	select {
 	case q = <-ch:
 	case <-late.C:
-		return nil, cn.wrapIOError(ctx, errNoEventStream)
+		// The server has accepted the subscription, and its first read has failed, as during an outage of the object
+		// store. That is an interruption like any later one. It must not count against the timeout of Subscribe.
+		cn.cancelAwait(id, ch)
+		r.handleSubscribed(ok)
+		return &eventStream{cn: cn}, nil
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	case <-cn.q.Context().Done():
@@ -385,8 +389,10 @@ func (r *shardReader) handleSubscribed(ok *wire.Subscribed) {
 }
 
 func (src *eventStream) close() {
-	src.stop()
-	src.q.CancelRead(noError)
+	if src.q != nil {
+		src.stop()
+		src.q.CancelRead(noError)
+	}
 	src.cn.subscriptions.Add(-1)
 }
 
@@ -394,6 +400,9 @@ func (src *eventStream) close() {
 func (r *shardReader) read(ctx context.Context, src *eventStream) error {
 	if !r.reportTruncation() {
 		return ErrClosed
+	}
+	if src.q == nil {
+		return src.cn.wrapIOError(ctx, errNoEventStream)
 	}
 	for {
 		err := r.readFrame(src.in)

@@ -213,6 +213,31 @@ func TestSubscribeTimeoutWrapsLastError(t *testing.T) {
 	})
 }
 
+// A reset discards unread data, so the client may never see the first frame of an event stream.
+func TestSubscriptionOutlastsEventStreamsThatAreResetAtOnce(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		f, recovery := newFakeServer(t, "n1"), time.Now().Add(4*requestTimeout)
+		f.scriptSubscribes(func(st *fakeStream, m *wire.Subscribe) {
+			if time.Now().After(recovery) {
+				events := st.acceptSubscribe(m, wire.Some(m.Start.Offset), wire.Some[uint64](10))
+				events.send(m.Start.Offset, 0, "first")
+				return
+			}
+			if q, err := st.conn.OpenUniStream(); err == nil {
+				q.CancelWrite(0)
+			}
+			at := wire.Some[uint64](7)
+			st.send(&wire.Subscribed{SubscriptionID: m.SubscriptionID.Value, StartOffset: at, LiveOffset: at})
+		})
+		s, err := f.connect().Subscribe(testContext(t), testStream, client.SubscribeOptions{Shards: []uint32{0}})
+		must(t, err)
+		defer s.Close()
+		if events, errs := collect(t, s, 1); events[0].Offset != 7 || len(errs) > 0 {
+			t.Errorf("got %+v, %v; want the event at the offset of the first response", events, errs)
+		}
+	})
+}
+
 // A subscription to a deleted stream fails with ErrNotFound after one five-second grace period.
 func TestDeletedStream(t *testing.T) {
 	t.Parallel()
