@@ -28,8 +28,10 @@ func (p *pass) runAudit(ctx context.Context) error {
 		return damage
 	}
 	for id := range p.w.knownCorrupt() {
-		if name := id.name(recordsSuffix); listing[name] > 0 {
-			listing[name] = -1 // like an object of the wrong size, it is replaced if its records are still local
+		name := id.name(recordsSuffix)
+		if object, ok := listing[name]; ok {
+			object.corrupt = true // it is replaced if its records are still local
+			listing[name] = object
 		}
 	}
 	// DeleteRecords may have raised both offsets meanwhile. It raises the Tier's first, so that is loaded last.
@@ -46,7 +48,7 @@ func (p *pass) runAudit(ctx context.Context) error {
 }
 
 // findDamage returns an error for the first offset up to end that no existing object of m has.
-func (p *pass) findDamage(m manifest, listing map[string]int64, end ids.Offset) error {
+func (p *pass) findDamage(m manifest, listing listing, end ids.Offset) error {
 	for _, e := range m.from(p.tier.Start) {
 		if err := p.bucket.checkListed(&e, listing); err != nil {
 			return e.withOffsets(err)
@@ -58,18 +60,18 @@ func (p *pass) findDamage(m manifest, listing map[string]int64, end ids.Offset) 
 	return nil
 }
 
-func (b bucket) checkListed(e *entry, listing map[string]int64) error {
-	switch size, ok := listing[e.name()]; {
+func (b bucket) checkListed(e *entry, listing listing) error {
+	switch object, ok := listing[e.name()]; {
 	case !ok:
 		return objectError("find", b.dir+e.name(), errMissing)
-	case size != e.Bytes:
+	case object.corrupt || object.bytes != e.Bytes:
 		return b.corrupt(e.name())
 	}
 	return nil
 }
 
 // unlisted returns the objects of t's generation that neither t nor its manifest m refers to.
-func unlisted(storeID string, t *metadata.Tier, m manifest, listing map[string]int64) (names []string) {
+func unlisted(storeID string, t *metadata.Tier, m manifest, listing listing) (names []string) {
 	listed := map[string]bool{t.Manifest: true}
 	for _, name := range m.names() {
 		listed[name] = true
@@ -88,7 +90,7 @@ func unlisted(storeID string, t *metadata.Tier, m manifest, listing map[string]i
 }
 
 // sweep deletes the objects that failed uploads, replaced leaders and interrupted deletions have left.
-func (p *pass) sweep(ctx context.Context, m manifest, listing map[string]int64) error {
+func (p *pass) sweep(ctx context.Context, m manifest, listing listing) error {
 	names := unlisted(p.storeID, p.tier, m, listing)
 	if len(names) == 0 {
 		return nil
@@ -113,7 +115,7 @@ func (p *pass) sweep(ctx context.Context, m manifest, listing map[string]int64) 
 
 // repair rebuilds the manifest for the offsets up to end, from the intact entries of m, unlisted objects and local
 // records. It returns an error for the first offset that none of them has.
-func (p *pass) repair(ctx context.Context, m manifest, listing map[string]int64, end ids.Offset, damage error) error {
+func (p *pass) repair(ctx context.Context, m manifest, listing listing, end ids.Offset, damage error) error {
 	// In a wrong or unmounted store, everything seems to be missing.
 	if err := p.s.store.confirm(ctx, p.storeID); err != nil {
 		return err
@@ -161,7 +163,7 @@ func (p *pass) repair(ctx context.Context, m manifest, listing map[string]int64,
 type repairer struct {
 	*pass
 	listed  manifest // nil if it cannot be read
-	listing map[string]int64
+	listing listing
 	end     ids.Offset
 
 	candidates []entry // the objects that exist, sorted by base offset
@@ -181,10 +183,10 @@ func (r *repairer) findCandidates(ctx context.Context) error {
 	var mu sync.Mutex
 	err := inParallel(ctx, unlisted(r.storeID, r.tier, r.listed, r.listing), func(ctx context.Context, name string) error {
 		id, suffix, _ := parseName(name)
-		if suffix != recordsSuffix || isTemporary(name) {
+		if suffix != recordsSuffix || isTemporary(name) || r.listing[name].corrupt {
 			return nil
 		}
-		x, err := r.bucket.readUnlisted(ctx, id, r.listing[name])
+		x, err := r.bucket.readUnlisted(ctx, id, r.listing[name].bytes)
 		if isDamage(err) || err == nil && !r.sharesHistory(x) {
 			return nil
 		}
@@ -234,7 +236,7 @@ func (r *repairer) buildChain(ctx context.Context) error {
 				return err
 			}
 			for _, e := range added {
-				r.listing[e.name()] = e.Bytes
+				r.listing[e.name()] = listedObject{bytes: e.Bytes}
 			}
 			r.chain, r.uploaded = append(r.chain, added...), append(r.uploaded, added...)
 			next = added[len(added)-1].End
@@ -277,6 +279,7 @@ func (r *repairer) addGap(ctx context.Context, from, to ids.Offset) error {
 	}
 	r.s.opts.Logger.Error("records were lost before they were uploaded; readers continue after them",
 		r.s.shardFields(r.bucket.shard, gapError(from, to))...)
-	r.chain, r.uploaded, r.listing[e.name()] = append(r.chain, e), append(r.uploaded, e), e.Bytes
+	r.chain, r.uploaded = append(r.chain, e), append(r.uploaded, e)
+	r.listing[e.name()] = listedObject{bytes: e.Bytes}
 	return nil
 }

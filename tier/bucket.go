@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -45,26 +44,32 @@ func objectError(verb, name string, err error) error {
 	case errors.As(err, new(*fs.PathError)):
 		cause = errcode.ClientCause(err)
 	}
-	return &storeError{errcode.New(errcode.StorageFailed, fmt.Sprintf("cannot %s object %s: %s", verb, name, cause)), err}
+	return newStoreError(fmt.Sprintf("cannot %s object %s: %s", verb, name, cause), err)
 }
 
 // withOffsets adds the offsets from base to end to an error about a missing or corrupt object, so that an operator can
 // skip them. It keeps any offsets that err already has.
 func withOffsets(err error, base, end ids.Offset) error {
 	damage, ok := errors.AsType[*storeError](err)
-	if !ok || !isDamage(err) || strings.HasSuffix(damage.Error(), ")") {
+	if !ok || !isDamage(err) || damage.hasOffsets {
 		return err
 	}
-	text := fmt.Sprintf("%s (offsets %d to %d)", damage.public, base, end-1)
-	return &storeError{errcode.New(errcode.StorageFailed, text), damage.cause}
+	damage = newStoreError(fmt.Sprintf("%s (offsets %d to %d)", damage.public, base, end-1), damage.cause)
+	damage.hasOffsets = true
+	return damage
 }
 
 func (e *entry) withOffsets(err error) error { return withOffsets(err, e.Offset, e.End) }
 
 // storeError has a public text and kind, and also matches its cause.
 type storeError struct {
-	public *errcode.Error
-	cause  error
+	public     *errcode.Error
+	cause      error
+	hasOffsets bool // the text names the affected offsets
+}
+
+func newStoreError(text string, cause error) *storeError {
+	return &storeError{public: errcode.New(errcode.StorageFailed, text), cause: cause}
 }
 
 func (e *storeError) Error() string        { return e.public.Error() }
@@ -84,8 +89,9 @@ func isDamage(err error) bool { return errors.Is(err, errMissing) || errors.Is(e
 
 // gapError describes offsets that the manifest does not cover.
 func gapError(base, end ids.Offset) error {
-	text := fmt.Sprintf("no object has the offsets %d to %d", base, end-1)
-	return &storeError{errcode.New(errcode.StorageFailed, text), errMissing}
+	err := newStoreError(fmt.Sprintf("no object has the offsets %d to %d", base, end-1), errMissing)
+	err.hasOffsets = true
+	return err
 }
 
 // bucket reads and writes the objects of one shard. Names are relative to its directory.
@@ -171,19 +177,26 @@ func (b bucket) put(ctx context.Context, name string, data []byte) error {
 	return nil
 }
 
-// list returns the size of each object in the directory.
-func (b bucket) list(ctx context.Context) (map[string]int64, error) {
+// listing describes the objects in a directory, by name.
+type listing map[string]listedObject
+
+type listedObject struct {
+	bytes   int64
+	corrupt bool // a check has found that
+}
+
+func (b bucket) list(ctx context.Context) (listing, error) {
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
 	found, err := b.store.List(ctx, b.dir)
 	if err != nil {
 		return nil, objectError("list", b.dir, err)
 	}
-	sizes := make(map[string]int64, len(found))
+	objects := make(listing, len(found))
 	for name, size := range found {
-		sizes[name[len(b.dir):]] = size
+		objects[name[len(b.dir):]] = listedObject{bytes: size}
 	}
-	return sizes, nil
+	return objects, nil
 }
 
 func (b bucket) delete(ctx context.Context, names []string) error {

@@ -121,7 +121,7 @@ func (m *storeMonitor) find(ctx context.Context, tiering *metadata.Tiering) (str
 		if errors.Is(err, fs.ErrNotExist) {
 			text := fmt.Sprintf("the object store is not the one that holds the cluster's records, because it lacks the "+
 				"object %s: correct tiered_storage.url, or create that object if the old store is lost for good", b.dir+want)
-			return "", &storeError{errcode.New(errcode.StorageFailed, text), errMissing}
+			return "", newStoreError(text, errMissing)
 		}
 		if err != nil {
 			return "", objectError("find", b.dir+want, err)
@@ -136,7 +136,7 @@ func (m *storeMonitor) find(ctx context.Context, tiering *metadata.Tiering) (str
 	known := append(slices.Collect(maps.Values(tiering.Nodes)), m.id)
 	m.mu.Unlock()
 	// Any other ID belongs to another restore of the same backup.
-	maps.DeleteFunc(found, func(name string, _ int64) bool { return !slices.Contains(known, name) })
+	maps.DeleteFunc(found, func(name string, _ listedObject) bool { return !slices.Contains(known, name) })
 	if len(found) > 0 {
 		return slices.Min(slices.Collect(maps.Keys(found))), nil
 	}
