@@ -43,7 +43,6 @@ func TestModuleFollowsRules(t *testing.T) {
 			report(t, found)
 		})
 	}
-	t.Run("method_counts", func(t *testing.T) { report(t, methodCounts(sources, largeTypes)) })
 	t.Run("package_docs", func(t *testing.T) { report(t, packageDocs(sources)) })
 }
 

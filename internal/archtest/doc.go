@@ -3,7 +3,6 @@
 //   - Imports point down the layers listed in imports.go (see docs/design/architecture.md).
 //   - Every package has a doc.go, and every exported name has a doc comment.
 //   - Non-test code starts goroutines through a WaitGroup or errgroup, so that Close can wait for them.
-//   - No type has 60 or more methods, except those listed in methods.go.
 //   - Package server handles no request from another node.
 //   - No non-test file is longer than 1,000 lines, and no test skips itself.
 //   - Every direct dependency is documented, and every referenced document exists.

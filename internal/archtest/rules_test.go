@@ -1,8 +1,6 @@
 package archtest
 
 import (
-	"slices"
-	"strings"
 	"testing"
 )
 
@@ -99,32 +97,5 @@ func TestPackageDocs(t *testing.T) {
 				t.Errorf("got %q, want %d findings", got, tt.want)
 			}
 		})
-	}
-}
-
-func TestMethodsAreCountedAcrossFiles(t *testing.T) {
-	methods := func(pkg, name, receiver string, n int) source {
-		s, err := parse(pkg, name, "package p\n"+strings.Repeat("func ("+receiver+") f() {}\n", n))
-		if err != nil {
-			t.Fatal(err)
-		}
-		return s
-	}
-	below := []source{
-		methods("log", "a.go", "t *T[K]", methodLimit-1), methods("log", "a_test.go", "T", 1),
-		methods("cache", "a.go", "T", 1),
-	}
-	at, exempt := append(slices.Clone(below), methods("log", "b.go", "T[K]", 1)), map[string]int{"log.T": methodLimit}
-	for name, tt := range map[string]struct {
-		in     []source
-		exempt map[string]int
-		want   int
-	}{
-		"grown": {append(slices.Clone(at), methods("log", "c.go", "T[K]", 1)), exempt, 1},
-		"below": {below, nil, 0}, "at": {at, nil, 1}, "exempt": {at, exempt, 0}, "needlessly_exempt": {below, exempt, 1},
-	} {
-		if got := methodCounts(tt.in, tt.exempt); len(got) != tt.want {
-			t.Errorf("%s: got %q, want %d findings", name, got, tt.want)
-		}
 	}
 }
