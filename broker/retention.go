@@ -57,7 +57,7 @@ func (w *retentionWatcher) pendingBytes() int64 {
 	n, now := w.b.opts.Shared.DeletingBytes(), w.b.opts.ClusterNow().UnixMilli()
 	for _, s := range w.b.registry.all() {
 		if s.log != nil {
-			n += log.ExcessOf(s.log).Bytes(s.logConfig(), now)
+			n += s.log.Excess().Bytes(s.logConfig(), now)
 		}
 	}
 	return n
@@ -108,7 +108,7 @@ func (w *retentionWatcher) runRound(ctx context.Context, logs map[ids.ShardID]bo
 		if s == nil || s.log == nil {
 			continue
 		}
-		excess := log.ExcessOf(s.log)
+		excess := s.log.Excess()
 		needsPlan := limitsChanged || excess.OverLimit()
 		if needsPlan && mayConfirm {
 			// A plan that only allows compaction can wait for the periodic pass.

@@ -51,7 +51,7 @@ func (c *Client) publishIf(ctx context.Context, s Stream, explicitShard *uint32,
 	if explicitShard == nil && r.murmur2 {
 		explicitShard = new(r.partition(StreamPartitioner, key))
 	}
-	shard, err := shardFor(ctx, c, s, key, explicitShard)
+	shard, err := c.shardFor(ctx, s, key, explicitShard)
 	if err != nil {
 		return Ack{}, err
 	}
@@ -115,11 +115,11 @@ func (c *Client) fitsMessage(s Stream, key []byte, bodyBytes int) bool {
 }
 
 // shardFor returns *explicitShard if it is set, and otherwise the shard that key hashes to.
-func shardFor(ctx context.Context, c *Client, s Stream, key []byte, explicitShard *uint32) (uint32, error) {
+func (c *Client) shardFor(ctx context.Context, s Stream, key []byte, explicitShard *uint32) (uint32, error) {
 	if explicitShard != nil {
 		return *explicitShard, nil // the server validates it
 	}
-	return partition(ctx, c, s, NativeHash, key)
+	return c.partition(ctx, s, NativeHash, key)
 }
 
 func optionalShard(shard *uint32) wire.Opt[uint32] {
@@ -188,7 +188,7 @@ func (c *Client) Commit(ctx context.Context, s Stream, commit Commit) (Ack, erro
 	if key == nil {
 		key = []byte{}
 	}
-	shard, err := shardFor(ctx, c, s, key, commit.Shard)
+	shard, err := c.shardFor(ctx, s, key, commit.Shard)
 	if err != nil {
 		return Ack{}, err
 	}
@@ -247,7 +247,7 @@ func (c *Client) state(ctx context.Context, s Stream, explicitShard *uint32, ent
 	if entityKey == nil {
 		entityKey = []byte{}
 	}
-	shard, err := shardFor(ctx, c, s, entityKey, explicitShard)
+	shard, err := c.shardFor(ctx, s, entityKey, explicitShard)
 	if err != nil {
 		return State{}, err
 	}

@@ -67,15 +67,15 @@ func (c *Client) Shards(ctx context.Context, s Stream) (int, error) {
 // ShardOf returns the shard that the stream's partitioner assigns to key. For a nil key it returns 0, the shard that
 // PublishIf uses.
 func (c *Client) ShardOf(ctx context.Context, s Stream, key []byte) (uint32, error) {
-	return partition(ctx, c, s, StreamPartitioner, key)
+	return c.partition(ctx, s, StreamPartitioner, key)
 }
 
 // EntityShardOf returns the shard that Commit and State use for an entity. They always apply NativeHash.
 func (c *Client) EntityShardOf(ctx context.Context, s Stream, entityKey []byte) (uint32, error) {
-	return partition(ctx, c, s, NativeHash, append([]byte{}, entityKey...))
+	return c.partition(ctx, s, NativeHash, append([]byte{}, entityKey...))
 }
 
-func partition(ctx context.Context, c *Client, s Stream, p Partitioner, key []byte) (uint32, error) {
+func (c *Client) partition(ctx context.Context, s Stream, p Partitioner, key []byte) (uint32, error) {
 	ctx, cancel := c.requestContext(ctx)
 	defer cancel()
 	r, err := c.route(ctx, s.withDefaults())

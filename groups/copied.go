@@ -16,7 +16,7 @@ var ErrLocalGroup = errcode.New(errcode.NonEmptyGroup, "groups: the group has ru
 func (c *Coordinator) CopyOffsets(k Key, offsets []OffsetCommit) error {
 	result := make(chan error, 1)
 	if err := c.do(k, func(s *shard) error {
-		if err := copyOffsetsLocked(s, k, offsets); err != nil {
+		if err := s.copyOffsetsLocked(k, offsets); err != nil {
 			return err
 		}
 		s.tx.Reply(func(err error) { result <- err })
@@ -27,10 +27,10 @@ func (c *Coordinator) CopyOffsets(k Key, offsets []OffsetCommit) error {
 	return clientError(<-result)
 }
 
-func copyOffsetsLocked(s *shard, k Key, offsets []OffsetCommit) error {
+func (s *shard) copyOffsetsLocked(k Key, offsets []OffsetCommit) error {
 	e := s.findLocked(k)
 	switch {
-	case isLocalLocked(s, k):
+	case s.isLocalLocked(k):
 		return ErrLocalGroup
 	case e != nil && e.share != nil:
 		return errShareGroup
@@ -40,7 +40,7 @@ func copyOffsetsLocked(s *shard, k Key, offsets []OffsetCommit) error {
 		if o.LeaderEpoch = -1; len(o.Metadata) > s.c.opts.OffsetMetadataMax {
 			o.Metadata = "" // the position matters more
 		}
-		if !hasOffsetLocked(s, e, &o) {
+		if !s.hasOffsetLocked(e, &o) {
 			r.Offsets = append(r.Offsets, o)
 		}
 	}
@@ -53,7 +53,7 @@ func copyOffsetsLocked(s *shard, k Key, offsets []OffsetCommit) error {
 	if err := checkCommitKeys(e, r); err != nil {
 		return err
 	}
-	e, err := ensureLocked(s, k, "")
+	e, err := s.ensureLocked(k, "")
 	if err != nil {
 		return err
 	}
@@ -61,7 +61,7 @@ func copyOffsetsLocked(s *shard, k Key, offsets []OffsetCommit) error {
 		s.applyEffectsLocked(e, &effects{}) // remove the group if it was just created
 		return ErrOffsetMemoryFull
 	}
-	setCopiedLocked(s, e, true)
+	s.setCopiedLocked(e, true)
 	for i := range r.Offsets {
 		s.queueCommitLocked(e, r, &r.Offsets[i])
 	}
@@ -69,7 +69,7 @@ func copyOffsetsLocked(s *shard, k Key, offsets []OffsetCommit) error {
 }
 
 // hasOffsetLocked reports whether committing o would change nothing. e may be nil.
-func hasOffsetLocked(s *shard, e *groupEntry, o *OffsetCommit) bool {
+func (s *shard) hasOffsetLocked(e *groupEntry, o *OffsetCommit) bool {
 	if e == nil || s.hasPendingLocked(e) {
 		return false
 	}
@@ -78,14 +78,14 @@ func hasOffsetLocked(s *shard, e *groupEntry, o *OffsetCommit) bool {
 }
 
 // isLocalLocked reports whether a local client has used the group.
-func isLocalLocked(s *shard, k Key) bool {
+func (s *shard) isLocalLocked(k Key) bool {
 	e := s.findLocked(k)
 	return e != nil && !e.copied || s.txns.offsets[k] != nil
 }
 
 // admitLocked fails while a group that has not run here could start from outdated offsets, or from none.
-func admitLocked(s *shard, k Key) error {
-	if s.c.opts.Admit == nil || isLocalLocked(s, k) {
+func (s *shard) admitLocked(k Key) error {
+	if s.c.opts.Admit == nil || s.isLocalLocked(k) {
 		return nil
 	}
 	return s.c.opts.Admit(k.Tenant, k.Group)
@@ -98,22 +98,22 @@ func (c *Coordinator) AdmitUnknown(k Key) error {
 		if s.findLocked(k) != nil {
 			return nil
 		}
-		return admitLocked(s, k)
+		return s.admitLocked(k)
 	})
 }
 
 // claimLocked must precede a local client's join or commit. From then on, no mirror changes the group.
-func claimLocked(s *shard, k Key) error {
-	if err := admitLocked(s, k); err != nil {
+func (s *shard) claimLocked(k Key) error {
+	if err := s.admitLocked(k); err != nil {
 		return err
 	}
 	if e := s.findLocked(k); e != nil {
-		setCopiedLocked(s, e, false)
+		s.setCopiedLocked(e, false)
 	}
 	return nil
 }
 
-func setCopiedLocked(s *shard, e *groupEntry, copied bool) {
+func (s *shard) setCopiedLocked(e *groupEntry, copied bool) {
 	if e.copied == copied {
 		return
 	}

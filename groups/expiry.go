@@ -61,7 +61,7 @@ func (s *shard) expireGroupLocked(e *groupEntry) {
 		return
 	}
 	if e.share != nil {
-		expireShareLocked(s, e)
+		s.expireShareLocked(e)
 		return
 	}
 	if e.copied && len(e.offsets) > 0 { // its consumers may move here at any time

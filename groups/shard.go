@@ -140,15 +140,15 @@ func (s *shard) findLocked(k Key) *groupEntry {
 
 // getOrCreateLocked returns the group for a local client's request; see claimLocked and ensureLocked.
 func (s *shard) getOrCreateLocked(k Key, user string) (*groupEntry, error) {
-	if err := claimLocked(s, k); err != nil {
+	if err := s.claimLocked(k); err != nil {
 		return nil, err
 	}
-	return ensureLocked(s, k, user)
+	return s.ensureLocked(k, user)
 }
 
 // ensureLocked returns the group for k. If necessary, it creates the group and charges it to user, or returns
 // ErrTooManyGroups if that exceeds a limit.
-func ensureLocked(s *shard, k Key, user string) (*groupEntry, error) {
+func (s *shard) ensureLocked(k Key, user string) (*groupEntry, error) {
 	if e := s.findLocked(k); e != nil {
 		return e, nil
 	}

@@ -64,7 +64,7 @@ func (c *Coordinator) stepShare(r shareStep, step func(*consumer.Env, *share.Gro
 	k := r.Key
 	err := c.do(k, func(s *shard) error {
 		switch e := s.findLocked(k); {
-		case r.copied && isLocalLocked(s, k):
+		case r.copied && s.isLocalLocked(k):
 			return ErrLocalGroup
 		case strings.TrimSpace(k.Group) == "" || len(k.Group) > queue.MaxGroupNameBytes:
 			return errShareGroupID
@@ -76,11 +76,11 @@ func (c *Coordinator) stepShare(r shareStep, step func(*consumer.Env, *share.Gro
 		if err := s.tx.CheckCapacity(); err != nil {
 			return clientError(err)
 		}
-		find := (*shard).getOrCreateLocked
+		find := s.getOrCreateLocked
 		if r.copied {
-			find = ensureLocked
+			find = s.ensureLocked
 		}
-		e, err := find(s, k, r.user)
+		e, err := find(k, r.user)
 		if err != nil {
 			return err
 		}
@@ -90,7 +90,7 @@ func (c *Coordinator) stepShare(r shareStep, step func(*consumer.Env, *share.Gro
 		}
 		if err = step(c.shareEnv(e, s.tx.Now()), g); err == nil {
 			e.share = g
-			setCopiedLocked(s, e, r.copied)
+			s.setCopiedLocked(e, r.copied)
 		}
 		s.applyEffectsLocked(e, &effects{})
 		if err == nil {
@@ -240,7 +240,7 @@ func (c *Coordinator) ChangeShare(r *ShareChange) error {
 
 // expireShareLocked deletes an empty share group only after all of its topics. Queues do not expire, and Kafka's tools
 // find them through the group.
-func expireShareLocked(s *shard, e *groupEntry) {
+func (s *shard) expireShareLocked(e *groupEntry) {
 	img := s.c.opts.Image()
 	e.share.Forget(func(id ids.TopicID) bool { return img.TopicByID(id) == nil && img.WasDeleted(id) })
 	if e.share.Unused() {

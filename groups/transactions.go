@@ -61,7 +61,7 @@ func (c *Coordinator) verifyAndCommit(r *TxnCommitRequest) (itemErrs []error, _ 
 		if err := s.checkTxnCommitLocked(r, markers); err != nil {
 			return err
 		}
-		if err := claimLocked(s, r.Key); err != nil {
+		if err := s.claimLocked(r.Key); err != nil {
 			return err
 		}
 		itemErrs = s.queueTxnCommitLocked(r, coordinatorEpoch)
@@ -145,7 +145,7 @@ func (s *shard) queueTxnCommitLocked(r *TxnCommitRequest, coordinatorEpoch int32
 func (c *Coordinator) ConfirmStable(k Key) (unstable []TopicPartition, _ error) {
 	result := make(chan error, 1)
 	if err := c.do(k, func(s *shard) error {
-		if err := admitLocked(s, k); err != nil {
+		if err := s.admitLocked(k); err != nil {
 			return err
 		}
 		unstable = s.txns.partitions(k)

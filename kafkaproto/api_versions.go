@@ -22,7 +22,7 @@ import (
 func handleAPIVersions(c *call) {
 	resp := c.emptyResponse().(*kmsg.ApiVersionsResponse)
 	req := c.req.(*kmsg.ApiVersionsRequest)
-	if kind := checkAPIVersions(c, req); kind != errcode.OK {
+	if kind := c.checkAPIVersions(req); kind != errcode.OK {
 		resp.ErrorCode = c.kindCode(kind)
 		c.reply(resp)
 		return
@@ -38,7 +38,7 @@ func handleAPIVersions(c *call) {
 }
 
 // checkAPIVersions validates the client's software name, and the cluster and node that it expects.
-func checkAPIVersions(c *call, req *kmsg.ApiVersionsRequest) errcode.Kind {
+func (c *call) checkAPIVersions(req *kmsg.ApiVersionsRequest) errcode.Kind {
 	validSoftware := validSoftwareName(req.ClientSoftwareName) && validSoftwareName(req.ClientSoftwareVersion)
 	hasCluster, hasNode := req.ClusterID != nil, req.NodeID != -1
 	switch {

@@ -5,8 +5,8 @@ import "github.com/felixlog/felix/internal/ids"
 // Excess describes the segments of a log that retention has yet to delete. Its methods do no I/O.
 type Excess struct{ l *Log }
 
-// ExcessOf returns the excess of l, which changes with the log.
-func ExcessOf(l *Log) Excess { return Excess{l} }
+// Excess returns the excess of l, which changes with the log.
+func (l *Log) Excess() Excess { return Excess{l} }
 
 // OverLimit reports whether the log would still hold RetentionBytes without its oldest segment. That segment need not
 // be committed.

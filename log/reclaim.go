@@ -73,7 +73,7 @@ type deletion struct {
 }
 
 // beginDeletion must be called before the handle of s is retired, and end after the attempt to unlink its file.
-func beginDeletion(l *Log, s *segment) *deletion {
+func (l *Log) beginDeletion(s *segment) *deletion {
 	d := &deletion{shared: l.shared, bytes: s.size.Load()}
 	d.shared.deletingBytes.Add(d.bytes)
 	if d.shared.Reclaimer == nil {

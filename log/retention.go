@@ -197,7 +197,7 @@ func (l *Log) applyRetention(ctx context.Context, res *MaintainResult) error {
 		l.cancelPendingWorkLocked(s)
 		l.mu.Unlock()
 		l.persistStart(start, epoch, oldEpoch)
-		deletion := beginDeletion(l, s)
+		deletion := l.beginDeletion(s)
 		l.shared.Files.retire(&s.h)
 		res.DeletedSegments++
 		res.DeletedBytes += s.size.Load()

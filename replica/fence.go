@@ -182,7 +182,7 @@ func (s *shard) maybeFinishFence() {
 			return
 		}
 	}
-	if restoreFromTier(s) {
+	if s.restoreFromTier() {
 		return
 	}
 	if s.rule.replicated() {

@@ -30,7 +30,7 @@ const consumerTicks = 600
 func (r *Replica) Following() (*Term, error) {
 	r.shard.mu.Lock()
 	defer r.shard.mu.Unlock()
-	return followerTermOf(r)
+	return r.followerTermLocked()
 }
 
 // FollowingInSync is like Following for a consumer's fetch. It fails, and the Term ends, if the follower may be outdated.
@@ -47,15 +47,15 @@ func (r *Replica) FollowingInSync() (*Term, error) {
 		s.scheduleState()
 		s.schedule()
 	}
-	return followerTermOf(r)
+	return r.followerTermLocked()
 }
 
-func followerTermOf(r *Replica) (*Term, error) {
+func (r *Replica) followerTermLocked() (*Term, error) {
 	if r.closeErr != nil || r.kind != ids.RecordLog || !r.shard.follow.readable {
 		return nil, cmp.Or[error](r.closeErr, ErrNotFollowing)
 	}
 	if r.followerTerm == nil {
-		r.followerTerm = newTerm(r)
+		r.followerTerm = r.newTerm()
 		r.followerTerm.setRole(nil, ErrNotFollowing)
 	}
 	return r.followerTerm, nil

@@ -259,7 +259,7 @@ func (r *Replica) updateTerm() {
 		t.setRole(cmp.Or(t.Ended(), cause), cmp.Or(r.closeErr, s.servingError())) // an ended term keeps its cause
 		r.failWaiters(cause)
 	case t.Ended() != nil:
-		t = newTerm(r)
+		t = r.newTerm()
 		t.setRole(nil, s.servingError())
 		r.term.Store(t)
 	default:
@@ -269,7 +269,7 @@ func (r *Replica) updateTerm() {
 }
 
 // newTerm returns a term without a role.
-func newTerm(r *Replica) *Term {
+func (r *Replica) newTerm() *Term {
 	t := &Term{r: r, firstEpoch: r.shard.epoch, follower: r.shard.phase == following, resets: r.resets}
 	t.view.store(view{readLimit: r.readLimit(), lastStable: r.lastStable()})
 	return t

@@ -216,7 +216,7 @@ func (t *Term) localStartLimit() ids.Offset {
 
 // restoreFromTier makes the log of a new leader continue where the object store ends, if all replicas have lost
 // uploaded records. Their offsets would otherwise be used again. It returns false once there is nothing to wait for.
-func restoreFromTier(s *shard) (pending bool) {
+func (s *shard) restoreFromTier() (pending bool) {
 	tier, r := s.tier.Load(), s.logs[ids.RecordLog]
 	switch {
 	case tier == nil:

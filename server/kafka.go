@@ -29,7 +29,7 @@ func (n *Node) serveKafka(now func() time.Time) (err error) {
 		AuthTimeout:              k.AuthTimeout,
 		MaxRequestBytes:          int(k.MaxRequestBytes),
 		CommitTimeout:            n.config.QuorumTimeout,
-		BrokerConfigs:            brokerConfigs(n),
+		BrokerConfigs:            n.brokerConfigs(),
 		Now:                      now,
 	}
 	n.addClusterOptions(&opts)
@@ -50,7 +50,7 @@ func (n *Node) serveKafka(now func() time.Time) (err error) {
 }
 
 // brokerConfigs returns the settings of other components that DescribeConfigs reports, by Kafka name.
-func brokerConfigs(n *Node) map[string]string {
+func (n *Node) brokerConfigs() map[string]string {
 	g, q, s := &n.config.Groups, &n.config.Queues, &n.config.Storage
 	millis := func(d time.Duration) string { return strconv.FormatInt(d.Milliseconds(), 10) }
 	return map[string]string{
@@ -131,7 +131,7 @@ func (n *Node) authorizeBrokers(now func() time.Time) error {
 	if n.peers == nil || !n.config.HasRole(config.RoleController) {
 		return nil
 	}
-	f, err := forwardedChanges(n, now)
+	f, err := n.forwardedChanges(now)
 	if err == nil {
 		n.controller.SetAuthorizer(f.Apply)
 	}
@@ -139,7 +139,7 @@ func (n *Node) authorizeBrokers(now func() time.Time) error {
 }
 
 // forwardedChanges returns the authenticator for the clients of other nodes.
-func forwardedChanges(n *Node, now func() time.Time) (*kafkaproto.ForwardedChanges, error) {
+func (n *Node) forwardedChanges(now func() time.Time) (*kafkaproto.ForwardedChanges, error) {
 	k := &n.config.Kafka
 	var clients tls.Config
 	if err := certs.RequireClientCA(&clients, cmp.Or(k.ClientCAFile, n.config.TLS.ClientCAFile)); err != nil {

@@ -16,16 +16,16 @@ import (
 )
 
 // startMirrors starts this node's part of every mirror. A broker must have been started.
-func startMirrors(ctx context.Context, n *Node) {
+func (n *Node) startMirrors(ctx context.Context) {
 	service := mirror.New(ctx, mirror.Options{
 		Controller: n.controller, Broker: n.broker, RPC: n.rpc,
-		Nodes: func() []rpc.Target { return mirrorNodes(n) },
+		Nodes: n.mirrorNodes,
 		Leading: func() bool {
 			leadership, _ := n.controller.Leadership()
 			return leadership.Local
 		},
 		Gate: n.services.mirrorGate, Groups: n.services.groups, Queues: n.queueLister().Remote,
-		Registry: func(m *metadata.Mirror) http.Handler { return mirrorRegistry(n, m) },
+		Registry: n.mirrorRegistry,
 
 		DefaultReplicationFactor: n.seeder.DefaultReplicationFactor,
 		MaxBatchBytes:            n.maxStoredDecodedBytes(), Memory: n.memory.Share(budget.MirrorFetches),
@@ -41,7 +41,7 @@ func startMirrors(ctx context.Context, n *Node) {
 }
 
 // mirrorNodes implements mirror.Options.Nodes.
-func mirrorNodes(n *Node) []rpc.Target {
+func (n *Node) mirrorNodes() []rpc.Target {
 	nodes := n.brokers().Targets()
 	l, _ := n.controller.Leadership()
 	if l.Leader != "" && !slices.ContainsFunc(nodes, func(t rpc.Target) bool { return t.ID == l.Leader }) {
@@ -52,7 +52,7 @@ func mirrorNodes(n *Node) []rpc.Target {
 
 // mirrorRegistry implements mirror.Options.Registry. It sends no credential, so the registry's leader accepts it only
 // from a node with a controller's certificate.
-func mirrorRegistry(n *Node, m *metadata.Mirror) http.Handler {
+func (n *Node) mirrorRegistry(m *metadata.Mirror) http.Handler {
 	return n.services.schemaService.Handler(func(*http.Request, netip.Addr) (_ *auth.Identity, none metadata.ClientCredential, _ error) {
 		tenant := n.controller.Image().Tenant(m.Tenant)
 		if tenant == nil {

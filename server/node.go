@@ -141,7 +141,7 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) (err error) {
 	if err := n.openData(ctx, opts); err != nil {
 		return errors.Join(err, n.listeners.closeClients(), n.listeners.closeAPI())
 	}
-	startMirrors(ctx, n)
+	n.startMirrors(ctx)
 	n.serveCalls(ctx)
 	if err := n.openAPI(ctx, fresh, opts.Now); err != nil {
 		return errors.Join(err, n.listeners.closeAPI())
@@ -317,7 +317,7 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions) error {
 	n.services.mirrorGate = mirror.NewGate(n.controller.Image, n.rootLogger)
 	n.data.watchSpace(ctx, &n.tasks) // before any record is accepted
 	if !n.config.HasRole(config.RoleBroker) {
-		return openSchemas(n, opts.Now)
+		return n.openSchemas(opts.Now)
 	}
 	return n.startBroker(ctx, self, opts)
 }
@@ -348,7 +348,7 @@ func (n *Node) startBroker(ctx context.Context, self ids.BrokerID, opts nodeOpti
 			return err
 		}
 	}
-	if err := openSchemas(n, opts.Now); err != nil {
+	if err := n.openSchemas(opts.Now); err != nil {
 		return err
 	}
 	s := &n.services

@@ -36,8 +36,8 @@ func (ls *listeners) bindSchemas(ctx context.Context) (err error) {
 
 // openSchemas starts the schema registry. A node needs it even without the listener: it may lead the registry's shard,
 // and its console reads schemas.
-func openSchemas(n *Node, now func() time.Time) error {
-	forwarded, err := forwardedChanges(n, now)
+func (n *Node) openSchemas(now func() time.Time) error {
+	forwarded, err := n.forwardedChanges(now)
 	if err != nil {
 		return err
 	}

@@ -137,7 +137,7 @@ func refreshToken(c *call) (response, error) {
 	if l == nil || l.Expires <= c.server.opts.ClusterNow().Unix() {
 		return response{}, c.rejectRefresh("", "unknown or expired refresh token")
 	}
-	at, _ := revocationTime(c, l.Tenant) // the revocation of a login applies to all its tokens, whatever its time
+	at, _ := c.revocationTime(l.Tenant) // the revocation of a login applies to all its tokens, whatever its time
 	cmd := metadata.RefreshLogin{Tenant: l.Tenant, Principal: principal, ID: id, Presented: digestOf(secret), Now: at}
 	var token apitypes.Token
 	problem := "replayed refresh token"
@@ -194,7 +194,7 @@ func revokePrincipal(c *call) (response, error) {
 	if err := c.syncImage(); err != nil { // revocationTime must see the latest revocations
 		return response{}, err
 	}
-	at, complete := revocationTime(c, c.params["tenant"])
+	at, complete := c.revocationTime(c.params["tenant"])
 	r := metadata.Revocation{Tenant: c.params["tenant"], Principal: req.Principal, At: at}
 	now := c.server.opts.ClusterNow().Unix()
 	var out apitypes.Revoked
@@ -214,7 +214,7 @@ func revokePrincipal(c *call) (response, error) {
 // revocationTime returns the Unix time for a new revocation. That is the latest time that it may be, so that it covers
 // every token issued so far. The command also deletes older revocations by this time. If one of those may still be
 // needed, the result is lowered to keep it, and complete is false.
-func revocationTime(c *call, tenant string) (at int64, complete bool) {
+func (c *call) revocationTime(tenant string) (at int64, complete bool) {
 	// Tokens expire long before a revocation does, so a smaller uncertainty than this is harmless.
 	const toleranceSeconds = metadata.RevocationSeconds / 2
 	earliest, latest := c.server.opts.ClusterNow().Unix(), c.server.opts.LatestNow().Unix()

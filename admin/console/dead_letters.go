@@ -122,28 +122,28 @@ func deadLetterActions() map[string]action {
 	const redriven, discarded = "Returned %s to the queue.", "Discarded %s."
 	return map[string]action{
 		"redrive": {
-			command: func(r *request) command { return jobsCommand(r, "redrive") },
-			run:     func(r *request) (outcome, error) { return updateJobs(r, redriven, (*client.Queue).Redrive) },
+			command: func(r *request) command { return r.jobsCommand("redrive") },
+			run:     func(r *request) (outcome, error) { return r.updateJobs(redriven, (*client.Queue).Redrive) },
 		},
 		"discard": {
-			command: func(r *request) command { return jobsCommand(r, "discard") },
-			confirm: func(r *request) string { return strings.TrimPrefix(describeJobs(selectedJobs(r)), "job ") },
-			run:     func(r *request) (outcome, error) { return updateJobs(r, discarded, (*client.Queue).Discard) },
+			command: func(r *request) command { return r.jobsCommand("discard") },
+			confirm: func(r *request) string { return strings.TrimPrefix(describeJobs(r.selectedJobs()), "job ") },
+			run:     func(r *request) (outcome, error) { return r.updateJobs(discarded, (*client.Queue).Discard) },
 		},
 		"redrive-all": {
 			command: func(r *request) command { return r.queueCommand("redrive").on("all", true) },
-			run:     func(r *request) (outcome, error) { return updateAllJobs(r, redriven, (*client.Queue).RedriveAll) },
+			run:     func(r *request) (outcome, error) { return r.updateAllJobs(redriven, (*client.Queue).RedriveAll) },
 		},
 		"discard-all": {
 			command: func(r *request) command { return r.queueCommand("discard").on("all", true).on("yes", true) },
 			confirm: func(r *request) string { return r.path("group") },
-			run:     func(r *request) (outcome, error) { return updateAllJobs(r, discarded, (*client.Queue).DiscardAll) },
+			run:     func(r *request) (outcome, error) { return r.updateAllJobs(discarded, (*client.Queue).DiscardAll) },
 		},
 	}
 }
 
 // selectedJobs returns the jobs of a form. Those in the body override those that a dialog has left in the URL.
-func selectedJobs(r *request) []string {
+func (r *request) selectedJobs() []string {
 	_ = r.http.ParseForm() // submit reports a malformed form
 	if r.http.PostForm.Has("job") {
 		return r.http.PostForm["job"]
@@ -158,17 +158,17 @@ func describeJobs(names []string) string {
 	return plural(int64(len(names)), "job")
 }
 
-func jobsCommand(r *request, name string) command {
+func (r *request) jobsCommand(name string) command {
 	c := r.queueCommand(name)
-	c.args = append(c.args, selectedJobs(r)...)
+	c.args = append(c.args, r.selectedJobs()...)
 	return c
 }
 
 // updateJobs applies act to the selected dead letters, and stops at the first error.
-func updateJobs(
-	r *request, done string, act func(*client.Queue, context.Context, uint32, int64) error,
+func (r *request) updateJobs(
+	done string, act func(*client.Queue, context.Context, uint32, int64) error,
 ) (outcome, error) {
-	names := selectedJobs(r)
+	names := r.selectedJobs()
 	if len(names) == 0 || len(names) > deadLettersPerPage {
 		return outcome{}, invalid("Select between 1 and %d jobs.", deadLettersPerPage)
 	}
@@ -193,8 +193,8 @@ func updateJobs(
 }
 
 // updateAllJobs applies act to every shard of the queue.
-func updateAllJobs(
-	r *request, done string, act func(*client.Queue, context.Context, uint32) (int, error),
+func (r *request) updateAllJobs(
+	done string, act func(*client.Queue, context.Context, uint32) (int, error),
 ) (outcome, error) {
 	q, err := r.describeQueue()
 	if err != nil {

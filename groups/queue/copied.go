@@ -22,7 +22,7 @@ func admitPoll(m *machine, name string) error {
 
 // markLocal stores that a queue on a mirrored topic has been polled or moved here. Such a topic exists only from
 // metadata version 2.
-func markLocal(g *group) {
+func (g *group) markLocal() {
 	if g.m.topic.Mirror != nil && !g.local {
 		g.local = true
 		g.put(localRecord, 0, []byte{1})

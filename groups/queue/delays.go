@@ -127,7 +127,7 @@ func (g *group) withhold(records []withheldRecord, end ids.Offset) []withheldRec
 		case invalidTime:
 			g.addDeadLetter(r.offset, 0, InvalidDeliveryTime)
 		case 0:
-			orderOf(g).addPending(r.offset, r.key, false)
+			g.addPending(r.offset, r.key, false)
 		default:
 			g.addWaiting(r.offset, waitingJob{dueMs: r.dueMs, delaySeconds: toSeconds(r.delayMs)})
 		}
@@ -158,7 +158,7 @@ func (g *group) removeWaiting(offset ids.Offset) {
 	g.waiting.remove(offset)
 	g.chargeJobs()
 	g.putWaiting(offset, nil)
-	orderOf(g).releaseKey(offset)
+	g.releaseKey(offset)
 }
 
 // dropWaiting finishes the waiting jobs in [from, end) and returns their number. Those that were redriven and are below

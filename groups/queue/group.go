@@ -196,7 +196,7 @@ func (g *group) shrink() {
 func (g *group) finish(j *job) {
 	g.removeJob(j)
 	g.saveJob(j.offset)
-	orderOf(g).releaseKey(j.offset)
+	g.releaseKey(j.offset)
 }
 
 // maxAttempts returns the limit of j's latest delivery.
@@ -231,7 +231,7 @@ func (g *group) release(j *job, delay time.Duration) {
 // redeliveries but cannot finish a record at or after to.
 func (g *group) seek(to ids.Offset) {
 	g.putCursor(to)
-	orderOf(g).dropPending(math.MaxInt64, to)
+	g.dropPending(math.MaxInt64, to)
 	for _, j := range g.jobs {
 		if j.redriven && j.offset < to {
 			g.deadLetter(j, SkippedBySeek) // otherwise it would be neither delivered nor listed

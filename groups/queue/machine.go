@@ -132,7 +132,7 @@ func (m *machine) Start(tx *projection.Tx) error {
 		if g.next > end {
 			g.putCursor(end)
 		}
-		orderOf(g).loadKeys()
+		g.loadKeys()
 		g.dropWaiting(g.next, math.MaxInt64, 0)
 		for _, j := range g.jobs {
 			_, waiting := g.waiting.get(j.offset) // only if a repair has dropped state records

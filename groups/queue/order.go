@@ -35,13 +35,8 @@ type claimRound struct {
 	scanned bool // the round has scanned new records
 }
 
-// keyOrder is the part of a group that moves jobs between its key index and its other states.
-type keyOrder struct{ *group }
-
-func orderOf(g *group) keyOrder { return keyOrder{g} }
-
 // ordered reports whether g keeps order per key.
-func (g keyOrder) ordered() bool {
+func (g *group) ordered() bool {
 	g.refreshSettings()
 	return g.byKey
 }
@@ -49,7 +44,7 @@ func (g keyOrder) ordered() bool {
 // planScan adds spans to the plan if keys must be read before up to wanted jobs are delivered. mayActivate is false
 // while due jobs with unknown keys may remain, because one of them may be the next job of its key.
 func (p *Poller) planScan(wanted int) (mayActivate bool) {
-	g, next := orderOf(p.g), &p.plan
+	g, next := p.g, &p.plan
 	scan := withholding{nowMs: g.m.s.nowMs(), maxDecodedBytes: g.m.s.opts.MaxDecodedBytes, scan: true}
 	if g.keys.runnable.Len() > 0 && g.scanLimit() == 0 {
 		// Due jobs with new keys would exceed the memory limit. They can wait, because the runnable jobs will free memory.
@@ -82,7 +77,7 @@ func (p *Poller) planScan(wanted int) (mayActivate bool) {
 }
 
 // scanLimit returns how many more pending jobs fit in half of the memory that g can use.
-func (g keyOrder) scanLimit() int {
+func (g *group) scanLimit() int {
 	available := g.memory.Available()
 	free := min((available+g.memory.Used())/2-g.keys.totalBytes(), available)
 	// Each partition takes half of what the others have left, so together they could still take everything.
@@ -95,7 +90,7 @@ func (g keyOrder) scanLimit() int {
 }
 
 // queueScanned makes the due jobs of a scanned span pending, unless they have changed during the read.
-func (g keyOrder) queueScanned(span Span) {
+func (g *group) queueScanned(span Span) {
 	scanned, unreadable := span.withheld.records, span.Records
 	for o := span.From; o < span.Next; o++ {
 		w, waiting := g.waiting.get(o)
@@ -121,7 +116,7 @@ func (g keyOrder) queueScanned(span Span) {
 	}
 }
 
-func (g keyOrder) addPending(offset ids.Offset, key keyHash, redriven bool) {
+func (g *group) addPending(offset ids.Offset, key keyHash, redriven bool) {
 	before := g.keys.runnable.Len()
 	g.keys.add(offset, key, redriven)
 	g.saveJob(offset)
@@ -132,7 +127,7 @@ func (g keyOrder) addPending(offset ids.Offset, key keyHash, redriven bool) {
 
 // activate makes up to limit pending jobs ready, and reports whether there were any. If the order has been turned off,
 // it ignores their keys. It needs no admission: finishing known jobs is what frees memory.
-func (g keyOrder) activate(limit int) (activated bool) {
+func (g *group) activate(limit int) (activated bool) {
 	for offset := ids.Offset(0); limit > 0 && g.keys.pending > 0; limit-- {
 		found := true
 		if g.byKey {
@@ -153,7 +148,7 @@ func (g keyOrder) activate(limit int) (activated bool) {
 }
 
 // releaseKey frees the key of offset once it has neither a job nor a waiting job.
-func (g keyOrder) releaseKey(offset ids.Offset) {
+func (g *group) releaseKey(offset ids.Offset) {
 	if g.keys.blocks.Len() == 0 || !g.keys.isActive(offset) || g.jobs[offset] != nil {
 		return
 	}
@@ -170,7 +165,7 @@ func (g keyOrder) releaseKey(offset ids.Offset) {
 
 // dropPending finishes the pending jobs below end and returns their number. Those that were redriven and are below
 // deadBelow become dead letters again.
-func (g keyOrder) dropPending(end, deadBelow ids.Offset) (n int64) {
+func (g *group) dropPending(end, deadBelow ids.Offset) (n int64) {
 	for offset := g.keys.firstPending(0, false); offset < end; n++ {
 		if g.keys.take(offset, false) && offset < deadBelow {
 			g.addDeadLetter(offset, 0, SkippedBySeek)
@@ -190,7 +185,7 @@ func (g keyOrder) dropPending(end, deadBelow ids.Offset) (n int64) {
 
 // loadKeys indexes the replayed blocks. The cursor must be final. It drops what disagrees with the jobs, which happens
 // only if the stream has lost records or a repair has dropped state records.
-func (g keyOrder) loadKeys() {
+func (g *group) loadKeys() {
 	x := &g.keys
 	for _, base := range x.blocks.Keys() {
 		b := x.block(base)
@@ -209,7 +204,7 @@ func (g keyOrder) loadKeys() {
 }
 
 // loadKey indexes one offset of b, and returns false if the block should not have it.
-func (g keyOrder) loadKey(b *keyBlock, offset ids.Offset) bool {
+func (g *group) loadKey(b *keyBlock, offset ids.Offset) bool {
 	bit := bitOf(offset)
 	pending, active, hashed := b.pending&bit != 0, b.active&bit != 0, b.hashed&bit != 0
 	_, hasJob := g.waiting.get(offset)
@@ -243,19 +238,19 @@ func (j *job) mayStillRun() bool { return j.attempts > 0 && j.group.keys.isActiv
 
 // holdKey claims j for a worker of an earlier leader, so that neither j nor the next job of its key overlaps with it.
 func (j *job) holdKey() {
-	g := orderOf(j.group)
+	g := j.group
 	g.setState(j, claimed)
 	g.setTimer(j, g.longestVisibility())
 }
 
 // longestVisibility returns the visibility timeout of native workers or of share consumers, whichever is longer.
-func (g keyOrder) longestVisibility() time.Duration {
+func (g *group) longestVisibility() time.Duration {
 	share := g.m.s.opts.Image().GroupConfig(g.m.topic.Tenant, g.name).QueueSettings()
 	return max(g.settings(share).Visibility, g.settings(metadata.QueueSettings{}).Visibility)
 }
 
 // addOrder adds the fields about blocked jobs to s.
-func (g keyOrder) addOrder(s *status) {
+func (g *group) addOrder(s *status) {
 	s.oldest = min(s.oldest, g.keys.firstPending(0, false))
 	if !g.ordered() {
 		return

@@ -176,7 +176,7 @@ func (q Queue) NewPoller(ctx context.Context, req PollRequest) (*Poller, error) 
 			err = p.g.reclaim(req.Consumer)
 		}
 		if err == nil {
-			markLocal(p.g)
+			p.g.markLocal()
 			p.reclaimer = p.g.reclaimerOf(req.Consumer)
 		}
 		return err
@@ -296,7 +296,7 @@ func (p *Poller) claimSpans(suspects *suspectDelivery) []Record {
 		case span.fresh:
 			records = g.claimFresh(records, span, &d)
 		case span.withheld.scan:
-			orderOf(g).queueScanned(span)
+			g.queueScanned(span)
 		default:
 			records = g.claimAgain(records, span, &d)
 		}
@@ -389,7 +389,7 @@ func (p *Poller) makePlan(maxRecords int) error {
 	if !next.suspects && g.resumeDue(left-len(selected), p.round.dueMs) {
 		selected = p.selectReady(left)
 	}
-	if !next.suspects && mayActivate && orderOf(g).activate(left-len(selected)) {
+	if !next.suspects && mayActivate && g.activate(left-len(selected)) {
 		selected = p.selectReady(left)
 	}
 	retries := next.add(selected, left)

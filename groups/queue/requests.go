@@ -109,7 +109,7 @@ func (q Queue) Seek(ctx context.Context, to ids.Offset, ifNew bool) (position id
 			g.seek(to)
 			position, moved = to, true
 			if !ifNew {
-				markLocal(g)
+				g.markLocal()
 			}
 		}
 		return err

@@ -30,7 +30,7 @@ func (m *machine) trimJobs() {
 	}
 	m.trimmed = start
 	for _, g := range m.groups {
-		jobs := orderOf(g).dropPending(start, 0) + g.dropWaiting(0, start, 0)
+		jobs := g.dropPending(start, 0) + g.dropWaiting(0, start, 0)
 		for _, j := range g.jobs {
 			if j.offset < start {
 				g.finish(j)

@@ -43,7 +43,7 @@ func (g *group) status() status {
 		}
 	}
 	s.Ready = len(g.ready) + g.waiting.count - s.Waiting
-	orderOf(g).addOrder(&s)
+	g.addOrder(&s)
 	if target, err := g.target(); target.Topic != nil || err != nil {
 		s.Uncopied, s.copyProblem = g.dead.uncopied.Len(), cmp.Or(err, g.dead.copyProblem)
 	}
