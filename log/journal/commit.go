@@ -80,11 +80,11 @@ func (j *Journal) commitPendingLocked() {
 		j.restoreDirtyLocked(taken)
 		err = errcode.Newf(errcode.Overloaded, "journal: nothing written: %w", err)
 	}
-	if err == nil && j.size >= j.opts.CheckpointBytes && j.size >= 2*j.lastCheckpointSize {
-		j.lastCheckpointSize = j.size
+	if err == nil && j.size >= j.opts.RewriteBytes && j.size >= 2*j.lastRewriteSize {
+		j.lastRewriteSize = j.size
 		j.mu.Unlock()
-		if cerr := j.checkpoint(); cerr != nil {
-			j.logger.Warn("failed to checkpoint journal", zap.Error(cerr))
+		if rewriteErr := j.rewrite(); rewriteErr != nil {
+			j.logger.Warn("failed to rewrite journal", zap.Error(rewriteErr))
 		}
 		j.mu.Lock()
 	}
@@ -129,7 +129,7 @@ func (j *Journal) restoreDirtyLocked(taken []*shardState) {
 // write appends b to the file and syncs it if requested. The caller must have set j.writing. fatal reports that the
 // file's state is unknown, because a sync or the rollback of a write failed.
 func (j *Journal) write(b *batch) (fatal bool, err error) {
-	if err := j.finishCheckpoint(); err != nil {
+	if err := j.finishRewrite(); err != nil {
 		return !vfs.IsOutOfDescriptors(err), err
 	}
 	j.buf = j.buf[:0]
@@ -166,18 +166,18 @@ func (j *Journal) write(b *batch) (fatal bool, err error) {
 	return false, nil
 }
 
-// checkpoint replaces the journal with a new file that contains only the current state. The caller must have set
+// rewrite replaces the journal with a new file that contains only the current state. The caller must have set
 // j.writing or have exclusive access. After an error before the rename, the old file stays in use.
 //
 // The new file is synced before it is renamed, and nothing is appended until the directory is synced. If a crash
 // leaves both files, recovery uses the one with the higher number.
-func (j *Journal) checkpoint() error {
+func (j *Journal) rewrite() error {
 	j.mu.Lock()
 	body := j.stateRecordsLocked()
 	j.mu.Unlock()
 	seq := j.seq + 1
-	h := fileHeader{seq: seq, checkpoint: headerBytes + int64(len(body))}
-	b := append(appendHeader(make([]byte, 0, h.checkpoint), h), body...)
+	h := fileHeader{seq: seq, initialBytes: headerBytes + int64(len(body))}
+	b := append(appendHeader(make([]byte, 0, h.initialBytes), h), body...)
 
 	name := fileName(j.dir, seq)
 	temp := strings.TrimSuffix(name, fileSuffix) + tempSuffix
@@ -202,15 +202,15 @@ func (j *Journal) checkpoint() error {
 	if old != nil {
 		_ = old.Close() // the new file has all of its contents
 	}
-	err = j.finishCheckpoint()
+	err = j.finishRewrite()
 	if err != nil && !vfs.IsOutOfDescriptors(err) {
 		j.fail(err)
 	}
 	return err
 }
 
-// finishCheckpoint makes the rename of a new checkpoint durable, if it is not yet, and removes the previous file.
-func (j *Journal) finishCheckpoint() error {
+// finishRewrite makes the rename of a rewritten file durable, if it is not yet, and removes the previous file.
+func (j *Journal) finishRewrite() error {
 	if !j.unsyncedRename {
 		return nil
 	}
@@ -230,8 +230,8 @@ func (j *Journal) fail(err error) {
 	j.failed = errcode.Newf(errcode.StorageFailed, "%w: %w", ErrFailed, err)
 }
 
-// stateRecordsLocked encodes the current state as checkpoint records. Their synced field is zero, because the file
-// header records the checkpoint's length.
+// stateRecordsLocked encodes the current state as the initial records of a file. Their synced field is zero, because the file
+// header records their length.
 func (j *Journal) stateRecordsLocked() []byte {
 	var b []byte
 	if !j.st.marksKnown {

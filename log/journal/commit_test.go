@@ -8,15 +8,15 @@ import (
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 )
 
-func TestCheckpointResumesAfterDescriptorsReturn(t *testing.T) {
+func TestRewriteResumesAfterDescriptorsReturn(t *testing.T) {
 	disk := vfstest.NewFault(newDisk(t))
-	j := open(t, disk, Options{CheckpointBytes: 1})
+	j := open(t, disk, Options{RewriteBytes: 1})
 	disk.Add(vfstest.Rule{Err: syscall.EMFILE, Match: func(op vfstest.Op) bool { return op.Kind == vfstest.OpSyncDir }})
-	if err := j.SetStart(shard(1), 1); err != nil { // durable before the checkpoint starts
+	if err := j.SetStart(shard(1), 1); err != nil { // durable before the rewrite starts
 		t.Fatal(err)
 	}
 	if err := j.SetStart(shard(1), 2); errcode.Of(err) != errcode.Overloaded {
-		t.Fatalf("update before the checkpoint is durable: %v, want Overloaded", err)
+		t.Fatalf("update before the rewrite is durable: %v, want Overloaded", err)
 	}
 	disk.Clear()
 	if err := j.SetStart(shard(1), 3); err != nil {

@@ -18,7 +18,7 @@
 //     kernel may drop the dirty pages and let the next sync succeed.
 //   - A missing entry reads as empty. A corrupt entry makes Open fail, because an empty mark would hide the loss
 //     of synced records.
-//   - A file that grows too large is replaced by a checkpoint. Only the newest file is used.
+//   - A file that grows too large is rewritten with only the current state. Only the newest file is used.
 //
 // # Recovery
 //

@@ -12,13 +12,13 @@ import (
 	"github.com/felixlog/felix/internal/vfs"
 )
 
-// DefaultCheckpointBytes is the default for Options.CheckpointBytes.
-const DefaultCheckpointBytes = 4 << 20
+// DefaultRewriteBytes is the default for Options.RewriteBytes.
+const DefaultRewriteBytes = 4 << 20
 
 // Options configures a Journal. The zero value selects the defaults.
 type Options struct {
-	// CheckpointBytes is the minimum file size at which the journal is rewritten as a checkpoint. Default 4 MiB.
-	CheckpointBytes int64
+	// RewriteBytes is the minimum file size at which the journal is rewritten. Default 4 MiB.
+	RewriteBytes int64
 	// MarksUnknown applies when Open creates the journal. Set it if logs may already exist, so that their missing
 	// marks are treated as unknown instead of zero. The setting is stored in the file.
 	MarksUnknown bool
@@ -27,8 +27,8 @@ type Options struct {
 }
 
 func (o Options) withDefaults() Options {
-	if o.CheckpointBytes <= 0 {
-		o.CheckpointBytes = DefaultCheckpointBytes
+	if o.RewriteBytes <= 0 {
+		o.RewriteBytes = DefaultRewriteBytes
 	}
 	if o.Logger == nil {
 		o.Logger = zap.NewNop()
@@ -47,16 +47,16 @@ type Journal struct {
 
 	clean bool // the last shutdown was clean and the flag has not been consumed
 
-	mu                 sync.Mutex
-	idle               sync.Cond     // signaled when writing becomes false
-	st                 *state        // matches the file's contents
-	dirty              []*shardState // shards with a buffered mark or start offset
-	pending            *batch        // next batch to write
-	writing            bool          // a goroutine is writing a batch
-	closed             bool
-	failed             error // after a failed sync
-	syncs              int64 // number of syncs, for tests
-	lastCheckpointSize int64 // file size at the last checkpoint attempt
+	mu              sync.Mutex
+	idle            sync.Cond     // signaled when writing becomes false
+	st              *state        // matches the file's contents
+	dirty           []*shardState // shards with a buffered mark or start offset
+	pending         *batch        // next batch to write
+	writing         bool          // a goroutine is writing a batch
+	closed          bool
+	failed          error // after a failed sync
+	syncs           int64 // number of syncs, for tests
+	lastRewriteSize int64 // file size at the last rewrite attempt
 
 	// Owned by the goroutine that set writing.
 	file   vfs.File
@@ -118,7 +118,7 @@ func Open(fsys vfs.FS, dir string, opts Options) (*Journal, error) {
 	if !j.clean && j.size > headerBytes {
 		// The previous process may have exited after a failed sync, leaving pages that are marked clean but are not
 		// on disk. Appending after them would leave a hole, so start a new file.
-		if err := j.checkpoint(); err != nil {
+		if err := j.rewrite(); err != nil {
 			return nil, errors.Join(err, j.file.Close())
 		}
 	}
@@ -147,7 +147,7 @@ func (j *Journal) create() error {
 	if err := j.fs.SyncDir(path.Dir(j.dir)); err != nil {
 		return err
 	}
-	return j.checkpoint()
+	return j.rewrite()
 }
 
 // Fresh reports whether Open created the journal.

@@ -68,7 +68,7 @@ func overwriteFile(t testing.TB, fs vfs.FS, name string, b []byte) {
 	}
 }
 
-func TestEntriesSurviveReopenAndCheckpoint(t *testing.T) {
+func TestEntriesSurviveReopenAndRewrite(t *testing.T) {
 	disk := newDisk(t)
 	j := open(t, disk, Options{})
 	if !j.Fresh() || j.ConsumeCleanShutdown() {
@@ -125,13 +125,13 @@ func TestEntriesSurviveReopenAndCheckpoint(t *testing.T) {
 		j.mu.Lock()
 		j.writing = true
 		j.mu.Unlock()
-		if err := j.checkpoint(); err != nil {
+		if err := j.rewrite(); err != nil {
 			t.Fatal(err)
 		}
 		j.mu.Lock()
 		j.writing = false
 		j.mu.Unlock()
-		check("after a checkpoint", j.Get)
+		check("after a rewrite", j.Get)
 	}
 }
 
@@ -224,7 +224,7 @@ func TestMarksUnknown(t *testing.T) {
 			t.Errorf("%+v %+v %+v", j.Get(shard(1)), j.Get(shard(3)), j.Get(shard(2)))
 		}
 		j.writing = true
-		if err := j.checkpoint(); err != nil {
+		if err := j.rewrite(); err != nil {
 			t.Fatal(err)
 		}
 		j.writing = false
@@ -274,10 +274,10 @@ func TestGroupCommit(t *testing.T) {
 	}
 }
 
-// TestCheckpoint checks that a growing journal is rewritten and that old files are deleted.
-func TestCheckpoint(t *testing.T) {
+// TestRewrite checks that a growing journal is rewritten and that old files are deleted.
+func TestRewrite(t *testing.T) {
 	disk := newDisk(t)
-	j := open(t, disk, Options{CheckpointBytes: 2000})
+	j := open(t, disk, Options{RewriteBytes: 2000})
 	for i := range 500 {
 		j.SetMark(shard(i%7), Mark{End: ids.Offset(i)})
 		if err := j.SetStart(shard(i%7), ids.Offset(i)); err != nil {
@@ -304,7 +304,7 @@ func TestCheckpoint(t *testing.T) {
 
 // runWorkload performs a series of journal updates and calls onCommit after each successful SetCommit.
 func runWorkload(fs vfs.FS, onCommit func(n int, commit ids.Offset)) error {
-	j, _ := Open(fs, dir, Options{CheckpointBytes: 700})
+	j, _ := Open(fs, dir, Options{RewriteBytes: 700})
 	if j == nil {
 		return nil // an injected fault prevented startup
 	}
@@ -531,7 +531,7 @@ func FuzzJournalFile(f *testing.F) {
 		if err != nil {
 			return
 		}
-		// The valid prefix must replay on its own, and a checkpoint must preserve the state.
+		// The valid prefix must replay on its own, and a rewrite must preserve the state.
 		again := newState(true)
 		if m, err := replay("f", b[:n], j.seq, again); err != nil || m != n {
 			t.Fatalf("%d, %v", m, err)
@@ -539,7 +539,7 @@ func FuzzJournalFile(f *testing.F) {
 		rewritten := newState(true)
 		k := &Journal{st: st}
 		body := k.stateRecordsLocked()
-		file := append(appendHeader(nil, fileHeader{seq: 1, checkpoint: headerBytes + int64(len(body))}), body...)
+		file := append(appendHeader(nil, fileHeader{seq: 1, initialBytes: headerBytes + int64(len(body))}), body...)
 		if _, err := replay("g", file, 1, rewritten); err != nil {
 			t.Fatal(err)
 		}

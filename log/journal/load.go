@@ -146,7 +146,7 @@ func replay(name string, b []byte, seq uint64, st *state) (int64, error) {
 	if err != nil {
 		return 0, &CorruptionError{File: name, Reason: err}
 	}
-	synced := h.checkpoint // a crash cannot corrupt data below this position
+	synced := h.initialBytes // a crash cannot corrupt data below this position
 	pos := int64(headerBytes)
 	for pos < int64(len(b)) {
 		r, n, err := parseRecord(b[pos:])

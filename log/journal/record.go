@@ -177,8 +177,8 @@ func (r *record) parsePayload(p []byte) error {
 
 // fileHeader is the start of a journal file.
 type fileHeader struct {
-	seq        uint64 // file number; the highest is current
-	checkpoint int64  // length of the initial checkpoint, which is always synced
+	seq          uint64 // file number; the highest is current
+	initialBytes int64  // length of the header and the initial records, which are always synced
 }
 
 func appendHeader(dst []byte, h fileHeader) []byte {
@@ -187,7 +187,7 @@ func appendHeader(dst []byte, h fileHeader) []byte {
 	dst = binary.BigEndian.AppendUint16(dst, formatVersion)
 	dst = binary.BigEndian.AppendUint16(dst, 0) // flags
 	dst = binary.BigEndian.AppendUint64(dst, h.seq)
-	dst = binary.BigEndian.AppendUint64(dst, uint64(h.checkpoint))
+	dst = binary.BigEndian.AppendUint64(dst, uint64(h.initialBytes))
 	dst = append(dst, make([]byte, headerBytes-4-(len(dst)-at))...)
 	return binary.BigEndian.AppendUint32(dst, crc32.Checksum(dst[at:], castagnoli))
 }
@@ -221,8 +221,8 @@ func parseHeader(b []byte) (h fileHeader, err error) {
 		return h, fmt.Errorf("%w: flags %#x", ErrVersion, flags)
 	}
 	h.seq = binary.BigEndian.Uint64(b[12:])
-	h.checkpoint = int64(binary.BigEndian.Uint64(b[20:]))
-	if h.checkpoint < headerBytes {
+	h.initialBytes = int64(binary.BigEndian.Uint64(b[20:]))
+	if h.initialBytes < headerBytes {
 		return h, errHeader
 	}
 	return h, nil

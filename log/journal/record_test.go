@@ -109,7 +109,7 @@ func rechecksumRecord(b []byte) {
 }
 
 func TestHeaderRoundTrip(t *testing.T) {
-	want := fileHeader{seq: 1 << 40, checkpoint: 12345}
+	want := fileHeader{seq: 1 << 40, initialBytes: 12345}
 	b := appendHeader(nil, want)
 	if len(b) != headerBytes {
 		t.Fatalf("%d bytes", len(b))
@@ -135,9 +135,9 @@ func TestHeaderRoundTrip(t *testing.T) {
 	if _, err := parseHeader(flags); !errors.Is(err, ErrVersion) {
 		t.Errorf("unknown flags: %v", err)
 	}
-	small := appendHeader(nil, fileHeader{seq: 1, checkpoint: 3})
+	small := appendHeader(nil, fileHeader{seq: 1, initialBytes: 3})
 	if _, err := parseHeader(small); !errors.Is(err, errHeader) {
-		t.Errorf("a checkpoint inside the header: %v", err)
+		t.Errorf("initial records that end inside the header: %v", err)
 	}
 }
 
@@ -145,7 +145,7 @@ func TestReplayDistinguishesTornWriteFromCorruption(t *testing.T) {
 	record := func(synced int64, commit ids.Offset) []byte {
 		return appendRecord(nil, record{kind: kindCommit, shard: shard(1), offset: commit, synced: synced})
 	}
-	head := appendHeader(nil, fileHeader{seq: 3, checkpoint: headerBytes})
+	head := appendHeader(nil, fileHeader{seq: 3, initialBytes: headerBytes})
 	one := int64(len(record(0, 0)))
 	join := func(parts ...[]byte) []byte { return bytes.Join(parts, nil) }
 	broken := func(b []byte) []byte { c := bytes.Clone(b); c[20] ^= 1; return c }
@@ -167,13 +167,13 @@ func TestReplayDistinguishesTornWriteFromCorruption(t *testing.T) {
 			headerBytes, 0,
 		},
 		{"trailing_zeros", join(head, record(0, 1), make([]byte, 900)), headerBytes + one, 1},
-		{"wrong_number", join(appendHeader(nil, fileHeader{seq: 4, checkpoint: headerBytes}), record(0, 1)), -1, 0},
+		{"wrong_number", join(appendHeader(nil, fileHeader{seq: 4, initialBytes: headerBytes}), record(0, 1)), -1, 0},
 		{
-			"truncated_checkpoint", join(appendHeader(nil, fileHeader{seq: 3, checkpoint: headerBytes + 2*one}),
+			"truncated_initial_records", join(appendHeader(nil, fileHeader{seq: 3, initialBytes: headerBytes + 2*one}),
 				record(0, 1)), -1, 0,
 		},
 		{
-			"checkpoint_is_broken", join(appendHeader(nil, fileHeader{seq: 3, checkpoint: headerBytes + 2*one}),
+			"corrupt_initial_records", join(appendHeader(nil, fileHeader{seq: 3, initialBytes: headerBytes + 2*one}),
 				record(0, 1), broken(record(0, 2))), -1, 0,
 		},
 		{"unknown_kind", join(head, func() []byte {
