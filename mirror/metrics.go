@@ -21,7 +21,7 @@ var (
 		"Topics of a mirror in each state. Every node reports the same values.", []string{"mirror", "state"}, nil)
 	missedOffsets = prometheus.NewDesc("felix_mirror_missed_offsets",
 		"Offsets that the source deleted before they were copied. Every node reports the same value.", mirrorLabel, nil)
-	checkpointAge = prometheus.NewDesc("felix_mirror_checkpoint_age_seconds",
+	offsetsAge = prometheus.NewDesc("felix_mirror_offsets_age_seconds",
 		"Age of the group offsets that were copied last, or the time since copying them began. Only the controllers' "+
 			"leader reports it, and not after a failover of all topics.", mirrorLabel, nil)
 	writtenLater = prometheus.NewDesc("felix_mirror_topics_written_after_promotion",
@@ -58,7 +58,7 @@ func (m *metrics) remove(mirror string) {
 // Describe implements prometheus.Collector.
 func (m *metrics) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		lagRecords, lagSeconds, topicCount, missedOffsets, checkpointAge, writtenLater, stalledGroups,
+		lagRecords, lagSeconds, topicCount, missedOffsets, offsetsAge, writtenLater, stalledGroups,
 	} {
 		ch <- d
 	}
@@ -66,7 +66,7 @@ func (m *metrics) Describe(ch chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (m *metrics) Collect(ch chan<- prometheus.Metric) {
-	image, tasks := m.service.opts.Controller.Image(), m.service.snapshot()
+	image, tasks := m.service.opts.Controller.Image(), m.service.runningMirrors()
 	for mirror := range image.Mirrors() {
 		gauge := func(d *prometheus.Desc, value float64, labels ...string) {
 			ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, append([]string{mirror.Name}, labels...)...)
@@ -105,5 +105,5 @@ func (t *tracker) collectMetrics(m *metadata.Mirror, gauge func(*prometheus.Desc
 		return
 	}
 	gauge(writtenLater, float64(len(status.WrittenLater)))
-	gauge(checkpointAge, float64(t.opts.Now().UnixMilli()-cmp.Or(status.CheckpointMs, status.SinceMs))/1000)
+	gauge(offsetsAge, float64(t.opts.Now().UnixMilli()-cmp.Or(status.SnapshotMs, status.SinceMs))/1000)
 }

@@ -172,7 +172,7 @@ func (p *partition) store(ctx context.Context, f *fetched, r *kmsg.FetchResponse
 }
 
 // firstCopied returns the offset since which the copy is complete. The log starts there at once, whereas the source's
-// later deletions wait for a checkpoint.
+// later deletions wait for a source snapshot.
 func (p *partition) firstCopied() ids.Offset {
 	return p.shard.Topic().Mirror.Shards[p.id.Partition].Accounted
 }

@@ -17,20 +17,20 @@ import (
 // quietTime is how long the source's ends must stay the same before a promotion completes.
 const quietTime = 10 * time.Second
 
-// promotion holds the ends of the promoting topics, and the earliest checkpoint since which they have not moved.
+// promotion holds the ends of the promoting topics, and the earliest snapshot since which they have not moved.
 type promotion struct {
 	ends  map[topicPartition]ids.Offset
 	since time.Time
 }
 
-// observe returns what the promotion of topics waits for after cp has applied, or "" if it can complete.
-func (p *promotion) observe(cp *checkpoint, topics []*metadata.Topic, shards map[ids.ShardID]shardStatus) (waitingFor string) {
+// observe returns what the promotion of topics waits for after snap has applied, or "" if it can complete.
+func (p *promotion) observe(snap *sourceSnapshot, topics []*metadata.Topic, shards map[ids.ShardID]shardStatus) (waitingFor string) {
 	ends := map[topicPartition]ids.Offset{}
 	for _, t := range topics {
 		for i := range int32(len(t.Partitions)) {
 			tp := topicPartition{t.FullName(), i}
-			end, read := cp.ends[tp]
-			stable, stableRead := cp.stable[tp]
+			end, read := snap.ends[tp]
+			stable, stableRead := snap.stable[tp]
 			before, seen := p.ends[tp]
 			switch ends[tp] = end; {
 			case !read || !stableRead:
@@ -43,20 +43,20 @@ func (p *promotion) observe(cp *checkpoint, topics []*metadata.Topic, shards map
 		}
 	}
 	if waitingFor != "" || !maps.Equal(ends, p.ends) {
-		p.ends, p.since = ends, cp.read
+		p.ends, p.since = ends, snap.read
 	}
-	if waitingFor == "" && cp.read.Sub(p.since) < quietTime {
+	if waitingFor == "" && snap.read.Sub(p.since) < quietTime {
 		return fmt.Sprintf("everything is copied; checking that the source stays idle for %v", quietTime)
 	}
 	return waitingFor
 }
 
-// promote completes the promotion of m if it can. cp has just applied.
+// promote completes the promotion of m if it can. snap has just applied.
 func (t *tracker) promote(
-	ctx context.Context, m *metadata.Mirror, r *round, cp *checkpoint, shards map[ids.ShardID]shardStatus,
+	ctx context.Context, m *metadata.Mirror, r *round, snap *sourceSnapshot, shards map[ids.ShardID]shardStatus,
 ) (waitingFor string) {
 	topics := slices.DeleteFunc(m.TopicsIn(t.opts.Controller.Image()), func(t *metadata.Topic) bool { return !isPromoting(t) })
-	if waitingFor := r.promotion.observe(cp, topics, shards); waitingFor != "" {
+	if waitingFor := r.promotion.observe(snap, topics, shards); waitingFor != "" {
 		return waitingFor
 	}
 	// The schemas are read after the records, so none that a record refers to is missing.
@@ -66,7 +66,7 @@ func (t *tracker) promote(
 			return "the schemas cannot be copied: " + err.Error()
 		}
 		// That may have taken long, so the ends must be read once more.
-		if t.opts.Now().Sub(cp.read) > quietTime && !r.schemasCopied.After(r.promotion.since) {
+		if t.opts.Now().Sub(snap.read) > quietTime && !r.schemasCopied.After(r.promotion.since) {
 			r.schemasCopied = t.opts.Now()
 			return "checking the source once more"
 		}

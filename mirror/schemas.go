@@ -188,7 +188,7 @@ func (t *tracker) setSchemasProblem(ctx context.Context, err error) {
 // EndImportMode lets clients register schemas again after m has been deleted.
 func (s *Service) EndImportMode(ctx context.Context, m *metadata.Mirror) error {
 	// An import that is still running could enter the mode again.
-	for s.snapshot()[m.Name] != nil && s.opts.Controller.Image().Mirror(m.Name) == nil {
+	for s.runningMirrors()[m.Name] != nil && s.opts.Controller.Image().Mirror(m.Name) == nil {
 		if err := await.Sleep(ctx, superviseInterval); err != nil {
 			return err
 		}

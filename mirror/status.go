@@ -74,14 +74,14 @@ func (c *copier) status() (list []shardStatus) {
 	return list
 }
 
-func (s *Service) snapshot() map[string]*running {
+func (s *Service) runningMirrors() map[string]*running {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return maps.Clone(s.mirrors)
 }
 
 func (s *Service) serveStatus(context.Context, ids.NodeID, rpc.Empty) (r report, _ error) {
-	for _, m := range s.snapshot() {
+	for _, m := range s.runningMirrors() {
 		if m.copier != nil {
 			r.Shards = append(r.Shards, m.copier.status()...)
 		}
@@ -166,8 +166,8 @@ func describeOffsets(tracked *trackerStatus, waiting []waitingGroup, now time.Ti
 	out := apitypes.MirrorOffsets{
 		Groups: tracked.Groups, Local: tracked.LocalGroups, DelayedBy: tracked.OffsetsProblem, Errors: tracked.GroupProblems,
 	}
-	if tracked.CheckpointMs != 0 {
-		out.AgeMillis = new(max(now.UnixMilli()-tracked.CheckpointMs, 0))
+	if tracked.SnapshotMs != 0 {
+		out.AgeMillis = new(max(now.UnixMilli()-tracked.SnapshotMs, 0))
 	}
 	for _, w := range waiting {
 		out.Waiting = append(out.Waiting, w.Group)
@@ -251,7 +251,7 @@ func describeStop(m *metadata.Mirror, t *metadata.Topic) apitypes.MirroredTopic 
 
 // Warnings describes what keeps mirrors from copying, as far as this node is responsible for it.
 func (s *Service) Warnings() (warnings []string) {
-	image, mirrors := s.opts.Controller.Image(), s.snapshot()
+	image, mirrors := s.opts.Controller.Image(), s.runningMirrors()
 	for m := range image.Mirrors() {
 		r := mirrors[m.Name]
 		if r == nil {
@@ -268,7 +268,7 @@ func (s *Service) Warnings() (warnings []string) {
 	return warnings
 }
 
-// stalledGroups returns the groups that have waited on this node for longer than a checkpoint should take.
+// stalledGroups returns the groups that have waited on this node for longer than a snapshot should take.
 func (s *Service) stalledGroups(m *metadata.Mirror) (names []string) {
 	for _, w := range s.opts.Gate.waiting(3 * trackInterval) {
 		if w.Mirror == m.Name {

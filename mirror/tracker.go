@@ -48,10 +48,10 @@ type trackerStatus struct {
 	Error   string
 	Skipped []apitypes.MirrorSkipped
 
-	CheckpointMs   int64  // when the latest checkpoint that has applied was read; 0 if none has
+	SnapshotMs     int64  // when the latest snapshot that has applied was read; 0 if none has
 	SinceMs        int64  // when this node began to track
-	Groups         int    // that have taken offsets from that checkpoint
-	OffsetsProblem string // why no checkpoint can apply
+	Groups         int    // that have taken offsets from that snapshot
+	OffsetsProblem string // why no snapshot can apply
 	GroupProblems  []string
 	LocalGroups    []string // of the source, which have run here
 	Promotion      string   // what the promotion waits for
@@ -63,7 +63,7 @@ type trackerStatus struct {
 // round is the state that one round of a tracker passes to the next.
 type round struct {
 	configsRead   time.Time
-	pending       *checkpoint // the oldest that has not applied; a newer one might never be reached
+	pending       *sourceSnapshot // the oldest that has not applied; a newer one might never be reached
 	promotion     promotion
 	schemasCopied time.Time // by the promotion
 }
@@ -137,25 +137,25 @@ func (t *tracker) track(ctx context.Context, m *metadata.Mirror, control *client
 		t.setBlocker(m, "")
 		return
 	}
-	if cp := t.read(ctx, m, control, r); r.pending == nil || r.pending.problem != "" {
-		r.pending = cp
+	if snap := t.read(ctx, m, control, r); r.pending == nil || r.pending.problem != "" {
+		r.pending = snap
 	}
-	// A copy that keeps up reaches the checkpoint almost at once.
+	// A copy that keeps up reaches the snapshot almost at once.
 	for delay := superviseInterval; ctx.Err() == nil; delay *= 2 {
 		shards, topics := t.opts.collect(ctx).shards, m.TopicsIn(t.opts.Controller.Image())
-		cp := r.pending
-		blocker := cp.blocker(topics, shards)
+		snap := r.pending
+		blocker := snap.blocker(topics, shards)
 		if blocker == "" {
 			r.pending = nil
-			if !t.apply(ctx, m, cp, topics) {
+			if !t.apply(ctx, m, snap, topics) {
 				t.update(func(s *trackerStatus) { s.Promotion = "some offsets cannot be copied: " + s.GroupProblems[0] })
 			} else if m.Cutover.PromoteByMs != 0 {
-				waitingFor := t.promote(ctx, m, r, cp, shards)
+				waitingFor := t.promote(ctx, m, r, snap, shards)
 				t.update(func(s *trackerStatus) { s.Promotion = waitingFor })
 			}
 			return
 		}
-		if cp.problem != "" || delay > trackInterval/2 {
+		if snap.problem != "" || delay > trackInterval/2 {
 			t.setBlocker(m, blocker)
 			return
 		}
@@ -170,34 +170,34 @@ func (t *tracker) setBlocker(m *metadata.Mirror, blocker string) {
 	t.update(func(s *trackerStatus) { s.OffsetsProblem, s.Promotion = blocker, blocker })
 }
 
-// read follows the source's topics, and returns a new checkpoint.
-func (t *tracker) read(ctx context.Context, m *metadata.Mirror, control *client, r *round) *checkpoint {
+// read follows the source's topics, and returns a new snapshot.
+func (t *tracker) read(ctx context.Context, m *metadata.Mirror, control *client, r *round) *sourceSnapshot {
 	limited, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	allConfigs := time.Since(r.configsRead) >= configInterval
-	cp := t.readPositions(limited, m, control)
+	snap := t.readPositions(limited, m, control)
 	d, err := t.followSource(limited, m, control, allConfigs)
 	if ctx.Err() == nil {
 		t.publishDiscovery(m, d, allConfigs, err)
 	}
 	if err != nil {
-		cp.problem = err.Error()
-		return cp
+		snap.problem = err.Error()
+		return snap
 	}
 	if allConfigs {
 		r.configsRead = time.Now()
 	}
 	if len(d.uncopied) > 0 {
-		cp.problem = cmp.Or(cp.problem, fmt.Sprintf("topic %.300s is not being copied (to omit it, use --exclude-topics)",
+		snap.problem = cmp.Or(snap.problem, fmt.Sprintf("topic %.300s is not being copied (to omit it, use --exclude-topics)",
 			slices.Min(slices.Collect(maps.Keys(d.uncopied)))))
 	}
 	topics := m.TopicsIn(t.opts.Controller.Image())
-	cp.readEnds(limited, control, topics)
-	if len(cp.waiting) > 0 { // even if it admits none, this tells the gates that the source responds
-		t.announce(ctx, appliedCheckpoint{Mirror: m.Name, Admit: cp.absent(d.uncopied)})
+	snap.readEnds(limited, control, topics)
+	if len(snap.waiting) > 0 { // even if it admits none, this tells the gates that the source responds
+		t.announce(ctx, appliedSnapshot{Mirror: m.Name, Admit: snap.absent(d.uncopied)})
 	}
 	t.watchPromoted(limited, control, topics)
-	return cp
+	return snap
 }
 
 // publishDiscovery stores the result of followSource. d may be nil after an error.

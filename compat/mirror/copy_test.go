@@ -53,7 +53,7 @@ func TestCopyOfKafka(t *testing.T) {
 		felix.awaitCopy(source, "transactions", 0)
 		expectReaders(t, felix, "transactions", source.read("transactions", 9))
 	})
-	// Start offsets are part of a checkpoint, so none applied while the transaction was open.
+	// Start offsets are part of a source snapshot, so none applied while the transaction was open.
 	t.Run("follows the start although no record arrives", func(*testing.T) {
 		source.trim("shop.trimmed", 6)
 		felix.awaitCopy(source, "shop.trimmed", 0)

@@ -131,7 +131,7 @@ groups:
         annotations:
           summary: "A group waits for mirror {{ $labels.mirror }} to copy its offsets. Run felixctl mirror describe."
       - alert: FelixMirrorOffsetsOutdated
-        expr: felix_mirror_checkpoint_age_seconds > 600
+        expr: felix_mirror_offsets_age_seconds > 600
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -189,8 +189,8 @@ tests:
         exp_samples: [{labels: '{alertname="FelixMirrorGroupStalled",cluster="bad"}', value: 1}]
   - interval: 1m
     input_series:
-      - {series: 'felix_mirror_checkpoint_age_seconds{job="felix",cluster="good"}', values: '0x60'}
-      - {series: 'felix_mirror_checkpoint_age_seconds{job="felix",cluster="bad"}', values: '601x60'}
+      - {series: 'felix_mirror_offsets_age_seconds{job="felix",cluster="good"}', values: '0x60'}
+      - {series: 'felix_mirror_offsets_age_seconds{job="felix",cluster="bad"}', values: '601x60'}
     promql_expr_test:
       - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
         eval_time: 30m

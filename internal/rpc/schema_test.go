@@ -15,7 +15,7 @@ var addedCalls = testutil.Schema{
 	"rpc Queues.Lease(QueueLeaseRequest) QueueLeaseResponse": 2,
 	"rpc Queues.Follow(QueueSeek) Empty":                     2,
 	"rpc Mirrors.CopyGroup(CopiedGroup) CopyResult":          2,
-	"rpc Mirrors.Applied(AppliedCheckpoint) Empty":           2,
+	"rpc Mirrors.Applied(AppliedSnapshot) Empty":           2,
 	"rpc Health.CheckTier(TierCheckRequest) TierCheck":       2,
 	"rpc Mirrors.Status(Empty) MirrorReport":                 2,
 }

@@ -11720,7 +11720,7 @@ func (x *CopiedOffset) GetMetadata() string {
 	return ""
 }
 
-type AppliedCheckpoint struct {
+type AppliedSnapshot struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Mirror        *string                `protobuf:"bytes,1,opt,name=mirror" json:"mirror,omitempty"`
 	Admit         []*WaitingGroup        `protobuf:"bytes,2,rep,name=admit" json:"admit,omitempty"`
@@ -11729,20 +11729,20 @@ type AppliedCheckpoint struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *AppliedCheckpoint) Reset() {
-	*x = AppliedCheckpoint{}
+func (x *AppliedSnapshot) Reset() {
+	*x = AppliedSnapshot{}
 	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *AppliedCheckpoint) String() string {
+func (x *AppliedSnapshot) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*AppliedCheckpoint) ProtoMessage() {}
+func (*AppliedSnapshot) ProtoMessage() {}
 
-func (x *AppliedCheckpoint) ProtoReflect() protoreflect.Message {
+func (x *AppliedSnapshot) ProtoReflect() protoreflect.Message {
 	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -11754,26 +11754,26 @@ func (x *AppliedCheckpoint) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use AppliedCheckpoint.ProtoReflect.Descriptor instead.
-func (*AppliedCheckpoint) Descriptor() ([]byte, []int) {
+// Deprecated: Use AppliedSnapshot.ProtoReflect.Descriptor instead.
+func (*AppliedSnapshot) Descriptor() ([]byte, []int) {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{165}
 }
 
-func (x *AppliedCheckpoint) GetMirror() string {
+func (x *AppliedSnapshot) GetMirror() string {
 	if x != nil && x.Mirror != nil {
 		return *x.Mirror
 	}
 	return ""
 }
 
-func (x *AppliedCheckpoint) GetAdmit() []*WaitingGroup {
+func (x *AppliedSnapshot) GetAdmit() []*WaitingGroup {
 	if x != nil {
 		return x.Admit
 	}
 	return nil
 }
 
-func (x *AppliedCheckpoint) GetStarts() []*CopiedOffset {
+func (x *AppliedSnapshot) GetStarts() []*CopiedOffset {
 	if x != nil {
 		return x.Starts
 	}
@@ -11909,7 +11909,7 @@ type MirrorDiscovery struct {
 	Mirror         *string                `protobuf:"bytes,1,opt,name=mirror" json:"mirror,omitempty"`
 	Error          *string                `protobuf:"bytes,2,opt,name=error" json:"error,omitempty"`
 	Skipped        []*MirrorSkipped       `protobuf:"bytes,3,rep,name=skipped" json:"skipped,omitempty"`
-	CheckpointMs   *int64                 `protobuf:"varint,4,opt,name=checkpoint_ms,json=checkpointMs" json:"checkpoint_ms,omitempty"`
+	SnapshotMs     *int64                 `protobuf:"varint,4,opt,name=snapshot_ms,json=snapshotMs" json:"snapshot_ms,omitempty"`
 	Groups         *int64                 `protobuf:"varint,5,opt,name=groups" json:"groups,omitempty"`
 	OffsetsProblem *string                `protobuf:"bytes,6,opt,name=offsets_problem,json=offsetsProblem" json:"offsets_problem,omitempty"`
 	GroupProblems  []string               `protobuf:"bytes,7,rep,name=group_problems,json=groupProblems" json:"group_problems,omitempty"`
@@ -11974,9 +11974,9 @@ func (x *MirrorDiscovery) GetSkipped() []*MirrorSkipped {
 	return nil
 }
 
-func (x *MirrorDiscovery) GetCheckpointMs() int64 {
-	if x != nil && x.CheckpointMs != nil {
-		return *x.CheckpointMs
+func (x *MirrorDiscovery) GetSnapshotMs() int64 {
+	if x != nil && x.SnapshotMs != nil {
+		return *x.SnapshotMs
 	}
 	return 0
 }
@@ -15667,8 +15667,8 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\fCopiedOffset\x12(\n" +
 	"\x05shard\x18\x01 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x1a\n" +
-	"\bmetadata\x18\x03 \x01(\tR\bmetadata\"\x8b\x01\n" +
-	"\x11AppliedCheckpoint\x12\x16\n" +
+	"\bmetadata\x18\x03 \x01(\tR\bmetadata\"\x89\x01\n" +
+	"\x0fAppliedSnapshot\x12\x16\n" +
 	"\x06mirror\x18\x01 \x01(\tR\x06mirror\x12-\n" +
 	"\x05admit\x18\x02 \x03(\v2\x17.felix.rpc.WaitingGroupR\x05admit\x12/\n" +
 	"\x06starts\x18\x03 \x03(\v2\x17.felix.rpc.CopiedOffsetR\x06starts\"\xc0\x02\n" +
@@ -15686,12 +15686,13 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x05error\x18\n" +
 	" \x01(\tR\x05error\x12\x1f\n" +
 	"\vlast_stable\x18\v \x01(\x03R\n" +
-	"lastStable\"\xc4\x03\n" +
+	"lastStable\"\xc0\x03\n" +
 	"\x0fMirrorDiscovery\x12\x16\n" +
 	"\x06mirror\x18\x01 \x01(\tR\x06mirror\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x122\n" +
-	"\askipped\x18\x03 \x03(\v2\x18.felix.rpc.MirrorSkippedR\askipped\x12#\n" +
-	"\rcheckpoint_ms\x18\x04 \x01(\x03R\fcheckpointMs\x12\x16\n" +
+	"\askipped\x18\x03 \x03(\v2\x18.felix.rpc.MirrorSkippedR\askipped\x12\x1f\n" +
+	"\vsnapshot_ms\x18\x04 \x01(\x03R\n" +
+	"snapshotMs\x12\x16\n" +
 	"\x06groups\x18\x05 \x01(\x03R\x06groups\x12'\n" +
 	"\x0foffsets_problem\x18\x06 \x01(\tR\x0eoffsetsProblem\x12%\n" +
 	"\x0egroup_problems\x18\a \x03(\tR\rgroupProblems\x12\x1c\n" +
@@ -15896,11 +15897,11 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\aMembers\x12\x10.felix.rpc.Empty\x1a\x15.felix.rpc.MemberList\x123\n" +
 	"\fRemoveMember\x12\x11.felix.rpc.String\x1a\x10.felix.rpc.Empty\x121\n" +
 	"\x06Leader\x12\x10.felix.rpc.Empty\x1a\x15.felix.rpc.Leadership\x129\n" +
-	"\x12MaxMetadataVersion\x12\x10.felix.rpc.Empty\x1a\x11.felix.rpc.Uint642\xb5\x01\n" +
+	"\x12MaxMetadataVersion\x12\x10.felix.rpc.Empty\x1a\x11.felix.rpc.Uint642\xb3\x01\n" +
 	"\aMirrors\x123\n" +
 	"\x06Status\x12\x10.felix.rpc.Empty\x1a\x17.felix.rpc.MirrorReport\x12:\n" +
-	"\tCopyGroup\x12\x16.felix.rpc.CopiedGroup\x1a\x15.felix.rpc.CopyResult\x129\n" +
-	"\aApplied\x12\x1c.felix.rpc.AppliedCheckpoint\x1a\x10.felix.rpc.EmptyB<Z5github.com/felixlog/felix/internal/rpc/internal/rpcpb\x92\x03\x02 \x03b\beditionsp\xe8\a"
+	"\tCopyGroup\x12\x16.felix.rpc.CopiedGroup\x1a\x15.felix.rpc.CopyResult\x127\n" +
+	"\aApplied\x12\x1a.felix.rpc.AppliedSnapshot\x1a\x10.felix.rpc.EmptyB<Z5github.com/felixlog/felix/internal/rpc/internal/rpcpb\x92\x03\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_internal_rpc_internal_rpcpb_rpc_proto_rawDescOnce sync.Once
@@ -16081,7 +16082,7 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*CopiedGroup)(nil),                // 162: felix.rpc.CopiedGroup
 	(*CopyResult)(nil),                 // 163: felix.rpc.CopyResult
 	(*CopiedOffset)(nil),               // 164: felix.rpc.CopiedOffset
-	(*AppliedCheckpoint)(nil),          // 165: felix.rpc.AppliedCheckpoint
+	(*AppliedSnapshot)(nil),            // 165: felix.rpc.AppliedSnapshot
 	(*MirrorShardStatus)(nil),          // 166: felix.rpc.MirrorShardStatus
 	(*MirrorDiscovery)(nil),            // 167: felix.rpc.MirrorDiscovery
 	(*MirrorSkipped)(nil),              // 168: felix.rpc.MirrorSkipped
@@ -16313,8 +16314,8 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	161, // 178: felix.rpc.MirrorReport.waiting:type_name -> felix.rpc.WaitingGroup
 	164, // 179: felix.rpc.CopiedGroup.offsets:type_name -> felix.rpc.CopiedOffset
 	8,   // 180: felix.rpc.CopiedOffset.shard:type_name -> felix.rpc.ShardID
-	161, // 181: felix.rpc.AppliedCheckpoint.admit:type_name -> felix.rpc.WaitingGroup
-	164, // 182: felix.rpc.AppliedCheckpoint.starts:type_name -> felix.rpc.CopiedOffset
+	161, // 181: felix.rpc.AppliedSnapshot.admit:type_name -> felix.rpc.WaitingGroup
+	164, // 182: felix.rpc.AppliedSnapshot.starts:type_name -> felix.rpc.CopiedOffset
 	8,   // 183: felix.rpc.MirrorShardStatus.shard:type_name -> felix.rpc.ShardID
 	168, // 184: felix.rpc.MirrorDiscovery.skipped:type_name -> felix.rpc.MirrorSkipped
 	175, // 185: felix.rpc.PutMirror.mirror:type_name -> felix.rpc.Mirror
@@ -16388,7 +16389,7 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	0,   // 253: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
 	0,   // 254: felix.rpc.Mirrors.Status:input_type -> felix.rpc.Empty
 	162, // 255: felix.rpc.Mirrors.CopyGroup:input_type -> felix.rpc.CopiedGroup
-	165, // 256: felix.rpc.Mirrors.Applied:input_type -> felix.rpc.AppliedCheckpoint
+	165, // 256: felix.rpc.Mirrors.Applied:input_type -> felix.rpc.AppliedSnapshot
 	0,   // 257: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
 	1,   // 258: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
 	18,  // 259: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus

@@ -22,18 +22,18 @@ import (
 // maxListedGroups limits each list of groups in a trackerStatus.
 const maxListedGroups = 100
 
-var appliedMethod = rpc.NewMethod[appliedCheckpoint, rpc.Empty]("Mirrors.Applied", rpc.Control)
+var appliedMethod = rpc.NewMethod[appliedSnapshot, rpc.Empty]("Mirrors.Applied", rpc.Control)
 
-// appliedCheckpoint tells every node what may proceed now that the offsets of a checkpoint are stored.
-type appliedCheckpoint struct {
+// appliedSnapshot tells every node what may proceed now that the offsets of a snapshot are stored.
+type appliedSnapshot struct {
 	Mirror string
 	Admit  []waitingGroup
 	Starts []copiedOffset // the source's log start offsets
 }
 
-// checkpoint is a reading of the source, in the order of its fields. Whatever a group had written before it committed
+// sourceSnapshot is a reading of the source, in the order of its fields. Whatever a group had written before it committed
 // an offset is therefore below the ends, and no group is behind a start unless it was so on the source.
-type checkpoint struct {
+type sourceSnapshot struct {
 	waiting []waitingGroup
 	read    time.Time
 	starts  map[topicPartition]ids.Offset
@@ -64,41 +64,41 @@ func wasPromoted(t *metadata.Topic) bool {
 	return t.InMirrorState(metadata.MirrorStopped) && !t.Mirror.FailedOver
 }
 
-// readPositions reads the first half of a checkpoint. The topics must be discovered next, because the groups may have
+// readPositions reads the first half of a snapshot. The topics must be discovered next, because the groups may have
 // written to new ones.
-func (t *tracker) readPositions(ctx context.Context, m *metadata.Mirror, control *client) *checkpoint {
-	cp := &checkpoint{waiting: t.opts.collect(ctx).waiting[m.Name], read: t.opts.Now()}
-	// A partition without a start keeps its records until the next checkpoint.
+func (t *tracker) readPositions(ctx context.Context, m *metadata.Mirror, control *client) *sourceSnapshot {
+	snap := &sourceSnapshot{waiting: t.opts.collect(ctx).waiting[m.Name], read: t.opts.Now()}
+	// A partition without a start keeps its records until the next snapshot.
 	copying := partitionsOf(m.TopicsIn(t.opts.Controller.Image()), (*metadata.Topic).Copying)
-	cp.starts, _ = listOffsets(ctx, control, earliestOffset, copying)
+	snap.starts, _ = listOffsets(ctx, control, earliestOffset, copying)
 	var err error
-	if cp.groups, err = readGroups(ctx, control, m, cp.waiting); err != nil {
-		cp.problem = err.Error()
+	if snap.groups, err = readGroups(ctx, control, m, snap.waiting); err != nil {
+		snap.problem = err.Error()
 	}
-	return cp
+	return snap
 }
 
-// readEnds completes cp with the ends of the mirror's topics.
-func (cp *checkpoint) readEnds(ctx context.Context, control *client, topics []*metadata.Topic) {
-	cp.topics = map[string]ids.TopicID{}
+// readEnds completes snap with the ends of the mirror's topics.
+func (snap *sourceSnapshot) readEnds(ctx context.Context, control *client, topics []*metadata.Topic) {
+	snap.topics = map[string]ids.TopicID{}
 	for _, t := range topics {
-		cp.topics[t.FullName()] = t.ID
+		snap.topics[t.FullName()] = t.ID
 	}
 	// A partition without a result counts as having an open transaction.
-	cp.stable, _ = listOffsets(ctx, control, stableOffset, partitionsOf(topics, isPromoting))
+	snap.stable, _ = listOffsets(ctx, control, stableOffset, partitionsOf(topics, isPromoting))
 	var err error
-	cp.ends, err = listOffsets(ctx, control, latestOffset, partitionsOf(topics, (*metadata.Topic).Copying))
+	snap.ends, err = listOffsets(ctx, control, latestOffset, partitionsOf(topics, (*metadata.Topic).Copying))
 	for _, tp := range partitionsOf(topics, (*metadata.Topic).Copying) {
-		if _, ok := cp.ends[tp]; !ok {
-			cp.problem = cmp.Or(cp.problem, fmt.Sprintf("the end of %v is unknown: %v", tp,
+		if _, ok := snap.ends[tp]; !ok {
+			snap.problem = cmp.Or(snap.problem, fmt.Sprintf("the end of %v is unknown: %v", tp,
 				explain("the source", cmp.Or(err, errNoResult))))
 		}
 	}
 }
 
-// blocker describes what keeps cp from applying, or returns "". Limiting each offset to its own partition would not be
+// blocker describes what keeps snap from applying, or returns "". Limiting each offset to its own partition would not be
 // enough: a group would skip input whose output has not been copied.
-func (cp *checkpoint) blocker(topics []*metadata.Topic, shards map[ids.ShardID]shardStatus) string {
+func (snap *sourceSnapshot) blocker(topics []*metadata.Topic, shards map[ids.ShardID]shardStatus) string {
 	for _, t := range topics {
 		switch {
 		case t.InMirrorState(metadata.MirrorFailed):
@@ -107,11 +107,11 @@ func (cp *checkpoint) blocker(topics []*metadata.Topic, shards map[ids.ShardID]s
 			return "topic " + t.FullName() + " is stopping"
 		}
 	}
-	if cp.problem != "" {
-		return cp.problem
+	if snap.problem != "" {
+		return snap.problem
 	}
 	for _, t := range topics {
-		if !t.Copying() || cp.topics[t.FullName()] != t.ID {
+		if !t.Copying() || snap.topics[t.FullName()] != t.ID {
 			continue
 		}
 		for p := range int32(len(t.Partitions)) {
@@ -119,13 +119,13 @@ func (cp *checkpoint) blocker(topics []*metadata.Topic, shards map[ids.ShardID]s
 			switch s, reported := shards[t.Shard(p)]; {
 			case !reported:
 				return fmt.Sprintf("%v has no leader here", tp)
-			case s.LastStable >= cp.ends[tp]:
-			case s.End >= cp.ends[tp]:
+			case s.LastStable >= snap.ends[tp]:
+			case s.End >= snap.ends[tp]:
 				return fmt.Sprintf("%v has an open transaction at offset %d", tp, s.LastStable)
 			case !t.Mirror.Copied:
 				return "topic " + t.FullName() + " is in its first copy"
 			default:
-				return fmt.Sprintf("%v is %d offsets behind", tp, cp.ends[tp]-s.End)
+				return fmt.Sprintf("%v is %d offsets behind", tp, snap.ends[tp]-s.End)
 			}
 		}
 	}
@@ -133,13 +133,13 @@ func (cp *checkpoint) blocker(topics []*metadata.Topic, shards map[ids.ShardID]s
 }
 
 // resolve returns the offsets that belong to the topics, limited to the records that were copied.
-func (cp *checkpoint) resolve(topics map[string]*metadata.Topic, offsets map[topicPartition]copiedOffset) (list []copiedOffset) {
+func (snap *sourceSnapshot) resolve(topics map[string]*metadata.Topic, offsets map[topicPartition]copiedOffset) (list []copiedOffset) {
 	for tp, o := range offsets {
 		t := topics[tp.topic]
-		if t == nil || cp.topics[tp.topic] != t.ID || tp.partition < 0 || int(tp.partition) >= len(t.Mirror.Shards) {
+		if t == nil || snap.topics[tp.topic] != t.ID || tp.partition < 0 || int(tp.partition) >= len(t.Mirror.Shards) {
 			continue
 		}
-		end, known := cp.ends[tp]
+		end, known := snap.ends[tp]
 		if !t.ReadOnly() {
 			end, known = t.StopOffset(tp.partition), true
 		}
@@ -151,13 +151,13 @@ func (cp *checkpoint) resolve(topics map[string]*metadata.Topic, offsets map[top
 }
 
 // absent returns the waiting groups that have no offsets to wait for.
-func (cp *checkpoint) absent(uncopied map[string]bool) (list []waitingGroup) {
-	for _, w := range cp.waiting {
-		g := cp.groups[w.Group]
+func (snap *sourceSnapshot) absent(uncopied map[string]bool) (list []waitingGroup) {
+	for _, w := range snap.waiting {
+		g := snap.groups[w.Group]
 		if g == nil || g.err != nil {
 			continue
 		}
-		matters := func(tp topicPartition) bool { return uncopied[tp.topic] || !cp.topics[tp.topic].IsZero() }
+		matters := func(tp topicPartition) bool { return uncopied[tp.topic] || !snap.topics[tp.topic].IsZero() }
 		if !slices.ContainsFunc(slices.Collect(maps.Keys(g.offsets)), matters) {
 			list = append(list, w)
 		}
@@ -165,18 +165,18 @@ func (cp *checkpoint) absent(uncopied map[string]bool) (list []waitingGroup) {
 	return list
 }
 
-// apply stores the offsets of a checkpoint that has no blocker, and reports whether all of them are stored.
-func (t *tracker) apply(ctx context.Context, m *metadata.Mirror, cp *checkpoint, topics []*metadata.Topic) bool {
+// apply stores the offsets of a snapshot that has no blocker, and reports whether all of them are stored.
+func (t *tracker) apply(ctx context.Context, m *metadata.Mirror, snap *sourceSnapshot, topics []*metadata.Topic) bool {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	byName := map[string]*metadata.Topic{}
 	for _, topic := range topics {
 		byName[topic.FullName()] = topic
 	}
-	copied, local, failed := t.copyGroups(ctx, m, cp, byName)
-	applied := appliedCheckpoint{Mirror: m.Name}
-	for _, w := range cp.waiting {
-		if cp.groups[w.Group] != nil && failed[w.Group] == nil {
+	copied, local, failed := t.copyGroups(ctx, m, snap, byName)
+	applied := appliedSnapshot{Mirror: m.Name}
+	for _, w := range snap.waiting {
+		if snap.groups[w.Group] != nil && failed[w.Group] == nil {
 			applied.Admit = append(applied.Admit, w)
 		}
 	}
@@ -184,14 +184,14 @@ func (t *tracker) apply(ctx context.Context, m *metadata.Mirror, cp *checkpoint,
 	for _, name := range slices.Sorted(maps.Keys(failed)) {
 		problems = append(problems, explainGroup(name, failed[name]))
 	}
-	// A group whose offsets are older than this checkpoint may still need the records below its starts.
-	complete := !slices.ContainsFunc(slices.Collect(maps.Keys(failed)), cp.isListed)
+	// A group whose offsets are older than this snapshot may still need the records below its starts.
+	complete := !slices.ContainsFunc(slices.Collect(maps.Keys(failed)), snap.isListed)
 	if complete {
 		starts := map[topicPartition]copiedOffset{}
-		for tp, start := range cp.starts {
+		for tp, start := range snap.starts {
 			starts[tp] = copiedOffset{Offset: start}
 		}
-		applied.Starts = cp.resolve(byName, starts)
+		applied.Starts = snap.resolve(byName, starts)
 	}
 	if len(applied.Admit)+len(applied.Starts) > 0 {
 		t.announce(ctx, applied)
@@ -200,19 +200,19 @@ func (t *tracker) apply(ctx context.Context, m *metadata.Mirror, cp *checkpoint,
 		s.Groups, s.GroupProblems, s.OffsetsProblem = copied, problems[:min(len(problems), maxListedGroups)], ""
 		s.LocalGroups = local[:min(len(local), maxListedGroups)]
 		if complete {
-			s.CheckpointMs = cp.read.UnixMilli()
+			s.SnapshotMs = snap.read.UnixMilli()
 		}
 	})
 	return complete
 }
 
 // isListed distinguishes a group that exists on the source from one that was read only because it waits here.
-func (cp *checkpoint) isListed(group string) bool { return cp.groups[group].listed }
+func (snap *sourceSnapshot) isListed(group string) bool { return snap.groups[group].listed }
 
 // copyGroups sends each group's offsets to its coordinator. It returns the number of groups that have taken them, and
 // the sorted names of those that have run here.
 func (t *tracker) copyGroups(
-	ctx context.Context, m *metadata.Mirror, cp *checkpoint, topics map[string]*metadata.Topic,
+	ctx context.Context, m *metadata.Mirror, snap *sourceSnapshot, topics map[string]*metadata.Topic,
 ) (copied int, local []string, failed map[string]error) {
 	var incarnation uint64
 	if tenant := t.opts.Controller.Image().Tenant(m.Tenant); tenant != nil {
@@ -223,8 +223,8 @@ func (t *tracker) copyGroups(
 	var calls errgroup.Group
 	calls.SetLimit(maxConcurrentCalls)
 	to := leader.Client{RPC: t.opts.RPC, Image: t.opts.Controller.Image, Timeout: proposeTimeout}
-	for name, g := range cp.groups {
-		req := copiedGroup{m.Tenant, incarnation, name, g.share, cp.resolve(topics, g.offsets)}
+	for name, g := range snap.groups {
+		req := copiedGroup{m.Tenant, incarnation, name, g.share, snap.resolve(topics, g.offsets)}
 		if g.err == nil && len(req.Offsets) == 0 {
 			continue
 		}
@@ -251,15 +251,15 @@ func (t *tracker) copyGroups(
 	return copied, local, failed
 }
 
-// announce sends applied to every node. One that misses it catches up with the next checkpoint.
-func (t *tracker) announce(ctx context.Context, applied appliedCheckpoint) {
+// announce sends applied to every node. One that misses it catches up with the next snapshot.
+func (t *tracker) announce(ctx context.Context, applied appliedSnapshot) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	for range appliedMethod.Broadcast(ctx, t.opts.RPC, t.opts.Nodes(), applied) { // waits for the calls
 	}
 }
 
-func (s *Service) serveApplied(_ context.Context, _ ids.NodeID, applied appliedCheckpoint) (none rpc.Empty, _ error) {
+func (s *Service) serveApplied(_ context.Context, _ ids.NodeID, applied appliedSnapshot) (none rpc.Empty, _ error) {
 	s.opts.Gate.release(applied.Mirror, applied.Admit)
 	b := s.opts.Broker
 	if b == nil {
@@ -271,7 +271,7 @@ func (s *Service) serveApplied(_ context.Context, _ ids.NodeID, applied appliedC
 			continue
 		}
 		if shard, err := b.Shard(t, p); err == nil && start.Offset > shard.Bounds().Start {
-			// The next checkpoint repeats this.
+			// The next snapshot repeats this.
 			_ = broker.MirrorWriter{Shard: shard}.AdvanceStart(min(start.Offset, shard.Bounds().LastStable))
 		}
 	}
