@@ -21,7 +21,7 @@ func (n *Node) newQueueService(now func() time.Time) *queue.Service {
 	return queue.New(queue.Options{
 		Host: n.broker.Projections(), Image: n.broker.Image, Publish: n.queueLister().Publish,
 		Extend:     n.queueLister().Extend,
-		Lease:      n.queueLister().Lease,
+		LockWorker: n.queueLister().LockWorker,
 		Admit:      n.services.mirrorGate.Admit,
 		Stream:     n.queueStream,
 		Visibility: c.Visibility, MaxVisibility: c.MaxVisibility, MaxWait: c.MaxWait,

@@ -59,7 +59,7 @@ func (l Remote) Serve(
 	stops := []func(){
 		groupsMethod.Handle(l.RPC, h.groups), deadLettersMethod.Handle(l.RPC, h.deadLetters),
 		describeMethod.Handle(l.RPC, h.describe), seekMethod.Handle(l.RPC, h.seek), deleteMethod.Handle(l.RPC, h.delete),
-		extendMethod.Handle(l.RPC, h.extend), leaseMethod.Handle(l.RPC, h.lease), followMethod.Handle(l.RPC, h.follow),
+		extendMethod.Handle(l.RPC, h.extend), lockWorkerMethod.Handle(l.RPC, h.lockWorker), followMethod.Handle(l.RPC, h.follow),
 	}
 	return func() {
 		for _, stop := range stops {
@@ -122,8 +122,8 @@ func (h remoteHandler) describe(ctx context.Context, _ ids.NodeID, r queueRef) (
 	return info, err
 }
 
-func (h remoteHandler) lease(_ context.Context, from ids.NodeID, r LeaseRequest) (leaseResponse, error) {
-	return leaseResponse{Refused: !h.s.leases.handle(from, r, h.s.opts.Now())}, nil
+func (h remoteHandler) lockWorker(_ context.Context, from ids.NodeID, r WorkerLockRequest) (workerLockResponse, error) {
+	return workerLockResponse{Refused: !h.s.workerLocks.handle(from, r, h.s.opts.Now())}, nil
 }
 
 // isCoordinator reports whether a node leads a shard of the groups topic. That excludes a broker that has no business

@@ -55,9 +55,9 @@ type Options struct {
 	// Admit fails while a queue on a mirrored topic must wait for its position on the source. It is called under a lock,
 	// and may be nil.
 	Admit func(tenant, group string) error
-	// Lease sends a request to the group's arbiter, and returns false only if that refuses it. See Remote.Lease. Without
-	// it, suspects are isolated only among this node's shards.
-	Lease func(context.Context, LeaseRequest) bool
+	// LockWorker sends a request to the group's arbiter, and returns false only if that rejects it. See
+	// Remote.LockWorker. Without it, suspects are isolated only among this node's shards.
+	LockWorker func(context.Context, WorkerLockRequest) bool
 
 	Visibility    time.Duration // default duration of a claim
 	MaxVisibility time.Duration // limit for claims and nack delays, at least Visibility
@@ -91,15 +91,15 @@ func (o Options) WithDefaults() Options {
 // Service serves the queue groups of this node's shards. A shard's state log is created by its first request. The
 // service stops with its host.
 type Service struct {
-	opts     Options
-	metrics  *metrics
-	shards   *projection.Shards[*machine]
-	suspects suspectTable
-	leases   leaseTable
-	tasks    tasks
-	stopping atomic.Bool // see PrepareStop
-	copies   chan *copyPass
-	warnings warningCache
+	opts        Options
+	metrics     *metrics
+	shards      *projection.Shards[*machine]
+	suspects    suspectTable
+	workerLocks workerLockTable
+	tasks       tasks
+	stopping    atomic.Bool // see PrepareStop
+	copies      chan *copyPass
+	warnings    warningCache
 }
 
 // New returns a Service that is registered with Options.Host. It does no I/O and starts no goroutines.
@@ -117,7 +117,7 @@ func New(opts Options) *Service {
 		opts.LatestNow = opts.ClusterNow
 	}
 	s := &Service{opts: opts, suspects: suspectTable{deliveries: map[suspectKey]*suspectDelivery{}}}
-	s.leases.workers = map[leaseKey]*workerLeases{}
+	s.workerLocks.workers = map[workerKey]*workerLocks{}
 	s.copies = make(chan *copyPass, maxQueuedCopies)
 	s.shards = projection.Register(opts.Host, projection.Options[*machine]{
 		Selects: func(_ *metadata.Topic, kind ids.LogKind) bool { return kind == ids.QueueLog },
@@ -179,7 +179,7 @@ func (s *Service) Run(ctx context.Context) {
 	workers.Go(func() { await.Every(ctx, maintenanceInterval, func() { s.extendGroups(ctx) }) })
 	await.Every(ctx, maintenanceInterval, func() {
 		s.shards.EachLoaded((*machine).maintain)
-		s.leases.sweep(s.opts.Now())
+		s.workerLocks.sweep(s.opts.Now())
 	})
 }
 

@@ -14,7 +14,7 @@ import (
 //
 //   - As in Kafka's share groups, each delivery of suspects is half as large as the one before, and a job's last attempt
 //     is delivered alone.
-//   - A consumer holds one delivery of suspects at a time, on all shards; see leases.go for those of other nodes.
+//   - A consumer holds one delivery of suspects at a time, on all shards; see worker_locks.go for those of other nodes.
 //     Otherwise a worker with several handlers would collect them again with several polls. A nack shows that the worker
 //     survived, so a nacked job is exempt, and a backlog that failed during an outage is still processed concurrently.
 
@@ -71,11 +71,11 @@ func (p *Poller) planDelivery(ctx context.Context, maxRecords int) (*suspectDeli
 		d := s.suspects.acquire(suspectKeyOf(p.g, p.req.Consumer))
 		switch {
 		case d == nil: // the consumer has just got suspects from another shard
-		case s.lease(ctx, d, p.g.m.topic.Tenant+"/"+p.g.name, p.req.Worker):
+		case s.lockWorker(ctx, d, p.g.m.topic.Tenant+"/"+p.g.name, p.req.Worker):
 			return d, nil
 		default:
 			// The empty delivery makes the next plan pass over the suspects, and its end wakes the poll.
-			time.AfterFunc(leaseRetryInterval, func() { s.suspects.release(d) })
+			time.AfterFunc(workerLockRetryInterval, func() { s.suspects.release(d) })
 		}
 	}
 }

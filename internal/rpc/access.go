@@ -55,7 +55,7 @@ var access = map[string]role{
 	"Queues.Delete":             broker, // likewise
 	"Queues.Publish":            broker, // only to the dead-letter topic of a queue that the sender leads
 	"Queues.Extend":             broker, // only if the sender leads a partition of the topic; moves no existing queue
-	"Queues.Lease":              broker, // can only postpone the retries of jobs
+	"Queues.LockWorker":         broker, // can only postpone the retries of jobs
 
 	// These change nothing, and return no records, private keys or tokens.
 	"Controller.Feed":      broker, // the metadata without signing keys and logins

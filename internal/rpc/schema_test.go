@@ -11,13 +11,13 @@ import (
 // addedCalls holds the metadata version of each method and byte stream that was added after the last release. Callers
 // must check that version, because an older node rejects the call.
 var addedCalls = testutil.Schema{
-	"rpc Queues.Extend(QueueSeek) Empty":                     2,
-	"rpc Queues.Lease(QueueLeaseRequest) QueueLeaseResponse": 2,
-	"rpc Queues.Follow(QueueSeek) Empty":                     2,
-	"rpc Mirrors.CopyGroup(CopiedGroup) CopyResult":          2,
-	"rpc Mirrors.Applied(AppliedSnapshot) Empty":           2,
-	"rpc Health.CheckTier(TierCheckRequest) TierCheck":       2,
-	"rpc Mirrors.Status(Empty) MirrorReport":                 2,
+	"rpc Queues.Extend(QueueSeek) Empty":                          2,
+	"rpc Queues.LockWorker(WorkerLockRequest) WorkerLockResponse": 2,
+	"rpc Queues.Follow(QueueSeek) Empty":                          2,
+	"rpc Mirrors.CopyGroup(CopiedGroup) CopyResult":               2,
+	"rpc Mirrors.Applied(AppliedSnapshot) Empty":                  2,
+	"rpc Health.CheckTier(TierCheckRequest) TierCheck":            2,
+	"rpc Mirrors.Status(Empty) MirrorReport":                      2,
 }
 
 func TestCallsAreCompatibleWithTheLastRelease(t *testing.T) {

@@ -3010,7 +3010,7 @@ func (x *ResolveRequest) GetAbort() bool {
 	return false
 }
 
-type QueueLeaseRequest struct {
+type WorkerLockRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Group         *string                `protobuf:"bytes,200,opt,name=group" json:"group,omitempty"`
 	Worker        *string                `protobuf:"bytes,201,opt,name=worker" json:"worker,omitempty"`
@@ -3020,20 +3020,20 @@ type QueueLeaseRequest struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *QueueLeaseRequest) Reset() {
-	*x = QueueLeaseRequest{}
+func (x *WorkerLockRequest) Reset() {
+	*x = WorkerLockRequest{}
 	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *QueueLeaseRequest) String() string {
+func (x *WorkerLockRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*QueueLeaseRequest) ProtoMessage() {}
+func (*WorkerLockRequest) ProtoMessage() {}
 
-func (x *QueueLeaseRequest) ProtoReflect() protoreflect.Message {
+func (x *WorkerLockRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -3045,60 +3045,60 @@ func (x *QueueLeaseRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use QueueLeaseRequest.ProtoReflect.Descriptor instead.
-func (*QueueLeaseRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use WorkerLockRequest.ProtoReflect.Descriptor instead.
+func (*WorkerLockRequest) Descriptor() ([]byte, []int) {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{51}
 }
 
-func (x *QueueLeaseRequest) GetGroup() string {
+func (x *WorkerLockRequest) GetGroup() string {
 	if x != nil && x.Group != nil {
 		return *x.Group
 	}
 	return ""
 }
 
-func (x *QueueLeaseRequest) GetWorker() string {
+func (x *WorkerLockRequest) GetWorker() string {
 	if x != nil && x.Worker != nil {
 		return *x.Worker
 	}
 	return ""
 }
 
-func (x *QueueLeaseRequest) GetId() uint64 {
+func (x *WorkerLockRequest) GetId() uint64 {
 	if x != nil && x.Id != nil {
 		return *x.Id
 	}
 	return 0
 }
 
-func (x *QueueLeaseRequest) GetRelease() bool {
+func (x *WorkerLockRequest) GetRelease() bool {
 	if x != nil && x.Release != nil {
 		return *x.Release
 	}
 	return false
 }
 
-type QueueLeaseResponse struct {
+type WorkerLockResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Refused       *bool                  `protobuf:"varint,200,opt,name=refused" json:"refused,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *QueueLeaseResponse) Reset() {
-	*x = QueueLeaseResponse{}
+func (x *WorkerLockResponse) Reset() {
+	*x = WorkerLockResponse{}
 	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *QueueLeaseResponse) String() string {
+func (x *WorkerLockResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*QueueLeaseResponse) ProtoMessage() {}
+func (*WorkerLockResponse) ProtoMessage() {}
 
-func (x *QueueLeaseResponse) ProtoReflect() protoreflect.Message {
+func (x *WorkerLockResponse) ProtoReflect() protoreflect.Message {
 	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -3110,12 +3110,12 @@ func (x *QueueLeaseResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use QueueLeaseResponse.ProtoReflect.Descriptor instead.
-func (*QueueLeaseResponse) Descriptor() ([]byte, []int) {
+// Deprecated: Use WorkerLockResponse.ProtoReflect.Descriptor instead.
+func (*WorkerLockResponse) Descriptor() ([]byte, []int) {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{52}
 }
 
-func (x *QueueLeaseResponse) GetRefused() bool {
+func (x *WorkerLockResponse) GetRefused() bool {
 	if x != nil && x.Refused != nil {
 		return *x.Refused
 	}
@@ -14942,12 +14942,12 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x0eproducer_epoch\x18\x04 \x01(\x05R\rproducerEpoch\x12+\n" +
 	"\x11coordinator_epoch\x18\x05 \x01(\x05R\x10coordinatorEpoch\x12\x14\n" +
 	"\x05start\x18\x06 \x01(\x03R\x05start\"o\n" +
-	"\x11QueueLeaseRequest\x12\x15\n" +
+	"\x11WorkerLockRequest\x12\x15\n" +
 	"\x05group\x18\xc8\x01 \x01(\tR\x05group\x12\x17\n" +
 	"\x06worker\x18\xc9\x01 \x01(\tR\x06worker\x12\x0f\n" +
 	"\x02id\x18\xca\x01 \x01(\x04R\x02id\x12\x19\n" +
 	"\arelease\x18\xcb\x01 \x01(\bR\arelease\"/\n" +
-	"\x12QueueLeaseResponse\x12\x19\n" +
+	"\x12WorkerLockResponse\x12\x19\n" +
 	"\arefused\x18\xc8\x01 \x01(\bR\arefused\"J\n" +
 	"\bQueueRef\x12(\n" +
 	"\x05shard\x18\x01 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x14\n" +
@@ -15871,7 +15871,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\fTransactions\x124\n" +
 	"\x06Enlist\x12\x15.felix.rpc.Enlistment\x1a\x13.felix.rpc.Enlisted\x12B\n" +
 	"\fWriteMarkers\x12\x18.felix.rpc.MarkerRequest\x1a\x18.felix.rpc.MarkerResults\x126\n" +
-	"\aResolve\x12\x19.felix.rpc.ResolveRequest\x1a\x10.felix.rpc.Bytes2\xfe\x03\n" +
+	"\aResolve\x12\x19.felix.rpc.ResolveRequest\x1a\x10.felix.rpc.Bytes2\x83\x04\n" +
 	"\x06Queues\x124\n" +
 	"\x06Groups\x12\x12.felix.rpc.ShardID\x1a\x16.felix.rpc.QueueGroups\x12D\n" +
 	"\vDeadLetters\x12\x1a.felix.rpc.DeadLetterQuery\x1a\x19.felix.rpc.DeadLetterList\x125\n" +
@@ -15880,8 +15880,9 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x06Delete\x12\x13.felix.rpc.QueueRef\x1a\x10.felix.rpc.Empty\x126\n" +
 	"\aPublish\x12\x19.felix.rpc.DeadLetterCopy\x1a\x10.felix.rpc.Empty\x120\n" +
 	"\x06Follow\x12\x14.felix.rpc.QueueSeek\x1a\x10.felix.rpc.Empty\x120\n" +
-	"\x06Extend\x12\x14.felix.rpc.QueueSeek\x1a\x10.felix.rpc.Empty\x12D\n" +
-	"\x05Lease\x12\x1c.felix.rpc.QueueLeaseRequest\x1a\x1d.felix.rpc.QueueLeaseResponse2h\n" +
+	"\x06Extend\x12\x14.felix.rpc.QueueSeek\x1a\x10.felix.rpc.Empty\x12I\n" +
+	"\n" +
+	"LockWorker\x12\x1c.felix.rpc.WorkerLockRequest\x1a\x1d.felix.rpc.WorkerLockResponse2h\n" +
 	"\x06Backup\x12/\n" +
 	"\x04Read\x12\x15.felix.rpc.BackupRead\x1a\x10.felix.rpc.Bytes\x12-\n" +
 	"\x03Cut\x12\x14.felix.rpc.BackupCut\x1a\x10.felix.rpc.Int642s\n" +
@@ -15968,8 +15969,8 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*MarkerRequest)(nil),              // 48: felix.rpc.MarkerRequest
 	(*MarkerResults)(nil),              // 49: felix.rpc.MarkerResults
 	(*ResolveRequest)(nil),             // 50: felix.rpc.ResolveRequest
-	(*QueueLeaseRequest)(nil),          // 51: felix.rpc.QueueLeaseRequest
-	(*QueueLeaseResponse)(nil),         // 52: felix.rpc.QueueLeaseResponse
+	(*WorkerLockRequest)(nil),          // 51: felix.rpc.WorkerLockRequest
+	(*WorkerLockResponse)(nil),         // 52: felix.rpc.WorkerLockResponse
 	(*QueueRef)(nil),                   // 53: felix.rpc.QueueRef
 	(*QueueSeek)(nil),                  // 54: felix.rpc.QueueSeek
 	(*QueueGroups)(nil),                // 55: felix.rpc.QueueGroups
@@ -16374,7 +16375,7 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	59,  // 238: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
 	54,  // 239: felix.rpc.Queues.Follow:input_type -> felix.rpc.QueueSeek
 	54,  // 240: felix.rpc.Queues.Extend:input_type -> felix.rpc.QueueSeek
-	51,  // 241: felix.rpc.Queues.Lease:input_type -> felix.rpc.QueueLeaseRequest
+	51,  // 241: felix.rpc.Queues.LockWorker:input_type -> felix.rpc.WorkerLockRequest
 	61,  // 242: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
 	62,  // 243: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
 	0,   // 244: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
@@ -16418,7 +16419,7 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	0,   // 282: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
 	0,   // 283: felix.rpc.Queues.Follow:output_type -> felix.rpc.Empty
 	0,   // 284: felix.rpc.Queues.Extend:output_type -> felix.rpc.Empty
-	52,  // 285: felix.rpc.Queues.Lease:output_type -> felix.rpc.QueueLeaseResponse
+	52,  // 285: felix.rpc.Queues.LockWorker:output_type -> felix.rpc.WorkerLockResponse
 	4,   // 286: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
 	1,   // 287: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
 	4,   // 288: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
