@@ -10,11 +10,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/pattern"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/metadata/kafkaconfig"
+	"github.com/felixlog/felix/mirror/mirrortypes"
 )
 
 // topicsPerRequest limits the size of a DescribeConfigs response and of a metadata command.
@@ -35,7 +35,7 @@ type sourceTopic struct {
 // discovery is the result of reading the source's topics.
 type discovery struct {
 	topics  []*sourceTopic
-	skipped []apitypes.MirrorSkipped
+	skipped []mirrortypes.MirrorSkipped
 	// uncopied holds the selected topics that have partitions without a copy. A group's output may be in them.
 	uncopied map[string]bool
 }
@@ -49,7 +49,7 @@ func (d *discovery) postpone(t *sourceTopic, reason error) {
 }
 
 func (d *discovery) skip(topic string, reason error) {
-	d.skipped = append(d.skipped, apitypes.MirrorSkipped{Topic: topic, Reason: reason.Error()})
+	d.skipped = append(d.skipped, mirrortypes.MirrorSkipped{Topic: topic, Reason: reason.Error()})
 }
 
 // discover reads the topics that m selects. It reads the configs of new topics, and with allConfigs those of all.
@@ -145,7 +145,7 @@ func selectTopics(
 			d.topics = append(d.topics, t)
 		case !selected[name]:
 		case remote.IsInternal || metadata.IsReservedTopic(namespace, stream) || name == "__remote_log_metadata":
-			d.skip(name, errors.New(apitypes.ReasonInternalTopic))
+			d.skip(name, errors.New(mirrortypes.ReasonInternalTopic))
 		case t.local != nil:
 			d.skip(name, errors.New("a topic with this name exists here: delete it to have it copied"))
 		case m.Cutover.Closed:
@@ -216,7 +216,7 @@ func (d *discovery) selectConfigs(topic string, list []kmsg.DescribeConfigsRespo
 			reason = fmt.Sprintf("Felix does not accept the value %.64q", *c.Value)
 		}
 		if c.Source != kmsg.ConfigSourceDefaultConfig {
-			d.skipped = append(d.skipped, apitypes.MirrorSkipped{Topic: topic, Config: c.Name, Reason: reason})
+			d.skipped = append(d.skipped, mirrortypes.MirrorSkipped{Topic: topic, Config: c.Name, Reason: reason})
 		}
 	}
 	return configs

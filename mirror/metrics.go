@@ -6,8 +6,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
-	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/mirror/mirrortypes"
 )
 
 var (
@@ -93,7 +93,7 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 		gauge(lagRecords, float64(records))
 		gauge(lagSeconds, float64(lagMs)/1000)
 		gauge(missedOffsets, float64(missed))
-		for _, state := range apitypes.MirrorStates() {
+		for _, state := range mirrortypes.MirrorStates() {
 			gauge(topicCount, float64(states[state]), state)
 		}
 	}

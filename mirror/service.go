@@ -15,7 +15,6 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/groups/queue"
@@ -23,6 +22,7 @@ import (
 	"github.com/felixlog/felix/internal/network"
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/mirror/mirrortypes"
 )
 
 // Options configures a Service. All fields but Broker, Groups and Registerer are required.
@@ -173,7 +173,7 @@ func (s *Service) Validate(ctx context.Context, m *metadata.Mirror) error {
 
 // Check connects to every broker of m's source, and returns what m would copy. It sets m.ClusterID if that is empty.
 // Its errors are meant for the user, and contain no secret.
-func (s *Service) Check(ctx context.Context, m *metadata.Mirror) (plan apitypes.MirrorPlan, _ error) {
+func (s *Service) Check(ctx context.Context, m *metadata.Mirror) (plan mirrortypes.MirrorPlan, _ error) {
 	image := s.opts.Controller.Image()
 	if err := s.checkBrokers(ctx, m, image.ClusterID()); err != nil {
 		return plan, err
@@ -190,9 +190,9 @@ func (s *Service) Check(ctx context.Context, m *metadata.Mirror) (plan apitypes.
 	if err != nil {
 		return plan, err
 	}
-	plan = apitypes.MirrorPlan{Name: m.Name, ClusterID: m.ClusterID, Topics: []apitypes.PlannedTopic{}, Skipped: d.skipped}
+	plan = mirrortypes.MirrorPlan{Name: m.Name, ClusterID: m.ClusterID, Topics: []mirrortypes.PlannedTopic{}, Skipped: d.skipped}
 	for _, t := range d.topics {
-		plan.Topics = append(plan.Topics, apitypes.PlannedTopic{Topic: t.name, Partitions: int(t.partitions)})
+		plan.Topics = append(plan.Topics, mirrortypes.PlannedTopic{Topic: t.name, Partitions: int(t.partitions)})
 	}
 	return plan, nil
 }

@@ -8,10 +8,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/mirror/mirrortypes"
 )
 
 const (
@@ -122,30 +122,30 @@ func (o *Options) collect(ctx context.Context) clusterStatus {
 }
 
 // Describe returns the settings and the state of mirrors in image. It waits at most two seconds for other nodes.
-func (s *Service) Describe(ctx context.Context, image *metadata.Image, mirrors ...*metadata.Mirror) []apitypes.Mirror {
-	list := []apitypes.Mirror{}
+func (s *Service) Describe(ctx context.Context, image *metadata.Image, mirrors ...*metadata.Mirror) []mirrortypes.Mirror {
+	list := []mirrortypes.Mirror{}
 	if len(mirrors) == 0 {
 		return list
 	}
 	status := s.opts.collect(ctx)
 	for _, m := range mirrors {
 		tracked := status.trackers[m.Name]
-		out := apitypes.Mirror{
+		out := mirrortypes.Mirror{
 			Name: m.Name, TenantID: m.Tenant, ClusterID: m.ClusterID, Paused: m.Paused,
 			Addresses: m.Source.Addrs, TLS: m.Source.TLS, ClientCertificate: m.Source.Certificate != "",
 			Mechanism: m.Source.Mechanism, User: m.Source.User,
 			Include: m.Topics, Exclude: m.ExcludeTopics, BytesPerSecond: m.BytesPerSecond,
-			Topics: []apitypes.MirroredTopic{}, Error: tracked.Error, Skipped: tracked.Skipped,
+			Topics: []mirrortypes.MirroredTopic{}, Error: tracked.Error, Skipped: tracked.Skipped,
 			IncludeGroups: m.Groups, ExcludeGroups: m.ExcludeGroups, FailedOver: m.Cutover.FailedOver,
 			Offsets: describeOffsets(&tracked, status.waiting[m.Name], s.opts.Now()),
 		}
 		if m.Cutover.PromoteByMs != 0 {
-			out.Promotion = &apitypes.MirrorPromotion{
+			out.Promotion = &mirrortypes.MirrorPromotion{
 				DeadlineMillis: m.Cutover.PromoteByMs, WaitingFor: cmp.Or(tracked.Promotion, "reading the source"),
 			}
 		}
 		if m.Registry.URL != "" || m.Cutover.Importing {
-			out.Schemas = &apitypes.MirrorSchemas{
+			out.Schemas = &mirrortypes.MirrorSchemas{
 				URL: m.Registry.URL, User: m.Registry.User, Importing: m.Cutover.Importing,
 				Versions: tracked.Schemas, Error: tracked.SchemasProblem,
 			}
@@ -162,8 +162,8 @@ func (s *Service) Describe(ctx context.Context, image *metadata.Image, mirrors .
 	return list
 }
 
-func describeOffsets(tracked *trackerStatus, waiting []waitingGroup, now time.Time) apitypes.MirrorOffsets {
-	out := apitypes.MirrorOffsets{
+func describeOffsets(tracked *trackerStatus, waiting []waitingGroup, now time.Time) mirrortypes.MirrorOffsets {
+	out := mirrortypes.MirrorOffsets{
 		Groups: tracked.Groups, Local: tracked.LocalGroups, DelayedBy: tracked.OffsetsProblem, Errors: tracked.GroupProblems,
 	}
 	if tracked.SnapshotMs != 0 {
@@ -181,28 +181,28 @@ func describeOffsets(tracked *trackerStatus, waiting []waitingGroup, now time.Ti
 func stateOf(m *metadata.Mirror, t *metadata.Topic) string {
 	switch {
 	case t.Mirror.State == metadata.MirrorFailed:
-		return apitypes.MirrorFailed
+		return mirrortypes.MirrorFailed
 	case t.Mirror.State == metadata.MirrorPromoting:
-		return apitypes.MirrorPromoting
+		return mirrortypes.MirrorPromoting
 	case t.Mirror.State == metadata.MirrorStopping:
-		return apitypes.MirrorStopping
+		return mirrortypes.MirrorStopping
 	case t.Mirror.State == metadata.MirrorStopped:
-		return apitypes.MirrorStopped
+		return mirrortypes.MirrorStopped
 	case m.Paused:
-		return apitypes.MirrorPaused
+		return mirrortypes.MirrorPaused
 	}
-	return apitypes.Mirroring
+	return mirrortypes.Mirroring
 }
 
-func describeTopic(m *metadata.Mirror, t *metadata.Topic, shards map[ids.ShardID]shardStatus) apitypes.MirroredTopic {
+func describeTopic(m *metadata.Mirror, t *metadata.Topic, shards map[ids.ShardID]shardStatus) mirrortypes.MirroredTopic {
 	if t.InMirrorState(metadata.MirrorStopping, metadata.MirrorStopped) {
 		return describeStop(m, t)
 	}
-	out := apitypes.MirroredTopic{Topic: t.FullName(), State: stateOf(m, t), Error: t.Mirror.Failure}
+	out := mirrortypes.MirroredTopic{Topic: t.FullName(), State: stateOf(m, t), Error: t.Mirror.Failure}
 	var lag, total int64
 	known, copied := true, true
 	for i, stored := range t.Mirror.Shards {
-		p := apitypes.MirroredPartition{Partition: i, MissedOffsets: stored.Missed}
+		p := mirrortypes.MirroredPartition{Partition: i, MissedOffsets: stored.Missed}
 		s, reported := shards[t.Shard(int32(i))]
 		if reported {
 			p.End, p.LagMillis, p.Error = new(int64(s.End)), s.LagMs, s.Error
@@ -232,17 +232,17 @@ func describeTopic(m *metadata.Mirror, t *metadata.Topic, shards map[ids.ShardID
 	return out
 }
 
-func describeStop(m *metadata.Mirror, t *metadata.Topic) apitypes.MirroredTopic {
-	out := apitypes.MirroredTopic{Topic: t.FullName(), State: stateOf(m, t), FailedOver: t.Mirror.FailedOver}
+func describeStop(m *metadata.Mirror, t *metadata.Topic) mirrortypes.MirroredTopic {
+	out := mirrortypes.MirroredTopic{Topic: t.FullName(), State: stateOf(m, t), FailedOver: t.Mirror.FailedOver}
 	for i, s := range t.Mirror.Shards {
-		p := apitypes.MirroredPartition{Partition: i, MissedOffsets: s.Missed}
+		p := mirrortypes.MirroredPartition{Partition: i, MissedOffsets: s.Missed}
 		if s.Stopped {
 			p.Stop = new(int64(s.Stop))
 		} else {
 			out.Error = cmp.Or(out.Error, fmt.Sprintf("partition %d has yet to commit its records", i))
 		}
 		for _, a := range s.Aborted {
-			p.Aborted = append(p.Aborted, apitypes.AbortedTransaction{ProducerID: a.ProducerID, FirstOffset: int64(a.First)})
+			p.Aborted = append(p.Aborted, mirrortypes.AbortedTransaction{ProducerID: a.ProducerID, FirstOffset: int64(a.First)})
 		}
 		out.MissedOffsets, out.Partitions = out.MissedOffsets+s.Missed, append(out.Partitions, p)
 	}

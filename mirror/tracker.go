@@ -12,11 +12,11 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/network"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/mirror/mirrortypes"
 )
 
 const (
@@ -46,7 +46,7 @@ type tracker struct {
 type trackerStatus struct {
 	Mirror  string
 	Error   string
-	Skipped []apitypes.MirrorSkipped
+	Skipped []mirrortypes.MirrorSkipped
 
 	SnapshotMs     int64  // when the latest snapshot that has applied was read; 0 if none has
 	SinceMs        int64  // when this node began to track
@@ -220,7 +220,7 @@ func (t *tracker) publishDiscovery(m *metadata.Mirror, d *discovery, allConfigs 
 }
 
 // keepSkipped adds the earlier entries about existing copies to now. They concern configs, which most rounds omit.
-func keepSkipped(image *metadata.Image, m *metadata.Mirror, earlier, now []apitypes.MirrorSkipped) []apitypes.MirrorSkipped {
+func keepSkipped(image *metadata.Image, m *metadata.Mirror, earlier, now []mirrortypes.MirrorSkipped) []mirrortypes.MirrorSkipped {
 	current := map[string]bool{}
 	for _, s := range now {
 		current[s.Topic] = true
@@ -231,7 +231,7 @@ func keepSkipped(image *metadata.Image, m *metadata.Mirror, earlier, now []apity
 			now = append(now, s)
 		}
 	}
-	slices.SortStableFunc(now, func(a, b apitypes.MirrorSkipped) int { return strings.Compare(a.Topic, b.Topic) })
+	slices.SortStableFunc(now, func(a, b mirrortypes.MirrorSkipped) int { return strings.Compare(a.Topic, b.Topic) })
 	return now
 }
 

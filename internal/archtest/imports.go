@@ -51,7 +51,7 @@ var allowedImports = map[string][]string{
 	"cache":   {"replica", "log/recordbatch", "metadata"},
 	"schemas": {"schemas/format", "broker", "broker/route/leader", "replica", "metadata", "auth"},
 	"mirror": {
-		"admin/api/apitypes", "groups", "schemas/importer", "broker", "broker/route/leader",
+		"mirror/mirrortypes", "groups", "schemas/importer", "broker", "broker/route/leader",
 		"log/recordbatch", "metadata",
 	},
 	"cache/service": {"cache", "broker", "metadata", "auth"},
@@ -67,12 +67,13 @@ var allowedImports = map[string][]string{
 
 	// Clients use these packages too. They are separate components so that importing one does not allow importing its
 	// parent.
-	"admin/api/apitypes":   {},
+	"admin/api/apitypes":   {"mirror/mirrortypes"},
 	"admin/backup":         {},
 	"admin/kafka":          {},
 	"felixproto/transport": {},
 	"felixproto/wire":      {},
 	"log/recordbatch":      {},
+	"mirror/mirrortypes":   {},
 	"schemas/importer":     {"schemas/format"},
 	"schemas/serde":        {"schemas/format"},
 	"schemas/format":       {},

@@ -15,6 +15,7 @@ func TestRulesDetectViolations(t *testing.T) {
 		{"between_front_ends", "imports", "kafkaproto", "a.go", "package p\n" + own + `felixproto"`, 1},
 		{"front_end_to_broker", "imports", "kafkaproto", "a.go", "package p\n" + own + `broker"`, 0},
 		{"log_to_cluster", "imports", "log", "a.go", "package p\n" + own + `metadata"`, 1},
+		{"mirror_to_admin", "imports", "mirror", "a.go", "package p\n" + own + `admin/api/apitypes"`, 1},
 		{"log_to_leaf", "imports", "log", "a.go", "package p\n" + own + `internal/ids"`, 0},
 		{"leaf_imports_upward", "imports", "internal/ids", "a.go", "package p\n" + own + `log"`, 1},
 		{"server_to_broker", "imports", "server", "a.go", "package p\n" + own + `broker"`, 0},

@@ -1,5 +1,7 @@
 package apitypes
 
+import "github.com/felixlog/felix/mirror/mirrortypes"
+
 // MirrorRequest creates a mirror.
 type MirrorRequest struct {
 	Name string `json:"name"`
@@ -51,135 +53,37 @@ type MirrorPromoteRequest struct {
 // DefaultPromotionMillis is the default timeout of a promotion. Kafka's producers retry for as long by default.
 const DefaultPromotionMillis = 120_000
 
-// MirrorPlan lists what a mirror copies and what it leaves out.
-type MirrorPlan struct {
-	Name      string          `json:"name"`
-	ClusterID string          `json:"cluster_id"` // of the source
-	Topics    []PlannedTopic  `json:"topics"`
-	Skipped   []MirrorSkipped `json:"skipped,omitzero"`
-}
-
-// PlannedTopic is a topic of a mirror's source.
-type PlannedTopic struct {
-	Topic      string `json:"topic"`
-	Partitions int    `json:"partitions"`
-}
-
-// MirrorSkipped is a topic, or one config of it, that a mirror selects but does not copy.
-type MirrorSkipped struct {
-	Topic  string `json:"topic"`
-	Config string `json:"config,omitzero"`
-	Reason string `json:"reason"`
-}
-
-// ReasonInternalTopic is the MirrorSkipped.Reason that needs no action.
-const ReasonInternalTopic = "it is an internal topic"
-
-// Mirror holds the settings of a mirror without its secrets, and its state.
-type Mirror struct {
-	Name              string   `json:"name"`
-	TenantID          string   `json:"tenant_id"`
-	ClusterID         string   `json:"cluster_id"` // of the source
-	Addresses         []string `json:"addresses"`
-	TLS               bool     `json:"tls"`
-	ClientCertificate bool     `json:"client_certificate"`
-	Mechanism         string   `json:"mechanism,omitzero"`
-	User              string   `json:"user,omitzero"`
-	Include           []string `json:"include,omitzero"`
-	Exclude           []string `json:"exclude,omitzero"`
-	BytesPerSecond    int64    `json:"bytes_per_second,omitzero"`
-	IncludeGroups     []string `json:"include_groups,omitzero"`
-	ExcludeGroups     []string `json:"exclude_groups,omitzero"`
-	Paused            bool     `json:"paused"`
-	FailedOver        bool     `json:"failed_over"` // all topics have failed over, so the source is no longer contacted
-
-	Offsets   MirrorOffsets    `json:"offsets"`
-	Schemas   *MirrorSchemas   `json:"schemas,omitzero"`
-	Promotion *MirrorPromotion `json:"promotion,omitzero"`
-
-	Error   string          `json:"error,omitzero"` // why the source's topics cannot be read at present
-	Topics  []MirroredTopic `json:"topics"`
-	Skipped []MirrorSkipped `json:"skipped,omitzero"`
-}
-
-// MirrorOffsets is the state of the group offsets that a mirror copies.
-type MirrorOffsets struct {
-	Groups int `json:"groups"` // whose offsets follow the source
-	// Local lists up to 100 groups of the source that have run on this cluster, and therefore keep their own offsets.
-	Local []string `json:"local,omitzero"`
-	// AgeMillis is the time since the copied offsets were read. It is absent if that is unknown, or if there are none.
-	AgeMillis *int64   `json:"age_ms,omitzero"`
-	DelayedBy string   `json:"delayed_by,omitzero"` // why no newer offsets can be applied
-	Errors    []string `json:"errors,omitzero"`     // of single groups
-	Waiting   []string `json:"waiting,omitzero"`    // groups that cannot start here until newer offsets are applied
-}
-
-// MirrorSchemas is the state of the schemas that a mirror copies.
-type MirrorSchemas struct {
-	URL       string `json:"url"`
-	User      string `json:"user,omitzero"`
-	Importing bool   `json:"importing"` // the registry here follows the source's, and rejects new schemas
-	Versions  int    `json:"versions"`
-	Error     string `json:"error,omitzero"`
-}
-
-// MirrorPromotion is a promotion that has not finished.
-type MirrorPromotion struct {
-	DeadlineMillis int64  `json:"deadline_unix_ms"`
-	WaitingFor     string `json:"waiting_for"`
-}
-
 // Mirrors lists all mirrors.
 type Mirrors struct {
 	Items []Mirror `json:"items"`
 }
 
-// The values of MirroredTopic.State.
-const (
-	Mirroring       = "mirroring"
-	MirrorPaused    = "paused"
-	MirrorFailed    = "failed"
-	MirrorPromoting = "promoting"
-	MirrorStopping  = "stopping"
-	MirrorStopped   = "stopped"
+// The plan and the state of a mirror. Package mirrortypes documents them.
+type (
+	MirrorPlan         = mirrortypes.MirrorPlan
+	PlannedTopic       = mirrortypes.PlannedTopic
+	MirrorSkipped      = mirrortypes.MirrorSkipped
+	Mirror             = mirrortypes.Mirror
+	MirrorOffsets      = mirrortypes.MirrorOffsets
+	MirrorSchemas      = mirrortypes.MirrorSchemas
+	MirrorPromotion    = mirrortypes.MirrorPromotion
+	MirroredTopic      = mirrortypes.MirroredTopic
+	MirroredPartition  = mirrortypes.MirroredPartition
+	AbortedTransaction = mirrortypes.AbortedTransaction
 )
 
+// The values of MirroredTopic.State.
+const (
+	Mirroring       = mirrortypes.Mirroring
+	MirrorPaused    = mirrortypes.MirrorPaused
+	MirrorFailed    = mirrortypes.MirrorFailed
+	MirrorPromoting = mirrortypes.MirrorPromoting
+	MirrorStopping  = mirrortypes.MirrorStopping
+	MirrorStopped   = mirrortypes.MirrorStopped
+)
+
+// ReasonInternalTopic is the MirrorSkipped.Reason that needs no action.
+const ReasonInternalTopic = mirrortypes.ReasonInternalTopic
+
 // MirrorStates returns the values of MirroredTopic.State.
-func MirrorStates() []string {
-	return []string{Mirroring, MirrorPaused, MirrorFailed, MirrorPromoting, MirrorStopping, MirrorStopped}
-}
-
-// MirroredTopic is the state of a topic that a mirror has created.
-type MirroredTopic struct {
-	Topic      string `json:"topic"`
-	State      string `json:"state" jsonschema:"enum=mirroring,enum=paused,enum=failed,enum=promoting,enum=stopping,enum=stopped"`
-	FailedOver bool   `json:"failed_over,omitzero"` // it was stopped without waiting for the source
-	Error      string `json:"error,omitzero"`       // why the topic has failed, or what delays it
-	// LagRecords counts the offsets that remain to be copied. It is absent if that is unknown.
-	LagRecords *int64 `json:"lag_records,omitzero"`
-	LagMillis  int64  `json:"lag_ms"`
-	// FirstCopyPercent is absent once every partition has reached the source's end.
-	FirstCopyPercent *int `json:"first_copy_percent,omitzero"`
-	// MissedOffsets counts the offsets that the source deleted before they were copied.
-	MissedOffsets int64               `json:"missed_offsets"`
-	Partitions    []MirroredPartition `json:"partitions"`
-}
-
-// MirroredPartition is the state of one partition of a MirroredTopic. An offset is absent if it is unknown.
-type MirroredPartition struct {
-	Partition     int    `json:"partition"`
-	End           *int64 `json:"end_offset,omitzero"`
-	SourceEnd     *int64 `json:"source_end_offset,omitzero"`
-	LagMillis     int64  `json:"lag_ms"`
-	MissedOffsets int64  `json:"missed_offsets"`
-	Error         string `json:"error,omitzero"`
-	// Stop is the first offset that is written on this cluster. Aborted lists up to 100 transactions that the stop ended.
-	Stop    *int64               `json:"stop_offset,omitzero"`
-	Aborted []AbortedTransaction `json:"aborted,omitzero"`
-}
-
-// AbortedTransaction is a transaction that was open in a partition when its mirror stopped.
-type AbortedTransaction struct {
-	ProducerID  int64 `json:"producer_id"`
-	FirstOffset int64 `json:"first_offset"`
-}
+func MirrorStates() []string { return mirrortypes.MirrorStates() }
