@@ -252,7 +252,7 @@ func (c *ControlClient) send(ctx context.Context, method, path string, in, out a
 		return 0, fmt.Errorf("the response from %s exceeds %d bytes", c.base, maxResponseBytes)
 	}
 	if resp.StatusCode < 200 || resp.StatusCode > 299 {
-		return 0, c.responseError(resp, text)
+		return 0, c.responseError(path, resp, text)
 	}
 	if out == nil {
 		return resp.StatusCode, nil
@@ -284,7 +284,7 @@ func (c *ControlClient) transportError(ctx context.Context, err error) error {
 			"specify the CA with --controlplane-ca-file", c.base)
 	case errors.As(err, &name):
 		return UnreachableErrorf("the certificate of %s does not match the host name: %w", c.base, err)
-	case errors.As(err, &plain), strings.Contains(err.Error(), "server gave HTTP response to HTTPS client"):
+	case errors.As(err, &plain), errors.Is(err, http.ErrSchemeMismatch):
 		return UnreachableErrorf("the server at %s does not use TLS: use http://", c.base)
 	}
 	return UnreachableErrorf("cannot reach the control API at %s (%w): start a server with `felix serve`, "+
@@ -292,7 +292,7 @@ func (c *ControlClient) transportError(ctx context.Context, err error) error {
 }
 
 // responseError converts a non-2xx response into a user-facing error with a hint and an exit status.
-func (c *ControlClient) responseError(resp *http.Response, text []byte) error {
+func (c *ControlClient) responseError(path string, resp *http.Response, text []byte) error {
 	var body apitypes.Error
 	if err := json.Unmarshal(text, &body); err != nil || body.Message == "" {
 		// The response probably came from a proxy or an unrelated server.
@@ -310,9 +310,8 @@ func (c *ControlClient) responseError(resp *http.Response, text []byte) error {
 		if serverErr.Message == apitypes.NoRouteMessage {
 			status, hint = ExitRejected,
 				"the server does not support this operation, or --controlplane-url includes an extra path"
-		}
-		if space := c.App.Namespace; serverErr.Message == "namespace "+space+" does not exist" {
-			hint = "see felixctl namespace ls, or create it with felixctl namespace create " + space
+		} else if c.requiresOnlyNamespace(path) {
+			hint = "see felixctl namespace ls, or create it with felixctl namespace create " + c.App.Namespace
 		}
 	case http.StatusServiceUnavailable:
 		status, hint = ExitUnreachable, "check whether the request took effect, then try again"
@@ -324,6 +323,13 @@ func (c *ControlClient) responseError(resp *http.Response, text []byte) error {
 		message += ": " + hint
 	}
 	return WithMessage(status, serverErr, fmt.Sprintf("%s (%d %s)", message, resp.StatusCode, body.Code))
+}
+
+// requiresOnlyNamespace reports whether path is the current namespace or one of its collections. A 404 for such a path
+// means that the namespace does not exist.
+func (c *ControlClient) requiresOnlyNamespace(path string) bool {
+	path, _, _ = strings.Cut(path, "?")
+	return path == c.NamespacePath() || path == c.NamespacePath("streams") || path == c.NamespacePath("caches")
 }
 
 // ListItems iterates over all items of a paginated control API list. --timeout applies to each page separately.

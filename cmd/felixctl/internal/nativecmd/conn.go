@@ -136,6 +136,22 @@ func (n *Conn) shardCount(ctx context.Context, s client.Stream) (int, error) {
 // WrapError converts a client error from the operation op into a user-facing error with a hint and an exit status. It
 // returns nil if err is nil.
 func (n *Conn) WrapError(ctx context.Context, op string, err error) error {
+	forbiddenHint := "check the token's permissions with felixctl token show"
+	if n.app.User != "" {
+		forbiddenHint = "find the rule with felixctl user explain " + n.app.User + " --producer NAME, or --consumer NAME"
+	}
+	return n.wrapError(ctx, op, err, forbiddenHint)
+}
+
+// wrapQueueError is like WrapError for a request to a queue, which requires a permission on its group.
+func (n *Conn) wrapQueueError(ctx context.Context, op string, err error) error {
+	if serverErr, ok := errors.AsType[*client.Error](err); ok && serverErr.Reason != "" {
+		return n.WrapError(ctx, op, err) // a missing permission has no reason, but a rejected token has one
+	}
+	return n.wrapError(ctx, op, err, "grant it with felixctl user grant USER PERMISSION:NAMESPACE/TOPIC/GROUP")
+}
+
+func (n *Conn) wrapError(ctx context.Context, op string, err error, forbiddenHint string) error {
 	var known *cli.StatusError
 	var serverErr *client.Error
 	var connErr *client.ConnectionError
@@ -148,7 +164,7 @@ func (n *Conn) WrapError(ctx context.Context, op string, err error) error {
 	case errors.Is(err, client.ErrOutcomeUnknown): // checked first because it may wrap a server error
 		return outcomeUnknownError(op, err)
 	case errors.As(err, &serverErr):
-		return n.serverError(op, serverErr)
+		return n.serverError(op, serverErr, forbiddenHint)
 	case errors.As(err, &cursor):
 		nearest := "earliest"
 		if cursor.Reason == client.InFuture {
@@ -183,7 +199,7 @@ func outcomeUnknownError(op string, err error) error {
 }
 
 // serverError converts an error response from the broker into a user-facing error with a hint and an exit status.
-func (n *Conn) serverError(op string, serverErr *client.Error) error {
+func (n *Conn) serverError(op string, serverErr *client.Error, forbiddenHint string) error {
 	status, hint := cli.ExitRejected, ""
 	switch serverErr.Code {
 	case client.CodeNotFound:
@@ -191,12 +207,7 @@ func (n *Conn) serverError(op string, serverErr *client.Error) error {
 	case client.CodeUnauthenticated:
 		hint = cli.TokenHint(n.token, auth.AudienceBroker, n.tenant)
 	case client.CodeForbidden:
-		hint = "check the token's permissions with felixctl token show"
-		if strings.Contains(serverErr.Message, "requires permission group.") {
-			hint = "grant it with felixctl user grant USER PERMISSION:NAMESPACE/TOPIC/GROUP"
-		} else if n.app.User != "" {
-			hint = "find the rule with felixctl user explain " + n.app.User + " --producer NAME, or --consumer NAME"
-		}
+		hint = forbiddenHint
 	case client.CodeInternal:
 		status = cli.ExitFailure
 	default:

@@ -24,7 +24,7 @@ type queueTarget struct {
 }
 
 func (q *queueTarget) wrapError(ctx context.Context, shard uint32, err error) error {
-	return q.conn.WrapError(ctx, fmt.Sprintf("%s, partition %d", q.name, shard), err)
+	return q.conn.wrapQueueError(ctx, fmt.Sprintf("%s, partition %d", q.name, shard), err)
 }
 
 // exists reports whether any shard has the group.

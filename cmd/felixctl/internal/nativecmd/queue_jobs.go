@@ -110,7 +110,7 @@ func (a *app) updateJobs(
 	for i, j := range jobs {
 		if err := update(client.Job{Shard: j.Shard, Offset: j.Offset}); err != nil {
 			a.warnIfPartial(done, i)
-			return q.conn.WrapError(ctx, q.name+", job "+j.id(), err)
+			return q.conn.wrapQueueError(ctx, q.name+", job "+j.id(), err)
 		}
 	}
 	if len(args) == 1 {
