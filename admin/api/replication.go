@@ -28,8 +28,16 @@ type NodeReport struct {
 	Replicas         []ReplicaReport // the node's own replicas, and their followers, that lag or have a problem
 	Problems         []string        // of the node as a whole, each with its remedy
 	Notices          []string        // do not affect health
+	NoticeKinds      []string        // one for each notice; empty from a 0.1.0 node
 	StalledMoves     []ids.ShardID   // shards that the node leads
 	Tier             []TierReport    // problems of tiered storage, at most one of each kind
+}
+
+// AddNotices appends notices of one kind, such as apitypes.NoticeQueue.
+func (r *NodeReport) AddNotices(kind string, notices ...string) {
+	for _, notice := range notices {
+		r.Notices, r.NoticeKinds = append(r.Notices, notice), append(r.NoticeKinds, kind)
+	}
 }
 
 // ReplicaReport describes one broker's replica of a shard.
@@ -269,7 +277,7 @@ func (h *healthView) nodes() (out []apitypes.NodeHealth) {
 		row := apitypes.NodeHealth{
 			NodeID: string(r.Node), Roles: []string{}, Responding: r.Responding, ControllerLeader: r.ControllerLeader,
 			Version: r.Version, CatchingUp: r.CatchingUp, Stopping: r.StopRequested,
-			Problems: r.Problems, Notices: r.Notices,
+			Problems: r.Problems, Notices: r.Notices, NoticeKinds: r.NoticeKinds,
 		}
 		if r.HeartbeatAge > 0 {
 			row.HeartbeatAgeMillis = new(r.HeartbeatAge.Milliseconds())

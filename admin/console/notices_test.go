@@ -7,17 +7,21 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 )
 
-func TestNoticeTitleMatchesItsSubject(t *testing.T) {
-	for notice, want := range map[string]string{
-		`queue "g" on jobs of tenant a: retention may delete jobs`: "A queue on node n needs attention.",
-		"3 more queue warnings; see felixctl queue ls":             "More queues on node n need attention.",
-		"tenant a has used up its share of queues with 1 KiB":      "Node n has rejected requests at a limit.",
-		"something else": "Node n has a notice.",
+func TestNoticeTitleMatchesItsKind(t *testing.T) {
+	for _, tt := range []struct {
+		kinds []string
+		want  string
+	}{
+		{[]string{apitypes.NoticeQueue}, "A queue on node n needs attention."},
+		{[]string{apitypes.NoticeLimit}, "Node n has rejected requests at a limit."},
+		{[]string{"unknown"}, "Node n has a notice."},
+		{nil, "Node n has a notice."}, // a 0.1.0 node
 	} {
-		o := overview{Nodes: []apitypes.NodeHealth{{NodeID: "n", Responding: true, Notices: []string{notice}}}}
+		node := apitypes.NodeHealth{NodeID: "n", Responding: true, Notices: []string{"text"}, NoticeKinds: tt.kinds}
+		o := overview{Nodes: []apitypes.NodeHealth{node}}
 		o.checkNodes(nil, time.Now())
-		if got := o.Reasons[0].Text; got != want {
-			t.Errorf("%s: got %q, want %q", notice, got, want)
+		if got := o.Reasons[0].Text; got != tt.want {
+			t.Errorf("%q: got %q, want %q", tt.kinds, got, tt.want)
 		}
 	}
 }

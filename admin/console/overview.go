@@ -114,8 +114,12 @@ func (o *overview) checkNodes(activity map[string]Activity, now time.Time) {
 		for _, problem := range n.Problems {
 			o.add(levelWarn, "Node "+n.NodeID+" has a problem.", sentence(problem))
 		}
-		for _, notice := range n.Notices {
-			o.add(levelInfo, noticeTitle(n.NodeID, notice), sentence(notice))
+		for i, notice := range n.Notices {
+			kind := ""
+			if i < len(n.NoticeKinds) {
+				kind = n.NoticeKinds[i]
+			}
+			o.add(levelInfo, noticeTitle(n.NodeID, kind), sentence(notice))
 		}
 		if n.Responding {
 			o.Responding++
@@ -132,17 +136,14 @@ func (o *overview) checkNodes(activity map[string]Activity, now time.Time) {
 	}
 }
 
-// noticeTitle names the subject of a node's notice. Nodes report only the text, and another version may have other
-// kinds of notice.
-func noticeTitle(node, notice string) string {
-	switch {
-	case strings.HasPrefix(notice, "queue "):
+// noticeTitle names the subject of a node's notice. A node of another version may report an unknown kind, or none.
+func noticeTitle(node, kind string) string {
+	switch kind {
+	case apitypes.NoticeQueue:
 		return "A queue on node " + node + " needs attention."
-	case strings.Contains(notice, " more queue warnings"):
-		return "More queues on node " + node + " need attention."
-	case strings.Contains(notice, " has used up its share of "):
+	case apitypes.NoticeLimit:
 		return "Node " + node + " has rejected requests at a limit."
-	case strings.HasPrefix(notice, "the volume at "):
+	case apitypes.NoticeVolume:
 		return "The container's volume is mounted at the wrong path."
 	default:
 		return "Node " + node + " has a notice."

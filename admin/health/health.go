@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/admin/api"
+	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/agreement"
@@ -127,22 +128,23 @@ func (n *Node) report(ctx context.Context) api.NodeReport {
 	leadership, _ := n.Controller.Leadership()
 	r := api.NodeReport{
 		Node: n.ID, Responding: true, Version: n.Version,
-		Controller: n.IsController, ControllerLeader: leadership.Local, Notices: n.rejections(),
+		Controller: n.IsController, ControllerLeader: leadership.Local,
 	}
+	r.AddNotices(apitypes.NoticeLimit, n.rejections()...)
 	if problem := n.Agreement.Problem(); problem != "" {
 		r.Problems = append(r.Problems, problem)
 	}
 	n.StopGate.addTo(&r)
 	if n.UnusedVolume != "" {
-		r.Notices = append(r.Notices, n.UnusedVolume)
+		r.AddNotices(apitypes.NoticeVolume, n.UnusedVolume)
 	}
 	if n.MirrorWarnings != nil {
-		r.Notices = append(r.Notices, n.MirrorWarnings()...)
+		r.AddNotices(apitypes.NoticeMirror, n.MirrorWarnings()...)
 	}
 	if n.Broker == nil {
 		return r
 	}
-	r.Notices = append(r.Notices, n.QueueWarnings(ctx)...)
+	r.AddNotices(apitypes.NoticeQueue, n.QueueWarnings(ctx)...)
 	r.HeartbeatAge = n.Heartbeats.HeartbeatAge()
 	r.DiskFull = n.Broker.Health().DiskFull()
 	if problem := n.diskProblem(); problem != "" {

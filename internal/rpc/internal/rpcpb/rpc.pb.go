@@ -1600,6 +1600,7 @@ type NodeReport struct {
 	StopRequested    *bool                  `protobuf:"varint,201,opt,name=stop_requested,json=stopRequested" json:"stop_requested,omitempty"`
 	Stopping         *bool                  `protobuf:"varint,202,opt,name=stopping" json:"stopping,omitempty"`
 	Tier             []*TierReport          `protobuf:"bytes,203,rep,name=tier" json:"tier,omitempty"`
+	NoticeKinds      []string               `protobuf:"bytes,204,rep,name=notice_kinds,json=noticeKinds" json:"notice_kinds,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1742,6 +1743,13 @@ func (x *NodeReport) GetStopping() bool {
 func (x *NodeReport) GetTier() []*TierReport {
 	if x != nil {
 		return x.Tier
+	}
+	return nil
+}
+
+func (x *NodeReport) GetNoticeKinds() []string {
+	if x != nil {
+		return x.NoticeKinds
 	}
 	return nil
 }
@@ -14739,7 +14747,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"used_bytes\x18\x05 \x01(\x03R\tusedBytes\x12\x1f\n" +
 	"\vlimit_bytes\x18\x06 \x01(\x03R\n" +
 	"limitBytes\x12\x1a\n" +
-	"\brejected\x18\a \x01(\bR\brejected\"\xd3\x04\n" +
+	"\brejected\x18\a \x01(\bR\brejected\"\xf7\x04\n" +
 	"\n" +
 	"NodeReport\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1e\n" +
@@ -14763,7 +14771,8 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"catchingUp\x12&\n" +
 	"\x0estop_requested\x18\xc9\x01 \x01(\bR\rstopRequested\x12\x1b\n" +
 	"\bstopping\x18\xca\x01 \x01(\bR\bstopping\x12*\n" +
-	"\x04tier\x18\xcb\x01 \x03(\v2\x15.felix.rpc.TierReportR\x04tier\"\xa1\x01\n" +
+	"\x04tier\x18\xcb\x01 \x03(\v2\x15.felix.rpc.TierReportR\x04tier\x12\"\n" +
+	"\fnotice_kinds\x18\xcc\x01 \x03(\tR\vnoticeKinds\"\xa1\x01\n" +
 	"\n" +
 	"TierReport\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x16\n" +
