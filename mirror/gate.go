@@ -28,8 +28,8 @@ const (
 	waiterBytes     = 128 // without its name
 )
 
-// Gate delays the first local request of a group until a source snapshot has applied that was read after that request. It is
-// safe for concurrent use.
+// Gate delays the first local request of a group until a source snapshot has applied that was read after that
+// request. It is safe for concurrent use.
 type Gate struct {
 	image  func() *metadata.Image
 	logger *zap.Logger

@@ -24,7 +24,9 @@ type promotion struct {
 }
 
 // observe returns what the promotion of topics waits for after snap has applied, or "" if it can complete.
-func (p *promotion) observe(snap *sourceSnapshot, topics []*metadata.Topic, shards map[ids.ShardID]shardStatus) (waitingFor string) {
+func (p *promotion) observe(
+	snap *sourceSnapshot, topics []*metadata.Topic, shards map[ids.ShardID]shardStatus,
+) (waitingFor string) {
 	ends := map[topicPartition]ids.Offset{}
 	for _, t := range topics {
 		for i := range int32(len(t.Partitions)) {

@@ -190,7 +190,9 @@ func (s *Service) Check(ctx context.Context, m *metadata.Mirror) (plan mirrortyp
 	if err != nil {
 		return plan, err
 	}
-	plan = mirrortypes.MirrorPlan{Name: m.Name, ClusterID: m.ClusterID, Topics: []mirrortypes.PlannedTopic{}, Skipped: d.skipped}
+	plan = mirrortypes.MirrorPlan{
+		Name: m.Name, ClusterID: m.ClusterID, Topics: []mirrortypes.PlannedTopic{}, Skipped: d.skipped,
+	}
 	for _, t := range d.topics {
 		plan.Topics = append(plan.Topics, mirrortypes.PlannedTopic{Topic: t.name, Partitions: int(t.partitions)})
 	}

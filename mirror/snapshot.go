@@ -133,7 +133,9 @@ func (snap *sourceSnapshot) blocker(topics []*metadata.Topic, shards map[ids.Sha
 }
 
 // resolve returns the offsets that belong to the topics, limited to the records that were copied.
-func (snap *sourceSnapshot) resolve(topics map[string]*metadata.Topic, offsets map[topicPartition]copiedOffset) (list []copiedOffset) {
+func (snap *sourceSnapshot) resolve(
+	topics map[string]*metadata.Topic, offsets map[topicPartition]copiedOffset,
+) (list []copiedOffset) {
 	for tp, o := range offsets {
 		t := topics[tp.topic]
 		if t == nil || snap.topics[tp.topic] != t.ID || tp.partition < 0 || int(tp.partition) >= len(t.Mirror.Shards) {

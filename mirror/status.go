@@ -242,7 +242,9 @@ func describeStop(m *metadata.Mirror, t *metadata.Topic) mirrortypes.MirroredTop
 			out.Error = cmp.Or(out.Error, fmt.Sprintf("partition %d has yet to commit its records", i))
 		}
 		for _, a := range s.Aborted {
-			p.Aborted = append(p.Aborted, mirrortypes.AbortedTransaction{ProducerID: a.ProducerID, FirstOffset: int64(a.First)})
+			p.Aborted = append(p.Aborted, mirrortypes.AbortedTransaction{
+				ProducerID: a.ProducerID, FirstOffset: int64(a.First),
+			})
 		}
 		out.MissedOffsets, out.Partitions = out.MissedOffsets+s.Missed, append(out.Partitions, p)
 	}

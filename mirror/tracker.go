@@ -220,7 +220,9 @@ func (t *tracker) publishDiscovery(m *metadata.Mirror, d *discovery, allConfigs 
 }
 
 // keepSkipped adds the earlier entries about existing copies to now. They concern configs, which most rounds omit.
-func keepSkipped(image *metadata.Image, m *metadata.Mirror, earlier, now []mirrortypes.MirrorSkipped) []mirrortypes.MirrorSkipped {
+func keepSkipped(
+	image *metadata.Image, m *metadata.Mirror, earlier, now []mirrortypes.MirrorSkipped,
+) []mirrortypes.MirrorSkipped {
 	current := map[string]bool{}
 	for _, s := range now {
 		current[s.Topic] = true

@@ -19,8 +19,8 @@ import (
 // suspects to a worker, it therefore acquires a worker lock from an arbiter, which is one node for each group. The
 // arbiter grants a worker's locks to one node at a time. A lock expires unless it is renewed.
 //
-// These locks only protect healthy jobs from blame. They are not stored, and a node that cannot reach the arbiter delivers
-// without one.
+// These locks only protect healthy jobs from blame. They are not stored, and a node that cannot reach the arbiter
+// delivers without one.
 
 const (
 	workerLockDuration = 10 * time.Second

@@ -230,8 +230,8 @@ func (j *Journal) fail(err error) {
 	j.failed = errcode.Newf(errcode.StorageFailed, "%w: %w", ErrFailed, err)
 }
 
-// stateRecordsLocked encodes the current state as the initial records of a file. Their synced field is zero, because the file
-// header records their length.
+// stateRecordsLocked encodes the current state as the initial records of a file. Their synced field is zero, because
+// the file header records their length.
 func (j *Journal) stateRecordsLocked() []byte {
 	var b []byte
 	if !j.st.marksKnown {
