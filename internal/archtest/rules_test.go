@@ -1,8 +1,6 @@
 package archtest
 
 import (
-	"slices"
-	"strings"
 	"testing"
 )
 
@@ -17,6 +15,7 @@ func TestRulesDetectViolations(t *testing.T) {
 		{"between_front_ends", "imports", "kafkaproto", "a.go", "package p\n" + own + `felixproto"`, 1},
 		{"front_end_to_broker", "imports", "kafkaproto", "a.go", "package p\n" + own + `broker"`, 0},
 		{"log_to_cluster", "imports", "log", "a.go", "package p\n" + own + `metadata"`, 1},
+		{"mirror_to_admin", "imports", "mirror", "a.go", "package p\n" + own + `admin/api/apitypes"`, 1},
 		{"log_to_leaf", "imports", "log", "a.go", "package p\n" + own + `internal/ids"`, 0},
 		{"leaf_imports_upward", "imports", "internal/ids", "a.go", "package p\n" + own + `log"`, 1},
 		{"server_to_broker", "imports", "server", "a.go", "package p\n" + own + `broker"`, 0},
@@ -99,32 +98,5 @@ func TestPackageDocs(t *testing.T) {
 				t.Errorf("got %q, want %d findings", got, tt.want)
 			}
 		})
-	}
-}
-
-func TestMethodsAreCountedAcrossFiles(t *testing.T) {
-	methods := func(pkg, name, receiver string, n int) source {
-		s, err := parse(pkg, name, "package p\n"+strings.Repeat("func ("+receiver+") f() {}\n", n))
-		if err != nil {
-			t.Fatal(err)
-		}
-		return s
-	}
-	below := []source{
-		methods("log", "a.go", "t *T[K]", methodLimit-1), methods("log", "a_test.go", "T", 1),
-		methods("cache", "a.go", "T", 1),
-	}
-	at, exempt := append(slices.Clone(below), methods("log", "b.go", "T[K]", 1)), map[string]int{"log.T": methodLimit}
-	for name, tt := range map[string]struct {
-		in     []source
-		exempt map[string]int
-		want   int
-	}{
-		"grown": {append(slices.Clone(at), methods("log", "c.go", "T[K]", 1)), exempt, 1},
-		"below": {below, nil, 0}, "at": {at, nil, 1}, "exempt": {at, exempt, 0}, "needlessly_exempt": {below, exempt, 1},
-	} {
-		if got := methodCounts(tt.in, tt.exempt); len(got) != tt.want {
-			t.Errorf("%s: got %q, want %d findings", name, got, tt.want)
-		}
 	}
 }

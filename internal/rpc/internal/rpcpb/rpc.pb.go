@@ -1600,6 +1600,7 @@ type NodeReport struct {
 	StopRequested    *bool                  `protobuf:"varint,201,opt,name=stop_requested,json=stopRequested" json:"stop_requested,omitempty"`
 	Stopping         *bool                  `protobuf:"varint,202,opt,name=stopping" json:"stopping,omitempty"`
 	Tier             []*TierReport          `protobuf:"bytes,203,rep,name=tier" json:"tier,omitempty"`
+	NoticeKinds      []string               `protobuf:"bytes,204,rep,name=notice_kinds,json=noticeKinds" json:"notice_kinds,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1742,6 +1743,13 @@ func (x *NodeReport) GetStopping() bool {
 func (x *NodeReport) GetTier() []*TierReport {
 	if x != nil {
 		return x.Tier
+	}
+	return nil
+}
+
+func (x *NodeReport) GetNoticeKinds() []string {
+	if x != nil {
+		return x.NoticeKinds
 	}
 	return nil
 }
@@ -3010,7 +3018,7 @@ func (x *ResolveRequest) GetAbort() bool {
 	return false
 }
 
-type QueueLeaseRequest struct {
+type WorkerLockRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Group         *string                `protobuf:"bytes,200,opt,name=group" json:"group,omitempty"`
 	Worker        *string                `protobuf:"bytes,201,opt,name=worker" json:"worker,omitempty"`
@@ -3020,20 +3028,20 @@ type QueueLeaseRequest struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *QueueLeaseRequest) Reset() {
-	*x = QueueLeaseRequest{}
+func (x *WorkerLockRequest) Reset() {
+	*x = WorkerLockRequest{}
 	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *QueueLeaseRequest) String() string {
+func (x *WorkerLockRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*QueueLeaseRequest) ProtoMessage() {}
+func (*WorkerLockRequest) ProtoMessage() {}
 
-func (x *QueueLeaseRequest) ProtoReflect() protoreflect.Message {
+func (x *WorkerLockRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -3045,60 +3053,60 @@ func (x *QueueLeaseRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use QueueLeaseRequest.ProtoReflect.Descriptor instead.
-func (*QueueLeaseRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use WorkerLockRequest.ProtoReflect.Descriptor instead.
+func (*WorkerLockRequest) Descriptor() ([]byte, []int) {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{51}
 }
 
-func (x *QueueLeaseRequest) GetGroup() string {
+func (x *WorkerLockRequest) GetGroup() string {
 	if x != nil && x.Group != nil {
 		return *x.Group
 	}
 	return ""
 }
 
-func (x *QueueLeaseRequest) GetWorker() string {
+func (x *WorkerLockRequest) GetWorker() string {
 	if x != nil && x.Worker != nil {
 		return *x.Worker
 	}
 	return ""
 }
 
-func (x *QueueLeaseRequest) GetId() uint64 {
+func (x *WorkerLockRequest) GetId() uint64 {
 	if x != nil && x.Id != nil {
 		return *x.Id
 	}
 	return 0
 }
 
-func (x *QueueLeaseRequest) GetRelease() bool {
+func (x *WorkerLockRequest) GetRelease() bool {
 	if x != nil && x.Release != nil {
 		return *x.Release
 	}
 	return false
 }
 
-type QueueLeaseResponse struct {
+type WorkerLockResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Refused       *bool                  `protobuf:"varint,200,opt,name=refused" json:"refused,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *QueueLeaseResponse) Reset() {
-	*x = QueueLeaseResponse{}
+func (x *WorkerLockResponse) Reset() {
+	*x = WorkerLockResponse{}
 	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *QueueLeaseResponse) String() string {
+func (x *WorkerLockResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*QueueLeaseResponse) ProtoMessage() {}
+func (*WorkerLockResponse) ProtoMessage() {}
 
-func (x *QueueLeaseResponse) ProtoReflect() protoreflect.Message {
+func (x *WorkerLockResponse) ProtoReflect() protoreflect.Message {
 	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -3110,12 +3118,12 @@ func (x *QueueLeaseResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use QueueLeaseResponse.ProtoReflect.Descriptor instead.
-func (*QueueLeaseResponse) Descriptor() ([]byte, []int) {
+// Deprecated: Use WorkerLockResponse.ProtoReflect.Descriptor instead.
+func (*WorkerLockResponse) Descriptor() ([]byte, []int) {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{52}
 }
 
-func (x *QueueLeaseResponse) GetRefused() bool {
+func (x *WorkerLockResponse) GetRefused() bool {
 	if x != nil && x.Refused != nil {
 		return *x.Refused
 	}
@@ -11720,7 +11728,7 @@ func (x *CopiedOffset) GetMetadata() string {
 	return ""
 }
 
-type AppliedCheckpoint struct {
+type AppliedSnapshot struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Mirror        *string                `protobuf:"bytes,1,opt,name=mirror" json:"mirror,omitempty"`
 	Admit         []*WaitingGroup        `protobuf:"bytes,2,rep,name=admit" json:"admit,omitempty"`
@@ -11729,20 +11737,20 @@ type AppliedCheckpoint struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *AppliedCheckpoint) Reset() {
-	*x = AppliedCheckpoint{}
+func (x *AppliedSnapshot) Reset() {
+	*x = AppliedSnapshot{}
 	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *AppliedCheckpoint) String() string {
+func (x *AppliedSnapshot) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*AppliedCheckpoint) ProtoMessage() {}
+func (*AppliedSnapshot) ProtoMessage() {}
 
-func (x *AppliedCheckpoint) ProtoReflect() protoreflect.Message {
+func (x *AppliedSnapshot) ProtoReflect() protoreflect.Message {
 	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -11754,26 +11762,26 @@ func (x *AppliedCheckpoint) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use AppliedCheckpoint.ProtoReflect.Descriptor instead.
-func (*AppliedCheckpoint) Descriptor() ([]byte, []int) {
+// Deprecated: Use AppliedSnapshot.ProtoReflect.Descriptor instead.
+func (*AppliedSnapshot) Descriptor() ([]byte, []int) {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{165}
 }
 
-func (x *AppliedCheckpoint) GetMirror() string {
+func (x *AppliedSnapshot) GetMirror() string {
 	if x != nil && x.Mirror != nil {
 		return *x.Mirror
 	}
 	return ""
 }
 
-func (x *AppliedCheckpoint) GetAdmit() []*WaitingGroup {
+func (x *AppliedSnapshot) GetAdmit() []*WaitingGroup {
 	if x != nil {
 		return x.Admit
 	}
 	return nil
 }
 
-func (x *AppliedCheckpoint) GetStarts() []*CopiedOffset {
+func (x *AppliedSnapshot) GetStarts() []*CopiedOffset {
 	if x != nil {
 		return x.Starts
 	}
@@ -11909,7 +11917,7 @@ type MirrorDiscovery struct {
 	Mirror         *string                `protobuf:"bytes,1,opt,name=mirror" json:"mirror,omitempty"`
 	Error          *string                `protobuf:"bytes,2,opt,name=error" json:"error,omitempty"`
 	Skipped        []*MirrorSkipped       `protobuf:"bytes,3,rep,name=skipped" json:"skipped,omitempty"`
-	CheckpointMs   *int64                 `protobuf:"varint,4,opt,name=checkpoint_ms,json=checkpointMs" json:"checkpoint_ms,omitempty"`
+	SnapshotMs     *int64                 `protobuf:"varint,4,opt,name=snapshot_ms,json=snapshotMs" json:"snapshot_ms,omitempty"`
 	Groups         *int64                 `protobuf:"varint,5,opt,name=groups" json:"groups,omitempty"`
 	OffsetsProblem *string                `protobuf:"bytes,6,opt,name=offsets_problem,json=offsetsProblem" json:"offsets_problem,omitempty"`
 	GroupProblems  []string               `protobuf:"bytes,7,rep,name=group_problems,json=groupProblems" json:"group_problems,omitempty"`
@@ -11974,9 +11982,9 @@ func (x *MirrorDiscovery) GetSkipped() []*MirrorSkipped {
 	return nil
 }
 
-func (x *MirrorDiscovery) GetCheckpointMs() int64 {
-	if x != nil && x.CheckpointMs != nil {
-		return *x.CheckpointMs
+func (x *MirrorDiscovery) GetSnapshotMs() int64 {
+	if x != nil && x.SnapshotMs != nil {
+		return *x.SnapshotMs
 	}
 	return 0
 }
@@ -14739,7 +14747,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"used_bytes\x18\x05 \x01(\x03R\tusedBytes\x12\x1f\n" +
 	"\vlimit_bytes\x18\x06 \x01(\x03R\n" +
 	"limitBytes\x12\x1a\n" +
-	"\brejected\x18\a \x01(\bR\brejected\"\xd3\x04\n" +
+	"\brejected\x18\a \x01(\bR\brejected\"\xf7\x04\n" +
 	"\n" +
 	"NodeReport\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1e\n" +
@@ -14763,7 +14771,8 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"catchingUp\x12&\n" +
 	"\x0estop_requested\x18\xc9\x01 \x01(\bR\rstopRequested\x12\x1b\n" +
 	"\bstopping\x18\xca\x01 \x01(\bR\bstopping\x12*\n" +
-	"\x04tier\x18\xcb\x01 \x03(\v2\x15.felix.rpc.TierReportR\x04tier\"\xa1\x01\n" +
+	"\x04tier\x18\xcb\x01 \x03(\v2\x15.felix.rpc.TierReportR\x04tier\x12\"\n" +
+	"\fnotice_kinds\x18\xcc\x01 \x03(\tR\vnoticeKinds\"\xa1\x01\n" +
 	"\n" +
 	"TierReport\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x16\n" +
@@ -14942,12 +14951,12 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x0eproducer_epoch\x18\x04 \x01(\x05R\rproducerEpoch\x12+\n" +
 	"\x11coordinator_epoch\x18\x05 \x01(\x05R\x10coordinatorEpoch\x12\x14\n" +
 	"\x05start\x18\x06 \x01(\x03R\x05start\"o\n" +
-	"\x11QueueLeaseRequest\x12\x15\n" +
+	"\x11WorkerLockRequest\x12\x15\n" +
 	"\x05group\x18\xc8\x01 \x01(\tR\x05group\x12\x17\n" +
 	"\x06worker\x18\xc9\x01 \x01(\tR\x06worker\x12\x0f\n" +
 	"\x02id\x18\xca\x01 \x01(\x04R\x02id\x12\x19\n" +
 	"\arelease\x18\xcb\x01 \x01(\bR\arelease\"/\n" +
-	"\x12QueueLeaseResponse\x12\x19\n" +
+	"\x12WorkerLockResponse\x12\x19\n" +
 	"\arefused\x18\xc8\x01 \x01(\bR\arefused\"J\n" +
 	"\bQueueRef\x12(\n" +
 	"\x05shard\x18\x01 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x14\n" +
@@ -15667,8 +15676,8 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\fCopiedOffset\x12(\n" +
 	"\x05shard\x18\x01 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x1a\n" +
-	"\bmetadata\x18\x03 \x01(\tR\bmetadata\"\x8b\x01\n" +
-	"\x11AppliedCheckpoint\x12\x16\n" +
+	"\bmetadata\x18\x03 \x01(\tR\bmetadata\"\x89\x01\n" +
+	"\x0fAppliedSnapshot\x12\x16\n" +
 	"\x06mirror\x18\x01 \x01(\tR\x06mirror\x12-\n" +
 	"\x05admit\x18\x02 \x03(\v2\x17.felix.rpc.WaitingGroupR\x05admit\x12/\n" +
 	"\x06starts\x18\x03 \x03(\v2\x17.felix.rpc.CopiedOffsetR\x06starts\"\xc0\x02\n" +
@@ -15686,12 +15695,13 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x05error\x18\n" +
 	" \x01(\tR\x05error\x12\x1f\n" +
 	"\vlast_stable\x18\v \x01(\x03R\n" +
-	"lastStable\"\xc4\x03\n" +
+	"lastStable\"\xc0\x03\n" +
 	"\x0fMirrorDiscovery\x12\x16\n" +
 	"\x06mirror\x18\x01 \x01(\tR\x06mirror\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x122\n" +
-	"\askipped\x18\x03 \x03(\v2\x18.felix.rpc.MirrorSkippedR\askipped\x12#\n" +
-	"\rcheckpoint_ms\x18\x04 \x01(\x03R\fcheckpointMs\x12\x16\n" +
+	"\askipped\x18\x03 \x03(\v2\x18.felix.rpc.MirrorSkippedR\askipped\x12\x1f\n" +
+	"\vsnapshot_ms\x18\x04 \x01(\x03R\n" +
+	"snapshotMs\x12\x16\n" +
 	"\x06groups\x18\x05 \x01(\x03R\x06groups\x12'\n" +
 	"\x0foffsets_problem\x18\x06 \x01(\tR\x0eoffsetsProblem\x12%\n" +
 	"\x0egroup_problems\x18\a \x03(\tR\rgroupProblems\x12\x1c\n" +
@@ -15870,7 +15880,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\fTransactions\x124\n" +
 	"\x06Enlist\x12\x15.felix.rpc.Enlistment\x1a\x13.felix.rpc.Enlisted\x12B\n" +
 	"\fWriteMarkers\x12\x18.felix.rpc.MarkerRequest\x1a\x18.felix.rpc.MarkerResults\x126\n" +
-	"\aResolve\x12\x19.felix.rpc.ResolveRequest\x1a\x10.felix.rpc.Bytes2\xfe\x03\n" +
+	"\aResolve\x12\x19.felix.rpc.ResolveRequest\x1a\x10.felix.rpc.Bytes2\x83\x04\n" +
 	"\x06Queues\x124\n" +
 	"\x06Groups\x12\x12.felix.rpc.ShardID\x1a\x16.felix.rpc.QueueGroups\x12D\n" +
 	"\vDeadLetters\x12\x1a.felix.rpc.DeadLetterQuery\x1a\x19.felix.rpc.DeadLetterList\x125\n" +
@@ -15879,8 +15889,9 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x06Delete\x12\x13.felix.rpc.QueueRef\x1a\x10.felix.rpc.Empty\x126\n" +
 	"\aPublish\x12\x19.felix.rpc.DeadLetterCopy\x1a\x10.felix.rpc.Empty\x120\n" +
 	"\x06Follow\x12\x14.felix.rpc.QueueSeek\x1a\x10.felix.rpc.Empty\x120\n" +
-	"\x06Extend\x12\x14.felix.rpc.QueueSeek\x1a\x10.felix.rpc.Empty\x12D\n" +
-	"\x05Lease\x12\x1c.felix.rpc.QueueLeaseRequest\x1a\x1d.felix.rpc.QueueLeaseResponse2h\n" +
+	"\x06Extend\x12\x14.felix.rpc.QueueSeek\x1a\x10.felix.rpc.Empty\x12I\n" +
+	"\n" +
+	"LockWorker\x12\x1c.felix.rpc.WorkerLockRequest\x1a\x1d.felix.rpc.WorkerLockResponse2h\n" +
 	"\x06Backup\x12/\n" +
 	"\x04Read\x12\x15.felix.rpc.BackupRead\x1a\x10.felix.rpc.Bytes\x12-\n" +
 	"\x03Cut\x12\x14.felix.rpc.BackupCut\x1a\x10.felix.rpc.Int642s\n" +
@@ -15896,11 +15907,11 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\aMembers\x12\x10.felix.rpc.Empty\x1a\x15.felix.rpc.MemberList\x123\n" +
 	"\fRemoveMember\x12\x11.felix.rpc.String\x1a\x10.felix.rpc.Empty\x121\n" +
 	"\x06Leader\x12\x10.felix.rpc.Empty\x1a\x15.felix.rpc.Leadership\x129\n" +
-	"\x12MaxMetadataVersion\x12\x10.felix.rpc.Empty\x1a\x11.felix.rpc.Uint642\xb5\x01\n" +
+	"\x12MaxMetadataVersion\x12\x10.felix.rpc.Empty\x1a\x11.felix.rpc.Uint642\xb3\x01\n" +
 	"\aMirrors\x123\n" +
 	"\x06Status\x12\x10.felix.rpc.Empty\x1a\x17.felix.rpc.MirrorReport\x12:\n" +
-	"\tCopyGroup\x12\x16.felix.rpc.CopiedGroup\x1a\x15.felix.rpc.CopyResult\x129\n" +
-	"\aApplied\x12\x1c.felix.rpc.AppliedCheckpoint\x1a\x10.felix.rpc.EmptyB<Z5github.com/felixlog/felix/internal/rpc/internal/rpcpb\x92\x03\x02 \x03b\beditionsp\xe8\a"
+	"\tCopyGroup\x12\x16.felix.rpc.CopiedGroup\x1a\x15.felix.rpc.CopyResult\x127\n" +
+	"\aApplied\x12\x1a.felix.rpc.AppliedSnapshot\x1a\x10.felix.rpc.EmptyB<Z5github.com/felixlog/felix/internal/rpc/internal/rpcpb\x92\x03\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_internal_rpc_internal_rpcpb_rpc_proto_rawDescOnce sync.Once
@@ -15967,8 +15978,8 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*MarkerRequest)(nil),              // 48: felix.rpc.MarkerRequest
 	(*MarkerResults)(nil),              // 49: felix.rpc.MarkerResults
 	(*ResolveRequest)(nil),             // 50: felix.rpc.ResolveRequest
-	(*QueueLeaseRequest)(nil),          // 51: felix.rpc.QueueLeaseRequest
-	(*QueueLeaseResponse)(nil),         // 52: felix.rpc.QueueLeaseResponse
+	(*WorkerLockRequest)(nil),          // 51: felix.rpc.WorkerLockRequest
+	(*WorkerLockResponse)(nil),         // 52: felix.rpc.WorkerLockResponse
 	(*QueueRef)(nil),                   // 53: felix.rpc.QueueRef
 	(*QueueSeek)(nil),                  // 54: felix.rpc.QueueSeek
 	(*QueueGroups)(nil),                // 55: felix.rpc.QueueGroups
@@ -16081,7 +16092,7 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*CopiedGroup)(nil),                // 162: felix.rpc.CopiedGroup
 	(*CopyResult)(nil),                 // 163: felix.rpc.CopyResult
 	(*CopiedOffset)(nil),               // 164: felix.rpc.CopiedOffset
-	(*AppliedCheckpoint)(nil),          // 165: felix.rpc.AppliedCheckpoint
+	(*AppliedSnapshot)(nil),            // 165: felix.rpc.AppliedSnapshot
 	(*MirrorShardStatus)(nil),          // 166: felix.rpc.MirrorShardStatus
 	(*MirrorDiscovery)(nil),            // 167: felix.rpc.MirrorDiscovery
 	(*MirrorSkipped)(nil),              // 168: felix.rpc.MirrorSkipped
@@ -16313,8 +16324,8 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	161, // 178: felix.rpc.MirrorReport.waiting:type_name -> felix.rpc.WaitingGroup
 	164, // 179: felix.rpc.CopiedGroup.offsets:type_name -> felix.rpc.CopiedOffset
 	8,   // 180: felix.rpc.CopiedOffset.shard:type_name -> felix.rpc.ShardID
-	161, // 181: felix.rpc.AppliedCheckpoint.admit:type_name -> felix.rpc.WaitingGroup
-	164, // 182: felix.rpc.AppliedCheckpoint.starts:type_name -> felix.rpc.CopiedOffset
+	161, // 181: felix.rpc.AppliedSnapshot.admit:type_name -> felix.rpc.WaitingGroup
+	164, // 182: felix.rpc.AppliedSnapshot.starts:type_name -> felix.rpc.CopiedOffset
 	8,   // 183: felix.rpc.MirrorShardStatus.shard:type_name -> felix.rpc.ShardID
 	168, // 184: felix.rpc.MirrorDiscovery.skipped:type_name -> felix.rpc.MirrorSkipped
 	175, // 185: felix.rpc.PutMirror.mirror:type_name -> felix.rpc.Mirror
@@ -16373,7 +16384,7 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	59,  // 238: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
 	54,  // 239: felix.rpc.Queues.Follow:input_type -> felix.rpc.QueueSeek
 	54,  // 240: felix.rpc.Queues.Extend:input_type -> felix.rpc.QueueSeek
-	51,  // 241: felix.rpc.Queues.Lease:input_type -> felix.rpc.QueueLeaseRequest
+	51,  // 241: felix.rpc.Queues.LockWorker:input_type -> felix.rpc.WorkerLockRequest
 	61,  // 242: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
 	62,  // 243: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
 	0,   // 244: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
@@ -16388,7 +16399,7 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	0,   // 253: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
 	0,   // 254: felix.rpc.Mirrors.Status:input_type -> felix.rpc.Empty
 	162, // 255: felix.rpc.Mirrors.CopyGroup:input_type -> felix.rpc.CopiedGroup
-	165, // 256: felix.rpc.Mirrors.Applied:input_type -> felix.rpc.AppliedCheckpoint
+	165, // 256: felix.rpc.Mirrors.Applied:input_type -> felix.rpc.AppliedSnapshot
 	0,   // 257: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
 	1,   // 258: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
 	18,  // 259: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
@@ -16417,7 +16428,7 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	0,   // 282: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
 	0,   // 283: felix.rpc.Queues.Follow:output_type -> felix.rpc.Empty
 	0,   // 284: felix.rpc.Queues.Extend:output_type -> felix.rpc.Empty
-	52,  // 285: felix.rpc.Queues.Lease:output_type -> felix.rpc.QueueLeaseResponse
+	52,  // 285: felix.rpc.Queues.LockWorker:output_type -> felix.rpc.WorkerLockResponse
 	4,   // 286: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
 	1,   // 287: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
 	4,   // 288: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
