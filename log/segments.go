@@ -15,7 +15,7 @@ type SegmentInfo struct {
 }
 
 // Segments iterates over the segments of l that end after from, oldest first. It neither locks nor does I/O.
-func Segments(l *Log, from ids.Offset) iter.Seq[SegmentInfo] {
+func (l *Log) Segments(from ids.Offset) iter.Seq[SegmentInfo] {
 	return func(yield func(SegmentInfo) bool) {
 		v := l.view.Load()
 		for i := v.find(from); i < len(v.segments); i++ {

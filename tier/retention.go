@@ -5,7 +5,6 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -19,7 +18,7 @@ func (p *plan) limitsTotal() bool { return p.topic.Config.CleanupDelete && !p.to
 func (p *plan) expiredEnd(m manifest) (end ids.Offset) {
 	c, total := p.topic.Config, p.tier.Bytes
 	// A partly uploaded segment is left out, so that retention never keeps less than its limit.
-	for s := range log.Segments(p.log.Local(), p.tier.End) {
+	for s := range p.log.Local().Segments(p.tier.End) {
 		if s.Base >= p.tier.End {
 			total += s.Bytes
 		}

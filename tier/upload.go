@@ -13,7 +13,6 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -62,7 +61,7 @@ func (p *pass) uploadRange(
 	}
 	for bytes := int64(0); from < to && bytes < maxCommitBytes && len(added) < maxCommitObjects; {
 		end := to
-		for s := range log.Segments(p.log.Local(), from) {
+		for s := range p.log.Local().Segments(from) {
 			end = min(end, s.End)
 			break
 		}

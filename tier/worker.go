@@ -132,7 +132,7 @@ func (w *worker) planLocked(p *plan, b replica.Bounds) {
 	t, local, config := p.tier, p.log.Local(), p.topic.Config
 	ms, bytes := config.LocalRetention()
 	unwanted := retentionStart(local, ms, bytes, p.now)
-	for s := range log.Segments(local, unwanted) {
+	for s := range local.Segments(unwanted) {
 		// A timestamp in the future must not keep uploaded segments on disk (KAFKA-20609).
 		if !s.Rolled || ms < 0 || p.now.UnixMilli()-s.RolledAt <= ms {
 			break
@@ -166,7 +166,7 @@ func (w *worker) planLocked(p *plan, b replica.Bounds) {
 		due = b.LastStable
 	}
 	w.lagBytes = 0
-	for s := range log.Segments(local, t.End) {
+	for s := range local.Segments(t.End) {
 		if s.Rolled && s.End <= b.LastStable {
 			due = max(due, s.End)
 		}
