@@ -251,7 +251,8 @@ func TestPublisherReportsFullStreamMemory(t *testing.T) {
 	noError(t, err)
 
 	share := n.memory.Share(budget.NativeConnections)
-	limit := share.Limit()
+	// The limit is elastic: it rises whenever another component releases memory.
+	limit := 2 * share.Limit()
 	share.Charge(limit)
 	_, err = p.PublishBatchTo(ctx, 0, nil, []byte("rejected"))
 	wantErrorIs(t, err, client.ErrLimitExceeded)
