@@ -90,8 +90,8 @@ test: ## Run the quick test suite and the fuzz corpora, with fixed seeds. It nee
 
 # These are slow with the race detector and have little concurrency of their own, so only verify-race includes them.
 NO_RACE = /cmd/felixctl/internal/ctl$$|/wire$$|/format$$|/recordbatch$$|/internal/pattern$$|/internal/archtest$$
-# These take minutes with it. The tests of broker, replica and server/servertest run most of their code.
-NO_RACE := $(NO_RACE)|/felix/log$$|/felix/server$$|/admin/api$$|/admin/console$$
+# These take minutes with it. The tests of server/servertest run most of their code.
+NO_RACE := $(NO_RACE)|/felix/server$$|/admin/api$$|/admin/console$$
 
 # The slowest package comes first, so that the others run beside it.
 .PHONY: test-race
