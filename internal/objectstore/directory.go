@@ -10,6 +10,9 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"time"
+
+	"github.com/gofrs/flock"
 
 	"github.com/felixlog/felix/internal/vfs"
 )
@@ -19,6 +22,8 @@ type directory struct{ root string }
 
 // maxCreateAttempts limits how often a write creates a directory that Delete keeps removing.
 const maxCreateAttempts = 100
+
+const lockRetryPause = 10 * time.Millisecond
 
 // pendingFile is a temporary file that can atomically replace another file.
 type pendingFile interface {
@@ -33,6 +38,20 @@ func (d *directory) Put(ctx context.Context, name string, data []byte) error {
 		_, err := w.Write(data)
 		return err
 	}))
+}
+
+// Replace implements Store. It locks the file that it replaces, so a caller that has waited for the lock must check that the
+// name still leads to the old content.
+func (d *directory) Replace(ctx context.Context, name string, old, data []byte) error {
+	lock := flock.New(filepath.Join(d.root, name), flock.SetFlag(os.O_RDWR))
+	defer func() { _ = lock.Close() }()
+	// A file system without locks is like a service without conditional writes, and Get reports any other error.
+	_, _ = lock.TryLockContext(ctx, lockRetryPause)
+	current, err := d.Get(ctx, name)
+	if err := checkContent(current, old, err); err != nil {
+		return err
+	}
+	return d.Put(ctx, name, data)
 }
 
 // Upload implements Store.

@@ -1,19 +1,27 @@
 package objectstore
 
 import (
+	"bytes"
 	"context"
 	"crypto/md5"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"net/http"
+	"net/url"
 	"path/filepath"
 	"strings"
 	"sync"
+
+	"github.com/minio/minio-go/v7"
 )
 
 // MaxObjectBytes limits the size of an object that Get returns.
 const MaxObjectBytes = 2 << 30
+
+// ErrChanged is the error of Store.Replace if the object has another content.
+var ErrChanged = errors.New("the object has changed")
 
 // Store holds named objects. Names are slash-separated paths. It must be safe for concurrent use.
 //
@@ -27,6 +35,9 @@ type Store interface {
 	// the MD5 of the bytes; the store rejects the object if it differs. r is read once, so there are no internal
 	// retries. Upload does not close r or use it after returning, so a Read that blocks must end with ctx.
 	Upload(ctx context.Context, name string, r io.Reader, size int64, sum [md5.Size]byte) error
+	// Replace is like Put, but fails with ErrChanged unless the object exists and holds old. Of two concurrent calls for
+	// the same content, at most one succeeds, unless the service does not support conditional writes.
+	Replace(ctx context.Context, name string, old, data []byte) error
 	// Get returns an error that matches fs.ErrNotExist if there is no such object.
 	Get(ctx context.Context, name string) ([]byte, error)
 	// ReadAt fills p from the object at off with one ranged GET. The error matches fs.ErrNotExist if there is no
@@ -59,6 +70,30 @@ func Open(location string, environ []string) (Store, error) {
 	return &directory{root: root}, nil
 }
 
+// Location returns a text without credentials that is equal for equal arguments of Open, however they are spelled.
+func Location(location string, environ []string) string {
+	if dir, ok := Directory(location); ok {
+		if absolute, err := filepath.Abs(dir); err == nil {
+			dir = absolute
+		}
+		return "file://" + dir
+	}
+	location = strings.TrimRight(location, "/")
+	if endpoint, err := url.Parse(parseEnviron(environ)["AWS_ENDPOINT_URL"]); err == nil && endpoint.Host != "" {
+		return location + " at " + strings.ToLower(endpoint.Host)
+	}
+	return location
+}
+
+func parseEnviron(environ []string) map[string]string {
+	env := map[string]string{}
+	for _, pair := range environ {
+		name, value, _ := strings.Cut(pair, "=")
+		env[name] = value
+	}
+	return env
+}
+
 // Directory returns the directory that location names, if it names one. The text after file:// is a literal path,
 // which may be relative.
 func Directory(location string) (dir string, ok bool) {
@@ -67,6 +102,29 @@ func Directory(location string) (dir string, ok bool) {
 		return "", false
 	}
 	return filepath.Clean(dir), true
+}
+
+// Reason describes the error of a Store in a few words. Unlike the error, it names no account, host or bucket.
+func Reason(err error) string {
+	response, _ := errors.AsType[minio.ErrorResponse](err)
+	switch status := response.StatusCode; {
+	case errors.Is(err, fs.ErrPermission), status == http.StatusForbidden, status == http.StatusUnauthorized:
+		return "access was denied"
+	case response.Code == minio.NoSuchBucket:
+		return "the bucket does not exist"
+	case status != 0:
+		return fmt.Sprintf("it responded with status %d", status)
+	default:
+		return "it is unreachable"
+	}
+}
+
+// checkContent returns the error of Replace for the result of reading the object.
+func checkContent(data, want []byte, err error) error {
+	if errors.Is(err, fs.ErrNotExist) || err == nil && !bytes.Equal(data, want) {
+		return ErrChanged
+	}
+	return err
 }
 
 // opaque returns err without its chain if callers would mistake it for a missing or short object.

@@ -9,6 +9,8 @@ import (
 	"maps"
 	"path/filepath"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/felixlog/felix/internal/objectstore"
@@ -91,6 +93,11 @@ func checkStore(t *testing.T, s objectstore.Store) {
 		t.Fatalf("Get after a rejected upload = %q, %v", got, err)
 	}
 
+	expect(t, s.Replace(ctx, "ab/missing", nil, []byte("y")), objectstore.ErrChanged)
+	expect(t, s.Replace(ctx, "ab/other", []byte("y"), []byte("z")), objectstore.ErrChanged)
+	expect(t, s.Replace(ctx, "ab/other", []byte("x"), []byte("y")), nil)
+	expect(t, s.Replace(ctx, "ab/other", []byte("y"), []byte("x")), nil)
+
 	canceled, cancel := context.WithCancel(ctx)
 	cancel()
 	_, err := s.List(canceled, "a/")
@@ -118,6 +125,26 @@ func TestOpenRejectsLocationsWithoutQuotingThem(t *testing.T) {
 	for _, location := range []string{"", "file://", "s3://", "s3://key:secret@bucket/p", "ftp://key:secret@host"} {
 		if _, err := objectstore.Open(location, nil); err == nil || strings.Contains(err.Error(), "secret") {
 			t.Errorf("Open(%q): %v", location, err)
+		}
+	}
+}
+
+func TestOneOfManyConcurrentReplacementsSucceeds(t *testing.T) {
+	s := open(t, t.TempDir())
+	for round := range 20 {
+		old := []byte{byte(round)}
+		expect(t, s.Put(t.Context(), "claim", old), nil)
+		var wins atomic.Int32
+		var wg sync.WaitGroup
+		for i := range 4 {
+			wg.Go(func() {
+				if s.Replace(t.Context(), "claim", old, []byte{byte(i), 0}) == nil {
+					wins.Add(1)
+				}
+			})
+		}
+		if wg.Wait(); wins.Load() != 1 {
+			t.Fatalf("%d calls have succeeded", wins.Load())
 		}
 	}
 }

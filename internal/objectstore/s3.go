@@ -29,11 +29,7 @@ type bucket struct {
 }
 
 func openS3(location string, environ []string) (Store, error) {
-	env := map[string]string{}
-	for _, pair := range environ {
-		name, value, _ := strings.Cut(pair, "=")
-		env[name] = value
-	}
+	env := parseEnviron(environ)
 	u, err := url.Parse(cmp.Or(env["AWS_ENDPOINT_URL"], "https://s3.amazonaws.com"))
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || strings.Trim(u.Path, "/") != "" {
 		return nil, errors.New("AWS_ENDPOINT_URL must have the form http(s)://host:port")
@@ -63,6 +59,42 @@ func (b *bucket) Put(ctx context.Context, name string, data []byte) error {
 	_, err := b.client.PutObject(ctx, b.name, b.prefix+name, bytes.NewReader(data), int64(len(data)),
 		minio.PutObjectOptions{SendContentMd5: true, DisableMultipart: true})
 	return opaque(err)
+}
+
+// Replace implements Store, with If-Match. In a bucket with versioning, it tries to delete the replaced version, because
+// some services slow down or fail when one object has many thousands.
+func (b *bucket) Replace(ctx context.Context, name string, old, data []byte) error {
+	header, err := b.expect(ctx, name, old)
+	if err != nil {
+		return err
+	}
+	opts := minio.PutObjectOptions{SendContentMd5: true, DisableMultipart: true}
+	opts.SetMatchETag(strings.Trim(header.Get("ETag"), `"`))
+	_, err = b.client.PutObject(ctx, b.name, b.prefix+name, bytes.NewReader(data), int64(len(data)), opts)
+	switch minio.ToErrorResponse(err).StatusCode {
+	case http.StatusConflict:
+		return ErrChanged
+	case http.StatusPreconditionFailed, http.StatusNotImplemented, http.StatusBadRequest:
+		// If the content is still the same, the service does not understand the condition.
+		if _, err = b.expect(ctx, name, old); err == nil {
+			err = b.Put(ctx, name, data)
+		}
+	}
+	if version := header.Get("X-Amz-Version-Id"); err == nil && version != "" && version != "null" {
+		_ = b.client.RemoveObject(ctx, b.name, b.prefix+name, minio.RemoveObjectOptions{VersionID: version})
+	}
+	return opaque(err)
+}
+
+// expect returns the headers of an object, or ErrChanged unless it holds want.
+func (b *bucket) expect(ctx context.Context, name string, want []byte) (http.Header, error) {
+	var data []byte
+	body, size, header, err := b.get(ctx, name, "")
+	if err == nil {
+		defer func() { _ = body.Close() }()
+		data, err = readObject(body, size)
+	}
+	return header, checkContent(data, want, err)
 }
 
 // Upload implements Store.

@@ -143,3 +143,44 @@ func TestSizeFailsIfTheServiceCannotSendTheData(t *testing.T) {
 	_, err := s.Size(t.Context(), "x")
 	expectFailure(t, err)
 }
+
+func TestReplaceIsConditionalUnlessTheServiceRejectsThat(t *testing.T) {
+	for name, c := range map[string]struct {
+		status    int
+		overtaken bool // another writer is first
+		want      error
+	}{
+		"supported":       {http.StatusOK, false, nil},
+		"overtaken":       {http.StatusPreconditionFailed, true, objectstore.ErrChanged},
+		"not implemented": {http.StatusNotImplemented, false, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var conditional, deletedVersion, overtaken atomic.Bool
+			serve := fakeS3(t)
+			s := openS3(t, func(w http.ResponseWriter, r *http.Request) {
+				w.Header().Set("ETag", `"tag"`)
+				w.Header().Set("X-Amz-Version-Id", "v1")
+				switch isConditional := r.Header.Get("If-Match") == `"tag"`; {
+				case r.Method == http.MethodDelete:
+					deletedVersion.Store(r.FormValue("versionId") == "v1")
+					w.WriteHeader(http.StatusNoContent)
+				case overtaken.Load():
+					http.ServeContent(w, r, "", time.Unix(1e9, 0), strings.NewReader("other"))
+				case isConditional && c.status != http.StatusOK:
+					conditional.Store(true)
+					overtaken.Store(c.overtaken)
+					writeError(w, c.status, "Rejected")
+				default:
+					conditional.CompareAndSwap(false, isConditional)
+					serve(w, r)
+				}
+			})
+			expect(t, s.Put(t.Context(), "x", []byte("old")), nil)
+			expect(t, s.Replace(t.Context(), "x", []byte("old"), []byte("new")), c.want)
+			got, _ := s.Get(t.Context(), "x")
+			if replaced := c.want == nil; !conditional.Load() || deletedVersion.Load() != replaced || replaced != (string(got) == "new") {
+				t.Errorf("got %q; conditional: %v, version deleted: %v", got, conditional.Load(), deletedVersion.Load())
+			}
+		})
+	}
+}

@@ -20,7 +20,7 @@ type Op string
 
 // The kinds of request.
 const (
-	OpPut    Op = "put" // Put and Upload
+	OpPut    Op = "put" // Put, Replace and Upload
 	OpGet    Op = "get" // Get and ReadAt
 	OpSize   Op = "size"
 	OpList   Op = "list" // the name is the directory
@@ -133,6 +133,17 @@ func (m *Memory) lookupLocked(name string) ([]byte, error) {
 // Put implements objectstore.Store.
 func (m *Memory) Put(ctx context.Context, name string, data []byte) error {
 	return m.Upload(ctx, name, bytes.NewReader(data), int64(len(data)), md5.Sum(data))
+}
+
+// Replace implements objectstore.Store.
+func (m *Memory) Replace(ctx context.Context, name string, old, data []byte) error {
+	return m.request(ctx, OpPut, name, func() error {
+		if current, ok := m.objects[name]; !ok || !bytes.Equal(current, old) {
+			return objectstore.ErrChanged
+		}
+		m.objects[name] = bytes.Clone(data)
+		return nil
+	})
 }
 
 // Upload implements objectstore.Store.
