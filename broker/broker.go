@@ -42,6 +42,8 @@ type Broker struct {
 	retention   *retentionWatcher
 	tier        *tier.Service
 
+	recordCommitsAfter atomic.Int64 // Unix ns; see AdmitCommit
+
 	applyMu  sync.Mutex
 	applied  atomic.Pointer[metadata.Image] // written under applyMu
 	deleted  []*metadata.Topic              // guarded by applyMu; awaiting removeDeleted

@@ -152,6 +152,7 @@ func (c *testCluster) start(b ids.BrokerID) {
 		o.Cluster = &ClusterOptions{
 			Peers: peers, Lease: n, LeaseDuration: testLease, DiskStalled: watchdog.Stalled, OnHung: func(bool) {},
 			OnSuspects: func(s []ids.BrokerID) { n.suspects.Store(&s) },
+			Sync:       func(context.Context) error { return nil },
 			ConfirmCleanup: func(context.Context, time.Time) error {
 				if !n.Valid() {
 					return controller.ErrNotController

@@ -36,8 +36,9 @@ type ClusterOptions struct {
 	Peers         *peer.Transport
 	Lease         Lease
 	LeaseDuration time.Duration
-	// ConfirmCleanup returns nil once Metadata.Image has every change that was acknowledged before the call, provided
-	// that the cluster's time has reached now.
+	// Sync returns nil once Metadata.Image has every change that was acknowledged before the call.
+	Sync func(ctx context.Context) error
+	// ConfirmCleanup is like Sync, but also fails unless the cluster's time has reached now.
 	ConfirmCleanup func(ctx context.Context, now time.Time) error
 	// OnSuspects receives the unreachable brokers whenever they change. It must not block.
 	OnSuspects                 func([]ids.BrokerID)

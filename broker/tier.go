@@ -8,6 +8,7 @@ import (
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/tier"
 )
@@ -15,6 +16,12 @@ import (
 // storeCheckWait limits how long Start waits for the first check of the object store. A topic can be tiered only after
 // that check, and scripts create one as soon as the node is ready.
 const storeCheckWait = 2 * time.Second
+
+// A commit waits for the controller for recordCommitsTimeout at most. After a failure, none does for recordCommitsPause.
+const (
+	recordCommitsTimeout = time.Second
+	recordCommitsPause   = 30 * time.Second
+)
 
 // DownloadPending is the error of a read with Reader.NoWait whose records are being downloaded.
 type DownloadPending = replica.DownloadPending
@@ -32,6 +39,14 @@ func newTierService(b *Broker) *tier.Service {
 				return term
 			}
 			return nil
+		},
+		Sync: func(ctx context.Context) error {
+			if o.Cluster == nil {
+				return nil
+			}
+			ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
+			defer cancel()
+			return o.Cluster.Sync(ctx)
 		},
 		Confirm: func(ctx context.Context, now time.Time) error { return b.confirmMetadata(ctx, now, confirmTimeout) },
 		FS:      o.Shared.FS, DiskFull: o.Shared.Reserve.Full, Pool: o.Shared.Pool,
@@ -53,6 +68,26 @@ func (b *Broker) awaitStoreCheck(ctx context.Context) {
 	case <-b.tier.Checked():
 	case <-ctx.Done():
 	}
+}
+
+// AdmitCommit fails if t is tiered. Otherwise it records that t has native commits, so that it cannot be tiered later.
+// Only a topic's first commit waits for the controller, and it succeeds without one.
+func (b *Broker) AdmitCommit(ctx context.Context, t *metadata.Topic) error {
+	switch {
+	case t.Tiered():
+		return metadata.ErrCommitToTieredTopic
+	case t.HasCommits || b.Image().MetadataVersion() < metadata.MetadataV2:
+		return nil
+	case b.opts.Now().UnixNano() < b.recordCommitsAfter.Load():
+		return nil // a later commit tries again
+	}
+	ctx, cancel := context.WithTimeout(ctx, recordCommitsTimeout)
+	defer cancel()
+	res, err := b.opts.Metadata.Propose(ctx, metadata.RecordCommits{Topic: t.ID})
+	if err != nil {
+		b.recordCommitsAfter.Store(b.opts.Now().Add(recordCommitsPause).UnixNano())
+	}
+	return res.Err
 }
 
 // Download prepares a read at offset from, without waiting. It returns nil if that read need not wait for the object

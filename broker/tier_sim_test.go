@@ -9,11 +9,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/objectstore/storetest"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
@@ -31,6 +33,7 @@ const (
 	failAllPower tierFault = "power failure"
 	pauseNode    tierFault = "pause" // the step continues after another leader has finished the work
 	failStep     tierFault = "error"
+	takeSnapshot tierFault = "snapshot" // of all nodes; the step then continues
 )
 
 var errInjected = errors.New("injected failure")
@@ -40,13 +43,19 @@ var errInjected = errors.New("injected failure")
 type tierSim struct {
 	*testCluster
 	store   *storetest.Memory
-	checker *tier.Service
+	checker atomic.Pointer[tier.Service] // the steps begin when it is set
 	rnd     *rand.Rand
 	fault   tierFault
 	faultAt int64
 	steps   atomic.Int64
 	hit     chan *tierProcess
 	resume  chan struct{}
+
+	history string // distinguishes this cluster's records from those of its copies
+	// onSnapshot receives a copy of the cluster that has not started.
+	onSnapshot  func(*tierSim)
+	clockOffset atomic.Int64 // added to the cluster's time
+	isCopy      atomic.Bool  // any change of the store fails the test
 
 	faultySteps int64 // the steps before the final check, in a run without a fault
 
@@ -66,7 +75,9 @@ type tierProcess struct {
 
 // Propose implements Metadata.
 func (p *tierProcess) Propose(ctx context.Context, cmd metadata.Command) (res metadata.Result, _ error) {
-	if _, ok := cmd.(metadata.UpdateTier); !ok {
+	switch cmd.(type) {
+	case metadata.UpdateTier, metadata.ClaimTierStore:
+	default:
 		return p.testCluster.Propose(ctx, cmd)
 	}
 	err := p.around(func() (err error) {
@@ -88,13 +99,16 @@ func (p *tierProcess) step() error {
 	if p.dead.Load() {
 		return errInjected
 	}
+	if s.checker.Load() == nil {
+		return nil
+	}
 	s.checkNothingIsLost()
 	if s.steps.Add(1) != s.faultAt {
 		return nil
 	}
 	p.dead.Store(s.fault == killNode || s.fault == failAllPower)
 	s.hit <- p
-	if s.fault == pauseNode {
+	if s.fault == pauseNode || s.fault == takeSnapshot {
 		<-s.resume
 		return nil
 	}
@@ -114,12 +128,25 @@ func newTierSim(c *testCluster, fault tierFault, faultAt int64) *tierSim {
 		faultAt: faultAt, hit: make(chan *tierProcess, 1), resume: make(chan struct{}),
 		processes: map[ids.BrokerID]*tierProcess{}, values: []string{"0"},
 	}
+	s.hookNodes()
+	s.shareStore()
+	return s
+}
+
+// hookNodes makes each request and commit of the nodes a step, from their next start on.
+func (s *tierSim) hookNodes() {
+	c := s.testCluster
 	c.configureBroker = func(o *Options) {
 		p := &tierProcess{testCluster: c, sim: s, self: o.Self}
 		o.Metadata, o.Logger = p, zap.NewNop()
+		o.ClusterNow = func() time.Time { return time.Now().Add(time.Duration(s.clockOffset.Load())) }
 		store := s.store.View()
-		store.SetHook(func(_ context.Context, _ storetest.Op, name string, do func() error) error {
-			if strings.Contains(name, "/store/") {
+		store.SetHook(func(_ context.Context, op storetest.Op, name string, do func() error) error {
+			changes := op == storetest.OpPut || op == storetest.OpDelete
+			if changes && s.isCopy.Load() {
+				s.t.Errorf("a copy has sent the request %s %s", op, name)
+			}
+			if !changes && strings.Contains(name, "/store/") {
 				return do()
 			}
 			return p.around(do)
@@ -129,6 +156,11 @@ func newTierSim(c *testCluster, fault tierFault, faultAt int64) *tierSim {
 		defer s.mu.Unlock()
 		s.processes[o.Self] = p
 	}
+}
+
+// shareStore restarts the nodes with the store, and starts the checker.
+func (s *tierSim) shareStore() {
+	c := s.testCluster
 	for b := ids.BrokerID(1); b <= 3; b++ {
 		c.nodes[b].stop()
 		s.startNode(b)
@@ -136,18 +168,25 @@ func newTierSim(c *testCluster, fault tierFault, faultAt int64) *tierSim {
 	c.update(func(b *metadata.Builder) { b.SetMetadataVersion(metadata.MetadataV2) })
 	c.await("a shared store", func() bool {
 		nodes := c.Image().Tiering().Nodes
-		return nodes[1] != "" && nodes[1] == nodes[2] && nodes[1] == nodes[3]
+		return nodes[1].ID != "" && nodes[1] == nodes[2] && nodes[1] == nodes[3]
 	})
-	s.checker = tier.New(tier.Options{
-		Config: tier.Config{Store: s.store}, Self: 99, Metadata: readOnlyMetadata{c}, Logger: zap.NewNop(), Now: time.Now,
+	readOnly := s.store.View()
+	readOnly.SetHook(func(_ context.Context, op storetest.Op, _ string, do func() error) error {
+		if op == storetest.OpPut {
+			return errInjected
+		}
+		return do()
+	})
+	checker := tier.New(tier.Options{
+		Config: tier.Config{Store: readOnly}, Self: 99, Metadata: readOnlyMetadata{c}, Logger: zap.NewNop(), Now: time.Now,
 		Confirm: func(context.Context, time.Time) error { return nil }, Memory: budget.New(1 << 20),
-		DiskFull: func() bool { return false },
+		DiskFull: func() bool { return false }, Sync: func(context.Context) error { return nil },
 	})
 	var running sync.WaitGroup
-	running.Go(func() { s.checker.Run(c.t.Context()) })
+	running.Go(func() { checker.Run(c.t.Context()) })
 	c.t.Cleanup(running.Wait)
-	<-s.checker.Checked()
-	return s
+	<-checker.Checked()
+	s.checker.Store(checker)
 }
 
 func (s *tierSim) startNode(b ids.BrokerID) {
@@ -169,9 +208,12 @@ func (s *tierSim) checkNothingIsLost() {
 		}
 	}
 	s.mu.Unlock()
-	report, err := s.checker.Check(context.Background(), s.id, false)
+	report, err := s.checker.Load().Check(context.Background(), s.id, false)
 	if !s.Image().TopicByID(s.id.Topic).Tiered() {
 		return
+	}
+	if s.Image().Tiering().ForeignStoreID != "" {
+		s.t.Errorf("step %d: the cluster takes itself for a copy", s.steps.Load())
 	}
 	if err != nil || len(report.Damage) > 0 || localStart > report.End {
 		s.t.Errorf("step %d: a replica starts at %d, and the store has %+v, %v", s.steps.Load(), localStart, report, err)
@@ -191,7 +233,7 @@ func (s *tierSim) setConfigs(configs ...string) {
 func (s *tierSim) writeLarge(n int) {
 	for n > 0 {
 		node, shard := s.leader()
-		value := fmt.Sprint(len(s.values), " ") + strings.Repeat("x", 300<<10)
+		value := fmt.Sprint(len(s.values), " ", s.history) + strings.Repeat("x", 300<<10)
 		if err := (<-node.publish(s.t, shard, OnCommit, value)).Err; !Holdable(err) {
 			s.must(err)
 			s.values, n = append(s.values, value), n-1
@@ -221,6 +263,21 @@ func (s *tierSim) crash(b ids.BrokerID, powerFailed bool) {
 	n.disk = vfstest.NewFault(n.mem)
 }
 
+func (s *tierSim) crashAll(powerFailed bool) {
+	for b := ids.BrokerID(1); b <= 3; b++ {
+		s.crash(b, powerFailed)
+	}
+	for b := ids.BrokerID(1); b <= 3; b++ {
+		s.nodes[b].stop()
+	}
+}
+
+func (s *tierSim) startAll() {
+	for b := ids.BrokerID(1); b <= 3; b++ {
+		s.startNode(b)
+	}
+}
+
 // settle waits until done holds, and injects the fault if its step is reached meanwhile.
 func (s *tierSim) settle(what string, done func() bool) {
 	s.t.Helper()
@@ -243,15 +300,13 @@ func (s *tierSim) settle(what string, done func() bool) {
 		time.Sleep(time.Duration(s.rnd.IntN(3000)) * time.Millisecond)
 		s.startNode(p.self)
 	case s.fault == failAllPower:
-		for b := ids.BrokerID(1); b <= 3; b++ {
-			s.crash(b, true)
-		}
-		for b := ids.BrokerID(1); b <= 3; b++ {
-			s.nodes[b].stop()
-		}
-		for b := ids.BrokerID(1); b <= 3; b++ {
-			s.startNode(b)
-		}
+		s.crashAll(true)
+		s.startAll()
+	case s.fault == takeSnapshot:
+		synctest.Wait()
+		snapshot := s.snapshot()
+		close(s.resume)
+		s.onSnapshot(snapshot)
 	case s.fault == pauseNode:
 		s.failOver(p.self)
 		time.Sleep(3 * time.Second)
@@ -313,14 +368,7 @@ func (s *tierSim) countObjects() (n int64) {
 	return n
 }
 
-func (s *tierSim) run() {
-	s.setConfigs("segment.bytes=1048576", "retention.ms=-1")
-	s.await("the config", func() bool { return s.nodes[3].b.AppliedVersion() == s.Image().Version() })
-	s.writeLarge(10) // the segments end at 4, 7 and 10
-	s.setConfigs("remote.storage.enable=true", "local.retention.bytes=1")
-	s.settle("the uploads", s.holds(0, 10, 3))
-	s.checkRecords(0)
-
+func (s *tierSim) deleteRecords(before ids.Offset) {
 	var deleted atomic.Bool
 	var deleting sync.WaitGroup
 	deleting.Go(func() {
@@ -332,21 +380,40 @@ func (s *tierSim) run() {
 				continue
 			}
 			if shard := b.ShardIfOpen(b.Image().TopicByID(s.id.Topic), 0); shard != nil {
-				_, err := shard.DeleteRecords(s.t.Context(), 5)
+				_, err := shard.DeleteRecords(s.t.Context(), before)
 				deleted.Store(err == nil)
 			}
 		}
 	})
 	s.t.Cleanup(deleting.Wait)
 	s.settle("DeleteRecords", deleted.Load)
+}
+
+// runFaultySteps uploads ten records, and deletes the first seven.
+func (s *tierSim) runFaultySteps() {
+	s.setConfigs("segment.bytes=1048576", "retention.ms=-1")
+	s.await("the config", func() bool { return s.nodes[3].b.AppliedVersion() == s.Image().Version() })
+	s.writeLarge(10) // the segments end at 4, 7 and 10
+	s.setConfigs("remote.storage.enable=true", "local.retention.bytes=1")
+	s.settle("the uploads", s.holds(0, 10, 3))
+	s.checkRecords(0)
+
+	s.deleteRecords(5)
 	s.settle("the deletion", s.holds(5, 10, 2))
 	s.setConfigs("retention.bytes=1000000")
 	s.settle("retention", s.holds(7, 10, 1))
 	s.checkRecords(7)
 
-	// A new term begins with an audit, which leaves one object and the manifest.
+	queuedAt := time.Now()
+	s.settle("the queued deletions", func() bool { return time.Since(queuedAt) > 7*time.Second })
 	s.faultySteps = s.steps.Add(s.faultAt) // no fault follows
 	s.settle("the last fault", func() bool { return true })
+}
+
+func (s *tierSim) run() {
+	s.runFaultySteps()
+	// A new term begins with an audit. A week later, that leaves one object and the manifest.
+	s.clockOffset.Store(int64(8 * 24 * time.Hour))
 	leader := s.partition().Leader
 	s.nodes[leader].stop()
 	s.startNode(leader)
@@ -377,4 +444,51 @@ func TestSimTieredStorageSurvivesAFaultAtEachStep(t *testing.T) {
 			t.Run(fmt.Sprint(fault, "/", step), func(t *testing.T) { run(t, fault, step) })
 		}
 	}
+}
+
+func TestSimTieringCanBeSwitchedOffAtEachStepOfAnUpload(t *testing.T) {
+	for step := int64(1); step <= 24; step++ {
+		runCluster(t, log.SyncNone, quorumStream, func(_ *testing.T, c *testCluster) {
+			s := newTierSim(c, pauseNode, step)
+			s.setConfigs("segment.bytes=1048576", "remote.storage.enable=true", "remote.log.delete.on.disable=true")
+			s.writeLarge(7)
+			<-s.hit
+			s.setConfigs("remote.storage.enable=false")
+			close(s.resume)
+			time.Sleep(3 * time.Second)
+			s.checkRecords(0)
+		})
+	}
+}
+
+func TestSimReadableRecordsAreNeverGivenUp(t *testing.T) {
+	runCluster(t, log.SyncNone, quorumStream, func(t *testing.T, c *testCluster) {
+		s := newTierSim(c, "", 0)
+		s.setConfigs("segment.bytes=1048576", "remote.storage.enable=true", "local.retention.bytes=1")
+		s.await("the config", func() bool { return s.nodes[3].b.AppliedVersion() == s.Image().Version() })
+		s.writeLarge(10)
+		s.settle("the uploads", s.holds(0, 10, 3))
+		s.checker.Store(nil)
+		objects := s.store.Objects()
+		for name := range objects {
+			if strings.Contains(name, "/00000000000000000004-") && strings.HasSuffix(name, ".records") {
+				s.store.Set(name, nil)
+			}
+		}
+		reject := func(r tier.Range) {
+			if err := s.nodes[1].b.Tier().AcceptLoss(t.Context(), s.id, r); errcode.Of(err) != errcode.PolicyViolation {
+				t.Errorf("giving up %v returned %v", r, err)
+			}
+		}
+		for _, r := range []tier.Range{{Start: 0, End: 4}, {Start: 3, End: 7}, {Start: 4, End: 8}, {Start: 5, End: 6}, {Start: 10, End: 11}} {
+			reject(r)
+		}
+		for name, data := range objects {
+			if strings.HasSuffix(name, ".records") {
+				s.store.Set(name, data)
+			}
+		}
+		reject(tier.Range{Start: 4, End: 7})
+		s.checkRecords(0)
+	})
 }

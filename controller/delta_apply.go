@@ -182,6 +182,7 @@ func (a *deltaApplier) topic(t *metadatapb.Topic) *metadata.Topic {
 		Partitions:        convert(t.Partitions, a.partition),
 		Mirror:            a.mirroredTopic(t),
 		TierGeneration:    t.TierGeneration,
+		HasCommits:        t.HasCommits,
 	}
 }
 

@@ -213,6 +213,10 @@ func executeFleet(b *metadata.Builder, position uint64, cmd metadata.Command) (r
 		res.Err = abandonShard(b, c)
 	case metadata.ReportTierStore:
 		res.Err = reportTierStore(b, c)
+	case metadata.ClaimTierStore:
+		res.Err = claimTierStore(b, &c)
+	case metadata.RecordCommits:
+		res.Err = recordCommits(b, c)
 	case metadata.UpdateTier:
 		res.Err = updateTier(b, &c)
 	case metadata.FinishTierDeletion:

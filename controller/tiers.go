@@ -66,6 +66,9 @@ func checkTierable(m *metadata.Image, t *metadata.Topic) error {
 	case !t.Durable:
 		return errcode.New(errcode.InvalidConfig,
 			"an in-memory stream cannot use tiered storage: create it with durable set to true")
+	case t.HasCommits:
+		return errcode.New(errcode.InvalidConfig, "the topic has native commits, which a tiered topic rejects: "+
+			"limit its size with retention instead")
 	case len(m.Tiering().Deletions) >= metadata.MaxTierDeletions:
 		return errcode.Newf(errcode.InvalidConfig, "the objects of %d topics have yet to be deleted: "+
 			"check that the nodes can delete from the object store, and try again", len(m.Tiering().Deletions))
@@ -77,15 +80,21 @@ func checkTierable(m *metadata.Image, t *metadata.Topic) error {
 func checkSharedStore(m *metadata.Image) error {
 	tiering := m.Tiering()
 	store := tiering.StoreID
+	for _, n := range m.Nodes() {
+		if failure := tiering.Nodes[n.Broker].Failure; n.Live && failure != "" {
+			return errcode.Newf(errcode.InvalidConfig, "node %s cannot use its object store: %s; "+
+				"felixctl cluster status and the node's log have the details", n.ID, failure)
+		}
+	}
 	var first ids.NodeID // the first live broker that has a store
 	for _, n := range m.Nodes() {
-		if id := tiering.Nodes[n.Broker]; n.Live && id != "" {
+		if id := tiering.Nodes[n.Broker].ID; n.Live && id != "" {
 			store, first = cmp.Or(store, id), n.ID
 			break
 		}
 	}
-	missing := liveBrokerNames(m, func(b ids.BrokerID) bool { return tiering.Nodes[b] == "" })
-	different := liveBrokerNames(m, func(b ids.BrokerID) bool { return tiering.Nodes[b] != store })
+	missing := liveBrokerNames(m, func(b ids.BrokerID) bool { return tiering.Nodes[b].ID == "" })
+	different := liveBrokerNames(m, func(b ids.BrokerID) bool { return tiering.Nodes[b].ID != store })
 	switch {
 	case first == "":
 		return errcode.New(errcode.InvalidConfig,
@@ -99,6 +108,10 @@ func checkSharedStore(m *metadata.Image) error {
 	case different != "":
 		return errcode.Newf(errcode.InvalidConfig, "these nodes see a different object store than node %s: %s; %s",
 			first, different, sameStoreRemedy)
+	}
+	if m.CheckStoreLocations(store) != nil {
+		// The locations are not named, because the user may be a tenant.
+		return errcode.New(errcode.InvalidConfig, "the nodes have different URLs for the object store; "+sameStoreRemedy)
 	}
 	return nil
 }
@@ -138,7 +151,7 @@ func checkDefaultsForTiering(m *metadata.Image, defaults map[string]string) erro
 // isRecorded reports whether c would leave m unchanged.
 func isRecorded(m *metadata.Image, c metadata.ReportTierStore) bool {
 	store, reported := m.Tiering().Nodes[c.Broker]
-	return reported && store == c.StoreID
+	return reported && store == c.Store
 }
 
 func reportTierStore(b *metadata.Builder, c metadata.ReportTierStore) error {
@@ -149,13 +162,14 @@ func reportTierStore(b *metadata.Builder, c metadata.ReportTierStore) error {
 	if n, ok := m.Node(c.Broker); !ok || n.Removed {
 		return errcode.Newf(errcode.ResourceNotFound, "broker %d does not exist", c.Broker)
 	}
-	if len(c.StoreID) > metadata.MaxTierNameLength {
-		return errcode.Newf(errcode.InvalidRequest, "the store ID exceeds %d bytes", metadata.MaxTierNameLength)
+	longestName := max(len(c.Store.ID), len(c.Store.Failure))
+	if longestName > metadata.MaxTierNameLength || len(c.Store.Location) > metadata.MaxTierLocationLength {
+		return errcode.New(errcode.InvalidRequest, "the description of the store is too long")
 	}
 	next := *m.Tiering()
-	next.Nodes = map[ids.BrokerID]string{}
+	next.Nodes = map[ids.BrokerID]metadata.TierStore{}
 	maps.Copy(next.Nodes, m.Tiering().Nodes)
-	next.Nodes[c.Broker] = c.StoreID
+	next.Nodes[c.Broker] = c.Store
 	b.SetTiering(next)
 	return nil
 }
@@ -196,13 +210,13 @@ func updateTier(b *metadata.Builder, c *metadata.UpdateTier) error {
 		return err
 	}
 	// An update without a new manifest needs no store, so the log start offset can rise while the store is down.
-	if next.Manifest != "" && next.Manifest != current.Manifest {
-		if err := claimStore(b, c.Leader, c.StoreID); err != nil {
-			return err
-		}
+	hasNewManifest := next.Manifest != "" && next.Manifest != current.Manifest
+	if store := b.Current().Tiering().StoreID; hasNewManifest && (store == "" || c.StoreID != store) {
+		// Replicas delete the records that a manifest lists, so a store that only the leader can read would lose them.
+		return metadata.Conflictf(metadata.ConflictTierStore, "the manifest is not in the cluster's object store")
 	}
 	// The assignment keeps its version, so that this does not invalidate a concurrent AlterPartitions.
-	next.Epochs = slices.Clone(next.Epochs)
+	next.Epochs, next.Takeovers = slices.Clone(next.Epochs), slices.Clone(next.Takeovers)
 	p.Tier = &next
 	e.set(t, int(c.Shard.Partition), p)
 	e.flush()
@@ -230,33 +244,79 @@ func checkTier(current, next *metadata.Tier) error {
 	return nil
 }
 
-// claimStore checks that a new manifest is in the cluster's object store. The first manifest selects that store.
-// Replicas delete the records that a manifest lists, so a store that only the leader can read would lose them.
-func claimStore(b *metadata.Builder, leader ids.BrokerID, store string) error {
-	next := *b.Current().Tiering()
+func claimTierStore(b *metadata.Builder, c *metadata.ClaimTierStore) error {
+	m := b.Current()
+	if err := requireTiering(m); err != nil {
+		return err
+	}
+	if err := checkClaimedStore(m, c.Broker, c.StoreID); err != nil {
+		return err
+	}
+	next := *m.Tiering()
+	verdict := next.CompareClaim(c.Found)
+	isCopy := verdict == metadata.ClaimForeign || next.ForeignStoreID == c.StoreID
+	takeover := next.Claim.Takeover
 	switch {
-	case store == "":
-		return metadata.Conflictf(metadata.ConflictTierStore, "a new manifest requires the ID of its object store")
-	case store == next.StoreID:
+	case c.TakeOver && (isCopy || verdict == metadata.ClaimOutdated):
+		// The number must be new to both histories, because it tells their objects apart.
+		takeover = max(takeover, c.Found.Takeover) + 1
+	case isCopy:
+		// This is permanent. Otherwise the copy could become the owner when the store goes back in time.
+		next.ForeignStoreID = c.StoreID
+		b.SetTiering(next)
 		return nil
-	case next.StoreID != "":
-		return metadata.Conflictf(metadata.ConflictTierStore, "the cluster's records are in object store %s, "+
-			"but broker %d uses %.128s: %s", next.StoreID, leader, store, sameStoreRemedy)
-	case store != next.Nodes[leader]:
-		return metadata.Conflictf(metadata.ConflictTierStore, "broker %d has not reported object store %.128s",
-			leader, store)
+	case next.StoreID == "" && (len(next.Deletions) > 0 || hasTieredTopic(m)):
+		// This is the first claim. Nothing refers to the store yet, so it may hold an outdated claim or none.
+	case next.StoreID == "" || c.Found != next.Claim:
+		// A claim must reach the store before the next is made. The store could otherwise hold any earlier one.
+		return nil
 	}
-	others := liveBrokerNames(b.Current(), func(broker ids.BrokerID) bool {
-		id, reported := next.Nodes[broker]
-		return reported && id != store
-	})
-	if others != "" {
-		return metadata.Conflictf(metadata.ConflictTierStore,
-			"these nodes do not see the object store of broker %d: %s; %s", leader, others, sameStoreRemedy)
+	next.StoreID, next.ForeignStoreID, next.PreviousClaim = c.StoreID, "", c.Found
+	next.Claim = metadata.Claim{
+		Takeover: takeover, Count: max(next.Claim.Count, c.Found.Count) + 1, Token: c.Token, AtMs: c.AtMs,
+		Released: c.Released,
 	}
-	next.StoreID = store
 	b.SetTiering(next)
 	return nil
+}
+
+// checkClaimedStore checks that store is the cluster's object store, or may become that.
+func checkClaimedStore(m *metadata.Image, broker ids.BrokerID, store string) error {
+	tiering := m.Tiering()
+	switch {
+	case store == "" || store != tiering.Nodes[broker].ID:
+		return metadata.Conflictf(metadata.ConflictTierStore, "broker %d has not reported object store %.128s",
+			broker, store)
+	case tiering.StoreID != "" && store != tiering.StoreID:
+		return metadata.Conflictf(metadata.ConflictTierStore, "the cluster's records are in object store %s, "+
+			"but broker %d uses %s: %s", tiering.StoreID, broker, store, sameStoreRemedy)
+	case tiering.StoreID == "":
+		others := liveBrokerNames(m, func(b ids.BrokerID) bool {
+			other, reported := tiering.Nodes[b]
+			return reported && other.ID != store
+		})
+		if others != "" {
+			return metadata.Conflictf(metadata.ConflictTierStore,
+				"these nodes do not see the object store of broker %d: %s; %s", broker, others, sameStoreRemedy)
+		}
+	}
+	return m.CheckStoreLocations(store)
+}
+
+func recordCommits(b *metadata.Builder, c metadata.RecordCommits) error {
+	if err := requireTiering(b.Current()); err != nil {
+		return err
+	}
+	switch t := b.Current().TopicByID(c.Topic); {
+	case t == nil:
+		return errcode.New(errcode.UnknownTopicID, "the topic has been deleted")
+	case t.Tiered():
+		return metadata.ErrCommitToTieredTopic
+	default:
+		next := *t
+		next.HasCommits = true
+		return b.PutTopic(&next)
+	}
 }
 
 func finishTierDeletion(b *metadata.Builder, c metadata.FinishTierDeletion) error {

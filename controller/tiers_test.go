@@ -36,9 +36,20 @@ var (
 
 // newTieredFleet returns four brokers that share the store "s", and a tiered topic with two partitions.
 func newTieredFleet(t *testing.T) testFleet {
+	f := newUnclaimedFleet(t)
+	f.run(errcode.OK, f.claim(metadata.Claim{}))
+	return f
+}
+
+// claim returns the command with which broker 1 reports the claim that it has found.
+func (f testFleet) claim(found metadata.Claim) metadata.ClaimTierStore {
+	return metadata.ClaimTierStore{Broker: 1, StoreID: "s", Found: found, Token: f.image.Version()}
+}
+
+func newUnclaimedFleet(t *testing.T) testFleet {
 	f := newTestFleet(t, 4, "", brokerSet{1, 2, 3}, brokerSet{2, 3, 4})
 	for b := range ids.BrokerID(4) {
-		f.run(errcode.OK, metadata.ReportTierStore{Broker: b + 1, StoreID: "s"})
+		f.run(errcode.OK, metadata.ReportTierStore{Broker: b + 1, Store: metadata.TierStore{ID: "s"}})
 	}
 	f.run(errcode.OK, tieringOn)
 	return f
@@ -53,7 +64,8 @@ func (f testFleet) upload() metadata.UpdateTier {
 		Tier: metadata.Tier{
 			Generation: f.topic().TierGeneration, Version: old.Version + 1, First: 1, Start: 2, End: old.End + 10,
 			Manifest: "m" + strings.Repeat("x", int(old.Version%2)), Objects: 3, Bytes: 4, MaxTimestamp: -1,
-			Epochs: []metadata.EpochStart{{Epoch: 0, Offset: 2}, {Epoch: 1, Offset: 5}},
+			Epochs:    []metadata.EpochStart{{Epoch: 0, Offset: 2}, {Epoch: 1, Offset: 5}},
+			Takeovers: []metadata.TakeoverStart{{Takeover: 1, Offset: 2}},
 		},
 	}
 }
@@ -126,20 +138,83 @@ func TestUpdateTierIsFenced(t *testing.T) {
 	f.run(errcode.OK, cmd)
 }
 
-func TestFirstManifestRequiresASharedStore(t *testing.T) {
+func TestClaimAdvancesOnlyOnceTheStoreHasTheLastOne(t *testing.T) {
 	f := newTieredFleet(t)
-	cmd := f.upload()
+	first := f.image.Tiering().Claim
+	f.run(errcode.OK, f.claim(first))
+	second := f.image.Tiering().Claim
+	for _, found := range []metadata.Claim{first, {}} {
+		f.run(errcode.OK, f.claim(found))
+		if got := f.image.Tiering(); got.Claim != second || got.PreviousClaim != first || got.ForeignStoreID != "" {
+			t.Errorf("after finding %+v: %+v", found, got)
+		}
+	}
+	if first.Count != 1 || second.Count != 2 || first.Token == second.Token {
+		t.Errorf("%+v follows %+v", second, first)
+	}
+}
+
+func TestForeignClaimMakesACopyUntilItTakesOver(t *testing.T) {
+	for _, foreign := range []metadata.Claim{{Count: 1, Token: 99}, {Count: 7}, {Takeover: 3}} {
+		f := newTieredFleet(t)
+		own := f.image.Tiering().Claim
+		f.run(errcode.OK, f.claim(foreign))
+		f.run(errcode.OK, f.claim(own)) // the store has gone back in time
+		if got := f.image.Tiering(); got.ForeignStoreID != "s" || got.Claim != own {
+			t.Errorf("after finding %+v: %+v", foreign, got)
+		}
+		cmd := f.claim(foreign)
+		cmd.TakeOver = true
+		f.run(errcode.OK, cmd)
+		f.run(errcode.OK, f.claim(foreign)) // from a broker that read it before the takeover
+		got := f.image.Tiering()
+		if got.ForeignStoreID != "" || got.Claim.Takeover != foreign.Takeover+1 || got.Claim.Count <= max(foreign.Count, 1) {
+			t.Errorf("after taking over from %+v: %+v", foreign, got)
+		}
+		// The other owner returns before the new claim is written.
+		foreign.Count++
+		if f.run(errcode.OK, f.claim(foreign)); f.image.Tiering().ForeignStoreID != "s" {
+			t.Errorf("after finding %+v: %+v", foreign, f.image.Tiering())
+		}
+	}
+}
+
+func TestNoClaimIsMadeWhileLocationsDiffer(t *testing.T) {
+	f := newTieredFleet(t)
+	f.run(errcode.OK, metadata.ReportTierStore{Broker: 4, Store: metadata.TierStore{ID: "s", Location: "s3://new"}})
+	f.update(nil, 4)
+	f.reject(errcode.PolicyViolation, "node n4 uses s3://new", f.claim(f.image.Tiering().Claim))
+	f.run(errcode.OK, tieringOff)
+	f.reject(errcode.InvalidConfig, "different URLs", tieringOn)
+}
+
+func TestTopicIsEitherTieredOrHasCommits(t *testing.T) {
+	f := newTieredFleet(t)
+	f.reject(errcode.InvalidRequest, "tiered storage", metadata.RecordCommits{Topic: topicID(1)})
+	f.run(errcode.OK, tieringOff)
+	f.run(errcode.OK, metadata.RecordCommits{Topic: topicID(1)})
+	var err error
+	if f.image, err = DecodeSnapshot(EncodeSnapshot(f.image), nil); err != nil {
+		t.Fatal(err)
+	}
+	f.reject(errcode.InvalidConfig, "native commits", tieringOn)
+}
+
+func TestFirstClaimRequiresASharedStore(t *testing.T) {
+	f := newUnclaimedFleet(t)
+	f.reject(errcode.PolicyViolation, "not in the cluster's object store", f.upload())
+	cmd := f.claim(metadata.Claim{})
 	cmd.StoreID = "other"
 	f.reject(errcode.PolicyViolation, "has not reported", cmd)
 	f.run(errcode.OK, metadata.ReportTierStore{Broker: 3})
-	f.run(errcode.OK, metadata.ReportTierStore{Broker: 4, StoreID: "other"})
-	f.reject(errcode.PolicyViolation, "n3, n4", f.upload())
-	f.run(errcode.OK, metadata.ReportTierStore{Broker: 3, StoreID: "s"})
+	f.run(errcode.OK, metadata.ReportTierStore{Broker: 4, Store: metadata.TierStore{ID: "other"}})
+	f.reject(errcode.PolicyViolation, "n3, n4", f.claim(metadata.Claim{}))
+	f.run(errcode.OK, metadata.ReportTierStore{Broker: 3, Store: metadata.TierStore{ID: "s"}})
 	f.update(nil, 4)
-	f.run(errcode.OK, f.upload())
+	f.run(errcode.OK, f.claim(metadata.Claim{}))
 	f.run(errcode.OK, metadata.RemoveNode{ID: "n4"})
 	if store, ok := f.image.Tiering().Nodes[4]; ok {
-		t.Errorf("a removed node still has the store %q", store)
+		t.Errorf("a removed node still has the store %+v", store)
 	}
 }
 
@@ -196,13 +271,15 @@ func TestGenerationsRiseWithinOneEntry(t *testing.T) {
 func TestSwitchingTieringOnNamesWhatIsMissing(t *testing.T) {
 	f := newTestFleet(t, 3, "", brokerSet{1})
 	f.reject(errcode.InvalidConfig, "set tiered_storage.url on every node", tieringOn)
-	f.run(errcode.OK, metadata.ReportTierStore{Broker: 1, StoreID: "s"})
+	f.run(errcode.OK, metadata.ReportTierStore{Broker: 1, Store: metadata.TierStore{Failure: "access was denied"}})
+	f.reject(errcode.InvalidConfig, "n1 cannot use its object store: access was denied", tieringOn)
+	f.run(errcode.OK, metadata.ReportTierStore{Broker: 1, Store: metadata.TierStore{ID: "s"}})
 	f.run(errcode.OK, metadata.ReportTierStore{Broker: 2})
 	f.reject(errcode.InvalidConfig, "cannot reach it: n2, n3", tieringOn)
 	f.update(nil, 3)
-	f.run(errcode.OK, metadata.ReportTierStore{Broker: 2, StoreID: "other"})
+	f.run(errcode.OK, metadata.ReportTierStore{Broker: 2, Store: metadata.TierStore{ID: "other"}})
 	f.reject(errcode.InvalidConfig, "different object store than node n1: n2", tieringOn)
-	f.run(errcode.OK, metadata.ReportTierStore{Broker: 2, StoreID: "s"})
+	f.run(errcode.OK, metadata.ReportTierStore{Broker: 2, Store: metadata.TierStore{ID: "s"}})
 	f.reject(errcode.InvalidConfig, "compacted", setConfigs("remote.storage.enable=true", "cleanup.policy=compact"))
 	inMemory := newTestTopic(2, "memory")
 	inMemory.Durable, inMemory.Overrides = false, map[string]string{"remote.storage.enable": "true"}
@@ -223,7 +300,11 @@ func TestSwitchingTieringOnNamesWhatIsMissing(t *testing.T) {
 	change(func(b *metadata.Builder) { b.SetMetadataVersion(metadata.MetadataV1) })
 	f.reject(errcode.InvalidConfig, "finalize metadata_v2", tieringOn)
 	for _, cmd := range []metadata.Command{
-		metadata.ReportTierStore{Broker: 1}, f.upload(), metadata.FinishTierDeletion{},
+		metadata.ReportTierStore{Broker: 1},
+		f.upload(),
+		metadata.FinishTierDeletion{},
+		metadata.ClaimTierStore{},
+		metadata.RecordCommits{},
 	} {
 		f.reject(errcode.PolicyViolation, "finalize metadata_v2", cmd)
 	}
@@ -312,7 +393,7 @@ func TestRelocatedClusterDoesNotOwnTheObjects(t *testing.T) {
 		t.Errorf("got %+v and %+v", got, f.image.Tiering())
 	}
 	f.run(errcode.OK, f.registration(9))
-	f.run(errcode.OK, metadata.ReportTierStore{Broker: f.image.NextBroker() - 1, StoreID: "other"})
+	f.run(errcode.OK, metadata.ReportTierStore{Broker: f.image.NextBroker() - 1, Store: metadata.TierStore{ID: "other"}})
 	f.run(errcode.OK, tieringOff)
 	f.run(errcode.OK, tieringOn)
 	if got := f.topic().TierGeneration; got <= generation {
@@ -322,7 +403,7 @@ func TestRelocatedClusterDoesNotOwnTheObjects(t *testing.T) {
 
 func TestBrokerSendsTierCommandsOnlyForItself(t *testing.T) {
 	f := newTieredFleet(t)
-	for _, cmd := range []metadata.Command{metadata.ReportTierStore{Broker: 1}, f.upload()} {
+	for _, cmd := range []metadata.Command{metadata.ReportTierStore{Broker: 1}, f.upload(), f.claim(metadata.Claim{})} {
 		own, _ := maySend(f.image, "n1", cmd)
 		if other, isOwn := maySend(f.image, "n2", cmd); !own || other || !isOwn {
 			t.Errorf("%T: allowed for itself %v, for another %v", cmd, own, other)
@@ -337,7 +418,7 @@ func TestRepeatedStoreReportIsNotLogged(t *testing.T) {
 	c := openController(t)
 	for i, store := range []string{"", "", "s", "s"} {
 		before := c.Image().Version()
-		res, err := c.Propose(t.Context(), metadata.ReportTierStore{Broker: 1, StoreID: store})
+		res, err := c.Propose(t.Context(), metadata.ReportTierStore{Broker: 1, Store: metadata.TierStore{ID: store}})
 		if logged := c.Image().Version() > before; err != nil || res.Err != nil || logged != (i%2 == 0) {
 			t.Errorf("report %d: logged %v, %v, %v", i, logged, err, res.Err)
 		}

@@ -48,6 +48,7 @@ type forwardable struct {
 	AlterCredentials        *metadata.AlterCredentials
 	AlterPartitions         *metadata.AlterPartitions
 	ChangeACLs              *metadata.ChangeACLs
+	ClaimTierStore          *metadata.ClaimTierStore
 	CreateLogin             *metadata.CreateLogin
 	CreateNamespace         *metadata.CreateNamespace
 	CreatePartitions        *metadata.CreatePartitions
@@ -84,6 +85,7 @@ type forwardable struct {
 	ReassignPartitions      *metadata.ReassignPartitions
 	RefreshLogin            *metadata.RefreshLogin
 	RegisterNode            *metadata.RegisterNode
+	RecordCommits           *metadata.RecordCommits
 	RemoveNode              *metadata.RemoveNode
 	ReportLostReplicas      *metadata.ReportLostReplicas
 	ReportMirroredShard     *metadata.ReportMirroredShard

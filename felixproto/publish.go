@@ -161,14 +161,13 @@ func (sess *session) publishTarget(r *publishRequest) (*metadata.Topic, int32, e
 	if (r.format == ackConditional || r.format == ackCommit) && !topic.Durable {
 		return nil, 0, invalidRequest("the stream is in memory only; conditional publishes and commits require a durable stream")
 	}
-	if r.format == ackCommit && topic.Tiered() {
-		return nil, 0, invalidRequest("the stream uses tiered storage; commits require a local one, " +
-			"because each new leader rebuilds their state from the whole log")
-	}
 	if !r.whole && maxPayloadSize(r.payloads) > MaxRecordBytes {
 		return nil, 0, invalidRequest("a record exceeds the maximum record size")
 	}
 	partition, err := choosePartition(topic, r.shard, r.key)
+	if err == nil && r.format == ackCommit {
+		err = sess.c.s.opts.Broker.AdmitCommit(sess.c.q.Context(), topic)
+	}
 	return topic, partition, err
 }
 

@@ -1,10 +1,12 @@
 package metadata
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"sort"
 
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 )
 
@@ -31,6 +33,15 @@ type Tier struct {
 	// Epochs is the leader epoch history of the records from Start to End (KIP-101), in ascending order. Its last entry
 	// is the epoch of the record before End, even if that record was deleted. It is empty if that epoch is unknown.
 	Epochs []EpochStart
+	// Takeovers has the offset at which the uploads under each Claim.Takeover began, in ascending order. From the next
+	// entry's offset on, objects with an entry's number belong to another history.
+	Takeovers []TakeoverStart
+}
+
+// TakeoverStart is the first offset that was uploaded under a takeover number.
+type TakeoverStart struct {
+	Takeover uint32
+	Offset   ids.Offset
 }
 
 // EpochStart is the first offset of a leader epoch.
@@ -49,7 +60,7 @@ func (t *Tier) Equal(o *Tier) bool {
 	}
 	return t.Generation == o.Generation && t.Version == o.Version && t.Start == o.Start && t.End == o.End &&
 		t.First == o.First && t.Manifest == o.Manifest && t.Objects == o.Objects && t.Bytes == o.Bytes &&
-		t.MaxTimestamp == o.MaxTimestamp && slices.Equal(t.Epochs, o.Epochs)
+		t.MaxTimestamp == o.MaxTimestamp && slices.Equal(t.Epochs, o.Epochs) && slices.Equal(t.Takeovers, o.Takeovers)
 }
 
 // EpochAt returns the leader epoch of the record at off, which must be below End, or NoEpoch if it is unknown.
@@ -63,22 +74,100 @@ func (t *Tier) EpochAt(off ids.Offset) ids.LeaderEpoch {
 
 // Tiering is the cluster-wide state of tiered storage. It is immutable.
 type Tiering struct {
-	// StoreID identifies the object store that holds the cluster's objects. It is empty until the first manifest, and
+	// StoreID identifies the object store that holds the cluster's objects. It is empty until the first claim, and
 	// again once no topic is tiered and no deletion is pending.
 	StoreID string
-	// Nodes has the ID of the store that each broker last found. A broker that has no store, or found no ID in it, has
-	// an empty string. A broker that has never reported has no entry.
-	Nodes map[ids.BrokerID]string
+	// Nodes has the store that each broker last found. A broker that has never reported has no entry.
+	Nodes map[ids.BrokerID]TierStore
 	// Deletions lists the topics whose objects must be deleted, oldest first.
 	Deletions []TierDeletion
 	// LastGeneration is the highest TierGeneration that has been assigned.
 	LastGeneration uint64
+
+	// Claim is the cluster's latest claim to the store. It may not have replaced PreviousClaim there yet.
+	Claim, PreviousClaim Claim
+	// ForeignStoreID is the ID of a store in which a broker has found the claim of another history. This cluster is then
+	// a copy, and changes nothing in that store.
+	ForeignStoreID string
+}
+
+// TierStore describes the object store of a broker. It is zero if the broker has none.
+type TierStore struct {
+	// ID is empty if the broker has found no ID in its store, or not the cluster's.
+	ID string
+	// Location is the store's URL and endpoint. It has no credentials.
+	Location string
+	// Failure is why ID is empty. Any user may see it.
+	Failure string
+}
+
+// Claim shows which history of the cluster owns the object store. The owner commits a new one every few seconds, and then
+// writes it to the store. See "One owner of the bucket" in docs/design/tiered-storage.md.
+type Claim struct {
+	// Takeover counts the takeovers of the store, and Count the claims. Neither decreases.
+	Takeover uint32
+	Count    uint64
+	// Token is random, so that the claims of two histories differ even if their counts are equal.
+	Token uint64
+	// AtMs is when the claim was made, in Unix milliseconds. It is only displayed.
+	AtMs int64
+	// Released means that the cluster's only broker has stopped after this claim.
+	Released bool
+}
+
+// ClaimVerdict is the meaning of the claim that a store holds.
+type ClaimVerdict uint8
+
+// The values of ClaimVerdict.
+const (
+	// ClaimOwn is the cluster's latest or previous claim.
+	ClaimOwn ClaimVerdict = iota
+	// ClaimOutdated precedes the previous claim. Either it was read a while ago, or the store has gone back in time.
+	ClaimOutdated
+	// ClaimForeign is the claim of another history, or one that this image does not have yet.
+	ClaimForeign
+)
+
+// CompareClaim returns what it means that the store holds the claim found.
+func (t *Tiering) CompareClaim(found Claim) ClaimVerdict {
+	previous := t.PreviousClaim
+	switch {
+	case found == t.Claim || found == previous:
+		return ClaimOwn
+	case cmp.Or(cmp.Compare(found.Takeover, previous.Takeover), cmp.Compare(found.Count, previous.Count)) < 0:
+		return ClaimOutdated
+	default:
+		return ClaimForeign
+	}
+}
+
+// CheckStoreLocations returns an error if two brokers have found the given store ID in different places. One of those is
+// a copy, and lacks whatever is written to the other. A broker that is down counts too, because it may be restarting.
+func (m *Image) CheckStoreLocations(storeID string) error {
+	var first Node
+	stores := m.Tiering().Nodes
+	for _, n := range m.Nodes() {
+		store := stores[n.Broker]
+		switch {
+		case store.ID != storeID:
+		case first.ID == "":
+			first = n
+		case store.Location != stores[first.Broker].Location:
+			return Conflictf(ConflictTierStore, "node %s uses %s, but node %s uses %s",
+				first.ID, stores[first.Broker].Location, n.ID, store.Location)
+		}
+	}
+	return nil
 }
 
 // Equal reports whether t and o have the same content.
 func (t *Tiering) Equal(o *Tiering) bool {
-	return t == o || t.StoreID == o.StoreID && t.LastGeneration == o.LastGeneration && maps.Equal(t.Nodes, o.Nodes) &&
-		slices.Equal(t.Deletions, o.Deletions)
+	if t == o {
+		return true
+	}
+	sameOwner := t.Claim == o.Claim && t.PreviousClaim == o.PreviousClaim && t.ForeignStoreID == o.ForeignStoreID
+	return sameOwner && t.StoreID == o.StoreID && t.LastGeneration == o.LastGeneration &&
+		maps.Equal(t.Nodes, o.Nodes) && slices.Equal(t.Deletions, o.Deletions)
 }
 
 // TierDeletion records that a tiered topic was deleted, or that its tiering was switched off. It covers the topic's
@@ -112,21 +201,45 @@ func (b *Builder) RecordTierDeletion(t *Topic) {
 	b.m.tiering, b.ownTierDeletions = &next, true
 }
 
+// ErrCommitToTieredTopic rejects a native commit.
+var ErrCommitToTieredTopic = errcode.New(errcode.InvalidRequest, "the stream uses tiered storage; commits require a "+
+	"local one, because each new leader rebuilds their state from the whole log")
+
 // Limits of tiered storage.
 const (
-	// MaxTierNameLength limits a store ID and the name of a manifest, in bytes.
+	// MaxTierNameLength limits a store ID, a TierStore.Failure and the name of a manifest, in bytes.
 	MaxTierNameLength = 128
+	// MaxTierLocationLength limits a TierStore.Location, in bytes.
+	MaxTierLocationLength = 4096
 	// MaxTierDeletions is the number of pending deletions at which tiering can no longer be switched on.
 	MaxTierDeletions = 10_000
 )
 
-// ConflictTierStore is the ConflictError code of an UpdateTier whose manifest is not in the cluster's object store.
+// ConflictTierStore is the ConflictError code of a command that names another object store than the cluster's.
 const ConflictTierStore = "tier_store"
 
 // ReportTierStore records which object store a broker uses. Proposing the recorded value writes no log entry.
 type ReportTierStore struct {
+	Broker ids.BrokerID
+	Store  TierStore
+}
+
+// ClaimTierStore reports the claim that a broker has found in its object store. If that is the cluster's latest, it
+// commits the next one. If it is foreign, it records that the cluster is a copy. Otherwise it changes nothing.
+//
+// The first claim selects the cluster's store. The command fails with ConflictTierStore if the broker has another store,
+// or if the brokers do not agree on it.
+type ClaimTierStore struct {
 	Broker  ids.BrokerID
-	StoreID string // see Tiering.Nodes
+	StoreID string
+	Found   Claim
+	// TakeOver commits a claim with the next takeover number in place of Found, unless the cluster is the owner.
+	TakeOver bool
+
+	// These become fields of the new claim.
+	Token    uint64
+	AtMs     int64
+	Released bool
 }
 
 // UpdateTier replaces a partition's Tier. It fails with NotLeader unless Leader has led the partition without
@@ -142,9 +255,14 @@ type UpdateTier struct {
 	Tier    Tier
 }
 
+// RecordCommits sets Topic.HasCommits. It fails with InvalidRequest if the topic is tiered.
+type RecordCommits struct{ Topic ids.TopicID }
+
 // FinishTierDeletion removes an entry from Tiering.Deletions, if it is there.
 type FinishTierDeletion struct{ TierDeletion }
 
 func (ReportTierStore) command()    {}
+func (ClaimTierStore) command()     {}
+func (RecordCommits) command()      {}
 func (UpdateTier) command()         {}
 func (FinishTierDeletion) command() {}

@@ -53,6 +53,7 @@ func (n *Node) serveAPI(b *brokers.Client, now func() time.Time) error {
 		Reports:                  n.clusterHealth().Reports,
 		Accounts:                 n.clusterHealth().Accounts,
 		CheckTier:                n.clusterHealth().CheckTier,
+		TakeOverTier:             n.clusterHealth().TakeOverTier,
 		Usage:                    n.brokers().TenantUsage,
 		MoveLimits:               n.config.Cluster.MoveLimits, Lost: n.liveness.mover.Lost,
 

@@ -46,7 +46,8 @@ func (n *Node) openBroker(self ids.BrokerID, now func() time.Time) error {
 		PublishQueueWait:         n.config.Native.EnqueueTimeout,
 		QuorumTimeout:            n.config.QuorumTimeout,
 		Tier: tier.Config{
-			Store: n.tierStore, CacheDir: n.data.path("tier-cache"), CacheBytes: n.config.TieredStorage.CacheBytes,
+			Location: n.config.TieredStorage.Location(),
+			Store:    n.tierStore, CacheDir: n.data.path("tier-cache"), CacheBytes: n.config.TieredStorage.CacheBytes,
 			UploadBytesPerSecond:   n.config.TieredStorage.UploadBytesPerSec,
 			DownloadBytesPerSecond: n.config.TieredStorage.DownloadBytesPerSec,
 		},
@@ -115,7 +116,7 @@ func (n *Node) setUpReplication() *broker.ClusterOptions {
 		MoveBytesPerSecond: int64(c.MoveBytesPerSecond),
 		MaxBatchBytes:      n.maxStoredDecodedBytes(),
 		DiskStalled:        watchdog.Stalled, OnHung: n.services.suspendClients,
-		ConfirmCleanup: n.agreement.ConfirmCleanup,
+		Sync: n.controller.Sync, ConfirmCleanup: n.agreement.ConfirmCleanup,
 	}
 	if c.SuspectAfter == 0 { // leaders must still notice dead followers
 		opts.OnSuspects, opts.SuspectAfter = func([]ids.BrokerID) {}, c.ExpiryTimeout

@@ -47,6 +47,10 @@ func (n *Node) close(ctx context.Context, interrupt <-chan struct{}) error {
 	n.logger.Info("draining", zap.Duration("budget", timeout))
 	forced := n.services.drain(ctx, interrupt, deadline)
 
+	if n.broker != nil {
+		n.broker.Tier().Release(ctx)
+	}
+
 	rest, cancel := context.WithTimeout(ctx, max(time.Until(deadline), minCloseTime))
 	defer cancel()
 	failed := n.closeData(rest)

@@ -2,16 +2,14 @@ package tier
 
 import (
 	"context"
+	"crypto/md5" //nolint:gosec // S3's check against corruption in transit
 	"encoding/binary"
-	"errors"
-	"fmt"
 	"io"
-	"io/fs"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/objectstore"
 	"github.com/felixlog/felix/metadata"
@@ -26,75 +24,11 @@ const (
 	listTimeout = 10 * time.Minute
 	// maxParallelRequests limits the small requests that one operation has in flight.
 	maxParallelRequests = 8
+	// deletionsPerClaimCheck limits what a node deletes if it is paused during a takeover.
+	deletionsPerClaimCheck = 8 * maxParallelRequests
 )
 
-var (
-	errMissing = errors.New("it is missing")
-	errNoStore = errcode.New(errcode.StorageFailed, "this node has no object store: set tiered_storage.url and restart it")
-)
-
-// objectError is a failed request for an object. Clients may see its text, which has no file paths.
-func objectError(verb, name string, err error) error {
-	cause := err.Error()
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		err, cause = errMissing, errMissing.Error()
-	case errors.Is(err, io.ErrUnexpectedEOF):
-		err, cause = errCorrupt, errCorrupt.Error()
-	case errors.As(err, new(*fs.PathError)):
-		cause = errcode.ClientCause(err)
-	}
-	return newStoreError(fmt.Sprintf("cannot %s object %s: %s", verb, name, cause), err)
-}
-
-// withOffsets adds the offsets from base to end to an error about a missing or corrupt object, so that an operator can
-// skip them. It keeps any offsets that err already has.
-func withOffsets(err error, base, end ids.Offset) error {
-	damage, ok := errors.AsType[*storeError](err)
-	if !ok || !isDamage(err) || damage.hasOffsets {
-		return err
-	}
-	damage = newStoreError(fmt.Sprintf("%s (offsets %d to %d)", damage.public, base, end-1), damage.cause)
-	damage.hasOffsets = true
-	return damage
-}
-
-func (e *entry) withOffsets(err error) error { return withOffsets(err, e.Offset, e.End) }
-
-// storeError has a public text and kind, and also matches its cause.
-type storeError struct {
-	public     *errcode.Error
-	cause      error
-	hasOffsets bool // the text names the affected offsets
-}
-
-func newStoreError(text string, cause error) *storeError {
-	return &storeError{public: errcode.New(errcode.StorageFailed, text), cause: cause}
-}
-
-func (e *storeError) Error() string        { return e.public.Error() }
-func (e *storeError) Unwrap() error        { return e.public }
-func (e *storeError) Is(target error) bool { return errors.Is(e.cause, target) }
-
-// publicError returns the form of err whose text errcode.ClientMessage keeps.
-func publicError(err error) error {
-	if e, ok := errors.AsType[*storeError](err); ok {
-		return e.public
-	}
-	return err
-}
-
-// isDamage reports whether err means that an object is missing or corrupt, so that a retry will not help.
-func isDamage(err error) bool { return errors.Is(err, errMissing) || errors.Is(err, errCorrupt) }
-
-// gapError describes offsets that the manifest does not cover.
-func gapError(base, end ids.Offset) error {
-	err := newStoreError(fmt.Sprintf("no object has the offsets %d to %d", base, end-1), errMissing)
-	err.hasOffsets = true
-	return err
-}
-
-// bucket reads and writes the objects of one shard. Names are relative to its directory.
+// bucket reads the objects of one shard. Names are relative to its directory.
 type bucket struct {
 	store objectstore.Store
 	shard ids.ShardID
@@ -168,15 +102,6 @@ func (b bucket) readUnlisted(ctx context.Context, id objectID, size int64) (*ind
 	return b.readIndex(ctx, &e)
 }
 
-func (b bucket) put(ctx context.Context, name string, data []byte) error {
-	ctx, cancel := withTimeout(ctx, int64(len(data)))
-	defer cancel()
-	if err := b.store.Put(ctx, b.dir+name, data); err != nil {
-		return objectError("write", b.dir+name, err)
-	}
-	return nil
-}
-
 // listing describes the objects in a directory, by name.
 type listing map[string]listedObject
 
@@ -199,15 +124,70 @@ func (b bucket) list(ctx context.Context) (listing, error) {
 	return objects, nil
 }
 
-func (b bucket) delete(ctx context.Context, names []string) error {
-	return inParallel(ctx, names, func(ctx context.Context, name string) error {
-		ctx, cancel := withTimeout(ctx, 0)
-		defer cancel()
-		if err := b.store.Delete(ctx, b.dir+name); err != nil {
-			return objectError("delete", b.dir+name, err)
+// ownedBucket is the only way to change a bucket. Each change first reads the claim, and fails unless that is the
+// cluster's own and was committed after the cause of the change.
+type ownedBucket struct {
+	bucket
+	owner   *owner
+	storeID string
+	tags    ownerTags
+	after   uint64 // the result of Service.latestClaim after the cause
+}
+
+// own fails unless this node has found the cluster's store.
+func (s *Service) own(b bucket, after uint64) (ownedBucket, error) {
+	id, err := s.store.current()
+	tags := tagsOf(s.opts.Metadata.Image().Tiering())
+	// A wrong store is no damage of one shard.
+	return ownedBucket{bucket: b, owner: &s.owner, storeID: id, tags: tags, after: after}, operatorError(err)
+}
+
+// confirm fails unless a change is allowed now. It also shows that earlier requests went to the cluster's store.
+func (b ownedBucket) confirm(ctx context.Context) error {
+	return b.owner.confirm(ctx, b.storeID, b.tags, b.after)
+}
+
+func (b ownedBucket) put(ctx context.Context, name string, data []byte) error {
+	if err := b.confirm(ctx); err != nil {
+		return err
+	}
+	ctx, cancel := withTimeout(ctx, int64(len(data)))
+	defer cancel()
+	if err := b.store.Put(ctx, b.dir+name, data); err != nil {
+		return objectError("write", b.dir+name, err)
+	}
+	return nil
+}
+
+// upload is like objectstore.Store.Upload. The caller limits its time.
+func (b ownedBucket) upload(ctx context.Context, name string, r io.Reader, size int64, sum [md5.Size]byte) error {
+	if err := b.confirm(ctx); err != nil {
+		return err
+	}
+	if err := b.store.Upload(ctx, b.dir+name, r, size, sum); err != nil {
+		return objectError("write", b.dir+name, err)
+	}
+	return nil
+}
+
+func (b ownedBucket) delete(ctx context.Context, names []string) error {
+	for batch := range slices.Chunk(names, deletionsPerClaimCheck) {
+		if err := b.confirm(ctx); err != nil {
+			return err
 		}
-		return nil
-	})
+		err := inParallel(ctx, batch, func(ctx context.Context, name string) error {
+			ctx, cancel := withTimeout(ctx, 0)
+			defer cancel()
+			if err := b.store.Delete(ctx, b.dir+name); err != nil {
+				return objectError("delete", b.dir+name, err)
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // inParallel calls f for each item until one call fails.

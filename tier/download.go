@@ -2,6 +2,7 @@ package tier
 
 import (
 	"context"
+	"maps"
 	"sort"
 	"strconv"
 	"sync"
@@ -56,6 +57,7 @@ type downloader struct {
 type download struct {
 	pending  *replica.DownloadPending // nil after a failure
 	err      error                    // of the last attempt
+	public   error                    // err, for readers
 	failedAt time.Time
 }
 
@@ -78,26 +80,33 @@ func (d *downloader) start(p position) error {
 	case dl.pending != nil:
 		return dl.pending
 	case time.Since(dl.failedAt) < downloadBackoff:
-		return publicError(dl.err)
+		return dl.public
 	}
 	done, finish := context.WithCancel(context.Background())
-	dl.pending = &replica.DownloadPending{Done: done, Previous: publicError(dl.err)}
+	dl.pending = &replica.DownloadPending{Done: done, Previous: dl.public}
+	wasDamaged := isDamage(dl.err)
 	d.running++
 	d.s.metrics.cacheMisses.Inc()
 	d.wg.Go(func() {
 		defer finish()
+		end := p.offset + 1 // of the offsets that a failure affects
 		err := d.s.withLatestTier(p, func(t *metadata.Tier) error {
+			end = max(end, t.End)
 			loc, err := d.locate(d.s.ctx, p, t)
 			if err != nil {
 				return err
 			}
+			end = loc.end.offset
 			return loc.entry.withOffsets(d.fetchChunk(loc))
 		})
 		err = d.s.readFailed(p.shard, err)
+		if w := d.s.worker(p.shard); w != nil && err == nil && wasDamaged {
+			w.reportRecovery()
+		}
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		d.running--
-		dl.pending, dl.err, dl.failedAt = nil, err, time.Now()
+		dl.pending, dl.err, dl.public, dl.failedAt = nil, err, readerError(err, p.offset, end), time.Now()
 		if err == nil {
 			delete(d.downloads, p)
 		}
@@ -151,6 +160,13 @@ func (d *downloader) forget() {
 	}
 }
 
+// forgetFailures discards the failures of a shard.
+func (d *downloader) forgetFailures(id ids.ShardID) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	maps.DeleteFunc(d.downloads, func(p position, dl *download) bool { return p.shard == id && dl.pending == nil })
+}
+
 func (d *downloader) close() {
 	d.mu.Lock()
 	d.closed = true
@@ -195,7 +211,7 @@ func (d *downloader) manifest(ctx context.Context, b bucket, t *metadata.Tier) (
 		return nil, nil
 	}
 	return cached(ctx, d, b.dir+t.Manifest, manifestBytes(t.Objects), func(ctx context.Context) (manifest, error) {
-		return b.readManifest(ctx, t)
+		return d.s.readManifest(ctx, b, t)
 	})
 }
 

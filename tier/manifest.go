@@ -3,6 +3,7 @@ package tier
 import (
 	"cmp"
 	"encoding/binary"
+	"slices"
 	"sort"
 
 	"github.com/felixlog/felix/internal/ids"
@@ -12,7 +13,7 @@ import (
 var manifestMagic = [6]byte{'F', 'L', 'X', 'M', 'A', 'N'}
 
 // manifest lists a shard's objects in the order of their end offsets. It is immutable. Entries overlap or leave gaps
-// only after a repair.
+// only after a repair. An object has several entries if the loss of a part in its middle was accepted.
 type manifest []entry
 
 // entry describes an object. It serves the offsets from Offset to End, and may contain later ones.
@@ -80,6 +81,50 @@ func (m manifest) from(off ids.Offset) manifest {
 	return m[sort.Search(len(m), func(i int) bool { return m[i].End > off }):]
 }
 
+// before returns the entries for the offsets below off. The last one may be shortened.
+func (m manifest) before(off ids.Offset) manifest {
+	head := slices.Clone(m[:len(m)-len(m.from(off))])
+	if parts := m.parts(Range{off, off + 1}); len(parts) > 0 && parts[0].base < off {
+		parts[0].End = off
+		head = append(head, parts[0].entry)
+	}
+	return head
+}
+
+// part is an entry with the first offset that is read from it.
+type part struct {
+	entry
+	base ids.Offset
+}
+
+// parts returns the entries from which offsets in r are read.
+func (m manifest) parts(r Range) (parts []part) {
+	base := m.gapStart(r.Start)
+	for _, e := range m.from(r.Start) {
+		if base = max(base, e.Offset); base >= r.End {
+			break
+		}
+		parts, base = append(parts, part{e, base}), e.End
+	}
+	return parts
+}
+
+// gapStart returns the end of the last entry that ends at or below off, or 0.
+func (m manifest) gapStart(off ids.Offset) ids.Offset {
+	if n := len(m) - len(m.from(off)); n > 0 {
+		return m[n-1].End
+	}
+	return 0
+}
+
+// freedBytes returns the size of entry i's object, unless its next part keeps it in the store.
+func (m manifest) freedBytes(i int) int64 {
+	if i+2 < len(m) && m[i+2].objectID == m[i].objectID {
+		return 0
+	}
+	return m[i].Bytes
+}
+
 // firstGap returns the first range between the offsets from and to that no entry covers. It is empty if there is none.
 func (m manifest) firstGap(from, to ids.Offset) (base, end ids.Offset) {
 	for _, e := range m.from(from) {
@@ -95,12 +140,12 @@ func (m manifest) firstGap(from, to ids.Offset) (base, end ids.Offset) {
 // summarize makes t refer to m, which is stored under the given name.
 func (m manifest) summarize(t *metadata.Tier, name string) {
 	t.Manifest, t.Objects, t.Bytes, t.MaxTimestamp = name, int64(len(m)), 0, -1
-	for _, e := range m {
-		t.Bytes += e.Bytes
+	for i, e := range m {
+		t.Bytes += m.freedBytes(i)
 		t.MaxTimestamp = max(t.MaxTimestamp, e.MaxTimestamp)
 	}
 }
 
 func compareBases(a, b entry) int {
-	return cmp.Or(cmp.Compare(a.Offset, b.Offset), cmp.Compare(a.Random, b.Random))
+	return cmp.Or(cmp.Compare(a.Offset, b.Offset), cmp.Compare(a.Nonce, b.Nonce))
 }

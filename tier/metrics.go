@@ -39,7 +39,7 @@ func newMetrics(s *Service) *metrics {
 	gauge("damaged_shards", "Shards in which this node has found a missing or corrupt object.", func() float64 {
 		damaged := map[string]bool{}
 		for _, p := range s.Status().Problems {
-			if p.Damage && p.Op != OpConnect {
+			if p.Kind == Damage && p.Op != OpConnect {
 				damaged[p.Shard.String()] = true
 			}
 		}
@@ -48,6 +48,13 @@ func newMetrics(s *Service) *metrics {
 	gauge("store_unusable", "1 if this node cannot reach the object store, sees another one, or needs one and has none.",
 		func() float64 {
 			if s.store.problem() != nil {
+				return 1
+			}
+			return 0
+		})
+	gauge("not_owner", "1 if this cluster is a copy, if the object store is outdated, or if the nodes' URLs for it differ.",
+		func() float64 {
+			if kindOf(s.owner.problem()) != Failure {
 				return 1
 			}
 			return 0
@@ -66,7 +73,7 @@ func newMetrics(s *Service) *metrics {
 			Name: prefix + "errors_total", Help: "Failed operations of tiered storage.",
 		}, []string{"operation"}),
 	}
-	for _, op := range []Operation{OpConnect, OpUpload, OpRead, OpTrim, OpDelete, OpAudit} {
+	for _, op := range []Operation{OpConnect, OpClaim, OpUpload, OpRead, OpTrim, OpDelete, OpAudit} {
 		m.errors.WithLabelValues(string(op))
 	}
 	return m

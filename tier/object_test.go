@@ -78,7 +78,7 @@ func TestFormatHasTheDocumentedSizesAndNames(t *testing.T) {
 	if index, one := x.encodedBytes(), manifestBytes(1); index != 44+36+12+8 || one != 32+68+4 {
 		t.Errorf("an index has %d bytes, and a manifest %d", index, one)
 	}
-	id := objectID{Offset: 30, Epoch: 2, Generation: 9, Owner: 0xab, Random: 0xcd}
+	id := objectID{Offset: 30, Epoch: 2, Generation: 9, Owner: 0xab, Nonce: 0xcd}
 	const name = "00000000000000000030-2-9-000000ab-00000000000000cd.records"
 	if got, suffix, ok := parseName("dir/" + name); id.name(recordsSuffix) != name || got != id || suffix != recordsSuffix || !ok {
 		t.Errorf("got %s and %+v", id.name(recordsSuffix), got)

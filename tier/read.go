@@ -103,7 +103,7 @@ func (s *Service) search(
 	if ctx.Err() == nil {
 		err = s.readFailed(id, err)
 	}
-	return publicError(err)
+	return readerError(err, t.Start, end)
 }
 
 // OffsetForTime is like log.Log.OffsetForTime for the records of a term below its local start, end. It may wait for

@@ -2,6 +2,7 @@ package tier
 
 import (
 	"context"
+	"slices"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -25,7 +26,7 @@ func (p *plan) expiredEnd(m manifest) (end ids.Offset) {
 	}
 	for i := range m {
 		e := &m[i]
-		total -= e.Bytes
+		total -= m.freedBytes(i)
 		tooOld := c.RetentionMs >= 0 && p.now.UnixMilli()-e.newestTime() > c.RetentionMs
 		// As in an untiered log, the size limit leaves the newest records.
 		tooLarge := c.RetentionBytes >= 0 && total >= max(c.RetentionBytes, 1)
@@ -60,9 +61,9 @@ func (p *pass) confirm(ctx context.Context) (*metadata.Image, error) {
 	return img, nil
 }
 
-// applyRetention raises the log start offset past the expired objects, and then deletes the objects below it.
+// applyRetention raises the log start offset past the expired objects, and has the objects below it deleted.
 func (p *pass) applyRetention(ctx context.Context) error {
-	m, err := p.s.downloads.manifest(ctx, p.bucket, p.tier)
+	m, err := p.s.downloads.manifest(ctx, p.bucket.bucket, p.tier)
 	if err != nil {
 		return err
 	}
@@ -90,11 +91,13 @@ func (p *pass) applyRetention(ctx context.Context) error {
 	if err := p.publish(ctx, kept, nil, nil); err != nil {
 		return err
 	}
-	expired := m[:len(m)-len(kept)].names()
-	if err := p.bucket.delete(ctx, expired); err != nil {
-		return err
+	// An object may also have a later entry.
+	stillListed := map[objectID]bool{}
+	for _, e := range kept {
+		stillListed[e.objectID] = true
 	}
-	p.s.metrics.deletedObjects.Add(float64(len(expired)))
+	expired := slices.DeleteFunc(slices.Clone(m[:len(m)-len(kept)]), func(e entry) bool { return stillListed[e.objectID] })
+	p.s.deletions.add(p.bucket, expired.names())
 	return nil
 }
 
@@ -127,7 +130,7 @@ func (p *pass) checkUploaded(ctx context.Context, from, to ids.Offset) error {
 	if p.storeErr != nil {
 		return p.storeErr
 	}
-	m, err := p.s.downloads.manifest(ctx, p.bucket, p.tier)
+	m, err := p.s.downloads.manifest(ctx, p.bucket.bucket, p.tier)
 	if err != nil {
 		return err
 	}
@@ -147,5 +150,6 @@ func (p *pass) checkUploaded(ctx context.Context, from, to ids.Offset) error {
 	if err != nil {
 		return err
 	}
-	return p.s.store.confirm(ctx, p.storeID) // otherwise a wrong store could vouch for what was just uploaded to it
+	// Otherwise a wrong store could vouch for what was just uploaded to it, or another owner could delete the objects.
+	return p.bucket.confirm(ctx)
 }

@@ -49,6 +49,8 @@ type Metadata interface {
 type Config struct {
 	// Store is nil if the node has none. Its tiered shards then keep all records, and cannot read uploaded ones.
 	Store objectstore.Store
+	// Location identifies Store in messages. All nodes must have the same.
+	Location string
 	// CacheDir holds up to CacheBytes of downloaded records. The service deletes all of its content.
 	CacheDir   string
 	CacheBytes int64
@@ -65,8 +67,9 @@ type Options struct {
 	ApplyImage func()
 	// Term returns this node's leadership of a shard, or nil if it has none or the shard is not open. It must not block.
 	Term func(ids.ShardID) *replica.Term
-	// Confirm applies every change of the metadata that was acknowledged before the call. It fails if that is not
-	// possible, or if the cluster's time has not reached now.
+	// Sync applies every change of the metadata that was acknowledged before the call, or fails.
+	Sync func(ctx context.Context) error
+	// Confirm is like Sync, but also fails if the cluster's time has not reached now.
 	Confirm func(ctx context.Context, now time.Time) error
 
 	FS              vfs.FS
@@ -95,6 +98,8 @@ type Service struct {
 	uploadRate      *rate.Limiter
 	passes          *semaphore.Weighted
 	store           storeMonitor
+	owner           owner
+	deletions       deletionQueue
 
 	mu      sync.Mutex
 	workers map[ids.ShardID]*worker
@@ -114,6 +119,8 @@ func New(opts Options) *Service {
 		rate: newLimiter(opts.DownloadBytesPerSecond), downloads: map[position]*download{},
 	}
 	s.store.s, s.store.checked = s, make(chan struct{})
+	s.owner.s, s.owner.started, s.deletions.s = s, make(chan struct{}), s
+	s.owner.quit, s.owner.cancelRounds = context.WithCancel(context.Background())
 	s.metrics = newMetrics(s)
 	return s
 }
@@ -123,10 +130,12 @@ func (s *Service) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { s.store.run(ctx) })
+	wg.Go(func() { s.owner.run(ctx) })
 	if s.opts.Store == nil {
 		return // without a store, all reads fail in the same way, and nothing is cached
 	}
 	wg.Go(func() { s.purgeDeleted(ctx) })
+	wg.Go(func() { s.deletions.run(ctx) })
 	ticker := time.NewTicker(tickInterval)
 	defer ticker.Stop()
 	for seen := (*metadata.Image)(nil); ; {
@@ -161,6 +170,7 @@ func (s *Service) ClearCache() error {
 // Close stops the downloads, waits for them and empties the cache. Later reads of the store fail.
 func (s *Service) Close() {
 	s.cancel()
+	s.owner.cancelRounds()
 	s.downloads.close()
 	s.cache.expire(time.Now())
 }
@@ -174,7 +184,7 @@ func (s *Service) assignWorkers(img *metadata.Image) {
 		for i := 0; t.Tiered() && i < len(t.Partitions); i++ {
 			if id := t.Shard(int32(i)); t.Partitions[i].Leader == s.opts.Self {
 				if workers[id] = s.workers[id]; workers[id] == nil {
-					workers[id] = &worker{s: s, id: id}
+					workers[id] = &worker{s: s, id: id, exclusive: semaphore.NewWeighted(1)}
 				}
 			}
 		}
@@ -186,6 +196,19 @@ func (s *Service) assignWorkers(img *metadata.Image) {
 		}
 	}
 	s.workers = workers
+}
+
+// worker returns nil unless this node leads the shard.
+func (s *Service) worker(id ids.ShardID) *worker {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.workers[id]
+}
+
+func (s *Service) requestAudit(id ids.ShardID) {
+	if w := s.worker(id); w != nil {
+		w.requestAudit()
+	}
 }
 
 func (s *Service) allWorkers() []*worker {
@@ -223,7 +246,7 @@ func tierOf(img *metadata.Image, id ids.ShardID) *metadata.Tier {
 }
 
 // withLatestTier calls read with the Tier that p belongs to. If read fails while the Tier changes, it is called again,
-// because a replaced manifest and expired objects are deleted at once. There is no error if p has been deleted.
+// because a replaced manifest and expired objects are deleted within seconds. There is no error if p has been deleted.
 func (s *Service) withLatestTier(p position, read func(*metadata.Tier) error) error {
 	var err error
 	for previous := (*metadata.Tier)(nil); ; {
@@ -242,20 +265,19 @@ func (s *Service) withLatestTier(p position, read func(*metadata.Tier) error) er
 	}
 }
 
-// readFailed reports the error of a read from the store, unless it is nil. It returns the error for the reader.
+// readFailed reports the error of a read from the store, unless it is nil. It returns the error for the status.
 func (s *Service) readFailed(id ids.ShardID, err error) error {
-	if _, fromStore := errors.AsType[*storeError](err); !fromStore || s.ctx.Err() != nil {
+	failed, fromStore := errors.AsType[*storeError](err)
+	if !fromStore || s.ctx.Err() != nil {
 		return err
 	}
 	if _, wrongStore := s.store.current(); isDamage(wrongStore) {
-		err = publicError(wrongStore) // the object may be intact in the right one
+		err = operatorError(wrongStore) // the object may be intact in the right one
 	}
 	s.metrics.errors.WithLabelValues(string(OpRead)).Inc()
 	s.warnings.Error("cannot read from the object store", s.shardFields(id, err)...)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if w := s.workers[id]; w != nil && isDamage(err) {
-		w.requestAudit()
+	if w := s.worker(id); w != nil && isDamage(err) {
+		w.reportDamage(failed.object)
 	}
 	return err
 }
@@ -295,6 +317,9 @@ func (s *Service) commit(
 		for len(next.Epochs) > 1 && next.Epochs[1].Offset <= next.Start {
 			next.Epochs = next.Epochs[1:]
 		}
+		for len(next.Takeovers) > 1 && next.Takeovers[1].Offset <= next.Start {
+			next.Takeovers = next.Takeovers[1:]
+		}
 		if next.Manifest != current.Manifest {
 			cmd.StoreID = storeID
 		}
@@ -333,6 +358,7 @@ type Operation string
 // The operations.
 const (
 	OpConnect Operation = "connect" // finding the cluster's store
+	OpClaim   Operation = "claim"   // renewing the cluster's claim to the store
 	OpUpload  Operation = "upload"
 	OpRead    Operation = "read"
 	OpTrim    Operation = "trim"   // deleting local records
@@ -344,14 +370,40 @@ const (
 type Problem struct {
 	Op    Operation
 	Shard ids.ShardID // zero if the problem concerns the whole node
-	// Message names the cause and any object. It has no local file paths or credentials.
+	Kind  ProblemKind
+	// Message names the cause and any object. It is for operators, and has no local file paths or credentials.
 	Message string
-	// Damage means that records are missing from the store or corrupt, so that waiting will not help.
-	Damage bool
+}
+
+// ProblemKind tells the problems that need an operator from the others.
+type ProblemKind uint8
+
+// The values of ProblemKind.
+const (
+	Failure       ProblemKind = iota // the operation is repeated, and may succeed
+	Damage                           // an object is missing or corrupt
+	Copy                             // see ErrCopy
+	OutdatedStore                    // see ErrOutdatedStore
+	SplitStore                       // the nodes have different locations for the store
+)
+
+func kindOf(err error) ProblemKind {
+	switch {
+	case isDamage(err):
+		return Damage
+	case errors.Is(err, ErrCopy):
+		return Copy
+	case errors.Is(err, ErrOutdatedStore):
+		return OutdatedStore
+	case errors.As(err, new(splitStoreError)):
+		return SplitStore
+	default:
+		return Failure
+	}
 }
 
 func newProblem(op Operation, id ids.ShardID, err error) Problem {
-	return Problem{Op: op, Shard: id, Message: errcode.ClientMessage(publicError(err)), Damage: isDamage(err)}
+	return Problem{Op: op, Shard: id, Kind: kindOf(err), Message: errcode.ClientMessage(operatorError(err))}
 }
 
 // ShardStatus describes the uploads of a tiered shard that this node leads.
@@ -373,6 +425,9 @@ func (s *Service) Status() Status {
 	var st Status
 	if err := s.store.problem(); err != nil {
 		st.Problems = append(st.Problems, newProblem(OpConnect, ids.ShardID{}, err))
+	}
+	if err := s.owner.problem(); err != nil {
+		st.Problems = append(st.Problems, newProblem(OpClaim, ids.ShardID{}, err))
 	}
 	if err := s.store.purgeError(); err != nil {
 		st.Problems = append(st.Problems, newProblem(OpDelete, ids.ShardID{}, err))

@@ -5,7 +5,6 @@ import (
 	"crypto/md5" //nolint:gosec // S3's check against corruption in transit
 	"errors"
 	"io"
-	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -32,7 +31,7 @@ func (p *pass) upload(ctx context.Context) error {
 	if p.storeErr != nil {
 		return p.storeErr
 	}
-	m, err := p.s.downloads.manifest(ctx, p.bucket, p.tier)
+	m, err := p.s.downloads.manifest(ctx, p.bucket.bucket, p.tier)
 	if err != nil {
 		return err
 	}
@@ -79,8 +78,8 @@ func (p *pass) uploadRange(
 
 func (p *pass) newObjectID(offset ids.Offset) objectID {
 	return objectID{
-		Offset: offset, Epoch: p.log.FirstEpoch(), Generation: p.log.Generation, Owner: ownerOf(p.storeID),
-		Random: rand.Uint64(),
+		Offset: offset, Epoch: p.log.FirstEpoch(), Generation: p.log.Generation, Owner: p.bucket.tags.current(),
+		Nonce: newNonce(p.now),
 	}
 }
 
@@ -108,8 +107,7 @@ func (p *pass) uploadObject(ctx context.Context, id objectID, to ids.Offset) (*i
 		w.CloseWithError(err)
 		return err
 	})
-	name := p.bucket.dir + e.name()
-	err = p.bucket.store.Upload(ctx, name, r, e.Bytes, [md5.Size]byte(hash.Sum(nil)))
+	err = p.bucket.upload(ctx, e.name(), r, e.Bytes, [md5.Size]byte(hash.Sum(nil)))
 	stalled := errors.Is(context.Cause(ctx), errStalled)
 	cancel(nil)
 	_ = r.Close()
@@ -120,11 +118,11 @@ func (p *pass) uploadObject(ctx context.Context, id objectID, to ids.Offset) (*i
 		p.s.metrics.uploadedObjects.Inc()
 		return x, nil
 	case stalled:
-		err = errStalled
+		err = objectError("write", p.bucket.dir+e.name(), errStalled)
 	case readErr != nil && !errors.Is(readErr, io.ErrClosedPipe) && !errors.Is(readErr, context.Canceled):
 		return nil, readErr // the local log has failed, and not the store
 	}
-	return nil, objectError("write", name, err)
+	return nil, err
 }
 
 // uploadBody passes an object to the request in large pieces, within the node's rate limit.
@@ -176,37 +174,50 @@ func (p *pass) publish(ctx context.Context, m, added manifest, change func(next 
 		if err = p.bucket.put(ctx, name, m.encode(p.bucket.shard)); err != nil {
 			return err
 		}
-		if err := p.s.store.confirm(ctx, p.storeID); err != nil {
+		if err := p.bucket.confirm(ctx); err != nil {
 			return err // the objects may have gone to another store
 		}
 		p.s.cache.put(p.bucket.dir+name, m, manifestBytes(int64(len(m))))
 	}
-	err = p.s.commit(ctx, p.log, p.storeID, func(next *metadata.Tier) error {
+	err = p.s.commit(ctx, p.log, p.bucket.storeID, func(next *metadata.Tier) error {
 		if next.Manifest != p.tier.Manifest {
 			return errManifestChanged
 		}
 		m.summarize(next, name)
+		for _, e := range m.from(next.End) {
+			next.Takeovers = withTakeover(next.Takeovers, p.bucket.tags.takeoverOf(e.objectID), max(e.Offset, next.End))
+		}
 		if change != nil {
 			change(next)
 		}
+		next.Takeovers = withTakeover(next.Takeovers, p.bucket.tags.takeover, next.End)
 		return nil
 	})
 	// Whichever manifest has lost is deleted. If the outcome is unknown, that is left to the next audit.
-	var unused []string
-	if err == nil {
+	switch {
+	case err == nil:
 		p.w.rememberOldest(name, m)
-		unused = []string{p.tier.Manifest}
-	} else if errors.As(err, new(notCommitted)) {
-		unused = append(added.names(), name)
-	}
-	unused = slices.DeleteFunc(unused, func(name string) bool { return name == "" })
-	for _, name := range unused {
+		if old := p.tier.Manifest; old != "" {
+			p.s.cache.forget(p.bucket.dir + old)
+			p.s.deletions.add(p.bucket, []string{old})
+		}
+	case errors.As(err, new(notCommitted)) && name != "":
+		// No history has ever listed these, so they need not wait for a claim.
 		p.s.cache.forget(p.bucket.dir + name)
-	}
-	if p.bucket.delete(ctx, unused) != nil {
-		p.w.requestAudit()
+		if p.bucket.delete(ctx, append(added.names(), name)) != nil {
+			p.w.requestAudit()
+		}
 	}
 	return err
+}
+
+// withTakeover returns starts followed by an upload under the given takeover number at offset. It does not modify its
+// argument.
+func withTakeover(starts []metadata.TakeoverStart, takeover uint32, offset ids.Offset) []metadata.TakeoverStart {
+	if n := len(starts); n > 0 && takeover <= starts[n-1].Takeover {
+		return starts
+	}
+	return append(slices.Clip(starts), metadata.TakeoverStart{Takeover: takeover, Offset: offset})
 }
 
 func (m manifest) names() []string {

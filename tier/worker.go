@@ -3,9 +3,12 @@ package tier
 import (
 	"context"
 	"errors"
+	"maps"
 	"math"
 	"sync"
 	"time"
+
+	"golang.org/x/sync/semaphore"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -20,9 +23,13 @@ const (
 	// Retention can want the active segment again after each record, if the timestamps are old. The pause between such
 	// uploads doubles up to maxEarlyPause, or the objects would be tiny.
 	maxEarlyPause = 5 * time.Minute
-	// auditInterval is the time between two audits of a healthy shard, and minAuditInterval that of a damaged one.
+	// auditInterval is the time between two audits of a healthy shard, and minAuditInterval that after a failure.
 	auditInterval    = time.Hour
 	minAuditInterval = 10 * time.Second
+	// While damage remains that no repair can fix, the pause between audits doubles from minDamagePause to auditInterval.
+	minDamagePause = time.Minute
+	// maxReportedDamage limits the objects that a worker remembers as reported.
+	maxReportedDamage = 64
 	// A failed operation is repeated with exponential backoff between these limits.
 	minBackoff = time.Second
 	maxBackoff = 15 * time.Second
@@ -32,6 +39,8 @@ const (
 type worker struct {
 	s  *Service
 	id ids.ShardID
+	// exclusive is held by a pass or by AcceptLoss.
+	exclusive *semaphore.Weighted
 
 	mu      sync.Mutex
 	running bool
@@ -45,8 +54,42 @@ type worker struct {
 	earlyAt               time.Time // of the last upload from the active segment
 	earlyPause            time.Duration
 	corrupt               map[objectID]bool // found by Check
-	auditedAt, auditAt    time.Time
+	audits                auditSchedule
+	claims                claimProgress
 	failures              map[Operation]failure
+}
+
+// auditSchedule decides when a shard is audited. An audit is due at first.
+type auditSchedule struct {
+	takeover    uint32
+	last, next  time.Time
+	damagePause time.Duration
+	reported    map[string]time.Time // when readers last caused an audit with each damaged object
+}
+
+// claimProgress records which claims the shard's changes wait for. The counts are results of Service.latestClaim.
+type claimProgress struct {
+	// Uploads and repairs wait for a claim after afterEpoch, which is when the leader epoch was first seen.
+	epoch      ids.LeaderEpoch
+	afterEpoch uint64
+	// A claim has followed the commit of the objects below claimedEnd. Those below pendingEnd wait for one after
+	// afterPending.
+	claimedEnd, pendingEnd ids.Offset
+	afterPending           uint64
+}
+
+// advance updates c for the given state of the shard. latest must have been loaded after that state.
+func (c *claimProgress) advance(o *owner, epoch ids.LeaderEpoch, tieredEnd ids.Offset, latest uint64) {
+	if epoch != c.epoch {
+		c.epoch, c.afterEpoch = epoch, latest
+	}
+	if c.pendingEnd > c.claimedEnd && o.hasClaimAfter(c.afterPending) {
+		c.claimedEnd = c.pendingEnd
+	}
+	// A pending offset moves only while it waits for the same claim. Steady uploads could otherwise postpone it forever.
+	if c.pendingEnd == c.claimedEnd || c.afterPending == latest {
+		c.pendingEnd, c.afterPending = max(c.pendingEnd, tieredEnd), latest
+	}
 }
 
 // failure is the last result of an operation that has not succeeded since.
@@ -63,11 +106,12 @@ type plan struct {
 	tier  *metadata.Tier
 	now   time.Time // the cluster's time
 
-	audit    bool
-	uploadTo ids.Offset // above tier.End if there are records to upload
-	early    bool       // uploadTo is in the active segment
-	trimTo   ids.Offset // 0 unless the local start can rise
-	expire   bool
+	afterClaim uint64 // see ownedBucket.after
+	audit      bool
+	uploadTo   ids.Offset // above tier.End if there are records to upload
+	early      bool       // uploadTo is in the active segment
+	trimTo     ids.Offset // 0 unless the local start can rise
+	expire     bool
 }
 
 // step is one operation of a pass.
@@ -90,10 +134,14 @@ type pass struct {
 	*plan
 	s      *Service
 	w      *worker
-	bucket bucket
-
-	storeID  string // of this node's store, unless storeErr is set
+	bucket ownedBucket
+	// storeErr is set if this node has not found the cluster's store.
 	storeErr error
+}
+
+func (w *worker) newPass(p *plan) *pass {
+	b, err := w.s.own(w.s.bucket(w.id), p.afterClaim)
+	return &pass{plan: p, s: w.s, w: w, bucket: b, storeErr: err}
 }
 
 // plan returns nil if this node does not serve the shard as a tiered one. It waits for no I/O, unless wait is set.
@@ -118,13 +166,32 @@ func (w *worker) plan(wait bool) *plan {
 			return nil
 		}
 	}
+	// This image is loaded after the bounds and the Tier, so it has the epoch of each record and the commit of each object.
+	img := w.s.opts.Metadata.Image()
+	current := img.TopicByID(w.id.Topic)
+	if current == nil {
+		return nil
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.log != l {
 		w.log, w.oldestOf, w.corrupt, w.failures = l, "", nil, map[Operation]failure{}
-		w.unsentSince, w.dueSince, w.auditedAt, w.auditAt = time.Time{}, time.Time{}, time.Time{}, time.Time{}
+		w.unsentSince, w.dueSince = time.Time{}, time.Time{}
+		w.audits, w.claims = auditSchedule{}, claimProgress{epoch: ids.NoEpoch}
 	}
+	if takeover := img.Tiering().Claim.Takeover; takeover != w.audits.takeover {
+		w.audits = auditSchedule{takeover: takeover} // the other owner may have deleted anything
+	}
+	w.claims.advance(&w.s.owner, current.Partitions[w.id.Partition].Epoch, p.tier.End, img.Tiering().Claim.Count)
+	p.afterClaim = w.claims.afterEpoch
 	w.planLocked(p, b)
+	if !w.s.owner.hasClaimAfter(p.afterClaim) {
+		// Only the records that have been deleted or will never be uploaded can go, because that needs no store.
+		p.audit, p.uploadTo, p.expire = false, 0, p.expire && p.tier.Manifest == ""
+		if p.trimTo = min(p.trimTo, p.tier.Start); p.trimTo <= l.Local().Bounds().Start {
+			p.trimTo = 0
+		}
+	}
 	return p
 }
 
@@ -139,14 +206,14 @@ func (w *worker) planLocked(p *plan, b replica.Bounds) {
 		}
 		unwanted = s.End
 	}
-	if start := max(t.Start, min(unwanted, t.End)); start > local.Bounds().Start {
+	if start := max(t.Start, min(unwanted, t.End, w.claims.claimedEnd)); start > local.Bounds().Start {
 		p.trimTo = start
 	}
 	hasGap := b.LocalStart > t.End
 	if hasGap {
 		w.requestAuditLocked()
 	}
-	p.audit = !time.Now().Before(w.auditAt)
+	p.audit = !time.Now().Before(w.audits.next)
 	p.expire = t.Manifest != "" && (w.oldestOf != t.Manifest || p.expiredEnd(manifest{w.oldest}) > 0) ||
 		t.Manifest == "" && p.expiredLocalEnd() > t.Start
 
@@ -236,9 +303,11 @@ func (w *worker) isRunning() bool {
 
 // run runs passes while they make progress. Between them it gives way to the other shards.
 func (w *worker) run(ctx context.Context) {
-	for more := true; more && w.s.passes.Acquire(ctx, 1) == nil; {
-		more = w.runPass(ctx)
-		w.s.passes.Release(1)
+	for more := true; more && w.exclusive.Acquire(ctx, 1) == nil; w.exclusive.Release(1) {
+		if more = w.s.passes.Acquire(ctx, 1) == nil; more {
+			more = w.runPass(ctx)
+			w.s.passes.Release(1)
+		}
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -254,12 +323,11 @@ func (w *worker) runPass(ctx context.Context) (changed bool) {
 			return false
 		}
 		if st := &steps[i]; w.mayRun(st, p) {
-			next := &pass{plan: p, s: w.s, w: w, bucket: w.s.bucket(w.id)}
-			id, storeErr := w.s.store.current()
-			next.storeID, next.storeErr = id, publicError(storeErr) // a wrong store is no damage of this shard
-			err := st.run(next, ctx)
+			err := st.run(w.newPass(p), ctx)
 			w.finish(ctx, st.op, p, err)
-			changed = changed || err == nil && p.log.Tier() != nil && p.log.Tier().Version != p.tier.Version
+			// The Tier is nil if tiering has just been switched off.
+			t := p.log.Tier()
+			changed = changed || err == nil && t != nil && t.Version != p.tier.Version
 		}
 	}
 	return changed
@@ -267,13 +335,15 @@ func (w *worker) runPass(ctx context.Context) (changed bool) {
 
 // finish records the result of a step.
 func (w *worker) finish(ctx context.Context, op Operation, p *plan, err error) {
-	if _, lost := p.log.Current(); lost != nil || ctx.Err() != nil || w.s.ctx.Err() != nil {
+	// The Tier is loaded only once, because switching tiering off removes it at any time.
+	t, lost := p.log.Current()
+	if lost != nil || ctx.Err() != nil || w.s.ctx.Err() != nil {
 		return // the next leader starts with an audit
 	}
 	if errcode.Of(err) == errcode.OffsetOutOfRange && p.log.Bounds().Start > p.tier.End {
 		return // DeleteRecords has overtaken the upload
 	}
-	if err != nil && !errors.Is(err, errNotChecked) {
+	if err != nil && !isWaiting(err) {
 		w.s.metrics.errors.WithLabelValues(string(op)).Inc()
 		w.s.warnings.Warn("tiered storage operation failed: "+string(op), w.s.shardFields(w.id, err)...)
 	}
@@ -284,7 +354,10 @@ func (w *worker) finish(ctx context.Context, op Operation, p *plan, err error) {
 	}
 	if err == nil {
 		delete(w.failures, op)
-		if op == OpUpload && p.log.Tier().End >= p.uploadTo {
+		if op == OpAudit {
+			w.audits.damagePause = 0
+		}
+		if op == OpUpload && t.End >= p.uploadTo {
 			w.unsentSince, w.dueSince = time.Time{}, time.Time{}
 			if p.early {
 				if time.Since(w.earlyAt) > 2*maxEarlyPause {
@@ -297,15 +370,22 @@ func (w *worker) finish(ctx context.Context, op Operation, p *plan, err error) {
 	}
 	backoff := min(max(2*w.failures[op].backoff, minBackoff), maxBackoff)
 	w.failures[op] = failure{err: err, backoff: backoff, retryAt: time.Now().Add(backoff)}
-	w.requestAuditLocked() // the step may have left objects behind, or have found damage
+	if op == OpAudit && isDamage(err) {
+		// Only an operator can help, and each audit lists the whole shard.
+		a := &w.audits
+		a.damagePause = min(max(2*a.damagePause, minDamagePause), auditInterval)
+		a.next = a.last.Add(a.damagePause)
+	} else if op != OpTrim || isDamage(err) {
+		w.requestAuditLocked() // the step may have left objects behind, or have found damage
+	}
 }
 
-// beginAudit schedules the next audit. A request during this one still takes effect.
+// beginAudit schedules the next audit. A request during this one still takes effect, unless this one finds damage.
 func (w *worker) beginAudit() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.auditedAt = time.Now()
-	w.auditAt = w.auditedAt.Add(auditInterval)
+	w.audits.last = time.Now()
+	w.audits.next = w.audits.last.Add(auditInterval)
 }
 
 func (w *worker) requestAudit() {
@@ -315,9 +395,41 @@ func (w *worker) requestAudit() {
 }
 
 func (w *worker) requestAuditLocked() {
-	if soon := w.auditedAt.Add(minAuditInterval); soon.Before(w.auditAt) {
-		w.auditAt = soon
+	if soon := w.audits.last.Add(minAuditInterval); soon.Before(w.audits.next) {
+		w.audits.next = soon
 	}
+}
+
+// reportDamage requests an audit for an object that a reader has found missing or corrupt. Readers retry for as long as
+// the damage lasts, so each object counts once per auditInterval.
+func (w *worker) reportDamage(object string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	a := &w.audits
+	maps.DeleteFunc(a.reported, func(_ string, at time.Time) bool { return time.Since(at) >= auditInterval })
+	if _, known := a.reported[object]; known || len(a.reported) >= maxReportedDamage {
+		return
+	}
+	if a.reported == nil {
+		a.reported = map[string]time.Time{}
+	}
+	a.reported[object] = time.Now()
+	w.requestAuditLocked()
+}
+
+// reportRecovery requests an audit, because a reader has got past damage. The status would otherwise show it for longer.
+func (w *worker) reportRecovery() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.audits.reported = nil
+	w.requestAuditLocked()
+}
+
+// isDamaged reports whether the last audit has found damage.
+func (w *worker) isDamaged() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.audits.damagePause > 0
 }
 
 // setCorrupt replaces the set of objects whose content is known to be corrupt, and has them replaced if possible.
@@ -358,8 +470,12 @@ func (w *worker) addStatus(st *Status) {
 	}
 	st.Shards = append(st.Shards, shard)
 	for op, f := range w.failures {
-		if !errors.Is(f.err, errNotChecked) {
+		if !isWaiting(f.err) {
 			st.Problems = append(st.Problems, newProblem(op, w.id, f.err))
 		}
 	}
 }
+
+// isWaiting reports whether a step has failed only because the node has yet to check or claim the store. If that lasts, it
+// is a problem of the node.
+func isWaiting(err error) bool { return errors.Is(err, errNotChecked) || errors.Is(err, errUnclaimed) }

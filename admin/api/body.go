@@ -27,7 +27,12 @@ const (
 // readBody decodes the request's JSON object into v and refreshes c.image. It returns a 415 error for the wrong
 // content type, 413 for an oversized body and 400 for invalid JSON. On success the call holds a worker slot until its
 // handler returns.
-func (c *call) readBody(v any) error {
+func (c *call) readBody(v any) error { return c.readBodyWith(v) }
+
+// readStrictBody is like readBody, but rejects unknown fields. A misspelt field must not change what a request does.
+func (c *call) readStrictBody(v any) error { return c.readBodyWith(v, json.RejectUnknownMembers(true)) }
+
+func (c *call) readBodyWith(v any, opts ...json.Options) error {
 	r := c.request
 	if err := checkContentType(r); err != nil {
 		return err
@@ -60,7 +65,7 @@ func (c *call) readBody(v any) error {
 	if err != nil {
 		return err
 	}
-	err = decodeBody(text, v)
+	err = decodeBody(text, v, opts...)
 	c.releaseFrom(since)
 	c.deferRelease(release)
 	// The client controls how long the body takes to arrive, and a role's policies may have changed meanwhile.
@@ -156,15 +161,18 @@ func (c *call) setReadDeadline(at time.Time) error {
 
 // decodeBody decodes a JSON object into v. Unlike encoding/json, it matches names case-sensitively and rejects
 // duplicate names and invalid UTF-8. Unknown fields are ignored.
-func decodeBody(text jsontext.Value, v any) error {
+func decodeBody(text jsontext.Value, v any, opts ...json.Options) error {
 	if text.Kind() != '{' {
 		return badRequest("request body must be a JSON object")
 	}
 	if err := checkSyntax(text); err != nil {
 		return err
 	}
-	err := json.Unmarshal(text, v)
+	err := json.Unmarshal(text, v, opts...)
 	if e, ok := errors.AsType[*json.SemanticError](err); ok {
+		if errors.Is(err, json.ErrUnknownName) {
+			return badRequest("unknown field %s", truncate(strings.TrimPrefix(string(e.JSONPointer), "/")))
+		}
 		return badRequest("%s has the wrong type or is out of range", strings.TrimPrefix(string(e.JSONPointer), "/"))
 	}
 	if err != nil {

@@ -165,6 +165,9 @@ var endpoints = map[string]endpoint{
 	"GET /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}/tier/check": {
 		exists: "ns s", missing: "ns x", perm: permStream, ok: 409, absent: 404,
 	},
+	"POST /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}/tier/accept-loss": {
+		exists: "ns s", missing: "ns x", body: `{"lost":{"start_offset":0,"end_offset":1}}`, perm: permStream, ok: 409, absent: 404,
+	},
 	"GET /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}/configs": {
 		exists: "ns s", missing: "ns s2", perm: permStream, ok: 200, absent: 404,
 	},
@@ -235,6 +238,8 @@ var endpoints = map[string]endpoint{
 	"POST /v1/placement/rebalance":  {body: `{}`, perm: permNodeManage, ok: 200},
 	"POST /v1/placement/throttle":   {body: `{}`, perm: permNodeManage, ok: 200},
 	"GET /v1/placement/abandon":     {perm: permNodeView, ok: 200},
+	"GET /v1/tier/takeover":         {perm: permNodeView, ok: 409},
+	"POST /v1/tier/takeover":        {body: `{"claim":"x"}`, perm: permNodeManage, ok: 409},
 	"GET /v1/placement/plan":        {perm: permNodeView, ok: 200},
 	"GET /v1/placement/replication": {perm: permNodeView, ok: 200},
 	"POST /v1/placement/pause":      {perm: permNodeManage, ok: 200},

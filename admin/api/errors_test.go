@@ -47,8 +47,8 @@ func TestHangingStoreFailsOnlyWrites(t *testing.T) {
 	for i := range apiRoutes {
 		rt := &apiRoutes[i]
 		e, exists := endpoints[rt.method+" "+rt.path]
-		// The first changes no metadata, and the fixture has finalized every feature.
-		noWrite := []string{"releaseAccount", "finalizeFeature"}
+		// The first three propose nothing themselves, and the fixture has finalized every feature.
+		noWrite := []string{"releaseAccount", "acceptTierLoss", "takeOverTier", "finalizeFeature"}
 		if !exists || rt.responses == nil || slices.Contains(noWrite, rt.operationID()) {
 			continue
 		}

@@ -96,6 +96,9 @@ type Options struct {
 	Mirrors Mirrors
 	// CheckTier starts or polls a check on a broker, and returns within seconds. If it is nil, that is unavailable.
 	CheckTier func(context.Context, TierCheckRequest) (apitypes.TierCheck, error)
+	// TakeOverTier continues a takeover of the object store on a broker. Without a claim, it changes nothing. If it is
+	// nil, that is unavailable.
+	TakeOverTier func(context.Context, apitypes.TierTakeoverRequest) (apitypes.TierTakeover, error)
 	// MoveLimits applies to moves that are started through this server.
 	MoveLimits metadata.MoveLimits
 	// Lost returns the brokers that have been down long enough to be replaced. It is optional.

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"net/http"
 	"strconv"
 
@@ -8,6 +9,7 @@ import (
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // maxCheckIDBytes limits the ID that a client chooses for a check.
@@ -18,6 +20,8 @@ type TierCheckRequest struct {
 	Shard   ids.ShardID
 	ReadAll bool
 	ID      string // chosen by the client, so that it never gets the result of an earlier check
+	// Accept makes the request give up these offsets instead, unless it is zero.
+	Accept apitypes.OffsetRange
 }
 
 func tierRoutes() []route {
@@ -40,6 +44,26 @@ func tierRoutes() []route {
 			},
 			responses:   map[int]any{http.StatusOK: apitypes.TierCheck{}},
 			extraErrors: []int{http.StatusNotFound, http.StatusConflict, http.StatusServiceUnavailable},
+		},
+		{
+			method: http.MethodPost, path: path + "/accept-loss", auth: authPathTenant, perm: "stream.manage on the stream",
+			summary: "Give up the records of a missing or corrupt object (repeat until done)", handle: acceptTierLoss,
+			request:     apitypes.TierLossRequest{},
+			responses:   map[int]any{http.StatusOK: apitypes.TierCheck{}},
+			extraErrors: []int{http.StatusNotFound, http.StatusConflict, http.StatusServiceUnavailable},
+		},
+		{
+			method: http.MethodGet, path: "/v1/tier/takeover", auth: authAnyTenant, perm: "node.view on cluster:*",
+			summary: "Show whether this cluster owns the object store", handle: previewTierTakeover,
+			responses:   map[int]any{http.StatusOK: apitypes.TierTakeover{}},
+			extraErrors: []int{http.StatusConflict, http.StatusServiceUnavailable},
+		},
+		{
+			method: http.MethodPost, path: "/v1/tier/takeover", auth: authAnyTenant, perm: "node.manage on cluster:*",
+			summary: "Make this cluster the owner of the object store (repeat until it is)", handle: takeOverTier,
+			request:     apitypes.TierTakeoverRequest{},
+			responses:   map[int]any{http.StatusOK: apitypes.TierTakeover{}},
+			extraErrors: []int{http.StatusConflict, http.StatusServiceUnavailable},
 		},
 	}
 }
@@ -81,9 +105,32 @@ func checkTier(c *call) (response, error) {
 	if req.ReadAll, err = c.boolQuery("read_all"); err != nil {
 		return response{}, err
 	}
-	switch req.ID, err = c.query("id"); {
+	if req.ID, err = c.query("id"); err != nil {
+		return response{}, err
+	}
+	return c.pollTierCheck(t, req)
+}
+
+func acceptTierLoss(c *call) (response, error) {
+	var body apitypes.TierLossRequest
+	if err := c.readStrictBody(&body); err != nil {
+		return response{}, err
+	}
+	if body.Lost.Start < 0 || body.Lost.End <= body.Lost.Start {
+		return response{}, badRequest("lost must have a start_offset of at least 0, and a higher end_offset")
+	}
+	t, err := c.stream(auth.KafkaDelete)
+	switch {
 	case err != nil:
 		return response{}, err
+	case body.Shard < 0 || body.Shard >= len(t.Partitions):
+		return response{}, badRequest("shard must be from 0 to %d", len(t.Partitions)-1)
+	}
+	return c.pollTierCheck(t, TierCheckRequest{Shard: t.Shard(int32(body.Shard)), ID: body.ID, Accept: body.Lost})
+}
+
+func (c *call) pollTierCheck(t *metadata.Topic, req TierCheckRequest) (response, error) {
+	switch {
 	case len(req.ID) > maxCheckIDBytes:
 		return response{}, badRequest("id must not exceed %d bytes", maxCheckIDBytes)
 	case !t.Tiered(): // this also keeps the call from nodes that do not support metadata version 2
@@ -94,7 +141,46 @@ func checkTier(c *call) (response, error) {
 	}
 	result, err := c.server.opts.CheckTier(c.ctx, req)
 	if err != nil {
-		return response{}, newError(http.StatusServiceUnavailable, codeUnavailable, "%s", errcode.ClientMessage(err))
+		return response{}, tierError(err)
 	}
 	return ok(result), nil
+}
+
+func previewTierTakeover(c *call) (response, error) {
+	if err := c.authorizeCluster(auth.NodeView); err != nil {
+		return response{}, err
+	}
+	return c.pollTierTakeover(apitypes.TierTakeoverRequest{})
+}
+
+func takeOverTier(c *call) (response, error) {
+	var req apitypes.TierTakeoverRequest
+	if err := c.readStrictBody(&req); err != nil {
+		return response{}, err
+	}
+	if err := cmp.Or(c.authorizeCluster(auth.NodeManage), required("claim", req.Claim)); err != nil {
+		return response{}, err
+	}
+	return c.pollTierTakeover(req)
+}
+
+func (c *call) pollTierTakeover(req apitypes.TierTakeoverRequest) (response, error) {
+	switch t := c.image.Tiering(); {
+	case t.StoreID == "" && t.ForeignStoreID == "": // this also keeps the call from nodes of 0.1.0
+		return response{}, newError(http.StatusConflict, codeNotTiered, "the cluster has no records in an object store")
+	case c.server.opts.TakeOverTier == nil:
+		return response{}, unavailable()
+	}
+	result, err := c.server.opts.TakeOverTier(c.ctx, req)
+	if err != nil {
+		return response{}, tierError(err)
+	}
+	return ok(result), nil
+}
+
+func tierError(err error) error {
+	if errcode.Of(err) == errcode.PolicyViolation {
+		return newError(http.StatusConflict, metadata.ConflictTierStore, "%s", errcode.ClientMessage(err))
+	}
+	return newError(http.StatusServiceUnavailable, codeUnavailable, "%s", errcode.ClientMessage(err))
 }

@@ -26,8 +26,23 @@ var tierAdvice = []struct {
 	summary, remedy string
 }{
 	{
+		apitypes.TierCopy, "this cluster runs from a copy of its data, and uploads and deletes nothing",
+		"new records stay on disk, and older ones may be unreadable; if this cluster replaces the one that went on, stop " +
+			"that one and run felixctl cluster take-over-bucket, which gives up the records that it wrote after the copy was made",
+	},
+	{
+		apitypes.TierOutdatedStore, "the object store is an outdated copy, so uploads and deletions have stopped",
+		"copy all objects from the previous bucket again, and overwrite those that differ; if that bucket is lost, run " +
+			"felixctl cluster take-over-bucket, which gives up the records that only it had",
+	},
+	{
+		apitypes.TierSplitStore, "the nodes have different URLs for the object store, so uploads and deletions have stopped",
+		"give all brokers the same tiered_storage.url and AWS_ENDPOINT_URL; if you are moving to another bucket, first " +
+			"copy the objects once more",
+	},
+	{
 		apitypes.TierDamage, "an object is missing or corrupt",
-		"run felixctl topic verify --read-all to list all such objects; " + apitypes.TierDamageRemedy,
+		"felixctl topic verify --read-all lists all such objects; " + apitypes.TierDamageRemedy,
 	},
 	{
 		apitypes.TierWrongStore, "the cluster's object store was not found",

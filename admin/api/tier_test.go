@@ -22,7 +22,7 @@ func TestTierCheckPassesItsParametersAndReturnsTheResult(t *testing.T) {
 	admin := r.adminToken(acme)
 	r.expect(http.StatusCreated, http.MethodPost, nsPath+"/streams", admin, `{"stream":"s","durable":true,"shards":2}`)
 	topic := r.c.Image().Topic(acme, "ns", "s")
-	r.propose(metadata.ReportTierStore{Broker: topic.Partitions[0].Leader, StoreID: "store"})
+	r.propose(metadata.ReportTierStore{Broker: topic.Partitions[0].Leader, Store: metadata.TierStore{ID: "store"}})
 	r.propose(metadata.SetTopicConfigs{Topics: []metadata.TopicConfigChange{{
 		Topic:   metadata.TopicRef{ID: topic.ID},
 		Changes: []kafkaconfig.ConfigChange{{Name: "remote.storage.enable", Value: "true"}},
@@ -30,6 +30,13 @@ func TestTierCheckPassesItsParametersAndReturnsTheResult(t *testing.T) {
 	checkJSON(t, r.expect(http.StatusOK, http.MethodGet, nsPath+"/streams/s/tier/check?shard=1&read_all=true&id=a", admin, ""),
 		`{"done":true,"objects":3,"size_bytes":100,"unlisted_objects":0}`)
 	if want := (TierCheckRequest{Shard: topic.Shard(1), ReadAll: true, ID: "a"}); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+
+	const accept = nsPath + "/streams/s/tier/accept-loss"
+	r.expect(http.StatusBadRequest, http.MethodPost, accept, admin, `{"partition":1,"lost":{"start_offset":3,"end_offset":5}}`)
+	r.expect(http.StatusOK, http.MethodPost, accept, admin, `{"shard":1,"lost":{"start_offset":3,"end_offset":5}}`)
+	if want := (TierCheckRequest{Shard: topic.Shard(1), Accept: apitypes.OffsetRange{Start: 3, End: 5}}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }

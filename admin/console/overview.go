@@ -75,7 +75,7 @@ func loadOverview(r *request) (any, error) {
 	o.checkShards(&report)
 	for _, p := range report.TierProblems {
 		level := levelWarn
-		if p.Kind == apitypes.TierDamage {
+		if p.Kind == apitypes.TierDamage || p.Kind == apitypes.TierCopy {
 			level = levelBad
 		}
 		o.add(level, "Tiered storage: "+p.Problem+".", sentence(p.Remedy))

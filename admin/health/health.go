@@ -154,7 +154,7 @@ func (n *Node) report(ctx context.Context) api.NodeReport {
 		r.Problems, r.CatchingUp = append(r.Problems, pending), true
 	}
 	self, _ := n.Controller.Image().NodeByID(r.Node)
-	r.Tier = tierReports(n.Broker.Tier().Status(), n.Controller.Image().Tiering().Nodes[n.Broker.Self()] != "")
+	r.Tier = tierReports(n.Broker.Tier().Status(), n.Controller.Image().Tiering().Nodes[n.Broker.Self()])
 	for _, f := range n.Broker.Faults().List() {
 		r.Faults = append(r.Faults, api.ReplicaReport{Shard: f.Shard, Broker: self.Broker, Problem: f.Fault.String()})
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/felixlog/felix/admin/api"
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/tier"
 )
 
@@ -18,17 +19,14 @@ const (
 )
 
 // tierReports returns one report for each kind of problem in st, so their size does not depend on the number of shards.
-// foundStore is whether the metadata has the ID of a store for this node.
-func tierReports(st tier.Status, foundStore bool) []api.TierReport {
+// store is what the node has reported to the controller.
+func tierReports(st tier.Status, store metadata.TierStore) []api.TierReport {
 	s := tierSummary{uploads: map[ids.ShardID]tier.ShardStatus{}, counted: map[ids.ShardID]bool{}}
 	for _, shard := range st.Shards {
 		s.uploads[shard.Shard] = shard
 	}
-	if i := slices.IndexFunc(st.Problems, func(p tier.Problem) bool { return p.Op == tier.OpConnect }); i >= 0 {
-		kind, cause := apitypes.TierUnreachable, st.Problems[i].Message
-		if st.Problems[i].Damage || !foundStore {
-			kind = apitypes.TierWrongStore
-		}
+	if kind, cause := nodeProblem(st, store); kind != "" {
+		s.add(kind, ids.ShardID{}, cause)
 		// This explains all other failures. In the wrong store, even intact objects are missing.
 		for _, p := range st.Problems {
 			s.add(kind, p.Shard, cause)
@@ -43,7 +41,7 @@ func tierReports(st tier.Status, foundStore bool) []api.TierReport {
 
 	// A shard counts only toward its first problem, so the order is that of urgency.
 	for _, p := range st.Problems {
-		if p.Damage {
+		if p.Kind == tier.Damage {
 			s.add(apitypes.TierDamage, p.Shard, p.Message)
 		}
 	}
@@ -59,7 +57,7 @@ func tierReports(st tier.Status, foundStore bool) []api.TierReport {
 	}
 	for _, p := range st.Problems {
 		switch {
-		case p.Damage, p.Op == tier.OpUpload:
+		case p.Kind == tier.Damage, p.Op == tier.OpUpload:
 		case p.Shard == ids.ShardID{}:
 			s.add(apitypes.TierPurge, p.Shard, p.Message)
 		default:
@@ -67,6 +65,33 @@ func tierReports(st tier.Status, foundStore bool) []api.TierReport {
 		}
 	}
 	return s.reports
+}
+
+// nodeProblem returns the problem that keeps the node from using the store at all. The kind is empty if there is none.
+func nodeProblem(st tier.Status, store metadata.TierStore) (_ apitypes.TierProblemKind, cause string) {
+	for _, p := range st.Problems {
+		if p.Op != tier.OpConnect {
+			continue
+		}
+		if hasNoStore := store.ID == "" && store.Failure == ""; p.Kind == tier.Damage || hasNoStore {
+			return apitypes.TierWrongStore, p.Message
+		}
+		return apitypes.TierUnreachable, p.Message
+	}
+	for _, p := range st.Problems {
+		switch {
+		case p.Op != tier.OpClaim:
+		case p.Kind == tier.Copy:
+			return apitypes.TierCopy, p.Message
+		case p.Kind == tier.OutdatedStore:
+			return apitypes.TierOutdatedStore, p.Message
+		case p.Kind == tier.SplitStore:
+			return apitypes.TierSplitStore, p.Message
+		default:
+			return apitypes.TierUnreachable, p.Message
+		}
+	}
+	return "", ""
 }
 
 type tierSummary struct {

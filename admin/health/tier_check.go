@@ -2,6 +2,7 @@ package health
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -23,13 +24,19 @@ const (
 	maxChecksPerTenant = 4
 )
 
-var checkTierMethod = rpc.NewMethod[api.TierCheckRequest, apitypes.TierCheck]("Health.CheckTier", rpc.Control)
+var (
+	checkTierMethod      = rpc.NewMethod[api.TierCheckRequest, apitypes.TierCheck]("Health.CheckTier", rpc.Control)
+	acceptTierLossMethod = rpc.NewMethod[api.TierCheckRequest, apitypes.TierCheck]("Health.AcceptTierLoss", rpc.Control)
+	takeOverTierMethod   = rpc.NewMethod[apitypes.TierTakeoverRequest, apitypes.TierTakeover](
+		"Health.TakeOverTier", rpc.Control,
+	)
+)
 
 // tierChecker runs checks in the background, because reading a large shard takes far longer than a request may.
 type tierChecker struct {
-	image func() *metadata.Image
-	check func(ctx context.Context, id ids.ShardID, readAll bool) (tier.Report, error)
-	wg    sync.WaitGroup
+	image   func() *metadata.Image
+	service *tier.Service
+	wg      sync.WaitGroup
 
 	mu     sync.Mutex
 	checks map[api.TierCheckRequest]*tierCheck
@@ -50,11 +57,19 @@ func (n *Node) serveTierChecks(e *rpc.Endpoint) (stop func()) {
 		return func() {}
 	}
 	c := &tierChecker{
-		image: n.Controller.Image, check: n.Broker.Tier().Check, checks: map[api.TierCheckRequest]*tierCheck{},
+		image: n.Controller.Image, service: n.Broker.Tier(), checks: map[api.TierCheckRequest]*tierCheck{},
 	}
-	stopCalls := checkTierMethod.Handle(e, c.poll)
+	stopChecks := checkTierMethod.Handle(e,
+		func(ctx context.Context, from ids.NodeID, req api.TierCheckRequest) (apitypes.TierCheck, error) {
+			req.Accept = apitypes.OffsetRange{} // any broker may call this method
+			return c.poll(ctx, from, req)
+		})
+	stopLosses := acceptTierLossMethod.Handle(e, c.poll)
+	stopTakeovers := takeOverTierMethod.Handle(e, c.takeOver)
 	return func() {
-		stopCalls()
+		stopChecks()
+		stopLosses()
+		stopTakeovers()
 		c.close()
 	}
 }
@@ -80,9 +95,36 @@ func (c *tierChecker) poll(ctx context.Context, _ ids.NodeID, req api.TierCheckR
 	}
 	c.remove(req, check)
 	r := check.report
-	return apitypes.TierCheck{
+	result := apitypes.TierCheck{
 		Done: true, Objects: r.Objects, Bytes: r.Bytes, Unlisted: int64(r.Unlisted), Damage: r.Damage,
-	}, check.err
+	}
+	for _, lost := range r.Lost {
+		result.Lost = append(result.Lost, apitypes.OffsetRange{Start: int64(lost.Start), End: int64(lost.End)})
+	}
+	return result, check.err
+}
+
+func (c *tierChecker) takeOver(
+	ctx context.Context, _ ids.NodeID, req apitypes.TierTakeoverRequest,
+) (apitypes.TierTakeover, error) {
+	var o tier.Ownership
+	var err error
+	if req.Claim == "" {
+		o, err = c.service.Ownership(ctx)
+	} else {
+		o, err = c.service.TakeOver(ctx, req.Claim)
+	}
+	result := apitypes.TierTakeover{
+		State: apitypes.TierOwner, Claim: o.FoundID(), OwnClaimAt: o.Own.AtMs, OtherClaimAt: o.Found.AtMs,
+		RemainingMillis: o.Remaining.Milliseconds(),
+	}
+	switch {
+	case errors.Is(o.Obstacle, tier.ErrCopy):
+		result.State = apitypes.TierOwnedByOther
+	case o.Obstacle != nil:
+		result.State = apitypes.TierStoreIsOutdated
+	}
+	return result, err
 }
 
 // findOrStart returns nil if the tenant has too many checks.
@@ -108,7 +150,11 @@ func (c *tierChecker) findOrStart(ctx context.Context, tenant string, req api.Ti
 	c.checks[req] = check
 	c.wg.Go(func() {
 		defer close(check.done)
-		check.report, check.err = c.check(ctx, req.Shard, req.ReadAll)
+		if lost := req.Accept; lost != (apitypes.OffsetRange{}) {
+			check.err = c.service.AcceptLoss(ctx, req.Shard, tier.Range{Start: ids.Offset(lost.Start), End: ids.Offset(lost.End)})
+		} else {
+			check.report, check.err = c.service.Check(ctx, req.Shard, req.ReadAll)
+		}
 	})
 	return check
 }
@@ -144,11 +190,34 @@ func (c Cluster) CheckTier(ctx context.Context, req api.TierCheckRequest) (apity
 			candidates = append([]metadata.Node{leader}, candidates...)
 		}
 	}
+	target, err := firstWithStore(image, candidates)
+	switch {
+	case err != nil:
+		return apitypes.TierCheck{}, err
+	case req.Accept != apitypes.OffsetRange{}:
+		return acceptTierLossMethod.Call(ctx, c.RPC, target, req)
+	default:
+		return checkTierMethod.Call(ctx, c.RPC, target, req)
+	}
+}
+
+// TakeOverTier implements api.Options.TakeOverTier. If the choice of broker changes between two requests, the wait starts
+// again.
+func (c Cluster) TakeOverTier(ctx context.Context, req apitypes.TierTakeoverRequest) (apitypes.TierTakeover, error) {
+	image := c.Image()
+	target, err := firstWithStore(image, image.Nodes())
+	if err != nil {
+		return apitypes.TierTakeover{}, err
+	}
+	return takeOverTierMethod.Call(ctx, c.RPC, target, req)
+}
+
+func firstWithStore(image *metadata.Image, candidates []metadata.Node) (rpc.Target, error) {
 	for _, n := range candidates {
-		if n.Available() && image.Tiering().Nodes[n.Broker] != "" {
-			return checkTierMethod.Call(ctx, c.RPC, rpc.Target{ID: n.ID, Addr: n.PeerAddr}, req)
+		if n.Available() && image.Tiering().Nodes[n.Broker].ID != "" {
+			return rpc.Target{ID: n.ID, Addr: n.PeerAddr}, nil
 		}
 	}
-	return apitypes.TierCheck{}, errcode.New(errcode.NotReady,
+	return rpc.Target{}, errcode.New(errcode.NotReady,
 		"no live broker has found the object store; see felixctl cluster status")
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/felixlog/felix/admin/api"
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/tier"
 )
 
@@ -27,7 +28,7 @@ func TestOutageOfManyShardsIsOneReport(t *testing.T) {
 	want := []api.TierReport{
 		{Kind: apitypes.TierUnreachable, Shards: 5000, WaitingBytes: 50_000, Example: tieredShard(0), Cause: "refused"},
 	}
-	if got := tierReports(st, true); !slices.Equal(got, want) {
+	if got := tierReports(st, metadata.TierStore{ID: "s"}); !slices.Equal(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
@@ -35,7 +36,7 @@ func TestOutageOfManyShardsIsOneReport(t *testing.T) {
 func TestTierProblemsAreClassifiedByRemedy(t *testing.T) {
 	id := tieredShard(0)
 	failedUpload := tier.Problem{Op: tier.OpUpload, Shard: id}
-	missing := tier.Problem{Op: tier.OpRead, Shard: id, Damage: true}
+	missing := tier.Problem{Op: tier.OpRead, Shard: id, Kind: tier.Damage}
 	for name, c := range map[string]struct {
 		lag      time.Duration
 		problems []tier.Problem
@@ -46,13 +47,15 @@ func TestTierProblemsAreClassifiedByRemedy(t *testing.T) {
 		"brief failure":   {time.Second, []tier.Problem{failedUpload}, ""},
 		"lasting failure": {time.Minute, []tier.Problem{failedUpload}, apitypes.TierUpload},
 		"missing object":  {time.Hour, []tier.Problem{failedUpload, missing}, apitypes.TierDamage},
-		"another store":   {0, []tier.Problem{{Op: tier.OpConnect, Damage: true}, missing}, apitypes.TierWrongStore},
+		"another store":   {0, []tier.Problem{{Op: tier.OpConnect, Kind: tier.Damage}, missing}, apitypes.TierWrongStore},
+		"copy":            {time.Hour, []tier.Problem{{Op: tier.OpClaim, Kind: tier.Copy}, missing}, apitypes.TierCopy},
+		"failed claim":    {0, []tier.Problem{{Op: tier.OpClaim}}, apitypes.TierUnreachable},
 		"deleted topic":   {0, []tier.Problem{{Op: tier.OpDelete}}, apitypes.TierPurge},
 		"retention":       {0, []tier.Problem{{Op: tier.OpDelete, Shard: id}}, apitypes.TierOperation},
 	} {
 		var got apitypes.TierProblemKind
 		st := tier.Status{Shards: []tier.ShardStatus{{Shard: id, Lag: c.lag}}, Problems: c.problems}
-		for _, r := range tierReports(st, true) {
+		for _, r := range tierReports(st, metadata.TierStore{ID: "s"}) {
 			got += r.Kind
 		}
 		if got != c.want {

@@ -10,7 +10,7 @@ import (
 
 // tieredPrelude makes the guide's pause last exactly until the first segment has left the disk.
 const tieredPrelude = `sleep() {
-  [[ $1 == 5 ]] || { command sleep "$1"; return; }
+  [[ $1 == 10 ]] || { command sleep "$1"; return; }
   until felixctl topic describe events -o json | grep -E '"local_start_offset": ?[1-9]' >/dev/null; do sleep 0.1; done
 }
 `

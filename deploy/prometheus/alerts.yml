@@ -142,6 +142,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} cannot use the object store, so the disks grow. Run felixctl cluster status."
+      - alert: FelixTierNotOwner
+        expr: felix_tier_not_owner > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} runs from a copy, or has another copy of the bucket, so it uploads nothing. Run felixctl cluster status."
       - alert: FelixTierUploadLagging
         expr: felix_tier_upload_lag_seconds > 300
         for: 5m

@@ -205,6 +205,14 @@ tests:
         exp_samples: [{labels: '{alertname="FelixTierStoreUnusable",cluster="bad"}', value: 1}]
   - interval: 1m
     input_series:
+      - {series: 'felix_tier_not_owner{job="felix",cluster="good"}', values: '0x60'}
+      - {series: 'felix_tier_not_owner{job="felix",cluster="bad"}', values: '1x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixTierNotOwner",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
       - {series: 'felix_tier_upload_lag_seconds{job="felix",cluster="good"}', values: '10x60'}
       - {series: 'felix_tier_upload_lag_seconds{job="felix",cluster="bad"}', values: '301x60'}
     promql_expr_test:

@@ -32,6 +32,9 @@ var access = map[string]role{
 	// These set the offsets of groups, and delete records of mirrored topics.
 	"Mirrors.CopyGroup": controller,
 	"Mirrors.Applied":   controller,
+	// These give up tiered records.
+	"Health.AcceptTierLoss": controller,
+	"Health.TakeOverTier":   controller,
 
 	// The receiver authenticates the client again, and authorizes the request for that client.
 	"API.Relay":       broker,

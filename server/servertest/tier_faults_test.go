@@ -487,7 +487,11 @@ func TestSweepDeletesOnlyOwnObjectsOfAnIntactShard(t *testing.T) {
 		c.fill()
 		names, objects := c.objects(".records"), c.store.Objects()
 		dir, parts := path.Dir(names[0])+"/", strings.Split(path.Base(names[0]), "-")
-		orphan := dir + strings.Join(parts[:4], "-") + "-0000000000000001.records"
+		orphanOfAge := func(age time.Duration) string {
+			return fmt.Sprintf("%s%s-%08x00000001.records", dir, strings.Join(parts[:4], "-"), time.Now().Add(-age).Unix())
+		}
+		const week = 7 * 24 * time.Hour
+		orphan := orphanOfAge(week)
 		others := []string{dir + "notes.txt", dir + strings.Join(parts[:3], "-") + "-00000000-" + parts[4]}
 		for _, name := range append(others, orphan) {
 			c.store.Set(name, objects[names[0]])
@@ -498,8 +502,13 @@ func TestSweepDeletesOnlyOwnObjectsOfAnIntactShard(t *testing.T) {
 		if got := c.objects(".records"); len(got) != 4 {
 			t.Errorf("while an object is missing, the store has %q", got)
 		}
+		young := orphanOfAge(week - time.Hour)
+		c.store.Set(young, objects[names[0]])
 		c.store.Set(names[1], objects[names[1]])
-		c.awaitObjects(time.Minute, 4)
+		c.awaitObjects(3*time.Minute, 5)
+		if c.store.Objects()[young] == nil {
+			t.Error("an object was deleted before it was a week old")
+		}
 		_, err := c.admin.DeleteTopic(t.Context(), "t")
 		must(t, err)
 		time.Sleep(2 * time.Minute)
@@ -630,27 +639,37 @@ func TestTieringStartsOnAnExistingTopicAndUploadsHourly(t *testing.T) {
 }
 
 func TestOlderMetadataFindsTheObjectsThatWereUploadedSince(t *testing.T) {
-	memnet.Test(t, func(t *testing.T) {
-		c := startTiered(t, 1)
-		c.fill()
-		node, saved := c.cluster.Nodes[0], t.TempDir()
-		raft := filepath.Join(node.DataDir(), "raft")
-		node.Stop()
-		must(t, os.CopyFS(saved, os.DirFS(raft)))
-		node.Restart()
-		c.produce("t", 40, 70)
-		c.awaitOffset("t", atLocalStart, 60)
-		node.Stop()
-		must(t, errors.Join(os.RemoveAll(raft), os.CopyFS(raft, os.DirFS(saved))))
-		var out strings.Builder
-		args := []string{"log", "repair", node.DataDir(), "--yes"}
-		if server.Main(t.Context(), server.Process{Args: args, Out: &out, Err: &out}) != 0 {
-			t.Fatal(out.String())
-		}
-		node.Restart()
-		c.expect("t", 0, 70)
-		c.awaitObjects(time.Minute, 6)
-	})
+	// A newer catalog replaces the metadata. Without one, the cluster is a copy whose logs are ahead of its metadata.
+	for _, catalogIsOlder := range []bool{false, true} {
+		memnet.Test(t, func(t *testing.T) {
+			c := startTiered(t, 1)
+			c.fill()
+			node := c.cluster.Nodes[0]
+			node.Stop()
+			saved, raft := c.snapshot(), filepath.Join(node.DataDir(), "raft")
+			node.Restart()
+			c.produce("t", 40, 70)
+			c.awaitOffset("t", atLocalStart, 60)
+			node.Stop()
+			must(t, errors.Join(os.RemoveAll(raft), os.CopyFS(raft, os.DirFS(filepath.Join(saved, "raft")))))
+			if catalogIsOlder {
+				must(t, os.Rename(filepath.Join(saved, "shards", "catalog"), filepath.Join(node.DataDir(), "shards", "catalog")))
+			}
+			var out strings.Builder
+			args := []string{"log", "repair", node.DataDir(), "--yes"}
+			if server.Main(t.Context(), server.Process{Args: args, Out: &out, Err: &out}) != 0 {
+				t.Fatal(out.String())
+			}
+			node.Restart()
+			if catalogIsOlder {
+				c.awaitTierProblem("runs from a copy")
+				c.takeOver()
+			}
+			c.expect("t", 0, 70)
+			c.awaitObjects(time.Minute, 6)
+			c.awaitTierProblem()
+		})
+	}
 }
 
 func TestRecordsStayLocalUntilTheStoreServesTheirObject(t *testing.T) {
@@ -713,7 +732,7 @@ func TestCorruptObjectThatACheckFindsIsReplacedBeforeItsSegmentIsDeleted(t *test
 		c.alter("t", "local.retention.bytes=1")
 		c.awaitOffset("t", atLocalStart, 20)
 		c.expect("t", 0, 21)
-		c.awaitObjects(time.Minute, 2)
+		c.awaitObjects(time.Minute, 3) // the corrupt one stays for a week
 	})
 }
 

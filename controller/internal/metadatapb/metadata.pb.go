@@ -1483,6 +1483,7 @@ type Topic struct {
 	Owner             string                 `protobuf:"bytes,140,opt,name=owner" json:"owner,omitempty"`
 	Mirror            *MirroredTopic         `protobuf:"bytes,200,opt,name=mirror" json:"mirror,omitempty"`
 	TierGeneration    uint64                 `protobuf:"varint,201,opt,name=tier_generation,json=tierGeneration" json:"tier_generation,omitempty"` // 0 unless the topic is tiered
+	HasCommits        bool                   `protobuf:"varint,202,opt,name=has_commits,json=hasCommits" json:"has_commits,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -1641,6 +1642,13 @@ func (x *Topic) GetTierGeneration() uint64 {
 		return x.TierGeneration
 	}
 	return 0
+}
+
+func (x *Topic) GetHasCommits() bool {
+	if x != nil {
+		return x.HasCommits
+	}
+	return false
 }
 
 type Partition struct {
@@ -2872,6 +2880,7 @@ type Tier struct {
 	Bytes         int64                  `protobuf:"varint,8,opt,name=bytes" json:"bytes,omitempty"`
 	MaxTimestamp  int64                  `protobuf:"varint,9,opt,name=max_timestamp,json=maxTimestamp" json:"max_timestamp,omitempty"`
 	Epochs        []*EpochStart          `protobuf:"bytes,10,rep,name=epochs" json:"epochs,omitempty"`
+	Takeovers     []*TakeoverStart       `protobuf:"bytes,11,rep,name=takeovers" json:"takeovers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2976,6 +2985,13 @@ func (x *Tier) GetEpochs() []*EpochStart {
 	return nil
 }
 
+func (x *Tier) GetTakeovers() []*TakeoverStart {
+	if x != nil {
+		return x.Takeovers
+	}
+	return nil
+}
+
 type EpochStart struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Epoch         int32                  `protobuf:"varint,1,opt,name=epoch" json:"epoch,omitempty"`
@@ -3028,6 +3044,194 @@ func (x *EpochStart) GetOffset() int64 {
 	return 0
 }
 
+type TakeoverStart struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Takeover      uint32                 `protobuf:"varint,1,opt,name=takeover" json:"takeover,omitempty"`
+	Offset        int64                  `protobuf:"varint,2,opt,name=offset" json:"offset,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TakeoverStart) Reset() {
+	*x = TakeoverStart{}
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TakeoverStart) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TakeoverStart) ProtoMessage() {}
+
+func (x *TakeoverStart) ProtoReflect() protoreflect.Message {
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TakeoverStart.ProtoReflect.Descriptor instead.
+func (*TakeoverStart) Descriptor() ([]byte, []int) {
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *TakeoverStart) GetTakeover() uint32 {
+	if x != nil {
+		return x.Takeover
+	}
+	return 0
+}
+
+func (x *TakeoverStart) GetOffset() int64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+type TierStore struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id" json:"id,omitempty"`
+	Location      string                 `protobuf:"bytes,2,opt,name=location" json:"location,omitempty"`
+	Failure       string                 `protobuf:"bytes,3,opt,name=failure" json:"failure,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TierStore) Reset() {
+	*x = TierStore{}
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TierStore) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TierStore) ProtoMessage() {}
+
+func (x *TierStore) ProtoReflect() protoreflect.Message {
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TierStore.ProtoReflect.Descriptor instead.
+func (*TierStore) Descriptor() ([]byte, []int) {
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *TierStore) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *TierStore) GetLocation() string {
+	if x != nil {
+		return x.Location
+	}
+	return ""
+}
+
+func (x *TierStore) GetFailure() string {
+	if x != nil {
+		return x.Failure
+	}
+	return ""
+}
+
+type Claim struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Takeover      uint32                 `protobuf:"varint,1,opt,name=takeover" json:"takeover,omitempty"`
+	Count         uint64                 `protobuf:"varint,2,opt,name=count" json:"count,omitempty"`
+	Token         uint64                 `protobuf:"varint,3,opt,name=token" json:"token,omitempty"`
+	AtMs          int64                  `protobuf:"varint,4,opt,name=at_ms,json=atMs" json:"at_ms,omitempty"`
+	Released      bool                   `protobuf:"varint,5,opt,name=released" json:"released,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Claim) Reset() {
+	*x = Claim{}
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Claim) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Claim) ProtoMessage() {}
+
+func (x *Claim) ProtoReflect() protoreflect.Message {
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Claim.ProtoReflect.Descriptor instead.
+func (*Claim) Descriptor() ([]byte, []int) {
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *Claim) GetTakeover() uint32 {
+	if x != nil {
+		return x.Takeover
+	}
+	return 0
+}
+
+func (x *Claim) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *Claim) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
+func (x *Claim) GetAtMs() int64 {
+	if x != nil {
+		return x.AtMs
+	}
+	return 0
+}
+
+func (x *Claim) GetReleased() bool {
+	if x != nil {
+		return x.Released
+	}
+	return false
+}
+
 type TierDeletion struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Topic         []byte                 `protobuf:"bytes,1,opt,name=topic" json:"topic,omitempty"`
@@ -3038,7 +3242,7 @@ type TierDeletion struct {
 
 func (x *TierDeletion) Reset() {
 	*x = TierDeletion{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[27]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3050,7 +3254,7 @@ func (x *TierDeletion) String() string {
 func (*TierDeletion) ProtoMessage() {}
 
 func (x *TierDeletion) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[27]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3063,7 +3267,7 @@ func (x *TierDeletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierDeletion.ProtoReflect.Descriptor instead.
 func (*TierDeletion) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{27}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *TierDeletion) GetTopic() []byte {
@@ -3083,16 +3287,19 @@ func (x *TierDeletion) GetGeneration() uint64 {
 type Tiering struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	StoreId        string                 `protobuf:"bytes,1,opt,name=store_id,json=storeId" json:"store_id,omitempty"`
-	Nodes          map[int32]string       `protobuf:"bytes,2,rep,name=nodes" json:"nodes,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // store IDs by broker ID
 	Deletions      []*TierDeletion        `protobuf:"bytes,3,rep,name=deletions" json:"deletions,omitempty"`
 	LastGeneration uint64                 `protobuf:"varint,4,opt,name=last_generation,json=lastGeneration" json:"last_generation,omitempty"`
+	Nodes          map[int32]*TierStore   `protobuf:"bytes,5,rep,name=nodes" json:"nodes,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // by broker ID
+	Claim          *Claim                 `protobuf:"bytes,6,opt,name=claim" json:"claim,omitempty"`
+	PreviousClaim  *Claim                 `protobuf:"bytes,7,opt,name=previous_claim,json=previousClaim" json:"previous_claim,omitempty"`
+	ForeignStoreId string                 `protobuf:"bytes,8,opt,name=foreign_store_id,json=foreignStoreId" json:"foreign_store_id,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Tiering) Reset() {
 	*x = Tiering{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[28]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3104,7 +3311,7 @@ func (x *Tiering) String() string {
 func (*Tiering) ProtoMessage() {}
 
 func (x *Tiering) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[28]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3117,7 +3324,7 @@ func (x *Tiering) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tiering.ProtoReflect.Descriptor instead.
 func (*Tiering) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{28}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Tiering) GetStoreId() string {
@@ -3125,13 +3332,6 @@ func (x *Tiering) GetStoreId() string {
 		return x.StoreId
 	}
 	return ""
-}
-
-func (x *Tiering) GetNodes() map[int32]string {
-	if x != nil {
-		return x.Nodes
-	}
-	return nil
 }
 
 func (x *Tiering) GetDeletions() []*TierDeletion {
@@ -3146,6 +3346,34 @@ func (x *Tiering) GetLastGeneration() uint64 {
 		return x.LastGeneration
 	}
 	return 0
+}
+
+func (x *Tiering) GetNodes() map[int32]*TierStore {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+func (x *Tiering) GetClaim() *Claim {
+	if x != nil {
+		return x.Claim
+	}
+	return nil
+}
+
+func (x *Tiering) GetPreviousClaim() *Claim {
+	if x != nil {
+		return x.PreviousClaim
+	}
+	return nil
+}
+
+func (x *Tiering) GetForeignStoreId() string {
+	if x != nil {
+		return x.ForeignStoreId
+	}
+	return ""
 }
 
 var File_controller_internal_metadatapb_metadata_proto protoreflect.FileDescriptor
@@ -3312,7 +3540,7 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\rsubscriptions\x18\x03 \x01(\x03R\rsubscriptions\x12\x1f\n" +
 	"\vcache_bytes\x18\x04 \x01(\x03R\n" +
 	"cacheBytes\x12#\n" +
-	"\rstorage_bytes\x18\x05 \x01(\x03R\fstorageBytes\"\xad\x05\n" +
+	"\rstorage_bytes\x18\x05 \x01(\x03R\fstorageBytes\"\xcf\x05\n" +
 	"\x05Topic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x1c\n" +
@@ -3334,7 +3562,9 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\breported\x18i \x01(\bR\breported\x12\x15\n" +
 	"\x05owner\x18\x8c\x01 \x01(\tR\x05owner\x126\n" +
 	"\x06mirror\x18\xc8\x01 \x01(\v2\x1d.felix.metadata.MirroredTopicR\x06mirror\x12(\n" +
-	"\x0ftier_generation\x18\xc9\x01 \x01(\x04R\x0etierGeneration\x1a<\n" +
+	"\x0ftier_generation\x18\xc9\x01 \x01(\x04R\x0etierGeneration\x12 \n" +
+	"\vhas_commits\x18\xca\x01 \x01(\bR\n" +
+	"hasCommits\x1a<\n" +
 	"\x0eOverridesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa9\x04\n" +
@@ -3464,7 +3694,7 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x12AbortedTransaction\x12\x1f\n" +
 	"\vproducer_id\x18\x01 \x01(\x03R\n" +
 	"producerId\x12\x14\n" +
-	"\x05first\x18\x02 \x01(\x03R\x05first\"\xa3\x02\n" +
+	"\x05first\x18\x02 \x01(\x03R\x05first\"\xe0\x02\n" +
 	"\x04Tier\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -3478,25 +3708,42 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x05bytes\x18\b \x01(\x03R\x05bytes\x12#\n" +
 	"\rmax_timestamp\x18\t \x01(\x03R\fmaxTimestamp\x122\n" +
 	"\x06epochs\x18\n" +
-	" \x03(\v2\x1a.felix.metadata.EpochStartR\x06epochs\":\n" +
+	" \x03(\v2\x1a.felix.metadata.EpochStartR\x06epochs\x12;\n" +
+	"\ttakeovers\x18\v \x03(\v2\x1d.felix.metadata.TakeoverStartR\ttakeovers\":\n" +
 	"\n" +
 	"EpochStart\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x05R\x05epoch\x12\x16\n" +
-	"\x06offset\x18\x02 \x01(\x03R\x06offset\"D\n" +
+	"\x06offset\x18\x02 \x01(\x03R\x06offset\"C\n" +
+	"\rTakeoverStart\x12\x1a\n" +
+	"\btakeover\x18\x01 \x01(\rR\btakeover\x12\x16\n" +
+	"\x06offset\x18\x02 \x01(\x03R\x06offset\"Q\n" +
+	"\tTierStore\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
+	"\blocation\x18\x02 \x01(\tR\blocation\x12\x18\n" +
+	"\afailure\x18\x03 \x01(\tR\afailure\"\x80\x01\n" +
+	"\x05Claim\x12\x1a\n" +
+	"\btakeover\x18\x01 \x01(\rR\btakeover\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\x04R\x05count\x12\x14\n" +
+	"\x05token\x18\x03 \x01(\x04R\x05token\x12\x13\n" +
+	"\x05at_ms\x18\x04 \x01(\x03R\x04atMs\x12\x1a\n" +
+	"\breleased\x18\x05 \x01(\bR\breleased\"D\n" +
 	"\fTierDeletion\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x02 \x01(\x04R\n" +
-	"generation\"\xfd\x01\n" +
+	"generation\"\xb3\x03\n" +
 	"\aTiering\x12\x19\n" +
-	"\bstore_id\x18\x01 \x01(\tR\astoreId\x128\n" +
-	"\x05nodes\x18\x02 \x03(\v2\".felix.metadata.Tiering.NodesEntryR\x05nodes\x12:\n" +
+	"\bstore_id\x18\x01 \x01(\tR\astoreId\x12:\n" +
 	"\tdeletions\x18\x03 \x03(\v2\x1c.felix.metadata.TierDeletionR\tdeletions\x12'\n" +
-	"\x0flast_generation\x18\x04 \x01(\x04R\x0elastGeneration\x1a8\n" +
+	"\x0flast_generation\x18\x04 \x01(\x04R\x0elastGeneration\x128\n" +
+	"\x05nodes\x18\x05 \x03(\v2\".felix.metadata.Tiering.NodesEntryR\x05nodes\x12+\n" +
+	"\x05claim\x18\x06 \x01(\v2\x15.felix.metadata.ClaimR\x05claim\x12<\n" +
+	"\x0eprevious_claim\x18\a \x01(\v2\x15.felix.metadata.ClaimR\rpreviousClaim\x12(\n" +
+	"\x10foreign_store_id\x18\b \x01(\tR\x0eforeignStoreId\x1aS\n" +
 	"\n" +
 	"NodesEntry\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\x05R\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01BAZ8github.com/felixlog/felix/controller/internal/metadatapb\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
+	"\x03key\x18\x01 \x01(\x05R\x03key\x12/\n" +
+	"\x05value\x18\x02 \x01(\v2\x19.felix.metadata.TierStoreR\x05value:\x028\x01J\x04\b\x02\x10\x03BAZ8github.com/felixlog/felix/controller/internal/metadatapb\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_controller_internal_metadatapb_metadata_proto_rawDescOnce sync.Once
@@ -3510,7 +3757,7 @@ func file_controller_internal_metadatapb_metadata_proto_rawDescGZIP() []byte {
 	return file_controller_internal_metadatapb_metadata_proto_rawDescData
 }
 
-var file_controller_internal_metadatapb_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_controller_internal_metadatapb_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
 var file_controller_internal_metadatapb_metadata_proto_goTypes = []any{
 	(*Delta)(nil),              // 0: felix.metadata.Delta
 	(*Node)(nil),               // 1: felix.metadata.Node
@@ -3539,15 +3786,18 @@ var file_controller_internal_metadatapb_metadata_proto_goTypes = []any{
 	(*AbortedTransaction)(nil), // 24: felix.metadata.AbortedTransaction
 	(*Tier)(nil),               // 25: felix.metadata.Tier
 	(*EpochStart)(nil),         // 26: felix.metadata.EpochStart
-	(*TierDeletion)(nil),       // 27: felix.metadata.TierDeletion
-	(*Tiering)(nil),            // 28: felix.metadata.Tiering
-	nil,                        // 29: felix.metadata.Delta.TopicDefaultsEntry
-	nil,                        // 30: felix.metadata.Topic.OverridesEntry
-	nil,                        // 31: felix.metadata.GroupConfig.ValuesEntry
-	nil,                        // 32: felix.metadata.Tiering.NodesEntry
+	(*TakeoverStart)(nil),      // 27: felix.metadata.TakeoverStart
+	(*TierStore)(nil),          // 28: felix.metadata.TierStore
+	(*Claim)(nil),              // 29: felix.metadata.Claim
+	(*TierDeletion)(nil),       // 30: felix.metadata.TierDeletion
+	(*Tiering)(nil),            // 31: felix.metadata.Tiering
+	nil,                        // 32: felix.metadata.Delta.TopicDefaultsEntry
+	nil,                        // 33: felix.metadata.Topic.OverridesEntry
+	nil,                        // 34: felix.metadata.GroupConfig.ValuesEntry
+	nil,                        // 35: felix.metadata.Tiering.NodesEntry
 }
 var file_controller_internal_metadatapb_metadata_proto_depIdxs = []int32{
-	29, // 0: felix.metadata.Delta.topic_defaults:type_name -> felix.metadata.Delta.TopicDefaultsEntry
+	32, // 0: felix.metadata.Delta.topic_defaults:type_name -> felix.metadata.Delta.TopicDefaultsEntry
 	9,  // 1: felix.metadata.Delta.receipts:type_name -> felix.metadata.Receipt
 	1,  // 2: felix.metadata.Delta.nodes:type_name -> felix.metadata.Node
 	2,  // 3: felix.metadata.Delta.tenants:type_name -> felix.metadata.Tenant
@@ -3572,29 +3822,33 @@ var file_controller_internal_metadatapb_metadata_proto_depIdxs = []int32{
 	20, // 22: felix.metadata.Delta.group_configs:type_name -> felix.metadata.GroupConfig
 	20, // 23: felix.metadata.Delta.removed_group_configs:type_name -> felix.metadata.GroupConfig
 	21, // 24: felix.metadata.Delta.mirrors:type_name -> felix.metadata.Mirror
-	28, // 25: felix.metadata.Delta.tiering:type_name -> felix.metadata.Tiering
+	31, // 25: felix.metadata.Delta.tiering:type_name -> felix.metadata.Tiering
 	3,  // 26: felix.metadata.Tenant.keys:type_name -> felix.metadata.SigningKey
 	7,  // 27: felix.metadata.Tenant.issuers:type_name -> felix.metadata.Issuer
 	11, // 28: felix.metadata.Tenant.quota:type_name -> felix.metadata.Limits
 	5,  // 29: felix.metadata.User.credentials:type_name -> felix.metadata.Credential
 	11, // 30: felix.metadata.Namespace.quota:type_name -> felix.metadata.Limits
-	30, // 31: felix.metadata.Topic.overrides:type_name -> felix.metadata.Topic.OverridesEntry
+	33, // 31: felix.metadata.Topic.overrides:type_name -> felix.metadata.Topic.OverridesEntry
 	13, // 32: felix.metadata.Topic.partitions:type_name -> felix.metadata.Partition
 	22, // 33: felix.metadata.Topic.mirror:type_name -> felix.metadata.MirroredTopic
 	14, // 34: felix.metadata.Partition.replaced:type_name -> felix.metadata.Replacement
 	25, // 35: felix.metadata.Partition.tier:type_name -> felix.metadata.Tier
 	13, // 36: felix.metadata.PartitionUpdate.partition:type_name -> felix.metadata.Partition
-	31, // 37: felix.metadata.GroupConfig.values:type_name -> felix.metadata.GroupConfig.ValuesEntry
+	34, // 37: felix.metadata.GroupConfig.values:type_name -> felix.metadata.GroupConfig.ValuesEntry
 	23, // 38: felix.metadata.MirroredTopic.shards:type_name -> felix.metadata.MirroredShard
 	24, // 39: felix.metadata.MirroredShard.aborted:type_name -> felix.metadata.AbortedTransaction
 	26, // 40: felix.metadata.Tier.epochs:type_name -> felix.metadata.EpochStart
-	32, // 41: felix.metadata.Tiering.nodes:type_name -> felix.metadata.Tiering.NodesEntry
-	27, // 42: felix.metadata.Tiering.deletions:type_name -> felix.metadata.TierDeletion
-	43, // [43:43] is the sub-list for method output_type
-	43, // [43:43] is the sub-list for method input_type
-	43, // [43:43] is the sub-list for extension type_name
-	43, // [43:43] is the sub-list for extension extendee
-	0,  // [0:43] is the sub-list for field type_name
+	27, // 41: felix.metadata.Tier.takeovers:type_name -> felix.metadata.TakeoverStart
+	30, // 42: felix.metadata.Tiering.deletions:type_name -> felix.metadata.TierDeletion
+	35, // 43: felix.metadata.Tiering.nodes:type_name -> felix.metadata.Tiering.NodesEntry
+	29, // 44: felix.metadata.Tiering.claim:type_name -> felix.metadata.Claim
+	29, // 45: felix.metadata.Tiering.previous_claim:type_name -> felix.metadata.Claim
+	28, // 46: felix.metadata.Tiering.NodesEntry.value:type_name -> felix.metadata.TierStore
+	47, // [47:47] is the sub-list for method output_type
+	47, // [47:47] is the sub-list for method input_type
+	47, // [47:47] is the sub-list for extension type_name
+	47, // [47:47] is the sub-list for extension extendee
+	0,  // [0:47] is the sub-list for field type_name
 }
 
 func init() { file_controller_internal_metadatapb_metadata_proto_init() }
@@ -3608,7 +3862,7 @@ func file_controller_internal_metadatapb_metadata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_controller_internal_metadatapb_metadata_proto_rawDesc), len(file_controller_internal_metadatapb_metadata_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   33,
+			NumMessages:   36,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

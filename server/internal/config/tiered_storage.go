@@ -34,6 +34,9 @@ func (t *TieredStorageConfig) OpenStore() (objectstore.Store, error) {
 	return store, nil
 }
 
+// Location returns the store's URL in a normal form, with any endpoint. It has no credentials, and is empty if URL is.
+func (t *TieredStorageConfig) Location() string { return objectstore.Location(t.URL, t.Environ) }
+
 func (t *TieredStorageConfig) keepEnvironment(environ []string) {
 	for _, kv := range environ {
 		if t.URL != "" && strings.HasPrefix(kv, "AWS_") {

@@ -86,7 +86,7 @@ Without --wait, the exit status is 0 even if the cluster is unhealthy.`,
 			return a.printStatus(s)
 		})(cmd, args)
 	}
-	return cli.ParentCommand("cluster", "Show cluster-wide status", nil, status)
+	return cli.ParentCommand("cluster", "Show cluster-wide status, and take over the bucket", nil, status, a.takeOverBucketCommand())
 }
 
 func getClusterStatus(ctx context.Context, c *cli.ControlClient) (*ClusterStatus, error) {

@@ -54,6 +54,11 @@ func TestTieredTopicIsDescribedAndVerified(t *testing.T) {
 	}
 	run(cli.ExitFailure, "topic verify t", filepath.Base(objects[0]), "missing", "put any other back")
 	run(cli.ExitFailure, "topic verify t --read-all", "found 2 damaged objects")
-	run(cli.ExitOK, "topic trim t --before 2 --yes")
+	run(cli.ExitOK, "topic accept-loss t --dry-run", "0 to 0")
+	run(cli.ExitUsage, "topic accept-loss t --read-all", "0 to 1", "to permanently give up 2 records, pass --yes")
+	run(cli.ExitOK, "topic accept-loss t --read-all --yes", "gave up 2 records")
+	run(cli.ExitOK, "topic accept-loss t --read-all", "no records are lost")
+	run(cli.ExitOK, "consume t --from earliest --count 1 --format offset=%o", "offset=2")
+	run(cli.ExitOK, "cluster take-over-bucket", "already owns")
 	run(cli.ExitOK, "topic verify t --read-all", "intact")
 }

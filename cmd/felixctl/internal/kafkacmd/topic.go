@@ -25,7 +25,7 @@ func (a *app) topicCommand() *cobra.Command {
 		[]string{"topics", "stream", "streams"},
 		a.topicListCommand(), a.topicCreateCommand(), a.topicDescribeCommand(), a.topicDeleteCommand(),
 		a.topicSetCommand(), a.topicConfigCommand(), a.topicAddPartitionsCommand(), a.topicTrimCommand(),
-		a.topicVerifyCommand()))
+		a.topicVerifyCommand(), a.topicAcceptLossCommand()))
 }
 
 // topicAdmin holds the clients of a topic command. One of them may be nil. Kafka is used wherever it suffices.

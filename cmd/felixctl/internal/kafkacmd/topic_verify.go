@@ -25,6 +25,14 @@ type VerifyResult struct {
 	// Damage has an entry for each missing or corrupt object, and Failed one for each partition that was not checked.
 	Damage []FailedPartition `json:"damage,omitempty"`
 	Failed []FailedPartition `json:"failed,omitempty"`
+	// Lost has the damaged offsets that are no longer on disk.
+	Lost []LostRange `json:"lost,omitempty"`
+}
+
+// LostRange is a range of offsets that can no longer be read.
+type LostRange struct {
+	Partition int `json:"partition"`
+	apitypes.OffsetRange
 }
 
 func (a *app) topicVerifyCommand() *cobra.Command {
@@ -118,6 +126,9 @@ func (a *topicAdmin) verify(ctx context.Context, s *apitypes.Stream, readAll boo
 		result.Partitions++
 		result.Objects += check.Objects
 		result.Bytes += check.Bytes
+		for _, lost := range check.Lost {
+			result.Lost = append(result.Lost, LostRange{p, lost})
+		}
 		for _, text := range check.Damage {
 			result.Damage = append(result.Damage, FailedPartition{int32(p), text})
 		}

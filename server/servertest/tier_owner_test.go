@@ -1,0 +1,355 @@
+package servertest_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/objectstore/storetest"
+	"github.com/felixlog/felix/server/servertest"
+)
+
+// snapshot copies the data directory of a single node, which may be running.
+func (c *tieredCluster) snapshot() string {
+	synctest.Wait()
+	dir := filepath.Join(c.t.TempDir(), "data")
+	must(c.t, os.CopyFS(dir, os.DirFS(c.cluster.Nodes[0].DataDir())))
+	return dir
+}
+
+// startCopy starts a node from a snapshot, with the same objects. It counts the node's writes and deletions.
+func (c *tieredCluster) startCopy(dir string) (_ *tieredCluster, changes *atomic.Int32) {
+	other := &tieredCluster{t: c.t, store: c.store.View()}
+	changes = new(atomic.Int32)
+	other.store.SetHook(func(_ context.Context, op storetest.Op, _ string, do func() error) error {
+		if op == storetest.OpPut || op == storetest.OpDelete {
+			changes.Add(1)
+		}
+		return do()
+	})
+	node := servertest.Start(c.t, servertest.WithDataDir(dir))
+	node.SetTierStore(other.store)
+	node.Restart()
+	other.cluster = &servertest.Cluster{Nodes: []*servertest.Server{node}}
+	other.kafka = other.dial(kgo.ProducerBatchCompression(kgo.NoCompression()))
+	other.admin = kadm.NewClient(other.kafka)
+	return other, changes
+}
+
+func (c *tieredCluster) ownership() (state apitypes.TierTakeover) {
+	must(c.t, json.Unmarshal(c.cluster.Nodes[0].CallAPI(http.MethodGet, "/v1/tier/takeover", nil), &state))
+	return state
+}
+
+func (c *tieredCluster) takeOver() {
+	state := c.ownership()
+	for req := (apitypes.TierTakeoverRequest{Claim: state.Claim}); state.State != apitypes.TierOwner; time.Sleep(time.Second) {
+		must(c.t, json.Unmarshal(c.cluster.Nodes[0].CallAPI(http.MethodPost, "/v1/tier/takeover", req), &state))
+	}
+}
+
+// produceAbandoned writes records that no reader expects at their offsets.
+func (c *tieredCluster) produceAbandoned(n int) {
+	for range n {
+		must(c.t, c.kafka.ProduceSync(c.t.Context(), &kgo.Record{Topic: "t", Value: tieredValue(-1)}).FirstErr())
+	}
+}
+
+func TestCopyBesideTheOriginalChangesNothing(t *testing.T) {
+	for _, running := range []bool{false, true} {
+		memnet.Test(t, func(t *testing.T) {
+			c := startTiered(t, 1)
+			c.fill()
+			node := c.cluster.Nodes[0]
+			if !running {
+				node.Stop()
+			}
+			dir := c.snapshot()
+			if !running {
+				node.Restart()
+			}
+			other, changes := c.startCopy(dir)
+			c.produce("t", 40, 70)
+			c.awaitOffset("t", atLocalStart, 60)
+			other.awaitTierProblem("runs from a copy", "take-over-bucket")
+			if other.metric(other.cluster.Nodes[0], "felix_tier_not_owner") != 1 || c.metric(node, "felix_tier_not_owner") != 0 {
+				t.Error("the metric does not tell the copy from the original")
+			}
+			other.expect("t", 0, 40)
+			other.produceAbandoned(30)
+			_, err := other.admin.DeleteTopic(t.Context(), "t")
+			must(t, err)
+			node.Stop()
+			time.Sleep(2 * time.Minute)
+			node.Restart()
+			c.produce("t", 70, 80)
+			c.awaitOffset("t", atLocalStart, 70)
+			c.expect("t", 0, 80)
+			c.awaitTierProblem()
+			if n := changes.Load(); n > 0 {
+				t.Errorf("the copy has changed the store %d times", n)
+			}
+		})
+	}
+}
+
+func TestFirstOfTwoEqualCopiesToStartIsTheOwner(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c := startTiered(t, 1)
+		c.fill()
+		c.cluster.Nodes[0].Stop()
+		moved, _ := c.startCopy(c.snapshot())
+		moved.cluster.Nodes[0].Stop()
+		c.cluster.Nodes[0].Restart()
+		c.awaitTierProblem("runs from a copy")
+		moved.cluster.Nodes[0].Restart()
+		moved.produce("t", 40, 50)
+		moved.awaitOffset("t", atLocalStart, 40)
+		moved.awaitTierProblem()
+	})
+}
+
+func TestRollbackNeverServesTheAbandonedHistory(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		abandoned := startTiered(t, 1)
+		abandoned.fill()
+		abandoned.cluster.Nodes[0].Stop()
+		dir := abandoned.snapshot()
+		abandoned.cluster.Nodes[0].Restart()
+		abandoned.produceAbandoned(45)
+		abandoned.awaitOffset("t", atLocalStart, 80)
+		_, err := abandoned.admin.DeleteRecords(t.Context(), kadm.Offsets{"t": {0: {Topic: "t", At: 10}}})
+		must(t, err)
+		abandoned.awaitObjects(time.Minute, 7)
+		abandoned.cluster.Nodes[0].Kill()
+
+		c, _ := abandoned.startCopy(dir)
+		c.produce("t", 40, 65)
+		time.Sleep(time.Minute)
+		c.awaitOffset("t", atLocalStart, 30)
+		c.expect("t", 10, 65)
+
+		c.takeOver()
+		c.awaitOffset("t", atLocalStart, 60)
+		c.awaitTierProblem("no object has the offsets 0 to 9", "accept-loss")
+		c.acceptLoss(false, apitypes.OffsetRange{Start: 0, End: 10})
+		c.awaitTierProblem()
+		if n := len(c.objects(".records")); n != 7+3+1 {
+			t.Errorf("the store has %d objects, so it has not kept those of the other history", n)
+		}
+		for _, name := range c.objects(".manifest") {
+			c.store.Set(name, nil)
+		}
+		c.cluster.Nodes[0].Restart()
+		must(t, consume(t.Context(), c.consumer("t", 0), 10, 65))
+
+		abandoned.cluster.Nodes[0].Restart()
+		abandoned.awaitTierProblem("runs from a copy")
+	})
+}
+
+func TestUnreachableStoreProvesNothing(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c := startTiered(t, 1)
+		c.fill()
+		c.failStore()
+		time.Sleep(10 * time.Second)
+		other, changes := c.startCopy(c.snapshot())
+		other.failStore()
+		time.Sleep(time.Minute)
+		other.awaitTierProblem("unreachable")
+		other.store.SetHook(func(_ context.Context, op storetest.Op, _ string, do func() error) error {
+			if op == storetest.OpPut || op == storetest.OpDelete {
+				changes.Add(1)
+			}
+			return do()
+		})
+		time.Sleep(5 * time.Second)
+		c.delayStore(time.Second)
+		other.awaitTierProblem("runs from a copy")
+		c.produce("t", 40, 50)
+		c.awaitOffset("t", atLocalStart, 40)
+		if state := c.ownership().State; state != apitypes.TierOwner || changes.Load() > 0 {
+			t.Errorf("the original is %s, and the copy has changed the store %d times", state, changes.Load())
+		}
+	})
+}
+
+func TestBucketMovesWithoutLosingAnObject(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c := startTiered(t, 3)
+		c.fill()
+		old, next := c.store, storetest.NewMemory()
+		copyObjects := func() {
+			for name, data := range old.Objects() {
+				next.Set(name, data)
+			}
+		}
+		move := func(n *servertest.Server) {
+			n.SetTierStore(next)
+			n.Configure(servertest.WithSetting("tiered_storage.url", "s3://new-bucket"))
+			n.Restart()
+		}
+		copyObjects()
+		c.produce("t", 40, 50)
+		c.awaitOffset("t", atLocalStart, 40)
+		time.Sleep(10 * time.Second)
+		move(c.cluster.Nodes[0])
+		c.awaitTierProblem("different URLs", "s3://new-bucket")
+		before := slices.Sorted(maps.Keys(old.Objects()))
+		c.produce("t", 50, 70)
+		time.Sleep(time.Minute)
+		move(c.cluster.Nodes[1])
+		move(c.cluster.Nodes[2])
+
+		// The operator has forgotten to copy the objects again.
+		c.awaitTierProblem("outdated copy", "copy all objects")
+		c.awaitOffset("t", atLocalStart, 40)
+		if after := slices.Sorted(maps.Keys(old.Objects())); !slices.Equal(before, after) {
+			t.Errorf("the old bucket had %q, and now has %q", before, after)
+		}
+		copyObjects()
+		c.awaitOffset("t", atLocalStart, 60)
+		c.expect("t", 0, 70)
+		c.awaitTierProblem()
+	})
+}
+
+// acceptLoss checks that partition 0 of the topic t has lost exactly the given offsets, and gives them up.
+func (c *tieredCluster) acceptLoss(readAll bool, want ...apitypes.OffsetRange) {
+	c.t.Helper()
+	const path = "/v1/tenants/default/namespaces/default/streams/t/tier/"
+	poll := func(method, path string, body any) (check apitypes.TierCheck) {
+		for !check.Done {
+			must(c.t, json.Unmarshal(c.cluster.Nodes[0].CallAPI(method, path, body), &check))
+		}
+		return check
+	}
+	check := fmt.Sprint(path, "check?read_all=", readAll)
+	if got := poll(http.MethodGet, check, nil); !slices.Equal(got.Lost, want) {
+		c.t.Fatalf("got %+v, want the loss of %v", got, want)
+	}
+	for _, lost := range want {
+		poll(http.MethodPost, path+"accept-loss", apitypes.TierLossRequest{Lost: lost})
+	}
+	if got := poll(http.MethodGet, check, nil); len(got.Damage) > 0 {
+		c.t.Errorf("after accepting the loss: %+v", got)
+	}
+}
+
+func TestLostObjectIsNotAuditedWithoutEndAndCanBeGivenUp(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c := startTiered(t, 3)
+		c.fill()
+		c.store.Set(c.objects(".records")[1], nil)
+		consumer := c.consumer("t", 0, kgo.FetchMaxWait(5*time.Second))
+		must(t, consume(t.Context(), consumer, 0, 10))
+		var listings atomic.Int32
+		c.store.SetHook(func(_ context.Context, op storetest.Op, _ string, do func() error) error {
+			if op == storetest.OpList {
+				listings.Add(1)
+			}
+			return do()
+		})
+		for ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute); ctx.Err() == nil; {
+			defer cancel()
+			consumer.PollFetches(ctx)
+		}
+		if n := listings.Load(); n > 4 {
+			t.Errorf("the partition was listed %d times in four minutes", n)
+		}
+		c.acceptLoss(false, apitypes.OffsetRange{Start: 10, End: 20})
+		must(t, consume(t.Context(), consumer, 20, 40))
+		c.awaitTierProblem()
+		c.leader("t").Kill()
+		must(t, consume(t.Context(), c.consumer("t", 10), 20, 40))
+	})
+}
+
+func TestOnlyTheCorruptChunkOfAnObjectIsGivenUp(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c := startTiered(t, 1)
+		c.create("t", 1, "segment.bytes=10500000") // chunks of 42 records
+		c.produce("t", 0, 110)
+		c.awaitOffset("t", atLocalStart, 104)
+		name := c.objects(".records")[0]
+		object := c.store.Objects()[name]
+		object[len(object)/2] ^= 1
+		c.store.Set(name, object)
+		c.acceptLoss(true, apitypes.OffsetRange{Start: 42, End: 84})
+		c.cluster.Nodes[0].Restart()
+		consumer := c.consumer("t", 0)
+		must(t, errors.Join(consume(t.Context(), consumer, 0, 42), consume(t.Context(), consumer, 84, 110)))
+
+		// The object stays while its second part is listed.
+		_, err := c.admin.DeleteRecords(t.Context(), kadm.Offsets{"t": {0: {Topic: "t", At: 84}}})
+		must(t, err)
+		c.awaitObjects(time.Minute, 1)
+		c.cluster.Nodes[0].Restart()
+		c.expect("t", 84, 110)
+	})
+}
+
+func TestTopicWithCommitsCannotBeTiered(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c := startTiered(t, 3)
+		c.create("tiered", 1)
+		c.create("t", 1, "remote.storage.enable=false")
+		native := c.native()
+		commit := func() error {
+			_, err := native.Commit(t.Context(), client.Stream{Name: "t"}, client.Commit{EntityKey: []byte("e"), Event: []byte("v")})
+			return err
+		}
+		must(t, commit())
+		on := []kadm.AlterConfig{{Name: "remote.storage.enable", Value: new("true")}}
+		results, err := c.admin.AlterTopicConfigs(t.Context(), on, "t")
+		if err != nil || !errors.Is(results[0].Err, kerr.InvalidConfig) || !strings.Contains(results[0].ErrMessage, "commits") {
+			t.Errorf("got %+v, %v", results, err)
+		}
+		must(t, commit())
+	})
+}
+
+func TestOnlyOperatorsSeeTheMessagesOfTheStore(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c := startTiered(t, 1)
+		c.fill()
+		c.store.SetHook(func(context.Context, storetest.Op, string, func() error) error {
+			return fmt.Errorf("account 12345: %w", fs.ErrPermission)
+		})
+		c.cluster.Nodes[0].Restart()
+		native, stream := c.native(), client.Stream{Name: "t"}
+		_, readErr := native.Read(t.Context(), stream, 0, client.ReadOptions{From: 5})
+		_, lookupErr := native.OffsetForTime(t.Context(), stream, 0, time.Unix(1, 0))
+		created, _ := c.admin.CreateTopic(t.Context(), 1, 1, map[string]*string{"remote.storage.enable": new("true")}, "new")
+		for text, want := range map[string]string{
+			fmt.Sprint(readErr):   "offsets 5 to 29 from the object store: access was denied",
+			fmt.Sprint(lookupErr): "offsets 0 to 29 from the object store: access was denied",
+			created.ErrMessage:    "cannot use its object store: access was denied",
+		} {
+			if !strings.Contains(text, want) || strings.Contains(text, "12345") {
+				t.Errorf("got %q, want %q", text, want)
+			}
+		}
+		c.awaitTierProblem("account 12345", "credentials")
+	})
+}

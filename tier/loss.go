@@ -1,0 +1,109 @@
+package tier
+
+import (
+	"context"
+	"slices"
+
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// Range is the offsets from Start up to, but excluding, End.
+type Range struct{ Start, End ids.Offset }
+
+// AcceptLoss replaces a range of Report.Lost with an object without records, so that readers continue after it. It must
+// run on the shard's leader. It first tries a repair and checks the range again, and fails with PolicyViolation unless
+// every offset in it is still lost.
+func (s *Service) AcceptLoss(ctx context.Context, id ids.ShardID, lost Range) error {
+	errNotLeading := errcode.New(errcode.NotReady, "the partition has no leader that uses the object store; try again")
+	w := s.worker(id)
+	if w == nil {
+		return errNotLeading
+	}
+	if err := w.exclusive.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer w.exclusive.Release(1)
+	for _, run := range []func(*pass) error{
+		func(p *pass) error {
+			if err := p.runAudit(ctx); !isDamage(err) {
+				return err
+			}
+			return nil
+		},
+		func(p *pass) error { return p.acceptLoss(ctx, lost) },
+	} {
+		plan := w.plan(true)
+		if plan == nil {
+			return errNotLeading
+		}
+		p := w.newPass(plan)
+		if s.isCopy() {
+			return errcode.Newf(errcode.PolicyViolation, "%w; see felixctl cluster status", ErrCopy)
+		}
+		if err := s.owner.awaitClaimAfter(ctx, p.bucket.after); err != nil {
+			return err
+		}
+		if err := run(p); err != nil {
+			return userError(err, "change")
+		}
+	}
+	w.setCorrupt(nil)
+	w.requestAudit()
+	return nil
+}
+
+func (p *pass) acceptLoss(ctx context.Context, lost Range) error {
+	if p.storeErr != nil {
+		return p.storeErr
+	}
+	lost.Start = max(lost.Start, p.tier.Start) // retention may have deleted a part
+	if lost.Start >= lost.End {
+		return nil
+	}
+	m, err := p.bucket.readManifest(ctx, p.tier)
+	if err != nil {
+		return err
+	}
+	listing, err := p.bucket.list(ctx)
+	if err != nil {
+		return err
+	}
+	damage, err := p.s.findDamage(ctx, p.bucket.bucket, p.tier, m, listing, lost, true)
+	if err != nil {
+		return err
+	}
+	// The bounds must match, because the range must not split a batch or cover a record that can be read.
+	if !slices.Equal(lostRanges(damage, min(p.log.Bounds().LocalStart, p.tier.End)), []Range{lost}) {
+		return errcode.Newf(errcode.PolicyViolation, "the offsets %d to %d are not all lost, so nothing was changed: "+
+			"run the command again", lost.Start, lost.End-1)
+	}
+	// The new object expires with its successor. It would otherwise delay the retention of all later ones.
+	created, later := p.now.UnixMilli(), m.from(lost.End)
+	if len(later) > 0 {
+		created = later[0].newestTime()
+	}
+	gap, err := p.uploadGap(ctx, lost, p.tier.EpochAt(lost.End-1), created)
+	if err != nil {
+		return err
+	}
+	if err := p.publish(ctx, slices.Concat(m.before(lost.Start), manifest{gap}, later), manifest{gap}, nil); err != nil {
+		return err
+	}
+	p.s.downloads.forgetFailures(p.bucket.shard)
+	p.s.opts.Logger.Warn("an operator has accepted the loss of tiered records; readers continue after them",
+		append(p.s.shardFields(p.bucket.shard, nil), zap.Int64("from", int64(lost.Start)), zap.Int64("to", int64(lost.End-1)))...)
+	return nil
+}
+
+// uploadGap uploads an object without records. created is in Unix milliseconds.
+func (p *pass) uploadGap(ctx context.Context, r Range, epoch ids.LeaderEpoch, created int64) (entry, error) {
+	object, x, err := encodeGap(p.bucket.shard, r.Start, r.End, epoch, created)
+	if err != nil {
+		return entry{}, err
+	}
+	e := x.entry(p.newObjectID(r.Start))
+	return e, p.bucket.put(ctx, e.name(), object)
+}
