@@ -6,16 +6,23 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
-func TestTierCheckPassesItsParametersAndReturnsTheResult(t *testing.T) {
+func TestTierRoutesPassTheirParametersAndReturnTheResult(t *testing.T) {
 	var got TierCheckRequest
+	var takeoverErr error
 	r := newFixture(t, func(o *Options) {
 		o.CheckTier = func(_ context.Context, req TierCheckRequest) (apitypes.TierCheck, error) {
-			got = req
+			if got = req; req.ID == "down" {
+				return apitypes.TierCheck{}, errcode.New(errcode.NotReady, "no leader")
+			}
 			return apitypes.TierCheck{Done: true, Objects: 3, Bytes: 100}, nil
+		}
+		o.TakeOverTier = func(_ context.Context, req apitypes.TierTakeoverRequest) (apitypes.TierTakeover, error) {
+			return apitypes.TierTakeover{State: apitypes.TierOwnedByOther, Claim: req.Claim}, takeoverErr
 		}
 	})
 	finalizeAllFeatures(r)
@@ -38,5 +45,19 @@ func TestTierCheckPassesItsParametersAndReturnsTheResult(t *testing.T) {
 	r.expect(http.StatusOK, http.MethodPost, accept, admin, `{"shard":1,"lost":{"start_offset":3,"end_offset":5}}`)
 	if want := (TierCheckRequest{Shard: topic.Shard(1), Accept: apitypes.OffsetRange{Start: 3, End: 5}}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
+	}
+	r.expect(http.StatusServiceUnavailable, http.MethodPost, accept, admin, `{"id":"down","lost":{"start_offset":3,"end_offset":5}}`)
+
+	r.propose(metadata.ClaimTierStore{Broker: topic.Partitions[0].Leader, StoreID: "store"})
+	for status, err := range map[int]error{
+		http.StatusOK:                 nil,
+		http.StatusConflict:           errcode.New(errcode.PolicyViolation, "the owner is running"),
+		http.StatusServiceUnavailable: errcode.New(errcode.StorageFailed, "the store is down"),
+	} {
+		takeoverErr = err
+		r.expect(status, http.MethodGet, "/v1/tier/takeover", r.operatorToken(), "")
+		if res := r.expect(status, http.MethodPost, "/v1/tier/takeover", r.operatorToken(), `{"claim":"c"}`); err == nil && res.body["claim"] != "c" {
+			t.Errorf("got %s", res)
+		}
 	}
 }
