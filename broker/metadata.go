@@ -129,12 +129,12 @@ func (b *Broker) warnInapplicableDefaults(old, now *kafkaconfig.TopicConfig) {
 // applyTopic applies a new version of the shard's topic.
 func (s *localShard) applyTopic(t *metadata.Topic) {
 	old := s.topic.Swap(t)
-	if stopped := old.ReadOnly() != t.ReadOnly(); s.log != nil && (old.Config != t.Config || stopped) {
+	if released := old.FollowsSourceStart() != t.FollowsSourceStart(); s.log != nil && (old.Config != t.Config || released) {
 		s.log.SetConfig(s.logConfig())
 		s.replica.SetSyncRecords(t.Config.SyncRecords())
 		was, now := old.Config, t.Config
 		limitsChanged := was.RetentionBytes != now.RetentionBytes || was.RetentionMs != now.RetentionMs
-		if stopped || limitsChanged || was.CleanupDelete != now.CleanupDelete || old.Tiered() != t.Tiered() {
+		if released || limitsChanged || was.CleanupDelete != now.CleanupDelete || old.Tiered() != t.Tiered() {
 			s.b.retention.watch(s.id, true)
 		}
 	}
@@ -164,7 +164,7 @@ func (s *localShard) logConfig() log.Config { return LogConfig(s.Topic(), s.id.K
 // LogConfig returns the config of a topic's logs. A queue state log takes only the sync settings from its topic.
 func LogConfig(t *metadata.Topic, kind ids.LogKind) log.Config {
 	c := logConfig(t.Config)
-	c.Delete = c.Delete && !t.ReadOnly() // the log start offset follows that of the source
+	c.Delete = c.Delete && !t.FollowsSourceStart()
 	if t.Tiered() {
 		c.Delete, c.Compact = false, false // package tier decides the local start
 	}

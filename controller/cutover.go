@@ -16,6 +16,9 @@ func editCutover(b *metadata.Builder, m *metadata.Mirror, edit func(*metadata.Cu
 	old := b.Current().Mirror(m.Name)
 	next := *old
 	if edit(&next.Cutover); next.Cutover != old.Cutover {
+		if !next.Cutover.PromoteAll {
+			next.LeftOut = nil
+		}
 		b.PutMirror(&next)
 	}
 }
@@ -27,13 +30,14 @@ func stopMirror(b *metadata.Builder, c metadata.StopMirror) error {
 	}
 	topics, all := mirror.TopicsIn(b.Current()), len(c.Topics) == 0
 	topics = slices.DeleteFunc(topics, func(t *metadata.Topic) bool {
-		return !all && !slices.Contains(c.Topics, t.ID) || t.InMirrorState(metadata.MirrorStopping, metadata.MirrorStopped)
+		selected := slices.Contains(c.Topics, t.ID) || all && !slices.Contains(c.LeftOut, t.FullName())
+		return !selected || t.InMirrorState(metadata.MirrorStopping, metadata.MirrorStopped)
 	})
 	switch {
 	case c.PromoteByMs == 0:
 		failOver(b, mirror, topics, all)
 	case len(topics) > 0:
-		return startPromotion(b, mirror, topics, c.PromoteByMs, all)
+		return startPromotion(b, mirror, topics, &c)
 	case all && mirror.Cutover.Stops > 0: // before the first stop, the mirror may be about to create its topics
 		editCutover(b, mirror, func(c *metadata.Cutover) { c.Closed = true })
 	}
@@ -54,21 +58,34 @@ func failOver(b *metadata.Builder, mirror *metadata.Mirror, topics []*metadata.T
 	})
 }
 
-func startPromotion(b *metadata.Builder, mirror *metadata.Mirror, topics []*metadata.Topic, deadlineMs int64, all bool) error {
+// startPromotion leaves the failed topics as they are. The tracker completes a promotion only if the source has deleted them.
+func startPromotion(b *metadata.Builder, mirror *metadata.Mirror, topics []*metadata.Topic, c *metadata.StopMirror) error {
 	if mirror.Paused {
 		return metadata.Conflictf("mirror_not_ready", "mirror %[1]s is paused: run felixctl mirror resume %[1]s", mirror.Name)
 	}
-	// A failed topic keeps group offsets from being copied, even if it is not being promoted itself.
-	for _, t := range mirror.TopicsIn(b.Current()) {
-		if t.InMirrorState(metadata.MirrorFailed) {
+	next, all := *mirror, len(c.Topics) == 0
+	next.Cutover.PromoteByMs = c.PromoteByMs
+	if all {
+		next.Cutover.PromoteAll, next.LeftOut = true, slices.Clone(c.LeftOut)
+	}
+	if next.Bytes() > metadata.MaxMirrorBytes {
+		return errcode.New(errcode.InvalidRequest, "too many topics are left out")
+	}
+	for _, t := range topics {
+		if t.InMirrorState(metadata.MirrorFailed) && !all {
 			return metadata.Conflictf("mirror_not_ready", "topic %s has failed: delete it to have it copied again, or "+
 				"run felixctl mirror failover %s --topics %[1]s", t.FullName(), mirror.Name)
 		}
 	}
-	for _, t := range topics {
-		editMirroredTopic(b, t, func(m *metadata.MirroredTopic) { m.State = metadata.MirrorPromoting })
+	for _, t := range mirror.TopicsIn(b.Current()) {
+		switch {
+		case t.Copying() && slices.Contains(topics, t):
+			editMirroredTopic(b, t, func(m *metadata.MirroredTopic) { m.State = metadata.MirrorPromoting })
+		case t.Copying() && all: // the request may replace one that did not leave the topic out
+			editMirroredTopic(b, t, func(m *metadata.MirroredTopic) { m.State = metadata.Mirroring })
+		}
 	}
-	editCutover(b, mirror, func(c *metadata.Cutover) { c.PromoteByMs, c.PromoteAll = deadlineMs, c.PromoteAll || all })
+	b.PutMirror(&next)
 	return nil
 }
 
@@ -89,11 +106,13 @@ func endPromotion(b *metadata.Builder, c metadata.EndPromotion) error {
 		return err
 	}
 	topics, state := mirror.TopicsIn(b.Current()), metadata.Mirroring
-	if len(c.Complete) > 0 {
+	if len(c.Complete)+len(c.Deleted) > 0 {
 		// A topic that has appeared or failed since the last check may hold the output of records in the others.
 		unchecked := func(t *metadata.Topic) bool {
-			return t.InMirrorState(metadata.MirrorFailed) ||
-				t.InMirrorState(metadata.MirrorPromoting) != slices.Contains(c.Complete, t.ID)
+			if t.InMirrorState(metadata.MirrorFailed) && mirror.Cutover.PromoteAll {
+				return !slices.Contains(c.Deleted, t.ID) && !slices.Contains(mirror.LeftOut, t.FullName())
+			}
+			return t.InMirrorState(metadata.MirrorPromoting) != slices.Contains(c.Complete, t.ID)
 		}
 		if mirror.Paused || slices.ContainsFunc(topics, unchecked) {
 			return errMirrorChanged
@@ -101,17 +120,31 @@ func endPromotion(b *metadata.Builder, c metadata.EndPromotion) error {
 		state = metadata.MirrorStopping
 	}
 	for _, t := range topics {
-		if t.InMirrorState(metadata.MirrorPromoting) {
+		switch {
+		case t.InMirrorState(metadata.MirrorPromoting):
 			editMirroredTopic(b, t, func(m *metadata.MirroredTopic) { m.State = state })
+		case t.InMirrorState(metadata.MirrorFailed) && slices.Contains(c.Deleted, t.ID):
+			editMirroredTopic(b, t, func(m *metadata.MirroredTopic) {
+				m.State, m.FailedOver, m.SourceDeleted = metadata.MirrorStopping, true, true
+			})
 		}
 	}
 	editCutover(b, mirror, func(c *metadata.Cutover) {
 		if state == metadata.MirrorStopping {
-			c.Stops, c.Closed = c.Stops+1, c.Closed || c.PromoteAll
+			// A topic that was left out may yet be deleted here, to have it copied again.
+			c.Stops, c.Closed = c.Stops+1, c.Closed || c.PromoteAll && len(mirror.LeftOut) == 0
 		}
 		c.PromoteByMs, c.PromoteAll = 0, false
 	})
 	return nil
+}
+
+func cancelPromotion(b *metadata.Builder, c metadata.CancelPromotion) error {
+	mirror, err := findMirror(b.Current(), c.Name)
+	if err != nil {
+		return err
+	}
+	return endPromotion(b, metadata.EndPromotion{Name: c.Name, Observed: mirror.Cutover})
 }
 
 func endSchemaImport(b *metadata.Builder, c metadata.EndSchemaImport) error {

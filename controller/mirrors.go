@@ -46,7 +46,7 @@ func putMirror(b *metadata.Builder, c metadata.PutMirror) error {
 	if old.Cutover.FailedOver {
 		return errFailedOver(old)
 	}
-	next.Paused, next.Cutover = old.Paused, old.Cutover
+	next.Paused, next.Cutover, next.LeftOut = old.Paused, old.Cutover, old.LeftOut
 	if !slices.Equal(old.Topics, next.Topics) || !slices.Equal(old.ExcludeTopics, next.ExcludeTopics) {
 		next.Cutover.Closed = false // the operator asks for more topics
 	}
@@ -100,7 +100,7 @@ func (s *state) deleteMirror(b *metadata.Builder, c metadata.DeleteMirror) error
 	s.deleteMatchingTopics(b, mirror.Tenant, inUse)
 	for _, t := range mirror.TopicsIn(b.Current()) {
 		// A stopped topic keeps its stop offsets, but must not belong to a later mirror with the same name.
-		editMirroredTopic(b, t, func(m *metadata.MirroredTopic) { m.Name = "" })
+		editMirroredTopic(b, t, func(m *metadata.MirroredTopic) { m.Name, m.DetachedMs = "", c.AtMs })
 	}
 	b.DeleteMirror(c.Name)
 	return nil
@@ -145,7 +145,7 @@ func (s *state) createMirroredTopic(b *metadata.Builder, mirror *metadata.Mirror
 	next.Mirror = &metadata.MirroredTopic{
 		Name: mirror.Name, SourceID: n.SourceID, FirstEpoch: n.Epoch + metadata.MirrorEpochMargin, SyncedMs: c.SyncedMs,
 	}
-	if mirror.Cutover.PromoteAll {
+	if mirror.Cutover.PromoteAll && !slices.Contains(mirror.LeftOut, n.Name) {
 		next.Mirror.State = metadata.MirrorPromoting
 	}
 	if mirror.Registry.URL != "" && !mirror.Cutover.Importing { // all earlier topics had stopped
@@ -175,6 +175,9 @@ func (s *state) updateMirroredTopic(b *metadata.Builder, mirror *metadata.Mirror
 	next := t.Clone()
 	next.Mirror = t.Mirror.Clone()
 	next.Mirror.SyncedMs, next.Mirror.Copied = max(t.Mirror.SyncedMs, c.SyncedMs), t.Mirror.Copied || c.Copied
+	if c.Stalled != nil {
+		next.Mirror.Stalled = *c.Stalled
+	}
 	if existing := len(t.Partitions); int(c.Partitions) > existing {
 		if next.Partitions, err = s.morePartitions(b.Current(), t, &metadata.NewPartitions{Count: c.Partitions}); err != nil {
 			return err
@@ -229,11 +232,19 @@ func reportMirroredShard(b *metadata.Builder, c metadata.ReportMirroredShard) er
 		if shard := &m.Shards[c.Partition]; c.Failure != "" {
 			text := c.Failure[:min(len(c.Failure), metadata.MaxMirrorFailureBytes)]
 			m.State, m.Failure = metadata.MirrorFailed, strings.ToValidUTF8(text, "")
+			m.SourceDeleted, m.Stalled = c.SourceDeleted, false
 		} else if from := max(c.MissedFrom, shard.Accounted); from < c.MissedTo {
 			shard.Missed += int64(c.MissedTo - from)
 			shard.Accounted = c.MissedTo
 		}
 	})
+	// The topics of a promotion stop together, because one may hold the output of another. A promotion of all topics goes
+	// on if the source has deleted one. Its tracker checks that the name stays unused.
+	if m := b.Current().Mirror(t.Mirror.Name); c.Failure != "" && t.InMirrorState(metadata.MirrorPromoting) {
+		if !m.Cutover.PromoteAll || !c.SourceDeleted {
+			return cancelPromotion(b, metadata.CancelPromotion{Name: m.Name})
+		}
+	}
 	return nil
 }
 
@@ -249,6 +260,7 @@ func encodeMirror(m *metadata.Mirror) *metadatapb.Mirror {
 	return &metadatapb.Mirror{
 		Name: m.Name, Tenant: m.Tenant, ClusterId: m.ClusterID, Topics: m.Topics, ExcludeTopics: m.ExcludeTopics,
 		Groups: m.Groups, ExcludeGroups: m.ExcludeGroups, BytesPerSecond: m.BytesPerSecond, Paused: m.Paused,
+		LeftOut:     m.LeftOut,
 		RegistryUrl: m.Registry.URL, RegistryUser: m.Registry.User, RegistryPassword: m.Registry.Password,
 		PromoteByMs: m.Cutover.PromoteByMs, PromoteAll: m.Cutover.PromoteAll, Stops: m.Cutover.Stops,
 		Closed: m.Cutover.Closed, FailedOver: m.Cutover.FailedOver, Importing: m.Cutover.Importing,
@@ -261,6 +273,7 @@ func decodeMirror(m *metadatapb.Mirror) *metadata.Mirror {
 	return &metadata.Mirror{
 		Name: m.Name, Tenant: m.Tenant, ClusterID: m.ClusterId, Topics: m.Topics, ExcludeTopics: m.ExcludeTopics,
 		Groups: m.Groups, ExcludeGroups: m.ExcludeGroups, BytesPerSecond: m.BytesPerSecond, Paused: m.Paused,
+		LeftOut:  m.LeftOut,
 		Registry: metadata.MirrorRegistry{URL: m.RegistryUrl, User: m.RegistryUser, Password: m.RegistryPassword},
 		Cutover: metadata.Cutover{
 			PromoteByMs: m.PromoteByMs, PromoteAll: m.PromoteAll, Stops: m.Stops,
@@ -280,6 +293,7 @@ func encodeMirroredTopic(m *metadata.MirroredTopic) *metadatapb.MirroredTopic {
 	return &metadatapb.MirroredTopic{
 		Name: m.Name, SourceId: m.SourceID[:], State: uint32(m.State), Failure: m.Failure,
 		FirstEpoch: int32(m.FirstEpoch), SyncedMs: m.SyncedMs, Copied: m.Copied, FailedOver: m.FailedOver,
+		SourceDeleted: m.SourceDeleted, Stalled: m.Stalled, DetachedMs: m.DetachedMs,
 		Shards: convert(m.Shards, func(s metadata.MirroredShard) *metadatapb.MirroredShard {
 			return &metadatapb.MirroredShard{
 				Accounted: int64(s.Accounted), Missed: s.Missed, Stopped: s.Stopped, Stop: int64(s.Stop),
@@ -304,6 +318,7 @@ func (a *deltaApplier) mirroredTopic(t *metadatapb.Topic) *metadata.MirroredTopi
 	return &metadata.MirroredTopic{
 		Name: m.Name, SourceID: a.id(m.SourceId), State: state, Failure: m.Failure, FailedOver: m.FailedOver,
 		FirstEpoch: ids.LeaderEpoch(m.FirstEpoch), SyncedMs: m.SyncedMs, Copied: m.Copied,
+		SourceDeleted: m.SourceDeleted, Stalled: m.Stalled, DetachedMs: m.DetachedMs,
 		Shards: convert(m.Shards, func(s *metadatapb.MirroredShard) metadata.MirroredShard {
 			return metadata.MirroredShard{
 				Accounted: ids.Offset(s.Accounted), Missed: s.Missed, Stopped: s.Stopped, Stop: ids.Offset(s.Stop),

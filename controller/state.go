@@ -137,6 +137,8 @@ func (s *state) executeMirrors(b *metadata.Builder, position uint64, cmd metadat
 		res.Err = s.deleteMirror(b, c)
 	case metadata.StopMirror:
 		res.Err = stopMirror(b, c)
+	case metadata.CancelPromotion:
+		res.Err = cancelPromotion(b, c)
 	case metadata.EndPromotion:
 		res.Err = endPromotion(b, c)
 	case metadata.EndSchemaImport:

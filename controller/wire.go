@@ -47,6 +47,7 @@ type forwardable struct {
 	AllocateProducerIDs     *metadata.AllocateProducerIDs
 	AlterCredentials        *metadata.AlterCredentials
 	AlterPartitions         *metadata.AlterPartitions
+	CancelPromotion         *metadata.CancelPromotion
 	ChangeACLs              *metadata.ChangeACLs
 	ClaimTierStore          *metadata.ClaimTierStore
 	CreateLogin             *metadata.CreateLogin

@@ -1,126 +1,225 @@
 package groups
 
 import (
-	"github.com/felixlog/felix/internal/errcode"
+	"maps"
+	"slices"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
-// A mirror may write only a group that no local client has used. Such a group has a record of kindCopied, which the
-// first local join or commit deletes. Any other existing group is local, including one that is older than the mirror.
+// Each offset that a mirror has stored is marked as copied. A local commit replaces it with an ordinary one, which a mirror
+// never changes. See "Source snapshots" in docs/design/mirrors.md.
 
-// ErrLocalGroup rejects a mirror's offsets for a group that has run on this cluster.
-var ErrLocalGroup = errcode.New(errcode.NonEmptyGroup, "groups: the group has run on this cluster")
-
-// CopyOffsets stores offsets that a mirror has read from another cluster, and blocks until they are committed. They have
-// no leader epoch, because the source's epochs mean nothing here, and they do not expire. It fails with ErrLocalGroup or
-// an error of Commit.
-func (c *Coordinator) CopyOffsets(k Key, offsets []OffsetCommit) error {
-	result := make(chan error, 1)
-	if err := c.do(k, func(s *shard) error {
-		if err := s.copyOffsetsLocked(k, offsets); err != nil {
-			return err
-		}
-		s.tx.Reply(func(err error) { result <- err })
-		return nil
-	}); err != nil {
-		return err
-	}
-	return clientError(<-result)
+// CopyRequest holds what a mirror has read about one group from another cluster.
+type CopyRequest struct {
+	Key
+	Offsets []OffsetCommit
+	// Complete lists the topics for which Offsets has all that the group has there. The other copied offsets of these
+	// topics are deleted, unless the group has had a member here.
+	Complete []ids.TopicID
 }
 
-func (s *shard) copyOffsetsLocked(k Key, offsets []OffsetCommit) error {
-	e := s.findLocked(k)
-	switch {
-	case s.isLocalLocked(k):
-		return ErrLocalGroup
-	case e != nil && e.share != nil:
-		return errShareGroup
+// CopyResult describes a group after CopyOffsets.
+type CopyResult struct {
+	Followed int // offsets of the request that are now stored
+	Kept     int // those that a local commit has replaced with another
+	// HasMembers is set if the group has members here.
+	HasMembers bool
+}
+
+// CopyOffsets stores the offsets of r that no local client has committed, and blocks until they are committed. They have no
+// leader epoch, because the source's epochs mean nothing here. Its errors are those of Commit.
+func (c *Coordinator) CopyOffsets(r *CopyRequest) (res CopyResult, _ error) {
+	result := make(chan error, 1)
+	if err := c.do(r.Key, func(s *shard) (err error) {
+		if res, err = s.copyOffsetsLocked(r); err == nil {
+			s.tx.Reply(func(err error) { result <- err })
+		}
+		return err
+	}); err != nil {
+		return res, err
 	}
-	r := &CommitRequest{Key: k, RetentionMs: -1}
-	for _, o := range offsets {
-		if o.LeaderEpoch = -1; len(o.Metadata) > s.c.opts.OffsetMetadataMax {
+	return res, clientError(<-result)
+}
+
+func (s *shard) copyOffsetsLocked(r *CopyRequest) (res CopyResult, _ error) {
+	e := s.findLocked(r.Key)
+	if e != nil && e.share != nil {
+		if len(r.Offsets) == 0 {
+			return res, nil
+		}
+		return res, errShareGroup
+	}
+	res.HasMembers = e != nil && !e.empty()
+	latest := s.latestOffsetsLocked(e)
+	commit := &CommitRequest{Key: r.Key, RetentionMs: -1}
+	read := make(map[offsetKey]bool, len(r.Offsets))
+	for _, o := range r.Offsets {
+		if len(o.Metadata) > s.c.opts.OffsetMetadataMax {
 			o.Metadata = "" // the position matters more
 		}
-		if !s.hasOffsetLocked(e, &o) {
-			r.Offsets = append(r.Offsets, o)
+		at := newOffsetKey(s.topics.intern(o.Topic), o.Partition)
+		read[at] = true
+		switch old, exists := latest[at]; {
+		case exists && old.offset == o.Offset && (!old.copied || old.metadata() == o.Metadata):
+			res.Followed++
+		case exists && !old.copied, s.hasTxnOffsetLocked(r.Key, o.Topic, o.Partition):
+			// A local consumer has moved on from its own position, or is about to.
+			res.Kept++
+		default:
+			res.Followed++
+			commit.Offsets = append(commit.Offsets, o)
 		}
 	}
+	e, err := s.queueCopiedLocked(e, commit)
+	if err == nil && e != nil && !e.hasHadMembers() {
+		s.deleteCopiedLocked(e, latest, read, r.Complete)
+	}
+	return res, err
+}
+
+// queueCopiedLocked queues the offsets of r as copied ones. It creates the group if e is nil and there are any.
+func (s *shard) queueCopiedLocked(e *groupEntry, r *CommitRequest) (*groupEntry, error) {
 	if len(r.Offsets) == 0 {
-		return nil
+		return e, nil
 	}
 	if err := s.admitCommitLocked(r); err != nil {
-		return err
+		return nil, err
 	}
 	if err := checkCommitKeys(e, r); err != nil {
-		return err
+		return nil, err
 	}
-	e, err := s.ensureLocked(k, "")
+	e, err := s.getOrCreateLocked(r.Key, "")
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if !s.commitFitsLocked(e, r) {
 		s.applyEffectsLocked(e, &effects{}) // remove the group if it was just created
-		return ErrOffsetMemoryFull
+		return nil, ErrOffsetMemoryFull
 	}
-	s.setCopiedLocked(e, true)
-	for i := range r.Offsets {
-		s.queueCommitLocked(e, r, &r.Offsets[i])
+	for _, in := range r.Offsets {
+		o := offset{offset: in.Offset, committedAt: s.c.opts.stampMs(), leaderEpoch: -1, copied: true}
+		o.setExtra([]byte(in.Metadata), -1)
+		s.queueOffsetLocked(e, in.Topic, in.Partition, &o)
 	}
-	return nil
+	return e, nil
 }
 
-// hasOffsetLocked reports whether committing o would change nothing. e may be nil.
-func (s *shard) hasOffsetLocked(e *groupEntry, o *OffsetCommit) bool {
-	if e == nil || s.hasPendingLocked(e) {
-		return false
-	}
-	old, ok := e.offsets[newOffsetKey(s.topics.intern(o.Topic), o.Partition)]
-	return ok && old.offset == o.Offset && old.metadata() == o.Metadata
-}
-
-// isLocalLocked reports whether a local client has used the group.
-func (s *shard) isLocalLocked(k Key) bool {
-	e := s.findLocked(k)
-	return e != nil && !e.copied || s.txns.offsets[k] != nil
-}
-
-// admitLocked fails while a group that has not run here could start from outdated offsets, or from none.
-func (s *shard) admitLocked(k Key) error {
-	if s.c.opts.Admit == nil || s.isLocalLocked(k) {
-		return nil
-	}
-	return s.c.opts.Admit(k.Tenant, k.Group)
-}
-
-// AdmitUnknown returns the error of Options.Admit if the group does not exist here. Call it before telling a consumer that
-// it has no offset, since it would then skip to the end.
-func (c *Coordinator) AdmitUnknown(k Key) error {
-	return c.do(k, func(s *shard) error {
-		if s.findLocked(k) != nil {
-			return nil
+// deleteCopiedLocked deletes the copied offsets of the complete topics that were not read, and the group if nothing is left.
+func (s *shard) deleteCopiedLocked(e *groupEntry, latest map[offsetKey]offset, read map[offsetKey]bool, complete []ids.TopicID) {
+	var deleted []offsetKey
+	for at, o := range latest {
+		if o.copied && !read[at] && slices.Contains(complete, s.topics.id(at)) {
+			deleted = append(deleted, at)
 		}
-		return s.admitLocked(k)
-	})
-}
-
-// claimLocked must precede a local client's join or commit. From then on, no mirror changes the group.
-func (s *shard) claimLocked(k Key) error {
-	if err := s.admitLocked(k); err != nil {
-		return err
 	}
-	if e := s.findLocked(k); e != nil {
-		s.setCopiedLocked(e, false)
-	}
-	return nil
-}
-
-func (s *shard) setCopiedLocked(e *groupEntry, copied bool) {
-	if e.copied == copied {
+	nothingLeft := len(deleted) == len(latest) && len(read) == 0 && s.txns.offsets[e.key] == nil
+	if len(deleted) > 0 && nothingLeft {
+		s.deleteGroupLocked(e)
 		return
 	}
-	var value []byte
-	if e.copied = copied; copied {
-		value = []byte{valueVersion}
+	s.queueTombstonesLocked(e, deleted)
+}
+
+// hasHadMembers reports whether a consumer has joined the group. It may have started from a copied offset without having
+// committed one yet.
+func (e *groupEntry) hasHadMembers() bool { return e.hasRecord || e.consumer != nil || !e.idle() }
+
+// latestOffsetsLocked returns the offsets that e, which may be nil, has once its pending records are committed. The caller
+// must not modify the result.
+func (s *shard) latestOffsetsLocked(e *groupEntry) map[offsetKey]offset {
+	if e == nil {
+		return nil
 	}
-	s.tx.Put(appendGroupID([]byte{versionOf(e.key), kindCopied}, e.key), value)
-	s.tx.ReloadIfRejected() // later records must not be stored without this one
+	if !s.hasPendingLocked(e) {
+		return e.offsets
+	}
+	latest := map[offsetKey]offset{}
+	maps.Copy(latest, e.offsets)
+	for r := range s.tx.PendingFrom(0) {
+		k, err := parseKey(r.Key)
+		if err != nil || k.kind != kindOffset || string(k.groupID) != e.id {
+			continue
+		}
+		at := newOffsetKey(s.topics.intern(k.topic), k.partition)
+		if r.Value == nil {
+			delete(latest, at)
+		} else {
+			latest[at], _ = parseOffsetValue(r.Value) // this shard has encoded it
+		}
+	}
+	return latest
+}
+
+func (s *shard) hasTxnOffsetLocked(k Key, topic ids.TopicID, partition int32) bool {
+	return len(s.txns.offsets[k][TopicPartition{Topic: topic, Partition: partition}]) > 0
+}
+
+// AdmitFetch returns the error of Options.Admit unless the group's offsets for all the given partitions of t were committed
+// locally. Call it before reading them for a client. A consumer could otherwise start from an outdated offset, or from none.
+func (c *Coordinator) AdmitFetch(k Key, t *metadata.Topic, partitions []int32, client string) error {
+	if c.opts.Admit == nil || t.Mirror == nil {
+		return nil
+	}
+	allLocal := true
+	err := c.do(k, func(s *shard) error {
+		e := s.findLocked(k)
+		topic, known := s.topics.index[t.ID]
+		for _, p := range partitions {
+			local := false
+			if e != nil && known {
+				o, exists := e.offsets[newOffsetKey(topic, p)]
+				local = exists && !o.copied
+			}
+			allLocal = allLocal && (local || !t.WasCopied(p))
+		}
+		return nil
+	})
+	if err != nil || allLocal {
+		return err
+	}
+	return c.opts.Admit(t.ID, k.Group, client)
+}
+
+// CopiedGroup is a group with positions that a mirror has stored.
+type CopiedGroup struct {
+	Name   string
+	Share  bool
+	Topics []ids.TopicID
+}
+
+// CopiedGroups returns the tenant's groups on this node that have copied offsets, and the share groups that may have
+// nothing else. If a shard is loading, it returns those of the others and ErrLoading.
+func (c *Coordinator) CopiedGroups(tenant string, incarnation uint64) (list []CopiedGroup, _ error) {
+	loading := c.eachShard(func(s *shard) {
+		for _, e := range s.groups {
+			switch {
+			case e.key.Tenant != tenant || e.key.Incarnation != incarnation:
+			case e.share != nil && e.share.Epoch == 0: // no member has joined
+				list = append(list, CopiedGroup{Name: e.key.Group, Share: true, Topics: e.share.Used})
+			case e.copiedOffsets > 0:
+				topics := map[ids.TopicID]bool{}
+				for at, o := range e.offsets {
+					if o.copied {
+						topics[s.topics.id(at)] = true
+					}
+				}
+				list = append(list, CopiedGroup{Name: e.key.Group, Topics: slices.Collect(maps.Keys(topics))})
+			}
+		}
+	})
+	if loading {
+		return list, ErrLoading
+	}
+	return list, nil
+}
+
+// copiedSince returns the time from which the retention of a copied offset counts, in Unix milliseconds. It returns false
+// while the topic's mirror exists, because the group's consumers may move here at any time.
+func copiedSince(t *metadata.Topic) (ms int64, expires bool) {
+	if t == nil || t.Mirror == nil {
+		return 0, true
+	}
+	return t.Mirror.DetachedMs, t.Mirror.Name == ""
 }

@@ -64,9 +64,6 @@ func (s *shard) expireGroupLocked(e *groupEntry) {
 		s.expireShareLocked(e)
 		return
 	}
-	if e.copied && len(e.offsets) > 0 { // its consumers may move here at any time
-		return
-	}
 	expired := s.expiredOffsetsLocked(e, s.tx.Now())
 	s.c.metrics.offsetsExpired.Add(float64(len(expired)))
 	if len(expired) == len(e.offsets) && e.idle() {
@@ -102,13 +99,21 @@ func (s *shard) expiredOffsetsLocked(e *groupEntry, now time.Time) []offsetKey {
 	var expired []offsetKey
 	// Neither a wrong clock nor a wrong setting on this node may delete offsets early.
 	ms := min(now.UnixMilli(), s.c.opts.ClusterNow().UnixMilli())
-	retention := max(s.c.opts.OffsetRetention.Milliseconds(), s.c.opts.Image().Settings().OffsetRetentionMs)
+	img := s.c.opts.Image()
+	retention := max(s.c.opts.OffsetRetention.Milliseconds(), img.Settings().OffsetRetentionMs)
 	for at, o := range e.offsets {
 		until := o.expiresAt()
 		if until < 0 {
 			from := o.committedAt
 			if since >= 0 {
 				from = max(from, since)
+			}
+			if o.copied {
+				detached, expires := copiedSince(img.TopicByID(s.topics.id(at)))
+				if !expires {
+					continue
+				}
+				from = max(from, detached)
 			}
 			until = from + retention
 		}

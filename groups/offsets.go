@@ -13,6 +13,7 @@ type offset struct {
 	committedAt int64 // Unix ms
 	extra       *offsetExtra
 	leaderEpoch int32 // -1 if unknown
+	copied      bool  // a mirror has stored it; see CopyOffsets
 }
 
 // offsetExtra holds the rarely used fields of a committed offset. It is immutable.

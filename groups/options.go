@@ -25,9 +25,9 @@ type Options struct {
 	// HighWatermarks returns the known high watermarks of the topics' shards. It is called at most once per scrape,
 	// without locks held. If it is nil, lag is not reported.
 	HighWatermarks func([]ids.TopicID) map[ids.ShardID]ids.Offset
-	// Admit fails while a group that has not run here must wait for a mirror to copy its offsets. It is called under a
-	// lock, and may be nil.
-	Admit func(tenant, group string) error
+	// Admit fails while a client must wait for a mirror to copy a group's offsets for a topic. It must not block, and is
+	// optional.
+	Admit func(topic ids.TopicID, group, client string) error
 
 	MinSessionTimeout time.Duration // group.min.session.timeout.ms
 	MaxSessionTimeout time.Duration // group.max.session.timeout.ms

@@ -29,6 +29,8 @@ type memberRecord struct {
 const (
 	keyVersion   = 1
 	valueVersion = 1
+	// copiedValueVersion marks the value of an offset that a mirror has stored. It requires metadata version 2.
+	copiedValueVersion = 2
 	// incarnationKeyVersion is the key version used when the tenant's incarnation is not zero.
 	incarnationKeyVersion = 2
 
@@ -39,7 +41,6 @@ const (
 
 	kindTxnOffset = 16 // an offset in an open transaction
 	kindShare     = 32 // the header or a member of a share group
-	kindCopied    = 64 // marks a group that only mirrors have written; requires metadata version 2
 )
 
 // Limits on the lengths in a decoded record. They are far above anything that the coordinator accepts.
@@ -122,7 +123,7 @@ func parseKey(b []byte) (k recordKey, err error) {
 		return k, errBadRecord
 	}
 	knownKind := slices.Contains(
-		[]byte{kindGroup, kindOffset, kindUser, kindConsumer, kindTxnOffset, kindShare, kindCopied}, b[1],
+		[]byte{kindGroup, kindOffset, kindUser, kindConsumer, kindTxnOffset, kindShare}, b[1],
 	)
 	if !knownKind || b[0] != keyVersion && b[0] != incarnationKeyVersion {
 		return k, errUnknownRecord
@@ -175,7 +176,11 @@ func (r *decoder) incarnation() uint64 {
 }
 
 func appendOffsetValue(dst []byte, o *offset) []byte {
-	dst = append(dst, valueVersion)
+	if o.copied {
+		dst = append(dst, copiedValueVersion)
+	} else {
+		dst = append(dst, valueVersion)
+	}
 	dst = binary.AppendVarint(dst, o.offset)
 	dst = binary.AppendVarint(dst, int64(o.leaderEpoch))
 	dst = binary.AppendVarint(dst, o.committedAt)
@@ -187,7 +192,9 @@ func appendOffsetValue(dst []byte, o *offset) []byte {
 // It returns errUnknownRecord or errBadRecord on failure.
 func parseOffsetValue(b []byte) (o offset, err error) {
 	r := decoder{b: b}
-	if err := r.version(); err != nil {
+	if o.copied = len(b) > 0 && b[0] == copiedValueVersion; o.copied {
+		r.take(1)
+	} else if err := r.version(); err != nil {
 		return o, err
 	}
 	o.offset = r.varint()

@@ -38,8 +38,6 @@ func (s *shard) Apply(tx *projection.Tx, r *projection.Record) error {
 	case tx != nil:
 	case k.kind == kindUser:
 		err = s.replayUser(e, r.Value)
-	case k.kind == kindCopied:
-		e.copied = r.Value != nil
 	case k.kind == kindConsumer:
 		e.consumerRecords.replay(string(k.member), r.Value)
 	case k.kind == kindShare:
@@ -47,8 +45,7 @@ func (s *shard) Apply(tx *projection.Tx, r *projection.Record) error {
 	default:
 		e.hasRecord, e.replayed = r.Value != nil, append(e.replayed[:0], r.Value...)
 	}
-	if tx == nil && !e.hasRecord && !e.hasUserRecord && !e.copied &&
-		len(e.consumerRecords)+len(e.shareRecords)+len(e.offsets) == 0 {
+	if tx == nil && !e.hasRecord && !e.hasUserRecord && len(e.consumerRecords)+len(e.shareRecords)+len(e.offsets) == 0 {
 		s.removeLocked(e)
 	}
 	return err
@@ -68,6 +65,9 @@ func (s *shard) replayUser(e *groupEntry, value []byte) (err error) {
 // applyOffset sets one of e's offsets from its encoded value, or deletes it if value is nil.
 func (s *shard) applyOffset(e *groupEntry, at offsetKey, value []byte) error {
 	before, growth := len(e.offsets), -e.offsetCost(at)
+	if e.offsets[at].copied {
+		e.copiedOffsets--
+	}
 	if value == nil {
 		delete(e.offsets, at)
 	} else {
@@ -80,6 +80,9 @@ func (s *shard) applyOffset(e *groupEntry, at offsetKey, value []byte) error {
 		}
 		e.offsets[at] = o
 		growth += o.cost()
+		if o.copied {
+			e.copiedOffsets++
+		}
 	}
 	e.chargeOffsetsLocked(growth)
 	s.topics.addCount(at, len(e.offsets)-before)

@@ -35,15 +35,15 @@ func newShard(c *Coordinator, index int32, term *replica.Term) *shard {
 
 // groupEntry holds a group's state machine, its committed offsets and the shard's bookkeeping for it.
 type groupEntry struct {
-	key        Key
-	id         string // the encoded key
-	g          *group
-	offsets    map[offsetKey]offset // committed offsets
-	hasRecord  bool                 // a group record has been written or queued
-	replayed   []byte               // the latest encoded group record, until Start decodes it
-	changesEnd ids.Offset           // log offset after the latest offset change that was queued
-	copied     bool                 // only mirrors have written the group; see CopyOffsets
-	removed    bool                 // no longer in shard.groups
+	key           Key
+	id            string // the encoded key
+	g             *group
+	offsets       map[offsetKey]offset // committed offsets
+	hasRecord     bool                 // a group record has been written or queued
+	replayed      []byte               // the latest encoded group record, until Start decodes it
+	changesEnd    ids.Offset           // log offset after the latest offset change that was queued
+	copiedOffsets int                  // how many of offsets a mirror has stored
+	removed       bool                 // no longer in shard.groups
 
 	account       account
 	limits        limits // for g, with the memory of account
@@ -103,7 +103,7 @@ func (s *shard) hasPendingLocked(e *groupEntry) bool {
 
 // storedLocked reports whether the log has, or may soon have, records for e.
 func (s *shard) storedLocked(e *groupEntry) bool {
-	return e.hasRecord || e.hasUserRecord || e.copied || e.assigned() != nil || len(e.offsets) > 0 || s.hasPendingLocked(e)
+	return e.hasRecord || e.hasUserRecord || e.assigned() != nil || len(e.offsets) > 0 || s.hasPendingLocked(e)
 }
 
 // respondLocked sends responses after the lock is released.
@@ -138,17 +138,9 @@ func (s *shard) findLocked(k Key) *groupEntry {
 	return s.groups[string(s.key)]
 }
 
-// getOrCreateLocked returns the group for a local client's request; see claimLocked and ensureLocked.
-func (s *shard) getOrCreateLocked(k Key, user string) (*groupEntry, error) {
-	if err := s.claimLocked(k); err != nil {
-		return nil, err
-	}
-	return s.ensureLocked(k, user)
-}
-
-// ensureLocked returns the group for k. If necessary, it creates the group and charges it to user, or returns
+// getOrCreateLocked returns the group for k. If necessary, it creates the group and charges it to user, or returns
 // ErrTooManyGroups if that exceeds a limit.
-func (s *shard) ensureLocked(k Key, user string) (*groupEntry, error) {
+func (s *shard) getOrCreateLocked(k Key, user string) (*groupEntry, error) {
 	if e := s.findLocked(k); e != nil {
 		return e, nil
 	}

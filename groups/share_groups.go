@@ -56,7 +56,6 @@ type shareStep struct {
 	Key
 	user   string
 	create bool // a missing group is created and charged to user, unless the step fails
-	copied bool // the step is a mirror's
 }
 
 // stepShare runs step on a share group, and calls done with its error or the result of committing its changes.
@@ -64,8 +63,6 @@ func (c *Coordinator) stepShare(r shareStep, step func(*consumer.Env, *share.Gro
 	k := r.Key
 	err := c.do(k, func(s *shard) error {
 		switch e := s.findLocked(k); {
-		case r.copied && s.isLocalLocked(k):
-			return ErrLocalGroup
 		case strings.TrimSpace(k.Group) == "" || len(k.Group) > queue.MaxGroupNameBytes:
 			return errShareGroupID
 		case e != nil && e.share == nil, s.txns.offsets[k] != nil:
@@ -76,11 +73,7 @@ func (c *Coordinator) stepShare(r shareStep, step func(*consumer.Env, *share.Gro
 		if err := s.tx.CheckCapacity(); err != nil {
 			return clientError(err)
 		}
-		find := s.getOrCreateLocked
-		if r.copied {
-			find = s.ensureLocked
-		}
-		e, err := find(k, r.user)
+		e, err := s.getOrCreateLocked(k, r.user)
 		if err != nil {
 			return err
 		}
@@ -90,7 +83,6 @@ func (c *Coordinator) stepShare(r shareStep, step func(*consumer.Env, *share.Gro
 		}
 		if err = step(c.shareEnv(e, s.tx.Now()), g); err == nil {
 			e.share = g
-			s.setCopiedLocked(e, r.copied)
 		}
 		s.applyEffectsLocked(e, &effects{})
 		if err == nil {
@@ -175,8 +167,6 @@ type ShareChange struct {
 	Kind   ShareChangeKind
 	User   string        // see JoinRequest
 	Topics []ids.TopicID // authorized by the caller
-	// Copied is set for a mirror's SeekQueues, which fails with ErrLocalGroup like CopyOffsets.
-	Copied bool
 	// MayRead authorizes the topics of DeleteShareGroup. It is called under a lock.
 	MayRead func(ids.TopicID) bool
 	// Apply changes the queues of the topics on their leaders. It is called without locks.
@@ -203,7 +193,7 @@ func (c *Coordinator) ChangeShare(r *ShareChange) error {
 	var begun *share.Group
 	var topics []ids.TopicID
 	result := make(chan error, 1)
-	c.stepShare(shareStep{r.Key, r.User, r.Kind == SeekQueues, r.Copied}, func(env *consumer.Env, g *share.Group) (err error) {
+	c.stepShare(shareStep{r.Key, r.User, r.Kind == SeekQueues}, func(env *consumer.Env, g *share.Group) (err error) {
 		if topics, err = r.begin(env, g); err == nil {
 			begun = g
 		}

@@ -61,9 +61,6 @@ func (c *Coordinator) verifyAndCommit(r *TxnCommitRequest) (itemErrs []error, _ 
 		if err := s.checkTxnCommitLocked(r, markers); err != nil {
 			return err
 		}
-		if err := s.claimLocked(r.Key); err != nil {
-			return err
-		}
 		itemErrs = s.queueTxnCommitLocked(r, coordinatorEpoch)
 		s.tx.Reply(func(err error) { result <- err })
 		return nil
@@ -141,13 +138,9 @@ func (s *shard) queueTxnCommitLocked(r *TxnCommitRequest, coordinatorEpoch int32
 }
 
 // ConfirmStable is like Confirm, but also returns the partitions whose offsets an open transaction may change.
-// Consumers ask for stable offsets and monitors do not, so it also fails with the error of Options.Admit.
 func (c *Coordinator) ConfirmStable(k Key) (unstable []TopicPartition, _ error) {
 	result := make(chan error, 1)
 	if err := c.do(k, func(s *shard) error {
-		if err := s.admitLocked(k); err != nil {
-			return err
-		}
 		unstable = s.txns.partitions(k)
 		s.tx.Reply(func(err error) { result <- err }) // a marker's offsets may not be applied yet
 		return nil

@@ -70,7 +70,6 @@ func (s *shard) deleteGroupLocked(e *groupEntry) {
 		if e.hasUserRecord {
 			s.tx.Put(appendUserKey(nil, e.key), nil)
 		}
-		s.setCopiedLocked(e, false)
 		s.dropConsumerLocked(e)
 		if e.share != nil {
 			for _, id := range append(e.share.MemberIDs(), "") {

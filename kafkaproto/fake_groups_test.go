@@ -307,7 +307,7 @@ func (n *fakeBackend) putGroupsTopic(leaders ...ids.BrokerID) {
 // groupKey returns the key of a group in testTenant.
 func groupKey(name string) groups.Key { return groups.Key{Tenant: testTenant, Group: name} }
 
-func (g *fakeGroups) AdmitUnknown(groups.Key) error { return nil }
+func (g *fakeGroups) AdmitFetch(groups.Key, *metadata.Topic, []int32, string) error { return nil }
 
 func (g *fakeGroups) ConfirmStable(k groups.Key) ([]groups.TopicPartition, error) {
 	return nil, g.Confirm(k)

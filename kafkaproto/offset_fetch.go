@@ -1,6 +1,8 @@
 package kafkaproto
 
 import (
+	"cmp"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
@@ -24,6 +26,9 @@ import (
 // A partition without a committed offset returns -1 and no error, even if the group does not exist. A request for all
 // offsets omits deleted and unauthorized topics. With require_stable, a partition that has an offset in an open
 // transaction gets UNSTABLE_OFFSET_COMMIT.
+//
+// A request that names a mirrored partition gets COORDINATOR_LOAD_IN_PROGRESS until the mirror has copied the group's latest
+// offset. Monitors ask for all offsets, and never wait.
 //
 // Differences from Kafka: duplicate groups and partitions are returned once, so that a request cannot amplify the
 // response.
@@ -99,9 +104,6 @@ func (f *offsetFetcher) fetchGroup(want *offsetQuery) kmsg.OffsetFetchResponseGr
 	out := kmsg.NewOffsetFetchResponseGroup()
 	out.Group = want.group
 	key, err := f.c.authorizeGroup(want.group, broker.GroupDescribe)
-	if err == nil && !want.all { // consumers name their partitions, whereas admin tools ask for all
-		err = f.c.srv.opts.Groups.AdmitUnknown(key)
-	}
 	if err == nil {
 		err = f.confirm(key) // a deposed coordinator must not return stale offsets
 	}
@@ -133,6 +135,7 @@ func (f *offsetFetcher) fetchPartitions(
 ) ([]kmsg.OffsetFetchResponseGroupTopic, error) {
 	out := make([]kmsg.OffsetFetchResponseGroupTopic, 0, len(topics))
 	seen := map[partitionKey]struct{}{}
+	var waitErr error
 	for i := range topics {
 		requested := &topics[i]
 		name := requested.Topic
@@ -142,6 +145,11 @@ func (f *offsetFetcher) fetchPartitions(
 		t, topicErr := f.c.authorizeOffsetTopic(f.image, requested.Topic, requested.TopicID)
 		if f.c.version < 10 && errcode.Of(topicErr) == errcode.UnknownShard {
 			topicErr = nil // an unknown topic name is reported as having no committed offsets
+		}
+		if topicErr == nil && t != nil && t.Mirror != nil {
+			// The loop continues after an error, so that the client waits for all its topics at once.
+			client := string(f.c.clientID) + "@" + f.c.conn.addr.String()
+			waitErr = cmp.Or(waitErr, f.c.srv.opts.Groups.AdmitFetch(key, t, requested.Partitions, client))
 		}
 		result := kmsg.NewOffsetFetchResponseGroupTopic()
 		result.Topic, result.TopicID = requested.Topic, requested.TopicID
@@ -170,7 +178,7 @@ func (f *offsetFetcher) fetchPartitions(
 		}
 		out = append(out, result)
 	}
-	return out, nil
+	return out, waitErr
 }
 
 // fetchAll returns the group's committed offsets for all topics that the caller may read.

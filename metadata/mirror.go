@@ -47,6 +47,8 @@ type Mirror struct {
 	BytesPerSecond        int64 // on each node; 0 means unlimited
 	Paused                bool
 	Cutover               Cutover
+	// LeftOut names the topics that the running promotion of all topics leaves as they are.
+	LeftOut []string
 }
 
 // Cutover is the progress of the move from a mirror's source to this cluster.
@@ -92,7 +94,7 @@ func (m *Mirror) Bytes() int {
 		m.Name, m.Tenant, m.ClusterID, s.CA, s.Certificate, s.Key, s.Mechanism, s.User, s.Password,
 		m.Registry.URL, m.Registry.User, m.Registry.Password,
 	}
-	return textBytes(slices.Concat(fields, s.Addrs, m.Topics, m.ExcludeTopics, m.Groups, m.ExcludeGroups)...)
+	return textBytes(slices.Concat(fields, s.Addrs, m.Topics, m.ExcludeTopics, m.Groups, m.ExcludeGroups, m.LeftOut)...)
 }
 
 func (m *Mirror) compareKey(o *Mirror) int { return strings.Compare(m.Name, o.Name) }
@@ -162,6 +164,12 @@ type MirroredTopic struct {
 	Copied   bool // every partition has reached the source's end at least once
 	// FailedOver is set if the topic was stopped without waiting for the source.
 	FailedOver bool
+	// SourceDeleted is set if the topic has failed because the source deleted it.
+	SourceDeleted bool
+	// Stalled is set while the source's log start offsets have not been applied for an hour.
+	Stalled bool
+	// DetachedMs is when the mirror was deleted, in Unix milliseconds, or 0.
+	DetachedMs int64
 	Shards     []MirroredShard // one for each partition that was copied
 }
 
@@ -192,6 +200,17 @@ func (m *MirroredTopic) Clone() *MirroredTopic {
 
 // ReadOnly reports whether only a mirror may change the records of t.
 func (t *Topic) ReadOnly() bool { return t.Mirror != nil && t.Mirror.State != MirrorStopped }
+
+// FollowsSourceStart reports whether only the source of a mirror decides which records of t are deleted. If the source
+// has stopped doing that, the copied retention applies, so that no disk fills.
+func (t *Topic) FollowsSourceStart() bool {
+	return t.ReadOnly() && !t.Mirror.SourceDeleted && !t.Mirror.Stalled
+}
+
+// WasCopied reports whether a mirror has created a partition of t.
+func (t *Topic) WasCopied(partition int32) bool {
+	return t.Mirror != nil && 0 <= partition && int(partition) < len(t.Mirror.Shards)
+}
 
 // InMirrorState reports whether a mirror has created t, and t is in one of the states.
 func (t *Topic) InMirrorState(states ...MirrorState) bool {
@@ -243,8 +262,9 @@ type PutMirror struct {
 
 // StopMirror starts to make mirrored topics writable. It can be repeated.
 type StopMirror struct {
-	Name   string
-	Topics []ids.TopicID // empty means all
+	Name    string
+	Topics  []ids.TopicID // empty means all
+	LeftOut []string      // see Mirror.LeftOut
 	// PromoteByMs is the deadline of a promotion, in Unix milliseconds. 0 means a failover.
 	PromoteByMs int64
 }
@@ -255,7 +275,12 @@ type EndPromotion struct {
 	Name     string
 	Observed Cutover
 	Complete []ids.TopicID
+	// Deleted lists the failed topics that the source no longer has. A promotion of all topics stops them too.
+	Deleted []ids.TopicID
 }
+
+// CancelPromotion returns the promoting topics of a mirror to Mirroring, if it has any.
+type CancelPromotion struct{ Name string }
 
 // EndSchemaImport clears Cutover.Importing of a mirror whose Cutover is still Observed.
 type EndSchemaImport struct {
@@ -273,6 +298,7 @@ type PauseMirror struct {
 type DeleteMirror struct {
 	Name         string
 	DeleteTopics bool
+	AtMs         int64 // Unix ms
 }
 
 // SyncMirror makes topics follow a mirror's source. Each succeeds or fails independently.
@@ -289,6 +315,8 @@ type SourceTopic struct {
 	Configs    map[string]string // replaces the mirrored configs, unless it is empty
 	SyncedMs   int64             // see MirroredTopic; never decreases
 	Copied     bool              // see MirroredTopic; never cleared
+	// Stalled replaces MirroredTopic.Stalled, unless it is nil.
+	Stalled *bool
 
 	New *NewSourceTopic // creates the copy; if nil, it must exist
 }
@@ -309,6 +337,7 @@ type ReportMirroredShard struct {
 	Partition int32
 
 	Failure              string               // fails the topic
+	SourceDeleted        bool                 // the cause of Failure
 	MissedFrom, MissedTo ids.Offset           // the source has deleted this range before it was copied
 	Aborting             []AbortedTransaction // the leader of a stopping topic is about to abort these
 	Stopped              bool                 // no transaction is open, and the log is committed up to its end, Stop
@@ -316,6 +345,7 @@ type ReportMirroredShard struct {
 }
 
 func (StopMirror) command()          {}
+func (CancelPromotion) command()     {}
 func (EndPromotion) command()        {}
 func (EndSchemaImport) command()     {}
 func (PutMirror) command()           {}

@@ -324,11 +324,11 @@ func (l leaderTable) route(name topicPartition, sourceID ids.TopicID) (route, er
 	case t == nil:
 		return route{}, errNoResult
 	case t.ErrorCode == kerr.UnknownTopicOrPartition.Code:
-		return route{}, suspectf("the topic was deleted on the source")
+		return route{}, suspectDeleted("the topic was deleted on the source")
 	case t.ErrorCode != 0:
 		return route{}, sourceError(t.ErrorCode)
 	case isRecreated(sourceID, t.TopicID) || p == nil:
-		return route{}, suspectf("the topic was deleted and created again on the source")
+		return route{}, suspectDeleted("the topic was deleted and created again on the source")
 	case l.addrs[p.Leader] == "":
 		return route{}, errors.New("the partition has no leader on the source")
 	}
@@ -357,7 +357,7 @@ func (c *copier) reportFailures(ctx context.Context) {
 		if t := c.opts.Broker.Image().TopicByID(p.id.Topic); t == nil || !t.Copying() {
 			continue
 		}
-		if c.report(ctx, p.id, metadata.ReportMirroredShard{Failure: p.failure}) == nil {
+		if c.report(ctx, p.id, metadata.ReportMirroredShard{Failure: p.failure, SourceDeleted: p.sourceDeleted}) == nil {
 			c.logger.Error("a mirrored topic has failed, and keeps its records: delete it to copy it again",
 				zap.String("topic", p.name.topic), zap.String("reason", p.failure))
 		}

@@ -36,16 +36,28 @@ type sourceTopic struct {
 type discovery struct {
 	topics  []*sourceTopic
 	skipped []mirrortypes.MirrorSkipped
-	// uncopied holds the selected topics that have partitions without a copy. A group's output may be in them.
-	uncopied map[string]bool
+	// uncopied lists the selected topics that have partitions without a copy. A group's output may be in them.
+	uncopied []mirrortypes.MirrorSkipped
+	// postponed holds those of them whose copy may begin with the next attempt.
+	postponed map[string]bool
+	// names holds all topics of the source, and found the copies whose topic is still the same.
+	names, found map[string]bool
 }
 
 // postpone lists a topic that cannot be created or updated at present.
 func (d *discovery) postpone(t *sourceTopic, reason error) {
-	d.skip(t.name, reason)
 	if t.local == nil || int(t.partitions) > len(t.local.Partitions) {
-		d.uncopied[t.name] = true
+		d.leaveBehind(t.name, reason)
+		d.postponed[t.name] = true
+	} else {
+		d.skip(t.name, reason)
 	}
+}
+
+// leaveBehind lists a topic that is not copied, although the mirror selects it.
+func (d *discovery) leaveBehind(topic string, reason error) {
+	d.skip(topic, reason)
+	d.uncopied = append(d.uncopied, d.skipped[len(d.skipped)-1])
 }
 
 func (d *discovery) skip(topic string, reason error) {
@@ -123,7 +135,7 @@ func selectTopics(
 	if err != nil {
 		return nil, err
 	}
-	d := &discovery{uncopied: map[string]bool{}}
+	d := &discovery{postponed: map[string]bool{}, names: map[string]bool{}, found: map[string]bool{}}
 	for _, name := range names {
 		remote := all[name]
 		namespace, stream := ids.ParseStreamName(name)
@@ -136,24 +148,24 @@ func selectTopics(
 		}
 		isCopy := t.local != nil && t.local.Mirror != nil && t.local.Mirror.Name == m.Name
 		invalid := cmp.Or(metadata.ValidateTopicName(name), sourceError(remote.ErrorCode))
+		d.names[name] = true
+		// The copier detects a topic that was created again. Its partitions, configs and offsets must not be adopted.
+		d.found[name] = isCopy && invalid == nil && !isRecreated(t.local.Mirror.SourceID, t.id)
 		switch {
-		case isCopy && !t.local.Copying():
-		case isCopy && (invalid != nil || isRecreated(t.local.Mirror.SourceID, t.id)):
-			// The copier detects a topic that was created again. Its partitions, configs and offsets must not be adopted.
-			d.uncopied[name] = true
+		case isCopy && (!t.local.Copying() || !d.found[name]):
 		case isCopy:
 			d.topics = append(d.topics, t)
 		case !selected[name]:
 		case remote.IsInternal || metadata.IsReservedTopic(namespace, stream) || name == "__remote_log_metadata":
 			d.skip(name, errors.New(mirrortypes.ReasonInternalTopic))
 		case t.local != nil:
-			d.skip(name, errors.New("a topic with this name exists here: delete it to have it copied"))
+			d.leaveBehind(name, errors.New("a topic with this name exists here: delete it to have it copied"))
 		case m.Cutover.Closed:
-			d.skip(name, errors.New("all topics have been promoted, so the mirror copies no further ones"))
+			d.leaveBehind(name, errors.New("all topics have been promoted, so the mirror copies no further ones"))
 		case remote.ErrorCode != 0:
 			d.postpone(t, sourceError(remote.ErrorCode))
 		case invalid != nil:
-			d.skip(name[:min(len(name), metadata.MaxTopicLength)], invalid)
+			d.leaveBehind(name[:min(len(name), metadata.MaxTopicLength)], invalid)
 		default:
 			d.topics = append(d.topics, t)
 		}

@@ -14,7 +14,9 @@
 //     one local term, one leader epoch of the source and one connection.
 //   - Every connection has been checked against the mirror's cluster ID.
 //   - At most one fetcher works on a partition at a time.
-//   - Group offsets and log start offsets apply only when every record that preceded them on the source is stable here.
+//   - Group offsets and log start offsets apply only when every record that preceded them on the source is stable here,
+//     in all topics that are being copied.
+//   - An offset that a local client has committed is never changed.
 //
 // # Locking
 //

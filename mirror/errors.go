@@ -17,6 +17,7 @@ type failure struct {
 	// suspected is set if a source broker with outdated metadata could cause the same symptom. The topic then fails
 	// only if the symptom lasts for confirmTime.
 	suspected bool
+	deleted   bool // the source has deleted the topic
 }
 
 func (f *failure) Error() string { return f.text }
@@ -26,6 +27,9 @@ func failf(format string, args ...any) error { return &failure{text: fmt.Sprintf
 func suspectf(format string, args ...any) error {
 	return &failure{text: fmt.Sprintf(format, args...), suspected: true}
 }
+
+// suspectDeleted is like suspectf for a topic that the source has deleted.
+func suspectDeleted(text string) error { return &failure{text: text, suspected: true, deleted: true} }
 
 // connectError is an error whose text names the setting to check.
 type connectError struct{ text string }

@@ -3,6 +3,7 @@ package mirror
 import (
 	"context"
 	"fmt"
+	"hash/maphash"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -13,110 +14,139 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/logsample"
 	"github.com/felixlog/felix/metadata"
 )
 
 const (
-	// waiterLifetime is how long a group's turn lasts after its last request, and its admission after it was granted.
-	// A later request may follow newer commits on the source, so it waits again.
-	waiterLifetime = 15 * time.Second
-	// maxSilence is how long a group waits for a source that does not respond and may be gone for good.
-	maxSilence = 30 * time.Second
-	// maxWaitingBytes limits the waiters of one mirror on one node. They are sent to the tracker and to the source.
-	maxWaitingBytes = 256 << 10
-	waiterBytes     = 128 // without its name
+	// waitLifetime is how long a wait lasts after its last request, and its admission after it was granted. A later
+	// request may follow newer commits on the source, so it waits again.
+	waitLifetime = 15 * time.Second
+	// maxStoppedWait limits the wait for a topic that has stopped, because its source may be gone for good. After
+	// overdueWait, the tracker stores the newest offsets that it has for such a topic.
+	maxStoppedWait = 28 * time.Second
+	overdueWait    = 15 * time.Second
+	// maxWaitingBytes limits the waits for one mirror on one node. Their groups are sent to the tracker and to the source.
+	maxWaitingBytes = 2 << 20
+	groupBytes      = 512 // without its name
+	waitBytes       = 96
 )
 
-// Gate delays the first local request of a group until a source snapshot has applied that was read after that
-// request. It is safe for concurrent use.
+// Gate delays a client's request for a group's position in a mirrored topic, until a source snapshot has applied that was
+// read after that request. It is safe for concurrent use.
 type Gate struct {
 	image  func() *metadata.Image
 	logger *zap.Logger
+	id     uint64 // distinguishes this Gate's tickets from those of other processes
+	seed   maphash.Seed
 
-	mu      sync.Mutex
-	waiters map[waiterKey]*waiter
-	bytes   map[string]int       // of the waiters, by mirror
-	reached map[string]time.Time // when each mirror's source was last known to respond while a group waited
+	mu         sync.Mutex
+	lastTicket uint64
+	groups     map[groupKey]map[waitKey]*wait
+	bytes      map[string]int // by mirror
 }
 
-type waiterKey struct{ mirror, group string }
+type groupKey struct{ mirror, group string }
 
-func (k waiterKey) bytes() int { return waiterBytes + len(k.group) }
+func (k groupKey) bytes() int { return groupBytes + len(k.group) }
 
-type waiter struct {
+// waitKey includes the client, so that the admission of a monitor does not let a consumer start from older offsets.
+type waitKey struct {
+	topic  ids.TopicID
+	client uint64 // a hash
+}
+
+type wait struct {
 	ticket         uint64
 	since, expires time.Time
 	admitted       bool
 }
 
-// waitingGroup identifies one wait of a group on one node.
+// waitingGroup identifies the waits that a group had on one node when it was collected.
 type waitingGroup struct {
 	Mirror, Group string
-	Ticket        uint64
+	Gate, Ticket  uint64
+	// Overdue lists the topics for which it has waited for overdueWait.
+	Overdue []ids.TopicID
+	// Except is set in an admission. It lists the topics for which the group has offsets that are not stored yet.
+	Except []ids.TopicID
 }
 
 // NewGate returns a Gate for the mirrors in this node's metadata.
 func NewGate(image func() *metadata.Image, logger *zap.Logger) *Gate {
 	return &Gate{
 		image: image, logger: logsample.New(logger.Named("mirror"), maxWarnings, time.Second),
-		waiters: map[waiterKey]*waiter{}, bytes: map[string]int{}, reached: map[string]time.Time{},
+		id: rand.Uint64(), seed: maphash.MakeSeed(), groups: map[groupKey]map[waitKey]*wait{}, bytes: map[string]int{},
 	}
 }
 
-// Admit returns a CoordinatorLoading error, which clients retry, while a group that has not run on this cluster must
-// wait for its offsets. It does not block.
-func (g *Gate) Admit(tenant, group string) (err error) {
-	for m := range g.image().Mirrors() {
-		if m.Tenant != tenant || m.Cutover.FailedOver {
-			continue
-		}
-		// If the patterns cannot be evaluated, waiting is the safe choice.
-		selected, matchErr := selectNames(context.Background(), m.Groups, m.ExcludeGroups, []string{group})
-		if (matchErr != nil || selected[group]) && !g.admit(m, group) {
-			err = errcode.Newf(errcode.CoordinatorLoading,
-				"the group waits for mirror %[1]s to copy its offsets: see felixctl mirror describe %[1]s", m.Name)
-		}
+// Admit returns a CoordinatorLoading error, which clients retry, while a client must wait for a group's position in a
+// topic. client is any text that stays the same when it retries. Admit does not block.
+func (g *Gate) Admit(topic ids.TopicID, group, client string) error {
+	image := g.image()
+	t := image.TopicByID(topic)
+	if t == nil || !followsOffsets(t) {
+		return nil
 	}
-	return err
+	m := image.Mirror(t.Mirror.Name)
+	if m == nil || m.Cutover.FailedOver {
+		return nil
+	}
+	// If the patterns cannot be evaluated, waiting is the safe choice.
+	selected, err := selectNames(context.Background(), m.Groups, m.ExcludeGroups, []string{group})
+	if err == nil && !selected[group] || g.admit(groupKey{m.Name, group}, t, client) {
+		return nil
+	}
+	return errcode.Newf(errcode.CoordinatorLoading,
+		"the group waits for mirror %[1]s to copy its offsets: see felixctl mirror describe %[1]s", m.Name)
 }
 
-func (g *Gate) admit(m *metadata.Mirror, group string) bool {
-	now, key := time.Now(), waiterKey{m.Name, group}
+// followsOffsets reports whether a mirror may still change the offsets of groups for t. The source of a topic that has
+// failed, or failed over, has other records at those offsets.
+func followsOffsets(t *metadata.Topic) bool {
+	return t.Mirror != nil && !t.InMirrorState(metadata.MirrorFailed) && !t.Mirror.FailedOver
+}
+
+func (g *Gate) admit(group groupKey, t *metadata.Topic, client string) bool {
+	now, key := time.Now(), waitKey{t.ID, maphash.String(g.seed, client)}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	w := g.waiters[key]
-	if w == nil {
-		if g.bytes[m.Name]+key.bytes() > maxWaitingBytes {
-			return false // the next call of waiting makes room
-		}
-		g.bytes[m.Name] += key.bytes()
+	w := g.groups[group][key]
+	if w == nil && !g.reserveLocked(group) {
+		return false // the next call of waiting frees the waits that have expired
 	}
 	if w == nil || now.After(w.expires) {
-		w = &waiter{ticket: rand.Uint64(), since: now}
-		g.waiters[waiterKey{m.Name, strings.Clone(group)}] = w // the name may be part of a large request
+		g.lastTicket++
+		w = &wait{ticket: g.lastTicket, since: now}
+		g.groups[group][key] = w
 	}
 	if !w.admitted {
-		w.expires = now.Add(waiterLifetime)
-		// A source that responds may have offsets for the group, so the wait then has no limit.
-		if min(now.Sub(w.since), now.Sub(g.reached[m.Name])) >= maxSilence && sourceMayBeGone(g.image(), m) {
+		w.expires = now.Add(waitLifetime)
+		if !t.Copying() && now.Sub(w.since) >= maxStoppedWait {
 			w.admitted = true
-			g.logger.Warn("a group starts without fresh offsets, because the source does not respond: remove the mirror "+
-				"if the source is gone", zap.String("mirror", m.Name), zap.String("group", fmt.Sprintf("%.200s", group)))
+			g.logger.Warn("a group starts without fresh offsets: remove the mirror if its source is gone",
+				zap.String("mirror", group.mirror), zap.String("group", fmt.Sprintf("%.200s", group.group)),
+				zap.String("topic", t.FullName()))
 		}
 	}
 	return w.admitted
 }
 
-// sourceMayBeGone reports whether all topics have stopped, or one has failed over. A promotion has copied the offsets
-// that matter, and a failover gives up on them.
-func sourceMayBeGone(image *metadata.Image, m *metadata.Mirror) bool {
-	if m.Cutover.Stops == 0 {
+// reserveLocked accounts for another wait of a group, and adds the group if necessary. It returns false at the limit.
+func (g *Gate) reserveLocked(group groupKey) bool {
+	bytes := waitBytes
+	if g.groups[group] == nil {
+		bytes += group.bytes()
+	}
+	if g.bytes[group.mirror]+bytes > maxWaitingBytes {
 		return false
 	}
-	topics := m.TopicsIn(image)
-	return !slices.ContainsFunc(topics, (*metadata.Topic).ReadOnly) ||
-		!m.Paused && slices.ContainsFunc(topics, func(t *metadata.Topic) bool { return t.Mirror.FailedOver })
+	if g.bytes[group.mirror] += bytes; g.groups[group] == nil {
+		group.group = strings.Clone(group.group) // the name may be part of a large request
+		g.groups[group] = map[waitKey]*wait{}
+	}
+	return true
 }
 
 // waiting returns the groups that have waited for at least d.
@@ -124,29 +154,41 @@ func (g *Gate) waiting(d time.Duration) (list []waitingGroup) {
 	now := time.Now()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	maps.DeleteFunc(g.reached, func(_ string, at time.Time) bool { return now.Sub(at) > maxSilence })
 	clear(g.bytes)
-	for key, w := range g.waiters {
-		if now.After(w.expires) {
-			delete(g.waiters, key)
+	for key, waits := range g.groups {
+		maps.DeleteFunc(waits, func(_ waitKey, w *wait) bool { return now.After(w.expires) })
+		if len(waits) == 0 {
+			delete(g.groups, key)
 			continue
 		}
-		if g.bytes[key.mirror] += key.bytes(); !w.admitted && now.Sub(w.since) >= d {
-			list = append(list, waitingGroup{key.mirror, key.group, w.ticket})
+		g.bytes[key.mirror] += key.bytes() + len(waits)*waitBytes
+		listed, overdue := false, map[ids.TopicID]bool{}
+		for k, w := range waits {
+			listed = listed || !w.admitted && now.Sub(w.since) >= d
+			if !w.admitted && now.Sub(w.since) >= overdueWait {
+				overdue[k.topic] = true
+			}
+		}
+		if listed {
+			list = append(list, waitingGroup{
+				Mirror: key.mirror, Group: key.group, Gate: g.id, Ticket: g.lastTicket, Overdue: slices.Collect(maps.Keys(overdue)),
+			})
 		}
 	}
 	return list
 }
 
-// release admits those of the groups that still wait with the same ticket. The mirror has just read its source.
-func (g *Gate) release(mirror string, groups []waitingGroup) {
+// release admits the waits that had begun when the groups were collected.
+func (g *Gate) release(groups []waitingGroup) {
 	now := time.Now()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.reached[mirror] = now
 	for _, in := range groups {
-		if w := g.waiters[waiterKey{in.Mirror, in.Group}]; w != nil && w.ticket == in.Ticket && now.Before(w.expires) {
-			w.admitted, w.expires = true, now.Add(waiterLifetime)
+		for key, w := range g.groups[groupKey{in.Mirror, in.Group}] {
+			readAfterRequest := in.Gate == g.id && w.ticket <= in.Ticket
+			if readAfterRequest && !w.admitted && now.Before(w.expires) && !slices.Contains(in.Except, key.topic) {
+				w.admitted, w.expires = true, now.Add(waitLifetime)
+			}
 		}
 	}
 }

@@ -7,28 +7,58 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
 
-func TestWaitingGroupsAreLimitedInBytesForEachMirror(t *testing.T) {
+// newTestGate returns a Gate for two mirrors, which have the topics 1 and 2.
+func newTestGate(t *testing.T) *Gate {
 	b := metadata.NewBuilder(metadata.NewImage(nil))
-	b.PutMirror(&metadata.Mirror{Name: "flooded", Tenant: "a"})
-	b.PutMirror(&metadata.Mirror{Name: "other", Tenant: "b"})
-	gate := NewGate(b.Current, zap.NewNop())
+	for i, name := range []string{"first", "second"} {
+		b.PutMirror(&metadata.Mirror{Name: name})
+		if err := b.PutTopic(&metadata.Topic{
+			ID: ids.TopicID{byte(i + 1)}, Name: name, Mirror: &metadata.MirroredTopic{Name: name},
+		}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return NewGate(b.Current, zap.NewNop())
+}
+
+func TestWaitingGroupsAreLimitedInBytesForEachMirror(t *testing.T) {
+	gate := newTestGate(t)
 	for i := range 1000 {
-		if gate.Admit("a", fmt.Sprint(i, strings.Repeat("x", 32_000))) == nil {
+		if gate.Admit(ids.TopicID{1}, fmt.Sprint(i, strings.Repeat("x", 32_000)), "") == nil {
 			t.Fatal("a group did not have to wait")
 		}
 	}
-	if gate.Admit("b", "g") == nil {
-		t.Fatal("the other tenant's group did not have to wait")
+	if gate.Admit(ids.TopicID{2}, "g", "") == nil {
+		t.Fatal("the other mirror's group did not have to wait")
 	}
 	waiting := gate.waiting(0)
-	if len(waiting) > 10 {
+	if len(waiting) > 70 {
 		t.Errorf("%d groups are waiting", len(waiting))
 	}
-	gate.release("other", waiting)
-	if err := gate.Admit("b", "g"); err != nil {
+	gate.release(waiting)
+	if err := gate.Admit(ids.TopicID{2}, "g", ""); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestAdmissionCoversOnlyTheRequestsThatPrecededTheReading(t *testing.T) {
+	gate, topic := newTestGate(t), ids.TopicID{1}
+	_ = gate.Admit(topic, "g", "monitor")
+	waiting := gate.waiting(0)
+	_ = gate.Admit(topic, "g", "consumer")
+
+	foreign, blocked := waiting[0], waiting[0]
+	foreign.Gate++
+	blocked.Except = []ids.TopicID{topic}
+	if gate.release([]waitingGroup{foreign, blocked}); gate.Admit(topic, "g", "monitor") == nil {
+		t.Error("a client was admitted without its offsets")
+	}
+	gate.release(waiting)
+	if gate.Admit(topic, "g", "monitor") != nil || gate.Admit(topic, "g", "consumer") == nil {
+		t.Error("the admission does not follow the order of the requests")
 	}
 }

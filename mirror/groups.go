@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync/atomic"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -25,14 +26,67 @@ const (
 	maxConcurrentCalls = 16
 )
 
-var copyGroupMethod = rpc.NewMethod[copiedGroup, copyResult]("Mirrors.CopyGroup", rpc.Control)
+var (
+	copyGroupMethod    = rpc.NewMethod[copiedGroup, groups.CopyResult]("Mirrors.CopyGroup", rpc.Control)
+	copiedGroupsMethod = rpc.NewMethod[tenantRef, []groups.CopiedGroup]("Mirrors.CopiedGroups", rpc.Control)
+)
+
+type tenantRef struct {
+	Tenant      string
+	Incarnation uint64
+}
+
+func (o *Options) tenantOf(m *metadata.Mirror) tenantRef {
+	ref := tenantRef{Tenant: m.Tenant}
+	if tenant := o.Controller.Image().Tenant(m.Tenant); tenant != nil {
+		ref.Incarnation = tenant.Incarnation
+	}
+	return ref
+}
+
+// copiedGroups holds the local groups that have copied positions in the topics of one mirror.
+type copiedGroups struct {
+	groups     map[string]groups.CopiedGroup
+	incomplete bool // a coordinator has not responded
+}
+
+// collectCopied asks all coordinators.
+func (o *Options) collectCopied(ctx context.Context, m *metadata.Mirror) copiedGroups {
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	image, all := o.Controller.Image(), copiedGroups{groups: map[string]groups.CopiedGroup{}}
+	isOwn := func(id ids.TopicID) bool {
+		t := image.TopicByID(id)
+		return t != nil && t.Copying() && t.Mirror.Name == m.Name
+	}
+	for r := range copiedGroupsMethod.Broadcast(ctx, o.RPC, o.Nodes(), o.tenantOf(m)) {
+		all.incomplete = all.incomplete || r.Err != nil
+		for _, g := range r.Value {
+			if slices.ContainsFunc(g.Topics, isOwn) {
+				all.groups[g.Name] = g
+			}
+		}
+	}
+	return all
+}
+
+func (s *Service) serveCopiedGroups(_ context.Context, _ ids.NodeID, ref tenantRef) ([]groups.CopiedGroup, error) {
+	if s.opts.Groups == nil {
+		return nil, nil
+	}
+	return s.opts.Groups.CopiedGroups(ref.Tenant, ref.Incarnation)
+}
 
 // sourceGroup holds the positions of a group on the source.
 type sourceGroup struct {
-	listed  bool
-	share   bool
-	offsets map[topicPartition]copiedOffset // without Shard
-	err     error                           // why they are unknown
+	listed bool
+	share  bool
+	// active is set if it has members there. Unless hasState is set, that is a guess.
+	active, hasState bool
+	// assumedEmpty is set if the source could not look the group up, but has no group at all.
+	assumedEmpty bool
+	offsets      map[topicPartition]copiedOffset // without Shard
+	err          error                           // why they are unknown
 }
 
 // copiedGroup is a request to a group's coordinator.
@@ -42,14 +96,11 @@ type copiedGroup struct {
 	Group       string
 	Share       bool
 	Offsets     []copiedOffset
+	Complete    []ids.TopicID // see groups.CopyRequest
 }
 
 func (g *copiedGroup) key() groups.Key {
 	return groups.Key{Tenant: g.Tenant, Incarnation: g.Incarnation, Group: g.Group}
-}
-
-type copyResult struct {
-	Local bool // the group has run on this cluster, so nothing was changed
 }
 
 type copiedOffset struct {
@@ -58,16 +109,18 @@ type copiedOffset struct {
 	Metadata string
 }
 
-// readGroups reads the groups that m selects, and the waiting ones.
-func readGroups(ctx context.Context, c *client, m *metadata.Mirror, waiting []waitingGroup) (map[string]*sourceGroup, error) {
+// readGroups reads the groups that m selects, among those that the source lists, that wait, or that were copied before.
+func readGroups(
+	ctx context.Context, c *client, m *metadata.Mirror, waiting []waitingGroup, copied copiedGroups,
+) (map[string]*sourceGroup, error) {
 	admin := kadm.NewClient(c.Client)
 	listed, err := admin.ListGroups(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("cannot list the source's groups: %w", explain("the source", err))
 	}
-	// A list omits the groups that the user may not describe, and one whose coordinator is moving. A waiting group must
-	// not start without offsets in either case, so it is read by name.
-	names := listed.Groups()
+	// A list omits the groups that the user may not describe, and one whose coordinator is moving. In either case, a
+	// waiting group must not start without offsets, and a copied one must keep them. So these are read by name.
+	names := slices.AppendSeq(listed.Groups(), maps.Keys(copied.groups))
 	for _, w := range waiting {
 		names = append(names, w.Group)
 	}
@@ -80,6 +133,9 @@ func readGroups(ctx context.Context, c *client, m *metadata.Mirror, waiting []wa
 	for _, name := range slices.Sorted(maps.Keys(selected)) {
 		listing, isListed := listed[name]
 		g := &sourceGroup{listed: isListed, share: listing.ProtocolType == "share", err: errNoResult}
+		g.share = g.share || !isListed && copied.groups[name].Share
+		g.hasState = listing.State != ""
+		g.active = g.hasState && listing.State != "Empty" && listing.State != "Dead"
 		if found[name] = g; g.share {
 			shares = append(shares, name)
 		} else {
@@ -93,9 +149,14 @@ func readGroups(ctx context.Context, c *client, m *metadata.Mirror, waiting []wa
 		readShareGroups(ctx, admin, chunk, found)
 	}
 	for _, g := range found {
-		// A source that has never had a group may have no coordinator either.
-		if errors.Is(g.err, kerr.GroupIDNotFound) || len(listed) == 0 && errors.Is(g.err, kerr.CoordinatorNotAvailable) {
+		switch {
+		case errors.Is(g.err, kerr.GroupIDNotFound):
 			g.err = nil
+		case len(listed) == 0 && errors.Is(g.err, kerr.CoordinatorNotAvailable):
+			// A source that has never had a group may have no coordinator either.
+			g.err, g.assumedEmpty = nil, true
+		case g.err != nil && g.share && !g.listed:
+			g.err, g.assumedEmpty = nil, true // the source may not have share groups at all
 		}
 	}
 	return found, nil
@@ -151,41 +212,89 @@ func explainGroup(name string, err error) string {
 }
 
 // serveCopyGroup stores a group's offsets on its coordinator.
-func (s *Service) serveCopyGroup(ctx context.Context, _ ids.NodeID, g copiedGroup) (none copyResult, err error) {
+func (s *Service) serveCopyGroup(ctx context.Context, _ ids.NodeID, g copiedGroup) (none groups.CopyResult, _ error) {
 	switch {
 	case s.opts.Groups == nil:
 		return none, errcode.New(errcode.CoordinatorNotAvailable, "its coordinator has no Kafka listener")
+	case g.Share && len(g.Offsets) == 0:
+		return none, s.deleteShareGroup(ctx, &g)
 	case g.Share:
-		err = s.copyShareGroup(ctx, &g)
-	default:
-		offsets := make([]groups.OffsetCommit, len(g.Offsets))
-		for i, o := range g.Offsets {
-			offsets[i] = groups.OffsetCommit{
-				Topic: o.Shard.Topic, Partition: o.Shard.Partition, Offset: int64(o.Offset), Metadata: o.Metadata,
-			}
+		return s.copyShareGroup(ctx, &g)
+	}
+	req := &groups.CopyRequest{Key: g.key(), Offsets: make([]groups.OffsetCommit, len(g.Offsets)), Complete: g.Complete}
+	for i, o := range g.Offsets {
+		req.Offsets[i] = groups.OffsetCommit{
+			Topic: o.Shard.Topic, Partition: o.Shard.Partition, Offset: int64(o.Offset), Metadata: o.Metadata,
 		}
-		err = s.opts.Groups.CopyOffsets(g.key(), offsets)
 	}
-	if errors.Is(err, groups.ErrLocalGroup) {
-		return copyResult{Local: true}, nil
-	}
-	return none, err
+	return s.opts.Groups.CopyOffsets(req)
 }
 
-func (s *Service) copyShareGroup(ctx context.Context, g *copiedGroup) error {
-	topics := map[ids.TopicID]bool{}
+// copyShareGroup moves the queues of a share group. Each queue knows whether it has been used here, so the group may have
+// members meanwhile.
+func (s *Service) copyShareGroup(ctx context.Context, g *copiedGroup) (res groups.CopyResult, _ error) {
+	used, _ := s.opts.Groups.ShareTopics(g.key()) // the change below reports any error again
+	added := map[ids.TopicID]bool{}
 	for _, o := range g.Offsets {
-		topics[o.Shard.Topic] = true
+		if !slices.Contains(used, o.Shard.Topic) {
+			added[o.Shard.Topic] = true
+		}
 	}
-	return s.opts.Groups.ChangeShare(&groups.ShareChange{
-		Key: g.key(), Kind: groups.SeekQueues, Copied: true, Topics: slices.SortedFunc(maps.Keys(topics), ids.TopicID.Compare),
-		Apply: func([]ids.TopicID) error {
-			var calls errgroup.Group
-			calls.SetLimit(maxConcurrentCalls)
-			for _, o := range g.Offsets {
-				calls.Go(func() error { return s.opts.Queues.Follow(ctx, o.Shard, g.Group, o.Offset) })
+	if len(added) > 0 {
+		// Kafka's tools find the queues through the group. A member adds its own topics when it joins.
+		err := s.opts.Groups.ChangeShare(&groups.ShareChange{
+			Key: g.key(), Kind: groups.SeekQueues, Topics: slices.SortedFunc(maps.Keys(added), ids.TopicID.Compare),
+			Apply: func([]ids.TopicID) error { return nil },
+		})
+		if err != nil && !errors.Is(err, groups.ErrNonEmptyGroup) {
+			return res, err
+		}
+	}
+	described, err := s.opts.Groups.DescribeShare(g.key())
+	if err != nil {
+		return res, err
+	}
+	kept, err := s.followQueues(ctx, g.Group, g.Offsets)
+	return groups.CopyResult{Followed: len(g.Offsets) - kept, Kept: kept, HasMembers: len(described.Members) > 0}, err
+}
+
+// deleteShareGroup deletes the queues of the complete topics that were never used here, and the group if it has no others.
+func (s *Service) deleteShareGroup(ctx context.Context, g *copiedGroup) error {
+	var queues []copiedOffset
+	for _, id := range g.Complete {
+		if t := s.opts.Controller.Image().TopicByID(id); t != nil {
+			for p := range int32(len(t.Partitions)) {
+				queues = append(queues, copiedOffset{Shard: t.Shard(p), Offset: ids.NoOffset})
 			}
-			return calls.Wait()
-		},
+		}
+	}
+	if kept, err := s.followQueues(ctx, g.Group, queues); kept > 0 || err != nil {
+		return err
+	}
+	// The next expiry deletes a group without topics.
+	err := s.opts.Groups.ChangeShare(&groups.ShareChange{
+		Key: g.key(), Kind: groups.DeleteQueues, Topics: slices.Clone(g.Complete), Apply: func([]ids.TopicID) error { return nil },
 	})
+	if errors.Is(err, groups.ErrNonEmptyGroup) || errors.Is(err, groups.ErrGroupNotFound) {
+		return nil // it has changed since it was listed
+	}
+	return err
+}
+
+// followQueues returns the number of queues that have been used here, and therefore keep their positions.
+func (s *Service) followQueues(ctx context.Context, group string, positions []copiedOffset) (int, error) {
+	var kept atomic.Int64
+	var calls errgroup.Group
+	calls.SetLimit(maxConcurrentCalls)
+	for _, o := range positions {
+		calls.Go(func() error {
+			isLocal, err := s.opts.Queues.Follow(ctx, o.Shard, group, o.Offset)
+			if isLocal {
+				kept.Add(1)
+			}
+			return err
+		})
+	}
+	err := calls.Wait()
+	return int(kept.Load()), err
 }

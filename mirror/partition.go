@@ -87,6 +87,7 @@ type partition struct {
 	retryAt        time.Time
 	suspectedSince time.Time
 	failure        string // once set, nothing more is copied
+	sourceDeleted  bool   // the cause of failure
 }
 
 // progress tracks how far in time a copy is behind its source.
@@ -383,6 +384,7 @@ func (p *partition) finish(err error, now time.Time) {
 		p.suspectedSince = now
 	case !f.suspected || now.Sub(p.suspectedSince) >= confirmTime:
 		p.failure = fmt.Sprintf("partition %d at offset %d: %s", p.id.Partition, p.shard.Bounds().End, f.text)
+		p.sourceDeleted = f.deleted
 	}
 	if p.err = err; err == nil {
 		p.backoff = 0

@@ -12,6 +12,7 @@ import (
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/mirror/mirrortypes"
 )
 
 // quietTime is how long the source's ends must stay the same before a promotion completes.
@@ -57,9 +58,19 @@ func (p *promotion) observe(
 func (t *tracker) promote(
 	ctx context.Context, m *metadata.Mirror, r *round, snap *sourceSnapshot, shards map[ids.ShardID]shardStatus,
 ) (waitingFor string) {
-	topics := slices.DeleteFunc(m.TopicsIn(t.opts.Controller.Image()), func(t *metadata.Topic) bool { return !isPromoting(t) })
+	all, status := m.TopicsIn(t.opts.Controller.Image()), t.current()
+	topics := slices.DeleteFunc(slices.Clone(all), func(t *metadata.Topic) bool { return !isPromoting(t) })
 	if waitingFor := r.promotion.observe(snap, topics, shards); waitingFor != "" {
 		return waitingFor
+	}
+	// The source has gone on since the check that preceded the promotion.
+	stop := mirrortypes.Stop{LeftOut: m.LeftOut}
+	for i := 0; !m.Cutover.PromoteAll && i < len(topics); i++ {
+		stop.Topics = append(stop.Topics, topics[i].FullName())
+	}
+	check := checkStop(m, all, status, shards, stop, t.opts.Now())
+	if i := slices.IndexFunc(check.Findings, func(f mirrortypes.MirrorFinding) bool { return f.Blocks }); i >= 0 {
+		return check.Findings[i].Text
 	}
 	// The schemas are read after the records, so none that a record refers to is missing.
 	if m.Registry.URL != "" {
@@ -77,6 +88,12 @@ func (t *tracker) promote(
 	for _, topic := range topics {
 		cmd.Complete = append(cmd.Complete, topic.ID)
 	}
+	for _, topic := range all {
+		name := topic.FullName()
+		if m.Cutover.PromoteAll && slices.Contains(status.Deleted, name) && !slices.Contains(m.LeftOut, name) {
+			cmd.Deleted = append(cmd.Deleted, topic.ID)
+		}
+	}
 	if err := t.opts.propose(ctx, cmd); err != nil {
 		return "the promotion cannot be stored: " + err.Error()
 	}
@@ -90,7 +107,10 @@ func (t *tracker) expirePromotion(ctx context.Context, m *metadata.Mirror) {
 	if deadline == 0 {
 		return
 	}
-	if t.opts.Now().UnixMilli() < deadline && slices.ContainsFunc(m.TopicsIn(t.opts.Controller.Image()), isPromoting) {
+	mayStop := func(t *metadata.Topic) bool {
+		return isPromoting(t) || m.Cutover.PromoteAll && t.InMirrorState(metadata.MirrorFailed)
+	}
+	if t.opts.Now().UnixMilli() < deadline && slices.ContainsFunc(m.TopicsIn(t.opts.Controller.Image()), mayStop) {
 		return
 	}
 	waitingFor := t.current().Promotion
@@ -100,8 +120,9 @@ func (t *tracker) expirePromotion(ctx context.Context, m *metadata.Mirror) {
 }
 
 // watchPromoted lists the promoted topics that have grown on the source. Nothing can stop its producers from here.
-func (t *tracker) watchPromoted(ctx context.Context, control *client, topics []*metadata.Topic) {
-	ends, _ := listOffsets(ctx, control, latestOffset, partitionsOf(topics, wasPromoted)) // the source may be gone
+func (t *tracker) watchPromoted(ctx context.Context, control *client, topics []*metadata.Topic, found map[string]bool) {
+	watched := func(t *metadata.Topic) bool { return wasPromoted(t) && found[t.FullName()] }
+	ends, _ := listOffsets(ctx, control, latestOffset, partitionsOf(topics, watched)) // the source may be gone
 	before := t.current().WrittenLater
 	var written []string
 	for _, topic := range topics {

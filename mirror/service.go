@@ -79,6 +79,7 @@ func New(ctx context.Context, opts Options) *Service {
 func (s *Service) Run(ctx context.Context) {
 	defer statusMethod.Handle(s.opts.RPC, s.serveStatus)()
 	defer copyGroupMethod.Handle(s.opts.RPC, s.serveCopyGroup)()
+	defer copiedGroupsMethod.Handle(s.opts.RPC, s.serveCopiedGroups)()
 	defer appliedMethod.Handle(s.opts.RPC, s.serveApplied)()
 	defer s.apply(ctx, metadata.NewImage(nil))
 	for ctx.Err() == nil {

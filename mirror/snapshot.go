@@ -6,42 +6,30 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
-	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/broker/route/leader"
-	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/metadata"
 )
-
-// maxListedGroups limits each list of groups in a trackerStatus.
-const maxListedGroups = 100
-
-var appliedMethod = rpc.NewMethod[appliedSnapshot, rpc.Empty]("Mirrors.Applied", rpc.Control)
-
-// appliedSnapshot tells every node what may proceed now that the offsets of a snapshot are stored.
-type appliedSnapshot struct {
-	Mirror string
-	Admit  []waitingGroup
-	Starts []copiedOffset // the source's log start offsets
-}
 
 // sourceSnapshot is a reading of the source, in the order of its fields. Whatever a group had written before it committed
 // an offset is therefore below the ends, and no group is behind a start unless it was so on the source.
 type sourceSnapshot struct {
 	waiting []waitingGroup
-	read    time.Time
-	starts  map[topicPartition]ids.Offset
-	groups  map[string]*sourceGroup
+	copied  copiedGroups
+	// localEnds holds the ends of the copies. The source cannot have less than these unless it has lost records.
+	localEnds map[ids.ShardID]shardStatus
+	read      time.Time
+	starts    map[topicPartition]ids.Offset
+	groups    map[string]*sourceGroup
 	// topics holds the copies by name. A copy that is deleted and created again has another ID.
 	topics map[string]ids.TopicID
+	// found holds the copies whose topic the source still has. Offsets for any other name belong to other records.
+	found  map[string]bool
 	stable map[topicPartition]ids.Offset // only during a promotion
 	ends   map[topicPartition]ids.Offset // high watermarks
+	// unknown holds the reason for each topic that is being copied, but of which an end is missing.
+	unknown map[string]string
 
 	problem string // why it can never apply
 }
@@ -67,78 +55,107 @@ func wasPromoted(t *metadata.Topic) bool {
 // readPositions reads the first half of a snapshot. The topics must be discovered next, because the groups may have
 // written to new ones.
 func (t *tracker) readPositions(ctx context.Context, m *metadata.Mirror, control *client) *sourceSnapshot {
-	snap := &sourceSnapshot{waiting: t.opts.collect(ctx).waiting[m.Name], read: t.opts.Now()}
+	status := t.opts.collect(ctx)
+	snap := &sourceSnapshot{
+		waiting: status.waiting[m.Name], copied: t.opts.collectCopied(ctx, m), localEnds: status.shards, read: t.opts.Now(),
+	}
 	// A partition without a start keeps its records until the next snapshot.
 	copying := partitionsOf(m.TopicsIn(t.opts.Controller.Image()), (*metadata.Topic).Copying)
 	snap.starts, _ = listOffsets(ctx, control, earliestOffset, copying)
 	var err error
-	if snap.groups, err = readGroups(ctx, control, m, snap.waiting); err != nil {
+	if snap.groups, err = readGroups(ctx, control, m, snap.waiting, snap.copied); err != nil {
 		snap.problem = err.Error()
 	}
 	return snap
 }
 
-// readEnds completes snap with the ends of the mirror's topics.
-func (snap *sourceSnapshot) readEnds(ctx context.Context, control *client, topics []*metadata.Topic) {
-	snap.topics = map[string]ids.TopicID{}
-	for _, t := range topics {
-		snap.topics[t.FullName()] = t.ID
-	}
+// readEnds completes snap with the ends of the mirror's topics. found is the field of that name.
+func (snap *sourceSnapshot) readEnds(ctx context.Context, control *client, topics []*metadata.Topic, found map[string]bool) {
+	copying := func(t *metadata.Topic) bool { return t.Copying() && found[t.FullName()] }
 	// A partition without a result counts as having an open transaction.
-	snap.stable, _ = listOffsets(ctx, control, stableOffset, partitionsOf(topics, isPromoting))
-	var err error
-	snap.ends, err = listOffsets(ctx, control, latestOffset, partitionsOf(topics, (*metadata.Topic).Copying))
-	for _, tp := range partitionsOf(topics, (*metadata.Topic).Copying) {
-		if _, ok := snap.ends[tp]; !ok {
-			snap.problem = cmp.Or(snap.problem, fmt.Sprintf("the end of %v is unknown: %v", tp,
-				explain("the source", cmp.Or(err, errNoResult))))
+	stable, _ := listOffsets(ctx, control, stableOffset, partitionsOf(topics, isPromoting))
+	ends, err := listOffsets(ctx, control, latestOffset, partitionsOf(topics, copying))
+	snap.stable = stable
+	snap.setEnds(topics, found, ends, err)
+}
+
+// setEnds stores the result of readEnds. err explains any missing end.
+func (snap *sourceSnapshot) setEnds(
+	topics []*metadata.Topic, found map[string]bool, ends map[topicPartition]ids.Offset, err error,
+) {
+	snap.topics, snap.found, snap.ends, snap.unknown = map[string]ids.TopicID{}, found, ends, map[string]string{}
+	for _, t := range topics {
+		name := t.FullName()
+		snap.topics[name] = t.ID
+		for p := int32(0); t.Copying() && int(p) < len(t.Mirror.Shards); p++ {
+			tp := topicPartition{name, p}
+			switch end, read := ends[tp]; {
+			case !found[name]:
+				snap.unknown[name] = "the source no longer lists topic " + name
+			case !read:
+				snap.unknown[name] = fmt.Sprintf("the end of %v is unknown: %v", tp, explain("the source", cmp.Or(err, errNoResult)))
+			case end < snap.localEnds[t.Shard(p)].End:
+				// Without topic IDs, this is how a topic looks that was created again.
+				snap.unknown[name] = fmt.Sprintf("%v is shorter on the source than here", tp)
+			}
 		}
 	}
 }
 
-// blocker describes what keeps snap from applying, or returns "". Limiting each offset to its own partition would not be
-// enough: a group would skip input whose output has not been copied.
-func (snap *sourceSnapshot) blocker(topics []*metadata.Topic, shards map[ids.ShardID]shardStatus) string {
-	for _, t := range topics {
-		switch {
-		case t.InMirrorState(metadata.MirrorFailed):
-			return "topic " + t.FullName() + " has failed"
-		case t.InMirrorState(metadata.MirrorStopping): // its stop offsets are not known yet
-			return "topic " + t.FullName() + " is stopping"
-		}
-	}
+// blocker describes what keeps snap from applying, or returns "". If final is set, only a newer snapshot can help.
+//
+// Limiting each offset to its own partition would not be enough: a group would skip input whose output has not been copied.
+// Only the topics that are being copied count, because no further record arrives in the others.
+func (snap *sourceSnapshot) blocker(topics []*metadata.Topic, shards map[ids.ShardID]shardStatus) (_ string, final bool) {
 	if snap.problem != "" {
-		return snap.problem
+		return snap.problem, true
 	}
+	var blocker string
 	for _, t := range topics {
 		if !t.Copying() || snap.topics[t.FullName()] != t.ID {
 			continue
 		}
-		for p := range int32(len(t.Partitions)) {
+		if reason := snap.unknown[t.FullName()]; reason != "" {
+			return reason, true
+		}
+		for p := int32(0); blocker == "" && int(p) < len(t.Partitions); p++ {
 			tp := topicPartition{t.FullName(), p}
 			switch s, reported := shards[t.Shard(p)]; {
 			case !reported:
-				return fmt.Sprintf("%v has no leader here", tp)
+				blocker = fmt.Sprintf("%v has no leader here", tp)
 			case s.LastStable >= snap.ends[tp]:
 			case s.End >= snap.ends[tp]:
-				return fmt.Sprintf("%v has an open transaction at offset %d", tp, s.LastStable)
+				blocker = fmt.Sprintf("%v has an open transaction at offset %d", tp, s.LastStable)
 			case !t.Mirror.Copied:
-				return "topic " + t.FullName() + " is in its first copy"
+				blocker = "topic " + t.FullName() + " is in its first copy"
 			default:
-				return fmt.Sprintf("%v is %d offsets behind", tp, snap.ends[tp]-s.End)
+				blocker = fmt.Sprintf("%v is %d offsets behind", tp, snap.ends[tp]-s.End)
 			}
 		}
 	}
-	return ""
+	return blocker, false
 }
 
-// resolve returns the offsets that belong to the topics, limited to the records that were copied.
+// usable returns the topics, by name, for which snap has valid positions.
+func (snap *sourceSnapshot) usable(topics []*metadata.Topic) map[string]*metadata.Topic {
+	usable := map[string]*metadata.Topic{}
+	for _, t := range topics {
+		name := t.FullName()
+		wasRead := snap.topics[name] == t.ID && snap.found[name] && snap.unknown[name] == ""
+		if wasRead && followsOffsets(t) && !t.InMirrorState(metadata.MirrorStopping) { // it has no stop offsets yet
+			usable[name] = t
+		}
+	}
+	return usable
+}
+
+// resolve returns the offsets that belong to the usable topics, limited to the records that were copied.
 func (snap *sourceSnapshot) resolve(
-	topics map[string]*metadata.Topic, offsets map[topicPartition]copiedOffset,
+	usable map[string]*metadata.Topic, offsets map[topicPartition]copiedOffset,
 ) (list []copiedOffset) {
 	for tp, o := range offsets {
-		t := topics[tp.topic]
-		if t == nil || snap.topics[tp.topic] != t.ID || tp.partition < 0 || int(tp.partition) >= len(t.Mirror.Shards) {
+		t := usable[tp.topic]
+		if t == nil || !t.WasCopied(tp.partition) {
 			continue
 		}
 		end, known := snap.ends[tp]
@@ -152,130 +169,58 @@ func (snap *sourceSnapshot) resolve(
 	return list
 }
 
-// absent returns the waiting groups that have no offsets to wait for.
-func (snap *sourceSnapshot) absent(uncopied map[string]bool) (list []waitingGroup) {
-	for _, w := range snap.waiting {
-		g := snap.groups[w.Group]
-		if g == nil || g.err != nil {
-			continue
-		}
-		matters := func(tp topicPartition) bool { return uncopied[tp.topic] || !snap.topics[tp.topic].IsZero() }
-		if !slices.ContainsFunc(slices.Collect(maps.Keys(g.offsets)), matters) {
-			list = append(list, w)
+// complete returns the topics of a group's copied offsets for which snap proves that the group has no further ones. Kafka
+// drops the offsets of a deleted topic, so a topic counts only while it is being copied and exists on the source.
+func (snap *sourceSnapshot) complete(group string, usable map[string]*metadata.Topic) (topics []ids.TopicID) {
+	if g := snap.groups[group]; g.err != nil || g.assumedEmpty {
+		return nil
+	}
+	for _, t := range usable {
+		if t.Copying() && slices.Contains(snap.copied.groups[group].Topics, t.ID) {
+			topics = append(topics, t.ID)
 		}
 	}
-	return list
+	return topics
 }
 
-// apply stores the offsets of a snapshot that has no blocker, and reports whether all of them are stored.
-func (t *tracker) apply(ctx context.Context, m *metadata.Mirror, snap *sourceSnapshot, topics []*metadata.Topic) bool {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	byName := map[string]*metadata.Topic{}
-	for _, topic := range topics {
-		byName[topic.FullName()] = topic
+// admission returns w with the exceptions that remain once its group's offsets for the stored topics are stored. It returns
+// false if the group was not read.
+func (snap *sourceSnapshot) admission(w waitingGroup, stored map[string]*metadata.Topic) (waitingGroup, bool) {
+	g := snap.groups[w.Group]
+	if g == nil || g.err != nil || snap.topics == nil {
+		return w, false
 	}
-	copied, local, failed := t.copyGroups(ctx, m, snap, byName)
-	applied := appliedSnapshot{Mirror: m.Name}
-	for _, w := range snap.waiting {
-		if snap.groups[w.Group] != nil && failed[w.Group] == nil {
-			applied.Admit = append(applied.Admit, w)
+	except := map[ids.TopicID]bool{}
+	for tp := range g.offsets {
+		// The offsets of a topic that the source has replaced will never be stored.
+		if id, isCopy := snap.topics[tp.topic]; isCopy && snap.found[tp.topic] && stored[tp.topic] == nil {
+			except[id] = true
 		}
 	}
-	var problems []string
-	for _, name := range slices.Sorted(maps.Keys(failed)) {
-		problems = append(problems, explainGroup(name, failed[name]))
+	for name := range snap.unknown { // the source omits the offsets of a topic that it hides
+		except[snap.topics[name]] = true
 	}
-	// A group whose offsets are older than this snapshot may still need the records below its starts.
-	complete := !slices.ContainsFunc(slices.Collect(maps.Keys(failed)), snap.isListed)
-	if complete {
-		starts := map[topicPartition]copiedOffset{}
-		for tp, start := range snap.starts {
+	w.Overdue, w.Except = nil, slices.Collect(maps.Keys(except))
+	return w, true
+}
+
+// newStarts returns the log start offsets that may apply. A group whose offsets are older than snap may still need the
+// records below the starts of its topics.
+func (snap *sourceSnapshot) newStarts(usable map[string]*metadata.Topic, failed map[string]error) []copiedOffset {
+	if len(failed) > 0 && snap.copied.incomplete {
+		return nil
+	}
+	needed := map[ids.TopicID]bool{}
+	for group := range failed {
+		for _, id := range snap.copied.groups[group].Topics {
+			needed[id] = true
+		}
+	}
+	starts := map[topicPartition]copiedOffset{}
+	for tp, start := range snap.starts {
+		if t := usable[tp.topic]; t != nil && !needed[t.ID] {
 			starts[tp] = copiedOffset{Offset: start}
 		}
-		applied.Starts = snap.resolve(byName, starts)
 	}
-	if len(applied.Admit)+len(applied.Starts) > 0 {
-		t.announce(ctx, applied)
-	}
-	t.update(func(s *trackerStatus) {
-		s.Groups, s.GroupProblems, s.OffsetsProblem = copied, problems[:min(len(problems), maxListedGroups)], ""
-		s.LocalGroups = local[:min(len(local), maxListedGroups)]
-		if complete {
-			s.SnapshotMs = snap.read.UnixMilli()
-		}
-	})
-	return complete
-}
-
-// isListed distinguishes a group that exists on the source from one that was read only because it waits here.
-func (snap *sourceSnapshot) isListed(group string) bool { return snap.groups[group].listed }
-
-// copyGroups sends each group's offsets to its coordinator. It returns the number of groups that have taken them, and
-// the sorted names of those that have run here.
-func (t *tracker) copyGroups(
-	ctx context.Context, m *metadata.Mirror, snap *sourceSnapshot, topics map[string]*metadata.Topic,
-) (copied int, local []string, failed map[string]error) {
-	var incarnation uint64
-	if tenant := t.opts.Controller.Image().Tenant(m.Tenant); tenant != nil {
-		incarnation = tenant.Incarnation
-	}
-	failed = map[string]error{}
-	var mu sync.Mutex
-	var calls errgroup.Group
-	calls.SetLimit(maxConcurrentCalls)
-	to := leader.Client{RPC: t.opts.RPC, Image: t.opts.Controller.Image, Timeout: proposeTimeout}
-	for name, g := range snap.groups {
-		req := copiedGroup{m.Tenant, incarnation, name, g.share, snap.resolve(topics, g.offsets)}
-		if g.err == nil && len(req.Offsets) == 0 {
-			continue
-		}
-		calls.Go(func() error {
-			res, err := copyResult{}, g.err
-			if err == nil {
-				res, err = leader.Call(ctx, to, copyGroupMethod, groups.ShardIDOf(req.key()), req)
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			switch {
-			case err != nil:
-				failed[name] = err
-			case res.Local:
-				local = append(local, name)
-			default:
-				copied++
-			}
-			return nil
-		})
-	}
-	_ = calls.Wait() // the errors are in failed
-	slices.Sort(local)
-	return copied, local, failed
-}
-
-// announce sends applied to every node. One that misses it catches up with the next snapshot.
-func (t *tracker) announce(ctx context.Context, applied appliedSnapshot) {
-	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
-	defer cancel()
-	for range appliedMethod.Broadcast(ctx, t.opts.RPC, t.opts.Nodes(), applied) { // waits for the calls
-	}
-}
-
-func (s *Service) serveApplied(_ context.Context, _ ids.NodeID, applied appliedSnapshot) (none rpc.Empty, _ error) {
-	s.opts.Gate.release(applied.Mirror, applied.Admit)
-	b := s.opts.Broker
-	if b == nil {
-		return none, nil
-	}
-	for _, start := range applied.Starts {
-		t, p := b.Image().TopicByID(start.Shard.Topic), start.Shard.Partition
-		if t == nil || !t.Copying() || p < 0 || int(p) >= len(t.Partitions) || t.Partitions[p].Leader != b.Self() {
-			continue
-		}
-		if shard, err := b.Shard(t, p); err == nil && start.Offset > shard.Bounds().Start {
-			// The next snapshot repeats this.
-			_ = broker.MirrorWriter{Shard: shard}.AdvanceStart(min(start.Offset, shard.Bounds().LastStable))
-		}
-	}
-	return none, nil
+	return snap.resolve(usable, starts)
 }

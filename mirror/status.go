@@ -164,7 +164,8 @@ func (s *Service) Describe(ctx context.Context, image *metadata.Image, mirrors .
 
 func describeOffsets(tracked *trackerStatus, waiting []waitingGroup, now time.Time) mirrortypes.MirrorOffsets {
 	out := mirrortypes.MirrorOffsets{
-		Groups: tracked.Groups, Local: tracked.LocalGroups, DelayedBy: tracked.OffsetsProblem, Errors: tracked.GroupProblems,
+		Groups: tracked.Groups, Local: tracked.LocalGroups, OnBoth: tracked.GroupsOnBoth,
+		DelayedBy: tracked.OffsetsProblem, Errors: tracked.GroupProblems,
 	}
 	if tracked.SnapshotMs != 0 {
 		out.AgeMillis = new(max(now.UnixMilli()-tracked.SnapshotMs, 0))
@@ -295,8 +296,16 @@ func (r *running) problems(image *metadata.Image, m *metadata.Mirror) (problems 
 		if len(status.GroupProblems) > 0 {
 			problems = append(problems, "the offsets of some groups cannot be copied")
 		}
+		if len(status.GroupsOnBoth) > 0 {
+			problems = append(problems, fmt.Sprintf("group %.200q has members on both clusters", status.GroupsOnBoth[0]))
+		}
+		if len(status.Uncopied) > 0 && !m.Cutover.Closed {
+			problems = append(problems, "topic "+status.Uncopied[0].Topic+" is not being copied")
+		}
 		for _, t := range m.TopicsIn(image) {
-			if t.Mirror.State == metadata.MirrorFailed {
+			if t.Mirror.State == metadata.MirrorFailed && t.Mirror.SourceDeleted {
+				problems = append(problems, "topic "+t.FullName()+" was deleted on the source")
+			} else if t.Mirror.State == metadata.MirrorFailed {
 				problems = append(problems, "topic "+t.FullName()+" has failed")
 			}
 		}

@@ -26,6 +26,10 @@ const (
 	// syncedWrites is how often MirroredTopic.SyncedMs is stored per delete.retention.ms. A new leader assumes that the
 	// copy is as old as the stored time, so it can lose that fraction of the allowed lag.
 	syncedWrites = 16
+	// maxPostponement is how long a topic whose copy cannot begin delays all offsets. A new topic may only lack a leader.
+	maxPostponement = 30 * time.Second
+	// maxStall is how long the copies may keep every record because no snapshot applies.
+	maxStall = time.Hour
 )
 
 // tracker makes the topics, group offsets and schemas of one mirror follow its source, and completes its promotions. It
@@ -40,6 +44,7 @@ type tracker struct {
 	mu      sync.Mutex
 	leading bool
 	status  trackerStatus
+	newest  *sourceSnapshot // the latest that has read the groups; it outlasts a pause
 }
 
 // trackerStatus is the outcome of a tracker's latest work. Its slices are immutable.
@@ -48,22 +53,36 @@ type trackerStatus struct {
 	Error   string
 	Skipped []mirrortypes.MirrorSkipped
 
+	ReadMs int64 // when the latest reading of the source's topics began; 0 if there is none
+	// Uncopied lists the first of UncopiedCount topics that the mirror selects but does not copy.
+	Uncopied      []mirrortypes.MirrorSkipped
+	UncopiedCount int
+	Deleted       []string       // failed topics whose name the source does not have
+	Written       []writtenTopic // topics that have grown within recentWrite before that reading
+
 	SnapshotMs     int64  // when the latest snapshot that has applied was read; 0 if none has
 	SinceMs        int64  // when this node began to track
 	Groups         int    // that have taken offsets from that snapshot
 	OffsetsProblem string // why no snapshot can apply
 	GroupProblems  []string
-	LocalGroups    []string // of the source, which have run here
+	LocalGroups    []string // of the source, which have committed other offsets here
+	GroupsOnBoth   []string // which have members on both clusters
 	Promotion      string   // what the promotion waits for
 	WrittenLater   []string // promoted topics that have grown on the source
 	Schemas        int      // versions in the source's registry
 	SchemasProblem string
 }
 
+type writtenTopic struct {
+	Topic string
+	AtMs  int64 // when a reading first found its latest end
+}
+
 // round is the state that one round of a tracker passes to the next.
 type round struct {
 	configsRead   time.Time
-	pending       *sourceSnapshot // the oldest that has not applied; a newer one might never be reached
+	pending       *sourceSnapshot      // the oldest that has not applied; a newer one might never be reached
+	postponed     map[string]time.Time // since when each of discovery.postponed has been that
 	promotion     promotion
 	schemasCopied time.Time // by the promotion
 }
@@ -90,7 +109,7 @@ func (t *tracker) setLeading(m *metadata.Mirror, leading bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.leading != leading {
-		t.leading, t.status = leading, trackerStatus{SinceMs: t.opts.Now().UnixMilli()}
+		t.leading, t.status, t.newest = leading, trackerStatus{SinceMs: t.opts.Now().UnixMilli()}, nil
 	}
 	// The other fields outlast a change of the mirror's settings.
 	t.status.Mirror, t.status.Error, t.status.Promotion, t.status.SchemasProblem = m.Name, "", "", ""
@@ -122,6 +141,7 @@ func (t *tracker) lead(ctx context.Context, m *metadata.Mirror, control *client)
 		}
 	})
 	// A round can wait long for the source, and must not delay these.
+	tasks.Go(func() { await.Every(ctx, trackInterval, func() { t.serveOverdue(ctx, m) }) })
 	for ; ctx.Err() == nil && t.opts.Leading(); _ = await.Sleep(ctx, time.Second) {
 		t.expirePromotion(ctx, m)
 	}
@@ -137,29 +157,47 @@ func (t *tracker) track(ctx context.Context, m *metadata.Mirror, control *client
 		t.setBlocker(m, "")
 		return
 	}
-	if snap := t.read(ctx, m, control, r); r.pending == nil || r.pending.problem != "" {
-		r.pending = snap
+	latest := t.read(ctx, m, control, r)
+	if r.pending == nil {
+		r.pending = latest
 	}
 	// A copy that keeps up reaches the snapshot almost at once.
 	for delay := superviseInterval; ctx.Err() == nil; delay *= 2 {
 		shards, topics := t.opts.collect(ctx).shards, m.TopicsIn(t.opts.Controller.Image())
 		snap := r.pending
-		blocker := snap.blocker(topics, shards)
-		if blocker == "" {
+		blocker, final := snap.blocker(topics, shards)
+		switch {
+		case blocker == "":
 			r.pending = nil
-			if !t.apply(ctx, m, snap, topics) {
-				t.update(func(s *trackerStatus) { s.Promotion = "some offsets cannot be copied: " + s.GroupProblems[0] })
+			if problems := t.apply(ctx, m, snap, topics); len(problems) > 0 {
+				t.update(func(s *trackerStatus) { s.Promotion = "some offsets cannot be copied: " + problems[0] })
 			} else if m.Cutover.PromoteByMs != 0 {
 				waitingFor := t.promote(ctx, m, r, snap, shards)
 				t.update(func(s *trackerStatus) { s.Promotion = waitingFor })
 			}
 			return
+		case final:
+			r.pending = nil
 		}
-		if snap.problem != "" || delay > trackInterval/2 {
+		if final || delay > trackInterval/2 {
 			t.setBlocker(m, blocker)
 			return
 		}
 		_ = await.Sleep(ctx, delay)
+	}
+}
+
+// serveOverdue stores the newest offsets of the groups that have waited long for a stopped topic. They start soon anyway.
+func (t *tracker) serveOverdue(ctx context.Context, m *metadata.Mirror) {
+	t.mu.Lock()
+	newest := t.newest
+	t.mu.Unlock()
+	if newest == nil || m.Cutover.Stops == 0 {
+		return
+	}
+	waiting := t.opts.collect(ctx).waiting[m.Name]
+	if slices.ContainsFunc(waiting, func(w waitingGroup) bool { return len(w.Overdue) > 0 }) {
+		t.admitEarly(ctx, m, newest, waiting)
 	}
 }
 
@@ -174,7 +212,8 @@ func (t *tracker) setBlocker(m *metadata.Mirror, blocker string) {
 func (t *tracker) read(ctx context.Context, m *metadata.Mirror, control *client, r *round) *sourceSnapshot {
 	limited, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	allConfigs := time.Since(r.configsRead) >= configInterval
+	// A promotion must end with the source's latest configs.
+	allConfigs := time.Since(r.configsRead) >= configInterval || m.Cutover.PromoteByMs != 0
 	snap := t.readPositions(limited, m, control)
 	d, err := t.followSource(limited, m, control, allConfigs)
 	if ctx.Err() == nil {
@@ -187,17 +226,71 @@ func (t *tracker) read(ctx context.Context, m *metadata.Mirror, control *client,
 	if allConfigs {
 		r.configsRead = time.Now()
 	}
-	if len(d.uncopied) > 0 {
-		snap.problem = cmp.Or(snap.problem, fmt.Sprintf("topic %.300s is not being copied (to omit it, use --exclude-topics)",
-			slices.Min(slices.Collect(maps.Keys(d.uncopied)))))
-	}
+	snap.problem = cmp.Or(snap.problem, r.checkPostponed(d, time.Now()))
 	topics := m.TopicsIn(t.opts.Controller.Image())
-	snap.readEnds(limited, control, topics)
-	if len(snap.waiting) > 0 { // even if it admits none, this tells the gates that the source responds
-		t.announce(ctx, appliedSnapshot{Mirror: m.Name, Admit: snap.absent(d.uncopied)})
-	}
-	t.watchPromoted(limited, control, topics)
+	t.publishUncopied(snap, d, topics)
+	snap.readEnds(limited, control, topics, d.found)
+	t.compareWithNewest(snap)
+	t.admitEarly(ctx, m, snap, nil)
+	t.watchPromoted(limited, control, topics, d.found)
 	return snap
+}
+
+// checkPostponed describes a topic that is probably about to be copied, or returns "". A group's output may be in it.
+func (r *round) checkPostponed(d *discovery, now time.Time) (problem string) {
+	since := map[string]time.Time{}
+	for _, name := range slices.Sorted(maps.Keys(d.postponed)) {
+		if since[name] = cmp.Or(r.postponed[name], now); now.Sub(since[name]) < maxPostponement {
+			problem = cmp.Or(problem, fmt.Sprintf("topic %.300s is not being copied yet", name))
+		}
+	}
+	r.postponed = since
+	return problem
+}
+
+// publishUncopied stores which records of the source have no copy, for the checks before a stop.
+func (t *tracker) publishUncopied(snap *sourceSnapshot, d *discovery, topics []*metadata.Topic) {
+	var deleted []string
+	for _, topic := range topics {
+		if topic.InMirrorState(metadata.MirrorFailed) && !d.names[topic.FullName()] {
+			deleted = append(deleted, topic.FullName())
+		}
+	}
+	t.update(func(s *trackerStatus) {
+		s.ReadMs, s.Deleted = snap.read.UnixMilli(), deleted
+		s.Uncopied, s.UncopiedCount = firstListed(d.uncopied), len(d.uncopied)
+	})
+}
+
+// compareWithNewest finds the topics and groups that have changed since the previous snapshot, and replaces that.
+func (t *tracker) compareWithNewest(snap *sourceSnapshot) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	previous := cmp.Or(t.newest, snap)
+	written := map[string]int64{}
+	for _, w := range t.status.Written {
+		if snap.read.Sub(time.UnixMilli(w.AtMs)) < recentWrite {
+			written[w.Topic] = w.AtMs
+		}
+	}
+	for tp, end := range snap.ends {
+		if before, ok := previous.ends[tp]; ok && end > before {
+			written[tp.topic] = snap.read.UnixMilli()
+		}
+	}
+	t.status.Written = nil
+	for _, name := range slices.Sorted(maps.Keys(written)) {
+		t.status.Written = append(t.status.Written, writtenTopic{name, written[name]})
+	}
+	for name, g := range snap.groups {
+		// An older Kafka does not list the states of its groups.
+		if before := previous.groups[name]; before != nil && !g.hasState && before.err == nil && g.err == nil {
+			g.active = !maps.Equal(before.offsets, g.offsets)
+		}
+	}
+	if snap.groups != nil {
+		t.newest = snap
+	}
 }
 
 // publishDiscovery stores the result of followSource. d may be nil after an error.
@@ -257,6 +350,7 @@ func (t *tracker) followSource(ctx context.Context, m *metadata.Mirror, control 
 			if results[i].Err != nil {
 				d.postpone(topic, results[i].Err)
 			} else if topic.local == nil {
+				d.found[topic.name] = true
 				t.logger.Info("copying a topic", zap.String("topic", topic.name), zap.Int32("partitions", topic.partitions))
 			}
 		}
@@ -294,7 +388,8 @@ func (t *tracker) storeProgress(ctx context.Context, m *metadata.Mirror) {
 	if len(topics) == 0 {
 		return
 	}
-	shards := t.opts.collect(ctx).shards
+	shards, status := t.opts.collect(ctx).shards, t.current()
+	waited := t.opts.Now().Sub(time.UnixMilli(cmp.Or(status.SnapshotMs, status.SinceMs)))
 	var changes []metadata.SourceTopic
 	for _, topic := range topics {
 		change := metadata.SourceTopic{ID: topic.ID, SyncedMs: t.opts.Now().UnixMilli(), Copied: true}
@@ -308,7 +403,13 @@ func (t *tracker) storeProgress(ctx context.Context, m *metadata.Mirror) {
 			interval = max(interval, time.Hour.Milliseconds())
 		}
 		outdated := change.SyncedMs-topic.Mirror.SyncedMs > interval
-		if topic.Copying() && (outdated || change.Copied && !topic.Mirror.Copied) {
+		// A new tracker does not know when the last snapshot applied, so only one that applies ends a stall.
+		stalled := waited >= maxStall || topic.Mirror.Stalled && status.SnapshotMs == 0
+		if stalled != topic.Mirror.Stalled {
+			change.Stalled = &stalled
+		}
+		firstCopyEnded := change.Copied && !topic.Mirror.Copied
+		if topic.Copying() && (outdated || firstCopyEnded || change.Stalled != nil) {
 			changes = append(changes, change)
 		}
 	}

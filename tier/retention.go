@@ -12,7 +12,9 @@ import (
 var errPolicyChanged = errcode.New(errcode.NotReady, "the topic's config has changed")
 
 // limitsTotal reports whether retention.ms and retention.bytes apply. A mirror follows its source's start instead.
-func (p *plan) limitsTotal() bool { return p.topic.Config.CleanupDelete && !p.topic.ReadOnly() }
+func (p *plan) limitsTotal() bool {
+	return p.topic.Config.CleanupDelete && !p.topic.FollowsSourceStart()
+}
 
 // expiredEnd returns the end of the leading entries of m that are deleted or exceed the total retention, or 0. m must
 // begin with the first entry of the plan's manifest.

@@ -24,6 +24,8 @@ type Mirrors interface {
 	// Check connects to the source of m, and sets m.ClusterID if that is empty.
 	Check(ctx context.Context, m *metadata.Mirror) (apitypes.MirrorPlan, error)
 	Describe(ctx context.Context, image *metadata.Image, mirrors ...*metadata.Mirror) []apitypes.Mirror
+	// CheckStop lists what a promotion or a failover would leave behind, without contacting the source.
+	CheckStop(ctx context.Context, image *metadata.Image, m *metadata.Mirror, stop apitypes.MirrorStop) apitypes.MirrorCheck
 	// EndImportMode lets clients register schemas again after m has been deleted.
 	EndImportMode(ctx context.Context, m *metadata.Mirror) error
 	// Now returns the time that the deadline of a promotion is compared with.
@@ -38,12 +40,15 @@ const (
 	minPromotionTimeout, maxPromotionTimeout = 15 * time.Second, 24 * time.Hour
 
 	codeSourceUnavailable = "source_unavailable"
+	codeMirrorNotReady    = "mirror_not_ready"
 )
 
 func mirrorRoutes() []route {
 	const all, one = "/v1/mirrors", "/v1/mirrors/{mirror}"
 	const view, manage = "node.view on cluster:*", "node.manage on cluster:*"
 	done, missing := map[int]any{http.StatusNoContent: nil}, []int{http.StatusNotFound}
+	checked := map[int]any{http.StatusOK: apitypes.MirrorCheck{}, http.StatusNoContent: nil}
+	checkOnly := []parameter{{name: "dry_run", description: "Only list the findings.", schema: boolSchema}}
 	conflicts := []int{http.StatusNotFound, http.StatusConflict}
 	return []route{
 		{
@@ -88,12 +93,17 @@ func mirrorRoutes() []route {
 		{
 			method: http.MethodPost, path: one + "/promote", auth: authAnyTenant, perm: manage,
 			summary: "Start to make topics writable once everything has been copied", handle: promoteMirror,
-			request: apitypes.MirrorPromoteRequest{}, responses: done, extraErrors: conflicts,
+			query: checkOnly, request: apitypes.MirrorPromoteRequest{}, responses: checked, extraErrors: conflicts,
+		},
+		{
+			method: http.MethodPost, path: one + "/cancel-promotion", auth: authAnyTenant, perm: manage,
+			summary: "Return the topics of a promotion to mirroring, unless they are stopping", handle: cancelPromotion,
+			responses: done, extraErrors: missing,
 		},
 		{
 			method: http.MethodPost, path: one + "/failover", auth: authAnyTenant, perm: manage,
 			summary: "Start to make topics writable without contacting the source", handle: failOverMirror,
-			request: apitypes.MirrorFailoverRequest{}, responses: done, extraErrors: missing,
+			query: checkOnly, request: apitypes.MirrorFailoverRequest{}, responses: checked, extraErrors: missing,
 		},
 	}
 }
@@ -257,7 +267,7 @@ func deleteMirror(c *call) (response, error) {
 	if err := cmp.Or(err, queryErr); err != nil {
 		return response{}, err
 	}
-	resp, err := c.execute(metadata.DeleteMirror{Name: m.Name, DeleteTopics: deleteTopics})
+	resp, err := c.execute(metadata.DeleteMirror{Name: m.Name, DeleteTopics: deleteTopics, AtMs: c.server.opts.Mirrors.Now().UnixMilli()})
 	if err != nil || !m.Cutover.Importing {
 		return resp, err
 	}
@@ -274,44 +284,69 @@ func deleteMirror(c *call) (response, error) {
 func promoteMirror(c *call) (response, error) {
 	var req apitypes.MirrorPromoteRequest
 	bodyErr := c.readBody(&req)
-	cmd, err := stopCommand(c, bodyErr, req.Topics)
-	if err != nil {
-		return response{}, err
-	}
+	m, err := mirrorInPath(c, auth.NodeManage)
 	timeout := cmp.Or(req.TimeoutMillis, apitypes.DefaultPromotionMillis)
-	if timeout < minPromotionTimeout.Milliseconds() || timeout > maxPromotionTimeout.Milliseconds() {
+	dryRun, queryErr := c.boolQuery("dry_run")
+	switch err := cmp.Or(queryErr, bodyErr, err); {
+	case err != nil:
+		return response{}, err
+	case timeout < minPromotionTimeout.Milliseconds() || timeout > maxPromotionTimeout.Milliseconds():
 		return response{}, badRequest("the timeout must be between %v and %v", minPromotionTimeout, maxPromotionTimeout)
+	case len(req.Topics) > 0 && len(req.SkipTopics) > 0:
+		return response{}, badRequest("give either topics or skip_topics")
 	}
-	cmd.PromoteByMs = c.server.opts.Mirrors.Now().UnixMilli() + timeout
-	return c.execute(cmd)
+	return stopMirror(c, m, apitypes.MirrorStop{Topics: req.Topics, LeftOut: req.SkipTopics}, timeout, dryRun)
 }
 
 func failOverMirror(c *call) (response, error) {
 	var req apitypes.MirrorFailoverRequest
 	bodyErr := c.readBody(&req)
-	cmd, err := stopCommand(c, bodyErr, req.Topics)
-	if err != nil {
+	m, err := mirrorInPath(c, auth.NodeManage)
+	dryRun, queryErr := c.boolQuery("dry_run")
+	if err := cmp.Or(queryErr, bodyErr, err); err != nil {
 		return response{}, err
+	}
+	return stopMirror(c, m, apitypes.MirrorStop{Failover: true, Topics: req.Topics}, 0, dryRun)
+}
+
+// stopMirror makes all checks of a promotion or a failover, and then starts it unless the request is a dry run.
+func stopMirror(c *call, m *metadata.Mirror, stop apitypes.MirrorStop, timeoutMillis int64, dryRun bool) (response, error) {
+	if stop.Topics != nil && len(stop.Topics) == 0 {
+		return response{}, badRequest("topics is empty: omit it to select all topics")
+	}
+	cmd := metadata.StopMirror{Name: m.Name, LeftOut: stop.LeftOut}
+	var unknown error
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(stop.Topics))) {
+		namespace, stream := ids.ParseStreamName(name)
+		if t := c.image.Topic(m.Tenant, namespace, stream); t != nil && t.Mirror != nil && t.Mirror.Name == m.Name {
+			cmd.Topics = append(cmd.Topics, t.ID)
+		} else {
+			unknown = badRequest("mirror %s has no topic %s", m.Name, truncate(name))
+		}
+	}
+	// A promotion's findings name such a topic, whose copy may be about to begin.
+	if unknown != nil && (stop.Failover || !dryRun) {
+		return response{}, unknown
+	}
+	check := c.server.opts.Mirrors.CheckStop(c.ctx, c.image, m, stop)
+	if dryRun {
+		return ok(check), nil
+	}
+	if i := slices.IndexFunc(check.Findings, func(f apitypes.MirrorFinding) bool { return f.Blocks }); i >= 0 {
+		return response{}, newError(http.StatusConflict, codeMirrorNotReady, "%s", check.Findings[i].Text)
+	}
+	if !stop.Failover {
+		cmd.PromoteByMs = c.server.opts.Mirrors.Now().UnixMilli() + timeoutMillis
 	}
 	return c.execute(cmd)
 }
 
-// stopCommand returns the command for the named topics of the mirror in the path.
-func stopCommand(c *call, bodyErr error, names []string) (cmd metadata.StopMirror, _ error) {
+func cancelPromotion(c *call) (response, error) {
 	m, err := mirrorInPath(c, auth.NodeManage)
-	if err := cmp.Or(bodyErr, err); err != nil {
-		return cmd, err
+	if err != nil {
+		return response{}, err
 	}
-	cmd.Name = m.Name
-	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
-		namespace, stream := ids.ParseStreamName(name)
-		t := c.image.Topic(m.Tenant, namespace, stream)
-		if t == nil || t.Mirror == nil || t.Mirror.Name != m.Name {
-			return cmd, badRequest("mirror %s has no topic %s", m.Name, truncate(name))
-		}
-		cmd.Topics = append(cmd.Topics, t.ID)
-	}
-	return cmd, nil
+	return c.execute(metadata.CancelPromotion{Name: m.Name})
 }
 
 func pauseMirror(c *call) (response, error)  { return setMirrorPaused(c, true) }

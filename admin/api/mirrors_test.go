@@ -38,6 +38,14 @@ func (fakeMirrors) Describe(_ context.Context, _ *metadata.Image, list ...*metad
 	return out
 }
 
+// CheckStop blocks the promotion of all topics.
+func (fakeMirrors) CheckStop(
+	_ context.Context, image *metadata.Image, m *metadata.Mirror, stop apitypes.MirrorStop,
+) apitypes.MirrorCheck {
+	blocks := len(m.TopicsIn(image)) > 0 && len(stop.Topics)+len(stop.LeftOut) == 0 && !stop.Failover
+	return apitypes.MirrorCheck{Topics: []string{}, Findings: []apitypes.MirrorFinding{{Kind: "failed", Blocks: blocks}}}
+}
+
 // finalizeAllFeatures finalizes the features that the fixture lacks.
 func finalizeAllFeatures(r *fixture) {
 	for _, name := range metadata.AllFeatures.Names() {
@@ -86,8 +94,15 @@ func TestMirrorChangesOnlyAfterItsSourceWasChecked(t *testing.T) {
 	r.expect(400, http.MethodPost, "/v1/mirrors/m/promote", token, `{"timeout_ms":1}`)
 	r.expect(403, http.MethodPost, "/v1/mirrors/m/failover", r.adminToken(acme), `{}`)
 	r.expect(204, http.MethodPost, "/v1/mirrors/m/pause", token, "")
-	r.expect(409, http.MethodPost, "/v1/mirrors/m/promote", token, `{}`)
+	r.expect(409, http.MethodPost, "/v1/mirrors/m/promote", token, `{"topics":["orders"]}`)
 	r.expect(204, http.MethodPost, "/v1/mirrors/m/resume", token, "")
+	r.expect(409, http.MethodPost, "/v1/mirrors/m/promote", token, `{}`)
+	r.expect(400, http.MethodPost, "/v1/mirrors/m/failover", token, `{"topics":[]}`)
+	r.expect(200, http.MethodPost, "/v1/mirrors/m/promote?dry_run=true", token, `{}`)
+	r.expect(200, http.MethodPost, "/v1/mirrors/m/failover?dry_run=true", token, `{}`)
+	if !r.c.Image().TopicByID(id).InMirrorState(metadata.Mirroring) {
+		t.Error("a dry run or a refused request has changed the topic")
+	}
 	r.expect(204, http.MethodPost, "/v1/mirrors/m/promote", token, `{"topics":["orders"]}`)
 	r.expect(409, http.MethodDelete, "/v1/mirrors/m", token, "")
 	r.expect(204, http.MethodDelete, "/v1/mirrors/m?delete_topics=true", token, "")

@@ -10,14 +10,15 @@ import (
 // A mirror moves the queues of its topics to the start offsets that their share groups have on the source, until they
 // are used here. Native workers do not join a group, so each queue has to record that itself.
 
-var followMethod = rpc.NewMethod[queueSeek, struct{}]("Queues.Follow", rpc.Control)
+var followMethod = rpc.NewMethod[queueSeek, bool]("Queues.Follow", rpc.Control)
 
 // admitPoll fails while the first poll of a queue on a mirrored topic could start at an outdated position.
 func admitPoll(m *machine, name string) error {
-	if g := m.groups[name]; m.topic.Mirror == nil || m.s.opts.Admit == nil || g != nil && g.local {
+	g := m.groups[name]
+	if isLocal := g != nil && g.local; isLocal || m.s.opts.Admit == nil || m.topic.Mirror == nil {
 		return nil
 	}
-	return m.s.opts.Admit(m.topic.Tenant, name)
+	return m.s.opts.Admit(m.topic.ID, name, "")
 }
 
 // markLocal stores that a queue on a mirrored topic has been polled or moved here. Such a topic exists only from
@@ -29,31 +30,35 @@ func (g *group) markLocal() {
 	}
 }
 
-// Follow moves or creates a queue on a mirrored topic, unless it has been used here. It limits the position to the
-// records that the shard has.
-func (l Remote) Follow(ctx context.Context, shard ids.ShardID, group string, to ids.Offset) error {
-	_, err := callLeader(ctx, l, followMethod, shard, queueSeek{Shard: shard, Group: group, To: to})
-	return err
+// Follow moves or creates a queue on a mirrored topic, or deletes it if to is ids.NoOffset. It limits the position to the
+// records that the shard has. If the queue has been used here, it changes nothing and returns true.
+func (l Remote) Follow(ctx context.Context, shard ids.ShardID, group string, to ids.Offset) (isLocal bool, _ error) {
+	return callLeader(ctx, l, followMethod, shard, queueSeek{Shard: shard, Group: group, To: to})
 }
 
-func (h remoteHandler) follow(ctx context.Context, from ids.NodeID, r queueSeek) (none struct{}, _ error) {
+func (h remoteHandler) follow(ctx context.Context, from ids.NodeID, r queueSeek) (isLocal bool, _ error) {
 	if !h.isCoordinator(from) {
-		return none, errNotCoordinator
+		return false, errNotCoordinator
 	}
 	q, err := h.queue(r.Shard, r.Group)
 	if err != nil {
-		return none, err
+		return false, err
 	}
-	return none, q.commit(ctx, func(m *machine) error {
-		b := m.bounds()
+	err = q.commit(ctx, func(m *machine) (err error) {
+		b, g := m.bounds(), m.groups[q.name]
 		to := min(max(r.To, b.Start), b.HighWatermark)
-		if g := m.groups[q.name]; m.topic.Mirror == nil || g != nil && (g.local || g.next == to) {
-			return nil
-		}
-		g, err := m.ensureGroup(q.name, "")
-		if err == nil {
-			g.seek(to)
+		switch isLocal = m.topic.Mirror == nil || g != nil && g.local; {
+		case isLocal:
+		case r.To == ids.NoOffset:
+			if g != nil {
+				g.delete()
+			}
+		case g == nil || g.next != to:
+			if g, err = m.ensureGroup(q.name, ""); err == nil {
+				g.seek(to)
+			}
 		}
 		return err
 	})
+	return isLocal, err
 }

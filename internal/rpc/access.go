@@ -30,8 +30,9 @@ var access = map[string]role{
 	"Backup.Read": controller,
 	"Backup.Cut":  controller,
 	// These set the offsets of groups, and delete records of mirrored topics.
-	"Mirrors.CopyGroup": controller,
-	"Mirrors.Applied":   controller,
+	"Mirrors.CopyGroup":    controller,
+	"Mirrors.CopiedGroups": controller,
+	"Mirrors.Applied":      controller,
 	// These give up tiered records.
 	"Health.AcceptTierLoss": controller,
 	"Health.TakeOverTier":   controller,

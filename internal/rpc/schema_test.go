@@ -13,10 +13,11 @@ import (
 var addedCalls = testutil.Schema{
 	"rpc Queues.Extend(QueueSeek) Empty":                          2,
 	"rpc Queues.LockWorker(WorkerLockRequest) WorkerLockResponse": 2,
-	"rpc Queues.Follow(QueueSeek) Empty":                          2,
+	"rpc Queues.Follow(QueueSeek) QueueFollowResult":              2,
 	"rpc Mirrors.CopyGroup(CopiedGroup) CopyResult":               2,
 	"rpc Mirrors.Applied(AppliedSnapshot) Empty":                  2,
 	"rpc Health.CheckTier(TierCheckRequest) TierCheck":            2,
+	"rpc Mirrors.CopiedGroups(CopiedGroupsQuery) CopiedGroupList": 2,
 	"rpc Mirrors.Status(Empty) MirrorReport":                      2,
 	"rpc Health.TakeOverTier(TierTakeoverRequest) TierTakeover":   2,
 	"rpc Health.AcceptTierLoss(TierCheckRequest) TierCheck":       2,

@@ -54,8 +54,10 @@ type Mirror struct {
 // MirrorOffsets is the state of the group offsets that a mirror copies.
 type MirrorOffsets struct {
 	Groups int `json:"groups"` // whose offsets follow the source
-	// Local lists up to 100 groups of the source that have run on this cluster, and therefore keep their own offsets.
+	// Local lists up to 100 groups of the source that have committed other offsets on this cluster, and keep those.
 	Local []string `json:"local,omitzero"`
+	// OnBoth lists up to 100 groups that have members on both clusters.
+	OnBoth []string `json:"on_both_clusters,omitzero"`
 	// AgeMillis is the time since the copied offsets were read. It is absent if that is unknown, or if there are none.
 	AgeMillis *int64   `json:"age_ms,omitzero"`
 	DelayedBy string   `json:"delayed_by,omitzero"` // why no newer offsets can be applied
@@ -126,4 +128,51 @@ type MirroredPartition struct {
 type AbortedTransaction struct {
 	ProducerID  int64 `json:"producer_id"`
 	FirstOffset int64 `json:"first_offset"`
+}
+
+// MirrorCheck is the result of the checks that precede a promotion or a failover.
+type MirrorCheck struct {
+	Topics   []string        `json:"topics"` // that would become writable
+	Findings []MirrorFinding `json:"findings"`
+	// ReadAgeMillis is the age of the reading of the source that the findings rest on. It is absent if there is none.
+	ReadAgeMillis *int64 `json:"read_age_ms,omitzero"`
+}
+
+// MirrorFinding is one result of a MirrorCheck.
+type MirrorFinding struct {
+	Kind  string `json:"kind" jsonschema:"enum=source,enum=not_copied,enum=failed,enum=deleted,enum=lag,enum=written,enum=transaction,enum=offsets,enum=group,enum=schemas"`
+	Topic string `json:"topic,omitzero"`
+	// Blocks is set if a promotion is refused because of it. Nothing blocks a failover.
+	Blocks bool   `json:"blocks"`
+	Text   string `json:"text"`
+}
+
+// The values of MirrorFinding.Kind.
+const (
+	FindingSource      = "source"      // the source is not being read
+	FindingNotCopied   = "not_copied"  // a selected topic has no copy
+	FindingFailed      = "failed"      // a copy has failed
+	FindingDeleted     = "deleted"     // the source has deleted a topic
+	FindingLag         = "lag"         // a copy lacks records
+	FindingWritten     = "written"     // a topic is still being written on the source
+	FindingTransaction = "transaction" // a transaction is open
+	FindingOffsets     = "offsets"     // the offsets of groups are missing or old
+	FindingGroup       = "group"       // a group runs here as well as on the source
+	FindingSchemas     = "schemas"     // schemas are missing
+)
+
+// FindingKinds returns the values of MirrorFinding.Kind.
+func FindingKinds() []string {
+	return []string{
+		FindingSource, FindingNotCopied, FindingFailed, FindingDeleted, FindingLag, FindingWritten, FindingTransaction,
+		FindingOffsets, FindingGroup, FindingSchemas,
+	}
+}
+
+// Stop selects the topics of a promotion or a failover.
+type Stop struct {
+	Failover bool
+	Topics   []string // empty means all
+	// LeftOut names the topics that a promotion of all topics leaves as they are.
+	LeftOut []string
 }

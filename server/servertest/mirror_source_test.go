@@ -37,6 +37,7 @@ type fakeSource struct {
 	groups            map[string]map[string]int64 // offsets by group and topic
 	repeatedPartition bool                        // a fetch has named a partition twice
 	denyGroups        bool
+	failGroups        map[string]*kerr.Error // fails the OffsetFetch of these
 	// tamper, if set, changes each encoded fetch response, including its length.
 	tamper func([]byte) []byte
 }
@@ -227,6 +228,10 @@ func (s *fakeSource) respond(req kmsg.Request) kmsg.Response {
 	case *kmsg.OffsetFetchResponse:
 		if s.denyGroups {
 			resp.ErrorCode = kerr.GroupAuthorizationFailed.Code
+			return resp
+		}
+		if err := s.failGroups[req.(*kmsg.OffsetFetchRequest).Group]; err != nil {
+			resp.ErrorCode = err.Code
 			return resp
 		}
 		for topic, offset := range s.groups[req.(*kmsg.OffsetFetchRequest).Group] {

@@ -2,6 +2,7 @@ package servertest_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -51,7 +52,22 @@ func (m *mirrorTarget) promote(timeout time.Duration, topics ...string) {
 	m.t.Helper()
 	req := apitypes.MirrorPromoteRequest{TimeoutMillis: timeout.Milliseconds()}
 	req.Topics = topics
+	m.awaitFindings("promote", req, func(f apitypes.MirrorFinding) bool { return f.Blocks })
 	m.call(http.MethodPost, mirrorPath+"/promote", req)
+}
+
+// awaitFindings waits until the findings of a dry run that match are exactly one for each text, and contain that.
+func (m *mirrorTarget) awaitFindings(action string, req any, match func(apitypes.MirrorFinding) bool, texts ...string) {
+	m.t.Helper()
+	within(m.t, time.Minute, func() error {
+		var check apitypes.MirrorCheck
+		must(m.t, json.Unmarshal(m.call(http.MethodPost, mirrorPath+"/"+action+"?dry_run=true", req), &check))
+		found := slices.DeleteFunc(check.Findings, func(f apitypes.MirrorFinding) bool { return !match(f) })
+		if !slices.EqualFunc(found, texts, func(f apitypes.MirrorFinding, text string) bool { return strings.Contains(f.Text, text) }) {
+			return fmt.Errorf("the findings are %+v, want %q", found, texts)
+		}
+		return nil
+	})
 }
 
 func (m *mirrorTarget) failOver(topics ...string) {
@@ -381,7 +397,7 @@ func TestCopiedOffsetsNeverOvertakeAnyTopic(t *testing.T) {
 	})
 }
 
-func TestGroupThatHasRunHereIsNeverOverwritten(t *testing.T) {
+func TestOffsetThatWasCommittedHereIsNeverOverwritten(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		source, ctx := startLastingSource(t, "orders"), t.Context()
 		source.write("orders", "a", "b", "c", "d", "e")
@@ -405,12 +421,12 @@ func TestGroupThatHasRunHereIsNeverOverwritten(t *testing.T) {
 		source.commit("moved", "orders", 5)
 		source.commit("idle", "orders", 4)
 		m.awaitOffset("idle", "orders", 4)
-		for group, want := range map[string]int64{"moved": 3, "older": -1, "excluded": -1} {
+		for group, want := range map[string]int64{"moved": 3, "older": 1, "excluded": -1} {
 			if got := m.offset(group, "orders"); got != want {
 				t.Errorf("group %s is at offset %d, want %d", group, got, want)
 			}
 		}
-		if o := m.describe().Offsets; o.Groups != 1 || !slices.Equal(o.Local, []string{"moved", "older"}) {
+		if o := m.describe().Offsets; o.Groups != 2 || !slices.Equal(o.Local, []string{"moved"}) {
 			t.Errorf("the status is %+v", o)
 		}
 		m.call(http.MethodPost, mirrorPath+"/pause", nil)
@@ -445,8 +461,6 @@ func TestGroupNeverStartsWithoutOffsetsThatTheSourceMayHave(t *testing.T) {
 			t.Errorf("got %+v", resp)
 		}
 		m.call(http.MethodPost, mirrorPath+"/resume", nil)
-		m.promote(time.Minute)
-		m.awaitState("orders", apitypes.MirrorStopped)
 		expectWait("while the source denies access")
 		source.edit("orders", func(*fakeTopic) { source.denyGroups = false })
 		if got := m.consumeOne("g", "orders", time.Minute); got != "1=b" {

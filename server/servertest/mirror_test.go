@@ -284,7 +284,7 @@ func TestMirroredTopicsFailByNameAndKeepTheirRecords(t *testing.T) {
 			for name := range reasons {
 				names = append(names, name)
 			}
-			source := startFakeSource(t, names...)
+			source := startLastingSource(t, names...)
 			source.fetchVersion = version
 			for _, name := range names {
 				source.write(name, "a", "b", "c")

@@ -46,6 +46,8 @@ type MirrorFailoverRequest struct {
 // MirrorPromoteRequest selects the topics of a promotion.
 type MirrorPromoteRequest struct {
 	MirrorFailoverRequest
+	// SkipTopics holds the exact names of topics that a promotion of all topics leaves as they are.
+	SkipTopics []string `json:"skip_topics,omitzero"`
 	// TimeoutMillis is the time after which the topics return to mirroring. The default is DefaultPromotionMillis.
 	TimeoutMillis int64 `json:"timeout_ms,omitzero"`
 }
@@ -62,6 +64,9 @@ type Mirrors struct {
 type (
 	MirrorPlan         = mirrortypes.MirrorPlan
 	PlannedTopic       = mirrortypes.PlannedTopic
+	MirrorCheck        = mirrortypes.MirrorCheck
+	MirrorFinding      = mirrortypes.MirrorFinding
+	MirrorStop         = mirrortypes.Stop
 	MirrorSkipped      = mirrortypes.MirrorSkipped
 	Mirror             = mirrortypes.Mirror
 	MirrorOffsets      = mirrortypes.MirrorOffsets

@@ -2412,6 +2412,7 @@ type Mirror struct {
 	RegistryPassword string                 `protobuf:"bytes,20,opt,name=registry_password,json=registryPassword" json:"registry_password,omitempty"`
 	PromoteByMs      int64                  `protobuf:"varint,21,opt,name=promote_by_ms,json=promoteByMs" json:"promote_by_ms,omitempty"`
 	PromoteAll       bool                   `protobuf:"varint,22,opt,name=promote_all,json=promoteAll" json:"promote_all,omitempty"`
+	LeftOut          []string               `protobuf:"bytes,30,rep,name=left_out,json=leftOut" json:"left_out,omitempty"`
 	Stops            int64                  `protobuf:"varint,23,opt,name=stops" json:"stops,omitempty"`
 	Closed           bool                   `protobuf:"varint,24,opt,name=closed" json:"closed,omitempty"`
 	FailedOver       bool                   `protobuf:"varint,25,opt,name=failed_over,json=failedOver" json:"failed_over,omitempty"`
@@ -2604,6 +2605,13 @@ func (x *Mirror) GetPromoteAll() bool {
 	return false
 }
 
+func (x *Mirror) GetLeftOut() []string {
+	if x != nil {
+		return x.LeftOut
+	}
+	return nil
+}
+
 func (x *Mirror) GetStops() int64 {
 	if x != nil {
 		return x.Stops
@@ -2643,6 +2651,9 @@ type MirroredTopic struct {
 	Copied        bool                   `protobuf:"varint,7,opt,name=copied" json:"copied,omitempty"`
 	Shards        []*MirroredShard       `protobuf:"bytes,8,rep,name=shards" json:"shards,omitempty"`
 	FailedOver    bool                   `protobuf:"varint,9,opt,name=failed_over,json=failedOver" json:"failed_over,omitempty"`
+	SourceDeleted bool                   `protobuf:"varint,20,opt,name=source_deleted,json=sourceDeleted" json:"source_deleted,omitempty"`
+	Stalled       bool                   `protobuf:"varint,21,opt,name=stalled" json:"stalled,omitempty"`
+	DetachedMs    int64                  `protobuf:"varint,22,opt,name=detached_ms,json=detachedMs" json:"detached_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2738,6 +2749,27 @@ func (x *MirroredTopic) GetFailedOver() bool {
 		return x.FailedOver
 	}
 	return false
+}
+
+func (x *MirroredTopic) GetSourceDeleted() bool {
+	if x != nil {
+		return x.SourceDeleted
+	}
+	return false
+}
+
+func (x *MirroredTopic) GetStalled() bool {
+	if x != nil {
+		return x.Stalled
+	}
+	return false
+}
+
+func (x *MirroredTopic) GetDetachedMs() int64 {
+	if x != nil {
+		return x.DetachedMs
+	}
+	return 0
 }
 
 type MirroredShard struct {
@@ -3641,7 +3673,7 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x05owner\x18\x8c\x01 \x01(\tR\x05owner\x1a9\n" +
 	"\vValuesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf4\x05\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8f\x06\n" +
 	"\x06Mirror\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x1d\n" +
@@ -3667,12 +3699,13 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x11registry_password\x18\x14 \x01(\tR\x10registryPassword\x12\"\n" +
 	"\rpromote_by_ms\x18\x15 \x01(\x03R\vpromoteByMs\x12\x1f\n" +
 	"\vpromote_all\x18\x16 \x01(\bR\n" +
-	"promoteAll\x12\x14\n" +
+	"promoteAll\x12\x19\n" +
+	"\bleft_out\x18\x1e \x03(\tR\aleftOut\x12\x14\n" +
 	"\x05stops\x18\x17 \x01(\x03R\x05stops\x12\x16\n" +
 	"\x06closed\x18\x18 \x01(\bR\x06closed\x12\x1f\n" +
 	"\vfailed_over\x18\x19 \x01(\bR\n" +
 	"failedOver\x12\x1c\n" +
-	"\timporting\x18\x1a \x01(\bR\timporting\"\x9e\x02\n" +
+	"\timporting\x18\x1a \x01(\bR\timporting\"\x80\x03\n" +
 	"\rMirroredTopic\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
 	"\tsource_id\x18\x02 \x01(\fR\bsourceId\x12\x14\n" +
@@ -3684,7 +3717,11 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x06copied\x18\a \x01(\bR\x06copied\x125\n" +
 	"\x06shards\x18\b \x03(\v2\x1d.felix.metadata.MirroredShardR\x06shards\x12\x1f\n" +
 	"\vfailed_over\x18\t \x01(\bR\n" +
-	"failedOver\"\xb1\x01\n" +
+	"failedOver\x12%\n" +
+	"\x0esource_deleted\x18\x14 \x01(\bR\rsourceDeleted\x12\x18\n" +
+	"\astalled\x18\x15 \x01(\bR\astalled\x12\x1f\n" +
+	"\vdetached_ms\x18\x16 \x01(\x03R\n" +
+	"detachedMs\"\xb1\x01\n" +
 	"\rMirroredShard\x12\x1c\n" +
 	"\taccounted\x18\x01 \x01(\x03R\taccounted\x12\x16\n" +
 	"\x06missed\x18\x02 \x01(\x03R\x06missed\x12\x18\n" +

@@ -124,7 +124,10 @@ func mirrorFields(m *apitypes.Mirror) [][]string {
 		fields = append(fields, []string{"schemas", schemasSummary(m.Schemas)})
 	}
 	if len(m.Offsets.Local) > 0 {
-		fields = append(fields, []string{"groups that run here", strings.Join(m.Offsets.Local, ", ")})
+		fields = append(fields, []string{"groups with own offsets", strings.Join(m.Offsets.Local, ", ")})
+	}
+	if len(m.Offsets.OnBoth) > 0 {
+		fields = append(fields, []string{"groups on both clusters", strings.Join(m.Offsets.OnBoth, ", ")})
 	}
 	if len(m.Offsets.Waiting) > 0 {
 		fields = append(fields, []string{"waiting groups", strings.Join(m.Offsets.Waiting, ", ")})

@@ -20,6 +20,9 @@ const (
 	stopPollInterval = 500 * time.Millisecond
 	// stopPatience is how long a stop may go without a response, or take after its last copy.
 	stopPatience = 2 * time.Minute
+	// readingPatience is how long a promotion that would be refused waits for a new reading of the source.
+	readingPatience = 40 * time.Second
+	cancelTimeout   = 10 * time.Second
 )
 
 // hasStopped reports whether nothing more will be copied to t.
@@ -30,9 +33,10 @@ func hasStopped(t apitypes.MirroredTopic) bool {
 // mirrorStop is one run of promote or failover.
 type mirrorStop struct {
 	*app
-	client *cli.ControlClient
-	name   string
-	topics []string // empty for all
+	client  *cli.ControlClient
+	name    string
+	topics  []string // empty for all
+	skipped []string
 }
 
 func stopTopicsFlag(cmd *cobra.Command) func() ([]string, error) {
@@ -51,45 +55,146 @@ func (a mirrorCommands) promoteCommand() *cobra.Command {
 		Long: `Wait until the source's producers have stopped for 10 seconds, and until all records, transactions, group
 offsets and schemas have been copied. Then make the topics writable. This cannot be undone.
 
-Producers that already use this cluster retry meanwhile. After --max-wait the topics return to mirroring.
-Interrupting the command does not end the promotion, and you can repeat it.`,
+The command first lists its findings, such as topics that are still being written. It changes nothing if a topic that the
+mirror selects has failed or is not being copied, unless you leave that out with --skip-topics or --topics.
+
+Producers that already use this cluster retry meanwhile. After --max-wait or Ctrl-C the topics return to mirroring, and
+those producers fail.`,
 		Example: "  felixctl mirror promote old\n  felixctl mirror promote old --topics orders,payments",
 	}
 	topics := stopTopicsFlag(cmd)
 	maxWait := cmd.Flags().Duration("max-wait", apitypes.DefaultPromotionMillis*time.Millisecond,
 		"how long to wait for the source before the topics return to mirroring")
+	skipped := cmd.Flags().StringSlice("skip-topics", nil, "comma-separated `names` of topics to leave as they are")
+	dryRun := cmd.Flags().Bool("dry-run", false, "only list the findings")
+	cmd.MarkFlagsMutuallyExclusive("topics", "skip-topics")
 	cmd.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) (err error) {
-		s := mirrorStop{app: a.app, client: c, name: args[0]}
+		s := mirrorStop{app: a.app, client: c, name: args[0], skipped: *skipped}
 		if s.topics, err = topics(); err != nil {
 			return err
 		}
-		if m, err := s.read(ctx); err != nil {
-			return lookupError("mirror", s.name, err)
-		} else if len(m.Topics) == 0 {
-			return cli.RejectedErrorf("mirror %[1]s has no topics yet: see felixctl mirror describe %[1]s", s.name)
+		if cmd.Flags().Changed("skip-topics") && len(s.skipped) == 0 {
+			return cli.UsageErrorf("--skip-topics is empty")
 		}
-		req := apitypes.MirrorPromoteRequest{TimeoutMillis: max(maxWait.Milliseconds(), 1)}
+		req := apitypes.MirrorPromoteRequest{TimeoutMillis: max(maxWait.Milliseconds(), 1), SkipTopics: s.skipped}
 		req.Topics = s.topics
-		if err := c.Do(ctx, http.MethodPost, mirrorPath(s.name, "promote"), req, nil); err != nil {
-			return lookupError("mirror", s.name, err)
-		}
-		m, err := s.wait(ctx)
+		check, err := s.checkPromotion(ctx, &req)
 		if err != nil {
 			return err
 		}
-		if err := s.printStopped(m); err != nil || m.FailedOver {
+		if err := s.printFindings(check, *dryRun); err != nil || *dryRun {
 			return err
 		}
-		if o := &m.Offsets; o.Groups > 0 {
-			a.Infof("the offsets of %s follow the source until each first runs here", cli.CountNoun(o.Groups, "group"))
-		} else if len(o.Local) == 0 && o.AgeMillis != nil {
-			a.Warnf("no group's offsets were copied: if the source has groups, its user needs the permission Describe on them")
-		}
-		s.warnAboutOmissions(m)
-		a.Infof("restart the clients with this cluster's address; when none uses the source, run felixctl mirror rm %s", s.name)
-		return nil
+		return s.promote(ctx, &req)
 	})
 	return cmd
+}
+
+// checkPromotion returns the findings. Those that block may rest on a reading from before the operator's last step, such as
+// the creation of the mirror, so it then waits for the next one.
+func (s *mirrorStop) checkPromotion(ctx context.Context, req *apitypes.MirrorPromoteRequest) (*apitypes.MirrorCheck, error) {
+	line := s.NewStatusLine()
+	defer line.Close()
+	for began := time.Now(); ; {
+		asked := time.Since(began)
+		check, err := s.check(ctx, "promote", req)
+		if err != nil {
+			return nil, err
+		}
+		isNew := check.ReadAgeMillis != nil && *check.ReadAgeMillis < asked.Milliseconds()
+		if !slices.ContainsFunc(check.Findings, blocks) || isNew || asked > readingPatience {
+			return check, nil
+		}
+		if m, err := s.read(ctx); err != nil || m.Paused || m.Error != "" {
+			return check, err // no reading will follow soon
+		}
+		line.Set("reading the source")
+		if err := await.Sleep(ctx, stopPollInterval); err != nil {
+			return nil, err
+		}
+	}
+}
+
+func blocks(f apitypes.MirrorFinding) bool { return f.Blocks }
+
+// check sends req as a dry run.
+func (s *mirrorStop) check(ctx context.Context, action string, req any) (*apitypes.MirrorCheck, error) {
+	var check apitypes.MirrorCheck
+	if err := s.client.Do(ctx, http.MethodPost, mirrorPath(s.name, action)+"?dry_run=true", req, &check); err != nil {
+		return nil, lookupError("mirror", s.name, err)
+	}
+	return &check, nil
+}
+
+// printFindings returns an error if one of the findings blocks.
+func (s *mirrorStop) printFindings(check *apitypes.MirrorCheck, dryRun bool) error {
+	var rows [][]string
+	var refusals []string
+	for _, f := range check.Findings {
+		effect := "warning"
+		if f.Blocks {
+			effect, refusals = "BLOCKS", append(refusals, f.Text)
+		} else if !dryRun {
+			s.Warnf("%s", f.Text)
+		}
+		rows = append(rows, []string{effect, f.Text})
+	}
+	if dryRun {
+		if err := s.PrintResult(check, []string{"EFFECT", "FINDING"}, rows); err != nil {
+			return err
+		}
+	}
+	switch {
+	case len(refusals) > 0 && dryRun:
+		return cli.RejectedErrorf("the promotion would be refused")
+	case len(refusals) > 0:
+		return cli.RejectedErrorf("the promotion is refused, and nothing was changed:\n  %s", strings.Join(refusals, "\n  "))
+	case dryRun:
+		s.Infof("%s would become writable; nothing was changed", cli.CountNoun(len(check.Topics), "topic"))
+	}
+	return nil
+}
+
+func (s *mirrorStop) promote(ctx context.Context, req *apitypes.MirrorPromoteRequest) error {
+	err := s.client.Do(ctx, http.MethodPost, mirrorPath(s.name, "promote"), req, nil)
+	var m *apitypes.Mirror
+	if err != nil {
+		err = lookupError("mirror", s.name, err)
+	} else {
+		m, err = s.wait(ctx)
+	}
+	if err != nil && ctx.Err() != nil {
+		return s.cancelPromotion(ctx)
+	} else if err != nil {
+		return err
+	}
+	if err := s.printStopped(m); err != nil || m.FailedOver {
+		return err
+	}
+	if n := m.Offsets.Groups; n > 0 {
+		s.Infof("the offsets of %s follow the source until they are committed here", cli.CountNoun(n, "group"))
+	}
+	s.Infof("restart the clients with this cluster's address; when none uses the source, run felixctl mirror rm %s", s.name)
+	return nil
+}
+
+// cancelPromotion handles an interruption. It returns an error that says whether the promotion has ended.
+func (s *mirrorStop) cancelPromotion(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cancelTimeout)
+	defer cancel()
+	var m *apitypes.Mirror
+	err := s.client.Do(ctx, http.MethodPost, mirrorPath(s.name, "cancel-promotion"), nil, nil)
+	if err == nil {
+		m, err = s.read(ctx)
+	}
+	switch {
+	case err != nil:
+		return cli.InterruptedErrorf("the promotion could not be canceled, and may still complete: %w", err)
+	case slices.ContainsFunc(s.selected(m), func(t apitypes.MirroredTopic) bool { return t.State == apitypes.Mirroring }):
+		return cli.InterruptedErrorf("the promotion was canceled, and its topics are still mirrored and read-only")
+	default:
+		return cli.InterruptedErrorf("it was too late to cancel the promotion: its topics are becoming writable")
+	}
 }
 
 func (a mirrorCommands) failoverCommand() *cobra.Command {
@@ -97,23 +202,31 @@ func (a mirrorCommands) failoverCommand() *cobra.Command {
 		Use: "failover NAME", Short: "Make mirrored topics writable now, without the source", Args: cli.ExactArgs(1),
 		Long: `Make the topics writable with the records that they have. The source is not contacted, so whatever has not
 been copied is missing. Open transactions are aborted. This cannot be undone. If the source works, use
-felixctl mirror promote instead. You can repeat the command.`,
+felixctl mirror promote instead. The command first lists what may be missing, and asks. You can repeat it.`,
 		Example: "  felixctl mirror failover primary\n  felixctl mirror failover primary --topics orders --yes",
 	}
 	topics := stopTopicsFlag(cmd)
+	dryRun := cmd.Flags().Bool("dry-run", false, "only list the findings")
 	cmd.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) (err error) {
 		s := mirrorStop{app: a.app, client: c, name: args[0]}
 		if s.topics, err = topics(); err != nil {
 			return err
 		}
-		before, err := s.read(ctx)
+		req := apitypes.MirrorFailoverRequest{Topics: s.topics}
+		check, err := s.check(ctx, "failover", req)
 		if err != nil {
-			return lookupError("mirror", s.name, err)
-		}
-		if err := s.confirmFailover(before); err != nil {
 			return err
 		}
-		req := apitypes.MirrorFailoverRequest{Topics: s.topics}
+		if err := s.printFindings(check, *dryRun); err != nil || *dryRun {
+			return err
+		}
+		if repeated := len(check.Topics)+len(check.Findings) == 0; !repeated {
+			s.Warnf("a group without a copied offset starts at its auto.offset.reset, and skips records unless that is earliest")
+			action := "stop copying " + cli.CountNoun(len(check.Topics), "topic") + " for good, without the missing records"
+			if err := s.Confirm(action); err != nil {
+				return err
+			}
+		}
 		if err := c.Do(ctx, http.MethodPost, mirrorPath(s.name, "failover"), req, nil); err != nil {
 			return lookupError("mirror", s.name, err)
 		}
@@ -138,43 +251,8 @@ func (s *mirrorStop) read(ctx context.Context) (*apitypes.Mirror, error) {
 
 func (s *mirrorStop) selected(m *apitypes.Mirror) []apitypes.MirroredTopic {
 	return slices.DeleteFunc(slices.Clone(m.Topics), func(t apitypes.MirroredTopic) bool {
-		return len(s.topics) > 0 && !slices.Contains(s.topics, t.Topic)
+		return len(s.topics) > 0 && !slices.Contains(s.topics, t.Topic) || slices.Contains(s.skipped, t.Topic)
 	})
-}
-
-// warnAboutOmissions names the groups and topics that do not follow the source, although the mirror selects them.
-func (s *mirrorStop) warnAboutOmissions(m *apitypes.Mirror) {
-	if local := m.Offsets.Local; len(local) > 0 {
-		s.Warnf("these groups have run here, and keep their own offsets unless you delete them: %s", strings.Join(local, ", "))
-	}
-	for _, skipped := range m.Skipped {
-		if len(s.topics) == 0 && skipped.Config == "" && skipped.Reason != apitypes.ReasonInternalTopic {
-			s.Warnf("topic %s was not copied: %s", skipped.Topic, skipped.Reason)
-		}
-	}
-}
-
-// confirmFailover says what may be missing, and asks.
-func (s *mirrorStop) confirmFailover(m *apitypes.Mirror) error {
-	topics := slices.DeleteFunc(s.selected(m), hasStopped)
-	if len(topics) == 0 && len(m.Topics) > 0 {
-		return nil // the command is being repeated, or the server rejects its topics
-	}
-	for _, t := range topics {
-		lag := "unknown"
-		if t.LagRecords != nil {
-			lag = cli.CountNoun(int(*t.LagRecords), "offset")
-		}
-		s.Warnf("%s: the last known lag is %s and %s; later records are missing too", t.Topic, lag, formatLag(t.LagMillis))
-	}
-	if age := m.Offsets.AgeMillis; age != nil {
-		s.Warnf("the offsets of groups are %s old, so consumers repeat what they have read since", formatLag(*age))
-	} else {
-		s.Warnf("the offsets of groups have an unknown age, and may never have been copied")
-	}
-	s.Warnf("a group without a copied offset starts at its auto.offset.reset, and skips records unless that is earliest")
-	s.warnAboutOmissions(m)
-	return s.Confirm("stop copying " + cli.CountNoun(len(topics), "topic") + " for good, without the missing records")
 }
 
 // wait shows progress until the selected topics are writable.
@@ -207,6 +285,7 @@ func (s *mirrorStop) wait(ctx context.Context) (*apitypes.Mirror, error) {
 
 // progress describes what the stop waits for. It returns "" when it has finished.
 func (s *mirrorStop) progress(m *apitypes.Mirror, lastReason string) (text string, _ error) {
+	ended := false
 	for _, t := range s.selected(m) {
 		switch t.State {
 		case apitypes.MirrorStopped:
@@ -215,11 +294,17 @@ func (s *mirrorStop) progress(m *apitypes.Mirror, lastReason string) (text strin
 		case apitypes.MirrorPromoting:
 			text = cmp.Or(m.Promotion, &apitypes.MirrorPromotion{WaitingFor: "promoting"}).WaitingFor
 		case apitypes.MirrorFailed:
-			return "", cli.RejectedErrorf("topic %s has failed: %s", t.Topic, t.Error)
+			if m.Promotion == nil {
+				return "", cli.RejectedErrorf("the promotion has ended, because topic %s has failed: %s", t.Topic, t.Error)
+			}
+			text = m.Promotion.WaitingFor // it goes on if the source has deleted the topic
 		default:
-			return "", cli.RejectedErrorf("the promotion timed out, and the topics are still mirrored and read-only: %s",
-				cmp.Or(lastReason, "see felixctl mirror describe "+s.name))
+			ended = true
 		}
+	}
+	if ended {
+		return "", cli.RejectedErrorf("the promotion timed out or was canceled, and the topics are still mirrored and "+
+			"read-only: %s", cmp.Or(lastReason, "see felixctl mirror describe "+s.name))
 	}
 	copying := slices.ContainsFunc(m.Topics, func(t apitypes.MirroredTopic) bool { return t.State != apitypes.MirrorStopped })
 	if !copying && m.Schemas != nil && m.Schemas.Importing {

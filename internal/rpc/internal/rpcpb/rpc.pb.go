@@ -4636,6 +4636,7 @@ type Command struct {
 	//	*Command_FinishTierDeletion
 	//	*Command_ClaimTierStore
 	//	*Command_RecordCommits
+	//	*Command_CancelPromotion
 	Command       isCommand_Command `protobuf_oneof:"command"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5272,6 +5273,15 @@ func (x *Command) GetRecordCommits() *RecordCommits {
 	return nil
 }
 
+func (x *Command) GetCancelPromotion() *CancelPromotion {
+	if x != nil {
+		if x, ok := x.Command.(*Command_CancelPromotion); ok {
+			return x.CancelPromotion
+		}
+	}
+	return nil
+}
+
 type isCommand_Command interface {
 	isCommand_Command()
 }
@@ -5540,6 +5550,10 @@ type Command_RecordCommits struct {
 	RecordCommits *RecordCommits `protobuf:"bytes,212,opt,name=record_commits,json=recordCommits,oneof"`
 }
 
+type Command_CancelPromotion struct {
+	CancelPromotion *CancelPromotion `protobuf:"bytes,213,opt,name=cancel_promotion,json=cancelPromotion,oneof"`
+}
+
 func (*Command_AbandonShard) isCommand_Command() {}
 
 func (*Command_ActivateSigningKey) isCommand_Command() {}
@@ -5671,6 +5685,8 @@ func (*Command_FinishTierDeletion) isCommand_Command() {}
 func (*Command_ClaimTierStore) isCommand_Command() {}
 
 func (*Command_RecordCommits) isCommand_Command() {}
+
+func (*Command_CancelPromotion) isCommand_Command() {}
 
 type AbandonShard struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -11713,6 +11729,9 @@ type WaitingGroup struct {
 	Mirror        *string                `protobuf:"bytes,1,opt,name=mirror" json:"mirror,omitempty"`
 	Group         *string                `protobuf:"bytes,2,opt,name=group" json:"group,omitempty"`
 	Ticket        *uint64                `protobuf:"varint,3,opt,name=ticket" json:"ticket,omitempty"`
+	Gate          *uint64                `protobuf:"varint,4,opt,name=gate" json:"gate,omitempty"`
+	Overdue       [][]byte               `protobuf:"bytes,5,rep,name=overdue" json:"overdue,omitempty"`
+	Except        [][]byte               `protobuf:"bytes,6,rep,name=except" json:"except,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -11768,6 +11787,27 @@ func (x *WaitingGroup) GetTicket() uint64 {
 	return 0
 }
 
+func (x *WaitingGroup) GetGate() uint64 {
+	if x != nil && x.Gate != nil {
+		return *x.Gate
+	}
+	return 0
+}
+
+func (x *WaitingGroup) GetOverdue() [][]byte {
+	if x != nil {
+		return x.Overdue
+	}
+	return nil
+}
+
+func (x *WaitingGroup) GetExcept() [][]byte {
+	if x != nil {
+		return x.Except
+	}
+	return nil
+}
+
 type CopiedGroup struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Tenant        *string                `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
@@ -11775,6 +11815,7 @@ type CopiedGroup struct {
 	Group         *string                `protobuf:"bytes,3,opt,name=group" json:"group,omitempty"`
 	Share         *bool                  `protobuf:"varint,4,opt,name=share" json:"share,omitempty"`
 	Offsets       []*CopiedOffset        `protobuf:"bytes,5,rep,name=offsets" json:"offsets,omitempty"`
+	Complete      [][]byte               `protobuf:"bytes,6,rep,name=complete" json:"complete,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -11844,9 +11885,18 @@ func (x *CopiedGroup) GetOffsets() []*CopiedOffset {
 	return nil
 }
 
+func (x *CopiedGroup) GetComplete() [][]byte {
+	if x != nil {
+		return x.Complete
+	}
+	return nil
+}
+
 type CopyResult struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Local         *bool                  `protobuf:"varint,1,opt,name=local" json:"local,omitempty"`
+	Followed      *int64                 `protobuf:"varint,2,opt,name=followed" json:"followed,omitempty"`
+	Kept          *int64                 `protobuf:"varint,3,opt,name=kept" json:"kept,omitempty"`
+	HasMembers    *bool                  `protobuf:"varint,4,opt,name=has_members,json=hasMembers" json:"has_members,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -11881,11 +11931,277 @@ func (*CopyResult) Descriptor() ([]byte, []int) {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{166}
 }
 
-func (x *CopyResult) GetLocal() bool {
-	if x != nil && x.Local != nil {
-		return *x.Local
+func (x *CopyResult) GetFollowed() int64 {
+	if x != nil && x.Followed != nil {
+		return *x.Followed
+	}
+	return 0
+}
+
+func (x *CopyResult) GetKept() int64 {
+	if x != nil && x.Kept != nil {
+		return *x.Kept
+	}
+	return 0
+}
+
+func (x *CopyResult) GetHasMembers() bool {
+	if x != nil && x.HasMembers != nil {
+		return *x.HasMembers
 	}
 	return false
+}
+
+type CopiedGroupsQuery struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tenant        *string                `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
+	Incarnation   *uint64                `protobuf:"varint,2,opt,name=incarnation" json:"incarnation,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopiedGroupsQuery) Reset() {
+	*x = CopiedGroupsQuery{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopiedGroupsQuery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopiedGroupsQuery) ProtoMessage() {}
+
+func (x *CopiedGroupsQuery) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopiedGroupsQuery.ProtoReflect.Descriptor instead.
+func (*CopiedGroupsQuery) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{167}
+}
+
+func (x *CopiedGroupsQuery) GetTenant() string {
+	if x != nil && x.Tenant != nil {
+		return *x.Tenant
+	}
+	return ""
+}
+
+func (x *CopiedGroupsQuery) GetIncarnation() uint64 {
+	if x != nil && x.Incarnation != nil {
+		return *x.Incarnation
+	}
+	return 0
+}
+
+type CopiedGroupList struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Groups        []*CopiedGroupTopics   `protobuf:"bytes,1,rep,name=groups" json:"groups,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopiedGroupList) Reset() {
+	*x = CopiedGroupList{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopiedGroupList) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopiedGroupList) ProtoMessage() {}
+
+func (x *CopiedGroupList) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopiedGroupList.ProtoReflect.Descriptor instead.
+func (*CopiedGroupList) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{168}
+}
+
+func (x *CopiedGroupList) GetGroups() []*CopiedGroupTopics {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+type CopiedGroupTopics struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          *string                `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
+	Share         *bool                  `protobuf:"varint,2,opt,name=share" json:"share,omitempty"`
+	Topics        [][]byte               `protobuf:"bytes,3,rep,name=topics" json:"topics,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopiedGroupTopics) Reset() {
+	*x = CopiedGroupTopics{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopiedGroupTopics) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopiedGroupTopics) ProtoMessage() {}
+
+func (x *CopiedGroupTopics) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopiedGroupTopics.ProtoReflect.Descriptor instead.
+func (*CopiedGroupTopics) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{169}
+}
+
+func (x *CopiedGroupTopics) GetName() string {
+	if x != nil && x.Name != nil {
+		return *x.Name
+	}
+	return ""
+}
+
+func (x *CopiedGroupTopics) GetShare() bool {
+	if x != nil && x.Share != nil {
+		return *x.Share
+	}
+	return false
+}
+
+func (x *CopiedGroupTopics) GetTopics() [][]byte {
+	if x != nil {
+		return x.Topics
+	}
+	return nil
+}
+
+type QueueFollowResult struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	IsLocal       *bool                  `protobuf:"varint,1,opt,name=is_local,json=isLocal" json:"is_local,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QueueFollowResult) Reset() {
+	*x = QueueFollowResult{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QueueFollowResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QueueFollowResult) ProtoMessage() {}
+
+func (x *QueueFollowResult) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QueueFollowResult.ProtoReflect.Descriptor instead.
+func (*QueueFollowResult) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{170}
+}
+
+func (x *QueueFollowResult) GetIsLocal() bool {
+	if x != nil && x.IsLocal != nil {
+		return *x.IsLocal
+	}
+	return false
+}
+
+type WrittenTopic struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Topic         *string                `protobuf:"bytes,1,opt,name=topic" json:"topic,omitempty"`
+	AtMs          *int64                 `protobuf:"varint,2,opt,name=at_ms,json=atMs" json:"at_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WrittenTopic) Reset() {
+	*x = WrittenTopic{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WrittenTopic) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WrittenTopic) ProtoMessage() {}
+
+func (x *WrittenTopic) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WrittenTopic.ProtoReflect.Descriptor instead.
+func (*WrittenTopic) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{171}
+}
+
+func (x *WrittenTopic) GetTopic() string {
+	if x != nil && x.Topic != nil {
+		return *x.Topic
+	}
+	return ""
+}
+
+func (x *WrittenTopic) GetAtMs() int64 {
+	if x != nil && x.AtMs != nil {
+		return *x.AtMs
+	}
+	return 0
 }
 
 type CopiedOffset struct {
@@ -11899,7 +12215,7 @@ type CopiedOffset struct {
 
 func (x *CopiedOffset) Reset() {
 	*x = CopiedOffset{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11911,7 +12227,7 @@ func (x *CopiedOffset) String() string {
 func (*CopiedOffset) ProtoMessage() {}
 
 func (x *CopiedOffset) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11924,7 +12240,7 @@ func (x *CopiedOffset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedOffset.ProtoReflect.Descriptor instead.
 func (*CopiedOffset) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{167}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *CopiedOffset) GetShard() *ShardID {
@@ -11950,7 +12266,6 @@ func (x *CopiedOffset) GetMetadata() string {
 
 type AppliedSnapshot struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Mirror        *string                `protobuf:"bytes,1,opt,name=mirror" json:"mirror,omitempty"`
 	Admit         []*WaitingGroup        `protobuf:"bytes,2,rep,name=admit" json:"admit,omitempty"`
 	Starts        []*CopiedOffset        `protobuf:"bytes,3,rep,name=starts" json:"starts,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -11959,7 +12274,7 @@ type AppliedSnapshot struct {
 
 func (x *AppliedSnapshot) Reset() {
 	*x = AppliedSnapshot{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11971,7 +12286,7 @@ func (x *AppliedSnapshot) String() string {
 func (*AppliedSnapshot) ProtoMessage() {}
 
 func (x *AppliedSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11984,14 +12299,7 @@ func (x *AppliedSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedSnapshot.ProtoReflect.Descriptor instead.
 func (*AppliedSnapshot) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{168}
-}
-
-func (x *AppliedSnapshot) GetMirror() string {
-	if x != nil && x.Mirror != nil {
-		return *x.Mirror
-	}
-	return ""
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *AppliedSnapshot) GetAdmit() []*WaitingGroup {
@@ -12027,7 +12335,7 @@ type MirrorShardStatus struct {
 
 func (x *MirrorShardStatus) Reset() {
 	*x = MirrorShardStatus{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12039,7 +12347,7 @@ func (x *MirrorShardStatus) String() string {
 func (*MirrorShardStatus) ProtoMessage() {}
 
 func (x *MirrorShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12052,7 +12360,7 @@ func (x *MirrorShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorShardStatus.ProtoReflect.Descriptor instead.
 func (*MirrorShardStatus) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{169}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *MirrorShardStatus) GetShard() *ShardID {
@@ -12147,13 +12455,19 @@ type MirrorDiscovery struct {
 	SchemasProblem *string                `protobuf:"bytes,11,opt,name=schemas_problem,json=schemasProblem" json:"schemas_problem,omitempty"`
 	SinceMs        *int64                 `protobuf:"varint,12,opt,name=since_ms,json=sinceMs" json:"since_ms,omitempty"`
 	LocalGroups    []string               `protobuf:"bytes,13,rep,name=local_groups,json=localGroups" json:"local_groups,omitempty"`
+	GroupsOnBoth   []string               `protobuf:"bytes,20,rep,name=groups_on_both,json=groupsOnBoth" json:"groups_on_both,omitempty"`
+	ReadMs         *int64                 `protobuf:"varint,21,opt,name=read_ms,json=readMs" json:"read_ms,omitempty"`
+	Uncopied       []*MirrorSkipped       `protobuf:"bytes,22,rep,name=uncopied" json:"uncopied,omitempty"`
+	UncopiedCount  *int64                 `protobuf:"varint,23,opt,name=uncopied_count,json=uncopiedCount" json:"uncopied_count,omitempty"`
+	Deleted        []string               `protobuf:"bytes,24,rep,name=deleted" json:"deleted,omitempty"`
+	Written        []*WrittenTopic        `protobuf:"bytes,25,rep,name=written" json:"written,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *MirrorDiscovery) Reset() {
 	*x = MirrorDiscovery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12165,7 +12479,7 @@ func (x *MirrorDiscovery) String() string {
 func (*MirrorDiscovery) ProtoMessage() {}
 
 func (x *MirrorDiscovery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12178,7 +12492,7 @@ func (x *MirrorDiscovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorDiscovery.ProtoReflect.Descriptor instead.
 func (*MirrorDiscovery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{170}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *MirrorDiscovery) GetMirror() string {
@@ -12272,6 +12586,48 @@ func (x *MirrorDiscovery) GetLocalGroups() []string {
 	return nil
 }
 
+func (x *MirrorDiscovery) GetGroupsOnBoth() []string {
+	if x != nil {
+		return x.GroupsOnBoth
+	}
+	return nil
+}
+
+func (x *MirrorDiscovery) GetReadMs() int64 {
+	if x != nil && x.ReadMs != nil {
+		return *x.ReadMs
+	}
+	return 0
+}
+
+func (x *MirrorDiscovery) GetUncopied() []*MirrorSkipped {
+	if x != nil {
+		return x.Uncopied
+	}
+	return nil
+}
+
+func (x *MirrorDiscovery) GetUncopiedCount() int64 {
+	if x != nil && x.UncopiedCount != nil {
+		return *x.UncopiedCount
+	}
+	return 0
+}
+
+func (x *MirrorDiscovery) GetDeleted() []string {
+	if x != nil {
+		return x.Deleted
+	}
+	return nil
+}
+
+func (x *MirrorDiscovery) GetWritten() []*WrittenTopic {
+	if x != nil {
+		return x.Written
+	}
+	return nil
+}
+
 type MirrorSkipped struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Topic         *string                `protobuf:"bytes,1,opt,name=topic" json:"topic,omitempty"`
@@ -12283,7 +12639,7 @@ type MirrorSkipped struct {
 
 func (x *MirrorSkipped) Reset() {
 	*x = MirrorSkipped{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12295,7 +12651,7 @@ func (x *MirrorSkipped) String() string {
 func (*MirrorSkipped) ProtoMessage() {}
 
 func (x *MirrorSkipped) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12308,7 +12664,7 @@ func (x *MirrorSkipped) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSkipped.ProtoReflect.Descriptor instead.
 func (*MirrorSkipped) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{171}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *MirrorSkipped) GetTopic() string {
@@ -12343,7 +12699,7 @@ type PutMirror struct {
 
 func (x *PutMirror) Reset() {
 	*x = PutMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12355,7 +12711,7 @@ func (x *PutMirror) String() string {
 func (*PutMirror) ProtoMessage() {}
 
 func (x *PutMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12368,7 +12724,7 @@ func (x *PutMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutMirror.ProtoReflect.Descriptor instead.
 func (*PutMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{172}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *PutMirror) GetMirror() *Mirror {
@@ -12397,13 +12753,14 @@ type StopMirror struct {
 	Name          *string                `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
 	Topics        [][]byte               `protobuf:"bytes,2,rep,name=topics" json:"topics,omitempty"`
 	PromoteByMs   *int64                 `protobuf:"varint,3,opt,name=promote_by_ms,json=promoteByMs" json:"promote_by_ms,omitempty"`
+	LeftOut       []string               `protobuf:"bytes,4,rep,name=left_out,json=leftOut" json:"left_out,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StopMirror) Reset() {
 	*x = StopMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12415,7 +12772,7 @@ func (x *StopMirror) String() string {
 func (*StopMirror) ProtoMessage() {}
 
 func (x *StopMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12428,7 +12785,7 @@ func (x *StopMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopMirror.ProtoReflect.Descriptor instead.
 func (*StopMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{173}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *StopMirror) GetName() string {
@@ -12452,18 +12809,70 @@ func (x *StopMirror) GetPromoteByMs() int64 {
 	return 0
 }
 
+func (x *StopMirror) GetLeftOut() []string {
+	if x != nil {
+		return x.LeftOut
+	}
+	return nil
+}
+
+type CancelPromotion struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          *string                `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CancelPromotion) Reset() {
+	*x = CancelPromotion{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CancelPromotion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CancelPromotion) ProtoMessage() {}
+
+func (x *CancelPromotion) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CancelPromotion.ProtoReflect.Descriptor instead.
+func (*CancelPromotion) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{179}
+}
+
+func (x *CancelPromotion) GetName() string {
+	if x != nil && x.Name != nil {
+		return *x.Name
+	}
+	return ""
+}
+
 type EndPromotion struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          *string                `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
 	Observed      *Cutover               `protobuf:"bytes,2,opt,name=observed" json:"observed,omitempty"`
 	Complete      [][]byte               `protobuf:"bytes,3,rep,name=complete" json:"complete,omitempty"`
+	Deleted       [][]byte               `protobuf:"bytes,4,rep,name=deleted" json:"deleted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EndPromotion) Reset() {
 	*x = EndPromotion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12475,7 +12884,7 @@ func (x *EndPromotion) String() string {
 func (*EndPromotion) ProtoMessage() {}
 
 func (x *EndPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12488,7 +12897,7 @@ func (x *EndPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndPromotion.ProtoReflect.Descriptor instead.
 func (*EndPromotion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{174}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *EndPromotion) GetName() string {
@@ -12512,6 +12921,13 @@ func (x *EndPromotion) GetComplete() [][]byte {
 	return nil
 }
 
+func (x *EndPromotion) GetDeleted() [][]byte {
+	if x != nil {
+		return x.Deleted
+	}
+	return nil
+}
+
 type EndSchemaImport struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          *string                `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
@@ -12522,7 +12938,7 @@ type EndSchemaImport struct {
 
 func (x *EndSchemaImport) Reset() {
 	*x = EndSchemaImport{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12534,7 +12950,7 @@ func (x *EndSchemaImport) String() string {
 func (*EndSchemaImport) ProtoMessage() {}
 
 func (x *EndSchemaImport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12547,7 +12963,7 @@ func (x *EndSchemaImport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndSchemaImport.ProtoReflect.Descriptor instead.
 func (*EndSchemaImport) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{175}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{181}
 }
 
 func (x *EndSchemaImport) GetName() string {
@@ -12578,7 +12994,7 @@ type Cutover struct {
 
 func (x *Cutover) Reset() {
 	*x = Cutover{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12590,7 +13006,7 @@ func (x *Cutover) String() string {
 func (*Cutover) ProtoMessage() {}
 
 func (x *Cutover) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12603,7 +13019,7 @@ func (x *Cutover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cutover.ProtoReflect.Descriptor instead.
 func (*Cutover) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{176}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{182}
 }
 
 func (x *Cutover) GetPromoteByMs() int64 {
@@ -12659,7 +13075,7 @@ type MirrorRegistry struct {
 
 func (x *MirrorRegistry) Reset() {
 	*x = MirrorRegistry{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12671,7 +13087,7 @@ func (x *MirrorRegistry) String() string {
 func (*MirrorRegistry) ProtoMessage() {}
 
 func (x *MirrorRegistry) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12684,7 +13100,7 @@ func (x *MirrorRegistry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorRegistry.ProtoReflect.Descriptor instead.
 func (*MirrorRegistry) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{177}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{183}
 }
 
 func (x *MirrorRegistry) GetUrl() string {
@@ -12722,13 +13138,14 @@ type Mirror struct {
 	ExcludeGroups  []string               `protobuf:"bytes,10,rep,name=exclude_groups,json=excludeGroups" json:"exclude_groups,omitempty"`
 	Registry       *MirrorRegistry        `protobuf:"bytes,11,opt,name=registry" json:"registry,omitempty"`
 	Cutover        *Cutover               `protobuf:"bytes,12,opt,name=cutover" json:"cutover,omitempty"`
+	LeftOut        []string               `protobuf:"bytes,30,rep,name=left_out,json=leftOut" json:"left_out,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12740,7 +13157,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12753,7 +13170,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{178}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{184}
 }
 
 func (x *Mirror) GetName() string {
@@ -12840,6 +13257,13 @@ func (x *Mirror) GetCutover() *Cutover {
 	return nil
 }
 
+func (x *Mirror) GetLeftOut() []string {
+	if x != nil {
+		return x.LeftOut
+	}
+	return nil
+}
+
 type MirrorSource struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Addrs         []string               `protobuf:"bytes,1,rep,name=addrs" json:"addrs,omitempty"`
@@ -12856,7 +13280,7 @@ type MirrorSource struct {
 
 func (x *MirrorSource) Reset() {
 	*x = MirrorSource{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12868,7 +13292,7 @@ func (x *MirrorSource) String() string {
 func (*MirrorSource) ProtoMessage() {}
 
 func (x *MirrorSource) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12881,7 +13305,7 @@ func (x *MirrorSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSource.ProtoReflect.Descriptor instead.
 func (*MirrorSource) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{179}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{185}
 }
 
 func (x *MirrorSource) GetAddrs() []string {
@@ -12950,7 +13374,7 @@ type PauseMirror struct {
 
 func (x *PauseMirror) Reset() {
 	*x = PauseMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12962,7 +13386,7 @@ func (x *PauseMirror) String() string {
 func (*PauseMirror) ProtoMessage() {}
 
 func (x *PauseMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12975,7 +13399,7 @@ func (x *PauseMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseMirror.ProtoReflect.Descriptor instead.
 func (*PauseMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{180}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{186}
 }
 
 func (x *PauseMirror) GetName() string {
@@ -12996,13 +13420,14 @@ type DeleteMirror struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          *string                `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
 	DeleteTopics  *bool                  `protobuf:"varint,2,opt,name=delete_topics,json=deleteTopics" json:"delete_topics,omitempty"`
+	AtMs          *int64                 `protobuf:"varint,20,opt,name=at_ms,json=atMs" json:"at_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DeleteMirror) Reset() {
 	*x = DeleteMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13014,7 +13439,7 @@ func (x *DeleteMirror) String() string {
 func (*DeleteMirror) ProtoMessage() {}
 
 func (x *DeleteMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13027,7 +13452,7 @@ func (x *DeleteMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMirror.ProtoReflect.Descriptor instead.
 func (*DeleteMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{181}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{187}
 }
 
 func (x *DeleteMirror) GetName() string {
@@ -13044,6 +13469,13 @@ func (x *DeleteMirror) GetDeleteTopics() bool {
 	return false
 }
 
+func (x *DeleteMirror) GetAtMs() int64 {
+	if x != nil && x.AtMs != nil {
+		return *x.AtMs
+	}
+	return 0
+}
+
 type SyncMirror struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          *string                `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
@@ -13055,7 +13487,7 @@ type SyncMirror struct {
 
 func (x *SyncMirror) Reset() {
 	*x = SyncMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13067,7 +13499,7 @@ func (x *SyncMirror) String() string {
 func (*SyncMirror) ProtoMessage() {}
 
 func (x *SyncMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13080,7 +13512,7 @@ func (x *SyncMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncMirror.ProtoReflect.Descriptor instead.
 func (*SyncMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{182}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{188}
 }
 
 func (x *SyncMirror) GetName() string {
@@ -13112,13 +13544,14 @@ type SourceTopic struct {
 	SyncedMs      *int64                 `protobuf:"varint,4,opt,name=synced_ms,json=syncedMs" json:"synced_ms,omitempty"`
 	Copied        *bool                  `protobuf:"varint,5,opt,name=copied" json:"copied,omitempty"`
 	New           *NewSourceTopic        `protobuf:"bytes,6,opt,name=new" json:"new,omitempty"`
+	Stalled       *bool                  `protobuf:"varint,20,opt,name=stalled" json:"stalled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SourceTopic) Reset() {
 	*x = SourceTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13130,7 +13563,7 @@ func (x *SourceTopic) String() string {
 func (*SourceTopic) ProtoMessage() {}
 
 func (x *SourceTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13143,7 +13576,7 @@ func (x *SourceTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceTopic.ProtoReflect.Descriptor instead.
 func (*SourceTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{183}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{189}
 }
 
 func (x *SourceTopic) GetId() []byte {
@@ -13188,6 +13621,13 @@ func (x *SourceTopic) GetNew() *NewSourceTopic {
 	return nil
 }
 
+func (x *SourceTopic) GetStalled() bool {
+	if x != nil && x.Stalled != nil {
+		return *x.Stalled
+	}
+	return false
+}
+
 type NewSourceTopic struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	Name              *string                `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
@@ -13201,7 +13641,7 @@ type NewSourceTopic struct {
 
 func (x *NewSourceTopic) Reset() {
 	*x = NewSourceTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13213,7 +13653,7 @@ func (x *NewSourceTopic) String() string {
 func (*NewSourceTopic) ProtoMessage() {}
 
 func (x *NewSourceTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13226,7 +13666,7 @@ func (x *NewSourceTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewSourceTopic.ProtoReflect.Descriptor instead.
 func (*NewSourceTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{184}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{190}
 }
 
 func (x *NewSourceTopic) GetName() string {
@@ -13274,7 +13714,7 @@ type ReportTierStore struct {
 
 func (x *ReportTierStore) Reset() {
 	*x = ReportTierStore{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13286,7 +13726,7 @@ func (x *ReportTierStore) String() string {
 func (*ReportTierStore) ProtoMessage() {}
 
 func (x *ReportTierStore) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13299,7 +13739,7 @@ func (x *ReportTierStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportTierStore.ProtoReflect.Descriptor instead.
 func (*ReportTierStore) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{185}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{191}
 }
 
 func (x *ReportTierStore) GetBroker() int32 {
@@ -13325,7 +13765,7 @@ type RecordCommits struct {
 
 func (x *RecordCommits) Reset() {
 	*x = RecordCommits{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13337,7 +13777,7 @@ func (x *RecordCommits) String() string {
 func (*RecordCommits) ProtoMessage() {}
 
 func (x *RecordCommits) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13350,7 +13790,7 @@ func (x *RecordCommits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordCommits.ProtoReflect.Descriptor instead.
 func (*RecordCommits) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{186}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{192}
 }
 
 func (x *RecordCommits) GetTopic() []byte {
@@ -13375,7 +13815,7 @@ type ClaimTierStore struct {
 
 func (x *ClaimTierStore) Reset() {
 	*x = ClaimTierStore{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13387,7 +13827,7 @@ func (x *ClaimTierStore) String() string {
 func (*ClaimTierStore) ProtoMessage() {}
 
 func (x *ClaimTierStore) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13400,7 +13840,7 @@ func (x *ClaimTierStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimTierStore.ProtoReflect.Descriptor instead.
 func (*ClaimTierStore) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{187}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{193}
 }
 
 func (x *ClaimTierStore) GetBroker() int32 {
@@ -13465,7 +13905,7 @@ type UpdateTier struct {
 
 func (x *UpdateTier) Reset() {
 	*x = UpdateTier{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13477,7 +13917,7 @@ func (x *UpdateTier) String() string {
 func (*UpdateTier) ProtoMessage() {}
 
 func (x *UpdateTier) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13490,7 +13930,7 @@ func (x *UpdateTier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateTier.ProtoReflect.Descriptor instead.
 func (*UpdateTier) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{188}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{194}
 }
 
 func (x *UpdateTier) GetShard() *ShardID {
@@ -13537,7 +13977,7 @@ type FinishTierDeletion struct {
 
 func (x *FinishTierDeletion) Reset() {
 	*x = FinishTierDeletion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13549,7 +13989,7 @@ func (x *FinishTierDeletion) String() string {
 func (*FinishTierDeletion) ProtoMessage() {}
 
 func (x *FinishTierDeletion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13562,7 +14002,7 @@ func (x *FinishTierDeletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishTierDeletion.ProtoReflect.Descriptor instead.
 func (*FinishTierDeletion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{189}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *FinishTierDeletion) GetTierDeletion() *TierDeletion {
@@ -13591,7 +14031,7 @@ type Tier struct {
 
 func (x *Tier) Reset() {
 	*x = Tier{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13603,7 +14043,7 @@ func (x *Tier) String() string {
 func (*Tier) ProtoMessage() {}
 
 func (x *Tier) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13616,7 +14056,7 @@ func (x *Tier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tier.ProtoReflect.Descriptor instead.
 func (*Tier) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{190}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{196}
 }
 
 func (x *Tier) GetGeneration() uint64 {
@@ -13706,7 +14146,7 @@ type EpochStart struct {
 
 func (x *EpochStart) Reset() {
 	*x = EpochStart{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13718,7 +14158,7 @@ func (x *EpochStart) String() string {
 func (*EpochStart) ProtoMessage() {}
 
 func (x *EpochStart) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13731,7 +14171,7 @@ func (x *EpochStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EpochStart.ProtoReflect.Descriptor instead.
 func (*EpochStart) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{191}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{197}
 }
 
 func (x *EpochStart) GetEpoch() int32 {
@@ -13758,7 +14198,7 @@ type TakeoverStart struct {
 
 func (x *TakeoverStart) Reset() {
 	*x = TakeoverStart{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13770,7 +14210,7 @@ func (x *TakeoverStart) String() string {
 func (*TakeoverStart) ProtoMessage() {}
 
 func (x *TakeoverStart) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13783,7 +14223,7 @@ func (x *TakeoverStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeoverStart.ProtoReflect.Descriptor instead.
 func (*TakeoverStart) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{192}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{198}
 }
 
 func (x *TakeoverStart) GetTakeover() uint32 {
@@ -13811,7 +14251,7 @@ type TierStore struct {
 
 func (x *TierStore) Reset() {
 	*x = TierStore{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13823,7 +14263,7 @@ func (x *TierStore) String() string {
 func (*TierStore) ProtoMessage() {}
 
 func (x *TierStore) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13836,7 +14276,7 @@ func (x *TierStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierStore.ProtoReflect.Descriptor instead.
 func (*TierStore) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{193}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{199}
 }
 
 func (x *TierStore) GetId() string {
@@ -13873,7 +14313,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13885,7 +14325,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13898,7 +14338,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{194}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{200}
 }
 
 func (x *Claim) GetTakeover() uint32 {
@@ -13946,7 +14386,7 @@ type TierDeletion struct {
 
 func (x *TierDeletion) Reset() {
 	*x = TierDeletion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13958,7 +14398,7 @@ func (x *TierDeletion) String() string {
 func (*TierDeletion) ProtoMessage() {}
 
 func (x *TierDeletion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13971,7 +14411,7 @@ func (x *TierDeletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierDeletion.ProtoReflect.Descriptor instead.
 func (*TierDeletion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{195}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{201}
 }
 
 func (x *TierDeletion) GetTopic() []byte {
@@ -13999,13 +14439,14 @@ type ReportMirroredShard struct {
 	Aborting      []*AbortedTransaction  `protobuf:"bytes,7,rep,name=aborting" json:"aborting,omitempty"`
 	Stopped       *bool                  `protobuf:"varint,8,opt,name=stopped" json:"stopped,omitempty"`
 	Stop          *int64                 `protobuf:"varint,9,opt,name=stop" json:"stop,omitempty"`
+	SourceDeleted *bool                  `protobuf:"varint,20,opt,name=source_deleted,json=sourceDeleted" json:"source_deleted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReportMirroredShard) Reset() {
 	*x = ReportMirroredShard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14017,7 +14458,7 @@ func (x *ReportMirroredShard) String() string {
 func (*ReportMirroredShard) ProtoMessage() {}
 
 func (x *ReportMirroredShard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14030,7 +14471,7 @@ func (x *ReportMirroredShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirroredShard.ProtoReflect.Descriptor instead.
 func (*ReportMirroredShard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{196}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{202}
 }
 
 func (x *ReportMirroredShard) GetBroker() int32 {
@@ -14096,6 +14537,13 @@ func (x *ReportMirroredShard) GetStop() int64 {
 	return 0
 }
 
+func (x *ReportMirroredShard) GetSourceDeleted() bool {
+	if x != nil && x.SourceDeleted != nil {
+		return *x.SourceDeleted
+	}
+	return false
+}
+
 type AbortedTransaction struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ProducerId    *int64                 `protobuf:"varint,1,opt,name=producer_id,json=producerId" json:"producer_id,omitempty"`
@@ -14106,7 +14554,7 @@ type AbortedTransaction struct {
 
 func (x *AbortedTransaction) Reset() {
 	*x = AbortedTransaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14118,7 +14566,7 @@ func (x *AbortedTransaction) String() string {
 func (*AbortedTransaction) ProtoMessage() {}
 
 func (x *AbortedTransaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14131,7 +14579,7 @@ func (x *AbortedTransaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortedTransaction.ProtoReflect.Descriptor instead.
 func (*AbortedTransaction) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{197}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{203}
 }
 
 func (x *AbortedTransaction) GetProducerId() int64 {
@@ -14158,7 +14606,7 @@ type PublishRequest_Body struct {
 
 func (x *PublishRequest_Body) Reset() {
 	*x = PublishRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14170,7 +14618,7 @@ func (x *PublishRequest_Body) String() string {
 func (*PublishRequest_Body) ProtoMessage() {}
 
 func (x *PublishRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14210,7 +14658,7 @@ type PublishResults_Result struct {
 
 func (x *PublishResults_Result) Reset() {
 	*x = PublishResults_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14222,7 +14670,7 @@ func (x *PublishResults_Result) String() string {
 func (*PublishResults_Result) ProtoMessage() {}
 
 func (x *PublishResults_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14269,7 +14717,7 @@ type CacheRequest_Call struct {
 
 func (x *CacheRequest_Call) Reset() {
 	*x = CacheRequest_Call{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14281,7 +14729,7 @@ func (x *CacheRequest_Call) String() string {
 func (*CacheRequest_Call) ProtoMessage() {}
 
 func (x *CacheRequest_Call) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14370,7 +14818,7 @@ type CacheRequest_CallWithSteps struct {
 
 func (x *CacheRequest_CallWithSteps) Reset() {
 	*x = CacheRequest_CallWithSteps{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14382,7 +14830,7 @@ func (x *CacheRequest_CallWithSteps) String() string {
 func (*CacheRequest_CallWithSteps) ProtoMessage() {}
 
 func (x *CacheRequest_CallWithSteps) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14423,7 +14871,7 @@ type CacheRequest_Body struct {
 
 func (x *CacheRequest_Body) Reset() {
 	*x = CacheRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14435,7 +14883,7 @@ func (x *CacheRequest_Body) String() string {
 func (*CacheRequest_Body) ProtoMessage() {}
 
 func (x *CacheRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14490,7 +14938,7 @@ type CacheOutcomes_Result struct {
 
 func (x *CacheOutcomes_Result) Reset() {
 	*x = CacheOutcomes_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14502,7 +14950,7 @@ func (x *CacheOutcomes_Result) String() string {
 func (*CacheOutcomes_Result) ProtoMessage() {}
 
 func (x *CacheOutcomes_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14600,7 +15048,7 @@ type CacheOutcomes_Outcome struct {
 
 func (x *CacheOutcomes_Outcome) Reset() {
 	*x = CacheOutcomes_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14612,7 +15060,7 @@ func (x *CacheOutcomes_Outcome) String() string {
 func (*CacheOutcomes_Outcome) ProtoMessage() {}
 
 func (x *CacheOutcomes_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14668,7 +15116,7 @@ type ReleasedItems_Item struct {
 
 func (x *ReleasedItems_Item) Reset() {
 	*x = ReleasedItems_Item{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[216]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14680,7 +15128,7 @@ func (x *ReleasedItems_Item) String() string {
 func (*ReleasedItems_Item) ProtoMessage() {}
 
 func (x *ReleasedItems_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[216]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14735,7 +15183,7 @@ type Enlistment_Key struct {
 
 func (x *Enlistment_Key) Reset() {
 	*x = Enlistment_Key{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14747,7 +15195,7 @@ func (x *Enlistment_Key) String() string {
 func (*Enlistment_Key) ProtoMessage() {}
 
 func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14794,7 +15242,7 @@ type Enlistment_Producer struct {
 
 func (x *Enlistment_Producer) Reset() {
 	*x = Enlistment_Producer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14806,7 +15254,7 @@ func (x *Enlistment_Producer) String() string {
 func (*Enlistment_Producer) ProtoMessage() {}
 
 func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14851,7 +15299,7 @@ type MarkerRequest_Marker struct {
 
 func (x *MarkerRequest_Marker) Reset() {
 	*x = MarkerRequest_Marker{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14863,7 +15311,7 @@ func (x *MarkerRequest_Marker) String() string {
 func (*MarkerRequest_Marker) ProtoMessage() {}
 
 func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14938,7 +15386,7 @@ type MarkerRequest_Target struct {
 
 func (x *MarkerRequest_Target) Reset() {
 	*x = MarkerRequest_Target{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14950,7 +15398,7 @@ func (x *MarkerRequest_Target) String() string {
 func (*MarkerRequest_Target) ProtoMessage() {}
 
 func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14994,7 +15442,7 @@ type ResolveRequest_Transaction struct {
 
 func (x *ResolveRequest_Transaction) Reset() {
 	*x = ResolveRequest_Transaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15006,7 +15454,7 @@ func (x *ResolveRequest_Transaction) String() string {
 func (*ResolveRequest_Transaction) ProtoMessage() {}
 
 func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15074,7 +15522,7 @@ type NodeActivity_Bucket struct {
 
 func (x *NodeActivity_Bucket) Reset() {
 	*x = NodeActivity_Bucket{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15086,7 +15534,7 @@ func (x *NodeActivity_Bucket) String() string {
 func (*NodeActivity_Bucket) ProtoMessage() {}
 
 func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15128,7 +15576,7 @@ type Proposal_Guard struct {
 
 func (x *Proposal_Guard) Reset() {
 	*x = Proposal_Guard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15140,7 +15588,7 @@ func (x *Proposal_Guard) String() string {
 func (*Proposal_Guard) ProtoMessage() {}
 
 func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15641,7 +16089,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\n" +
 	"client_key\x18\x04 \x01(\tR\tclientKey\x12'\n" +
 	"\x0fstatic_password\x18\x05 \x01(\tR\x0estaticPassword\x12\"\n" +
-	"\fcertificates\x18\x06 \x01(\tR\fcertificates\"\x86#\n" +
+	"\fcertificates\x18\x06 \x01(\tR\fcertificates\"\xd0#\n" +
 	"\aCommand\x12>\n" +
 	"\rabandon_shard\x18\x01 \x01(\v2\x17.felix.rpc.AbandonShardH\x00R\fabandonShard\x12Q\n" +
 	"\x14activate_signing_key\x18\x02 \x01(\v2\x1d.felix.rpc.ActivateSigningKeyH\x00R\x12activateSigningKey\x12T\n" +
@@ -15723,7 +16171,8 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"updateTier\x12R\n" +
 	"\x14finish_tier_deletion\x18\xd2\x01 \x01(\v2\x1d.felix.rpc.FinishTierDeletionH\x00R\x12finishTierDeletion\x12F\n" +
 	"\x10claim_tier_store\x18\xd3\x01 \x01(\v2\x19.felix.rpc.ClaimTierStoreH\x00R\x0eclaimTierStore\x12B\n" +
-	"\x0erecord_commits\x18\xd4\x01 \x01(\v2\x18.felix.rpc.RecordCommitsH\x00R\rrecordCommitsB\t\n" +
+	"\x0erecord_commits\x18\xd4\x01 \x01(\v2\x18.felix.rpc.RecordCommitsH\x00R\rrecordCommits\x12H\n" +
+	"\x10cancel_promotion\x18\xd5\x01 \x01(\v2\x1a.felix.rpc.CancelPromotionH\x00R\x0fcancelPromotionB\t\n" +
 	"\acommand\"B\n" +
 	"\fAbandonShard\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x1c\n" +
@@ -16227,26 +16676,46 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\fMirrorReport\x124\n" +
 	"\x06shards\x18\x01 \x03(\v2\x1c.felix.rpc.MirrorShardStatusR\x06shards\x12<\n" +
 	"\vdiscoveries\x18\x02 \x03(\v2\x1a.felix.rpc.MirrorDiscoveryR\vdiscoveries\x121\n" +
-	"\awaiting\x18\x03 \x03(\v2\x17.felix.rpc.WaitingGroupR\awaiting\"T\n" +
+	"\awaiting\x18\x03 \x03(\v2\x17.felix.rpc.WaitingGroupR\awaiting\"\x9a\x01\n" +
 	"\fWaitingGroup\x12\x16\n" +
 	"\x06mirror\x18\x01 \x01(\tR\x06mirror\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x12\x16\n" +
-	"\x06ticket\x18\x03 \x01(\x04R\x06ticket\"\xa6\x01\n" +
+	"\x06ticket\x18\x03 \x01(\x04R\x06ticket\x12\x12\n" +
+	"\x04gate\x18\x04 \x01(\x04R\x04gate\x12\x18\n" +
+	"\aoverdue\x18\x05 \x03(\fR\aoverdue\x12\x16\n" +
+	"\x06except\x18\x06 \x03(\fR\x06except\"\xc2\x01\n" +
 	"\vCopiedGroup\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x14\n" +
 	"\x05group\x18\x03 \x01(\tR\x05group\x12\x14\n" +
 	"\x05share\x18\x04 \x01(\bR\x05share\x121\n" +
-	"\aoffsets\x18\x05 \x03(\v2\x17.felix.rpc.CopiedOffsetR\aoffsets\"\"\n" +
+	"\aoffsets\x18\x05 \x03(\v2\x17.felix.rpc.CopiedOffsetR\aoffsets\x12\x1a\n" +
+	"\bcomplete\x18\x06 \x03(\fR\bcomplete\"]\n" +
 	"\n" +
-	"CopyResult\x12\x14\n" +
-	"\x05local\x18\x01 \x01(\bR\x05local\"l\n" +
+	"CopyResult\x12\x1a\n" +
+	"\bfollowed\x18\x02 \x01(\x03R\bfollowed\x12\x12\n" +
+	"\x04kept\x18\x03 \x01(\x03R\x04kept\x12\x1f\n" +
+	"\vhas_members\x18\x04 \x01(\bR\n" +
+	"hasMembers\"M\n" +
+	"\x11CopiedGroupsQuery\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12 \n" +
+	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\"G\n" +
+	"\x0fCopiedGroupList\x124\n" +
+	"\x06groups\x18\x01 \x03(\v2\x1c.felix.rpc.CopiedGroupTopicsR\x06groups\"U\n" +
+	"\x11CopiedGroupTopics\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05share\x18\x02 \x01(\bR\x05share\x12\x16\n" +
+	"\x06topics\x18\x03 \x03(\fR\x06topics\".\n" +
+	"\x11QueueFollowResult\x12\x19\n" +
+	"\bis_local\x18\x01 \x01(\bR\aisLocal\"9\n" +
+	"\fWrittenTopic\x12\x14\n" +
+	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x13\n" +
+	"\x05at_ms\x18\x02 \x01(\x03R\x04atMs\"l\n" +
 	"\fCopiedOffset\x12(\n" +
 	"\x05shard\x18\x01 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x1a\n" +
-	"\bmetadata\x18\x03 \x01(\tR\bmetadata\"\x89\x01\n" +
-	"\x0fAppliedSnapshot\x12\x16\n" +
-	"\x06mirror\x18\x01 \x01(\tR\x06mirror\x12-\n" +
+	"\bmetadata\x18\x03 \x01(\tR\bmetadata\"q\n" +
+	"\x0fAppliedSnapshot\x12-\n" +
 	"\x05admit\x18\x02 \x03(\v2\x17.felix.rpc.WaitingGroupR\x05admit\x12/\n" +
 	"\x06starts\x18\x03 \x03(\v2\x17.felix.rpc.CopiedOffsetR\x06starts\"\xc0\x02\n" +
 	"\x11MirrorShardStatus\x12(\n" +
@@ -16263,7 +16732,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x05error\x18\n" +
 	" \x01(\tR\x05error\x12\x1f\n" +
 	"\vlast_stable\x18\v \x01(\x03R\n" +
-	"lastStable\"\xc0\x03\n" +
+	"lastStable\"\xa9\x05\n" +
 	"\x0fMirrorDiscovery\x12\x16\n" +
 	"\x06mirror\x18\x01 \x01(\tR\x06mirror\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x122\n" +
@@ -16279,7 +16748,13 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	" \x01(\x03R\aschemas\x12'\n" +
 	"\x0fschemas_problem\x18\v \x01(\tR\x0eschemasProblem\x12\x19\n" +
 	"\bsince_ms\x18\f \x01(\x03R\asinceMs\x12!\n" +
-	"\flocal_groups\x18\r \x03(\tR\vlocalGroups\"U\n" +
+	"\flocal_groups\x18\r \x03(\tR\vlocalGroups\x12$\n" +
+	"\x0egroups_on_both\x18\x14 \x03(\tR\fgroupsOnBoth\x12\x17\n" +
+	"\aread_ms\x18\x15 \x01(\x03R\x06readMs\x124\n" +
+	"\buncopied\x18\x16 \x03(\v2\x18.felix.rpc.MirrorSkippedR\buncopied\x12%\n" +
+	"\x0euncopied_count\x18\x17 \x01(\x03R\runcopiedCount\x12\x18\n" +
+	"\adeleted\x18\x18 \x03(\tR\adeleted\x121\n" +
+	"\awritten\x18\x19 \x03(\v2\x17.felix.rpc.WrittenTopicR\awritten\"U\n" +
 	"\rMirrorSkipped\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x16\n" +
 	"\x06config\x18\x02 \x01(\tR\x06config\x12\x16\n" +
@@ -16287,16 +16762,20 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\tPutMirror\x12)\n" +
 	"\x06mirror\x18\x01 \x01(\v2\x11.felix.rpc.MirrorR\x06mirror\x12\x16\n" +
 	"\x06create\x18\x02 \x01(\bR\x06create\x12(\n" +
-	"\x10next_producer_id\x18\x03 \x01(\x03R\x0enextProducerId\"\\\n" +
+	"\x10next_producer_id\x18\x03 \x01(\x03R\x0enextProducerId\"w\n" +
 	"\n" +
 	"StopMirror\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06topics\x18\x02 \x03(\fR\x06topics\x12\"\n" +
-	"\rpromote_by_ms\x18\x03 \x01(\x03R\vpromoteByMs\"n\n" +
+	"\rpromote_by_ms\x18\x03 \x01(\x03R\vpromoteByMs\x12\x19\n" +
+	"\bleft_out\x18\x04 \x03(\tR\aleftOut\"%\n" +
+	"\x0fCancelPromotion\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\x88\x01\n" +
 	"\fEndPromotion\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12.\n" +
 	"\bobserved\x18\x02 \x01(\v2\x12.felix.rpc.CutoverR\bobserved\x12\x1a\n" +
-	"\bcomplete\x18\x03 \x03(\fR\bcomplete\"U\n" +
+	"\bcomplete\x18\x03 \x03(\fR\bcomplete\x12\x18\n" +
+	"\adeleted\x18\x04 \x03(\fR\adeleted\"U\n" +
 	"\x0fEndSchemaImport\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12.\n" +
 	"\bobserved\x18\x02 \x01(\v2\x12.felix.rpc.CutoverR\bobserved\"\xbb\x01\n" +
@@ -16312,7 +16791,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x0eMirrorRegistry\x12\x10\n" +
 	"\x03url\x18\x01 \x01(\tR\x03url\x12\x12\n" +
 	"\x04user\x18\x02 \x01(\tR\x04user\x12\x1a\n" +
-	"\bpassword\x18\x03 \x01(\tR\bpassword\"\xa9\x03\n" +
+	"\bpassword\x18\x03 \x01(\tR\bpassword\"\xc4\x03\n" +
 	"\x06Mirror\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12/\n" +
@@ -16327,7 +16806,8 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x0eexclude_groups\x18\n" +
 	" \x03(\tR\rexcludeGroups\x125\n" +
 	"\bregistry\x18\v \x01(\v2\x19.felix.rpc.MirrorRegistryR\bregistry\x12,\n" +
-	"\acutover\x18\f \x01(\v2\x12.felix.rpc.CutoverR\acutover\"\xc8\x01\n" +
+	"\acutover\x18\f \x01(\v2\x12.felix.rpc.CutoverR\acutover\x12\x19\n" +
+	"\bleft_out\x18\x1e \x03(\tR\aleftOut\"\xc8\x01\n" +
 	"\fMirrorSource\x12\x14\n" +
 	"\x05addrs\x18\x01 \x03(\tR\x05addrs\x12\x10\n" +
 	"\x03tls\x18\x02 \x01(\bR\x03tls\x12\x0e\n" +
@@ -16339,16 +16819,17 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\bpassword\x18\b \x01(\tR\bpassword\"9\n" +
 	"\vPauseMirror\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
-	"\x06paused\x18\x02 \x01(\bR\x06paused\"G\n" +
+	"\x06paused\x18\x02 \x01(\bR\x06paused\"\\\n" +
 	"\fDeleteMirror\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12#\n" +
-	"\rdelete_topics\x18\x02 \x01(\bR\fdeleteTopics\"o\n" +
+	"\rdelete_topics\x18\x02 \x01(\bR\fdeleteTopics\x12\x13\n" +
+	"\x05at_ms\x18\x14 \x01(\x03R\x04atMs\"o\n" +
 	"\n" +
 	"SyncMirror\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x02 \x01(\tR\tclusterId\x12.\n" +
-	"\x06topics\x18\x03 \x03(\v2\x16.felix.rpc.SourceTopicR\x06topics\"\x9a\x02\n" +
+	"\x06topics\x18\x03 \x03(\v2\x16.felix.rpc.SourceTopicR\x06topics\"\xbb\x02\n" +
 	"\vSourceTopic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1e\n" +
 	"\n" +
@@ -16357,7 +16838,8 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\aconfigs\x18\x03 \x03(\v2#.felix.rpc.SourceTopic.ConfigsEntryR\aconfigs\x12\x1b\n" +
 	"\tsynced_ms\x18\x04 \x01(\x03R\bsyncedMs\x12\x16\n" +
 	"\x06copied\x18\x05 \x01(\bR\x06copied\x12+\n" +
-	"\x03new\x18\x06 \x01(\v2\x19.felix.rpc.NewSourceTopicR\x03new\x1a:\n" +
+	"\x03new\x18\x06 \x01(\v2\x19.felix.rpc.NewSourceTopicR\x03new\x12\x1f\n" +
+	"\astalled\x18\x14 \x01(\bB\x05\xaa\x01\x02\b\x01R\astalled\x1a:\n" +
 	"\fConfigsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9e\x01\n" +
@@ -16425,7 +16907,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x02 \x01(\x04R\n" +
-	"generation\"\xa2\x02\n" +
+	"generation\"\xc9\x02\n" +
 	"\x13ReportMirroredShard\x12\x16\n" +
 	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12\x14\n" +
 	"\x05topic\x18\x02 \x01(\fR\x05topic\x12\x1c\n" +
@@ -16436,7 +16918,8 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\tmissed_to\x18\x06 \x01(\x03R\bmissedTo\x129\n" +
 	"\baborting\x18\a \x03(\v2\x1d.felix.rpc.AbortedTransactionR\baborting\x12\x18\n" +
 	"\astopped\x18\b \x01(\bR\astopped\x12\x12\n" +
-	"\x04stop\x18\t \x01(\x03R\x04stop\"K\n" +
+	"\x04stop\x18\t \x01(\x03R\x04stop\x12%\n" +
+	"\x0esource_deleted\x18\x14 \x01(\bR\rsourceDeleted\"K\n" +
 	"\x12AbortedTransaction\x12\x1f\n" +
 	"\vproducer_id\x18\x01 \x01(\x03R\n" +
 	"producerId\x12\x14\n" +
@@ -16474,15 +16957,15 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\fTransactions\x124\n" +
 	"\x06Enlist\x12\x15.felix.rpc.Enlistment\x1a\x13.felix.rpc.Enlisted\x12B\n" +
 	"\fWriteMarkers\x12\x18.felix.rpc.MarkerRequest\x1a\x18.felix.rpc.MarkerResults\x126\n" +
-	"\aResolve\x12\x19.felix.rpc.ResolveRequest\x1a\x10.felix.rpc.Bytes2\x83\x04\n" +
+	"\aResolve\x12\x19.felix.rpc.ResolveRequest\x1a\x10.felix.rpc.Bytes2\x8f\x04\n" +
 	"\x06Queues\x124\n" +
 	"\x06Groups\x12\x12.felix.rpc.ShardID\x1a\x16.felix.rpc.QueueGroups\x12D\n" +
 	"\vDeadLetters\x12\x1a.felix.rpc.DeadLetterQuery\x1a\x19.felix.rpc.DeadLetterList\x125\n" +
 	"\bDescribe\x12\x13.felix.rpc.QueueRef\x1a\x14.felix.rpc.QueueInfo\x12.\n" +
 	"\x04Seek\x12\x14.felix.rpc.QueueSeek\x1a\x10.felix.rpc.Int64\x12/\n" +
 	"\x06Delete\x12\x13.felix.rpc.QueueRef\x1a\x10.felix.rpc.Empty\x126\n" +
-	"\aPublish\x12\x19.felix.rpc.DeadLetterCopy\x1a\x10.felix.rpc.Empty\x120\n" +
-	"\x06Follow\x12\x14.felix.rpc.QueueSeek\x1a\x10.felix.rpc.Empty\x120\n" +
+	"\aPublish\x12\x19.felix.rpc.DeadLetterCopy\x1a\x10.felix.rpc.Empty\x12<\n" +
+	"\x06Follow\x12\x14.felix.rpc.QueueSeek\x1a\x1c.felix.rpc.QueueFollowResult\x120\n" +
 	"\x06Extend\x12\x14.felix.rpc.QueueSeek\x1a\x10.felix.rpc.Empty\x12I\n" +
 	"\n" +
 	"LockWorker\x12\x1c.felix.rpc.WorkerLockRequest\x1a\x1d.felix.rpc.WorkerLockResponse2h\n" +
@@ -16501,10 +16984,11 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\aMembers\x12\x10.felix.rpc.Empty\x1a\x15.felix.rpc.MemberList\x123\n" +
 	"\fRemoveMember\x12\x11.felix.rpc.String\x1a\x10.felix.rpc.Empty\x121\n" +
 	"\x06Leader\x12\x10.felix.rpc.Empty\x1a\x15.felix.rpc.Leadership\x129\n" +
-	"\x12MaxMetadataVersion\x12\x10.felix.rpc.Empty\x1a\x11.felix.rpc.Uint642\xb3\x01\n" +
+	"\x12MaxMetadataVersion\x12\x10.felix.rpc.Empty\x1a\x11.felix.rpc.Uint642\xfd\x01\n" +
 	"\aMirrors\x123\n" +
 	"\x06Status\x12\x10.felix.rpc.Empty\x1a\x17.felix.rpc.MirrorReport\x12:\n" +
-	"\tCopyGroup\x12\x16.felix.rpc.CopiedGroup\x1a\x15.felix.rpc.CopyResult\x127\n" +
+	"\tCopyGroup\x12\x16.felix.rpc.CopiedGroup\x1a\x15.felix.rpc.CopyResult\x12H\n" +
+	"\fCopiedGroups\x12\x1c.felix.rpc.CopiedGroupsQuery\x1a\x1a.felix.rpc.CopiedGroupList\x127\n" +
 	"\aApplied\x12\x1a.felix.rpc.AppliedSnapshot\x1a\x10.felix.rpc.EmptyB<Z5github.com/felixlog/felix/internal/rpc/internal/rpcpb\x92\x03\x02 \x03b\beditionsp\xe8\a"
 
 var (
@@ -16519,7 +17003,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP() []byte {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescData
 }
 
-var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 222)
+var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 228)
 var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Empty)(nil),                      // 0: felix.rpc.Empty
 	(*Int64)(nil),                      // 1: felix.rpc.Int64
@@ -16688,65 +17172,71 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*WaitingGroup)(nil),               // 164: felix.rpc.WaitingGroup
 	(*CopiedGroup)(nil),                // 165: felix.rpc.CopiedGroup
 	(*CopyResult)(nil),                 // 166: felix.rpc.CopyResult
-	(*CopiedOffset)(nil),               // 167: felix.rpc.CopiedOffset
-	(*AppliedSnapshot)(nil),            // 168: felix.rpc.AppliedSnapshot
-	(*MirrorShardStatus)(nil),          // 169: felix.rpc.MirrorShardStatus
-	(*MirrorDiscovery)(nil),            // 170: felix.rpc.MirrorDiscovery
-	(*MirrorSkipped)(nil),              // 171: felix.rpc.MirrorSkipped
-	(*PutMirror)(nil),                  // 172: felix.rpc.PutMirror
-	(*StopMirror)(nil),                 // 173: felix.rpc.StopMirror
-	(*EndPromotion)(nil),               // 174: felix.rpc.EndPromotion
-	(*EndSchemaImport)(nil),            // 175: felix.rpc.EndSchemaImport
-	(*Cutover)(nil),                    // 176: felix.rpc.Cutover
-	(*MirrorRegistry)(nil),             // 177: felix.rpc.MirrorRegistry
-	(*Mirror)(nil),                     // 178: felix.rpc.Mirror
-	(*MirrorSource)(nil),               // 179: felix.rpc.MirrorSource
-	(*PauseMirror)(nil),                // 180: felix.rpc.PauseMirror
-	(*DeleteMirror)(nil),               // 181: felix.rpc.DeleteMirror
-	(*SyncMirror)(nil),                 // 182: felix.rpc.SyncMirror
-	(*SourceTopic)(nil),                // 183: felix.rpc.SourceTopic
-	(*NewSourceTopic)(nil),             // 184: felix.rpc.NewSourceTopic
-	(*ReportTierStore)(nil),            // 185: felix.rpc.ReportTierStore
-	(*RecordCommits)(nil),              // 186: felix.rpc.RecordCommits
-	(*ClaimTierStore)(nil),             // 187: felix.rpc.ClaimTierStore
-	(*UpdateTier)(nil),                 // 188: felix.rpc.UpdateTier
-	(*FinishTierDeletion)(nil),         // 189: felix.rpc.FinishTierDeletion
-	(*Tier)(nil),                       // 190: felix.rpc.Tier
-	(*EpochStart)(nil),                 // 191: felix.rpc.EpochStart
-	(*TakeoverStart)(nil),              // 192: felix.rpc.TakeoverStart
-	(*TierStore)(nil),                  // 193: felix.rpc.TierStore
-	(*Claim)(nil),                      // 194: felix.rpc.Claim
-	(*TierDeletion)(nil),               // 195: felix.rpc.TierDeletion
-	(*ReportMirroredShard)(nil),        // 196: felix.rpc.ReportMirroredShard
-	(*AbortedTransaction)(nil),         // 197: felix.rpc.AbortedTransaction
-	nil,                                // 198: felix.rpc.RelayRequest.HeaderEntry
-	nil,                                // 199: felix.rpc.UsageTotal.UsageEntry
-	nil,                                // 200: felix.rpc.UsageTotal.OwnEntry
-	nil,                                // 201: felix.rpc.UsageReport.TenantsEntry
-	nil,                                // 202: felix.rpc.TenantUsage.NamespacesEntry
-	(*PublishRequest_Body)(nil),        // 203: felix.rpc.PublishRequest.Body
-	(*PublishResults_Result)(nil),      // 204: felix.rpc.PublishResults.Result
-	(*CacheRequest_Call)(nil),          // 205: felix.rpc.CacheRequest.Call
-	(*CacheRequest_CallWithSteps)(nil), // 206: felix.rpc.CacheRequest.CallWithSteps
-	(*CacheRequest_Body)(nil),          // 207: felix.rpc.CacheRequest.Body
-	(*CacheOutcomes_Result)(nil),       // 208: felix.rpc.CacheOutcomes.Result
-	(*CacheOutcomes_Outcome)(nil),      // 209: felix.rpc.CacheOutcomes.Outcome
-	(*ReleasedItems_Item)(nil),         // 210: felix.rpc.ReleasedItems.Item
-	(*Enlistment_Key)(nil),             // 211: felix.rpc.Enlistment.Key
-	(*Enlistment_Producer)(nil),        // 212: felix.rpc.Enlistment.Producer
-	(*MarkerRequest_Marker)(nil),       // 213: felix.rpc.MarkerRequest.Marker
-	(*MarkerRequest_Target)(nil),       // 214: felix.rpc.MarkerRequest.Target
-	(*ResolveRequest_Transaction)(nil), // 215: felix.rpc.ResolveRequest.Transaction
-	nil,                                // 216: felix.rpc.QueueGroups.GroupsEntry
-	(*NodeActivity_Bucket)(nil),        // 217: felix.rpc.NodeActivity.Bucket
-	(*Proposal_Guard)(nil),             // 218: felix.rpc.Proposal.Guard
-	nil,                                // 219: felix.rpc.NewTopic.OverridesEntry
-	nil,                                // 220: felix.rpc.Topic.OverridesEntry
-	nil,                                // 221: felix.rpc.SourceTopic.ConfigsEntry
+	(*CopiedGroupsQuery)(nil),          // 167: felix.rpc.CopiedGroupsQuery
+	(*CopiedGroupList)(nil),            // 168: felix.rpc.CopiedGroupList
+	(*CopiedGroupTopics)(nil),          // 169: felix.rpc.CopiedGroupTopics
+	(*QueueFollowResult)(nil),          // 170: felix.rpc.QueueFollowResult
+	(*WrittenTopic)(nil),               // 171: felix.rpc.WrittenTopic
+	(*CopiedOffset)(nil),               // 172: felix.rpc.CopiedOffset
+	(*AppliedSnapshot)(nil),            // 173: felix.rpc.AppliedSnapshot
+	(*MirrorShardStatus)(nil),          // 174: felix.rpc.MirrorShardStatus
+	(*MirrorDiscovery)(nil),            // 175: felix.rpc.MirrorDiscovery
+	(*MirrorSkipped)(nil),              // 176: felix.rpc.MirrorSkipped
+	(*PutMirror)(nil),                  // 177: felix.rpc.PutMirror
+	(*StopMirror)(nil),                 // 178: felix.rpc.StopMirror
+	(*CancelPromotion)(nil),            // 179: felix.rpc.CancelPromotion
+	(*EndPromotion)(nil),               // 180: felix.rpc.EndPromotion
+	(*EndSchemaImport)(nil),            // 181: felix.rpc.EndSchemaImport
+	(*Cutover)(nil),                    // 182: felix.rpc.Cutover
+	(*MirrorRegistry)(nil),             // 183: felix.rpc.MirrorRegistry
+	(*Mirror)(nil),                     // 184: felix.rpc.Mirror
+	(*MirrorSource)(nil),               // 185: felix.rpc.MirrorSource
+	(*PauseMirror)(nil),                // 186: felix.rpc.PauseMirror
+	(*DeleteMirror)(nil),               // 187: felix.rpc.DeleteMirror
+	(*SyncMirror)(nil),                 // 188: felix.rpc.SyncMirror
+	(*SourceTopic)(nil),                // 189: felix.rpc.SourceTopic
+	(*NewSourceTopic)(nil),             // 190: felix.rpc.NewSourceTopic
+	(*ReportTierStore)(nil),            // 191: felix.rpc.ReportTierStore
+	(*RecordCommits)(nil),              // 192: felix.rpc.RecordCommits
+	(*ClaimTierStore)(nil),             // 193: felix.rpc.ClaimTierStore
+	(*UpdateTier)(nil),                 // 194: felix.rpc.UpdateTier
+	(*FinishTierDeletion)(nil),         // 195: felix.rpc.FinishTierDeletion
+	(*Tier)(nil),                       // 196: felix.rpc.Tier
+	(*EpochStart)(nil),                 // 197: felix.rpc.EpochStart
+	(*TakeoverStart)(nil),              // 198: felix.rpc.TakeoverStart
+	(*TierStore)(nil),                  // 199: felix.rpc.TierStore
+	(*Claim)(nil),                      // 200: felix.rpc.Claim
+	(*TierDeletion)(nil),               // 201: felix.rpc.TierDeletion
+	(*ReportMirroredShard)(nil),        // 202: felix.rpc.ReportMirroredShard
+	(*AbortedTransaction)(nil),         // 203: felix.rpc.AbortedTransaction
+	nil,                                // 204: felix.rpc.RelayRequest.HeaderEntry
+	nil,                                // 205: felix.rpc.UsageTotal.UsageEntry
+	nil,                                // 206: felix.rpc.UsageTotal.OwnEntry
+	nil,                                // 207: felix.rpc.UsageReport.TenantsEntry
+	nil,                                // 208: felix.rpc.TenantUsage.NamespacesEntry
+	(*PublishRequest_Body)(nil),        // 209: felix.rpc.PublishRequest.Body
+	(*PublishResults_Result)(nil),      // 210: felix.rpc.PublishResults.Result
+	(*CacheRequest_Call)(nil),          // 211: felix.rpc.CacheRequest.Call
+	(*CacheRequest_CallWithSteps)(nil), // 212: felix.rpc.CacheRequest.CallWithSteps
+	(*CacheRequest_Body)(nil),          // 213: felix.rpc.CacheRequest.Body
+	(*CacheOutcomes_Result)(nil),       // 214: felix.rpc.CacheOutcomes.Result
+	(*CacheOutcomes_Outcome)(nil),      // 215: felix.rpc.CacheOutcomes.Outcome
+	(*ReleasedItems_Item)(nil),         // 216: felix.rpc.ReleasedItems.Item
+	(*Enlistment_Key)(nil),             // 217: felix.rpc.Enlistment.Key
+	(*Enlistment_Producer)(nil),        // 218: felix.rpc.Enlistment.Producer
+	(*MarkerRequest_Marker)(nil),       // 219: felix.rpc.MarkerRequest.Marker
+	(*MarkerRequest_Target)(nil),       // 220: felix.rpc.MarkerRequest.Target
+	(*ResolveRequest_Transaction)(nil), // 221: felix.rpc.ResolveRequest.Transaction
+	nil,                                // 222: felix.rpc.QueueGroups.GroupsEntry
+	(*NodeActivity_Bucket)(nil),        // 223: felix.rpc.NodeActivity.Bucket
+	(*Proposal_Guard)(nil),             // 224: felix.rpc.Proposal.Guard
+	nil,                                // 225: felix.rpc.NewTopic.OverridesEntry
+	nil,                                // 226: felix.rpc.Topic.OverridesEntry
+	nil,                                // 227: felix.rpc.SourceTopic.ConfigsEntry
 }
 var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	10,  // 0: felix.rpc.Error.details:type_name -> felix.rpc.ErrorDetail
-	198, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
+	204, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
 	73,  // 2: felix.rpc.SchemaRequest.credential:type_name -> felix.rpc.ClientCredential
 	24,  // 3: felix.rpc.SchemaRequest.verified:type_name -> felix.rpc.SchemaClient
 	27,  // 4: felix.rpc.AccountList.accounts:type_name -> felix.rpc.Account
@@ -16759,41 +17249,41 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	31,  // 11: felix.rpc.TierCheckRequest.accept:type_name -> felix.rpc.OffsetRange
 	31,  // 12: felix.rpc.TierCheck.lost:type_name -> felix.rpc.OffsetRange
 	8,   // 13: felix.rpc.ReplicaReport.shard:type_name -> felix.rpc.ShardID
-	199, // 14: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
-	200, // 15: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
-	201, // 16: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
-	202, // 17: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
+	205, // 14: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
+	206, // 15: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
+	207, // 16: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
+	208, // 17: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
 	41,  // 18: felix.rpc.WatermarkList.watermarks:type_name -> felix.rpc.Watermark
 	42,  // 19: felix.rpc.PublishRequest.route:type_name -> felix.rpc.Route
-	203, // 20: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
-	204, // 21: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
+	209, // 20: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
+	210, // 21: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
 	42,  // 22: felix.rpc.CacheRequest.route:type_name -> felix.rpc.Route
-	207, // 23: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
-	209, // 24: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
+	213, // 23: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
+	215, // 24: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
 	8,   // 25: felix.rpc.ReleaseRequest.shard:type_name -> felix.rpc.ShardID
-	210, // 26: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
-	211, // 27: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
-	212, // 28: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
+	216, // 26: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
+	217, // 27: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
+	218, // 28: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
 	8,   // 29: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
 	8,   // 30: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
-	213, // 31: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
-	214, // 32: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
+	219, // 31: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
+	220, // 32: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
 	9,   // 33: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
-	215, // 34: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
+	221, // 34: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
 	8,   // 35: felix.rpc.QueueRef.shard:type_name -> felix.rpc.ShardID
 	8,   // 36: felix.rpc.QueueSeek.shard:type_name -> felix.rpc.ShardID
-	216, // 37: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
+	222, // 37: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
 	60,  // 38: felix.rpc.DeadLetterList.values:type_name -> felix.rpc.DeadLetter
 	8,   // 39: felix.rpc.DeadLetterCopy.source:type_name -> felix.rpc.ShardID
 	8,   // 40: felix.rpc.DeadLetterCopy.target:type_name -> felix.rpc.ShardID
 	8,   // 41: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
 	8,   // 42: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
 	8,   // 43: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
-	217, // 44: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
+	223, // 44: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
 	70,  // 45: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
 	70,  // 46: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
 	74,  // 47: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
-	218, // 48: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
+	224, // 48: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
 	73,  // 49: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
 	75,  // 50: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
 	76,  // 51: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
@@ -16848,220 +17338,226 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	127, // 100: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
 	128, // 101: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
 	80,  // 102: felix.rpc.Command.change_acls:type_name -> felix.rpc.ChangeACLs
-	172, // 103: felix.rpc.Command.put_mirror:type_name -> felix.rpc.PutMirror
-	180, // 104: felix.rpc.Command.pause_mirror:type_name -> felix.rpc.PauseMirror
-	181, // 105: felix.rpc.Command.delete_mirror:type_name -> felix.rpc.DeleteMirror
-	182, // 106: felix.rpc.Command.sync_mirror:type_name -> felix.rpc.SyncMirror
-	196, // 107: felix.rpc.Command.report_mirrored_shard:type_name -> felix.rpc.ReportMirroredShard
-	173, // 108: felix.rpc.Command.stop_mirror:type_name -> felix.rpc.StopMirror
-	174, // 109: felix.rpc.Command.end_promotion:type_name -> felix.rpc.EndPromotion
-	175, // 110: felix.rpc.Command.end_schema_import:type_name -> felix.rpc.EndSchemaImport
-	185, // 111: felix.rpc.Command.report_tier_store:type_name -> felix.rpc.ReportTierStore
-	188, // 112: felix.rpc.Command.update_tier:type_name -> felix.rpc.UpdateTier
-	189, // 113: felix.rpc.Command.finish_tier_deletion:type_name -> felix.rpc.FinishTierDeletion
-	187, // 114: felix.rpc.Command.claim_tier_store:type_name -> felix.rpc.ClaimTierStore
-	186, // 115: felix.rpc.Command.record_commits:type_name -> felix.rpc.RecordCommits
-	129, // 116: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
-	129, // 117: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
-	130, // 118: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
-	138, // 119: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
-	138, // 120: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
-	131, // 121: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
-	132, // 122: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
-	133, // 123: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
-	134, // 124: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
-	133, // 125: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
-	135, // 126: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
-	136, // 127: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
-	137, // 128: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
-	138, // 129: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
-	139, // 130: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
-	138, // 131: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
-	140, // 132: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
-	135, // 133: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
-	138, // 134: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
-	139, // 135: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
-	141, // 136: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
-	142, // 137: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
-	143, // 138: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
-	139, // 139: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
-	141, // 140: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
-	138, // 141: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
-	135, // 142: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
-	144, // 143: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
-	8,   // 144: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
-	145, // 145: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
-	146, // 146: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
-	147, // 147: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
-	118, // 148: felix.rpc.SetGroupConfig.grant:type_name -> felix.rpc.DeadLetterGrant
-	148, // 149: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
-	149, // 150: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
-	150, // 151: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
-	147, // 152: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
-	140, // 153: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
-	140, // 154: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
-	7,   // 155: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
-	140, // 156: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
-	151, // 157: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
-	140, // 158: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
-	7,   // 159: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
-	219, // 160: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
-	129, // 161: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
-	7,   // 162: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
-	153, // 163: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
-	154, // 164: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
-	140, // 165: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
-	147, // 166: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
-	155, // 167: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
-	156, // 168: felix.rpc.Result.node:type_name -> felix.rpc.Node
-	9,   // 169: felix.rpc.Result.err:type_name -> felix.rpc.Error
-	157, // 170: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
-	157, // 171: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
-	9,   // 172: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
-	158, // 173: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
-	159, // 174: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
-	148, // 175: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
-	220, // 176: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
-	160, // 177: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
-	161, // 178: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
-	162, // 179: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
-	169, // 180: felix.rpc.MirrorReport.shards:type_name -> felix.rpc.MirrorShardStatus
-	170, // 181: felix.rpc.MirrorReport.discoveries:type_name -> felix.rpc.MirrorDiscovery
-	164, // 182: felix.rpc.MirrorReport.waiting:type_name -> felix.rpc.WaitingGroup
-	167, // 183: felix.rpc.CopiedGroup.offsets:type_name -> felix.rpc.CopiedOffset
-	8,   // 184: felix.rpc.CopiedOffset.shard:type_name -> felix.rpc.ShardID
-	164, // 185: felix.rpc.AppliedSnapshot.admit:type_name -> felix.rpc.WaitingGroup
-	167, // 186: felix.rpc.AppliedSnapshot.starts:type_name -> felix.rpc.CopiedOffset
-	8,   // 187: felix.rpc.MirrorShardStatus.shard:type_name -> felix.rpc.ShardID
-	171, // 188: felix.rpc.MirrorDiscovery.skipped:type_name -> felix.rpc.MirrorSkipped
-	178, // 189: felix.rpc.PutMirror.mirror:type_name -> felix.rpc.Mirror
-	176, // 190: felix.rpc.EndPromotion.observed:type_name -> felix.rpc.Cutover
-	176, // 191: felix.rpc.EndSchemaImport.observed:type_name -> felix.rpc.Cutover
-	179, // 192: felix.rpc.Mirror.source:type_name -> felix.rpc.MirrorSource
-	177, // 193: felix.rpc.Mirror.registry:type_name -> felix.rpc.MirrorRegistry
-	176, // 194: felix.rpc.Mirror.cutover:type_name -> felix.rpc.Cutover
-	183, // 195: felix.rpc.SyncMirror.topics:type_name -> felix.rpc.SourceTopic
-	221, // 196: felix.rpc.SourceTopic.configs:type_name -> felix.rpc.SourceTopic.ConfigsEntry
-	184, // 197: felix.rpc.SourceTopic.new:type_name -> felix.rpc.NewSourceTopic
-	193, // 198: felix.rpc.ReportTierStore.store:type_name -> felix.rpc.TierStore
-	194, // 199: felix.rpc.ClaimTierStore.found:type_name -> felix.rpc.Claim
-	8,   // 200: felix.rpc.UpdateTier.shard:type_name -> felix.rpc.ShardID
-	190, // 201: felix.rpc.UpdateTier.tier:type_name -> felix.rpc.Tier
-	195, // 202: felix.rpc.FinishTierDeletion.tier_deletion:type_name -> felix.rpc.TierDeletion
-	191, // 203: felix.rpc.Tier.epochs:type_name -> felix.rpc.EpochStart
-	192, // 204: felix.rpc.Tier.takeovers:type_name -> felix.rpc.TakeoverStart
-	197, // 205: felix.rpc.ReportMirroredShard.aborting:type_name -> felix.rpc.AbortedTransaction
-	38,  // 206: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
-	38,  // 207: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
-	38,  // 208: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
-	39,  // 209: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
-	9,   // 210: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
-	205, // 211: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
-	205, // 212: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
-	206, // 213: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
-	9,   // 214: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
-	208, // 215: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
-	208, // 216: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
-	8,   // 217: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
-	8,   // 218: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
-	59,  // 219: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
-	17,  // 220: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
-	0,   // 221: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
-	0,   // 222: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
-	19,  // 223: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
-	0,   // 224: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
-	21,  // 225: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
-	23,  // 226: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
-	0,   // 227: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
-	25,  // 228: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
-	0,   // 229: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
-	30,  // 230: felix.rpc.Health.CheckTier:input_type -> felix.rpc.TierCheckRequest
-	30,  // 231: felix.rpc.Health.AcceptTierLoss:input_type -> felix.rpc.TierCheckRequest
-	32,  // 232: felix.rpc.Health.TakeOverTier:input_type -> felix.rpc.TierTakeoverRequest
-	6,   // 233: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
-	36,  // 234: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
-	5,   // 235: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
-	43,  // 236: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
-	45,  // 237: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
-	47,  // 238: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
-	49,  // 239: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
-	51,  // 240: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
-	53,  // 241: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
-	8,   // 242: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
-	63,  // 243: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
-	56,  // 244: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
-	57,  // 245: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
-	56,  // 246: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
-	62,  // 247: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
-	57,  // 248: felix.rpc.Queues.Follow:input_type -> felix.rpc.QueueSeek
-	57,  // 249: felix.rpc.Queues.Extend:input_type -> felix.rpc.QueueSeek
-	54,  // 250: felix.rpc.Queues.LockWorker:input_type -> felix.rpc.WorkerLockRequest
-	64,  // 251: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
-	65,  // 252: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
-	0,   // 253: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
-	0,   // 254: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
-	72,  // 255: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
-	0,   // 256: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
-	67,  // 257: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
-	2,   // 258: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
-	0,   // 259: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
-	3,   // 260: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
-	0,   // 261: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
-	0,   // 262: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
-	0,   // 263: felix.rpc.Mirrors.Status:input_type -> felix.rpc.Empty
-	165, // 264: felix.rpc.Mirrors.CopyGroup:input_type -> felix.rpc.CopiedGroup
-	168, // 265: felix.rpc.Mirrors.Applied:input_type -> felix.rpc.AppliedSnapshot
-	0,   // 266: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
-	1,   // 267: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
-	18,  // 268: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
-	20,  // 269: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
-	0,   // 270: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
-	22,  // 271: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
-	22,  // 272: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
-	28,  // 273: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
-	26,  // 274: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
-	2,   // 275: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
-	34,  // 276: felix.rpc.Health.CheckTier:output_type -> felix.rpc.TierCheck
-	34,  // 277: felix.rpc.Health.AcceptTierLoss:output_type -> felix.rpc.TierCheck
-	33,  // 278: felix.rpc.Health.TakeOverTier:output_type -> felix.rpc.TierTakeover
-	37,  // 279: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
-	0,   // 280: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
-	40,  // 281: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
-	44,  // 282: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
-	46,  // 283: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
-	48,  // 284: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
-	50,  // 285: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
-	52,  // 286: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
-	4,   // 287: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
-	58,  // 288: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
-	61,  // 289: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
-	59,  // 290: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
-	1,   // 291: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
-	0,   // 292: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
-	0,   // 293: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
-	0,   // 294: felix.rpc.Queues.Follow:output_type -> felix.rpc.Empty
-	0,   // 295: felix.rpc.Queues.Extend:output_type -> felix.rpc.Empty
-	55,  // 296: felix.rpc.Queues.LockWorker:output_type -> felix.rpc.WorkerLockResponse
-	4,   // 297: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
-	1,   // 298: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
-	4,   // 299: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
-	66,  // 300: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
-	152, // 301: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
-	2,   // 302: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
-	68,  // 303: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
-	4,   // 304: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
-	69,  // 305: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
-	0,   // 306: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
-	71,  // 307: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
-	2,   // 308: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
-	163, // 309: felix.rpc.Mirrors.Status:output_type -> felix.rpc.MirrorReport
-	166, // 310: felix.rpc.Mirrors.CopyGroup:output_type -> felix.rpc.CopyResult
-	0,   // 311: felix.rpc.Mirrors.Applied:output_type -> felix.rpc.Empty
-	266, // [266:312] is the sub-list for method output_type
-	220, // [220:266] is the sub-list for method input_type
-	220, // [220:220] is the sub-list for extension type_name
-	220, // [220:220] is the sub-list for extension extendee
-	0,   // [0:220] is the sub-list for field type_name
+	177, // 103: felix.rpc.Command.put_mirror:type_name -> felix.rpc.PutMirror
+	186, // 104: felix.rpc.Command.pause_mirror:type_name -> felix.rpc.PauseMirror
+	187, // 105: felix.rpc.Command.delete_mirror:type_name -> felix.rpc.DeleteMirror
+	188, // 106: felix.rpc.Command.sync_mirror:type_name -> felix.rpc.SyncMirror
+	202, // 107: felix.rpc.Command.report_mirrored_shard:type_name -> felix.rpc.ReportMirroredShard
+	178, // 108: felix.rpc.Command.stop_mirror:type_name -> felix.rpc.StopMirror
+	180, // 109: felix.rpc.Command.end_promotion:type_name -> felix.rpc.EndPromotion
+	181, // 110: felix.rpc.Command.end_schema_import:type_name -> felix.rpc.EndSchemaImport
+	191, // 111: felix.rpc.Command.report_tier_store:type_name -> felix.rpc.ReportTierStore
+	194, // 112: felix.rpc.Command.update_tier:type_name -> felix.rpc.UpdateTier
+	195, // 113: felix.rpc.Command.finish_tier_deletion:type_name -> felix.rpc.FinishTierDeletion
+	193, // 114: felix.rpc.Command.claim_tier_store:type_name -> felix.rpc.ClaimTierStore
+	192, // 115: felix.rpc.Command.record_commits:type_name -> felix.rpc.RecordCommits
+	179, // 116: felix.rpc.Command.cancel_promotion:type_name -> felix.rpc.CancelPromotion
+	129, // 117: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
+	129, // 118: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
+	130, // 119: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
+	138, // 120: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
+	138, // 121: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
+	131, // 122: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
+	132, // 123: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
+	133, // 124: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
+	134, // 125: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
+	133, // 126: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
+	135, // 127: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
+	136, // 128: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
+	137, // 129: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
+	138, // 130: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
+	139, // 131: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
+	138, // 132: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
+	140, // 133: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
+	135, // 134: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
+	138, // 135: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
+	139, // 136: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
+	141, // 137: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
+	142, // 138: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
+	143, // 139: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
+	139, // 140: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
+	141, // 141: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
+	138, // 142: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
+	135, // 143: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
+	144, // 144: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
+	8,   // 145: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
+	145, // 146: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
+	146, // 147: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
+	147, // 148: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
+	118, // 149: felix.rpc.SetGroupConfig.grant:type_name -> felix.rpc.DeadLetterGrant
+	148, // 150: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
+	149, // 151: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
+	150, // 152: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
+	147, // 153: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
+	140, // 154: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
+	140, // 155: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
+	7,   // 156: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
+	140, // 157: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
+	151, // 158: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
+	140, // 159: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
+	7,   // 160: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
+	225, // 161: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
+	129, // 162: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
+	7,   // 163: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
+	153, // 164: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
+	154, // 165: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
+	140, // 166: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
+	147, // 167: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
+	155, // 168: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
+	156, // 169: felix.rpc.Result.node:type_name -> felix.rpc.Node
+	9,   // 170: felix.rpc.Result.err:type_name -> felix.rpc.Error
+	157, // 171: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
+	157, // 172: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
+	9,   // 173: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
+	158, // 174: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
+	159, // 175: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
+	148, // 176: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
+	226, // 177: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
+	160, // 178: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
+	161, // 179: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
+	162, // 180: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
+	174, // 181: felix.rpc.MirrorReport.shards:type_name -> felix.rpc.MirrorShardStatus
+	175, // 182: felix.rpc.MirrorReport.discoveries:type_name -> felix.rpc.MirrorDiscovery
+	164, // 183: felix.rpc.MirrorReport.waiting:type_name -> felix.rpc.WaitingGroup
+	172, // 184: felix.rpc.CopiedGroup.offsets:type_name -> felix.rpc.CopiedOffset
+	169, // 185: felix.rpc.CopiedGroupList.groups:type_name -> felix.rpc.CopiedGroupTopics
+	8,   // 186: felix.rpc.CopiedOffset.shard:type_name -> felix.rpc.ShardID
+	164, // 187: felix.rpc.AppliedSnapshot.admit:type_name -> felix.rpc.WaitingGroup
+	172, // 188: felix.rpc.AppliedSnapshot.starts:type_name -> felix.rpc.CopiedOffset
+	8,   // 189: felix.rpc.MirrorShardStatus.shard:type_name -> felix.rpc.ShardID
+	176, // 190: felix.rpc.MirrorDiscovery.skipped:type_name -> felix.rpc.MirrorSkipped
+	176, // 191: felix.rpc.MirrorDiscovery.uncopied:type_name -> felix.rpc.MirrorSkipped
+	171, // 192: felix.rpc.MirrorDiscovery.written:type_name -> felix.rpc.WrittenTopic
+	184, // 193: felix.rpc.PutMirror.mirror:type_name -> felix.rpc.Mirror
+	182, // 194: felix.rpc.EndPromotion.observed:type_name -> felix.rpc.Cutover
+	182, // 195: felix.rpc.EndSchemaImport.observed:type_name -> felix.rpc.Cutover
+	185, // 196: felix.rpc.Mirror.source:type_name -> felix.rpc.MirrorSource
+	183, // 197: felix.rpc.Mirror.registry:type_name -> felix.rpc.MirrorRegistry
+	182, // 198: felix.rpc.Mirror.cutover:type_name -> felix.rpc.Cutover
+	189, // 199: felix.rpc.SyncMirror.topics:type_name -> felix.rpc.SourceTopic
+	227, // 200: felix.rpc.SourceTopic.configs:type_name -> felix.rpc.SourceTopic.ConfigsEntry
+	190, // 201: felix.rpc.SourceTopic.new:type_name -> felix.rpc.NewSourceTopic
+	199, // 202: felix.rpc.ReportTierStore.store:type_name -> felix.rpc.TierStore
+	200, // 203: felix.rpc.ClaimTierStore.found:type_name -> felix.rpc.Claim
+	8,   // 204: felix.rpc.UpdateTier.shard:type_name -> felix.rpc.ShardID
+	196, // 205: felix.rpc.UpdateTier.tier:type_name -> felix.rpc.Tier
+	201, // 206: felix.rpc.FinishTierDeletion.tier_deletion:type_name -> felix.rpc.TierDeletion
+	197, // 207: felix.rpc.Tier.epochs:type_name -> felix.rpc.EpochStart
+	198, // 208: felix.rpc.Tier.takeovers:type_name -> felix.rpc.TakeoverStart
+	203, // 209: felix.rpc.ReportMirroredShard.aborting:type_name -> felix.rpc.AbortedTransaction
+	38,  // 210: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
+	38,  // 211: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
+	38,  // 212: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
+	39,  // 213: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
+	9,   // 214: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
+	211, // 215: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
+	211, // 216: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
+	212, // 217: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
+	9,   // 218: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
+	214, // 219: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
+	214, // 220: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
+	8,   // 221: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
+	8,   // 222: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
+	59,  // 223: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
+	17,  // 224: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
+	0,   // 225: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
+	0,   // 226: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
+	19,  // 227: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
+	0,   // 228: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
+	21,  // 229: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
+	23,  // 230: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
+	0,   // 231: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
+	25,  // 232: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
+	0,   // 233: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
+	30,  // 234: felix.rpc.Health.CheckTier:input_type -> felix.rpc.TierCheckRequest
+	30,  // 235: felix.rpc.Health.AcceptTierLoss:input_type -> felix.rpc.TierCheckRequest
+	32,  // 236: felix.rpc.Health.TakeOverTier:input_type -> felix.rpc.TierTakeoverRequest
+	6,   // 237: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
+	36,  // 238: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
+	5,   // 239: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
+	43,  // 240: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
+	45,  // 241: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
+	47,  // 242: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
+	49,  // 243: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
+	51,  // 244: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
+	53,  // 245: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
+	8,   // 246: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
+	63,  // 247: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
+	56,  // 248: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
+	57,  // 249: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
+	56,  // 250: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
+	62,  // 251: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
+	57,  // 252: felix.rpc.Queues.Follow:input_type -> felix.rpc.QueueSeek
+	57,  // 253: felix.rpc.Queues.Extend:input_type -> felix.rpc.QueueSeek
+	54,  // 254: felix.rpc.Queues.LockWorker:input_type -> felix.rpc.WorkerLockRequest
+	64,  // 255: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
+	65,  // 256: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
+	0,   // 257: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
+	0,   // 258: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
+	72,  // 259: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
+	0,   // 260: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
+	67,  // 261: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
+	2,   // 262: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
+	0,   // 263: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
+	3,   // 264: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
+	0,   // 265: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
+	0,   // 266: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
+	0,   // 267: felix.rpc.Mirrors.Status:input_type -> felix.rpc.Empty
+	165, // 268: felix.rpc.Mirrors.CopyGroup:input_type -> felix.rpc.CopiedGroup
+	167, // 269: felix.rpc.Mirrors.CopiedGroups:input_type -> felix.rpc.CopiedGroupsQuery
+	173, // 270: felix.rpc.Mirrors.Applied:input_type -> felix.rpc.AppliedSnapshot
+	0,   // 271: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
+	1,   // 272: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
+	18,  // 273: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
+	20,  // 274: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
+	0,   // 275: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
+	22,  // 276: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
+	22,  // 277: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
+	28,  // 278: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
+	26,  // 279: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
+	2,   // 280: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
+	34,  // 281: felix.rpc.Health.CheckTier:output_type -> felix.rpc.TierCheck
+	34,  // 282: felix.rpc.Health.AcceptTierLoss:output_type -> felix.rpc.TierCheck
+	33,  // 283: felix.rpc.Health.TakeOverTier:output_type -> felix.rpc.TierTakeover
+	37,  // 284: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
+	0,   // 285: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
+	40,  // 286: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
+	44,  // 287: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
+	46,  // 288: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
+	48,  // 289: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
+	50,  // 290: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
+	52,  // 291: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
+	4,   // 292: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
+	58,  // 293: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
+	61,  // 294: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
+	59,  // 295: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
+	1,   // 296: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
+	0,   // 297: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
+	0,   // 298: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
+	170, // 299: felix.rpc.Queues.Follow:output_type -> felix.rpc.QueueFollowResult
+	0,   // 300: felix.rpc.Queues.Extend:output_type -> felix.rpc.Empty
+	55,  // 301: felix.rpc.Queues.LockWorker:output_type -> felix.rpc.WorkerLockResponse
+	4,   // 302: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
+	1,   // 303: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
+	4,   // 304: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
+	66,  // 305: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
+	152, // 306: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
+	2,   // 307: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
+	68,  // 308: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
+	4,   // 309: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
+	69,  // 310: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
+	0,   // 311: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
+	71,  // 312: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
+	2,   // 313: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
+	163, // 314: felix.rpc.Mirrors.Status:output_type -> felix.rpc.MirrorReport
+	166, // 315: felix.rpc.Mirrors.CopyGroup:output_type -> felix.rpc.CopyResult
+	168, // 316: felix.rpc.Mirrors.CopiedGroups:output_type -> felix.rpc.CopiedGroupList
+	0,   // 317: felix.rpc.Mirrors.Applied:output_type -> felix.rpc.Empty
+	271, // [271:318] is the sub-list for method output_type
+	224, // [224:271] is the sub-list for method input_type
+	224, // [224:224] is the sub-list for extension type_name
+	224, // [224:224] is the sub-list for extension extendee
+	0,   // [0:224] is the sub-list for field type_name
 }
 
 func init() { file_internal_rpc_internal_rpcpb_rpc_proto_init() }
@@ -17136,6 +17632,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 		(*Command_FinishTierDeletion)(nil),
 		(*Command_ClaimTierStore)(nil),
 		(*Command_RecordCommits)(nil),
+		(*Command_CancelPromotion)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -17143,7 +17640,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc), len(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   222,
+			NumMessages:   228,
 			NumExtensions: 0,
 			NumServices:   16,
 		},

@@ -1,0 +1,173 @@
+package mirror
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/broker/route/leader"
+	"github.com/felixlog/felix/groups"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/metadata"
+)
+
+// maxListed limits each list of groups or topics in a trackerStatus.
+const maxListed = 100
+
+var appliedMethod = rpc.NewMethod[appliedSnapshot, rpc.Empty]("Mirrors.Applied", rpc.Control)
+
+// appliedSnapshot tells every node what may proceed now that the offsets of a snapshot are stored.
+type appliedSnapshot struct {
+	Admit  []waitingGroup
+	Starts []copiedOffset // the source's log start offsets
+}
+
+// apply stores the offsets of a snapshot that has no blocker. It describes the groups of the source that have failed.
+func (t *tracker) apply(
+	ctx context.Context, m *metadata.Mirror, snap *sourceSnapshot, topics []*metadata.Topic,
+) (problems []string) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	usable := snap.usable(topics)
+	requests := map[string]copiedGroup{}
+	for name, g := range snap.groups {
+		requests[name] = copiedGroup{Share: g.share, Offsets: snap.resolve(usable, g.offsets), Complete: snap.complete(name, usable)}
+	}
+	results, failed := t.copyGroups(ctx, m, snap, requests)
+	applied := appliedSnapshot{Starts: snap.newStarts(usable, failed)}
+	for _, w := range snap.waiting {
+		if admitted, ok := snap.admission(w, usable); ok && failed[w.Group] == nil {
+			applied.Admit = append(applied.Admit, admitted)
+		}
+	}
+	t.announce(ctx, applied)
+
+	var shown, local, onBoth []string
+	for _, name := range slices.Sorted(maps.Keys(failed)) {
+		// Any other group was read only because of its name here. That is no reason to delay a promotion.
+		if shown = append(shown, explainGroup(name, failed[name])); snap.groups[name].listed {
+			problems = append(problems, shown[len(shown)-1])
+		}
+	}
+	followed := 0
+	for _, name := range slices.Sorted(maps.Keys(results)) {
+		r := results[name]
+		if r.Followed > 0 {
+			followed++
+		}
+		if r.Kept > 0 {
+			local = append(local, name)
+		}
+		if r.HasMembers && snap.groups[name].active {
+			onBoth = append(onBoth, name)
+		}
+	}
+	t.update(func(s *trackerStatus) {
+		s.Groups, s.GroupProblems, s.OffsetsProblem, s.SnapshotMs = followed, firstListed(shown), "", snap.read.UnixMilli()
+		s.LocalGroups, s.GroupsOnBoth = firstListed(local), firstListed(onBoth)
+	})
+	return problems
+}
+
+func firstListed[T any](list []T) []T { return list[:min(len(list), maxListed)] }
+
+// admitEarly ends the waits that need not wait for a snapshot to apply: those for topics in which the group has no
+// offsets, and the overdue ones for stopped topics, which take the offsets of snap. snap may be old, and waiting is current.
+func (t *tracker) admitEarly(ctx context.Context, m *metadata.Mirror, snap *sourceSnapshot, waiting []waitingGroup) {
+	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
+	defer cancel()
+	usable := snap.usable(m.TopicsIn(t.opts.Controller.Image()))
+	overdue := map[string]map[string]*metadata.Topic{} // by group and name
+	for _, w := range waiting {
+		for name, topic := range usable {
+			if !topic.ReadOnly() && snap.groups[w.Group] != nil && slices.Contains(w.Overdue, topic.ID) {
+				if overdue[w.Group] == nil {
+					overdue[w.Group] = map[string]*metadata.Topic{}
+				}
+				overdue[w.Group][name] = topic
+			}
+		}
+	}
+	requests := map[string]copiedGroup{}
+	for name, topics := range overdue {
+		requests[name] = copiedGroup{Share: snap.groups[name].share, Offsets: snap.resolve(topics, snap.groups[name].offsets)}
+	}
+	_, failed := t.copyGroups(ctx, m, snap, requests)
+	var applied appliedSnapshot
+	for _, w := range snap.waiting { // only these began before the reading
+		if admitted, ok := snap.admission(w, overdue[w.Group]); ok && failed[w.Group] == nil {
+			applied.Admit = append(applied.Admit, admitted)
+		}
+	}
+	t.announce(ctx, applied)
+}
+
+// copyGroups sends each request to the coordinator of its group, unless the group could not be read.
+func (t *tracker) copyGroups(
+	ctx context.Context, m *metadata.Mirror, snap *sourceSnapshot, requests map[string]copiedGroup,
+) (results map[string]groups.CopyResult, failed map[string]error) {
+	results, failed = map[string]groups.CopyResult{}, map[string]error{}
+	var mu sync.Mutex
+	var calls errgroup.Group
+	calls.SetLimit(maxConcurrentCalls)
+	to := leader.Client{RPC: t.opts.RPC, Image: t.opts.Controller.Image, Timeout: proposeTimeout}
+	tenant := t.opts.tenantOf(m)
+	for name, req := range requests {
+		readErr := snap.groups[name].err
+		if readErr == nil && len(req.Offsets)+len(req.Complete) == 0 {
+			continue
+		}
+		req.Tenant, req.Incarnation, req.Group = tenant.Tenant, tenant.Incarnation, name
+		calls.Go(func() error {
+			res, err := groups.CopyResult{}, readErr
+			if err == nil {
+				res, err = leader.Call(ctx, to, copyGroupMethod, groups.ShardIDOf(req.key()), req)
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				failed[name] = err
+			} else {
+				results[name] = res
+			}
+			return nil
+		})
+	}
+	_ = calls.Wait() // the errors are in failed
+	return results, failed
+}
+
+// announce sends applied to every node. One that misses it catches up with the next snapshot.
+func (t *tracker) announce(ctx context.Context, applied appliedSnapshot) {
+	if len(applied.Admit)+len(applied.Starts) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	for range appliedMethod.Broadcast(ctx, t.opts.RPC, t.opts.Nodes(), applied) { // waits for the calls
+	}
+}
+
+func (s *Service) serveApplied(_ context.Context, _ ids.NodeID, applied appliedSnapshot) (none rpc.Empty, _ error) {
+	s.opts.Gate.release(applied.Admit)
+	b := s.opts.Broker
+	if b == nil {
+		return none, nil
+	}
+	for _, start := range applied.Starts {
+		t, p := b.Image().TopicByID(start.Shard.Topic), start.Shard.Partition
+		if t == nil || !t.Copying() || p < 0 || int(p) >= len(t.Partitions) || t.Partitions[p].Leader != b.Self() {
+			continue
+		}
+		if shard, err := b.Shard(t, p); err == nil && start.Offset > shard.Bounds().Start {
+			// The next snapshot repeats this.
+			_ = broker.MirrorWriter{Shard: shard}.AdvanceStart(min(start.Offset, shard.Bounds().LastStable))
+		}
+	}
+	return none, nil
+}

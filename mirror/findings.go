@@ -1,0 +1,210 @@
+package mirror
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/mirror/mirrortypes"
+)
+
+const (
+	// recentWrite is how long after its last write on the source a topic counts as still being written.
+	recentWrite = 3 * trackInterval
+	// maxFindingsOfKind limits the findings of one kind that do not block. Further ones are counted.
+	maxFindingsOfKind = 20
+)
+
+// CheckStop lists what a promotion or a failover of m would leave behind. It uses the last reading of the source, and never
+// contacts that. It waits at most two seconds for other nodes.
+func (s *Service) CheckStop(
+	ctx context.Context, image *metadata.Image, m *metadata.Mirror, stop mirrortypes.Stop,
+) mirrortypes.MirrorCheck {
+	status := s.opts.collect(ctx)
+	return checkStop(m, m.TopicsIn(image), status.trackers[m.Name], status.shards, stop, s.opts.Now())
+}
+
+// stopCheck collects the findings of one check.
+type stopCheck struct {
+	mirrortypes.Stop
+	mirrortypes.MirrorCheck
+	m       *metadata.Mirror
+	tracked trackerStatus
+	now     time.Time
+	omitted map[string]int // findings by kind
+}
+
+func checkStop(
+	m *metadata.Mirror, topics []*metadata.Topic, tracked trackerStatus, shards map[ids.ShardID]shardStatus,
+	stop mirrortypes.Stop, now time.Time,
+) mirrortypes.MirrorCheck {
+	c := stopCheck{Stop: stop, m: m, tracked: tracked, now: now, omitted: map[string]int{}}
+	c.MirrorCheck = mirrortypes.MirrorCheck{Topics: []string{}, Findings: []mirrortypes.MirrorFinding{}}
+	if tracked.ReadMs != 0 {
+		c.ReadAgeMillis = new(max(now.UnixMilli()-tracked.ReadMs, 0))
+	}
+	readOnly := slices.DeleteFunc(slices.Clone(topics), func(t *metadata.Topic) bool {
+		return t.InMirrorState(metadata.MirrorStopping, metadata.MirrorStopped)
+	})
+	for _, t := range readOnly {
+		if c.selects(t.FullName()) {
+			c.MirrorCheck.Topics = append(c.MirrorCheck.Topics, t.FullName())
+		}
+	}
+	repeated := len(c.MirrorCheck.Topics) == 0 && len(topics) > 0 && len(c.unknownNames(topics)) == 0
+	if repeated && (c.Failover || m.Cutover.Closed || len(c.Stop.Topics) > 0) {
+		return c.MirrorCheck // nothing will change
+	}
+	c.checkSource(topics)
+	c.checkUncopied(topics)
+	for _, t := range readOnly {
+		c.checkTopic(t, shards)
+	}
+	c.checkGroups()
+	c.checkSchemas()
+	for _, kind := range mirrortypes.FindingKinds() {
+		if n := c.omitted[kind] - maxFindingsOfKind; n > 0 {
+			c.Findings = append(c.Findings, mirrortypes.MirrorFinding{Kind: kind, Text: fmt.Sprintf("and %d more of the kind %s", n, kind)})
+		}
+	}
+	return c.MirrorCheck
+}
+
+func (c *stopCheck) selects(topic string) bool {
+	if len(c.Stop.Topics) > 0 {
+		return slices.Contains(c.Stop.Topics, topic)
+	}
+	return !slices.Contains(c.LeftOut, topic)
+}
+
+// add records a finding. A failover never blocks, because its source may be gone.
+func (c *stopCheck) add(kind, topic string, blocks bool, format string, args ...any) {
+	if blocks = blocks && !c.Failover; !blocks {
+		if c.omitted[kind]++; c.omitted[kind] > maxFindingsOfKind {
+			return
+		}
+	}
+	c.Findings = append(c.Findings,
+		mirrortypes.MirrorFinding{Kind: kind, Topic: topic, Blocks: blocks, Text: fmt.Sprintf(format, args...)})
+}
+
+// unknownNames returns the named topics that are not copies.
+func (c *stopCheck) unknownNames(topics []*metadata.Topic) []string {
+	return slices.DeleteFunc(slices.Clone(c.Stop.Topics), func(name string) bool {
+		return slices.ContainsFunc(topics, func(t *metadata.Topic) bool { return t.FullName() == name })
+	})
+}
+
+func (c *stopCheck) checkSource(topics []*metadata.Topic) {
+	switch {
+	case c.Failover:
+	case c.m.Paused:
+		c.add(mirrortypes.FindingSource, "", true, "the mirror is paused: run felixctl mirror resume %s", c.m.Name)
+	case c.tracked.Error != "":
+		c.add(mirrortypes.FindingSource, "", true, "the source cannot be read: %s", c.tracked.Error)
+	case c.tracked.ReadMs == 0:
+		c.add(mirrortypes.FindingSource, "", true, "the source has not been read yet")
+	case len(topics)+len(c.tracked.Uncopied) == 0:
+		c.add(mirrortypes.FindingSource, "", true, "the mirror selects no topic that the source has")
+	}
+}
+
+func (c *stopCheck) checkUncopied(topics []*metadata.Topic) {
+	unknown := c.unknownNames(topics)
+	for _, u := range c.tracked.Uncopied {
+		unknown = slices.DeleteFunc(unknown, func(name string) bool { return name == u.Topic })
+		c.addLeftBehind(mirrortypes.FindingNotCopied, u.Topic, "is not being copied: "+u.Reason)
+	}
+	if more := c.tracked.UncopiedCount - len(c.tracked.Uncopied); more > 0 {
+		c.add(mirrortypes.FindingNotCopied, "", len(c.Stop.Topics) == 0,
+			"%d more topics are not being copied: see felixctl mirror describe %s", more, c.m.Name)
+	}
+	for _, name := range unknown {
+		c.add(mirrortypes.FindingNotCopied, name, true, "the mirror has no topic %.300s", name)
+	}
+}
+
+// addLeftBehind records a topic whose records on the source will not be here.
+func (c *stopCheck) addLeftBehind(kind, topic, problem string) {
+	switch {
+	case c.Failover || !c.selects(topic):
+		c.add(kind, topic, false, "topic %s %s; groups may have passed input whose output it lacks", topic, problem)
+	case len(c.Stop.Topics) > 0:
+		c.add(kind, topic, true, "topic %s %s", topic, problem)
+	default:
+		c.add(kind, topic, true, "topic %[1]s %[2]s; or promote the others with --skip-topics %[1]s", topic, problem)
+	}
+}
+
+func (c *stopCheck) checkTopic(t *metadata.Topic, shards map[ids.ShardID]shardStatus) {
+	name, state := t.FullName(), describeTopic(c.m, t, shards)
+	switch failed := t.InMirrorState(metadata.MirrorFailed); {
+	case failed && slices.Contains(c.tracked.Deleted, name):
+		if c.selects(name) {
+			c.add(mirrortypes.FindingDeleted, name, false, "topic %s no longer exists on the source, and keeps its records", name)
+		}
+		return
+	case failed:
+		c.addLeftBehind(mirrortypes.FindingFailed, name, "has failed ("+t.Mirror.Failure+"): delete it to have it copied again")
+		return
+	case !c.selects(name):
+		return
+	}
+	if state.MissedOffsets > 0 {
+		c.add(mirrortypes.FindingLag, name, false, "the source deleted %d offsets of %s before they were copied",
+			state.MissedOffsets, name)
+	}
+	behind := time.Duration(state.LagMillis) * time.Millisecond
+	switch lag := state.LagRecords; {
+	case lag == nil && c.Failover:
+		c.add(mirrortypes.FindingLag, name, false, "the lag of %s is unknown", name)
+	case lag != nil && (*lag > 0 || c.Failover && behind > 0):
+		c.add(mirrortypes.FindingLag, name, false, "the last known lag of %s is %d offsets and %v", name, *lag, behind.Round(time.Second))
+	}
+	if i := slices.IndexFunc(c.tracked.Written, func(w writtenTopic) bool { return w.Topic == name }); i >= 0 {
+		ago := c.now.Sub(time.UnixMilli(c.tracked.Written[i].AtMs)).Round(time.Second)
+		c.add(mirrortypes.FindingWritten, name, false, "topic %s was still being written on the source %v ago", name, max(ago, 0))
+	}
+	for p := range int32(len(t.Partitions)) {
+		if s := shards[t.Shard(p)]; s.LastStable < s.End {
+			c.add(mirrortypes.FindingTransaction, name, false, "%v has an open transaction at offset %d",
+				topicPartition{name, p}, s.LastStable)
+		}
+	}
+}
+
+func (c *stopCheck) checkGroups() {
+	for _, problem := range c.tracked.GroupProblems {
+		c.add(mirrortypes.FindingOffsets, "", false, "offsets are not being copied: %s", problem)
+	}
+	for _, group := range c.tracked.GroupsOnBoth {
+		c.add(mirrortypes.FindingGroup, "", false, "group %.200q has members on both clusters", group)
+	}
+	for _, group := range c.tracked.LocalGroups {
+		c.add(mirrortypes.FindingGroup, "", false, "group %.200q keeps the offsets that it has committed here", group)
+	}
+	switch {
+	case c.Failover && c.tracked.SnapshotMs == 0:
+		c.add(mirrortypes.FindingOffsets, "", false, "the offsets of groups have an unknown age, and may never have been copied")
+	case c.Failover:
+		c.add(mirrortypes.FindingOffsets, "", false, "the offsets of groups are %v old, so consumers repeat what they have read since",
+			max(c.now.Sub(time.UnixMilli(c.tracked.SnapshotMs)), 0).Round(time.Second))
+	case c.tracked.SnapshotMs != 0 && c.tracked.Groups+len(c.tracked.LocalGroups) == 0:
+		c.add(mirrortypes.FindingOffsets, "", false,
+			"no group's offsets are copied: if the source has groups, its user needs the permission Describe on them")
+	}
+}
+
+func (c *stopCheck) checkSchemas() {
+	if c.m.Registry.URL == "" {
+		return
+	}
+	if problem := c.tracked.SchemasProblem; problem != "" {
+		c.add(mirrortypes.FindingSchemas, "", false, "schemas may be missing, because they cannot be copied: %s", problem)
+	} else if c.Failover {
+		c.add(mirrortypes.FindingSchemas, "", false, "schemas that were registered in the last %v may be missing", schemaInterval)
+	}
+}
