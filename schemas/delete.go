@@ -3,11 +3,11 @@ package schemas
 const usePermanent = "Set permanent=true to delete permanently"
 
 func deleteSubject(c *call) (any, error) {
-	list, err := c.findSubject(true)
+	list := c.storedVersions(subjectKey(c.subject))
 	live, permanent := c.versions(subjectKey(c.subject), false), c.flag("permanent")
 	switch {
-	case err != nil:
-		return nil, err
+	case len(list) == 0:
+		return nil, errNoSubject(c.subject)
 	case permanent && len(live) > 0:
 		return nil, newError(codeSubjectNotDeleted, "Subject '%s' was not deleted first before being permanently deleted",
 			c.subject)
@@ -70,7 +70,7 @@ func (c *call) deleteVersions(list []version, permanent bool) error {
 			c.delete(schemaKey(v.ID))
 		}
 	}
-	if permanent && len(list) == len(c.versions(subjectKey(c.subject), true)) {
+	if permanent && len(list) == len(c.storedVersions(subjectKey(c.subject))) {
 		c.unset(&levelSetting, &normalizeSetting, &modeSetting)
 	}
 	return nil

@@ -10,7 +10,8 @@
 //
 //   - Requests are linearizable, and the records of one request are committed together.
 //   - A generated ID is above every ID that the tenant has ever had, until an import takes the highest one.
-//   - A schema is stored exactly as long as a version has its ID, even a soft-deleted one.
+//   - A schema is stored exactly as long as a version has its ID, even a soft-deleted or archived one.
+//   - The text of an ID never changes, nor does the schema that one of its references resolves to.
 //   - Every reference of a stored schema names a stored version, unless it was already missing when the schema was
 //     imported. References between versions form no cycles.
 //   - Protobuf texts in which a message has different indexes never share an ID, from metadata version 2.

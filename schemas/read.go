@@ -29,11 +29,21 @@ type versionInfo struct {
 	References []reference `json:"references,omitempty"`
 	Schema     string      `json:"schema"`
 	Deleted    bool        `json:"deleted,omitempty"`
-	Warning    string      `json:"warning,omitempty"` // not part of Confluent's API
+
+	// The other fields are not part of Confluent's API.
+	Warning            string      `json:"warning,omitempty"`
+	Archived           bool        `json:"archived,omitempty"`
+	OriginalReferences []reference `json:"originalReferences,omitempty"`
+	// Own means that the client has stored the version. It is reported only with the parameter archived.
+	Own bool `json:"own,omitempty"`
 }
 
 func (c *call) newVersionInfo(v version, s *schema) versionInfo {
-	info := versionInfo{v.name(), v.ID, s.guid(), s.Type, s.References, s.Text, v.Deleted, ""}
+	info := versionInfo{
+		subjectVersion: v.name(), ID: v.ID, GUID: s.guid(), Type: s.Type, References: s.References, Schema: s.Text,
+		Deleted: v.Deleted, Archived: v.Archived, OriginalReferences: s.OriginalReferences,
+		Own: c.flag("archived") && v.User == c.client.Owner().User,
+	}
 	if s.ParseError != "" {
 		info.Warning = "Felix cannot parse this schema: " + c.explain(s, s.ParseError)
 	}
@@ -150,7 +160,15 @@ func (c *call) allVersions(withDeleted bool) ([]version, error) {
 		return nil, err
 	}
 	prefix := strings.TrimPrefix(c.query.Get("subjectPrefix"), allContexts)
-	return c.readable(c.versions(key(kindVersion)+key(prefix), withDeleted)), nil
+	return c.readable(c.listedVersions(key(kindVersion)+key(prefix), withDeleted)), nil
+}
+
+// listedVersions is like versions, but counts archived versions as soft-deleted if the request asks for them.
+func (c *call) listedVersions(prefix key, withDeleted bool) []version {
+	if withDeleted && c.flag("archived") {
+		return c.storedVersions(prefix)
+	}
+	return c.versions(prefix, withDeleted)
 }
 
 func listSubjects(c *call) (any, error) {
@@ -185,7 +203,7 @@ func listSchemas(c *call) (any, error) {
 
 // findSubject returns the versions of the request's subject, or an error if there are none.
 func (c *call) findSubject(withDeleted bool) ([]version, error) {
-	list := c.versions(subjectKey(c.subject), withDeleted)
+	list := c.listedVersions(subjectKey(c.subject), withDeleted)
 	if len(list) == 0 {
 		return nil, errNoSubject(c.subject)
 	}
@@ -207,6 +225,11 @@ func (c *call) findVersion(withDeleted bool) (version, error) {
 	n, err := strconv.ParseInt(c.version, 10, 32)
 	if !c.wantsLatest() && (err != nil || n < 1) {
 		return version{}, newError(codeBadVersion, `version %.32q is neither a positive number nor "latest"`, c.version)
+	}
+	// Not every client asks for soft-deleted versions when it resolves a reference.
+	k := versionKey(c.subject, int32(n))
+	if v := c.get(k); v != nil && v.Archived {
+		return version{k, v}, nil
 	}
 	list, err := c.findSubject(withDeleted)
 	if err != nil {

@@ -67,6 +67,8 @@ type value struct {
 	ID      int32   `json:"id,omitempty"`
 	Deleted bool    `json:"deleted,omitempty"`
 	Setting string  `json:"setting,omitempty"`
+	// Archived implies Deleted, and requires metadata version 2.
+	Archived bool `json:"archived,omitempty"`
 }
 
 // decodeRecord parses a record of the log. The value is nil for a tombstone.
@@ -108,6 +110,16 @@ type schema struct {
 	Verbatim bool `json:"verbatim,omitempty"`
 	// ParseError says why an imported schema could not be parsed. Its digests are then those of its text.
 	ParseError string `json:"parse_error,omitempty"`
+	// OriginalReferences is set if References has been redirected to archived versions. It requires metadata version 2.
+	OriginalReferences []reference `json:"original_references,omitempty"`
+}
+
+// registeredReferences returns the references with which the schema got its ID.
+func (s *schema) registeredReferences() []reference {
+	if len(s.OriginalReferences) > 0 {
+		return s.OriginalReferences
+	}
+	return s.References
 }
 
 // hasVersion1Digests reports whether the digests are not those that the schema would get today.
@@ -148,9 +160,11 @@ func digest(t format.Type, text string, refs []reference) []byte {
 }
 
 // guid returns the identifier that a record can carry in a header. Schemas of different types can share it.
-func (s *schema) guid() string {
-	b := []byte(s.Text)
-	for _, r := range s.References {
+func (s *schema) guid() string { return guidOf(s.Text, s.registeredReferences()) }
+
+func guidOf(text string, refs []reference) string {
+	b := []byte(text)
+	for _, r := range refs {
 		b = binary.BigEndian.AppendUint32(append(b, r.Name+r.Subject...), uint32(r.Version))
 	}
 	sum := md5.Sum(b) //nolint:gosec // see the import

@@ -18,9 +18,13 @@ const (
 )
 
 func lookUp(c *call) (any, error) {
-	list, err := c.findSubject(c.flag("deleted"))
-	if err != nil {
-		return nil, err
+	list := c.versions(subjectKey(c.subject), c.flag("deleted"))
+	if c.flag("deleted") {
+		// Kafka Connect looks up the version of each schema that it reads. The last match wins, so these come first.
+		list = append(c.selectVersions(subjectKey(c.subject), func(v *value) bool { return v.Archived }), list...)
+	}
+	if len(list) == 0 {
+		return nil, errNoSubject(c.subject)
 	}
 	s, err := c.readSubmission(format.ParseLenient, false)
 	if err != nil {
@@ -76,22 +80,33 @@ func register(c *call) (any, error) {
 	return c.addVersion(s)
 }
 
-// importVersion stores s under the ID that it has chosen. equal is the result of findEqual.
-func (c *call) importVersion(s *submission, equal []int32) (any, error) {
+// checkImportedID checks that s can be stored under the ID that it has chosen. equal is the result of findEqual.
+func (c *call) checkImportedID(s *submission, equal []int32) error {
 	switch {
 	case s.id <= 0:
-		return nil, newError(codeNotPermitted, "subject %q is in IMPORT mode, which requires an id", c.subject)
+		return newError(codeNotPermitted, "subject %q is in IMPORT mode, which requires an id", c.subject)
 	case s.parseErr != nil && !format.IsStorable(s.Type, s.Text):
-		return nil, s.parseErr
+		return s.parseErr
+	case c.get(schemaKey(s.id)) != nil && !slices.Contains(equal, s.id):
+		return newError(codeNotPermitted, "ID %d belongs to another schema", s.id)
+	}
+	return nil
+}
+
+func (c *call) errVersionTaken(number, id int32) error {
+	return newError(codeNotPermitted, "version %d of subject %q has ID %d", number, c.subject, id)
+}
+
+// importVersion stores s under the ID that it has chosen. equal is the result of findEqual.
+func (c *call) importVersion(s *submission, equal []int32) (any, error) {
+	if err := c.checkImportedID(s, equal); err != nil {
+		return nil, err
 	}
 	stored := c.get(schemaKey(s.id))
-	if stored != nil && !slices.Contains(equal, s.id) {
-		return nil, newError(codeNotPermitted, "ID %d belongs to another schema", s.id)
-	}
 	for _, v := range c.versions(subjectKey(c.subject), s.version > 0) {
 		switch {
 		case v.number() == s.version && v.ID != s.id:
-			return nil, newError(codeNotPermitted, "version %d of subject %q has ID %d", s.version, c.subject, v.ID)
+			return nil, c.errVersionTaken(s.version, v.ID)
 		case stored != nil && v.ID == s.id && (s.version <= 0 || v.number() == s.version):
 			// An interrupted import can be repeated, and a soft-deleted version is restored.
 			if v.Deleted {
@@ -110,13 +125,16 @@ func (c *call) addVersion(s *submission) (any, error) {
 	if len(all) > 0 {
 		last = all[len(all)-1].number()
 	}
-	if len(all) >= maxVersions || last == math.MaxInt32 {
+	if len(c.storedVersions(subjectKey(c.subject))) >= maxVersions || last == math.MaxInt32 {
 		return nil, newError(codeTooLarge, "subject %q can have no more versions: delete some permanently", c.subject)
 	}
 	if s.version <= 0 {
 		s.version = last + 1
 	}
-	v := version{versionKey(c.subject, s.version), &value{ID: s.id}}
+	v := version{versionKey(c.subject, s.version), &value{ID: s.id, Deleted: s.archived, Archived: s.archived}}
+	if existing := c.get(v.key); existing != nil && existing.ID != s.id {
+		return nil, c.errVersionTaken(s.version, existing.ID)
+	}
 	// An imported schema can refer to a version that is still missing. If the references of that version are incomplete
 	// too, they may lead back to it, and the versions in such a cycle could never be deleted.
 	if s.parseErr != nil && len(s.References) > 0 && c.has(byReference(v.key)) {

@@ -4,6 +4,7 @@ import (
 	"iter"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"strings"
 
 	"github.com/tidwall/btree"
@@ -46,6 +47,9 @@ func searchTerms(k key, v *value) (terms []key) {
 		if v.Schema.hasVersion1Digests() {
 			terms = append(terms, withVersion1Digests)
 		}
+		if len(v.Schema.OriginalReferences) > 0 { // a client may look up the schema as it has fetched it
+			terms = append(terms, byGUID(guidOf(v.Schema.Text, v.Schema.References)))
+		}
 		for _, ref := range v.Schema.References {
 			terms = append(terms, byReference(versionKey(ref.Subject, ref.Version)))
 		}
@@ -64,7 +68,7 @@ func memoryOf(k key, v *value) int64 {
 	n := overhead + 2*len(k)
 	if s := v.Schema; s != nil {
 		n += 2*overhead + len(s.Text) + len(s.ParseError)
-		for _, ref := range s.References {
+		for _, ref := range slices.Concat(s.References, s.OriginalReferences) {
 			n += overhead + len(ref.Name) + 2*len(ref.Subject)
 		}
 	}
@@ -124,11 +128,20 @@ type version struct {
 	*value
 }
 
-// versions returns the versions whose keys have a prefix, ordered by subject and number.
-func (r *registry) versions(prefix key, withDeleted bool) (list []version) {
+// versions returns the versions whose keys have a prefix, ordered by subject and number. It omits archived ones.
+func (r *registry) versions(prefix key, withDeleted bool) []version {
+	return r.selectVersions(prefix, func(v *value) bool { return !v.Archived && (withDeleted || !v.Deleted) })
+}
+
+// storedVersions is like versions, but includes the soft-deleted and the archived ones.
+func (r *registry) storedVersions(prefix key) []version {
+	return r.selectVersions(prefix, func(*value) bool { return true })
+}
+
+func (r *registry) selectVersions(prefix key, selects func(*value) bool) (list []version) {
 	r.records.Ascend(prefix, func(k key, e entry) bool {
 		match := strings.HasPrefix(string(k), string(prefix))
-		if match && (withDeleted || !e.Deleted) {
+		if match && selects(e.value) {
 			list = append(list, version{k, e.value})
 		}
 		return match

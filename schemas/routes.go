@@ -53,6 +53,8 @@ var endpoints = []endpoint{
 	{"GET", "subjects/{subject}/versions/{version}/referencedby", read, listReferrers},
 	{"POST", "subjects/{subject}", readOrWrite, lookUp},
 	{"POST", "subjects/{subject}/versions", write, register},
+	{"POST", "subjects/{subject}/archive", write, importArchived},
+	{"POST", "subjects/{subject}/versions/{version}/archive", manage, archiveVersion},
 	{"POST", "compatibility/subjects/{subject}/versions", readOrWrite, checkCompatibility},
 	{"POST", "compatibility/subjects/{subject}/versions/{version}", readOrWrite, checkCompatibility},
 	{"DELETE", "subjects/{subject}", manage, deleteSubject},

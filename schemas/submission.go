@@ -27,6 +27,7 @@ type submission struct {
 	// id and version are positive if the request chooses them.
 	id, version int32
 	importing   bool
+	archived    bool
 	normalize   bool
 
 	submitted string          // the text in the request
@@ -55,6 +56,11 @@ func (c *call) readSubmission(parse parser, importing bool) (*submission, error)
 		}
 		if v := c.get(versionKey(ref.Subject, ref.Version)); v != nil && v.Deleted && !importing && !c.flag("deleted") {
 			return nil, errNoReference(*ref)
+		}
+	}
+	if importing && len(body.OriginalReferences) > 0 {
+		if err := c.setOriginalReferences(s, body.OriginalReferences); err != nil {
+			return nil, err
 		}
 	}
 	// An error message can quote any schema that the parser sees, so indirect references require the permission too.
@@ -143,7 +149,7 @@ func (c *call) findEqual(s *submission) []int32 {
 		}
 	}
 	// The same text is the same schema, even if it was stored by a release that parses it differently or not at all.
-	for k := range c.search(byGUID(s.guid())) {
+	for k := range c.search(byGUID(guidOf(s.Text, s.References))) {
 		stored := c.get(k).Schema
 		if stored.Type == s.Type && stored.Text == s.Text && slices.Equal(stored.References, s.References) {
 			equal = append(equal, k.number())

@@ -198,6 +198,20 @@ func TestBackupUnderLoadHasTheSchemaOfEveryRecord(t *testing.T) {
 	}
 }
 
+func TestBackupHasArchivedSchemas(t *testing.T) {
+	f := newBackupFixture(t)
+	registry := registryClient{t: t, addr: f.node.Addrs().SchemaRegistry}
+	registry.call(http.MethodPut, "/mode", `{"mode":"IMPORT"}`)
+	registry.call(http.MethodPost, "/subjects/s/archive", `{"id":7,"schema":"\"int\""}`)
+	f.backUp()
+	dir := filepath.Join(t.TempDir(), "data")
+	f.restore(dir, 0, "Restored ")
+	registry.addr = servertest.Start(t, servertest.WithDataDir(dir)).Addrs().SchemaRegistry
+	if got := registry.get(7); got.Schema != `"int"` {
+		t.Errorf("got %+v", got)
+	}
+}
+
 func TestDevelopmentNodeStartsIfTheRegistryPortIsTaken(t *testing.T) {
 	core, logs := observer.New(zap.WarnLevel)
 	s := servertest.Start(t, servertest.WithLogger(zap.New(core)),
