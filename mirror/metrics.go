@@ -28,6 +28,12 @@ var (
 		"Promoted topics that have grown on the source. Only the controllers' leader reports it.", mirrorLabel, nil)
 	stalledGroups = prometheus.NewDesc("felix_mirror_stalled_groups",
 		"Groups that have waited on this node for more than 15 seconds for their offsets to be copied.", mirrorLabel, nil)
+	schemaConflicts = prometheus.NewDesc("felix_mirror_schema_conflicts",
+		"Subjects of the source's schema registry that cannot be copied completely, up to 100. Only the controllers' "+
+			"leader reports it.", mirrorLabel, nil)
+	schemasFailing = prometheus.NewDesc("felix_mirror_schemas_failing",
+		"1 if the latest copy of the source's schema registry failed as a whole. Only the controllers' leader "+
+			"reports it.", mirrorLabel, nil)
 )
 
 type metrics struct {
@@ -59,6 +65,7 @@ func (m *metrics) remove(mirror string) {
 func (m *metrics) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		lagRecords, lagSeconds, topicCount, missedOffsets, offsetsAge, writtenLater, stalledGroups,
+		schemaConflicts, schemasFailing,
 	} {
 		ch <- d
 	}
@@ -88,6 +95,7 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 		}
 		if r := tasks[mirror.Name]; r != nil {
 			r.tracker.collectMetrics(mirror, gauge)
+			r.tracker.collectSchemaMetrics(gauge)
 		}
 		gauge(stalledGroups, float64(len(m.service.stalledGroups(mirror))))
 		gauge(lagRecords, float64(records))
@@ -97,6 +105,19 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 			gauge(topicCount, float64(states[state]), state)
 		}
 	}
+}
+
+func (t *tracker) collectSchemaMetrics(gauge func(*prometheus.Desc, float64, ...string)) {
+	status, leading := t.report()
+	if !leading {
+		return
+	}
+	failing := 0.0
+	if status.SchemasProblem != "" {
+		failing = 1
+	}
+	gauge(schemasFailing, failing)
+	gauge(schemaConflicts, float64(len(status.SchemaConflicts)))
 }
 
 func (t *tracker) collectMetrics(m *metadata.Mirror, gauge func(*prometheus.Desc, float64, ...string)) {

@@ -8,10 +8,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/url"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/sr"
@@ -27,8 +29,8 @@ const (
 	schemaInterval = 30 * time.Second
 	// importTimeout limits one copy of a registry, which takes a request for each version.
 	importTimeout = 10 * time.Minute
-	// skippedSchemaIDs is the number of IDs that a failover leaves to the schemas that only the source has.
-	skippedSchemaIDs = 10_000
+	// maxSchemaConflicts limits trackerStatus.SchemaConflicts.
+	maxSchemaConflicts = 100
 )
 
 // newSourceRegistry returns a client for the registry of m's source, and a function that closes its connections.
@@ -42,7 +44,14 @@ func newSourceRegistry(dialer network.Dialer, m *metadata.Mirror) (_ *sr.Client,
 	if err != nil {
 		return nil, nil, err
 	}
-	transport := &http.Transport{DialContext: dialer.DialContext, TLSClientConfig: conf, TLSHandshakeTimeout: connectTimeout}
+	dial := func(ctx context.Context, protocol, addr string) (net.Conn, error) {
+		conn, err := dialer.DialContext(ctx, protocol, addr)
+		if err != nil {
+			return nil, err
+		}
+		return &writeFirstConn{Conn: conn, written: make(chan struct{})}, nil
+	}
+	transport := &http.Transport{DialContext: dial, TLSClientConfig: conf, TLSHandshakeTimeout: connectTimeout}
 	opts := []sr.ClientOpt{sr.URLs(m.Registry.URL), sr.UserAgent("felix-mirror"), sr.HTTPClient(&http.Client{
 		Transport: limitedTransport{transport}, Timeout: requestTimeout,
 		// A redirect could pass the credential to another server.
@@ -67,6 +76,31 @@ func registryTLS(s *metadata.MirrorSource) (*tls.Config, error) {
 		conf.RootCAs = system
 	}
 	return conf, nil
+}
+
+// writeFirstConn delays reading until the first write. Package net/http logs any bytes that arrive before its request,
+// such as the greeting of a server with another protocol.
+type writeFirstConn struct {
+	net.Conn
+	once    sync.Once
+	written chan struct{}
+}
+
+func (c *writeFirstConn) allowReads() { c.once.Do(func() { close(c.written) }) }
+
+func (c *writeFirstConn) Read(b []byte) (int, error) {
+	<-c.written
+	return c.Conn.Read(b)
+}
+
+func (c *writeFirstConn) Write(b []byte) (int, error) {
+	c.allowReads()
+	return c.Conn.Write(b)
+}
+
+func (c *writeFirstConn) Close() error {
+	defer c.allowReads()
+	return c.Conn.Close()
 }
 
 // limitedTransport limits the size of each response.
@@ -113,14 +147,15 @@ func (s *Service) checkRegistry(ctx context.Context, m *metadata.Mirror) error {
 	}
 	defer closeIdle()
 	if _, err := source.Subjects(ctx); err != nil {
-		return fmt.Errorf("cannot read the schema registry: check its URL, user and password: %s", summarize(err))
+		return fmt.Errorf("cannot read the schema registry: check its URL, user and password: %s",
+			summarize(importer.Describe(err)))
 	}
 	return nil
 }
 
-// summarize shortens an error that may quote a response.
-func summarize(err error) string {
-	return fmt.Sprintf("%.500s", strings.Join(strings.Fields(strings.ToValidUTF8(err.Error(), "")), " "))
+// summarize shortens a text that may quote a subject or a registry's error message.
+func summarize(text string) string {
+	return fmt.Sprintf("%.500s", strings.Join(strings.Fields(strings.ToValidUTF8(text, "")), " "))
 }
 
 // runSchemas makes the tenant's registry follow the source's until the last topic has stopped.
@@ -131,10 +166,13 @@ func (t *tracker) runSchemas(ctx context.Context, m *metadata.Mirror) {
 		switch {
 		case m.Registry.URL == "" || m.Cutover.Stops > 0 && !readOnly:
 			t.schemasMu.Lock()
-			err := t.opts.endImportMode(ctx, m)
+			err := t.opts.endImportMode(ctx, m, len(t.current().SchemaConflicts) > 0)
 			t.schemasMu.Unlock()
 			if err == nil {
 				err = t.opts.propose(ctx, metadata.EndSchemaImport{Name: m.Name, Observed: m.Cutover})
+			}
+			if err == nil {
+				t.setSchemaConflicts(nil) // the registry no longer follows the source
 			}
 			t.setSchemasProblem(ctx, err)
 		case !m.Paused && !m.Cutover.FailedOver && time.Since(copied) >= schemaInterval:
@@ -145,7 +183,8 @@ func (t *tracker) runSchemas(ctx context.Context, m *metadata.Mirror) {
 }
 
 // copySchemas copies the schemas that the tenant's registry lacks, and leaves it in IMPORT mode. A new local schema
-// could otherwise take the ID of the source's next one.
+// could otherwise take the ID of the source's next one. It returns an error only if the copy fails as a whole. The
+// problems of single subjects are in trackerStatus.SchemaConflicts.
 func (t *tracker) copySchemas(ctx context.Context, m *metadata.Mirror) (err error) {
 	t.schemasMu.Lock()
 	defer t.schemasMu.Unlock()
@@ -161,15 +200,29 @@ func (t *tracker) copySchemas(ctx context.Context, m *metadata.Mirror) (err erro
 	}
 	limited, cancel := context.WithTimeout(ctx, importTimeout)
 	defer cancel()
-	run := importer.Import{Source: source, Target: target, Progress: func(string) {}}
+	run := importer.Import{Source: source, Target: target, Progress: func(string) {}, Partial: true, Follow: true}
 	if err := run.Run(limited); err != nil {
-		return errors.New(summarize(err))
+		return errors.New(summarize(importer.Describe(err)))
 	}
 	if run.Imported > 0 {
 		t.logger.Info("copied schemas", zap.Int("versions", run.Imported), zap.Strings("warnings", run.Warnings))
 	}
 	t.update(func(s *trackerStatus) { s.Schemas = run.Versions })
+	t.setSchemaConflicts(run.Problems())
 	return nil
+}
+
+func (t *tracker) setSchemaConflicts(problems []string) {
+	var conflicts []string
+	known := t.current().SchemaConflicts
+	for _, problem := range problems[:min(len(problems), maxSchemaConflicts)] {
+		conflict := summarize(problem)
+		if !slices.Contains(known, conflict) {
+			t.logger.Warn("cannot copy a schema subject; will retry", zap.String("problem", conflict))
+		}
+		conflicts = append(conflicts, conflict)
+	}
+	t.update(func(s *trackerStatus) { s.SchemaConflicts = conflicts })
 }
 
 func (t *tracker) setSchemasProblem(ctx context.Context, err error) {
@@ -193,10 +246,11 @@ func (s *Service) EndImportMode(ctx context.Context, m *metadata.Mirror) error {
 			return err
 		}
 	}
-	return s.opts.endImportMode(ctx, m)
+	return s.opts.endImportMode(ctx, m, false)
 }
 
-func (o *Options) endImportMode(ctx context.Context, m *metadata.Mirror) error {
+// endImportMode makes the registry writable. incomplete means that some of the source's subjects were not copied.
+func (o *Options) endImportMode(ctx context.Context, m *metadata.Mirror, incomplete bool) error {
 	for other := range o.Controller.Image().Mirrors() {
 		if other.Name != m.Name && other.Tenant == m.Tenant && other.Cutover.Importing && other.Registry.URL != "" &&
 			slices.ContainsFunc(other.TopicsIn(o.Controller.Image()), (*metadata.Topic).ReadOnly) {
@@ -212,8 +266,9 @@ func (o *Options) endImportMode(ctx context.Context, m *metadata.Mirror) error {
 		return err
 	}
 	// Copied records may refer to schemas that were not copied. With those IDs, new schemas would decode them wrongly.
-	if slices.ContainsFunc(m.TopicsIn(o.Controller.Image()), func(t *metadata.Topic) bool { return t.Mirror.FailedOver }) {
-		if err := importer.SkipIDs(ctx, target, skippedSchemaIDs); err != nil {
+	failedOver := func(t *metadata.Topic) bool { return t.Mirror.FailedOver }
+	if incomplete || slices.ContainsFunc(m.TopicsIn(o.Controller.Image()), failedOver) {
+		if err := importer.SkipIDs(ctx, target); err != nil {
 			return err
 		}
 	}

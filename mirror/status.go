@@ -147,7 +147,7 @@ func (s *Service) Describe(ctx context.Context, image *metadata.Image, mirrors .
 		if m.Registry.URL != "" || m.Cutover.Importing {
 			out.Schemas = &mirrortypes.MirrorSchemas{
 				URL: m.Registry.URL, User: m.Registry.User, Importing: m.Cutover.Importing,
-				Versions: tracked.Schemas, Error: tracked.SchemasProblem,
+				Versions: tracked.Schemas, Error: tracked.SchemasProblem, Conflicts: tracked.SchemaConflicts,
 			}
 		}
 		for _, t := range m.TopicsIn(image) {
@@ -291,6 +291,9 @@ func (r *running) problems(image *metadata.Image, m *metadata.Mirror) (problems 
 		}
 		if status.SchemasProblem != "" {
 			problems = append(problems, "the schemas cannot be copied")
+		}
+		if n := len(status.SchemaConflicts); n > 0 {
+			problems = append(problems, fmt.Sprintf("schema subjects that cannot be copied: %d", n))
 		}
 		if len(status.GroupProblems) > 0 {
 			problems = append(problems, "the offsets of some groups cannot be copied")

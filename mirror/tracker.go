@@ -57,7 +57,9 @@ type trackerStatus struct {
 	Promotion      string   // what the promotion waits for
 	WrittenLater   []string // promoted topics that have grown on the source
 	Schemas        int      // versions in the source's registry
-	SchemasProblem string
+	SchemasProblem string   // why the copy fails as a whole
+	// SchemaConflicts has one entry for each subject that the latest complete copy left different from the source's.
+	SchemaConflicts []string
 }
 
 // round is the state that one round of a tracker passes to the next.

@@ -16,7 +16,9 @@ func TestMirrorsPageShowsProgressAndProblems(t *testing.T) {
 				Groups: 2, AgeMillis: new(int64(3000)), DelayedBy: "audit has failed",
 				Errors: []string{"group billing is denied"}, Waiting: []string{"shipping", "search"},
 			},
-			Schemas:   &apitypes.MirrorSchemas{URL: "http://registry", Importing: true, Versions: 7},
+			Schemas: &apitypes.MirrorSchemas{
+				URL: "http://registry", Importing: true, Versions: 7, Conflicts: []string{"version 1 of <s> has ID 8"},
+			},
 			Promotion: &apitypes.MirrorPromotion{WaitingFor: "waiting for an open transaction"},
 			Topics: []apitypes.MirroredTopic{
 				{Topic: "orders", State: apitypes.Mirroring, LagRecords: new(int64(1234)), LagMillis: 90_000},
@@ -34,6 +36,7 @@ func TestMirrorsPageShowsProgressAndProblems(t *testing.T) {
 		"a:9092, b:9092", "cannot connect to &lt;a&gt;", "2 groups, copied 3s ago; delayed because audit has failed",
 		"group billing is denied", "shipping, search", "7 versions from http://registry", "waiting for an open transaction",
 		"1,234", "1m 30s", " 0%", "4,321", `bad">failed`, "the source was truncated", "failed over", "no longer copied",
+		"version 1 of &lt;s&gt; has ID 8",
 	} {
 		if !strings.Contains(html, want) {
 			t.Errorf("the page does not contain %q", want)

@@ -136,6 +136,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Mirror {{ $labels.mirror }} neither copies group offsets nor deletes records. Run felixctl mirror describe."
+      - alert: FelixMirrorSchemasFailing
+        expr: felix_mirror_schemas_failing > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} copies no schemas. Run felixctl mirror describe."
+      - alert: FelixMirrorSchemaConflict
+        expr: felix_mirror_schema_conflicts > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} cannot copy some schema subjects. Run felixctl mirror describe."
       - alert: FelixTierStoreUnusable
         expr: felix_tier_store_unusable > 0
         for: 5m

@@ -197,6 +197,22 @@ tests:
         exp_samples: [{labels: '{alertname="FelixMirrorOffsetsOutdated",cluster="bad"}', value: 1}]
   - interval: 1m
     input_series:
+      - {series: 'felix_mirror_schemas_failing{job="felix",cluster="good"}', values: '0x28 1x1 0x30'}
+      - {series: 'felix_mirror_schemas_failing{job="felix",cluster="bad"}', values: '1x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixMirrorSchemasFailing",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_mirror_schema_conflicts{job="felix",cluster="good"}', values: '0x28 1x1 0x30'}
+      - {series: 'felix_mirror_schema_conflicts{job="felix",cluster="bad"}', values: '1x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixMirrorSchemaConflict",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
       - {series: 'felix_tier_store_unusable{job="felix",cluster="good"}', values: '0x60'}
       - {series: 'felix_tier_store_unusable{job="felix",cluster="bad"}', values: '1x60'}
     promql_expr_test:

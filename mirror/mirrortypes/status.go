@@ -69,7 +69,9 @@ type MirrorSchemas struct {
 	User      string `json:"user,omitzero"`
 	Importing bool   `json:"importing"` // the registry here follows the source's, and rejects new schemas
 	Versions  int    `json:"versions"`
-	Error     string `json:"error,omitzero"`
+	Error     string `json:"error,omitzero"` // why no schema can be copied
+	// Conflicts describes up to 100 subjects that could not be copied completely. The other subjects are copied.
+	Conflicts []string `json:"conflicts,omitzero"`
 }
 
 // MirrorPromotion is a promotion that has not finished.

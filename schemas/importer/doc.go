@@ -1,3 +1,9 @@
 // Package importer copies one schema registry into another through their REST APIs, with the same IDs. Both felixctl
-// and mirrors use it.
+// and mirrors use it. The target must be Felix.
+//
+// # Invariants
+//
+//   - An ID that the target serves stays readable, with the same text and the same referenced schemas.
+//   - A version is soft-deleted or archived only after a response about that version. A list may be incomplete.
+//   - An import of an unchanged source writes nothing.
 package importer

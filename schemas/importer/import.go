@@ -5,73 +5,60 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"net/http"
 	"slices"
-	"strings"
 
 	"github.com/twmb/franz-go/pkg/sr"
 )
 
-// maxListedProblems limits the length of the error that rejects an import.
-const maxListedProblems = 20
+// skippedIDs is the number of IDs that SkipIDs leaves to the schemas that only the source has.
+const skippedIDs = 10_000
 
-// RejectedError means that an import has changed nothing, because of a conflict or an unsupported feature.
-type RejectedError struct{ text string }
-
-// Error implements error.
-func (e *RejectedError) Error() string { return e.text }
-
-func rejectf(format string, args ...any) error { return &RejectedError{fmt.Sprintf(format, args...)} }
-
-// StepError is the error of a request, with the step that sent it, such as "read the source".
-type StepError struct {
-	Step string
-	Err  error
-}
-
-// Error implements error.
-func (e *StepError) Error() string { return e.Step + ": " + e.Err.Error() }
-
-// Unwrap returns the error of the request.
-func (e *StepError) Unwrap() error { return e.Err }
-
-// Import is one copy of a registry. The caller sets the first three fields. It is not safe for concurrent use.
+// Import is one copy of a registry. The caller sets the first five fields. It is not safe for concurrent use.
 type Import struct {
 	Source, Target *sr.Client
 	Progress       func(text string)
+	// Partial copies all that can be copied, and reports the rest in Problems. Without it, a problem is an error.
+	Partial bool
+	// Follow archives the versions that earlier imports by the same client have stored and that the source has deleted
+	// permanently. A subject that is created again on the source thereby gets its new versions.
+	Follow bool
 
 	InImportMode       bool // the target may be in IMPORT mode
 	Subjects, Versions int  // of the source
-	Imported           int  // versions that the target lacked
+	Imported, Present  int  // versions that the target lacked, and that it had
 	Warnings           []string
 
 	source, target *snapshot
+	problems       problems
+	// diverged holds the subjects in which a version of the target keeps a number that the source uses for another ID.
+	// Their versions and settings do not change, and the source's versions are archived in them.
+	diverged map[string]bool
+	// compared caches the results of equivalent, by the IDs in the source and the target.
+	compared map[[2]int]bool
 }
 
 // Run copies the versions and settings that the target lacks, and leaves it in IMPORT mode. It can be repeated. Its
 // error is a *RejectedError, or wraps an error of package sr.
-func (m *Import) Run(ctx context.Context) (err error) {
-	if m.source, err = readSnapshot(ctx, m.Source, "source", m.Progress); err != nil {
+func (m *Import) Run(ctx context.Context) error {
+	m.source = &snapshot{client: m.Source, name: "source", partial: m.Partial}
+	m.target = &snapshot{client: m.Target, name: "target", partial: m.Partial}
+	m.diverged, m.compared = map[string]bool{}, map[[2]int]bool{}
+	if err := m.source.read(ctx, m.Progress); err != nil {
 		return err
 	}
 	m.source.sortByDependency()
-	m.Subjects, m.Versions = len(m.source.configs)-1, len(m.source.versions)
-	if m.target, err = readSnapshot(ctx, m.Target, "target", m.Progress); err != nil {
+	m.Subjects, m.Versions, m.problems = len(m.source.subjects)-1, len(m.source.versions), m.source.problems
+	if err := m.readTarget(ctx); err != nil {
 		return err
 	}
-	if problems := slices.Concat(m.source.unsupported, m.conflicts()); len(problems) > 0 {
-		noun := "problems"
-		if len(problems) == 1 {
-			noun = "problem"
-		}
-		return rejectf("nothing was imported because of %d %s:\n  %s", len(problems), noun,
-			strings.Join(problems[:min(len(problems), maxListedProblems)], "\n  "))
-	}
-	if err := m.checkModes(ctx); err != nil {
+	if err := m.check(); err != nil {
 		return err
 	}
-	if m.target.modes[""] != ModeImport {
+	var err error
+	if m.target.subjects[""].mode != ModeImport {
 		err = Mode.Set(sr.WithParams(ctx, sr.Force), m.Target, "", ModeImport)
 	}
 	refusal, responded := errors.AsType[*sr.ResponseError](err)
@@ -82,129 +69,151 @@ func (m *Import) Run(ctx context.Context) (err error) {
 	if err := m.copyVersions(ctx); err != nil {
 		return err
 	}
-	return m.copySettings(ctx)
+	if err := m.copySettings(ctx); err != nil || m.Partial {
+		return err
+	}
+	return m.problems.reject("the import is incomplete")
+}
+
+// Problems describes each subject that Run could not copy completely, in the order of their names. The texts are safe
+// in the sense of Describe.
+func (m *Import) Problems() (list []string) {
+	for _, name := range slices.Sorted(maps.Keys(m.problems)) {
+		list = append(list, m.problems[name][0])
+	}
+	return list
+}
+
+// readTarget reads the target, and rejects the subjects of the source whose state there is unknown.
+func (m *Import) readTarget(ctx context.Context) error {
+	if err := m.target.read(ctx, m.Progress); err != nil {
+		return err
+	}
+	for name, from := range m.source.subjects {
+		if m.target.subjects[name] == nil && !from.rejected { // a subject without versions can have settings
+			m.target.subjects[name] = new(subject)
+			if err := m.target.tolerate(ctx, name, m.target.readSettings(ctx, name)); err != nil {
+				return err
+			}
+		}
+		if list := m.target.problems[name]; len(list) > 0 {
+			from.rejected, m.problems[name] = true, append(m.problems[name], list...)
+		}
+	}
+	return nil
+}
+
+// check finds the problems that are known before the first change. It returns an error if nothing may be imported.
+func (m *Import) check() error {
+	if m.target.subjects[""].mode == modeReadOnly {
+		return rejectf("nothing was imported because a mode is set to %s: run felixctl schema mode --reset",
+			modeReadOnly)
+	}
+	for name, from := range m.source.subjects {
+		// Such a subject would not inherit the tenant's IMPORT mode.
+		if to := m.target.subjects[name]; name != "" && to != nil && to.mode != "" {
+			from.rejected = true
+			m.problems.addf(name, "a mode is set to %s: run felixctl schema mode --reset %s", to.mode, name)
+		}
+	}
+	for _, v := range m.source.versions {
+		if owner := m.target.byID[v.id]; owner != nil && !identical(owner, v) {
+			v.rejected = true
+			m.problems.addf(v.subject, "%s has ID %d, which is another schema here (%s)", v, v.id, owner)
+		}
+		v.rejected = v.rejected || m.source.subjects[v.subject].rejected
+	}
+	// The tenant's settings apply to every subject.
+	if !m.Partial || m.source.subjects[""].rejected {
+		return m.problems.reject("nothing was imported")
+	}
+	return nil
+}
+
+// tolerate records the error of a change in the target as a problem of one subject. It returns an error if the import
+// must stop instead.
+func (m *Import) tolerate(name, step string, err error) error {
+	if err == nil {
+		return nil
+	}
+	if !m.Partial || affectsAllSubjects(err) {
+		return &StepError{step, err}
+	}
+	m.problems.addf(name, "cannot %s: %s", step, Describe(err))
+	return nil
 }
 
 func (m *Import) copySettings(ctx context.Context) error {
 	m.Warnings = append(m.Warnings, m.source.skipped...)
-	for _, subject := range m.source.subjects() {
-		owner := cmp.Or(subject, "the source")
+	for _, name := range m.source.names() {
+		from, owner := m.source.subjects[name], cmp.Or(name, "the source")
 		// A source is often read-only only for the move, and a mode here would stop the next import.
-		if value := m.source.modes[subject]; value != "" && value != ModeReadWrite {
-			m.Warnings = append(m.Warnings, fmt.Sprintf("the mode %s of %s was not copied: see felixctl schema mode --help",
-				value, owner))
+		if from.mode != "" && from.mode != ModeReadWrite {
+			m.Warnings = append(m.Warnings, fmt.Sprintf(
+				"the mode %s of %s was not copied: see felixctl schema mode --help", from.mode, owner,
+			))
 		}
-		want := m.source.configs[subject]
-		if want == m.target.configs[subject] {
+		if from.rejected || from.config == nil || m.diverged[name] {
 			continue
 		}
-		err := Level.Set(ctx, m.Target, subject, "") // this also resets normalize
-		if err == nil && want.level != "" {
-			err = Level.Set(ctx, m.Target, subject, want.level)
-		}
-		if err != nil {
+		if err := m.tolerate(name, "copy the settings of "+owner, m.copyConfig(ctx, name)); err != nil {
 			return err
-		}
-		if want.normalize == nil {
-			continue
-		}
-		err = m.Target.Do(ctx, http.MethodPut, Level.pathOf(subject), map[string]any{"normalize": want.normalize}, nil)
-		if Ignore(err, sr.ErrOperationNotPermitted) != nil {
-			return err
-		} else if err != nil {
-			m.Warnings = append(m.Warnings, fmt.Sprintf("the normalize setting of %s was not copied: %v", owner, err))
 		}
 	}
 	return nil
 }
 
-func (m *Import) conflicts() (problems []string) {
-	byID := map[int]*version{}
-	for _, v := range m.target.versions {
-		byID[v.id] = v
+// copyConfig writes only the settings that differ, so that one that the target rejects does not rewrite the others.
+func (m *Import) copyConfig(ctx context.Context, name string) error {
+	want, have := *m.source.subjects[name].config, config{}
+	if c := m.target.subjects[name].config; c != nil {
+		have = *c
 	}
-	for _, v := range m.source.versions {
-		switch existing, owner := m.target.byKey[v.versionKey], byID[v.id]; {
-		case owner != nil && !identical(owner.schema, v.schema):
-			problems = append(problems, fmt.Sprintf("%s has ID %d, which is another schema here (%s)", v, v.id, owner))
-		case existing == nil:
-		case existing.id != v.id:
-			problems = append(problems, fmt.Sprintf("%s has ID %d, but ID %d here", v, v.id, existing.id))
-		}
+	if name == "" {
+		want.level = cmp.Or(want.level, have.level) // the tenant always has one
 	}
-	return problems
-}
-
-// identical compares texts instead of parsed forms, because the GUID depends on the text.
-func identical(a, b sr.Schema) bool {
-	return a.Type == b.Type && a.Schema == b.Schema && slices.Equal(a.References, b.References)
-}
-
-// checkModes rejects a read-only target, and subjects that would not inherit the tenant's mode.
-func (m *Import) checkModes(ctx context.Context) error {
-	for _, subject := range m.source.subjects() {
-		value, _, err := Mode.Get(ctx, m.Target, subject)
-		if err != nil {
+	extraLevel, extraNormalize := want.level == "" && have.level != "", want.normalize == nil && have.normalize != nil
+	if extraLevel || extraNormalize {
+		if err := Level.Set(ctx, m.Target, name, ""); err != nil { // this resets both
 			return err
 		}
-		hasOwnMode := subject != "" && value != ""
-		if hasOwnMode || value == modeReadOnly {
-			return rejectf("nothing was imported because a mode is set to %s: run %s", value,
-				strings.TrimSpace("felixctl schema mode --reset "+subject))
+		have = config{}
+	}
+	if want.level != have.level {
+		if err := Level.Set(ctx, m.Target, name, want.level); err != nil {
+			return err
 		}
 	}
-	return nil
+	if want.normalize == have.normalize {
+		return nil
+	}
+	err := m.Target.Do(ctx, http.MethodPut, Level.pathOf(name), map[string]any{"normalize": want.normalize}, nil)
+	if err != nil && Ignore(err, sr.ErrOperationNotPermitted) == nil {
+		m.Warnings = append(m.Warnings, fmt.Sprintf("the normalize setting of %s was not copied: %v",
+			cmp.Or(name, "the source"), err))
+		return nil
+	}
+	return err
 }
 
-// copyVersions never deletes a version after adding one that refers to it, which the registry would reject.
-func (m *Import) copyVersions(ctx context.Context) error {
-	for _, v := range slices.Backward(m.source.versions) {
-		if existing := m.target.byKey[v.versionKey]; existing != nil && v.deleted && !existing.deleted {
-			if err := m.Target.DeleteSchema(ctx, v.subject, v.number, sr.SoftDelete); err != nil {
-				return err
-			}
-		}
-	}
-	for i, v := range m.source.versions {
-		// Registering a version again restores it.
-		if existing := m.target.byKey[v.versionKey]; existing == nil || existing.deleted && !v.deleted {
-			var stored struct{ Warning string }
-			body := sr.SubjectSchema{ID: v.id, Version: v.number, Schema: v.schema}
-			err := m.Target.Do(ctx, http.MethodPost, VersionsPath(v.subject), body, &stored)
-			if stored.Warning != "" {
-				m.Warnings = append(m.Warnings, fmt.Sprintf("%s was copied, but %s", v, stored.Warning))
-			}
-			if err == nil && v.deleted {
-				err = m.Target.DeleteSchema(ctx, v.subject, v.number, sr.SoftDelete)
-			}
-			if err != nil {
-				return &StepError{"import " + v.String(), err}
-			}
-			m.Imported++
-		}
-		m.Progress(fmt.Sprintf("copied %d of %d versions", i+1, len(m.source.versions)))
-	}
-	return nil
-}
-
-// SkipIDs makes a registry in IMPORT mode leave n IDs unused after its highest. It imports a placeholder and deletes it,
-// which works because Felix never lowers its next ID. It can be repeated.
-func SkipIDs(ctx context.Context, c *sr.Client, n int) error {
+// SkipIDs makes a registry in IMPORT mode leave 10,000 IDs unused after its highest, for schemas that were not copied.
+// It imports a placeholder and deletes it, which works because Felix never lowers its next ID. It can be repeated.
+func SkipIDs(ctx context.Context, c *sr.Client) error {
 	const subject = "felix.skipped-ids"
-	s, err := readSnapshot(ctx, c, "target", func(string) {})
-	if err != nil {
+	s := &snapshot{client: c, name: "target", partial: true}
+	if err := s.read(ctx, func(string) {}); err != nil {
 		return err
 	}
-	if _, interrupted := s.configs[subject]; !interrupted {
+	if _, interrupted := s.subjects[subject]; !interrupted {
 		var highest int
 		for _, v := range s.versions {
 			highest = max(highest, v.id)
 		}
-		if highest > math.MaxInt32-n {
+		if highest > math.MaxInt32-skippedIDs {
 			return nil // the registry then chooses random IDs
 		}
-		placeholder := sr.SubjectSchema{ID: highest + n, Version: 1, Schema: sr.Schema{
-			Schema: fmt.Sprintf(`{"type":"fixed","name":"skipped","size":%d}`, highest+n),
+		placeholder := sr.SubjectSchema{ID: highest + skippedIDs, Version: 1, Schema: sr.Schema{
+			Schema: fmt.Sprintf(`{"type":"fixed","name":"skipped","size":%d}`, highest+skippedIDs),
 		}}
 		if err := c.Do(ctx, http.MethodPost, VersionsPath(subject), placeholder, nil); err != nil {
 			return err
@@ -213,6 +222,6 @@ func SkipIDs(ctx context.Context, c *sr.Client, n int) error {
 	if _, err := c.DeleteSubject(ctx, subject, sr.SoftDelete); Ignore(err, sr.ErrSubjectSoftDeleted) != nil {
 		return err
 	}
-	_, err = c.DeleteSubject(ctx, subject, sr.HardDelete)
+	_, err := c.DeleteSubject(ctx, subject, sr.HardDelete)
 	return err
 }

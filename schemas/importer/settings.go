@@ -37,11 +37,19 @@ func (s *Setting) pathOf(subject string) string {
 	if subject == "" {
 		return s.path
 	}
-	return s.path + "/" + strings.ReplaceAll(url.PathEscape(subject), ".", "%2E") // "." must not mean the tenant
+	return s.path + "/" + escape(subject)
+}
+
+// escape returns a subject as a path segment. The client would resolve the segments "." and "..".
+func escape(subject string) string {
+	if strings.Trim(subject, ".") == "" {
+		return strings.ReplaceAll(subject, ".", "%2E")
+	}
+	return url.PathEscape(subject)
 }
 
 // VersionsPath returns the path of a subject's versions.
-func VersionsPath(subject string) string { return "/subjects/" + url.PathEscape(subject) + "/versions" }
+func VersionsPath(subject string) string { return "/subjects/" + escape(subject) + "/versions" }
 
 // Get returns the value, which is empty if the subject inherits it, and all fields of the response.
 func (s *Setting) Get(ctx context.Context, c *sr.Client, subject string) (value string, fields map[string]any, _ error) {

@@ -559,7 +559,7 @@ func TestSchemasFollowTheSourceWithTheirIDsUntilTheLastTopicStops(t *testing.T) 
 			RegistryURL: new("http://" + source.nodes[0].Addrs().SchemaRegistry),
 		})
 		within(t, time.Minute, func() error {
-			if s := m.describe().Schemas; !strings.Contains(s.Error, "another schema here") {
+			if s := m.describe().Schemas; !strings.Contains(fmt.Sprint(s.Conflicts), "another schema here") {
 				return fmt.Errorf("got %+v", s)
 			}
 			return nil

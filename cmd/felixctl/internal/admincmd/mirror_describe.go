@@ -137,6 +137,11 @@ func mirrorFields(m *apitypes.Mirror) [][]string {
 			fields = append(fields, []string{"problem", problem})
 		}
 	}
+	if m.Schemas != nil {
+		for _, conflict := range m.Schemas.Conflicts {
+			fields = append(fields, []string{"schema conflict", conflict})
+		}
+	}
 	return fields
 }
 

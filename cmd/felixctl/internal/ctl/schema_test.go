@@ -2,6 +2,7 @@ package ctl
 
 import (
 	"cmp"
+	"encoding/pem"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -16,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sr"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 const itemSchema = `{"type":"record","name":"Item","fields":[{"name":"n","type":"int"}]}`
@@ -110,6 +112,61 @@ func TestSchemaImportCopiesARegistry(t *testing.T) {
 	to(cli.ExitRejected, "schema import "+foreign.URL, "4 problems", "context", "alias", "metadata", "ruleSet")
 	to(cli.ExitNotFound, "schema show early")
 	to(cli.ExitOK, "schema mode", "READWRITE")
+
+	to(cli.ExitOK, command+" --skip-problems", "imported 1 version ", "skipped: version 1 of late has ID 8")
+	to(cli.ExitOK, "schema show early")
+	to(cli.ExitOK, "schema show --id 8", "long")
+	to(cli.ExitOK, "schema register next "+schemaFile(t, "s.avsc", `"bytes"`), "schema 10009 ")
+}
+
+// The steps are those of docs/guides/disaster-recovery.md.
+func TestSchemaImportRecoversSchemasThatAFailoverLost(t *testing.T) {
+	primary, standby := newServer(t), newServer(t)
+	from, to := runner(t, primary.configFlag()), runner(t, standby.configFlag())
+	await := func(line, want string) {
+		t.Helper()
+		testutil.Eventually(t, want, func() bool { return strings.Contains(to(cli.ExitOK, line).out, want) })
+	}
+	var cutOff atomic.Bool
+	registry := primary.registryProxy(t, func(*http.Request) int {
+		if cutOff.Load() {
+			return http.StatusBadGateway
+		}
+		return 0
+	})
+	from(cli.ExitOK, "topic create orders --partitions 1")
+	from(cli.ExitOK, "schema register orders-value "+schemaFile(t, "s.avsc", itemSchema))
+	to(cli.ExitOK, "mirror create primary --from "+primary.Addrs().Kafka+" --source-registry "+registry)
+	await("mirror describe primary", "1 version from")
+	cutOff.Store(true)
+	register := "schema register orders-value " + schemaFile(t, "s.avsc",
+		`{"type":"record","name":"Item","fields":[{"name":"lost","type":"int","default":0}]}`)
+	from(cli.ExitOK, register, "schema 2 ")
+	from(cli.ExitOK, `produce orders {"lost":7} --schema orders-value`)
+	await("mirror describe primary", "1 mirroring")
+	to(cli.ExitOK, "consume orders -c 1")
+
+	to(cli.ExitOK, "mirror failover primary --yes")
+	await("schema mode", "READWRITE")
+	to(cli.ExitOK, register, "schema 10002 ")
+	to(cli.ExitOK, "mirror rm primary --yes")
+	to(cli.ExitOK, "consume orders --exit", "Schema 2 not found")
+	versions := to(cli.ExitOK, "schema ls orders-value --deleted --json").out
+
+	secure := httptest.NewTLSServer(httputil.NewSingleHostReverseProxy(
+		&url.URL{Scheme: "http", Host: primary.Addrs().SchemaRegistry},
+	))
+	defer secure.Close()
+	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: secure.Certificate().Raw})
+	secret := from(cli.ExitOK, "user create standby --schema-reader *").out
+	to(cli.ExitOK, "schema import https://standby@"+secure.Listener.Addr().String()+
+		" --source-secret-file "+schemaFile(t, "standby.secret", secret)+
+		" --source-ca-file "+schemaFile(t, "primary-ca.pem", string(ca)), "imported 1 version ", "served only by ID")
+	standby.Restart()
+	to(cli.ExitOK, "consume orders --exit", `{"lost":7}`)
+	to(cli.ExitOK, "schema ls orders-value --deleted --json", versions)
+	to(cli.ExitOK, register, "schema 10002 ")
+	to(cli.ExitOK, "schema rm orders-value --permanent --yes", "3 versions")
 }
 
 func TestSchemaImportCopiesOddSchemasAndReportsSettings(t *testing.T) {

@@ -184,7 +184,7 @@ func (a *app) removeCommand() *cobra.Command {
 	cmd.RunE = a.withRegistry(func(ctx context.Context, c *sr.Client, args []string) error {
 		subject, verb, listCtx := args[0], "soft-delete", ctx
 		if *permanent {
-			verb, listCtx = "permanently delete", sr.WithParams(ctx, sr.ShowDeleted)
+			verb, listCtx = "permanently delete", importer.WithAllVersions(ctx)
 		}
 		versions, err := c.SubjectVersions(listCtx, subject)
 		if err != nil {

@@ -18,9 +18,12 @@ func (a *app) importCommand() *cobra.Command {
 		Use: "import URL", Short: "Copy another registry, keeping its IDs", Args: cli.ExactArgs(1),
 		Long: `Copy the registry at URL, with its IDs, versions, references and soft-deleted versions. Its compatibility
 levels and normalize settings, including the global ones, replace yours. Its modes and other settings are
-listed as warnings. A schema that Felix cannot parse is copied too, with a warning. Nothing is changed if an ID
-or version conflicts with yours, or if the source uses contexts, rules or metadata. Repeat the command to copy
+listed as warnings. A schema that Felix cannot parse is copied too, with a warning. Repeat the command to copy
 later changes.
+
+If a version has another ID here, its subject keeps your versions and settings. The source's versions are
+archived in it, so that their IDs can be read. Nothing is changed if an ID stands for another schema here, or if
+the source uses contexts, rules or metadata, unless you pass --skip-problems.
 
 Your registry is in IMPORT mode during the copy, and in READWRITE mode afterwards. An interrupted import stays
 in IMPORT mode until you repeat it, so that new schemas cannot take the remaining IDs.
@@ -31,6 +34,7 @@ The source receives only the credentials in URL and --source-secret-file.`,
 	}
 	caFile := cmd.Flags().String("source-ca-file", "", "PEM file of CA certificates for verifying the source")
 	secretFile := cmd.Flags().String("source-secret-file", "", "file containing the secret of the user in URL")
+	partial := cmd.Flags().Bool("skip-problems", false, "copy all that can be copied, and warn about the rest")
 	cmd.RunE = a.withRegistry(func(ctx context.Context, c *sr.Client, args []string) error {
 		conf := &tls.Config{MinVersion: tls.VersionTLS12}
 		if err := cli.LoadTLSFiles(conf, *caFile, "source-ca-file", "", ""); err != nil {
@@ -49,13 +53,22 @@ The source receives only the credentials in URL and --source-secret-file.`,
 		}
 		defer source.Close()
 		status := a.NewStatusLine()
-		m := importer.Import{Source: source.Client, Target: c, Progress: status.Set}
-		if err = m.Run(ctx); err == nil {
+		m := importer.Import{Source: source.Client, Target: c, Progress: status.Set, Partial: *partial}
+		err = m.Run(ctx)
+		if err == nil && len(m.Problems()) > 0 {
+			err = importer.SkipIDs(ctx, c)
+		}
+		if err == nil {
 			err = importer.Mode.Set(ctx, c, "", importer.ModeReadWrite)
 		}
 		status.Close()
 		for _, warning := range m.Warnings {
 			a.Warnf("%s", warning)
+		}
+		if *partial {
+			for _, problem := range m.Problems() {
+				a.Warnf("skipped: %s", problem)
+			}
 		}
 		if err != nil {
 			if m.InImportMode {
@@ -64,10 +77,9 @@ The source receives only the credentials in URL and --source-secret-file.`,
 			}
 			return importError(err)
 		}
-		present := m.Versions - m.Imported
-		return a.PrintDone(map[string]int{"subjects": m.Subjects, "imported": m.Imported, "already_present": present},
+		return a.PrintDone(map[string]int{"subjects": m.Subjects, "imported": m.Imported, "already_present": m.Present},
 			"imported %s of %s (%d already present)", cli.CountNoun(m.Imported, "version"),
-			cli.CountNoun(m.Subjects, "subject"), present)
+			cli.CountNoun(m.Subjects, "subject"), m.Present)
 	})
 	return cmd
 }

@@ -12133,22 +12133,23 @@ func (x *MirrorShardStatus) GetLastStable() int64 {
 }
 
 type MirrorDiscovery struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Mirror         *string                `protobuf:"bytes,1,opt,name=mirror" json:"mirror,omitempty"`
-	Error          *string                `protobuf:"bytes,2,opt,name=error" json:"error,omitempty"`
-	Skipped        []*MirrorSkipped       `protobuf:"bytes,3,rep,name=skipped" json:"skipped,omitempty"`
-	SnapshotMs     *int64                 `protobuf:"varint,4,opt,name=snapshot_ms,json=snapshotMs" json:"snapshot_ms,omitempty"`
-	Groups         *int64                 `protobuf:"varint,5,opt,name=groups" json:"groups,omitempty"`
-	OffsetsProblem *string                `protobuf:"bytes,6,opt,name=offsets_problem,json=offsetsProblem" json:"offsets_problem,omitempty"`
-	GroupProblems  []string               `protobuf:"bytes,7,rep,name=group_problems,json=groupProblems" json:"group_problems,omitempty"`
-	Promotion      *string                `protobuf:"bytes,8,opt,name=promotion" json:"promotion,omitempty"`
-	WrittenLater   []string               `protobuf:"bytes,9,rep,name=written_later,json=writtenLater" json:"written_later,omitempty"`
-	Schemas        *int64                 `protobuf:"varint,10,opt,name=schemas" json:"schemas,omitempty"`
-	SchemasProblem *string                `protobuf:"bytes,11,opt,name=schemas_problem,json=schemasProblem" json:"schemas_problem,omitempty"`
-	SinceMs        *int64                 `protobuf:"varint,12,opt,name=since_ms,json=sinceMs" json:"since_ms,omitempty"`
-	LocalGroups    []string               `protobuf:"bytes,13,rep,name=local_groups,json=localGroups" json:"local_groups,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Mirror          *string                `protobuf:"bytes,1,opt,name=mirror" json:"mirror,omitempty"`
+	Error           *string                `protobuf:"bytes,2,opt,name=error" json:"error,omitempty"`
+	Skipped         []*MirrorSkipped       `protobuf:"bytes,3,rep,name=skipped" json:"skipped,omitempty"`
+	SnapshotMs      *int64                 `protobuf:"varint,4,opt,name=snapshot_ms,json=snapshotMs" json:"snapshot_ms,omitempty"`
+	Groups          *int64                 `protobuf:"varint,5,opt,name=groups" json:"groups,omitempty"`
+	OffsetsProblem  *string                `protobuf:"bytes,6,opt,name=offsets_problem,json=offsetsProblem" json:"offsets_problem,omitempty"`
+	GroupProblems   []string               `protobuf:"bytes,7,rep,name=group_problems,json=groupProblems" json:"group_problems,omitempty"`
+	Promotion       *string                `protobuf:"bytes,8,opt,name=promotion" json:"promotion,omitempty"`
+	WrittenLater    []string               `protobuf:"bytes,9,rep,name=written_later,json=writtenLater" json:"written_later,omitempty"`
+	Schemas         *int64                 `protobuf:"varint,10,opt,name=schemas" json:"schemas,omitempty"`
+	SchemasProblem  *string                `protobuf:"bytes,11,opt,name=schemas_problem,json=schemasProblem" json:"schemas_problem,omitempty"`
+	SinceMs         *int64                 `protobuf:"varint,12,opt,name=since_ms,json=sinceMs" json:"since_ms,omitempty"`
+	LocalGroups     []string               `protobuf:"bytes,13,rep,name=local_groups,json=localGroups" json:"local_groups,omitempty"`
+	SchemaConflicts []string               `protobuf:"bytes,30,rep,name=schema_conflicts,json=schemaConflicts" json:"schema_conflicts,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *MirrorDiscovery) Reset() {
@@ -12268,6 +12269,13 @@ func (x *MirrorDiscovery) GetSinceMs() int64 {
 func (x *MirrorDiscovery) GetLocalGroups() []string {
 	if x != nil {
 		return x.LocalGroups
+	}
+	return nil
+}
+
+func (x *MirrorDiscovery) GetSchemaConflicts() []string {
+	if x != nil {
+		return x.SchemaConflicts
 	}
 	return nil
 }
@@ -16263,7 +16271,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x05error\x18\n" +
 	" \x01(\tR\x05error\x12\x1f\n" +
 	"\vlast_stable\x18\v \x01(\x03R\n" +
-	"lastStable\"\xc0\x03\n" +
+	"lastStable\"\xeb\x03\n" +
 	"\x0fMirrorDiscovery\x12\x16\n" +
 	"\x06mirror\x18\x01 \x01(\tR\x06mirror\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x122\n" +
@@ -16279,7 +16287,8 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	" \x01(\x03R\aschemas\x12'\n" +
 	"\x0fschemas_problem\x18\v \x01(\tR\x0eschemasProblem\x12\x19\n" +
 	"\bsince_ms\x18\f \x01(\x03R\asinceMs\x12!\n" +
-	"\flocal_groups\x18\r \x03(\tR\vlocalGroups\"U\n" +
+	"\flocal_groups\x18\r \x03(\tR\vlocalGroups\x12)\n" +
+	"\x10schema_conflicts\x18\x1e \x03(\tR\x0fschemaConflicts\"U\n" +
 	"\rMirrorSkipped\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x16\n" +
 	"\x06config\x18\x02 \x01(\tR\x06config\x12\x16\n" +
