@@ -12441,28 +12441,29 @@ func (x *MirrorShardStatus) GetLastStable() int64 {
 }
 
 type MirrorDiscovery struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Mirror         *string                `protobuf:"bytes,1,opt,name=mirror" json:"mirror,omitempty"`
-	Error          *string                `protobuf:"bytes,2,opt,name=error" json:"error,omitempty"`
-	Skipped        []*MirrorSkipped       `protobuf:"bytes,3,rep,name=skipped" json:"skipped,omitempty"`
-	SnapshotMs     *int64                 `protobuf:"varint,4,opt,name=snapshot_ms,json=snapshotMs" json:"snapshot_ms,omitempty"`
-	Groups         *int64                 `protobuf:"varint,5,opt,name=groups" json:"groups,omitempty"`
-	OffsetsProblem *string                `protobuf:"bytes,6,opt,name=offsets_problem,json=offsetsProblem" json:"offsets_problem,omitempty"`
-	GroupProblems  []string               `protobuf:"bytes,7,rep,name=group_problems,json=groupProblems" json:"group_problems,omitempty"`
-	Promotion      *string                `protobuf:"bytes,8,opt,name=promotion" json:"promotion,omitempty"`
-	WrittenLater   []string               `protobuf:"bytes,9,rep,name=written_later,json=writtenLater" json:"written_later,omitempty"`
-	Schemas        *int64                 `protobuf:"varint,10,opt,name=schemas" json:"schemas,omitempty"`
-	SchemasProblem *string                `protobuf:"bytes,11,opt,name=schemas_problem,json=schemasProblem" json:"schemas_problem,omitempty"`
-	SinceMs        *int64                 `protobuf:"varint,12,opt,name=since_ms,json=sinceMs" json:"since_ms,omitempty"`
-	LocalGroups    []string               `protobuf:"bytes,13,rep,name=local_groups,json=localGroups" json:"local_groups,omitempty"`
-	GroupsOnBoth   []string               `protobuf:"bytes,20,rep,name=groups_on_both,json=groupsOnBoth" json:"groups_on_both,omitempty"`
-	ReadMs         *int64                 `protobuf:"varint,21,opt,name=read_ms,json=readMs" json:"read_ms,omitempty"`
-	Uncopied       []*MirrorSkipped       `protobuf:"bytes,22,rep,name=uncopied" json:"uncopied,omitempty"`
-	UncopiedCount  *int64                 `protobuf:"varint,23,opt,name=uncopied_count,json=uncopiedCount" json:"uncopied_count,omitempty"`
-	Deleted        []string               `protobuf:"bytes,24,rep,name=deleted" json:"deleted,omitempty"`
-	Written        []*WrittenTopic        `protobuf:"bytes,25,rep,name=written" json:"written,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Mirror          *string                `protobuf:"bytes,1,opt,name=mirror" json:"mirror,omitempty"`
+	Error           *string                `protobuf:"bytes,2,opt,name=error" json:"error,omitempty"`
+	Skipped         []*MirrorSkipped       `protobuf:"bytes,3,rep,name=skipped" json:"skipped,omitempty"`
+	SnapshotMs      *int64                 `protobuf:"varint,4,opt,name=snapshot_ms,json=snapshotMs" json:"snapshot_ms,omitempty"`
+	Groups          *int64                 `protobuf:"varint,5,opt,name=groups" json:"groups,omitempty"`
+	OffsetsProblem  *string                `protobuf:"bytes,6,opt,name=offsets_problem,json=offsetsProblem" json:"offsets_problem,omitempty"`
+	GroupProblems   []string               `protobuf:"bytes,7,rep,name=group_problems,json=groupProblems" json:"group_problems,omitempty"`
+	Promotion       *string                `protobuf:"bytes,8,opt,name=promotion" json:"promotion,omitempty"`
+	WrittenLater    []string               `protobuf:"bytes,9,rep,name=written_later,json=writtenLater" json:"written_later,omitempty"`
+	Schemas         *int64                 `protobuf:"varint,10,opt,name=schemas" json:"schemas,omitempty"`
+	SchemasProblem  *string                `protobuf:"bytes,11,opt,name=schemas_problem,json=schemasProblem" json:"schemas_problem,omitempty"`
+	SinceMs         *int64                 `protobuf:"varint,12,opt,name=since_ms,json=sinceMs" json:"since_ms,omitempty"`
+	LocalGroups     []string               `protobuf:"bytes,13,rep,name=local_groups,json=localGroups" json:"local_groups,omitempty"`
+	GroupsOnBoth    []string               `protobuf:"bytes,20,rep,name=groups_on_both,json=groupsOnBoth" json:"groups_on_both,omitempty"`
+	ReadMs          *int64                 `protobuf:"varint,21,opt,name=read_ms,json=readMs" json:"read_ms,omitempty"`
+	Uncopied        []*MirrorSkipped       `protobuf:"bytes,22,rep,name=uncopied" json:"uncopied,omitempty"`
+	UncopiedCount   *int64                 `protobuf:"varint,23,opt,name=uncopied_count,json=uncopiedCount" json:"uncopied_count,omitempty"`
+	Deleted         []string               `protobuf:"bytes,24,rep,name=deleted" json:"deleted,omitempty"`
+	Written         []*WrittenTopic        `protobuf:"bytes,25,rep,name=written" json:"written,omitempty"`
+	SchemaConflicts []string               `protobuf:"bytes,30,rep,name=schema_conflicts,json=schemaConflicts" json:"schema_conflicts,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *MirrorDiscovery) Reset() {
@@ -12624,6 +12625,13 @@ func (x *MirrorDiscovery) GetDeleted() []string {
 func (x *MirrorDiscovery) GetWritten() []*WrittenTopic {
 	if x != nil {
 		return x.Written
+	}
+	return nil
+}
+
+func (x *MirrorDiscovery) GetSchemaConflicts() []string {
+	if x != nil {
+		return x.SchemaConflicts
 	}
 	return nil
 }
@@ -16732,7 +16740,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x05error\x18\n" +
 	" \x01(\tR\x05error\x12\x1f\n" +
 	"\vlast_stable\x18\v \x01(\x03R\n" +
-	"lastStable\"\xa9\x05\n" +
+	"lastStable\"\xd4\x05\n" +
 	"\x0fMirrorDiscovery\x12\x16\n" +
 	"\x06mirror\x18\x01 \x01(\tR\x06mirror\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x122\n" +
@@ -16754,7 +16762,8 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\buncopied\x18\x16 \x03(\v2\x18.felix.rpc.MirrorSkippedR\buncopied\x12%\n" +
 	"\x0euncopied_count\x18\x17 \x01(\x03R\runcopiedCount\x12\x18\n" +
 	"\adeleted\x18\x18 \x03(\tR\adeleted\x121\n" +
-	"\awritten\x18\x19 \x03(\v2\x17.felix.rpc.WrittenTopicR\awritten\"U\n" +
+	"\awritten\x18\x19 \x03(\v2\x17.felix.rpc.WrittenTopicR\awritten\x12)\n" +
+	"\x10schema_conflicts\x18\x1e \x03(\tR\x0fschemaConflicts\"U\n" +
 	"\rMirrorSkipped\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x16\n" +
 	"\x06config\x18\x02 \x01(\tR\x06config\x12\x16\n" +
