@@ -87,7 +87,7 @@ type Tiering struct {
 	// Claim is the cluster's latest claim to the store. It may not have replaced PreviousClaim there yet.
 	Claim, PreviousClaim Claim
 	// ForeignStoreID is the ID of a store in which a broker has found the claim of another history. This cluster is then
-	// a copy, and changes nothing in that store.
+	// a copy, and changes nothing in that store. If it has no StoreID yet, its brokers create a new ID instead.
 	ForeignStoreID string
 }
 

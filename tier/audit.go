@@ -25,13 +25,19 @@ func (p *pass) runAudit(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if p.tier.Version == 0 {
+		if err := p.commitFirstTier(ctx, listing); err != nil {
+			return err
+		}
+	}
 	m, damage := p.bucket.readManifest(ctx, p.tier) // not from the cache, which would hide its loss
 	if damage != nil && !isDamage(damage) {
 		return damage
 	}
 	for id := range p.w.knownCorrupt() {
 		name := id.name(recordsSuffix)
-		if object, ok := listing[name]; ok {
+		// A lost manifest is first rebuilt with these objects too, because most of their records can still be read.
+		if object, ok := listing[name]; ok && damage == nil {
 			object.corrupt = true // it is replaced if its records are still local
 			listing[name] = object
 		}
@@ -47,6 +53,25 @@ func (p *pass) runAudit(ctx context.Context) error {
 	}
 	p.w.rememberOldest(p.tier.Manifest, m)
 	return p.sweep(ctx, m, listing)
+}
+
+// commitFirstTier fixes the offset at which the uploads begin. If objects of this generation exist already, the metadata
+// has lost their commits, and the log has been trimmed since. The Tier then begins with them, so that a repair lists them.
+func (p *pass) commitFirstTier(ctx context.Context, listing listing) error {
+	first := p.tier.First
+	for name := range listing {
+		id, suffix, ok := parseName(name)
+		if ok && suffix == recordsSuffix && p.bucket.tags.has(id) && id.Generation == p.tier.Generation {
+			first = min(first, id.Offset)
+		}
+	}
+	return p.s.commit(ctx, p.log, "", func(next *metadata.Tier) error {
+		// DeleteRecords may have committed a Tier meanwhile, and then the objects below its start are not wanted.
+		if next.Version == 1 && first < p.tier.First {
+			next.First, next.Start, next.End = first, first, first
+		}
+		return nil
+	})
 }
 
 // firstDamage returns an error for the first offset up to end that no existing object of m has.
@@ -115,7 +140,10 @@ func (p *pass) sweep(ctx context.Context, m manifest, listing listing) error {
 	// That holds only for this history. A claim after the commit shows that no other one can own the store.
 	b := p.bucket
 	b.after = p.s.latestClaim()
-	if err := p.s.owner.awaitClaimAfter(ctx, b.after); err != nil {
+	p.s.passes.Release(1) // the other shards must not wait for this
+	err = p.s.owner.awaitClaimAfter(ctx, b.after)
+	_ = p.s.passes.Acquire(context.WithoutCancel(ctx), 1) // cannot fail
+	if err != nil {
 		return err
 	}
 	if err := b.delete(ctx, names); err != nil {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 
@@ -41,6 +42,7 @@ func (s *Service) check(ctx context.Context, b bucket, readAll bool) (Report, er
 	if _, err := s.store.current(); err != nil {
 		return Report{}, err
 	}
+	repaired := false
 	for range maxCheckAttempts {
 		t := tierOf(s.opts.Metadata.Image(), b.shard)
 		if t == nil {
@@ -53,6 +55,12 @@ func (s *Service) check(ctx context.Context, b bucket, readAll bool) (Report, er
 			}
 			if now := tierOf(s.opts.Metadata.Image(), b.shard); now == nil || now.Manifest != t.Manifest {
 				continue
+			}
+			// Which records are lost is only known once the leader has rebuilt the manifest.
+			if w := s.worker(b.shard); w != nil && !repaired {
+				if repaired = true; w.runNow(ctx, (*pass).repairIfPossible) == nil {
+					continue
+				}
 			}
 			s.requestAudit(b.shard)
 			return Report{Start: t.Start, End: t.End, Objects: t.Objects, Bytes: t.Bytes, Damage: []string{err.Error()}}, nil
@@ -91,6 +99,11 @@ func (s *Service) checkObjects(ctx context.Context, b bucket, t *metadata.Tier, 
 	}
 	if localStart != replica.Never {
 		report.Lost = lostRanges(found, localStart)
+		// The Tier is loaded after the local start, so that an upload during the check is no gap.
+		if now := tierOf(s.opts.Metadata.Image(), b.shard); now != nil && now.End < localStart && s.isCopy() {
+			report.Damage = append(report.Damage, fmt.Sprintf("the metadata lists no object for the offsets %d to %d; "+
+				"felixctl cluster take-over-bucket looks for them", now.End, localStart-1))
+		}
 	}
 	return report, nil
 }

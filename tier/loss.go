@@ -17,41 +17,23 @@ type Range struct{ Start, End ids.Offset }
 // run on the shard's leader. It first tries a repair and checks the range again, and fails with PolicyViolation unless
 // every offset in it is still lost.
 func (s *Service) AcceptLoss(ctx context.Context, id ids.ShardID, lost Range) error {
-	errNotLeading := errcode.New(errcode.NotReady, "the partition has no leader that uses the object store; try again")
 	w := s.worker(id)
 	if w == nil {
 		return errNotLeading
 	}
-	if err := w.exclusive.Acquire(ctx, 1); err != nil {
+	giveUp := func(p *pass, ctx context.Context) error { return p.acceptLoss(ctx, lost) }
+	if err := w.runNow(ctx, (*pass).repairIfPossible, giveUp); err != nil {
+		return userError(err, "change")
+	}
+	w.resetAudits()
+	return nil
+}
+
+// repairIfPossible is like runAudit, but damage that remains is no error.
+func (p *pass) repairIfPossible(ctx context.Context) error {
+	if err := p.runAudit(ctx); !isDamage(err) {
 		return err
 	}
-	defer w.exclusive.Release(1)
-	for _, run := range []func(*pass) error{
-		func(p *pass) error {
-			if err := p.runAudit(ctx); !isDamage(err) {
-				return err
-			}
-			return nil
-		},
-		func(p *pass) error { return p.acceptLoss(ctx, lost) },
-	} {
-		plan := w.plan(true)
-		if plan == nil {
-			return errNotLeading
-		}
-		p := w.newPass(plan)
-		if s.isCopy() {
-			return errcode.Newf(errcode.PolicyViolation, "%w; see felixctl cluster status", ErrCopy)
-		}
-		if err := s.owner.awaitClaimAfter(ctx, p.bucket.after); err != nil {
-			return err
-		}
-		if err := run(p); err != nil {
-			return userError(err, "change")
-		}
-	}
-	w.setCorrupt(nil)
-	w.requestAudit()
 	return nil
 }
 
@@ -77,7 +59,7 @@ func (p *pass) acceptLoss(ctx context.Context, lost Range) error {
 	}
 	// The bounds must match, because the range must not split a batch or cover a record that can be read.
 	if !slices.Equal(lostRanges(damage, min(p.log.Bounds().LocalStart, p.tier.End)), []Range{lost}) {
-		return errcode.Newf(errcode.PolicyViolation, "the offsets %d to %d are not all lost, so nothing was changed: "+
+		return errcode.Newf(errcode.PolicyViolation, "the offsets %d to %d are not all lost, so they were kept: "+
 			"run the command again", lost.Start, lost.End-1)
 	}
 	// The new object expires with its successor. It would otherwise delay the retention of all later ones.

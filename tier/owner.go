@@ -92,15 +92,19 @@ func hasTieredTopic(img *metadata.Image) bool {
 
 // isCopy reports whether the cluster has found a foreign claim in this node's store.
 func (s *Service) isCopy() bool {
-	img := s.opts.Metadata.Image()
+	t := s.opts.Metadata.Image().Tiering()
 	id, err := s.store.current()
-	return err == nil && img.Tiering().ForeignStoreID == id && usesStore(img)
+	return err == nil && t.ForeignStoreID == id && t.StoreID == id
 }
 
 // checkMetadata returns an error if the metadata forbids all changes to the store with the given ID.
 func (o *owner) checkMetadata(storeID string) error {
 	img := o.s.opts.Metadata.Image()
-	if img.Tiering().ForeignStoreID == storeID {
+	switch t := img.Tiering(); {
+	case t.ForeignStoreID != storeID:
+	case t.StoreID == "":
+		return errUnclaimed // the nodes are about to choose another ID
+	default:
 		return ErrCopy
 	}
 	if err := img.CheckStoreLocations(storeID); err != nil {

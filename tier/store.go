@@ -55,7 +55,8 @@ func (m *storeMonitor) run(ctx context.Context) {
 		changed, img := m.s.opts.Metadata.Changed(), m.s.opts.Metadata.Image()
 		tiering, wasSupported := img.Tiering(), supported
 		supported = img.MetadataVersion() >= metadata.MetadataV2 && img.ClusterID() != ""
-		reportsChanged := tiering.StoreID != seen.StoreID || !maps.Equal(tiering.Nodes, seen.Nodes)
+		reportsChanged := tiering.StoreID != seen.StoreID || tiering.ForeignStoreID != seen.ForeignStoreID ||
+			!maps.Equal(tiering.Nodes, seen.Nodes)
 		if supported && (due || reportsChanged || !wasSupported) {
 			seen = *tiering
 			if err := m.check(ctx, img); err != nil {
@@ -136,8 +137,11 @@ func (m *storeMonitor) find(ctx context.Context, tiering *metadata.Tiering) (str
 	for _, store := range tiering.Nodes {
 		known = append(known, store.ID)
 	}
-	// Any other ID belongs to another restore of the same backup.
-	maps.DeleteFunc(found, func(name string, _ listedObject) bool { return !slices.Contains(known, name) })
+	// Any other ID belongs to another restore of the same backup. So does one that a clone has claimed first. This cluster
+	// has no objects yet, so it can use a new ID, and the two are then independent.
+	maps.DeleteFunc(found, func(name string, _ listedObject) bool {
+		return !slices.Contains(known, name) || name == tiering.ForeignStoreID
+	})
 	if len(found) > 0 {
 		return slices.Min(slices.Collect(maps.Keys(found))), nil
 	}

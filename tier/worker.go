@@ -39,7 +39,7 @@ const (
 type worker struct {
 	s  *Service
 	id ids.ShardID
-	// exclusive is held by a pass or by AcceptLoss.
+	// exclusive is held by run or runNow.
 	exclusive *semaphore.Weighted
 
 	mu      sync.Mutex
@@ -247,7 +247,7 @@ func (w *worker) planLocked(p *plan, b replica.Bounds) {
 	} else if w.dueSince.IsZero() {
 		w.dueSince = time.Now()
 	}
-	if !hasGap { // the audit must account for the gap first
+	if !hasGap && t.Version > 0 { // an audit must first account for the gap, or commit the first Tier
 		p.uploadTo = due
 	}
 }
@@ -312,6 +312,32 @@ func (w *worker) run(ctx context.Context) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.running = false
+}
+
+// runNow runs an operator's steps, with no other pass between them. It stops at the first error.
+func (w *worker) runNow(ctx context.Context, steps ...func(*pass, context.Context) error) error {
+	for _, slots := range []*semaphore.Weighted{w.exclusive, w.s.passes} {
+		if err := slots.Acquire(ctx, 1); err != nil {
+			return err
+		}
+		defer slots.Release(1)
+	}
+	for _, run := range steps {
+		p := w.plan(true)
+		if p == nil {
+			return errNotLeading
+		}
+		if w.s.isCopy() {
+			return errcode.Newf(errcode.PolicyViolation, "%w; see felixctl cluster status", ErrCopy)
+		}
+		if err := w.s.owner.awaitClaimAfter(ctx, p.afterClaim); err != nil {
+			return err
+		}
+		if err := run(w.newPass(p), ctx); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // runPass runs each step that is due, and reports whether the Tier has changed. One step's failure does not keep the
@@ -392,6 +418,14 @@ func (w *worker) requestAudit() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.requestAuditLocked()
+}
+
+// resetAudits forgets the known damage, and makes an audit due at once.
+func (w *worker) resetAudits() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.corrupt, w.audits = nil, auditSchedule{takeover: w.audits.takeover}
+	delete(w.failures, OpAudit)
 }
 
 func (w *worker) requestAuditLocked() {

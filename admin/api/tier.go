@@ -166,7 +166,7 @@ func takeOverTier(c *call) (response, error) {
 
 func (c *call) pollTierTakeover(req apitypes.TierTakeoverRequest) (response, error) {
 	switch t := c.image.Tiering(); {
-	case t.StoreID == "" && t.ForeignStoreID == "": // this also keeps the call from nodes of 0.1.0
+	case t.StoreID == "": // this also keeps the call from nodes of 0.1.0
 		return response{}, newError(http.StatusConflict, codeNotTiered, "the cluster has no records in an object store")
 	case c.server.opts.TakeOverTier == nil:
 		return response{}, unavailable()

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"net/http"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -128,6 +129,81 @@ func TestFirstOfTwoEqualCopiesToStartIsTheOwner(t *testing.T) {
 	})
 }
 
+func TestCloneThatTiersFirstDoesNotDisturbTheOriginal(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		bucket := servertest.WithSetting("tiered_storage.url", "file://"+t.TempDir())
+		start := func(options ...servertest.Option) *tieredCluster {
+			c := &tieredCluster{t: t, cluster: &servertest.Cluster{Nodes: []*servertest.Server{servertest.Start(t, options...)}}}
+			c.kafka = c.dial(kgo.ProducerBatchCompression(kgo.NoCompression()))
+			c.admin = kadm.NewClient(c.kafka)
+			return c
+		}
+		c := start(bucket)
+		clone := start(bucket, servertest.WithDataDir(c.snapshot()))
+		clone.fill()
+		c.fill()
+		_, err := clone.admin.DeleteTopic(t.Context(), "t")
+		must(t, err)
+		time.Sleep(2 * time.Minute)
+		c.cluster.Nodes[0].Restart()
+		c.expect("t", 0, 40)
+		c.awaitTierProblem()
+		clone.awaitTierProblem()
+	})
+}
+
+func TestMetadataFromBeforeTheFirstUploadStillFindsTheObjects(t *testing.T) {
+	for _, written := range []int64{0, 1} {
+		memnet.Run(t, fmt.Sprint(written, " records before"), func(t *testing.T) {
+			c := startTiered(t, 1)
+			c.create("t", 1)
+			c.produce("t", 0, written)
+			time.Sleep(30 * time.Second)
+			old := c.snapshot()
+			c.produce("t", written, 40)
+			c.awaitOffset("t", atLocalStart, 30)
+			node := c.cluster.Nodes[0]
+			node.Stop()
+			for _, name := range []string{"raft", "shards/catalog"} {
+				must(t, os.RemoveAll(filepath.Join(node.DataDir(), name)))
+				must(t, os.Rename(filepath.Join(old, name), filepath.Join(node.DataDir(), name)))
+			}
+			node.Restart()
+			c.awaitTierProblem("runs from a copy")
+			if check := c.callTier(http.MethodGet, "check", nil); written > 0 && len(check.Damage) == 0 {
+				t.Error("the check has not reported the offsets that cannot be read")
+			}
+			c.takeOver()
+			c.awaitTierProblem()
+			c.expect("t", 0, 40)
+		})
+	}
+}
+
+func TestSweepsDoNotDelayOtherUploads(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c := startTiered(t, 1)
+		const topics = 24
+		for i := range topics {
+			c.create(fmt.Sprint("s", i), 1)
+			c.produce(fmt.Sprint("s", i), 0, 11)
+		}
+		for i := range topics {
+			c.awaitOffset(fmt.Sprint("s", i), atLocalStart, 10)
+		}
+		c.cluster.Nodes[0].Stop()
+		for _, name := range c.objects(".manifest") {
+			c.store.Set(path.Dir(name)+"/.unfinished", []byte("x"))
+		}
+		c.cluster.Nodes[0].Restart()
+		start := time.Now()
+		c.fill()
+		if took := time.Since(start); took > 25*time.Second { // of the bubble's clock
+			t.Errorf("the upload took %v", took)
+		}
+	})
+}
+
 func TestRollbackNeverServesTheAbandonedHistory(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		abandoned := startTiered(t, 1)
@@ -234,24 +310,26 @@ func TestBucketMovesWithoutLosingAnObject(t *testing.T) {
 	})
 }
 
+// callTier repeats a request about the objects of the topic t until it is done.
+func (c *tieredCluster) callTier(method, route string, body any) (check apitypes.TierCheck) {
+	for !check.Done {
+		response := c.cluster.Nodes[0].CallAPI(method, "/v1/tenants/default/namespaces/default/streams/t/tier/"+route, body)
+		must(c.t, json.Unmarshal(response, &check))
+	}
+	return check
+}
+
 // acceptLoss checks that partition 0 of the topic t has lost exactly the given offsets, and gives them up.
 func (c *tieredCluster) acceptLoss(readAll bool, want ...apitypes.OffsetRange) {
 	c.t.Helper()
-	const path = "/v1/tenants/default/namespaces/default/streams/t/tier/"
-	poll := func(method, path string, body any) (check apitypes.TierCheck) {
-		for !check.Done {
-			must(c.t, json.Unmarshal(c.cluster.Nodes[0].CallAPI(method, path, body), &check))
-		}
-		return check
-	}
-	check := fmt.Sprint(path, "check?read_all=", readAll)
-	if got := poll(http.MethodGet, check, nil); !slices.Equal(got.Lost, want) {
+	check := fmt.Sprint("check?read_all=", readAll)
+	if got := c.callTier(http.MethodGet, check, nil); !slices.Equal(got.Lost, want) {
 		c.t.Fatalf("got %+v, want the loss of %v", got, want)
 	}
 	for _, lost := range want {
-		poll(http.MethodPost, path+"accept-loss", apitypes.TierLossRequest{Lost: lost})
+		c.callTier(http.MethodPost, "accept-loss", apitypes.TierLossRequest{Lost: lost})
 	}
-	if got := poll(http.MethodGet, check, nil); len(got.Damage) > 0 {
+	if got := c.callTier(http.MethodGet, check, nil); len(got.Damage) > 0 {
 		c.t.Errorf("after accepting the loss: %+v", got)
 	}
 }
@@ -270,8 +348,9 @@ func TestLostObjectIsNotAuditedWithoutEndAndCanBeGivenUp(t *testing.T) {
 			}
 			return do()
 		})
-		for ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute); ctx.Err() == nil; {
-			defer cancel()
+		ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
+		defer cancel()
+		for ctx.Err() == nil {
 			consumer.PollFetches(ctx)
 		}
 		if n := listings.Load(); n > 4 {
@@ -295,6 +374,11 @@ func TestOnlyTheCorruptChunkOfAnObjectIsGivenUp(t *testing.T) {
 		object := c.store.Objects()[name]
 		object[len(object)/2] ^= 1
 		c.store.Set(name, object)
+		// The corrupt object must also survive the loss of the manifest, as after a takeover.
+		c.callTier(http.MethodGet, "check?read_all=true", nil)
+		for _, name := range c.objects(".manifest") {
+			c.store.Set(name, nil)
+		}
 		c.acceptLoss(true, apitypes.OffsetRange{Start: 42, End: 84})
 		c.cluster.Nodes[0].Restart()
 		consumer := c.consumer("t", 0)

@@ -64,8 +64,9 @@ func describeTakeover(s *apitypes.TierTakeover) string {
 		since += ", at about " + format(s.OwnClaimAt)
 	}
 	return fmt.Sprintf("another copy of this cluster used the bucket until %s. A takeover gives up the records that it "+
-		"wrote after %s. Their objects are deleted when they are seven days old. If the other cluster starts again, it "+
-		"uploads nothing, and it loses the older records that this one deletes.", format(s.OtherClaimAt), since)
+		"wrote after %s. Their objects are deleted as soon as they are seven days old. This cluster also deletes, at once, "+
+		"the objects of the topics and records that have been deleted in it or have expired. If the other cluster starts "+
+		"again, it lacks all of those, and uploads nothing.", format(s.OtherClaimAt), since)
 }
 
 // awaitTakeover repeats the request until the cluster is the owner, and updates state.

@@ -51,7 +51,11 @@ leader then checks them again. Of a corrupt object, it gives up only the damaged
 			}
 		}
 		lost := slices.DeleteFunc(result.Lost, func(r LostRange) bool { return skipped(r.Partition) })
-		if len(lost) == 0 && !*readAll {
+		damage := slices.DeleteFunc(result.Damage, func(d FailedPartition) bool { return skipped(int(d.Partition)) })
+		if len(lost) == 0 && len(damage) > 0 {
+			return fmt.Errorf("partition %d is damaged, but no records are known to be lost, so nothing was changed: %s",
+				damage[0].Partition, damage[0].Error)
+		} else if len(lost) == 0 && !*readAll {
 			return a.PrintDone([]LostRange{}, "no records are missing; --read-all also finds corrupt ones")
 		} else if len(lost) == 0 {
 			return a.PrintDone([]LostRange{}, "no records are lost")
@@ -84,6 +88,7 @@ func (a *topicAdmin) acceptLoss(ctx context.Context, s *apitypes.Stream, lost []
 				return cli.WithOp(fmt.Sprintf("give up offsets %d to %d of partition %d", r.Start, r.End-1, r.Partition), err)
 			}
 		}
+		a.Infof("partition %d: gave up offsets %d to %d", r.Partition, r.Start, r.End-1)
 	}
 	a.Infof("gave up %s; readers continue after them", cli.CountNoun(total, "record"))
 	return nil
