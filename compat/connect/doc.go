@@ -8,7 +8,7 @@
 //   - Clean stops, pauses and restarts of workers, connectors and tasks cause no duplicates.
 //   - The internal config, offset and status topics are compacted, and a killed worker recovers its state from them.
 //
-// Two more tests run applications built on Connect: MirrorMaker 2 migrates from Apache Kafka as described in
+// More tests run applications built on Connect: MirrorMaker 2 migrates from Apache Kafka and back, as described in
 // docs/guides/migrate-from-kafka.md, and Debezium captures changes from PostgreSQL.
 //
 // Notes:

@@ -22,7 +22,7 @@ const (
 	recordsPerPartition = 20 // in each call of produce
 )
 
-// migration is a Kafka cluster that MirrorMaker copies to the server under test.
+// migration is a cluster that MirrorMaker copies to another one.
 type migration struct {
 	configs        map[string]map[string]*string // by topic
 	topics         []string
@@ -84,6 +84,50 @@ func TestMirrorMaker(t *testing.T) {
 	member := newClient(t, server.Addr(), kgo.ConsumeTopics(m.topics...), kgo.ConsumerGroup(m.group))
 	expectRecords(t, member, unread)
 	expectRecords(t, member, m.produce(t, newClient(t, server.Addr()), "migrated"))
+}
+
+// TestMirrorMakerGoesBackToKafka follows "Go back to Kafka" in the guide, with topics that have configs which Kafka
+// does not know.
+func TestMirrorMakerGoesBackToKafka(t *testing.T) {
+	t.Setenv("JDK_JAVA_OPTIONS", "-XX:TieredStopAtLevel=1")
+	dir := t.TempDir()
+	kafka, err := harness.NewKafka(harness.Options{Dir: filepath.Join(dir, "target")})
+	must(t, err)
+	must(t, kafka.Start(t.Context()))
+	t.Cleanup(func() { must(t, kafka.Kill()) })
+	server := startServer(t, dir)
+	producer := newClient(t, server.Addr())
+	orders := unique("orders")
+	m := &migration{
+		configs: map[string]map[string]*string{
+			orders:           {"cleanup.policy": new("compact")},
+			"shop." + orders: {"retention.ms": new("-1")},
+		},
+		group:  unique("billing"),
+		source: kadm.NewClient(producer),
+		target: kadm.NewClient(newClient(t, kafka.Addr())),
+	}
+	m.createTopics(t)
+	// This changes nothing if the server under test is Kafka, which rejects the config.
+	level := []kadm.AlterConfig{{Name: "felix.consistency", Value: new("quorum")}}
+	altered, err := m.source.AlterTopicConfigs(t.Context(), level, m.topics...)
+	must(t, err)
+	if server.Kind() != harness.Kafka {
+		must(t, errors.Join(altered[0].Err, altered[1].Err))
+	}
+	history := m.produce(t, producer, "history")
+	m.commit(t, history)
+
+	m.startMirror(t, dir, server.Addr(), kafka.Addr())
+	m.awaitConfigs(t)
+	m.awaitOffsets(t, recordsPerPartition)
+	reader := newClient(t, kafka.Addr(), kgo.ConsumeTopics(m.topics...))
+	expectRecords(t, reader, history)
+	unread := m.produce(t, producer, "unread")
+	expectRecords(t, reader, unread)
+
+	must(t, m.mirror.Kill())
+	expectRecords(t, newClient(t, kafka.Addr(), kgo.ConsumeTopics(m.topics...), kgo.ConsumerGroup(m.group)), unread)
 }
 
 func (m *migration) createTopics(t *testing.T) {
