@@ -204,18 +204,33 @@ var endpoints = map[string]endpoint{
 	},
 	"PUT /v1/system/advertised-listeners": {body: `{"listeners":"a:1"}`, perm: permNodeManage, ok: 409},
 
-	"GET /v1/controllers":                {perm: permNodeView, ok: 200},
-	"DELETE /v1/controllers/{node}":      {exists: "node-1", missing: "none", perm: permNodeManage, ok: 404, absent: 404},
-	"GET /v1/mirrors":                    {perm: permNodeView, ok: 200},
-	"POST /v1/mirrors":                   {body: `{"name":"n"}`, perm: permNodeManage, ok: 201},
-	"GET /v1/mirrors/{mirror}":           {exists: "m", missing: "x", perm: permNodeView, ok: 200, absent: 404},
-	"PATCH /v1/mirrors/{mirror}":         {exists: "m", missing: "x", body: `{"tls":true}`, perm: permNodeManage, ok: 204, absent: 404},
-	"DELETE /v1/mirrors/{mirror}":        {exists: "m", missing: "x", perm: permNodeManage, ok: 204, absent: 404},
-	"POST /v1/mirrors/{mirror}/promote":  {exists: "m", missing: "x", body: `{}`, perm: permNodeManage, ok: 204, absent: 404},
-	"POST /v1/mirrors/{mirror}/failover": {exists: "m", missing: "x", body: `{}`, perm: permNodeManage, ok: 204, absent: 404},
-	"POST /v1/mirrors/{mirror}/pause":    {exists: "m", missing: "x", perm: permNodeManage, ok: 204, absent: 404},
-	"POST /v1/mirrors/{mirror}/resume":   {exists: "m", missing: "x", perm: permNodeManage, ok: 204, absent: 404},
-	"GET /v1/fleet/features":             {perm: permNodeView, ok: 200},
+	"GET /v1/controllers":           {perm: permNodeView, ok: 200},
+	"DELETE /v1/controllers/{node}": {exists: "node-1", missing: "none", perm: permNodeManage, ok: 404, absent: 404},
+	"GET /v1/mirrors":               {perm: permNodeView, ok: 200},
+	"POST /v1/mirrors": {
+		body: `{"name":"n"}`, perm: permNodeManage, alsoPerm: permOperator, ok: 201,
+	},
+	"GET /v1/mirrors/{mirror}": {exists: "m", missing: "x", perm: permNodeView, ok: 200, absent: 404},
+	"PATCH /v1/mirrors/{mirror}": {
+		exists: "m", missing: "x", body: `{"tls":true}`,
+		perm: permNodeManage, alsoPerm: permOperator, ok: 204, absent: 404,
+	},
+	"DELETE /v1/mirrors/{mirror}": {
+		exists: "m", missing: "x", perm: permNodeManage, alsoPerm: permOperator, ok: 204, absent: 404,
+	},
+	"POST /v1/mirrors/{mirror}/promote": {
+		exists: "m", missing: "x", body: `{}`, perm: permNodeManage, alsoPerm: permOperator, ok: 204, absent: 404,
+	},
+	"POST /v1/mirrors/{mirror}/failover": {
+		exists: "m", missing: "x", body: `{}`, perm: permNodeManage, alsoPerm: permOperator, ok: 204, absent: 404,
+	},
+	"POST /v1/mirrors/{mirror}/pause": {
+		exists: "m", missing: "x", perm: permNodeManage, alsoPerm: permOperator, ok: 204, absent: 404,
+	},
+	"POST /v1/mirrors/{mirror}/resume": {
+		exists: "m", missing: "x", perm: permNodeManage, alsoPerm: permOperator, ok: 204, absent: 404,
+	},
+	"GET /v1/fleet/features": {perm: permNodeView, ok: 200},
 	"POST /v1/fleet/features/{feature}/finalize": {
 		exists: "majority_ack", missing: "g", perm: permNodeManage, ok: 200, absent: 404,
 	},

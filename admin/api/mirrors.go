@@ -42,7 +42,7 @@ const (
 
 func mirrorRoutes() []route {
 	const all, one = "/v1/mirrors", "/v1/mirrors/{mirror}"
-	const view, manage = "node.view on cluster:*", "node.manage on cluster:*"
+	const view, manage = "node.view on cluster:*", "node.manage and tenant.manage on cluster:*"
 	done, missing := map[int]any{http.StatusNoContent: nil}, []int{http.StatusNotFound}
 	conflicts := []int{http.StatusNotFound, http.StatusConflict}
 	return []route{
@@ -99,10 +99,15 @@ func mirrorRoutes() []route {
 }
 
 // authorizeMirrors checks a permission on the cluster. A tenant's own permissions never suffice, because a mirror makes
-// the nodes connect to any address.
+// the nodes connect to any address. A change also requires tenant.manage, because a mirror writes into any tenant.
 func authorizeMirrors(c *call, action auth.Action) error {
 	if err := c.authorizeCluster(action); err != nil {
 		return err
+	}
+	if action == auth.NodeManage {
+		if err := c.authorizeCluster(auth.TenantManage); err != nil {
+			return err
+		}
 	}
 	if c.server.opts.Mirrors == nil {
 		return unavailable()

@@ -48,7 +48,7 @@ func finalizeAllFeatures(r *fixture) {
 
 func TestMirrorChangesOnlyAfterItsSourceWasChecked(t *testing.T) {
 	r := newFixture(t)
-	token := r.token(acme, permNodeManage)
+	token := r.token(acme, permNodeManage, permOperator)
 	const create = `{"name":"m","addresses":["a:1"],"password":"right"}`
 	if res := r.expect(409, http.MethodPost, "/v1/mirrors", token, create); !strings.Contains(res.String(), "dense_offsets") {
 		t.Errorf("got %s", res)
@@ -93,5 +93,21 @@ func TestMirrorChangesOnlyAfterItsSourceWasChecked(t *testing.T) {
 	r.expect(204, http.MethodDelete, "/v1/mirrors/m?delete_topics=true", token, "")
 	if r.c.Image().TopicByID(id) != nil || r.c.Image().Mirror("m") != nil {
 		t.Error("the mirror or its topic remains")
+	}
+}
+
+func TestChangingAMirrorRequiresBothManagePermissions(t *testing.T) {
+	r := newFixture(t)
+	finalizeAllFeatures(r)
+	r.expect(201, http.MethodPost, "/v1/mirrors", r.token(acme, permNodeManage, permOperator), `{"name":"m"}`)
+	for _, permission := range []string{permNodeManage, permOperator} {
+		token := r.token(acme, permission, permTenant)
+		r.expect(403, http.MethodPost, "/v1/mirrors", token, `{"name":"n"}`)
+		r.expect(403, http.MethodPost, "/v1/mirrors?dry_run=true", token, `{"name":"n"}`)
+		r.expect(403, http.MethodPatch, "/v1/mirrors/m", token, `{"bytes_per_second":5}`)
+		r.expect(403, http.MethodDelete, "/v1/mirrors/m", token, "")
+		for _, action := range []string{"pause", "resume", "promote", "failover"} {
+			r.expect(403, http.MethodPost, "/v1/mirrors/m/"+action, token, `{}`)
+		}
 	}
 }
