@@ -26,13 +26,8 @@ const (
 
 // readBody decodes the request's JSON object into v and refreshes c.image. It returns a 415 error for the wrong
 // content type, 413 for an oversized body and 400 for invalid JSON. On success the call holds a worker slot until its
-// handler returns.
-func (c *call) readBody(v any) error { return c.readBodyWith(v) }
-
-// readStrictBody is like readBody, but rejects unknown fields. A misspelt field must not change what a request does.
-func (c *call) readStrictBody(v any) error { return c.readBodyWith(v, json.RejectUnknownMembers(true)) }
-
-func (c *call) readBodyWith(v any, opts ...json.Options) error {
+// handler returns. An unknown field is an error if the route is strict.
+func (c *call) readBody(v any) error {
 	r := c.request
 	if err := checkContentType(r); err != nil {
 		return err
@@ -65,7 +60,7 @@ func (c *call) readBodyWith(v any, opts ...json.Options) error {
 	if err != nil {
 		return err
 	}
-	err = decodeBody(text, v, opts...)
+	err = decodeBody(text, v, c.route.decodeOptions())
 	c.releaseFrom(since)
 	c.deferRelease(release)
 	// The client controls how long the body takes to arrive, and a role's policies may have changed meanwhile.
@@ -84,7 +79,7 @@ func (c *call) readPublicBody(v any) error {
 	if err != nil {
 		return err
 	}
-	return decodeBody(text, v)
+	return decodeBody(text, v, c.route.decodeOptions())
 }
 
 func (c *call) readPublicBytes() ([]byte, error) {
@@ -160,7 +155,7 @@ func (c *call) setReadDeadline(at time.Time) error {
 }
 
 // decodeBody decodes a JSON object into v. Unlike encoding/json, it matches names case-sensitively and rejects
-// duplicate names and invalid UTF-8. Unknown fields are ignored.
+// duplicate names and invalid UTF-8. Unknown fields are ignored, unless opts rejects them.
 func decodeBody(text jsontext.Value, v any, opts ...json.Options) error {
 	if text.Kind() != '{' {
 		return badRequest("request body must be a JSON object")

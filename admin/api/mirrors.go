@@ -5,6 +5,7 @@ import (
 	"context"
 	"math/rand/v2"
 	"net/http"
+	"net/url"
 	"reflect"
 	"slices"
 	"strings"
@@ -173,7 +174,7 @@ func patchMirror(c *call) (response, error) {
 	if err := cmp.Or(err, lookupErr); err != nil {
 		return response{}, err
 	}
-	if settings == (apitypes.MirrorSettings{}) {
+	if settings == (apitypes.MirrorSettings{AllowPlaintextPassword: settings.AllowPlaintextPassword}) {
 		return response{}, badRequest("nothing to change: specify a setting, such as bytes_per_second")
 	}
 	m := *old
@@ -234,6 +235,10 @@ func applyMirrorSettings(c *call, m *metadata.Mirror, s *apitypes.MirrorSettings
 	}
 	m.BytesPerSecond = valueOr(s.BytesPerSecond, m.BytesPerSecond)
 	switch {
+	case s.Include != nil && len(*s.Include) == 0:
+		return badRequest(`include is empty: to copy all topics, use [".*"]`)
+	case s.IncludeGroups != nil && len(*s.IncludeGroups) == 0:
+		return badRequest(`include_groups is empty: to copy the offsets of all groups, use [".*"]`)
 	case m.BytesPerSecond < 0:
 		return badRequest("bytes_per_second must not be negative")
 	case max(len(src.Addrs), len(m.Topics), len(m.ExcludeTopics), len(m.Groups), len(m.ExcludeGroups)) > maxMirrorListItems:
@@ -241,6 +246,31 @@ func applyMirrorSettings(c *call, m *metadata.Mirror, s *apitypes.MirrorSettings
 	}
 	if err := c.server.opts.Mirrors.Validate(c.ctx, m); err != nil {
 		return badRequest("%s", err)
+	}
+	return checkPlaintext(m, s)
+}
+
+// checkPlaintext rejects a request that may leave the connections of m unencrypted by mistake. The consent to send a
+// password is not stored: checkSecretsStay requires the password again whenever its destination or protection changes.
+func checkPlaintext(m *metadata.Mirror, given *apitypes.MirrorSettings) error {
+	const remedy = "or allow that with --allow-plaintext-password (allow_plaintext_password in the API)"
+	setsCertificate := given.CA != nil || given.Certificate != nil || given.Key != nil
+	sendsPassword := given.Password != nil && m.Source.Mechanism == "PLAIN" && !m.Source.TLS
+
+	// Some registries expect a token as the user, without a password.
+	setsRegistry := given.RegistryURL != nil || given.RegistryUser != nil || given.RegistryPassword != nil
+	hasCredential := m.Registry.User != "" || m.Registry.Password != ""
+	registry, err := url.Parse(m.Registry.URL)
+	sendsRegistryPassword := setsRegistry && hasCredential && err == nil && registry.Scheme == "http"
+	switch {
+	case setsCertificate && given.TLS == nil && !m.Source.TLS:
+		return badRequest("ca, certificate and key require tls")
+	case given.AllowPlaintextPassword:
+		return nil
+	case sendsPassword:
+		return badRequest("the mechanism PLAIN would send the password without TLS: use TLS or SCRAM, %s", remedy)
+	case sendsRegistryPassword:
+		return badRequest("the registry's password would be sent without TLS: use an https URL, %s", remedy)
 	}
 	return nil
 }
@@ -306,6 +336,9 @@ func stopCommand(c *call, bodyErr error, names []string) (cmd metadata.StopMirro
 	m, err := mirrorInPath(c, auth.NodeManage)
 	if err := cmp.Or(bodyErr, err); err != nil {
 		return cmd, err
+	}
+	if names != nil && len(names) == 0 {
+		return cmd, badRequest("topics is empty: omit it to select all topics")
 	}
 	cmd.Name = m.Name
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {

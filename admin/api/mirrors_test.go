@@ -67,8 +67,8 @@ func TestMirrorChangesOnlyAfterItsSourceWasChecked(t *testing.T) {
 		r.expect(400, http.MethodPatch, "/v1/mirrors/m", token, exposing)
 	}
 	r.expect(204, http.MethodPatch, "/v1/mirrors/m", token, `{"addresses":["b:1"],"password":"right"}`)
-	r.expect(204, http.MethodPatch, "/v1/mirrors/m", token, `{"registry_url":"http://a","registry_password":"right"}`)
-	r.expect(400, http.MethodPatch, "/v1/mirrors/m", token, `{"registry_url":"http://b"}`)
+	r.expect(204, http.MethodPatch, "/v1/mirrors/m", token, `{"registry_url":"https://a","registry_password":"right"}`)
+	r.expect(400, http.MethodPatch, "/v1/mirrors/m", token, `{"registry_url":"https://b"}`)
 
 	r.expect(204, http.MethodPost, "/v1/mirrors/m/pause", token, "")
 	r.expect(409, http.MethodPatch, "/v1/mirrors/m", token, `{"password":"wrong"}`)
@@ -110,4 +110,36 @@ func TestChangingAMirrorRequiresBothManagePermissions(t *testing.T) {
 			r.expect(403, http.MethodPost, "/v1/mirrors/m/"+action, token, `{}`)
 		}
 	}
+}
+
+func TestEmptyListNeverSelectsEverything(t *testing.T) {
+	r := newFixture(t)
+	finalizeAllFeatures(r)
+	token := r.token(acme, permNodeManage, permOperator)
+	r.expect(201, http.MethodPost, "/v1/mirrors", token, `{"name":"m","include":["a"],"exclude":["b"]}`)
+	for _, field := range []string{`"include":[]`, `"include_groups":[]`, `"ca":""`, `"certificate":""`} {
+		r.expect(400, http.MethodPost, "/v1/mirrors", token, `{"name":"n",`+field+`}`)
+		r.expect(400, http.MethodPatch, "/v1/mirrors/m", token, `{`+field+`}`)
+	}
+	r.expect(400, http.MethodPost, "/v1/mirrors/m/promote", token, `{"topics":[]}`)
+	r.expect(400, http.MethodPost, "/v1/mirrors/m/failover", token, `{"topics":[]}`)
+	r.expect(204, http.MethodPatch, "/v1/mirrors/m", token, `{"include":[".*"],"exclude":[]}`)
+}
+
+func TestMirrorSendsAPasswordWithoutTLSOnlyIfAllowed(t *testing.T) {
+	r := newFixture(t)
+	finalizeAllFeatures(r)
+	token := r.token(acme, permNodeManage, permOperator)
+	r.expect(201, http.MethodPost, "/v1/mirrors", token, `{"name":"m","mechanism":"SCRAM-SHA-256","password":"p"}`)
+	r.expect(204, http.MethodPatch, "/v1/mirrors/m", token, `{"mechanism":"PLAIN","password":"p","tls":true}`)
+	for _, fields := range []string{
+		`"mechanism":"PLAIN","password":"p","tls":false`,
+		`"registry_url":"HTTP://a","registry_user":"u","registry_password":"p"`,
+	} {
+		r.expect(400, http.MethodPost, "/v1/mirrors?dry_run=true", token, `{"name":"n",`+fields+`}`)
+		r.expect(400, http.MethodPatch, "/v1/mirrors/m", token, `{`+fields+`}`)
+		r.expect(204, http.MethodPatch, "/v1/mirrors/m", token, `{"allow_plaintext_password":true,`+fields+`}`)
+	}
+	r.expect(204, http.MethodPatch, "/v1/mirrors/m", token, `{"bytes_per_second":5}`)
+	r.expect(400, http.MethodPatch, "/v1/mirrors/m", token, `{"addresses":["b:1"],"password":"p"}`)
 }

@@ -174,6 +174,9 @@ func (d *documentBuilder) operation(rt *route) object {
 	if rt.needsPermission() {
 		op["description"] = "Requires permission " + rt.perm + "."
 	}
+	if rt.isStrict() {
+		op["x-rejects-unknown-fields"] = true
+	}
 	var list []any
 	for _, p := range rt.query {
 		entry := object{"name": p.name, "in": "query", "description": p.description, "schema": p.schema}

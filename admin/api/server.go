@@ -280,6 +280,9 @@ func (s *Server) dispatch(c *call) (a response, err error) {
 			return response{}, err
 		}
 	}
+	if err := c.rejectUnusedInput(); err != nil {
+		return response{}, err
+	}
 	if err := c.sync(); err != nil {
 		return response{}, err
 	}

@@ -113,7 +113,7 @@ func checkTier(c *call) (response, error) {
 
 func acceptTierLoss(c *call) (response, error) {
 	var body apitypes.TierLossRequest
-	if err := c.readStrictBody(&body); err != nil {
+	if err := c.readBody(&body); err != nil {
 		return response{}, err
 	}
 	if body.Lost.Start < 0 || body.Lost.End <= body.Lost.Start {
@@ -155,7 +155,7 @@ func previewTierTakeover(c *call) (response, error) {
 
 func takeOverTier(c *call) (response, error) {
 	var req apitypes.TierTakeoverRequest
-	if err := c.readStrictBody(&req); err != nil {
+	if err := c.readBody(&req); err != nil {
 		return response{}, err
 	}
 	if err := cmp.Or(c.authorizeCluster(auth.NodeManage), required("claim", req.Claim)); err != nil {

@@ -263,13 +263,14 @@ func TestConnectionErrorsNameTheWrongSetting(t *testing.T) {
 	user := " --source-user admin --source-secret-file " + file("secret", []byte(harness.SecuredPassword+"\n"))
 	wrong := " --source-user admin --source-secret-file " + file("wrong", []byte("wrong-password"))
 	plain, scram := " --source-mechanism plain", " --source-mechanism SCRAM-SHA-512"
-	secured := kafka.Addrs["SASL_SSL"]
+	secured, allow := kafka.Addrs["SASL_SSL"], " --allow-plaintext-password"
 	for flags, reason := range map[string]string{
 		"127.0.0.1:1":                            "check the address",
 		felix.addr:                               "this cluster itself",
 		secured:                                  "tls",
 		source.addr + trusted:                    "uses TLS",
-		source.addr + plain + user:               "does not use SASL",
+		source.addr + plain + user:               "--allow-plaintext-password",
+		source.addr + plain + user + allow:       "does not use SASL",
 		secured + trusted:                        "SASL",
 		secured + trusted + plain + wrong:        "user or password",
 		secured + trusted + scram + wrong:        "user or password",

@@ -23,7 +23,8 @@ type MirrorSettings struct {
 	Mechanism *string `json:"mechanism,omitzero"`
 	User      *string `json:"user,omitzero"`
 	Password  *string `json:"password,omitzero"`
-	// Include and Exclude are regular expressions for whole topic names. Without Include, all topics are included.
+	// Include and Exclude are regular expressions for whole topic names. Without Include, all topics are included. An
+	// empty Include is an error, so a change includes all topics again with the expression ".*".
 	Include *[]string `json:"include,omitzero"`
 	Exclude *[]string `json:"exclude,omitzero"`
 	// IncludeGroups and ExcludeGroups likewise select the groups whose offsets are copied.
@@ -35,11 +36,15 @@ type MirrorSettings struct {
 	RegistryPassword *string `json:"registry_password,omitzero"`
 	// BytesPerSecond limits the copying on each node. 0 means unlimited.
 	BytesPerSecond *int64 `json:"bytes_per_second,omitzero"`
+
+	// AllowPlaintextPassword lets this request set a PLAIN or registry password that is sent without TLS.
+	AllowPlaintextPassword bool `json:"allow_plaintext_password,omitzero"`
 }
 
 // MirrorFailoverRequest selects the topics of a failover.
 type MirrorFailoverRequest struct {
-	// Topics holds exact names. If it is empty, all topics stop, and the mirror copies no new ones.
+	// Topics holds exact names. If it is absent, all topics stop, and the mirror copies no new ones. An empty list is
+	// an error.
 	Topics []string `json:"topics,omitzero"`
 }
 

@@ -3,6 +3,7 @@ package admincmd
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -57,6 +58,7 @@ func mirrorFlags(cmd *cobra.Command) func() (apitypes.MirrorSettings, error) {
 	f.String("source-user", "", "SASL user `name` on the source")
 	f.String("source-secret-file", "", "`file` containing the password of that user")
 	f.String("source-mechanism", "", "SASL `mechanism`: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512")
+	f.Bool("allow-plaintext-password", false, "allow a PLAIN or registry password to be sent without TLS")
 	cli.CompleteFlag(cmd, "source-mechanism", "PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
 	return func() (s apitypes.MirrorSettings, err error) {
 		f.Visit(func(flag *pflag.Flag) { err = cmp.Or(err, setMirrorSetting(&s, f, flag.Name, flag.Value.String())) })
@@ -75,17 +77,13 @@ func setMirrorSetting(s *apitypes.MirrorSettings, f *pflag.FlagSet, name, value 
 		list, err = cli.ParseSeeds(value, "9092")
 		s.Addresses = &list
 	case "topics":
-		list, err = f.GetStringSlice(name)
-		s.Include = &list
+		s.Include, err = getPatterns(f, name)
 	case "exclude-topics":
-		list, err = f.GetStringSlice(name)
-		s.Exclude = &list
+		s.Exclude, err = getPatterns(f, name)
 	case "groups":
-		list, err = f.GetStringSlice(name)
-		s.IncludeGroups = &list
+		s.IncludeGroups, err = getPatterns(f, name)
 	case "exclude-groups":
-		list, err = f.GetStringSlice(name)
-		s.ExcludeGroups = &list
+		s.ExcludeGroups, err = getPatterns(f, name)
 	case "source-registry":
 		s.RegistryURL = &value
 	case "source-registry-user":
@@ -99,20 +97,75 @@ func setMirrorSetting(s *apitypes.MirrorSettings, f *pflag.FlagSet, name, value 
 	case "source-tls":
 		s.TLS = new(value == "true")
 	case "source-ca-file":
-		s.CA, err = readOptional(value)
+		s.CA, err = readPEM(value)
 	case "source-cert-file":
-		s.Certificate, err = readOptional(value)
+		s.Certificate, err = readPEM(value)
 	case "source-key-file":
-		s.Key, err = readOptional(value)
+		s.Key, err = readPEM(value)
 	case "source-secret-file":
 		s.Password, err = readSecret(value)
 	case "source-user":
 		s.User = &value
 	case "source-mechanism":
 		s.Mechanism = new(strings.ToUpper(value))
+	case "allow-plaintext-password":
+		s.AllowPlaintextPassword = value == "true"
 	}
 	if err != nil {
 		return cli.UsageErrorf("--%s: %v", name, err)
+	}
+	return nil
+}
+
+// errEmptyFlag keeps an unset shell variable from selecting everything or switching TLS off.
+var errEmptyFlag = errors.New("the value is empty: omit the flag, or remove the setting with mirror set --reset")
+
+func getPatterns(f *pflag.FlagSet, name string) (*[]string, error) {
+	list, err := f.GetStringSlice(name)
+	if err == nil && len(list) == 0 {
+		return nil, errEmptyFlag
+	}
+	return &list, err
+}
+
+func readPEM(path string) (*string, error) {
+	if path == "" {
+		return nil, errEmptyFlag
+	}
+	text, err := readOptional(path)
+	if err == nil && *text == "" {
+		return nil, fmt.Errorf("%s is empty", path)
+	}
+	return text, err
+}
+
+// resetMirrorSetting removes the setting of the named flag.
+func resetMirrorSetting(s *apitypes.MirrorSettings, f *pflag.FlagSet, name string) error {
+	if f.Changed(name) {
+		return cli.UsageErrorf("--%[1]s and --reset %[1]s are mutually exclusive", name)
+	}
+	switch name {
+	case "topics":
+		s.Include = &[]string{".*"}
+	case "groups":
+		s.IncludeGroups = &[]string{".*"}
+	case "exclude-topics":
+		s.Exclude = &[]string{}
+	case "exclude-groups":
+		s.ExcludeGroups = &[]string{}
+	case "source-ca-file":
+		s.CA = new("")
+	case "source-cert-file":
+		s.Certificate = new("")
+	case "source-key-file":
+		s.Key = new("")
+	case "rate":
+		s.BytesPerSecond = new(int64)
+	case "source-user", "source-secret-file", "source-mechanism",
+		"source-registry", "source-registry-user", "source-registry-secret-file":
+		return setMirrorSetting(s, f, name, "")
+	default:
+		return cli.UsageErrorf("--reset: %q cannot be removed: name a setting's flag, as in --reset groups", name)
 	}
 	return nil
 }
@@ -186,15 +239,22 @@ func (a mirrorCommands) printMirrorPlan(plan *apitypes.MirrorPlan, dryRun bool) 
 func (a mirrorCommands) setCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "set NAME", Short: "Change the connection, patterns or rate of a mirror", Args: cli.ExactArgs(1),
-		Long: `Change the given settings. An empty value removes one. A new address or credential is checked first. The
+		Long: `Change the given settings, or remove them with --reset. A new address or credential is checked first. The
 patterns select only which topics to start copying: to stop one, exclude it and then delete it.`,
-		Example: "  felixctl mirror set old --rate 20MB\n  felixctl mirror set old --source-secret-file new.secret",
+		Example: "  felixctl mirror set old --rate 20MB\n  felixctl mirror set old --source-secret-file new.secret\n" +
+			"  felixctl mirror set old --reset exclude-topics",
 	}
 	settings := mirrorFlags(cmd)
+	reset := cmd.Flags().StringSlice("reset", nil, "remove the settings of the flags with these `names`")
 	cmd.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 		req, err := settings()
 		if err != nil {
 			return err
+		}
+		for _, name := range *reset {
+			if err := resetMirrorSetting(&req, cmd.Flags(), name); err != nil {
+				return err
+			}
 		}
 		if req == (apitypes.MirrorSettings{}) {
 			return cli.UsageErrorf("nothing to change: specify a setting, such as --rate 20MB")

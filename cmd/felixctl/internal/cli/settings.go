@@ -268,6 +268,10 @@ func (a *App) ApplyContext(cmd *cobra.Command, server ServerKind, c ContextSetti
 		return UsageErrorf("Kafka SASL authentication requires both --tenant and --token or --token-file; " +
 			"omit them if the listener does not use SASL")
 	}
+	// An unset shell variable must not switch TLS off.
+	if server == KafkaServer && cmd.Flags().Changed("ca-file") && !a.KafkaUsesTLS() {
+		return UsageErrorf("--ca-file is empty: name a file, add --tls for the system's CAs, or omit the flag")
+	}
 	if server == KafkaServer && a.Tenant != "" && !a.KafkaUsesTLS() {
 		a.warnIfClearText()
 	}
