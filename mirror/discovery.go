@@ -189,12 +189,17 @@ func (d *discovery) readConfigs(ctx context.Context, c *client, topics []*source
 	return nil
 }
 
-// selectConfigs returns the effective values of the mirrored configs. Without those that the source's brokers supply,
-// this cluster's defaults would apply instead. It lists the other configs as skipped, unless they are built-in defaults.
+// retentionConfigs are copied even if they have the source's built-in default, because another default on this cluster
+// could delete records that the source keeps.
+var retentionConfigs = []string{"cleanup.policy", "delete.retention.ms", "retention.bytes", "retention.ms"}
+
+// selectConfigs returns the mirrored configs that are set on the source's topic or brokers, and the retentionConfigs.
+// This cluster's defaults apply to the rest. It lists the configs that are set but cannot be copied as skipped.
 func (d *discovery) selectConfigs(topic string, list []kmsg.DescribeConfigsResponseResourceConfig) map[string]string {
 	configs := map[string]string{}
 	for _, c := range list {
-		if c.Value == nil {
+		isBuiltIn := c.Source == kmsg.ConfigSourceDefaultConfig
+		if c.Value == nil || isBuiltIn && !slices.Contains(retentionConfigs, c.Name) {
 			continue
 		}
 		var reason string
@@ -215,9 +220,7 @@ func (d *discovery) selectConfigs(topic string, list []kmsg.DescribeConfigsRespo
 			}
 			reason = fmt.Sprintf("Felix does not accept the value %.64q", *c.Value)
 		}
-		if c.Source != kmsg.ConfigSourceDefaultConfig {
-			d.skipped = append(d.skipped, mirrortypes.MirrorSkipped{Topic: topic, Config: c.Name, Reason: reason})
-		}
+		d.skipped = append(d.skipped, mirrortypes.MirrorSkipped{Topic: topic, Config: c.Name, Reason: reason})
 	}
 	return configs
 }
