@@ -132,6 +132,10 @@ func (s *state) createMirroredTopic(b *metadata.Builder, mirror *metadata.Mirror
 	case n.Epoch < 0 || n.Epoch > math.MaxInt32/2:
 		return errcode.Newf(errcode.InvalidRequest, "the source's leader epoch %d is out of range", n.Epoch)
 	}
+	routing, err := metadata.ParseRouting(cmp.Or(n.Partitioner, metadata.RoutingMurmur2.String()))
+	if err != nil {
+		return errcode.Newf(errcode.InvalidConfig, "this cluster lacks the source's partitioner %.64q", n.Partitioner)
+	}
 	namespace, name := ids.ParseStreamName(n.Name)
 	created, err := s.createTopic(b, &metadata.NewTopic{
 		ID: c.ID, Tenant: mirror.Tenant, Namespace: namespace, Name: name, CreateNamespace: true,
@@ -142,6 +146,7 @@ func (s *state) createMirroredTopic(b *metadata.Builder, mirror *metadata.Mirror
 		return err
 	}
 	next := *created
+	next.Routing = routing // after a failover, each key's records must continue in the same partition
 	next.Mirror = &metadata.MirroredTopic{
 		Name: mirror.Name, SourceID: n.SourceID, FirstEpoch: n.Epoch + metadata.MirrorEpochMargin, SyncedMs: c.SyncedMs,
 	}

@@ -128,7 +128,7 @@ func (d *configDescriber) describeTopic(
 		out.Configs = append(out.Configs, cfg)
 	}
 	// Kafka clients assume murmur2, so only another partitioner is worth reporting.
-	const partitioner = "felix.partitioner"
+	const partitioner = metadata.ConfigPartitioner
 	if t.Routing != metadata.RoutingMurmur2 && !t.Internal && configRequested(requested.ConfigNames, partitioner) {
 		out.Configs = append(out.Configs, kmsg.DescribeConfigsResponseResourceConfig{
 			Name: partitioner, Value: new(t.Routing.String()), ReadOnly: true, IsDefault: true,

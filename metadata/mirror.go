@@ -300,6 +300,7 @@ type NewSourceTopic struct {
 	Epoch             ids.LeaderEpoch // the highest of the source's partitions
 	Starts            []ids.Offset    // the source's log start offset of each partition
 	ReplicationFactor int16
+	Partitioner       string // the name of a Routing; empty for RoutingMurmur2
 }
 
 // ReportMirroredShard records one event of a mirrored partition that Broker leads. It can be repeated.

@@ -50,6 +50,9 @@ func ParseDelivery(s string) (Delivery, error) { return parseEnum[Delivery]("del
 // persisted.
 type Routing uint8
 
+// ConfigPartitioner is the read-only topic config with which Kafka clients see a routing other than RoutingMurmur2.
+const ConfigPartitioner = "felix.partitioner"
+
 // Routing schemes.
 const (
 	RoutingModulo   Routing = 0 // hash % shards

@@ -28,8 +28,9 @@ type sourceTopic struct {
 	epoch      ids.LeaderEpoch // the highest of its partitions
 	local      *metadata.Topic // nil if the copy does not exist yet
 
-	configs map[string]string // the mirrored ones; nil if they were not read
-	starts  []ids.Offset      // read only for a new topic
+	configs     map[string]string // the mirrored ones; nil if they were not read
+	starts      []ids.Offset      // read only for a new topic
+	partitioner string            // read with the configs; empty unless the source is Felix and does not use murmur2
 }
 
 // discovery is the result of reading the source's topics.
@@ -183,10 +184,19 @@ func (d *discovery) readConfigs(ctx context.Context, c *client, topics []*source
 		case r.ErrorCode != 0:
 			d.postpone(t, fmt.Errorf("its configs cannot be read: %w", sourceError(r.ErrorCode)))
 		default:
-			t.configs = d.selectConfigs(t.name, r.Configs)
+			t.configs, t.partitioner = d.selectConfigs(t.name, r.Configs), partitionerOf(r.Configs)
 		}
 	}
 	return nil
+}
+
+func partitionerOf(configs []kmsg.DescribeConfigsResponseResourceConfig) string {
+	for _, c := range configs {
+		if c.Name == metadata.ConfigPartitioner && c.Value != nil {
+			return *c.Value
+		}
+	}
+	return ""
 }
 
 // retentionConfigs are copied even if they have the source's built-in default, because another default on this cluster

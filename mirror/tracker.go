@@ -283,7 +283,7 @@ func (t *tracker) changeOf(topic *sourceTopic, now time.Time) metadata.SourceTop
 	change.ID, change.SyncedMs = ids.NewTopicID(), now.UnixMilli()
 	change.New = &metadata.NewSourceTopic{
 		Name: topic.name, SourceID: topic.id, Epoch: topic.epoch, Starts: topic.starts,
-		ReplicationFactor: int16(t.opts.DefaultReplicationFactor()),
+		ReplicationFactor: int16(t.opts.DefaultReplicationFactor()), Partitioner: topic.partitioner,
 	}
 	return change
 }

@@ -46,3 +46,27 @@ func (m *mirrorTarget) setDefault(name, value string) {
 	must(m.t, err)
 	must(m.t, res[0].Err)
 }
+
+func TestCopyKeepsThePartitionerOfAFelixSource(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		source, partitioners := startTarget(t, 1), []string{"modulo", "jump_hash", "murmur2"}
+		for _, name := range partitioners {
+			source.call(http.MethodPost, streamsPath,
+				apitypes.StreamRequest{Stream: name, Durable: true, Shards: new(int64(4)), Routing: &name})
+		}
+		m := startTarget(t, 1).create(source.nodes[0].Addrs().Kafka, apitypes.MirrorSettings{})
+		for _, name := range partitioners {
+			m.awaitEnd(name, 0)
+		}
+		m.failOver()
+		m.nodes[0].Restart()
+		for _, name := range partitioners {
+			m.awaitState(name, apitypes.MirrorStopped)
+			var stream apitypes.Stream
+			must(t, json.Unmarshal(m.call(http.MethodGet, streamsPath+"/"+name, nil), &stream))
+			if stream.Partitioner != name {
+				t.Errorf("the copy of a topic with the partitioner %s has %s", name, stream.Partitioner)
+			}
+		}
+	})
+}

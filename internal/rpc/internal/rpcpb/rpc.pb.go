@@ -13195,6 +13195,7 @@ type NewSourceTopic struct {
 	Epoch             *int32                 `protobuf:"varint,3,opt,name=epoch" json:"epoch,omitempty"`
 	Starts            []int64                `protobuf:"varint,4,rep,packed,name=starts" json:"starts,omitempty"`
 	ReplicationFactor *int32                 `protobuf:"varint,5,opt,name=replication_factor,json=replicationFactor" json:"replication_factor,omitempty"`
+	Partitioner       *string                `protobuf:"bytes,20,opt,name=partitioner" json:"partitioner,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -13262,6 +13263,13 @@ func (x *NewSourceTopic) GetReplicationFactor() int32 {
 		return *x.ReplicationFactor
 	}
 	return 0
+}
+
+func (x *NewSourceTopic) GetPartitioner() string {
+	if x != nil && x.Partitioner != nil {
+		return *x.Partitioner
+	}
+	return ""
 }
 
 type ReportTierStore struct {
@@ -16360,13 +16368,14 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x03new\x18\x06 \x01(\v2\x19.felix.rpc.NewSourceTopicR\x03new\x1a:\n" +
 	"\fConfigsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9e\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc0\x01\n" +
 	"\x0eNewSourceTopic\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
 	"\tsource_id\x18\x02 \x01(\fR\bsourceId\x12\x14\n" +
 	"\x05epoch\x18\x03 \x01(\x05R\x05epoch\x12\x16\n" +
 	"\x06starts\x18\x04 \x03(\x03R\x06starts\x12-\n" +
-	"\x12replication_factor\x18\x05 \x01(\x05R\x11replicationFactor\"U\n" +
+	"\x12replication_factor\x18\x05 \x01(\x05R\x11replicationFactor\x12 \n" +
+	"\vpartitioner\x18\x14 \x01(\tR\vpartitioner\"U\n" +
 	"\x0fReportTierStore\x12\x16\n" +
 	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12*\n" +
 	"\x05store\x18\x03 \x01(\v2\x14.felix.rpc.TierStoreR\x05store\"%\n" +
