@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -114,6 +115,17 @@ func selectNames(ctx context.Context, include, exclude, names []string) (map[str
 	return selected, cmp.Or(includeErr, excludeErr)
 }
 
+// internalPrefix begins the names of topics that a hosted service writes by itself, such as health checks. Those writes
+// never stop, so a promotion that included such a topic could not complete.
+const internalPrefix = "__"
+
+// internalPatterns returns the expressions that may select a name with the internalPrefix.
+func internalPatterns(include []string) []string {
+	return slices.DeleteFunc(slices.Clone(include), func(expr string) bool {
+		return !strings.HasPrefix(strings.TrimPrefix(expr, "^"), internalPrefix)
+	})
+}
+
 // selectTopics returns the topics that are being copied, and those that the patterns of m add.
 func selectTopics(
 	ctx context.Context, resp *kmsg.MetadataResponse, image *metadata.Image, m *metadata.Mirror,
@@ -121,6 +133,10 @@ func selectTopics(
 	all := newLeaderTable(resp).topics
 	names := slices.Sorted(maps.Keys(all))
 	selected, err := selectNames(ctx, m.Topics, m.ExcludeTopics, names)
+	if err != nil {
+		return nil, err
+	}
+	requested, err := matching(ctx, internalPatterns(m.Topics), names)
 	if err != nil {
 		return nil, err
 	}
@@ -145,7 +161,8 @@ func selectTopics(
 		case isCopy:
 			d.topics = append(d.topics, t)
 		case !selected[name]:
-		case remote.IsInternal || metadata.IsReservedTopic(namespace, stream) || name == "__remote_log_metadata":
+		case remote.IsInternal || metadata.IsReservedTopic(namespace, stream) || name == "__remote_log_metadata",
+			strings.HasPrefix(name, internalPrefix) && !requested[name]:
 			d.skip(name, errors.New(mirrortypes.ReasonInternalTopic))
 		case t.local != nil:
 			d.skip(name, errors.New("a topic with this name exists here: delete it to have it copied"))

@@ -26,16 +26,37 @@ func TestPatternsSelectWholeNamesAndNeverInternalTopics(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var got []string
-	for _, topic := range d.topics {
-		got = append(got, topic.name)
-	}
-	for _, s := range d.skipped {
-		got = append(got, "not "+s.Topic)
-	}
+	got := outcomes(d)
 	if want := []string{"orders", "shop.a", "not __consumer_offsets", "not shop/b"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
+}
+
+func TestNameWithTwoUnderscoresNeedsAPatternThatBeginsWithThem(t *testing.T) {
+	resp := metadataOf("_schemas", "__canary", "__mine")
+	for _, test := range []struct{ patterns, want []string }{
+		{nil, []string{"_schemas", "not __canary", "not __mine"}},
+		{[]string{"_.*"}, []string{"_schemas", "not __canary", "not __mine"}},
+		{[]string{".*", "__m.*"}, []string{"__mine", "_schemas", "not __canary"}},
+	} {
+		d, err := selectTopics(t.Context(), resp, metadata.NewImage(nil), &metadata.Mirror{Topics: test.patterns})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := outcomes(d); !slices.Equal(got, test.want) {
+			t.Errorf("%q: got %q, want %q", test.patterns, got, test.want)
+		}
+	}
+}
+
+func outcomes(d *discovery) (list []string) {
+	for _, topic := range d.topics {
+		list = append(list, topic.name)
+	}
+	for _, s := range d.skipped {
+		list = append(list, "not "+s.Topic)
+	}
+	return list
 }
 
 func FuzzMetadataAndConfigs(f *testing.F) {

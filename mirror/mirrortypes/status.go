@@ -22,7 +22,7 @@ type MirrorSkipped struct {
 }
 
 // ReasonInternalTopic is the MirrorSkipped.Reason that needs no action.
-const ReasonInternalTopic = "it is an internal topic"
+const ReasonInternalTopic = "it is an internal topic, or its name begins with __ and no matching pattern does"
 
 // Mirror holds the settings of a mirror without its secrets, and its state.
 type Mirror struct {
