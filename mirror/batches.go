@@ -10,6 +10,9 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
+// minCompressedRecordBytes is the average size of a compressed record below which a batch's record count is verified.
+const minCompressedRecordBytes = 4
+
 // batch is a verified record batch.
 type batch struct {
 	recordbatch.Header
@@ -44,7 +47,13 @@ func splitBatches(records []byte, highWatermark ids.Offset, maxBatchBytes int) (
 			return batches, failf("a batch has %d bytes, but this node accepts only %d: raise memory_budget_bytes",
 				len(data), maxBatchBytes)
 		}
-		batches, records, next = append(batches, batch{h, data}), rest, h.NextOffset()
+		b := batch{h, data}
+		if err := b.checkRecords(maxBatchBytes); err != nil {
+			// The checksum is valid, so the source has stored the batch like this and would send it again.
+			return batches, failf("the source's batch at offset %d is invalid (%v): delete the source's "+
+				"records before offset %d, and then the copy", h.BaseOffset, err, max(h.NextOffset(), h.BaseOffset+1))
+		}
+		batches, records, next = append(batches, b), rest, h.NextOffset()
 	}
 	return batches, nil
 }
@@ -65,15 +74,38 @@ func isOldMessage(records []byte) bool {
 // checkBatch verifies a batch that must lie between the offsets from and end.
 func checkBatch(h *recordbatch.Header, data []byte, from, end int64) error {
 	switch span := int64(h.LastOffsetDelta) + 1; {
-	case span < 1 || h.RecordCount < 0 || int64(h.RecordCount) > span:
-		return errors.New("its record count does not fit its offsets")
-	case h.BaseOffset < from || h.BaseOffset > end-span:
+	case h.BaseOffset < from || h.BaseOffset > end-max(span, 1):
 		// The base offset is outside the checksum. A wrong one would leave a gap that could never be filled.
 		return fmt.Errorf("its offset %d is out of order", h.BaseOffset)
 	case !h.Codec().Known():
 		return recordbatch.ErrCodec
 	}
 	return recordbatch.CheckCRC(data)
+}
+
+// checkRecords verifies that b has the records that its header claims. Readers treat each claimed record that they
+// cannot decode as a damaged one, so a small batch could otherwise occupy a queue for billions of offsets. Compaction
+// may have left fewer records than offsets, or none.
+func (b *batch) checkRecords(maxDecodedBytes int) error {
+	count, storedBytes := int64(b.RecordCount), int64(len(b.data)-recordbatch.HeaderSize)
+	switch {
+	case b.LastOffsetDelta < 0 || count < 0 || count > int64(b.LastOffsetDelta)+1:
+		return errors.New("its record count does not fit its offsets")
+	case count == 0 || b.IsControl():
+		return nil // it is stored as a gap or as a new marker
+	case b.Codec() != recordbatch.CodecNone && count*minCompressedRecordBytes <= storedBytes:
+		// Like Produce, trust a plausible count, because decompressing every batch would slow the copy down.
+		return nil
+	}
+	previous, ordered := b.BaseOffset-1, true
+	err := eachRecord(b, maxDecodedBytes, func(r *recordbatch.Record) {
+		ordered = ordered && r.Offset > previous
+		previous = r.Offset
+	})
+	if err == nil && !ordered {
+		return errors.New("the offsets of its records do not rise")
+	}
+	return err
 }
 
 // marker returns the producer and the outcome of a transaction marker (KIP-98). It returns false for any other batch,

@@ -1,15 +1,18 @@
 package servertest_test
 
 import (
+	"encoding/binary"
 	"encoding/json"
 	"maps"
 	"net/http"
+	"slices"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/log/recordbatch"
 )
 
 const streamsPath = "/v1/tenants/default/namespaces/default/streams"
@@ -68,5 +71,44 @@ func TestCopyKeepsThePartitionerOfAFelixSource(t *testing.T) {
 				t.Errorf("the copy of a topic with the partitioner %s has %s", name, stream.Partitioner)
 			}
 		}
+	})
+}
+
+// appendClaiming adds a batch of one record whose header claims count records in span offsets.
+func (t *fakeTopic) appendClaiming(codec recordbatch.Codec, count, span int32) {
+	const lastOffsetDeltaPosition, countPosition = 23, 57
+	t.append(recordbatch.BuilderOptions{Codec: codec}, "x")
+	b := t.batches[len(t.batches)-1]
+	binary.BigEndian.PutUint32(b[lastOffsetDeltaPosition:], uint32(span-1))
+	binary.BigEndian.PutUint32(b[countPosition:], uint32(count))
+	recordbatch.UpdateCRC(b)
+	t.end += int64(span) - 1
+}
+
+func TestBatchThatClaimsMissingRecordsFailsItsTopic(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		invalid := map[string]func(*fakeTopic){
+			"huge":         func(s *fakeTopic) { s.appendClaiming(recordbatch.CodecGzip, 1<<31-1, 1<<31-1) },
+			"large":        func(s *fakeTopic) { s.appendClaiming(recordbatch.CodecZstd, 100_000, 100_000) },
+			"uncompressed": func(s *fakeTopic) { s.appendClaiming(recordbatch.CodecNone, 2, 2) },
+			"overlapping":  func(s *fakeTopic) { s.appendClaiming(recordbatch.CodecGzip, 2, 1) },
+		}
+		source := startLastingSource(t, append(slices.Collect(maps.Keys(invalid)), "valid")...)
+		for name, write := range invalid {
+			source.write(name, "a")
+			source.edit(name, write)
+		}
+		source.edit("valid", func(s *fakeTopic) {
+			s.appendClaiming(recordbatch.CodecGzip, 1, 1000) // compacted
+			s.appendClaiming(recordbatch.CodecNone, 1, 1000)
+			s.batches, s.end = append(s.batches, recordbatch.Empty(s.end, 1000, 0)), s.end+1000
+			s.append(recordbatch.BuilderOptions{Codec: recordbatch.CodecZstd}, make([]string, 10_000)...)
+		})
+		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		for name := range invalid {
+			m.awaitError(name, apitypes.MirrorFailed, "batch at offset 1 is invalid")
+			m.expect(name, "0=a")
+		}
+		m.awaitEnd("valid", 13_000)
 	})
 }
