@@ -30,6 +30,7 @@ func putMirror(b *metadata.Builder, c metadata.PutMirror) error {
 			return err
 		}
 		next.Cutover = metadata.Cutover{Importing: next.Registry.URL != ""}
+		next.Reserved = sortedReservations(next.Reserved)
 		b.PutMirror(&next)
 		if m.NextProducerID() < metadata.MinMirrorProducerID {
 			b.SetNextProducerID(min(max(c.NextProducerID, metadata.MinMirrorProducerID), metadata.MaxMirrorProducerID))
@@ -46,7 +47,7 @@ func putMirror(b *metadata.Builder, c metadata.PutMirror) error {
 	if old.Cutover.FailedOver {
 		return errFailedOver(old)
 	}
-	next.Paused, next.Cutover = old.Paused, old.Cutover
+	next.Paused, next.Cutover, next.Reserved = old.Paused, old.Cutover, old.Reserved
 	if !slices.Equal(old.Topics, next.Topics) || !slices.Equal(old.ExcludeTopics, next.ExcludeTopics) {
 		next.Cutover.Closed = false // the operator asks for more topics
 	}
@@ -119,7 +120,50 @@ func (s *state) syncMirror(b *metadata.Builder, c metadata.SyncMirror) (res meta
 			res.Items[i].Err = s.updateMirroredTopic(b, mirror, t)
 		}
 	}
+	editReservations(b, c.Name, c.Reserve, c.Release)
 	return res
+}
+
+// editReservations changes Mirror.Reserved. It also removes the names that have a copy.
+func editReservations(b *metadata.Builder, mirrorName string, reserve, release []string) {
+	old := b.Current().Mirror(mirrorName)
+	if old == nil {
+		return
+	}
+	released := map[string]bool{}
+	for _, name := range release {
+		released[name] = true
+	}
+	next := *old
+	next.Reserved = sortedReservations(slices.DeleteFunc(slices.Concat(old.Reserved, reserve), func(name string) bool {
+		namespace, stream := ids.ParseStreamName(name)
+		t := b.Current().Topic(old.Tenant, namespace, stream)
+		hasCopy := t != nil && t.Mirror != nil && t.Mirror.Name == mirrorName
+		return hasCopy || released[name]
+	}))
+	if !slices.Equal(next.Reserved, old.Reserved) {
+		b.PutMirror(&next)
+	}
+}
+
+// sortedReservations returns names in the form of Mirror.Reserved.
+func sortedReservations(names []string) []string {
+	names = slices.Compact(slices.Sorted(slices.Values(names)))
+	return names[:min(len(names), metadata.MaxReservedTopics)]
+}
+
+// reserveDeletedCopies reserves the names of the copies among topics, which have just been deleted. This must be part
+// of the deletion, because a running client requests a missing topic at once.
+func reserveDeletedCopies(b *metadata.Builder, topics []*metadata.Topic) {
+	names := map[string][]string{} // by mirror
+	for _, t := range topics {
+		if t.Mirror != nil {
+			names[t.Mirror.Name] = append(names[t.Mirror.Name], t.FullName())
+		}
+	}
+	for _, mirror := range slices.Sorted(maps.Keys(names)) {
+		editReservations(b, mirror, names[mirror], nil)
+	}
 }
 
 func (s *state) createMirroredTopic(b *metadata.Builder, mirror *metadata.Mirror, c *metadata.SourceTopic) error {
@@ -257,7 +301,7 @@ func encodeMirror(m *metadata.Mirror) *metadatapb.Mirror {
 		RegistryUrl: m.Registry.URL, RegistryUser: m.Registry.User, RegistryPassword: m.Registry.Password,
 		PromoteByMs: m.Cutover.PromoteByMs, PromoteAll: m.Cutover.PromoteAll, Stops: m.Cutover.Stops,
 		Closed: m.Cutover.Closed, FailedOver: m.Cutover.FailedOver, Importing: m.Cutover.Importing,
-		Addrs: s.Addrs, Tls: s.TLS, Ca: s.CA, Certificate: s.Certificate, Key: s.Key,
+		Reserved: m.Reserved, Addrs: s.Addrs, Tls: s.TLS, Ca: s.CA, Certificate: s.Certificate, Key: s.Key,
 		Mechanism: s.Mechanism, User: s.User, Password: s.Password,
 	}
 }
@@ -267,6 +311,7 @@ func decodeMirror(m *metadatapb.Mirror) *metadata.Mirror {
 		Name: m.Name, Tenant: m.Tenant, ClusterID: m.ClusterId, Topics: m.Topics, ExcludeTopics: m.ExcludeTopics,
 		Groups: m.Groups, ExcludeGroups: m.ExcludeGroups, BytesPerSecond: m.BytesPerSecond, Paused: m.Paused,
 		Registry: metadata.MirrorRegistry{URL: m.RegistryUrl, User: m.RegistryUser, Password: m.RegistryPassword},
+		Reserved: m.Reserved,
 		Cutover: metadata.Cutover{
 			PromoteByMs: m.PromoteByMs, PromoteAll: m.PromoteAll, Stops: m.Stops,
 			Closed: m.Closed, FailedOver: m.FailedOver, Importing: m.Importing,

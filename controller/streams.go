@@ -5,7 +5,6 @@ import (
 	"maps"
 
 	"github.com/felixlog/felix/internal/errcode"
-	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -200,15 +199,13 @@ func (s *state) deleteTenant(b *metadata.Builder, c metadata.DeleteTenant, posit
 // deleteMatchingTopics deletes a tenant's topics for which match returns true. It works in name order, so every node
 // records the same list of deletions.
 func (s *state) deleteMatchingTopics(b *metadata.Builder, tenant string, match func(*metadata.Topic) bool) {
-	var deleted []ids.TopicID
+	var deleted []*metadata.Topic
 	s.image.TopicsOf(tenant, func(t *metadata.Topic) bool {
 		if match(t) {
 			b.DeleteTopic(t)
-			deleted = append(deleted, t.ID)
+			deleted = append(deleted, t)
 		}
 		return true
 	})
-	if len(deleted) > 0 {
-		b.RecordDeletions(deleted)
-	}
+	finishDeletions(b, deleted)
 }

@@ -174,7 +174,7 @@ func findTopic(m *metadata.Image, ref *metadata.TopicRef) (*metadata.Topic, erro
 
 func deleteTopics(b *metadata.Builder, refs []metadata.TopicRef) []metadata.ItemResult {
 	items := make([]metadata.ItemResult, len(refs))
-	var deleted []ids.TopicID
+	var deleted []*metadata.Topic
 	for i := range refs {
 		t, err := findTopic(b.Current(), &refs[i])
 		if err != nil {
@@ -182,13 +182,19 @@ func deleteTopics(b *metadata.Builder, refs []metadata.TopicRef) []metadata.Item
 			continue
 		}
 		b.DeleteTopic(t)
-		deleted = append(deleted, t.ID)
+		deleted = append(deleted, t)
 		items[i].Topic = t
 	}
-	if len(deleted) > 0 {
-		b.RecordDeletions(deleted)
-	}
+	finishDeletions(b, deleted)
 	return items
+}
+
+// finishDeletions records that one command has deleted the topics.
+func finishDeletions(b *metadata.Builder, deleted []*metadata.Topic) {
+	if len(deleted) > 0 {
+		b.RecordDeletions(convert(deleted, func(t *metadata.Topic) ids.TopicID { return t.ID }))
+		reserveDeletedCopies(b, deleted)
+	}
 }
 
 func (s *state) createPartitions(b *metadata.Builder, list []metadata.NewPartitions) []metadata.ItemResult {

@@ -16,6 +16,8 @@ const (
 	MaxMirrorBytes = 512 << 10 // of one mirror, including its certificates
 	// MaxMirrorFailureBytes limits MirroredTopic.Failure.
 	MaxMirrorFailureBytes = 1 << 10
+	// MaxReservedTopics limits Mirror.Reserved.
+	MaxReservedTopics = 10_000
 	// MaxAbortedTransactions limits MirroredShard.Aborted.
 	MaxAbortedTransactions = 100
 )
@@ -47,6 +49,9 @@ type Mirror struct {
 	BytesPerSecond        int64 // on each node; 0 means unlimited
 	Paused                bool
 	Cutover               Cutover
+	// Reserved holds the sorted names of selected topics that have no copy, although the source had them when it was
+	// last read. Auto-creation must not take these names, because a mirror never takes over an existing topic.
+	Reserved []string
 }
 
 // Cutover is the progress of the move from a mirror's source to this cluster.
@@ -85,7 +90,7 @@ func (s MirrorSource) String() string { return strings.Join(s.Addrs, ",") }
 // GoString is like String.
 func (s MirrorSource) GoString() string { return s.String() }
 
-// Bytes returns the size of the mirror's text.
+// Bytes returns the size of the mirror's settings.
 func (m *Mirror) Bytes() int {
 	s := &m.Source
 	fields := []string{
@@ -98,7 +103,7 @@ func (m *Mirror) Bytes() int {
 func (m *Mirror) compareKey(o *Mirror) int { return strings.Compare(m.Name, o.Name) }
 
 func (m *Mirror) account() (string, *string, Footprint) { //nolint:unparam // implements resource
-	return m.Tenant, nil, Footprint{MemoryBytes: objectMemoryBytes + int64(m.Bytes())}
+	return m.Tenant, nil, Footprint{MemoryBytes: objectMemoryBytes + int64(m.Bytes()+textBytes(m.Reserved...))}
 }
 
 // Mirror returns the named mirror, or nil if it does not exist.
@@ -232,8 +237,8 @@ func IsMirroredConfig(name string) bool {
 		name != "min.insync.replicas" && name != ConfigConsistency
 }
 
-// PutMirror creates a mirror or changes its settings. A change keeps the tenant, the cluster ID, Paused and the
-// progress in Cutover.
+// PutMirror creates a mirror or changes its settings. A change keeps the tenant, the cluster ID, Paused, Reserved
+// and the progress in Cutover.
 type PutMirror struct {
 	Mirror Mirror
 	Create bool
@@ -280,6 +285,9 @@ type SyncMirror struct {
 	Name      string
 	ClusterID string // the command fails if the mirror has been replaced by one with another source
 	Topics    []SourceTopic
+	// Reserve and Release add and remove names in Mirror.Reserved. A whole list could undo a concurrent deletion of a
+	// copy, which adds its name.
+	Reserve, Release []string
 }
 
 // SourceTopic describes a topic of a mirror's source.

@@ -40,11 +40,16 @@ type discovery struct {
 	skipped []mirrortypes.MirrorSkipped
 	// uncopied holds the selected topics that have partitions without a copy. A group's output may be in them.
 	uncopied map[string]bool
+	// awaited holds the selected topics that have no copy, but get one unless a local topic has their name.
+	awaited []string
 }
 
 // postpone lists a topic that cannot be created or updated at present.
 func (d *discovery) postpone(t *sourceTopic, reason error) {
 	d.skip(t.name, reason)
+	if t.local == nil {
+		d.awaited = append(d.awaited, t.name)
+	}
 	if t.local == nil || int(t.partitions) > len(t.local.Partitions) {
 		d.uncopied[t.name] = true
 	}
@@ -166,6 +171,7 @@ func selectTopics(
 			d.skip(name, errors.New(mirrortypes.ReasonInternalTopic))
 		case t.local != nil:
 			d.skip(name, errors.New("a topic with this name exists here: delete it to have it copied"))
+			d.awaited = append(d.awaited, name)
 		case m.Cutover.Closed:
 			d.skip(name, errors.New("all topics have been promoted, so the mirror copies no further ones"))
 		case remote.ErrorCode != 0:

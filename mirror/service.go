@@ -115,7 +115,8 @@ func (s *Service) apply(ctx context.Context, image *metadata.Image) {
 			s.mu.Lock()
 			s.mirrors[m.Name] = r
 			s.mu.Unlock()
-		case r.settings == m:
+		case equalIgnoringReservations(r.settings, m):
+			r.settings = m
 			continue
 		default:
 			r.stop()
@@ -171,8 +172,8 @@ func (s *Service) Validate(ctx context.Context, m *metadata.Mirror) error {
 	return cmp.Or(sourceErr, topicsErr, groupsErr, registryErr)
 }
 
-// Check connects to every broker of m's source, and returns what m would copy. It sets m.ClusterID if that is empty.
-// Its errors are meant for the user, and contain no secret.
+// Check connects to every broker of m's source, and returns what m would copy. It sets m.Reserved, and
+// m.ClusterID if that is empty. Its errors are meant for the user, and contain no secret.
 func (s *Service) Check(ctx context.Context, m *metadata.Mirror) (plan mirrortypes.MirrorPlan, _ error) {
 	image := s.opts.Controller.Image()
 	if err := s.checkBrokers(ctx, m, image.ClusterID()); err != nil {
@@ -190,6 +191,7 @@ func (s *Service) Check(ctx context.Context, m *metadata.Mirror) (plan mirrortyp
 	if err != nil {
 		return plan, err
 	}
+	m.Reserved = d.awaited
 	plan = mirrortypes.MirrorPlan{
 		Name: m.Name, ClusterID: m.ClusterID, Topics: []mirrortypes.PlannedTopic{}, Skipped: d.skipped,
 	}

@@ -240,11 +240,13 @@ func keepSkipped(
 // followSource creates and updates topics.
 func (t *tracker) followSource(ctx context.Context, m *metadata.Mirror, control *client, allConfigs bool) (*discovery, error) {
 	started := t.opts.Now()
-	d, err := discover(ctx, control, t.opts.Controller.Image(), m, allConfigs)
+	image := t.opts.Controller.Image()
+	d, err := discover(ctx, control, image, m, allConfigs)
 	if err != nil {
 		return nil, err
 	}
-	for topics := range slices.Chunk(slices.DeleteFunc(d.topics, (*sourceTopic).isCurrent), topicsPerRequest) {
+	outdated := slices.DeleteFunc(slices.Clone(d.topics), (*sourceTopic).isCurrent)
+	for topics := range slices.Chunk(outdated, topicsPerRequest) {
 		changes := make([]metadata.SourceTopic, len(topics))
 		for i, topic := range topics {
 			changes[i] = t.changeOf(topic, started)
@@ -260,6 +262,9 @@ func (t *tracker) followSource(ctx context.Context, m *metadata.Mirror, control 
 				t.logger.Info("copying a topic", zap.String("topic", topic.name), zap.Int32("partitions", topic.partitions))
 			}
 		}
+	}
+	if err := t.storeReservations(ctx, image.Mirror(m.Name), d); err != nil {
+		return d, fmt.Errorf("cannot store the source's topics: %w", err)
 	}
 	return d, nil
 }

@@ -22,7 +22,7 @@ import (
 type Mirrors interface {
 	// Validate checks the settings of m without connecting.
 	Validate(ctx context.Context, m *metadata.Mirror) error
-	// Check connects to the source of m, and sets m.ClusterID if that is empty.
+	// Check connects to the source of m, and sets m.Reserved, and m.ClusterID if that is empty.
 	Check(ctx context.Context, m *metadata.Mirror) (apitypes.MirrorPlan, error)
 	Describe(ctx context.Context, image *metadata.Image, mirrors ...*metadata.Mirror) []apitypes.Mirror
 	// EndImportMode lets clients register schemas again after m has been deleted.

@@ -7,8 +7,10 @@ import (
 	"net/http"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/network/memnet"
@@ -110,5 +112,58 @@ func TestBatchThatClaimsMissingRecordsFailsItsTopic(t *testing.T) {
 			m.expect(name, "0=a")
 		}
 		m.awaitEnd("valid", 13_000)
+	})
+}
+
+// expectAutoCreation requests topics as a Java client does, and checks whether they exist afterwards.
+func (m *mirrorTarget) expectAutoCreation(want bool, topics ...string) {
+	m.t.Helper()
+	for _, name := range topics {
+		req := kmsg.MetadataRequest{AllowAutoTopicCreation: true, Topics: []kmsg.MetadataRequestTopic{{Topic: &name}}}
+		resp, err := req.RequestWith(m.t.Context(), m.kafka().SeedBrokers()[0])
+		must(m.t, err)
+		if code := resp.Topics[0].ErrorCode; (code == 0) != want {
+			m.t.Fatalf("requesting %s: got error code %d", name, code)
+		}
+	}
+}
+
+func TestAutoCreationLeavesTheSourcesTopicsToTheMirror(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		source := startLastingSource(t, "copy", "shop.copy", "taken", "excluded", "gone")
+		m := startTarget(t, 1)
+		m.nodes[0].CreateStream("taken", 1)
+		m.create(source.addr, apitypes.MirrorSettings{}).awaitEnd("gone", 0)
+		m.expectAutoCreation(true, "late", "local")
+		source.edit("copy", func(s *fakeTopic) { source.topics["late"] = &fakeTopic{configs: s.configs} })
+		wanted := []string{"copy", "shop.copy", "taken", "late"}
+		for _, name := range wanted {
+			source.write(name, "a")
+		}
+		time.Sleep(10 * time.Second)
+
+		m.call(http.MethodPost, mirrorPath+"/pause", nil)
+		m.call(http.MethodPatch, mirrorPath, apitypes.MirrorSettings{Exclude: &[]string{"excluded"}})
+		for _, name := range []string{"copy", "taken", "late", "local", "excluded", "gone"} {
+			m.call(http.MethodDelete, streamsPath+"/"+name, nil)
+		}
+		m.call(http.MethodDelete, "/v1/tenants/default/namespaces/shop", nil)
+		m.nodes[0].Restart()
+		m.expectAutoCreation(false, wanted...)
+		m.expectAutoCreation(true, "local", "excluded", "new")
+
+		source.edit("gone", func(*fakeTopic) { delete(source.topics, "gone") })
+		source.stop()
+		m.call(http.MethodPost, mirrorPath+"/resume", nil)
+		time.Sleep(10 * time.Second)
+		m.expectAutoCreation(false, wanted...)
+		m.expectAutoCreation(true, "another")
+
+		source.start()
+		for _, name := range wanted {
+			m.awaitEnd(name, 1)
+		}
+		time.Sleep(10 * time.Second)
+		m.expectAutoCreation(true, "gone")
 	})
 }

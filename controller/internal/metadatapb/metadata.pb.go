@@ -2416,6 +2416,7 @@ type Mirror struct {
 	Closed           bool                   `protobuf:"varint,24,opt,name=closed" json:"closed,omitempty"`
 	FailedOver       bool                   `protobuf:"varint,25,opt,name=failed_over,json=failedOver" json:"failed_over,omitempty"`
 	Importing        bool                   `protobuf:"varint,26,opt,name=importing" json:"importing,omitempty"`
+	Reserved         []string               `protobuf:"bytes,220,rep,name=reserved" json:"reserved,omitempty"` // sorted topic names
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -2630,6 +2631,13 @@ func (x *Mirror) GetImporting() bool {
 		return x.Importing
 	}
 	return false
+}
+
+func (x *Mirror) GetReserved() []string {
+	if x != nil {
+		return x.Reserved
+	}
+	return nil
 }
 
 type MirroredTopic struct {
@@ -3641,7 +3649,7 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x05owner\x18\x8c\x01 \x01(\tR\x05owner\x1a9\n" +
 	"\vValuesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf4\x05\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x91\x06\n" +
 	"\x06Mirror\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x1d\n" +
@@ -3672,7 +3680,8 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x06closed\x18\x18 \x01(\bR\x06closed\x12\x1f\n" +
 	"\vfailed_over\x18\x19 \x01(\bR\n" +
 	"failedOver\x12\x1c\n" +
-	"\timporting\x18\x1a \x01(\bR\timporting\"\x9e\x02\n" +
+	"\timporting\x18\x1a \x01(\bR\timporting\x12\x1b\n" +
+	"\breserved\x18\xdc\x01 \x03(\tR\breserved\"\x9e\x02\n" +
 	"\rMirroredTopic\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
 	"\tsource_id\x18\x02 \x01(\fR\bsourceId\x12\x14\n" +

@@ -12722,6 +12722,7 @@ type Mirror struct {
 	ExcludeGroups  []string               `protobuf:"bytes,10,rep,name=exclude_groups,json=excludeGroups" json:"exclude_groups,omitempty"`
 	Registry       *MirrorRegistry        `protobuf:"bytes,11,opt,name=registry" json:"registry,omitempty"`
 	Cutover        *Cutover               `protobuf:"bytes,12,opt,name=cutover" json:"cutover,omitempty"`
+	Reserved       []string               `protobuf:"bytes,20,rep,name=reserved" json:"reserved,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -12836,6 +12837,13 @@ func (x *Mirror) GetRegistry() *MirrorRegistry {
 func (x *Mirror) GetCutover() *Cutover {
 	if x != nil {
 		return x.Cutover
+	}
+	return nil
+}
+
+func (x *Mirror) GetReserved() []string {
+	if x != nil {
+		return x.Reserved
 	}
 	return nil
 }
@@ -13049,6 +13057,8 @@ type SyncMirror struct {
 	Name          *string                `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
 	ClusterId     *string                `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId" json:"cluster_id,omitempty"`
 	Topics        []*SourceTopic         `protobuf:"bytes,3,rep,name=topics" json:"topics,omitempty"`
+	Reserve       []string               `protobuf:"bytes,20,rep,name=reserve" json:"reserve,omitempty"`
+	Release       []string               `protobuf:"bytes,21,rep,name=release" json:"release,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -13100,6 +13110,20 @@ func (x *SyncMirror) GetClusterId() string {
 func (x *SyncMirror) GetTopics() []*SourceTopic {
 	if x != nil {
 		return x.Topics
+	}
+	return nil
+}
+
+func (x *SyncMirror) GetReserve() []string {
+	if x != nil {
+		return x.Reserve
+	}
+	return nil
+}
+
+func (x *SyncMirror) GetRelease() []string {
+	if x != nil {
+		return x.Release
 	}
 	return nil
 }
@@ -16320,7 +16344,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x0eMirrorRegistry\x12\x10\n" +
 	"\x03url\x18\x01 \x01(\tR\x03url\x12\x12\n" +
 	"\x04user\x18\x02 \x01(\tR\x04user\x12\x1a\n" +
-	"\bpassword\x18\x03 \x01(\tR\bpassword\"\xa9\x03\n" +
+	"\bpassword\x18\x03 \x01(\tR\bpassword\"\xc5\x03\n" +
 	"\x06Mirror\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12/\n" +
@@ -16335,7 +16359,8 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x0eexclude_groups\x18\n" +
 	" \x03(\tR\rexcludeGroups\x125\n" +
 	"\bregistry\x18\v \x01(\v2\x19.felix.rpc.MirrorRegistryR\bregistry\x12,\n" +
-	"\acutover\x18\f \x01(\v2\x12.felix.rpc.CutoverR\acutover\"\xc8\x01\n" +
+	"\acutover\x18\f \x01(\v2\x12.felix.rpc.CutoverR\acutover\x12\x1a\n" +
+	"\breserved\x18\x14 \x03(\tR\breserved\"\xc8\x01\n" +
 	"\fMirrorSource\x12\x14\n" +
 	"\x05addrs\x18\x01 \x03(\tR\x05addrs\x12\x10\n" +
 	"\x03tls\x18\x02 \x01(\bR\x03tls\x12\x0e\n" +
@@ -16350,13 +16375,15 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x06paused\x18\x02 \x01(\bR\x06paused\"G\n" +
 	"\fDeleteMirror\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12#\n" +
-	"\rdelete_topics\x18\x02 \x01(\bR\fdeleteTopics\"o\n" +
+	"\rdelete_topics\x18\x02 \x01(\bR\fdeleteTopics\"\xa3\x01\n" +
 	"\n" +
 	"SyncMirror\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x02 \x01(\tR\tclusterId\x12.\n" +
-	"\x06topics\x18\x03 \x03(\v2\x16.felix.rpc.SourceTopicR\x06topics\"\x9a\x02\n" +
+	"\x06topics\x18\x03 \x03(\v2\x16.felix.rpc.SourceTopicR\x06topics\x12\x18\n" +
+	"\areserve\x18\x14 \x03(\tR\areserve\x12\x18\n" +
+	"\arelease\x18\x15 \x03(\tR\arelease\"\x9a\x02\n" +
 	"\vSourceTopic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1e\n" +
 	"\n" +
