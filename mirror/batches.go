@@ -35,7 +35,9 @@ func splitBatches(records []byte, highWatermark ids.Offset, maxBatchBytes int) (
 			if !isOldMessage(records) {
 				return batches, errors.New("the source sent a corrupt batch: its format version is invalid")
 			}
-			return batches, failf("the source has records in message format v0 or v1, which cannot be copied exactly")
+			return batches, failf("the source has records in message format v0 or v1, which cannot be copied " +
+				"exactly: delete those records on the source, or exclude the topic to copy it with MirrorMaker 2; " +
+				"then delete the copy, if it exists")
 		}
 		if err == nil {
 			err = checkBatch(&h, data, next, int64(highWatermark))

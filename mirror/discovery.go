@@ -36,6 +36,7 @@ type sourceTopic struct {
 
 // discovery is the result of reading the source's topics.
 type discovery struct {
+	names   []string // of all the source's topics
 	topics  []*sourceTopic
 	skipped []mirrortypes.MirrorSkipped
 	// uncopied holds the selected topics that have partitions without a copy. A group's output may be in them.
@@ -145,7 +146,7 @@ func selectTopics(
 	if err != nil {
 		return nil, err
 	}
-	d := &discovery{uncopied: map[string]bool{}}
+	d := &discovery{names: names, uncopied: map[string]bool{}}
 	for _, name := range names {
 		remote := all[name]
 		namespace, stream := ids.ParseStreamName(name)

@@ -50,14 +50,20 @@ func newFetcher(c *copier, s *source, to endpoint, bytesPerSecond int64) (_ *fet
 	if bytesPerSecond > 0 {
 		f.maxBytes = min(max(bytesPerSecond/fetchesPerSecond, 1), maxFetchBytes)
 	}
+	maxResponseBytes := int32(min(int64(c.opts.MaxBatchBytes)+maxControlBytes, 1<<30))
+	f.client, err = s.connect([]string{to.addr}, kgo.MaxVersions(to.versions()),
+		kgo.BrokerMaxReadBytes(maxResponseBytes))
+	return f, err
+}
+
+// versions returns the highest versions of the requests to e.
+func (e endpoint) versions() *kversion.Versions {
 	versions := kversion.Stable()
 	versions.SetMaxKeyVersion(kmsg.Fetch.Int16(), fetchByIDVersion)
-	if to.byName {
+	if e.byName {
 		versions.SetMaxKeyVersion(kmsg.Fetch.Int16(), fetchByNameVersion)
 	}
-	maxResponseBytes := int32(min(int64(c.opts.MaxBatchBytes)+maxControlBytes, 1<<30))
-	f.client, err = s.connect([]string{to.addr}, kgo.MaxVersions(versions), kgo.BrokerMaxReadBytes(maxResponseBytes))
-	return f, err
+	return versions
 }
 
 // run fetches until ctx is done or the broker leads none of the partitions.
@@ -115,7 +121,7 @@ func (f *fetcher) fetch(ctx context.Context, claimed []*partition, wait time.Dur
 	defer f.memory.Release(excess)
 	var outOfRange []*partition
 	for i, p := range claimed {
-		switch r := results[resultKeyOf(p, resp.Version)]; {
+		switch r := results[resultKeyOf(p.name, p.route, resp.Version)]; {
 		case r == nil:
 			c.finish(p, errNoResult)
 		case r.ErrorCode == kerr.OffsetOutOfRange.Code:
@@ -198,11 +204,11 @@ type resultKey struct {
 	topicID ids.TopicID
 }
 
-func resultKeyOf(p *partition, version int16) resultKey {
+func resultKeyOf(name topicPartition, via route, version int16) resultKey {
 	if version < fetchByIDVersion {
-		return resultKey{topicPartition: p.name}
+		return resultKey{topicPartition: name}
 	}
-	return resultKey{topicPartition{partition: p.name.partition}, p.route.topicID}
+	return resultKey{topicPartition{partition: name.partition}, via.topicID}
 }
 
 func indexResults(resp *kmsg.FetchResponse) (results map[resultKey]*kmsg.FetchResponseTopicPartition, bytes int64) {

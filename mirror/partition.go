@@ -270,7 +270,8 @@ func (p *partition) checkTombstones(requested time.Time, batches []batch) error 
 		return nil
 	}
 	return failf("the copy is %v behind, which exceeds delete.retention.ms (%d), so the source may have compacted "+
-		"deletions that it lacks", lag.Round(time.Millisecond), config.DeleteRetentionMs)
+		"deletions that it lacks: raise that config on the source, and then delete the copy",
+		lag.Round(time.Millisecond), config.DeleteRetentionMs)
 }
 
 // isComplete reports whether the batches have a record for every offset from the given one.

@@ -137,7 +137,7 @@ func FuzzFetchResponse(f *testing.F) {
 				return
 			}
 			results, _ := indexResults(&resp)
-			r := results[resultKeyOf(&p, resp.Version)]
+			r := results[resultKeyOf(p.name, p.route, resp.Version)]
 			if r == nil {
 				continue
 			}

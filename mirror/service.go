@@ -192,13 +192,7 @@ func (s *Service) Check(ctx context.Context, m *metadata.Mirror) (plan mirrortyp
 		return plan, err
 	}
 	m.Reserved = d.awaited
-	plan = mirrortypes.MirrorPlan{
-		Name: m.Name, ClusterID: m.ClusterID, Topics: []mirrortypes.PlannedTopic{}, Skipped: d.skipped,
-	}
-	for _, t := range d.topics {
-		plan.Topics = append(plan.Topics, mirrortypes.PlannedTopic{Topic: t.name, Partitions: int(t.partitions)})
-	}
-	return plan, nil
+	return s.plan(ctx, control, m, d), nil
 }
 
 // checkBrokers requires one of the given addresses to work, and then all that the source advertises.

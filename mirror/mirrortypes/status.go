@@ -6,12 +6,14 @@ type MirrorPlan struct {
 	ClusterID string          `json:"cluster_id"` // of the source
 	Topics    []PlannedTopic  `json:"topics"`
 	Skipped   []MirrorSkipped `json:"skipped,omitzero"`
+	Warnings  []string        `json:"warnings,omitzero"` // that concern no single topic
 }
 
 // PlannedTopic is a topic of a mirror's source.
 type PlannedTopic struct {
 	Topic      string `json:"topic"`
 	Partitions int    `json:"partitions"`
+	Problem    string `json:"problem,omitzero"` // why its copy may fail, and the remedy
 }
 
 // MirrorSkipped is a topic, or one config of it, that a mirror selects but does not copy.

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -165,5 +166,63 @@ func TestAutoCreationLeavesTheSourcesTopicsToTheMirror(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		m.expectAutoCreation(true, "gone")
+	})
+}
+
+func TestPlanNamesUncopyableTopicsWithRemediesThatWork(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		want := map[string]string{
+			"v1": "delete those records on the source", "short": "delete.retention.ms (1)",
+			"large": "delete.retention.ms", "denied": "needs Read", "compacted": "", "deleting": "",
+		}
+		source := startLastingSource(t, slices.Collect(maps.Keys(want))...)
+		compact := func(name, retentionMs string) {
+			source.edit(name, func(s *fakeTopic) {
+				s.configs = map[string]string{"cleanup.policy": "compact", "delete.retention.ms": retentionMs}
+			})
+		}
+		compact("short", "1")
+		compact("large", "100000")
+		compact("compacted", "86400000")
+		source.topics["deleting"].configs["delete.retention.ms"] = "1"
+		source.topics["denied"].unreadable = true
+		for name := range want {
+			source.write(name, strings.Repeat("a", 100_000), "b")
+		}
+		source.edit("large", func(s *fakeTopic) { s.end += 100_000 })
+		source.write("large", "c")
+		source.edit("v1", func(s *fakeTopic) { s.batches[0][16], s.batches[0][17] = 1, ^s.batches[0][17] })
+
+		m, req := startTarget(t, 1), apitypes.MirrorRequest{Name: "m"}
+		req.Addresses, req.Include = &[]string{source.addr}, &[]string{".*", "ord"}
+		for _, query := range []string{"?dry_run=true", ""} {
+			var plan apitypes.MirrorPlan
+			must(t, json.Unmarshal(m.call(http.MethodPost, "/v1/mirrors"+query, req), &plan))
+			if len(plan.Topics) != len(want) || len(plan.Warnings) != 1 ||
+				!strings.Contains(plan.Warnings[0], `"ord"`) {
+				t.Errorf("got %+v", plan)
+			}
+			for _, topic := range plan.Topics {
+				text := want[topic.Topic]
+				if !strings.Contains(topic.Problem, text) || text == "" && topic.Problem != "" {
+					t.Errorf("%s: got the problem %q, want %q", topic.Topic, topic.Problem, text)
+				}
+			}
+		}
+
+		m.awaitError("v1", apitypes.MirrorFailed, want["v1"])
+		source.edit("v1", func(s *fakeTopic) { s.start = 1 })
+		m.awaitEnd("short", 2)
+		m.call(http.MethodPost, mirrorPath+"/pause", nil)
+		time.Sleep(10 * time.Second)
+		source.edit("short", func(s *fakeTopic) { s.end++ })
+		source.write("short", "c")
+		m.call(http.MethodPost, mirrorPath+"/resume", nil)
+		m.awaitError("short", apitypes.MirrorFailed, "raise that config on the source, and then delete the copy")
+		compact("short", "86400000")
+		for name, end := range map[string]int64{"v1": 2, "short": 4} {
+			m.call(http.MethodDelete, streamsPath+"/"+name, nil)
+			m.awaitEnd(name, end)
+		}
 	})
 }

@@ -49,6 +49,7 @@ type fakeTopic struct {
 	configs    map[string]string
 	open       map[int64]int64 // the first offset of each producer's open transaction
 	stalled    bool            // fetches return no records
+	unreadable bool            // the user lacks the permission Read
 }
 
 func startFakeSource(t *testing.T, topics ...string) *fakeSource {
@@ -304,6 +305,8 @@ func (s *fakeSource) fetch(req *kmsg.FetchRequest) (_ *kmsg.FetchResponse, ready
 		switch {
 		case t == nil:
 			p.ErrorCode = kerr.UnknownTopicID.Code
+		case t.unreadable:
+			p.ErrorCode = kerr.TopicAuthorizationFailed.Code
 		case want.CurrentLeaderEpoch != t.epoch:
 			p.ErrorCode = kerr.FencedLeaderEpoch.Code
 		case want.FetchOffset < t.start || want.FetchOffset > t.end:

@@ -216,16 +216,28 @@ topics, and Describe on the groups.`,
 
 func (a mirrorCommands) printMirrorPlan(plan *apitypes.MirrorPlan, dryRun bool) error {
 	var rows [][]string
+	var problems []string
+	healthy := 0
 	for _, t := range plan.Topics {
-		rows = append(rows, []string{t.Topic, fmt.Sprint(t.Partitions)})
+		rows, problems = append(rows, []string{t.Topic, fmt.Sprint(t.Partitions)}), append(problems, t.Problem)
+		if t.Problem == "" {
+			healthy++
+		}
 	}
-	if err := a.PrintResult(plan, []string{"TOPIC", "PARTITIONS"}, rows); err != nil || a.WantsJSON() {
+	header, rows := cli.WithOptionalColumn([]string{"TOPIC", "PARTITIONS"}, rows, "PROBLEM", problems)
+	if err := a.PrintResult(plan, header, rows); err != nil || a.WantsJSON() {
 		return err
 	}
 	if err := a.printSkipped(plan.Skipped); err != nil {
 		return err
 	}
-	switch count := cli.CountNoun(len(plan.Topics), "topic"); {
+	for _, warning := range plan.Warnings {
+		a.Warnf("%s", warning)
+	}
+	if n := len(plan.Topics) - healthy; n > 0 {
+		a.Warnf("copying may fail for %s: see the column PROBLEM", cli.CountNoun(n, "topic"))
+	}
+	switch count := cli.CountNoun(healthy, "topic"); {
 	case dryRun:
 		a.Infof("the connection works, and the mirror would copy %s; nothing was created", count)
 	case len(plan.Topics) == 0:
