@@ -127,13 +127,21 @@ func (d *configDescriber) describeTopic(
 		d.setTypeAndDoc(&cfg, def.Type, def.Doc)
 		out.Configs = append(out.Configs, cfg)
 	}
+	// These are reported as defaults, so that tools do not try to copy them to another topic.
+	addProperty := func(name, value string) {
+		if configRequested(requested.ConfigNames, name) {
+			out.Configs = append(out.Configs, kmsg.DescribeConfigsResponseResourceConfig{
+				Name: name, Value: &value, ReadOnly: true, IsDefault: true,
+				Source: kmsg.ConfigSourceDefaultConfig, ConfigType: kmsg.ConfigTypeString,
+			})
+		}
+	}
 	// Kafka clients assume murmur2, so only another partitioner is worth reporting.
-	const partitioner = metadata.ConfigPartitioner
-	if t.Routing != metadata.RoutingMurmur2 && !t.Internal && configRequested(requested.ConfigNames, partitioner) {
-		out.Configs = append(out.Configs, kmsg.DescribeConfigsResponseResourceConfig{
-			Name: partitioner, Value: new(t.Routing.String()), ReadOnly: true, IsDefault: true,
-			Source: kmsg.ConfigSourceDefaultConfig, ConfigType: kmsg.ConfigTypeString,
-		})
+	if t.Routing != metadata.RoutingMurmur2 && !t.Internal {
+		addProperty(metadata.ConfigPartitioner, t.Routing.String())
+	}
+	if t.ReadOnly() {
+		addProperty(metadata.ConfigMirror, t.Mirror.Name)
 	}
 	return nil
 }

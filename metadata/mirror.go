@@ -29,6 +29,9 @@ const (
 	MaxMirrorProducerID = 1 << 37
 )
 
+// ConfigMirror is the read-only topic config with which Kafka clients see the mirror that makes a topic read-only.
+const ConfigMirror = "felix.mirror"
+
 // MirrorEpochMargin is how far the leader epochs of a mirrored topic start above those of its source. Every epoch that
 // a client has seen on the source is then lower than all local ones.
 const MirrorEpochMargin ids.LeaderEpoch = 1 << 20

@@ -50,7 +50,8 @@ func (s *Service) plan(ctx context.Context, c *client, m *metadata.Mirror, d *di
 	for _, expr := range m.Topics {
 		if found, err := matching(ctx, []string{expr}, d.names); err == nil && len(found) == 0 {
 			plan.Warnings = append(plan.Warnings, fmt.Sprintf(
-				"the pattern %.200q matches the whole name of no topic that the source's user may describe", expr))
+				"the pattern %.200q matches the whole name of no topic that the source's user may describe", expr,
+			))
 		}
 	}
 	samples, byTopic, unread := probe(ctx, c, d.topics, s.opts.MaxBatchBytes), map[string][]*sample{}, 0
@@ -62,7 +63,8 @@ func (s *Service) plan(ctx context.Context, c *client, m *metadata.Mirror, d *di
 	}
 	if unread > 0 {
 		plan.Warnings = append(plan.Warnings, fmt.Sprintf(
-			"the records of %d of %d partitions could not be checked: watch their first copy", unread, len(samples)))
+			"the records of %d of %d partitions could not be checked: watch their first copy", unread, len(samples),
+		))
 	}
 	for _, t := range d.topics {
 		planned := mirrortypes.PlannedTopic{Topic: t.name, Partitions: int(t.partitions)}

@@ -26,6 +26,9 @@ func streamOf(t *metadata.Topic) apitypes.Stream {
 	if t.Durable {
 		b.EffectiveRetention = effectiveRetention(t.Config)
 	}
+	if t.ReadOnly() {
+		b.Mirror = t.Mirror.Name
+	}
 	if t.Routing == metadata.RoutingJumpHash {
 		b.Routing = t.Routing.String()
 	}

@@ -68,6 +68,9 @@ func publish(r *request) (outcome, error) {
 	if err != nil {
 		return outcome{}, err
 	}
+	if err := page.checkWritable(); err != nil {
+		return outcome{}, err
+	}
 	rec, err := parseRecord(r, page.Shards)
 	if err != nil {
 		return outcome{}, err

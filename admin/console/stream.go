@@ -42,9 +42,25 @@ func (r *request) loadStream(tab string) (*streamPage, error) {
 		p.MayGrow = r.grants().AllowedTopic(auth.KafkaAlter, namespace, name)
 		p.MayTrim = r.grants().AllowedTopic(auth.KafkaDelete, namespace, name)
 	}
+	if p.Mirror != "" {
+		p.MayPublish, p.MayGrow, p.MayTrim = false, false, false
+	}
 	p.EffectiveAge, p.EffectiveSize = effectiveLimits(p.Stream)
 	p.TailCommand = readCommand(r, p).String()
 	return p, nil
+}
+
+// checkWritable returns an error if only a mirror may change the stream's records.
+func (p *streamPage) checkWritable() error {
+	if p.Mirror != "" {
+		return invalid("This topic is read-only, because a mirror copies it from another cluster.")
+	}
+	return nil
+}
+
+// MayEdit reports whether the user can change a topic config.
+func (p *streamPage) MayEdit(c topicConfig) bool {
+	return p.MayConfigure && (p.Mirror == "" || c.isLocal())
 }
 
 // loadTopic is like loadStream, for an operation that requires the Kafka protocol.

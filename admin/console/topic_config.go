@@ -58,6 +58,12 @@ func (c topicConfig) isRetentionLimit() bool {
 	return c.Name == configMaxAge || c.Name == configMaxSize
 }
 
+// isLocal reports whether the config concerns replication or tiered storage, which a mirror leaves to each cluster.
+func (c topicConfig) isLocal() bool {
+	isTiering := strings.HasPrefix(c.Name, "remote.") || strings.HasPrefix(c.Name, "local.retention.")
+	return isTiering || c.Name == configConsistency || c.Name == "min.insync.replicas"
+}
+
 // unlimited returns the value that means "no limit".
 func (c topicConfig) unlimited() string {
 	if c.isRetentionLimit() {

@@ -147,6 +147,9 @@ func trim(r *request) (outcome, error) {
 	if err != nil {
 		return outcome{}, err
 	}
+	if err := page.checkWritable(); err != nil {
+		return outcome{}, err
+	}
 	if !page.MayTrim {
 		return outcome{}, &problem{http.StatusForbidden, "You do not have the permission to delete these records."}
 	}

@@ -19,6 +19,8 @@ type Stream struct {
 
 	ShardsAtFormerLevel int `json:"shards_at_former_level,omitempty" jsonschema_description:"Shards that still use the other consistency level."`
 
+	Mirror string `json:"mirror,omitempty" jsonschema_description:"The mirror that keeps the stream read-only."`
+
 	Tiered      bool  `json:"tiered,omitempty" jsonschema_description:"Whether remote.storage.enable is set."`
 	RemoteBytes int64 `json:"remote_bytes,omitempty" jsonschema_description:"Size of the records in the object store, of all shards."`
 

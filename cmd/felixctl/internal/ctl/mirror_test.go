@@ -3,10 +3,12 @@ package ctl
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 func TestEmptyFlagNeitherSelectsEverythingNorSwitchesTLSOff(t *testing.T) {
@@ -31,5 +33,28 @@ func TestEmptyFlagNeitherSelectsEverythingNorSwitchesTLSOff(t *testing.T) {
 	m := decode[apitypes.Mirror](t, run(cli.ExitOK, "mirror describe m -o json"))
 	if m.Include[0] != ".*" || len(m.Exclude) != 0 || m.BytesPerSecond != 0 || len(m.ExcludeGroups) != 1 {
 		t.Errorf("got %+v", m)
+	}
+}
+
+func TestTopicViewsMarkAReadOnlyCopy(t *testing.T) {
+	s, source := newServer(t), newServer(t)
+	source.CreateStream("orders", 1)
+	run := runner(t, s.configFlag())
+	run(cli.ExitOK, "mirror create old --topics orders,missing --from "+source.Addrs().Kafka, `"missing" matches`)
+	testutil.Eventually(t, "the copy exists", func() bool {
+		return strings.Contains(run(cli.ExitOK, "topic list").out, "orders")
+	})
+	views := []string{"topic list", "topic describe orders"}
+	for _, run := range []func(int, string, ...string) runResult{run, runner(t, s.brokersFlag())} {
+		for _, view := range views {
+			run(cli.ExitOK, view, "read-only (mirror old)")
+			run(cli.ExitOK, view+" -o json", `"read_only"`, `"old"`)
+		}
+	}
+	run(cli.ExitOK, "mirror failover old --yes")
+	for _, view := range views {
+		if out := run(cli.ExitOK, view).out; strings.Contains(out, "read-only") {
+			t.Errorf("a stopped topic is marked:\n%s", out)
+		}
 	}
 }

@@ -28,6 +28,7 @@ type TopicInfo struct {
 	Routing    string          `json:"routing,omitempty"`
 	Configs    configList      `json:"configs"` // as in "topic config"
 	Partitions []PartitionInfo `json:"partitions"`
+	MirrorMark
 
 	DeadLetterRoutes apitypes.DeadLetterRoutes `json:"dead_letter_routes,omitzero"` // absent if unknown
 }
@@ -103,9 +104,10 @@ func (a *topicAdmin) describe(ctx context.Context, t *topic) (TopicInfo, error) 
 	partitions, replicas := t.counts()
 	info := TopicInfo{
 		Name: t.name.String(), Durable: t.durable(), Replicas: replicas, Routing: t.routing(),
-		Configs: configs.notable(),
+		Configs: configs.notable(), MirrorMark: newMirrorMark(configs.get(configMirror).Value),
 	}
 	if t.stream != nil {
+		info.MirrorMark = newMirrorMark(t.stream.Mirror)
 		// The caller may lack stream.manage, and a node of Felix 0.1.0 has no such path.
 		err := a.control.Do(ctx, http.MethodGet, a.control.StreamPath(t.name)+"/dead-letter-routes", nil,
 			&info.DeadLetterRoutes)
@@ -207,6 +209,7 @@ func (a *app) printTopic(info TopicInfo, separator bool) error {
 	fields := slices.DeleteFunc([][]string{
 		{"topic", info.Name},
 		{"id", info.ID},
+		{"state", info.state()},
 		{"partitions", fmt.Sprint(len(info.Partitions))},
 		{"replicas", fmt.Sprint(info.Replicas)},
 		{"durable", cli.YesNo(info.Durable)},

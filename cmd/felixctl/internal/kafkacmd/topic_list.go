@@ -27,8 +27,29 @@ type TopicRow struct {
 	Bytes      int64  `json:"size_bytes"`
 	// RemoteBytes is the size in the object store. It is absent unless the control API lists the topic as tiered.
 	RemoteBytes *int64 `json:"remote_bytes,omitempty"`
+	MirrorMark
 
 	Failed []FailedPartition `json:"failed,omitempty"`
+}
+
+// configMirror is the config with which the server names the mirror that makes a topic read-only.
+const configMirror = "felix.mirror"
+
+// MirrorMark identifies a topic that is read-only because a mirror copies it. It is zero for any other topic.
+type MirrorMark struct {
+	ReadOnly bool   `json:"read_only,omitempty"`
+	Mirror   string `json:"mirror,omitempty"`
+}
+
+func newMirrorMark(mirror string) MirrorMark {
+	return MirrorMark{ReadOnly: mirror != "", Mirror: mirror}
+}
+
+func (m MirrorMark) state() string {
+	if !m.ReadOnly {
+		return ""
+	}
+	return "read-only (mirror " + m.Mirror + ")"
 }
 
 // FailedPartition identifies a partition for which the server returned an error.
@@ -77,7 +98,28 @@ func (a *topicAdmin) listKafka(ctx context.Context, internal bool) ([]TopicRow, 
 		details.FilterInternal()
 	}
 	maps.DeleteFunc(details, func(name string, _ kadm.TopicDetail) bool { return a.hides(name) })
-	return summarizeTopics(ctx, a.kafka, details)
+	rows, err := summarizeTopics(ctx, a.kafka, details)
+	if err == nil && a.control == nil { // otherwise appendStreams does this with less traffic
+		markCopies(ctx, a.kafka, rows)
+	}
+	return rows, err
+}
+
+// markCopies marks the read-only topics among those whose configs the caller may describe.
+func markCopies(ctx context.Context, c *kafka.Client, rows []TopicRow) {
+	const topicsPerRequest = 500
+	for chunk := range slices.Chunk(rows, topicsPerRequest) {
+		names := make([]string, len(chunk))
+		for i := range chunk {
+			names[i] = chunk[i].Name
+		}
+		described, _ := c.Admin.DescribeTopicConfigs(ctx, names...) // the result can be partial
+		for _, r := range described {
+			if i := slices.Index(names, r.Name); i >= 0 {
+				chunk[i].MirrorMark = newMirrorMark(newConfigList(r.Configs).get(configMirror).Value)
+			}
+		}
+	}
 }
 
 // hides reports whether --namespace excludes a topic from lists.
@@ -86,8 +128,8 @@ func (a *app) hides(name string) bool {
 	return !a.Selects(namespace)
 }
 
-// appendStreams appends the streams that only the control API lists, and adds the sizes in the object store. It returns
-// the rows even if it fails.
+// appendStreams appends the streams that only the control API lists, and adds the mirrors and the sizes in the object
+// store. It returns the rows even if it fails.
 func (a *topicAdmin) appendStreams(ctx context.Context, rows []TopicRow) ([]TopicRow, error) {
 	if a.control == nil {
 		return rows, nil
@@ -106,11 +148,11 @@ func (a *topicAdmin) appendStreams(ctx context.Context, rows []TopicRow) ([]Topi
 		}
 		name := ids.StreamName(s.Namespace, s.Stream)
 		if i, ok := listed[name]; ok {
-			rows[i].RemoteBytes = remoteBytes
+			rows[i].RemoteBytes, rows[i].MirrorMark = remoteBytes, newMirrorMark(s.Mirror)
 		} else if !a.hides(name) {
 			rows = append(rows, TopicRow{
 				Name: name, Partitions: s.Shards, Replicas: s.ReplicationFactor, Durable: s.Durable,
-				Records: -1, Bytes: -1, RemoteBytes: remoteBytes,
+				Records: -1, Bytes: -1, RemoteBytes: remoteBytes, MirrorMark: newMirrorMark(s.Mirror),
 			})
 		}
 	}
@@ -130,12 +172,17 @@ func (a *app) printTopics(rows []TopicRow) error {
 		if r.RemoteBytes != nil {
 			remote[i] = cli.FormatBytes(*r.RemoteBytes)
 		}
+		var parts []string
 		if !r.Durable {
-			states[i] = "in memory"
+			parts = append(parts, "in memory")
+		}
+		if r.ReadOnly {
+			parts = append(parts, r.state())
 		}
 		if len(r.Failed) > 0 {
-			states[i] = fmt.Sprintf("%d of %d failed", len(r.Failed), r.Partitions)
+			parts = append(parts, fmt.Sprintf("%d of %d failed", len(r.Failed), r.Partitions))
 		}
+		states[i] = strings.Join(parts, ", ")
 	}
 	header, table = cli.WithOptionalColumn(header, table, "REMOTE", remote)
 	header, table = cli.WithOptionalColumn(header, table, "STATE", states)
