@@ -16,6 +16,8 @@ const (
 	MaxMirrorBytes = 512 << 10 // of one mirror, including its certificates
 	// MaxMirrorFailureBytes limits MirroredTopic.Failure.
 	MaxMirrorFailureBytes = 1 << 10
+	// MaxReservedTopics limits Mirror.Reserved.
+	MaxReservedTopics = 10_000
 	// MaxAbortedTransactions limits MirroredShard.Aborted.
 	MaxAbortedTransactions = 100
 )
@@ -26,6 +28,9 @@ const (
 	MinMirrorProducerID = 1 << 32
 	MaxMirrorProducerID = 1 << 37
 )
+
+// ConfigMirror is the read-only topic config with which Kafka clients see the mirror that makes a topic read-only.
+const ConfigMirror = "felix.mirror"
 
 // MirrorEpochMargin is how far the leader epochs of a mirrored topic start above those of its source. Every epoch that
 // a client has seen on the source is then lower than all local ones.
@@ -49,6 +54,9 @@ type Mirror struct {
 	Cutover               Cutover
 	// LeftOut names the topics that the running promotion of all topics leaves as they are.
 	LeftOut []string
+	// Reserved holds the sorted names of selected topics that have no copy, although the source had them when it was
+	// last read. Auto-creation must not take these names, because a mirror never takes over an existing topic.
+	Reserved []string
 }
 
 // Cutover is the progress of the move from a mirror's source to this cluster.
@@ -87,7 +95,7 @@ func (s MirrorSource) String() string { return strings.Join(s.Addrs, ",") }
 // GoString is like String.
 func (s MirrorSource) GoString() string { return s.String() }
 
-// Bytes returns the size of the mirror's text.
+// Bytes returns the size of the mirror's settings.
 func (m *Mirror) Bytes() int {
 	s := &m.Source
 	fields := []string{
@@ -100,7 +108,7 @@ func (m *Mirror) Bytes() int {
 func (m *Mirror) compareKey(o *Mirror) int { return strings.Compare(m.Name, o.Name) }
 
 func (m *Mirror) account() (string, *string, Footprint) { //nolint:unparam // implements resource
-	return m.Tenant, nil, Footprint{MemoryBytes: objectMemoryBytes + int64(m.Bytes())}
+	return m.Tenant, nil, Footprint{MemoryBytes: objectMemoryBytes + int64(m.Bytes()+textBytes(m.Reserved...))}
 }
 
 // Mirror returns the named mirror, or nil if it does not exist.
@@ -251,8 +259,8 @@ func IsMirroredConfig(name string) bool {
 		name != "min.insync.replicas" && name != ConfigConsistency
 }
 
-// PutMirror creates a mirror or changes its settings. A change keeps the tenant, the cluster ID, Paused and the
-// progress in Cutover.
+// PutMirror creates a mirror or changes its settings. A change keeps the tenant, the cluster ID, Paused, Reserved
+// and the progress in Cutover.
 type PutMirror struct {
 	Mirror Mirror
 	Create bool
@@ -306,6 +314,9 @@ type SyncMirror struct {
 	Name      string
 	ClusterID string // the command fails if the mirror has been replaced by one with another source
 	Topics    []SourceTopic
+	// Reserve and Release add and remove names in Mirror.Reserved. A whole list could undo a concurrent deletion of a
+	// copy, which adds its name.
+	Reserve, Release []string
 }
 
 // SourceTopic describes a topic of a mirror's source.
@@ -328,6 +339,7 @@ type NewSourceTopic struct {
 	Epoch             ids.LeaderEpoch // the highest of the source's partitions
 	Starts            []ids.Offset    // the source's log start offset of each partition
 	ReplicationFactor int16
+	Partitioner       string // the name of a Routing; empty for RoutingMurmur2
 }
 
 // ReportMirroredShard records one event of a mirrored partition that Broker leads. It can be repeated.

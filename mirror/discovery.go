@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -28,8 +29,9 @@ type sourceTopic struct {
 	epoch      ids.LeaderEpoch // the highest of its partitions
 	local      *metadata.Topic // nil if the copy does not exist yet
 
-	configs map[string]string // the mirrored ones; nil if they were not read
-	starts  []ids.Offset      // read only for a new topic
+	configs     map[string]string // the mirrored ones; nil if they were not read
+	starts      []ids.Offset      // read only for a new topic
+	partitioner string            // read with the configs; empty unless the source is Felix and does not use murmur2
 }
 
 // discovery is the result of reading the source's topics.
@@ -42,10 +44,15 @@ type discovery struct {
 	postponed map[string]bool
 	// names holds all topics of the source, and found the copies whose topic is still the same.
 	names, found map[string]bool
+	// awaited holds the selected topics that have no copy, but get one unless a local topic has their name.
+	awaited []string
 }
 
 // postpone lists a topic that cannot be created or updated at present.
 func (d *discovery) postpone(t *sourceTopic, reason error) {
+	if t.local == nil {
+		d.awaited = append(d.awaited, t.name)
+	}
 	if t.local == nil || int(t.partitions) > len(t.local.Partitions) {
 		d.leaveBehind(t.name, reason)
 		d.postponed[t.name] = true
@@ -125,6 +132,17 @@ func selectNames(ctx context.Context, include, exclude, names []string) (map[str
 	return selected, cmp.Or(includeErr, excludeErr)
 }
 
+// internalPrefix begins the names of topics that a hosted service writes by itself, such as health checks. Those writes
+// never stop, so a promotion that included such a topic could not complete.
+const internalPrefix = "__"
+
+// internalPatterns returns the expressions that may select a name with the internalPrefix.
+func internalPatterns(include []string) []string {
+	return slices.DeleteFunc(slices.Clone(include), func(expr string) bool {
+		return !strings.HasPrefix(strings.TrimPrefix(expr, "^"), internalPrefix)
+	})
+}
+
 // selectTopics returns the topics that are being copied, and those that the patterns of m add.
 func selectTopics(
 	ctx context.Context, resp *kmsg.MetadataResponse, image *metadata.Image, m *metadata.Mirror,
@@ -132,6 +150,10 @@ func selectTopics(
 	all := newLeaderTable(resp).topics
 	names := slices.Sorted(maps.Keys(all))
 	selected, err := selectNames(ctx, m.Topics, m.ExcludeTopics, names)
+	if err != nil {
+		return nil, err
+	}
+	requested, err := matching(ctx, internalPatterns(m.Topics), names)
 	if err != nil {
 		return nil, err
 	}
@@ -156,10 +178,12 @@ func selectTopics(
 		case isCopy:
 			d.topics = append(d.topics, t)
 		case !selected[name]:
-		case remote.IsInternal || metadata.IsReservedTopic(namespace, stream) || name == "__remote_log_metadata":
+		case remote.IsInternal || metadata.IsReservedTopic(namespace, stream) || name == "__remote_log_metadata",
+			strings.HasPrefix(name, internalPrefix) && !requested[name]:
 			d.skip(name, errors.New(mirrortypes.ReasonInternalTopic))
 		case t.local != nil:
 			d.leaveBehind(name, errors.New("a topic with this name exists here: delete it to have it copied"))
+			d.awaited = append(d.awaited, name)
 		case m.Cutover.Closed:
 			d.leaveBehind(name, errors.New("all topics have been promoted, so the mirror copies no further ones"))
 		case remote.ErrorCode != 0:
@@ -195,18 +219,32 @@ func (d *discovery) readConfigs(ctx context.Context, c *client, topics []*source
 		case r.ErrorCode != 0:
 			d.postpone(t, fmt.Errorf("its configs cannot be read: %w", sourceError(r.ErrorCode)))
 		default:
-			t.configs = d.selectConfigs(t.name, r.Configs)
+			t.configs, t.partitioner = d.selectConfigs(t.name, r.Configs), partitionerOf(r.Configs)
 		}
 	}
 	return nil
 }
 
-// selectConfigs returns the effective values of the mirrored configs. Without those that the source's brokers supply,
-// this cluster's defaults would apply instead. It lists the other configs as skipped, unless they are built-in defaults.
+func partitionerOf(configs []kmsg.DescribeConfigsResponseResourceConfig) string {
+	for _, c := range configs {
+		if c.Name == metadata.ConfigPartitioner && c.Value != nil {
+			return *c.Value
+		}
+	}
+	return ""
+}
+
+// retentionConfigs are copied even if they have the source's built-in default, because another default on this cluster
+// could delete records that the source keeps.
+var retentionConfigs = []string{"cleanup.policy", "delete.retention.ms", "retention.bytes", "retention.ms"}
+
+// selectConfigs returns the mirrored configs that are set on the source's topic or brokers, and the retentionConfigs.
+// This cluster's defaults apply to the rest. It lists the configs that are set but cannot be copied as skipped.
 func (d *discovery) selectConfigs(topic string, list []kmsg.DescribeConfigsResponseResourceConfig) map[string]string {
 	configs := map[string]string{}
 	for _, c := range list {
-		if c.Value == nil {
+		isBuiltIn := c.Source == kmsg.ConfigSourceDefaultConfig
+		if c.Value == nil || isBuiltIn && !slices.Contains(retentionConfigs, c.Name) {
 			continue
 		}
 		var reason string
@@ -227,9 +265,7 @@ func (d *discovery) selectConfigs(topic string, list []kmsg.DescribeConfigsRespo
 			}
 			reason = fmt.Sprintf("Felix does not accept the value %.64q", *c.Value)
 		}
-		if c.Source != kmsg.ConfigSourceDefaultConfig {
-			d.skipped = append(d.skipped, mirrortypes.MirrorSkipped{Topic: topic, Config: c.Name, Reason: reason})
-		}
+		d.skipped = append(d.skipped, mirrortypes.MirrorSkipped{Topic: topic, Config: c.Name, Reason: reason})
 	}
 	return configs
 }

@@ -202,6 +202,9 @@ func (c *stopCheck) checkSchemas() {
 	if c.m.Registry.URL == "" {
 		return
 	}
+	for _, conflict := range c.tracked.SchemaConflicts {
+		c.add(mirrortypes.FindingSchemas, "", false, "a schema subject differs from the source's: %s", conflict)
+	}
 	if problem := c.tracked.SchemasProblem; problem != "" {
 		c.add(mirrortypes.FindingSchemas, "", false, "schemas may be missing, because they cannot be copied: %s", problem)
 	} else if c.Failover {

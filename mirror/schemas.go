@@ -266,7 +266,7 @@ func (o *Options) endImportMode(ctx context.Context, m *metadata.Mirror, incompl
 		return err
 	}
 	// Copied records may refer to schemas that were not copied. With those IDs, new schemas would decode them wrongly.
-	failedOver := func(t *metadata.Topic) bool { return t.Mirror.FailedOver }
+	failedOver := func(t *metadata.Topic) bool { return t.Mirror.FailedOver && !t.Mirror.SourceDeleted }
 	if incomplete || slices.ContainsFunc(m.TopicsIn(o.Controller.Image()), failedOver) {
 		if err := importer.SkipIDs(ctx, target); err != nil {
 			return err

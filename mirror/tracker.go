@@ -335,11 +335,13 @@ func keepSkipped(
 // followSource creates and updates topics.
 func (t *tracker) followSource(ctx context.Context, m *metadata.Mirror, control *client, allConfigs bool) (*discovery, error) {
 	started := t.opts.Now()
-	d, err := discover(ctx, control, t.opts.Controller.Image(), m, allConfigs)
+	image := t.opts.Controller.Image()
+	d, err := discover(ctx, control, image, m, allConfigs)
 	if err != nil {
 		return nil, err
 	}
-	for topics := range slices.Chunk(slices.DeleteFunc(d.topics, (*sourceTopic).isCurrent), topicsPerRequest) {
+	outdated := slices.DeleteFunc(slices.Clone(d.topics), (*sourceTopic).isCurrent)
+	for topics := range slices.Chunk(outdated, topicsPerRequest) {
 		changes := make([]metadata.SourceTopic, len(topics))
 		for i, topic := range topics {
 			changes[i] = t.changeOf(topic, started)
@@ -356,6 +358,9 @@ func (t *tracker) followSource(ctx context.Context, m *metadata.Mirror, control 
 				t.logger.Info("copying a topic", zap.String("topic", topic.name), zap.Int32("partitions", topic.partitions))
 			}
 		}
+	}
+	if err := t.storeReservations(ctx, image.Mirror(m.Name), d); err != nil {
+		return d, fmt.Errorf("cannot store the source's topics: %w", err)
 	}
 	return d, nil
 }
@@ -379,7 +384,7 @@ func (t *tracker) changeOf(topic *sourceTopic, now time.Time) metadata.SourceTop
 	change.ID, change.SyncedMs = ids.NewTopicID(), now.UnixMilli()
 	change.New = &metadata.NewSourceTopic{
 		Name: topic.name, SourceID: topic.id, Epoch: topic.epoch, Starts: topic.starts,
-		ReplicationFactor: int16(t.opts.DefaultReplicationFactor()),
+		ReplicationFactor: int16(t.opts.DefaultReplicationFactor()), Partitioner: topic.partitioner,
 	}
 	return change
 }

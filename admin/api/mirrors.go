@@ -5,6 +5,7 @@ import (
 	"context"
 	"math/rand/v2"
 	"net/http"
+	"net/url"
 	"reflect"
 	"slices"
 	"strings"
@@ -21,7 +22,7 @@ import (
 type Mirrors interface {
 	// Validate checks the settings of m without connecting.
 	Validate(ctx context.Context, m *metadata.Mirror) error
-	// Check connects to the source of m, and sets m.ClusterID if that is empty.
+	// Check connects to the source of m, and sets m.Reserved, and m.ClusterID if that is empty.
 	Check(ctx context.Context, m *metadata.Mirror) (apitypes.MirrorPlan, error)
 	Describe(ctx context.Context, image *metadata.Image, mirrors ...*metadata.Mirror) []apitypes.Mirror
 	// CheckStop lists what a promotion or a failover would leave behind, without contacting the source.
@@ -45,7 +46,7 @@ const (
 
 func mirrorRoutes() []route {
 	const all, one = "/v1/mirrors", "/v1/mirrors/{mirror}"
-	const view, manage = "node.view on cluster:*", "node.manage on cluster:*"
+	const view, manage = "node.view on cluster:*", "node.manage and tenant.manage on cluster:*"
 	done, missing := map[int]any{http.StatusNoContent: nil}, []int{http.StatusNotFound}
 	checked := map[int]any{http.StatusOK: apitypes.MirrorCheck{}, http.StatusNoContent: nil}
 	checkOnly := []parameter{{name: "dry_run", description: "Only list the findings.", schema: boolSchema}}
@@ -109,10 +110,15 @@ func mirrorRoutes() []route {
 }
 
 // authorizeMirrors checks a permission on the cluster. A tenant's own permissions never suffice, because a mirror makes
-// the nodes connect to any address.
+// the nodes connect to any address. A change also requires tenant.manage, because a mirror writes into any tenant.
 func authorizeMirrors(c *call, action auth.Action) error {
 	if err := c.authorizeCluster(action); err != nil {
 		return err
+	}
+	if action == auth.NodeManage {
+		if err := c.authorizeCluster(auth.TenantManage); err != nil {
+			return err
+		}
 	}
 	if c.server.opts.Mirrors == nil {
 		return unavailable()
@@ -178,7 +184,7 @@ func patchMirror(c *call) (response, error) {
 	if err := cmp.Or(err, lookupErr); err != nil {
 		return response{}, err
 	}
-	if settings == (apitypes.MirrorSettings{}) {
+	if settings == (apitypes.MirrorSettings{AllowPlaintextPassword: settings.AllowPlaintextPassword}) {
 		return response{}, badRequest("nothing to change: specify a setting, such as bytes_per_second")
 	}
 	m := *old
@@ -239,6 +245,10 @@ func applyMirrorSettings(c *call, m *metadata.Mirror, s *apitypes.MirrorSettings
 	}
 	m.BytesPerSecond = valueOr(s.BytesPerSecond, m.BytesPerSecond)
 	switch {
+	case s.Include != nil && len(*s.Include) == 0:
+		return badRequest(`include is empty: to copy all topics, use [".*"]`)
+	case s.IncludeGroups != nil && len(*s.IncludeGroups) == 0:
+		return badRequest(`include_groups is empty: to copy the offsets of all groups, use [".*"]`)
 	case m.BytesPerSecond < 0:
 		return badRequest("bytes_per_second must not be negative")
 	case max(len(src.Addrs), len(m.Topics), len(m.ExcludeTopics), len(m.Groups), len(m.ExcludeGroups)) > maxMirrorListItems:
@@ -246,6 +256,31 @@ func applyMirrorSettings(c *call, m *metadata.Mirror, s *apitypes.MirrorSettings
 	}
 	if err := c.server.opts.Mirrors.Validate(c.ctx, m); err != nil {
 		return badRequest("%s", err)
+	}
+	return checkPlaintext(m, s)
+}
+
+// checkPlaintext rejects a request that may leave the connections of m unencrypted by mistake. The consent to send a
+// password is not stored: checkSecretsStay requires the password again whenever its destination or protection changes.
+func checkPlaintext(m *metadata.Mirror, given *apitypes.MirrorSettings) error {
+	const remedy = "or allow that with --allow-plaintext-password (allow_plaintext_password in the API)"
+	setsCertificate := given.CA != nil || given.Certificate != nil || given.Key != nil
+	sendsPassword := given.Password != nil && m.Source.Mechanism == "PLAIN" && !m.Source.TLS
+
+	// Some registries expect a token as the user, without a password.
+	setsRegistry := given.RegistryURL != nil || given.RegistryUser != nil || given.RegistryPassword != nil
+	hasCredential := m.Registry.User != "" || m.Registry.Password != ""
+	registry, err := url.Parse(m.Registry.URL)
+	sendsRegistryPassword := setsRegistry && hasCredential && err == nil && registry.Scheme == "http"
+	switch {
+	case setsCertificate && given.TLS == nil && !m.Source.TLS:
+		return badRequest("ca, certificate and key require tls")
+	case given.AllowPlaintextPassword:
+		return nil
+	case sendsPassword:
+		return badRequest("the mechanism PLAIN would send the password without TLS: use TLS or SCRAM, %s", remedy)
+	case sendsRegistryPassword:
+		return badRequest("the registry's password would be sent without TLS: use an https URL, %s", remedy)
 	}
 	return nil
 }

@@ -56,7 +56,7 @@ func finalizeAllFeatures(r *fixture) {
 
 func TestMirrorChangesOnlyAfterItsSourceWasChecked(t *testing.T) {
 	r := newFixture(t)
-	token := r.token(acme, permNodeManage)
+	token := r.token(acme, permNodeManage, permOperator)
 	const create = `{"name":"m","addresses":["a:1"],"password":"right"}`
 	if res := r.expect(409, http.MethodPost, "/v1/mirrors", token, create); !strings.Contains(res.String(), "dense_offsets") {
 		t.Errorf("got %s", res)
@@ -75,8 +75,8 @@ func TestMirrorChangesOnlyAfterItsSourceWasChecked(t *testing.T) {
 		r.expect(400, http.MethodPatch, "/v1/mirrors/m", token, exposing)
 	}
 	r.expect(204, http.MethodPatch, "/v1/mirrors/m", token, `{"addresses":["b:1"],"password":"right"}`)
-	r.expect(204, http.MethodPatch, "/v1/mirrors/m", token, `{"registry_url":"http://a","registry_password":"right"}`)
-	r.expect(400, http.MethodPatch, "/v1/mirrors/m", token, `{"registry_url":"http://b"}`)
+	r.expect(204, http.MethodPatch, "/v1/mirrors/m", token, `{"registry_url":"https://a","registry_password":"right"}`)
+	r.expect(400, http.MethodPatch, "/v1/mirrors/m", token, `{"registry_url":"https://b"}`)
 
 	r.expect(204, http.MethodPost, "/v1/mirrors/m/pause", token, "")
 	r.expect(409, http.MethodPatch, "/v1/mirrors/m", token, `{"password":"wrong"}`)
@@ -109,4 +109,52 @@ func TestMirrorChangesOnlyAfterItsSourceWasChecked(t *testing.T) {
 	if r.c.Image().TopicByID(id) != nil || r.c.Image().Mirror("m") != nil {
 		t.Error("the mirror or its topic remains")
 	}
+}
+
+func TestChangingAMirrorRequiresBothManagePermissions(t *testing.T) {
+	r := newFixture(t)
+	finalizeAllFeatures(r)
+	r.expect(201, http.MethodPost, "/v1/mirrors", r.token(acme, permNodeManage, permOperator), `{"name":"m"}`)
+	for _, permission := range []string{permNodeManage, permOperator} {
+		token := r.token(acme, permission, permTenant)
+		r.expect(403, http.MethodPost, "/v1/mirrors", token, `{"name":"n"}`)
+		r.expect(403, http.MethodPost, "/v1/mirrors?dry_run=true", token, `{"name":"n"}`)
+		r.expect(403, http.MethodPatch, "/v1/mirrors/m", token, `{"bytes_per_second":5}`)
+		r.expect(403, http.MethodDelete, "/v1/mirrors/m", token, "")
+		for _, action := range []string{"pause", "resume", "promote", "failover"} {
+			r.expect(403, http.MethodPost, "/v1/mirrors/m/"+action, token, `{}`)
+		}
+	}
+}
+
+func TestEmptyListNeverSelectsEverything(t *testing.T) {
+	r := newFixture(t)
+	finalizeAllFeatures(r)
+	token := r.token(acme, permNodeManage, permOperator)
+	r.expect(201, http.MethodPost, "/v1/mirrors", token, `{"name":"m","include":["a"],"exclude":["b"]}`)
+	for _, field := range []string{`"include":[]`, `"include_groups":[]`, `"ca":""`, `"certificate":""`} {
+		r.expect(400, http.MethodPost, "/v1/mirrors", token, `{"name":"n",`+field+`}`)
+		r.expect(400, http.MethodPatch, "/v1/mirrors/m", token, `{`+field+`}`)
+	}
+	r.expect(400, http.MethodPost, "/v1/mirrors/m/promote", token, `{"topics":[]}`)
+	r.expect(400, http.MethodPost, "/v1/mirrors/m/failover", token, `{"topics":[]}`)
+	r.expect(204, http.MethodPatch, "/v1/mirrors/m", token, `{"include":[".*"],"exclude":[]}`)
+}
+
+func TestMirrorSendsAPasswordWithoutTLSOnlyIfAllowed(t *testing.T) {
+	r := newFixture(t)
+	finalizeAllFeatures(r)
+	token := r.token(acme, permNodeManage, permOperator)
+	r.expect(201, http.MethodPost, "/v1/mirrors", token, `{"name":"m","mechanism":"SCRAM-SHA-256","password":"p"}`)
+	r.expect(204, http.MethodPatch, "/v1/mirrors/m", token, `{"mechanism":"PLAIN","password":"p","tls":true}`)
+	for _, fields := range []string{
+		`"mechanism":"PLAIN","password":"p","tls":false`,
+		`"registry_url":"HTTP://a","registry_user":"u","registry_password":"p"`,
+	} {
+		r.expect(400, http.MethodPost, "/v1/mirrors?dry_run=true", token, `{"name":"n",`+fields+`}`)
+		r.expect(400, http.MethodPatch, "/v1/mirrors/m", token, `{`+fields+`}`)
+		r.expect(204, http.MethodPatch, "/v1/mirrors/m", token, `{"allow_plaintext_password":true,`+fields+`}`)
+	}
+	r.expect(204, http.MethodPatch, "/v1/mirrors/m", token, `{"bytes_per_second":5}`)
+	r.expect(400, http.MethodPatch, "/v1/mirrors/m", token, `{"addresses":["b:1"],"password":"p"}`)
 }

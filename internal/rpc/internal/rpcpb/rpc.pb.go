@@ -13146,6 +13146,7 @@ type Mirror struct {
 	ExcludeGroups  []string               `protobuf:"bytes,10,rep,name=exclude_groups,json=excludeGroups" json:"exclude_groups,omitempty"`
 	Registry       *MirrorRegistry        `protobuf:"bytes,11,opt,name=registry" json:"registry,omitempty"`
 	Cutover        *Cutover               `protobuf:"bytes,12,opt,name=cutover" json:"cutover,omitempty"`
+	Reserved       []string               `protobuf:"bytes,20,rep,name=reserved" json:"reserved,omitempty"`
 	LeftOut        []string               `protobuf:"bytes,30,rep,name=left_out,json=leftOut" json:"left_out,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -13261,6 +13262,13 @@ func (x *Mirror) GetRegistry() *MirrorRegistry {
 func (x *Mirror) GetCutover() *Cutover {
 	if x != nil {
 		return x.Cutover
+	}
+	return nil
+}
+
+func (x *Mirror) GetReserved() []string {
+	if x != nil {
+		return x.Reserved
 	}
 	return nil
 }
@@ -13489,6 +13497,8 @@ type SyncMirror struct {
 	Name          *string                `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
 	ClusterId     *string                `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId" json:"cluster_id,omitempty"`
 	Topics        []*SourceTopic         `protobuf:"bytes,3,rep,name=topics" json:"topics,omitempty"`
+	Reserve       []string               `protobuf:"bytes,20,rep,name=reserve" json:"reserve,omitempty"`
+	Release       []string               `protobuf:"bytes,21,rep,name=release" json:"release,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -13540,6 +13550,20 @@ func (x *SyncMirror) GetClusterId() string {
 func (x *SyncMirror) GetTopics() []*SourceTopic {
 	if x != nil {
 		return x.Topics
+	}
+	return nil
+}
+
+func (x *SyncMirror) GetReserve() []string {
+	if x != nil {
+		return x.Reserve
+	}
+	return nil
+}
+
+func (x *SyncMirror) GetRelease() []string {
+	if x != nil {
+		return x.Release
 	}
 	return nil
 }
@@ -13643,6 +13667,7 @@ type NewSourceTopic struct {
 	Epoch             *int32                 `protobuf:"varint,3,opt,name=epoch" json:"epoch,omitempty"`
 	Starts            []int64                `protobuf:"varint,4,rep,packed,name=starts" json:"starts,omitempty"`
 	ReplicationFactor *int32                 `protobuf:"varint,5,opt,name=replication_factor,json=replicationFactor" json:"replication_factor,omitempty"`
+	Partitioner       *string                `protobuf:"bytes,20,opt,name=partitioner" json:"partitioner,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -13710,6 +13735,13 @@ func (x *NewSourceTopic) GetReplicationFactor() int32 {
 		return *x.ReplicationFactor
 	}
 	return 0
+}
+
+func (x *NewSourceTopic) GetPartitioner() string {
+	if x != nil && x.Partitioner != nil {
+		return *x.Partitioner
+	}
+	return ""
 }
 
 type ReportTierStore struct {
@@ -16800,7 +16832,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x0eMirrorRegistry\x12\x10\n" +
 	"\x03url\x18\x01 \x01(\tR\x03url\x12\x12\n" +
 	"\x04user\x18\x02 \x01(\tR\x04user\x12\x1a\n" +
-	"\bpassword\x18\x03 \x01(\tR\bpassword\"\xc4\x03\n" +
+	"\bpassword\x18\x03 \x01(\tR\bpassword\"\xe0\x03\n" +
 	"\x06Mirror\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12/\n" +
@@ -16815,7 +16847,8 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x0eexclude_groups\x18\n" +
 	" \x03(\tR\rexcludeGroups\x125\n" +
 	"\bregistry\x18\v \x01(\v2\x19.felix.rpc.MirrorRegistryR\bregistry\x12,\n" +
-	"\acutover\x18\f \x01(\v2\x12.felix.rpc.CutoverR\acutover\x12\x19\n" +
+	"\acutover\x18\f \x01(\v2\x12.felix.rpc.CutoverR\acutover\x12\x1a\n" +
+	"\breserved\x18\x14 \x03(\tR\breserved\x12\x19\n" +
 	"\bleft_out\x18\x1e \x03(\tR\aleftOut\"\xc8\x01\n" +
 	"\fMirrorSource\x12\x14\n" +
 	"\x05addrs\x18\x01 \x03(\tR\x05addrs\x12\x10\n" +
@@ -16832,13 +16865,15 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\fDeleteMirror\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12#\n" +
 	"\rdelete_topics\x18\x02 \x01(\bR\fdeleteTopics\x12\x13\n" +
-	"\x05at_ms\x18\x14 \x01(\x03R\x04atMs\"o\n" +
+	"\x05at_ms\x18\x14 \x01(\x03R\x04atMs\"\xa3\x01\n" +
 	"\n" +
 	"SyncMirror\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x02 \x01(\tR\tclusterId\x12.\n" +
-	"\x06topics\x18\x03 \x03(\v2\x16.felix.rpc.SourceTopicR\x06topics\"\xbb\x02\n" +
+	"\x06topics\x18\x03 \x03(\v2\x16.felix.rpc.SourceTopicR\x06topics\x12\x18\n" +
+	"\areserve\x18\x14 \x03(\tR\areserve\x12\x18\n" +
+	"\arelease\x18\x15 \x03(\tR\arelease\"\xbb\x02\n" +
 	"\vSourceTopic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1e\n" +
 	"\n" +
@@ -16851,13 +16886,14 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\astalled\x18\x14 \x01(\bB\x05\xaa\x01\x02\b\x01R\astalled\x1a:\n" +
 	"\fConfigsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9e\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc0\x01\n" +
 	"\x0eNewSourceTopic\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
 	"\tsource_id\x18\x02 \x01(\fR\bsourceId\x12\x14\n" +
 	"\x05epoch\x18\x03 \x01(\x05R\x05epoch\x12\x16\n" +
 	"\x06starts\x18\x04 \x03(\x03R\x06starts\x12-\n" +
-	"\x12replication_factor\x18\x05 \x01(\x05R\x11replicationFactor\"U\n" +
+	"\x12replication_factor\x18\x05 \x01(\x05R\x11replicationFactor\x12 \n" +
+	"\vpartitioner\x18\x14 \x01(\tR\vpartitioner\"U\n" +
 	"\x0fReportTierStore\x12\x16\n" +
 	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12*\n" +
 	"\x05store\x18\x03 \x01(\v2\x14.felix.rpc.TierStoreR\x05store\"%\n" +

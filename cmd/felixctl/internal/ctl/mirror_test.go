@@ -1,0 +1,60 @@
+package ctl
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/testutil"
+)
+
+func TestEmptyFlagNeitherSelectsEverythingNorSwitchesTLSOff(t *testing.T) {
+	s, source := newServer(t), newServer(t)
+	run, create := runner(t, s.configFlag()), "mirror create m --from "+source.Addrs().Kafka
+	emptyFile := filepath.Join(t.TempDir(), "ca.pem")
+	if err := os.WriteFile(emptyFile, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, flag := range []string{
+		"--topics=", "--groups=", "--exclude-topics=", "--exclude-groups=",
+		"--source-ca-file=", "--source-cert-file=", "--source-key-file=", "--source-ca-file=" + emptyFile,
+	} {
+		run(cli.ExitUsage, create+" "+flag, "is empty")
+		run(cli.ExitUsage, "mirror set m "+flag, "is empty")
+	}
+	runner(t, s.brokersFlag())(cli.ExitUsage, "topic list --ca-file=", "is empty")
+
+	run(cli.ExitOK, create+" --topics a --exclude-topics b --exclude-groups c --rate 1MB")
+	run(cli.ExitUsage, "mirror set m --reset from")
+	run(cli.ExitOK, "mirror set m --reset topics,exclude-topics,rate")
+	m := decode[apitypes.Mirror](t, run(cli.ExitOK, "mirror describe m -o json"))
+	if m.Include[0] != ".*" || len(m.Exclude) != 0 || m.BytesPerSecond != 0 || len(m.ExcludeGroups) != 1 {
+		t.Errorf("got %+v", m)
+	}
+}
+
+func TestTopicViewsMarkAReadOnlyCopy(t *testing.T) {
+	s, source := newServer(t), newServer(t)
+	source.CreateStream("orders", 1)
+	run := runner(t, s.configFlag())
+	run(cli.ExitOK, "mirror create old --topics orders,missing --from "+source.Addrs().Kafka, `"missing" matches`)
+	testutil.Eventually(t, "the copy exists", func() bool {
+		return strings.Contains(run(cli.ExitOK, "topic list").out, "orders")
+	})
+	views := []string{"topic list", "topic describe orders"}
+	for _, run := range []func(int, string, ...string) runResult{run, runner(t, s.brokersFlag())} {
+		for _, view := range views {
+			run(cli.ExitOK, view, "read-only (mirror old)")
+			run(cli.ExitOK, view+" -o json", `"read_only"`, `"old"`)
+		}
+	}
+	run(cli.ExitOK, "mirror failover old --yes")
+	for _, view := range views {
+		if out := run(cli.ExitOK, view).out; strings.Contains(out, "read-only") {
+			t.Errorf("a stopped topic is marked:\n%s", out)
+		}
+	}
+}
