@@ -1,6 +1,8 @@
 package ctl
 
 import (
+	"context"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -56,5 +58,33 @@ func TestTopicViewsMarkAReadOnlyCopy(t *testing.T) {
 		if out := run(cli.ExitOK, view).out; strings.Contains(out, "read-only") {
 			t.Errorf("a stopped topic is marked:\n%s", out)
 		}
+	}
+}
+
+func TestPromoteChecksFirstAndCanBeInterrupted(t *testing.T) {
+	s, source := newServer(t), newServer(t)
+	source.CreateStream("orders", 1)
+	source.CreateStream("taken", 1)
+	s.CreateStream("taken", 1)
+	run := runner(t, s.configFlag())
+	run(cli.ExitOK, "mirror create old --from "+source.Addrs().Kafka)
+	run(cli.ExitRejected, "mirror promote old", "nothing was changed", "--skip-topics taken")
+	run(cli.ExitOK, "mirror promote old --dry-run --skip-topics taken", "1 topic would become writable")
+	run(cli.ExitOK, "mirror failover old --dry-run", "topic taken is not being copied")
+	state := func() string {
+		return decode[apitypes.Mirror](t, run(cli.ExitOK, "mirror describe old -o json")).Topics[0].State
+	}
+
+	ctx, interrupt := context.WithCancel(t.Context())
+	var errs strings.Builder
+	status := make(chan int)
+	go func() {
+		args := []string{"mirror", "promote", "old", "--topics", "orders", s.configFlag()}
+		status <- Main(ctx, cli.Process{Args: args, In: strings.NewReader(""), Out: io.Discard, Err: &errs})
+	}()
+	testutil.Eventually(t, "the promotion has begun", func() bool { return state() == apitypes.MirrorPromoting })
+	interrupt()
+	if got := <-status; got == cli.ExitOK || !strings.Contains(errs.String(), "was canceled") || state() != apitypes.Mirroring {
+		t.Errorf("got status %d and state %s: %s", got, state(), errs.String())
 	}
 }

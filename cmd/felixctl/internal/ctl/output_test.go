@@ -69,7 +69,8 @@ var allCommandsScript = []string{
 // TestRemoveController, TestRemoveNodeAndAbandonShard and TestPlacement cover them.
 var testedSeparately = []string{
 	"node advertise",
-	"mirror promote",                                        // takes ten seconds; see compat/mirror
+	"mirror promote",                                // TestPromoteChecksFirstAndCanBeInterrupted
+	"cluster take-over-bucket", "topic accept-loss", // TestTieredTopicIsDescribedAndVerified
 	"login",                                                 // needs an identity provider; see compat/native
 	"node add", "node drain", "node undrain", "node revoke", // TestScaleCluster
 	"txn describe", "txn abort", // TestAbortingATransactionUnblocksConsumers

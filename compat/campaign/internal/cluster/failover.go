@@ -28,8 +28,9 @@ var failoverTopics = []string{mirroredTopic, outputTopic}
 // failoverScenario disturbs both ends of a mirror between two Felix clusters. The runner's cluster is the target.
 type failoverScenario struct {
 	*runner
-	workload *failoverWorkload
-	byName   map[string]int
+	workload    *failoverWorkload
+	byName      map[string]int
+	localGroups int
 }
 
 // RunFailover injects o.Rounds faults into the source and the target in turn. It then kills the source and fails over.
@@ -48,7 +49,17 @@ func RunFailover(ctx context.Context, o campaign.Options) (campaign.Result, erro
 
 func (s *failoverScenario) play(ctx context.Context) error {
 	source := s.workload.primary
+	week := &ordinaryWeek{source: source, target: s.deployment}
+	if err := week.start(ctx); err != nil {
+		return err
+	}
 	for i := range s.o.Rounds {
+		// The processor's offsets must be copied whatever has happened to the other topics and groups.
+		if err := week.step(ctx, i); err != nil {
+			return err
+		} else if err := s.workload.awaitCopiedOffsets(ctx); err != nil {
+			return err
+		}
 		random := rand.New(rand.NewPCG(s.o.Seed, uint64(i)))
 		d := []*deployment{source, s.deployment}[i%2]
 		name := []string{"source kill", "target kill", "source power cut", "target power cut"}[i%4]
@@ -62,17 +73,24 @@ func (s *failoverScenario) play(ctx context.Context) error {
 		}
 		s.byName[name]++
 	}
-	return s.failOver(ctx, rand.New(rand.NewPCG(s.o.Seed, uint64(s.o.Rounds))))
+	if err := s.failOver(ctx, week, rand.New(rand.NewPCG(s.o.Seed, uint64(s.o.Rounds)))); err != nil {
+		return err
+	}
+	s.localGroups = week.localGroups
+	return await(ctx, "the copied schemas", week.checkSchemas)
 }
 
 // failOver kills the source under load, and a node of the target during the failover. It then restarts both.
-func (s *failoverScenario) failOver(ctx context.Context, random *rand.Rand) error {
+func (s *failoverScenario) failOver(ctx context.Context, week *ordinaryWeek, random *rand.Rand) error {
 	source := s.workload.primary
 	if err := errors.Join(s.workload.awaitCopiedOffsets(ctx), s.workload.leaveTransactionOpen(ctx)); err != nil {
 		return err
 	}
 	logf("killing the source")
 	if _, err := killAll(target{victim: source.nodes[0], others: source.nodes[1:]}); err != nil {
+		return err
+	}
+	if err := week.startLocalGroup(ctx); err != nil {
 		return err
 	}
 	// The victim is the node that must abort the open transaction.
@@ -101,7 +119,9 @@ func (s *failoverScenario) failOver(ctx context.Context, random *rand.Rand) erro
 		await(ctx, "the source to recover", source.checkHealthy))
 }
 
-func (s *failoverScenario) summary() string { return formatCounts(s.byName) }
+func (s *failoverScenario) summary() string {
+	return fmt.Sprintf("%s; %d new groups read a local topic without waiting", formatCounts(s.byName), s.localGroups)
+}
 
 // failoverWorkload adds a read-process-write group to the clients of mirrorWorkload, and has a Felix cluster as its source.
 type failoverWorkload struct {
@@ -120,6 +140,7 @@ func (w *failoverWorkload) start(ctx context.Context, d *deployment) error {
 	}
 	w.producers.repeat(ctx, transferPause, w.process)
 	from := w.primary.nodes[0].ip + kafkaPort + "," + w.primary.nodes[1].ip + kafkaPort
+	from += " --source-registry http://" + w.primary.nodes[0].ip + schemaPort
 	return w.startMirror(ctx, d, from, w.primary.kafkaOptions())
 }
 
@@ -211,6 +232,7 @@ func (w *failoverWorkload) finish(ctx context.Context) (string, error) {
 	if err := w.d.getJSON(ctx, w.d.nodes[0], "/v1/mirrors/source", &m); err != nil {
 		return "", err
 	}
+	m.Topics = slices.DeleteFunc(m.Topics, func(t apitypes.MirroredTopic) bool { return t.Topic == temporary })
 	if len(m.Topics) != len(failoverTopics) {
 		return "", fmt.Errorf("the mirror has the topics %+v", m.Topics)
 	}

@@ -146,7 +146,8 @@ func (w *mirrorWorkload) start(ctx context.Context, d *deployment) (err error) {
 	return w.startMirror(ctx, d, w.source.Addr(), campaign.ClientOptions(w.source.Addr()))
 }
 
-// startMirror creates the mirror on d, and starts the source's producers and the consumer of the copy.
+// startMirror creates the mirror on d, and starts the source's producers and the consumer of the copy. from may end
+// with further flags.
 func (w *mirrorWorkload) startMirror(ctx context.Context, d *deployment, from string, source []kgo.Opt) (err error) {
 	w.d = d
 	if err := d.felixctl(ctx, "mirror create source --from %s --exclude-topics %s", from, probeTopic); err != nil {
