@@ -3,7 +3,9 @@ package groups
 import (
 	"maps"
 	"slices"
+	"time"
 
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
@@ -154,6 +156,19 @@ func (s *shard) latestOffsetsLocked(e *groupEntry) map[offsetKey]offset {
 
 func (s *shard) hasTxnOffsetLocked(k Key, topic ids.TopicID, partition int32) bool {
 	return len(s.txns.offsets[k][TopicPartition{Topic: topic, Partition: partition}]) > 0
+}
+
+// WaitError means that a client must wait for a mirror to copy its group's offsets. Its kind is CoordinatorLoading.
+type WaitError struct {
+	Mirror string
+	Since  time.Time // when the wait began; zero if there was no room to record it
+}
+
+func (e *WaitError) Error() string { return e.Unwrap().Error() }
+
+func (e *WaitError) Unwrap() error {
+	return errcode.Newf(errcode.CoordinatorLoading,
+		"the group waits for mirror %[1]s to copy its offsets: see felixctl mirror describe %[1]s", e.Mirror)
 }
 
 // AdmitFetch returns the error of Options.Admit unless the group's offsets for all the given partitions of t were committed

@@ -2,11 +2,15 @@ package kafkaproto
 
 import (
 	"cmp"
+	"errors"
+	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/groups"
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
@@ -27,11 +31,19 @@ import (
 // offsets omits deleted and unauthorized topics. With require_stable, a partition that has an offset in an open
 // transaction gets UNSTABLE_OFFSET_COMMIT.
 //
-// A request that names a mirrored partition gets COORDINATOR_LOAD_IN_PROGRESS until the mirror has copied the group's latest
-// offset. Monitors ask for all offsets, and never wait.
+// A request that names a mirrored partition is delayed until the mirror has copied the group's latest offset. If that takes
+// long, the partition gets UNSTABLE_OFFSET_COMMIT with require_stable, and the group COORDINATOR_LOAD_IN_PROGRESS without.
+// A request for all offsets never waits.
 //
 // Differences from Kafka: duplicate groups and partitions are returned once, so that a request cannot amplify the
 // response.
+
+const (
+	// maxCopyDelay is how long the start of a wait for a mirror is hidden from the client, because some retry badly or not at
+	// all. It covers a normal wait. The connection's heartbeats wait too, so it must stay well below a session timeout.
+	maxCopyDelay     = 6 * time.Second
+	copyPollInterval = 250 * time.Millisecond
+)
 
 // offsetQuery is the part of an OffsetFetch request for one group.
 type offsetQuery struct {
@@ -54,12 +66,12 @@ func handleOffsetFetch(c *call) {
 				Topic: req.Topics[i].Topic, Partitions: req.Topics[i].Partitions,
 			})
 		}
-		found := f.fetchGroup(&want)
+		found := f.fetchGroups([]offsetQuery{want})[0]
 		resp.ErrorCode, resp.Topics = found.ErrorCode, legacyOffsetTopics(found.Topics)
 		c.reply(resp)
 		return
 	}
-	resp.Groups = make([]kmsg.OffsetFetchResponseGroup, 0, len(req.Groups))
+	queries := make([]offsetQuery, 0, len(req.Groups))
 	seen := make(map[string]struct{}, len(req.Groups))
 	for i := range req.Groups {
 		requested := &req.Groups[i]
@@ -67,11 +79,12 @@ func handleOffsetFetch(c *call) {
 			continue
 		}
 		seen[requested.Group] = struct{}{}
-		resp.Groups = append(resp.Groups, f.fetchGroup(&offsetQuery{
+		queries = append(queries, offsetQuery{
 			group: requested.Group, all: requested.Topics == nil, topics: requested.Topics,
 			member: orEmpty(requested.MemberID), epoch: requested.MemberEpoch,
-		}))
+		})
 	}
+	resp.Groups = f.fetchGroups(queries)
 	c.reply(resp)
 }
 
@@ -82,6 +95,32 @@ type offsetFetcher struct {
 
 	requireStable bool
 	unstable      map[groups.TopicPartition]bool // of the current group
+	waitingSince  time.Time                      // when the newest of the request's waits for a mirror began
+}
+
+// fetchGroups returns a result for each query. It repeats them while a wait for a mirror is young.
+func (f *offsetFetcher) fetchGroups(queries []offsetQuery) []kmsg.OffsetFetchResponseGroup {
+	out := make([]kmsg.OffsetFetchResponseGroup, len(queries))
+	// A query for all offsets reserves memory each time.
+	mayRepeat := !slices.ContainsFunc(queries, func(q offsetQuery) bool { return q.all })
+	for began, failure := time.Now(), f.c.failure; ; f.image = f.c.image() {
+		f.waitingSince, f.c.failure = time.Time{}, failure // only the last attempt counts for the metrics
+		for i := range queries {
+			out[i] = f.fetchGroup(&queries[i])
+		}
+		waited := max(time.Since(began), time.Since(f.waitingSince))
+		if !mayRepeat || waited >= maxCopyDelay || await.Sleep(f.c.context(), copyPollInterval) != nil {
+			return out
+		}
+	}
+}
+
+// namesMirroredTopic reports whether a query may have to wait for a mirror.
+func (f *offsetFetcher) namesMirroredTopic(want *offsetQuery) bool {
+	return slices.ContainsFunc(want.topics, func(requested kmsg.OffsetFetchRequestGroupTopic) bool {
+		t, err := f.c.authorizeOffsetTopic(f.image, requested.Topic, requested.TopicID)
+		return err == nil && t != nil && t.Mirror != nil
+	})
 }
 
 // confirm checks that this node is still the coordinator, and finds the group's unstable offsets if required.
@@ -117,13 +156,24 @@ func (f *offsetFetcher) fetchGroup(want *offsetQuery) kmsg.OffsetFetchResponseGr
 	default:
 		out.Topics, err = f.fetchPartitions(key, want.topics)
 	}
+	if err == nil {
+		return out
+	}
+	code, kind := f.c.errorCode(err), errcode.Of(err)
+	temporary := kind == errcode.CoordinatorLoading || kind == errcode.NotCoordinator || kind == errcode.CoordinatorNotAvailable
 	switch {
-	case err == nil:
-	case f.c.version >= 2:
-		out.ErrorCode = f.c.errorCode(err)
-		out.Topics = []kmsg.OffsetFetchResponseGroupTopic{}
+	case f.c.version < 2:
+		out.Topics = partitionErrors(want.topics, code)
+	case temporary && f.namesMirroredTopic(want):
+		// A wait makes it likely that a client meets a change of coordinator. Without an error on the partitions, aiokafka
+		// concludes that they have no offsets, and librdkafka never repeats the request (its issue 5586).
+		out.ErrorCode = code
+		if f.requireStable {
+			code = f.c.kindCode(errcode.UnstableOffsetCommit)
+		}
+		out.Topics = partitionErrors(want.topics, code)
 	default:
-		out.Topics = f.partitionErrors(want.topics, err)
+		out.ErrorCode, out.Topics = code, []kmsg.OffsetFetchResponseGroupTopic{}
 	}
 	return out
 }
@@ -148,8 +198,9 @@ func (f *offsetFetcher) fetchPartitions(
 		}
 		if topicErr == nil && t != nil && t.Mirror != nil {
 			// The loop continues after an error, so that the client waits for all its topics at once.
-			client := string(f.c.clientID) + "@" + f.c.conn.addr.String()
-			waitErr = cmp.Or(waitErr, f.c.srv.opts.Groups.AdmitFetch(key, t, requested.Partitions, client))
+			var groupErr error
+			topicErr, groupErr = f.admit(key, t, requested.Partitions)
+			waitErr = cmp.Or(waitErr, groupErr)
 		}
 		result := kmsg.NewOffsetFetchResponseGroupTopic()
 		result.Topic, result.TopicID = requested.Topic, requested.TopicID
@@ -179,6 +230,20 @@ func (f *offsetFetcher) fetchPartitions(
 		out = append(out, result)
 	}
 	return out, waitErr
+}
+
+// admit returns an error if the client must wait for the offsets of a mirrored topic. A client that has set require_stable
+// retries single partitions, and can use the others meanwhile. Other clients retry only an error of the group.
+func (f *offsetFetcher) admit(key groups.Key, t *metadata.Topic, partitions []int32) (topicErr, groupErr error) {
+	err := f.c.srv.opts.Groups.AdmitFetch(key, t, partitions, string(f.c.clientID)+"@"+f.c.conn.addr.String())
+	wait, waits := errors.AsType[*groups.WaitError](err)
+	if waits && wait.Since.After(f.waitingSince) {
+		f.waitingSince = wait.Since
+	}
+	if waits && f.requireStable {
+		return errcode.New(errcode.UnstableOffsetCommit, err.Error()), nil
+	}
+	return nil, err
 }
 
 // fetchAll returns the group's committed offsets for all topics that the caller may read.
@@ -238,17 +303,15 @@ func (f *offsetFetcher) nameOf(id ids.TopicID) string {
 	return topicNameOf(t)
 }
 
-// partitionErrors repeats a group-level error on every partition, as version 1 requires.
-func (f *offsetFetcher) partitionErrors(
-	topics []kmsg.OffsetFetchRequestGroupTopic, err error,
-) []kmsg.OffsetFetchResponseGroupTopic {
+// partitionErrors repeats a group-level error on every partition.
+func partitionErrors(topics []kmsg.OffsetFetchRequestGroupTopic, code int16) []kmsg.OffsetFetchResponseGroupTopic {
 	out := make([]kmsg.OffsetFetchResponseGroupTopic, 0, len(topics))
 	for i := range topics {
 		result := kmsg.NewOffsetFetchResponseGroupTopic()
-		result.Topic = topics[i].Topic
+		result.Topic, result.TopicID = topics[i].Topic, topics[i].TopicID
 		for _, p := range topics[i].Partitions {
 			part := uncommittedResult(p)
-			part.ErrorCode = f.c.errorCode(err)
+			part.ErrorCode = code
 			result.Partitions = append(result.Partitions, part)
 		}
 		out = append(out, result)

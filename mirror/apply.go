@@ -27,7 +27,7 @@ type appliedSnapshot struct {
 	Starts []copiedOffset // the source's log start offsets
 }
 
-// apply stores the offsets of a snapshot that has no blocker. It describes the groups of the source that have failed.
+// apply stores the offsets of a snapshot that has no blocker. It describes the failures that delay a promotion.
 func (t *tracker) apply(
 	ctx context.Context, m *metadata.Mirror, snap *sourceSnapshot, topics []*metadata.Topic,
 ) (problems []string) {
@@ -49,8 +49,7 @@ func (t *tracker) apply(
 
 	var shown, local, onBoth []string
 	for _, name := range slices.Sorted(maps.Keys(failed)) {
-		// Any other group was read only because of its name here. That is no reason to delay a promotion.
-		if shown = append(shown, explainGroup(name, failed[name])); snap.groups[name].listed {
+		if shown = append(shown, explainGroup(name, failed[name])); snap.groups[name].delaysPromotion(usable) {
 			problems = append(problems, shown[len(shown)-1])
 		}
 	}
@@ -72,6 +71,17 @@ func (t *tracker) apply(
 		s.LocalGroups, s.GroupsOnBoth = firstListed(local), firstListed(onBoth)
 	})
 	return problems
+}
+
+// delaysPromotion reports whether a group that could not be copied may have offsets for a topic that is being promoted.
+func (g *sourceGroup) delaysPromotion(usable map[string]*metadata.Topic) bool {
+	for tp := range g.offsets {
+		if t := usable[tp.topic]; t != nil && isPromoting(t) {
+			return true
+		}
+	}
+	// A group that the source does not list was read only because of its name here.
+	return g.listed && g.err != nil
 }
 
 func firstListed[T any](list []T) []T { return list[:min(len(list), maxListed)] }

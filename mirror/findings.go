@@ -177,8 +177,12 @@ func (c *stopCheck) checkTopic(t *metadata.Topic, shards map[ids.ShardID]shardSt
 }
 
 func (c *stopCheck) checkGroups() {
+	effect := ", so a promotion of their topics cannot complete"
+	if c.Failover {
+		effect = ""
+	}
 	for _, problem := range c.tracked.GroupProblems {
-		c.add(mirrortypes.FindingOffsets, "", false, "offsets are not being copied: %s", problem)
+		c.add(mirrortypes.FindingOffsets, "", false, "offsets are not being copied%s: %s", effect, problem)
 	}
 	for _, group := range c.tracked.GroupsOnBoth {
 		c.add(mirrortypes.FindingGroup, "", false, "group %.200q has members on both clusters", group)

@@ -13,7 +13,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/logsample"
 	"github.com/felixlog/felix/metadata"
@@ -81,7 +81,7 @@ func NewGate(image func() *metadata.Image, logger *zap.Logger) *Gate {
 	}
 }
 
-// Admit returns a CoordinatorLoading error, which clients retry, while a client must wait for a group's position in a
+// Admit returns a *groups.WaitError while a client must wait for a group's position in a
 // topic. client is any text that stays the same when it retries. Admit does not block.
 func (g *Gate) Admit(topic ids.TopicID, group, client string) error {
 	image := g.image()
@@ -95,11 +95,13 @@ func (g *Gate) Admit(topic ids.TopicID, group, client string) error {
 	}
 	// If the patterns cannot be evaluated, waiting is the safe choice.
 	selected, err := selectNames(context.Background(), m.Groups, m.ExcludeGroups, []string{group})
-	if err == nil && !selected[group] || g.admit(groupKey{m.Name, group}, t, client) {
+	if err == nil && !selected[group] {
 		return nil
 	}
-	return errcode.Newf(errcode.CoordinatorLoading,
-		"the group waits for mirror %[1]s to copy its offsets: see felixctl mirror describe %[1]s", m.Name)
+	if since, admitted := g.admit(groupKey{m.Name, group}, t, client); !admitted {
+		return &groups.WaitError{Mirror: m.Name, Since: since}
+	}
+	return nil
 }
 
 // followsOffsets reports whether a mirror may still change the offsets of groups for t. The source of a topic that has
@@ -108,13 +110,13 @@ func followsOffsets(t *metadata.Topic) bool {
 	return t.Mirror != nil && !t.InMirrorState(metadata.MirrorFailed) && !t.Mirror.FailedOver
 }
 
-func (g *Gate) admit(group groupKey, t *metadata.Topic, client string) bool {
+func (g *Gate) admit(group groupKey, t *metadata.Topic, client string) (since time.Time, admitted bool) {
 	now, key := time.Now(), waitKey{t.ID, maphash.String(g.seed, client)}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	w := g.groups[group][key]
 	if w == nil && !g.reserveLocked(group) {
-		return false // the next call of waiting frees the waits that have expired
+		return time.Time{}, false // the next call of waiting frees the waits that have expired
 	}
 	if w == nil || now.After(w.expires) {
 		g.lastTicket++
@@ -130,7 +132,7 @@ func (g *Gate) admit(group groupKey, t *metadata.Topic, client string) bool {
 				zap.String("topic", t.FullName()))
 		}
 	}
-	return w.admitted
+	return w.since, w.admitted
 }
 
 // reserveLocked accounts for another wait of a group, and adds the group if necessary. It returns false at the limit.
@@ -179,11 +181,11 @@ func (g *Gate) waiting(d time.Duration) (list []waitingGroup) {
 }
 
 // release admits the waits that had begun when the groups were collected.
-func (g *Gate) release(groups []waitingGroup) {
+func (g *Gate) release(collected []waitingGroup) {
 	now := time.Now()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for _, in := range groups {
+	for _, in := range collected {
 		for key, w := range g.groups[groupKey{in.Mirror, in.Group}] {
 			readAfterRequest := in.Gate == g.id && w.ticket <= in.Ticket
 			if readAfterRequest && !w.admitted && now.Before(w.expires) && !slices.Contains(in.Except, key.topic) {

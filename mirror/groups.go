@@ -208,7 +208,11 @@ func explainGroup(name string, err error) string {
 	if errors.Is(err, kerr.GroupAuthorizationFailed) {
 		err = errors.New("the source's user needs the permission Describe on it")
 	}
-	return fmt.Sprintf("group %.200q: %v (to omit it, use --exclude-groups)", name, err)
+	remedy := "to omit it, use --exclude-groups"
+	if errcode.Of(err) == errcode.GroupIDNotFound { // its namesake here is of the other kind
+		remedy = "delete the group here with felixctl group delete, or omit it with --exclude-groups"
+	}
+	return fmt.Sprintf("group %.200q: %v (%s)", name, err, remedy)
 }
 
 // serveCopyGroup stores a group's offsets on its coordinator.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/ids"
@@ -303,6 +305,61 @@ func TestPromotionLeavesNoSelectedTopicBehind(t *testing.T) {
 			if c.Key == "retention.ms" && c.MaybeValue() != "123456789" {
 				t.Errorf("retention.ms is %s", c.MaybeValue())
 			}
+		}
+	})
+}
+
+// aiokafka reads only the errors of partitions, and librdkafka 1.9 retries only UNSTABLE_OFFSET_COMMIT.
+func TestWaitForOffsetsIsHiddenOrReportedOnEachPartition(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		source := startLastingSource(t, "orders")
+		source.write("orders", "a", "b", "c")
+		source.commit("g", "orders", 1)
+		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		m.createLocal("local")
+		m.awaitOffset("g", "orders", 1)
+		fetch := func(version int16, clientID string) (*kmsg.OffsetFetchResponse, kmsg.OffsetFetchResponseTopicPartition) {
+			versions := kversion.Stable()
+			versions.SetMaxKeyVersion(kmsg.OffsetFetch.Int16(), version)
+			req := &kmsg.OffsetFetchRequest{Group: "g", RequireStable: true, Topics: []kmsg.OffsetFetchRequestTopic{
+				{Topic: "orders", Partitions: []int32{0}}, {Topic: "local", Partitions: []int32{0}},
+			}}
+			resp, err := req.RequestWith(t.Context(), m.kafka(kgo.MaxVersions(versions), kgo.ClientID(clientID)).SeedBrokers()[0])
+			if err != nil || len(resp.Topics) != 2 {
+				t.Fatalf("version %d: got %+v, %v", version, resp, err)
+			}
+			return resp, resp.Topics[0].Partitions[0]
+		}
+		source.commit("g", "orders", 2)
+		if resp, p := fetch(3, "first"); resp.ErrorCode != 0 || p.ErrorCode != 0 || p.Offset != 2 {
+			t.Errorf("a single request has got %+v", resp)
+		}
+		m.call(http.MethodPost, mirrorPath+"/pause", nil)
+		if resp, p := fetch(3, "old"); resp.ErrorCode != kerr.CoordinatorLoadInProgress.Code || p.ErrorCode != resp.ErrorCode {
+			t.Errorf("version 3 has got %+v", resp)
+		}
+		resp, p := fetch(7, "new")
+		if resp.ErrorCode != 0 || p.ErrorCode != kerr.UnstableOffsetCommit.Code || resp.Topics[1].Partitions[0].ErrorCode != 0 {
+			t.Errorf("version 7 has got %+v", resp)
+		}
+	})
+}
+
+func TestGroupThatCannotBeCopiedDelaysOnlyItsOwnTopics(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		source := startLastingSource(t, "orders", "other")
+		source.commit("g", "orders", 0)
+		m := startTarget(t, 1)
+		m.createLocal("jobs")
+		req := &kmsg.AlterShareGroupOffsetsRequest{GroupID: "g", Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{{
+			Topic: "jobs", Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{}},
+		}}}
+		resp, err := req.RequestWith(t.Context(), m.kafka())
+		must(t, errors.Join(err, kerr.ErrorForCode(resp.ErrorCode)))
+		m.create(source.addr, apitypes.MirrorSettings{}).promote(time.Minute, "other")
+		m.awaitState("other", apitypes.MirrorStopped)
+		if problems := fmt.Sprint(m.describe().Offsets); !strings.Contains(problems, "felixctl group delete") {
+			t.Errorf("got %s", problems)
 		}
 	})
 }
