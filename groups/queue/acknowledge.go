@@ -81,7 +81,7 @@ type jobAck struct {
 func (a *jobAck) isStale(g *group) bool {
 	j := g.jobs[a.offset]
 	inProgress := j != nil && j.state == claimed
-	if a.session != 0 {
+	if a.session != 0 { // a share consumer sends no attempt, so only its session shows that the claim is still its own
 		return !inProgress || j.holder.ShareSession != a.session
 	}
 	var latest uint32

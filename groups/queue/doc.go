@@ -1,5 +1,6 @@
 // Package queue implements work queues. A queue group divides the records of one stream shard among its consumers,
-// and redelivers each record until it is acknowledged or becomes a dead letter. See docs/guides/queues.md.
+// and redelivers each record until it is acknowledged or becomes a dead letter. See docs/guides/queues.md for
+// its use, and docs/design/queues.md for the states of a job.
 //
 // All groups of a shard share one compacted state log, described in FORMAT.md, and one projection.Runtime. A group
 // stores a cursor and one job for each unfinished record below it, so its size does not depend on the order of acks.

@@ -124,6 +124,7 @@ func (m *machine) Start(tx *projection.Tx) error {
 	for _, g := range m.groups {
 		g.usedAt = tx.Now()
 		claims := g.claims.timesLeft() // before a write deletes them
+		// New records reuse the offsets that the stream has lost. A cursor beyond them would skip those records.
 		end := m.bounds().End
 		if _, epochEnd := m.stream.EndOfEpoch(g.epoch); epochEnd != ids.NoOffset {
 			end = min(end, epochEnd)
@@ -137,7 +138,7 @@ func (m *machine) Start(tx *projection.Tx) error {
 		for _, j := range g.jobs {
 			_, waiting := g.waiting.get(j.offset) // only if a repair has dropped state records
 			switch left, stored := claims[j.offset]; {
-			case waiting || j.offset >= g.next:
+			case waiting || j.offset >= g.next: // the schedule or the cursor delivers it, so this job would be a duplicate
 				g.finish(j)
 			case stored:
 				j.carryOver(left)

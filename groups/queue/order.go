@@ -8,7 +8,7 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-// An ordered queue runs the jobs of each key one at a time, in offset order. See docs/design/ordered-queues.md.
+// An ordered queue runs the jobs of each key one at a time, in offset order. See docs/design/queues.md.
 //
 // A poll never delivers a record on its first read. It first scans records, which only reads their keys and makes them
 // pending. A pending job has no job struct, so it is small. It is runnable if it is the lowest pending job of a key that
@@ -60,8 +60,7 @@ func (p *Poller) planScan(wanted int) (mayActivate bool) {
 		return false
 	}
 	// One scan for each round lets other keys overtake a busy one, and fast producers cannot keep the poll scanning.
-	available := g.keys.runnable.Len() + len(p.selectReady(wanted))
-	next.suspects, next.exclusive = false, false // selectReady has described a delivery that is not planned yet
+	available := g.keys.runnable.Len() + len(p.selectReady(wanted).offsets)
 	if g.waiting.nextDueMs() <= p.round.dueMs || len(g.reservedFor(p.req.Consumer)) > 0 {
 		available++
 	}
@@ -94,6 +93,7 @@ func (g *group) queueScanned(span Span) {
 	scanned, unreadable := span.withheld.records, span.Records
 	for o := span.From; o < span.Next; o++ {
 		w, waiting := g.waiting.get(o)
+		// A job that was finished or rescheduled meanwhile must not become pending as well, or it would run twice.
 		unchanged := waiting && w.attempts == 0 && w.dueMs <= span.withheld.nowMs
 		switch {
 		case len(scanned) > 0 && scanned[0].offset == o:
@@ -150,7 +150,7 @@ func (g *group) activate(limit int) (activated bool) {
 // releaseKey frees the key of offset once it has neither a job nor a waiting job.
 func (g *group) releaseKey(offset ids.Offset) {
 	if g.keys.blocks.Len() == 0 || !g.keys.isActive(offset) || g.jobs[offset] != nil {
-		return
+		return // it holds no key, or it is unfinished and the key's next job must not overtake it
 	}
 	if _, waiting := g.waiting.get(offset); waiting {
 		return // a job keeps its key until its retry
@@ -210,8 +210,12 @@ func (g *group) loadKey(b *keyBlock, offset ids.Offset) bool {
 	_, hasJob := g.waiting.get(offset)
 	hasJob = hasJob || g.jobs[offset] != nil
 	switch {
-	case offset >= g.next, pending && hasJob, !pending && !(active && hasJob):
-		return false
+	case offset >= g.next:
+		return false // the next scan reads this offset, and would add the job a second time
+	case pending && hasJob:
+		return false // it would be delivered once as a job, and again when it is activated
+	case !pending && !(active && hasJob):
+		return false // nothing would ever finish the job, so its key would stay held
 	case !hashed:
 		if pending { // the job must not be lost with its key, so scan it again
 			g.addWaiting(offset, waitingJob{storedJob: storedJob{redriven: b.redriven&bit != 0}, dueMs: g.m.s.nowMs()})
@@ -224,7 +228,7 @@ func (g *group) loadKey(b *keyBlock, offset ids.Offset) bool {
 		return true
 	}
 	if k := g.keys.keys[hash]; hash == noKey || k != nil && k.active != ids.NoOffset {
-		return false
+		return false // the job remains, but a key has only one active job
 	}
 	k := g.keys.ensureKey(hash)
 	if k.active = offset; len(k.pending) > 0 {

@@ -10,7 +10,6 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 )
 
@@ -60,51 +59,6 @@ type PollRequest struct {
 	MustExist    bool // fail with ErrNoGroup instead of creating the group
 	WholeBatches bool // round the number of new records up to a batch; see Span.Extra
 	WaitOnly     bool // claim nothing, and return as soon as another poll may find a record
-}
-
-// plan lists the records that a poll should read or, if there are none, the events to wait for.
-type plan struct {
-	spans      []Span
-	maxRecords int
-	settings   metadata.QueueSettings
-	suspects   bool // the ready jobs in spans are suspects
-	exclusive  bool // the delivery must be in the suspectTable
-
-	unblocked <-chan struct{} // see suspectTable.held
-	changed   <-chan struct{}
-	until     ids.Offset // high watermark to wait for
-	dueMs     int64      // Unix time to wait for, or never
-	capped    bool       // the group has reached its in-flight limit
-
-	// unavailable counts the ready jobs that were passed over because they must be downloaded, and downloadErr is the
-	// error of the first.
-	unavailable int
-	downloadErr error
-	downloaded  <-chan struct{} // closed when a download ends; nil if none is in progress
-}
-
-// isDownloaded reports whether a job below the local start can be read now. Otherwise it starts the download.
-func (p *plan) isDownloaded(s Stream, offset ids.Offset) bool {
-	const maxDownloads = 16
-	if p.unavailable >= maxDownloads {
-		return false
-	}
-	err := s.Download(offset)
-	if err != nil {
-		p.unavailable++
-		p.awaitDownload(err)
-	}
-	return err == nil
-}
-
-// awaitDownload records the result of a read from the object store that has not succeeded.
-func (p *plan) awaitDownload(err error) {
-	if download, ok := errors.AsType[*replica.DownloadPending](err); ok {
-		if err = download.Previous; p.downloaded == nil {
-			p.downloaded = download.Done.Done()
-		}
-	}
-	p.downloadErr = cmp.Or(p.downloadErr, err)
 }
 
 var errSuperseded = errors.New("queue: the consumer has a newer connection")
@@ -352,75 +306,6 @@ func wait(ctx context.Context, pollers []*Poller) bool {
 	return ctx.Err() == nil
 }
 
-// add plans the redelivery of up to limit offsets and returns their number.
-func (p *plan) add(offsets []ids.Offset, limit int) int {
-	offsets = offsets[:min(len(offsets), limit)]
-	for _, o := range offsets {
-		if n := len(p.spans); n > 0 && p.spans[n-1].End == o {
-			p.spans[n-1].End++
-		} else {
-			p.spans = append(p.spans, Span{From: o, Next: o, End: o + 1})
-		}
-	}
-	p.maxRecords += len(offsets)
-	return len(offsets)
-}
-
-func (p *Poller) makePlan(maxRecords int) error {
-	// maxExtraRecords limits Span.Extra, so that a huge batch does not go to one consumer.
-	const maxExtraRecords = maxPollRecords
-	g, c := p.g, p.req.Consumer
-	if g.next < g.m.trimmed {
-		g.skipTo(g.m.trimmed)
-		g.putCursor(g.m.trimmed)
-	}
-	p.plan = plan{settings: g.settings(p.q.Defaults)}
-	next := &p.plan
-	capacity := max(next.settings.MaxInFlight-g.inFlight(), 0)
-	mayActivate := true
-	if g.byKey && capacity > 0 {
-		if mayActivate = p.planScan(min(maxRecords, capacity)); len(next.spans) > 0 {
-			next.changed, next.until, next.dueMs = g.changed.Next(), g.next+1, g.waiting.nextDueMs()
-			return nil
-		}
-	}
-	left := min(maxRecords-next.add(g.reservedFor(c), maxRecords), capacity)
-	selected := p.selectReady(left)
-	if !next.suspects && g.resumeDue(left-len(selected), p.round.dueMs) {
-		selected = p.selectReady(left)
-	}
-	if !next.suspects && mayActivate && g.activate(left-len(selected)) {
-		selected = p.selectReady(left)
-	}
-	retries := next.add(selected, left)
-	end := g.m.bounds().HighWatermark
-	if left > retries && g.next < end && !next.suspects && !g.byKey {
-		if g.memory.Admit(jobBytes) {
-			limit := int(max(min(int64(capacity-retries), g.memory.Available()/jobBytes), 1))
-			span, n := Span{From: g.next, Next: g.next, End: end, fresh: true}, min(left-retries, limit)
-			span.withheld = withholding{nowMs: g.m.s.nowMs(), maxDecodedBytes: g.m.s.opts.MaxDecodedBytes}
-			if p.req.WholeBatches {
-				span.Extra = min(limit-n, maxExtraRecords)
-			}
-			next.spans, next.maxRecords = append(next.spans, span), next.maxRecords+n
-		} else if len(next.spans) == 0 {
-			return errMemoryFull
-		}
-	}
-	next.changed, next.until, next.capped = g.changed.Next(), g.next+1, capacity == 0
-	next.dueMs = g.waiting.nextDueMs()
-	if next.capped {
-		next.until, next.dueMs, g.capped = replica.Never, never, true
-	} else if g.byKey && g.next < end && len(next.spans) == 0 {
-		// There are new records, but no memory to scan them until a job is finished.
-		if len(g.jobs)+g.keys.pending == 0 && !g.memory.Admit(jobBytes) {
-			return errMemoryFull
-		}
-		next.until, g.capped = replica.Never, true
-	}
-	return nil
-}
-
 // skipTo advances the cursor in memory over offsets that have no record.
 func (g *group) skipTo(offset ids.Offset) {
 	g.m.s.metrics.skipped.Add(float64(offset - g.next))
@@ -439,7 +324,8 @@ func (g *group) pass(offset ids.Offset) (skipped int64) {
 
 // claimFresh appends the first deliveries of span's records to dst.
 func (g *group) claimFresh(dst []Record, span Span, d *delivery) []Record {
-	if g.next != span.From || span.From < g.m.trimmed || span.Next == span.From { // moved, deleted or not read
+	// After a seek or a trim during the read, these records are no longer the next ones, and could be delivered twice.
+	if g.next != span.From || span.From < g.m.trimmed || span.Next == span.From {
 		return dst
 	}
 	// The cursor is written last, and without a split, so it never passes a record whose job is not stored.
@@ -470,6 +356,7 @@ func (g *group) claimAgain(dst []Record, span Span, d *delivery) []Record {
 		}
 		switch j := g.jobs[o]; {
 		case j == nil || j.state != ready && !j.isReservedFor(d.consumer):
+			// A late ack, a seek or a timeout has changed the job. Claiming it could repeat a finished or running job.
 		case r == nil: // removed by compaction
 			g.finish(j)
 			g.m.s.metrics.skipped.Inc()
@@ -496,7 +383,7 @@ func (g *group) claim(j *job, d *delivery) uint32 {
 	if d.suspects != nil {
 		d.suspects.refs.Add(1)
 	}
-	j.attempts++
+	j.attempts++ // also identifies the delivery, so that a late ack of an earlier one is rejected
 	j.nacked = false
 	g.saveJob(j.offset)
 	return j.attempts

@@ -30,35 +30,35 @@ func (j *job) maxDelivery(maxAttempts int) int {
 	}
 }
 
-// selectReady returns up to limit ready jobs that may be delivered together, and describes them in the plan.
-func (p *Poller) selectReady(limit int) (offsets []ids.Offset) {
-	g, next := p.g, &p.plan
+// selectReady returns up to limit ready jobs that may be delivered together. It changes neither the group nor the plan.
+func (p *Poller) selectReady(limit int) (s selection) {
+	g := p.g
 	if len(g.ready) == 0 {
-		return nil
+		return s
 	}
-	next.unblocked = g.m.s.suspects.held(suspectKeyOf(g, p.req.Consumer))
+	s.unblocked = g.m.s.suspects.held(suspectKeyOf(g, p.req.Consumer))
 	localStart := g.m.bounds().LocalStart
 	for _, o := range g.ready {
-		if o < localStart && !next.isDownloaded(g.m.stream, o) {
+		if o < localStart && !s.isDownloaded(g.m.stream, o) {
 			continue // an old job must not hold back the others while the object store is slow or down
 		}
 		j := g.jobs[o]
-		size := j.maxDelivery(next.settings.MaxAttempts)
+		size := j.maxDelivery(p.plan.settings.MaxAttempts)
 		suspect := size > 0
 		exclusive := suspect && !j.nacked
-		if exclusive && next.unblocked != nil {
-			continue
+		if exclusive && s.unblocked != nil {
+			continue // the consumer still holds other suspects
 		}
 		if suspect {
 			limit = min(limit, size)
 		}
-		mixes := len(offsets) > 0 && suspect != next.suspects
-		if mixes || len(offsets) >= limit {
+		mixes := len(s.offsets) > 0 && suspect != s.suspects
+		if mixes || len(s.offsets) >= limit {
 			break
 		}
-		offsets, next.suspects, next.exclusive = append(offsets, o), suspect, next.exclusive || exclusive
+		s.offsets, s.suspects, s.exclusive = append(s.offsets, o), suspect, s.exclusive || exclusive
 	}
-	return offsets
+	return s
 }
 
 // planDelivery makes a plan. If that is exclusive, it also starts the delivery, which the caller must release.
