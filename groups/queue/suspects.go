@@ -5,8 +5,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/felixlog/felix/internal/ids"
 )
 
 // A job that crashes its worker uses up an attempt of every job that the worker holds. To keep the others from becoming
