@@ -213,7 +213,7 @@ func (s *Shard) validate(batch []byte, options recordbatch.ValidateOptions) (res
 	// The hint comes from the producer, so it cannot prove that every record is within the topic's limit.
 	limitsRecords := options.MaxRecordBytes < kafkaconfig.UnlimitedRecordBytes
 	options.Decompress = options.RequireKeys || options.NeedsRecordTimestamps(&h) || tooLarge || limitsRecords ||
-		options.DelayLimit.Enabled && s.delays.selects(len(batch), options.Now)
+		options.DelayLimit.Enabled && s.checksDelays(len(batch), options.Now)
 	if !options.Decompress {
 		return recordbatch.Validate(batch, options)
 	}

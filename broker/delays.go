@@ -20,6 +20,17 @@ func (s *Shard) delayLimit(cfg *kafkaconfig.TopicConfig, now int64) recordbatch.
 // MarkQueue records that the shard has a queue, so that every compressed batch is checked for delivery times.
 func (s *Shard) MarkQueue() { s.delays.hasQueue.Store(true) }
 
+// checksDelays reports whether to decompress a batch of the given size to check its delivery times. A queue's settings
+// count as a queue, because they are usually made before its first worker starts.
+func (s *Shard) checksDelays(size int, nowMs int64) bool {
+	if s.delays.selects(size, nowMs) {
+		return true
+	}
+	image := s.b.Image()
+	t := image.TopicByID(s.ID().Topic)
+	return t != nil && metadata.HasQueueConfig(image, t)
+}
+
 // The compressed bytes that are checked in a shard without a queue.
 const (
 	delayCheckBytesPerMs = 4

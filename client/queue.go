@@ -62,6 +62,8 @@ type PollOptions struct {
 	// Consumer is an optional name that is unique to this process and stable across its restarts. After it
 	// reconnects, a named consumer receives its unfinished jobs again without waiting for their visibility timeout.
 	Consumer string
+
+	keepClaims bool // the process still runs the jobs of its older connections
 }
 
 // Poll claims jobs from a shard. An empty result means that none were available. If ctx ends while the response is in
@@ -84,8 +86,11 @@ func (q *Queue) Join(ctx context.Context, shard uint32) error {
 	return err
 }
 
-// queueTimes holds a queue's settings. A field is 0 if the queue or the server does not have it.
-type queueTimes struct{ visibility, backoff time.Duration }
+// queueSettings holds a queue's settings. A field is zero if the queue or the server does not have it.
+type queueSettings struct {
+	visibility, backoff time.Duration
+	ordered             bool
+}
 
 func (q *Queue) newPoll(shard uint32, o PollOptions) *wire.GroupPoll {
 	m := &wire.GroupPoll{
@@ -93,23 +98,23 @@ func (q *Queue) newPoll(shard uint32, o PollOptions) *wire.GroupPoll {
 		WaitMillis: millisRoundedUp(o.Wait), VisibilityMillis: millisRoundedUp(o.Visibility), Details: true,
 	}
 	if o.Consumer != "" {
-		m.Consumer, m.Reclaim = wire.Some(o.Consumer), true
+		m.Consumer, m.Reclaim = wire.Some(o.Consumer), !o.keepClaims
 	}
 	return m
 }
 
 // pollOnce is like Poll without retries, and also returns the queue's settings.
-func (q *Queue) pollOnce(ctx context.Context, shard uint32, o PollOptions) ([]Job, queueTimes, error) {
+func (q *Queue) pollOnce(ctx context.Context, shard uint32, o PollOptions) ([]Job, queueSettings, error) {
 	ctx, cancel := q.c.requestContext(ctx)
 	defer cancel()
 	a, err := expect[*wire.GroupRecords](q.c.requestOnce(ctx, q.stream, shard, true, q.newPoll(shard, o)))
 	if err != nil {
 		q.c.invalidateRoute(q.stream)
-		return nil, queueTimes{}, err
+		return nil, queueSettings{}, err
 	}
 	jobs, err := decodeJobs(shard, a)
 	millis := func(n uint64) time.Duration { return time.Duration(min(n, math.MaxInt32)) * time.Millisecond }
-	return jobs, queueTimes{millis(a.VisibilityMillis), millis(a.BackoffMillis)}, err
+	return jobs, queueSettings{millis(a.VisibilityMillis), millis(a.BackoffMillis), a.Ordered}, err
 }
 
 // awaitJob returns when a poll may find a job, or after o.Wait. It claims nothing, so it is safe to cancel. It returns

@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
+	"sync/atomic"
 	"time"
 	"unicode/utf8"
 
@@ -15,8 +17,12 @@ import (
 // ErrDeadLetter makes a job a dead letter immediately when a JobHandler returns it, or an error that wraps it.
 var ErrDeadLetter = errors.New("felix: the job cannot succeed")
 
+var errClaimEnded = fmt.Errorf("%w: the claim could not be extended in time", ErrStaleClaim)
+
 // JobHandler processes a job. Returning nil acknowledges the job, and an error schedules another attempt. ctx is
-// cancelled if the claim is lost or WorkOptions.DrainTimeout passes. A job can be delivered more than once.
+// cancelled if the claim is lost or WorkOptions.DrainTimeout passes. On an ordered queue it is also cancelled shortly before
+// a claim that could not be extended ends. The handler must then return at once, because another worker may get its key.
+// A job can be delivered more than once.
 type JobHandler func(ctx context.Context, job Job) error
 
 // WorkOptions configures Queue.Work. Zero fields use their defaults.
@@ -33,7 +39,8 @@ type WorkOptions struct {
 	RetryDelay time.Duration
 	// DrainTimeout is how long handlers may continue after Work's context ends. Default: 30 s.
 	DrainTimeout time.Duration
-	// Consumer is an optional name for this process. See PollOptions.Consumer.
+	// Consumer is an optional name that is unique to this process and stable across its restarts. After a restart, the
+	// worker receives its unfinished jobs again without waiting for their visibility timeout.
 	Consumer string
 	// OnError receives the errors that do not stop Work, including those of handlers. Calls may be concurrent.
 	OnError func(error)
@@ -80,7 +87,7 @@ func (q *Queue) Work(ctx context.Context, o WorkOptions, handle JobHandler) erro
 			continue
 		}
 		for shard := started; shard < shards; shard++ {
-			w.wg.Go(func() { w.pollShard(ctx, pollCtx, jobCtx, uint32(shard)) })
+			w.wg.Go(func() { w.pollShard(ctx, pollCtx, jobCtx, &workerShard{index: uint32(shard)}) })
 		}
 		started = max(started, shards)
 		_ = await.Sleep(ctx, shardCheckInterval) // the loop checks ctx
@@ -104,6 +111,18 @@ type worker struct {
 	stop     context.CancelFunc
 	failOnce sync.Once
 	err      error
+}
+
+// workerShard is a worker's state of one shard.
+type workerShard struct {
+	index  uint32
+	claims atomic.Int64 // that are not finished
+}
+
+// pollOptions returns the options that all polls of a shard share. A new connection of a named consumer normally takes over
+// the claims of the older ones. That would deliver the jobs that this worker is still running a second time.
+func (w *worker) pollOptions(shard *workerShard) PollOptions {
+	return PollOptions{Visibility: w.opts.Visibility, Consumer: w.opts.Consumer, keepClaims: shard.claims.Load() > 0}
 }
 
 // startHandlers starts the goroutines that run jobs. Call stop after all jobs have finished.
@@ -150,7 +169,7 @@ func (w *worker) handleRequestError(ctx context.Context, err error) {
 //
 // A poll reserves a slot for each job that it may claim, so it must not wait for jobs. An idle or unavailable shard
 // waits in awaitJob instead, which needs no slot.
-func (w *worker) pollShard(ctx, pollCtx, jobCtx context.Context, shard uint32) {
+func (w *worker) pollShard(ctx, pollCtx, jobCtx context.Context, shard *workerShard) {
 	var (
 		empty  int  // consecutive polls without a job
 		failed bool // the previous poll failed
@@ -184,15 +203,16 @@ func (w *worker) pollShard(ctx, pollCtx, jobCtx context.Context, shard uint32) {
 }
 
 // awaitJob returns nil when the shard should be polled again. empty and failed describe the preceding polls.
-func (w *worker) awaitJob(ctx context.Context, shard uint32, empty int, failed bool) error {
-	start, pause := time.Now(), time.Millisecond<<min(empty, 10)
-	err := w.q.awaitJob(ctx, shard, PollOptions{Wait: workerWait, Consumer: w.opts.Consumer})
+func (w *worker) awaitJob(ctx context.Context, shard *workerShard, empty int, failed bool) error {
+	start, pause, o := time.Now(), time.Millisecond<<min(empty, 10), w.pollOptions(shard)
+	o.Wait = workerWait
+	err := w.q.awaitJob(ctx, shard.index, o)
 	switch {
 	case errors.Is(err, errWaitUnsupported):
 		if err := await.Sleep(ctx, min(pause, maxIdlePause)); err != nil || !failed {
 			return err
 		}
-		return w.q.Join(ctx, shard) // retries until the shard is available
+		return w.q.Join(ctx, shard.index) // retries until the shard is available
 	case err == nil && empty > 1:
 		return await.Sleep(ctx, min(pause, maxContendedPause)-time.Since(start))
 	}
@@ -201,22 +221,26 @@ func (w *worker) awaitJob(ctx context.Context, shard uint32, empty int, failed b
 
 // claimJobs polls for as many jobs as the caller has reserved slots, queues them and returns their number. It releases
 // the other slots.
-func (w *worker) claimJobs(pollCtx, jobCtx context.Context, shard uint32, reserved int) (int, error) {
+func (w *worker) claimJobs(pollCtx, jobCtx context.Context, shard *workerShard, reserved int) (int, error) {
 	// A slow poll is not cancelled, because the jobs in its response would lose an attempt.
 	slow := time.AfterFunc(slowPoll, func() { w.slots.endPoll(reserved) })
-	jobs, times, err := w.q.pollOnce(pollCtx, shard, PollOptions{
-		MaxJobs: reserved, Visibility: w.opts.Visibility, Consumer: w.opts.Consumer,
-	})
+	polled, o := time.Now(), w.pollOptions(shard)
+	o.MaxJobs = reserved
+	jobs, settings, err := w.q.pollOnce(pollCtx, shard.index, o)
 	held := 0
 	if slow.Stop() {
 		held = min(len(jobs), reserved)
 		w.slots.endPoll(reserved - held)
 	}
-	times.visibility = cmp.Or(w.opts.Visibility, times.visibility, 30*time.Second)
-	times.backoff = cmp.Or(w.opts.RetryDelay, times.backoff, 5*time.Second)
+	terms := &claimTerms{
+		queue: settings, shard: shard, polled: polled,
+		visibility: cmp.Or(w.opts.Visibility, settings.visibility, 30*time.Second),
+		backoff:    cmp.Or(w.opts.RetryDelay, settings.backoff, 5*time.Second),
+	}
+	shard.claims.Add(int64(len(jobs)))
 	claims := make([]*claim, len(jobs))
 	for i, job := range jobs {
-		claims[i] = w.newClaim(jobCtx, job, times)
+		claims[i] = w.newClaim(jobCtx, job, terms)
 	}
 	for i, c := range claims {
 		if i >= held {
@@ -228,22 +252,56 @@ func (w *worker) claimJobs(pollCtx, jobCtx context.Context, shard uint32, reserv
 	return len(jobs), err
 }
 
+// claimTerms holds what the claims of one poll have in common.
+type claimTerms struct {
+	queue               queueSettings
+	shard               *workerShard
+	polled              time.Time // no claim began before
+	visibility, backoff time.Duration
+}
+
+// lifetime returns how long a claim that the server has granted for the given time can be relied on.
+func (t *claimTerms) lifetime(granted time.Duration) time.Duration {
+	if t.queue.ordered {
+		// After a crash, the next leader holds the key only for the queue's own timeout.
+		return min(granted, cmp.Or(t.queue.visibility, granted))
+	}
+	return granted
+}
+
 // claim is a job that the worker has received but not finished.
 type claim struct {
-	queueTimes
+	*claimTerms
 	job    Job
 	ctx    context.Context //nolint:containedctx // ends with the claim
 	end    context.CancelCauseFunc
-	extend *time.Timer // starts keepClaimed; counted in worker.wg
+	extend *time.Timer  // starts keepClaimed; counted in worker.wg
+	stopAt atomic.Int64 // the time.Duration after polled at which an ordered job must stop
 }
 
-func (w *worker) newClaim(ctx context.Context, job Job, times queueTimes) *claim {
-	c := &claim{job: job, queueTimes: times}
+// confirm records that the server has granted the claim in response to a request that was sent at the given time.
+func (c *claim) confirm(sent time.Time, granted time.Duration) {
+	// The rest of the claim is left for the handler to return.
+	c.stopAt.Store(int64(sent.Sub(c.polled) + c.lifetime(granted)*9/10))
+}
+
+// timeLeft returns the time until the job must stop. An unordered job has no limit, because a new leader may still honor its
+// claim, and a second run harms no other job.
+func (c *claim) timeLeft() time.Duration {
+	if !c.queue.ordered {
+		return math.MaxInt64
+	}
+	return time.Duration(c.stopAt.Load()) - time.Since(c.polled)
+}
+
+func (w *worker) newClaim(ctx context.Context, job Job, terms *claimTerms) *claim {
+	c := &claim{job: job, claimTerms: terms}
 	c.ctx, c.end = context.WithCancelCause(ctx)
+	c.confirm(c.polled, c.visibility)
 	w.wg.Add(1)
-	c.extend = time.AfterFunc(min(c.visibility/3, firstExtension), func() {
+	c.extend = time.AfterFunc(min(c.lifetime(c.visibility)/3, firstExtension, c.timeLeft()), func() {
 		defer w.wg.Done()
-		c.end(w.keepClaimed(c.ctx, c.job, c.visibility))
+		c.end(w.keepClaimed(c))
 	})
 	return c
 }
@@ -252,6 +310,10 @@ func (w *worker) newClaim(ctx context.Context, job Job, times queueTimes) *claim
 func (w *worker) run(ctx context.Context, c *claim) {
 	defer w.wg.Done()
 	defer w.slots.release(1)
+	defer c.shard.claims.Add(-1)
+	if c.timeLeft() <= 0 { // its timer may not have fired yet, as after a pause of the process
+		c.end(errClaimEnded)
+	}
 	job, failure := c.job, context.Cause(c.ctx)
 	if failure == nil {
 		failure = w.handle(c.ctx, job)
@@ -275,23 +337,29 @@ func (w *worker) run(ctx context.Context, c *claim) {
 	}
 }
 
-// keepClaimed extends a job's claim until ctx ends or the claim is lost, and returns the reason. Only the server
-// decides that a claim is lost, because a new leader may have taken it over.
-func (w *worker) keepClaimed(ctx context.Context, job Job, visibility time.Duration) error {
-	for wait, interval := time.Duration(0), visibility/3; await.Sleep(ctx, wait) == nil; {
+// keepClaimed extends a claim until its context ends or it is lost, and returns the reason.
+func (w *worker) keepClaimed(c *claim) error {
+	// This is a timer of its own, because OnError can block the loop.
+	expiry := time.AfterFunc(c.timeLeft(), func() { c.end(errClaimEnded) })
+	defer expiry.Stop()
+	for wait, interval := time.Duration(0), c.lifetime(c.visibility)/3; await.Sleep(c.ctx, wait) == nil; {
 		// A former leader that does not respond must leave time to reach the new one.
-		attemptCtx, cancel := context.WithTimeout(ctx, max(interval, firstExtension))
-		granted, err := w.q.Extend(attemptCtx, job, visibility)
+		attemptCtx, cancel := context.WithTimeout(c.ctx, max(interval, firstExtension))
+		sent := time.Now()
+		granted, err := w.q.Extend(attemptCtx, c.job, c.visibility)
 		cancel()
 		switch {
 		case err == nil:
-			wait, interval = granted/3, granted/3
+			c.confirm(sent, granted)
+			expiry.Reset(c.timeLeft())
+			interval = c.lifetime(granted) / 3
+			wait = interval
 		case errors.Is(err, ErrStaleClaim), errors.Is(err, ErrClosed):
 			return err
-		case ctx.Err() == nil:
+		case c.ctx.Err() == nil:
 			wait = min(interval/4, w.q.c.cfg.BackoffMax)
-			w.report(fmt.Errorf("extend job %d:%d: %w", job.Shard, job.Offset, err))
+			w.report(fmt.Errorf("extend job %d:%d: %w", c.job.Shard, c.job.Offset, err))
 		}
 	}
-	return context.Cause(ctx)
+	return context.Cause(c.ctx)
 }

@@ -134,7 +134,7 @@ func (st *stream) handleAuth(ctx context.Context, a *wire.Auth) error {
 		ok.PublishWindow = wire.Some(uint32(st.pub.window))
 	}
 	if st.c.s.opts.Queues != nil {
-		served |= queueFeatures | features&(wire.FeatureGroupAckAttempts|wire.FeatureGroupWait)
+		served |= queueFeatures | features&(wire.FeatureGroupAckAttempts|wire.FeatureGroupWait|wire.FeatureGroupOrder)
 	}
 	ok.SetFeatures(served, features)
 	st.reply(ok)

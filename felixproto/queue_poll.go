@@ -45,6 +45,7 @@ func (st *stream) handleGroupPoll(
 		s := q.Settings()
 		response.VisibilityMillis = uint64(s.Visibility.Milliseconds())
 		response.BackoffMillis = uint64(s.Backoff.Milliseconds())
+		response.Ordered = st.features.Has(wire.FeatureGroupOrder) && q.Ordered()
 	}
 	for i, r := range records {
 		out := &response.Records[i]

@@ -326,20 +326,30 @@ func (f *shareFetch) awaitRecords(ctx context.Context) {
 
 // claim tries each partition once, and reports whether it has acquired records.
 func (f *shareFetch) claim() bool {
+	// A consumer runs the jobs of a fetch in turn. If one outlasts the claims, other workers pass all those that follow it.
+	const maxOrderedJobs = 10
 	maxBytes := min(max(int(f.req.MaxBytes), 1), maxShareFetchBytes)
 	if f.quota != nil {
 		maxBytes = f.quota.limitBytes(f.c.image(), maxBytes)
 	}
 	f.space = shareSpace{limit: int(acquireUpTo(f.memory, int64(maxBytes), minShareReadBytes))}
-	first, left := f.progress.first, int(f.req.MaxRecords)
+	first, left, orderedLeft := f.progress.first, int(f.req.MaxRecords), maxOrderedJobs
 	for n := 0; n < len(f.fetched) && left > 0 && f.space.used < f.space.limit; n++ {
 		i := (first + n) % len(f.fetched)
 		p := f.fetched[i]
 		if p.err != nil {
 			continue
 		}
+		limit, limited := left, f.req.ShareAcquireMode != recordLimitMode && p.queue.Ordered()
+		if limited {
+			if limit = min(limit, orderedLeft); limit <= 0 {
+				break // the next fetch starts here, so that this partition cannot starve
+			}
+		}
 		var records []queue.Record
-		records, p.err = p.poller.Claim(f.c.context(), left)
+		if records, p.err = p.poller.Claim(f.c.context(), limit); limited {
+			orderedLeft -= len(records)
+		}
 		if len(records) > 0 {
 			p.acquired, left, f.progress.first = acquiredRanges(records), left-len(records), i+1
 		}

@@ -66,6 +66,10 @@ func startNode(t *testing.T, flags ...string) endpoints {
 	must(t, err)
 	must(t, s.Start(t.Context()))
 	t.Cleanup(func() { must(t, s.Stop()) })
+	return endpointsOf(s)
+}
+
+func endpointsOf(s harness.Server) endpoints {
 	return endpoints{[]string{s.Addr()}, strings.Fields(s.ListenerAddr("native")), filepath.Join(s.DataDir(), "dev")}
 }
 

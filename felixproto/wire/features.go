@@ -53,6 +53,8 @@ const (
 	FeatureGroupAckAttempts Features = 0x4_0000_0000_0000
 	// FeatureGroupWait makes a GroupPoll for no records wait until one is available. It is an extension.
 	FeatureGroupWait Features = 0x8_0000_0000_0000
+	// FeatureGroupOrder enables GroupRecords.Ordered. It is an extension.
+	FeatureGroupOrder Features = 0x10_0000_0000_0000
 )
 
 // Has reports whether f includes all bits of other.

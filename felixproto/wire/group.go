@@ -261,6 +261,8 @@ type GroupRecords struct {
 	RequestID uint64
 	// VisibilityMillis and BackoffMillis are the queue's settings. They require GroupPoll.Details.
 	VisibilityMillis, BackoffMillis uint64
+	// Ordered means that the queue keeps order per key. It requires GroupPoll.Details and FeatureGroupOrder.
+	Ordered bool
 	// Whole means that each payload is an encoded Record. See AppendReply.
 	Whole bool
 }
@@ -302,6 +304,7 @@ func (m *GroupRecords) codeFields(c *coder) {
 	num(c, "request_id", &m.RequestID)
 	numOmitZero(c, "visibility_ms", &m.VisibilityMillis)
 	numOmitZero(c, "backoff_ms", &m.BackoffMillis)
+	c.booleanOmitZero("ordered", &m.Ordered)
 }
 
 // GroupExtended is the response to GroupExtend.

@@ -11,6 +11,7 @@ const (
 	replyGroupRecords  = 2
 	requestCacheCall   = 3
 	replyCacheResult   = 4
+	replyOrderedJobs   = 5 // like replyGroupRecords, with Ordered set
 )
 
 // Sizes of the fields before each record of a reply, and an upper limit for the rest of its frame.
@@ -54,7 +55,11 @@ func (m *GroupRecords) appendBinary(dst []byte) []byte {
 	for i := range m.Records {
 		size += groupRecordPrefix + len(m.Records[i].Payload)
 	}
-	dst = append(BeginFrame(slices.Grow(dst, size), FlagRecords), replyGroupRecords)
+	kind := byte(replyGroupRecords)
+	if m.Ordered {
+		kind = replyOrderedJobs
+	}
+	dst = append(BeginFrame(slices.Grow(dst, size), FlagRecords), kind)
 	dst = appendUint64s(dst, m.RequestID, m.VisibilityMillis, m.BackoffMillis)
 	dst = binary.BigEndian.AppendUint32(dst, uint32(len(m.Records)))
 	for _, r := range m.Records {
@@ -78,7 +83,7 @@ func appendUint64s(dst []byte, values ...uint64) []byte {
 func ParseBinaryReply(b []byte) (Message, error) {
 	var m Message
 	r := reader{b: b}
-	switch r.u8() {
+	switch kind := r.u8(); kind {
 	case replyStreamRecords:
 		page := &StreamRecords{Whole: true, RequestID: r.u64(), NextOffset: r.u64()}
 		page.Records = make([]StreamRecord, r.count(streamRecordPrefix))
@@ -86,8 +91,9 @@ func ParseBinaryReply(b []byte) (Message, error) {
 			page.Records[i] = StreamRecord{Offset: r.u64(), TimestampMicros: r.u64(), Payload: r.next(r.count(1))}
 		}
 		m = page
-	case replyGroupRecords:
+	case replyGroupRecords, replyOrderedJobs:
 		jobs := &GroupRecords{Whole: true, RequestID: r.u64(), VisibilityMillis: r.u64(), BackoffMillis: r.u64()}
+		jobs.Ordered = kind == replyOrderedJobs
 		jobs.Records = make([]GroupRecord, r.count(groupRecordPrefix))
 		for i := range jobs.Records {
 			jobs.Records[i] = GroupRecord{

@@ -244,6 +244,13 @@ func (q Queue) Settings() metadata.QueueSettings {
 	return q.s.resolve(own, q.Defaults)
 }
 
+// Ordered reports whether the queue keeps order per key.
+func (q Queue) Ordered() bool {
+	image := q.s.opts.Image()
+	t := image.TopicByID(q.rt.ID().Topic)
+	return t != nil && metadata.QueueOrderOf(image, t, q.name) == metadata.OrderKey
+}
+
 // do runs request under the runtime's lock, loading the state if necessary. It does not wait for a commit.
 func (q Queue) do(ctx context.Context, request func(*machine) error) error {
 	return q.rt.LoadAndDo(ctx, func(m *machine, tx *projection.Tx) error {

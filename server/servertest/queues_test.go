@@ -202,6 +202,18 @@ func TestCompressedDelayBeyondRetentionIsRejectedAfterABulkLoad(t *testing.T) {
 	s := servertest.Start(t)
 	j := newJobTopic(t, []string{s.Addrs().Kafka}, 1)
 	j.createQueue(s.ClientConfig())
+	j.checkLongDelayIsRejected()
+}
+
+func TestQueueSettingsSufficeToRejectACompressedDelay(t *testing.T) {
+	s := servertest.Start(t)
+	j := newJobTopic(t, []string{s.Addrs().Kafka}, 1)
+	s.CallAPI(http.MethodPatch, queueSettingsPath, map[string]int{"max_attempts": 3})
+	j.checkLongDelayIsRejected()
+}
+
+func (j *jobTopic) checkLongDelayIsRejected() {
+	t := j.t
 	producer, value := j.dial(kgo.ProducerBatchCompression(kgo.SnappyCompression())), make([]byte, 900_000)
 	_, _ = rand.Read(value[:len(value)/2])
 	j.check(producer.ProduceSync(t.Context(), &kgo.Record{Topic: "jobs", Value: value}).FirstErr())

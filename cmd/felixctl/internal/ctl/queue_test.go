@@ -123,3 +123,12 @@ func TestOrderedQueueNamesItsBlockerAndGuardsNewPartitions(t *testing.T) {
 	run(cli.ExitOK, "queue set orders billing --order default", "none, node default")
 	run(cli.ExitOK, "topic add-partitions orders --num 1", "3 partitions")
 }
+
+func TestTurningOrderOnWarnsOfClaimedJobs(t *testing.T) {
+	t.Parallel()
+	run := runner(t, newServer(t).configFlag())
+	run(cli.ExitOK, "topic create orders --partitions 1")
+	run(cli.ExitOK, "produce orders job --key anna")
+	run(cli.ExitOK, "queue poll orders billing", "0:0")
+	run(cli.ExitOK, "queue set orders billing --order key", "do not hold their keys", "1 claimed")
+}

@@ -41,6 +41,7 @@ type QueueSummary struct {
 	Lag          int64    `json:"lag"`
 	OldestUnixMs int64    `json:"oldest_unix_ms,omitempty"`
 	InFlight     int      `json:"in_flight"`
+	ToRetry      int      `json:"to_retry"`
 	DeadLetters  int      `json:"dead_letters"`
 	Waiting      int      `json:"waiting"`
 	Blocked      int      `json:"blocked"`
@@ -69,7 +70,7 @@ func queuesOf(ctx context.Context, c *cli.ControlClient, name cli.StreamName) (m
 		}
 		queues[g.Group] = QueueSummary{
 			Topic: name.String(), Group: g.Group, Lag: q.Lag + g.Lag, OldestUnixMs: g.Older(q.OldestUnixMs),
-			InFlight: q.InFlight + g.InFlight, DeadLetters: q.DeadLetters + g.DeadLetters,
+			InFlight: q.InFlight + g.InFlight, ToRetry: q.ToRetry + g.ToRetry, DeadLetters: q.DeadLetters + g.DeadLetters,
 			Waiting: q.Waiting + g.Waiting, Blocked: q.Blocked + g.Blocked, Removed: q.Removed + g.Removed, Warnings: q.Warnings,
 		}
 	}
@@ -199,12 +200,15 @@ topic must have errors.deadletterqueue.group.enable=true, which this command set
 		}
 		var s apitypes.QueueSettings
 		path := c.StreamPath(name) + cli.JoinPath("queue-groups", args[1], "settings")
+		var before apitypes.QueueSettings
+		if patch.Order.Present {
+			_ = c.Do(ctx, http.MethodGet, path, nil, &before) // an error only causes a needless warning
+		}
 		if err := c.Do(ctx, method, path, body, &s); err != nil {
 			return err
 		}
-		if queues, err := queuesOf(ctx, c, name); err == nil && queues[args[1]].Group == "" {
-			a.Warnf("%s has no queue group %q yet: see felixctl queue ls %[1]s", name, args[1])
-		}
+		turnedOn := patch.Order.Present && s.Effective.Order == "key" && before.Effective.Order != "key"
+		a.warnAboutQueue(ctx, c, name, args[1], turnedOn)
 		if s.Warning != "" {
 			a.Warnf("%s", cli.EscapeUnprintable(s.Warning))
 		}
@@ -222,6 +226,21 @@ topic must have errors.deadletterqueue.group.enable=true, which this command set
 	f.StringVar(&deadLetterTopic, "dead-letter-topic", "", "`name` of the topic that dead letters are copied to")
 	f.StringVar(&order, "order", "", "`mode`: key runs the jobs of each key one at a time and in order; none does not")
 	return cmd
+}
+
+// warnAboutQueue warns if a queue does not exist, or if its order was turned on while it had delivered jobs.
+func (a *app) warnAboutQueue(ctx context.Context, c *cli.ControlClient, name cli.StreamName, group string, turnedOn bool) {
+	const effect = "do not hold their keys, so later jobs of those keys can run beside or before them"
+	queues, err := queuesOf(ctx, c, name)
+	switch q := queues[group]; {
+	case err != nil && turnedOn:
+		a.Warnf("jobs that are claimed or await a retry now %s", effect)
+	case err == nil && q.Group == "":
+		a.Warnf("%s has no queue group %q yet: see felixctl queue ls %[1]s", name, group)
+	case turnedOn && q.InFlight+q.ToRetry+q.Waiting > 0:
+		a.Warnf("jobs that were delivered before %s: %d claimed, and up to %d that await a retry",
+			effect, q.InFlight, q.ToRetry+q.Waiting)
+	}
 }
 
 // deadLetterTopicPatch converts the value of --dead-letter-topic.

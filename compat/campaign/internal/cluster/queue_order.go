@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -30,6 +31,8 @@ type orderedWorkload struct {
 	checker             orderChecker
 	queue               *client.Queue
 	publishers, workers loops
+	// These count the jobs of startLongWorker that have outlasted the visibility timeout, and those that it had to stop.
+	longJobs, stoppedJobs atomic.Int64
 }
 
 func (w *orderedWorkload) start(ctx context.Context, d *deployment) error {
@@ -71,7 +74,7 @@ func (w *orderedWorkload) start(ctx context.Context, d *deployment) error {
 	context.AfterFunc(ctx, cl.Close)
 	w.add(orderedShareCount, 0)
 	w.workers.repeat(ctx, 200*time.Millisecond, func(ctx context.Context) { w.workShared(ctx, cl) })
-	return nil
+	return w.startLongWorker(ctx, d)
 }
 
 // work polls once. It abandons, fails or rejects a few jobs.
@@ -87,6 +90,11 @@ func (w *orderedWorkload) work(ctx context.Context, q *client.Queue, shard uint3
 	claim := orderedClaim{polled: polled, until: polled.Add(orderedVisibility * 3 / 4)}
 	for _, j := range jobs {
 		w.checker.delivered(string(j.Key), jobNumber(j.Value), claim, time.Now())
+	}
+	for _, j := range jobs {
+		if time.Now().Before(claim.until.Add(-handlerGrace)) { // otherwise the handler may belong to a later delivery
+			w.checker.checkNoHandler(string(j.Key), jobNumber(j.Value))
+		}
 	}
 	for _, j := range jobs {
 		outcome := rand.N(30)
@@ -144,8 +152,9 @@ func (w *orderedWorkload) finish(ctx context.Context) (string, error) {
 		jobs, err = w.checker.finished()
 		return err
 	})
-	return fmt.Sprintf("%d jobs in the order of %d keys, %d acknowledged by a share consumer",
-		jobs, queueShards*orderedKeys, w.progress()[orderedShareCount]), err
+	return fmt.Sprintf("%d jobs in the order of %d keys, %d acknowledged by a share consumer, "+
+		"%d outlasted the visibility timeout, %d stopped with their claims",
+		jobs, queueShards*orderedKeys, w.progress()[orderedShareCount], w.longJobs.Load(), w.stoppedJobs.Load()), err
 }
 
 // orderedClaim holds what a worker knows about the time of a claim. The zero value means that it knows nothing.
@@ -169,6 +178,8 @@ type keyProgress struct {
 	latest    int // the highest that was delivered
 	latestAt  time.Time
 	held      orderedClaim // a claim whose worker has not responded
+	// handlerDone is closed when the latest handler of Queue.Work has returned or been told to stop.
+	handlerDone <-chan struct{}
 }
 
 func (c *orderChecker) update(key string, change func(*keyProgress)) {
