@@ -45,15 +45,15 @@ func TestMigration(t *testing.T) {
 }
 
 // guideCommands returns the arguments of the felixctl commands in the migration guide, for a mirror named m.
-func guideCommands(t *testing.T, sourceAddr string) (create, describe, promote, remove string) {
+func guideCommands(t *testing.T, sourceAddr string) (create, describe, check, promote, remove string) {
 	guide, err := os.ReadFile(filepath.Join(harness.ModuleDir(), "..", "docs", "guides", "migrate-from-kafka.md"))
 	must(t, err)
 	text := strings.NewReplacer("kafka.example.com:9092", sourceAddr, " old", " m").Replace(string(guide))
 	found := regexp.MustCompile(`(?m)^felixctl (.*)$`).FindAllStringSubmatch(text, -1)
-	if len(found) != 4 {
-		t.Fatalf("the guide has the commands %q, want four", found)
+	if len(found) != 5 {
+		t.Fatalf("the guide has the commands %q, want five", found)
 	}
-	return found[0][1], found[1][1], found[2][1], found[3][1]
+	return found[0][1], found[1][1], found[2][1], found[3][1], found[4][1]
 }
 
 // background runs f in a goroutine. The result waits for it and returns its error.
@@ -74,7 +74,7 @@ func background(t *testing.T, f func() error) (wait func() error) {
 func testGuide(t *testing.T, source *peer) {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
-	create, describe, promote, remove := guideCommands(t, source.addr)
+	create, describe, check, promote, remove := guideCommands(t, source.addr)
 	felix, java, random := startTarget(t, 1), startAgent(t, driver.Java), rand.New(rand.NewPCG(1, 1))
 	job, err := streams.NewJob(ctx, source.addr, "words", 2, streams.ExactlyOnce)
 	must(t, err)
@@ -120,6 +120,7 @@ func testGuide(t *testing.T, source *peer) {
 	})
 	felix.ctl(describe, "orders", "mirroring")
 	must(t, app.Close())
+	felix.ctl(check, "would become writable")
 
 	promoted := background(t, func() error {
 		if out, err := felix.try(promote); err != nil {

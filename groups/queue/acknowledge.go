@@ -50,7 +50,7 @@ func validateAcks(ranges []AckRange) error {
 // must call result once to get the outcome.
 //
 // It fails with InvalidRecordState unless c holds every job. Offsets below the group's position are
-// ignored, unless they were redriven.
+// ignored, unless they were redriven or are renewed.
 func (q Queue) Acknowledge(ctx context.Context, c Consumer, ranges []AckRange) (result func() error) {
 	if err := validateAcks(ranges); err != nil {
 		return func() error { return err }
@@ -61,7 +61,8 @@ func (q Queue) Acknowledge(ctx context.Context, c Consumer, ranges []AckRange) (
 			return err
 		}
 		acks := g.findJobs(c, ranges)
-		if !g.coversRanges(acks, ranges) {
+		// A renewal of a finished job must fail, because that is how its consumer learns that it must stop.
+		if !g.coversRanges(acks, ranges) || !coversRenewals(acks, ranges) {
 			return errNotHolder
 		}
 		return q.acknowledge(g, acks, errNotHolder)
@@ -198,6 +199,26 @@ func (g *group) coversRanges(acks []jobAck, ranges []AckRange) bool {
 	missing := countFrom(ranges, position)
 	for _, a := range acks {
 		if a.offset >= position {
+			missing--
+		}
+	}
+	return missing == 0
+}
+
+// coversRenewals reports whether each offset that ranges renews is in acks.
+func coversRenewals(acks []jobAck, ranges []AckRange) bool {
+	var missing int64
+	for _, r := range ranges {
+		for _, ackType := range r.Types {
+			if ackType == AckRenew && len(r.Types) == 1 {
+				missing += int64(r.Last-r.First) + 1
+			} else if ackType == AckRenew {
+				missing++
+			}
+		}
+	}
+	for i := range acks {
+		if acks[i].ackType == AckRenew {
 			missing--
 		}
 	}

@@ -30,6 +30,8 @@ func TestAcknowledgeRequiresEveryJobToBeHeld(t *testing.T) {
 		time.Sleep(time.Second / 2)
 		h.ok(h.acknowledge(1, 0, 4, AckReject, AckAccept, AckRelease, AckGap, AckRenew))
 		h.ok(h.acknowledge(2, 0, 1, AckReject)) // below the position
+		h.equal(h.acknowledge(1, 1, 1, AckRenew), errNotHolder)
+		h.equal(h.acknowledge(1, 0, 1, AckAccept, AckRenew), errNotHolder)
 		h.equal(h.acknowledge(1, 3, 3, AckAccept), errNotHolder)
 		time.Sleep(time.Second / 2)
 		h.equal(h.acknowledge(2, 5, 5, AckAccept), errNotHolder)
