@@ -39,8 +39,7 @@ func TestGuidesJavaWorkerStopsItsTaskWhenARenewalFails(t *testing.T) {
 	printed := func(line string) bool { return strings.Contains(testutil.ReadFile(t, log), "\n"+line+"\n") }
 	q.await("the task", func() bool { return printed("started") })
 
-	must(t, s.Stop())
-	must(t, s.Start(t.Context()))
+	must(t, s.Restart(t.Context()))
 	q.await("the job's redelivery", func() bool {
 		jobs, _ := q.native.Poll(t.Context(), 0, client.PollOptions{Wait: time.Second})
 		return len(jobs) > 0

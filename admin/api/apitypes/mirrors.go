@@ -65,7 +65,7 @@ type Mirrors struct {
 	Items []Mirror `json:"items"`
 }
 
-// The plan and the state of a mirror. Package mirrortypes documents them.
+// MirrorPlan and the following types describe a mirror. Package mirrortypes documents them.
 type (
 	MirrorPlan         = mirrortypes.MirrorPlan
 	PlannedTopic       = mirrortypes.PlannedTopic
