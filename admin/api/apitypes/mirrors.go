@@ -65,7 +65,9 @@ type Mirrors struct {
 	Items []Mirror `json:"items"`
 }
 
-// MirrorPlan and the following types describe a mirror. Package mirrortypes documents them.
+// These types describe the plan and the state of a mirror.
+//
+//nolint:revive // package mirrortypes documents each of them
 type (
 	MirrorPlan         = mirrortypes.MirrorPlan
 	PlannedTopic       = mirrortypes.PlannedTopic
