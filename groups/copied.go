@@ -164,8 +164,10 @@ type WaitError struct {
 	Since  time.Time // when the wait began; zero if there was no room to record it
 }
 
+// Error implements error.
 func (e *WaitError) Error() string { return e.Unwrap().Error() }
 
+// Unwrap returns the error that clients see.
 func (e *WaitError) Unwrap() error {
 	return errcode.Newf(errcode.CoordinatorLoading,
 		"the group waits for mirror %[1]s to copy its offsets: see felixctl mirror describe %[1]s", e.Mirror)
