@@ -92,11 +92,18 @@ test: ## Run the quick test suite and the fuzz corpora, with fixed seeds. It nee
 NO_RACE = /cmd/felixctl/internal/ctl$$|/wire$$|/format$$|/recordbatch$$|/internal/pattern$$|/internal/archtest$$
 # These take minutes with it. The tests of server/servertest run most of their code.
 NO_RACE := $(NO_RACE)|/felix/server$$|/admin/api$$|/admin/console$$
+# Of package log, only the tests of concurrent code run with it.
+NO_RACE := $(NO_RACE)|/felix/log$$
+LOG_RACE_TESTS = Concurrent|While|During|Race|Parallel
+# The fault tests of tiered storage simulate hours. The simulations in broker run the same code.
+SLOW_RACE_TESTS = $(shell grep -ho '^func Test[A-Za-z0-9]*' server/servertest/tier_*_test.go | cut -c6- | paste -sd'|' -)
 
 # The slowest package comes first, so that the others run beside it.
 .PHONY: test-race
 test-race: ## Run the quick test suite with the race detector. It needs a C compiler.
-	$(RACETEST) $(QUICK) -run '$(RUN)' ./server/servertest $$($(GO) list ./... | grep -Ev '$(NO_RACE)')
+	$(RACETEST) $(QUICK) -skip 'TestAllOverTCP|^($(SLOW_RACE_TESTS))$$' -run '$(RUN)' \
+	  ./server/servertest $$($(GO) list ./... | grep -Ev '$(NO_RACE)')
+	$(RACETEST) $(QUICK) -run '$(LOG_RACE_TESTS)' ./log
 
 # Every client library produces, consumes, joins a group, runs transactions and survives a failover.
 CLIENT_TESTS = CodecMatrix|IdempotentProducer|GroupOfMixedClients|Transactions|Failover|Cluster(Routing|Failover)|ClientFollows.*
