@@ -21,7 +21,7 @@ func (s *state) createResources(b *metadata.Builder, c metadata.CreateResources)
 		items = append(items, s.createStream(b, &c.Streams[i]))
 	}
 	for i := range c.Caches {
-		items = append(items, createCache(b, &c.Caches[i]))
+		items = append(items, s.createCache(b, &c.Caches[i]))
 	}
 	return s.rollbackOnError(b, items)
 }
@@ -45,7 +45,7 @@ func (s *state) rollbackOnError(b *metadata.Builder, items []metadata.ItemResult
 }
 
 // createCache creates one cache. Like the control API, it checks values, then existence, then state.
-func createCache(b *metadata.Builder, n *metadata.NewCache) metadata.ItemResult {
+func (s *state) createCache(b *metadata.Builder, n *metadata.NewCache) metadata.ItemResult {
 	m := b.Current()
 	if err := cmp.Or(checkInMemory(!n.Ephemeral, n.ReplicationFactor, n.Consistency), checkNewCache(n)); err != nil {
 		return metadata.ItemResult{Err: err}
@@ -73,7 +73,7 @@ func createCache(b *metadata.Builder, n *metadata.NewCache) metadata.ItemResult 
 		}
 		return metadata.ItemResult{Cache: existing, Unchanged: true}
 	}
-	if err := checkCacheCapacity(m, n); err != nil {
+	if err := cmp.Or(checkCacheCapacity(m, n), s.checkCachePair(nil, next)); err != nil {
 		return metadata.ItemResult{Err: err}
 	}
 	b.PutCache(next)
@@ -127,7 +127,7 @@ func checkCacheDisplayName(name string) error {
 	return nil
 }
 
-func updateCache(b *metadata.Builder, c metadata.UpdateCache) metadata.ItemResult {
+func (s *state) updateCache(b *metadata.Builder, c metadata.UpdateCache) metadata.ItemResult {
 	existing, err := findCache(b.Current(), c.Tenant, c.Namespace, c.Name)
 	if err != nil {
 		return metadata.ItemResult{Err: err}
@@ -143,9 +143,10 @@ func updateCache(b *metadata.Builder, c metadata.UpdateCache) metadata.ItemResul
 		return metadata.ItemResult{Err: errcode.New(errcode.Internal, "invalid consistency level")}
 	}
 	err = cmp.Or(checkCacheDisplayName(next.DisplayName), checkInMemory(!next.Ephemeral, 1, c.Consistency),
-		checkFactorChange(b.Current(), !next.Ephemeral, int(existing.ReplicationFactor), int(next.ReplicationFactor)))
+		checkFactorChange(b.Current(), !next.Ephemeral, int(existing.ReplicationFactor), int(next.ReplicationFactor)),
+		s.checkCachePair(existing, &next))
 	if err == nil && cacheTopic(b.Current(), existing) != nil {
-		err = updateStream(b, &metadata.UpdateStream{
+		err = s.updateStream(b, &metadata.UpdateStream{
 			Stream: metadata.TopicRef{ID: next.ID}, ReplicationFactor: c.ReplicationFactor, Consistency: c.Consistency,
 		}).Err
 	}

@@ -10,10 +10,10 @@ import (
 )
 
 // executeMoves applies a command that starts or controls moves.
-func executeMoves(b *metadata.Builder, cmd metadata.Command) (res metadata.Result) {
+func (s *state) executeMoves(b *metadata.Builder, cmd metadata.Command) (res metadata.Result) {
 	switch c := cmd.(type) {
 	case metadata.MoveShards:
-		res.Items = moveShards(b, c)
+		res.Items = s.moveShards(b, c)
 	case metadata.DrainNode:
 		res.Err = drainNode(b, c)
 	case metadata.StartRebalance:
@@ -69,12 +69,16 @@ func scheduleRebalance(b *metadata.Builder, n metadata.Node) {
 
 // moveShards starts the moves that are valid. It only records each target: the shard's leader copies the records and
 // then proposes the changes to the replica set. See docs/design/moves.md.
-func moveShards(b *metadata.Builder, c metadata.MoveShards) []metadata.ItemResult {
+func (s *state) moveShards(b *metadata.Builder, c metadata.MoveShards) []metadata.ItemResult {
 	e, slots := newPartitionEditor(b), placement.NewSlots(b.Current(), c.Limits)
 	items, resized := make([]metadata.ItemResult, len(c.Moves)), map[ids.TopicID]bool{}
 	for i, move := range c.Moves {
 		items[i].Err = e.edit(move.Topic, move.Partition, func(t *metadata.Topic, p *metadata.Partition) error {
 			if err := e.checkMove(t, p, move); err != nil {
+				return err
+			}
+			resizes := p.MoveReason() == metadata.MoveOperator && t.Durable && len(move.To) != len(move.From)
+			if err := s.checkPairTarget(t, p, move.To); err != nil && resizes {
 				return err
 			}
 			// The planner has checked the limits too, but against an older image, and without the moves of others.
@@ -84,7 +88,7 @@ func moveShards(b *metadata.Builder, c metadata.MoveShards) []metadata.ItemResul
 			}
 			// p still has the reason of the move that this one replaces. If that was a reassignment to another number
 			// of replicas, it changed the topic's replication factor, which must now follow the new target.
-			if p.MoveReason() == metadata.MoveOperator && t.Durable && len(move.To) != len(move.From) {
+			if resizes {
 				resized[t.ID] = true
 			}
 			if !t.Durable && move.To[0] == p.Leader {

@@ -102,7 +102,7 @@ func extendSet(m *metadata.Image, brokers []*candidate, set []ids.BrokerID, fact
 	return placement.Prefer(target, leader.broker)
 }
 
-func reassignPartitions(b *metadata.Builder, c metadata.ReassignPartitions) []metadata.ItemResult {
+func (s *state) reassignPartitions(b *metadata.Builder, c metadata.ReassignPartitions) []metadata.ItemResult {
 	e := newPartitionEditor(b)
 	items := make([]metadata.ItemResult, len(c.Changes))
 	for i, r := range c.Changes {
@@ -114,7 +114,7 @@ func reassignPartitions(b *metadata.Builder, c metadata.ReassignPartitions) []me
 				}
 				move.To, move.Reason = p.Origin(), metadata.MoveRollback
 			}
-			if err := e.checkTarget(t, p, move.To); err != nil {
+			if err := cmp.Or(e.checkTarget(t, p, move.To), s.checkPairTarget(t, p, move.To)); err != nil {
 				return err
 			}
 			startMove(p, move)

@@ -87,7 +87,7 @@ func (s *state) execute(b *metadata.Builder, position uint64, cmd metadata.Comma
 	case metadata.CreatePartitions:
 		res.Items = s.createPartitions(b, c.Topics)
 	case metadata.SetTopicConfigs:
-		res.Items = setTopicConfigs(b, c.Topics)
+		res.Items = s.setTopicConfigs(b, c.Topics)
 	case metadata.AllocateProducerIDs:
 		res = applyAllocateProducerIDs(b, c)
 	case metadata.SetGroupConfig:
@@ -99,7 +99,7 @@ func (s *state) execute(b *metadata.Builder, position uint64, cmd metadata.Comma
 	case metadata.CreateStreams:
 		b, res = s.createStreams(b, c.Streams)
 	case metadata.UpdateStream:
-		res.Items = []metadata.ItemResult{updateStream(b, &c)}
+		res.Items = []metadata.ItemResult{s.updateStream(b, &c)}
 	case metadata.DeleteNamespace:
 		res.Err = s.deleteNamespace(b, c)
 	case metadata.DeleteTenant:
@@ -109,7 +109,7 @@ func (s *state) execute(b *metadata.Builder, position uint64, cmd metadata.Comma
 	case metadata.CreateResources:
 		b, res = s.createResources(b, c)
 	case metadata.UpdateCache:
-		res.Items = []metadata.ItemResult{updateCache(b, c)}
+		res.Items = []metadata.ItemResult{s.updateCache(b, c)}
 	case metadata.PlaceCache:
 		res.Err = s.placeCache(b, c)
 	case metadata.DeleteCache:
@@ -148,13 +148,13 @@ func (s *state) executeMirrors(b *metadata.Builder, position uint64, cmd metadat
 	case metadata.ReportMirroredShard:
 		res.Err = reportMirroredShard(b, c)
 	default:
-		res = executeAccess(b, position, cmd)
+		res = s.executeAccess(b, position, cmd)
 	}
 	return res
 }
 
 // executeAccess applies a command that concerns credentials or access rules, and passes others to executeFleet.
-func executeAccess(b *metadata.Builder, position uint64, cmd metadata.Command) (res metadata.Result) {
+func (s *state) executeAccess(b *metadata.Builder, position uint64, cmd metadata.Command) (res metadata.Result) {
 	switch c := cmd.(type) {
 	case metadata.PutSigningKey:
 		res = putSigningKey(b, c)
@@ -185,13 +185,13 @@ func executeAccess(b *metadata.Builder, position uint64, cmd metadata.Command) (
 	case metadata.RevokePrincipal:
 		res.Err = revokePrincipal(b, c)
 	default:
-		res = executeFleet(b, position, cmd)
+		res = s.executeFleet(b, position, cmd)
 	}
 	return res
 }
 
 // executeFleet applies a command that concerns nodes, shard assignments or tiered storage.
-func executeFleet(b *metadata.Builder, position uint64, cmd metadata.Command) (res metadata.Result) {
+func (s *state) executeFleet(b *metadata.Builder, position uint64, cmd metadata.Command) (res metadata.Result) {
 	switch c := cmd.(type) {
 	case metadata.RegisterNode:
 		res = applyRegisterNode(b, c)
@@ -204,7 +204,7 @@ func executeFleet(b *metadata.Builder, position uint64, cmd metadata.Command) (r
 	case metadata.RevokeNode:
 		b.RevokeNode(c)
 	case metadata.ReassignPartitions:
-		res.Items = reassignPartitions(b, c)
+		res.Items = s.reassignPartitions(b, c)
 	case metadata.UpdateFleet:
 		updateFleet(b, c, position)
 	case metadata.AlterPartitions:
@@ -224,7 +224,7 @@ func executeFleet(b *metadata.Builder, position uint64, cmd metadata.Command) (r
 	case metadata.FinishTierDeletion:
 		res.Err = finishTierDeletion(b, c)
 	default:
-		res = executeMoves(b, cmd)
+		res = s.executeMoves(b, cmd)
 	}
 	return res
 }

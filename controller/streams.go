@@ -58,11 +58,15 @@ func (s *state) createStream(b *metadata.Builder, n *metadata.NewStream) metadat
 	if err != nil {
 		return metadata.ItemResult{Err: err}
 	}
-	t, err := putTopic(b, &metadata.Topic{
+	t := &metadata.Topic{
 		ID: n.ID, Tenant: n.Tenant, Namespace: n.Namespace, Name: n.Name, Durable: n.Durable,
 		Kind: n.Kind, Delivery: n.Delivery, Routing: n.Routing,
 		Overrides: overrides, ReplicationFactor: int(n.ReplicationFactor), Partitions: partitions,
-	})
+	}
+	if err := s.checkPair(nil, t); err != nil {
+		return metadata.ItemResult{Err: err}
+	}
+	t, err = putTopic(b, t)
 	return metadata.ItemResult{Topic: t, Err: err}
 }
 
@@ -127,7 +131,7 @@ func matchesRequest(t *metadata.Topic, n *metadata.NewStream) bool {
 		(n.AnyRouting || t.Routing == n.Routing)
 }
 
-func updateStream(b *metadata.Builder, c *metadata.UpdateStream) metadata.ItemResult {
+func (s *state) updateStream(b *metadata.Builder, c *metadata.UpdateStream) metadata.ItemResult {
 	t, err := findTopic(b.Current(), &c.Stream)
 	if err != nil {
 		return metadata.ItemResult{Err: err}
@@ -167,7 +171,7 @@ func updateStream(b *metadata.Builder, c *metadata.UpdateStream) metadata.ItemRe
 	if next.Overrides, err = checkOverrides(next.Overrides); err != nil {
 		return metadata.ItemResult{Err: err}
 	}
-	if err := checkMirroredConfigs(t, next.Overrides); err != nil {
+	if err := cmp.Or(checkMirroredConfigs(t, next.Overrides), s.checkPair(t, &next)); err != nil {
 		return metadata.ItemResult{Err: err}
 	}
 	t, err = putTopic(b, &next)

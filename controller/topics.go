@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
@@ -47,6 +48,10 @@ func (s *state) createTopic(b *metadata.Builder, n *metadata.NewTopic) (*metadat
 		return nil, err
 	}
 	t.ReplicationFactor = len(t.Partitions[0].Replicas)
+	// The topic of a cache was checked with the cache.
+	if err := s.checkPair(nil, t); err != nil && !n.Internal {
+		return nil, err
+	}
 	// Create the namespace last, so that a rejected topic does not leave one behind.
 	missing := n.CreateNamespace && b.Current().Namespace(n.Tenant, n.Namespace) == nil
 	if missing {
@@ -257,15 +262,15 @@ func (s *state) morePartitions(
 	return slices.Concat(t.Partitions, more), nil
 }
 
-func setTopicConfigs(b *metadata.Builder, list []metadata.TopicConfigChange) []metadata.ItemResult {
+func (s *state) setTopicConfigs(b *metadata.Builder, list []metadata.TopicConfigChange) []metadata.ItemResult {
 	items := make([]metadata.ItemResult, len(list))
 	for i := range list {
-		items[i].Topic, items[i].Err = setTopicConfig(b, &list[i])
+		items[i].Topic, items[i].Err = s.setTopicConfig(b, &list[i])
 	}
 	return items
 }
 
-func setTopicConfig(b *metadata.Builder, c *metadata.TopicConfigChange) (*metadata.Topic, error) {
+func (s *state) setTopicConfig(b *metadata.Builder, c *metadata.TopicConfigChange) (*metadata.Topic, error) {
 	t, err := findTopic(b.Current(), &c.Topic)
 	if err != nil {
 		return nil, err
@@ -292,7 +297,7 @@ func setTopicConfig(b *metadata.Builder, c *metadata.TopicConfigChange) (*metada
 	if next.Overrides, err = checkOverrides(overrides); err != nil {
 		return nil, err
 	}
-	if err := checkMirroredConfigs(t, next.Overrides); err != nil {
+	if err := cmp.Or(checkMirroredConfigs(t, next.Overrides), s.checkPair(t, &next)); err != nil {
 		return nil, err
 	}
 	return putTopic(b, &next)

@@ -158,3 +158,8 @@ func (PlaceCache) command()      {}
 func (CreateResources) command() {}
 func (UpdateCache) command()     {}
 func (DeleteCache) command()     {}
+
+// IsQuorumPair reports whether c has Quorum consistency with two replicas, which tolerates no failure.
+func (c *Cache) IsQuorumPair() bool {
+	return c.Consistency == ConsistencyQuorum && c.ReplicationFactor == 2
+}

@@ -50,6 +50,19 @@ func (t *Topic) UsesQuorum(p *Partition) bool {
 	return t.Durable && len(p.Replicas) > 1 && t.ConsistencyOf(p) == ConsistencyQuorum
 }
 
+// PlansPair reports whether a partition of t is meant to have exactly two replicas. One that has fewer replicas than the
+// topic's factor does not count, because the cluster adds the rest.
+func (t *Topic) PlansPair() bool {
+	if t.ReplicationFactor != 1 {
+		return t.ReplicationFactor == 2
+	}
+	// After a reassignment, the factor is the size of the smallest replica set.
+	return slices.ContainsFunc(t.Partitions, func(p Partition) bool { return len(p.Planned()) == 2 })
+}
+
+// IsQuorumPair reports whether t has Quorum consistency with two replicas, which tolerates no failure.
+func (t *Topic) IsQuorumPair() bool { return t.Consistency == ConsistencyQuorum && t.PlansPair() }
+
 // Equal reports whether all fields of two assignments are equal.
 func (p *Partition) Equal(o *Partition) bool {
 	return p.Version == o.Version && p.Leader == o.Leader && p.Epoch == o.Epoch && p.TermStart == o.TermStart &&

@@ -143,6 +143,8 @@ func noticeTitle(node, kind string) string {
 		return "A queue on node " + node + " needs attention."
 	case apitypes.NoticeLimit:
 		return "Node " + node + " has rejected requests at a limit."
+	case apitypes.NoticeReplicas:
+		return "A topic or cache cannot tolerate a restart."
 	case apitypes.NoticeVolume:
 		return "The container's volume is mounted at the wrong path."
 	default:

@@ -138,6 +138,9 @@ func (n *Node) report(ctx context.Context) api.NodeReport {
 	if n.UnusedVolume != "" {
 		r.AddNotices(apitypes.NoticeVolume, n.UnusedVolume)
 	}
+	if leadership.Local { // one node reports for the cluster
+		r.AddNotices(apitypes.NoticeReplicas, quorumPairs(n.Controller.Image())...)
+	}
 	if n.MirrorWarnings != nil {
 		r.AddNotices(apitypes.NoticeMirror, n.MirrorWarnings()...)
 	}

@@ -85,15 +85,16 @@ type NodeHealth struct {
 	Problems []string `json:"problems,omitempty" jsonschema_description:"Problems of the node as a whole, each with its remedy."`
 	Notices  []string `json:"notices,omitempty" jsonschema_description:"Findings that do not affect health, such as a user at its limit."`
 
-	NoticeKinds []string `json:"notice_kinds,omitempty" jsonschema_description:"The kind of each notice, in the same order: limit, mirror, queue or volume. Later releases may add kinds. Omitted if the node runs 0.1.0."`
+	NoticeKinds []string `json:"notice_kinds,omitempty" jsonschema_description:"The kind of each notice, in the same order: limit, mirror, queue, replicas or volume. Later releases may add kinds. Omitted if the node runs 0.1.0."`
 }
 
 // The values of NodeHealth.NoticeKinds.
 const (
-	NoticeLimit  = "limit"  // an account has used up its share of a resource
-	NoticeMirror = "mirror" // a mirror cannot copy something
-	NoticeQueue  = "queue"  // a queue needs attention
-	NoticeVolume = "volume" // the development container's volume is unused
+	NoticeLimit    = "limit"    // an account has used up its share of a resource
+	NoticeMirror   = "mirror"   // a mirror cannot copy something
+	NoticeQueue    = "queue"    // a queue needs attention
+	NoticeReplicas = "replicas" // a topic or cache has Quorum consistency with two replicas
+	NoticeVolume   = "volume"   // the development container's volume is unused
 )
 
 // AdvertisedListeners is the request to change the Kafka addresses of a development container.
