@@ -133,7 +133,7 @@ func (a *adminServer) close() error {
 	return err
 }
 
-// serveCaughtUp is like the readiness probe, but also fails until the node's replicas have caught up. It
+// serveCaughtUp is like the readiness probe, but also fails while the node's replicas are not in sync. It
 // succeeds when a rolling update may stop the next node.
 func (a *adminServer) serveCaughtUp(w http.ResponseWriter, _ *http.Request) {
 	if state := readiness(a.state.Load()); state != serving {

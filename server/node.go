@@ -205,7 +205,7 @@ func (n *Node) serveCalls(ctx context.Context) {
 	}
 	if n.admin != nil {
 		n.admin.faults, n.admin.diskFull, n.admin.problem = h.Faults, n.data.reserve.Full, h.Problem
-		n.admin.behind = h.CatchingUp
+		n.admin.behind = h.Behind
 	}
 	n.tasks.onStop(h.Serve(n.rpc), n.brokers().ServeUsage(n.measureUsage))
 	if n.broker == nil {

@@ -127,3 +127,24 @@ func TestAbandonedNodeKeepsItsRecordsWhenItReturns(t *testing.T) {
 		}
 	})
 }
+
+func TestNodeThatCannotReplicateHasNotCaughtUp(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		plan := planMembers(t, 3, 1)
+		first, second, third := startMember(t, plan[0]), startMember(t, plan[1]), startMember(t, plan[2])
+		createOrders(t, first, second, third)
+		produce(t, newKafkaClient(t, first.Addrs().Kafka), "orders", 10)
+		awaitReplicas(t, first, 3)
+		await := func(status int) {
+			testutil.Eventually(t, "/caught-up changes", func() bool { return probeStatus(third, "/caught-up") == status })
+		}
+		await(http.StatusOK)
+		if err := first.Close(t.Context()); err != nil { // the only controller
+			t.Fatal(err)
+		}
+		await(http.StatusServiceUnavailable)
+		startMember(t, plan[0])
+		await(http.StatusOK)
+	})
+}
