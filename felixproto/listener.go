@@ -158,6 +158,7 @@ func (s *Server) tlsConfig() *tls.Config {
 			if custom != nil {
 				with, without = custom.Clone(), custom.Clone()
 				with.MinVersion, without.MinVersion = tls.VersionTLS13, tls.VersionTLS13
+				with.DynamicRecordSizingDisabled, without.DynamicRecordSizingDisabled = true, true
 				with.NextProtos, without.NextProtos = []string{Protocol}, nil
 			}
 		}

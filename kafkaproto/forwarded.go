@@ -31,8 +31,8 @@ var errForwardedCredential = errcode.New(errcode.UnauthorizedCluster,
 // a broker-only certificate forwards for its clients. See docs/design/rpc.md.
 type ForwardedChanges struct {
 	Authenticator *Authenticator
-	Anonymous     *Caller        // nil rejects anonymous clients
-	ClientCAs     *x509.CertPool // nil rejects client certificates
+	Anonymous     *Caller               // nil rejects anonymous clients
+	ClientCAs     func() *x509.CertPool // nil rejects client certificates; must not return nil
 
 	AutoCreateNamespaces bool
 	Audit                *audit.Log
@@ -103,11 +103,11 @@ func (v *Authenticator) anonymous(allowed *Caller, tenant string) (id Identity, 
 // verifyChain repeats the checks of a TLS handshake, except that the client holds the private key.
 func (f *ForwardedChanges) verifyChain(der []byte) (Identity, error) {
 	chain, err := x509.ParseCertificates(der)
-	if err != nil || f.ClientCAs == nil { // with a nil pool, crypto/x509 would trust the system's CAs
+	if err != nil || f.ClientCAs == nil {
 		return Identity{}, cmp.Or(err, errors.New("this controller has no kafka.client_ca"))
 	}
 	opts := x509.VerifyOptions{
-		Roots: f.ClientCAs, Intermediates: x509.NewCertPool(), CurrentTime: f.Now(),
+		Roots: f.ClientCAs(), Intermediates: x509.NewCertPool(), CurrentTime: f.Now(),
 		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	}
 	for _, cert := range chain[1:] {

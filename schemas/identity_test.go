@@ -34,7 +34,7 @@ func TestOnlyBrokersForwardCredentials(t *testing.T) {
 		})
 		load := func() (*tls.Certificate, error) { return &cert.TLS, nil }
 		peers := network.Start(node, func(o *peer.Options) {
-			o.BrokerMayDial, o.Credentials = rpc.BrokerMayDial, &peer.Credentials{CAs: ca.Pool(), Certificate: load}
+			o.BrokerMayDial, o.Credentials = rpc.BrokerMayDial, &peer.Credentials{CAs: ca.Pool, Certificate: load}
 		})
 		return &Service{opts: Options{RPC: rpc.NewEndpoint(node, peers), Identify: identify}}
 	}

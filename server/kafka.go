@@ -3,7 +3,6 @@ package server
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"fmt"
 	"math"
 	"slices"
@@ -12,7 +11,6 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/kafkaproto"
-	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/felixlog/felix/server/internal/config"
 )
 
@@ -114,7 +112,7 @@ func (n *Node) kafkaSecurity(l config.KafkaListener) (out kafkaproto.Listener, e
 	}
 	if l.Certificates {
 		out.VerifyCertificate = v.VerifyCertificate
-		if err := certs.RequireClientCA(out.TLSConfig, k.ClientCAFile); err != nil {
+		if err := n.certs.RequireClientCA(out.TLSConfig, k.ClientCAFile); err != nil {
 			return out, fmt.Errorf("kafka.client_ca: %w", err)
 		}
 	}
@@ -141,10 +139,6 @@ func (n *Node) authorizeBrokers(now func() time.Time) error {
 // forwardedChanges returns the authenticator for the clients of other nodes.
 func (n *Node) forwardedChanges(now func() time.Time) (*kafkaproto.ForwardedChanges, error) {
 	k := &n.config.Kafka
-	var clients tls.Config
-	if err := certs.RequireClientCA(&clients, cmp.Or(k.ClientCAFile, n.config.TLS.ClientCAFile)); err != nil {
-		return nil, fmt.Errorf("kafka.client_ca: %w", err)
-	}
 	f := &kafkaproto.ForwardedChanges{
 		Authenticator:        n.auth.kafka(k, n.controller.Image),
 		AutoCreateNamespaces: autoCreateNamespaces, Audit: n.auth.audit, Now: now,
@@ -152,7 +146,11 @@ func (n *Node) forwardedChanges(now func() time.Time) (*kafkaproto.ForwardedChan
 	// Otherwise tls.client_ca only admits connections, and its certificates name no users.
 	byCertificate := func(l config.KafkaListener) bool { return l.Certificates }
 	if k.ClientCAFile != "" || slices.ContainsFunc(k.Listeners(), byCertificate) {
-		f.ClientCAs = clients.ClientCAs
+		cas, err := n.certs.Trust(cmp.Or(k.ClientCAFile, n.config.TLS.ClientCAFile))
+		if err != nil {
+			return nil, fmt.Errorf("kafka.client_ca: %w", err)
+		}
+		f.ClientCAs = cas.Pool
 	}
 	if k.AnonymousTenant != "" {
 		f.Anonymous = anonymousCaller(k)

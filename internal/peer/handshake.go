@@ -89,10 +89,14 @@ func checkCluster(local, remote hello) error {
 // Verify checks that chain, which starts with the leaf, is currently valid for usage, was issued by one of the CAs and
 // lists node as a DNS name. Wildcards do not match. An empty node skips the name check.
 func (c *Credentials) Verify(chain []*x509.Certificate, node ids.NodeID, usage x509.ExtKeyUsage) error {
-	if len(chain) == 0 || c.CAs == nil { // with a nil pool, crypto/x509 would trust the system's CAs
+	var roots *x509.CertPool
+	if c.CAs != nil {
+		roots = c.CAs()
+	}
+	if len(chain) == 0 || roots == nil { // with a nil pool, crypto/x509 would trust the system's CAs
 		return fmt.Errorf("%w: no certificate or no CA", ErrCertificate)
 	}
-	opts := x509.VerifyOptions{Roots: c.CAs, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{usage}}
+	opts := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{usage}}
 	for _, cert := range chain[1:] {
 		opts.Intermediates.AddCert(cert)
 	}

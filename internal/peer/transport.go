@@ -40,8 +40,8 @@ const (
 type Credentials struct {
 	// Certificate returns this node's certificate. It is called for each handshake, so it may reload the files.
 	Certificate func() (*tls.Certificate, error)
-	// CAs are the issuers of the other nodes' certificates.
-	CAs *x509.CertPool
+	// CAs returns the issuers of the other nodes' certificates. It is called for each handshake too.
+	CAs func() *x509.CertPool
 }
 
 // Options configures a Transport.

@@ -44,7 +44,7 @@ func TestHandshakeChecksBothEnds(t *testing.T) {
 	ca := testcert.NewCA()
 	creds := func(issuer *testcert.Cert, name string, expires time.Time) *peer.Credentials {
 		cert := issuer.Issue(x509.Certificate{DNSNames: []string{name}, NotAfter: expires})
-		return &peer.Credentials{CAs: ca.Pool(), Certificate: func() (*tls.Certificate, error) { return &cert.TLS, nil }}
+		return &peer.Credentials{CAs: ca.Pool, Certificate: func() (*tls.Certificate, error) { return &cert.TLS, nil }}
 	}
 	later := time.Now().Add(time.Hour)
 	for name, tc := range map[string]struct {
@@ -85,7 +85,7 @@ func TestPreviousProtocolIsRejectedWithAnExplanation(t *testing.T) {
 	}
 	cert := issue("new")
 	current := serveTCP(t, peer.Options{Node: "new", Credentials: &peer.Credentials{
-		CAs: ca.Pool(), Certificate: func() (*tls.Certificate, error) { return cert, nil },
+		CAs: ca.Pool, Certificate: func() (*tls.Certificate, error) { return cert, nil },
 	}})
 	old := &tls.Config{
 		NextProtos: []string{previous}, Certificates: []tls.Certificate{*issue("old")}, InsecureSkipVerify: true,

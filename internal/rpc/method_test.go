@@ -119,7 +119,7 @@ func TestBrokerCertificateIsCheckedForEachCall(t *testing.T) {
 		})
 		return NewEndpoint(node, network.Start(node, func(o *peer.Options) {
 			o.BrokerMayDial = BrokerMayDial
-			o.Credentials = &peer.Credentials{CAs: ca.Pool(), Certificate: func() (*tls.Certificate, error) { return &cert.TLS, nil }}
+			o.Credentials = &peer.Credentials{CAs: ca.Pool, Certificate: func() (*tls.Certificate, error) { return &cert.TLS, nil }}
 		}))
 	}
 	server, controller, broker := start("s"), start("c"), start("b", peer.BrokerOnlyUnit)

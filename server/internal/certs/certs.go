@@ -2,9 +2,7 @@ package certs
 
 import (
 	"crypto/tls"
-	"crypto/x509"
 	"fmt"
-	"os"
 	"time"
 
 	"github.com/felixlog/felix/server/internal/config"
@@ -47,7 +45,7 @@ func Check(c *config.Config) error {
 			return fmt.Errorf("api_tls_cert and api_tls_key: %w", err)
 		}
 	}
-	if err := RequireClientCA(new(tls.Config), c.Kafka.ClientCAFile); err != nil {
+	if err := requireClientCA(new(tls.Config), c.Kafka.ClientCAFile); err != nil {
 		return fmt.Errorf("kafka.client_ca: %w", err)
 	}
 	if c.API.Bootstrap {
@@ -76,22 +74,19 @@ func Load(certFile, keyFile, clientCAFile string) (*tls.Config, error) {
 		return nil, err
 	}
 	out := &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12}
-	return out, RequireClientCA(out, clientCAFile)
+	return out, requireClientCA(out, clientCAFile)
 }
 
-// RequireClientCA makes conf require a client certificate signed by a CA in file. It does nothing if file is empty.
-func RequireClientCA(conf *tls.Config, file string) error {
+// requireClientCA makes conf require a client certificate signed by a CA in file. It does nothing if file is empty.
+func requireClientCA(conf *tls.Config, file string) error {
 	if file == "" {
 		return nil
 	}
-	text, err := os.ReadFile(file)
+	pool, err := loadPool(file)
 	if err != nil {
 		return err
 	}
-	conf.ClientCAs, conf.ClientAuth = x509.NewCertPool(), tls.RequireAndVerifyClientCert
-	if !conf.ClientCAs.AppendCertsFromPEM(text) {
-		return fmt.Errorf("%s contains no certificate", file)
-	}
+	conf.ClientCAs, conf.ClientAuth = pool, tls.RequireAndVerifyClientCert
 	return nil
 }
 

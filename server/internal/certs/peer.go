@@ -15,7 +15,8 @@ import (
 )
 
 // PeerCredentials returns the credentials for connections between nodes, or nil if those do not use TLS. The
-// certificate is reloaded when its files change or reload is called, unless other nodes would reject the new one.
+// certificate and the CAs are reloaded when their files change or reload is called, unless the CAs would then reject
+// the certificate.
 func PeerCredentials(
 	c *config.Config, m *Metrics, logger *zap.Logger, now func() time.Time,
 ) (creds *peer.Credentials, reload func(), err error) {
@@ -23,15 +24,29 @@ func PeerCredentials(
 	if conf == nil {
 		return nil, func() {}, err
 	}
+	cas := newTrust(c.Cluster.CAFile, conf.ClientCAs, m, logger, now)
 	f := &reloader{
 		certFile: c.Cluster.CertFile, keyFile: c.Cluster.KeyFile, metrics: m.WithoutExpiry(), logger: logger, now: now,
-		verify: func(pair *tls.Certificate) error { return verifyPeerCert(pair, conf.ClientCAs, c) },
+		verify: func(pair *tls.Certificate) error {
+			cas.reload() // they may have been replaced together
+			return verifyPeerCert(pair, cas.Pool(), c)
+		},
+	}
+	cas.verify = func(pool *x509.CertPool) error {
+		next, err := tls.LoadX509KeyPair(f.certFile, f.keyFile)
+		if err == nil && verifyPeerCert(&next, pool, c) == nil {
+			return nil
+		}
+		return verifyPeerCert(f.current.Load(), pool, c)
 	}
 	f.setCurrent(&conf.Certificates[0])
 	m.peer.Store(f)
 	return &peer.Credentials{
-		CAs: conf.ClientCAs, Certificate: func() (*tls.Certificate, error) { return f.getCertificate(nil) },
-	}, f.reload, nil
+			CAs: cas.Pool, Certificate: func() (*tls.Certificate, error) { return f.getCertificate(nil) },
+		}, func() {
+			cas.reload()
+			f.reload()
+		}, nil
 }
 
 // loadPeerConfig loads and verifies the peer_tls files. It returns nil if the node does not use them.
@@ -58,7 +73,7 @@ func verifyPeerCert(pair *tls.Certificate, cas *x509.CertPool, c *config.Config)
 	if err := peer.CheckController(chain[0]); err != nil && c.HasRole(config.RoleController) {
 		return err
 	}
-	creds := peer.Credentials{CAs: cas}
+	creds := peer.Credentials{CAs: func() *x509.CertPool { return cas }}
 	if err := creds.Verify(chain, ids.NodeID(c.NodeID), x509.ExtKeyUsageServerAuth); err != nil {
 		return err
 	}

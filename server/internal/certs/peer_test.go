@@ -47,3 +47,31 @@ func TestPeerCertificateReloadsOnlyIfPeersWouldAcceptIt(t *testing.T) {
 	expect(first)
 	expect(install(ca, "a"))
 }
+
+func TestPeerCAReloadsOnlyIfItCoversTheNode(t *testing.T) {
+	dir, first, second := t.TempDir(), testcert.NewCA(), testcert.NewCA()
+	c := &config.Config{NodeID: "a", Cluster: config.ClusterConfig{Controllers: []config.Controller{{ID: "a"}}}}
+	install := func(trusted, issuer *testcert.Cert) {
+		t.Helper()
+		var err error
+		if c.Cluster.CAFile, _, err = trusted.WriteFiles(dir, "ca"); err != nil {
+			t.Fatal(err)
+		}
+		cert := issuer.Issue(x509.Certificate{DNSNames: []string{"a"}})
+		if c.Cluster.CertFile, c.Cluster.KeyFile, err = cert.WriteFiles(dir, "peer"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	install(first, first)
+	creds, reload, err := PeerCredentials(c, NewMetrics(nil), zap.NewNop(), time.Now)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, issuer := range []*testcert.Cert{first, second} {
+		install(second, issuer)
+		reload()
+		if !creds.CAs().Equal(issuer.Pool()) {
+			t.Error("the node does not trust the issuer of its certificate")
+		}
+	}
+}

@@ -19,8 +19,9 @@ type Store struct {
 	Logger  *zap.Logger
 	Now     func() time.Time
 
-	clients *tls.Config // cached by Clients
-	reloads []func()    // one per certificate in use
+	clients *tls.Config       // cached by Clients
+	reloads []func()          // one per certificate or CA file in use
+	trusts  map[string]*Trust // by file
 }
 
 // Clients returns a copy of the configuration that the Kafka and native listeners share. The first call creates it, if
@@ -33,6 +34,9 @@ func (s *Store) Clients(addrs ...string) (*tls.Config, error) {
 		}
 		certFile, keyFile := Paths(s.Config)
 		s.watch(conf, certFile, keyFile, s.Metrics)
+		if err := s.RequireClientCA(conf, s.Config.TLS.ClientCAFile); err != nil {
+			return nil, fmt.Errorf("tls.client_ca: %w", err)
+		}
 		s.clients = conf
 	}
 	return s.clients.Clone(), nil
@@ -67,8 +71,38 @@ func (s *Store) Bootstrap() (*tls.Config, error) {
 	conf, err := BootstrapConfig(c)
 	if err == nil && conf != nil {
 		s.watch(conf, c.BootstrapCertFile, c.BootstrapKeyFile, s.Metrics.WithoutExpiry())
+		err = s.RequireClientCA(conf, c.BootstrapClientCAFile)
 	}
 	return conf, err
+}
+
+// Trust returns the CAs in file.
+func (s *Store) Trust(file string) (*Trust, error) {
+	if t := s.trusts[file]; t != nil {
+		return t, nil
+	}
+	pool, err := loadPool(file)
+	if err != nil {
+		return nil, err
+	}
+	if s.trusts == nil {
+		s.trusts = map[string]*Trust{}
+	}
+	t := newTrust(file, pool, s.Metrics, s.Logger, s.Now)
+	s.trusts[file], s.reloads = t, append(s.reloads, t.reload)
+	return t, nil
+}
+
+// RequireClientCA makes conf require a client certificate signed by a CA in file. It does nothing if file is empty.
+func (s *Store) RequireClientCA(conf *tls.Config, file string) error {
+	if file == "" {
+		return nil
+	}
+	t, err := s.Trust(file)
+	if err == nil {
+		t.Require(conf)
+	}
+	return err
 }
 
 // Peer returns the result of PeerCredentials.
@@ -84,7 +118,7 @@ func (s *Store) watch(conf *tls.Config, certFile, keyFile string, m *Metrics) {
 	s.reloads = append(s.reloads, Watch(conf, certFile, keyFile, m, s.Logger, s.Now))
 }
 
-// Reload rereads every certificate.
+// Reload rereads every certificate and CA file.
 func (s *Store) Reload() {
 	for _, reload := range s.reloads {
 		reload()
