@@ -368,6 +368,7 @@ func (f *damageFixture) adoptAll(t *testing.T, dir string, topics ...string) {
 	}
 	plan := wantCommand(t, command.ExitOK, args...)
 	wantCommand(t, command.ExitOK, "log", "verify", dir)
+	noError(t, os.RemoveAll(filepath.Join(dir, "production"))) // the repair marks logs of unknown origin
 	n := startFixtureNode(t, dir)
 	img := n.controller.Image()
 	if img.NextProducerID() < f.image.NextProducerID() || img.TopicByID(f.topic(lateTopic).ID).Config.RetentionMs != -1 {

@@ -37,15 +37,16 @@ func (d *dataDir) open(reg prometheus.Registerer, now time.Time) (fresh bool, er
 	if d.lock, err = datadir.Acquire(d.config.DataDir); err != nil {
 		return false, err
 	}
-	if d.config.Development {
-		if err := datadir.CheckDevelopment(d.config.DataDir); err != nil {
-			return false, err
-		}
+	if err := d.checkMode(); err != nil {
+		return false, err
 	}
 	if err := d.openReserve(reg); err != nil {
 		return false, err
 	}
 	if err := recovery.Prepare(d.config.DataDir, d.config.NodeID, now, d.logger); err != nil {
+		return false, err
+	}
+	if err := d.checkMode(); err != nil { // Prepare may have marked the directory
 		return false, err
 	}
 	if err := d.member.Load(); err != nil {
@@ -55,6 +56,14 @@ func (d *dataDir) open(reg prometheus.Registerer, now time.Time) (fresh bool, er
 		return fresh, err
 	}
 	return fresh, datadir.MarkProduction(d.config.DataDir)
+}
+
+// checkMode returns an error if the node is in development mode and the directory holds production data.
+func (d *dataDir) checkMode() error {
+	if !d.config.Development {
+		return nil
+	}
+	return datadir.CheckDevelopment(d.config.DataDir)
 }
 
 // openReserve opens the disk reserve. It must precede the first write, because on a full volume it frees the space that

@@ -2,6 +2,7 @@ package server
 
 import (
 	"encoding/json"
+	"io"
 	"io/fs"
 	"net/http"
 	"os"
@@ -18,6 +19,7 @@ import (
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/devmode"
+	"github.com/felixlog/felix/server/internal/logtool"
 )
 
 // readToken returns the contents of a credential file and checks that its mode is 0600.
@@ -416,5 +418,46 @@ func TestOpenNodeRejectsForeignHosts(t *testing.T) {
 				t.Errorf("%s as %s: got status %d", target, host, resp.StatusCode)
 			}
 		}
+	}
+}
+
+func TestRepairKeepsProductionDataOutOfDevMode(t *testing.T) {
+	secured := []string{"FELIX_KAFKA_SASL_PLAIN_USERS=acme:secret"}
+	for _, tc := range []struct {
+		name    string
+		environ []string
+		lost    []string
+		starts  bool
+	}{
+		{"production", secured, []string{"raft", "meta", "journal", "dev"}, false},
+		{"production_without_catalog", secured, []string{"raft", "journal", "shards/catalog"}, false},
+		{"production_with_metadata", secured, []string{"meta", "journal"}, false},
+		{"development", nil, []string{"raft", "meta", "journal", "dev"}, true},
+		{"development_without_catalog", nil, []string{"raft", "shards/catalog"}, true},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			check := func(err error) {
+				t.Helper()
+				if err != nil {
+					t.Fatal(err)
+				}
+			}
+			dir := t.TempDir()
+			check(startTestNode(t, dir, tc.environ...).Close(t.Context()))
+			for _, name := range append(tc.lost, "production") {
+				check(os.RemoveAll(filepath.Join(dir, name)))
+			}
+			repair := logtool.Repair{DataDir: dir, Yes: true, Out: io.Discard, Progress: io.Discard}
+			repair.NodeID, repair.Tenant = "node-1", "recovered"
+			check(repair.Run(t.Context()))
+			if !tc.starts {
+				_, err := openNode(t.Context(), loadTestConfig(t, dir).Config, nodeOptions{Logger: zap.NewNop()})
+				if err == nil || !strings.Contains(err.Error(), "outside development mode") {
+					t.Fatalf("got %v", err)
+				}
+				check(os.Remove(filepath.Join(dir, "production")))
+			}
+			startTestNode(t, dir)
+		})
 	}
 }

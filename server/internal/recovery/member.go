@@ -126,6 +126,9 @@ func (s *State) RecoverQuorum(now time.Time) error {
 	if err := s.CheckRecoverable(); err != nil {
 		return err
 	}
+	if err := s.keepProtected(); err != nil {
+		return err
+	}
 	img := startLineage(new(usage).advance(s.Image))
 	if err := s.installRaft(img, s.owner, newQuarantine(s.dir, now)); err != nil {
 		return fmt.Errorf("replace the metadata log: %w", err)

@@ -46,6 +46,7 @@ type Plan struct {
 	report     *log.Report
 
 	salvagesReplica bool // a log of a replicated shard is among logs
+	marksProduction bool
 }
 
 // step adds the description of one repair step to the plan that is shown to the operator.
@@ -84,10 +85,24 @@ func (s *State) Plan(ctx context.Context, report *log.Report, o Options) (*Plan,
 			}
 		}
 	}
+	var err error
 	if s.member {
-		return p, p.planMember(o)
+		err = p.planMember(o)
+	} else {
+		err = p.planMetadata(ctx, used, o)
 	}
-	return p, p.planMetadata(ctx, used, o)
+	p.planProductionMark()
+	return p, err
+}
+
+// planProductionMark keeps a directory whose state is rebuilt from starting in development mode.
+func (p *Plan) planProductionMark() {
+	s := p.state
+	rebuilds := p.image != nil || s.reported(raftName) || s.reported(identityName) || s.reported(journalName)
+	if p.marksProduction = rebuilds && len(p.Steps) > 0 && s.mayLackProductionMark(); p.marksProduction {
+		p.step("Mark the directory as production data, so that it does not start in development mode.\n" +
+			"  If the data needs no protection, delete the file \"production\" in it after the repair.")
+	}
 }
 
 // planLog plans the repair of one damaged log, and adds its leader epoch and producer IDs to used.
@@ -180,6 +195,12 @@ func (p *Plan) Apply() error {
 	// The volume may be full. Startup recreates the reserve.
 	if err := os.RemoveAll(s.path(reserveName)); err != nil {
 		return err
+	}
+	// Mark first, so that an interrupted repair leaves no directory that starts without protection.
+	if p.marksProduction {
+		if err := s.keepProtected(); err != nil {
+			return err
+		}
 	}
 	if s.member {
 		if err := p.applyMember(); err != nil {

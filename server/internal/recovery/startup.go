@@ -22,6 +22,9 @@ func Prepare(dir, node string, now time.Time, logger *zap.Logger) error {
 		return s.refusal()
 	}
 	if s.member {
+		if err := s.keepProtectedAtStartup(); err != nil {
+			return err
+		}
 		return s.prepareMember(node, newQuarantine(dir, now), logger)
 	}
 	if !s.used || s.catalog.Image != nil && !s.reported(raftName) {
@@ -38,6 +41,9 @@ func Prepare(dir, node string, now time.Time, logger *zap.Logger) error {
 	s.logFindings(logger)
 	if !s.reported(raftName) {
 		return nil
+	}
+	if err := s.keepProtectedAtStartup(); err != nil {
+		return err
 	}
 	q := newQuarantine(dir, now)
 	if err := s.replaceRaft(used.advance(s.Image), q); err != nil {
