@@ -102,7 +102,8 @@ func (c *call) chooseText(s *submission) (err error) {
 		s.Text, plain = normal, normal
 	case c.flag("normalize") && s.parsed.Normalized() != s.parsed.Text():
 		// A Java serializer that normalizes does not count the entry messages in its text, so they have to move. One
-		// that is only subject to the setting counts them. The prefix keeps it apart from a text with map<> fields.
+		// that is only subject to the setting counts them. The prefix keeps it apart from a text with map<> fields
+		// that is sent without normalization.
 		s.Text = s.parsed.Normalized()
 		if s.parsed, err = c.parse(format.ParseLenient, s.Type, s.Text, s.sources); err != nil {
 			return err
@@ -133,18 +134,25 @@ func (s *submission) asVersion1() (*schema, error) {
 	return &old, err
 }
 
+// terms returns the search terms for the schemas that equal s.
+func (s *submission) terms() []key {
+	if s.parsed == nil || s.Type != format.Protobuf || !s.normalize && !s.parsed.HasWrittenEntries() {
+		return []key{s.term(s.normalize)}
+	}
+	// A text whose entries were moved numbers its messages like the text with map<> fields, so normalization makes the
+	// two equal, whichever was registered. A Java deserializer also looks up a moved text without normalizing.
+	plain, normal := s.parsed.Canonical()
+	unmoved, moved := s.schema, s.schema
+	unmoved.setDigests(plain, normal)
+	moved.setDigests(movedPrefix+plain, movedPrefix+normal)
+	return []key{unmoved.term(s.normalize), moved.term(s.normalize)}
+}
+
 // findEqual returns the IDs of the stored schemas that equal s, in ascending order.
 func (c *call) findEqual(s *submission) []int32 {
 	var equal []int32
-	for k := range c.search(s.term(s.normalize)) {
-		equal = append(equal, k.number())
-	}
-	if s.parsed != nil && s.parsed.HasWrittenEntries() {
-		// A Java deserializer looks up the text that it has fetched, which may be one whose entries were moved.
-		moved := s.schema
-		plain, normal := s.parsed.Canonical()
-		moved.setDigests(movedPrefix+plain, movedPrefix+normal)
-		for k := range c.search(moved.term(s.normalize)) {
+	for _, term := range s.terms() {
+		for k := range c.search(term) {
 			equal = append(equal, k.number())
 		}
 	}
@@ -219,7 +227,7 @@ func (c *call) equalsAfterParsing(s *submission, stored schema) bool {
 		return parsed.Inlined() != "" && parsed.Inlined() == s.parsed.Inlined()
 	default:
 		stored.setDigests(parsed.Canonical())
-		return stored.term(s.normalize) == s.term(s.normalize)
+		return slices.Contains(s.terms(), stored.term(s.normalize))
 	}
 }
 

@@ -44,7 +44,8 @@ func TestTextsThatNumberMessagesDifferentlyGetDifferentIDs(t *testing.T) {
 // With normalize.schemas, Java's serializer sends the entry, but does not count it in a record.
 func TestNormalizingClientGetsTextInWhichEntriesDoNotCount(t *testing.T) {
 	withFixture(t, func(f *fixture) {
-		f.register("a", byHand)
+		f.register("a", protobuf("int32 other = 9;"))
+		f.script(`PUT /config {"compatibility":"NONE"}`)
 		f.register("a", entryFirst)
 		got := f.register("a?normalize=true", entryFirst)
 		if got.ID != 3 || !strings.Contains(got.Schema, paid+"\n"+labelsEntry) {
@@ -56,8 +57,22 @@ func TestNormalizingClientGetsTextInWhichEntriesDoNotCount(t *testing.T) {
 			POST /subjects/b/versions?normalize=true {` + entryFirst + `} => "id":3,
 			POST /subjects/b {` + entryLast + `} => "id":3,
 			POST /subjects/b?normalize=true {` + entryLast + `} => "id":3,
-			POST /subjects/b?normalize=true {` + byHand + `} => error 40403`)
+			POST /subjects/b?normalize=true {` + byHand + `} => "id":3,
+			POST /subjects/b {` + byHand + `} => error 40403`)
 	})
+}
+
+func TestNormalizingClientFindsTheTextWithMapFields(t *testing.T) {
+	for _, query := range []string{"", "?normalize=true"} {
+		withFixture(t, func(f *fixture) {
+			f.register("a"+query, byHand)
+			f.script(`POST /subjects/a?normalize=true {` + entryFirst + `} => "id":1,
+				POST /subjects/a/versions?normalize=true {` + entryFirst + `} => "version":1,"id":1,
+				POST /subjects/b/versions?normalize=true {` + entryFirst + `} => "id":1,
+				POST /subjects/a {` + entryFirst + `} => error 40403`)
+			f.checkReplay()
+		})
+	}
 }
 
 func TestWarningDoesNotQuoteAReferenceThatTheClientMayNotRead(t *testing.T) {
