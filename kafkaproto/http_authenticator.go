@@ -49,7 +49,12 @@ func (a *HTTPAuthenticator) Authenticate(
 	claimed := &auth.Identity{Address: from}
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	hasCertificate := r.TLS != nil && len(r.TLS.VerifiedChains) > 0
-	switch user, password, isBasic := r.BasicAuth(); {
+	user, password, isBasic := r.BasicAuth()
+	if isBasic && user == "" && password == "" {
+		// Some clients send the header even if they have no credentials.
+		scheme, isBasic = "", false
+	}
+	switch {
 	case isBasic:
 		at := a.users.attempt(from, user)
 		claimed.Tenant, claimed.Principal = at.Tenant, metadata.UserPrefix+at.User

@@ -2,12 +2,14 @@ package server_test
 
 import (
 	"context"
+	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"maps"
 	"net"
 	"net/http"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -227,5 +229,19 @@ func TestNodeLogsTheRegistryAddress(t *testing.T) {
 	serving := logs.FilterMessage("serving")
 	if serving.FilterField(zap.String("schema_registry", s.Addrs().SchemaRegistry)).Len() != 1 {
 		t.Errorf("got %v", serving.All())
+	}
+}
+
+func TestEmptyBasicCredentialsAreAnonymous(t *testing.T) {
+	status := func(s *servertest.Server, credentials string) int {
+		header := http.Header{"Authorization": {"Basic " + base64.StdEncoding.EncodeToString([]byte(credentials))}}
+		return registryClient{t, s.Addrs().SchemaRegistry, header}.register("orders-value", "Order").Status
+	}
+	open := servertest.Start(t)
+	secured := servertest.Start(t, servertest.WithSetting("FELIX_KAFKA_TLS", "false"),
+		servertest.WithSetting("FELIX_KAFKA_SASL_PLAIN_USERS", "default:secret"))
+	got := []int{status(open, ":"), status(open, ":guess"), status(open, "user:"), status(secured, ":")}
+	if want := []int{200, 401, 401, 401}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }
