@@ -67,7 +67,8 @@ func isDenial(code int16) bool {
 	return code >= errcode.UnauthorizedTopic.Kafka() && code <= errcode.UnauthorizedCluster.Kafka()
 }
 
-// isChange reports whether the request's successful items are administrative changes. See also changeAccess.
+// isChange reports whether the request's successful items are administrative changes. See also changeAccess
+// and auditReset.
 func (c *call) isChange() bool {
 	switch kmsg.Key(c.api.key) {
 	case kmsg.CreateTopics, kmsg.CreatePartitions, kmsg.AlterConfigs, kmsg.IncrementalAlterConfigs, kmsg.AlterClientQuotas:

@@ -54,6 +54,8 @@ type conn struct {
 	node  list.Node[conn] // guarded by srv.mu
 	limit *connlimit.Slot
 
+	resets auditedGroups
+
 	caller   Caller                     // applies while identity is nil: the anonymous or zero Caller
 	identity atomic.Pointer[Identity]   // stored only by the reader
 	memory   atomic.Pointer[connMemory] // of the current caller; stored only by the reader

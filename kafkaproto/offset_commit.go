@@ -75,9 +75,13 @@ func handleOffsetCommit(c *call) {
 		c.reply(resp)
 		return
 	}
+	mayBeReset, byTool := isNonMemberCommit(req), isAdminTool(c.clientID)
 	done := deferResponse(c, batchResult{err: groups.ErrNotCoordinator}, func(c *call, res batchResult) {
 		for i, at := range indexes {
 			resp.Topics[at.topic].Partitions[at.partition].ErrorCode = c.errorCode(res.errAt(i))
+		}
+		if mayBeReset {
+			c.auditReset(commit, res, byTool)
 		}
 		c.reply(resp)
 	})

@@ -11,10 +11,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
+	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/testcert"
@@ -183,4 +186,28 @@ func TestSettingAPasswordClosesNoConnection(t *testing.T) {
 		Deletions: []kmsg.AlterUserSCRAMCredentialsRequestDeletion{{Name: "app", Mechanism: 1}},
 	}, 0)
 	app.wantClosed()
+}
+
+func TestOffsetResetsAreAuditedButRepeatedCommitsAreNot(t *testing.T) {
+	s := startSecuredNode(t)
+	entries := func() int { return s.logs.FilterField(zap.String("operation", "OffsetCommit")).Len() }
+	for _, tc := range []struct {
+		clientID string
+		want     int
+	}{{"consumer-billing-1", 1}, {"felixctl", 3}, {"felix-console", 3}, {"adminclient-1", 3}} {
+		client := newKafkaClient(t, s.Addrs().Kafka, kgo.ClientID(tc.clientID),
+			kgo.SASL(plain.Auth{User: "default", Pass: userSecret}.AsMechanism()))
+		before := entries()
+		for offset := range int64(3) {
+			var offsets kadm.Offsets
+			offsets.AddOffset("orders", 0, offset, -1)
+			s.check(kadm.NewClient(client).CommitAllOffsets(t.Context(), "billing", offsets))
+		}
+		if got := entries() - before; got != tc.want {
+			t.Errorf("%s: got %d entries, want %d", tc.clientID, got, tc.want)
+		}
+	}
+	if s.logs.FilterField(zap.String("object", "group:billing topic:orders/0=2")).Len() == 0 {
+		t.Errorf("no entry has the new offset: %v", s.logs.All())
+	}
 }

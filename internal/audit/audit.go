@@ -11,7 +11,7 @@ import (
 	"go.uber.org/zap"
 )
 
-// Limits on the entries per second. Failures and denials are limited separately.
+// Limits on the entries per second. Failures, denials and possible changes are limited separately.
 const (
 	maxPerSource = 10
 	maxTotal     = 200
@@ -38,6 +38,7 @@ type Log struct {
 	now                func() time.Time
 	events, suppressed *prometheus.CounterVec
 	failures, denials  window
+	possibleChanges    window
 }
 
 // New returns a Log that writes to a child of logger. registerer may be nil.
@@ -90,6 +91,17 @@ func (l *Log) Changed(a Actor, operation, object string, details ...zap.Field) {
 	l.events.WithLabelValues(eventChange).Inc()
 	fields := []zap.Field{zap.String("operation", operation), text("object", object, maxChangeBytes)}
 	l.write("administrative change", a, append(fields, details...)...)
+}
+
+// PossiblyChanged is like Changed for an operation that ordinary clients use too. It is therefore rate-limited.
+func (l *Log) PossiblyChanged(a Actor, operation, object string) {
+	if l == nil {
+		return
+	}
+	if suppressed, ok := l.admit(&l.possibleChanges, eventChange, Actor{Tenant: a.Tenant, Principal: a.Principal}); ok {
+		l.write("administrative change", a,
+			zap.String("operation", operation), text("object", object, maxChangeBytes), suppressed)
+	}
 }
 
 func (l *Log) write(message string, a Actor, fields ...zap.Field) {
