@@ -38,6 +38,7 @@ type FileCache struct {
 
 	openMu [64]sync.Mutex // striped locks that prevent concurrent opens of one handle
 
+	open    atomic.Int64 // handles that have a file
 	pinned  atomic.Int64 // handles that stay open until their bytes are synced
 	regions atomic.Int64 // unreleased Regions, each of which keeps a handle open
 	// unlinked counts the deleted segments that a Reclaimer has yet to close. They count toward the limit.
@@ -185,8 +186,16 @@ func (h *fileHandle) detachIfIdle() vfs.File {
 // closeIdle closes h's file unless it is in use.
 func (c *FileCache) closeIdle(h *fileHandle) {
 	if f := h.detachIfIdle(); f != nil {
-		closeQuietly(f)
+		c.closeDetached(f)
 	}
+}
+
+// closeDetached closes a file that detachIfIdle has returned. Its handle may stay in the ring until an eviction finds
+// it, so the length of the ring is not the number of open files.
+func (c *FileCache) closeDetached(f vfs.File) {
+	closeQuietly(f)
+	c.open.Add(-1)
+	c.metrics.OpenFiles.Dec()
 }
 
 // closeQuietly closes f and ignores the error. Write errors are detected by sync.
@@ -211,6 +220,8 @@ func (c *FileCache) ensureCapacity() error {
 
 // insert adds an open handle to the cache and evicts idle files that exceed the limit.
 func (c *FileCache) insert(h *fileHandle) {
+	c.open.Add(1)
+	c.metrics.OpenFiles.Inc()
 	c.mu.Lock()
 	c.ring = append(c.ring, h)
 	c.mu.Unlock()
@@ -233,10 +244,9 @@ func (c *FileCache) shrink(n int) bool {
 		}
 	}
 	done := len(c.ring) <= n
-	c.metrics.OpenFiles.Set(float64(len(c.ring)))
 	c.mu.Unlock()
 	for _, f := range victims {
-		closeQuietly(f)
+		c.closeDetached(f)
 	}
 	return done
 }
@@ -275,8 +285,4 @@ func (c *FileCache) removeAtLocked(i int) {
 }
 
 // Open returns the number of open files.
-func (c *FileCache) Open() int {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return len(c.ring)
-}
+func (c *FileCache) Open() int { return int(c.open.Load()) }

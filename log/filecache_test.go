@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 
+	dto "github.com/prometheus/client_model/go"
+
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
@@ -191,4 +193,23 @@ func TestEMFILEDoesNotFailLog(t *testing.T) {
 		t.Errorf("sync: %v", err)
 	}
 	wantBatches(t, mustReadAll(t, l, 0), want)
+}
+
+func TestOpenFilesFallsWhenLogsClose(t *testing.T) {
+	metrics := NewMetrics(nil)
+	e := newEnv(t, vfstest.NewMem(), withShared(func(s *Shared) { s.Files = NewFileCache(0, metrics) }))
+	l := e.openAt("data/shards/topic/0", 0)
+	mustAppend(t, l, batchSpec{})
+	want := func(files int) {
+		t.Helper()
+		var m dto.Metric
+		if err := metrics.OpenFiles.Write(&m); err != nil || int(m.GetGauge().GetValue()) != files {
+			t.Errorf("the gauge is %v, %v; want %d", m.GetGauge().GetValue(), err, files)
+		}
+	}
+	want(1)
+	if err := l.Close(true); err != nil {
+		t.Fatal(err)
+	}
+	want(0)
 }
