@@ -32,20 +32,33 @@ func (s *Seeder) Image() *metadata.Image { return s.Controller.Image() }
 
 // Propose applies a metadata command. It returns an error if the proposal fails or the command is rejected. In a
 // cluster it retries until the controllers have a leader, so cmd must be idempotent.
-func (s *Seeder) Propose(ctx context.Context, cmd metadata.Command) (metadata.Result, error) {
-	res, err := s.Controller.Propose(ctx, cmd)
-	for s.Config.Cluster.Enabled() &&
-		(errors.Is(err, controller.ErrNotController) || errors.Is(err, controller.ErrUnknownOutcome)) {
-		if await.Sleep(ctx, proposeRetryDelay) != nil {
-			return res, ctx.Err()
-		}
-		s.Logger.Warn("waiting for a majority of the controllers", zap.Error(err))
+func (s *Seeder) Propose(ctx context.Context, cmd metadata.Command) (res metadata.Result, err error) {
+	err = s.awaitLeader(ctx, func(ctx context.Context) (err error) {
 		res, err = s.Controller.Propose(ctx, cmd)
-	}
+		return err
+	})
 	if err == nil {
 		err = res.Err
 	}
 	return res, err
+}
+
+// sync is Controller.Sync with the retries of Propose.
+func (s *Seeder) sync(ctx context.Context) error { return s.awaitLeader(ctx, s.Controller.Sync) }
+
+// awaitLeader repeats call while the controllers have no leader. On a busy machine, an election can take longer than the
+// timeout of one call, and a starting node must not exit because of that.
+func (s *Seeder) awaitLeader(ctx context.Context, call func(context.Context) error) error {
+	err := call(ctx)
+	for s.Config.Cluster.Enabled() &&
+		(errors.Is(err, controller.ErrNotController) || errors.Is(err, controller.ErrUnknownOutcome)) {
+		if await.Sleep(ctx, proposeRetryDelay) != nil {
+			return ctx.Err()
+		}
+		s.Logger.Warn("waiting for a majority of the controllers", zap.Error(err))
+		err = call(ctx)
+	}
+	return err
 }
 
 // EnsureTenants creates the anonymous tenant and the tenants of static SASL users, each with the default namespace.
@@ -181,5 +194,5 @@ func defaultReplicas(c *config.ClusterConfig, m *metadata.Image) int {
 
 // DevKeyring returns the manager of the development signing key.
 func (s *Seeder) DevKeyring() devmode.Keyring {
-	return devmode.Keyring{Image: s.Image, Propose: s.Propose, Sync: s.Controller.Sync, Logger: s.Logger}
+	return devmode.Keyring{Image: s.Image, Propose: s.Propose, Sync: s.sync, Logger: s.Logger}
 }

@@ -1,8 +1,14 @@
 package seed
 
 import (
+	"context"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/config"
@@ -32,4 +38,21 @@ func TestDefaultReplicationFactorCountsBrokers(t *testing.T) {
 			t.Errorf("%+v: got %d", tc, got)
 		}
 	}
+}
+
+func TestSeederOutwaitsASlowElection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := Seeder{Config: &config.Config{}, Logger: zap.NewNop()}
+		s.Config.Cluster.Controllers = []config.Controller{{ID: "a", Addr: "host:1"}}
+		elected := time.Now().Add(time.Minute)
+		err := s.awaitLeader(t.Context(), func(context.Context) error {
+			if time.Now().Before(elected) {
+				return controller.ErrNotController
+			}
+			return nil
+		})
+		if err != nil {
+			t.Error(err)
+		}
+	})
 }
