@@ -151,6 +151,22 @@ func (q *Queue) Nack(ctx context.Context, j Job, delay time.Duration) error {
 	})
 }
 
+// AckAttempt is like Ack, but is not batched, and fails with CodeUnsupported if the server cannot check j.Attempts. With
+// such a server, as Felix 0.1.0 is, Ack finishes the job even if it has been delivered again.
+func (q *Queue) AckAttempt(ctx context.Context, j Job) error {
+	return q.update(ctx, false, checkedAck{&wire.GroupAck{
+		GroupScope: q.scope(j.Shard), Offset: uint64(j.Offset), Attempts: uint32(j.Attempts),
+	}})
+}
+
+// checkedAck is an acknowledgement that is sent only to a server that checks its attempt.
+type checkedAck struct{ *wire.GroupAck }
+
+var errAckAttemptUnsupported = &Error{
+	Code: CodeUnsupported, Class: ClassFatal,
+	Message: "the server would ignore the attempt of an acknowledgement: upgrade it, or omit the attempt",
+}
+
 // Extend makes a job's claim expire d from now, and returns the duration that the server granted. It returns
 // ErrStaleClaim if this delivery has already ended.
 func (q *Queue) Extend(ctx context.Context, j Job, d time.Duration) (time.Duration, error) {

@@ -250,6 +250,9 @@ func requiredFeature(m wire.Message) (wire.Features, error) {
 	if poll, ok := m.(*wire.GroupPoll); ok && poll.MaxRecords == 0 && poll.WaitMillis > 0 {
 		return wire.FeatureGroupWait, errWaitUnsupported
 	}
+	if _, ok := m.(checkedAck); ok {
+		return wire.FeatureGroupAckAttempts, errAckAttemptUnsupported
+	}
 	if hasExplicitShard(m) {
 		return wire.FeatureExplicitShard, errExplicitShardUnsupported
 	}

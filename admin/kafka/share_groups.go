@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // GroupTypeShare is the type of a share group (KIP-932). Its positions are those of the queues with its name.
@@ -79,4 +80,43 @@ func (c *Client) shareOffsets(ctx context.Context, group string) ([]GroupOffset,
 		out = append(out, r)
 	}
 	return out, nil
+}
+
+// DetachDeletedQueue removes topic from a share group after the group's queue on it was deleted, and deletes the group
+// if it has no other queue. It does nothing if the group is of another type, has members, or has a queue on topic again.
+func (c *Client) DetachDeletedQueue(ctx context.Context, group, topic string) error {
+	found := map[string]Group{}
+	err := c.addShareGroups(ctx, found, []string{group})
+	if g := found[group]; err != nil || !g.IsShare() || len(g.Members) > 0 {
+		return err
+	}
+	described, err := c.Admin.DescribeShareGroupOffsets(ctx, group)
+	if err = cmp.Or(err, described[group].Err); err != nil {
+		return Wrap("read the offsets of share group "+group, err, "")
+	}
+	queues := map[string]bool{}
+	for name, partitions := range described[group].Offsets {
+		for _, o := range partitions {
+			if o.Err != nil || o.StartOffset >= 0 {
+				queues[name] = true
+			}
+		}
+	}
+	switch {
+	case queues[topic]:
+		return nil
+	case len(queues) == 0:
+		_, err = c.Admin.DeleteGroup(ctx, group)
+	default:
+		req := kmsg.NewPtrDeleteShareGroupOffsetsRequest()
+		req.GroupID, req.Topics = group, []kmsg.DeleteShareGroupOffsetsRequestTopic{{Topic: topic}}
+		var resp *kmsg.DeleteShareGroupOffsetsResponse
+		if resp, err = req.RequestWith(ctx, c.Client); err == nil {
+			err = kerr.ErrorForCode(resp.ErrorCode)
+		}
+	}
+	if err != nil {
+		return Wrap("update share group "+group, err, "")
+	}
+	return nil
 }

@@ -1,7 +1,13 @@
 package ctl
 
 import (
+	"io"
+	"net/http"
+	"strings"
 	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 )
@@ -131,4 +137,42 @@ func TestTurningOrderOnWarnsOfClaimedJobs(t *testing.T) {
 	run(cli.ExitOK, "produce orders job --key anna")
 	run(cli.ExitOK, "queue poll orders billing", "0:0")
 	run(cli.ExitOK, "queue set orders billing --order key", "do not hold their keys", "1 claimed")
+}
+
+func TestOrderIsNotSentToANodeThatWouldIgnoreIt(t *testing.T) {
+	t.Parallel()
+	flags := fakeAPI(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodGet {
+			t.Errorf("got a %s request", r.Method)
+		}
+		_, _ = io.WriteString(w, `{"overrides":{},"effective":{"max_attempts":5}}`)
+	})
+	runner(t, flags...)(cli.ExitRejected, "queue set orders billing --order key --max-attempts 3", "would ignore --order")
+}
+
+func TestQueueDeleteRemovesTheEmptyShareGroup(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	run, client := runner(t, s.configFlag()), newKafkaClient(t, s.Addrs().Kafka)
+	req := kmsg.NewPtrAlterShareGroupOffsetsRequest()
+	req.GroupID = "workers"
+	for _, topic := range []string{"emails", "orders"} {
+		run(cli.ExitOK, "topic create "+topic+" --partitions 1")
+		run(cli.ExitOK, "produce "+topic+" job")
+		req.Topics = append(req.Topics, kmsg.AlterShareGroupOffsetsRequestTopic{
+			Topic: topic, Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{}},
+		})
+	}
+	if resp, err := req.RequestWith(t.Context(), client); err != nil || resp.ErrorCode != 0 {
+		t.Fatal(resp, err)
+	}
+	run(cli.ExitOK, "queue delete emails workers --yes")
+	described, err := kadm.NewClient(client).DescribeShareGroupOffsets(t.Context(), "workers")
+	if offsets := described["workers"].Offsets; err != nil || len(offsets) != 1 || offsets["orders"] == nil {
+		t.Errorf("got the offsets %v, %v", offsets, err)
+	}
+	run(cli.ExitOK, "queue delete orders workers --yes")
+	if got := run(cli.ExitOK, "group ls"); strings.Contains(got.out, "workers") {
+		t.Errorf("the group remains:\n%s", got.out)
+	}
 }

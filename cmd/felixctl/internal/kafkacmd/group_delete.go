@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
@@ -211,4 +213,27 @@ func (a *app) deleteOffsets(
 			fmt.Sprint(key.Index), cli.IntOrDash(before))
 	}
 	return out.Print(a.App, "TOPIC", "PARTITION", "COMMITTED")
+}
+
+// detachTimeout limits how long a command of the native protocol waits for a Kafka listener that it may not have.
+const detachTimeout = 3 * time.Second
+
+// DetachDeletedQueue completes "queue delete" for a queue that a share group has used. It does nothing if the
+// settings do not lead to a Kafka listener.
+func DetachDeletedQueue(shared *cli.App, cmd *cobra.Command, topic, group string) {
+	settings, _, err := shared.Listeners(cmd)
+	if err != nil || settings == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(cmd.Context(), min(shared.Timeout, detachTimeout))
+	defer cancel()
+	c, err := (&app{settings}).connect(ctx)
+	if err != nil {
+		return
+	}
+	defer c.Close()
+	// A user of the native protocol may have no permissions on Kafka's groups.
+	if err := c.DetachDeletedQueue(ctx, group, topic); err != nil && !errors.Is(err, kerr.GroupAuthorizationFailed) {
+		shared.Warnf("an empty share group may remain; see felixctl group ls: %v", err)
+	}
 }

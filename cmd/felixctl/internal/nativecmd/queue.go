@@ -13,14 +13,16 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 // queueTarget is the queue group and the shards that a command acts on.
 type queueTarget struct {
 	*client.Queue
-	conn   *Conn
-	name   string // for messages
-	shards []uint32
+	topic, group string // as Kafka clients name them
+	conn         *Conn
+	name         string // for messages
+	shards       []uint32
 }
 
 func (q *queueTarget) wrapError(ctx context.Context, shard uint32, err error) error {
@@ -52,9 +54,12 @@ func (q *queueTarget) notFound() error {
 	return cli.NotFoundErrorf("%s does not exist: see felixctl queue ls", q.name)
 }
 
-func (a *app) queueCommand() *cobra.Command {
+// QueueHook lets the commands of another protocol react to a change of a queue.
+type QueueHook func(a *cli.App, cmd *cobra.Command, topic, group string)
+
+func (a *app) queueCommand(deleted QueueHook) *cobra.Command {
 	commands := append(a.queueJobCommands(), a.queuePollCommand(), a.queueDescribeCommand(),
-		a.queueDeadLettersCommand(), a.queueSeekCommand(), a.queueDeleteCommand(), a.queueListCommand(),
+		a.queueDeadLettersCommand(), a.queueSeekCommand(), a.queueDeleteCommand(deleted), a.queueListCommand(),
 		a.queueSetCommand(), a.queueRedriveCommand(), a.queueDiscardCommand())
 	return cli.ParentCommand("queue", "Consume a topic as a work queue and manage dead letters", nil, commands...)
 }
@@ -68,6 +73,7 @@ func (a *app) withQueue(cmd *cobra.Command, work func(context.Context, *queueTar
 			return err
 		}
 		q := &queueTarget{Queue: n.Queue(s, args[1]), conn: n, name: fmt.Sprintf("queue group %q of %s", args[1], s)}
+		q.topic, q.group = ids.StreamName(s.Namespace, s.Name), args[1]
 		for shard := range uint32(count) {
 			q.shards = append(q.shards, shard)
 		}
@@ -184,11 +190,12 @@ func (q *queueTarget) parseStarts(args []string) (map[uint32]client.Start, error
 	return starts, nil
 }
 
-func (a *app) queueDeleteCommand() *cobra.Command {
-	return a.withQueue(&cobra.Command{
+func (a *app) queueDeleteCommand(after QueueHook) *cobra.Command {
+	cmd := &cobra.Command{
 		Use: "delete TOPIC GROUP", Aliases: []string{"rm"}, Short: "Delete a queue group and its dead letters",
 		Args: cli.ExactArgs(2), Example: "  felixctl queue delete emails senders --yes",
-	}, func(ctx context.Context, q *queueTarget, _ []string) error {
+	}
+	return a.withQueue(cmd, func(ctx context.Context, q *queueTarget, _ []string) error {
 		if err := a.Confirm("delete " + q.name + " and its dead letters"); err != nil {
 			return err
 		}
@@ -203,6 +210,7 @@ func (a *app) queueDeleteCommand() *cobra.Command {
 		if !deleted {
 			return q.notFound()
 		}
+		after(a.App, cmd, q.topic, q.group)
 		return a.PrintDone(map[string]bool{"deleted": true}, "deleted %s", q.name)
 	})
 }

@@ -202,10 +202,16 @@ topic must have errors.deadletterqueue.group.enable=true, which this command set
 		path := c.StreamPath(name) + cli.JoinPath("queue-groups", args[1], "settings")
 		var before apitypes.QueueSettings
 		if patch.Order.Present {
-			_ = c.Do(ctx, http.MethodGet, path, nil, &before) // an error only causes a needless warning
+			// A user who may change the settings but not read them is covered by the second check.
+			if c.Do(ctx, http.MethodGet, path, nil, &before) == nil && !knowsOrder(before) {
+				return cli.RejectedErrorf("nothing was changed, because the node would ignore --order: %s", upgradeHint)
+			}
 		}
 		if err := c.Do(ctx, method, path, body, &s); err != nil {
 			return err
+		}
+		if patch.Order.Present && !knowsOrder(s) { // another node may have responded
+			return cli.RejectedErrorf("the node has ignored --order, and applied any other settings: %s", upgradeHint)
 		}
 		turnedOn := patch.Order.Present && s.Effective.Order == "key" && before.Effective.Order != "key"
 		a.warnAboutQueue(ctx, c, name, args[1], turnedOn)
@@ -227,6 +233,12 @@ topic must have errors.deadletterqueue.group.enable=true, which this command set
 	f.StringVar(&order, "order", "", "`mode`: key runs the jobs of each key one at a time and in order; none does not")
 	return cmd
 }
+
+const upgradeHint = "upgrade all nodes, then run felixctl features finalize metadata_v2"
+
+// knowsOrder reports whether s comes from a node that supports order per key. Felix 0.1.0 ignores unknown fields, and
+// this is the only one that has been added to its requests. Later releases reject them, so new fields need no such check.
+func knowsOrder(s apitypes.QueueSettings) bool { return s.Effective.Order != "" }
 
 // warnAboutQueue warns if a queue does not exist, or if its order was turned on while it had delivered jobs.
 func (a *app) warnAboutQueue(ctx context.Context, c *cli.ControlClient, name cli.StreamName, group string, turnedOn bool) {
