@@ -129,7 +129,7 @@ func TestMovesAreInvisibleToClients(t *testing.T) {
 		guarantee   client.Guarantee
 	}{
 		"quorum":     {3, "Quorum", client.AtMostOnce},
-		"idempotent": {2, "Quorum", client.Idempotent},
+		"idempotent": {3, "Quorum", client.Idempotent},
 		"leader":     {3, "Leader", client.AtMostOnce},
 		"single":     {1, "Leader", client.AtMostOnce},
 		"memory":     {0, "Leader", client.AtMostOnce},

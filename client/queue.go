@@ -151,8 +151,8 @@ func (q *Queue) Nack(ctx context.Context, j Job, delay time.Duration) error {
 	})
 }
 
-// AckAttempt is like Ack, but is not batched, and fails with CodeUnsupported if the server cannot check j.Attempts. With
-// such a server, as Felix 0.1.0 is, Ack finishes the job even if it has been delivered again.
+// AckAttempt is like Ack, but is not batched, and fails with CodeUnsupported if the server cannot check j.Attempts.
+// With such a server, like Felix 0.1.0, Ack finishes the job even if it has been delivered again.
 func (q *Queue) AckAttempt(ctx context.Context, j Job) error {
 	return q.update(ctx, false, checkedAck{&wire.GroupAck{
 		GroupScope: q.scope(j.Shard), Offset: uint64(j.Offset), Attempts: uint32(j.Attempts),

@@ -50,8 +50,8 @@ func (t *Topic) UsesQuorum(p *Partition) bool {
 	return t.Durable && len(p.Replicas) > 1 && t.ConsistencyOf(p) == ConsistencyQuorum
 }
 
-// PlansPair reports whether a partition of t is meant to have exactly two replicas. One that has fewer replicas than the
-// topic's factor does not count, because the cluster adds the rest.
+// PlansPair reports whether a partition of t is meant to have exactly two replicas. One that has fewer replicas than
+// the topic's factor does not count, because the cluster adds the rest.
 func (t *Topic) PlansPair() bool {
 	if t.ReplicationFactor != 1 {
 		return t.ReplicationFactor == 2

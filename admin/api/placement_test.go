@@ -26,6 +26,7 @@ func newFixtureWithDownNode(t *testing.T, change ...func(*Options)) *fixture {
 func TestPendingConsistencyLevelIsReported(t *testing.T) {
 	r := newFixtureWithDownNode(t)
 	const path = "/v1/tenants/acme/namespaces/ns/streams/"
+	r.propose(metadata.UpdateStream{Stream: metadata.TopicRef{ID: ids.TopicID{3}}, Consistency: metadata.ConsistencyQuorum})
 	for stream, want := range map[string]any{"s0": nil, "s2": 1.0} { // s0 has a single replica
 		got := r.expect(200, "PATCH", path+stream, r.adminToken(acme), `{"consistency":"Quorum"}`)
 		if got.body["shards_at_former_level"] != want {

@@ -3,6 +3,7 @@ package health
 import (
 	"fmt"
 
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -17,7 +18,7 @@ func quorumPairs(image *metadata.Image) (notices []string) {
 	}
 	for c := range image.Caches() {
 		if c.IsQuorumPair() {
-			caches.add(c.Tenant, c.FullName())
+			caches.add(c.Tenant, ids.StreamName(c.Namespace, c.Name))
 		}
 	}
 	if topics.count > 0 {

@@ -13,7 +13,8 @@ func TestQuorumPairGetsANotice(t *testing.T) {
 	if len(got) != 1 || !strings.Contains(got[0], "felixctl topic set orders with --replicas 3") {
 		t.Errorf("two replicas: got %q", got)
 	}
-	if got := quorumPairs(imageWithOrders(t, metadata.Partition{Leader: 1, Replicas: []ids.BrokerID{1, 2, 3}})); got != nil {
+	got = quorumPairs(imageWithOrders(t, metadata.Partition{Leader: 1, Replicas: []ids.BrokerID{1, 2, 3}}))
+	if got != nil {
 		t.Errorf("three replicas: got %q", got)
 	}
 }

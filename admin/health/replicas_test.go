@@ -44,7 +44,8 @@ func TestOnlyReplicatedShardsKeepANodeBehind(t *testing.T) {
 		{alone, "disk is full", broker.FaultOffline, ""},
 	} {
 		state := replicaState{3, tc.nodeProblem, map[ids.ShardID]broker.Fault{{Topic: ids.TopicID{1}}: tc.fault}}
-		if got := state.describe(imageWithOrders(t, tc.p)); (got == "") != (tc.want == "") || !strings.Contains(got, tc.want) {
+		got := state.describe(imageWithOrders(t, tc.p))
+		if (got == "") != (tc.want == "") || !strings.Contains(got, tc.want) {
 			t.Errorf("%+v: got %q", tc, got)
 		}
 	}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // GroupTypeShare is the type of a share group (KIP-932). Its positions are those of the queues with its name.
@@ -83,7 +82,8 @@ func (c *Client) shareOffsets(ctx context.Context, group string) ([]GroupOffset,
 }
 
 // DetachDeletedQueue removes topic from a share group after the group's queue on it was deleted, and deletes the group
-// if it has no other queue. It does nothing if the group is of another type, has members, or has a queue on topic again.
+// if it has no other queue. It does nothing if the group is of another type, has members, or has a queue on topic
+// again.
 func (c *Client) DetachDeletedQueue(ctx context.Context, group, topic string) error {
 	found := map[string]Group{}
 	err := c.addShareGroups(ctx, found, []string{group})
@@ -108,12 +108,8 @@ func (c *Client) DetachDeletedQueue(ctx context.Context, group, topic string) er
 	case len(queues) == 0:
 		_, err = c.Admin.DeleteGroup(ctx, group)
 	default:
-		req := kmsg.NewPtrDeleteShareGroupOffsetsRequest()
-		req.GroupID, req.Topics = group, []kmsg.DeleteShareGroupOffsetsRequestTopic{{Topic: topic}}
-		var resp *kmsg.DeleteShareGroupOffsetsResponse
-		if resp, err = req.RequestWith(ctx, c.Client); err == nil {
-			err = kerr.ErrorForCode(resp.ErrorCode)
-		}
+		// The result for the topic is an error if the group has never used it, which is fine.
+		_, err = c.Admin.DeleteShareGroupOffsets(ctx, group, topic)
 	}
 	if err != nil {
 		return Wrap("update share group "+group, err, "")

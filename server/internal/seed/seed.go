@@ -46,8 +46,8 @@ func (s *Seeder) Propose(ctx context.Context, cmd metadata.Command) (res metadat
 // sync is Controller.Sync with the retries of Propose.
 func (s *Seeder) sync(ctx context.Context) error { return s.awaitLeader(ctx, s.Controller.Sync) }
 
-// awaitLeader repeats call while the controllers have no leader. On a busy machine, an election can take longer than the
-// timeout of one call, and a starting node must not exit because of that.
+// awaitLeader repeats call while the controllers have no leader. On a busy machine, an election can take longer than
+// the timeout of one call, and a starting node must not exit because of that.
 func (s *Seeder) awaitLeader(ctx context.Context, call func(context.Context) error) error {
 	err := call(ctx)
 	for s.Config.Cluster.Enabled() &&

@@ -237,7 +237,8 @@ topic must have errors.deadletterqueue.group.enable=true, which this command set
 const upgradeHint = "upgrade all nodes, then run felixctl features finalize metadata_v2"
 
 // knowsOrder reports whether s comes from a node that supports order per key. Felix 0.1.0 ignores unknown fields, and
-// this is the only one that has been added to its requests. Later releases reject them, so new fields need no such check.
+// this is the only one that has been added to its requests. Later releases reject them, so new fields need no
+// such check.
 func knowsOrder(s apitypes.QueueSettings) bool { return s.Effective.Order != "" }
 
 // warnAboutQueue warns if a queue does not exist, or if its order was turned on while it had delivered jobs.

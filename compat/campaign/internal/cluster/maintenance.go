@@ -229,6 +229,10 @@ func (r *maintenanceScenario) addPartitions(ctx context.Context) error {
 
 // lowerReplicas leaves one topic with two replicas and the other with one, as kafka-reassign-partitions.sh would.
 func (r *maintenanceScenario) lowerReplicas(ctx context.Context) error {
+	// Quorum with two replicas is rejected.
+	if err := r.run(ctx, "topic set %s --consistency leader", r.apps.events.name); err != nil {
+		return err
+	}
 	cl, err := r.dialKafka()
 	if err != nil {
 		return err
