@@ -92,7 +92,7 @@ func New(opts Options) (*Broker, error) {
 	b.initReplication()
 	b.faults = Faults{registry: b.registry, manager: b.manager, pending: make(trigger, 1)}
 	b.health = Health{manager: b.manager, reserve: opts.Shared.Reserve, cluster: opts.Cluster, logger: logger}
-	b.status = Status{manager: b.manager, registry: b.registry, logger: logger}
+	b.status = Status{manager: b.manager, registry: b.registry, storage: (*storage)(b), logger: logger}
 	b.status.summary.Store(&ReplicationSummary{})
 	b.scrubber = scrubber{registry: b.registry, bytesPerSecond: opts.ScrubBytesPerSecond, now: opts.Now, logger: logger}
 	b.retention = newRetentionWatcher(b)

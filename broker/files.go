@@ -26,6 +26,7 @@ type Files struct {
 	orphans prometheus.Gauge
 	logger  *zap.Logger
 
+	unknown         sync.Map // set of ids.TopicID: see UnknownTopics
 	pendingRemovals sync.Map // set of ids.TopicID: deleted topics whose files could not be removed
 }
 
@@ -101,7 +102,19 @@ func (f *Files) handleOrphan(img *metadata.Image, id ids.TopicID) {
 		return
 	}
 	f.orphans.Inc()
+	f.unknown.Store(id, nil)
 	f.logger.Warn("keeping files of unknown topic", zap.Stringer("topic_id", id))
+}
+
+// UnknownTopics returns the topics whose files were found at startup, although the metadata has never heard of them.
+func (f *Files) UnknownTopics() (topics []ids.TopicID) {
+	for key := range f.unknown.Range {
+		if id, ok := key.(ids.TopicID); ok {
+			topics = append(topics, id)
+		}
+	}
+	slices.SortFunc(topics, ids.TopicID.Compare)
+	return topics
 }
 
 // listShards returns the logs on disk that belong to the topics in img, and handles the other directories. It lists up

@@ -122,20 +122,27 @@ type proposer struct {
 // propose submits the manager's pending proposals and reports whether there were any. Those that arise in the meantime
 // form the next batch. The manager repeats a proposal that had no effect.
 func (p *proposer) propose(ctx context.Context) bool {
-	changes, lost := p.manager.Proposals()
-	if len(changes) > 0 {
-		p.submit(ctx, metadata.AlterPartitions{Broker: p.self, Changes: changes})
+	pending := p.manager.Proposals()
+	if len(pending.Changes) > 0 {
+		p.submit(ctx, metadata.AlterPartitions{Broker: p.self, Changes: pending.Changes})
 	}
-	if len(lost) > 0 {
-		results := p.submit(ctx, metadata.ReportLostReplicas{Broker: p.self, Shards: lost})
-		for i, id := range lost {
-			if i < len(results) && results[i].Err == nil {
+	if len(pending.Lost) > 0 {
+		for i, item := range p.submit(ctx, metadata.ReportLostReplicas{Broker: p.self, Shards: pending.Lost}) {
+			if item.Err == nil {
 				p.metrics.rebuilds.Inc()
-				p.manager.Discard(id)
+				p.manager.Discard(pending.Lost[i])
 			}
 		}
 	}
-	return len(changes)+len(lost) > 0
+	if len(pending.Missing) > 0 {
+		for i, item := range p.submit(ctx, metadata.ReportMissingLogs{Broker: p.self, Logs: pending.Missing}) {
+			if item.Err == nil {
+				p.metrics.rebuilds.Inc()
+				p.manager.ConfirmMissing(pending.Missing[i].Shard)
+			}
+		}
+	}
+	return pending.Len() > 0
 }
 
 // submit proposes cmd and applies the resulting image. It returns nil if the outcome is unknown.

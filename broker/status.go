@@ -11,6 +11,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 )
 
@@ -18,6 +20,7 @@ import (
 type Status struct {
 	manager  *replica.Manager
 	registry *registry
+	storage  *storage
 	logger   *zap.Logger
 	summary  atomic.Pointer[ReplicationSummary]
 }
@@ -72,6 +75,37 @@ func (st *Status) Replicas() []ReplicaStatus {
 		replicas[s.id] = r
 	}
 	return slices.SortedFunc(maps.Values(replicas), func(a, b ReplicaStatus) int { return a.Shard.Compare(b.Shard) })
+}
+
+// OfflineBounds returns the bounds of this node's open record logs whose shards are offline in img.
+func (st *Status) OfflineBounds(img *metadata.Image) map[ids.ShardID]log.Bounds {
+	bounds := map[ids.ShardID]log.Bounds{}
+	for _, s := range st.registry.all() {
+		t := img.TopicByID(s.id.Topic)
+		if s.id.Kind != ids.RecordLog || !s.Durable() || t == nil || int(s.id.Partition) >= len(t.Partitions) {
+			continue
+		}
+		if img.Offline(t, &t.Partitions[s.id.Partition]) != metadata.Online {
+			bounds[s.id] = s.log.Bounds()
+		}
+	}
+	return bounds
+}
+
+// Diagnosis describes a log that has a fault.
+type Diagnosis struct {
+	Missing      bool       // it has lost all its files
+	Unrepairable bool       // the other replicas have been unable to repair or replace it
+	SyncedEnd    ids.Offset // how far it went according to the journal
+}
+
+// Diagnose examines a log that has a fault. It may read the log's directory.
+func (st *Status) Diagnose(f ShardFault) Diagnosis {
+	opts := st.storage.LogOptions(f.Shard)
+	return Diagnosis{
+		Missing: f.Fault == FaultOffline && log.IsMissing(opts), Unrepairable: st.manager.Unrepairable(f.Shard),
+		SyncedEnd: opts.Shared.Journal.Get(f.Shard).Mark,
+	}
 }
 
 // Starting returns the replicas that have not been in sync since this node started, each with its reason.

@@ -85,6 +85,7 @@ type Controller struct {
 	accounts map[budget.Owner]*budget.Budget // keeps those of memory alive; owned like state
 
 	authorizer atomic.Pointer[Authorizer]
+	differs    atomic.Bool // see MetadataDiffers
 
 	stops []func() // each stops a handler
 

@@ -207,19 +207,32 @@ func (e *partitionEditor) stranded(t *metadata.Topic, p *metadata.Partition) boo
 	return !e.live(p.Leader) && !e.promote(t, new(*p), survivors)
 }
 
+// Copies returns the brokers among whose logs AbandonShard chooses, if they are live.
+func Copies(m *metadata.Image, p *metadata.Partition) []ids.BrokerID {
+	if m.MetadataVersion() < metadata.MetadataV2 {
+		return p.Replicas
+	}
+	// A learner may have the furthest log, above all if it was copying the only replica.
+	return slices.Concat(p.Replicas, without(p.Target(), p.Replicas...))
+}
+
 func abandonShard(b *metadata.Builder, c metadata.AbandonShard) error {
 	e := newPartitionEditor(b)
 	defer e.flush()
 	return e.edit(c.Topic, c.Partition, func(t *metadata.Topic, p *metadata.Partition) error {
-		survivors, holders := filter(p.Replicas, e.live), slices.Concat(p.Abandoned(), p.Replicas)
+		copies := Copies(b.Current(), p)
+		survivors, holders := filter(copies, e.live), slices.Concat(p.Abandoned(), copies)
 		switch {
 		case !e.stranded(t, p):
 			return metadata.Conflictf(metadata.ConflictNotStranded,
 				"the shard has a live leader, or a replica that can take over without losing records")
 		case len(survivors) > 0:
+			learners := without(survivors, p.Replicas...)
 			p.Replicas = survivors
 			p.SetTarget(nil)
-			p.SetLagging(intersect(p.Lagging(), survivors))
+			p.SetLagging(slices.Concat(intersect(p.Lagging(), without(survivors, learners...)), learners))
+			p.SetRecovering(slices.Concat(p.Recovering(), learners))
+			markReplaced(p, learners...) // no commit has waited for them
 			if restartFrom(p, e.best(p, survivors)); t.UsesQuorum(p) {
 				p.SetWithdrawn(nil) // the fence waits for all survivors and selects the furthest log
 			}
@@ -227,7 +240,7 @@ func abandonShard(b *metadata.Builder, c metadata.AbandonShard) error {
 			return errcode.New(errcode.EligibleLeadersNotAvailable, "no broker is available")
 		}
 		p.SetAbandoned(without(holders, p.Replicas...))
-		expireDirectories(t, p)
+		e.expireDirectories(t, p)
 		return nil
 	})
 }

@@ -48,12 +48,19 @@ func (c *Controller) compareHash(ctx context.Context, m *metadata.Image) bool {
 	if err != nil || len(want) == 0 {
 		return false
 	}
-	if !bytes.Equal(hashImage(m), want) {
+	differs := !bytes.Equal(hashImage(m), want)
+	c.differs.Store(differs)
+	if differs {
 		c.metrics.hashMismatches.Inc()
-		// This node may be the one that is right: controllers with old directories can elect a leader among themselves.
-		c.logger.Error("this node's metadata differs from the leader's, and either may be the newer copy: "+
-			"keep the data directories of all controllers, and see \"Metadata differs\" in docs/guides/recovery.md",
-			zap.Uint64("version", m.Version()))
+		c.logger.Error(MetadataDiffersProblem, zap.Uint64("version", m.Version()))
 	}
 	return true
 }
+
+// MetadataDiffersProblem describes the state that MetadataDiffers reports. This node may be the one that is right,
+// because controllers with old directories can elect a leader among themselves.
+const MetadataDiffersProblem = "this node's metadata differs from the leader's, and either may be the newer copy: " +
+	`keep the data directories of all controllers, and see "Metadata differs" in docs/guides/recovery.md`
+
+// MetadataDiffers reports whether this node's image differed from the leader's when they were last compared.
+func (c *Controller) MetadataDiffers() bool { return c.differs.Load() }

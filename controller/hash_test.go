@@ -16,7 +16,7 @@ func TestDivergedImageIsReported(t *testing.T) {
 	b := metadata.NewBuilder(c.Image())
 	b.SetNextProducerID(7)
 	for want, m := range []*metadata.Image{c.Image(), b.Build(c.Image().Version())} {
-		if !c.compareHash(t.Context(), m) || logs.Len() != want {
+		if !c.compareHash(t.Context(), m) || logs.Len() != want || c.MetadataDiffers() != (want > 0) {
 			t.Errorf("%d mismatches, want %d", logs.Len(), want)
 		}
 	}

@@ -74,6 +74,7 @@ func applyRegisterNode(b *metadata.Builder, c metadata.RegisterNode) metadata.Re
 			e.changeDirectory(t, p, old, c)
 		} else if p.HasCopy(n.Broker) {
 			e.restartReplica(t, p, n.Broker, loss)
+			e.expireDirectories(t, p)
 		}
 		e.replaceDownLeader(t, p)
 	})
@@ -176,6 +177,7 @@ func reportLostReplicas(b *metadata.Builder, c metadata.ReportLostReplicas) []me
 			if t.AwaitsDirectory(p) {
 				return errOnlyCopy
 			}
+			e.expireDirectories(t, p)
 			return nil
 		})
 	}

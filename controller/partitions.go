@@ -139,6 +139,7 @@ func alterPartitions(b *metadata.Builder, c metadata.AlterPartitions) []metadata
 				return e.relocate(p, change.Leader)
 			}
 			applyChange(t, p, change)
+			e.expireDirectories(t, p)
 			if change.Leader != c.Broker && t.AwaitsDirectory(p) {
 				return errOnlyCopy // the successor could not start its term
 			}
@@ -211,7 +212,6 @@ func applyChange(t *metadata.Topic, p *metadata.Partition, c *metadata.Partition
 	if c.LeaderComplete {
 		p.SetLeaderComplete(true)
 	}
-	expireDirectories(t, p)
 }
 
 // finishTarget ends a change of the replica set once the set has the target's members.

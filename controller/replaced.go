@@ -3,6 +3,7 @@ package controller
 import (
 	"slices"
 
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
@@ -49,7 +50,29 @@ func (e *partitionEditor) changeDirectory(
 		startTerm(p, e.best(p, remaining))
 		p.SetLeaderComplete(true)
 	}
-	expireDirectories(t, p)
+	e.expireDirectories(t, p)
+}
+
+// reportMissingLogs treats the loss of a log's files like the loss of the whole directory. If the shard goes offline, it
+// awaits the next start of the same directory, which may have its files again. Otherwise the broker reports once more.
+func reportMissingLogs(b *metadata.Builder, c metadata.ReportMissingLogs) ([]metadata.ItemResult, error) {
+	if err := b.Current().MetadataVersion().Require(metadata.MetadataV2, "reporting missing logs"); err != nil {
+		return nil, err
+	}
+	e := newPartitionEditor(b)
+	items := make([]metadata.ItemResult, len(c.Logs))
+	for i, l := range c.Logs {
+		items[i].Err = e.edit(l.Shard.Topic, l.Shard.Partition, func(t *metadata.Topic, p *metadata.Partition) error {
+			if p.Epoch != l.Epoch || !t.Durable || !slices.Contains(p.Replicas, c.Broker) {
+				return errcode.Newf(errcode.FencedEpoch, "the assignment has changed since epoch %d", l.Epoch)
+			}
+			// A leader that cannot open a log has not finished its fence, so a follower can replace it despite its lease.
+			e.changeDirectory(t, p, e.node(c.Broker), metadata.RegisterNode{})
+			return nil
+		})
+	}
+	e.flush()
+	return items, nil
 }
 
 // isAwaited reports whether broker b registers with a directory that p awaits.
@@ -80,14 +103,25 @@ func keepReplaced(p *metadata.Partition, brokers []ids.BrokerID) {
 	p.SetReplaced(kept)
 }
 
-// expireDirectories forgets the previous directories of a shard that can serve. The new directories may acknowledge
-// records from now on, which the previous ones lack.
-func expireDirectories(t *metadata.Topic, p *metadata.Partition) {
-	if len(p.Replaced()) > 0 && !t.AwaitsDirectory(p) {
-		p.SetReplaced(convert(p.Replaced(), func(r metadata.Replacement) metadata.Replacement {
-			return metadata.Replacement{Broker: r.Broker}
-		}))
+// expireDirectories forgets the previous directories of a shard that can serve. Commits may rely on the new directories
+// from now on, and the previous ones lack those records.
+func (e *partitionEditor) expireDirectories(t *metadata.Topic, p *metadata.Partition) {
+	if len(p.Replaced()) == 0 || t.AwaitsDirectory(p) {
+		return
 	}
+	// A Quorum shard that seems able to serve may be about to learn of a second loss. So it keeps the directories until
+	// its leader is known to be complete. The brokers of 0.1.0 would not wait for that before they commit.
+	leadersWait := e.b.Current().MetadataVersion() >= metadata.MetadataV2
+	undecided := leadersWait && t.UsesQuorum(p) && !p.LeaderComplete()
+	fenceNeedsAll := len(without(p.Replicas, p.Recovering()...)) <= len(p.Replicas)/2
+	p.SetReplaced(convert(p.Replaced(), func(r metadata.Replacement) metadata.Replacement {
+		// A replica with a missing log responds to no fence while its files may return.
+		blocksFence := fenceNeedsAll && r.Directory == e.node(r.Broker).Directory
+		if undecided && !blocksFence {
+			return r
+		}
+		return metadata.Replacement{Broker: r.Broker}
+	}))
 }
 
 // mustKeepLeader reports whether a failover of a Quorum shard would only discard the knowledge of which log is

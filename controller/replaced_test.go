@@ -21,7 +21,7 @@ func (f testFleet) startOn(b ids.BrokerID, directory string, incarnation uint64)
 func (f testFleet) expectAwaited(want ...ids.BrokerID) {
 	f.t.Helper()
 	p := &f.topic().Partitions[0]
-	if got := p.AwaitedBrokers(); !slices.Equal(got, want) || f.topic().AwaitsDirectory(p) != (len(want) > 0) {
+	if got := p.AwaitedBrokers(); len(want) > 0 && !slices.Equal(got, want) || f.topic().AwaitsDirectory(p) != (len(want) > 0) {
 		f.t.Errorf("the shard awaits %v, want %v: %+v", got, want, p.Transient)
 	}
 }
@@ -39,15 +39,40 @@ func TestOnlyCopyWaitsForItsDirectory(t *testing.T) {
 	f.expect("leader 1 of [1], epoch 3 since 3")
 }
 
-func TestShardWithoutACompleteReplicaAwaitsEachLaterDirectory(t *testing.T) {
+func TestShardWithoutACompleteLeaderAwaitsEveryDirectory(t *testing.T) {
 	f := newTestFleet(t, 3, "quorum", brokerSet{1, 2, 3})
 	for _, b := range (brokerSet{1, 3, 2}) { // broker 2 takes over, but does not finish its fence
 		f.startOn(b, "new", 0)
 	}
-	f.expectAwaited(3, 2)
+	f.expectAwaited(1, 3, 2)
 	f.startOn(2, "n2", 1)
-	f.expectAwaited(3)
+	f.expectAwaited(1, 3)
 	f.startOn(3, "n3", 1)
+	f.expectAwaited()
+}
+
+func TestVersion1AwaitsOnlyTheDirectoriesThatLeaveAnOfflineShard(t *testing.T) {
+	f := newTestFleet(t, 3, "quorum", brokerSet{1, 2, 3})
+	b := metadata.NewBuilder(f.image)
+	b.SetMetadataVersion(metadata.MetadataV1)
+	f.image = b.Build(f.image.Version())
+	for _, b := range (brokerSet{1, 3, 2}) {
+		f.startOn(b, "new", 0)
+	}
+	f.expectAwaited(3, 2)
+	if _, res := Execute(f.image, metadata.ReportMissingLogs{Broker: 1}); !metadata.IsNotFinalized(res.Err) {
+		t.Errorf("a report of missing logs returned %v", res.Err)
+	}
+}
+
+func TestMissingLogOfTheOnlyCompleteReplicaAwaitsItsNextStart(t *testing.T) {
+	f := newTestFleet(t, 2, "leader", brokerSet{1, 2})
+	f.alter(errcode.OK, metadata.PartitionChange{Withdrawn: brokerSet{2}})
+	report := metadata.ReportMissingLogs{Broker: 1, Logs: []metadata.MissingLog{{Shard: f.topic().Shard(0)}}}
+	f.run(errcode.OK, report)
+	f.expectAwaited(1)
+	f.startOn(1, "n1", 1)
+	f.run(errcode.FencedEpoch, report) // a delayed duplicate
 	f.expectAwaited()
 }
 

@@ -211,6 +211,8 @@ func (s *state) executeFleet(b *metadata.Builder, position uint64, cmd metadata.
 		res.Items = alterPartitions(b, c)
 	case metadata.ReportLostReplicas:
 		res.Items = reportLostReplicas(b, c)
+	case metadata.ReportMissingLogs:
+		res.Items, res.Err = reportMissingLogs(b, c)
 	case metadata.AbandonShard:
 		res.Err = abandonShard(b, c)
 	case metadata.ReportTierStore:

@@ -89,6 +89,7 @@ type forwardable struct {
 	RecordCommits           *metadata.RecordCommits
 	RemoveNode              *metadata.RemoveNode
 	ReportLostReplicas      *metadata.ReportLostReplicas
+	ReportMissingLogs       *metadata.ReportMissingLogs
 	ReportMirroredShard     *metadata.ReportMirroredShard
 	ReportTierStore         *metadata.ReportTierStore
 	RetireSigningKey        *metadata.RetireSigningKey

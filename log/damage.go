@@ -82,6 +82,15 @@ func HasSetAside(opts Options) bool {
 // RemoveSetAside deletes the result of SetAside, if it exists.
 func RemoveSetAside(opts Options) error { return opts.Shared.FS.RemoveAll(opts.Dir + discardedSuffix) }
 
+// IsMissing reports whether a log had synced records, but has no segment file, or only blank ones.
+func IsMissing(opts Options) bool {
+	r := newRecovery(detached(opts).recoveryInput())
+	if !r.entry.MarkKnown || r.entry.Mark == 0 || r.listFiles() != nil {
+		return false
+	}
+	return !slices.ContainsFunc(r.files, func(f segmentFile) bool { return !f.isBlank() })
+}
+
 // Extent describes how far a log that cannot be opened goes.
 type Extent struct {
 	// End and Epoch are those of the last valid batch, or 0 and NoEpoch if none is left.

@@ -70,6 +70,11 @@ type segmentFile struct {
 	headerErr error
 }
 
+// isBlank reports whether the file ends in a header that was never written.
+func (f *segmentFile) isBlank() bool {
+	return errors.Is(f.headerErr, errBlankHeader) && f.size <= segmentHeaderBytes
+}
+
 // recovery holds the working state of recoverLog.
 type recovery struct {
 	recoveryInput

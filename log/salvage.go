@@ -1,7 +1,6 @@
 package log
 
 import (
-	"errors"
 	"fmt"
 	"math"
 	"os"
@@ -75,11 +74,10 @@ func PlanSalvage(fsys vfs.FS, report *ShardReport, maxEpoch ids.LeaderEpoch) (*S
 	// A file that ends in its blank header has no records. Any offsets that it stood for become part of the gap before
 	// the next segment, or before knownEnd.
 	files := slices.DeleteFunc(r.files, func(f segmentFile) bool {
-		blank := errors.Is(f.headerErr, errBlankHeader) && f.size <= segmentHeaderBytes
-		if blank {
+		if f.isBlank() {
 			s.blank = append(s.blank, f.base)
 		}
-		return blank
+		return f.isBlank()
 	})
 	for i := range files {
 		s.fillTo(files[i].base)

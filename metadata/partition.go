@@ -121,5 +121,21 @@ type ReportLostReplicas struct {
 	Shards []ids.ShardID
 }
 
+// ReportMissingLogs lists Broker's replicas as replaced, because a log has lost all its files. Unlike in
+// ReportLostReplicas, the records are gone already, so an item succeeds even if it takes the shard offline. The shard
+// then awaits this broker's data directory. It requires metadata version 2.
+type ReportMissingLogs struct {
+	Broker ids.BrokerID
+	Logs   []MissingLog
+}
+
+// MissingLog is an item of ReportMissingLogs. It is rejected unless the shard is still in Epoch, so a delayed request
+// cannot affect a replica that has been rebuilt since.
+type MissingLog struct {
+	Shard ids.ShardID
+	Epoch ids.LeaderEpoch
+}
+
 func (AlterPartitions) command()    {}
+func (ReportMissingLogs) command()  {}
 func (ReportLostReplicas) command() {}

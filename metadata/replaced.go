@@ -14,8 +14,9 @@ const RestoredPeerAddr = "0.0.0.0:0"
 // committed. See "Replicas that may have lost records" in docs/design/failover.md.
 type Replacement struct {
 	Broker ids.BrokerID
-	// Directory and Incarnation identify the previous data directory and its last run. They are set only while the
-	// shard has been offline since that directory left, so that the directory has missed nothing.
+	// Directory and Incarnation identify the previous data directory and its last run. They are set only while no
+	// commit has relied on the replica since that directory left, so that the directory has all that it acknowledged.
+	// If the replica has lost its files, they identify the current directory, to which the files may return.
 	Directory   string
 	Incarnation uint64
 }
@@ -23,6 +24,12 @@ type Replacement struct {
 // IsReplaced reports whether Transient.Replaced lists broker b.
 func (p *Partition) IsReplaced(b ids.BrokerID) bool {
 	return slices.ContainsFunc(p.Replaced(), func(r Replacement) bool { return r.Broker == b })
+}
+
+// RemembersDirectory reports whether broker b's replica would count as intact again if its previous directory returned.
+// Until that ends, no commit may rely on the replica.
+func (p *Partition) RemembersDirectory(b ids.BrokerID) bool {
+	return slices.ContainsFunc(p.Replaced(), func(r Replacement) bool { return r.Broker == b && r.Directory != "" })
 }
 
 // AwaitsDirectory reports whether partition p of t is offline because replaced replicas may have held the only copies
@@ -45,7 +52,8 @@ func (t *Topic) AwaitsDirectory(p *Partition) bool {
 // them. A pair lists its follower as replaced until it has caught up, so that it survives the loss of either disk.
 func minCopies(replicas int) int { return max(2, (replicas+1)/2) }
 
-// AwaitedBrokers returns the brokers whose previous data directories together bring p back, if it awaits a directory.
+// AwaitedBrokers returns the brokers whose previous data directories bring p back, if it awaits a directory. Fewer than
+// all of them may suffice.
 func (p *Partition) AwaitedBrokers() (brokers []ids.BrokerID) {
 	for _, r := range p.Replaced() {
 		switch {

@@ -32,6 +32,9 @@ type diskState struct {
 	damaged      bool  // a log cannot be repaired in place, so the replica must be rebuilt
 	rebuildRetry ticks // counts down from the last request for a rebuild
 	setAside     bool  // the files from before the rebuild still exist; see log.SetAside
+	missing      missingState
+	// refusals counts the requests for a rebuild. The replica is discarded as soon as one succeeds.
+	refusals int
 	// unopened describes how far the logs went that a damaged replica cannot open. It is nil if that is unknown.
 	unopened *[LogsPerShard]LogState
 }
@@ -68,6 +71,8 @@ func (s *shard) nextJob() func(*shard) {
 		return (*shard).repairSegments
 	case d.backoff > 0:
 		return nil
+	case d.files == unloaded && s.mayForgetMissing():
+		return (*shard).forgetMissing
 	case d.files == dropping && d.write == nil:
 		return (*shard).deleteFiles
 	case d.files == unloaded && (len(s.links) > 0 || s.tier.Load() != nil): // other shards are opened on demand
@@ -116,7 +121,7 @@ func (s *shard) loadFiles() {
 	case err != nil:
 		s.disk.backoff = backoffTicks // Storage logs the error
 	default:
-		s.disk.files, s.disk.setAside = loaded, setAside
+		s.disk.files, s.disk.setAside, s.disk.missing = loaded, setAside, notMissing
 	}
 }
 
@@ -210,7 +215,7 @@ func (s *shard) tickDisk() (active bool) {
 func (s *shard) health() Health {
 	h := Health(s.m.health.Load())
 	for _, r := range s.logs {
-		if s.disk.damaged || r.closeErr != nil {
+		if s.disk.damaged || s.disk.missing != notMissing || r.closeErr != nil {
 			return Unavailable
 		}
 		appendsFailing := r.log != nil && s.phase != following && r.log.WritesFailing()

@@ -139,7 +139,7 @@ func TestLeaderDoesNotResumeWhileItsHandoverMaySucceed(t *testing.T) {
 	p := m.leader()
 	p.proposing = true // the test delivers the proposals
 	p.manager.SetHealth(Draining)
-	changes, _ := p.manager.Proposals()
+	changes := p.manager.Proposals().Changes
 	p.manager.SetHealth(Healthy)
 	s.runFor(2 * time.Duration(handoverTicks) * TickInterval)
 	s.execute(metadata.AlterPartitions{Broker: p.broker, Changes: changes})

@@ -18,9 +18,11 @@ type link struct {
 	removed bool // no longer in shard.links
 
 	// From the latest metadata.
-	member   bool     // in the replica set, and not a learner
-	replaced bool     // may lack even synced records; see metadata.Replacement
-	recorded standing // as stored by the controller; link.standing returns what the leader wants it to be
+	member   bool // in the replica set, and not a learner
+	replaced bool // may lack even synced records; see metadata.Replacement
+	// provisional is set while the replica's previous directory may still take the place of its current one.
+	provisional bool
+	recorded    standing // as stored by the controller; link.standing returns what the leader wants it to be
 
 	// pinned is set while an unresolved proposal may make the follower promotable.
 	pinned bool
@@ -159,7 +161,7 @@ func (s *shard) setLinks(brokers []ids.BrokerID) {
 		if replaced && !l.replaced && l.recorded.lagging {
 			l.lag = outOfSync // however briefly the node was away
 		}
-		l.replaced = replaced
+		l.replaced, l.provisional = replaced, s.assignment.RemembersDirectory(l.broker)
 	}
 }
 

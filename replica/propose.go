@@ -16,14 +16,24 @@ type proposalState struct {
 	reported offsets // the ends of the records that the first of the changes covers as a report
 }
 
-// Proposals returns the items for an AlterPartitions and a ReportLostReplicas command. Call it until both are empty.
-// The Manager learns the outcome of changes from the image and retries by itself.
-func (m *Manager) Proposals() (changes []metadata.PartitionChange, lost []ids.ShardID) {
+// Proposals holds the items of three commands.
+type Proposals struct {
+	Changes []metadata.PartitionChange // for AlterPartitions
+	Lost    []ids.ShardID              // for ReportLostReplicas; see Manager.Discard
+	Missing []metadata.MissingLog      // for ReportMissingLogs; see Manager.ConfirmMissing
+}
+
+// Len returns the number of items.
+func (p *Proposals) Len() int { return len(p.Changes) + len(p.Lost) + len(p.Missing) }
+
+// Proposals returns the pending proposals. Call it until there are none. The Manager learns the outcome of changes from
+// the image and retries by itself.
+func (m *Manager) Proposals() (p Proposals) {
 	limit := maxProposals
 	if !m.anyPeerUp() {
 		limit = packetProposals // the cause may be that this node's large packets are lost
 	}
-	for len(changes)+len(lost) < limit {
+	for p.Len() < limit {
 		s := m.proposing.pop()
 		if s == nil {
 			break
@@ -31,14 +41,18 @@ func (m *Manager) Proposals() (changes []metadata.PartitionChange, lost []ids.Sh
 		s.mu.Lock()
 		s.proposing.queued = false
 		if s.wantsToPropose() {
-			changes = append(changes, s.propose())
+			p.Changes = append(p.Changes, s.propose())
 		}
-		if s.wantsToRequestRebuild() {
-			lost, s.disk.rebuildRetry = append(lost, s.id), backoffTicks
+		if s.wantsToReportMissing() {
+			p.Missing = append(p.Missing, metadata.MissingLog{Shard: s.id, Epoch: s.epoch})
+			s.disk.rebuildRetry = backoffTicks
+		} else if s.wantsToRequestRebuild() {
+			p.Lost, s.disk.rebuildRetry = append(p.Lost, s.id), backoffTicks
+			s.disk.refusals++
 		}
 		s.unlock()
 	}
-	return changes, lost
+	return p
 }
 
 // resolveProposals is called when the assignment's version changes.

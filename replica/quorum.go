@@ -81,13 +81,25 @@ func (l *link) required() bool {
 
 func (r *Replica) matchOf(l *link) ids.Offset { return l.logs[r.kind].match }
 
+// countedMatchOf is matchOf for a commit. If a previous directory returns, it counts as having all that its replica has
+// acknowledged. So the new directory counts only once the controller has forgotten the previous one.
+func (r *Replica) countedMatchOf(l *link) ids.Offset {
+	if l.provisional {
+		return 0
+	}
+	return r.matchOf(l)
+}
+
 // maybeCommit advances the leader's high watermark and purge floor.
 func (r *Replica) maybeCommit() {
 	s := r.shard
 	if r.stopped {
 		return // a sync has failed, so the leader's own copy cannot be counted
 	}
-	mark := s.agreed(r.ownCountedEnd(), r.matchOf)
+	if s.assignment.RemembersDirectory(s.self()) {
+		return // as in countedMatchOf; the leader's report that it is complete ends this
+	}
+	mark := s.agreed(r.ownCountedEnd(), r.countedMatchOf)
 	if s.rule == commitReported {
 		// Even if all followers have the records, this rule waits for the controller to store a report about them.
 		mark = min(mark, s.lead.reported[r.kind])

@@ -75,7 +75,7 @@ func TestInMemoryShardStopsServingBeforeItMoves(t *testing.T) {
 			{ID: id.Topic, Tenant: "t", Namespace: "n", Name: "s", Assignment: [][]ids.BrokerID{{1}}},
 		}})
 		move(1, 2, metadata.MoveOperator)
-		changes, _ := m.Proposals()
+		changes := m.Proposals().Changes
 		for range 2 * handoverTicks {
 			if m.Tick(); m.shard(id).phase >= serving {
 				t.Fatal("the leader serves while its proposal may succeed")

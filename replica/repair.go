@@ -33,6 +33,7 @@ type repairState struct {
 	repaired ids.Offset         // base offset of the last attempt that succeeded
 	failures int                // attempts that failed, although another replica responded
 	gaveUp   bool               // the repair has asked for a rebuild
+	hopeless bool               // all replicas have responded, and none has a usable copy
 	warning  string             // the last message logged
 
 	wait     ticks // counts down to the next attempt or the timeout of a request
@@ -63,7 +64,8 @@ type repairExchange struct {
 // reason. It has the effect of MarkDamaged if the log cannot be repaired in place. It may be called repeatedly.
 func (m *Manager) RepairDamage(id ids.ShardID) {
 	m.update(id, func(s *shard) {
-		if r := s.logs[id.Kind]; !s.rule.replicated() || !slices.Contains(s.assignment.Replicas, s.self()) {
+		// The learners of a single replica are sources too.
+		if r := s.logs[id.Kind]; len(s.links) == 0 || !slices.Contains(s.assignment.Replicas, s.self()) {
 			s.markDamaged()
 		} else if r.repair == nil && s.disk.files != dropping {
 			r.repair = &repairState{last: ids.NoOffset, repaired: ids.NoOffset, gaveUp: s.disk.damaged}
@@ -232,6 +234,10 @@ func (r *Replica) repairSource() (_ *link, ok bool) {
 
 // beginRepair starts an attempt, or ends the repair if no damage remains.
 func (r *Replica) beginRepair() error {
+	if r.checkMissing() {
+		r.repair = nil
+		return nil
+	}
 	s, st, open := r.shard, r.repair, r.log
 	err := s.unlocked(func() (err error) {
 		st.work, err = log.NextRepair(s.m.opts.Storage.LogOptions(r.id()), open, st.last)
@@ -249,7 +255,7 @@ func (r *Replica) beginRepair() error {
 		s.disk.backoff = 0 // the log has opened
 	}
 	if st.gaveUp && s.disk.files != dropping {
-		s.disk.damaged = false
+		s.disk.damaged, s.disk.refusals = false, 0
 		s.scheduleState()
 	}
 	return nil
@@ -333,6 +339,7 @@ func (r *Replica) failRepair(err error) {
 	rebuild := errors.Is(err, log.ErrNotRepairable) || rebuildHelps
 	// After a mismatch, another replica does have the records. It can replace the log once it has repaired its own.
 	mayResolve := errors.Is(err, log.ErrMismatch) && st.failures < mismatchAttempts
+	st.hopeless = exhausted && !rebuild && !st.round.silent && !mayResolve
 	switch {
 	case rebuild:
 		st.warn(s.logger().Warn, "cannot repair a damaged log in place; asking to rebuild the replica", fields)
@@ -341,9 +348,8 @@ func (r *Replica) failRepair(err error) {
 		}
 		st.gaveUp = true
 		s.markDamaged()
-	case exhausted && !st.round.silent && !mayResolve:
-		st.warn(s.logger().Error, "no replica has a usable copy of damaged records; to accept their loss, "+
-			"stop this node and run felix log repair --last-copy", fields)
+	case st.hopeless:
+		st.warn(s.logger().Error, "no replica has a usable copy of damaged records; see felixctl cluster status", fields)
 		work.SetLost()
 	case vfs.IsDiskFull(err):
 		st.warn(s.logger().Warn, "cannot repair a damaged log yet; free disk space for one segment", fields)
@@ -355,6 +361,22 @@ func (r *Replica) failRepair(err error) {
 		st.wait += ticks(work.Size() >> 22)
 		_ = s.unlocked(func() error { work.Abort(); return nil })
 	}
+}
+
+// maxRefusals is how often the controller may reject a rebuild before the damage counts as unrepairable.
+const maxRefusals = 30
+
+// Unrepairable reports whether the other replicas have been unable to repair or replace a damaged log.
+func (m *Manager) Unrepairable(id ids.ShardID) bool {
+	s := m.shard(id)
+	if s == nil {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	st := s.logs[id.Kind].repair
+	cannotRebuild := s.disk.damaged && (!s.rule.replicated() || s.disk.refusals > maxRefusals)
+	return st != nil && (st.hopeless || st.gaveUp && cannotRebuild)
 }
 
 // readExtent describes a log that cannot be opened, in the terms of Health Lost. It releases the lock meanwhile.

@@ -185,6 +185,9 @@ func TestOneIntactReplicaRestoresTwoLostLogs(t *testing.T) {
 			} else {
 				m.loseLog(b)
 			}
+			if s.runFor(10 * time.Second); m.awaitsDirectory() { // the controller cannot know that the third is complete
+				s.must(s.execute(metadata.AbandonShard{Topic: m.id.Topic}).Err)
+			}
 			s.runUntil("the copies", time.Minute, m.converged)
 			s.models = models
 			m.writeCommitted()

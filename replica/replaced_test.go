@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -372,6 +373,125 @@ func TestSimReplacedDisksLoseNoRecord(t *testing.T) {
 		}
 		putBackAwaited()
 		s.heal()
+		s.converge()
+	}
+}
+
+// loseFiles restarts broker b without its logs, but with its journal. putBack restarts it with those logs in place of any
+// newer ones.
+func (s *simulation) loseFiles(b ids.BrokerID) (putBack func()) {
+	n := s.node(b)
+	n.process.kill()
+	kept := fmt.Sprint("data/kept-", n.incarnation)
+	s.damaged = true
+	s.must(errors.Join(n.disk.MkdirAll("data/shards", 0o700), n.disk.Rename("data/shards", kept)))
+	n.start(keepDisk)
+	return func() {
+		n.process.kill()
+		s.must(errors.Join(n.disk.RemoveAll("data/shards"), n.disk.Rename(kept, "data/shards")))
+		n.start(keepDisk)
+	}
+}
+
+// The journal's mark lags, so a replica that reaches it may still lack acknowledged records.
+func TestReplicaWithoutFilesIsNoEvidence(t *testing.T) {
+	for _, returns := range []ids.BrokerID{1, 2} {
+		s, m := newRepairScenario(t)
+		s.isolateOnly(3)
+		m.writeCommitted()
+		s.isolate(1, 2)
+		models := s.models
+		s.models = nil // they require a majority of the copies
+		putBack := map[ids.BrokerID]func(){1: s.loseFiles(1), 2: s.replaceDisk(2)}
+		clear(s.network.cut)
+		m.requireOfflineFor(2, 1)
+		s.restart(1, keepDisk) // a start is not the return of the files
+		m.requireOfflineFor(2, 1)
+		putBack[returns]()
+		s.runUntil("the copies", time.Minute, m.converged)
+		s.models, s.damaged = models, false
+		m.writeCommitted()
+		s.converge()
+	}
+}
+
+func TestNewDirectoryCountsOnlyOnceThePreviousOneIsForgotten(t *testing.T) {
+	s, m, _ := newScenario(t, metadata.ConsistencyQuorum, true)
+	s.converge()
+	s.monitorPaused = true
+	s.isolateOnly(3)
+	s.network.cut[route{1, ids.NoBroker}] = true // the leader's reports are lost
+	s.replaceDisk(2)
+	s.runFor(time.Second)
+	end := m.write()
+	s.runFor(time.Second)
+	s.require(m.partition().RemembersDirectory(2) && m.end() < end, "a commit relies on the new directory")
+	delete(s.network.cut, route{1, ids.NoBroker})
+	s.runUntil("the commit", time.Minute, func() bool { return m.end() >= end })
+	s.require(!m.partition().RemembersDirectory(2), "the previous directory lacks a committed record")
+}
+
+func TestAbandonKeepsTheOtherLogOfAReplicaThatLostOne(t *testing.T) {
+	s, m := newRepairScenario(t)
+	queue := s.models[ids.QueueLog]
+	s.isolateOnly(3)
+	queue.writeCommitted()
+	s.runFor(20 * time.Second)
+	s.models = nil
+	s.isolate(1, 2)
+	m.loseLog(1)
+	s.replaceDisk(2)
+	clear(s.network.cut)
+	m.requireOfflineFor(2, 1)
+	s.must(s.execute(metadata.AbandonShard{Topic: m.id.Topic}).Err)
+	s.runUntil("the copies", time.Minute, func() bool { return len(m.partition().Recovering()) == 0 })
+	s.require(m.leader().replica(queue.id).highWatermark == queue.end(), "the intact log was discarded")
+}
+
+// Nodes lose their files or their disks, and restart without them. The operator puts back only what a shard names.
+func TestSimLostFilesLoseNoRecord(t *testing.T) {
+	for _, seed := range testutil.SimSeeds(t, 60, 4) {
+		t.Log("seed", seed)
+		nodes := 3 + 2*int(seed%2)
+		s := newSimulation(t, seed, nodes, false)
+		m := s.createTopic(pick(s, []metadata.Consistency{metadata.ConsistencyQuorum, metadata.ConsistencyLeader}), nodes, false)
+		m.writeCommitted()
+		s.converge()
+		putBack := map[ids.BrokerID]func(){}
+		hasFiles := func(b ids.BrokerID) bool {
+			p := s.node(b).process
+			l := p.logs[m.id]
+			return !m.partition().IsReplaced(b) && l != nil && errors.Join(l.Sync(), p.shared.Journal.WriteMarks()) == nil
+		}
+		putBackAwaited := func() {
+			for m.awaitsDirectory() {
+				awaited := m.partition().AwaitedBrokers()
+				s.require(len(awaited) > 0, "no directory brings the shard back")
+				putBack[pick(s, awaited)]()
+			}
+		}
+		for range 60 {
+			switch b, action := pick(s, s.brokers()), s.rnd.IntN(12); {
+			case action < 2 && hasFiles(b):
+				putBack[b] = s.loseFiles(b)
+			case action == 2 && hasFiles(b):
+				putBack[b] = s.replaceDisk(b)
+			case action == 3:
+				s.restart(b, keepDisk)
+			case action < 6:
+				s.partition(b)
+			case m.awaitsDirectory():
+				putBackAwaited()
+			case m.term(m.leader()) != nil:
+				m.produce(m.leader(), m.term(m.leader()))
+			}
+			s.runFor(s.upTo(pick(s, []time.Duration{20 * time.Millisecond, time.Second})))
+		}
+		for range nodes { // a loss may be reported only after another directory has returned
+			s.heal()
+			putBackAwaited()
+		}
+		s.damaged = false
 		s.converge()
 	}
 }

@@ -106,7 +106,7 @@ func (st *searchState) actions() (all []searchAction) {
 		add(sh.assignment.Version != st.partition().Version && (sh.phase != following || st.leader() == p),
 			func() { p.applyImage(s.image) }, "update the metadata on ", n.name)
 		add(sh.wantsToPropose() && s.now < p.leaseEnd, func() {
-			changes, _ := p.manager.Proposals()
+			changes := p.manager.Proposals().Changes
 			st.reports = append(st.reports, metadata.AlterPartitions{Broker: n.broker, Changes: changes})
 		}, "send a report from ", n.name)
 		for _, l := range sh.links {

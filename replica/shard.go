@@ -319,7 +319,7 @@ func (s *shard) schedule() {
 	for _, l := range s.links {
 		l.schedule()
 	}
-	if !s.proposing.queued && (s.wantsToPropose() || s.wantsToRequestRebuild()) {
+	if !s.proposing.queued && (s.wantsToPropose() || s.wantsToRequestRebuild() || s.wantsToReportMissing()) {
 		s.m.proposing.push(s, &s.proposing)
 	}
 	if !s.working.queued && s.nextJob() != nil {

@@ -240,11 +240,20 @@ func (p *simProcess) applyImage(img *metadata.Image) {
 
 func (p *simProcess) propose() bool {
 	s := p.sim
-	changes, lost := p.manager.Proposals()
-	if len(changes) > 0 {
+	pending := p.manager.Proposals()
+	for _, l := range pending.Missing {
+		cmd := metadata.ReportMissingLogs{Broker: p.broker, Logs: []metadata.MissingLog{l}}
+		s.transmit(p, nil, func() {
+			if s.execute(cmd).Items[0].Err == nil {
+				img := s.image
+				s.after(s.latency(), p, func() { p.applyImage(img); p.manager.ConfirmMissing(l.Shard) })
+			}
+		})
+	}
+	if changes := pending.Changes; len(changes) > 0 {
 		s.transmit(p, nil, func() { s.execute(metadata.AlterPartitions{Broker: p.broker, Changes: changes}) })
 	}
-	for _, id := range lost {
+	for _, id := range pending.Lost {
 		cmd := metadata.ReportLostReplicas{Broker: p.broker, Shards: []ids.ShardID{id}}
 		s.transmit(p, nil, func() {
 			if s.tolerates(cmd, p.broker) && s.execute(cmd).Items[0].Err == nil {
@@ -332,7 +341,7 @@ func simDir(id ids.ShardID) string { return "data/shards/" + id.String() }
 
 func (p *simProcess) Exists(id ids.ShardID) bool {
 	_, err := p.fs.Stat(simDir(id))
-	return err == nil
+	return err == nil || p.shared.Journal.Get(id).Mark > 0
 }
 
 func (p *simProcess) LogOptions(id ids.ShardID) log.Options {

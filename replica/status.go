@@ -116,7 +116,7 @@ func (s *shard) syncProblem() Reason {
 	switch {
 	case !s.rule.replicated() || !slices.Contains(s.assignment.Replicas, s.self()):
 		return ""
-	case s.disk.damaged:
+	case s.disk.damaged || s.disk.missing != notMissing:
 		return ReasonUnavailable
 	case s.disk.files != loaded:
 		return ReasonOpening

@@ -69,7 +69,7 @@ func (n *Node) newLogResources(now func() time.Time) *log.Shared {
 	metrics := log.NewMetrics(n.registry)
 	tail := log.NewTailCache(n.memory.Share(budget.TailCache), cmp.Or(s.HotTailBytes, -1), n.pool, metrics)
 	return &log.Shared{
-		FS: vfs.OS{}, Pool: n.pool, Journal: n.data.journal, Reserve: n.data.reserve, Logger: n.rootLogger, Now: now,
+		FS: n.data.disk, Pool: n.pool, Journal: n.data.journal, Reserve: n.data.reserve, Logger: n.rootLogger, Now: now,
 		ClusterNow: n.clock.Now, LatestNow: n.clock.Latest,
 		VerifyAllOnOpen: s.VerifyAllOnOpen, AfterCleanShutdown: n.data.recovered,
 		MaxDecodedBytes:          n.maxStoredDecodedBytes(),
@@ -107,7 +107,7 @@ func (n *Node) setUpReplication() *broker.ClusterOptions {
 	if !c.Enabled() {
 		return nil
 	}
-	watchdog := vfs.NewWatchdog(vfs.OS{})
+	watchdog := vfs.NewWatchdog(n.data.disk)
 	n.shared.FS = watchdog
 	l := &n.liveness
 	opts := &broker.ClusterOptions{

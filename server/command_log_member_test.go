@@ -29,17 +29,17 @@ func stoppedReplica(t *testing.T) (dir, segment string) {
 	return dir, segment
 }
 
-func TestRepairLeavesNoGapInPlaceOfAMissingReplica(t *testing.T) {
+func TestRepairNeitherFillsNorEmptiesAMissingReplica(t *testing.T) {
 	dir, segment := stoppedReplica(t)
 	noError(t, os.RemoveAll(filepath.Dir(segment)))
-	if status, out, stderr := runCommand(t, "log", "repair", dir, "--yes", "--last-copy"); status != 0 {
+	if status, out, stderr := runCommand(t, "log", "repair", dir, "--yes", "--last-copy"); status != command.ExitCorrupt {
 		t.Fatalf("status %d\n%s%s", status, out, stderr)
 	}
 	if _, err := os.Stat(segment); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the repair wrote a segment: %v", err)
 	}
-	if status, out, stderr := runCommand(t, "log", "verify", dir); status != 0 {
-		t.Errorf("verify: status %d\n%s%s", status, out, stderr)
+	if status, out, stderr := runCommand(t, "log", "verify", dir); status != command.ExitCorrupt {
+		t.Errorf("the loss is hidden from verify: status %d\n%s%s", status, out, stderr)
 	}
 }
 

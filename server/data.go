@@ -22,6 +22,7 @@ import (
 type dataDir struct {
 	config *config.Config
 	logger *zap.Logger
+	disk   vfs.Disk
 
 	lock      *datadir.Lock
 	reserve   *diskreserve.Reserve
@@ -75,10 +76,10 @@ func (d *dataDir) openReserve(reg prometheus.Registerer) (err error) {
 	used := gauge("felix_storage_disk_used_bytes", "Space on the data directory's volume that is used or reserved.")
 	free := gauge("felix_storage_disk_free_bytes", "Space on the data directory's volume that the node can still use.")
 	d.reserve, err = diskreserve.Open(diskreserve.Options{
-		FS: vfs.OS{}, Dir: d.path("reserve"), Logger: d.logger,
+		FS: d.disk, Dir: d.path("reserve"), Logger: d.logger,
 		// The reserve polls the volume anyway, so a scrape need not wait for a disk that may be hung.
 		Space: func() (vfs.Space, error) {
-			space, err := vfs.VolumeSpace(d.config.DataDir)
+			space, err := d.disk.Space(d.config.DataDir)
 			if err == nil {
 				used.Set(float64(space.TotalBytes - space.FreeBytes))
 				free.Set(float64(space.FreeBytes))

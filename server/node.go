@@ -28,6 +28,7 @@ import (
 	"github.com/felixlog/felix/internal/objectstore"
 	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/mirror"
@@ -102,6 +103,7 @@ func openNode(ctx context.Context, c config.Config, opts nodeOptions) (*Node, er
 	n.metrics, n.clock.Wall = newMetrics(n.registry), opts.Now
 	n.certs = certs.Store{Config: &n.config, Metrics: certs.NewMetrics(n.registry), Logger: n.logger, Now: opts.Now}
 	n.data = dataDir{config: &n.config, logger: n.logger, member: datadir.Member{Config: &n.config, Logger: n.logger}}
+	n.data.disk = vfs.DiskFrom(ctx)
 	n.services = services{config: &n.config, logger: n.logger, registry: n.registry, metrics: n.metrics}
 	n.listeners.config, n.listeners.logger, n.liveness.logger = &n.config, n.logger, n.logger
 	n.initMemory(ctx)

@@ -97,24 +97,48 @@ func previewAbandon(c *call) (response, error) {
 	}
 	m := c.image
 	from = filter(from, func(s shard) bool { return controller.Stranded(m, s.topic, s.partition()) })
-	return ok(paginate(p, from, shard.key, func(s shard) any {
-		p := s.partition()
-		out := apitypes.Abandonment{
-			ShardName: s.name(), Offline: string(m.Offline(s.topic, p)), Kept: []string{}, Lost: []string{},
+	reports := c.server.opts.Reports(c.ctx)
+	h, extents := newHealthView(m, reports), map[replicaID]LogExtent{}
+	for _, r := range reports {
+		n, _ := m.NodeByID(r.Node)
+		for _, x := range r.Extents {
+			extents[replicaID{x.Shard, n.Broker}] = x
 		}
-		if p.Tier != nil && p.Tier.Start < p.Tier.End {
-			out.TieredEnd = int64(p.Tier.End)
+	}
+	return ok(paginate(p, from, shard.key, func(s shard) any { return abandonment(m, h, s, extents) })), nil
+}
+
+// abandonment describes what abandoning s would lose. m decides which nodes are live, as it does for the command.
+func abandonment(m *metadata.Image, h *healthView, s shard, extents map[replicaID]LogExtent) apitypes.Abandonment {
+	p := s.partition()
+	out := apitypes.Abandonment{
+		ShardName: s.name(), Offline: string(m.Offline(s.topic, p)), Kept: []string{}, Lost: []string{},
+	}
+	if p.Tier != nil && p.Tier.Start < p.Tier.End {
+		out.TieredEnd = int64(p.Tier.End)
+	}
+	furthest, formerEnd := LogExtent{Epoch: ids.NoEpoch}, ids.Offset(0)
+	for _, b := range controller.Copies(m, p) {
+		n, _ := m.Node(b)
+		x, reported := extents[replicaID{s.id(), b}]
+		if reported && n.Live && cmp.Or(cmp.Compare(x.Epoch, furthest.Epoch), cmp.Compare(x.End, furthest.End)) > 0 {
+			furthest = x
 		}
-		for _, b := range p.Replicas {
-			n, _ := m.Node(b)
-			if n.Live && !p.IsReplaced(b) {
-				out.Kept = append(out.Kept, string(n.ID))
-			} else {
-				out.Lost = append(out.Lost, string(n.ID))
-			}
+		formerEnd = max(formerEnd, x.FormerEnd)
+		switch {
+		case !n.Live:
+			out.Lost = append(out.Lost, string(n.ID))
+			out.Copies = append(out.Copies, "the data directory of "+string(n.ID))
+		case p.IsReplaced(b):
+			out.Lost = append(out.Lost, string(n.ID))
+			out.Copies = append(out.Copies, h.formerCopy(s, b))
+		default:
+			out.Kept = append(out.Kept, string(n.ID))
 		}
-		return out
-	})), nil
+	}
+	out.KeptEnd = max(int64(furthest.End), out.TieredEnd)
+	out.MinLost = max(0, int64(formerEnd)-out.KeptEnd)
+	return out
 }
 
 func pausePlacement(c *call) (response, error)  { return c.setPaused(true) }

@@ -48,7 +48,7 @@ func TestPlacementReportsDownNode(t *testing.T) {
 		{"tenant_id":"acme","namespace":"ns","stream":"s1","shard":0,"kind":"stream","action":"waiting","reason":"node node-2 hosts the partition and is not live"}]}`)
 	two := `{"tenant_id":"acme","namespace":"ns","stream":"s1","shard":0,"kind":"stream","leader":"node-2","desired_replicas":1,"current_replicas":0,
 			"under_replicated":true,"unavailable":["node-2"],"halted":[],"offline":"leader_down",
-			"remedy":"restart the leader, or lose records with felixctl placement abandon"},
+			"remedy":"restart the leader with its data directory; as a last resort, give up records with felixctl placement abandon"},
 		{"tenant_id":"acme","namespace":"ns","stream":"s2","shard":0,"kind":"stream","leader":"node-1","desired_replicas":2,"current_replicas":1,
 			"under_replicated":true,"unavailable":["node-2"],"halted":[],
 			"remedy":"restart the unavailable node, or add a node and run felixctl node rm"}`

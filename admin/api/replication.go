@@ -3,7 +3,6 @@ package api
 import (
 	"cmp"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
@@ -31,6 +30,7 @@ type NodeReport struct {
 	NoticeKinds      []string        // one for each notice; empty from a 0.1.0 node
 	StalledMoves     []ids.ShardID   // shards that the node leads
 	Tier             []TierReport    // problems of tiered storage, at most one of each kind
+	Extents          []LogExtent     // the record logs of offline shards, and those that have lost their files
 }
 
 // AddNotices appends notices of one kind, such as apitypes.NoticeQueue.
@@ -46,6 +46,16 @@ type ReplicaReport struct {
 	Broker  ids.BrokerID
 	Lag     int64 // records
 	Problem string
+	// For a storage fault: the log has lost all its files, or no other replica can repair it.
+	Missing, Unrepairable bool
+}
+
+// LogExtent describes how far a node's record log goes.
+type LogExtent struct {
+	Shard     ids.ShardID
+	Epoch     ids.LeaderEpoch // of the last record
+	End       ids.Offset
+	FormerEnd ids.Offset // of a log that has lost its files
 }
 
 const (
@@ -55,13 +65,6 @@ const (
 	notServing metadata.OfflineReason = "not_serving"
 )
 
-var remedies = map[metadata.OfflineReason]string{
-	metadata.LeaderDown:        "restart the leader, or lose records with felixctl placement abandon",
-	metadata.LeaderUnreachable: "check the leader and its network; failover may have to wait for its lease to expire",
-	metadata.NoMajority:        "restart the unavailable nodes, or lose records with felixctl placement abandon",
-	notServing:                 "if this persists, check the leader's log",
-}
-
 // healthView combines the metadata with the reports of the nodes. The reports keep it accurate while the controllers have
 // no majority and cannot update the metadata.
 type healthView struct {
@@ -70,6 +73,7 @@ type healthView struct {
 	problems map[replicaID]string        // according to the replica itself
 	progress map[replicaID]ReplicaReport // according to its leader
 	stalled  map[ids.ShardID]bool        // moves without progress
+	missing  map[replicaID]bool          // replicas with a log that has lost its files
 }
 
 type replicaID struct {
@@ -79,7 +83,7 @@ type replicaID struct {
 
 func newHealthView(m *metadata.Image, reports []NodeReport) *healthView {
 	h := &healthView{reports: reports, problems: map[replicaID]string{}, progress: map[replicaID]ReplicaReport{}}
-	h.stalled = map[ids.ShardID]bool{}
+	h.stalled, h.missing = map[ids.ShardID]bool{}, map[replicaID]bool{}
 	b := metadata.NewBuilder(m)
 	for _, report := range reports {
 		for _, id := range report.StalledMoves {
@@ -89,6 +93,11 @@ func newHealthView(m *metadata.Image, reports []NodeReport) *healthView {
 		if isBroker && !report.Responding {
 			n.Unreachable, n.Stopping = true, false
 			b.PutNode(n)
+		}
+		for _, f := range report.Faults {
+			if f.Missing {
+				h.missing[replicaID{f.Shard.WithKind(ids.RecordLog), f.Broker}] = true
+			}
 		}
 		for _, r := range report.Replicas {
 			if id := (replicaID{r.Shard, r.Broker}); r.Broker == n.Broker {
@@ -239,33 +248,8 @@ func (h *healthView) replicationOf(s shard) apitypes.Replication {
 	if s.topic.KeepsFormerLevel(p) {
 		out.FormerConsistency = consistencyName(p.Former())
 	}
-	out.Remedy = remedyFor(&out, len(p.Replicas))
-	if s.topic.AwaitsDirectory(p) {
-		out.Remedy = "put the previous data directory of " + strings.Join(nodeNames(m, p.AwaitedBrokers()), " and ") +
-			" back, one node at a time, or accept the loss of records with felixctl placement abandon"
-	}
-	if out.Offline == "" && slices.ContainsFunc(p.Replicas, h.cutOff) {
-		out.Remedy = "check that the unavailable node is running, and check its network and MTU"
-	}
+	out.Remedy = h.shardRemedy(s, &out)
 	return out
-}
-
-func remedyFor(r *apitypes.Replication, replicas int) string {
-	switch {
-	case !r.UnderReplicated:
-		return ""
-	case r.Offline != "":
-		return remedies[metadata.OfflineReason(r.Offline)]
-	case slices.ContainsFunc(r.Details, func(d apitypes.ReplicaDetail) bool { return d.Problem == "disk_failing" }):
-		return "the disk of the halted node is full or failing: see that node's problem and log; do not delete its files"
-	case len(r.Halted) > 0:
-		return "check the log and the disk of the halted node; do not delete its files, which may be the only good copy"
-	case len(r.Unavailable) > len(r.Restoring):
-		return "restart the unavailable node, or add a node and run felixctl node rm"
-	case replicas+len(r.Restoring) < r.Desired:
-		return "add a node, and check that placement is not paused"
-	}
-	return "wait for the replicas to catch up"
 }
 
 func (h *healthView) nodes() (out []apitypes.NodeHealth) {
@@ -307,8 +291,9 @@ func (h *healthView) faults() (listed []apitypes.ShardFault, total int) {
 	for s := range allShards(h.image) {
 		for _, f := range byShard[s.id()] {
 			if total++; total <= maxListedFaults {
-				listed = append(listed,
-					apitypes.ShardFault{ShardName: s.name(), Node: nodeName(h.image, f.Broker), Fault: f.Problem})
+				listed = append(listed, apitypes.ShardFault{
+					ShardName: s.name(), Node: nodeName(h.image, f.Broker), Fault: f.Problem, Remedy: h.faultRemedy(s, f),
+				})
 			}
 		}
 	}

@@ -104,7 +104,7 @@ func TestDirectoriesArePutBackOneAtATime(t *testing.T) {
 		r.propose(metadata.RegisterNode{ID: "node-2", PeerAddr: "10.0.0.2:5001", Directory: directory})
 	}
 	res := r.expect(200, "GET", "/v1/placement/replication", r.operatorToken(), "")
-	if !strings.Contains(fmt.Sprint(res.body), "back, one node at a time") {
+	if !strings.Contains(fmt.Sprint(res.body), "of node-2, restarting one node at a time") {
 		t.Errorf("got %s", res)
 	}
 }

@@ -179,7 +179,7 @@ func (o *overview) checkShards(report *apitypes.ReplicationPage) {
 		f := report.Faults[0]
 		o.add(levelBad, fmt.Sprintf("Storage faults: %s, such as partition %d of %s on %s (%s).",
 			plural(int64(report.Faulty), "replica"), f.Shard, ownerName(f.ShardName), f.Node, f.Fault),
-			"Check that node's disk and log.")
+			sentence(f.Remedy))
 	}
 }
 

@@ -148,6 +148,11 @@ func (n *Node) report(ctx context.Context) api.NodeReport {
 		return r
 	}
 	r.AddNotices(apitypes.NoticeQueue, n.QueueWarnings(ctx)...)
+	if unknown := n.Broker.Files().UnknownTopics(); len(unknown) > 0 && n.Agent != nil {
+		r.AddNotices(apitypes.NoticeMetadata, fmt.Sprintf("has the files of topics that the metadata does not list: %d, "+
+			`such as shards/%s; if a topic is missing, delete nothing and see "Metadata differs" in docs/guides/recovery.md`,
+			len(unknown), unknown[0]))
+	}
 	r.HeartbeatAge = n.Heartbeats.HeartbeatAge()
 	r.DiskFull = n.Broker.Health().DiskFull()
 	if problem := n.diskProblem(); problem != "" {
@@ -158,9 +163,7 @@ func (n *Node) report(ctx context.Context) api.NodeReport {
 	}
 	self, _ := n.Controller.Image().NodeByID(r.Node)
 	r.Tier = tierReports(n.Broker.Tier().Status(), n.Controller.Image().Tiering().Nodes[n.Broker.Self()])
-	for _, f := range n.Broker.Faults().List() {
-		r.Faults = append(r.Faults, api.ReplicaReport{Shard: f.Shard, Broker: self.Broker, Problem: f.Fault.String()})
-	}
+	n.addStorage(&r, self.Broker)
 	for _, s := range n.Broker.Status().Replicas() {
 		if s.Reason != "" && !s.ChangingLeader {
 			r.Replicas = append(r.Replicas, api.ReplicaReport{Shard: s.Shard, Broker: self.Broker, Problem: s.Reason})
@@ -176,6 +179,22 @@ func (n *Node) report(ctx context.Context) api.NodeReport {
 		}
 	}
 	return r
+}
+
+// addStorage adds the faults of this broker's logs, and the extents of those that an operator may have to give up.
+func (n *Node) addStorage(r *api.NodeReport, self ids.BrokerID) {
+	for _, f := range n.Broker.Faults().List() {
+		d := n.Broker.Status().Diagnose(f)
+		r.Faults = append(r.Faults, api.ReplicaReport{
+			Shard: f.Shard, Broker: self, Problem: f.Fault.String(), Missing: d.Missing, Unrepairable: d.Unrepairable,
+		})
+		if d.Missing && f.Shard.Kind == ids.RecordLog {
+			r.Extents = append(r.Extents, api.LogExtent{Shard: f.Shard, Epoch: ids.NoEpoch, FormerEnd: d.SyncedEnd})
+		}
+	}
+	for id, b := range n.Broker.Status().OfflineBounds(n.Controller.Image()) {
+		r.Extents = append(r.Extents, api.LogExtent{Shard: id, Epoch: b.Epoch, End: b.End})
+	}
 }
 
 // Cluster collects the reports of all nodes, including this one.

@@ -73,8 +73,11 @@ func (c *Checker) settingsUpdate() (cmd metadata.SetNodeSettings, needed bool) {
 	return cmd, self.Settings != cmd.Settings
 }
 
-// Problem describes how this node's clock or settings differ from the cluster's, or returns "".
+// Problem describes how this node's metadata, clock or settings differ from the cluster's, or returns "".
 func (c *Checker) Problem() string {
+	if c.Controller.MetadataDiffers() {
+		return controller.MetadataDiffersProblem
+	}
 	return cmp.Or(c.Clock.problem(), settingsProblem(c.Controller.Image(), c.RPC.Self().ID))
 }
 

@@ -85,7 +85,7 @@ Exit status:
 	dryRun := flags.Bool("dry-run", false, "print the plan and change nothing")
 	flags.StringVar(&repair.Tenant, "tenant", "recovered", "tenant for topics whose metadata is lost")
 	flags.BoolVar(&repair.LastCopy, "last-copy", false,
-		"also salvage replicated shards; use only if the node has logged that no replica has a usable copy")
+		"also salvage replicated shards; use only if felixctl cluster status advises it")
 	names := flags.StringToString("name", nil, "`TOPIC-ID=NAME` for a topic whose metadata is lost; repeatable")
 	flags.StringVar((*string)(&repair.NodeID), "node-id", "node-1", "the node's ID, if no file records it")
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
@@ -104,7 +104,7 @@ Exit status:
 		repair.DataDir, repair.Now = cmp.Or(repair.DataDir, "data"), time.Now()
 		if err = repair.Run(cmd.Context()); errors.Is(err, logtool.ErrNotConfirmed) {
 			return &statusError{status: ExitCorrupt, err: err, quiet: *dryRun}
-		} else if errors.Is(err, logtool.ErrReplicated) {
+		} else if errors.Is(err, logtool.ErrReplicated) || errors.Is(err, logtool.ErrMissing) {
 			return &statusError{status: ExitCorrupt, err: err}
 		}
 		return err

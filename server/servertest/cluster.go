@@ -12,6 +12,7 @@ import (
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/objectstore"
+	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/server"
 	"github.com/felixlog/felix/server/internal/provision"
 )
@@ -76,7 +77,8 @@ func (c *Cluster) Start() {
 func (s *Server) start(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	if s.node, err = server.Start(objectstore.With(ctx, s.tierStore), s.opts); err != nil {
+	ctx = vfs.WithDisk(objectstore.With(ctx, s.tierStore), s.disk)
+	if s.node, err = server.Start(ctx, s.opts); err != nil {
 		return fmt.Errorf("start %s: %w", s.ID(), err)
 	}
 	s.addrs = s.node.Addrs()

@@ -19,6 +19,7 @@ import (
 	"github.com/felixlog/felix/internal/network"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/objectstore"
+	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/server"
 	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/felixlog/felix/server/internal/devmode"
@@ -50,6 +51,7 @@ type Server struct {
 	node  *server.Node
 
 	tierStore objectstore.Store // nil unless it replaces tiered_storage.url
+	disk      vfs.Disk
 }
 
 // Start starts a node and returns when it is ready for clients. The node is stopped when the test ends.
@@ -116,6 +118,9 @@ func (s *Server) Configure(options ...Option) {
 // SetTierStore replaces the node's object store for tiered storage, from its next start. It is for Felix's own tests.
 // Other tests set tiered_storage.url to a directory.
 func (s *Server) SetTierStore(store objectstore.Store) { s.tierStore = store }
+
+// SetDisk replaces the file system of the node's logs, from its next start. It is for Felix's own tests.
+func (s *Server) SetDisk(v vfs.Disk) { s.disk = v }
 
 // ID returns the node's ID.
 func (s *Server) ID() string {

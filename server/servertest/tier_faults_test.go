@@ -259,12 +259,18 @@ func TestUploadedRecordsSurviveTheLossOfEveryReplica(t *testing.T) {
 					n.Stop()
 					must(t, os.RemoveAll(filepath.Join(n.DataDir(), "shards")))
 					var out strings.Builder
-					args := []string{"log", "repair", n.DataDir(), "--last-copy", "--yes"}
-					if server.Main(t.Context(), server.Process{Args: args, Out: &out, Err: &out}) != 0 {
+					args := []string{"log", "repair", n.DataDir(), "--yes"}
+					if nodes == 1 && server.Main(t.Context(), server.Process{Args: args, Out: &out, Err: &out}) != 0 {
 						t.Fatal(out.String())
 					}
 				}
 				c.cluster.Start()
+				if first := c.cluster.Nodes[0]; nodes > 1 {
+					testutil.Eventually(t, "all replicas are reported", func() bool {
+						return strings.Contains(string(first.CallAPI(http.MethodGet, "/v1/placement/abandon", nil)), `"kept":[]`)
+					})
+					first.CallAPI(http.MethodPost, "/v1/placement/abandon/default/default/t/0", nil)
+				}
 				continues(c, next)
 			})
 		})

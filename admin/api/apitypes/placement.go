@@ -43,6 +43,10 @@ type Abandonment struct {
 	Lost    []string `json:"lost" jsonschema_description:"The replicas that are down or whose directory was replaced. Records that only they have are lost."`
 	// TieredEnd is omitted unless records are in the object store.
 	TieredEnd int64 `json:"tiered_end,omitzero" jsonschema_description:"The records below this offset are in the object store, and are kept."`
+
+	KeptEnd int64    `json:"kept_end,omitzero" jsonschema_description:"The end offset of the furthest log on a running node or in the object store. Any later records are lost. Omitted if it is 0 or unknown."`
+	MinLost int64    `json:"min_lost_records,omitzero" jsonschema_description:"How many records are known to have followed kept_end. There may have been more."`
+	Copies  []string `json:"copies,omitempty" jsonschema_description:"Descriptions of the places that may still have the lost records."`
 }
 
 // Replication describes the health of a shard's replicas.
@@ -91,4 +95,6 @@ type ShardFault struct {
 	ShardName
 	Node  string `json:"node"`
 	Fault string `json:"fault" jsonschema:"enum=damaged,enum=read_only,enum=offline"`
+	// Remedy is omitted by a node of 0.1.0.
+	Remedy string `json:"remedy,omitempty" jsonschema_description:"Advice for an operator."`
 }

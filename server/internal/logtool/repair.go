@@ -20,7 +20,11 @@ var ErrNotConfirmed = errors.New("nothing was changed; answer yes or pass --yes 
 
 // ErrReplicated means that damaged logs remain, which only the running node can repair.
 var ErrReplicated = errors.New("replicated shards are not repaired offline: start the node, and it repairs " +
-	"them from the other replicas; use --last-copy only if it then logs that no replica has a usable copy")
+	"them from the other replicas; use --last-copy only if felixctl cluster status then advises it")
+
+// ErrMissing means that replicated logs have lost all their files, which even LastCopy leaves to the running node.
+var ErrMissing = errors.New("the files are missing, so there is nothing to repair: put them back, or start the node " +
+	"and follow the advice of felixctl cluster status")
 
 // Repair describes one run of "felix log repair".
 type Repair struct {
@@ -63,6 +67,9 @@ func (r *Repair) Run(ctx context.Context) (err error) {
 	var remaining error
 	if len(plan.Replicated) > 0 {
 		remaining = fmt.Errorf("%s: %w", strings.Join(plan.Replicated, ", "), ErrReplicated)
+	}
+	if len(plan.Missing) > 0 {
+		remaining = fmt.Errorf("%s: %w", strings.Join(plan.Missing, ", "), ErrMissing)
 	}
 	if len(plan.Steps) == 0 && remaining != nil {
 		return remaining

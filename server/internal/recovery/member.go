@@ -1,12 +1,14 @@
 package recovery
 
 import (
+	"cmp"
 	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"go.uber.org/zap"
@@ -76,6 +78,20 @@ func (s *State) isReplicated(id ids.ShardID) bool {
 	}
 	p := partitionOf(s.Image, id)
 	return p == nil || len(p.Replicas) > 1 || len(p.Target()) > 0
+}
+
+// otherCopies names the other nodes that hold a replicated shard.
+func (s *State) otherCopies(id ids.ShardID) string {
+	var names []string
+	if s.Image != nil {
+		p := partitionOf(s.Image, id)
+		for _, n := range s.Image.Nodes() {
+			if p != nil && p.HasCopy(n.Broker) && n.ID != s.owner {
+				names = append(names, string(n.ID))
+			}
+		}
+	}
+	return cmp.Or(strings.Join(names, " or "), "another node")
 }
 
 // planMember plans the steps that replace planMetadata on a member of a cluster.

@@ -37,11 +37,12 @@ type Plan struct {
 	Steps []string
 	// Replicated names the damaged shards that the plan leaves alone, because the node rebuilds them from other nodes.
 	Replicated []string
+	// Missing names the replicated shards whose log has no files. No option makes the plan change them.
+	Missing []string
 
 	state      *State
 	quarantine quarantine
 	logs       []*log.Salvage
-	emptied    []ids.ShardID   // replicas without a segment file
 	image      *metadata.Image // replaces the metadata log if not nil
 	report     *log.Report
 
@@ -79,7 +80,6 @@ func (s *State) Plan(ctx context.Context, report *log.Report, o Options) (*Plan,
 		if r := &report.Shards[i]; r.Verdict >= log.Damaged && s.isReplicated(r.Shard) && !o.LastCopy {
 			p.Replicated = append(p.Replicated, s.Name(r.Shard))
 		} else if r.Verdict >= log.Damaged {
-			p.salvagesReplica = p.salvagesReplica || s.isReplicated(r.Shard)
 			if err := p.planLog(r, used); err != nil {
 				return nil, fmt.Errorf("%s: %w", s.Name(r.Shard), err)
 			}
@@ -119,25 +119,30 @@ func (p *Plan) planLog(r *log.ShardReport, used *usage) error {
 		return err
 	}
 	if !salvage.HasFiles() && s.isReplicated(r.Shard) {
-		// A gap up to the old end would outrank a replica that has only some of the records, and hide them.
-		p.emptied = append(p.emptied, r.Shard)
-		p.step("Empty this node's replica of %s, which has no segment files. The shard continues with the most complete "+
-			"replica.\n  Lost: the records that no other replica has. Their offsets are assigned again.", s.Name(r.Shard))
+		// A gap up to the old end would outrank a replica that has only some of the records, and hide them. An empty
+		// log would count as intact. Only the controller can tell whether the shard needs this replica's records.
+		p.Missing = append(p.Missing, s.Name(r.Shard))
 		return nil
 	}
+	p.salvagesReplica = p.salvagesReplica || s.isReplicated(r.Shard)
 	if salvage.Epoch > maxEpoch && !s.member && !s.reported(raftName) {
 		s.report(log.WouldRefuse, raftName, "the metadata log is older than the log of %s", s.Name(r.Shard))
 	}
 	p.logs = append(p.logs, salvage)
 	used.add(r.Shard, salvage.Epoch, maps.Keys(salvage.ProducerIDs))
 	var lost []string
+	var count ids.Offset
 	for _, l := range salvage.Lost {
 		lost = append(lost, fmt.Sprintf("offsets %d to %d", l.Start, l.End-1))
+		count += l.End - l.Start
 	}
 	if salvage.UnknownTail {
 		lost = append(lost, fmt.Sprintf("any records from offset %d on", salvage.End))
 	}
 	text := cmp.Or(strings.Join(lost, ", "), "no records")
+	if count > 1 {
+		text += fmt.Sprintf(" (%d offsets)", count)
+	}
 	if len(lost) > 0 && r.Shard.Topic == metadata.GroupsTopicID {
 		text += ". These held consumer group state: an affected group returns to its previous commit, if it has one"
 	}
@@ -151,8 +156,8 @@ func (p *Plan) planLog(r *log.ShardReport, used *usage) error {
 		text += ". These held queue state: a queue group may repeat or skip jobs until you rewind it with felixctl queue seek"
 	}
 	if len(lost) > 0 && s.isReplicated(r.Shard) {
-		text += ".\n  Another replica may still have these records. Unless this node has logged that none does, answer no " +
-			"and start it"
+		text += ".\n  These records may still be on " + s.otherCopies(r.Shard) + ", or in a previous data directory. " +
+			"Unless felixctl cluster status has advised this repair, answer no and start the node"
 	}
 	p.step("Repair %s, keeping every intact batch. Its next offset is %d.\n  Lost: %s.", s.Name(r.Shard), salvage.End, text)
 	return nil
@@ -252,11 +257,6 @@ func (p *Plan) repairLogs(j *journal.Journal) error {
 					return err
 				}
 			}
-		}
-	}
-	for _, shard := range p.emptied {
-		if err := j.Drop(shard); err != nil {
-			return err
 		}
 	}
 	for _, salvage := range p.logs {

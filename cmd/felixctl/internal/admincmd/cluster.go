@@ -1,6 +1,7 @@
 package admincmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -350,11 +351,7 @@ func (a *app) printUnhealthy(examples []apitypes.Replication, total int) error {
 func (a *app) printFaults(faults []apitypes.ShardFault) error {
 	rows := make([][]string, len(faults))
 	for i, f := range faults {
-		remedy := "fix any I/O error in the node's log; if no other replica can repair the partition, stop the node " +
-			"and run felix log repair, with --last-copy if the partition is replicated"
-		if f.Fault == "read_only" {
-			remedy = "check the disk and restart the node"
-		}
+		remedy := cmp.Or(f.Remedy, "check the node's disk and log, and see docs/guides/recovery.md")
 		rows[i] = shardCells(f.ShardName, f.Node, f.Fault, remedy)
 	}
 	return a.printSection(shardHeader("NODE", "FAULT", "REMEDY"), rows)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -25,11 +26,11 @@ func (a *app) placementAbandonCommand() *cobra.Command {
 		Long: `Bring an offline partition back with the furthest log of its live replicas, or with an empty log if it
 has none.
 It permanently loses the acknowledged records that exist only on other replicas or in replaced data directories.
-The command changes nothing without --yes.
+The command first shows what would be lost and where those records may still be, and asks for confirmation.
 
 --all selects every partition that cannot return without this command, including those that store consumer groups and
-transactions. It first lists them with the replicas that each would keep and lose.`,
-		Example: "  felixctl placement abandon default shop.orders 3 --yes\n" +
+transactions.`,
+		Example: "  felixctl placement abandon default shop.orders 3\n" +
 			"  felixctl placement abandon --all --dry-run",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if all {
@@ -40,63 +41,89 @@ transactions. It first lists them with the replicas that each would keep and los
 	}
 	abandon.Flags().BoolVar(&cache, "cache", false, "NAME is a cache")
 	abandon.Flags().BoolVar(&all, "all", false, "abandon all offline partitions of all tenants")
-	abandon.Flags().BoolVar(&dryRun, "dry-run", false, "with --all, only list what would be lost")
+	abandon.Flags().BoolVar(&dryRun, "dry-run", false, "only show what would be lost")
 	abandon.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
-		yes, _ := abandon.Flags().GetBool("yes")
-		switch {
-		case all && cache, dryRun && !all:
-			return cli.UsageErrorf("--dry-run requires --all, and --cache excludes it")
-		case all:
-			return a.abandonAll(ctx, c, yes, dryRun)
-		case !yes:
-			return cli.UsageErrorf("abandoning a partition loses records: confirm with --yes")
+		if all && cache {
+			return cli.UsageErrorf("--cache excludes --all")
 		}
-		shard, err := parseShard(ctx, c, args, cache)
+		shards, err := listStranded(ctx, c)
 		if err != nil {
+			return cli.WithOp("list offline partitions", err)
+		}
+		if !all {
+			if shards, err = selectStranded(ctx, c, shards, args, cache); err != nil {
+				return err
+			}
+		}
+		if err := a.printLosses(shards); err != nil || dryRun || len(shards) == 0 {
 			return err
 		}
-		s, err := abandonShard(ctx, c, shard)
-		if err != nil {
-			return cli.WithOp("abandon partition", err)
+		if err := a.Confirm("give up these records of " + cli.CountNoun(len(shards), "partition")); err != nil {
+			return err
 		}
-		a.Warnf(reusedOffsetsWarning)
-		return a.PrintDone(s, "node %s now leads partition %d of %s", s.Leader, s.Shard, cli.NameOf(s.ShardName))
+		return a.abandon(ctx, c, shards)
 	})
 	return abandon
 }
 
-func abandonShard(ctx context.Context, c *cli.ControlClient, shard apitypes.ShardName) (apitypes.Assignment, error) {
-	var s apitypes.Assignment
-	err := c.Do(ctx, http.MethodPost, "/v1/placement/abandon"+shardPath(shard), nil, &s)
-	return s, err
-}
-
-// abandonAll prints the shards that can be abandoned, and then abandons exactly those.
-func (a *app) abandonAll(ctx context.Context, c *cli.ControlClient, yes, dryRun bool) error {
-	shards, rows := []apitypes.Abandonment{}, [][]string{}
+// listStranded returns the shards that can be abandoned.
+func listStranded(ctx context.Context, c *cli.ControlClient) ([]apitypes.Abandonment, error) {
+	shards := []apitypes.Abandonment{}
 	for s, err := range cli.ListItems[apitypes.Abandonment](ctx, c, cli.JoinPath("v1", "placement", "abandon"), nil) {
 		if err != nil {
-			return cli.WithOp("list offline partitions", err)
-		}
-		loses := "up to all records"
-		if len(s.Kept) > 0 {
-			loses = "records that are only on " + cli.JoinCommas(s.Lost)
-		}
-		if s.TieredEnd > 0 {
-			loses += fmt.Sprintf(" from offset %d on", s.TieredEnd)
+			return nil, err
 		}
 		shards = append(shards, s)
-		rows = append(rows, shardCells(s.ShardName, cli.OrDash(cli.JoinCommas(s.Kept)), loses))
 	}
-	if err := a.PrintResult(shards, shardHeader("KEEPS", "LOSES"), rows); err != nil || dryRun || len(shards) == 0 {
-		return err
+	return shards, nil
+}
+
+// selectStranded returns the element of shards that args name, or an error if there is none.
+func selectStranded(
+	ctx context.Context, c *cli.ControlClient, shards []apitypes.Abandonment, args []string, cache bool,
+) ([]apitypes.Abandonment, error) {
+	name, err := parseShard(ctx, c, args, cache)
+	if err != nil {
+		return nil, err
 	}
-	if !yes {
-		return cli.UsageErrorf("abandoning these partitions loses records: confirm with --yes")
+	i := slices.IndexFunc(shards, func(s apitypes.Abandonment) bool { return shardPath(s.ShardName) == shardPath(name) })
+	if i < 0 {
+		return nil, cli.WithStatus(cli.ExitRejected, fmt.Errorf("partition %d of %s %s does not exist, or has a live "+
+			"leader or a replica that can take over; felixctl placement abandon --all --dry-run lists those that do not",
+			name.Shard, kindName(name.Kind), cli.NameOf(name)))
 	}
+	return shards[i : i+1], nil
+}
+
+func (a *app) printLosses(shards []apitypes.Abandonment) error {
+	rows := make([][]string, len(shards))
+	for i, s := range shards {
+		copies := s.Copies
+		if len(copies) == 0 {
+			copies = s.Lost // from a node of 0.1.0
+		}
+		rows[i] = shardCells(s.ShardName, cli.OrDash(cli.JoinCommas(s.Kept)), describeLoss(&s), cli.JoinCommas(copies))
+	}
+	return a.PrintResult(shards, shardHeader("KEEPS", "LOSES", "MAY STILL BE IN"), rows)
+}
+
+// describeLoss states how many records abandoning s loses. Only a node that has lost its files knows how many it had.
+func describeLoss(s *apitypes.Abandonment) string {
+	switch {
+	case s.MinLost > 0:
+		return fmt.Sprintf("at least %d record%s, from offset %d on", s.MinLost, cli.Plural(s.MinLost), s.KeptEnd)
+	case s.KeptEnd > 0:
+		return fmt.Sprintf("any records from offset %d on", s.KeptEnd)
+	default:
+		return "up to all records"
+	}
+}
+
+// abandon abandons exactly the shards that were shown.
+func (a *app) abandon(ctx context.Context, c *cli.ControlClient, shards []apitypes.Abandonment) error {
 	abandoned := 0
 	for _, s := range shards {
-		_, err := abandonShard(ctx, c, s.ShardName)
+		err := c.Do(ctx, http.MethodPost, "/v1/placement/abandon"+shardPath(s.ShardName), nil, nil)
 		if e, ok := errors.AsType[*cli.APIError](err); ok && e.Code == "not_stranded" {
 			continue // a replica has returned in the meantime
 		} else if err != nil {

@@ -24,6 +24,7 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/network"
 )
 
 const (
@@ -82,9 +83,12 @@ func (a *App) newAnonymousClient() (*ControlClient, error) {
 		return nil, err
 	}
 	dialer := net.Dialer{Timeout: a.AttemptTimeout(len(urls))}
+	dial := func(ctx context.Context, protocol, addr string) (net.Conn, error) {
+		return network.DialerOr(ctx, &dialer).DialContext(ctx, protocol, addr)
+	}
 	c.http = &http.Client{
 		Transport: &http.Transport{
-			Proxy: http.ProxyFromEnvironment, DialContext: dialer.DialContext,
+			Proxy: http.ProxyFromEnvironment, DialContext: dial,
 			TLSClientConfig: conf, ForceAttemptHTTP2: true, TLSHandshakeTimeout: dialer.Timeout,
 		},
 		// Do not follow redirects, which could leak the token to another server.

@@ -237,15 +237,19 @@ func TestRemoveNodeAndAbandonShard(t *testing.T) {
 	}
 	run(cli.ExitOK, "stream create orders", []string{c}, "created")
 	run(cli.ExitRejected, "node rm node-1 --yes", operator, "not a majority")
-	run(cli.ExitUsage, "placement abandon default default orders 0", operator, "--yes")
 	run(cli.ExitRejected, "placement abandon default default orders 0 --yes", operator, "live leader")
-	run(cli.ExitNotFound, "placement abandon default default orders 0 --cache --yes", operator, "of cache")
+	run(cli.ExitRejected, "placement abandon default default orders 0 --cache --yes", operator, "of cache orders does not exist")
 
-	accepting := fakeAPI(t, func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = io.WriteString(w, `{"stream":"orders","shard":3,"leader":"b"}`)
+	accepting := fakeAPI(t, func(w http.ResponseWriter, r *http.Request) {
+		body := "{}"
+		if r.URL.Path == "/v1/placement/abandon" {
+			body = `{"items":[{"tenant_id":"t","namespace":"n","stream":"orders","shard":3,"kept_end":7}]}`
+		}
+		_, _ = io.WriteString(w, body)
 	})
 	run(cli.ExitOK, "node rm a --yes", accepting, "deleted")
-	run(cli.ExitOK, "placement abandon t n orders 3 --yes", accepting, "node b now leads partition 3 of orders")
+	run(cli.ExitUsage, "placement abandon t n orders 3", accepting, "any records from offset 7 on")
+	run(cli.ExitOK, "placement abandon t n orders 3 --yes", accepting, "abandoned 1 partition")
 }
 
 func TestAbandonAllPreviewsBeforeItChangesAnything(t *testing.T) {
@@ -259,7 +263,7 @@ func TestAbandonAllPreviewsBeforeItChangesAnything(t *testing.T) {
 			{"tenant_id":"t","namespace":"n","stream":"c","kind":"cache","lost":["b"]}]}`)
 	})
 	command := append([]string{"placement", "abandon", "--all"}, api...)
-	expectRun(t, cli.ExitOK, "", append(command, "--dry-run", "--yes"), "records that are only on b")
+	expectRun(t, cli.ExitOK, "", append(command, "--dry-run", "--yes"), "MAY STILL BE IN", "up to all records  b")
 	expectRun(t, cli.ExitUsage, "", command, "--yes")
 	if len(posts) > 0 {
 		t.Fatalf("a preview sent %s", <-posts)

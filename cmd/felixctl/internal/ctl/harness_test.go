@@ -18,6 +18,7 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/server/servertest"
 )
 
@@ -31,7 +32,8 @@ type runResult struct {
 func runCtl(t *testing.T, in string, env []string, args ...string) runResult {
 	t.Helper()
 	var out, errs bytes.Buffer
-	status := Main(t.Context(), cli.Process{Args: args, Environ: env, In: strings.NewReader(in), Out: &out, Err: &errs})
+	process := cli.Process{Args: args, Environ: env, In: strings.NewReader(in), Out: &out, Err: &errs}
+	status := Main(memnet.Context(t), process)
 	return runResult{status: status, out: out.String(), err: errs.String()}
 }
 

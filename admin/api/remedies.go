@@ -1,0 +1,147 @@
+package api
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+)
+
+// This file has the advice for unhealthy shards. Where records may survive anywhere, a remedy first names the step
+// that keeps them. The tests of felixctl follow each remedy that changes data or membership.
+
+const lastResort = "as a last resort, give up records with felixctl placement abandon"
+
+// shardRemedy returns the advice for shard s, whose state is r, or "" if it is healthy.
+func (h *healthView) shardRemedy(s shard, r *apitypes.Replication) string {
+	switch metadata.OfflineReason(r.Offline) {
+	case metadata.DirectoryLost:
+		return h.directoryRemedy(s)
+	case metadata.LeaderDown:
+		return "restart the leader with its data directory; " + lastResort
+	case metadata.LeaderUnreachable:
+		return "check the leader and its network; failover may have to wait for its lease to expire"
+	case metadata.NoMajority:
+		return "restart the unavailable nodes with their data directories; " + lastResort
+	case notServing:
+		return "if this persists, check the partition's storage faults and the leader's log"
+	}
+	switch {
+	case slices.ContainsFunc(s.partition().Replicas, h.cutOff):
+		return "check that the unavailable node is running, and check its network and MTU"
+	case !r.UnderReplicated:
+		return ""
+	case slices.ContainsFunc(r.Details, func(d apitypes.ReplicaDetail) bool { return d.Problem == "disk_failing" }):
+		return "the disk of the halted node is full or failing: see that node's problem and log; do not delete its files"
+	case len(r.Halted) > 0:
+		return "check the log and the disk of the halted node; do not delete its files, which may be the only good copy"
+	}
+	return h.replicaCountRemedy(s)
+}
+
+// replicaCountRemedy returns the advice for a shard that serves with too few replicas in sync.
+func (h *healthView) replicaCountRemedy(s shard) string {
+	const restart = "restart the unavailable node, or add a node and run felixctl node rm"
+	p := s.partition()
+	switch planned := p.Planned(); {
+	case slices.ContainsFunc(planned, h.unavailable):
+		return restart
+	case len(learners(p)) > 0 && h.image.MoveControl().CopiesPaused:
+		return "copying is paused; run felixctl placement resume"
+	case len(planned) >= s.desiredReplicas():
+		return "wait for the replicas to catch up"
+	}
+	// The shard needs more replicas than it has been assigned.
+	var usable int
+	var down []ids.BrokerID
+	for _, n := range h.image.Nodes() {
+		switch {
+		case n.Removed || !h.image.CanHost(n, s.topic.ID):
+		case h.unavailable(n.Broker):
+			down = append(down, n.Broker)
+		case n.Eligible() || p.HasCopy(n.Broker):
+			usable++
+		}
+	}
+	switch {
+	case usable < s.desiredReplicas() && len(down) > 0:
+		return "restart " + strings.Join(nodeNames(h.image, down), " or ") + ", or add a node"
+	case usable < s.desiredReplicas():
+		return "add a node"
+	case h.image.PlacementPaused():
+		return "placement is paused; run felixctl placement resume"
+	default:
+		return "wait for the new replicas; felixctl placement moves shows the progress"
+	}
+}
+
+// directoryRemedy returns the advice for a shard that awaits a directory.
+func (h *healthView) directoryRemedy(s shard) string {
+	p := s.partition()
+	var complete, older []string
+	for _, r := range p.Replaced() {
+		if slices.Contains(p.AwaitedBrokers(), r.Broker) {
+			complete = append(complete, h.formerCopy(s, r.Broker))
+		} else {
+			older = append(older, h.formerCopy(s, r.Broker))
+		}
+	}
+	remedy := lastResort
+	if len(older) > 0 {
+		// Such a directory cannot bring the shard back by itself, but abandon continues from the furthest log.
+		remedy = "put back " + strings.Join(older, " and ") + " if you can, and then give up any other records with " +
+			"felixctl placement abandon"
+	}
+	if len(complete) == 0 {
+		return remedy
+	}
+	if len(older) > 0 {
+		remedy = "if that is impossible, " + remedy
+	}
+	return "put back " + strings.Join(complete, " and ") + ", restarting one node at a time until the partition is " +
+		"online; " + remedy
+}
+
+// formerCopy describes where the records of broker b's replaced replica may still be.
+func (h *healthView) formerCopy(s shard, b ids.BrokerID) string {
+	switch name := nodeName(h.image, b); {
+	case h.missing[replicaID{s.id(), b}]:
+		return "the missing files in the shards directory of " + name
+	case s.partition().RemembersDirectory(b):
+		return "the previous data directory of " + name
+	default: // the metadata no longer tells which was lost
+		return "the previous data or shards directory of " + name
+	}
+}
+
+// faultRemedy returns the advice for the storage fault f of a replica of s.
+func (h *healthView) faultRemedy(s shard, f ReplicaReport) string {
+	p, version := s.partition(), h.image.MetadataVersion()
+	switch {
+	case f.Problem == "read_only":
+		return "check the disk and restart the node"
+	case len(p.Replicas) == 1 && len(learners(p)) == 0 && !s.topic.AwaitsDirectory(p):
+		return "fix any I/O error in the node's log, or stop the node and put the original files back; as a last resort, " +
+			"stop it and give up the damaged records with felix log repair"
+	case f.Missing && s.topic.AwaitsDirectory(p):
+		return "the files are missing; see the remedy for the offline partition"
+	case f.Missing && version < metadata.MetadataV2:
+		return "the files are missing; if the partition stays offline, put them or the previous data directory of " +
+			"another node back; as a last resort, run " + metadata.MetadataV2.FinalizeCommand() + " and check the status again"
+	case f.Missing || !f.Unrepairable || slices.ContainsFunc(slices.Concat(p.Replicas, learners(p)), h.unavailable):
+		return "the node repairs it from the other replicas; start any that is down, and fix any I/O error in the node's log"
+	}
+	var copies []string
+	for _, r := range p.Replaced() {
+		if r.Broker != f.Broker {
+			copies = append(copies, h.formerCopy(s, r.Broker))
+		}
+	}
+	if len(copies) == 0 {
+		copies = []string{"the original files if you have them"}
+	}
+	return "no replica has a good copy; put back " + strings.Join(copies, " or ") + "; as a last resort, stop the node " +
+		"and give up the damaged records with felix log repair --last-copy"
+}
