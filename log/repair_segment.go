@@ -1,10 +1,12 @@
 package log
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"math"
 	"os"
 	"slices"
@@ -51,6 +53,7 @@ type SegmentRepair struct {
 	hasChecksum bool
 	commit      ids.Offset
 
+	hasCopies bool       // the new file has batches of other replicas that the segment lacks
 	unproven  bool       // a batch may be from another history
 	mayDiffer bool       // compaction or deletion can explain a different checksum
 	cleanEnd  ids.Offset // the lowest of all sources
@@ -220,10 +223,46 @@ func (r *SegmentRepair) Committed() bool { return r.Next() < max(r.commit, r.l.C
 func (r *SegmentRepair) Size() int64 { return r.w.pos }
 
 // SetLost records that no replica has the records at Next. Reads of the damage then fail with CorruptBatch.
-func (r *SegmentRepair) SetLost() {
+//
+// The segment stays damaged, but the batches that other replicas have supplied so far are written into it. An operator
+// who accepts the loss would otherwise give them up too.
+func (r *SegmentRepair) SetLost() error {
 	if r.old != nil {
 		r.old.lost.Store(true)
 	}
+	// Only then are the batches the original ones, at their original positions. An interruption therefore does no harm.
+	if !r.hasCopies || r.mayDiffer || r.unproven || r.header.compacted {
+		return nil
+	}
+	err := r.patchSegment()
+	r.hasCopies = err != nil
+	return err
+}
+
+// patchSegment overwrites the beginning of the damaged segment with the batches of the new file.
+func (r *SegmentRepair) patchSegment() (err error) {
+	r.l.preemptCompaction()
+	defer r.l.maintenanceMu.Unlock()
+	if r.old != nil && !slices.Contains(r.l.view.Load().segments, r.old) {
+		return errSegmentReplaced
+	}
+	fsys := r.l.shared.FS
+	src, err := fsys.OpenFile(r.w.name, os.O_RDONLY, 0)
+	if err != nil {
+		return err
+	}
+	defer closeQuietly(src)
+	dst, err := fsys.OpenFile(offsetName(r.l.dir, r.header.base, segmentSuffix), os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, dst.Close()) }()
+	batches := io.NewSectionReader(src, segmentHeaderBytes, r.w.pos-segmentHeaderBytes)
+	content := io.MultiReader(bytes.NewReader(appendSegmentHeader(nil, r.header)), batches)
+	if _, err := io.Copy(io.NewOffsetWriter(dst, 0), content); err != nil {
+		return err
+	}
+	return errors.Join(dst.Sync(), fsys.SyncDir(r.l.dir))
 }
 
 // SetDeleted tells the repair of a log that is not open that the leader has deleted the records below start, so that
@@ -268,7 +307,7 @@ func (r *SegmentRepair) Add(t *Transfer, commit ids.Offset, acceptLoss bool) (ad
 	if r.next == before {
 		return false, lossy, err
 	}
-	r.misses++
+	r.misses, r.hasCopies = r.misses+1, true
 	// Batches with the same offset and epoch are the same. If the epochs are unknown, committed batches can still follow
 	// a committed prefix.
 	if r.epochs == nil && before <= r.commit && r.next <= commit {

@@ -417,7 +417,9 @@ func TestDamageIsRetriableUntilItIsKnownToBeLost(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.SetLost()
+	if err := r.SetLost(); err != nil {
+		t.Fatal(err)
+	}
 	if _, err := readAll(l, 0, 1000); errcode.Of(err) != errcode.CorruptBatch {
 		t.Errorf("without a good copy: got %v, want CorruptBatch", err)
 	}

@@ -339,7 +339,8 @@ func (r *Replica) failRepair(err error) {
 	rebuild := errors.Is(err, log.ErrNotRepairable) || rebuildHelps
 	// After a mismatch, another replica does have the records. It can replace the log once it has repaired its own.
 	mayResolve := errors.Is(err, log.ErrMismatch) && st.failures < mismatchAttempts
-	st.hopeless = exhausted && !rebuild && !st.round.silent && !mayResolve
+	hopeless := exhausted && !rebuild && !st.round.silent && !mayResolve
+	st.hopeless = st.hopeless && hopeless
 	switch {
 	case rebuild:
 		st.warn(s.logger().Warn, "cannot repair a damaged log in place; asking to rebuild the replica", fields)
@@ -348,9 +349,13 @@ func (r *Replica) failRepair(err error) {
 		}
 		st.gaveUp = true
 		s.markDamaged()
-	case st.hopeless:
+	case hopeless:
 		st.warn(s.logger().Error, "no replica has a usable copy of damaged records; see felixctl cluster status", fields)
-		work.SetLost()
+		// Until the repairable batches are stored, an operator who accepts the loss would give them up too.
+		err := s.unlocked(work.SetLost)
+		if st.hopeless = err == nil; err != nil {
+			s.diskFailed("store repaired batches", err)
+		}
 	case vfs.IsDiskFull(err):
 		st.warn(s.logger().Warn, "cannot repair a damaged log yet; free disk space for one segment", fields)
 	case exhausted || !counts:

@@ -125,6 +125,9 @@ func abandonment(m *metadata.Image, h *healthView, s shard, extents map[replicaI
 			furthest = x
 		}
 		formerEnd = max(formerEnd, x.FormerEnd)
+		if n.Live && (!p.IsReplaced(b) || x.End > 0) {
+			out.Kept = append(out.Kept, string(n.ID))
+		}
 		switch {
 		case !n.Live:
 			out.Lost = append(out.Lost, string(n.ID))
@@ -132,8 +135,6 @@ func abandonment(m *metadata.Image, h *healthView, s shard, extents map[replicaI
 		case p.IsReplaced(b):
 			out.Lost = append(out.Lost, string(n.ID))
 			out.Copies = append(out.Copies, h.formerCopy(s, b))
-		default:
-			out.Kept = append(out.Kept, string(n.ID))
 		}
 	}
 	out.KeptEnd = max(int64(furthest.End), out.TieredEnd)

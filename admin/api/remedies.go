@@ -35,6 +35,8 @@ func (h *healthView) shardRemedy(s shard, r *apitypes.Replication) string {
 		return ""
 	case slices.ContainsFunc(r.Details, func(d apitypes.ReplicaDetail) bool { return d.Problem == "disk_failing" }):
 		return "the disk of the halted node is full or failing: see that node's problem and log; do not delete its files"
+	case h.unrepairable[s.id()]:
+		return "see the remedy for the partition's storage fault"
 	case len(r.Halted) > 0:
 		return "check the log and the disk of the halted node; do not delete its files, which may be the only good copy"
 	}
@@ -88,11 +90,13 @@ func (h *healthView) directoryRemedy(s shard) string {
 			older = append(older, h.formerCopy(s, r.Broker))
 		}
 	}
+	slices.Sort(complete)
+	slices.Sort(older)
 	remedy := lastResort
 	if len(older) > 0 {
 		// Such a directory cannot bring the shard back by itself, but abandon continues from the furthest log.
 		remedy = "put back " + strings.Join(older, " and ") + " if you can, and then give up any other records with " +
-			"felixctl placement abandon"
+			"felixctl placement abandon, which is needed even if nothing is lost"
 	}
 	if len(complete) == 0 {
 		return remedy
@@ -128,8 +132,8 @@ func (h *healthView) faultRemedy(s shard, f ReplicaReport) string {
 	case f.Missing && s.topic.AwaitsDirectory(p):
 		return "the files are missing; see the remedy for the offline partition"
 	case f.Missing && version < metadata.MetadataV2:
-		return "the files are missing; if the partition stays offline, put them or the previous data directory of " +
-			"another node back; as a last resort, run " + metadata.MetadataV2.FinalizeCommand() + " and check the status again"
+		return "the files are missing; if the partition stays offline, put them back; as a last resort, run " +
+			metadata.MetadataV2.FinalizeCommand() + " and check the status again"
 	case f.Missing || !f.Unrepairable || slices.ContainsFunc(slices.Concat(p.Replicas, learners(p)), h.unavailable):
 		return "the node repairs it from the other replicas; start any that is down, and fix any I/O error in the node's log"
 	}

@@ -68,12 +68,13 @@ const (
 // healthView combines the metadata with the reports of the nodes. The reports keep it accurate while the controllers have
 // no majority and cannot update the metadata.
 type healthView struct {
-	image    *metadata.Image // with the nodes that did not respond marked as unreachable
-	reports  []NodeReport
-	problems map[replicaID]string        // according to the replica itself
-	progress map[replicaID]ReplicaReport // according to its leader
-	stalled  map[ids.ShardID]bool        // moves without progress
-	missing  map[replicaID]bool          // replicas with a log that has lost its files
+	image        *metadata.Image // with the nodes that did not respond marked as unreachable
+	reports      []NodeReport
+	problems     map[replicaID]string        // according to the replica itself
+	progress     map[replicaID]ReplicaReport // according to its leader
+	stalled      map[ids.ShardID]bool        // moves without progress
+	unrepairable map[ids.ShardID]bool        // shards with damage that no replica can repair
+	missing      map[replicaID]bool          // replicas with a log that has lost its files
 }
 
 type replicaID struct {
@@ -83,7 +84,7 @@ type replicaID struct {
 
 func newHealthView(m *metadata.Image, reports []NodeReport) *healthView {
 	h := &healthView{reports: reports, problems: map[replicaID]string{}, progress: map[replicaID]ReplicaReport{}}
-	h.stalled, h.missing = map[ids.ShardID]bool{}, map[replicaID]bool{}
+	h.stalled, h.unrepairable, h.missing = map[ids.ShardID]bool{}, map[ids.ShardID]bool{}, map[replicaID]bool{}
 	b := metadata.NewBuilder(m)
 	for _, report := range reports {
 		for _, id := range report.StalledMoves {
@@ -95,8 +96,12 @@ func newHealthView(m *metadata.Image, reports []NodeReport) *healthView {
 			b.PutNode(n)
 		}
 		for _, f := range report.Faults {
+			id := f.Shard.WithKind(ids.RecordLog)
 			if f.Missing {
-				h.missing[replicaID{f.Shard.WithKind(ids.RecordLog), f.Broker}] = true
+				h.missing[replicaID{id, f.Broker}] = true
+			}
+			if f.Unrepairable {
+				h.unrepairable[id] = true
 			}
 		}
 		for _, r := range report.Replicas {
@@ -284,8 +289,10 @@ func (h *healthView) faults() (listed []apitypes.ShardFault, total int) {
 	byShard := map[ids.ShardID][]ReplicaReport{}
 	for _, r := range h.reports {
 		for _, f := range r.Faults {
-			id := f.Shard.WithKind(ids.RecordLog)
-			byShard[id] = append(byShard[id], f)
+			// The same fault of a replica's record log and queue log counts once.
+			if f.Shard = f.Shard.WithKind(ids.RecordLog); !slices.Contains(byShard[f.Shard], f) {
+				byShard[f.Shard] = append(byShard[f.Shard], f)
+			}
 		}
 	}
 	for s := range allShards(h.image) {

@@ -27,6 +27,7 @@ import (
 	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/objectstore/storetest"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/server"
 	"github.com/felixlog/felix/server/servertest"

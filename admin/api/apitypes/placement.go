@@ -39,7 +39,7 @@ type PlanEntry struct {
 type Abandonment struct {
 	ShardName
 	Offline string   `json:"offline" jsonschema_description:"Why the shard cannot be served."`
-	Kept    []string `json:"kept" jsonschema_description:"The live replicas that still have their data directory. If there are none, all records may be lost."`
+	Kept    []string `json:"kept" jsonschema_description:"The live replicas that still have their data directory, or some records. If there are none, all records may be lost."`
 	Lost    []string `json:"lost" jsonschema_description:"The replicas that are down or whose directory was replaced. Records that only they have are lost."`
 	// TieredEnd is omitted unless records are in the object store.
 	TieredEnd int64 `json:"tiered_end,omitzero" jsonschema_description:"The records below this offset are in the object store, and are kept."`

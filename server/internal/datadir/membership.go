@@ -57,6 +57,16 @@ func ForgetIncarnation(dataDir string) error {
 	return Claim(dataDir, id.NodeID, id.Membership)
 }
 
+// ForgetDirectory gives the directory a new ID, so that the next registration reports the loss of all its records.
+func ForgetDirectory(dataDir string) error {
+	id, err := readIdentity(identityPath(dataDir))
+	if err != nil || id.DirectoryID == "" {
+		return err
+	}
+	id.DirectoryID, id.Incarnation = rand.Text(), 0
+	return Claim(dataDir, id.NodeID, id.Membership)
+}
+
 // Member keeps the Membership of a node's data directory up to date. It is used only during startup.
 type Member struct {
 	Membership // zero on a standalone node

@@ -9,7 +9,6 @@ import (
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/metadata"
-	"github.com/felixlog/felix/server/internal/datadir"
 )
 
 // journalVerdict classifies a damaged or missing journal. loadErr may be nil. A new journal cannot detect missing
@@ -50,7 +49,7 @@ func dependsOn(t *metadata.Topic, p *metadata.Partition, b ids.BrokerID) bool {
 // replaceJournal gives a member an empty journal. It first forgets the incarnation, so that the controller marks the
 // node's replicas as recovering even if a crash interrupts the remaining steps.
 func (s *State) replaceJournal(q quarantine) error {
-	if err := datadir.ForgetIncarnation(s.dir); err != nil {
+	if err := s.distrustLogs(); err != nil {
 		return err
 	}
 	if err := q.move(journalName); err != nil {

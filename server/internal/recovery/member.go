@@ -110,7 +110,7 @@ func (p *Plan) applyMember() error {
 	s := p.state
 	if (s.reported(journalName) || p.salvagesReplica) && !s.reported(identityName) {
 		// The node can no longer detect missing records, so the controller must treat every replica as incomplete.
-		if err := datadir.ForgetIncarnation(s.dir); err != nil {
+		if err := s.distrustLogs(); err != nil {
 			return err
 		}
 	}
@@ -118,6 +118,25 @@ func (p *Plan) applyMember() error {
 		return p.quarantine.move(raftName)
 	}
 	return nil
+}
+
+// distrustLogs makes the next registration report that the node may have lost records.
+func (s *State) distrustLogs() error {
+	if s.lostLogsWithJournal() {
+		return datadir.ForgetDirectory(s.dir)
+	}
+	return datadir.ForgetIncarnation(s.dir)
+}
+
+// lostLogsWithJournal reports whether the journal is unusable and no log exists. Only the journal tells a lost log from
+// one that was never written, so the directory is then as good as a new one.
+func (s *State) lostLogsWithJournal() bool {
+	entries, _ := os.ReadDir(s.path(shardsName)) // an unreadable directory has no usable logs either
+	isTopic := func(e fs.DirEntry) bool {
+		_, err := ids.ParseTopicID(e.Name())
+		return err == nil
+	}
+	return s.reported(journalName) && !slices.ContainsFunc(entries, isTopic)
 }
 
 // CheckRecoverable returns an error unless RecoverQuorum can use this directory.

@@ -71,7 +71,10 @@ func (s *State) Plan(ctx context.Context, report *log.Report, o Options) (*Plan,
 	if s.reported(devKeyName) {
 		p.step("Remove %s; the next start creates a new key.\n  Lost: the development tokens issued so far.", devKeyName)
 	}
-	if s.reported(journalName) {
+	if s.lostLogsWithJournal() {
+		p.step("Create a new journal. %s/ has no logs either, so answer no if you can put it back.\n  Lost: all records "+
+			"that this node had. In a cluster, it counts as a new disk and copies what the other nodes have.", shardsName)
+	} else if s.reported(journalName) {
 		p.step("Rebuild the journal. No records are lost by this step.\n  Lost: recent log start offsets, so records " +
 			"removed with DeleteRecords may reappear, and the means to notice records missing from either end of a log.")
 	}

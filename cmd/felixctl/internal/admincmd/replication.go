@@ -18,6 +18,9 @@ import (
 const reusedOffsetsWarning = "new records reuse the lost offsets, so a consumer group that had read further would " +
 	"skip them: run felixctl group reset-offsets before the producers resume"
 
+const queueStateWarning = "the work queues of these partitions may lose their latest state too, or all of it: they " +
+	"may then repeat jobs or be gone, so check them afterwards with felixctl queue ls"
+
 func (a *app) placementAbandonCommand() *cobra.Command {
 	var cache, all, dryRun bool
 	abandon := &cobra.Command{
@@ -55,8 +58,11 @@ transactions.`,
 				return err
 			}
 		}
-		if err := a.printLosses(shards); err != nil || dryRun || len(shards) == 0 {
+		if err := a.printLosses(shards); err != nil || len(shards) == 0 {
 			return err
+		}
+		if a.Warnf(queueStateWarning); dryRun {
+			return nil
 		}
 		if err := a.Confirm("give up these records of " + cli.CountNoun(len(shards), "partition")); err != nil {
 			return err

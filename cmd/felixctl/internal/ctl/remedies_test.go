@@ -305,7 +305,7 @@ func TestAbandonStatesTheLossOfTwoNodesAndAsksFirst(t *testing.T) {
 		o.loseTwoCopies()
 		o.awaitAdvice("OFFLINE (directory lost)", "felixctl placement abandon")
 		o.await("placement abandon default orders 0 --dry-run",
-			"at least 1000 records, from offset 100 on", "the previous data directory of node-2")
+			"at least 1000 records, from offset 100 on", "the previous data directory of node-2", "work queues")
 		if got := o.run("placement abandon --all"); got.status != cli.ExitUsage {
 			o.t.Fatalf("without a confirmation: %+v", got)
 		}
@@ -498,6 +498,51 @@ func TestDamageIsRepairedFromAPreviousDirectory(t *testing.T) {
 		putBack := o.takeOut(2)
 		o.start(1, 2, 3)
 		o.awaitAdvice("no replica has a good copy; put back the previous data or shards directory of node-2")
+		putBack()
+		o.expectAllRecords()
+	})
+}
+
+func TestLastCopyKeepsWhatALaggingReplicaCanRepair(t *testing.T) {
+	for name, opens := range map[string]bool{"open log": true, "log that cannot be opened": false} {
+		t.Run(name, func(t *testing.T) {
+			testRemedy(t, 3, 3, 3, func(o *operator) {
+				o.create("leader", 1, 2, 3)
+				o.stop(3)
+				o.write(100)
+				o.stop(2, 1)
+				o.corrupt(1, 50)
+				o.corrupt(1, 150)
+				if segments, _ := filepath.Glob(o.path(1, "shards", "*", "0", "*.log")); !opens {
+					data, err := os.ReadFile(segments[0])
+					o.must(err)
+					clear(data[:100])
+					o.must(os.WriteFile(segments[0], data, 0o600))
+				}
+				o.takeOut(2)
+				o.start(1, 2, 3)
+				o.awaitAdvice("no replica has a good copy", "felix log repair --last-copy")
+				o.stop(1)
+				o.felixLog(1, 0, "repair --last-copy --yes", "Lost: offsets 150 to 159 (10 offsets)")
+				o.start(1)
+				o.expectRecords(150, 160)
+			})
+		})
+	}
+}
+
+func TestNodeThatLostItsJournalWithItsLogsCountsAsReplaced(t *testing.T) {
+	testRemedy(t, 3, 3, 3, func(o *operator) {
+		o.create("quorum", 1, 2, 3)
+		o.stop(3)
+		o.write(1000)
+		o.stop(2, 1)
+		o.takeOut(1, "shards")
+		o.takeOut(1, "journal")
+		putBack := o.takeOut(2)
+		o.felixLog(1, 0, "repair --yes", "Lost: all records that this node had")
+		o.start(1, 2, 3)
+		o.awaitAdvice("OFFLINE (directory lost)", "the previous data directory of node-2")
 		putBack()
 		o.expectAllRecords()
 	})
