@@ -36,6 +36,9 @@ const (
 	takeSnapshot tierFault = "snapshot" // of all nodes; the step then continues
 )
 
+// simPageEntries makes a few objects fill two levels of pages.
+const simPageEntries = 2
+
 var errInjected = errors.New("injected failure")
 
 // tierSim uploads, trims and deletes the records of one shard. The moments before and after each request to the store,
@@ -128,6 +131,7 @@ func newTierSim(c *testCluster, fault tierFault, faultAt int64) *tierSim {
 		faultAt: faultAt, hit: make(chan *tierProcess, 1), resume: make(chan struct{}),
 		processes: map[ids.BrokerID]*tierProcess{}, values: []string{"0"},
 	}
+	s.store.SetPageSize(3)
 	s.hookNodes()
 	s.shareStore()
 	return s
@@ -151,7 +155,7 @@ func (s *tierSim) hookNodes() {
 			}
 			return p.around(do)
 		})
-		o.Tier = tier.Config{Store: store, CacheDir: "data/cache", CacheBytes: 1 << 30}
+		o.Tier = tier.Config{Store: store, CacheDir: "data/cache", CacheBytes: 1 << 30, PageEntries: simPageEntries}
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.processes[o.Self] = p
@@ -403,7 +407,11 @@ func (s *tierSim) runFaultySteps() {
 	s.setConfigs("retention.bytes=1000000")
 	s.settle("retention", s.holds(7, 10, 1))
 	s.checkRecords(7)
+	s.finishFaults()
+}
 
+// finishFaults waits for the queued deletions, and injects no fault afterwards.
+func (s *tierSim) finishFaults() {
 	queuedAt := time.Now()
 	s.settle("the queued deletions", func() bool { return time.Since(queuedAt) > 7*time.Second })
 	s.faultySteps = s.steps.Add(s.faultAt) // no fault follows
@@ -412,16 +420,44 @@ func (s *tierSim) runFaultySteps() {
 
 func (s *tierSim) run() {
 	s.runFaultySteps()
-	// A new term begins with an audit. A week later, that leaves one object and the manifest.
+	s.sweepAndCheck(7)
+}
+
+// sweepAndCheck starts a new term, and so an audit. A week later, that leaves one object and the manifest.
+func (s *tierSim) sweepAndCheck(start ids.Offset) {
 	s.clockOffset.Store(int64(8 * 24 * time.Hour))
 	leader := s.partition().Leader
 	s.nodes[leader].stop()
 	s.startNode(leader)
 	s.await("the sweep", func() bool { return s.countObjects() == 2 })
-	s.checkRecords(7)
+	s.checkRecords(start)
 }
 
-func TestSimTieredStorageSurvivesAFaultAtEachStep(t *testing.T) {
+// runPages uploads objects until two pages have become a page of the next level. It then expires a part of a page, and
+// then all pages.
+func (s *tierSim) runPages() {
+	s.setConfigs("segment.bytes=1048576", "retention.ms=-1")
+	s.await("the config", func() bool { return s.nodes[3].b.AppliedVersion() == s.Image().Version() })
+	s.writeLarge(19) // the segments end at 4, 7, 10 and so on
+	s.setConfigs("remote.storage.enable=true", "local.retention.bytes=1")
+	s.settle("the second level", s.holds(0, 19, 6))
+	s.checkRecords(0)
+
+	s.deleteRecords(5)
+	s.settle("a part of a page", s.holds(5, 19, 5))
+	s.checkRecords(5)
+	s.setConfigs("retention.bytes=1000000")
+	s.settle("the pages", s.holds(16, 19, 1))
+	s.checkRecords(16)
+	s.finishFaults()
+	s.sweepAndCheck(16)
+}
+
+func TestSimTieredStorageSurvivesAFaultAtEachStep(t *testing.T) { faultEachStep(t, (*tierSim).run) }
+
+func TestSimManifestPagesSurviveAFaultAtEachStep(t *testing.T) { faultEachStep(t, (*tierSim).runPages) }
+
+func faultEachStep(t *testing.T, scenario func(*tierSim)) {
 	run := func(t *testing.T, fault tierFault, step int64) (steps int64) {
 		mode := log.SyncNone
 		if fault == failAllPower {
@@ -429,7 +465,7 @@ func TestSimTieredStorageSurvivesAFaultAtEachStep(t *testing.T) {
 		}
 		runCluster(t, mode, quorumStream, func(_ *testing.T, c *testCluster) {
 			s := newTierSim(c, fault, step)
-			s.run()
+			scenario(s)
 			steps = s.faultySteps
 		})
 		return steps

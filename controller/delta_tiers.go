@@ -13,6 +13,7 @@ func encodeTier(t *metadata.Tier) *metadatapb.Tier {
 	return &metadatapb.Tier{
 		Generation: t.Generation, Version: t.Version, Start: int64(t.Start), End: int64(t.End), First: int64(t.First),
 		Manifest: t.Manifest, Objects: t.Objects, Bytes: t.Bytes, MaxTimestamp: t.MaxTimestamp,
+		ManifestBytes: t.ManifestBytes, ExpiredEnd: int64(t.ExpiredEnd),
 		Epochs: convert(t.Epochs, func(e metadata.EpochStart) *metadatapb.EpochStart {
 			return &metadatapb.EpochStart{Epoch: int32(e.Epoch), Offset: int64(e.Offset)}
 		}),
@@ -30,6 +31,7 @@ func decodeTier(t *metadatapb.Tier) *metadata.Tier {
 		Generation: t.Generation, Version: t.Version,
 		Start: ids.Offset(t.Start), End: ids.Offset(t.End), First: ids.Offset(t.First),
 		Manifest: t.Manifest, Objects: t.Objects, Bytes: t.Bytes, MaxTimestamp: t.MaxTimestamp,
+		ManifestBytes: t.ManifestBytes, ExpiredEnd: ids.Offset(t.ExpiredEnd),
 		Epochs: convert(t.Epochs, func(e *metadatapb.EpochStart) metadata.EpochStart {
 			return metadata.EpochStart{Epoch: ids.LeaderEpoch(e.Epoch), Offset: ids.Offset(e.Offset)}
 		}),

@@ -233,6 +233,10 @@ func checkTier(current, next *metadata.Tier) error {
 		// Objects below the start, and local records below the end, may already have been deleted.
 		return errcode.Newf(errcode.InvalidRequest, "the tier's start and end must not fall from %d and %d to %d and %d",
 			current.Start, current.End, next.Start, next.End)
+	case next.ExpiredEnd < current.ExpiredEnd || next.ExpiredEnd > next.Start:
+		// Expired objects may have been deleted, and no other ones may be.
+		return errcode.Newf(errcode.InvalidRequest, "the tier's expired end must be %d to %d, got %d",
+			current.ExpiredEnd, next.Start, next.ExpiredEnd)
 	case len(next.Manifest) > metadata.MaxTierNameLength:
 		return errcode.Newf(errcode.InvalidRequest, "the manifest's name exceeds %d bytes", metadata.MaxTierNameLength)
 	}

@@ -24,12 +24,15 @@ type Tier struct {
 	// First is the offset at which the uploads began. No object below it was written for this Tier.
 	First ids.Offset
 
-	// Manifest is the name of the object that lists the others, within the partition's directory. It is empty if there
-	// are none. After Start has risen, it may list objects below Start for a while.
-	Manifest string
-	// Objects, Bytes and MaxTimestamp summarize the manifest. MaxTimestamp is in Unix milliseconds, or -1.
+	// Manifest is the name of the object that lists the others, within the partition's directory, and ManifestBytes is
+	// its size. It is empty if there are none.
+	Manifest      string
+	ManifestBytes int64
+	// ExpiredEnd removes the entries that end at or below it from the manifest, which saves writing that again. It follows
+	// Start after a while.
+	ExpiredEnd ids.Offset
+	// Objects and Bytes are the totals of the manifest. MaxTimestamp is at least its largest, in Unix milliseconds, or -1.
 	Objects, Bytes, MaxTimestamp int64
-
 	// Epochs is the leader epoch history of the records from Start to End (KIP-101), in ascending order. Its last entry
 	// is the epoch of the record before End, even if that record was deleted. It is empty if that epoch is unknown.
 	Epochs []EpochStart
@@ -59,8 +62,9 @@ func (t *Tier) Equal(o *Tier) bool {
 		return t == o
 	}
 	return t.Generation == o.Generation && t.Version == o.Version && t.Start == o.Start && t.End == o.End &&
-		t.First == o.First && t.Manifest == o.Manifest && t.Objects == o.Objects && t.Bytes == o.Bytes &&
-		t.MaxTimestamp == o.MaxTimestamp && slices.Equal(t.Epochs, o.Epochs) && slices.Equal(t.Takeovers, o.Takeovers)
+		t.First == o.First && t.Manifest == o.Manifest && t.ManifestBytes == o.ManifestBytes &&
+		t.ExpiredEnd == o.ExpiredEnd && t.Objects == o.Objects && t.Bytes == o.Bytes && t.MaxTimestamp == o.MaxTimestamp &&
+		slices.Equal(t.Epochs, o.Epochs) && slices.Equal(t.Takeovers, o.Takeovers)
 }
 
 // EpochAt returns the leader epoch of the record at off, which must be below End, or NoEpoch if it is unknown.

@@ -3,6 +3,7 @@ package tier
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -10,60 +11,118 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-// minOrphanAge is the age at which an audit deletes an unlisted object with records. Until then, a mistaken takeover can
-// be undone.
-const minOrphanAge = 7 * 24 * time.Hour
+const (
+	// minOrphanAge is the age at which an audit deletes an unlisted object with records. Until then, a mistaken takeover
+	// can be undone.
+	minOrphanAge = 7 * 24 * time.Hour
+	// smallShardObjects is the size up to which every audit is a full one, because that takes one request to list.
+	smallShardObjects = 900
+)
 
-// runAudit compares the manifest with the store. If everything is there, it deletes the objects that the manifest does
-// not list. Otherwise it repairs the manifest as far as possible, and deletes nothing.
+// errAuditContinues is the result of each step of an audit but the last.
+var errAuditContinues = errors.New("the audit continues")
+
+// audit is the progress of one comparison of the manifest with the store. Each step handles one window, so uploads and
+// deletions continue in between.
+type audit struct {
+	// full is false if the audit may skip the older objects. A new leader needs only the newest, where its predecessor
+	// may have left an upload unfinished.
+	full    bool
+	started bool
+	after   string // the position in the listing
+	damage  error  // the first that no repair could fix
+}
+
+// runAudit compares the next window with the manifest. If everything is there, it deletes the objects that the manifest
+// does not list. Otherwise it repairs the manifest as far as possible, and deletes nothing.
 func (p *pass) runAudit(ctx context.Context) error {
-	p.w.beginAudit()
+	a := p.w.beginAudit()
 	if p.storeErr != nil {
 		return p.storeErr
 	}
-	listing, err := p.bucket.list(ctx)
-	if err != nil {
-		return err
-	}
 	if p.tier.Version == 0 {
-		if err := p.commitFirstTier(ctx, listing); err != nil {
+		if err := p.commitFirstTier(ctx); err != nil {
 			return err
 		}
 	}
-	m, damage := p.bucket.readManifest(ctx, p.tier) // not from the cache, which would hide its loss
-	if damage != nil && !isDamage(damage) {
-		return damage
+	end := p.requiredEnd()
+	m, err := p.s.storedManifest(ctx, p.bucket.bucket, p.tier) // not from the cache, which would hide its loss
+	if err == nil && !a.started {
+		err = p.startAudit(ctx, a, m)
 	}
-	for id := range p.w.knownCorrupt() {
-		name := id.name(recordsSuffix)
-		// A lost manifest is first rebuilt with these objects too, because most of their records can still be read.
-		if object, ok := listing[name]; ok && damage == nil {
-			object.corrupt = true // it is replaced if its records are still local
-			listing[name] = object
-		}
+	if isDamage(err) {
+		return p.endAudit(a, p.repair(ctx, Range{0, end}, err))
+	} else if err != nil {
+		return err
 	}
+	w, err := p.bucket.listWindow(ctx, a.after)
+	if err != nil {
+		return err
+	}
+	err = p.checkWindow(ctx, m, w, end)
+	switch {
+	case isDamage(err):
+		err = p.repair(ctx, w.offsets, err)
+	case err == nil && a.damage == nil: // an unlisted object may be needed once an operator has put others back
+		err = p.sweep(ctx, w)
+	}
+	if !w.more || err != nil && !isDamage(err) {
+		return p.endAudit(a, err)
+	}
+	a.after, a.damage = w.last, cmp.Or(a.damage, err)
+	return errAuditContinues
+}
+
+// startAudit chooses the position at which a begins.
+func (p *pass) startAudit(ctx context.Context, a *audit, m manifest) error {
+	gap, err := m.firstGap(ctx, Range{p.tier.Start, p.tier.End})
+	if err != nil {
+		return err
+	}
+	a.started, a.full = true, a.full || p.tier.Objects <= smallShardObjects || !gap.isEmpty()
+	if !a.full && len(m.head.entries) > 0 {
+		a.after = cursorAt(m.head.entries[0].Offset)
+	}
+	return nil
+}
+
+// endAudit returns the result of a, whose last step has returned err. If that is a failure of the store, the step is
+// repeated later.
+func (p *pass) endAudit(a *audit, err error) error {
+	if err != nil && !isDamage(err) {
+		return err
+	}
+	p.w.endAudit(a)
+	return cmp.Or(a.damage, err)
+}
+
+// requiredEnd returns the offset up to which the store must have the records. It is above the Tier's end if the log has
+// been trimmed further than the metadata knows.
+func (p *pass) requiredEnd() ids.Offset {
 	// DeleteRecords may have raised both offsets meanwhile. It raises the Tier's first, so that is loaded last.
 	localStart := p.log.Bounds().LocalStart
-	if now := p.log.Tier(); now != nil && now.Manifest == p.tier.Manifest && now.Generation == p.tier.Generation {
+	if now := p.log.Tier(); now != nil && hasSameManifest(now, p.tier) {
 		p.tier = now
 	}
-	end := max(p.tier.End, localStart)
-	if damage = cmp.Or(damage, p.firstDamage(m, listing, end)); damage != nil {
-		return p.repair(ctx, m, listing, end, damage)
-	}
-	p.w.rememberOldest(p.tier.Manifest, m)
-	return p.sweep(ctx, m, listing)
+	return max(p.tier.End, localStart)
+}
+
+func hasSameManifest(a, b *metadata.Tier) bool {
+	return a.Generation == b.Generation && a.Manifest == b.Manifest && a.ExpiredEnd == b.ExpiredEnd
 }
 
 // commitFirstTier fixes the offset at which the uploads begin. If objects of this generation exist already, the metadata
 // has lost their commits, and the log has been trimmed since. The Tier then begins with them, so that a repair lists them.
-func (p *pass) commitFirstTier(ctx context.Context, listing listing) error {
+func (p *pass) commitFirstTier(ctx context.Context) error {
 	first := p.tier.First
-	for name := range listing {
-		id, suffix, ok := parseName(name)
-		if ok && suffix == recordsSuffix && p.bucket.tags.has(id) && id.Generation == p.tier.Generation {
+	err := p.bucket.eachObject(ctx, "", func(id objectID) bool {
+		if p.bucket.tags.has(id) && id.Generation == p.tier.Generation {
 			first = min(first, id.Offset)
 		}
+		return id.Offset < first
+	})
+	if err != nil {
+		return err
 	}
 	return p.s.commit(ctx, p.log, "", func(next *metadata.Tier) error {
 		// DeleteRecords may have committed a Tier meanwhile, and then the objects below its start are not wanted.
@@ -74,51 +133,27 @@ func (p *pass) commitFirstTier(ctx context.Context, listing listing) error {
 	})
 }
 
-// firstDamage returns an error for the first offset up to end that no existing object of m has.
-func (p *pass) firstDamage(m manifest, listing listing, end ids.Offset) error {
-	for _, e := range m.from(p.tier.Start) {
-		if err := p.bucket.checkListed(&e, listing); err != nil {
-			return e.withOffsets(err)
+// checkWindow returns an error for the first damage in w, among the offsets up to end.
+func (p *pass) checkWindow(ctx context.Context, m manifest, w *window, end ids.Offset) error {
+	corrupt := p.w.knownCorrupt()
+	var first error
+	err := w.compare(ctx, p.tier, m, func(listed part, damage error) bool {
+		if damage == nil && corrupt[listed.objectID] {
+			damage = p.bucket.corrupt(listed.name()) // it is replaced if its records are still local
 		}
+		first = listed.withOffsets(damage)
+		return first == nil
+	})
+	if err := cmp.Or(err, first); err != nil {
+		return err
 	}
-	if base, end := m.firstGap(p.tier.Start, end); base < end {
-		return gapError(base, end)
-	}
-	return nil
-}
-
-func (b bucket) checkListed(e *entry, listing listing) error {
-	switch object, ok := listing[e.name()]; {
-	case !ok:
-		return objectError("find", b.dir+e.name(), errMissing)
-	case object.corrupt || object.bytes != e.Bytes:
-		return b.corrupt(e.name())
-	}
-	return nil
-}
-
-// unlisted returns the objects of t's generation that neither t nor its manifest m refers to.
-func unlisted(tags ownerTags, t *metadata.Tier, m manifest, listing listing) (names []string) {
-	listed := map[string]bool{t.Manifest: true}
-	for _, name := range m.names() {
-		listed[name] = true
-	}
-	for name := range listing {
-		id, suffix, ok := parseName(name)
-		ours := ok && tags.has(id) && id.Generation == t.Generation
-		// Objects below First belong to a Tier that the metadata has lost, and may be the only copy of their records.
-		predatesTier := suffix == recordsSuffix && id.Offset < t.First
-		if (ours && !predatesTier || isTemporary(name)) && !listed[name] {
-			names = append(names, name)
-		}
-	}
-	slices.Sort(names)
-	return names
+	// The window's unlisted objects may be the ones that fill a gap.
+	return m.checkCovers(ctx, Range{max(p.tier.Start, w.offsets.Start), min(end, w.offsets.End)})
 }
 
 // sweep deletes the objects that failed uploads, replaced leaders, interrupted deletions and takeovers have left.
-func (p *pass) sweep(ctx context.Context, m manifest, listing listing) error {
-	names := slices.DeleteFunc(unlisted(p.bucket.tags, p.tier, m, listing), func(name string) bool {
+func (p *pass) sweep(ctx context.Context, w *window) error {
+	names := slices.DeleteFunc(w.unlisted(p.bucket.tags, p.tier), func(name string) bool {
 		id, suffix, ok := parseName(name)
 		unexpiredRecords := ok && suffix == recordsSuffix && id.Offset >= p.tier.Start
 		return unexpiredRecords && p.now.Sub(id.created()) < minOrphanAge
@@ -128,20 +163,14 @@ func (p *pass) sweep(ctx context.Context, m manifest, listing listing) error {
 	}
 	// This commit follows the listing. It proves that no later leader had uploaded anything by then, and it makes every
 	// update that is still in flight fail. No manifest can therefore come to list these objects.
-	err := p.s.commit(ctx, p.log, "", func(next *metadata.Tier) error {
-		if next.Manifest != p.tier.Manifest {
-			return errManifestChanged
-		}
-		return nil
-	})
-	if err != nil {
+	if err := p.s.commit(ctx, p.log, "", p.checkManifestUnchanged); err != nil {
 		return err
 	}
 	// That holds only for this history. A claim after the commit shows that no other one can own the store.
 	b := p.bucket
 	b.after = p.s.latestClaim()
 	p.s.passes.Release(1) // the other shards must not wait for this
-	err = p.s.owner.awaitClaimAfter(ctx, b.after)
+	err := p.s.owner.awaitClaimAfter(ctx, b.after)
 	_ = p.s.passes.Acquire(context.WithoutCancel(ctx), 1) // cannot fail
 	if err != nil {
 		return err
@@ -150,5 +179,13 @@ func (p *pass) sweep(ctx context.Context, m manifest, listing listing) error {
 		return err
 	}
 	p.s.metrics.orphans.Add(float64(len(names)))
+	return nil
+}
+
+// checkManifestUnchanged fails if an update that was in flight has changed the manifest since the plan was made.
+func (p *pass) checkManifestUnchanged(next *metadata.Tier) error {
+	if !hasSameManifest(next, p.tier) {
+		return errManifestChanged
+	}
 	return nil
 }

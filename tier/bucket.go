@@ -12,7 +12,6 @@ import (
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/objectstore"
-	"github.com/felixlog/felix/metadata"
 )
 
 const (
@@ -20,8 +19,6 @@ const (
 	requestTimeout = 30 * time.Second
 	// minBytesPerSecond extends the timeout of a large request.
 	minBytesPerSecond = 256 << 10
-	// listTimeout allows for the many requests of a long listing.
-	listTimeout = 10 * time.Minute
 	// maxParallelRequests limits the small requests that one operation has in flight.
 	maxParallelRequests = 8
 	// deletionsPerClaimCheck limits what a node deletes if it is paused during a takeover.
@@ -53,19 +50,19 @@ func (b bucket) readAt(ctx context.Context, name string, p []byte, off int64) er
 
 func (b bucket) corrupt(name string) error { return objectError("read", b.dir+name, errCorrupt) }
 
-func (b bucket) readManifest(ctx context.Context, t *metadata.Tier) (manifest, error) {
-	if t.Manifest == "" {
-		return nil, nil
+func (b bucket) readPage(ctx context.Context, name string, size int64) (*page, error) {
+	if size < 0 || size > maxPageBytes {
+		return nil, b.corrupt(name)
 	}
-	data := make([]byte, manifestBytes(t.Objects))
-	if err := b.readAt(ctx, t.Manifest, data, 0); err != nil {
+	data := make([]byte, size)
+	if err := b.readAt(ctx, name, data, 0); err != nil {
 		return nil, err
 	}
-	m, err := parseManifest(data, b.shard)
+	p, err := parsePage(data, b.shard)
 	if err != nil {
-		return nil, b.corrupt(t.Manifest)
+		return nil, b.corrupt(name)
 	}
-	return m, nil
+	return p, nil
 }
 
 func (b bucket) readIndex(ctx context.Context, e *entry) (*index, error) {
@@ -102,26 +99,21 @@ func (b bucket) readUnlisted(ctx context.Context, id objectID, size int64) (*ind
 	return b.readIndex(ctx, &e)
 }
 
-// listing describes the objects in a directory, by name.
-type listing map[string]listedObject
-
-type listedObject struct {
-	bytes   int64
-	corrupt bool // a check has found that
-}
-
-func (b bucket) list(ctx context.Context) (listing, error) {
-	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+// listPage is like objectstore.Store.ListPage.
+func (b bucket) listPage(ctx context.Context, after string) ([]objectstore.Object, bool, error) {
+	ctx, cancel := withTimeout(ctx, 0)
 	defer cancel()
-	found, err := b.store.List(ctx, b.dir)
+	if after != "" {
+		after = b.dir + after
+	}
+	objects, more, err := b.store.ListPage(ctx, b.dir, after)
 	if err != nil {
-		return nil, objectError("list", b.dir, err)
+		return nil, false, objectError("list", b.dir, err)
 	}
-	objects := make(listing, len(found))
-	for name, size := range found {
-		objects[name[len(b.dir):]] = listedObject{bytes: size}
+	for i := range objects {
+		objects[i].Name = objects[i].Name[len(b.dir):]
 	}
-	return objects, nil
+	return objects, more, nil
 }
 
 // ownedBucket is the only way to change a bucket. Each change first reads the claim, and fails unless that is the

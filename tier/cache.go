@@ -49,10 +49,10 @@ func (p position) less(o position) bool {
 	return cmp.Or(p.shard.Compare(o.shard), cmp.Compare(p.generation, o.generation), cmp.Compare(p.offset, o.offset)) < 0
 }
 
-// item is a manifest, an index or a chunk in the cache.
+// item is a page of a manifest, an index or a chunk in the cache.
 type item struct {
-	name  string // of the manifest or the indexed object
-	value any    // manifest or *index
+	name  string // of the page or the indexed object
+	value any    // *page or *index
 
 	chunk *chunk
 
@@ -103,7 +103,7 @@ func newCache(opts *Options, memoryLimit int64) *cache {
 	}
 }
 
-// get returns the manifest or index that is cached under name, or nil.
+// get returns the page or index that is cached under name, or nil.
 func (c *cache) get(name string) any {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -8,14 +8,17 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 )
 
-// maxCheckAttempts limits how often Check starts again because retention or an upload has replaced the manifest.
-const maxCheckAttempts = 5
+const (
+	// maxCheckAttempts limits how often Check starts again because retention or an upload has changed the manifest.
+	maxCheckAttempts = 5
+	// maxCheckedDamage ends a check. The next one continues once that damage is gone.
+	maxCheckedDamage = 10_000
+)
 
 // Report is the result of comparing a shard's manifest with the object store.
 type Report struct {
@@ -42,45 +45,42 @@ func (s *Service) check(ctx context.Context, b bucket, readAll bool) (Report, er
 	if _, err := s.store.current(); err != nil {
 		return Report{}, err
 	}
-	repaired := false
-	for range maxCheckAttempts {
+	for attempt, repaired := 1, false; ; attempt++ {
 		t := tierOf(s.opts.Metadata.Image(), b.shard)
 		if t == nil {
 			return Report{}, nil
 		}
-		m, err := s.readManifest(ctx, b, t)
-		if isDamage(err) {
-			if err := s.opts.Sync(ctx); err != nil {
-				return Report{}, err
-			}
-			if now := tierOf(s.opts.Metadata.Image(), b.shard); now == nil || now.Manifest != t.Manifest {
-				continue
-			}
-			// Which records are lost is only known once the leader has rebuilt the manifest.
-			if w := s.worker(b.shard); w != nil && !repaired {
-				if repaired = true; w.runNow(ctx, (*pass).repairIfPossible) == nil {
-					continue
-				}
-			}
-			s.requestAudit(b.shard)
-			return Report{Start: t.Start, End: t.End, Objects: t.Objects, Bytes: t.Bytes, Damage: []string{err.Error()}}, nil
+		report, damage := s.checkObjects(ctx, b, t, readAll)
+		if !isDamage(damage) {
+			return report, damage
 		}
-		if err != nil {
+		// The head or a page is missing, perhaps only because it has just been replaced or has expired.
+		if err := s.opts.Sync(ctx); err != nil {
 			return Report{}, err
 		}
-		return s.checkObjects(ctx, b, t, m, readAll)
+		now := tierOf(s.opts.Metadata.Image(), b.shard)
+		if changed := now == nil || !hasSameManifest(now, t); changed && attempt < maxCheckAttempts {
+			continue
+		}
+		// Which records are lost is only known once the leader has rebuilt the manifest.
+		if w := s.worker(b.shard); w != nil && !repaired {
+			if repaired = true; w.runNow(ctx, (*pass).repairIfPossible) == nil {
+				continue
+			}
+		}
+		s.requestAudit(b.shard)
+		return Report{Start: t.Start, End: t.End, Objects: t.Objects, Bytes: t.Bytes, Damage: []string{damage.Error()}}, nil
 	}
-	return Report{}, errcode.New(errcode.NotReady, "the manifest keeps changing; try again")
 }
 
-func (s *Service) checkObjects(ctx context.Context, b bucket, t *metadata.Tier, m manifest, readAll bool) (Report, error) {
-	listing, err := b.list(ctx)
+// checkObjects checks the objects of t's manifest. Its error is damage only if that of the manifest itself.
+func (s *Service) checkObjects(ctx context.Context, b bucket, t *metadata.Tier, readAll bool) (Report, error) {
+	m, err := s.storedManifest(ctx, b, t)
 	if err != nil {
 		return Report{}, err
 	}
-	report := Report{Start: t.Start, End: t.End, Objects: t.Objects, Bytes: t.Bytes}
-	report.Unlisted = len(unlisted(tagsOf(s.opts.Metadata.Image().Tiering()), t, m, listing))
-	found, err := s.findDamage(ctx, b, t, m, listing, Range{t.Start, t.End}, readAll)
+	found, unlisted, err := s.findDamage(ctx, b, t, m, Range{t.Start, t.End}, readAll)
+	report := Report{Start: t.Start, End: t.End, Objects: t.Objects, Bytes: t.Bytes, Unlisted: unlisted}
 	if err == nil && len(found) > 0 {
 		err = s.opts.Sync(ctx)
 	}
@@ -115,46 +115,93 @@ type damage struct {
 	err    error
 }
 
-// findDamage returns the damage that overlaps r, in ascending order. Only readAll finds corruption.
+// findDamage returns the damage that overlaps r in ascending order, and the number of unlisted objects that it has
+// passed. Only readAll finds corruption.
 func (s *Service) findDamage(
-	ctx context.Context, b bucket, t *metadata.Tier, m manifest, listing listing, r Range, readAll bool,
-) (found []damage, _ error) {
-	for base, end := m.firstGap(r.Start, r.End); base < end; base, end = m.firstGap(end, r.End) {
-		found = append(found, damage{Range: Range{base, end}, err: gapError(base, end)})
-	}
-	var mu sync.Mutex
-	err := inParallel(ctx, m.parts(r), func(ctx context.Context, p part) error {
-		record := func(base, end ids.Offset, err error) error {
-			if !isDamage(err) {
-				return err
-			}
-			base, end = max(base, p.base, t.Start), min(end, p.End)
-			mu.Lock()
-			defer mu.Unlock()
-			found = append(found, damage{Range{base, end}, p.objectID, withOffsets(err, base, end)})
-			return nil
-		}
-		if err := b.checkListed(&p.entry, listing); err != nil || !readAll {
-			return record(p.base, p.End, err)
-		}
-		x, err := b.readIndex(ctx, &p.entry)
+	ctx context.Context, b bucket, t *metadata.Tier, m manifest, r Range, readAll bool,
+) (_ []damage, unlisted int, _ error) {
+	c := &checker{s: s, b: b, start: t.Start, offsets: r}
+	for rest := r; !c.isFull(); {
+		gap, err := m.firstGap(ctx, rest)
 		if err != nil {
-			return record(p.base, p.End, err)
+			return nil, 0, err
 		}
-		for i, c := range x.chunks {
-			if c.End <= max(p.base, r.Start) || c.Base >= min(p.End, r.End) {
-				continue
-			}
-			// This bypasses the cache, which could hide damage.
-			err := s.downloads.readChunk(ctx, &location{bucket: b, entry: p.entry, index: x, chunk: i}, func(*chunk, []byte) {})
-			if err := record(c.Base, c.End, err); err != nil {
-				return err
-			}
+		if gap.isEmpty() {
+			break
 		}
-		return nil
-	})
-	slices.SortFunc(found, func(a, b damage) int { return cmp.Compare(a.Start, b.Start) })
-	return found, err
+		c.found, rest.Start = append(c.found, damage{Range: gap, err: gapError(gap.Start, gap.End)}), gap.End
+	}
+	for after, more := "", true; more && !c.isFull(); {
+		w, err := b.listWindow(ctx, after)
+		if err != nil {
+			return nil, 0, err
+		}
+		var existing []part
+		err = w.compare(ctx, t, m, func(p part, damage error) bool {
+			switch {
+			case p.End <= r.Start || p.base >= r.End:
+			case damage != nil:
+				_ = c.record(&p, Range{p.base, p.End}, damage)
+			case readAll:
+				existing = append(existing, p)
+			}
+			return !c.isFull()
+		})
+		if err == nil {
+			err = inParallel(ctx, existing, c.read)
+		}
+		if err != nil {
+			return nil, 0, err
+		}
+		unlisted += len(w.unlisted(tagsOf(s.opts.Metadata.Image().Tiering()), t))
+		after, more = w.last, w.more && w.offsets.Start <= r.End
+	}
+	slices.SortFunc(c.found, func(a, b damage) int { return cmp.Compare(a.Start, b.Start) })
+	return c.found, unlisted, nil
+}
+
+// checker collects the damage in a range of offsets.
+type checker struct {
+	s       *Service
+	b       bucket
+	start   ids.Offset // the log start offset
+	offsets Range
+
+	mu    sync.Mutex // guards found while objects are read
+	found []damage
+}
+
+func (c *checker) isFull() bool { return len(c.found) >= maxCheckedDamage }
+
+// record adds err for the offsets r of p if it is damage, and otherwise returns it.
+func (c *checker) record(p *part, r Range, err error) error {
+	if !isDamage(err) {
+		return err
+	}
+	r = Range{max(r.Start, p.base, c.start), min(r.End, p.End)}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.found = append(c.found, damage{r, p.objectID, withOffsets(err, r.Start, r.End)})
+	return nil
+}
+
+// read downloads and verifies the chunks of p. It bypasses the cache, which could hide damage.
+func (c *checker) read(ctx context.Context, p part) error {
+	x, err := c.b.readIndex(ctx, &p.entry)
+	if err != nil {
+		return c.record(&p, Range{p.base, p.End}, err)
+	}
+	for i, info := range x.chunks {
+		if info.End <= max(p.base, c.offsets.Start) || info.Base >= min(p.End, c.offsets.End) {
+			continue
+		}
+		loc := &location{bucket: c.b, entry: p.entry, index: x, chunk: i}
+		err := c.s.downloads.readChunk(ctx, loc, func(*chunk, []byte) {})
+		if err := c.record(&p, Range{info.Base, info.End}, err); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // lostRanges returns the offsets of found that are below the local start, with adjacent ranges merged.

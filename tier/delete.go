@@ -12,7 +12,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/await"
-	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -52,6 +51,13 @@ func (q *deletionQueue) add(b ownedBucket, names []string) {
 	}
 }
 
+// isBusy reports whether retention should wait, so that the deletion of many objects does not overflow the queue.
+func (q *deletionQueue) isBusy() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.objects > maxQueuedDeletions/2
+}
+
 // takeReady removes the batches whose claim is in the store.
 func (q *deletionQueue) takeReady() []deletionBatch {
 	q.mu.Lock()
@@ -85,35 +91,53 @@ func (q *deletionQueue) run(ctx context.Context) {
 // purgeState is the progress of a metadata.TierDeletion.
 type purgeState struct {
 	after    uint64    // the latest claim when the deletion was first seen
-	purgedAt time.Time // of the first pass
+	position string    // in the listing of the current pass
+	secondAt time.Time // when the second pass may begin; zero during the first
+	retryAt  time.Time
+	err      error // of the last step
 }
 
 // purgeDeleted deletes the objects of deleted topics, and of those whose tiering was switched off, until ctx is done.
+// The topics take turns with one page of their listings, so that neither a large nor a failing one delays the others.
 func (s *Service) purgeDeleted(ctx context.Context) {
 	states := map[metadata.TierDeletion]*purgeState{}
 	await.Every(ctx, tickInterval, func() {
-		img := s.opts.Metadata.Image()
-		var err error
-		for _, d := range img.Tiering().Deletions {
-			if states[d] == nil {
-				states[d] = &purgeState{after: img.Tiering().Claim.Count}
-			}
-			if err == nil && s.isPurger(img) && s.owner.hasClaimAfter(states[d].after) {
-				err = s.purgeIfDue(ctx, d, states[d])
-			}
-		}
-		maps.DeleteFunc(states, func(d metadata.TierDeletion, _ *purgeState) bool {
-			return !slices.Contains(img.Tiering().Deletions, d)
-		})
-		s.store.mu.Lock()
-		s.store.purgeErr = err
-		s.store.mu.Unlock()
-		if err != nil && ctx.Err() == nil {
-			s.metrics.errors.WithLabelValues(string(OpDelete)).Inc()
-			s.warnings.Warn("cannot delete the objects of a topic", zap.Error(err))
-			_ = await.Sleep(ctx, storeRetryInterval)
+		for ctx.Err() == nil && s.purgeRound(ctx, states) {
 		}
 	})
+}
+
+// purgeRound gives each deletion that is due one turn, and reports whether any has further pages.
+func (s *Service) purgeRound(ctx context.Context, states map[metadata.TierDeletion]*purgeState) (more bool) {
+	img := s.opts.Metadata.Image()
+	pending, isPurger := map[metadata.TierDeletion]bool{}, len(img.Tiering().Deletions) > 0 && s.isPurger(img)
+	var firstErr error
+	for _, d := range img.Tiering().Deletions {
+		if pending[d] = true; states[d] == nil {
+			states[d] = &purgeState{after: img.Tiering().Claim.Count}
+		}
+		st, now := states[d], time.Now()
+		if !isPurger || !s.owner.hasClaimAfter(st.after) {
+			continue
+		}
+		if !now.Before(st.retryAt) && !now.Before(st.secondAt) {
+			st.err = s.purgePage(ctx, d, st)
+			more = more || st.err == nil && st.position != ""
+			if st.err != nil && ctx.Err() == nil {
+				st.retryAt = time.Now().Add(storeRetryInterval)
+				s.metrics.errors.WithLabelValues(string(OpDelete)).Inc()
+				s.warnings.Warn("cannot delete the objects of a topic", zap.Error(st.err))
+			}
+		}
+		// A round over many topics is slow while the store is down, so the status does not wait for its end.
+		if firstErr == nil && st.err != nil {
+			firstErr = st.err
+			s.store.setPurgeError(firstErr)
+		}
+	}
+	maps.DeleteFunc(states, func(d metadata.TierDeletion, _ *purgeState) bool { return !pending[d] })
+	s.store.setPurgeError(firstErr)
+	return more
 }
 
 // isPurger reports whether this node is the first live one with the cluster's store. Two purgers would do no harm.
@@ -125,49 +149,43 @@ func (s *Service) isPurger(img *metadata.Image) bool {
 	return err == nil && first >= 0 && img.Nodes()[first].Broker == s.opts.Self
 }
 
-func (s *Service) purgeIfDue(ctx context.Context, d metadata.TierDeletion, state *purgeState) error {
-	purged := !state.purgedAt.IsZero()
-	if purged && time.Since(state.purgedAt) < purgeGrace {
-		return nil
-	}
-	b, err := s.own(bucket{store: s.opts.Store, dir: s.layout().topicDir(d.Topic)}, state.after)
+// purgePage deletes the next page of a topic's objects up to d's generation. Later ones belong to tiering that was
+// switched on again.
+func (s *Service) purgePage(ctx context.Context, d metadata.TierDeletion, st *purgeState) error {
+	b, err := s.own(bucket{store: s.opts.Store, dir: s.layout().topicDir(d.Topic)}, st.after)
 	if err != nil {
 		return err
 	}
-	if err := s.purge(ctx, b, d.Topic, d.Generation); err != nil {
-		return err
-	}
-	if !purged {
-		state.purgedAt = time.Now()
-		return nil
-	}
-	// A directory that is not mounted looks empty, and the objects would then be forgotten.
-	if err := b.confirm(ctx); err != nil {
-		return err
-	}
-	res, err := s.opts.Metadata.Propose(ctx, metadata.FinishTierDeletion{TierDeletion: d})
-	return cmp.Or(err, res.Err)
-}
-
-// purge deletes a topic's objects up to the given generation. Later ones belong to tiering that was switched on again.
-func (s *Service) purge(ctx context.Context, b ownedBucket, topic ids.TopicID, generation uint64) error {
-	found, err := b.list(ctx)
+	objects, more, err := b.listPage(ctx, st.position)
 	if err != nil {
 		return err
 	}
-	t := s.opts.Metadata.Image().TopicByID(topic)
+	t := s.opts.Metadata.Image().TopicByID(d.Topic)
 	uploading := t != nil && t.Tiered()
 	var names []string
-	for name := range found {
-		id, _, ok := parseName(name)
-		deleted := ok && b.tags.has(id) && id.Generation <= generation
-		if deleted || isTemporary(name) && !uploading {
-			names = append(names, name)
+	for _, o := range objects {
+		id, _, ok := parseName(o.Name)
+		deleted := ok && b.tags.has(id) && id.Generation <= d.Generation
+		if deleted || isTemporary(o.Name) && !uploading {
+			names = append(names, o.Name)
 		}
 	}
 	if err := b.delete(ctx, names); err != nil {
 		return err
 	}
 	s.metrics.deletedObjects.Add(float64(len(names)))
-	return nil
+	if more {
+		st.position = objects[len(objects)-1].Name
+		return nil
+	}
+	// A directory that is not mounted looks empty, and the objects would then be forgotten.
+	if err := b.confirm(ctx); err != nil {
+		return err
+	}
+	if st.position = ""; st.secondAt.IsZero() {
+		st.secondAt = time.Now().Add(purgeGrace)
+		return nil
+	}
+	res, err := s.opts.Metadata.Propose(ctx, metadata.FinishTierDeletion{TierDeletion: d})
+	return cmp.Or(err, res.Err)
 }

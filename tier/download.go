@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// maxLookups limits the concurrent requests for manifests and indexes.
+	// maxLookups limits the concurrent requests for pages and indexes.
 	maxLookups = 2 * maxParallelRequests
 	// maxDownloads limits the downloads that are waiting, running or have recently failed.
 	maxDownloads = 8192
@@ -177,9 +177,9 @@ func (d *downloader) close() {
 	d.lookups.Release(maxLookups)
 }
 
-// cached returns the manifest or index with the given full name, and calls read if it is not in the cache.
-func cached[T any](
-	ctx context.Context, d *downloader, name string, bytes int64, read func(context.Context) (T, error),
+// cached returns the page or index with the given full name, and calls read if it is not in the cache.
+func cached[T interface{ memoryBytes() int64 }](
+	ctx context.Context, d *downloader, name string, read func(context.Context) (T, error),
 ) (T, error) {
 	if v, ok := d.s.cache.get(name).(T); ok {
 		return v, nil
@@ -193,7 +193,7 @@ func cached[T any](
 		defer d.lookups.Release(1)
 		v, err := read(d.s.ctx)
 		if err == nil {
-			d.s.cache.put(name, v, bytes)
+			d.s.cache.put(name, v, v.memoryBytes())
 		}
 		return v, err
 	})
@@ -206,17 +206,8 @@ func cached[T any](
 	}
 }
 
-func (d *downloader) manifest(ctx context.Context, b bucket, t *metadata.Tier) (manifest, error) {
-	if t.Manifest == "" {
-		return nil, nil
-	}
-	return cached(ctx, d, b.dir+t.Manifest, manifestBytes(t.Objects), func(ctx context.Context) (manifest, error) {
-		return d.s.readManifest(ctx, b, t)
-	})
-}
-
 func (d *downloader) index(ctx context.Context, b bucket, e *entry) (*index, error) {
-	return cached(ctx, d, b.dir+e.name(), int64(e.IndexBytes), func(ctx context.Context) (*index, error) {
+	return cached(ctx, d, b.dir+e.name(), func(ctx context.Context) (*index, error) {
 		x, err := b.readIndex(ctx, e)
 		return x, e.withOffsets(err)
 	})
@@ -235,15 +226,20 @@ type location struct {
 // locate finds the chunk that contains p.
 func (d *downloader) locate(ctx context.Context, p position, t *metadata.Tier) (*location, error) {
 	b := d.s.bucket(p.shard)
-	m, err := d.manifest(ctx, b, t)
+	m, err := d.s.cachedManifest(ctx, b, t)
 	if err != nil {
 		return nil, err
 	}
-	m = m.from(p.offset)
-	if len(m) == 0 || m[0].Offset > p.offset {
-		return nil, gapError(m.firstGap(p.offset, max(t.End, p.offset+1)))
+	first, found, err := m.first(ctx, p.offset)
+	switch {
+	case err != nil:
+		return nil, err
+	case !found:
+		return nil, gapError(p.offset, max(t.End, p.offset+1))
+	case first.Offset > p.offset:
+		return nil, gapError(p.offset, first.Offset)
 	}
-	loc := &location{bucket: b, entry: m[0], base: m[0].Offset, end: p.at(m[0].End)}
+	loc := &location{bucket: b, entry: first.entry, base: first.Offset, end: p.at(first.End)}
 	if loc.entry.Bytes <= chunkBytes {
 		return loc, nil
 	}

@@ -1,7 +1,9 @@
 package tier
 
 import (
+	"cmp"
 	"context"
+	"math"
 	"slices"
 
 	"go.uber.org/zap"
@@ -12,6 +14,8 @@ import (
 
 // Range is the offsets from Start up to, but excluding, End.
 type Range struct{ Start, End ids.Offset }
+
+func (r Range) isEmpty() bool { return r.Start >= r.End }
 
 // AcceptLoss replaces a range of Report.Lost with an object without records, so that readers continue after it. It must
 // run on the shard's leader. It first tries a repair and checks the range again, and fails with PolicyViolation unless
@@ -29,9 +33,12 @@ func (s *Service) AcceptLoss(ctx context.Context, id ids.ShardID, lost Range) er
 	return nil
 }
 
-// repairIfPossible is like runAudit, but damage that remains is no error.
+// repairIfPossible repairs the whole manifest. Damage that remains is no error.
 func (p *pass) repairIfPossible(ctx context.Context) error {
-	if err := p.runAudit(ctx); !isDamage(err) {
+	if p.storeErr != nil {
+		return p.storeErr
+	}
+	if err := p.repair(ctx, Range{0, math.MaxInt64}, nil); !isDamage(err) {
 		return err
 	}
 	return nil
@@ -45,15 +52,11 @@ func (p *pass) acceptLoss(ctx context.Context, lost Range) error {
 	if lost.Start >= lost.End {
 		return nil
 	}
-	m, err := p.bucket.readManifest(ctx, p.tier)
+	m, err := p.s.storedManifest(ctx, p.bucket.bucket, p.tier)
 	if err != nil {
 		return err
 	}
-	listing, err := p.bucket.list(ctx)
-	if err != nil {
-		return err
-	}
-	damage, err := p.s.findDamage(ctx, p.bucket.bucket, p.tier, m, listing, lost, true)
+	damage, _, err := p.s.findDamage(ctx, p.bucket.bucket, p.tier, m, lost, true)
 	if err != nil {
 		return err
 	}
@@ -62,22 +65,54 @@ func (p *pass) acceptLoss(ctx context.Context, lost Range) error {
 		return errcode.Newf(errcode.PolicyViolation, "the offsets %d to %d are not all lost, so they were kept: "+
 			"run the command again", lost.Start, lost.End-1)
 	}
+	if err := p.replaceWithGap(ctx, m, lost); err != nil {
+		return err
+	}
+	p.w.forgetOldest()
+	p.s.downloads.forgetFailures(p.bucket.shard)
+	p.s.opts.Logger.Warn("an operator has accepted the loss of tiered records; readers continue after them",
+		append(p.s.shardFields(p.bucket.shard, nil), zap.Int64("from", int64(lost.Start)), zap.Int64("to", int64(lost.End-1)))...)
+	return nil
+}
+
+// replaceWithGap commits a manifest like m, in which an object without records has the offsets in lost.
+func (p *pass) replaceWithGap(ctx context.Context, m manifest, lost Range) error {
+	before, hasBefore, err := m.first(ctx, lost.Start)
+	if err != nil {
+		return err
+	}
+	after, hasAfter, err := m.first(ctx, lost.End)
+	if err != nil {
+		return err
+	}
 	// The new object expires with its successor. It would otherwise delay the retention of all later ones.
-	created, later := p.now.UnixMilli(), m.from(lost.End)
-	if len(later) > 0 {
-		created = later[0].newestTime()
+	created := p.now.UnixMilli()
+	if hasAfter {
+		created = after.newestTime()
 	}
 	gap, err := p.uploadGap(ctx, lost, p.tier.EpochAt(lost.End-1), created)
 	if err != nil {
 		return err
 	}
-	if err := p.publish(ctx, slices.Concat(m.before(lost.Start), manifest{gap}, later), manifest{gap}, nil); err != nil {
+	w, err := p.rewriteFrom(ctx, m, lost.Start)
+	if err == nil && hasBefore && max(before.base, p.tier.Start) < lost.Start {
+		before.End, before.Continued = lost.Start, before.Continued || before.End > lost.End
+		err = w.add(ctx, before.entry)
+	}
+	if err == nil {
+		err = w.add(ctx, gap)
+	}
+	if err != nil {
 		return err
 	}
-	p.s.downloads.forgetFailures(p.bucket.shard)
-	p.s.opts.Logger.Warn("an operator has accepted the loss of tiered records; readers continue after them",
-		append(p.s.shardFields(p.bucket.shard, nil), zap.Int64("from", int64(lost.Start)), zap.Int64("to", int64(lost.End-1)))...)
-	return nil
+	walkErr := m.walk(ctx, lost.End, enterAll, func(later part) bool {
+		err = w.add(ctx, later.entry)
+		return err == nil
+	})
+	if err := cmp.Or(walkErr, err); err != nil {
+		return err
+	}
+	return p.publish(ctx, w, []string{gap.name()}, nil)
 }
 
 // uploadGap uploads an object without records. created is in Unix milliseconds.

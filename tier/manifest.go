@@ -1,94 +1,98 @@
 package tier
 
 import (
-	"cmp"
-	"encoding/binary"
-	"slices"
-	"sort"
+	"context"
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
 
-var manifestMagic = [6]byte{'F', 'L', 'X', 'M', 'A', 'N'}
-
-// manifest lists a shard's objects in the order of their end offsets. It is immutable. Entries overlap or leave gaps
-// only after a repair. An object has several entries if the loss of a part in its middle was accepted.
-type manifest []entry
-
-// entry describes an object. It serves the offsets from Offset to End, and may contain later ones.
-type entry struct {
-	objectID
-	End          ids.Offset
-	Bytes        int64
-	MaxTimestamp int64 // Unix ms, or -1
-	Created      int64 // Unix ms
-	IndexBytes   uint32
+// manifest lists a shard's objects in the order of their end offsets. Entries overlap or leave gaps only after a repair.
+//
+// It is a tree that grows at its right edge. The head has the newest entries, and refers to immutable pages with the
+// older ones. An upload rewrites only the head, and a lookup reads one page per level.
+type manifest struct {
+	head *page
+	// expiredEnd is Tier.ExpiredEnd. The entries and pages that end at or below it are no longer part of the manifest.
+	expiredEnd ids.Offset
+	load       func(context.Context, *pageRef) (*page, error)
 }
 
-func (e *entry) name() string { return e.objectID.name(recordsSuffix) }
-
-// newestTime returns the time from which retention counts, in Unix milliseconds.
-func (e *entry) newestTime() int64 {
-	if e.MaxTimestamp < 0 {
-		return e.Created
-	}
-	return e.MaxTimestamp
-}
-
-type manifestHeader struct {
-	Magic     [6]byte
-	Version   uint16
-	Topic     ids.TopicID
-	Partition int32
-	Entries   uint32
-}
-
-// manifestBytes returns the size of a manifest with n entries.
-func manifestBytes(n int64) int64 {
-	return int64(binary.Size(manifestHeader{})) + n*int64(binary.Size(entry{})) + checksumBytes
-}
-
-func (m manifest) encode(shard ids.ShardID) []byte {
-	header := manifestHeader{manifestMagic, formatVersion, shard.Topic, shard.Partition, uint32(len(m))}
-	return appendChecksum(appendValues(nil, header, []entry(m)))
-}
-
-func parseManifest(b []byte, shard ids.ShardID) (manifest, error) {
-	var h manifestHeader
-	body, intact := cutChecksum(b)
-	n, err := binary.Decode(body, binary.BigEndian, &h)
-	if !intact || err != nil || h != (manifestHeader{manifestMagic, formatVersion, shard.Topic, shard.Partition, h.Entries}) {
-		return nil, errCorrupt
-	}
-	entries, rest, ok := cutValues[entry](body[n:], h.Entries)
-	if !ok || len(rest) > 0 {
-		return nil, errCorrupt
-	}
-	end := ids.Offset(0)
-	for _, e := range entries {
-		validRange := 0 <= e.Offset && max(e.Offset, end) < e.End
-		if !validRange || e.IndexBytes > maxIndexBytes || e.Bytes < int64(e.IndexBytes) {
-			return nil, errCorrupt
+// cachedManifest returns t's manifest. Its pages come from the cache if possible. It is safe for concurrent use.
+func (s *Service) cachedManifest(ctx context.Context, b bucket, t *metadata.Tier) (manifest, error) {
+	read := func(ctx context.Context, name string, r *pageRef) (*page, error) {
+		if s.isCopy() {
+			name += "#copy" // an owner must not build on a page that a copy has made up
 		}
-		end = e.End
+		return cached(ctx, s.downloads, b.dir+name, func(ctx context.Context) (*page, error) {
+			return s.readPage(ctx, b, t, r)
+		})
 	}
-	return entries, nil
+	m := manifest{head: new(page), expiredEnd: t.ExpiredEnd}
+	m.load = func(ctx context.Context, r *pageRef) (*page, error) { return read(ctx, r.name(), r) }
+	var err error
+	if t.Manifest != "" {
+		m.head, err = read(ctx, t.Manifest, nil)
+	}
+	return m, err
 }
 
-// from returns the entries that end after off.
-func (m manifest) from(off ids.Offset) manifest {
-	return m[sort.Search(len(m), func(i int) bool { return m[i].End > off }):]
+// storedManifest is like cachedManifest, but bypasses the cache, which would hide the loss of a page. It remembers the
+// last page of each level, so that a pass in the order of the offsets reads each once. It is not safe for concurrent
+// use. If the head is damaged, the result is an empty manifest.
+func (s *Service) storedManifest(ctx context.Context, b bucket, t *metadata.Tier) (manifest, error) {
+	type result struct {
+		id   objectID
+		page *page
+		err  error
+	}
+	last := map[uint8]result{}
+	m := manifest{head: new(page), expiredEnd: t.ExpiredEnd}
+	m.load = func(ctx context.Context, r *pageRef) (*page, error) {
+		if known, ok := last[r.Level]; ok && known.id == r.objectID {
+			return known.page, known.err
+		}
+		p, err := s.readPage(ctx, b, t, r)
+		last[r.Level] = result{r.objectID, p, err}
+		return p, err
+	}
+	if t.Manifest == "" {
+		return m, nil
+	}
+	head, err := s.readPage(ctx, b, t, nil)
+	if err == nil {
+		m.head = head
+	}
+	return m, err
 }
 
-// before returns the entries for the offsets below off. The last one may be shortened.
-func (m manifest) before(off ids.Offset) manifest {
-	head := slices.Clone(m[:len(m)-len(m.from(off))])
-	if parts := m.parts(Range{off, off + 1}); len(parts) > 0 && parts[0].base < off {
-		parts[0].End = off
-		head = append(head, parts[0].entry)
+// readPage reads the page that r refers to, or t's head if r is nil.
+func (s *Service) readPage(ctx context.Context, b bucket, t *metadata.Tier, r *pageRef) (p *page, err error) {
+	if r == nil {
+		p, err = b.readPage(ctx, t.Manifest, t.ManifestBytes)
+	} else if p, err = b.readPage(ctx, r.name(), int64(r.PageBytes)); err == nil && !r.describes(p) {
+		err = b.corrupt(r.name())
 	}
-	return head
+	// The owner of the store deletes the head of a copy at its next upload, and the pages when they expire.
+	if isDamage(err) && s.isCopy() {
+		return rebuildPage(ctx, b, tagsOf(s.opts.Metadata.Image().Tiering()), t, r)
+	}
+	return p, err
+}
+
+// withoutDamagedPages returns a manifest in which a missing or corrupt page is empty. It passes each such error to
+// onDamage.
+func (m manifest) withoutDamagedPages(onDamage func(*pageRef, error)) manifest {
+	load := m.load
+	m.load = func(ctx context.Context, r *pageRef) (*page, error) {
+		p, err := load(ctx, r)
+		if isDamage(err) {
+			onDamage(r, err)
+			return new(page), nil
+		}
+		return p, err
+	}
+	return m
 }
 
 // part is an entry with the first offset that is read from it.
@@ -97,55 +101,165 @@ type part struct {
 	base ids.Offset
 }
 
+// pageAction tells a walk what to do with a page.
+type pageAction uint8
+
+const (
+	enterPage pageAction = iota
+	skipPage
+	stopWalk
+)
+
+// walk calls visit for the entries that end after from, until it returns false. choose is called for each page that has
+// such entries, before the page is read.
+func (m manifest) walk(
+	ctx context.Context, from ids.Offset, choose func(*pageRef) pageAction, visit func(part) bool,
+) error {
+	from = max(from, m.expiredEnd)
+	var previousEnd ids.Offset
+	var walk func(p *page) (more bool, _ error)
+	walk = func(p *page) (bool, error) {
+		for i := range p.refs {
+			r, action := &p.refs[i], skipPage
+			if r.End > from {
+				action = choose(r)
+			}
+			switch action {
+			case stopWalk:
+				return false, nil
+			case skipPage:
+				previousEnd = max(previousEnd, r.End)
+			case enterPage:
+				child, err := m.load(ctx, r)
+				if err != nil {
+					return false, err
+				}
+				if more, err := walk(child); !more {
+					return false, err
+				}
+			}
+		}
+		for _, e := range p.entries {
+			if e.End > max(from, previousEnd) && !visit(part{e, max(previousEnd, e.Offset)}) {
+				return false, nil
+			}
+			previousEnd = max(previousEnd, e.End)
+		}
+		return true, nil
+	}
+	_, err := walk(m.head)
+	return err
+}
+
+func enterAll(*pageRef) pageAction { return enterPage }
+
+// enterUpTo selects the pages with an object that begins at or below off. After a repair, these need not be the first.
+func enterUpTo(off ids.Offset) func(*pageRef) pageAction {
+	return func(r *pageRef) pageAction {
+		if r.Offset > off {
+			return skipPage
+		}
+		return enterPage
+	}
+}
+
+// first returns the first entry that ends after off. The offset is read from it, unless it begins later.
+func (m manifest) first(ctx context.Context, off ids.Offset) (first part, found bool, _ error) {
+	err := m.walk(ctx, off, enterAll, func(p part) bool {
+		first, found = p, true
+		return false
+	})
+	return first, found, err
+}
+
 // parts returns the entries from which offsets in r are read.
-func (m manifest) parts(r Range) (parts []part) {
-	base := m.gapStart(r.Start)
-	for _, e := range m.from(r.Start) {
-		if base = max(base, e.Offset); base >= r.End {
-			break
+func (m manifest) parts(ctx context.Context, r Range) (parts []part, _ error) {
+	err := m.walk(ctx, r.Start, enterAll, func(p part) bool {
+		if p.base < r.End {
+			parts = append(parts, p)
 		}
-		parts, base = append(parts, part{e, base}), e.End
-	}
-	return parts
+		return p.End < r.End
+	})
+	return parts, err
 }
 
-// gapStart returns the end of the last entry that ends at or below off, or 0.
-func (m manifest) gapStart(off ids.Offset) ids.Offset {
-	if n := len(m) - len(m.from(off)); n > 0 {
-		return m[n-1].End
-	}
-	return 0
-}
-
-// freedBytes returns the size of entry i's object, unless its next part keeps it in the store.
-func (m manifest) freedBytes(i int) int64 {
-	if i+2 < len(m) && m[i+2].objectID == m[i].objectID {
-		return 0
-	}
-	return m[i].Bytes
-}
-
-// firstGap returns the first range between the offsets from and to that no entry covers. It is empty if there is none.
-func (m manifest) firstGap(from, to ids.Offset) (base, end ids.Offset) {
-	for _, e := range m.from(from) {
-		if e.Offset > from || from >= to {
-			to = min(to, e.Offset)
-			break
+// firstGap returns the first range within r that no entry covers. It is empty if there is none. It reads only pages that
+// have a gap.
+func (m manifest) firstGap(ctx context.Context, r Range) (Range, error) {
+	gap := r
+	choose := func(page *pageRef) pageAction {
+		switch {
+		case gap.isEmpty():
+			return stopWalk
+		case page.HasGap:
+			return enterPage
 		}
-		from = e.End
+		gap.Start = page.End
+		return skipPage
 	}
-	return from, max(from, to)
+	err := m.walk(ctx, r.Start, choose, func(p part) bool {
+		if p.Offset > gap.Start {
+			gap.End = min(gap.End, p.Offset)
+			return false
+		}
+		gap.Start = p.End
+		return !gap.isEmpty()
+	})
+	return gap, err
 }
 
-// summarize makes t refer to m, which is stored under the given name.
-func (m manifest) summarize(t *metadata.Tier, name string) {
-	t.Manifest, t.Objects, t.Bytes, t.MaxTimestamp = name, int64(len(m)), 0, -1
-	for i, e := range m {
-		t.Bytes += m.freedBytes(i)
-		t.MaxTimestamp = max(t.MaxTimestamp, e.MaxTimestamp)
+// checkCovers returns an error for the first offsets in r that no entry covers.
+func (m manifest) checkCovers(ctx context.Context, r Range) error {
+	gap, err := m.firstGap(ctx, r)
+	if err == nil && !gap.isEmpty() {
+		return gapError(gap.Start, gap.End)
+	}
+	return err
+}
+
+// prefix returns a head for the entries that end at or below off. It shares all pages that end there too.
+func (m manifest) prefix(ctx context.Context, off ids.Offset) (*page, error) {
+	head := new(page)
+	for p := m.head; ; {
+		var straddling *pageRef
+		for i := 0; i < len(p.refs) && straddling == nil; i++ {
+			switch r := &p.refs[i]; {
+			case r.End <= m.expiredEnd:
+			case r.End <= off:
+				head.refs = append(head.refs, *r)
+			default:
+				straddling = r
+			}
+		}
+		if straddling == nil {
+			for _, e := range p.entries {
+				if m.expiredEnd < e.End && e.End <= off {
+					head.entries = append(head.entries, e)
+				}
+			}
+			return head, nil
+		}
+		var err error
+		if p, err = m.load(ctx, straddling); err != nil {
+			return nil, err
+		}
 	}
 }
 
-func compareBases(a, b entry) int {
-	return cmp.Or(cmp.Compare(a.Offset, b.Offset), cmp.Compare(a.Nonce, b.Nonce))
+// totals returns the values of Tier.Objects and Tier.Bytes. It reads only the pages that have partly expired.
+func (m manifest) totals(ctx context.Context) (objects, bytes int64, _ error) {
+	add := func(r *pageRef) { objects, bytes = objects+r.Objects, bytes+r.Bytes }
+	choose := func(r *pageRef) pageAction {
+		if r.Offset < m.expiredEnd {
+			return enterPage
+		}
+		add(r)
+		return skipPage
+	}
+	// The repair of a damaged page counts again.
+	err := m.withoutDamagedPages(func(r *pageRef, _ error) { add(r) }).walk(ctx, 0, choose, func(p part) bool {
+		objects, bytes = objects+1, bytes+p.countedBytes()
+		return true
+	})
+	return objects, bytes, err
 }

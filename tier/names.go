@@ -17,6 +17,7 @@ import (
 const (
 	recordsSuffix  = ".records"
 	manifestSuffix = ".manifest"
+	pageSuffix     = ".page"
 )
 
 // layout names the directories of one cluster in the object store.
@@ -32,7 +33,7 @@ func (l layout) shardDir(id ids.ShardID) string {
 
 // objectID identifies an object within its shard's directory.
 type objectID struct {
-	Offset     ids.Offset      // the first offset of records, or the end offset of a manifest
+	Offset     ids.Offset      // the first offset of records or of a page, or the end offset of a manifest
 	Epoch      ids.LeaderEpoch // in which the writer's term began
 	Generation uint64
 	Owner      uint32 // see ownerTags
@@ -68,7 +69,7 @@ func parseName(name string) (o objectID, suffix string, ok bool) {
 	suffix = path.Ext(name)
 	_, err := fmt.Sscanf(strings.TrimSuffix(name, suffix), "%d-%d-%d-%x-%x",
 		&o.Offset, &o.Epoch, &o.Generation, &o.Owner, &o.Nonce)
-	known := suffix == recordsSuffix || suffix == manifestSuffix
+	known := suffix == recordsSuffix || suffix == manifestSuffix || suffix == pageSuffix
 	return o, suffix, err == nil && known && o.name(suffix) == name
 }
 

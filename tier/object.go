@@ -79,6 +79,8 @@ func (x *index) encodedBytes() int {
 	return binary.Size(x.indexHeader) + binary.Size(x.chunks) + binary.Size(x.epochs) + trailerBytes
 }
 
+func (x *index) memoryBytes() int64 { return int64(x.encodedBytes()) }
+
 // entry returns the manifest entry for the object.
 func (x *index) entry(id objectID) entry {
 	e := entry{objectID: id, End: x.end(), MaxTimestamp: -1, Created: x.Created, IndexBytes: uint32(x.encodedBytes())}

@@ -49,13 +49,18 @@ func parseObject(object []byte, indexBytes int) error {
 	return err
 }
 
+// testPage returns a page with one reference, and the entry of an object that begins at offset 10.
+func testPage(x *index) *page {
+	return &page{refs: []pageRef{{End: 10, HasGap: true}}, entries: []entry{x.entry(objectID{Offset: 10})}}
+}
+
 func TestEveryFlippedBitOfAnObjectOrManifestIsDetected(t *testing.T) {
 	object, x := buildObject(t, 10, 2, 2, 3)
-	encoded := manifest{x.entry(objectID{Offset: 10})}.encode(testShard)
+	encoded := testPage(x).encode(testShard)
 	parsers := map[*[]byte]func() error{
 		&object: func() error { return parseObject(object, x.encodedBytes()) },
 		&encoded: func() error {
-			_, err := parseManifest(encoded, testShard)
+			_, err := parsePage(encoded, testShard)
 			return err
 		},
 	}
@@ -75,7 +80,7 @@ func TestEveryFlippedBitOfAnObjectOrManifestIsDetected(t *testing.T) {
 
 func TestFormatHasTheDocumentedSizesAndNames(t *testing.T) {
 	_, x := buildObject(t, 0, 1, 1, 1)
-	if index, one := x.encodedBytes(), manifestBytes(1); index != 44+36+12+8 || one != 32+68+4 {
+	if index, one := x.encodedBytes(), len(testPage(x).encode(testShard)); index != 44+36+12+8 || one != 36+70+69+4 {
 		t.Errorf("an index has %d bytes, and a manifest %d", index, one)
 	}
 	id := objectID{Offset: 30, Epoch: 2, Generation: 9, Owner: 0xab, Nonce: 0xcd}
@@ -86,23 +91,6 @@ func TestFormatHasTheDocumentedSizesAndNames(t *testing.T) {
 	for _, other := range []string{"", "." + name, name + ".tmp", name[1:], name[:len(name)-1]} {
 		if _, _, ok := parseName(other); ok {
 			t.Errorf("%q is taken for an object", other)
-		}
-	}
-}
-
-func TestManifestFindsItsFirstGap(t *testing.T) {
-	var m manifest
-	for _, r := range [][2]ids.Offset{{10, 20}, {15, 30}, {40, 50}} {
-		m = append(m, entry{objectID: objectID{Offset: r[0]}, End: r[1]})
-	}
-	for _, c := range [][4]ids.Offset{{0, 50, 0, 10}, {10, 50, 30, 40}, {12, 35, 30, 35}, {45, 60, 50, 60}, {0, 5, 0, 5}} {
-		if base, end := m.firstGap(c[0], c[1]); base != c[2] || end != c[3] {
-			t.Errorf("from %d to %d: got the gap from %d to %d", c[0], c[1], base, end)
-		}
-	}
-	for _, c := range [][2]ids.Offset{{10, 30}, {12, 18}, {40, 50}, {35, 35}} {
-		if base, end := m.firstGap(c[0], c[1]); base < end {
-			t.Errorf("from %d to %d: got the gap from %d to %d", c[0], c[1], base, end)
 		}
 	}
 }
@@ -141,15 +129,18 @@ func FuzzChunk(f *testing.F) {
 
 func FuzzManifest(f *testing.F) {
 	_, x := buildObject(f, 10, 1, 1, 1)
-	body, _ := cutChecksum(manifest{x.entry(objectID{Offset: 10})}.encode(testShard))
+	body, _ := cutChecksum(testPage(x).encode(testShard))
 	f.Add(body)
 	f.Fuzz(func(t *testing.T, body []byte) {
 		data := appendChecksum(slices.Clone(body))
-		m, err := parseManifest(data, testShard)
-		if err == nil && !bytes.Equal(m.encode(testShard), data) {
-			t.Errorf("accepted %+v", m)
+		p, err := parsePage(data, testShard)
+		if err != nil {
+			return
 		}
-		for _, e := range m {
+		if r := p.summarize(0); r.End != p.end() || r.Offset > r.End {
+			t.Errorf("accepted %+v", p)
+		}
+		for _, e := range p.entries {
 			if id, _, ok := parseName(e.name()); ok && id != e.objectID {
 				t.Errorf("%s is parsed as %+v", e.name(), id)
 			}

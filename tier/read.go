@@ -1,6 +1,7 @@
 package tier
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -94,11 +95,11 @@ func (s *Service) search(
 	}
 	err := s.withLatestTier(position{id, t.Generation, end - 1}, func(t *metadata.Tier) error {
 		q := search{s: s, term: term, bucket: s.bucket(id), start: t.Start, end: end}
-		m, err := s.downloads.manifest(ctx, q.bucket, t)
+		m, err := s.cachedManifest(ctx, q.bucket, t)
 		if err != nil {
 			return err
 		}
-		return f(q, m.from(t.Start))
+		return f(q, m)
 	})
 	if ctx.Err() == nil {
 		err = s.readFailed(id, err)
@@ -134,56 +135,94 @@ func (s *Service) MaxTimestamp(
 }
 
 func (q search) firstAt(ctx context.Context, m manifest, ts int64) (found log.TimeOffset, ok bool, err error) {
-	gap, gapEnd := m.firstGap(q.start, q.end)
-	for i := 0; i < len(m) && m[i].Offset < min(gap, q.end); i++ {
-		if m[i].MaxTimestamp < ts {
-			continue
+	// A record after a gap would make the caller skip the missing ones, so the search ends there.
+	next, gapEnd := q.start, q.end
+	choose := func(r *pageRef) pageAction {
+		switch {
+		case next >= q.end:
+			return stopWalk
+		case r.HasGap || r.MaxTimestamp >= ts:
+			return enterPage
 		}
-		chunks, err := q.chunks(ctx, &m[i])
-		for _, c := range chunks {
-			if err == nil && !ok && c.MaxTimestamp >= ts {
-				err = q.eachRecord(ctx, c, ts, func(r log.TimeOffset) bool {
-					found, ok = r, true
-					return false
-				})
-			}
+		next = r.End
+		return skipPage
+	}
+	walkErr := m.walk(ctx, q.start, choose, func(p part) bool {
+		if p.Offset > next || next >= q.end {
+			gapEnd = min(gapEnd, p.Offset)
+			return false
 		}
-		if err != nil || ok {
-			return found, ok, err
+		if next = p.End; p.MaxTimestamp < ts {
+			return true
+		}
+		found, ok, err = q.firstIn(ctx, &p.entry, ts)
+		return err == nil && !ok
+	})
+	if err = cmp.Or(walkErr, err); err != nil || ok || next >= q.end {
+		return found, ok, err
+	}
+	return found, false, gapError(next, gapEnd)
+}
+
+func (q search) firstIn(ctx context.Context, e *entry, ts int64) (found log.TimeOffset, ok bool, _ error) {
+	chunks, err := q.chunks(ctx, e)
+	for _, c := range chunks {
+		if err == nil && !ok && c.MaxTimestamp >= ts {
+			err = q.eachRecord(ctx, c, ts, func(r log.TimeOffset) bool {
+				found, ok = r, true
+				return false
+			})
 		}
 	}
-	if gap < gapEnd {
-		return found, false, gapError(gap, gapEnd) // a later record would make the caller skip the missing ones
-	}
-	return found, false, nil
+	return found, ok, err
 }
 
 // largest returns the largest timestamp, or -1. It may come from a local record of the last object.
 func (q search) largest(ctx context.Context, m manifest) (largest int64, _ error) {
 	largest = -1
-	for i := len(m) - 1; i >= 0; i-- {
-		switch e := &m[i]; {
-		case e.Offset >= q.end || e.MaxTimestamp <= largest:
-		case e.Offset >= q.start:
-			largest = e.MaxTimestamp
-		default: // the object's own maximum may belong to a deleted record
-			chunks, err := q.chunks(ctx, e)
-			for j := len(chunks) - 1; j >= 0 && err == nil; j-- {
-				if c := chunks[j]; c.Base >= q.start {
-					largest = max(largest, c.MaxTimestamp)
-				} else if c.MaxTimestamp > largest {
-					err = q.eachRecord(ctx, c, largest+1, func(r log.TimeOffset) bool {
-						largest = max(largest, r.Timestamp)
-						return true
-					})
-				}
-			}
-			if err != nil {
-				return 0, err
-			}
+	choose := func(r *pageRef) pageAction {
+		switch {
+		case r.Offset >= q.end || r.MaxTimestamp <= largest:
+			return skipPage
+		case r.Offset < q.start || r.End > q.end || r.HasGap: // its maximum may be unknown, or of other records
+			return enterPage
+		}
+		largest = r.MaxTimestamp
+		return skipPage
+	}
+	var partlyDeleted []entry // their own maximum may belong to a deleted record
+	err := m.walk(ctx, q.start, choose, func(p part) bool {
+		switch {
+		case p.Offset < q.start:
+			partlyDeleted = append(partlyDeleted, p.entry)
+		case p.Offset < q.end:
+			largest = max(largest, p.MaxTimestamp)
+		}
+		return true
+	})
+	for i := 0; err == nil && i < len(partlyDeleted); i++ {
+		largest, err = q.largestIn(ctx, &partlyDeleted[i], largest)
+	}
+	return largest, err
+}
+
+// largestIn returns the largest timestamp of e's remaining records, or largest if that is higher.
+func (q search) largestIn(ctx context.Context, e *entry, largest int64) (int64, error) {
+	if e.MaxTimestamp <= largest {
+		return largest, nil
+	}
+	chunks, err := q.chunks(ctx, e)
+	for j := len(chunks) - 1; j >= 0 && err == nil; j-- {
+		if c := chunks[j]; c.Base >= q.start {
+			largest = max(largest, c.MaxTimestamp)
+		} else if c.MaxTimestamp > largest {
+			err = q.eachRecord(ctx, c, largest+1, func(r log.TimeOffset) bool {
+				largest = max(largest, r.Timestamp)
+				return true
+			})
 		}
 	}
-	return largest, nil
+	return largest, err
 }
 
 // chunks describes the chunks of an object.

@@ -50,16 +50,17 @@ func (*readFixture) Propose(context.Context, metadata.Command) (metadata.Result,
 
 func newReadFixture(t *testing.T, objects int, downloadRate int64) *readFixture {
 	f := &readFixture{store: storetest.NewMemory(), disk: vfstest.NewMem()}
-	dir, m := layout{"c"}.shardDir(testShard), manifest{}
+	dir := layout{"c"}.shardDir(testShard)
+	w := newTestWriter(f.store, dir, defaultPageEntries)
 	for i := range objects {
 		id := objectID{Offset: ids.Offset(i * recordsPerObject), Generation: 1}
 		object, x := buildObject(t, id.Offset, 1, recordsPerObject, testValueBytes)
-		m = append(m, x.entry(id))
+		must(t, w.add(t.Context(), x.entry(id)))
 		f.store.Set(dir+id.name(recordsSuffix), object)
 	}
-	f.store.Set(dir+"m", m.encode(testShard))
-	f.tier = &metadata.Tier{Generation: 1, Version: 1, End: m[len(m)-1].End}
-	m.summarize(f.tier, "m")
+	must(t, w.finish(t.Context()))
+	f.tier = &metadata.Tier{Generation: 1, Version: 1, End: w.head.end()}
+	w.describe(f.tier)
 	topic := &metadata.Topic{ID: testShard.Topic, Name: "t", Partitions: make([]metadata.Partition, 5), TierGeneration: 1}
 	topic.Partitions[testShard.Partition].Tier = f.tier
 	b := metadata.NewBuilder(metadata.NewImage(nil))

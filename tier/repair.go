@@ -3,8 +3,6 @@ package tier
 import (
 	"cmp"
 	"context"
-	"slices"
-	"sync"
 
 	"go.uber.org/zap"
 
@@ -12,46 +10,48 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-// repair rebuilds the manifest for the offsets up to end, from the intact entries of m, unlisted objects and local
-// records. It returns an error for the first offset that none of them has.
-func (p *pass) repair(ctx context.Context, m manifest, listing listing, end ids.Offset, damage error) error {
+// repair replaces the damaged entries in the given range with unlisted objects or local records, and fills the gaps
+// there. Once it has changed something, it rewrites the rest of the manifest. It returns an error for the first offset
+// that it finds nowhere. cause is the damage that has led to the repair, or nil.
+func (p *pass) repair(ctx context.Context, offsets Range, cause error) error {
 	// In a wrong or unmounted store, everything seems to be missing.
 	if err := p.bucket.confirm(ctx); err != nil {
 		return err
 	}
-	if end > p.tier.End && p.log.OthersMayHaveHead() {
-		return damage // that replica takes over, and uploads the records
-	}
+	end := p.requiredEnd()
 	t := p.tier
-	existing, err := p.bucket.survey(ctx, p.bucket.tags, t, m, listing, end)
+	if end > t.End && p.log.OthersMayHaveHead() {
+		return gapError(t.End, end) // that replica takes over, and uploads the records
+	}
+	r, err := p.newRepairer(ctx, offsets.Start, end)
 	if err != nil {
 		return err
 	}
-	if len(existing.entries) == 0 && t.Start == t.End && end > t.End {
-		// Nothing was uploaded. The log has lost its oldest records by itself, and has reported that.
-		return p.s.AdvanceStart(ctx, p.log, end)
+	if t.Start == t.End && end > t.End {
+		if c, resume, err := r.objects.find(ctx, Range{t.End, end}); err != nil {
+			return err
+		} else if c == nil && resume == end {
+			// Nothing was uploaded. The log has lost its oldest records by itself, and has reported that.
+			return p.s.AdvanceStart(ctx, p.log, end)
+		}
 	}
-	r := repairer{pass: p, listed: m, listing: listing, epochs: existing.epochs, next: t.Start}
-	for _, e := range existing.entries {
-		if err := r.fill(ctx, e.Offset); err != nil {
+	for r.next < end && (r.next < offsets.End || r.out != nil || r.lostPages) {
+		if err := r.step(ctx, end); err != nil {
 			return err
 		}
-		r.add(e)
 	}
-	if err := r.fill(ctx, end); err != nil {
+	if r.out == nil && !r.lostPages {
+		return r.damage
+	}
+	if err := r.beginRewrite(ctx); err != nil {
 		return err
 	}
-	unchanged := slices.Equal(r.chain, m.from(t.Start)) && end == t.End && int64(len(m)) == t.Objects
-	if unchanged {
-		return damage
-	}
-	err = p.publish(ctx, r.chain, r.uploaded, func(next *metadata.Tier) {
-		for _, e := range r.chain.from(next.End) {
-			for _, start := range r.epochs[e.objectID] {
-				if start.Offset < e.End {
-					next.Epochs = withEpoch(next.Epochs, start.Epoch, start.Offset)
-				}
-			}
+	err = p.publish(ctx, r.out, r.uploaded, func(next *metadata.Tier) {
+		for _, s := range r.takeovers {
+			next.Takeovers = withTakeover(next.Takeovers, s.Takeover, max(s.Offset, next.End))
+		}
+		for _, s := range r.epochs {
+			next.Epochs = withEpoch(next.Epochs, s.Epoch, s.Offset)
 		}
 		next.End = max(next.End, end)
 	})
@@ -59,202 +59,170 @@ func (p *pass) repair(ctx context.Context, m manifest, listing listing, end ids.
 		return err
 	}
 	p.s.metrics.repairs.Inc()
-	p.s.opts.Logger.Warn("rebuilt the manifest of a tiered shard", append(p.s.shardFields(p.bucket.shard, damage),
-		zap.Int("objects", len(r.chain)), zap.Int("uploaded_again", len(r.uploaded)))...)
-	p.w.requestAudit()
-	return p.firstDamage(r.chain, listing, end)
+	p.s.opts.Logger.Warn("rebuilt the manifest of a tiered shard", append(p.s.shardFields(p.bucket.shard, cause),
+		zap.Int64("objects", r.out.objects), zap.Int("uploaded_again", len(r.uploaded)))...)
+	p.w.forgetOldest()
+	p.w.requestAudit() // it deletes the replaced pages
+	return r.damage
 }
 
-// survey describes the existing objects that hold a shard's records.
-type survey struct {
-	entries manifest                           // it may have gaps
-	epochs  map[objectID][]metadata.EpochStart // of the entries that were not listed
-}
-
-// survey chooses an existing object for each offset from the log start offset up to end, as far as there is one. listed
-// is t's manifest, or nil if that cannot be read. It changes nothing.
-func (b bucket) survey(
-	ctx context.Context, tags ownerTags, t *metadata.Tier, listed manifest, listing listing, end ids.Offset,
-) (survey, error) {
-	s := survey{epochs: map[objectID][]metadata.EpochStart{}}
-	var candidates []entry
-	var mu sync.Mutex
-	err := inParallel(ctx, unlisted(tags, t, listed, listing), func(ctx context.Context, name string) error {
-		id, suffix, ok := parseName(name)
-		limit := min(end, historyEnd(t, tags.takeoverOf(id), id.Offset))
-		if !ok || suffix != recordsSuffix || listing[name].corrupt || id.Offset >= limit {
-			return nil
-		}
-		x, err := b.readUnlisted(ctx, id, listing[name].bytes)
-		if isDamage(err) {
-			return nil
-		} else if err != nil {
-			return err
-		}
-		e := x.entry(id)
-		if e.End = min(e.End, limit); sharesEpochs(t, x, e.End) {
-			mu.Lock()
-			defer mu.Unlock()
-			candidates, s.epochs[id] = append(candidates, e), x.epochs
-		}
-		return nil
-	})
-	if err != nil {
-		return survey{}, err
-	}
-	slices.SortFunc(candidates, compareBases)
-	next := t.Start
-	for _, p := range listed.parts(Range{t.Start, end}) {
-		// A listed object is known to have the shard's records, so no other one ever replaces it while it is intact.
-		if b.checkListed(&p.entry, listing) == nil {
-			s.entries = append(append(s.entries, cover(tags, candidates, next, p.base)...), p.entry)
-			next = p.End
-		}
-	}
-	s.entries = append(s.entries, cover(tags, candidates, next, end)...)
-	return s, nil
-}
-
-// historyEnd returns the offset up to which an object that begins at base, and was written under the given takeover
-// number, has the records of t's history.
-func historyEnd(t *metadata.Tier, takeover uint32, base ids.Offset) ids.Offset {
-	const unlimited = ids.Offset(1<<63 - 1)
-	i := slices.IndexFunc(t.Takeovers, func(s metadata.TakeoverStart) bool { return s.Takeover == takeover })
-	switch {
-	case i >= 0 && i+1 < len(t.Takeovers):
-		return t.Takeovers[i+1].Offset // the history that was given up continued from there
-	case i >= 0:
-		return unlimited
-	case base >= t.End:
-		// These offsets are needed only if the log has trimmed them, so the metadata is older than the log.
-		return unlimited
-	default:
-		return 0
-	}
-}
-
-// sharesEpochs reports whether an unlisted object has the shard's records up to end. Any leader uploads only committed
-// records, but those beyond the Tier's end could since have been lost with all replicas, and their offsets used again.
-func sharesEpochs(t *metadata.Tier, x *index, end ids.Offset) bool {
-	last := min(end, t.End) - 1
-	if last < max(x.base(), t.Start) {
-		return true // the metadata knows nothing about these offsets
-	}
-	own := metadata.Tier{Epochs: x.epochs}
-	return own.EpochAt(last) == t.EpochAt(last)
-}
-
-// cover returns entries for as many of the offsets from next to end as the candidates have. They are sorted by base offset.
-func cover(tags ownerTags, candidates []entry, next, end ids.Offset) (chosen manifest) {
-	// If two histories have objects for offsets that the metadata does not know, the later one has replaced the other.
-	compare := func(a, b *entry) int {
-		return cmp.Or(cmp.Compare(tags.takeoverOf(a.objectID), tags.takeoverOf(b.objectID)),
-			cmp.Compare(a.Epoch, b.Epoch), cmp.Compare(a.End, b.End))
-	}
-	var open []entry // the candidates that have the offset next
-	for next < end {
-		for ; len(candidates) > 0 && candidates[0].Offset <= next; candidates = candidates[1:] {
-			open = append(open, candidates[0])
-		}
-		open = slices.DeleteFunc(open, func(e entry) bool { return e.End <= next })
-		switch {
-		case len(open) > 0:
-			best := slices.MaxFunc(open, func(a, b entry) int { return compare(&a, &b) })
-			best.End = min(best.End, end)
-			chosen, next = append(chosen, best), best.End
-		case len(candidates) > 0:
-			next = candidates[0].Offset
-		default:
-			return chosen
-		}
-	}
-	return chosen
-}
-
-// repairer builds the manifest of one repair.
+// repairer goes through a shard's offsets, and chooses an object for each.
 type repairer struct {
 	*pass
-	listed  manifest // nil if it cannot be read
-	listing listing
-	epochs  map[objectID][]metadata.EpochStart
+	listed    manifest // damaged pages are empty
+	lostPages bool     // the head or a page is damaged, so the manifest must be written again
+	objects   *finder
 
-	chain    manifest
-	uploaded manifest
-	next     ids.Offset // the offsets below it are done
+	next     ids.Offset      // the offsets below it are done
+	out      *manifestWriter // nil while the result equals listed
+	uploaded []string
+	damage   error // the first that remains
+	// These describe the entries beyond the Tier's end.
+	epochs    []metadata.EpochStart
+	takeovers []metadata.TakeoverStart
 }
 
-func (r *repairer) add(e entry) {
-	if e.End > r.next {
-		r.chain, r.next = append(r.chain, e), e.End
+// newRepairer returns a repairer that begins with the entry for offset from, or earlier.
+func (p *pass) newRepairer(ctx context.Context, from, end ids.Offset) (*repairer, error) {
+	m, err := p.s.storedManifest(ctx, p.bucket.bucket, p.tier)
+	if err != nil && !isDamage(err) {
+		return nil, err
+	}
+	r := &repairer{pass: p, lostPages: err != nil}
+	r.listed = m.withoutDamagedPages(func(*pageRef, error) { r.lostPages = true })
+	// A damaged page with deleted records would stop retention. The rewrite drops it.
+	if err := r.listed.walk(ctx, 0, enterAll, func(e part) bool { return e.End < p.tier.Start }); err != nil {
+		return nil, err
+	}
+	r.listed.expiredEnd = p.tier.Start
+	first, found, err := r.listed.first(ctx, from)
+	switch {
+	case err != nil:
+		return nil, err
+	case r.lostPages:
+		from = 0 // the lost entries may begin anywhere below
+	case found && first.base <= from:
+		r.next, from = first.base, first.Offset
+	default:
+		r.next = min(from, p.tier.End)
+		from = r.next
+	}
+	r.next = max(r.next, p.tier.Start)
+	r.objects = newFinder(p.bucket.bucket, p.bucket.tags, p.tier, Range{from, end})
+	return r, nil
+}
+
+// step deals with the offset r.next, and as many of the following ones up to end as it can in the same way.
+func (r *repairer) step(ctx context.Context, end ids.Offset) error {
+	listed, found, err := r.listed.first(ctx, r.next)
+	if err != nil {
+		return err
+	}
+	covered := found && listed.Offset <= r.next
+	var damage error
+	switch {
+	case covered:
+		damage, end = r.objects.checkListed(ctx, &listed.entry), listed.End
+		if damage == nil && r.w.knownCorrupt()[listed.objectID] {
+			damage = r.bucket.corrupt(listed.name())
+		}
+		if damage == nil {
+			// A listed object is known to have the shard's records, so no other one ever replaces it while it is intact.
+			return r.keep(ctx, listed.entry)
+		} else if !isDamage(damage) {
+			return damage
+		}
+	case found:
+		end = listed.Offset
+	}
+
+	c, end, err := r.objects.find(ctx, Range{r.next, end})
+	localStart := r.log.Bounds().LocalStart
+	switch {
+	case err != nil:
+		return err
+	case c != nil:
+		e := c.entry
+		e.End = min(e.End, end)
+		return r.add(ctx, e, c.epochs)
+	case r.next >= localStart:
+		return r.uploadAgain(ctx, end)
+	}
+	end = min(end, localStart)
+	switch {
+	case covered:
+		// The entry stays, so that errors name the object, and an operator can put it back.
+		e := listed.entry
+		e.End = end
+		r.damage = cmp.Or(r.damage, e.withOffsets(damage))
+		if end == listed.End {
+			return r.keep(ctx, e)
+		}
+		return r.add(ctx, e, nil)
+	case r.next < r.tier.End:
+		end = min(end, r.tier.End)
+		r.damage = cmp.Or(r.damage, gapError(r.next, end))
+		r.next = end
+		return nil
+	default:
+		return r.addGap(ctx, Range{r.next, end})
 	}
 }
 
-func (r *repairer) addUploaded(e entry) {
-	r.add(e)
-	r.uploaded = append(r.uploaded, e)
-	r.listing[e.name()] = listedObject{bytes: e.Bytes}
+// keep adds a listed entry unchanged.
+func (r *repairer) keep(ctx context.Context, e entry) error {
+	if r.out == nil && !r.lostPages {
+		r.next = e.End
+		return nil
+	}
+	return r.add(ctx, e, nil)
 }
 
-// fill deals with the offsets up to end, which no existing object has.
-func (r *repairer) fill(ctx context.Context, end ids.Offset) error {
-	localStart := r.log.Bounds().LocalStart
-	for r.next < end {
-		switch lost := r.listed.from(r.next); {
-		case r.next >= localStart:
-			added, _, err := r.uploadRange(ctx, r.next, end)
-			if err != nil {
-				return err
-			}
-			for _, e := range added {
-				r.addUploaded(e)
-			}
-		case len(lost) > 0 && lost[0].Offset <= r.next:
-			// The entry stays, so that errors name the object, and an operator can put it back.
-			e := lost[0]
-			e.End = min(e.End, end, localStart)
-			r.add(e)
-		case len(lost) > 0:
-			r.next = min(end, localStart, lost[0].Offset)
-		case r.next < r.tier.End:
-			r.next = min(end, localStart, r.tier.End)
-		default:
-			if err := r.addGap(ctx, Range{r.next, min(end, localStart)}); err != nil {
-				return err
+// add adds an entry for the offsets from r.next on. epochs are those of its object, unless the Tier has them.
+func (r *repairer) add(ctx context.Context, e entry, epochs []metadata.EpochStart) error {
+	if err := r.beginRewrite(ctx); err != nil {
+		return err
+	}
+	if e.End > r.tier.End {
+		r.takeovers = withTakeover(r.takeovers, r.bucket.tags.takeoverOf(e.objectID), e.Offset)
+		for _, s := range epochs {
+			if s.Offset < e.End {
+				r.epochs = withEpoch(r.epochs, s.Epoch, s.Offset)
 			}
 		}
 	}
-	return nil
+	r.next = e.End
+	return r.out.add(ctx, e)
+}
+
+func (r *repairer) beginRewrite(ctx context.Context) (err error) {
+	if r.out == nil {
+		r.out, err = r.rewriteFrom(ctx, r.listed, r.next)
+	}
+	return err
+}
+
+// uploadAgain uploads local records from r.next toward end.
+func (r *repairer) uploadAgain(ctx context.Context, end ids.Offset) error {
+	added, epochs, err := r.uploadRange(ctx, r.next, end)
+	for i := 0; err == nil && i < len(added); i++ {
+		r.uploaded = append(r.uploaded, added[i].name())
+		err = r.add(ctx, added[i], epochs)
+	}
+	return err
 }
 
 // addGap uploads an object without records, for offsets that were never uploaded and that no replica has. The log has
 // reported that loss, or felix log repair has. In a topic that is not tiered, readers would continue after them too.
 func (r *repairer) addGap(ctx context.Context, gap Range) error {
 	// A consumer would take a lower epoch than the previous record's for a truncation.
-	epoch := r.tier.EpochAt(gap.Start - 1)
-	if n := len(r.chain); n > 0 {
-		epoch = max(epoch, (&metadata.Tier{Epochs: r.epochs[r.chain[n-1].objectID]}).EpochAt(gap.Start-1))
-	}
+	epoch := max(r.tier.EpochAt(gap.Start-1), (&metadata.Tier{Epochs: r.epochs}).EpochAt(gap.Start-1))
 	e, err := r.uploadGap(ctx, gap, epoch, r.now.UnixMilli())
 	if err != nil {
 		return err
 	}
 	r.s.opts.Logger.Error("records were lost before they were uploaded; readers continue after them",
 		r.s.shardFields(r.bucket.shard, gapError(gap.Start, gap.End))...)
-	r.addUploaded(e)
-	return nil
-}
-
-// readManifest returns t's manifest. The owner of the store deletes the manifests of a copy, so a copy rebuilds them in
-// memory from the objects that remain.
-func (s *Service) readManifest(ctx context.Context, b bucket, t *metadata.Tier) (manifest, error) {
-	m, err := b.readManifest(ctx, t)
-	if !isDamage(err) || !s.isCopy() {
-		return m, err
-	}
-	listing, err := b.list(ctx)
-	if err != nil {
-		return nil, err
-	}
-	existing, err := b.survey(ctx, tagsOf(s.opts.Metadata.Image().Tiering()), t, nil, listing, t.End)
-	return existing.entries, err
+	r.uploaded = append(r.uploaded, e.name())
+	return r.add(ctx, e, nil)
 }

@@ -2,12 +2,14 @@ package tier
 
 import (
 	"context"
-	"slices"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
+
+// maxExpiredEntries limits one step of retention.
+const maxExpiredEntries = 1000
 
 var errPolicyChanged = errcode.New(errcode.NotReady, "the topic's config has changed")
 
@@ -16,29 +18,25 @@ func (p *plan) limitsTotal() bool {
 	return p.topic.Config.CleanupDelete && !p.topic.FollowsSourceStart()
 }
 
-// expiredEnd returns the end of the leading entries of m that are deleted or exceed the total retention, or 0. m must
-// begin with the first entry of the plan's manifest.
-func (p *plan) expiredEnd(m manifest) (end ids.Offset) {
-	c, total := p.topic.Config, p.tier.Bytes
+// totalBytes returns the size to which retention.bytes applies.
+func (p *plan) totalBytes() int64 {
+	total := p.tier.Bytes
 	// A partly uploaded segment is left out, so that retention never keeps less than its limit.
 	for s := range p.log.Local().Segments(p.tier.End) {
 		if s.Base >= p.tier.End {
 			total += s.Bytes
 		}
 	}
-	for i := range m {
-		e := &m[i]
-		total -= m.freedBytes(i)
-		tooOld := c.RetentionMs >= 0 && p.now.UnixMilli()-e.newestTime() > c.RetentionMs
-		// As in an untiered log, the size limit leaves the newest records.
-		tooLarge := c.RetentionBytes >= 0 && total >= max(c.RetentionBytes, 1)
-		expired := p.limitsTotal() && (tooOld || tooLarge)
-		if !expired && e.End > p.tier.Start {
-			break
-		}
-		end = e.End
-	}
-	return end
+	return total
+}
+
+// isExpired reports whether the oldest entry of a shard with the given size is deleted or exceeds the total retention.
+func (p *plan) isExpired(e *entry, totalBytes int64) bool {
+	c := p.topic.Config
+	tooOld := c.RetentionMs >= 0 && p.now.UnixMilli()-e.newestTime() > c.RetentionMs
+	// As in an untiered log, the size limit leaves the newest records.
+	tooLarge := c.RetentionBytes >= 0 && totalBytes-e.countedBytes() >= max(c.RetentionBytes, 1)
+	return e.End <= p.tier.Start || p.limitsTotal() && (tooOld || tooLarge)
 }
 
 // expiredLocalEnd returns the end of the local segments that exceed the total retention and will never be uploaded, or
@@ -63,15 +61,71 @@ func (p *pass) confirm(ctx context.Context) (*metadata.Image, error) {
 	return img, nil
 }
 
-// applyRetention raises the log start offset past the expired objects, and has the objects below it deleted.
+// expiry describes the oldest entries of a manifest, which have expired.
+type expiry struct {
+	end     ids.Offset
+	entries []entry
+	bytes   int64
+	pages   []pageRef // that the walk has entered
+	oldest  *entry    // of those that remain, if any
+}
+
+// findExpired returns up to maxExpiredEntries of the expired entries of m.
+func (p *pass) findExpired(ctx context.Context, m manifest) (x expiry, _ error) {
+	total := p.totalBytes()
+	choose := func(r *pageRef) pageAction {
+		x.pages = append(x.pages, *r)
+		return enterPage
+	}
+	err := m.walk(ctx, 0, choose, func(e part) bool {
+		if len(x.entries) == maxExpiredEntries || !p.isExpired(&e.entry, total-x.bytes) {
+			x.oldest = &e.entry
+			return false
+		}
+		x.entries, x.end, x.bytes = append(x.entries, e.entry), e.End, x.bytes+e.countedBytes()
+		return true
+	})
+	return x, err
+}
+
+// unusedObjects returns the objects and pages that m no longer refers to once x has been removed.
+func (x *expiry) unusedObjects(ctx context.Context, m manifest) (names []string, _ error) {
+	// An object may also have a later entry.
+	var lastBase ids.Offset
+	unused := map[objectID]bool{}
+	for _, e := range x.entries {
+		unused[e.objectID], lastBase = true, max(lastBase, e.Offset)
+	}
+	err := m.walk(ctx, x.end, enterUpTo(lastBase), func(p part) bool {
+		delete(unused, p.objectID)
+		return true
+	})
+	for _, e := range x.entries {
+		if unused[e.objectID] {
+			names, unused[e.objectID] = append(names, e.name()), false
+		}
+	}
+	for _, r := range x.pages {
+		if r.End <= x.end {
+			names = append(names, r.name())
+		}
+	}
+	return names, err
+}
+
+// applyRetention raises the log start offset past the expired objects, and has the objects below it deleted. It writes
+// nothing to the store.
 func (p *pass) applyRetention(ctx context.Context) error {
-	m, err := p.s.downloads.manifest(ctx, p.bucket.bucket, p.tier)
+	m, err := p.s.cachedManifest(ctx, p.bucket.bucket, p.tier)
 	if err != nil {
 		return err
 	}
-	p.w.rememberOldest(p.tier.Manifest, m)
-	start := p.expiredEnd(m)
-	if len(m) == 0 {
+	x, err := p.findExpired(ctx, m)
+	if err != nil {
+		return err
+	}
+	start := x.end
+	if p.tier.Manifest == "" {
 		start = p.expiredLocalEnd()
 	}
 	if start > p.tier.Start {
@@ -83,24 +137,43 @@ func (p *pass) applyRetention(ctx context.Context) error {
 			return err
 		}
 	}
-	kept := m.from(start)
-	if len(kept) == len(m) {
-		return nil
+	if len(x.entries) > 0 {
+		if err := p.removeExpired(ctx, m, &x); err != nil {
+			return err
+		}
 	}
+	if x.oldest != nil {
+		p.w.rememberOldest(x.oldest)
+	}
+	return nil
+}
+
+// removeExpired commits the removal of x from the manifest m, and schedules the deletion of its objects.
+func (p *pass) removeExpired(ctx context.Context, m manifest, x *expiry) error {
 	if p.storeErr != nil {
 		return p.storeErr
 	}
-	if err := p.publish(ctx, kept, nil, nil); err != nil {
+	names, err := x.unusedObjects(ctx, m)
+	if err != nil {
 		return err
 	}
-	// An object may also have a later entry.
-	stillListed := map[objectID]bool{}
-	for _, e := range kept {
-		stillListed[e.objectID] = true
+	if x.oldest == nil {
+		names = append(names, p.tier.Manifest)
 	}
-	expired := slices.DeleteFunc(slices.Clone(m[:len(m)-len(kept)]), func(e entry) bool { return stillListed[e.objectID] })
-	p.s.deletions.add(p.bucket, expired.names())
-	return nil
+	err = p.s.commit(ctx, p.log, "", func(next *metadata.Tier) error {
+		if err := p.checkManifestUnchanged(next); err != nil {
+			return err
+		}
+		next.ExpiredEnd, next.Objects, next.Bytes = x.end, next.Objects-int64(len(x.entries)), next.Bytes-x.bytes
+		if x.oldest == nil {
+			next.Manifest, next.ManifestBytes, next.Objects, next.Bytes, next.MaxTimestamp = "", 0, 0, 0, -1
+		}
+		return nil
+	})
+	if err == nil {
+		p.s.deletions.add(p.bucket, names)
+	}
+	return err
 }
 
 // trim raises the local start. Up to the log start offset that needs no check, because those records are deleted.
@@ -132,21 +205,23 @@ func (p *pass) checkUploaded(ctx context.Context, from, to ids.Offset) error {
 	if p.storeErr != nil {
 		return p.storeErr
 	}
-	m, err := p.s.downloads.manifest(ctx, p.bucket.bucket, p.tier)
+	m, err := p.s.cachedManifest(ctx, p.bucket.bucket, p.tier)
 	if err != nil {
 		return err
 	}
-	if base, end := m.firstGap(from, to); base < end {
-		return gapError(base, end)
+	if err := m.checkCovers(ctx, Range{from, to}); err != nil {
+		return err
 	}
-	m = m.from(from)
-	m = m[:min(len(m)-len(m.from(to-1))+1, len(m))]
+	parts, err := m.parts(ctx, Range{from, to})
+	if err != nil {
+		return err
+	}
 	corrupt := p.w.knownCorrupt()
-	err = inParallel(ctx, m, func(ctx context.Context, e entry) error {
+	err = inParallel(ctx, parts, func(ctx context.Context, e part) error {
 		if corrupt[e.objectID] {
 			return e.withOffsets(p.bucket.corrupt(e.name()))
 		}
-		_, err := p.bucket.readIndex(ctx, &e) // it is at the object's end, and has a checksum
+		_, err := p.bucket.readIndex(ctx, &e.entry) // it is at the object's end, and has a checksum
 		return e.withOffsets(err)
 	})
 	if err != nil {

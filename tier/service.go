@@ -56,6 +56,8 @@ type Config struct {
 	CacheBytes int64
 	// The rates apply to the whole node. Zero means no limit.
 	UploadBytesPerSecond, DownloadBytesPerSecond int64
+	// PageEntries replaces the size of a manifest's pages in tests. It must be 0 or at least 2.
+	PageEntries int
 }
 
 // Options configures a Service. All fields but Registerer are required.

@@ -127,7 +127,7 @@ func (m *storeMonitor) find(ctx context.Context, tiering *metadata.Tiering) (str
 		}
 		return want, nil
 	}
-	found, err := b.list(ctx)
+	found, _, err := b.listPage(ctx, "") // there is one ID for each restore of a backup
 	if err != nil {
 		return "", err
 	}
@@ -139,19 +139,21 @@ func (m *storeMonitor) find(ctx context.Context, tiering *metadata.Tiering) (str
 	}
 	// Any other ID belongs to another restore of the same backup. So does one that a clone has claimed first. This cluster
 	// has no objects yet, so it can use a new ID, and the two are then independent.
-	maps.DeleteFunc(found, func(name string, _ listedObject) bool {
-		return !slices.Contains(known, name) || name == tiering.ForeignStoreID
-	})
-	if len(found) > 0 {
-		return slices.Min(slices.Collect(maps.Keys(found))), nil
+	for _, o := range found {
+		if slices.Contains(known, o.Name) && o.Name != tiering.ForeignStoreID {
+			return o.Name, nil
+		}
 	}
-	id := strings.ToLower(rand.Text())
+	id := NewStoreID()
 	// This is the one write without a claim. It creates a new name, so it cannot harm another cluster.
 	if err := b.store.Put(ctx, b.dir+id, nil); err != nil {
 		return "", objectError("write", b.dir+id, err)
 	}
 	return id, nil
 }
+
+// NewStoreID returns a random ID for an object store.
+func NewStoreID() string { return strings.ToLower(rand.Text()) }
 
 func wrongStoreError(name string) error {
 	return newStoreError(fmt.Sprintf("the object store is not the one that holds the cluster's records, because it lacks "+
@@ -199,6 +201,12 @@ func (m *storeMonitor) problem() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.err
+}
+
+func (m *storeMonitor) setPurgeError(err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.purgeErr = err
 }
 
 func (m *storeMonitor) purgeError() error {

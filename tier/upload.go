@@ -1,6 +1,7 @@
 package tier
 
 import (
+	"cmp"
 	"context"
 	"crypto/md5" //nolint:gosec // S3's check against corruption in transit
 	"errors"
@@ -31,15 +32,28 @@ func (p *pass) upload(ctx context.Context) error {
 	if p.storeErr != nil {
 		return p.storeErr
 	}
-	m, err := p.s.downloads.manifest(ctx, p.bucket.bucket, p.tier)
+	m, err := p.s.cachedManifest(ctx, p.bucket.bucket, p.tier)
 	if err != nil {
 		return err
 	}
-	added, epochs, err := p.uploadRange(ctx, p.tier.End, p.uploadTo)
-	if len(added) == 0 {
+	head, err := m.prefix(ctx, m.head.end()) // only drops what has expired
+	if err != nil {
 		return err
 	}
-	return errors.Join(err, p.publish(ctx, slices.Concat(m, added), added, func(next *metadata.Tier) {
+	added, epochs, uploadErr := p.uploadRange(ctx, p.tier.End, p.uploadTo)
+	if len(added) == 0 {
+		return uploadErr
+	}
+	w := p.newWriter(head, p.tier.ExpiredEnd, p.tier.Objects, p.tier.Bytes)
+	var names []string
+	for _, e := range added {
+		if err := w.add(ctx, e); err != nil {
+			return err
+		}
+		names = append(names, e.name())
+	}
+	return errors.Join(uploadErr, p.publish(ctx, w, names, func(next *metadata.Tier) {
+		next.Takeovers = withTakeover(next.Takeovers, p.bucket.tags.takeover, next.End)
 		next.End = max(next.End, added[len(added)-1].End) // AdvanceStart may have raised it
 		for _, e := range epochs {
 			next.Epochs = withEpoch(next.Epochs, e.Epoch, e.Offset)
@@ -47,11 +61,28 @@ func (p *pass) upload(ctx context.Context) error {
 	}))
 }
 
+// newWriter returns a writer that continues head, which it modifies.
+func (p *pass) newWriter(head *page, expiredEnd ids.Offset, objects, bytes int64) *manifestWriter {
+	return &manifestWriter{
+		shard: p.bucket.shard, pageEntries: cmp.Or(p.s.opts.PageEntries, defaultPageEntries), newID: p.newObjectID,
+		put: p.bucket.put, start: p.tier.Start, expiredEnd: expiredEnd, head: *head, objects: objects, bytes: bytes,
+	}
+}
+
+// rewriteFrom returns a writer that keeps the entries of m that end at or below off. The caller adds all later ones.
+func (p *pass) rewriteFrom(ctx context.Context, m manifest, off ids.Offset) (_ *manifestWriter, err error) {
+	if m.head, err = m.prefix(ctx, off); err != nil {
+		return nil, err
+	}
+	objects, bytes, err := m.totals(ctx)
+	return p.newWriter(m.head, m.expiredEnd, objects, bytes), err
+}
+
 // uploadRange uploads local records from offset from toward offset to, as one object for each segment. It stops when it
 // has enough for one commit. After an error, it still returns the objects that are complete.
 func (p *pass) uploadRange(
 	ctx context.Context, from, to ids.Offset,
-) (added manifest, epochs []metadata.EpochStart, _ error) {
+) (added []entry, epochs []metadata.EpochStart, _ error) {
 	// An unsynced record could be lost in a power failure. The log would then have to be reset to the object's end.
 	if local := p.log.Local(); local.Bounds().DurableEnd < to {
 		if _, err := local.SyncNow(); err != nil {
@@ -164,47 +195,41 @@ func (b *uploadBody) flush() error {
 	return err
 }
 
-// publish stores m and commits it in place of the plan's manifest, together with change, which may be nil. added are the
-// objects that this pass has uploaded for it.
-func (p *pass) publish(ctx context.Context, m, added manifest, change func(next *metadata.Tier)) error {
-	var name string
-	var err error
-	if len(m) > 0 {
-		name = p.newObjectID(m[len(m)-1].End).name(manifestSuffix)
-		if err = p.bucket.put(ctx, name, m.encode(p.bucket.shard)); err != nil {
-			return err
-		}
+// publish finishes w and commits its manifest in place of the plan's, together with change, which may be nil. added are
+// the objects that this pass has uploaded for it.
+func (p *pass) publish(ctx context.Context, w *manifestWriter, added []string, change func(*metadata.Tier)) error {
+	if err := w.finish(ctx); err != nil {
+		return err
+	}
+	if w.headName != "" {
 		if err := p.bucket.confirm(ctx); err != nil {
 			return err // the objects may have gone to another store
 		}
-		p.s.cache.put(p.bucket.dir+name, m, manifestBytes(int64(len(m))))
+		head := w.head
+		p.s.cache.put(p.bucket.dir+w.headName, &head, head.memoryBytes())
 	}
-	err = p.s.commit(ctx, p.log, p.bucket.storeID, func(next *metadata.Tier) error {
-		if next.Manifest != p.tier.Manifest {
-			return errManifestChanged
+	err := p.s.commit(ctx, p.log, p.bucket.storeID, func(next *metadata.Tier) error {
+		if err := p.checkManifestUnchanged(next); err != nil {
+			return err
 		}
-		m.summarize(next, name)
-		for _, e := range m.from(next.End) {
-			next.Takeovers = withTakeover(next.Takeovers, p.bucket.tags.takeoverOf(e.objectID), max(e.Offset, next.End))
-		}
+		w.describe(next)
 		if change != nil {
 			change(next)
 		}
 		next.Takeovers = withTakeover(next.Takeovers, p.bucket.tags.takeover, next.End)
 		return nil
 	})
-	// Whichever manifest has lost is deleted. If the outcome is unknown, that is left to the next audit.
+	// Whichever head has lost is deleted. If the outcome is unknown, that is left to the next audit.
 	switch {
 	case err == nil:
-		p.w.rememberOldest(name, m)
 		if old := p.tier.Manifest; old != "" {
 			p.s.cache.forget(p.bucket.dir + old)
 			p.s.deletions.add(p.bucket, []string{old})
 		}
-	case errors.As(err, new(notCommitted)) && name != "":
+	case errors.As(err, new(notCommitted)) && w.headName != "":
 		// No history has ever listed these, so they need not wait for a claim.
-		p.s.cache.forget(p.bucket.dir + name)
-		if p.bucket.delete(ctx, append(added.names(), name)) != nil {
+		p.s.cache.forget(p.bucket.dir + w.headName)
+		if p.bucket.delete(ctx, slices.Concat(added, w.written)) != nil {
 			p.w.requestAudit()
 		}
 	}
@@ -218,12 +243,4 @@ func withTakeover(starts []metadata.TakeoverStart, takeover uint32, offset ids.O
 		return starts
 	}
 	return append(slices.Clip(starts), metadata.TakeoverStart{Takeover: takeover, Offset: offset})
-}
-
-func (m manifest) names() []string {
-	names := make([]string, len(m))
-	for i := range m {
-		names[i] = m[i].name()
-	}
-	return names
 }

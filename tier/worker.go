@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"math"
+	"math/rand/v2"
 	"sync"
 	"time"
 
@@ -23,11 +24,13 @@ const (
 	// Retention can want the active segment again after each record, if the timestamps are old. The pause between such
 	// uploads doubles up to maxEarlyPause, or the objects would be tiny.
 	maxEarlyPause = 5 * time.Minute
-	// auditInterval is the time between two audits of a healthy shard, and minAuditInterval that after a failure.
-	auditInterval    = time.Hour
+	// auditInterval is the average time between two full audits of a healthy shard, and minAuditInterval the time
+	// between two audits after a failure.
+	auditInterval    = 24 * time.Hour
 	minAuditInterval = 10 * time.Second
-	// While damage remains that no repair can fix, the pause between audits doubles from minDamagePause to auditInterval.
+	// While damage remains that no repair can fix, the pause between audits doubles within these limits.
 	minDamagePause = time.Minute
+	maxDamagePause = time.Hour
 	// maxReportedDamage limits the objects that a worker remembers as reported.
 	maxReportedDamage = 64
 	// A failed operation is repeated with exponential backoff between these limits.
@@ -45,9 +48,8 @@ type worker struct {
 	mu      sync.Mutex
 	running bool
 	log     replica.TieredLog // the fields below are valid for it
-	// oldest is the first entry of the manifest with the name oldestOf. It lets retention wait without the manifest.
-	oldest   entry
-	oldestOf string
+	// oldest is the first entry of the manifest, unless that has expired since. It lets retention wait without the store.
+	oldest entry
 	// unsentSince is when records were first seen that are not uploaded, and dueSince when some were first due.
 	unsentSince, dueSince time.Time
 	lagBytes              int64
@@ -59,12 +61,21 @@ type worker struct {
 	failures              map[Operation]failure
 }
 
-// auditSchedule decides when a shard is audited. An audit is due at first.
+// auditSchedule decides when a shard is audited.
 type auditSchedule struct {
-	takeover    uint32
-	last, next  time.Time
+	takeover uint32
+	running  *audit // only the pass uses its fields
+	last     time.Time
+	// next is when a requested audit is due, and full is set if that must cover all objects. It is due at first.
+	next        time.Time
+	full        bool
+	nextRoutine time.Time // of a full audit that was not requested
 	damagePause time.Duration
 	reported    map[string]time.Time // when readers last caused an audit with each damaged object
+}
+
+func (a *auditSchedule) isDue(now time.Time) bool {
+	return a.running != nil || !now.Before(a.next) || !now.Before(a.nextRoutine)
 }
 
 // claimProgress records which claims the shard's changes wait for. The counts are results of Service.latestClaim.
@@ -175,12 +186,18 @@ func (w *worker) plan(wait bool) *plan {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.log != l {
-		w.log, w.oldestOf, w.corrupt, w.failures = l, "", nil, map[Operation]failure{}
+		w.log, w.oldest, w.corrupt, w.failures = l, entry{}, nil, map[Operation]failure{}
 		w.unsentSince, w.dueSince = time.Time{}, time.Time{}
-		w.audits, w.claims = auditSchedule{}, claimProgress{epoch: ids.NoEpoch}
+		// The random delay spreads the audits of all shards over the day, even if their leaders change often.
+		w.audits = auditSchedule{nextRoutine: time.Now().Add(rand.N(auditInterval))}
+		w.audits.takeover = img.Tiering().Claim.Takeover
+		// Until its first upload after a takeover, the shard may not have been audited since.
+		n := len(p.tier.Takeovers)
+		w.audits.full = n > 0 && p.tier.Takeovers[n-1].Takeover != w.audits.takeover
+		w.claims = claimProgress{epoch: ids.NoEpoch}
 	}
 	if takeover := img.Tiering().Claim.Takeover; takeover != w.audits.takeover {
-		w.audits = auditSchedule{takeover: takeover} // the other owner may have deleted anything
+		w.audits = auditSchedule{takeover: takeover} // the other owner may have deleted anything, so it is a full one
 	}
 	w.claims.advance(&w.s.owner, current.Partitions[w.id.Partition].Epoch, p.tier.End, img.Tiering().Claim.Count)
 	p.afterClaim = w.claims.afterEpoch
@@ -211,11 +228,16 @@ func (w *worker) planLocked(p *plan, b replica.Bounds) {
 	}
 	hasGap := b.LocalStart > t.End
 	if hasGap {
-		w.requestAuditLocked()
+		w.requestRecentAuditLocked()
 	}
-	p.audit = !time.Now().Before(w.audits.next)
-	p.expire = t.Manifest != "" && (w.oldestOf != t.Manifest || p.expiredEnd(manifest{w.oldest}) > 0) ||
-		t.Manifest == "" && p.expiredLocalEnd() > t.Start
+	p.audit = w.audits.isDue(time.Now())
+	switch {
+	case t.Manifest == "":
+		p.expire = p.expiredLocalEnd() > t.Start
+	case w.s.deletions.isBusy():
+	default:
+		p.expire = w.oldest.End <= t.ExpiredEnd || p.isExpired(&w.oldest, p.totalBytes())
+	}
 
 	if b.LastStable <= t.End || config.RemoteCopyDisable {
 		w.unsentSince, w.dueSince, w.lagBytes = time.Time{}, time.Time{}, 0
@@ -369,13 +391,20 @@ func (w *worker) finish(ctx context.Context, op Operation, p *plan, err error) {
 	if errcode.Of(err) == errcode.OffsetOutOfRange && p.log.Bounds().Start > p.tier.End {
 		return // DeleteRecords has overtaken the upload
 	}
-	if err != nil && !isWaiting(err) {
+	continues := errors.Is(err, errAuditContinues)
+	if err != nil && !isWaiting(err) && !continues {
 		w.s.metrics.errors.WithLabelValues(string(op)).Inc()
 		w.s.warnings.Warn("tiered storage operation failed: "+string(op), w.s.shardFields(w.id, err)...)
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.log != p.log {
+		return
+	}
+	if continues {
+		if !isDamage(w.failures[op].err) { // damage is reported until a whole audit finds none
+			delete(w.failures, op)
+		}
 		return
 	}
 	if err == nil {
@@ -396,24 +425,45 @@ func (w *worker) finish(ctx context.Context, op Operation, p *plan, err error) {
 	}
 	backoff := min(max(2*w.failures[op].backoff, minBackoff), maxBackoff)
 	w.failures[op] = failure{err: err, backoff: backoff, retryAt: time.Now().Add(backoff)}
-	if op == OpAudit && isDamage(err) {
+	switch a := &w.audits; {
+	case op == OpAudit && isDamage(err):
 		// Only an operator can help, and each audit lists the whole shard.
-		a := &w.audits
-		a.damagePause = min(max(2*a.damagePause, minDamagePause), auditInterval)
-		a.next = a.last.Add(a.damagePause)
-	} else if op != OpTrim || isDamage(err) {
-		w.requestAuditLocked() // the step may have left objects behind, or have found damage
+		a.damagePause = min(max(2*a.damagePause, minDamagePause), maxDamagePause)
+		a.next, a.full = time.Now().Add(a.damagePause), true
+	case isDamage(err) || op == OpDelete:
+		w.requestAuditLocked() // the step has found damage, or may have left expired objects behind
+	case op == OpUpload:
+		w.requestRecentAuditLocked() // it may have left objects behind
 	}
 }
 
-// beginAudit schedules the next audit. A request during this one still takes effect, unless this one finds damage.
-func (w *worker) beginAudit() {
+// beginAudit returns the audit that is running, or starts one. A request during that audit still takes effect, unless
+// the audit finds damage.
+func (w *worker) beginAudit() *audit {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.audits.last = time.Now()
-	w.audits.next = w.audits.last.Add(auditInterval)
+	a, now := &w.audits, time.Now()
+	if a.running == nil {
+		a.running = &audit{full: a.full || !now.Before(a.nextRoutine)}
+		a.last, a.next, a.full = now, now.Add(2*auditInterval), false
+	}
+	return a.running
 }
 
+// endAudit records that an audit has reached the end of the listing.
+func (w *worker) endAudit(done *audit) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	a := &w.audits
+	if a.running != done {
+		return // the schedule has been reset
+	}
+	if a.running = nil; done.full {
+		a.nextRoutine = time.Now().Add(auditInterval*3/4 + rand.N(auditInterval/2))
+	}
+}
+
+// requestAudit schedules a full audit.
 func (w *worker) requestAudit() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -429,18 +479,23 @@ func (w *worker) resetAudits() {
 }
 
 func (w *worker) requestAuditLocked() {
+	w.audits.full = true
+	w.requestRecentAuditLocked()
+}
+
+func (w *worker) requestRecentAuditLocked() {
 	if soon := w.audits.last.Add(minAuditInterval); soon.Before(w.audits.next) {
 		w.audits.next = soon
 	}
 }
 
 // reportDamage requests an audit for an object that a reader has found missing or corrupt. Readers retry for as long as
-// the damage lasts, so each object counts once per auditInterval.
+// the damage lasts, so each object counts once per maxDamagePause.
 func (w *worker) reportDamage(object string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	a := &w.audits
-	maps.DeleteFunc(a.reported, func(_ string, at time.Time) bool { return time.Since(at) >= auditInterval })
+	maps.DeleteFunc(a.reported, func(_ string, at time.Time) bool { return time.Since(at) >= maxDamagePause })
 	if _, known := a.reported[object]; known || len(a.reported) >= maxReportedDamage {
 		return
 	}
@@ -483,14 +538,15 @@ func (w *worker) knownCorrupt() map[objectID]bool {
 	return w.corrupt
 }
 
-// rememberOldest records the first entry of the manifest with the given name.
-func (w *worker) rememberOldest(name string, m manifest) {
+// rememberOldest records the first entry of the manifest.
+func (w *worker) rememberOldest(e *entry) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if len(m) > 0 {
-		w.oldest, w.oldestOf = m[0], name
-	}
+	w.oldest = *e
 }
+
+// forgetOldest must follow a change of the manifest that may have replaced its first entry.
+func (w *worker) forgetOldest() { w.rememberOldest(&entry{}) }
 
 func (w *worker) addStatus(st *Status) {
 	w.mu.Lock()

@@ -19,10 +19,11 @@ const (
 	localReadBytes = 256 << 10
 )
 
-// objectWriter encodes a range of the local log. Its output depends only on the records, so a second writer repeats it.
+// objectWriter encodes a range of a log. Its output depends only on the records, so a second writer repeats it.
 type objectWriter struct {
-	log replica.TieredLog
-	out io.Writer
+	out     io.Writer
+	epochAt func(ids.Offset) ids.LeaderEpoch
+	aborted func(from, to ids.Offset) ([]log.AbortedTransaction, error) // see log.Log.Aborted
 
 	index index
 	chunk chunkInfo // not in index yet
@@ -34,8 +35,8 @@ type objectWriter struct {
 func writeObject(
 	ctx context.Context, out io.Writer, l replica.TieredLog, from, to ids.Offset, created int64,
 ) (*index, error) {
-	w := objectWriter{log: l, out: out, chunk: chunkInfo{Base: from, End: from, MaxTimestamp: -1}}
-	w.index.indexHeader = indexHeader{Topic: l.ID().Topic, Partition: l.ID().Partition, Created: created}
+	w := newObjectWriter(out, l.ID(), from, created)
+	w.epochAt, w.aborted = l.EpochAt, l.Local().Aborted
 	reader := l.Reader(replica.ReadOptions{LocalOnly: true})
 	for w.wantsMore(to) {
 		chunks, _, err := reader.Read(ctx, w.chunk.End, localReadBytes, true, nil)
@@ -52,18 +53,28 @@ func writeObject(
 			return nil, err
 		}
 	}
+	return w.finish()
+}
+
+func newObjectWriter(out io.Writer, shard ids.ShardID, from ids.Offset, created int64) *objectWriter {
+	w := &objectWriter{out: out, chunk: chunkInfo{Base: from, End: from, MaxTimestamp: -1}}
+	w.index.indexHeader = indexHeader{Topic: shard.Topic, Partition: shard.Partition, Created: created}
+	return w
+}
+
+// finish writes the rest of the object.
+func (w *objectWriter) finish() (*index, error) {
 	if err := w.finishChunk(); err != nil {
 		return nil, err
 	}
-	_, err := out.Write(w.index.encode())
+	_, err := w.out.Write(w.index.encode())
 	return &w.index, err
 }
 
 // encodeGap returns an object that has the offsets from from to to, and no records.
 func encodeGap(shard ids.ShardID, from, to ids.Offset, epoch ids.LeaderEpoch, created int64) ([]byte, *index, error) {
 	var out bytes.Buffer
-	w := objectWriter{out: &out, chunk: chunkInfo{Base: from, End: from, MaxTimestamp: -1}}
-	w.index.indexHeader = indexHeader{Topic: shard.Topic, Partition: shard.Partition, Created: created}
+	w := newObjectWriter(&out, shard, from, created)
 	for w.chunk.End < to {
 		if err := w.addEmpty(to, epoch); err != nil {
 			return nil, nil, err
@@ -96,7 +107,7 @@ func (w *objectWriter) addBatches(data []byte, to ids.Offset) error {
 
 // fillGap adds an empty batch toward end, so that a reader can tell a removed record from a lost one.
 func (w *objectWriter) fillGap(end ids.Offset) error {
-	return w.addEmpty(end, w.log.EpochAt(w.chunk.End))
+	return w.addEmpty(end, w.epochAt(w.chunk.End))
 }
 
 func (w *objectWriter) addEmpty(end ids.Offset, epoch ids.LeaderEpoch) error {
@@ -129,7 +140,7 @@ func (w *objectWriter) finishChunk() error {
 	if c.BatchBytes == 0 {
 		return nil
 	}
-	aborted, err := w.log.Local().Aborted(c.Base, c.End)
+	aborted, err := w.aborted(c.Base, c.End)
 	if err == nil {
 		err = w.write(appendValues(nil, aborted))
 	}

@@ -24,6 +24,9 @@ const (
 
 var errOutdated = errors.New("retention or compaction deletes records faster than they are copied")
 
+var errTooLarge = fmt.Errorf("a backup can hold at most %d TiB of records, in a manifest and objects of at most %d GiB: "+
+	"lower the retention of the largest topics, or copy them with a mirror instead", MaxBytes>>40, MaxObjectBytes>>30)
+
 // creation is one run of Create.
 type creation struct {
 	*Repository
@@ -46,6 +49,9 @@ func (r *Repository) Create(ctx context.Context, source Source, now time.Time, f
 	if err != nil {
 		return nil, err
 	}
+	if catalog.TieredBytes > MaxBytes {
+		return nil, errTooLarge // now, and not after days of copying
+	}
 	if parent != "" && !full {
 		if err := c.loadPrevious(ctx, parent, catalog.ClusterID); errors.Is(err, errIncompatible) {
 			return nil, fmt.Errorf("%w; use a new location", err)
@@ -54,13 +60,17 @@ func (r *Repository) Create(ctx context.Context, source Source, now time.Time, f
 		}
 	}
 	m, err := c.copyCluster(ctx, catalog)
+	var sealed []byte
+	if err == nil {
+		sealed, err = seal(m, MaxObjectBytes)
+	}
 	if err != nil {
 		if cleanupErr := c.discard(ctx); cleanupErr != nil {
 			err = fmt.Errorf("%w; unused objects may remain in %s: %w", err, dataDir+c.id, cleanupErr)
 		}
 		return nil, err
 	}
-	return m, c.commit(ctx, m, parent)
+	return m, c.commit(ctx, m, sealed, parent)
 }
 
 // discard deletes the objects of a failed backup. Prune keeps them until a later backup completes, which cannot happen
@@ -149,6 +159,9 @@ func (c *creation) copyCluster(ctx context.Context, first Catalog) (*Manifest, e
 			return nil, fmt.Errorf("log %s was reported as deleted, but it exists", id)
 		} else if listed && l.End > 0 {
 			m.Logs = append(m.Logs, *l)
+			if l.IsTiered() {
+				m.Version = tieredFormatVersion
+			}
 		}
 	}
 	m.Metadata, err = c.put(ctx, snapshot)
@@ -217,7 +230,8 @@ func (c *creation) copyLog(ctx context.Context, id LogID, l Log, cut Cut) (*Log,
 	}
 	l.Chunks = slices.DeleteFunc(slices.Clone(l.Chunks), func(k Chunk) bool { return k.End <= head.Start })
 	oversized := cut.Ends == nil && l.Bytes() > maxGrowth*head.Bytes // a new copy of compacted records would pass the cut
-	if len(l.Chunks) == 0 || head.Base < l.Base || l.End > head.Committed || oversized {
+	startsOver := len(l.Chunks) == 0 || head.Base < l.Base || l.End > head.Committed || oversized
+	if startsOver {
 		l = Log{ID: id, End: head.Base, Epoch: head.BaseEpoch}
 	}
 	if l.Origin = head.Origin; l.Base > 0 {
@@ -228,6 +242,16 @@ func (c *creation) copyLog(ctx context.Context, id LogID, l Log, cut Cut) (*Log,
 	target := head.Committed
 	if end, ok := cut.Ends[id]; ok && end >= max(l.Start, l.End) {
 		target = min(target, end)
+	}
+	// A newer local start may have transactions that end after the cut, so a copy keeps the one that it has.
+	if (cut.Ends == nil || startsOver) && head.Local != nil {
+		l.Local, target = LocalPart{Base: head.Local.Base, BaseEpoch: head.Local.BaseEpoch}, head.Committed
+		if l.Local.Producers, err = c.put(ctx, head.Local.Producers); err != nil {
+			return nil, err
+		}
+	}
+	if l.Local.Base <= l.Start {
+		l.Local = LocalPart{}
 	}
 	if head.Base == target {
 		return &l, nil
@@ -278,20 +302,29 @@ func (c *creation) read(ctx context.Context, id LogID, from, limit ids.Offset, h
 }
 
 func (c *creation) put(ctx context.Context, data []byte) (Object, error) {
+	if len(data) > MaxObjectBytes {
+		return Object{}, errTooLarge
+	}
 	o := Object{Name: dataDir + c.id + "/" + checksum(data), Bytes: int64(len(data))}
 	defer c.Progress.Add(0, len(data))
 	return o, c.Store.Put(ctx, o.Name, data)
 }
 
-// commit writes the manifest, which makes the backup visible.
-func (c *creation) commit(ctx context.Context, m *Manifest, parent string) error {
+// seal encodes a manifest, and checks that a restore can read it. maxBytes is the size of the largest readable object.
+func seal(m *Manifest, maxBytes int) ([]byte, error) {
 	b, err := Seal(m)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if _, err := decodeManifest(b); err != nil {
-		return err
+	if len(b) > maxBytes {
+		return nil, errTooLarge
 	}
+	_, err = decodeManifest(b)
+	return b, err
+}
+
+// commit writes the sealed manifest m, which makes the backup visible.
+func (c *creation) commit(ctx context.Context, m *Manifest, sealed []byte, parent string) error {
 	if err := c.CheckComplete(ctx, m); err != nil {
 		return err
 	}
@@ -301,5 +334,5 @@ func (c *creation) commit(ctx context.Context, m *Manifest, parent string) error
 	} else if newest != parent {
 		return fmt.Errorf("backup %s completed in the meantime: run one backup per location at a time", newest)
 	}
-	return c.Store.Put(ctx, manifestDir+m.ID, b)
+	return c.Store.Put(ctx, manifestDir+m.ID, sealed)
 }

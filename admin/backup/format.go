@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"iter"
 	"regexp"
+	"sort"
 	"strings"
 	"time"
 
@@ -19,14 +20,18 @@ import (
 const (
 	// FormatVersion also covers the formats of the metadata and the records in a backup.
 	FormatVersion = 4
+	// tieredFormatVersion is that of a manifest with a Log.Local. An earlier build would prune its producer states.
+	tieredFormatVersion = 5
 
 	manifestDir = "backups/"
 	dataDir     = "data/"
 	idLayout    = "20060102T150405.000Z"
 	idPattern   = `\d{8}T\d{6}\.\d{3}Z`
 
-	// MaxObjectBytes limits an object or a message. The largest one is the metadata snapshot.
+	// MaxObjectBytes limits an object or a message. The largest ones are the metadata snapshot and the manifest.
 	MaxObjectBytes = objectstore.MaxObjectBytes
+	// MaxBytes limits the records in a backup, so that the list of their chunks fits into the manifest.
+	MaxBytes = 40 << 40
 )
 
 var (
@@ -112,6 +117,34 @@ type Log struct {
 	// has deleted.
 	PurgedEnd ids.Offset `json:"purged_end"`
 	Chunks    []Chunk    `json:"chunks"`
+	// Local is set if the older records were only in the source's object store.
+	Local LocalPart `json:"local,omitzero"`
+}
+
+// LocalPart describes the beginning of the records that the source of a tiered log had on disk. Every transaction that
+// begins below Base ends within the copy.
+type LocalPart struct {
+	Base      ids.Offset      `json:"base"`
+	BaseEpoch ids.LeaderEpoch `json:"base_epoch"` // of the record before Base
+	Producers Object          `json:"producers"`  // the producer state at Base
+}
+
+// IsTiered reports whether a restore can put some of the log's records into an object store.
+func (l *Log) IsTiered() bool { return l.Local.Base > 0 }
+
+// ChunksFrom returns the chunks that end after off.
+func (l *Log) ChunksFrom(off ids.Offset) []Chunk {
+	return l.Chunks[sort.Search(len(l.Chunks), func(i int) bool { return l.Chunks[i].End > off }):]
+}
+
+// WithoutTiered returns the part of the log that its source had on disk.
+func (l *Log) WithoutTiered() Log {
+	local := *l
+	if l.IsTiered() {
+		local.Origin = Origin{Start: l.Local.Base, Base: l.Local.Base, BaseEpoch: l.Local.BaseEpoch}
+		local.Producers, local.Chunks, local.Local = l.Local.Producers, l.ChunksFrom(l.Local.Base), LocalPart{}
+	}
+	return local
 }
 
 // Tail identifies the history of a log up to an offset. The offset and its leader epoch do not, because a node that
@@ -155,6 +188,7 @@ func (m *Manifest) objects() iter.Seq[Object] {
 		for i := 0; more && i < len(m.Logs); i++ {
 			l := &m.Logs[i]
 			more = l.Base == 0 || yield(l.Producers)
+			more = more && (!l.IsTiered() || yield(l.Local.Producers))
 			for _, c := range l.Chunks {
 				more = more && yield(c.Object)
 			}
@@ -172,6 +206,19 @@ func (m *Manifest) Size() (total, added int64) {
 	return total, added
 }
 
+// RestoredSize returns the size of the records that a restore writes to the disks, for one replica of each log, and of
+// those that it puts into the object store if the new cluster has one.
+func (m *Manifest) RestoredSize() (local, tiered int64) {
+	for i := range m.Logs {
+		l := m.Logs[i].WithoutTiered()
+		local, tiered = local+l.Bytes(), tiered+m.Logs[i].Bytes()-l.Bytes()
+	}
+	return local, tiered
+}
+
+// Time returns when the backup began.
+func (m *Manifest) Time() (time.Time, error) { return time.Parse(idLayout, m.ID) }
+
 func newID(now time.Time) string { return now.UTC().Format(idLayout) }
 
 func decodeManifest(b []byte) (*Manifest, error) {
@@ -179,9 +226,9 @@ func decodeManifest(b []byte) (*Manifest, error) {
 	if _, err := unseal(b, m); err != nil {
 		return nil, err
 	}
-	if m.Version != FormatVersion {
-		return nil, fmt.Errorf("an %w wrote this backup in format %d; this build supports %d",
-			errIncompatible, m.Version, FormatVersion)
+	if m.Version != FormatVersion && m.Version != tieredFormatVersion {
+		return nil, fmt.Errorf("an %w wrote this backup in format %d; this build supports %d and %d",
+			errIncompatible, m.Version, FormatVersion, tieredFormatVersion)
 	}
 	for o := range m.objects() {
 		if !objectName.MatchString(o.Name) {
@@ -191,6 +238,7 @@ func decodeManifest(b []byte) (*Manifest, error) {
 	seen := map[LogID]bool{}
 	for _, l := range m.Logs {
 		next, valid := l.Base, !seen[l.ID] && 0 <= l.Base && l.Base <= l.Start && l.Start <= l.End
+		valid = valid && (!l.IsTiered() || l.Start < l.Local.Base && l.Local.Base <= l.End)
 		for _, c := range l.Chunks {
 			next, valid = c.End, valid && next < c.End
 		}

@@ -1,6 +1,11 @@
 package backup
 
-import "testing"
+import (
+	"encoding/json"
+	"errors"
+	"testing"
+	"time"
+)
 
 const (
 	sampleObject = `"name":"data/20260101T000000.000Z/` +
@@ -45,4 +50,18 @@ func FuzzManifest(f *testing.F) {
 			t.Fatal(err)
 		}
 	})
+}
+
+func TestManifestThatCouldNotBeReadIsNotWritten(t *testing.T) {
+	// The offsets have the most digits that a log of this size can plausibly have.
+	chunk := Chunk{Object{dataDir + newID(time.Now()) + "/" + checksum(nil), 4 << 20}, 1e15}
+	m := &Manifest{Version: FormatVersion, Metadata: chunk.Object, Logs: []Log{{End: chunk.End, Chunks: []Chunk{chunk}}}}
+	b, err := seal(m, MaxObjectBytes)
+	if _, tooLarge := seal(m, len(b)-1); err != nil || !errors.Is(tooLarge, errTooLarge) {
+		t.Errorf("got %v and %v", err, tooLarge)
+	}
+	entry, err := json.Marshal(chunk)
+	if need := MaxBytes / chunk.Bytes * int64(len(entry)+1); err != nil || need > MaxObjectBytes {
+		t.Errorf("the manifest of the largest backup has %d bytes: %v", need, err)
+	}
 }

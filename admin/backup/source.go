@@ -30,6 +30,8 @@ type Catalog struct {
 	Transactions []LogID `json:"transactions,omitempty"`
 	// Schemas lists the log of the schema registry, to which records refer.
 	Schemas []LogID `json:"schemas,omitempty"`
+	// TieredBytes is the size of the records in the cluster's object store.
+	TieredBytes int64 `json:"tiered_bytes,omitempty"`
 }
 
 // Cut holds an end offset for each log that can take part in a transaction. Below these offsets, every transaction has
@@ -45,6 +47,16 @@ type Head struct {
 	Committed ids.Offset `json:"committed"`
 	Bytes     int64      `json:"bytes"` // size on disk
 	Deleted   bool       `json:"deleted,omitempty"`
+	// Local is set if the older records are only in the object store.
+	Local *LocalStart `json:"local,omitempty"`
+}
+
+// LocalStart is the state of a tiered log at its first batch on disk. Every transaction that begins below Base ends below
+// Head.Committed.
+type LocalStart struct {
+	Base      ids.Offset      `json:"base"`
+	BaseEpoch ids.LeaderEpoch `json:"base_epoch"`
+	Producers []byte          `json:"producers"`
 }
 
 // Range describes the result of a read. Its payload is a sequence of record batches.

@@ -2,6 +2,7 @@ package objectstore
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/md5"
 	"errors"
@@ -10,6 +11,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/gofrs/flock"
@@ -183,6 +186,70 @@ func (d *directory) List(ctx context.Context, dir string) (map[string]int64, err
 		}
 		return ignoreMissing(err)
 	})
+}
+
+// directoryPageObjects is large, because each page reads all names in a directory.
+const directoryPageObjects = 10_000
+
+// ListPage implements Store.
+func (d *directory) ListPage(ctx context.Context, dir, after string) ([]Object, bool, error) {
+	objects, err := d.appendObjects(ctx, nil, dir, after)
+	return objects, len(objects) == directoryPageObjects, err
+}
+
+// appendObjects appends the objects below dir that follow after, until the page is full.
+func (d *directory) appendObjects(ctx context.Context, objects []Object, dir, after string) ([]Object, error) {
+	for more := true; more; {
+		names, err := d.firstNames(ctx, dir, after)
+		if err != nil {
+			return nil, err
+		}
+		more = len(names) == directoryPageObjects
+		for _, name := range names {
+			if strings.HasSuffix(name, "/") {
+				objects, err = d.appendObjects(ctx, objects, name, after)
+				name += "\xff" // follows everything in the subdirectory
+			} else if info, statErr := os.Lstat(filepath.Join(d.root, name)); statErr == nil {
+				objects = append(objects, Object{name, info.Size()})
+			} else {
+				err = ignoreMissing(statErr)
+			}
+			if err != nil || len(objects) == directoryPageObjects {
+				return objects, err
+			}
+			after = name
+		}
+	}
+	return objects, nil
+}
+
+// firstNames returns a page of the files and subdirectories in dir that have objects above after. A subdirectory ends
+// with a slash, so that it sorts like its objects.
+func (d *directory) firstNames(ctx context.Context, dir, after string) (names []string, _ error) {
+	f, err := os.Open(filepath.Join(d.root, dir))
+	if err != nil {
+		return nil, ignoreMissing(err)
+	}
+	defer func() { _ = f.Close() }()
+	for err == nil {
+		var entries []fs.DirEntry
+		entries, err = f.ReadDir(directoryPageObjects)
+		for _, e := range entries {
+			name := dir + e.Name()
+			if e.IsDir() {
+				name += "/"
+			}
+			if name > after || e.IsDir() && name+"\xff" > after {
+				names = append(names, name)
+			}
+		}
+		slices.Sort(names)
+		names, err = names[:min(len(names), directoryPageObjects)], cmp.Or(ctx.Err(), err)
+	}
+	if errors.Is(err, io.EOF) {
+		return names, nil
+	}
+	return names, ignoreMissing(err)
 }
 
 // Delete implements Store.

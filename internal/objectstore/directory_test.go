@@ -7,10 +7,13 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/felixlog/felix/internal/objectstore"
 )
 
 func TestMissingRootIsNotMissingObject(t *testing.T) {
@@ -71,4 +74,32 @@ func TestUploadSurvivesRemovalOfEmptyDirectory(t *testing.T) {
 		})
 	}
 	wg.Wait()
+}
+
+func TestDirectoryListsManyFilesInPages(t *testing.T) {
+	root := t.TempDir()
+	var want, got []string
+	for dir, files := range map[string]int{"t/1": 10_050, "t/10": 3, "t/2": 3} {
+		if err := os.MkdirAll(filepath.Join(root, dir), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		for i := range files {
+			want = append(want, dir+"/"+strconv.Itoa(i))
+			if err := os.WriteFile(filepath.Join(root, want[len(want)-1]), nil, 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	s, err := objectstore.Open(root, nil)
+	pages := 0
+	for after, more := "", true; more && err == nil; pages++ {
+		var objects []objectstore.Object
+		objects, more, err = s.ListPage(t.Context(), "t/", after)
+		for _, o := range objects {
+			got, after = append(got, o.Name), o.Name
+		}
+	}
+	if slices.Sort(want); err != nil || pages != 2 || !slices.Equal(got, want) {
+		t.Errorf("got %d of %d objects in %d pages, and %v", len(got), len(want), pages, err)
+	}
 }

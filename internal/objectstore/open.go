@@ -48,8 +48,17 @@ type Store interface {
 	// List returns the size of each object below dir, which ends with a slash. A directory store also lists the
 	// temporary files of unfinished writes. The last element of their names starts with a dot.
 	List(ctx context.Context, dir string) (map[string]int64, error)
+	// ListPage is like List for a bounded number of objects, in the order of their names. It begins above the name
+	// after, which may be empty. If more is true, objects is not empty, and further ones may follow.
+	ListPage(ctx context.Context, dir, after string) (objects []Object, more bool, err error)
 	// Delete removes an object. It succeeds if there is none.
 	Delete(ctx context.Context, name string) error
+}
+
+// Object is an element of a listing.
+type Object struct {
+	Name  string
+	Bytes int64
 }
 
 // Help describes the arguments of Open, for the help text of commands.

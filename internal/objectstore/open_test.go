@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"maps"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -43,6 +44,14 @@ func expectList(t *testing.T, s objectstore.Store, dir string, want map[string]i
 	t.Helper()
 	if got, err := s.List(t.Context(), dir); err != nil || !maps.Equal(got, want) {
 		t.Fatalf("List(%q) = %v, %v, want %v", dir, got, err, want)
+	}
+	names := slices.Sorted(maps.Keys(want))
+	for i, after := range append([]string{""}, names...) {
+		got, more, err := s.ListPage(t.Context(), dir, after)
+		matches := func(o objectstore.Object, name string) bool { return o.Name == name && o.Bytes == want[name] }
+		if err != nil || more || !slices.EqualFunc(got, names[i:], matches) {
+			t.Fatalf("ListPage(%q, %q) = %v, %v, %v, want %v", dir, after, got, more, err, names[i:])
+		}
 	}
 }
 

@@ -211,6 +211,33 @@ func (b *bucket) List(ctx context.Context, dir string) (map[string]int64, error)
 	return sizes, ctx.Err()
 }
 
+// listPageObjects is the most that S3 returns for one request.
+const listPageObjects = 1000
+
+// ListPage implements Store.
+func (b *bucket) ListPage(ctx context.Context, dir, after string) (objects []Object, more bool, _ error) {
+	opts := minio.ListObjectsOptions{Prefix: b.prefix + dir, Recursive: true, MaxKeys: listPageObjects}
+	if after != "" {
+		opts.StartAfter = b.prefix + after
+	}
+	for o := range b.client.ListObjectsIter(ctx, b.name, opts) {
+		name := strings.TrimPrefix(o.Key, b.prefix)
+		switch n := len(objects); {
+		case o.Err != nil:
+			return nil, false, opaque(o.Err)
+		case n > 0 && name <= objects[n-1].Name:
+			// Callers would take the objects that come too late for missing ones.
+			return nil, false, errors.New("the service does not list objects in order, as S3's directory buckets do not")
+		case name > after:
+			objects = append(objects, Object{name, o.Size})
+		}
+		if len(objects) == listPageObjects {
+			return objects, true, nil
+		}
+	}
+	return objects, false, ctx.Err()
+}
+
 // Delete implements Store.
 func (b *bucket) Delete(ctx context.Context, name string) error {
 	return opaque(b.client.RemoveObject(ctx, b.name, b.prefix+name, minio.RemoveObjectOptions{}))

@@ -7,9 +7,11 @@ import (
 	"encoding/base64"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -53,9 +55,10 @@ func fakeS3(t *testing.T) http.HandlerFunc {
 			w.WriteHeader(http.StatusNoContent)
 		case key == "":
 			list := "<ListBucketResult>"
-			for name, data := range m.Objects() {
-				if strings.HasPrefix(name, r.FormValue("prefix")) {
-					list += fmt.Sprintf("<Contents><Key>%s</Key><Size>%d</Size></Contents>", name, len(data))
+			objects := m.Objects()
+			for _, name := range slices.Sorted(maps.Keys(objects)) {
+				if strings.HasPrefix(name, r.FormValue("prefix")) && name > r.FormValue("start-after") {
+					list += fmt.Sprintf("<Contents><Key>%s</Key><Size>%d</Size></Contents>", name, len(objects[name]))
 				}
 			}
 			_, _ = io.WriteString(w, list+"</ListBucketResult>")

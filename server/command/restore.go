@@ -2,7 +2,6 @@ package command
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"slices"
@@ -14,6 +13,7 @@ import (
 	"github.com/felixlog/felix/admin/backup"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/objectstore"
+	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/recovery"
@@ -24,7 +24,8 @@ func newRestoreCommand(p Process) *cobra.Command {
 		Use: "restore LOCATION", Short: "Fill an empty data directory from a backup",
 		Long: `Fill an empty data directory from a backup that felixctl backup create has taken. Give this command
 the same settings as felix serve. For a cluster, run it on every node with the same --backup, --name and
---brokers, and then start the nodes. See docs/guides/backup.md.
+--brokers, and then start the nodes. If the settings include tiered_storage.url, the older records of tiered
+topics go to that object store. See docs/guides/backup.md.
 
 ` + objectstore.Help,
 	}
@@ -49,6 +50,12 @@ the same settings as felix serve. For a cluster, run it on every node with the s
 		r, err := newRestore(&l.Config, *name, *brokers)
 		if err != nil {
 			return usageError(err)
+		}
+		r.Disk, r.Store = vfs.DiskFrom(cmd.Context()), objectstore.From(cmd.Context()) // a test's, if it has any
+		if r.Store == nil {
+			if r.Store, err = l.Config.TieredStorage.OpenStore(); err != nil {
+				return usageError(err)
+			}
 		}
 		progress := backup.NewProgress(func(line string) { _, _ = fmt.Fprintln(p.Err, line) })
 		r.Repository = &backup.Repository{Store: store, Progress: progress}
@@ -79,7 +86,7 @@ func newRestore(c *config.Config, name string, brokers []string) (*recovery.Rest
 	case !c.Cluster.Enabled() && len(brokers) > 0:
 		return nil, errors.New("--brokers requires the settings of a cluster member")
 	case !c.Cluster.Enabled():
-		r.Name, brokers = name+rand.Text(), []string{c.NodeID}
+		brokers = []string{c.NodeID}
 	case name == "":
 		return nil, errors.New("--name is required for a cluster: choose a new name and use it on every node")
 	}
@@ -124,7 +131,16 @@ func runRestore(ctx context.Context, r *recovery.Restore, id string, p Process) 
 	if err != nil {
 		return err
 	}
-	_, err = fmt.Fprintf(p.Out, "Restored %d logs (%.1f MiB) from backup %s to %s.\nThe new cluster ID is %s.\n",
-		done.Logs, float64(done.Bytes)/(1<<20), r.Manifest.ID, r.Dir, done.ClusterID)
+	text := fmt.Sprintf("Restored %d logs (%.1f MiB) from backup %s to %s.\n",
+		done.Logs, float64(done.Bytes)/(1<<20), r.Manifest.ID, r.Dir)
+	if done.TieredBytes > 0 {
+		text += fmt.Sprintf("The restore of %s puts %.1f MiB of tiered records into the object store.\n",
+			done.Uploader, float64(done.TieredBytes)/(1<<20))
+	}
+	if done.Leftover != "" {
+		text += "An interrupted restore with other arguments has left objects below " + done.Leftover +
+			" in the object store. Delete them, unless a cluster with that ID is in use.\n"
+	}
+	_, err = fmt.Fprintf(p.Out, "%sThe new cluster ID is %s.\n", text, done.ClusterID)
 	return err
 }

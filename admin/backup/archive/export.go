@@ -116,5 +116,13 @@ func exportHead(l Log, committed func() ids.Offset) (_ []byte, err error) {
 		}
 	}
 	origin := backup.Origin{Start: max(b.Start, state.Base), Base: state.Base, BaseEpoch: state.Epoch}
-	return backup.Seal(backup.Head{Origin: origin, Committed: committed(), Bytes: b.SizeBytes}, state.Producers)
+	head := backup.Head{Origin: origin, Bytes: b.SizeBytes}
+	if tiered, ok := l.(tieredLog); ok {
+		if head.Local, err = tiered.localStart(); err != nil {
+			return nil, err
+		}
+	}
+	// This is read last. The transactions below the local start were decided before their records were uploaded.
+	head.Committed = committed()
+	return backup.Seal(head, state.Producers)
 }

@@ -68,6 +68,9 @@ func backupCatalog(img *metadata.Image) backup.Catalog {
 	catalog := backup.Catalog{Version: backup.FormatVersion, ClusterID: img.ClusterID()}
 	for _, t := range img.SortedTopics() {
 		for i := range t.Partitions {
+			if tier := t.Partitions[i].Tier; tier != nil {
+				catalog.TieredBytes += tier.Bytes
+			}
 			switch id := t.Shard(int32(i)); {
 			case !t.Durable:
 			case t.ID == metadata.TransactionsTopicID:

@@ -3,13 +3,18 @@ package archive
 import (
 	"cmp"
 	"context"
+	"time"
 
+	"github.com/felixlog/felix/admin/backup"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/replica"
 )
+
+// maxGatherTime limits how long one read collects small objects.
+const maxGatherTime = 2 * time.Second
 
 // tieredLog presents both tiers of a shard as one Log, so that a backup needs nothing from the shard's object store.
 type tieredLog struct {
@@ -63,14 +68,19 @@ func (l tieredLog) ReadTransferBelow(from, limit ids.Offset, maxBytes int) (log.
 		return t, err
 	}
 	t = log.Transfer{From: from, End: from, Start: b.Start, PurgedEnd: l.PurgedEnd()}
-	if t.Chunks, _, err = l.Read(max(from, b.Start), limit, maxBytes, true, nil); err != nil {
-		return log.Transfer{}, err
+	// A read returns at most one object. Those of a slow partition are tiny, and each chunk costs an entry in the manifest.
+	first, total, deadline := b.Start, 0, time.Now().Add(maxGatherTime)
+	for more := true; more; {
+		var part log.Transfer
+		var n int
+		part.Chunks, n, err = l.Read(max(t.End, b.Start), limit, maxBytes-total, total == 0, nil)
+		t.Chunks, total = append(t.Chunks, part.Chunks...), total+n
+		err = cmp.Or(err, part.EachBatch(func(h recordbatch.Header, _ []byte) error {
+			first, t.End = min(first, ids.Offset(h.BaseOffset)), ids.Offset(h.NextOffset())
+			return nil
+		}))
+		more = err == nil && n > 0 && total < maxBytes && t.End < min(limit, b.LocalStart) && time.Now().Before(deadline)
 	}
-	first := b.Start
-	err = t.EachBatch(func(h recordbatch.Header, _ []byte) error {
-		first, t.End = min(first, ids.Offset(h.BaseOffset)), ids.Offset(h.NextOffset())
-		return nil
-	})
 	if err == nil && from < first {
 		err = &errcode.RangeError{Requested: int64(from), Start: int64(b.Start), End: int64(b.End)}
 	}
@@ -79,6 +89,19 @@ func (l tieredLog) ReadTransferBelow(from, limit ids.Offset, maxBytes int) (log.
 		return log.Transfer{}, err
 	}
 	return t, nil
+}
+
+// localStart returns the state at the first batch on disk, or nil if no older records exist.
+func (l tieredLog) localStart() (start *backup.LocalStart, _ error) {
+	if b := l.Term.Bounds(); b.Start == b.LocalStart {
+		return nil, nil //nolint:nilnil // see above
+	}
+	err := l.ReadLog(func(local *log.Log, _ func() ids.Offset) error {
+		st, err := local.StartState()
+		start = &backup.LocalStart{Base: st.Base, BaseEpoch: st.Epoch, Producers: st.Producers}
+		return err
+	})
+	return start, err
 }
 
 // StartState implements Log. Below the local start it has no producers. A restore finds them again in their batches.

@@ -2921,6 +2921,8 @@ type Tier struct {
 	MaxTimestamp  int64                  `protobuf:"varint,9,opt,name=max_timestamp,json=maxTimestamp" json:"max_timestamp,omitempty"`
 	Epochs        []*EpochStart          `protobuf:"bytes,10,rep,name=epochs" json:"epochs,omitempty"`
 	Takeovers     []*TakeoverStart       `protobuf:"bytes,11,rep,name=takeovers" json:"takeovers,omitempty"`
+	ManifestBytes int64                  `protobuf:"varint,12,opt,name=manifest_bytes,json=manifestBytes" json:"manifest_bytes,omitempty"`
+	ExpiredEnd    int64                  `protobuf:"varint,13,opt,name=expired_end,json=expiredEnd" json:"expired_end,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3030,6 +3032,20 @@ func (x *Tier) GetTakeovers() []*TakeoverStart {
 		return x.Takeovers
 	}
 	return nil
+}
+
+func (x *Tier) GetManifestBytes() int64 {
+	if x != nil {
+		return x.ManifestBytes
+	}
+	return 0
+}
+
+func (x *Tier) GetExpiredEnd() int64 {
+	if x != nil {
+		return x.ExpiredEnd
+	}
+	return 0
 }
 
 type EpochStart struct {
@@ -3740,7 +3756,7 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x12AbortedTransaction\x12\x1f\n" +
 	"\vproducer_id\x18\x01 \x01(\x03R\n" +
 	"producerId\x12\x14\n" +
-	"\x05first\x18\x02 \x01(\x03R\x05first\"\xe0\x02\n" +
+	"\x05first\x18\x02 \x01(\x03R\x05first\"\xa8\x03\n" +
 	"\x04Tier\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -3755,7 +3771,10 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\rmax_timestamp\x18\t \x01(\x03R\fmaxTimestamp\x122\n" +
 	"\x06epochs\x18\n" +
 	" \x03(\v2\x1a.felix.metadata.EpochStartR\x06epochs\x12;\n" +
-	"\ttakeovers\x18\v \x03(\v2\x1d.felix.metadata.TakeoverStartR\ttakeovers\":\n" +
+	"\ttakeovers\x18\v \x03(\v2\x1d.felix.metadata.TakeoverStartR\ttakeovers\x12%\n" +
+	"\x0emanifest_bytes\x18\f \x01(\x03R\rmanifestBytes\x12\x1f\n" +
+	"\vexpired_end\x18\r \x01(\x03R\n" +
+	"expiredEnd\":\n" +
 	"\n" +
 	"EpochStart\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x05R\x05epoch\x12\x16\n" +

@@ -2,12 +2,14 @@ package storetest
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/md5"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -35,6 +37,7 @@ type Memory struct {
 
 type content struct {
 	bytesRead atomic.Int64
+	pageSize  atomic.Int64
 
 	mu      sync.Mutex
 	objects map[string][]byte // the values are never modified
@@ -208,6 +211,24 @@ func (m *Memory) List(ctx context.Context, dir string) (map[string]int64, error)
 		}
 		return sizes, nil
 	})
+}
+
+// SetPageSize sets the number of objects that ListPage returns. The default is S3's 1,000.
+func (m *Memory) SetPageSize(n int) { m.pageSize.Store(int64(n)) }
+
+// ListPage implements objectstore.Store.
+func (m *Memory) ListPage(ctx context.Context, dir, after string) ([]objectstore.Object, bool, error) {
+	objects, err := query(ctx, m, OpList, dir, func() (objects []objectstore.Object, _ error) {
+		for name, data := range m.objects {
+			if strings.HasPrefix(name, dir) && name > after {
+				objects = append(objects, objectstore.Object{Name: name, Bytes: int64(len(data))})
+			}
+		}
+		return objects, nil
+	})
+	slices.SortFunc(objects, func(a, b objectstore.Object) int { return strings.Compare(a.Name, b.Name) })
+	n := min(len(objects), int(cmp.Or(m.pageSize.Load(), 1000)))
+	return objects[:n], n < len(objects), err
 }
 
 // Delete implements objectstore.Store.

@@ -2,6 +2,7 @@ package recovery
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -18,6 +19,7 @@ import (
 	"github.com/felixlog/felix/controller/raftstore"
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/objectstore"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
@@ -44,10 +46,13 @@ type Restore struct {
 	Defaults   *kafkaconfig.TopicConfig
 	Production bool // the node's settings turn development mode off
 
+	Disk vfs.Disk
+
 	// These fields must be equal on all nodes.
-	Name        string          // distinguishes this cluster from others that are restored from the same backup
-	Brokers     []metadata.Node // with only ID and Rack
-	Controllers []ids.NodeID    // empty for a standalone node
+	Store       objectstore.Store // of tiered storage, or nil
+	Name        string            // distinguishes this cluster from others that are restored from the same backup
+	Brokers     []metadata.Node   // with only ID and Rack
+	Controllers []ids.NodeID      // empty for a standalone node
 }
 
 // Restored summarizes a restore.
@@ -55,6 +60,11 @@ type Restored struct {
 	ClusterID string
 	Logs      int
 	Bytes     int64
+	// TieredBytes is the size of the records that go to the object store. Uploader is the node that puts them there.
+	TieredBytes int64
+	Uploader    ids.NodeID
+	// Leftover is the directory in the object store that an interrupted restore of another backup or name has left, or "".
+	Leftover string
 }
 
 // Run restores the node. It verifies the node's share of the backup before it changes anything. If it fails after that,
@@ -63,9 +73,21 @@ func (r *Restore) Run(ctx context.Context) (_ Restored, err error) {
 	if err := r.checkEmpty(); err != nil {
 		return Restored{}, err
 	}
-	img, err := r.plan(ctx)
+	previous := r.readAttempt()
+	current := previous
+	if previous.Backup != r.Manifest.ID || previous.Name != r.Name {
+		current = attempt{Backup: r.Manifest.ID, Name: r.Name, Nonce: rand.Text()}
+	}
+	img, err := r.plan(ctx, current.Nonce)
 	if err != nil {
 		return Restored{}, err
+	}
+	done := Restored{ClusterID: img.ClusterID(), Uploader: r.founder()}
+	if current.ClusterID = img.ClusterID(); previous.ClusterID != img.ClusterID() {
+		current.StoreID = ""
+		if previous.StoreID != "" {
+			done.Leftover = previous.ClusterID + "/"
+		}
 	}
 	share := r.share(img)
 	if err := r.checkSpace(share); err != nil {
@@ -85,13 +107,14 @@ func (r *Restore) Run(ctx context.Context) (_ Restored, err error) {
 	if err := r.checkEmpty(); err != nil { // a node may have run since the first check
 		return Restored{}, err
 	}
-	if err := writeFile(r.path(restoringName), strings.NewReader(r.Manifest.ID+"\n")); err != nil {
-		return Restored{}, err
-	}
-	if err := r.write(ctx, img, share.Logs); err != nil {
+	if err := r.write(ctx, img, current, share.Logs); err != nil {
 		return Restored{}, fmt.Errorf("%w; run the restore again", err)
 	}
-	done := Restored{ClusterID: img.ClusterID(), Logs: len(share.Logs)}
+	done.Logs = len(share.Logs)
+	for _, l := range r.tieredLogs(img) {
+		local := l.WithoutTiered()
+		done.TieredBytes += l.Bytes() - local.Bytes()
+	}
 	done.Bytes, _ = share.Size()
 	return done, errors.Join(os.Remove(r.path(restoringName)), vfs.OS{}.SyncDir(r.Dir))
 }
@@ -130,20 +153,26 @@ func (r *Restore) checkEmpty() error {
 // checkSpace fails if the node's share does not fit. A backup of tiered topics can be much larger than the disks that it
 // was taken from.
 func (r *Restore) checkSpace(share *backup.Manifest) error {
-	if isRestoring(r.Dir) {
-		return nil // the first attempt has passed, and its files are about to be removed
-	}
 	dir := r.Dir
-	space, err := vfs.VolumeSpace(dir)
+	space, err := r.Disk.Space(dir)
 	for errors.Is(err, fs.ErrNotExist) && dir != filepath.Dir(dir) {
 		dir = filepath.Dir(dir)
-		space, err = vfs.VolumeSpace(dir)
+		space, err = r.Disk.Space(dir)
 	}
-	if bytes, _ := share.Size(); err == nil && bytes > space.FreeBytes {
-		return fmt.Errorf("this node's share of the backup is %d MiB, with any tiered records, but %s has only %d MiB free: "+
-			"use a larger volume, or more nodes", bytes>>20, dir, space.FreeBytes>>20)
+	free := space.FreeBytes
+	if isRestoring(r.Dir) {
+		free = space.TotalBytes // the files of the first attempt are about to be removed
 	}
-	return nil
+	bytes, _ := share.Size()
+	if err != nil || bytes <= free {
+		return nil //nolint:nilerr // the space is unknown, and a write fails if it does not suffice
+	}
+	remedy := "use a larger volume, or more nodes"
+	if _, tiered := share.RestoredSize(); tiered > 0 && r.Store == nil {
+		remedy = fmt.Sprintf("set tiered_storage.url on every node, so that %d MiB of it go to the object store", tiered>>20)
+	}
+	return fmt.Errorf("this node's share of the backup is %d MiB, but %s has only %d MiB free: %s",
+		bytes>>20, dir, free>>20, remedy)
 }
 
 // clear removes the files of an incomplete restore.
@@ -155,8 +184,8 @@ func (r *Restore) clear() error {
 	return errors.Join(err, os.RemoveAll(r.path(raftName)))
 }
 
-// plan returns the metadata of the new cluster.
-func (r *Restore) plan(ctx context.Context) (*metadata.Image, error) {
+// plan returns the metadata of the new cluster, without the Tiers. nonce makes the ID of a standalone node unique.
+func (r *Restore) plan(ctx context.Context, nonce string) (*metadata.Image, error) {
 	if err := r.Repository.CheckComplete(ctx, r.Manifest); err != nil {
 		return nil, err
 	}
@@ -184,7 +213,15 @@ func (r *Restore) plan(ctx context.Context) (*metadata.Image, error) {
 	}
 	b := metadata.NewBuilder(img)
 	b.PauseMirrors() // a restored copy may be a test, and must not connect to the source unasked
-	return controller.Relocate(b.Build(img.Version()), nodes, fmt.Sprintln(r.Manifest.ID, r.Name, r.founder()))
+	salt := fmt.Sprintln(r.Manifest.ID, r.Name, r.founder())
+	if len(r.Controllers) == 0 {
+		salt += nonce
+	}
+	if len(r.tieredLogs(img)) > 0 {
+		// This node's logs lack the tiered records, so it must not join a cluster whose founder has not uploaded them.
+		salt += "tiered"
+	}
+	return controller.Relocate(b.Build(img.Version()), nodes, salt)
 }
 
 func restoredDirectoryID(node ids.NodeID) string { return "restored-" + string(node) }
@@ -197,19 +234,33 @@ func (r *Restore) founder() ids.NodeID {
 	return slices.Min(r.Controllers)
 }
 
-// share returns the part of the backup that this node stores.
+// share returns the part of the backup that this node stores on disk.
 func (r *Restore) share(img *metadata.Image) *backup.Manifest {
 	self, isBroker := img.NodeByID(r.Node)
 	m := *r.Manifest
 	m.Logs = slices.DeleteFunc(slices.Clone(m.Logs), func(l backup.Log) bool {
 		return !isBroker || !partitionOf(img, l.ID.ShardID).HasCopy(self.Broker)
 	})
+	for i := range m.Logs {
+		if r.goesToStore(img, &m.Logs[i]) {
+			m.Logs[i] = m.Logs[i].WithoutTiered()
+		}
+	}
 	return &m
 }
 
-func (r *Restore) write(ctx context.Context, img *metadata.Image, logs []backup.Log) error {
+func (r *Restore) write(ctx context.Context, img *metadata.Image, a attempt, logs []backup.Log) (err error) {
+	if err := r.writeAttempt(a); err != nil {
+		return err
+	}
 	if err := r.clear(); err != nil {
 		return err
+	}
+	// Only the founder gets the metadata, so no node can start until all objects are in the store.
+	if r.Node == r.founder() {
+		if img, err = r.uploadTiered(ctx, img, a); err != nil {
+			return err
+		}
 	}
 	// A restore without a configuration must not make protected records readable in development mode. The mark precedes
 	// the records, so that no interruption leaves them without it.

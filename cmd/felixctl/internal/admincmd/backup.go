@@ -41,11 +41,26 @@ type backupSummary struct {
 	Logs       int    `json:"logs"`
 	Bytes      int64  `json:"size_bytes"`
 	AddedBytes int64  `json:"added_bytes"`
+	// A restore writes DiskBytes for one replica of each log. TieredBytes go to the object store, or to the disks too.
+	DiskBytes   int64 `json:"restore_disk_bytes"`
+	TieredBytes int64 `json:"restore_tiered_bytes"`
 }
 
 func summarizeBackup(m *backup.Manifest) backupSummary {
 	total, added := m.Size()
-	return backupSummary{ID: m.ID, ClusterID: m.ClusterID, Logs: len(m.Logs), Bytes: total, AddedBytes: added}
+	s := backupSummary{ID: m.ID, ClusterID: m.ClusterID, Logs: len(m.Logs), Bytes: total, AddedBytes: added}
+	s.DiskBytes, s.TieredBytes = m.RestoredSize()
+	return s
+}
+
+// restoreNeeds describes the space that a restore needs.
+func (s backupSummary) restoreNeeds() string {
+	text := "a restore needs " + cli.FormatBytes(s.DiskBytes) + " of disk on a node that has a replica of every partition"
+	if s.TieredBytes > 0 {
+		text += fmt.Sprintf(", and %s in the object store of tiered storage; without one, it needs %s of disk",
+			cli.FormatBytes(s.TieredBytes), cli.FormatBytes(s.DiskBytes+s.TieredBytes))
+	}
+	return text
 }
 
 func (a *app) backupCreateCommand() *cobra.Command {
@@ -65,8 +80,8 @@ func (a *app) backupCreateCommand() *cobra.Command {
 			return err
 		}
 		s := summarizeBackup(m)
-		return a.PrintDone(s, "created backup %s: %s, of which %s is new", s.ID, cli.FormatBytes(s.Bytes),
-			cli.FormatBytes(s.AddedBytes))
+		return a.PrintDone(s, "created backup %s: %s, of which %s is new; %s", s.ID, cli.FormatBytes(s.Bytes),
+			cli.FormatBytes(s.AddedBytes), s.restoreNeeds())
 	})
 	return cmd
 }

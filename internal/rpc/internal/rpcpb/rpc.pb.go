@@ -14277,6 +14277,8 @@ type Tier struct {
 	MaxTimestamp  *int64                 `protobuf:"varint,9,opt,name=max_timestamp,json=maxTimestamp" json:"max_timestamp,omitempty"`
 	Epochs        []*EpochStart          `protobuf:"bytes,10,rep,name=epochs" json:"epochs,omitempty"`
 	Takeovers     []*TakeoverStart       `protobuf:"bytes,11,rep,name=takeovers" json:"takeovers,omitempty"`
+	ManifestBytes *int64                 `protobuf:"varint,12,opt,name=manifest_bytes,json=manifestBytes" json:"manifest_bytes,omitempty"`
+	ExpiredEnd    *int64                 `protobuf:"varint,13,opt,name=expired_end,json=expiredEnd" json:"expired_end,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -14386,6 +14388,20 @@ func (x *Tier) GetTakeovers() []*TakeoverStart {
 		return x.Takeovers
 	}
 	return nil
+}
+
+func (x *Tier) GetManifestBytes() int64 {
+	if x != nil && x.ManifestBytes != nil {
+		return *x.ManifestBytes
+	}
+	return 0
+}
+
+func (x *Tier) GetExpiredEnd() int64 {
+	if x != nil && x.ExpiredEnd != nil {
+		return *x.ExpiredEnd
+	}
+	return 0
 }
 
 type EpochStart struct {
@@ -17144,7 +17160,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\bstore_id\x18\x04 \x01(\tR\astoreId\x12#\n" +
 	"\x04tier\x18\x05 \x01(\v2\x0f.felix.rpc.TierR\x04tier\"R\n" +
 	"\x12FinishTierDeletion\x12<\n" +
-	"\rtier_deletion\x18\x01 \x01(\v2\x17.felix.rpc.TierDeletionR\ftierDeletion\"\xd6\x02\n" +
+	"\rtier_deletion\x18\x01 \x01(\v2\x17.felix.rpc.TierDeletionR\ftierDeletion\"\x9e\x03\n" +
 	"\x04Tier\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -17159,7 +17175,10 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\rmax_timestamp\x18\t \x01(\x03R\fmaxTimestamp\x12-\n" +
 	"\x06epochs\x18\n" +
 	" \x03(\v2\x15.felix.rpc.EpochStartR\x06epochs\x126\n" +
-	"\ttakeovers\x18\v \x03(\v2\x18.felix.rpc.TakeoverStartR\ttakeovers\":\n" +
+	"\ttakeovers\x18\v \x03(\v2\x18.felix.rpc.TakeoverStartR\ttakeovers\x12%\n" +
+	"\x0emanifest_bytes\x18\f \x01(\x03R\rmanifestBytes\x12\x1f\n" +
+	"\vexpired_end\x18\r \x01(\x03R\n" +
+	"expiredEnd\":\n" +
 	"\n" +
 	"EpochStart\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x05R\x05epoch\x12\x16\n" +

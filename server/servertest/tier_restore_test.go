@@ -1,0 +1,259 @@
+package servertest_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/felixlog/felix/admin/backup"
+	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/objectstore"
+	"github.com/felixlog/felix/internal/objectstore/storetest"
+	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
+	"github.com/felixlog/felix/server"
+	"github.com/felixlog/felix/server/servertest"
+)
+
+// backUp takes a backup to the directory location.
+func (c *tieredCluster) backUp(location string) *backup.Manifest {
+	store, err := objectstore.Open(location, nil)
+	must(c.t, err)
+	m, err := (&backup.Repository{Store: store}).Create(c.t.Context(), backupSource{c.cluster.Nodes[0]}, time.Now(), false)
+	must(c.t, err)
+	return m
+}
+
+// restoreNode runs felix restore with the settings of n. store may be nil.
+func restoreNode(ctx context.Context, n *servertest.Server, location string, store objectstore.Store) (string, bool) {
+	config := ""
+	n.Configure(func(o *server.Options) {
+		for name, value := range o.Settings {
+			config += fmt.Sprintf("%s: %q\n", name, value)
+		}
+	})
+	file := n.DataDir() + ".yml"
+	if err := os.WriteFile(file, []byte(config), 0o600); err != nil {
+		return err.Error(), false
+	}
+	var out strings.Builder
+	args := []string{"restore", location, "--name", "drill", "--config", file, "--data-dir", n.DataDir()}
+	status := server.Main(objectstore.With(ctx, store), server.Process{Args: args, Out: &out, Err: &out})
+	return out.String(), status == 0
+}
+
+// writeTransactions writes rounds of two overlapping transactions, of which every third is aborted. It returns the
+// numbers of the committed records in their order, and the time of each round.
+func (c *tieredCluster) writeTransactions(rounds int) (committed []int64, times []time.Time) {
+	ctx, n := c.t.Context(), int64(0)
+	var producers []*kgo.Client
+	for _, id := range []string{"a", "b"} {
+		producers = append(producers, c.dial(kgo.TransactionalID(id), kgo.ProducerBatchCompression(kgo.NoCompression())))
+	}
+	for round := range rounds {
+		times = append(times, time.Now())
+		commits := []bool{round%3 != 0, round%3 != 1}
+		for _, p := range producers {
+			must(c.t, p.BeginTransaction())
+		}
+		for i := range 14 {
+			must(c.t, producers[i%2].ProduceSync(ctx, &kgo.Record{Topic: "t", Value: tieredValue(n)}).FirstErr())
+			if commits[i%2] {
+				committed = append(committed, n)
+			}
+			n++
+		}
+		for i, p := range producers {
+			must(c.t, p.EndTransaction(ctx, kgo.TransactionEndTry(commits[i])))
+		}
+		<-time.After(5 * time.Second) // for the uploads
+	}
+	return committed, times
+}
+
+func TestBackupOfTenTimesTheDisksRestoresOntoThem(t *testing.T) {
+	const diskBytes = 16 << 20
+	rounds, factor := 122, int64(10)
+	if testing.Short() {
+		rounds, factor = 18, 1
+	}
+	memnet.Test(t, func(t *testing.T) {
+		c, ctx, location := startTiered(t, 3), t.Context(), t.TempDir()
+		for _, n := range c.cluster.Nodes {
+			n.SetDisk(vfstest.NewDisk(n.DataDir(), diskBytes))
+			n.Restart()
+		}
+		c.create("t", 1)
+		c.create("jobs", 1)
+		q := c.native().Queue(client.Stream{Name: "jobs"}, "workers")
+		_, err := q.Create(ctx, 0, client.Earliest())
+		must(t, err)
+		due := time.Now().Add(time.Duration(rounds)*5*time.Second + 3*time.Minute)
+		header := kgo.RecordHeader{Key: "felix-deliver-at", Value: strconv.AppendInt(nil, due.UnixMilli(), 10)}
+		must(t, c.kafka.ProduceSync(ctx, &kgo.Record{Topic: "jobs", Value: tieredValue(0), Headers: []kgo.RecordHeader{header}}).FirstErr())
+		c.produce("jobs", 1, 15)
+		for done := 1; done < 15; {
+			jobs, err := q.Poll(ctx, 0, client.PollOptions{Wait: time.Second})
+			must(t, err)
+			for _, j := range jobs {
+				must(t, q.Ack(ctx, j))
+				done++
+			}
+		}
+		committed, times := c.writeTransactions(rounds)
+		must(t, c.admin.CommitAllOffsets(ctx, "g", kadm.Offsets{"t": {0: {Topic: "t", At: 33, LeaderEpoch: -1}}}))
+		middle, err := c.listOffset("t", times[rounds/2].UnixMilli())
+		must(t, err)
+		if local, tiered := c.backUp(location).RestoredSize(); tiered < factor*diskBytes || local > diskBytes/2 {
+			t.Fatalf("the backup has %d bytes for the disks, and %d for the store", local, tiered)
+		}
+
+		for _, n := range c.cluster.Nodes {
+			n.Wipe()
+		}
+		source := slices.Sorted(maps.Keys(c.store.Objects()))
+		for _, n := range c.cluster.Nodes {
+			small := vfs.WithDisk(ctx, vfstest.NewDisk(n.DataDir(), diskBytes))
+			if out, ok := restoreNode(small, n, location, nil); ok || !strings.Contains(out, "set tiered_storage.url") {
+				t.Errorf("without a store: %s", out)
+			}
+			if out, ok := restoreNode(small, n, location, c.store); !ok {
+				t.Fatal(out)
+			}
+		}
+		for _, name := range source {
+			c.store.Set(name, nil) // the backup needs nothing from them
+		}
+		c.cluster.Start()
+		c.kafka = c.dial(kgo.ProducerBatchCompression(kgo.NoCompression()))
+		c.admin = kadm.NewClient(c.kafka)
+
+		consumer := c.consumer("t", 0, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+		var got []int64
+		for len(got) < len(committed) {
+			poll, cancel := context.WithTimeout(ctx, time.Minute)
+			fetches := consumer.PollFetches(poll)
+			cancel()
+			must(t, fetches.Err())
+			fetches.EachRecord(func(r *kgo.Record) { got = append(got, valueNumber(r.Value)) })
+		}
+		if !slices.Equal(got, committed) {
+			t.Errorf("got the records %v, want %v", got, committed)
+		}
+		c.awaitOffset("t", times[rounds/2].UnixMilli(), middle.Offset)
+		if offsets, err := c.admin.FetchOffsets(ctx, "g"); err != nil || offsets["t"][0].At != 33 {
+			t.Errorf("the group is at %v, %v", offsets, err)
+		}
+		q = c.native().Queue(client.Stream{Name: "jobs"}, "workers")
+		within(t, 5*time.Minute, func() error {
+			jobs, err := q.Poll(ctx, 0, client.PollOptions{Wait: 20 * time.Second})
+			if len(jobs) > 0 && (len(jobs) > 1 || jobs[0].Offset != 0 || time.Now().Before(due)) {
+				t.Fatalf("got %d jobs from offset %d, %v before the first is due", len(jobs), jobs[0].Offset, time.Until(due))
+			}
+			if len(jobs) == 0 {
+				return errors.Join(errors.New("no job"), err)
+			}
+			return nil
+		})
+		c.produce("jobs", 15, 35)
+		c.awaitOffset("jobs", atLocalStart, 30)
+		c.expect("jobs", 0, 35)
+	})
+}
+
+func TestInterruptedRestoreContinuesItsUploadsAndTouchesNoOtherCluster(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c, ctx, location := startTiered(t, 3), t.Context(), t.TempDir()
+		c.fill()
+		c.backUp(location)
+		_, err := c.admin.DeleteRecords(ctx, kadm.Offsets{"t": {0: {Topic: "t", At: 5}}})
+		must(t, err)
+		c.produce("t", 40, 65)
+		c.awaitOffset("t", atLocalStart, 60)
+		c.backUp(location)
+		founder, store := c.cluster.Nodes[0], c.store.View()
+		var uploads, allowed atomic.Int64
+		// The same name gives both restores the same cluster ID.
+		for range 2 {
+			for _, n := range c.cluster.Nodes {
+				n.Wipe()
+			}
+			before := c.store.Objects()
+			uploads.Store(0)
+			allowed.Store(2)
+			store.SetHook(func(_ context.Context, op storetest.Op, name string, do func() error) error {
+				if op == storetest.OpDelete || op == storetest.OpPut && before[name] != nil {
+					t.Errorf("the restore has sent %s %s", op, name)
+				}
+				if op == storetest.OpPut && strings.HasSuffix(name, ".records") {
+					if uploads.Load() == allowed.Load() {
+						return errors.New("injected failure")
+					}
+					uploads.Add(1)
+				}
+				return do()
+			})
+			if out, ok := restoreNode(ctx, founder, location, store); ok || !strings.Contains(out, "run the restore again") {
+				t.Fatal(out)
+			}
+			if n, err := server.Start(memnet.Context(t), server.Options{DataDir: founder.DataDir()}); err == nil {
+				n.Abort()
+				t.Fatal("the node starts without its records")
+			}
+			allowed.Store(100)
+			for _, n := range c.cluster.Nodes {
+				if out, ok := restoreNode(ctx, n, location, store); !ok {
+					t.Fatal(out)
+				}
+			}
+			if uploads.Load() != 5 {
+				t.Errorf("the two attempts have uploaded %d objects", uploads.Load())
+			}
+			c.cluster.Start()
+			c.kafka = c.dial(kgo.ProducerBatchCompression(kgo.NoCompression()))
+			c.admin = kadm.NewClient(c.kafka)
+			c.awaitOffset("t", atStart, 5)
+			c.expect("t", 5, 65)
+			_, err = c.admin.DeleteRecords(ctx, kadm.Offsets{"t": {0: {Topic: "t", At: 30}}})
+			must(t, err)
+			time.Sleep(time.Minute)
+			if after := c.store.Objects(); slices.ContainsFunc(slices.Collect(maps.Keys(before)), func(name string) bool {
+				return after[name] == nil
+			}) {
+				t.Error("the restored cluster has deleted another cluster's object")
+			}
+		}
+	})
+}
+
+func TestNodeThatWasRestoredWithAStoreRejectsAFounderWithoutOne(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c, location := startTiered(t, 3), t.TempDir()
+		c.fill()
+		c.backUp(location)
+		var clusterIDs []string
+		for i, store := range []objectstore.Store{nil, c.store} {
+			c.cluster.Nodes[i].Wipe()
+			out, ok := restoreNode(t.Context(), c.cluster.Nodes[i], location, store)
+			_, id, _ := strings.Cut(out, "cluster ID is")
+			if clusterIDs = append(clusterIDs, id); !ok {
+				t.Fatal(out)
+			}
+		}
+		if clusterIDs[0] == clusterIDs[1] {
+			t.Error("the node would lead a partition whose older records are nowhere")
+		}
+	})
+}
