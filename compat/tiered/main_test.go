@@ -86,7 +86,7 @@ func startClusterWith(t *testing.T, o harness.ClusterOptions, segmentBytes, loca
 	must(t, err)
 	t.Cleanup(func() { must(t, proxy.Close()) })
 	c := &cluster{t: t, proxy: proxy, prefix: rand.Text()}
-	o.FelixEnv = append(o.FelixEnv, harness.TieredEnv(proxy.Addr, c.prefix)...)
+	o.FelixEnv = append(harness.TieredEnv(proxy.Addr, c.prefix), o.FelixEnv...)
 	c.Cluster, err = harness.StartCluster(t.Context(), harness.Felix, o)
 	must(t, err)
 	t.Cleanup(func() { must(t, c.Stop()) })

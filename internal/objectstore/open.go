@@ -53,8 +53,9 @@ type Store interface {
 }
 
 // Help describes the arguments of Open, for the help text of commands.
-const Help = `LOCATION is a directory or s3://BUCKET/PREFIX. S3 uses AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID,
-AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN. Without a key, it uses ~/.aws/credentials or the IAM role.`
+const Help = `LOCATION is a directory or s3://BUCKET/PREFIX. S3 uses AWS_ENDPOINT_URL, AWS_REGION, AWS_CA_BUNDLE,
+AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN. Without a key, it uses a web identity, a profile in
+~/.aws, or the IAM role of the container or EC2 instance, in that order.`
 
 // Open returns the store at location, without accessing it. location is s3://BUCKET/PREFIX, file://DIR or the path of
 // a directory. environ holds NAME=value pairs.
@@ -108,6 +109,8 @@ func Directory(location string) (dir string, ok bool) {
 func Reason(err error) string {
 	response, _ := errors.AsType[minio.ErrorResponse](err)
 	switch status := response.StatusCode; {
+	case errors.Is(err, errCredentials):
+		return "the node has no credentials for it"
 	case errors.Is(err, fs.ErrPermission), status == http.StatusForbidden, status == http.StatusUnauthorized:
 		return "access was denied"
 	case response.Code == minio.NoSuchBucket:

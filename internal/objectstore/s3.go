@@ -15,7 +15,6 @@ import (
 	"strings"
 
 	"github.com/minio/minio-go/v7"
-	"github.com/minio/minio-go/v7/pkg/credentials"
 	"github.com/minio/minio-go/v7/pkg/s3utils"
 )
 
@@ -34,19 +33,19 @@ func openS3(location string, environ []string) (Store, error) {
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || strings.Trim(u.Path, "/") != "" {
 		return nil, errors.New("AWS_ENDPOINT_URL must have the form http(s)://host:port")
 	}
-	creds := credentials.NewChainCredentials([]credentials.Provider{&credentials.FileAWSCredentials{}, &credentials.IAM{}})
-	if key := env["AWS_ACCESS_KEY_ID"]; key != "" {
-		creds = credentials.NewStaticV4(key, env["AWS_SECRET_ACCESS_KEY"], env["AWS_SESSION_TOKEN"])
-	}
 	b := new(bucket)
 	b.name, b.prefix, _ = strings.Cut(strings.TrimRight(location, "/")+"/", "/")
 	if s3utils.CheckValidBucketName(b.name) != nil || strings.Contains(b.name, ":") {
 		// The name is not quoted, because it may be the KEY:SECRET@ part of a URL.
 		return nil, errors.New("s3://BUCKET/PREFIX must have a valid bucket name, and no credentials or port")
 	}
-	// The client's default transport keeps 16 idle connections per host.
+	auth, err := newS3Auth(env)
+	if err != nil {
+		return nil, err
+	}
 	b.client, err = minio.New(u.Host, &minio.Options{
-		Creds: creds, Secure: u.Scheme == "https", Region: env["AWS_REGION"], MaxRetries: maxAttempts,
+		Creds: auth.creds, Transport: auth,
+		Secure: u.Scheme == "https", Region: awsRegion(env), MaxRetries: maxAttempts,
 	})
 	if err != nil {
 		return nil, err
@@ -71,6 +70,9 @@ func (b *bucket) Replace(ctx context.Context, name string, old, data []byte) err
 	opts := minio.PutObjectOptions{SendContentMd5: true, DisableMultipart: true}
 	opts.SetMatchETag(strings.Trim(header.Get("ETag"), `"`))
 	_, err = b.client.PutObject(ctx, b.name, b.prefix+name, bytes.NewReader(data), int64(len(data)), opts)
+	if isTokenRejected(minio.ToErrorResponse(err).Code) {
+		return err // its status is 400, but the condition is not the cause
+	}
 	switch minio.ToErrorResponse(err).StatusCode {
 	case http.StatusConflict:
 		return ErrChanged
