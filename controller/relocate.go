@@ -13,7 +13,7 @@ import (
 // brokers.
 //
 // The objects of tiered topics belong to the old cluster, so the result has no Tier and no pending deletion. The topics
-// stay tiered, and upload their records again. The version of img must be above every TierGeneration.
+// stay tiered, and get new objects. The version of img must be above every TierGeneration.
 //
 // The result is deterministic. The cluster ID is a hash of salt and the result, so nodes that were given different
 // arguments reject each other.

@@ -2,7 +2,7 @@
 // and applies retention to both tiers. See docs/design/tiered-storage.md for the design and FORMAT.md for the objects.
 //
 // The leader of a shard uploads immutable objects and a manifest that lists them. They count only once it has committed
-// the manifest's name to the cluster metadata, as a metadata.Tier. The controller fences that commit.
+// the name of the manifest's head to the cluster metadata, as a metadata.Tier. The controller fences that commit.
 //
 // # Invariants
 //
@@ -12,6 +12,7 @@
 //   - The store is changed only through an ownedBucket, after a claim that was committed after the change's cause. A
 //     copy of the data directories therefore never harms the original.
 //   - No record is served from an object before its checksum has been verified.
+//   - No routine step reads, writes or holds a list that grows with the age of a shard.
 //   - A record that cannot be read is an error. It is never skipped or reported as out of range.
 //
 // # Concurrency

@@ -22,6 +22,12 @@ const (
 	maxCommitObjects = 32
 )
 
+// An upload that is not urgent pauses after each pacedBytes.
+const (
+	pacedBytes = 128 << 10
+	pacedPause = time.Millisecond
+)
+
 var (
 	errStalled         = errors.New("the upload made no progress for " + requestTimeout.String())
 	errManifestChanged = errcode.New(errcode.NotReady, "an earlier update of the manifest has taken effect")
@@ -117,7 +123,10 @@ func (p *pass) newObjectID(offset ids.Offset) objectID {
 // uploadObject reads the records twice, because a single PUT must begin with the object's size and checksum.
 func (p *pass) uploadObject(ctx context.Context, id objectID, to ids.Offset) (*index, error) {
 	hash, created := md5.New(), p.now.UnixMilli() //nolint:gosec // see the import
-	x, err := writeObject(ctx, hash, p.log, id.Offset, to, created)
+	paced := func(out io.Writer) io.Writer {
+		return &pacedWriter{out: out, isUrgent: func() bool { return p.hasBacklog(to) }}
+	}
+	x, err := writeObject(ctx, paced(hash), p.log, id.Offset, to, created)
 	if err != nil {
 		return nil, err
 	}
@@ -130,7 +139,7 @@ func (p *pass) uploadObject(ctx context.Context, id objectID, to ids.Offset) (*i
 	r, w := io.Pipe()
 	var body errgroup.Group
 	body.Go(func() error {
-		out := &uploadBody{ctx: ctx, s: p.s, pipe: w, watchdog: watchdog}
+		out := &uploadBody{ctx: ctx, s: p.s, pipe: paced(w), watchdog: watchdog}
 		_, err := writeObject(ctx, out, p.log, id.Offset, x.end(), created)
 		if err == nil {
 			err = out.flush()
@@ -154,6 +163,34 @@ func (p *pass) uploadObject(ctx context.Context, id objectID, to ids.Offset) (*i
 		return nil, readErr // the local log has failed, and not the store
 	}
 	return nil, err
+}
+
+// hasBacklog reports whether records beyond end are due too, or other shards may be waiting for their turn.
+func (p *pass) hasBacklog(end ids.Offset) bool {
+	if end != p.uploadTo || !p.s.passes.TryAcquire(1) {
+		return true
+	}
+	p.s.passes.Release(1)
+	return false
+}
+
+// pacedWriter pauses between small pieces, unless the work is urgent. At full speed, an upload keeps a CPU busy for the
+// whole object, which delays the requests of producers.
+type pacedWriter struct {
+	out      io.Writer
+	isUrgent func() bool
+	written  int // since the last pause
+}
+
+// Write implements io.Writer.
+func (w *pacedWriter) Write(p []byte) (int, error) {
+	if w.written >= pacedBytes {
+		if w.written = 0; !w.isUrgent() {
+			time.Sleep(pacedPause)
+		}
+	}
+	w.written += len(p)
+	return w.out.Write(p)
 }
 
 // uploadBody passes an object to the request in large pieces, within the node's rate limit.

@@ -210,9 +210,14 @@ func (b *bench) latencyWhileUploading(ctx context.Context) {
 			configs["retention.bytes"] = strconv.Itoa(32 << 20)
 		}
 		srv, err := b.start(ctx, v.Config)
+		var claimWait time.Duration
+		if tiered {
+			claimWait = 16 * time.Second // a new node watches the bucket before its first claim
+		}
 		return func(ctx context.Context, window time.Duration) (report.Figures, error) {
 			// A shorter trial could end before the first upload.
-			f, err := b.uploadLatencyTrial(ctx, srv, configs, max(window, 4*time.Second))
+			f, err := b.uploadLatencyTrial(ctx, srv, configs, claimWait, max(window, 4*time.Second))
+			claimWait = min(claimWait, 5*time.Second)
 			if err == nil && tiered && f["uploaded MB"] == 0 {
 				err = errors.New("nothing was uploaded during the trial")
 			}
@@ -223,9 +228,10 @@ func (b *bench) latencyWhileUploading(ctx context.Context) {
 	s.Compare("felix", untieredVariant.name, report.Lower("p99", "ack p99 ms", 1.2), report.Lower("p50", "ack p50 ms", 0))
 }
 
-// uploadLatencyTrial keeps its topic, because deleting the objects would disturb the next trial.
+// uploadLatencyTrial keeps its topic, because deleting the objects would disturb the next trial. The uploads of a new
+// topic wait for the next claim of the bucket, so the load begins after claimWait.
 func (b *bench) uploadLatencyTrial(
-	ctx context.Context, srv *server.Server, configs map[string]string, window time.Duration,
+	ctx context.Context, srv *server.Server, configs map[string]string, claimWait, window time.Duration,
 ) (report.Figures, error) {
 	const uploads = "felix_tier_uploaded_bytes_total"
 	spec := load.Spec{
@@ -233,7 +239,8 @@ func (b *bench) uploadLatencyTrial(
 		Random: true,
 	}
 	before, err := harness.SumMetric(ctx, uploads, srv.Metrics)
-	if err := errors.Join(err, createTopics(ctx, srv, spec.TopicNames(), 1, configs)); err != nil {
+	err = errors.Join(err, createTopics(ctx, srv, spec.TopicNames(), 1, configs), harness.Sleep(ctx, claimWait))
+	if err != nil {
 		return nil, err
 	}
 	res, err := b.load(ctx, srv, timed(spec, window))

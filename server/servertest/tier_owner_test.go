@@ -353,7 +353,7 @@ func TestLostObjectIsNotAuditedWithoutEndAndCanBeGivenUp(t *testing.T) {
 		for ctx.Err() == nil {
 			consumer.PollFetches(ctx)
 		}
-		if n := listings.Load(); n > 4 {
+		if n := listings.Load(); n > 8 { // an audit and its repair list it once each
 			t.Errorf("the partition was listed %d times in four minutes", n)
 		}
 		c.acceptLoss(false, apitypes.OffsetRange{Start: 10, End: 20})
