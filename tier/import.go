@@ -42,6 +42,8 @@ type Importer struct {
 	ClusterID, StoreID string
 	// Time dates the objects. An import with the same fields and records reuses the objects of an interrupted one.
 	Time time.Time
+	// OnObject is called after each object, unless it is nil.
+	OnObject func()
 }
 
 // CreateStoreID creates the object that identifies the store. It returns false if a cluster has already run with that ID,
@@ -104,6 +106,9 @@ func (im *Importer) Import(
 			tier.Epochs, s.epoch = withEpoch(tier.Epochs, e.Epoch, e.Offset), e.Epoch
 		}
 		next = x.end()
+		if im.OnObject != nil {
+			im.OnObject()
+		}
 	}
 	if err := w.finish(ctx); err != nil {
 		return nil, err

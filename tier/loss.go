@@ -90,7 +90,7 @@ func (p *pass) replaceWithGap(ctx context.Context, m manifest, lost Range) error
 	if hasAfter {
 		created = after.newestTime()
 	}
-	gap, err := p.uploadGap(ctx, lost, p.tier.EpochAt(lost.End-1), created)
+	gap, err := p.uploadGap(ctx, m, lost, p.tier.EpochAt(lost.End-1), created)
 	if err != nil {
 		return err
 	}
@@ -115,9 +115,13 @@ func (p *pass) replaceWithGap(ctx context.Context, m manifest, lost Range) error
 	return p.publish(ctx, w, []string{gap.name()}, nil)
 }
 
-// uploadGap uploads an object without records. created is in Unix milliseconds.
-func (p *pass) uploadGap(ctx context.Context, r Range, epoch ids.LeaderEpoch, created int64) (entry, error) {
-	object, x, err := encodeGap(p.bucket.shard, r.Start, r.End, epoch, created)
+// uploadGap uploads an object without records, which continues the objects of m. created is in Unix milliseconds.
+func (p *pass) uploadGap(ctx context.Context, m manifest, r Range, epoch ids.LeaderEpoch, created int64) (entry, error) {
+	markers, err := p.lostMarkers(ctx, m, r)
+	if err != nil {
+		return entry{}, err
+	}
+	object, x, err := encodeGap(p.bucket.shard, r, markers, epoch, created)
 	if err != nil {
 		return entry{}, err
 	}

@@ -217,7 +217,7 @@ func (r *repairer) uploadAgain(ctx context.Context, end ids.Offset) error {
 func (r *repairer) addGap(ctx context.Context, gap Range) error {
 	// A consumer would take a lower epoch than the previous record's for a truncation.
 	epoch := max(r.tier.EpochAt(gap.Start-1), (&metadata.Tier{Epochs: r.epochs}).EpochAt(gap.Start-1))
-	e, err := r.uploadGap(ctx, gap, epoch, r.now.UnixMilli())
+	e, err := r.uploadGap(ctx, r.listed, gap, epoch, r.now.UnixMilli())
 	if err != nil {
 		return err
 	}

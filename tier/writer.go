@@ -71,17 +71,42 @@ func (w *objectWriter) finish() (*index, error) {
 	return &w.index, err
 }
 
-// encodeGap returns an object that has the offsets from from to to, and no records.
-func encodeGap(shard ids.ShardID, from, to ids.Offset, epoch ids.LeaderEpoch, created int64) ([]byte, *index, error) {
+// encodeGap returns an object that has the offsets in r, and no records apart from markers.
+func encodeGap(
+	shard ids.ShardID, r Range, markers []gapMarker, epoch ids.LeaderEpoch, created int64,
+) ([]byte, *index, error) {
 	var out bytes.Buffer
-	w := newObjectWriter(&out, shard, from, created)
-	for w.chunk.End < to {
-		if err := w.addEmpty(to, epoch); err != nil {
+	w := newObjectWriter(&out, shard, r.Start, created)
+	w.epochAt = func(ids.Offset) ids.LeaderEpoch { return epoch }
+	w.aborted = func(from, _ ids.Offset) (aborted []log.AbortedTransaction, _ error) {
+		for _, m := range markers {
+			if !m.Commit && m.offset >= from {
+				aborted = append(aborted, log.AbortedTransaction{
+					ProducerID: m.ProducerID, First: ids.Offset(m.First), Marker: m.offset, Stable: ids.Offset(m.Stable),
+				})
+			}
+		}
+		return aborted, nil
+	}
+	var batches []byte
+	for _, m := range markers {
+		batch, err := m.Build(-1) // a timestamp would change when the object expires
+		if err != nil {
 			return nil, nil, err
 		}
+		recordbatch.SetBaseOffset(batch, int64(m.offset))
+		recordbatch.SetLeaderEpoch(batch, int32(max(epoch, 0)))
+		batches = append(batches, batch...)
 	}
-	w.index.chunks = append(w.index.chunks, w.chunk)
-	return append(out.Bytes(), w.index.encode()...), &w.index, nil
+	err := w.addBatches(batches, r.End)
+	for err == nil && w.chunk.End < r.End {
+		err = w.fillGap(r.End)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	x, err := w.finish()
+	return out.Bytes(), x, err
 }
 
 func (w *objectWriter) wantsMore(to ids.Offset) bool {
@@ -107,11 +132,7 @@ func (w *objectWriter) addBatches(data []byte, to ids.Offset) error {
 
 // fillGap adds an empty batch toward end, so that a reader can tell a removed record from a lost one.
 func (w *objectWriter) fillGap(end ids.Offset) error {
-	return w.addEmpty(end, w.epochAt(w.chunk.End))
-}
-
-func (w *objectWriter) addEmpty(end ids.Offset, epoch ids.LeaderEpoch) error {
-	from := w.chunk.End
+	from, epoch := w.chunk.End, w.epochAt(w.chunk.End)
 	batch := recordbatch.Empty(int64(from), int32(min(end-from, math.MaxInt32)), int32(max(epoch, 0)))
 	h, err := recordbatch.ParseHeader(batch)
 	if err != nil {

@@ -122,6 +122,12 @@ func (c *creation) loadPrevious(ctx context.Context, id, clusterID string) error
 	return err
 }
 
+// A pass over the logs that takes longer than shortPass is repeated, up to maxCatchUps times.
+const (
+	shortPass   = 5 * time.Second
+	maxCatchUps = 10
+)
+
 // copyCluster copies the state logs, the records, the schemas and then the metadata. Each refers only to offsets, IDs
 // and epochs that are copied later, so no reference is ahead of its target.
 func (c *creation) copyCluster(ctx context.Context, first Catalog) (*Manifest, error) {
@@ -133,12 +139,16 @@ func (c *creation) copyCluster(ctx context.Context, first Catalog) (*Manifest, e
 	if err != nil {
 		return nil, err
 	}
+	began := time.Now()
 	if err := c.copyLogs(ctx, slices.Concat(second.Records, second.Transactions), "shards", copies, Cut{}); err != nil {
 		return nil, err
 	}
 	last, snapshot, err := c.metadata(ctx)
 	if err == nil && len(last.Transactions) > 0 { // otherwise there has never been a transaction
-		if err = c.copyToCut(ctx, copies); err == nil {
+		if err = c.catchUp(ctx, second.Records, copies, began); err == nil {
+			err = c.copyToCut(ctx, copies)
+		}
+		if err == nil {
 			last, snapshot, err = c.metadata(ctx)
 		}
 	}
@@ -166,6 +176,21 @@ func (c *creation) copyCluster(ctx context.Context, first Catalog) (*Manifest, e
 	}
 	m.Metadata, err = c.put(ctx, snapshot)
 	return m, err
+}
+
+// catchUp repeats the pass over the logs that started at began, until one is short. The pass to the cut cannot raise
+// Log.Local, so a restore writes all that it adds to the disks, even if the source has those records only in its store.
+func (c *creation) catchUp(ctx context.Context, list []LogID, copies map[LogID]*Log, began time.Time) error {
+	for range maxCatchUps {
+		if time.Since(began) < shortPass {
+			break
+		}
+		began = time.Now()
+		if err := c.copyLogs(ctx, list, "shards with new records", copies, Cut{}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // copyToCut extends the copies so that they end exactly at a cut. A copy must pass the cut if compaction or retention

@@ -202,3 +202,6 @@ func (r *Repository) unusedObjects(ctx context.Context, kept []string) (inventor
 	}
 	return unused, nil
 }
+
+// IsCorrupt reports whether err means that an object of a backup has the wrong content.
+func IsCorrupt(err error) bool { return errors.Is(err, errChecksum) }

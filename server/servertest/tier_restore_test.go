@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/http"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -18,11 +20,13 @@ import (
 
 	"github.com/felixlog/felix/admin/backup"
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/objectstore"
 	"github.com/felixlog/felix/internal/objectstore/storetest"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server"
 	"github.com/felixlog/felix/server/servertest"
 )
@@ -140,16 +144,7 @@ func TestBackupOfTenTimesTheDisksRestoresOntoThem(t *testing.T) {
 		c.kafka = c.dial(kgo.ProducerBatchCompression(kgo.NoCompression()))
 		c.admin = kadm.NewClient(c.kafka)
 
-		consumer := c.consumer("t", 0, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
-		var got []int64
-		for len(got) < len(committed) {
-			poll, cancel := context.WithTimeout(ctx, time.Minute)
-			fetches := consumer.PollFetches(poll)
-			cancel()
-			must(t, fetches.Err())
-			fetches.EachRecord(func(r *kgo.Record) { got = append(got, valueNumber(r.Value)) })
-		}
-		if !slices.Equal(got, committed) {
+		if got := c.readCommitted(committed[len(committed)-1]); !slices.Equal(got, committed) {
 			t.Errorf("got the records %v, want %v", got, committed)
 		}
 		c.awaitOffset("t", times[rounds/2].UnixMilli(), middle.Offset)
@@ -170,6 +165,108 @@ func TestBackupOfTenTimesTheDisksRestoresOntoThem(t *testing.T) {
 		c.produce("jobs", 15, 35)
 		c.awaitOffset("jobs", atLocalStart, 30)
 		c.expect("jobs", 0, 35)
+	})
+}
+
+// readCommitted returns the numbers of the committed records of "t", up to the one numbered last.
+func (c *tieredCluster) readCommitted(last int64) (got []int64) {
+	consumer := c.consumer("t", 0, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
+	defer cancel()
+	for !slices.Contains(got, last) {
+		fetches := consumer.PollFetches(ctx)
+		must(c.t, fetches.Err())
+		fetches.EachRecord(func(r *kgo.Record) { got = append(got, valueNumber(r.Value)) })
+	}
+	return got
+}
+
+func TestTransactionKeepsItsOutcomeInARestoreAfterItsMarkerWasLost(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c, ctx, location := startTiered(t, 1), t.Context(), t.TempDir()
+		c.create("t", 1)
+		n := int64(0)
+		write := func(p *kgo.Client, count int) {
+			for range count {
+				must(t, p.ProduceSync(ctx, &kgo.Record{Topic: "t", Value: tieredValue(n)}).FirstErr())
+				n++
+			}
+		}
+		// Each producer has a transaction whose marker is in the second object. The first three then end another one.
+		outcomes := [][]bool{{true, false}, {false, true}, {true, true}, {true}, {false}}
+		var producers []*kgo.Client
+		for i := range outcomes {
+			producers = append(producers, c.dial(kgo.TransactionalID(fmt.Sprint(i))))
+		}
+		for round := range 2 {
+			for i, p := range producers {
+				if round < len(outcomes[i]) {
+					must(t, p.BeginTransaction())
+					write(p, 1)
+				}
+			}
+			write(c.kafka, 14)
+			for i, p := range producers {
+				if round < len(outcomes[i]) {
+					must(t, p.EndTransaction(ctx, kgo.TransactionEndTry(outcomes[i][round])))
+				}
+			}
+			write(c.kafka, 14)
+		}
+		write(c.kafka, 10)
+		time.Sleep(time.Minute)
+		c.store.Set(c.objects(".records")[1], nil)
+		c.acceptLoss(false, c.callTier(http.MethodGet, "check", nil).Lost...)
+		want := c.readCommitted(n - 1)
+		if !slices.Equal(want[:4], []int64{0, 2, 3, 5}) || slices.Contains(want, 18) {
+			t.Fatalf("the source has %v", want)
+		}
+		c.backUp(location)
+		for _, store := range []objectstore.Store{c.store, nil} {
+			node := c.cluster.Nodes[0]
+			node.Wipe()
+			if out, ok := restoreNode(ctx, node, location, store); !ok {
+				t.Fatal(out)
+			}
+			must(t, os.Remove(node.DataDir()+"/production")) // the node runs in development mode
+			c.cluster.Start()
+			if got := c.readCommitted(n - 1); !slices.Equal(got, want) {
+				t.Errorf("with the store %T, got %v, want %v", store, got, want)
+			}
+		}
+	})
+}
+
+// slowSource runs a function before the first read of records.
+type slowSource struct {
+	backup.Source
+	once   sync.Once
+	before func()
+}
+
+func (s *slowSource) Read(ctx context.Context, id backup.LogID, from, limit ids.Offset) ([]byte, error) {
+	if from != ids.NoOffset && !metadata.IsCoordinatorTopic(id.Topic) {
+		s.once.Do(s.before)
+	}
+	return s.Source.Read(ctx, id, from, limit)
+}
+
+func TestRecordsThatAreTieredDuringABackupNeedNoDisk(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c := startTiered(t, 1)
+		c.create("t", 1)
+		c.writeTransactions(1)
+		source := &slowSource{Source: backupSource{c.cluster.Nodes[0]}, before: func() {
+			for n := range int64(60) {
+				_ = c.kafka.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: tieredValue(n)})
+			}
+			time.Sleep(time.Minute)
+		}}
+		m, err := (&backup.Repository{Store: storetest.NewMemory()}).Create(t.Context(), source, time.Now(), false)
+		must(t, err)
+		if local, tiered := m.RestoredSize(); local > 2<<20 || tiered < 5<<20 {
+			t.Errorf("the backup has %d bytes for the disks, and %d for the store", local, tiered)
+		}
 	})
 }
 

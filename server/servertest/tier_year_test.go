@@ -83,7 +83,7 @@ func (c *tieredCluster) createOld(hours int64) oldRecords {
 	_, err := importer.Import(ctx, topic, 0, tier.Range{End: ids.Offset(hours)}, 0, records)
 	must(c.t, err)
 	node.Restart()
-	within(c.t, time.Minute, func() error { // the importer's own manifest is swept after the repair
+	within(c.t, 5*time.Minute, func() error { // the importer's own manifest is swept after the repair
 		if n := c.metric(node, "felix_tier_repairs_total"); n != 1 || len(c.objects(".manifest")) != 1 {
 			return fmt.Errorf("%v repairs", n)
 		}

@@ -50,7 +50,7 @@ type State struct {
 // means that the check itself failed.
 func Check(dir string) (*State, error) {
 	if isRestoring(dir) {
-		return nil, fmt.Errorf("the restore of %s did not complete: run felix restore again, or empty the directory", dir)
+		return nil, fmt.Errorf("the restore of %s did not complete: run felix restore again", dir)
 	}
 	s := &State{dir: dir}
 	entries, err := os.ReadDir(s.path(shardsName))
