@@ -113,7 +113,7 @@ func (m *collector) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// collectLag emits up to Options.MaxLagSeries lag series. The order is fixed, so every scrape reports the same series.
+// collectLag emits up to Options.MaxLagSeries lag series.
 func (m *collector) collectLag(ch chan<- prometheus.Metric, all *lagHolder, topics []ids.TopicID) {
 	limit, hidden := max(m.c.opts.MaxLagSeries, 0), 0
 	var marks map[ids.ShardID]ids.Offset
@@ -130,29 +130,45 @@ func (m *collector) collectLag(ch chan<- prometheus.Metric, all *lagHolder, topi
 	ch <- prometheus.MustNewConstMetric(m.hidden, prometheus.GaugeValue, float64(hidden))
 }
 
-// collectUserLag emits the first limit series of one user by group and topic. A partly reported group counts as hidden.
+// collectUserLag emits the limit series of one user that have the most lag. Names break ties, so that the series change
+// only with the lag. A partly reported group counts as hidden.
 func (m *collector) collectUserLag(
 	ch chan<- prometheus.Metric, groups []*groupEntry, marks map[ids.ShardID]ids.Offset, limit int,
 ) (emitted, hidden int) {
+	if limit == 0 {
+		return 0, len(groups)
+	}
+	type series struct {
+		group *groupEntry
+		topicLag
+	}
+	var kept []series
+	omitted := map[*groupEntry]bool{}
+	keepLargest := func() {
+		slices.SortStableFunc(kept, func(a, b series) int { return cmp.Compare(b.records, a.records) })
+		for _, s := range kept[min(limit, len(kept)):] {
+			omitted[s.group] = true
+		}
+		kept = kept[:min(limit, len(kept))]
+	}
 	slices.SortFunc(groups, func(a, b *groupEntry) int { return cmp.Compare(a.key.Group, b.key.Group) })
 	img := m.c.opts.Image()
-	for i, e := range groups {
-		if emitted == limit {
-			return emitted, hidden + len(groups) - i
-		}
+	for _, e := range groups {
 		var lags []topicLag
 		_ = m.c.visit(shardOf(e.key), func(s *shard) { lags = s.lagsLocked(e, img, marks) }) // none if it was unloaded
-		if len(lags) > limit-emitted {
-			lags = lags[:limit-emitted]
-			hidden++
-		}
-		emitted += len(lags)
 		for _, l := range lags {
-			ch <- prometheus.MustNewConstMetric(m.lag, prometheus.GaugeValue, float64(l.records), e.key.Tenant,
-				groupLabel(e.key.Group), l.topic.FullName())
+			kept = append(kept, series{e, l})
+		}
+		if len(kept) > 2*limit { // limits the memory of a scrape
+			keepLargest()
 		}
 	}
-	return emitted, hidden
+	keepLargest()
+	for _, s := range kept {
+		ch <- prometheus.MustNewConstMetric(m.lag, prometheus.GaugeValue, float64(s.records), s.group.key.Tenant,
+			groupLabel(s.group.key.Group), s.topic.FullName())
+	}
+	return len(kept), len(omitted)
 }
 
 // maxGroupLabelBytes limits how much of a group ID appears in a label. An ID can have 32,767 bytes.

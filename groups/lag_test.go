@@ -113,11 +113,11 @@ func TestLag(t *testing.T) {
 	wantSeries(t, reg, lagMetric, map[string]float64{"g t b": 0})
 }
 
-// Every scrape reports the same series, the first ones by name within each tenant's part of the limit, and counts the
+// Every scrape reports the same series, the first ones by name if the lags are equal, within each tenant's part of the limit, and counts the
 // groups that are not fully reported.
 func TestLagSeriesLimit(t *testing.T) {
 	marks := map[string]int64{"a/0": 10, "b/0": 10}
-	both := map[TopicPartition]int64{{topicA, 0}: 1, {topicB, 0}: 2}
+	both := map[TopicPartition]int64{{topicA, 0}: 1, {topicB, 0}: 1}
 	all := []string{
 		"g1 t a", "g1 u a", "g1 t b", "g1 u b",
 		"g2 t a", "g2 t b", "g3 t a", "g3 t b",
@@ -149,6 +149,15 @@ func TestLagSeriesLimit(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestLagSeriesLimitKeepsTheLargestLags(t *testing.T) {
+	h, reg := lagHarness(t, map[string]int64{"a/0": 100}, func(o *Options) { o.MaxLagSeries = 2 })
+	for i, offset := range []int64{100, 50, 100, 99, 100, 100, 100, 0} {
+		h.mustCommitOffsets(Key{Tenant: "t", Group: fmt.Sprint("g", i)}, map[TopicPartition]int64{{topicA, 0}: offset})
+	}
+	wantSeries(t, reg, lagMetric, map[string]float64{"g1 t a": 50, "g7 t a": 100})
+	wantSeries(t, reg, hiddenMetric, map[string]float64{"": 6})
 }
 
 func TestLagIsOmittedWithoutHighWatermarks(t *testing.T) {

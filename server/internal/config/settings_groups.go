@@ -65,7 +65,7 @@ func groupSettings() []setting {
 			Key: "kafka.group_lag_series_max", Env: "FELIX_KAFKA_GROUP_LAG_SERIES_MAX", Kind: "n",
 			Default: strconv.Itoa(groupDefaults.MaxLagSeries),
 			Doc: "Maximum number of `felix_kafka_group_lag` series, one per group and stream. Each tenant, and within " +
-				"it each user, can use an equal part, in the order of its group names. 0 disables the metric.",
+				"it each user, can use an equal part, for the series with the most lag. 0 disables the metric.",
 			bind: func(c *Config) binding { return bindInt(&c.Groups.MaxLagSeries, 0, 1_000_000) },
 		},
 		{
