@@ -60,6 +60,7 @@ type session struct {
 	sent, acked int64 // the highest Message.Seq in each direction
 	lane        Lane  // of the message numbered sent
 	waited      ticks // since the last retry or acknowledgement
+	retries     uint8 // since the last acknowledgement, up to maxRetryDoublings
 
 	// heard is set if the follower has accepted this epoch and described its logs on the current connection.
 	heard  bool
@@ -184,7 +185,7 @@ func (l *link) reconnect() {
 		}
 	}
 	l.stateDue = l.broker == l.shard.leader
-	l.probe, l.heard, l.fetching = true, false, false
+	l.probe, l.heard, l.fetching, l.retries = true, false, false, 0
 	for k := range l.logs {
 		l.logs[k].rewind()
 		l.logs[k].purgeFloor, l.logs[k].compaction = 0, CompactionLimits{} // a restarted follower has forgotten them
@@ -224,6 +225,9 @@ func (l *link) mayReset() bool { return !l.member || l.recorded.recovering }
 // halted reports whether replication of a log has stopped at a conflict that an operator must resolve.
 func (l *link) halted(kind ids.LogKind) bool { return l.logs[kind].state.Conflict && !l.mayReset() }
 
+// maxRetryDoublings limits the exponential backoff between the probes of a silent follower.
+const maxRetryDoublings = 3
+
 // tick retries lost messages, and sends the offsets that no append has carried. It returns false if the link is idle.
 func (l *link) tick() (active bool) {
 	s := l.shard
@@ -247,11 +251,15 @@ func (l *link) tick() (active bool) {
 		}
 	}
 	if !active {
-		l.waited = 0
+		l.waited, l.retries = 0, 0
 		return false
 	}
 	l.waited++
-	if l.waited >= retryTicks {
+	if l.waited >= retryTicks<<l.retries {
+		// A follower that is connected and silent is probably overloaded, and each probe adds to its load.
+		if l.acked < l.sent {
+			l.retries = min(l.retries+1, maxRetryDoublings)
+		}
 		l.waited, l.probe, l.fetching, l.paused = 0, true, false, false
 	}
 	return true

@@ -74,6 +74,7 @@ func (n *Node) openController(ctx context.Context) error {
 		store = raftstore.Opener(raftstore.Options{
 			Dir: n.data.path("raft"), Node: node, Peers: n.peers, Seeds: seeds, ClusterID: n.data.member.ClusterID,
 			RPC: n.rpc, Reserve: n.data.reserve, Logger: n.rootLogger, Registerer: n.registry,
+			ElectionTimeout: n.config.Cluster.ElectionTimeout(),
 		})
 	}
 	c, err := controller.Open(ctx, controller.Options{

@@ -170,7 +170,7 @@ func (s *Store) releaseVote() error {
 	}
 	s.withheld.Store(false)
 	conf := s.raft.ReloadableConfig()
-	conf.HeartbeatTimeout, conf.ElectionTimeout = electionTimeout, electionTimeout
+	conf.HeartbeatTimeout, conf.ElectionTimeout = s.opts.ElectionTimeout, s.opts.ElectionTimeout
 	return s.raft.ReloadConfig(conf)
 }
 

@@ -119,7 +119,7 @@ func TestRemovedMemberCannotDisturbTheGroup(t *testing.T) {
 		g.check(leader.RemoveServer("n3", 0, 0).Error())
 		term := leader.CurrentTerm()
 		g.network.Heal("n3")
-		time.Sleep(10 * electionTimeout) // fake time, in which n3 campaigns
+		time.Sleep(10 * minElectionTimeout) // fake time, in which n3 campaigns
 		if got := leader.CurrentTerm(); got != term {
 			t.Errorf("the term rose from %d to %d", term, got)
 		}

@@ -115,7 +115,7 @@ func TestCloseTransfersLeadership(t *testing.T) {
 		start := time.Now()
 		g.check(g.nodes["n1"].Close())
 		g.propose("n2", increment)
-		if d := time.Since(start); d >= electionTimeout {
+		if d := time.Since(start); d >= minElectionTimeout {
 			t.Errorf("writes paused for %v", d)
 		}
 	})

@@ -17,9 +17,8 @@ import (
 )
 
 const (
-	// electionTimeout is how long a follower waits for its leader, and a leader for a majority. Raft randomizes it,
-	// and sends heartbeats ten times as often.
-	electionTimeout = 300 * time.Millisecond
+	// minElectionTimeout is the default of Options.ElectionTimeout.
+	minElectionTimeout = 300 * time.Millisecond
 	// never is the election timeout while the vote is withheld. Blocking vote requests is not enough: halfway through
 	// the log, the membership may be an old one in which this member needs no other vote.
 	never = 50 * 365 * 24 * time.Hour
@@ -166,8 +165,8 @@ func (s *Store) raftConfig() *raft.Config {
 	conf.BatchApplyCh = true // group commit: proposals that arrive during a sync share the next one
 	conf.ShutdownOnRemove = false
 	if s.opts.Peers != nil {
-		conf.HeartbeatTimeout, conf.ElectionTimeout = electionTimeout, electionTimeout
-		conf.LeaderLeaseTimeout = electionTimeout
+		conf.HeartbeatTimeout, conf.ElectionTimeout = s.opts.ElectionTimeout, s.opts.ElectionTimeout
+		conf.LeaderLeaseTimeout = s.opts.ElectionTimeout
 	}
 	if s.withheld.Load() {
 		conf.HeartbeatTimeout, conf.ElectionTimeout = never, never

@@ -40,6 +40,9 @@ type Options struct {
 	SnapshotEntries uint64
 	// SnapshotInterval is how often to check whether a snapshot is due. The default is 10 s.
 	SnapshotInterval time.Duration
+	// ElectionTimeout is how long a follower waits for its leader, and a leader for a majority. Raft randomizes it, and
+	// sends heartbeats ten times as often. The default and minimum is 300 ms.
+	ElectionTimeout time.Duration
 	// Reserve is released if a write finds the disk full. It may be nil.
 	Reserve *diskreserve.Reserve
 
@@ -62,6 +65,7 @@ const (
 func (o Options) withDefaults() Options {
 	o.SnapshotEntries = cmp.Or(o.SnapshotEntries, defaultSnapshotEntries)
 	o.SnapshotInterval = cmp.Or(o.SnapshotInterval, defaultSnapshotInterval)
+	o.ElectionTimeout = max(o.ElectionTimeout, minElectionTimeout)
 	if o.Logger == nil {
 		o.Logger = zap.NewNop()
 	}

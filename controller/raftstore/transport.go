@@ -180,7 +180,7 @@ func (t *transport) campaign(id raft.ServerID, send func() error) (err error) {
 	}
 	for range pooledConns + 1 {
 		start := time.Now()
-		if err = send(); err == nil || time.Since(start) > electionTimeout {
+		if err = send(); err == nil || time.Since(start) > t.s.opts.ElectionTimeout {
 			break
 		}
 	}
@@ -256,7 +256,7 @@ func (t *transport) AppendEntries(
 
 // notifyCommit sends notice as soon as its commit index is true. Raft would wait for its next periodic request.
 func (t *transport) notifyCommit(id raft.ServerID, target raft.ServerAddress, notice *raft.AppendEntriesRequest) {
-	ctx, cancel := context.WithTimeout(t.s.lifetime, electionTimeout)
+	ctx, cancel := context.WithTimeout(t.s.lifetime, t.s.opts.ElectionTimeout)
 	defer cancel()
 	// In a later term, the applied entry might not be the one that was sent.
 	if t.s.fsm.waitFor(ctx, notice.LeaderCommitIndex) == nil && t.s.leads(notice.Term) {

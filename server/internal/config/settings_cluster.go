@@ -117,7 +117,7 @@ func failureDetectionSettings() []setting {
 			Default: millis(broker.DefaultSuspectAfter),
 			Doc: "Time without a response to pings after which a broker reports another as unreachable. A Quorum shard " +
 				"fails over when most of its replicas report the leader. 0 disables the reports, so failover waits for " +
-				"`node_expiry_timeout_ms`.",
+				"`node_expiry_timeout_ms`. A higher value also makes the controllers wait longer before an election.",
 			bind: func(c *Config) binding { return bindMillis(&c.Cluster.SuspectAfter, 0) },
 		},
 		{
