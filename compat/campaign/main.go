@@ -36,7 +36,7 @@ func main() {
 	driver.MaybeServe()
 	var o campaign.Options
 	flag.StringVar(&o.Kind, "kind", "kill",
-		"kill, disk, cluster, moves, resize, upgrade, maintenance, mirror, failover, sim, cachesim, txnsim, mutants, "+
+		"kill, disk, cluster, moves, resize, upgrade, maintenance, mirror, failover, scale, sim, cachesim, txnsim, mutants, "+
 			"cluster-mutants, neighbours, streams, streams-eos, flink, connect, connect-eos, groups, soak or fuzz")
 	flag.IntVar(&o.Rounds, "n", 10, "number of rounds; minutes for soak; minutes per target for fuzz")
 	flag.Uint64Var(&o.Seed, "seed", 1, "random seed")
@@ -54,7 +54,8 @@ func main() {
 	flag.DurationVar(&o.FuzzTime, "fuzztime", 0, "fuzz: time per target, overriding -n")
 	flag.StringVar(&o.Only, "only", "",
 		"streams, connect, moves, mutants: filter faults by substring; "+
-			"cluster, maintenance: by any of these comma-separated substrings; neighbours: filter resources by regular expression")
+			"cluster, maintenance: by any of these comma-separated substrings; neighbours: filter resources by regular expression; "+
+			"scale: nodes, partitions or growth")
 	flag.IntVar(&o.Nodes, "nodes", 3, "cluster: number of nodes, 3 or 5")
 	flag.StringVar(&o.Workloads, "workloads", "", "cluster: run only the workloads that match this regular expression")
 	flag.StringVar(&o.Previous, "previous", "",
@@ -75,7 +76,7 @@ func run(o campaign.Options) int {
 		"groups": groups.Run, "soak": soak.Run, "fuzz": fuzz.Run,
 		"upgrade": cluster.RunUpgrade, "cluster-mutants": simulation.RunClusterMutants,
 		"txnsim": simulation.RunTransactions, "neighbours": neighbours.Run, "maintenance": cluster.RunMaintenance,
-		"mirror": cluster.RunMirror, "failover": cluster.RunFailover,
+		"mirror": cluster.RunMirror, "failover": cluster.RunFailover, "scale": cluster.RunScale,
 	}
 	runKind := kinds[o.Kind]
 	if runKind == nil || o.Rounds <= 0 {

@@ -45,6 +45,8 @@ type deployment struct {
 	dir      string
 	binary   string           // the server that the nodes start with
 	ctl      string           // the felixctl binary
+	env      []string         // settings for all nodes
+	inodes   int              // of each volume; 0 for the default
 	all      []*node          // one for each host
 	nodes    []*node          // the current members
 	clients  []*client.Client // at least three; each has one node as its only seed
@@ -93,6 +95,7 @@ func (d *deployment) createNodes(ctx context.Context) (err error) {
 	for i := range d.hosts {
 		number := d.hostOffset + i + 1
 		n := &node{host: host{name: fmt.Sprint("node-", number), ip: fmt.Sprint(subnet, number)}, dir: d.dir, binary: d.binary}
+		n.env, n.volume.inodes = slices.Clone(d.env), d.inodes
 		d.all, d.replicas.dataDirs = append(d.all, n), append(d.replicas.dataDirs, n.dataDir())
 	}
 	err = netns.Run("mount --make-rshared /") // see node.start

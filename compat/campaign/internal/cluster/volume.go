@@ -20,6 +20,7 @@ const volumeBytes = 2 << 30
 // volume is an ext4 file system on a loop device. Its image is in the run's private tmpfs, so syncs are fast.
 type volume struct {
 	mountPoint string
+	inodes     int          // 0 for the default
 	thaw       func() error // ends the last stall; nil before the first
 }
 
@@ -28,7 +29,7 @@ func (v *volume) snapshot() string { return v.image() + ".snapshot" }
 
 func (v *volume) create() error {
 	return errors.Join(os.Mkdir(v.mountPoint, 0o700),
-		netns.Run(fmt.Sprintf("mkfs.ext4 -q -m0 -J size=8 %s %dk", v.image(), volumeBytes>>10)), v.mount())
+		netns.Run(fmt.Sprintf("mkfs.ext4 -q -m0 -J size=8 -N %d %s %dk", v.inodes, v.image(), volumeBytes>>10)), v.mount())
 }
 
 // mount uses discard, which keeps the image and its snapshots as small as the files.
