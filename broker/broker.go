@@ -73,7 +73,7 @@ func New(opts Options) (*Broker, error) {
 	closing, m, logger := make(chan struct{}), newMetrics(opts.Registerer), opts.Logger.Named("broker")
 	b := &Broker{
 		opts: opts, logger: logger, metrics: m, registry: newRegistry(),
-		files: Files{dir: opts.Dir, shared: opts.Shared, orphans: m.orphans, logger: logger},
+		files: Files{dir: opts.Dir, disk: opts.Disk, shared: opts.Shared, orphans: m.orphans, logger: logger},
 		rings: newRings(&opts), writes: newWritePath(&opts, closing, m), quotas: newQuotas(&opts, m),
 		producerIDs:     ProducerIDs{metadata: opts.Metadata},
 		removalsPending: make(trigger, 1), closing: closing, cancel: func() {},

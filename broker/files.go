@@ -22,6 +22,7 @@ import (
 // Files locates this node's logs on disk and removes those of deleted topics. It is safe for concurrent use.
 type Files struct {
 	dir     string
+	disk    vfs.Disk
 	shared  *log.Shared
 	orphans prometheus.Gauge
 	logger  *zap.Logger
@@ -39,10 +40,12 @@ func (f *Files) shardDir(id ids.ShardID) string {
 // LogDir returns the directory that holds this node's shards.
 func (f *Files) LogDir() string { return f.dir }
 
-// DiskSpace returns the total and usable bytes of the volume that holds the shards. It returns -1, -1 if they are
-// unknown, for example before the first shard has created the directory.
+// DiskSpace returns the total and usable bytes of the volume that holds the shards, or -1, -1 if they are unknown.
 func (f *Files) DiskSpace() (total, usable int64) {
-	space, err := vfs.VolumeSpace(f.dir)
+	space, err := f.disk.Space(f.dir)
+	if errors.Is(err, os.ErrNotExist) { // the first shard creates the directory
+		space, err = f.disk.Space(path.Dir(f.dir))
+	}
 	if err != nil {
 		return -1, -1
 	}

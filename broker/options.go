@@ -12,6 +12,7 @@ import (
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
@@ -44,6 +45,8 @@ type Options struct {
 	MaxDecompressions int
 	// MaintenanceInterval is the time between retention and compaction passes.
 	MaintenanceInterval time.Duration
+	// Disk reports the capacity of the volume that contains Dir. Default vfs.OS.
+	Disk vfs.Disk
 	// DiskConcurrency limits the logs that are opened, closed or cleaned up concurrently, and the disk jobs of replicas.
 	// Each of these can use a scan buffer and two descriptors. Default log.DefaultSyncWorkers.
 	DiskConcurrency int
@@ -117,6 +120,7 @@ func (o Options) WithDefaults() Options {
 	o.DefaultPartitions = cmp.Or(o.DefaultPartitions, 1)
 	o.PublishQueueDepth = cmp.Or(o.PublishQueueDepth, 512)
 	o.PublishWorkers = cmp.Or(o.PublishWorkers, max(runtime.GOMAXPROCS(0), 4))
+	o.Disk = cmp.Or[vfs.Disk](o.Disk, vfs.OS{})
 	o.DiskConcurrency = cmp.Or(o.DiskConcurrency, log.DefaultSyncWorkers)
 	o.publishBytes = cmp.Or(o.publishBytes, 64<<20)
 	o.TenantPublishBytes = cmp.Or(o.TenantPublishBytes, 16<<20)

@@ -77,6 +77,20 @@ func (st *Status) Replicas() []ReplicaStatus {
 	return slices.SortedFunc(maps.Values(replicas), func(a, b ReplicaStatus) int { return a.Shard.Compare(b.Shard) })
 }
 
+// ReplicaSizes returns the bytes of all open logs of each replica that has any.
+func (st *Status) ReplicaSizes() map[ids.ShardID]int64 {
+	sizes := map[ids.ShardID]int64{}
+	for _, s := range st.registry.all() {
+		if !s.Durable() {
+			continue
+		}
+		if bytes := s.log.Bounds().SizeBytes; bytes > 0 {
+			sizes[s.id.WithKind(ids.RecordLog)] += bytes
+		}
+	}
+	return sizes
+}
+
 // OfflineBounds returns the bounds of this node's open record logs whose shards are offline in img.
 func (st *Status) OfflineBounds(img *metadata.Image) map[ids.ShardID]log.Bounds {
 	bounds := map[ids.ShardID]log.Bounds{}

@@ -97,7 +97,7 @@ func (a *deltaApplier) remove(d *metadatapb.Delta) {
 // put adds or replaces the resources that d contains.
 func (a *deltaApplier) put(d *metadatapb.Delta) {
 	for _, n := range d.Nodes {
-		a.b.PutNode(decodeNode(n))
+		a.b.PutNode(a.node(n))
 	}
 	for _, t := range d.Tenants {
 		a.b.PutTenant(metadata.Tenant{
@@ -192,9 +192,13 @@ func (a *deltaApplier) partition(p *metadatapb.Partition) metadata.Partition {
 		TermStart: ids.LeaderEpoch(p.TermStart), Version: p.Version,
 		Replicas: a.brokers(p.Replicas), Tier: decodeTier(p.Tier),
 	}
+	reason := decodeEnum(a, p.MoveReason, metadata.MoveRollback)
+	if p.FreesDisk {
+		reason = metadata.MoveDisk
+	}
 	out.SetTransient(metadata.Transient{
 		Target: a.brokers(p.Target), Lagging: a.brokers(p.Lagging),
-		Origin: a.brokers(p.Origin), Reason: decodeEnum(a, p.MoveReason, metadata.MoveRollback), Pinned: p.Pinned,
+		Origin: a.brokers(p.Origin), Reason: reason, Pinned: p.Pinned,
 		Withdrawn: a.brokers(p.Withdrawn), Recovering: a.brokers(p.Recovering),
 		Former:         decodeEnum(a, p.FormerConsistency, metadata.ConsistencyReported),
 		LeaderComplete: p.LeaderComplete, Abandoned: a.brokers(p.Abandoned),
@@ -232,7 +236,7 @@ func (a *deltaApplier) quota(q *metadatapb.Quota) metadata.ClientQuota {
 	}
 }
 
-func decodeNode(n *metadatapb.Node) metadata.Node {
+func (a *deltaApplier) node(n *metadatapb.Node) metadata.Node {
 	return metadata.Node{
 		ID: ids.NodeID(n.Id), Broker: ids.BrokerID(n.Broker), KafkaHost: n.KafkaHost, KafkaPort: n.KafkaPort,
 		Rack: n.Rack, Incarnation: n.Incarnation, Live: n.Live, KafkaListeners: metadata.Listeners(n.KafkaListeners),
@@ -241,6 +245,7 @@ func decodeNode(n *metadatapb.Node) metadata.Node {
 		Expiry: time.Duration(n.ExpiryNanos), LeaseReads: n.LeaseReads,
 		Unreachable: n.Unreachable, Stopping: n.Stopping, Removed: n.Removed, LiveChanged: n.LiveChanged,
 		Draining: n.Draining, SendRate: n.SendRate, ReceiveRate: n.ReceiveRate,
+		DiskLevel: decodeEnum(a, n.DiskLevel, metadata.DiskCritical),
 		Settings: metadata.NodeSettings{
 			RetentionMs: n.RetentionMs, RetentionBytes: n.RetentionBytes, OffsetRetentionMs: n.OffsetRetentionMs,
 		},

@@ -105,7 +105,7 @@ func encodeNode(n metadata.Node) *metadatapb.Node {
 		Unreachable: n.Unreachable, Stopping: n.Stopping, Removed: n.Removed, LiveChanged: n.LiveChanged,
 		Draining: n.Draining, SendRate: n.SendRate, ReceiveRate: n.ReceiveRate,
 		RetentionMs: n.Settings.RetentionMs, RetentionBytes: n.Settings.RetentionBytes,
-		OffsetRetentionMs: n.Settings.OffsetRetentionMs,
+		OffsetRetentionMs: n.Settings.OffsetRetentionMs, DiskLevel: uint32(n.DiskLevel),
 	}
 }
 
@@ -144,10 +144,15 @@ func encodePartition(p metadata.Partition) *metadatapb.Partition {
 	if p.Moving() {
 		origin = p.Transient.Origin
 	}
+	// The values of a released enumeration are fixed, so MoveDisk has a field of its own.
+	reason, freesDisk := p.MoveReason(), p.MoveReason() == metadata.MoveDisk
+	if freesDisk {
+		reason = metadata.MoveBalance
+	}
 	return &metadatapb.Partition{
 		Leader: int32(p.Leader), Epoch: int32(p.Epoch),
 		TermStart: int32(p.TermStart), Version: p.Version, Tier: encodeTier(p.Tier),
-		Origin: encodeBrokers(origin), MoveReason: uint32(p.MoveReason()), Pinned: p.Pinned(),
+		Origin: encodeBrokers(origin), MoveReason: uint32(reason), FreesDisk: freesDisk, Pinned: p.Pinned(),
 		Replicas: encodeBrokers(p.Replicas), Target: encodeBrokers(p.Target()), Lagging: encodeBrokers(p.Lagging()),
 		Withdrawn: encodeBrokers(p.Withdrawn()), Recovering: encodeBrokers(p.Recovering()),
 		FormerConsistency: uint32(p.Former()), LeaderComplete: p.LeaderComplete(), Abandoned: encodeBrokers(p.Abandoned()),

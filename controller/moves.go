@@ -16,6 +16,8 @@ func (s *state) executeMoves(b *metadata.Builder, cmd metadata.Command) (res met
 		res.Items = s.moveShards(b, c)
 	case metadata.DrainNode:
 		res.Err = drainNode(b, c)
+	case metadata.SetDiskLevels:
+		res.Err = setDiskLevels(b, c)
 	case metadata.StartRebalance:
 		setRebalance(b, metadata.RebalanceRunning)
 		if c.Unpin {
@@ -48,6 +50,19 @@ func setIfGiven[T any](field, value *T) {
 	if value != nil {
 		*field = *value
 	}
+}
+
+func setDiskLevels(b *metadata.Builder, c metadata.SetDiskLevels) error {
+	if err := b.Current().MetadataVersion().Require(metadata.MetadataV2, "placement by disk space"); err != nil {
+		return err
+	}
+	for _, n := range slices.Clone(b.Current().Nodes()) {
+		if level, given := c.Levels[n.Broker]; given {
+			n.DiskLevel = min(level, metadata.DiskCritical)
+			b.PutNode(n)
+		}
+	}
+	return nil
 }
 
 func setRebalance(b *metadata.Builder, state metadata.RebalanceState) {
@@ -108,14 +123,19 @@ func (s *state) moveShards(b *metadata.Builder, c metadata.MoveShards) []metadat
 // checkMove validates a move against the current metadata, which may be newer than the image that it was planned from.
 func (e *partitionEditor) checkMove(t *metadata.Topic, p *metadata.Partition, move metadata.ShardMove) error {
 	m := e.b.Current()
+	lastReason := metadata.MoveDisk
+	if m.MetadataVersion() < metadata.MetadataV2 {
+		lastReason = metadata.MoveRollback
+	}
+	respectsPin := move.Reason == metadata.MoveBalance || move.Reason == metadata.MoveDisk
 	switch {
-	case len(move.To) == 0 || move.Reason > metadata.MoveRollback:
+	case len(move.To) == 0 || move.Reason > lastReason:
 		return errcode.New(errcode.InvalidRequest, "malformed move")
 	case move.Reason == metadata.MoveOperator && p.Moving():
 		return metadata.Conflictf(metadata.ConflictAlreadyMoving, "the shard is already moving: wait, or cancel that move")
 	case !slices.Equal(p.Planned(), move.From), // another move was started or cancelled
 		move.Reason == metadata.MoveRollback && !p.Moving(), // the move to undo has finished
-		move.Reason == metadata.MoveBalance && p.Pinned(),   // an operator has chosen the replicas
+		respectsPin && p.Pinned(),                           // an operator has chosen the replicas
 		move.Reason.Automatic() && m.PlacementPaused():
 		return metadata.Conflictf(metadata.ConflictStalePlan, "the shard's assignment has changed: try again")
 	case move.Reason != metadata.MoveRollback && m.Offline(t, p) != metadata.Online:

@@ -44,7 +44,7 @@ func applyRegisterNode(b *metadata.Builder, c metadata.RegisterNode) metadata.Re
 		KafkaListeners: c.KafkaListeners,
 	}
 	n.Draining, n.SendRate, n.ReceiveRate = old.Draining, old.SendRate, old.ReceiveRate
-	n.Settings = old.Settings
+	n.Settings, n.DiskLevel = old.Settings, old.DiskLevel
 	loss := lossSince(old, c)
 	switch {
 	case c.ID == "" || len(c.ID) > metadata.MaxNameLength:

@@ -49,6 +49,7 @@ type candidate struct {
 	broker       ids.BrokerID
 	zone         string
 	available    bool
+	lowOnSpace   bool
 	topic, total metadata.Load // its share of this topic and of all topics
 	pending      int           // new partitions that it leads and that have no followers yet
 }
@@ -72,6 +73,7 @@ func candidates(m *metadata.Image, topic ids.TopicID, existing []metadata.Partit
 			continue
 		}
 		c := &candidate{broker: n.Broker, zone: n.Rack, available: n.Eligible(), total: m.Load(n.Broker)}
+		c.lowOnSpace = n.DiskLevel != metadata.DiskNormal
 		for i := range existing {
 			if at := slices.Index(existing[i].Planned(), n.Broker); at >= 0 {
 				c.topic.Replicas++
@@ -106,7 +108,7 @@ func eligible(all []*candidate, factor int) ([]*candidate, error) {
 }
 
 // addFollowers appends brokers to set until it has factor members or none is left. It prefers the zones in which the set
-// has the fewest members, and then the least loaded brokers.
+// has the fewest members, then the brokers with enough disk space, and then the least loaded ones.
 func addFollowers(m *metadata.Image, brokers []*candidate, set []ids.BrokerID, factor int) []ids.BrokerID {
 	inZone := map[string]int{}
 	for _, b := range set {
@@ -118,7 +120,11 @@ func addFollowers(m *metadata.Image, brokers []*candidate, set []ids.BrokerID, f
 		delete(inZone, "") // brokers without a zone are assumed to fail independently
 		var best *candidate
 		for _, c := range brokers {
-			if !slices.Contains(set, c.broker) && (best == nil || inZone[c.zone] < inZone[best.zone]) {
+			switch {
+			case slices.Contains(set, c.broker):
+			case best == nil, inZone[c.zone] < inZone[best.zone]:
+				best = c
+			case inZone[c.zone] == inZone[best.zone] && best.lowOnSpace && !c.lowOnSpace:
 				best = c
 			}
 		}
@@ -135,15 +141,20 @@ func addFollowers(m *metadata.Image, brokers []*candidate, set []ids.BrokerID, f
 
 // place greedily assigns count new partitions to the least loaded brokers: first all preferred leaders, then the
 // followers. For a new topic, brokers differ by at most one leader and, unless they have zones, by one replica. Ties are
-// broken by the load from other topics.
+// broken by the load from other topics. Brokers that are low on disk space get only what the others cannot take.
 func (s *state) place(m *metadata.Image, all []*candidate, count, factor int) ([]metadata.Partition, error) {
 	brokers, err := eligible(all, factor)
 	if err != nil {
 		return nil, err
 	}
+	// If too few brokers have space, each partition needs one of the others anyway, so those may lead too.
+	mayLead := slices.DeleteFunc(slices.Clone(brokers), func(c *candidate) bool { return c.lowOnSpace })
+	if len(mayLead) < factor {
+		mayLead = brokers
+	}
 	leaders := make([]*candidate, count)
 	for i := range leaders {
-		c := slices.MinFunc(brokers, compareAsLeader)
+		c := slices.MinFunc(mayLead, compareAsLeader)
 		c.topic.Leaders++
 		c.total.Leaders++
 		c.topic.Replicas++

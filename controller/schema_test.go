@@ -59,6 +59,7 @@ func addEnumerations(s testutil.Schema) {
 		Full:    true,
 		Tenants: []*metadatapb.Tenant{{Keys: []*metadatapb.SigningKey{{Seed: make([]byte, 32), State: 1}}}},
 		Topics:  []*metadatapb.Topic{{Id: id[:], Partitions: []*metadatapb.Partition{{}}}},
+		Nodes:   []*metadatapb.Node{{}},
 		Caches:  []*metadatapb.Cache{{Id: id[:]}},
 		Quotas:  []*metadatapb.Quota{{}},
 		Users:   []*metadatapb.User{{Credentials: []*metadatapb.Credential{{Mechanism: 1}}}},

@@ -16,11 +16,12 @@ const (
 	MoveDrain
 	MoveBalance
 	MoveRollback // undoes a move that was cancelled or has lost its destination
+	MoveDisk     // frees a disk at DiskCritical; requires MetadataV2
 )
 
 // String returns the name used in the control API and in metrics.
 func (r MoveReason) String() string {
-	return [...]string{"restore", "operator", "drain", "balance", "rollback"}[r]
+	return [...]string{"restore", "operator", "drain", "balance", "rollback", "disk"}[r]
 }
 
 // Automatic reports whether the controller starts such moves by itself, unless placement is paused.
@@ -115,6 +116,19 @@ const (
 // String returns the name used in the control API.
 func (s RebalanceState) String() string { return [...]string{"", "pending", "running"}[s] }
 
+// DiskLevel says how full a broker's disk is. See docs/design/placement.md.
+type DiskLevel uint8
+
+// Disk levels. The values are stored.
+const (
+	DiskNormal   DiskLevel = iota
+	DiskLow                // new replicas prefer other brokers
+	DiskCritical           // replicas also move away
+)
+
+// SetDiskLevels changes Node.DiskLevel of some brokers. It requires MetadataV2.
+type SetDiskLevels struct{ Levels map[ids.BrokerID]DiskLevel }
+
 // MoveControl holds the cluster-wide state of moves.
 type MoveControl struct {
 	Rebalance RebalanceState
@@ -177,6 +191,7 @@ type ThrottleNode struct {
 }
 
 func (MoveShards) command()      {}
+func (SetDiskLevels) command()   {}
 func (DrainNode) command()       {}
 func (StartRebalance) command()  {}
 func (FinishRebalance) command() {}

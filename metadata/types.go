@@ -35,6 +35,8 @@ type Node struct {
 	// SendRate and ReceiveRate limit the copying to learners in bytes per second, unless they are 0 (KIP-73).
 	SendRate, ReceiveRate int64
 
+	DiskLevel DiskLevel // see SetDiskLevels; outlasts a restart
+
 	Expiry     time.Duration // see RegisterNode
 	LeaseReads bool          // see Node.ReadsOnLease
 	Directory  string        // see RegisterNode

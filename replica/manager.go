@@ -242,10 +242,14 @@ func (m *Manager) shard(id ids.ShardID) *shard {
 	return m.shards[id.WithKind(ids.RecordLog)]
 }
 
-func (m *Manager) sortedShards() []*shard {
+func (m *Manager) allShards() []*shard {
 	m.mu.RLock()
-	shards := slices.Collect(maps.Values(m.shards))
-	m.mu.RUnlock()
+	defer m.mu.RUnlock()
+	return slices.AppendSeq(make([]*shard, 0, len(m.shards)), maps.Values(m.shards))
+}
+
+func (m *Manager) sortedShards() []*shard {
+	shards := m.allShards()
 	slices.SortFunc(shards, func(a, b *shard) int { return a.id.Compare(b.id) })
 	return shards
 }

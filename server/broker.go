@@ -33,6 +33,7 @@ func (n *Node) openBroker(self ids.BrokerID, now func() time.Time) error {
 		CommitOnSync:             n.config.Storage.SyncMode == "on_commit",
 		MaxDecodedBytes:          int(n.config.MaxBatchDecodedBytes),
 		MaintenanceInterval:      n.config.Storage.RetentionInterval,
+		Disk:                     n.data.disk,
 		DiskConcurrency:          n.diskConcurrency(),
 		ScrubBytesPerSecond:      n.config.Storage.ScrubBytesPerSec,
 		AutoCreateNamespaces:     autoCreateNamespaces,

@@ -37,7 +37,7 @@ func (n *Node) startLiveness(ctx context.Context) {
 	l.mover = liveness.NewMover(l.options,
 		liveness.MovePolicy{Limits: c.MoveLimits, RestoreAfter: c.RestoreAfter, RebalanceAfter: c.RebalanceAfter})
 	if c.Enabled() {
-		n.tasks.run(ctx, func(ctx context.Context) { l.mover.Run(ctx, n.controller, n.clusterHealth().FullDisks) })
+		n.tasks.run(ctx, func(ctx context.Context) { l.mover.Run(ctx, n.controller, n.clusterHealth().Disks) })
 		n.tasks.run(ctx, func(ctx context.Context) { liveness.Serve(ctx, l.options) })
 	}
 }

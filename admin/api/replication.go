@@ -7,6 +7,7 @@ import (
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/controller/placement"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
@@ -31,6 +32,8 @@ type NodeReport struct {
 	StalledMoves     []ids.ShardID   // shards that the node leads
 	Tier             []TierReport    // problems of tiered storage, at most one of each kind
 	Extents          []LogExtent     // the record logs of offline shards, and those that have lost their files
+
+	DiskUsedBytes, DiskTotalBytes int64 // 0 if unknown
 }
 
 // AddNotices appends notices of one kind, such as apitypes.NoticeQueue.
@@ -61,6 +64,8 @@ type LogExtent struct {
 const (
 	// maxListedFaults limits the faulty replicas that the replication report names.
 	maxListedFaults = 100
+	// maxExamples limits the unhealthy shards in a summary.
+	maxExamples = 10
 	// notServing means that a live leader reports that it does not serve the shard.
 	notServing metadata.OfflineReason = "not_serving"
 )
@@ -121,7 +126,8 @@ func getReplication(c *call) (response, error) {
 		return response{}, err
 	}
 	only, err := c.boolQuery("under_replicated")
-	if err != nil {
+	summary, summaryErr := c.boolQuery("summary")
+	if err := cmp.Or(err, summaryErr); err != nil {
 		return response{}, err
 	}
 	reports := c.server.opts.Reports(c.ctx)
@@ -149,7 +155,39 @@ func getReplication(c *call) (response, error) {
 	out.Faults, out.Faulty = h.faults()
 	out.TierProblems = h.tierProblems()
 	out.Upgrade = upgradeNotice(c.image, h.reports)
+	if summary {
+		out.Summary = h.summarize(c.image, c.plan(c.image))
+	}
 	return ok(out), nil
+}
+
+// summarize counts the shards. plan is that of m, which unlike h.image has no node marked as unreachable by its report.
+func (h *healthView) summarize(m *metadata.Image, plan *placement.Plan) *apitypes.ShardSummary {
+	out := &apitypes.ShardSummary{Examples: []apitypes.Replication{}}
+	// Internal shards come last, because they alone would fill the list.
+	var offline, ordinary, internal []shard
+	for s := range allShards(m) {
+		examples := &internal
+		if !metadata.IsCoordinatorTopic(s.topic.ID) {
+			out.Total++
+			examples = &ordinary
+		}
+		if len(plan.Unplaceable) > 0 && planOf(m, plan, nil, s).Action == actionUnplaceable {
+			out.Unplaceable++
+		}
+		if h.offline(s) != metadata.Online {
+			out.Offline++
+			examples = &offline
+		}
+		if len(*examples) < maxExamples && h.underReplicated(s) {
+			*examples = append(*examples, s)
+		}
+	}
+	all := slices.Concat(offline, ordinary, internal)
+	for _, s := range all[:min(len(all), maxExamples)] {
+		out.Examples = append(out.Examples, h.replicationOf(s))
+	}
+	return out
 }
 
 func (h *healthView) unavailable(b ids.BrokerID) bool {
@@ -267,6 +305,7 @@ func (h *healthView) nodes() (out []apitypes.NodeHealth) {
 			NodeID: string(r.Node), Roles: []string{}, Responding: r.Responding, ControllerLeader: r.ControllerLeader,
 			Version: r.Version, CatchingUp: r.CatchingUp, Stopping: r.StopRequested,
 			Problems: r.Problems, Notices: r.Notices, NoticeKinds: r.NoticeKinds,
+			DiskUsedBytes: r.DiskUsedBytes, DiskTotalBytes: r.DiskTotalBytes,
 		}
 		if r.HeartbeatAge > 0 {
 			row.HeartbeatAgeMillis = new(r.HeartbeatAge.Milliseconds())

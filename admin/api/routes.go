@@ -430,7 +430,7 @@ func newAPIRoutes() []route {
 			summary: "List the replication status of each shard", handle: getReplication,
 			query: append(paging, parameter{
 				name: "under_replicated", description: "Return only under-replicated and offline shards.", schema: boolSchema,
-			}),
+			}, parameter{name: "summary", description: "Also count the shards of the whole cluster.", schema: boolSchema}),
 			responses: map[int]any{http.StatusOK: apitypes.ReplicationPage{}},
 		},
 		{

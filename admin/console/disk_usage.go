@@ -1,12 +1,5 @@
 package console
 
-import (
-	"context"
-	"sync"
-
-	"github.com/twmb/franz-go/pkg/kmsg"
-)
-
 // diskUsage describes the volume of a node's data directory. It is zero if unknown.
 type diskUsage struct{ UsedBytes, FreeBytes int64 }
 
@@ -28,30 +21,4 @@ func (d diskUsage) Tone() string {
 	default:
 		return "info"
 	}
-}
-
-// measureDisks sets the disk usage of each member that reports it.
-func measureDisks(r *request, members []member) {
-	kafka, err := r.kafka()
-	if err != nil {
-		return
-	}
-	ctx, cancel := context.WithTimeout(r.ctx, detailTimeout)
-	defer cancel()
-	var wg sync.WaitGroup
-	for i, m := range members {
-		if !m.Responding || m.Node.Spec.KafkaAddr == "" {
-			continue
-		}
-		wg.Go(func() {
-			req := kmsg.NewPtrDescribeLogDirsRequest()
-			req.Topics = []kmsg.DescribeLogDirsRequestTopic{} // nil would list all topics
-			resp, err := req.RequestWith(ctx, kafka.Broker(int(m.Node.BrokerID)))
-			if err == nil && len(resp.Dirs) > 0 && resp.Dirs[0].TotalBytes > 0 {
-				dir := resp.Dirs[0]
-				members[i].Disk = diskUsage{dir.TotalBytes - dir.UsableBytes, dir.UsableBytes}
-			}
-		})
-	}
-	wg.Wait()
 }

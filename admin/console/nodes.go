@@ -92,18 +92,15 @@ func (r *request) listNodes() ([]member, error) {
 		byID[b.Node.NodeID] = member{apitypes.NodeHealth{NodeID: b.Node.NodeID, Zone: b.Node.Spec.Zone}, b, diskUsage{}}
 	}
 	for _, h := range health.Nodes {
-		byID[h.NodeID] = member{NodeHealth: h, PlacedNode: byID[h.NodeID].PlacedNode}
+		byID[h.NodeID] = member{
+			NodeHealth: h, PlacedNode: byID[h.NodeID].PlacedNode,
+			Disk: diskUsage{h.DiskUsedBytes, h.DiskTotalBytes - h.DiskUsedBytes},
+		}
 	}
 	return slices.SortedFunc(maps.Values(byID), func(a, b member) int { return strings.Compare(a.NodeID, b.NodeID) }), nil
 }
 
-func loadNodes(r *request) (any, error) {
-	members, err := r.listNodes()
-	if err == nil {
-		measureDisks(r, members)
-	}
-	return members, err
-}
+func loadNodes(r *request) (any, error) { return r.listNodes() }
 
 type nodePage struct {
 	member
@@ -123,7 +120,6 @@ func loadNode(r *request) (any, error) {
 	if i < 0 {
 		return nil, notFound("Node %s does not exist.", id)
 	}
-	measureDisks(r, members[i:i+1])
 	page := nodePage{member: members[i], MayManage: r.grants().AllowedNode(auth.NodeManage, id)}
 	total, _ := r.number("of", 0) // a malformed total only affects the progress bar
 	page.Total = max(total, page.Remaining())

@@ -143,6 +143,8 @@ func noticeTitle(node, kind string) string {
 		return "A queue on node " + node + " needs attention."
 	case apitypes.NoticeLimit:
 		return "Node " + node + " has rejected requests at a limit."
+	case apitypes.NoticeDisk:
+		return "A disk is nearly full."
 	case apitypes.NoticeReplicas:
 		return "A topic or cache cannot tolerate a restart."
 	case apitypes.NoticeVolume:

@@ -15,6 +15,7 @@ import (
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/agreement"
 	"github.com/felixlog/felix/controller/liveness"
+	"github.com/felixlog/felix/controller/placement"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
@@ -41,6 +42,7 @@ type Node struct {
 
 	QueueWarnings  func(context.Context) []string // called only with a Broker
 	MirrorWarnings func() []string                // optional
+	Overfull       func() []placement.Overfull
 }
 
 // Serve lets every node ask about this node's health.
@@ -50,8 +52,10 @@ func (n *Node) Serve(e *rpc.Endpoint) (stop func()) {
 	})
 	stopAccounts := accountsMethod.Handle(e, n.accounts)
 	stopVersions := imageVersionMethod.Handle(e, n.imageVersion)
+	stopDisk := diskMethod.Handle(e, n.disk)
 	stopChecks := n.serveTierChecks(e)
 	return func() {
+		stopDisk()
 		stopChecks()
 		stopReports()
 		stopAccounts()
@@ -140,6 +144,7 @@ func (n *Node) report(ctx context.Context) api.NodeReport {
 	}
 	if leadership.Local { // one node reports for the cluster
 		r.AddNotices(apitypes.NoticeReplicas, quorumPairs(n.Controller.Image())...)
+		r.AddNotices(apitypes.NoticeDisk, overfullNotices(n.Controller.Image(), n.Overfull())...)
 	}
 	if n.MirrorWarnings != nil {
 		r.AddNotices(apitypes.NoticeMirror, n.MirrorWarnings()...)
@@ -155,6 +160,7 @@ func (n *Node) report(ctx context.Context) api.NodeReport {
 	}
 	r.HeartbeatAge = n.Heartbeats.HeartbeatAge()
 	r.DiskFull = n.Broker.Health().DiskFull()
+	r.DiskUsedBytes, r.DiskTotalBytes = n.diskUse()
 	if problem := n.diskProblem(); problem != "" {
 		r.Problems = append(r.Problems, problem)
 	}
@@ -211,23 +217,6 @@ func (c Cluster) controllers() []controller.Member {
 		return members
 	}
 	return c.Seeds
-}
-
-// FullDisks returns the brokers that report a full disk.
-func (c Cluster) FullDisks(ctx context.Context) (full []ids.BrokerID) {
-	image := c.Image()
-	var nodes []rpc.Target
-	for _, node := range image.Nodes() {
-		if node.Available() { // waiting for another one would delay the moves that replace it
-			nodes = append(nodes, rpc.Target{ID: node.ID, Addr: node.PeerAddr})
-		}
-	}
-	for _, r := range c.collect(ctx, nodes) {
-		if node, _ := image.NodeByID(r.Node); r.DiskFull {
-			full = append(full, node.Broker)
-		}
-	}
-	return full
 }
 
 // Reports asks all brokers and controllers about their health. It does not need a controller majority.

@@ -22,7 +22,7 @@ const (
 	maxPlanInterval = time.Second
 	// planRestFactor extends the interval by a multiple of the planning time, to limit the CPU use in a large cluster.
 	planRestFactor = 4
-	// diskCheckInterval separates two requests for the full disks.
+	// diskCheckInterval separates two requests for the use of the disks.
 	diskCheckInterval = 2 * time.Second
 	// fullDiskGrace is the time that the ordinary moves of a rebalance get to free a full disk.
 	fullDiskGrace = 10 * time.Second
@@ -44,9 +44,10 @@ type Membership interface {
 // Mover starts the planned moves while this node is the controller leader. Its timers run on every node, so an election
 // does not restart them.
 type Mover struct {
-	opts   Options
-	policy MovePolicy
-	lost   atomic.Pointer[[]ids.BrokerID]
+	opts     Options
+	policy   MovePolicy
+	lost     atomic.Pointer[[]ids.BrokerID]
+	overfull atomic.Pointer[[]placement.Overfull]
 
 	nodes        []metadata.Node
 	nodesChanged time.Time
@@ -54,6 +55,7 @@ type Mover struct {
 	idle         *metadata.Image // an image that needs no command, or nil
 
 	moving       bool // the latest plan had moves, or found some in flight
+	disks        map[ids.BrokerID]placement.Disk
 	fullSince    map[ids.BrokerID]time.Time
 	filled       []ids.BrokerID // see placement.Conditions
 	disksChecked time.Time
@@ -69,20 +71,27 @@ type outage struct {
 func NewMover(opts Options, policy MovePolicy) *Mover {
 	m := &Mover{opts: opts, policy: policy}
 	m.lost.Store(new([]ids.BrokerID))
+	m.overfull.Store(new([]placement.Overfull))
 	return m
 }
 
 // Lost returns the brokers that have been down for MovePolicy.RestoreAfter. It is safe for concurrent use.
 func (m *Mover) Lost() []ids.BrokerID { return *m.lost.Load() }
 
-// Run plans and starts moves until ctx is done. It calls fullDisks only during a rebalance and other moves.
-func (m *Mover) Run(ctx context.Context, group Membership, fullDisks func(context.Context) []ids.BrokerID) {
+// Overfull returns the disks that the latest plan could not free. It is safe for concurrent use, and valid only on the
+// controller leader.
+func (m *Mover) Overfull() []placement.Overfull { return *m.overfull.Load() }
+
+// Run plans and starts moves until ctx is done. disks returns the reports of the brokers that respond.
+func (m *Mover) Run(
+	ctx context.Context, group Membership, disks func(context.Context) map[ids.BrokerID]placement.Disk,
+) {
 	for ctx.Err() == nil {
 		changed := m.opts.Controller.Changed()
 		image, start, rest := m.opts.Controller.Image(), time.Now(), minPlanInterval
 		m.observe(start, image)
 		if l, _ := m.opts.Controller.Leadership(); l.Local {
-			m.checkDisks(time.Now, image, func() []ids.BrokerID { return fullDisks(ctx) })
+			m.checkDisks(time.Now, image, func() map[ids.BrokerID]placement.Disk { return disks(ctx) })
 			image, start = m.opts.Controller.Image(), time.Now() // the check may have waited for a broker
 			cmd := m.next(start, image)
 			rest += planRestFactor * time.Since(start)
@@ -90,6 +99,7 @@ func (m *Mover) Run(ctx context.Context, group Membership, fullDisks func(contex
 			m.removeControllers(ctx, group)
 		} else {
 			m.idle = nil
+			m.overfull.Store(new([]placement.Overfull))
 			m.opts.Metrics.moves.setBacklog(0, 0)
 		}
 		_ = await.Sleep(ctx, rest)
@@ -127,26 +137,55 @@ func (m *Mover) observe(now time.Time, image *metadata.Image) {
 	}
 }
 
-// checkDisks updates m.fullSince and m.filled.
-func (m *Mover) checkDisks(now func() time.Time, image *metadata.Image, fullDisks func() []ids.BrokerID) {
-	switch {
-	case !m.moving && image.MoveControl().Rebalance != metadata.RebalanceRunning:
-		m.fullSince, m.filled, m.disksChecked = nil, nil, time.Time{}
-	case now().Sub(m.disksChecked) >= diskCheckInterval:
-		full, since := fullDisks(), map[ids.BrokerID]time.Time{}
-		m.disksChecked = now()
-		for _, b := range full {
+// checkDisks asks for the use of the disks, if that is due.
+func (m *Mover) checkDisks(now func() time.Time, image *metadata.Image, ask func() map[ids.BrokerID]placement.Disk) {
+	busy := m.moving || image.MoveControl().Rebalance == metadata.RebalanceRunning
+	if !busy {
+		m.filled = nil
+	}
+	if !busy && image.MetadataVersion() < metadata.MetadataV2 { // nothing would use the result
+		m.fullSince, m.disksChecked = nil, time.Time{}
+		return
+	}
+	// A broker that has just joined must not get replicas before its disk is known.
+	if now().Sub(m.disksChecked) < diskCheckInterval && !m.nodesChanged.After(m.disksChecked) {
+		return
+	}
+	m.disks = ask()
+	m.disksChecked = now()
+	since := map[ids.BrokerID]time.Time{}
+	for b, d := range m.disks {
+		if d.Full {
 			since[b] = cmp.Or(m.fullSince[b], m.disksChecked)
 		}
-		m.fullSince, m.idle = since, nil
-		m.filled = append(m.filled, metadata.Subtract(full, m.filled)...)
+		if d.Full && !slices.Contains(m.filled, b) {
+			m.filled = append(m.filled, b)
+		}
 	}
+	m.fullSince = since
+	if busy || slices.ContainsFunc(image.Nodes(), func(n metadata.Node) bool { return n.DiskLevel == metadata.DiskCritical }) {
+		m.idle = nil // the plan depends on the sizes
+	}
+}
+
+// changedLevels returns the levels that differ from those in image.
+func (m *Mover) changedLevels(image *metadata.Image) map[ids.BrokerID]metadata.DiskLevel {
+	levels := map[ids.BrokerID]metadata.DiskLevel{}
+	for _, n := range image.Nodes() {
+		if d := m.disks[n.Broker]; d.Level(n.DiskLevel) != n.DiskLevel {
+			levels[n.Broker] = d.Level(n.DiskLevel)
+		}
+	}
+	return levels
 }
 
 func due(elapsed, delay time.Duration) bool { return delay > 0 && elapsed >= delay }
 
 // next returns the command that the controller leader should commit, or nil.
 func (m *Mover) next(now time.Time, image *metadata.Image) metadata.Command {
+	if levels := m.changedLevels(image); len(levels) > 0 {
+		return metadata.SetDiskLevels{Levels: levels}
+	}
 	if image.MoveControl().Rebalance == metadata.RebalancePending && due(now.Sub(m.nodesChanged), m.policy.RebalanceAfter) {
 		return metadata.StartRebalance{}
 	}
@@ -155,13 +194,14 @@ func (m *Mover) next(now time.Time, image *metadata.Image) metadata.Command {
 		return nil
 	}
 	m.idle = nil
-	c := placement.Conditions{Lost: m.Lost(), Filled: m.filled}
+	c := placement.Conditions{Lost: m.Lost(), Filled: m.filled, Disks: m.disks}
 	for b, since := range m.fullSince {
 		if m.disksChecked.Sub(since) >= fullDiskGrace {
 			c.Full = append(c.Full, b)
 		}
 	}
 	plan := placement.New(image, c)
+	m.overfull.Store(&plan.Overfull)
 	m.moving = len(plan.Moves)+plan.InFlight > 0
 	moves := plan.Admit(image, m.policy.Limits)
 	m.opts.Metrics.moves.setBacklog(len(plan.Moves)-len(moves), len(plan.Unplaceable))

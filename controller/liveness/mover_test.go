@@ -7,6 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/felixlog/felix/controller/placement"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
@@ -28,7 +29,7 @@ func TestRebalanceMovesReplicasOffFullDisksAndNeverBack(t *testing.T) {
 	holder := func() ids.BrokerID { return s.image.TopicByID(topic).Partitions[0].Replicas[0] }
 	next := func() metadata.Command {
 		s.clock = s.clock.Add(time.Minute)
-		fillsAnyDisk := func() []ids.BrokerID { return []ids.BrokerID{holder()} }
+		fillsAnyDisk := func() map[ids.BrokerID]placement.Disk { return map[ids.BrokerID]placement.Disk{holder(): {Full: true}} }
 		m.checkDisks(func() time.Time { return s.clock }, s.image, fillsAnyDisk)
 		return m.next(s.clock, s.image)
 	}
@@ -73,7 +74,7 @@ func TestMoverWaitsBeforeItRebalancesOrRestores(t *testing.T) {
 		m.observe(s.clock, s.image)
 		s.clock = s.clock.Add(d)
 		m.observe(s.clock, s.image)
-		m.checkDisks(func() time.Time { return s.clock }, s.image, func() []ids.BrokerID { return nil })
+		m.checkDisks(func() time.Time { return s.clock }, s.image, func() map[ids.BrokerID]placement.Disk { return nil })
 		if got := m.next(s.clock, s.image); fmt.Sprintf("%T", got) != fmt.Sprintf("%T", want) {
 			t.Fatalf("got %T, want %T", got, want)
 		} else if got != nil {

@@ -13,6 +13,8 @@ type Plan struct {
 	Moves []metadata.ShardMove // at most one per shard, the most urgent first
 	// Unplaceable lists the shards that need a new replica for which there is no broker.
 	Unplaceable []ids.ShardID
+	// Overfull lists the critical disks that no move can free.
+	Overfull []Overfull
 	// Balanced reports that the running rebalance has nothing left to do.
 	Balanced bool
 	// InFlight counts the moves of online shards that have started.
@@ -25,6 +27,7 @@ type broker struct {
 	lost         bool
 	full, filled bool          // see Conditions
 	topic, total metadata.Load // of the current topic and of all topics
+	space        space
 }
 
 func (b *broker) leaving() bool { return b.lost || b.Draining }
@@ -32,12 +35,14 @@ func (b *broker) leaving() bool { return b.lost || b.Draining }
 type planner struct {
 	Plan
 	image     *metadata.Image
-	brokers   []broker // indexed by broker ID
-	targets   map[*metadata.Partition][]ids.BrokerID
-	balancing bool // the passes for more urgent reasons are over
+	brokers   []broker                    // indexed by broker ID
+	moves     map[*metadata.Partition]int // indexes of Moves
+	sizes     map[ids.ShardID]int64       // of the largest replica, if any broker has listed one
+	balancing bool                        // the passes for more urgent reasons are over
 
 	topic        *metadata.Topic // the current topic
 	destinations []*broker       // the brokers that can receive its replicas
+	shardBytes   int64           // the size of the current shard
 }
 
 // Conditions describes the brokers beyond what the metadata records.
@@ -49,24 +54,29 @@ type Conditions struct {
 	// Filled lists the brokers that have been full since the moves began, and so includes Full. A rebalance gives them
 	// no replicas, and other moves do so only as a last resort. That keeps a large shard from moving back and forth.
 	Filled []ids.BrokerID
+	// Disks has the latest report of each broker that has responded.
+	Disks map[ids.BrokerID]Disk
 }
 
 // New plans the moves for m.
 func New(m *metadata.Image, c Conditions) *Plan {
 	pl := &planner{
 		image: m, brokers: make([]broker, m.NextBroker()),
-		targets: map[*metadata.Partition][]ids.BrokerID{},
+		moves: map[*metadata.Partition]int{}, sizes: map[ids.ShardID]int64{},
 	}
 	stable := true // a broker that may return soon would make a rebalance move shards twice
 	for _, n := range m.Nodes() {
 		b := &pl.brokers[n.Broker]
 		b.Node, b.lost = n, n.Removed || !n.Live && slices.Contains(c.Lost, n.Broker)
 		b.full, b.filled = slices.Contains(c.Full, n.Broker), slices.Contains(c.Filled, n.Broker)
+		b.space.Disk = c.Disks[n.Broker]
 		stable = stable && (n.Available() || b.leaving())
 	}
+	pl.projectDisks()
 	pl.countTotals()
 	pl.pass(metadata.MoveRollback, pl.obsolete, rollback)
 	pl.pass(metadata.MoveRestore, pl.incomplete, pl.evacuate)
+	pl.freeDisks()
 	pl.pass(metadata.MoveDrain, pl.ledByDraining, pl.evacuate)
 	pl.pass(metadata.MoveDrain, pl.followedByDraining, pl.evacuate)
 	if stable && m.MoveControl().Rebalance == metadata.RebalanceRunning {
@@ -115,23 +125,51 @@ func (pl *planner) pass(reason metadata.MoveReason, matches func(shard) bool, ch
 	for t := range pl.topics {
 		for i := range t.Partitions {
 			s := shard{&t.Partitions[i], t, int32(i)}
-			if !matches(s) || pl.targets[s.Partition] != nil ||
-				reason.Automatic() && pl.image.Offline(t, s.Partition) != metadata.Online {
+			if !matches(s) || pl.hasMove(s) || reason.Automatic() && pl.image.Offline(t, s.Partition) != metadata.Online {
 				continue
 			}
 			pl.selectTopic(t)
-			from, to := s.Planned(), choose(s)
-			if slices.Equal(from, to) {
-				continue
+			pl.shardBytes = pl.sizeOf(s)
+			if to := choose(s); !slices.Equal(s.Planned(), to) {
+				pl.add(s, to, reason)
 			}
-			for _, load := range []func(*broker) *metadata.Load{topicLoad, totalLoad} {
-				pl.count(from, load, -1)
-				pl.count(to, load, 1)
-			}
-			pl.targets[s.Partition] = to
-			pl.Moves = append(pl.Moves, metadata.ShardMove{Topic: t.ID, Partition: s.index, From: from, To: to, Reason: reason})
 		}
 	}
+}
+
+func (pl *planner) hasMove(s shard) bool {
+	_, ok := pl.moves[s.Partition]
+	return ok
+}
+
+// planned returns the replica set of s after the moves planned so far.
+func (pl *planner) planned(s shard) []ids.BrokerID {
+	if i, ok := pl.moves[s.Partition]; ok {
+		return pl.Moves[i].To
+	}
+	return s.Planned()
+}
+
+// add plans a move of s, or changes the target of the move that it has.
+func (pl *planner) add(s shard, to []ids.BrokerID, reason metadata.MoveReason) {
+	from, bytes := pl.planned(s), pl.sizeOf(s)
+	pl.count(from, totalLoad, -1)
+	pl.count(to, totalLoad, 1)
+	if pl.topic == s.topic { // selectTopic counts any other topic again
+		pl.count(from, topicLoad, -1)
+		pl.count(to, topicLoad, 1)
+	}
+	for _, b := range metadata.Subtract(to, from) {
+		pl.brokers[b].space.arriving += bytes
+	}
+	for _, b := range metadata.Subtract(from, to) {
+		pl.brokers[b].space.leaving += bytes
+	}
+	if !pl.hasMove(s) {
+		pl.moves[s.Partition] = len(pl.Moves)
+		pl.Moves = append(pl.Moves, metadata.ShardMove{Topic: s.topic.ID, Partition: s.index, From: from, Reason: reason})
+	}
+	pl.Moves[pl.moves[s.Partition]].To = to
 }
 
 func topicLoad(b *broker) *metadata.Load { return &b.topic }
@@ -149,6 +187,9 @@ func (pl *planner) countTotals() {
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
 			pl.count(p.Planned(), totalLoad, 1)
+			if p.Moving() {
+				pl.projectUnlisted(shard{p, t, int32(i)})
+			}
 			if p.Moving() && pl.image.Offline(t, p) == metadata.Online {
 				pl.InFlight++
 			}
@@ -169,11 +210,7 @@ func (pl *planner) selectTopic(t *metadata.Topic) {
 		}
 	}
 	for i := range t.Partitions {
-		set := pl.targets[&t.Partitions[i]]
-		if set == nil {
-			set = t.Partitions[i].Planned()
-		}
-		pl.count(set, topicLoad, 1)
+		pl.count(pl.planned(shard{&t.Partitions[i], t, int32(i)}), topicLoad, 1)
 	}
 }
 
@@ -188,7 +225,8 @@ func (pl *planner) obsolete(s shard) bool {
 		return false
 	}
 	failed := func(b *broker) bool { // an operator's move waits for a destination that was shut down cleanly
-		outOfSpace := b.full && (s.MoveReason() == metadata.MoveBalance || s.MoveReason().Automatic() && pl.hasSpare(s))
+		optional := s.MoveReason() == metadata.MoveBalance || s.MoveReason() == metadata.MoveDisk
+		outOfSpace := b.full && (optional || s.MoveReason().Automatic() && pl.hasSpare(s))
 		return b.leaving() || outOfSpace || !b.Live && (!b.Stopping || s.MoveReason() != metadata.MoveOperator)
 	}
 	if pl.anyOf(metadata.Subtract(s.Target(), rollback(s)), failed) {
@@ -269,25 +307,28 @@ func Prefer(set []ids.BrokerID, b ids.BrokerID) []ids.BrokerID {
 	return slices.Concat(first, metadata.Subtract(set, first))
 }
 
-// destination returns the best broker for position at of set, or nil. Disk space takes precedence over zones,
-// and zones over load.
+// destination returns the best broker for position at of the current shard's set, or nil. In order of importance, its
+// disk is not full, it shares a zone with few members, the shard fits, and it has little load.
 func (pl *planner) destination(set []ids.BrokerID, at int) (best *broker) {
-	fewest := 0
+	var lowest [6]int
 	for _, b := range pl.destinations {
-		if slices.Contains(set, b.Broker) || b.filled && pl.balancing {
+		fits := b.fits(pl.shardBytes)
+		if slices.Contains(set, b.Broker) || pl.balancing && (b.filled || !fits) {
 			continue
 		}
-		n := pl.sharingZone(set, at, b)
-		for _, shortOfSpace := range []bool{b.filled, b.full} {
-			if shortOfSpace {
-				n += len(set) + 1 // worse than sharing a zone with every member
-			}
-		}
-		if best == nil || cmp.Or(n-fewest, b.topic.Replicas-best.topic.Replicas, b.total.Replicas-best.total.Replicas) < 0 {
-			best, fewest = b, n
+		cost := [6]int{one(b.full), one(b.filled), pl.sharingZone(set, at, b), one(!fits), b.topic.Replicas, b.total.Replicas}
+		if best == nil || slices.Compare(cost[:], lowest[:]) < 0 {
+			best, lowest = b, cost
 		}
 	}
 	return best
+}
+
+func one(condition bool) int {
+	if condition {
+		return 1
+	}
+	return 0
 }
 
 // sharingZone counts the members of set, except for position at, that will remain in b's zone.

@@ -71,6 +71,7 @@ var access = map[string]role{
 	"Health.Report":        broker,
 	"Health.Accounts":      broker,
 	"Health.ImageVersion":  broker,
+	"Health.Disk":          broker,
 	"Health.CheckTier":     broker,
 	"Broker.Usage":         broker,
 	"Broker.Watermarks":    broker,

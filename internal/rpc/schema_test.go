@@ -18,6 +18,7 @@ var addedCalls = testutil.Schema{
 	"rpc Mirrors.Applied(AppliedSnapshot) Empty":                  2,
 	"rpc Health.CheckTier(TierCheckRequest) TierCheck":            2,
 	"rpc Mirrors.CopiedGroups(CopiedGroupsQuery) CopiedGroupList": 2,
+	"rpc Health.Disk(Empty) DiskReport":                           2,
 	"rpc Mirrors.Status(Empty) MirrorReport":                      2,
 	"rpc Health.TakeOverTier(TierTakeoverRequest) TierTakeover":   2,
 	"rpc Health.AcceptTierLoss(TierCheckRequest) TierCheck":       2,

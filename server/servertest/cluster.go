@@ -1,6 +1,7 @@
 package servertest
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"testing"
@@ -77,7 +78,7 @@ func (c *Cluster) Start() {
 func (s *Server) start(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	ctx = vfs.WithDisk(objectstore.With(ctx, s.tierStore), s.disk)
+	ctx = vfs.WithDisk(objectstore.With(ctx, s.tierStore), cmp.Or[vfs.Disk](s.disk, roomyDisk{}))
 	if s.node, err = server.Start(ctx, s.opts); err != nil {
 		return fmt.Errorf("start %s: %w", s.ID(), err)
 	}
@@ -116,4 +117,15 @@ func (c *Cluster) ClientConfig() client.Config {
 		}
 	}
 	return conf
+}
+
+// roomyDisk is the machine's disk, but seems to be at most half full. The placement of replicas in a test would
+// otherwise depend on the machine.
+type roomyDisk struct{ vfs.OS }
+
+// Space implements vfs.Disk.
+func (d roomyDisk) Space(dir string) (vfs.Space, error) {
+	space, err := d.OS.Space(dir)
+	space.TotalBytes = min(space.TotalBytes, 2*space.FreeBytes)
+	return space, err
 }

@@ -29,7 +29,7 @@ type Move struct {
 	Origin      []string `json:"origin" jsonschema_description:"The replica set that a cancellation restores."`
 	Target      []string `json:"target"`
 	Step        string   `json:"step" jsonschema:"enum=staged,enum=restoring,enum=replacing" jsonschema_description:"staged or restoring while records are copied, then replacing."`
-	Reason      string   `json:"reason" jsonschema:"enum=operator,enum=drain,enum=balance,enum=restore,enum=rollback"`
+	Reason      string   `json:"reason" jsonschema:"enum=operator,enum=drain,enum=balance,enum=restore,enum=rollback,enum=disk" jsonschema_description:"disk means that the replica leaves a disk that is nearly full."`
 	Generation  int64    `json:"generation"`
 	LagRecords  *int64   `json:"lag_records,omitempty" jsonschema_description:"Offsets left to copy. Omitted if the leader did not respond."`
 	Problem     string   `json:"problem,omitempty" jsonschema_description:"Why the move cannot progress."`

@@ -79,17 +79,21 @@ type NodeHealth struct {
 	Version            string `json:"version,omitempty" jsonschema_description:"The node's release. Omitted if it did not respond."`
 	HeartbeatAgeMillis *int64 `json:"heartbeat_age_ms,omitempty" jsonschema_description:"Time since the broker sent its last accepted heartbeat. Omitted if it did not respond or is standalone."`
 
+	DiskUsedBytes  int64 `json:"disk_used_bytes,omitempty" jsonschema_description:"Used space on the volume of the broker's data directory."`
+	DiskTotalBytes int64 `json:"disk_total_bytes,omitempty" jsonschema_description:"Size of that volume. Omitted if it is unknown."`
+
 	CatchingUp bool `json:"catching_up,omitempty" jsonschema_description:"Whether the node is still copying or opening its replicas, so that no other node should be stopped."`
 	Stopping   bool `json:"stopping,omitempty" jsonschema_description:"Whether the node is shutting down, or is waiting until it may."`
 
 	Problems []string `json:"problems,omitempty" jsonschema_description:"Problems of the node as a whole, each with its remedy."`
 	Notices  []string `json:"notices,omitempty" jsonschema_description:"Findings that do not affect health, such as a user at its limit."`
 
-	NoticeKinds []string `json:"notice_kinds,omitempty" jsonschema_description:"The kind of each notice, in the same order: limit, metadata, mirror, queue, replicas or volume. Later releases may add kinds. Omitted if the node runs 0.1.0."`
+	NoticeKinds []string `json:"notice_kinds,omitempty" jsonschema_description:"The kind of each notice, in the same order: disk, limit, metadata, mirror, queue, replicas or volume. Later releases may add kinds. Omitted if the node runs 0.1.0."`
 }
 
 // The values of NodeHealth.NoticeKinds.
 const (
+	NoticeDisk     = "disk"     // a disk is nearly full, and its replicas cannot move
 	NoticeLimit    = "limit"    // an account has used up its share of a resource
 	NoticeMetadata = "metadata" // the node has files that the metadata does not list
 	NoticeMirror   = "mirror"   // a mirror cannot copy something

@@ -88,6 +88,16 @@ type ReplicationPage struct {
 	Upgrade         string        `json:"upgrade,omitempty" jsonschema_description:"The next step of an upgrade, if the nodes run different versions or the latest metadata version is not finalized."`
 	Items           []Replication `json:"items"`
 	NextCursor      string        `json:"next_cursor,omitempty"`
+
+	Summary *ShardSummary `json:"summary,omitempty" jsonschema_description:"Present if the request asks for it, unless the node runs 0.1.0."`
+}
+
+// ShardSummary counts the shards of the whole cluster.
+type ShardSummary struct {
+	Total       int           `json:"total" jsonschema_description:"Number of shards, without the internal ones."`
+	Offline     int           `json:"offline"`
+	Unplaceable int           `json:"unplaceable" jsonschema_description:"Number of shards that need a replica for which there is no node."`
+	Examples    []Replication `json:"examples" jsonschema_description:"Up to ten unhealthy shards, offline ones first."`
 }
 
 // ShardFault is a replica with a storage problem that needs an operator.

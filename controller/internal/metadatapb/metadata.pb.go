@@ -426,9 +426,10 @@ type Node struct {
 	ExpiryNanos        int64                  `protobuf:"varint,17,opt,name=expiry_nanos,json=expiryNanos" json:"expiry_nanos,omitempty"`
 	LeaseReads         bool                   `protobuf:"varint,18,opt,name=lease_reads,json=leaseReads" json:"lease_reads,omitempty"`
 	// The node's metadata.NodeSettings, or all 0.
-	RetentionMs       int64 `protobuf:"zigzag64,30,opt,name=retention_ms,json=retentionMs" json:"retention_ms,omitempty"`
-	RetentionBytes    int64 `protobuf:"zigzag64,31,opt,name=retention_bytes,json=retentionBytes" json:"retention_bytes,omitempty"`
-	OffsetRetentionMs int64 `protobuf:"varint,32,opt,name=offset_retention_ms,json=offsetRetentionMs" json:"offset_retention_ms,omitempty"`
+	RetentionMs       int64  `protobuf:"zigzag64,30,opt,name=retention_ms,json=retentionMs" json:"retention_ms,omitempty"`
+	RetentionBytes    int64  `protobuf:"zigzag64,31,opt,name=retention_bytes,json=retentionBytes" json:"retention_bytes,omitempty"`
+	OffsetRetentionMs int64  `protobuf:"varint,32,opt,name=offset_retention_ms,json=offsetRetentionMs" json:"offset_retention_ms,omitempty"`
+	DiskLevel         uint32 `protobuf:"varint,200,opt,name=disk_level,json=diskLevel" json:"disk_level,omitempty"` // 0 normal, 1 low, 2 critical
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -634,6 +635,13 @@ func (x *Node) GetRetentionBytes() int64 {
 func (x *Node) GetOffsetRetentionMs() int64 {
 	if x != nil {
 		return x.OffsetRetentionMs
+	}
+	return 0
+}
+
+func (x *Node) GetDiskLevel() uint32 {
+	if x != nil {
+		return x.DiskLevel
 	}
 	return 0
 }
@@ -1670,6 +1678,7 @@ type Partition struct {
 	LeaderComplete    bool                   `protobuf:"varint,13,opt,name=leader_complete,json=leaderComplete" json:"leader_complete,omitempty"`
 	Abandoned         []int32                `protobuf:"varint,14,rep,packed,name=abandoned" json:"abandoned,omitempty"`
 	Tier              *Tier                  `protobuf:"bytes,200,opt,name=tier" json:"tier,omitempty"`
+	FreesDisk         bool                   `protobuf:"varint,201,opt,name=frees_disk,json=freesDisk" json:"frees_disk,omitempty"` // the move leaves a critical disk; move_reason is then 3
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -1821,6 +1830,13 @@ func (x *Partition) GetTier() *Tier {
 		return x.Tier
 	}
 	return nil
+}
+
+func (x *Partition) GetFreesDisk() bool {
+	if x != nil {
+		return x.FreesDisk
+	}
+	return false
 }
 
 type Replacement struct {
@@ -3487,7 +3503,7 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\atiering\x18\xca\x01 \x01(\v2\x17.felix.metadata.TieringR\atiering\x1a@\n" +
 	"\x12TopicDefaultsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9e\x06\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xbe\x06\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06broker\x18\x02 \x01(\x05R\x06broker\x12\x1d\n" +
@@ -3518,7 +3534,9 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"leaseReads\x12!\n" +
 	"\fretention_ms\x18\x1e \x01(\x12R\vretentionMs\x12'\n" +
 	"\x0fretention_bytes\x18\x1f \x01(\x12R\x0eretentionBytes\x12.\n" +
-	"\x13offset_retention_ms\x18  \x01(\x03R\x11offsetRetentionMs\"\xba\x02\n" +
+	"\x13offset_retention_ms\x18  \x01(\x03R\x11offsetRetentionMs\x12\x1e\n" +
+	"\n" +
+	"disk_level\x18\xc8\x01 \x01(\rR\tdiskLevel\"\xba\x02\n" +
 	"\x06Tenant\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12!\n" +
 	"\fdisplay_name\x18\x02 \x01(\tR\vdisplayName\x12 \n" +
@@ -3623,7 +3641,7 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"hasCommits\x1a<\n" +
 	"\x0eOverridesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa9\x04\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc9\x04\n" +
 	"\tPartition\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\x11R\x06leader\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x05R\x05epoch\x12\x1a\n" +
@@ -3646,7 +3664,9 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\breplaced\x18\f \x03(\v2\x1b.felix.metadata.ReplacementR\breplaced\x12'\n" +
 	"\x0fleader_complete\x18\r \x01(\bR\x0eleaderComplete\x12\x1c\n" +
 	"\tabandoned\x18\x0e \x03(\x05R\tabandoned\x12)\n" +
-	"\x04tier\x18\xc8\x01 \x01(\v2\x14.felix.metadata.TierR\x04tier\"e\n" +
+	"\x04tier\x18\xc8\x01 \x01(\v2\x14.felix.metadata.TierR\x04tier\x12\x1e\n" +
+	"\n" +
+	"frees_disk\x18\xc9\x01 \x01(\bR\tfreesDisk\"e\n" +
 	"\vReplacement\x12\x16\n" +
 	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12\x1c\n" +
 	"\tdirectory\x18\x02 \x01(\tR\tdirectory\x12 \n" +

@@ -104,26 +104,15 @@ func getClusterStatus(ctx context.Context, c *cli.ControlClient) (*ClusterStatus
 	if err != nil {
 		return nil, cli.WithOp("nodes", err)
 	}
-	if s.Shards.Total, err = countItems(ctx, c, cli.ShardsPath(c)); err != nil {
-		return nil, cli.WithOp("partitions", err)
-	}
-	for row, err := range listReplication(ctx, c, true) {
-		if err != nil {
-			return nil, cli.WithOp("partitions", err)
-		}
-		s.addUnhealthy(row)
-	}
-	for row, err := range cli.ListItems[apitypes.PlanEntry](ctx, c, cli.JoinPath("v1", "placement", "plan"), nil) {
-		if err != nil {
-			return nil, cli.WithOp("placement", err)
-		}
-		if row.Action == actionUnplaceable {
-			s.Shards.Unplaceable++
-		}
-	}
 	var report apitypes.ReplicationPage
-	if err := c.Do(ctx, http.MethodGet, "/v1/placement/replication?limit=1", nil, &report); err != nil {
+	if err := c.Do(ctx, http.MethodGet, "/v1/placement/replication?limit=1&summary=true", nil, &report); err != nil {
 		return nil, cli.WithOp("partitions", err)
+	}
+	if sum, sh := report.Summary, &s.Shards; sum != nil {
+		sh.Total, sh.Leaderless, sh.Unplaceable, sh.Examples = sum.Total, sum.Offline, sum.Unplaceable, sum.Examples
+		sh.UnderReplicated = report.UnderReplicated
+	} else if err := s.countShards(ctx, c); err != nil {
+		return nil, err
 	}
 	s.Shards.Faulty, s.Shards.Faults = report.Faulty, report.Faults
 	s.Shards.Internal, s.Upgrade = report.Internal, report.Upgrade
@@ -150,6 +139,28 @@ func getClusterStatus(ctx context.Context, c *cli.ControlClient) (*ClusterStatus
 	}
 	s.Healthy = len(s.obstacles(goalHealthy)) == 0
 	return s, nil
+}
+
+// countShards lists all shards to count them, which only a node of 0.1.0 requires.
+func (s *ClusterStatus) countShards(ctx context.Context, c *cli.ControlClient) (err error) {
+	if s.Shards.Total, err = countItems(ctx, c, cli.ShardsPath(c)); err != nil {
+		return cli.WithOp("partitions", err)
+	}
+	for row, err := range listReplication(ctx, c, true) {
+		if err != nil {
+			return cli.WithOp("partitions", err)
+		}
+		s.addUnhealthy(row)
+	}
+	for row, err := range cli.ListItems[apitypes.PlanEntry](ctx, c, cli.JoinPath("v1", "placement", "plan"), nil) {
+		if err != nil {
+			return cli.WithOp("placement", err)
+		}
+		if row.Action == actionUnplaceable {
+			s.Shards.Unplaceable++
+		}
+	}
+	return nil
 }
 
 // addJoining records the controllers that do not vote yet. They do not count toward the majority.
@@ -319,10 +330,18 @@ func (a *app) printNodes(nodes []NodeRow) error {
 		}
 		rows[i] = []string{
 			n.NodeID, n.State, roles, cli.OrDash(n.Zone), strconv.Itoa(n.Leaders), strconv.Itoa(n.Replicas),
-			strconv.FormatInt(n.LagRecords, 10), cli.OrDash(n.Version),
+			strconv.FormatInt(n.LagRecords, 10), diskCell(n.NodeHealth), cli.OrDash(n.Version),
 		}
 	}
-	return a.printSection([]string{"NODE", "STATE", "ROLES", "ZONE", "LEADERS", "REPLICAS", "LAG", "VERSION"}, rows)
+	return a.printSection([]string{"NODE", "STATE", "ROLES", "ZONE", "LEADERS", "REPLICAS", "LAG", "DISK", "VERSION"}, rows)
+}
+
+// diskCell describes the use of a node's disk.
+func diskCell(n apitypes.NodeHealth) string {
+	if n.DiskTotalBytes <= 0 {
+		return cli.OrDash("")
+	}
+	return fmt.Sprintf("%d%% of %s", 100*n.DiskUsedBytes/n.DiskTotalBytes, cli.FormatBytes(n.DiskTotalBytes))
 }
 
 // printUnhealthy prints examples of the total unhealthy shards, followed by the remedy for each distinct problem.

@@ -85,13 +85,22 @@ func (a *app) nodeListCommand() *cobra.Command {
 		if len(labels) > 0 {
 			query["label"] = labels
 		}
-		header := []string{"NODE", "BROKER", "LIFECYCLE", "ZONE", "NATIVE", "KAFKA", "ELIGIBLE", "REASONS"}
+		disks := map[string]apitypes.NodeHealth{}
+		if !a.WantsJSON() {
+			var report apitypes.ReplicationPage
+			// The list is useful without the disks, and reports any lack of access itself.
+			_ = c.Do(ctx, http.MethodGet, "/v1/placement/replication?limit=1", nil, &report)
+			for _, n := range report.Nodes {
+				disks[n.NodeID] = n
+			}
+		}
+		header := []string{"NODE", "BROKER", "LIFECYCLE", "ZONE", "NATIVE", "KAFKA", "DISK", "ELIGIBLE", "REASONS"}
 		return printList(a, header, cli.ListItems[apitypes.PlacedNode](ctx, c, nodesPath(c), query),
 			func(n *apitypes.PlacedNode) []string {
 				spec := &n.Node.Spec
 				return []string{
 					n.Node.NodeID, strconv.Itoa(int(n.Node.BrokerID)), n.Node.Status.Lifecycle, cli.OrDash(spec.Zone),
-					cli.OrDash(spec.ClientAddr), cli.OrDash(spec.KafkaAddr),
+					cli.OrDash(spec.ClientAddr), cli.OrDash(spec.KafkaAddr), diskCell(disks[n.Node.NodeID]),
 					cli.YesNo(n.Placement.Eligible), cli.OrDash(strings.Join(n.Placement.Reasons, ", ")),
 				}
 			})

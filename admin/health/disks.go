@@ -1,0 +1,92 @@
+package health
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/felixlog/felix/controller/placement"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/metadata"
+)
+
+// maxListedSizes limits the replicas whose sizes a broker reports to the planner.
+const maxListedSizes = 256
+
+// diskMethod requires metadata version 2.
+var diskMethod = rpc.NewMethod[rpc.Empty, placement.Disk]("Health.Disk", rpc.Control)
+
+// diskUse returns the used and total bytes of a broker's volume, or zeros if they are unknown.
+func (n *Node) diskUse() (used, total int64) {
+	if n.Broker.Health().DiskStalled() {
+		return 0, 0 // the call might not return
+	}
+	total, free := n.Broker.Files().DiskSpace()
+	return total - free, max(total, 0)
+}
+
+func (n *Node) disk(context.Context, ids.NodeID, rpc.Empty) (d placement.Disk, _ error) {
+	if n.Broker == nil {
+		return d, nil
+	}
+	for id, bytes := range n.Broker.Status().ReplicaSizes() {
+		d.Largest = append(d.Largest, placement.ReplicaSize{Shard: id, Bytes: bytes})
+	}
+	slices.SortFunc(d.Largest, func(a, b placement.ReplicaSize) int {
+		return cmp.Or(cmp.Compare(b.Bytes, a.Bytes), a.Shard.Compare(b.Shard))
+	})
+	if len(d.Largest) > maxListedSizes {
+		d.Largest, d.OtherMaxBytes = d.Largest[:maxListedSizes], d.Largest[maxListedSizes].Bytes
+	}
+	// The volume is measured last, so that it includes all that the list says a new replica has copied.
+	d.UsedBytes, d.TotalBytes = n.diskUse()
+	d.Full = n.Broker.Health().DiskFull()
+	return d, nil
+}
+
+// Disks returns the reports of the available brokers that respond. Before metadata version 2, they only have Full.
+func (c Cluster) Disks(ctx context.Context) map[ids.BrokerID]placement.Disk {
+	image, disks := c.Image(), map[ids.BrokerID]placement.Disk{}
+	var nodes []rpc.Target
+	for _, node := range image.Nodes() {
+		if node.Available() { // waiting for another one would delay the moves that replace it
+			nodes = append(nodes, rpc.Target{ID: node.ID, Addr: node.PeerAddr})
+		}
+	}
+	if image.MetadataVersion() < metadata.MetadataV2 {
+		for _, r := range c.collect(ctx, nodes) {
+			node, _ := image.NodeByID(r.Node)
+			disks[node.Broker] = placement.Disk{Full: r.DiskFull}
+		}
+		return disks
+	}
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	for r := range diskMethod.Broadcast(ctx, c.RPC, nodes, rpc.Empty{}) {
+		if node, _ := image.NodeByID(r.From.ID); r.Err == nil {
+			disks[node.Broker] = r.Value
+		}
+	}
+	return disks
+}
+
+// overfullNotices describes the disks that the planner cannot free, each with its remedy.
+func overfullNotices(m *metadata.Image, disks []placement.Overfull) (notices []string) {
+	for _, d := range disks {
+		node, _ := m.Node(d.Broker)
+		t := m.TopicByID(d.Largest.Shard.Topic)
+		if t == nil {
+			continue
+		}
+		cause := fmt.Sprintf("fits on no other node below %d%%; enlarge the disk, lower a topic's retention, or add a node",
+			placement.LowPercent)
+		if d.Pinned {
+			cause = "is pinned; enlarge the disk, lower a topic's retention, or run felixctl placement rebalance --unpin"
+		}
+		notices = append(notices, fmt.Sprintf("the disk of %s is nearly full, and its largest replica, partition %d of %s "+
+			"(%d MiB), %s", node.ID, d.Largest.Shard.Partition, t.FullName(), d.Largest.Bytes>>20, cause))
+	}
+	return notices
+}

@@ -1,0 +1,250 @@
+package controller
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/felixlog/felix/controller/placement"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+)
+
+type diskLevels = map[ids.BrokerID]metadata.DiskLevel
+
+func (f testFleet) createTopic(partitions int32, factor int16) {
+	f.t.Helper()
+	n := newTestTopic(1, "t")
+	n.Durable, n.Partitions, n.ReplicationFactor = true, partitions, factor
+	f.run(errcode.OK, metadata.CreateTopics{Topics: []metadata.NewTopic{n}})
+}
+
+func (f testFleet) joinZones(zones ...string) {
+	for i, zone := range zones {
+		r := f.registration(ids.BrokerID(i + 1))
+		r.Rack = zone
+		f.run(errcode.OK, r)
+	}
+}
+
+func TestNewReplicasAvoidDisksThatAreLowOnSpace(t *testing.T) {
+	for name, tt := range map[string]struct {
+		zones             []string
+		low               brokerSet
+		replicas, leaders []int
+	}{
+		"others can take them": {[]string{"", "", "", "", ""}, brokerSet{4, 5}, []int{12, 12, 12, 0, 0}, []int{4, 4, 4, 0, 0}},
+		"too few others":       {[]string{"", "", "", ""}, brokerSet{3, 4}, []int{12, 12, 6, 6}, []int{3, 3, 3, 3}},
+		"all are low":          {[]string{"", "", ""}, brokerSet{1, 2, 3}, []int{12, 12, 12}, []int{4, 4, 4}},
+		"zones come first":     {[]string{"a", "a", "b", "c"}, brokerSet{4}, []int{6, 6, 12, 12}, []int{4, 4, 4, 0}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f, levels := newTestFleet(t, 0, ""), diskLevels{}
+			f.joinZones(tt.zones...)
+			for _, b := range tt.low {
+				levels[b] = metadata.DiskLow
+			}
+			f.run(errcode.OK, metadata.SetDiskLevels{Levels: levels})
+			f.joinZones(tt.zones...) // the levels outlast a restart
+			f.createTopic(12, 3)
+			for i := range tt.zones {
+				if got := f.image.Load(ids.BrokerID(i + 1)); got.Replicas != tt.replicas[i] || got.Leaders != tt.leaders[i] {
+					t.Errorf("broker %d has %+v, want %d replicas and %d leaders", i+1, got, tt.replicas[i], tt.leaders[i])
+				}
+			}
+		})
+	}
+}
+
+func TestDiskLevelsRequireMetadataVersion2(t *testing.T) {
+	if _, res := Execute(metadata.NewImage(nil), metadata.SetDiskLevels{}); !metadata.IsNotFinalized(res.Err) {
+		t.Errorf("got %v", res.Err)
+	}
+}
+
+// diskModel gives sizes to the partitions of a fleet's topic, and to its brokers' disks.
+type diskModel struct {
+	testFleet
+	sizes, capacity, other []int64 // the last two by broker ID - 1
+}
+
+func (m diskModel) reports() map[ids.BrokerID]placement.Disk {
+	disks := map[ids.BrokerID]placement.Disk{}
+	for i, capacity := range m.capacity {
+		b, d := ids.BrokerID(i+1), placement.Disk{TotalBytes: capacity}
+		if i < len(m.other) {
+			d.UsedBytes = m.other[i]
+		}
+		for j, p := range m.topic().Partitions {
+			if slices.Contains(p.Replicas, b) && m.sizes[j] > 0 {
+				d.UsedBytes += m.sizes[j]
+				d.Largest = append(d.Largest, placement.ReplicaSize{Shard: m.topic().Shard(int32(j)), Bytes: m.sizes[j]})
+			}
+		}
+		slices.SortStableFunc(d.Largest, func(a, b placement.ReplicaSize) int { return int(b.Bytes - a.Bytes) })
+		disks[b] = d
+	}
+	return disks
+}
+
+// planWith records the levels of disks and returns the plan.
+func (m diskModel) planWith(disks map[ids.BrokerID]placement.Disk) *placement.Plan {
+	levels := diskLevels{}
+	for b, d := range disks {
+		n, _ := m.image.Node(b)
+		levels[b] = d.Level(n.DiskLevel)
+	}
+	m.run(errcode.OK, metadata.SetDiskLevels{Levels: levels})
+	return placement.New(m.image, placement.Conditions{Disks: disks})
+}
+
+// settle runs moves until none is left. Every other plan uses the reports from before the latest moves ended. It fails if
+// a move takes a disk above the limit, or brings a replica back.
+func (m diskModel) settle(rnd *rand.Rand) (last *placement.Plan) {
+	left, disks := map[[2]int32]bool{}, m.reports()
+	for round := range 1000 {
+		if round%2 == 0 {
+			disks = m.reports()
+		}
+		if last = m.planWith(disks); len(last.Moves)+last.InFlight == 0 && round%2 == 0 {
+			return last
+		}
+		m.run(errcode.OK, metadata.MoveShards{Moves: last.Admit(m.image, testLimits), Limits: testLimits})
+		var received brokerSet
+		b := metadata.NewBuilder(m.image)
+		for i := range m.topic().Partitions {
+			e := newPartitionEditor(b)
+			_ = e.edit(topicID(1), int32(i), func(_ *metadata.Topic, p *metadata.Partition) error {
+				if !p.Moving() || rnd.IntN(2) == 0 {
+					return nil
+				}
+				for _, to := range without(p.Target(), p.Replicas...) {
+					if received = append(received, to); left[[2]int32{int32(i), int32(to)}] {
+						m.t.Errorf("partition %d returns to broker %d", i, to)
+					}
+				}
+				for _, from := range without(p.Replicas, p.Target()...) {
+					left[[2]int32{int32(i), int32(from)}] = p.MoveReason() == metadata.MoveDisk
+				}
+				p.Replicas, p.Leader = p.Target(), p.Target()[0]
+				finishTarget(p)
+				return nil
+			})
+			e.flush()
+		}
+		m.image = b.Build(m.image.Version() + 1)
+		for _, to := range received {
+			if d := m.reports()[to]; d.UsedBytes*100 > d.TotalBytes*placement.LowPercent {
+				m.t.Fatalf("a move has filled %d of %d bytes of broker %d", d.UsedBytes, d.TotalBytes, to)
+			}
+		}
+	}
+	m.t.Fatal("the moves do not end")
+	return nil
+}
+
+func TestMovesFreeCriticalDisksWithoutFillingOthers(t *testing.T) {
+	for seed := range uint64(40) {
+		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
+			rnd := rand.New(rand.NewPCG(seed, 0))
+			m := diskModel{testFleet: newTestFleet(t, 0, ""), capacity: []int64{8000, 12_000, 20_000, 45_000, 45_000, 60_000}}
+			zones := []string{"", "", "", "", "", ""}
+			if seed%2 == 0 {
+				zones = []string{"a", "b", "c", "a", "b", "c"}
+			}
+			m.joinZones(zones...)
+			m.createTopic(40, 3)
+			for range 40 {
+				m.sizes = append(m.sizes, 100+rnd.Int64N(40)*rnd.Int64N(60))
+			}
+			before := m.reports()
+			if seed%4 < 2 {
+				m.run(errcode.OK, metadata.StartRebalance{})
+			}
+			if plan := m.settle(rnd); len(plan.Overfull) > 0 {
+				t.Errorf("%+v stay", plan.Overfull)
+			}
+			for b, d := range m.reports() {
+				wasCritical := before[b].UsedBytes*100 > d.TotalBytes*placement.CriticalPercent
+				if wasCritical && d.UsedBytes*100 > d.TotalBytes*placement.LowPercent {
+					t.Errorf("broker %d still uses %d of %d bytes", b, d.UsedBytes, d.TotalBytes)
+				}
+			}
+			for i, p := range m.topic().Partitions {
+				spanned := map[string]bool{}
+				for _, b := range p.Replicas {
+					spanned[zones[b-1]] = true
+				}
+				if zones[0] != "" && len(spanned) != 3 {
+					t.Errorf("partition %d is on %v", i, p.Replicas)
+				}
+			}
+		})
+	}
+}
+
+func TestCriticalDiskLosesOnlyItsLargestReplicasThatFit(t *testing.T) {
+	for name, tt := range map[string]struct {
+		change   func(*diskModel, map[ids.BrokerID]placement.Disk)
+		moved    []int32
+		overfull bool
+	}{
+		"the largest suffices":        {moved: []int32{1}},
+		"the largest fits nowhere":    {change: usedOf(2, 400), moved: []int32{2}},
+		"nothing fits":                {change: usedOf(2, 790), overfull: true},
+		"the other disk is unknown":   {change: func(_ *diskModel, d map[ids.BrokerID]placement.Disk) { delete(d, 2) }, overfull: true},
+		"the disk is not yet at 90 %": {change: usedOf(1, 900)},
+		"a report has deleted topics": {moved: []int32{1}, change: func(_ *diskModel, d map[ids.BrokerID]placement.Disk) {
+			d[2] = placement.Disk{TotalBytes: 1000, Largest: []placement.ReplicaSize{{Shard: ids.ShardID{Topic: topicID(9)}, Bytes: 1}}}
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := diskModel{testFleet: newTestFleet(t, 1, ""), sizes: []int64{150, 500, 300}, capacity: []int64{1000, 1000}}
+			m.createTopic(3, 1)
+			m.run(errcode.OK, m.registration(2))
+			disks := m.reports()
+			if tt.change != nil {
+				tt.change(&m, disks)
+			}
+			plan := m.planWith(disks)
+			var moved []int32
+			for _, move := range plan.Moves {
+				moved = append(moved, move.Partition)
+			}
+			if !slices.Equal(moved, tt.moved) || len(plan.Overfull) > 0 != tt.overfull {
+				t.Errorf("got %+v", plan)
+			}
+			if m.run(errcode.OK, metadata.PausePlacement{Paused: true}); len(plan.Admit(m.image, testLimits)) > 0 {
+				t.Error("a move starts while placement is paused")
+			}
+		})
+	}
+}
+
+func usedOf(b ids.BrokerID, bytes int64) func(*diskModel, map[ids.BrokerID]placement.Disk) {
+	return func(_ *diskModel, disks map[ids.BrokerID]placement.Disk) {
+		d := disks[b]
+		d.UsedBytes = bytes
+		disks[b] = d
+	}
+}
+
+func TestPinnedReplicaStaysOnACriticalDisk(t *testing.T) {
+	m := diskModel{testFleet: newTestFleet(t, 2, "", brokerSet{1}), sizes: []int64{950}, capacity: []int64{1000, 9000}}
+	if plan := m.planWith(m.reports()); len(plan.Moves) > 0 || len(plan.Overfull) != 1 || !plan.Overfull[0].Pinned {
+		t.Errorf("got %+v", plan)
+	}
+}
+
+func TestEmptyReplicasLeaveDisksThatAnotherProgramHasFilled(t *testing.T) {
+	m := diskModel{
+		testFleet: newTestFleet(t, 5, ""), sizes: make([]int64, 10),
+		capacity: []int64{1000, 1000, 1000, 1000, 1000}, other: []int64{0, 0, 0, 1000, 1000},
+	}
+	m.createTopic(10, 3)
+	if m.settle(rand.New(rand.NewPCG(1, 0))); m.image.Copies(4)+m.image.Copies(5) > 0 {
+		t.Errorf("got %+v", m.topic().Partitions)
+	}
+}

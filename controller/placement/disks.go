@@ -1,0 +1,230 @@
+package placement
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+)
+
+// A disk receives replicas up to LowPercent. Once it exceeds CriticalPercent, replicas move away until it is at LowPercent.
+const (
+	LowPercent      = 80
+	CriticalPercent = 90
+)
+
+// Disk is a broker's report about its data volume.
+type Disk struct {
+	UsedBytes, TotalBytes int64 // both 0 if unknown
+	Full                  bool  // the broker rejects records, perhaps for lack of inodes
+	// Largest lists the broker's largest replicas in descending order. None of the others exceeds OtherMaxBytes.
+	Largest       []ReplicaSize
+	OtherMaxBytes int64
+}
+
+// ReplicaSize is the disk space of all logs of one replica.
+type ReplicaSize struct {
+	Shard ids.ShardID
+	Bytes int64
+}
+
+// Level returns the level of a disk whose previous one was current.
+func (d *Disk) Level(current metadata.DiskLevel) metadata.DiskLevel {
+	switch {
+	case d.TotalBytes == 0:
+		return current
+	case d.used() <= d.limit(LowPercent):
+		return metadata.DiskNormal
+	case d.used() > d.limit(CriticalPercent), current == metadata.DiskCritical:
+		return metadata.DiskCritical
+	default:
+		return metadata.DiskLow
+	}
+}
+
+func (d *Disk) used() int64 {
+	if d.Full {
+		return d.TotalBytes
+	}
+	return d.UsedBytes
+}
+
+func (d *Disk) limit(percent int64) int64 { return d.TotalBytes / 100 * percent }
+
+// Overfull describes a broker that stays above LowPercent, although its replicas should move away.
+type Overfull struct {
+	Broker ids.BrokerID
+	// Largest is the largest replica that stays, and Pinned reports that an operator has placed it.
+	Largest ReplicaSize
+	Pinned  bool
+}
+
+// space is a broker's disk after all moves in flight and all moves planned so far.
+type space struct {
+	Disk
+	// arriving and leaving are the bytes that those moves will add and remove.
+	arriving, leaving int64
+}
+
+func (s *space) isKnown() bool { return s.TotalBytes > 0 }
+
+// peak does not count the replicas that leave, because others may arrive first.
+func (s *space) peak() int64 { return s.used() + s.arriving }
+
+func (s *space) exceedsLimit() bool { return s.peak()-s.leaving > s.limit(LowPercent) }
+
+// fraction returns the used part of the disk with a further replica of the given size.
+func (s *space) fraction(bytes int64) float64 { return float64(s.peak()+bytes) / float64(s.TotalBytes) }
+
+// fits reports whether b stays within LowPercent with a further replica of the given size, as far as that is known.
+func (b *broker) fits(bytes int64) bool {
+	return b.DiskLevel == metadata.DiskNormal && (!b.space.isKnown() || b.space.peak()+bytes <= b.space.limit(LowPercent))
+}
+
+// shardByID returns the shard of a reported replica, unless its topic has been deleted.
+func (pl *planner) shardByID(id ids.ShardID) (shard, bool) {
+	t := pl.image.TopicByID(id.Topic)
+	if t == nil || id.Partition < 0 || int(id.Partition) >= len(t.Partitions) {
+		return shard{}, false
+	}
+	return shard{&t.Partitions[id.Partition], t, id.Partition}, true
+}
+
+// projectDisks compares the reports with the planned replica sets. A report may predate the end of a move, so the moves
+// in flight alone would not show everything that is still to arrive or leave.
+func (pl *planner) projectDisks() {
+	type replica struct {
+		shard  ids.ShardID
+		broker ids.BrokerID
+	}
+	stored := map[replica]int64{}
+	for i := range pl.brokers {
+		b := &pl.brokers[i]
+		for _, r := range b.space.Largest {
+			s, exists := pl.shardByID(r.Shard)
+			if !exists || !slices.Contains(s.Planned(), b.Broker) {
+				b.space.leaving += r.Bytes
+			}
+			if exists {
+				pl.sizes[r.Shard], stored[replica{r.Shard, b.Broker}] = max(pl.sizes[r.Shard], r.Bytes), r.Bytes
+			}
+		}
+	}
+	for id, bytes := range pl.sizes {
+		s, _ := pl.shardByID(id)
+		for _, member := range s.Planned() {
+			b := &pl.brokers[member]
+			has, listed := stored[replica{id, member}]
+			if !listed && slices.Contains(s.Replicas, member) {
+				has = b.space.OtherMaxBytes
+			}
+			b.space.arriving += max(0, bytes-has)
+		}
+	}
+}
+
+// projectUnlisted accounts for the move in flight of a shard that is too small for the reports.
+func (pl *planner) projectUnlisted(s shard) {
+	if _, listed := pl.sizes[s.topic.Shard(s.index)]; !listed {
+		for _, b := range metadata.Subtract(s.Target(), s.Replicas) {
+			pl.brokers[b].space.arriving += pl.sizeOf(s)
+		}
+	}
+}
+
+// sizeOf returns the size of a replica of s, or an upper limit of it.
+func (pl *planner) sizeOf(s shard) int64 {
+	if bytes, listed := pl.sizes[s.topic.Shard(s.index)]; listed || !s.topic.Durable {
+		return bytes
+	}
+	// No replica is listed, so each of its brokers gives a limit.
+	limit, known := int64(0), false
+	for _, member := range s.Replicas {
+		if d := &pl.brokers[member].space; d.isKnown() && (!known || d.OtherMaxBytes < limit) {
+			limit, known = d.OtherMaxBytes, true
+		}
+	}
+	return limit
+}
+
+// freeDisks plans the moves away from the brokers whose disks are critical, the fullest first.
+func (pl *planner) freeDisks() {
+	var critical []*broker
+	for i := range pl.brokers {
+		if b := &pl.brokers[i]; b.DiskLevel == metadata.DiskCritical && b.space.isKnown() && b.Eligible() {
+			critical = append(critical, b)
+		}
+	}
+	slices.SortStableFunc(critical, func(a, b *broker) int { return cmp.Compare(b.space.fraction(0), a.space.fraction(0)) })
+	for _, b := range critical {
+		pl.freeDisk(b)
+	}
+}
+
+// freeDisk moves replicas away from b, the largest first, until it is within LowPercent. It stops with the smallest
+// replica that was needed, so none of them would fit again, and a rebalance cannot move one back.
+func (pl *planner) freeDisk(b *broker) {
+	var stays *Overfull
+	evict := func(s shard) {
+		if b.space.exceedsLimit() && slices.Contains(pl.planned(s), b.Broker) && !pl.evict(s, b) && stays == nil {
+			stays = &Overfull{b.Broker, ReplicaSize{s.topic.Shard(s.index), pl.sizeOf(s)}, s.Pinned()}
+		}
+	}
+	for _, r := range b.space.Largest {
+		if s, exists := pl.shardByID(r.Shard); exists {
+			evict(s)
+		}
+	}
+	// Small and empty replicas free little, but could not be written on a disk that something else has filled.
+	for t := range pl.topics {
+		for i := 0; i < len(t.Partitions) && t.Durable && b.space.exceedsLimit(); i++ {
+			evict(shard{&t.Partitions[i], t, int32(i)})
+		}
+	}
+	if stays != nil && b.space.exceedsLimit() && b.space.leaving == 0 {
+		pl.Overfull = append(pl.Overfull, *stays)
+	}
+}
+
+// evict replaces from in the planned replica set of s, if that is possible.
+func (pl *planner) evict(s shard, from *broker) bool {
+	// A shard with replicas on several full disks may need all their moves to regain a majority that can write.
+	mayMove := !s.Moving() || s.MoveReason() == metadata.MoveDisk
+	if i, planned := pl.moves[s.Partition]; planned {
+		mayMove = pl.Moves[i].Reason == metadata.MoveDisk
+	}
+	set := pl.planned(s)
+	if !mayMove || s.Pinned() || !slices.Contains(s.Replicas, from.Broker) || pl.anyOf(set, (*broker).leaving) ||
+		pl.image.Offline(s.topic, s.Partition) != metadata.Online {
+		return false
+	}
+	at, bytes := slices.Index(set, from.Broker), pl.sizeOf(s)
+	var best *broker
+	for i := range pl.brokers {
+		b := &pl.brokers[i]
+		hasSpace := b.space.isKnown() && b.fits(bytes) && !b.filled
+		if !hasSpace || !b.Eligible() || slices.Contains(set, b.Broker) || s.HasCopy(b.Broker) ||
+			!pl.image.CanHost(b.Node, s.topic.ID) || pl.losesZone(set, at, b) {
+			continue
+		}
+		if best == nil || cmp.Or(pl.sharingZone(set, at, b)-pl.sharingZone(set, at, best),
+			cmp.Compare(b.space.fraction(bytes), best.space.fraction(bytes))) < 0 {
+			best = b
+		}
+	}
+	if best == nil {
+		return false
+	}
+	set = slices.Clone(set)
+	set[at] = best.Broker
+	pl.add(s, set, metadata.MoveDisk)
+	return true
+}
+
+// losesZone reports whether set would span fewer zones with b at position at.
+func (pl *planner) losesZone(set []ids.BrokerID, at int, b *broker) bool {
+	from := &pl.brokers[set[at]]
+	addsZone := func(b *broker) bool { return pl.sharingZone(set, at, b) == 0 }
+	return addsZone(from) && (!addsZone(b) || from.Rack != "" && b.Rack == "")
+}
