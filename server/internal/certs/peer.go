@@ -41,12 +41,14 @@ func PeerCredentials(
 	}
 	f.setCurrent(&conf.Certificates[0])
 	m.peer.Store(f)
-	return &peer.Credentials{
-			CAs: cas.Pool, Certificate: func() (*tls.Certificate, error) { return f.getCertificate(nil) },
-		}, func() {
-			cas.reload()
-			f.reload()
-		}, nil
+	creds = &peer.Credentials{
+		CAs: cas.Pool, Certificate: func() (*tls.Certificate, error) { return f.getCertificate(nil) },
+	}
+	reload = func() {
+		cas.reload()
+		f.reload()
+	}
+	return creds, reload, nil
 }
 
 // loadPeerConfig loads and verifies the peer_tls files. It returns nil if the node does not use them.
