@@ -231,7 +231,7 @@ type objectLimit struct {
 
 func (s *shardImport) newLimit() objectLimit {
 	c := s.topic.Config
-	l := objectLimit{bytes: min(maxImportedBytes, max(int64(c.SegmentBytes), 1)), spanMs: maxImportedSpan.Milliseconds()}
+	l := objectLimit{bytes: min(maxImportedBytes, max(c.SegmentBytes, 1)), spanMs: maxImportedSpan.Milliseconds()}
 	if c.RetentionMs >= 0 {
 		l.spanMs = min(l.spanMs, max(c.RetentionMs/10, maxUploadDelay.Milliseconds()))
 	}

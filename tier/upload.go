@@ -186,7 +186,7 @@ type pacedWriter struct {
 func (w *pacedWriter) Write(p []byte) (int, error) {
 	if w.written >= pacedBytes {
 		if w.written = 0; !w.isUrgent() {
-			time.Sleep(pacedPause)
+			time.Sleep(pacedPause) //nolint:forbidigo // too short to need cancelling
 		}
 	}
 	w.written += len(p)

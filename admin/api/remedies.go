@@ -17,6 +17,7 @@ const lastResort = "as a last resort, give up records with felixctl placement ab
 // shardRemedy returns the advice for shard s, whose state is r, or "" if it is healthy.
 func (h *healthView) shardRemedy(s shard, r *apitypes.Replication) string {
 	switch metadata.OfflineReason(r.Offline) {
+	case metadata.Online:
 	case metadata.DirectoryLost:
 		return h.directoryRemedy(s)
 	case metadata.LeaderDown:

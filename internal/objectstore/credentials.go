@@ -21,6 +21,8 @@ import (
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"github.com/felixlog/felix/internal/await"
 )
 
 const (
@@ -123,7 +125,9 @@ func (c *credentialCache) refresh() {
 	defer cancel()
 	value, err := c.fetch(ctx)
 	for attempt := 1; attempt < fetchAttempts && err != nil && !isTimeout(err); attempt++ {
-		time.Sleep(fetchPause)
+		if await.Sleep(ctx, fetchPause) != nil {
+			break
+		}
 		value, err = c.fetch(ctx)
 	}
 

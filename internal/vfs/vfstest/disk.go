@@ -114,12 +114,12 @@ func (f *diskFile) Preallocate(off, n int64) error { return f.grow(off+n, true) 
 
 // Sync implements vfs.File.
 func (f *diskFile) Sync() error {
-	time.Sleep(time.Duration(f.disk.syncDelay.Load()))
+	time.Sleep(time.Duration(f.disk.syncDelay.Load())) //nolint:forbidigo // a sync cannot be cancelled
 	return f.File.Sync()
 }
 
 // Datasync implements vfs.File.
 func (f *diskFile) Datasync() error {
-	time.Sleep(time.Duration(f.disk.syncDelay.Load()))
+	time.Sleep(time.Duration(f.disk.syncDelay.Load())) //nolint:forbidigo // a sync cannot be cancelled
 	return f.File.Datasync()
 }
