@@ -453,11 +453,12 @@ func (s *tierSim) runPages() {
 	s.sweepAndCheck(16)
 }
 
-func TestSimTieredStorageSurvivesAFaultAtEachStep(t *testing.T) { faultEachStep(t, (*tierSim).run) }
+func TestSimTieredStorageSurvivesAFaultAtEachStep(t *testing.T) { faultEachStep(t, 8, (*tierSim).run) }
 
-func TestSimManifestPagesSurviveAFaultAtEachStep(t *testing.T) { faultEachStep(t, (*tierSim).runPages) }
+func TestSimManifestPagesSurviveAFaultAtEachStep(t *testing.T) { faultEachStep(t, 61, (*tierSim).runPages) }
 
-func faultEachStep(t *testing.T, scenario func(*tierSim)) {
+// faultEachStep runs scenario with each fault at each step, or in a short run at every shortStride-th step.
+func faultEachStep(t *testing.T, shortStride int64, scenario func(*tierSim)) {
 	run := func(t *testing.T, fault tierFault, step int64) (steps int64) {
 		mode := log.SyncNone
 		if fault == failAllPower {
@@ -473,10 +474,10 @@ func faultEachStep(t *testing.T, scenario func(*tierSim)) {
 	steps := run(t, "", 0)
 	stride := int64(1)
 	if testing.Short() {
-		stride = 8
+		stride = shortStride
 	}
 	for i, fault := range []tierFault{killNode, failAllPower, pauseNode, failStep} {
-		for step := 1 + int64(2*i+i%2)%stride; step <= steps; step += stride {
+		for step := 1 + int64(2*i+i%2)*(stride/8)%stride; step <= steps; step += stride {
 			t.Run(fmt.Sprint(fault, "/", step), func(t *testing.T) { run(t, fault, step) })
 		}
 	}

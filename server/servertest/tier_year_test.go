@@ -177,23 +177,24 @@ func TestLostPagesAndObjectsOfAnOldPartitionAreRepaired(t *testing.T) {
 }
 
 func TestSlowPartitionMakesFewRequestsInADayAfterAYear(t *testing.T) {
+	// The routine audit comes within 30 hours, which take a minute of real time.
+	hours, watched := int64(365*24), int64(30)
 	if testing.Short() {
-		t.Skip("a day of fake time takes a minute")
+		hours, watched = 200, 3
 	}
-	const hours = 365 * 24
 	memnet.Test(t, func(t *testing.T) {
 		c := startTiered(t, 1)
 		c.createOld(hours)
-		c.alter("t", "local.retention.ms=7200000", fmt.Sprint("retention.ms=", (hours*recordInterval).Milliseconds()))
+		c.alter("t", "local.retention.ms=7200000", fmt.Sprint("retention.ms=", (time.Duration(hours)*recordInterval).Milliseconds()))
 		count, tick := c.countRequests(), time.Tick(10*time.Minute)
-		for n := range int64(30 * 6) { // the routine audit comes within 30 hours
+		for n := range watched * 6 {
 			c.produceSmall(hours + n)
 			<-tick
 		}
-		puts, lists := count(storetest.OpPut, "")*24/30, count(storetest.OpList, "")
+		puts, lists := count(storetest.OpPut, "")*24/int(watched), count(storetest.OpList, "")
 		t.Logf("a day has %d PUT, %d LIST, %d GET and %d DELETE requests, with %d objects", puts, lists,
-			count(storetest.OpGet, ""), count(storetest.OpDelete, "")*24/30, len(c.objects(".records")))
-		if puts+lists > 80 || lists == 0 {
+			count(storetest.OpGet, ""), count(storetest.OpDelete, "")*24/int(watched), len(c.objects(".records")))
+		if puts+lists > 80 || lists == 0 && !testing.Short() {
 			t.Error("want an audit, and at most 80 PUT and LIST requests")
 		}
 	})

@@ -351,20 +351,20 @@ func TestOlderDirectoryLimitsWhatAbandonLoses(t *testing.T) {
 			testRemedy(t, 4, 1, 4, func(o *operator) {
 				o.padding = 3000
 				o.create("quorum", 3, 2, 4)
-				o.await("placement throttle 1")
 				o.stop(4)
 				o.write(1000)
 				o.stop(2)
 				putBack := o.takeOut(2, lost...)
+				o.nodes[1].SetDisk(vfstest.NewDisk(o.path(2), 2<<20)) // keeps it from completing its copy
 				o.start(2)
-				o.awaitAdvice("node-2: recovering", "storage faults    0")
+				o.awaitAdvice("node-2: disk is full", "storage faults    0")
 				o.kill(3)
 				o.takeOut(3)
 				o.start(3, 4)
 				o.awaitAdvice("put back the previous data directory of node-3",
 					"if that is impossible, put back the previous data or shards directory of node-2 if you can, and then")
+				o.nodes[1].SetDisk(nil)
 				putBack()
-				o.await("placement throttle default")
 				o.await("placement abandon --all --dry-run", "any records from offset 1100 on")
 				o.await("placement abandon --all --yes")
 				o.expectAllRecords()
