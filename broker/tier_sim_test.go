@@ -455,7 +455,9 @@ func (s *tierSim) runPages() {
 
 func TestSimTieredStorageSurvivesAFaultAtEachStep(t *testing.T) { faultEachStep(t, 8, (*tierSim).run) }
 
-func TestSimManifestPagesSurviveAFaultAtEachStep(t *testing.T) { faultEachStep(t, 61, (*tierSim).runPages) }
+func TestSimManifestPagesSurviveAFaultAtEachStep(t *testing.T) {
+	faultEachStep(t, 61, (*tierSim).runPages)
+}
 
 // faultEachStep runs scenario with each fault at each step, or in a short run at every shortStride-th step.
 func faultEachStep(t *testing.T, shortStride int64, scenario func(*tierSim)) {
