@@ -97,6 +97,8 @@ NO_RACE := $(NO_RACE)|/felix/log$$
 LOG_RACE_TESTS = Concurrent|While|During|Race|Parallel
 # The fault tests of tiered storage simulate hours. The simulations in broker run the same code.
 SLOW_RACE_TESTS = $(shell grep -ho '^func Test[A-Za-z0-9]*' server/servertest/tier_*_test.go | cut -c6- | paste -sd'|' -)
+# Each of these takes a minute or more with it.
+SLOW_RACE_TESTS := $(SLOW_RACE_TESTS)|TestSim.*AFaultAtEachStep|TestTenantFairShare|TestDueJobsAreReportedWithoutWorkers
 
 # The slowest package comes first, so that the others run beside it.
 .PHONY: test-race
