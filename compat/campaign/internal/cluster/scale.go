@@ -125,10 +125,13 @@ func (r *scaleRun) dial(opts ...kgo.Opt) (*kgo.Client, error) {
 
 // poll repeats check every half second until it succeeds, a node crashes or ctx ends.
 func (r *scaleRun) poll(ctx context.Context, check func(context.Context) error) error {
-	for {
+	for attempt := 1; ; attempt++ {
 		err := check(ctx)
 		if err == nil {
 			return nil
+		}
+		if attempt%20 == 0 {
+			logf("waiting: %v", err)
 		}
 		if stop := errors.Join(r.checkAlive(), harness.Sleep(ctx, 500*time.Millisecond)); stop != nil {
 			return errors.Join(err, stop)
@@ -244,13 +247,18 @@ func (r *scaleRun) checkOffsets(ctx context.Context) error {
 func (r *scaleRun) checkStatus(ctx context.Context) error {
 	out, err := r.felixctlOn(ctx, r.nodes[0], "cluster status --json")
 	var status struct {
-		Healthy bool `json:"healthy"`
+		Healthy    bool     `json:"healthy"`
+		Problems   []string `json:"problems"`
+		Partitions struct {
+			UnderReplicated int `json:"under_replicated"`
+		} `json:"partitions"`
 	}
-	if err == nil {
-		err = json.Unmarshal([]byte(out), &status)
+	// The output also has felixctl's warnings, as further JSON values.
+	for values := json.NewDecoder(strings.NewReader(out)); err == nil && values.More(); {
+		err = values.Decode(&status)
 	}
 	if err == nil && !status.Healthy {
-		err = fmt.Errorf("the cluster is not healthy: %.2000s", out)
+		err = fmt.Errorf("the cluster is not healthy: %+v", status)
 	}
 	return err
 }
