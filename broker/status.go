@@ -77,18 +77,13 @@ func (st *Status) Replicas() []ReplicaStatus {
 	return slices.SortedFunc(maps.Values(replicas), func(a, b ReplicaStatus) int { return a.Shard.Compare(b.Shard) })
 }
 
-// ReplicaSizes returns the bytes of all open logs of each replica that has any.
-func (st *Status) ReplicaSizes() map[ids.ShardID]int64 {
-	sizes := map[ids.ShardID]int64{}
+// EachLogSize yields the size in bytes of each open record log.
+func (st *Status) EachLogSize(yield func(ids.ShardID, int64) bool) {
 	for _, s := range st.registry.all() {
-		if !s.Durable() {
-			continue
-		}
-		if bytes := s.log.Bounds().SizeBytes; bytes > 0 {
-			sizes[s.id.WithKind(ids.RecordLog)] += bytes
+		if s.id.Kind == ids.RecordLog && s.log != nil && !yield(s.id, s.log.Bounds().SizeBytes) {
+			return
 		}
 	}
-	return sizes
 }
 
 // OfflineBounds returns the bounds of this node's open record logs whose shards are offline in img.

@@ -31,15 +31,24 @@ func (n *Node) disk(context.Context, ids.NodeID, rpc.Empty) (d placement.Disk, _
 	if n.Broker == nil {
 		return d, nil
 	}
-	for id, bytes := range n.Broker.Status().ReplicaSizes() {
-		d.Largest = append(d.Largest, placement.ReplicaSize{Shard: id, Bytes: bytes})
+	keepLargest := func() {
+		slices.SortFunc(d.Largest, func(a, b placement.ReplicaSize) int {
+			return cmp.Or(cmp.Compare(b.Bytes, a.Bytes), a.Shard.Compare(b.Shard))
+		})
+		if len(d.Largest) > maxListedSizes {
+			d.Largest, d.OtherMaxBytes = d.Largest[:maxListedSizes], d.Largest[maxListedSizes].Bytes
+		}
 	}
-	slices.SortFunc(d.Largest, func(a, b placement.ReplicaSize) int {
-		return cmp.Or(cmp.Compare(b.Bytes, a.Bytes), a.Shard.Compare(b.Shard))
-	})
-	if len(d.Largest) > maxListedSizes {
-		d.Largest, d.OtherMaxBytes = d.Largest[:maxListedSizes], d.Largest[maxListedSizes].Bytes
+	// This runs every few seconds, so it must not sort all replicas.
+	for id, bytes := range n.Broker.Status().EachLogSize {
+		if bytes > d.OtherMaxBytes {
+			d.Largest = append(d.Largest, placement.ReplicaSize{Shard: id, Bytes: bytes})
+		}
+		if len(d.Largest) > 2*maxListedSizes {
+			keepLargest()
+		}
 	}
+	keepLargest()
 	// The volume is measured last, so that it includes all that the list says a new replica has copied.
 	d.UsedBytes, d.TotalBytes = n.diskUse()
 	d.Full = n.Broker.Health().DiskFull()

@@ -23,7 +23,7 @@ type Disk struct {
 	OtherMaxBytes int64
 }
 
-// ReplicaSize is the disk space of all logs of one replica.
+// ReplicaSize is the size of the record log of one replica.
 type ReplicaSize struct {
 	Shard ids.ShardID
 	Bytes int64

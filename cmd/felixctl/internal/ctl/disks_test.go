@@ -107,6 +107,9 @@ func TestReplicaThatFitsNowhereStaysUntilANodeIsAdded(t *testing.T) {
 		o.await("stream create orders --shards 1 --replication 3")
 		o.padding = 20 << 10
 		o.write(200)
+		// A write needs only a majority, so node 3 may still be copying.
+		o.await("cluster status --wait")
+		<-time.After(10 * time.Second)
 		space, err := disk.Space("")
 		o.must(err)
 		disk.Resize((space.TotalBytes - space.FreeBytes) * 100 / 95)
