@@ -94,7 +94,7 @@ func (s *shard) handleState(l *link, msg *Message) {
 	case s.phase > fencing && s.disk.files != loaded:
 		return // the leader's logs look empty until they are open, so the follower would seem to diverge
 	}
-	if msg.Seq > l.acked {
+	if msg.Seq > l.acked && msg.Health != Unavailable {
 		l.retries = 0
 	}
 	if msg.Seq > l.acked && !l.paused {

@@ -60,7 +60,7 @@ type session struct {
 	sent, acked int64 // the highest Message.Seq in each direction
 	lane        Lane  // of the message numbered sent
 	waited      ticks // since the last retry or acknowledgement
-	retries     uint8 // since the last acknowledgement, up to maxRetryDoublings
+	retries     uint8 // since the last acknowledgement of an available follower, up to maxRetryDoublings
 
 	// heard is set if the follower has accepted this epoch and described its logs on the current connection.
 	heard  bool
@@ -256,8 +256,9 @@ func (l *link) tick() (active bool) {
 	}
 	l.waited++
 	if l.waited >= retryTicks<<l.retries {
-		// A follower that is connected and silent is probably overloaded, and each probe adds to its load.
-		if l.acked < l.sent {
+		// A follower that is connected and silent is probably overloaded, and an unavailable one is opening its logs.
+		// Each probe adds to their load.
+		if l.acked < l.sent || l.health == Unavailable {
 			l.retries = min(l.retries+1, maxRetryDoublings)
 		}
 		l.waited, l.probe, l.fetching, l.paused = 0, true, false, false

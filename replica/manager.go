@@ -31,6 +31,7 @@ type Manager struct {
 
 	mu     sync.RWMutex
 	shards map[ids.ShardID]*shard
+	sorted []*shard // caches sortedShards; nil after a change of shards
 	peers  map[ids.BrokerID]*peer
 
 	statsMu sync.Mutex // not mu, whose write lock would stop all senders and receivers
@@ -110,7 +111,7 @@ func (m *Manager) applyTopic(old, t *metadata.Topic) {
 		}
 		if holds(t, p, m.opts.Self) && m.shard(id) == nil {
 			m.mu.Lock()
-			m.shards[id] = newShard(m, id)
+			m.shards[id], m.sorted = newShard(m, id), nil
 			m.mu.Unlock()
 		}
 		m.update(id, func(s *shard) { s.assign(t, p) })
@@ -123,6 +124,7 @@ func (m *Manager) removeTopic(t *metadata.Topic) {
 		m.update(id, (*shard).remove)
 		m.mu.Lock()
 		delete(m.shards, id)
+		m.sorted = nil
 		m.mu.Unlock()
 	}
 }
@@ -242,16 +244,18 @@ func (m *Manager) shard(id ids.ShardID) *shard {
 	return m.shards[id.WithKind(ids.RecordLog)]
 }
 
-func (m *Manager) allShards() []*shard {
-	m.mu.RLock()
-	defer m.mu.RUnlock()
-	return slices.AppendSeq(make([]*shard, 0, len(m.shards)), maps.Values(m.shards))
-}
-
+// sortedShards returns all shards, sorted by ID. The caller must not change the result.
 func (m *Manager) sortedShards() []*shard {
-	shards := m.allShards()
-	slices.SortFunc(shards, func(a, b *shard) int { return a.id.Compare(b.id) })
-	return shards
+	m.mu.RLock()
+	sorted := m.sorted
+	m.mu.RUnlock()
+	if sorted != nil {
+		return sorted
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.sorted = slices.SortedFunc(maps.Values(m.shards), func(a, b *shard) int { return a.id.Compare(b.id) })
+	return m.sorted
 }
 
 // update calls change with the shard locked, if it exists.

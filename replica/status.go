@@ -96,7 +96,7 @@ func (m *Manager) LacksMajority(id ids.ShardID) bool {
 // reason. It omits the shards that are offline, which have nothing to copy from.
 func (m *Manager) Starting() map[ids.ShardID]Reason {
 	img, waiting := m.image.Load(), map[ids.ShardID]Reason{}
-	for _, s := range m.allShards() {
+	for _, s := range m.sortedShards() {
 		if !s.starting.Load() {
 			continue
 		}

@@ -3,6 +3,7 @@ package config
 import (
 	"strings"
 	"testing"
+	"time"
 )
 
 func loadMember(environ ...string) (*Loaded, error) {
@@ -20,6 +21,22 @@ func TestClusterDefaults(t *testing.T) {
 	if c := l.Config.Cluster; c.Listen != "10.0.0.1:1" || l.Config.Development ||
 		c.HeartbeatInterval.Milliseconds() != 400 {
 		t.Errorf("got %+v", c)
+	}
+}
+
+func TestElectionTimeoutFollowsFailureDetection(t *testing.T) {
+	for environ, want := range map[string]time.Duration{
+		"FELIX_LEADER_SUSPECT_AFTER_MS=2500": time.Second,
+		// Several elections must fit into a lease.
+		"FELIX_LEADER_SUSPECT_AFTER_MS=2500 FELIX_NODE_EXPIRY_TIMEOUT_MS=6000": 600 * time.Millisecond,
+	} {
+		l, err := loadMember(strings.Fields(environ)...)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := l.Config.Cluster.ElectionTimeout(); got != want {
+			t.Errorf("%s: election timeout = %v, want %v", environ, got, want)
+		}
 	}
 }
 
