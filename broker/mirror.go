@@ -8,7 +8,9 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
+	"github.com/felixlog/felix/tier"
 )
 
 // MirrorWriter is the only way to change the records of a mirrored topic. Its appends keep their offsets, and check none
@@ -65,6 +67,28 @@ func (w MirrorWriter) UncommittedBytes(limit int) int {
 		return w.log.Available(b.HighWatermark, b.End, limit)
 	}
 	return 0
+}
+
+// ExcessSegments returns the number of segments that are on disk only because tiered storage has yet to move them. It is
+// 0 if the topic does not upload.
+func (w MirrorWriter) ExcessSegments() int {
+	t := w.Topic()
+	if !t.Tiered() || t.Config.RemoteCopyDisable {
+		return 0
+	}
+	return tier.ExcessSegments(w.log, t, w.Bounds().LastStable, w.b.opts.Now())
+}
+
+// HasAmpleDisk reports whether this node's disk is at most half full, and no other replica's is nearly full.
+func (w MirrorWriter) HasAmpleDisk() bool {
+	image := w.b.Image()
+	for _, replica := range w.assignment().Replicas {
+		if node, _ := image.Node(replica); node.DiskLevel != metadata.DiskNormal {
+			return false
+		}
+	}
+	total, free := w.b.files.DiskSpace()
+	return total > 0 && free >= total/2
 }
 
 // OpenTransactions returns the producers that have records but no marker, oldest first.

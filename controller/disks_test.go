@@ -248,3 +248,66 @@ func TestEmptyReplicasLeaveDisksThatAnotherProgramHasFilled(t *testing.T) {
 		t.Errorf("got %+v", m.topic().Partitions)
 	}
 }
+
+func TestNewReplicasPreferLowDisksToCriticalOnes(t *testing.T) {
+	for _, factor := range []int16{1, 3} {
+		f, low, critical := newTestFleet(t, 5, ""), metadata.DiskLow, metadata.DiskCritical
+		f.run(errcode.OK, metadata.SetDiskLevels{Levels: diskLevels{1: critical, 2: low, 3: low, 4: critical, 5: low}})
+		if f.createTopic(10, factor); f.image.Copies(1)+f.image.Copies(4) > 0 {
+			t.Errorf("got %+v", f.topic().Partitions)
+		}
+	}
+}
+
+func TestUnwritableShardMovesToADiskThatIsLowOnSpace(t *testing.T) {
+	m := diskModel{
+		testFleet: newTestFleet(t, 5, "", brokerSet{1, 4, 5}, brokerSet{1, 2, 5}, brokerSet{3, 4, 5}), sizes: []int64{10, 10, 200},
+		capacity: []int64{1000, 1000, 1000, 1000, 1000}, other: []int64{820, 820, 620, 790, 780},
+	}
+	m.run(errcode.OK, metadata.StartRebalance{Unpin: true})
+	m.run(errcode.OK, metadata.FinishRebalance{Nodes: m.image.Nodes()})
+	disks := m.reports()
+	m.planWith(disks)
+	plan := placement.New(m.image, placement.Conditions{Disks: disks, Full: brokerSet{4, 5}, Filled: brokerSet{4, 5}})
+	// The second shard has a majority with space, and the third would make another disk critical.
+	if len(plan.Moves) != 1 || plan.Moves[0].Partition != 0 || len(without(plan.Moves[0].To, 4, 5)) != 2 {
+		t.Errorf("got %+v", plan.Moves)
+	}
+}
+
+func TestRebalanceWaitsForTheDiskOfANewBroker(t *testing.T) {
+	f := newTestFleet(t, 2, "", brokerSet{1}, brokerSet{1})
+	f.run(errcode.OK, metadata.StartRebalance{Unpin: true})
+	if plan := placement.New(f.image, placement.Conditions{Unreported: brokerSet{2}}); len(plan.Moves) > 0 || plan.Balanced {
+		t.Errorf("got %+v", plan)
+	}
+}
+
+func TestDrainFillsNoDisk(t *testing.T) {
+	m := diskModel{
+		testFleet: newTestFleet(t, 2, "", brokerSet{1}, brokerSet{1}), sizes: []int64{100, 5},
+		capacity: []int64{1000, 1000}, other: []int64{0, 944},
+	}
+	m.run(errcode.OK, metadata.DrainNode{ID: m.registration(1).ID, Draining: true})
+	if plan := m.planWith(m.reports()); len(plan.Moves) != 1 || plan.Moves[0].Partition != 1 || len(plan.Unplaceable) != 1 {
+		t.Errorf("got %+v", plan)
+	}
+
+	// A move that has filled its destination nevertheless ends with the drain.
+	m.run(errcode.OK, metadata.MoveShards{Moves: m.planWith(m.reports()).Moves, Limits: testLimits})
+	m.run(errcode.OK, metadata.DrainNode{ID: m.registration(1).ID})
+	plan := placement.New(m.image, placement.Conditions{Full: brokerSet{2}, Filled: brokerSet{2}})
+	if len(plan.Moves) != 1 || plan.Moves[0].Reason != metadata.MoveRollback {
+		t.Errorf("got %+v", plan)
+	}
+}
+
+func TestBrokerThatAFullDiskHasEmptiedGetsReplicasAgain(t *testing.T) {
+	f := newTestFleet(t, 2, "", brokerSet{1}, brokerSet{1})
+	f.run(errcode.OK, metadata.SetDiskLevels{Levels: diskLevels{2: metadata.DiskCritical}})
+	before := f.image.MoveControl().Rebalance
+	f.run(errcode.OK, metadata.SetDiskLevels{Levels: diskLevels{2: metadata.DiskNormal}})
+	if got := f.image.MoveControl().Rebalance; got != metadata.RebalancePending || before == got {
+		t.Errorf("the rebalance was %v, and is %v", before, got)
+	}
+}

@@ -5,12 +5,14 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/felixlog/felix/controller/internal/metadatapb"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 func findMirror(m *metadata.Image, name string) (*metadata.Mirror, error) {
@@ -47,6 +49,11 @@ func putMirror(b *metadata.Builder, c metadata.PutMirror) error {
 	if old.Cutover.FailedOver {
 		return errFailedOver(old)
 	}
+	if next.Tiered && !old.Tiered {
+		if err := checkSharedStore(m); err != nil {
+			return err
+		}
+	}
 	next.Paused, next.Cutover, next.LeftOut, next.Reserved = old.Paused, old.Cutover, old.LeftOut, old.Reserved
 	if !slices.Equal(old.Topics, next.Topics) || !slices.Equal(old.ExcludeTopics, next.ExcludeTopics) {
 		next.Cutover.Closed = false // the operator asks for more topics
@@ -73,6 +80,8 @@ func checkNewMirror(m *metadata.Image, next *metadata.Mirror) error {
 		return errcode.Newf(errcode.ResourceNotFound, "tenant %.64q does not exist", next.Tenant)
 	case len(slices.Collect(m.Mirrors())) >= metadata.MaxMirrors:
 		return errcode.Newf(errcode.LimitExceeded, "the cluster has reached its limit of %d mirrors", metadata.MaxMirrors)
+	case next.Tiered:
+		return checkSharedStore(m)
 	}
 	return nil
 }
@@ -180,11 +189,19 @@ func (s *state) createMirroredTopic(b *metadata.Builder, mirror *metadata.Mirror
 	if err != nil {
 		return errcode.Newf(errcode.InvalidConfig, "this cluster lacks the source's partitioner %.64q", n.Partitioner)
 	}
+	overrides := c.Configs
+	if mirror.Tiers(c.Configs) {
+		overrides = map[string]string{
+			"remote.storage.enable": "true", "local.retention.bytes": strconv.FormatInt(mirror.LocalBytes(), 10),
+		}
+		maps.Copy(overrides, c.Configs)
+		limitLocalRetention(b.Current(), overrides)
+	}
 	namespace, name := ids.ParseStreamName(n.Name)
 	created, err := s.createTopic(b, &metadata.NewTopic{
 		ID: c.ID, Tenant: mirror.Tenant, Namespace: namespace, Name: name, CreateNamespace: true,
 		Partitions: int32(len(n.Starts)), ReplicationFactor: n.ReplicationFactor,
-		Durable: true, KafkaSemantics: true, Overrides: c.Configs,
+		Durable: true, KafkaSemantics: true, Overrides: overrides,
 	})
 	if err != nil {
 		return err
@@ -208,6 +225,22 @@ func (s *state) createMirroredTopic(b *metadata.Builder, mirror *metadata.Mirror
 	return nil
 }
 
+// limitLocalRetention keeps the local retention of a tiered copy within the retention that it has from its source. The
+// copy would otherwise reject the source's configs.
+func limitLocalRetention(m *metadata.Image, overrides map[string]string) {
+	config, err := kafkaconfig.ParseTopicConfig(overrides, m.Defaults())
+	if err != nil {
+		return // storing the topic reports it
+	}
+	exceeds := func(local, total int64) bool { return total >= 0 && (local == -1 || local > total) }
+	if exceeds(config.LocalRetentionBytes, config.RetentionBytes) {
+		overrides["local.retention.bytes"] = "-2"
+	}
+	if exceeds(config.LocalRetentionMs, config.RetentionMs) {
+		overrides["local.retention.ms"] = "-2"
+	}
+}
+
 // startMirroredPartitions gives the new partitions of t, which begin at index from, their first leader epoch.
 func startMirroredPartitions(t *metadata.Topic, from int) {
 	t.Partitions = slices.Clone(t.Partitions)
@@ -220,6 +253,10 @@ func (s *state) updateMirroredTopic(b *metadata.Builder, mirror *metadata.Mirror
 	t := b.Current().TopicByID(c.ID)
 	if t == nil || !t.Copying() || t.Mirror.Name != mirror.Name {
 		return nil // it has changed since the source was read
+	}
+	// After a promotion, retention would delete the records that compaction keeps on the source.
+	if t.Tiered() && strings.Contains(c.Configs["cleanup.policy"], "compact") {
+		return failMirroredTopic(b, t, "the source now compacts the topic, which a tiered copy cannot follow", false)
 	}
 	next := t.Clone()
 	next.Mirror = t.Mirror.Clone()
@@ -240,6 +277,9 @@ func (s *state) updateMirroredTopic(b *metadata.Builder, mirror *metadata.Mirror
 			if !metadata.IsMirroredConfig(name) {
 				overrides[name] = value
 			}
+		}
+		if t.Tiered() {
+			limitLocalRetention(b.Current(), overrides)
 		}
 		if next.Overrides, err = checkOverrides(overrides); err != nil {
 			return err
@@ -276,23 +316,31 @@ func reportMirroredShard(b *metadata.Builder, c metadata.ReportMirroredShard) er
 		return reportStop(b, t, &c)
 	case !t.Copying():
 		return errcode.New(errcode.PolicyViolation, "the topic is not being copied")
+	case c.Failure != "":
+		return failMirroredTopic(b, t, c.Failure, c.SourceDeleted)
 	}
 	editMirroredTopic(b, t, func(m *metadata.MirroredTopic) {
-		if shard := &m.Shards[c.Partition]; c.Failure != "" {
-			text := c.Failure[:min(len(c.Failure), metadata.MaxMirrorFailureBytes)]
-			m.State, m.Failure = metadata.MirrorFailed, strings.ToValidUTF8(text, "")
-			m.SourceDeleted, m.Stalled = c.SourceDeleted, false
-		} else if from := max(c.MissedFrom, shard.Accounted); from < c.MissedTo {
+		shard := &m.Shards[c.Partition]
+		if from := max(c.MissedFrom, shard.Accounted); from < c.MissedTo {
 			shard.Missed += int64(c.MissedTo - from)
 			shard.Accounted = c.MissedTo
 		}
 	})
+	return nil
+}
+
+func failMirroredTopic(b *metadata.Builder, t *metadata.Topic, reason string, sourceDeleted bool) error {
+	editMirroredTopic(b, t, func(m *metadata.MirroredTopic) {
+		text := reason[:min(len(reason), metadata.MaxMirrorFailureBytes)]
+		m.State, m.Failure = metadata.MirrorFailed, strings.ToValidUTF8(text, "")
+		m.SourceDeleted, m.Stalled = sourceDeleted, false
+	})
 	// The topics of a promotion stop together, because one may hold the output of another. A promotion of all topics goes
 	// on if the source has deleted one. Its tracker checks that the name stays unused.
-	if m := b.Current().Mirror(t.Mirror.Name); c.Failure != "" && t.InMirrorState(metadata.MirrorPromoting) {
-		if !m.Cutover.PromoteAll || !c.SourceDeleted {
-			return cancelPromotion(b, metadata.CancelPromotion{Name: m.Name})
-		}
+	m := b.Current().Mirror(t.Mirror.Name)
+	goesOn := m.Cutover.PromoteAll && sourceDeleted
+	if t.InMirrorState(metadata.MirrorPromoting) && !goesOn {
+		return cancelPromotion(b, metadata.CancelPromotion{Name: m.Name})
 	}
 	return nil
 }
@@ -315,6 +363,8 @@ func encodeMirror(m *metadata.Mirror) *metadatapb.Mirror {
 		Closed: m.Cutover.Closed, FailedOver: m.Cutover.FailedOver, Importing: m.Cutover.Importing,
 		Reserved: m.Reserved, Addrs: s.Addrs, Tls: s.TLS, Ca: s.CA, Certificate: s.Certificate, Key: s.Key,
 		Mechanism: s.Mechanism, User: s.User, Password: s.Password,
+		TokenUrl: s.TokenURL, Scope: s.Scope, Extensions: s.Extensions,
+		Tiered: m.Tiered, LocalRetentionBytes: m.LocalRetentionBytes,
 	}
 }
 
@@ -324,7 +374,7 @@ func decodeMirror(m *metadatapb.Mirror) *metadata.Mirror {
 		Groups: m.Groups, ExcludeGroups: m.ExcludeGroups, BytesPerSecond: m.BytesPerSecond, Paused: m.Paused,
 		LeftOut:  m.LeftOut,
 		Registry: metadata.MirrorRegistry{URL: m.RegistryUrl, User: m.RegistryUser, Password: m.RegistryPassword},
-		Reserved: m.Reserved,
+		Reserved: m.Reserved, Tiered: m.Tiered, LocalRetentionBytes: m.LocalRetentionBytes,
 		Cutover: metadata.Cutover{
 			PromoteByMs: m.PromoteByMs, PromoteAll: m.PromoteAll, Stops: m.Stops,
 			Closed: m.Closed, FailedOver: m.FailedOver, Importing: m.Importing,
@@ -332,6 +382,7 @@ func decodeMirror(m *metadatapb.Mirror) *metadata.Mirror {
 		Source: metadata.MirrorSource{
 			Addrs: m.Addrs, TLS: m.Tls, CA: m.Ca, Certificate: m.Certificate, Key: m.Key,
 			Mechanism: m.Mechanism, User: m.User, Password: m.Password,
+			TokenURL: m.TokenUrl, Scope: m.Scope, Extensions: m.Extensions,
 		},
 	}
 }

@@ -60,6 +60,9 @@ func setDiskLevels(b *metadata.Builder, c metadata.SetDiskLevels) error {
 		if level, given := c.Levels[n.Broker]; given {
 			n.DiskLevel = min(level, metadata.DiskCritical)
 			b.PutNode(n)
+			if n.DiskLevel == metadata.DiskNormal {
+				scheduleRebalance(b, n) // if another program had filled its disk, all its replicas have left
+			}
 		}
 	}
 	return nil
@@ -71,7 +74,7 @@ func setRebalance(b *metadata.Builder, state metadata.RebalanceState) {
 	b.SetMoveControl(control)
 }
 
-// scheduleRebalance is called when n joins or returns. A broker that still has replicas causes no rebalance.
+// scheduleRebalance is called when n joins, returns or regains disk space. A broker that still has replicas causes no rebalance.
 func scheduleRebalance(b *metadata.Builder, n metadata.Node) {
 	m := b.Current()
 	acceptsShards := n.Live && !n.Draining && n.PeerAddr != ""

@@ -49,7 +49,7 @@ type candidate struct {
 	broker       ids.BrokerID
 	zone         string
 	available    bool
-	lowOnSpace   bool
+	disk         metadata.DiskLevel
 	topic, total metadata.Load // its share of this topic and of all topics
 	pending      int           // new partitions that it leads and that have no followers yet
 }
@@ -73,7 +73,7 @@ func candidates(m *metadata.Image, topic ids.TopicID, existing []metadata.Partit
 			continue
 		}
 		c := &candidate{broker: n.Broker, zone: n.Rack, available: n.Eligible(), total: m.Load(n.Broker)}
-		c.lowOnSpace = n.DiskLevel != metadata.DiskNormal
+		c.disk = n.DiskLevel
 		for i := range existing {
 			if at := slices.Index(existing[i].Planned(), n.Broker); at >= 0 {
 				c.topic.Replicas++
@@ -108,7 +108,7 @@ func eligible(all []*candidate, factor int) ([]*candidate, error) {
 }
 
 // addFollowers appends brokers to set until it has factor members or none is left. It prefers the zones in which the set
-// has the fewest members, then the brokers with enough disk space, and then the least loaded ones.
+// has the fewest members, then the brokers with the lowest disk level, and then the least loaded ones.
 func addFollowers(m *metadata.Image, brokers []*candidate, set []ids.BrokerID, factor int) []ids.BrokerID {
 	inZone := map[string]int{}
 	for _, b := range set {
@@ -124,7 +124,7 @@ func addFollowers(m *metadata.Image, brokers []*candidate, set []ids.BrokerID, f
 			case slices.Contains(set, c.broker):
 			case best == nil, inZone[c.zone] < inZone[best.zone]:
 				best = c
-			case inZone[c.zone] == inZone[best.zone] && best.lowOnSpace && !c.lowOnSpace:
+			case inZone[c.zone] == inZone[best.zone] && c.disk < best.disk:
 				best = c
 			}
 		}
@@ -147,11 +147,9 @@ func (s *state) place(m *metadata.Image, all []*candidate, count, factor int) ([
 	if err != nil {
 		return nil, err
 	}
-	// If too few brokers have space, each partition needs one of the others anyway, so those may lead too.
-	mayLead := slices.DeleteFunc(slices.Clone(brokers), func(c *candidate) bool { return c.lowOnSpace })
-	if len(mayLead) < factor {
-		mayLead = brokers
-	}
+	// If too few brokers have space, each partition needs one of the next level anyway, so those may lead too.
+	byLevel := slices.SortedFunc(slices.Values(brokers), func(a, b *candidate) int { return cmp.Compare(a.disk, b.disk) })
+	mayLead := slices.DeleteFunc(slices.Clone(brokers), func(c *candidate) bool { return c.disk > byLevel[factor-1].disk })
 	leaders := make([]*candidate, count)
 	for i := range leaders {
 		c := slices.MinFunc(mayLead, compareAsLeader)

@@ -1,6 +1,7 @@
 package metadata
 
 import (
+	"cmp"
 	"iter"
 	"slices"
 	"strings"
@@ -29,6 +30,9 @@ const (
 	MaxMirrorProducerID = 1 << 37
 )
 
+// DefaultMirrorLocalBytes is the default of Mirror.LocalRetentionBytes.
+const DefaultMirrorLocalBytes = 1 << 30
+
 // ConfigMirror is the read-only topic config with which Kafka clients see the mirror that makes a topic read-only.
 const ConfigMirror = "felix.mirror"
 
@@ -50,8 +54,12 @@ type Mirror struct {
 	Groups, ExcludeGroups []string
 	Registry              MirrorRegistry
 	BytesPerSecond        int64 // on each node; 0 means unlimited
-	Paused                bool
-	Cutover               Cutover
+	// Tiered makes new copies use tiered storage, unless they are compacted. LocalRetentionBytes is then what each of
+	// their partitions keeps on disk, or 0 for DefaultMirrorLocalBytes.
+	Tiered              bool
+	LocalRetentionBytes int64
+	Paused              bool
+	Cutover             Cutover
 	// LeftOut names the topics that the running promotion of all topics leaves as they are.
 	LeftOut []string
 	// Reserved holds the sorted names of selected topics that have no copy, although the source had them when it was
@@ -85,8 +93,11 @@ type MirrorSource struct {
 	Addrs                []string // host:port
 	TLS                  bool
 	CA, Certificate, Key string // PEM; an empty CA means the system's
-	// Mechanism is PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512. It is empty without SASL.
+	// Mechanism is empty without SASL. For OAUTHBEARER, User and Password are the client's ID and secret.
 	Mechanism, User, Password string
+	// These are only for OAUTHBEARER. Each extension has the form NAME=VALUE.
+	TokenURL, Scope string
+	Extensions      []string
 }
 
 // String keeps the secrets out of formatted output.
@@ -100,10 +111,19 @@ func (m *Mirror) Bytes() int {
 	s := &m.Source
 	fields := []string{
 		m.Name, m.Tenant, m.ClusterID, s.CA, s.Certificate, s.Key, s.Mechanism, s.User, s.Password,
-		m.Registry.URL, m.Registry.User, m.Registry.Password,
+		s.TokenURL, s.Scope, m.Registry.URL, m.Registry.User, m.Registry.Password,
 	}
-	return textBytes(slices.Concat(fields, s.Addrs, m.Topics, m.ExcludeTopics, m.Groups, m.ExcludeGroups, m.LeftOut)...)
+	lists := slices.Concat(s.Addrs, s.Extensions, m.Topics, m.ExcludeTopics, m.Groups, m.ExcludeGroups, m.LeftOut)
+	return textBytes(fields...) + textBytes(lists...)
 }
+
+// Tiers reports whether m tiers a new copy that has the given configs.
+func (m *Mirror) Tiers(configs map[string]string) bool {
+	return m.Tiered && !strings.Contains(configs["cleanup.policy"], "compact")
+}
+
+// LocalBytes returns the local.retention.bytes of the copies that m tiers.
+func (m *Mirror) LocalBytes() int64 { return cmp.Or(m.LocalRetentionBytes, DefaultMirrorLocalBytes) }
 
 func (m *Mirror) compareKey(o *Mirror) int { return strings.Compare(m.Name, o.Name) }
 

@@ -188,8 +188,13 @@ func (c *copier) release(claimed []*partition) {
 // is false, the fetcher must exit.
 func (c *copier) claim(to endpoint) (claimed []*partition, wait time.Duration, needed bool) {
 	wait = fetchWait
+	now := c.opts.Now()
 	var backlogged []*partition
 	claimed = slices.DeleteFunc(c.claimIf(func(s *slot) bool { return s.route.endpoint == to }), func(p *partition) bool {
+		if p.awaitUploads(now) {
+			backlogged = append(backlogged, p)
+			return true
+		}
 		if p.shard.UncommittedBytes(maxUncommittedBytes) >= maxUncommittedBytes {
 			backlogged, wait = append(backlogged, p), shortWait
 			return true

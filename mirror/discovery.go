@@ -31,6 +31,7 @@ type sourceTopic struct {
 
 	configs     map[string]string // the mirrored ones; nil if they were not read
 	starts      []ids.Offset      // read only for a new topic
+	tiered      bool              // on the source; read with the configs
 	partitioner string            // read with the configs; empty unless the source is Felix and does not use murmur2
 }
 
@@ -219,15 +220,19 @@ func (d *discovery) readConfigs(ctx context.Context, c *client, topics []*source
 		case r.ErrorCode != 0:
 			d.postpone(t, fmt.Errorf("its configs cannot be read: %w", sourceError(r.ErrorCode)))
 		default:
-			t.configs, t.partitioner = d.selectConfigs(t.name, r.Configs), partitionerOf(r.Configs)
+			t.configs, t.partitioner = d.selectConfigs(t.name, r.Configs), valueOf(r.Configs, metadata.ConfigPartitioner)
+			t.tiered = slices.ContainsFunc(tieringConfigs, func(name string) bool { return valueOf(r.Configs, name) == "true" })
 		}
 	}
 	return nil
 }
 
-func partitionerOf(configs []kmsg.DescribeConfigsResponseResourceConfig) string {
+// tieringConfigs switch tiered storage on in Apache Kafka, Confluent Platform and Redpanda.
+var tieringConfigs = []string{"remote.storage.enable", "confluent.tier.enable", "redpanda.remote.write"}
+
+func valueOf(configs []kmsg.DescribeConfigsResponseResourceConfig, name string) string {
 	for _, c := range configs {
-		if c.Name == metadata.ConfigPartitioner && c.Value != nil {
+		if c.Name == name && c.Value != nil {
 			return *c.Value
 		}
 	}

@@ -23,6 +23,12 @@ const (
 	maxBackoff  = 2 * time.Second
 	// maxGapOffsets limits the work for one gap, which takes a segment for every 2^31 offsets.
 	maxGapOffsets = 1 << 44
+	// maxExcessSegments is how far the first copy of a tiered partition may run ahead of its uploads once the disk is
+	// half full. A source is often faster than the object store, and may hold more than the disks.
+	maxExcessSegments = 2
+	// uploadPollInterval is how often such a copy checks the uploads, and maxUploadWait is when its status reports them.
+	uploadPollInterval = 100 * time.Millisecond
+	maxUploadWait      = time.Minute
 )
 
 // errSourceBehind is usually temporary: a new leader's high watermark starts below that of its predecessor.
@@ -37,6 +43,8 @@ type shardWriter interface {
 	LastBatch() ([]byte, error)
 	OpenTransactions() []broker.ProducerState
 	UncommittedBytes(limit int) int
+	ExcessSegments() int
+	HasAmpleDisk() bool
 	AppendBatch(recordbatch.Header, []byte) error
 	AppendMarker(at ids.Offset, m recordbatch.Marker, timestamp int64) error
 	AdvanceStart(ids.Offset) error
@@ -82,6 +90,8 @@ type partition struct {
 	progress               progress
 	served                 time.Time // when a response last had a batch
 
+	awaitsUploadsSince time.Time // zero unless the first copy is too far ahead of the uploads
+
 	err            error // of the last attempt
 	backoff        time.Duration
 	retryAt        time.Time
@@ -112,6 +122,20 @@ func (p *progress) observe(end, sourceEnd ids.Offset, now time.Time) {
 	} else if p.targetTime.IsZero() {
 		p.target, p.targetTime = sourceEnd, now
 	}
+}
+
+// awaitUploads reports whether the copy must wait for tiered storage to free the disk, and if so delays its next attempt.
+// After the first copy it never waits, so that an outage of the store does not make a standby lag.
+func (p *partition) awaitUploads(now time.Time) bool {
+	if p.progress.copied || p.shard.ExcessSegments() < maxExcessSegments || p.shard.HasAmpleDisk() {
+		p.awaitsUploadsSince = time.Time{}
+		return false
+	}
+	if p.awaitsUploadsSince.IsZero() {
+		p.awaitsUploadsSince = now
+	}
+	p.retryAt = now.Add(uploadPollInterval)
+	return true
 }
 
 // fetchOffset returns the offset of the next fetch over conn.

@@ -68,8 +68,9 @@ func (s *Service) plan(ctx context.Context, c *client, m *metadata.Mirror, d *di
 			"the records of %d of %d partitions could not be checked: watch their first copy", unread, len(samples),
 		))
 	}
+	plan.Warnings = append(plan.Warnings, s.storageWarnings(ctx, m, d.topics, byTopic)...)
 	for _, t := range d.topics {
-		planned := mirrortypes.PlannedTopic{Topic: t.name, Partitions: int(t.partitions)}
+		planned := mirrortypes.PlannedTopic{Topic: t.name, Partitions: int(t.partitions), Tiered: m.Tiers(t.configs)}
 		own := byTopic[t.name]
 		if i := slices.IndexFunc(own, func(p *sample) bool { return p.problem != nil }); i >= 0 {
 			planned.Problem = fmt.Sprintf("partition %d: %v", own[i].partition, own[i].problem)
@@ -79,6 +80,55 @@ func (s *Service) plan(ctx context.Context, c *client, m *metadata.Mirror, d *di
 		plan.Topics = append(plan.Topics, planned)
 	}
 	return plan
+}
+
+// storageWarnings warns about new copies that may fill the disks. samples holds those of each topic.
+func (s *Service) storageWarnings(
+	ctx context.Context, m *metadata.Mirror, topics []*sourceTopic, samples map[string][]*sample,
+) (warnings []string) {
+	const tierRemedy = "set up tiered storage and pass --tiered"
+	var tieredOnSource []string
+	var bytes float64 // on the disks, for one replica
+	for _, t := range topics {
+		if t.local == nil && t.tiered && !m.Tiers(t.configs) {
+			tieredOnSource = append(tieredOnSource, t.name)
+		}
+		for _, p := range samples[t.name] {
+			if m.Tiers(t.configs) {
+				bytes += min(p.bytes, float64(m.LocalBytes()+s.segmentBytes(t)*(maxExcessSegments+1)))
+			} else {
+				bytes += p.bytes
+			}
+		}
+	}
+	if len(tieredOnSource) > 0 {
+		warning := fmt.Sprintf("the source tiers %d of the topics, such as %s, but their copies would keep all records on disk",
+			len(tieredOnSource), tieredOnSource[0])
+		if !m.Tiered {
+			warning += ": " + tierRemedy
+		}
+		warnings = append(warnings, warning)
+	}
+	replicas := s.opts.DefaultReplicationFactor()
+	needed := bytes * float64(replicas)
+	if free, known := s.opts.FreeBytes(ctx); known && needed > float64(free) {
+		remedy := tierRemedy
+		if m.Tiered {
+			remedy = "lower --local-retention-bytes"
+		}
+		warnings = append(warnings, fmt.Sprintf("the copies may not fit: with a replication factor of %d they need an "+
+			"estimated %.0f MiB, and the disks are nearly full after %d MiB more; add disks, select fewer topics, or %s",
+			replicas, needed/(1<<20), free>>20, remedy))
+	}
+	return warnings
+}
+
+// segmentBytes returns the segment.bytes of t's copy.
+func (s *Service) segmentBytes(t *sourceTopic) int64 {
+	if bytes, err := strconv.ParseInt(t.configs["segment.bytes"], 10, 64); err == nil {
+		return bytes
+	}
+	return s.opts.Controller.Image().Defaults().SegmentBytes
 }
 
 // compactionRisk returns a warning if the first copy of t may take longer than its delete.retention.ms. own holds the

@@ -3,8 +3,6 @@ package mirror
 import (
 	"bytes"
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -22,6 +20,8 @@ import (
 	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/network"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/mirror/connector"
+	"github.com/felixlog/felix/mirror/mirrortypes"
 	"github.com/felixlog/felix/schemas/importer"
 )
 
@@ -40,7 +40,7 @@ func newSourceRegistry(dialer network.Dialer, m *metadata.Mirror) (_ *sr.Client,
 		// The text is omitted, because it may contain a secret.
 		return nil, nil, errors.New("the schema registry's URL must be http(s)://HOST:PORT, without a user or password")
 	}
-	conf, err := registryTLS(&m.Source)
+	conf, err := connector.HTTPSConfig(mirrortypes.Source(m.Source))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -62,20 +62,6 @@ func newSourceRegistry(dialer network.Dialer, m *metadata.Mirror) (_ *sr.Client,
 	}
 	c, err := sr.NewClient(opts...)
 	return c, transport.CloseIdleConnections, err
-}
-
-// registryTLS uses the brokers' client certificate and CA. It trusts the system's CAs too, since a registry is often
-// served from elsewhere.
-func registryTLS(s *metadata.MirrorSource) (*tls.Config, error) {
-	conf, err := newTLSConfig(s)
-	if conf == nil {
-		return &tls.Config{MinVersion: tls.VersionTLS12}, err
-	}
-	if system, err := x509.SystemCertPool(); err == nil {
-		system.AppendCertsFromPEM([]byte(s.CA))
-		conf.RootCAs = system
-	}
-	return conf, nil
 }
 
 // writeFirstConn delays reading until the first write. Package net/http logs any bytes that arrive before its request,

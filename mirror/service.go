@@ -25,7 +25,7 @@ import (
 	"github.com/felixlog/felix/mirror/mirrortypes"
 )
 
-// Options configures a Service. All fields but Broker, Groups and Registerer are required.
+// Options configures a Service. All fields but Broker, Groups, AWSEnviron and Registerer are required.
 type Options struct {
 	Controller broker.Metadata
 	Leading    func() bool    // reports whether this node leads the controllers
@@ -38,6 +38,12 @@ type Options struct {
 	Queues queue.Remote
 	// Registry returns the API of the schema registry, with all permissions in the mirror's tenant.
 	Registry func(*metadata.Mirror) http.Handler
+
+	// AWSEnviron holds the AWS_ variables for a source that uses IAM, as NAME=value.
+	AWSEnviron []string
+	// FreeBytes returns what the brokers' disks can store in total before they are nearly full. ok is false if that is
+	// unknown.
+	FreeBytes func(context.Context) (bytes int64, ok bool)
 
 	DefaultReplicationFactor func() int
 	MaxBatchBytes            int            // the largest batch that replicas and readers accept
@@ -151,7 +157,7 @@ func (s *Service) start(ctx context.Context, r *running, m *metadata.Mirror) {
 }
 
 func (s *Service) connect(m *metadata.Mirror) (*client, error) {
-	src, err := newSource(s.dialer, m)
+	src, err := s.newSource(m)
 	if err != nil {
 		return nil, err
 	}
@@ -163,7 +169,7 @@ func (s *Service) Now() time.Time { return s.opts.Now() }
 
 // Validate checks the settings of m without connecting. Its errors are meant for the user.
 func (s *Service) Validate(ctx context.Context, m *metadata.Mirror) error {
-	_, sourceErr := newSource(s.dialer, m)
+	_, sourceErr := s.newSource(m)
 	_, topicsErr := selectNames(ctx, m.Topics, m.ExcludeTopics, nil)
 	_, groupsErr := selectNames(ctx, m.Groups, m.ExcludeGroups, nil)
 	var registryErr error
@@ -198,7 +204,7 @@ func (s *Service) Check(ctx context.Context, m *metadata.Mirror) (plan mirrortyp
 
 // checkBrokers requires one of the given addresses to work, and then all that the source advertises.
 func (s *Service) checkBrokers(ctx context.Context, m *metadata.Mirror, ownClusterID string) error {
-	src, err := newSource(s.dialer, m)
+	src, err := s.newSource(m)
 	if err != nil {
 		return err
 	}

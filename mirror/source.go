@@ -2,11 +2,9 @@ package mirror
 
 import (
 	"context"
-	"crypto/tls"
-	"crypto/x509"
-	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -15,18 +13,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
-	"github.com/twmb/franz-go/pkg/sasl"
-	"github.com/twmb/franz-go/pkg/sasl/plain"
-	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/network"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/mirror/connector"
+	"github.com/felixlog/felix/mirror/mirrortypes"
 )
 
 const (
-	// connectTimeout covers the connection, the TLS handshake, SASL authentication and one request.
-	connectTimeout = 5 * time.Second
+	connectTimeout = connector.Timeout
 	// requestTimeout is long enough for a full fetch over a slow link.
 	requestTimeout = 30 * time.Second
 	// maxControlBytes limits every response other than that of a fetch.
@@ -40,92 +35,17 @@ const (
 	fetchByIDVersion   = 13
 )
 
-// source connects to the source of one mirror. It is immutable.
+// source connects to the source of one mirror. It is safe for concurrent use.
 type source struct {
 	addrs     []string
 	clusterID string // empty until the first contact
-	dialer    network.Dialer
-	tls       *tls.Config    // nil for plaintext
-	sasl      sasl.Mechanism // nil without authentication
+	connector *connector.Connector
 }
 
 // newSource validates the settings of m. It does not connect.
-func newSource(dialer network.Dialer, m *metadata.Mirror) (_ *source, err error) {
-	s := &source{addrs: m.Source.Addrs, clusterID: m.ClusterID, dialer: dialer}
-	if len(s.addrs) == 0 {
-		return nil, errors.New("the source has no address")
-	}
-	for _, addr := range s.addrs {
-		host, port, err := net.SplitHostPort(addr)
-		if _, portErr := strconv.ParseUint(port, 10, 16); err != nil || portErr != nil || host == "" {
-			return nil, fmt.Errorf("the source's address %.300q is not HOST:PORT", addr)
-		}
-	}
-	if s.tls, err = newTLSConfig(&m.Source); err != nil {
-		return nil, err
-	}
-	s.sasl, err = newMechanism(&m.Source)
-	return s, err
-}
-
-func newTLSConfig(s *metadata.MirrorSource) (*tls.Config, error) {
-	if !s.TLS {
-		if s.CA+s.Certificate+s.Key != "" {
-			return nil, errors.New("certificates require TLS")
-		}
-		return nil, nil
-	}
-	conf := &tls.Config{MinVersion: tls.VersionTLS12}
-	if s.CA != "" {
-		conf.RootCAs = x509.NewCertPool()
-		if !conf.RootCAs.AppendCertsFromPEM([]byte(s.CA)) {
-			return nil, errors.New("the CA has no PEM certificate")
-		}
-	}
-	if s.Certificate+s.Key != "" {
-		pair, err := tls.X509KeyPair([]byte(s.Certificate), []byte(s.Key))
-		if err != nil {
-			return nil, fmt.Errorf("the client certificate or its key is invalid: %w", err)
-		}
-		conf.Certificates = []tls.Certificate{pair}
-	}
-	return conf, nil
-}
-
-func newMechanism(s *metadata.MirrorSource) (sasl.Mechanism, error) {
-	if s.Mechanism+s.User+s.Password == "" {
-		return nil, nil
-	}
-	if s.User == "" || s.Password == "" {
-		return nil, errors.New("SASL requires a user and a password")
-	}
-	switch s.Mechanism {
-	case "PLAIN":
-		return plain.Auth{User: s.User, Pass: s.Password}.AsMechanism(), nil
-	case "SCRAM-SHA-256":
-		return scram.Auth{User: s.User, Pass: s.Password}.AsSha256Mechanism(), nil
-	case "SCRAM-SHA-512":
-		return scram.Auth{User: s.User, Pass: s.Password}.AsSha512Mechanism(), nil
-	}
-	return nil, errors.New("the SASL mechanism must be PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512")
-}
-
-// dial opens a connection without checking which cluster accepts it.
-func (s *source) dial(ctx context.Context, _, addr string) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
-	defer cancel()
-	conn, err := s.dialer.DialContext(ctx, "tcp", addr)
-	if err != nil || s.tls == nil {
-		return conn, err
-	}
-	conf := s.tls.Clone()
-	conf.ServerName, _, _ = net.SplitHostPort(addr)
-	secure := tls.Client(conn, conf)
-	if err := secure.HandshakeContext(ctx); err != nil {
-		_ = conn.Close()
-		return nil, handshakeError{err}
-	}
-	return secure, nil
+func (s *Service) newSource(m *metadata.Mirror) (*source, error) {
+	c, err := connector.New(mirrortypes.Source(m.Source), connector.Options{Dialer: s.dialer, Environ: s.opts.AWSEnviron})
+	return &source{addrs: m.Source.Addrs, clusterID: m.ClusterID, connector: c}, err
 }
 
 // newKafkaClient returns a client with the source's credentials. extra takes precedence over the other options.
@@ -134,14 +54,11 @@ func (s *source) newKafkaClient(addrs []string, extra ...kgo.Opt) (*kgo.Client, 
 	oldest.SetMaxKeyVersion(kmsg.Fetch.Int16(), minFetchVersion)
 	oldest.SetMaxKeyVersion(kmsg.Metadata.Int16(), minMetadataVersion)
 	opts := []kgo.Opt{
-		kgo.SeedBrokers(addrs...), kgo.Dialer(s.dial), kgo.ClientID("felix-mirror"), kgo.DisableClientMetrics(),
+		kgo.SeedBrokers(addrs...), kgo.ClientID("felix-mirror"), kgo.DisableClientMetrics(),
 		kgo.MinVersions(oldest), kgo.RequestTimeoutOverhead(requestTimeout), kgo.RequestRetries(2),
 		kgo.FetchMaxBytes(maxControlBytes), kgo.BrokerMaxReadBytes(maxControlBytes), // kgo compares the two
 	}
-	if s.sasl != nil {
-		opts = append(opts, kgo.SASL(s.sasl))
-	}
-	return kgo.NewClient(append(opts, extra...)...)
+	return kgo.NewClient(slices.Concat(opts, s.connector.ClientOptions(), extra)...)
 }
 
 // identify returns the cluster ID and the brokers that the broker at addr reports. It fails if the ID is not the
@@ -156,7 +73,7 @@ func (s *source) identify(ctx context.Context, addr string) (*kmsg.MetadataRespo
 	defer cancel()
 	resp, err := (&kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}}).RequestWith(ctx, c.SeedBrokers()[0])
 	if err != nil {
-		return nil, explain(addr, err)
+		return nil, &connectError{text: s.connector.Explain(addr, err)}
 	}
 	return resp, s.checkCluster(addr, resp)
 }
@@ -192,7 +109,7 @@ func (c *client) dial(ctx context.Context, _, addr string) (net.Conn, error) {
 	if _, err := c.source.identify(ctx, addr); err != nil {
 		return nil, err
 	}
-	conn, err := c.source.dial(ctx, "tcp", addr)
+	conn, err := c.source.connector.Dial(ctx, "tcp", addr)
 	if err != nil {
 		return nil, explain(addr, err)
 	}

@@ -69,6 +69,9 @@ func (c *copier) status() (list []shardStatus) {
 		if s.err != nil && s.backoff > minBackoff { // one error is normal after a change of leader
 			st.Error = s.err.Error()
 		}
+		if since := s.awaitsUploadsSince; !since.IsZero() && now.Sub(since) > maxUploadWait {
+			st.Error = "the first copy is waiting for uploads to tiered storage: see felixctl cluster status"
+		}
 		list = append(list, st)
 	}
 	return list
@@ -133,7 +136,8 @@ func (s *Service) Describe(ctx context.Context, image *metadata.Image, mirrors .
 		out := mirrortypes.Mirror{
 			Name: m.Name, TenantID: m.Tenant, ClusterID: m.ClusterID, Paused: m.Paused,
 			Addresses: m.Source.Addrs, TLS: m.Source.TLS, ClientCertificate: m.Source.Certificate != "",
-			Mechanism: m.Source.Mechanism, User: m.Source.User,
+			Mechanism: m.Source.Mechanism, User: m.Source.User, TokenURL: m.Source.TokenURL, Scope: m.Source.Scope,
+			Tiered: m.Tiered, LocalRetentionBytes: m.LocalBytes(),
 			Include: m.Topics, Exclude: m.ExcludeTopics, BytesPerSecond: m.BytesPerSecond,
 			Topics: []mirrortypes.MirroredTopic{}, Error: tracked.Error, Skipped: tracked.Skipped,
 			IncludeGroups: m.Groups, ExcludeGroups: m.ExcludeGroups, FailedOver: m.Cutover.FailedOver,

@@ -51,6 +51,7 @@ func (n *Node) serveAPI(b *brokers.Client, now func() time.Time) error {
 		Ready:                    func(context.Context) error { return n.controller.Ready() },
 		RPC:                      n.rpc,
 		Reports:                  n.clusterHealth().Reports,
+		Disks:                    n.clusterHealth().Disks,
 		Accounts:                 n.clusterHealth().Accounts,
 		CheckTier:                n.clusterHealth().CheckTier,
 		TakeOverTier:             n.clusterHealth().TakeOverTier,

@@ -51,7 +51,7 @@ func (n *Node) serveKafka(now func() time.Time) (err error) {
 func (n *Node) brokerConfigs() map[string]string {
 	g, q, s := &n.config.Groups, &n.config.Queues, &n.config.Storage
 	millis := func(d time.Duration) string { return strconv.FormatInt(d.Milliseconds(), 10) }
-	return map[string]string{
+	configs := map[string]string{
 		"group.initial.rebalance.delay.ms":       millis(g.InitialRebalanceDelay),
 		"group.max.session.timeout.ms":           millis(g.MaxSessionTimeout),
 		"group.max.size":                         strconv.Itoa(cmp.Or(g.MaxSize, math.MaxInt32)),
@@ -68,6 +68,10 @@ func (n *Node) brokerConfigs() map[string]string {
 		"transaction.max.timeout.ms":             millis(g.TransactionMaxTimeout),
 		"transactional.id.expiration.ms":         millis(g.TransactionalIDExpiry),
 	}
+	if n.config.Kafka.CertificateUser == "dn" {
+		configs["ssl.principal.mapping.rules"] = "DEFAULT"
+	}
+	return configs
 }
 
 // addClusterOptions connects the Kafka listener to the other nodes, if there are any.

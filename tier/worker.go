@@ -274,6 +274,20 @@ func (w *worker) planLocked(p *plan, b replica.Bounds) {
 	}
 }
 
+// ExcessSegments counts the full segments of l that exceed the local retention of the tiered topic t. It omits those that
+// cannot be uploaded yet, because a transaction is open at lastStable.
+func ExcessSegments(l *log.Log, t *metadata.Topic, lastStable ids.Offset, now time.Time) (n int) {
+	ms, bytes := t.Config.LocalRetention()
+	end := min(retentionStart(l, ms, bytes, now), lastStable)
+	for s := range l.Segments(l.Bounds().Start) {
+		if !s.Rolled || s.End > end {
+			break
+		}
+		n++
+	}
+	return n
+}
+
 // retentionStart returns the end of the local segments that exceed the given limits, which are negative if unlimited.
 func retentionStart(l *log.Log, ms, bytes int64, now time.Time) ids.Offset {
 	policy := log.Config{Delete: true, RetentionBytes: bytes}

@@ -16,6 +16,7 @@ import (
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/mirror/mirrortypes"
 )
 
 // Mirrors reads the sources and the state of mirrors. In production it is a *mirror.Service.
@@ -164,6 +165,9 @@ func createMirror(c *call) (response, error) {
 	if err := applyMirrorSettings(c, &m, &req.MirrorSettings); err != nil {
 		return response{}, err
 	}
+	if err := checkPlaintext(&m, &req.MirrorSettings); err != nil {
+		return response{}, err
+	}
 	if _, res := controller.Execute(c.image, metadata.PutMirror{Mirror: m, Create: true}); res.Err != nil {
 		return response{}, res.Err // before connecting, which can take seconds
 	}
@@ -191,7 +195,7 @@ func patchMirror(c *call) (response, error) {
 	if err := applyMirrorSettings(c, &m, &settings); err != nil {
 		return response{}, err
 	}
-	if err := checkSecretsStay(old, &m, &settings); err != nil {
+	if err := cmp.Or(checkSecretsStay(old, &m, &settings), checkPlaintext(&m, &settings)); err != nil {
 		return response{}, err
 	}
 	// The other settings can change while the source is down.
@@ -208,9 +212,10 @@ func patchMirror(c *call) (response, error) {
 func checkSecretsStay(old, m *metadata.Mirror, given *apitypes.MirrorSettings) error {
 	was, now := &old.Source, &m.Source
 	trust := was.TLS != now.TLS || was.CA != now.CA
+	destination := !slices.Equal(was.Addrs, now.Addrs) || was.TokenURL != now.TokenURL
 	switch {
-	case now.Password != "" && given.Password == nil && (trust || was.Mechanism != now.Mechanism || !slices.Equal(was.Addrs, now.Addrs)):
-		return badRequest("to change the source's addresses, TLS or mechanism, give its password again")
+	case now.Password != "" && given.Password == nil && (trust || destination || was.Mechanism != now.Mechanism):
+		return badRequest("to change the source's addresses, TLS, mechanism or token URL, give its password again")
 	case m.Registry.URL != "" && m.Registry.Password != "" && given.RegistryPassword == nil && (trust || old.Registry.URL != m.Registry.URL):
 		return badRequest("to change the registry's URL or TLS, give its password again")
 	}
@@ -225,18 +230,17 @@ func redacted(s apitypes.MirrorSettings) apitypes.MirrorSettings {
 			*secret = new("(hidden)")
 		}
 	}
-	if s.RegistryURL != nil && strings.ContainsAny(*s.RegistryURL, "@?#") { // it is rejected, but may hold a password
-		s.RegistryURL = new("(hidden)")
+	for _, address := range []**string{&s.RegistryURL, &s.TokenURL} {
+		if *address != nil && strings.ContainsAny(**address, "@?#") { // it is rejected, but may hold a password
+			*address = new("(hidden)")
+		}
 	}
 	return s
 }
 
 func applyMirrorSettings(c *call, m *metadata.Mirror, s *apitypes.MirrorSettings) error {
+	m.Source = metadata.MirrorSource(s.ApplyTo(mirrortypes.Source(m.Source)))
 	src := &m.Source
-	src.Addrs, src.TLS = valueOr(s.Addresses, src.Addrs), valueOr(s.TLS, src.TLS)
-	src.CA, src.Certificate, src.Key = valueOr(s.CA, src.CA), valueOr(s.Certificate, src.Certificate), valueOr(s.Key, src.Key)
-	src.Mechanism, src.User = valueOr(s.Mechanism, src.Mechanism), valueOr(s.User, src.User)
-	src.Password = valueOr(s.Password, src.Password)
 	m.Topics, m.ExcludeTopics = valueOr(s.Include, m.Topics), valueOr(s.Exclude, m.ExcludeTopics)
 	m.Groups, m.ExcludeGroups = valueOr(s.IncludeGroups, m.Groups), valueOr(s.ExcludeGroups, m.ExcludeGroups)
 	m.Registry = metadata.MirrorRegistry{
@@ -244,20 +248,23 @@ func applyMirrorSettings(c *call, m *metadata.Mirror, s *apitypes.MirrorSettings
 		Password: valueOr(s.RegistryPassword, m.Registry.Password),
 	}
 	m.BytesPerSecond = valueOr(s.BytesPerSecond, m.BytesPerSecond)
+	m.Tiered, m.LocalRetentionBytes = valueOr(s.Tiered, m.Tiered), valueOr(s.LocalRetentionBytes, m.LocalRetentionBytes)
 	switch {
 	case s.Include != nil && len(*s.Include) == 0:
 		return badRequest(`include is empty: to copy all topics, use [".*"]`)
 	case s.IncludeGroups != nil && len(*s.IncludeGroups) == 0:
 		return badRequest(`include_groups is empty: to copy the offsets of all groups, use [".*"]`)
-	case m.BytesPerSecond < 0:
-		return badRequest("bytes_per_second must not be negative")
+	case m.BytesPerSecond < 0 || m.LocalRetentionBytes < 0:
+		return badRequest("bytes_per_second and local_retention_bytes must not be negative")
+	case valueOr(s.LocalRetentionBytes, 0) > 0 && !m.Tiered:
+		return badRequest("a local retention requires --tiered (tiered in the API)")
 	case max(len(src.Addrs), len(m.Topics), len(m.ExcludeTopics), len(m.Groups), len(m.ExcludeGroups)) > maxMirrorListItems:
 		return badRequest("addresses and each list of patterns can have at most %d items", maxMirrorListItems)
 	}
 	if err := c.server.opts.Mirrors.Validate(c.ctx, m); err != nil {
 		return badRequest("%s", err)
 	}
-	return checkPlaintext(m, s)
+	return nil
 }
 
 // checkPlaintext rejects a request that may leave the connections of m unencrypted by mistake. The consent to send a
@@ -265,7 +272,8 @@ func applyMirrorSettings(c *call, m *metadata.Mirror, s *apitypes.MirrorSettings
 func checkPlaintext(m *metadata.Mirror, given *apitypes.MirrorSettings) error {
 	const remedy = "or allow that with --allow-plaintext-password (allow_plaintext_password in the API)"
 	setsCertificate := given.CA != nil || given.Certificate != nil || given.Key != nil
-	sendsPassword := given.Password != nil && m.Source.Mechanism == "PLAIN" && !m.Source.TLS
+	setsLogin := given.Password != nil || given.Mechanism != nil || given.TLS != nil || given.Addresses != nil
+	exposure := mirrortypes.Source(m.Source).Exposure()
 
 	// Some registries expect a token as the user, without a password.
 	setsRegistry := given.RegistryURL != nil || given.RegistryUser != nil || given.RegistryPassword != nil
@@ -277,8 +285,8 @@ func checkPlaintext(m *metadata.Mirror, given *apitypes.MirrorSettings) error {
 		return badRequest("ca, certificate and key require tls")
 	case given.AllowPlaintextPassword:
 		return nil
-	case sendsPassword:
-		return badRequest("the mechanism PLAIN would send the password without TLS: use TLS or SCRAM, %s", remedy)
+	case setsLogin && exposure != "":
+		return badRequest("%s, %s", exposure, remedy)
 	case sendsRegistryPassword:
 		return badRequest("the registry's password would be sent without TLS: use an https URL, %s", remedy)
 	}

@@ -149,6 +149,9 @@ func TestMirrorSendsAPasswordWithoutTLSOnlyIfAllowed(t *testing.T) {
 	r.expect(204, http.MethodPatch, "/v1/mirrors/m", token, `{"mechanism":"PLAIN","password":"p","tls":true}`)
 	for _, fields := range []string{
 		`"mechanism":"PLAIN","password":"p","tls":false`,
+		`"mechanism":"AWS_MSK_IAM","password":"","tls":false`,
+		`"mechanism":"OAUTHBEARER","password":"p","tls":true,"token_url":"http://a/token"`,
+		`"mechanism":"OAUTHBEARER","password":"p","tls":false,"token_url":"https://a/token"`,
 		`"registry_url":"HTTP://a","registry_user":"u","registry_password":"p"`,
 	} {
 		r.expect(400, http.MethodPost, "/v1/mirrors?dry_run=true", token, `{"name":"n",`+fields+`}`)
@@ -157,4 +160,14 @@ func TestMirrorSendsAPasswordWithoutTLSOnlyIfAllowed(t *testing.T) {
 	}
 	r.expect(204, http.MethodPatch, "/v1/mirrors/m", token, `{"bytes_per_second":5}`)
 	r.expect(400, http.MethodPatch, "/v1/mirrors/m", token, `{"addresses":["b:1"],"password":"p"}`)
+}
+
+func TestStoredClientSecretIsNotSentToAnotherTokenURL(t *testing.T) {
+	r := newFixture(t)
+	finalizeAllFeatures(r)
+	token := r.token(acme, permNodeManage, permOperator)
+	r.expect(201, http.MethodPost, "/v1/mirrors", token,
+		`{"name":"m","tls":true,"mechanism":"OAUTHBEARER","password":"p","token_url":"https://a/token"}`)
+	r.expect(400, http.MethodPatch, "/v1/mirrors/m", token, `{"token_url":"https://b/token"}`)
+	r.expect(204, http.MethodPatch, "/v1/mirrors/m", token, `{"token_url":"https://b/token","password":"p"}`)
 }

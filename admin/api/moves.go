@@ -36,7 +36,14 @@ func (c *call) applyOrPreview(cmd metadata.Command, dryRun bool) (*metadata.Imag
 }
 
 func (c *call) plan(m *metadata.Image) *placement.Plan {
-	return placement.New(m, placement.Conditions{Lost: c.server.opts.Lost()})
+	conditions := placement.Conditions{Lost: c.server.opts.Lost()}
+	plan := placement.New(m, conditions)
+	isCritical := func(n metadata.Node) bool { return n.DiskLevel == metadata.DiskCritical }
+	if len(plan.Moves) == 0 && !slices.ContainsFunc(m.Nodes(), isCritical) {
+		return plan // the sizes would change nothing
+	}
+	conditions.Disks = c.server.opts.Disks(c.ctx)
+	return placement.New(m, conditions)
 }
 
 func listMoves(c *call) (response, error) {

@@ -42,6 +42,13 @@ func (c *call) nodeOf(n metadata.Node) apitypes.PlacedNode {
 	case n.Unreachable:
 		b.Placement.Reasons = []string{"unreachable"}
 	}
+	switch n.DiskLevel {
+	case metadata.DiskLow:
+		b.Placement.Reasons = append(b.Placement.Reasons, "low on disk space, so others are preferred")
+	case metadata.DiskCritical:
+		b.Placement.Reasons = append(b.Placement.Reasons, "disk nearly full, so replicas move away")
+	case metadata.DiskNormal:
+	}
 	if n.Draining {
 		b.Placement.Reasons = append(b.Placement.Reasons, "draining")
 		b.Placement.Remaining = new(c.image.Copies(n.Broker))

@@ -17,6 +17,7 @@ import (
 	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/auth/idp"
 	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/controller/placement"
 	"github.com/felixlog/felix/internal/audit"
 	"github.com/felixlog/felix/internal/httphost"
 	"github.com/felixlog/felix/internal/ids"
@@ -101,6 +102,8 @@ type Options struct {
 	TakeOverTier func(context.Context, apitypes.TierTakeoverRequest) (apitypes.TierTakeover, error)
 	// MoveLimits applies to moves that are started through this server.
 	MoveLimits metadata.MoveLimits
+	// Disks asks the brokers about their disks. It is optional.
+	Disks func(ctx context.Context) map[ids.BrokerID]placement.Disk
 	// Lost returns the brokers that have been down long enough to be replaced. It is optional.
 	Lost func() []ids.BrokerID
 	// Backup provides the data for backups. It is optional.
@@ -150,6 +153,9 @@ type BootstrapOptions struct {
 func (o Options) withDefaults() Options {
 	if o.Accounts == nil {
 		o.Accounts = func(context.Context, string) ([]apitypes.Account, []string) { return nil, nil }
+	}
+	if o.Disks == nil {
+		o.Disks = func(context.Context) map[ids.BrokerID]placement.Disk { return nil }
 	}
 	if o.Reports == nil {
 		o.Reports = func(context.Context) []NodeReport { return nil }

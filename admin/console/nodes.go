@@ -143,7 +143,7 @@ func drainNode(r *request) (outcome, error) {
 		return outcome{}, err
 	}
 	if change.Unplaceable > 0 {
-		return outcome{}, invalid("Without %s, there are too few brokers for the replicas of %s. Add a node first.",
+		return outcome{}, invalid("Without %s, there are too few brokers with disk space for the replicas of %s. Add a node first.",
 			id, plural(int64(change.Unplaceable), "partition"))
 	}
 	err = r.rest(http.MethodPost, apiPath("nodes", id, "drain"), nil, &change)

@@ -81,6 +81,20 @@ func (c Cluster) Disks(ctx context.Context) map[ids.BrokerID]placement.Disk {
 	return disks
 }
 
+// FreeBytes returns what the disks of the available brokers can store in total before placement avoids them. ok is false
+// unless each has reported its size.
+func (c Cluster) FreeBytes(ctx context.Context) (bytes int64, ok bool) {
+	disks := c.Disks(ctx)
+	for _, node := range c.Image().Nodes() {
+		d := disks[node.Broker]
+		if node.Available() && d.TotalBytes == 0 {
+			return 0, false
+		}
+		bytes += max(d.TotalBytes/100*placement.LowPercent-d.UsedBytes, 0)
+	}
+	return bytes, len(disks) > 0
+}
+
 // overfullNotices describes the disks that the planner cannot free, each with its remedy.
 func overfullNotices(m *metadata.Image, disks []placement.Overfull) (notices []string) {
 	for _, d := range disks {
@@ -89,10 +103,11 @@ func overfullNotices(m *metadata.Image, disks []placement.Overfull) (notices []s
 		if t == nil {
 			continue
 		}
-		cause := fmt.Sprintf("fits on no other node below %d%%; enlarge the disk, lower a topic's retention, or add a node",
-			placement.LowPercent)
+		const remedies = "delete other files on the disk, enlarge it, lower a topic's retention, or "
+		cause := fmt.Sprintf("cannot move, because each other node has a copy or would exceed %d%%; %sadd a node",
+			placement.LowPercent, remedies)
 		if d.Pinned {
-			cause = "is pinned; enlarge the disk, lower a topic's retention, or run felixctl placement rebalance --unpin"
+			cause = "is pinned; " + remedies + "run felixctl placement rebalance --unpin"
 		}
 		notices = append(notices, fmt.Sprintf("the disk of %s is nearly full, and its largest replica, partition %d of %s "+
 			"(%d MiB), %s", node.ID, d.Largest.Shard.Partition, t.FullName(), d.Largest.Bytes>>20, cause))

@@ -79,10 +79,15 @@ func startKafka(t *testing.T) (*peer, harness.Server) { return startProxiedKafka
 
 // startProxiedKafka starts a broker whose cleaner runs at once. See harness.Options.KafkaProxy.
 func startProxiedKafka(t *testing.T, proxyAddr string) (*peer, harness.Server) {
-	t.Setenv("JDK_JAVA_OPTIONS", "-XX:TieredStopAtLevel=1") // the broker is too short-lived to gain from C2
-	kafka, err := harness.NewKafka(harness.Options{Dir: t.TempDir(), KafkaProxy: proxyAddr, KafkaProperties: map[string]string{
+	return startKafkaWith(t, harness.Options{KafkaProxy: proxyAddr, KafkaProperties: map[string]string{
 		"log.cleaner.backoff.ms": "100", "log.retention.hours": "1000", "log.retention.ms": "3600000000",
 	}})
+}
+
+func startKafkaWith(t *testing.T, o harness.Options) (*peer, harness.Server) {
+	t.Setenv("JDK_JAVA_OPTIONS", "-XX:TieredStopAtLevel=1") // the broker is too short-lived to gain from C2
+	o.Dir = t.TempDir()
+	kafka, err := harness.NewKafka(o)
 	must(t, err)
 	must(t, kafka.Start(t.Context()))
 	t.Cleanup(func() { must(t, kafka.Kill()) })
@@ -174,7 +179,12 @@ type target struct {
 }
 
 func startTarget(t *testing.T, nodes int) *target {
-	c, err := harness.StartCluster(t.Context(), harness.Felix, harness.ClusterOptions{Nodes: nodes, Dir: t.TempDir()})
+	return startTargetWith(t, harness.ClusterOptions{Nodes: nodes})
+}
+
+func startTargetWith(t *testing.T, o harness.ClusterOptions) *target {
+	o.Dir = t.TempDir()
+	c, err := harness.StartCluster(t.Context(), harness.Felix, o)
 	must(t, err)
 	t.Cleanup(func() { must(t, c.Stop()) })
 	return &target{newPeer(t, c.Bootstrap()), c}

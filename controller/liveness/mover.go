@@ -147,7 +147,7 @@ func (m *Mover) checkDisks(now func() time.Time, image *metadata.Image, ask func
 		m.fullSince, m.disksChecked = nil, time.Time{}
 		return
 	}
-	// A broker that has just joined must not get replicas before its disk is known.
+	// A rebalance waits for the report of a broker that has just joined.
 	if now().Sub(m.disksChecked) < diskCheckInterval && !m.nodesChanged.After(m.disksChecked) {
 		return
 	}
@@ -198,6 +198,12 @@ func (m *Mover) next(now time.Time, image *metadata.Image) metadata.Command {
 	for b, since := range m.fullSince {
 		if m.disksChecked.Sub(since) >= fullDiskGrace {
 			c.Full = append(c.Full, b)
+		}
+	}
+	for _, n := range image.Nodes() {
+		// A broker registers before it can respond, so the request that followed its registration may have failed.
+		if _, reported := m.disks[n.Broker]; !reported && image.MetadataVersion() >= metadata.MetadataV2 {
+			c.Unreported = append(c.Unreported, n.Broker)
 		}
 	}
 	plan := placement.New(image, c)

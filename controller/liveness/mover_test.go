@@ -29,7 +29,9 @@ func TestRebalanceMovesReplicasOffFullDisksAndNeverBack(t *testing.T) {
 	holder := func() ids.BrokerID { return s.image.TopicByID(topic).Partitions[0].Replicas[0] }
 	next := func() metadata.Command {
 		s.clock = s.clock.Add(time.Minute)
-		fillsAnyDisk := func() map[ids.BrokerID]placement.Disk { return map[ids.BrokerID]placement.Disk{holder(): {Full: true}} }
+		fillsAnyDisk := func() map[ids.BrokerID]placement.Disk {
+			return map[ids.BrokerID]placement.Disk{1: {Full: holder() == 1}, 2: {Full: holder() == 2}}
+		}
 		m.checkDisks(func() time.Time { return s.clock }, s.image, fillsAnyDisk)
 		return m.next(s.clock, s.image)
 	}
@@ -69,12 +71,13 @@ func TestMoverWaitsBeforeItRebalancesOrRestores(t *testing.T) {
 	}})
 	m := NewMover(Options{Metrics: NewMetrics(prometheus.NewRegistry(), func() *metadata.Image { return s.image })},
 		MovePolicy{RestoreAfter: time.Hour, RebalanceAfter: time.Minute})
+	disks := map[ids.BrokerID]placement.Disk{1: {}, 2: {}}
 	expectAfter := func(d time.Duration, want metadata.Command) {
 		t.Helper()
 		m.observe(s.clock, s.image)
 		s.clock = s.clock.Add(d)
 		m.observe(s.clock, s.image)
-		m.checkDisks(func() time.Time { return s.clock }, s.image, func() map[ids.BrokerID]placement.Disk { return nil })
+		m.checkDisks(func() time.Time { return s.clock }, s.image, func() map[ids.BrokerID]placement.Disk { return disks })
 		if got := m.next(s.clock, s.image); fmt.Sprintf("%T", got) != fmt.Sprintf("%T", want) {
 			t.Fatalf("got %T, want %T", got, want)
 		} else if got != nil {
@@ -84,7 +87,9 @@ func TestMoverWaitsBeforeItRebalancesOrRestores(t *testing.T) {
 	join("c")
 	expectAfter(time.Minute-1, nil)
 	expectAfter(1, metadata.StartRebalance{})
-	expectAfter(0, metadata.FinishRebalance{})
+	expectAfter(time.Minute, nil) // c has not reported its disk
+	disks[3] = placement.Disk{}
+	expectAfter(diskCheckInterval, metadata.FinishRebalance{})
 	for incarnation := range uint64(2) { // a restart resets the delay
 		join("b")
 		s.commit(metadata.StopNode{Broker: 2, Incarnation: 2 + incarnation, Surrender: true})

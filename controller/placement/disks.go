@@ -79,7 +79,16 @@ func (s *space) fraction(bytes int64) float64 { return float64(s.peak()+bytes) /
 
 // fits reports whether b stays within LowPercent with a further replica of the given size, as far as that is known.
 func (b *broker) fits(bytes int64) bool {
-	return b.DiskLevel == metadata.DiskNormal && (!b.space.isKnown() || b.space.peak()+bytes <= b.space.limit(LowPercent))
+	hasSpace := !b.space.isKnown() || b.space.staysWithin(LowPercent, bytes)
+	return hasSpace && b.DiskLevel == metadata.DiskNormal && !b.unreported
+}
+
+func (s *space) staysWithin(percent, bytes int64) bool { return s.peak()+bytes <= s.limit(percent) }
+
+// overflows reports whether a further replica of the given size would nearly fill the disk. One that takes less than half
+// of the free space does not count, so that a cluster on a crowded laptop can still replace a node.
+func (s *space) overflows(bytes int64) bool {
+	return s.isKnown() && !s.staysWithin(CriticalPercent, bytes) && 2*bytes > max(s.TotalBytes-s.peak(), 0)
 }
 
 // shardByID returns the shard of a reported replica, unless its topic has been deleted.
@@ -200,10 +209,13 @@ func (pl *planner) evict(s shard, from *broker) bool {
 		return false
 	}
 	at, bytes := slices.Index(set, from.Broker), pl.sizeOf(s)
+	// A shard that cannot be written may also use the space between the two limits. That starts no further moves.
+	unwritable := from.full && pl.lacksSpace(set)
 	var best *broker
 	for i := range pl.brokers {
 		b := &pl.brokers[i]
-		hasSpace := b.space.isKnown() && b.fits(bytes) && !b.filled
+		rescues := unwritable && b.DiskLevel != metadata.DiskCritical && b.space.staysWithin(CriticalPercent, bytes)
+		hasSpace := b.space.isKnown() && (b.fits(bytes) || rescues) && !b.filled
 		if !hasSpace || !b.Eligible() || slices.Contains(set, b.Broker) || s.HasCopy(b.Broker) ||
 			!pl.image.CanHost(b.Node, s.topic.ID) || pl.losesZone(set, at, b) {
 			continue

@@ -26,6 +26,7 @@ type broker struct {
 	metadata.Node
 	lost         bool
 	full, filled bool          // see Conditions
+	unreported   bool          // see Conditions
 	topic, total metadata.Load // of the current topic and of all topics
 	space        space
 }
@@ -56,6 +57,8 @@ type Conditions struct {
 	Filled []ids.BrokerID
 	// Disks has the latest report of each broker that has responded.
 	Disks map[ids.BrokerID]Disk
+	// Unreported lists the brokers whose first report is still to come. A rebalance waits for them.
+	Unreported []ids.BrokerID
 }
 
 // New plans the moves for m.
@@ -69,8 +72,8 @@ func New(m *metadata.Image, c Conditions) *Plan {
 		b := &pl.brokers[n.Broker]
 		b.Node, b.lost = n, n.Removed || !n.Live && slices.Contains(c.Lost, n.Broker)
 		b.full, b.filled = slices.Contains(c.Full, n.Broker), slices.Contains(c.Filled, n.Broker)
-		b.space.Disk = c.Disks[n.Broker]
-		stable = stable && (n.Available() || b.leaving())
+		b.space.Disk, b.unreported = c.Disks[n.Broker], slices.Contains(c.Unreported, n.Broker)
+		stable = stable && (n.Available() && !b.unreported || b.leaving())
 	}
 	pl.projectDisks()
 	pl.countTotals()
@@ -225,7 +228,8 @@ func (pl *planner) obsolete(s shard) bool {
 		return false
 	}
 	failed := func(b *broker) bool { // an operator's move waits for a destination that was shut down cleanly
-		optional := s.MoveReason() == metadata.MoveBalance || s.MoveReason() == metadata.MoveDisk
+		undrained := s.MoveReason() == metadata.MoveDrain && !pl.anyOf(s.Origin(), (*broker).leaving)
+		optional := s.MoveReason() == metadata.MoveBalance || s.MoveReason() == metadata.MoveDisk || undrained
 		outOfSpace := b.full && (optional || s.MoveReason().Automatic() && pl.hasSpare(s))
 		return b.leaving() || outOfSpace || !b.Live && (!b.Stopping || s.MoveReason() != metadata.MoveOperator)
 	}
@@ -308,12 +312,13 @@ func Prefer(set []ids.BrokerID, b ids.BrokerID) []ids.BrokerID {
 }
 
 // destination returns the best broker for position at of the current shard's set, or nil. In order of importance, its
-// disk is not full, it shares a zone with few members, the shard fits, and it has little load.
+// disk is not full, it shares a zone with few members, the shard fits, and it has little load. It never returns a broker
+// whose disk the shard would fill, because that would stop the shards that it has already.
 func (pl *planner) destination(set []ids.BrokerID, at int) (best *broker) {
 	var lowest [6]int
 	for _, b := range pl.destinations {
 		fits := b.fits(pl.shardBytes)
-		if slices.Contains(set, b.Broker) || pl.balancing && (b.filled || !fits) {
+		if slices.Contains(set, b.Broker) || b.space.overflows(pl.shardBytes) || pl.balancing && (b.filled || !fits) {
 			continue
 		}
 		cost := [6]int{one(b.full), one(b.filled), pl.sharingZone(set, at, b), one(!fits), b.topic.Replicas, b.total.Replicas}

@@ -15,7 +15,7 @@ var allowedImports = map[string][]string{
 	"cmd/felix": {"server"},
 	"cmd/felixctl": {
 		"client", "auth", "admin/api/apitypes", "admin/backup", "admin/kafka", "schemas/serde", "schemas/format",
-		"schemas/importer",
+		"schemas/importer", "mirror/connector", "mirror/mirrortypes",
 	},
 	"client": {"felixproto/wire", "felixproto/transport"},
 
@@ -27,7 +27,7 @@ var allowedImports = map[string][]string{
 		"client", // server/servertest returns a client configuration
 	},
 
-	"admin/api": {"admin/api/apitypes", "admin/backup", "controller", "metadata", "auth"},
+	"admin/api": {"admin/api/apitypes", "admin/backup", "mirror/mirrortypes", "controller", "metadata", "auth"},
 	"admin/backup/archive": {
 		"admin/backup", "txn", "broker", "broker/route/leader", "replica", "log", "log/recordbatch", "controller",
 		"metadata",
@@ -51,7 +51,7 @@ var allowedImports = map[string][]string{
 	"cache":   {"replica", "log/recordbatch", "metadata"},
 	"schemas": {"schemas/format", "broker", "broker/route/leader", "replica", "metadata", "auth"},
 	"mirror": {
-		"mirror/mirrortypes", "groups", "schemas/importer", "broker", "broker/route/leader",
+		"mirror/connector", "mirror/mirrortypes", "groups", "schemas/importer", "broker", "broker/route/leader",
 		"log/recordbatch", "metadata",
 	},
 	"cache/service": {"cache", "broker", "metadata", "auth"},
@@ -73,6 +73,7 @@ var allowedImports = map[string][]string{
 	"felixproto/transport": {},
 	"felixproto/wire":      {},
 	"log/recordbatch":      {},
+	"mirror/connector":     {"mirror/mirrortypes"},
 	"mirror/mirrortypes":   {},
 	"schemas/importer":     {"schemas/format"},
 	"schemas/serde":        {"schemas/format"},
@@ -84,7 +85,7 @@ var allowedImports = map[string][]string{
 // restrictedModules confines third-party modules to the listed directories, so that their types do not spread into
 // internal APIs.
 var restrictedModules = map[string][]string{
-	"github.com/twmb/franz-go/pkg/kmsg": {"kafkaproto", "admin/console", "mirror"},
+	"github.com/twmb/franz-go/pkg/kmsg": {"kafkaproto", "admin/kafka", "admin/console", "mirror"},
 	"github.com/twmb/franz-go/pkg/kgo":  {"cmd/felixctl", "admin/kafka", "admin/console", "mirror"},
 	"github.com/twmb/franz-go/pkg/kadm": {"cmd/felixctl", "admin/kafka", "admin/console", "mirror"},
 	"github.com/quic-go/quic-go":        {"felixproto", "client"},

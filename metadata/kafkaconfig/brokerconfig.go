@@ -22,6 +22,9 @@ type brokerConfigDef struct {
 	doc  string
 }
 
+// CommonNameRule is the value of ssl.principal.mapping.rules that selects the common name of a certificate.
+const CommonNameRule = "RULE:^(?:.*,)?CN=([^,]*).*$/$1/"
+
 // brokerConfigs lists the supported broker settings, sorted by name, with Felix's defaults. Broker settings that are
 // defaults for topic configs come from topicConfigs instead.
 var brokerConfigs = []brokerConfigDef{
@@ -62,6 +65,10 @@ var brokerConfigs = []brokerConfigDef{
 	{"producer.id.expiration.ms", TypeInt, "86400000", "Time after which an idle producer's sequence numbers expire."},
 	{"replica.lag.time.max.ms", TypeLong, "30000", "How long a replica may lag and still be reported as in sync."},
 	{"socket.request.max.bytes", TypeInt, "104857600", "Maximum size of a Kafka request."},
+	{
+		"ssl.principal.mapping.rules", TypeString, CommonNameRule,
+		"How a client certificate names its user: DEFAULT is the whole subject. See the setting kafka.certificate_user.",
+	},
 	{"transaction.max.timeout.ms", TypeInt, "900000", "Maximum transaction timeout that a producer may request."},
 	{"transaction.state.log.num.partitions", TypeInt, "16", "Number of partitions that store transaction state."},
 	{"transactional.id.expiration.ms", TypeInt, "604800000", "How long an unused transactional ID is kept."},

@@ -13,6 +13,7 @@ type MirrorPlan struct {
 type PlannedTopic struct {
 	Topic      string `json:"topic"`
 	Partitions int    `json:"partitions"`
+	Tiered     bool   `json:"tiered,omitzero"`  // the copy uses tiered storage
 	Problem    string `json:"problem,omitzero"` // why its copy may fail, and the remedy
 }
 
@@ -36,13 +37,18 @@ type Mirror struct {
 	ClientCertificate bool     `json:"client_certificate"`
 	Mechanism         string   `json:"mechanism,omitzero"`
 	User              string   `json:"user,omitzero"`
+	TokenURL          string   `json:"token_url,omitzero"`
+	Scope             string   `json:"scope,omitzero"`
 	Include           []string `json:"include,omitzero"`
 	Exclude           []string `json:"exclude,omitzero"`
 	BytesPerSecond    int64    `json:"bytes_per_second,omitzero"`
 	IncludeGroups     []string `json:"include_groups,omitzero"`
 	ExcludeGroups     []string `json:"exclude_groups,omitzero"`
-	Paused            bool     `json:"paused"`
-	FailedOver        bool     `json:"failed_over"` // all topics have failed over, so the source is no longer contacted
+	// Tiered is set if new copies use tiered storage. Each of their partitions keeps LocalRetentionBytes on disk.
+	Tiered              bool  `json:"tiered,omitzero"`
+	LocalRetentionBytes int64 `json:"local_retention_bytes,omitzero"`
+	Paused              bool  `json:"paused"`
+	FailedOver          bool  `json:"failed_over"` // all topics have failed over, so the source is no longer contacted
 
 	Offsets   MirrorOffsets    `json:"offsets"`
 	Schemas   *MirrorSchemas   `json:"schemas,omitzero"`

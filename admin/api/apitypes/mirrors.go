@@ -19,10 +19,15 @@ type MirrorSettings struct {
 	CA          *string `json:"ca,omitzero"`
 	Certificate *string `json:"certificate,omitzero"`
 	Key         *string `json:"key,omitzero"`
-	// Mechanism is PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512.
+	// Mechanism is PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or AWS_MSK_IAM. For OAUTHBEARER, User and Password are
+	// the client's ID and secret. AWS_MSK_IAM uses the AWS credentials of each node.
 	Mechanism *string `json:"mechanism,omitzero"`
 	User      *string `json:"user,omitzero"`
 	Password  *string `json:"password,omitzero"`
+	// TokenURL, Scope and Extensions are for OAUTHBEARER. Each extension has the form NAME=VALUE.
+	TokenURL   *string   `json:"token_url,omitzero"`
+	Scope      *string   `json:"scope,omitzero"`
+	Extensions *[]string `json:"extensions,omitzero"`
 	// Include and Exclude are regular expressions for whole topic names. Without Include, all topics are included. An
 	// empty Include is an error, so a change includes all topics again with the expression ".*".
 	Include *[]string `json:"include,omitzero"`
@@ -36,9 +41,35 @@ type MirrorSettings struct {
 	RegistryPassword *string `json:"registry_password,omitzero"`
 	// BytesPerSecond limits the copying on each node. 0 means unlimited.
 	BytesPerSecond *int64 `json:"bytes_per_second,omitzero"`
+	// Tiered makes the copies that are created from now on use tiered storage, unless they are compacted.
+	Tiered *bool `json:"tiered,omitzero"`
+	// LocalRetentionBytes is what each partition of those copies keeps on disk. 0 means 1 GiB.
+	LocalRetentionBytes *int64 `json:"local_retention_bytes,omitzero"`
 
-	// AllowPlaintextPassword lets this request set a PLAIN or registry password that is sent without TLS.
+	// AllowPlaintextPassword lets this request set a password, client secret or token that is sent without TLS.
 	AllowPlaintextPassword bool `json:"allow_plaintext_password,omitzero"`
+}
+
+// ApplyTo returns source with the settings of s that concern the connection.
+func (s *MirrorSettings) ApplyTo(source mirrortypes.Source) mirrortypes.Source {
+	assign(&source.Addrs, s.Addresses)
+	assign(&source.TLS, s.TLS)
+	assign(&source.CA, s.CA)
+	assign(&source.Certificate, s.Certificate)
+	assign(&source.Key, s.Key)
+	assign(&source.Mechanism, s.Mechanism)
+	assign(&source.User, s.User)
+	assign(&source.Password, s.Password)
+	assign(&source.TokenURL, s.TokenURL)
+	assign(&source.Scope, s.Scope)
+	assign(&source.Extensions, s.Extensions)
+	return source
+}
+
+func assign[T any](to, given *T) {
+	if given != nil {
+		*to = *given
+	}
 }
 
 // MirrorFailoverRequest selects the topics of a failover.

@@ -2405,37 +2405,42 @@ func (x *GroupConfig) GetOwner() string {
 }
 
 type Mirror struct {
-	state            protoimpl.MessageState `protogen:"open.v1"`
-	Name             string                 `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
-	Tenant           string                 `protobuf:"bytes,2,opt,name=tenant" json:"tenant,omitempty"`
-	ClusterId        string                 `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId" json:"cluster_id,omitempty"`
-	Topics           []string               `protobuf:"bytes,4,rep,name=topics" json:"topics,omitempty"`
-	ExcludeTopics    []string               `protobuf:"bytes,5,rep,name=exclude_topics,json=excludeTopics" json:"exclude_topics,omitempty"`
-	BytesPerSecond   int64                  `protobuf:"varint,6,opt,name=bytes_per_second,json=bytesPerSecond" json:"bytes_per_second,omitempty"`
-	Paused           bool                   `protobuf:"varint,7,opt,name=paused" json:"paused,omitempty"`
-	Addrs            []string               `protobuf:"bytes,8,rep,name=addrs" json:"addrs,omitempty"`
-	Tls              bool                   `protobuf:"varint,9,opt,name=tls" json:"tls,omitempty"`
-	Ca               string                 `protobuf:"bytes,10,opt,name=ca" json:"ca,omitempty"` // PEM, like the next two
-	Certificate      string                 `protobuf:"bytes,11,opt,name=certificate" json:"certificate,omitempty"`
-	Key              string                 `protobuf:"bytes,12,opt,name=key" json:"key,omitempty"`
-	Mechanism        string                 `protobuf:"bytes,13,opt,name=mechanism" json:"mechanism,omitempty"`
-	User             string                 `protobuf:"bytes,14,opt,name=user" json:"user,omitempty"`
-	Password         string                 `protobuf:"bytes,15,opt,name=password" json:"password,omitempty"`
-	Groups           []string               `protobuf:"bytes,16,rep,name=groups" json:"groups,omitempty"`
-	ExcludeGroups    []string               `protobuf:"bytes,17,rep,name=exclude_groups,json=excludeGroups" json:"exclude_groups,omitempty"`
-	RegistryUrl      string                 `protobuf:"bytes,18,opt,name=registry_url,json=registryUrl" json:"registry_url,omitempty"`
-	RegistryUser     string                 `protobuf:"bytes,19,opt,name=registry_user,json=registryUser" json:"registry_user,omitempty"`
-	RegistryPassword string                 `protobuf:"bytes,20,opt,name=registry_password,json=registryPassword" json:"registry_password,omitempty"`
-	PromoteByMs      int64                  `protobuf:"varint,21,opt,name=promote_by_ms,json=promoteByMs" json:"promote_by_ms,omitempty"`
-	PromoteAll       bool                   `protobuf:"varint,22,opt,name=promote_all,json=promoteAll" json:"promote_all,omitempty"`
-	LeftOut          []string               `protobuf:"bytes,30,rep,name=left_out,json=leftOut" json:"left_out,omitempty"`
-	Stops            int64                  `protobuf:"varint,23,opt,name=stops" json:"stops,omitempty"`
-	Closed           bool                   `protobuf:"varint,24,opt,name=closed" json:"closed,omitempty"`
-	FailedOver       bool                   `protobuf:"varint,25,opt,name=failed_over,json=failedOver" json:"failed_over,omitempty"`
-	Importing        bool                   `protobuf:"varint,26,opt,name=importing" json:"importing,omitempty"`
-	Reserved         []string               `protobuf:"bytes,220,rep,name=reserved" json:"reserved,omitempty"` // sorted topic names
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	state               protoimpl.MessageState `protogen:"open.v1"`
+	Name                string                 `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
+	Tenant              string                 `protobuf:"bytes,2,opt,name=tenant" json:"tenant,omitempty"`
+	ClusterId           string                 `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId" json:"cluster_id,omitempty"`
+	Topics              []string               `protobuf:"bytes,4,rep,name=topics" json:"topics,omitempty"`
+	ExcludeTopics       []string               `protobuf:"bytes,5,rep,name=exclude_topics,json=excludeTopics" json:"exclude_topics,omitempty"`
+	BytesPerSecond      int64                  `protobuf:"varint,6,opt,name=bytes_per_second,json=bytesPerSecond" json:"bytes_per_second,omitempty"`
+	Paused              bool                   `protobuf:"varint,7,opt,name=paused" json:"paused,omitempty"`
+	Addrs               []string               `protobuf:"bytes,8,rep,name=addrs" json:"addrs,omitempty"`
+	Tls                 bool                   `protobuf:"varint,9,opt,name=tls" json:"tls,omitempty"`
+	Ca                  string                 `protobuf:"bytes,10,opt,name=ca" json:"ca,omitempty"` // PEM, like the next two
+	Certificate         string                 `protobuf:"bytes,11,opt,name=certificate" json:"certificate,omitempty"`
+	Key                 string                 `protobuf:"bytes,12,opt,name=key" json:"key,omitempty"`
+	Mechanism           string                 `protobuf:"bytes,13,opt,name=mechanism" json:"mechanism,omitempty"`
+	User                string                 `protobuf:"bytes,14,opt,name=user" json:"user,omitempty"`
+	Password            string                 `protobuf:"bytes,15,opt,name=password" json:"password,omitempty"`
+	Groups              []string               `protobuf:"bytes,16,rep,name=groups" json:"groups,omitempty"`
+	ExcludeGroups       []string               `protobuf:"bytes,17,rep,name=exclude_groups,json=excludeGroups" json:"exclude_groups,omitempty"`
+	RegistryUrl         string                 `protobuf:"bytes,18,opt,name=registry_url,json=registryUrl" json:"registry_url,omitempty"`
+	RegistryUser        string                 `protobuf:"bytes,19,opt,name=registry_user,json=registryUser" json:"registry_user,omitempty"`
+	RegistryPassword    string                 `protobuf:"bytes,20,opt,name=registry_password,json=registryPassword" json:"registry_password,omitempty"`
+	PromoteByMs         int64                  `protobuf:"varint,21,opt,name=promote_by_ms,json=promoteByMs" json:"promote_by_ms,omitempty"`
+	PromoteAll          bool                   `protobuf:"varint,22,opt,name=promote_all,json=promoteAll" json:"promote_all,omitempty"`
+	LeftOut             []string               `protobuf:"bytes,30,rep,name=left_out,json=leftOut" json:"left_out,omitempty"`
+	Stops               int64                  `protobuf:"varint,23,opt,name=stops" json:"stops,omitempty"`
+	Closed              bool                   `protobuf:"varint,24,opt,name=closed" json:"closed,omitempty"`
+	FailedOver          bool                   `protobuf:"varint,25,opt,name=failed_over,json=failedOver" json:"failed_over,omitempty"`
+	Importing           bool                   `protobuf:"varint,26,opt,name=importing" json:"importing,omitempty"`
+	Reserved            []string               `protobuf:"bytes,220,rep,name=reserved" json:"reserved,omitempty"` // sorted topic names
+	TokenUrl            string                 `protobuf:"bytes,221,opt,name=token_url,json=tokenUrl" json:"token_url,omitempty"`
+	Scope               string                 `protobuf:"bytes,222,opt,name=scope" json:"scope,omitempty"`
+	Extensions          []string               `protobuf:"bytes,223,rep,name=extensions" json:"extensions,omitempty"` // NAME=VALUE
+	Tiered              bool                   `protobuf:"varint,224,opt,name=tiered" json:"tiered,omitempty"`
+	LocalRetentionBytes int64                  `protobuf:"varint,225,opt,name=local_retention_bytes,json=localRetentionBytes" json:"local_retention_bytes,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *Mirror) Reset() {
@@ -2662,6 +2667,41 @@ func (x *Mirror) GetReserved() []string {
 		return x.Reserved
 	}
 	return nil
+}
+
+func (x *Mirror) GetTokenUrl() string {
+	if x != nil {
+		return x.TokenUrl
+	}
+	return ""
+}
+
+func (x *Mirror) GetScope() string {
+	if x != nil {
+		return x.Scope
+	}
+	return ""
+}
+
+func (x *Mirror) GetExtensions() []string {
+	if x != nil {
+		return x.Extensions
+	}
+	return nil
+}
+
+func (x *Mirror) GetTiered() bool {
+	if x != nil {
+		return x.Tiered
+	}
+	return false
+}
+
+func (x *Mirror) GetLocalRetentionBytes() int64 {
+	if x != nil {
+		return x.LocalRetentionBytes
+	}
+	return 0
 }
 
 type MirroredTopic struct {
@@ -3717,7 +3757,7 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x05owner\x18\x8c\x01 \x01(\tR\x05owner\x1a9\n" +
 	"\vValuesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xac\x06\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd0\a\n" +
 	"\x06Mirror\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x1d\n" +
@@ -3750,7 +3790,14 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\vfailed_over\x18\x19 \x01(\bR\n" +
 	"failedOver\x12\x1c\n" +
 	"\timporting\x18\x1a \x01(\bR\timporting\x12\x1b\n" +
-	"\breserved\x18\xdc\x01 \x03(\tR\breserved\"\x80\x03\n" +
+	"\breserved\x18\xdc\x01 \x03(\tR\breserved\x12\x1c\n" +
+	"\ttoken_url\x18\xdd\x01 \x01(\tR\btokenUrl\x12\x15\n" +
+	"\x05scope\x18\xde\x01 \x01(\tR\x05scope\x12\x1f\n" +
+	"\n" +
+	"extensions\x18\xdf\x01 \x03(\tR\n" +
+	"extensions\x12\x17\n" +
+	"\x06tiered\x18\xe0\x01 \x01(\bR\x06tiered\x123\n" +
+	"\x15local_retention_bytes\x18\xe1\x01 \x01(\x03R\x13localRetentionBytes\"\x80\x03\n" +
 	"\rMirroredTopic\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
 	"\tsource_id\x18\x02 \x01(\fR\bsourceId\x12\x14\n" +

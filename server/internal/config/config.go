@@ -42,7 +42,9 @@ type Config struct {
 	Postgres PostgresConfig
 
 	TieredStorage TieredStorageConfig
-	Inapplicable  InapplicableConfig
+	// AWSEnviron holds the AWS_ variables that Load was given. They include secrets.
+	AWSEnviron   []string
+	Inapplicable InapplicableConfig
 
 	NativeListen, APIListen string // "" disables the listener
 

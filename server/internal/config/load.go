@@ -105,7 +105,7 @@ func Load(src Sources) (*Loaded, error) {
 		return nil, err
 	}
 	l.deriveDefaults()
-	l.Config.TieredStorage.keepEnvironment(src.Environ)
+	l.Config.keepAWSEnvironment(src.Environ)
 	l.Warnings = append(l.warnings(), unknownVariableWarnings(env, table)...)
 	l.Warnings = append(l.Warnings, remoteStorageWarnings(src.Environ)...)
 	l.fitMemoryBudget()

@@ -37,11 +37,15 @@ func (t *TieredStorageConfig) OpenStore() (objectstore.Store, error) {
 // Location returns the store's URL in a normal form, with any endpoint. It has no credentials, and is empty if URL is.
 func (t *TieredStorageConfig) Location() string { return objectstore.Location(t.URL, t.Environ) }
 
-func (t *TieredStorageConfig) keepEnvironment(environ []string) {
+// keepAWSEnvironment stores the AWS_ variables of environ.
+func (c *Config) keepAWSEnvironment(environ []string) {
 	for _, kv := range environ {
-		if t.URL != "" && strings.HasPrefix(kv, "AWS_") {
-			t.Environ = append(t.Environ, kv)
+		if strings.HasPrefix(kv, "AWS_") {
+			c.AWSEnviron = append(c.AWSEnviron, kv)
 		}
+	}
+	if c.TieredStorage.URL != "" {
+		c.TieredStorage.Environ = c.AWSEnviron
 	}
 }
 

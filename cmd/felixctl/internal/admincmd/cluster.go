@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"strconv"
@@ -37,8 +38,11 @@ type ClusterStatus struct {
 		Faults          []apitypes.ShardFault  `json:"faults,omitempty"`
 		Examples        []apitypes.Replication `json:"examples"` // a few unhealthy shards, offline ones first
 	} `json:"partitions"`
-	Moves  int  `json:"moves"`
-	Paused bool `json:"placement_paused"`
+	Moves int `json:"moves"`
+	// MoveReasons counts those moves by their reason, and WaitingMoves the planned ones that have not started.
+	MoveReasons  map[string]int `json:"move_reasons,omitempty"`
+	WaitingMoves int            `json:"waiting_moves,omitempty"`
+	Paused       bool           `json:"placement_paused"`
 	// Problems describes the nodes' own problems, those of tiered storage and a few stalled moves, each with its
 	// remedy.
 	Problems []string `json:"problems,omitempty"`
@@ -87,7 +91,7 @@ Without --wait, the exit status is 0 even if the cluster is unhealthy.`,
 			return a.printStatus(s)
 		})(cmd, args)
 	}
-	return cli.ParentCommand("cluster", "Show cluster-wide status, and take over the bucket", nil, status, a.takeOverBucketCommand())
+	return cli.ParentCommand("cluster", "Show cluster-wide status, change broker configs, and take over the bucket", nil, status, a.takeOverBucketCommand())
 }
 
 func getClusterStatus(ctx context.Context, c *cli.ControlClient) (*ClusterStatus, error) {
@@ -124,8 +128,9 @@ func getClusterStatus(ctx context.Context, c *cli.ControlClient) (*ClusterStatus
 	if err != nil {
 		return nil, cli.WithOp("moves", err)
 	}
-	s.Moves, s.Paused = len(moves.Items), moves.Paused
+	s.Moves, s.Paused, s.WaitingMoves, s.MoveReasons = len(moves.Items), moves.Paused, moves.Waiting, map[string]int{}
 	for _, m := range moves.Items {
+		s.MoveReasons[m.Reason]++
 		if m.Remedy != "" && len(s.Problems) < maxStatusExamples {
 			s.Problems = append(s.Problems, fmt.Sprintf("the move of partition %d of %s in tenant %s is stalled (%s); %s",
 				m.Shard, cli.NameOf(m.ShardName), m.TenantID, m.Problem, m.Remedy))
@@ -228,8 +233,12 @@ func (s *ClusterStatus) addNodes(nodes []apitypes.NodeHealth, states map[string]
 		for _, problem := range n.Problems {
 			s.Problems = append(s.Problems, n.NodeID+": "+problem)
 		}
-		for _, notice := range n.Notices {
-			s.Notices = append(s.Notices, n.NodeID+": "+notice)
+		for i, notice := range n.Notices {
+			// The controllers' leader reports the disks of all nodes.
+			if i >= len(n.NoticeKinds) || n.NoticeKinds[i] != apitypes.NoticeDisk {
+				notice = n.NodeID + ": " + notice
+			}
+			s.Notices = append(s.Notices, notice)
 		}
 	}
 }
@@ -277,6 +286,12 @@ func (a *app) printStatus(s *ClusterStatus) error {
 		nodes += ", down: " + cli.JoinCommas(s.Nodes.Down)
 	}
 	moves := strconv.Itoa(s.Moves)
+	for _, reason := range slices.Sorted(maps.Keys(s.MoveReasons)) {
+		moves += fmt.Sprintf(", %d for the reason %s", s.MoveReasons[reason], reason)
+	}
+	if s.WaitingMoves > 0 {
+		moves += fmt.Sprintf(", and %d waiting", s.WaitingMoves)
+	}
 	if s.Paused {
 		moves += " (placement is paused)"
 	}

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -16,8 +15,6 @@ import (
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/internal/units"
 )
-
-const maxPEMBytes = 256 << 10
 
 func mirrorPath(segments ...string) string {
 	return cli.JoinPath(append([]string{"v1", "mirrors"}, segments...)...)
@@ -41,8 +38,7 @@ func (a mirrorCommands) parent() *cobra.Command {
 
 // mirrorFlags registers the flags for the settings of a mirror. The result converts those that were given.
 func mirrorFlags(cmd *cobra.Command) func() (apitypes.MirrorSettings, error) {
-	f := cmd.Flags()
-	f.String("from", "", "comma-separated `HOST:PORT` addresses of the source's brokers")
+	f, sourceSettings := cmd.Flags(), cli.AddSourceFlags(cmd)
 	f.StringSlice("topics", nil, "copy only topics whose whole name matches one of these regular `expressions`")
 	f.StringSlice("exclude-topics", nil, "do not copy topics that match one of these regular `expressions`")
 	f.StringSlice("groups", nil, "copy only the offsets of groups that match one of these regular `expressions`")
@@ -51,31 +47,18 @@ func mirrorFlags(cmd *cobra.Command) func() (apitypes.MirrorSettings, error) {
 	f.String("source-registry-user", "", "user `name` on that registry")
 	f.String("source-registry-secret-file", "", "`file` containing the password of that user")
 	f.String("rate", "", "limit on the `bytes` per second that each node copies, or \"unlimited\"")
-	f.Bool("source-tls", false, "connect with TLS, which any certificate file implies")
-	f.String("source-ca-file", "", "PEM `file` of CA certificates for verifying the source (default: the nodes' system CAs)")
-	f.String("source-cert-file", "", "PEM `file` with a client certificate")
-	f.String("source-key-file", "", "PEM `file` with the key of the client certificate")
-	f.String("source-user", "", "SASL user `name` on the source")
-	f.String("source-secret-file", "", "`file` containing the password of that user")
-	f.String("source-mechanism", "", "SASL `mechanism`: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512")
-	f.Bool("allow-plaintext-password", false, "allow a PLAIN or registry password to be sent without TLS")
-	cli.CompleteFlag(cmd, "source-mechanism", "PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
-	return func() (s apitypes.MirrorSettings, err error) {
+	f.Bool("tiered", false, "use tiered storage for the topics that the mirror creates, unless they are compacted")
+	f.String("local-retention-bytes", "", "with --tiered, the `bytes` that each partition keeps on disk (default 1GiB)")
+	return func() (apitypes.MirrorSettings, error) {
+		s, err := sourceSettings()
 		f.Visit(func(flag *pflag.Flag) { err = cmp.Or(err, setMirrorSetting(&s, f, flag.Name, flag.Value.String())) })
-		if s.TLS == nil && *cmp.Or(s.CA, new(string))+*cmp.Or(s.Certificate, new(string)) != "" {
-			s.TLS = new(true)
-		}
 		return s, err
 	}
 }
 
-// setMirrorSetting applies one flag. Files are read here, because the server never opens a file that a request names.
+// setMirrorSetting applies one flag. It ignores those of the connection.
 func setMirrorSetting(s *apitypes.MirrorSettings, f *pflag.FlagSet, name, value string) (err error) {
-	var list []string
 	switch name {
-	case "from":
-		list, err = cli.ParseSeeds(value, "9092")
-		s.Addresses = &list
 	case "topics":
 		s.Include, err = getPatterns(f, name)
 	case "exclude-topics":
@@ -89,27 +72,17 @@ func setMirrorSetting(s *apitypes.MirrorSettings, f *pflag.FlagSet, name, value 
 	case "source-registry-user":
 		s.RegistryUser = &value
 	case "source-registry-secret-file":
-		s.RegistryPassword, err = readSecret(value)
+		s.RegistryPassword, err = cli.ReadSecret(value)
 	case "rate":
 		if s.BytesPerSecond = new(int64); value != "unlimited" {
 			s.BytesPerSecond, err = units.ParseLimit(value, units.Bytes)
 		}
-	case "source-tls":
-		s.TLS = new(value == "true")
-	case "source-ca-file":
-		s.CA, err = readPEM(value)
-	case "source-cert-file":
-		s.Certificate, err = readPEM(value)
-	case "source-key-file":
-		s.Key, err = readPEM(value)
-	case "source-secret-file":
-		s.Password, err = readSecret(value)
-	case "source-user":
-		s.User = &value
-	case "source-mechanism":
-		s.Mechanism = new(strings.ToUpper(value))
-	case "allow-plaintext-password":
-		s.AllowPlaintextPassword = value == "true"
+	case "tiered":
+		s.Tiered = new(value == "true")
+	case "local-retention-bytes":
+		if s.LocalRetentionBytes, err = units.ParseLimit(value, units.Bytes); s.LocalRetentionBytes == nil {
+			err = errors.New("expected a positive size, such as 10GiB")
+		}
 	}
 	if err != nil {
 		return cli.UsageErrorf("--%s: %v", name, err)
@@ -117,32 +90,24 @@ func setMirrorSetting(s *apitypes.MirrorSettings, f *pflag.FlagSet, name, value 
 	return nil
 }
 
-// errEmptyFlag keeps an unset shell variable from selecting everything or switching TLS off.
-var errEmptyFlag = errors.New("the value is empty: omit the flag, or remove the setting with mirror set --reset")
-
 func getPatterns(f *pflag.FlagSet, name string) (*[]string, error) {
 	list, err := f.GetStringSlice(name)
 	if err == nil && len(list) == 0 {
-		return nil, errEmptyFlag
+		return nil, fmt.Errorf("%w, or remove the setting with mirror set --reset", cli.ErrEmptyFlag)
 	}
 	return &list, err
-}
-
-func readPEM(path string) (*string, error) {
-	if path == "" {
-		return nil, errEmptyFlag
-	}
-	text, err := readOptional(path)
-	if err == nil && *text == "" {
-		return nil, fmt.Errorf("%s is empty", path)
-	}
-	return text, err
 }
 
 // resetMirrorSetting removes the setting of the named flag.
 func resetMirrorSetting(s *apitypes.MirrorSettings, f *pflag.FlagSet, name string) error {
 	if f.Changed(name) {
 		return cli.UsageErrorf("--%[1]s and --reset %[1]s are mutually exclusive", name)
+	}
+	texts := map[string]**string{
+		"source-ca-file": &s.CA, "source-cert-file": &s.Certificate, "source-key-file": &s.Key,
+		"source-mechanism": &s.Mechanism, "source-user": &s.User, "source-secret-file": &s.Password,
+		"source-token-url": &s.TokenURL, "source-scope": &s.Scope, "source-registry": &s.RegistryURL,
+		"source-registry-user": &s.RegistryUser, "source-registry-secret-file": &s.RegistryPassword,
 	}
 	switch name {
 	case "topics":
@@ -153,35 +118,21 @@ func resetMirrorSetting(s *apitypes.MirrorSettings, f *pflag.FlagSet, name strin
 		s.Exclude = &[]string{}
 	case "exclude-groups":
 		s.ExcludeGroups = &[]string{}
-	case "source-ca-file":
-		s.CA = new("")
-	case "source-cert-file":
-		s.Certificate = new("")
-	case "source-key-file":
-		s.Key = new("")
+	case "source-extension":
+		s.Extensions = &[]string{}
 	case "rate":
 		s.BytesPerSecond = new(int64)
-	case "source-user", "source-secret-file", "source-mechanism",
-		"source-registry", "source-registry-user", "source-registry-secret-file":
-		return setMirrorSetting(s, f, name, "")
+	case "tiered":
+		s.Tiered = new(false)
+	case "local-retention-bytes":
+		s.LocalRetentionBytes = new(int64)
 	default:
-		return cli.UsageErrorf("--reset: %q cannot be removed: name a setting's flag, as in --reset groups", name)
+		if texts[name] == nil {
+			return cli.UsageErrorf("--reset: %q cannot be removed: name a setting's flag, as in --reset groups", name)
+		}
+		*texts[name] = new("")
 	}
 	return nil
-}
-
-// readOptional returns the text of a file, or an empty text if path is empty.
-func readOptional(path string) (*string, error) {
-	if path == "" {
-		return new(string), nil
-	}
-	text, err := cli.ReadLimited(path, maxPEMBytes)
-	return new(string(text)), err
-}
-
-func readSecret(path string) (*string, error) {
-	text, err := readOptional(path)
-	return new(strings.TrimRight(*text, "\r\n")), err
 }
 
 func (a mirrorCommands) createCommand() *cobra.Command {
@@ -217,14 +168,18 @@ topics, and Describe on the groups.`,
 func (a mirrorCommands) printMirrorPlan(plan *apitypes.MirrorPlan, dryRun bool) error {
 	var rows [][]string
 	var problems []string
-	healthy := 0
-	for _, t := range plan.Topics {
+	healthy, storage := 0, make([]string, len(plan.Topics))
+	for i, t := range plan.Topics {
 		rows, problems = append(rows, []string{t.Topic, fmt.Sprint(t.Partitions)}), append(problems, t.Problem)
 		if t.Problem == "" {
 			healthy++
 		}
+		if t.Tiered {
+			storage[i] = "tiered"
+		}
 	}
-	header, rows := cli.WithOptionalColumn([]string{"TOPIC", "PARTITIONS"}, rows, "PROBLEM", problems)
+	header, rows := cli.WithOptionalColumn([]string{"TOPIC", "PARTITIONS"}, rows, "STORAGE", storage)
+	header, rows = cli.WithOptionalColumn(header, rows, "PROBLEM", problems)
 	if err := a.PrintResult(plan, header, rows); err != nil || a.WantsJSON() {
 		return err
 	}
@@ -252,7 +207,8 @@ func (a mirrorCommands) setCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "set NAME", Short: "Change the connection, patterns or rate of a mirror", Args: cli.ExactArgs(1),
 		Long: `Change the given settings, or remove them with --reset. A new address or credential is checked first. The
-patterns select only which topics to start copying: to stop one, exclude it and then delete it.`,
+patterns select only which topics to start copying: to stop one, exclude it and then delete it. Likewise, --tiered
+applies only to new copies.`,
 		Example: "  felixctl mirror set old --rate 20MB\n  felixctl mirror set old --source-secret-file new.secret\n" +
 			"  felixctl mirror set old --reset exclude-topics",
 	}

@@ -100,8 +100,13 @@ func mirrorFields(m *apitypes.Mirror) [][]string {
 	if m.ClientCertificate {
 		security = append(security, "client certificate")
 	}
-	if m.Mechanism != "" {
+	if m.User != "" {
 		security = append(security, m.Mechanism+" as "+m.User)
+	} else if m.Mechanism != "" {
+		security = append(security, m.Mechanism)
+	}
+	if m.TokenURL != "" {
+		security = append(security, "tokens from "+m.TokenURL)
 	}
 	selection, rate := formatPatterns(m.Include, m.Exclude, "all topics"), "unlimited"
 	if m.BytesPerSecond > 0 {
@@ -115,6 +120,9 @@ func mirrorFields(m *apitypes.Mirror) [][]string {
 		{"selects", selection},
 		{"rate", rate},
 		{"topics", mirrorSummary(m)},
+	}
+	if m.Tiered {
+		fields = append(fields, []string{"new copies", "tiered, with " + cli.FormatBytes(m.LocalRetentionBytes) + " of each partition on disk"})
 	}
 	if len(m.IncludeGroups)+len(m.ExcludeGroups) > 0 {
 		fields = append(fields, []string{"groups", formatPatterns(m.IncludeGroups, m.ExcludeGroups, "all groups")})

@@ -1,12 +1,15 @@
 package admincmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"iter"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -88,7 +91,9 @@ func (a *app) placementMovesCommand() *cobra.Command {
 			}
 			rows := make([][]string, len(v.Items))
 			for i, m := range v.Items {
-				rows[i] = shardCells(m.ShardName, m.Leader, m.Destination, m.Step, cli.PtrOrDash(m.LagRecords),
+				leaving := slices.DeleteFunc(slices.Clone(m.Origin), func(node string) bool { return slices.Contains(m.Target, node) })
+				from := cmp.Or(strings.Join(leaving, ","), m.Leader)
+				rows[i] = shardCells(m.ShardName, from, m.Destination, m.Step, cli.PtrOrDash(m.LagRecords),
 					cli.OrDash(m.Reason), cli.OrDash(m.Problem))
 			}
 			if v.Waiting > 0 {

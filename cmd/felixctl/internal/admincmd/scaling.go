@@ -183,7 +183,7 @@ func previewDrain(ctx context.Context, c *cli.ControlClient, name, method, suffi
 		return nil, lookupError("node", name, err)
 	}
 	if change.Unplaceable > 0 && (change.Placement.Routable || method != http.MethodDelete) {
-		return nil, cli.RejectedErrorf("without node %s, there are too few brokers for the replicas of %s: add a node first",
+		return nil, cli.RejectedErrorf("without node %s, there are too few brokers with disk space for the replicas of %s: add a node first",
 			name, cli.CountNoun(change.Unplaceable, "partition"))
 	}
 	return change, nil

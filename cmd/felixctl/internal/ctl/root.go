@@ -86,6 +86,7 @@ Exit status: 0 success, 1 other failure, 2 invalid arguments or settings, 3 serv
 	root.AddCommand(cli.ForServer(cli.NoServer, a.contextCommand(), a.tokenCommand(), a.versionCommand(),
 		a.completionsCommand(), a.manCommand())...)
 	nativecmd.AddCacheCommands(a.App, root)
+	kafkacmd.AddAdminCommands(a.App, root)
 	root.InitDefaultHelpCmd()
 	if help, _, err := root.Find([]string{"help"}); err == nil {
 		help.Args = validateHelpTopic

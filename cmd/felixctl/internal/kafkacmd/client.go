@@ -25,7 +25,21 @@ type app struct{ *cli.App }
 func Commands(shared *cli.App) []*cobra.Command {
 	a := &app{shared}
 	withTopics := a.WithNamespaceFlag(a.topicCommand(), a.groupCommand())
-	return cli.ForServer(cli.KafkaServer, append(withTopics, a.txnCommand())...)
+	return cli.ForServer(cli.KafkaServer, append(withTopics, a.txnCommand(), a.aclCommand())...)
+}
+
+// AddAdminCommands adds the subcommands that use the Kafka protocol to the admin commands of root.
+func AddAdminCommands(shared *cli.App, root *cobra.Command) {
+	a := &app{shared}
+	for name, cmd := range map[string]*cobra.Command{
+		"cluster": a.clusterConfigCommand(), "quota": a.clientQuotaCommand(), "user": a.setPasswordCommand(),
+	} {
+		parent, _, err := root.Find([]string{name})
+		cli.Must(err)
+		cli.ForServer(cli.KafkaServer, cmd)
+		cmd.GroupID = "" // only the root command has help groups
+		parent.AddCommand(cmd)
+	}
 }
 
 // CompleteTopic returns the shell completion of a topic name.

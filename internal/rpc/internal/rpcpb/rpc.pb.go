@@ -13497,23 +13497,25 @@ func (x *MirrorRegistry) GetPassword() string {
 }
 
 type Mirror struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Name           *string                `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
-	Tenant         *string                `protobuf:"bytes,2,opt,name=tenant" json:"tenant,omitempty"`
-	Source         *MirrorSource          `protobuf:"bytes,3,opt,name=source" json:"source,omitempty"`
-	ClusterId      *string                `protobuf:"bytes,4,opt,name=cluster_id,json=clusterId" json:"cluster_id,omitempty"`
-	Topics         []string               `protobuf:"bytes,5,rep,name=topics" json:"topics,omitempty"`
-	ExcludeTopics  []string               `protobuf:"bytes,6,rep,name=exclude_topics,json=excludeTopics" json:"exclude_topics,omitempty"`
-	BytesPerSecond *int64                 `protobuf:"varint,7,opt,name=bytes_per_second,json=bytesPerSecond" json:"bytes_per_second,omitempty"`
-	Paused         *bool                  `protobuf:"varint,8,opt,name=paused" json:"paused,omitempty"`
-	Groups         []string               `protobuf:"bytes,9,rep,name=groups" json:"groups,omitempty"`
-	ExcludeGroups  []string               `protobuf:"bytes,10,rep,name=exclude_groups,json=excludeGroups" json:"exclude_groups,omitempty"`
-	Registry       *MirrorRegistry        `protobuf:"bytes,11,opt,name=registry" json:"registry,omitempty"`
-	Cutover        *Cutover               `protobuf:"bytes,12,opt,name=cutover" json:"cutover,omitempty"`
-	Reserved       []string               `protobuf:"bytes,20,rep,name=reserved" json:"reserved,omitempty"`
-	LeftOut        []string               `protobuf:"bytes,30,rep,name=left_out,json=leftOut" json:"left_out,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	state               protoimpl.MessageState `protogen:"open.v1"`
+	Name                *string                `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
+	Tenant              *string                `protobuf:"bytes,2,opt,name=tenant" json:"tenant,omitempty"`
+	Source              *MirrorSource          `protobuf:"bytes,3,opt,name=source" json:"source,omitempty"`
+	ClusterId           *string                `protobuf:"bytes,4,opt,name=cluster_id,json=clusterId" json:"cluster_id,omitempty"`
+	Topics              []string               `protobuf:"bytes,5,rep,name=topics" json:"topics,omitempty"`
+	ExcludeTopics       []string               `protobuf:"bytes,6,rep,name=exclude_topics,json=excludeTopics" json:"exclude_topics,omitempty"`
+	BytesPerSecond      *int64                 `protobuf:"varint,7,opt,name=bytes_per_second,json=bytesPerSecond" json:"bytes_per_second,omitempty"`
+	Paused              *bool                  `protobuf:"varint,8,opt,name=paused" json:"paused,omitempty"`
+	Groups              []string               `protobuf:"bytes,9,rep,name=groups" json:"groups,omitempty"`
+	ExcludeGroups       []string               `protobuf:"bytes,10,rep,name=exclude_groups,json=excludeGroups" json:"exclude_groups,omitempty"`
+	Registry            *MirrorRegistry        `protobuf:"bytes,11,opt,name=registry" json:"registry,omitempty"`
+	Cutover             *Cutover               `protobuf:"bytes,12,opt,name=cutover" json:"cutover,omitempty"`
+	Reserved            []string               `protobuf:"bytes,20,rep,name=reserved" json:"reserved,omitempty"`
+	LeftOut             []string               `protobuf:"bytes,30,rep,name=left_out,json=leftOut" json:"left_out,omitempty"`
+	Tiered              *bool                  `protobuf:"varint,31,opt,name=tiered" json:"tiered,omitempty"`
+	LocalRetentionBytes *int64                 `protobuf:"varint,32,opt,name=local_retention_bytes,json=localRetentionBytes" json:"local_retention_bytes,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *Mirror) Reset() {
@@ -13644,6 +13646,20 @@ func (x *Mirror) GetLeftOut() []string {
 	return nil
 }
 
+func (x *Mirror) GetTiered() bool {
+	if x != nil && x.Tiered != nil {
+		return *x.Tiered
+	}
+	return false
+}
+
+func (x *Mirror) GetLocalRetentionBytes() int64 {
+	if x != nil && x.LocalRetentionBytes != nil {
+		return *x.LocalRetentionBytes
+	}
+	return 0
+}
+
 type MirrorSource struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Addrs         []string               `protobuf:"bytes,1,rep,name=addrs" json:"addrs,omitempty"`
@@ -13654,6 +13670,9 @@ type MirrorSource struct {
 	Mechanism     *string                `protobuf:"bytes,6,opt,name=mechanism" json:"mechanism,omitempty"`
 	User          *string                `protobuf:"bytes,7,opt,name=user" json:"user,omitempty"`
 	Password      *string                `protobuf:"bytes,8,opt,name=password" json:"password,omitempty"`
+	TokenUrl      *string                `protobuf:"bytes,9,opt,name=token_url,json=tokenUrl" json:"token_url,omitempty"`
+	Scope         *string                `protobuf:"bytes,10,opt,name=scope" json:"scope,omitempty"`
+	Extensions    []string               `protobuf:"bytes,11,rep,name=extensions" json:"extensions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -13742,6 +13761,27 @@ func (x *MirrorSource) GetPassword() string {
 		return *x.Password
 	}
 	return ""
+}
+
+func (x *MirrorSource) GetTokenUrl() string {
+	if x != nil && x.TokenUrl != nil {
+		return *x.TokenUrl
+	}
+	return ""
+}
+
+func (x *MirrorSource) GetScope() string {
+	if x != nil && x.Scope != nil {
+		return *x.Scope
+	}
+	return ""
+}
+
+func (x *MirrorSource) GetExtensions() []string {
+	if x != nil {
+		return x.Extensions
+	}
+	return nil
 }
 
 type PauseMirror struct {
@@ -17245,7 +17285,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x0eMirrorRegistry\x12\x10\n" +
 	"\x03url\x18\x01 \x01(\tR\x03url\x12\x12\n" +
 	"\x04user\x18\x02 \x01(\tR\x04user\x12\x1a\n" +
-	"\bpassword\x18\x03 \x01(\tR\bpassword\"\xe0\x03\n" +
+	"\bpassword\x18\x03 \x01(\tR\bpassword\"\xac\x04\n" +
 	"\x06Mirror\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12/\n" +
@@ -17262,7 +17302,9 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\bregistry\x18\v \x01(\v2\x19.felix.rpc.MirrorRegistryR\bregistry\x12,\n" +
 	"\acutover\x18\f \x01(\v2\x12.felix.rpc.CutoverR\acutover\x12\x1a\n" +
 	"\breserved\x18\x14 \x03(\tR\breserved\x12\x19\n" +
-	"\bleft_out\x18\x1e \x03(\tR\aleftOut\"\xc8\x01\n" +
+	"\bleft_out\x18\x1e \x03(\tR\aleftOut\x12\x16\n" +
+	"\x06tiered\x18\x1f \x01(\bR\x06tiered\x122\n" +
+	"\x15local_retention_bytes\x18  \x01(\x03R\x13localRetentionBytes\"\x9b\x02\n" +
 	"\fMirrorSource\x12\x14\n" +
 	"\x05addrs\x18\x01 \x03(\tR\x05addrs\x12\x10\n" +
 	"\x03tls\x18\x02 \x01(\bR\x03tls\x12\x0e\n" +
@@ -17271,7 +17313,13 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x03key\x18\x05 \x01(\tR\x03key\x12\x1c\n" +
 	"\tmechanism\x18\x06 \x01(\tR\tmechanism\x12\x12\n" +
 	"\x04user\x18\a \x01(\tR\x04user\x12\x1a\n" +
-	"\bpassword\x18\b \x01(\tR\bpassword\"9\n" +
+	"\bpassword\x18\b \x01(\tR\bpassword\x12\x1b\n" +
+	"\ttoken_url\x18\t \x01(\tR\btokenUrl\x12\x14\n" +
+	"\x05scope\x18\n" +
+	" \x01(\tR\x05scope\x12\x1e\n" +
+	"\n" +
+	"extensions\x18\v \x03(\tR\n" +
+	"extensions\"9\n" +
 	"\vPauseMirror\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06paused\x18\x02 \x01(\bR\x06paused\"\\\n" +

@@ -1,0 +1,204 @@
+package kafka
+
+import (
+	"fmt"
+	"maps"
+	"math"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// Access is what one cluster allows its clients.
+type Access struct {
+	ACLs   []ACL
+	Quotas []ClientQuota
+	// Users holds the names of the users that have a password.
+	Users []string
+	// MatchesHostBlocks is the result of Client.MatchesHostBlocks.
+	MatchesHostBlocks bool
+	// NamesSubjects is set if the user of a client certificate is its whole subject, and not its common name.
+	NamesSubjects bool
+}
+
+// AccessCopy is the plan for copying the ACLs and client quotas of a source to a Felix tenant. It removes nothing from
+// the target.
+type AccessCopy struct {
+	Add      []ACL `json:"add"`
+	Existing int   `json:"existing"` // ACLs of the source that the target has already
+	// Skipped lists the ALLOW rules and quotas that have no meaning in the target.
+	Skipped []Skipped `json:"skipped"`
+	// Blockers lists the DENY rules that cannot be copied. If there is one, no ACL may be copied.
+	Blockers []Skipped `json:"blockers"`
+	// TargetOnly lists the target's ACLs that the source lacks. They stay.
+	TargetOnly []ACL         `json:"target_only"`
+	Quotas     []ClientQuota `json:"quotas"` // the limits to set
+	// NeedPassword and HavePassword divide the source's users by whether they have a password in the target.
+	NeedPassword []string `json:"need_password"`
+	HavePassword []string `json:"have_password"`
+	Warnings     []string `json:"warnings"`
+}
+
+// Skipped is a rule or quota that is not copied.
+type Skipped struct {
+	Item   string `json:"item"`
+	Reason string `json:"reason"`
+}
+
+// anonymous is Kafka's principal for a client that has not authenticated.
+const anonymous = UserPrefix + "ANONYMOUS"
+
+// subjectSyntax matches the start of a distinguished name (RFC 2253).
+var subjectSyntax = regexp.MustCompile(`^(CN|C|L|ST|O|OU|STREET|DC|UID|[0-9]+(\.[0-9]+)+)=`)
+
+// PlanAccessCopy returns the changes that give target the access rules of source, without allowing more than source does.
+func PlanAccessCopy(source, target *Access) *AccessCopy {
+	p := &AccessCopy{}
+	onlyInTarget, users := map[ACL]bool{}, map[string]bool{}
+	for _, a := range target.ACLs {
+		onlyInTarget[a] = true
+	}
+	var allowsEveryone, allowsBrokerConfigs bool
+	for _, a := range source.ACLs {
+		existing := onlyInTarget[a]
+		delete(onlyInTarget, a)
+		// A permission that is not known could be a kind of denial.
+		if a.Permission != Allow {
+			if reason := denialObstacle(a, target); reason != "" {
+				p.Blockers = append(p.Blockers, Skipped{a.String(), reason})
+				continue
+			}
+		} else if reason := allowanceObstacle(a, source, target); reason != "" && !existing {
+			p.Skipped = append(p.Skipped, Skipped{a.String(), reason})
+			continue
+		} else if name, isUser := strings.CutPrefix(a.Principal, UserPrefix); isUser {
+			users[name] = true
+		}
+		if existing {
+			p.Existing++
+			continue
+		}
+		p.Add = append(p.Add, a)
+		if a.Permission == Allow {
+			allowsEveryone = allowsEveryone || a.Principal == AllUsers
+			allowsBrokerConfigs = allowsBrokerConfigs || a.ResourceType == ClusterResource && slices.Contains([]string{"all", "alter_configs"}, a.Operation)
+		}
+	}
+	p.TargetOnly = SortACLs(slices.Collect(maps.Keys(onlyInTarget)))
+	if allowsEveryone {
+		p.Warnings = append(p.Warnings, "an ALLOW for "+AllUsers+" also applies to the users of this tenant that the source does not have")
+	}
+	if allowsBrokerConfigs {
+		p.Warnings = append(p.Warnings, "no ACL allows changing broker configs here: that requires the permission node.manage")
+	}
+	for _, name := range source.Users {
+		users[name] = true
+	}
+	p.planUsers(users, target)
+	p.planQuotas(source.Quotas, target.Quotas)
+	return p
+}
+
+// principalObstacle returns why no client of target can be the principal, or "".
+func principalObstacle(principal string, target *Access) string {
+	name, isUser := strings.CutPrefix(principal, UserPrefix)
+	isSubject := subjectSyntax.MatchString(name)
+	switch {
+	case !isUser:
+		// Felix's own type Subject names a role or group, which may have other members in the target.
+		return "only principals of the type User can be copied"
+	case isSubject && !target.NamesSubjects:
+		return "this cluster names a certificate's user by its common name: set kafka.certificate_user to dn"
+	case !isSubject && name != Wildcard && strings.ContainsAny(name, `/\:*`):
+		return `the name of a user cannot contain / \ : or *`
+	}
+	return ""
+}
+
+// denialObstacle returns why a DENY would not stop the same clients in target, or "". One that has no effect is copied.
+func denialObstacle(a ACL, target *Access) string {
+	if e := a.creation(); e.PermissionType == 0 || e.Operation == 0 || e.ResourceType == 0 || e.ResourcePatternType == 0 {
+		return "Felix does not have this kind of rule"
+	}
+	if _, err := netip.ParsePrefix(a.Host); err != nil && strings.Contains(a.Host, "/") {
+		return "the host is not a valid CIDR block"
+	}
+	return principalObstacle(a.Principal, target)
+}
+
+// allowanceObstacle returns why an ALLOW would have no effect in target, or more than in source, or "".
+func allowanceObstacle(a ACL, source, target *Access) string {
+	if reason := denialObstacle(a, target); reason != "" {
+		return reason
+	}
+	addr, addrErr := netip.ParseAddr(a.Host)
+	_, blockErr := netip.ParsePrefix(a.Host)
+	switch {
+	case a.Principal == anonymous:
+		return "ACLs do not apply to anonymous clients"
+	case a.ResourceType == "delegation_token" || a.ResourceType == "user" || strings.HasSuffix(a.Operation, "_tokens"):
+		return "Felix has no delegation tokens"
+	case a.Operation == "cluster_action":
+		return "Felix's nodes do not use the Kafka protocol among themselves"
+	case a.Operation == "two_phase_commit":
+		return "Felix has no two-phase commit for clients"
+	case a.Host == Wildcard, addrErr == nil && a.Host == javaSpelling(addr), blockErr == nil && source.MatchesHostBlocks:
+		return ""
+	}
+	// Felix compares addresses, so it would match clients that the source does not.
+	return "the source matches no client with this host; if it should, use felixctl acl add"
+}
+
+// javaSpelling returns an address as InetAddress.getHostAddress does. Kafka compares that text with the host of an ACL.
+func javaSpelling(addr netip.Addr) string {
+	if addr = addr.Unmap(); addr.Is4() {
+		return addr.String()
+	}
+	var groups []string
+	for pair := range slices.Chunk(addr.AsSlice(), 2) {
+		groups = append(groups, fmt.Sprintf("%x", int(pair[0])<<8|int(pair[1])))
+	}
+	return strings.Join(groups, ":")
+}
+
+func (p *AccessCopy) planUsers(users map[string]bool, target *Access) {
+	for _, name := range slices.Sorted(maps.Keys(users)) {
+		switch {
+		case name == Wildcard || subjectSyntax.MatchString(name):
+		case slices.Contains(target.Users, name):
+			p.HavePassword = append(p.HavePassword, name)
+		default:
+			p.NeedPassword = append(p.NeedPassword, name)
+		}
+	}
+}
+
+func (p *AccessCopy) planQuotas(source, target []ClientQuota) {
+	existing := map[string]map[string]float64{}
+	for _, q := range target {
+		existing[q.Entity.String()] = q.Limits
+	}
+	for _, q := range source {
+		entity, limits := q.Entity.String(), map[string]float64{}
+		supported := true
+		for kind, name := range q.Entity {
+			supported = supported && (kind == UserEntity || kind == ClientEntity) && (name == nil || *name != "")
+		}
+		for _, key := range slices.Sorted(maps.Keys(q.Limits)) {
+			item := fmt.Sprintf("quota %s=%s of %s", key, FormatQuota(q.Limits[key]), entity)
+			// Felix stores positive integers, and 2^62 is as good as unlimited.
+			switch value := min(max(math.Floor(q.Limits[key]), 1), 1<<62); {
+			case !supported:
+				p.Skipped = append(p.Skipped, Skipped{item, "Felix has quotas only for named or default users and client IDs"})
+			case key != ProducerByteRate && key != ConsumerByteRate:
+				p.Skipped = append(p.Skipped, Skipped{item, "Felix has only quotas for the byte rates of producers and consumers"})
+			case existing[entity][key] != value:
+				limits[key] = value
+			}
+		}
+		if len(limits) > 0 {
+			p.Quotas = append(p.Quotas, ClientQuota{q.Entity, limits})
+		}
+	}
+}

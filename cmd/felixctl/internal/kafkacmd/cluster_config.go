@@ -1,0 +1,136 @@
+package kafkacmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/felixlog/felix/admin/kafka"
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+)
+
+// brokerConfigSources describes the sources of a broker's configs, by their names in the protocol.
+var brokerConfigSources = map[string]string{
+	"DYNAMIC_DEFAULT_BROKER_CONFIG": "set on cluster", "STATIC_BROKER_CONFIG": "node setting", "DEFAULT_CONFIG": "default",
+	"DYNAMIC_BROKER_CONFIG": "set on broker",
+}
+
+// brokerConfigs returns the configs of one broker, which include the cluster-wide ones.
+func brokerConfigs(ctx context.Context, c *kafka.Client) (list configList, _ error) {
+	const op = "read the broker configs"
+	m, err := c.Admin.BrokerMetadata(ctx)
+	if err != nil || len(m.Brokers) == 0 {
+		return nil, kafka.Wrap(op, cmp.Or(err, errors.New("there is no broker")), "")
+	}
+	results, err := c.Admin.DescribeBrokerConfigs(ctx, m.Brokers[0].NodeID)
+	err = kafka.Wrap(op, err, "")
+	for _, r := range results {
+		err = cmp.Or(err, kafka.Wrap(op, r.Err, r.ErrMessage))
+		for _, config := range r.Configs {
+			list = append(list, configEntry{Name: config.Key, Value: config.MaybeValue(), Source: brokerConfigSources[config.Source.String()]})
+		}
+	}
+	slices.SortFunc(list, func(x, y configEntry) int { return strings.Compare(x.Name, y.Name) })
+	return list, err
+}
+
+func (a *app) clusterConfigCommand() *cobra.Command {
+	list := &cobra.Command{
+		Use: "ls [NAME...]", Aliases: []string{"list", "get"}, Short: "Show broker configs and where their values come from",
+		Example: "  felixctl cluster config ls\n  felixctl cluster config ls log.retention.ms",
+		RunE: func(cmd *cobra.Command, names []string) error {
+			return a.withClient(cmd.Context(), func(ctx context.Context, c *kafka.Client) error {
+				configs, err := brokerConfigs(ctx, c)
+				if err != nil {
+					return err
+				}
+				return a.printBrokerConfigs(configs, names)
+			})
+		},
+	}
+	set := &cobra.Command{
+		Use: "set NAME=VALUE...", Short: "Change cluster-wide defaults for topic configs", Args: cli.MinArgs(1),
+		Long: "Change broker configs for the whole cluster, without a restart. They are the defaults of all topics, also of\n" +
+			"existing ones, so a shorter retention deletes records at once. This requires the permission node.manage.",
+		Example: "  felixctl cluster config set log.retention.ms=2592000000 message.max.bytes=4000000",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			var changes []kadm.AlterConfig
+			for _, arg := range args {
+				name, value, ok := strings.Cut(arg, "=")
+				if !ok {
+					return cli.UsageErrorf("expected NAME=VALUE, but got %q", arg)
+				}
+				changes = append(changes, kadm.AlterConfig{Op: kadm.SetConfig, Name: name, Value: &value})
+			}
+			return a.alterBrokerConfigs(cmd.Context(), changes)
+		},
+	}
+	reset := &cobra.Command{
+		Use: "reset NAME...", Short: "Remove cluster-wide values, so that each node's setting applies", Args: cli.MinArgs(1),
+		Example: "  felixctl cluster config reset log.retention.ms",
+		RunE: func(cmd *cobra.Command, names []string) error {
+			var changes []kadm.AlterConfig
+			for _, name := range names {
+				changes = append(changes, kadm.AlterConfig{Op: kadm.DeleteConfig, Name: name})
+			}
+			return a.alterBrokerConfigs(cmd.Context(), changes)
+		},
+	}
+	return cli.ParentCommand("config", "Show and change cluster-wide broker configs", nil, list, set, reset)
+}
+
+// printBrokerConfigs prints the named configs, or all if there are no names.
+func (a *app) printBrokerConfigs(configs configList, names []string) error {
+	for _, name := range names {
+		if configs.get(name).Name == "" {
+			return cli.NotFoundErrorf("there is no broker config %q: see felixctl cluster config ls", name)
+		}
+	}
+	if len(names) > 0 {
+		configs = slices.DeleteFunc(configs, func(e configEntry) bool { return !slices.Contains(names, e.Name) })
+	}
+	var rows [][]string
+	for _, e := range configs {
+		rows = append(rows, []string{e.Name, cli.OrDash(e.Value), e.Source})
+	}
+	return a.PrintResult(configs, []string{"NAME", "VALUE", "SOURCE"}, rows)
+}
+
+// alterBrokerConfigs validates the changes, asks if they may delete records, and applies them.
+func (a *app) alterBrokerConfigs(ctx context.Context, changes []kadm.AlterConfig) error {
+	type alterFunc = func(*kadm.Client, context.Context, []kadm.AlterConfig, ...int32) (kadm.AlterConfigsResponses, error)
+	send := func(alter alterFunc) error {
+		return a.withClient(ctx, func(ctx context.Context, c *kafka.Client) error {
+			const op = "change the broker configs"
+			results, err := alter(c.Admin, ctx, changes)
+			err = kafka.Wrap(op, err, "")
+			for _, r := range results {
+				err = cmp.Or(err, kafka.Wrap(op, r.Err, r.ErrMessage))
+			}
+			return err
+		})
+	}
+	if err := send((*kadm.Client).ValidateAlterBrokerConfigs); err != nil {
+		return err
+	}
+	var names []string
+	mayDelete := false
+	for _, change := range changes {
+		names = append(names, change.Name)
+		mayDelete = mayDelete || strings.HasPrefix(change.Name, "log.retention.") || change.Name == "log.cleanup.policy"
+	}
+	if mayDelete {
+		if err := a.Confirm("change which records are deleted, in every topic that has no value of its own"); err != nil {
+			return err
+		}
+	}
+	if err := send((*kadm.Client).AlterBrokerConfigs); err != nil {
+		return err
+	}
+	return a.PrintDone(map[string]any{"changed": names}, "changed %s for the whole cluster", strings.Join(names, ", "))
+}

@@ -1,0 +1,170 @@
+package connector
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
+
+	"github.com/felixlog/felix/internal/network"
+	"github.com/felixlog/felix/mirror/mirrortypes"
+)
+
+// Timeout covers the connection, the TLS handshake, SASL authentication and one small request.
+const Timeout = 5 * time.Second
+
+// Options holds what a Connector takes from its process.
+type Options struct {
+	Dialer network.Dialer
+	// Environ holds the AWS_ variables that select the credentials of AWS_MSK_IAM, as NAME=value.
+	Environ []string
+}
+
+// Connector connects to one cluster. It is safe for concurrent use.
+type Connector struct {
+	dialer network.Dialer
+	tls    *tls.Config // nil for plaintext
+	login  login       // nil without SASL
+}
+
+// login is a SASL mechanism with its credentials.
+type login interface {
+	sasl.Mechanism
+	// rejected is called after a broker has rejected the credentials. It names them, and says what to check.
+	rejected() string
+}
+
+// New validates the settings of s. It does not connect. Its errors are meant for the user.
+func New(s mirrortypes.Source, opts Options) (_ *Connector, err error) {
+	if len(s.Addrs) == 0 {
+		return nil, errors.New("the source has no address")
+	}
+	for _, addr := range s.Addrs {
+		host, port, err := net.SplitHostPort(addr)
+		if _, portErr := strconv.ParseUint(port, 10, 16); err != nil || portErr != nil || host == "" {
+			return nil, fmt.Errorf("the source's address %.300q is not HOST:PORT", addr)
+		}
+	}
+	c := &Connector{dialer: opts.Dialer}
+	if c.tls, err = newTLSConfig(&s); err != nil {
+		return nil, err
+	}
+	if c.login, err = newLogin(&s, opts); err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+func newTLSConfig(s *mirrortypes.Source) (*tls.Config, error) {
+	if !s.TLS {
+		if s.CA+s.Certificate+s.Key != "" {
+			return nil, errors.New("certificates require TLS")
+		}
+		return nil, nil
+	}
+	conf := &tls.Config{MinVersion: tls.VersionTLS12}
+	if s.CA != "" {
+		conf.RootCAs = x509.NewCertPool()
+		if !conf.RootCAs.AppendCertsFromPEM([]byte(s.CA)) {
+			return nil, errors.New("the CA has no PEM certificate")
+		}
+	}
+	if s.Certificate+s.Key != "" {
+		pair, err := tls.X509KeyPair([]byte(s.Certificate), []byte(s.Key))
+		if err != nil {
+			return nil, fmt.Errorf("the client certificate or its key is invalid: %w", err)
+		}
+		conf.Certificates = []tls.Certificate{pair}
+	}
+	return conf, nil
+}
+
+// HTTPSConfig returns the TLS settings for a schema registry or token endpoint that belongs to s. They have the brokers'
+// client certificate and CA. They trust the system's CAs too, because such a service often runs elsewhere.
+func HTTPSConfig(s mirrortypes.Source) (*tls.Config, error) {
+	conf, err := newTLSConfig(&s)
+	if conf == nil {
+		return &tls.Config{MinVersion: tls.VersionTLS12}, err
+	}
+	if system, err := x509.SystemCertPool(); err == nil {
+		system.AppendCertsFromPEM([]byte(s.CA))
+		conf.RootCAs = system
+	}
+	return conf, nil
+}
+
+func newLogin(s *mirrortypes.Source, opts Options) (login, error) {
+	hasOAuthSettings := s.TokenURL != "" || s.Scope != "" || len(s.Extensions) > 0
+	switch {
+	case s.Mechanism == mirrortypes.OAuthBearer:
+		return newOAuthLogin(s, opts.Dialer)
+	case hasOAuthSettings:
+		return nil, errors.New("a token URL, scope or extension requires the mechanism OAUTHBEARER")
+	case s.Mechanism == mirrortypes.AWSMSKIAM && s.User+s.Password != "":
+		return nil, errors.New("the mechanism AWS_MSK_IAM uses the AWS credentials of the process, and no user or password")
+	case s.Mechanism == mirrortypes.AWSMSKIAM:
+		return newIAMLogin(opts.Environ)
+	case s.Mechanism+s.User+s.Password == "":
+		return nil, nil
+	case s.User == "" || s.Password == "":
+		return nil, errors.New("SASL requires a user and a password")
+	case s.Mechanism == mirrortypes.Plain:
+		return passwordLogin{plain.Auth{User: s.User, Pass: s.Password}.AsMechanism()}, nil
+	case s.Mechanism == mirrortypes.SCRAMSHA256:
+		return passwordLogin{scram.Auth{User: s.User, Pass: s.Password}.AsSha256Mechanism()}, nil
+	case s.Mechanism == mirrortypes.SCRAMSHA512:
+		return passwordLogin{scram.Auth{User: s.User, Pass: s.Password}.AsSha512Mechanism()}, nil
+	}
+	return nil, fmt.Errorf("the SASL mechanism must be one of %s", strings.Join(mirrortypes.Mechanisms(), ", "))
+}
+
+type passwordLogin struct{ sasl.Mechanism }
+
+func (passwordLogin) rejected() string {
+	return "the user or password: check them and the SASL mechanism"
+}
+
+// ClientOptions returns the options with which a franz-go client dials and authenticates.
+func (c *Connector) ClientOptions() []kgo.Opt {
+	if c.login == nil {
+		return []kgo.Opt{kgo.Dialer(c.Dial)}
+	}
+	return []kgo.Opt{kgo.Dialer(c.Dial), kgo.SASL(c.login)}
+}
+
+// Dial opens a connection to addr, and completes any TLS handshake.
+func (c *Connector) Dial(ctx context.Context, _, addr string) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, Timeout)
+	defer cancel()
+	conn, err := c.dialer.DialContext(ctx, "tcp", addr)
+	if err != nil || c.tls == nil {
+		return conn, err
+	}
+	conf := c.tls.Clone()
+	conf.ServerName, _, _ = net.SplitHostPort(addr)
+	secure := tls.Client(conn, conf)
+	if err := secure.HandshakeContext(ctx); err != nil {
+		_ = conn.Close()
+		return nil, handshakeError{err}
+	}
+	return secure, nil
+}
+
+// Explain is like Describe, but knows the mechanism. If a broker has rejected a token, the next connection gets another.
+func (c *Connector) Explain(addr string, err error) string {
+	if c.login != nil && errors.Is(err, kerr.SaslAuthenticationFailed) {
+		return addr + " rejected " + c.login.rejected()
+	}
+	return Describe(addr, err)
+}

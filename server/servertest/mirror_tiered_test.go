@@ -1,0 +1,164 @@
+package servertest_test
+
+import (
+	"encoding/json"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
+	"github.com/felixlog/felix/log/recordbatch"
+)
+
+// startLargeSource returns a source whose topics each have the given number of tieredValues, and small segments.
+func startLargeSource(t *testing.T, records int64, topics ...string) *fakeSource {
+	source := startLastingSource(t, topics...)
+	for _, name := range topics {
+		source.edit(name, func(topic *fakeTopic) {
+			topic.configs["segment.bytes"] = "1048576"
+			for n := range records {
+				topic.append(recordbatch.BuilderOptions{}, string(tieredValue(n)))
+			}
+		})
+	}
+	return source
+}
+
+// mirrorTarget waits until the nodes of c agree on their store.
+func (c *tieredCluster) mirrorTarget() *mirrorTarget {
+	c.create("local", 1)
+	return &mirrorTarget{c.t, c.cluster.Nodes}
+}
+
+func (m *mirrorTarget) plan(addr string, settings apitypes.MirrorSettings) (plan apitypes.MirrorPlan) {
+	settings.Addresses = &[]string{addr}
+	req := apitypes.MirrorRequest{Name: "m", MirrorSettings: settings}
+	must(m.t, json.Unmarshal(m.call(http.MethodPost, "/v1/mirrors?dry_run=true", req), &plan))
+	return plan
+}
+
+func TestMirrorCopiesTenTimesTheDisksIntoTieredTopics(t *testing.T) {
+	const diskBytes = 32 << 20
+	records := int64(10*diskBytes/tieredRecordBytes/2 + 1)
+	if testing.Short() {
+		records /= 8
+	}
+	memnet.Test(t, func(t *testing.T) {
+		c, source := startTiered(t, 3), startLargeSource(t, records, "a", "b")
+		var disks []*vfstest.Disk
+		for _, n := range c.cluster.Nodes {
+			disks = append(disks, vfstest.NewDisk(n.DataDir(), diskBytes))
+			n.SetDisk(disks[len(disks)-1])
+			n.Restart()
+		}
+		m, tiered := c.mirrorTarget(), apitypes.MirrorSettings{Tiered: new(true), LocalRetentionBytes: new(int64(1 << 20))}
+		source.edit("a", func(topic *fakeTopic) { topic.configs["remote.storage.enable"] = "true" })
+		warnings := strings.Join(m.plan(source.addr, apitypes.MirrorSettings{}).Warnings, "\n")
+		if !strings.Contains(warnings, "may not fit") || !strings.Contains(warnings, "the source tiers 1 of the topics") {
+			t.Errorf("without tiering: %s", warnings)
+		}
+		if plan := m.plan(source.addr, tiered); len(plan.Warnings) > 0 || !plan.Topics[0].Tiered {
+			t.Errorf("with tiering: %+v", plan)
+		}
+
+		c.delayStore(100 * time.Millisecond) // the source responds at once
+		m.create(source.addr, tiered)
+		copied := func(topic apitypes.MirroredTopic) bool { return topic.FirstCopyPercent == nil }
+		for round, deadline := 0, time.Now().Add(time.Hour); ; round++ {
+			time.Sleep(time.Second) // fake time
+			if round == 10 {
+				c.leader("a").Kill()
+				for _, n := range c.cluster.Nodes {
+					n.Restart()
+				}
+			}
+			for i, n := range c.cluster.Nodes {
+				if space, _ := disks[i].Space(""); space.FreeBytes < diskBytes/16 {
+					t.Fatalf("%s has only %d bytes left", n.ID(), space.FreeBytes)
+				}
+			}
+			topics := m.describe().Topics
+			if len(topics) == 2 && copied(topics[0]) && copied(topics[1]) {
+				break
+			}
+			if time.Now().After(deadline) {
+				t.Fatalf("the copy does not finish: %+v", topics)
+			}
+		}
+		m.promote(time.Minute)
+		for _, topic := range []string{"a", "b"} {
+			m.awaitState(topic, apitypes.MirrorStopped)
+			c.produce(topic, records, records+1)
+			c.expect(topic, 0, records+1)
+		}
+	})
+}
+
+func TestFirstCopyWaitsForUploadsButNotForItsOwnTransaction(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		const records = 15 * recordsPerSegment
+		c, source := startTiered(t, 1), startLargeSource(t, 0, "open", "plain")
+		node := c.cluster.Nodes[0]
+		node.SetDisk(vfstest.NewDisk(node.DataDir(), 24<<20))
+		node.Restart()
+		source.edit("open", func(topic *fakeTopic) {
+			for n := range int64(records) {
+				topic.appendInTransaction(7, string(tieredValue(n)))
+			}
+		})
+		m := c.mirrorTarget().create(source.addr, apitypes.MirrorSettings{
+			Tiered: new(true), LocalRetentionBytes: new(int64(1)), Include: &[]string{"open"},
+		})
+		m.awaitEnd("open", records)
+
+		c.failStore()
+		for n := range int64(records) {
+			source.write("plain", string(tieredValue(n)))
+		}
+		m.call(http.MethodPatch, mirrorPath, apitypes.MirrorSettings{Include: &[]string{".*"}})
+		time.Sleep(time.Minute) // fake time
+		m.awaitError("plain", apitypes.Mirroring, "waiting for uploads")
+		c.delayStore(0)
+		m.awaitEnd("plain", records)
+	})
+}
+
+func TestTieredCopyFollowsTheRetentionOfItsSourceButNotCompaction(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c, source := startTiered(t, 1), startLargeSource(t, 1, "compacted", "small", "t")
+		setConfig := func(topic, name, value string) {
+			source.edit(topic, func(topic *fakeTopic) { topic.configs[name] = value })
+		}
+		setConfig("compacted", "cleanup.policy", "compact")
+		setConfig("small", "retention.bytes", "1000000")
+		m := c.mirrorTarget().create(source.addr, apitypes.MirrorSettings{Tiered: new(true)})
+		expectConfigs := func(topic string, want ...string) {
+			t.Helper()
+			m.awaitEnd(topic, 1)
+			time.Sleep(40 * time.Second) // fake time, in which the configs are copied
+			described, err := c.admin.DescribeTopicConfigs(t.Context(), topic)
+			must(t, err)
+			for _, config := range described[0].Configs {
+				want = slices.DeleteFunc(want, func(w string) bool { return w == config.Key+"="+config.MaybeValue() })
+			}
+			if len(want) > 0 {
+				t.Errorf("%s lacks %v", topic, want)
+			}
+		}
+		expectConfigs("compacted", "remote.storage.enable=false")
+		expectConfigs("small", "remote.storage.enable=true", "local.retention.bytes=-2")
+		expectConfigs("t", "remote.storage.enable=true", "local.retention.bytes=1073741824")
+		setConfig("t", "retention.bytes", "5000000")
+		expectConfigs("t", "retention.bytes=5000000", "local.retention.bytes=-2")
+
+		setConfig("t", "cleanup.policy", "compact")
+		m.awaitError("t", apitypes.MirrorFailed, "now compacts")
+		_, err := c.admin.DeleteTopic(t.Context(), "t")
+		must(t, err)
+		expectConfigs("t", "remote.storage.enable=false", "cleanup.policy=compact")
+	})
+}
