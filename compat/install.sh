@@ -144,6 +144,11 @@ install_jars .cache/connectors connect/pom.xml
 install_node schemas/node
 install_jars .cache/schemas schemas/pom.xml
 
+# --- http: a client of Confluent's REST proxy, and Schemathesis ---
+apt curl curl
+install_node http/node
+install_venv .cache/schemathesis http/requirements.txt
+
 # --- the Flink campaign: installed only by "install.sh flink" ---
 if [ "${1:-}" = flink ]; then
   install_jars .cache/flink streams/flink/pom.xml

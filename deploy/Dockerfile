@@ -18,6 +18,6 @@ USER 65532:65532
 ENV FELIX_IMAGE_CONFIG_DIR=/etc/felix FELIX_DATA_DIR=/var/lib/felix FELIX_METRICS_LISTEN=0.0.0.0:8080 HOME=/var/lib/felix
 VOLUME /var/lib/felix
 HEALTHCHECK --interval=2s --start-period=60s CMD ["felix", "probe", "http://127.0.0.1:8080/ready"]
-EXPOSE 9092 5000/udp 5000/tcp 8443 5001 8080 8081
+EXPOSE 9092 5000/udp 5000/tcp 8443 5001 8080 8081 8082
 ENTRYPOINT ["felix"]
 CMD ["serve"]

@@ -1,6 +1,7 @@
 package kafkaproto
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -41,7 +42,7 @@ func NewHTTPAuthenticator(users *Authenticator, l Listener) *HTTPAuthenticator {
 	return &HTTPAuthenticator{users: users, listener: l, salt: rand.Text(), keys: map[[sha256.Size]byte]string{}}
 }
 
-// Authenticate implements schemas.Authenticator.
+// Authenticate implements the Authenticator of packages schemas and httpproto.
 func (a *HTTPAuthenticator) Authenticate(
 	r *http.Request, from netip.Addr,
 ) (_ *auth.Identity, _ metadata.ClientCredential, err error) {
@@ -60,7 +61,7 @@ func (a *HTTPAuthenticator) Authenticate(
 		claimed.Tenant, claimed.Principal = at.Tenant, metadata.UserPrefix+at.User
 		id, err = a.verifyPassword(r.Context(), from, user, password)
 	case strings.EqualFold(scheme, "Bearer"):
-		claimed.Tenant = r.Header.Get("Target-Sr-Cluster")
+		claimed.Tenant = cmp.Or(r.Header.Get("Felix-Tenant"), r.Header.Get("Target-Sr-Cluster"))
 		id, err = a.users.VerifyToken(r.Context(), claimed.Tenant, token)
 	case scheme != "":
 		err = errNoCredential
@@ -122,7 +123,7 @@ func (id *Identity) withGrants(from netip.Addr) *auth.Identity {
 	who := id.source()
 	if id.Source == nil {
 		all := auth.Permission{Action: auth.TenantManage, Object: auth.Object{Kind: auth.TenantObject, Tenant: who.Tenant}}
-		who.Grants = auth.NewGrants(who.Tenant, []auth.Permission{all})
+		who.Grants = auth.NewGrants(who.Tenant, auth.Expand([]auth.Permission{all}))
 	}
 	return who.From(from)
 }

@@ -4,11 +4,9 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
-	"io"
 	"net/http"
 	"net/netip"
 	"strconv"
-	"time"
 
 	"go.uber.org/zap"
 
@@ -16,6 +14,7 @@ import (
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/httpserver"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/schemas/format"
 )
@@ -23,9 +22,7 @@ import (
 const (
 	// maxBodyBytes allows for the escaping of the largest schema.
 	maxBodyBytes = 3 * format.MaxBytes
-	// smallBodyBytes is the size up to which the connection limit is enough to limit the memory of bodies.
-	smallBodyBytes = 16 << 10
-	maxURIBytes    = 4 << 10
+	maxURIBytes  = 4 << 10
 )
 
 // Authenticator returns the client of a request, and a credential for Options.Identify. An Overloaded error means that
@@ -34,14 +31,7 @@ type Authenticator func(r *http.Request, from netip.Addr) (*auth.Identity, metad
 
 // NewServer returns an HTTP/1.1 server for Handler, with limits for slow clients. conf may be nil.
 func (s *Service) NewServer(authenticate Authenticator, conf *tls.Config) *http.Server {
-	protocols := new(http.Protocols)
-	protocols.SetHTTP1(true)
-	return &http.Server{
-		Handler: s.Handler(authenticate), TLSConfig: conf, Protocols: protocols, ConnContext: connlimit.ConnContext,
-		ReadHeaderTimeout: 10 * time.Second, ReadTimeout: 30 * time.Second, WriteTimeout: time.Minute,
-		IdleTimeout: 2 * time.Minute, MaxHeaderBytes: auth.MaxTokenBytes + 16<<10,
-		ErrorLog: zap.NewStdLog(s.peerLog),
-	}
+	return httpserver.New(s.Handler(authenticate), conf, auth.MaxTokenBytes, s.peerLog)
 }
 
 // Handler returns a handler for the REST API. It works on any node.
@@ -76,8 +66,7 @@ func (s *Service) serve(r *http.Request, authenticate Authenticator, memory *bud
 	if len(req.URI) > maxURIBytes {
 		return response{}, newError(codeBadRequest, "the URL is too long")
 	}
-	if req.Method != http.MethodGet && r.Header.Get("Origin") != "" {
-		// Any web page could otherwise change the anonymous registry on its visitor's machine.
+	if httpserver.IsChangeByWebPage(r) {
 		return response{}, newError(codeForbidden, "web pages cannot change the registry: remove the Origin header")
 	}
 	client, err := s.authenticate(r, authenticate, &req)
@@ -92,7 +81,7 @@ func (s *Service) serve(r *http.Request, authenticate Authenticator, memory *bud
 	defer cancel()
 	resp, err := s.relay(ctx, client, &req)
 	// A slow reader keeps its response in memory. Only a GET can have one that is much larger than its request.
-	if n := int64(len(resp.Body)); n > smallBodyBytes && req.Method == http.MethodGet && !s.bodies.TryAcquire(memory, n) {
+	if n := int64(len(resp.Body)); n > httpserver.SmallBytes && req.Method == http.MethodGet && !s.bodies.TryAcquire(memory, n) {
 		return response{}, errBusy
 	}
 	return resp, err
@@ -118,28 +107,14 @@ func (s *Service) authenticate(r *http.Request, authenticate Authenticator, req 
 }
 
 func (s *Service) readBody(r *http.Request, memory *budget.Reservation) ([]byte, error) {
-	if r.Body == nil || r.Body == http.NoBody {
-		return nil, nil
-	}
-	body, err := io.ReadAll(io.LimitReader(r.Body, smallBodyBytes))
-	if err == nil && len(body) == smallBodyBytes {
-		ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
-		defer cancel()
-		if s.bodies.Acquire(ctx, memory, maxBodyBytes) != nil {
-			return nil, errBusy
-		}
-		var rest []byte
-		rest, err = io.ReadAll(io.LimitReader(r.Body, maxBodyBytes))
-		body = append(body, rest...)
-		s.bodies.Resize(memory, int64(len(body)))
-	}
+	body, err := httpserver.ReadBody(r, maxBodyBytes, s.bodies, memory, 1)
 	switch {
+	case errors.Is(err, httpserver.ErrNoMemory):
+		return nil, errBusy
+	case errors.Is(err, httpserver.ErrTooLarge):
+		return nil, newError(codeTooLarge, "the request is too large: a schema is limited to 1 MiB")
 	case err != nil:
 		return nil, newError(codeBadRequest, "cannot read the request body")
-	case len(body) > maxBodyBytes:
-		// Most clients read no response until they have sent the whole request. The read timeout limits this.
-		_, _ = io.Copy(io.Discard, r.Body)
-		return nil, newError(codeTooLarge, "the request is too large: a schema is limited to 1 MiB")
 	}
 	return body, nil
 }

@@ -18,7 +18,7 @@ func TestDiskConcurrencyFitsDescriptorsAndMemory(t *testing.T) {
 		"few open segments": {65_536, 48, 8 << 30, 6},
 		"smallest node":     {minDescriptors, 0, 16 << 20, 4},
 	} {
-		n := &Node{descriptors: divideDescriptors(c.descriptors, c.openSegments, 0, false)}
+		n := &Node{descriptors: divideDescriptors(c.descriptors, c.openSegments, 0, false, false)}
 		n.config = config.Config{MemoryBudgetBytes: c.budgetBytes}
 		if got := n.diskConcurrency(); got != c.want {
 			t.Errorf("%s: %d workers, want %d", name, got, c.want)

@@ -19,6 +19,8 @@ const (
 	httpListeners = 4
 	// maxHTTPConnections is the connection limit of each HTTP listener if there are enough descriptors.
 	maxHTTPConnections = 1024
+	// maxHTTPAPIConnections is that of the HTTP API, on which each waiting worker keeps a connection.
+	maxHTTPAPIConnections = 10_000
 )
 
 // descriptorLimits divides RLIMIT_NOFILE so that connections cannot use the descriptors that storage needs. QUIC
@@ -29,12 +31,14 @@ type descriptorLimits struct {
 	kafkaConnections int
 	nativeSockets    int // native clients over TCP
 	diskWorkers      int // per pool
+	// httpAPIConnections is 0 unless the HTTP API for applications is enabled.
+	httpAPIConnections int
 }
 
 // divideDescriptors splits total file descriptors among segment files, HTTP connections and clients.
 // segmentFiles and kafkaConnections are the configured limits, or zero if unset. They are lowered if they do not fit.
 // If nativeTCP is set, native clients get the descriptors that Kafka clients leave, and at least an eighth.
-func divideDescriptors(total, segmentFiles, kafkaConnections int, nativeTCP bool) descriptorLimits {
+func divideDescriptors(total, segmentFiles, kafkaConnections int, nativeTCP, httpAPI bool) descriptorLimits {
 	d := descriptorLimits{
 		segmentFiles:    min(cmp.Or(segmentFiles, min(total/4, log.DefaultMaxFiles)), total/2),
 		httpConnections: min(total/32, maxHTTPConnections),
@@ -43,6 +47,10 @@ func divideDescriptors(total, segmentFiles, kafkaConnections int, nativeTCP bool
 	// Five pools can be busy at once, and each worker can hold a segment and two other files.
 	d.diskWorkers = min(spare/16, d.segmentFiles/8)
 	rest := total - spare - d.segmentFiles - httpListeners*d.httpConnections
+	if httpAPI {
+		d.httpAPIConnections = min(rest/8, maxHTTPAPIConnections)
+		rest -= d.httpAPIConnections
+	}
 	d.kafkaConnections = min(cmp.Or(kafkaConnections, rest), rest)
 	if nativeTCP {
 		d.nativeSockets = max(rest-d.kafkaConnections, rest/8)
@@ -62,7 +70,7 @@ func limitDescriptors(c *config.Config, logger *zap.Logger) (d descriptorLimits,
 		return d, fmt.Errorf("the open file limit is %d: raise it to at least %d with ulimit -n", total, minDescriptors)
 	}
 	files, connections := c.Storage.MaxOpenFiles, c.Kafka.MaxConnections
-	d = divideDescriptors(total, files, connections, c.NativeListen != "" && c.Native.TCP)
+	d = divideDescriptors(total, files, connections, c.NativeListen != "" && c.Native.TCP, c.HTTPListen != "")
 	if d.segmentFiles < files || d.kafkaConnections < connections {
 		logger.Warn("settings lowered to fit the open file limit; raise it with ulimit -n", zap.Int("limit", total),
 			zap.Int("max_open_files", d.segmentFiles), zap.Int("kafka_max_connections", d.kafkaConnections))

@@ -391,6 +391,7 @@ func TestOpenNodeRejectsForeignHosts(t *testing.T) {
 	l, err := config.Load(config.Sources{ReadFile: noFile, Environ: []string{
 		"FELIX_IMAGE_CONFIG_DIR=" + t.TempDir(), "FELIX_DATA_DIR=" + t.TempDir(), "FELIX_METRICS_LISTEN=0.0.0.0:0",
 		"FELIX_NATIVE_LISTEN=127.0.0.1:0", "FELIX_API_LISTEN=127.0.0.1:0", "FELIX_SCHEMA_REGISTRY_LISTEN=127.0.0.1:0",
+		"FELIX_HTTP_LISTEN=127.0.0.1:0",
 		"KAFKA_LISTENERS=PLAINTEXT://127.0.0.1:0", "KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://kafka.example.com:9092",
 	}})
 	if err != nil {
@@ -404,6 +405,7 @@ func TestOpenNodeRejectsForeignHosts(t *testing.T) {
 	addrs := n.Addrs()
 	for _, target := range []string{
 		addrs.SchemaRegistry + "/config", addrs.API + "/v1/system/health", config.Dialable(addrs.Metrics) + "/metrics",
+		addrs.HTTP + "/openapi.yaml",
 	} {
 		for _, host := range []string{"attacker.example", "felix:80", "kafka.example.com"} {
 			rejected := host == "attacker.example"

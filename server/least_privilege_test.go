@@ -67,7 +67,7 @@ func startSplitCluster(t *testing.T) *splitCluster {
 		s["kafka.client_ca"] = dir + "/ca.pem"
 	}
 	maps.Copy(plan[0], provision.Settings{
-		"roles": "controller", "kafka.listen": "", "quic_bind": "", "admin.secret_file": dir + "/secret",
+		"roles": "controller", "kafka.listen": "", "quic_bind": "", "http.listen": "", "admin.secret_file": dir + "/secret",
 	})
 	maps.Copy(plan[1], provision.Settings{
 		"kafka.listeners": "MTLS://127.0.0.1:9192", "kafka.listener_security_protocol_map": "MTLS:SSL",
@@ -88,6 +88,19 @@ func startSplitCluster(t *testing.T) *splitCluster {
 	issueBrokerCertificate(t, plan[1])
 	c.broker = startMember(t, plan[1])
 	return c
+}
+
+// addBroker starts a second node with a broker-only certificate.
+func (c *splitCluster) addBroker() *Node {
+	s := maps.Clone(c.brokerSettings)
+	maps.Copy(s, provision.Settings{
+		"node_id": "node-3", "data_dir": c.t.TempDir(), "peer_bind": "127.0.0.1:7001", "kafka.listen": "127.0.0.1:7002",
+		"kafka.listeners": "MTLS://127.0.0.1:7003", "quic_bind": "", "api_bind": "127.0.0.1:7004",
+		"metrics_bind": "", "schema_registry.listen": "", "http.listen": "",
+		"peer_tls.cert": s["peer_tls.cert"] + "3", "peer_tls.key": s["peer_tls.key"] + "3",
+	})
+	issueBrokerCertificate(c.t, s)
+	return startMember(c.t, s)
 }
 
 func issueBrokerCertificate(t *testing.T, s provision.Settings) {
@@ -340,7 +353,7 @@ func TestBrokerWithoutAuthenticationCreatesTopics(t *testing.T) {
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		plan := planMembers(t, 2, 1)
-		maps.Copy(plan[0], provision.Settings{"roles": "controller", "kafka.listen": "", "quic_bind": ""})
+		maps.Copy(plan[0], provision.Settings{"roles": "controller", "kafka.listen": "", "quic_bind": "", "http.listen": ""})
 		issueBrokerCertificate(t, plan[1])
 		startMember(t, plan[0])
 		broker := startMember(t, plan[1])
@@ -377,15 +390,7 @@ func TestRemovedNodeReturnsOnlyWithANewCertificate(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		c := startSplitCluster(t)
 		ctx, admin, s := t.Context(), c.token("admin", auth.AudienceControlPlane), c.brokerSettings
-		staying := maps.Clone(s)
-		maps.Copy(staying, provision.Settings{
-			"node_id": "node-3", "data_dir": t.TempDir(), "peer_bind": "127.0.0.1:7001", "kafka.listen": "127.0.0.1:7002",
-			"kafka.listeners": "MTLS://127.0.0.1:7003", "quic_bind": "", "api_bind": "127.0.0.1:7004",
-			"metrics_bind": "", "schema_registry.listen": "",
-			"peer_tls.cert": s["peer_tls.cert"] + "3", "peer_tls.key": s["peer_tls.key"] + "3",
-		})
-		issueBrokerCertificate(t, staying)
-		other := startMember(t, staying)
+		other := c.addBroker()
 
 		// The thief has a copy of the broker's key, and an open connection to each other node.
 		stolen, err := tls.LoadX509KeyPair(s["peer_tls.cert"], s["peer_tls.key"])
@@ -448,7 +453,7 @@ func TestRemovedControllerIsRevoked(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		plan := planMembers(t, 3, 3)
 		for _, s := range plan[1:] {
-			maps.Copy(s, provision.Settings{"roles": "controller", "kafka.listen": "", "quic_bind": ""})
+			maps.Copy(s, provision.Settings{"roles": "controller", "kafka.listen": "", "quic_bind": "", "http.listen": ""})
 		}
 		c := &splitCluster{t: t}
 		nodes, token := c.startAll(plan)

@@ -27,12 +27,12 @@ type listeners struct {
 	kafka          []kafkaListener
 	native         *felixproto.Listener
 	api, bootstrap net.Listener
-	schemas        net.Listener
+	schemas, http  net.Listener
 }
 
 // bind binds every listener, or none if one fails.
 func (ls *listeners) bind(ctx context.Context) error {
-	for _, bind := range []func(context.Context) error{ls.bindKafka, ls.bindNative, ls.bindAPI, ls.bindSchemas} {
+	for _, bind := range []func(context.Context) error{ls.bindKafka, ls.bindNative, ls.bindAPI, ls.bindSchemas, ls.bindHTTP} {
 		if err := bind(ctx); err != nil {
 			return errors.Join(err, ls.closeClients(), ls.closeAPI())
 		}
@@ -43,7 +43,7 @@ func (ls *listeners) bind(ctx context.Context) error {
 // closeClients and closeAPI release the ports after a failed startup.
 func (ls *listeners) closeClients() (err error) {
 	ls.native.Close()
-	err = closeListener(ls.schemas)
+	err = errors.Join(closeListener(ls.schemas), closeListener(ls.http))
 	for _, l := range ls.kafka {
 		err = errors.Join(err, closeListener(l.socket))
 	}
@@ -159,7 +159,7 @@ func (ls *listeners) clientAddrs() (addrs []string) {
 	for _, l := range ls.kafka {
 		addrs = append(addrs, l.Advertise)
 	}
-	return append(addrs, ls.addrs.Native, ls.config.Native.Advertise, ls.addrs.SchemaRegistry)
+	return append(addrs, ls.addrs.Native, ls.config.Native.Advertise, ls.addrs.SchemaRegistry, ls.addrs.HTTP)
 }
 
 func closeListener(ln net.Listener) error {
@@ -175,7 +175,7 @@ func closeListener(ln net.Listener) error {
 // allowedHosts returns the names under which the HTTP listeners of a development node may be reached.
 func (ls *listeners) allowedHosts() httphost.Allowlist {
 	c, hosts := ls.config, httphost.Allowlist{Private: true}
-	addrs := []string{c.Native.Advertise, c.Cluster.Advertise, c.APIListen, c.SchemaRegistryListen, c.MetricsListen}
+	addrs := []string{c.Native.Advertise, c.Cluster.Advertise, c.APIListen, c.SchemaRegistryListen, c.HTTPListen, c.MetricsListen}
 	for _, l := range c.Kafka.Listeners() {
 		addrs = append(addrs, l.Advertise, l.Listen)
 	}

@@ -123,7 +123,7 @@ func TestSeparateRolesAndRejectedBrokers(t *testing.T) {
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		plan := planMembers(t, 3, 1)
-		maps.Copy(plan[0], provision.Settings{"roles": "controller", "kafka.listen": "", "quic_bind": ""})
+		maps.Copy(plan[0], provision.Settings{"roles": "controller", "kafka.listen": "", "quic_bind": "", "http.listen": ""})
 		control := startMember(t, plan[0])
 		key := control.controller.Image().Tenant("default").Keys[0].ID
 		broker := startMember(t, plan[1])

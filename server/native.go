@@ -16,18 +16,14 @@ import (
 	"github.com/felixlog/felix/internal/budget"
 )
 
-// serveNative starts the native protocol server, which takes ownership of its listener.
-func (n *Node) serveNative(ctx context.Context, now func() time.Time) error {
-	c := &n.config.Native
-	conf, err := n.certs.Clients(n.listeners.clientAddrs()...)
-	if err != nil {
-		return err
-	}
-	resetKey, err := loadOrCreateSecret(n.data.path("native-reset.key"))
-	if err != nil {
-		return fmt.Errorf("QUIC stateless reset key: %w", err)
-	}
-	commitTimeout := max(broker.DefaultAckWait, n.config.QuorumTimeout+500*time.Millisecond)
+// commitTimeout is the longest that a leader waits for the commit of a native or HTTP request.
+func (n *Node) commitTimeout() time.Duration {
+	return max(broker.DefaultAckWait, n.config.QuorumTimeout+500*time.Millisecond)
+}
+
+// openRouting starts the services that the native protocol and the HTTP API share.
+func (n *Node) openRouting(now func() time.Time) {
+	commitTimeout := n.commitTimeout()
 	routing := route.Options{
 		Broker: n.broker, Sync: n.controller.Sync, Verify: n.auth.broker.Verify, Caller: broker.CallerOf,
 		CommitTimeout: commitTimeout, Pool: n.pool, Memory: n.memory.Share(budget.PublishQueue).Child(budget.Unlimited),
@@ -42,6 +38,19 @@ func (n *Node) serveNative(ctx context.Context, now func() time.Time) error {
 		MaxValueBytes: felixproto.MaxRecordBytes, CommitTimeout: commitTimeout,
 		Logger: n.rootLogger.Named("cache"), Registerer: n.registry, Now: n.clock.Now, LatestNow: n.clock.Latest,
 	})
+}
+
+// serveNative starts the native protocol server, which takes ownership of its listener.
+func (n *Node) serveNative(ctx context.Context, now func() time.Time) error {
+	c := &n.config.Native
+	conf, err := n.certs.Clients(n.listeners.clientAddrs()...)
+	if err != nil {
+		return err
+	}
+	resetKey, err := loadOrCreateSecret(n.data.path("native-reset.key"))
+	if err != nil {
+		return fmt.Errorf("QUIC stateless reset key: %w", err)
+	}
 	server, err := felixproto.New(felixproto.Options{
 		Memory:   n.memory,
 		ResetKey: resetKey,
@@ -50,7 +59,7 @@ func (n *Node) serveNative(ctx context.Context, now func() time.Time) error {
 		RequireALPN: n.config.TLS.RequireALPN, BindCertificates: n.config.TLS.BindSubject,
 		Queues: n.services.queues, NodeID: n.config.NodeID, Advertise: n.listeners.nativeAddress(),
 		Limits: c.Limits, MaxSockets: n.descriptors.nativeSockets, MTUDiscovery: c.MTUDiscovery,
-		AckTimeout: commitTimeout, MaxDecodedBytes: n.maxStoredDecodedBytes(),
+		AckTimeout: n.commitTimeout(), MaxDecodedBytes: n.maxStoredDecodedBytes(),
 		Audit: n.auth.audit, Logger: n.rootLogger, Registerer: n.registry, Now: now,
 	})
 	if err != nil {

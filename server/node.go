@@ -160,7 +160,7 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) (err error) {
 	}
 	n.logger.Info("serving", zap.String("node_id", n.config.NodeID), zap.String("kafka", addrs.Kafka),
 		zap.String("native", addrs.Native), zap.String("api", addrs.API), zap.String("metrics", addrs.Metrics),
-		zap.String("schema_registry", addrs.SchemaRegistry),
+		zap.String("schema_registry", addrs.SchemaRegistry), zap.String("http", addrs.HTTP),
 		zap.String("data_dir", n.config.DataDir), zap.String("start", n.data.startKind(fresh)))
 	return nil
 }
@@ -345,6 +345,10 @@ func (n *Node) startBroker(ctx context.Context, self ids.BrokerID, opts nodeOpti
 		if err := n.serveKafka(opts.Now); err != nil {
 			return err
 		}
+	}
+	n.openRouting(opts.Now)
+	if err := n.openHTTP(opts.Now); err != nil {
+		return err
 	}
 	if n.listeners.native != nil {
 		if err := n.serveNative(ctx, opts.Now); err != nil {

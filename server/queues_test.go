@@ -137,7 +137,12 @@ func TestQueuePermissions(t *testing.T) {
 		{[]string{"stream.publish:stream:acme/default/jobs"}, "a", false, false},
 		{[]string{"group.manage:group:acme/default/jobs/a"}, "a", false, true},
 	} {
-		q := n.connectQueue(t, "acme", client.StaticToken(mintToken(t, signer, auth.Claims{Tenant: "acme"}, c.permissions...)), c.group)
+		token := mintToken(t, signer, auth.Claims{Tenant: "acme"}, c.permissions...)
+		n.httpWith(t, token).checkAccess(c.consume, c, "POST /topics/jobs/queues/"+c.group+"/claim", "")
+		for _, action := range []string{"/ack", "/nack", "/extend", "/reject"} {
+			n.httpWith(t, token).checkAccess(c.consume, c, "POST /topics/jobs/queues/"+c.group+action, `{"receipts":[""]}`)
+		}
+		q := n.connectQueue(t, "acme", client.StaticToken(token), c.group)
 		ctx, job := t.Context(), client.Job{}
 		check := func(allowed bool, errs ...error) {
 			for i, err := range errs {
@@ -174,4 +179,5 @@ func TestKafkaDenialBindsATokenThatListsItsPermissions(t *testing.T) {
 	if _, err := q.Describe(t.Context(), 0); !errors.Is(err, client.ErrForbidden) {
 		t.Errorf("after the denial: got %v", err)
 	}
+	n.httpWith(t, token).Expect(403, "forbidden", "POST /topics/jobs/queues/a/claim", "")
 }

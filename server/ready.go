@@ -20,6 +20,7 @@ type Addresses struct {
 	Metrics   string `json:"metrics,omitempty"`
 
 	SchemaRegistry string `json:"schema_registry,omitempty"`
+	HTTP           string `json:"http,omitempty"` // the HTTP API for records, queues and caches
 
 	// KafkaListeners holds the named Kafka listeners as "NAME://host:port,...". Without kafka.listen, Kafka is the
 	// first of them.

@@ -19,6 +19,7 @@ import (
 	"github.com/felixlog/felix/felixproto"
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/groups/queue"
+	"github.com/felixlog/felix/httpproto"
 	"github.com/felixlog/felix/kafkaproto"
 	"github.com/felixlog/felix/mirror"
 	"github.com/felixlog/felix/schemas"
@@ -45,8 +46,8 @@ type services struct {
 	groups        *groups.Coordinator // nil if the Kafka listener is disabled
 	txns          *txn.Service        // nil without the broker role
 	kafka         *kafkaproto.Server  // nil if disabled
-	router        *route.Router       // nil if the native listener is disabled
-	caches        *service.Caches     // nil if the native listener is disabled
+	router        *route.Router       // nil without the broker role
+	caches        *service.Caches     // nil without the broker role
 	queues        *queue.Service
 	native        *felixproto.Server // nil if disabled
 	api           *api.Server        // nil if the API and bootstrap listeners are disabled
@@ -54,7 +55,9 @@ type services struct {
 	mirrors       *mirror.Service
 	mirrorGate    *mirror.Gate
 	schemaService *schemas.Service
-	schemas       *http.Server // nil if the schema registry's listener is disabled
+	schemas       *http.Server      // nil if the schema registry's listener is disabled
+	httpAPI       *httpproto.Server // nil without the broker role
+	http          *http.Server      // nil if the listener of the HTTP API is disabled
 	// localSchemas is the registry's API for this process. It requires a token.
 	localSchemas http.Handler
 
@@ -125,7 +128,7 @@ func (s *services) close(ctx context.Context) (failed error) {
 	if s.kafka != nil {
 		failed = errors.Join(failed, s.kafka.Close(ctx))
 	}
-	if s.native != nil {
+	if s.router != nil {
 		failed = errors.Join(failed, s.closeNative(ctx))
 	}
 	return failed
@@ -137,7 +140,8 @@ func (s *services) closeCoordinators(ctx context.Context) {
 	if s.stopMirrors != nil {
 		s.stopMirrors()
 	}
-	s.closeSchemas(ctx)
+	s.closeHTTP(ctx)
+	shutDownWithin(ctx, s.schemas, time.Second) // its clients repeat their requests
 	if s.stopTokenRenewal != nil {
 		s.stopTokenRenewal() // the token files stay valid until they expire
 	}
@@ -225,10 +229,12 @@ wait:
 
 // drainNative closes the native listener, waiting up to timeout for requests in flight.
 func (s *services) drainNative(ctx context.Context, timeout time.Duration) error {
-	if s.native == nil {
+	if s.router == nil {
 		return nil
 	}
-	s.logger.Info("draining native requests", zap.Duration("timeout", timeout))
+	if s.native != nil {
+		s.logger.Info("draining native requests", zap.Duration("timeout", timeout))
+	}
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, errDrainDeadline)
 	defer cancel()
 	return s.closeNative(ctx)
@@ -244,7 +250,10 @@ func (s *services) closeNative(ctx context.Context) error {
 	})
 	var forwards sync.WaitGroup
 	forwards.Go(func() { s.router.Close(ctx) })
-	err := s.native.Close(ctx)
+	var err error
+	if s.native != nil {
+		err = s.native.Close(ctx)
+	}
 	forwards.Wait()
 	if !stop() {
 		<-aborted

@@ -284,6 +284,24 @@ func (r *Router) servePublishes(
 	if err != nil {
 		return nil, err
 	}
+	return r.submit(ctx, caller, shard, req)
+}
+
+// PublishLocally appends an uncompressed batch, which the caller must have authorized, and waits for its commit.
+// payloadBytes counts against the quotas. The results are those of broker.PublishResult.
+func (r *Router) PublishLocally(
+	ctx context.Context, caller *broker.Caller, shard *broker.Shard, batch []byte, payloadBytes int,
+) (ids.Offset, error) {
+	results, err := r.submit(ctx, caller, shard, publishes{[][]byte{batch}, []int{payloadBytes}})
+	if err != nil {
+		return ids.NoOffset, err
+	}
+	return results[0].Offset, results[0].Err
+}
+
+func (r *Router) submit(
+	ctx context.Context, caller *broker.Caller, shard *broker.Shard, req publishes,
+) ([]publishResult, error) {
 	results, done := make([]publishResult, len(req.Batches)), make(chan struct{}, len(req.Batches))
 	for i, batch := range req.Batches {
 		p := &broker.Publication{

@@ -73,6 +73,7 @@ var benchmarks = []benchmark{
 	{"native-fanout", (*bench).nativeFanout, false},
 	{"native-durable", (*bench).nativeDurablePublish, false},
 	{"cache", (*bench).keyValueCache, false},
+	{"http", (*bench).httpAPI, false},
 }
 
 // optionalBenchmarks take a long time and much disk space. They run only if -bench names them without a wildcard.

@@ -25,6 +25,7 @@ type variant struct {
 	tcp      bool // native clients use TCP instead of QUIC
 	durable  bool // Felix stores the native stream on disk
 	pipeline bool // the Redis client combines concurrent commands
+	http     bool // callers use the HTTP API
 	zoned    bool // each Felix node is in its own zone, named by its ID
 	// fastRetries makes a Kafka cluster and its clients retry a transaction sooner than by default.
 	fastRetries bool

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/felixlog/felix/client"
@@ -56,6 +57,9 @@ func (b *bench) deploy(ctx context.Context, v variant, nodes int) (*deployment, 
 	d := &deployment{variant: v}
 	if nodes > 1 {
 		return d, b.deployFelixCluster(ctx, d)
+	}
+	if v.http {
+		v.Env = append(slices.Clone(v.Env), "FELIX_HTTP_LISTEN=127.0.0.1:0")
 	}
 	srv, err := b.startNative(ctx, v.Config)
 	if err != nil {

@@ -76,6 +76,8 @@ func testCompose(t *testing.T, file string) {
 		"-X sasl.username=admin -X sasl.password=" + read(t, config+"/admin.secret"))
 	await(t, "at localhost:9092", append(kcat, "-L")...)
 	await(t, "from-native", append(kcat, "-C", "-e", "-t", "orders")...)
+	await(t, `"offset"`, "curl", "-sS", "-4", "--cacert", config+"/ca.pem", "-u", "admin:"+strings.TrimSpace(read(t, config+"/admin.secret")),
+		"https://localhost:8282/topics/orders/records", "-d", "from-http")
 }
 
 // forward stands in for a published TCP port.

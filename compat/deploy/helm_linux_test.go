@@ -249,6 +249,9 @@ func TestHelmNetworkPolicy(t *testing.T) {
 		`schemaRegistry.enabled=true`: {
 			5001: nodes, 5000: nodes + nodes + anyPod + anyPod, 9092: anyPod, 8443: anyPod, 8080: neighbors, 8081: anyPod,
 		},
+		`httpAPI.enabled=true`: {
+			5001: nodes, 5000: nodes + nodes + anyPod + anyPod, 9092: anyPod, 8443: anyPod, 8080: neighbors, 8082: anyPod,
+		},
 		closed:                          {5001: nodes, 5000: nodes + nodes},
 		external:                        {5001: nodes, 5000: nodes + nodes, 9094: outside},
 		external + ",external.api=true": {5001: nodes, 5000: nodes + nodes, 9094: outside, 8443: outside},

@@ -15,10 +15,10 @@ import (
 // clusterReadyFile is the ready file of `felix cluster`.
 type clusterReadyFile struct {
 	Nodes []struct {
-		ID                                  any
-		PID                                 int
-		Config, Kafka, Native, API, Metrics string
-		SchemaRegistry                      string `json:"schema_registry"`
+		ID                                        any
+		PID                                       int
+		Config, Kafka, Native, API, Metrics, HTTP string
+		SchemaRegistry                            string `json:"schema_registry"`
 	}
 }
 
@@ -62,6 +62,7 @@ func (c *Cluster) startFelix(ctx context.Context) (err error) {
 			ID: fmt.Sprint(r.ID), Config: r.Config, command: command,
 			addrs: map[string]string{
 				"kafka": r.Kafka, "native": r.Native, "api": r.API, "metrics": r.Metrics, "schema-registry": r.SchemaRegistry,
+				"http": r.HTTP,
 			},
 		}
 		n.readyFile = filepath.Join(c.dir, n.ID+".ready.json")
@@ -88,7 +89,7 @@ func (c *Cluster) AddBrokers(ctx context.Context, count int) error {
 		if out, err := issue.CombinedOutput(); err != nil {
 			return fmt.Errorf("felix init: %w: %s", err, out)
 		}
-		listeners := []string{"kafka", "native", "api", "metrics", "peer", "schema-registry"}
+		listeners := []string{"kafka", "native", "api", "metrics", "peer", "schema-registry", "http"}
 		ports, err := FreePorts(len(listeners))
 		if err != nil {
 			return err

@@ -68,7 +68,7 @@ func (f *felixServer) Start(ctx context.Context) error {
 		return err
 	}
 	listeners := map[string]string{"schema-registry": cmp.Or(f.addrs["schema_registry"], "127.0.0.1:0")}
-	for _, name := range []string{"kafka", "native", "api", "metrics"} {
+	for _, name := range []string{"kafka", "native", "api", "metrics", "http"} {
 		listeners[name] = cmp.Or(f.addrs[name], "127.0.0.1:0")
 	}
 	if addr := f.addrs["peer"]; addr != "" { // only if FelixFlags enabled it

@@ -8,9 +8,9 @@ import (
 func TestOnlyTheJobThatCrashesWorkersBecomesDeadLetter(t *testing.T) {
 	forEachClient(t, func(t *testing.T, name string) {
 		q := newQueue(t, startNode(t), 1)
-		// The claims of a share consumer must end with its connection. Those of a native worker expire.
+		// The claims of a share consumer must end with its connection. Those of other workers expire.
 		q.configureGroup("share.record.lock.duration.ms=3600000")
-		if name == native {
+		if name == native || name == overHTTP {
 			q.ctl("set", "--visibility", "1s")
 		}
 		jobs := newJobs(0, 16)

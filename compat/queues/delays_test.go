@@ -18,12 +18,10 @@ import (
 func TestJavaGetsDelayedJobAfterFailoverAndItsRejectionIsCopied(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
-	c, err := harness.StartCluster(ctx, harness.Felix, harness.ClusterOptions{})
-	must(t, err)
-	t.Cleanup(func() { must(t, c.Stop()) })
-	q := newQueue(t, endpoints{c.Addrs("kafka"), c.Addrs("native"), c.DevFile("")}, 1)
+	c, e := startCluster(t)
+	q := newQueue(t, e, 1)
 	enable := map[string]*string{"errors.deadletterqueue.group.enable": new("true")}
-	_, err = q.admin.CreateTopic(ctx, 1, -1, enable, "dlq.jobs")
+	_, err := q.admin.CreateTopic(ctx, 1, -1, enable, "dlq.jobs")
 	must(t, err)
 	q.configureGroup("errors.deadletterqueue.topic.name=dlq.jobs", "errors.deadletterqueue.copy.record.enable=true")
 	q.await("the config in the queue's settings", func() bool { return strings.Contains(q.ctl("set"), "dlq.jobs") })

@@ -54,10 +54,8 @@ func TestAllClientsDrainOneQueue(t *testing.T) {
 func TestJobsAcksAndSettingsSurviveFaults(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
-	c, err := harness.StartCluster(ctx, harness.Felix, harness.ClusterOptions{})
-	must(t, err)
-	t.Cleanup(func() { must(t, c.Stop()) })
-	q := newQueue(t, endpoints{c.Addrs("kafka"), c.Addrs("native"), c.DevFile("")}, 4)
+	c, e := startCluster(t)
+	q := newQueue(t, e, 4)
 	q.configureGroup("share.session.timeout.ms=6000")
 	q.ctl("set", "--visibility", "3s", "--max-attempts", "17")
 	workers := q.startAllWorkers()

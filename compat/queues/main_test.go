@@ -25,8 +25,11 @@ import (
 func TestMain(m *testing.M) {
 	if name := os.Getenv(workerEnv); name != "" {
 		run, args := runFranzWorker, os.Args[1:]
-		if name == native {
+		switch name {
+		case native:
 			run = runNativeWorker
+		case overHTTP:
+			run = runHTTPWorker
 		}
 		fmt.Println(run(context.Background(), strings.Split(args[0], ","), args[1], args[2], args[3] == "reject"))
 		os.Exit(2)
@@ -57,8 +60,8 @@ func forEachClient(t *testing.T, test func(t *testing.T, name string)) {
 
 // endpoints locates a node or cluster in development mode.
 type endpoints struct {
-	kafkaAddrs, nativeAddrs []string
-	devDir                  string
+	kafkaAddrs, nativeAddrs, httpAddrs []string
+	devDir                             string
 }
 
 func startNode(t *testing.T, flags ...string) endpoints {
@@ -70,7 +73,16 @@ func startNode(t *testing.T, flags ...string) endpoints {
 }
 
 func endpointsOf(s harness.Server) endpoints {
-	return endpoints{[]string{s.Addr()}, strings.Fields(s.ListenerAddr("native")), filepath.Join(s.DataDir(), "dev")}
+	return endpoints{
+		[]string{s.Addr()}, strings.Fields(s.ListenerAddr("native")), []string{s.ListenerAddr("http")}, filepath.Join(s.DataDir(), "dev"),
+	}
+}
+
+func startCluster(t *testing.T) (*harness.Cluster, endpoints) {
+	c, err := harness.StartCluster(t.Context(), harness.Felix, harness.ClusterOptions{})
+	must(t, err)
+	t.Cleanup(func() { must(t, c.Stop()) })
+	return c, endpoints{c.Addrs("kafka"), c.Addrs("native"), c.Addrs("http"), c.DevFile("")}
 }
 
 // queue is a topic with one group.
@@ -147,9 +159,14 @@ func (q *queue) configure(kind kmsg.ConfigResourceType, resource string, configs
 // ctl runs a `felixctl queue` command on the queue.
 func (q *queue) ctl(command string, args ...string) string {
 	q.t.Helper()
+	return q.felixctl(append([]string{"queue", command, q.topic, q.group}, args...)...)
+}
+
+func (q *queue) felixctl(args ...string) string {
+	q.t.Helper()
 	felix, err := harness.FelixBinary()
 	must(q.t, err)
-	args = append([]string{"queue", command, q.topic, q.group, "--config", q.devDir + "/felixctl.toml"}, args...)
+	args = append(args, "--config", q.devDir+"/felixctl.toml")
 	out, err := exec.CommandContext(q.t.Context(), felix+"ctl", args...).CombinedOutput()
 	if err != nil {
 		q.t.Fatalf("felixctl %q: %v: %s", args, err, out)

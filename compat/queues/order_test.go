@@ -42,7 +42,7 @@ func TestWorkersOfAllKindsKeepTheOrderOfEachKey(t *testing.T) {
 	q.configureGroup("felix.order=key")
 	var names []string
 	for i := range workers {
-		name := []string{native, confluent, java}[i%3]
+		name := []string{native, confluent, java, overHTTP}[i%4]
 		q.startWorker(name, "accept", fmt.Sprint(workerIDEnv, "=", i), fmt.Sprint(maxJobsEnv, "=", maxJobs))
 		names = append(names, fmt.Sprint(name, i))
 	}
@@ -62,6 +62,49 @@ func TestWorkersOfAllKindsKeepTheOrderOfEachKey(t *testing.T) {
 	if t.Log(q.history.byClient); len(q.history.byClient) != workers || q.history.mostHeld > maxJobs {
 		t.Errorf("%d workers got jobs, and one held %d at once", len(q.history.byClient), q.history.mostHeld)
 	}
+}
+
+func TestWorkersOfAllProtocolsKeepOrderThroughARollingRestartAndAKill(t *testing.T) {
+	t.Parallel()
+	c, e := startCluster(t)
+	q := newQueue(t, e, 3)
+	q.ctl("set", "--order", "key", "--visibility", "5s", "--max-attempts", "100")
+	names := []string{native, franz, overHTTP}
+	for _, name := range names {
+		q.startWorker(name, "accept", maxJobsEnv+"=4")
+	}
+	var all []*kgo.Record
+	add := func() {
+		records := keyedJobs(600, 60)
+		for i, r := range records {
+			r.Partition = int32(i % 3)
+		}
+		q.produce(q.kafka, records...)
+		all = append(all, records...)
+	}
+	awaitAllWorking := func() {
+		clear(q.history.byClient)
+		add()
+		q.await("jobs for all workers", func() bool {
+			if len(q.history.jobs) == len(all) {
+				add()
+			}
+			return len(q.history.byClient) == len(names)
+		})
+	}
+	for i, n := range append(c.Nodes, c.Nodes[0]) {
+		awaitAllWorking()
+		if add(); i == len(c.Nodes) {
+			must(t, n.Kill())
+			awaitAllWorking()
+		}
+		must(t, n.Restart(t.Context()))
+		q.felixctl("cluster", "status", "--wait")
+	}
+	awaitAllWorking()
+	q.awaitDrained()
+	q.checkOrder(all)
+	q.checkDeadLetters("")
 }
 
 func TestOrderHoldsWithCompressionTransactionsAndDelays(t *testing.T) {

@@ -24,6 +24,7 @@ const (
 	franz     = "franz-go"
 	confluent = "confluent-kafka"
 	native    = "native"
+	overHTTP  = "http"
 
 	// workerEnv makes the test binary run the named client's worker.
 	workerEnv = "QUEUE_WORKER"
@@ -37,7 +38,7 @@ const (
 	maxFetchBytes = 64 << 10
 )
 
-var allClients = []string{java, franz, confluent, native}
+var allClients = []string{java, franz, confluent, native, overHTTP}
 
 // startWorker starts a process that runs until the test ends. outcome is "accept" or "reject".
 func (q *queue) startWorker(name, outcome string, env ...string) *harness.Process {
@@ -52,6 +53,8 @@ func (q *queue) startWorker(name, outcome string, env ...string) *harness.Proces
 		argv = []string{dir + "/.cache/venv/bin/python", dir + "/clients/python/share_worker.py"}
 	case native:
 		addrs = q.nativeAddrs
+	case overHTTP:
+		addrs = q.httpAddrs
 	}
 	p, err := harness.Command{
 		Argv: append(argv, strings.Join(addrs, ","), q.topic, q.group, outcome),
@@ -127,6 +130,31 @@ func runFranzWorker(ctx context.Context, addrs []string, topic, group string, re
 			}
 		}
 		failed.Clear()
+	}
+	return err
+}
+
+// runHTTPWorker sends each request to a random node.
+func runHTTPWorker(ctx context.Context, addrs []string, topic, group string, reject bool) (err error) {
+	q, action := harness.HTTPQueue{API: addrs, Topic: topic, Queue: group}, "ack"
+	if reject {
+		action = "reject"
+	}
+	maxJobs, _ := strconv.Atoi(os.Getenv(maxJobsEnv)) // it may be unset
+	reportJob := func(event string, j harness.HTTPJob) {
+		report(event, overHTTP, jobID{j.Partition, j.Offset}, j.Attempt, append(j.BinaryValue, j.Value...))
+	}
+	for err == nil {
+		jobs, _ := q.Claim(ctx, cmp.Or(maxJobs, 16)) // after an error, any claims expire
+		for _, j := range jobs {
+			reportJob("delivered", j)
+		}
+		err = harness.Sleep(ctx, workTime)
+		for _, j := range jobs {
+			if reportJob("handled", j); q.Finish(ctx, action, j) == nil {
+				reportJob("confirmed", j)
+			}
+		}
 	}
 	return err
 }

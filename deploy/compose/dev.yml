@@ -12,6 +12,7 @@ services:
     ports:
       - 127.0.0.1:9092:9092 # Kafka
       - 127.0.0.1:8081:8081 # the schema registry
+      - 127.0.0.1:8082:8082 # the HTTP API
       - 127.0.0.1:8443:8443 # the console and the control API
       - 127.0.0.1:5000:5000 # the native protocol over TCP
       - 127.0.0.1:5000:5000/udp # the native protocol over QUIC

@@ -221,6 +221,9 @@ func (s *Service) newHandle(shard ids.ShardID, group string) (Queue, error) {
 	return Queue{s: s, rt: rt, name: group}, err
 }
 
+// MaxVisibility returns Options.MaxVisibility.
+func (s *Service) MaxVisibility() time.Duration { return s.opts.MaxVisibility }
+
 // Defaults returns the settings of a queue that has none of its own.
 func (s *Service) Defaults() metadata.QueueSettings {
 	o := &s.opts

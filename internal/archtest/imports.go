@@ -21,7 +21,7 @@ var allowedImports = map[string][]string{
 
 	"server": {
 		"admin/api", "admin/api/apitypes", "admin/backup", "admin/backup/archive", "admin/console",
-		"admin/console/brokers", "admin/health", "admin/release", "kafkaproto", "felixproto", "schemas", "mirror",
+		"admin/console/brokers", "admin/health", "admin/release", "kafkaproto", "felixproto", "httpproto", "schemas", "mirror",
 		"groups", "txn", "cache", "cache/service", "broker", "broker/route/leader", "tier", "log", "log/recordbatch",
 		"controller", "metadata", "auth",
 		"client", // server/servertest returns a client configuration
@@ -45,6 +45,7 @@ var allowedImports = map[string][]string{
 		"felixproto/wire", "felixproto/transport", "groups", "cache", "cache/service", "broker", "log/recordbatch",
 		"metadata", "auth",
 	},
+	"httpproto": {"groups", "cache", "cache/service", "broker", "broker/route/leader", "log/recordbatch", "metadata", "auth"},
 
 	"groups":  {"broker/route/leader", "replica", "log/recordbatch", "metadata"},
 	"txn":     {"broker/route/leader", "replica", "log/recordbatch", "metadata"},

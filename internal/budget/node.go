@@ -57,6 +57,7 @@ type Component int
 const (
 	KafkaConnections Component = iota
 	NativeConnections
+	HTTPConnections
 	ReceiveWindows
 	FetchSessions
 	Replication
@@ -65,6 +66,7 @@ const (
 	NativeFrames
 	PublishQueue
 	SchemaRequests
+	HTTPRequests
 	MirrorFetches
 	KafkaResponses
 	SubscriberQueues
@@ -92,6 +94,7 @@ var components = [NumComponents]struct {
 }{
 	KafkaConnections:  {"kafka_connections", connections},
 	NativeConnections: {"native_connections", connections},
+	HTTPConnections:   {"http_connections", connections},
 	ReceiveWindows:    {"receive_windows", connections},
 	FetchSessions:     {"fetch_sessions", connections},
 	Replication:       {"replication", connections},
@@ -100,6 +103,7 @@ var components = [NumComponents]struct {
 	NativeFrames:      {"native_frames", requests},
 	PublishQueue:      {"publish_queue", requests},
 	SchemaRequests:    {"schema_requests", requests},
+	HTTPRequests:      {"http_requests", requests},
 	MirrorFetches:     {"mirror_fetches", requests},
 	KafkaResponses:    {"kafka_responses", responses},
 	SubscriberQueues:  {"subscriber_queues", responses},

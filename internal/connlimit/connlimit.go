@@ -42,6 +42,8 @@ type Options struct {
 	ExemptLoopback bool
 	// Memory, if set, is charged for each connection. Unauthenticated ones may use half of what the others leave.
 	Memory *budget.Budget
+	// ConnBytes is the memory of each connection that Listen accepts.
+	ConnBytes int64
 }
 
 // Limiter counts open connections. It is safe for concurrent use.

@@ -10,11 +10,14 @@ import (
 )
 
 // Listen wraps ln for an HTTP server. It closes the connections that exceed a limit or are evicted.
-func Listen(ln net.Listener, opts Options) net.Listener { return &listener{ln, New(opts)} }
+func Listen(ln net.Listener, opts Options) net.Listener {
+	return &listener{ln, New(opts), opts.ConnBytes}
+}
 
 type listener struct {
 	net.Listener
-	limiter *Limiter
+	limiter   *Limiter
+	connBytes int64
 }
 
 // Accept returns the next connection that is within the limits.
@@ -24,7 +27,7 @@ func (l *listener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		if slot, err := l.limiter.Acquire(IP(c.RemoteAddr()), 0, func() { _ = c.Close() }); err == nil {
+		if slot, err := l.limiter.Acquire(IP(c.RemoteAddr()), l.connBytes, func() { _ = c.Close() }); err == nil {
 			return &conn{c, slot}, nil
 		}
 		_ = c.Close()

@@ -44,6 +44,8 @@ var access = map[string]role{
 	"console-kafka":   broker,
 	// Likewise for a broker. Only a full certificate may send a verified identity in place of the credential.
 	"Schemas.Execute": broker,
+	"HTTP.Execute":    broker,
+	"HTTP.Wait":       broker,
 	// A command concerns the sender, or carries a client's credential. See controller.maySend.
 	"Controller.Propose": broker,
 

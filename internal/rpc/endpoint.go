@@ -25,11 +25,13 @@ const (
 	Transactions Lane = "transactions"
 	// Schemas carries requests to the schema registry, which can wait seconds for a parser.
 	Schemas Lane = "schemas"
+	// Waits carries calls that last until a record arrives, and so must not take the place of others.
+	Waits Lane = "waits"
 	// Bulk carries responses of several megabytes.
 	Bulk Lane = "bulk"
 )
 
-var lanes = []Lane{Control, Liveness, Forwarding, Transactions, Schemas, Bulk}
+var lanes = []Lane{Control, Liveness, Forwarding, Transactions, Schemas, Waits, Bulk}
 
 // The first byte of a response.
 const (

@@ -18,10 +18,13 @@ var addedCalls = testutil.Schema{
 	"rpc Mirrors.Applied(AppliedSnapshot) Empty":                  2,
 	"rpc Health.CheckTier(TierCheckRequest) TierCheck":            2,
 	"rpc Mirrors.CopiedGroups(CopiedGroupsQuery) CopiedGroupList": 2,
-	"rpc Health.Disk(Empty) DiskReport":                           2,
-	"rpc Mirrors.Status(Empty) MirrorReport":                      2,
-	"rpc Health.TakeOverTier(TierTakeoverRequest) TierTakeover":   2,
-	"rpc Health.AcceptTierLoss(TierCheckRequest) TierCheck":       2,
+	// These store nothing, so callers need not check the version. An older node rejects them, and the client is told.
+	"rpc HTTP.Execute(HTTPRequest) HTTPResult":                  2,
+	"rpc HTTP.Wait(HTTPRequest) HTTPResult":                     2,
+	"rpc Health.Disk(Empty) DiskReport":                         2,
+	"rpc Mirrors.Status(Empty) MirrorReport":                    2,
+	"rpc Health.TakeOverTier(TierTakeoverRequest) TierTakeover": 2,
+	"rpc Health.AcceptTierLoss(TierCheckRequest) TierCheck":     2,
 }
 
 func TestCallsAreCompatibleWithTheLastRelease(t *testing.T) {

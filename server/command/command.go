@@ -121,6 +121,7 @@ With no settings, Felix runs in development mode and stores its data in ./data:
   127.0.0.1:5000  native protocol, with the token in ./data/dev/token
   127.0.0.1:8443  control-plane API, with the token in ./data/dev/api-token
   127.0.0.1:8081  schema registry
+  127.0.0.1:8082  HTTP API for records, queues and caches
   127.0.0.1:8080  metrics and health probes
 
 Flags override environment variables, which override the --config file. See

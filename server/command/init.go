@@ -37,6 +37,7 @@ func newInitCommand(p Process) *cobra.Command {
 	flags.StringVar(&d.CAFile, "tls-ca", "", "`file` with the CA of --tls-cert, unless it is a public one")
 	flags.StringVar(&d.PostgresURLFile, "postgres-url-file", "", "`file` with the URL of a database for the metadata")
 	flags.BoolVar(&d.SchemaRegistry, "schema-registry", false, "serve the schema registry on port 8081")
+	flags.BoolVar(&d.HTTP, "http", false, "serve the HTTP API for records, queues and caches on port 8082")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if _, err := config.SetFlagsFromEnvironment(flags, p.Environ); err != nil {
 			return usageError(err)

@@ -71,7 +71,7 @@ func Start(t testing.TB, options ...Option) *Server {
 func (s *Server) setListeners(a server.Addresses) {
 	m := s.opts.Settings
 	m["kafka.listen"], m["quic_bind"], m["api_bind"], m["metrics_bind"] = a.Kafka, a.Native, a.API, a.Metrics
-	m["schema_registry.listen"] = a.SchemaRegistry
+	m["schema_registry.listen"], m["http.listen"] = a.SchemaRegistry, a.HTTP
 }
 
 // Stop shuts the node down gracefully and keeps its data. It does nothing if the node is already stopped.

@@ -46,6 +46,10 @@ maxStopDelaySeconds: 3600
 schemaRegistry:
   enabled: false
 
+# Serves the HTTP API for records, queues and caches on port 8082 of each pod, likewise.
+httpAPI:
+  enabled: false
+
 # Serves Kafka clients outside Kubernetes, with TLS and SASL, through one LoadBalancer Service for each pod.
 external:
   enabled: false

@@ -135,8 +135,8 @@ func (c *Config) validateRoles() error {
 		return fmt.Errorf("roles %q: node %s is listed in controllers, so it needs the controller role", roles, c.NodeID)
 	case !c.HasRole(RoleController) && c.API.Bootstrap:
 		return fmt.Errorf("roles %q: unset FELIX_BOOTSTRAP_ENABLED, because only controllers can sign tokens", roles)
-	case !c.HasRole(RoleBroker) && c.Kafka.Listen+c.NativeListen != "":
-		return fmt.Errorf("roles %q: kafka.listen and quic_bind need the broker role", roles)
+	case !c.HasRole(RoleBroker) && c.Kafka.Listen+c.NativeListen+c.HTTPListen != "":
+		return fmt.Errorf("roles %q: http.listen, kafka.listen and quic_bind need the broker role", roles)
 	}
 	return nil
 }

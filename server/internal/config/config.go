@@ -14,6 +14,7 @@ type Config struct {
 	Roles                []string
 	DataDir              string
 	SchemaRegistryListen string // "" disables the listener
+	HTTPListen           string // "" disables the listener
 	MetricsListen        string // address for metrics, probes and profiles; "" disables them
 
 	ReadyFile     string

@@ -188,6 +188,7 @@ func newOpenDefaults(environ []string) (openDefaults, error) {
 	o := openDefaults{topicDefaults: map[string]string{}, settings: map[string]sourcedValue{
 		"kafka.listen": {"", openOrigin}, "quic_bind": {"0.0.0.0:5000", openOrigin},
 		"api_bind": {"0.0.0.0:8443", openOrigin}, "schema_registry.listen": {"0.0.0.0:8081", openOrigin},
+		"http.listen": {"0.0.0.0:8082", openOrigin},
 	}}
 	vars, err := readKafkaVariables(environ)
 	if err := checkNoShellCommands(environ); err != nil {

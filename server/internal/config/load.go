@@ -169,6 +169,9 @@ func (l *Loaded) deriveDefaults() {
 	if l.Config.Cluster.Enabled() && !l.isExplicit("schema_registry.listen") {
 		l.Config.SchemaRegistryListen = "" // the nodes of a development cluster would compete for the default port
 	}
+	if l.Config.Cluster.Enabled() && !l.isExplicit("http.listen") {
+		l.Config.HTTPListen = "" // likewise
+	}
 	l.Config.Postgres.deriveBackend()
 }
 

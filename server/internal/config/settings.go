@@ -64,7 +64,7 @@ const (
 // settings returns all settings in the order used by the documentation and --print-config.
 func settings() []setting {
 	return slices.Concat(processSettings(), kafkaSettings(), groupSettings(), nativeSettings(), queueSettings(),
-		apiSettings(), consoleSettings(), adminSettings(), schemaRegistrySettings(),
+		apiSettings(), consoleSettings(), adminSettings(), httpSettings(),
 		tlsSettings(), quotaSettings(), storageSettings(), tieredStorageSettings(), membershipSettings(),
 		peerSettings(), failureDetectionSettings(), leadershipSettings(), placementSettings(), postgresSettings(),
 		inapplicableSettings())

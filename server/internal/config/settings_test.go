@@ -28,7 +28,7 @@ func settingsMarkdown() string {
 		{"Native listener", nativeSettings()},
 		{"Work queues", queueSettings()},
 		{"Control-plane API", apiSettings()},
-		{"Schema registry", schemaRegistrySettings()},
+		{"Schema registry and HTTP API", httpSettings()},
 		{"Web console", consoleSettings()},
 		{"First administrator", adminSettings()},
 		{"TLS", tlsSettings()},

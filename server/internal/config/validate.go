@@ -41,7 +41,7 @@ func (l *Loaded) validate() error {
 	errs = append(errs, l.validateTLS()...)
 	errs = append(errs, c.API.validate(c.AllowInsecure)...)
 	errs = append(errs, c.Console.validate()...)
-	errs = append(errs, c.validateSchemaRegistry()...)
+	errs = append(errs, c.validateHTTPListeners()...)
 	errs = append(errs, c.validateAdmin()...)
 	errs = append(errs, l.validateNames()...)
 	errs = append(errs, l.validatePorts()...)
@@ -243,6 +243,7 @@ func (l *Loaded) validatePorts() []error {
 		{"native.listen", c.NativeListen},
 		{"api_bind", c.APIListen},
 		{"schema_registry.listen", c.SchemaRegistryListen},
+		{"http.listen", c.HTTPListen},
 	} {
 		if portOf(client.addr) == peer {
 			errs = append(errs, fmt.Errorf("peer_bind and %s are both on port %s: use different ports", client.name, peer))

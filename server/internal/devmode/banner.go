@@ -39,6 +39,11 @@ func PrintBanner(w io.Writer, version string, a Addresses, c *config.Config, lin
 	} else if c.SchemaRegistryListen != "" {
 		line("    schemas   off, because %s is in use; see --schema-registry-listen", c.SchemaRegistryListen)
 	}
+	if a.HTTP != "" {
+		line("    HTTP      http://%s   (records, queues and caches, no authentication)", config.Dialable(a.HTTP))
+	} else if c.HTTPListen != "" {
+		line("    HTTP      off, because %s is in use; see --http-listen", c.HTTPListen)
+	}
 	line("    metrics   %s\n\n%s  Try it in another terminal:", metrics, ConsoleLines(c))
 	if a.Kafka != "" {
 		line("    echo hello | kcat -b %[1]s -P -t greetings\n    kcat -b %[1]s -C -t greetings -e\n    "+
@@ -66,6 +71,9 @@ func PrintOpenBanner(w io.Writer, version string, c *config.Config) {
 	line("    native    %s   (CA certificate and token in %s)", config.Dialable(c.NativeListen), c.DevDir())
 	if c.SchemaRegistryListen != "" {
 		line("    schemas   http://%s   (schema registry, no authentication)", config.Dialable(c.SchemaRegistryListen))
+	}
+	if c.HTTPListen != "" {
+		line("    HTTP      http://%s   (records, queues and caches, no authentication)", config.Dialable(c.HTTPListen))
 	}
 	line("\n%s  Run felixctl with:\n    docker exec CONTAINER felixctl topic list\n", ConsoleLines(c))
 	_, _ = io.WriteString(w, b.String()) // the banner is best effort

@@ -139,7 +139,7 @@ func (d *Issuer) felixctlConfig(nodes ...Addresses) []byte {
 
 // Addresses holds the bound address of each listener, or "" if it is disabled.
 type Addresses struct {
-	Kafka, Native, API, Bootstrap, Metrics, SchemaRegistry string
+	Kafka, Native, API, Bootstrap, Metrics, SchemaRegistry, HTTP string
 
 	KafkaListeners string
 }

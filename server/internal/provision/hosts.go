@@ -22,6 +22,7 @@ const (
 	nativePort  = "5000"
 	apiPort     = "8443"
 	schemasPort = "8081"
+	httpPort    = "8082"
 
 	controllersFile = "controllers.txt"
 )
@@ -60,6 +61,8 @@ type Deployment struct {
 	PostgresURLFile string
 	// SchemaRegistry enables the schema registry on the hosts that are added.
 	SchemaRegistry bool
+	// HTTP likewise enables the HTTP API.
+	HTTP bool
 }
 
 func (d Deployment) path(parts ...string) string {
@@ -100,6 +103,10 @@ func (d Deployment) Add(hosts []Host) error {
 			return fmt.Errorf("%s already exists: set schema_registry.listen to %s in it, and repeat this command",
 				d.ConfigFile(h), h.bindAddr(schemasPort))
 		}
+		if d.HTTP && d.has(h.Node, "felix.yml") && d.configOf(h).HTTPListen == "" {
+			return fmt.Errorf("%s already exists: set http.listen to %s in it, and repeat this command",
+				d.ConfigFile(h), h.bindAddr(httpPort))
+		}
 	}
 	if err := errors.Join(d.createAdminSecret(), writeFiles(d.Dir, own.files)); err != nil {
 		return err
@@ -113,9 +120,15 @@ func (d Deployment) Add(hosts []Host) error {
 }
 
 // servesSchemas reports whether a host's configuration file enables the schema registry.
-func (d Deployment) servesSchemas(h Host) bool {
+func (d Deployment) servesSchemas(h Host) bool { return d.configOf(h).SchemaRegistryListen != "" }
+
+// configOf returns the settings in a host's configuration file, which are empty if that is not valid.
+func (d Deployment) configOf(h Host) *config.Config {
 	l, err := config.Load(config.Sources{ConfigFile: d.ConfigFile(h)})
-	return err == nil && l.Config.SchemaRegistryListen != ""
+	if err != nil {
+		return new(config.Config)
+	}
+	return &l.Config
 }
 
 func (d Deployment) isStandalone(controllers []Host) bool {
@@ -211,6 +224,9 @@ func (d Deployment) settings(h Host, controllers []Host) Settings {
 	s["api_bind"] = h.bindAddr(apiPort)
 	if d.SchemaRegistry {
 		s["schema_registry.listen"] = h.bindAddr(schemasPort)
+	}
+	if d.HTTP {
+		s["http.listen"] = h.bindAddr(httpPort)
 	}
 	s["tls.cert"], s["tls.key"] = filepath.Join(dir, serverCertFile), filepath.Join(dir, serverKeyFile)
 	s["api_tls_cert"], s["api_tls_key"] = s["tls.cert"], s["tls.key"]

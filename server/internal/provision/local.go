@@ -21,7 +21,7 @@ const MaxLocalNodes = 9
 // firstPorts holds the default ports of the first node. Each further node uses the next port.
 var firstPorts = map[string]int{
 	"kafka.listen": 9092, "quic_bind": 5000, "api_bind": 8443, "metrics_bind": 8180, "peer_bind": 5101,
-	"schema_registry.listen": 8081,
+	"schema_registry.listen": 8081, "http.listen": 8282, // the registries occupy 8082
 }
 
 // Local describes a development cluster on one machine. A node's certificates and configuration are outside its data
@@ -116,7 +116,7 @@ func (l Local) chooseAddr(ctx context.Context, key string, port int, taken map[i
 		if err = tryBind(ctx, addr, key == "quic_bind"); err == nil {
 			return addr, nil
 		}
-		if !l.FreePorts && key == "schema_registry.listen" {
+		if !l.FreePorts && (key == "schema_registry.listen" || key == "http.listen") {
 			return addr, nil // the node starts without it, and tries again at each start
 		}
 		if !l.FreePorts {

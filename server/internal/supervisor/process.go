@@ -20,6 +20,7 @@ type node struct {
 	Metrics string `json:"metrics"`
 
 	SchemaRegistry string `json:"schema_registry,omitempty"`
+	HTTP           string `json:"http,omitempty"`
 
 	logFile, readyFile string
 	cmd                *exec.Cmd

@@ -144,10 +144,10 @@ func (s *supervisor) announce() error {
 func (s *supervisor) printBanner(console string) {
 	var table strings.Builder
 	w := tabwriter.NewWriter(&table, 0, 0, 3, ' ', 0)
-	_, _ = fmt.Fprintln(w, "    NODE\tPID\tKAFKA\tNATIVE\tAPI\tSCHEMAS\tMETRICS")
+	_, _ = fmt.Fprintln(w, "    NODE\tPID\tKAFKA\tNATIVE\tAPI\tSCHEMAS\tHTTP\tMETRICS")
 	for _, n := range s.running {
-		_, _ = fmt.Fprintf(w, "    %s\t%d\t%s\t%s\t%s\t%s\t%s\n", n.ID, n.PID, n.Kafka, n.Native, n.API,
-			cmp.Or(n.SchemaRegistry, "off: see its log"), n.Metrics)
+		_, _ = fmt.Fprintf(w, "    %s\t%d\t%s\t%s\t%s\t%s\t%s\t%s\n", n.ID, n.PID, n.Kafka, n.Native, n.API,
+			cmp.Or(n.SchemaRegistry, "off: see its log"), cmp.Or(n.HTTP, "off"), n.Metrics)
 	}
 	_ = w.Flush()
 	s.printf(`

@@ -72,6 +72,7 @@ type Server struct {
 	Metrics string // metrics and profiles of Felix, profiles of the floor; empty for the others
 	Native  string // native protocol address, if enabled
 	API     string // Felix's REST API address, if enabled
+	HTTP    string // Felix's HTTP API
 	DataDir string
 	// StartupTime is the time from launch to the first successful readiness probe.
 	StartupTime time.Duration
@@ -177,7 +178,7 @@ func (s *Server) WaitReady(ctx context.Context) error {
 	}
 	return s.Process.WaitReady(ctx, func() bool {
 		addrs := harness.ReadReadyFile(readyFile(s.DataDir))
-		s.Metrics, s.Native, s.API = addrs["metrics"], addrs["native"], addrs["api"]
+		s.Metrics, s.Native, s.API, s.HTTP = addrs["metrics"], addrs["native"], addrs["api"], addrs["http"]
 		return addrs != nil
 	})
 }

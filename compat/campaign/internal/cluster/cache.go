@@ -30,6 +30,7 @@ const (
 type cacheWorkload struct {
 	name     string
 	defaults bool // felixctl creates the cache without flags, and it gets no filler values
+	usesHTTP bool // half of the calls that the HTTP API can make go to that of a random node
 
 	*cacheChecker
 	counters
@@ -40,6 +41,7 @@ type cacheWorkload struct {
 	writes             atomic.Int64
 	values             atomic.Int64 // the source of unique values
 	transactions       atomic.Int64 // with a known outcome
+	overHTTP           atomic.Int64 // calls, likewise
 	succeeded, unknown atomic.Int64
 }
 
@@ -167,7 +169,14 @@ func (w *cacheWorkload) call(ctx context.Context, cache *client.Cache, group int
 	tag := fmt.Sprintf("{%d}", group)
 	o.start = time.Since(w.started)
 	complete := w.begin(tag, *o)
-	err := o.execute(ctx, cache, tag)
+	var err error
+	if w.usesHTTP && o.hasHTTPRequest() && rand.N(2) == 0 {
+		if err = o.executeOverHTTP(ctx, w.d.httpAPI(), w.name, tag); err == nil {
+			w.overHTTP.Add(1)
+		}
+	} else {
+		err = o.execute(ctx, cache, tag)
+	}
 	o.end = time.Since(w.started)
 	switch {
 	case err == nil || errors.Is(err, client.ErrCacheMiss):
@@ -293,6 +302,6 @@ func (w *cacheWorkload) finish(ctx context.Context) (string, error) {
 			return w.call(ctx, cache, group, new(readGroup()))
 		})
 	}
-	return fmt.Sprintf("%d operations (%d transactions) and %d with unknown outcome",
-		w.succeeded.Load(), w.transactions.Load(), w.unknown.Load()), err
+	return fmt.Sprintf("%d operations (%d transactions, %d over HTTP) and %d with unknown outcome",
+		w.succeeded.Load(), w.transactions.Load(), w.overHTTP.Load(), w.unknown.Load()), err
 }

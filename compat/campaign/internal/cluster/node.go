@@ -23,6 +23,7 @@ const (
 	apiPort     = ":8443"
 	metricsPort = ":8080"
 	schemaPort  = ":8081"
+	httpPort    = ":8082"
 
 	nodeExpiry = 2 * time.Second
 )
@@ -90,6 +91,7 @@ func (n *node) start() (err error) {
 	// keep the other nodes' volumes mounted.
 	const script = `mount --bind "$0" /proc/sys/kernel/random/boot_id && exec "$@"`
 	config, env := n.path(".yaml"), []string{"FELIX_ALLOW_INSECURE=true", clockFileEnv + "=" + n.clock.path}
+	env = append(env, "FELIX_HTTP_LISTEN="+n.ip+httpPort) // 0.1.0 would reject it in the file
 	if n.etc != "" {
 		config, env = filepath.Join(n.etc, configFile), nil
 	}

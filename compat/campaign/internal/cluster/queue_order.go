@@ -14,18 +14,20 @@ import (
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/compat/campaign/internal/campaign"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 const (
 	orderedKeys       = 8 // of each shard
 	orderedVisibility = 2 * time.Second
 	orderedShareCount = "share consumer"
+	orderedHTTPCount  = "HTTP worker"
 )
 
 var orderedStream = client.Stream{Name: "ordered-jobs"}
 
-// orderedWorkload runs native workers and a share consumer on a queue that keeps order per key. A job's value is its
-// number within its key, from 1. No job runs out of attempts, so only a worker can finish one.
+// orderedWorkload runs native workers, a share consumer and an HTTP worker on a queue that keeps order per key. A job's
+// value is its number within its key, from 1. No job runs out of attempts, so only a worker can finish one.
 type orderedWorkload struct {
 	counters
 	checker             orderChecker
@@ -74,7 +76,31 @@ func (w *orderedWorkload) start(ctx context.Context, d *deployment) error {
 	context.AfterFunc(ctx, cl.Close)
 	w.add(orderedShareCount, 0)
 	w.workers.repeat(ctx, 200*time.Millisecond, func(ctx context.Context) { w.workShared(ctx, cl) })
+	w.add(orderedHTTPCount, 0)
+	overHTTP := harness.HTTPQueue{API: d.httpAPI(), Topic: orderedStream.Name, Queue: queueGroup}
+	w.workers.repeat(ctx, 100*time.Millisecond, func(ctx context.Context) { w.workOverHTTP(ctx, overHTTP) })
 	return w.startLongWorker(ctx, d)
+}
+
+// workOverHTTP claims jobs once, and fails a few of them.
+func (w *orderedWorkload) workOverHTTP(ctx context.Context, q harness.HTTPQueue) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	polled := time.Now()
+	jobs, _ := q.Claim(ctx, orderedKeys) // after an error, any claims expire
+	claim := orderedClaim{polled: polled, until: polled.Add(orderedVisibility * 3 / 4)}
+	for _, j := range jobs {
+		w.checker.delivered(j.Key, jobNumber([]byte(j.Value)), claim, time.Now())
+	}
+	for _, j := range jobs {
+		fails := rand.N(10) == 0
+		w.checker.responding(j.Key, jobNumber([]byte(j.Value)), claim, !fails)
+		if fails {
+			_ = q.Finish(ctx, "nack", j)
+		} else if q.Finish(ctx, "ack", j) == nil {
+			w.add(orderedHTTPCount, 1)
+		}
+	}
 }
 
 // work polls once. It abandons, fails or rejects a few jobs.
@@ -152,9 +178,10 @@ func (w *orderedWorkload) finish(ctx context.Context) (string, error) {
 		jobs, err = w.checker.finished()
 		return err
 	})
-	return fmt.Sprintf("%d jobs in the order of %d keys, %d acknowledged by a share consumer, "+
+	return fmt.Sprintf("%d jobs in the order of %d keys, %d acknowledged by a share consumer and %d over HTTP, "+
 		"%d outlasted the visibility timeout, %d stopped with their claims",
-		jobs, queueShards*orderedKeys, w.progress()[orderedShareCount], w.longJobs.Load(), w.stoppedJobs.Load()), err
+		jobs, queueShards*orderedKeys, w.progress()[orderedShareCount], w.progress()[orderedHTTPCount],
+		w.longJobs.Load(), w.stoppedJobs.Load()), err
 }
 
 // orderedClaim holds what a worker knows about the time of a claim. The zero value means that it knows nothing.

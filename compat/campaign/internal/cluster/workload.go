@@ -33,7 +33,7 @@ func newWorkloads(nodes int) map[string]workload {
 		"leader":   &streamWorkload{name: "leader", replicas: 3, consistency: "Leader"},
 		"rf2":      &streamWorkload{name: "rf2", replicas: 2, agents: []openAgent{driver.Franz}},
 		"offsets":  &offsetWorkload{},
-		"cache":    &cacheWorkload{name: "cache"},
+		"cache":    &cacheWorkload{name: "cache", usesHTTP: true},
 		"queue":    &queueWorkload{shareConsumers: 2},
 		"ordered":  &orderedWorkload{},
 		"growth":   &growthWorkload{},

@@ -29,6 +29,9 @@ spec:
         {{- if $.Values.schemaRegistry.enabled }}
         - {port: 8081, protocol: TCP}
         {{- end }}
+        {{- if $.Values.httpAPI.enabled }}
+        - {port: 8082, protocol: TCP}
+        {{- end }}
     {{- end }}
     {{- if .Values.external.enabled }}
     - from:

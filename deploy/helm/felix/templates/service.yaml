@@ -16,4 +16,7 @@ spec:
     {{- if .Values.schemaRegistry.enabled }}
     - {name: schemas, port: 8081}
     {{- end }}
+    {{- if .Values.httpAPI.enabled }}
+    - {name: http-api, port: 8082}
+    {{- end }}
     - {name: peer, port: 5001}

@@ -84,6 +84,10 @@ spec:
             - name: FELIX_SCHEMA_REGISTRY_LISTEN
               value: 0.0.0.0:8081
             {{- end }}
+            {{- if .Values.httpAPI.enabled }}
+            - name: FELIX_HTTP_LISTEN
+              value: 0.0.0.0:8082
+            {{- end }}
             {{- if .Values.external.enabled }}
             - name: FELIX_KAFKA_LISTENERS
               value: EXTERNAL://:9094
@@ -115,6 +119,9 @@ spec:
             - {name: api, containerPort: 8443}
             {{- if .Values.schemaRegistry.enabled }}
             - {name: schemas, containerPort: 8081}
+            {{- end }}
+            {{- if .Values.httpAPI.enabled }}
+            - {name: http-api, containerPort: 8082}
             {{- end }}
             - {name: peer, containerPort: 5001}
             - {name: metrics, containerPort: 8080}

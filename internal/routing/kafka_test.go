@@ -1,4 +1,4 @@
-package client
+package routing
 
 import "testing"
 
@@ -19,7 +19,7 @@ func TestMurmur2Hash(t *testing.T) {
 			t.Errorf("%s: got %d, want %d", tc.key, got, tc.hash)
 		}
 	}
-	if got := KafkaShardOf([]byte("foobar"), 10); got != uint32((int64(-790332482)&0x7FFFFFFF)%10) {
+	if got := Kafka([]byte("foobar"), 10); got != uint32((int64(-790332482)&0x7FFFFFFF)%10) {
 		t.Errorf("got shard %d", got)
 	}
 }

@@ -1,0 +1,394 @@
+openapi: 3.0.3
+info:
+  title: Felix HTTP API
+  version: "1"
+  description: >-
+    Records, work queues and caches. Any node serves any request. A name such as a topic's is that of Kafka clients:
+    NAME, or NAMESPACE.NAME. A request that changes something is rejected if it has an Origin header.
+  license: {name: Apache-2.0, url: "https://www.apache.org/licenses/LICENSE-2.0"}
+servers:
+  - url: http://127.0.0.1:8082
+security: [{}, {basic: []}, {bearer: []}]
+
+paths:
+  /topics/{topic}/records:
+    post:
+      operationId: produce
+      summary: Store one record. The body is its value.
+      parameters:
+        - $ref: "#/components/parameters/topic"
+        - {name: key, in: query, schema: {type: string}, description: "Selects the partition. Without it, the key is null."}
+        - {name: partition, in: query, schema: {type: integer, minimum: 0}}
+        - name: header
+          in: query
+          description: A header of the record, as NAME:VALUE. It can be repeated.
+          schema: {type: array, items: {type: string, pattern: ":"}}
+        - {name: delay_ms, in: query, schema: {type: integer, minimum: 0}, description: Queues deliver the job after this time.}
+        - {name: tombstone, in: query, schema: {type: boolean}, description: Stores a null value. The body must be empty.}
+      requestBody: {$ref: "#/components/requestBodies/Value"}
+      responses:
+        "200":
+          description: The record was acknowledged at the topic's consistency level.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Position"}}}
+        default: {$ref: "#/components/responses/Error"}
+
+  /topics/{topic}:
+    post:
+      operationId: produce_batch
+      summary: Store several records, in version 2 of the format of Confluent's REST proxy.
+      parameters: [{$ref: "#/components/parameters/topic"}]
+      requestBody: {$ref: "#/components/requestBodies/Batch"}
+      responses:
+        "200": {$ref: "#/components/responses/Batch"}
+        default: {$ref: "#/components/responses/Error"}
+
+  /topics/{topic}/partitions/{partition}:
+    post:
+      operationId: produce_batch_to_partition
+      summary: Store several records in one partition.
+      parameters: [{$ref: "#/components/parameters/topic"}, {$ref: "#/components/parameters/partition"}]
+      requestBody: {$ref: "#/components/requestBodies/Batch"}
+      responses:
+        "200": {$ref: "#/components/responses/Batch"}
+        default: {$ref: "#/components/responses/Error"}
+
+  /topics/{topic}/partitions/{partition}/records:
+    get:
+      operationId: read
+      summary: Read committed records, up to about 1 MiB.
+      parameters:
+        - $ref: "#/components/parameters/topic"
+        - $ref: "#/components/parameters/partition"
+        - name: from
+          in: query
+          description: An offset, earliest (the default) or latest.
+          schema: {type: string, pattern: "^([0-9]+|earliest|latest)$"}
+        - name: from_time_ms
+          in: query
+          description: Starts at the first record from this Unix time on, instead of at from.
+          schema: {type: integer, format: int64, minimum: 0}
+        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
+        - name: wait_ms
+          in: query
+          description: How long to wait for the first record.
+          schema: {type: integer, minimum: 0, maximum: 30000, default: 0}
+      responses:
+        "200":
+          description: The records, which may be none.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [records, next_offset, end_offset]
+                properties:
+                  records: {type: array, items: {$ref: "#/components/schemas/Record"}}
+                  next_offset: {type: integer, format: int64, description: The from of the next request.}
+                  end_offset: {type: integer, format: int64, description: The end of the committed records.}
+        default: {$ref: "#/components/responses/Error"}
+
+  /topics/{topic}/queues/{queue}/claim:
+    post:
+      operationId: claim
+      summary: Claim jobs from any partitions. The first claim creates the queue.
+      parameters: [{$ref: "#/components/parameters/topic"}, {$ref: "#/components/parameters/queue"}]
+      requestBody:
+        content:
+          application/json:
+            schema:
+              type: object
+              additionalProperties: false
+              properties:
+                count: {type: integer, minimum: 1, maximum: 100, default: 1}
+                wait_ms: {type: integer, minimum: 0, maximum: 30000, default: 0, description: How long to wait for the first job.}
+                visibility_ms: {$ref: "#/components/schemas/Visibility"}
+                worker: {type: string, maxLength: 128, description: The worker's name in listings. The default is its IP address.}
+      responses:
+        "200":
+          description: The jobs, which may be none.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [jobs, visibility_ms]
+                properties:
+                  jobs: {type: array, items: {$ref: "#/components/schemas/Job"}}
+                  visibility_ms: {type: integer, format: int64, description: How long the claims last.}
+        default: {$ref: "#/components/responses/Error"}
+
+  /topics/{topic}/queues/{queue}/ack:
+    post:
+      operationId: ack
+      summary: Finish jobs.
+      parameters: [{$ref: "#/components/parameters/topic"}, {$ref: "#/components/parameters/queue"}]
+      requestBody: {$ref: "#/components/requestBodies/Receipts"}
+      responses:
+        "200": {$ref: "#/components/responses/Finished"}
+        default: {$ref: "#/components/responses/Error"}
+
+  /topics/{topic}/queues/{queue}/nack:
+    post:
+      operationId: nack
+      summary: Release jobs for another attempt.
+      parameters: [{$ref: "#/components/parameters/topic"}, {$ref: "#/components/parameters/queue"}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              additionalProperties: false
+              required: [receipts]
+              properties:
+                receipts: {$ref: "#/components/schemas/Receipts"}
+                delay_ms: {type: integer, format: int64, minimum: 0, description: The default is the queue's backoff.}
+      responses:
+        "200": {$ref: "#/components/responses/Finished"}
+        default: {$ref: "#/components/responses/Error"}
+
+  /topics/{topic}/queues/{queue}/extend:
+    post:
+      operationId: extend
+      summary: Renew claims. The receipts stay valid.
+      parameters: [{$ref: "#/components/parameters/topic"}, {$ref: "#/components/parameters/queue"}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              additionalProperties: false
+              required: [receipts]
+              properties:
+                receipts: {$ref: "#/components/schemas/Receipts"}
+                visibility_ms: {$ref: "#/components/schemas/Visibility"}
+      responses:
+        "200": {$ref: "#/components/responses/Finished"}
+        default: {$ref: "#/components/responses/Error"}
+
+  /topics/{topic}/queues/{queue}/reject:
+    post:
+      operationId: reject
+      summary: Make jobs dead letters.
+      parameters: [{$ref: "#/components/parameters/topic"}, {$ref: "#/components/parameters/queue"}]
+      requestBody: {$ref: "#/components/requestBodies/Receipts"}
+      responses:
+        "200": {$ref: "#/components/responses/Finished"}
+        default: {$ref: "#/components/responses/Error"}
+
+  /caches/{cache}/keys/{key}:
+    parameters: [{$ref: "#/components/parameters/cache"}, {$ref: "#/components/parameters/key"}]
+    get:
+      operationId: get_key
+      summary: Read a value.
+      parameters:
+        - {name: If-None-Match, in: header, schema: {type: string}, description: An ETag.}
+      responses:
+        "200":
+          description: The value.
+          headers: {ETag: {$ref: "#/components/headers/ETag"}}
+          content: {application/octet-stream: {schema: {type: string, format: binary}}}
+        "304": {description: The value still has that ETag.}
+        default: {$ref: "#/components/responses/Error"}
+    put:
+      operationId: put_key
+      summary: Write a value.
+      parameters:
+        - {name: ttl_ms, in: query, schema: {type: integer, minimum: 1}, description: "Without it, the key does not expire."}
+        - $ref: "#/components/parameters/ifMatch"
+        - {name: If-None-Match, in: header, schema: {type: string, enum: ["*"]}, description: Writes only if the key does not exist.}
+      requestBody: {$ref: "#/components/requestBodies/Value"}
+      responses:
+        "204":
+          description: The value was written.
+          headers: {ETag: {$ref: "#/components/headers/ETag"}}
+        default: {$ref: "#/components/responses/Error"}
+    delete:
+      operationId: delete_key
+      summary: Delete a key.
+      parameters: [{$ref: "#/components/parameters/ifMatch"}]
+      responses:
+        "204": {description: The key does not exist any more.}
+        default: {$ref: "#/components/responses/Error"}
+
+  /caches/{cache}/counters/{key}:
+    parameters: [{$ref: "#/components/parameters/cache"}, {$ref: "#/components/parameters/key"}]
+    get:
+      operationId: get_counter
+      summary: Read a counter.
+      responses:
+        "200": {$ref: "#/components/responses/Counter"}
+        default: {$ref: "#/components/responses/Error"}
+    post:
+      operationId: add_to_counter
+      summary: Add to a counter, which starts at 0.
+      requestBody:
+        content:
+          application/json:
+            schema:
+              type: object
+              additionalProperties: false
+              properties:
+                delta: {type: integer, format: int64, default: 1}
+                ttl_ms: {type: integer, format: int64, minimum: 1, description: Applies only if this request creates the counter.}
+      responses:
+        "200": {$ref: "#/components/responses/Counter"}
+        default: {$ref: "#/components/responses/Error"}
+
+components:
+  securitySchemes:
+    basic: {type: http, scheme: basic, description: "USER, or TENANT/USER, and its secret."}
+    bearer: {type: http, scheme: bearer, description: A token for brokers. The header Felix-Tenant can name its tenant.}
+
+  parameters:
+    topic: {name: topic, in: path, required: true, schema: {type: string}, example: jobs}
+    partition: {name: partition, in: path, required: true, schema: {type: integer, minimum: 0}, example: 0}
+    queue: {name: queue, in: path, required: true, schema: {type: string, maxLength: 255}, example: workers}
+    cache: {name: cache, in: path, required: true, schema: {type: string}, example: sessions}
+    key: {name: key, in: path, required: true, schema: {type: string}, example: alice}
+    ifMatch: {name: If-Match, in: header, schema: {type: string}, description: Applies the change only if the key has this ETag.}
+
+  headers:
+    ETag: {description: The version of the value., schema: {type: string}}
+
+  requestBodies:
+    Value:
+      description: Any bytes. The content type is ignored.
+      content: {application/octet-stream: {schema: {type: string, format: binary}}}
+    Batch:
+      required: true
+      description: At most 8 MiB. A key selects the partition as in Kafka's Java producer.
+      content:
+        application/vnd.kafka.json.v2+json:
+          schema:
+            type: object
+            required: [records]
+            properties:
+              records:
+                type: array
+                minItems: 1
+                maxItems: 10000
+                items:
+                  type: object
+                  properties: {key: {}, value: {}, partition: {type: integer, minimum: 0, nullable: true}}
+        application/vnd.kafka.binary.v2+json:
+          schema:
+            type: object
+            required: [records]
+            properties:
+              records:
+                type: array
+                minItems: 1
+                maxItems: 10000
+                items:
+                  type: object
+                  properties:
+                    key: {type: string, format: byte, nullable: true}
+                    value: {type: string, format: byte, nullable: true}
+                    partition: {type: integer, minimum: 0, nullable: true}
+    Receipts:
+      required: true
+      content:
+        application/json:
+          schema:
+            type: object
+            additionalProperties: false
+            required: [receipts]
+            properties: {receipts: {$ref: "#/components/schemas/Receipts"}}
+
+  responses:
+    Error:
+      description: The request has failed. The statuses 429 and 503 come with Retry-After.
+      content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+    Batch:
+      description: At least one record was stored. Check the error of each.
+      content:
+        application/vnd.kafka.v2+json:
+          schema:
+            type: object
+            required: [offsets]
+            properties:
+              offsets:
+                type: array
+                items:
+                  allOf:
+                    - $ref: "#/components/schemas/Position"
+                    - properties:
+                        error_code: {type: integer, nullable: true, description: "50003 if a retry may succeed, or 50002."}
+                        error: {type: string, nullable: true}
+                        code: {$ref: "#/components/schemas/Code"}
+    Finished:
+      description: At least one receipt was accepted. If none was, the status is that of the first failure.
+      content:
+        application/json:
+          schema:
+            type: object
+            required: [failed]
+            properties:
+              failed:
+                type: array
+                items:
+                  allOf:
+                    - $ref: "#/components/schemas/Error"
+                    - {required: [receipt], properties: {receipt: {type: string}}}
+              visibility_ms: {type: integer, format: int64, description: How long renewed claims last.}
+    Counter:
+      description: The counter.
+      content:
+        application/json:
+          schema: {type: object, required: [value], properties: {value: {type: integer, format: int64}}}
+
+  schemas:
+    Code:
+      type: string
+      description: After outcome_unknown, a write may have been applied. After any other code, it was not.
+      enum: [invalid_request, unauthenticated, forbidden, not_found, key_not_found, method_not_allowed, stale_receipt,
+             precondition_failed, too_large, unsupported_media_type, offset_out_of_range, quota_exceeded, overloaded,
+             unavailable, outcome_unknown]
+    Error:
+      type: object
+      required: [code, message]
+      properties:
+        code: {$ref: "#/components/schemas/Code"}
+        message: {type: string}
+        error_code: {type: integer, description: For clients of Confluent's REST proxy.}
+    Position:
+      type: object
+      required: [partition, offset]
+      properties:
+        partition: {type: integer}
+        offset: {type: integer, format: int64, nullable: true, description: Null if the topic is only in memory.}
+    Record:
+      type: object
+      description: A key, value or header that is not UTF-8 is in the field with the suffix _base64 instead.
+      required: [partition, offset]
+      properties:
+        partition: {type: integer}
+        offset: {type: integer, format: int64}
+        timestamp_ms: {type: integer, format: int64}
+        key: {type: string, nullable: true}
+        key_base64: {type: string, format: byte}
+        value: {type: string, nullable: true}
+        value_base64: {type: string, format: byte}
+        headers:
+          type: array
+          items:
+            type: object
+            properties:
+              name: {type: string}
+              name_base64: {type: string, format: byte}
+              value: {type: string, nullable: true}
+              value_base64: {type: string, format: byte}
+        error: {type: string, description: Replaces the contents of a record that is too large or cannot be decoded.}
+    Job:
+      allOf:
+        - $ref: "#/components/schemas/Record"
+        - required: [receipt, attempt]
+          properties:
+            receipt: {type: string, description: Identifies this delivery. It grants no permission.}
+            attempt: {type: integer, minimum: 1}
+    Receipts: {type: array, minItems: 1, maxItems: 1000, items: {type: string}}
+    Visibility:
+      type: integer
+      format: int64
+      minimum: 1
+      description: How long a claim lasts from now. The default is the queue's visibility timeout.

@@ -1,0 +1,270 @@
+package httpproto
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/broker/route"
+	"github.com/felixlog/felix/broker/route/leader"
+	"github.com/felixlog/felix/cache"
+	"github.com/felixlog/felix/cache/service"
+	"github.com/felixlog/felix/groups/queue"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/metadata"
+)
+
+type opKind uint8
+
+// The values appear in requests between nodes.
+const (
+	opPublish opKind = iota + 1
+	opRead
+	opAwaitRecord
+	opClaim
+	opAwaitJob
+	opAck
+	opNack
+	opExtend
+	opReject
+	opCache
+)
+
+// operation is the part of a request that one leader runs. Each kind uses only some of the fields.
+type operation struct {
+	Kind            opKind
+	Namespace, Name string // of the topic or the cache
+	Topic           ids.TopicID
+	Partitions      []int32 // several only for opClaim and opAwaitJob
+	// MaxBytes limits the records or the value in the result; see result.NeedBytes.
+	MaxBytes int
+
+	Batch        []byte
+	PayloadBytes int
+
+	Offset ids.Offset // or one of the negative offsets of a read
+	TimeMs int64
+	Limit  int // records or jobs
+
+	Queue, Worker string
+	Duration      time.Duration // a visibility timeout or the delay of a nack; 0 selects the queue's setting
+	Deliveries    []queue.Delivery
+
+	Call cache.Request
+}
+
+type result struct {
+	// NeedBytes is set if nothing was done, because the first record or the value exceeds operation.MaxBytes.
+	NeedBytes   int
+	Offset, End ids.Offset // of the first published record or the next one to read; the end of the readable records
+	Records     [][]byte   // each is a JSON object
+	Duration    time.Duration
+	// Outcomes has one element for each delivery, or for each partition on which a claim has failed.
+	Outcomes []outcome
+	Cache    cache.Result
+}
+
+type outcome struct{ Err error }
+
+// request is an operation with its client.
+type request struct {
+	Tenant      string
+	Incarnation uint64
+	Principal   string
+	// Credential is set only by a node that the leader does not trust. A leader could reuse it.
+	Credential metadata.ClientCredential
+	Operation  operation
+}
+
+var (
+	executeMethod = rpc.NewMethod[request, result]("HTTP.Execute", rpc.Forwarding)
+	waitMethod    = rpc.NewMethod[request, result]("HTTP.Wait", rpc.Waits)
+
+	errNotServed = errcode.New(errcode.NotReady,
+		"the partition's leader is starting or stopping, or runs a version without the HTTP API")
+	errNoResponse = errcode.New(errcode.Unacknowledged, "the partition's leader did not respond")
+)
+
+// authorize checks that client may run op. HTTP clients sign in as Kafka clients do, so their ACLs apply in addition to
+// their permissions.
+func (s *Server) authorize(client *auth.Identity, op *operation) error {
+	g, object := client.Grants, auth.Object{Kind: auth.StreamObject, Tenant: client.Tenant, Namespace: op.Namespace, Name: op.Name}
+	var action auth.Action
+	var allowed bool
+	switch op.Kind {
+	case opPublish:
+		action, allowed = auth.StreamPublish, g.AllowedTopic(auth.KafkaWrite, op.Namespace, op.Name)
+	case opRead, opAwaitRecord:
+		action, allowed = auth.StreamSubscribe, g.AllowedTopic(auth.KafkaRead, op.Namespace, op.Name)
+	case opCache:
+		object.Kind = auth.CacheObject
+		action, allowed = service.Authorize(g, client.Tenant, op.Namespace, op.Name, &op.Call)
+	default:
+		object.Kind, object.Leaf = auth.GroupObject, op.Queue
+		action, allowed = auth.GroupConsume, g.AllowedGroup(auth.GroupConsume, client.Tenant, op.Namespace, op.Name, op.Queue)
+	}
+	if allowed {
+		return nil
+	}
+	s.opts.Audit.Denied(actorOf(client), action.String(), object.String())
+	if action == auth.GroupConsume {
+		return errcode.New(errcode.UnauthorizedTopic, "the request "+g.QueueRequirement(action, object))
+	}
+	return errcode.Newf(errcode.UnauthorizedTopic, "the request requires the permission %s on %.512s", action, object)
+}
+
+func (c *call) requestFor(op *operation) request {
+	req := request{Tenant: c.client.Tenant, Incarnation: c.client.Incarnation, Principal: c.client.Principal, Operation: *op}
+	if c.s.opts.RPC.BrokerOnly() {
+		req.Credential = c.credential
+	}
+	return req
+}
+
+// run runs op on the leader of a partition, and waits for one if necessary. It may be called concurrently.
+func (c *call) run(partition int32, op operation) (res result, err error) {
+	op.Partitions = []int32{partition}
+	req := c.requestFor(&op)
+	err = c.s.opts.Router.Run(c.ctx, ids.ShardID{Topic: op.Topic, Partition: partition}, func(to *errcode.NotLeaderError) (err error) {
+		node := c.s.opts.Broker.Self()
+		if to != nil {
+			node = ids.BrokerID(to.Leader)
+		}
+		res, err = c.s.send(c.ctx, executeMethod, node, &req)
+		return err
+	})
+	return res, err
+}
+
+// withMemory calls attempt with the memory for op.MaxBytes, which it raises until the result fits.
+func (c *call) withMemory(op *operation, attempt func() (result, error)) (result, error) {
+	for {
+		if err := c.reserve(op.MaxBytes); err != nil {
+			return result{}, err
+		}
+		res, err := attempt()
+		if err != nil || res.NeedBytes <= op.MaxBytes {
+			return res, err
+		}
+		op.MaxBytes = res.NeedBytes
+	}
+}
+
+// send makes one attempt to run req on a broker. It was not applied if route.Misrouted is true for the error.
+func (s *Server) send(ctx context.Context, m *rpc.Method[request, result], to ids.BrokerID, req *request) (result, error) {
+	op, b := &req.Operation, s.opts.Broker
+	if to == b.Self() {
+		return s.execute(ctx, req)
+	}
+	if node, _ := b.Image().Node(to); node.Unreachable && !node.Stopping {
+		return result{}, route.ErrLeaderUnreachable // a connection to it may still be open, and the outcome would be unknown
+	}
+	shards := make([]ids.ShardID, len(op.Partitions))
+	for i, p := range op.Partitions {
+		shards[i] = ids.ShardID{Topic: op.Topic, Partition: p}
+	}
+	client := leader.Client{RPC: s.opts.RPC, Image: b.Image, Timeout: s.opts.Router.Timeout()}
+	res, err := leader.CallBroker(ctx, client, m, to, *req, shards...)
+	switch {
+	case errors.Is(err, rpc.ErrNoHandler):
+		err = errNotServed
+	case errors.Is(err, rpc.ErrNotSent), errors.Is(err, leader.ErrNone):
+		err = route.ErrLeaderUnreachable
+	case errors.Is(err, rpc.ErrNoResponse):
+		err = errNoResponse
+	}
+	return res, err
+}
+
+// serveOperation runs an operation that another node has forwarded.
+func (s *Server) serveOperation(ctx context.Context, _ ids.NodeID, req request) (result, error) {
+	if rpc.FromBroker(ctx) {
+		client, err := s.opts.Identify(ctx, req.Tenant, req.Credential)
+		if errcode.Of(err) == errcode.Overloaded {
+			return result{}, err
+		} else if err != nil || client.Tenant != req.Tenant {
+			s.opts.Audit.AuthenticationFailed(actorOf(&auth.Identity{Tenant: req.Tenant}), auth.DetailOf(err))
+			return result{}, errcode.New(errcode.AuthenticationFailed, "the partition's leader rejected the credential: "+
+				"check that all nodes have the same Kafka authentication settings")
+		}
+		if err := s.authorize(client, &req.Operation); err != nil {
+			return result{}, err
+		}
+		req.Incarnation, req.Principal = client.Incarnation, client.Principal
+	}
+	// The sender has admitted the request within its own budget.
+	bytes := int64(len(req.Operation.Batch) + len(req.Operation.Call.Value) + min(req.Operation.MaxBytes, maxRecordBytes))
+	s.opts.Memory.Charge(bytes)
+	defer s.opts.Memory.Release(bytes)
+	return s.execute(ctx, &req)
+}
+
+// execute runs an authorized operation on this node.
+func (s *Server) execute(ctx context.Context, req *request) (result, error) {
+	op := &req.Operation
+	t, err := s.resolve(req)
+	if err != nil {
+		return result{}, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.opts.Router.Timeout())
+	defer cancel()
+	switch op.Kind {
+	case opClaim:
+		return s.claim(ctx, req, t)
+	case opAwaitJob:
+		return result{}, s.awaitJob(ctx, req, t)
+	default: // the others have one partition
+	}
+	shard, err := s.opts.Router.LeaderShard(ctx, t, op.Partitions[0])
+	if err != nil {
+		return result{}, err
+	}
+	switch op.Kind {
+	case opPublish:
+		caller := &broker.Caller{Tenant: req.Tenant, Incarnation: req.Incarnation, Principal: req.Principal}
+		offset, err := s.opts.Router.PublishLocally(ctx, caller, shard, op.Batch, op.PayloadBytes)
+		return result{Offset: offset}, err
+	case opRead:
+		return s.read(ctx, op, shard)
+	case opAwaitRecord:
+		return result{}, awaitRecord(ctx, shard, op.Offset)
+	case opCache:
+		call := op.Call
+		call.MaxBytes = op.MaxBytes
+		res, err := s.opts.Caches.DoLocally(ctx, t, op.Partitions[0], call)
+		return result{Cache: res, NeedBytes: res.NeedBytes}, err
+	case opAck, opNack, opExtend, opReject:
+		return s.finish(ctx, req, shard)
+	default:
+		return result{}, route.ErrMalformed
+	}
+}
+
+// resolve returns the topic of an operation. The permission is for a name, so that name must lead to the topic.
+func (s *Server) resolve(req *request) (*metadata.Topic, error) {
+	op, image := &req.Operation, s.opts.Broker.Image()
+	var t *metadata.Topic
+	if op.Kind == opCache {
+		if c := image.Cache(req.Tenant, op.Namespace, op.Name); c != nil {
+			t = image.TopicByID(c.ID)
+		}
+	} else if t = image.Topic(req.Tenant, op.Namespace, op.Name); t != nil && (t.Internal || !t.Durable && op.Kind != opPublish) {
+		return nil, route.ErrMalformed
+	}
+	if t == nil || t.ID != op.Topic || !image.HasTenant(req.Tenant, req.Incarnation) {
+		return nil, route.ErrStaleRoute
+	}
+	if len(op.Partitions) == 0 || op.MaxBytes < 0 || op.Limit < 0 {
+		return nil, route.ErrMalformed
+	}
+	for _, p := range op.Partitions {
+		if p < 0 || int(p) >= len(t.Partitions) {
+			return nil, route.ErrStaleRoute
+		}
+	}
+	return t, nil
+}

@@ -1,0 +1,340 @@
+package httpproto
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"net/http"
+	"time"
+	"unicode/utf8"
+
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/groups/queue"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/httpserver"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
+)
+
+const (
+	defaultReadRecords, maxReadRecords = 100, 1000
+	// pageBytes limits the records of a response, except for the first.
+	pageBytes = 1 << 20
+	// maxRecordBytes limits the result of recordBytes.
+	maxRecordBytes = 16 << 20
+	// maxScanBytes limits the batches that one operation passes over, such as those of aborted transactions.
+	maxScanBytes = 16 << 20
+	// itemOverhead is the size of a record or a header in JSON, beside its data.
+	itemOverhead = 64
+)
+
+// The negative values of operation.Offset.
+const (
+	fromLatest ids.Offset = -1 - iota
+	fromEarliest
+	fromTime
+)
+
+// pageSize returns the memory for a number of ordinary records.
+func pageSize(records int) int { return min(records*httpserver.SmallBytes, pageBytes) }
+
+func readRecords(c *call) (response, error) {
+	limit, limitErr := c.number("limit", 1, maxReadRecords, defaultReadRecords)
+	wait, waitErr := c.number("wait_ms", 0, maxWait.Milliseconds(), 0)
+	op := operation{Kind: opRead, Limit: int(limit)}
+	if err := cmp.Or(limitErr, waitErr, c.parseStart(&op)); err != nil {
+		return response{}, err
+	}
+	t, err := c.openTopic(&op)
+	if err != nil {
+		return response{}, err
+	}
+	partition, err := c.partitionInPath(t)
+	if err := cmp.Or(err, c.chargeQuota(metadata.ConsumerByteRate, 0)); err != nil {
+		return response{}, err
+	}
+	for deadline := time.Now().Add(millis(&wait)); ; {
+		round := time.Now()
+		op.MaxBytes = pageSize(op.Limit)
+		res, err := c.withMemory(&op, func() (result, error) { return c.run(partition, op) })
+		if err != nil {
+			return response{}, err
+		}
+		op.Offset = res.Offset
+		if len(res.Records) > 0 || !time.Now().Before(deadline) ||
+			!c.await(operation{Kind: opAwaitRecord, Namespace: op.Namespace, Name: op.Name, Topic: op.Topic, Offset: op.Offset},
+				c.leadersOf(op.Topic, partition), round, time.Until(deadline)) {
+			return c.recordsResponse("records", res.Records, `"next_offset":%d,"end_offset":%d`, res.Offset, res.End), nil
+		}
+		if err := c.reauthorize(&op); err != nil {
+			return response{}, err
+		}
+	}
+}
+
+func (c *call) parseStart(op *operation) (err error) {
+	from := c.query.Get("from")
+	switch {
+	case c.query.Has("from") && c.query.Has("from_time_ms"):
+		return invalidf("give either from or from_time_ms")
+	case c.query.Has("from_time_ms"):
+		op.Offset = fromTime
+		op.TimeMs, err = c.number("from_time_ms", 0, math.MaxInt64, 0)
+	case from == "earliest" || !c.query.Has("from"):
+		op.Offset = fromEarliest
+	case from == "latest":
+		op.Offset = fromLatest
+	default:
+		offset, err := c.number("from", 0, math.MaxInt64, 0)
+		if err != nil {
+			return invalidf("from must be an offset, earliest or latest")
+		}
+		op.Offset = ids.Offset(offset)
+	}
+	return err
+}
+
+// leadersOf returns the assignment of one partition, or none if its topic was deleted.
+func (c *call) leadersOf(topic ids.TopicID, partition int32) []assignment {
+	t := c.s.opts.Broker.Image().TopicByID(topic)
+	if t == nil {
+		return nil
+	}
+	return []assignment{{t.Partitions[partition].Leader, []int32{partition}}}
+}
+
+// recordsResponse returns a JSON object with the records under name, followed by the formatted fields.
+func (c *call) recordsResponse(name string, records [][]byte, format string, args ...any) response {
+	body := fmt.Appendf(nil, `{%q:[%s],`, name, bytes.Join(records, []byte(",")))
+	_ = c.chargeQuota(metadata.ConsumerByteRate, len(body)*min(len(records), 1)) // it rejects the next request
+	return response{status: http.StatusOK, body: append(fmt.Appendf(body, format, args...), "}\n"...)}
+}
+
+// read returns a page of committed records.
+func (s *Server) read(ctx context.Context, op *operation, shard *broker.Shard) (result, error) {
+	b, from := shard.Bounds(), op.Offset
+	switch from {
+	case fromLatest:
+		from = b.LastStable
+	case fromEarliest:
+		from = b.Start
+	case fromTime:
+		found, exists, err := shard.OffsetForTime(ctx, op.TimeMs)
+		if err != nil {
+			return result{}, err
+		}
+		if from = b.LastStable; exists {
+			from = min(found.Offset, from)
+		}
+	}
+	if from > b.End {
+		// A leader that has been replaced merely lacks the newest records.
+		if err := shard.Confirm(ctx); err != nil {
+			return result{}, err
+		}
+	}
+	if from < b.Start || from > b.End {
+		return result{}, errcode.Newf(errcode.OffsetOutOfRange, "the offset must be from %d to %d", b.Start, b.HighWatermark)
+	}
+	p := s.newPage(ctx, shard, op.MaxBytes)
+	span := queue.Span{From: from, Next: from, End: b.LastStable}
+	err := p.fill(&span, op.Limit, func(*recordbatch.Record) bool { return false })
+	res := result{NeedBytes: p.needBytes, Offset: span.Next, End: b.LastStable}
+	for _, r := range span.Records {
+		if r.Undeliverable {
+			r.Payload = fmt.Appendf(nil, `{"partition":%d,"offset":%d,"error":"the record is too large or cannot be decoded"}`,
+				op.Partitions[0], r.Offset)
+		}
+		res.Records = append(res.Records, r.Payload)
+	}
+	if len(res.Records) > 0 || errors.Is(err, errNeedsMemory) {
+		return res, nil // the next read meets any error again
+	}
+	return res, err
+}
+
+func awaitRecord(ctx context.Context, shard *broker.Shard, offset ids.Offset) error {
+	done := make(chan error, 1)
+	w := &broker.Waiter{Until: offset + 1, Notify: func(err error) { done <- err }}
+	if waiting, err := shard.Committed().Wait(w); !waiting {
+		return err
+	}
+	defer shard.CancelWait(w)
+	select {
+	case err := <-done:
+		return err
+	case <-time.After(leaderWait):
+	case <-ctx.Done():
+	}
+	return nil
+}
+
+// page encodes the records of one shard for a response. It implements queue.Reader.
+type page struct {
+	ctx             context.Context
+	shard           *broker.Shard
+	maxDecodedBytes int
+
+	maxBytes, usedBytes int
+	readBytes           int // added by the last Read
+	needBytes           int // the size of the first record, if that exceeds maxBytes
+	full                bool
+}
+
+var errNeedsMemory = errors.New("httpproto: the first record exceeds the page")
+
+func (s *Server) newPage(ctx context.Context, shard *broker.Shard, maxBytes int) *page {
+	return &page{ctx: ctx, shard: shard, maxDecodedBytes: s.opts.MaxDecodedBytes, maxBytes: maxBytes}
+}
+
+// Read implements queue.Reader.
+func (p *page) Read(spans []queue.Span, maxRecords int) error {
+	before := p.usedBytes
+	defer func() { p.readBytes = p.usedBytes - before }()
+	p.full = false
+	for i := range spans {
+		span := &spans[i]
+		if err := p.fill(span, maxRecords, span.Withhold); err != nil || span.Next < span.End {
+			return err
+		}
+		maxRecords -= len(span.Records)
+	}
+	return nil
+}
+
+// Discard implements queue.Reader.
+func (p *page) Discard() { p.usedBytes, p.readBytes = p.usedBytes-p.readBytes, 0 }
+
+// fill reads span until it has maxRecords or the page is full. It passes over the records that withhold selects.
+func (p *page) fill(span *queue.Span, maxRecords int, withhold func(*recordbatch.Record) bool) error {
+	for scanned := 0; span.Next < span.End && !p.full && scanned < maxScanBytes; {
+		from, size := span.Next, min(p.maxBytes, pageBytes)
+		if span.End == from+1 {
+			size = 1 // the batch of one job, which is returned whole
+		}
+		chunks, n, err := p.shard.Committed().Read(p.ctx, from, size, true, nil)
+		for _, chunk := range chunks {
+			if err == nil {
+				err = p.addBatches(span, chunk.Data, maxRecords, withhold)
+			}
+			chunk.Ref.Release()
+		}
+		if err == nil && len(chunks) == 0 {
+			span.Next = span.End // compaction has removed the rest
+		}
+		if scanned += n; err != nil || span.Next == from {
+			return err
+		}
+	}
+	return nil
+}
+
+func (p *page) addBatches(span *queue.Span, data []byte, maxRecords int, withhold func(*recordbatch.Record) bool) error {
+	for len(data) > 0 && !p.full && span.Next < span.End {
+		h, batch, rest, err := recordbatch.Next(data)
+		if err != nil {
+			return err
+		}
+		data = rest
+		end := min(ids.Offset(h.NextOffset()), span.End)
+		if !h.IsControl() {
+			err = p.addBatch(span, batch, maxRecords, withhold)
+		}
+		if errors.Is(err, errNeedsMemory) {
+			return err
+		}
+		// The rest of a batch that cannot be decoded is reported, so that it neither blocks readers nor vanishes.
+		if err != nil {
+			span.Next = max(span.Next, min(ids.Offset(h.BaseOffset), end))
+			for ; span.Next < end && len(span.Records) < maxRecords; span.Next++ {
+				span.Records = append(span.Records, queue.Record{Offset: span.Next, Undeliverable: true})
+			}
+			p.full = span.Next < end
+		}
+		if !p.full {
+			span.Next = max(span.Next, end)
+		}
+	}
+	return nil
+}
+
+func (p *page) addBatch(span *queue.Span, batch []byte, maxRecords int, withhold func(*recordbatch.Record) bool) error {
+	reader, err := recordbatch.NewRecordReader(batch, p.maxDecodedBytes)
+	if err != nil {
+		return err
+	}
+	defer reader.Close()
+	for reader.Next() && ids.Offset(reader.Record.Offset) < span.End {
+		r, offset := &reader.Record, ids.Offset(reader.Record.Offset)
+		if offset < span.Next {
+			continue
+		}
+		if withhold(r) {
+			span.Next, p.full = offset+1, span.Full()
+		} else if err := p.add(span, r, maxRecords); err != nil {
+			return err
+		}
+		if p.full {
+			return nil
+		}
+	}
+	return reader.Err()
+}
+
+// add appends r to span, or marks the page as full.
+func (p *page) add(span *queue.Span, r *recordbatch.Record, maxRecords int) error {
+	offset, size := ids.Offset(r.Offset), recordBytes(r)
+	deliverable := size <= maxRecordBytes
+	if len(span.Records) >= maxRecords || deliverable && p.usedBytes+size > p.maxBytes {
+		span.Next, p.full = offset, true
+		if p.usedBytes > 0 || len(span.Records) > 0 || maxRecords == 0 {
+			return nil
+		}
+		p.needBytes = size
+		return errNeedsMemory
+	}
+	out := queue.Record{Offset: offset, Undeliverable: !deliverable}
+	if deliverable {
+		out.Payload, p.usedBytes = encodeRecord(p.shard.ID().Partition, r), p.usedBytes+size
+		p.shard.CountDelivered(len(r.Body()))
+	}
+	span.Records, span.Next = append(span.Records, out), offset+1
+	return nil
+}
+
+// recordBytes estimates the size of r in JSON.
+func recordBytes(r *recordbatch.Record) int { return len(r.Body()) + itemOverhead*(1+r.HeaderCount) }
+
+// encodeRecord returns r as a JSON object.
+func encodeRecord(partition int32, r *recordbatch.Record) []byte {
+	out := fmt.Appendf(make([]byte, 0, recordBytes(r)+itemOverhead), `{"partition":%d,"offset":%d,"timestamp_ms":%d,`,
+		partition, r.Offset, r.Timestamp)
+	out = appendField(append(appendField(out, "key", r.Key), ','), "value", r.Value)
+	out = append(out, `,"headers":[`...)
+	headers := r.Headers()
+	for h, more := headers.Next(); more; h, more = headers.Next() {
+		if out[len(out)-1] != '[' {
+			out = append(out, ',')
+		}
+		out = appendField(append(out, '{'), "name", append([]byte{}, h.Key...))
+		out = append(appendField(append(out, ','), "value", h.Value), '}')
+	}
+	return append(out, "]}"...)
+}
+
+// appendField appends data as the JSON field name, or in base64 as the field name_base64 if it is not UTF-8.
+func appendField(dst []byte, name string, data []byte) []byte {
+	var value any = data // nil or base64
+	if dst = append(append(dst, '"'), name...); !utf8.Valid(data) {
+		dst = append(dst, "_base64"...)
+	} else if data != nil {
+		value = string(data)
+	}
+	text, _ := json.Marshal(value) // cannot fail for these types
+	return append(append(dst, `":`...), text...)
+}

@@ -1,0 +1,306 @@
+package httpproto
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	_ "embed"
+	"errors"
+	"net/http"
+	"net/netip"
+	"path"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/broker/route"
+	"github.com/felixlog/felix/cache/service"
+	"github.com/felixlog/felix/groups/queue"
+	"github.com/felixlog/felix/internal/audit"
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/connlimit"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/httpserver"
+	"github.com/felixlog/felix/internal/logsample"
+	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/metadata"
+)
+
+//go:embed openapi.yaml
+var openAPIDocument []byte
+
+// Options configures a Server. All fields are required.
+type Options struct {
+	Broker *broker.Broker
+	Router *route.Router
+	Queues *queue.Service
+	Caches *service.Caches
+	RPC    *rpc.Endpoint
+	// Identify checks a credential that the Authenticator of any node has returned.
+	Identify func(ctx context.Context, tenant string, c metadata.ClientCredential) (*auth.Identity, error)
+
+	AutoCreateTopics bool
+	MaxDecodedBytes  int              // limit for the decompressed size of a stored batch
+	Memory           *budget.Budget   // for the bodies of requests and responses
+	ClusterNow       func() time.Time // the clock from which a delay counts
+
+	Audit      *audit.Log
+	Logger     *zap.Logger
+	Registerer prometheus.Registerer
+}
+
+// Authenticator returns the client of a request, and a credential for Options.Identify. An Overloaded error means that
+// the client should try again. The identity may be set despite an error, to name the client in the audit log.
+type Authenticator func(r *http.Request, from netip.Addr) (*auth.Identity, metadata.ClientCredential, error)
+
+// Server runs the requests of this node's clients, and the operations that other nodes forward. Every broker needs one,
+// even without a listener. It is safe for concurrent use.
+type Server struct {
+	opts    Options
+	memory  *budget.Pool
+	waits   *waits
+	turn    atomic.Uint32 // rotates the partitions for records without a key, and for claims
+	peerLog *zap.Logger
+
+	requests *prometheus.CounterVec
+	duration *prometheus.HistogramVec
+}
+
+// New returns a Server. It starts nothing.
+func New(opts Options) *Server {
+	f := promauto.With(opts.Registerer)
+	s := &Server{
+		opts: opts, memory: budget.NewPool(opts.Memory, budget.PoolOptions{TenantPercent: 75}),
+		peerLog: logsample.New(opts.Logger, 5, time.Second),
+		requests: f.NewCounterVec(prometheus.CounterOpts{
+			Name: "felix_http_requests_total", Help: "Requests to the HTTP API, by operation and status.",
+		}, []string{"operation", "status"}),
+		duration: f.NewHistogramVec(prometheus.HistogramOpts{
+			Name: "felix_http_request_duration_seconds", Buckets: prometheus.ExponentialBuckets(0.0005, 4, 9),
+			Help: "Time until the response to a request of the HTTP API, including a wait that the client has asked for.",
+		}, []string{"operation"}),
+	}
+	s.waits = newWaits(f.NewGauge(prometheus.GaugeOpts{
+		Name: "felix_http_waiting_requests", Help: "Requests to the HTTP API that are waiting for a record or a job.",
+	}))
+	return s
+}
+
+// Serve runs the operations of all nodes, including this one, until stop is called.
+func (s *Server) Serve() (stop func()) {
+	stopExecute, stopWait := executeMethod.Handle(s.opts.RPC, s.serveOperation), waitMethod.Handle(s.opts.RPC, s.serveOperation)
+	return func() {
+		s.EndWaits()
+		stopWait()
+		stopExecute()
+	}
+}
+
+// EndWaits makes the requests of this node respond without waiting for records, now and later. Call it before shutting
+// the listener down. It can be repeated.
+func (s *Server) EndWaits() { s.waits.close() }
+
+// endpoint is a request of the API.
+type endpoint struct {
+	method, path string
+	operation    string   // in metrics, and the operationId of openapi.yaml
+	query        []string // the allowed parameters
+	handle       func(*call) (response, error)
+}
+
+func endpoints() []endpoint {
+	const (
+		topic, key, counter = "/topics/{topic}", "/caches/{cache}/keys/{key...}", "/caches/{cache}/counters/{key...}"
+		partition, group    = topic + "/partitions/{partition}", topic + "/queues/{queue}"
+	)
+	return []endpoint{
+		{http.MethodPost, topic + "/records", "produce", []string{"key", "partition", "header", "delay_ms", "tombstone"}, produceOne},
+		{http.MethodPost, topic, "produce_batch", nil, produceBatch},
+		{http.MethodPost, partition, "produce_batch_to_partition", nil, produceBatch},
+		{http.MethodGet, partition + "/records", "read", []string{"from", "from_time_ms", "limit", "wait_ms"}, readRecords},
+		{http.MethodPost, group + "/claim", "claim", nil, claimJobs},
+		{http.MethodPost, group + "/ack", "ack", nil, finishJobs(opAck)},
+		{http.MethodPost, group + "/nack", "nack", nil, finishJobs(opNack)},
+		{http.MethodPost, group + "/extend", "extend", nil, finishJobs(opExtend)},
+		{http.MethodPost, group + "/reject", "reject", nil, finishJobs(opReject)},
+		{http.MethodGet, key, "get_key", nil, getKey},
+		{http.MethodPut, key, "put_key", []string{"ttl_ms"}, putKey},
+		{http.MethodDelete, key, "delete_key", nil, deleteKey},
+		{http.MethodGet, counter, "get_counter", nil, getCounter},
+		{http.MethodPost, counter, "add_to_counter", nil, addToCounter},
+	}
+}
+
+// NewHTTPServer returns a server for the API. conf may be nil.
+func (s *Server) NewHTTPServer(authenticate Authenticator, conf *tls.Config) *http.Server {
+	mux, methods := http.NewServeMux(), map[string][]string{}
+	for _, e := range endpoints() {
+		methods[e.path] = append(methods[e.path], e.method)
+		duration := s.duration.WithLabelValues(e.operation)
+		mux.HandleFunc(e.method+" "+e.path, func(w http.ResponseWriter, r *http.Request) {
+			start := time.Now()
+			s.handle(w, r, &e, authenticate)
+			duration.Observe(time.Since(start).Seconds())
+		})
+	}
+	reject := func(w http.ResponseWriter, status int, code, message string) {
+		s.respond(w, "unknown", (&apiError{HTTP: errcode.HTTP{Status: status, Code: code}, message: message}).response())
+	}
+	for pattern, allowed := range methods {
+		mux.HandleFunc(pattern, func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Allow", strings.Join(allowed, ", "))
+			reject(w, http.StatusMethodNotAllowed, "method_not_allowed", "use "+strings.Join(allowed, " or "))
+		})
+	}
+	unknown := func(w http.ResponseWriter, _ *http.Request) {
+		reject(w, http.StatusNotFound, "not_found", "there is no such request: see /openapi.yaml")
+	}
+	for _, pattern := range []string{"/", "/caches/{cache}/keys", "/caches/{cache}/counters"} { // mux would redirect the last two
+		mux.HandleFunc(pattern, unknown)
+	}
+	mux.HandleFunc("GET /openapi.yaml", func(w http.ResponseWriter, _ *http.Request) {
+		s.respond(w, "openapi", response{status: http.StatusOK, contentType: "text/plain; charset=utf-8", body: openAPIDocument})
+	})
+	return httpserver.New(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		// mux would redirect such a path, and the client would then use another key.
+		if p := r.URL.EscapedPath(); p != "/" && path.Clean(p) != strings.TrimSuffix(p, "/") {
+			reject(w, http.StatusBadRequest, "invalid_request", "the path has an empty or relative segment: percent-encode the key")
+			return
+		}
+		mux.ServeHTTP(w, r)
+	}), conf, auth.MaxTokenBytes, s.peerLog)
+}
+
+func (s *Server) handle(w http.ResponseWriter, r *http.Request, e *endpoint, authenticate Authenticator) {
+	c := &call{s: s, r: r, ctx: r.Context()}
+	defer s.memory.Release(&c.memory)
+	var resp response
+	err := c.begin(e, authenticate)
+	if err == nil {
+		resp, err = e.handle(c)
+	}
+	if err != nil {
+		resp = c.errorOf(err).response()
+	}
+	// A slow reader keeps only its response in memory.
+	if len(resp.body) > httpserver.SmallBytes {
+		s.memory.Resize(&c.memory, int64(cap(resp.body)))
+	} else {
+		s.memory.Release(&c.memory)
+	}
+	s.respond(w, e.operation, resp)
+}
+
+// begin authenticates the client and checks the query.
+func (c *call) begin(e *endpoint, authenticate Authenticator) error {
+	if httpserver.IsChangeByWebPage(c.r) {
+		return errcode.New(errcode.UnauthorizedTopic, "web pages cannot use this API: send the request from a server")
+	}
+	from, _ := netip.ParseAddrPort(c.r.RemoteAddr) // an unknown address fails closed
+	client, credential, err := authenticate(c.r, from.Addr().Unmap())
+	if err == nil {
+		if err := connlimit.MarkAuthenticated(c.ctx, client.Owner()); err != nil {
+			return errcode.Newf(errcode.LimitExceeded, "%w", err)
+		}
+		c.credential, c.memory.Owner = credential, client.Owner()
+		c.setClient(client)
+		return c.parseQuery(e.query)
+	}
+	if errcode.Of(err) == errcode.Overloaded {
+		return err
+	}
+	if client != nil {
+		c.s.opts.Audit.AuthenticationFailed(actorOf(client), auth.DetailOf(err))
+	}
+	return errcode.New(errcode.AuthenticationFailed, errcode.ClientMessage(err))
+}
+
+func actorOf(id *auth.Identity) audit.Actor {
+	return audit.Actor{Protocol: "http", Address: id.Address, Tenant: id.Tenant, Principal: id.Principal}
+}
+
+type response struct {
+	status      int
+	contentType string // empty for JSON
+	body        []byte
+	etag        string
+	retryAfter  time.Duration
+}
+
+func (s *Server) respond(w http.ResponseWriter, operation string, resp response) {
+	s.requests.WithLabelValues(operation, strconv.Itoa(resp.status)).Inc()
+	h := w.Header()
+	h.Set("X-Content-Type-Options", "nosniff")
+	h.Set("Cache-Control", "no-store")
+	if resp.etag != "" {
+		h.Set("ETag", resp.etag)
+	}
+	switch resp.status {
+	case http.StatusUnauthorized:
+		h.Set("WWW-Authenticate", `Basic realm="felix"`)
+	case http.StatusTooManyRequests, http.StatusServiceUnavailable:
+		h.Set("Retry-After", strconv.Itoa(int(resp.retryAfter/time.Second)+1))
+	}
+	if resp.status != http.StatusNoContent && resp.status != http.StatusNotModified {
+		h.Set("Content-Type", cmp.Or(resp.contentType, "application/json"))
+		h.Set("Content-Length", strconv.Itoa(len(resp.body)))
+	}
+	w.WriteHeader(resp.status)
+	_, _ = w.Write(resp.body) // fails only if the client has left
+}
+
+// apiError is an error as the client gets it.
+type apiError struct {
+	errcode.HTTP
+	message    string
+	retryAfter time.Duration
+}
+
+func (e *apiError) Error() string { return e.message }
+
+// errorBody is the JSON form of an apiError. ErrorCode is for the clients of Confluent's REST proxy.
+type errorBody struct {
+	Code      string `json:"code"`
+	Message   string `json:"message"`
+	ErrorCode int    `json:"error_code,omitempty"`
+}
+
+func (e *apiError) response() response {
+	resp := jsonResponse(e.Status, errorBody{e.Code, e.message, e.Status*100 + 1})
+	resp.retryAfter = e.retryAfter
+	return resp
+}
+
+// errorOf converts the error of a request.
+func (c *call) errorOf(err error) *apiError {
+	if e, ok := errors.AsType[*apiError](err); ok {
+		return e
+	}
+	switch {
+	case !errcode.IsSensitive(err):
+	case c.ctx.Err() != nil:
+		err = broker.ErrUnacknowledged // the client has left, which is no fault to log
+	default:
+		c.s.peerLog.Warn("request failed", zap.Error(err))
+	}
+	e := &apiError{HTTP: errcode.Of(err).HTTP(), message: errcode.ClientMessage(err)}
+	if overload, ok := errors.AsType[*errcode.OverloadError](err); ok {
+		e.retryAfter = overload.RetryAfter
+		if overload.Reason == errcode.TenantQuota {
+			e.HTTP = errcode.HTTPQuotaExceeded
+		}
+	}
+	if e.HTTP == errcode.HTTPOutcomeUnknown && c.r.Method == http.MethodGet {
+		e.HTTP = errcode.HTTPUnavailable // a read has no outcome
+	} else if e.HTTP == errcode.HTTPOutcomeUnknown {
+		e.message = "the request may or may not have taken effect: " + e.message
+	}
+	return e
+}

@@ -1,0 +1,3 @@
+// Package httpserver holds what the HTTP listeners for applications have in common: limits for slow clients, the rule
+// against web pages, and reading a body within a memory budget.
+package httpserver

@@ -1,0 +1,107 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"time"
+
+	"go.uber.org/zap"
+	"golang.org/x/sys/unix"
+
+	"github.com/felixlog/felix/httpproto"
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/connlimit"
+	"github.com/felixlog/felix/kafkaproto"
+	"github.com/felixlog/felix/server/internal/config"
+)
+
+// httpConnectionBytes estimates the memory of a connection to the HTTP API, with a small request.
+const httpConnectionBytes = 64 << 10
+
+// bindOptional binds the listener of the schema registry or the HTTP API, if addr is set. A development node starts
+// without it if its port is in use. flag is the name of the flag for addr.
+func (ls *listeners) bindOptional(ctx context.Context, name, flag, addr string) (_ net.Listener, bound string, _ error) {
+	if addr == "" {
+		return nil, "", nil
+	}
+	ln, err := listen(ctx, addr)
+	switch {
+	case err == nil:
+		return ln, ln.Addr().String(), nil
+	case ls.config.Development && errors.Is(err, unix.EADDRINUSE):
+		ls.logger.Warn(name+" is off because its port is in use: choose another with --"+flag, zap.String("address", addr))
+		return nil, "", nil
+	default:
+		return nil, "", listenError(name, flag, err)
+	}
+}
+
+func (ls *listeners) bindHTTP(ctx context.Context) (err error) {
+	ls.http, ls.addrs.HTTP, err = ls.bindOptional(ctx, "the HTTP API", "http-listen", ls.config.HTTPListen)
+	return err
+}
+
+// serveApplications runs server, which is that of the schema registry or the HTTP API, until it is shut down.
+func (n *Node) serveApplications(name string, server *http.Server, ln net.Listener, limits connlimit.Options) {
+	// An anonymous listener relies on the network to keep others out, and a browser is inside that network. One that an
+	// operator has opened to other machines may have any name.
+	local := n.config.Development || config.IsLoopback(ln.Addr().String())
+	if local && n.config.HTTPSecurity().Anonymous {
+		server.Handler = n.listeners.allowedHosts().Protect(server.Handler)
+	}
+	ln = connlimit.Listen(ln, limits)
+	usesTLS := server.TLSConfig != nil
+	n.tasks.serve(name, http.ErrServerClosed, func() error {
+		if usesTLS {
+			return server.ServeTLS(ln, "", "")
+		}
+		return server.Serve(ln)
+	})
+}
+
+// shutDownWithin closes server, which may be nil. It waits up to timeout for the requests in flight.
+func shutDownWithin(ctx context.Context, server *http.Server, timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if server != nil && server.Shutdown(ctx) != nil {
+		_ = server.Close() // the listener is already closed
+	}
+}
+
+// openHTTP starts the HTTP API. A broker needs it even without the listener, because other nodes forward to it.
+func (n *Node) openHTTP(now func() time.Time) error {
+	forwarded, err := n.forwardedChanges(now)
+	if err != nil {
+		return err
+	}
+	s := &n.services
+	s.httpAPI = httpproto.New(httpproto.Options{
+		Broker: n.broker, Router: s.router, Queues: s.queues, Caches: s.caches, RPC: n.rpc, Identify: forwarded.Identify,
+		AutoCreateTopics: n.config.Kafka.AutoCreateTopics, MaxDecodedBytes: n.maxStoredDecodedBytes(),
+		Memory: n.memory.Share(budget.HTTPRequests), ClusterNow: n.clock.Latest,
+		Audit: n.auth.audit, Logger: n.rootLogger.Named("http"), Registerer: n.registry,
+	})
+	n.tasks.onStop(s.httpAPI.Serve())
+	if n.listeners.http == nil {
+		return nil
+	}
+	security, err := n.kafkaSecurity(n.config.HTTPSecurity())
+	if err != nil {
+		return err
+	}
+	s.http = s.httpAPI.NewHTTPServer(kafkaproto.NewHTTPAuthenticator(forwarded.Authenticator, security).Authenticate, security.TLSConfig)
+	n.serveApplications("the HTTP API", s.http, n.listeners.http, connlimit.Options{
+		Max: n.descriptors.httpAPIConnections, Memory: n.memory.Share(budget.HTTPConnections), ConnBytes: httpConnectionBytes,
+	})
+	return nil
+}
+
+// closeHTTP closes the listener of the HTTP API. A write that it aborts has an unknown outcome, so it waits for them.
+func (s *services) closeHTTP(ctx context.Context) {
+	if s.httpAPI != nil {
+		s.httpAPI.EndWaits()
+	}
+	shutDownWithin(ctx, s.http, s.config.ShutdownDrain/closeTimeDivisor)
+}
