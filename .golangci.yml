@@ -49,6 +49,7 @@ linters:
           files:
             - "!**/kafkaproto/**"
             - "!**/admin/console/**"
+            - "!**/admin/kafka/**"
             - "!**/mirror/**"
             - "!**/compat/**"
             - "!$test"

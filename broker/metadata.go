@@ -167,6 +167,7 @@ func LogConfig(t *metadata.Topic, kind ids.LogKind) log.Config {
 	c.Delete = c.Delete && !t.FollowsSourceStart()
 	if t.Tiered() {
 		c.Delete, c.Compact = false, false // package tier decides the local start
+		c.SegmentBytes = t.TieredSegmentBytes()
 	}
 	if t.StoresCache() {
 		c.ReserveUse = log.ReserveForTombstones

@@ -91,6 +91,18 @@ func (w MirrorWriter) HasAmpleDisk() bool {
 	return total > 0 && free >= total/2
 }
 
+// IsTiered reports whether the topic uses tiered storage.
+func (w MirrorWriter) IsTiered() bool { return w.Topic().Tiered() }
+
+// mirrorDiskReserve limits the space that copies leave for other topics.
+const mirrorDiskReserve = 2 << 30
+
+// IsDiskNearlyFull reports whether this node's disk has less than a tenth free, and less than 2 GiB.
+func (w MirrorWriter) IsDiskNearlyFull() bool {
+	total, free := w.b.files.DiskSpace()
+	return total > 0 && free < min(total/10, mirrorDiskReserve)
+}
+
 // OpenTransactions returns the producers that have records but no marker, oldest first.
 func (w MirrorWriter) OpenTransactions() []ProducerState { return w.log.OpenTransactions() }
 

@@ -12,7 +12,6 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
-	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 func findMirror(m *metadata.Image, name string) (*metadata.Mirror, error) {
@@ -191,11 +190,8 @@ func (s *state) createMirroredTopic(b *metadata.Builder, mirror *metadata.Mirror
 	}
 	overrides := c.Configs
 	if mirror.Tiers(c.Configs) {
-		overrides = map[string]string{
-			"remote.storage.enable": "true", "local.retention.bytes": strconv.FormatInt(mirror.LocalBytes(), 10),
-		}
+		overrides = map[string]string{"remote.storage.enable": "true"}
 		maps.Copy(overrides, c.Configs)
-		limitLocalRetention(b.Current(), overrides)
 	}
 	namespace, name := ids.ParseStreamName(n.Name)
 	created, err := s.createTopic(b, &metadata.NewTopic{
@@ -222,23 +218,15 @@ func (s *state) createMirroredTopic(b *metadata.Builder, mirror *metadata.Mirror
 	}
 	startMirroredPartitions(&next, 0)
 	b.ReplaceTopic(created, &next)
-	return nil
-}
-
-// limitLocalRetention keeps the local retention of a tiered copy within the retention that it has from its source. The
-// copy would otherwise reject the source's configs.
-func limitLocalRetention(m *metadata.Image, overrides map[string]string) {
-	config, err := kafkaconfig.ParseTopicConfig(overrides, m.Defaults())
-	if err != nil {
-		return // storing the topic reports it
+	if !next.Tiered() {
+		return nil
 	}
-	exceeds := func(local, total int64) bool { return total >= 0 && (local == -1 || local > total) }
-	if exceeds(config.LocalRetentionBytes, config.RetentionBytes) {
-		overrides["local.retention.bytes"] = "-2"
-	}
-	if exceeds(config.LocalRetentionMs, config.RetentionMs) {
-		overrides["local.retention.ms"] = "-2"
-	}
+	// Only a topic that is already a copy may have a local retention above its retention.
+	limited := next.Clone()
+	limited.Overrides = maps.Clone(next.Overrides)
+	limited.Overrides["local.retention.bytes"] = strconv.FormatInt(mirror.LocalBytes(), 10)
+	_, err = putTopic(b, limited)
+	return err
 }
 
 // startMirroredPartitions gives the new partitions of t, which begin at index from, their first leader epoch.
@@ -277,9 +265,6 @@ func (s *state) updateMirroredTopic(b *metadata.Builder, mirror *metadata.Mirror
 			if !metadata.IsMirroredConfig(name) {
 				overrides[name] = value
 			}
-		}
-		if t.Tiered() {
-			limitLocalRetention(b.Current(), overrides)
 		}
 		if next.Overrides, err = checkOverrides(overrides); err != nil {
 			return err

@@ -28,6 +28,10 @@ func switchTiering(b *metadata.Builder, t *metadata.Topic) error {
 	if err != nil {
 		return err
 	}
+	if t.Mirror != nil && !config.RemoteCopyDisable {
+		// The source decides the retention, and may lower it for a while. The local limits must outlast that.
+		config.LocalRetentionMs, config.LocalRetentionBytes = config.LocalRetention()
+	}
 	if err := config.CheckTiering(t.Tiered()); err != nil {
 		return err
 	}

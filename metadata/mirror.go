@@ -248,6 +248,23 @@ func (t *Topic) InMirrorState(states ...MirrorState) bool {
 // Copying reports whether a mirror may fetch records for t.
 func (t *Topic) Copying() bool { return t.InMirrorState(Mirroring, MirrorPromoting) }
 
+// TieredSegmentBytes returns the size at which the segments of the tiered topic t roll.
+func (t *Topic) TieredSegmentBytes() int64 {
+	if !t.Copying() {
+		return t.Config.SegmentBytes
+	}
+	return CopySegmentBytes(t.Config.SegmentBytes, t.Config.LocalRetentionBytes)
+}
+
+// CopySegmentBytes is TieredSegmentBytes for a mirror's copy. Its segment.bytes comes from the source, and only whole
+// segments leave the disk, so the local retention also limits them.
+func CopySegmentBytes(segmentBytes, localRetentionBytes int64) int64 {
+	if localRetentionBytes < 0 {
+		return segmentBytes
+	}
+	return min(segmentBytes, max(localRetentionBytes, 1<<20))
+}
+
 // StopOffset returns the offset below which the records of a partition came from a mirror that has stopped. It is 0 for
 // any other partition.
 func (t *Topic) StopOffset(partition int32) ids.Offset {

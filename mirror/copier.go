@@ -191,7 +191,7 @@ func (c *copier) claim(to endpoint) (claimed []*partition, wait time.Duration, n
 	now := c.opts.Now()
 	var backlogged []*partition
 	claimed = slices.DeleteFunc(c.claimIf(func(s *slot) bool { return s.route.endpoint == to }), func(p *partition) bool {
-		if p.awaitUploads(now) {
+		if p.awaitSpace(now) {
 			backlogged = append(backlogged, p)
 			return true
 		}

@@ -26,9 +26,9 @@ const (
 	// maxExcessSegments is how far the first copy of a tiered partition may run ahead of its uploads once the disk is
 	// half full. A source is often faster than the object store, and may hold more than the disks.
 	maxExcessSegments = 2
-	// uploadPollInterval is how often such a copy checks the uploads, and maxUploadWait is when its status reports them.
-	uploadPollInterval = 100 * time.Millisecond
-	maxUploadWait      = time.Minute
+	// spacePollInterval is how often a copy that waits for disk space checks it, and maxSpaceWait is when its status says so.
+	spacePollInterval = 100 * time.Millisecond
+	maxSpaceWait      = 30 * time.Second
 )
 
 // errSourceBehind is usually temporary: a new leader's high watermark starts below that of its predecessor.
@@ -45,6 +45,8 @@ type shardWriter interface {
 	UncommittedBytes(limit int) int
 	ExcessSegments() int
 	HasAmpleDisk() bool
+	IsDiskNearlyFull() bool
+	IsTiered() bool
 	AppendBatch(recordbatch.Header, []byte) error
 	AppendMarker(at ids.Offset, m recordbatch.Marker, timestamp int64) error
 	AdvanceStart(ids.Offset) error
@@ -90,7 +92,8 @@ type partition struct {
 	progress               progress
 	served                 time.Time // when a response last had a batch
 
-	awaitsUploadsSince time.Time // zero unless the first copy is too far ahead of the uploads
+	awaitsSpaceSince time.Time // zero unless the copy waits for disk space
+	spaceProblem     string
 
 	err            error // of the last attempt
 	backoff        time.Duration
@@ -124,18 +127,40 @@ func (p *progress) observe(end, sourceEnd ids.Offset, now time.Time) {
 	}
 }
 
-// awaitUploads reports whether the copy must wait for tiered storage to free the disk, and if so delays its next attempt.
-// After the first copy it never waits, so that an outage of the store does not make a standby lag.
-func (p *partition) awaitUploads(now time.Time) bool {
-	if p.progress.copied || p.shard.ExcessSegments() < maxExcessSegments || p.shard.HasAmpleDisk() {
-		p.awaitsUploadsSince = time.Time{}
+// awaitSpace reports whether the copy must wait for disk space, and if so delays its next attempt.
+func (p *partition) awaitSpace(now time.Time) bool {
+	if p.spaceProblem = p.describeSpaceProblem(); p.spaceProblem == "" {
+		p.awaitsSpaceSince = time.Time{}
 		return false
 	}
-	if p.awaitsUploadsSince.IsZero() {
-		p.awaitsUploadsSince = now
+	if p.awaitsSpaceSince.IsZero() {
+		p.awaitsSpaceSince = now
 	}
-	p.retryAt = now.Add(uploadPollInterval)
+	p.retryAt = now.Add(spacePollInterval)
 	return true
+}
+
+// describeSpaceProblem returns why the copy must not write now, or "".
+func (p *partition) describeSpaceProblem() string {
+	const paused = "copying waits, because the leader's disk is nearly full"
+	if !p.shard.IsDiskNearlyFull() {
+		// After the first copy it does not wait for uploads, so that an outage of the store does not make a standby lag.
+		if p.progress.copied || p.shard.ExcessSegments() < maxExcessSegments || p.shard.HasAmpleDisk() {
+			return ""
+		}
+		return "the first copy is waiting for uploads to tiered storage: see felixctl cluster status"
+	}
+	// A full disk would also stop the topics that are not copies.
+	switch b := p.shard.Bounds(); {
+	case !p.shard.IsTiered():
+		return paused + ": add disk space, or tier the copy with felixctl topic set TOPIC -c remote.storage.enable=true " +
+			"-c local.retention.bytes=BYTES"
+	case b.LastStable < b.HighWatermark:
+		return fmt.Sprintf("%s, and the records from offset %d cannot be uploaded before their transaction ends: add disk space",
+			paused, b.LastStable)
+	default:
+		return paused + ": add disk space, or keep less on disk with felixctl topic set TOPIC -c local.retention.bytes=BYTES"
+	}
 }
 
 // fetchOffset returns the offset of the next fetch over conn.

@@ -35,6 +35,8 @@ func (l *checkedLog) Bounds() broker.Bounds {
 func (l *checkedLog) LastBatch() ([]byte, error)                 { return l.last, nil }
 func (l *checkedLog) OpenTransactions() []broker.ProducerState   { return nil }
 func (l *checkedLog) ExcessSegments() int                        { return 0 }
+func (l *checkedLog) IsDiskNearlyFull() bool                     { return false }
+func (l *checkedLog) IsTiered() bool                             { return false }
 func (l *checkedLog) HasAmpleDisk() bool                         { return true }
 func (l *checkedLog) UncommittedBytes(int) int                   { return 0 }
 func (l *checkedLog) Settle(context.Context) (ids.Offset, error) { return l.end, nil }

@@ -86,7 +86,7 @@ func (s *Service) plan(ctx context.Context, c *client, m *metadata.Mirror, d *di
 func (s *Service) storageWarnings(
 	ctx context.Context, m *metadata.Mirror, topics []*sourceTopic, samples map[string][]*sample,
 ) (warnings []string) {
-	const tierRemedy = "set up tiered storage and pass --tiered"
+	const tierRemedy = "set up tiered storage and create the mirror with --tiered"
 	var tieredOnSource []string
 	var bytes float64 // on the disks, for one replica
 	for _, t := range topics {
@@ -95,7 +95,8 @@ func (s *Service) storageWarnings(
 		}
 		for _, p := range samples[t.name] {
 			if m.Tiers(t.configs) {
-				bytes += min(p.bytes, float64(m.LocalBytes()+s.segmentBytes(t)*(maxExcessSegments+1)))
+				segment := metadata.CopySegmentBytes(s.segmentBytes(t), m.LocalBytes())
+				bytes += min(p.bytes, float64(m.LocalBytes()+segment*(maxExcessSegments+1)))
 			} else {
 				bytes += p.bytes
 			}
@@ -114,7 +115,7 @@ func (s *Service) storageWarnings(
 	if free, known := s.opts.FreeBytes(ctx); known && needed > float64(free) {
 		remedy := tierRemedy
 		if m.Tiered {
-			remedy = "lower --local-retention-bytes"
+			remedy = "create the mirror with a lower --local-retention-bytes"
 		}
 		warnings = append(warnings, fmt.Sprintf("the copies may not fit: with a replication factor of %d they need an "+
 			"estimated %.0f MiB, and the disks are nearly full after %d MiB more; add disks, select fewer topics, or %s",

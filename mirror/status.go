@@ -69,8 +69,8 @@ func (c *copier) status() (list []shardStatus) {
 		if s.err != nil && s.backoff > minBackoff { // one error is normal after a change of leader
 			st.Error = s.err.Error()
 		}
-		if since := s.awaitsUploadsSince; !since.IsZero() && now.Sub(since) > maxUploadWait {
-			st.Error = "the first copy is waiting for uploads to tiered storage: see felixctl cluster status"
+		if since := s.awaitsSpaceSince; !since.IsZero() && now.Sub(since) > maxSpaceWait {
+			st.Error = s.spaceProblem
 		}
 		list = append(list, st)
 	}

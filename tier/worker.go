@@ -223,6 +223,12 @@ func (w *worker) planLocked(p *plan, b replica.Bounds) {
 		}
 		unwanted = s.End
 	}
+	for s := range local.Segments(unwanted) {
+		// The limits have been lowered. On a full disk, no further write would roll this segment.
+		if !s.Rolled && bytes >= 0 && s.Bytes > 2*max(bytes, p.topic.TieredSegmentBytes()) {
+			unwanted = s.End
+		}
+	}
 	if start := max(t.Start, min(unwanted, t.End, w.claims.claimedEnd)); start > local.Bounds().Start {
 		p.trimTo = start
 	}

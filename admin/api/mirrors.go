@@ -230,6 +230,9 @@ func redacted(s apitypes.MirrorSettings) apitypes.MirrorSettings {
 			*secret = new("(hidden)")
 		}
 	}
+	if s.Extensions != nil {
+		s.Extensions = &[]string{"(hidden)"}
+	}
 	for _, address := range []**string{&s.RegistryURL, &s.TokenURL} {
 		if *address != nil && strings.ContainsAny(**address, "@?#") { // it is rejected, but may hold a password
 			*address = new("(hidden)")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/mirror/mirrortypes"
 )
 
 // fakeMirrors has a source that rejects the password "wrong".
@@ -170,4 +172,17 @@ func TestStoredClientSecretIsNotSentToAnotherTokenURL(t *testing.T) {
 		`{"name":"m","tls":true,"mechanism":"OAUTHBEARER","password":"p","token_url":"https://a/token"}`)
 	r.expect(400, http.MethodPatch, "/v1/mirrors/m", token, `{"token_url":"https://b/token"}`)
 	r.expect(204, http.MethodPatch, "/v1/mirrors/m", token, `{"token_url":"https://b/token","password":"p"}`)
+}
+
+func TestNewMechanismDropsTheSettingsOfThePreviousOne(t *testing.T) {
+	oauth := mirrortypes.Source{Mechanism: "OAUTHBEARER", User: "u", Password: "p", TokenURL: "a", Scope: "s", Extensions: []string{"a=b"}}
+	for settings, want := range map[*apitypes.MirrorSettings]mirrortypes.Source{
+		{Mechanism: new("PLAIN"), Password: new("q")}: {Mechanism: "PLAIN", User: "u", Password: "q"},
+		{Mechanism: new("AWS_MSK_IAM")}:               {Mechanism: "AWS_MSK_IAM"},
+		{Mechanism: new("OAUTHBEARER")}:               oauth,
+	} {
+		if got := settings.ApplyTo(oauth); !reflect.DeepEqual(got, want) {
+			t.Errorf("got %+v, want %+v", got, want)
+		}
+	}
 }

@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"unicode"
 )
 
 // Access is what one cluster allows its clients.
@@ -51,6 +52,17 @@ const anonymous = UserPrefix + "ANONYMOUS"
 
 // subjectSyntax matches the start of a distinguished name (RFC 2253).
 var subjectSyntax = regexp.MustCompile(`^(CN|C|L|ST|O|OU|STREET|DC|UID|[0-9]+(\.[0-9]+)+)=`)
+
+// IsCertificateSubject reports whether the name of a user is a distinguished name.
+func IsCertificateSubject(name string) bool { return subjectSyntax.MatchString(name) }
+
+// IsUserName reports whether a principal of the type User can match a client if it has this name.
+func IsUserName(name string) bool {
+	if strings.ContainsFunc(name, unicode.IsControl) {
+		return false
+	}
+	return name == Wildcard || IsCertificateSubject(name) || !strings.ContainsAny(name, `/\:*`)
+}
 
 // PlanAccessCopy returns the changes that give target the access rules of source, without allowing more than source does.
 func PlanAccessCopy(source, target *Access) *AccessCopy {
@@ -103,15 +115,14 @@ func PlanAccessCopy(source, target *Access) *AccessCopy {
 // principalObstacle returns why no client of target can be the principal, or "".
 func principalObstacle(principal string, target *Access) string {
 	name, isUser := strings.CutPrefix(principal, UserPrefix)
-	isSubject := subjectSyntax.MatchString(name)
 	switch {
 	case !isUser:
 		// Felix's own type Subject names a role or group, which may have other members in the target.
 		return "only principals of the type User can be copied"
-	case isSubject && !target.NamesSubjects:
+	case IsCertificateSubject(name) && !target.NamesSubjects:
 		return "this cluster names a certificate's user by its common name: set kafka.certificate_user to dn"
-	case !isSubject && name != Wildcard && strings.ContainsAny(name, `/\:*`):
-		return `the name of a user cannot contain / \ : or *`
+	case !IsUserName(name):
+		return `the name of a user cannot contain / \ : * or a control character`
 	}
 	return ""
 }
@@ -165,7 +176,7 @@ func javaSpelling(addr netip.Addr) string {
 func (p *AccessCopy) planUsers(users map[string]bool, target *Access) {
 	for _, name := range slices.Sorted(maps.Keys(users)) {
 		switch {
-		case name == Wildcard || subjectSyntax.MatchString(name):
+		case name == Wildcard || IsCertificateSubject(name):
 		case slices.Contains(target.Users, name):
 			p.HavePassword = append(p.HavePassword, name)
 		default:
@@ -195,6 +206,9 @@ func (p *AccessCopy) planQuotas(source, target []ClientQuota) {
 				p.Skipped = append(p.Skipped, Skipped{item, "Felix has only quotas for the byte rates of producers and consumers"})
 			case existing[entity][key] != value:
 				limits[key] = value
+				if old, isSet := existing[entity][key]; isSet {
+					p.Warnings = append(p.Warnings, fmt.Sprintf("the %s replaces this cluster's value %s", item, FormatQuota(old)))
+				}
 			}
 		}
 		if len(limits) > 0 {

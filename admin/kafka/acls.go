@@ -26,10 +26,16 @@ type ACL struct {
 
 // Values of the fields of an ACL.
 const (
-	Allow, Deny       = "allow", "deny"
-	Literal, Prefixed = "literal", "prefixed"
+	Allow = "allow"
+	Deny  = "deny"
 
-	TopicResource, GroupResource, ClusterResource, TransactionResource = "topic", "group", "cluster", "transactional_id"
+	Literal  = "literal"
+	Prefixed = "prefixed"
+
+	TopicResource       = "topic"
+	GroupResource       = "group"
+	ClusterResource     = "cluster"
+	TransactionResource = "transactional_id"
 
 	Wildcard    = "*" // as a host, or a literal resource name
 	UserPrefix  = "User:"

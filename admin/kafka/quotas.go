@@ -12,10 +12,16 @@ import (
 )
 
 // The client quotas that Felix enforces, in bytes per second on each broker.
-const ProducerByteRate, ConsumerByteRate = "producer_byte_rate", "consumer_byte_rate"
+const (
+	ProducerByteRate = "producer_byte_rate"
+	ConsumerByteRate = "consumer_byte_rate"
+)
 
 // The types of quota entities that Felix has.
-const UserEntity, ClientEntity = "user", "client-id"
+const (
+	UserEntity   = "user"
+	ClientEntity = "client-id"
+)
 
 // QuotaEntity maps each of its types to a name. A nil name selects the default for that type.
 type QuotaEntity map[string]*string

@@ -2,6 +2,7 @@ package connector
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -25,7 +26,12 @@ func newIAMLogin(environ []string) (login, error) {
 func (iamLogin) Name() string { return mirrortypes.AWSMSKIAM }
 
 func (l iamLogin) Authenticate(ctx context.Context, addr string) (sasl.Session, []byte, error) {
-	key, err := l.credentials.Get(ctx)
+	keyCtx, cancel := context.WithTimeout(ctx, tokenTimeout)
+	defer cancel()
+	key, err := l.credentials.Get(keyCtx)
+	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
+		return nil, nil, credentialError("the source of AWS credentials, such as STS, did not respond in time: check the network")
+	}
 	if err != nil {
 		return nil, nil, credentialError(fmt.Sprintf("%v: check the AWS role or key", err))
 	}

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
+
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
@@ -127,6 +129,57 @@ func TestFirstCopyWaitsForUploadsButNotForItsOwnTransaction(t *testing.T) {
 	})
 }
 
+func TestCopyThatDoesNotFitSparesOtherTopicsAndItsRemedyWorks(t *testing.T) {
+	const records = 40 * recordsPerSegment
+	for name, c := range map[string]struct {
+		settings apitypes.MirrorSettings
+		remedy   string
+	}{
+		"not tiered":              {apitypes.MirrorSettings{}, "remote.storage.enable=true -c local.retention.bytes="},
+		"large local retention":   {apitypes.MirrorSettings{Tiered: new(true)}, "TOPIC -c local.retention.bytes="},
+		"small local retention":   {apitypes.MirrorSettings{Tiered: new(true), LocalRetentionBytes: new(int64(1 << 20))}, ""},
+		"transaction, and tiered": {apitypes.MirrorSettings{Tiered: new(true), LocalRetentionBytes: new(int64(1))}, "offset 0 cannot"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			memnet.Test(t, func(t *testing.T) {
+				target, source := startTiered(t, 1), startLastingSource(t, "t")
+				inTransaction := strings.HasPrefix(name, "transaction")
+				source.edit("t", func(topic *fakeTopic) { // its segments are larger than the disk
+					for n := range int64(records) {
+						if inTransaction {
+							topic.appendInTransaction(7, string(tieredValue(n)))
+						} else {
+							topic.append(recordbatch.BuilderOptions{}, string(tieredValue(n)))
+						}
+					}
+				})
+				node := target.cluster.Nodes[0]
+				node.SetDisk(vfstest.NewDisk(node.DataDir(), 32<<20))
+				node.Restart()
+				m := target.mirrorTarget().create(source.addr, c.settings)
+				if c.remedy != "" {
+					time.Sleep(time.Minute) // fake time
+					m.awaitError("t", apitypes.Mirroring, c.remedy)
+					target.produce("local", 0, 1)
+				}
+				if inTransaction {
+					node.SetDisk(vfstest.NewDisk(node.DataDir(), 64<<20))
+					node.Restart()
+				} else if c.remedy != "" {
+					results, err := target.admin.AlterTopicConfigs(t.Context(), []kadm.AlterConfig{
+						{Name: "remote.storage.enable", Value: new("true")}, {Name: "local.retention.bytes", Value: new("1048576")},
+					}, "t")
+					must(t, err)
+					must(t, results[0].Err)
+				}
+				time.Sleep(5 * time.Minute) // fake time
+				m.awaitEnd("t", records)
+			})
+		})
+	}
+}
+
 func TestTieredCopyFollowsTheRetentionOfItsSourceButNotCompaction(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		c, source := startTiered(t, 1), startLargeSource(t, 1, "compacted", "small", "t")
@@ -150,10 +203,12 @@ func TestTieredCopyFollowsTheRetentionOfItsSourceButNotCompaction(t *testing.T) 
 			}
 		}
 		expectConfigs("compacted", "remote.storage.enable=false")
-		expectConfigs("small", "remote.storage.enable=true", "local.retention.bytes=-2")
+		expectConfigs("small", "remote.storage.enable=true", "local.retention.bytes=1073741824")
 		expectConfigs("t", "remote.storage.enable=true", "local.retention.bytes=1073741824")
 		setConfig("t", "retention.bytes", "5000000")
-		expectConfigs("t", "retention.bytes=5000000", "local.retention.bytes=-2")
+		expectConfigs("t", "retention.bytes=5000000")
+		setConfig("t", "retention.bytes", "-1")
+		expectConfigs("t", "retention.bytes=-1", "local.retention.bytes=1073741824")
 
 		setConfig("t", "cleanup.policy", "compact")
 		m.awaitError("t", apitypes.MirrorFailed, "now compacts")

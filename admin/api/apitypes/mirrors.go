@@ -1,6 +1,10 @@
 package apitypes
 
-import "github.com/felixlog/felix/mirror/mirrortypes"
+import (
+	"strings"
+
+	"github.com/felixlog/felix/mirror/mirrortypes"
+)
 
 // MirrorRequest creates a mirror.
 type MirrorRequest struct {
@@ -52,6 +56,13 @@ type MirrorSettings struct {
 
 // ApplyTo returns source with the settings of s that concern the connection.
 func (s *MirrorSettings) ApplyTo(source mirrortypes.Source) mirrortypes.Source {
+	if s.Mechanism != nil && !strings.EqualFold(*s.Mechanism, source.Mechanism) {
+		// These belong to the previous mechanism. Only a user's name stays, and only if it gets a password again.
+		source.Password, source.TokenURL, source.Scope, source.Extensions = "", "", "", nil
+		if s.Password == nil {
+			source.User = ""
+		}
+	}
 	assign(&source.Addrs, s.Addresses)
 	assign(&source.TLS, s.TLS)
 	assign(&source.CA, s.CA)

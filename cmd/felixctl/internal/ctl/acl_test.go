@@ -73,6 +73,8 @@ func TestACLCommandsTakeTheFlagsOfKafkaACLs(t *testing.T) {
 		"--allow-principal a --topic t --operation peek":                      "not one of",
 		"--deny-principal user:a --topic t --operation read":                  "matches no client",
 		"--deny-principal a --deny-host db.example --cluster --operation all": "matches no client",
+		"--deny-principal default/a --topic t --operation read":               "matches no client",
+		"--deny-principal a --topic default/t --operation read":               "matches no topic",
 		"--deny-principal a --topic pay* --operation read":                    "not a wildcard",
 		"--allow-principal a --deny-host 10.0.0.1 --topic t --producer":       "requires --deny-principal",
 	} {
@@ -87,6 +89,13 @@ func TestACLCommandsTakeTheFlagsOfKafkaACLs(t *testing.T) {
 	s.run(cli.ExitOK, "acl rm --force "+billing, "removed 5 ACLs")
 	if got := s.acls(t, ""); !slices.Equal(got, []string{denial}) {
 		t.Errorf("left: %q", got)
+	}
+
+	s.run(cli.ExitOK, `acl add --deny-principal User:a,b --deny-principal CN=c,O=d --group g,"h,i" --operation read`)
+	for _, principal := range []string{"a", "b", "User:CN=c,O=d"} {
+		if got := s.acls(t, "--principal "+principal); len(got) != 2 || !strings.Contains(got[1], `group "h,i"`) {
+			t.Errorf("%s: got %q", principal, got)
+		}
 	}
 }
 
@@ -152,6 +161,7 @@ func TestBrokerConfigsAndClientQuotasCanBeSetAndRemoved(t *testing.T) {
 	run(cli.ExitUsage, "cluster config set log.retention.ms=1", "confirmation required")
 	run(cli.ExitRejected, "cluster config set no.such=1")
 	run(cli.ExitNotFound, "cluster config ls no.such")
+	run(cli.ExitNotFound, "cluster config reset no.such")
 
 	run(cli.ExitOK, "quota client set --default user --producer-byte-rate 1KiB --consumer-byte-rate 5")
 	run(cli.ExitOK, "quota client set --default user --consumer-byte-rate unlimited")

@@ -3,6 +3,7 @@ package kafkacmd
 import (
 	"cmp"
 	"context"
+	"encoding/csv"
 	"net/netip"
 	"slices"
 	"strings"
@@ -33,28 +34,30 @@ type aclFlags struct {
 }
 
 func (f *aclFlags) register(cmd *cobra.Command, isFilter bool, defaultPattern string) {
-	// list adds a repeatable flag. Commas separate values only where no value can contain one.
-	list := func(values *[]string, name string, split bool, usage string) {
+	// As in rpk, commas separate values, except within double quotes.
+	list := func(values *[]string, name, usage string) {
 		cmd.Flags().Func(name, usage+" (repeatable)", func(text string) error {
-			parts := []string{text}
-			if split {
-				parts = strings.Split(text, ",")
-			}
-			if slices.Contains(parts, "") {
+			parts, err := csv.NewReader(strings.NewReader(text)).Read()
+			switch {
+			case text == "" || slices.Contains(parts, ""):
 				return cli.ErrEmptyFlag
+			case strings.HasSuffix(name, "principal") && kafka.IsCertificateSubject(strings.TrimPrefix(text, kafka.UserPrefix)):
+				parts = []string{text}
+			case err != nil:
+				return err
 			}
 			*values = append(*values, parts...)
 			return nil
 		})
 	}
-	list(&f.allowPrincipals, "allow-principal", false, "`principal` of an ALLOW, as User:NAME or NAME; User:* is everyone")
-	list(&f.denyPrincipals, "deny-principal", false, "`principal` of a DENY")
-	list(&f.allowHosts, "allow-host", true, "IP `address` or CIDR block of an ALLOW, instead of all hosts")
-	list(&f.denyHosts, "deny-host", true, "IP `address` or CIDR block of a DENY, instead of all hosts")
-	list(&f.topics, "topic", true, "topic `name`, or *")
-	list(&f.groups, "group", false, "group `name`, or *")
-	list(&f.transactionalIDs, "transactional-id", false, "transactional `ID`, or *")
-	list(&f.operations, "operation", true, "`operation`, such as read, write, describe or all")
+	list(&f.allowPrincipals, "allow-principal", "`principal` of an ALLOW, as User:NAME or NAME; User:* is everyone")
+	list(&f.denyPrincipals, "deny-principal", "`principal` of a DENY")
+	list(&f.allowHosts, "allow-host", "IP `address` or CIDR block of an ALLOW, instead of all hosts")
+	list(&f.denyHosts, "deny-host", "IP `address` or CIDR block of a DENY, instead of all hosts")
+	list(&f.topics, "topic", "topic `name`, or *")
+	list(&f.groups, "group", "group `name`, or *")
+	list(&f.transactionalIDs, "transactional-id", "transactional `ID`, or *")
+	list(&f.operations, "operation", "`operation`, such as read, write, describe or all")
 	flags := cmd.Flags()
 	flags.BoolVar(&f.cluster, "cluster", false, "the cluster resource")
 	flags.BoolVar(&f.producer, "producer", false, "the operations of a producer on its topics and transactional IDs")
@@ -62,7 +65,7 @@ func (f *aclFlags) register(cmd *cobra.Command, isFilter bool, defaultPattern st
 	flags.BoolVar(&f.idempotent, "idempotent", false, "with --producer, also idempotent_write on the cluster")
 	patternTypes := []string{kafka.Literal, kafka.Prefixed}
 	if isFilter {
-		list(&f.principals, "principal", false, "`principal` of an ALLOW or a DENY")
+		list(&f.principals, "principal", "`principal` of an ALLOW or a DENY")
 		patternTypes = append(patternTypes, patternMatch, patternAny)
 	}
 	flags.StringVar(&f.patternType, "resource-pattern-type", defaultPattern, "`type` of the names: "+strings.Join(patternTypes, ", "))
@@ -155,6 +158,9 @@ func (f *aclFlags) checkNew() error {
 		if name == "" || kind != "User" && kind != "Subject" {
 			return cli.UsageErrorf("the principal %q matches no client: write User:NAME", p)
 		}
+		if kind == "User" && !kafka.IsUserName(name) {
+			return cli.UsageErrorf(`the principal %q matches no client, because a user's name has none of / \ : *`, p)
+		}
 	}
 	for _, host := range slices.Concat(f.allowHosts, f.denyHosts) {
 		_, addrErr := netip.ParseAddr(host)
@@ -167,6 +173,9 @@ func (f *aclFlags) checkNew() error {
 			return cli.UsageErrorf("no operation on the %s: specify --operation, --producer or --consumer", t.resourceType)
 		}
 		for _, name := range t.names {
+			if t.resourceType == kafka.TopicResource && strings.Contains(name, "/") {
+				return cli.UsageErrorf("%q matches no topic: write NAME, or NAMESPACE.NAME outside the default namespace", name)
+			}
 			isWildcard := name == kafka.Wildcard && f.patternType == kafka.Literal
 			if strings.HasSuffix(name, kafka.Wildcard) && !isWildcard {
 				return cli.UsageErrorf("the * in %q is not a wildcard: for a prefix, omit it and pass "+

@@ -78,18 +78,33 @@ func (a *app) clusterConfigCommand() *cobra.Command {
 			for _, name := range names {
 				changes = append(changes, kadm.AlterConfig{Op: kadm.DeleteConfig, Name: name})
 			}
+			// As in Kafka, the server accepts the removal of any name.
+			err := a.withClient(cmd.Context(), func(ctx context.Context, c *kafka.Client) error {
+				configs, err := brokerConfigs(ctx, c)
+				return cmp.Or(err, checkBrokerConfigNames(configs, names))
+			})
+			if err != nil {
+				return err
+			}
 			return a.alterBrokerConfigs(cmd.Context(), changes)
 		},
 	}
 	return cli.ParentCommand("config", "Show and change cluster-wide broker configs", nil, list, set, reset)
 }
 
-// printBrokerConfigs prints the named configs, or all if there are no names.
-func (a *app) printBrokerConfigs(configs configList, names []string) error {
+func checkBrokerConfigNames(configs configList, names []string) error {
 	for _, name := range names {
 		if configs.get(name).Name == "" {
 			return cli.NotFoundErrorf("there is no broker config %q: see felixctl cluster config ls", name)
 		}
+	}
+	return nil
+}
+
+// printBrokerConfigs prints the named configs, or all if there are no names.
+func (a *app) printBrokerConfigs(configs configList, names []string) error {
+	if err := checkBrokerConfigNames(configs, names); err != nil {
+		return err
 	}
 	if len(names) > 0 {
 		configs = slices.DeleteFunc(configs, func(e configEntry) bool { return !slices.Contains(names, e.Name) })
