@@ -38,7 +38,16 @@ require (
 	golang.org/x/sys v0.50.0
 )
 
-require github.com/twmb/franz-go/pkg/sr v1.9.0
+require (
+	github.com/aymanbagabas/go-udiff v0.4.2
+	github.com/tidwall/gjson v1.21.0
+	github.com/twmb/franz-go/pkg/sr v1.9.0
+)
+
+require (
+	github.com/tidwall/match v1.1.1 // indirect
+	github.com/tidwall/pretty v1.3.0 // indirect
+)
 
 require (
 	github.com/bufbuild/protocompile v0.14.1

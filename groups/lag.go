@@ -88,11 +88,7 @@ func (m *collector) Collect(ch chan<- prometheus.Metric) {
 	img, all := m.c.opts.Image(), new(lagHolder)
 	var topics []ids.TopicID
 	m.c.eachShard(func(s *shard) {
-		for i, id := range s.topics.list {
-			if s.topics.counts[i] > 0 {
-				topics = append(topics, id)
-			}
-		}
+		topics = s.appendCommittedTopics(topics)
 		for _, e := range s.groups {
 			states[e.listing().State]++
 			offsets += len(e.offsets)
@@ -111,6 +107,35 @@ func (m *collector) Collect(ch chan<- prometheus.Metric) {
 		slices.SortFunc(topics, ids.TopicID.Compare)
 		m.collectLag(ch, all, slices.Compact(topics))
 	}
+}
+
+// appendCommittedTopics appends the topics in which a group of s has an offset.
+func (s *shard) appendCommittedTopics(topics []ids.TopicID) []ids.TopicID {
+	for i, id := range s.topics.list {
+		if s.topics.counts[i] > 0 {
+			topics = append(topics, id)
+		}
+	}
+	return topics
+}
+
+// EachLag calls visit with the lag of each group that this node coordinates on each of its topics, as in
+// felix_kafka_group_lag. It may wait a second for the leaders. visit must not block, or call c.
+func (c *Coordinator) EachLag(visit func(topic ids.TopicID, group string, records int64)) {
+	var topics []ids.TopicID
+	c.eachShard(func(s *shard) { topics = s.appendCommittedTopics(topics) })
+	if len(topics) == 0 || c.opts.HighWatermarks == nil {
+		return
+	}
+	slices.SortFunc(topics, ids.TopicID.Compare)
+	img, marks := c.opts.Image(), c.opts.HighWatermarks(slices.Compact(topics))
+	c.eachShard(func(s *shard) {
+		for _, e := range s.groups {
+			for _, l := range s.lagsLocked(e, img, marks) {
+				visit(l.topic.ID, e.key.Group, l.records)
+			}
+		}
+	})
 }
 
 // collectLag emits up to Options.MaxLagSeries lag series.

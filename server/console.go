@@ -21,7 +21,7 @@ import (
 // connectConsoles lets the console of every node use this node's Kafka server. It returns the connection to the brokers
 // for this node's console.
 func (n *Node) connectConsoles() *brokers.Client {
-	b := &brokers.Client{RPC: n.rpc, Peers: n.peers, Image: n.controller.Image, Targets: n.brokers().Targets}
+	b := &brokers.Client{RPC: n.rpc, Peers: n.peers, Image: n.controller.Image, Targets: n.brokers().Targets, Now: n.clock.Now}
 	if n.services.native != nil {
 		b.NativeAddr = config.Dialable(n.listeners.addrs.Native)
 	}
@@ -56,7 +56,7 @@ func (n *Node) openConsole(b *brokers.Client, now func() time.Time) (_ http.Hand
 		API:     http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.services.api.ServeHTTP(w, r) }),
 		Schemas: n.services.localSchemas,
 		Verify:  n.auth.api.Verify, DialKafka: b.DialKafka, NativeConfig: b.NativeConfig,
-		HasKafka: b.HasKafka, NodeName: b.NodeName, Activity: b.Activity,
+		HasKafka: b.HasKafka, NodeName: b.NodeName, Activity: b.Activity, LagHistory: b.LagHistory,
 		URL: c.URL, Developer: n.consoleDeveloper(), MaxDecodedBytes: n.maxStoredDecodedBytes(),
 		OIDC: console.OIDCOptions{
 			Issuer: c.OIDCIssuer, ClientID: c.OIDCClientID, ClientSecret: c.OIDCClientSecret,

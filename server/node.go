@@ -221,6 +221,9 @@ func (n *Node) serveCalls(ctx context.Context) {
 		Broker: n.broker, Transactions: n.services.txns.Coordinator,
 		Groups: n.services.groups, Queues: n.services.queues,
 	}.Serve(n.rpc))
+	lags := &brokers.LagRecorder{Groups: n.services.groups.EachLag, Queues: n.services.queues.EachLag, Now: n.clock.Now}
+	n.tasks.onStop(lags.Serve(n.rpc))
+	n.tasks.run(ctx, lags.Run)
 	n.tasks.run(ctx, n.services.queues.Run)
 	n.tasks.onStop(n.queueLister().Serve(n.services.queues, n.broker.Files().HasLog, n.broker.Term),
 		n.queueLister().ServeCopies(n.appendDeadLetters))

@@ -29,7 +29,7 @@ const sampleForm = "ns=shop&stream=orders&cache=sessions&group=billing&id=id-1&n
 	"&config=retention.ms&before=7"
 
 var sampleVariants = []string{
-	"", "ephemeral=on&memory=on&kind=cache&to=latest&start=oldest&q=text",
+	"", "ephemeral=on&memory=on&kind=cache&to=latest&start=oldest&q=text&filter=key.id=1&schema=orders-value&key-schema=raw",
 	"to=offset&start=offset&before=end",
 	"to=shift&start=time&topic=&shards=",
 }

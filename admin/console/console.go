@@ -55,6 +55,8 @@ type Options struct {
 	NativeConfig func(ctx context.Context) (client.Config, error)
 	// Activity returns the traffic counters of the nodes that respond, by node ID.
 	Activity func(ctx context.Context) map[string]Activity
+	// LagHistory returns what the brokers have recorded. It does not authorize.
+	LagHistory func(ctx context.Context, q LagQuery) LagHistory
 
 	// URL is the origin at which browsers reach the console through a proxy or a DNS name. It is optional.
 	URL string

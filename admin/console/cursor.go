@@ -22,11 +22,9 @@ type scanner struct {
 	source   recordSource
 	layout   rowLayout
 	backward bool
-	maxBytes int32              // of one read
-	match    func(*record) bool // selects the records to return; nil selects all
+	maxBytes int32      // of one read
+	search   *selection // nil selects all records
 	cursors  []*cursor
-
-	incomplete bool // a search has rejected a record that it could not read or decode
 }
 
 // cursor is a scanner's state in one shard. A position lies between two records: position n precedes offset n.
@@ -38,7 +36,8 @@ type cursor struct {
 	err      error
 	rows     []row // read but not yet used, in scan order
 
-	records, bytes int64 // scanned
+	scanned tally
+	bytes   int64
 }
 
 // remaining returns the number of offsets that c has not scanned yet.
@@ -63,7 +62,7 @@ func (s *scanner) step(ctx context.Context, c *cursor, limit int) {
 		if rec.offset >= c.shard.End {
 			return false
 		}
-		if c.records++; s.match == nil || s.match(rec) {
+		if s.search.examine(rec, &c.scanned) {
 			c.rows, limit = append(c.rows, s.layout.newRow(rec)), limit-1
 		}
 		return limit > 0
@@ -79,7 +78,8 @@ func (s *scanner) step(ctx context.Context, c *cursor, limit int) {
 func (s *scanner) stepBackward(ctx context.Context, c *cursor, limit int) {
 	from := max(c.shard.Start, c.position-c.span)
 	var rows []row
-	var records int64
+	var scanned tally
+	var before []tally // for each row, the records of the span that precede it
 	reads, overflow := 0, false
 	for next := from; next < c.position; reads++ {
 		if reads == maxStepReads {
@@ -90,10 +90,11 @@ func (s *scanner) stepBackward(ctx context.Context, c *cursor, limit int) {
 			if rec.offset >= c.position {
 				return false
 			}
-			if records++; s.match == nil || s.match(rec) {
-				if rows = append(rows, s.layout.newRow(rec)); len(rows) > limit {
-					rows, overflow = rows[1:], true
-				}
+			if earlier := scanned; s.search.examine(rec, &scanned) {
+				rows, before = append(rows, s.layout.newRow(rec)), append(before, earlier)
+			}
+			if len(rows) > limit {
+				rows, before, overflow = rows[1:], before[1:], true
 			}
 			return rec.offset+1 < c.position
 		})
@@ -105,12 +106,14 @@ func (s *scanner) stepBackward(ctx context.Context, c *cursor, limit int) {
 		}
 	}
 	if overflow { // the next step reads the dropped matches again
-		from, records = rows[0].Offset, min(records, c.position-rows[0].Offset)
+		from = rows[0].Offset
+		scanned.Records, scanned.Undecoded = scanned.Records-before[0].Records, scanned.Undecoded-before[0].Undecoded
 	} else if reads <= 2 {
 		c.span = min(4*c.span, maxSpan)
 	}
 	slices.Reverse(rows)
-	c.position, c.records, c.rows = from, c.records+records, append(c.rows, rows...)
+	c.position, c.rows = from, append(c.rows, rows...)
+	c.scanned.add(scanned)
 }
 
 // resumePosition returns the position that precedes the unused rows of c.

@@ -2,6 +2,7 @@
 //
 // The console is a client of the REST, Kafka and native front ends and of the schema registry. It sends each request
 // with the signed-in user's tokens and has no credentials of its own, so the front ends decide what the user may do.
+// The only other data is the history of charts, which it shows beside values that the user has been allowed to read.
 // The tokens stay in the node's memory, and the browser holds only a random session ID.
 //
 // Pages are rendered on the server. A form posts to the URL of its page, which is rendered again if the action fails.

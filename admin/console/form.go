@@ -13,7 +13,8 @@ type action struct {
 	command func(*request) command
 	// confirm returns the name that the user must type. It is nil unless the action is destructive.
 	confirm func(*request) string
-	run     func(*request) (outcome, error)
+	// run is nil if the page only previews the form.
+	run func(*request) (outcome, error)
 }
 
 // outcome describes a successful action.
@@ -53,6 +54,9 @@ func (r *request) submit() error {
 	}
 	if a.confirm != nil && r.value("confirm") != strings.TrimSpace(a.confirm(r)) {
 		return r.show(invalid("Type %s to confirm.", a.confirm(r)))
+	}
+	if a.run == nil {
+		return r.show(nil)
 	}
 	restore := r.limitTime()
 	out, err := a.run(r)

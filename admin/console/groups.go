@@ -3,7 +3,6 @@ package console
 import (
 	"cmp"
 	"context"
-	"maps"
 	"net/url"
 	"slices"
 	"strings"
@@ -60,6 +59,7 @@ type group struct {
 
 	CoordinatorNode string
 	MayDelete       bool
+	History         []chartPoint
 }
 
 type groupTopic struct {
@@ -86,19 +86,44 @@ func (r *request) describeGroup(c *kafka.Client, described kafka.Group) group {
 	return g
 }
 
-// Sample returns the current point of the lag chart: one series for each topic, or only the total if there are many.
-func (g group) Sample() map[string]int64 {
+// seriesOf returns the name of a topic's series in the lag chart. Many topics have only a total.
+func (g group) seriesOf(t groupTopic) string {
 	const maxSeries = 6
+	if len(g.Topics) > maxSeries {
+		return "total"
+	}
+	return t.Name
+}
+
+// Sample returns the current point of the lag chart.
+func (g group) Sample() map[string]int64 {
 	sample := map[string]int64{}
 	for _, t := range g.Topics {
-		if t.Lag >= 0 && len(g.Topics) <= maxSeries {
-			sample[t.Name] = t.Lag
+		sample[g.seriesOf(t)] += t.Lag
+	}
+	for _, t := range g.Topics {
+		if t.Lag < 0 {
+			delete(sample, g.seriesOf(t))
 		}
 	}
-	if g.Lag >= 0 && len(g.Topics) > maxSeries {
-		sample["total"] = g.Lag
-	}
 	return sample
+}
+
+// lagSeries describes the topics in which the group has a position.
+func (g group) lagSeries() map[string]lagSeries {
+	topics := map[string]lagSeries{}
+	for _, t := range g.Topics {
+		parts := 0
+		for _, o := range t.Offsets {
+			if o.Committed >= 0 && (g.IsShare() || parts == 0) {
+				parts++
+			}
+		}
+		if parts > 0 {
+			topics[t.Name] = lagSeries{g.seriesOf(t), parts}
+		}
+	}
+	return topics
 }
 
 // Tone returns the class of the state's badge.
@@ -159,16 +184,31 @@ func loadGroups(r *request) (any, error) {
 	}
 	search := r.value("search")
 	names := slices.DeleteFunc(listed.Groups(), func(name string) bool { return !strings.Contains(name, search) })
-	list := groupList{Problem: messageOf(err)}
-	first, _ := slices.BinarySearch(names, r.raw("cursor"))
-	if names = names[first:]; len(names) > pageSize {
-		names, list.NextCursor = names[:pageSize], names[pageSize]
+	var list groupList
+	if err != nil {
+		list.Problem = "Some groups are missing. " + messageOf(err)
+	}
+	if r.isSorted() {
+		ctx, cancel := context.WithTimeout(r.ctx, sortTimeout)
+		lags, err := c.TotalLags(ctx, listed, names)
+		if cancel(); err != nil {
+			list.Problem = "The order may be wrong, because some lag is unknown. " + messageOf(err)
+		}
+		names, list.NextCursor = largestFirst(r, names, func(name string) int64 { return lags[name] })
+	} else {
+		first, _ := slices.BinarySearch(names, r.raw("cursor"))
+		if names = names[first:]; len(names) > pageSize {
+			names, list.NextCursor = names[:pageSize], names[pageSize]
+		}
 	}
 	described, err := c.Groups(r.ctx, names)
 	if err != nil {
 		return nil, err
 	}
-	names = slices.Sorted(maps.Keys(described))
+	names = slices.DeleteFunc(names, func(name string) bool {
+		_, exists := described[name]
+		return !exists
+	})
 	list.Groups = make([]group, len(names))
 	inParallel(names, func(i int, name string) { list.Groups[i] = r.describeGroup(c, described[name]) })
 	return list, nil
@@ -185,6 +225,7 @@ func loadGroup(r *request) (any, error) {
 	}
 	g := r.describeGroup(c, described)
 	g.CoordinatorNode = r.console.opts.NodeName(g.Coordinator.ID)
+	g.History = r.lagChart(g.Name, g.IsShare(), g.lagSeries())
 	g.MayDelete = r.grants().AllowedKafka(auth.KafkaDelete, auth.KafkaGroupObject, r.path("group"))
 	return g, nil
 }

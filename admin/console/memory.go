@@ -110,11 +110,12 @@ func (r *request) replay(stream apitypes.Stream, shard string, visit func(*recor
 	return nil
 }
 
-// browseMemory fills list with the newest records of an in-memory stream that contain the search text.
-func (r *request) browseMemory(stream apitypes.Stream, list *recordList) error {
-	layout, match := r.rowLayout(previewBytes), containing([]byte(r.raw("q")))
+// browseMemory fills list with the newest records of an in-memory stream that match the search.
+func (r *request) browseMemory(stream apitypes.Stream, search *selection, list *recordList) error {
+	layout := r.listLayout(previewBytes)
+	list.Scanned = r.undecodedNotice(tally{})
 	err := r.replay(stream, r.value("shard"), func(rec *record) bool {
-		if list.Scanned++; match(r.schemas.resolve(r.ctx, rec)) {
+		if search.examine(r.schemas.resolve(r.ctx, rec), &list.Scanned.tally) {
 			list.Rows = append(list.Rows[max(0, len(list.Rows)+1-pageSize):], layout.newMemoryRow(rec))
 		}
 		return true

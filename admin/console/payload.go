@@ -4,9 +4,12 @@ import (
 	"bytes"
 	"encoding/hex"
 	"encoding/json"
+	"fmt"
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/felixlog/felix/internal/recordfilter"
 )
 
 // previewBytes is how much of a key or value a list shows.
@@ -33,10 +36,11 @@ type payload struct {
 
 // schemaLabel describes the schema that a key or value names.
 type schemaLabel struct {
-	ID      string // empty if it names none
-	Format  string // empty if the schema could not be loaded
-	Error   string // why the payload is not decoded
-	Decoded bool
+	ID        string // empty if it names none
+	Format    string // empty if the schema could not be loaded
+	Error     string // why the payload is not decoded
+	Decoded   bool
+	Unwrapped bool // the payload is that of Kafka Connect's envelope
 }
 
 // newPayload formats the first limit bytes of b. If view is empty, or b is not the JSON that it asks for, the content
@@ -113,7 +117,53 @@ func nestingDepth(b []byte) (deepest int) {
 }
 
 // jsonToken is a part of a JSON text. Class is key, string or literal, or empty for punctuation and white space.
-type jsonToken struct{ Class, Text string }
+type jsonToken struct {
+	Class, Text string
+	Field       string // for a key that can become a column
+}
+
+// maxFieldBytes limits the fields that can become columns. Each key repeats those of its parents.
+const maxFieldBytes = 256
+
+// nameFields sets the field of each key in the tokens of a JSON text, whose own field is root.
+func nameFields(tokens []jsonToken, root string) {
+	type container struct {
+		field string // empty if it is too long
+		index int    // of the current element; -1 in an object
+	}
+	var open []container
+	current := root
+	enter := func(child func(parent string) string) {
+		if current = open[len(open)-1].field; current != "" {
+			current = child(current)
+		}
+		if len(current) > maxFieldBytes {
+			current = ""
+		}
+	}
+	element := func(parent string) string { return fmt.Sprintf("%s[%d]", parent, open[len(open)-1].index) }
+	for i, t := range tokens {
+		var name string
+		if t.Class == "key" && json.Unmarshal([]byte(t.Text), &name) == nil {
+			enter(func(parent string) string { return recordfilter.Member(parent, name) })
+			tokens[i].Field = current
+		}
+		for j := 0; t.Class == "" && j < len(t.Text); j++ {
+			switch c := t.Text[j]; {
+			case c == '{':
+				open = append(open, container{current, -1})
+			case c == '[':
+				open = append(open, container{current, 0})
+				enter(element)
+			case c == '}' || c == ']':
+				open = open[:len(open)-1]
+			case c == ',' && open[len(open)-1].index >= 0:
+				open[len(open)-1].index++
+				enter(element)
+			}
+		}
+	}
+}
 
 // splitJSON splits a valid JSON text into tokens.
 func splitJSON(text string) (tokens []jsonToken) {

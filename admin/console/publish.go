@@ -2,6 +2,7 @@ package console
 
 import (
 	"fmt"
+	"net/http"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -9,6 +10,7 @@ import (
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/routing"
+	"github.com/felixlog/felix/schemas/serde"
 )
 
 // keyHashes holds the partitioners that differ from the Kafka client's default, murmur2.
@@ -32,6 +34,11 @@ func publishCommand(r *request) command {
 		c = c.flag("header", line)
 	}
 	c = c.flag("key", r.raw("key"))
+	for _, field := range []string{keySchemaField, valueSchemaField} {
+		if subject := r.raw(field); subject != rawEncoding && (field == valueSchemaField || r.raw("key") != "") {
+			c = c.flag(field, subject).flag(field+"-message", r.value(field+"-message"))
+		}
+	}
 	switch value := publishValue(r); {
 	case value == "":
 		return c.flag("file", "/dev/null").on("whole", true)
@@ -63,6 +70,85 @@ func parseRecord(r *request, shards int) (client.Record, error) {
 	return rec, err
 }
 
+// The fields that choose between a schema and raw bytes. They are named after felixctl's flags.
+const keySchemaField, valueSchemaField, rawEncoding = "key-schema", "schema", "raw"
+
+// topicSchemas holds the schemas that the default strategy of Kafka's serializers gives a topic.
+type topicSchemas struct {
+	Parts   []partSchema
+	Unknown string // why there may be more
+}
+
+// partSchema is the latest schema of a topic's keys or values.
+type partSchema struct {
+	schemaVersion
+	Name, Field string
+}
+
+func (r *request) topicSchemas(page *streamPage) (found topicSchemas) {
+	for _, p := range []partSchema{{Name: "key", Field: keySchemaField}, {Name: "value", Field: valueSchemaField}} {
+		err := getFromRegistry(r.ctx, r, &p.schemaVersion, "subjects", page.Name+"-"+p.Name, "versions", "latest")
+		switch {
+		case err == nil:
+			found.Parts = append(found.Parts, p)
+		case statusOf(err) == http.StatusNotFound:
+		// A user who may read the schema of the values has been given the topic's schemas.
+		case p.Field == valueSchemaField || statusOf(err) != http.StatusForbidden:
+			found.Unknown = messageOf(err)
+		}
+	}
+	return found
+}
+
+func loadPublish(r *request) (any, error) {
+	page, err := r.loadStream("publish")
+	if err == nil {
+		page.Body = r.topicSchemas(page)
+	}
+	return page, err
+}
+
+// encodeRecord encodes the key and the value with the topic's schemas, unless the user has chosen raw bytes.
+func (r *request) encodeRecord(page *streamPage, rec *client.Record) error {
+	if r.value("raw") != "" {
+		return nil
+	}
+	schemas := r.topicSchemas(page)
+	if schemas.Unknown != "" {
+		// One record without a schema ID stops the consumers of a topic that has a schema.
+		return invalid("The topic may have a schema. Confirm that you want to publish raw bytes.")
+	}
+	for _, p := range schemas.Parts {
+		data := &rec.Value
+		if p.Field == keySchemaField {
+			data = &rec.Key
+		}
+		if *data == nil || r.raw(p.Field) == rawEncoding {
+			continue
+		}
+		if err := r.encodePart(p, data); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *request) encodePart(p partSchema, data *[]byte) error {
+	release, err := r.acquireRead(r.ctx) // limits the memory of parsed schemas
+	if err != nil {
+		return err
+	}
+	defer release()
+	encoder, err := serde.NewEncoder(r.ctx, newRegistryClient(r), p.Subject, p.Version)
+	if err != nil {
+		return registryError(err)
+	}
+	if *data, err = encoder.Encode(*data, r.value(p.Field+"-message")); err != nil {
+		return invalid("The %s does not match version %d of %s: %s", p.Name, p.Version, p.Subject, err)
+	}
+	return nil
+}
+
 func publish(r *request) (outcome, error) {
 	page, err := r.loadStream("publish")
 	if err != nil {
@@ -73,6 +159,9 @@ func publish(r *request) (outcome, error) {
 	}
 	rec, err := parseRecord(r, page.Shards)
 	if err != nil {
+		return outcome{}, err
+	}
+	if err := r.encodeRecord(page, &rec); err != nil {
 		return outcome{}, err
 	}
 	send := r.publishNative

@@ -1,6 +1,8 @@
 package console
 
 import (
+	"context"
+	"errors"
 	"maps"
 	"net/http"
 	"net/url"
@@ -15,8 +17,11 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// queueStreamsPerPage limits the streams that the list of queues queries. There is no index of queue groups.
-const queueStreamsPerPage = 100
+const (
+	// queueStreamsPerPage limits the streams that an unsorted list of queues queries. There is no index of queue groups.
+	queueStreamsPerPage = 100
+	maxQueueProblems    = 10
+)
 
 func queueScreens() []screen {
 	const path = "/queues/{ns}/{stream}/{group}"
@@ -60,6 +65,7 @@ type queue struct {
 	MayManage                bool
 	Settings                 []apitypes.SettingRow
 	SetCommand               string
+	History                  []chartPoint
 }
 
 // StreamName returns the name of the queue's stream.
@@ -136,23 +142,45 @@ type queueList struct {
 	NextCursor string
 }
 
-func loadQueues(r *request) (any, error) {
-	query := url.Values{"limit": {strconv.Itoa(queueStreamsPerPage)}, "search": {r.value("stream")}}
+func loadQueues(r *request) (_ any, err error) {
 	var streams apitypes.Page[apitypes.Stream]
-	if err := r.getPage(r.tenantPath("streams"), query, &streams); err != nil {
+	if r.isSorted() {
+		streams.Items, err = r.allStreams(r.value("stream"))
+	} else {
+		query := url.Values{"limit": {strconv.Itoa(queueStreamsPerPage)}, "search": {r.value("stream")}}
+		err = r.getPage(r.tenantPath("streams"), query, &streams)
+	}
+	if err != nil {
 		return nil, err
 	}
 	list := queueList{Streams: len(streams.Items), NextCursor: streams.NextCursor}
 	found, errs := make([][]queue, len(streams.Items)), make([]error, len(streams.Items))
-	inParallel(streams.Items, func(i int, s apitypes.Stream) { found[i], errs[i] = r.queuesOf(s) })
+	restore := r.limitTimeTo(sortTimeout)
+	inParallel(streams.Items, func(i int, s apitypes.Stream) {
+		if errs[i] = r.ctx.Err(); errs[i] == nil {
+			found[i], errs[i] = r.queuesOf(s)
+		}
+	})
+	restore()
+	omitted := 0
 	for i, err := range errs {
-		if statusOf(err) == http.StatusForbidden {
+		switch {
+		case err == nil:
+		case statusOf(err) == http.StatusForbidden:
 			list.Denied++
-		} else if err != nil {
+		case len(list.Problems) == maxQueueProblems || errors.Is(err, context.DeadlineExceeded):
+			omitted++
+		default:
 			list.Problems = append(list.Problems, nameOf(streams.Items[i])+": "+err.Error())
 		}
 	}
-	list.Queues = slices.Concat(found...)
+	if omitted > 0 {
+		list.Problems = append(list.Problems, "The queues of "+plural(int64(omitted), "topic")+
+			" could not be read in time, and are missing. Search for fewer topics.")
+	}
+	if list.Queues = slices.Concat(found...); r.isSorted() {
+		list.Queues, list.NextCursor = largestFirst(r, list.Queues, func(q queue) int64 { return q.Total().Lag })
+	}
 	return list, nil
 }
 
@@ -163,15 +191,21 @@ func (r *request) getPage(path string, query url.Values, out any) error {
 	return r.get(path+"?"+query.Encode(), out)
 }
 
-// getAll gets every item of a REST list.
-func getAll[T any](r *request, path string) (items []T, _ error) {
-	for query := "?limit=10000"; ; {
+// getAll gets every item of a REST list. pairs holds the names and values of query parameters, which may be empty.
+func getAll[T any](r *request, path string, pairs ...string) (items []T, _ error) {
+	query := url.Values{"limit": {"10000"}}
+	for pair := range slices.Chunk(pairs, 2) {
+		if pair[1] != "" {
+			query.Set(pair[0], pair[1])
+		}
+	}
+	for {
 		var page apitypes.Page[T]
-		err := r.get(path+query, &page)
+		err := r.get(path+"?"+query.Encode(), &page)
 		if items = append(items, page.Items...); err != nil || page.NextCursor == "" {
 			return items, err
 		}
-		query = "?limit=10000&cursor=" + url.QueryEscape(page.NextCursor)
+		query.Set("cursor", page.NextCursor)
 	}
 }
 
@@ -246,6 +280,10 @@ func loadQueue(r *request) (any, error) {
 	var s apitypes.QueueSettings
 	if err == nil && r.get(r.namespacePath("streams", q.Stream, "queue-groups", q.Group, "settings"), &s) == nil {
 		q.Settings, q.SetCommand = s.Rows(), r.queueCommand("set").flag("max-attempts", "10").String()
+	}
+	if err == nil {
+		used := slices.DeleteFunc(slices.Clone(q.Shards), func(s apitypes.QueueGroup) bool { return s.Position == client.NoOffset })
+		q.History = r.lagChart(q.Group, true, map[string]lagSeries{q.StreamName(): {"lag", len(used)}})
 	}
 	return q, err
 }

@@ -58,7 +58,7 @@ func loadRecord(r *request) (any, error) {
 		return nil, err
 	}
 	return page, r.findRecord(page.Stream, func(rec *record) {
-		found := r.rowLayout(detailBytes).newRow(rec)
+		found := r.listLayout(detailBytes).newRow(rec)
 		found.digest, page.Body = r.path("id"), &found
 	})
 }

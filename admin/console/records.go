@@ -50,7 +50,8 @@ type recordList struct {
 	Previous, Next string // cursors; empty if there is no such page
 	NewestFirst    bool
 	Total          int64 // offsets in the selected shards
-	Scanned        int   // records that a search of an in-memory stream examined
+	IsSearch       bool
+	Scanned        undecodedNotice // of an in-memory stream
 	Failure        shardFailure
 	Error          string // about the query
 	Command        string
@@ -61,11 +62,14 @@ func loadRecords(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	list := &recordList{Command: readCommand(r, page).String()}
-	switch page.Body = list; {
+	list := &recordList{Command: readCommand(r, page).String(), IsSearch: r.isSearch()}
+	search, searchErr := r.selection()
+	_, columnErr := r.columns()
+	switch page.Body, err = list, cmp.Or(searchErr, columnErr); {
+	case err != nil:
 	case !page.Durable:
-		err = r.browseMemory(page.Stream, list)
-	case r.raw("q") == "": // otherwise, the page connects to the search
+		err = r.browseMemory(page.Stream, search, list)
+	case !list.IsSearch: // otherwise, the page connects to the search
 		err = r.browse(page.Stream, list)
 	}
 	if statusOf(err) == http.StatusBadRequest || statusOf(err) == http.StatusForbidden { // keep the form and the tabs
@@ -89,10 +93,10 @@ func readCommand(r *request, page *streamPage) command {
 		from = r.value("offset")
 	case start == startTime:
 		from = "@" + r.value("time")
-	case start == startNewest && page.Durable && r.raw("q") == "":
+	case start == startNewest && page.Durable && !r.isSearch():
 		from = strconv.Itoa(-pageSize)
 	}
-	return c.flag("from", from).flag("grep", r.raw("q")).on("exit", page.Durable)
+	return c.flag("from", from).flag("grep", r.raw("q")).flag("filter", r.value("filter")).on("exit", page.Durable)
 }
 
 // newScanner returns a scanner at the position that the query selects.
@@ -114,7 +118,7 @@ func (r *request) newScanner(stream apitypes.Stream) (*scanner, error) {
 		return nil, err
 	}
 	s := &scanner{
-		request: r, source: src, layout: r.rowLayout(previewBytes), maxBytes: browseReadBytes,
+		request: r, source: src, layout: r.listLayout(previewBytes), maxBytes: browseReadBytes,
 		backward: r.newestFirst() != (r.value("back") != ""),
 	}
 	for i := range shards {

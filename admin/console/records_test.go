@@ -196,7 +196,7 @@ func TestStreamsWithoutAKafkaNameUseTheNativeProtocol(t *testing.T) {
 		tail.until("Live")
 		b.post(path+"/publish", "action", "publish", "value", "second-value", "shard", "0", "headers", "a=b").
 			want(http.StatusOK, "felixctl produce "+ids.StreamName("default", name)+" second-value")
-		tail.until("second-value").want(http.StatusOK, "<dt>a</dt><dd>b</dd>").without("first-value")
+		tail.until("second-value").want(http.StatusOK, ">a</button></dt><dd>b</dd>").without("first-value")
 		b.await(b.await(path, "first-value", "second-value").href(`href="([^"]*/value)"`), "second-value")
 		b.get(path+"/shards").want(http.StatusOK, "online", "node-1")
 	}

@@ -15,7 +15,7 @@ import (
 // registryTransport calls the schema registry in process, as the user of a request.
 type registryTransport struct{ request *request }
 
-// RoundTrip implements http.RoundTripper for requests without a body.
+// RoundTrip implements http.RoundTripper.
 func (t registryTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	r := t.request
 	token, err := r.session.brokerToken(req.Context())
@@ -54,9 +54,14 @@ func getFromRegistry(ctx context.Context, r *request, out any, segments ...strin
 	defer release()
 	path := ""
 	for _, s := range segments {
-		path += "/" + strings.ReplaceAll(url.PathEscape(s), ".", "%2E") // ".." is a valid subject
+		path += subjectPath(s)
 	}
 	return registryError(newRegistryClient(r).Do(ctx, http.MethodGet, path, nil, out))
+}
+
+// subjectPath returns a slash and one segment of a path. It escapes dots, because ".." is a valid subject.
+func subjectPath(name string) string {
+	return "/" + strings.ReplaceAll(url.PathEscape(name), ".", "%2E")
 }
 
 var errRegistryUnavailable = unavailable("The schema registry is busy or unavailable. Try again.")

@@ -5,6 +5,8 @@ import (
 	"cmp"
 	"strconv"
 	"time"
+
+	"github.com/felixlog/felix/internal/recordfilter"
 )
 
 // excerpt is a copy of the start of a key or value.
@@ -21,11 +23,18 @@ func newExcerpt(b []byte, limit int) excerpt {
 
 // decodedExcerpt is like newExcerpt, but prefers the JSON form unless a raw view is selected. e may be nil.
 func (l rowLayout) decodedExcerpt(raw []byte, e *encoded, limit int) excerpt {
+	isRawView := l.view == viewText || l.view == viewHex
 	if e == nil {
+		// The schema takes most of such a record, and is the same in all of them.
+		if inner, ok := recordfilter.ConnectPayload(raw); ok && !isRawView {
+			out := newExcerpt(inner, limit)
+			out.size, out.schema = len(raw), schemaLabel{Decoded: true, Unwrapped: true}
+			return out
+		}
 		return newExcerpt(raw, limit)
 	}
 	shown, label := raw, schemaLabel{ID: e.id}
-	if l.view != viewText && l.view != viewHex && !e.failed() {
+	if !isRawView && !e.failed() {
 		shown, label.Decoded = e.decode(), true
 	}
 	if e.schema != nil {
@@ -53,6 +62,7 @@ type row struct {
 	Offset int64 // negative in an in-memory stream
 	Time   time.Time
 	Error  string // why the record could not be read
+	Cells  []cell // one for each column
 
 	layout     rowLayout
 	digest     string // identifies a record without an offset
@@ -62,13 +72,24 @@ type row struct {
 
 // rowLayout holds what the rows of a page have in common.
 type rowLayout struct {
-	link  string // of the stream
-	view  string
-	limit int // bytes of a value; a key gets a quarter, and so do the headers together
+	link    string // of the stream
+	view    string
+	limit   int // bytes of a value; a key gets a quarter, and so do the headers together
+	columns []column
+	// choosesColumns makes the fields of an open record buttons.
+	choosesColumns bool
 }
 
 func (r *request) rowLayout(limit int) rowLayout {
-	return rowLayout{link("streams", r.namespace(), r.path("stream")), r.value("view"), limit}
+	return rowLayout{link: link("streams", r.namespace(), r.path("stream")), view: r.value("view"), limit: limit}
+}
+
+// listLayout returns the layout for the records of the topic's own pages, in which the user can choose columns.
+func (r *request) listLayout(limit int) rowLayout {
+	l := r.rowLayout(limit)
+	l.columns, _ = r.columns() // the list reports the error
+	l.choosesColumns = true
+	return l
 }
 
 func (l rowLayout) newRow(rec *record) row {
@@ -81,16 +102,39 @@ func (l rowLayout) newRow(rec *record) row {
 		limit := l.headerLimit(len(rec.headers))
 		out.headers = append(out.headers, [2]excerpt{newExcerpt(h.name, limit), newExcerpt(h.value, limit)})
 	}
+	if len(l.columns) > 0 {
+		fields := rec.fields()
+		for _, c := range l.columns {
+			out.Cells = append(out.Cells, newCell(fields, c))
+		}
+	}
 	return out
 }
 
 func (l rowLayout) headerLimit(headers int) int { return max(16, l.limit/4/headers) }
 
 // Key returns the record's key.
-func (r row) Key() payload { return r.key.payload("", r.layout.limit/4) }
+func (r row) Key() payload { return r.withFields(r.key.payload("", r.layout.limit/4), "key") }
 
 // Value returns the record's value in the selected view.
-func (r row) Value() payload { return r.value.payload(r.layout.view, r.layout.limit) }
+func (r row) Value() payload {
+	return r.withFields(r.value.payload(r.layout.view, r.layout.limit), "value")
+}
+
+func (r row) withFields(p payload, root string) payload {
+	if r.layout.choosesColumns {
+		nameFields(p.Tokens, root)
+	}
+	return p
+}
+
+// HeaderField returns the field of the header with the given name, or "" if it cannot become a column.
+func (r row) HeaderField(name payload) string {
+	if !r.layout.choosesColumns || name.Truncated || name.View == viewHex {
+		return ""
+	}
+	return recordfilter.Member("header", name.Text)
+}
 
 // Headers returns the names and values of the record's headers.
 func (r row) Headers() (out [][2]payload) {

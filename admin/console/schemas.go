@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/sr"
 
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/schemas/format"
 )
 
@@ -19,6 +20,13 @@ func schemaScreens() []screen {
 	return []screen{
 		{path: "/schemas", section: "schemas", template: "schemas", load: loadSchemas},
 		{path: "/schemas/subject", section: "schemas", template: "schema", load: loadSchema},
+		{
+			path: "/schemas/register", section: "schemas", template: "schema-register", load: loadDraft,
+			actions: map[string]action{
+				"check":    {command: draftCommand("check")},
+				"register": {command: draftCommand("register"), run: registerSchema},
+			},
+		},
 		{path: "/schemas/ids/{id}", section: "schemas", serve: openSchemaID},
 	}
 }
@@ -51,8 +59,9 @@ type schemaRow struct {
 }
 
 type schemaList struct {
-	Rows       []schemaRow
-	NextCursor string
+	Rows        []schemaRow
+	NextCursor  string
+	MayRegister bool
 }
 
 func loadSchemas(r *request) (any, error) {
@@ -65,7 +74,7 @@ func loadSchemas(r *request) (any, error) {
 		return name < first || !strings.Contains(strings.ToLower(name), text)
 	})
 	slices.Sort(names)
-	var list schemaList
+	list := schemaList{MayRegister: r.hasAny(auth.SchemaWrite, auth.TenantManage)}
 	if len(names) > pageSize {
 		names, list.NextCursor = names[:pageSize], names[pageSize]
 	}
@@ -85,20 +94,24 @@ type schemaPage struct {
 	References               []sr.SchemaReference
 	CompatibilityLevel, Mode string
 
-	Versions []int // those around Version, newest first
-	Latest   int   // 0 if all versions are deleted
+	Versions    []int // those around Version, newest first
+	Latest      int   // 0 if all versions are deleted
+	MayRegister bool
 }
 
 func loadSchema(r *request) (any, error) {
-	subject, version := r.raw("name"), cmp.Or(r.value("version"), "latest")
-	if subject == "" {
+	if r.raw("name") == "" {
 		return nil, invalid("This link names no subject.")
 	}
+	return describeSchema(r, r.raw("name"), cmp.Or(r.value("version"), "latest"))
+}
+
+func describeSchema(r *request, subject, version string) (*schemaPage, error) {
 	ctx := r.ctx
 	if version != "latest" { // records can still refer to a soft-deleted version
 		ctx = sr.WithParams(ctx, sr.ShowDeleted)
 	}
-	page := &schemaPage{}
+	page := &schemaPage{MayRegister: r.grants().AllowedSubject(auth.SchemaWrite, r.tenant(), subject)}
 	if err := getFromRegistry(ctx, r, page, "subjects", subject, "versions", version); err != nil {
 		return nil, err
 	}

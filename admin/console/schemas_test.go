@@ -43,7 +43,7 @@ func TestRecordsAreDecodedWithReadableSchemas(t *testing.T) {
 			t.Errorf("%s: got the records %s", start, got)
 		}
 		b.listen(path+"/search"+start+"&q=:42").until("[done]").
-			want(http.StatusOK, "1 match.", "Scanned 5 records", "matches may be missing")
+			want(http.StatusOK, "1 match.", "Scanned 5 records", "2 records could not be decoded")
 	}
 	b.get(path+"/records/0/1").want(http.StatusOK, `"cents"`)
 	b.get(path+"/records/0/1?view=hex").want(http.StatusOK, "00 00 00 00 01 54").without("cents")

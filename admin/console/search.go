@@ -1,7 +1,6 @@
 package console
 
 import (
-	"bytes"
 	"net/url"
 	"slices"
 	"time"
@@ -22,24 +21,13 @@ const (
 // searchProgress reports how much a search has scanned.
 type searchProgress struct {
 	Matches        int
-	Records, Bytes int64
+	Scanned        undecodedNotice
+	Bytes          int64
 	Offsets, Total int64 // covered, and in the searched range
 	Elapsed        time.Duration
-	Incomplete     bool // see scanner.incomplete
 	Finished       bool
 	Continue       string // URL of the rest of the search, if there is one
 	Failure        shardFailure
-}
-
-// containing returns a function that reports whether a record's key, value or headers contain text, as stored or
-// decoded.
-func containing(text []byte) func(*record) bool {
-	inHeader := func(h header) bool { return bytes.Contains(h.name, text) || bytes.Contains(h.value, text) }
-	return func(rec *record) bool {
-		return bytes.Contains(rec.value, text) || bytes.Contains(rec.key, text) ||
-			slices.ContainsFunc(rec.headers, inHeader) ||
-			bytes.Contains(rec.encodedValue.decode(), text) || bytes.Contains(rec.encodedKey.decode(), text)
-	}
 }
 
 // search scans the shards in turn and sends matches as it finds them. It stops when the browser disconnects.
@@ -96,13 +84,9 @@ func (r *request) newSearch() (*scanner, error) {
 	if err != nil {
 		return nil, err
 	}
-	contains := containing([]byte(r.raw("q")))
-	s.maxBytes, s.match = searchReadBytes, func(rec *record) bool {
-		if contains(rec) {
-			return true
-		}
-		s.incomplete = s.incomplete || rec.err != nil || rec.encodedKey.failed() || rec.encodedValue.failed()
-		return false
+	s.maxBytes = searchReadBytes
+	if s.search, err = r.selection(); err != nil {
+		return nil, err
 	}
 	for _, c := range s.cursors {
 		c.span = 256
@@ -111,9 +95,10 @@ func (r *request) newSearch() (*scanner, error) {
 }
 
 func (r *request) searchProgress(s *scanner) searchProgress {
-	p := searchProgress{Failure: s.failure(), Incomplete: s.incomplete}
+	p := searchProgress{Failure: s.failure(), Scanned: r.undecodedNotice(tally{})}
 	for _, c := range s.cursors {
-		p.Records, p.Bytes = p.Records+c.records, p.Bytes+c.bytes
+		p.Scanned.add(c.scanned)
+		p.Bytes += c.bytes
 		p.Offsets += max(c.position-c.first, c.first-c.position)
 		p.Total += s.remaining(c)
 	}

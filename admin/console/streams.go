@@ -35,7 +35,7 @@ func streamScreens() []screen {
 	}, {
 		path: streamPath + "/consumers", section: "streams", template: "stream", load: loadConsumers,
 	}, {
-		path: streamPath + "/publish", section: "streams", template: "stream", load: loadTab("publish"),
+		path: streamPath + "/publish", section: "streams", template: "stream", load: loadPublish,
 		actions: map[string]action{"publish": {command: publishCommand, run: publish}},
 	}, {
 		path: streamPath + "/settings", section: "streams", template: "stream", load: loadSettings,
@@ -68,22 +68,49 @@ type streamRow struct {
 	Compacted    bool
 }
 
+// topicNames returns the names of the streams that Kafka clients can use.
+func (r *request) topicNames(streams []apitypes.Stream) (names []string) {
+	for _, s := range streams {
+		if r.hasTopic(s) {
+			names = append(names, nameOf(s))
+		}
+	}
+	return names
+}
+
+// allStreams returns the streams whose names contain search.
+func (r *request) allStreams(search string) ([]apitypes.Stream, error) {
+	return getAll[apitypes.Stream](r, r.tenantPath("streams"), "search", search)
+}
+
+func (r *request) pageOfStreams() (page apitypes.Page[apitypes.Stream], _ error) {
+	if !r.isSorted() {
+		query := url.Values{"limit": {strconv.Itoa(pageSize)}, "search": {r.value("search")}}
+		err := r.getPage(r.tenantPath("streams"), query, &page)
+		return page, err
+	}
+	all, err := r.allStreams(r.value("search"))
+	usage := measure(r, sortTimeout, false, r.topicNames(all))
+	sizes := make(map[string]int64, len(usage))
+	for name, u := range usage {
+		for _, s := range u.shards {
+			sizes[name] += max(s.Bytes, 0) // an offline shard must not hide a large topic
+		}
+	}
+	page.Items, page.NextCursor = largestFirst(r, all, func(s apitypes.Stream) int64 { return sizes[nameOf(s)] + s.RemoteBytes })
+	return page, err
+}
+
 func listStreams(r *request) (any, error) {
-	query := url.Values{"limit": {strconv.Itoa(pageSize)}, "search": {r.value("search")}}
-	var page apitypes.Page[apitypes.Stream]
-	if err := r.getPage(r.tenantPath("streams"), query, &page); err != nil {
+	page, err := r.pageOfStreams()
+	if err != nil {
 		return nil, err
 	}
 	list := streamList{
 		NextCursor: page.NextCursor, MayCreate: r.hasAny(auth.StreamManage),
 		MaySeeSizes: r.grants().AllowedKafka(auth.KafkaDescribe, auth.KafkaClusterObject, auth.KafkaClusterName),
 	}
-	var topics []string
-	for _, s := range page.Items {
-		if r.hasTopic(s) {
-			topics = append(topics, nameOf(s))
-		}
-	}
+	topics := r.topicNames(page.Items)
 	configs, _ := describeConfigs(r, topics, configCleanup) // the result can be partial
 	usage := measureTopics(r, topics...)
 	for _, s := range page.Items {

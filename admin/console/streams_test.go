@@ -31,7 +31,7 @@ func TestStreamIsCreatedGrownAndDeletedByItsTopicName(t *testing.T) {
 			"topic create shop.orders --partitions 3 --retention-secs 36h")
 	b.post("/streams", "action", "create", "name", "shop.orders").want(http.StatusUnprocessableEntity, "already exists")
 	b.post(path+"/publish", "action", "publish", "shard", "2", "key", "k1", "value", "it's", "headers", "trace=t1").
-		want(http.StatusOK, "partition 2 at offset", "<dt>trace</dt><dd>t1</dd>",
+		want(http.StatusOK, "partition 2 at offset", ">trace</button></dt><dd>t1</dd>",
 			`felixctl produce shop.orders 'it'\''s' --partition 2 --header trace=t1 --key k1`)
 	b.await("/streams?search=p.ord", ">shop.orders<", "36 h", `<td class="num">1</td>`, " B</td>").without(">0 B<")
 	b.await("/", ">shop.orders</a>")

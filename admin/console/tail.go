@@ -80,7 +80,7 @@ func (t *tailer) poll() (rows []row, status tailStatus, err error) {
 	if err != nil {
 		return nil, status, err
 	}
-	s := &scanner{request: r, source: t.source, layout: r.rowLayout(previewBytes), maxBytes: browseReadBytes}
+	s := &scanner{request: r, source: t.source, layout: r.listLayout(previewBytes), maxBytes: browseReadBytes}
 	var grown []*cursor
 	var total int64
 	for i := range shards {
@@ -133,7 +133,7 @@ func (r *request) tailMemory(stream apitypes.Stream, send func([]row, tailStatus
 		return err
 	}
 	defer func() { _ = sub.Close() }()
-	layout, status := r.rowLayout(previewBytes), tailStatus{Rate: -1}
+	layout, status := r.listLayout(previewBytes), tailStatus{Rate: -1}
 	for rows := []row(nil); send(rows, status) == nil; {
 		rows, status.Sampled = nil, false
 		end := time.Now().Add(tailInterval)

@@ -3,6 +3,7 @@ package console
 import (
 	"context"
 	"sync"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -60,11 +61,16 @@ func (u topicUsage) sum(of func(shardUsage) int64) (total int64) {
 // measureTopics returns the usage of each topic that it can describe. It queries the leaders independently and without
 // retries, so that a node that is down affects only its own shards.
 func measureTopics(r *request, topics ...string) map[string]topicUsage {
+	return measure(r, detailTimeout, true, topics)
+}
+
+// measure is like measureTopics. Without withOffsets, it finds only the sizes.
+func measure(r *request, timeout time.Duration, withOffsets bool, topics []string) map[string]topicUsage {
 	kafka, err := r.kafka()
 	if err != nil || len(topics) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(r.ctx, detailTimeout)
+	ctx, cancel := context.WithTimeout(r.ctx, timeout)
 	defer cancel()
 	req := kmsg.NewPtrMetadataRequest()
 	for _, topic := range topics {
@@ -96,8 +102,10 @@ func measureTopics(r *request, topics ...string) map[string]topicUsage {
 		}
 		wg.Go(func() {
 			leader := kafka.Broker(int(id))
-			led.offsets(ctx, leader, earliestOffset, func(t string, p int32, n int64) { usage[t].shards[p].Start = n })
-			led.offsets(ctx, leader, latestOffset, func(t string, p int32, n int64) { usage[t].shards[p].End = n })
+			if withOffsets {
+				led.offsets(ctx, leader, earliestOffset, func(t string, p int32, n int64) { usage[t].shards[p].Start = n })
+				led.offsets(ctx, leader, latestOffset, func(t string, p int32, n int64) { usage[t].shards[p].End = n })
+			}
 			led.sizes(ctx, leader, func(t string, p int32, n int64) { usage[t].shards[p].Bytes = n })
 		})
 	}

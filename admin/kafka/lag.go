@@ -1,9 +1,12 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -101,6 +104,67 @@ func (c *Client) GroupOffsets(ctx context.Context, v Group) ([]GroupOffset, erro
 		out = append(out, *r)
 	}
 	return out, nil
+}
+
+// TotalLags returns the lag of the named groups among listed, with few requests. After an error, it holds what is known.
+func (c *Client) TotalLags(ctx context.Context, listed kadm.ListedGroups, names []string) (_ map[string]int64, err error) {
+	const groupsPerRequest = 500
+	lags, ends := map[string]int64{}, kadm.ListedOffsets{}
+	for chunk := range slices.Chunk(names, groupsPerRequest) {
+		var shared, others []string
+		for _, name := range chunk {
+			if strings.EqualFold(listed[name].GroupType, "share") {
+				shared = append(shared, name)
+			} else {
+				others = append(others, name)
+			}
+		}
+		err = cmp.Or(err, c.addShareLags(ctx, lags, shared), c.addCommittedLags(ctx, lags, others, ends))
+	}
+	return lags, Wrap("read the lag of groups", err, "")
+}
+
+func (c *Client) addShareLags(ctx context.Context, lags map[string]int64, groups []string) error {
+	if len(groups) == 0 {
+		return nil
+	}
+	described, err := c.Admin.DescribeShareGroupOffsets(ctx, groups...)
+	for name, g := range described {
+		for _, partitions := range g.Offsets {
+			for _, o := range partitions {
+				lags[name] += max(o.Lag, 0)
+			}
+		}
+	}
+	return err
+}
+
+// addCommittedLags adds the high watermarks that it reads to ends.
+func (c *Client) addCommittedLags(ctx context.Context, lags map[string]int64, groups []string, ends kadm.ListedOffsets) (err error) {
+	fetched, missing := c.Admin.FetchManyOffsets(ctx, groups...), map[string]bool{}
+	for _, g := range fetched {
+		if !errors.Is(g.Err, kerr.GroupIDNotFound) {
+			err = cmp.Or(err, g.Err)
+		}
+		for topic := range g.Fetched {
+			if topic != "" && ends[topic] == nil {
+				missing[topic] = true
+			}
+		}
+	}
+	if len(missing) > 0 { // an empty list would request every topic
+		listed, listErr := c.Admin.ListEndOffsets(ctx, slices.Collect(maps.Keys(missing))...)
+		maps.Copy(ends, listed)
+		err = cmp.Or(err, listErr)
+	}
+	for name, g := range fetched {
+		g.Fetched.Each(func(o kadm.OffsetResponse) {
+			if end, known := ends.Lookup(o.Topic, o.Partition); known && end.Err == nil && o.Err == nil && o.At >= 0 {
+				lags[name] += max(end.Offset-o.At, 0)
+			}
+		})
+	}
+	return err
 }
 
 // setLogRange stores the log start offset and high watermark in r and computes the lag.

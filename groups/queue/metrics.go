@@ -4,6 +4,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/replica/projection"
 )
 
@@ -40,6 +41,15 @@ func newMetrics(s *Service) *metrics {
 		capped:   counter("felix_group_polls_capped_total", "Polls that were empty because of the in-flight limit."),
 		failures: counter("felix_group_storage_failures_total", "Failed loads and writes of queue state."),
 	}
+}
+
+// EachLag calls visit with the lag of each group on each loaded shard. visit must not block, or call s.
+func (s *Service) EachLag(visit func(topic ids.TopicID, group string, records int64)) {
+	s.shards.EachLoaded(func(m *machine, _ *projection.Tx) {
+		for _, g := range m.groups {
+			visit(m.shard.Topic, g.name, g.lag())
+		}
+	})
 }
 
 // sum adds up value over the groups of the loaded shards.

@@ -83,6 +83,7 @@ var access = map[string]role{
 	"Queues.DeadLetters":   broker, // without their records
 	"Mirrors.Status":       broker,
 	"Console.Activity":     broker,
+	"Console.Lag":          broker,
 	"Console.Certificate":  broker,
 }
 

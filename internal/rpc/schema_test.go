@@ -21,6 +21,7 @@ var addedCalls = testutil.Schema{
 	// These store nothing, so callers need not check the version. An older node rejects them, and the client is told.
 	"rpc HTTP.Execute(HTTPRequest) HTTPResult":                  2,
 	"rpc HTTP.Wait(HTTPRequest) HTTPResult":                     2,
+	"rpc Console.Lag(LagRequest) LagResponse":                   2,
 	"rpc Health.Disk(Empty) DiskReport":                         2,
 	"rpc Mirrors.Status(Empty) MirrorReport":                    2,
 	"rpc Health.TakeOverTier(TierTakeoverRequest) TierTakeover": 2,

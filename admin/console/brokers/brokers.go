@@ -53,6 +53,7 @@ type Client struct {
 	Peers      *peer.Transport // nil on a standalone node
 	Image      func() *metadata.Image
 	Targets    func() []rpc.Target // the live brokers
+	Now        func() time.Time    // the cluster's time
 	NativeAddr string              // where to dial this node's native listener, or ""
 
 	pipe *pipeListener // nil unless ListenKafka was called
@@ -70,14 +71,14 @@ func (c *Client) ListenKafka() (local, remote net.Listener) {
 
 // Activity returns the activity of each broker that responds within a second, by node ID.
 func (c *Client) Activity(ctx context.Context) map[string]console.Activity {
-	return collect(ctx, c.RPC, activityMethod, c.Targets())
+	return collect(ctx, c.RPC, activityMethod, c.Targets(), rpc.Empty{})
 }
 
-func collect[T any](ctx context.Context, e *rpc.Endpoint, m *rpc.Method[rpc.Empty, T], to []rpc.Target) map[string]T {
+func collect[R, T any](ctx context.Context, e *rpc.Endpoint, m *rpc.Method[R, T], to []rpc.Target, req R) map[string]T {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	all := map[string]T{}
-	for r := range m.Broadcast(ctx, e, to, rpc.Empty{}) {
+	for r := range m.Broadcast(ctx, e, to, req) {
 		if r.Err == nil {
 			all[string(r.From.ID)] = r.Value
 		}
@@ -140,7 +141,7 @@ func (c *Client) NativeConfig(ctx context.Context) (client.Config, error) {
 		conf.Addrs = []string{c.NativeAddr}
 	}
 	var leaves []*x509.Certificate
-	certificates := collect(ctx, c.RPC, certificateMethod, c.Targets())
+	certificates := collect(ctx, c.RPC, certificateMethod, c.Targets(), rpc.Empty{})
 	for _, id := range slices.Sorted(maps.Keys(certificates)) {
 		leaf, err := x509.ParseCertificate(certificates[id])
 		if err != nil {

@@ -1,6 +1,5 @@
 // Time series charts. A data-chart element draws the values of the data-sample elements with the same name, which
-// arrive in live regions. A chart starts with the points in its data-history attribute. Without that attribute, its
-// history is kept in the tab.
+// arrive in live regions. A chart starts with the points in its data-history attribute.
 "use strict";
 
 const historySeconds = 900;
@@ -65,19 +64,8 @@ function drawChart(element, points) {
   chart.plot.setData([points.map((p) => p.time), ...names.map((name) => points.map((p) => p.values[name] ?? null))]);
 }
 
-const storageKey = (element) => `felix-chart ${location.pathname} ${element.dataset.chart}`;
-
 function initialPoints(element, now) {
-  if (!element.dataset.history) return JSON.parse(sessionStorage.getItem(storageKey(element)) ?? "[]");
   return (JSON.parse(element.dataset.history) ?? []).map((p) => ({ time: now - p.age, values: p.values ?? {} }));
-}
-
-function storePoints(element, points) {
-  try {
-    sessionStorage.setItem(storageKey(element), JSON.stringify(points));
-  } catch {
-    sessionStorage.clear(); // the quota is used up
-  }
 }
 
 function collectSamples(root) {
@@ -89,7 +77,6 @@ function collectSamples(root) {
     const points = earlier.filter((p) => p.time > time - historySeconds);
     if (time - points.at(-1)?.time > 20) points.push({ time: time - 1, values: {} }); // the page was not open
     points.push({ time, values: JSON.parse(sample.dataset.values) ?? {} });
-    if (!element.dataset.history) storePoints(element, points);
     drawChart(element, points);
   }
 }

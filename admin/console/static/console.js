@@ -43,6 +43,30 @@ on("click", "[data-dialog]", (button) => document.getElementById(button.dataset.
 on("click", "[data-close]", (button) => button.closest("dialog").close());
 all("dialog[data-open]").forEach((dialog) => dialog.showModal());
 
+// A data-column button adds its field to the columns of the list, or removes it. A record's own page returns to its list.
+on("click", "[data-column]", (button) => {
+  const list = button.closest("[data-list]").dataset.list, field = button.dataset.column;
+  const previous = document.referrer && new URL(document.referrer);
+  const url = previous.origin === origin && previous.pathname === list ? previous : new URL(list || location, location);
+  const columns = url.searchParams.getAll("column");
+  url.searchParams.delete("column");
+  for (const name of columns.includes(field) ? columns.filter((c) => c !== field) : [...columns, field].slice(-8)) {
+    url.searchParams.append("column", name);
+  }
+  url.hash = button.closest("[data-record]")?.dataset.record ?? "";
+  location.assign(url);
+});
+
+// The fragment of the URL names the record that stays open, so that the user can choose further columns.
+let namedRecord = location.hash.slice(1);
+function openNamedRecord() {
+  const record = namedRecord && document.querySelector(`[data-record="${CSS.escape(namedRecord)}"]`);
+  if (!record) return;
+  [record.open, namedRecord] = [true, ""];
+  record.scrollIntoView({ block: "nearest" });
+}
+openNamedRecord();
+
 on("change", "[data-submit]", (field) => field.form.requestSubmit());
 
 // A data-when="name=value" element is shown, and its fields are submitted, only while that field has that value.
@@ -126,6 +150,7 @@ function applyEvent({ mode, target, html = "" }) {
   while (element.children.length > (element.dataset.keep ?? Infinity)) {
     (mode === "prepend" ? element.lastElementChild : element.firstElementChild).remove();
   }
+  openNamedRecord();
 }
 
 all("[data-events]").forEach((element) => {

@@ -172,3 +172,23 @@ func TestConsumeAsGroupCommitsOnlyPrintedRecords(t *testing.T) {
 	run(cli.ExitOK, "group describe g", "Empty")
 	run(cli.ExitUsage, "consume t -g g --grep a", "skip records")
 }
+
+func TestConsumeFiltersByFieldAndReportsWhatItCannotDecode(t *testing.T) {
+	s := newServer(t)
+	s.CreateStream("t", 1)
+	run := runner(t, s.configFlag())
+	const match = `{"schema":null,"payload":{"n":2}}`
+	for _, value := range []string{`{"n":1}`, match, "text"} {
+		run(cli.ExitOK, "produce t --header h=x "+value)
+	}
+	for _, protocol := range []string{"kafka", "native"} {
+		consume := "consume t --exit --protocol " + protocol + " --filter "
+		if got := run(cli.ExitOK, consume+"value.n>1", "record 0:2: the value is not JSON", "1 record could not be decoded"); got.out != match+"\n" {
+			t.Errorf("got %q", got.out)
+		}
+		run(cli.ExitOK, consume+"value.n>2 --include-undecoded", "text\n")
+		run(cli.ExitOK, consume+"header.h='x'", "3 of 3 records matched")
+	}
+	run(cli.ExitUsage, "consume t --filter value.n~1", "at position 8")
+	run(cli.ExitUsage, "consume t -g g --filter key=1", "skip records")
+}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/internal/logpos"
+	"github.com/felixlog/felix/internal/recordfilter"
 )
 
 // Reader reads a topic over one protocol.
@@ -33,16 +34,20 @@ type Printer struct {
 	Partitions       []int32
 	Count            int64
 
-	from, until, format, key, grep string
-	hasKey                         bool // --key was given, even as ""
-	decoder                        Decoder
+	from, until, format, key, grep, filterText string
+	filter                                     *recordfilter.Filter
+	printsUndecoded                            bool
+	undecoded                                  int64 // records for which the filter has no result
+	warnf                                      func(format string, args ...any)
+	hasKey                                     bool // --key was given, even as ""
+	decoder                                    Decoder
 
 	Out           *bufio.Writer
 	Format        Formatter
 	Read, printed int64
 }
 
-// Print decodes a record and writes it to Out if it matches --key and --grep.
+// Print decodes a record and writes it to Out if it matches --key, --grep and --filter.
 func (f *Printer) Print(stored *kgo.Record) error {
 	rec := f.decoder.Decode(stored)
 	f.Read++
@@ -52,9 +57,23 @@ func (f *Printer) Print(stored *kgo.Record) error {
 	if text := []byte(f.grep); !bytes.Contains(rec.Value, text) && !bytes.Contains(rec.Key, text) {
 		return nil
 	}
+	if f.filter != nil && !f.matchesFilter(rec) {
+		return nil
+	}
 	f.printed++
 	_, err := f.Out.Write(f.Format(f.Out.AvailableBuffer(), rec))
 	return err
+}
+
+func (f *Printer) matchesFilter(rec *Record) bool {
+	matches, err := f.filter.Match(rec.fields())
+	if err != nil {
+		if f.undecoded++; f.undecoded <= maxDecodeWarnings {
+			f.warnf("--filter cannot examine record %d:%s: %v", rec.Partition, cli.IntOrDash(rec.Offset), err)
+		}
+		return f.printsUndecoded
+	}
+	return matches
 }
 
 // Done reports whether --count has been reached.
@@ -78,6 +97,10 @@ A record that is too large for the native protocol is reported on standard error
 With a schema registry, keys and values that carry a schema ID are decoded to JSON before they are filtered
 and formatted. If that fails, they are printed as stored.
 
+--filter compares fields of a JSON key or value, and headers: key.id, value.items[0].name, header.source. It
+has the operators =, !=, <, <=, >, >= and contains, and combines them with and, or, not and parentheses. It
+looks inside Kafka Connect's envelope, and reports the records that it cannot decode.
+
 TIME is a date, an RFC 3339 time, Unix milliseconds, or a duration before now. In-memory topics have no
 offsets, so they support only --from earliest and latest, without --exit.
 
@@ -87,7 +110,8 @@ template with %t topic, %p partition, %o offset, %k key, %s value, %K key size, 
 		Example: `  felixctl consume greetings --exit
   felixctl consume orders --from -10 --format '%p:%o %k=%s\n'
   felixctl consume orders --group billing --count 10
-  felixctl consume orders --from @15m --grep error -o json`,
+  felixctl consume orders --from @15m --grep error -o json
+  felixctl consume orders --exit --filter 'value.total > 100 and header.source = "web"'`,
 		Aliases: []string{"sub", "subscribe"},
 	}
 	fl := consume.Flags()
@@ -102,6 +126,8 @@ template with %t topic, %p partition, %o offset, %k key, %s value, %K key size, 
 	fl.StringVar(&f.format, "format", "raw", "record format: raw, offsets, json or a template")
 	fl.StringVarP(&f.key, "key", "k", "", "print only records with this key")
 	fl.StringVar(&f.grep, "grep", "", "print only records whose key or value contains this text")
+	fl.StringVar(&f.filterText, "filter", "", "print only records whose fields meet this `condition`, such as 'value.after.city = \"Oslo\"'")
+	fl.BoolVar(&f.printsUndecoded, "include-undecoded", false, "with --filter, also print the records that it cannot decode")
 	fl.StringVar(&f.Isolation, "isolation", ReadCommitted,
 		"read_committed, or read_uncommitted to include open and aborted transactions (Kafka only)")
 	cli.CompleteFlag(consume, "isolation", ReadCommitted, readUncommitted)
@@ -127,9 +153,15 @@ func (f *Printer) parse(now time.Time) (err error) {
 	if f.Count < 0 {
 		return cli.UsageErrorf("--count must not be negative")
 	}
-	filtered := f.hasKey || f.grep != "" || len(f.Partitions) > 0
+	if f.filter, err = recordfilter.Parse(f.filterText); err != nil {
+		return cli.UsageErrorf("invalid --filter %v", err)
+	}
+	if f.printsUndecoded && f.filter == nil {
+		return cli.UsageErrorf("--include-undecoded requires --filter")
+	}
+	filtered := f.hasKey || f.grep != "" || f.filter != nil || len(f.Partitions) > 0
 	if f.Group != "" && filtered {
-		return cli.UsageErrorf("--group cannot be combined with --key, --grep or --partition, which skip records")
+		return cli.UsageErrorf("--group cannot be combined with --key, --grep, --filter or --partition, which skip records")
 	}
 	if len(f.Partitions) > 0 && slices.Min(f.Partitions) < 0 {
 		return cli.UsageErrorf("--partition must not be negative")
@@ -162,7 +194,7 @@ func (a *Commands) consume(cmd *cobra.Command, f *Printer, topic string) (err er
 		return err
 	}
 	defer f.decoder.Close()
-	f.Out = bufio.NewWriterSize(a.Proc.Out, 64<<10)
+	f.Out, f.warnf = bufio.NewWriterSize(a.Proc.Out, 64<<10), a.Warnf
 	ctx := cmd.Context()
 	var r Reader
 	t, err := a.open(cmd, topic, func(p Protocol, t Target) (err error) {
@@ -182,8 +214,11 @@ func (a *Commands) consume(cmd *cobra.Command, f *Printer, topic string) (err er
 			err = cli.InterruptedErrorf("interrupted before the end: %d record%s read", f.Read, cli.Plural(f.Read))
 		}
 	}
-	if f.grep != "" || f.hasKey {
+	if f.grep != "" || f.hasKey || f.filter != nil {
 		a.Infof("%d of %d records matched", f.printed, f.Read)
+	}
+	if f.undecoded > 0 && !f.printsUndecoded {
+		a.Warnf("%s could not be decoded, and may match too: print them with --include-undecoded", cli.CountNoun(int(f.undecoded), "record"))
 	}
 	return err
 }

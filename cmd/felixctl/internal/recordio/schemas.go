@@ -9,6 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/recordfilter"
+	"github.com/felixlog/felix/schemas/format"
 	"github.com/felixlog/felix/schemas/serde"
 )
 
@@ -19,6 +21,29 @@ const maxDecodeWarnings = 5
 type Record struct {
 	kgo.Record
 	keySchema, valueSchema *SchemaJSON
+}
+
+// fields returns r as a filter sees it.
+func (r *Record) fields() *recordfilter.Record {
+	part := func(data []byte, s *SchemaJSON) recordfilter.Part {
+		if s != nil && s.Error != "" {
+			return recordfilter.Part{Err: errors.New(s.Error)}
+		}
+		return recordfilter.Part{Data: data, IsAvro: s != nil && s.Type == string(format.Avro)}
+	}
+	return &recordfilter.Record{
+		Key: part(r.Key, r.keySchema), Value: part(r.Value, r.valueSchema),
+		Header: func(name string) []byte { return lastHeader(&r.Record, name) },
+	}
+}
+
+func lastHeader(r *kgo.Record, name string) (value []byte) {
+	for _, h := range r.Headers {
+		if h.Key == name {
+			value = h.Value
+		}
+	}
+	return value
 }
 
 // SchemaJSON identifies the schema of a key or value. If Error is set, the data was not decoded.
@@ -81,13 +106,7 @@ func (d *Decoder) Decode(r *kgo.Record) *Record {
 }
 
 func (d *Decoder) decodeField(r *kgo.Record, data []byte, headerName string) ([]byte, *SchemaJSON) {
-	var header []byte
-	for _, h := range r.Headers {
-		if h.Key == headerName {
-			header = h.Value
-		}
-	}
-	decoded := d.decode(data, header)
+	decoded := d.decode(data, lastHeader(r, headerName))
 	if decoded == nil {
 		return data, nil
 	}

@@ -1,0 +1,174 @@
+package console
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+
+	"github.com/felixlog/felix/internal/recordfilter"
+	"github.com/felixlog/felix/schemas/format"
+)
+
+const (
+	maxColumns = 8
+	// cellBytes is how much of a field a column shows.
+	cellBytes = 160
+)
+
+// fields returns rec as filters and columns see it. It decodes the key and the value.
+func (rec *record) fields() *recordfilter.Record {
+	part := func(raw []byte, e *encoded) recordfilter.Part {
+		switch {
+		case e == nil:
+			return recordfilter.Part{Data: raw, Err: rec.err}
+		case e.failed():
+			return recordfilter.Part{Err: e.err}
+		default:
+			return recordfilter.Part{Data: e.decode(), IsAvro: e.schema.Type() == format.Avro}
+		}
+	}
+	return &recordfilter.Record{
+		Key: part(rec.key, rec.encodedKey), Value: part(rec.value, rec.encodedValue),
+		Header: func(name string) (value []byte) {
+			for _, h := range rec.headers {
+				if string(h.name) == name {
+					value = h.value
+				}
+			}
+			return value
+		},
+	}
+}
+
+// selection is the search in a request's query.
+type selection struct {
+	text   []byte
+	filter *recordfilter.Filter
+	// undecoded selects the records for which the search has no result, instead of the matches.
+	undecoded bool
+}
+
+func (r *request) isSearch() bool { return r.raw("q") != "" || r.value("filter") != "" }
+
+func (r *request) selection() (*selection, error) {
+	filter, err := recordfilter.Parse(r.raw("filter"))
+	if err != nil {
+		return nil, invalid("The filter is not valid %s.", err)
+	}
+	return &selection{text: []byte(r.raw("q")), filter: filter, undecoded: r.value("undecoded") != ""}, nil
+}
+
+// match returns an error if rec might match, but cannot be read or decoded.
+func (s *selection) match(rec *record) (bool, error) {
+	if rec.err != nil {
+		return false, rec.err
+	}
+	inHeader := func(h header) bool { return bytes.Contains(h.name, s.text) || bytes.Contains(h.value, s.text) }
+	hasText := bytes.Contains(rec.value, s.text) || bytes.Contains(rec.key, s.text) || slices.ContainsFunc(rec.headers, inHeader) ||
+		bytes.Contains(rec.encodedValue.decode(), s.text) || bytes.Contains(rec.encodedKey.decode(), s.text)
+	switch {
+	case hasText && s.filter != nil:
+		return s.filter.Match(rec.fields())
+	case hasText:
+		return true, nil
+	case rec.encodedValue.failed():
+		return false, rec.encodedValue.err
+	case rec.encodedKey.failed():
+		return false, rec.encodedKey.err
+	}
+	return false, nil
+}
+
+// tally counts the records that a scan has examined.
+type tally struct {
+	Records, Undecoded int64
+	Reason             string // why one of them could not be decoded
+}
+
+// examine counts rec, and reports whether the list shows it. A nil selection shows every record.
+func (s *selection) examine(rec *record, t *tally) bool {
+	if t.Records++; s == nil {
+		return true
+	}
+	matches, err := s.match(rec)
+	if err != nil {
+		if t.Undecoded++; t.Reason == "" {
+			t.Reason = messageOf(err)
+		}
+	}
+	if s.undecoded {
+		return err != nil
+	}
+	return matches
+}
+
+func (t *tally) add(other tally) {
+	t.Records, t.Undecoded = t.Records+other.Records, t.Undecoded+other.Undecoded
+	if t.Reason == "" {
+		t.Reason = other.Reason
+	}
+}
+
+// undecodedNotice describes the records for which a search has no result.
+type undecodedNotice struct {
+	tally
+	Link string // to the list of these records; empty on that page
+}
+
+func (r *request) undecodedNotice(t tally) undecodedNotice {
+	notice, query := undecodedNotice{tally: t}, r.http.URL.Query()
+	if r.value("undecoded") == "" {
+		query.Set("undecoded", "1")
+		notice.Link = link("streams", r.namespace(), r.path("stream")) + "?" + query.Encode()
+	}
+	return notice
+}
+
+// column is a field that the list of records shows instead of the value.
+type column struct {
+	Name  string
+	field recordfilter.Field
+}
+
+// columns returns the columns in the query.
+func (r *request) columns() (list []column, _ error) {
+	names := r.http.URL.Query()["column"]
+	if len(names) > maxColumns {
+		return nil, invalid("A list can have at most %d columns.", maxColumns)
+	}
+	for _, name := range names {
+		field, err := recordfilter.ParseField(name)
+		if err != nil {
+			return nil, invalid("The column %#.60q is not valid %s.", name, err)
+		}
+		list = append(list, column{name, field})
+	}
+	return list, nil
+}
+
+// cell is the content of a column in one row.
+type cell struct {
+	Text  string
+	Null  bool
+	Error string
+}
+
+func newCell(rec *recordfilter.Record, c column) cell {
+	v, err := rec.Get(c.field)
+	text := v.Text()
+	head := cutText([]byte(text[:min(len(text), cellBytes+1)]), cellBytes)
+	return cell{Text: strings.ToValidUTF8(string(head), "\uFFFD"), Null: v.IsNull(), Error: messageOf(err)}
+}
+
+// Columns returns the names of the columns in the query. There are none if one is not valid, which the page reports.
+func (v *view) Columns() []column {
+	list, _ := v.request.columns()
+	return list
+}
+
+// WithoutColumn returns the page's URL without the named column.
+func (v *view) WithoutColumn(name string) string {
+	query := v.request.http.URL.Query()
+	query["column"] = slices.DeleteFunc(query["column"], func(c string) bool { return c == name })
+	return v.request.http.URL.EscapedPath() + "?" + query.Encode()
+}

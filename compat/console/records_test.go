@@ -1,0 +1,192 @@
+package console
+
+import (
+	"fmt"
+	"net/url"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/felixlog/felix/internal/testutil"
+)
+
+// produceChanges writes n variants of a record of Debezium's PostgreSQL connector. Customer 1234 lives in Oslo.
+func produceChanges(t *testing.T, topic string, n int) {
+	shared.run(t, "felixctl topic create "+topic+" --partitions 3")
+	key, value, _ := strings.Cut(strings.TrimSpace(testutil.ReadFile(t, "testdata/debezium.txt")), "\t")
+	var records []*kgo.Record
+	for i := range n {
+		city := "Lyon"
+		if i == 1234 {
+			city = "Oslo"
+		}
+		change := strings.NewReplacer(`"id":6266`, fmt.Sprint(`"id":`, i), "Lyon", city, "Noah Weber", fmt.Sprint("Customer ", i))
+		records = append(records, &kgo.Record{
+			Topic: topic, Partition: int32(i % 3), Key: []byte(change.Replace(key)), Value: []byte(change.Replace(value)),
+			Headers: []kgo.RecordHeader{{Key: markup, Value: []byte(markup)}},
+		})
+	}
+	check(t, shared.kafka(t).ProduceSync(t.Context(), records...).FirstErr())
+}
+
+// chooseColumn clicks a field in the open record.
+func (p *page) chooseColumn(field string) {
+	p.Helper()
+	p.call(`((field) => {
+		const button = controls("[data-column]").find((b) => b.dataset.column === field);
+		return Boolean(button) && (document.leaving = activate(button));
+	})`, field)
+	p.eval("true")
+}
+
+func TestFieldsOfConnectRecordsBecomeColumnsAndFilters(t *testing.T) {
+	produceChanges(t, "customers", 2000)
+	shared.run(t, "felixctl produce customers 'not JSON' --partition 0")
+	p := shared.admin(t)
+	p.open("/streams/default/customers?start=oldest&shard=1")
+	p.seeIn("#rows summary", `{"id":1}`, `"name":"Customer 1"`)
+	p.seeNo("#rows", "struct")
+
+	p.eval(`document.querySelector("#rows summary").click() ?? true`)
+	p.chooseColumn("value.after.name")
+	p.chooseColumn("value.after.city") // the record has stayed open
+	p.click("Open record")
+	p.chooseColumn(`header["\u003cimg src=x onerror=alert(1)\u003e\"'\u0026"]`)
+	p.seeIn(".record-head", "value.after.name", "value.after.city", "header[")
+	p.seeIn("#rows summary", "Customer 4 Lyon <img")
+	p.expectValue("shard", "1")
+	p.screenshot("columns")
+
+	p.fill("shard", "", "filter", "value.after.city = Oslo")
+	p.click("Show records")
+	p.see("The filter is not valid at position 20")
+	p.fill("filter", `value.after.city = "Oslo"`)
+	p.click("Show records")
+	p.seeIn("#progress", "1 match.", "Scanned 2,001 records", "complete", "1 record could not be decoded")
+	p.screenshot("filter")
+	command := p.eval(`[...document.querySelectorAll(".command code")].at(-1).textContent`)
+	shared.expect(t, command+" 2>&1", `"Customer 1234"`)
+
+	other := shared.admin(t)
+	other.open(p.eval("location.href"))
+	other.click("Remove value.after.name")
+	other.seeIn("#rows summary", `{"id":1234} Oslo`)
+	other.click("Show them")
+	other.seeIn("#rows summary", "not decoded")
+	other.see("The value is not JSON")
+}
+
+func TestLongSearchIsStoppedAndContinued(t *testing.T) {
+	produceChanges(t, "slow", 6000)
+	shared.run(t, "felixctl quota client set --name user=searcher --consumer-byte-rate 20KiB")
+	secret := shared.createUser(t, "searcher", "--grant stream.subscribe:default/slow")
+	p := signIn(t, shared.url(0), "searcher", secret)
+	p.open("/streams/default/slow?start=oldest&filter=" + url.QueryEscape("key.id = 0 or key.id = 5999"))
+	p.seeIn("#rows", "Customer 0")
+	p.click("Stop")
+	p.seeIn("#progress", "1 match.", "of 6,000 offsets", "Continue from here")
+	shared.run(t, "felixctl quota client rm --name user=searcher")
+	p.click("Continue from here")
+	p.seeIn("#progress", "1 match.", "The search is complete")
+	p.seeIn("#rows", "Customer 5999")
+}
+
+func TestSchemaIsRegisteredAfterItsCheckAndEncodesPublishedRecords(t *testing.T) {
+	const first = `{"type":"record","name":"Order","fields":[{"name":"item","type":"string"}]}`
+	withField := func(field string) string { return strings.Replace(first, "}]", "},"+field+"]", 1) }
+	shared.run(t, "felixctl topic create teas")
+	p := shared.admin(t)
+	p.click("Schemas")
+	p.click("New subject")
+	p.fill("name", "teas-value", "schema", "{")
+	p.click("Check")
+	p.see("This schema cannot be registered")
+	p.fill("schema", first)
+	p.click("Check")
+	p.see("The schema is valid")
+	p.click("Register")
+
+	p.click("New version")
+	p.click("Check")
+	p.see("already has this schema, as version 1")
+	p.fill("schema", withField(`{"name":"cents","type":"int"}`))
+	p.click("Check")
+	p.seeIn("#verdict", "Incompatible at the level BACKWARD", "cents")
+	p.seeNo("button", "Register")
+	p.seeNo(".diff .removed", "record")
+	p.screenshot("schema-incompatible")
+	p.fill("schema", withField(`{"name":"cents","type":"int","default":0,"doc":"<img src=x onerror=alert(1)>"}`))
+	p.click("Check")
+	p.see("Compatible at the level BACKWARD")
+	p.seeIn(".diff .added", `"default": 0`)
+	shared.expect(t, "felixctl schema show teas-value --json | tr -d ' '", `"version":1`)
+	p.screenshot("schema-compatible")
+	p.click("Register")
+	p.see("Registered the schema", "Version 2")
+
+	p.open("/streams/default/teas/publish")
+	p.fill("value", `{"item": 5}`)
+	p.click("Publish record")
+	p.see("The value does not match version 2 of teas-value")
+	p.screenshot("publish-schema")
+	p.fill("value", `{"item": "sencha", "cents": 450}`)
+	p.click("Publish record")
+	p.seeIn("#rows summary", "Avro", "sencha")
+	shared.run(t, p.command())
+	p.click("Publish")
+	p.fill("value", "plain", "schema", "raw")
+	p.click("Publish record")
+	p.see("Published a record")
+	shared.expect(t, "felixctl consume teas --exit -o json | grep -c AVRO", "2")
+	shared.expect(t, "felixctl consume teas --exit --no-decode --from 2", "plain")
+}
+
+func TestListsAreSortedOverAllPages(t *testing.T) {
+	shared.run(t, `for i in $(seq 100 210); do echo x | felixctl produce sorted-$i --partition 0; done
+		head -c 100000 /dev/urandom | base64 | felixctl produce sorted-210 --partition 0
+		felixctl queue seek sorted-100 first earliest --yes; felixctl queue seek sorted-210 last earliest --yes`)
+	producer := shared.kafka(t)
+	for i := range 60 {
+		commit(t, producer, fmt.Sprint("sorted-", 100+i), "sorted-210", int64(100-i))
+	}
+	p := shared.admin(t)
+	for _, list := range []struct{ path, column, first string }{
+		{"/streams?search=sorted-", "Size", "sorted-210"},
+		{"/groups?search=sorted-", "Lag (records)", "sorted-159"},
+		{"/queues?stream=sorted-", "Lag (records)", "last sorted-210"},
+	} {
+		p.open(list.path)
+		p.seeNo("td:first-child", strings.Fields(list.first)[0])
+		p.click(list.column)
+		p.seeIn("tbody tr:first-child", list.first)
+		p.click("Search")
+		p.seeIn("tbody tr:first-child", list.first)
+	}
+	p.open("/groups?search=sorted-&sort=lag")
+	p.screenshot("groups-sorted")
+	p.click("Next page")
+	p.seeIn("tbody tr:first-child", "sorted-109")
+}
+
+func TestLagChartsOpenWithTheirHistory(t *testing.T) {
+	shared.run(t, `felixctl topic create backlog --partitions 3; felixctl queue set backlog packers --order key
+		seq -f 'k:%g' 70 | felixctl pub backlog --key-delim :; felixctl queue poll backlog packers --count 10 --visibility 10m
+		felixctl queue seek backlog idlers earliest --yes; felixctl pub backlog x --partition 1`)
+	commit(t, shared.kafka(t), "auditors", "backlog", 0, 0, 0)
+	p := shared.admin(t)
+	for path, series := range map[string]string{"/groups/auditors": "backlog", "/queues/default/backlog/idlers": "lag"} {
+		eventually(t, path+" opens with an earlier point", func() bool {
+			p.open(path)
+			return p.eval(`String(charts.get(document.querySelector("[data-chart=lag]")).points.some(
+				(point) => point.time < performance.timeOrigin / 1000 && point.values.`+series+` === 71))`) == "true"
+		})
+	}
+
+	p.open("/queues/default/backlog/packers")
+	p.see("Most blocked by")
+	p.screenshot("queue-ordered")
+	if got := p.eval(`String(innerWidth === 1360 && [...document.querySelectorAll("th, .card")].every((e) => e.scrollWidth <= e.clientWidth))`); got != "true" {
+		t.Error("the headings of an ordered queue do not fit")
+	}
+}

@@ -1,0 +1,83 @@
+package recordfilter
+
+import (
+	"cmp"
+	"math"
+	"strconv"
+	"strings"
+
+	"github.com/tidwall/gjson"
+)
+
+// Filter is a parsed filter. It is safe for concurrent use. A nil Filter matches every record.
+type Filter struct {
+	root        condition
+	comparisons []comparison
+}
+
+// condition combines the results of a filter's comparisons, of which each has one bit.
+type condition func(results uint64) bool
+
+type comparison struct {
+	field    Field
+	operator string
+	literal  Value
+}
+
+// Match reports whether r satisfies f. It returns an error instead if Record.Get fails for one of the fields of f.
+func (f *Filter) Match(r *Record) (bool, error) {
+	if f == nil {
+		return true, nil
+	}
+	var results uint64
+	for i, c := range f.comparisons {
+		v, err := r.Get(c.field)
+		if err != nil {
+			return false, err
+		}
+		if c.holds(v) {
+			results |= 1 << i
+		}
+	}
+	return f.root(results), nil
+}
+
+func (c *comparison) holds(v Value) bool {
+	if c.operator == opContains {
+		return !v.IsNull() && strings.Contains(v.Text(), c.literal.Text())
+	}
+	order, comparable := compare(v, c.literal)
+	switch c.operator {
+	case "=":
+		return comparable && order == 0
+	case "!=":
+		return !comparable || order != 0
+	case "<":
+		return comparable && order < 0
+	case "<=":
+		return comparable && order <= 0
+	case ">":
+		return comparable && order > 0
+	default:
+		return comparable && order >= 0
+	}
+}
+
+// compare orders v and a literal. The literal decides whether they are numbers or texts, because headers and many decimals
+// are numbers in the form of a string.
+func compare(v, literal Value) (order int, ok bool) {
+	switch {
+	case v.IsNull() || literal.IsNull():
+		return 0, v.IsNull() && literal.IsNull()
+	case literal.result.Type != gjson.Number:
+		return strings.Compare(v.Text(), literal.Text()), true
+	}
+	// Two IDs of 64 bits can be the same float.
+	a, errA := strconv.ParseInt(v.Text(), 10, 64)
+	b, errB := strconv.ParseInt(literal.Text(), 10, 64)
+	if errA == nil && errB == nil {
+		return cmp.Compare(a, b), true
+	}
+	number, err := strconv.ParseFloat(v.Text(), 64)
+	return cmp.Compare(number, literal.result.Num), err == nil && !math.IsNaN(number)
+}

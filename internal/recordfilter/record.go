@@ -1,0 +1,164 @@
+package recordfilter
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"strconv"
+	"strings"
+
+	"github.com/tidwall/gjson"
+)
+
+// Part is the key or the value of a record.
+type Part struct {
+	// Data is the stored bytes, or their JSON form if they have a schema. It is nil for a null key or value.
+	Data []byte
+	// Err is set if the part has a schema, and cannot be decoded.
+	Err error
+	// IsAvro is set if Data is Avro's JSON encoding, which wraps the value of a union in an object with one member.
+	IsAvro bool
+
+	parsed, isJSON bool
+	root           gjson.Result
+}
+
+// Record is the input of a filter. It caches what it parses, so it is not safe for concurrent use.
+type Record struct {
+	Key, Value Part
+	// Header returns the value of the last header with the given name, or nil.
+	Header func(name string) []byte
+}
+
+// Field names a part of a record, or something inside it.
+type Field struct {
+	root string   // "key", "value" or "header"
+	path []string // names and array indexes; exactly one name for a header
+}
+
+// Value is the content of a field. The zero value is null, which also stands for a missing field.
+type Value struct{ result gjson.Result }
+
+// IsNull reports whether the field is null or missing.
+func (v Value) IsNull() bool { return v.result.Type == gjson.Null }
+
+// Text returns a string without its quotes, and anything else as JSON.
+func (v Value) Text() string {
+	if v.result.Type == gjson.String {
+		return v.result.Str
+	}
+	return v.result.Raw
+}
+
+func textValue(data []byte) Value {
+	if data == nil {
+		return Value{}
+	}
+	return Value{gjson.Result{Type: gjson.String, Str: string(data)}}
+}
+
+var (
+	errKeyNotJSON   = errors.New("the key is not JSON")
+	errValueNotJSON = errors.New("the value is not JSON")
+)
+
+// Get returns the content of f. It fails if f is in a part that cannot be decoded, or inside one that is not JSON.
+func (r *Record) Get(f Field) (Value, error) {
+	if f.root == rootHeader {
+		return textValue(r.Header(f.path[0])), nil
+	}
+	part, notJSON := &r.Value, errValueNotJSON
+	if f.root == rootKey {
+		part, notJSON = &r.Key, errKeyNotJSON
+	}
+	if part.Err != nil || part.Data == nil {
+		return Value{}, part.Err
+	}
+	if !part.parsed {
+		// Unlike the library's check, this one limits the depth of nesting.
+		part.parsed, part.isJSON = true, json.Valid(part.Data)
+		if part.isJSON {
+			part.root, _ = unwrap(gjson.ParseBytes(part.Data))
+		}
+	}
+	switch {
+	case !part.isJSON && len(f.path) > 0:
+		return Value{}, notJSON
+	case !part.isJSON:
+		return textValue(part.Data), nil
+	}
+	found := part.root
+	for _, name := range f.path {
+		if part.IsAvro && !child(found, name).Exists() {
+			found = onlyMember(found)
+		}
+		found = child(found, name)
+	}
+	if part.IsAvro && len(f.path) > 0 {
+		found = onlyMember(found)
+	}
+	return Value{found}, nil
+}
+
+// onlyMember returns the member of an object that has exactly one, and otherwise parent.
+func onlyMember(parent gjson.Result) gjson.Result {
+	var members []gjson.Result
+	if parent.IsObject() {
+		parent.ForEach(func(_, value gjson.Result) bool {
+			members = append(members, value)
+			return len(members) < 2
+		})
+	}
+	if len(members) != 1 {
+		return parent
+	}
+	return members[0]
+}
+
+// child returns a member or an element. It avoids the library's paths, in which many characters have a meaning.
+func child(parent gjson.Result, name string) (found gjson.Result) {
+	if parent.Type != gjson.JSON {
+		return found
+	}
+	index, err := strconv.Atoi(name)
+	isArray := parent.IsArray()
+	if isArray && err != nil {
+		return found
+	}
+	parent.ForEach(func(key, value gjson.Result) bool {
+		if isArray && int(key.Num) == index || !isArray && key.Str == name {
+			found = value
+		}
+		return !found.Exists()
+	})
+	return found
+}
+
+// ConnectPayload returns the payload of the envelope in which Kafka Connect's JSON converter sends a value with its schema.
+// It returns false if data is not such an envelope.
+func ConnectPayload(data []byte) (payload []byte, ok bool) {
+	// The converter writes the schema first. This spares other large values from being parsed.
+	if start := bytes.TrimLeft(data[:min(len(data), 64)], "{ \t\r\n"); !bytes.HasPrefix(start, []byte(`"schema"`)) || !json.Valid(data) {
+		return nil, false
+	}
+	inner, ok := unwrap(gjson.ParseBytes(data))
+	return []byte(inner.Raw), ok
+}
+
+// unwrap returns the payload if root is Connect's envelope, and otherwise root.
+func unwrap(root gjson.Result) (_ gjson.Result, isEnvelope bool) {
+	var names []string
+	var members []gjson.Result
+	root.ForEach(func(key, value gjson.Result) bool {
+		names, members = append(names, key.Str), append(members, value)
+		return names[0] == "schema" && len(names) <= 2
+	})
+	if strings.Join(names, " ") != "schema payload" {
+		return root, false
+	}
+	// An application's own message may have these two names, with the name of a schema in the first.
+	if schema := members[0]; schema.Type != gjson.Null && child(schema, "type").Type != gjson.String {
+		return root, false
+	}
+	return members[1], true
+}
