@@ -50,7 +50,8 @@ func (a *app) userCreateCommand() *cobra.Command {
 		Long: "Create a user and print its secret. The secret cannot be retrieved later.\n\n" + presetHelp + "\n\n" +
 			grantHelp,
 		Example: "  felixctl user create shop --producer orders --consumer orders --group packers --secret-out shop.secret\n" +
-			"  felixctl user create totals --streams totals --consumer orders --producer totals",
+			"  felixctl user create totals --streams totals --consumer orders --producer totals\n" +
+			"  felixctl user create cdc --connect cdc --producer 'shop.*'",
 	}
 	presets := addPresetFlags(cmd)
 	cmd.Flags().StringArrayVar(&grants, "grant", nil, "permission to grant, as ACTIONS:OBJECT (repeatable)")

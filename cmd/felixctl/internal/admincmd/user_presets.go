@@ -18,12 +18,15 @@ const presetHelp = `These flags stand for the permissions that common applicatio
   --schema-reader SUBJECT           read the schemas of a subject, such as orders-value
   --schema-writer SUBJECT           read and register them
   --streams APPLICATION_ID          use the group, internal topics and transactional IDs of a Kafka Streams
-                                    application; add --consumer and --producer for its inputs and outputs`
+                                    application; add --consumer and --producer for its inputs and outputs
+  --connect GROUP_ID                run Kafka Connect workers with this group.id, the topics GROUP_ID-configs,
+                                    GROUP_ID-offsets and GROUP_ID-status, and exactly-once sources; add --producer
+                                    for a source connector, or --consumer and --group connect-NAME for a sink`
 
 // presets holds the flags in presetHelp.
 type presets struct {
-	producer, consumer, groups, transactionalIDs, streams []string
-	schemaReader, schemaWriter                            []string
+	producer, consumer, groups, transactionalIDs, streams, connect []string
+	schemaReader, schemaWriter                                     []string
 }
 
 func addPresetFlags(cmd *cobra.Command) *presets {
@@ -33,6 +36,7 @@ func addPresetFlags(cmd *cobra.Command) *presets {
 	f.StringArrayVar(&p.groups, "group", nil, "consumer group to join, or queue to consume (repeatable)")
 	f.StringArrayVar(&p.transactionalIDs, "transactional-id", nil, "transactional ID to use (repeatable)")
 	f.StringArrayVar(&p.streams, "streams", nil, "application.id of a Kafka Streams application (repeatable)")
+	f.StringArrayVar(&p.connect, "connect", nil, "group.id of a Kafka Connect cluster (repeatable)")
 	f.StringArrayVar(&p.schemaReader, "schema-reader", nil, "subject whose schemas to read (repeatable)")
 	f.StringArrayVar(&p.schemaWriter, "schema-writer", nil, "subject whose schemas to read and register (repeatable)")
 	return p
@@ -68,11 +72,31 @@ func (p *presets) grants() (list []string) {
 	for _, id := range p.streams {
 		list = append(list, "kafka.read:group/"+id, "kafka.all:topic/"+id+"-*", "kafka.write:txn/"+id+"-*")
 	}
+	for _, id := range p.connect {
+		list = append(list, connectGrants(id)...)
+	}
 	for _, subject := range p.schemaReader {
 		list = append(list, "schema.read:"+subject)
 	}
 	for _, subject := range p.schemaWriter {
 		list = append(list, "schema.read,schema.write:"+subject)
+	}
+	return list
+}
+
+// connectGrants returns the permissions that the workers of a Kafka Connect cluster need for themselves.
+func connectGrants(groupID string) []string {
+	list := []string{
+		"kafka.read:group/" + groupID,
+		// With exactly-once sources (KIP-618), the leader writes configs under the first transactional ID, and each
+		// task writes records under GROUP_ID-CONNECTOR-TASK.
+		"kafka.write:txn/connect-cluster-" + groupID,
+		"kafka.write:txn/" + groupID + "-*",
+	}
+	// A worker creates these topics if they are missing, and otherwise checks that they are compacted. Without
+	// kafka.describe_configs it skips that check, and retention could delete its state.
+	for _, suffix := range []string{"-configs", "-offsets", "-status"} {
+		list = append(list, "kafka.create,kafka.describe_configs,kafka.read,kafka.write:topic/"+groupID+suffix)
 	}
 	return list
 }

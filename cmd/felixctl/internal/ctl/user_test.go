@@ -66,3 +66,26 @@ func TestExplainNamesTheDecidingRuleOrTheMissingOne(t *testing.T) {
 	run(cli.ExitOK, "user revoke shop --group packers")
 	run(cli.ExitRejected, "user explain shop --group packers", "no rule allows it")
 }
+
+func TestConnectPresetGrantsOnlyTheResourcesOfTheWorkers(t *testing.T) {
+	c, _ := startDevNode(t)
+	expectRun(t, cli.ExitOK, "", []string{"user", "create", "worker", "--connect", "cdc", c})
+	const useTopic = "kafka.create,kafka.describe_configs,kafka.read,kafka.write:topic/"
+	for grant, status := range map[string]int{
+		"kafka.read:group/cdc":                  cli.ExitOK,
+		useTopic + "cdc-configs":                cli.ExitOK,
+		useTopic + "cdc-offsets":                cli.ExitOK,
+		useTopic + "cdc-status":                 cli.ExitOK,
+		"kafka.write:txn/connect-cluster-cdc":   cli.ExitOK,
+		"kafka.write:txn/cdc-customers-0":       cli.ExitOK,
+		"kafka.read:topic/cdc-payroll":          cli.ExitRejected,
+		"kafka.delete:topic/cdc-offsets":        cli.ExitRejected,
+		"kafka.alter_configs:topic/cdc-offsets": cli.ExitRejected,
+		"kafka.read:group/connect-archive":      cli.ExitRejected,
+		"kafka.write:txn/connect-cluster-other": cli.ExitRejected,
+	} {
+		expectRun(t, status, "", []string{"user", "explain", "worker", grant, c})
+	}
+	expectRun(t, cli.ExitOK, "", []string{"user", "revoke", "worker", "--connect", "cdc", c})
+	expectRun(t, cli.ExitRejected, "", []string{"user", "explain", "worker", "kafka.read:topic/cdc-configs", c})
+}
