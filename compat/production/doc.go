@@ -1,3 +1,3 @@
 // Package production runs the commands of docs/guides/production.md as an unprivileged user, with each host in its own
-// network namespace. It requires Linux, iproute2, kcat, and either root or user namespaces.
+// network namespace. It requires Linux, iproute2, kcat, Java, and either root or user namespaces.
 package production

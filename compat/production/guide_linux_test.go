@@ -4,12 +4,14 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"regexp"
 	"slices"
 	"strings"
 	"syscall"
 	"testing"
 
+	"github.com/felixlog/felix/compat/harness"
 	"github.com/felixlog/felix/compat/harness/netns"
 )
 
@@ -18,20 +20,28 @@ const (
 	asOld  = " --user shop --secret-file old.secret"
 )
 
-// codeBlocks returns the guide's code blocks in one language, with the addresses of the test's hosts.
-func codeBlocks(t *testing.T, language string) (blocks []string) {
+// readGuide returns the guide with the addresses of the test's hosts.
+func readGuide(t *testing.T) string {
 	text, err := os.ReadFile("../../docs/guides/production.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, m := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllSubmatch(text, -1) {
-		blocks = append(blocks, strings.ReplaceAll(string(m[1]), "10.0.0.", netns.Subnet))
+	return strings.ReplaceAll(string(text), "10.0.0.", netns.Subnet)
+}
+
+// codeBlocks returns the guide's code blocks in one language.
+func codeBlocks(guide, language string) (blocks []string) {
+	for _, m := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(guide, -1) {
+		blocks = append(blocks, m[1])
 	}
 	return blocks
 }
 
 func TestProductionGuide(t *testing.T) {
-	steps, properties := codeBlocks(t, "sh"), codeBlocks(t, "properties")
+	guide := readGuide(t)
+	steps, properties := codeBlocks(guide, "sh"), codeBlocks(guide, "properties")
+	grantSchemas := regexp.MustCompile("felixctl user grant shop --schema-writer [^`]+").FindString(guide)
+	compatDir := harness.ModuleDir() // before newSite changes the working directory
 	all := strings.Join(steps, "")
 	if len(steps) != 7 || strings.Count(all, "\n") > 10 || regexp.MustCompile("(?i)dev|insecure|FELIX_").MatchString(all) {
 		t.Fatalf("want 7 steps with at most 10 commands and no development switch:\n%s", all)
@@ -47,6 +57,7 @@ func TestProductionGuide(t *testing.T) {
 	s.run(addUser)
 	s.awaitSecret(asShop)
 	s.checkLeastPrivilege(properties[0])
+	s.checkRegistryAccess(compatDir, grantSchemas, properties[1])
 	application := slices.Concat(s.startNative(), s.startKafka())
 	s.expectProgress(application)
 
@@ -92,6 +103,24 @@ func (s *site) checkLeastPrivilege(properties string) {
 		"pub --protocol native payroll x", "sub --protocol native payroll --exit", "consume payroll --exit", "topic delete orders --yes", "user create x", "node ls",
 	} {
 		s.expectRejected("felixctl " + command + asShop)
+	}
+}
+
+// checkRegistryAccess checks that the grant lets Confluent's client register only the application's schemas.
+func (s *site) checkRegistryAccess(compatDir, grant, properties string) {
+	s.run(`echo "` + strings.ReplaceAll(properties, "SECRET", "$(cat shop.secret)") + `" > registry.properties`)
+	register := func(subject string) error {
+		out, err := exec.CommandContext(s.Context(), "java", "-cp", compatDir+"/.cache/schemas/*",
+			compatDir+"/production/Registry.java", "registry.properties", subject).CombinedOutput()
+		if err != nil {
+			return fmt.Errorf("register %s: %w\n%s", subject, err, out)
+		}
+		return nil
+	}
+	s.run(grant)
+	s.await(func() error { return register("orders-value") })
+	if err := register("payroll-value"); err == nil || !strings.Contains(err.Error(), "40301") {
+		s.Fatalf("got %v for another application's subject, want error code 40301", err)
 	}
 }
 
