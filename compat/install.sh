@@ -131,6 +131,7 @@ fi
 
 # --- connect: Kafka Connect, MirrorMaker 2, Debezium and PostgreSQL ---
 compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || apt postgresql initdb
+apt jq jq
 install_jars() { # install_jars DIRECTORY POM
   if cmp -s "$2" "$1/pom.xml"; then return; fi
   rm -rf "$1"
@@ -139,6 +140,7 @@ install_jars() { # install_jars DIRECTORY POM
 }
 install_jars .cache/connect connect/runtime.pom.xml
 install_jars .cache/connectors connect/pom.xml
+install_jars .cache/connect-guide connect/guide.pom.xml
 
 # --- schemas: clients of the schema registry ---
 install_node schemas/node
