@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"hash/crc32"
 	"math/rand/v2"
 	"sort"
 	"sync/atomic"
@@ -218,13 +219,18 @@ func (m *machine) evict(n int64) {
 
 // Start chooses the version base of the term's records. See docs/design/histories.md.
 func (m *machine) Start(tx *projection.Tx) error {
-	s := m.table.store
 	if m.table.durable {
 		// The epoch keeps versions increasing. The random ID tells them from those of a lost history that had the
 		// same epoch and offsets.
-		m.bases = append(m.bases, versionBase{tx.Next(), uint64(m.term.FirstEpoch())<<32 | uint64(s.runID)})
+		m.bases = append(m.bases, versionBase{tx.Next(), uint64(m.term.FirstEpoch())<<32 | m.table.historyID()})
 	}
 	return nil
+}
+
+// historyID returns a number from 1 to 2^31. It differs between processes, and between a cache and a deleted one.
+func (t Table) historyID() uint64 {
+	topic := t.runtime.ID().Topic
+	return 1 + uint64(t.store.runID^crc32.ChecksumIEEE(topic[:]))%(1<<31)
 }
 
 // Deadline implements projection.Machine.

@@ -54,7 +54,7 @@ const valuePercent = 25
 type Store struct {
 	opts                 StoreOptions
 	metrics              metrics
-	runID                uint32 // random, from 1 to 2^31; part of the version base
+	runID                uint32 // random; see Table.historyID
 	values, ephemeral    *budget.Budget
 	snapshots, encodings *budget.Budget
 	standby              accounts
@@ -79,7 +79,7 @@ func NewStore(opts StoreOptions) *Store {
 	}
 	tenth := opts.Memory.Guarantee() / 10
 	s := &Store{
-		opts: opts, runID: 1 + rand.Uint32N(1<<31), scanSlots: make(chan struct{}, 4),
+		opts: opts, runID: rand.Uint32(), scanSlots: make(chan struct{}, 4),
 		values: opts.Memory.Fraction(valuePercent), ephemeral: opts.EvictableMemory,
 		snapshots: opts.Memory.Child(tenth), encodings: opts.Memory.Child(tenth / 2),
 		metrics: metrics{

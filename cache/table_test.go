@@ -52,7 +52,7 @@ func newTable(t *testing.T, l *projectiontest.Log, durable bool, limit int64) te
 
 // offsetOf removes the base from a version that c has issued.
 func (c testTable) offsetOf(version uint64) uint64 {
-	return version&math.MaxUint32 - uint64(c.store.runID)
+	return version&math.MaxUint32 - c.historyID()
 }
 
 func (c testTable) run(r Request) Result {

@@ -26,6 +26,9 @@ var (
 func (c *call) openCache(r cache.Request) (op operation, _ *metadata.Topic, _ error) {
 	name := c.r.PathValue("cache")
 	r.Key = c.r.PathValue("key")
+	if r.Key == "" {
+		return op, nil, invalidf("the path must end with a key")
+	}
 	op = operation{Kind: opCache, Call: r, MaxBytes: httpserver.SmallBytes}
 	op.Namespace, op.Name = ids.ParseStreamName(name)
 	if err := c.s.authorize(c.client, &op); err != nil {
@@ -65,7 +68,9 @@ func (c *call) callCache(r cache.Request, readValue func() ([]byte, error)) (cac
 	return res.Cache, err
 }
 
-func etagOf(version uint64) string { return `"` + strconv.FormatUint(version, 10) + `"` }
+// etagOf returns the ETag of a version. A cache also takes a small number as the offset of a write, so the prefix keeps a
+// number that a client has made up from matching.
+func etagOf(version uint64) string { return `"v` + strconv.FormatUint(version, 10) + `"` }
 
 // conditional returns the request that always, ifVersion or ifAbsent describes, according to the headers (RFC 9110,
 // section 13.1). A condition that it cannot apply is an error, because ignoring it could overwrite a value.
@@ -78,12 +83,12 @@ func (c *call) conditional(always, ifVersion cache.Op, allowsAbsent bool) (cache
 		return cache.Request{Op: cache.PutIfAbsent}, nil
 	case len(match) == 1 && len(noneMatch) == 0:
 		// A proxy that compresses responses marks their ETags as weak, and a shell removes the quotes.
-		version, err := strconv.ParseUint(strings.Trim(strings.TrimPrefix(match[0], "W/"), `"`), 10, 64)
-		if err == nil {
+		number, hasPrefix := strings.CutPrefix(strings.Trim(strings.TrimPrefix(match[0], "W/"), `"`), "v")
+		if version, err := strconv.ParseUint(number, 10, 64); err == nil && hasPrefix {
 			return cache.Request{Op: ifVersion, Version: version}, nil
 		}
 	}
-	return cache.Request{}, invalidf("the condition must be If-Match with one ETag, or If-None-Match: * for a PUT")
+	return cache.Request{}, invalidf("the condition must be If-Match with one ETag from this API, or If-None-Match: * for a PUT")
 }
 
 func getKey(c *call) (response, error) {
@@ -156,4 +161,9 @@ func addToCounter(c *call) (response, error) {
 	}
 	res, err := c.callCache(cache.Request{Op: cache.CounterAdd, Delta: *cmp.Or(req.Delta, new(int64(1))), TTL: millis(req.TTLMs)}, nil)
 	return jsonResponse(http.StatusOK, counterBody{res.Counter}), err
+}
+
+func deleteCounter(c *call) (response, error) {
+	_, err := c.callCache(cache.Request{Op: cache.CounterDelete}, nil)
+	return response{status: http.StatusNoContent}, err
 }

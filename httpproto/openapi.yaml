@@ -233,11 +233,17 @@ paths:
       responses:
         "200": {$ref: "#/components/responses/Counter"}
         default: {$ref: "#/components/responses/Error"}
+    delete:
+      operationId: delete_counter
+      summary: Delete a counter.
+      responses:
+        "204": {description: The counter does not exist any more.}
+        default: {$ref: "#/components/responses/Error"}
 
 components:
   securitySchemes:
     basic: {type: http, scheme: basic, description: "USER, or TENANT/USER, and its secret."}
-    bearer: {type: http, scheme: bearer, description: A token for brokers. The header Felix-Tenant can name its tenant.}
+    bearer: {type: http, scheme: bearer, description: A token for brokers.}
 
   parameters:
     topic: {name: topic, in: path, required: true, schema: {type: string}, example: jobs}
@@ -359,7 +365,7 @@ components:
         offset: {type: integer, format: int64, nullable: true, description: Null if the topic is only in memory.}
     Record:
       type: object
-      description: A key, value or header that is not UTF-8 is in the field with the suffix _base64 instead.
+      description: A key, value or header that is not UTF-8, or has control characters, is in the field with the suffix _base64 instead.
       required: [partition, offset]
       properties:
         partition: {type: integer}

@@ -114,7 +114,7 @@ func (s *Server) authorize(client *auth.Identity, op *operation) error {
 	if action == auth.GroupConsume {
 		return errcode.New(errcode.UnauthorizedTopic, "the request "+g.QueueRequirement(action, object))
 	}
-	return errcode.Newf(errcode.UnauthorizedTopic, "the request requires the permission %s on %.512s", action, object)
+	return errcode.Newf(errcode.UnauthorizedTopic, "the request requires the permission %s on %.512s, and no ACL that denies it", action, object)
 }
 
 func (c *call) requestFor(op *operation) request {

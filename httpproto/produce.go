@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"math/rand/v2"
 	"mime"
 	"net/http"
 	"slices"
@@ -132,16 +133,16 @@ func (c *call) recordInQuery() (*newRecord, error) {
 	return r, cmp.Or(partitionErr, delayErr)
 }
 
-// anyPartition returns the next partition in turn that has a leader.
+// anyPartition returns a random partition that has a leader.
 func (c *call) anyPartition(t *metadata.Topic) int32 {
-	image, first := c.s.opts.Broker.Image(), int(c.s.turn.Add(1)>>1)
+	image, first := c.s.opts.Broker.Image(), rand.N(len(t.Partitions))
 	for i := range t.Partitions {
 		p := (first + i) % len(t.Partitions)
 		if node, _ := image.Node(t.Partitions[p].Leader); node.Available() && image.Offline(t, &t.Partitions[p]) == metadata.Online {
 			return int32(p)
 		}
 	}
-	return int32(first % len(t.Partitions))
+	return int32(first)
 }
 
 // publish stores the records and sets their outcomes. Those of one partition keep their order. After an error, it has

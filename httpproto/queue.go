@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"math/rand/v2"
 	"net/http"
 	"slices"
 	"sync"
@@ -35,6 +36,7 @@ type receipt struct {
 	Partition int32
 	Offset    ids.Offset
 	Attempt   uint32
+	Nonce     uint32
 }
 
 func queueChecksum(name string) uint32 { return crc32.ChecksumIEEE([]byte(name)) }
@@ -132,10 +134,10 @@ func claimJobs(c *call) (response, error) {
 
 func isTransient(err error) bool { return route.Misrouted(err) || route.Unconfirmed(err) }
 
-// rotatedLeaders groups the partitions of t by their leaders. Each call begins with another partition, so that a busy one
-// cannot starve the others.
+// rotatedLeaders groups the partitions of t by their leaders. It begins at a random partition, so that a busy one
+// cannot starve the others. A counter could fall into step with a client's requests.
 func (c *call) rotatedLeaders(t *metadata.Topic) (list []assignment) {
-	first := int(c.s.turn.Add(1) >> 1)
+	first := rand.N(len(t.Partitions))
 	for i := range t.Partitions {
 		p := (first + i) % len(t.Partitions)
 		at := slices.IndexFunc(list, func(a assignment) bool { return a.leader == t.Partitions[p].Leader })
@@ -228,7 +230,7 @@ func (s *Server) claim(ctx context.Context, req *request, t *metadata.Topic) (re
 			continue
 		}
 		for _, r := range c.records {
-			id := receipt{t.ID, queueChecksum(op.Queue), c.partition, r.Offset, r.Attempts}
+			id := receipt{t.ID, queueChecksum(op.Queue), c.partition, r.Offset, r.Attempts, r.Nonce}
 			res.Records = append(res.Records, fmt.Appendf(nil, `{"receipt":"%v","attempt":%d,%s`, id, r.Attempts, r.Payload[1:]))
 		}
 	}
@@ -316,7 +318,7 @@ func (c *call) finishAll(op operation, t *metadata.Topic, receipts []string) (er
 			errs[i] = errOtherQueue
 		default:
 			indexes[r.Partition] = append(indexes[r.Partition], i)
-			deliveries[r.Partition] = append(deliveries[r.Partition], queue.Delivery{Offset: r.Offset, Attempt: r.Attempt})
+			deliveries[r.Partition] = append(deliveries[r.Partition], queue.Delivery{Offset: r.Offset, Attempt: r.Attempt, Nonce: r.Nonce})
 		}
 	}
 	var mu sync.Mutex
@@ -372,6 +374,8 @@ func (c *call) finishResponse(receipts []string, errs []error, granted time.Dura
 	return jsonResponse(c.errorOf(errs[0]).Status, body)
 }
 
+var ackTypes = map[opKind]int8{opAck: queue.AckAccept, opNack: queue.AckRelease, opExtend: queue.AckRenew, opReject: queue.AckReject}
+
 // finish applies an operation to each of its deliveries separately, so that a stale one fails by itself.
 func (s *Server) finish(ctx context.Context, req *request, shard *broker.Shard) (res result, _ error) {
 	op := &req.Operation
@@ -392,18 +396,8 @@ func (s *Server) finish(ctx context.Context, req *request, shard *broker.Shard) 
 	var group errgroup.Group // the changes share their commits
 	group.SetLimit(maxClaimedJobs)
 	for i, d := range op.Deliveries {
-		group.Go(func() (err error) {
-			switch op.Kind {
-			case opNack:
-				err = q.Nack(ctx, d.Offset, d.Attempt, op.Duration)
-			case opExtend:
-				_, err = q.Extend(ctx, d.Offset, d.Attempt, res.Duration)
-			case opReject:
-				err = q.DeadLetter(ctx, d.Offset, d.Attempt, 0)
-			default:
-				err = q.Ack(ctx, d)
-			}
-			res.Outcomes[i].Err = err
+		group.Go(func() error {
+			res.Outcomes[i].Err = q.Respond(ctx, d, ackTypes[op.Kind], cmp.Or(res.Duration, op.Duration))
 			return nil
 		})
 	}

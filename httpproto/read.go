@@ -4,13 +4,16 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"math"
 	"net/http"
+	"slices"
 	"time"
 	"unicode/utf8"
+
+	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/groups/queue"
@@ -327,14 +330,17 @@ func encodeRecord(partition int32, r *recordbatch.Record) []byte {
 	return append(out, "]}"...)
 }
 
-// appendField appends data as the JSON field name, or in base64 as the field name_base64 if it is not UTF-8.
+// appendField appends data as the JSON field name, or in base64 as the field name_base64 if it is not text. Either form
+// has at most twice the size of data.
 func appendField(dst []byte, name string, data []byte) []byte {
-	var value any = data // nil or base64
-	if dst = append(append(dst, '"'), name...); !utf8.Valid(data) {
-		dst = append(dst, "_base64"...)
-	} else if data != nil {
-		value = string(data)
+	dst = append(append(dst, '"'), name...)
+	isControl := func(c byte) bool { return c < ' ' && c != '\t' && c != '\n' && c != '\r' }
+	switch {
+	case data == nil:
+		return append(dst, `":null`...)
+	case !utf8.Valid(data) || slices.ContainsFunc(data, isControl):
+		return append(base64.StdEncoding.AppendEncode(append(dst, `_base64":"`...), data), '"')
 	}
-	text, _ := json.Marshal(value) // cannot fail for these types
-	return append(append(dst, `":`...), text...)
+	dst, _ = jsontext.AppendQuote(append(dst, `":`...), data) // fails only if data is not UTF-8
+	return dst
 }

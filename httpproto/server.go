@@ -6,12 +6,13 @@ import (
 	"crypto/tls"
 	_ "embed"
 	"errors"
+	"io"
 	"net/http"
 	"net/netip"
 	"path"
+	"regexp"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -66,7 +67,6 @@ type Server struct {
 	opts    Options
 	memory  *budget.Pool
 	waits   *waits
-	turn    atomic.Uint32 // rotates the partitions for records without a key, and for claims
 	peerLog *zap.Logger
 
 	requests *prometheus.CounterVec
@@ -135,6 +135,7 @@ func endpoints() []endpoint {
 		{http.MethodDelete, key, "delete_key", nil, deleteKey},
 		{http.MethodGet, counter, "get_counter", nil, getCounter},
 		{http.MethodPost, counter, "add_to_counter", nil, addToCounter},
+		{http.MethodDelete, counter, "delete_counter", nil, deleteCounter},
 	}
 }
 
@@ -188,6 +189,11 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request, e *endpoint, aut
 	}
 	if err != nil {
 		resp = c.errorOf(err).response()
+		s.memory.Release(&c.memory)
+		// Most clients read no response until they have sent the whole request. The read timeout limits this.
+		if r.Header.Get("Expect") == "" {
+			_, _ = io.CopyN(io.Discard, r.Body, maxValueBytes)
+		}
 	}
 	// A slow reader keeps only its response in memory.
 	if len(resp.body) > httpserver.SmallBytes {
@@ -278,6 +284,9 @@ func (e *apiError) response() response {
 	return resp
 }
 
+// packagePrefix matches the start of an error that names its Go package.
+var packagePrefix = regexp.MustCompile(`^(broker|projection|replica|route|queue|cache|log): `)
+
 // errorOf converts the error of a request.
 func (c *call) errorOf(err error) *apiError {
 	if e, ok := errors.AsType[*apiError](err); ok {
@@ -290,7 +299,7 @@ func (c *call) errorOf(err error) *apiError {
 	default:
 		c.s.peerLog.Warn("request failed", zap.Error(err))
 	}
-	e := &apiError{HTTP: errcode.Of(err).HTTP(), message: errcode.ClientMessage(err)}
+	e := &apiError{HTTP: errcode.Of(err).HTTP(), message: packagePrefix.ReplaceAllString(errcode.ClientMessage(err), "")}
 	if overload, ok := errors.AsType[*errcode.OverloadError](err); ok {
 		e.retryAfter = overload.RetryAfter
 		if overload.Reason == errcode.TenantQuota {

@@ -98,7 +98,7 @@ func FuzzQueueAndCounterRequests(f *testing.F) {
 }
 
 func FuzzQueryAndConditions(f *testing.F) {
-	f.Add("key=%ff&header=a:b&header=c:&partition=1&tombstone=true", `W/"7"`)
+	f.Add("key=%ff&header=a:b&header=c:&partition=1&tombstone=true", `W/"v7"`)
 	f.Add("from=latest&limit=1", "*")
 	f.Fuzz(func(t *testing.T, query, etag string) {
 		for _, e := range endpoints() {

@@ -3,6 +3,7 @@ package httpproto
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -13,12 +14,14 @@ import (
 )
 
 const (
-	// leaderWait limits one wait on a leader. A request then checks its permissions and the leaders again.
+	// leaderWait limits one wait on a leader. A request then looks for new partitions.
 	leaderWait = 3 * time.Second
 	// minRoundTime keeps a request from spinning if its waits end at once, as when other workers take every job.
 	minRoundTime = 10 * time.Millisecond
 	// failurePause separates the attempts of a request while a partition is unavailable.
 	failurePause = 200 * time.Millisecond
+	// maxNotified exceeds the connections of a node.
+	maxNotified = 1 << 24
 )
 
 // waits lets the requests that wait for the same thing share one call to each leader. A call cannot be cancelled on
@@ -45,8 +48,9 @@ func (w *waits) close() {
 	w.calls.Wait()
 }
 
-// subscribe notifies done when the call with the given key ends. It starts that with run, unless it is running.
-func (w *waits) subscribe(key string, done chan<- struct{}, run func(context.Context)) (unsubscribe func()) {
+// subscribe notifies done when the call with the given key ends. It starts that with run, unless it is running. If
+// competing is set, the waiters want the same jobs, so only some of them are notified.
+func (w *waits) subscribe(key string, competing bool, done chan<- struct{}, run func(context.Context) error) (unsubscribe func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	waiters := w.waiters[key]
@@ -54,10 +58,7 @@ func (w *waits) subscribe(key string, done chan<- struct{}, run func(context.Con
 		waiters = map[chan<- struct{}]bool{}
 		if w.ctx.Err() == nil {
 			w.waiters[key] = waiters
-			w.calls.Go(func() {
-				run(w.ctx)
-				w.notify(key)
-			})
+			w.calls.Go(func() { w.serve(key, competing, run) })
 		}
 	}
 	waiters[done] = true
@@ -68,16 +69,44 @@ func (w *waits) subscribe(key string, done chan<- struct{}, run func(context.Con
 	}
 }
 
-func (w *waits) notify(key string) {
+// serve repeats run until it has notified all waiters of key. While jobs remain, it notifies twice as many each time.
+func (w *waits) serve(key string, competing bool, run func(context.Context) error) {
+	for count := 1; ; count = min(2*count, maxNotified) {
+		started := time.Now()
+		err := run(w.ctx)
+		if err != nil {
+			_ = await.Sleep(w.ctx, failurePause) // the next attempt of each request reports the error
+		}
+		if err != nil || !competing || w.ctx.Err() != nil {
+			count = maxNotified
+		} else if time.Since(started) > minRoundTime {
+			count = 1
+		}
+		if remaining := w.notify(key, count); remaining == 0 {
+			return
+		}
+		_ = await.Sleep(w.ctx, minRoundTime) // lets them claim their jobs
+	}
+}
+
+// notify notifies up to count waiters of key, and returns the number of the others.
+func (w *waits) notify(key string, count int) (remaining int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for done := range w.waiters[key] {
+	waiters := w.waiters[key]
+	for done := range waiters {
+		if count == 0 {
+			return len(waiters)
+		}
 		select {
 		case done <- struct{}{}:
+			count--
 		default: // another call has notified it
 		}
+		delete(waiters, done)
 	}
 	delete(w.waiters, key)
+	return 0
 }
 
 // assignment is the partitions that one broker leads.
@@ -95,13 +124,12 @@ func (c *call) await(op operation, leaders []assignment, round time.Time, d time
 	defer w.waiting.Dec()
 	op.Worker, op.Limit, op.MaxBytes = "", 0, 0
 	for _, a := range leaders {
-		op.Partitions = a.partitions
+		op.Partitions = slices.Sorted(slices.Values(a.partitions))
 		req := c.requestFor(&op)
-		key := fmt.Sprintf("%v %q %q %d %v", op.Topic, req.Principal, op.Queue, op.Offset, a)
-		defer w.subscribe(key, done, func(ctx context.Context) {
-			if _, err := c.s.send(ctx, waitMethod, a.leader, &req); err != nil {
-				_ = await.Sleep(ctx, failurePause) // the next attempt of each request reports the error
-			}
+		key := fmt.Sprintf("%v %q %q %d %d %v", op.Topic, req.Principal, op.Queue, op.Offset, a.leader, op.Partitions)
+		defer w.subscribe(key, op.Kind == opAwaitJob, done, func(ctx context.Context) error {
+			_, err := c.s.send(ctx, waitMethod, a.leader, &req)
+			return err
 		})()
 	}
 	timer := time.NewTimer(d)

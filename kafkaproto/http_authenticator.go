@@ -79,6 +79,9 @@ func (a *HTTPAuthenticator) Authenticate(
 		(!hasCertificate || id.source().CheckCertificate(r.TLS.PeerCertificates[0]) != nil) {
 		err = errcode.New(errcode.AuthenticationFailed, "the client certificate was issued to a different principal")
 	}
+	if named := r.Header.Get("Felix-Tenant"); err == nil && named != "" && named != id.source().Tenant {
+		err = errcode.New(errcode.AuthenticationFailed, "the credential is not of the tenant in Felix-Tenant: name a user as TENANT/USER")
+	}
 	if err != nil {
 		return claimed, metadata.ClientCredential{}, err
 	}

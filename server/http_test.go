@@ -139,6 +139,8 @@ func TestRecordsAreTheSameInAllThreeProtocols(t *testing.T) {
 				strings.ReplaceAll(`"key_base64":"X","value_base64":"X","headers":[{"name":"h","value_base64":"X"}]`, "X", encoded),
 			},
 		}
+		c.via[0].Expect(200, "", "POST /topics/escapes/records?key=%3C", "\x00\x00\x00")
+		c.via[0].Expect(200, `"key":"<","value_base64":"AAAA"`, "GET /topics/escapes/partitions/0/records", "")
 		c.createTopic("t", 1)
 		kafka, native, stream := c.kafka(kgo.ConsumeTopics("t")), c.native(), client.Stream{Name: "t"}
 		publisher, err := native.NewPublisher(stream, client.PublisherOptions{})
@@ -287,6 +289,99 @@ func TestReceiptOfADeletedTopicFinishesNoJobOfItsSuccessor(t *testing.T) {
 	})
 }
 
+func TestReceiptIsStaleOnceItsAttemptHasBeenRepeated(t *testing.T) {
+	testHTTP(t, 1, func(t *testing.T, c *httpCluster) {
+		via, ctx := c.via[0], t.Context()
+		via.Expect(200, "", "POST /topics/jobs/records", "job")
+		claim := func() server.HTTPRecord {
+			return via.Expect(200, `"attempt":1`, jobsQueue+"claim", `{"visibility_ms":2000,"wait_ms":30000}`).Records()[0]
+		}
+		queue := func() *client.Queue { return c.native().Queue(client.Stream{Name: "jobs"}, "q") }
+		old := claim()
+		for _, repeat := range []func(){
+			func() {
+				c.Nodes[0].Restart()
+				time.Sleep(time.Minute)
+			},
+			func() {
+				via.Expect(200, "", jobsQueue+"reject", receipts(old)+"}")
+				c.must(queue().Redrive(ctx, 0, 0))
+			},
+			func() {
+				_, err := queue().Seek(ctx, 0, client.Earliest())
+				c.must(err)
+			},
+		} {
+			repeat()
+			current := claim()
+			for _, action := range []string{"ack", "nack", "extend", "reject"} {
+				via.Expect(409, "stale_receipt", jobsQueue+action, receipts(old)+"}")
+			}
+			via.Expect(200, "", jobsQueue+"extend", receipts(current)+"}")
+			old = current
+		}
+		c.Nodes[0].Restart()
+		via.Expect(200, "", jobsQueue+"ack", receipts(old)+"}")
+	})
+}
+
+func TestETagOfADeletedCacheMatchesNothingInItsSuccessor(t *testing.T) {
+	testHTTP(t, 1, func(t *testing.T, c *httpCluster) {
+		const caches = "/v1/tenants/default/namespaces/default/caches"
+		for _, durable := range []bool{true, false} {
+			etag := `"v1"`
+			for range 2 {
+				c.Nodes[0].CallAPI("POST", caches, map[string]any{"cache": "c", "durable": durable})
+				current := c.via[0].Expect(204, "", "PUT /caches/c/keys/k", "v").Header.Get("ETag")
+				c.via[0].Expect(412, "", "PUT /caches/c/keys/k", "v", "If-Match: "+etag)
+				c.Nodes[0].CallAPI("DELETE", caches+"/c", nil)
+				etag = current
+				time.Sleep(time.Millisecond)
+			}
+		}
+	})
+}
+
+func TestRegularHTTPClientReachesAllPartitions(t *testing.T) {
+	testHTTP(t, 1, func(t *testing.T, c *httpCluster) {
+		c.createTopic("jobs", 2)
+		c.createTopic("results", 2)
+		claimed, written := map[int]bool{}, map[string]bool{}
+		for i := range 200 {
+			c.via[0].Expect(200, "", fmt.Sprint("POST /topics/jobs/records?partition=", i%2), "")
+		}
+		for range 64 {
+			claimed[c.via[0].Expect(200, "", jobsQueue+"claim", "").Records()[0].Partition] = true
+			for i := range 3 {
+				position, _, _ := strings.Cut(c.via[0].Expect(200, "", "POST /topics/results/records", "").Body, ",")
+				written[fmt.Sprint(i, position)] = true
+			}
+		}
+		if len(claimed) != 2 || len(written) != 6 {
+			t.Errorf("claimed from %v, and wrote to %v", claimed, written)
+		}
+	})
+}
+
+func TestBurstOfJobsReachesAllWaitingHTTPWorkers(t *testing.T) {
+	testHTTP(t, 3, func(t *testing.T, c *httpCluster) {
+		const workers = 60
+		c.createTopic("jobs", 3)
+		responses := make(chan server.HTTPResponse)
+		for i := range workers {
+			go func() { responses <- c.via[i%3].Call(jobsQueue+"claim", `{"wait_ms":30000}`) }()
+		}
+		time.Sleep(5 * time.Second)
+		started := time.Now()
+		c.via[0].Expect(200, "", "POST /topics/jobs", `{"records":[{}`+strings.Repeat(",{}", workers-1)+"]}", confluentJSON)
+		for range workers {
+			if got := <-responses; len(got.Records()) != 1 || time.Since(started) > time.Second/2 {
+				t.Errorf("got %+v after %v", got, time.Since(started))
+			}
+		}
+	})
+}
+
 func TestHTTPClientThatLeavesWhileItWaitsGetsNoJob(t *testing.T) {
 	testHTTP(t, 3, func(t *testing.T, c *httpCluster) {
 		c.createTopic("jobs", 3)
@@ -347,7 +442,7 @@ func TestHTTPCacheConditionsAndLifetimes(t *testing.T) {
 		a.Expect(404, "felixctl cache create", "GET"+key, "")
 		c.createCache("c")
 		b.Expect(404, "key_not_found", "GET"+key, "")
-		b.Expect(412, "", "PUT"+key, "v", `If-Match: "1"`)
+		b.Expect(412, "", "PUT"+key, "v", `If-Match: "v1"`)
 		first := a.Expect(204, "", "PUT"+key, "<script>", "If-None-Match: *", "Content-Type: text/html").Header.Get("ETag")
 		b.Expect(412, "precondition_failed", "PUT"+key, "v", "If-None-Match: *")
 		h := b.Expect(200, "<script>", "GET"+key, "", "Origin: http://example.com").Header
@@ -372,6 +467,9 @@ func TestHTTPCacheConditionsAndLifetimes(t *testing.T) {
 		time.Sleep(6 * time.Second)
 		b.Expect(404, "key_not_found", "GET"+key, "")
 		b.Expect(404, "key_not_found", "GET"+counter, "")
+		a.Expect(200, `{"value":1}`, "POST"+counter, "")
+		b.Expect(204, "", "DELETE"+counter, "")
+		a.Expect(404, "key_not_found", "GET"+counter, "")
 	})
 }
 
@@ -407,6 +505,10 @@ func TestBadHTTPRequestsStoreNothing(t *testing.T) {
 			{400, "unknown field", jobsQueue + "claim", `{"wait":1}`, ""},
 			{400, "not a receipt", jobsQueue + "ack", `{"receipts":["x"]}`, ""},
 			{400, "the condition", "PUT /caches/c/keys/k", "", `If-None-Match: "1"`},
+			{400, "the condition", "PUT /caches/c/keys/k", "", `If-Match: "0"`},
+			{400, "end with a key", "PUT /caches/c/keys/", "", ""},
+			{401, "TENANT/USER", produce, "", "Felix-Tenant: other"},
+			{404, "does not exist", "PUT /caches/none/keys/k", strings.Repeat("x", 8<<20), ""},
 			{400, "percent-encode", "PUT /caches/c/keys/a/../k", "", ""},
 			{404, "openapi.yaml", "GET /", "", ""},
 		} {

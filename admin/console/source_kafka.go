@@ -126,6 +126,8 @@ func (k *kafkaSource) offsetsAt(ctx context.Context, t time.Time) []*int64 {
 	return found
 }
 
+var errThrottled = unavailable("Your quota consumer_byte_rate is used up. Try again later.")
+
 func (k *kafkaSource) read(
 	ctx context.Context, s *shardState, from int64, maxBytes int32, visit func(*record) bool,
 ) (next int64, size int, err error) {
@@ -135,6 +137,18 @@ func (k *kafkaSource) read(
 	req.MaxBytes, req.IsolationLevel = maxBytes, readCommitted
 	req.Topics = []kmsg.FetchRequestTopic{{Topic: k.topic, TopicID: k.id, Partitions: []kmsg.FetchRequestTopicPartition{p}}}
 	resp, err := req.RequestWith(ctx, k.client.Broker(int(s.broker)))
+	// A throttled fetch has no records. The server delays the next request.
+	hasRecords := func(t kmsg.FetchResponseTopic) bool {
+		return len(t.Partitions) > 0 && len(t.Partitions[0].RecordBatches) > 0
+	}
+	throttled := false
+	for err == nil && resp.ThrottleMillis > 0 && !slices.ContainsFunc(resp.Topics, hasRecords) {
+		throttled = true
+		resp, err = req.RequestWith(ctx, k.client.Broker(int(s.broker)))
+	}
+	if err != nil && throttled {
+		return from, 0, errThrottled
+	}
 	if err != nil || len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
 		return from, 0, errNoLeader
 	}

@@ -60,7 +60,7 @@ type HTTPJob struct {
 	Partition  int32
 	Offset     int64
 	Key, Value string
-	// BinaryValue replaces Value if that is not UTF-8.
+	// BinaryValue replaces Value if that is not text.
 	BinaryValue []byte `json:"value_base64"`
 }
 

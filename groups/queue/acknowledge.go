@@ -75,6 +75,7 @@ type jobAck struct {
 	ackType  int8
 	duration time.Duration // the delay of a release or the timeout of a renewal; 0 selects the queue's setting
 	attempt  uint32        // from a native request, or 0
+	nonce    uint32        // see Delivery
 	session  uint64        // the Consumer.ShareSession, or 0
 }
 
@@ -89,6 +90,8 @@ func (a *jobAck) isStale(g *group) bool {
 	switch w, waiting := g.waiting.get(a.offset); {
 	case a.attempt == 0:
 		return a.ackType == AckRenew
+	case j != nil && a.nonce != 0 && j.nonce != 0 && a.nonce != j.nonce:
+		return true
 	case j != nil:
 		latest = j.attempts
 	case waiting:

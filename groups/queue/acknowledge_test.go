@@ -58,12 +58,12 @@ func TestAckOfAnEarlierDeliveryIsRejected(t *testing.T) {
 		time.Sleep(time.Second)
 		h.wantPoll(upTo(3), "0/2 1/2 2/2")
 		h.ok(h.Nack(ctx, 2, 2, time.Hour))
-		h.equal(h.Queue.Ack(ctx, Delivery{0, 2}, Delivery{1, 1}), ErrClaimLost)
-		h.equal(h.Queue.Ack(ctx, Delivery{2, 1}), ErrClaimLost)
+		h.equal(h.Queue.Ack(ctx, Delivery{Offset: 0, Attempt: 2}, Delivery{Offset: 1, Attempt: 1}), ErrClaimLost)
+		h.equal(h.Queue.Ack(ctx, Delivery{Offset: 2, Attempt: 1}), ErrClaimLost)
 		h.equal(h.info().Lag, 4)
 		// The claim on 3 has expired, but nobody else has had the job.
-		h.ok(h.Queue.Ack(ctx, Delivery{0, 2}, Delivery{1, 0}, Delivery{2, 2}, Delivery{3, 1}))
-		h.ok(h.Queue.Ack(ctx, Delivery{0, 2})) // repeated after a lost response
+		h.ok(h.Queue.Ack(ctx, Delivery{Offset: 0, Attempt: 2}, Delivery{Offset: 1, Attempt: 0}, Delivery{Offset: 2, Attempt: 2}, Delivery{Offset: 3, Attempt: 1}))
+		h.ok(h.Queue.Ack(ctx, Delivery{Offset: 0, Attempt: 2})) // repeated after a lost response
 		h.equal(h.info(), Info{Position: 4, HighWatermark: 4})
 	})
 }

@@ -35,6 +35,7 @@ type job struct {
 	// These describe the latest delivery.
 	nacked       bool             // the consumer ended it
 	carried      bool             // it began under an earlier leader, and has not been extended since
+	nonce        uint32           // random; 0 if it began under an earlier leader
 	deliverySize uint32           // number of jobs
 	suspects     *suspectDelivery // while the job is claimed as a suspect
 	previous     uint64           // the connection of the delivery before it

@@ -46,7 +46,7 @@ func TestWorkerKeepsItsJobThroughPlannedMoves(t *testing.T) {
 			time.Sleep(time.Second - time.Millisecond)
 			h.equal(results(h.Extend(ctx, 0, 1, time.Second)), "[1s <nil>]")
 		}
-		h.ok(h.Queue.Ack(ctx, Delivery{0, 1}))
+		h.ok(h.Queue.Ack(ctx, Delivery{Offset: 0, Attempt: 1}))
 		h.equal(h.info(), Info{Position: 1, HighWatermark: 1})
 	})
 }

@@ -142,7 +142,7 @@ func TestLateAcknowledgementCannotFreeAKeyThatIsInUse(t *testing.T) {
 		h.wantAfter(time.Second, "0/2")
 		h.wantAfter(time.Second, "0/3")
 		h.equal(h.acknowledge(1, 0, 0, AckAccept), errNotHolder)
-		h.equal(results(h.Queue.Ack(ctx, Delivery{0, 2}), h.DeadLetter(ctx, 0, 2, 0)), results(ErrClaimLost, ErrClaimLost))
+		h.equal(results(h.Queue.Ack(ctx, Delivery{Offset: 0, Attempt: 2}), h.DeadLetter(ctx, 0, 2, 0)), results(ErrClaimLost, ErrClaimLost))
 		h.equal(results(h.Ack(ctx, 1), h.DeadLetter(ctx, 1, 0, 0)), results(errNotDelivered, errNotDelivered))
 		h.wantPoll(upTo(9), "")
 		h.ok(h.Ack(ctx, 0))
@@ -167,7 +167,7 @@ func TestClaimedJobKeepsItsKeyUnderANewLeader(t *testing.T) {
 				change(h)
 				h.publishKeys("d")
 				h.wantPoll(upTo(9), "6/1")
-				h.ok(h.Ack(ctx, 6), h.Queue.Ack(ctx, Delivery{1, 1}))
+				h.ok(h.Ack(ctx, 6), h.Queue.Ack(ctx, Delivery{Offset: 1, Attempt: 1}))
 				h.equal(results(h.Extend(ctx, 2, 1, time.Hour)), "[1h0m0s <nil>]")
 				h.wantPoll(upTo(9), "4/1")
 				h.ok(h.Ack(ctx, 4))
@@ -176,7 +176,7 @@ func TestClaimedJobKeepsItsKeyUnderANewLeader(t *testing.T) {
 					return
 				}
 				h.wantAfter(time.Second, "0/2") // a new number, although the first attempt does not count
-				h.equal(h.Queue.Ack(ctx, Delivery{0, 1}), ErrClaimLost)
+				h.equal(h.Queue.Ack(ctx, Delivery{Offset: 0, Attempt: 1}), ErrClaimLost)
 				h.wantAfter(time.Second, "3/1")
 			})
 		})

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math/rand/v2"
 	"reflect"
 	"slices"
 	"time"
@@ -13,12 +14,13 @@ import (
 	"github.com/felixlog/felix/replica"
 )
 
-// Record is a record of the stream. Poll sets Attempts and SkippedBefore.
+// Record is a record of the stream. Poll sets Attempts, Nonce and SkippedBefore.
 type Record struct {
 	Offset          ids.Offset
 	Payload         []byte
 	TimestampMicros uint64
 	Attempts        uint32 // deliveries, including this one
+	Nonce           uint32 // see Delivery
 	SkippedBefore   int64  // number of directly preceding offsets that had no record
 	Undeliverable   bool   // cannot be decoded or sent; Poll makes it a dead letter instead of returning it
 }
@@ -337,7 +339,7 @@ func (g *group) claimFresh(dst []Record, span Span, d *delivery) []Record {
 			g.addDeadLetter(r.Offset, 0, Undeliverable)
 			continue
 		}
-		r.Attempts = g.claim(g.ensureJob(r.Offset), d)
+		r.Attempts, r.Nonce = g.claim(g.ensureJob(r.Offset), d)
 		dst = append(dst, r)
 	}
 	g.withhold(withheld, span.Next)
@@ -364,7 +366,7 @@ func (g *group) claimAgain(dst []Record, span Span, d *delivery) []Record {
 		case r.Undeliverable:
 			g.deadLetter(j, Undeliverable)
 		default:
-			r.Attempts = g.claim(j, d)
+			r.Attempts, r.Nonce = g.claim(j, d)
 			dst = append(dst, *r)
 			if r.Attempts > 1 || j.redriven {
 				g.m.s.metrics.redelivered.Inc()
@@ -375,7 +377,7 @@ func (g *group) claimAgain(dst []Record, span Span, d *delivery) []Record {
 }
 
 // claim starts a delivery of j and returns its attempt number.
-func (g *group) claim(j *job, d *delivery) uint32 {
+func (g *group) claim(j *job, d *delivery) (attempt, nonce uint32) {
 	g.setState(j, claimed)
 	g.setTimer(j, d.visibility)
 	j.previous, j.holder = j.holder.Connection, d.consumer
@@ -386,5 +388,6 @@ func (g *group) claim(j *job, d *delivery) uint32 {
 	j.attempts++ // also identifies the delivery, so that a late ack of an earlier one is rejected
 	j.nacked = false
 	g.saveJob(j.offset)
-	return j.attempts
+	j.nonce = rand.Uint32() | 1
+	return j.attempts, j.nonce
 }

@@ -52,6 +52,9 @@ func (m *machine) checkPassed(g *group, offset ids.Offset) error {
 type Delivery struct {
 	Offset  ids.Offset
 	Attempt uint32
+	// Nonce, unless it is 0, tells apart deliveries with the same attempt. Those follow a seek, a redrive, a restore, or
+	// an attempt that was not counted. It is not stored, so it protects only the deliveries of the current leader.
+	Nonce uint32
 }
 
 // Ack finishes records, even if their claims have expired. It is idempotent. It returns ErrClaimLost if a record is
@@ -59,9 +62,15 @@ type Delivery struct {
 func (q Queue) Ack(ctx context.Context, deliveries ...Delivery) error {
 	acks := make([]jobAck, len(deliveries))
 	for i, d := range deliveries {
-		acks[i] = jobAck{offset: d.Offset, ackType: AckAccept, attempt: d.Attempt}
+		acks[i] = jobAck{offset: d.Offset, ackType: AckAccept, attempt: d.Attempt, nonce: d.Nonce}
 	}
 	return q.acknowledgeOffsets(ctx, acks...)
+}
+
+// Respond applies AckAccept, AckRelease, AckReject or AckRenew to one delivery, which must have an attempt. duration is
+// the delay of a release, or the timeout of a renewal. The errors are those of Ack.
+func (q Queue) Respond(ctx context.Context, d Delivery, ackType int8, duration time.Duration) error {
+	return q.acknowledgeOffsets(ctx, jobAck{offset: d.Offset, ackType: ackType, duration: duration, attempt: d.Attempt, nonce: d.Nonce})
 }
 
 // Nack releases a record for redelivery after delay, or after the queue's backoff if that is 0. A nonzero

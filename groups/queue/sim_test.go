@@ -304,7 +304,7 @@ func (s *simulation) respond(ctx context.Context, ackType int8) {
 	case d.consumer.ShareSession != 0:
 		err = s.Acknowledge(ctx, d.consumer, []AckRange{{d.Offset, d.Offset, []int8{ackType}}})()
 	case ackType == AckAccept:
-		err = s.Queue.Ack(ctx, Delivery{d.Offset, d.Attempts})
+		err = s.Queue.Ack(ctx, Delivery{Offset: d.Offset, Attempt: d.Attempts})
 	case ackType == AckRelease:
 		err = s.Nack(ctx, d.Offset, d.Attempts, delay)
 	case ackType == AckReject:

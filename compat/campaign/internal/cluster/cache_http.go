@@ -56,7 +56,7 @@ func (o *cacheOp) executeOverHTTP(ctx context.Context, api harness.HTTPAPI, cach
 	if o.needsVersion() && o.expected == 0 {
 		header.Set("If-None-Match", "*")
 	} else if o.needsVersion() {
-		header.Set("If-Match", fmt.Sprintf(`"%d"`, o.expected))
+		header.Set("If-Match", fmt.Sprintf(`"v%d"`, o.expected))
 	}
 	response, etag, err := api.Do(ctx, method+" /caches/"+cache+path, header, body)
 	failure, responded := errors.AsType[*harness.HTTPError](err)
@@ -72,7 +72,7 @@ func (o *cacheOp) executeOverHTTP(ctx context.Context, api harness.HTTPAPI, cach
 	var e client.CacheEntry
 	if o.applied = o.needsVersion(); o.kind == opGet {
 		e.Value = response
-		e.Version, err = strconv.ParseInt(strings.Trim(etag, `"`), 10, 64)
+		e.Version, err = strconv.ParseInt(strings.Trim(etag, `"v`), 10, 64)
 	} else if o.key == counterKey {
 		_, err = fmt.Sscanf(string(response), `{"value":%d}`, &e.Counter)
 	}

@@ -15849,6 +15849,7 @@ type HTTPRequest_Delivery struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Offset        *int64                 `protobuf:"varint,1,opt,name=offset" json:"offset,omitempty"`
 	Attempt       *uint32                `protobuf:"varint,2,opt,name=attempt" json:"attempt,omitempty"`
+	Nonce         *uint32                `protobuf:"varint,3,opt,name=nonce" json:"nonce,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -15893,6 +15894,13 @@ func (x *HTTPRequest_Delivery) GetOffset() int64 {
 func (x *HTTPRequest_Delivery) GetAttempt() uint32 {
 	if x != nil && x.Attempt != nil {
 		return *x.Attempt
+	}
+	return 0
+}
+
+func (x *HTTPRequest_Delivery) GetNonce() uint32 {
+	if x != nil && x.Nonce != nil {
+		return *x.Nonce
 	}
 	return 0
 }
@@ -17032,7 +17040,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x04done\x18\x01 \x01(\bR\x04done\x12\"\n" +
 	"\x03err\x18\x02 \x01(\v2\x10.felix.rpc.ErrorR\x03err\x127\n" +
 	"\x06result\x18\x03 \x01(\v2\x1f.felix.rpc.CacheOutcomes.ResultR\x06result\x125\n" +
-	"\x05steps\x18\x04 \x03(\v2\x1f.felix.rpc.CacheOutcomes.ResultR\x05steps\"\x86\x06\n" +
+	"\x05steps\x18\x04 \x03(\v2\x1f.felix.rpc.CacheOutcomes.ResultR\x05steps\"\x9c\x06\n" +
 	"\vHTTPRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x1c\n" +
@@ -17040,10 +17048,11 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\n" +
 	"credential\x18\x04 \x01(\v2\x1b.felix.rpc.ClientCredentialR\n" +
 	"credential\x12>\n" +
-	"\toperation\x18\x05 \x01(\v2 .felix.rpc.HTTPRequest.OperationR\toperation\x1a<\n" +
+	"\toperation\x18\x05 \x01(\v2 .felix.rpc.HTTPRequest.OperationR\toperation\x1aR\n" +
 	"\bDelivery\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x18\n" +
-	"\aattempt\x18\x02 \x01(\rR\aattempt\x1a\xe3\x03\n" +
+	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x14\n" +
+	"\x05nonce\x18\x03 \x01(\rR\x05nonce\x1a\xe3\x03\n" +
 	"\tOperation\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
