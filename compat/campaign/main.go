@@ -20,7 +20,6 @@ import (
 	"github.com/felixlog/felix/compat/campaign/internal/kill"
 	"github.com/felixlog/felix/compat/campaign/internal/neighbours"
 	"github.com/felixlog/felix/compat/campaign/internal/simulation"
-	"github.com/felixlog/felix/compat/campaign/internal/soak"
 	"github.com/felixlog/felix/compat/clients/driver"
 	"github.com/felixlog/felix/compat/harness"
 )
@@ -73,7 +72,7 @@ func run(o campaign.Options) int {
 		"connect": kafkaconnect.Run, "cluster": cluster.Run, "sim": simulation.Run, "mutants": simulation.RunMutants,
 		"cachesim": simulation.RunCacheAndQueue, "moves": cluster.RunMoves, "resize": cluster.RunResize,
 		"streams-eos": kafkastreams.Run, "flink": kafkastreams.Run, "connect-eos": kafkaconnect.Run,
-		"groups": groups.Run, "soak": soak.Run, "fuzz": fuzz.Run,
+		"groups": groups.Run, "soak": cluster.RunSoak, "fuzz": fuzz.Run,
 		"upgrade": cluster.RunUpgrade, "cluster-mutants": simulation.RunClusterMutants,
 		"txnsim": simulation.RunTransactions, "neighbours": neighbours.Run, "maintenance": cluster.RunMaintenance,
 		"mirror": cluster.RunMirror, "failover": cluster.RunFailover, "scale": cluster.RunScale,

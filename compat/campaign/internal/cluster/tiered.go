@@ -41,7 +41,7 @@ func (s *objectStore) open(ctx context.Context, d *deployment) (err error) {
 		return err
 	}
 	for _, n := range d.all {
-		n.env = harness.TieredEnv(s.proxy.Addr, "campaign")
+		n.env = append(n.env, harness.TieredEnv(s.proxy.Addr, "campaign")...)
 	}
 	return nil
 }
