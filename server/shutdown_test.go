@@ -126,7 +126,7 @@ func TestHealthFollowsTheControllersThatWereAddedAndRemoved(t *testing.T) {
 		for _, settings := range plan[1:] {
 			// The first node's configuration does not list them.
 			settings["controllers"] += "," + settings["node_id"] + "@" + settings["peer_bind"]
-			settings["roles"], settings["kafka.listen"], settings["quic_bind"] = "controller", "", ""
+			settings["roles"], settings["kafka.listen"], settings["quic_bind"], settings["http.listen"] = "controller", "", "", ""
 			added = startMember(t, settings)
 		}
 		down := func() (names []string) {

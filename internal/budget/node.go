@@ -65,7 +65,6 @@ const (
 	DelayedRequests
 	NativeFrames
 	PublishQueue
-	SchemaRequests
 	HTTPRequests
 	MirrorFetches
 	KafkaResponses
@@ -102,7 +101,6 @@ var components = [NumComponents]struct {
 	DelayedRequests:   {"delayed_requests", requests},
 	NativeFrames:      {"native_frames", requests},
 	PublishQueue:      {"publish_queue", requests},
-	SchemaRequests:    {"schema_requests", requests},
 	HTTPRequests:      {"http_requests", requests},
 	MirrorFetches:     {"mirror_fetches", requests},
 	KafkaResponses:    {"kafka_responses", responses},

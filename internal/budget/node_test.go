@@ -14,7 +14,7 @@ const (
 )
 
 func TestComponentsBorrowOnIdleNode(t *testing.T) {
-	want := [numShares]int64{connections: 16, requests: 16, responses: 16, state: 23, metadata: 10, evictable: 60}
+	want := [numShares]int64{connections: 16, requests: 16, responses: 16, state: 23, metadata: 10, evictable: 59}
 	for c := range NumComponents {
 		if got := fill(NewNode(testTotal).Share(c)) / testPercent; c.String() == "" || got < want[components[c].share] {
 			t.Errorf("component %d (%v) can use %d %% of an idle node", c, c, got)

@@ -75,6 +75,7 @@ func TestCheckOutlivesItsRequestsUntilItIsAbandoned(t *testing.T) {
 		c := &tieredCluster{t: t, store: storetest.NewMemory(), cluster: servertest.NewCluster(t, 2, oneReplica)}
 		controller := c.cluster.Nodes[0]
 		controller.Configure(servertest.WithSetting("roles", "controller"), servertest.WithSetting("kafka.listen", ""),
+			servertest.WithSetting("http.listen", ""),
 			servertest.WithSetting("quic_bind", ""))
 		c.cluster.Nodes[1].SetTierStore(c.store)
 		c.cluster.Start()

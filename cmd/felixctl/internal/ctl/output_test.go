@@ -50,6 +50,8 @@ var allCommandsScript = []string{
 	"node ls", "node info node-1", "shard ls", "cluster status", "placement moves", "placement plan",
 	"placement replication", "controller ls", "features ls", "features finalize dense_offsets --yes",
 	"quota set default --subscriptions 500", "quota ls", "quota rm default", "usage release default u# --yes",
+	"quota client set --name user=u# --producer-byte-rate 1MB", "quota client ls", "quota client rm --name user=u#",
+	"cluster config set message.max.bytes=2000000", "cluster config ls", "cluster config reset message.max.bytes",
 	"rbac policy add role:r# stream:default/default/* stream.publish", "rbac policy ls",
 	"rbac grouping add p:u role:r#", "rbac grouping ls",
 	"rbac grouping rm p:u role:r# --yes", "rbac policy rm role:r# stream:default/default/* stream.publish --yes",
@@ -69,6 +71,7 @@ var allCommandsScript = []string{
 // TestRemoveController, TestRemoveNodeAndAbandonShard and TestPlacement cover them.
 var testedSeparately = []string{
 	"node advertise",
+	"acl add", "acl ls", "acl rm", "acl copy", "user set-password", // need a listener with authentication; see acl_test.go
 	"mirror promote",                                // TestPromoteChecksFirstAndCanBeInterrupted
 	"cluster take-over-bucket", "topic accept-loss", // TestTieredTopicIsDescribedAndVerified
 	"login",                                                 // needs an identity provider; see compat/native
