@@ -21,7 +21,7 @@ func TestDenialsApplyToTheBrowsersAddressOnEveryProtocol(t *testing.T) {
 		}
 	}
 	publish := func(stream string) page {
-		return b.post("/streams/default/"+stream+"/publish", "action", "publish", "value", "x", "raw", "on")
+		return b.post("/streams/default/"+stream+"/publish", "action", "publish", "value", "x", "schema", "raw")
 	}
 	deny("10.0.0.7")
 	publish("orders").want(http.StatusOK, "Published")

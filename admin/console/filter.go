@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/felixlog/felix/internal/recordfilter"
-	"github.com/felixlog/felix/schemas/format"
 )
 
 const (
@@ -24,7 +23,7 @@ func (rec *record) fields() *recordfilter.Record {
 		case e.failed():
 			return recordfilter.Part{Err: e.err}
 		default:
-			return recordfilter.Part{Data: e.decode(), IsAvro: e.schema.Type() == format.Avro}
+			return recordfilter.Part{Data: e.decode()}
 		}
 	}
 	return &recordfilter.Record{

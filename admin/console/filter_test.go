@@ -64,11 +64,21 @@ func TestPublishEncodesOrAsksIfItCannotSeeTheSchema(t *testing.T) {
 
 	clerk := signIn(t, node, "clerk", createUser(t, node, "clerk", "stream.publish:stream:default/default/orders"))
 	clerk.get(path+"/publish").want(http.StatusOK, "cannot tell whether")
-	clerk.post(path+"/publish", "action", "publish", "value", "{}").want(http.StatusUnprocessableEntity, "may have a schema")
-	clerk.post(path+"/publish", "action", "publish", "value", "{}", "raw", "on").want(http.StatusOK, "at offset 1")
+	clerk.post(path+"/publish", "action", "publish", "value", "{}").want(http.StatusUnprocessableEntity, "The value may need a schema")
+	clerk.post(path+"/publish", "action", "publish", "value", "{}", "schema", "raw").want(http.StatusOK, "at offset 1")
+	clerk.post(path+"/publish", "action", "publish", "key", "7", "value", "{}", "schema", "raw").
+		want(http.StatusUnprocessableEntity, "The key may need a schema")
 
-	draft := []string{"action", "register", "name", "orders-key", "type", "Avro", "schema", `"double"`, "base"}
-	clerk.post("/schemas/register", append(draft, "1")...).want(http.StatusForbidden)
+	// Protobuf stores no empty string.
+	b.post(path+"/publish", "action", "publish", "value", `{"sku":""}`, "schema-message", "B").want(http.StatusOK, `{"sku":""}`)
+
+	must[[]int](t)(registry.DeleteSubject(t.Context(), "orders-value", sr.SoftDelete))
+	b.post(path+"/publish", "action", "publish", "value", "{}", "schema", "orders-value").
+		want(http.StatusUnprocessableEntity, "orders-value no longer exists")
+
+	draft := []string{"action", "register", "name", "orders-key ", "type", "Avro", "schema", `"double"`, "base"}
+	b.post("/schemas/register", "action", "check", "name", "bad\x01name", "type", "Avro", "schema", `"my text"`).want(http.StatusOK, "my text")
+	clerk.post("/schemas/register", append(draft, "1")...).want(http.StatusUnprocessableEntity, "schema.read permission")
 	b.post("/schemas/register", append(draft, "0")...).want(http.StatusUnprocessableEntity, "has changed since the check", `+"double"`)
 	b.post("/schemas/register", append(draft, "1")...).want(http.StatusOK, "Version 2")
 }

@@ -73,31 +73,24 @@ func parseRecord(r *request, shards int) (client.Record, error) {
 // The fields that choose between a schema and raw bytes. They are named after felixctl's flags.
 const keySchemaField, valueSchemaField, rawEncoding = "key-schema", "schema", "raw"
 
-// topicSchemas holds the schemas that the default strategy of Kafka's serializers gives a topic.
-type topicSchemas struct {
-	Parts   []partSchema
-	Unknown string // why there may be more
-}
-
-// partSchema is the latest schema of a topic's keys or values.
+// partSchema is the latest schema that the default strategy of Kafka's serializers gives a topic's keys or values.
 type partSchema struct {
 	schemaVersion
 	Name, Field string
+	Unknown     string // why the console cannot tell whether there is one
+	missing     bool
 }
 
-func (r *request) topicSchemas(page *streamPage) (found topicSchemas) {
-	for _, p := range []partSchema{{Name: "key", Field: keySchemaField}, {Name: "value", Field: valueSchemaField}} {
+func (r *request) topicSchemas(page *streamPage) []partSchema {
+	parts := []partSchema{{Name: "key", Field: keySchemaField}, {Name: "value", Field: valueSchemaField}}
+	for i := range parts {
+		p := &parts[i]
 		err := getFromRegistry(r.ctx, r, &p.schemaVersion, "subjects", page.Name+"-"+p.Name, "versions", "latest")
-		switch {
-		case err == nil:
-			found.Parts = append(found.Parts, p)
-		case statusOf(err) == http.StatusNotFound:
-		// A user who may read the schema of the values has been given the topic's schemas.
-		case p.Field == valueSchemaField || statusOf(err) != http.StatusForbidden:
-			found.Unknown = messageOf(err)
+		if p.missing = statusOf(err) == http.StatusNotFound; !p.missing {
+			p.Unknown = messageOf(err)
 		}
 	}
-	return found
+	return parts
 }
 
 func loadPublish(r *request) (any, error) {
@@ -110,24 +103,22 @@ func loadPublish(r *request) (any, error) {
 
 // encodeRecord encodes the key and the value with the topic's schemas, unless the user has chosen raw bytes.
 func (r *request) encodeRecord(page *streamPage, rec *client.Record) error {
-	if r.value("raw") != "" {
-		return nil
-	}
-	schemas := r.topicSchemas(page)
-	if schemas.Unknown != "" {
-		// One record without a schema ID stops the consumers of a topic that has a schema.
-		return invalid("The topic may have a schema. Confirm that you want to publish raw bytes.")
-	}
-	for _, p := range schemas.Parts {
+	for _, p := range r.topicSchemas(page) {
 		data := &rec.Value
 		if p.Field == keySchemaField {
 			data = &rec.Key
 		}
-		if *data == nil || r.raw(p.Field) == rawEncoding {
-			continue
-		}
-		if err := r.encodePart(p, data); err != nil {
-			return err
+		// One record without a schema ID stops the consumers of a topic that has a schema, so raw bytes need a choice.
+		switch choice := r.raw(p.Field); {
+		case *data == nil || choice == rawEncoding || p.missing && choice == "":
+		case p.missing:
+			return invalid("The subject %s no longer exists. Publish again to send the %s as raw bytes.", choice, p.Name)
+		case p.Unknown != "":
+			return invalid("The %s may need a schema. Confirm that you want to publish it as raw bytes.", p.Name)
+		default:
+			if err := r.encodePart(p, data); err != nil {
+				return err
+			}
 		}
 	}
 	return nil

@@ -45,21 +45,20 @@ func (d *schemaDraft) Base() int {
 	return d.Latest.Version
 }
 
-// readDraft returns the submitted form, or else the latest version.
-func readDraft(r *request) (*schemaDraft, error) {
-	d := &schemaDraft{Subject: r.raw("name"), Type: "Avro"}
+// readDraft returns the submitted form, or else the latest version. It returns the form even with an error.
+func readDraft(r *request) (d *schemaDraft, err error) {
+	d = &schemaDraft{Subject: r.value("name"), Type: "Avro"}
 	if d.Subject != "" {
-		var err error
 		if d.Latest, err = describeSchema(r, d.Subject, "latest"); err == nil {
 			d.Type, d.Text = d.Latest.Format(), indentSchema(d.Latest.Schema)
-		} else if statusOf(err) != http.StatusNotFound {
-			return nil, err
+		} else if d.Latest = nil; statusOf(err) == http.StatusNotFound {
+			err = nil
 		}
 	}
 	if r.http.Method == http.MethodPost {
 		d.Type, d.Text = r.value("type"), r.textArea("schema")
 	}
-	return d, nil
+	return d, err
 }
 
 func indentSchema(text string) string {
@@ -87,11 +86,12 @@ func (d *schemaDraft) schema() (sr.Schema, error) {
 
 func loadDraft(r *request) (any, error) {
 	d, err := readDraft(r)
-	if err != nil || r.http.Method != http.MethodPost {
+	if r.http.Method != http.MethodPost {
 		return d, err
 	}
-	d.Verdict = new(verdict)
-	err = d.check(r)
+	if d.Verdict = new(verdict); err == nil {
+		err = d.check(r)
+	}
 	if status := statusOf(err); status == http.StatusBadRequest || status == http.StatusUnprocessableEntity || status == http.StatusForbidden {
 		d.Verdict.Problems, d.Verdict.Invalid, err = []string{messageOf(err)}, true, nil // keep the user's text
 	}
@@ -150,7 +150,7 @@ func diffLines(before, after string) (lines []diffLine, omitted int) {
 
 func draftCommand(verb string) func(*request) command {
 	return func(r *request) command {
-		return felixctl("schema", verb).arg(r.raw("name")).arg("FILE").flag("type", strings.ToLower(cmp.Or(r.value("type"), "Avro")))
+		return felixctl("schema", verb).arg(r.value("name")).arg("FILE").flag("type", strings.ToLower(cmp.Or(r.value("type"), "Avro")))
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 // mutations lists every action of the console: its page, its name, and fields that an administrator could submit.
 const mutations = `
 /streams                                 create    name=other
-/streams/default/tickets/publish         publish   value=x raw=on
+/streams/default/tickets/publish         publish   value=x schema=raw
 /streams/default/tickets/settings        configure consistency=Quorum
 /streams/default/tickets/settings        delete    confirm=tickets
 /streams/default/tickets/settings        set-config config=retention.ms value=1h

@@ -3,6 +3,7 @@ package recordfilter
 import (
 	"cmp"
 	"math"
+	"math/big"
 	"strconv"
 	"strings"
 
@@ -44,7 +45,7 @@ func (f *Filter) Match(r *Record) (bool, error) {
 
 func (c *comparison) holds(v Value) bool {
 	if c.operator == opContains {
-		return !v.IsNull() && strings.Contains(v.Text(), c.literal.Text())
+		return !v.IsNull() && v.contains(c.literal.Text())
 	}
 	order, comparable := compare(v, c.literal)
 	switch c.operator {
@@ -72,12 +73,20 @@ func compare(v, literal Value) (order int, ok bool) {
 	case literal.result.Type != gjson.Number:
 		return strings.Compare(v.Text(), literal.Text()), true
 	}
-	// Two IDs of 64 bits can be the same float.
-	a, errA := strconv.ParseInt(v.Text(), 10, 64)
-	b, errB := strconv.ParseInt(literal.Text(), 10, 64)
-	if errA == nil && errB == nil {
-		return cmp.Compare(a, b), true
+	// Two large IDs can be the same float.
+	if a, b := parseInteger(v.Text()), parseInteger(literal.Text()); a != nil && b != nil {
+		return a.Cmp(b), true
 	}
 	number, err := strconv.ParseFloat(v.Text(), 64)
 	return cmp.Compare(number, literal.result.Num), err == nil && !math.IsNaN(number)
+}
+
+// parseInteger returns nil unless text is an integer. It limits the length, because the time to parse is not linear.
+func parseInteger(text string) *big.Int {
+	const maxDigits = 80 // enough for 256 bits
+	if len(text) > maxDigits {
+		return nil
+	}
+	n, _ := new(big.Int).SetString(text, 10)
+	return n
 }

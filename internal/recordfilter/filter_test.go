@@ -7,7 +7,7 @@ import (
 	"unicode/utf8"
 )
 
-const change = `{"schema":{"type":"struct","fields":[]},"payload":{"before":null,"op":"u","ok":true,"tags":["a",{"b":1}],
+const change = `{"schema":{"type":"struct","fields":[]},"payload":{"before":null,"op":"u","ok":true,"hash":18446744073709551615,"tags":["a",{"b":1}],
 	"after":{"id":9007199254740993,"city":"Troms\u00f8","balance":"12.50","a.b *":2}}}`
 
 func newRecord(key, value string) *Record {
@@ -23,11 +23,12 @@ func TestFiltersCompareFields(t *testing.T) {
 			`value.after.balance <= 12.5`, `value.op >= "u"`, `value.ok = true`, `value.before = null`, `value.no.such = null`,
 			`value.no != 1`, `value.tags[1].b = 1`, `value.tags.0 = "a"`, `value.after["a.b *"] < 3`, `value.tags CONTAINS "b"`,
 			`header.trace-id = "7f"`, `header.app.attempt > 9`, `header["empty"] = ""`, `header.no = null`,
+			`value.hash > 18446744073709551614`, `value.after contains "Tromsø"`, `value.payload.op = "u"`,
 			`key = "x" and key = "y" or key = "alice"`, `not (key = "x" or key = "y") AND not not value.ok = true`,
 		},
 		false: {
 			`value.after.city = "Oslo"`, `value.after.id = 9007199254740992`, `value.op > 1`, `value.op <= 1`, `value.no < 1`,
-			`value.before != null`, `value.no contains ""`, `value contains "struct"`, `value.payload.op = "u"`, `header.empty = null`,
+			`value.before != null`, `value.no contains ""`, `value contains "struct"`, `value.after contains "ø!"`, `header.empty = null`,
 			`value.op.x = "u"`, `value.tags.x = "a"`, `key = "x" and (key = "y" or key = "alice")`, `not key = "alice" or key = "x"`,
 		},
 	} {
@@ -63,19 +64,11 @@ func TestRecordThatCannotBeDecodedIsAnErrorOnlyIfTheFilterNeedsIt(t *testing.T) 
 	}
 }
 
-func TestFieldsLookThroughAvroUnions(t *testing.T) {
-	r := newRecord("", `{"after":{"shop.Value":{"id":1,"city":{"string":"Oslo"}}},"before":null}`)
-	r.Value.IsAvro = true
-	f, _ := Parse(`value.after.city = "Oslo" and value.after["shop.Value"].city.string = "Oslo" and value.before.city = null`)
-	if got, err := f.Match(r); !got {
-		t.Errorf("got %t, %v", got, err)
-	}
-}
-
 func TestOnlyConnectsEnvelopeIsRemoved(t *testing.T) {
 	for text, want := range map[string]string{
 		`{"schema":{"type":"string"},"payload":"a"}`:       `"a"`,
 		`{ "schema": null, "payload": {"a": 1} }`:          `{"a": 1}`,
+		`{"payload":1,"schema":{"type":"int8"}}`:           `1`,
 		`{"schema":"order.v1","payload":1}`:                "",
 		`{"schema":{"type":"string"},"payload":1,"id":2}`:  "",
 		`{"schema":{"type":"string"},"payload":"a"} other`: "",
@@ -89,19 +82,20 @@ func TestOnlyConnectsEnvelopeIsRemoved(t *testing.T) {
 
 func TestMalformedFilterIsRejectedWithItsPosition(t *testing.T) {
 	for text, want := range map[string]string{
-		`city = "Oslo"`:            "at position 1: expected a field",
-		`value.bø = Oslo`:          "at position 12, after `value.bø =`: expected a text in quotes",
-		`value.a = "Oslo`:          "at position 11,",
-		`value.a = 1.2.3`:          "at position 11,",
-		`value.a ~ 1`:              "at position 9, after `value.a`: expected one of",
-		`value. = 1`:               "at position 7,",
-		`value[a] = 1`:             "at position 6,",
-		`header = 1`:               "at position 7,",
-		`key < null`:               "null requires",
-		`(key = 1`:                 "at position 9,",
-		`key = 1 && key = 2`:       "at position 9,",
-		`key = 1 and`:              "at position 12,",
-		strings.Repeat("(", 1<<20): "the limit is 2048 bytes",
+		`city = "Oslo"`:                    "at position 1: expected a field",
+		`value.bø = Oslo`:                  "at position 12, after `value.bø =`: expected a text in quotes",
+		`value.a = "Oslo`:                  "at position 11,",
+		`value.a = 1.2.3`:                  "at position 11,",
+		`value.a ~ 1`:                      "at position 9, after `value.a`: expected one of",
+		`value. = 1`:                       "at position 7,",
+		`value[a] = 1`:                     "at position 6,",
+		`header = 1`:                       "at position 7,",
+		`key < null`:                       "null requires",
+		`(key = 1`:                         "at position 9,",
+		`key = 1 && key = 2`:               "at position 9,",
+		`key = 1 and`:                      "at position 12,",
+		"value" + strings.Repeat(".a", 17): "the limit is 16 levels",
+		strings.Repeat("(", 1<<20):         "the limit is 2048 bytes",
 		strings.Repeat("key = 1 or ", 32) + "key = 1": "the limit is 32 comparisons",
 	} {
 		if _, err := Parse(text); err == nil || !strings.Contains(err.Error(), want) {

@@ -14,6 +14,7 @@ import (
 const (
 	maxBytes       = 2048
 	maxComparisons = 32
+	maxPathLength  = 16 // each name may scan the whole record
 )
 
 const (
@@ -207,6 +208,9 @@ func (p *parser) field() (f Field) {
 	}
 	p.take(nameToken)
 	for strings.HasPrefix(p.rest, ".") || strings.HasPrefix(p.rest, "[") {
+		if len(f.path) == maxPathLength {
+			p.fail(fmt.Sprintf("the limit is %d levels", maxPathLength))
+		}
 		f.path = append(f.path, p.pathElement())
 	}
 	if f.root == rootHeader {

@@ -16,11 +16,9 @@ type Part struct {
 	Data []byte
 	// Err is set if the part has a schema, and cannot be decoded.
 	Err error
-	// IsAvro is set if Data is Avro's JSON encoding, which wraps the value of a union in an object with one member.
-	IsAvro bool
 
-	parsed, isJSON bool
-	root           gjson.Result
+	parsed, isJSON, isEnvelope bool
+	root                       gjson.Result
 }
 
 // Record is the input of a filter. It caches what it parses, so it is not safe for concurrent use.
@@ -78,7 +76,7 @@ func (r *Record) Get(f Field) (Value, error) {
 		// Unlike the library's check, this one limits the depth of nesting.
 		part.parsed, part.isJSON = true, json.Valid(part.Data)
 		if part.isJSON {
-			part.root, _ = unwrap(gjson.ParseBytes(part.Data))
+			part.root, part.isEnvelope = unwrap(gjson.ParseBytes(part.Data))
 		}
 	}
 	switch {
@@ -87,32 +85,32 @@ func (r *Record) Get(f Field) (Value, error) {
 	case !part.isJSON:
 		return textValue(part.Data), nil
 	}
-	found := part.root
-	for _, name := range f.path {
-		if part.IsAvro && !child(found, name).Exists() {
-			found = onlyMember(found)
-		}
-		found = child(found, name)
+	found, path := part.root, f.path
+	// Other tools show the envelope, so users name it.
+	if part.isEnvelope && len(path) > 0 && path[0] == "payload" && !child(found, "payload").Exists() {
+		path = path[1:]
 	}
-	if part.IsAvro && len(f.path) > 0 {
-		found = onlyMember(found)
+	for _, name := range path {
+		found = child(found, name)
 	}
 	return Value{found}, nil
 }
 
-// onlyMember returns the member of an object that has exactly one, and otherwise parent.
-func onlyMember(parent gjson.Result) gjson.Result {
-	var members []gjson.Result
-	if parent.IsObject() {
-		parent.ForEach(func(_, value gjson.Result) bool {
-			members = append(members, value)
-			return len(members) < 2
-		})
+// contains searches the text of v. In an object or array, it also searches the strings that are written with escapes.
+func (v Value) contains(text string) bool {
+	if strings.Contains(v.Text(), text) {
+		return true
 	}
-	if len(members) != 1 {
-		return parent
+	if v.result.Type != gjson.JSON || !strings.Contains(v.result.Raw, `\`) {
+		return false
 	}
-	return members[0]
+	for decoder := json.NewDecoder(strings.NewReader(v.result.Raw)); ; {
+		decoder.UseNumber()
+		token, err := decoder.Token()
+		if s, isString := token.(string); err != nil || isString && strings.Contains(s, text) {
+			return err == nil
+		}
+	}
 }
 
 // child returns a member or an element. It avoids the library's paths, in which many characters have a meaning.
@@ -137,8 +135,9 @@ func child(parent gjson.Result, name string) (found gjson.Result) {
 // ConnectPayload returns the payload of the envelope in which Kafka Connect's JSON converter sends a value with its schema.
 // It returns false if data is not such an envelope.
 func ConnectPayload(data []byte) (payload []byte, ok bool) {
-	// The converter writes the schema first. This spares other large values from being parsed.
-	if start := bytes.TrimLeft(data[:min(len(data), 64)], "{ \t\r\n"); !bytes.HasPrefix(start, []byte(`"schema"`)) || !json.Valid(data) {
+	// Checking the first name spares other large values from being parsed.
+	start := bytes.TrimLeft(data[:min(len(data), 64)], "{ \t\r\n")
+	if !bytes.HasPrefix(start, []byte(`"schema"`)) && !bytes.HasPrefix(start, []byte(`"payload"`)) || !json.Valid(data) {
 		return nil, false
 	}
 	inner, ok := unwrap(gjson.ParseBytes(data))
@@ -147,18 +146,26 @@ func ConnectPayload(data []byte) (payload []byte, ok bool) {
 
 // unwrap returns the payload if root is Connect's envelope, and otherwise root.
 func unwrap(root gjson.Result) (_ gjson.Result, isEnvelope bool) {
-	var names []string
-	var members []gjson.Result
+	var schema, payload gjson.Result
+	members := 0
 	root.ForEach(func(key, value gjson.Result) bool {
-		names, members = append(names, key.Str), append(members, value)
-		return names[0] == "schema" && len(names) <= 2
+		members++
+		switch key.Str {
+		case "schema":
+			schema = value
+		case "payload":
+			payload = value
+		default:
+			return false
+		}
+		return members <= 2
 	})
-	if strings.Join(names, " ") != "schema payload" {
+	if members != 2 || !schema.Exists() || !payload.Exists() {
 		return root, false
 	}
 	// An application's own message may have these two names, with the name of a schema in the first.
-	if schema := members[0]; schema.Type != gjson.Null && child(schema, "type").Type != gjson.String {
+	if schema.Type != gjson.Null && child(schema, "type").Type != gjson.String {
 		return root, false
 	}
-	return members[1], true
+	return payload, true
 }

@@ -22,7 +22,8 @@ const maxRecordMessages = 100000
 // wireBudget limits the cost of an encoded message before it is unmarshalled.
 type wireBudget struct {
 	messages  int
-	nameBytes int // estimates the output and work that the schema adds to the input
+	nameBytes int  // estimates the output and work that the schema adds to the input
+	defaults  bool // the output includes the fields that the input leaves out
 }
 
 // scan charges for b. It leaves syntax errors to the unmarshaller. m is nil for an unknown field, which may be a
@@ -34,6 +35,9 @@ func (w *wireBudget) scan(b []byte, m protoreflect.MessageDescriptor, depth int)
 	if m != nil {
 		w.messages--
 		w.nameBytes -= m.Fields().Len()
+		if w.defaults {
+			w.nameBytes -= defaultsCost(m)
+		}
 	}
 	for w.messages >= 0 && w.nameBytes >= 0 {
 		number, wireType, n := protowire.ConsumeField(b)
@@ -123,6 +127,21 @@ func fieldCost(f protoreflect.FieldDescriptor, valueBytes int) int {
 	return cost
 }
 
+// defaultsCost returns the size of the JSON of an empty m.
+func defaultsCost(m protoreflect.MessageDescriptor) (cost int) {
+	for i := range m.Fields().Len() {
+		f := m.Fields().Get(i)
+		if f.HasPresence() {
+			continue
+		}
+		cost += len(f.Name()) + len(`"":false,`)
+		if f.Enum() != nil {
+			cost += len(f.Enum().Values().Get(0).Name())
+		}
+	}
+	return cost
+}
+
 // recordFile returns the file that message indexes refer to. As in Confluent's serializers, a file that consists of one
 // public import stands for the imported file.
 func (s *protoSchema) recordFile() protoreflect.FileDescriptor {
@@ -150,7 +169,7 @@ func (s *protoSchema) decode(payload []byte) ([]byte, error) {
 		m = messages.Get(int(i))
 		messages = m.Messages()
 	}
-	budget := wireBudget{messages: maxRecordMessages, nameBytes: maxDecodedBytes}
+	budget := wireBudget{messages: maxRecordMessages, nameBytes: maxDecodedBytes, defaults: true}
 	if err := budget.scan(d.in, m, 0); err != nil {
 		return nil, err
 	}
@@ -162,7 +181,8 @@ func (s *protoSchema) decode(payload []byte) ([]byte, error) {
 	if err := budget.scanAny(message, types); err != nil {
 		return nil, err
 	}
-	data, err := protojson.MarshalOptions{UseProtoNames: true, Resolver: types}.Marshal(message)
+	// Protobuf does not store 0, false or "". Without them, a filter could not find those values.
+	data, err := protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true, Resolver: types}.Marshal(message)
 	if err != nil {
 		return nil, err
 	}

@@ -65,14 +65,14 @@ var tolerated = map[string]struct{ text, json string }{
 	"lower-case entry": {
 		message("repeated labelsEntry labels=1;" + strings.Replace(labelsEntry, "Labels", "labels", 1)), `{"labels":{"k":"v"}}`,
 	},
-	"shared entry":    {message("repeated LabelsEntry labels=1; repeated LabelsEntry b=2;" + labelsEntry), `{"b":[{"key":"k"}]}`},
-	"top-level entry": {message("repeated LabelsEntry labels=1;") + labelsEntry, `{"labels":[{"key":"k"}]}`},
+	"shared entry":    {message("repeated LabelsEntry labels=1; repeated LabelsEntry b=2;" + labelsEntry), `{"labels":[],"b":[{"key":"k","value":""}]}`},
+	"top-level entry": {message("repeated LabelsEntry labels=1;") + labelsEntry, `{"labels":[{"key":"k","value":""}]}`},
 	"entry with a message as its key": {
-		message("repeated E a=1; message E {option map_entry=true; M key=1; M value=2;}"), `{"a":[{"key":{}}]}`,
+		message("repeated E a=1; message E {option map_entry=true; M key=1; M value=2;}"), `{"a":[{"key":{"a":[]}}]}`,
 	},
 	"list as a value":            {message(`int32 n=1 [(confluent.field_meta).tags = ["PII", "]"], deprecated=true];`), `{"n":1}`},
 	"sorted negative enum value": {message("E e=1; enum E {BAD=-1; OK=0;}"), `{"e":"BAD"}`},
-	"variant":                    {proto3 + `import "confluent/type/variant.proto"; message M {confluent.type.Variant v=1;}`, `{"v":{"value":"AQ=="}}`},
+	"variant":                    {proto3 + `import "confluent/type/variant.proto"; message M {confluent.type.Variant v=1;}`, `{"v":{"metadata":"","value":"AQ=="}}`},
 }
 
 func TestProtobufThatConfluentAcceptsIsKeptAndUsable(t *testing.T) {

@@ -199,7 +199,7 @@ var samples = []struct {
 	{Avro, record(`{"name":"a","type":"E"},{"name":"b","type":"E"}`), `{"a":"A","b":"A"}`, []Source{
 		{"E", `{"type":"enum","name":"E","symbols":["A"]}`},
 	}},
-	{Protobuf, message("map<string,M> a=1; oneof o{M b=2;} optional int64 c=3;"), `{"a":{"k":{}},"c":"1"}`, nil},
+	{Protobuf, message("map<string,M> a=1; oneof o{M b=2;} optional int64 c=3;"), `{"a":{"k":{"a":{}}},"c":"1"}`, nil},
 	{Protobuf, `message M {message A{} optional group G=1 {optional int32 a=1 [default=3];}
 		extensions 5 to 9; reserved 3;} extend M {optional M x=5;} service S {rpc F(M) returns (M);}`, `{}`, nil},
 	{
@@ -345,6 +345,7 @@ func TestHostileRecords(t *testing.T) {
 		{Avro, record(`{"name":"a","type":"R"}`), nil},
 		{Avro, avroDiamond(""), []byte{100}},
 		{Protobuf, message("repeated M a=1;"), []byte("\x00" + strings.Repeat("\x0a\x00", 1<<20))},
+		{Protobuf, message("repeated M a=1; bool " + strings.Repeat("b", 200) + "=2;"), []byte("\x00" + strings.Repeat("\x0a\x00", 99000))},
 	} {
 		if _, err := mustParse(t, c.typ, c.text).Decode(c.payload); !errors.Is(err, ErrTooLarge) {
 			t.Errorf("%.80s: %v", c.text, err)

@@ -10,7 +10,6 @@ import (
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/internal/recordfilter"
-	"github.com/felixlog/felix/schemas/format"
 	"github.com/felixlog/felix/schemas/serde"
 )
 
@@ -29,7 +28,7 @@ func (r *Record) fields() *recordfilter.Record {
 		if s != nil && s.Error != "" {
 			return recordfilter.Part{Err: errors.New(s.Error)}
 		}
-		return recordfilter.Part{Data: data, IsAvro: s != nil && s.Type == string(format.Avro)}
+		return recordfilter.Part{Data: data}
 	}
 	return &recordfilter.Record{
 		Key: part(r.Key, r.keySchema), Value: part(r.Value, r.valueSchema),
