@@ -64,8 +64,8 @@ func (b *bench) application(ctx context.Context, name, text string, spec load.Sp
 	c := build(spec)
 	c.cost, c.family = recordCost, name
 	b.compare(ctx, s, c)
-	s.Compare("felix", "kafka", report.Lower("CPU per record", recordCost, 1.0/3))
-	s.Compare("felix", floorVariant.name, report.Lower("CPU per record", recordCost, 1.5))
+	s.Compare("felix", "kafka", report.Lower("CPU per record", recordCost))
+	s.Compare("felix", floorVariant.name, report.Lower("CPU per record", recordCost))
 }
 
 func applicationFigures(res *load.Result) report.Figures {

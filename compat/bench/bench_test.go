@@ -71,7 +71,7 @@ func TestFailureKeepsOtherServersAndScenarios(t *testing.T) {
 		t.Fatalf("%d results, error %v", len(results), err)
 	}
 	for _, s := range results {
-		if s.Median("baseline", "MB/s") <= 0 || len(s.Checks) != 0 || !strings.Contains(s.Table(), "no Felix binary") {
+		if s.Median("baseline", "MB/s") <= 0 || len(s.Ratios) != 0 || !strings.Contains(s.Table(), "no Felix binary") {
 			t.Errorf("%s:\n%s", s.ID(), s.Table())
 		}
 	}

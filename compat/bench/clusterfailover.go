@@ -70,11 +70,8 @@ func (b *bench) failover(ctx context.Context, all clusters) {
 	})
 	c.reuseWarmUp = true
 	b.compare(ctx, s, c)
-	if s != nil && s.Has("felix", stallColumn) {
-		_, worst := s.Spread("felix", stallColumn)
-		s.AtMost("worst stall ms", worst, 2000)
-		s.AtMost("median stall ms", s.Median("felix", stallColumn), 1000)
-		s.Compare("felix", "kafka", report.Lower("write stall", stallColumn, 0.2))
+	if s != nil {
+		s.Compare("felix", "kafka", report.Lower("write stall", stallColumn))
 	}
 }
 

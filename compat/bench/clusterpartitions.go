@@ -45,9 +45,9 @@ func (b *bench) manyReplicatedPartitions(ctx context.Context) {
 				return nil, errors.New("no node is the controllers' " + role)
 			}, err
 		}))
-		s.Checks = nil // the usual check against -baseline only rules out a regression
-		s.Compare("felix", "baseline", report.Lower("failover", writableColumn, 0.25),
-			report.Lower("restart", readyColumn, 0.25), report.Lower("restart until in sync", inSyncColumn, 0.25))
+		s.Ratios = nil // these names replace the usual ratios to -baseline
+		s.Compare("felix", "baseline", report.Lower("failover", writableColumn),
+			report.Lower("restart", readyColumn), report.Lower("restart until in sync", inSyncColumn))
 	}
 }
 

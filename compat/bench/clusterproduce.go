@@ -27,7 +27,7 @@ func (b *bench) replicatedThroughput(ctx context.Context, all clusters) {
 	}, throughput))
 	c.jvmWarmUp = clusterWarmUp
 	b.compare(ctx, s, c)
-	s.Compare("felix", "kafka", throughputTargets(2, 0.5)...)
+	s.Compare("felix", "kafka", throughputMeasures...)
 }
 
 // loadTrials returns a clusterSetUp whose trials each run spec on a new topic.

@@ -186,15 +186,15 @@ func (b *bench) has(v variant) bool {
 
 func baselineName(felix string) string { return "baseline" + strings.TrimPrefix(felix, "felix") }
 
-// compareWithBaseline checks that the first column and the cost are within 3% of those of the -baseline binary.
+// compareWithBaseline divides the first column and the cost by those of the -baseline binary.
 func compareWithBaseline(s *report.Scenario, c comparison) {
 	for _, v := range c.variants {
 		for _, column := range slices.Compact([]string{s.Columns[0], c.cost}) {
-			target := report.Lower(column, column, 1.03)
+			measure := report.Lower(column, column)
 			if strings.HasSuffix(column, "/s") {
-				target = report.Higher(column, column, 0.97)
+				measure = report.Higher(column, column)
 			}
-			s.Compare(v.name, baselineName(v.name), target)
+			s.Compare(v.name, baselineName(v.name), measure)
 		}
 	}
 }

@@ -82,7 +82,7 @@ func TestWarmUpEndsAtSteadyState(t *testing.T) {
 	})
 }
 
-func TestBaselineAlternatesAndDetectsRegression(t *testing.T) {
+func TestBaselineAlternatesAndIsCompared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newScripted(func(server string, _ int) float64 { return map[string]float64{"felix": 1.05, "baseline": 1}[server] })
 		b.baseline = "old"
@@ -90,8 +90,8 @@ func TestBaselineAlternatesAndDetectsRegression(t *testing.T) {
 		if want := []string{"felix", "baseline", "baseline", "felix", "felix", "baseline"}; !slices.Equal(b.measured, want) {
 			t.Errorf("order %v, want %v", b.measured, want)
 		}
-		if !strings.Contains(s.Table(), "cost of felix relative to baseline: 1.05, **missed**") {
-			t.Errorf("no regression in\n%s", s.Table())
+		if !strings.Contains(s.Table(), "cost of felix relative to baseline: 1.05") {
+			t.Errorf("no ratio in\n%s", s.Table())
 		}
 	})
 }

@@ -49,7 +49,7 @@ func (b *bench) consumeThroughput(ctx context.Context) {
 		})
 		c.family = "consume/" + security
 		b.compare(ctx, s, c)
-		s.Compare("felix", "kafka", throughputTargets(1, 0.8)...)
+		s.Compare("felix", "kafka", throughputMeasures...)
 	}
 	b.firstFetch(ctx, all, "old", "The files are in the page cache. Their modification time is advanced, so that Felix "+
 		"must verify them, as it does with data that is older than five minutes.", ageFiles)
@@ -128,7 +128,7 @@ func (b *bench) firstFetch(ctx context.Context, all datasets, name, text string,
 	})
 	c.reuseWarmUp, c.discardFirst = true, true
 	b.compare(ctx, s, c)
-	s.Compare("felix", "kafka", throughputTargets(0, 1.2)...)
+	s.Compare("felix", "kafka", throughputMeasures...)
 }
 
 // ageFiles makes the files appear modified by another process. It also reads them, because some hosts evict idle pages.

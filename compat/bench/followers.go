@@ -56,7 +56,7 @@ func (b *bench) followerLatency(ctx context.Context, all clusters) {
 		return requireFollowerFetches(c.Nodes[1], run), err
 	}
 	b.compare(ctx, s, b.clusterComparison(all, "core-s/Mrec", setUp))
-	s.Compare(follower.name, leader.name, report.Lower("p99", "e2e p99 ms", 2))
+	s.Compare(follower.name, leader.name, report.Lower("p99", "e2e p99 ms"))
 }
 
 // requireFollowerFetches makes a trial fail if n served fewer bytes as a follower than the trial measured.
@@ -101,7 +101,7 @@ func (b *bench) standbyFailover(ctx context.Context) {
 		return b.deploymentTrials(clusterNodes, fill, run)(ctx, v)
 	}
 	b.compare(ctx, s, comparison{variants: []variant{empty, full}, setUp: setUp})
-	s.Compare(full.name, empty.name, report.Lower("failover", failoverColumn, 1.5))
+	s.Compare(full.name, empty.name, report.Lower("failover", failoverColumn))
 }
 
 func (d *deployment) failOverAndBack(ctx context.Context, keys int, f report.Figures) error {

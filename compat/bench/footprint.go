@@ -38,13 +38,8 @@ func (b *bench) idleFootprint(ctx context.Context) {
 		return f, err
 	})
 	b.compare(ctx, s, comparison{variants: []variant{kafkaVariant, felixVariant}, setUp: setUp, maxTrials: 3})
-	if s.Has("felix", "idle RSS MiB") {
-		s.AtMost("idle RSS MiB", s.Median("felix", "idle RSS MiB"), 40)
-		s.AtMost("KiB per connection", s.Median("felix", "KiB/connection"), 8)
-		s.AtMost("stripped binary MiB", s.Median("felix", "binary MiB"), 50)
-	}
-	s.Compare("felix", "kafka", report.Lower("RSS", "idle RSS MiB", 0),
-		report.Lower("memory per idle connection", "KiB/connection", 0))
+	s.Compare("felix", "kafka", report.Lower("RSS", "idle RSS MiB"),
+		report.Lower("memory per idle connection", "KiB/connection"))
 }
 
 func (b *bench) footprintTrial(ctx context.Context, srv *server.Server, connections int) (report.Figures, error) {

@@ -64,7 +64,7 @@ func (b *bench) compareWithNative(ctx context.Context, name, text string, prepar
 		variants: []variant{httpNativeVariant, httpVariant}, cost: "server µs/call", setUp: b.deploymentTrials(1, createStream, run),
 	})
 	if s != nil {
-		s.Compare(httpVariant.name, httpNativeVariant.name, report.Higher("throughput", "call/s", 0.5))
+		s.Compare(httpVariant.name, httpNativeVariant.name, report.Higher("throughput", "call/s"))
 	}
 }
 

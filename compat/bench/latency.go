@@ -15,11 +15,11 @@ var latencyColumns = []string{
 
 // endToEndLatency measures the latency from scheduled send to consumption, with one producer and one consumer.
 func (b *bench) endToEndLatency(ctx context.Context) {
-	b.latencyAt(ctx, 10_000, 0.2) // first, because many requests warm up Kafka sooner
-	b.latencyAt(ctx, 1000, 0.25)
+	b.latencyAt(ctx, 10_000) // first, because many requests warm up Kafka sooner
+	b.latencyAt(ctx, 1000)
 }
 
-func (b *bench) latencyAt(ctx context.Context, rate, target float64) {
+func (b *bench) latencyAt(ctx context.Context, rate float64) {
 	s := b.newScenario("latency", fmt.Sprint("rate-", rate), fmt.Sprint("franz-go, 256 B records at ", rate,
 		"/s, open loop, no linger, idempotent acks=all, 1 partition, plaintext.", noSyncText), latencyColumns...)
 	if s == nil {
@@ -29,7 +29,7 @@ func (b *bench) latencyAt(ctx context.Context, rate, target float64) {
 	b.compare(ctx, s, comparison{
 		variants: kafkaVariants, cost: "core-s/Mrec", jvmWarmUp: 3 * time.Minute, setUp: b.newTopicTrials(spec, loadFigures),
 	})
-	s.Compare("felix", "kafka", report.Lower("p99", "e2e p99 ms", target), report.Lower("p50", "e2e p50 ms", 0))
+	s.Compare("felix", "kafka", report.Lower("p99", "e2e p99 ms"), report.Lower("p50", "e2e p50 ms"))
 }
 
 // newTopicTrials returns a setUp function whose trials each run spec on new topics of a shared server.

@@ -23,7 +23,7 @@ func (b *bench) nativeDurablePublish(ctx context.Context) {
 			}, deliveryFigures),
 		})
 		for _, v := range []variant{quic, tcp} {
-			s.Compare(v.name, jetStreamVariant.name, report.Higher("throughput", "MB/s", 2))
+			s.Compare(v.name, jetStreamVariant.name, report.Higher("throughput", "MB/s"))
 		}
 	}
 }

@@ -19,11 +19,10 @@ func (b *bench) nativeFanout(ctx context.Context) {
 		felix   variant
 		size    int
 		fanouts []int
-		target  float64
 	}{
-		{"tcp", tcpVariant, 256, []int{1, 10, 100}, 1.5},
-		{"tcp", tcpVariant, 1024, []int{1, 10, 100}, 1.5},
-		{"quic", felixVariant, 1024, []int{10}, 0},
+		{"tcp", tcpVariant, 256, []int{1, 10, 100}},
+		{"tcp", tcpVariant, 1024, []int{1, 10, 100}},
+		{"quic", felixVariant, 1024, []int{10}},
 	} {
 		variants := []variant{natsTLSVariant, t.felix, natsVariant}
 		for _, fanout := range t.fanouts {
@@ -37,8 +36,8 @@ func (b *bench) nativeFanout(ctx context.Context) {
 			b.compare(ctx, s, comparison{variants: variants, cost: deliveryCost, setUp: b.pubSubTrials(load.Spec{
 				Kind: load.Fanout, RecordBytes: t.size, PubSub: &load.PubSubSpec{Fanout: fanout, Batch: 64, Window: 128},
 			}, deliveryFigures)})
-			s.Compare(t.felix.name, natsTLSVariant.name, report.Higher("throughput", "MB/s", t.target))
-			s.Compare(t.felix.name, natsVariant.name, report.Higher("throughput", "MB/s", 0))
+			s.Compare(t.felix.name, natsTLSVariant.name, report.Higher("throughput", "MB/s"))
+			s.Compare(t.felix.name, natsVariant.name, report.Higher("throughput", "MB/s"))
 		}
 	}
 }

@@ -27,7 +27,7 @@ func (b *bench) nativeLatency(ctx context.Context) {
 		}, deliveryFigures)})
 		for _, size := range []string{"256 B", "1024 B"} {
 			p50, p99 := size+" p50 ms", size+" p99 ms"
-			s.Compare(tcpVariant.name, natsTLSVariant.name, report.Lower("p50", p50, 1), report.Lower("p99", p99, 1))
+			s.Compare(tcpVariant.name, natsTLSVariant.name, report.Lower("p50", p50), report.Lower("p99", p99))
 		}
 	}
 }

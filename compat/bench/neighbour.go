@@ -54,8 +54,8 @@ func (b *bench) noisyNeighbour(ctx context.Context) {
 		return b.besideLoad(spec, quiet), createTopicAs(ctx, spec)
 	}
 	b.compare(ctx, s, comparison{variants: []variant{alone, control, beside}, setUp: setUp})
-	s.Compare(beside.name, alone.name, report.Lower("p99", "ack p99 ms", 0))
-	s.Compare(beside.name, control.name, report.Lower("p99", "ack p99 ms", 0))
+	s.Compare(beside.name, alone.name, report.Lower("p99", "ack p99 ms"))
+	s.Compare(beside.name, control.name, report.Lower("p99", "ack p99 ms"))
 }
 
 // startWithTenants starts a server that has noisyTenant, and another tenant for anonymous clients.

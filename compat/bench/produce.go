@@ -22,10 +22,7 @@ func rawProduceSpec(batchBytes int) load.Spec {
 	}
 }
 
-// throughputTargets returns limits for throughput and CPU time relative to a peer. Zero sets no limit.
-func throughputTargets(rate, cpu float64) []report.Target {
-	return []report.Target{report.Higher("throughput", "MB/s", rate), report.Lower("CPU per GB", "core-s/GB", cpu)}
-}
+var throughputMeasures = []report.Measure{report.Higher("throughput", "MB/s"), report.Lower("CPU per GB", "core-s/GB")}
 
 func (b *bench) produceThroughput(ctx context.Context) {
 	for _, batch := range []struct {
@@ -38,7 +35,7 @@ func (b *bench) produceThroughput(ctx context.Context) {
 		if s != nil {
 			setUp := b.sameTopicTrials(rawProduceSpec(batch.bytes), throughput)
 			b.compare(ctx, s, comparison{variants: kafkaVariants, setUp: setUp, cost: "core-s/GB"})
-			s.Compare("felix", "kafka", throughputTargets(2, 0.4)...)
+			s.Compare("felix", "kafka", throughputMeasures...)
 		}
 	}
 }

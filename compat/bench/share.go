@@ -36,7 +36,7 @@ func (b *bench) shareGroup(ctx context.Context) {
 	b.compare(ctx, s, comparison{
 		variants: []variant{kafkaVariant, noSyncVariant}, cost: "server µs/job", setUp: b.setUpShareGroup,
 	})
-	s.Compare("felix", "kafka", report.Higher("throughput", "job/s", 2), report.Lower("CPU", "server µs/job", 0.5))
+	s.Compare("felix", "kafka", report.Higher("throughput", "job/s"), report.Lower("CPU", "server µs/job"))
 }
 
 // shareLoad is a topic with a producer and a share group of the same name.

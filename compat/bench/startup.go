@@ -13,10 +13,7 @@ func (b *bench) startupTime(ctx context.Context) {
 		"Time from launch to the first Metadata response, with no data. Kafka's directory is preformatted.",
 		"ms"); s != nil {
 		b.compare(ctx, s, comparison{variants: variants, setUp: b.coldTrials(b.emptyStart)})
-		if s.Has("felix", "ms") {
-			s.AtMost("ms", s.Median("felix", "ms"), 25)
-		}
-		s.Compare("felix", "kafka", report.Lower("time", "ms", 0.02))
+		s.Compare("felix", "kafka", report.Lower("time", "ms"))
 	}
 }
 

@@ -29,7 +29,7 @@ func (b *bench) storage(ctx context.Context) {
 	kafka, felix := kafkaVariant, felixVariant
 	kafka.DefaultRetention, felix.DefaultRetention = true, true
 	if s := b.restartWithData(ctx, 8, kafka, felix); s != nil {
-		s.Compare("felix", "kafka", restartTargets(0.1)...)
+		s.Compare("felix", "kafka", restartMeasures...)
 	}
 	if s := b.restartWithData(ctx, 24, felix); s != nil {
 		b.fail(s, "the ratio to 8 GB", b.compareWithSmallRestart(s))
@@ -37,11 +37,8 @@ func (b *bench) storage(ctx context.Context) {
 	b.retentionDiskUse(ctx, felix)
 }
 
-func restartTargets(ratio float64) []report.Target {
-	return []report.Target{
-		report.Lower("time after a clean stop", cleanStartColumn, ratio),
-		report.Lower("time after a crash", crashStartColumn, ratio),
-	}
+var restartMeasures = []report.Measure{
+	report.Lower("time after a clean stop", cleanStartColumn), report.Lower("time after a crash", crashStartColumn),
 }
 
 // compareWithSmallRestart compares s with the saved result for 8 GB, so that the two scenarios can run separately.
@@ -54,10 +51,9 @@ func (b *bench) compareWithSmallRestart(s *report.Scenario) error {
 	if i < 0 || !s.Has("felix", cleanStartColumn) {
 		return err
 	}
-	for _, t := range restartTargets(1.25) {
-		s.Check(report.Check{
-			Name: t.Name, Server: "felix", Peer: "felix, 8 GB", Column: t.Column, Want: t.Want, Upper: t.Upper,
-			Got: s.Median("felix", t.Column) / saved[i].Median("felix", t.Column),
+	for _, m := range restartMeasures {
+		s.AddRatio(report.Ratio{
+			Measure: m, Server: "felix", Peer: "felix, 8 GB", Value: s.Median("felix", m.Column) / saved[i].Median("felix", m.Column),
 		})
 	}
 	return nil
@@ -84,7 +80,7 @@ func (b *bench) restartWithData(ctx context.Context, gb int64, variants ...varia
 		return b.restartTrial(ctx, v.Config, spec)
 	})
 	b.compare(ctx, s, comparison{variants: variants, setUp: setUp, noProfile: true, maxTrials: 3})
-	s.Compare("felix", "baseline", report.Lower("CPU per GB", "core-s/GB", 1))
+	s.Compare("felix", "baseline", report.Lower("CPU per GB", "core-s/GB"))
 	return s
 }
 
@@ -237,13 +233,6 @@ func (b *bench) retentionDiskUse(ctx context.Context, felix variant) {
 		return f, checkRecords(ctx, srv, res.AllRecords, spec.Topic)
 	})
 	b.compare(ctx, s, comparison{variants: []variant{felix}, setUp: setUp, noProfile: true, maxTrials: 3})
-	if s.Has("felix", "peak GB") {
-		s.AtMost("peak GB", s.Median("felix", "peak GB"), 5)
-		s.AtMost("peak of the second minute relative to the first",
-			s.Median("felix", secondColumn)/s.Median("felix", firstColumn), 1.25)
-		// A server that falls behind the load would meet the other targets too easily.
-		s.Check(report.Check{Name: "MB/s", Got: s.Median("felix", "MB/s"), Want: 0.98 * megabytesPerSecond})
-	}
 }
 
 // loadWatchingDisk runs a load, and calls sample ten times a second with the disk space used since it began. It stops

@@ -112,7 +112,7 @@ func (b *bench) coldRead(ctx context.Context) {
 		}, nil
 	}
 	b.compare(ctx, s, comparison{variants: []variant{felixVariant, downloadVariant}, setUp: setUp, noProfile: true})
-	s.Compare("felix", downloadVariant.name, report.Higher("throughput", "MB/s", 0.7))
+	s.Compare("felix", downloadVariant.name, report.Higher("throughput", "MB/s"))
 }
 
 func (b *bench) fillStore(ctx context.Context, v variant) (*storedDataset, error) {
@@ -225,7 +225,7 @@ func (b *bench) latencyWhileUploading(ctx context.Context) {
 		}, err
 	}
 	b.compare(ctx, s, comparison{variants: []variant{felixVariant, untieredVariant}, setUp: setUp, cost: "core-s/Mrec"})
-	s.Compare("felix", untieredVariant.name, report.Lower("p99", "ack p99 ms", 1.2), report.Lower("p50", "ack p50 ms", 0))
+	s.Compare("felix", untieredVariant.name, report.Lower("p99", "ack p99 ms"), report.Lower("p50", "ack p50 ms"))
 }
 
 // uploadLatencyTrial keeps its topic, because deleting the objects would disturb the next trial. The uploads of a new
@@ -266,7 +266,7 @@ func (b *bench) diskReplacement(ctx context.Context) {
 	for _, v := range []variant{felixVariant, untieredVariant} {
 		b.compare(ctx, s, comparison{variants: []variant{v}, setUp: b.setUpReplacement, noProfile: true})
 	}
-	s.Compare("felix", untieredVariant.name, report.Lower("time", "seconds", 0.2))
+	s.Compare("felix", untieredVariant.name, report.Lower("time", "seconds"))
 }
 
 func (b *bench) setUpReplacement(ctx context.Context, v variant) (trial, error) {

@@ -52,8 +52,8 @@ func (b *bench) transactionsOf(ctx context.Context, all clusters, producers int)
 	c.jvmWarmUp = 3 * time.Minute // Kafka still improved by a third after 100 s on one node
 	b.compare(ctx, s, c)
 	s.Compare("felix", tunedName,
-		report.Higher("rate without syncing", "txn/s", 2), report.Lower("commit-to-visible p99 without syncing", "e2e p99 ms", 0.5))
-	s.Compare(syncedName, tunedName, report.Higher("rate with default syncing", "txn/s", 1))
-	s.Compare("felix", "kafka", report.Higher("rate without syncing", "txn/s", 0))
-	s.Compare(syncedName, "kafka", report.Higher("rate with default syncing", "txn/s", 0))
+		report.Higher("rate without syncing", "txn/s"), report.Lower("commit-to-visible p99 without syncing", "e2e p99 ms"))
+	s.Compare(syncedName, tunedName, report.Higher("rate with default syncing", "txn/s"))
+	s.Compare("felix", "kafka", report.Higher("rate without syncing", "txn/s"))
+	s.Compare(syncedName, "kafka", report.Higher("rate with default syncing", "txn/s"))
 }

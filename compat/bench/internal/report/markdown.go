@@ -2,15 +2,12 @@ package report
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 )
 
@@ -65,7 +62,7 @@ func (r Results) tables() string {
 	return b.String()
 }
 
-// Table returns the medians, checks, warm-ups and notes of the scenario in Markdown.
+// Table returns the medians, ratios, warm-ups and notes of the scenario in Markdown.
 func (s *Scenario) Table() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "| server | trials | %s |\n|---|---|%s\n", strings.Join(s.Columns, " | "),
@@ -74,8 +71,8 @@ func (s *Scenario) Table() string {
 		b.WriteString(s.row(server))
 	}
 	b.WriteString("\n")
-	for _, c := range s.Checks {
-		b.WriteString("- " + c.String() + "\n")
+	for _, r := range s.Ratios {
+		b.WriteString("- " + r.String() + "\n")
 	}
 	for _, server := range slices.Sorted(maps.Keys(s.WarmUps)) {
 		w, outcome := s.WarmUps[server], ""
@@ -132,27 +129,9 @@ func (s *Scenario) conditions() string {
 	return text
 }
 
-// String describes the check and its outcome in Markdown.
-func (c Check) String() string {
-	text := c.Name + ": " + number(c.Got)
-	if c.Peer != "" {
-		text = fmt.Sprintf("%s of %s relative to %s: %s", cmp.Or(c.Column, c.Name), c.Server, c.Peer, number(c.Got))
-	}
-	switch {
-	case c.missed():
-		return text + ", **missed** the target of " + c.target()
-	case c.hasTarget():
-		return text + ", met the target of " + c.target()
-	}
-	return text
-}
-
-func (c Check) target() string {
-	want := strconv.FormatFloat(math.Round(1000*c.Want)/1000, 'f', -1, 64)
-	if c.Upper {
-		return "≤ " + want
-	}
-	return "≥ " + want
+// String describes the ratio.
+func (r Ratio) String() string {
+	return fmt.Sprintf("%s of %s relative to %s: %s", r.Column, r.Server, r.Peer, number(r.Value))
 }
 
 // number formats v with about three significant digits, or as an integer from 100 up.

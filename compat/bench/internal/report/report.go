@@ -23,24 +23,29 @@ const ClientShare = "client CPU %"
 // Figures holds the measurements of one trial, by column name.
 type Figures map[string]float64
 
-// Check compares a measurement with its target.
-type Check struct {
-	Name string `json:"name"`
-	// If Peer is set, Got is the result of Server divided by that of Peer, and a Want of zero means no target.
-	Server string  `json:"server,omitempty"`
-	Peer   string  `json:"peer,omitempty"`
-	Column string  `json:"column,omitempty"`
-	Got    float64 `json:"got"`
-	Want   float64 `json:"want"`
-	Upper  bool    `json:"upper"` // lower is better, and Want is a maximum
+// Measure names a column whose values are compared between servers.
+type Measure struct {
+	Name          string `json:"name"`
+	Column        string `json:"column"`
+	LowerIsBetter bool   `json:"lower_is_better"`
 }
 
-func (c Check) hasTarget() bool { return c.Peer == "" || c.Want != 0 }
+// Higher returns a measure in which higher values are better.
+func Higher(name, column string) Measure { return Measure{name, column, false} }
 
-func (c Check) missed() bool { return c.hasTarget() && c.worseThan(c.Want) }
+// Lower returns a measure in which lower values are better.
+func Lower(name, column string) Measure { return Measure{name, column, true} }
 
-func (c Check) worseThan(limit float64) bool {
-	return c.Upper && c.Got > limit || !c.Upper && c.Got < limit
+// Ratio is the median of Server divided by that of Peer.
+type Ratio struct {
+	Measure
+	Server string  `json:"server"`
+	Peer   string  `json:"peer"`
+	Value  float64 `json:"value"`
+}
+
+func (r Ratio) worseThan(limit float64) bool {
+	return r.LowerIsBetter && r.Value > limit || !r.LowerIsBetter && r.Value < limit
 }
 
 // WarmUp describes how a server was warmed up.
@@ -85,7 +90,7 @@ type Scenario struct {
 	Columns   []string             `json:"columns"`            // in the order of the table
 	WarmUps   map[string]WarmUp    `json:"warm_ups,omitempty"` // by server
 	Trials    map[string][]Figures `json:"trials"`             // by server, in the order run
-	Checks    []Check              `json:"checks,omitempty"`
+	Ratios    []Ratio              `json:"ratios,omitempty"`
 	Notes     []string             `json:"notes,omitempty"`
 	Failed    bool                 `json:"failed,omitempty"`
 	// StealPercent is the largest share of all CPU time that the hypervisor withheld during a recorded trial.
@@ -172,38 +177,19 @@ func (s *Scenario) values(server, column string) []float64 {
 	return v
 }
 
-// AtMost adds a check with an upper limit.
-func (s *Scenario) AtMost(name string, got, want float64) {
-	s.Check(Check{Name: name, Got: got, Want: want, Upper: true})
-}
-
-// Check adds c unless its result is undefined.
-func (s *Scenario) Check(c Check) {
-	if finite(c.Got) {
-		c.Got = round(c.Got)
-		s.Checks = append(s.Checks, c)
+// AddRatio adds r unless its value is undefined.
+func (s *Scenario) AddRatio(r Ratio) {
+	if finite(r.Value) {
+		r.Value = round(r.Value)
+		s.Ratios = append(s.Ratios, r)
 	}
 }
 
-// Target limits the ratio between the medians of two servers. A Want of zero reports the ratio without a limit.
-type Target struct {
-	Name, Column string
-	Want         float64
-	Upper        bool
-}
-
-// Higher returns a target for a column in which higher values are better.
-func Higher(name, column string, want float64) Target { return Target{name, column, want, false} }
-
-// Lower returns a target for a column in which lower values are better.
-func Lower(name, column string, want float64) Target { return Target{name, column, want, true} }
-
-// Compare adds a check for each target whose column was measured on both servers.
-func (s *Scenario) Compare(server, peer string, targets ...Target) {
-	for _, t := range targets {
-		if s.Has(server, t.Column) && s.Has(peer, t.Column) {
-			got := s.Median(server, t.Column) / s.Median(peer, t.Column)
-			s.Check(Check{Name: t.Name, Server: server, Peer: peer, Column: t.Column, Got: got, Want: t.Want, Upper: t.Upper})
+// Compare adds a ratio for each measure that both servers have.
+func (s *Scenario) Compare(server, peer string, measures ...Measure) {
+	for _, m := range measures {
+		if s.Has(server, m.Column) && s.Has(peer, m.Column) {
+			s.AddRatio(Ratio{m, server, peer, s.Median(server, m.Column) / s.Median(peer, m.Column)})
 		}
 	}
 }

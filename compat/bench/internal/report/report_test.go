@@ -16,7 +16,7 @@ func sample(name string, rate, clientShare float64) *Scenario {
 	s.Add("felix", Figures{"MB/s": rate + 10, "core-s/GB": 0.75})
 	s.Add("felix", Figures{"MB/s": rate - 10, "core-s/GB": math.NaN()})
 	s.Add("kafka", Figures{"MB/s": 500, "core-s/GB": 2.5})
-	s.Compare("felix", "kafka", Higher("throughput", "MB/s", 2), Lower("CPU", "core-s/GB", 0.4), Lower("p99", "absent", 1))
+	s.Compare("felix", "kafka", Higher("throughput", "MB/s"), Lower("CPU", "core-s/GB"), Lower("p99", "absent"))
 	return s
 }
 
@@ -44,21 +44,22 @@ func TestPatternsMatchWholeLeadingElements(t *testing.T) {
 	}
 }
 
-func TestDocsShowMissesLossesAndCharts(t *testing.T) {
+func TestDocsShowRatiosLossesAndCharts(t *testing.T) {
 	root := t.TempDir()
 	page := []byte("head\n" + beginMark + "\nstale\n" + endMark + "\ntail\n")
 	write := func(name string) error { return os.WriteFile(filepath.Join(root, name), page, 0o600) }
 	noisy := sample("batch-1MB", 400, 60)
-	noisy.StealPercent = 12
+	newer := sample("batch-64KiB", 1500, 40)
+	noisy.StealPercent, noisy.Run.Commit, newer.Run.Commit = 12, "a", "b"
 	err := errors.Join(os.MkdirAll(filepath.Join(root, "docs/benchmarks"), 0o700), write("docs/benchmarks.md"),
 		os.MkdirAll(filepath.Join(root, "compat/bench"), 0o700), write("compat/bench/RESULTS.md"),
-		Results{noisy, sample("batch-64KiB", 1500, 40)}.UpdateDocs(root))
+		Results{noisy, newer}.UpdateDocs(root))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for name, wants := range map[string][]string{
 		"docs/benchmarks.md": {
-			"head\n", "\ntail\n", "† ‡ | Kafka | throughput **0.80–3.00** (≥ 2), CPU 0.25 (≤ 0.4) | 3 of 4 |",
+			"head\n", "\ntail\n", "† ‡ (commit b) | Kafka | throughput 0.80–3.00, CPU 0.25 |", "from commit a,",
 			"#producebatch-1mb): throughput is 0.80 times that of Kafka.", "(benchmarks/cpu-per-gb.svg)",
 		},
 		"compat/bench/RESULTS.md":        {"| felix † | 3 | 400 (390–410) |", "| felix | 3 | 1500 (1490–1510) |"},

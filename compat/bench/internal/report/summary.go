@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// headline is a row of the summary. It combines the checks against peer in all scenarios that match pattern.
+// headline is a row of the summary. It combines the ratios against peer in all scenarios that match pattern.
 type headline struct{ workload, pattern, peer string }
 
 var headlines = []headline{
@@ -36,6 +36,9 @@ var headlines = []headline{
 	{"Native fan-out over QUIC, in batches", "native-fanout/quic", "nats-tls"},
 	{"Durable publish to delivery", "native-durable/delivery", "jetstream"},
 	{"Cache over TCP", "cache/tcp", "redis-tls*"},
+	{"Cache reads over HTTP", "http/cache-read", ""},
+	{"Single records over HTTP", "http/produce", ""},
+	{"Jobs over HTTP", "http/job", ""},
 	{"Start-up with no data", "startup/empty", "kafka"},
 	{"Restart with 8 GB in 1,000 partitions", "storage/restart-8GB", "kafka"},
 	{"Restart with 24 GB in 1,000 partitions", "storage/restart-24GB", ""},
@@ -54,16 +57,19 @@ var products = map[string]string{
 
 func (r Results) summary(images []string) string {
 	var b strings.Builder
-	b.WriteString("\n| Workload | Compared with | Felix ÷ peer (target) | Targets met |\n|---|---|---|---|\n")
+	run := r.mainRun()
+	fmt.Fprintf(&b, "\nThe results are from commit %s, on %s, unless a row names another commit.\n",
+		describeBuild(run), run.Started.UTC().Format("2 January 2006"))
+	b.WriteString("\n| Workload | Compared with | Felix ÷ peer |\n|---|---|---|\n")
 	var missing []string
 	for _, h := range headlines {
-		if row := h.row(r); row != "" {
+		if row := h.row(r, run.Commit); row != "" {
 			b.WriteString(row)
 		} else {
 			missing = append(missing, h.workload)
 		}
 	}
-	fmt.Fprintf(&b, "\n**Bold** ratios miss their target. A range covers several scenarios.\n"+
+	fmt.Fprintf(&b, "\nA range covers several scenarios.\n"+
 		"† A client used more CPU time than its server, so the client limits throughput.\n"+
 		"‡ The hypervisor withheld more than %d%% of the CPU time (steal time), which distorts latencies most.\n",
 		MaxStealPercent)
@@ -74,26 +80,41 @@ func (r Results) summary(images []string) string {
 	return b.String()
 }
 
-// row returns a line of the summary table, or "" if there are no results.
-func (h headline) row(r Results) string {
-	var names, peers, notes []string
+// mainRun returns a run of the commit that has the most results.
+func (r Results) mainRun() (run Run) {
+	counts := map[string]int{}
+	for _, s := range r {
+		if counts[s.Run.Commit]++; counts[s.Run.Commit] > counts[run.Commit] {
+			run = s.Run
+		}
+	}
+	return run
+}
+
+func describeBuild(run Run) string {
+	if run.Build == "make build" {
+		return run.Commit + " without profile-guided optimisation"
+	}
+	return run.Commit
+}
+
+// row returns a line of the summary table, or "" if there are no results. It names any commit other than mainCommit.
+func (h headline) row(r Results, mainCommit string) string {
+	var names, peers, notes, builds []string
 	var clientBound, noisy string
-	byName := map[string][]Check{}
-	met, targets := 0, 0
+	values := map[string][]float64{}
 	for _, s := range r.matching(h.pattern) {
-		if !s.Failed && len(h.checks(s)) == 0 { // the notes explain why there is no ratio
+		ratios := slices.DeleteFunc(slices.Clone(s.Ratios), func(c Ratio) bool { return !h.includes(c.Peer) })
+		if !s.Failed && len(ratios) == 0 { // the notes explain why there is no ratio
 			notes = append(notes, s.Notes...)
 		}
-		for _, c := range h.checks(s) {
-			if byName[c.Name] = append(byName[c.Name], c); len(byName[c.Name]) == 1 {
+		for _, c := range ratios {
+			if values[c.Name] = append(values[c.Name], c.Value); len(values[c.Name]) == 1 {
 				names = append(names, c.Name)
 			}
 			peers = append(peers, displayName(strings.TrimSuffix(c.Peer, "-pipelined")))
-			if c.hasTarget() {
-				targets++
-			}
-			if c.hasTarget() && !c.missed() {
-				met++
+			if s.Run.Commit != mainCommit {
+				builds = append(builds, " (commit "+describeBuild(s.Run)+")")
 			}
 			if s.ClientBound(c.Server) || s.ClientBound(c.Peer) {
 				clientBound = " †"
@@ -107,23 +128,11 @@ func (h headline) row(r Results) string {
 		return ""
 	}
 	for i, name := range names {
-		names[i] = name + " " + ratios(byName[name])
+		lowAndHigh := []string{number(slices.Min(values[name])), number(slices.Max(values[name]))}
+		names[i] = name + " " + strings.Join(slices.Compact(lowAndHigh), "–")
 	}
-	outcome := "no target"
-	if targets > 0 {
-		outcome = fmt.Sprintf("%d of %d", met, targets)
-	}
-	return fmt.Sprintf("| %s | %s | %s | %s |\n", h.workload+clientBound+noisy,
-		strings.Join(slices.Compact(peers), "; "), strings.Join(append(names, notes...), ", "), outcome)
-}
-
-// checks returns the ratios of s that the row shows: those with a target, or all if none has one.
-func (h headline) checks(s *Scenario) []Check {
-	checks := slices.DeleteFunc(slices.Clone(s.Checks), func(c Check) bool { return c.Peer == "" || !h.includes(c.Peer) })
-	if !slices.ContainsFunc(checks, Check.hasTarget) {
-		return checks
-	}
-	return slices.DeleteFunc(checks, func(c Check) bool { return !c.hasTarget() })
+	return fmt.Sprintf("| %s | %s | %s |\n", h.workload+clientBound+noisy+strings.Join(slices.Compact(builds), ""),
+		strings.Join(slices.Compact(peers), "; "), strings.Join(append(names, notes...), ", "))
 }
 
 // includes reports whether the row shows comparisons with peer. By default it shows all but those with other systems
@@ -137,7 +146,8 @@ func (h headline) includes(peer string) bool {
 
 // references holds the display names of the peers that are not other systems.
 var references = map[string]string{
-	"baseline": "an earlier build of Felix", "felix, alone": "the tenant alone", "felix, leader": "the leader",
+	"baseline": "an earlier build of Felix", "felix, native": "the native protocol",
+	"felix, alone": "the tenant alone", "felix, leader": "the leader",
 	"felix, empty": "a cache with one key", "felix, 8 GB": "the restart with 8 GB",
 	"felix, untiered": "an untiered topic", "felix, HTTP download": "a plain download",
 	"floor": "a server that only appends requests to a file",
@@ -145,36 +155,19 @@ var references = map[string]string{
 
 func displayName(peer string) string { return cmp.Or(products[peer], references[peer], peer) }
 
-// ratios formats the range of the results of checks, and their targets.
-func ratios(checks []Check) string {
-	var got []float64
-	var targets []string
-	for _, c := range checks {
-		got, targets = append(got, c.Got), append(targets, c.target())
-	}
-	text := strings.Join(slices.Compact([]string{number(slices.Min(got)), number(slices.Max(got))}), "–")
-	if !checks[0].hasTarget() {
-		return text
-	}
-	if slices.ContainsFunc(checks, Check.missed) {
-		text = "**" + text + "**"
-	}
-	return fmt.Sprintf("%s (%s)", text, strings.Join(slices.Compact(targets), " or "))
-}
-
-// losses lists every measure in which another system did better than Felix, whether or not it has a target. If a
-// scenario has several ratios for a measure, it shows the worst.
+// losses lists every measure in which another system did better than Felix. If a scenario has several ratios for a
+// measure, it shows the worst.
 func (r Results) losses() string {
 	var b strings.Builder
 	for _, s := range r {
 		var lost []string
-		worst := slices.DeleteFunc(slices.Clone(s.Checks), func(c Check) bool {
-			return products[c.Peer] == "" || !c.worseThan(1) || slices.ContainsFunc(s.Checks, func(other Check) bool {
-				return other.Name == c.Name && other.Peer == c.Peer && other.worseThan(c.Got)
+		worst := slices.DeleteFunc(slices.Clone(s.Ratios), func(c Ratio) bool {
+			return products[c.Peer] == "" || !c.worseThan(1) || slices.ContainsFunc(s.Ratios, func(other Ratio) bool {
+				return other.Name == c.Name && other.Peer == c.Peer && other.worseThan(c.Value)
 			})
 		})
 		for _, c := range worst {
-			lost = append(lost, fmt.Sprintf("%s is %s times that of %s", c.Name, number(c.Got), products[c.Peer]))
+			lost = append(lost, fmt.Sprintf("%s is %s times that of %s", c.Name, number(c.Value), products[c.Peer]))
 		}
 		if len(lost) > 0 {
 			anchor := strings.ToLower(strings.ReplaceAll(s.ID(), "/", ""))
