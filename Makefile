@@ -38,6 +38,7 @@ KIND        ?= kill
 N           ?= 10
 PEER        ?= felix
 ARGS        ?=
+ONLY        ?=
 VULNDB      ?=
 # `make dist` builds with this Go release, and `make vulncheck` checks it. Go downloads it; "local" is the installed Go.
 RELEASE_GO  ?= go1.26.10
@@ -129,10 +130,10 @@ test-harness: build ## Test the compat harness, client agents, campaigns and ben
 .PHONY: check
 check: lint test ## Lint, then test.
 
-VERIFY = vulncheck lint-compat test-alloc test-harness verify-race verify-seeds verify-fuzz compat verify-campaigns
+VERIFY = vulncheck lint-compat test-alloc test-harness verify-race verify-seeds verify-fuzz compat
 
 .PHONY: verify
-verify: ## Run the slow and the randomised checks that CI leaves out. It needs root.
+verify: ## Run the slow and the randomised checks that CI leaves out, except for the campaigns. It needs root.
 	@failed=; for target in $(VERIFY); do $(MAKE) $$target || failed+=" $$target"; done; \
 	  [ -z "$$failed" ] || { echo "verify: failed:$$failed"; exit 1; }
 
@@ -151,13 +152,6 @@ verify-seeds: ## Run the quick test suite in random order with new seeds.
 .PHONY: verify-fuzz
 verify-fuzz: ## Run every fuzz target for two seconds.
 	$(MAKE) fuzz FUZZTIME=2s
-
-.PHONY: verify-campaigns
-verify-campaigns: ## Run short kill, cluster, upgrade and maintenance campaigns with new seeds. It needs root.
-	$(MAKE) campaign KIND=kill N=10 SEED=$(RANDOM_SEED) ARGS=-ledger=
-	$(MAKE) campaign KIND=cluster N=40 SEED=$(RANDOM_SEED) ARGS=-ledger=
-	$(MAKE) campaign KIND=upgrade SEED=$(RANDOM_SEED) ARGS=-ledger=
-	$(MAKE) campaign KIND=maintenance ARGS=-ledger=
 
 .PHONY: lint
 lint: ## Check formatting, go.mod, generated files, vet and the linters; nothing is rewritten.
@@ -232,6 +226,14 @@ bench: release ## Run benchmarks and update docs/benchmarks.md: make bench ARGS=
 campaign: build ## A campaign: make campaign KIND=kill|disk|cluster|moves|resize|upgrade|maintenance|mirror|failover|scale|sim|[cluster-]mutants|neighbours|groups|soak|streams[-eos]|connect[-eos]|flink|fuzz N=200 SEED=1; soak, fuzz: N minutes.
 	$(if $(filter sim mutants cluster-mutants upgrade failover scale neighbours fuzz,$(KIND)),,compat/install.sh $(filter flink,$(KIND)))
 	cd compat && $(GO) run ./campaign -kind '$(KIND)' -n '$(N)' -seed '$(SEED)' $(ARGS)
+
+# The commit is not marked as dirty, because each run changes the ledger. The check refuses other changes.
+.PHONY: release-check
+release-check: COMMIT = $(shell git rev-parse --short HEAD)
+release-check: build ## Run a short form of each campaign that has not passed with this code, or of ONLY=kill,disk. It needs root.
+	compat/install.sh
+	compat/install.sh flink
+	cd compat && $(GO) run ./campaign -kind release -seed '$(SEED)' -only '$(ONLY)'
 
 .PHONY: cover
 cover: ## Write a coverage report to cover.html.

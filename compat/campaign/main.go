@@ -7,19 +7,12 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 
 	"github.com/felixlog/felix/compat/campaign/internal/campaign"
-	"github.com/felixlog/felix/compat/campaign/internal/cluster"
-	"github.com/felixlog/felix/compat/campaign/internal/disk"
 	"github.com/felixlog/felix/compat/campaign/internal/fuzz"
-	"github.com/felixlog/felix/compat/campaign/internal/groups"
-	"github.com/felixlog/felix/compat/campaign/internal/kafkaconnect"
-	"github.com/felixlog/felix/compat/campaign/internal/kafkastreams"
-	"github.com/felixlog/felix/compat/campaign/internal/kill"
-	"github.com/felixlog/felix/compat/campaign/internal/neighbours"
-	"github.com/felixlog/felix/compat/campaign/internal/simulation"
 	"github.com/felixlog/felix/compat/clients/driver"
 	"github.com/felixlog/felix/compat/harness"
 )
@@ -34,9 +27,7 @@ const (
 func main() {
 	driver.MaybeServe()
 	var o campaign.Options
-	flag.StringVar(&o.Kind, "kind", "kill",
-		"kill, disk, cluster, moves, resize, upgrade, maintenance, mirror, failover, scale, sim, cachesim, txnsim, mutants, "+
-			"cluster-mutants, neighbours, streams, streams-eos, flink, connect, connect-eos, groups, soak or fuzz")
+	flag.StringVar(&o.Kind, "kind", "kill", kindNames()+"; release runs a short form of most of them")
 	flag.IntVar(&o.Rounds, "n", 10, "number of rounds; minutes for soak; minutes per target for fuzz")
 	flag.Uint64Var(&o.Seed, "seed", 1, "random seed")
 	flag.StringVar(&o.Ledger, "ledger", filepath.Join(harness.ModuleDir(), "campaign", "LEDGER.md"),
@@ -54,7 +45,7 @@ func main() {
 	flag.StringVar(&o.Only, "only", "",
 		"streams, connect, moves, mutants: filter faults by substring; "+
 			"cluster, maintenance: by any of these comma-separated substrings; neighbours: filter resources by regular expression; "+
-			"scale: nodes, partitions or growth")
+			"scale: nodes, partitions or growth; release: comma-separated kinds")
 	flag.IntVar(&o.Nodes, "nodes", 3, "cluster: number of nodes, 3 or 5")
 	flag.StringVar(&o.Workloads, "workloads", "", "cluster: run only the workloads that match this regular expression")
 	flag.StringVar(&o.Previous, "previous", "",
@@ -67,24 +58,21 @@ func main() {
 func run(o campaign.Options) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	kinds := map[string]func(context.Context, campaign.Options) (campaign.Result, error){
-		"kill": kill.Run, "disk": disk.Run, "streams": kafkastreams.Run,
-		"connect": kafkaconnect.Run, "cluster": cluster.Run, "sim": simulation.Run, "mutants": simulation.RunMutants,
-		"cachesim": simulation.RunCacheAndQueue, "moves": cluster.RunMoves, "resize": cluster.RunResize,
-		"streams-eos": kafkastreams.Run, "flink": kafkastreams.Run, "connect-eos": kafkaconnect.Run,
-		"groups": groups.Run, "soak": cluster.RunSoak, "fuzz": fuzz.Run,
-		"upgrade": cluster.RunUpgrade, "cluster-mutants": simulation.RunClusterMutants,
-		"txnsim": simulation.RunTransactions, "neighbours": neighbours.Run, "maintenance": cluster.RunMaintenance,
-		"mirror": cluster.RunMirror, "failover": cluster.RunFailover, "scale": cluster.RunScale,
+	if o.Kind == "release" {
+		if err := runReleaseCheck(ctx, o); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			return exitViolation
+		}
+		return 0
 	}
-	runKind := kinds[o.Kind]
-	if runKind == nil || o.Rounds <= 0 {
+	i := slices.IndexFunc(kinds, func(k kind) bool { return k.name == o.Kind })
+	if i < 0 || o.Rounds <= 0 {
 		fmt.Fprintf(os.Stderr, "campaign: invalid options (kind %q, %d rounds): see -help for the kinds; rounds must be positive\n",
 			o.Kind, o.Rounds)
 		return exitUsage
 	}
 	started := time.Now()
-	v, err := runKind(ctx, o)
+	v, err := kinds[i].run(ctx, o)
 	if ctx.Err() != nil {
 		fmt.Println("interrupted; repeat the command to resume a kill, groups or fuzz campaign")
 		return exitInterrupted

@@ -65,3 +65,33 @@ func AppendLedger(o Options, v Result) error {
 	_, err = f.WriteString(text)
 	return errors.Join(err, f.Close())
 }
+
+// LedgerRow is a recorded run. Commit is empty if there is none.
+type LedgerRow struct {
+	Date, Commit string
+	Passed       bool
+}
+
+// History holds the latest runs of one kind.
+type History struct{ Last, LastPassed LedgerRow }
+
+// ReadLedger returns the history of each kind in a ledger.
+func ReadLedger(file string) (map[string]History, error) {
+	page, err := os.ReadFile(file)
+	if err != nil {
+		return nil, err
+	}
+	kinds := map[string]History{}
+	for line := range strings.Lines(string(page)) {
+		cells := strings.Split(strings.Trim(line, "| \n"), " | ")
+		if len(cells) < 6 {
+			continue
+		}
+		h := kinds[cells[1]]
+		if h.Last = (LedgerRow{cells[0], cells[2], cells[len(cells)-1] == "ok"}); h.Last.Passed {
+			h.LastPassed = h.Last
+		}
+		kinds[cells[1]] = h
+	}
+	return kinds, nil
+}

@@ -1,0 +1,110 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/felixlog/felix/compat/campaign/internal/campaign"
+	"github.com/felixlog/felix/compat/harness"
+)
+
+// releaseCheck runs the short form of each kind that has not passed with the current code. The ledger is its only state.
+type releaseCheck struct {
+	kinds  []kind
+	only   []string // the names of the kinds that may run; nil for all
+	ledger string
+	// run runs a kind, which appends its result to the ledger.
+	run func(context.Context, kind) error
+	// isCurrent reports whether a commit in the ledger has the code under test.
+	isCurrent func(commit string) bool
+}
+
+func runReleaseCheck(ctx context.Context, o campaign.Options) error {
+	check := releaseCheck{kinds: kinds, ledger: o.Ledger}
+	if o.Only != "" {
+		check.only = strings.Split(o.Only, ",")
+	}
+	check.isCurrent = func(commit string) bool {
+		// Recording a result changes the ledger, so only other files than Markdown count. Git fails for a name with "-dirty".
+		return exec.CommandContext(ctx, "git", "-C", filepath.Dir(harness.ModuleDir()), "diff", "--quiet", commit, "--", ":!*.md").Run() == nil
+	}
+	check.run = func(ctx context.Context, k kind) error {
+		// A cluster campaign starts its program again in new namespaces, so each kind needs its own process.
+		args := []string{"-kind", k.name, "-seed", fmt.Sprint(o.Seed), "-ledger", o.Ledger, "-out", o.Out}
+		cmd := exec.CommandContext(ctx, os.Args[0], append(args, strings.Fields(k.short)...)...)
+		cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
+		cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
+		return cmd.Run()
+	}
+	built, err := campaign.ServerVersion()
+	if err != nil {
+		return err
+	}
+	if !check.isCurrent(built) {
+		return fmt.Errorf("the code differs from that of the server's commit, %s: commit your changes, and run make release-check", built)
+	}
+	return check.check(ctx, os.Stdout)
+}
+
+// check runs the kinds that are due, and then lists all. It fails unless each selected kind has passed with the current code.
+func (c releaseCheck) check(ctx context.Context, w io.Writer) error {
+	for _, name := range c.only {
+		if !slices.ContainsFunc(c.kinds, func(k kind) bool { return k.name == name && k.short != "" }) {
+			return fmt.Errorf("the release check does not run a campaign named %q", name)
+		}
+	}
+	runs, err := campaign.ReadLedger(c.ledger)
+	if err != nil {
+		return err
+	}
+	due := slices.DeleteFunc(slices.Clone(c.kinds), func(k kind) bool {
+		last := runs[k.name].Last
+		return k.short == "" || c.only != nil && !slices.Contains(c.only, k.name) || last.Passed && c.isCurrent(last.Commit)
+	})
+	var failures error
+	for i, k := range due {
+		_, _ = fmt.Fprintf(w, "\n=== %s (%d of %d)\n", k.name, i+1, len(due))
+		err := c.run(ctx, k)
+		if ctx.Err() != nil {
+			failures = errors.Join(failures, errors.New("interrupted; repeat the command to continue"))
+			break
+		}
+		if err != nil {
+			failures = errors.Join(failures, fmt.Errorf("%s failed: %w", k.name, err))
+		}
+	}
+	return errors.Join(failures, c.list(w))
+}
+
+func (c releaseCheck) list(w io.Writer) error {
+	runs, err := campaign.ReadLedger(c.ledger)
+	if err != nil {
+		return err
+	}
+	table := tabwriter.NewWriter(w, 0, 8, 2, ' ', 0)
+	_, _ = fmt.Fprint(table, "\nkind\tlast passed\tat commit\tstatus\n") // Flush returns any error
+	for _, k := range c.kinds {
+		history, status := runs[k.name], "passed with older code"
+		switch last := history.Last; {
+		case last.Commit == "":
+			status = "never run"
+		case !last.Passed:
+			status = "FAILED at " + last.Commit
+		case c.isCurrent(last.Commit):
+			status = "passed"
+		}
+		if k.short == "" {
+			status += " (run it with make campaign)"
+		}
+		_, _ = fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", k.name, history.LastPassed.Date, history.LastPassed.Commit, status)
+	}
+	return table.Flush()
+}

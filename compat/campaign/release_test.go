@@ -1,0 +1,58 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestReleaseCheckContinuesAndRepeatsOnlyWhatHasNotPassed(t *testing.T) {
+	ledger := filepath.Join(t.TempDir(), "LEDGER.md")
+	text := "Some | text\n\n| date | kind | commit | seed | counts | verdict |\n|---|---|---|---|---|---|\n"
+	record := func(name, commit, verdict string) {
+		text += fmt.Sprintf("| day | %s | %s | 1 | a | b | %s |\n", name, commit, verdict)
+		if err := os.WriteFile(ledger, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	record("kill", "old", "ok")
+	record("disk", "old", "ok")
+	record("soak", "old", "ok")
+	first, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	var ran []string
+	check := releaseCheck{
+		kinds:  []kind{{"kill", nil, "-n 1"}, {"disk", nil, "-n 1"}, {"moves", nil, "-n 1"}, {"soak", nil, ""}, {"fuzz", nil, ""}},
+		ledger: ledger, isCurrent: func(commit string) bool { return commit == "new" },
+		run: func(ctx context.Context, k kind) error {
+			switch ran = append(ran, k.name); {
+			case ctx == first && k.name == "disk":
+				record(k.name, "new", "**1 violations**: not ok")
+				return errors.New("exit status 1")
+			case ctx == first && k.name == "moves":
+				interrupt()
+				return ctx.Err()
+			}
+			record(k.name, "new", "ok")
+			return nil
+		},
+	}
+	var out strings.Builder
+	err := check.check(first, &out)
+	const want = "kill day new passed disk day old FAILED at new moves never run soak day old passed with older code"
+	if got := strings.Join(strings.Fields(out.String()), " "); err == nil || !strings.Contains(got, want) {
+		t.Errorf("got %v and\n%s", err, &out)
+	}
+	if err := check.check(t.Context(), &out); err != nil || !slices.Equal(ran, []string{"kill", "disk", "moves", "disk", "moves"}) {
+		t.Errorf("ran %v: %v", ran, err)
+	}
+	check.only = []string{"soak"}
+	if err := check.check(t.Context(), &out); err == nil {
+		t.Error("a kind without a short form was accepted")
+	}
+}
