@@ -25,7 +25,16 @@ const soakRoundPause = 45 * time.Second
 var soakSettings = []string{
 	"FELIX_MEMORY_BUDGET_BYTES=256MiB", "FELIX_DURABLE_SEGMENT_BYTES=1MiB", "FELIX_PRODUCER_EXPIRY_SECONDS=120",
 	"FELIX_KAFKA_OFFSETS_RETENTION_MINUTES=2", "FELIX_KAFKA_OFFSETS_RETENTION_CHECK_INTERVAL_MS=10000",
-	"FELIX_KAFKA_TRANSACTIONAL_ID_EXPIRATION_MS=120000",
+	"FELIX_KAFKA_TRANSACTIONAL_ID_EXPIRATION_MS=120000", "FELIX_HOT_TAIL_BYTES=2MiB",
+}
+
+// soakEdits lower the limits that have no setting, and that the server would otherwise take days to reach.
+var soakEdits = []campaign.Edit{
+	{File: "metadata/names.go", Old: "= 16_384    // deleted", New: "= 128 // deleted"},
+	{File: "metadata/systemtopics.go", Old: `"33554432",`, New: `"1048576", "segment.ms": "60000", "delete.retention.ms": "60000",`},
+	{File: "metadata/systemtopics.go", Old: `"8388608"`, New: `"1048576"`},
+	{File: "broker/metadata.go", Old: "queueSegmentBytes = 8 << 20", New: "queueSegmentBytes = 256 << 10"},
+	{File: "server/admin.go", Old: "if loopback {", New: "if true {"}, // serves profiles
 }
 
 // soakScenario looks for leaks. Its own workloads run throughout. In each round, further ones create their topics, run
@@ -42,6 +51,13 @@ func RunSoak(ctx context.Context, o campaign.Options) (campaign.Result, error) {
 	source := newRunner(o, layout{hosts: 1, initial: 1, controllers: 1, hostOffset: 10}).deployment
 	s := &soakScenario{runner: newRunner(o, layout{hosts: 3, initial: 3, controllers: 3}), restarts: map[string]int{}}
 	s.store, s.env = &objectStore{}, soakSettings
+	dir, err := filepath.Abs(filepath.Join(o.Out, "soak-server"))
+	if err := errors.Join(err, os.MkdirAll(dir, 0o750)); err != nil {
+		return campaign.Result{}, err
+	}
+	if s.binary, err = campaign.BuildServer(ctx, dir, soakEdits...); err != nil {
+		return campaign.Result{}, err
+	}
 	result, err := s.execute(ctx, s, map[string]workload{
 		"steady": &steadyWorkload{source: source}, "http": &httpWorkload{}, "churn": &churnWorkload{},
 		"offsets": &offsetWorkload{}, "owners": &ownerWorkload{}, lockCache: &lockWorkload{},
@@ -74,7 +90,7 @@ func (s *soakScenario) play(ctx context.Context) (err error) {
 		if err = errors.Join(s.round(ctx), s.checkLogs()); err != nil {
 			err = fmt.Errorf("round %d: %w", s.rounds+1, err)
 		}
-		err = errors.Join(err, s.usage.draw(filepath.Join(s.o.Out, "soak.png")))
+		err = errors.Join(err, s.usage.draw(filepath.Join(s.o.Out, "soak.png")), s.saveHeapProfile(ctx))
 	}
 	sampler.stop()
 	logf("the charts are in %s", filepath.Join(s.o.Out, "soak.png"))
@@ -82,6 +98,16 @@ func (s *soakScenario) play(ctx context.Context) (err error) {
 		return err
 	}
 	return s.usage.checkGrowth()
+}
+
+// saveHeapProfile saves the heap of the node that never restarts. Comparing two rounds locates a leak.
+func (s *soakScenario) saveHeapProfile(ctx context.Context) error {
+	var profile []byte
+	err := await(ctx, "a heap profile", func(ctx context.Context) (err error) {
+		profile, err = s.get(ctx, s.nodes[0].ip+metricsPort, "/debug/pprof/heap?gc=1")
+		return err
+	})
+	return errors.Join(err, os.WriteFile(filepath.Join(s.o.Out, fmt.Sprintf("soak-heap-%d.pprof", s.rounds+1)), profile, 0o600))
 }
 
 func (s *soakScenario) round(ctx context.Context) error {

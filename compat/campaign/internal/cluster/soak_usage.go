@@ -51,7 +51,7 @@ var resources = []resource{
 	{"files", "", 1, 10},
 	{"disk MiB", "", mebibyte, 32},
 	{"metric series", "", 1, 10},
-	{"metadata KiB", "", 1 << 10, 2}, // of the latest snapshot,
+	{"metadata KiB", "", 1 << 10, 2}, // of the latest snapshot
 	{"objects", "", 1, 10},
 }
 

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/felixlog/felix/compat/campaign/internal/campaign"
 )
 
 func TestSoakFailsOnSteadyGrowthButNotOnWarmUpOrCycles(t *testing.T) {
@@ -26,4 +28,10 @@ func TestSoakFailsOnSteadyGrowthButNotOnWarmUpOrCycles(t *testing.T) {
 			t.Errorf("got %q", problems)
 		}
 	})
+}
+
+func TestSoakEditsMatchTheSource(t *testing.T) {
+	if _, err := campaign.WriteOverlay(t.TempDir(), soakEdits...); err != nil {
+		t.Error(err)
+	}
 }

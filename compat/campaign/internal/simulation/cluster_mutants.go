@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strings"
 
@@ -65,16 +64,10 @@ func RunClusterMutants(ctx context.Context, o campaign.Options) (result campaign
 // runCluster builds the faulty server in dir and returns the output of its campaign. The campaign runs in a child
 // process, because it enters private namespaces.
 func (m mutant) runCluster(ctx context.Context, o campaign.Options, dir string) ([]byte, error) {
-	overlay, err := m.writeOverlay(dir)
+	server, err := campaign.BuildServer(ctx, dir, m.edit())
 	self, selfErr := os.Executable()
 	if err := errors.Join(err, selfErr); err != nil {
-		return nil, err
-	}
-	server := filepath.Join(dir, "felix")
-	build := exec.CommandContext(ctx, "go", "build", "-overlay", overlay, "-o", server, "./cmd/felix")
-	build.Dir, build.Env = repositoryPath("."), append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		return nil, fmt.Errorf("build mutant %q: %w: %s", m.name, err, out)
+		return nil, fmt.Errorf("mutant %q: %w", m.name, err)
 	}
 	run := exec.CommandContext(ctx, self, "-kind=cluster", "-ledger=", "-out", dir, "-workloads", m.workload,
 		"-n", fmt.Sprint(o.Rounds), "-seed", fmt.Sprint(o.Seed))

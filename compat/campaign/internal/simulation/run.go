@@ -1,10 +1,8 @@
 package simulation
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -86,7 +84,7 @@ func RunMutants(ctx context.Context, o campaign.Options) (result campaign.Result
 			}
 			passed[tests] = true
 		}
-		overlay, err := m.writeOverlay(dir)
+		overlay, err := campaign.WriteOverlay(dir, m.edit())
 		if err != nil {
 			return result, err
 		}
@@ -116,17 +114,4 @@ type mutant struct {
 	workload string
 }
 
-// writeOverlay writes the mutated file to dir and returns the argument for -overlay.
-func (m mutant) writeOverlay(dir string) (string, error) {
-	source, err := os.ReadFile(repositoryPath(m.file))
-	if err != nil {
-		return "", err
-	}
-	if n := bytes.Count(source, []byte(m.correct)); n != 1 {
-		return "", fmt.Errorf("mutant %q: %s contains %q %d times, want once", m.name, m.file, m.correct, n)
-	}
-	mutated, overlay := filepath.Join(dir, "mutated.go"), filepath.Join(dir, "overlay.json")
-	mapping, err := json.Marshal(map[string]any{"Replace": map[string]string{repositoryPath(m.file): mutated}})
-	return overlay, errors.Join(err, os.WriteFile(overlay, mapping, 0o600),
-		os.WriteFile(mutated, bytes.Replace(source, []byte(m.correct), []byte(m.faulty), 1), 0o600))
-}
+func (m mutant) edit() campaign.Edit { return campaign.Edit{File: m.file, Old: m.correct, New: m.faulty} }
