@@ -113,6 +113,13 @@ fi
 # --- streams: the Kafka Streams word count application ---
 build_java bin/streams streams/java
 
+# --- the kafka-programs campaign: StreamsSmokeTest, which also needs the fixtures of the clients ---
+for artifact in kafka-streams:test kafka-streams:test-fixtures kafka-clients:test-fixtures; do
+  name=${artifact%:*} classifier=${artifact#*:}
+  [ -e "$jars/streams-tests/$name-4.4.0-$classifier.jar" ] || mvn -q -B -f harness/pom.xml dependency:copy \
+    -Dartifact="org.apache.kafka:$name:4.4.0:jar:$classifier" -DoutputDirectory="$PWD/$jars/streams-tests"
+done
+
 # --- campaigns: network namespaces, partitions and volumes ---
 apt iproute2 ip
 apt nftables nft

@@ -37,7 +37,8 @@ func main() {
 	var o campaign.Options
 	flag.StringVar(&o.Kind, "kind", "kill",
 		"kill, disk, cluster, moves, resize, upgrade, maintenance, mirror, failover, scale, sim, cachesim, txnsim, mutants, "+
-			"cluster-mutants, neighbours, streams, streams-eos, flink, connect, connect-eos, groups, soak or fuzz")
+			"cluster-mutants, kafka-programs, neighbours, streams, streams-eos, flink, connect, connect-eos, groups, "+
+			"soak or fuzz")
 	flag.IntVar(&o.Rounds, "n", 10, "number of rounds; minutes for soak; minutes per target for fuzz")
 	flag.Uint64Var(&o.Seed, "seed", 1, "random seed")
 	flag.StringVar(&o.Ledger, "ledger", filepath.Join(harness.ModuleDir(), "campaign", "LEDGER.md"),
@@ -57,7 +58,8 @@ func main() {
 			"cluster, maintenance: by any of these comma-separated substrings; neighbours: filter resources by regular expression; "+
 			"scale: nodes, partitions or growth")
 	flag.IntVar(&o.Nodes, "nodes", 3, "cluster: number of nodes, 3 or 5")
-	flag.StringVar(&o.Workloads, "workloads", "", "cluster: run only the workloads that match this regular expression")
+	flag.StringVar(&o.Workloads, "workloads", "",
+		"cluster, kafka-programs: run only the workloads that match this regular expression")
 	flag.StringVar(&o.Previous, "previous", "",
 		"upgrade, maintenance: felix binary to start from, with felixctl beside it; by default the previous release")
 	flag.Parse()
@@ -77,6 +79,7 @@ func run(o campaign.Options) int {
 		"upgrade": cluster.RunUpgrade, "cluster-mutants": simulation.RunClusterMutants,
 		"txnsim": simulation.RunTransactions, "neighbours": neighbours.Run, "maintenance": cluster.RunMaintenance,
 		"mirror": cluster.RunMirror, "failover": cluster.RunFailover, "scale": cluster.RunScale,
+		"kafka-programs": cluster.RunKafkaPrograms,
 	}
 	runKind := kinds[o.Kind]
 	if runKind == nil || o.Rounds <= 0 {

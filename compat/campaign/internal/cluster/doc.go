@@ -11,7 +11,8 @@
 //
 // RunMoves instead aims each fault at a step of a shard move, RunResize adds and removes nodes, and RunUpgrade replaces
 // their binaries. RunMaintenance injects no fault, and measures what planned operations cost ordinary clients.
-// RunMirror and RunFailover disturb both ends of a mirror.
+// RunMirror and RunFailover disturb both ends of a mirror. RunKafkaPrograms replaces the workloads with the programs
+// of Apache Kafka's system tests.
 //
 // To extend the campaign, add an entry to faults or to newWorkloads.
 package cluster

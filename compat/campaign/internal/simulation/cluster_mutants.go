@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,6 +18,7 @@ import (
 var clusterMutants = []mutant{
 	droppedMarker("commit", "m.Commit"),
 	droppedMarker("abort", "!m.Commit"),
+	againstCopier(droppedMarker("commit", "m.Commit")),
 	{
 		name: "partition is assigned before it is revoked", file: "groups/consumer/heartbeat.go", workload: "owners",
 		correct: "res.Assignment = new(m.Assigned)", faulty: "res.Assignment = new(m.Target)",
@@ -31,6 +33,12 @@ func droppedMarker(kind, condition string) mutant {
 		faulty: "if " + condition + " && m.Serial%11 == 1 && to.Shard.Partition == 0 " +
 			"{ return func() error { return nil } }\n" + line,
 	}
+}
+
+// againstCopier leaves the detection of m to the check of Kafka's TransactionalMessageCopier.
+func againstCopier(m mutant) mutant {
+	m.name, m.kind, m.workload = m.name+" under Kafka's copier", "kafka-programs", "copier"
+	return m
 }
 
 // RunClusterMutants builds a server with each mutant, and reports those that pass the cluster campaign.
@@ -76,8 +84,8 @@ func (m mutant) runCluster(ctx context.Context, o campaign.Options, dir string) 
 	if out, err := build.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("build mutant %q: %w: %s", m.name, err, out)
 	}
-	run := exec.CommandContext(ctx, self, "-kind=cluster", "-ledger=", "-out", dir, "-workloads", m.workload,
-		"-n", fmt.Sprint(o.Rounds), "-seed", fmt.Sprint(o.Seed))
+	run := exec.CommandContext(ctx, self, "-kind", cmp.Or(m.kind, "cluster"), "-ledger=", "-out", dir,
+		"-workloads", m.workload, "-n", fmt.Sprint(o.Rounds), "-seed", fmt.Sprint(o.Seed))
 	run.Env = append(os.Environ(), "FELIX_BIN="+server)
 	run.Cancel = func() error { return run.Process.Signal(os.Interrupt) } // lets it stop its nodes
 	out, _ := run.CombinedOutput()                                        // the output has the result

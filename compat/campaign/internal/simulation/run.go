@@ -114,6 +114,8 @@ type mutant struct {
 	pkg, test string
 	// workload, for a cluster mutant, is the workload whose checker must report a violation.
 	workload string
+	// kind, for a cluster mutant, is the campaign that has the workload. The default is the cluster campaign.
+	kind string
 }
 
 // writeOverlay writes the mutated file to dir and returns the argument for -overlay.
