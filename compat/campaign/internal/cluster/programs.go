@@ -164,8 +164,8 @@ func (e *execution) brokers() string {
 
 // writeProperties writes a file of Java properties and returns its path.
 func (e *execution) writeProperties(lines ...string) (string, error) {
-	path := e.path("client.properties")
-	return path, errors.Join(os.MkdirAll(e.path(""), 0o700), os.WriteFile(path, []byte(strings.Join(lines, "\n")), 0o600))
+	path, content := e.path("client.properties"), []byte(strings.Join(lines, "\n"))
+	return path, errors.Join(os.MkdirAll(e.path(""), 0o700), os.WriteFile(path, content, 0o600))
 }
 
 // launch runs a class in or below the package org.apache.kafka.
@@ -180,7 +180,8 @@ func (e *execution) launch(name string, onLine func(string), class string, args 
 		"-Dorg.slf4j.simpleLogger.logFile=" + e.path(name+".log"), "-Dorg.slf4j.simpleLogger.showDateTime=true",
 		"-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS", "org.apache.kafka." + class,
 	}
-	p, err := harness.StartProcess(e.path(name+".out"), slices.Concat([]string{"java"}, driver.JVMFlags(), flags, args)...)
+	argv := slices.Concat([]string{"java"}, driver.JVMFlags(), flags, args)
+	p, err := harness.StartProcess(e.path(name+".out"), argv...)
 	if err != nil {
 		return nil, err
 	}

@@ -10,6 +10,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/felixlog/felix/internal/ids"
 )
 
 const (
@@ -99,25 +101,36 @@ func (p *smokeProgram) finish(ctx context.Context) (string, error) {
 		return "", errors.New("the driver did not report success")
 	}
 	// The application reports an exception if it cannot close within a minute, which is longer than Stop waits.
-	logf("closing the application")
 	if err := syscall.Kill(p.application.PID(), syscall.SIGTERM); err != nil {
 		return "", err
 	}
 	if err := p.awaitOutput(ctx, "the application to close", 2*time.Minute, p.application.exited); err != nil {
 		return "", err
 	}
-	return fmt.Sprint(p.produced, " records verified"), p.deleteTopics(ctx)
+	return fmt.Sprint(p.produced, " records verified"), p.cleanUp(ctx)
 }
 
-// deleteTopics lets another execution start with empty topics.
-func (p *smokeProgram) deleteTopics(ctx context.Context) error {
+// cleanUp deletes smokeTopics, so that another execution can start. The application's own topics remain for the
+// comparison of the replicas.
+func (p *smokeProgram) cleanUp(ctx context.Context) error {
 	cl, err := p.d.dialKafka()
 	if err != nil {
 		return err
 	}
 	defer cl.Close()
+	admin := kadm.NewClient(cl)
+	topics, err := admin.ListTopics(ctx)
+	if err != nil {
+		return err
+	}
+	for name, t := range topics {
+		// Streams deletes the records that it has processed, so the copies may start at different offsets.
+		if strings.HasSuffix(name, "-repartition") {
+			p.d.replicas.expiring = append(p.d.replicas.expiring, ids.TopicID(t.ID).String())
+		}
+	}
 	return await(ctx, "the deletion of the topics", func(ctx context.Context) error {
-		results, err := kadm.NewClient(cl).DeleteTopics(ctx, smokeTopics...)
+		results, err := admin.DeleteTopics(ctx, smokeTopics...)
 		for _, r := range results {
 			if !errors.Is(r.Err, kerr.UnknownTopicOrPartition) {
 				err = errors.Join(err, r.Err)
