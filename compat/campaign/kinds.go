@@ -33,6 +33,7 @@ var kinds = []kind{
 	{"resize", cluster.RunResize, "-n 1"},
 	{"mirror", cluster.RunMirror, "-n 6"},
 	{"failover", cluster.RunFailover, "-n 4"},
+	{"kafka-programs", cluster.RunKafkaPrograms, "-n 3"},
 	{"kill", kill.Run, "-n 10"},
 	{"disk", disk.Run, "-n 3"},
 	{"groups", groups.Run, "-n 3"},

@@ -47,7 +47,7 @@ func main() {
 			"cluster, maintenance: by any of these comma-separated substrings; neighbours: filter resources by regular expression; "+
 			"scale: nodes, partitions or growth; release: comma-separated kinds")
 	flag.IntVar(&o.Nodes, "nodes", 3, "cluster: number of nodes, 3 or 5")
-	flag.StringVar(&o.Workloads, "workloads", "", "cluster: run only the workloads that match this regular expression")
+	flag.StringVar(&o.Workloads, "workloads", "", "cluster, kafka-programs: run only the workloads that match this regular expression")
 	flag.StringVar(&o.Previous, "previous", "",
 		"upgrade, maintenance: felix binary to start from, with felixctl beside it; by default the previous release")
 	flag.Parse()

@@ -112,6 +112,8 @@ type mutant struct {
 	pkg, test string
 	// workload, for a cluster mutant, is the workload whose checker must report a violation.
 	workload string
+	// kind, for a cluster mutant, is the campaign that has the workload. The default is the cluster campaign.
+	kind string
 }
 
 func (m mutant) edit() campaign.Edit { return campaign.Edit{File: m.file, Old: m.correct, New: m.faulty} }
