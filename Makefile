@@ -14,7 +14,8 @@ export GOFLAGS += -trimpath
 export CGO_ENABLED := 0
 BIN         := bin
 VERSION     := $(shell sed -n 's/^const Release = "\(.*\)"/\1/p' internal/version/version.go)
-COMMIT      ?= $(shell git describe --always --dirty --exclude '*' 2>/dev/null)
+# Markdown files do not make a build dirty, because each campaign changes the ledger.
+COMMIT      ?= $(shell git rev-parse --short HEAD 2>/dev/null | sed "s/$$/$$(git diff --quiet HEAD -- ':!*.md' 2>/dev/null || echo -dirty)/")
 PKG         := github.com/felixlog/felix
 LDFLAGS     := -s -w -X $(PKG)/internal/version.commit=$(COMMIT)
 
@@ -227,10 +228,8 @@ campaign: build ## A campaign: make campaign KIND=kill|disk|cluster|moves|resize
 	$(if $(filter sim mutants cluster-mutants upgrade failover scale neighbours fuzz,$(KIND)),,compat/install.sh $(filter flink,$(KIND)))
 	cd compat && $(GO) run ./campaign -kind '$(KIND)' -n '$(N)' -seed '$(SEED)' $(ARGS)
 
-# The commit is not marked as dirty, because each run changes the ledger. The check refuses other changes.
 .PHONY: release-check
-release-check: COMMIT = $(shell git rev-parse --short HEAD)
-release-check: build ## Run a short form of each campaign that has not passed with this code, or of ONLY=kill,disk. It needs root.
+release-check: build ## Run the short campaigns that have not passed with this code, or ONLY=kill,disk. It needs root.
 	compat/install.sh
 	compat/install.sh flink
 	cd compat && $(GO) run ./campaign -kind release -seed '$(SEED)' -only '$(ONLY)'

@@ -16,6 +16,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/httphost"
+	"github.com/felixlog/felix/internal/httpserver"
 )
 
 // readiness is the node state that the /ready probe reports.
@@ -87,7 +88,7 @@ func newAdminServer(reg *prometheus.Registry, m *metrics, logger *zap.Logger, lo
 	a.server = &http.Server{
 		Handler: handler, ReadHeaderTimeout: adminHeaderTimeout, IdleTimeout: adminIdleTimeout,
 		MaxHeaderBytes: adminMaxHeaderBytes,
-		ErrorLog:       zap.NewStdLog(logger.WithOptions(zap.IncreaseLevel(zap.ErrorLevel))),
+		ErrorLog:       httpserver.ErrorLog(logger, zap.DebugLevel),
 	}
 	return a
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/connlimit"
+	"github.com/felixlog/felix/internal/httpserver"
 	"github.com/felixlog/felix/internal/logsample"
 	"github.com/felixlog/felix/metadata"
 )
@@ -107,7 +108,7 @@ func (s *Server) newHTTP(t *router) *http.Server {
 		ReadHeaderTimeout: headerTimeout, ReadTimeout: readTimeout, WriteTimeout: responseTimeout,
 		IdleTimeout: idleTimeout, ConnContext: connlimit.ConnContext,
 		MaxHeaderBytes: maxHeaderBytes, Protocols: protocols, DisableGeneralOptionsHandler: true,
-		ErrorLog: zap.NewStdLog(s.logger.WithOptions(zap.IncreaseLevel(zap.ErrorLevel))),
+		ErrorLog: httpserver.ErrorLog(s.logger, zap.DebugLevel),
 	}
 }
 

@@ -50,6 +50,7 @@ func main() {
 	flag.StringVar(&o.Workloads, "workloads", "", "cluster, kafka-programs: run only the workloads that match this regular expression")
 	flag.StringVar(&o.Previous, "previous", "",
 		"upgrade, maintenance: felix binary to start from, with felixctl beside it; by default the previous release")
+	flag.BoolVar(&o.Release, "release", false, "record the run as part of the release check, which sets this flag")
 	flag.Parse()
 	os.Exit(run(o))
 }
@@ -69,6 +70,11 @@ func run(o campaign.Options) int {
 	if i < 0 || o.Rounds <= 0 {
 		fmt.Fprintf(os.Stderr, "campaign: invalid options (kind %q, %d rounds): see -help for the kinds; rounds must be positive\n",
 			o.Kind, o.Rounds)
+		return exitUsage
+	}
+	var err error
+	if o.Commit, err = campaign.ServerVersion(); err != nil {
+		fmt.Fprintln(os.Stderr, "campaign:", err)
 		return exitUsage
 	}
 	started := time.Now()

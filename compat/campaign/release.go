@@ -32,13 +32,18 @@ func runReleaseCheck(ctx context.Context, o campaign.Options) error {
 	if o.Only != "" {
 		check.only = strings.Split(o.Only, ",")
 	}
+	git := func(args ...string) *exec.Cmd {
+		cmd := exec.CommandContext(context.WithoutCancel(ctx), "git", append(args, "--", ":!*.md")...) // also runs after an interruption
+		cmd.Dir = filepath.Dir(harness.ModuleDir())
+		return cmd
+	}
 	check.isCurrent = func(commit string) bool {
 		// Recording a result changes the ledger, so only other files than Markdown count. Git fails for a name with "-dirty".
-		return exec.CommandContext(ctx, "git", "-C", filepath.Dir(harness.ModuleDir()), "diff", "--quiet", commit, "--", ":!*.md").Run() == nil
+		return git("diff", "--quiet", commit).Run() == nil
 	}
 	check.run = func(ctx context.Context, k kind) error {
 		// A cluster campaign starts its program again in new namespaces, so each kind needs its own process.
-		args := []string{"-kind", k.name, "-seed", fmt.Sprint(o.Seed), "-ledger", o.Ledger, "-out", o.Out}
+		args := []string{"-release", "-kind", k.name, "-seed", fmt.Sprint(o.Seed), "-ledger", o.Ledger, "-out", o.Out}
 		cmd := exec.CommandContext(ctx, os.Args[0], append(args, strings.Fields(k.short)...)...)
 		cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 		cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
@@ -48,7 +53,7 @@ func runReleaseCheck(ctx context.Context, o campaign.Options) error {
 	if err != nil {
 		return err
 	}
-	if !check.isCurrent(built) {
+	if changes, err := git("status", "--porcelain").Output(); err != nil || len(changes) > 0 || !check.isCurrent(built) {
 		return fmt.Errorf("the code differs from that of the server's commit, %s: commit your changes, and run make release-check", built)
 	}
 	return check.check(ctx, os.Stdout)
@@ -67,7 +72,7 @@ func (c releaseCheck) check(ctx context.Context, w io.Writer) error {
 	}
 	due := slices.DeleteFunc(slices.Clone(c.kinds), func(k kind) bool {
 		last := runs[k.name].Last
-		return k.short == "" || c.only != nil && !slices.Contains(c.only, k.name) || last.Passed && c.isCurrent(last.Commit)
+		return k.short == "" || c.only != nil && !slices.Contains(c.only, k.name) || last.Passed && last.Release && c.isCurrent(last.Commit)
 	})
 	var failures error
 	for i, k := range due {
@@ -98,8 +103,11 @@ func (c releaseCheck) list(w io.Writer) error {
 			status = "never run"
 		case !last.Passed:
 			status = "FAILED at " + last.Commit
-		case c.isCurrent(last.Commit):
+		case !c.isCurrent(last.Commit):
+		case last.Release || k.short == "":
 			status = "passed"
+		default:
+			status = "passed only outside the release check"
 		}
 		if k.short == "" {
 			status += " (run it with make campaign)"

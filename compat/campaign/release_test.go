@@ -15,12 +15,13 @@ func TestReleaseCheckContinuesAndRepeatsOnlyWhatHasNotPassed(t *testing.T) {
 	ledger := filepath.Join(t.TempDir(), "LEDGER.md")
 	text := "Some | text\n\n| date | kind | commit | seed | counts | verdict |\n|---|---|---|---|---|---|\n"
 	record := func(name, commit, verdict string) {
-		text += fmt.Sprintf("| day | %s | %s | 1 | a | b | %s |\n", name, commit, verdict)
+		text += fmt.Sprintf("| day | %s | %s | 1 | release check: a | b | %s |\n", name, commit, verdict)
 		if err := os.WriteFile(ledger, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
 	record("kill", "old", "ok")
+	text += "| day | kill | new | 1 | one kill | ok |\n"
 	record("disk", "old", "ok")
 	record("soak", "old", "ok")
 	first, interrupt := context.WithCancel(t.Context())

@@ -37,7 +37,7 @@ func New(h http.Handler, conf *tls.Config, maxTokenBytes int, errorLog *zap.Logg
 	return &http.Server{
 		Handler: h, TLSConfig: conf, Protocols: protocols, ConnContext: connlimit.ConnContext,
 		ReadHeaderTimeout: 10 * time.Second, ReadTimeout: 30 * time.Second, WriteTimeout: time.Minute,
-		IdleTimeout: 2 * time.Minute, MaxHeaderBytes: maxTokenBytes + 16<<10, ErrorLog: zap.NewStdLog(errorLog),
+		IdleTimeout: 2 * time.Minute, MaxHeaderBytes: maxTokenBytes + 16<<10, ErrorLog: ErrorLog(errorLog, zap.InfoLevel),
 	}
 }
 

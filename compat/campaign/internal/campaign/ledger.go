@@ -14,6 +14,9 @@ import (
 // ledgerHeader is written at the top of a new ledger file.
 const ledgerHeader = "# Campaigns\n\n| date | kind | commit | seed | counts | verdict |\n|---|---|---|---|---|---|\n"
 
+// releaseMark starts the counts of a run by the release check. Other runs may have left out faults or workloads.
+const releaseMark = "release check: "
+
 // ServerVersion returns the commit that the binary under test was built from, or "kafka".
 func ServerVersion() (string, error) {
 	if os.Getenv("PEER") == string(harness.Kafka) {
@@ -39,9 +42,8 @@ func AppendLedger(o Options, v Result) error {
 	if o.Ledger == "" || v.Skipped && len(v.Violations) == 0 || os.Getenv("PEER") == string(harness.Kafka) {
 		return nil
 	}
-	version, err := ServerVersion()
-	if err != nil {
-		return err
+	if o.Release {
+		v.Summary = releaseMark + v.Summary
 	}
 	f, err := os.OpenFile(o.Ledger, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
@@ -61,7 +63,7 @@ func AppendLedger(o Options, v Result) error {
 		outcome = fmt.Sprintf("**%d violations**: %s", len(v.Violations), strings.ReplaceAll(first, "|", "/"))
 	}
 	text += fmt.Sprintf("| %s | %s | %s | %d | %s | %s |\n", time.Now().UTC().Format("2006-01-02 15:04"), o.Kind,
-		version, o.Seed, v.Summary, outcome)
+		o.Commit, o.Seed, v.Summary, outcome)
 	_, err = f.WriteString(text)
 	return errors.Join(err, f.Close())
 }
@@ -70,6 +72,7 @@ func AppendLedger(o Options, v Result) error {
 type LedgerRow struct {
 	Date, Commit string
 	Passed       bool
+	Release      bool // see Options.Release
 }
 
 // History holds the latest runs of one kind.
@@ -88,7 +91,8 @@ func ReadLedger(file string) (map[string]History, error) {
 			continue
 		}
 		h := kinds[cells[1]]
-		if h.Last = (LedgerRow{cells[0], cells[2], cells[len(cells)-1] == "ok"}); h.Last.Passed {
+		h.Last = LedgerRow{cells[0], cells[2], cells[len(cells)-1] == "ok", strings.HasPrefix(cells[4], releaseMark)}
+		if h.Last.Passed {
 			h.LastPassed = h.Last
 		}
 		kinds[cells[1]] = h

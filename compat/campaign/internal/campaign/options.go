@@ -16,6 +16,10 @@ type Options struct {
 	Fsync  string
 	Verify bool
 	Only   string // selects faults or resources by name
+	// Commit is that of the server when the run started.
+	Commit string
+	// Release marks the run as the form that the release check requires.
+	Release bool
 
 	// Options of the cluster campaign.
 	Nodes     int
@@ -32,5 +36,5 @@ type Options struct {
 type Result struct {
 	Summary    string // for the ledger
 	Violations []string
-	Skipped    bool // the run had no work and gets no ledger row
+	Skipped    bool // the run shows nothing, and gets no ledger row
 }

@@ -63,16 +63,17 @@ func RunKafkaPrograms(ctx context.Context, o campaign.Options) (campaign.Result,
 	if len(s.kinds) == 0 {
 		return campaign.Result{}, errors.New("-workloads must match a program")
 	}
+	s.strictLogs = true
 	return s.execute(ctx, s, nil)
 }
 
 func (s *programScenario) play(ctx context.Context) error {
 	for _, kind := range s.kinds {
 		if err := s.playProgram(ctx, kind); err != nil {
-			return errors.Join(fmt.Errorf("program %s: %w", kind.name, err), s.checkLogs())
+			return fmt.Errorf("program %s: %w", kind.name, err)
 		}
 	}
-	return s.checkLogs()
+	return nil
 }
 
 // playProgram repeats a program that has a fixed amount of work until enough faults have disturbed it.

@@ -22,7 +22,8 @@ const (
 
 // smokeTopics are fixed by StreamsSmokeTest.
 var smokeTopics = strings.Fields(
-	"data echo fk max min min-raw min-suppressed dif sum sws-raw sws-suppressed cnt avg wcnt tagg")
+	"data echo fk max min min-raw min-suppressed dif sum sws-raw sws-suppressed cnt avg wcnt tagg",
+)
 
 // smokeProgram runs StreamsSmokeTest twice: as an application with exactly-once processing, and as the driver that
 // writes its input and verifies its aggregates, joins and windows.

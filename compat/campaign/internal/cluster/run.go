@@ -22,6 +22,8 @@ type runner struct {
 	*deployment
 	workloads map[string]workload
 	summaries []string
+	// strictLogs makes an error in a node's log a failure.
+	strictLogs bool
 }
 
 // scenario is the part of a run that disturbs the cluster.
@@ -92,10 +94,13 @@ func (r *runner) execute(ctx context.Context, s scenario, all map[string]workloa
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	err := r.run(ctx, s, all)
+	if r.strictLogs {
+		err = errors.Join(err, r.checkLogs())
+	}
 	summary := strings.Join(append([]string{s.summary()}, r.summaries...), "; ")
 	result := campaign.Result{Summary: summary, Violations: r.violations()}
 	if ctx.Err() == nil && (err != nil || len(result.Violations) > 0) {
-		if errors.Is(err, campaign.ErrViolated) {
+		if errors.Is(err, campaign.ErrViolated) && !r.strictLogs {
 			err = nil
 		}
 		return result, errors.Join(err, r.saveEvidence(ctx), r.close())

@@ -50,7 +50,7 @@ type soakScenario struct {
 func RunSoak(ctx context.Context, o campaign.Options) (campaign.Result, error) {
 	source := newRunner(o, layout{hosts: 1, initial: 1, controllers: 1, hostOffset: 10}).deployment
 	s := &soakScenario{runner: newRunner(o, layout{hosts: 3, initial: 3, controllers: 3}), restarts: map[string]int{}}
-	s.store, s.env = &objectStore{}, soakSettings
+	s.store, s.env, s.strictLogs = &objectStore{}, soakSettings, true
 	dir, err := filepath.Abs(filepath.Join(o.Out, "soak-server"))
 	if err := errors.Join(err, os.MkdirAll(dir, 0o750)); err != nil {
 		return campaign.Result{}, err
@@ -62,6 +62,7 @@ func RunSoak(ctx context.Context, o campaign.Options) (campaign.Result, error) {
 		"steady": &steadyWorkload{source: source}, "http": &httpWorkload{}, "churn": &churnWorkload{},
 		"offsets": &offsetWorkload{}, "owners": &ownerWorkload{}, lockCache: &lockWorkload{},
 	})
+	result.Skipped = time.Duration(o.Rounds)*time.Minute < minJudgedTime
 	err = errors.Join(err, source.checkLogs(), source.close())
 	if err == nil && len(result.Violations) == 0 {
 		err = os.RemoveAll(source.dir)

@@ -258,8 +258,9 @@ func (w *churnWorkload) start(ctx context.Context, d *deployment) error {
 		n++
 		name := fmt.Sprint("app-", n)
 		user := fmt.Sprintf(`{"name":%q}`, name)
-		_, _ = d.request(ctx, http.MethodPost, d.nodes[0].ip+apiPort, "/v1/tenants/default/users", []byte(user)) // may fail in a restart
-		if err := d.createTopic(ctx, name, 2, 3); err == nil && useApplication(ctx, d, name) == nil {
+		_, err := d.request(ctx, http.MethodPost, d.nodes[0].ip+apiPort, "/v1/tenants/default/users", []byte(user))
+		// Each step may fail in a restart, but the workload must make progress after it.
+		if err == nil && d.createTopic(ctx, name, 2, 3) == nil && useApplication(ctx, d, name) == nil {
 			w.add("applications", 1)
 		}
 		if err := errors.Join(deleteTopics(ctx, kadm.NewClient(cl), name), deleteUser(ctx, d, name)); err != nil && ctx.Err() == nil {

@@ -116,4 +116,6 @@ type mutant struct {
 	kind string
 }
 
-func (m mutant) edit() campaign.Edit { return campaign.Edit{File: m.file, Old: m.correct, New: m.faulty} }
+func (m mutant) edit() campaign.Edit {
+	return campaign.Edit{File: m.file, Old: m.correct, New: m.faulty}
+}
