@@ -247,7 +247,7 @@ func TestRecoveryFromCheckpointsEqualsAScan(t *testing.T) {
 // releaseSealedIndexes empties c. It is the only owner of a charge that outlasts a log.
 func releaseSealedIndexes(c *indexCache) {
 	for c.order.len() > 0 {
-		if item := c.order.pop(); item.sealed != nil {
+		if item := c.order.pop(); item.partOf == nil {
 			c.memory.Release(item.bytes)
 		}
 	}

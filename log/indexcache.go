@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"sync"
+	"weak"
 
 	"go.uber.org/zap"
 
@@ -16,6 +17,9 @@ import (
 // minIndexCacheBytes is the least limit of the indexCache. A small memory budget still evicts earlier.
 const minIndexCacheBytes = 32 << 20
 
+// minSweepItems is how many items the indexCache accepts before it first looks for those of deleted segments.
+const minSweepItems = 256
+
 // indexCache limits the memory used by index entries that are also in files, evicting in FIFO order. An evicted index
 // stays valid for readers that are using it.
 type indexCache struct {
@@ -25,12 +29,13 @@ type indexCache struct {
 	mu    sync.Mutex
 	used  int64
 	order deque[cachedIndex]
+	swept int // the length of order after the last sweep
 }
 
 // cachedIndex is the whole index of a sealed segment, or some stored entries of another index.
 type cachedIndex struct {
-	sealed *segment
-	partOf *index // charges the budget itself
+	sealed weak.Pointer[segment] // so that a segment is freed however its log gets rid of it
+	partOf *index                // charges the budget itself
 	bytes  int64
 }
 
@@ -49,7 +54,7 @@ func (c *indexCache) track(s *segment) {
 		return
 	}
 	c.memory.Charge(x.memory())
-	c.push(cachedIndex{sealed: s, bytes: x.memory()})
+	c.push(cachedIndex{sealed: weak.Make(s), bytes: x.memory()})
 }
 
 // trackStored is like track for n more entries of x that are both in memory and in its entries file.
@@ -61,8 +66,35 @@ func (c *indexCache) push(item cachedIndex) {
 	c.mu.Lock()
 	c.order.push(item)
 	c.used += item.bytes
+	if c.order.len() > 2*c.swept+minSweepItems {
+		c.sweepLocked()
+	}
 	c.mu.Unlock()
 	c.reclaim()
+}
+
+// sweepLocked removes the items whose segments have been freed.
+func (c *indexCache) sweepLocked() {
+	for range c.order.len() {
+		if item := c.order.pop(); item.partOf == nil && item.sealed.Value() == nil {
+			c.evictLocked(item)
+		} else {
+			c.order.push(item)
+		}
+	}
+	c.swept = c.order.len()
+}
+
+func (c *indexCache) evictLocked(item cachedIndex) {
+	c.used -= item.bytes
+	if item.partOf != nil {
+		item.partOf.evictStored()
+		return
+	}
+	if s := item.sealed.Value(); s != nil {
+		s.idx.Store(nil)
+	}
+	c.memory.Release(item.bytes)
 }
 
 // reclaim evicts indexes until the cache is within its limits. It keeps the newest one.
@@ -70,14 +102,7 @@ func (c *indexCache) reclaim() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for c.order.len() > 1 && c.isFullLocked() {
-		old := c.order.pop()
-		c.used -= old.bytes
-		if old.sealed != nil {
-			old.sealed.idx.Store(nil)
-			c.memory.Release(old.bytes)
-		} else {
-			old.partOf.evictStored()
-		}
+		c.evictLocked(c.order.pop())
 	}
 }
 

@@ -2,8 +2,10 @@ package log
 
 import (
 	"bytes"
+	"runtime"
 	"testing"
 
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
 )
@@ -57,5 +59,20 @@ func TestIndexIsLoadedOnUse(t *testing.T) {
 	wantBatches(t, mustReadAll(t, l, 0), want)
 	if now := readFile(t, disk, name); !bytes.Equal(now, old) {
 		t.Error("the rebuilt file differs")
+	}
+}
+
+func TestIndexCacheDoesNotKeepDeletedSegments(t *testing.T) {
+	c := &indexCache{memory: budget.New(1 << 30)}
+	kept := newSegment(0)
+	c.add(kept, newIndex())
+	for i := range ids.Offset(10_000) {
+		c.add(newSegment(i), newIndex())
+		if i%100 == 0 {
+			runtime.GC()
+		}
+	}
+	if c.order.len() > 1000 || c.memory.Used() != c.used || kept.idx.Load() == nil {
+		t.Errorf("%d items of %d bytes, of which %d are charged", c.order.len(), c.used, c.memory.Used())
 	}
 }

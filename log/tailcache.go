@@ -21,7 +21,7 @@ const (
 	// maxStaleOrderEntries is the slack allowed in the eviction queue before compactOrderLocked rebuilds it.
 	maxStaleOrderEntries = 1024
 	// tailEntryOverhead is the approximate memory used per cached batch in addition to its data.
-	tailEntryOverhead = 96
+	tailEntryOverhead = 104
 	// tailEvictionBytes is how far the cache shrinks in one step after its limit has fallen.
 	tailEvictionBytes = 1 << 20
 )
@@ -36,7 +36,16 @@ type TailCache struct {
 	mu    sync.Mutex
 	order deque[*tailLog] // eviction queue with one element per entry; may contain stale elements
 	live  int             // number of entries
-	arena *buf.Ref        // current buffer for copies of small batches
+	arena *tailArena      // current buffer for copies of small batches
+}
+
+// tailArena is a buffer that the small batches of several logs share. It is guarded by TailCache.mu.
+type tailArena struct {
+	ref     *buf.Ref
+	entries int
+	// dropped is the size of the batches that were removed out of turn. It stays charged while other entries keep the
+	// buffer alive.
+	dropped int64
 }
 
 // tailLog holds one log's cached batches. It is guarded by TailCache.mu.
@@ -69,6 +78,7 @@ type tailEntry struct {
 	base, next ids.Offset
 	data       []byte
 	ref        *buf.Ref
+	arena      *tailArena // nil unless ref is shared
 	charge     int64
 	pos        int64 // position in the segment file
 }
@@ -110,6 +120,8 @@ func (c *TailCache) insert(t *tailLog, base, next ids.Offset, pos int64, data []
 		e.charge = tailEntryOverhead + int64(e.ref.Cap())
 	} else {
 		e.data, e.ref = c.copyLocked(data)
+		e.arena = c.arena
+		e.arena.entries++
 		e.charge = tailEntryOverhead + int64(len(data))
 	}
 	if t.entries.push(e); t.entries.len() == 1 {
@@ -140,9 +152,7 @@ func (c *TailCache) evictAndUnlock(maxBytes int64) {
 		}
 		old := victim.entries.pop()
 		victim.publishStart()
-		c.live--
-		c.budget.Release(old.charge)
-		excess -= old.charge
+		excess -= c.releaseLocked(old)
 		if n == len(freed) {
 			old.ref.Release() // rare, and acquires only a leaf lock
 			continue
@@ -157,18 +167,35 @@ func (c *TailCache) evictAndUnlock(maxBytes int64) {
 	}
 }
 
+// releaseLocked accounts for the removal of e, and returns the bytes that this frees. The caller releases e.ref.
+func (c *TailCache) releaseLocked(e tailEntry) int64 {
+	c.live--
+	freed := e.charge
+	if a := e.arena; a != nil {
+		if a.entries--; a.entries == 0 {
+			freed, a.dropped = freed+a.dropped, 0
+		}
+	}
+	c.budget.Release(freed)
+	return freed
+}
+
 // copyLocked copies a small batch into the arena.
 func (c *TailCache) copyLocked(data []byte) ([]byte, *buf.Ref) {
-	if c.arena == nil || c.arena.Cap()-len(c.arena.Bytes()) < len(data) {
-		c.arena.Release()
-		c.arena = c.pool.Get(tailArenaBytes)
-		c.arena.Shrink(0)
+	if c.arena != nil && c.arena.ref.Cap()-len(c.arena.ref.Bytes()) < len(data) {
+		c.arena.ref.Release()
+		c.arena = nil
 	}
-	used := len(c.arena.Bytes())
-	c.arena.Shrink(used + len(data)) // Shrink can also extend, up to the capacity
-	copied := c.arena.Bytes()[used:]
+	if c.arena == nil {
+		c.arena = &tailArena{ref: c.pool.Get(tailArenaBytes)}
+		c.arena.ref.Shrink(0)
+	}
+	ref := c.arena.ref
+	used := len(ref.Bytes())
+	ref.Shrink(used + len(data)) // Shrink can also extend, up to the capacity
+	copied := ref.Bytes()[used:]
 	copy(copied, data)
-	return copied, c.arena.Retain()
+	return copied, ref.Retain()
 }
 
 // read implements Log.Read from the cache. ok is false if from is not cached.
@@ -235,8 +262,11 @@ func (c *TailCache) drop(t *tailLog, end ids.Offset) {
 	defer c.mu.Unlock()
 	for n := t.entries.len(); n > 0 && t.entries.at(n-1).next > end; n-- {
 		e := t.entries.popBack()
-		c.live--
-		c.budget.Release(e.charge)
+		if size := int64(len(e.data)); e.arena != nil {
+			e.charge -= size
+			e.arena.dropped += size
+		}
+		c.releaseLocked(e)
 		e.ref.Release()
 	}
 	t.publishStart()

@@ -269,3 +269,27 @@ func TestTailCacheDoesNotLeakRemovedLogs(t *testing.T) {
 			kept.entries.len(), c.Bytes(), c.live, last.entries.len())
 	}
 }
+
+func TestTailCacheCountsArenasThatItSharesWithRemovedLogs(t *testing.T) {
+	const limit = 1 << 20
+	c := NewTailCache(nil, limit, buf.NewPool(limit), nil)
+	var kept tailLog
+	for i := range ids.Offset(200) {
+		c.insert(&kept, i, i+1, 0, make([]byte, 100), nil)
+		var temporary tailLog
+		for j := range ids.Offset(8) {
+			c.insert(&temporary, j, j+1, 0, make([]byte, tailArenaBytes/8), nil)
+		}
+		c.removeLog(&temporary)
+	}
+	arenas := map[*buf.Ref]bool{}
+	for i := range kept.entries.len() {
+		arenas[kept.entries.at(i).ref] = true
+	}
+	if held := len(arenas) * tailArenaBytes; held == 0 || held > limit*5/4 {
+		t.Errorf("the cache holds %d bytes, and counts %d", held, c.Bytes())
+	}
+	if c.removeLog(&kept); c.Bytes() != 0 {
+		t.Errorf("an empty cache counts %d bytes", c.Bytes())
+	}
+}
