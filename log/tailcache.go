@@ -43,7 +43,7 @@ type TailCache struct {
 type tailArena struct {
 	ref     *buf.Ref
 	entries int
-	// dropped is the size of the batches that were removed out of turn. It stays charged while other entries keep the
+	// dropped is the size of the batches that were removed out of turn. It is charged whenever entries keep the
 	// buffer alive.
 	dropped int64
 }
@@ -121,7 +121,9 @@ func (c *TailCache) insert(t *tailLog, base, next ids.Offset, pos int64, data []
 	} else {
 		e.data, e.ref = c.copyLocked(data)
 		e.arena = c.arena
-		e.arena.entries++
+		if e.arena.entries++; e.arena.entries == 1 {
+			c.budget.Charge(e.arena.dropped)
+		}
 		e.charge = tailEntryOverhead + int64(len(data))
 	}
 	if t.entries.push(e); t.entries.len() == 1 {
@@ -173,7 +175,7 @@ func (c *TailCache) releaseLocked(e tailEntry) int64 {
 	freed := e.charge
 	if a := e.arena; a != nil {
 		if a.entries--; a.entries == 0 {
-			freed, a.dropped = freed+a.dropped, 0
+			freed += a.dropped
 		}
 	}
 	c.budget.Release(freed)

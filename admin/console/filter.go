@@ -14,12 +14,12 @@ const (
 	cellBytes = 160
 )
 
-// fields returns rec as filters and columns see it. It decodes the key and the value.
-func (rec *record) fields() *recordfilter.Record {
+// fields returns r as filters and columns see it. It decodes the key and the value.
+func (r *record) fields() *recordfilter.Record {
 	part := func(raw []byte, e *encoded) recordfilter.Part {
 		switch {
 		case e == nil:
-			return recordfilter.Part{Data: raw, Err: rec.err}
+			return recordfilter.Part{Data: raw, Err: r.err}
 		case e.failed():
 			return recordfilter.Part{Err: e.err}
 		default:
@@ -27,9 +27,9 @@ func (rec *record) fields() *recordfilter.Record {
 		}
 	}
 	return &recordfilter.Record{
-		Key: part(rec.key, rec.encodedKey), Value: part(rec.value, rec.encodedValue),
+		Key: part(r.key, r.encodedKey), Value: part(r.value, r.encodedValue),
 		Header: func(name string) (value []byte) {
-			for _, h := range rec.headers {
+			for _, h := range r.headers {
 				if string(h.name) == name {
 					value = h.value
 				}

@@ -1,7 +1,7 @@
 package httpserver
 
 import (
-	"log"
+	"log" //nolint:depguard // net/http takes only this logger
 	"strings"
 
 	"go.uber.org/zap"

@@ -47,20 +47,20 @@ func (c *comparison) holds(v Value) bool {
 	if c.operator == opContains {
 		return !v.IsNull() && v.contains(c.literal.Text())
 	}
-	order, comparable := compare(v, c.literal)
+	order, ok := compare(v, c.literal)
 	switch c.operator {
 	case "=":
-		return comparable && order == 0
+		return ok && order == 0
 	case "!=":
-		return !comparable || order != 0
+		return !ok || order != 0
 	case "<":
-		return comparable && order < 0
+		return ok && order < 0
 	case "<=":
-		return comparable && order <= 0
+		return ok && order <= 0
 	case ">":
-		return comparable && order > 0
+		return ok && order > 0
 	default:
-		return comparable && order >= 0
+		return ok && order >= 0
 	}
 }
 
