@@ -93,7 +93,8 @@ func TestServerStartsOnTheDataOfEveryRelease(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := os.Stat(filepath.Join(releasesDir, version.Release)); err != nil && !strings.HasSuffix(version.Release, "-dev") {
+	// A pre-release, such as a release candidate, does not fix its formats.
+	if _, err := os.Stat(filepath.Join(releasesDir, version.Release)); err != nil && !strings.Contains(version.Release, "-") {
 		t.Errorf("%v: run this test with -write-release-data", err)
 	}
 	for _, release := range releases {
