@@ -36,7 +36,8 @@ func (b *bench) keyValueCache(ctx context.Context) {
 	tcp := func(name string, callers int, text string, peers ...variant) {
 		s := b.cacheCalls(ctx, "tcp/"+name, callers, text+oneNode, append(peers, cacheTCPVariant, redisVariant)...)
 		for i := 0; s != nil && i < len(peers); i++ {
-			s.Compare(cacheTCPVariant.name, peers[i].name, report.Higher("throughput", "op/s"))
+			s.Compare(cacheTCPVariant.name, peers[i].name,
+				report.Higher("throughput", "op/s"), report.Lower("CPU per call", "server µs/op"))
 		}
 	}
 	tcp("callers-1", 1, " Felix's client has its default transport.", redisTLSVariant)

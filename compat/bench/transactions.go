@@ -53,7 +53,8 @@ func (b *bench) transactionsOf(ctx context.Context, all clusters, producers int)
 	b.compare(ctx, s, c)
 	s.Compare("felix", tunedName,
 		report.Higher("rate without syncing", "txn/s"), report.Lower("commit-to-visible p99 without syncing", "e2e p99 ms"))
-	s.Compare(syncedName, tunedName, report.Higher("rate with default syncing", "txn/s"))
+	s.Compare(syncedName, tunedName,
+		report.Higher("rate with default syncing", "txn/s"), report.Lower("commit-to-visible p99 with default syncing", "e2e p99 ms"))
 	s.Compare("felix", "kafka", report.Higher("rate without syncing", "txn/s"))
 	s.Compare(syncedName, "kafka", report.Higher("rate with default syncing", "txn/s"))
 }

@@ -53,8 +53,14 @@ func runReleaseCheck(ctx context.Context, o campaign.Options) error {
 	if err != nil {
 		return err
 	}
-	if changes, err := git("status", "--porcelain").Output(); err != nil || len(changes) > 0 || !check.isCurrent(built) {
-		return fmt.Errorf("the code differs from that of the server's commit, %s: commit your changes, and run make release-check", built)
+	changes, err := git("status", "--porcelain").Output()
+	switch {
+	case err != nil:
+		return fmt.Errorf("git status: %w", err)
+	case len(changes) > 0:
+		return fmt.Errorf("these files are not committed; commit or remove them:\n%s", changes)
+	case !check.isCurrent(built):
+		return fmt.Errorf("the server was built from other code, that of %s: run make release-check", built)
 	}
 	return check.check(ctx, os.Stdout)
 }
@@ -66,14 +72,10 @@ func (c releaseCheck) check(ctx context.Context, w io.Writer) error {
 			return fmt.Errorf("the release check does not run a campaign named %q", name)
 		}
 	}
-	runs, err := campaign.ReadLedger(c.ledger)
+	due, err := c.due()
 	if err != nil {
 		return err
 	}
-	due := slices.DeleteFunc(slices.Clone(c.kinds), func(k kind) bool {
-		last := runs[k.name].Last
-		return k.short == "" || c.only != nil && !slices.Contains(c.only, k.name) || last.Passed && last.Release && c.isCurrent(last.Commit)
-	})
 	var failures error
 	for i, k := range due {
 		_, _ = fmt.Fprintf(w, "\n=== %s (%d of %d)\n", k.name, i+1, len(due))
@@ -86,7 +88,22 @@ func (c releaseCheck) check(ctx context.Context, w io.Writer) error {
 			failures = errors.Join(failures, fmt.Errorf("%s failed: %w", k.name, err))
 		}
 	}
-	return errors.Join(failures, c.list(w))
+	if due, err = c.due(); failures == nil && len(due) > 0 {
+		failures = errors.New("the code changed during the check; repeat the command")
+	}
+	return errors.Join(failures, err, c.list(w))
+}
+
+// due returns the selected kinds that have not passed the release check with the current code.
+func (c releaseCheck) due() ([]kind, error) {
+	runs, err := campaign.ReadLedger(c.ledger)
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(slices.Clone(c.kinds), func(k kind) bool {
+		last := runs[k.name].Last
+		return k.short == "" || c.only != nil && !slices.Contains(c.only, k.name) || last.Passed && last.Release && c.isCurrent(last.Commit)
+	}), nil
 }
 
 func (c releaseCheck) list(w io.Writer) error {

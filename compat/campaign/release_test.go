@@ -52,6 +52,10 @@ func TestReleaseCheckContinuesAndRepeatsOnlyWhatHasNotPassed(t *testing.T) {
 	if err := check.check(t.Context(), &out); err != nil || !slices.Equal(ran, []string{"kill", "disk", "moves", "disk", "moves"}) {
 		t.Errorf("ran %v: %v", ran, err)
 	}
+	check.isCurrent = func(string) bool { return false }
+	if err := check.check(t.Context(), &out); err == nil {
+		t.Error("the check passed, although the code changed while it ran")
+	}
 	check.only = []string{"soak"}
 	if err := check.check(t.Context(), &out); err == nil {
 		t.Error("a kind without a short form was accepted")

@@ -35,7 +35,8 @@ var headlines = []headline{
 	{"Native latency over TCP", "native-latency/tcp", "nats-tls"},
 	{"Native fan-out over QUIC, in batches", "native-fanout/quic", "nats-tls"},
 	{"Durable publish to delivery", "native-durable/delivery", "jetstream"},
-	{"Cache over TCP", "cache/tcp", "redis-tls*"},
+	{"Cache over TCP, 1 and 50 callers", "cache/tcp", "redis-tls"},
+	{"Cache over TCP, 50 and 800 callers", "cache/tcp", "redis-tls-pipelined"},
 	{"Cache reads over HTTP", "http/cache-read", ""},
 	{"Single records over HTTP", "http/produce", ""},
 	{"Jobs over HTTP", "http/job", ""},
@@ -112,7 +113,7 @@ func (h headline) row(r Results, mainCommit string) string {
 			if values[c.Name] = append(values[c.Name], c.Value); len(values[c.Name]) == 1 {
 				names = append(names, c.Name)
 			}
-			peers = append(peers, displayName(strings.TrimSuffix(c.Peer, "-pipelined")))
+			peers = append(peers, displayName(c.Peer))
 			if s.Run.Commit != mainCommit {
 				builds = append(builds, " (commit "+describeBuild(s.Run)+")")
 			}
@@ -138,9 +139,6 @@ func (h headline) row(r Results, mainCommit string) string {
 // includes reports whether the row shows comparisons with peer. By default it shows all but those with other systems
 // and other Felix binaries.
 func (h headline) includes(peer string) bool {
-	if prefix, ok := strings.CutSuffix(h.peer, "*"); ok {
-		return strings.HasPrefix(peer, prefix)
-	}
 	return peer == h.peer || h.peer == "" && products[peer] == "" && !strings.HasPrefix(peer, "baseline")
 }
 
