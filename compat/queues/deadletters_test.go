@@ -3,6 +3,7 @@ package queues
 import (
 	"slices"
 	"testing"
+	"time"
 )
 
 func TestOnlyTheJobThatCrashesWorkersBecomesDeadLetter(t *testing.T) {
@@ -19,6 +20,7 @@ func TestOnlyTheJobThatCrashesWorkersBecomesDeadLetter(t *testing.T) {
 		worker := q.startWorker(name, "accept")
 		q.await("an empty queue", func() bool {
 			if worker.CheckAlive() != nil {
+				t.Logf("%s: the worker has crashed", time.Now().Format(time.TimeOnly))
 				worker = q.startWorker(name, "accept")
 			}
 			return q.isDrained()

@@ -35,8 +35,8 @@ func (q *queue) checkOrder(records []*kgo.Record) {
 	}
 }
 
+// This test runs alone, because its workers would leave too little CPU time for another test to start a JVM.
 func TestWorkersOfAllKindsKeepTheOrderOfEachKey(t *testing.T) {
-	t.Parallel()
 	const workers, maxJobs = 16, 4
 	q := newQueue(t, startNode(t), 1)
 	q.configureGroup("felix.order=key")
