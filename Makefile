@@ -101,6 +101,10 @@ LOG_RACE_TESTS = Concurrent|While|During|Race|Parallel
 SLOW_RACE_TESTS = $(shell grep -ho '^func Test[A-Za-z0-9]*' server/servertest/tier_*_test.go | cut -c6- | paste -sd'|' -)
 # Each of these takes a minute or more with it.
 SLOW_RACE_TESTS := $(SLOW_RACE_TESTS)|TestSim.*AFaultAtEachStep|TestTenantFairShare|TestDueJobsAreReportedWithoutWorkers
+# These are slow too, and shorter tests run the same code.
+SLOW_RACE_TESTS := $(SLOW_RACE_TESTS)|TestMirrorCopiesTenTimes.*|TestPromotionWaitsForEverything.*|TestGroupMovesWithEachWave.*
+SLOW_RACE_TESTS := $(SLOW_RACE_TESTS)|TestSimCopyOfATieredCluster.*|TestSimTieringCanBeSwitchedOff.*|TestSimBackupDuringCompaction
+SLOW_RACE_TESTS := $(SLOW_RACE_TESTS)|TestLargeBatches
 
 # The slowest package comes first, so that the others run beside it.
 .PHONY: test-race
