@@ -81,12 +81,13 @@ func (j *Journal) commitPendingLocked() {
 		err = errcode.Newf(errcode.Overloaded, "journal: nothing written: %w", err)
 	}
 	if err == nil && j.size >= j.opts.RewriteBytes && j.size >= 2*j.lastRewriteSize {
-		j.lastRewriteSize = j.size
 		j.mu.Unlock()
 		if rewriteErr := j.rewrite(); rewriteErr != nil {
 			j.logger.Warn("failed to rewrite journal", zap.Error(rewriteErr))
 		}
 		j.mu.Lock()
+		// The file must double before the next attempt, so that neither a large state nor a failure causes one per write.
+		j.lastRewriteSize = j.size
 	}
 	b.done, b.err = true, err
 	j.writing = false

@@ -56,7 +56,7 @@ type Journal struct {
 	closed          bool
 	failed          error // after a failed sync
 	syncs           int64 // number of syncs, for tests
-	lastRewriteSize int64 // file size at the last rewrite attempt
+	lastRewriteSize int64 // file size after the last rewrite attempt
 
 	// Owned by the goroutine that set writing.
 	file   vfs.File

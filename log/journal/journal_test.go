@@ -302,6 +302,31 @@ func TestRewrite(t *testing.T) {
 	}
 }
 
+func TestFileOfASmallStateStaysBelowTheLimit(t *testing.T) {
+	const limit = 2000
+	j := open(t, newDisk(t), Options{RewriteBytes: limit})
+	for i := range 2000 {
+		if err := j.SetStart(shard(i%7), ids.Offset(i)); err != nil {
+			t.Fatal(err)
+		}
+		if j.size >= limit {
+			t.Fatalf("file %d has %d bytes after %d updates", j.seq, j.size, i)
+		}
+	}
+}
+
+func TestStateAboveTheLimitIsNotRewrittenAtEachUpdate(t *testing.T) {
+	j := open(t, newDisk(t), Options{RewriteBytes: 100})
+	for i := range 2000 {
+		if err := j.SetStart(shard(i%200), ids.Offset(i)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if j.seq > 30 {
+		t.Errorf("2000 updates of 200 shards wrote %d files", j.seq)
+	}
+}
+
 // runWorkload performs a series of journal updates and calls onCommit after each successful SetCommit.
 func runWorkload(fs vfs.FS, onCommit func(n int, commit ids.Offset)) error {
 	j, _ := Open(fs, dir, Options{RewriteBytes: 700})

@@ -49,7 +49,7 @@ var resources = []resource{
 	{"goroutines", "go_goroutines", 1, 10},
 	{"descriptors", "process_open_fds", 1, 10},
 	{"files", "", 1, 10},
-	{"disk MiB", "", mebibyte, 32},
+	{"disk MiB", "", mebibyte, 8},
 	{"metric series", "", 1, 10},
 	{"metadata KiB", "", 1 << 10, 2}, // of the latest snapshot
 	{"objects", "", 1, 10},
