@@ -156,7 +156,9 @@ func TestTimeoutAndExpirySurviveFailover(t *testing.T) {
 		if f.wantMarker(bumped(f.producer), false); time.Since(start) != timeoutMs*time.Millisecond {
 			t.Errorf("aborted after %v", time.Since(start))
 		}
-		f.want(errorOf(f.End(ctx, key, f.producer, true, false)), ErrFenced)
+		for _, bump := range []bool{false, true} {
+			f.want(errorOf(f.End(ctx, key, f.producer, true, bump)), ErrFenced)
+		}
 		f.must(f.Init(ctx, key, "", f.producer, timeoutMs))
 		time.Sleep(f.opts.IDExpiry + time.Second)
 		f.failOver()

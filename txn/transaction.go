@@ -200,10 +200,15 @@ func (t *Transaction) endWithBump(p Producer, commit bool, newID int64) error {
 	// timeout, which has decided to abort. In the Empty state, it was init that raised the epoch.
 	alreadyEnded := p == t.Previous && p != NoProducer && t.State != Empty
 	if alreadyEnded && t.Producer.Epoch <= maxClientEpoch {
-		if !t.State.decided(commit) {
+		switch {
+		case t.State.decided(commit):
+			return nil
+		case commit:
+			// The transaction timed out. Kafka Streams recovers from this error, but stops on ErrInvalidState.
+			return ErrFenced
+		default:
 			return ErrInvalidState
 		}
-		return nil
 	}
 	switch err := t.check(p); {
 	case err != nil:

@@ -49,6 +49,12 @@ var _ = register(
 		Want: codeNames(90, 50, 50),
 	},
 	Case{
+		ID:   "transactions.timeout-v5",
+		What: "Commit with EndTxn v5 after the timeout",
+		Want: codeName(90), WantKafka: codeName(48),
+		Why: "Kafka Streams recovers only from the first. Kafka has made the same change since (KAFKA-20785).",
+	},
+	Case{
 		ID:   "transactions.end",
 		What: "Commit without a transaction; commit one; repeat that; abort it",
 		Want: codeNames(48, 0, 0, 48),
@@ -130,14 +136,20 @@ func TestTransactionFencing(t *testing.T) {
 }
 
 func TestTransactionTimeout(t *testing.T) {
-	var p *txnProducer
-	await(t, "a write within the timeout", func() bool {
-		p = newTxnProducer(t, false)
-		return p.init(500) == 0 && p.write("a") == 0
-	})
-	p.awaitMarkers()
-	expect(t, "transactions.aborted", p.view(0))
-	expect(t, "transactions.timeout", codeNames(p.end(true), p.init(0), p.init(3_600_000)))
+	for _, kip890 := range []bool{false, true} {
+		var p *txnProducer
+		await(t, "a write within the timeout", func() bool {
+			p = newTxnProducer(t, kip890)
+			return p.init(500) == 0 && p.write("a") == 0
+		})
+		p.awaitMarkers()
+		expect(t, "transactions.aborted", p.view(0))
+		if kip890 {
+			expect(t, "transactions.timeout-v5", codeName(p.end(true)))
+		} else {
+			expect(t, "transactions.timeout", codeNames(p.end(true), p.init(0), p.init(3_600_000)))
+		}
+	}
 }
 
 func TestTransactionRequestsOutOfOrder(t *testing.T) {

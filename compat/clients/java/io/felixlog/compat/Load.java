@@ -107,6 +107,8 @@ final class Load {
                 byte[] value = value(load.path("name").asText(), p, next[p], load.path("size").asInt());
                 sent.add(producer.send(new ProducerRecord<>(request.path("topic").asText(), p, null, value)));
             }
+            // Without a flush, a sender thread that is short of CPU time can send the commit before the records.
+            producer.flush();
             producer.commitTransaction();
             List<SendResult> batch = new ArrayList<>();
             for (int p = 0; p < next.length; p++) {
