@@ -135,17 +135,21 @@ test-harness: build ## Test the compat harness, client agents, campaigns and ben
 .PHONY: check
 check: lint test ## Lint, then test.
 
-VERIFY = vulncheck lint-compat test-alloc test-harness verify-race verify-seeds verify-fuzz compat
+VERIFY = vulncheck lint-compat test-alloc test-harness verify-full verify-race verify-seeds verify-fuzz compat
 
 .PHONY: verify
 verify: ## Run the slow and the randomised checks that CI leaves out, except for the campaigns. It needs root.
 	@failed=; for target in $(VERIFY); do $(MAKE) $$target || failed+=" $$target"; done; \
 	  [ -z "$$failed" ] || { echo "verify: failed:$$failed"; exit 1; }
 
+.PHONY: verify-full
+verify-full: ## Run all tests at their full size.
+	$(GO) test $(TESTFLAGS) -run '$(RUN)' ./...
+
 .PHONY: verify-race
 verify-race: SHUFFLE = on
-verify-race: ## Run the full-size tests in random order with the race detector, and the native tests over TCP too.
-	$(RACETEST) -run '$(RUN)' ./...
+verify-race: ## Run all tests in random order with the race detector, the largest at a reduced size.
+	$(RACETEST) -timeout 60m -run '$(RUN)' ./...
 
 # Expanded once for each use. make prints the command, and with it the seed.
 RANDOM_SEED = $(shell date +%s)

@@ -18,6 +18,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/objectstore/storetest"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
@@ -459,7 +460,7 @@ func TestSimManifestPagesSurviveAFaultAtEachStep(t *testing.T) {
 	faultEachStep(t, 61, (*tierSim).runPages)
 }
 
-// faultEachStep runs scenario with each fault at each step, or in a short run at every shortStride-th step.
+// faultEachStep runs scenario with each fault at each step, or in a reduced run at every shortStride-th step.
 func faultEachStep(t *testing.T, shortStride int64, scenario func(*tierSim)) {
 	run := func(t *testing.T, fault tierFault, step int64) (steps int64) {
 		mode := log.SyncNone
@@ -475,7 +476,7 @@ func faultEachStep(t *testing.T, shortStride int64, scenario func(*tierSim)) {
 	}
 	steps := run(t, "", 0)
 	stride := int64(1)
-	if testing.Short() {
+	if testutil.Reduced() {
 		stride = shortStride
 	}
 	for i, fault := range []tierFault{killNode, failAllPower, pauseNode, failStep} {

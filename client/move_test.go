@@ -13,15 +13,10 @@ import (
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
 )
-
-// patientTimings keeps a slow machine from causing failovers or timeouts.
-var patientTimings = []servertest.Option{
-	servertest.WithSetting("leader_suspect_after_ms", "0"), servertest.WithSetting("node_expiry_timeout_ms", "120000"),
-	servertest.WithSetting("shard_move_hold_ms", "60000"),
-}
 
 // assignments returns the shards of the load's stream and cache.
 func (l *clusterLoad) assignments() []apitypes.Assignment {
@@ -117,12 +112,10 @@ func (l *clusterLoad) checkInMemoryMoves() {
 	})
 }
 
-// An AtMostOnce publisher never retries, so it proves that no publish is rejected.
+// An AtMostOnce publisher never retries, so it proves that no publish is rejected. The test needs fake time, because a
+// handover can fail writes if the controllers take seconds to record it.
 func TestMovesAreInvisibleToClients(t *testing.T) {
 	t.Parallel()
-	cluster := servertest.StartCluster(t, 4, patientTimings...)
-	admin := cluster.Nodes[0]
-	admin.CallAPI(http.MethodPost, "/v1/placement/pause", nil)
 	for name, tc := range map[string]struct {
 		replicas    int // 0 for memory only
 		consistency string
@@ -134,7 +127,11 @@ func TestMovesAreInvisibleToClients(t *testing.T) {
 		"single":     {1, "Leader", client.AtMostOnce},
 		"memory":     {0, "Leader", client.AtMostOnce},
 	} {
-		t.Run(name, func(t *testing.T) {
+		memnet.Run(t, name, func(t *testing.T) {
+			memnet.Of(t).SetLatency(time.Millisecond) // calls must be in flight during the handover
+			cluster := servertest.StartCluster(t, 4)
+			admin := cluster.Nodes[0]
+			admin.CallAPI(http.MethodPost, "/v1/placement/pause", nil)
 			for kind, path := range map[string]string{"stream": streamsPath, "cache": cachesPath} {
 				admin.CallAPI(http.MethodPost, path, map[string]any{
 					kind: name, "shards": 1, "durable": tc.replicas > 0, "replication_factor": max(tc.replicas, 1),

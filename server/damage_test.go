@@ -246,7 +246,7 @@ func (f *damageFixture) testMatrix(t *testing.T) {
 		for i, how := range damageNames {
 			// Each case starts a node, so slow builds run only one for the files that hold no state.
 			if row.want[i] == notAFile ||
-				(testing.Short() || testutil.RaceEnabled) && row.want == always(recovers) && how != "flipped" {
+				testutil.Reduced() && row.want == always(recovers) && how != "flipped" {
 				continue
 			}
 			t.Run(row.name+" "+how, func(t *testing.T) {

@@ -24,6 +24,10 @@ func SimSeeds(t testing.TB, n, short int) []uint64 {
 	return seeds
 }
 
+// Reduced reports whether a test that takes minutes at its full size should use a smaller one. That is so with -short,
+// and with the race detector, which makes such a test several times slower.
+func Reduced() bool { return testing.Short() || RaceEnabled }
+
 // SimSteps returns the length of a simulation run: FELIX_SIM_STEPS if it is set, and otherwise fallback.
 func SimSteps(t testing.TB, fallback int) int {
 	if steps, ok := envUint(t, "FELIX_SIM_STEPS"); ok {

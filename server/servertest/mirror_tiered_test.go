@@ -12,6 +12,7 @@ import (
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
@@ -46,7 +47,7 @@ func (m *mirrorTarget) plan(addr string, settings apitypes.MirrorSettings) (plan
 func TestMirrorCopiesTenTimesTheDisksIntoTieredTopics(t *testing.T) {
 	const diskBytes = 32 << 20
 	records := int64(10*diskBytes/tieredRecordBytes/2 + 1)
-	if testing.Short() {
+	if testutil.Reduced() {
 		records /= 8
 	}
 	memnet.Test(t, func(t *testing.T) {

@@ -24,6 +24,7 @@ import (
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/objectstore"
 	"github.com/felixlog/felix/internal/objectstore/storetest"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/metadata"
@@ -90,7 +91,7 @@ func (c *tieredCluster) writeTransactions(rounds int) (committed []int64, times 
 func TestBackupOfTenTimesTheDisksRestoresOntoThem(t *testing.T) {
 	const diskBytes = 16 << 20
 	rounds, factor := 122, int64(10)
-	if testing.Short() {
+	if testutil.Reduced() {
 		rounds, factor = 18, 1
 	}
 	memnet.Test(t, func(t *testing.T) {

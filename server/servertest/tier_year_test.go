@@ -19,6 +19,7 @@ import (
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/objectstore"
 	"github.com/felixlog/felix/internal/objectstore/storetest"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
@@ -179,7 +180,7 @@ func TestLostPagesAndObjectsOfAnOldPartitionAreRepaired(t *testing.T) {
 func TestSlowPartitionMakesFewRequestsInADayAfterAYear(t *testing.T) {
 	// The routine audit comes within 30 hours, which take a minute of real time.
 	hours, watched := int64(365*24), int64(30)
-	if testing.Short() {
+	if testutil.Reduced() {
 		hours, watched = 200, 3
 	}
 	memnet.Test(t, func(t *testing.T) {
@@ -194,7 +195,7 @@ func TestSlowPartitionMakesFewRequestsInADayAfterAYear(t *testing.T) {
 		puts, lists := count(storetest.OpPut, "")*24/int(watched), count(storetest.OpList, "")
 		t.Logf("a day has %d PUT, %d LIST, %d GET and %d DELETE requests, with %d objects", puts, lists,
 			count(storetest.OpGet, ""), count(storetest.OpDelete, "")*24/int(watched), len(c.objects(".records")))
-		if puts+lists > 80 || lists == 0 && !testing.Short() {
+		if puts+lists > 80 || lists == 0 && !testutil.Reduced() {
 			t.Error("want an audit, and at most 80 PUT and LIST requests")
 		}
 	})
@@ -238,7 +239,7 @@ func (s *hugeTopic) Delete(ctx context.Context, name string) error {
 func TestPurgeOfALargeOrFailingTopicDelaysNoOther(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		c, objects := startTiered(t, 1), int64(8_760_000)
-		if testing.Short() {
+		if testutil.Reduced() {
 			objects = 50_000
 		}
 		c.fill()
