@@ -88,8 +88,10 @@ func (m *Monitor) advance(now time.Time, image *metadata.Image) {
 		}
 		if n.Live != t.node.Live {
 			t.live, t.silentSince = n.Live, now
-		} else if now.Sub(m.now) > pauseThreshold {
-			t.silentSince = now // heartbeats could not arrive
+		} else if pause := now.Sub(m.now); pause > pauseThreshold {
+			// Heartbeats could not arrive during the pause. The silence before it still counts, or a controller that
+			// pauses often would never expire a node.
+			t.silentSince = t.silentSince.Add(pause)
 		}
 		switch {
 		case n.Unreachable && !t.node.Unreachable:

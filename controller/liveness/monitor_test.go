@@ -63,10 +63,6 @@ func TestNodeExpiresAfterFullWindow(t *testing.T) {
 	for name, restartWindow := range map[string]func(*script){
 		"heartbeat": func(s *script) { _ = s.send("a", 0) },
 		"election":  (*script).elect,
-		"controller pause": func(s *script) {
-			s.clock = s.clock.Add(time.Hour)
-			s.Step(s.clock, s.image)
-		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newScript(t)
@@ -79,6 +75,19 @@ func TestNodeExpiresAfterFullWindow(t *testing.T) {
 			}
 			s.expectAfter(TickInterval, "down")
 		})
+	}
+}
+
+func TestControllerPausesNeitherExpireANodeNorKeepItLive(t *testing.T) {
+	for _, pause := range []time.Duration{2 * pauseThreshold, time.Hour} {
+		s := newScript(t)
+		for range testDownAfter/time.Second - 1 {
+			s.expectAfter(time.Second, "live")
+			s.clock = s.clock.Add(pause)
+			s.Step(s.clock, s.image)
+		}
+		s.expectAfter(time.Second-TickInterval, "live")
+		s.expectAfter(TickInterval, "down")
 	}
 }
 
