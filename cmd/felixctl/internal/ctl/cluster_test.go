@@ -12,6 +12,7 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/cmd/felixctl/internal/admincmd"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/server/servertest"
 )
 
@@ -187,6 +188,10 @@ func TestStatusWaitRetriesOnlyTemporaryErrors(t *testing.T) {
 
 func TestOperateCluster(t *testing.T) {
 	t.Parallel()
+	memnet.Test(t, operateCluster)
+}
+
+func operateCluster(t *testing.T) {
 	nodes := servertest.StartCluster(t, 3).Nodes
 	// await repeats a command until it succeeds and prints all parts.
 	await := func(command string, parts ...string) {

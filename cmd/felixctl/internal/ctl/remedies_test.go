@@ -19,6 +19,7 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/server"
 	"github.com/felixlog/felix/server/command"
@@ -227,24 +228,35 @@ func (o *operator) expectAllRecords() {
 	o.expectRecords(0, 0)
 }
 
-// corrupt changes a byte of record i on the stopped node n. undo restarts the node with the original file.
-func (o *operator) corrupt(n, i int) (undo func()) {
+// segmentWith returns the path of the segment in which node n stores record i, or "" if it has none.
+func (o *operator) segmentWith(n, i int) string {
 	o.t.Helper()
 	segments, _ := filepath.Glob(o.path(n, "shards", "*", "0", "*.log"))
 	for _, name := range segments {
 		data, err := os.ReadFile(name)
 		o.must(err)
 		if bytes.Contains(data, []byte(recordValue(i))) {
-			o.must(os.WriteFile(name, bytes.Replace(data, []byte(recordValue(i)), []byte("RECORD-????"), 1), 0o600))
-			return func() {
-				o.stop(n)
-				o.must(os.WriteFile(name, data, 0o600))
-				o.start(n)
-			}
+			return name
 		}
 	}
-	o.t.Fatalf("node %d lacks record %d", n, i)
-	return nil
+	return ""
+}
+
+// corrupt changes a byte of record i on the stopped node n. undo restarts the node with the original file.
+func (o *operator) corrupt(n, i int) (undo func()) {
+	o.t.Helper()
+	name := o.segmentWith(n, i)
+	if name == "" {
+		o.t.Fatalf("node %d lacks record %d", n, i)
+	}
+	data, err := os.ReadFile(name)
+	o.must(err)
+	o.must(os.WriteFile(name, bytes.Replace(data, []byte(recordValue(i)), []byte("RECORD-????"), 1), 0o600))
+	return func() {
+		o.stop(n)
+		o.must(os.WriteFile(name, data, 0o600))
+		o.start(n)
+	}
 }
 
 // loseTwoCopies leaves node 3 behind by 1,000 records. Node 1 then loses its shards directory and node 2 its disk.
@@ -593,6 +605,9 @@ func TestAbandonKeepsWhatANewReplicaHasCopied(t *testing.T) {
 				o.await("placement throttle 1")
 				o.await("stream set orders --replication 3 --consistency quorum --wait=false")
 				o.awaitAdvice(": catching_up")
+				testutil.EventuallyWithin(o.t, time.Minute, "a new replica has records", func() bool {
+					return slices.ContainsFunc([]int{1, 2, 4}, func(n int) bool { return o.segmentWith(n, 0) != "" })
+				})
 				o.stop(3)
 				o.takeOut(3, lost...)
 				o.start(3)
