@@ -625,14 +625,11 @@ func TestAbandonKeepsWhatANewReplicaHasCopied(t *testing.T) {
 
 func TestStalledMoveCanBeCanceled(t *testing.T) {
 	testRemedy(t, 4, 1, 4, func(o *operator) {
-		o.padding = 30_000
 		o.create("quorum", 1, 2, 3)
-		o.await("placement throttle 1")
+		o.kill(4) // it remains a valid destination until its lease expires
 		o.await("placement move default orders 0 node-4 --from node-3 --wait=false")
-		o.kill(4)
 		o.awaitAdvice("is stalled", "run felixctl placement cancel")
 		o.await("placement cancel default orders 0")
-		o.await("placement throttle default")
 		o.await("node rm node-4 --yes")
 		o.expectAllRecords()
 	})
