@@ -5,8 +5,6 @@ run:
   timeout: 15m
   # Allow linting two checkouts at the same time.
   allow-parallel-runners: true
-  build-tags:
-    - invariants
 
 linters:
   default: none
@@ -51,6 +49,7 @@ linters:
             - "!**/admin/console/**"
             - "!**/admin/kafka/**"
             - "!**/mirror/**"
+            - "!**/internal/testcluster/**"
             - "!**/compat/**"
             - "!$test"
           deny:

@@ -9,21 +9,21 @@ SHELL       := /bin/bash
 .DEFAULT_GOAL := help
 
 GO          ?= go
-# Use the same flags for builds, tests and lint, so that they share compiled packages.
-export GOFLAGS += -trimpath
+PKG         := github.com/felixlog/felix
+# Use the same flags for builds, tests and lint, so that they share compiled packages. The binaries are stripped, so
+# generating debug information would only take time.
+export GOFLAGS += -trimpath -gcflags=$(PKG)/...=-dwarf=false
 export CGO_ENABLED := 0
 BIN         := bin
 VERSION     := $(shell sed -n 's/^const Release = "\(.*\)"/\1/p' internal/version/version.go)
 # Markdown files do not make a build dirty, because each campaign changes the ledger.
 COMMIT      ?= $(shell git rev-parse --short HEAD 2>/dev/null | sed "s/$$/$$(git diff --quiet HEAD -- ':!*.md' 2>/dev/null || echo -dirty)/")
-PKG         := github.com/felixlog/felix
 LDFLAGS     := -s -w -X $(PKG)/internal/version.commit=$(COMMIT)
 
 # The seed of the test order, or "on" for a random order.
 SHUFFLE     ?= 1
 # `make lint` runs vet.
-TESTFLAGS   ?= -shuffle=$(SHUFFLE) -tags invariants -vet=off -timeout 20m
-QUICK        = -short -skip TestAllOverTCP
+TESTFLAGS   ?= -shuffle=$(SHUFFLE) -vet=off -timeout 20m
 # Tests with real nodes spend time waiting for disks and timers, so `make test` runs two per core.
 JOBS        ?= $(shell echo $$((2 * $$(getconf _NPROCESSORS_ONLN))))
 # The race detector would otherwise wait for a second at the end of each package. It can crash when two threads run
@@ -88,30 +88,11 @@ demo-consistency: build ## Apply the same fault to a Leader and a Quorum stream,
 
 .PHONY: test
 test: ## Run the quick test suite and the fuzz corpora, with fixed seeds. It needs only Go.
-	$(GO) test $(TESTFLAGS) $(QUICK) -p $(JOBS) -parallel $(JOBS) -run '$(RUN)' ./...
+	$(GO) test $(TESTFLAGS) -short -p $(JOBS) -parallel $(JOBS) -run '$(RUN)' ./...
 
-# These are slow with the race detector and have little concurrency of their own, so only verify-race includes them.
-NO_RACE = /cmd/felixctl/internal/ctl$$|/wire$$|/format$$|/recordbatch$$|/internal/pattern$$|/internal/archtest$$
-# These take minutes with it. The tests of server/servertest run most of their code.
-NO_RACE := $(NO_RACE)|/felix/server$$|/admin/api$$|/admin/console$$
-# Of package log, only the tests of concurrent code run with it.
-NO_RACE := $(NO_RACE)|/felix/log$$
-LOG_RACE_TESTS = Concurrent|While|During|Race|Parallel
-# The fault tests of tiered storage simulate hours. The simulations in broker run the same code.
-SLOW_RACE_TESTS = $(shell grep -ho '^func Test[A-Za-z0-9]*' server/servertest/tier_*_test.go | cut -c6- | paste -sd'|' -)
-# Each of these takes a minute or more with it.
-SLOW_RACE_TESTS := $(SLOW_RACE_TESTS)|TestSim.*AFaultAtEachStep|TestTenantFairShare|TestDueJobsAreReportedWithoutWorkers
-# These are slow too, and shorter tests run the same code.
-SLOW_RACE_TESTS := $(SLOW_RACE_TESTS)|TestMirrorCopiesTenTimes.*|TestPromotionWaitsForEverything.*|TestGroupMovesWithEachWave.*
-SLOW_RACE_TESTS := $(SLOW_RACE_TESTS)|TestSimCopyOfATieredCluster.*|TestSimTieringCanBeSwitchedOff.*|TestSimBackupDuringCompaction
-SLOW_RACE_TESTS := $(SLOW_RACE_TESTS)|TestLargeBatches
-
-# The slowest package comes first, so that the others run beside it.
 .PHONY: test-race
 test-race: ## Run the quick test suite with the race detector. It needs a C compiler.
-	$(RACETEST) $(QUICK) -skip 'TestAllOverTCP|^($(SLOW_RACE_TESTS))$$' -run '$(RUN)' \
-	  ./server/servertest $$($(GO) list ./... | grep -Ev '$(NO_RACE)')
-	$(RACETEST) $(QUICK) -run '$(LOG_RACE_TESTS)' ./log
+	$(RACETEST) -short -p $(JOBS) -run '$(RUN)' ./...
 
 # Every client library produces, consumes, joins a group, runs transactions and survives a failover.
 CLIENT_TESTS = CodecMatrix|IdempotentProducer|GroupOfMixedClients|Transactions|Failover|Cluster(Routing|Failover)|ClientFollows.*
@@ -123,7 +104,7 @@ test-clients: build ## Run the main tests of real Kafka and native clients again
 	  ./clients ./raw ./native
 
 .PHONY: test-alloc
-test-alloc: ## Run the allocation tests without the race detector or invariant checks.
+test-alloc: ## Run the allocation tests without the race detector.
 	$(GO) test -run Alloc $$(git grep -l '^func Test.*Alloc' -- '*_test.go' ':!compat' | xargs dirname | sort -u | sed 's,^,./,')
 
 # The tests of compat/deploy run the Testcontainers recipe, because it needs a container engine.
@@ -143,7 +124,7 @@ verify: ## Run the slow and the randomised checks that CI leaves out, except for
 	  [ -z "$$failed" ] || { echo "verify: failed:$$failed"; exit 1; }
 
 .PHONY: verify-full
-verify-full: ## Run all tests at their full size.
+verify-full: ## Run all tests, also the slow ones, at their full size.
 	$(GO) test $(TESTFLAGS) -run '$(RUN)' ./...
 
 .PHONY: verify-race
@@ -175,8 +156,6 @@ lint: ## Check formatting, go.mod, generated files, vet and the linters; nothing
 	@echo 'lint: generated files'
 	@before=$$(git diff | git hash-object --stdin); $(MAKE) -s generate; after=$$(git diff | git hash-object --stdin); \
 	  [ "$$before" = "$$after" ] || { echo 'make generate changes files: commit the result'; git diff --stat; exit 1; }
-	@echo 'lint: vet, for the files that the invariants tag hides from golangci-lint'
-	@$(GO) vet ./internal/buf ./internal/invariant
 	@echo 'lint: golangci-lint, including vet'
 	@$(call tool,golangci-lint) run ./...
 	@echo 'lint: imports and package rules'
@@ -196,8 +175,8 @@ fmt: ## Format all Go files.
 	@$(call tool,gci) write -s standard -s default -s 'prefix($(PKG))' --custom-order $(GOFILES)
 
 .PHONY: generate
-# Most generators are tests. With these flags they share compiled packages with `make test`.
-generate: GOFLAGS += -tags=invariants -vet=off
+# Most generators are tests.
+generate: GOFLAGS += -vet=off
 generate: ## Rewrite the generated parts of docs/ and code.
 	@$(GO) generate ./...
 	@for m in $(COMPAT); do $(GO) -C $$m generate ./...; done
@@ -209,7 +188,7 @@ tidy: ## Tidy every module file.
 
 .PHONY: sim
 sim: ## Run the seeded simulations: make sim SEED=7 STEPS=100000.
-	FELIX_SIM_SEED=$(SEED) FELIX_SIM_STEPS=$(STEPS) $(GO) test -tags invariants -count=1 -timeout 0 -run '^TestSim' ./...
+	FELIX_SIM_SEED=$(SEED) FELIX_SIM_STEPS=$(STEPS) $(GO) test -count=1 -timeout 0 -run '^TestSim' ./...
 
 .PHONY: fuzz
 fuzz: ## Run every fuzz target in turn for FUZZTIME each: make fuzz FUZZTIME=10m.
@@ -244,7 +223,7 @@ release-check: build ## Run the short campaigns that have not passed with this c
 
 .PHONY: cover
 cover: ## Write a coverage report to cover.html.
-	$(GO) test -tags invariants -coverprofile=cover.txt -coverpkg=./... ./...
+	$(GO) test -coverprofile=cover.txt -coverpkg=./... ./...
 	$(GO) tool cover -html=cover.txt -o cover.html
 	@$(GO) tool cover -func=cover.txt | tail -1
 

@@ -481,12 +481,18 @@ func faultEachStep(t *testing.T, shortStride int64, scenario func(*tierSim)) {
 	}
 	for i, fault := range []tierFault{killNode, failAllPower, pauseNode, failStep} {
 		for step := 1 + int64(2*i+i%2)*(stride/8)%stride; step <= steps; step += stride {
-			t.Run(fmt.Sprint(fault, "/", step), func(t *testing.T) { run(t, fault, step) })
+			t.Run(fmt.Sprint(fault, "/", step), func(t *testing.T) {
+				if middle := steps / 2; step > middle || step+stride <= middle {
+					testutil.Slow(t) // the quick suite has one step for each fault
+				}
+				run(t, fault, step)
+			})
 		}
 	}
 }
 
 func TestSimTieringCanBeSwitchedOffAtEachStepOfAnUpload(t *testing.T) {
+	testutil.Slow(t)
 	for step := int64(1); step <= 24; step++ {
 		runCluster(t, log.SyncNone, quorumStream, func(_ *testing.T, c *testCluster) {
 			s := newTierSim(c, pauseNode, step)

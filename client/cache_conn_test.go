@@ -87,6 +87,7 @@ func TestAutoTransportCacheCallsFallBackToQUIC(t *testing.T) {
 }
 
 func TestAutoTransportCacheCallsFollowRollingRestart(t *testing.T) {
+	testutil.Slow(t)
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		l := newClusterLoad(t)

@@ -34,6 +34,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestAllOverTCP(t *testing.T) {
+	testutil.Slow(t)
 	testutil.RerunOverTCP(t, "^(Fuzz|Example|TestAutoTransport)")
 }
 

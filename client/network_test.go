@@ -28,6 +28,7 @@ func connectOverQUIC(t *testing.T, onConnection func(string, error)) (*testServe
 }
 
 func TestDeliveryContinuesWhenPathMTUShrinks(t *testing.T) {
+	testutil.Slow(t)
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		s, c := connectOverQUIC(t, func(_ string, err error) {

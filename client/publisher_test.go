@@ -42,6 +42,7 @@ func TestKeysCountTowardBufferLimit(t *testing.T) {
 
 // Batches are split at the frame limit even if MaxBatchBytes is larger.
 func TestLargeBatches(t *testing.T) {
+	testutil.Slow(t)
 	memnet.Test(t, func(t *testing.T) {
 		f := newFakeServer(t, "n1")
 		release := make(chan struct{})

@@ -9,12 +9,14 @@ import (
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 // A tenant that uses seven eighths of a cluster-wide limit cannot grow further, but other tenants can.
 func TestTenantFairShare(t *testing.T) {
+	testutil.Slow(t)
 	const wantKind = errcode.PolicyViolation
 	stream := func(tenant string) metadata.Command {
 		return metadata.CreateStreams{Streams: []metadata.NewStream{{
@@ -336,6 +338,7 @@ func TestOneUserCannotExhaustMetadata(t *testing.T) {
 }
 
 func TestOneUserCannotExhaustTheTenantsPolicies(t *testing.T) {
+	testutil.Slow(t)
 	f := newShareFixture(t, "a")
 	policy := func(i int) metadata.Command {
 		return metadata.PutPolicy{Policy: metadata.Policy{

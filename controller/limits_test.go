@@ -6,11 +6,13 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 )
 
 // At each cluster-wide limit, a creation fails with a clear message and succeeds after a deletion.
 func TestClusterLimits(t *testing.T) {
+	testutil.Slow(t)
 	const wantKind = errcode.PolicyViolation
 	cases := []struct {
 		name   string

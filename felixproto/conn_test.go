@@ -158,6 +158,7 @@ func TestInFlightByteLimit(t *testing.T) {
 
 // Very short timeouts must not cause a lost wakeup. The race needs real time, in which a timer can fire at any point.
 func TestAcquirePublishBytesTimesOut(t *testing.T) {
+	testutil.Slow(t)
 	t.Parallel()
 	r := newTestServer(t, testOptions{server: func(o *Options) { o.connBytes = 10 }})
 	r.connect().open("admin")
@@ -171,6 +172,7 @@ func TestAcquirePublishBytesTimesOut(t *testing.T) {
 
 // All subscriptions up to the default limit receive events. One more is rejected without affecting them.
 func TestMaxSubscriptionsOnOneConnection(t *testing.T) {
+	testutil.Slow(t)
 	testutil.RequireQUIC(t) // TCP would need too many descriptors
 	const n = 4096
 	r := newTestServer(t, testOptions{})

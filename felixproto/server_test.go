@@ -21,6 +21,7 @@ import (
 )
 
 func TestAllOverTCP(t *testing.T) {
+	testutil.Slow(t)
 	testutil.RerunOverTCP(t, "^(TestCloseWhileConnecting|TestAcquirePublishBytesTimesOut)$") // they use no TCP streams
 }
 

@@ -105,6 +105,7 @@ func TestCancelledReplayIsCleanedUp(t *testing.T) {
 
 // Stalled replays must not starve a healthy subscriber, and must receive every record when they resume.
 func TestStalledReplaysStayWithinBudget(t *testing.T) {
+	testutil.Slow(t)
 	memnet.Test(t, func(t *testing.T) {
 		const n, size, connections, each = 4, 1 << 20, 4, 4 // the stream windows fit in the connection window
 		r := newTestServer(t, testOptions{server: func(o *Options) { o.memoryBytes = 32 << 20 }})

@@ -17,8 +17,6 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// The requests are tested on whole nodes, in package server.
-
 func TestOpenAPIDocumentHasEveryEndpointAndParameter(t *testing.T) {
 	var document struct {
 		Paths map[string]map[string]yaml.Node

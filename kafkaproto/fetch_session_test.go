@@ -220,6 +220,7 @@ func TestFetchSessionEpochWraps(t *testing.T) {
 }
 
 func TestFetchSessionSizeLimits(t *testing.T) {
+	testutil.Slow(t)
 	h := newHarness(t, nil)
 	h.backend.addTopic("default", "a", 1)
 	c := h.dial()

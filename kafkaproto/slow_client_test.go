@@ -53,6 +53,7 @@ func TestPausedClientReceivesFullResponse(t *testing.T) {
 }
 
 func TestPausedClientIsDisconnectedWhenMemoryIsLow(t *testing.T) {
+	testutil.Slow(t)
 	t.Parallel()
 	for name, secure := range map[string]bool{"plaintext": false, "TLS": true} {
 		t.Run(name, func(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -25,6 +26,7 @@ type quotaLoad struct {
 }
 
 func TestQuotasHoldForAnyBatchSizeAndConnectionCount(t *testing.T) {
+	testutil.Slow(t)
 	for _, quota := range []string{producerRate, consumerRate, "tenant_bytes", "tenant_messages", "stored", "namespace"} {
 		for _, load := range []quotaLoad{
 			{1000, 1, 1, false},

@@ -9,6 +9,7 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
@@ -108,6 +109,7 @@ func exerciseLog(t testing.TB, e *env, l *Log, m *model) error {
 // TestEveryIOFaultOnce fails each file system call in turn, with transient, permanent and disk-full errors. Every
 // accepted append must survive a process restart.
 func TestEveryIOFaultOnce(t *testing.T) {
+	testutil.Slow(t)
 	for _, mode := range []SyncMode{SyncNone, SyncPeriodic, SyncOnCommit} {
 		t.Run(mode.String(), func(t *testing.T) {
 			probe := vfstest.NewFault(vfstest.NewMem())

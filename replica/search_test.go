@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -27,6 +28,7 @@ var (
 //
 // The mutants campaign runs it with a leader that commits before its report is stored, and it then finds a lost record.
 func TestSearchReportedCommits(t *testing.T) {
+	testutil.Slow(t)
 	survived := 0
 	states := search(func() *searchState { return newSearchState(t) }, func(st *searchState) {
 		if st.failovers > 0 && len(st.acknowledged) > 0 && st.shard(st.partition().Leader).phase == serving {

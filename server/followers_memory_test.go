@@ -10,10 +10,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
 )
 
 func TestFollowersDropOnlyALargeCacheIndexWhileMemoryIsShort(t *testing.T) {
+	testutil.Slow(t)
 	withZones(t, func(c *zonedCluster) {
 		ctx, cache, filler := c.t.Context(), c.createCache("c", 1, true), c.createCache("filler", 6, false)
 		putKey(c.t, cache, "key", []byte("v"), 0)

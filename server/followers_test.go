@@ -19,6 +19,7 @@ import (
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
 )
 
@@ -197,6 +198,7 @@ func TestFollowerTakesOverACacheWithoutAReplay(t *testing.T) {
 }
 
 func TestCacheIndexOfALeaderWithoutATermIsNotEvictable(t *testing.T) {
+	testutil.Slow(t)
 	withZones(t, func(c *zonedCluster) {
 		putKey(c.t, c.createCache("c", 1, true), "key", []byte("v"), 0)
 		leader := c.cacheLeader()

@@ -1,97 +1,25 @@
 package server
 
 import (
-	"encoding/json"
 	"errors"
-	"io"
-	"net"
 	"net/http"
 	"strings"
 	"testing"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/network"
 	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testhttp"
 	"github.com/felixlog/felix/metadata"
 )
 
-// HTTPClient calls one node's HTTP API. The tests of package server_test use it too.
-type HTTPClient struct {
-	T       *testing.T
-	Addr    string   // may start with "USER:SECRET@"
-	Headers []string // of every request, as "Name: value"
-}
-
-// HTTPResponse is the result of a request. Its status is 0 if there was no response.
-type HTTPResponse struct {
-	Status int
-	Header http.Header
-	Body   string
-}
-
-// Call sends a request such as "GET /path".
-func (c HTTPClient) Call(request, body string, headers ...string) HTTPResponse {
-	method, path, _ := strings.Cut(request, " ")
-	req, err := http.NewRequestWithContext(c.T.Context(), method, "http://"+c.Addr+path, strings.NewReader(body))
-	if err != nil {
-		panic(err)
-	}
-	for _, h := range append(headers, c.Headers...) {
-		name, value, _ := strings.Cut(h, ": ")
-		req.Header.Add(name, value)
-	}
-	dialer := network.DialerOr(memnet.Context(c.T), &net.Dialer{})
-	resp, err := (&http.Transport{DisableKeepAlives: true, DialContext: dialer.DialContext}).RoundTrip(withBasicAuth(req))
-	if err != nil {
-		return HTTPResponse{Body: err.Error()}
-	}
-	defer func() { _ = resp.Body.Close() }()
-	data, err := io.ReadAll(resp.Body)
-	if err != nil {
-		return HTTPResponse{Body: err.Error()}
-	}
-	return HTTPResponse{resp.StatusCode, resp.Header, string(data)}
-}
-
-func withBasicAuth(req *http.Request) *http.Request {
-	if secret, ok := req.URL.User.Password(); ok {
-		req.SetBasicAuth(req.URL.User.Username(), secret)
-	}
-	return req
-}
-
-// Expect is Call, and fails the test unless the response has the status and contains the text.
-func (c HTTPClient) Expect(status int, text, request, body string, headers ...string) HTTPResponse {
-	c.T.Helper()
-	resp := c.Call(request, body, headers...)
-	if resp.Status != status || !strings.Contains(resp.Body, text) {
-		c.T.Fatalf("%.200s %.200s: got %d %.500s, want %d with %q", request, body, resp.Status, resp.Body, status, text)
-	}
-	return resp
-}
-
-// HTTPRecord is a record or a job in a response.
-type HTTPRecord struct {
-	Receipt                    string
-	Attempt, Partition, Offset int
-	Key, Value                 *string
-}
-
-// Records returns the records or the jobs of a response.
-func (r HTTPResponse) Records() []HTTPRecord {
-	var body struct{ Records, Jobs []HTTPRecord }
-	_ = json.Unmarshal([]byte(r.Body), &body) // another body has none
-	return append(body.Records, body.Jobs...)
-}
-
 // httpWith returns a client of the tenant "acme" with a token.
-func (n *fixtureNode) httpWith(t *testing.T, token string) HTTPClient {
-	return HTTPClient{t, n.Addrs().HTTP, []string{"Authorization: Bearer " + token, "Felix-Tenant: acme"}}
+func (n *fixtureNode) httpWith(t *testing.T, token string) testhttp.Client {
+	return testhttp.Client{T: t, Addr: n.Addrs().HTTP, Headers: []string{"Authorization: Bearer " + token, "Felix-Tenant: acme"}}
 }
 
-// checkAccess fails the test unless a request is forbidden exactly if it is not allowed.
-func (c HTTPClient) checkAccess(allowed bool, about any, request, body string) {
+// checkHTTPAccess fails the test unless a request is forbidden exactly if it is not allowed.
+func checkHTTPAccess(c testhttp.Client, allowed bool, about any, request, body string) {
 	c.T.Helper()
 	resp := c.Call(request, body, "Content-Type: application/vnd.kafka.json.v2+json")
 	if forbidden := resp.Status == http.StatusForbidden; forbidden == allowed || resp.Status == http.StatusUnauthorized ||
@@ -131,7 +59,7 @@ func TestHTTPTopicAndCachePermissions(t *testing.T) {
 		c := n.httpWith(t, mintToken(t, signer, auth.Claims{Tenant: "acme"}, permission))
 		for kind, list := range requests {
 			for _, r := range list {
-				c.checkAccess(strings.Contains(allows, kind), permission, r[0], r[1])
+				checkHTTPAccess(c, strings.Contains(allows, kind), permission, r[0], r[1])
 			}
 		}
 	}
@@ -140,7 +68,7 @@ func TestHTTPTopicAndCachePermissions(t *testing.T) {
 func TestHTTPAutoCreationRequiresItsPermission(t *testing.T) {
 	n := startFixtureNode(t, t.TempDir())
 	signer := createTenant(t, n.Node, "acme", 1)
-	with := func(permissions ...string) HTTPClient {
+	with := func(permissions ...string) testhttp.Client {
 		return n.httpWith(t, mintToken(t, signer, auth.Claims{Tenant: "acme"}, permissions...))
 	}
 	const publish, manage = "stream.publish:stream:acme/default/*", "stream.manage:stream:acme/default/*"
@@ -157,7 +85,7 @@ func TestLeaderChecksTheHTTPClientsOfABrokerOnlyNode(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		c := startSplitCluster(t)
 		other := c.addBroker()
-		shop := HTTPClient{T: t, Addr: "shop:" + userSecret + "@" + c.broker.Addrs().HTTP}
+		shop := testhttp.Client{T: t, Addr: "shop:" + userSecret + "@" + c.broker.Addrs().HTTP}
 		for _, action := range []string{"stream.publish", "stream.subscribe"} {
 			_, err := c.controller.seeder.Propose(t.Context(), metadata.PutPolicy{Policy: metadata.Policy{
 				Tenant: "default", Subject: "user:shop", Action: action, Object: "stream:default/default/shop",
@@ -176,7 +104,7 @@ func TestLeaderChecksTheHTTPClientsOfABrokerOnlyNode(t *testing.T) {
 			t.Fatal("no request was forwarded")
 		}
 		shop.Expect(403, "forbidden", "POST /topics/other/records", "v")
-		HTTPClient{T: t, Addr: c.broker.Addrs().HTTP}.Expect(401, "Basic", "POST /topics/shop/records", "v")
-		HTTPClient{T: t, Addr: "shop:wrong@" + c.broker.Addrs().HTTP}.Expect(401, "", "POST /topics/shop/records", "v")
+		testhttp.Client{T: t, Addr: c.broker.Addrs().HTTP}.Expect(401, "Basic", "POST /topics/shop/records", "v")
+		testhttp.Client{T: t, Addr: "shop:wrong@" + c.broker.Addrs().HTTP}.Expect(401, "", "POST /topics/shop/records", "v")
 	})
 }

@@ -320,6 +320,7 @@ func TestBrokerCannotChooseWhoIsCharged(t *testing.T) {
 }
 
 func TestBrokerPlacesACacheAfterTheClientsTokenHasExpired(t *testing.T) {
+	testutil.Slow(t)
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		c, ctx := startSplitCluster(t), t.Context()
@@ -486,6 +487,7 @@ func TestBrokerActsOnlyForItsOwnTransactionShards(t *testing.T) {
 }
 
 func TestRevokingALiveNodeDisconnectsIt(t *testing.T) {
+	testutil.Slow(t)
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		c := startSplitCluster(t)
@@ -502,6 +504,7 @@ func TestRevokingALiveNodeDisconnectsIt(t *testing.T) {
 }
 
 func TestLeaderOfTheControllersRemovesItself(t *testing.T) {
+	testutil.Slow(t)
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		c, plan := &splitCluster{t: t}, planMembers(t, 4, 4)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testcluster"
 	"github.com/felixlog/felix/server/servertest"
 )
 
@@ -37,11 +38,7 @@ func withBothProtocols(t *testing.T, nodes int, test func(ctx context.Context, f
 		t.Run(protocol, func(t *testing.T) {
 			memnet.Test(t, func(t *testing.T) {
 				f, retention := &queueFixture{t: t}, servertest.WithSetting("storage.retention_interval_seconds", "1")
-				if nodes == 1 {
-					f.Cluster = &servertest.Cluster{Nodes: []*servertest.Server{servertest.Start(t, retention)}}
-				} else {
-					f.Cluster = servertest.StartCluster(t, nodes, retention)
-				}
+				f.Cluster = testcluster.Start(t, nodes, retention)
 				var err error
 				f.native, err = client.Connect(memnet.Context(t), f.ClientConfig())
 				f.must(nil, err)

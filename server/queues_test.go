@@ -138,9 +138,9 @@ func TestQueuePermissions(t *testing.T) {
 		{[]string{"group.manage:group:acme/default/jobs/a"}, "a", false, true},
 	} {
 		token := mintToken(t, signer, auth.Claims{Tenant: "acme"}, c.permissions...)
-		n.httpWith(t, token).checkAccess(c.consume, c, "POST /topics/jobs/queues/"+c.group+"/claim", "")
+		checkHTTPAccess(n.httpWith(t, token), c.consume, c, "POST /topics/jobs/queues/"+c.group+"/claim", "")
 		for _, action := range []string{"/ack", "/nack", "/extend", "/reject"} {
-			n.httpWith(t, token).checkAccess(c.consume, c, "POST /topics/jobs/queues/"+c.group+action, `{"receipts":[""]}`)
+			checkHTTPAccess(n.httpWith(t, token), c.consume, c, "POST /topics/jobs/queues/"+c.group+action, `{"receipts":[""]}`)
 		}
 		q := n.connectQueue(t, "acme", client.StaticToken(token), c.group)
 		ctx, job := t.Context(), client.Job{}

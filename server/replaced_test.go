@@ -78,6 +78,7 @@ func TestReplacedNodeIsReadyBeforeItHasCaughtUp(t *testing.T) {
 }
 
 func TestNodeWithAnEmptyShardsVolumeHasNotCaughtUp(t *testing.T) {
+	testutil.Slow(t)
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		plan := planMembers(t, 3, 1)
@@ -129,6 +130,7 @@ func TestAbandonedNodeKeepsItsRecordsWhenItReturns(t *testing.T) {
 }
 
 func TestNodeThatCannotReplicateHasNotCaughtUp(t *testing.T) {
+	testutil.Slow(t)
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		plan := planMembers(t, 3, 1)

@@ -75,6 +75,7 @@ func TestNodeKeepsServingUntilTheOtherHasReturned(t *testing.T) {
 }
 
 func TestNodesThatAreStoppedTogetherTakeTurns(t *testing.T) {
+	testutil.Slow(t)
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		_, nodes := startWaitingMembers(t)
@@ -92,6 +93,7 @@ func TestNodesThatAreStoppedTogetherTakeTurns(t *testing.T) {
 }
 
 func TestBriefSilenceOfTheLastOtherNodeDoesNotEndTheWait(t *testing.T) {
+	testutil.Slow(t)
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		_, nodes := startWaitingMembers(t)
@@ -106,6 +108,7 @@ func TestBriefSilenceOfTheLastOtherNodeDoesNotEndTheWait(t *testing.T) {
 }
 
 func TestNodeStopsCleanlyWhenItsWaitExpires(t *testing.T) {
+	testutil.Slow(t)
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		_, nodes := startWaitingMembers(t)

@@ -10,6 +10,7 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/objectstore"
 	"github.com/felixlog/felix/internal/objectstore/storetest"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -148,6 +149,7 @@ func (c *manifestModel) checkWindows() {
 }
 
 func TestManifestWithPagesEqualsAPlainList(t *testing.T) {
+	testutil.Slow(t)
 	for seed := range uint64(20) {
 		store := storetest.NewMemory()
 		store.SetPageSize(1 + int(seed%7))

@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -65,6 +66,7 @@ func (r *fixture) listAllStreams(token string, limit int, between func(page int,
 }
 
 func TestStreamPagination(t *testing.T) {
+	testutil.Slow(t)
 	r := newFixture(t)
 	r.createStreams(0, 2500)
 	var want []string

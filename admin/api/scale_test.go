@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -46,6 +47,7 @@ func (r *fixture) allocatedBytes(status int, method, path, token string, body fu
 
 // Listing a page or creating a resource allocates about as much with 10,000 resources as with 500.
 func TestRequestCostIsIndependentOfResourceCount(t *testing.T) {
+	testutil.Slow(t)
 	r := newFixture(t)
 	admin, operator := r.adminToken(acme), r.operatorToken()
 	none := func(int) string { return "" }

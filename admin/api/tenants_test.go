@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 func TestTenantLifecycle(t *testing.T) {
@@ -40,6 +42,7 @@ func TestTenantLifecycle(t *testing.T) {
 }
 
 func TestCreateAndListManyTenants(t *testing.T) {
+	testutil.Slow(t)
 	r := newFixture(t)
 	operator := r.operatorToken()
 	for i := range 1000 {

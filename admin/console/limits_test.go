@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"testing"
 
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
 )
 
@@ -29,6 +30,7 @@ func (b *browser) stallUpload() {
 }
 
 func TestStalledUploadsDoNotBlockOtherUsers(t *testing.T) {
+	testutil.Slow(t)
 	t.Parallel()
 	node := servertest.Start(t)
 	node.CreateStream("orders", 1)

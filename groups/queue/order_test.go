@@ -10,6 +10,7 @@ import (
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
 )
@@ -253,6 +254,7 @@ func (h *harness) publishBusyKey(thousands int) {
 }
 
 func TestOtherKeyOvertakesAMillionBlockedJobs(t *testing.T) {
+	testutil.Slow(t)
 	const jobs = 1_000_000
 	runOrdered(t, Options{MaxInFlight: 2, Memory: budget.New(64 << 20)}, "", func(ctx context.Context, h *harness) {
 		h.publishBusyKey(jobs / 1000)
@@ -304,6 +306,7 @@ func TestDisconnectedConsumerKeepsItsKeyUntilItsClaimEnds(t *testing.T) {
 }
 
 func TestDueJobsAreScannedOnlyWithinTheMemoryLimit(t *testing.T) {
+	testutil.Slow(t)
 	const limit, jobs = 2 << 20, 30_000
 	runOrdered(t, Options{Memory: budget.New(limit)}, "", func(_ context.Context, h *harness) {
 		for first := 0; first < jobs; first += 1000 {

@@ -80,15 +80,16 @@ var allowedImports = map[string][]string{
 	"schemas/serde":        {"schemas/format"},
 	"schemas/format":       {},
 
-	"internal": {}, // leaf libraries
+	"internal":             {}, // leaf libraries
+	"internal/testcluster": {"server", "log/recordbatch"},
 }
 
 // restrictedModules confines third-party modules to the listed directories, so that their types do not spread into
 // internal APIs.
 var restrictedModules = map[string][]string{
-	"github.com/twmb/franz-go/pkg/kmsg": {"kafkaproto", "admin/kafka", "admin/console", "mirror"},
-	"github.com/twmb/franz-go/pkg/kgo":  {"cmd/felixctl", "admin/kafka", "admin/console", "mirror"},
-	"github.com/twmb/franz-go/pkg/kadm": {"cmd/felixctl", "admin/kafka", "admin/console", "mirror"},
+	"github.com/twmb/franz-go/pkg/kmsg": {"kafkaproto", "admin/kafka", "admin/console", "mirror", "internal/testcluster"},
+	"github.com/twmb/franz-go/pkg/kgo":  {"cmd/felixctl", "admin/kafka", "admin/console", "mirror", "internal/testcluster"},
+	"github.com/twmb/franz-go/pkg/kadm": {"cmd/felixctl", "admin/kafka", "admin/console", "mirror", "internal/testcluster"},
 	"github.com/quic-go/quic-go":        {"felixproto", "client"},
 	"github.com/hashicorp/raft":         {"controller/raftstore"},
 	"github.com/minio/minio-go":         {"internal/objectstore"},

@@ -67,7 +67,14 @@ func (b *Budget) account(name string, o Owner) *Budget {
 		b.accounts.byName = map[string]weak.Pointer[Budget]{}
 	}
 	b.accounts.byName[name] = weak.Make(a)
-	runtime.AddCleanup(a, b.accounts.prune, name)
+	// The runtime keeps a cleanup, and all that it refers to, until the account is unreachable. A parent can refer to its
+	// accounts through the callbacks of its users, so a strong reference to it would keep both forever.
+	parent := weak.Make(&b.accounts)
+	runtime.AddCleanup(a, func(name string) {
+		if siblings := parent.Value(); siblings != nil {
+			siblings.prune(name)
+		}
+	}, name)
 	return a
 }
 

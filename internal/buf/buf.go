@@ -4,6 +4,8 @@ import (
 	"math/bits"
 	"sync"
 	"sync/atomic"
+
+	"github.com/felixlog/felix/internal/invariant"
 )
 
 const (
@@ -117,7 +119,9 @@ func (p *Pool) IdleBytes() int64 { return p.idleBytes.Load() }
 
 func (p *Pool) put(r *Ref) {
 	size := int64(cap(r.data))
-	poison(r.data[:cap(r.data)])
+	if invariant.Enabled {
+		poison(r.data[:cap(r.data)])
+	}
 	if p.idleBytes.Add(size) > p.limit {
 		p.idleBytes.Add(-size)
 		return

@@ -1,5 +1,3 @@
-//go:build invariants
-
 package buf
 
 // poison overwrites a released buffer so that tests notice a use after release. To keep tests fast, it overwrites

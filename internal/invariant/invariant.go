@@ -1,5 +1,11 @@
 package invariant
 
+import "testing"
+
+// Enabled is true in a test binary. It is not a build tag, because the tests would then have to compile every package
+// again after a build.
+var Enabled = testing.Testing()
+
 // Violation is the error for a failed assertion. Clients see it as an internal error.
 type Violation struct {
 	// Condition describes the condition that should have been true.

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/internal/objectstore"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 func TestMissingRootIsNotMissingObject(t *testing.T) {
@@ -77,6 +78,7 @@ func TestUploadSurvivesRemovalOfEmptyDirectory(t *testing.T) {
 }
 
 func TestDirectoryListsManyFilesInPages(t *testing.T) {
+	testutil.Slow(t)
 	root := t.TempDir()
 	var want, got []string
 	for dir, files := range map[string]int{"t/1": 10_050, "t/10": 3, "t/2": 3} {

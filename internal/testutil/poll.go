@@ -22,3 +22,16 @@ func EventuallyWithin(t testing.TB, timeout time.Duration, desc string, cond fun
 		time.Sleep(delay)
 	}
 }
+
+// Within repeats check four times per second until it succeeds, and fails the test with its last error after limit.
+// It suits tests on fake time, in which more frequent attempts would only cost CPU time.
+func Within(t testing.TB, limit time.Duration, check func() error) {
+	t.Helper()
+	deadline := time.Now().Add(limit)
+	for err := check(); err != nil; err = check() {
+		if time.Now().After(deadline) {
+			t.Fatal(err)
+		}
+		time.Sleep(250 * time.Millisecond)
+	}
+}

@@ -23,7 +23,7 @@ while IFS= read -r file; do
     # The fuzzer sometimes reports its own deadline as a failure (golang.org/issue/56238). Retry in that case.
     for attempt in 1 2 3; do
       status=0
-      "$go" test -tags invariants -run '^$' -fuzz "^$target\$" -fuzztime "$duration" "$dir" 2>&1 | tee "$out" || status=$?
+      "$go" test -run '^$' -fuzz "^$target\$" -fuzztime "$duration" "$dir" 2>&1 | tee "$out" || status=$?
       if [ "$status" -eq 0 ] || grep -q 'testdata/fuzz\|panic\|terminated unexpectedly' "$out" || ! grep -qx ' *context deadline exceeded' "$out"; then
         break
       fi

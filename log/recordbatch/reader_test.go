@@ -10,6 +10,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 func TestRecordReaderLargeBatches(t *testing.T) {
@@ -88,6 +89,7 @@ func TestDecodedSize(t *testing.T) {
 }
 
 func TestDecodedSizeUsesBoundedMemory(t *testing.T) {
+	testutil.Slow(t)
 	const limit = 64 << 20
 	for _, codec := range []Codec{CodecGzip, CodecLZ4, CodecZstd} {
 		bomb, err := Compress(nil, codec, make([]byte, limit+1))

@@ -75,14 +75,15 @@ func (c *Cluster) Start() {
 	first.check(group.Wait())
 }
 
-func (s *Server) start(ctx context.Context) (err error) {
+func (s *Server) start(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	ctx = vfs.WithDisk(objectstore.With(ctx, s.tierStore), cmp.Or[vfs.Disk](s.disk, roomyDisk{}))
-	if s.node, err = server.Start(ctx, s.opts); err != nil {
+	node, err := server.Start(ctx, s.opts)
+	if err != nil {
 		return fmt.Errorf("start %s: %w", s.ID(), err)
 	}
-	s.addrs = s.node.Addrs()
+	s.node, s.addrs = node, node.Addrs()
 	s.setListeners(s.addrs)
 	return nil
 }

@@ -48,10 +48,17 @@ type Server struct {
 	t     testing.TB
 	opts  server.Options
 	addrs server.Addresses
-	node  *server.Node
+	node  runningNode // nil while it is stopped
 
 	tierStore objectstore.Store // nil unless it replaces tiered_storage.url
 	disk      vfs.Disk
+}
+
+// runningNode is a *server.Node. A field of that type would make the compiler instantiate all the server's generic types
+// again in each package that imports this one, which takes several seconds.
+type runningNode interface {
+	Close(context.Context) error
+	Abort()
 }
 
 // Start starts a node and returns when it is ready for clients. The node is stopped when the test ends.

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
@@ -40,6 +41,7 @@ func fieldsConsumed(f *dataFlow, v reflect.Value, get func() string) (consumed [
 }
 
 func TestEverySettingHasAnEffectOrIsInapplicable(t *testing.T) {
+	testutil.Slow(t)
 	f := newDataFlow(t)
 	if _, err := f.Import(modulePath + "server"); err != nil {
 		t.Fatal(err)

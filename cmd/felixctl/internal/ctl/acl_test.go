@@ -10,6 +10,7 @@ import (
 
 	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // securedServer is a node whose second Kafka listener requires SASL. Its user "admin" is an administrator.
@@ -139,6 +140,7 @@ func TestACLCopyShowsItsPlanAndCanBeRepeated(t *testing.T) {
 }
 
 func TestACLCopyStoresThousandsOfRulesAtOnce(t *testing.T) {
+	testutil.Slow(t)
 	s, source := newSecuredServer(t), newSecuredServer(t)
 	var flags strings.Builder
 	for i := range 40 {

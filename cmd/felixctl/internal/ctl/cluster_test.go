@@ -13,6 +13,7 @@ import (
 	"github.com/felixlog/felix/cmd/felixctl/internal/admincmd"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
 )
 
@@ -166,6 +167,7 @@ func TestStatusWaitsUntilItIsSafeToStopANode(t *testing.T) {
 }
 
 func TestStatusWaitRetriesOnlyTemporaryErrors(t *testing.T) {
+	testutil.Slow(t)
 	t.Parallel()
 	failing := func(status int, times int32) []string {
 		var calls atomic.Int32

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // blockingWriter stores each write and then blocks until release is closed, which pauses the command mid-output.
@@ -23,6 +24,7 @@ func (g *blockingWriter) Write(p []byte) (int, error) {
 }
 
 func TestConsumeExitFailsOnOutage(t *testing.T) {
+	testutil.Slow(t)
 	t.Parallel()
 	s := newServer(t)
 	expectRun(t, cli.ExitOK, strings.Repeat(strings.Repeat("x", 900_000)+"\n", 8),
@@ -51,6 +53,7 @@ func TestConsumeExitFailsOnOutage(t *testing.T) {
 }
 
 func TestConsumeExitWaitsForASlowReader(t *testing.T) {
+	testutil.Slow(t)
 	t.Parallel()
 	s := newServer(t)
 	expectRun(t, cli.ExitOK, strings.Repeat(strings.Repeat("x", 900_000)+"\n", 8),

@@ -16,6 +16,7 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // TestControlAPIConnectionErrors checks the exit status and message for invalid tokens and connection settings.
@@ -95,6 +96,7 @@ func TestControlAPIConnectionErrors(t *testing.T) {
 
 // TestListPaginates lists 10,000 caches and checks that output starts before the last page is requested.
 func TestListPaginates(t *testing.T) {
+	testutil.Slow(t)
 	const total = 10_000
 	var requests int
 	flags := fakeAPI(t, func(w http.ResponseWriter, r *http.Request) {

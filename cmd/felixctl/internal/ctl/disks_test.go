@@ -9,6 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 )
 
@@ -55,6 +56,7 @@ func (l *skewedLoad) expectEachRecordOnce() {
 }
 
 func TestUnequalDisksFillToSeventyPercentWithoutAnOperator(t *testing.T) {
+	testutil.Slow(t)
 	testRemedy(t, 5, 3, 5, func(o *operator) {
 		var disks []*vfstest.Disk
 		for i, mib := range []int64{16, 20, 28, 36, 40} {
@@ -102,6 +104,7 @@ func (o *operator) killDuringDiskMove() {
 }
 
 func TestReplicaThatFitsNowhereStaysUntilANodeIsAdded(t *testing.T) {
+	testutil.Slow(t)
 	testRemedy(t, 4, 1, 3, func(o *operator) {
 		disk := o.restartOnDisks(64<<20, 3)[0]
 		o.await("stream create orders --shards 1 --replication 3")

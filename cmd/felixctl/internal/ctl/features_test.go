@@ -12,6 +12,7 @@ import (
 )
 
 func TestClusterServesWhileFeaturesAreFinalizedOneByOne(t *testing.T) {
+	testutil.Slow(t)
 	nodes := servertest.StartCluster(t, 3, servertest.WithSetting("cluster_initial_features", "none")).Nodes
 	await := func(status int, command, want string) {
 		t.Helper()

@@ -62,6 +62,7 @@ func TestTopicViewsMarkAReadOnlyCopy(t *testing.T) {
 }
 
 func TestPromoteChecksFirstAndCanBeInterrupted(t *testing.T) {
+	testutil.Slow(t)
 	s, source := newServer(t), newServer(t)
 	source.CreateStream("orders", 1)
 	source.CreateStream("taken", 1)

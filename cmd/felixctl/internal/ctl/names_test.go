@@ -5,9 +5,11 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 func TestEveryCommandUsesTheTopicName(t *testing.T) {
+	testutil.Slow(t)
 	t.Parallel()
 	run := runner(t, newServer(t).configFlag())
 	run(cli.ExitOK, "stream create shop.orders")

@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // allCommandsScript runs every command, ordered so that each finds the resources it needs. "#" is replaced by the round
@@ -98,6 +99,9 @@ func TestEveryCommandInEveryOutputMode(t *testing.T) {
 	var called []string
 	for round, form := range []string{"text", "json", "closed", "full"} {
 		t.Run(form, func(t *testing.T) {
+			if form != "json" {
+				testutil.Slow(t)
+			}
 			for _, line := range allCommandsScript {
 				args := strings.Fields(strings.NewReplacer("#", strconv.Itoa(round), "DIR", dir, "DEV",
 					dev, "URL", s.registryURL(), "SOURCE", source.Addrs().Kafka).Replace(line))

@@ -10,6 +10,7 @@ import (
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/kafkacmd"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // feed writes lines to a command's input pipe and blocks until the command has read them.
@@ -21,6 +22,7 @@ func feed(t *testing.T, w io.Writer, lines string) {
 }
 
 func TestProduceTimesOutDuringOutage(t *testing.T) {
+	testutil.Slow(t)
 	t.Parallel()
 	s := newServer(t)
 	in, feeder := io.Pipe()
@@ -102,6 +104,7 @@ func removeSegment(t *testing.T, dir string) {
 }
 
 func TestFailedPartitionIsShown(t *testing.T) {
+	testutil.Slow(t)
 	t.Parallel()
 	s := newServer(t)
 	expectRun(t, cli.ExitOK, "",

@@ -243,6 +243,7 @@ func TestSubResumesAfterRestart(t *testing.T) {
 
 // TestPubReportsOutage checks that pub warns when the server stops and fails after --timeout.
 func TestPubReportsOutage(t *testing.T) {
+	testutil.Slow(t)
 	t.Parallel()
 	s := newServer(t)
 	config := s.configFlag()

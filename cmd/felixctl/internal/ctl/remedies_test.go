@@ -272,6 +272,7 @@ func (o *operator) loseTwoCopies() (putBackDisk func()) {
 }
 
 func TestPreviousDirectoryRestoresRecordsThatTwoNodesLost(t *testing.T) {
+	testutil.Slow(t)
 	testRemedy(t, 3, 3, 3, func(o *operator) {
 		putBackDisk := o.loseTwoCopies()
 		status := o.awaitAdvice("OFFLINE (directory lost)", "the previous data directory of node-2")
@@ -313,6 +314,7 @@ func TestEitherOfTwoLostCopiesRestoresTheRecords(t *testing.T) {
 }
 
 func TestAbandonStatesTheLossOfTwoNodesAndAsksFirst(t *testing.T) {
+	testutil.Slow(t)
 	testRemedy(t, 3, 3, 3, func(o *operator) {
 		o.loseTwoCopies()
 		o.awaitAdvice("OFFLINE (directory lost)", "felixctl placement abandon")
@@ -345,6 +347,7 @@ func TestVolumeThatWasNotMountedOnAnyNodeLosesNothing(t *testing.T) {
 }
 
 func TestOnlyReplicaReturnsWithItsPreviousDirectory(t *testing.T) {
+	testutil.Slow(t)
 	testRemedy(t, 3, 3, 3, func(o *operator) {
 		o.create("leader", 3)
 		o.stop(3)
@@ -386,6 +389,7 @@ func TestOlderDirectoryLimitsWhatAbandonLoses(t *testing.T) {
 }
 
 func TestLeaderThatIsDownIsRestartedOrAbandoned(t *testing.T) {
+	testutil.Slow(t)
 	testRemedy(t, 3, 3, 3, func(o *operator) {
 		o.create("leader", 3)
 		o.kill(3)
@@ -402,6 +406,7 @@ func TestLeaderThatIsDownIsRestartedOrAbandoned(t *testing.T) {
 }
 
 func TestMissingMajorityIsRestartedOrAbandoned(t *testing.T) {
+	testutil.Slow(t)
 	testRemedy(t, 5, 1, 3, func(o *operator) {
 		o.create("quorum", 1, 2, 3)
 		o.kill(2, 3)
@@ -483,6 +488,7 @@ func TestOneReplicaRaisedToThreeNamesWhatItWaitsFor(t *testing.T) {
 }
 
 func TestDamageOfAllReplicasIsGivenUpOnlyAfterAllHaveResponded(t *testing.T) {
+	testutil.Slow(t)
 	testRemedy(t, 3, 3, 3, func(o *operator) {
 		o.create("quorum", 1, 2, 3)
 		o.stop(1, 2, 3)
@@ -544,6 +550,7 @@ func TestLastCopyKeepsWhatALaggingReplicaCanRepair(t *testing.T) {
 }
 
 func TestNodeThatLostItsJournalWithItsLogsCountsAsReplaced(t *testing.T) {
+	testutil.Slow(t)
 	testRemedy(t, 3, 3, 3, func(o *operator) {
 		o.create("quorum", 1, 2, 3)
 		o.stop(3)
@@ -561,6 +568,7 @@ func TestNodeThatLostItsJournalWithItsLogsCountsAsReplaced(t *testing.T) {
 }
 
 func TestDamageOfTheOnlyReplicaIsRestoredOrRepaired(t *testing.T) {
+	testutil.Slow(t)
 	testRemedy(t, 3, 3, 3, func(o *operator) {
 		o.create("leader", 3)
 		o.stop(3)
@@ -582,6 +590,7 @@ func TestDamageOfTheOnlyReplicaIsRestoredOrRepaired(t *testing.T) {
 }
 
 func TestDamagedReplicaThatIsBeingRaisedToThreeCanBeRepaired(t *testing.T) {
+	testutil.Slow(t)
 	testRemedy(t, 3, 3, 3, func(o *operator) {
 		o.create("leader", 3)
 		o.stop(3)
@@ -624,6 +633,7 @@ func TestAbandonKeepsWhatANewReplicaHasCopied(t *testing.T) {
 }
 
 func TestStalledMoveCanBeCanceled(t *testing.T) {
+	testutil.Slow(t)
 	testRemedy(t, 4, 1, 4, func(o *operator) {
 		o.create("quorum", 1, 2, 3)
 		o.kill(4) // it remains a valid destination until its lease expires
@@ -636,6 +646,7 @@ func TestStalledMoveCanBeCanceled(t *testing.T) {
 }
 
 func TestLostControllersAreRestartedOrRecovered(t *testing.T) {
+	testutil.Slow(t)
 	const advice = "restart the missing controllers first, or see felix log recover-quorum"
 	testRemedy(t, 3, 3, 3, func(o *operator) {
 		o.create("quorum", 1, 2, 3)
@@ -657,6 +668,7 @@ func TestLostControllersAreRestartedOrRecovered(t *testing.T) {
 }
 
 func TestThirdControllerEndsTheNoticeAboutTwo(t *testing.T) {
+	testutil.Slow(t)
 	testRemedy(t, 3, 2, 2, func(o *operator) {
 		o.create("leader", 1, 2)
 		o.awaitAdvice("there are two controllers", "add a third")
@@ -677,6 +689,7 @@ func TestThirdControllerEndsTheNoticeAboutTwo(t *testing.T) {
 // Nodes 2 and 3 return to old directories at once, and elect a leader whose metadata lacks the topic. The steps are those
 // of "Metadata differs" in docs/guides/recovery.md.
 func TestOutdatedMetadataIsReplacedByTheNewerCopy(t *testing.T) {
+	testutil.Slow(t)
 	testRemedy(t, 3, 3, 3, func(o *operator) {
 		spare := map[int]string{2: filepath.Join(o.t.TempDir(), "2"), 3: filepath.Join(o.t.TempDir(), "3")}
 		swap := func(n int) {
@@ -727,6 +740,7 @@ func (o *operator) restartOnDisks(size int64, nodes ...int) (disks []*vfstest.Di
 }
 
 func TestNodeWithASlowDiskCanBeDrained(t *testing.T) {
+	testutil.Slow(t)
 	testRemedy(t, 4, 1, 4, func(o *operator) {
 		disk := o.restartOnDisks(1<<30, 3)[0]
 		o.create("quorum", 3, 2, 1)

@@ -11,10 +11,12 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
 )
 
 func TestScaleCluster(t *testing.T) {
+	testutil.Slow(t)
 	t.Parallel()
 	nodes := servertest.StartCluster(t, 4).Nodes
 	// await repeats a command, which an election may interrupt, until its output contains one of the texts.

@@ -121,6 +121,7 @@ func TestSchemaImportCopiesARegistry(t *testing.T) {
 
 // The steps are those of docs/guides/disaster-recovery.md.
 func TestSchemaImportRecoversSchemasThatAFailoverLost(t *testing.T) {
+	testutil.Slow(t)
 	primary, standby := newServer(t), newServer(t)
 	from, to := runner(t, primary.configFlag()), runner(t, standby.configFlag())
 	await := func(line, want string) {

@@ -12,6 +12,7 @@ import (
 )
 
 func TestTieredTopicIsDescribedAndVerified(t *testing.T) {
+	testutil.Slow(t)
 	t.Parallel()
 	bucket := t.TempDir()
 	config := newServer(t, "tiered_storage.url=file://"+bucket).configFlag()

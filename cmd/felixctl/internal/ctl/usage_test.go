@@ -84,6 +84,7 @@ func TestUsageReleaseFreesAnAccountOnAllNodes(t *testing.T) {
 }
 
 func TestFullAccountNamesItsLimitAndLeavesTheClusterHealthy(t *testing.T) {
+	testutil.Slow(t)
 	t.Parallel()
 	node := servertest.Start(t, servertest.WithSetting("FELIX_MEMORY_BUDGET_BYTES", "16MiB"))
 	config := "--config=" + node.FelixctlConfig()

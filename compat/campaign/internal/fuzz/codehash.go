@@ -34,7 +34,7 @@ type goPackage struct {
 // in-module dependencies, the versions of other modules, and the Go release. Unrelated commits leave it unchanged, so
 // fuzzing time accumulates across them.
 func (f *runner) codeHash(ctx context.Context, t fuzzTarget) (string, error) {
-	cmd := exec.CommandContext(ctx, "go", "list", "-deps", "-tags", "invariants",
+	cmd := exec.CommandContext(ctx, "go", "list", "-deps",
 		"-json=ImportPath,Dir,GoFiles,Module", t.dir)
 	cmd.Dir = f.root
 	cmd.Stderr = os.Stderr

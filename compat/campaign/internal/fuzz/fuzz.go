@@ -173,7 +173,7 @@ func (f *runner) run(ctx context.Context, t fuzzTarget) (fuzzRun, error) {
 		fmt.Errorf("%s overran its fuzz time by %v", t.id(), fuzzGrace))
 	defer cancel()
 	args := []string{
-		"test", "-tags", "invariants", "-run", "^$", "-fuzz", "^" + t.name + "$", "-fuzztime",
+		"test", "-run", "^$", "-fuzz", "^" + t.name + "$", "-fuzztime",
 		minutes.String(), "-timeout", "0",
 	}
 	if f.o.Parallel > 0 {

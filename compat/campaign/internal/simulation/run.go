@@ -33,7 +33,7 @@ func repositoryPath(name string) string { return filepath.Join(harness.ModuleDir
 
 // goTest runs tests of the main module. Simulations use o.Rounds seeds, starting at o.Seed.
 func goTest(ctx context.Context, o campaign.Options, args ...string) ([]byte, error) {
-	cmd := exec.CommandContext(ctx, "go", append([]string{"test", "-tags=invariants", "-vet=off", "-count=1", "-failfast"}, args...)...)
+	cmd := exec.CommandContext(ctx, "go", append([]string{"test", "-vet=off", "-count=1", "-failfast"}, args...)...)
 	cmd.Dir = repositoryPath(".")
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", fmt.Sprint("FELIX_SIM_SEED=", o.Seed), fmt.Sprint("FELIX_SIM_SEEDS=", o.Rounds))
 	return cmd.CombinedOutput()

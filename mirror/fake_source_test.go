@@ -1,4 +1,4 @@
-package servertest_test
+package mirror_test
 
 import (
 	"cmp"
@@ -18,6 +18,7 @@ import (
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -66,7 +67,7 @@ func startFakeSource(t *testing.T, topics ...string) *fakeSource {
 func (s *fakeSource) start() {
 	var err error
 	s.listener, err = memnet.Of(s.t).Listen(s.t.Context(), "tcp", s.addr)
-	must(s.t, err)
+	testutil.Must(s.t, err)
 	s.addr = s.listener.Addr().String()
 	s.wg.Go(func() {
 		for conn, err := s.listener.Accept(); err == nil; conn, err = s.listener.Accept() {

@@ -1,4 +1,4 @@
-package servertest_test
+package mirror_test
 
 import (
 	"bytes"
@@ -30,19 +30,16 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testcert"
+	"github.com/felixlog/felix/internal/testcluster"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/server/servertest"
 )
 
-const mirrorPath = "/v1/mirrors/m"
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+const (
+	mirrorPath   = "/v1/mirrors/m"
+	sourceSecret = "a-long-enough-secret"
+)
 
 // mirrorTarget is a cluster with the mirror "m".
 type mirrorTarget struct {
@@ -51,10 +48,7 @@ type mirrorTarget struct {
 }
 
 func startTarget(t *testing.T, nodes int, options ...servertest.Option) *mirrorTarget {
-	if nodes == 1 {
-		return &mirrorTarget{t, []*servertest.Server{servertest.Start(t, options...)}}
-	}
-	return &mirrorTarget{t, servertest.StartCluster(t, nodes, options...).Nodes}
+	return &mirrorTarget{t, testcluster.Start(t, nodes, options...).Nodes}
 }
 
 func (m *mirrorTarget) call(method, path string, body any) []byte {
@@ -70,7 +64,7 @@ func (m *mirrorTarget) create(addr string, settings apitypes.MirrorSettings) *mi
 }
 
 func (m *mirrorTarget) describe() (out apitypes.Mirror) {
-	must(m.t, json.Unmarshal(m.call(http.MethodGet, mirrorPath, nil), &out))
+	testutil.Must(m.t, json.Unmarshal(m.call(http.MethodGet, mirrorPath, nil), &out))
 	return out
 }
 
@@ -105,22 +99,12 @@ func (m *mirrorTarget) awaitError(topic, state, text string) {
 	m.await(topic, func(t apitypes.MirroredTopic) bool { return t.State == state && strings.Contains(t.Error, text) })
 }
 
-func dialKafka(t *testing.T, addrs []string, opts ...kgo.Opt) *kgo.Client {
-	c, err := kgo.NewClient(append([]kgo.Opt{
-		kgo.SeedBrokers(addrs...), kgo.Dialer(memnet.Of(t).DialContext), kgo.MetadataMinAge(100 * time.Millisecond),
-		kgo.RecordPartitioner(kgo.ManualPartitioner()),
-	}, opts...)...)
-	must(t, err)
-	t.Cleanup(c.Close)
-	return c
-}
-
 func (m *mirrorTarget) kafka(opts ...kgo.Opt) *kgo.Client {
 	var addrs []string
 	for _, n := range m.nodes {
 		addrs = append(addrs, n.Addrs().Kafka)
 	}
-	return dialKafka(m.t, addrs, opts...)
+	return testcluster.DialKafka(m.t, addrs, opts...)
 }
 
 // read returns the committed records of partition 0 as OFFSET=VALUE, until none has arrived for two seconds.
@@ -156,7 +140,7 @@ func (m *mirrorTarget) awaitStart(topic string, want int64) {
 
 func (m *mirrorTarget) native() *client.Client {
 	c, err := client.Connect(memnet.Context(m.t), m.nodes[0].ClientConfig())
-	must(m.t, err)
+	testutil.Must(m.t, err)
 	m.t.Cleanup(func() { _ = c.Close() })
 	return c
 }
@@ -198,16 +182,16 @@ func TestMirrorKeepsOffsetsForEveryKindOfReader(t *testing.T) {
 
 		native, stream := m.native(), client.Stream{Name: "shop.orders"}
 		sub, err := native.Subscribe(ctx, stream, client.SubscribeOptions{Start: client.Earliest()})
-		must(t, err)
+		testutil.Must(t, err)
 		defer sub.Close()
 		queue := native.Queue(stream, "workers")
 		_, err = queue.Seek(ctx, 0, client.Earliest())
-		must(t, err)
+		testutil.Must(t, err)
 		for _, record := range want {
 			event, err := sub.Next(ctx)
-			must(t, err)
+			testutil.Must(t, err)
 			jobs, err := queue.Poll(ctx, 0, client.PollOptions{MaxJobs: 1, Wait: 5 * time.Second})
-			must(t, err)
+			testutil.Must(t, err)
 			if len(jobs) != 1 || fmt.Sprintf("%d=%s", event.Offset, event.Value) != record || jobs[0].Offset != event.Offset {
 				t.Fatalf("got event %+v and jobs %+v, want %s", event, jobs, record)
 			}
@@ -243,12 +227,12 @@ func TestMirroredTopicRejectsLocalChanges(t *testing.T) {
 
 		// The coordinator sends a marker to the partition, and must be able to end the transaction.
 		producer := m.kafka(kgo.TransactionalID("t"))
-		must(t, producer.BeginTransaction())
+		testutil.Must(t, producer.BeginTransaction())
 		rejected("transaction", producer.ProduceSync(ctx, &kgo.Record{Topic: "orders"}).FirstErr())
-		must(t, producer.EndTransaction(ctx, kgo.TryAbort))
-		must(t, producer.BeginTransaction())
-		must(t, producer.ProduceSync(ctx, &kgo.Record{Topic: "taken"}).FirstErr())
-		must(t, producer.EndTransaction(ctx, kgo.TryCommit))
+		testutil.Must(t, producer.EndTransaction(ctx, kgo.TryAbort))
+		testutil.Must(t, producer.BeginTransaction())
+		testutil.Must(t, producer.ProduceSync(ctx, &kgo.Record{Topic: "taken"}).FirstErr())
+		testutil.Must(t, producer.EndTransaction(ctx, kgo.TryCommit))
 
 		_, err := m.native().PublishIf(ctx, client.Stream{Name: "orders"}, 1, nil, []byte("x"))
 		rejected("native publish", err)
@@ -259,11 +243,11 @@ func TestMirroredTopicRejectsLocalChanges(t *testing.T) {
 		rejected("add partitions", errors.Join(err, grown.Error()))
 		alter := func(name string) error {
 			res, err := admin.AlterTopicConfigs(ctx, []kadm.AlterConfig{{Name: name, Value: new("2")}}, "orders")
-			must(t, err)
+			testutil.Must(t, err)
 			return res[0].Err
 		}
 		rejected("copied config", alter("retention.ms"))
-		must(t, alter("min.insync.replicas"))
+		testutil.Must(t, alter("min.insync.replicas"))
 
 		source.write("orders", "b")
 		m.awaitEnd("orders", 2)
@@ -328,7 +312,7 @@ func TestMirroredTopicsFailByNameAndKeepTheirRecords(t *testing.T) {
 			}
 
 			_, err := kadm.NewClient(m.kafka()).DeleteTopic(t.Context(), "regrown")
-			must(t, err)
+			testutil.Must(t, err)
 			m.awaitEnd("regrown", 4)
 			m.expect("regrown", "0=a", "1=x", "2=y", "3=z")
 
@@ -463,10 +447,11 @@ func TestMirrorKeepsItsRateAndServesCaughtUpPartitionsFirst(t *testing.T) {
 }
 
 func TestMirrorCopiesAnotherFelixClusterWhileItsLeadersMove(t *testing.T) {
+	testutil.Slow(t)
 	memnet.Test(t, func(t *testing.T) {
 		ca, dir, ctx := testcert.NewCA(), t.TempDir(), t.Context()
 		cert, key, err := ca.Server().WriteFiles(dir, "server")
-		must(t, errors.Join(err, os.WriteFile(filepath.Join(dir, "secret"), []byte(listenerSecret), 0o600)))
+		testutil.Must(t, errors.Join(err, os.WriteFile(filepath.Join(dir, "secret"), []byte(sourceSecret), 0o600)))
 		source := servertest.StartCluster(t, 3, servertest.WithSetting("admin.secret_file", filepath.Join(dir, "secret")),
 			servertest.WithSetting("FELIX_TLS_CERT", cert), servertest.WithSetting("FELIX_TLS_KEY", key),
 			servertest.WithSetting("kafka.listeners", "SASL_SSL://127.0.0.1:0"))
@@ -476,8 +461,8 @@ func TestMirrorCopiesAnotherFelixClusterWhileItsLeadersMove(t *testing.T) {
 			n.Configure(servertest.WithSetting("kafka.listeners", "SASL_SSL://"+addr))
 			addrs = append(addrs, addr)
 		}
-		producer := dialKafka(t, addrs, kgo.Dialer(tlsDialer(t, ca)),
-			kgo.SASL(scram.Auth{User: "admin", Pass: listenerSecret}.AsSha256Mechanism()))
+		producer := testcluster.DialKafka(t, addrs, kgo.Dialer(tlsDialer(t, ca)),
+			kgo.SASL(scram.Auth{User: "admin", Pass: sourceSecret}.AsSha256Mechanism()))
 		testutil.Eventually(t, "the topic exists", func() bool {
 			_, err := kadm.NewClient(producer).CreateTopic(ctx, 3, 3, nil, "orders")
 			return err == nil || errors.Is(err, kerr.TopicAlreadyExists)
@@ -485,7 +470,7 @@ func TestMirrorCopiesAnotherFelixClusterWhileItsLeadersMove(t *testing.T) {
 		core, logs := observer.New(zap.DebugLevel)
 		m := startTarget(t, 1, servertest.WithLogger(zap.New(core))).create(addrs[0], apitypes.MirrorSettings{
 			TLS: new(true), CA: new(string(ca.CertPEM)),
-			Mechanism: new("SCRAM-SHA-256"), User: new("admin"), Password: new(listenerSecret),
+			Mechanism: new("SCRAM-SHA-256"), User: new("admin"), Password: new(sourceSecret),
 		})
 
 		var want []string
@@ -523,7 +508,7 @@ func TestMirrorCopiesAnotherFelixClusterWhileItsLeadersMove(t *testing.T) {
 		for _, entry := range logs.All() {
 			output += fmt.Sprint(entry.Message, entry.ContextMap())
 		}
-		if strings.Contains(output, listenerSecret) || !strings.Contains(output, "createMirror") {
+		if strings.Contains(output, sourceSecret) || !strings.Contains(output, "createMirror") {
 			t.Errorf("the output must have the audit record, and no secret: %s", output)
 		}
 	})
@@ -548,7 +533,7 @@ func TestDeletedCopyIsCopiedAgainFromItsStart(t *testing.T) {
 		for i := range 3 {
 			m.awaitEnd("orders", int64(len(want)))
 			_, err := kadm.NewClient(m.kafka()).DeleteTopic(t.Context(), "orders")
-			must(t, err)
+			testutil.Must(t, err)
 			time.Sleep(2 * time.Second)
 			m.awaitEnd("orders", int64(len(want)))
 			time.Sleep(2 * time.Second)

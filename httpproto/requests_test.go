@@ -1,4 +1,4 @@
-package server_test
+package httpproto_test
 
 import (
 	"bytes"
@@ -23,7 +23,8 @@ import (
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/network"
 	"github.com/felixlog/felix/internal/network/memnet"
-	"github.com/felixlog/felix/server"
+	"github.com/felixlog/felix/internal/testcluster"
+	"github.com/felixlog/felix/internal/testhttp"
 	"github.com/felixlog/felix/server/servertest"
 )
 
@@ -37,20 +38,15 @@ const (
 type httpCluster struct {
 	*servertest.Cluster
 	t   *testing.T
-	via []server.HTTPClient
+	via []testhttp.Client
 }
 
 func testHTTP(t *testing.T, nodes int, test func(*testing.T, *httpCluster), options ...servertest.Option) {
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
-		c := &httpCluster{t: t}
-		if nodes == 1 {
-			c.Cluster = &servertest.Cluster{Nodes: []*servertest.Server{servertest.Start(t, options...)}}
-		} else {
-			c.Cluster = servertest.StartCluster(t, nodes, options...)
-		}
+		c := &httpCluster{Cluster: testcluster.Start(t, nodes, options...), t: t}
 		for _, n := range c.Nodes {
-			c.via = append(c.via, server.HTTPClient{T: t, Addr: n.Addrs().HTTP})
+			c.via = append(c.via, testhttp.Client{T: t, Addr: n.Addrs().HTTP})
 		}
 		test(t, c)
 	})
@@ -100,14 +96,14 @@ func (c *httpCluster) send(format string, args ...any) net.Conn {
 }
 
 // later makes a call in the background, and returns when it waits.
-func later(c server.HTTPClient, request, body string) <-chan server.HTTPResponse {
-	done := make(chan server.HTTPResponse, 1)
+func later(c testhttp.Client, request, body string) <-chan testhttp.Response {
+	done := make(chan testhttp.Response, 1)
 	go func() { done <- c.Call(request, body) }()
 	time.Sleep(time.Second)
 	return done
 }
 
-func receipts(jobs ...server.HTTPRecord) string {
+func receipts(jobs ...testhttp.Record) string {
 	var list []string
 	for _, j := range jobs {
 		list = append(list, `"`+j.Receipt+`"`)
@@ -159,8 +155,10 @@ func TestRecordsAreTheSameInAllThreeProtocols(t *testing.T) {
 		for len(viaKafka) < 3*len(cases) {
 			viaKafka = append(viaKafka, kafka.PollFetches(ctx).Records()...)
 		}
+		viaNative := 0
 		for r, err := range native.Records(ctx, stream, 0, client.ReadOptions{}) {
 			c.must(err)
+			viaNative++
 			want, got := cases[r.Offset/3], viaKafka[r.Offset]
 			if r.Offset == 5 {
 				continue // the Go client publishes no tombstone
@@ -172,6 +170,9 @@ func TestRecordsAreTheSameInAllThreeProtocols(t *testing.T) {
 			if !bytes.Equal(r.Key, want.key) || !bytes.Equal(r.Value, want.value) || fmt.Sprint(r.Headers) != fmt.Sprint(want.headers) {
 				t.Errorf("offset %d: a native client got %+v, want %+v", r.Offset, r, want)
 			}
+		}
+		if viaNative != 3*len(cases) {
+			t.Errorf("a native client got %d records, want %d", viaNative, 3*len(cases))
 		}
 
 		c.createCache("c")
@@ -213,7 +214,7 @@ func TestHTTPReadReturnsOnlyCommittedRecordsAndWaitsForThem(t *testing.T) {
 		between := time.Now().UnixMilli()
 		c.must(kafka.BeginTransaction())
 		c.must(kafka.ProduceSync(ctx, kgo.StringRecord("committed")).FirstErr())
-		var waiting []<-chan server.HTTPResponse
+		var waiting []<-chan testhttp.Response
 		for _, via := range c.via {
 			via.Expect(200, `{"records":[],"next_offset":2,"end_offset":2}`, read, "")
 			waiting = append(waiting, later(via, read+"from=latest&wait_ms=30000", ""))
@@ -236,7 +237,7 @@ func TestHTTPJobsAreFinishedThroughAnyNode(t *testing.T) {
 		for p := range 4 {
 			c.via[0].Expect(200, "", fmt.Sprint("POST /topics/jobs/records?partition=", p%3), "job")
 		}
-		c.via[0].Expect(200, "", "POST /topics/jobs/records?delay_ms=600000", "delayed")
+		c.via[0].Expect(200, "", "POST /topics/jobs/records?delay_ms=120000", "delayed")
 		jobs := c.via[1].Expect(200, `"visibility_ms":5000`, jobsQueue+"claim", `{"count":10,"visibility_ms":5000}`).Records()
 		if len(jobs) != 4 {
 			t.Fatalf("got %+v", jobs)
@@ -265,14 +266,14 @@ func TestHTTPJobsAreFinishedThroughAnyNode(t *testing.T) {
 			rest[0].Partition != jobs[2].Partition || rest[0].Offset != jobs[2].Offset {
 			t.Fatalf("got %+v, want only the postponed job %+v", rest, jobs[2])
 		}
-		time.Sleep(9 * time.Minute)
+		time.Sleep(time.Minute)
 		c.via[1].Expect(200, `"value":"delayed"`, jobsQueue+"claim", "")
 	})
 }
 
 func TestReceiptOfADeletedTopicFinishesNoJobOfItsSuccessor(t *testing.T) {
 	testHTTP(t, 1, func(t *testing.T, c *httpCluster) {
-		claim := func() server.HTTPRecord {
+		claim := func() testhttp.Record {
 			c.via[0].Expect(200, "", "POST /topics/jobs/records?partition=0", "job")
 			return c.via[0].Expect(200, `"attempt":1`, jobsQueue+"claim", "").Records()[0]
 		}
@@ -293,7 +294,7 @@ func TestReceiptIsStaleOnceItsAttemptHasBeenRepeated(t *testing.T) {
 	testHTTP(t, 1, func(t *testing.T, c *httpCluster) {
 		via, ctx := c.via[0], t.Context()
 		via.Expect(200, "", "POST /topics/jobs/records", "job")
-		claim := func() server.HTTPRecord {
+		claim := func() testhttp.Record {
 			return via.Expect(200, `"attempt":1`, jobsQueue+"claim", `{"visibility_ms":2000,"wait_ms":30000}`).Records()[0]
 		}
 		queue := func() *client.Queue { return c.native().Queue(client.Stream{Name: "jobs"}, "q") }
@@ -367,7 +368,7 @@ func TestBurstOfJobsReachesAllWaitingHTTPWorkers(t *testing.T) {
 	testHTTP(t, 3, func(t *testing.T, c *httpCluster) {
 		const workers = 60
 		c.createTopic("jobs", 3)
-		responses := make(chan server.HTTPResponse)
+		responses := make(chan testhttp.Response)
 		for i := range workers {
 			go func() { responses <- c.via[i%3].Call(jobsQueue+"claim", `{"wait_ms":30000}`) }()
 		}
@@ -411,13 +412,13 @@ func TestHTTPWaitsEndWithARevocationOrAStop(t *testing.T) {
 			c.Nodes[0].CallAPI("POST", tenant+"/rbac/policies",
 				apitypes.Policy{Subject: "user:app", Action: action, Object: "stream:default/default/jobs"})
 		}
-		app := server.HTTPClient{T: t, Addr: "default%2Fapp:" + secret + "@" + c.via[0].Addr}
+		app := testhttp.Client{T: t, Addr: "default%2Fapp:" + secret + "@" + c.via[0].Addr}
 		claim := later(app, jobsQueue+"claim", `{"wait_ms":30000}`)
 		read := later(app, "GET /topics/jobs/partitions/0/records?wait_ms=30000", "")
 		app.Expect(403, "stream.publish", "POST /topics/other/records", "")
 		c.Nodes[0].CallAPI("DELETE", tenant+"/users/app", nil)
 		c.via[1].Expect(200, "", "POST /topics/jobs/records?partition=0", "secret")
-		for _, got := range []server.HTTPResponse{<-claim, <-read, app.Call(jobsQueue+"claim", "")} {
+		for _, got := range []testhttp.Response{<-claim, <-read, app.Call(jobsQueue+"claim", "")} {
 			if got.Status != 401 {
 				t.Errorf("after the revocation: got %+v", got)
 			}
@@ -534,7 +535,7 @@ func TestHTTPWriteWithoutAMajoritySaysWhetherItMayBeStored(t *testing.T) {
 		c.via[0].Expect(200, "", "POST /topics/t", `{"records":[{"partition":0},{"partition":1},{"partition":2}]}`, confluentJSON)
 		c.Nodes[1].Kill()
 		c.Nodes[2].Kill()
-		var responses []server.HTTPResponse
+		var responses []testhttp.Response
 		for p := range 3 {
 			responses = append(responses, c.via[0].Call(fmt.Sprint("POST /topics/t/records?partition=", p), "doubtful"))
 		}

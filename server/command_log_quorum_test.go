@@ -1,4 +1,4 @@
-package servertest_test
+package server_test
 
 import (
 	"bytes"

@@ -1,4 +1,4 @@
-package servertest_test
+package queue_test
 
 import (
 	"context"
@@ -12,6 +12,8 @@ import (
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testcluster"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
 )
 
@@ -32,13 +34,13 @@ func startWorkedQueue(t *testing.T, order string, shards int, keys ...string) *w
 	config := node.ClientConfig()
 	config.Transport = client.TransportQUIC // for cutOff
 	c, err := client.Connect(memnet.Context(t), config)
-	must(t, err)
+	testutil.Must(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	p, err := c.NewPublisher(stream, client.PublisherOptions{})
-	must(t, err)
+	testutil.Must(t, err)
 	for _, key := range keys {
 		_, err := p.Publish(t.Context(), client.Record{Key: []byte(key)})
-		must(t, err)
+		testutil.Must(t, err)
 	}
 	return &workedQueue{c.Queue(stream, "g"), t, node}
 }
@@ -57,7 +59,7 @@ func (q *workedQueue) work(o client.WorkOptions) <-chan context.Context {
 	}()
 	q.t.Cleanup(func() {
 		stop()
-		must(q.t, <-done)
+		testutil.Must(q.t, <-done)
 	})
 	return handlers
 }
@@ -132,13 +134,13 @@ func TestShareFetchGetsFewOrderedJobsUnlessItSetsALimit(t *testing.T) {
 			q := startWorkedQueue(t, tt.order, 3, keys...)
 			for shard := range uint32(3) {
 				_, err := q.Create(t.Context(), shard, client.Earliest())
-				must(t, err)
+				testutil.Must(t, err)
 			}
 			opts := []kgo.Opt{kgo.ShareGroup("g"), kgo.ConsumeTopics("jobs"), kgo.ShareMaxRecords(30)}
 			if tt.strict {
 				opts = append(opts, kgo.ShareMaxRecordsStrict())
 			}
-			consumer := dialKafka(t, []string{q.node.Addrs().Kafka}, opts...)
+			consumer := testcluster.DialKafka(t, []string{q.node.Addrs().Kafka}, opts...)
 			if got := consumer.PollFetches(t.Context()).NumRecords(); got != tt.want {
 				t.Errorf("got %d jobs, want %d", got, tt.want)
 			}

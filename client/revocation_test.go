@@ -1,4 +1,4 @@
-package servertest
+package client_test
 
 import (
 	"context"
@@ -17,13 +17,15 @@ import (
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/server/servertest"
 )
 
 const tenantPath = "/v1/tenants/default"
 
 // application is a user's client with one of each long-running activity.
 type application struct {
-	admin  *Server
+	t      *testing.T
+	admin  *servertest.Server
 	name   string
 	secret atomic.Value
 
@@ -36,26 +38,26 @@ type application struct {
 }
 
 // startApplication creates a user, a stream and a cache with the same name.
-func startApplication(ctx context.Context, t *testing.T, s *Server, cfg client.Config, name string) *application {
-	a := &application{admin: s, name: name}
+func startApplication(ctx context.Context, t *testing.T, s *servertest.Server, cfg client.Config, name string) *application {
+	a := &application{t: t, admin: s, name: name}
 	stream := s.CreateStream(name, 1)
 	s.CallAPI("POST", tenantPath+"/namespaces/default/caches", map[string]string{"cache": name})
 	a.newSecret("/users", apitypes.CreateUserRequest{Name: name, Roles: []string{"role:app"}})
 	var err error
 	cfg.Token, err = client.NewRenewingToken(client.Credentials{
 		URLs: []string{"http://127.0.0.1:1", "http://" + s.Addrs().API}, User: name,
-		HTTPClient: httpClient(t),
+		HTTPClient: s.AdminConfig().HTTPClient,
 		Secret:     client.TokenFunc(func(context.Context) (string, error) { return a.secret.Load().(string), nil }),
 	})
-	s.check(err)
+	must(t, err)
 	c, err := client.Connect(ctx, cfg)
-	s.check(err)
-	t.Cleanup(func() { s.check(c.Close()) })
+	must(t, err)
+	t.Cleanup(func() { must(t, c.Close()) })
 	a.cache, a.queue = c.Cache(name), c.Queue(stream, "g")
 	a.publisher, err = c.NewPublisher(stream, client.PublisherOptions{})
-	s.check(err)
+	must(t, err)
 	a.sub, err = c.Subscribe(ctx, stream, client.SubscribeOptions{})
-	s.check(err)
+	must(t, err)
 	next, stop := iter.Pull2(a.cache.Watch(ctx, "k", client.WatchOptions{Current: true}))
 	t.Cleanup(stop)
 	a.watch = next
@@ -65,7 +67,7 @@ func startApplication(ctx context.Context, t *testing.T, s *Server, cfg client.C
 
 func (a *application) newSecret(path string, body any) {
 	var out apitypes.UserSecret
-	a.admin.check(json.Unmarshal(a.admin.CallAPI("POST", tenantPath+path, body), &out))
+	must(a.t, json.Unmarshal(a.admin.CallAPI("POST", tenantPath+path, body), &out))
 	a.secret.Store(out.Secret)
 }
 
@@ -84,15 +86,15 @@ func (a *application) step(ctx context.Context, t *testing.T) {
 	a.steps++
 	value := []byte{byte(a.steps)}
 	_, err := a.publisher.Publish(ctx, client.Record{Value: value})
-	a.admin.check(errors.Join(err, retryUnknown(ctx, func() error { return a.cache.Put(ctx, "k", value, 0) })))
+	must(t, errors.Join(err, retryUnknown(ctx, func() error { return a.cache.Put(ctx, "k", value, 0) })))
 	if e, err := a.sub.Next(ctx); err != nil || e.Value[0] != value[0] {
 		t.Fatalf("step %d: the subscription returned %+v, %v", a.steps, e, err)
 	}
-	for e := (client.CacheEvent{}); string(e.Value) != string(value); a.admin.check(err) {
+	for e := (client.CacheEvent{}); string(e.Value) != string(value); must(t, err) {
 		e, err, _ = a.watch()
 	}
 	_, err = a.queue.Describe(ctx, 0)
-	a.admin.check(err)
+	must(t, err)
 }
 
 // expectEnd calls revoke while a long poll is waiting, and checks that every activity fails with want.
@@ -124,7 +126,7 @@ func (a *application) expectEnd(ctx context.Context, t *testing.T, want error, r
 func TestRevocationReachesOpenConnections(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		core, logs := observer.New(zap.InfoLevel)
-		c := StartCluster(t, 3, WithLogger(zap.New(core)))
+		c := servertest.StartCluster(t, 3, servertest.WithLogger(zap.New(core)))
 		ctx, cancel := context.WithTimeout(memnet.Context(t), 100*time.Second)
 		defer cancel()
 		s := c.Nodes[2]
@@ -153,7 +155,7 @@ func TestRevocationReachesOpenConnections(t *testing.T) {
 
 func TestKafkaDenialEndsANativeSubscription(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
-		c := StartCluster(t, 3)
+		c := servertest.StartCluster(t, 3)
 		ctx, cancel := context.WithTimeout(memnet.Context(t), 100*time.Second)
 		defer cancel()
 		add := func(subject, action, object string) {

@@ -1,4 +1,4 @@
-package servertest_test
+package tier_test
 
 import (
 	"context"
@@ -24,6 +24,7 @@ import (
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/objectstore"
 	"github.com/felixlog/felix/internal/objectstore/storetest"
+	"github.com/felixlog/felix/internal/testcluster"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
@@ -35,9 +36,9 @@ import (
 // backUp takes a backup to the directory location.
 func (c *tieredCluster) backUp(location string) *backup.Manifest {
 	store, err := objectstore.Open(location, nil)
-	must(c.t, err)
-	m, err := (&backup.Repository{Store: store}).Create(c.t.Context(), backupSource{c.cluster.Nodes[0]}, time.Now(), false)
-	must(c.t, err)
+	testutil.Must(c.T, err)
+	m, err := (&backup.Repository{Store: store}).Create(c.T.Context(), backupSource{c.Cluster.Nodes[0]}, time.Now(), false)
+	testutil.Must(c.T, err)
 	return m
 }
 
@@ -62,26 +63,26 @@ func restoreNode(ctx context.Context, n *servertest.Server, location string, sto
 // writeTransactions writes rounds of two overlapping transactions, of which every third is aborted. It returns the
 // numbers of the committed records in their order, and the time of each round.
 func (c *tieredCluster) writeTransactions(rounds int) (committed []int64, times []time.Time) {
-	ctx, n := c.t.Context(), int64(0)
+	ctx, n := c.T.Context(), int64(0)
 	var producers []*kgo.Client
 	for _, id := range []string{"a", "b"} {
-		producers = append(producers, c.dial(kgo.TransactionalID(id), kgo.ProducerBatchCompression(kgo.NoCompression())))
+		producers = append(producers, c.Dial(kgo.TransactionalID(id), kgo.ProducerBatchCompression(kgo.NoCompression())))
 	}
 	for round := range rounds {
 		times = append(times, time.Now())
 		commits := []bool{round%3 != 0, round%3 != 1}
 		for _, p := range producers {
-			must(c.t, p.BeginTransaction())
+			testutil.Must(c.T, p.BeginTransaction())
 		}
 		for i := range 14 {
-			must(c.t, producers[i%2].ProduceSync(ctx, &kgo.Record{Topic: "t", Value: tieredValue(n)}).FirstErr())
+			testutil.Must(c.T, producers[i%2].ProduceSync(ctx, &kgo.Record{Topic: "t", Value: testcluster.Value(n)}).FirstErr())
 			if commits[i%2] {
 				committed = append(committed, n)
 			}
 			n++
 		}
 		for i, p := range producers {
-			must(c.t, p.EndTransaction(ctx, kgo.TransactionEndTry(commits[i])))
+			testutil.Must(c.T, p.EndTransaction(ctx, kgo.TransactionEndTry(commits[i])))
 		}
 		<-time.After(5 * time.Second) // for the uploads
 	}
@@ -89,6 +90,7 @@ func (c *tieredCluster) writeTransactions(rounds int) (committed []int64, times 
 }
 
 func TestBackupOfTenTimesTheDisksRestoresOntoThem(t *testing.T) {
+	testutil.Slow(t)
 	const diskBytes = 16 << 20
 	rounds, factor := 122, int64(10)
 	if testutil.Reduced() {
@@ -96,64 +98,64 @@ func TestBackupOfTenTimesTheDisksRestoresOntoThem(t *testing.T) {
 	}
 	memnet.Test(t, func(t *testing.T) {
 		c, ctx, location := startTiered(t, 3), t.Context(), t.TempDir()
-		for _, n := range c.cluster.Nodes {
+		for _, n := range c.Cluster.Nodes {
 			n.SetDisk(vfstest.NewDisk(n.DataDir(), diskBytes))
 			n.Restart()
 		}
-		c.create("t", 1)
-		c.create("jobs", 1)
+		c.Create("t", 1)
+		c.Create("jobs", 1)
 		q := c.native().Queue(client.Stream{Name: "jobs"}, "workers")
 		_, err := q.Create(ctx, 0, client.Earliest())
-		must(t, err)
+		testutil.Must(t, err)
 		due := time.Now().Add(time.Duration(rounds)*5*time.Second + 3*time.Minute)
 		header := kgo.RecordHeader{Key: "felix-deliver-at", Value: strconv.AppendInt(nil, due.UnixMilli(), 10)}
-		must(t, c.kafka.ProduceSync(ctx, &kgo.Record{Topic: "jobs", Value: tieredValue(0), Headers: []kgo.RecordHeader{header}}).FirstErr())
-		c.produce("jobs", 1, 15)
+		testutil.Must(t, c.Kafka.ProduceSync(ctx, &kgo.Record{Topic: "jobs", Value: testcluster.Value(0), Headers: []kgo.RecordHeader{header}}).FirstErr())
+		c.Produce("jobs", 1, 15)
 		for done := 1; done < 15; {
 			jobs, err := q.Poll(ctx, 0, client.PollOptions{Wait: time.Second})
-			must(t, err)
+			testutil.Must(t, err)
 			for _, j := range jobs {
-				must(t, q.Ack(ctx, j))
+				testutil.Must(t, q.Ack(ctx, j))
 				done++
 			}
 		}
 		committed, times := c.writeTransactions(rounds)
-		must(t, c.admin.CommitAllOffsets(ctx, "g", kadm.Offsets{"t": {0: {Topic: "t", At: 33, LeaderEpoch: -1}}}))
-		middle, err := c.listOffset("t", times[rounds/2].UnixMilli())
-		must(t, err)
+		testutil.Must(t, c.Admin.CommitAllOffsets(ctx, "g", kadm.Offsets{"t": {0: {Topic: "t", At: 33, LeaderEpoch: -1}}}))
+		middle, err := c.ListOffset("t", times[rounds/2].UnixMilli())
+		testutil.Must(t, err)
 		if local, tiered := c.backUp(location).RestoredSize(); tiered < factor*diskBytes || local > diskBytes/2 {
 			t.Fatalf("the backup has %d bytes for the disks, and %d for the store", local, tiered)
 		}
 
-		for _, n := range c.cluster.Nodes {
+		for _, n := range c.Cluster.Nodes {
 			n.Wipe()
 		}
-		source := slices.Sorted(maps.Keys(c.store.Objects()))
-		for _, n := range c.cluster.Nodes {
+		source := slices.Sorted(maps.Keys(c.Store.Objects()))
+		for _, n := range c.Cluster.Nodes {
 			small := vfs.WithDisk(ctx, vfstest.NewDisk(n.DataDir(), diskBytes))
 			if out, ok := restoreNode(small, n, location, nil); ok || !strings.Contains(out, "set tiered_storage.url") {
 				t.Errorf("without a store: %s", out)
 			}
-			if out, ok := restoreNode(small, n, location, c.store); !ok {
+			if out, ok := restoreNode(small, n, location, c.Store); !ok {
 				t.Fatal(out)
 			}
 		}
 		for _, name := range source {
-			c.store.Set(name, nil) // the backup needs nothing from them
+			c.Store.Set(name, nil) // the backup needs nothing from them
 		}
-		c.cluster.Start()
-		c.kafka = c.dial(kgo.ProducerBatchCompression(kgo.NoCompression()))
-		c.admin = kadm.NewClient(c.kafka)
+		c.Cluster.Start()
+		c.Kafka = c.Dial(kgo.ProducerBatchCompression(kgo.NoCompression()))
+		c.Admin = kadm.NewClient(c.Kafka)
 
 		if got := c.readCommitted(committed[len(committed)-1]); !slices.Equal(got, committed) {
 			t.Errorf("got the records %v, want %v", got, committed)
 		}
-		c.awaitOffset("t", times[rounds/2].UnixMilli(), middle.Offset)
-		if offsets, err := c.admin.FetchOffsets(ctx, "g"); err != nil || offsets["t"][0].At != 33 {
+		c.AwaitOffset("t", times[rounds/2].UnixMilli(), middle.Offset)
+		if offsets, err := c.Admin.FetchOffsets(ctx, "g"); err != nil || offsets["t"][0].At != 33 {
 			t.Errorf("the group is at %v, %v", offsets, err)
 		}
 		q = c.native().Queue(client.Stream{Name: "jobs"}, "workers")
-		within(t, 5*time.Minute, func() error {
+		testutil.Within(t, 5*time.Minute, func() error {
 			jobs, err := q.Poll(ctx, 0, client.PollOptions{Wait: 20 * time.Second})
 			if len(jobs) > 0 && (len(jobs) > 1 || jobs[0].Offset != 0 || time.Now().Before(due)) {
 				t.Fatalf("got %d jobs from offset %d, %v before the first is due", len(jobs), jobs[0].Offset, time.Until(due))
@@ -163,21 +165,21 @@ func TestBackupOfTenTimesTheDisksRestoresOntoThem(t *testing.T) {
 			}
 			return nil
 		})
-		c.produce("jobs", 15, 35)
-		c.awaitOffset("jobs", atLocalStart, 30)
-		c.expect("jobs", 0, 35)
+		c.Produce("jobs", 15, 35)
+		c.AwaitOffset("jobs", testcluster.AtLocalStart, 30)
+		c.Expect("jobs", 0, 35)
 	})
 }
 
 // readCommitted returns the numbers of the committed records of "t", up to the one numbered last.
 func (c *tieredCluster) readCommitted(last int64) (got []int64) {
-	consumer := c.consumer("t", 0, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
-	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
+	consumer := c.Consumer("t", 0, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	ctx, cancel := context.WithTimeout(c.T.Context(), time.Minute)
 	defer cancel()
 	for !slices.Contains(got, last) {
 		fetches := consumer.PollFetches(ctx)
-		must(c.t, fetches.Err())
-		fetches.EachRecord(func(r *kgo.Record) { got = append(got, valueNumber(r.Value)) })
+		testutil.Must(c.T, fetches.Err())
+		fetches.EachRecord(func(r *kgo.Record) { got = append(got, testcluster.ValueNumber(r.Value)) })
 	}
 	return got
 }
@@ -185,11 +187,11 @@ func (c *tieredCluster) readCommitted(last int64) (got []int64) {
 func TestTransactionKeepsItsOutcomeInARestoreAfterItsMarkerWasLost(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		c, ctx, location := startTiered(t, 1), t.Context(), t.TempDir()
-		c.create("t", 1)
+		c.Create("t", 1)
 		n := int64(0)
 		write := func(p *kgo.Client, count int) {
 			for range count {
-				must(t, p.ProduceSync(ctx, &kgo.Record{Topic: "t", Value: tieredValue(n)}).FirstErr())
+				testutil.Must(t, p.ProduceSync(ctx, &kgo.Record{Topic: "t", Value: testcluster.Value(n)}).FirstErr())
 				n++
 			}
 		}
@@ -197,40 +199,40 @@ func TestTransactionKeepsItsOutcomeInARestoreAfterItsMarkerWasLost(t *testing.T)
 		outcomes := [][]bool{{true, false}, {false, true}, {true, true}, {true}, {false}}
 		var producers []*kgo.Client
 		for i := range outcomes {
-			producers = append(producers, c.dial(kgo.TransactionalID(fmt.Sprint(i))))
+			producers = append(producers, c.Dial(kgo.TransactionalID(fmt.Sprint(i))))
 		}
 		for round := range 2 {
 			for i, p := range producers {
 				if round < len(outcomes[i]) {
-					must(t, p.BeginTransaction())
+					testutil.Must(t, p.BeginTransaction())
 					write(p, 1)
 				}
 			}
-			write(c.kafka, 14)
+			write(c.Kafka, 14)
 			for i, p := range producers {
 				if round < len(outcomes[i]) {
-					must(t, p.EndTransaction(ctx, kgo.TransactionEndTry(outcomes[i][round])))
+					testutil.Must(t, p.EndTransaction(ctx, kgo.TransactionEndTry(outcomes[i][round])))
 				}
 			}
-			write(c.kafka, 14)
+			write(c.Kafka, 14)
 		}
-		write(c.kafka, 10)
+		write(c.Kafka, 10)
 		time.Sleep(time.Minute)
-		c.store.Set(c.objects(".records")[1], nil)
+		c.Store.Set(c.objects(".records")[1], nil)
 		c.acceptLoss(false, c.callTier(http.MethodGet, "check", nil).Lost...)
 		want := c.readCommitted(n - 1)
 		if !slices.Equal(want[:4], []int64{0, 2, 3, 5}) || slices.Contains(want, 18) {
 			t.Fatalf("the source has %v", want)
 		}
 		c.backUp(location)
-		for _, store := range []objectstore.Store{c.store, nil} {
-			node := c.cluster.Nodes[0]
+		for _, store := range []objectstore.Store{c.Store, nil} {
+			node := c.Cluster.Nodes[0]
 			node.Wipe()
 			if out, ok := restoreNode(ctx, node, location, store); !ok {
 				t.Fatal(out)
 			}
-			must(t, os.Remove(node.DataDir()+"/production")) // the node runs in development mode
-			c.cluster.Start()
+			testutil.Must(t, os.Remove(node.DataDir()+"/production")) // the node runs in development mode
+			c.Cluster.Start()
 			if got := c.readCommitted(n - 1); !slices.Equal(got, want) {
 				t.Errorf("with the store %T, got %v, want %v", store, got, want)
 			}
@@ -255,16 +257,16 @@ func (s *slowSource) Read(ctx context.Context, id backup.LogID, from, limit ids.
 func TestRecordsThatAreTieredDuringABackupNeedNoDisk(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		c := startTiered(t, 1)
-		c.create("t", 1)
+		c.Create("t", 1)
 		c.writeTransactions(1)
-		source := &slowSource{Source: backupSource{c.cluster.Nodes[0]}, before: func() {
+		source := &slowSource{Source: backupSource{c.Cluster.Nodes[0]}, before: func() {
 			for n := range int64(60) {
-				_ = c.kafka.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: tieredValue(n)})
+				_ = c.Kafka.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: testcluster.Value(n)})
 			}
 			time.Sleep(time.Minute)
 		}}
 		m, err := (&backup.Repository{Store: storetest.NewMemory()}).Create(t.Context(), source, time.Now(), false)
-		must(t, err)
+		testutil.Must(t, err)
 		if local, tiered := m.RestoredSize(); local > 2<<20 || tiered < 5<<20 {
 			t.Errorf("the backup has %d bytes for the disks, and %d for the store", local, tiered)
 		}
@@ -272,23 +274,24 @@ func TestRecordsThatAreTieredDuringABackupNeedNoDisk(t *testing.T) {
 }
 
 func TestInterruptedRestoreContinuesItsUploadsAndTouchesNoOtherCluster(t *testing.T) {
+	testutil.Slow(t)
 	memnet.Test(t, func(t *testing.T) {
 		c, ctx, location := startTiered(t, 3), t.Context(), t.TempDir()
 		c.fill()
 		c.backUp(location)
-		_, err := c.admin.DeleteRecords(ctx, kadm.Offsets{"t": {0: {Topic: "t", At: 5}}})
-		must(t, err)
-		c.produce("t", 40, 65)
-		c.awaitOffset("t", atLocalStart, 60)
+		_, err := c.Admin.DeleteRecords(ctx, kadm.Offsets{"t": {0: {Topic: "t", At: 5}}})
+		testutil.Must(t, err)
+		c.Produce("t", 40, 65)
+		c.AwaitOffset("t", testcluster.AtLocalStart, 60)
 		c.backUp(location)
-		founder, store := c.cluster.Nodes[0], c.store.View()
+		founder, store := c.Cluster.Nodes[0], c.Store.View()
 		var uploads, allowed atomic.Int64
 		// The same name gives both restores the same cluster ID.
 		for range 2 {
-			for _, n := range c.cluster.Nodes {
+			for _, n := range c.Cluster.Nodes {
 				n.Wipe()
 			}
-			before := c.store.Objects()
+			before := c.Store.Objects()
 			uploads.Store(0)
 			allowed.Store(2)
 			store.SetHook(func(_ context.Context, op storetest.Op, name string, do func() error) error {
@@ -311,7 +314,7 @@ func TestInterruptedRestoreContinuesItsUploadsAndTouchesNoOtherCluster(t *testin
 				t.Fatal("the node starts without its records")
 			}
 			allowed.Store(100)
-			for _, n := range c.cluster.Nodes {
+			for _, n := range c.Cluster.Nodes {
 				if out, ok := restoreNode(ctx, n, location, store); !ok {
 					t.Fatal(out)
 				}
@@ -319,15 +322,15 @@ func TestInterruptedRestoreContinuesItsUploadsAndTouchesNoOtherCluster(t *testin
 			if uploads.Load() != 5 {
 				t.Errorf("the two attempts have uploaded %d objects", uploads.Load())
 			}
-			c.cluster.Start()
-			c.kafka = c.dial(kgo.ProducerBatchCompression(kgo.NoCompression()))
-			c.admin = kadm.NewClient(c.kafka)
-			c.awaitOffset("t", atStart, 5)
-			c.expect("t", 5, 65)
-			_, err = c.admin.DeleteRecords(ctx, kadm.Offsets{"t": {0: {Topic: "t", At: 30}}})
-			must(t, err)
+			c.Cluster.Start()
+			c.Kafka = c.Dial(kgo.ProducerBatchCompression(kgo.NoCompression()))
+			c.Admin = kadm.NewClient(c.Kafka)
+			c.AwaitOffset("t", testcluster.AtStart, 5)
+			c.Expect("t", 5, 65)
+			_, err = c.Admin.DeleteRecords(ctx, kadm.Offsets{"t": {0: {Topic: "t", At: 30}}})
+			testutil.Must(t, err)
 			time.Sleep(time.Minute)
-			if after := c.store.Objects(); slices.ContainsFunc(slices.Collect(maps.Keys(before)), func(name string) bool {
+			if after := c.Store.Objects(); slices.ContainsFunc(slices.Collect(maps.Keys(before)), func(name string) bool {
 				return after[name] == nil
 			}) {
 				t.Error("the restored cluster has deleted another cluster's object")
@@ -337,14 +340,15 @@ func TestInterruptedRestoreContinuesItsUploadsAndTouchesNoOtherCluster(t *testin
 }
 
 func TestNodeThatWasRestoredWithAStoreRejectsAFounderWithoutOne(t *testing.T) {
+	testutil.Slow(t)
 	memnet.Test(t, func(t *testing.T) {
 		c, location := startTiered(t, 3), t.TempDir()
 		c.fill()
 		c.backUp(location)
 		var clusterIDs []string
-		for i, store := range []objectstore.Store{nil, c.store} {
-			c.cluster.Nodes[i].Wipe()
-			out, ok := restoreNode(t.Context(), c.cluster.Nodes[i], location, store)
+		for i, store := range []objectstore.Store{nil, c.Store} {
+			c.Cluster.Nodes[i].Wipe()
+			out, ok := restoreNode(t.Context(), c.Cluster.Nodes[i], location, store)
 			_, id, _ := strings.Cut(out, "cluster ID is")
 			if clusterIDs = append(clusterIDs, id); !ok {
 				t.Fatal(out)

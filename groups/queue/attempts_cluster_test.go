@@ -1,4 +1,4 @@
-package servertest_test
+package queue_test
 
 import (
 	"errors"

@@ -1,4 +1,4 @@
-package servertest_test
+package mirror_test
 
 import (
 	"encoding/binary"
@@ -15,6 +15,7 @@ import (
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -25,7 +26,7 @@ func TestCopyFollowsLocalDefaultsUnlessTheSourceHasSetAConfig(t *testing.T) {
 		source := startTarget(t, 1)
 		_, err := kadm.NewClient(source.kafka()).CreateTopic(t.Context(), 1, 1,
 			map[string]*string{"segment.ms": new("604800000")}, "orders") // set, although it equals the default
-		must(t, err)
+		testutil.Must(t, err)
 		source.setDefault("message.max.bytes", "2000000")
 		m := startTarget(t, 1).create(source.nodes[0].Addrs().Kafka, apitypes.MirrorSettings{})
 		m.awaitEnd("orders", 0)
@@ -33,7 +34,7 @@ func TestCopyFollowsLocalDefaultsUnlessTheSourceHasSetAConfig(t *testing.T) {
 		m.setDefault("log.retention.ms", "5")
 
 		var configs apitypes.TopicConfigs
-		must(t, json.Unmarshal(m.call(http.MethodGet, streamsPath+"/orders/configs", nil), &configs))
+		testutil.Must(t, json.Unmarshal(m.call(http.MethodGet, streamsPath+"/orders/configs", nil), &configs))
 		want := map[string]string{
 			"segment.ms": "604800000", "max.message.bytes": "2000000", "cleanup.policy": "delete",
 			"retention.ms": "604800000", "retention.bytes": "-1", "delete.retention.ms": "86400000",
@@ -49,8 +50,8 @@ func (m *mirrorTarget) setDefault(name, value string) {
 	m.t.Helper()
 	changes := []kadm.AlterConfig{{Name: name, Value: &value}}
 	res, err := kadm.NewClient(m.kafka()).AlterBrokerConfigs(m.t.Context(), changes)
-	must(m.t, err)
-	must(m.t, res[0].Err)
+	testutil.Must(m.t, err)
+	testutil.Must(m.t, res[0].Err)
 }
 
 func TestCopyKeepsThePartitionerOfAFelixSource(t *testing.T) {
@@ -69,7 +70,7 @@ func TestCopyKeepsThePartitionerOfAFelixSource(t *testing.T) {
 		for _, name := range partitioners {
 			m.awaitState(name, apitypes.MirrorStopped)
 			var stream apitypes.Stream
-			must(t, json.Unmarshal(m.call(http.MethodGet, streamsPath+"/"+name, nil), &stream))
+			testutil.Must(t, json.Unmarshal(m.call(http.MethodGet, streamsPath+"/"+name, nil), &stream))
 			if stream.Partitioner != name {
 				t.Errorf("the copy of a topic with the partitioner %s has %s", name, stream.Partitioner)
 			}
@@ -122,7 +123,7 @@ func (m *mirrorTarget) expectAutoCreation(want bool, topics ...string) {
 	for _, name := range topics {
 		req := kmsg.MetadataRequest{AllowAutoTopicCreation: true, Topics: []kmsg.MetadataRequestTopic{{Topic: &name}}}
 		resp, err := req.RequestWith(m.t.Context(), m.kafka().SeedBrokers()[0])
-		must(m.t, err)
+		testutil.Must(m.t, err)
 		if code := resp.Topics[0].ErrorCode; (code == 0) != want {
 			m.t.Fatalf("requesting %s: got error code %d", name, code)
 		}
@@ -197,7 +198,7 @@ func TestPlanNamesUncopyableTopicsWithRemediesThatWork(t *testing.T) {
 		req.Addresses, req.Include = &[]string{source.addr}, &[]string{".*", "ord"}
 		for _, query := range []string{"?dry_run=true", ""} {
 			var plan apitypes.MirrorPlan
-			must(t, json.Unmarshal(m.call(http.MethodPost, "/v1/mirrors"+query, req), &plan))
+			testutil.Must(t, json.Unmarshal(m.call(http.MethodPost, "/v1/mirrors"+query, req), &plan))
 			if len(plan.Topics) != len(want) || len(plan.Warnings) != 1 ||
 				!strings.Contains(plan.Warnings[0], `"ord"`) {
 				t.Errorf("got %+v", plan)

@@ -1,4 +1,4 @@
-package servertest_test
+package mirror_test
 
 import (
 	"context"
@@ -22,22 +22,12 @@ import (
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testcluster"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/servertest"
 )
-
-// within polls in the test's virtual time.
-func within(t *testing.T, limit time.Duration, check func() error) {
-	t.Helper()
-	deadline := time.Now().Add(limit)
-	for err := check(); err != nil; err = check() {
-		if time.Now().After(deadline) {
-			t.Fatal(err)
-		}
-		time.Sleep(250 * time.Millisecond)
-	}
-}
 
 // startLastingSource is like startFakeSource, but its topics keep their records when their own retention applies.
 func startLastingSource(t *testing.T, topics ...string) *fakeSource {
@@ -59,9 +49,9 @@ func (m *mirrorTarget) promote(timeout time.Duration, topics ...string) {
 // awaitFindings waits until the findings of a dry run that match are exactly one for each text, and contain that.
 func (m *mirrorTarget) awaitFindings(action string, req any, match func(apitypes.MirrorFinding) bool, texts ...string) {
 	m.t.Helper()
-	within(m.t, time.Minute, func() error {
+	testutil.Within(m.t, time.Minute, func() error {
 		var check apitypes.MirrorCheck
-		must(m.t, json.Unmarshal(m.call(http.MethodPost, mirrorPath+"/"+action+"?dry_run=true", req), &check))
+		testutil.Must(m.t, json.Unmarshal(m.call(http.MethodPost, mirrorPath+"/"+action+"?dry_run=true", req), &check))
 		found := slices.DeleteFunc(check.Findings, func(f apitypes.MirrorFinding) bool { return !match(f) })
 		if !slices.EqualFunc(found, texts, func(f apitypes.MirrorFinding, text string) bool { return strings.Contains(f.Text, text) }) {
 			return fmt.Errorf("the findings are %+v, want %q", found, texts)
@@ -93,34 +83,15 @@ func (m *mirrorTarget) produce(topic, value string) {
 	m.t.Helper()
 	c := m.kafka()
 	defer c.Close()
-	must(m.t, c.ProduceSync(m.t.Context(), &kgo.Record{Topic: topic, Value: []byte(value)}).FirstErr())
+	testutil.Must(m.t, c.ProduceSync(m.t.Context(), &kgo.Record{Topic: topic, Value: []byte(value)}).FirstErr())
 }
 
 // produceAs writes one record with the given producer fields, and returns its offset.
 func (m *mirrorTarget) produceAs(topic string, producer recordbatch.Producer, value string) (offset int64) {
 	m.t.Helper()
-	b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{Producer: &producer})
-	b.Append(time.Now().UnixMilli(), nil, []byte(value))
-	batch, err := b.Build()
-	must(m.t, err)
 	c := m.kafka()
 	defer c.Close()
-	within(m.t, time.Minute, func() error {
-		topics, err := kadm.NewClient(c).ListTopics(m.t.Context(), topic)
-		if err != nil {
-			return err
-		}
-		req := &kmsg.ProduceRequest{TimeoutMillis: 5000, Topics: []kmsg.ProduceRequestTopic{{
-			Topic: topic, TopicID: topics[topic].ID, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batch}},
-		}}}
-		resp, err := req.RequestWith(m.t.Context(), c.Broker(int(topics[topic].Partitions[0].Leader)))
-		if err != nil {
-			return err
-		}
-		offset = resp.Topics[0].Partitions[0].BaseOffset
-		return kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode)
-	})
-	return offset
+	return testcluster.ProduceAs(m.t, c, topic, producer, value)
 }
 
 // offset returns a group's committed offset for partition 0, or -1.
@@ -128,7 +99,7 @@ func (m *mirrorTarget) offset(group, topic string) (at int64) {
 	m.t.Helper()
 	c := m.kafka()
 	defer c.Close()
-	within(m.t, time.Minute, func() error {
+	testutil.Within(m.t, time.Minute, func() error {
 		offsets, err := kadm.NewClient(c).FetchOffsets(m.t.Context(), group)
 		o, ok := offsets.Lookup(topic, 0)
 		if at = o.At; !ok {
@@ -141,7 +112,7 @@ func (m *mirrorTarget) offset(group, topic string) (at int64) {
 
 func (m *mirrorTarget) awaitOffset(group, topic string, want int64) {
 	m.t.Helper()
-	within(m.t, time.Minute, func() error {
+	testutil.Within(m.t, time.Minute, func() error {
 		if got := m.offset(group, topic); got != want {
 			return fmt.Errorf("group %s is at offset %d of %s, want %d: %+v", group, got, topic, want, m.describe().Offsets)
 		}
@@ -157,7 +128,7 @@ func (m *mirrorTarget) consumeOne(group, topic string, timeout time.Duration) st
 	defer cancel()
 	for ctx.Err() == nil {
 		for r := range c.PollRecords(ctx, 1).RecordsAll() {
-			must(m.t, c.CommitRecords(ctx, r))
+			testutil.Must(m.t, c.CommitRecords(ctx, r))
 			return fmt.Sprintf("%d=%s", r.Offset, r.Value)
 		}
 	}
@@ -235,8 +206,8 @@ func TestFailoverAbortsOpenTransactionsAndForgetsTheSourcesProducers(t *testing.
 			t.Errorf("the source's epoch ends at %+v, %v", got, err)
 		}
 		_, err = kadm.NewClient(c).CreatePartitions(ctx, 1, "orders")
-		must(t, err)
-		within(t, time.Minute, func() error { // the nodes learn of the partition one by one
+		testutil.Must(t, err)
+		testutil.Within(t, time.Minute, func() error { // the nodes learn of the partition one by one
 			return m.kafka().ProduceSync(ctx, &kgo.Record{Topic: "orders", Partition: 1}).FirstErr()
 		})
 		m.nodes[0].Restart()
@@ -318,6 +289,7 @@ func TestPromotionWaitsForEverythingOnTheSource(t *testing.T) {
 }
 
 func TestStopSurvivesACrashAtAnyStep(t *testing.T) {
+	testutil.Slow(t)
 	// The leader notices the failover within a tenth of a second.
 	for delay := time.Duration(0); delay <= 200*time.Millisecond; delay += 50 * time.Millisecond {
 		memnet.Run(t, delay.String(), func(t *testing.T) {
@@ -398,13 +370,14 @@ func TestCopiedOffsetsNeverOvertakeAnyTopic(t *testing.T) {
 }
 
 func TestOffsetThatWasCommittedHereIsNeverOverwritten(t *testing.T) {
+	testutil.Slow(t)
 	memnet.Test(t, func(t *testing.T) {
 		source, ctx := startLastingSource(t, "orders"), t.Context()
 		source.write("orders", "a", "b", "c", "d", "e")
 		m := startTarget(t, 3, servertest.WithSetting("kafka.offsets_retention_minutes", "5"),
 			servertest.WithSetting("kafka.offsets_retention_check_interval_ms", "10000"))
 		_, err := kadm.NewClient(m.kafka()).CreateTopic(ctx, 1, 3, nil, "local")
-		must(t, err)
+		testutil.Must(t, err)
 		m.produce("local", "x")
 		m.consumeOne("older", "local", time.Minute)
 		for _, group := range []string{"older", "moved", "idle", "excluded"} {
@@ -470,11 +443,12 @@ func TestGroupNeverStartsWithoutOffsetsThatTheSourceMayHave(t *testing.T) {
 }
 
 func TestQueueFollowsItsShareGroupUntilAWorkerPollsIt(t *testing.T) {
+	testutil.Slow(t)
 	memnet.Test(t, func(t *testing.T) {
 		source, ctx := startTarget(t, 1), t.Context()
 		admin := kadm.NewClient(source.kafka())
 		_, err := admin.CreateTopic(ctx, 1, 1, nil, "jobs")
-		must(t, err)
+		testutil.Must(t, err)
 		for i := range 5 {
 			source.produce("jobs", fmt.Sprint(i))
 		}
@@ -484,8 +458,8 @@ func TestQueueFollowsItsShareGroupUntilAWorkerPollsIt(t *testing.T) {
 				Topic: "jobs", Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{StartOffset: upTo}},
 			}}}
 			resp, err := req.RequestWith(ctx, source.kafka())
-			must(t, err)
-			must(t, kerr.ErrorForCode(resp.ErrorCode))
+			testutil.Must(t, err)
+			testutil.Must(t, kerr.ErrorForCode(resp.ErrorCode))
 		}
 		finish(1)
 		m := startTarget(t, 3).create(source.nodes[0].Addrs().Kafka, apitypes.MirrorSettings{})
@@ -498,7 +472,7 @@ func TestQueueFollowsItsShareGroupUntilAWorkerPollsIt(t *testing.T) {
 			if err != nil || len(jobs) != 1 || jobs[0].Offset != want {
 				t.Fatalf("got %+v, %v, want the job at offset %d", jobs, err, want)
 			}
-			must(t, queue.Ack(ctx, jobs[0]))
+			testutil.Must(t, queue.Ack(ctx, jobs[0]))
 		}
 		finish(2)
 		expectJob(2)
@@ -513,7 +487,7 @@ func (m *mirrorTarget) registry() *sr.Client {
 	c, err := sr.NewClient(sr.URLs("http://"+m.nodes[0].Addrs().SchemaRegistry), sr.HTTPClient(&http.Client{
 		Transport: &http.Transport{DialContext: memnet.Of(m.t).DialContext, DisableKeepAlives: true},
 	}))
-	must(m.t, err)
+	testutil.Must(m.t, err)
 	return c
 }
 
@@ -526,7 +500,7 @@ func TestSchemasFollowTheSourceWithTheirIDsUntilTheLastTopicStops(t *testing.T) 
 		}
 		expectCopy := func(want sr.SubjectSchema, limit time.Duration) {
 			t.Helper()
-			within(t, limit, func() error {
+			testutil.Within(t, limit, func() error {
 				got, err := m.registry().SchemaByID(ctx, want.ID)
 				if err == nil && got.Schema != want.Schema.Schema {
 					err = fmt.Errorf("ID %d is %s", want.ID, got.Schema)
@@ -535,15 +509,15 @@ func TestSchemasFollowTheSourceWithTheirIDsUntilTheLastTopicStops(t *testing.T) 
 			})
 		}
 		_, err := kadm.NewClient(source.kafka()).CreateTopics(ctx, 1, 1, nil, "first", "second")
-		must(t, err)
+		testutil.Must(t, err)
 		first, err := register(source, "first")
-		must(t, err)
+		testutil.Must(t, err)
 		m.create(source.nodes[0].Addrs().Kafka, apitypes.MirrorSettings{
 			RegistryURL: new("http://" + source.nodes[0].Addrs().SchemaRegistry),
 		})
 		expectCopy(first, time.Minute)
 		later, err := register(source, "later")
-		must(t, err)
+		testutil.Must(t, err)
 		expectCopy(later, time.Minute)
 
 		m.promote(time.Minute, "first")
@@ -554,10 +528,10 @@ func TestSchemasFollowTheSourceWithTheirIDsUntilTheLastTopicStops(t *testing.T) 
 		m.promote(time.Minute)
 		time.Sleep(8 * time.Second)
 		last, err := register(source, "last")
-		must(t, err)
+		testutil.Must(t, err)
 		m.awaitState("second", apitypes.MirrorStopped)
 		expectCopy(last, 0)
-		within(t, time.Minute, func() error {
+		testutil.Within(t, time.Minute, func() error {
 			local, err := register(m, "local")
 			if err == nil && local.ID <= last.ID {
 				t.Errorf("a local schema has the ID %d", local.ID)
@@ -567,12 +541,12 @@ func TestSchemasFollowTheSourceWithTheirIDsUntilTheLastTopicStops(t *testing.T) 
 
 		// The next mirror meets a conflict, and its deletion leaves the registry writable.
 		_, err = register(source, "conflict")
-		must(t, err)
+		testutil.Must(t, err)
 		m.call(http.MethodDelete, mirrorPath, nil)
 		m.create(source.nodes[0].Addrs().Kafka, apitypes.MirrorSettings{
 			RegistryURL: new("http://" + source.nodes[0].Addrs().SchemaRegistry),
 		})
-		within(t, time.Minute, func() error {
+		testutil.Within(t, time.Minute, func() error {
 			if s := m.describe().Schemas; !strings.Contains(fmt.Sprint(s.Conflicts), "another schema here") {
 				return fmt.Errorf("got %+v", s)
 			}
@@ -580,7 +554,7 @@ func TestSchemasFollowTheSourceWithTheirIDsUntilTheLastTopicStops(t *testing.T) 
 		})
 		m.call(http.MethodDelete, mirrorPath, nil)
 		_, err = register(m, "another")
-		must(t, err)
+		testutil.Must(t, err)
 	})
 }
 
@@ -588,16 +562,16 @@ func TestFailoverDoesNotReuseTheIDsOfUncopiedSchemas(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		source, m, ctx := startTarget(t, 1), startTarget(t, 1), t.Context()
 		_, err := kadm.NewClient(source.kafka()).CreateTopic(ctx, 1, 1, nil, "orders")
-		must(t, err)
+		testutil.Must(t, err)
 		m.create(source.nodes[0].Addrs().Kafka, apitypes.MirrorSettings{
 			RegistryURL: new("http://" + source.nodes[0].Addrs().SchemaRegistry),
 		})
 		m.awaitEnd("orders", 0)
 		time.Sleep(5 * time.Second)
 		lost, err := source.registry().CreateSchema(ctx, "lost", sr.Schema{Schema: `"int"`})
-		must(t, err)
+		testutil.Must(t, err)
 		m.failOver()
-		within(t, time.Minute, func() error {
+		testutil.Within(t, time.Minute, func() error {
 			local, err := m.registry().CreateSchema(ctx, "local", sr.Schema{Schema: `"string"`})
 			if err == nil && local.ID <= lost.ID {
 				t.Errorf("a local schema has the ID %d", local.ID)

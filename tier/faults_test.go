@@ -1,4 +1,4 @@
-package servertest_test
+package tier_test
 
 import (
 	"context"
@@ -24,9 +24,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/felixlog/felix/client"
-	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/objectstore/storetest"
+	"github.com/felixlog/felix/internal/testcluster"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/server"
@@ -35,55 +35,39 @@ import (
 
 // fill creates the topic "t" with 40 records, of which the first 30 are only in the store.
 func (c *tieredCluster) fill(configs ...string) {
-	c.t.Helper()
-	c.create("t", 1, configs...)
-	c.produce("t", 0, 40)
-	c.awaitOffset("t", atLocalStart, 30)
-}
-
-// failStore makes every request to the store fail.
-func (c *tieredCluster) failStore() {
-	c.store.SetHook(func(context.Context, storetest.Op, string, func() error) error {
-		return errors.New("connection refused")
-	})
-}
-
-func (c *tieredCluster) delayStore(d time.Duration) {
-	c.store.SetHook(func(ctx context.Context, _ storetest.Op, _ string, do func() error) error {
-		if err := await.Sleep(ctx, d); err != nil {
-			return err
-		}
-		return do()
-	})
+	c.T.Helper()
+	c.Create("t", 1, configs...)
+	c.Produce("t", 0, 40)
+	c.AwaitOffset("t", testcluster.AtLocalStart, 30)
 }
 
 // metric returns the value of a series on one node.
 func (c *tieredCluster) metric(s *servertest.Server, series string) float64 {
-	c.t.Helper()
-	transport := &http.Transport{DialContext: memnet.Of(c.t).DialContext, DisableKeepAlives: true}
+	c.T.Helper()
+	transport := &http.Transport{DialContext: memnet.Of(c.T).DialContext, DisableKeepAlives: true}
 	resp, err := (&http.Client{Transport: transport}).Get("http://" + s.Addrs().Metrics + "/metrics")
-	must(c.t, err)
+	testutil.Must(c.T, err)
 	defer resp.Body.Close()
 	text, err := io.ReadAll(resp.Body)
-	must(c.t, err)
+	testutil.Must(c.T, err)
 	match := regexp.MustCompile(`(?m)^` + regexp.QuoteMeta(series) + ` (.*)$`).FindSubmatch(text)
 	if match == nil {
-		c.t.Fatalf("there is no metric %s", series)
+		c.T.Fatalf("there is no metric %s", series)
 	}
 	value, err := strconv.ParseFloat(string(match[1]), 64)
-	must(c.t, err)
+	testutil.Must(c.T, err)
 	return value
 }
 
 // toLeader sends a request to the leader of a topic's partition 0.
 func (c *tieredCluster) toLeader(topic string, build func(id [16]byte) kmsg.Request) kmsg.Response {
-	c.t.Helper()
+	c.T.Helper()
 	var resp kmsg.Response
-	within(c.t, time.Minute, func() error {
-		m, err := c.admin.Metadata(c.t.Context(), topic)
+	testutil.Within(c.T, time.Minute, func() error {
+		m, err := c.Admin.Metadata(c.T.Context(), topic)
 		if err == nil {
 			t := m.Topics[topic]
-			resp, err = c.kafka.Broker(int(t.Partitions[0].Leader)).Request(c.t.Context(), build(t.ID))
+			resp, err = c.Kafka.Broker(int(t.Partitions[0].Leader)).Request(c.T.Context(), build(t.ID))
 		}
 		return err
 	})
@@ -104,56 +88,57 @@ func fetchRequest(topic string, id [16]byte, offsets ...int64) *kmsg.FetchReques
 
 // fetch reads partition i at offsets[i].
 func (c *tieredCluster) fetch(topic string, offsets ...int64) []kmsg.FetchResponseTopicPartition {
-	c.t.Helper()
+	c.T.Helper()
 	resp := c.toLeader(topic, func(id [16]byte) kmsg.Request { return fetchRequest(topic, id, offsets...) })
 	return resp.(*kmsg.FetchResponse).Topics[0].Partitions
 }
 
 func TestTieredLookupsMatchAnUntieredTwin(t *testing.T) {
+	testutil.Slow(t)
 	memnet.Test(t, func(t *testing.T) {
 		c, ctx := startTiered(t, 3), t.Context()
-		c.create("t", 1)
-		c.create("twin", 1, "remote.storage.enable=false")
+		c.Create("t", 1)
+		c.Create("twin", 1, "remote.storage.enable=false")
 		noCompression := kgo.ProducerBatchCompression(kgo.NoCompression())
-		aborter := c.dial(kgo.TransactionalID("a"), kgo.TransactionTimeout(10*time.Minute), noCompression)
-		committer := c.dial(kgo.TransactionalID("c"), noCompression)
+		aborter := c.Dial(kgo.TransactionalID("a"), kgo.TransactionTimeout(10*time.Minute), noCompression)
+		committer := c.Dial(kgo.TransactionalID("c"), noCompression)
 		base, n := time.Now().Add(30*time.Minute), int64(0) // later than the markers
 		write := func(producer *kgo.Client, records int) {
 			for range records {
 				// The timestamps are not monotonic, and the largest ones are in the second object.
 				at := base.Add(time.Duration(n*7%23+100*min(n/10%4, 1)-50*(n/20)) * time.Second)
 				for _, topic := range []string{"t", "twin"} {
-					must(t, producer.ProduceSync(ctx, &kgo.Record{Topic: topic, Value: tieredValue(n), Timestamp: at}).FirstErr())
+					testutil.Must(t, producer.ProduceSync(ctx, &kgo.Record{Topic: topic, Value: testcluster.Value(n), Timestamp: at}).FirstErr())
 				}
 				n++
 			}
 		}
-		write(c.kafka, 5)
-		must(t, aborter.BeginTransaction())
+		write(c.Kafka, 5)
+		testutil.Must(t, aborter.BeginTransaction())
 		for range 3 {
 			write(aborter, 4)
-			must(t, committer.BeginTransaction())
+			testutil.Must(t, committer.BeginTransaction())
 			write(committer, 3)
-			must(t, committer.EndTransaction(ctx, kgo.TryCommit))
+			testutil.Must(t, committer.EndTransaction(ctx, kgo.TryCommit))
 			time.Sleep(time.Second) // the markers follow the response, and must get the same offsets in both topics
-			write(c.kafka, 3)
-			for _, node := range c.cluster.Nodes {
+			write(c.Kafka, 3)
+			for _, node := range c.Cluster.Nodes {
 				node.Restart()
 			}
 		}
-		c.awaitOffset("t", atLocalStart, 0) // the open transaction holds the first segment back
-		must(t, aborter.EndTransaction(ctx, kgo.TryAbort))
+		c.AwaitOffset("t", testcluster.AtLocalStart, 0) // the open transaction holds the first segment back
+		testutil.Must(t, aborter.EndTransaction(ctx, kgo.TryAbort))
 		time.Sleep(time.Second)
-		write(c.kafka, 2)
+		write(c.Kafka, 2)
 		c.awaitLocalSegments(3 + 1 + 1) // those of the twin, and the active one
 
 		readCommitted := func(topic string, from int64) (values []int64) {
-			consumer := c.consumer(topic, from, kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxPartitionBytes(250_000))
+			consumer := c.Consumer(topic, from, kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxPartitionBytes(250_000))
 			defer consumer.Close()
 			for !slices.Contains(values, n-1) {
 				fetches := consumer.PollFetches(ctx)
-				must(t, fetches.Err())
-				fetches.EachRecord(func(r *kgo.Record) { values = append(values, valueNumber(r.Value)) })
+				testutil.Must(t, fetches.Err())
+				fetches.EachRecord(func(r *kgo.Record) { values = append(values, testcluster.ValueNumber(r.Value)) })
 			}
 			return values
 		}
@@ -164,13 +149,13 @@ func TestTieredLookupsMatchAnUntieredTwin(t *testing.T) {
 					t.Errorf("from %d: read %v, want %v", offset, got, want)
 				}
 			}
-			timestamps := []int64{atStart, atEnd, atMaxTimestamp, 0}
+			timestamps := []int64{testcluster.AtStart, testcluster.AtEnd, testcluster.AtMaxTimestamp, 0}
 			for s := int64(0); s < 130; s += 3 {
 				timestamps = append(timestamps, base.UnixMilli()+1000*s)
 			}
 			for _, ts := range timestamps {
-				got, err := c.listOffset("t", ts)
-				want, twinErr := c.listOffset("twin", ts)
+				got, err := c.ListOffset("t", ts)
+				want, twinErr := c.ListOffset("twin", ts)
 				if err != nil || twinErr != nil || got.Offset != want.Offset || got.Timestamp != want.Timestamp {
 					t.Errorf("ListOffsets(%d) = %+v, %v; want %+v, %v", ts, got, err, want, twinErr)
 				}
@@ -179,8 +164,8 @@ func TestTieredLookupsMatchAnUntieredTwin(t *testing.T) {
 		compare(0)
 		var native []int64
 		for r, err := range c.native().Records(ctx, client.Stream{Name: "t"}, 0, client.ReadOptions{}) {
-			must(t, err)
-			native = append(native, valueNumber(r.Value))
+			testutil.Must(t, err)
+			native = append(native, testcluster.ValueNumber(r.Value))
 		}
 		if want := readCommitted("twin", 0); !slices.Equal(native, want) || len(want) != int(n)-12 {
 			t.Errorf("a native reader got %v, want %v", native, want)
@@ -188,23 +173,23 @@ func TestTieredLookupsMatchAnUntieredTwin(t *testing.T) {
 
 		// The two topics have different leaders, so the epochs are compared with those of the records.
 		epochEnds := map[int32]int64{}
-		consumer := c.consumer("t", 0, kgo.KeepControlRecords())
+		consumer := c.Consumer("t", 0, kgo.KeepControlRecords())
 		for last := int64(-1); last != n-1; {
 			consumer.PollFetches(ctx).EachRecord(func(r *kgo.Record) {
-				epochEnds[r.LeaderEpoch], last = r.Offset+1, valueNumber(r.Value)
+				epochEnds[r.LeaderEpoch], last = r.Offset+1, testcluster.ValueNumber(r.Value)
 			})
 		}
 		for epoch, want := range epochEnds {
 			var request kadm.OffsetForLeaderEpochRequest
 			request.Add("t", 0, epoch)
-			ends, err := c.admin.OffsetForLeaderEpoch(ctx, request)
+			ends, err := c.Admin.OffsetForLeaderEpoch(ctx, request)
 			if got := ends["t"][0]; err != nil || got.LeaderEpoch != epoch || got.EndOffset != want || len(epochEnds) < 4 {
 				t.Errorf("epoch %d of %v: got %+v, %v", epoch, epochEnds, got, err)
 			}
 		}
 
-		_, err := c.admin.DeleteRecords(ctx, kadm.Offsets{"t": {0: {Topic: "t", At: 17}}, "twin": {0: {Topic: "twin", At: 17}}})
-		must(t, err)
+		_, err := c.Admin.DeleteRecords(ctx, kadm.Offsets{"t": {0: {Topic: "t", At: 17}}, "twin": {0: {Topic: "twin", At: 17}}})
+		testutil.Must(t, err)
 		compare(17)
 	})
 }
@@ -212,19 +197,18 @@ func TestTieredLookupsMatchAnUntieredTwin(t *testing.T) {
 func TestWipedReplicaCopiesOnlyTheTailAndThenServesEverything(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		c := startTiered(t, 3)
-		c.create("t", 1)
-		first := &mirrorTarget{t, c.cluster.Nodes}
-		id, _, err := c.kafka.ProducerID(t.Context())
-		must(t, err)
+		c.Create("t", 1)
+		id, _, err := c.Kafka.ProducerID(t.Context())
+		testutil.Must(t, err)
 		producer := recordbatch.Producer{ID: id + 1}
-		first.produceAs("t", producer, "0 ")
-		c.produce("t", 1, 41)
-		c.awaitOffset("t", atLocalStart, 31)
-		for _, n := range c.cluster.Nodes {
+		testcluster.ProduceAs(t, c.Dial(), "t", producer, "0 ")
+		c.Produce("t", 1, 41)
+		c.AwaitOffset("t", testcluster.AtLocalStart, 31)
+		for _, n := range c.Cluster.Nodes {
 			n.Wipe()
 			n.Restart()
-			within(t, time.Minute, func() error {
-				m, err := c.admin.Metadata(t.Context(), "t")
+			testutil.Within(t, time.Minute, func() error {
+				m, err := c.Admin.Metadata(t.Context(), "t")
 				if err != nil || len(m.Topics["t"].Partitions[0].ISR) < 3 || localSegments(n) == 0 {
 					return fmt.Errorf("not in sync: %w", err)
 				}
@@ -233,22 +217,23 @@ func TestWipedReplicaCopiesOnlyTheTailAndThenServesEverything(t *testing.T) {
 			time.Sleep(15 * time.Second) // for its vote
 		}
 		c.awaitLocalSegments(1)
-		c.expect("t", 0, 41)
-		if offset := first.produceAs("t", producer, "0 "); offset != 0 {
+		c.Expect("t", 0, 41)
+		if offset := testcluster.ProduceAs(t, c.Dial(), "t", producer, "0 "); offset != 0 {
 			t.Errorf("a duplicate batch got offset %d", offset)
 		}
 	})
 }
 
 func TestUploadedRecordsSurviveTheLossOfEveryReplica(t *testing.T) {
+	testutil.Slow(t)
 	continues := func(c *tieredCluster, at int64) {
-		c.awaitOffset("t", atEnd, at)
-		c.kafka = c.dial(kgo.ProducerBatchCompression(kgo.NoCompression()))
-		c.produce("t", at, at+25)
-		c.awaitOffset("t", atLocalStart, at+20)
-		consumer := c.consumer("t", 0)
-		must(c.t, consume(c.t.Context(), consumer, 0, 30))
-		must(c.t, consume(c.t.Context(), consumer, at, at+25))
+		c.AwaitOffset("t", testcluster.AtEnd, at)
+		c.Kafka = c.Dial(kgo.ProducerBatchCompression(kgo.NoCompression()))
+		c.Produce("t", at, at+25)
+		c.AwaitOffset("t", testcluster.AtLocalStart, at+20)
+		consumer := c.Consumer("t", 0)
+		testutil.Must(c.T, testcluster.Consume(c.T.Context(), consumer, 0, 30))
+		testutil.Must(c.T, testcluster.Consume(c.T.Context(), consumer, at, at+25))
 	}
 	// The repair of a standalone node keeps the next offset.
 	for nodes, next := range map[int]int64{1: 40, 3: 30} {
@@ -256,17 +241,17 @@ func TestUploadedRecordsSurviveTheLossOfEveryReplica(t *testing.T) {
 			memnet.Test(t, func(t *testing.T) {
 				c := startTiered(t, nodes)
 				c.fill()
-				for _, n := range c.cluster.Nodes {
+				for _, n := range c.Cluster.Nodes {
 					n.Stop()
-					must(t, os.RemoveAll(filepath.Join(n.DataDir(), "shards")))
+					testutil.Must(t, os.RemoveAll(filepath.Join(n.DataDir(), "shards")))
 					var out strings.Builder
 					args := []string{"log", "repair", n.DataDir(), "--yes"}
 					if nodes == 1 && server.Main(t.Context(), server.Process{Args: args, Out: &out, Err: &out}) != 0 {
 						t.Fatal(out.String())
 					}
 				}
-				c.cluster.Start()
-				if first := c.cluster.Nodes[0]; nodes > 1 {
+				c.Cluster.Start()
+				if first := c.Cluster.Nodes[0]; nodes > 1 {
 					testutil.Eventually(t, "all replicas are reported", func() bool {
 						return strings.Contains(string(first.CallAPI(http.MethodGet, "/v1/placement/abandon", nil)), `"kept":[]`)
 					})
@@ -280,10 +265,10 @@ func TestUploadedRecordsSurviveTheLossOfEveryReplica(t *testing.T) {
 		memnet.Test(t, func(t *testing.T) {
 			c := startTiered(t, 3, servertest.WithSetting("default_replication_factor", "1"))
 			c.fill()
-			lost := c.leader("t")
+			lost := c.Leader("t")
 			lost.Kill()
 			time.Sleep(20 * time.Second)
-			other := c.cluster.Nodes[slices.IndexFunc(c.cluster.Nodes, func(n *servertest.Server) bool { return n != lost })]
+			other := c.Cluster.Nodes[slices.IndexFunc(c.Cluster.Nodes, func(n *servertest.Server) bool { return n != lost })]
 			other.CallAPI(http.MethodPost, "/v1/placement/abandon/default/default/t/0", nil)
 			continues(c, 30)
 		})
@@ -294,11 +279,11 @@ func TestOutageOfTheStoreDeletesNothingAndResetsNoConsumer(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		c := startTiered(t, 1)
 		c.fill("retention.bytes=5000000")
-		node := c.cluster.Nodes[0]
-		c.failStore()
+		node := c.Cluster.Nodes[0]
+		c.FailStore()
 		node.Restart()
 		var waiting errgroup.Group
-		consumer := c.consumer("t", 0, kgo.FetchMaxWait(5*time.Second))
+		consumer := c.Consumer("t", 0, kgo.FetchMaxWait(5*time.Second))
 		waiting.Go(func() error {
 			ctx, cancel := context.WithTimeout(t.Context(), 9*time.Minute)
 			defer cancel()
@@ -310,23 +295,23 @@ func TestOutageOfTheStoreDeletesNothingAndResetsNoConsumer(t *testing.T) {
 			}
 			return nil
 		})
-		c.produce("t", 40, 100)
-		must(t, waiting.Wait())
+		c.Produce("t", 40, 100)
+		testutil.Must(t, waiting.Wait())
 		time.Sleep(time.Minute)
-		c.expect("t", 30, 100)
-		c.awaitOffset("t", atStart, 0)
-		c.awaitOffset("t", atLocalStart, 30)
+		c.Expect("t", 30, 100)
+		c.AwaitOffset("t", testcluster.AtStart, 0)
+		c.AwaitOffset("t", testcluster.AtLocalStart, 30)
 		if p := c.fetch("t", 0)[0]; p.ErrorCode != kerr.KafkaStorageError.Code {
 			t.Errorf("a fetch from the store got error %d", p.ErrorCode)
 		}
 		lagBytes, lag := c.metric(node, "felix_tier_upload_lag_bytes"), c.metric(node, "felix_tier_upload_lag_seconds")
-		if lagBytes < 60*tieredRecordBytes || lag < 590 || c.metric(node, "felix_tier_store_unusable") != 1 {
+		if lagBytes < 60*testcluster.RecordBytes || lag < 590 || c.metric(node, "felix_tier_store_unusable") != 1 {
 			t.Errorf("the lag is %v bytes and %v s", lagBytes, lag)
 		}
-		c.alter("t", "retention.bytes=-1")
-		c.store.SetHook(nil)
-		must(t, consume(t.Context(), consumer, 0, 100))
-		c.awaitOffset("t", atLocalStart, 90)
+		c.Alter("t", "retention.bytes=-1")
+		c.Store.SetHook(nil)
+		testutil.Must(t, testcluster.Consume(t.Context(), consumer, 0, 100))
+		c.AwaitOffset("t", testcluster.AtLocalStart, 90)
 		if lag := c.metric(node, "felix_tier_upload_lag_seconds"); lag != 0 {
 			t.Errorf("the lag is still %v s", lag)
 		}
@@ -336,13 +321,13 @@ func TestOutageOfTheStoreDeletesNothingAndResetsNoConsumer(t *testing.T) {
 func TestSlowStoreDelaysOnlyItsReaders(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		c, ctx := startTiered(t, 1), t.Context()
-		c.create("t", 2)
-		c.produce("t", 0, 40)
-		must(t, c.kafka.ProduceSync(ctx, &kgo.Record{Topic: "t", Partition: 1}).FirstErr())
-		c.awaitOffset("t", atLocalStart, 30)
-		c.cluster.Nodes[0].Restart()
+		c.Create("t", 2)
+		c.Produce("t", 0, 40)
+		testutil.Must(t, c.Kafka.ProduceSync(ctx, &kgo.Record{Topic: "t", Partition: 1}).FirstErr())
+		c.AwaitOffset("t", testcluster.AtLocalStart, 30)
+		c.Cluster.Nodes[0].Restart()
 		c.fetch("t", 30)
-		c.delayStore(2 * time.Second)
+		c.DelayStore(2 * time.Second)
 
 		start := time.Now()
 		parts := c.fetch("t", 0, 0)
@@ -364,11 +349,11 @@ func TestSlowStoreDelaysOnlyItsReaders(t *testing.T) {
 		if _, err := c.native().Read(ctx, stream, 1, client.ReadOptions{}); err != nil || time.Since(start) > time.Second {
 			t.Errorf("a local read took %v, %v", time.Since(start), err)
 		}
-		must(t, readers.Wait())
-		must(t, consume(ctx, c.consumer("t", 0, kgo.FetchMaxWait(500*time.Millisecond)), 0, 40))
+		testutil.Must(t, readers.Wait())
+		testutil.Must(t, testcluster.Consume(ctx, c.Consumer("t", 0, kgo.FetchMaxWait(500*time.Millisecond)), 0, 40))
 
 		// A long wait ends with the download.
-		c.cluster.Nodes[0].Restart()
+		c.Cluster.Nodes[0].Restart()
 		start = time.Now()
 		resp := c.toLeader("t", func(id [16]byte) kmsg.Request {
 			req := fetchRequest("t", id, 0)
@@ -392,13 +377,13 @@ func TestDamagedObjectIsNamedAndNeverSkipped(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		c, ctx := startTiered(t, 1), t.Context()
 		c.fill()
-		node, name := c.cluster.Nodes[0], c.objects(".records")[1]
-		intact := c.store.Objects()[name]
+		node, name := c.Cluster.Nodes[0], c.objects(".records")[1]
+		intact := c.Store.Objects()[name]
 		for kind, damage := range damages {
-			c.store.Set(name, damage(slices.Clone(intact)))
+			c.Store.Set(name, damage(slices.Clone(intact)))
 			node.Restart()
-			consumer := c.consumer("t", 0)
-			must(t, consume(ctx, consumer, 0, 10))
+			consumer := c.Consumer("t", 0)
+			testutil.Must(t, testcluster.Consume(ctx, consumer, 0, 10))
 			if p := c.fetch("t", 10)[0]; p.ErrorCode != kerr.KafkaStorageError.Code || len(p.RecordBatches) > 0 {
 				t.Errorf("%s: a fetch got error %d and %d bytes", kind, p.ErrorCode, len(p.RecordBatches))
 			}
@@ -409,11 +394,11 @@ func TestDamagedObjectIsNamedAndNeverSkipped(t *testing.T) {
 			if c.metric(node, "felix_tier_damaged_shards") != 1 {
 				t.Errorf("%s: the metric is not set", kind)
 			}
-			c.expect("t", 20, 40)
-			c.store.Set(name, intact)
-			must(t, consume(ctx, consumer, 10, 40))
+			c.Expect("t", 20, 40)
+			c.Store.Set(name, intact)
+			testutil.Must(t, testcluster.Consume(ctx, consumer, 10, 40))
 			consumer.Close()
-			within(t, time.Minute, func() error {
+			testutil.Within(t, time.Minute, func() error {
 				if c.metric(node, "felix_tier_damaged_shards") != 0 {
 					return errors.New(kind + ": the metric stays set")
 				}
@@ -427,9 +412,9 @@ func TestSubscriptionsAndWorkersOutlastAnOutageOfTheStore(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		c, ctx := startTiered(t, 1), t.Context()
 		c.fill()
-		c.cluster.Nodes[0].Restart()
-		c.failStore()
-		time.AfterFunc(3*time.Minute, func() { c.store.SetHook(nil) })
+		c.Cluster.Nodes[0].Restart()
+		c.FailStore()
+		time.AfterFunc(3*time.Minute, func() { c.Store.SetHook(nil) })
 		native, stream := c.native(), client.Stream{Name: "t"}
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 		defer cancel()
@@ -462,7 +447,7 @@ func TestSubscriptionsAndWorkersOutlastAnOutageOfTheStore(t *testing.T) {
 			}
 			return nil
 		})
-		must(t, readers.Wait())
+		testutil.Must(t, readers.Wait())
 	})
 }
 
@@ -470,20 +455,20 @@ func TestManifestIsRebuiltAndLocalRecordsAreUploadedAgain(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		c := startTiered(t, 1)
 		c.fill()
-		node := c.cluster.Nodes[0]
-		c.store.Set(c.objects(".manifest")[0], nil)
+		node := c.Cluster.Nodes[0]
+		c.Store.Set(c.objects(".manifest")[0], nil)
 		node.Restart()
-		c.expect("t", 0, 40)
+		c.Expect("t", 0, 40)
 		c.awaitObjects(time.Minute, 3)
 
-		c.alter("t", "local.retention.bytes=-2")
-		c.produce("t", 40, 61)
+		c.Alter("t", "local.retention.bytes=-2")
+		c.Produce("t", 40, 61)
 		c.awaitObjects(time.Minute, 6)
-		c.store.Set(c.objects(".records")[4], nil)
-		c.alter("t", "local.retention.bytes=1")
-		c.awaitOffset("t", atLocalStart, 60)
+		c.Store.Set(c.objects(".records")[4], nil)
+		c.Alter("t", "local.retention.bytes=1")
+		c.AwaitOffset("t", testcluster.AtLocalStart, 60)
 		node.Restart()
-		c.expect("t", 0, 61)
+		c.Expect("t", 0, 61)
 		c.awaitObjects(time.Minute, 6)
 	})
 }
@@ -492,7 +477,7 @@ func TestSweepDeletesOnlyOwnObjectsOfAnIntactShard(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		c := startTiered(t, 1)
 		c.fill()
-		names, objects := c.objects(".records"), c.store.Objects()
+		names, objects := c.objects(".records"), c.Store.Objects()
 		dir, parts := path.Dir(names[0])+"/", strings.Split(path.Base(names[0]), "-")
 		orphanOfAge := func(age time.Duration) string {
 			return fmt.Sprintf("%s%s-%08x00000001.records", dir, strings.Join(parts[:4], "-"), time.Now().Add(-age).Unix())
@@ -501,23 +486,23 @@ func TestSweepDeletesOnlyOwnObjectsOfAnIntactShard(t *testing.T) {
 		orphan := orphanOfAge(week)
 		others := []string{dir + "notes.txt", dir + strings.Join(parts[:3], "-") + "-00000000-" + parts[4]}
 		for _, name := range append(others, orphan) {
-			c.store.Set(name, objects[names[0]])
+			c.Store.Set(name, objects[names[0]])
 		}
-		c.store.Set(names[1], nil)
-		c.cluster.Nodes[0].Restart()
+		c.Store.Set(names[1], nil)
+		c.Cluster.Nodes[0].Restart()
 		time.Sleep(time.Minute)
 		if got := c.objects(".records"); len(got) != 4 {
 			t.Errorf("while an object is missing, the store has %q", got)
 		}
 		young := orphanOfAge(week - time.Hour)
-		c.store.Set(young, objects[names[0]])
-		c.store.Set(names[1], objects[names[1]])
+		c.Store.Set(young, objects[names[0]])
+		c.Store.Set(names[1], objects[names[1]])
 		c.awaitObjects(3*time.Minute, 5)
-		if c.store.Objects()[young] == nil {
+		if c.Store.Objects()[young] == nil {
 			t.Error("an object was deleted before it was a week old")
 		}
-		_, err := c.admin.DeleteTopic(t.Context(), "t")
-		must(t, err)
+		_, err := c.Admin.DeleteTopic(t.Context(), "t")
+		testutil.Must(t, err)
 		time.Sleep(2 * time.Minute)
 		left := slices.DeleteFunc(c.objects(""), func(name string) bool { return strings.Contains(name, "/store/") })
 		if slices.Sort(others); !slices.Equal(left, others) {
@@ -527,90 +512,93 @@ func TestSweepDeletesOnlyOwnObjectsOfAnIntactShard(t *testing.T) {
 }
 
 func TestNodeWithAnotherStoreDeletesNothing(t *testing.T) {
+	testutil.Slow(t)
 	memnet.Test(t, func(t *testing.T) {
 		c, empty := startTiered(t, 3), storetest.NewMemory()
 		c.fill()
 		c.awaitLocalSegments(1)
-		i := slices.IndexFunc(c.cluster.Nodes, func(n *servertest.Server) bool { return n != c.leader("t") })
-		for round, n := range []*servertest.Server{c.cluster.Nodes[i], c.leader("t")} {
+		i := slices.IndexFunc(c.Cluster.Nodes, func(n *servertest.Server) bool { return n != c.Leader("t") })
+		for round, n := range []*servertest.Server{c.Cluster.Nodes[i], c.Leader("t")} {
 			end := int64(60 + 20*round)
 			n.SetTierStore(empty)
 			n.Restart()
 			time.Sleep(30 * time.Second) // the leadership returns
-			c.produce("t", end-20, end)
+			c.Produce("t", end-20, end)
 			time.Sleep(time.Minute)
 			c.awaitLocalSegments(3)
 			if c.metric(n, "felix_tier_store_unusable") != 1 || len(empty.Objects()) > 0 {
 				t.Errorf("%s does not report its store, or has written %d objects to it", n.ID(), len(empty.Objects()))
 			}
-			_, err := c.admin.CreateTopic(t.Context(), 1, -1, map[string]*string{"remote.storage.enable": new("true")}, "new")
+			_, err := c.Admin.CreateTopic(t.Context(), 1, -1, map[string]*string{"remote.storage.enable": new("true")}, "new")
 			if !errors.Is(err, kerr.InvalidConfig) {
 				t.Errorf("creating a tiered topic: %v", err)
 			}
-			n.SetTierStore(c.store)
+			n.SetTierStore(c.Store)
 			n.Restart()
 			c.awaitLocalSegments(1)
 		}
-		c.expect("t", 0, 80)
+		c.Expect("t", 0, 80)
 	})
 }
 
 func TestConsumersShareDownloadsWithinTheCacheLimit(t *testing.T) {
+	testutil.Slow(t)
 	memnet.Test(t, func(t *testing.T) {
 		c := startTiered(t, 1)
-		c.create("t", 1, "segment.bytes=10500000") // several chunks per object
-		c.produce("t", 0, 211)
-		c.awaitOffset("t", atLocalStart, 208)
-		c.delayStore(50 * time.Millisecond)
-		before := c.store.BytesRead()
+		c.Create("t", 1, "segment.bytes=10500000") // several chunks per object
+		c.Produce("t", 0, 211)
+		c.AwaitOffset("t", testcluster.AtLocalStart, 208)
+		c.DelayStore(50 * time.Millisecond)
+		before := c.Store.BytesRead()
 		var consumers errgroup.Group
 		for range 10 {
-			consumer := c.consumer("t", 0)
-			consumers.Go(func() error { return consume(t.Context(), consumer, 0, 211) })
+			consumer := c.Consumer("t", 0)
+			consumers.Go(func() error { return testcluster.Consume(t.Context(), consumer, 0, 211) })
 		}
-		must(t, consumers.Wait())
-		if read := c.store.BytesRead() - before; read > 210*tieredRecordBytes {
+		testutil.Must(t, consumers.Wait())
+		if read := c.Store.BytesRead() - before; read > 210*testcluster.RecordBytes {
 			t.Errorf("downloaded %d bytes", read)
 		}
 	})
 }
 
 func TestObjectsAreFreedWhileTheLeaderIsDown(t *testing.T) {
+	testutil.Slow(t)
 	memnet.Test(t, func(t *testing.T) {
 		c := startTiered(t, 3)
-		c.create("t", 1, "retention.ms=600000", "local.retention.ms=1000")
-		c.produce("t", 0, 10)
-		c.awaitOffset("t", atLocalStart, 10) // local retention does not wait for the segment to fill up
-		c.produce("t", 10, 40)
-		c.awaitOffset("t", atLocalStart, 40)
+		c.Create("t", 1, "retention.ms=600000", "local.retention.ms=1000")
+		c.Produce("t", 0, 10)
+		c.AwaitOffset("t", testcluster.AtLocalStart, 10) // local retention does not wait for the segment to fill up
+		c.Produce("t", 10, 40)
+		c.AwaitOffset("t", testcluster.AtLocalStart, 40)
 		c.awaitLocalSegments(0)
-		c.expect("t", 0, 40)
-		leader := c.leader("t")
+		c.Expect("t", 0, 40)
+		leader := c.Leader("t")
 		leader.Kill()
-		c.alter("t", "retention.bytes=2500000", "local.retention.bytes=-2")
-		c.awaitOffset("t", atStart, 10)
+		c.Alter("t", "retention.bytes=2500000", "local.retention.bytes=-2")
+		c.AwaitOffset("t", testcluster.AtStart, 10)
 		c.awaitObjects(time.Minute, 3)
 		leader.Restart()
-		c.alter("t", "retention.ms=1000")
-		c.awaitOffset("t", atStart, 40)
+		c.Alter("t", "retention.ms=1000")
+		c.AwaitOffset("t", testcluster.AtStart, 40)
 		c.awaitObjects(time.Minute, 0)
 
-		c.alter("t", "retention.ms=-1")
-		c.produce("t", 40, 50)
-		c.alter("t", "local.retention.ms=1000")
+		c.Alter("t", "retention.ms=-1")
+		c.Produce("t", 40, 50)
+		c.Alter("t", "local.retention.ms=1000")
 		c.awaitLocalSegments(0)
 		c.awaitObjects(time.Minute, 1)
-		c.leader("t").Kill()
-		c.alter("t", "remote.storage.enable=false", "remote.log.delete.on.disable=true")
-		c.alter("t", "remote.storage.enable=true")
-		c.produce("t", 50, 70)
+		c.Leader("t").Kill()
+		c.Alter("t", "remote.storage.enable=false", "remote.log.delete.on.disable=true")
+		c.Alter("t", "remote.storage.enable=true")
+		c.Produce("t", 50, 70)
 		time.Sleep(90 * time.Second) // the deletion of the earlier generation must spare these
 		c.awaitObjects(time.Minute, 2)
-		c.expect("t", 50, 70)
-		c.cluster.Start()
-		c.leader("t").Kill()
-		within(t, time.Minute, func() error {
-			_, err := c.admin.DeleteTopic(t.Context(), "t")
+		c.Expect("t", 50, 70)
+		c.Cluster.Start()
+		c.Leader("t").Kill()
+		testutil.Within(t, time.Minute, func() error {
+			_, err := c.Admin.DeleteTopic(t.Context(), "t")
 			return err
 		})
 		c.awaitObjects(time.Minute, 0)
@@ -618,49 +606,51 @@ func TestObjectsAreFreedWhileTheLeaderIsDown(t *testing.T) {
 }
 
 func TestTieringStartsOnAnExistingTopicAndUploadsHourly(t *testing.T) {
+	testutil.Slow(t)
 	memnet.Test(t, func(t *testing.T) {
 		c := startTiered(t, 1)
-		c.create("t", 1, "remote.storage.enable=false", "retention.ms=9223372036854775807")
-		c.produce("t", 0, 35)
-		_, err := c.admin.DeleteRecords(t.Context(), kadm.Offsets{"t": {0: {Topic: "t", At: 5}}})
-		must(t, err)
-		c.alter("t", "remote.storage.enable=true")
-		c.awaitOffset("t", atLocalStart, 30)
-		c.awaitOffset("t", atStart, 5)
+		c.Create("t", 1, "remote.storage.enable=false", "retention.ms=9223372036854775807")
+		c.Produce("t", 0, 35)
+		_, err := c.Admin.DeleteRecords(t.Context(), kadm.Offsets{"t": {0: {Topic: "t", At: 5}}})
+		testutil.Must(t, err)
+		c.Alter("t", "remote.storage.enable=true")
+		c.AwaitOffset("t", testcluster.AtLocalStart, 30)
+		c.AwaitOffset("t", testcluster.AtStart, 5)
 		time.Sleep(time.Hour)
-		c.awaitOffset("t", atNextUpload, 35)
-		c.produce("t", 35, 45)
-		c.awaitOffset("t", atLocalStart, 40)
-		c.expect("t", 5, 45)
+		c.AwaitOffset("t", testcluster.AtNextUpload, 35)
+		c.Produce("t", 35, 45)
+		c.AwaitOffset("t", testcluster.AtLocalStart, 40)
+		c.Expect("t", 5, 45)
 
 		// Without uploads, the total retention deletes the objects, and then the local segments.
-		c.alter("t", "remote.log.copy.disable=true", "local.retention.bytes=-2")
-		c.produce("t", 45, 70)
-		c.expect("t", 5, 70)
-		c.awaitOffset("t", atNextUpload, 40)
-		c.alter("t", "retention.bytes=1500000")
-		c.awaitOffset("t", atStart, 50)
+		c.Alter("t", "remote.log.copy.disable=true", "local.retention.bytes=-2")
+		c.Produce("t", 45, 70)
+		c.Expect("t", 5, 70)
+		c.AwaitOffset("t", testcluster.AtNextUpload, 40)
+		c.Alter("t", "retention.bytes=1500000")
+		c.AwaitOffset("t", testcluster.AtStart, 50)
 		c.awaitObjects(time.Minute, 0)
-		c.expect("t", 50, 70)
+		c.Expect("t", 50, 70)
 	})
 }
 
 func TestOlderMetadataFindsTheObjectsThatWereUploadedSince(t *testing.T) {
+	testutil.Slow(t)
 	// A newer catalog replaces the metadata. Without one, the cluster is a copy whose logs are ahead of its metadata.
 	for _, catalogIsOlder := range []bool{false, true} {
 		memnet.Test(t, func(t *testing.T) {
 			c := startTiered(t, 1)
 			c.fill()
-			node := c.cluster.Nodes[0]
+			node := c.Cluster.Nodes[0]
 			node.Stop()
 			saved, raft := c.snapshot(), filepath.Join(node.DataDir(), "raft")
 			node.Restart()
-			c.produce("t", 40, 70)
-			c.awaitOffset("t", atLocalStart, 60)
+			c.Produce("t", 40, 70)
+			c.AwaitOffset("t", testcluster.AtLocalStart, 60)
 			node.Stop()
-			must(t, errors.Join(os.RemoveAll(raft), os.CopyFS(raft, os.DirFS(filepath.Join(saved, "raft")))))
+			testutil.Must(t, errors.Join(os.RemoveAll(raft), os.CopyFS(raft, os.DirFS(filepath.Join(saved, "raft")))))
 			if catalogIsOlder {
-				must(t, os.Rename(filepath.Join(saved, "shards", "catalog"), filepath.Join(node.DataDir(), "shards", "catalog")))
+				testutil.Must(t, os.Rename(filepath.Join(saved, "shards", "catalog"), filepath.Join(node.DataDir(), "shards", "catalog")))
 			}
 			var out strings.Builder
 			args := []string{"log", "repair", node.DataDir(), "--yes"}
@@ -672,7 +662,7 @@ func TestOlderMetadataFindsTheObjectsThatWereUploadedSince(t *testing.T) {
 				c.awaitTierProblem("runs from a copy")
 				c.takeOver()
 			}
-			c.expect("t", 0, 70)
+			c.Expect("t", 0, 70)
 			c.awaitObjects(time.Minute, 6)
 			c.awaitTierProblem()
 		})
@@ -682,19 +672,19 @@ func TestOlderMetadataFindsTheObjectsThatWereUploadedSince(t *testing.T) {
 func TestRecordsStayLocalUntilTheStoreServesTheirObject(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		c := startTiered(t, 1)
-		c.store.SetHook(func(_ context.Context, op storetest.Op, name string, do func() error) error {
+		c.Store.SetHook(func(_ context.Context, op storetest.Op, name string, do func() error) error {
 			if op == storetest.OpGet && strings.HasSuffix(name, ".records") {
 				return errors.New("connection reset")
 			}
 			return do()
 		})
-		c.create("t", 1)
-		c.produce("t", 0, 20)
-		c.awaitOffset("t", atNextUpload, 10)
+		c.Create("t", 1)
+		c.Produce("t", 0, 20)
+		c.AwaitOffset("t", testcluster.AtNextUpload, 10)
 		time.Sleep(time.Minute)
-		c.awaitOffset("t", atLocalStart, 0)
-		c.store.SetHook(nil)
-		c.awaitOffset("t", atLocalStart, 10)
+		c.AwaitOffset("t", testcluster.AtLocalStart, 0)
+		c.Store.SetHook(nil)
+		c.AwaitOffset("t", testcluster.AtLocalStart, 10)
 	})
 }
 
@@ -702,43 +692,43 @@ func TestStoreThatIsReplacedWhileTheNodeRunsGetsNoRecordDeleted(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		c := startTiered(t, 1)
 		c.fill()
-		mounted := c.store.Objects()
+		mounted := c.Store.Objects()
 		swap := func(content map[string][]byte) {
-			for name := range c.store.Objects() {
-				c.store.Set(name, nil)
+			for name := range c.Store.Objects() {
+				c.Store.Set(name, nil)
 			}
 			for name, data := range content {
-				c.store.Set(name, data)
+				c.Store.Set(name, data)
 			}
 		}
 		swap(nil)
-		c.produce("t", 40, 70)
+		c.Produce("t", 40, 70)
 		time.Sleep(20 * time.Second)
-		c.awaitOffset("t", atLocalStart, 30)
+		c.AwaitOffset("t", testcluster.AtLocalStart, 30)
 		swap(mounted)
-		c.awaitOffset("t", atLocalStart, 60)
-		c.expect("t", 0, 70)
+		c.AwaitOffset("t", testcluster.AtLocalStart, 60)
+		c.Expect("t", 0, 70)
 	})
 }
 
 func TestCorruptObjectThatACheckFindsIsReplacedBeforeItsSegmentIsDeleted(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		c := startTiered(t, 1)
-		c.create("t", 1, "local.retention.bytes=-2")
-		c.produce("t", 0, 21)
+		c.Create("t", 1, "local.retention.bytes=-2")
+		c.Produce("t", 0, 21)
 		c.awaitObjects(time.Minute, 2)
 		name := c.objects(".records")[0]
-		object := c.store.Objects()[name]
+		object := c.Store.Objects()[name]
 		object[1000] ^= 1
-		c.store.Set(name, object)
-		report := c.cluster.Nodes[0].CallAPI(http.MethodGet,
+		c.Store.Set(name, object)
+		report := c.Cluster.Nodes[0].CallAPI(http.MethodGet,
 			"/v1/tenants/default/namespaces/default/streams/t/tier/check?read_all=true", nil)
 		if !strings.Contains(string(report), "no records are lost") {
 			t.Errorf("got %s", report)
 		}
-		c.alter("t", "local.retention.bytes=1")
-		c.awaitOffset("t", atLocalStart, 20)
-		c.expect("t", 0, 21)
+		c.Alter("t", "local.retention.bytes=1")
+		c.AwaitOffset("t", testcluster.AtLocalStart, 20)
+		c.Expect("t", 0, 21)
 		c.awaitObjects(time.Minute, 3) // the corrupt one stays for a week
 	})
 }
@@ -746,9 +736,9 @@ func TestCorruptObjectThatACheckFindsIsReplacedBeforeItsSegmentIsDeleted(t *test
 func TestTimestampsCauseNeitherTinyObjectsNorKeptSegments(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		c := startTiered(t, 1)
-		c.create("t", 1, "local.retention.ms=60000", "local.retention.bytes=-2")
+		c.Create("t", 1, "local.retention.ms=60000", "local.retention.bytes=-2")
 		write := func(at time.Time, value []byte) {
-			must(t, c.kafka.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Timestamp: at, Value: value}).FirstErr())
+			testutil.Must(t, c.Kafka.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Timestamp: at, Value: value}).FirstErr())
 		}
 		for range 100 {
 			write(time.Now().Add(-48*time.Hour), nil)
@@ -757,10 +747,10 @@ func TestTimestampsCauseNeitherTinyObjectsNorKeptSegments(t *testing.T) {
 		if objects := c.objects(".records"); len(objects) > 8 {
 			t.Errorf("100 old records have made %d objects", len(objects))
 		}
-		c.awaitOffset("t", atLocalStart, 100)
-		write(time.Now().Add(50*time.Minute), tieredValue(100))
-		c.produce("t", 101, 125)
+		c.AwaitOffset("t", testcluster.AtLocalStart, 100)
+		write(time.Now().Add(50*time.Minute), testcluster.Value(100))
+		c.Produce("t", 101, 125)
 		time.Sleep(5 * time.Minute)
-		c.awaitOffset("t", atLocalStart, 125)
+		c.AwaitOffset("t", testcluster.AtLocalStart, 125)
 	})
 }

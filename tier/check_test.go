@@ -1,4 +1,4 @@
-package servertest_test
+package tier_test
 
 import (
 	"context"
@@ -17,17 +17,19 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/objectstore/storetest"
+	"github.com/felixlog/felix/internal/testcluster"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
 )
 
 // awaitTierProblem waits until the status has exactly one problem, which contains parts, or none if there are no parts.
 func (c *tieredCluster) awaitTierProblem(parts ...string) {
-	c.t.Helper()
-	within(c.t, 3*time.Minute, func() error {
+	c.T.Helper()
+	testutil.Within(c.T, 3*time.Minute, func() error {
 		time.Sleep(5 * time.Second) // virtual; each request asks every node
 		var page apitypes.ReplicationPage
-		body := c.cluster.Nodes[0].CallAPI(http.MethodGet, "/v1/placement/replication?limit=1", nil)
-		must(c.t, json.Unmarshal(body, &page))
+		body := c.Cluster.Nodes[0].CallAPI(http.MethodGet, "/v1/placement/replication?limit=1", nil)
+		testutil.Must(c.T, json.Unmarshal(body, &page))
 		if len(page.TierProblems) != min(len(parts), 1) {
 			return fmt.Errorf("got %+v", page.TierProblems)
 		}
@@ -41,23 +43,24 @@ func (c *tieredCluster) awaitTierProblem(parts ...string) {
 }
 
 func TestStatusHasOneProblemForAnOutageOrAWrongStore(t *testing.T) {
+	testutil.Slow(t)
 	memnet.Test(t, func(t *testing.T) {
 		c := startTiered(t, 3)
-		c.create("t", 3)
-		c.store.SetHook(func(context.Context, storetest.Op, string, func() error) error {
+		c.Create("t", 3)
+		c.Store.SetHook(func(context.Context, storetest.Op, string, func() error) error {
 			return errors.New("no route")
 		})
-		c.produce("t", 0, 11)
+		c.Produce("t", 0, 11)
 		c.awaitTierProblem("unreachable on node-1, node-2, node-3", "1.0 MiB waiting", "of t in tenant default",
 			"no route", "disks grow")
-		c.store.SetHook(nil)
-		c.awaitOffset("t", atLocalStart, 10)
+		c.Store.SetHook(nil)
+		c.AwaitOffset("t", testcluster.AtLocalStart, 10)
 		c.awaitTierProblem()
 
-		n := c.cluster.Nodes[2]
+		n := c.Cluster.Nodes[2]
 		n.SetTierStore(nil)
 		n.Restart()
-		c.produce("t", 11, 21)
+		c.Produce("t", 11, 21)
 		c.awaitTierProblem("was not found on node-3", "has no object store", "local deletion is suspended")
 	})
 }
@@ -65,29 +68,29 @@ func TestStatusHasOneProblemForAnOutageOrAWrongStore(t *testing.T) {
 // requestCheck sends one request for a check of partition 0 of the topic t.
 func requestCheck(t *testing.T, n *servertest.Server, id string) (check apitypes.TierCheck) {
 	path := "/v1/tenants/default/namespaces/default/streams/t/tier/check?read_all=true&id=" + id
-	must(t, json.Unmarshal(n.CallAPI(http.MethodGet, path, nil), &check))
+	testutil.Must(t, json.Unmarshal(n.CallAPI(http.MethodGet, path, nil), &check))
 	return check
 }
 
 func TestCheckOutlivesItsRequestsUntilItIsAbandoned(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		oneReplica := servertest.WithSetting("default_replication_factor", "1")
-		c := &tieredCluster{t: t, store: storetest.NewMemory(), cluster: servertest.NewCluster(t, 2, oneReplica)}
-		controller := c.cluster.Nodes[0]
+		c := &tieredCluster{testcluster.Tiered{T: t, Store: storetest.NewMemory(), Cluster: servertest.NewCluster(t, 2, oneReplica)}}
+		controller := c.Cluster.Nodes[0]
 		controller.Configure(servertest.WithSetting("roles", "controller"), servertest.WithSetting("kafka.listen", ""),
 			servertest.WithSetting("http.listen", ""),
 			servertest.WithSetting("quic_bind", ""))
-		c.cluster.Nodes[1].SetTierStore(c.store)
-		c.cluster.Start()
-		c.kafka = dialKafka(t, []string{c.cluster.Nodes[1].Addrs().Kafka},
+		c.Cluster.Nodes[1].SetTierStore(c.Store)
+		c.Cluster.Start()
+		c.Kafka = testcluster.DialKafka(t, []string{c.Cluster.Nodes[1].Addrs().Kafka},
 			kgo.ProducerBatchCompression(kgo.NoCompression()))
-		c.admin = kadm.NewClient(c.kafka)
-		c.create("t", 1)
-		c.produce("t", 0, 21)
-		c.awaitOffset("t", atLocalStart, 20)
+		c.Admin = kadm.NewClient(c.Kafka)
+		c.Create("t", 1)
+		c.Produce("t", 0, 21)
+		c.AwaitOffset("t", testcluster.AtLocalStart, 20)
 
 		var reads atomic.Int32
-		c.store.SetHook(func(ctx context.Context, _ storetest.Op, name string, do func() error) error {
+		c.Store.SetHook(func(ctx context.Context, _ storetest.Op, name string, do func() error) error {
 			if strings.Contains(name, "/store/") {
 				return do() // the node's periodic check
 			}

@@ -1,4 +1,4 @@
-package servertest_test
+package tier_test
 
 import (
 	"context"
@@ -19,6 +19,7 @@ import (
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/objectstore"
 	"github.com/felixlog/felix/internal/objectstore/storetest"
+	"github.com/felixlog/felix/internal/testcluster"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
@@ -54,14 +55,14 @@ func (oldRecords) Aborted(context.Context, ids.Offset, ids.Offset) ([]log.Aborte
 // createOld creates the topic "t" as if it had uploaded one record in each of the last hours. The leader rebuilds the
 // manifest from those objects.
 func (c *tieredCluster) createOld(hours int64) oldRecords {
-	ctx, node := c.t.Context(), c.cluster.Nodes[0]
-	c.create("t", 1, "local.retention.ms=1000")
+	ctx, node := c.T.Context(), c.Cluster.Nodes[0]
+	c.Create("t", 1, "local.retention.ms=1000")
 	batch := make([]*kgo.Record, hours)
 	for i := range batch {
 		batch[i] = &kgo.Record{Topic: "t"}
 	}
-	must(c.t, c.kafka.ProduceSync(ctx, batch...).FirstErr())
-	c.awaitOffset("t", atLocalStart, hours)
+	testutil.Must(c.T, c.Kafka.ProduceSync(ctx, batch...).FirstErr())
+	c.AwaitOffset("t", testcluster.AtLocalStart, hours)
 	node.Stop()
 
 	// A name is CLUSTER/TOPIC/PARTITION/OFFSET-EPOCH-GENERATION-OWNER-NONCE.
@@ -70,21 +71,21 @@ func (c *tieredCluster) createOld(hours int64) oldRecords {
 	id, idErr := ids.ParseTopicID(path[1])
 	epoch, epochErr := strconv.ParseInt(fields[1], 10, 32)
 	generation, generationErr := strconv.ParseUint(fields[2], 10, 64)
-	must(c.t, errors.Join(idErr, epochErr, generationErr))
-	importer := tier.Importer{Store: c.store, ClusterID: path[0], Time: time.Now()}
+	testutil.Must(c.T, errors.Join(idErr, epochErr, generationErr))
+	importer := tier.Importer{Store: c.Store, ClusterID: path[0], Time: time.Now()}
 	for _, name := range c.objects("") {
 		if _, storeID, ok := strings.Cut(name, "/store/"); ok {
 			importer.StoreID = storeID
 		} else {
-			c.store.Set(name, nil)
+			c.Store.Set(name, nil)
 		}
 	}
 	records := oldRecords{first: time.Now().Add(-time.Duration(hours) * recordInterval), epoch: int32(epoch)}
 	topic := &metadata.Topic{ID: id, TierGeneration: generation, Config: &kafkaconfig.TopicConfig{SegmentBytes: 1 << 20}}
 	_, err := importer.Import(ctx, topic, 0, tier.Range{End: ids.Offset(hours)}, 0, records)
-	must(c.t, err)
+	testutil.Must(c.T, err)
 	node.Restart()
-	within(c.t, 5*time.Minute, func() error { // the importer's own manifest is swept after the repair
+	testutil.Within(c.T, 5*time.Minute, func() error { // the importer's own manifest is swept after the repair
 		if n := c.metric(node, "felix_tier_repairs_total"); n != 1 || len(c.objects(".manifest")) != 1 {
 			return fmt.Errorf("%v repairs", n)
 		}
@@ -98,7 +99,7 @@ func (c *tieredCluster) createOld(hours int64) oldRecords {
 func (c *tieredCluster) countRequests() (count func(op storetest.Op, suffix string) int) {
 	var mu sync.Mutex
 	requests := map[storetest.Op][]string{}
-	c.store.SetHook(func(_ context.Context, op storetest.Op, name string, do func() error) error {
+	c.Store.SetHook(func(_ context.Context, op storetest.Op, name string, do func() error) error {
 		if !strings.Contains(name, "/store/") {
 			mu.Lock()
 			requests[op] = append(requests[op], name)
@@ -114,36 +115,37 @@ func (c *tieredCluster) countRequests() (count func(op storetest.Op, suffix stri
 }
 
 func (c *tieredCluster) produceSmall(n int64) {
-	must(c.t, c.kafka.ProduceSync(c.t.Context(), &kgo.Record{Topic: "t", Value: fmt.Append(nil, n, " ")}).FirstErr())
+	testutil.Must(c.T, c.Kafka.ProduceSync(c.T.Context(), &kgo.Record{Topic: "t", Value: fmt.Append(nil, n, " ")}).FirstErr())
 }
 
 func TestOldPartitionCostsLittleToLeadSearchAndReplay(t *testing.T) {
+	testutil.Slow(t)
 	const hours = 4200 // two levels of pages
 	memnet.Test(t, func(t *testing.T) {
 		c := startTiered(t, 1)
 		records := c.createOld(hours)
 		pages, count := len(c.objects(".page")), c.countRequests()
-		c.cluster.Nodes[0].Restart()
+		c.Cluster.Nodes[0].Restart()
 		c.produceSmall(hours)
-		c.awaitOffset("t", atLocalStart, hours+1)
+		c.AwaitOffset("t", testcluster.AtLocalStart, hours+1)
 		if lists, gets := count(storetest.OpList, ""), count(storetest.OpGet, ""); lists > 1 || gets > 10 {
 			t.Errorf("a new leader's first upload has taken %d listings and %d reads", lists, gets)
 		}
 
 		count = c.countRequests()
-		c.awaitOffset("t", records.time(2000).UnixMilli(), 2000)
-		c.awaitOffset("t", atMaxTimestamp, hours)
+		c.AwaitOffset("t", records.time(2000).UnixMilli(), 2000)
+		c.AwaitOffset("t", testcluster.AtMaxTimestamp, hours)
 		if n := count(storetest.OpGet, ".page"); n > 2 {
 			t.Errorf("two searches have read %d pages", n)
 		}
-		c.expect("t", 0, hours+1)
+		c.Expect("t", 0, hours+1)
 		if n := count(storetest.OpGet, ".page"); n > pages {
 			t.Errorf("a replay has read %d pages, of %d", n, pages)
 		}
 
 		count = c.countRequests()
-		c.alter("t", fmt.Sprint("retention.ms=", time.Since(records.time(hours-30)).Milliseconds()+time.Minute.Milliseconds()*30))
-		c.awaitOffset("t", atStart, hours-30)
+		c.Alter("t", fmt.Sprint("retention.ms=", time.Since(records.time(hours-30)).Milliseconds()+time.Minute.Milliseconds()*30))
+		c.AwaitOffset("t", testcluster.AtStart, hours-30)
 		c.awaitObjects(time.Minute, 31)
 		if puts, left := count(storetest.OpPut, ""), c.objects(".page"); puts > 0 || len(left) > 0 {
 			t.Errorf("retention has written %d objects, and has left the pages %v", puts, left)
@@ -152,22 +154,23 @@ func TestOldPartitionCostsLittleToLeadSearchAndReplay(t *testing.T) {
 }
 
 func TestLostPagesAndObjectsOfAnOldPartitionAreRepaired(t *testing.T) {
+	testutil.Slow(t)
 	const hours = 300
 	memnet.Test(t, func(t *testing.T) {
 		c := startTiered(t, 1)
-		c.store.SetPageSize(50)
+		c.Store.SetPageSize(50)
 		c.createOld(hours)
 		pages, objects := c.objects(".page"), c.objects(".records")
-		c.store.Set(pages[1], nil)
-		c.store.Set(pages[3], []byte("corrupt"))
-		lost := c.store.Objects()[objects[10]]
-		c.store.Set(objects[10], nil)
-		c.cluster.Nodes[0].Restart()
-		c.expect("t", 11, hours)
+		c.Store.Set(pages[1], nil)
+		c.Store.Set(pages[3], []byte("corrupt"))
+		lost := c.Store.Objects()[objects[10]]
+		c.Store.Set(objects[10], nil)
+		c.Cluster.Nodes[0].Restart()
+		c.Expect("t", 11, hours)
 
-		c.store.Set(objects[10], lost)
-		c.expect("t", 0, hours)
-		within(t, 5*time.Minute, func() error {
+		c.Store.Set(objects[10], lost)
+		c.Expect("t", 0, hours)
+		testutil.Within(t, 5*time.Minute, func() error {
 			if now := c.objects(".page"); len(now) != len(pages) || now[0] != pages[0] || slices.Contains(now, pages[2]) {
 				return fmt.Errorf("the pages are %v, and were %v", now, pages)
 			}
@@ -178,6 +181,7 @@ func TestLostPagesAndObjectsOfAnOldPartitionAreRepaired(t *testing.T) {
 }
 
 func TestSlowPartitionMakesFewRequestsInADayAfterAYear(t *testing.T) {
+	testutil.Slow(t)
 	// The routine audit comes within 30 hours, which take a minute of real time.
 	hours, watched := int64(365*24), int64(30)
 	if testutil.Reduced() {
@@ -186,7 +190,7 @@ func TestSlowPartitionMakesFewRequestsInADayAfterAYear(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		c := startTiered(t, 1)
 		c.createOld(hours)
-		c.alter("t", "local.retention.ms=7200000", fmt.Sprint("retention.ms=", (time.Duration(hours)*recordInterval).Milliseconds()))
+		c.Alter("t", "local.retention.ms=7200000", fmt.Sprint("retention.ms=", (time.Duration(hours)*recordInterval).Milliseconds()))
 		count, tick := c.countRequests(), time.Tick(10*time.Minute)
 		for n := range watched * 6 {
 			c.produceSmall(hours + n)
@@ -237,6 +241,7 @@ func (s *hugeTopic) Delete(ctx context.Context, name string) error {
 }
 
 func TestPurgeOfALargeOrFailingTopicDelaysNoOther(t *testing.T) {
+	testutil.Slow(t)
 	memnet.Test(t, func(t *testing.T) {
 		c, objects := startTiered(t, 1), int64(8_760_000)
 		if testutil.Reduced() {
@@ -244,18 +249,18 @@ func TestPurgeOfALargeOrFailingTopicDelaysNoOther(t *testing.T) {
 		}
 		c.fill()
 		path := strings.SplitAfter(c.objects(".records")[0], "/")
-		store := &hugeTopic{Memory: c.store, dir: path[0] + path[1], suffix: path[3][20:], objects: objects}
-		c.cluster.Nodes[0].SetTierStore(store)
-		c.cluster.Nodes[0].Restart()
+		store := &hugeTopic{Memory: c.Store, dir: path[0] + path[1], suffix: path[3][20:], objects: objects}
+		c.Cluster.Nodes[0].SetTierStore(store)
+		c.Cluster.Nodes[0].Restart()
 		deleteSmallTopic := func(name string) {
-			c.create(name, 1)
-			c.produce(name, 0, 15)
-			c.awaitOffset(name, atLocalStart, 10)
-			_, err := c.admin.DeleteTopic(t.Context(), name)
-			must(t, err)
+			c.Create(name, 1)
+			c.Produce(name, 0, 15)
+			c.AwaitOffset(name, testcluster.AtLocalStart, 10)
+			_, err := c.Admin.DeleteTopic(t.Context(), name)
+			testutil.Must(t, err)
 		}
 		awaitSmallTopics := func() {
-			within(t, 10*time.Second, func() error {
+			testutil.Within(t, 10*time.Second, func() error {
 				left := slices.DeleteFunc(c.objects(".records"), func(n string) bool { return strings.HasPrefix(n, store.dir) })
 				if len(left) > 0 {
 					return fmt.Errorf("%v remain", left)
@@ -264,8 +269,8 @@ func TestPurgeOfALargeOrFailingTopicDelaysNoOther(t *testing.T) {
 			})
 		}
 		store.failing.Store(true)
-		_, err := c.admin.DeleteTopic(t.Context(), "t")
-		must(t, err)
+		_, err := c.Admin.DeleteTopic(t.Context(), "t")
+		testutil.Must(t, err)
 		deleteSmallTopic("first")
 		awaitSmallTopics()
 
@@ -278,7 +283,7 @@ func TestPurgeOfALargeOrFailingTopicDelaysNoOther(t *testing.T) {
 		if store.deleted.Load() == objects {
 			t.Error("the small topic has waited for the large one")
 		}
-		within(t, time.Hour, func() error {
+		testutil.Within(t, time.Hour, func() error {
 			if n := store.deleted.Load(); n < objects {
 				return fmt.Errorf("%d objects are deleted", n)
 			}

@@ -1,4 +1,4 @@
-package servertest_test
+package mirror_test
 
 import (
 	"errors"
@@ -17,6 +17,7 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
 )
 
@@ -46,7 +47,7 @@ func (s *fakeSource) createTopic(name string) {
 func (m *mirrorTarget) createLocal(topic string) {
 	m.t.Helper()
 	_, err := kadm.NewClient(m.kafka()).CreateTopic(m.t.Context(), 1, -1, nil, topic)
-	must(m.t, err)
+	testutil.Must(m.t, err)
 	m.produce(topic, "local")
 }
 
@@ -86,6 +87,7 @@ func TestGroupNeverWaitsForATopicThatIsNotMirrored(t *testing.T) {
 }
 
 func TestTopicThatFailsOrIsDeletedHoldsBackNoOther(t *testing.T) {
+	testutil.Slow(t)
 	memnet.Test(t, func(t *testing.T) {
 		source := startLastingSource(t, "orders", "deleted", "truncated")
 		for _, topic := range []string{"orders", "deleted", "truncated"} {
@@ -126,12 +128,13 @@ func TestTopicThatFailsOrIsDeletedHoldsBackNoOther(t *testing.T) {
 		// The remedy for the topic that was left out still works.
 		m.awaitState("truncated", apitypes.MirrorFailed)
 		_, err := kadm.NewClient(m.kafka()).DeleteTopic(t.Context(), "truncated")
-		must(t, err)
+		testutil.Must(t, err)
 		m.awaitEnd("truncated", 1)
 	})
 }
 
 func TestGroupMovesWithEachWaveOfTopics(t *testing.T) {
+	testutil.Slow(t)
 	memnet.Test(t, func(t *testing.T) {
 		source := startLastingSource(t, "first", "second")
 		source.write("first", "a", "b", "c")
@@ -180,6 +183,7 @@ func TestWaitForAStoppedTopicEndsWithTheNewestOffsets(t *testing.T) {
 }
 
 func TestCopiedOffsetsAreDeletedOnlyIfTheSourceConfirmsIt(t *testing.T) {
+	testutil.Slow(t)
 	memnet.Test(t, func(t *testing.T) {
 		source := startLastingSource(t, "orders", "stopped", "other")
 		for _, topic := range []string{"orders", "stopped", "other"} {
@@ -194,7 +198,7 @@ func TestCopiedOffsetsAreDeletedOnlyIfTheSourceConfirmsIt(t *testing.T) {
 		m.create(source.addr, apitypes.MirrorSettings{}).promote(time.Minute, "stopped")
 		m.awaitState("stopped", apitypes.MirrorStopped)
 		member := m.kafka(kgo.ConsumerGroup("joined"), kgo.ConsumeTopics("orders"), kgo.DisableAutoCommit())
-		must(t, member.PollRecords(t.Context(), 1).Err())
+		testutil.Must(t, member.PollRecords(t.Context(), 1).Err())
 		member.Close()
 
 		source.change(func() {
@@ -217,7 +221,7 @@ func TestCopiedOffsetsAreDeletedOnlyIfTheSourceConfirmsIt(t *testing.T) {
 		m.call(http.MethodDelete, mirrorPath+"?delete_topics=true", nil)
 		time.Sleep(100 * time.Second)
 		m.expectOffset("kept", "stopped", 1)
-		within(t, time.Minute, func() error {
+		testutil.Within(t, time.Minute, func() error {
 			if offset := m.offset("kept", "stopped"); offset != -1 {
 				return fmt.Errorf("the offset %d has not expired", offset)
 			}
@@ -234,12 +238,12 @@ func TestShareGroupThatTheSourceDeletesIsDeletedHere(t *testing.T) {
 			Topic: "jobs", Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{StartOffset: 1}},
 		}}}
 		resp, err := req.RequestWith(ctx, source.kafka())
-		must(t, errors.Join(err, kerr.ErrorForCode(resp.ErrorCode)))
+		testutil.Must(t, errors.Join(err, kerr.ErrorForCode(resp.ErrorCode)))
 		m := startTarget(t, 1, servertest.WithSetting("kafka.offsets_retention_check_interval_ms", "5000"))
 		m.create(source.nodes[0].Addrs().Kafka, apitypes.MirrorSettings{})
 		awaitGroups := func(n int) {
 			t.Helper()
-			within(t, time.Minute, func() error {
+			testutil.Within(t, time.Minute, func() error {
 				if groups, err := kadm.NewClient(m.kafka()).ListGroups(ctx); len(groups) != n || err != nil {
 					return fmt.Errorf("the groups are %v, %w", groups.Groups(), err)
 				}
@@ -248,12 +252,13 @@ func TestShareGroupThatTheSourceDeletesIsDeletedHere(t *testing.T) {
 		}
 		awaitGroups(1)
 		_, err = kadm.NewClient(source.kafka()).DeleteGroup(ctx, "workers")
-		must(t, err)
+		testutil.Must(t, err)
 		awaitGroups(0)
 	})
 }
 
 func TestCopiedRetentionAppliesWhileNoSnapshotDoes(t *testing.T) {
+	testutil.Slow(t)
 	memnet.Test(t, func(t *testing.T) {
 		source := startFakeSource(t, "orders")
 		source.write("orders", "a")
@@ -300,7 +305,7 @@ func TestPromotionLeavesNoSelectedTopicBehind(t *testing.T) {
 		source.edit("orders", func(s *fakeTopic) { s.configs["retention.ms"] = "123456789" })
 		m.awaitState("orders", apitypes.MirrorStopped)
 		configs, err := kadm.NewClient(m.kafka()).DescribeTopicConfigs(t.Context(), "orders")
-		must(t, err)
+		testutil.Must(t, err)
 		for _, c := range configs[0].Configs {
 			if c.Key == "retention.ms" && c.MaybeValue() != "123456789" {
 				t.Errorf("retention.ms is %s", c.MaybeValue())
@@ -355,7 +360,7 @@ func TestGroupThatCannotBeCopiedDelaysOnlyItsOwnTopics(t *testing.T) {
 			Topic: "jobs", Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{}},
 		}}}
 		resp, err := req.RequestWith(t.Context(), m.kafka())
-		must(t, errors.Join(err, kerr.ErrorForCode(resp.ErrorCode)))
+		testutil.Must(t, errors.Join(err, kerr.ErrorForCode(resp.ErrorCode)))
 		m.create(source.addr, apitypes.MirrorSettings{}).promote(time.Minute, "other")
 		m.awaitState("other", apitypes.MirrorStopped)
 		if problems := fmt.Sprint(m.describe().Offsets); !strings.Contains(problems, "felixctl group delete") {

@@ -1,4 +1,4 @@
-package servertest_test
+package tier_test
 
 import (
 	"context"
@@ -26,52 +26,54 @@ import (
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/objectstore/storetest"
+	"github.com/felixlog/felix/internal/testcluster"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
 )
 
 // snapshot copies the data directory of a single node, which may be running.
 func (c *tieredCluster) snapshot() string {
 	synctest.Wait()
-	dir := filepath.Join(c.t.TempDir(), "data")
-	must(c.t, os.CopyFS(dir, os.DirFS(c.cluster.Nodes[0].DataDir())))
+	dir := filepath.Join(c.T.TempDir(), "data")
+	testutil.Must(c.T, os.CopyFS(dir, os.DirFS(c.Cluster.Nodes[0].DataDir())))
 	return dir
 }
 
 // startCopy starts a node from a snapshot, with the same objects. It counts the node's writes and deletions.
 func (c *tieredCluster) startCopy(dir string) (_ *tieredCluster, changes *atomic.Int32) {
-	other := &tieredCluster{t: c.t, store: c.store.View()}
+	other := &tieredCluster{testcluster.Tiered{T: c.T, Store: c.Store.View()}}
 	changes = new(atomic.Int32)
-	other.store.SetHook(func(_ context.Context, op storetest.Op, _ string, do func() error) error {
+	other.Store.SetHook(func(_ context.Context, op storetest.Op, _ string, do func() error) error {
 		if op == storetest.OpPut || op == storetest.OpDelete {
 			changes.Add(1)
 		}
 		return do()
 	})
-	node := servertest.Start(c.t, servertest.WithDataDir(dir))
-	node.SetTierStore(other.store)
+	node := servertest.Start(c.T, servertest.WithDataDir(dir))
+	node.SetTierStore(other.Store)
 	node.Restart()
-	other.cluster = &servertest.Cluster{Nodes: []*servertest.Server{node}}
-	other.kafka = other.dial(kgo.ProducerBatchCompression(kgo.NoCompression()))
-	other.admin = kadm.NewClient(other.kafka)
+	other.Cluster = &servertest.Cluster{Nodes: []*servertest.Server{node}}
+	other.Kafka = other.Dial(kgo.ProducerBatchCompression(kgo.NoCompression()))
+	other.Admin = kadm.NewClient(other.Kafka)
 	return other, changes
 }
 
 func (c *tieredCluster) ownership() (state apitypes.TierTakeover) {
-	must(c.t, json.Unmarshal(c.cluster.Nodes[0].CallAPI(http.MethodGet, "/v1/tier/takeover", nil), &state))
+	testutil.Must(c.T, json.Unmarshal(c.Cluster.Nodes[0].CallAPI(http.MethodGet, "/v1/tier/takeover", nil), &state))
 	return state
 }
 
 func (c *tieredCluster) takeOver() {
 	state := c.ownership()
 	for req := (apitypes.TierTakeoverRequest{Claim: state.Claim}); state.State != apitypes.TierOwner; time.Sleep(time.Second) {
-		must(c.t, json.Unmarshal(c.cluster.Nodes[0].CallAPI(http.MethodPost, "/v1/tier/takeover", req), &state))
+		testutil.Must(c.T, json.Unmarshal(c.Cluster.Nodes[0].CallAPI(http.MethodPost, "/v1/tier/takeover", req), &state))
 	}
 }
 
 // produceAbandoned writes records that no reader expects at their offsets.
 func (c *tieredCluster) produceAbandoned(n int) {
 	for range n {
-		must(c.t, c.kafka.ProduceSync(c.t.Context(), &kgo.Record{Topic: "t", Value: tieredValue(-1)}).FirstErr())
+		testutil.Must(c.T, c.Kafka.ProduceSync(c.T.Context(), &kgo.Record{Topic: "t", Value: testcluster.Value(-1)}).FirstErr())
 	}
 }
 
@@ -80,7 +82,7 @@ func TestCopyBesideTheOriginalChangesNothing(t *testing.T) {
 		memnet.Test(t, func(t *testing.T) {
 			c := startTiered(t, 1)
 			c.fill()
-			node := c.cluster.Nodes[0]
+			node := c.Cluster.Nodes[0]
 			if !running {
 				node.Stop()
 			}
@@ -89,22 +91,22 @@ func TestCopyBesideTheOriginalChangesNothing(t *testing.T) {
 				node.Restart()
 			}
 			other, changes := c.startCopy(dir)
-			c.produce("t", 40, 70)
-			c.awaitOffset("t", atLocalStart, 60)
+			c.Produce("t", 40, 70)
+			c.AwaitOffset("t", testcluster.AtLocalStart, 60)
 			other.awaitTierProblem("runs from a copy", "take-over-bucket")
-			if other.metric(other.cluster.Nodes[0], "felix_tier_not_owner") != 1 || c.metric(node, "felix_tier_not_owner") != 0 {
+			if other.metric(other.Cluster.Nodes[0], "felix_tier_not_owner") != 1 || c.metric(node, "felix_tier_not_owner") != 0 {
 				t.Error("the metric does not tell the copy from the original")
 			}
-			other.expect("t", 0, 40)
+			other.Expect("t", 0, 40)
 			other.produceAbandoned(30)
-			_, err := other.admin.DeleteTopic(t.Context(), "t")
-			must(t, err)
+			_, err := other.Admin.DeleteTopic(t.Context(), "t")
+			testutil.Must(t, err)
 			node.Stop()
 			time.Sleep(2 * time.Minute)
 			node.Restart()
-			c.produce("t", 70, 80)
-			c.awaitOffset("t", atLocalStart, 70)
-			c.expect("t", 0, 80)
+			c.Produce("t", 70, 80)
+			c.AwaitOffset("t", testcluster.AtLocalStart, 70)
+			c.Expect("t", 0, 80)
 			c.awaitTierProblem()
 			if n := changes.Load(); n > 0 {
 				t.Errorf("the copy has changed the store %d times", n)
@@ -117,14 +119,14 @@ func TestFirstOfTwoEqualCopiesToStartIsTheOwner(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		c := startTiered(t, 1)
 		c.fill()
-		c.cluster.Nodes[0].Stop()
+		c.Cluster.Nodes[0].Stop()
 		moved, _ := c.startCopy(c.snapshot())
-		moved.cluster.Nodes[0].Stop()
-		c.cluster.Nodes[0].Restart()
+		moved.Cluster.Nodes[0].Stop()
+		c.Cluster.Nodes[0].Restart()
 		c.awaitTierProblem("runs from a copy")
-		moved.cluster.Nodes[0].Restart()
-		moved.produce("t", 40, 50)
-		moved.awaitOffset("t", atLocalStart, 40)
+		moved.Cluster.Nodes[0].Restart()
+		moved.Produce("t", 40, 50)
+		moved.AwaitOffset("t", testcluster.AtLocalStart, 40)
 		moved.awaitTierProblem()
 	})
 }
@@ -133,20 +135,20 @@ func TestCloneThatTiersFirstDoesNotDisturbTheOriginal(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		bucket := servertest.WithSetting("tiered_storage.url", "file://"+t.TempDir())
 		start := func(options ...servertest.Option) *tieredCluster {
-			c := &tieredCluster{t: t, cluster: &servertest.Cluster{Nodes: []*servertest.Server{servertest.Start(t, options...)}}}
-			c.kafka = c.dial(kgo.ProducerBatchCompression(kgo.NoCompression()))
-			c.admin = kadm.NewClient(c.kafka)
+			c := &tieredCluster{testcluster.Tiered{T: t, Cluster: &servertest.Cluster{Nodes: []*servertest.Server{servertest.Start(t, options...)}}}}
+			c.Kafka = c.Dial(kgo.ProducerBatchCompression(kgo.NoCompression()))
+			c.Admin = kadm.NewClient(c.Kafka)
 			return c
 		}
 		c := start(bucket)
 		clone := start(bucket, servertest.WithDataDir(c.snapshot()))
 		clone.fill()
 		c.fill()
-		_, err := clone.admin.DeleteTopic(t.Context(), "t")
-		must(t, err)
+		_, err := clone.Admin.DeleteTopic(t.Context(), "t")
+		testutil.Must(t, err)
 		time.Sleep(2 * time.Minute)
-		c.cluster.Nodes[0].Restart()
-		c.expect("t", 0, 40)
+		c.Cluster.Nodes[0].Restart()
+		c.Expect("t", 0, 40)
 		c.awaitTierProblem()
 		clone.awaitTierProblem()
 	})
@@ -156,17 +158,17 @@ func TestMetadataFromBeforeTheFirstUploadStillFindsTheObjects(t *testing.T) {
 	for _, written := range []int64{0, 1} {
 		memnet.Run(t, fmt.Sprint(written, " records before"), func(t *testing.T) {
 			c := startTiered(t, 1)
-			c.create("t", 1)
-			c.produce("t", 0, written)
+			c.Create("t", 1)
+			c.Produce("t", 0, written)
 			time.Sleep(30 * time.Second)
 			old := c.snapshot()
-			c.produce("t", written, 40)
-			c.awaitOffset("t", atLocalStart, 30)
-			node := c.cluster.Nodes[0]
+			c.Produce("t", written, 40)
+			c.AwaitOffset("t", testcluster.AtLocalStart, 30)
+			node := c.Cluster.Nodes[0]
 			node.Stop()
 			for _, name := range []string{"raft", "shards/catalog"} {
-				must(t, os.RemoveAll(filepath.Join(node.DataDir(), name)))
-				must(t, os.Rename(filepath.Join(old, name), filepath.Join(node.DataDir(), name)))
+				testutil.Must(t, os.RemoveAll(filepath.Join(node.DataDir(), name)))
+				testutil.Must(t, os.Rename(filepath.Join(old, name), filepath.Join(node.DataDir(), name)))
 			}
 			node.Restart()
 			c.awaitTierProblem("runs from a copy")
@@ -175,27 +177,28 @@ func TestMetadataFromBeforeTheFirstUploadStillFindsTheObjects(t *testing.T) {
 			}
 			c.takeOver()
 			c.awaitTierProblem()
-			c.expect("t", 0, 40)
+			c.Expect("t", 0, 40)
 		})
 	}
 }
 
 func TestSweepsDoNotDelayOtherUploads(t *testing.T) {
+	testutil.Slow(t)
 	memnet.Test(t, func(t *testing.T) {
 		c := startTiered(t, 1)
 		const topics = 24
 		for i := range topics {
-			c.create(fmt.Sprint("s", i), 1)
-			c.produce(fmt.Sprint("s", i), 0, 11)
+			c.Create(fmt.Sprint("s", i), 1)
+			c.Produce(fmt.Sprint("s", i), 0, 11)
 		}
 		for i := range topics {
-			c.awaitOffset(fmt.Sprint("s", i), atLocalStart, 10)
+			c.AwaitOffset(fmt.Sprint("s", i), testcluster.AtLocalStart, 10)
 		}
-		c.cluster.Nodes[0].Stop()
+		c.Cluster.Nodes[0].Stop()
 		for _, name := range c.objects(".manifest") {
-			c.store.Set(path.Dir(name)+"/.unfinished", []byte("x"))
+			c.Store.Set(path.Dir(name)+"/.unfinished", []byte("x"))
 		}
-		c.cluster.Nodes[0].Restart()
+		c.Cluster.Nodes[0].Restart()
 		start := time.Now()
 		c.fill()
 		if took := time.Since(start); took > 25*time.Second { // of the bubble's clock
@@ -208,24 +211,24 @@ func TestRollbackNeverServesTheAbandonedHistory(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		abandoned := startTiered(t, 1)
 		abandoned.fill()
-		abandoned.cluster.Nodes[0].Stop()
+		abandoned.Cluster.Nodes[0].Stop()
 		dir := abandoned.snapshot()
-		abandoned.cluster.Nodes[0].Restart()
+		abandoned.Cluster.Nodes[0].Restart()
 		abandoned.produceAbandoned(45)
-		abandoned.awaitOffset("t", atLocalStart, 80)
-		_, err := abandoned.admin.DeleteRecords(t.Context(), kadm.Offsets{"t": {0: {Topic: "t", At: 10}}})
-		must(t, err)
+		abandoned.AwaitOffset("t", testcluster.AtLocalStart, 80)
+		_, err := abandoned.Admin.DeleteRecords(t.Context(), kadm.Offsets{"t": {0: {Topic: "t", At: 10}}})
+		testutil.Must(t, err)
 		abandoned.awaitObjects(time.Minute, 7)
-		abandoned.cluster.Nodes[0].Kill()
+		abandoned.Cluster.Nodes[0].Kill()
 
 		c, _ := abandoned.startCopy(dir)
-		c.produce("t", 40, 65)
+		c.Produce("t", 40, 65)
 		time.Sleep(time.Minute)
-		c.awaitOffset("t", atLocalStart, 30)
-		c.expect("t", 10, 65)
+		c.AwaitOffset("t", testcluster.AtLocalStart, 30)
+		c.Expect("t", 10, 65)
 
 		c.takeOver()
-		c.awaitOffset("t", atLocalStart, 60)
+		c.AwaitOffset("t", testcluster.AtLocalStart, 60)
 		c.awaitTierProblem("no object has the offsets 0 to 9", "accept-loss")
 		c.acceptLoss(false, apitypes.OffsetRange{Start: 0, End: 10})
 		c.awaitTierProblem()
@@ -233,12 +236,12 @@ func TestRollbackNeverServesTheAbandonedHistory(t *testing.T) {
 			t.Errorf("the store has %d objects, so it has not kept those of the other history", n)
 		}
 		for _, name := range c.objects(".manifest") {
-			c.store.Set(name, nil)
+			c.Store.Set(name, nil)
 		}
-		c.cluster.Nodes[0].Restart()
-		must(t, consume(t.Context(), c.consumer("t", 0), 10, 65))
+		c.Cluster.Nodes[0].Restart()
+		testutil.Must(t, testcluster.Consume(t.Context(), c.Consumer("t", 0), 10, 65))
 
-		abandoned.cluster.Nodes[0].Restart()
+		abandoned.Cluster.Nodes[0].Restart()
 		abandoned.awaitTierProblem("runs from a copy")
 	})
 }
@@ -247,23 +250,23 @@ func TestUnreachableStoreProvesNothing(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		c := startTiered(t, 1)
 		c.fill()
-		c.failStore()
+		c.FailStore()
 		time.Sleep(10 * time.Second)
 		other, changes := c.startCopy(c.snapshot())
-		other.failStore()
+		other.FailStore()
 		time.Sleep(time.Minute)
 		other.awaitTierProblem("unreachable")
-		other.store.SetHook(func(_ context.Context, op storetest.Op, _ string, do func() error) error {
+		other.Store.SetHook(func(_ context.Context, op storetest.Op, _ string, do func() error) error {
 			if op == storetest.OpPut || op == storetest.OpDelete {
 				changes.Add(1)
 			}
 			return do()
 		})
 		time.Sleep(5 * time.Second)
-		c.delayStore(time.Second)
+		c.DelayStore(time.Second)
 		other.awaitTierProblem("runs from a copy")
-		c.produce("t", 40, 50)
-		c.awaitOffset("t", atLocalStart, 40)
+		c.Produce("t", 40, 50)
+		c.AwaitOffset("t", testcluster.AtLocalStart, 40)
 		if state := c.ownership().State; state != apitypes.TierOwner || changes.Load() > 0 {
 			t.Errorf("the original is %s, and the copy has changed the store %d times", state, changes.Load())
 		}
@@ -271,10 +274,11 @@ func TestUnreachableStoreProvesNothing(t *testing.T) {
 }
 
 func TestBucketMovesWithoutLosingAnObject(t *testing.T) {
+	testutil.Slow(t)
 	memnet.Test(t, func(t *testing.T) {
 		c := startTiered(t, 3)
 		c.fill()
-		old, next := c.store, storetest.NewMemory()
+		old, next := c.Store, storetest.NewMemory()
 		copyObjects := func() {
 			for name, data := range old.Objects() {
 				next.Set(name, data)
@@ -286,26 +290,26 @@ func TestBucketMovesWithoutLosingAnObject(t *testing.T) {
 			n.Restart()
 		}
 		copyObjects()
-		c.produce("t", 40, 50)
-		c.awaitOffset("t", atLocalStart, 40)
+		c.Produce("t", 40, 50)
+		c.AwaitOffset("t", testcluster.AtLocalStart, 40)
 		time.Sleep(10 * time.Second)
-		move(c.cluster.Nodes[0])
+		move(c.Cluster.Nodes[0])
 		c.awaitTierProblem("different URLs", "s3://new-bucket")
 		before := slices.Sorted(maps.Keys(old.Objects()))
-		c.produce("t", 50, 70)
+		c.Produce("t", 50, 70)
 		time.Sleep(time.Minute)
-		move(c.cluster.Nodes[1])
-		move(c.cluster.Nodes[2])
+		move(c.Cluster.Nodes[1])
+		move(c.Cluster.Nodes[2])
 
 		// The operator has forgotten to copy the objects again.
 		c.awaitTierProblem("outdated copy", "copy all objects")
-		c.awaitOffset("t", atLocalStart, 40)
+		c.AwaitOffset("t", testcluster.AtLocalStart, 40)
 		if after := slices.Sorted(maps.Keys(old.Objects())); !slices.Equal(before, after) {
 			t.Errorf("the old bucket had %q, and now has %q", before, after)
 		}
 		copyObjects()
-		c.awaitOffset("t", atLocalStart, 60)
-		c.expect("t", 0, 70)
+		c.AwaitOffset("t", testcluster.AtLocalStart, 60)
+		c.Expect("t", 0, 70)
 		c.awaitTierProblem()
 	})
 }
@@ -313,36 +317,37 @@ func TestBucketMovesWithoutLosingAnObject(t *testing.T) {
 // callTier repeats a request about the objects of the topic t until it is done.
 func (c *tieredCluster) callTier(method, route string, body any) (check apitypes.TierCheck) {
 	for !check.Done {
-		response := c.cluster.Nodes[0].CallAPI(method, "/v1/tenants/default/namespaces/default/streams/t/tier/"+route, body)
-		must(c.t, json.Unmarshal(response, &check))
+		response := c.Cluster.Nodes[0].CallAPI(method, "/v1/tenants/default/namespaces/default/streams/t/tier/"+route, body)
+		testutil.Must(c.T, json.Unmarshal(response, &check))
 	}
 	return check
 }
 
 // acceptLoss checks that partition 0 of the topic t has lost exactly the given offsets, and gives them up.
 func (c *tieredCluster) acceptLoss(readAll bool, want ...apitypes.OffsetRange) {
-	c.t.Helper()
+	c.T.Helper()
 	check := fmt.Sprint("check?read_all=", readAll)
 	if got := c.callTier(http.MethodGet, check, nil); !slices.Equal(got.Lost, want) {
-		c.t.Fatalf("got %+v, want the loss of %v", got, want)
+		c.T.Fatalf("got %+v, want the loss of %v", got, want)
 	}
 	for _, lost := range want {
 		c.callTier(http.MethodPost, "accept-loss", apitypes.TierLossRequest{Lost: lost})
 	}
 	if got := c.callTier(http.MethodGet, check, nil); len(got.Damage) > 0 {
-		c.t.Errorf("after accepting the loss: %+v", got)
+		c.T.Errorf("after accepting the loss: %+v", got)
 	}
 }
 
 func TestLostObjectIsNotAuditedWithoutEndAndCanBeGivenUp(t *testing.T) {
+	testutil.Slow(t)
 	memnet.Test(t, func(t *testing.T) {
 		c := startTiered(t, 3)
 		c.fill()
-		c.store.Set(c.objects(".records")[1], nil)
-		consumer := c.consumer("t", 0, kgo.FetchMaxWait(5*time.Second))
-		must(t, consume(t.Context(), consumer, 0, 10))
+		c.Store.Set(c.objects(".records")[1], nil)
+		consumer := c.Consumer("t", 0, kgo.FetchMaxWait(5*time.Second))
+		testutil.Must(t, testcluster.Consume(t.Context(), consumer, 0, 10))
 		var listings atomic.Int32
-		c.store.SetHook(func(_ context.Context, op storetest.Op, _ string, do func() error) error {
+		c.Store.SetHook(func(_ context.Context, op storetest.Op, _ string, do func() error) error {
 			if op == storetest.OpList {
 				listings.Add(1)
 			}
@@ -357,59 +362,59 @@ func TestLostObjectIsNotAuditedWithoutEndAndCanBeGivenUp(t *testing.T) {
 			t.Errorf("the partition was listed %d times in four minutes", n)
 		}
 		c.acceptLoss(false, apitypes.OffsetRange{Start: 10, End: 20})
-		must(t, consume(t.Context(), consumer, 20, 40))
+		testutil.Must(t, testcluster.Consume(t.Context(), consumer, 20, 40))
 		c.awaitTierProblem()
-		c.leader("t").Kill()
-		must(t, consume(t.Context(), c.consumer("t", 10), 20, 40))
+		c.Leader("t").Kill()
+		testutil.Must(t, testcluster.Consume(t.Context(), c.Consumer("t", 10), 20, 40))
 	})
 }
 
 func TestOnlyTheCorruptChunkOfAnObjectIsGivenUp(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		c := startTiered(t, 1)
-		c.create("t", 1, "segment.bytes=10500000") // chunks of 42 records
-		c.produce("t", 0, 110)
-		c.awaitOffset("t", atLocalStart, 104)
+		c.Create("t", 1, "segment.bytes=10500000") // chunks of 42 records
+		c.Produce("t", 0, 110)
+		c.AwaitOffset("t", testcluster.AtLocalStart, 104)
 		name := c.objects(".records")[0]
-		object := c.store.Objects()[name]
+		object := c.Store.Objects()[name]
 		object[len(object)/2] ^= 1
-		c.store.Set(name, object)
+		c.Store.Set(name, object)
 		// The corrupt object must also survive the loss of the manifest, as after a takeover.
 		c.callTier(http.MethodGet, "check?read_all=true", nil)
 		for _, name := range c.objects(".manifest") {
-			c.store.Set(name, nil)
+			c.Store.Set(name, nil)
 		}
 		c.acceptLoss(true, apitypes.OffsetRange{Start: 42, End: 84})
-		c.cluster.Nodes[0].Restart()
-		consumer := c.consumer("t", 0)
-		must(t, errors.Join(consume(t.Context(), consumer, 0, 42), consume(t.Context(), consumer, 84, 110)))
+		c.Cluster.Nodes[0].Restart()
+		consumer := c.Consumer("t", 0)
+		testutil.Must(t, errors.Join(testcluster.Consume(t.Context(), consumer, 0, 42), testcluster.Consume(t.Context(), consumer, 84, 110)))
 
 		// The object stays while its second part is listed.
-		_, err := c.admin.DeleteRecords(t.Context(), kadm.Offsets{"t": {0: {Topic: "t", At: 84}}})
-		must(t, err)
+		_, err := c.Admin.DeleteRecords(t.Context(), kadm.Offsets{"t": {0: {Topic: "t", At: 84}}})
+		testutil.Must(t, err)
 		c.awaitObjects(time.Minute, 1)
-		c.cluster.Nodes[0].Restart()
-		c.expect("t", 84, 110)
+		c.Cluster.Nodes[0].Restart()
+		c.Expect("t", 84, 110)
 	})
 }
 
 func TestTopicWithCommitsCannotBeTiered(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		c := startTiered(t, 3)
-		c.create("tiered", 1)
-		c.create("t", 1, "remote.storage.enable=false")
+		c.Create("tiered", 1)
+		c.Create("t", 1, "remote.storage.enable=false")
 		native := c.native()
 		commit := func() error {
 			_, err := native.Commit(t.Context(), client.Stream{Name: "t"}, client.Commit{EntityKey: []byte("e"), Event: []byte("v")})
 			return err
 		}
-		must(t, commit())
+		testutil.Must(t, commit())
 		on := []kadm.AlterConfig{{Name: "remote.storage.enable", Value: new("true")}}
-		results, err := c.admin.AlterTopicConfigs(t.Context(), on, "t")
+		results, err := c.Admin.AlterTopicConfigs(t.Context(), on, "t")
 		if err != nil || !errors.Is(results[0].Err, kerr.InvalidConfig) || !strings.Contains(results[0].ErrMessage, "commits") {
 			t.Errorf("got %+v, %v", results, err)
 		}
-		must(t, commit())
+		testutil.Must(t, commit())
 	})
 }
 
@@ -417,14 +422,14 @@ func TestOnlyOperatorsSeeTheMessagesOfTheStore(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		c := startTiered(t, 1)
 		c.fill()
-		c.store.SetHook(func(context.Context, storetest.Op, string, func() error) error {
+		c.Store.SetHook(func(context.Context, storetest.Op, string, func() error) error {
 			return fmt.Errorf("account 12345: %w", fs.ErrPermission)
 		})
-		c.cluster.Nodes[0].Restart()
+		c.Cluster.Nodes[0].Restart()
 		native, stream := c.native(), client.Stream{Name: "t"}
 		_, readErr := native.Read(t.Context(), stream, 0, client.ReadOptions{From: 5})
 		_, lookupErr := native.OffsetForTime(t.Context(), stream, 0, time.Unix(1, 0))
-		created, _ := c.admin.CreateTopic(t.Context(), 1, 1, map[string]*string{"remote.storage.enable": new("true")}, "new")
+		created, _ := c.Admin.CreateTopic(t.Context(), 1, 1, map[string]*string{"remote.storage.enable": new("true")}, "new")
 		for text, want := range map[string]string{
 			fmt.Sprint(readErr):   "offsets 5 to 29 from the object store: access was denied",
 			fmt.Sprint(lookupErr): "offsets 0 to 29 from the object store: access was denied",

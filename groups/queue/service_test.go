@@ -1,4 +1,4 @@
-package servertest_test
+package queue_test
 
 import (
 	"bytes"
@@ -145,6 +145,7 @@ func TestStartRuleIsOnlyForANewSubscription(t *testing.T) {
 }
 
 func TestDueJobsAreReportedWithoutWorkers(t *testing.T) {
+	testutil.Slow(t)
 	cluster := servertest.StartCluster(t, 3)
 	j := newJobTopic(t, cluster.KafkaAddrs(), 1)
 	j.createQueue(cluster.ClientConfig())

@@ -1,4 +1,4 @@
-package servertest_test
+package mirror_test
 
 import (
 	"fmt"
@@ -13,13 +13,14 @@ import (
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // awaitSchemaGauges waits for the gauges of a target with one node.
 func (m *mirrorTarget) awaitSchemaGauges(conflicts, failing int) {
 	m.t.Helper()
 	c := &http.Client{Transport: &http.Transport{DialContext: memnet.Of(m.t).DialContext, DisableKeepAlives: true}}
-	within(m.t, 2*time.Minute, func() error {
+	testutil.Within(m.t, 2*time.Minute, func() error {
 		time.Sleep(5 * time.Second)
 		resp, err := c.Get("http://" + m.nodes[0].Addrs().Metrics + "/metrics")
 		if err != nil {
@@ -43,11 +44,11 @@ func TestOneSubjectDoesNotStopTheOtherSchemas(t *testing.T) {
 		register := func(on *mirrorTarget, subject, text string) int {
 			t.Helper()
 			s, err := on.registry().CreateSchema(ctx, subject, sr.Schema{Schema: text})
-			must(t, err)
+			testutil.Must(t, err)
 			return s.ID
 		}
 		_, err := kadm.NewClient(source.kafka()).CreateTopic(ctx, 1, 1, nil, "orders")
-		must(t, err)
+		testutil.Must(t, err)
 		register(m, "local", `"boolean"`)
 		register(source, "clash", `"bytes"`)
 		old := register(source, "scratch", `"int"`)
@@ -62,7 +63,7 @@ func TestOneSubjectDoesNotStopTheOtherSchemas(t *testing.T) {
 		for _, how := range []sr.DeleteHow{sr.SoftDelete, sr.HardDelete} {
 			for _, subject := range []string{"scratch", "clash"} {
 				_, err := source.registry().DeleteSubject(ctx, subject, how)
-				must(t, err)
+				testutil.Must(t, err)
 			}
 		}
 		again, other := register(source, "scratch", `"string"`), register(source, "other", `"long"`)

@@ -1,5 +1,0 @@
-//go:build !invariants
-
-package buf
-
-func poison([]byte) {}

@@ -1,0 +1,12 @@
+package testutil
+
+import "testing"
+
+// Slow marks a test or a subtest as too slow for the quick suite. With -short, which `make test` and `make test-race`
+// pass, it skips the test. `make verify-full` and `make verify-race` run it.
+func Slow(t testing.TB) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("slow")
+	}
+}
