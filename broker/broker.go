@@ -40,6 +40,7 @@ type Broker struct {
 	status      Status
 	scrubber    scrubber
 	retention   *retentionWatcher
+	compactor   *compactor
 	tier        *tier.Service
 
 	recordCommitsAfter atomic.Int64 // Unix ns; see AdmitCommit
@@ -95,7 +96,7 @@ func New(opts Options) (*Broker, error) {
 	b.status = Status{manager: b.manager, registry: b.registry, storage: (*storage)(b), logger: logger}
 	b.status.summary.Store(&ReplicationSummary{})
 	b.scrubber = scrubber{registry: b.registry, bytesPerSecond: opts.ScrubBytesPerSecond, now: opts.Now, logger: logger}
-	b.retention = newRetentionWatcher(b)
+	b.retention, b.compactor = newRetentionWatcher(b), newCompactor(b)
 	b.status.registerMetrics(opts.Registerer)
 	if opts.Registerer != nil {
 		opts.Registerer.MustRegister(newTopicCollector(b.registry, maxReportedTopics))
@@ -155,14 +156,11 @@ func (b *Broker) Start(ctx context.Context) error {
 	b.wg.Go(func() { b.watchMetadata(loops) })
 	b.wg.Go(func() { b.removalsPending.serve(loops, b.removeDeleted) })
 	b.startReplication(loops)
-	// The compaction of a topic can take hours, so retention and the internal logs have their own loops. An internal log
-	// that grew meanwhile would delay every failover, which replays it.
+	// The compaction of a topic can take hours, so retention has its own loops.
 	b.wg.Go(func() { await.Every(loops, b.opts.MaintenanceInterval, func() { b.enforceRetention(loops) }) })
 	b.wg.Go(func() { b.retention.run(loops) })
 	b.wg.Go(func() { b.tier.Run(loops) })
-	for _, internal := range []bool{true, false} {
-		b.wg.Go(func() { await.Every(loops, b.opts.MaintenanceInterval, func() { b.compact(loops, internal) }) })
-	}
+	b.wg.Go(func() { b.compactor.run(loops) })
 	if err := b.openExisting(ctx); err != nil {
 		return err
 	}

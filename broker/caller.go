@@ -44,6 +44,9 @@ const (
 	ClusterAction
 	IdempotentWrite
 	WriteAnyTopic // at least one topic is writable
+	// ImpliedClusterCreate is like ClusterCreate, but a tenant's administrator has it too. It overrides no denial, and is
+	// only reported to clients.
+	ImpliedClusterCreate
 )
 
 // operations maps each action to its operation and resource type in Kafka.
@@ -76,6 +79,7 @@ var operations = [...]struct {
 	ClusterAction:          {auth.KafkaClusterAction, auth.KafkaClusterObject},
 	IdempotentWrite:        {auth.KafkaIdempotentWrite, auth.KafkaClusterObject},
 	WriteAnyTopic:          {auth.KafkaWrite, auth.KafkaTopicObject},
+	ImpliedClusterCreate:   {auth.KafkaCreate, auth.KafkaClusterObject},
 }
 
 // String returns the action's name as used in policies.

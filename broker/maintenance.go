@@ -2,13 +2,13 @@ package broker
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/replica"
 )
 
@@ -16,15 +16,15 @@ import (
 // counted, and does not stop the pass.
 func (b *Broker) MaintainOnce(ctx context.Context) {
 	b.enforceRetention(ctx)
-	b.compact(ctx, true)
-	b.compact(ctx, false)
+	b.compactor.compactAll(ctx, true)
+	b.compactor.compactAll(ctx, false)
 }
 
 // enforceRetention deletes expired segments. It also retries failed opens and the removal of deleted topics.
 func (b *Broker) enforceRetention(ctx context.Context) {
 	b.retryFailedOpens()
 	b.files.retryRemovals()
-	b.issueCleanups(ctx)
+	b.issueCleanups(ctx, b.registry.all(), max(confirmTimeout, b.opts.MaintenanceInterval))
 	for _, s := range b.registry.all() {
 		if s.ring != nil {
 			s.ring.ExpireProducers()
@@ -36,16 +36,20 @@ func (b *Broker) enforceRetention(ctx context.Context) {
 	}
 }
 
-// issueCleanups decides what retention and compaction may remove from the logs that this node leads.
-func (b *Broker) issueCleanups(ctx context.Context) {
+// issueCleanups decides what retention and compaction may remove from those of the logs that this node leads. It returns
+// false if the controller has not confirmed that within the timeout.
+func (b *Broker) issueCleanups(ctx context.Context, logs []*localShard, timeout time.Duration) bool {
 	plans, now := map[*localShard]replica.Cleanup{}, b.opts.ClusterNow()
-	for _, s := range b.registry.all() {
+	for _, s := range logs {
 		if plan, ok := s.replica.PlanCleanup(s.logConfig(), now); ok {
 			plans[s] = plan
 		}
 	}
-	if len(plans) == 0 || !b.confirmCleanups(ctx, now, max(confirmTimeout, b.opts.MaintenanceInterval)) {
-		return
+	if len(plans) == 0 {
+		return true
+	}
+	if !b.confirmCleanups(ctx, now, timeout) {
+		return false
 	}
 	var g errgroup.Group
 	g.SetLimit(b.opts.DiskConcurrency) // concurrent plans share their syncs of the journal
@@ -56,6 +60,7 @@ func (b *Broker) issueCleanups(ctx context.Context) {
 		})
 	}
 	_ = g.Wait()
+	return true
 }
 
 // confirmCleanups applies the latest metadata, and reports whether the plans for the time now may be issued.
@@ -90,21 +95,11 @@ func (b *Broker) issueCleanup(ctx context.Context, s *localShard, plan replica.C
 	return nil
 }
 
-// compact compacts either the internal logs or all other compacted logs, one at a time. The internal logs hold the
-// state of groups, transactions and queues. A cache does not count as internal, because it can be as large as a topic.
-func (b *Broker) compact(ctx context.Context, internal bool) {
-	for _, s := range b.registry.all() {
-		isInternal := s.id.Kind == ids.QueueLog || metadata.IsCoordinatorTopic(s.id.Topic)
-		if isInternal == internal && s.log != nil && s.logConfig().Compact && ctx.Err() == nil {
-			_, err := s.log.Maintain(ctx)
-			b.reportMaintenance(ctx, s, err)
-		}
-	}
-}
-
 // reportMaintenance logs and counts a retention or compaction error. It does nothing if err is nil or ctx is done.
 func (b *Broker) reportMaintenance(ctx context.Context, s *localShard, err error) {
-	if err != nil && ctx.Err() == nil {
+	// If the topic is deleted or the replica moves away during a pass, its log is closed and its files disappear.
+	removed := errors.Is(err, log.ErrClosed) || b.registry.get(s.id) != s
+	if err != nil && ctx.Err() == nil && !removed {
 		b.metrics.maintenanceFailures.Inc()
 		s.logger().Warn("maintenance failed",
 			zap.Int32("shard", s.id.Partition), zap.Error(err))

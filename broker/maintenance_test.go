@@ -31,7 +31,9 @@ func TestRetentionRunsDuringSlowCompaction(t *testing.T) {
 		if size := fill("limited", "retention.bytes", "1000000").SizeBytes(); size > 1_300_000 {
 			t.Errorf("log has %d bytes, want two segments", size)
 		}
-	}, func(o *Options) { o.MaintenanceInterval, o.Shared.CompactionBytesPerSecond = time.Second, 1000 })
+	}, func(o *Options) {
+		o.MaintenanceInterval, o.Shared.CompactionLimiter = time.Second, log.NewCompactionLimiter(1000)
+	})
 }
 
 func TestInternalLogsAreCompactedWhileATopicsCompactionIsStuck(t *testing.T) {

@@ -107,6 +107,7 @@ func (s *localShard) openLog() (err error) {
 		Owner: streamOwner(s.topic.Load()), OnDurable: s.onDurable, OnCorruption: b.faults.pending.fire,
 		Replicated: func() bool { return len(s.assignment().Replicas) > 1 },
 		OnExcess:   func() { b.retention.watch(id, false) },
+		OnDirty:    b.compactor.rolled.fire,
 	})
 	if err == nil {
 		err = checkLogEpoch(s.log, s.assignment().Epoch)

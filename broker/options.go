@@ -45,6 +45,9 @@ type Options struct {
 	MaxDecompressions int
 	// MaintenanceInterval is the time between retention and compaction passes.
 	MaintenanceInterval time.Duration
+	// AdaptCompactionRate lets the broker set the rate of Shared.CompactionLimiter, which must not be nil. It is
+	// DefaultCompactionBytesPerSecond, or more while compaction lags.
+	AdaptCompactionRate bool
 	// Disk reports the capacity of the volume that contains Dir. Default vfs.OS.
 	Disk vfs.Disk
 	// DiskConcurrency limits the logs that are opened, closed or cleaned up concurrently, and the disk jobs of replicas.
@@ -102,8 +105,9 @@ type Options struct {
 	LatestNow func() time.Time
 
 	// Tests lower these to reach the limits quickly.
-	publishBytes int64 // the limit of the publish queue if Memory is nil
-	ringBatches  int   // the limit of each ephemeral shard
+	publishBytes   int64 // the limit of the publish queue if Memory is nil
+	compactionRate int64 // replaces DefaultCompactionBytesPerSecond
+	ringBatches    int   // the limit of each ephemeral shard
 }
 
 // Defaults that the front ends share.
@@ -122,6 +126,7 @@ func (o Options) WithDefaults() Options {
 	o.PublishWorkers = cmp.Or(o.PublishWorkers, max(runtime.GOMAXPROCS(0), 4))
 	o.Disk = cmp.Or[vfs.Disk](o.Disk, vfs.OS{})
 	o.DiskConcurrency = cmp.Or(o.DiskConcurrency, log.DefaultSyncWorkers)
+	o.compactionRate = cmp.Or(o.compactionRate, DefaultCompactionBytesPerSecond)
 	o.publishBytes = cmp.Or(o.publishBytes, 64<<20)
 	o.TenantPublishBytes = cmp.Or(o.TenantPublishBytes, 16<<20)
 	o.PublishQueueWait = cmp.Or(o.PublishQueueWait, DefaultPublishQueueWait)

@@ -2,7 +2,6 @@ package broker
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"time"
 
@@ -12,7 +11,6 @@ import (
 
 	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/replica"
 )
 
@@ -158,9 +156,7 @@ func (w *retentionWatcher) startJob(ctx context.Context, s *localShard, plan *re
 		if _, deleteErr := s.log.EnforceRetention(ctx); err == nil {
 			err = deleteErr
 		}
-		if !errors.Is(err, log.ErrClosed) { // the topic was deleted, or the replica has moved
-			w.b.reportMaintenance(ctx, s, err)
-		}
+		w.b.reportMaintenance(ctx, s, err)
 		w.mu.Lock()
 		delete(w.busy, s.id)
 		w.mu.Unlock()

@@ -15,6 +15,7 @@ import (
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/logsample"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection"
@@ -32,6 +33,7 @@ type Coordinator struct {
 	opts    Options
 	limits  limits
 	logger  *zap.Logger
+	events  *zap.Logger // sampled, because clients decide how often groups rebalance
 	metrics *metrics
 	shards  *projection.Shards[*shard]
 
@@ -54,6 +56,7 @@ func New(opts Options) (*Coordinator, error) {
 	}
 	c := &Coordinator{
 		opts: opts, limits: opts.limits(), logger: opts.Logger.Named("groups"),
+		events: logsample.New(opts.Logger.Named("groups"), 20, time.Second),
 		groups: budget.New(int64(opts.MaxGroups)),
 		cancel: func() {}, closed: make(chan struct{}),
 	}

@@ -3,6 +3,7 @@ package groups
 import (
 	"time"
 
+	"github.com/felixlog/felix/groups/consumer"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/deadline"
 )
@@ -46,6 +47,11 @@ type effects struct {
 	responses []response
 	// persist requests a write of the group's current record. The coordinator reports the result to group.onWritten.
 	persist bool
+
+	// For the server's log.
+	evictions    []consumer.Event
+	rebalance    consumer.Event
+	clientReason string // from the request (KIP-800)
 }
 
 // group is the state machine of one consumer group. Its methods only update its fields and record their output in an
@@ -198,7 +204,8 @@ func (g *group) member(id, instance string) (*member, error) {
 // ID alone.
 func (g *group) leave(now time.Time, members []LeavingMember, fx *effects) []error {
 	itemErrs := make([]error, len(members))
-	removed, removedPending := false, false
+	var removed *member
+	removedPending := false
 	for i, l := range members {
 		if g.state != stateDead && l.InstanceID == "" && g.pending[l.MemberID] != nil {
 			g.dropPending(l.MemberID)
@@ -215,11 +222,11 @@ func (g *group) leave(now time.Time, members []LeavingMember, fx *effects) []err
 			continue
 		}
 		g.remove(m, fx)
-		removed = true
+		removed, fx.clientReason = m, l.Reason
 	}
 	switch {
-	case removed:
-		g.rebalance(now, fx)
+	case removed != nil:
+		g.rebalance(now, removed.event(consumer.MemberLeft), fx)
 	case removedPending:
 		g.maybeCompleteJoin(now, fx)
 	}

@@ -3,6 +3,8 @@ package groups
 import (
 	"strings"
 	"time"
+
+	"github.com/felixlog/felix/groups/consumer"
 )
 
 // join handles a JoinGroup request. newMemberID is used if the request has no member ID. The response for done is
@@ -137,7 +139,7 @@ func (g *group) joinNew(now time.Time, id string, r *JoinRequest, done func(*Joi
 	g.add(m)
 	g.awaitJoin(m, done, fx)
 	g.sessions.Set(m.session, &m.session.timeout, now.Add(newMemberJoinTimeout))
-	g.rebalance(now, fx)
+	g.rebalance(now, m.event(consumer.MemberJoined), fx)
 }
 
 // rejoin handles a join from an existing member. It starts a rebalance if the member's protocols changed or it leads
@@ -149,9 +151,13 @@ func (g *group) rejoin(now time.Time, m *member, r *JoinRequest, done func(*Join
 		fx.addJoinResponse(done, g.joinResult(m))
 		return
 	}
+	reason := "a member rejoined with another subscription, or after revoking partitions"
+	if same {
+		reason = "the leader asked for a new assignment"
+	}
 	g.update(m, r)
 	g.awaitJoin(m, done, fx)
-	g.rebalance(now, fx)
+	g.rebalance(now, m.event(reason), fx)
 }
 
 // update copies the protocols and timeouts from r to m.
@@ -177,7 +183,7 @@ func (g *group) replaceStatic(now time.Time, m *member, id string, r *JoinReques
 		return
 	}
 	// This includes stateCompleting, where the leader knows only the old ID and would assign nothing to the new one.
-	g.rebalance(now, fx)
+	g.rebalance(now, m.event("a static member restarted"), fx)
 }
 
 // onMemberWritten responds to a restarted static member once the write of its new ID has finished. If a rebalance has

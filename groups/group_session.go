@@ -3,6 +3,7 @@ package groups
 import (
 	"time"
 
+	"github.com/felixlog/felix/groups/consumer"
 	"github.com/felixlog/felix/internal/deadline"
 )
 
@@ -36,10 +37,10 @@ func (g *group) expire(now time.Time, fx *effects) {
 	if !g.syncDeadline.IsZero() && !now.Before(g.syncDeadline) {
 		for _, m := range g.sortedMembers() {
 			if m.mustSync {
-				g.remove(m, fx)
+				g.evict(m, consumer.RebalanceTimedOut, fx)
 			}
 		}
-		g.rebalance(now, fx)
+		g.rebalance(now, consumer.Event{Reason: consumer.MemberTimedOut}, fx)
 	}
 }
 
@@ -56,15 +57,21 @@ func (g *group) expireSessions(now time.Time, fx *effects) {
 		if m == nil || m.isWaiting() && !m.isNew {
 			continue // the response will restart its session
 		}
-		g.remove(m, fx)
+		g.evict(m, consumer.SessionTimedOut, fx)
 		removed = true
 	}
 	switch {
 	case removed:
-		g.rebalance(now, fx)
+		g.rebalance(now, consumer.Event{Reason: consumer.MemberTimedOut}, fx)
 	case removedPending:
 		g.maybeCompleteJoin(now, fx)
 	}
+}
+
+// evict removes a member that has timed out.
+func (g *group) evict(m *member, reason string, fx *effects) {
+	fx.evictions = append(fx.evictions, m.event(reason))
+	g.remove(m, fx)
 }
 
 // earlier returns the earlier of a and b, ignoring a zero time.

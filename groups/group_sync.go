@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/felixlog/felix/groups/consumer"
 	"github.com/felixlog/felix/internal/invariant"
 )
 
@@ -117,7 +118,7 @@ func (g *group) onAssignmentsWritten(now time.Time, w *pendingWrite, err error, 
 	}
 	if err != nil {
 		g.failSyncs(now, err, fx)
-		g.prepareRebalance(now, fx)
+		g.prepareRebalance(now, consumer.Event{Reason: "the assignment could not be stored"}, fx)
 		return
 	}
 	g.assigning = false

@@ -29,7 +29,7 @@ func (c *Coordinator) Join(r *JoinRequest, done func(*JoinResult)) {
 			}
 			s.downgradeLocked(e)
 		}
-		var fx effects
+		fx := effects{clientReason: r.Reason}
 		e.g.join(s.tx.Now(), newMemberID(r), r, done, &fx)
 		s.applyEffectsLocked(e, &fx)
 		return nil

@@ -32,7 +32,7 @@ func newMetrics(reg prometheus.Registerer, c *Coordinator) *metrics {
 		}),
 		memberTimeouts: f.NewCounter(prometheus.CounterOpts{
 			Name: "felix_kafka_group_member_timeouts_total",
-			Help: "Members removed from consumer protocol groups by a session or rebalance timeout.",
+			Help: "Members removed from Kafka groups of any type by a session or rebalance timeout.",
 		}),
 		commits: f.NewCounterVec(prometheus.CounterOpts{
 			Name: "felix_kafka_offset_commits_total",

@@ -112,8 +112,10 @@ func (s *shard) downgradeLocked(e *groupEntry) {
 	s.queueGroupLocked(e)
 	if len(members) > 0 {
 		// A member must learn that it is the leader, which watches the topics for changes. No request is waiting, so
-		// this step has no effects.
-		e.g.rebalance(now, &effects{})
+		// this step has no other effect than a log entry.
+		var fx effects
+		e.g.rebalance(now, consumer.Event{Reason: "only classic members remain"}, &fx)
+		s.c.logEvents(e.key, &fx)
 	}
 }
 

@@ -68,7 +68,8 @@ type assignedGroup interface {
 	Size() int
 	Bytes() int
 	Deadline() time.Time
-	Expire(now time.Time) int
+	Expire(now time.Time) []consumer.Event
+	TakeRebalance() consumer.Event
 }
 
 // assigned returns nil for a classic group.
@@ -186,6 +187,10 @@ func (e *groupEntry) setMemoryUsageLocked(bytes int) {
 // applyEffectsLocked carries out fx, the output of one step of e's state machine. It queues the responses and any
 // write, updates the group's memory usage and deadline, and removes the group if it has no state left.
 func (s *shard) applyEffectsLocked(e *groupEntry, fx *effects) {
+	if g := e.assigned(); g != nil {
+		fx.rebalance = g.TakeRebalance()
+	}
+	s.c.logEvents(e.key, fx)
 	s.respondLocked(fx.responses)
 	if fx.persist {
 		s.queueGroupLocked(e)
@@ -229,7 +234,7 @@ func (s *shard) Tick(tx *projection.Tx) {
 	for _, e := range expired {
 		var fx effects
 		if g := e.assigned(); g != nil {
-			s.c.metrics.memberTimeouts.Add(float64(g.Expire(tx.Now())))
+			fx.evictions = g.Expire(tx.Now())
 		} else {
 			e.g.expire(tx.Now(), &fx)
 		}

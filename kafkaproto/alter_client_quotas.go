@@ -92,7 +92,8 @@ func parseQuotaChange(requested *kmsg.AlterClientQuotasRequestEntry) (metadata.Q
 		}
 		change := metadata.RateChange{Rate: rate}
 		if !op.Remove {
-			if op.Value != math.Trunc(op.Value) || !(op.Value >= 1 && op.Value < math.MaxInt64) {
+			const roundingError = 1e-6 // that Kafka allows in a calculated rate
+			if op.Value-math.Trunc(op.Value) > roundingError || !(op.Value >= 1 && op.Value < math.MaxInt64) {
 				return out, errcode.Newf(errcode.InvalidRequest, "quota %s must be a positive integer, got %g",
 					op.Key, op.Value)
 			}
@@ -117,12 +118,9 @@ func addEntityPart(e *metadata.QuotaEntity, kind string, name *string) error {
 	default:
 		return errcode.Newf(errcode.InvalidRequest, "unhandled client quota entity type %.64q", kind)
 	}
-	if part.Kind != metadata.QuotaAny {
-		return errcode.Newf(errcode.InvalidRequest, "entity type %s appears twice in one entity", kind)
-	}
-	switch {
+	switch { // as in Kafka, the last component of each type counts
 	case name == nil:
-		part.Kind = metadata.QuotaDefault
+		*part = metadata.QuotaName{Kind: metadata.QuotaDefault}
 	case *name == "":
 		return errcode.Newf(errcode.InvalidRequest, "the %s name is empty; use null for the default", kind)
 	default:

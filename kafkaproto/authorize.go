@@ -98,7 +98,7 @@ var (
 		broker.GroupDescribeConfigs: opDescribeConfigs, broker.GroupAlterConfigs: opAlterConfigs,
 	}
 	clusterOperationBits = map[broker.Action]int32{
-		broker.ClusterCreate: opCreate, broker.ClusterAlter: opAlter, broker.ClusterDescribe: opDescribe,
+		broker.ImpliedClusterCreate: opCreate, broker.ClusterAlter: opAlter, broker.ClusterDescribe: opDescribe,
 		broker.ClusterAction: opClusterAction, broker.ClusterDescribeConfigs: opDescribeConfigs,
 		broker.ClusterAlterConfigs: opAlterConfigs, broker.IdempotentWrite: opIdempotentWrite,
 	}

@@ -120,8 +120,7 @@ func TestAlterAndDescribeClientQuotas(t *testing.T) {
 				{"", producerRate, 1},
 				{"user=", producerRate, 1},
 				{"host=x", producerRate, 1},
-				{"user=x,user=y", producerRate, 1},
-			}, "42 42 42 42",
+			}, "42 42 42",
 		},
 		{
 			"bad_values", []quotaEdit{

@@ -29,7 +29,7 @@ func TestClusterOperationsFollowPermissions(t *testing.T) {
 	req.IncludeClusterAuthorizedOperations = true
 	for permission, want := range map[string]int32{
 		"stream.manage */*": 0,
-		"tenant.manage /":   opDescribe | opDescribeConfigs | opIdempotentWrite | opAlter | opAlterConfigs,
+		"tenant.manage /":   opCreate | opDescribe | opDescribeConfigs | opIdempotentWrite | opAlter | opAlterConfigs,
 	} {
 		resp := newBrokerHarness(t, withPermissions(permission)).roundTrip(req).(*kmsg.DescribeClusterResponse)
 		if got := resp.ClusterAuthorizedOperations; got != want {

@@ -158,16 +158,17 @@ func (d *configDescriber) setTypeAndDoc(
 func (d *configDescriber) describeBroker(
 	requested *kmsg.DescribeConfigsRequestResource, out *kmsg.DescribeConfigsResponseResource,
 ) error {
-	self := strconv.Itoa(int(d.c.admin().Self()))
+	self := int(d.c.admin().Self())
+	id, notANumber := strconv.Atoi(requested.ResourceName)
 	switch err := d.c.authorizeCluster(broker.ClusterDescribeConfigs); {
 	case err != nil:
 		return err
 	case requested.ResourceName == "":
 		d.describeTopicDefaults(requested.ConfigNames, out)
 		return nil
-	case requested.ResourceName != self:
+	case notANumber != nil || id != self:
 		return errcode.Newf(errcode.InvalidRequest,
-			"unexpected broker id, expected %s or an empty name, but received %.32q", self, requested.ResourceName)
+			"unexpected broker id, expected %d or an empty name, but received %.32q", self, requested.ResourceName)
 	}
 	for _, b := range kafkaconfig.BrokerConfigs(d.c.brokerConfigValues(d.image), d.image.Defaults()) {
 		if !configRequested(requested.ConfigNames, b.Name) {

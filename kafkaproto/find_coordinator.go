@@ -97,7 +97,7 @@ func (c *call) findGroupCoordinator(image *metadata.Image, name string) (metadat
 
 // findTransactionCoordinator creates the transactions topic on first use.
 func (c *call) findTransactionCoordinator(id string) (metadata.Node, error) {
-	key, err := c.authorizeTransaction(id, broker.TransactionDescribe)
+	key, err := c.authorizeAnyTransaction(id, broker.TransactionDescribe)
 	if err != nil {
 		return metadata.Node{}, err
 	}

@@ -22,7 +22,7 @@ import (
 //	7      leader epoch
 //	8      authorized operations of topics; of the cluster in 8 to 10
 //	10     topic ids in the response
-//	12     topics requested by id, with a null name
+//	12     topics requested by id; the name is then ignored, and Java's client sends an empty one
 //	13     top-level error, never set here: REBOOTSTRAP_REQUIRED is for clusters that moved
 //
 // A missing topic is created if the server's settings, the request and the caller's permissions allow it. The whole
@@ -72,8 +72,16 @@ func distinctTopics(topics []kmsg.MetadataRequestTopic) []kmsg.MetadataRequestTo
 	}
 	seen := keyCounts[key]{}
 	return slices.DeleteFunc(topics, func(t kmsg.MetadataRequestTopic) bool {
-		return seen.markHandled(key{orEmpty(t.Topic), t.TopicID})
+		if !requestsName(&t) {
+			return seen.markHandled(key{id: t.TopicID})
+		}
+		return seen.markHandled(key{name: *t.Topic})
 	})
+}
+
+// requestsName reports whether t selects a topic by its name. As in Kafka, an ID takes precedence.
+func requestsName(t *kmsg.MetadataRequestTopic) bool {
+	return t.Topic != nil && ids.TopicID(t.TopicID).IsZero()
 }
 
 func requestsAllTopics(req *kmsg.MetadataRequest) bool {
@@ -90,7 +98,7 @@ func (c *call) requestsOnlyKnownTopics() bool {
 	image, caller := c.image(), c.caller()
 	for _, requested := range req.Topics {
 		var t *metadata.Topic
-		if requested.Topic == nil {
+		if !requestsName(&requested) {
 			t = c.srv.topicByID(image, caller.Tenant, requested.TopicID)
 		} else if namespace, stream, err := splitTopicName(*requested.Topic); err == nil {
 			t = c.srv.topicByName(image, caller.Tenant, namespace, stream)
@@ -164,7 +172,7 @@ func (m *metadataBuilder) autoCreateTopics(req *kmsg.MetadataRequest) {
 	}
 	image, deadline := m.c.image(), time.Now().Add(defaultAdminTimeout)
 	for i := range req.Topics {
-		if req.Topics[i].Topic == nil {
+		if !requestsName(&req.Topics[i]) {
 			continue
 		}
 		name := *req.Topics[i].Topic
@@ -198,17 +206,14 @@ func (m *metadataBuilder) fail(name string, err error) {
 
 // lookup returns the response entry for a topic requested by name or ID.
 func (m *metadataBuilder) lookup(t *kmsg.MetadataRequestTopic) kmsg.MetadataResponseTopic {
-	id := ids.TopicID(t.TopicID)
 	switch {
-	case t.Topic != nil && id.IsZero():
+	case requestsName(t):
 		return m.byName(*t.Topic)
-	case m.c.version >= 12 && t.Topic == nil:
-		return m.byID(id)
-	default: // an ID before version 12, both a name and an ID, or neither
+	case m.c.version >= 12:
+		return m.byID(t.TopicID)
+	default: // versions 10 and 11 have the field for an ID, but Kafka does not support it
 		out := m.errorResult(errcode.InvalidRequest)
-		if out.Topic = t.Topic; out.Topic == nil && m.c.version < 12 {
-			out.Topic = new(string) // the name is not nullable before version 12
-		}
+		out.Topic = new(orEmpty(t.Topic)) // the name is not nullable before version 12
 		out.TopicID = t.TopicID
 		return out
 	}

@@ -96,15 +96,16 @@ func TestMetadataByID(t *testing.T) {
 		req := newMetadataRequest(version)
 		requested := kmsg.NewMetadataRequestTopic()
 		requested.TopicID, requested.Topic = id, name
-		req.Topics = append(req.Topics, requested)
+		req.Topics, req.AllowAutoTopicCreation = append(req.Topics, requested), true
 		return c.roundTrip(req).(*kmsg.MetadataResponse).Topics[0]
 	}
-	name := "a"
-	if got := send(12, topic.ID, nil); got.ErrorCode != 0 || got.Topic == nil || *got.Topic != "a" {
-		t.Errorf("by id: %+v", got)
-	}
-	if got := send(12, [16]byte{7}, nil); got.ErrorCode != 100 || got.Topic != nil || got.TopicID != [16]byte{7} {
-		t.Errorf("unknown id: %+v", got)
+	for _, name := range []*string{nil, new(""), new("a"), new("other")} { // Java's client sends the empty name
+		if got := send(12, topic.ID, name); got.ErrorCode != 0 || orEmpty(got.Topic) != "a" {
+			t.Errorf("by id, with the name %q: %+v", orEmpty(name), got)
+		}
+		if got := send(12, [16]byte{7}, name); got.ErrorCode != 100 || got.Topic != nil || got.TopicID != [16]byte{7} {
+			t.Errorf("unknown id, with the name %q: %+v", orEmpty(name), got)
+		}
 	}
 	if got := send(10, topic.ID, nil); got.ErrorCode != 42 {
 		t.Errorf("an id in v10: %+v", got)
@@ -112,8 +113,8 @@ func TestMetadataByID(t *testing.T) {
 	if got := send(11, [16]byte{}, nil); got.ErrorCode != 42 {
 		t.Errorf("a null name in v11: %+v", got)
 	}
-	if got := send(12, topic.ID, &name); got.ErrorCode != 42 {
-		t.Errorf("both name and ID: %+v", got)
+	if h.backend.Image().Topic(testTenant, "default", "other") != nil {
+		t.Error("the name beside an ID has created a topic")
 	}
 }
 

@@ -15,7 +15,8 @@ import (
 func (p *produceOp) decode(body []byte, reserve func() bool) (transactional, ok bool) {
 	r := wire.NewReader(body)
 	flexible := p.api.isFlexible(p.version)
-	_, transactional = r.StringBytes(flexible)
+	id, _ := r.StringBytes(flexible)
+	transactional = len(id) > 0 // some clients send an empty ID for none, and Kafka accepts that
 	p.acks = r.Int16()
 	p.timeout = time.Duration(r.Int32()) * time.Millisecond
 	for range r.ArrayLen(flexible, 2) {

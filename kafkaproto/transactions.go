@@ -42,9 +42,17 @@ func (c *call) transactions() Transactions {
 
 // authorizeTransaction returns the key of a transactional ID if the caller may perform action on it.
 func (c *call) authorizeTransaction(id string, action broker.Action) (txn.Key, error) {
+	if id == "" {
+		return txn.Key{}, errTransactionalID
+	}
+	return c.authorizeAnyTransaction(id, action)
+}
+
+// authorizeAnyTransaction is like authorizeTransaction, but accepts the empty ID, as Kafka does in FindCoordinator.
+func (c *call) authorizeAnyTransaction(id string, action broker.Action) (txn.Key, error) {
 	caller := c.caller()
 	switch {
-	case id == "" || len(id) > math.MaxInt16 || !utf8.ValidString(id):
+	case len(id) > math.MaxInt16 || !utf8.ValidString(id):
 		return txn.Key{}, errTransactionalID
 	case !caller.Allowed(action, "", id):
 		c.srv.opts.Audit.Denied(c.conn.actor(), c.api.name, "transactional-id:"+id)

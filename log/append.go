@@ -345,6 +345,9 @@ func (l *Log) rollLocked() error {
 	if l.cfg.limitsSize() && l.onExcess != nil {
 		l.onExcess()
 	}
+	if l.cfg.Compact && l.onDirty != nil {
+		l.onDirty()
+	}
 	return nil
 }
 

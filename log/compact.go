@@ -5,10 +5,8 @@ import (
 	"errors"
 	"maps"
 	"math"
-	"time"
 
 	"go.uber.org/zap"
-	"golang.org/x/time/rate"
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
@@ -38,12 +36,12 @@ type cleaner struct {
 	permit     Permit
 	res        *MaintainResult
 	keys       *offsetMap
-	dirtyStart ids.Offset    // first offset that has not been compacted
-	mapEnd     ids.Offset    // exclusive end of the offsets covered by keys
-	purgeFloor ids.Offset    // tombstones at or after this offset are kept
-	purgedEnd  ids.Offset    // offset after the last tombstone dropped
-	limiter    *rate.Limiter // bytes read; nil if unlimited
-	sinceSeal  int           // bytes read since throttle last sealed segments
+	dirtyStart ids.Offset // first offset that has not been compacted
+	mapEnd     ids.Offset // exclusive end of the offsets covered by keys
+	purgeFloor ids.Offset // tombstones at or after this offset are kept
+	purgedEnd  ids.Offset // offset after the last tombstone dropped
+	unpaid     int        // bytes read or written that the rate limiter has not counted yet
+	sinceSeal  int        // bytes read since throttle last sealed segments
 
 	undecodable ids.Offset // offset of the first batch known to be undecodable, or math.MaxInt64
 
@@ -54,11 +52,6 @@ type cleaner struct {
 // compact runs one compaction pass if the log needs it.
 func (l *Log) compact(ctx context.Context, cfg *Config, now int64, res *MaintainResult) error {
 	c := &cleaner{l: l, ctx: ctx, cfg: cfg, now: now, res: res}
-	if limit := l.shared.CompactionBytesPerSecond; limit > 0 {
-		// A burst of 10 ms absorbs timer overshoot. The bucket starts empty, so short passes are limited too.
-		c.limiter = rate.NewLimiter(rate.Limit(limit), int(max(1, limit/100)))
-		c.limiter.AllowN(time.Now(), c.limiter.Burst())
-	}
 	return c.run(l.shared.MaxCompactionKeys)
 }
 
@@ -76,6 +69,9 @@ func (c *cleaner) run(maxKeys int) error {
 	err := c.buildOffsetMap(segments)
 	if err == nil {
 		err = c.rewrite(segments)
+	}
+	if err == nil {
+		err = c.waitForLimiter(true) // many short passes must keep to the rate too
 	}
 	if errors.Is(err, errStopped) {
 		return nil
@@ -238,10 +234,18 @@ func (c *cleaner) throttle(n int) error {
 		c.sinceSeal = 0
 		_ = c.l.sealSynced() // Maintain tries again after the pass, and reports the error
 	}
-	for ; c.limiter != nil && n > 0; n -= c.limiter.Burst() {
-		if c.limiter.WaitN(c.ctx, min(n, c.limiter.Burst())) != nil {
-			return errStopped
-		}
+	c.unpaid += n
+	return c.waitForLimiter(false)
+}
+
+// waitForLimiter waits for the rate limiter to allow c.unpaid, apart from a small remainder unless all is set.
+func (c *cleaner) waitForLimiter(all bool) (err error) {
+	limiter := c.l.shared.CompactionLimiter
+	if limiter == nil {
+		return nil
+	}
+	if c.unpaid, err = limiter.wait(c.ctx, c.unpaid, all); err != nil {
+		return errStopped
 	}
 	return nil
 }

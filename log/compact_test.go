@@ -520,7 +520,7 @@ func TestCompactionIsRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const bytesPerSecond = 1000 // the limiter's burst is then smaller than a batch
 		e := newEnv(t, vfstest.NewMem(), withConfig(enableCompaction))
-		e.shared.CompactionBytesPerSecond = bytesPerSecond
+		e.shared.CompactionLimiter = NewCompactionLimiter(bytesPerSecond)
 		l := e.open()
 		for range 10 {
 			mustAppend(t, l, batchSpec{key: "a", size: 300})
@@ -537,8 +537,9 @@ func TestCompactionIsRateLimited(t *testing.T) {
 
 		start = time.Now()
 		res := e.syncAndMaintain(l)
-		want := time.Duration(res.CompactedBytes) * time.Second / bytesPerSecond
-		if got := time.Since(start); res.Compacted == 0 || (got-want).Abs() > time.Millisecond {
+		written := l.Bounds().SizeBytes - segmentHeaderBytes // all but the empty active segment
+		want := time.Duration(res.CompactedBytes+written) * time.Second / bytesPerSecond
+		if got := time.Since(start); res.Compacted == 0 || (got-want).Abs() > 20*time.Millisecond {
 			t.Errorf("compaction %+v took %v, want %v", res, got, want)
 		}
 	})

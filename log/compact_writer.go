@@ -107,6 +107,7 @@ func (w *cleanedWriter) flush() error {
 			return err
 		}
 	}
+	w.c.unpaid += len(w.buffer)
 	w.pos += int64(len(w.buffer))
 	w.buffer = w.buffer[:0]
 	return nil

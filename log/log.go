@@ -75,6 +75,7 @@ type Log struct {
 	onDurable    func(ids.Offset, error)
 	onCorruption func()
 	onExcess     func()
+	onDirty      func()
 	replicated   func() bool
 	tail         *tailLog
 
@@ -139,7 +140,7 @@ func Open(opts Options) (*Log, error) {
 	l := &Log{
 		shared: s, dir: opts.Dir, shard: opts.Shard, name: opts.Name, owner: opts.Owner,
 		cfg: opts.Config.withDefaults(), tail: &tailLog{}, onCorruption: opts.OnCorruption, replicated: opts.Replicated,
-		onExcess: opts.OnExcess,
+		onExcess: opts.OnExcess, onDirty: opts.OnDirty,
 	}
 	l.checkpoints.l = l
 	l.view.Store(&view{})

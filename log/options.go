@@ -66,9 +66,8 @@ type Shared struct {
 	AfterCleanShutdown bool
 	// MaxDecodedBytes limits the decompressed size of a batch. Default 16 MiB.
 	MaxDecodedBytes int
-	// CompactionBytesPerSecond limits compaction's read rate; 0 is unlimited
-	// (FELIX_STORAGE_COMPACTION_BYTES_PER_SEC).
-	CompactionBytesPerSecond int64
+	// CompactionLimiter limits the I/O of compaction, unless it is nil (FELIX_STORAGE_COMPACTION_BYTES_PER_SEC).
+	CompactionLimiter *CompactionLimiter
 	// MaxCompactionKeys lowers the limit on distinct keys in one compaction pass, unless it is 0.
 	MaxCompactionKeys int
 
@@ -186,6 +185,8 @@ type Options struct {
 	// OnExcess, if set, is called when the Excess may have grown: a log with a size limit has rolled, or Permit.Start
 	// has risen. It is called with locks held, so it must neither block nor call the log.
 	OnExcess func()
+	// OnDirty, if set, is called when a compacted log has rolled. The same rules apply as to OnExcess.
+	OnDirty func()
 	// Replicated, if set, reports whether the log has other replicas, from which damage can be repaired. It must not
 	// block.
 	Replicated func() bool

@@ -13,6 +13,7 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/tier"
 )
 
@@ -33,6 +34,7 @@ func (n *Node) openBroker(self ids.BrokerID, now func() time.Time) error {
 		CommitOnSync:             n.config.Storage.SyncMode == "on_commit",
 		MaxDecodedBytes:          int(n.config.MaxBatchDecodedBytes),
 		MaintenanceInterval:      n.config.Storage.RetentionInterval,
+		AdaptCompactionRate:      n.config.Storage.CompactionBytesPerSec == config.AutoCompactionRate,
 		Disk:                     n.data.disk,
 		DiskConcurrency:          n.diskConcurrency(),
 		ScrubBytesPerSecond:      n.config.Storage.ScrubBytesPerSec,
@@ -73,18 +75,30 @@ func (n *Node) newLogResources(now func() time.Time) *log.Shared {
 		FS: n.data.disk, Pool: n.pool, Journal: n.data.journal, Reserve: n.data.reserve, Logger: n.rootLogger, Now: now,
 		ClusterNow: n.clock.Now, LatestNow: n.clock.Latest,
 		VerifyAllOnOpen: s.VerifyAllOnOpen, AfterCleanShutdown: n.data.recovered,
-		MaxDecodedBytes:          n.maxStoredDecodedBytes(),
-		SyncTransactions:         mode == log.SyncPeriodic && s.SyncTransactions,
-		MaxProducers:             s.ProducersPerShard,
-		ProducerExpiry:           s.ProducerExpiry,
-		CompactionBytesPerSecond: s.CompactionBytesPerSec,
-		Metrics:                  metrics,
-		Files:                    log.NewFileCache(n.descriptors.segmentFiles, metrics),
-		Tail:                     tail,
-		Memory:                   n.memory,
-		MaxCompactionKeys:        int(n.config.MemoryBudgetBytes / budgetBytesPerCompactionKey),
-		Syncer:                   log.NewSyncer(mode, s.SyncInterval, n.diskConcurrency()),
-		Reclaimer:                new(log.Reclaimer),
+		MaxDecodedBytes:   n.maxStoredDecodedBytes(),
+		SyncTransactions:  mode == log.SyncPeriodic && s.SyncTransactions,
+		MaxProducers:      s.ProducersPerShard,
+		ProducerExpiry:    s.ProducerExpiry,
+		CompactionLimiter: newCompactionLimiter(s.CompactionBytesPerSec),
+		Metrics:           metrics,
+		Files:             log.NewFileCache(n.descriptors.segmentFiles, metrics),
+		Tail:              tail,
+		Memory:            n.memory,
+		MaxCompactionKeys: int(n.config.MemoryBudgetBytes / budgetBytesPerCompactionKey),
+		Syncer:            log.NewSyncer(mode, s.SyncInterval, n.diskConcurrency()),
+		Reclaimer:         new(log.Reclaimer),
+	}
+}
+
+// newCompactionLimiter returns the limiter for a value of storage.compaction_bytes_per_sec, or nil for no limit.
+func newCompactionLimiter(bytesPerSecond int64) *log.CompactionLimiter {
+	switch bytesPerSecond {
+	case 0:
+		return nil
+	case config.AutoCompactionRate:
+		return log.NewCompactionLimiter(broker.DefaultCompactionBytesPerSecond)
+	default:
+		return log.NewCompactionLimiter(bytesPerSecond)
 	}
 }
 

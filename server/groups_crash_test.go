@@ -9,6 +9,7 @@ import (
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/groups"
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
@@ -29,8 +30,10 @@ func (m fixedMetadata) Propose(context.Context, metadata.Command) (metadata.Resu
 
 var crashTopicID = ids.TopicID{1}
 
-// startGroups starts a broker on disk and a group coordinator on top of it.
-func startGroups(t *testing.T, disk *vfstest.Mem, mode log.SyncMode) (*broker.Broker, *groups.Coordinator) {
+// startGroups starts a broker on disk and a group coordinator on top of it. memory may be nil.
+func startGroups(
+	t *testing.T, disk *vfstest.Mem, mode log.SyncMode, memory *budget.Node,
+) (*broker.Broker, *groups.Coordinator) {
 	t.Helper()
 	const self = 1
 	b := metadata.NewBuilder(metadata.NewImage(nil))
@@ -67,6 +70,7 @@ func startGroups(t *testing.T, disk *vfstest.Mem, mode log.SyncMode) (*broker.Br
 		Metadata: fixedMetadata{img}, Self: self, Dir: "data/shards", CommitOnSync: mode == log.SyncOnCommit,
 		Shared: &log.Shared{
 			FS: disk, Journal: j, Syncer: syncer, Pool: buf.NewPool(1 << 20), Now: time.Now, SyncTransactions: true,
+			Memory: memory,
 		},
 	})
 	if err != nil {
@@ -116,7 +120,7 @@ func TestGroupStateSurvivesPowerLoss(t *testing.T) {
 	for seed := range uint64(5) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			disk := vfstest.NewMem()
-			_, c := startGroups(t, disk, log.SyncOnCommit)
+			_, c := startGroups(t, disk, log.SyncOnCommit, nil)
 			k := groups.Key{Tenant: "t", Group: "g"}
 			joined := awaitCallback(t, func(done func(*groups.JoinResult)) {
 				c.Join(&groups.JoinRequest{
@@ -147,7 +151,7 @@ func TestGroupStateSurvivesPowerLoss(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			_, c = startGroups(t, disk.CrashImage(rand.New(rand.NewPCG(seed, 1))), log.SyncOnCommit)
+			_, c = startGroups(t, disk.CrashImage(rand.New(rand.NewPCG(seed, 1))), log.SyncOnCommit, nil)
 			if o, ok, err := c.Offset(k, crashTopicID, 2); err != nil || !ok || o.Offset != 19 {
 				t.Errorf("offset %+v, %v, %v, want 19", o, ok, err)
 			}

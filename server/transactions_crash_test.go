@@ -2,16 +2,21 @@ package server_test
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"math/rand/v2"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/groups"
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
@@ -27,12 +32,15 @@ type crashNode struct {
 	txns   *txn.Service
 }
 
-func startCrashNode(t *testing.T, disk *vfstest.Mem) *crashNode {
+// startCrashNode starts a node whose first producer ID is 7. memory may be nil.
+func startCrashNode(t *testing.T, disk *vfstest.Mem, memory *budget.Node) *crashNode {
 	n := &crashNode{t: t}
-	n.broker, n.groups = startGroups(t, disk, log.SyncPeriodic)
+	var producers atomic.Int64
+	n.broker, n.groups = startGroups(t, disk, log.SyncPeriodic, memory)
 	n.txns = txn.NewService(txn.ServiceOptions{
 		Options: txn.Options{
-			Host: n.broker.Projections(), NewProducerID: func(context.Context) (int64, error) { return 7, nil },
+			Host: n.broker.Projections(), Memory: memory.Share(budget.CommittedOffsets),
+			NewProducerID: func(context.Context) (int64, error) { return 6 + producers.Add(1), nil },
 		},
 		Self: n.broker.Self(), Image: n.broker.Image, Records: n.broker, Offsets: n.groups,
 		RPC: rpc.NewEndpoint("node", nil),
@@ -99,10 +107,10 @@ func TestTransactionSurvivesPowerFailureAfterEachStep(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			disk, rnd := vfstest.NewMem(), rand.New(rand.NewPCG(seed, 0))
 			for _, step := range steps {
-				step(t.Context(), startCrashNode(t, disk))
+				step(t.Context(), startCrashNode(t, disk, nil))
 				disk = disk.CrashImage(rnd)
 			}
-			n := startCrashNode(t, disk)
+			n := startCrashNode(t, disk, nil)
 			for _, id := range partitions {
 				if b := n.shard(id).Bounds(); b.End < 2 || b.LastStable != b.End {
 					t.Errorf("seed %d: partition %d has %+v, want a record and a marker", seed, id.Partition, b)
@@ -113,4 +121,38 @@ func TestTransactionSurvivesPowerFailureAfterEachStep(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Flink's exactly-once sink uses a new transactional ID for each checkpoint.
+func TestNewTransactionalIDsAreNeverRefusedAtThreeTimesTheLimit(t *testing.T) {
+	testutil.Slow(t)
+	synctest.Test(t, func(t *testing.T) {
+		const day, idBytes = 24 * time.Hour, 400
+		ctx, memory := t.Context(), budget.NewNode(2<<20)
+		n, partition := startCrashNode(t, vfstest.NewMem(), memory), []ids.ShardID{{Topic: crashTopicID}}
+		commit := func(id string) txn.Producer {
+			k := txn.Key{Tenant: "t", ID: id}
+			p, err := n.txns.Init(ctx, k, "flink", txn.NoProducer, 60_000)
+			n.check(nil, err)
+			n.check(nil, n.txns.Add(ctx, k, p, partition))
+			n.produce(partition[0], p)
+			n.check(n.txns.End(ctx, k, p, true, true))
+			return p
+		}
+		limit := memory.Share(budget.CommittedOffsets).For(budget.Owner{Tenant: "t", User: "flink"}).Limit() / idBytes
+		perDay, daily := 3*limit/7+1, commit("daily")
+		for i := range 14 * perDay {
+			commit(fmt.Sprint("sink-", i))
+			time.Sleep(day / time.Duration(perDay))
+			if (i+1)%perDay == 0 && commit("daily").ID != daily.ID {
+				t.Fatalf("the daily ID has expired on day %d", (i+1)/perDay)
+			}
+		}
+		if _, err := n.txns.Describe(ctx, txn.Key{Tenant: "t", ID: fmt.Sprint("sink-", 10*perDay)}); !errors.Is(err, txn.ErrNotFound) {
+			t.Errorf("an ID that was used four days ago: got %v, want that it has expired early", err)
+		}
+		if rejected := memory.Rejections(); len(rejected) > 0 {
+			t.Errorf("status reports the rejections %+v", rejected)
+		}
+	})
 }

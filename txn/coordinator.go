@@ -55,6 +55,7 @@ type Coordinator struct {
 	logger  *zap.Logger
 	metrics *metrics
 	shards  *projection.Shards[*shard]
+	expiry  earlyExpiry
 	wg      sync.WaitGroup // for the goroutines that write markers
 }
 
@@ -70,6 +71,7 @@ func New(opts Options) *Coordinator {
 	// Clients decide how often transactions time out.
 	logger := logsample.New(cmp.Or(opts.Logger, zap.NewNop()).Named("transactions"), 20, time.Second)
 	c := &Coordinator{opts: opts, logger: logger}
+	c.expiry.c, c.expiry.scans = c, map[budget.Owner]lastScan{}
 	c.shards = projection.Register(opts.Host, projection.Options[*shard]{
 		Topic: metadata.TransactionsTopicID, Model: projection.RunAhead, New: c.newShard,
 		Memory: opts.Memory, MaxPendingBytes: projection.PendingLimit(opts.Memory), Logger: c.logger, Now: opts.Now,
@@ -184,13 +186,21 @@ func (c *Coordinator) AwaitMarkers(ctx context.Context, partition int32) error {
 	return nil
 }
 
-// do runs a transition, and repeats it after allocating a producer ID or waiting for markers or a pause.
+// do runs a transition, and repeats it after allocating a producer ID, making space, or waiting for markers or a pause.
 func (c *Coordinator) do(ctx context.Context, k Key, step func(t *Transaction, newID int64) error) (Transaction, error) {
 	for newID, waited := int64(-1), false; ; {
 		t, completed, err := c.attempt(k, func(t *Transaction) error { return step(t, newID) })
+		need, needsSpace := errors.AsType[*needsSpaceError](err)
 		switch {
 		case err == nil:
 			return t, nil
+		case needsSpace:
+			// This locks other shards, so it cannot run under the lock of this one.
+			if ctx.Err() == nil && c.expiry.makeSpace(need) {
+				continue
+			}
+			need.account.Reject()
+			err = ErrMemoryFull
 		case errors.Is(err, errNeedsID):
 			// The allocation may wait for the controller, so it cannot run under the shard's lock. The state may
 			// change meanwhile, which is why the whole transition runs again.
@@ -217,13 +227,14 @@ func (c *Coordinator) attempt(k Key, step func(*Transaction) error) (t Transacti
 	committed := make(chan error, 1)
 	failure := c.shards.Do(shardID(ShardOf(k)), func(s *shard, tx *projection.Tx) error {
 		t, err = s.update(tx, k, step)
+		_, needsSpace := errors.AsType[*needsSpaceError](err)
 		switch {
 		case errors.Is(err, ErrConcurrent):
 			// The request waits for the markers of the previous transaction or, if there are none, for the end of a
 			// Pause. This error promises the client nothing, so it need not wait for a commit.
 			completed = cmp.Or[<-chan struct{}](s.entries[k].completed, s.pause.Done())
 			close(committed)
-		case errors.Is(err, errNeedsID):
+		case errors.Is(err, errNeedsID), needsSpace:
 			close(committed)
 		default:
 			// The state runs ahead of the log, and this node may already have been replaced. Even a rejection, or a

@@ -40,6 +40,7 @@ type fixture struct {
 	producer    Producer
 	markers     chan replica.EndTransaction
 	unreachable atomic.Bool
+	keys        int // see newKey
 
 	nowOffset, latestOffset atomic.Int64 // the errors of the clocks, in nanoseconds
 }

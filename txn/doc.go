@@ -35,5 +35,5 @@
 // # Locking
 //
 // The state of each shard is guarded by the lock of its projection.Runtime. Markers are written and producer IDs are
-// allocated without it.
+// allocated without it. earlyExpiry.scanMu is acquired before it.
 package txn

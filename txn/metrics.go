@@ -3,13 +3,16 @@ package txn
 import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
+
+	"github.com/felixlog/felix/internal/budget"
 )
 
 type metrics struct {
 	c *Coordinator
 
 	commits, aborts, timeouts, markerRetries prometheus.Counter
-	ids, open, oldest                        *prometheus.Desc
+	expiredEarly                             prometheus.Counter
+	ids, open, oldest, expiry                *prometheus.Desc
 
 	orphans                 prometheus.Counter
 	blocked, blockedSeconds prometheus.Gauge
@@ -31,6 +34,8 @@ func newMetrics(r prometheus.Registerer, c *Coordinator) *metrics {
 		timeouts:      counter("timeouts_total", "Transactions that exceeded their timeout."),
 		markerRetries: counter("marker_retries_total", "Failed attempts to write the markers of a transaction."),
 		ids:           gauge("ids", "Transactional IDs that this node coordinates."),
+		expiredEarly:  counter("ids_expired_early_total", "Idle transactional IDs that expired to make space for new ones."),
+		expiry:        gauge("id_expiry_seconds", "Idle time after which IDs expire, for the user for whom it is shortest."),
 		open:          gauge("open", "Transactions that are ongoing or waiting for their markers."),
 		oldest:        gauge("oldest_open_seconds", "Age of the oldest open transaction, or 0."),
 
@@ -57,6 +62,7 @@ func (m *metrics) Describe(ch chan<- *prometheus.Desc) {
 	ch <- m.ids
 	ch <- m.open
 	ch <- m.oldest
+	ch <- m.expiry
 }
 
 // Collect implements prometheus.Collector. It omits shards that are loading.
@@ -71,4 +77,6 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 	ch <- prometheus.MustNewConstMetric(m.ids, prometheus.GaugeValue, float64(ids))
 	ch <- prometheus.MustNewConstMetric(m.open, prometheus.GaugeValue, float64(open))
 	ch <- prometheus.MustNewConstMetric(m.oldest, prometheus.GaugeValue, float64(oldestMs)/1000)
+	age := m.c.expiry.age(func(budget.Owner) bool { return true })
+	ch <- prometheus.MustNewConstMetric(m.expiry, prometheus.GaugeValue, age.Seconds())
 }

@@ -35,9 +35,10 @@ type shard struct {
 	cancel  context.CancelFunc
 
 	entries   map[Key]*entry
-	timeouts  deadline.Queue[entry] // of ongoing transactions, on the monotonic clock
-	expiries  deadline.Queue[entry] // of idle IDs, by Options.Now
-	undecided map[ids.Offset]*entry // by the offset of a Prepare record that is not committed yet
+	counts    map[*budget.Budget]int64 // of the entries in each account
+	timeouts  deadline.Queue[entry]    // of ongoing transactions, on the monotonic clock
+	expiries  deadline.Queue[entry]    // of idle IDs, by Options.Now
+	undecided map[ids.Offset]*entry    // by the offset of a Prepare record that is not committed yet
 
 	// Requests cannot end a transaction until pause is done; see Coordinator.Pause.
 	pause  context.Context //nolint:containedctx // a timer that can be cancelled and that ends with ctx
@@ -66,6 +67,18 @@ type entry struct {
 	deadline  deadline.Entry[entry] // in shard.timeouts if the state is Ongoing, otherwise in shard.expiries
 }
 
+func (e *entry) owner() budget.Owner { return budget.Owner{Tenant: e.key.Tenant, User: e.User} }
+
+// count adds n to the number of entries in an account.
+func (s *shard) count(account *budget.Budget, n int64) {
+	if s.counts == nil {
+		s.counts = map[*budget.Budget]int64{}
+	}
+	if s.counts[account] += n; s.counts[account] == 0 {
+		delete(s.counts, account)
+	}
+}
+
 // memoryBytes returns the charge for t as the state of k, and the new value of entry.markers.
 func (s *shard) memoryBytes(k Key, t *Transaction) (bytes int64, markers uint64) {
 	if e := s.entries[k]; e != nil {
@@ -91,11 +104,15 @@ func (s *shard) accountOf(k Key, t *Transaction) *budget.Budget {
 // set changes the state of k in memory.
 func (s *shard) set(k Key, t Transaction) *entry {
 	e := s.entries[k]
+	memory := s.accountOf(k, &t)
 	if e == nil {
 		e = &entry{key: k}
 		s.entries[k] = e
+		s.count(memory, 1)
+	} else if memory != e.memory {
+		s.count(e.memory, -1)
+		s.count(memory, 1)
 	}
-	memory := s.accountOf(k, &t)
 	bytes, markers := s.memoryBytes(k, &t)
 	e.memory.Release(e.bytes)
 	memory.Charge(bytes)
@@ -132,6 +149,7 @@ func (s *shard) clearDeadline(e *entry) {
 
 func (s *shard) remove(e *entry) {
 	delete(s.entries, e.key)
+	s.count(e.memory, -1)
 	s.clearDeadline(e)
 	e.memory.Release(e.bytes)
 }
@@ -167,30 +185,25 @@ func (s *shard) update(tx *projection.Tx, k Key, transition func(*Transaction) e
 	}
 	t := old
 	err := transition(&t)
-	switch bytes, _ := s.memoryBytes(k, &t); {
+	bytes, _ := s.memoryBytes(k, &t)
+	owner := budget.Owner{Tenant: k.Tenant, User: t.User}
+	switch {
 	case t.Status == old.Status && len(t.Partitions) == len(old.Partitions):
 		// Nothing has changed. A request only adds partitions, so comparing their number is enough.
 	case t.State.preparing() && s.pause.Err() == nil:
 		// A backup has paused the decisions.
 		return old, ErrConcurrent
-	case tx.Admit(budget.Owner{Tenant: k.Tenant, User: t.User}, bytes) != nil:
+	case tx.Admit(owner, bytes) != nil:
 		return old, ErrNotAvailable
-	case !admit(s.accountOf(k, &t), bytes-oldBytes, oldBytes == 0):
+	case oldBytes == 0 && shortfall(s.accountOf(k, &t), bytes) > 0:
+		return old, &needsSpaceError{owner, s.accountOf(k, &t), bytes}
+	case !s.accountOf(k, &t).Admit(bytes - oldBytes):
 		return old, ErrMemoryFull
 	default:
 		// The change is stored even if the transition failed: init aborts a transaction and returns ErrConcurrent.
 		s.put(tx, k, t)
 	}
 	return t, err
-}
-
-// admit reports whether an ID's state can grow within the account memory. New IDs leave a quarter of it free, so that an
-// application that keeps creating IDs stops neither the user's existing producers nor its groups.
-func admit(memory *budget.Budget, growth int64, isNew bool) bool {
-	if isNew && memory != nil {
-		growth += memory.Limit() / 4
-	}
-	return memory.Admit(growth)
 }
 
 // Apply implements projection.Machine. After the replay, it only starts the markers of committed decisions.

@@ -18,7 +18,8 @@ var (
 	ErrInvalidTimeout  = errcode.New(errcode.InvalidTransactionTimeout, "the transaction timeout is out of range")
 	ErrNotFound        = errcode.New(errcode.TransactionalIDNotFound, "the transactional ID does not exist")
 	ErrMemoryFull      = errcode.New(errcode.CoordinatorNotAvailable,
-		"the user's share of committed_offsets memory is full: reuse transactional IDs, or see felixctl usage release")
+		"the user's share of committed_offsets memory is full: reuse transactional IDs, or see "+
+			"felixctl usage release --transactional-ids")
 	ErrNotCoordinator = errcode.New(errcode.NotCoordinator, "this node is not the transaction's coordinator")
 	ErrLoading        = errcode.New(errcode.CoordinatorLoading, "the transaction coordinator is loading")
 	ErrNotAvailable   = errcode.New(errcode.CoordinatorNotAvailable, "the transaction state cannot be stored")
@@ -93,6 +94,13 @@ type Transaction struct {
 	Status
 	Partitions []ids.ShardID // sorted and immutable
 	User       string        // the budget.Owner.User that initialized the ID last, and is charged for it
+}
+
+// reused reports whether the ID was initialized more than once, or has had several transactions under KIP-890. Each of
+// these raises the epoch, which starts at 0.
+func (t *Transaction) reused() bool {
+	raisedByItsEnd := t.Producer.Epoch == 1 && t.Bumped && t.Marker == t.Producer
+	return t.Producer.Epoch > 0 && !raisedByItsEnd
 }
 
 // check validates the producer of a request.

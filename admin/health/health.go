@@ -40,9 +40,10 @@ type Node struct {
 	StopGate     *StopGate
 	UnusedVolume string // a warning about the development container's mounts, or ""
 
-	QueueWarnings  func(context.Context) []string // called only with a Broker
-	MirrorWarnings func() []string                // optional
-	Overfull       func() []placement.Overfull
+	QueueWarnings       func(context.Context) []string // called only with a Broker
+	TransactionWarnings func() []string                // called only with a Broker
+	MirrorWarnings      func() []string                // optional
+	Overfull            func() []placement.Overfull
 }
 
 // Serve lets every node ask about this node's health.
@@ -152,6 +153,7 @@ func (n *Node) report(ctx context.Context) api.NodeReport {
 	if n.Broker == nil {
 		return r
 	}
+	r.AddNotices(apitypes.NoticeLimit, n.TransactionWarnings()...)
 	r.AddNotices(apitypes.NoticeQueue, n.QueueWarnings(ctx)...)
 	if unknown := n.Broker.Files().UnknownTopics(); len(unknown) > 0 && n.Agent != nil {
 		r.AddNotices(apitypes.NoticeMetadata, fmt.Sprintf("has the files of topics that the metadata does not list: %d, "+

@@ -124,7 +124,7 @@ func (c Cluster) Release(ctx context.Context, r apitypes.Release, dryRun bool) a
 		return nil
 	}
 	var leaders sync.WaitGroup
-	for _, shards := range shardsByLeader(m, r.Tenant) {
+	for _, shards := range shardsByLeader(m, r) {
 		leaders.Go(func() { // a leader that does not respond must not delay the others
 			var calls errgroup.Group
 			calls.SetLimit(callsPerLeader)
@@ -141,13 +141,15 @@ func (c Cluster) Release(ctx context.Context, r apitypes.Release, dryRun bool) a
 	for _, it := range all {
 		slices.Sort(it.Names)
 	}
-	all.addMetadata(m, r.Tenant, r.User)
+	if !r.TransactionalIDs {
+		all.addMetadata(m, r.Tenant, r.User)
+	}
 	out.Items = all
 	return out
 }
 
-// shardsByLeader returns the shards that can have state of a tenant.
-func shardsByLeader(m *metadata.Image, tenant string) map[ids.BrokerID][]ids.ShardID {
+// shardsByLeader returns the shards that can have state that r selects.
+func shardsByLeader(m *metadata.Image, r apitypes.Release) map[ids.BrokerID][]ids.ShardID {
 	shards := map[ids.BrokerID][]ids.ShardID{}
 	add := func(t *metadata.Topic) bool {
 		for i, p := range t.Partitions {
@@ -158,10 +160,13 @@ func shardsByLeader(m *metadata.Image, tenant string) map[ids.BrokerID][]ids.Sha
 	servesKafka := slices.ContainsFunc(m.Nodes(), func(n metadata.Node) bool { return n.KafkaHost != "" })
 	for _, t := range m.CoordinatorTopics() {
 		// Without a Kafka listener, no node loads the groups. Schemas are never released, because records need them.
-		if t.ID == metadata.TransactionsTopicID || t.ID == metadata.GroupsTopicID && servesKafka {
+		hasGroups := t.ID == metadata.GroupsTopicID && servesKafka
+		if t.ID == metadata.TransactionsTopicID || hasGroups && !r.TransactionalIDs {
 			add(t)
 		}
 	}
-	m.TopicsOf(tenant, add)
+	if !r.TransactionalIDs {
+		m.TopicsOf(r.Tenant, add)
+	}
 	return shards
 }

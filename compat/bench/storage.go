@@ -35,6 +35,7 @@ func (b *bench) storage(ctx context.Context) {
 		b.fail(s, "the ratio to 8 GB", b.compareWithSmallRestart(s))
 	}
 	b.retentionDiskUse(ctx, felix)
+	b.compactionDiskUse(ctx, kafka, felix)
 }
 
 var restartMeasures = []report.Measure{
@@ -233,6 +234,46 @@ func (b *bench) retentionDiskUse(ctx context.Context, felix variant) {
 		return f, checkRecords(ctx, srv, res.AllRecords, spec.Topic)
 	})
 	b.compare(ctx, s, comparison{variants: []variant{felix}, setUp: setUp, noProfile: true, maxTrials: 3})
+}
+
+// compactionDiskUse measures whether compaction keeps up with a busy topic, and what that costs its producer.
+func (b *bench) compactionDiskUse(ctx context.Context, kafka, felix variant) {
+	s := b.newScenario("storage", "compaction", "A compacted topic with four partitions and segments of 32 MiB receives "+
+		"40 MB/s in records of 20 kB with 1,000 keys, with default settings. The measurement lasts two minutes, after a "+
+		"warm-up of 30 seconds. Disk use is the decrease in the file system's free space.",
+		"peak GB", "ack p99 ms", "ack p50 ms", "MB/s", "core-s/GB")
+	if s == nil {
+		return
+	}
+	setUp := b.coldTrials(func(ctx context.Context, v variant) (report.Figures, error) {
+		srv, err := b.start(ctx, v.Config)
+		if err != nil {
+			return nil, err
+		}
+		spec := load.Spec{
+			Kind: load.FixedRate, Client: "franz", Topic: b.newTopicName(), Partitions: 4, Producers: 1, Random: true,
+			RecordBytes: 20_000, Keys: 1000, Rate: 2000, Seconds: pick(b, 0.5, 30),
+		}
+		configs := map[string]string{"cleanup.policy": "compact", "segment.bytes": strconv.Itoa(32 << 20)}
+		if err := createTopics(ctx, srv, spec.TopicNames(), spec.Partitions, configs); err != nil {
+			return nil, err
+		}
+		var warmBytes, peakBytes int64
+		if _, err := b.loadWatchingDisk(ctx, srv, spec, func(usedBytes int64) { warmBytes = usedBytes }); err != nil {
+			return nil, err
+		}
+		spec.Seconds *= 4
+		res, err := b.loadWatchingDisk(ctx, srv, spec, func(usedBytes int64) { peakBytes = max(peakBytes, usedBytes) })
+		if err != nil {
+			return nil, err
+		}
+		f := throughput(res)
+		quantiles(f, "ack ", res.Ack)
+		f["peak GB"] = float64(warmBytes+peakBytes) / 1e9
+		return f, nil
+	})
+	b.compare(ctx, s, comparison{variants: []variant{kafka, felix}, setUp: setUp, noProfile: true, maxTrials: 3})
+	s.Compare("felix", "kafka", report.Lower("peak disk use", "peak GB"), report.Lower("p99", "ack p99 ms"))
 }
 
 // loadWatchingDisk runs a load, and calls sample ten times a second with the disk space used since it began. It stops

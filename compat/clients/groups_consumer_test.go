@@ -1,6 +1,7 @@
 package clients
 
 import (
+	"regexp"
 	"sync"
 	"testing"
 	"time"
@@ -144,4 +145,15 @@ func TestConsumerProtocolFailover(t *testing.T) {
 		m.leave(t)
 	}
 	checkExclusiveOwnership(t, members...)
+}
+
+// A consumer with a pattern learns only the IDs of its topics, and has to look up their names.
+func TestJavaFindsTopicsByPatternAndID(t *testing.T) {
+	topic := newTopic(t, 1, nil)
+	values := produceRound(t, topic, "matched", 1)
+	group := newConsumerGroup(t, topic+"-readers")
+	got := runTool(t, "", "io.felixlog.compat.PatternConsumer", group.ID, regexp.QuoteMeta(topic)+"(-archive)?")
+	if want := values[0] + " from " + topic; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
 }

@@ -26,7 +26,10 @@ func newRaftLogger(z *zap.Logger) hclog.Logger {
 }
 
 func (l *raftLogger) Log(level hclog.Level, msg string, args ...any) {
-	if level >= hclog.Error {
+	// Raft reports this whenever an inbound connection ends other than between two messages, as when either node stops.
+	// If that matters, the sender logs its failed call.
+	connectionEnded := msg == "failed to decode incoming command" || msg == "failed to flush response"
+	if level >= hclog.Error && !connectionEnded {
 		l.write(zapcore.WarnLevel, msg, args)
 		return
 	}

@@ -55,8 +55,9 @@ type Group struct {
 	metadataVersion uint64           // of topics
 	matchWait       matchWait
 
-	stored  Header          // as of the last TakeChanges
-	changed map[string]bool // IDs of the members changed or removed since then
+	rebalance Event           // the latest since TakeRebalance
+	stored    Header          // as of the last TakeChanges
+	changed   map[string]bool // IDs of the members changed or removed since then
 }
 
 // Load returns a group with the given stored state, and takes ownership of members. All timeouts start again.
@@ -134,13 +135,23 @@ func (g *Group) Subscribed() map[string]bool {
 // Deadline returns when Expire is next due, or the zero time.
 func (g *Group) Deadline() time.Time { return g.timeouts.Next() }
 
-// Expire removes the members whose session or rebalance timeout has passed, and returns their number.
-func (g *Group) Expire(now time.Time) (n int) {
+// Expire removes the members whose session or rebalance timeout has passed, and describes them.
+func (g *Group) Expire(now time.Time) (evictions []Event) {
 	for m := g.timeouts.PopExpired(now); m != nil; m = g.timeouts.PopExpired(now) {
-		g.remove(now, m)
-		n++
+		reason := SessionTimedOut
+		if !m.rebalanceEnd.IsZero() && !now.Before(m.rebalanceEnd) {
+			reason = RebalanceTimedOut
+		}
+		evictions = append(evictions, m.Event(reason))
+		g.remove(now, m, MemberTimedOut)
 	}
-	return n
+	return evictions
+}
+
+// TakeRebalance returns the latest reason for a new assignment since the last call, if there is one.
+func (g *Group) TakeRebalance() (cause Event) {
+	cause, g.rebalance = g.rebalance, Event{}
+	return cause
 }
 
 // find returns the member that sent a request.
@@ -179,7 +190,7 @@ func (g *Group) unindex(m *Member) {
 	}
 }
 
-func (g *Group) remove(now time.Time, m *Member) {
+func (g *Group) remove(now time.Time, m *Member, reason string) {
 	g.unindex(m)
 	g.timeouts.Remove(&m.timeout)
 	for p := range m.Acquired {
@@ -188,14 +199,17 @@ func (g *Group) remove(now time.Time, m *Member) {
 	if len(g.members) == 0 {
 		g.topics, g.partitions, g.owned = nil, 0, map[ids.ShardID]bool{}
 	}
-	g.advanceEpoch(now)
+	g.advanceEpoch(now, m.Event(reason))
 }
 
-func (g *Group) advanceEpoch(now time.Time) { g.Epoch, g.ChangedAt = g.Epoch+1, now.UnixMilli() }
+func (g *Group) advanceEpoch(now time.Time, cause Event) {
+	g.Epoch, g.ChangedAt, g.rebalance = g.Epoch+1, now.UnixMilli(), cause
+}
 
 // put gives m the profile p, or adds a member if m is nil. If p has another ID, a static member has restarted.
 func (g *Group) put(env *Env, m *Member, p *Profile) (*Member, error) {
 	sameSubscription := m != nil && m.equal(&p.Subscription)
+	reason := SubscriptionChanged
 	switch holder := g.members[p.ID]; {
 	case holder != nil && holder != m:
 		return nil, errFencedInstance
@@ -204,14 +218,14 @@ func (g *Group) put(env *Env, m *Member, p *Profile) (*Member, error) {
 	case !g.fits(env, m, p):
 		return nil, errFull
 	case m == nil:
-		m = &Member{Acquired: map[ids.ShardID]int32{}}
+		m, reason = &Member{Acquired: map[ids.ShardID]int32{}}, MemberJoined
 	default:
 		g.unindex(m)
 	}
 	m.Profile = *p
 	g.index(m)
 	if !sameSubscription {
-		g.advanceEpoch(env.Now)
+		g.advanceEpoch(env.Now, m.Event(reason))
 	}
 	return m, nil
 }
@@ -256,7 +270,7 @@ func (g *Group) refresh(env *Env) {
 		if g.TopicsHash == hash.Sum64() {
 			return
 		}
-		g.advanceEpoch(env.Now)
+		g.advanceEpoch(env.Now, Event{Reason: TopicsChanged})
 	}
 	g.TopicsHash, g.AssignmentEpoch = hash.Sum64(), g.Epoch
 	for _, s := range assign(g.Assignor(), g.Members(), g.topics) {

@@ -132,7 +132,7 @@ func (g *Group) Heartbeat(env *Env, r *Heartbeat) (Response, error) {
 	case err != nil:
 		return res, err
 	case r.Epoch == LeaveEpoch:
-		g.remove(env.Now, m)
+		g.remove(env.Now, m, MemberLeft)
 		return res, nil
 	case r.Epoch == StaticLeaveEpoch:
 		g.releaseRevoked(m)
@@ -199,7 +199,7 @@ func (g *Group) Remove(now time.Time, id, instance string) error {
 	}
 	m, err := g.find(id, instance)
 	if err == nil {
-		g.remove(now, m)
+		g.remove(now, m, MemberLeft)
 	}
 	return err
 }

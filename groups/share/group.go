@@ -1,6 +1,7 @@
 package share
 
 import (
+	"cmp"
 	"fmt"
 	"hash/fnv"
 	"maps"
@@ -64,6 +65,7 @@ type Group struct {
 	topics          map[string]*subscribedTopic // nil if the members have changed since the last Refresh
 	metadataVersion uint64                      // of topics
 
+	rebalance     consumer.Event  // since TakeRebalance
 	headerChanged bool            // since the last TakeChanges
 	changed       map[string]bool // IDs of the members changed or removed since then
 }
@@ -120,13 +122,23 @@ func (g *Group) State() string {
 // Deadline returns when Expire is next due, or the zero time.
 func (g *Group) Deadline() time.Time { return g.timeouts.Next() }
 
-// Expire removes the members whose session has expired, and returns their number.
-func (g *Group) Expire(now time.Time) (n int) {
+// Expire removes the members whose session has expired, and describes them.
+func (g *Group) Expire(now time.Time) (evictions []consumer.Event) {
 	for m := g.timeouts.PopExpired(now); m != nil; m = g.timeouts.PopExpired(now) {
+		evictions, g.rebalance = append(evictions, m.event(consumer.SessionTimedOut)), m.event(consumer.MemberTimedOut)
 		g.remove(m)
-		n++
 	}
-	return n
+	return evictions
+}
+
+// TakeRebalance returns the reason for a new assignment since the last call, if there is one.
+func (g *Group) TakeRebalance() (cause consumer.Event) {
+	cause, g.rebalance = g.rebalance, consumer.Event{}
+	return cause
+}
+
+func (p *Profile) event(reason string) consumer.Event {
+	return consumer.Event{Reason: reason, MemberID: p.ID, ClientID: p.ClientID, ClientHost: p.ClientHost}
 }
 
 func (g *Group) renewSession(env *consumer.Env, m *member) {
@@ -174,6 +186,7 @@ func (g *Group) Refresh(env *consumer.Env) {
 	}
 	if g.TopicsHash != hash.Sum64() {
 		g.TopicsHash = hash.Sum64()
+		g.rebalance = cmp.Or(g.rebalance, consumer.Event{Reason: consumer.TopicsChanged})
 		g.advanceEpoch()
 	}
 }

@@ -48,6 +48,7 @@ func (g *Group) Heartbeat(env *consumer.Env, r *Heartbeat) (res consumer.Respons
 	case m == nil:
 		err = errUnknownMember
 	case r.Epoch == consumer.LeaveEpoch:
+		g.rebalance = m.event(consumer.MemberLeft)
 		g.remove(m)
 		return consumer.Response{MemberID: r.ID, Epoch: r.Epoch}, nil
 	case r.Epoch != m.Epoch && r.Epoch != m.PreviousEpoch: // the member may have missed a response
@@ -95,6 +96,10 @@ func (g *Group) update(env *consumer.Env, m *member, r *Heartbeat) (*member, err
 	}
 	g.addTopics(&g.Used, added)
 	if m == nil || r.Epoch == consumer.JoinEpoch || !slices.Equal(m.Topics, p.Topics) {
+		g.rebalance = p.event(consumer.SubscriptionChanged)
+		if r.Epoch == consumer.JoinEpoch {
+			g.rebalance.Reason = consumer.MemberJoined
+		}
 		m = g.put(&p)
 	}
 	return m, nil

@@ -98,6 +98,9 @@ func (as *accounts) list() (all []*Budget) {
 	return all
 }
 
+// Owner returns the owner of an account, or the zero Owner for any other budget.
+func (b *Budget) Owner() Owner { return b.owner }
+
 func (b *Budget) isAccount() bool { return b.owner.Tenant != "" }
 
 // minimum returns the bytes that an account can always use: an equal part of its parent's minimum, with one part left

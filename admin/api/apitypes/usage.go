@@ -26,6 +26,8 @@ type Release struct {
 	NoUser bool   `json:"no_user,omitempty"`
 	// Force also deletes groups and transactional IDs that are in use, unless they are part of an open transaction.
 	Force bool `json:"force,omitempty"`
+	// TransactionalIDs selects only the transactional IDs, and leaves the groups and their offsets.
+	TransactionalIDs bool `json:"transactional_ids,omitempty"`
 }
 
 // Released lists what an account held. It is complete only if UnavailableShards is 0.

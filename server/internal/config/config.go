@@ -110,7 +110,7 @@ type StorageConfig struct {
 	RetentionInterval     time.Duration
 	Preallocate           bool
 	VerifyAllOnOpen       bool
-	CompactionBytesPerSec int64 // 0 unlimited
+	CompactionBytesPerSec int64 // 0 unlimited, or AutoCompactionRate
 	ScrubBytesPerSec      int64 // 0 disabled
 	ProducersPerShard     int
 	ProducerExpiry        time.Duration

@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/log"
 )
 
@@ -53,7 +54,7 @@ func storageSettings() []setting {
 		{
 			Key: "storage.retention_interval_seconds", Env: "FELIX_DURABLE_RETENTION_INTERVAL_SECONDS", Kind: "s",
 			Default: seconds(brokerDefaults.MaintenanceInterval),
-			Doc:     "Interval between retention and compaction checks. A size limit is also checked at each new segment.",
+			Doc:     "Interval between retention and compaction checks. A size limit and the lag of compaction are also checked at each new segment.",
 			bind: func(c *Config) binding {
 				return bindDuration(&c.Storage.RetentionInterval, time.Second, time.Second, day)
 			},
@@ -70,9 +71,10 @@ func storageSettings() []setting {
 		},
 		{
 			Key: "storage.compaction_bytes_per_sec", Env: "FELIX_STORAGE_COMPACTION_BYTES_PER_SEC", Kind: "bytes",
-			Default: "64MiB",
-			Doc:     "I/O rate limit for compaction, counting reads and writes together. 0 means unlimited.",
-			bind:    func(c *Config) binding { return bindBytes(&c.Storage.CompactionBytesPerSec, 0, maxBytes) },
+			Default: "auto",
+			Doc: "I/O rate limit for all compaction on the node, counting reads and writes together. auto means " +
+				formatBytes(broker.DefaultCompactionBytesPerSecond) + ", and more while compaction lags. 0 means unlimited.",
+			bind: bindCompactionRate,
 		},
 		{
 			Key: "storage.scrub_bytes_per_sec", Env: "FELIX_STORAGE_SCRUB_BYTES_PER_SEC", Kind: "bytes", Default: "8MiB",
@@ -107,6 +109,30 @@ func storageSettings() []setting {
 			Doc: "Maximum number of open segment files, capped at half of the process's open file limit. " +
 				"0 uses a quarter of that limit, up to 16,384.",
 			bind: func(c *Config) binding { return bindInt(&c.Storage.MaxOpenFiles, 0, 1<<20) },
+		},
+	}
+}
+
+// AutoCompactionRate is the value of storage.compaction_bytes_per_sec for "auto".
+const AutoCompactionRate = -1
+
+// bindCompactionRate binds storage.compaction_bytes_per_sec, which is a size or "auto".
+func bindCompactionRate(c *Config) binding {
+	rate := &c.Storage.CompactionBytesPerSec
+	fixed := bindBytes(rate, 0, maxBytes)
+	return binding{
+		set: func(text string) error {
+			if text == "auto" {
+				*rate = AutoCompactionRate
+				return nil
+			}
+			return fixed.set(text)
+		},
+		get: func() string {
+			if *rate == AutoCompactionRate {
+				return "auto"
+			}
+			return fixed.get()
 		},
 	}
 }

@@ -2,6 +2,7 @@ package admincmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"strconv"
@@ -30,6 +31,7 @@ names in each row.`,
 	f := cmd.Flags()
 	f.BoolVar(&dryRun, "dry-run", false, "list what the account holds, and change nothing")
 	f.BoolVar(&in.NoUser, "no-user", false, "select what is charged to no user, such as the state of anonymous clients")
+	f.BoolVar(&in.TransactionalIDs, "transactional-ids", false, "select only transactional IDs, and keep all groups")
 	f.BoolVar(&in.Force, "force", false,
 		"also delete groups and transactional IDs in use; their clients may then skip or repeat records")
 	cmd.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
@@ -50,6 +52,9 @@ func (a *app) release(ctx context.Context, c *cli.ControlClient, in apitypes.Rel
 	}
 	var deletions []string
 	for _, it := range res.Items {
+		if in.TransactionalIDs && it.Kind != "transactional ID" { // an older server ignores the field
+			return errors.New("this server would also delete groups; upgrade it to use --transactional-ids")
+		}
 		if it.Kept == "" {
 			deletions = append(deletions, fmt.Sprintf("%s (%s)", cli.CountNoun(it.Count, kindName(it.Kind)), someNames(it)))
 		}

@@ -64,8 +64,10 @@ func TestUsageReleaseFreesAnAccountOnAllNodes(t *testing.T) {
 	await(cli.ExitNotFound, "usage,release,missing,someone")
 	await(cli.ExitOK, "usage,release,default,--no-user,--dry-run", "Kafka group 6 would be deleted")
 	await(cli.ExitUsage, "usage,release,default,--no-user", "6 Kafka groups (billing0, ", "5 transactional IDs")
+	await(cli.ExitOK, "usage,release,default,--no-user,--transactional-ids,--force,--yes",
+		"transactional ID 5 deleted", "transactional ID 1 kept: has an open transaction")
 	await(cli.ExitOK, "usage,release,default,--no-user,--force,--yes",
-		"Kafka group 6 deleted", "transactional ID 5 deleted", "transactional ID 1 kept: has an open transaction")
+		"Kafka group 6 deleted", "transactional ID 1 kept: has an open transaction")
 	if err := open.EndTransaction(ctx, kgo.TryCommit); err != nil {
 		t.Errorf("the open transaction failed: %v", err)
 	}

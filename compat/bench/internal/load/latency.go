@@ -103,6 +103,8 @@ func (f *openLoop) send(ctx context.Context) func(int64, time.Time) {
 		var key []byte
 		if f.spec.RecordsPerKey > 0 {
 			key = strconv.AppendInt(nil, f.sent, 10)
+		} else if f.spec.Keys > 0 {
+			key = strconv.AppendInt(nil, f.sent%f.spec.Keys, 10)
 		}
 		for range max(f.spec.RecordsPerKey, 1) {
 			r := &kgo.Record{Key: key, Value: stamped(f.values[int(f.sent)%len(f.values)], intended)}

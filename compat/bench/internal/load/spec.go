@@ -61,6 +61,8 @@ type Spec struct {
 	Groups int `json:"groups,omitempty"`
 	// RecordsPerKey makes an open loop send that many records at once, with the same key.
 	RecordsPerKey int `json:"records_per_key,omitempty"`
+	// Keys makes an open loop cycle through that many keys.
+	Keys int64 `json:"keys,omitempty"`
 	// TransactionRecords is the size of a transaction.
 	TransactionRecords int `json:"transaction_records,omitempty"`
 	// FastRetries makes transactional producers retry sooner than by default.

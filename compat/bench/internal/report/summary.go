@@ -43,6 +43,7 @@ var headlines = []headline{
 	{"Start-up with no data", "startup/empty", "kafka"},
 	{"Restart with 8 GB in 1,000 partitions", "storage/restart-8GB", "kafka"},
 	{"Restart with 24 GB in 1,000 partitions", "storage/restart-24GB", ""},
+	{"A compacted topic at 40 MB/s", "storage/compaction", "kafka"},
 	{"Read from tiered storage", "tiered/cold-read", ""},
 	{"Produce while tiered storage uploads", "tiered/produce-latency", ""},
 	{"Replace a disk with tiered storage", "tiered/replace-disk", ""},

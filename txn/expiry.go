@@ -1,0 +1,207 @@
+package txn
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/replica/projection"
+)
+
+const (
+	// minIdleTime protects an ID from expiring early. Its producer may be between two transactions, or may still ask for
+	// the outcome of the last one.
+	minIdleTime = time.Hour
+	// expiryBatchDivisor gives the part of an account's limit that one scan frees, so that scans are rare.
+	expiryBatchDivisor = 128
+	// rescanDelay follows a scan that found less than a batch. A flood of new IDs would otherwise cause one scan each.
+	rescanDelay = time.Second
+	// warnPercent is the use of an account at which status warns. New IDs may use 75 percent.
+	warnPercent = 60
+	maxWarnings = 3
+)
+
+// needsSpaceError asks the caller to make space for a new ID and to repeat the transition.
+type needsSpaceError struct {
+	owner   budget.Owner
+	account *budget.Budget
+	bytes   int64
+}
+
+func (*needsSpaceError) Error() string { return "the account is too full for a new transactional ID" }
+
+// shortfall returns the bytes that an account lacks for a new ID of the given size. New IDs leave a quarter of it free, so
+// that an application that keeps creating IDs stops neither the user's existing producers nor its groups.
+func shortfall(account *budget.Budget, bytes int64) int64 {
+	if account == nil {
+		return 0
+	}
+	return bytes + account.Limit()/4 - account.Available()
+}
+
+// earlyExpiry expires a user's idle IDs before Options.IDExpiry, to make space for its new ones. An account spans all
+// shards on the node, so this works across them. See docs/guides/transactions.md.
+type earlyExpiry struct {
+	c *Coordinator
+
+	scanMu sync.Mutex // allows one scan at a time; acquired before the lock of any shard
+
+	mu    sync.Mutex // a leaf lock
+	scans map[budget.Owner]lastScan
+}
+
+// lastScan describes the recent scans for one account.
+type lastScan struct {
+	retryAt   time.Time
+	expiredAt time.Time     // when IDs last expired early
+	age       time.Duration // of the youngest of them
+}
+
+// expiring reports whether age still describes the account. It does not once no ID has expired for as long.
+func (s lastScan) expiring() bool { return time.Since(s.expiredAt) < s.age }
+
+// idleID is an ID that may expire early.
+type idleID struct {
+	entry     *entry // may be read only under the lock of its shard
+	shard     *shard
+	reused    bool
+	updatedAt int64
+	bytes     int64
+}
+
+// makeSpace expires IDs of need's owner, and reports whether the new ID now fits.
+func (x *earlyExpiry) makeSpace(need *needsSpaceError) bool {
+	x.scanMu.Lock()
+	defer x.scanMu.Unlock()
+	missing := shortfall(need.account, need.bytes)
+	if missing <= 0 {
+		return true // another request has made space
+	}
+	x.mu.Lock()
+	scan := x.scans[need.owner]
+	x.mu.Unlock()
+	if time.Now().Before(scan.retryAt) {
+		return false
+	}
+
+	batchBytes := need.account.Limit() / expiryBatchDivisor
+	victims, bytes := selectVictims(x.idleIDs(need.owner), missing, batchBytes)
+	if bytes < missing+batchBytes {
+		scan.retryAt = time.Now().Add(rescanDelay)
+	}
+	if age, n := x.expire(victims); n > 0 {
+		scan.expiredAt, scan.age = time.Now(), age
+		x.c.metrics.expiredEarly.Add(float64(n))
+	}
+	x.mu.Lock()
+	maps.DeleteFunc(x.scans, func(_ budget.Owner, s lastScan) bool { return !s.expiring() && time.Now().After(s.retryAt) })
+	x.scans[need.owner] = scan
+	x.mu.Unlock()
+	return shortfall(need.account, need.bytes) <= 0
+}
+
+// idleIDs returns the IDs of owner that may expire early.
+func (x *earlyExpiry) idleIDs(owner budget.Owner) (idle []idleID) {
+	x.c.shards.EachLoaded(func(s *shard, tx *projection.Tx) {
+		idleSince := tx.Now().Add(-minIdleTime).UnixMilli()
+		// shard.expiries has no ID with an open transaction, whose outcome the partitions still need.
+		for e := range s.expiries.All() {
+			if e.owner() == owner && e.UpdatedAt <= idleSince {
+				idle = append(idle, idleID{e, s, e.reused(), e.UpdatedAt, e.bytes})
+			}
+		}
+	})
+	return idle
+}
+
+// selectVictims returns the IDs that free the bytes needed, and up to extra more. Those that were used once come first,
+// and the oldest first among them. It returns none if all of them would not suffice.
+func selectVictims(idle []idleID, needed, extra int64) (victims []idleID, bytes int64) {
+	slices.SortFunc(idle, func(a, b idleID) int {
+		switch {
+		case a.reused == b.reused:
+			return cmp.Compare(a.updatedAt, b.updatedAt)
+		case b.reused:
+			return -1
+		default:
+			return 1
+		}
+	})
+	for i, id := range idle {
+		// An application is likely to return to a reused ID, so the extra bytes are no reason to start on those.
+		firstReused := i > 0 && id.reused && !idle[i-1].reused
+		if bytes >= needed+extra || bytes >= needed && firstReused {
+			return idle[:i], bytes
+		}
+		bytes += id.bytes
+	}
+	if bytes < needed {
+		return nil, 0
+	}
+	return idle, bytes
+}
+
+// expire deletes the victims, and returns their number and the age of the youngest.
+func (x *earlyExpiry) expire(victims []idleID) (youngest time.Duration, n int) {
+	youngest = x.c.opts.IDExpiry
+	x.c.shards.EachLoaded(func(s *shard, tx *projection.Tx) {
+		for _, v := range victims {
+			// The shard was unlocked after the scan, so the ID may have been used or deleted since.
+			if e := v.entry; v.shard == s && s.entries[e.key] == e && e.UpdatedAt == v.updatedAt && !e.State.open() {
+				youngest, n = min(youngest, tx.Now().Sub(time.UnixMilli(e.UpdatedAt))), n+1
+				s.delete(tx, e)
+				tx.Split()
+			}
+		}
+	})
+	return youngest, n
+}
+
+// age returns the idle time after which the IDs of the selected accounts currently expire.
+func (x *earlyExpiry) age(selects func(budget.Owner) bool) time.Duration {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	age := x.c.opts.IDExpiry
+	for owner, scan := range x.scans {
+		if selects(owner) && scan.expiring() {
+			age = min(age, scan.age)
+		}
+	}
+	return age
+}
+
+// Warnings describes the users whose IDs on this node expire early, or will soon.
+func (c *Coordinator) Warnings() (warnings []string) {
+	counts := map[*budget.Budget]int64{}
+	c.shards.EachLoaded(func(s *shard, _ *projection.Tx) {
+		for account, n := range s.counts {
+			counts[account] += n
+		}
+	})
+	for account, n := range counts {
+		// If the IDs are a small part of the account, expiring them would not free much.
+		if account != nil && account.Used() >= account.Limit()/100*warnPercent && n*entryBytes >= account.Used()/4 {
+			warnings = append(warnings, c.describeFullAccount(account, n))
+		}
+	}
+	slices.Sort(warnings)
+	return warnings[:min(len(warnings), maxWarnings)]
+}
+
+func (c *Coordinator) describeFullAccount(account *budget.Budget, count int64) string {
+	owner := account.Owner()
+	who := "tenant " + owner.Tenant
+	if owner.User != "" {
+		who = fmt.Sprintf("%q of %s", owner.User, who)
+	}
+	effect := "its idle ones will soon expire early"
+	if age := c.expiry.age(func(o budget.Owner) bool { return o == owner }); age < c.opts.IDExpiry {
+		effect = fmt.Sprintf("its idle ones expire after %.0f hours instead of %.0f", age.Hours(), c.opts.IDExpiry.Hours())
+	}
+	return fmt.Sprintf("%s has %d transactional IDs in its share of committed_offsets, so %s, and an older savepoint of "+
+		"Flink may not restore; reuse transactional IDs, or raise memory_budget_bytes", who, count, effect)
+}
