@@ -23,6 +23,8 @@ const (
 	// lagStepSeconds gives the lag at which compaction stops waiting for the periodic pass, in seconds at the default rate.
 	// The automatic rate is the default one times the number of such steps in the lag.
 	lagStepSeconds = 2
+	// maxRateSteps leaves some of a fast disk to clients when a large log is compacted for the first time.
+	maxRateSteps = 16
 	// lagCheckInterval is the time between two checks of the lag, while there is any.
 	lagCheckInterval = time.Second
 	// catchUpWorkers limits the passes beside the periodic ones, each of which needs memory for its keys.
@@ -161,7 +163,7 @@ func (c *compactor) checkLag(ctx context.Context) bool {
 	rate := c.b.opts.compactionRate
 	steps := lagBytes / (lagStepSeconds * rate)
 	if c.b.opts.AdaptCompactionRate {
-		c.b.opts.Shared.CompactionLimiter.SetRate(rate * max(1, steps))
+		c.b.opts.Shared.CompactionLimiter.SetRate(rate * min(max(1, steps), maxRateSteps))
 	}
 	if steps == 0 {
 		return len(behind) > 0

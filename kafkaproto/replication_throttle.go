@@ -3,6 +3,7 @@ package kafkaproto
 import (
 	"cmp"
 	"strconv"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -32,7 +33,8 @@ func (r *resourceChange) throttleCommand(replace bool) (cmd metadata.ThrottleNod
 			if ch.Name != leaderRateConfig && ch.Name != followerRateConfig {
 				return cmd, errBrokerConfigsReadOnly
 			}
-			if rate, err = strconv.ParseInt(ch.Value, 10, 64); err != nil || rate < 1 || ch.Op != kafkaconfig.ConfigSet {
+			rate, err = strconv.ParseInt(strings.TrimSpace(ch.Value), 10, 64)
+			if err != nil || rate < 1 || ch.Op != kafkaconfig.ConfigSet {
 				return cmd, errcode.Newf(errcode.InvalidRequest, "%s must be set to a positive integer", ch.Name)
 			}
 		}

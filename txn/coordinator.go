@@ -188,15 +188,16 @@ func (c *Coordinator) AwaitMarkers(ctx context.Context, partition int32) error {
 
 // do runs a transition, and repeats it after allocating a producer ID, making space, or waiting for markers or a pause.
 func (c *Coordinator) do(ctx context.Context, k Key, step func(t *Transaction, newID int64) error) (Transaction, error) {
-	for newID, waited := int64(-1), false; ; {
-		t, completed, err := c.attempt(k, func(t *Transaction) error { return step(t, newID) })
-		need, needsSpace := errors.AsType[*needsSpaceError](err)
+	for newID, waited, replaces := int64(-1), false, false; ; {
+		t, completed, err := c.attempt(k, func(t *Transaction) error { return step(t, newID) }, replaces)
+		need, needsSpace := errors.AsType[needsSpaceError](err)
 		switch {
 		case err == nil:
 			return t, nil
 		case needsSpace:
 			// This locks other shards, so it cannot run under the lock of this one.
-			if ctx.Err() == nil && c.expiry.makeSpace(need) {
+			replaces = c.expiry.makeSpace(need)
+			if fits := replaces || need.missing() <= 0; fits && ctx.Err() == nil {
 				continue
 			}
 			need.account.Reject()
@@ -223,11 +224,13 @@ func (c *Coordinator) do(ctx context.Context, k Key, step func(t *Transaction, n
 }
 
 // attempt runs a transition once. Unless it must be repeated, attempt waits until its result is committed.
-func (c *Coordinator) attempt(k Key, step func(*Transaction) error) (t Transaction, completed <-chan struct{}, err error) {
+func (c *Coordinator) attempt(
+	k Key, step func(*Transaction) error, replaces bool,
+) (t Transaction, completed <-chan struct{}, err error) {
 	committed := make(chan error, 1)
 	failure := c.shards.Do(shardID(ShardOf(k)), func(s *shard, tx *projection.Tx) error {
-		t, err = s.update(tx, k, step)
-		_, needsSpace := errors.AsType[*needsSpaceError](err)
+		t, err = s.update(tx, k, step, replaces)
+		_, needsSpace := errors.AsType[needsSpaceError](err)
 		switch {
 		case errors.Is(err, ErrConcurrent):
 			// The request waits for the markers of the previous transaction or, if there are none, for the end of a

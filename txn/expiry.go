@@ -25,22 +25,30 @@ const (
 	maxWarnings = 3
 )
 
-// needsSpaceError asks the caller to make space for a new ID and to repeat the transition.
+// needsSpaceError asks the caller to make space in an account, and to repeat the transition.
 type needsSpaceError struct {
 	owner   budget.Owner
-	account *budget.Budget
+	account *budget.Budget // nil if there is no limit to check
 	bytes   int64
+	// isNew makes the ID leave a quarter of the account free, so that an application that keeps creating IDs stops neither
+	// the user's existing producers nor its groups.
+	isNew bool
 }
 
-func (*needsSpaceError) Error() string { return "the account is too full for a new transactional ID" }
+func (needsSpaceError) Error() string { return "the account is too full for the transactional ID" }
 
-// shortfall returns the bytes that an account lacks for a new ID of the given size. New IDs leave a quarter of it free, so
-// that an application that keeps creating IDs stops neither the user's existing producers nor its groups.
-func shortfall(account *budget.Budget, bytes int64) int64 {
-	if account == nil {
+// missing returns the bytes that must be freed, or at most 0 if the ID fits.
+func (e needsSpaceError) missing() int64 {
+	if e.account == nil {
 		return 0
 	}
-	return bytes + account.Limit()/4 - account.Available()
+	overLimit := e.bytes - e.account.Available()
+	if !e.isNew {
+		return overLimit
+	}
+	// The last quarter may be in use already, as when another user has grown. A new ID then only has to replace an old
+	// one, so that a brief shortage does not expire many.
+	return max(overLimit, min(e.bytes, overLimit+e.account.Limit()/4))
 }
 
 // earlyExpiry expires a user's idle IDs before Options.IDExpiry, to make space for its new ones. An account spans all
@@ -73,13 +81,14 @@ type idleID struct {
 	bytes     int64
 }
 
-// makeSpace expires IDs of need's owner, and reports whether the new ID now fits.
-func (x *earlyExpiry) makeSpace(need *needsSpaceError) bool {
+// makeSpace expires IDs of need's owner, and reports whether it has freed the missing bytes. It is false if none were
+// missing any more.
+func (x *earlyExpiry) makeSpace(need needsSpaceError) (freed bool) {
 	x.scanMu.Lock()
 	defer x.scanMu.Unlock()
-	missing := shortfall(need.account, need.bytes)
+	missing := need.missing()
 	if missing <= 0 {
-		return true // another request has made space
+		return false // another request has made space
 	}
 	x.mu.Lock()
 	scan := x.scans[need.owner]
@@ -93,15 +102,15 @@ func (x *earlyExpiry) makeSpace(need *needsSpaceError) bool {
 	if bytes < missing+batchBytes {
 		scan.retryAt = time.Now().Add(rescanDelay)
 	}
-	if age, n := x.expire(victims); n > 0 {
+	age, freedBytes := x.expire(victims)
+	if freedBytes > 0 {
 		scan.expiredAt, scan.age = time.Now(), age
-		x.c.metrics.expiredEarly.Add(float64(n))
 	}
 	x.mu.Lock()
 	maps.DeleteFunc(x.scans, func(_ budget.Owner, s lastScan) bool { return !s.expiring() && time.Now().After(s.retryAt) })
 	x.scans[need.owner] = scan
 	x.mu.Unlock()
-	return shortfall(need.account, need.bytes) <= 0
+	return freedBytes >= missing
 }
 
 // idleIDs returns the IDs of owner that may expire early.
@@ -145,20 +154,21 @@ func selectVictims(idle []idleID, needed, extra int64) (victims []idleID, bytes 
 	return idle, bytes
 }
 
-// expire deletes the victims, and returns their number and the age of the youngest.
-func (x *earlyExpiry) expire(victims []idleID) (youngest time.Duration, n int) {
+// expire deletes the victims, and returns the age of the youngest and the bytes that it has freed.
+func (x *earlyExpiry) expire(victims []idleID) (youngest time.Duration, bytes int64) {
 	youngest = x.c.opts.IDExpiry
 	x.c.shards.EachLoaded(func(s *shard, tx *projection.Tx) {
 		for _, v := range victims {
 			// The shard was unlocked after the scan, so the ID may have been used or deleted since.
 			if e := v.entry; v.shard == s && s.entries[e.key] == e && e.UpdatedAt == v.updatedAt && !e.State.open() {
-				youngest, n = min(youngest, tx.Now().Sub(time.UnixMilli(e.UpdatedAt))), n+1
+				youngest, bytes = min(youngest, tx.Now().Sub(time.UnixMilli(e.UpdatedAt))), bytes+e.bytes
+				x.c.metrics.expiredEarly.Inc()
 				s.delete(tx, e)
 				tx.Split()
 			}
 		}
 	})
-	return youngest, n
+	return youngest, bytes
 }
 
 // age returns the idle time after which the IDs of the selected accounts currently expire.
@@ -198,10 +208,11 @@ func (c *Coordinator) describeFullAccount(account *budget.Budget, count int64) s
 	if owner.User != "" {
 		who = fmt.Sprintf("%q of %s", owner.User, who)
 	}
-	effect := "its idle ones will soon expire early"
+	effect := "those that are idle for an hour may soon expire"
 	if age := c.expiry.age(func(o budget.Owner) bool { return o == owner }); age < c.opts.IDExpiry {
 		effect = fmt.Sprintf("its idle ones expire after %.0f hours instead of %.0f", age.Hours(), c.opts.IDExpiry.Hours())
 	}
 	return fmt.Sprintf("%s has %d transactional IDs in its share of committed_offsets, so %s, and an older savepoint of "+
-		"Flink may not restore; reuse transactional IDs, or raise memory_budget_bytes", who, count, effect)
+		"Flink may not restore; reuse transactional IDs, raise memory_budget_bytes, or see "+
+		"felixctl usage release --transactional-ids", who, count, effect)
 }

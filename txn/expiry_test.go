@@ -104,7 +104,7 @@ func TestNoIDExpiresIfThatWouldNotMakeSpace(t *testing.T) {
 	run(t, func(ctx context.Context, f *fixture) {
 		idle, _ := f.initNew("u")
 		account := f.opts.Memory.For(budget.Owner{Tenant: key.Tenant, User: "u"})
-		account.Charge(account.Available()) // as the offsets of its groups would
+		account.Charge(account.Available() + 2*entryBytes) // as the offsets of its groups would
 		time.Sleep(2 * time.Hour)
 		f.want(errorOf(f.Init(ctx, f.newKey(), "u", NoProducer, timeoutMs)), ErrMemoryFull)
 		if !f.exists(idle) || len(f.Warnings()) > 0 {
@@ -119,7 +119,7 @@ func TestStatusWarnsBeforeIDsExpireEarlyAndThenShowsTheirAge(t *testing.T) {
 		for len(f.Warnings()) == 0 {
 			f.initNew("flink")
 		}
-		if w := f.Warnings()[0]; !strings.Contains(w, `"flink" of tenant t`) || !strings.Contains(w, "will soon expire") {
+		if w := f.Warnings()[0]; !strings.Contains(w, `"flink" of tenant t`) || !strings.Contains(w, "may soon expire") {
 			t.Errorf("got %q", w)
 		}
 		if len(f.flood("flink")) == 0 || age() != DefaultIDExpiry {
@@ -132,6 +132,33 @@ func TestStatusWarnsBeforeIDsExpireEarlyAndThenShowsTheirAge(t *testing.T) {
 		}
 		if time.Sleep(DefaultIDExpiry + time.Second); len(f.Warnings()) > 0 || age() != DefaultIDExpiry {
 			t.Errorf("after all IDs have expired: got %q and an age of %v", f.Warnings(), age())
+		}
+	})
+}
+
+// An account exceeds its limit when its node takes over the shards of another.
+func TestExistingIDMakesSpaceForItsTransaction(t *testing.T) {
+	run(t, func(ctx context.Context, f *fixture) {
+		running, p := f.initNew("flink")
+		f.must(f.Init(ctx, running, "flink", p, timeoutMs))
+		f.flood("flink")
+		account := f.opts.Memory.For(budget.Owner{Tenant: key.Tenant, User: "flink"})
+		account.Charge(account.Limit() / 2)
+		time.Sleep(2 * time.Hour)
+		f.want(f.Add(ctx, running, bumped(p), partitions), nil)
+	})
+}
+
+func TestFloodCostsAnotherLargeUserOnlyTheIDsThatItReplaces(t *testing.T) {
+	run(t, func(_ context.Context, f *fixture) {
+		idle := f.flood("large")
+		time.Sleep(2 * time.Hour)
+		f.flood("flood")
+		if !f.exists(idle[0]) {
+			t.Fatal("the flood has expired another user's ID")
+		}
+		if f.initNew("large"); !f.exists(idle[3]) {
+			t.Error("one new ID has expired more than three old ones")
 		}
 	})
 }

@@ -177,8 +177,9 @@ func (s *shard) put(tx *projection.Tx, k Key, t Transaction) {
 	}
 }
 
-// update applies a transition to a copy of k's state, and stores the copy if it has changed.
-func (s *shard) update(tx *projection.Tx, k Key, transition func(*Transaction) error) (Transaction, error) {
+// update applies a transition to a copy of k's state, and stores the copy if it has changed. replaces is true if
+// other IDs have just expired to make space for k.
+func (s *shard) update(tx *projection.Tx, k Key, transition func(*Transaction) error, replaces bool) (Transaction, error) {
 	old, oldBytes := Transaction{Status: Status{Producer: NoProducer, Previous: NoProducer, Marker: NoProducer}}, int64(0)
 	if e := s.entries[k]; e != nil {
 		old, oldBytes = e.Transaction, e.bytes
@@ -187,6 +188,10 @@ func (s *shard) update(tx *projection.Tx, k Key, transition func(*Transaction) e
 	err := transition(&t)
 	bytes, _ := s.memoryBytes(k, &t)
 	owner := budget.Owner{Tenant: k.Tenant, User: t.User}
+	need := needsSpaceError{owner: owner, bytes: bytes - oldBytes, isNew: oldBytes == 0 && !replaces}
+	if need.bytes > 0 {
+		need.account = s.accountOf(k, &t)
+	}
 	switch {
 	case t.Status == old.Status && len(t.Partitions) == len(old.Partitions):
 		// Nothing has changed. A request only adds partitions, so comparing their number is enough.
@@ -195,10 +200,8 @@ func (s *shard) update(tx *projection.Tx, k Key, transition func(*Transaction) e
 		return old, ErrConcurrent
 	case tx.Admit(owner, bytes) != nil:
 		return old, ErrNotAvailable
-	case oldBytes == 0 && shortfall(s.accountOf(k, &t), bytes) > 0:
-		return old, &needsSpaceError{owner, s.accountOf(k, &t), bytes}
-	case !s.accountOf(k, &t).Admit(bytes - oldBytes):
-		return old, ErrMemoryFull
+	case need.missing() > 0:
+		return old, need
 	default:
 		// The change is stored even if the transition failed: init aborts a transaction and returns ErrConcurrent.
 		s.put(tx, k, t)

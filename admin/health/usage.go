@@ -58,8 +58,11 @@ func describeRejection(u budget.Usage) string {
 		return fmt.Sprintf("%s has used up its share of %s; see felixctl usage ls, and the max_connections settings "+
 			"if memory is left", who, u.Component)
 	}
-	return fmt.Sprintf("%s has used up its share of %s with %d KiB; see felixctl usage ls and usage release",
-		who, u.Component, u.UsedBytes>>10)
+	remedy := "see felixctl usage ls and usage release"
+	if u.Component == budget.CommittedOffsets {
+		remedy += ", whose flag --transactional-ids keeps the offsets of groups"
+	}
+	return fmt.Sprintf("%s has used up its share of %s with %d KiB; %s", who, u.Component, u.UsedBytes>>10, remedy)
 }
 
 // Accounts returns the largest accounts of each node, in one tenant or in all if tenant is empty. Rejected accounts come

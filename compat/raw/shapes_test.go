@@ -221,6 +221,15 @@ func assignmentIntervals(value string) func(*shareMember) kmsg.Request {
 	}
 }
 
+func throttleRate(value string) func(*shareMember) kmsg.Request {
+	return func(m *shareMember) kmsg.Request {
+		req := alterationOf(kmsg.ConfigResourceTypeBroker, fmt.Sprint(m.metadata(9).Brokers[0].NodeID),
+			alteration{Name: "leader.replication.throttled.rate", Value: &value})
+		req.ValidateOnly = true
+		return req
+	}
+}
+
 func replacementOf(topic string, times int, configs ...kmsg.AlterConfigsRequestResourceConfig) kmsg.Request {
 	resource := kmsg.AlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic, Configs: configs}
 	return &kmsg.AlterConfigsRequest{Version: 2, Resources: slices.Repeat([]kmsg.AlterConfigsRequestResource{resource}, times)}
@@ -262,6 +271,9 @@ var configShapes = []shape{
 		func(m *shareMember) kmsg.Request {
 			return configsOf(1, kmsg.ConfigResourceTypeBroker, fmt.Sprint("0", m.metadata(9).Brokers[0].NodeID))
 		}),
+	same("throttle-spaces", "a replication throttle with spaces around it", accepted, throttleRate(" 1000 ")),
+	same("throttle-0", "a replication throttle of 0", invalid, throttleRate("0")).
+		onKafka(accepted, "A replica could never catch up"),
 	same("assignment-interval-0", "set a group's assignment intervals to 0", accepted, assignmentIntervals("0")),
 	same("assignment-interval", "set a group's assignment intervals to 500", "INVALID_CONFIG (40)", assignmentIntervals("500")).
 		onKafka(accepted, "Felix never delays an assignment"),

@@ -220,6 +220,9 @@ func (g *Group) put(env *Env, m *Member, p *Profile) (*Member, error) {
 	case m == nil:
 		m, reason = &Member{Acquired: map[ids.ShardID]int32{}}, MemberJoined
 	default:
+		if m.Regex == p.Regex && !slices.Equal(m.Matched, p.Matched) {
+			reason = TopicsChanged
+		}
 		g.unindex(m)
 	}
 	m.Profile = *p
