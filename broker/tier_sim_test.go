@@ -480,9 +480,10 @@ func faultEachStep(t *testing.T, shortStride int64, scenario func(*tierSim)) {
 		stride = shortStride
 	}
 	for i, fault := range []tierFault{killNode, failAllPower, pauseNode, failStep} {
-		for step := 1 + int64(2*i+i%2)*(stride/8)%stride; step <= steps; step += stride {
+		first := 1 + int64(2*i+i%2)*(stride/8)%stride
+		for step := first; step <= steps; step += stride {
 			t.Run(fmt.Sprint(fault, "/", step), func(t *testing.T) {
-				if middle := steps / 2; step > middle || step+stride <= middle {
+				if middle := max(steps/2, first); step > middle || step+stride <= middle {
 					testutil.Slow(t) // the quick suite has one step for each fault
 				}
 				run(t, fault, step)

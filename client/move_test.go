@@ -115,7 +115,6 @@ func (l *clusterLoad) checkInMemoryMoves() {
 // An AtMostOnce publisher never retries, so it proves that no publish is rejected. The test needs fake time, because a
 // handover can fail writes if the controllers take seconds to record it.
 func TestMovesAreInvisibleToClients(t *testing.T) {
-	testutil.Slow(t)
 	t.Parallel()
 	for name, tc := range map[string]struct {
 		replicas    int // 0 for memory only
@@ -129,6 +128,9 @@ func TestMovesAreInvisibleToClients(t *testing.T) {
 		"memory":     {0, "Leader", client.AtMostOnce},
 	} {
 		memnet.Run(t, name, func(t *testing.T) {
+			if name != "idempotent" {
+				testutil.Slow(t)
+			}
 			memnet.Of(t).SetLatency(time.Millisecond) // calls must be in flight during the handover
 			cluster := servertest.StartCluster(t, 4)
 			admin := cluster.Nodes[0]

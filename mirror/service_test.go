@@ -447,7 +447,6 @@ func TestMirrorKeepsItsRateAndServesCaughtUpPartitionsFirst(t *testing.T) {
 }
 
 func TestMirrorCopiesAnotherFelixClusterWhileItsLeadersMove(t *testing.T) {
-	testutil.Slow(t)
 	memnet.Test(t, func(t *testing.T) {
 		ca, dir, ctx := testcert.NewCA(), t.TempDir(), t.Context()
 		cert, key, err := ca.Server().WriteFiles(dir, "server")

@@ -289,10 +289,12 @@ func TestPromotionWaitsForEverythingOnTheSource(t *testing.T) {
 }
 
 func TestStopSurvivesACrashAtAnyStep(t *testing.T) {
-	testutil.Slow(t)
 	// The leader notices the failover within a tenth of a second.
 	for delay := time.Duration(0); delay <= 200*time.Millisecond; delay += 50 * time.Millisecond {
 		memnet.Run(t, delay.String(), func(t *testing.T) {
+			if delay != 100*time.Millisecond {
+				testutil.Slow(t)
+			}
 			source := startLastingSource(t, "orders")
 			source.edit("orders", func(s *fakeTopic) {
 				s.appendInTransaction(1, "open")

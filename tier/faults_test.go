@@ -225,7 +225,6 @@ func TestWipedReplicaCopiesOnlyTheTailAndThenServesEverything(t *testing.T) {
 }
 
 func TestUploadedRecordsSurviveTheLossOfEveryReplica(t *testing.T) {
-	testutil.Slow(t)
 	continues := func(c *tieredCluster, at int64) {
 		c.AwaitOffset("t", testcluster.AtEnd, at)
 		c.Kafka = c.Dial(kgo.ProducerBatchCompression(kgo.NoCompression()))
@@ -238,6 +237,9 @@ func TestUploadedRecordsSurviveTheLossOfEveryReplica(t *testing.T) {
 	// The repair of a standalone node keeps the next offset.
 	for nodes, next := range map[int]int64{1: 40, 3: 30} {
 		t.Run(fmt.Sprint("repair of ", nodes), func(t *testing.T) {
+			if nodes > 1 {
+				testutil.Slow(t)
+			}
 			memnet.Test(t, func(t *testing.T) {
 				c := startTiered(t, nodes)
 				c.fill()
@@ -262,6 +264,7 @@ func TestUploadedRecordsSurviveTheLossOfEveryReplica(t *testing.T) {
 		})
 	}
 	t.Run("abandon", func(t *testing.T) {
+		testutil.Slow(t)
 		memnet.Test(t, func(t *testing.T) {
 			c := startTiered(t, 3, servertest.WithSetting("default_replication_factor", "1"))
 			c.fill()

@@ -1,3 +1,3 @@
 // Package mirror tests mirrors with Apache Kafka as the source. The states that a real broker rarely reaches are tested
-// in server/servertest, and faults in the campaign "mirror".
+// in the server's package mirror, and faults in the campaign "mirror".
 package mirror

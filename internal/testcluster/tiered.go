@@ -29,7 +29,12 @@ const (
 
 // The special timestamps of ListOffsets.
 const (
-	AtEnd, AtStart, AtMaxTimestamp, AtLocalStart, AtLastUploaded, AtNextUpload = -1, -2, -3, -4, -5, -6
+	AtEnd = -1 - iota
+	AtStart
+	AtMaxTimestamp
+	AtLocalStart
+	AtLastUploaded
+	AtNextUpload
 )
 
 // Tiered is one or three nodes that share an object store. It runs under memnet.Test.

@@ -6,7 +6,7 @@ import "testing"
 // pass, it skips the test. `make verify-full` and `make verify-race` run it.
 func Slow(t testing.TB) {
 	t.Helper()
-	if testing.Short() {
+	if testing.Short() && !OverTCP() { // RerunOverTCP passes -short only for the smaller sizes
 		t.Skip("slow")
 	}
 }

@@ -22,8 +22,8 @@ func RequireQUIC(t testing.TB) {
 	}
 }
 
-// RerunOverTCP runs the package's tests over TCP with -short, except those that match the pattern skip. They run in a
-// child process, concurrently with the remaining tests.
+// RerunOverTCP runs the package's tests over TCP at their smaller sizes, except those that match the pattern skip. They
+// run in a child process, concurrently with the remaining tests.
 func RerunOverTCP(t *testing.T, skip string) {
 	t.Helper()
 	RequireQUIC(t)

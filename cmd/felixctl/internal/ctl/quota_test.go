@@ -11,7 +11,6 @@ import (
 )
 
 func TestQuotasApplyAcrossTheCluster(t *testing.T) {
-	testutil.Slow(t)
 	t.Parallel()
 	config := "--config=" + servertest.StartCluster(t, 3).Nodes[0].FelixctlConfig()
 	await := func(status int, command, want string) {
