@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"math"
-	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -355,9 +354,9 @@ func (c *Client) discover(ctx context.Context) error {
 	return err
 }
 
-// addServer adds a discovered address. It ignores host names, which may resolve differently on the client.
+// addServer adds a discovered address.
 func (c *Client) addServer(addr string) {
-	if _, err := netip.ParseAddrPort(addr); err != nil {
+	if !isHostPort(addr) {
 		return
 	}
 	c.mu.Lock()

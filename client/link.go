@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"strconv"
 	"sync"
 	"time"
 
@@ -194,6 +195,13 @@ func (c *Client) dialQUIC(ctx context.Context, remote *net.UDPAddr) (link, error
 		return link{}, err
 	}
 	return link{q: transport.QUIC(q), release: release}, nil
+}
+
+// isHostPort reports whether an address that a server has sent is a host name or an IP address with a port number.
+func isHostPort(addr string) bool {
+	host, port, err := net.SplitHostPort(addr)
+	_, portErr := strconv.ParseUint(port, 10, 16)
+	return err == nil && portErr == nil && host != ""
 }
 
 // resolveAddrs returns all addresses for a host:port.

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/netip"
 	"sync/atomic"
 	"time"
 
@@ -459,7 +458,7 @@ func (r *shardReader) handleMessage(payload []byte) error {
 	case *wire.ShardMoved:
 		// Ignore the message's resume offset, because only the reader knows which events actually arrived.
 		r.s.c.invalidateRoute(r.s.stream)
-		if _, err := netip.ParseAddrPort(m.Addr); err == nil {
+		if isHostPort(m.Addr) {
 			r.leaderHint = m.Addr
 		}
 		return errShardMoved

@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"errors"
-	"net/netip"
 	"time"
 
 	"github.com/felixlog/felix/felixproto/wire"
@@ -28,7 +27,7 @@ func newRoute(shards uint32, mapping wire.Mapping, owners []Owner) *route {
 			continue
 		}
 		r.offline[o.Shard] = o.Unavailable != ""
-		if _, bad := netip.ParseAddrPort(o.Addr); bad == nil {
+		if isHostPort(o.Addr) {
 			r.owners[o.Shard] = o.Addr
 		}
 	}
@@ -298,7 +297,7 @@ func markOutcomeUnknown(err error, idempotent bool) error {
 
 // redirectAddr validates a redirect's address and returns it. It uses seen to detect loops.
 func (c *Client) redirectAddr(seen map[string]bool, node, addr string) (string, error) {
-	if _, err := netip.ParseAddrPort(addr); err != nil {
+	if !isHostPort(addr) {
 		return "", &Error{
 			Code: CodeNotLeader, Class: ClassRetry,
 			Message: "the shard is led by " + node + ", whose address is not known",

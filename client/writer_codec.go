@@ -3,7 +3,6 @@ package client
 import (
 	"errors"
 	"fmt"
-	"net/netip"
 	"time"
 
 	"github.com/felixlog/felix/felixproto/wire"
@@ -85,7 +84,7 @@ func optionalOffset(o wire.Opt[uint64]) int64 {
 func (sw *shardWriter) followOwner(flags wire.Flags, payload []byte) {
 	a, err := wire.ParsePublishAck(flags, payload)
 	addr := a.Owner.Value.Addr
-	if _, bad := netip.ParseAddrPort(addr); err != nil || bad != nil || addr == sw.leaderAddr {
+	if err != nil || !isHostPort(addr) || addr == sw.leaderAddr {
 		return
 	}
 	sw.mu.Lock()

@@ -3,7 +3,6 @@ package client
 import (
 	"errors"
 	"fmt"
-	"net/netip"
 	"time"
 )
 
@@ -57,7 +56,7 @@ func (sw *shardWriter) handleRejectionLocked(index int, err error) {
 	case errors.As(err, &sequence):
 		sw.handleSequenceErrorLocked(index, sequence)
 	case redirect != nil:
-		if _, err := netip.ParseAddrPort(redirect.addr); err == nil {
+		if isHostPort(redirect.addr) {
 			sw.leaderHint = redirect.addr
 			sw.p.c.noteServer(redirect.node, redirect.addr)
 		}

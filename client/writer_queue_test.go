@@ -171,25 +171,23 @@ func TestAckNoneFollowsLeaderChange(t *testing.T) {
 	})
 }
 
-func TestRedirectToHostNameIsIgnored(t *testing.T) {
-	memnet.Test(t, func(t *testing.T) {
-		first, second := newFakeServer(t, "n1"), newFakeServer(t, "n2")
-		_, port, err := net.SplitHostPort(second.addr)
-		must(t, err)
-		first.onPublish = func(n int, p *wire.BinaryPublish) publishFault {
-			if n == 0 {
-				return publishFault{reject: &wire.PublishRefused{
-					RequestID: p.RequestID, Reason: wire.RefusedNotLeader,
-					NodeID: "n2", Addr: "localhost:" + port,
-				}}
-			}
-			return publishFault{}
+func TestRedirectToHostNameIsFollowed(t *testing.T) {
+	first, second := newFakeServer(t, "n1"), newFakeServer(t, "n2")
+	_, port, err := net.SplitHostPort(second.addr)
+	must(t, err)
+	first.onPublish = func(n int, p *wire.BinaryPublish) publishFault {
+		if n == 0 {
+			return publishFault{reject: &wire.PublishRefused{
+				RequestID: p.RequestID, Reason: wire.RefusedNotLeader,
+				NodeID: "n2", Addr: "localhost:" + port,
+			}}
 		}
-		if out := publishAll(t, first.connect(), 3, client.PublisherOptions{}); len(out.errs) != 0 ||
-			len(first.stored()) != 3 {
-			t.Errorf("%v failed, %d and %d stored", out.errs, len(first.stored()), len(second.stored()))
-		}
-	})
+		return publishFault{}
+	}
+	if out := publishAll(t, first.connect(), 3, client.PublisherOptions{}); len(out.errs) != 0 ||
+		len(second.stored()) == 0 {
+		t.Errorf("%v failed, %d and %d stored", out.errs, len(first.stored()), len(second.stored()))
+	}
 }
 
 // The delivery timeout fires while a record waits for an acknowledgement, a retry delay or a reconnect.

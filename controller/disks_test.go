@@ -9,7 +9,9 @@ import (
 	"github.com/felixlog/felix/controller/placement"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 type diskLevels = map[ids.BrokerID]metadata.DiskLevel
@@ -73,13 +75,13 @@ type diskModel struct {
 func (m diskModel) reports() map[ids.BrokerID]placement.Disk {
 	disks := map[ids.BrokerID]placement.Disk{}
 	for i, capacity := range m.capacity {
-		b, d := ids.BrokerID(i+1), placement.Disk{TotalBytes: capacity}
+		b, d := ids.BrokerID(i+1), placement.Disk{TotalBytes: capacity, DataBytes: 1}
 		if i < len(m.other) {
 			d.UsedBytes = m.other[i]
 		}
 		for j, p := range m.topic().Partitions {
 			if slices.Contains(p.Replicas, b) && m.sizes[j] > 0 {
-				d.UsedBytes += m.sizes[j]
+				d.UsedBytes, d.DataBytes = d.UsedBytes+m.sizes[j], d.DataBytes+m.sizes[j]
 				d.Largest = append(d.Largest, placement.ReplicaSize{Shard: m.topic().Shard(int32(j)), Bytes: m.sizes[j]})
 			}
 		}
@@ -113,28 +115,16 @@ func (m diskModel) settle(rnd *rand.Rand) (last *placement.Plan) {
 		}
 		m.run(errcode.OK, metadata.MoveShards{Moves: last.Admit(m.image, testLimits), Limits: testLimits})
 		var received brokerSet
-		b := metadata.NewBuilder(m.image)
-		for i := range m.topic().Partitions {
-			e := newPartitionEditor(b)
-			_ = e.edit(topicID(1), int32(i), func(_ *metadata.Topic, p *metadata.Partition) error {
-				if !p.Moving() || rnd.IntN(2) == 0 {
-					return nil
+		m.finishSomeMoves(rnd, func(i int32, p *metadata.Partition) {
+			for _, to := range without(p.Target(), p.Replicas...) {
+				if received = append(received, to); left[[2]int32{i, int32(to)}] {
+					m.t.Errorf("partition %d returns to broker %d", i, to)
 				}
-				for _, to := range without(p.Target(), p.Replicas...) {
-					if received = append(received, to); left[[2]int32{int32(i), int32(to)}] {
-						m.t.Errorf("partition %d returns to broker %d", i, to)
-					}
-				}
-				for _, from := range without(p.Replicas, p.Target()...) {
-					left[[2]int32{int32(i), int32(from)}] = p.MoveReason() == metadata.MoveDisk
-				}
-				p.Replicas, p.Leader = p.Target(), p.Target()[0]
-				finishTarget(p)
-				return nil
-			})
-			e.flush()
-		}
-		m.image = b.Build(m.image.Version() + 1)
+			}
+			for _, from := range without(p.Replicas, p.Target()...) {
+				left[[2]int32{i, int32(from)}] = p.MoveReason() == metadata.MoveDisk
+			}
+		})
 		for _, to := range received {
 			if d := m.reports()[to]; d.UsedBytes*100 > d.TotalBytes*placement.LowPercent {
 				m.t.Fatalf("a move has filled %d of %d bytes of broker %d", d.UsedBytes, d.TotalBytes, to)
@@ -143,6 +133,170 @@ func (m diskModel) settle(rnd *rand.Rand) (last *placement.Plan) {
 	}
 	m.t.Fatal("the moves do not end")
 	return nil
+}
+
+// finishSomeMoves completes half of the moves whose new replicas are live, and calls before for each.
+func (m diskModel) finishSomeMoves(rnd *rand.Rand, before func(int32, *metadata.Partition)) {
+	b := metadata.NewBuilder(m.image)
+	for i := range int32(len(m.topic().Partitions)) {
+		e := newPartitionEditor(b)
+		_ = e.edit(topicID(1), i, func(_ *metadata.Topic, p *metadata.Partition) error {
+			learners := without(p.Target(), p.Replicas...)
+			if !p.Moving() || rnd.IntN(2) == 0 || len(filter(learners, e.live)) < len(learners) {
+				return nil
+			}
+			before(i, p)
+			p.Replicas, p.Leader = p.Target(), filter(p.Target(), e.live)[0]
+			finishTarget(p)
+			return nil
+		})
+		e.flush()
+	}
+	m.image = b.Build(m.image.Version() + 1)
+}
+
+// rebuild runs the moves for the given lost brokers until none is left, and returns the last plan. A report lists only five
+// replicas, and is used for three plans. It fails if a rebuild or a drain takes a disk above its limit.
+func (m diskModel) rebuild(rnd *rand.Rand, lost ...ids.BrokerID) (last *placement.Plan) {
+	c := placement.Conditions{Lost: lost}
+	for round := range 3000 {
+		fresh := round%3 == 0
+		if fresh {
+			c.Reported, c.Disks = m.image, m.reports()
+			for b, d := range c.Disks {
+				if len(d.Largest) > 5 {
+					d.Largest, d.OtherMaxBytes = d.Largest[:5], d.Largest[5].Bytes
+				}
+				if c.Disks[b] = d; slices.Contains(lost, b) {
+					delete(c.Disks, b)
+				}
+			}
+		}
+		if last = placement.New(m.image, c); len(last.Moves)+last.InFlight == 0 && fresh {
+			return last
+		}
+		m.run(errcode.OK, metadata.MoveShards{Moves: last.Admit(m.image, testLimits), Limits: testLimits})
+		var received brokerSet
+		m.finishSomeMoves(rnd, func(_ int32, p *metadata.Partition) {
+			received = append(received, without(p.Target(), p.Replicas...)...)
+		})
+		for _, to := range received {
+			if d := m.reports()[to]; d.UsedBytes*100 > d.TotalBytes*placement.CriticalPercent {
+				m.t.Fatalf("a copy has filled %d of %d bytes of broker %d", d.UsedBytes, d.TotalBytes, to)
+			}
+		}
+	}
+	m.t.Fatal("the moves do not end")
+	return nil
+}
+
+func TestSimRebuildsAndDrainsFillNoDiskAndContinueWhenThereIsSpace(t *testing.T) {
+	waited := 0
+	for _, seed := range testutil.SimSeeds(t, 60, 8) {
+		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
+			const brokers, partitions = 5, 40
+			rnd := rand.New(rand.NewPCG(seed, 0))
+			m := diskModel{testFleet: newTestFleet(t, brokers, ""), capacity: make([]int64, brokers)}
+			m.createTopic(partitions, 3)
+			for range partitions {
+				m.sizes = append(m.sizes, 100+rnd.Int64N(40)*rnd.Int64N(30))
+			}
+			for b, d := range m.reports() {
+				m.capacity[b-1] = d.UsedBytes * 100 / (60 + rnd.Int64N(30))
+			}
+			for step := range 6 {
+				b, fails := ids.BrokerID(1+rnd.IntN(brokers)), rnd.IntN(2) == 0
+				drain := metadata.DrainNode{ID: m.registration(b).ID, Draining: true}
+				var lost brokerSet
+				if fails {
+					lost = brokerSet{b}
+					m.update(nil, b)
+				} else {
+					m.run(errcode.OK, drain)
+				}
+				plan := m.rebuild(rnd, lost...)
+				waited += len(plan.Waiting)
+				prefers := func(p metadata.Partition) bool { return p.Replicas[0] == b && !fails }
+				if len(plan.Waiting) != m.image.Copies(b) || slices.ContainsFunc(m.topic().Partitions, prefers) {
+					t.Fatalf("broker %d has %+v, and %d partitions wait", b, m.image.Load(b), len(plan.Waiting))
+				}
+				if step == 5 {
+					for i := range m.capacity {
+						m.capacity[i] *= 10
+					}
+					if plan := m.rebuild(rnd, lost...); len(plan.Unplaceable) > 0 || m.image.Copies(b) > 0 {
+						t.Errorf("with larger disks, %v still lack a replica", plan.Unplaceable)
+					}
+				}
+				drain.Draining = false
+				m.run(errcode.OK, drain)
+				m.update(nil)
+				m.run(errcode.OK, metadata.FinishRebalance{Nodes: m.image.Nodes()})
+			}
+		})
+	}
+	if waited == 0 {
+		t.Error("no partition ever waited for space")
+	}
+}
+
+func TestRebuildSpendsTheLastSpaceOnTheShardsThatNeedItMost(t *testing.T) {
+	for name, tt := range map[string]struct {
+		minInSync        string
+		other, dataBytes int64 // on the only possible destination, of 1000 bytes
+		want             []int32
+	}{
+		"fewest copies first":         {"1", 750, 500, []int32{2, 1}},
+		"nothing fits":                {"1", 895, 500, nil},
+		"unwritable ones use 95 %":    {"2", 845, 500, []int32{2}},
+		"crowded laptop":              {"1", 950, 1, []int32{1}},
+		"the data was not reported":   {"1", 950, 0, nil},
+		"the data would be too large": {"1", 950, 35, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := diskModel{
+				testFleet: newTestFleet(t, 5, "leader", brokerSet{1, 2, 3}, brokerSet{1, 2, 3}, brokerSet{1, 3, 5}),
+				sizes:     []int64{100, 10, 100}, capacity: []int64{1000, 1, 1000, 1000, 1000}, other: []int64{0, 0, 0, tt.other},
+			}
+			m.run(errcode.OK, metadata.SetTopicConfigs{Topics: []metadata.TopicConfigChange{{
+				Topic: metadata.TopicRef{ID: topicID(1)}, Changes: []kafkaconfig.ConfigChange{{Name: "min.insync.replicas", Value: tt.minInSync}},
+			}}})
+			m.update(nil, 3, 5)
+			disks := m.reports()
+			d := disks[4]
+			d.DataBytes, disks[2] = tt.dataBytes, placement.Disk{TotalBytes: 100, UsedBytes: 100}
+			disks[4] = d
+			plan := placement.New(m.image, placement.Conditions{Lost: brokerSet{3, 5}, Disks: disks})
+			var moved []int32
+			for _, move := range plan.Moves {
+				moved = append(moved, move.Partition)
+			}
+			if !slices.Equal(moved, tt.want) || len(plan.Waiting) == 0 {
+				t.Errorf("got %+v", plan)
+			}
+		})
+	}
+}
+
+func TestDiskThatOnlyAnotherZoneCouldFreeSaysSo(t *testing.T) {
+	m := diskModel{testFleet: newTestFleet(t, 0, ""), sizes: []int64{10}, capacity: []int64{1000, 1000, 1000, 1000}}
+	m.joinZones("a", "b", "c", "a")
+	m.createTopic(1, 3)
+	m.other = []int64{0, 930}
+	if plan := m.planWith(m.reports()); len(plan.Moves) > 0 || len(plan.Overfull) != 1 || !plan.Overfull[0].WrongZone {
+		t.Errorf("got %+v", plan)
+	}
+}
+
+func TestRebalanceNamesTheBrokerThatItSparesForItsDisk(t *testing.T) {
+	m := diskModel{
+		testFleet: newTestFleet(t, 2, "", brokerSet{1}, brokerSet{1}), sizes: []int64{1, 1},
+		capacity: []int64{1000, 1000}, other: []int64{850, 850},
+	}
+	m.run(errcode.OK, metadata.StartRebalance{Unpin: true})
+	if plan := m.planWith(m.reports()); len(plan.Moves) > 0 || !slices.Equal(plan.Spared, brokerSet{2}) {
+		t.Errorf("got %+v", plan)
+	}
 }
 
 func TestMovesFreeCriticalDisksWithoutFillingOthers(t *testing.T) {

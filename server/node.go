@@ -204,7 +204,7 @@ func (n *Node) serveCalls(ctx context.Context) {
 		Controller: n.controller, Agreement: n.agreement, Heartbeats: n.liveness.options.Metrics,
 		Broker: n.broker, Agent: n.liveness.agent, Memory: n.memory, QueueWarnings: n.services.queues.Warnings,
 		StopGate: &n.liveness.stopGate, UnusedVolume: n.config.UnusedVolume, MirrorWarnings: n.services.mirrors.Warnings,
-		Overfull: n.liveness.mover.Overfull, TransactionWarnings: func() []string { return n.services.txns.Warnings() },
+		Shortage: n.liveness.mover.Shortage, TransactionWarnings: func() []string { return n.services.txns.Warnings() },
 	}
 	if n.admin != nil {
 		n.admin.faults, n.admin.diskFull, n.admin.problem = h.Faults, n.data.reserve.Full, h.Problem

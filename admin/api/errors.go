@@ -21,6 +21,7 @@ const (
 	codeUnsupportedType  = "unsupported_media_type"
 	codeExists           = metadata.ConflictExists
 	codeUnplaceable      = "unplaceable"
+	codeNoSpace          = "no_space"
 	codeRegionNotAllowed = "region_not_allowed"
 	codeLimitExceeded    = "limit_exceeded"
 	codeLockout          = "own_credential"

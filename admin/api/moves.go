@@ -2,6 +2,7 @@ package api
 
 import (
 	"cmp"
+	"fmt"
 	"math"
 	"net/http"
 	"slices"
@@ -130,8 +131,29 @@ func startMove(c *call) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
+	if !req.Force {
+		if err := c.checkSpace(s, target); err != nil {
+			return response{}, err
+		}
+	}
 	return c.move(s, target, metadata.MoveOperator, apitypes.MoveResult{Step: stepStaged, DryRun: req.DryRun})
 }
+
+// checkSpace fails if a broker that target adds to s lacks the disk space.
+func (c *call) checkSpace(s shard, target []ids.BrokerID) error {
+	for _, b := range metadata.Subtract(target, s.partition().Planned()) {
+		conditions := placement.Conditions{Lost: c.server.opts.Lost(), Disks: c.server.opts.Disks(c.ctx)}
+		if bytes, ok := placement.HasSpace(c.image, conditions, s.id(), b); !ok {
+			return newError(http.StatusConflict, codeNoSpace, "the replica needs %s, which would take the disk of %s above "+
+				"%d%%: choose another node, free space there, or force the move",
+				mebibytes(bytes), nodeName(c.image, b), placement.CriticalPercent)
+		}
+	}
+	return nil
+}
+
+// mebibytes formats a size, rounded up.
+func mebibytes(bytes int64) string { return fmt.Sprintf("%d MiB", (bytes+1<<20-1)>>20) }
 
 // targetOf returns the replica set that req asks for.
 func (c *call) targetOf(s shard, req *apitypes.MoveRequest) ([]ids.BrokerID, error) {

@@ -176,6 +176,9 @@ func planOf(m *metadata.Image, plan *placement.Plan, moves map[ids.ShardID]metad
 		e.Action, e.Reason = stepOf(p), "the replicas are changing to "+strings.Join(nodeNames(m, p.Target()), ", ")
 	case unplaceable:
 		e.Action, e.Reason = actionUnplaceable, "no node is available for a new replica"
+		if bytes, waits := plan.WaitsForSpace(s.id()); waits {
+			e.Reason = "a new replica waits for " + mebibytes(bytes) + " of disk space"
+		}
 	case planned:
 		e.Action = actionWaiting
 		e.Reason = move.Reason.String() + ": the replicas will change to " + strings.Join(nodeNames(m, move.To), ", ")

@@ -69,6 +69,10 @@ func (c *call) forecast(m *metadata.Image, dryRun bool) apitypes.Forecast {
 	plan := c.plan(m)
 	out := apitypes.Forecast{
 		DryRun: dryRun, Total: len(plan.Moves), Unplaceable: len(plan.Unplaceable), Moves: []apitypes.PlannedMove{},
+		Waiting: len(plan.Waiting), Spared: nodeNames(m, plan.Spared),
+	}
+	for _, w := range plan.Waiting {
+		out.WaitingBytes += w.Bytes
 	}
 	moves := movesByShard(plan)
 	for s := range allShards(m) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/felixlog/felix/controller/placement"
 	"github.com/felixlog/felix/internal/ids"
@@ -13,7 +14,10 @@ import (
 )
 
 // maxListedSizes limits the replicas whose sizes a broker reports to the planner.
-const maxListedSizes = 256
+const maxListedSizes = 2048
+
+// maxNamedPartitions limits the partitions that one notice names.
+const maxNamedPartitions = 5
 
 // diskMethod requires metadata version 2.
 var diskMethod = rpc.NewMethod[rpc.Empty, placement.Disk]("Health.Disk", rpc.Control)
@@ -40,7 +44,9 @@ func (n *Node) disk(context.Context, ids.NodeID, rpc.Empty) (d placement.Disk, _
 		}
 	}
 	// This runs every few seconds, so it must not sort all replicas.
+	d.DataBytes = 1
 	for id, bytes := range n.Broker.Status().EachLogSize {
+		d.DataBytes += bytes
 		if bytes > d.OtherMaxBytes {
 			d.Largest = append(d.Largest, placement.ReplicaSize{Shard: id, Bytes: bytes})
 		}
@@ -95,6 +101,28 @@ func (c Cluster) FreeBytes(ctx context.Context) (bytes int64, ok bool) {
 	return bytes, len(disks) > 0
 }
 
+// waitingNotices describes the partitions whose new replicas fit on no disk, if there are any.
+func waitingNotices(m *metadata.Image, waiting []placement.ReplicaSize) []string {
+	if len(waiting) == 0 {
+		return nil
+	}
+	const mib = 1 << 20
+	var names []string
+	var bytes int64
+	for _, w := range waiting {
+		bytes += w.Bytes
+		if t := m.TopicByID(w.Shard.Topic); t != nil && len(names) < maxNamedPartitions {
+			names = append(names, fmt.Sprintf("partition %d of %s (%d MiB)", w.Shard.Partition, t.FullName(), (w.Bytes+mib-1)/mib))
+		}
+	}
+	if others := len(waiting) - len(names); others > 0 {
+		names = append(names, fmt.Sprintf("%d more in felixctl placement plan", others))
+	}
+	return []string{fmt.Sprintf("new replicas wait for %d MiB of disk space, because they would take a disk above %d%%: %s; "+
+		"restart the nodes that are down, add a node, enlarge the disks, or lower a topic's retention",
+		(bytes+mib-1)/mib, placement.CriticalPercent, strings.Join(names, ", "))}
+}
+
 // overfullNotices describes the disks that the planner cannot free, each with its remedy.
 func overfullNotices(m *metadata.Image, disks []placement.Overfull) (notices []string) {
 	for _, d := range disks {
@@ -106,8 +134,12 @@ func overfullNotices(m *metadata.Image, disks []placement.Overfull) (notices []s
 		const remedies = "delete other files on the disk, enlarge it, lower a topic's retention, or "
 		cause := fmt.Sprintf("cannot move, because each other node has a copy or would exceed %d%%; %sadd a node",
 			placement.LowPercent, remedies)
-		if d.Pinned {
+		switch {
+		case d.Pinned:
 			cause = "is pinned; " + remedies + "run felixctl placement rebalance --unpin"
+		case d.WrongZone:
+			cause = "cannot move, because it would lose a zone on each node that has space; " + remedies +
+				"add a node in zone " + node.Rack
 		}
 		notices = append(notices, fmt.Sprintf("the disk of %s is nearly full, and its largest replica, partition %d of %s "+
 			"(%d MiB), %s", node.ID, d.Largest.Shard.Partition, t.FullName(), d.Largest.Bytes>>20, cause))

@@ -15,7 +15,6 @@ import (
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/agreement"
 	"github.com/felixlog/felix/controller/liveness"
-	"github.com/felixlog/felix/controller/placement"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
@@ -43,7 +42,7 @@ type Node struct {
 	QueueWarnings       func(context.Context) []string // called only with a Broker
 	TransactionWarnings func() []string                // called only with a Broker
 	MirrorWarnings      func() []string                // optional
-	Overfull            func() []placement.Overfull
+	Shortage            func() liveness.Shortage
 }
 
 // Serve lets every node ask about this node's health.
@@ -145,7 +144,9 @@ func (n *Node) report(ctx context.Context) api.NodeReport {
 	}
 	if leadership.Local { // one node reports for the cluster
 		r.AddNotices(apitypes.NoticeReplicas, quorumPairs(n.Controller.Image())...)
-		r.AddNotices(apitypes.NoticeDisk, overfullNotices(n.Controller.Image(), n.Overfull())...)
+		shortage := n.Shortage()
+		r.AddNotices(apitypes.NoticeDisk, waitingNotices(n.Controller.Image(), shortage.Waiting)...)
+		r.AddNotices(apitypes.NoticeDisk, overfullNotices(n.Controller.Image(), shortage.Overfull)...)
 	}
 	if n.MirrorWarnings != nil {
 		r.AddNotices(apitypes.NoticeMirror, n.MirrorWarnings()...)

@@ -47,14 +47,16 @@ type Mover struct {
 	opts     Options
 	policy   MovePolicy
 	lost     atomic.Pointer[[]ids.BrokerID]
-	overfull atomic.Pointer[[]placement.Overfull]
+	shortage atomic.Pointer[Shortage]
 
 	nodes        []metadata.Node
 	nodesChanged time.Time
 	downSince    map[outage]time.Time
 	idle         *metadata.Image // an image that needs no command, or nil
 
-	moving       bool // the latest plan had moves, or found some in flight
+	moving       bool            // the latest plan had moves, or found some in flight
+	unplaced     bool            // the latest plan found no broker for some replica
+	reported     *metadata.Image // see placement.Conditions
 	disks        map[ids.BrokerID]placement.Disk
 	fullSince    map[ids.BrokerID]time.Time
 	filled       []ids.BrokerID // see placement.Conditions
@@ -71,16 +73,21 @@ type outage struct {
 func NewMover(opts Options, policy MovePolicy) *Mover {
 	m := &Mover{opts: opts, policy: policy}
 	m.lost.Store(new([]ids.BrokerID))
-	m.overfull.Store(new([]placement.Overfull))
+	m.shortage.Store(new(Shortage))
 	return m
 }
 
 // Lost returns the brokers that have been down for MovePolicy.RestoreAfter. It is safe for concurrent use.
 func (m *Mover) Lost() []ids.BrokerID { return *m.lost.Load() }
 
-// Overfull returns the disks that the latest plan could not free. It is safe for concurrent use, and valid only on the
-// controller leader.
-func (m *Mover) Overfull() []placement.Overfull { return *m.overfull.Load() }
+// Shortage is what a plan could not do for lack of disk space; see placement.Plan.
+type Shortage struct {
+	Overfull []placement.Overfull
+	Waiting  []placement.ReplicaSize
+}
+
+// Shortage returns that of the latest plan. It is safe for concurrent use, and valid only on the controller leader.
+func (m *Mover) Shortage() Shortage { return *m.shortage.Load() }
 
 // Run plans and starts moves until ctx is done. disks returns the reports of the brokers that respond.
 func (m *Mover) Run(
@@ -98,8 +105,8 @@ func (m *Mover) Run(
 			m.commit(ctx, l.Term, cmd)
 			m.removeControllers(ctx, group)
 		} else {
-			m.idle = nil
-			m.overfull.Store(new([]placement.Overfull))
+			m.idle, m.reported = nil, nil
+			m.shortage.Store(new(Shortage))
 			m.opts.Metrics.moves.setBacklog(0, 0)
 		}
 		_ = await.Sleep(ctx, rest)
@@ -151,7 +158,7 @@ func (m *Mover) checkDisks(now func() time.Time, image *metadata.Image, ask func
 	if now().Sub(m.disksChecked) < diskCheckInterval && !m.nodesChanged.After(m.disksChecked) {
 		return
 	}
-	m.disks = ask()
+	m.reported, m.disks = image, ask()
 	m.disksChecked = now()
 	since := map[ids.BrokerID]time.Time{}
 	for b, d := range m.disks {
@@ -163,7 +170,8 @@ func (m *Mover) checkDisks(now func() time.Time, image *metadata.Image, ask func
 		}
 	}
 	m.fullSince = since
-	if busy || slices.ContainsFunc(image.Nodes(), func(n metadata.Node) bool { return n.DiskLevel == metadata.DiskCritical }) {
+	isCritical := func(n metadata.Node) bool { return n.DiskLevel == metadata.DiskCritical }
+	if busy || m.unplaced || slices.ContainsFunc(image.Nodes(), isCritical) {
 		m.idle = nil // the plan depends on the sizes
 	}
 }
@@ -194,7 +202,7 @@ func (m *Mover) next(now time.Time, image *metadata.Image) metadata.Command {
 		return nil
 	}
 	m.idle = nil
-	c := placement.Conditions{Lost: m.Lost(), Filled: m.filled, Disks: m.disks}
+	c := placement.Conditions{Lost: m.Lost(), Filled: m.filled, Disks: m.disks, Reported: m.reported}
 	for b, since := range m.fullSince {
 		if m.disksChecked.Sub(since) >= fullDiskGrace {
 			c.Full = append(c.Full, b)
@@ -207,7 +215,8 @@ func (m *Mover) next(now time.Time, image *metadata.Image) metadata.Command {
 		}
 	}
 	plan := placement.New(image, c)
-	m.overfull.Store(&plan.Overfull)
+	m.shortage.Store(&Shortage{plan.Overfull, plan.Waiting})
+	m.unplaced = len(plan.Unplaceable) > 0
 	m.moving = len(plan.Moves)+plan.InFlight > 0
 	moves := plan.Admit(image, m.policy.Limits)
 	m.opts.Metrics.moves.setBacklog(len(plan.Moves)-len(moves), len(plan.Unplaceable))

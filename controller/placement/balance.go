@@ -21,6 +21,7 @@ func (g gain) exceeds(o gain) bool { return slices.Compare(g[:], o[:]) > 0 }
 // balance spreads the replicas and, once they have stopped moving, the preferred leaders.
 func (pl *planner) balance() {
 	pl.balancing = true
+	defer pl.listSpared()
 	// Equal numbers of replicas are not enough if one large shard, or another program, fills the disks.
 	pl.pass(metadata.MoveBalance, pl.blockedByFullDisks, pl.replaceFull)
 	for _, improve := range []func([]ids.BrokerID, gain) []ids.BrokerID{pl.moveReplica, pl.moveLeader} {
@@ -32,6 +33,19 @@ func (pl *planner) balance() {
 		}
 	}
 	pl.Balanced = true
+}
+
+// listSpared sets Plan.Spared.
+func (pl *planner) listSpared() {
+	most := 0
+	for i := range pl.brokers {
+		most = max(most, pl.brokers[i].total.Replicas)
+	}
+	for i := range pl.brokers {
+		if b := &pl.brokers[i]; b.Eligible() && b.DiskLevel != metadata.DiskNormal && b.total.Replicas < most-1 {
+			pl.Spared = append(pl.Spared, b.Broker)
+		}
+	}
 }
 
 // movable excludes in-memory shards, because a move discards their contents.

@@ -12,6 +12,8 @@ import (
 const (
 	LowPercent      = 80
 	CriticalPercent = 90
+	// UrgentPercent replaces CriticalPercent as the limit for a new replica that writes depend on.
+	UrgentPercent = 95
 )
 
 // Disk is a broker's report about its data volume.
@@ -21,6 +23,8 @@ type Disk struct {
 	// Largest lists the broker's largest replicas in descending order. None of the others exceeds OtherMaxBytes.
 	Largest       []ReplicaSize
 	OtherMaxBytes int64
+	// DataBytes is the part of UsedBytes that the broker's logs take, and at least 1. It is 0 if it was not reported.
+	DataBytes int64
 }
 
 // ReplicaSize is the size of the record log of one replica.
@@ -58,6 +62,8 @@ type Overfull struct {
 	// Largest is the largest replica that stays, and Pinned reports that an operator has placed it.
 	Largest ReplicaSize
 	Pinned  bool
+	// WrongZone reports that a broker has space for it, but that the shard would lose a zone there.
+	WrongZone bool
 }
 
 // space is a broker's disk after all moves in flight and all moves planned so far.
@@ -85,10 +91,52 @@ func (b *broker) fits(bytes int64) bool {
 
 func (s *space) staysWithin(percent, bytes int64) bool { return s.peak()+bytes <= s.limit(percent) }
 
-// overflows reports whether a further replica of the given size would nearly fill the disk. One that takes less than half
-// of the free space does not count, so that a cluster on a crowded laptop can still replace a node.
-func (s *space) overflows(bytes int64) bool {
-	return s.isKnown() && !s.staysWithin(CriticalPercent, bytes) && 2*bytes > max(s.TotalBytes-s.peak(), 0)
+// admits reports whether the disk may take a further replica of the given size, together with all that are to arrive.
+func (s *space) admits(percent, bytes int64) bool {
+	if !s.isKnown() || s.staysWithin(percent, bytes) {
+		return true
+	}
+	// Other programs have filled the disk of a laptop. Felix could still double its data there, so its writes go on.
+	data, free := s.DataBytes+s.arriving+bytes, s.TotalBytes-s.peak()-bytes
+	return s.DataBytes > 0 && data < free
+}
+
+// hasSpaceFor reports whether a rebuild, a drain or an operator may put a replica of s on b. Writes matter more than a
+// spare copy, and a full disk would stop all shards that it has.
+func (pl *planner) hasSpaceFor(s shard, b *broker) bool {
+	if !s.topic.Durable {
+		return true
+	}
+	if b.unreported { // the size of its disk will be known soon
+		return false
+	}
+	percent := int64(CriticalPercent)
+	if pl.isUrgent(s) {
+		percent = UrgentPercent
+	}
+	return b.space.admits(percent, pl.sizeOf(s))
+}
+
+// isUrgent reports whether s holds the state of groups, transactions or schemas, or cannot be written without a new
+// replica.
+func (pl *planner) isUrgent(s shard) bool {
+	required := int(s.topic.Config.MinInSyncReplicas)
+	if s.topic.UsesQuorum(s.Partition) {
+		required = max(required, len(s.Replicas)/2+1)
+	}
+	writable := 0
+	for _, id := range s.Replicas {
+		writable += one(!pl.brokers[id].lost && !pl.brokers[id].full)
+	}
+	return metadata.IsCoordinatorTopic(s.topic.ID) || writable < required
+}
+
+// HasSpace reports whether broker b may receive a replica of a shard beside those of the moves in flight, and returns the
+// replica's size. The shard must exist.
+func HasSpace(m *metadata.Image, c Conditions, id ids.ShardID, b ids.BrokerID) (bytes int64, ok bool) {
+	pl := newPlanner(m, c)
+	s, _ := pl.shardByID(id)
+	return pl.sizeOf(s), pl.hasSpaceFor(s, &pl.brokers[b])
 }
 
 // shardByID returns the shard of a reported replica, unless its topic has been deleted.
@@ -125,7 +173,7 @@ func (pl *planner) projectDisks() {
 		for _, member := range s.Planned() {
 			b := &pl.brokers[member]
 			has, listed := stored[replica{id, member}]
-			if !listed && slices.Contains(s.Replicas, member) {
+			if !listed && slices.Contains(pl.reportedReplicas(s), member) {
 				has = b.space.OtherMaxBytes
 			}
 			b.space.arriving += max(0, bytes-has)
@@ -133,10 +181,18 @@ func (pl *planner) projectDisks() {
 	}
 }
 
-// projectUnlisted accounts for the move in flight of a shard that is too small for the reports.
+// reportedReplicas returns the members of s whose copies were complete before the disks were measured.
+func (pl *planner) reportedReplicas(s shard) []ids.BrokerID {
+	if t := pl.reported.TopicByID(s.topic.ID); t != nil && int(s.index) < len(t.Partitions) {
+		return t.Partitions[s.index].Replicas
+	}
+	return s.Replicas
+}
+
+// projectUnlisted accounts for the moves of a shard that is too small for the reports.
 func (pl *planner) projectUnlisted(s shard) {
 	if _, listed := pl.sizes[s.topic.Shard(s.index)]; !listed {
-		for _, b := range metadata.Subtract(s.Target(), s.Replicas) {
+		for _, b := range metadata.Subtract(s.Planned(), pl.reportedReplicas(s)) {
 			pl.brokers[b].space.arriving += pl.sizeOf(s)
 		}
 	}
@@ -176,8 +232,11 @@ func (pl *planner) freeDisks() {
 func (pl *planner) freeDisk(b *broker) {
 	var stays *Overfull
 	evict := func(s shard) {
-		if b.space.exceedsLimit() && slices.Contains(pl.planned(s), b.Broker) && !pl.evict(s, b) && stays == nil {
-			stays = &Overfull{b.Broker, ReplicaSize{s.topic.Shard(s.index), pl.sizeOf(s)}, s.Pinned()}
+		if !b.space.exceedsLimit() || !slices.Contains(pl.planned(s), b.Broker) {
+			return
+		}
+		if moved, wrongZone := pl.evict(s, b); !moved && stays == nil {
+			stays = &Overfull{b.Broker, ReplicaSize{s.topic.Shard(s.index), pl.sizeOf(s)}, s.Pinned(), wrongZone}
 		}
 	}
 	for _, r := range b.space.Largest {
@@ -196,8 +255,8 @@ func (pl *planner) freeDisk(b *broker) {
 	}
 }
 
-// evict replaces from in the planned replica set of s, if that is possible.
-func (pl *planner) evict(s shard, from *broker) bool {
+// evict replaces from in the planned replica set of s, if that is possible. See Overfull for wrongZone.
+func (pl *planner) evict(s shard, from *broker) (moved, wrongZone bool) {
 	// A shard with replicas on several full disks may need all their moves to regain a majority that can write.
 	mayMove := !s.Moving() || s.MoveReason() == metadata.MoveDisk
 	if i, planned := pl.moves[s.Partition]; planned {
@@ -206,7 +265,7 @@ func (pl *planner) evict(s shard, from *broker) bool {
 	set := pl.planned(s)
 	if !mayMove || s.Pinned() || !slices.Contains(s.Replicas, from.Broker) || pl.anyOf(set, (*broker).leaving) ||
 		pl.image.Offline(s.topic, s.Partition) != metadata.Online {
-		return false
+		return false, false
 	}
 	at, bytes := slices.Index(set, from.Broker), pl.sizeOf(s)
 	// A shard that cannot be written may also use the space between the two limits. That starts no further moves.
@@ -217,7 +276,11 @@ func (pl *planner) evict(s shard, from *broker) bool {
 		rescues := unwritable && b.DiskLevel != metadata.DiskCritical && b.space.staysWithin(CriticalPercent, bytes)
 		hasSpace := b.space.isKnown() && (b.fits(bytes) || rescues) && !b.filled
 		if !hasSpace || !b.Eligible() || slices.Contains(set, b.Broker) || s.HasCopy(b.Broker) ||
-			!pl.image.CanHost(b.Node, s.topic.ID) || pl.losesZone(set, at, b) {
+			!pl.image.CanHost(b.Node, s.topic.ID) {
+			continue
+		}
+		if pl.losesZone(set, at, b) {
+			wrongZone = true
 			continue
 		}
 		if best == nil || cmp.Or(pl.sharingZone(set, at, b)-pl.sharingZone(set, at, best),
@@ -226,12 +289,12 @@ func (pl *planner) evict(s shard, from *broker) bool {
 		}
 	}
 	if best == nil {
-		return false
+		return false, wrongZone
 	}
 	set = slices.Clone(set)
 	set[at] = best.Broker
 	pl.add(s, set, metadata.MoveDisk)
-	return true
+	return true, false
 }
 
 // losesZone reports whether set would span fewer zones with b at position at.

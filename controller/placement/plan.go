@@ -2,6 +2,7 @@ package placement
 
 import (
 	"cmp"
+	"iter"
 	"slices"
 
 	"github.com/felixlog/felix/internal/ids"
@@ -13,12 +14,25 @@ type Plan struct {
 	Moves []metadata.ShardMove // at most one per shard, the most urgent first
 	// Unplaceable lists the shards that need a new replica for which there is no broker.
 	Unplaceable []ids.ShardID
+	// Waiting lists those of them for which a broker lacks only the disk space, the most urgent first.
+	Waiting []ReplicaSize
+	// Spared lists the brokers to which the running rebalance gives less than their share, because they are low on space.
+	Spared []ids.BrokerID
 	// Overfull lists the critical disks that no move can free.
 	Overfull []Overfull
 	// Balanced reports that the running rebalance has nothing left to do.
 	Balanced bool
 	// InFlight counts the moves of online shards that have started.
 	InFlight int
+
+	// missing has an entry for each unplaceable shard: its size if it is in Waiting, and otherwise -1.
+	missing map[ids.ShardID]int64
+}
+
+// WaitsForSpace reports whether Waiting has a shard, and returns its size.
+func (p *Plan) WaitsForSpace(id ids.ShardID) (bytes int64, waits bool) {
+	bytes, unplaceable := p.missing[id]
+	return bytes, unplaceable && bytes >= 0
 }
 
 // broker is a node and its load after all moves in flight and all moves planned so far. Leaders are preferred leaders.
@@ -36,6 +50,7 @@ func (b *broker) leaving() bool { return b.lost || b.Draining }
 type planner struct {
 	Plan
 	image     *metadata.Image
+	reported  *metadata.Image             // see Conditions
 	brokers   []broker                    // indexed by broker ID
 	moves     map[*metadata.Partition]int // indexes of Moves
 	sizes     map[ids.ShardID]int64       // of the largest replica, if any broker has listed one
@@ -43,7 +58,7 @@ type planner struct {
 
 	topic        *metadata.Topic // the current topic
 	destinations []*broker       // the brokers that can receive its replicas
-	shardBytes   int64           // the size of the current shard
+	shard        shard           // the current shard
 }
 
 // Conditions describes the brokers beyond what the metadata records.
@@ -57,37 +72,47 @@ type Conditions struct {
 	Filled []ids.BrokerID
 	// Disks has the latest report of each broker that has responded.
 	Disks map[ids.BrokerID]Disk
-	// Unreported lists the brokers whose first report is still to come. A rebalance waits for them.
+	// Reported is an image from before the reports. If it is nil, they include all moves that have ended.
+	Reported *metadata.Image
+	// Unreported lists the brokers whose report is still to come. Copies to and from them wait, and so does a rebalance.
 	Unreported []ids.BrokerID
 }
 
 // New plans the moves for m.
 func New(m *metadata.Image, c Conditions) *Plan {
-	pl := &planner{
-		image: m, brokers: make([]broker, m.NextBroker()),
-		moves: map[*metadata.Partition]int{}, sizes: map[ids.ShardID]int64{},
+	pl := newPlanner(m, c)
+	pl.pass(metadata.MoveRollback, pl.obsolete, rollback)
+	pl.evacuateAll(metadata.MoveRestore, pl.incomplete)
+	pl.freeDisks()
+	pl.evacuateAll(metadata.MoveDrain, pl.onDraining)
+	// A broker that may return soon would make a rebalance move shards twice.
+	mayChange := func(n metadata.Node) bool {
+		b := &pl.brokers[n.Broker]
+		return !b.leaving() && (!n.Available() || b.unreported)
 	}
-	stable := true // a broker that may return soon would make a rebalance move shards twice
+	if !slices.ContainsFunc(m.Nodes(), mayChange) && m.MoveControl().Rebalance == metadata.RebalanceRunning {
+		pl.balance()
+	}
+	slices.SortFunc(pl.Unplaceable, ids.ShardID.Compare)
+	return &pl.Plan
+}
+
+// newPlanner returns a planner that has accounted for the moves in flight, and has planned none.
+func newPlanner(m *metadata.Image, c Conditions) *planner {
+	pl := &planner{
+		image: m, reported: cmp.Or(c.Reported, m), brokers: make([]broker, m.NextBroker()),
+		moves: map[*metadata.Partition]int{}, sizes: map[ids.ShardID]int64{},
+		Plan: Plan{missing: map[ids.ShardID]int64{}},
+	}
 	for _, n := range m.Nodes() {
 		b := &pl.brokers[n.Broker]
 		b.Node, b.lost = n, n.Removed || !n.Live && slices.Contains(c.Lost, n.Broker)
 		b.full, b.filled = slices.Contains(c.Full, n.Broker), slices.Contains(c.Filled, n.Broker)
 		b.space.Disk, b.unreported = c.Disks[n.Broker], slices.Contains(c.Unreported, n.Broker)
-		stable = stable && (n.Available() && !b.unreported || b.leaving())
 	}
 	pl.projectDisks()
 	pl.countTotals()
-	pl.pass(metadata.MoveRollback, pl.obsolete, rollback)
-	pl.pass(metadata.MoveRestore, pl.incomplete, pl.evacuate)
-	pl.freeDisks()
-	pl.pass(metadata.MoveDrain, pl.ledByDraining, pl.evacuate)
-	pl.pass(metadata.MoveDrain, pl.followedByDraining, pl.evacuate)
-	if stable && m.MoveControl().Rebalance == metadata.RebalanceRunning {
-		pl.balance()
-	}
-	slices.SortFunc(pl.Unplaceable, ids.ShardID.Compare)
-	pl.Unplaceable = slices.Compact(pl.Unplaceable)
-	return &pl.Plan
+	return pl
 }
 
 // SameInputs reports whether two images lead to the same plan and admit the same moves. Most metadata changes, such as
@@ -123,20 +148,56 @@ type shard struct {
 	index int32
 }
 
-// pass plans a move for each shard that has none yet, that matches, and for which choose returns a different set.
-func (pl *planner) pass(reason metadata.MoveReason, matches func(shard) bool, choose func(shard) []ids.BrokerID) {
-	for t := range pl.topics {
-		for i := range t.Partitions {
-			s := shard{&t.Partitions[i], t, int32(i)}
-			if !matches(s) || pl.hasMove(s) || reason.Automatic() && pl.image.Offline(t, s.Partition) != metadata.Online {
-				continue
-			}
-			pl.selectTopic(t)
-			pl.shardBytes = pl.sizeOf(s)
-			if to := choose(s); !slices.Equal(s.Planned(), to) {
-				pl.add(s, to, reason)
+// candidates iterates over the shards that match, have no move yet, and can move for the given reason.
+func (pl *planner) candidates(reason metadata.MoveReason, matches func(shard) bool) iter.Seq[shard] {
+	return func(yield func(shard) bool) {
+		for t := range pl.topics {
+			for i := range t.Partitions {
+				s := shard{&t.Partitions[i], t, int32(i)}
+				if !matches(s) || pl.hasMove(s) || reason.Automatic() && pl.image.Offline(t, s.Partition) != metadata.Online {
+					continue
+				}
+				if !yield(s) {
+					return
+				}
 			}
 		}
+	}
+}
+
+// pass plans a move for each candidate for which choose returns a different set.
+func (pl *planner) pass(reason metadata.MoveReason, matches func(shard) bool, choose func(shard) []ids.BrokerID) {
+	for s := range pl.candidates(reason, matches) {
+		pl.plan(s, reason, choose)
+	}
+}
+
+// evacuateAll is a pass of evacuate. The space may not suffice for all shards, so the urgent ones go first, and then those
+// with the fewest copies. Among equals, a draining broker's own shards precede those that it only follows.
+func (pl *planner) evacuateAll(reason metadata.MoveReason, matches func(shard) bool) {
+	type ranked struct {
+		shard
+		rank [3]int
+	}
+	var list []ranked
+	for s := range pl.candidates(reason, matches) {
+		copies := 0
+		for _, b := range s.Replicas {
+			copies += one(!pl.brokers[b].leaving())
+		}
+		list = append(list, ranked{s, [3]int{one(!pl.isUrgent(s)), copies, one(!pl.brokers[s.Replicas[0]].Draining)}})
+	}
+	slices.SortStableFunc(list, func(a, b ranked) int { return slices.Compare(a.rank[:], b.rank[:]) })
+	for _, s := range list {
+		pl.plan(s.shard, reason, pl.evacuate)
+	}
+}
+
+func (pl *planner) plan(s shard, reason metadata.MoveReason, choose func(shard) []ids.BrokerID) {
+	pl.selectTopic(s.topic)
+	pl.shard = s
+	if to := choose(s); !slices.Equal(s.Planned(), to) {
+		pl.add(s, to, reason)
 	}
 }
 
@@ -187,10 +248,11 @@ func (pl *planner) count(set []ids.BrokerID, load func(*broker) *metadata.Load, 
 
 func (pl *planner) countTotals() {
 	for t := range pl.topics {
+		changed := pl.reported.TopicByID(t.ID) != t // topics are immutable
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
 			pl.count(p.Planned(), totalLoad, 1)
-			if p.Moving() {
+			if p.Moving() || changed {
 				pl.projectUnlisted(shard{p, t, int32(i)})
 			}
 			if p.Moving() && pl.image.Offline(t, p) == metadata.Online {
@@ -262,12 +324,8 @@ func (pl *planner) incomplete(s shard) bool {
 		(len(s.Planned()) < s.topic.ReplicationFactor || pl.anyOf(s.Planned(), func(b *broker) bool { return b.lost }))
 }
 
-func (pl *planner) ledByDraining(s shard) bool {
-	return !s.Moving() && pl.brokers[s.Replicas[0]].Draining
-}
-
-func (pl *planner) followedByDraining(s shard) bool {
-	return !s.Moving() && pl.anyOf(s.Replicas[1:], func(b *broker) bool { return b.Draining })
+func (pl *planner) onDraining(s shard) bool {
+	return !s.Moving() && pl.anyOf(s.Replicas, func(b *broker) bool { return b.Draining })
 }
 
 // replace fills up a replica set, and then replaces its lost and its draining members, as far as there are brokers.
@@ -286,10 +344,23 @@ func (pl *planner) replace(s shard) []ids.BrokerID {
 		}
 		to := pl.destination(set, at)
 		if to == nil {
-			pl.Unplaceable = append(pl.Unplaceable, s.topic.Shard(s.index))
+			pl.addUnplaceable(s, set)
 			return set
 		}
 		set = slices.Replace(set, at, min(at+1, len(set)), to.Broker)
+	}
+}
+
+// addUnplaceable records that no broker can join set, the planned replicas of s.
+func (pl *planner) addUnplaceable(s shard, set []ids.BrokerID) {
+	id := s.topic.Shard(s.index)
+	if _, known := pl.missing[id]; known {
+		return
+	}
+	pl.missing[id], pl.Unplaceable = -1, append(pl.Unplaceable, id)
+	lacksSpace := func(b *broker) bool { return !slices.Contains(set, b.Broker) && !b.unreported }
+	if slices.ContainsFunc(pl.destinations, lacksSpace) && !pl.brokers[s.Leader].unreported {
+		pl.missing[id], pl.Waiting = pl.sizeOf(s), append(pl.Waiting, ReplicaSize{id, pl.sizeOf(s)})
 	}
 }
 
@@ -313,12 +384,16 @@ func Prefer(set []ids.BrokerID, b ids.BrokerID) []ids.BrokerID {
 
 // destination returns the best broker for position at of the current shard's set, or nil. In order of importance, its
 // disk is not full, it shares a zone with few members, the shard fits, and it has little load. It never returns a broker
-// whose disk the shard would fill, because that would stop the shards that it has already.
+// that lacks the space.
 func (pl *planner) destination(set []ids.BrokerID, at int) (best *broker) {
+	if pl.shard.topic.Durable && pl.brokers[pl.shard.Leader].unreported {
+		return nil // the size of the shard will be known soon
+	}
 	var lowest [6]int
+	bytes := pl.sizeOf(pl.shard)
 	for _, b := range pl.destinations {
-		fits := b.fits(pl.shardBytes)
-		if slices.Contains(set, b.Broker) || b.space.overflows(pl.shardBytes) || pl.balancing && (b.filled || !fits) {
+		fits := b.fits(bytes)
+		if slices.Contains(set, b.Broker) || !fits && !pl.hasSpaceFor(pl.shard, b) || pl.balancing && (b.filled || !fits) {
 			continue
 		}
 		cost := [6]int{one(b.full), one(b.filled), pl.sharingZone(set, at, b), one(!fits), b.topic.Replicas, b.total.Replicas}

@@ -183,7 +183,7 @@ func Create(dir string, node ids.NodeID, index uint64, snapshot []byte) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(db.SetUint64([]byte(keyCurrentTerm), term), db.Close(), restrictPermissions(dir),
+	return errors.Join(db.SetUint64([]byte(keyCurrentTerm), term), db.Close(), restrictPermissions(dir, os.Chmod),
 		syncFile(filepath.Join(dir, snapshotsName, sink.ID())), syncFile(dir))
 }
 

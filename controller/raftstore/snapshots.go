@@ -20,7 +20,7 @@ type privateSnapshots struct {
 // newPrivateSnapshots wraps store and restricts the permissions of existing snapshots.
 func newPrivateSnapshots(store raft.SnapshotStore, dir string) (privateSnapshots, error) {
 	s := privateSnapshots{store, filepath.Join(dir, snapshotsName)}
-	return s, restrictPermissions(s.dir)
+	return s, restrictPermissions(s.dir, os.Chmod)
 }
 
 // Create starts a snapshot and restricts its permissions before any data is written.
@@ -32,7 +32,7 @@ func (s privateSnapshots) Create(
 	if err != nil {
 		return nil, err
 	}
-	if err := restrictPermissions(s.dir); err != nil {
+	if err := restrictPermissions(s.dir, os.Chmod); err != nil {
 		return nil, errors.Join(err, sink.Cancel())
 	}
 	return privateSink{sink, s.dir}, nil
@@ -46,11 +46,11 @@ type privateSink struct {
 
 // Close finishes the snapshot and restricts the permissions of any files created while closing.
 func (s privateSink) Close() error {
-	return errors.Join(s.SnapshotSink.Close(), restrictPermissions(s.dir))
+	return errors.Join(s.SnapshotSink.Close(), restrictPermissions(s.dir, os.Chmod))
 }
 
 // restrictPermissions recursively removes group and other permissions under dir.
-func restrictPermissions(dir string) error {
+func restrictPermissions(dir string, chmod func(string, fs.FileMode) error) error {
 	err := filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil // raft deleted an old snapshot concurrently
@@ -60,7 +60,11 @@ func restrictPermissions(dir string) error {
 		}
 		info, err := e.Info()
 		if err == nil && info.Mode().Perm()&0o077 != 0 {
-			err = os.Chmod(path, info.Mode().Perm()&0o700)
+			err = chmod(path, info.Mode().Perm()&0o700)
+			if errors.Is(err, fs.ErrPermission) {
+				// Another user owns the file and has shared it through its group, as Kubernetes does for fsGroup.
+				return nil
+			}
 		}
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil

@@ -4,6 +4,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 	"time"
 
@@ -82,5 +83,17 @@ func TestFilesArePrivate(t *testing.T) {
 	check()
 	if err := c.Close(); err != nil {
 		t.Fatal(err)
+	}
+}
+
+func TestSnapshotsOfAnotherUserKeepTheirPermissions(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.Chmod(dir, 0o770); err != nil {
+		t.Fatal(err)
+	}
+	for cause, tolerated := range map[error]bool{syscall.EPERM: true, syscall.EIO: false} {
+		if err := restrictPermissions(dir, func(string, fs.FileMode) error { return cause }); (err == nil) != tolerated {
+			t.Errorf("chmod fails with %v: got %v", cause, err)
+		}
 	}
 }

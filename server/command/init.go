@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -76,5 +78,10 @@ func nextSteps(d provision.Deployment, hosts []provision.Host, local bool) strin
 	}
 	fmt.Fprintf(&b, "Start each node:\n  felix serve --config %s\nThen connect as the administrator:\n"+
 		"  felixctl context add production --from %s --use\n  felixctl cluster status --wait\n", file, d.ContextFile())
+	isName := func(h provision.Host) bool { return net.ParseIP(h.Name) == nil }
+	if len(hosts) > 1 && slices.ContainsFunc(hosts, isName) {
+		b.WriteString("\nWarning: the Rust and Python clients of the native protocol cannot follow a redirect to a host name.\n" +
+			"If you use them, give IP addresses instead. Kafka clients, the Go client and felixctl work with either.\n")
+	}
 	return b.String()
 }

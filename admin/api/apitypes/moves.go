@@ -10,6 +10,7 @@ type MoveRequest struct {
 	Destination string  `json:"destination"`
 	Source      string  `json:"source,omitempty" jsonschema_description:"The replica to replace. If omitted, the destination becomes the leader, and replaces the leader's replica unless it has one."`
 	DryRun      bool    `json:"dry_run,omitempty"`
+	Force       bool    `json:"force,omitempty" jsonschema_description:"Move the replica even if it takes the destination's disk above 90%."`
 }
 
 // MoveResult is the response to starting or cancelling a move.
@@ -73,11 +74,14 @@ type NodeUpdate struct {
 
 // Forecast describes the moves that are planned after a change.
 type Forecast struct {
-	DryRun      bool          `json:"dry_run,omitempty"`
-	Total       int           `json:"total_moves"`
-	Moves       []PlannedMove `json:"moves" jsonschema_description:"The first 1000 moves."`
-	Unplaceable int           `json:"unplaceable" jsonschema_description:"Number of shards that need a replica for which there is no broker."`
-	InMemory    int           `json:"in_memory" jsonschema_description:"Number of in-memory shards that move and lose their contents."`
+	DryRun       bool          `json:"dry_run,omitempty"`
+	Total        int           `json:"total_moves"`
+	Moves        []PlannedMove `json:"moves" jsonschema_description:"The first 1000 moves."`
+	Unplaceable  int           `json:"unplaceable" jsonschema_description:"Number of shards that need a replica for which there is no broker."`
+	Waiting      int           `json:"waiting_for_space" jsonschema_description:"Number of the unplaceable shards for which only disk space is missing."`
+	WaitingBytes int64         `json:"waiting_bytes" jsonschema_description:"Size of one replica of each of those shards."`
+	Spared       []string      `json:"spared_nodes,omitempty" jsonschema_description:"Brokers that a rebalance gives less than their share, because their disks are above 80%."`
+	InMemory     int           `json:"in_memory" jsonschema_description:"Number of in-memory shards that move and lose their contents."`
 }
 
 // PlannedMove is a move that has not started.

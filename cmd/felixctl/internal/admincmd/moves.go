@@ -64,6 +64,7 @@ partition where it is. An in-memory partition loses its contents.`,
 		Example: "  felixctl placement move default shop.orders 3 node-4",
 	}
 	flags, cache := addMoveFlags(cmd), cmd.Flags().Bool("cache", false, "NAME is a cache")
+	force := cmd.Flags().Bool("force", false, "move it even if that takes the disk of NODE above 90%")
 	source := cmd.Flags().String("from", "", "replace the replica on this `node` instead of the leader's")
 	cmd.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 		s, err := parseShard(ctx, c, args[:len(args)-1], *cache)
@@ -72,7 +73,7 @@ partition where it is. An in-memory partition loses its contents.`,
 		}
 		req := apitypes.MoveRequest{
 			TenantID: s.TenantID, Namespace: s.Namespace, Stream: s.Stream, Shard: new(int64(s.Shard)), Kind: &s.Kind,
-			Destination: args[len(args)-1], Source: *source, DryRun: flags.dryRun,
+			Destination: args[len(args)-1], Source: *source, DryRun: flags.dryRun, Force: *force,
 		}
 		var res apitypes.MoveResult
 		if err := c.Do(ctx, http.MethodPost, cli.JoinPath("v1", "shard-moves"), req, &res); err != nil {

@@ -3,6 +3,7 @@ package admincmd
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"time"
 
@@ -126,6 +127,9 @@ func (a *app) rebalance(ctx context.Context, c *cli.ControlClient, flags *moveFl
 	case err != nil:
 		return cli.WithOp("rebalance", err)
 	case flags.dryRun:
+		if len(f.Spared) > 0 {
+			a.Warnf("%s", sparedNote(&f))
+		}
 		return a.printForecast(&f)
 	case !flags.wait:
 		return a.PrintDone(f, "the rebalance has started")
@@ -136,11 +140,28 @@ func (a *app) rebalance(ctx context.Context, c *cli.ControlClient, flags *moveFl
 	var rest apitypes.Forecast
 	err := c.Do(ctx, http.MethodPost, cli.JoinPath("v1", "placement", "rebalance"),
 		apitypes.RebalanceRequest{DryRun: true}, &rest)
+	if err == nil && len(rest.Spared) > 0 {
+		return a.PrintDone(f, "the rebalance has ended, but %s", sparedNote(&rest))
+	}
 	if err == nil && rest.Total > 0 {
 		return a.PrintDone(f, "the rebalance has ended, but spared nodes that were short of disk space; "+
 			"run felixctl placement rebalance once they have enough")
 	}
 	return a.PrintDone(f, "the cluster is balanced; the last leaderships change within a few seconds")
+}
+
+func sparedNote(f *apitypes.Forecast) string {
+	return "a disk above 80% gets no replicas from a rebalance; " + cli.JoinCommas(f.Spared) +
+		" will get more once there is space"
+}
+
+// unplaceableNote explains why some partitions of a forecast get no new replica.
+func unplaceableNote(f *apitypes.Forecast) string {
+	if f.Waiting == 0 {
+		return "there are too few brokers for the replicas of " + cli.CountNoun(f.Unplaceable, "partition")
+	}
+	return fmt.Sprintf("there are too few brokers with disk space for the replicas of %s (%d MiB would take a disk above 90%%)",
+		cli.CountNoun(f.Unplaceable, "partition"), (f.WaitingBytes+1<<20-1)>>20)
 }
 
 func (a *app) nodeDrainCommand() *cobra.Command {
@@ -151,12 +172,23 @@ func (a *app) nodeDrainCommand() *cobra.Command {
 		ValidArgsFunction: a.completeNodes(), Example: "  felixctl node drain node-3 --dry-run\n  felixctl node drain node-3",
 	}
 	flags := addMoveFlags(cmd)
+	force := cmd.Flags().Bool("force", false,
+		"drain even if some replicas fit nowhere; their leaders move now, and they follow when there is space")
 	cmd.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 		name := args[0]
 		change, err := previewDrain(ctx, c, name, http.MethodPost, "/drain")
-		switch {
-		case err != nil:
+		if err != nil {
 			return err
+		}
+		if change.Unplaceable > 0 {
+			note := fmt.Sprintf("without node %s, %s", name, unplaceableNote(&change.Forecast))
+			if !*force {
+				return cli.RejectedErrorf("%s: add a node first, or pass --force to move its leaders and what fits", note)
+			}
+			a.Warnf("%s; they stay on it for now", note)
+			flags.wait = false // the drain would not end
+		}
+		switch {
 		case flags.dryRun:
 			return a.printForecast(&change.Forecast)
 		case change.InMemory > 0:
@@ -176,15 +208,11 @@ func (a *app) nodeDrainCommand() *cobra.Command {
 	return cmd
 }
 
-// previewDrain sends the dry run of a drain or removal. It fails if a drain is needed and could not finish.
+// previewDrain sends the dry run of a drain or removal.
 func previewDrain(ctx context.Context, c *cli.ControlClient, name, method, suffix string) (*apitypes.NodeChange, error) {
 	change := new(apitypes.NodeChange)
 	if err := c.Do(ctx, method, nodePath(name)+suffix+dryRunQuery, nil, change); err != nil {
 		return nil, lookupError("node", name, err)
-	}
-	if change.Unplaceable > 0 && (change.Placement.Routable || method != http.MethodDelete) {
-		return nil, cli.RejectedErrorf("without node %s, there are too few brokers with disk space for the replicas of %s: add a node first",
-			name, cli.CountNoun(change.Unplaceable, "partition"))
 	}
 	return change, nil
 }
@@ -220,8 +248,12 @@ and then exits. The replicas of a broker that is down are rebuilt on the others.
 		if err != nil {
 			return err
 		}
-		if change.Unplaceable > 0 {
-			a.Warnf("%s will be under-replicated until a node is added", cli.CountNoun(change.Unplaceable, "partition"))
+		switch note := unplaceableNote(&change.Forecast); {
+		case change.Unplaceable == 0:
+		case change.Placement.Routable: // its drain could not finish
+			return cli.RejectedErrorf("without node %s, %s: add a node first", name, note)
+		default:
+			a.Warnf("%s; they will be under-replicated until a node is added", note)
 		}
 		a.warnIfTwoControllersRemain(ctx, c, name)
 		if flags.dryRun {

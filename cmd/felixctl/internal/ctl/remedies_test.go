@@ -739,6 +739,33 @@ func (o *operator) restartOnDisks(size int64, nodes ...int) (disks []*vfstest.Di
 	return disks
 }
 
+func TestCopyThatDoesNotFitIsRefusedOrWaitsForSpace(t *testing.T) {
+	testRemedy(t, 4, 1, 4, func(o *operator) {
+		disk := o.restartOnDisks(64<<20, 4)[0]
+		o.create("quorum", 1, 2, 3)
+		o.padding = 20 << 10
+		o.write(200)
+		space, err := disk.Space("")
+		o.must(err)
+		disk.Resize(space.TotalBytes - space.FreeBytes + 3<<20)
+		for line, want := range map[string]string{
+			"placement move default orders 0 node-4": "would take the disk of node-4 above 90%",
+			"node drain node-3":                      "4 MiB would take a disk above 90%",
+		} {
+			if got := o.run(line); got.status == cli.ExitOK || !strings.Contains(got.err, want) {
+				t.Errorf("%s: got %+v", line, got)
+			}
+		}
+		o.await("node drain node-3 --force")
+		o.awaitAdvice("new replicas wait for 4 MiB of disk space", "partition 0 of", "enlarge the disks")
+		o.await("placement plan", "waits for 4 MiB")
+		o.write(10)
+		disk.Resize(64 << 20)
+		o.await("node drain node-3")
+		o.expectAllRecords()
+	})
+}
+
 func TestNodeWithASlowDiskCanBeDrained(t *testing.T) {
 	testutil.Slow(t)
 	testRemedy(t, 4, 1, 4, func(o *operator) {

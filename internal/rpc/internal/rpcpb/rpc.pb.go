@@ -1409,6 +1409,7 @@ type DiskReport struct {
 	Full          *bool                  `protobuf:"varint,3,opt,name=full" json:"full,omitempty"`
 	Largest       []*ReplicaSize         `protobuf:"bytes,4,rep,name=largest" json:"largest,omitempty"`
 	OtherMaxBytes *int64                 `protobuf:"varint,5,opt,name=other_max_bytes,json=otherMaxBytes" json:"other_max_bytes,omitempty"`
+	DataBytes     *int64                 `protobuf:"varint,6,opt,name=data_bytes,json=dataBytes" json:"data_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1474,6 +1475,13 @@ func (x *DiskReport) GetLargest() []*ReplicaSize {
 func (x *DiskReport) GetOtherMaxBytes() int64 {
 	if x != nil && x.OtherMaxBytes != nil {
 		return *x.OtherMaxBytes
+	}
+	return 0
+}
+
+func (x *DiskReport) GetDataBytes() int64 {
+	if x != nil && x.DataBytes != nil {
+		return *x.DataBytes
 	}
 	return 0
 }
@@ -16846,7 +16854,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\vincarnation\x18\x01 \x01(\x04R\vincarnation\x12\x1c\n" +
 	"\tprincipal\x18\x02 \x01(\tR\tprincipal\x12\x18\n" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\x12 \n" +
-	"\vpermissions\x18\x04 \x03(\tR\vpermissions\"\xba\x01\n" +
+	"\vpermissions\x18\x04 \x03(\tR\vpermissions\"\xd9\x01\n" +
 	"\n" +
 	"DiskReport\x12\x1d\n" +
 	"\n" +
@@ -16855,7 +16863,9 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"totalBytes\x12\x12\n" +
 	"\x04full\x18\x03 \x01(\bR\x04full\x120\n" +
 	"\alargest\x18\x04 \x03(\v2\x16.felix.rpc.ReplicaSizeR\alargest\x12&\n" +
-	"\x0fother_max_bytes\x18\x05 \x01(\x03R\rotherMaxBytes\"M\n" +
+	"\x0fother_max_bytes\x18\x05 \x01(\x03R\rotherMaxBytes\x12\x1d\n" +
+	"\n" +
+	"data_bytes\x18\x06 \x01(\x03R\tdataBytes\"M\n" +
 	"\vReplicaSize\x12(\n" +
 	"\x05shard\x18\x01 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\"&\n" +
