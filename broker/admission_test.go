@@ -13,6 +13,7 @@ import (
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
@@ -297,6 +298,7 @@ func TestFireAndForgetIsShedUnlessWaitIsSet(t *testing.T) {
 
 // While two tenants both have publishes queued, their written bytes differ by at most one scheduling round.
 func TestTenantsGetEqualWriteBandwidth(t *testing.T) {
+	testutil.SlowWithRace(t)
 	const large = 1 << 20
 	for _, tc := range []struct {
 		name   string

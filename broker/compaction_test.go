@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 )
@@ -99,6 +100,7 @@ func (f *compactionFixture) expectDefaultRate(bytesPerSecond float64) {
 }
 
 func TestCompactionKeepsUpWithABusyTopic(t *testing.T) {
+	testutil.SlowWithRace(t)
 	runCompaction(t, true, func(f *compactionFixture) {
 		if peak := f.write(f.addTopic("busy"), 900, 5, 100*time.Millisecond); peak > 20<<20 {
 			t.Errorf("the log has grown to %d MiB", peak>>20)
@@ -115,6 +117,7 @@ func TestCompactionKeepsUpWithABusyTopic(t *testing.T) {
 }
 
 func TestBusyTopicIsCompactedWhileALargeOneIsStuck(t *testing.T) {
+	testutil.SlowWithRace(t)
 	runCompaction(t, true, func(f *compactionFixture) {
 		large, gate := f.addTopic("large"), make(chan struct{})
 		defer close(gate)

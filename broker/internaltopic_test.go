@@ -8,6 +8,7 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
@@ -133,6 +134,7 @@ func TestScanStopsOnErrorOrCancellation(t *testing.T) {
 
 // A coordinator's batch may exceed the segment size and must still survive a crash.
 func TestInternalBatchLargerThanSegment(t *testing.T) {
+	testutil.SlowWithRace(t)
 	f := newFixture(t, log.SyncOnCommit)
 	if err := f.fs.SyncDir("."); err != nil { // the broker does not sync the data directory's parent
 		t.Fatal(err)

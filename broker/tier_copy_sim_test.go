@@ -168,6 +168,7 @@ func runInPlace(original, snapshot *tierSim) {
 }
 
 func TestSimCopyOfATieredClusterHarmsNoOtherHistory(t *testing.T) {
+	testutil.SlowWithRace(t)
 	run := func(t *testing.T, step int64, scenario copyScenario) (steps int64) {
 		runCluster(t, log.SyncNone, quorumStream, func(_ *testing.T, c *testCluster) {
 			var snapshot *tierSim

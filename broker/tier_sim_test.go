@@ -454,9 +454,13 @@ func (s *tierSim) runPages() {
 	s.sweepAndCheck(16)
 }
 
-func TestSimTieredStorageSurvivesAFaultAtEachStep(t *testing.T) { faultEachStep(t, 8, (*tierSim).run) }
+func TestSimTieredStorageSurvivesAFaultAtEachStep(t *testing.T) {
+	testutil.SlowWithRace(t)
+	faultEachStep(t, 8, (*tierSim).run)
+}
 
 func TestSimManifestPagesSurviveAFaultAtEachStep(t *testing.T) {
+	testutil.SlowWithRace(t)
 	faultEachStep(t, 61, (*tierSim).runPages)
 }
 

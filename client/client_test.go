@@ -316,6 +316,7 @@ func TestExactlyOnceAcrossRestarts(t *testing.T) {
 }
 
 func TestOversizedRecordsAndInvalidOptionsAreRejected(t *testing.T) {
+	testutil.SlowWithRace(t)
 	s := startServer(t)
 	c := s.connect()
 	ctx := testContext(t)

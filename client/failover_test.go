@@ -170,6 +170,7 @@ func (l *clusterLoad) useCache(ctx context.Context) error {
 }
 
 func TestClientFollowsFailoverWhenSeedDies(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		l := newClusterLoad(t)
@@ -213,6 +214,7 @@ func TestClientLeavesAnIsolatedServer(t *testing.T) {
 }
 
 func TestClientFollowsRollingRestart(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		l := newClusterLoad(t)
@@ -226,6 +228,7 @@ func TestClientFollowsRollingRestart(t *testing.T) {
 
 // A change of leader uses no offset, so a conditional publish at the old end succeeds.
 func TestNewLeaderServesInheritedRecords(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		l, ctx := newClusterLoad(t), testContext(t)

@@ -115,6 +115,7 @@ func (l *clusterLoad) checkInMemoryMoves() {
 // An AtMostOnce publisher never retries, so it proves that no publish is rejected. The test needs fake time, because a
 // handover can fail writes if the controllers take seconds to record it.
 func TestMovesAreInvisibleToClients(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	for name, tc := range map[string]struct {
 		replicas    int // 0 for memory only

@@ -29,6 +29,7 @@ func publishJobs(t *testing.T, c *client.Client, s client.Stream, n, size int) {
 }
 
 func TestQueueRejectsInvalidRequests(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	s, ctx := startServer(t), testContext(t)
 	c, stream := s.connect(), s.CreateStream("jobs", 1)
@@ -60,6 +61,7 @@ func TestQueueRejectsInvalidRequests(t *testing.T) {
 }
 
 func TestQueuePollLimitsResponseSize(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	s := startServer(t)
 	c, stream := s.connect(), s.CreateStream("jobs", 1)

@@ -11,6 +11,7 @@ import (
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // startWorker runs Work until the test ends.
@@ -21,6 +22,7 @@ func startWorker(t *testing.T, q *client.Queue, o client.WorkOptions, handle cli
 }
 
 func TestWorkerLimitsItsClaimsOverAllShards(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for _, o := range []client.WorkOptions{{Concurrency: 1}, {Concurrency: 3}, {Concurrency: 2, Prefetch: 5}} {
 		memnet.Run(t, fmt.Sprint(o.Concurrency, "+", o.Prefetch), func(t *testing.T) {
 			const shards, jobs = 12, 60

@@ -344,6 +344,7 @@ func TestStartPositions(t *testing.T) {
 
 // A slow subscriber gets a LaggedError, unless FollowLag is set, and still receives every record once.
 func TestSlowSubscriber(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	for _, follow := range []bool{false, true} {
 		memnet.Run(t, fmt.Sprint(follow), func(t *testing.T) {

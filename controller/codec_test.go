@@ -13,6 +13,7 @@ import (
 
 	"github.com/felixlog/felix/controller/internal/metadatapb"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
@@ -68,6 +69,7 @@ func sampleCommands() []metadata.Command {
 // One state machine executes random commands. Another applies the resulting entries and is repeatedly restored from a
 // snapshot. Their snapshots must be identical.
 func TestSimApplyIsDeterministic(t *testing.T) {
+	testutil.SlowWithRace(t)
 	rng := rand.New(rand.NewPCG(7, 7))
 	one, two := newState(metadata.NewImage(nil)), newState(metadata.NewImage(nil))
 	base := one.image

@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -100,6 +101,7 @@ func TestPutAndDeleteAccessRules(t *testing.T) {
 }
 
 func TestPerTenantRuleLimits(t *testing.T) {
+	testutil.SlowWithRace(t)
 	s := newTestState(t)
 	b := metadata.NewBuilder(s.image)
 	for i := range metadata.MaxPolicies {

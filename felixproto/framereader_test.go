@@ -16,6 +16,7 @@ import (
 
 // Clients that stall in the middle of maximum-size frames must not block other clients' large frames.
 func TestIncompleteFramesReserveOnlyReceivedBytes(t *testing.T) {
+	testutil.SlowWithRace(t)
 	r := newTestServer(t, testOptions{server: func(o *Options) {
 		o.memoryBytes, o.MaxFrame = 64<<20, 4<<20
 	}})
@@ -40,6 +41,7 @@ func TestIncompleteFramesReserveOnlyReceivedBytes(t *testing.T) {
 
 // Frames that do not fit in memory together are read one after another.
 func TestConcurrentLargeFramesExceedingBudget(t *testing.T) {
+	testutil.SlowWithRace(t)
 	r := newTestServer(t, testOptions{server: func(o *Options) { o.memoryBytes = 16 << 20 }})
 	r.createStream("demo", 1, true)
 	const n = 16

@@ -221,6 +221,7 @@ func TestOversizedBatchFromRepeatedKeyIsRejected(t *testing.T) {
 
 // One publisher's records stay in order, and a batch gets one ack and contiguous offsets.
 func TestPublishOrderIsPreserved(t *testing.T) {
+	testutil.SlowWithRace(t)
 	r := newTestServer(t, testOptions{server: func(o *Options) { o.QueueCapacity = 1 << 20 }})
 	r.createStream("demo", 1, true)
 	c := r.connect()

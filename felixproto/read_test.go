@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 func TestStreamReadAndOffsetForTime(t *testing.T) {
@@ -73,6 +74,7 @@ func TestStreamReadPagination(t *testing.T) {
 
 // A page respects the server's and the client's limits, but always holds at least one record.
 func TestStreamReadLimits(t *testing.T) {
+	testutil.SlowWithRace(t)
 	r := newTestServer(t, testOptions{server: func(o *Options) { o.RecordsPerRead = 7 }})
 	r.createStream("small", 1, true)
 	r.createStream("large", 1, true)

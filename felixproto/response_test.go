@@ -14,6 +14,7 @@ import (
 
 // A client that does not read its large responses must not exhaust memory or starve other clients.
 func TestUnreadResponsesStayWithinBudget(t *testing.T) {
+	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		const streams, size = 20, 1 << 20
 		r := newTestServer(t, testOptions{server: func(o *Options) {

@@ -16,6 +16,7 @@ import (
 // One of 50 subscribers stalls. The others must receive every record, and the metrics must match the stalled
 // subscriber's losses.
 func TestStalledSubscriberDoesNotAffectOthers(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for _, durable := range []bool{true, false} {
 		memnet.Run(t, durabilityName(durable), func(t *testing.T) {
 			newFanoutFixture(t, durable).p99WithStalledSubscriber(durable, 0)

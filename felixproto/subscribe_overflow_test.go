@@ -12,6 +12,7 @@ import (
 
 // One log page of small publishes holds many more batches than a subscriber's queue.
 func TestFastSubscriberSurvivesBurst(t *testing.T) {
+	testutil.SlowWithRace(t)
 	const n, pipelineDepth = 20_000, 64
 	r := newTestServer(t, testOptions{})
 	r.createStream("demo", 1, true)
@@ -43,6 +44,7 @@ func TestFastSubscriberSurvivesBurst(t *testing.T) {
 }
 
 func TestStalledSubscriberGetsResumeOffset(t *testing.T) {
+	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		r := newTestServer(t, testOptions{server: func(o *Options) { o.QueueCapacity = 4096 }})
 		r.createStream("demo", 1, true)
@@ -162,6 +164,7 @@ func TestEphemeralStreamDropsSilently(t *testing.T) {
 // Without FeatureSubscriptionLagged the subscription continues, and the offset gaps equal the number of dropped
 // records.
 func TestStalledSubscriberWithoutLagNotice(t *testing.T) {
+	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		r := newTestServer(t, testOptions{})
 		r.createStream("demo", 1, true)
@@ -197,6 +200,7 @@ func TestStalledSubscriberWithoutLagNotice(t *testing.T) {
 }
 
 func TestBlockedSubscriptionDoesNotBlockConnection(t *testing.T) {
+	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		r := newTestServer(t, testOptions{server: func(o *Options) { o.QueueCapacity = 4096 }})
 		r.createStream("demo", 1, true)

@@ -72,6 +72,7 @@ const maxReplayMemory = 4 << 20
 
 // Records published during a replay are also read from the log, at the subscriber's pace.
 func TestReplayLongerThanQueueLosesNothing(t *testing.T) {
+	testutil.SlowWithRace(t)
 	const before, during, size = 2000, 2000, 2000
 	r := newTestServer(t, testOptions{})
 	r.createStream("demo", 1, true)

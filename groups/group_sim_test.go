@@ -17,6 +17,7 @@ import (
 // crashes, pauses, leaves and subscription changes, failed writes and coordinator failovers. It checks the invariants
 // after every step. Once the faults stop, the group must converge to exactly the live clients.
 func TestSimGroup(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for _, seed := range testutil.SimSeeds(t, 100, 30) {
 		if newSim(t, seed).run(); t.Failed() {
 			return

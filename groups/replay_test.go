@@ -14,6 +14,7 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/replica/projection/projectiontest"
 )
@@ -261,6 +262,7 @@ func TestUnknownRecordMakesTheShardUnavailable(t *testing.T) {
 }
 
 func TestLiveOffsetsEqualReplayedOffsets(t *testing.T) {
+	testutil.SlowWithRace(t)
 	offsets := func(h *harness) []CommittedOffset {
 		synctest.Wait()
 		all, err := h.c.AllOffsets(testKey)

@@ -25,6 +25,7 @@ import (
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testcluster"
 	"github.com/felixlog/felix/internal/testhttp"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
 )
 
@@ -186,6 +187,7 @@ func TestRecordsAreTheSameInAllThreeProtocols(t *testing.T) {
 }
 
 func TestHTTPKeysGoWhereAKafkaProducerSendsThem(t *testing.T) {
+	testutil.SlowWithRace(t)
 	testHTTP(t, 3, func(t *testing.T, c *httpCluster) {
 		c.createTopic("t", 7)
 		kafka := c.kafka()
@@ -203,6 +205,7 @@ func TestHTTPKeysGoWhereAKafkaProducerSendsThem(t *testing.T) {
 }
 
 func TestHTTPReadReturnsOnlyCommittedRecordsAndWaitsForThem(t *testing.T) {
+	testutil.SlowWithRace(t)
 	testHTTP(t, 3, func(t *testing.T, c *httpCluster) {
 		const read = "GET /topics/t/partitions/0/records?"
 		c.createTopic("t", 1)
@@ -232,6 +235,7 @@ func TestHTTPReadReturnsOnlyCommittedRecordsAndWaitsForThem(t *testing.T) {
 }
 
 func TestHTTPJobsAreFinishedThroughAnyNode(t *testing.T) {
+	testutil.SlowWithRace(t)
 	testHTTP(t, 3, func(t *testing.T, c *httpCluster) {
 		c.createTopic("jobs", 3)
 		for p := range 4 {
@@ -291,6 +295,7 @@ func TestReceiptOfADeletedTopicFinishesNoJobOfItsSuccessor(t *testing.T) {
 }
 
 func TestReceiptIsStaleOnceItsAttemptHasBeenRepeated(t *testing.T) {
+	testutil.SlowWithRace(t)
 	testHTTP(t, 1, func(t *testing.T, c *httpCluster) {
 		via, ctx := c.via[0], t.Context()
 		via.Expect(200, "", "POST /topics/jobs/records", "job")
@@ -344,6 +349,7 @@ func TestETagOfADeletedCacheMatchesNothingInItsSuccessor(t *testing.T) {
 }
 
 func TestRegularHTTPClientReachesAllPartitions(t *testing.T) {
+	testutil.SlowWithRace(t)
 	testHTTP(t, 1, func(t *testing.T, c *httpCluster) {
 		c.createTopic("jobs", 2)
 		c.createTopic("results", 2)
@@ -384,6 +390,7 @@ func TestBurstOfJobsReachesAllWaitingHTTPWorkers(t *testing.T) {
 }
 
 func TestHTTPClientThatLeavesWhileItWaitsGetsNoJob(t *testing.T) {
+	testutil.SlowWithRace(t)
 	testHTTP(t, 3, func(t *testing.T, c *httpCluster) {
 		c.createTopic("jobs", 3)
 		const body = `{"wait_ms":30000}`
@@ -437,6 +444,7 @@ func TestHTTPWaitsEndWithARevocationOrAStop(t *testing.T) {
 }
 
 func TestHTTPCacheConditionsAndLifetimes(t *testing.T) {
+	testutil.SlowWithRace(t)
 	testHTTP(t, 3, func(t *testing.T, c *httpCluster) {
 		const key, counter = " /caches/c/keys/k", " /caches/c/counters/k"
 		a, b := c.via[0], c.via[1]
@@ -475,6 +483,7 @@ func TestHTTPCacheConditionsAndLifetimes(t *testing.T) {
 }
 
 func TestBadHTTPRequestsStoreNothing(t *testing.T) {
+	testutil.SlowWithRace(t)
 	testHTTP(t, 1, func(t *testing.T, c *httpCluster) {
 		c.createTopic("jobs", 1)
 		c.createCache("c")
@@ -530,6 +539,7 @@ func TestBadHTTPRequestsStoreNothing(t *testing.T) {
 }
 
 func TestHTTPWriteWithoutAMajoritySaysWhetherItMayBeStored(t *testing.T) {
+	testutil.SlowWithRace(t)
 	testHTTP(t, 3, func(t *testing.T, c *httpCluster) {
 		c.createTopic("t", 3)
 		c.via[0].Expect(200, "", "POST /topics/t", `{"records":[{"partition":0},{"partition":1},{"partition":2}]}`, confluentJSON)

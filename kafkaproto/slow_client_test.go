@@ -13,6 +13,7 @@ import (
 
 // While memory is plentiful, a client may stop reading for many stall windows without losing data.
 func TestPausedClientReceivesFullResponse(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for name, secure := range map[string]bool{"plaintext": false, "TLS": true} {
 		t.Run(name, func(t *testing.T) {
 			h := newHarness(t, func(o *Options) {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
@@ -193,6 +194,7 @@ func TestDamagedCheckpointOnlyCausesAScan(t *testing.T) {
 
 // The stale files stand for a rollback to a release that changes the log and ignores them.
 func TestRecoveryFromCheckpointsEqualsAScan(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for run := range uint64(envInt("FELIX_SIM_STEPS", 3000) / 300) {
 		rnd := rand.New(rand.NewPCG(uint64(envInt("FELIX_SIM_SEED", 1)), 900+run))
 		disk, memory := vfstest.NewMem(), budget.NewNode(1<<30)

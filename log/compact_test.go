@@ -15,6 +15,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
@@ -429,6 +430,7 @@ func TestCompactRandom(t *testing.T) {
 
 // TestCompactFaults fails each file system call of the compaction workload in turn and checks for data loss.
 func TestCompactFaults(t *testing.T) {
+	testutil.SlowWithRace(t)
 	probe := vfstest.NewFault(vfstest.NewMem())
 	if err := runCompactionWorkload(t, probe, &history{}, rand.New(rand.NewPCG(1, 1)), 7); err != nil {
 		t.Fatal(err)

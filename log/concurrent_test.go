@@ -11,6 +11,7 @@ import (
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
@@ -117,6 +118,7 @@ func readSome(t *testing.T, l *Log, rnd *rand.Rand, gaps bool) {
 // A reader must not combine a segment size loaded before a roll with the last block's checksum loaded after it. That
 // would falsely report corruption.
 func TestConcurrentReadsAndRolls(t *testing.T) {
+	testutil.SlowWithRace(t)
 	e := newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) { c.SegmentBytes, c.IndexIntervalBytes = 1500, 256 }),
 		withConstantEviction)
 	e.shared.Syncer.Start()

@@ -5,12 +5,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 )
 
 // TestBitFlipIsDetected flips a bit in each byte of each segment. Open or Read must report the file and position, and
 // must never return or skip a corrupt batch.
 func TestBitFlipIsDetected(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for _, compact := range []bool{false, true} {
 		disk, want := multiSegmentLog(t, compact)
 		for _, name := range segmentFiles(t, disk) {
@@ -55,6 +57,7 @@ func checkCorruptionDetected(t *testing.T, disk *vfstest.Mem, name string, at in
 }
 
 func TestBitFlipAfterOpenIsDetected(t *testing.T) {
+	testutil.SlowWithRace(t)
 	disk, want := multiSegmentLog(t, false)
 	for _, name := range segmentFiles(t, disk) {
 		good := readFile(t, disk, name)

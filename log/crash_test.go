@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 )
 
@@ -20,6 +21,7 @@ type crashPoint struct {
 // TestCrashAfterEveryCall simulates crashes after each disk change. Synced records must survive a power loss, and all
 // appended records must survive a process kill. It also crashes during recovery.
 func TestCrashAfterEveryCall(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for _, mode := range []SyncMode{SyncNone, SyncPeriodic, SyncOnCommit} {
 		t.Run(mode.String(), func(t *testing.T) {
 			disk := vfstest.NewMem()

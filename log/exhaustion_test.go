@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 )
@@ -30,6 +31,7 @@ func opIn(kinds ...vfstest.OpKind) func(vfstest.Op) bool {
 // A resource runs out at each call in turn during recovery, append, roll, sync and compaction. Once it is available
 // again, the same Log must work and have the latest accepted record of every key.
 func TestLogResumesAfterExhaustion(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for name, rule := range map[string]vfstest.Rule{"space": noSpace, "inodes": noInodes, "descriptors": noDescriptors} {
 		t.Run(name, func(t *testing.T) {
 			disk, _ := multiSegmentLog(t, false)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -63,6 +64,7 @@ func TestIndexIsLoadedOnUse(t *testing.T) {
 }
 
 func TestIndexCacheDoesNotKeepDeletedSegments(t *testing.T) {
+	testutil.SlowWithRace(t)
 	c := &indexCache{memory: budget.New(1 << 30)}
 	kept := newSegment(0)
 	c.add(kept, newIndex())

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
@@ -43,6 +44,7 @@ func TestAppendReadReopen(t *testing.T) {
 
 // An idle log uses at most 3 KiB of heap and no goroutine.
 func TestIdleLogMemory(t *testing.T) {
+	testutil.SlowWithRace(t)
 	const logs = 2000
 	e := newEnv(t, vfstest.NewMem(), withMode(SyncNone), withShared(func(s *Shared) { s.Files = NewFileCache(100, nil) }))
 	dirs := make([]string, logs)

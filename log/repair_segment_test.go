@@ -11,6 +11,7 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
@@ -104,6 +105,7 @@ func withoutFillers(batches [][]byte) [][]byte {
 }
 
 func TestAnyFlippedBitIsRepairedFromAPeer(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for _, compact := range []bool{false, true} {
 		disk, want := multiSegmentLog(t, compact)
 		peer := newTestReplica(t, disk)

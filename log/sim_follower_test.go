@@ -53,6 +53,7 @@ type simRecord struct {
 }
 
 func TestSimFollower(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for _, seed := range testutil.SimSeeds(t, 20, 4) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			s := &followerSim{t: t, rnd: rand.New(rand.NewPCG(seed, 0))}

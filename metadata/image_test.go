@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 func testTopicID(n int) ids.TopicID {
@@ -196,6 +197,7 @@ func BenchmarkTopicByName(b *testing.B) {
 // This test adds and removes random topics and compares full and partial listings of every version with a sorted
 // slice.
 func TestSortedTopicsAgainstModel(t *testing.T) {
+	testutil.SlowWithRace(t)
 	rng := rand.New(rand.NewPCG(3, 4))
 	type version struct {
 		m    *Image

@@ -68,6 +68,7 @@ func (m *mirrorTarget) expectOffset(group, topic string, want int64) {
 func isBlocking(f apitypes.MirrorFinding) bool { return f.Blocks }
 
 func TestGroupNeverWaitsForATopicThatIsNotMirrored(t *testing.T) {
+	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		source := startLastingSource(t, "orders")
 		source.write("orders", "a", "b")

@@ -39,6 +39,7 @@ func (m *mirrorTarget) awaitSchemaGauges(conflicts, failing int) {
 }
 
 func TestOneSubjectDoesNotStopTheOtherSchemas(t *testing.T) {
+	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		source, m, ctx := startTarget(t, 1), startTarget(t, 1), t.Context()
 		register := func(on *mirrorTarget, subject, text string) int {

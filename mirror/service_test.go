@@ -256,6 +256,7 @@ func TestMirroredTopicRejectsLocalChanges(t *testing.T) {
 }
 
 func TestMirroredTopicsFailByNameAndKeepTheirRecords(t *testing.T) {
+	testutil.SlowWithRace(t)
 	// A source without topic IDs reveals a recreated topic only by its records.
 	for version, recreated := range map[int16]string{13: "created again", 10: "truncated"} {
 		memnet.Run(t, fmt.Sprint("fetch v", version), func(t *testing.T) {
@@ -419,6 +420,7 @@ func TestMirrorStoresNothingOfACorruptResponse(t *testing.T) {
 }
 
 func TestMirrorKeepsItsRateAndServesCaughtUpPartitionsFirst(t *testing.T) {
+	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		const rate, batchBytes, batches = 100_000, 10_000, 300
 		source := startFakeSource(t, "history", "large", "live")
@@ -447,6 +449,7 @@ func TestMirrorKeepsItsRateAndServesCaughtUpPartitionsFirst(t *testing.T) {
 }
 
 func TestMirrorCopiesAnotherFelixClusterWhileItsLeadersMove(t *testing.T) {
+	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		ca, dir, ctx := testcert.NewCA(), t.TempDir(), t.Context()
 		cert, key, err := ca.Server().WriteFiles(dir, "server")

@@ -145,6 +145,7 @@ func (m *mirrorTarget) restartAll() {
 }
 
 func TestFailoverAbortsOpenTransactionsAndForgetsTheSourcesProducers(t *testing.T) {
+	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		source, ctx := startLastingSource(t, "orders"), t.Context()
 		const idempotent = 6
@@ -289,6 +290,7 @@ func TestPromotionWaitsForEverythingOnTheSource(t *testing.T) {
 }
 
 func TestStopSurvivesACrashAtAnyStep(t *testing.T) {
+	testutil.SlowWithRace(t)
 	// The leader notices the failover within a tenth of a second.
 	for delay := time.Duration(0); delay <= 200*time.Millisecond; delay += 50 * time.Millisecond {
 		memnet.Run(t, delay.String(), func(t *testing.T) {
@@ -337,6 +339,7 @@ func TestRetentionAppliesOnceATopicHasStopped(t *testing.T) {
 }
 
 func TestCopiedOffsetsNeverOvertakeAnyTopic(t *testing.T) {
+	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		source := startLastingSource(t, "input", "output")
 		source.write("input", "a", "b", "c")
@@ -494,6 +497,7 @@ func (m *mirrorTarget) registry() *sr.Client {
 }
 
 func TestSchemasFollowTheSourceWithTheirIDsUntilTheLastTopicStops(t *testing.T) {
+	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		source, m, ctx := startTarget(t, 1), startTarget(t, 3), t.Context()
 		register := func(on *mirrorTarget, name string) (sr.SubjectSchema, error) {

@@ -186,6 +186,7 @@ func TestCopyThatDoesNotFitSparesOtherTopicsAndItsRemedyWorks(t *testing.T) {
 }
 
 func TestTieredCopyFollowsTheRetentionOfItsSourceButNotCompaction(t *testing.T) {
+	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		c, source := testcluster.StartTiered(t, 1), startLargeSource(t, 1, "compacted", "small", "t")
 		setConfig := func(topic, name, value string) {
@@ -224,6 +225,7 @@ func TestTieredCopyFollowsTheRetentionOfItsSourceButNotCompaction(t *testing.T) 
 }
 
 func TestMirroredTopicCanBeTiered(t *testing.T) {
+	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		c, source := testcluster.StartTiered(t, 1), startLastingSource(t, "t")
 		m := (&mirrorTarget{t, c.Cluster.Nodes}).create(source.addr, apitypes.MirrorSettings{})

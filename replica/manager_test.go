@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/metadata"
 )
@@ -47,6 +48,7 @@ func (s *simulation) wantError(got, want error) {
 }
 
 func TestIdleShardsAreCheap(t *testing.T) {
+	testutil.SlowWithRace(t)
 	const shards = 2000
 	s := newSimulation(t, 1, 3, false)
 	s.converge()

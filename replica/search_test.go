@@ -190,6 +190,7 @@ func (st *searchState) fingerprint() string {
 // TestSearchMarkers explores every order of elections, writes, round trips and disk jobs on a Quorum shard with dense
 // offsets. Each election may choose any leader and any majority. The checks are those of the simulation.
 func TestSearchMarkers(t *testing.T) {
+	testutil.SlowWithRace(t)
 	limit, served := *searchElections, 0
 	if testing.Short() {
 		limit = 1

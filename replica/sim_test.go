@@ -54,6 +54,7 @@ var (
 const stepsPerRound = 10_000
 
 func TestSimReplication(t *testing.T) {
+	testutil.SlowWithRace(t)
 	total, steps := map[string]int{}, 0
 	seeds := 8
 	if testutil.RaceEnabled {

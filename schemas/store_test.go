@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica/projection/projectiontest"
 )
@@ -84,6 +85,7 @@ func TestDeletedTenantIsPurgedAndItsSuccessorStartsEmpty(t *testing.T) {
 }
 
 func TestFullRegistryStillDeletes(t *testing.T) {
+	testutil.SlowWithRace(t)
 	withFixture(t, func(f *fixture) {
 		register := func(i int, want string) {
 			text := fmt.Sprintf(`{"type":"int","doc":"%d%s"}`, i, strings.Repeat("x", 900_000))

@@ -21,6 +21,7 @@ import (
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/objectstore"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server"
 	"github.com/felixlog/felix/server/servertest"
@@ -213,6 +214,7 @@ func TestRestoreHasOnlyWholeTransactions(t *testing.T) {
 }
 
 func TestIncrementalBackupAfterRollback(t *testing.T) {
+	testutil.SlowWithRace(t)
 	f, snapshot, dir := newBackupFixture(t), t.TempDir(), filepath.Join(t.TempDir(), "data")
 	f.node.Stop()
 	f.must(os.CopyFS(snapshot, os.DirFS(f.node.DataDir())))

@@ -8,11 +8,13 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server"
 	"github.com/felixlog/felix/server/servertest"
 )
 
 func TestControllersRecoverTheirMetadata(t *testing.T) {
+	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		c := servertest.StartCluster(t, 3)
 		survivor := c.Nodes[2]

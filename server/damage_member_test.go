@@ -6,10 +6,12 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 )
 
 func TestMemberReplacesJournalOnlyIfPeersHaveItsRecords(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		plan := planMembers(t, 3, 1)

@@ -222,6 +222,7 @@ func (f *damageFixture) checkDamage(t *testing.T, dir string, want damageOutcome
 // TestDamage damages copies of a data directory, and checks how startup, "felix log verify" and "felix log repair"
 // react.
 func TestDamage(t *testing.T) {
+	testutil.SlowWithRace(t)
 	f := newDamageFixture(t)
 	for name, test := range map[string]func(*testing.T){
 		"matrix":                               f.testMatrix,

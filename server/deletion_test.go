@@ -14,6 +14,7 @@ import (
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -88,6 +89,7 @@ func (n *fullNode) held() map[string]int64 {
 }
 
 func TestDeletingDataFreesItsLimitsWithinAMinute(t *testing.T) {
+	testutil.SlowWithRace(t)
 	const ofStream, ofCaches = "storage_quota producers queues groups ", "cache_quota durable_caches memory_caches "
 	for name, tc := range map[string]struct {
 		delete func(*fullNode)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/auth/access"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/devmode"
@@ -169,6 +170,7 @@ func TestRetiredDevelopmentKey(t *testing.T) {
 // Starting outside development mode invalidates development tokens, even if the key file is missing or the key ID has
 // no development prefix.
 func TestLeavingDevModeRevokesTokens(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for _, c := range []struct {
 		name    string
 		between func(t *testing.T, n *Node, files devmode.Files)

@@ -160,6 +160,7 @@ func TestFetchFromFollower(t *testing.T) {
 }
 
 func TestFollowerTakesOverACacheWithoutAReplay(t *testing.T) {
+	testutil.SlowWithRace(t)
 	withZones(t, func(c *zonedCluster) {
 		t, ctx, cache := c.t, c.t.Context(), c.createCache("c", 1, true)
 		large := strings.Repeat("v", 10_000) // is read from the log

@@ -10,6 +10,7 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testhttp"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -81,6 +82,7 @@ func TestHTTPAutoCreationRequiresItsPermission(t *testing.T) {
 }
 
 func TestLeaderChecksTheHTTPClientsOfABrokerOnlyNode(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		c := startSplitCluster(t)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -54,6 +55,7 @@ func TestOneInvalidACLStoresNoneOfTheRequest(t *testing.T) {
 }
 
 func TestTenThousandACLsImportInOneRequest(t *testing.T) {
+	testutil.SlowWithRace(t)
 	s := startSecuredNode(t)
 	admin := s.addAdmin("default")
 	req := s.request(kmsg.CreateACLs, 3, "Principal", "User:*").(*kmsg.CreateACLsRequest)

@@ -94,6 +94,7 @@ func TestFetchUsesSendfile(t *testing.T) {
 }
 
 func TestStalledConsumerDoesNotKeepDeletedSegments(t *testing.T) {
+	testutil.SlowWithRace(t)
 	s, stored := startNodeWithBacklog(t)
 	req := s.request(kmsg.Fetch, 13, "PartitionMaxBytes", 32<<20)
 	c := s.startSendfile(req, stored)

@@ -387,6 +387,7 @@ func TestBrokerRelaysAPIWritesToTheController(t *testing.T) {
 }
 
 func TestRemovedNodeReturnsOnlyWithANewCertificate(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		c := startSplitCluster(t)

@@ -120,6 +120,7 @@ func TestStandaloneNodeGrowsToThree(t *testing.T) {
 }
 
 func TestSeparateRolesAndRejectedBrokers(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		plan := planMembers(t, 3, 1)

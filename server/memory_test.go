@@ -118,6 +118,7 @@ func wantErrorIs(t *testing.T, got, want error) {
 }
 
 func TestNodeServesStateThatExceedsMemoryBudget(t *testing.T) {
+	testutil.SlowWithRace(t)
 	n := newOverBudgetNode(t)
 	// The steps depend on each other.
 	t.Run("startup", n.testStartup)

@@ -16,6 +16,7 @@ import (
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testcluster"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
 )
 
@@ -246,6 +247,7 @@ func TestRetentionIsReportedBeforeAndAfterItRemovesJobs(t *testing.T) {
 }
 
 func TestDeadLettersWaitForTheirTopicAndOutliveTheirRecords(t *testing.T) {
+	testutil.SlowWithRace(t)
 	withBothProtocols(t, 3, func(ctx context.Context, f *queueFixture) {
 		f.setQueue(map[string]any{"dead_letter_topic": "failed", "max_attempts": 1})
 		var large strings.Builder

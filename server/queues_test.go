@@ -91,6 +91,7 @@ func TestQueueLagIsReportedAfterARestartWithoutWorkers(t *testing.T) {
 }
 
 func TestQueueStateLogIsCompacted(t *testing.T) {
+	testutil.SlowWithRace(t)
 	n, ctx := startFixtureNode(t, t.TempDir()), t.Context()
 	records := make([]*kgo.Record, 1000)
 	for i := range records {

@@ -47,6 +47,7 @@ func createOrders(t *testing.T, nodes ...*Node) ids.TopicID {
 }
 
 func TestReplacedNodeIsReadyBeforeItHasCaughtUp(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		plan := planMembers(t, 3, 1)

@@ -25,6 +25,7 @@ import (
 	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/network"
 	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/servertest"
 )
@@ -71,6 +72,7 @@ func (c registryClient) get(id int) registryResult {
 }
 
 func TestSchemaIDsStayUniqueAndVisibleWhileLeadersAreKilled(t *testing.T) {
+	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		c := servertest.StartCluster(t, 3)
 		var (
@@ -124,6 +126,7 @@ func TestSchemaIDsStayUniqueAndVisibleWhileLeadersAreKilled(t *testing.T) {
 }
 
 func TestSchemaRegistrySeparatesTenantsAndHonorsRevocations(t *testing.T) {
+	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		core, logs := observer.New(zap.InfoLevel)
 		c := servertest.StartCluster(t, 3, servertest.WithLogger(zap.New(core)),

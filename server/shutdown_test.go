@@ -57,6 +57,7 @@ func stopsWithin(limit time.Duration, stopped <-chan struct{}) bool {
 }
 
 func TestNodeKeepsServingUntilTheOtherHasReturned(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		plan, nodes := startWaitingMembers(t)
@@ -121,6 +122,7 @@ func TestNodeStopsCleanlyWhenItsWaitExpires(t *testing.T) {
 }
 
 func TestHealthFollowsTheControllersThatWereAddedAndRemoved(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	memnet.Test(t, func(t *testing.T) {
 		plan := planMembers(t, 4, 1)

@@ -26,6 +26,7 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/version"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/server/servertest"
@@ -86,6 +87,7 @@ func addReleaseData(t *testing.T) {
 }
 
 func TestServerStartsOnTheDataOfEveryRelease(t *testing.T) {
+	testutil.SlowWithRace(t)
 	if *writeReleaseData {
 		addReleaseData(t)
 	}

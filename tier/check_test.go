@@ -73,6 +73,7 @@ func requestCheck(t *testing.T, n *servertest.Server, id string) (check apitypes
 }
 
 func TestCheckOutlivesItsRequestsUntilItIsAbandoned(t *testing.T) {
+	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		oneReplica := servertest.WithSetting("default_replication_factor", "1")
 		c := &tieredCluster{testcluster.Tiered{T: t, Store: storetest.NewMemory(), Cluster: servertest.NewCluster(t, 2, oneReplica)}}

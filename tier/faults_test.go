@@ -279,6 +279,7 @@ func TestUploadedRecordsSurviveTheLossOfEveryReplica(t *testing.T) {
 }
 
 func TestOutageOfTheStoreDeletesNothingAndResetsNoConsumer(t *testing.T) {
+	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		c := startTiered(t, 1)
 		c.fill("retention.bytes=5000000")
@@ -412,6 +413,7 @@ func TestDamagedObjectIsNamedAndNeverSkipped(t *testing.T) {
 }
 
 func TestSubscriptionsAndWorkersOutlastAnOutageOfTheStore(t *testing.T) {
+	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		c, ctx := startTiered(t, 1), t.Context()
 		c.fill()

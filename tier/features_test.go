@@ -28,6 +28,7 @@ import (
 )
 
 func TestDelayedJobsDeadLettersAndShareGroupsReadFromTheStore(t *testing.T) {
+	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		c, ctx := startTiered(t, 1), t.Context()
 		c.Create("t", 1)
@@ -154,6 +155,7 @@ func (s backupSource) Cut(context.Context) ([]byte, error) {
 }
 
 func TestBackupHasTieredRecordsAndItsRestoresShareTheStore(t *testing.T) {
+	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		c, ctx, location := startTiered(t, 1), t.Context(), t.TempDir()
 		store, err := objectstore.Open(location, nil)

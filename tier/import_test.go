@@ -185,6 +185,7 @@ func (c *tieredCluster) readCommitted(last int64) (got []int64) {
 }
 
 func TestTransactionKeepsItsOutcomeInARestoreAfterItsMarkerWasLost(t *testing.T) {
+	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		c, ctx, location := startTiered(t, 1), t.Context(), t.TempDir()
 		c.Create("t", 1)

@@ -78,6 +78,7 @@ func (c *tieredCluster) produceAbandoned(n int) {
 }
 
 func TestCopyBesideTheOriginalChangesNothing(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for _, running := range []bool{false, true} {
 		memnet.Test(t, func(t *testing.T) {
 			c := startTiered(t, 1)
@@ -208,6 +209,7 @@ func TestSweepsDoNotDelayOtherUploads(t *testing.T) {
 }
 
 func TestRollbackNeverServesTheAbandonedHistory(t *testing.T) {
+	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		abandoned := startTiered(t, 1)
 		abandoned.fill()
@@ -370,6 +372,7 @@ func TestLostObjectIsNotAuditedWithoutEndAndCanBeGivenUp(t *testing.T) {
 }
 
 func TestOnlyTheCorruptChunkOfAnObjectIsGivenUp(t *testing.T) {
+	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		c := startTiered(t, 1)
 		c.Create("t", 1, "segment.bytes=10500000") // chunks of 42 records

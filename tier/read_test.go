@@ -18,6 +18,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/objectstore/storetest"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
@@ -104,6 +105,7 @@ func (f *readFixture) read(ctx context.Context, off ids.Offset) error {
 }
 
 func TestThousandReadersStayWithinTheLimitsOfTheCache(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for _, diskFull := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			const objects = 60

@@ -12,10 +12,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sr"
 
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
 )
 
 func TestSearchCountsEachRecordThatItCannotDecodeOnce(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	node := servertest.Start(t)
 	node.CreateStream("orders", 1)
@@ -47,6 +49,7 @@ func TestSearchCountsEachRecordThatItCannotDecodeOnce(t *testing.T) {
 }
 
 func TestPublishEncodesOrAsksIfItCannotSeeTheSchema(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	node := servertest.Start(t)
 	node.CreateStream("orders", 1)

@@ -10,11 +10,13 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/internal/testcert"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
 )
 
 // The nodes require TLS and SASL. Each has its own certificate, from a CA that no node knows.
 func TestSecuredClusterIsUsableThroughOneNodeAndShowsAFailover(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	const secret = "0123456789abcdef"
 	dir, ca := t.TempDir(), testcert.NewCA()

@@ -200,6 +200,7 @@ func changePolicy(node *servertest.Server, method, user, rule string) {
 
 // This test is in the console's package because only here can it reach all four front ends.
 func TestQueueAccessOnEveryProtocol(t *testing.T) {
+	testutil.SlowWithRace(t)
 	node := startWithSASL(t)
 	owner := connect(t, node).Queue(node.CreateStream("images", 1), "resizers")
 	anonymous := must[*kgo.Client](t)(kgo.NewClient(kgo.SeedBrokers(node.Addrs().Kafka)))

@@ -98,6 +98,7 @@ func reversed[T any](list []T) []T {
 }
 
 func TestPagesCoverAllShardsInTimeOrder(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	node := servertest.Start(t)
 	node.CreateStream("orders", 4)
@@ -156,6 +157,7 @@ func TestOnlyCommittedRecordsAreShown(t *testing.T) {
 }
 
 func TestHostileRecordsAreEscapedAndTruncated(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	node := servertest.Start(t)
 	producer := newProducer(t, node)
@@ -184,6 +186,7 @@ func TestHostileRecordsAreEscapedAndTruncated(t *testing.T) {
 }
 
 func TestStreamsWithoutAKafkaNameUseTheNativeProtocol(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	node := servertest.Start(t)
 	node.CallAPI(http.MethodPost, streamsPath, map[string]any{"stream": "orders.v1", "shards": 2, "durable": true})
@@ -214,6 +217,7 @@ func TestStreamsWithoutAKafkaNameUseTheNativeProtocol(t *testing.T) {
 }
 
 func TestSearchReportsWhatItScannedAndContinues(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	node := servertest.Start(t)
 	node.CreateStream("orders", 3)

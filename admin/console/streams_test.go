@@ -51,6 +51,7 @@ func TestStreamIsCreatedGrownAndDeletedByItsTopicName(t *testing.T) {
 }
 
 func TestStreamsWithoutATopicAreCreatedAndConfigured(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	b, path := signInByLink(t, servertest.Start(t)), "/streams/eu.shop/orders"
 	b.post("/streams", "action", "create", "name", "live.orders", "ephemeral", "on").
@@ -74,6 +75,7 @@ func TestStreamsWithoutATopicAreCreatedAndConfigured(t *testing.T) {
 
 // The Kafka listener of a development node lets anonymous clients do everything.
 func TestUserHasOnlyItsOwnPermissions(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	node := servertest.Start(t)
 	for _, name := range []string{"orders", "inbox", "payroll"} {

@@ -11,12 +11,14 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 )
 
 // This test flips random bits in the database. With the seal file, every flip must be detected. Without it, as after
 // a crash, the store may miss lost trailing entries but must not panic or apply a corrupt command.
 func TestCorruptLogIsDetected(t *testing.T) {
+	testutil.SlowWithRace(t)
 	dir := t.TempDir()
 	c := openController(t, dir)
 	registerNode(t, c, true)

@@ -15,6 +15,7 @@ import (
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/storetest"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -125,6 +126,7 @@ func BenchmarkStart(b *testing.B) {
 
 // The metadata of a large topic uses at most 100 bytes per partition.
 func TestMemoryPerPartition(t *testing.T) {
+	testutil.SlowWithRace(t)
 	c := openController(t, t.TempDir())
 	defer func() { _ = c.Close() }()
 	registerNode(t, c, true)

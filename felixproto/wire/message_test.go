@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // JSON fragments shared by several test cases.
@@ -524,6 +525,7 @@ func TestUnknownTypes(t *testing.T) {
 
 // TestParseMemoryIsProportionalToInput uses the message shapes that expand most when decoded.
 func TestParseMemoryIsProportionalToInput(t *testing.T) {
+	testutil.SlowWithRace(t)
 	const (
 		size   = 1 << 20
 		commit = `{"type":"commit",` + jsonScope + `,"entity_key":"","event":"","changes":[`
@@ -579,6 +581,7 @@ func TestMessageTypes(t *testing.T) {
 }
 
 func TestMessagesRoundTrip(t *testing.T) {
+	testutil.SlowWithRace(t)
 	check := func(t *testing.T, wireType string, newMessage func([]byte) Message, parse func([]byte) (Message, error)) {
 		for seed := range uint64(200) {
 			want := newMessage([]byte(wireType))

@@ -70,6 +70,7 @@ func TestWorkerKeepsItsJobsThroughARollingRestart(t *testing.T) {
 }
 
 func TestWorkerGetsOneLastAttemptAtATimeFromAllNodes(t *testing.T) {
+	testutil.SlowWithRace(t)
 	_, q := startQueue(t, servertest.WithSetting("group_max_attempts", "2"))
 	first := pollAll(t, q, client.PollOptions{Wait: time.Minute, Visibility: time.Millisecond})
 	for range queueShards {

@@ -94,6 +94,7 @@ func TestCutOffWorkerStopsOnlyOrderedJobs(t *testing.T) {
 }
 
 func TestNamedWorkerDoesNotRestartItsRunningJob(t *testing.T) {
+	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		q := startWorkedQueue(t, "key", 1, "anna", "anna")
 		q.node.CallAPI(http.MethodPatch, queueSettingsPath, map[string]int{"visibility_ms": 300_000})

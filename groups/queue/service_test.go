@@ -173,6 +173,7 @@ func (f *fetchedBytes) OnBrokerE2E(_ kgo.BrokerMetadata, key int16, e kgo.Broker
 }
 
 func TestDueJobIsSentWithoutItsBatch(t *testing.T) {
+	testutil.SlowWithRace(t)
 	s := servertest.Start(t)
 	j := newJobTopic(t, []string{s.Addrs().Kafka}, 1)
 	j.createQueue(s.ClientConfig())

@@ -15,6 +15,7 @@ import (
 )
 
 func TestShareGroupOffsetsNeedEveryLeader(t *testing.T) {
+	testutil.SlowWithRace(t)
 	cluster, ctx := servertest.StartCluster(t, 3), t.Context()
 	conn, err := kgo.NewClient(kgo.SeedBrokers(cluster.KafkaAddrs()...))
 	if err != nil {

@@ -37,6 +37,7 @@ func listItems[T any](t *testing.T, s *servertest.Server, path string) []T {
 }
 
 func TestEveryNodeListsQueues(t *testing.T) {
+	testutil.SlowWithRace(t)
 	nodes, ctx := servertest.StartCluster(t, 3), t.Context()
 	stream := nodes.Nodes[0].CreateStream("jobs", 1)
 	c, err := client.Connect(ctx, nodes.ClientConfig())

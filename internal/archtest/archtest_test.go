@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // moduleRoot returns the nearest ancestor directory that contains go.mod.
@@ -27,6 +29,7 @@ func moduleRoot(t *testing.T) string {
 }
 
 func TestModuleFollowsRules(t *testing.T) {
+	testutil.SlowWithRace(t)
 	sources, err := load(moduleRoot(t))
 	if err != nil {
 		t.Fatal(err)

@@ -8,10 +8,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // TestReferencedDocumentsExist checks relative links in Markdown files and the Markdown files named in Go comments.
 func TestReferencedDocumentsExist(t *testing.T) {
+	testutil.SlowWithRace(t)
 	patterns := map[string]*regexp.Regexp{
 		".md": regexp.MustCompile(`\]\(([\w./-]+)[)#]`),
 		".go": regexp.MustCompile(`//.*?[ (]([\w./-]+\.md)\b`),

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 func self(s string) string { return s }
@@ -32,6 +33,7 @@ func TestInvalidAndCostlyExpressionsAreRejected(t *testing.T) {
 }
 
 func TestSlowMatchStops(t *testing.T) {
+	testutil.SlowWithRace(t)
 	expr := ".*" + strings.Repeat("(?:.?){1000}", 5) + "z"
 	names := []string{strings.Repeat("a", 1<<20)} // minutes of work
 	ctx, cancel := context.WithCancel(t.Context())

@@ -10,3 +10,12 @@ func Slow(t testing.TB) {
 		t.Skip("slow")
 	}
 }
+
+// SlowWithRace marks a quick test that the race detector makes too slow. `make test-race` skips it, and `make test` and
+// `make verify-race` run it.
+func SlowWithRace(t testing.TB) {
+	t.Helper()
+	if RaceEnabled {
+		Slow(t)
+	}
+}

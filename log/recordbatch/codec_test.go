@@ -15,6 +15,7 @@ import (
 	"github.com/pierrec/lz4/v4"
 
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // testPayloads returns compression inputs by name: empty, tiny, repetitive, multi-block and incompressible data.
@@ -33,6 +34,7 @@ func testPayloads(t testing.TB) map[string][]byte {
 }
 
 func TestCodecRoundTrip(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for name, want := range testPayloads(t) {
 		for _, codec := range allCodecs {
 			for _, level := range []int{DefaultLevel, -1, 1, 5, 9, 17, 100} {

@@ -37,6 +37,7 @@ func TestRecordReaderLargeBatches(t *testing.T) {
 }
 
 func TestRecordReaderReadsOtherEncoders(t *testing.T) {
+	testutil.SlowWithRace(t)
 	want := jsonRecords(1000, 200)
 	var records []byte
 	h := Header{
@@ -203,6 +204,7 @@ func TestRecordReaderClose(t *testing.T) {
 }
 
 func TestReadersOfLargeRecordsExcludeEachOther(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for size, want := range map[int]int{1 << 10: 0, DefaultMaxDecodedBytes: 1} {
 		for codec := CodecGzip; codec.Known(); codec++ {
 			batch := mustBuild(t, BuilderOptions{Codec: codec}, []testRecord{{Value: make([]byte, size)}})

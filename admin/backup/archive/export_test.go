@@ -185,6 +185,7 @@ func newSimulation(t *testing.T, seed uint64) (*simulation, *backup.Repository) 
 }
 
 func TestSimBackupDuringCompaction(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for _, seed := range testutil.SimSeeds(t, 12, 6) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			s, repo := newSimulation(t, seed)

@@ -6,9 +6,11 @@ import (
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 func TestReplayResumesAfterRevocation(t *testing.T) {
+	testutil.SlowWithRace(t)
 	for _, size := range []int{20, 700, 100 << 10, 2 * clientWindow} {
 		memnet.Run(t, fmt.Sprintf("%d-byte records", size), func(t *testing.T) {
 			n := 2 * clientWindow / size

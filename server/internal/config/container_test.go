@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // loadInImage loads space-separated variables as the container image would, with dir as its configuration directory.
@@ -110,6 +112,7 @@ func TestOpenModeRejectsUnknownVariablesAndEmptyPaths(t *testing.T) {
 }
 
 func TestOpenModeRejectsEmptyAccessSettings(t *testing.T) {
+	testutil.SlowWithRace(t)
 	dir, table := t.TempDir(), settings()
 	names := []string{
 		"FELIX_KAFKA_SASL_PLAIN_USERS_FILE", "KAFKA_LISTENERS", "KAFKA_ADVERTISED_LISTENERS",

@@ -53,6 +53,7 @@ func (s *securedServer) acls(t *testing.T, filter string) (list []string) {
 }
 
 func TestACLCommandsTakeTheFlagsOfKafkaACLs(t *testing.T) {
+	testutil.SlowWithRace(t)
 	s := newSecuredServer(t)
 	const billing = "--allow-principal billing --producer --consumer --topic invoices --group g"
 	s.run(cli.ExitOK, "acl add "+billing)
@@ -101,6 +102,7 @@ func TestACLCommandsTakeTheFlagsOfKafkaACLs(t *testing.T) {
 }
 
 func TestACLCopyShowsItsPlanAndCanBeRepeated(t *testing.T) {
+	testutil.SlowWithRace(t)
 	s, source := newSecuredServer(t), newSecuredServer(t)
 	source.run(cli.ExitOK, "quota client set --name user=billing --default client-id --producer-byte-rate 1MB")
 	source.run(cli.ExitOK, "acl add --allow-principal billing --allow-host 127.0.0.0/8 --producer --topic invoices")

@@ -6,9 +6,11 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 func TestCacheDataCommands(t *testing.T) {
+	testutil.SlowWithRace(t)
 	config, dev := startDevNode(t)
 	run := func(status int, line string, want ...string) {
 		t.Helper()

@@ -189,6 +189,7 @@ func TestStatusWaitRetriesOnlyTemporaryErrors(t *testing.T) {
 }
 
 func TestOperateCluster(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	memnet.Test(t, operateCluster)
 }

@@ -9,9 +9,11 @@ import (
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/nativecmd"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 func TestTopologyInspectAndBench(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	c, _ := startDevNode(t)
 	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "scratch", "--shards", "2", c})

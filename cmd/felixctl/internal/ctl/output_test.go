@@ -94,6 +94,7 @@ func (fullDiskWriter) Write([]byte) (int, error) {
 
 // TestEveryCommandInEveryOutputMode runs each command with text output, JSON output, a closed pipe and a full disk.
 func TestEveryCommandInEveryOutputMode(t *testing.T) {
+	testutil.SlowWithRace(t)
 	s, source := newServer(t), newServer(t)
 	config, dev, dir := s.configFlag(), s.devDir(), filepath.Dir(schemaFile(t, "s.avsc", `"int"`))
 	var called []string

@@ -18,6 +18,7 @@ import (
 )
 
 func TestProtocolsWriteTheSameRecords(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	s := newServer(t)
 	run := runner(t, s.configFlag())
@@ -44,6 +45,7 @@ func TestProtocolsWriteTheSameRecords(t *testing.T) {
 const native = "--protocol=native"
 
 func TestPubAndSub(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	c, dev := startDevNode(t)
 	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "orders", "--shards", "3", c})

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 func TestQueueCommands(t *testing.T) {
@@ -66,6 +67,7 @@ func TestFirstPollCreatesQueueOnEveryShard(t *testing.T) {
 }
 
 func TestDelayedJobsWaitInQueue(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	run := runner(t, newServer(t).configFlag())
 	run(cli.ExitOK, "topic create jobs --partitions 1")
@@ -114,6 +116,7 @@ func TestQueueFinishesSeveralJobsAtOnce(t *testing.T) {
 }
 
 func TestOrderedQueueNamesItsBlockerAndGuardsNewPartitions(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	run := runner(t, newServer(t).configFlag())
 	run(cli.ExitOK, "topic create orders --partitions 1")

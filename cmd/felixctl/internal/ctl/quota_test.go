@@ -11,6 +11,7 @@ import (
 )
 
 func TestQuotasApplyAcrossTheCluster(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	config := "--config=" + servertest.StartCluster(t, 3).Nodes[0].FelixctlConfig()
 	await := func(status int, command, want string) {

@@ -426,6 +426,7 @@ func TestMissingMajorityIsRestartedOrAbandoned(t *testing.T) {
 }
 
 func TestUnavailableFollowerIsRestartedOrReplaced(t *testing.T) {
+	testutil.SlowWithRace(t)
 	const advice = "restart the unavailable node, or add a node and run felixctl node rm"
 	testRemedy(t, 4, 1, 3, func(o *operator) {
 		o.create("quorum", 1, 2, 3)
@@ -507,6 +508,7 @@ func TestDamageOfAllReplicasIsGivenUpOnlyAfterAllHaveResponded(t *testing.T) {
 }
 
 func TestDamageIsRepairedFromAPreviousDirectory(t *testing.T) {
+	testutil.SlowWithRace(t)
 	testRemedy(t, 3, 3, 3, func(o *operator) {
 		o.create("quorum", 1, 2, 3)
 		o.stop(3)
@@ -740,6 +742,7 @@ func (o *operator) restartOnDisks(size int64, nodes ...int) (disks []*vfstest.Di
 }
 
 func TestCopyThatDoesNotFitIsRefusedOrWaitsForSpace(t *testing.T) {
+	testutil.SlowWithRace(t)
 	testRemedy(t, 4, 1, 4, func(o *operator) {
 		disk := o.restartOnDisks(64<<20, 4)[0]
 		o.create("quorum", 1, 2, 3)

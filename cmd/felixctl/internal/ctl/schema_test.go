@@ -48,6 +48,7 @@ func schemaFile(t *testing.T, name, text string) string {
 }
 
 func TestSchemaImportCopiesARegistry(t *testing.T) {
+	testutil.SlowWithRace(t)
 	source, target := newServer(t), newServer(t)
 	from, to := runner(t, source.configFlag()), runner(t, target.configFlag())
 	item, text := schemaFile(t, "s.avsc", itemSchema), schemaFile(t, "s.avsc", `"string"`)

@@ -10,6 +10,7 @@ import (
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/kafkacmd"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 func TestTopicLifecycle(t *testing.T) {
@@ -136,6 +137,7 @@ func TestTopicCreateConfigFlag(t *testing.T) {
 }
 
 func TestTopicCommandsAgreeAcrossEndpoints(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	s := newServer(t)
 	control := []string{
@@ -179,6 +181,7 @@ func TestTopicCommandsShowAPendingConsistencyLevel(t *testing.T) {
 }
 
 func TestInMemoryTopicUsesOnlyItsOwnControlAPI(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	run := runner(t, newServer(t).configFlag())
 	run(cli.ExitOK, "topic create live.cars --durable=false", "created")

@@ -19,6 +19,7 @@ import (
 )
 
 func TestUsageReleaseFreesAnAccountOnAllNodes(t *testing.T) {
+	testutil.SlowWithRace(t)
 	t.Parallel()
 	cluster, ctx := servertest.StartCluster(t, 3), t.Context()
 	node := cluster.Nodes[0]
