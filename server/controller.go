@@ -35,6 +35,11 @@ func (n *Node) register(ctx context.Context) (ids.BrokerID, error) {
 	cmd := registration(&n.listeners, n.data.clean)
 	if n.peers != nil {
 		cmd.PeerAddr = n.peers.Addr()
+		if !n.config.HasRole(config.RoleController) { // a controller's store has already rejected a duplicate
+			if err := liveness.AwaitPredecessor(ctx, n.liveness.options, cmd.ID, cmd.PeerAddr); err != nil {
+				return ids.NoBroker, err
+			}
+		}
 		last, _ := n.controller.Image().NodeByID(cmd.ID)
 		n.data.member.Describe(&cmd, last, n.data.clean)
 	}

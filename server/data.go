@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/diskreserve"
+	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/server/internal/config"
@@ -41,6 +43,9 @@ func (d *dataDir) open(reg prometheus.Registerer, now time.Time) (fresh bool, er
 	if err := d.checkMode(); err != nil {
 		return false, err
 	}
+	if err := datadir.CheckDuplicate(d.config.DataDir, d.config.NodeID); err != nil {
+		return false, err
+	}
 	if err := d.openReserve(reg); err != nil {
 		return false, err
 	}
@@ -65,6 +70,18 @@ func (d *dataDir) checkMode() error {
 		return nil
 	}
 	return datadir.CheckDevelopment(d.config.DataDir)
+}
+
+// refuseIfDuplicate marks the directory if the startup failed because the node's ID is in use. It returns the remedy as
+// an error.
+func (d *dataDir) refuseIfDuplicate(cause error) error {
+	if !errors.Is(cause, peer.ErrDuplicateNode) {
+		return nil
+	}
+	if err := datadir.MarkDuplicate(d.config.DataDir, d.config.NodeID); err != nil {
+		return err
+	}
+	return datadir.CheckDuplicate(d.config.DataDir, d.config.NodeID)
 }
 
 // openReserve opens the disk reserve. It must precede the first write, because on a full volume it frees the space that

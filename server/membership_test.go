@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -157,6 +160,42 @@ func TestSeparateRolesAndRejectedBrokers(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+func TestCopyOfARunningNodeStaysRefusedUntilItIsCleared(t *testing.T) {
+	testutil.SlowWithRace(t)
+	t.Parallel()
+	for _, roles := range []string{"broker", "broker,controller"} {
+		t.Run(roles, func(t *testing.T) {
+			memnet.Test(t, func(t *testing.T) {
+				plan := planMembers(t, 4, 1)
+				plan[1]["roles"], plan[2]["roles"] = roles, roles
+				first := startMember(t, plan[0])
+				startMember(t, plan[1])
+				original := startMember(t, plan[2])
+				clone := plan[3]
+				for _, name := range []string{"node_id", "roles", "peer_tls.cert", "peer_tls.key"} {
+					clone[name] = plan[2][name]
+				}
+				synctest.Wait()
+				if err := os.CopyFS(clone["data_dir"], os.DirFS(plan[2]["data_dir"])); err != nil {
+					t.Fatal(err)
+				}
+
+				expectStartError(t, clone, "duplicate node id")
+				if n, _ := first.controller.Image().NodeByID("node-3"); n.Incarnation != 1 || !n.Live {
+					t.Errorf("the copy changed the original's registration to %+v", n)
+				}
+				original.Abort()
+				mark := filepath.Join(clone["data_dir"], "duplicate")
+				expectStartError(t, clone, "delete "+mark)
+				if err := os.Remove(mark); err != nil {
+					t.Fatal(err)
+				}
+				startMember(t, clone)
+			})
+		})
+	}
 }
 
 func TestWaitForQuorumIsLoggedAndCancelable(t *testing.T) {

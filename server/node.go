@@ -108,7 +108,7 @@ func openNode(ctx context.Context, c config.Config, opts nodeOptions) (*Node, er
 	n.listeners.config, n.listeners.logger, n.liveness.logger = &n.config, n.logger, n.logger
 	n.initMemory(ctx)
 	if err := n.open(ctx, opts); err != nil {
-		return nil, errors.Join(err, n.abortStartup(ctx))
+		return nil, errors.Join(err, n.data.refuseIfDuplicate(err), n.abortStartup(ctx))
 	}
 	if !opts.StartTime.IsZero() {
 		n.metrics.startSeconds.Set(opts.Now().Sub(opts.StartTime).Seconds())

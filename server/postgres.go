@@ -35,7 +35,7 @@ func (n *Node) postgresOpener(seeds []controller.Member) controller.OpenStore {
 		return pgstore.Opener(pgstore.Options{
 			Database: db, Node: ids.NodeID(n.config.NodeID), Peers: n.peers, RPC: n.rpc, Seeds: seeds,
 			ClusterID: n.data.member.ClusterID, Seen: seen, LeaderTimeout: n.config.Postgres.LeaderTimeout,
-			Logger: n.rootLogger, Registerer: n.registry,
+			Lease: n.config.Cluster.ExpiryTimeout, Logger: n.rootLogger, Registerer: n.registry,
 		})(ctx, m, first)
 	}
 }

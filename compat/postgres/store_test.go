@@ -37,6 +37,8 @@ func TestStore(t *testing.T) {
 		"compaction":       testCompaction,
 		"isolated leader":  testIsolatedLeader,
 		"membership":       testMembership,
+		"duplicate":        testDuplicateIsRejectedWithoutAWrite,
+		"copied database":  testCopiedDatabaseDoesNotFollowTheOriginalLeader,
 		"rollback":         testRollback,
 		"new node":         testNewNodeDoesNotRefillWipedDatabase,
 		"damage":           testDamage,
@@ -255,6 +257,39 @@ func testMembership(f *fixture) {
 	must(f.T, b.RemoveMember(f.Context(), "a"))
 	if got := b.Members(); len(got) != 1 || got[0].ID != "b" {
 		f.Errorf("members: %v, want b", got)
+	}
+}
+
+func testDuplicateIsRejectedWithoutAWrite(f *fixture) {
+	original := f.options("a")
+	a := f.open(original)
+	term := f.awaitLeader(a)
+	moved := f.options("a")
+	moved.Lease = time.Hour
+	for _, opts := range []pgstore.Options{moved, original} {
+		if _, err := f.tryOpen(opts); !errors.Is(err, peer.ErrDuplicateNode) {
+			f.Fatalf("Open at %s: %v, want ErrDuplicateNode", opts.Peers.Addr(), err)
+		}
+	}
+	must(f.T, a.VerifyLeader(f.Context(), term))
+
+	// Neither a move after a clean stop nor a restart after a crash waits for the lease.
+	must(f.T, a.Close())
+	must(f.T, f.open(moved).Close())
+	f.sql("UPDATE felix_members SET seen = clock_timestamp()")
+	f.awaitLeader(f.open(moved))
+}
+
+func testCopiedDatabaseDoesNotFollowTheOriginalLeader(f *fixture) {
+	must(f.T, f.open(f.options("a")).Close())
+	must(f.T, f.open(f.options("b")).Close())
+	f.sql(`UPDATE felix_members SET seen = clock_timestamp() - interval '1 minute';
+		UPDATE felix_head SET leader = 'a', leader_addr = (SELECT addr FROM felix_members WHERE id = 'a')`)
+	moved := f.options("b")
+	moved.Lease = time.Second
+	started := time.Now()
+	if l, _ := f.open(moved).Leadership(); l.Leader != "" || time.Since(started) < moved.Lease {
+		f.Errorf("after %v, the leader is %+v; want none, after the lease", time.Since(started), l)
 	}
 }
 

@@ -20,6 +20,7 @@ var heartbeatMethod = rpc.NewMethod[Heartbeat, rpc.Empty]("Liveness.Heartbeat", 
 type Controller interface {
 	Image() *metadata.Image
 	Changed() <-chan struct{}
+	Sync(ctx context.Context) error
 	Leadership() (controller.Leadership, <-chan struct{})
 	VerifyLeader(ctx context.Context, term uint64) error
 	Propose(ctx context.Context, cmd metadata.Command) (metadata.Result, error)

@@ -3,6 +3,7 @@ package pgstore
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -57,7 +58,9 @@ func (s *Store) updateLeadership(ctx context.Context, h *head) error {
 	}
 	// A term that this node gave up is never resumed. Neither is one that a rollback brought back.
 	vacant := h.leader == "" || h.leader == s.opts.Node || h.term < s.maxTerm
-	if vacant {
+	// In a copy of the database, the head names the leader of the original cluster, which must get no calls from here.
+	polling := slices.Contains(h.running(s.opts.Node), controller.Member{ID: h.leader, Addr: h.leaderAddr, Voter: true})
+	if vacant || !polling {
 		s.forgetLeader()
 	} else {
 		s.setLeader(controller.Leadership{Leader: h.leader, Addr: h.leaderAddr, Term: h.term})

@@ -38,6 +38,8 @@ type Options struct {
 	Seen uint64
 	// LeaderTimeout is how long a leader may be silent before another instance takes over. The default is 1 s.
 	LeaderTimeout time.Duration
+	// Lease is how long Open watches this node's previous process, if that had another address and did not stop cleanly.
+	Lease time.Duration
 	// SnapshotEntries is the number of new entries that triggers a snapshot. The default is 500.
 	SnapshotEntries uint64
 
@@ -69,8 +71,8 @@ func Opener(opts Options) controller.OpenStore {
 	}
 }
 
-// Open migrates the schema and applies the log to m. It waits while the database is unreachable. The caller must call
-// Close.
+// Open migrates the schema and applies the log to m. It waits while the database is unreachable. It returns
+// peer.ErrDuplicateNode if another process polls the database as this node. The caller must call Close.
 func Open(ctx context.Context, opts Options, m controller.Machine, initial NewCluster) (*Store, error) {
 	opts.LeaderTimeout = cmp.Or(opts.LeaderTimeout, DefaultLeaderTimeout)
 	opts.SnapshotEntries = cmp.Or(opts.SnapshotEntries, 500)
@@ -112,7 +114,8 @@ func isPermanent(err error) bool {
 			return true
 		}
 	}
-	return errors.Is(err, errBadURL) || errors.Is(err, ErrUnusable) || errors.Is(err, controller.ErrStopped)
+	return errors.Is(err, errBadURL) || errors.Is(err, ErrUnusable) || errors.Is(err, controller.ErrStopped) ||
+		errors.Is(err, peer.ErrDuplicateNode)
 }
 
 // join creates the cluster if necessary, and polls for the first time.
@@ -135,6 +138,9 @@ func (s *Store) join(ctx context.Context, initial NewCluster) error {
 		return err
 	}
 	s.opts.ClusterID = id
+	if err := s.awaitPredecessor(ctx); err != nil {
+		return err
+	}
 	return s.step(ctx)
 }
 

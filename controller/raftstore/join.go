@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"go.uber.org/zap"
@@ -100,7 +101,14 @@ func (s *Store) join(ctx context.Context, members []controller.Member, caughtUp 
 	ctx, cancel := context.WithTimeout(ctx, 2*statusTimeout) // the handler may make a status request itself
 	defer cancel()
 	to := rpc.Target{ID: leader.ID, Addr: leader.Addr, Remote: true} // this node may be a duplicate of the leader
-	return joinMethod.Call(ctx, s.opts.RPC, to, joinRequest{Addr: string(s.self.Address), CaughtUp: caughtUp})
+	resp, err = joinMethod.Call(ctx, s.opts.RPC, to, joinRequest{Addr: string(s.self.Address), CaughtUp: caughtUp})
+	if errcode.Of(err) == errcode.PolicyViolation {
+		// A call returns only the kind and the text of an error.
+		if _, detail, ok := strings.Cut(err.Error(), peer.ErrDuplicateNode.Error()); ok {
+			err = fmt.Errorf("%w%s", peer.ErrDuplicateNode, detail)
+		}
+	}
+	return resp, err
 }
 
 // findLeader returns the first leader that one of members names.

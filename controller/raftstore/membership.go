@@ -10,6 +10,7 @@ import (
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/metadata"
 )
@@ -136,7 +137,7 @@ func (s *Store) admit(ctx context.Context, id raft.ServerID, req joinRequest) er
 	server, known := s.server(id)
 	if known && server.Address != addr {
 		if other := s.runningAt(ctx, server); other != "" && other != req.Addr {
-			return errcode.Newf(errcode.PolicyViolation, "duplicate node id: controller %s is running at %s", id, other)
+			return fmt.Errorf("%w: controller %s is running at %s", peer.ErrDuplicateNode, id, other)
 		}
 	}
 	switch {

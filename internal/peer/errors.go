@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/felixlog/felix/internal/connlimit"
+	"github.com/felixlog/felix/internal/errcode"
 )
 
 // Reasons why either end rejects a connection.
@@ -15,6 +16,9 @@ var (
 	// ErrNoService means that the node is starting, is stopping, or lacks the role that provides the service.
 	ErrNoService = errors.New("service not available")
 )
+
+// ErrDuplicateNode means that another process is running with this node's ID.
+var ErrDuplicateNode = errcode.New(errcode.PolicyViolation, "duplicate node id")
 
 // Failures of a request.
 var (

@@ -300,7 +300,7 @@ func (t *Transport) CheckAdvertisedAddr(ctx context.Context) error {
 	defer func() { _ = ln.Close() }()
 	conn, err := t.Dial(ctx, t.Node(), t.Addr(), service)
 	if errors.Is(err, ErrNoService) {
-		return fmt.Errorf("duplicate node id %s: another process is running at its address %s", t.Node(), t.Addr())
+		return fmt.Errorf("%w %s: another process is running at its address %s", ErrDuplicateNode, t.Node(), t.Addr())
 	}
 	if err == nil { // other errors prove nothing, because a node behind NAT may be unable to reach itself
 		_ = conn.Close()
