@@ -53,6 +53,25 @@ func (e *partitionEditor) changeDirectory(
 	e.expireDirectories(t, p)
 }
 
+// replacedWithJournal reports whether broker b's replica counts as replaced because its node has lost the journal.
+// Without it, a log that was removed or shortened looks intact, so it is no evidence of which records were committed.
+func replacedWithJournal(t *metadata.Topic, p *metadata.Partition, b ids.BrokerID) bool {
+	switch {
+	case !t.Durable || !slices.Contains(p.Replicas, b):
+		return false
+	case !t.UsesQuorum(p):
+		// A recovering follower is never promoted. A leader without a successor fetches the furthest log, which is not
+		// enough if a follower's log has left with its directory.
+		return p.Leader == b && slices.ContainsFunc(without(p.Replicas, b), p.IsReplaced)
+	case p.LeaderComplete() || len(p.AwaitedBrokers()) > 0:
+		// The shard must neither keep trusting this log as complete, nor forget a directory because of it.
+		return true
+	default:
+		// Lost journals alone do not take a shard offline, because no directory could bring it back.
+		return len(p.Replaced())+1 < metadata.MinCopies(len(p.Replicas))
+	}
+}
+
 // reportMissingLogs treats the loss of a log's files like the loss of the whole directory. If the shard goes offline, it
 // awaits the next start of the same directory, which may have its files again. Otherwise the broker reports once more.
 func reportMissingLogs(b *metadata.Builder, c metadata.ReportMissingLogs) ([]metadata.ItemResult, error) {

@@ -109,3 +109,19 @@ func TestRestoredShardNeedsOneRestoredReplica(t *testing.T) {
 		f.expectAwaited()
 	}
 }
+
+func TestShardAwaitsADirectoryIfAnotherReplicaLostItsJournal(t *testing.T) {
+	for _, order := range []brokerSet{{1, 2}, {2, 1}} {
+		f := newTestFleet(t, 3, "quorum", brokerSet{1, 2, 3})
+		for _, b := range order {
+			cmd := f.registration(b)
+			cmd.PreviousIncarnation, cmd.JournalLost = 0, b == 1
+			if b == 2 {
+				cmd.Directory = "new"
+			}
+			f.expectAwaited()
+			f.run(errcode.OK, cmd)
+		}
+		f.expectAwaited(2)
+	}
+}

@@ -39,7 +39,7 @@ func (t *Topic) AwaitsDirectory(p *Partition) bool {
 	case p.Leader == ids.NoBroker:
 		// Only a complete replica may lead a shard that relies on the lease, and none was left.
 		return true
-	case !t.UsesQuorum(p) || len(p.Replaced()) < minCopies(len(p.Replicas)):
+	case !t.UsesQuorum(p) || len(p.Replaced()) < MinCopies(len(p.Replicas)):
 		// Each committed record is still on a replica that has kept its synced records.
 		return false
 	default:
@@ -47,10 +47,10 @@ func (t *Topic) AwaitsDirectory(p *Partition) bool {
 	}
 }
 
-// minCopies returns the lowest number of a Quorum shard's replicas that have a committed record or are listed as
+// MinCopies returns the lowest number of a Quorum shard's replicas that have a committed record or are listed as
 // replaced. That is a majority, except that a change to an even number of replicas can leave a record on only half of
 // them. A pair lists its follower as replaced until it has caught up, so that it survives the loss of either disk.
-func minCopies(replicas int) int { return max(2, (replicas+1)/2) }
+func MinCopies(replicas int) int { return max(2, (replicas+1)/2) }
 
 // AwaitedBrokers returns the brokers whose previous data directories bring p back, if it awaits a directory. Fewer than
 // all of them may suffice.

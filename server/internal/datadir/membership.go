@@ -30,6 +30,8 @@ type Membership struct {
 	Synced bool `json:"synced,omitempty"`
 	// Origin reveals a copy that was taken while the node was running. See the function Origin.
 	Origin string `json:"origin,omitempty"`
+	// JournalLost is set from the replacement of the journal until the controller has learned of it.
+	JournalLost bool `json:"journal_lost,omitempty"`
 }
 
 // ReadMembership returns the zero Membership if the node has never joined a cluster.
@@ -54,6 +56,16 @@ func ForgetIncarnation(dataDir string) error {
 		return err
 	}
 	id.Incarnation = 0
+	return Claim(dataDir, id.NodeID, id.Membership)
+}
+
+// RecordLostJournal makes the next registration report that even synced records may be missing unnoticed.
+func RecordLostJournal(dataDir string) error {
+	id, err := readIdentity(identityPath(dataDir))
+	if err != nil || id.DirectoryID == "" {
+		return err
+	}
+	id.Incarnation, id.JournalLost = 0, true
 	return Claim(dataDir, id.NodeID, id.Membership)
 }
 
@@ -128,7 +140,7 @@ func (d *Member) RecordIncarnation(incarnation uint64, clean bool) {
 	inheritsUnsynced := !clean && !m.Synced && m.BootID != "" && m.BootID == BootID()
 	m.Synced = d.Config.Storage.SyncMode == "on_commit" && !inheritsUnsynced
 	if incarnation != m.Incarnation {
-		m.Process = 0
+		m.Process, m.JournalLost = 0, false
 	}
 	m.Incarnation, m.BootID, m.Origin = incarnation, BootID(), Origin(d.Config.DataDir)
 	if err := d.save(m); err != nil {
@@ -158,6 +170,7 @@ func (d *Member) Describe(r *metadata.RegisterNode, last metadata.Node, clean bo
 		m.Process = unrecordedPrefix(d.Incarnation)<<32 | uint64(mathrand.Uint32())
 	}
 	r.Directory, r.PreviousIncarnation, r.Process = m.DirectoryID, m.Incarnation, m.Process
+	r.JournalLost = m.JournalLost
 	copied := m.Origin != "" && m.Origin != Origin(d.Config.DataDir)
 	rebooted := m.BootID == "" || m.BootID != BootID()
 	r.Rebooted = !clean && (rebooted && !m.Synced || copied)

@@ -46,6 +46,33 @@ func dependsOn(t *metadata.Topic, p *metadata.Partition, b ids.BrokerID) bool {
 	return unreliable == len(p.Replicas) || t.UsesQuorum(p) && unreliable > len(p.Replicas)/2
 }
 
+// planJournal plans a new journal for a directory that still has logs.
+func (p *Plan) planJournal() {
+	s := p.state
+	p.step("Rebuild the journal. If logs were removed or shortened too, answer no and put them back.\n  Lost: the " +
+		"means to notice such missing records, and recent log start offsets, so deleted records may reappear.")
+	if !s.member || s.Image == nil || s.Image.MetadataVersion() < metadata.MetadataV2 {
+		return
+	}
+	present := map[ids.ShardID]bool{}
+	for i := range p.report.Shards {
+		present[p.report.Shards[i].Shard] = len(p.report.Shards[i].Segments) > 0
+	}
+	self, _ := s.Image.NodeByID(s.owner)
+	for _, t := range s.Image.SortedTopics() {
+		for i := range t.Partitions {
+			part, id := &t.Partitions[i], t.Shard(int32(i))
+			// The controller distrusts a Quorum replica by itself. A Leader shard would go on from a lagging follower.
+			hasFollowers := !t.UsesQuorum(part) && len(part.Replicas) > 1
+			if hasFollowers && !present[id] && dependsOn(t, part, self.Broker) {
+				p.absent = append(p.absent, id)
+				p.step("Record %s as missing. It has no files, and no other replica is known to be complete.\n  Even "+
+					"if it never had records, it stays offline until you follow felixctl cluster status.", s.Name(id))
+			}
+		}
+	}
+}
+
 // replaceJournal gives a member an empty journal. It first forgets the incarnation, so that the controller marks the
 // node's replicas as recovering even if a crash interrupts the remaining steps.
 func (s *State) replaceJournal(q quarantine) error {

@@ -125,6 +125,9 @@ func (s *State) distrustLogs() error {
 	if s.lostLogsWithJournal() {
 		return datadir.ForgetDirectory(s.dir)
 	}
+	if s.reported(journalName) {
+		return datadir.RecordLostJournal(s.dir)
+	}
 	return datadir.ForgetIncarnation(s.dir)
 }
 

@@ -43,6 +43,7 @@ type Plan struct {
 	state      *State
 	quarantine quarantine
 	logs       []*log.Salvage
+	absent     []ids.ShardID   // the logs that a new journal lists as missing
 	image      *metadata.Image // replaces the metadata log if not nil
 	report     *log.Report
 
@@ -75,8 +76,7 @@ func (s *State) Plan(ctx context.Context, report *log.Report, o Options) (*Plan,
 		p.step("Create a new journal. %s/ has no logs either, so answer no if you can put it back.\n  Lost: all records "+
 			"that this node had. In a cluster, it counts as a new disk and copies what the other nodes have.", shardsName)
 	} else if s.reported(journalName) {
-		p.step("Rebuild the journal. No records are lost by this step.\n  Lost: recent log start offsets, so records " +
-			"removed with DeleteRecords may reappear, and the means to notice records missing from either end of a log.")
+		p.planJournal()
 	}
 	used := usageOf(report)
 	for i := range report.Shards {
@@ -260,6 +260,12 @@ func (p *Plan) repairLogs(j *journal.Journal) error {
 					return err
 				}
 			}
+		}
+	}
+	for _, id := range p.absent {
+		// Any mark above zero keeps a log without files from opening as an empty one.
+		if err := j.RewindMark(id, journal.Mark{End: 1}); err != nil {
+			return err
 		}
 	}
 	for _, salvage := range p.logs {

@@ -569,6 +569,51 @@ func TestNodeThatLostItsJournalWithItsLogsCountsAsReplaced(t *testing.T) {
 	})
 }
 
+func TestLogThatWasLostWithTheJournalIsNotTakenAsEmpty(t *testing.T) {
+	testutil.Slow(t)
+	for _, level := range []string{"quorum", "leader"} {
+		t.Run(level, func(t *testing.T) {
+			testRemedy(t, 3, 1, 3, func(o *operator) {
+				o.create(level, 1, 2, 3)
+				o.stop(3)
+				o.write(100)
+				o.stop(2)
+				if level == "leader" {
+					o.write(10) // withdraws node 2, so only node 1 has these
+				}
+				o.stop(1)
+				o.must(os.RemoveAll(filepath.Dir(o.segmentWith(1, 0))))
+				o.takeOut(1, "journal")
+				putBack := o.takeOut(2)
+				o.felixLog(1, 0, "repair --yes", "If logs were removed or shortened too")
+				o.start(1, 3)
+				o.start(2)
+				o.awaitAdvice("OFFLINE (directory lost)", "directory of node-2")
+				putBack()
+				if level == "leader" {
+					o.await("placement abandon --all --yes")
+				}
+				o.expectRecords(200, o.written)
+			})
+		})
+	}
+}
+
+func TestLostJournalsAloneNeedNoAbandon(t *testing.T) {
+	testutil.Slow(t)
+	testRemedy(t, 3, 3, 3, func(o *operator) {
+		o.create("quorum", 1, 2, 3)
+		for _, nodes := range [][]int{{1}, {1, 2, 3}} {
+			o.stop(nodes...)
+			for _, n := range nodes {
+				o.takeOut(n, "journal")
+			}
+			o.start(nodes...)
+			o.expectAllRecords()
+		}
+	})
+}
+
 func TestDamageOfTheOnlyReplicaIsRestoredOrRepaired(t *testing.T) {
 	testutil.Slow(t)
 	testRemedy(t, 3, 3, 3, func(o *operator) {

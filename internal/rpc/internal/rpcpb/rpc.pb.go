@@ -8162,6 +8162,7 @@ type RegisterNode struct {
 	PreviousIncarnation *uint64                `protobuf:"varint,13,opt,name=previous_incarnation,json=previousIncarnation" json:"previous_incarnation,omitempty"`
 	Rebooted            *bool                  `protobuf:"varint,14,opt,name=rebooted" json:"rebooted,omitempty"`
 	MaxMetadataVersion  *uint32                `protobuf:"varint,15,opt,name=max_metadata_version,json=maxMetadataVersion" json:"max_metadata_version,omitempty"`
+	JournalLost         *bool                  `protobuf:"varint,210,opt,name=journal_lost,json=journalLost" json:"journal_lost,omitempty"`
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -8299,6 +8300,13 @@ func (x *RegisterNode) GetMaxMetadataVersion() uint32 {
 		return *x.MaxMetadataVersion
 	}
 	return 0
+}
+
+func (x *RegisterNode) GetJournalLost() bool {
+	if x != nil && x.JournalLost != nil {
+		return *x.JournalLost
+	}
+	return false
 }
 
 type RemoveNode struct {
@@ -17505,7 +17513,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x02id\x18\x03 \x01(\tR\x02id\x12\x1c\n" +
 	"\tpresented\x18\x04 \x01(\fR\tpresented\x12\x12\n" +
 	"\x04next\x18\x05 \x01(\fR\x04next\x12\x10\n" +
-	"\x03now\x18\x06 \x01(\x03R\x03now\"\xdf\x03\n" +
+	"\x03now\x18\x06 \x01(\x03R\x03now\"\x83\x04\n" +
 	"\fRegisterNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1d\n" +
 	"\n" +
@@ -17526,7 +17534,8 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\tdirectory\x18\f \x01(\tR\tdirectory\x121\n" +
 	"\x14previous_incarnation\x18\r \x01(\x04R\x13previousIncarnation\x12\x1a\n" +
 	"\brebooted\x18\x0e \x01(\bR\brebooted\x120\n" +
-	"\x14max_metadata_version\x18\x0f \x01(\rR\x12maxMetadataVersion\"O\n" +
+	"\x14max_metadata_version\x18\x0f \x01(\rR\x12maxMetadataVersion\x12\"\n" +
+	"\fjournal_lost\x18\xd2\x01 \x01(\bR\vjournalLost\"O\n" +
 	"\n" +
 	"RemoveNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1c\n" +
