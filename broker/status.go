@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"sync/atomic"
@@ -105,16 +106,25 @@ func (st *Status) OfflineBounds(img *metadata.Image) map[ids.ShardID]log.Bounds 
 type Diagnosis struct {
 	Missing      bool       // it has lost all its files
 	Unrepairable bool       // the other replicas have been unable to repair or replace it
+	LastCopy     string     // if so, the log and any known offset, as TOPIC-ID/PARTITION[@OFFSET]
 	SyncedEnd    ids.Offset // how far it went according to the journal
 }
 
 // Diagnose examines a log that has a fault. It may read the log's directory.
 func (st *Status) Diagnose(f ShardFault) Diagnosis {
 	opts := st.storage.LogOptions(f.Shard)
-	return Diagnosis{
-		Missing: f.Fault == FaultOffline && log.IsMissing(opts), Unrepairable: st.manager.Unrepairable(f.Shard),
+	offset, unrepairable := st.manager.Unrepairable(f.Shard)
+	d := Diagnosis{
+		Missing: f.Fault == FaultOffline && log.IsMissing(opts), Unrepairable: unrepairable,
 		SyncedEnd: opts.Shared.Journal.Get(f.Shard).Mark,
 	}
+	if unrepairable {
+		d.LastCopy = f.Shard.String()
+		if offset != ids.NoOffset {
+			d.LastCopy += fmt.Sprintf("@%d", offset)
+		}
+	}
+	return d
 }
 
 // Starting returns the replicas that have not been in sync since this node started, each with its reason.

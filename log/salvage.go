@@ -19,6 +19,8 @@ type OffsetRange struct{ Start, End ids.Offset }
 type Salvage struct {
 	// Lost lists the offsets whose records cannot be recovered.
 	Lost []OffsetRange
+	// Deferred lists the damaged offsets that LimitTo has left for a repair from other replicas.
+	Deferred []OffsetRange
 	// End is the log end offset after the repair.
 	End ids.Offset
 	// UnknownTail reports that the log ends in unreadable bytes that may have held records at or after End.
@@ -28,10 +30,11 @@ type Salvage struct {
 	// ProducerIDs holds the IDs in the intact batches.
 	ProducerIDs map[int64]struct{}
 
-	r        *recovery
-	report   *ShardReport
-	segments []*salvagedSegment
-	blank    []ids.Offset // segment files that are too short to have a header
+	r          *recovery
+	report     *ShardReport
+	segments   []*salvagedSegment
+	blank      []ids.Offset // segment files that are too short to have a header
+	boundaries []ids.Offset // offsets at which one damaged batch seems to follow another
 }
 
 // salvagedSegment is the content of one segment after the repair.
@@ -49,6 +52,7 @@ type batchRun struct {
 	pos, size int64
 	batches   int
 	epoch     ids.LeaderEpoch
+	deferred  bool // the offsets stay damaged instead of becoming a gap
 }
 
 // PlanSalvage reads the log that report describes and plans its repair. It modifies nothing. report must come from
@@ -204,6 +208,9 @@ func (s *Salvage) findBatches(
 		// The batch's length may be corrupt too, so the next intact batch must be searched for.
 		bad := &badBatch{pos: pos, complete: h.Length > 0, end: pos + int64(h.Size())}
 		pos, err = findNextBatch(file, f.size, bad, &orderChecker{next: s.End}, end)
+		if err == nil {
+			err = s.findBoundaries(file, bad.pos, pos)
+		}
 		if err != nil {
 			return false, err
 		}

@@ -49,6 +49,9 @@ func (s *Salvage) Apply(j *journal.Journal, preserve func(file string) error) er
 			return err
 		}
 	}
+	if len(s.Deferred) > 0 {
+		return nil // the log may not open until the running node has repaired the rest
+	}
 	// Opening the log checks the result, rebuilds the indexes and records a complete mark.
 	l, err := Open(Options{Shared: shared, Dir: r.dir, Shard: shard, Name: r.name})
 	if err != nil {
@@ -110,7 +113,11 @@ func (seg *salvagedSegment) writeTo(dst, old vfs.File) error {
 	_, _ = w.Write(appendSegmentHeader(nil, seg.header)) // Flush reports write errors
 	for _, run := range seg.runs {
 		if run.batches == 0 {
-			_, _ = w.Write(recordbatch.Empty(int64(run.Start), int32(run.End-run.Start), int32(run.epoch)))
+			gap := recordbatch.Empty(int64(run.Start), int32(run.End-run.Start), int32(run.epoch))
+			if run.deferred {
+				gap[len(gap)-1] ^= 1 // breaks the checksum, so that these offsets still count as damaged
+			}
+			_, _ = w.Write(gap)
 			continue
 		}
 		order := &orderChecker{next: run.Start, epoch: math.MinInt32, allowGaps: true}

@@ -34,6 +34,7 @@ type repairState struct {
 	failures int                // attempts that failed, although another replica responded
 	gaveUp   bool               // the repair has asked for a rebuild
 	hopeless bool               // all replicas have responded, and none has a usable copy
+	lost     ids.Offset         // if hopeless, the offset that no replica has supplied, or NoOffset after a mismatch
 	warning  string             // the last message logged
 
 	wait     ticks // counts down to the next attempt or the timeout of a request
@@ -353,6 +354,10 @@ func (r *Replica) failRepair(err error) {
 		st.warn(s.logger().Error, "no replica has a usable copy of damaged records; see felixctl cluster status", fields)
 		// Until the repairable batches are stored, an operator who accepts the loss would give them up too.
 		err := s.unlocked(work.SetLost)
+		st.lost = ids.NoOffset
+		if stuck {
+			st.lost = work.Next()
+		}
 		if st.hopeless = err == nil; err != nil {
 			s.diskFailed("store repaired batches", err)
 		}
@@ -371,17 +376,21 @@ func (r *Replica) failRepair(err error) {
 // maxRefusals is how often the controller may reject a rebuild before the damage counts as unrepairable.
 const maxRefusals = 30
 
-// Unrepairable reports whether the other replicas have been unable to repair or replace a damaged log.
-func (m *Manager) Unrepairable(id ids.ShardID) bool {
+// Unrepairable reports whether the other replicas have been unable to repair or replace a damaged log. lost is the
+// offset that none of them has, or NoOffset if that is unknown.
+func (m *Manager) Unrepairable(id ids.ShardID) (lost ids.Offset, unrepairable bool) {
 	s := m.shard(id)
 	if s == nil {
-		return false
+		return ids.NoOffset, false
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	st := s.logs[id.Kind].repair
+	if st != nil && st.hopeless {
+		return st.lost, true
+	}
 	cannotRebuild := s.disk.damaged && (!s.rule.replicated() || s.disk.refusals > maxRefusals)
-	return st != nil && (st.hopeless || st.gaveUp && cannotRebuild)
+	return ids.NoOffset, st != nil && st.gaveUp && cannotRebuild
 }
 
 // readExtent describes a log that cannot be opened, in the terms of Health Lost. It releases the lock meanwhile.

@@ -2,10 +2,14 @@ package server
 
 import (
 	"errors"
+	"maps"
 	"os"
 	"path/filepath"
 	"testing"
 
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/command"
 	"github.com/felixlog/felix/server/internal/datadir"
@@ -54,5 +58,31 @@ func TestRepairSalvagesReplicaOnlyOnRequest(t *testing.T) {
 	}
 	if m, err := datadir.ReadMembership(dir); err != nil || m.Incarnation != 0 {
 		t.Errorf("the next registration would not report the loss: %+v, %v", m, err)
+	}
+}
+
+func TestLastCopyLeavesOtherLogsAlone(t *testing.T) {
+	dir, segment := stoppedReplica(t)
+	noError(t, os.Truncate(segment, 100))
+	named := filepath.Dir(segment)
+	topic := filepath.Dir(named)
+	other := filepath.Join(topic, "1")
+	id, err := ids.ParseTopicID(filepath.Base(topic))
+	noError(t, err, os.CopyFS(other, os.DirFS(named)))
+	j, err := journal.Open(vfs.OS{}, filepath.Join(dir, "journal"), journal.Options{})
+	noError(t, err)
+	noError(t, j.RewindMark(ids.ShardID{Topic: id, Partition: 1}, journal.Mark{End: 50}), j.Close())
+	before := readTree(t, other)
+	repair := func(flag string, want int) {
+		t.Helper()
+		if status, out, stderr := runCommand(t, "log", "repair", dir, "--yes", flag); status != want {
+			t.Errorf("%s: status %d, want %d\n%s%s", flag, status, want, out, stderr)
+		}
+	}
+	repair("--last-copy", command.ExitCorrupt)
+	repair("--last-copy="+filepath.Base(topic)+"/2@0", command.ExitCorrupt)
+	repair("--last-copy="+filepath.Base(topic)+"/0@0", 0)
+	if !maps.Equal(before, readTree(t, other)) {
+		t.Error("the repair changed another partition")
 	}
 }

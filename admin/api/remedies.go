@@ -147,6 +147,10 @@ func (h *healthView) faultRemedy(s shard, f ReplicaReport) string {
 	if len(copies) == 0 {
 		copies = []string{"the original files if you have them"}
 	}
+	flag := "--last-copy"
+	if f.LastCopy != "" {
+		flag += "=" + f.LastCopy
+	}
 	return "no replica has a good copy; put back " + strings.Join(copies, " or ") + "; as a last resort, stop the node " +
-		"and give up the damaged records with felix log repair --last-copy"
+		"and give up the damaged records with felix log repair " + flag + " DATA-DIR"
 }

@@ -51,6 +51,8 @@ type ReplicaReport struct {
 	Problem string
 	// For a storage fault: the log has lost all its files, or no other replica can repair it.
 	Missing, Unrepairable bool
+	// LastCopy names the unrepairable records, as the value of felix log repair --last-copy. Older nodes omit it.
+	LastCopy string
 }
 
 // LogExtent describes how far a node's record log goes.

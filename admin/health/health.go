@@ -196,6 +196,7 @@ func (n *Node) addStorage(r *api.NodeReport, self ids.BrokerID) {
 		d := n.Broker.Status().Diagnose(f)
 		r.Faults = append(r.Faults, api.ReplicaReport{
 			Shard: f.Shard, Broker: self, Problem: f.Fault.String(), Missing: d.Missing, Unrepairable: d.Unrepairable,
+			LastCopy: d.LastCopy,
 		})
 		if d.Missing && f.Shard.Kind == ids.RecordLog {
 			r.Extents = append(r.Extents, api.LogExtent{Shard: f.Shard, Epoch: ids.NoEpoch, FormerEnd: d.SyncedEnd})

@@ -10,6 +10,7 @@ import (
 
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/server/internal/logtool"
+	"github.com/felixlog/felix/server/internal/recovery"
 )
 
 func newLogCommand(p Process) *cobra.Command {
@@ -84,8 +85,9 @@ Exit status:
 	flags.BoolVarP(&repair.Yes, "yes", "y", false, "apply the plan without asking")
 	dryRun := flags.Bool("dry-run", false, "print the plan and change nothing")
 	flags.StringVar(&repair.Tenant, "tenant", "recovered", "tenant for topics whose metadata is lost")
-	flags.BoolVar(&repair.LastCopy, "last-copy", false,
-		"also salvage replicated shards; use only if felixctl cluster status advises it")
+	lastCopy := flags.String("last-copy", "",
+		"give up the replicated `batch` that felixctl cluster status names, as --last-copy=TOPIC-ID/PARTITION@OFFSET")
+	flags.Lookup("last-copy").NoOptDefVal = logtool.OnlyDamage
 	names := flags.StringToString("name", nil, "`TOPIC-ID=NAME` for a topic whose metadata is lost; repeatable")
 	flags.StringVar((*string)(&repair.NodeID), "node-id", "node-1", "the node's ID, if no file records it")
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
@@ -98,13 +100,19 @@ Exit status:
 		if repair.Names, err = logtool.ParseNames(*names); err != nil {
 			return usageError(err)
 		}
+		if flags.Changed("last-copy") {
+			if repair.LastCopy, err = logtool.ParseLastCopy(*lastCopy); err != nil {
+				return usageError(err)
+			}
+		}
 		if *dryRun {
 			repair.Yes, repair.In = false, nil
 		}
 		repair.DataDir, repair.Now = cmp.Or(repair.DataDir, "data"), time.Now()
 		if err = repair.Run(cmd.Context()); errors.Is(err, logtool.ErrNotConfirmed) {
 			return &statusError{status: ExitCorrupt, err: err, quiet: *dryRun}
-		} else if errors.Is(err, logtool.ErrReplicated) || errors.Is(err, logtool.ErrMissing) {
+		} else if errors.Is(err, logtool.ErrReplicated) || errors.Is(err, logtool.ErrMissing) ||
+			errors.Is(err, recovery.ErrLastCopy) {
 			return &statusError{status: ExitCorrupt, err: err}
 		}
 		return err

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strconv"
 	"strings"
 
 	"github.com/felixlog/felix/internal/ids"
@@ -48,6 +49,36 @@ func ParseNames(names map[string]string) (map[ids.TopicID]string, error) {
 	return out, nil
 }
 
+// OnlyDamage is the value of a --last-copy flag that names no records.
+const OnlyDamage = "only"
+
+// ParseLastCopy parses TOPIC-ID/PARTITION[@OFFSET[,OFFSET]...] or OnlyDamage.
+func ParseLastCopy(text string) (*recovery.LastCopy, error) {
+	if text == OnlyDamage {
+		return &recovery.LastCopy{Unnamed: true}, nil
+	}
+	invalid := fmt.Errorf("--last-copy: %q is not TOPIC-ID/PARTITION@OFFSET; copy it from felixctl cluster status", text)
+	name, offsets, hasOffsets := strings.Cut(text, "@")
+	id, partition, _ := strings.Cut(name, "/")
+	topic, err := parseTopicID(id)
+	shard, ok := ids.ParseShardDir(topic, partition)
+	if err != nil || !ok {
+		return nil, invalid
+	}
+	c := &recovery.LastCopy{Shard: shard}
+	if !hasOffsets {
+		return c, nil
+	}
+	for number := range strings.SplitSeq(offsets, ",") {
+		offset, err := strconv.ParseInt(number, 10, 64)
+		if err != nil {
+			return nil, invalid
+		}
+		c.Offsets = append(c.Offsets, ids.Offset(offset))
+	}
+	return c, nil
+}
+
 // Run verifies the data directory, prints a repair plan, and applies it once it is confirmed.
 func (r *Repair) Run(ctx context.Context) (err error) {
 	lock, err := datadir.AcquireExisting(r.DataDir)
@@ -64,12 +95,19 @@ func (r *Repair) Run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	if len(plan.Deferred) > 0 {
+		_, _ = fmt.Fprintf(r.Progress, "Also damaged, and not given up: %s.\nOnce started, the node copies what other "+
+			"replicas have, and felixctl cluster status reports the rest.\n", strings.Join(plan.Deferred, ", "))
+	}
 	var remaining error
 	if len(plan.Replicated) > 0 {
 		remaining = fmt.Errorf("%s: %w", strings.Join(plan.Replicated, ", "), ErrReplicated)
 	}
 	if len(plan.Missing) > 0 {
 		remaining = fmt.Errorf("%s: %w", strings.Join(plan.Missing, ", "), ErrMissing)
+	}
+	if len(plan.Steps) == 0 && remaining == nil && len(plan.Deferred) > 0 {
+		return fmt.Errorf("the named log is not damaged: %w", recovery.ErrLastCopy)
 	}
 	if len(plan.Steps) == 0 && remaining != nil {
 		return remaining
@@ -90,7 +128,7 @@ func (r *Repair) Run(ctx context.Context) (err error) {
 	if _, err := os.Stat(plan.Quarantine()); err == nil {
 		done += " The replaced files are in " + plan.Quarantine()
 	}
-	if _, err := fmt.Fprintln(r.Out, done); err != nil || remaining != nil {
+	if _, err := fmt.Fprintln(r.Out, done); err != nil || remaining != nil || len(plan.Deferred) > 0 {
 		return errors.Join(err, remaining)
 	}
 	check.VerifyAll = false

@@ -25,8 +25,8 @@ type Options struct {
 	Names  map[ids.TopicID]string
 	// NodeID is used if no file records the node's ID.
 	NodeID ids.NodeID
-	// LastCopy salvages the logs of replicated shards too.
-	LastCopy bool
+	// LastCopy limits the repair of logs to the records that it names, even if their shard is replicated.
+	LastCopy *LastCopy
 	// Now names the quarantine directory.
 	Now time.Time
 }
@@ -39,6 +39,8 @@ type Plan struct {
 	Replicated []string
 	// Missing names the replicated shards whose log has no files. No option makes the plan change them.
 	Missing []string
+	// Deferred describes the damage that the plan leaves alone because Options.LastCopy does not name it.
+	Deferred []string
 
 	state      *State
 	quarantine quarantine
@@ -79,16 +81,23 @@ func (s *State) Plan(ctx context.Context, report *log.Report, o Options) (*Plan,
 		p.planJournal()
 	}
 	used := usageOf(report)
+	only, err := s.resolveLastCopy(o.LastCopy, report)
+	if err != nil {
+		return nil, err
+	}
 	for i := range report.Shards {
-		if r := &report.Shards[i]; r.Verdict >= log.Damaged && s.isReplicated(r.Shard) && !o.LastCopy {
+		switch r := &report.Shards[i]; {
+		case r.Verdict < log.Damaged:
+		case only != nil && only.Shard != r.Shard:
+			p.Deferred = append(p.Deferred, s.Name(r.Shard))
+		case only == nil && s.isReplicated(r.Shard):
 			p.Replicated = append(p.Replicated, s.Name(r.Shard))
-		} else if r.Verdict >= log.Damaged {
-			if err := p.planLog(r, used); err != nil {
+		default:
+			if err := p.planLog(r, used, only); err != nil {
 				return nil, fmt.Errorf("%s: %w", s.Name(r.Shard), err)
 			}
 		}
 	}
-	var err error
 	if s.member {
 		err = p.planMember(o)
 	} else {
@@ -108,8 +117,8 @@ func (p *Plan) planProductionMark() {
 	}
 }
 
-// planLog plans the repair of one damaged log, and adds its leader epoch and producer IDs to used.
-func (p *Plan) planLog(r *log.ShardReport, used *usage) error {
+// planLog plans the repair of one damaged log, and adds its leader epoch and producer IDs to used. only may be nil.
+func (p *Plan) planLog(r *log.ShardReport, used *usage, only *LastCopy) error {
 	s := p.state
 	maxEpoch := ids.LeaderEpoch(math.MaxInt32 / 2)
 	if s.Image != nil {
@@ -126,6 +135,11 @@ func (p *Plan) planLog(r *log.ShardReport, used *usage) error {
 		// log would count as intact. Only the controller can tell whether the shard needs this replica's records.
 		p.Missing = append(p.Missing, s.Name(r.Shard))
 		return nil
+	}
+	if only != nil {
+		if err := p.limit(salvage, only); err != nil {
+			return err
+		}
 	}
 	p.salvagesReplica = p.salvagesReplica || s.isReplicated(r.Shard)
 	if salvage.Epoch > maxEpoch && !s.member && !s.reported(raftName) {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -505,6 +506,55 @@ func TestDamageOfAllReplicasIsGivenUpOnlyAfterAllHaveResponded(t *testing.T) {
 		o.start(1)
 		o.expectRecords(50, 60)
 	})
+}
+
+// advisedRepair waits until status advises node 1 to give up an offset, and returns the arguments for felixLog.
+func (o *operator) advisedRepair(offset int) string {
+	o.t.Helper()
+	advice := regexp.MustCompile(fmt.Sprintf(`node-1 .* felix log (repair --last-copy=\S+@%d) DATA-DIR`, offset))
+	var match []string
+	testutil.EventuallyWithin(o.t, time.Minute, "status advises the repair", func() bool {
+		match = advice.FindStringSubmatch(o.awaitAdvice(fmt.Sprintf("@%d ", offset)))
+		return match != nil
+	})
+	return match[1] + " --yes"
+}
+
+func TestLastCopyGivesUpOnlyTheNamedBatch(t *testing.T) {
+	testutil.Slow(t)
+	for level, lostTo := range map[string]int{"quorum": 60, "leader": 70} {
+		t.Run(level, func(t *testing.T) {
+			testRemedy(t, 3, 3, 3, func(o *operator) {
+				o.create(level, 1, 2, 3)
+				o.stop(1, 2, 3)
+				for n := range 3 {
+					for i := 50; i < lostTo; i += 10 {
+						o.corrupt(n+1, i)
+					}
+				}
+				o.start(1, 2, 3)
+				for i := 50; i < lostTo; i += 10 {
+					repair := o.advisedRepair(i)
+					o.stop(1)
+					if i == 50 { // the other replicas have these
+						o.corrupt(1, 20)
+						o.corrupt(1, lostTo)
+						o.corrupt(1, 90)
+					}
+					o.felixLog(1, command.ExitCorrupt, "repair --last-copy --yes", "several batches are damaged")
+					o.felixLog(1, 0, repair, fmt.Sprintf("Lost: offsets %d to %d (10 offsets)", i, i+9), "offsets 90 to 99")
+					o.felixLog(1, command.ExitCorrupt, repair, "is not damaged")
+					o.start(1)
+				}
+				o.expectRecords(50, lostTo)
+				for _, i := range []int{20, lostTo, 90} {
+					if o.segmentWith(1, i) == "" {
+						o.t.Errorf("node 1 lacks record %d", i)
+					}
+				}
+			})
+		})
+	}
 }
 
 func TestDamageIsRepairedFromAPreviousDirectory(t *testing.T) {

@@ -2390,6 +2390,7 @@ type ReplicaReport struct {
 	Problem       *string                `protobuf:"bytes,4,opt,name=problem" json:"problem,omitempty"`
 	Missing       *bool                  `protobuf:"varint,200,opt,name=missing" json:"missing,omitempty"`
 	Unrepairable  *bool                  `protobuf:"varint,201,opt,name=unrepairable" json:"unrepairable,omitempty"`
+	LastCopy      *string                `protobuf:"bytes,202,opt,name=last_copy,json=lastCopy" json:"last_copy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2464,6 +2465,13 @@ func (x *ReplicaReport) GetUnrepairable() bool {
 		return *x.Unrepairable
 	}
 	return false
+}
+
+func (x *ReplicaReport) GetLastCopy() string {
+	if x != nil && x.LastCopy != nil {
+		return *x.LastCopy
+	}
+	return ""
 }
 
 type UsageTotal struct {
@@ -16955,14 +16963,15 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\x12\x1a\n" +
 	"\bunlisted\x18\x04 \x01(\x03R\bunlisted\x12\x16\n" +
 	"\x06damage\x18\x05 \x03(\tR\x06damage\x12*\n" +
-	"\x04lost\x18\x06 \x03(\v2\x16.felix.rpc.OffsetRangeR\x04lost\"\xbd\x01\n" +
+	"\x04lost\x18\x06 \x03(\v2\x16.felix.rpc.OffsetRangeR\x04lost\"\xdb\x01\n" +
 	"\rReplicaReport\x12(\n" +
 	"\x05shard\x18\x01 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x16\n" +
 	"\x06broker\x18\x02 \x01(\x05R\x06broker\x12\x10\n" +
 	"\x03lag\x18\x03 \x01(\x03R\x03lag\x12\x18\n" +
 	"\aproblem\x18\x04 \x01(\tR\aproblem\x12\x19\n" +
 	"\amissing\x18\xc8\x01 \x01(\bR\amissing\x12#\n" +
-	"\funrepairable\x18\xc9\x01 \x01(\bR\funrepairable\"\xb2\x02\n" +
+	"\funrepairable\x18\xc9\x01 \x01(\bR\funrepairable\x12\x1c\n" +
+	"\tlast_copy\x18\xca\x01 \x01(\tR\blastCopy\"\xb2\x02\n" +
 	"\n" +
 	"UsageTotal\x126\n" +
 	"\x05usage\x18\x01 \x03(\v2 .felix.rpc.UsageTotal.UsageEntryR\x05usage\x12\x18\n" +
