@@ -35,6 +35,7 @@ func (r *Repair) RecoverQuorum() (err error) {
 	if err := state.RecoverQuorum(r.Now); err != nil {
 		return err
 	}
-	_, err = fmt.Fprintln(r.Out, "Recovery complete. Move raft/ aside on every other controller, then start all nodes.")
+	_, err = fmt.Fprintln(r.Out, "Recovery complete. Move raft/ aside on every other controller, then start all nodes.\n"+
+		"Do the same in any older data directory before you put it back.")
 	return err
 }

@@ -822,6 +822,14 @@ func TestOutdatedMetadataIsReplacedByTheNewerCopy(t *testing.T) {
 		if status := o.awaitAdvice(); strings.Contains(status, "Metadata differs") {
 			o.t.Errorf("the notice remains:\n%s", status)
 		}
+
+		for n := 2; n <= 3; n++ { // the old directories return without their metadata
+			o.stop(n)
+			swap(n)
+			o.takeOut(n, "raft")
+			o.start(n)
+			o.expectAllRecords()
+		}
 	})
 }
 
