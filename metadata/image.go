@@ -238,3 +238,10 @@ func (m *Image) TopicsAfter(tenant, namespace, name string, yield func(*Topic) b
 func (m *Image) SortedTopics() []*Topic {
 	return slices.AppendSeq(make([]*Topic, 0, m.sorted.len()), m.sorted.each())
 }
+
+// LineageShift splits an image's version. The upper bits count how often the metadata was rebuilt from a copy.
+const LineageShift = 32
+
+// Rebuilt reports whether the metadata has ever been restored from a backup, recovered by force or moved to another
+// kind of store.
+func (m *Image) Rebuilt() bool { return m.Version()>>LineageShift > 0 }

@@ -69,6 +69,9 @@ type value struct {
 	Setting string  `json:"setting,omitempty"`
 	// Archived implies Deleted, and requires metadata version 2.
 	Archived bool `json:"archived,omitempty"`
+	// SkippedIn is the ID of the last restored cluster that has skipped IDs. Felix 0.1.0 ignores and drops it, which
+	// only causes another skip.
+	SkippedIn string `json:"skipped_in,omitempty"`
 }
 
 // decodeRecord parses a record of the log. The value is nil for a tombstone.

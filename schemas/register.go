@@ -3,6 +3,7 @@ package schemas
 import (
 	"fmt"
 	"math"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"time"
@@ -15,6 +16,9 @@ const (
 	maxVersions = 10_000
 	// maxCheckTime is the time after which a transitive check examines no further version.
 	maxCheckTime = 2 * time.Second
+	// A restored registry skips minSkippedIDs, as after a mirror's failover, and up to maxExtraSkippedIDs more.
+	minSkippedIDs      = 10_000
+	maxExtraSkippedIDs = 1 << 26
 )
 
 func lookUp(c *call) (any, error) {
@@ -74,10 +78,32 @@ func register(c *call) (any, error) {
 		return nil, newError(codeIncompatible, "the schema is incompatible with subject %q at level %s: %s", c.subject,
 			levelSetting.of(c), strings.Join(problems, "; "))
 	}
-	if s.id = c.nextID(); len(equal) > 0 {
+	if len(equal) > 0 {
 		s.id = equal[0]
+		return c.addVersion(s)
 	}
-	return c.addVersion(s)
+	return c.addSchema(s)
+}
+
+// addSchema stores s under a new ID.
+func (c *call) addSchema(s *submission) (any, error) {
+	image := c.service.opts.Image()
+	if !image.Rebuilt() || c.skippedIn() == image.ClusterID() {
+		s.id = c.idAfter(c.lastID())
+		return c.addVersion(s)
+	}
+	// This is the tenant's first new ID since a restore, which changes the cluster's ID. Clients may have cached IDs
+	// from after the backup, even of a tenant that the backup lacks. The distance is random, because nothing records
+	// which IDs another restore of the same backup has issued.
+	distance := minSkippedIDs + rand.Int32N(maxExtraSkippedIDs) //nolint:gosec // not a secret
+	last := c.lastID() + min(distance, math.MaxInt32-c.lastID())
+	s.id = c.idAfter(last)
+	result, err := c.addVersion(s)
+	if err != nil {
+		return nil, err
+	}
+	c.changes = append(c.changes, change{lastIDKey, &value{ID: last, SkippedIn: image.ClusterID()}})
+	return result, nil
 }
 
 // checkImportedID checks that s can be stored under the ID that it has chosen. equal is the result of findEqual.

@@ -176,10 +176,18 @@ func (r *registry) lastID() int32 {
 	return 0
 }
 
-// nextID returns the ID for a new schema.
-func (r *registry) nextID() int32 {
-	if r.lastID() < math.MaxInt32 {
-		return r.lastID() + 1
+// skippedIn returns value.SkippedIn.
+func (r *registry) skippedIn() string {
+	if v := r.get(lastIDKey); v != nil {
+		return v.SkippedIn
+	}
+	return ""
+}
+
+// idAfter returns the ID for a new schema, if those up to last may have been used.
+func (r *registry) idAfter(last int32) int32 {
+	if last < math.MaxInt32 {
+		return last + 1
 	}
 	// An import has taken the highest ID. The registry does not know which lower ones it has deleted permanently, and
 	// clients may have cached those. A random one out of a billion is very unlikely to be among them.

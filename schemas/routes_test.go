@@ -358,7 +358,6 @@ func TestRegistrationContinuesAfterTheHighestIDWasImported(t *testing.T) {
 	})
 }
 
-// This is the procedure in docs/guides/backup.md.
 func TestImportReservesLowerIDs(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.script(`

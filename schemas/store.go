@@ -1,6 +1,7 @@
 package schemas
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -138,17 +139,18 @@ type change struct {
 // commit applies changes that were derived from the snapshot base. If the registry may differ from it, commit writes
 // nothing, waits for the pending changes and returns errConflict.
 func (s store) commit(ctx context.Context, t tenantID, user string, base *registry, changes []change) error {
-	lastID, growth := base.lastID(), int64(0)
+	lastID, skippedIn, growth := base.lastID(), base.skippedIn(), int64(0)
 	for _, c := range changes {
 		growth += memoryOf(c.key, c.value) - memoryOf(c.key, base.get(c.key))
 		if c.value != nil {
 			lastID = max(lastID, c.value.ID)
+			skippedIn = cmp.Or(c.value.SkippedIn, skippedIn)
 		}
 	}
 	if growth > 0 && base.bytes+growth > maxTenantBytes {
 		return newError(codeTooLarge, "the tenant's schemas have reached 64 MiB: delete unused subjects permanently")
 	}
-	changes = append(changes, change{lastIDKey, &value{ID: lastID}})
+	changes = append(changes, change{lastIDKey, &value{ID: lastID, SkippedIn: skippedIn}})
 	encoded := make([][]byte, len(changes))
 	for i, c := range changes {
 		if c.value != nil {

@@ -248,3 +248,37 @@ func TestEmptyBasicCredentialsAreAnonymous(t *testing.T) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
+
+func TestRestoreDoesNotIssueSchemaIDsAgain(t *testing.T) {
+	testutil.SlowWithRace(t)
+	f, issued := newBackupFixture(t), map[int]bool{}
+	registerTwo := func() {
+		t.Helper()
+		registry, previous := registryClient{t: t, addr: f.node.Addrs().SchemaRegistry}, 0
+		for range 2 {
+			// Another kind of change must neither prevent the skip nor repeat it.
+			registry.call(http.MethodPut, fmt.Sprint("/config/c", len(issued)), `{"compatibility":"NONE"}`)
+			name := fmt.Sprint("s", len(issued))
+			got := registry.register(name, name)
+			if got.Status != http.StatusOK || issued[got.ID] {
+				t.Fatalf("got %+v after the IDs %v", got, issued)
+			}
+			if previous != 0 && got.ID != previous+1 {
+				t.Errorf("ID %d follows %d", got.ID, previous)
+			}
+			issued[got.ID], previous = true, got.ID
+		}
+	}
+	// The first backup has no schema. The second is of a restored node. Each is restored twice.
+	for range 2 {
+		registerTwo()
+		for range 2 {
+			dir := filepath.Join(t.TempDir(), "data")
+			f.restore(dir, 0, "Restored")
+			f.node = servertest.Start(t, servertest.WithDataDir(dir))
+			registerTwo()
+		}
+		f.location = t.TempDir()
+		f.backUp()
+	}
+}

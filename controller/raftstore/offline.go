@@ -20,6 +20,7 @@ import (
 
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // Stored describes a closed store.
@@ -189,7 +190,7 @@ func Create(dir string, node ids.NodeID, index uint64, snapshot []byte) error {
 
 // lineageShift splits a term. The upper bits count the forced recoveries of the group, and members communicate only
 // within one lineage. Members that were left behind by a recovery therefore cannot overwrite the recovered log.
-const lineageShift = 32
+const lineageShift = metadata.LineageShift
 
 func lineage(term uint64) uint64 { return term >> lineageShift }
 
