@@ -53,6 +53,7 @@ func (n *Node) openBroker(self ids.BrokerID, now func() time.Time) error {
 			Store:    n.tierStore, CacheDir: n.data.path("tier-cache"), CacheBytes: n.config.TieredStorage.CacheBytes,
 			UploadBytesPerSecond:   n.config.TieredStorage.UploadBytesPerSec,
 			DownloadBytesPerSecond: n.config.TieredStorage.DownloadBytesPerSec,
+			MaxTransactionTimeout:  n.config.Groups.TransactionMaxTimeout,
 		},
 		Logger: n.rootLogger, Registerer: n.registry, Now: now,
 		ClusterNow: n.clock.Now, LatestNow: n.clock.Latest,

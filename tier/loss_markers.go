@@ -5,14 +5,19 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// maxScannedChunks limits the search for the transactions that are open where a gap begins.
-const maxScannedChunks = 64
+const (
+	// minScannedChunks is how far the search for open transactions goes before it relies on times.
+	minScannedChunks = 64
+	// transactionMargin is added to the longest timeout, for late aborts and for clocks that differ.
+	transactionMargin = time.Hour
+)
 
 // gapMarker is a transaction marker with its offset.
 type gapMarker struct {
@@ -26,6 +31,8 @@ type markerScan struct {
 	seen    map[int64]bool // the producers whose last batch before the gap has been passed
 	aborts  map[ids.Offset]gapMarker
 	commits []recordbatch.Marker
+	// stable is the highest last stable offset in the markers before the gap, or 0. No open transaction begins below it.
+	stable ids.Offset
 }
 
 // lostMarkers returns the markers that must take the place of those in gap, in the order of their offsets. Readers of the
@@ -34,7 +41,9 @@ type markerScan struct {
 func (p *pass) lostMarkers(ctx context.Context, m manifest, gap Range) ([]gapMarker, error) {
 	s := &markerScan{gap: gap, seen: map[int64]bool{}, aborts: map[ids.Offset]gapMarker{}}
 	m = m.withoutDamagedPages(func(*pageRef, error) {})
-	for end, n := gap.Start, 0; end > p.tier.Start && n < maxScannedChunks; n++ {
+	var nearest entry
+	reach := p.s.opts.MaxTransactionTimeout + transactionMargin
+	for end, n := gap.Start, 0; end > max(p.tier.Start, s.stable); n++ {
 		e, found, err := m.first(ctx, end-1)
 		if err != nil {
 			return nil, err
@@ -42,11 +51,24 @@ func (p *pass) lostMarkers(ctx context.Context, m manifest, gap Range) ([]gapMar
 		if !found || e.base >= end {
 			break // another gap
 		}
+		if n == 0 {
+			nearest = e.entry
+		}
+		// Without this limit, a partition that has no transactions would be read in full.
+		if s.stable == 0 && n >= minScannedChunks && e.precedes(&nearest, reach) {
+			break
+		}
 		if end, err = s.scanChunk(ctx, p.bucket.bucket, &e, end); err != nil && !isDamage(err) {
 			return nil, err
 		}
 	}
 	return s.markers(), nil
+}
+
+// precedes reports whether e is more than d older than later. Producers choose the timestamps, and an outage delays
+// uploads, so both times must show it.
+func (e *entry) precedes(later *entry, d time.Duration) bool {
+	return later.Created-e.Created > d.Milliseconds() && later.newestTime()-e.newestTime() > d.Milliseconds()
 }
 
 // scanChunk scans the chunk of e that has the offset before end. It returns the offset below which the scan continues.
@@ -70,7 +92,10 @@ func (s *markerScan) scanChunk(ctx context.Context, b bucket, e *part, end ids.O
 	}
 	last := map[int64]recordbatch.Header{}
 	t := log.Transfer{Chunks: []log.Chunk{{Data: data[:c.BatchBytes]}}}
-	err = t.EachBatch(func(h recordbatch.Header, _ []byte) error {
+	err = t.EachBatch(func(h recordbatch.Header, batch []byte) error {
+		if m, ok := recordbatch.ParseMarker(&h, batch); ok && ids.Offset(h.BaseOffset) < end {
+			s.stable = max(s.stable, ids.Offset(m.Stable))
+		}
 		if h.IsTransactional() && h.HasProducer() && ids.Offset(h.BaseOffset) < end && !s.seen[h.ProducerID] {
 			last[h.ProducerID] = h
 		}

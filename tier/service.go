@@ -49,6 +49,8 @@ type Metadata interface {
 type Config struct {
 	// Store is nil if the node has none. Its tiered shards then keep all records, and cannot read uploaded ones.
 	Store objectstore.Store
+	// MaxTransactionTimeout is the longest timeout that a transaction can have.
+	MaxTransactionTimeout time.Duration
 	// Location identifies Store in messages. All nodes must have the same.
 	Location string
 	// CacheDir holds up to CacheBytes of downloaded records. The service deletes all of its content.
