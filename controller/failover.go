@@ -26,7 +26,7 @@ func compareBool(a, b bool) int {
 
 // best returns the healthiest of a nonempty list of candidates to lead p. Ties go to the broker that has gained the
 // fewest shards in this command, which spreads the shards of each topic, and then to the one that leads the fewest.
-func (e *partitionEditor) best(p *metadata.Partition, candidates []ids.BrokerID) ids.BrokerID {
+func (e *partitionEditor) best(t *metadata.Topic, p *metadata.Partition, candidates []ids.BrokerID) ids.BrokerID {
 	m := e.b.Current()
 	return slices.MinFunc(candidates, func(a, b ids.BrokerID) int {
 		return cmp.Or(
@@ -34,6 +34,8 @@ func (e *partitionEditor) best(p *metadata.Partition, candidates []ids.BrokerID)
 			compareBool(p.IsReplaced(a), p.IsReplaced(b)),
 			compareBool(slices.Contains(p.Recovering(), a), slices.Contains(p.Recovering(), b)),
 			compareBool(slices.Contains(p.Lagging(), a), slices.Contains(p.Lagging(), b)),
+			// Writes would wait for a lagging replica. One with the store takes over when it has caught up.
+			compareBool(m.LacksStore(t, a), m.LacksStore(t, b)),
 			compareBool(e.node(a).Draining, e.node(b).Draining),
 			e.leaders[a]-e.leaders[b], m.Load(a).Leaders-m.Load(b).Leaders,
 		)
@@ -53,7 +55,7 @@ func (e *partitionEditor) promote(t *metadata.Topic, p *metadata.Partition, cand
 		return false
 	}
 	p.SetLagging(with(p.Lagging(), p.Leader))
-	startTerm(p, e.best(p, candidates))
+	startTerm(p, e.best(t, p, candidates))
 	return true
 }
 
@@ -64,17 +66,17 @@ func (e *partitionEditor) replaceDownLeader(t *metadata.Topic, p *metadata.Parti
 	case t.Durable:
 		e.promote(t, p, filter(p.Replicas, e.available))
 	default:
-		e.placeAfresh(p)
+		e.placeAfresh(t, p)
 	}
 }
 
 // placeAfresh assigns p to one available broker, without its local records. It reports whether there was one.
-func (e *partitionEditor) placeAfresh(p *metadata.Partition) bool {
+func (e *partitionEditor) placeAfresh(t *metadata.Topic, p *metadata.Partition) bool {
 	brokers := filter(convert(e.b.Current().Nodes(), func(n metadata.Node) ids.BrokerID { return n.Broker }), e.available)
 	if len(brokers) == 0 {
 		return false
 	}
-	startEmpty(p, e.best(p, brokers))
+	startEmpty(p, e.best(t, p, brokers))
 	return true
 }
 
@@ -233,10 +235,10 @@ func abandonShard(b *metadata.Builder, c metadata.AbandonShard) error {
 			p.SetLagging(slices.Concat(intersect(p.Lagging(), without(survivors, learners...)), learners))
 			p.SetRecovering(slices.Concat(p.Recovering(), learners))
 			markReplaced(p, learners...) // no commit has waited for them
-			if restartFrom(p, e.best(p, survivors)); t.UsesQuorum(p) {
+			if restartFrom(p, e.best(t, p, survivors)); t.UsesQuorum(p) {
 				p.SetWithdrawn(nil) // the fence waits for all survivors and selects the furthest log
 			}
-		case !e.placeAfresh(p):
+		case !e.placeAfresh(t, p):
 			return errcode.New(errcode.EligibleLeadersNotAvailable, "no broker is available")
 		}
 		p.SetAbandoned(without(holders, p.Replicas...))

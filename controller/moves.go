@@ -112,6 +112,10 @@ func (s *state) moveShards(b *metadata.Builder, c metadata.MoveShards) []metadat
 			if !t.Durable && move.To[0] == p.Leader {
 				p.Replicas = move.To // the other members of an in-memory shard hold nothing
 			}
+			if move.Reason == metadata.MoveOperator {
+				// The operator waits for the preferred leader to take over, which one without the store would not do.
+				move.To = placement.Prefer(move.To, b.Current().FirstWithStore(t, move.To))
+			}
 			startMove(p, move)
 			return nil
 		})
@@ -153,6 +157,11 @@ func (e *partitionEditor) checkMove(t *metadata.Topic, p *metadata.Partition, mo
 			return metadata.Conflictf(metadata.ConflictDestinationNotLive,
 				"node %s is unavailable, is draining or lacks a listener that the shard needs", n.ID)
 		}
+	}
+	onlyChangesLeader := move.Reason == metadata.MoveOperator && len(without(move.To, p.Replicas...)) == 0
+	if onlyChangesLeader && m.FirstWithStore(t, move.To) != move.To[0] {
+		return metadata.Conflictf(metadata.ConflictDestinationNotLive, "node %s cannot use the cluster's object store, "+
+			"so it cannot lead a tiered partition: check its tiered_storage.url", e.node(move.To[0]).ID)
 	}
 	// Only an operator's move is pinned. Its target was chosen by hand, and may keep replicas that are down in place
 	// of one that works.

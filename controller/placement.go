@@ -49,6 +49,7 @@ type candidate struct {
 	broker       ids.BrokerID
 	zone         string
 	available    bool
+	lacksStore   bool // see metadata.Image.LacksStore
 	disk         metadata.DiskLevel
 	topic, total metadata.Load // its share of this topic and of all topics
 	pending      int           // new partitions that it leads and that have no followers yet
@@ -73,7 +74,7 @@ func candidates(m *metadata.Image, topic ids.TopicID, existing []metadata.Partit
 			continue
 		}
 		c := &candidate{broker: n.Broker, zone: n.Rack, available: n.Eligible(), total: m.Load(n.Broker)}
-		c.disk = n.DiskLevel
+		c.disk, c.lacksStore = n.DiskLevel, m.LacksStore(m.TopicByID(topic), n.Broker)
 		for i := range existing {
 			if at := slices.Index(existing[i].Planned(), n.Broker); at >= 0 {
 				c.topic.Replicas++
@@ -150,6 +151,13 @@ func (s *state) place(m *metadata.Image, all []*candidate, count, factor int) ([
 	// If too few brokers have space, each partition needs one of the next level anyway, so those may lead too.
 	byLevel := slices.SortedFunc(slices.Values(brokers), func(a, b *candidate) int { return cmp.Compare(a.disk, b.disk) })
 	mayLead := slices.DeleteFunc(slices.Clone(brokers), func(c *candidate) bool { return c.disk > byLevel[factor-1].disk })
+	lacksStore := func(c *candidate) bool { return c.lacksStore }
+	for _, group := range [][]*candidate{mayLead, brokers} { // the store matters more than the disk level
+		if withStore := slices.DeleteFunc(slices.Clone(group), lacksStore); len(withStore) > 0 {
+			mayLead = withStore
+			break
+		}
+	}
 	leaders := make([]*candidate, count)
 	for i := range leaders {
 		c := slices.MinFunc(mayLead, compareAsLeader)

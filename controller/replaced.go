@@ -47,7 +47,7 @@ func (e *partitionEditor) changeDirectory(
 	skippedRestore := old.PeerAddr == metadata.RestoredPeerAddr && !wasOffline && t.UsesQuorum(p)
 	remaining := filter(p.Replicas, func(b ids.BrokerID) bool { return !p.IsReplaced(b) })
 	if skippedRestore && t.AwaitsDirectory(p) && len(remaining) > 0 {
-		startTerm(p, e.best(p, remaining))
+		startTerm(p, e.best(t, p, remaining))
 		p.SetLeaderComplete(true)
 	}
 	e.expireDirectories(t, p)

@@ -163,7 +163,8 @@ func reportTierStore(b *metadata.Builder, c metadata.ReportTierStore) error {
 	if err := requireTiering(m); err != nil {
 		return err
 	}
-	if n, ok := m.Node(c.Broker); !ok || n.Removed {
+	n, ok := m.Node(c.Broker)
+	if !ok || n.Removed {
 		return errcode.Newf(errcode.ResourceNotFound, "broker %d does not exist", c.Broker)
 	}
 	longestName := max(len(c.Store.ID), len(c.Store.Failure))
@@ -175,6 +176,9 @@ func reportTierStore(b *metadata.Builder, c metadata.ReportTierStore) error {
 	maps.Copy(next.Nodes, m.Tiering().Nodes)
 	next.Nodes[c.Broker] = c.Store
 	b.SetTiering(next)
+	if c.Store.ID != "" && hasTieredTopic(m) {
+		scheduleRebalance(b, n) // without the store, the broker may have received nothing
+	}
 	return nil
 }
 

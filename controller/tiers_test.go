@@ -432,3 +432,38 @@ func TestMirrorsDoNotCopyTieringConfigs(t *testing.T) {
 		}
 	}
 }
+
+func TestControllerPrefersLeadersThatHaveTheStore(t *testing.T) {
+	for name, change := range map[string]func(testFleet){
+		"failover": func(f testFleet) { f.update(nil, 1) },
+		"added partitions": func(f testFleet) {
+			more := metadata.NewPartitions{Topic: metadata.TopicRef{ID: topicID(1)}, Count: 12}
+			f.run(errcode.OK, metadata.CreatePartitions{Topics: []metadata.NewPartitions{more}})
+		},
+		"rebalance": func(f testFleet) {
+			f.run(errcode.OK, metadata.StartRebalance{Unpin: true})
+			f.converge(rand.New(rand.NewPCG(1, 0)))
+		},
+		"drain": func(f testFleet) {
+			f.run(errcode.OK, metadata.DrainNode{ID: "n1", Draining: true})
+			f.converge(rand.New(rand.NewPCG(1, 0)))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for _, set := range []brokerSet{{1, 2, 3}, {1}} {
+				f := newTestFleet(t, 4, "", set, set, set, set)
+				for b := range ids.BrokerID(4) {
+					f.run(errcode.OK, metadata.ReportTierStore{Broker: b + 1, Store: metadata.TierStore{ID: "s"}})
+				}
+				f.run(errcode.OK, tieringOn)
+				f.run(errcode.OK, metadata.ReportTierStore{Broker: 2})
+				change(f)
+				for i, p := range f.topic().Partitions {
+					if p.Leader == 2 {
+						t.Errorf("the broker without a store leads partition %d of %v", i, p.Replicas)
+					}
+				}
+			}
+		})
+	}
+}

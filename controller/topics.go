@@ -259,6 +259,11 @@ func (s *state) morePartitions(
 	if err != nil {
 		return nil, err
 	}
+	for i := range more {
+		if p := &more[i]; m.LacksStore(t, p.Leader) {
+			p.Leader = m.FirstWithStore(t, p.InSync())
+		}
+	}
 	return slices.Concat(t.Partitions, more), nil
 }
 

@@ -33,6 +33,8 @@ var (
 	errElectionNotNeeded = errcode.New(errcode.ElectionNotNeeded, "the partition already has the requested leader")
 	errNoPreferred       = errcode.New(errcode.PreferredLeaderNotAvailable,
 		"the preferred replica is offline or not in sync; it becomes the leader when it has caught up")
+	errPreferredLacksStore = errcode.New(errcode.PreferredLeaderNotAvailable,
+		"the preferred replica cannot use the cluster's object store: check its tiered_storage.url")
 	errElectionPending = errcode.New(errcode.QuorumTimeout, "the preferred replica has not taken over yet")
 	errNoEligible      = errcode.New(errcode.EligibleLeadersNotAvailable,
 		"no replica can become leader without losing records")
@@ -141,12 +143,15 @@ func electionState(image *metadata.Image, id ids.ShardID, kind int8) error {
 	}
 	preferred, _ := image.Node(p.Replicas[0])
 	leader, _ := image.Node(p.Leader)
+	t := image.TopicByID(id.Topic)
 	led := p.Leader != ids.NoBroker && leader.Live
 	switch {
 	case led && (kind == uncleanElection || p.Leader == p.Replicas[0]):
 		return errElectionNotNeeded
 	case kind == uncleanElection:
 		return errNoEligible
+	case led && image.LacksStore(t, preferred.Broker) && !image.LacksStore(t, p.Leader):
+		return errPreferredLacksStore
 	case led && preferred.Live && !preferred.Unreachable && slices.Contains(p.InSync(), preferred.Broker):
 		return errElectionPending
 	default:

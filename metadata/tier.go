@@ -145,6 +145,34 @@ func (t *Tiering) CompareClaim(found Claim) ClaimVerdict {
 	}
 }
 
+// LacksStore reports whether t is tiered and broker b has not found the cluster's object store. Such a broker cannot
+// serve the older records, so it leads only if no other replica can. t may be nil.
+func (m *Image) LacksStore(t *Topic, b ids.BrokerID) bool {
+	if t == nil || !t.Tiered() {
+		return false
+	}
+	found, want := m.Tiering().Nodes[b].ID, m.Tiering().StoreID
+	if want == "" { // the cluster has not claimed a store yet
+		return found == ""
+	}
+	return found != want
+}
+
+// FirstWithStore returns the first member of a nonempty set that does not lack the store of t, or else the first.
+func (m *Image) FirstWithStore(t *Topic, set []ids.BrokerID) ids.BrokerID {
+	for _, b := range set {
+		if !m.LacksStore(t, b) {
+			return b
+		}
+	}
+	return set[0]
+}
+
+// SameStores reports whether the cluster and each broker have the same store in t and o.
+func (t *Tiering) SameStores(o *Tiering) bool {
+	return t.StoreID == o.StoreID && maps.Equal(t.Nodes, o.Nodes)
+}
+
 // CheckStoreLocations returns an error if two brokers have found the given store ID in different places. One of those is
 // a copy, and lacks whatever is written to the other. A broker that is down counts too, because it may be restarting.
 func (m *Image) CheckStoreLocations(storeID string) error {

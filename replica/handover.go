@@ -56,7 +56,7 @@ func (s *shard) advanceHandover() {
 
 // giveWay starts the handover of a leader that is cut off, if it has a successor.
 func (s *shard) giveWay() {
-	if l := s.bestFollower(s.assignment.Replicas, (*link).mayTakeOver); l != nil {
+	if l := s.bestSuccessor(s.assignment.Replicas, (*link).mayTakeOver); l != nil {
 		s.lead.handover = handoverState{successor: l, forced: true}
 		s.logger().Warn("records do not reach the followers; giving up leadership. Check this node's network and MTU")
 		s.m.DelayFailback()
@@ -74,19 +74,30 @@ func (s *shard) chooseSuccessor() *link {
 		next := slices.Index(p.Replicas, s.self()) + 1
 		return s.bestFollower(slices.Concat(p.Replicas[next:], p.Replicas[:next]), (*link).mayLead)
 	case unfit:
-		return s.bestFollower(p.Replicas, (*link).mayLead)
+		return s.bestSuccessor(p.Replicas, (*link).mayLead)
 	case s.phase != serving || !s.m.leased.Load(): // without a lease, the controller is probably unreachable
 		return nil
 	case s.postponeIf(s.deferrals.Load() > 0):
 		return nil
-	case len(p.Target()) > 0:
+	}
+	if s.lacksStore(s.self()) && s.health() == Healthy {
+		// A follower that is leaving the replica set would hand the leadership back.
+		withStore := func(l *link) bool { return l.readyToLead() && !s.lacksStore(l.broker) }
+		if l := s.bestFollower(p.Planned(), withStore); l != nil {
+			return l
+		}
+	}
+	if len(p.Target()) > 0 {
 		if s.hasLearner() || slices.Contains(p.Target(), s.self()) {
 			return nil
 		}
 		return s.moveSuccessor()
 	}
 	l := s.link(p.Replicas[0])
-	if l == nil || l.lag.steady < steadyTicks || l.lag.behind > 0 || !l.mayLead() || l.noFailback || l.loading {
+	if l == nil || !l.readyToLead() {
+		return nil
+	}
+	if s.lacksStore(l.broker) && !s.lacksStore(s.self()) {
 		return nil
 	}
 	if s.m.image.Load().PlacementPaused() && !p.Pinned() {
@@ -95,16 +106,31 @@ func (s *shard) chooseSuccessor() *link {
 	return l
 }
 
+// readyToLead reports whether the follower may take over from a leader that could continue.
+func (l *link) readyToLead() bool {
+	return l.lag.steady >= steadyTicks && l.lag.behind == 0 && l.mayLead() && !l.noFailback && !l.loading
+}
+
+// lacksStore is metadata.Image.LacksStore for the shard's topic.
+func (s *shard) lacksStore(b ids.BrokerID) bool {
+	if s.tierGeneration.Load() == 0 {
+		return false // saves the lookup, because this runs for every message
+	}
+	img := s.m.image.Load()
+	return img.LacksStore(img.TopicByID(s.id.Topic), b)
+}
+
 // moveSuccessor returns the successor of a leader that leaves the replica set, or nil. It waits for a healthy preferred
 // leader to respond in a new epoch, because choosing another follower would lead to a second handover.
 func (s *shard) moveSuccessor() *link {
-	switch l := s.link(s.assignment.Target()[0]); {
+	img := s.m.image.Load()
+	switch l := s.link(img.FirstWithStore(img.TopicByID(s.id.Topic), s.assignment.Target())); {
 	case l.mayLead() && !l.loading:
 		return l
 	case !l.lag.lagging && l.health == Healthy && l.nodeAvailable():
 		return nil
 	}
-	return s.bestFollower(s.assignment.Target(), (*link).mayLead)
+	return s.bestSuccessor(s.assignment.Target(), (*link).mayLead)
 }
 
 // movingOffFullDisks reports whether the replica set is changing while too few of its disks accept writes for a commit.
@@ -179,6 +205,14 @@ func (l *link) prepareHandover() bool {
 		}
 	}
 	return !s.postponeIf(!prepared)
+}
+
+// bestSuccessor is like bestFollower, but returns a follower that lacks the object store only as a last resort.
+func (s *shard) bestSuccessor(candidates []ids.BrokerID, eligible func(*link) bool) *link {
+	if l := s.bestFollower(candidates, func(l *link) bool { return eligible(l) && !s.lacksStore(l.broker) }); l != nil {
+		return l
+	}
+	return s.bestFollower(candidates, eligible)
 }
 
 // bestFollower returns the first of the least lagging candidates that are eligible, or nil.

@@ -235,7 +235,7 @@ func (l *link) tick() (active bool) {
 		return false
 	}
 	// The follower announces the end of these conditions only once, and that message may be lost or outdated.
-	declinesFailback := l.noFailback && l.broker == s.assignment.Replicas[0]
+	declinesFailback := l.noFailback && (l.broker == s.assignment.Replicas[0] || s.lacksStore(s.self()))
 	awaitsRecovery := l.health != Healthy || declinesFailback || l.loading
 	active = l.acked < l.sent || !l.heard || l.fetching || l.paused || awaitsRecovery
 	if s.phase > fencing {

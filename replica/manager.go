@@ -94,8 +94,10 @@ func (m *Manager) ApplyImage(img *metadata.Image) {
 	}
 	if old == nil {
 		m.updateAll(func(s *shard) { s.starting.Store(true) })
+		return
 	}
-	if old != nil && (!slices.Equal(old.Nodes(), img.Nodes()) || old.PlacementPaused() != img.PlacementPaused()) {
+	sameNodes := slices.Equal(old.Nodes(), img.Nodes()) && old.Tiering().SameStores(img.Tiering())
+	if !sameNodes || old.PlacementPaused() != img.PlacementPaused() {
 		m.advanceAll() // a handover may have become possible
 	}
 }

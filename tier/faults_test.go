@@ -759,3 +759,29 @@ func TestTimestampsCauseNeitherTinyObjectsNorKeptSegments(t *testing.T) {
 		c.AwaitOffset("t", testcluster.AtLocalStart, 125)
 	})
 }
+
+func TestNodeWithoutAStoreLeadsOnlyOnceItHasOne(t *testing.T) {
+	testutil.SlowWithRace(t)
+	memnet.Test(t, func(t *testing.T) {
+		c := startTiered(t, 3)
+		c.fill()
+		preferred := c.Leader("t")
+		// After a clean stop the leadership would return to the node. After a crash the node still has it.
+		for _, stop := range []func(){preferred.Stop, preferred.Kill} {
+			stop()
+			preferred.SetTierStore(nil)
+			preferred.Restart()
+			<-time.After(20 * time.Second)
+			if c.Leader("t") == preferred {
+				t.Fatal("the node without a store leads")
+			}
+			c.Expect("t", 0, 40)
+			preferred.SetTierStore(c.Store)
+			preferred.Restart()
+			<-time.After(20 * time.Second)
+			if c.Leader("t") != preferred {
+				t.Fatal("the leadership has not returned")
+			}
+		}
+	})
+}

@@ -109,6 +109,9 @@ func (pl *planner) moveReplica(set []ids.BrokerID, threshold gain) []ids.BrokerI
 // moveLeader returns set with another preferred leader, if the gain exceeds the threshold.
 func (pl *planner) moveLeader(set []ids.BrokerID, threshold gain) []ids.BrokerID {
 	from, to := &pl.brokers[set[0]], pl.leastLeading(set)
+	if from.lacksStore && !to.lacksStore {
+		return Prefer(set, to.Broker) // leastLeading never undoes this, so the rebalance still terminates
+	}
 	if (gain{0, from.topic.Leaders - to.topic.Leaders - 1, from.total.Leaders - to.total.Leaders - 1}).exceeds(threshold) {
 		return Prefer(set, to.Broker)
 	}

@@ -40,6 +40,7 @@ type broker struct {
 	metadata.Node
 	lost         bool
 	full, filled bool          // see Conditions
+	lacksStore   bool          // of the current topic; see metadata.Image.LacksStore
 	unreported   bool          // see Conditions
 	topic, total metadata.Load // of the current topic and of all topics
 	space        space
@@ -119,10 +120,11 @@ func newPlanner(m *metadata.Image, c Conditions) *planner {
 // logins, blocks of producer IDs and the progress of followers, do not affect placement.
 func SameInputs(a, b *metadata.Image) bool {
 	same := a.MoveControl() == b.MoveControl() && a.PlacementPaused() == b.PlacementPaused() &&
-		slices.Equal(a.Nodes(), b.Nodes())
+		slices.Equal(a.Nodes(), b.Nodes()) && a.Tiering().SameStores(b.Tiering())
 	metadata.Diff(a, b, func(from, to *metadata.Topic) {
 		same = same && from != nil && to != nil && from.ReplicationFactor == to.ReplicationFactor &&
-			from.CommitRule() == to.CommitRule() && slices.EqualFunc(from.Partitions, to.Partitions, samePlacement)
+			from.Tiered() == to.Tiered() && from.CommitRule() == to.CommitRule() &&
+			slices.EqualFunc(from.Partitions, to.Partitions, samePlacement)
 	})
 	return same
 }
@@ -270,6 +272,7 @@ func (pl *planner) selectTopic(t *metadata.Topic) {
 	pl.topic, pl.destinations = t, pl.destinations[:0]
 	for i := range pl.brokers {
 		b := &pl.brokers[i]
+		b.lacksStore = pl.image.LacksStore(t, b.Broker)
 		if b.topic = (metadata.Load{}); b.Eligible() && pl.image.CanHost(b.Node, t.ID) {
 			pl.destinations = append(pl.destinations, b)
 		}
@@ -383,20 +386,30 @@ func Prefer(set []ids.BrokerID, b ids.BrokerID) []ids.BrokerID {
 }
 
 // destination returns the best broker for position at of the current shard's set, or nil. In order of importance, its
-// disk is not full, it shares a zone with few members, the shard fits, and it has little load. It never returns a broker
-// that lacks the space.
+// disk is not full, some member has the object store, it shares a zone with few members, the shard fits, and it has
+// little load. It never returns a broker that lacks the space.
 func (pl *planner) destination(set []ids.BrokerID, at int) (best *broker) {
 	if pl.shard.topic.Durable && pl.brokers[pl.shard.Leader].unreported {
 		return nil // the size of the shard will be known soon
 	}
-	var lowest [6]int
+	keepsStore := pl.anyOf(set, func(b *broker) bool {
+		return !b.lacksStore && !b.leaving() && slices.Index(set, b.Broker) != at
+	})
+	var lowest [7]int
 	bytes := pl.sizeOf(pl.shard)
 	for _, b := range pl.destinations {
 		fits := b.fits(bytes)
 		if slices.Contains(set, b.Broker) || !fits && !pl.hasSpaceFor(pl.shard, b) || pl.balancing && (b.filled || !fits) {
 			continue
 		}
-		cost := [6]int{one(b.full), one(b.filled), pl.sharingZone(set, at, b), one(!fits), b.topic.Replicas, b.total.Replicas}
+		unreadable := b.lacksStore && !keepsStore // no replica could serve the older records
+		if unreadable && pl.balancing {
+			continue
+		}
+		cost := [7]int{
+			one(b.full), one(unreadable), one(b.filled), pl.sharingZone(set, at, b), one(!fits),
+			b.topic.Replicas, b.total.Replicas,
+		}
 		if best == nil || slices.Compare(cost[:], lowest[:]) < 0 {
 			best, lowest = b, cost
 		}
@@ -421,13 +434,17 @@ func (pl *planner) sharingZone(set []ids.BrokerID, at int, b *broker) (n int) {
 	return n
 }
 
-// leastLeading returns the eligible member of set that leads the fewest shards, or nil.
+// leastLeading returns the eligible member of set that leads the fewest shards, or nil. Those with the store go first.
 func (pl *planner) leastLeading(set []ids.BrokerID) (best *broker) {
 	for _, id := range set {
 		b := &pl.brokers[id]
-		if b.Eligible() && (best == nil || cmp.Or(b.topic.Leaders-best.topic.Leaders, b.total.Leaders-best.total.Leaders) < 0) {
+		if b.Eligible() && (best == nil || compareAsLeader(b, best) < 0) {
 			best = b
 		}
 	}
 	return best
+}
+
+func compareAsLeader(a, b *broker) int {
+	return cmp.Or(one(a.lacksStore)-one(b.lacksStore), a.topic.Leaders-b.topic.Leaders, a.total.Leaders-b.total.Leaders)
 }

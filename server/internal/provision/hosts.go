@@ -131,6 +131,22 @@ func (d Deployment) configOf(h Host) *config.Config {
 	return &l.Config
 }
 
+// storeURL returns the tiered_storage.url in the existing configuration files, or "". The controllers go first, because
+// another directory may be that of a removed node.
+func (d Deployment) storeURL(controllers []Host) string {
+	hosts := slices.Clone(controllers)
+	entries, _ := os.ReadDir(d.Dir) // Add has just written to it
+	for _, e := range entries {
+		hosts = append(hosts, Host{Node: e.Name()})
+	}
+	for _, h := range hosts {
+		if url := d.configOf(h).TieredStorage.URL; url != "" {
+			return url
+		}
+	}
+	return ""
+}
+
 func (d Deployment) isStandalone(controllers []Host) bool {
 	return len(controllers) == 1 && !d.has("peer-ca.pem") && !d.has(postgresURLFile)
 }
@@ -227,6 +243,9 @@ func (d Deployment) settings(h Host, controllers []Host) Settings {
 	}
 	if d.HTTP {
 		s["http.listen"] = h.bindAddr(httpPort)
+	}
+	if url := d.storeURL(controllers); url != "" {
+		s["tiered_storage.url"] = url
 	}
 	s["tls.cert"], s["tls.key"] = filepath.Join(dir, serverCertFile), filepath.Join(dir, serverKeyFile)
 	s["api_tls_cert"], s["api_tls_key"] = s["tls.cert"], s["tls.key"]

@@ -57,3 +57,20 @@ func TestParseHostsRejectsInvalidArguments(t *testing.T) {
 		}
 	}
 }
+
+func TestAddedNodeGetsTheObjectStoreOfTheOthers(t *testing.T) {
+	const url = "s3://bucket/prefix"
+	d := Deployment{Dir: t.TempDir(), DataDir: "data"}
+	first, added := []Host{{"a", "10.0.0.1"}, {"b", "10.0.0.2"}, {"c", "10.0.0.3"}}, Host{"d", "10.0.0.4"}
+	if err := d.Add(first); err != nil {
+		t.Fatal(err)
+	}
+	s := d.settings(first[1], first)
+	s["tiered_storage.url"] = url
+	if err := errors.Join(s.write(d.ConfigFile(first[1])), d.Add([]Host{added})); err != nil {
+		t.Fatal(err)
+	}
+	if got := d.configOf(added).TieredStorage.URL; got != url {
+		t.Errorf("got %q, want %q", got, url)
+	}
+}
