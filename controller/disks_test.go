@@ -278,6 +278,18 @@ func TestRebuildSpendsTheLastSpaceOnTheShardsThatNeedItMost(t *testing.T) {
 	}
 }
 
+func TestRaisedReplicationFactorCopiesOnlyWhatFits(t *testing.T) {
+	m := diskModel{
+		testFleet: newTestFleet(t, 3, "quorum", brokerSet{1}, brokerSet{1}),
+		sizes:     []int64{300, 300}, capacity: []int64{1000, 1000, 500},
+	}
+	m.run(errcode.OK, metadata.UpdateStream{Stream: metadata.TopicRef{ID: topicID(1)}, ReplicationFactor: 3})
+	plan := m.planWith(m.reports())
+	if plan.InFlight > 0 || len(plan.Moves) != 1 || len(plan.Moves[0].To) != 3 || len(plan.Waiting) != 1 {
+		t.Errorf("got %+v, want one partition to get three replicas and the other to keep one", plan)
+	}
+}
+
 func TestDiskThatOnlyAnotherZoneCouldFreeSaysSo(t *testing.T) {
 	m := diskModel{testFleet: newTestFleet(t, 0, ""), sizes: []int64{10}, capacity: []int64{1000, 1000, 1000, 1000}}
 	m.joinZones("a", "b", "c", "a")

@@ -159,7 +159,10 @@ func (e *partitionEditor) checkMove(t *metadata.Topic, p *metadata.Partition, mo
 		}
 	}
 	onlyChangesLeader := move.Reason == metadata.MoveOperator && len(without(move.To, p.Replicas...)) == 0
-	if onlyChangesLeader && m.FirstWithStore(t, move.To) != move.To[0] {
+	reader := m.FirstWithStore(t, move.To)
+	passesOverReader := onlyChangesLeader && reader != move.To[0]
+	leavesNoReader := move.Reason == metadata.MoveOperator && m.LacksStore(t, reader) && !m.LacksStore(t, p.Leader)
+	if passesOverReader || leavesNoReader {
 		return metadata.Conflictf(metadata.ConflictDestinationNotLive, "node %s cannot use the cluster's object store, "+
 			"so it cannot lead a tiered partition: check its tiered_storage.url", e.node(move.To[0]).ID)
 	}

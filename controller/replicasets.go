@@ -53,13 +53,13 @@ func checkFactorChange(m *metadata.Image, durable bool, from, to int) error {
 	return err
 }
 
-// raiseFactor raises the replication factor of t, which must be a copy, and plans the new replicas.
+// raiseFactor raises the replication factor of t, which must be a copy. The planner adds the replicas, because only
+// it knows where they fit.
 func raiseFactor(m *metadata.Image, t *metadata.Topic, factor int) error {
 	if err := checkFactorChange(m, t.Durable, t.ReplicationFactor, factor); err != nil || factor == t.ReplicationFactor {
 		return err
 	}
 	setFactor(t, factor)
-	addReplicas(m, t)
 	return nil
 }
 

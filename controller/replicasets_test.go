@@ -1,9 +1,12 @@
 package controller
 
 import (
+	"math/rand/v2"
+	"slices"
 	"testing"
 
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -32,11 +35,20 @@ func TestGroupsTopicGrowsWithTheCluster(t *testing.T) {
 
 func TestRaiseReplicationFactor(t *testing.T) {
 	for level, want := range map[string]string{"": "quorum", "leader": "leader"} {
-		f, ref := newTestFleet(t, 3, level, brokerSet{1}), metadata.TopicRef{ID: topicID(1)}
+		one := brokerSet{1}
+		f, ref := newTestFleet(t, 3, level, one, one, one), metadata.TopicRef{ID: topicID(1)}
 		f.run(errcode.InvalidReplicationFactor, metadata.UpdateStream{Stream: ref, ReplicationFactor: 4})
 		f.run(errcode.OK, metadata.UpdateStream{Stream: ref, ReplicationFactor: 3})
 		f.run(errcode.InvalidRequest, metadata.UpdateStream{Stream: ref, ReplicationFactor: 2})
-		f.expect("leader 1 of [1], epoch 0 since 0, target [1 2 3]")
+		f.converge(rand.New(rand.NewPCG(1, 0)))
+		for b := range ids.BrokerID(3) {
+			if got := f.image.Load(b + 1); got.Replicas != 3 {
+				t.Errorf("broker %d has %+v", b+1, got)
+			}
+			if !slices.ContainsFunc(f.topic().Partitions, func(p metadata.Partition) bool { return p.Replicas[0] == b+1 }) {
+				t.Errorf("broker %d is not a preferred leader", b+1)
+			}
+		}
 		if got := f.topic().Consistency.String(); got != want {
 			t.Errorf("level %q became %s, want %s", level, got, want)
 		}

@@ -444,6 +444,12 @@ func TestControllerPrefersLeadersThatHaveTheStore(t *testing.T) {
 			f.run(errcode.OK, metadata.StartRebalance{Unpin: true})
 			f.converge(rand.New(rand.NewPCG(1, 0)))
 		},
+		"named move": func(f testFleet) {
+			f.image, _ = Execute(f.image, metadata.MoveShards{Moves: []metadata.ShardMove{{
+				Topic: topicID(1), From: f.topic().Partitions[0].Replicas, To: brokerSet{2}, Reason: metadata.MoveOperator,
+			}}})
+			f.converge(rand.New(rand.NewPCG(1, 0)))
+		},
 		"drain": func(f testFleet) {
 			f.run(errcode.OK, metadata.DrainNode{ID: "n1", Draining: true})
 			f.converge(rand.New(rand.NewPCG(1, 0)))

@@ -21,11 +21,13 @@ func stoppedReplica(t *testing.T) (dir, segment string) {
 	dir, segment = stoppedDataDir(t)
 	n := startTestNode(t, dir)
 	img := n.controller.Image()
-	for _, cmd := range []metadata.Command{
-		metadata.RegisterNode{ID: "other", PeerAddr: "other:1"},
-		metadata.UpdateStream{Stream: metadata.TopicRef{ID: img.Topic("default", "default", "checked").ID}, ReplicationFactor: 2},
-	} {
-		_, err := n.seeder.Propose(t.Context(), cmd)
+	other, err := n.seeder.Propose(t.Context(), metadata.RegisterNode{ID: "other", PeerAddr: "other:1"})
+	noError(t, err)
+	topic := img.Topic("default", "default", "checked")
+	for i, p := range topic.Partitions {
+		_, err := n.seeder.Propose(t.Context(), metadata.ReassignPartitions{Changes: []metadata.Reassignment{
+			{Topic: topic.ID, Partition: int32(i), Replicas: []ids.BrokerID{p.Leader, other.Node.Broker}},
+		}})
 		noError(t, err)
 	}
 	noError(t, n.Close(t.Context()),

@@ -35,7 +35,8 @@ func (n *Node) postgresOpener(seeds []controller.Member) controller.OpenStore {
 		return pgstore.Opener(pgstore.Options{
 			Database: db, Node: ids.NodeID(n.config.NodeID), Peers: n.peers, RPC: n.rpc, Seeds: seeds,
 			ClusterID: n.data.member.ClusterID, Seen: seen, LeaderTimeout: n.config.Postgres.LeaderTimeout,
-			Lease: n.config.Cluster.ExpiryTimeout, Logger: n.rootLogger, Registerer: n.registry,
+			Lease: n.config.Cluster.ExpiryTimeout, Copied: n.data.member.Copied,
+			Logger: n.rootLogger, Registerer: n.registry,
 		})(ctx, m, first)
 	}
 }

@@ -76,7 +76,7 @@ func (h *healthView) replicaCountRemedy(s shard) string {
 	case h.image.PlacementPaused():
 		return "placement is paused; run felixctl placement resume"
 	default:
-		return "wait for the new replicas; felixctl placement moves shows the progress"
+		return "wait for the new replicas; felixctl placement plan shows those that lack disk space"
 	}
 }
 

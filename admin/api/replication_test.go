@@ -93,7 +93,7 @@ func TestRaisedFactorAndRemovedNodeAppearInPlan(t *testing.T) {
 		got = append(got, item["kind"], item["stream"], item["action"])
 		query, more = fmt.Sprint("&cursor=", res.body["next_cursor"]), res.body["next_cursor"] != nil
 	}
-	if fmt.Sprint(got) != "[cache z restoring stream s0 restoring stream s2 waiting]" {
+	if fmt.Sprint(got) != "[cache z waiting stream s0 waiting stream s2 waiting]" {
 		t.Errorf("got %v", got)
 	}
 }

@@ -119,7 +119,8 @@ func waitingNotices(m *metadata.Image, waiting []placement.ReplicaSize) []string
 		names = append(names, fmt.Sprintf("%d more in felixctl placement plan", others))
 	}
 	return []string{fmt.Sprintf("new replicas wait for %d MiB of disk space, because they would take a disk above %d%%: %s; "+
-		"restart the nodes that are down, add a node, enlarge the disks, or lower a topic's retention",
+		"restart the nodes that are down, end a drain with felixctl node undrain, "+
+		"add a node, enlarge the disks, or lower a topic's retention",
 		(bytes+mib-1)/mib, placement.CriticalPercent, strings.Join(names, ", "))}
 }
 

@@ -273,6 +273,15 @@ func testDuplicateIsRejectedWithoutAWrite(f *fixture) {
 	}
 	must(f.T, a.VerifyLeader(f.Context(), term))
 
+	// After an outage, the original's last poll is old although it is running.
+	f.sql(`CREATE FUNCTION age() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+			NEW.seen = NEW.seen - interval '1 hour'; RETURN NEW; END $$;
+		CREATE TRIGGER age BEFORE UPDATE ON felix_members FOR EACH ROW EXECUTE FUNCTION ` + f.schema + `.age();
+		UPDATE felix_members SET seen = seen`)
+	if _, err := f.tryOpen(original); !errors.Is(err, peer.ErrDuplicateNode) {
+		f.Fatalf("Open after an outage: %v, want ErrDuplicateNode", err)
+	}
+
 	// Neither a move after a clean stop nor a restart after a crash waits for the lease.
 	must(f.T, a.Close())
 	must(f.T, f.open(moved).Close())

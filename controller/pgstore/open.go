@@ -40,6 +40,8 @@ type Options struct {
 	LeaderTimeout time.Duration
 	// Lease is how long Open watches this node's previous process, if that had another address and did not stop cleanly.
 	Lease time.Duration
+	// Copied reports that the data directory is not the one in which that process ran. It counts like another address.
+	Copied bool
 	// SnapshotEntries is the number of new entries that triggers a snapshot. The default is 500.
 	SnapshotEntries uint64
 
@@ -84,7 +86,8 @@ func Open(ctx context.Context, opts Options, m controller.Machine, initial NewCl
 	lifetime, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	s.lifetime, s.cancel = lifetime, cancel
 	s.metrics = newMetrics(opts.Registerer, s)
-	for err := s.join(ctx, initial); err != nil; err = s.join(ctx, initial) {
+	opened := time.Now()
+	for err := s.join(ctx, initial, opened); err != nil; err = s.join(ctx, initial, opened) {
 		s.disconnect(ctx)
 		if isPermanent(err) {
 			return nil, err
@@ -119,7 +122,7 @@ func isPermanent(err error) bool {
 }
 
 // join creates the cluster if necessary, and polls for the first time.
-func (s *Store) join(ctx context.Context, initial NewCluster) error {
+func (s *Store) join(ctx context.Context, initial NewCluster, opened time.Time) error {
 	id := s.opts.ClusterID
 	exists := id != "" || len(controller.Responders(ctx, s.opts.RPC, pingMethod, s.opts.Seeds)) > 0
 	err := s.opts.exclusively(ctx, func(ctx context.Context, tx pgx.Tx, h *head) error {
@@ -138,7 +141,7 @@ func (s *Store) join(ctx context.Context, initial NewCluster) error {
 		return err
 	}
 	s.opts.ClusterID = id
-	if err := s.awaitPredecessor(ctx); err != nil {
+	if err := s.awaitPredecessor(ctx, opened); err != nil {
 		return err
 	}
 	return s.step(ctx)

@@ -348,6 +348,11 @@ func (pl *planner) replace(s shard) []ids.BrokerID {
 		to := pl.destination(set, at)
 		if to == nil {
 			pl.addUnplaceable(s, set)
+			// A Quorum pair is offline while either node is down, which is worse than the one replica that it has.
+			becomesPair := len(s.Planned()) == 1 && len(set) == 2 && s.topic.Consistency == metadata.ConsistencyQuorum
+			if waitsForSpace := pl.missing[s.topic.Shard(s.index)] >= 0; becomesPair && waitsForSpace {
+				return s.Planned()
+			}
 			return set
 		}
 		set = slices.Replace(set, at, min(at+1, len(set)), to.Broker)
@@ -376,6 +381,9 @@ func (pl *planner) evacuate(s shard) []ids.BrokerID {
 	if to := pl.leastLeading(set); to != nil && (set[0] != s.Planned()[0] || pl.brokers[set[0]].Draining) {
 		return Prefer(set, to.Broker)
 	}
+	if len(set) > len(s.Planned()) {
+		return pl.moveLeader(set, gain{}) // the added brokers get their share
+	}
 	return set
 }
 
@@ -403,8 +411,8 @@ func (pl *planner) destination(set []ids.BrokerID, at int) (best *broker) {
 			continue
 		}
 		unreadable := b.lacksStore && !keepsStore // no replica could serve the older records
-		if unreadable && pl.balancing {
-			continue
+		if b.lacksStore && pl.balancing {
+			continue // any replica without the store suspends the shard's local deletion
 		}
 		cost := [7]int{
 			one(b.full), one(unreadable), one(b.filled), pl.sharingZone(set, at, b), one(!fits),

@@ -94,6 +94,9 @@ Exit status:
 		if repair.DataDir == "" && len(args) > 0 {
 			repair.DataDir, args = args[0], args[1:]
 		}
+		if len(args) > 0 && *lastCopy == logtool.OnlyDamage {
+			return usageError(errors.New("write the batch after an equals sign: --last-copy=TOPIC-ID/PARTITION@OFFSET"))
+		}
 		if len(args) > 0 {
 			return usageError(fmt.Errorf("unexpected argument %q: repair applies to the whole directory", args[0]))
 		}

@@ -84,6 +84,7 @@ type Member struct {
 	Membership // zero on a standalone node
 	Config     *config.Config
 	Logger     *zap.Logger
+	Copied     bool // Load has found that the files were copied since the last run
 }
 
 // Load reads the cluster identity of the data directory, and rejects settings that contradict it.
@@ -92,6 +93,7 @@ func (d *Member) Load() (err error) {
 	if d.Membership, err = ReadMembership(c.DataDir); err != nil {
 		return err
 	}
+	d.Copied = d.Origin != "" && d.Origin != Origin(c.DataDir)
 	joined := d.Membership.ClusterID != ""
 	if joined && !c.Cluster.Enabled() {
 		return fmt.Errorf("data directory %s belongs to a member of cluster %s: set controllers", c.DataDir,

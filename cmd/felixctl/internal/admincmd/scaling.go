@@ -143,6 +143,9 @@ func (a *app) rebalance(ctx context.Context, c *cli.ControlClient, flags *moveFl
 	if err == nil && len(rest.Spared) > 0 {
 		return a.PrintDone(f, "the rebalance has ended, but %s", sparedNote(&rest))
 	}
+	if err == nil && rest.Waiting > 0 {
+		return a.PrintDone(f, "the rebalance has ended, but %s", unplaceableNote(&rest))
+	}
 	if err == nil && rest.Total > 0 {
 		return a.PrintDone(f, "the rebalance has ended, but spared nodes that were short of disk space; "+
 			"run felixctl placement rebalance once they have enough")

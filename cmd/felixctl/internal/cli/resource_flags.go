@@ -88,7 +88,7 @@ func (f *FactorFlags) Follow(ctx context.Context, c *ControlClient, name apitype
 	if f.factor >= 3 && level == "Leader" {
 		a.Infof("the consistency level is leader: use --consistency quorum to fail over during writes")
 	}
-	for last := -1; f.factor > 0 && f.wait; {
+	for last, idlePolls := -1, 0; f.factor > 0 && f.wait; {
 		shards, err := c.Shards(ctx, name)
 		if err != nil {
 			a.Warnf("cannot show progress, but replication continues: %v", err)
@@ -99,6 +99,9 @@ func (f *FactorFlags) Follow(ctx context.Context, c *ControlClient, name apitype
 			if len(s.Target) == 0 && len(s.Replicas) >= int(f.factor) {
 				done++
 			}
+			if len(s.Target) > 0 || done > last {
+				idlePolls = 0
+			}
 		}
 		if done != last && len(shards) > 0 {
 			a.Infof("%d of %d partitions have %d replicas", done, len(shards), f.factor)
@@ -106,9 +109,39 @@ func (f *FactorFlags) Follow(ctx context.Context, c *ControlClient, name apitype
 		if last = done; done == len(shards) {
 			break
 		}
+		if idlePolls++; idlePolls%stalledPolls == 0 {
+			if err := checkPlaceable(ctx, c, name, len(shards)-done); err != nil {
+				return err
+			}
+		}
+		if idlePolls == stalledPolls {
+			a.Infof("the copies wait for other moves, or placement is paused: see felixctl placement moves")
+		}
 		if await.Sleep(ctx, ReplicationPollInterval) != nil {
 			return InterruptedErrorf("stopped waiting; replication continues: see felixctl cluster status")
 		}
 	}
 	return nil
+}
+
+// stalledPolls is the number of polls without a running copy after which Follow looks for the cause.
+const stalledPolls = 20
+
+// checkPlaceable returns an error if no node can take a replica of any of the remaining shards of a stream or cache.
+func checkPlaceable(ctx context.Context, c *ControlClient, name apitypes.ShardName, remaining int) error {
+	var reasons []string
+	for e, err := range ListItems[apitypes.PlanEntry](ctx, c, JoinPath("v1", "placement", "plan"), nil) {
+		if err != nil {
+			break // the caller may lack the permission
+		}
+		name.Shard = e.Shard
+		if e.ShardName == name && e.Action == "unplaceable" {
+			reasons = append(reasons, e.Reason)
+		}
+	}
+	if len(reasons) < remaining {
+		return nil
+	}
+	return RejectedErrorf("the setting is stored, but %s cannot be copied yet (%s); that continues by itself when "+
+		"there is a node with space: see felixctl cluster status", CountNoun(remaining, "partition"), reasons[0])
 }

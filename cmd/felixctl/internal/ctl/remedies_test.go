@@ -872,6 +872,26 @@ func TestCopyThatDoesNotFitIsRefusedOrWaitsForSpace(t *testing.T) {
 	})
 }
 
+func TestRaisedReplicationFactorWaitsForSpace(t *testing.T) {
+	testutil.Slow(t)
+	testRemedy(t, 4, 1, 4, func(o *operator) {
+		disk := o.restartOnDisks(64<<20, 4)[0]
+		o.create("quorum", 1, 2, 3)
+		o.padding = 20 << 10
+		o.write(200)
+		space, err := disk.Space("")
+		o.must(err)
+		disk.Resize(space.TotalBytes - space.FreeBytes + 3<<20)
+		time.Sleep(5 * time.Second) // fake time, in which the controller learns the new size
+		if got := o.run("topic set orders --replicas 4"); !strings.Contains(got.err, "waits for 4 MiB") {
+			t.Errorf("got %+v", got)
+		}
+		disk.Resize(64 << 20)
+		o.await("topic set orders --replicas 4")
+		o.expectAllRecords()
+	})
+}
+
 func TestNodeWithASlowDiskCanBeDrained(t *testing.T) {
 	testutil.Slow(t)
 	testRemedy(t, 4, 1, 4, func(o *operator) {
