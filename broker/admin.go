@@ -7,7 +7,6 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/pattern"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
@@ -113,10 +112,8 @@ func (a *Admin) newTopic(caller *Caller, t *NewTopic) metadata.NewTopic {
 // already exists. It fails with NoLeader, which clients retry, if a mirror is going to create the topic.
 func (a *Admin) CreateTopic(ctx context.Context, caller *Caller, namespace, stream string) error {
 	name := ids.StreamName(namespace, stream)
-	for m := range a.metadata.Image().Mirrors() {
-		if m.Tenant == caller.Tenant && isReserved(ctx, m, name) {
-			return errcode.Newf(errcode.NoLeader, "mirror %s is going to copy topic %s", m.Name, name)
-		}
+	if m := a.metadata.Image().MirrorReserving(ctx, caller.Tenant, name); m != nil {
+		return errcode.Newf(errcode.NoLeader, "mirror %s is going to copy topic %s", m.Name, name)
 	}
 	res := a.CreateTopics(ctx, caller, []NewTopic{
 		{Namespace: namespace, Stream: stream, Partitions: -1, ReplicationFactor: -1},
@@ -125,21 +122,6 @@ func (a *Admin) CreateTopic(ctx context.Context, caller *Caller, namespace, stre
 		return nil
 	}
 	return res[0].Err
-}
-
-// isReserved reports whether m is going to copy the named topic. Its reservations are updated only while it reads the
-// source, so its settings may have changed since.
-func isReserved(ctx context.Context, m *metadata.Mirror, name string) bool {
-	if _, found := slices.BinarySearch(m.Reserved, name); !found || m.Cutover.Closed {
-		return false
-	}
-	matches := func(expr string) bool {
-		// The mirror has accepted the pattern, so matching fails only if ctx is done.
-		found, _ := pattern.Filter(ctx, expr, []string{name}, func(name string) string { return name })
-		return len(found) > 0
-	}
-	included := len(m.Topics) == 0 || slices.ContainsFunc(m.Topics, matches)
-	return ctx.Err() != nil || included && !slices.ContainsFunc(m.ExcludeTopics, matches)
 }
 
 // DeleteTopics deletes topics and their records. On return, clients of this node can no longer reach them.

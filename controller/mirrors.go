@@ -2,8 +2,10 @@ package controller
 
 import (
 	"cmp"
+	"context"
 	"maps"
 	"math"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -160,12 +162,37 @@ func sortedReservations(names []string) []string {
 	return names[:min(len(names), metadata.MaxReservedTopics)]
 }
 
+// checkNotReserved rejects a new topic whose name a mirror has reserved.
+func checkNotReserved(m *metadata.Image, n *metadata.NewTopic) error {
+	name := ids.StreamName(n.Namespace, n.Name)
+	mirror := m.MirrorReserving(context.Background(), n.Tenant, name)
+	if mirror == nil || m.Topic(n.Tenant, n.Namespace, n.Name) != nil {
+		return nil
+	}
+	return errcode.Newf(errcode.PolicyViolation, "mirror %[1]s is going to copy topic %[2]s: wait for the copy, or "+
+		"add the name to the patterns of felixctl mirror set %[1]s --exclude-topics", mirror.Name, name)
+}
+
+// excludeFromMirror keeps the mirror of t from copying that name again.
+func excludeFromMirror(b *metadata.Builder, t *metadata.Topic) {
+	old := b.Current().Mirror(t.Mirror.Name)
+	if old == nil || old.ExcludesByName(t.FullName()) {
+		return
+	}
+	next := *old
+	next.ExcludeTopics = append(slices.Clip(old.ExcludeTopics), regexp.QuoteMeta(t.FullName()))
+	b.PutMirror(&next)
+}
+
 // reserveDeletedCopies reserves the names of the copies among topics, which have just been deleted. This must be part
-// of the deletion, because a running client requests a missing topic at once.
+// of the deletion, because a running client requests a missing topic at once. A topic that has stopped no longer
+// belongs to the source, so it is excluded instead.
 func reserveDeletedCopies(b *metadata.Builder, topics []*metadata.Topic) {
 	names := map[string][]string{} // by mirror
 	for _, t := range topics {
-		if t.Mirror != nil {
+		if t.InMirrorState(metadata.MirrorStopping, metadata.MirrorStopped) {
+			excludeFromMirror(b, t)
+		} else if t.Mirror != nil {
 			names[t.Mirror.Name] = append(names[t.Mirror.Name], t.FullName())
 		}
 	}
@@ -181,6 +208,8 @@ func (s *state) createMirroredTopic(b *metadata.Builder, mirror *metadata.Mirror
 		return errcode.New(errcode.PolicyViolation, "the mirror is paused")
 	case mirror.Cutover.Closed:
 		return errcode.New(errcode.PolicyViolation, "the mirror has stopped")
+	case mirror.ExcludesByName(n.Name): // the tracker may have seen a deletion before its exclusion
+		return errcode.New(errcode.PolicyViolation, "the mirror excludes the topic")
 	case n.Epoch < 0 || n.Epoch > math.MaxInt32/2:
 		return errcode.Newf(errcode.InvalidRequest, "the source's leader epoch %d is out of range", n.Epoch)
 	}

@@ -14,6 +14,10 @@ import (
 func (s *state) createTopics(b *metadata.Builder, list []metadata.NewTopic) []metadata.ItemResult {
 	items := make([]metadata.ItemResult, len(list))
 	for i := range list {
+		if err := checkNotReserved(b.Current(), &list[i]); err != nil {
+			items[i].Err = err
+			continue
+		}
 		items[i].Topic, items[i].Err = s.createTopic(b, &list[i])
 	}
 	return items

@@ -179,7 +179,7 @@ func (c *Coordinator) AdmitFetch(k Key, t *metadata.Topic, partitions []int32, c
 	if c.opts.Admit == nil || t.Mirror == nil {
 		return nil
 	}
-	allLocal := true
+	allLocal, hasOffset := true, false
 	err := c.do(k, func(s *shard) error {
 		e := s.findLocked(k)
 		topic, known := s.topics.index[t.ID]
@@ -191,12 +191,15 @@ func (c *Coordinator) AdmitFetch(k Key, t *metadata.Topic, partitions []int32, c
 			}
 			allLocal = allLocal && (local || !t.WasCopied(p))
 		}
+		for p := int32(0); e != nil && known && !hasOffset && t.WasCopied(p); p++ {
+			_, hasOffset = e.offsets[newOffsetKey(topic, p)]
+		}
 		return nil
 	})
 	if err != nil || allLocal {
 		return err
 	}
-	return c.opts.Admit(t.ID, k.Group, client)
+	return c.opts.Admit(t.ID, k.Group, client, hasOffset)
 }
 
 // CopiedGroup is a group with positions that a mirror has stored.
@@ -204,6 +207,8 @@ type CopiedGroup struct {
 	Name   string
 	Share  bool
 	Topics []ids.TopicID
+	// Queues lists the topics that have a copied queue of this name. A coordinator does not know them.
+	Queues []ids.TopicID
 }
 
 // CopiedGroups returns the tenant's groups on this node that have copied offsets, and the share groups that may have

@@ -26,8 +26,8 @@ type Options struct {
 	// without locks held. If it is nil, lag is not reported.
 	HighWatermarks func([]ids.TopicID) map[ids.ShardID]ids.Offset
 	// Admit fails while a client must wait for a mirror to copy a group's offsets for a topic. It must not block, and is
-	// optional.
-	Admit func(topic ids.TopicID, group, client string) error
+	// optional. hasOffset reports that the group already has an offset in that topic.
+	Admit func(topic ids.TopicID, group, client string, hasOffset bool) error
 
 	MinSessionTimeout time.Duration // group.min.session.timeout.ms
 	MaxSessionTimeout time.Duration // group.max.session.timeout.ms

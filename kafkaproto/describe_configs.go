@@ -127,13 +127,9 @@ func (d *configDescriber) describeTopic(
 		d.setTypeAndDoc(&cfg, def.Type, def.Doc)
 		out.Configs = append(out.Configs, cfg)
 	}
-	// These are reported as defaults, so that tools do not try to copy them to another topic.
 	addProperty := func(name, value string) {
 		if configRequested(requested.ConfigNames, name) {
-			out.Configs = append(out.Configs, kmsg.DescribeConfigsResponseResourceConfig{
-				Name: name, Value: &value, ReadOnly: true, IsDefault: true,
-				Source: kmsg.ConfigSourceDefaultConfig, ConfigType: kmsg.ConfigTypeString,
-			})
+			out.Configs = append(out.Configs, topicProperty(name, value))
 		}
 	}
 	// Kafka clients assume murmur2, so only another partitioner is worth reporting.
@@ -143,7 +139,20 @@ func (d *configDescriber) describeTopic(
 	if t.ReadOnly() {
 		addProperty(metadata.ConfigMirror, t.Mirror.Name)
 	}
+	if slices.Contains(requested.ConfigNames, metadata.ConfigQueuePositions) && !t.Internal {
+		positions, err := describeQueuePositions(d.c, t)
+		out.Configs = append(out.Configs, positions...)
+		return err
+	}
 	return nil
+}
+
+// topicProperty returns a read-only config. It is reported as a default, so that tools do not copy it to another topic.
+func topicProperty(name, value string) kmsg.DescribeConfigsResponseResourceConfig {
+	return kmsg.DescribeConfigsResponseResourceConfig{
+		Name: name, Value: &value, ReadOnly: true, IsDefault: true,
+		Source: kmsg.ConfigSourceDefaultConfig, ConfigType: kmsg.ConfigTypeString,
+	}
 }
 
 func (d *configDescriber) setTypeAndDoc(

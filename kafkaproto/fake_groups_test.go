@@ -307,7 +307,10 @@ func (n *fakeBackend) putGroupsTopic(leaders ...ids.BrokerID) {
 // groupKey returns the key of a group in testTenant.
 func groupKey(name string) groups.Key { return groups.Key{Tenant: testTenant, Group: name} }
 
-func (g *fakeGroups) AdmitFetch(groups.Key, *metadata.Topic, []int32, string) error { return nil }
+// AdmitFetch behaves as if every mirror were paused.
+func (g *fakeGroups) AdmitFetch(_ groups.Key, t *metadata.Topic, _ []int32, _ string) error {
+	return &groups.WaitError{Mirror: t.Mirror.Name}
+}
 
 func (g *fakeGroups) ConfirmStable(k groups.Key) ([]groups.TopicPartition, error) {
 	return nil, g.Confirm(k)

@@ -33,7 +33,7 @@ import (
 //
 // A request that names a mirrored partition is delayed until the mirror has copied the group's latest offset. If that takes
 // long, the partition gets UNSTABLE_OFFSET_COMMIT with require_stable, and the group COORDINATOR_LOAD_IN_PROGRESS without.
-// A request for all offsets never waits.
+// A request for all offsets never waits, and neither does a caller that may read neither the topic nor the group.
 //
 // Differences from Kafka: duplicate groups and partitions are returned once, so that a request cannot amplify the
 // response.
@@ -235,6 +235,11 @@ func (f *offsetFetcher) fetchPartitions(
 // admit returns an error if the client must wait for the offsets of a mirrored topic. A client that has set require_stable
 // retries single partitions, and can use the others meanwhile. Other clients retry only an error of the group.
 func (f *offsetFetcher) admit(key groups.Key, t *metadata.Topic, partitions []int32) (topicErr, groupErr error) {
+	caller := f.c.caller()
+	readsTopic := caller.Allowed(broker.StreamSubscribe, t.Namespace, t.Name)
+	if !readsTopic && !caller.AllowedGroup(broker.GroupConsume, key.Group) {
+		return nil, nil // a monitor can neither consume from an outdated offset nor commit one
+	}
 	err := f.c.srv.opts.Groups.AdmitFetch(key, t, partitions, string(f.c.clientID)+"@"+f.c.conn.addr.String())
 	wait, waits := errors.AsType[*groups.WaitError](err)
 	if waits && wait.Since.After(f.waitingSince) {

@@ -7,10 +7,12 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestOffsetFetch(t *testing.T) {
@@ -184,4 +186,32 @@ func TestOffsetFetchSeesPipelinedCommit(t *testing.T) {
 	c.send(commit)
 	c.send(fetch)
 	testutil.Eventually(t, "the second commit waits", func() bool { return fake.numQueued() == 1 })
+}
+
+// describeAnd allows describing every topic and group, and one more action.
+type describeAnd broker.Action
+
+func (d describeAnd) Allowed(a broker.Action, _, _ string) bool {
+	return a == broker.TopicDescribe || a == broker.GroupDescribe || a == broker.Action(d)
+}
+
+func TestOnlyACallerThatMayReadWaitsForAMirror(t *testing.T) {
+	for action, want := range map[broker.Action]errcode.Kind{
+		broker.GroupDescribe:   errcode.OK,
+		broker.GroupConsume:    errcode.CoordinatorLoading,
+		broker.StreamSubscribe: errcode.CoordinatorLoading,
+	} {
+		h, _ := newGroupHarness(t, func(o *Options) {
+			o.Anonymous = &Caller{Tenant: testTenant, Permissions: describeAnd(action)}
+		})
+		h.backend.mu.Lock()
+		h.backend.addLocked(&metadata.Topic{
+			Tenant: testTenant, Namespace: "default", Name: "t", Durable: true, Mirror: &metadata.MirroredTopic{Name: "m"},
+		}, 1)
+		h.backend.mu.Unlock()
+		req := withVersion(kmsg.NewPtrOffsetFetchRequest(), 5)
+		req.Group, req.Topics = "g", []kmsg.OffsetFetchRequestTopic{{Topic: "t", Partitions: []int32{0}}}
+		resp := h.dial().roundTrip(req).(*kmsg.OffsetFetchResponse)
+		wantCode(t, fmt.Sprint(action), resp.Topics[0].Partitions[0].ErrorCode, want)
+	}
 }

@@ -2,12 +2,15 @@ package metadata
 
 import (
 	"cmp"
+	"context"
 	"iter"
+	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/pattern"
 	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
@@ -36,6 +39,12 @@ const DefaultMirrorLocalBytes = 1 << 30
 // ConfigMirror is the read-only topic config with which Kafka clients see the mirror that makes a topic read-only.
 const ConfigMirror = "felix.mirror"
 
+// ConfigQueuePositions is the read-only topic config with which a mirror reads the queues of another Felix cluster. It
+// is returned only if the request names it. Its value is "all", or "some" if the caller may not describe every queue.
+// Each queue adds the config ConfigQueuePositions + "." + its name. That lists the offset of its oldest unfinished job
+// in each partition, separated by commas, with -1 where the queue does not exist.
+const ConfigQueuePositions = "felix.queue.positions"
+
 // MirrorEpochMargin is how far the leader epochs of a mirrored topic start above those of its source. Every epoch that
 // a client has seen on the source is then lower than all local ones.
 const MirrorEpochMargin ids.LeaderEpoch = 1 << 20
@@ -63,7 +72,7 @@ type Mirror struct {
 	// LeftOut names the topics that the running promotion of all topics leaves as they are.
 	LeftOut []string
 	// Reserved holds the sorted names of selected topics that have no copy, although the source had them when it was
-	// last read. Auto-creation must not take these names, because a mirror never takes over an existing topic.
+	// last read. No client may take these names, because a mirror never takes over an existing topic.
 	Reserved []string
 }
 
@@ -139,6 +148,33 @@ func (m *Image) Mirror(name string) *Mirror {
 
 // Mirrors iterates over all mirrors in the order of their names.
 func (m *Image) Mirrors() iter.Seq[*Mirror] { return m.mirrors.each() }
+
+// MirrorReserving returns the mirror that is going to copy the tenant's topic with the given Kafka name, or nil.
+func (m *Image) MirrorReserving(ctx context.Context, tenant, name string) *Mirror {
+	matches := func(expr string) bool {
+		// The mirror has accepted the pattern, so matching fails only if ctx is done.
+		found, _ := pattern.Filter(ctx, expr, []string{name}, func(name string) string { return name })
+		return len(found) > 0
+	}
+	for mirror := range m.Mirrors() {
+		_, reserved := slices.BinarySearch(mirror.Reserved, name)
+		if !reserved || mirror.Tenant != tenant || mirror.Cutover.Closed {
+			continue
+		}
+		// Reservations are updated only while the source is read, so the patterns may have changed since.
+		included := len(mirror.Topics) == 0 || slices.ContainsFunc(mirror.Topics, matches)
+		selected := included && !slices.ContainsFunc(mirror.ExcludeTopics, matches)
+		if selected || ctx.Err() != nil {
+			return mirror
+		}
+	}
+	return nil
+}
+
+// ExcludesByName reports whether ExcludeTopics has the pattern that matches only the given name.
+func (m *Mirror) ExcludesByName(topic string) bool {
+	return slices.Contains(m.ExcludeTopics, regexp.QuoteMeta(topic))
+}
 
 // TopicsIn returns the topics of the mirror in image, sorted by namespace and name.
 func (m *Mirror) TopicsIn(image *Image) (topics []*Topic) {

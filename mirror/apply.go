@@ -25,6 +25,8 @@ var appliedMethod = rpc.NewMethod[appliedSnapshot, rpc.Empty]("Mirrors.Applied",
 type appliedSnapshot struct {
 	Admit  []waitingGroup
 	Starts []copiedOffset // the source's log start offsets
+	// Unreadable lists the waiting groups whose offsets the source has denied, omitted or garbled.
+	Unreadable []waitingGroup
 }
 
 // apply stores the offsets of a snapshot that has no blocker. It describes the failures that delay a promotion.
@@ -35,8 +37,8 @@ func (t *tracker) apply(
 	defer cancel()
 	usable := snap.usable(topics)
 	requests := map[string]copiedGroup{}
-	for name, g := range snap.groups {
-		requests[name] = copiedGroup{Share: g.share, Offsets: snap.resolve(usable, g.offsets), Complete: snap.complete(name, usable)}
+	for name := range snap.groups {
+		requests[name] = snap.request(name, usable)
 	}
 	results, failed := t.copyGroups(ctx, m, snap, requests)
 	applied := appliedSnapshot{Starts: snap.newStarts(usable, failed)}
@@ -75,8 +77,8 @@ func (t *tracker) apply(
 
 // delaysPromotion reports whether a group that could not be copied may have offsets for a topic that is being promoted.
 func (g *sourceGroup) delaysPromotion(usable map[string]*metadata.Topic) bool {
-	for tp := range g.offsets {
-		if t := usable[tp.topic]; t != nil && isPromoting(t) {
+	for name := range g.topics() {
+		if t := usable[name]; t != nil && isPromoting(t) {
 			return true
 		}
 	}
@@ -105,7 +107,7 @@ func (t *tracker) admitEarly(ctx context.Context, m *metadata.Mirror, snap *sour
 	}
 	requests := map[string]copiedGroup{}
 	for name, topics := range overdue {
-		requests[name] = copiedGroup{Share: snap.groups[name].share, Offsets: snap.resolve(topics, snap.groups[name].offsets)}
+		requests[name] = snap.request(name, topics)
 	}
 	_, failed := t.copyGroups(ctx, m, snap, requests)
 	var applied appliedSnapshot
@@ -115,6 +117,20 @@ func (t *tracker) admitEarly(ctx context.Context, m *metadata.Mirror, snap *sour
 		}
 	}
 	t.announce(ctx, applied)
+}
+
+// reportUnreadable keeps the groups waiting whose offsets snap lacks although the source has responded.
+func (t *tracker) reportUnreadable(ctx context.Context, snap *sourceSnapshot) {
+	var applied appliedSnapshot
+	var problems []string
+	for _, w := range snap.waiting {
+		if g := snap.groups[w.Group]; g != nil && g.err != nil {
+			applied.Unreadable, problems = append(applied.Unreadable, w), append(problems, explainGroup(w.Group, g.err))
+		}
+	}
+	t.announce(ctx, applied)
+	slices.Sort(problems)
+	t.update(func(s *trackerStatus) { s.UnreadableGroups = firstListed(slices.Compact(problems)) })
 }
 
 // copyGroups sends each request to the coordinator of its group, unless the group could not be read.
@@ -129,7 +145,7 @@ func (t *tracker) copyGroups(
 	tenant := t.opts.tenantOf(m)
 	for name, req := range requests {
 		readErr := snap.groups[name].err
-		if readErr == nil && len(req.Offsets)+len(req.Complete) == 0 {
+		if readErr == nil && len(req.Offsets)+len(req.Complete)+len(req.Queues) == 0 {
 			continue
 		}
 		req.Tenant, req.Incarnation, req.Group = tenant.Tenant, tenant.Incarnation, name
@@ -154,7 +170,7 @@ func (t *tracker) copyGroups(
 
 // announce sends applied to every node. One that misses it catches up with the next snapshot.
 func (t *tracker) announce(ctx context.Context, applied appliedSnapshot) {
-	if len(applied.Admit)+len(applied.Starts) == 0 {
+	if len(applied.Admit)+len(applied.Starts)+len(applied.Unreadable) == 0 {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
@@ -165,6 +181,7 @@ func (t *tracker) announce(ctx context.Context, applied appliedSnapshot) {
 
 func (s *Service) serveApplied(_ context.Context, _ ids.NodeID, applied appliedSnapshot) (none rpc.Empty, _ error) {
 	s.opts.Gate.release(applied.Admit)
+	s.opts.Gate.prolong(applied.Unreadable)
 	b := s.opts.Broker
 	if b == nil {
 		return none, nil

@@ -39,6 +39,8 @@ type fakeSource struct {
 	repeatedPartition bool                        // a fetch has named a partition twice
 	denyGroups        bool
 	failGroups        map[string]*kerr.Error // fails the OffsetFetch of these
+	members           map[string][]string    // the topics of each group that has a member
+	garbledGroup      string                 // the response with its offsets is cut short
 	// tamper, if set, changes each encoded fetch response, including its length.
 	tamper func([]byte) []byte
 }
@@ -52,6 +54,7 @@ type fakeTopic struct {
 	open       map[int64]int64 // the first offset of each producer's open transaction
 	stalled    bool            // fetches return no records
 	unreadable bool            // the user lacks the permission Read
+	hidden     bool            // it also lacks Describe
 }
 
 func startFakeSource(t *testing.T, topics ...string) *fakeSource {
@@ -172,8 +175,11 @@ func (s *fakeSource) serve(conn net.Conn) {
 			return
 		}
 		out = s.respond(req).AppendTo(out)
-		binary.BigEndian.PutUint32(out, uint32(len(out)-4))
 		s.mu.Lock()
+		if fetch, ok := req.(*kmsg.OffsetFetchRequest); ok && fetch.Group == s.garbledGroup {
+			out = out[:len(out)-3]
+		}
+		binary.BigEndian.PutUint32(out, uint32(len(out)-4))
 		if s.tamper != nil && req.Key() == kmsg.Fetch.Int16() {
 			out = s.tamper(out)
 		}
@@ -200,6 +206,7 @@ func (s *fakeSource) respond(req kmsg.Request) kmsg.Response {
 		for key, version := range map[kmsg.Key]int16{
 			kmsg.ApiVersions: 3, kmsg.Metadata: s.fetchVersion - 3, kmsg.Fetch: s.fetchVersion, kmsg.ListOffsets: 4,
 			kmsg.DescribeConfigs: 2, kmsg.ListGroups: 2, kmsg.FindCoordinator: 2, kmsg.OffsetFetch: 5,
+			kmsg.DescribeGroups: 2,
 		} {
 			resp.ApiKeys = append(resp.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: key.Int16(), MaxVersion: version})
 		}
@@ -222,6 +229,11 @@ func (s *fakeSource) respond(req kmsg.Request) kmsg.Response {
 		}
 		for name := range s.groups {
 			resp.Groups = append(resp.Groups, kmsg.ListGroupsResponseGroup{Group: name, ProtocolType: "consumer"})
+		}
+		return resp
+	case *kmsg.DescribeGroupsResponse:
+		for _, name := range req.(*kmsg.DescribeGroupsRequest).Groups {
+			resp.Groups = append(resp.Groups, s.describeGroup(name))
 		}
 		return resp
 	case *kmsg.FindCoordinatorResponse:
@@ -259,6 +271,17 @@ func (s *fakeSource) respond(req kmsg.Request) kmsg.Response {
 	panic(fmt.Sprintf("a mirror must not send %T", req))
 }
 
+func (s *fakeSource) describeGroup(name string) kmsg.DescribeGroupsResponseGroup {
+	g := kmsg.DescribeGroupsResponseGroup{Group: name, ProtocolType: "consumer"}
+	if s.denyGroups {
+		g.ErrorCode = kerr.GroupAuthorizationFailed.Code
+	} else if topics := s.members[name]; topics != nil {
+		subscription := kmsg.ConsumerMemberMetadata{Topics: topics}
+		g.Members = []kmsg.DescribeGroupsResponseGroupMember{{ProtocolMetadata: subscription.AppendTo(nil)}}
+	}
+	return g
+}
+
 func (s *fakeSource) hostPort() (string, int32) {
 	host, port, _ := net.SplitHostPort(s.addr)
 	number, _ := strconv.Atoi(port)
@@ -282,13 +305,17 @@ func (s *fakeSource) describeTopics(req *kmsg.MetadataRequest, resp *kmsg.Metada
 	host, port := s.hostPort()
 	resp.ClusterID, resp.Brokers = new(s.clusterID), []kmsg.MetadataResponseBroker{{Host: host, Port: port}}
 	if req.Topics == nil {
-		for name := range s.topics {
-			req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
+		for name, t := range s.topics {
+			if !t.hidden {
+				req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
+			}
 		}
 	}
 	for _, r := range req.Topics {
 		out := kmsg.MetadataResponseTopic{Topic: r.Topic, ErrorCode: kerr.UnknownTopicOrPartition.Code}
-		if t := s.topics[*r.Topic]; t != nil {
+		if t := s.topics[*r.Topic]; t != nil && t.hidden {
+			out.ErrorCode = kerr.TopicAuthorizationFailed.Code
+		} else if t != nil {
 			out.ErrorCode, out.TopicID, out.Partitions = 0, t.id, []kmsg.MetadataResponseTopicPartition{{LeaderEpoch: t.epoch}}
 		}
 		resp.Topics = append(resp.Topics, out)

@@ -63,6 +63,7 @@ func checkStop(
 	for _, t := range readOnly {
 		c.checkTopic(t, shards)
 	}
+	c.checkDelays()
 	c.checkGroups()
 	c.checkSchemas()
 	for _, kind := range mirrortypes.FindingKinds() {
@@ -176,7 +177,39 @@ func (c *stopCheck) checkTopic(t *metadata.Topic, shards map[ids.ShardID]shardSt
 	}
 }
 
+// checkDelays reports what the promotion would wait for, in any topic.
+func (c *stopCheck) checkDelays() {
+	if c.Failover || c.tracked.Error != "" {
+		return
+	}
+	for _, d := range c.tracked.Delays {
+		reported := slices.ContainsFunc(c.Findings, func(f mirrortypes.MirrorFinding) bool {
+			return f.Text == d.Text || f.Topic == d.Topic && f.Kind == mirrortypes.FindingNotCopied
+		})
+		format := "the promotion waits, because %s"
+		switch {
+		case reported:
+			continue
+		case d.Topic == "":
+		case slices.Contains(c.LeftOut, d.Topic):
+			format = "%s; groups may have passed input whose output it lacks"
+		case d.Final || !c.selects(d.Topic):
+			format += "; a promotion of all topics can leave that one out with --skip-topics"
+		}
+		c.add(mirrortypes.FindingOffsets, d.Topic, false, format, d.Text)
+	}
+}
+
 func (c *stopCheck) checkGroups() {
+	for _, risk := range c.tracked.Risks {
+		applies := c.selects(risk.Topic)
+		if risk.Topic == "" {
+			applies = !c.Failover // no group waits after a failover
+		}
+		if applies {
+			c.add(mirrortypes.FindingGroup, risk.Topic, false, "%s", risk.Text)
+		}
+	}
 	effect := ", so a promotion of their topics cannot complete"
 	if c.Failover {
 		effect = ""

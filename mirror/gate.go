@@ -61,6 +61,7 @@ type wait struct {
 	ticket         uint64
 	since, expires time.Time
 	admitted       bool
+	unreadable     time.Time // when the source last responded without the group's offsets
 }
 
 // waitingGroup identifies the waits that a group had on one node when it was collected.
@@ -82,8 +83,9 @@ func NewGate(image func() *metadata.Image, logger *zap.Logger) *Gate {
 }
 
 // Admit returns a *groups.WaitError while a client must wait for a group's position in a
-// topic. client is any text that stays the same when it retries. Admit does not block.
-func (g *Gate) Admit(topic ids.TopicID, group, client string) error {
+// topic. client is any text that stays the same when it retries. hasOffset reports that the group has a position in
+// the topic here, however old. Admit does not block.
+func (g *Gate) Admit(topic ids.TopicID, group, client string, hasOffset bool) error {
 	image := g.image()
 	t := image.TopicByID(topic)
 	if t == nil || !followsOffsets(t) {
@@ -98,7 +100,7 @@ func (g *Gate) Admit(topic ids.TopicID, group, client string) error {
 	if err == nil && !selected[group] {
 		return nil
 	}
-	if since, admitted := g.admit(groupKey{m.Name, group}, t, client); !admitted {
+	if since, admitted := g.admit(groupKey{m.Name, group}, t, client, hasOffset); !admitted {
 		return &groups.WaitError{Mirror: m.Name, Since: since}
 	}
 	return nil
@@ -110,7 +112,7 @@ func followsOffsets(t *metadata.Topic) bool {
 	return t.Mirror != nil && !t.InMirrorState(metadata.MirrorFailed) && !t.Mirror.FailedOver
 }
 
-func (g *Gate) admit(group groupKey, t *metadata.Topic, client string) (since time.Time, admitted bool) {
+func (g *Gate) admit(group groupKey, t *metadata.Topic, client string, hasOffset bool) (since time.Time, admitted bool) {
 	now, key := time.Now(), waitKey{t.ID, maphash.String(g.seed, client)}
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -125,7 +127,9 @@ func (g *Gate) admit(group groupKey, t *metadata.Topic, client string) (since ti
 	}
 	if !w.admitted {
 		w.expires = now.Add(waitLifetime)
-		if !t.Copying() && now.Sub(w.since) >= maxStoppedWait {
+		// The source is not gone if it withholds the offsets, and a group without any would skip its backlog.
+		withheld := !hasOffset && now.Sub(w.unreadable) < maxStoppedWait
+		if !t.Copying() && !withheld && now.Sub(w.since) >= maxStoppedWait {
 			w.admitted = true
 			g.logger.Warn("a group starts without fresh offsets: remove the mirror if its source is gone",
 				zap.String("mirror", group.mirror), zap.String("group", fmt.Sprintf("%.200s", group.group)),
@@ -191,6 +195,18 @@ func (g *Gate) release(collected []waitingGroup) {
 			if readAfterRequest && !w.admitted && now.Before(w.expires) && !slices.Contains(in.Except, key.topic) {
 				w.admitted, w.expires = true, now.Add(waitLifetime)
 			}
+		}
+	}
+}
+
+// prolong records that the source has responded, but not with the offsets of these groups.
+func (g *Gate) prolong(unreadable []waitingGroup) {
+	now := time.Now()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, in := range unreadable {
+		for _, w := range g.groups[groupKey{in.Mirror, in.Group}] {
+			w.unreadable = now
 		}
 	}
 }

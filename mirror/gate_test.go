@@ -28,11 +28,11 @@ func newTestGate(t *testing.T) *Gate {
 func TestWaitingGroupsAreLimitedInBytesForEachMirror(t *testing.T) {
 	gate := newTestGate(t)
 	for i := range 1000 {
-		if gate.Admit(ids.TopicID{1}, fmt.Sprint(i, strings.Repeat("x", 32_000)), "") == nil {
+		if gate.Admit(ids.TopicID{1}, fmt.Sprint(i, strings.Repeat("x", 32_000)), "", false) == nil {
 			t.Fatal("a group did not have to wait")
 		}
 	}
-	if gate.Admit(ids.TopicID{2}, "g", "") == nil {
+	if gate.Admit(ids.TopicID{2}, "g", "", false) == nil {
 		t.Fatal("the other mirror's group did not have to wait")
 	}
 	waiting := gate.waiting(0)
@@ -40,25 +40,25 @@ func TestWaitingGroupsAreLimitedInBytesForEachMirror(t *testing.T) {
 		t.Errorf("%d groups are waiting", len(waiting))
 	}
 	gate.release(waiting)
-	if err := gate.Admit(ids.TopicID{2}, "g", ""); err != nil {
+	if err := gate.Admit(ids.TopicID{2}, "g", "", false); err != nil {
 		t.Error(err)
 	}
 }
 
 func TestAdmissionCoversOnlyTheRequestsThatPrecededTheReading(t *testing.T) {
 	gate, topic := newTestGate(t), ids.TopicID{1}
-	_ = gate.Admit(topic, "g", "monitor")
+	_ = gate.Admit(topic, "g", "monitor", false)
 	waiting := gate.waiting(0)
-	_ = gate.Admit(topic, "g", "consumer")
+	_ = gate.Admit(topic, "g", "consumer", false)
 
 	foreign, blocked := waiting[0], waiting[0]
 	foreign.Gate++
 	blocked.Except = []ids.TopicID{topic}
-	if gate.release([]waitingGroup{foreign, blocked}); gate.Admit(topic, "g", "monitor") == nil {
+	if gate.release([]waitingGroup{foreign, blocked}); gate.Admit(topic, "g", "monitor", false) == nil {
 		t.Error("a client was admitted without its offsets")
 	}
 	gate.release(waiting)
-	if gate.Admit(topic, "g", "monitor") != nil || gate.Admit(topic, "g", "consumer") == nil {
+	if gate.Admit(topic, "g", "monitor", false) != nil || gate.Admit(topic, "g", "consumer", false) == nil {
 		t.Error("the admission does not follow the order of the requests")
 	}
 }

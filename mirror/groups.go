@@ -1,12 +1,14 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -22,6 +24,8 @@ import (
 const (
 	// groupsPerRequest limits the size of a response with offsets.
 	groupsPerRequest = 100
+	// groupsTimeout limits a request about groups, so that one without a response leaves time for the others.
+	groupsTimeout = 8 * time.Second
 	// maxConcurrentCalls limits the calls for groups, queues or partitions that run at once.
 	maxConcurrentCalls = 16
 )
@@ -62,7 +66,10 @@ func (o *Options) collectCopied(ctx context.Context, m *metadata.Mirror) copiedG
 	for r := range copiedGroupsMethod.Broadcast(ctx, o.RPC, o.Nodes(), o.tenantOf(m)) {
 		all.incomplete = all.incomplete || r.Err != nil
 		for _, g := range r.Value {
-			if slices.ContainsFunc(g.Topics, isOwn) {
+			if slices.ContainsFunc(g.Topics, isOwn) || slices.ContainsFunc(g.Queues, isOwn) {
+				other := all.groups[g.Name] // queues are on the leaders of their partitions
+				g.Topics, g.Queues = slices.Concat(g.Topics, other.Topics), slices.Concat(g.Queues, other.Queues)
+				g.Share = g.Share || other.Share
 				all.groups[g.Name] = g
 			}
 		}
@@ -71,10 +78,12 @@ func (o *Options) collectCopied(ctx context.Context, m *metadata.Mirror) copiedG
 }
 
 func (s *Service) serveCopiedGroups(_ context.Context, _ ids.NodeID, ref tenantRef) ([]groups.CopiedGroup, error) {
+	list := s.copiedQueues()
 	if s.opts.Groups == nil {
-		return nil, nil
+		return list, nil
 	}
-	return s.opts.Groups.CopiedGroups(ref.Tenant, ref.Incarnation)
+	coordinated, err := s.opts.Groups.CopiedGroups(ref.Tenant, ref.Incarnation)
+	return append(list, coordinated...), err
 }
 
 // sourceGroup holds the positions of a group on the source.
@@ -87,6 +96,22 @@ type sourceGroup struct {
 	assumedEmpty bool
 	offsets      map[topicPartition]copiedOffset // without Shard
 	err          error                           // why they are unknown
+	// queues holds the positions of the queues with this name, other than those in the offsets of a share group.
+	queues map[topicPartition]copiedOffset
+	// subscribed holds the topics that the members of a consumer group read, as far as they are known.
+	subscribed []string
+}
+
+// topics returns the topics in which g has a position.
+func (g *sourceGroup) topics() map[string]bool {
+	topics := map[string]bool{}
+	for tp := range g.offsets {
+		topics[tp.topic] = true
+	}
+	for tp := range g.queues {
+		topics[tp.topic] = true
+	}
+	return topics
 }
 
 // copiedGroup is a request to a group's coordinator.
@@ -96,7 +121,8 @@ type copiedGroup struct {
 	Group       string
 	Share       bool
 	Offsets     []copiedOffset
-	Complete    []ids.TopicID // see groups.CopyRequest
+	Complete    []ids.TopicID  // see groups.CopyRequest
+	Queues      []copiedOffset // see sourceGroup.queues; NoOffset deletes a queue
 }
 
 func (g *copiedGroup) key() groups.Key {
@@ -142,16 +168,14 @@ func readGroups(
 			consumers = append(consumers, name)
 		}
 	}
-	for chunk := range slices.Chunk(consumers, groupsPerRequest) {
-		readConsumerGroups(ctx, admin, chunk, found)
-	}
-	for chunk := range slices.Chunk(shares, groupsPerRequest) {
-		readShareGroups(ctx, admin, chunk, found)
-	}
+	readInChunks(ctx, admin, consumers, found, readConsumerGroups)
+	readInChunks(ctx, admin, shares, found, readShareGroups)
+	readSubscriptions(ctx, admin, listed, found)
 	for _, g := range found {
 		switch {
 		case errors.Is(g.err, kerr.GroupIDNotFound):
 			g.err = nil
+		case errors.Is(g.err, kerr.GroupAuthorizationFailed): // it may have offsets
 		case len(listed) == 0 && errors.Is(g.err, kerr.CoordinatorNotAvailable):
 			// A source that has never had a group may have no coordinator either.
 			g.err, g.assumedEmpty = nil, true
@@ -162,16 +186,52 @@ func readGroups(
 	return found, nil
 }
 
-func readConsumerGroups(ctx context.Context, admin *kadm.Client, names []string, found map[string]*sourceGroup) {
-	for name, fetched := range admin.FetchManyOffsets(ctx, names...) {
-		if g := found[name]; g != nil {
-			g.err = fetched.Err
-			fetched.Fetched.Each(func(o kadm.OffsetResponse) { g.add(o.Topic, o.Partition, o.At, o.Metadata, o.Err) })
+// groupReader sets the offsets and the error of the named groups, and changes no others. It returns the groups whose
+// error may be due to another one in the same request.
+type groupReader func(ctx context.Context, admin *kadm.Client, names []string, found map[string]*sourceGroup) []string
+
+// readInChunks reads many groups in each request, and singly those that may have failed because of another.
+func readInChunks(
+	ctx context.Context, admin *kadm.Client, names []string, found map[string]*sourceGroup, read groupReader,
+) {
+	var failed []string
+	for chunk := range slices.Chunk(names, groupsPerRequest) {
+		limited, cancel := context.WithTimeout(ctx, groupsTimeout)
+		if suspects := read(limited, admin, chunk, found); len(suspects) > 1 {
+			failed = append(failed, suspects...)
 		}
+		cancel()
+	}
+	ctx, cancel := context.WithTimeout(ctx, groupsTimeout)
+	defer cancel()
+	// One at a time, because a malformed response fails all requests that are in flight on its connection.
+	for _, name := range failed {
+		read(ctx, admin, []string{name}, found)
 	}
 }
 
-func readShareGroups(ctx context.Context, admin *kadm.Client, names []string, found map[string]*sourceGroup) {
+func readConsumerGroups(
+	ctx context.Context, admin *kadm.Client, names []string, found map[string]*sourceGroup,
+) (suspects []string) {
+	results := admin.FetchManyOffsets(ctx, names...)
+	for _, name := range names {
+		fetched, ok := results[name]
+		if !ok {
+			continue
+		}
+		g := found[name]
+		g.err = fetched.Err
+		fetched.Fetched.Each(func(o kadm.OffsetResponse) { g.add(o.Topic, o.Partition, o.At, o.Metadata, o.Err) })
+		if fetched.Err != nil && !errors.As(fetched.Err, new(*kerr.Error)) {
+			suspects = append(suspects, name)
+		}
+	}
+	return suspects
+}
+
+func readShareGroups(
+	ctx context.Context, admin *kadm.Client, names []string, found map[string]*sourceGroup,
+) (suspects []string) {
 	described, err := admin.DescribeShareGroupOffsets(ctx, names...)
 	for _, name := range names {
 		d, ok := described[name]
@@ -179,7 +239,7 @@ func readShareGroups(ctx context.Context, admin *kadm.Client, names []string, fo
 		if ok {
 			g.err = d.Err
 		} else if err != nil {
-			g.err = err
+			g.err, suspects = err, append(suspects, name) // kadm fails the whole request if one group is denied
 		}
 		for topic, partitions := range d.Offsets {
 			for p, o := range partitions {
@@ -187,7 +247,10 @@ func readShareGroups(ctx context.Context, admin *kadm.Client, names []string, fo
 			}
 		}
 	}
+	return suspects
 }
+
+var errMalformedOffsets = errors.New("the source has sent malformed offsets")
 
 func (g *sourceGroup) add(topic string, partition int32, offset int64, text string, err error) {
 	switch {
@@ -195,6 +258,8 @@ func (g *sourceGroup) add(topic string, partition int32, offset int64, text stri
 		// The mirror does not copy this topic either.
 	case err != nil:
 		g.err = err
+	case offset < -1 || partition < 0:
+		g.err = errMalformedOffsets
 	case offset >= 0:
 		if g.offsets == nil {
 			g.offsets = map[topicPartition]copiedOffset{}
@@ -208,7 +273,7 @@ func explainGroup(name string, err error) string {
 	if errors.Is(err, kerr.GroupAuthorizationFailed) {
 		err = errors.New("the source's user needs the permission Describe on it")
 	}
-	remedy := "to omit it, use --exclude-groups"
+	remedy := "to let it start without its offsets, add it to the mirror's --exclude-groups"
 	if errcode.Of(err) == errcode.GroupIDNotFound { // its namesake here is of the other kind
 		remedy = "delete the group here with felixctl group delete, or omit it with --exclude-groups"
 	}
@@ -216,14 +281,24 @@ func explainGroup(name string, err error) string {
 }
 
 // serveCopyGroup stores a group's offsets on its coordinator.
-func (s *Service) serveCopyGroup(ctx context.Context, _ ids.NodeID, g copiedGroup) (none groups.CopyResult, _ error) {
+func (s *Service) serveCopyGroup(ctx context.Context, _ ids.NodeID, g copiedGroup) (groups.CopyResult, error) {
+	res, groupErr := s.copyGroup(ctx, &g)
+	// The queues come last, because the deletion of a share group also deletes those of its name.
+	kept, queueErr := s.followQueues(ctx, g.Group, g.Queues)
+	res.Followed, res.Kept = res.Followed+len(g.Queues)-kept, res.Kept+kept
+	return res, cmp.Or(groupErr, queueErr)
+}
+
+func (s *Service) copyGroup(ctx context.Context, g *copiedGroup) (none groups.CopyResult, _ error) {
 	switch {
+	case len(g.Offsets)+len(g.Complete) == 0:
+		return none, nil
 	case s.opts.Groups == nil:
 		return none, errcode.New(errcode.CoordinatorNotAvailable, "its coordinator has no Kafka listener")
 	case g.Share && len(g.Offsets) == 0:
-		return none, s.deleteShareGroup(ctx, &g)
+		return none, s.deleteShareGroup(ctx, g)
 	case g.Share:
-		return s.copyShareGroup(ctx, &g)
+		return s.copyShareGroup(ctx, g)
 	}
 	req := &groups.CopyRequest{Key: g.key(), Offsets: make([]groups.OffsetCommit, len(g.Offsets)), Complete: g.Complete}
 	for i, o := range g.Offsets {

@@ -369,3 +369,32 @@ func TestGroupThatCannotBeCopiedDelaysOnlyItsOwnTopics(t *testing.T) {
 		}
 	})
 }
+
+func TestGroupWhoseOffsetsTheSourceWithholdsKeepsWaitingAfterThePromotion(t *testing.T) {
+	testutil.SlowWithRace(t)
+	memnet.Test(t, func(t *testing.T) {
+		source := startLastingSource(t, "orders")
+		source.write("orders", "a", "b", "c")
+		source.commit("copied", "orders", 1)
+		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		m.promote(time.Minute)
+		m.awaitState("orders", apitypes.MirrorStopped)
+		source.change(func() {
+			denied := kerr.GroupAuthorizationFailed
+			source.failGroups, source.garbledGroup = map[string]*kerr.Error{"denied": denied, "copied": denied}, "garbled"
+		})
+		for group, offset := range map[string]int64{"denied": 1, "garbled": 1, "negative": -7, "other": 2} {
+			source.commit(group, "orders", offset)
+		}
+		for _, group := range []string{"denied", "garbled", "negative"} {
+			m.expectNext(group, "orders", 45*time.Second, "")
+		}
+		m.expectNext("other", "orders", 15*time.Second, "2=c")
+		m.expectNext("copied", "orders", 45*time.Second, "1=b")
+
+		m.call(http.MethodPatch, mirrorPath, apitypes.MirrorSettings{ExcludeGroups: &[]string{"garbled"}})
+		m.expectNext("garbled", "orders", 5*time.Second, "0=a")
+		source.change(func() { source.failGroups = nil })
+		m.expectNext("denied", "orders", 15*time.Second, "1=b")
+	})
+}

@@ -56,6 +56,9 @@ func (s *Service) plan(ctx context.Context, c *client, m *metadata.Mirror, d *di
 			))
 		}
 	}
+	if warning := checkNewGroups(ctx, c, m); warning != "" {
+		plan.Warnings = append(plan.Warnings, warning)
+	}
 	samples, byTopic, unread := probe(ctx, c, d.topics, s.opts.MaxBatchBytes), map[string][]*sample{}, 0
 	for _, p := range samples {
 		byTopic[p.topic] = append(byTopic[p.topic], p)

@@ -25,7 +25,7 @@ import (
 	"github.com/felixlog/felix/mirror/mirrortypes"
 )
 
-// Options configures a Service. All fields but Broker, Groups, AWSEnviron and Registerer are required.
+// Options configures a Service. All fields but Broker, Groups, LocalQueues, AWSEnviron and Registerer are required.
 type Options struct {
 	Controller broker.Metadata
 	Leading    func() bool    // reports whether this node leads the controllers
@@ -36,6 +36,8 @@ type Options struct {
 	Gate   *Gate
 	Groups *groups.Coordinator // nil without a Kafka listener
 	Queues queue.Remote
+	// LocalQueues is nil without the broker role.
+	LocalQueues *queue.Service
 	// Registry returns the API of the schema registry, with all permissions in the mirror's tenant.
 	Registry func(*metadata.Mirror) http.Handler
 

@@ -22,14 +22,17 @@ type sourceSnapshot struct {
 	read      time.Time
 	starts    map[topicPartition]ids.Offset
 	groups    map[string]*sourceGroup
+	queues    map[string]topicQueues // by topic
 	// topics holds the copies by name. A copy that is deleted and created again has another ID.
 	topics map[string]ids.TopicID
 	// found holds the copies whose topic the source still has. Offsets for any other name belong to other records.
 	found  map[string]bool
 	stable map[topicPartition]ids.Offset // only during a promotion
 	ends   map[topicPartition]ids.Offset // high watermarks
-	// unknown holds the reason for each topic that is being copied, but of which an end is missing.
+	// unknown holds the reason for each topic of which an end or the queues are missing.
 	unknown map[string]string
+	// postponed lists the topics that are probably about to be copied. A group's output may be in them.
+	postponed []string
 
 	problem string // why it can never apply
 }
@@ -54,16 +57,25 @@ func wasPromoted(t *metadata.Topic) bool {
 
 // readPositions reads the first half of a snapshot. The topics must be discovered next, because the groups may have
 // written to new ones.
-func (t *tracker) readPositions(ctx context.Context, m *metadata.Mirror, control *client) *sourceSnapshot {
+func (t *tracker) readPositions(ctx context.Context, m *metadata.Mirror, control *client, r *round) *sourceSnapshot {
 	status := t.opts.collect(ctx)
 	snap := &sourceSnapshot{
 		waiting: status.waiting[m.Name], copied: t.opts.collectCopied(ctx, m), localEnds: status.shards, read: t.opts.Now(),
 	}
+	topics := m.TopicsIn(t.opts.Controller.Image())
 	// A partition without a start keeps its records until the next snapshot.
-	copying := partitionsOf(m.TopicsIn(t.opts.Controller.Image()), (*metadata.Topic).Copying)
+	copying := partitionsOf(topics, (*metadata.Topic).Copying)
 	snap.starts, _ = listOffsets(ctx, control, earliestOffset, copying)
 	var err error
 	if snap.groups, err = readGroups(ctx, control, m, snap.waiting, snap.copied); err != nil {
+		snap.problem = err.Error()
+		return snap
+	}
+	if !r.foreignSource {
+		followed := slices.DeleteFunc(topics, func(t *metadata.Topic) bool { return !followsOffsets(t) })
+		snap.queues, r.foreignSource = readQueues(ctx, control, followed)
+	}
+	if err := snap.addQueues(ctx, m); err != nil {
 		snap.problem = err.Error()
 	}
 	return snap
@@ -87,11 +99,15 @@ func (snap *sourceSnapshot) setEnds(
 	for _, t := range topics {
 		name := t.FullName()
 		snap.topics[name] = t.ID
+		if err := snap.queues[name].err; err != nil && found[name] {
+			snap.unknown[name] = fmt.Sprintf("the queues of %s cannot be read: %v", name, err)
+		}
 		for p := int32(0); t.Copying() && int(p) < len(t.Mirror.Shards); p++ {
 			tp := topicPartition{name, p}
 			switch end, read := ends[tp]; {
 			case !found[name]:
-				snap.unknown[name] = "the source no longer lists topic " + name
+				snap.unknown[name] = fmt.Sprintf("the source no longer lists topic %[1]s: let its user read the topic "+
+					"again, or stop copying it with felixctl mirror failover %[2]s --topics %[1]s", name, t.Mirror.Name)
 			case !read:
 				snap.unknown[name] = fmt.Sprintf("the end of %v is unknown: %v", tp, explain("the source", cmp.Or(err, errNoResult)))
 			case end < snap.localEnds[t.Shard(p)].End:
@@ -102,38 +118,81 @@ func (snap *sourceSnapshot) setEnds(
 	}
 }
 
-// blocker describes what keeps snap from applying, or returns "". If final is set, only a newer snapshot can help.
+// note describes a condition of one topic, or of the whole mirror if Topic is empty.
+type note struct {
+	Topic, Text string
+	Final       bool // for a delay: only a newer snapshot can help
+}
+
+// delays lists what keeps snap from applying, at most once for each topic. A promotion waits for these conditions, and
+// its dry run reports them.
 //
 // Limiting each offset to its own partition would not be enough: a group would skip input whose output has not been copied.
 // Only the topics that are being copied count, because no further record arrives in the others.
-func (snap *sourceSnapshot) blocker(topics []*metadata.Topic, shards map[ids.ShardID]shardStatus) (_ string, final bool) {
+func (snap *sourceSnapshot) delays(topics []*metadata.Topic, shards map[ids.ShardID]shardStatus) []note {
 	if snap.problem != "" {
-		return snap.problem, true
+		return []note{{Text: snap.problem, Final: true}}
 	}
-	var blocker string
+	var final, others []note
+	for _, name := range snap.postponed {
+		final = append(final, note{name, fmt.Sprintf("topic %.300s is not being copied yet", name), true})
+	}
 	for _, t := range topics {
-		if !t.Copying() || snap.topics[t.FullName()] != t.ID {
+		name := t.FullName()
+		if !t.Copying() || snap.topics[name] != t.ID {
 			continue
 		}
-		if reason := snap.unknown[t.FullName()]; reason != "" {
-			return reason, true
-		}
-		for p := int32(0); blocker == "" && int(p) < len(t.Partitions); p++ {
-			tp := topicPartition{t.FullName(), p}
-			switch s, reported := shards[t.Shard(p)]; {
-			case !reported:
-				blocker = fmt.Sprintf("%v has no leader here", tp)
-			case s.LastStable >= snap.ends[tp]:
-			case s.End >= snap.ends[tp]:
-				blocker = fmt.Sprintf("%v has an open transaction at offset %d", tp, s.LastStable)
-			case !t.Mirror.Copied:
-				blocker = "topic " + t.FullName() + " is in its first copy"
-			default:
-				blocker = fmt.Sprintf("%v is %d offsets behind", tp, snap.ends[tp]-s.End)
-			}
+		if reason := snap.unknown[name]; reason != "" {
+			final = append(final, note{name, reason, true})
+		} else if reason := snap.shortfall(t, shards); reason != "" {
+			others = append(others, note{Topic: name, Text: reason})
 		}
 	}
-	return blocker, false
+	return append(final, others...)
+}
+
+// shortfall describes the first partition of t that is not stable up to the end in snap, or returns "".
+func (snap *sourceSnapshot) shortfall(t *metadata.Topic, shards map[ids.ShardID]shardStatus) string {
+	for p := range int32(len(t.Partitions)) {
+		tp := topicPartition{t.FullName(), p}
+		switch s, reported := shards[t.Shard(p)]; {
+		case !reported:
+			return fmt.Sprintf("%v has no leader here", tp)
+		case s.LastStable >= snap.ends[tp]:
+		case s.End >= snap.ends[tp]:
+			return fmt.Sprintf("%v has an open transaction at offset %d", tp, s.LastStable)
+		case !t.Mirror.Copied:
+			return "topic " + t.FullName() + " is in its first copy"
+		default:
+			return fmt.Sprintf("%v is %d offsets behind", tp, snap.ends[tp]-s.End)
+		}
+	}
+	return ""
+}
+
+// blocker returns the first delay that counts. If there is none, it returns the topics to which snap can apply. A topic
+// that the running promotion leaves out delays only itself.
+func (snap *sourceSnapshot) blocker(
+	m *metadata.Mirror, topics []*metadata.Topic, shards map[ids.ShardID]shardStatus,
+) (_ note, ready []*metadata.Topic) {
+	ready = slices.Clone(topics)
+	for _, d := range snap.delays(topics, shards) {
+		if d.Topic == "" || !slices.Contains(m.LeftOut, d.Topic) {
+			return d, nil
+		}
+		ready = slices.DeleteFunc(ready, func(t *metadata.Topic) bool { return t.FullName() == d.Topic })
+	}
+	return note{}, ready
+}
+
+// request returns what a group's coordinator must store for the given usable topics.
+func (snap *sourceSnapshot) request(name string, usable map[string]*metadata.Topic) copiedGroup {
+	g := snap.groups[name]
+	return copiedGroup{
+		Share: g.share, Complete: snap.complete(name, usable),
+		Offsets: append(snap.resolve(usable, g.offsets), snap.emptyPartitions(g, usable)...),
+		Queues:  append(snap.resolve(usable, g.queues), snap.deletedQueues(name, usable)...),
+	}
 }
 
 // usable returns the topics, by name, for which snap has valid positions.
@@ -191,9 +250,9 @@ func (snap *sourceSnapshot) admission(w waitingGroup, stored map[string]*metadat
 		return w, false
 	}
 	except := map[ids.TopicID]bool{}
-	for tp := range g.offsets {
+	for name := range g.topics() {
 		// The offsets of a topic that the source has replaced will never be stored.
-		if id, isCopy := snap.topics[tp.topic]; isCopy && snap.found[tp.topic] && stored[tp.topic] == nil {
+		if id, isCopy := snap.topics[name]; isCopy && snap.found[name] && stored[name] == nil {
 			except[id] = true
 		}
 	}
@@ -212,7 +271,7 @@ func (snap *sourceSnapshot) newStarts(usable map[string]*metadata.Topic, failed 
 	}
 	needed := map[ids.TopicID]bool{}
 	for group := range failed {
-		for _, id := range snap.copied.groups[group].Topics {
+		for _, id := range slices.Concat(snap.copied.groups[group].Topics, snap.copied.groups[group].Queues) {
 			needed[id] = true
 		}
 	}

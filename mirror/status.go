@@ -169,8 +169,11 @@ func (s *Service) Describe(ctx context.Context, image *metadata.Image, mirrors .
 func describeOffsets(tracked *trackerStatus, waiting []waitingGroup, now time.Time) mirrortypes.MirrorOffsets {
 	out := mirrortypes.MirrorOffsets{
 		Groups: tracked.Groups, Local: tracked.LocalGroups, OnBoth: tracked.GroupsOnBoth,
-		DelayedBy: tracked.OffsetsProblem, Errors: tracked.GroupProblems,
+		DelayedBy: tracked.OffsetsProblem, OnSource: tracked.GroupsOnSource,
+		Errors: slices.Concat(tracked.GroupProblems, tracked.UnreadableGroups),
 	}
+	slices.Sort(out.Errors)
+	out.Errors = slices.Compact(out.Errors)
 	if tracked.SnapshotMs != 0 {
 		out.AgeMillis = new(max(now.UnixMilli()-tracked.SnapshotMs, 0))
 	}
@@ -294,6 +297,12 @@ func (r *running) problems(image *metadata.Image, m *metadata.Mirror) (problems 
 		if status.Error != "" {
 			problems = append(problems, status.Error)
 		}
+		if len(status.UnreadableGroups) > 0 {
+			problems = append(problems, "the source withholds the offsets of the waiting "+status.UnreadableGroups[0])
+		}
+		if len(status.Delays) > 0 && status.Delays[0].Final && status.Error == "" {
+			problems = append(problems, "no offsets are copied, because "+status.Delays[0].Text)
+		}
 		if status.SchemasProblem != "" {
 			problems = append(problems, "the schemas cannot be copied")
 		}
@@ -325,7 +334,9 @@ func (r *running) problems(image *metadata.Image, m *metadata.Mirror) (problems 
 		return s.Error == "" || t == nil || !t.Copying()
 	})
 	if len(delayed) > 0 {
-		problems = append(problems, fmt.Sprintf("partitions that are not being copied: %d", len(delayed)))
+		first := slices.MinFunc(delayed, func(a, b shardStatus) int { return a.Shard.Topic.Compare(b.Shard.Topic) })
+		problems = append(problems, fmt.Sprintf("partitions that are not being copied: %d, for example in topic %s",
+			len(delayed), image.TopicByID(first.Shard.Topic).FullName()))
 	}
 	return problems
 }

@@ -30,6 +30,8 @@ const (
 	maxPostponement = 30 * time.Second
 	// maxStall is how long the copies may keep every record because no snapshot applies.
 	maxStall = time.Hour
+	// maxRisks limits trackerStatus.Risks.
+	maxRisks = 1000
 )
 
 // tracker makes the topics, group offsets and schemas of one mirror follow its source, and completes its promotions. It
@@ -73,6 +75,12 @@ type trackerStatus struct {
 	SchemasProblem string   // why the copy fails as a whole
 	// SchemaConflicts has one entry for each subject that the latest complete copy left different from the source's.
 	SchemaConflicts []string
+
+	// These are from the latest reading, even if it has not applied.
+	Delays           []note   // see sourceSnapshot.delays
+	Risks            []note   // groups and queues that may start at the wrong place after a stop
+	GroupsOnSource   []string // which have members there
+	UnreadableGroups []string // the problem of each waiting group whose offsets the source withholds
 }
 
 type writtenTopic struct {
@@ -87,6 +95,8 @@ type round struct {
 	postponed     map[string]time.Time // since when each of discovery.postponed has been that
 	promotion     promotion
 	schemasCopied time.Time // by the promotion
+	foreignSource bool      // the source is known not to be Felix
+	newGroups     string    // the result of checkNewGroups
 }
 
 func (t *tracker) current() trackerStatus {
@@ -155,6 +165,7 @@ func (t *tracker) track(ctx context.Context, m *metadata.Mirror, control *client
 	if control == nil {
 		t.update(func(s *trackerStatus) {
 			s.Skipped, s.GroupProblems = keepSkipped(t.opts.Controller.Image(), m, s.Skipped, nil), nil
+			s.Delays, s.UnreadableGroups = nil, nil
 		})
 		t.setBlocker(m, "")
 		return
@@ -163,30 +174,67 @@ func (t *tracker) track(ctx context.Context, m *metadata.Mirror, control *client
 	if r.pending == nil {
 		r.pending = latest
 	}
+	shards := t.advance(ctx, m, r)
+	if ctx.Err() == nil {
+		t.publishFindings(m, r, latest, shards)
+	}
+}
+
+// advance applies the pending snapshot and completes the promotion, if it can. It returns the partitions' latest state.
+func (t *tracker) advance(ctx context.Context, m *metadata.Mirror, r *round) map[ids.ShardID]shardStatus {
 	// A copy that keeps up reaches the snapshot almost at once.
 	for delay := superviseInterval; ctx.Err() == nil; delay *= 2 {
 		shards, topics := t.opts.collect(ctx).shards, m.TopicsIn(t.opts.Controller.Image())
 		snap := r.pending
-		blocker, final := snap.blocker(topics, shards)
+		blocker, ready := snap.blocker(m, topics, shards)
 		switch {
-		case blocker == "":
+		case blocker.Text == "":
 			r.pending = nil
-			if problems := t.apply(ctx, m, snap, topics); len(problems) > 0 {
+			if problems := t.apply(ctx, m, snap, ready); len(problems) > 0 {
 				t.update(func(s *trackerStatus) { s.Promotion = "some offsets cannot be copied: " + problems[0] })
 			} else if m.Cutover.PromoteByMs != 0 {
 				waitingFor := t.promote(ctx, m, r, snap, shards)
 				t.update(func(s *trackerStatus) { s.Promotion = waitingFor })
 			}
-			return
-		case final:
+			return shards
+		case blocker.Final:
 			r.pending = nil
 		}
-		if final || delay > trackInterval/2 {
-			t.setBlocker(m, blocker)
-			return
+		if blocker.Final || delay > trackInterval/2 {
+			t.setBlocker(m, blocker.Text)
+			return shards
 		}
 		_ = await.Sleep(ctx, delay)
 	}
+	return nil
+}
+
+// publishFindings completes the status of a round. ReadMs changes last, because a dry run waits for that.
+func (t *tracker) publishFindings(
+	m *metadata.Mirror, r *round, snap *sourceSnapshot, shards map[ids.ShardID]shardStatus,
+) {
+	topics := m.TopicsIn(t.opts.Controller.Image())
+	delays := snap.delays(topics, shards)
+	risks := append(snap.groupRisks(snap.usable(topics)), snap.queueRisks()...)
+	if r.newGroups != "" {
+		risks = slices.Insert(risks, 0, note{Text: r.newGroups})
+	}
+	if len(risks) > maxRisks {
+		more := fmt.Sprintf("%d more groups or queues may lack a position", len(risks)-maxRisks)
+		risks = append(risks[:maxRisks], note{Text: more})
+	}
+	running := slices.DeleteFunc(slices.Sorted(maps.Keys(snap.groups)), func(name string) bool {
+		return !snap.groups[name].running()
+	})
+	t.update(func(s *trackerStatus) {
+		s.Delays = firstListed(delays)
+		if snap.topics != nil {
+			s.ReadMs = snap.read.UnixMilli()
+		}
+		if snap.problem == "" { // a failover and a removal use what was last known
+			s.Risks, s.GroupsOnSource = risks, firstListed(running)
+		}
+	})
 }
 
 // serveOverdue stores the newest offsets of the groups that have waited long for a stopped topic. They start soon anyway.
@@ -216,7 +264,8 @@ func (t *tracker) read(ctx context.Context, m *metadata.Mirror, control *client,
 	defer cancel()
 	// A promotion must end with the source's latest configs.
 	allConfigs := time.Since(r.configsRead) >= configInterval || m.Cutover.PromoteByMs != 0
-	snap := t.readPositions(limited, m, control)
+	snap := t.readPositions(limited, m, control, r)
+	t.reportUnreadable(ctx, snap)
 	d, err := t.followSource(limited, m, control, allConfigs)
 	if ctx.Err() == nil {
 		t.publishDiscovery(m, d, allConfigs, err)
@@ -226,11 +275,11 @@ func (t *tracker) read(ctx context.Context, m *metadata.Mirror, control *client,
 		return snap
 	}
 	if allConfigs {
-		r.configsRead = time.Now()
+		r.configsRead, r.newGroups = time.Now(), checkNewGroups(limited, control, m)
 	}
-	snap.problem = cmp.Or(snap.problem, r.checkPostponed(d, time.Now()))
+	snap.postponed = r.checkPostponed(d, time.Now())
 	topics := m.TopicsIn(t.opts.Controller.Image())
-	t.publishUncopied(snap, d, topics)
+	t.publishUncopied(d, topics)
 	snap.readEnds(limited, control, topics, d.found)
 	t.compareWithNewest(snap)
 	t.admitEarly(ctx, m, snap, nil)
@@ -238,20 +287,20 @@ func (t *tracker) read(ctx context.Context, m *metadata.Mirror, control *client,
 	return snap
 }
 
-// checkPostponed describes a topic that is probably about to be copied, or returns "". A group's output may be in it.
-func (r *round) checkPostponed(d *discovery, now time.Time) (problem string) {
+// checkPostponed returns the value of sourceSnapshot.postponed.
+func (r *round) checkPostponed(d *discovery, now time.Time) (topics []string) {
 	since := map[string]time.Time{}
 	for _, name := range slices.Sorted(maps.Keys(d.postponed)) {
 		if since[name] = cmp.Or(r.postponed[name], now); now.Sub(since[name]) < maxPostponement {
-			problem = cmp.Or(problem, fmt.Sprintf("topic %.300s is not being copied yet", name))
+			topics = append(topics, name)
 		}
 	}
 	r.postponed = since
-	return problem
+	return topics
 }
 
 // publishUncopied stores which records of the source have no copy, for the checks before a stop.
-func (t *tracker) publishUncopied(snap *sourceSnapshot, d *discovery, topics []*metadata.Topic) {
+func (t *tracker) publishUncopied(d *discovery, topics []*metadata.Topic) {
 	var deleted []string
 	for _, topic := range topics {
 		if topic.InMirrorState(metadata.MirrorFailed) && !d.names[topic.FullName()] {
@@ -259,7 +308,7 @@ func (t *tracker) publishUncopied(snap *sourceSnapshot, d *discovery, topics []*
 		}
 	}
 	t.update(func(s *trackerStatus) {
-		s.ReadMs, s.Deleted = snap.read.UnixMilli(), deleted
+		s.Deleted = deleted
 		s.Uncopied, s.UncopiedCount = firstListed(d.uncopied), len(d.uncopied)
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/url"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -261,7 +262,7 @@ func applyMirrorSettings(c *call, m *metadata.Mirror, s *apitypes.MirrorSettings
 		return badRequest("bytes_per_second and local_retention_bytes must not be negative")
 	case valueOr(s.LocalRetentionBytes, 0) > 0 && !m.Tiered:
 		return badRequest("a local retention requires --tiered (tiered in the API)")
-	case max(len(src.Addrs), len(m.Topics), len(m.ExcludeTopics), len(m.Groups), len(m.ExcludeGroups)) > maxMirrorListItems:
+	case max(len(src.Addrs), len(m.Topics), countPatterns(m.ExcludeTopics), len(m.Groups), len(m.ExcludeGroups)) > maxMirrorListItems:
 		return badRequest("addresses and each list of patterns can have at most %d items", maxMirrorListItems)
 	}
 	if err := c.server.opts.Mirrors.Validate(c.ctx, m); err != nil {
@@ -305,6 +306,16 @@ func checkMirror(c *call, m *metadata.Mirror) (apitypes.MirrorPlan, error) {
 		return plan, newError(http.StatusConflict, codeSourceUnavailable, "%s", err)
 	}
 	return plan, nil
+}
+
+// countPatterns omits plain names, because each deletion of a promoted topic excludes one.
+func countPatterns(list []string) (n int) {
+	for _, expr := range list {
+		if regexp.QuoteMeta(strings.ReplaceAll(expr, `\.`, ".")) != expr {
+			n++
+		}
+	}
+	return n
 }
 
 func deleteMirror(c *call) (response, error) {

@@ -5,10 +5,11 @@ import (
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/replica/projection"
 )
 
-// A mirror moves the queues of its topics to the start offsets that their share groups have on the source, until they
-// are used here. Native workers do not join a group, so each queue has to record that itself.
+// A mirror moves the queues of its topics to their oldest unfinished jobs on the source, until they are used here.
+// Native workers do not join a group, so each queue has to record that itself.
 
 var followMethod = rpc.NewMethod[queueSeek, bool]("Queues.Follow", rpc.Control)
 
@@ -18,7 +19,18 @@ func admitPoll(m *machine, name string) error {
 	if isLocal := g != nil && g.local; isLocal || m.s.opts.Admit == nil || m.topic.Mirror == nil {
 		return nil
 	}
-	return m.s.opts.Admit(m.topic.ID, name, "")
+	return m.s.opts.Admit(m.topic.ID, name, "", g != nil)
+}
+
+// EachCopied visits the loaded queues of mirrored topics that have not been used here, once for each partition.
+func (s *Service) EachCopied(visit func(topic ids.TopicID, group string)) {
+	s.shards.EachLoaded(func(m *machine, _ *projection.Tx) {
+		for _, g := range m.groups {
+			if m.topic.Mirror != nil && !g.local {
+				visit(m.shard.Topic, g.name)
+			}
+		}
+	})
 }
 
 // markLocal stores that a queue on a mirrored topic has been polled or moved here. Such a topic exists only from

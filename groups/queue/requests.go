@@ -149,6 +149,9 @@ type Info struct {
 	Blocked, BehindBlocker int
 	Blocker                ids.Offset
 
+	// FirstUnfinished is like Position, but also counts the dead letters that were redriven. Only Groups sets it.
+	FirstUnfinished ids.Offset
+
 	Partitions int // see knownPartitions; only Remote.Describe sets it
 }
 
@@ -172,6 +175,7 @@ func (s *Service) Groups(ctx context.Context, shard ids.ShardID) (map[string]Inf
 	})
 	groups := map[string]Info{}
 	for _, s := range found {
+		s.FirstUnfinished = s.oldest
 		groups[s.g.name] = s.complete(ctx)
 	}
 	return groups, err

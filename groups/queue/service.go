@@ -54,7 +54,7 @@ type Options struct {
 	Extend func(ctx context.Context, shard ids.ShardID, group, user string) error
 	// Admit fails while a queue on a mirrored topic must wait for its position on the source. It is called under a lock,
 	// and may be nil.
-	Admit func(topic ids.TopicID, group, client string) error
+	Admit func(topic ids.TopicID, group, client string, hasOffset bool) error
 	// LockWorker sends a request to the group's arbiter, and returns false only if that rejects it. See
 	// Remote.LockWorker. Without it, suspects are isolated only among this node's shards.
 	LockWorker func(context.Context, WorkerLockRequest) bool

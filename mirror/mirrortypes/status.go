@@ -66,6 +66,8 @@ type MirrorOffsets struct {
 	Local []string `json:"local,omitzero"`
 	// OnBoth lists up to 100 groups that have members on both clusters.
 	OnBoth []string `json:"on_both_clusters,omitzero"`
+	// OnSource lists up to 100 groups that had members on the source when it was last read.
+	OnSource []string `json:"on_source,omitzero"`
 	// AgeMillis is the time since the copied offsets were read. It is absent if that is unknown, or if there are none.
 	AgeMillis *int64   `json:"age_ms,omitzero"`
 	DelayedBy string   `json:"delayed_by,omitzero"` // why no newer offsets can be applied
@@ -167,7 +169,7 @@ const (
 	FindingWritten     = "written"     // a topic is still being written on the source
 	FindingTransaction = "transaction" // a transaction is open
 	FindingOffsets     = "offsets"     // the offsets of groups are missing or old
-	FindingGroup       = "group"       // a group runs here as well as on the source
+	FindingGroup       = "group"       // a group runs on both clusters, or may start at the wrong place
 	FindingSchemas     = "schemas"     // schemas are missing
 )
 

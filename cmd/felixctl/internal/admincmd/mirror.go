@@ -260,12 +260,51 @@ func (a mirrorCommands) removeCommand() *cobra.Command {
 		},
 		describe: func(ctx context.Context, c *cli.ControlClient, name string) (string, error) {
 			var m apitypes.Mirror
-			if err := c.Do(ctx, http.MethodGet, mirrorPath(name), nil, &m); err != nil || !*deleteTopics {
+			if err := c.Do(ctx, http.MethodGet, mirrorPath(name), nil, &m); err != nil {
 				return "", err
+			}
+			for _, finding := range removalFindings(&m) {
+				a.Warnf("%s", finding)
+			}
+			if !*deleteTopics {
+				return "", nil
 			}
 			readOnly := slices.DeleteFunc(m.Topics, func(t apitypes.MirroredTopic) bool { return t.State == apitypes.MirrorStopped })
 			return "and the records of its " + cli.CountNoun(len(readOnly), "read-only topic"), nil
 		},
 	}.run(a.app)
 	return cmd
+}
+
+// removalFindings describes what was left on the source when it was last read. Nothing reports that after a removal.
+func removalFindings(m *apitypes.Mirror) (findings []string) {
+	if m.FailedOver || !slices.ContainsFunc(m.Topics, hasStopped) {
+		return nil // the source is lost, or it still has everything
+	}
+	add := func(format string, args ...any) { findings = append(findings, fmt.Sprintf(format, args...)) }
+	for _, t := range m.Topics {
+		if hasStopped(t) && t.Error != "" {
+			add("topic %s: %s", t.Topic, t.Error)
+		}
+	}
+	for _, s := range m.Skipped {
+		if s.Config == "" && s.Reason != apitypes.ReasonInternalTopic {
+			add("topic %s of the source is not copied: %s", s.Topic, s.Reason)
+		}
+	}
+	for _, group := range m.Offsets.OnSource {
+		add("group %.200q still runs on the source, and its offsets will no longer be copied", group)
+	}
+	for _, group := range m.Offsets.Waiting {
+		add("group %.200q waits for its offsets, and will start without them", group)
+	}
+	for _, problem := range m.Offsets.Errors {
+		add("offsets are missing for %s", problem)
+	}
+	if problem := cmp.Or(m.Error, m.Offsets.DelayedBy); problem != "" {
+		add("the source may have newer records and offsets than are known here: %s", problem)
+	} else if m.Offsets.AgeMillis == nil {
+		add("the source has not been read since the controllers' last election: repeat the command in a few seconds")
+	}
+	return findings
 }

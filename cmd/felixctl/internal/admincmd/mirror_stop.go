@@ -78,7 +78,7 @@ those producers fail.`,
 		}
 		req := apitypes.MirrorPromoteRequest{TimeoutMillis: max(maxWait.Milliseconds(), 1), SkipTopics: s.skipped}
 		req.Topics = s.topics
-		check, err := s.checkPromotion(ctx, &req)
+		check, err := s.checkPromotion(ctx, &req, *dryRun)
 		if err != nil {
 			return err
 		}
@@ -91,8 +91,11 @@ those producers fail.`,
 }
 
 // checkPromotion returns the findings. Those that block may rest on a reading from before the operator's last step, such as
-// the creation of the mirror, so it then waits for the next one.
-func (s *mirrorStop) checkPromotion(ctx context.Context, req *apitypes.MirrorPromoteRequest) (*apitypes.MirrorCheck, error) {
+// the creation of the mirror, so it then waits for the next one. A dry run always does, because producers may be moved
+// on the strength of it.
+func (s *mirrorStop) checkPromotion(
+	ctx context.Context, req *apitypes.MirrorPromoteRequest, dryRun bool,
+) (*apitypes.MirrorCheck, error) {
 	line := s.NewStatusLine()
 	defer line.Close()
 	for began := time.Now(); ; {
@@ -102,11 +105,21 @@ func (s *mirrorStop) checkPromotion(ctx context.Context, req *apitypes.MirrorPro
 			return nil, err
 		}
 		isNew := check.ReadAgeMillis != nil && *check.ReadAgeMillis < asked.Milliseconds()
-		if !slices.ContainsFunc(check.Findings, blocks) || isNew || asked > readingPatience {
+		predicts := dryRun && len(check.Topics) > 0
+		if needsNew := predicts || slices.ContainsFunc(check.Findings, blocks); isNew || !needsNew {
 			return check, nil
 		}
-		if m, err := s.read(ctx); err != nil || m.Paused || m.Error != "" {
-			return check, err // no reading will follow soon
+		if asked > readingPatience {
+			text := fmt.Sprintf("no reading of the source has completed within %v", readingPatience)
+			check.Findings = append(check.Findings, apitypes.MirrorFinding{Kind: "source", Text: text})
+			return check, nil
+		}
+		m, err := s.read(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if m.Paused || m.Error != "" { // no reading will follow soon
+			return s.check(ctx, "promote", req)
 		}
 		line.Set("reading the source")
 		if err := await.Sleep(ctx, stopPollInterval); err != nil {

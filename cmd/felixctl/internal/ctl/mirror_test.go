@@ -2,11 +2,14 @@ package ctl
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
@@ -88,4 +91,25 @@ func TestPromoteChecksFirstAndCanBeInterrupted(t *testing.T) {
 	if got := <-status; got == cli.ExitOK || !strings.Contains(errs.String(), "was canceled") || state() != apitypes.Mirroring {
 		t.Errorf("got status %d and state %s: %s", got, state(), errs.String())
 	}
+}
+
+func TestRemovingAMirrorListsWhatIsLeftOnTheSource(t *testing.T) {
+	testutil.Slow(t)
+	s, source := newServer(t), newServer(t)
+	source.CreateStream("orders", 1)
+	run := runner(t, s.configFlag())
+	run(cli.ExitOK, "mirror create old --from "+source.Addrs().Kafka)
+	run(cli.ExitOK, "mirror promote old")
+	forgotten, err := kgo.NewClient(kgo.SeedBrokers(source.Addrs().Kafka),
+		kgo.ConsumerGroup("packers"), kgo.ConsumeTopics("orders"))
+	testutil.Must(t, err)
+	defer forgotten.Close()
+	testutil.Must(t, forgotten.ProduceSync(t.Context(), &kgo.Record{Topic: "orders"}).FirstErr())
+	source.CreateStream("audit", 1)
+	testutil.Eventually(t, "the source has been read", func() bool {
+		m := decode[apitypes.Mirror](t, run(cli.ExitOK, "mirror describe old -o json"))
+		return m.Topics[0].Error != "" && len(m.Offsets.OnSource) > 0 && strings.Contains(fmt.Sprint(m.Skipped), "audit")
+	})
+	source.Stop()
+	run(cli.ExitOK, "mirror rm old --yes", "topic orders: it was written", "topic audit", `"packers" still runs`)
 }

@@ -3921,6 +3921,7 @@ type QueueInfo struct {
 	Blocked          *int64                 `protobuf:"varint,201,opt,name=blocked" json:"blocked,omitempty"`
 	BehindBlocker    *int64                 `protobuf:"varint,202,opt,name=behind_blocker,json=behindBlocker" json:"behind_blocker,omitempty"`
 	Blocker          *int64                 `protobuf:"varint,203,opt,name=blocker" json:"blocker,omitempty"`
+	FirstUnfinished  *int64                 `protobuf:"varint,204,opt,name=first_unfinished,json=firstUnfinished" json:"first_unfinished,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -4063,6 +4064,13 @@ func (x *QueueInfo) GetBehindBlocker() int64 {
 func (x *QueueInfo) GetBlocker() int64 {
 	if x != nil && x.Blocker != nil {
 		return *x.Blocker
+	}
+	return 0
+}
+
+func (x *QueueInfo) GetFirstUnfinished() int64 {
+	if x != nil && x.FirstUnfinished != nil {
+		return *x.FirstUnfinished
 	}
 	return 0
 }
@@ -12485,6 +12493,7 @@ type CopiedGroup struct {
 	Share         *bool                  `protobuf:"varint,4,opt,name=share" json:"share,omitempty"`
 	Offsets       []*CopiedOffset        `protobuf:"bytes,5,rep,name=offsets" json:"offsets,omitempty"`
 	Complete      [][]byte               `protobuf:"bytes,6,rep,name=complete" json:"complete,omitempty"`
+	Queues        []*CopiedOffset        `protobuf:"bytes,7,rep,name=queues" json:"queues,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -12557,6 +12566,13 @@ func (x *CopiedGroup) GetOffsets() []*CopiedOffset {
 func (x *CopiedGroup) GetComplete() [][]byte {
 	if x != nil {
 		return x.Complete
+	}
+	return nil
+}
+
+func (x *CopiedGroup) GetQueues() []*CopiedOffset {
+	if x != nil {
+		return x.Queues
 	}
 	return nil
 }
@@ -12722,6 +12738,7 @@ type CopiedGroupTopics struct {
 	Name          *string                `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
 	Share         *bool                  `protobuf:"varint,2,opt,name=share" json:"share,omitempty"`
 	Topics        [][]byte               `protobuf:"bytes,3,rep,name=topics" json:"topics,omitempty"`
+	Queues        [][]byte               `protobuf:"bytes,4,rep,name=queues" json:"queues,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -12773,6 +12790,13 @@ func (x *CopiedGroupTopics) GetShare() bool {
 func (x *CopiedGroupTopics) GetTopics() [][]byte {
 	if x != nil {
 		return x.Topics
+	}
+	return nil
+}
+
+func (x *CopiedGroupTopics) GetQueues() [][]byte {
+	if x != nil {
+		return x.Queues
 	}
 	return nil
 }
@@ -12937,6 +12961,7 @@ type AppliedSnapshot struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Admit         []*WaitingGroup        `protobuf:"bytes,2,rep,name=admit" json:"admit,omitempty"`
 	Starts        []*CopiedOffset        `protobuf:"bytes,3,rep,name=starts" json:"starts,omitempty"`
+	Unreadable    []*WaitingGroup        `protobuf:"bytes,4,rep,name=unreadable" json:"unreadable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -12981,6 +13006,13 @@ func (x *AppliedSnapshot) GetAdmit() []*WaitingGroup {
 func (x *AppliedSnapshot) GetStarts() []*CopiedOffset {
 	if x != nil {
 		return x.Starts
+	}
+	return nil
+}
+
+func (x *AppliedSnapshot) GetUnreadable() []*WaitingGroup {
+	if x != nil {
+		return x.Unreadable
 	}
 	return nil
 }
@@ -13110,29 +13142,33 @@ func (x *MirrorShardStatus) GetLastStable() int64 {
 }
 
 type MirrorDiscovery struct {
-	state           protoimpl.MessageState `protogen:"open.v1"`
-	Mirror          *string                `protobuf:"bytes,1,opt,name=mirror" json:"mirror,omitempty"`
-	Error           *string                `protobuf:"bytes,2,opt,name=error" json:"error,omitempty"`
-	Skipped         []*MirrorSkipped       `protobuf:"bytes,3,rep,name=skipped" json:"skipped,omitempty"`
-	SnapshotMs      *int64                 `protobuf:"varint,4,opt,name=snapshot_ms,json=snapshotMs" json:"snapshot_ms,omitempty"`
-	Groups          *int64                 `protobuf:"varint,5,opt,name=groups" json:"groups,omitempty"`
-	OffsetsProblem  *string                `protobuf:"bytes,6,opt,name=offsets_problem,json=offsetsProblem" json:"offsets_problem,omitempty"`
-	GroupProblems   []string               `protobuf:"bytes,7,rep,name=group_problems,json=groupProblems" json:"group_problems,omitempty"`
-	Promotion       *string                `protobuf:"bytes,8,opt,name=promotion" json:"promotion,omitempty"`
-	WrittenLater    []string               `protobuf:"bytes,9,rep,name=written_later,json=writtenLater" json:"written_later,omitempty"`
-	Schemas         *int64                 `protobuf:"varint,10,opt,name=schemas" json:"schemas,omitempty"`
-	SchemasProblem  *string                `protobuf:"bytes,11,opt,name=schemas_problem,json=schemasProblem" json:"schemas_problem,omitempty"`
-	SinceMs         *int64                 `protobuf:"varint,12,opt,name=since_ms,json=sinceMs" json:"since_ms,omitempty"`
-	LocalGroups     []string               `protobuf:"bytes,13,rep,name=local_groups,json=localGroups" json:"local_groups,omitempty"`
-	GroupsOnBoth    []string               `protobuf:"bytes,20,rep,name=groups_on_both,json=groupsOnBoth" json:"groups_on_both,omitempty"`
-	ReadMs          *int64                 `protobuf:"varint,21,opt,name=read_ms,json=readMs" json:"read_ms,omitempty"`
-	Uncopied        []*MirrorSkipped       `protobuf:"bytes,22,rep,name=uncopied" json:"uncopied,omitempty"`
-	UncopiedCount   *int64                 `protobuf:"varint,23,opt,name=uncopied_count,json=uncopiedCount" json:"uncopied_count,omitempty"`
-	Deleted         []string               `protobuf:"bytes,24,rep,name=deleted" json:"deleted,omitempty"`
-	Written         []*WrittenTopic        `protobuf:"bytes,25,rep,name=written" json:"written,omitempty"`
-	SchemaConflicts []string               `protobuf:"bytes,30,rep,name=schema_conflicts,json=schemaConflicts" json:"schema_conflicts,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Mirror           *string                `protobuf:"bytes,1,opt,name=mirror" json:"mirror,omitempty"`
+	Error            *string                `protobuf:"bytes,2,opt,name=error" json:"error,omitempty"`
+	Skipped          []*MirrorSkipped       `protobuf:"bytes,3,rep,name=skipped" json:"skipped,omitempty"`
+	SnapshotMs       *int64                 `protobuf:"varint,4,opt,name=snapshot_ms,json=snapshotMs" json:"snapshot_ms,omitempty"`
+	Groups           *int64                 `protobuf:"varint,5,opt,name=groups" json:"groups,omitempty"`
+	OffsetsProblem   *string                `protobuf:"bytes,6,opt,name=offsets_problem,json=offsetsProblem" json:"offsets_problem,omitempty"`
+	GroupProblems    []string               `protobuf:"bytes,7,rep,name=group_problems,json=groupProblems" json:"group_problems,omitempty"`
+	Promotion        *string                `protobuf:"bytes,8,opt,name=promotion" json:"promotion,omitempty"`
+	WrittenLater     []string               `protobuf:"bytes,9,rep,name=written_later,json=writtenLater" json:"written_later,omitempty"`
+	Schemas          *int64                 `protobuf:"varint,10,opt,name=schemas" json:"schemas,omitempty"`
+	SchemasProblem   *string                `protobuf:"bytes,11,opt,name=schemas_problem,json=schemasProblem" json:"schemas_problem,omitempty"`
+	SinceMs          *int64                 `protobuf:"varint,12,opt,name=since_ms,json=sinceMs" json:"since_ms,omitempty"`
+	LocalGroups      []string               `protobuf:"bytes,13,rep,name=local_groups,json=localGroups" json:"local_groups,omitempty"`
+	GroupsOnBoth     []string               `protobuf:"bytes,20,rep,name=groups_on_both,json=groupsOnBoth" json:"groups_on_both,omitempty"`
+	ReadMs           *int64                 `protobuf:"varint,21,opt,name=read_ms,json=readMs" json:"read_ms,omitempty"`
+	Uncopied         []*MirrorSkipped       `protobuf:"bytes,22,rep,name=uncopied" json:"uncopied,omitempty"`
+	UncopiedCount    *int64                 `protobuf:"varint,23,opt,name=uncopied_count,json=uncopiedCount" json:"uncopied_count,omitempty"`
+	Deleted          []string               `protobuf:"bytes,24,rep,name=deleted" json:"deleted,omitempty"`
+	Written          []*WrittenTopic        `protobuf:"bytes,25,rep,name=written" json:"written,omitempty"`
+	SchemaConflicts  []string               `protobuf:"bytes,30,rep,name=schema_conflicts,json=schemaConflicts" json:"schema_conflicts,omitempty"`
+	Delays           []*MirrorNote          `protobuf:"bytes,31,rep,name=delays" json:"delays,omitempty"`
+	Risks            []*MirrorNote          `protobuf:"bytes,32,rep,name=risks" json:"risks,omitempty"`
+	GroupsOnSource   []string               `protobuf:"bytes,33,rep,name=groups_on_source,json=groupsOnSource" json:"groups_on_source,omitempty"`
+	UnreadableGroups []string               `protobuf:"bytes,34,rep,name=unreadable_groups,json=unreadableGroups" json:"unreadable_groups,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *MirrorDiscovery) Reset() {
@@ -13305,6 +13341,94 @@ func (x *MirrorDiscovery) GetSchemaConflicts() []string {
 	return nil
 }
 
+func (x *MirrorDiscovery) GetDelays() []*MirrorNote {
+	if x != nil {
+		return x.Delays
+	}
+	return nil
+}
+
+func (x *MirrorDiscovery) GetRisks() []*MirrorNote {
+	if x != nil {
+		return x.Risks
+	}
+	return nil
+}
+
+func (x *MirrorDiscovery) GetGroupsOnSource() []string {
+	if x != nil {
+		return x.GroupsOnSource
+	}
+	return nil
+}
+
+func (x *MirrorDiscovery) GetUnreadableGroups() []string {
+	if x != nil {
+		return x.UnreadableGroups
+	}
+	return nil
+}
+
+type MirrorNote struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Topic         *string                `protobuf:"bytes,1,opt,name=topic" json:"topic,omitempty"`
+	Text          *string                `protobuf:"bytes,2,opt,name=text" json:"text,omitempty"`
+	Final         *bool                  `protobuf:"varint,3,opt,name=final" json:"final,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MirrorNote) Reset() {
+	*x = MirrorNote{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MirrorNote) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MirrorNote) ProtoMessage() {}
+
+func (x *MirrorNote) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MirrorNote.ProtoReflect.Descriptor instead.
+func (*MirrorNote) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{185}
+}
+
+func (x *MirrorNote) GetTopic() string {
+	if x != nil && x.Topic != nil {
+		return *x.Topic
+	}
+	return ""
+}
+
+func (x *MirrorNote) GetText() string {
+	if x != nil && x.Text != nil {
+		return *x.Text
+	}
+	return ""
+}
+
+func (x *MirrorNote) GetFinal() bool {
+	if x != nil && x.Final != nil {
+		return *x.Final
+	}
+	return false
+}
+
 type MirrorSkipped struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Topic         *string                `protobuf:"bytes,1,opt,name=topic" json:"topic,omitempty"`
@@ -13316,7 +13440,7 @@ type MirrorSkipped struct {
 
 func (x *MirrorSkipped) Reset() {
 	*x = MirrorSkipped{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13328,7 +13452,7 @@ func (x *MirrorSkipped) String() string {
 func (*MirrorSkipped) ProtoMessage() {}
 
 func (x *MirrorSkipped) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13341,7 +13465,7 @@ func (x *MirrorSkipped) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSkipped.ProtoReflect.Descriptor instead.
 func (*MirrorSkipped) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{185}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{186}
 }
 
 func (x *MirrorSkipped) GetTopic() string {
@@ -13376,7 +13500,7 @@ type PutMirror struct {
 
 func (x *PutMirror) Reset() {
 	*x = PutMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13388,7 +13512,7 @@ func (x *PutMirror) String() string {
 func (*PutMirror) ProtoMessage() {}
 
 func (x *PutMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13401,7 +13525,7 @@ func (x *PutMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutMirror.ProtoReflect.Descriptor instead.
 func (*PutMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{186}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{187}
 }
 
 func (x *PutMirror) GetMirror() *Mirror {
@@ -13437,7 +13561,7 @@ type StopMirror struct {
 
 func (x *StopMirror) Reset() {
 	*x = StopMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13449,7 +13573,7 @@ func (x *StopMirror) String() string {
 func (*StopMirror) ProtoMessage() {}
 
 func (x *StopMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13462,7 +13586,7 @@ func (x *StopMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopMirror.ProtoReflect.Descriptor instead.
 func (*StopMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{187}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{188}
 }
 
 func (x *StopMirror) GetName() string {
@@ -13502,7 +13626,7 @@ type CancelPromotion struct {
 
 func (x *CancelPromotion) Reset() {
 	*x = CancelPromotion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13514,7 +13638,7 @@ func (x *CancelPromotion) String() string {
 func (*CancelPromotion) ProtoMessage() {}
 
 func (x *CancelPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13527,7 +13651,7 @@ func (x *CancelPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelPromotion.ProtoReflect.Descriptor instead.
 func (*CancelPromotion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{188}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{189}
 }
 
 func (x *CancelPromotion) GetName() string {
@@ -13549,7 +13673,7 @@ type EndPromotion struct {
 
 func (x *EndPromotion) Reset() {
 	*x = EndPromotion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13561,7 +13685,7 @@ func (x *EndPromotion) String() string {
 func (*EndPromotion) ProtoMessage() {}
 
 func (x *EndPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13574,7 +13698,7 @@ func (x *EndPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndPromotion.ProtoReflect.Descriptor instead.
 func (*EndPromotion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{189}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{190}
 }
 
 func (x *EndPromotion) GetName() string {
@@ -13615,7 +13739,7 @@ type EndSchemaImport struct {
 
 func (x *EndSchemaImport) Reset() {
 	*x = EndSchemaImport{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13627,7 +13751,7 @@ func (x *EndSchemaImport) String() string {
 func (*EndSchemaImport) ProtoMessage() {}
 
 func (x *EndSchemaImport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13640,7 +13764,7 @@ func (x *EndSchemaImport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndSchemaImport.ProtoReflect.Descriptor instead.
 func (*EndSchemaImport) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{190}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{191}
 }
 
 func (x *EndSchemaImport) GetName() string {
@@ -13671,7 +13795,7 @@ type Cutover struct {
 
 func (x *Cutover) Reset() {
 	*x = Cutover{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13683,7 +13807,7 @@ func (x *Cutover) String() string {
 func (*Cutover) ProtoMessage() {}
 
 func (x *Cutover) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13696,7 +13820,7 @@ func (x *Cutover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cutover.ProtoReflect.Descriptor instead.
 func (*Cutover) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{191}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{192}
 }
 
 func (x *Cutover) GetPromoteByMs() int64 {
@@ -13752,7 +13876,7 @@ type MirrorRegistry struct {
 
 func (x *MirrorRegistry) Reset() {
 	*x = MirrorRegistry{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13764,7 +13888,7 @@ func (x *MirrorRegistry) String() string {
 func (*MirrorRegistry) ProtoMessage() {}
 
 func (x *MirrorRegistry) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13777,7 +13901,7 @@ func (x *MirrorRegistry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorRegistry.ProtoReflect.Descriptor instead.
 func (*MirrorRegistry) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{192}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{193}
 }
 
 func (x *MirrorRegistry) GetUrl() string {
@@ -13825,7 +13949,7 @@ type Mirror struct {
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13837,7 +13961,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13850,7 +13974,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{193}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{194}
 }
 
 func (x *Mirror) GetName() string {
@@ -13984,7 +14108,7 @@ type MirrorSource struct {
 
 func (x *MirrorSource) Reset() {
 	*x = MirrorSource{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13996,7 +14120,7 @@ func (x *MirrorSource) String() string {
 func (*MirrorSource) ProtoMessage() {}
 
 func (x *MirrorSource) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14009,7 +14133,7 @@ func (x *MirrorSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSource.ProtoReflect.Descriptor instead.
 func (*MirrorSource) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{194}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *MirrorSource) GetAddrs() []string {
@@ -14099,7 +14223,7 @@ type PauseMirror struct {
 
 func (x *PauseMirror) Reset() {
 	*x = PauseMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14111,7 +14235,7 @@ func (x *PauseMirror) String() string {
 func (*PauseMirror) ProtoMessage() {}
 
 func (x *PauseMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14124,7 +14248,7 @@ func (x *PauseMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseMirror.ProtoReflect.Descriptor instead.
 func (*PauseMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{195}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{196}
 }
 
 func (x *PauseMirror) GetName() string {
@@ -14152,7 +14276,7 @@ type DeleteMirror struct {
 
 func (x *DeleteMirror) Reset() {
 	*x = DeleteMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14164,7 +14288,7 @@ func (x *DeleteMirror) String() string {
 func (*DeleteMirror) ProtoMessage() {}
 
 func (x *DeleteMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14177,7 +14301,7 @@ func (x *DeleteMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMirror.ProtoReflect.Descriptor instead.
 func (*DeleteMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{196}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{197}
 }
 
 func (x *DeleteMirror) GetName() string {
@@ -14214,7 +14338,7 @@ type SyncMirror struct {
 
 func (x *SyncMirror) Reset() {
 	*x = SyncMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14226,7 +14350,7 @@ func (x *SyncMirror) String() string {
 func (*SyncMirror) ProtoMessage() {}
 
 func (x *SyncMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14239,7 +14363,7 @@ func (x *SyncMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncMirror.ProtoReflect.Descriptor instead.
 func (*SyncMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{197}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{198}
 }
 
 func (x *SyncMirror) GetName() string {
@@ -14292,7 +14416,7 @@ type SourceTopic struct {
 
 func (x *SourceTopic) Reset() {
 	*x = SourceTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14304,7 +14428,7 @@ func (x *SourceTopic) String() string {
 func (*SourceTopic) ProtoMessage() {}
 
 func (x *SourceTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14317,7 +14441,7 @@ func (x *SourceTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceTopic.ProtoReflect.Descriptor instead.
 func (*SourceTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{198}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{199}
 }
 
 func (x *SourceTopic) GetId() []byte {
@@ -14383,7 +14507,7 @@ type NewSourceTopic struct {
 
 func (x *NewSourceTopic) Reset() {
 	*x = NewSourceTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14395,7 +14519,7 @@ func (x *NewSourceTopic) String() string {
 func (*NewSourceTopic) ProtoMessage() {}
 
 func (x *NewSourceTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14408,7 +14532,7 @@ func (x *NewSourceTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewSourceTopic.ProtoReflect.Descriptor instead.
 func (*NewSourceTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{199}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{200}
 }
 
 func (x *NewSourceTopic) GetName() string {
@@ -14463,7 +14587,7 @@ type ReportTierStore struct {
 
 func (x *ReportTierStore) Reset() {
 	*x = ReportTierStore{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14475,7 +14599,7 @@ func (x *ReportTierStore) String() string {
 func (*ReportTierStore) ProtoMessage() {}
 
 func (x *ReportTierStore) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14488,7 +14612,7 @@ func (x *ReportTierStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportTierStore.ProtoReflect.Descriptor instead.
 func (*ReportTierStore) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{200}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{201}
 }
 
 func (x *ReportTierStore) GetBroker() int32 {
@@ -14514,7 +14638,7 @@ type RecordCommits struct {
 
 func (x *RecordCommits) Reset() {
 	*x = RecordCommits{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14526,7 +14650,7 @@ func (x *RecordCommits) String() string {
 func (*RecordCommits) ProtoMessage() {}
 
 func (x *RecordCommits) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14539,7 +14663,7 @@ func (x *RecordCommits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordCommits.ProtoReflect.Descriptor instead.
 func (*RecordCommits) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{201}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{202}
 }
 
 func (x *RecordCommits) GetTopic() []byte {
@@ -14564,7 +14688,7 @@ type ClaimTierStore struct {
 
 func (x *ClaimTierStore) Reset() {
 	*x = ClaimTierStore{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14576,7 +14700,7 @@ func (x *ClaimTierStore) String() string {
 func (*ClaimTierStore) ProtoMessage() {}
 
 func (x *ClaimTierStore) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14589,7 +14713,7 @@ func (x *ClaimTierStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimTierStore.ProtoReflect.Descriptor instead.
 func (*ClaimTierStore) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{202}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{203}
 }
 
 func (x *ClaimTierStore) GetBroker() int32 {
@@ -14654,7 +14778,7 @@ type UpdateTier struct {
 
 func (x *UpdateTier) Reset() {
 	*x = UpdateTier{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14666,7 +14790,7 @@ func (x *UpdateTier) String() string {
 func (*UpdateTier) ProtoMessage() {}
 
 func (x *UpdateTier) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14679,7 +14803,7 @@ func (x *UpdateTier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateTier.ProtoReflect.Descriptor instead.
 func (*UpdateTier) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{203}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{204}
 }
 
 func (x *UpdateTier) GetShard() *ShardID {
@@ -14726,7 +14850,7 @@ type FinishTierDeletion struct {
 
 func (x *FinishTierDeletion) Reset() {
 	*x = FinishTierDeletion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14738,7 +14862,7 @@ func (x *FinishTierDeletion) String() string {
 func (*FinishTierDeletion) ProtoMessage() {}
 
 func (x *FinishTierDeletion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14751,7 +14875,7 @@ func (x *FinishTierDeletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishTierDeletion.ProtoReflect.Descriptor instead.
 func (*FinishTierDeletion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{204}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{205}
 }
 
 func (x *FinishTierDeletion) GetTierDeletion() *TierDeletion {
@@ -14782,7 +14906,7 @@ type Tier struct {
 
 func (x *Tier) Reset() {
 	*x = Tier{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14794,7 +14918,7 @@ func (x *Tier) String() string {
 func (*Tier) ProtoMessage() {}
 
 func (x *Tier) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14807,7 +14931,7 @@ func (x *Tier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tier.ProtoReflect.Descriptor instead.
 func (*Tier) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{205}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{206}
 }
 
 func (x *Tier) GetGeneration() uint64 {
@@ -14911,7 +15035,7 @@ type EpochStart struct {
 
 func (x *EpochStart) Reset() {
 	*x = EpochStart{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14923,7 +15047,7 @@ func (x *EpochStart) String() string {
 func (*EpochStart) ProtoMessage() {}
 
 func (x *EpochStart) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14936,7 +15060,7 @@ func (x *EpochStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EpochStart.ProtoReflect.Descriptor instead.
 func (*EpochStart) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{206}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{207}
 }
 
 func (x *EpochStart) GetEpoch() int32 {
@@ -14963,7 +15087,7 @@ type TakeoverStart struct {
 
 func (x *TakeoverStart) Reset() {
 	*x = TakeoverStart{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14975,7 +15099,7 @@ func (x *TakeoverStart) String() string {
 func (*TakeoverStart) ProtoMessage() {}
 
 func (x *TakeoverStart) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14988,7 +15112,7 @@ func (x *TakeoverStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeoverStart.ProtoReflect.Descriptor instead.
 func (*TakeoverStart) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{207}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{208}
 }
 
 func (x *TakeoverStart) GetTakeover() uint32 {
@@ -15016,7 +15140,7 @@ type TierStore struct {
 
 func (x *TierStore) Reset() {
 	*x = TierStore{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15028,7 +15152,7 @@ func (x *TierStore) String() string {
 func (*TierStore) ProtoMessage() {}
 
 func (x *TierStore) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15041,7 +15165,7 @@ func (x *TierStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierStore.ProtoReflect.Descriptor instead.
 func (*TierStore) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{208}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{209}
 }
 
 func (x *TierStore) GetId() string {
@@ -15078,7 +15202,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15090,7 +15214,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15103,7 +15227,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{209}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{210}
 }
 
 func (x *Claim) GetTakeover() uint32 {
@@ -15151,7 +15275,7 @@ type TierDeletion struct {
 
 func (x *TierDeletion) Reset() {
 	*x = TierDeletion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15163,7 +15287,7 @@ func (x *TierDeletion) String() string {
 func (*TierDeletion) ProtoMessage() {}
 
 func (x *TierDeletion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15176,7 +15300,7 @@ func (x *TierDeletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierDeletion.ProtoReflect.Descriptor instead.
 func (*TierDeletion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{210}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{211}
 }
 
 func (x *TierDeletion) GetTopic() []byte {
@@ -15211,7 +15335,7 @@ type ReportMirroredShard struct {
 
 func (x *ReportMirroredShard) Reset() {
 	*x = ReportMirroredShard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15223,7 +15347,7 @@ func (x *ReportMirroredShard) String() string {
 func (*ReportMirroredShard) ProtoMessage() {}
 
 func (x *ReportMirroredShard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15236,7 +15360,7 @@ func (x *ReportMirroredShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirroredShard.ProtoReflect.Descriptor instead.
 func (*ReportMirroredShard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{211}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{212}
 }
 
 func (x *ReportMirroredShard) GetBroker() int32 {
@@ -15319,7 +15443,7 @@ type AbortedTransaction struct {
 
 func (x *AbortedTransaction) Reset() {
 	*x = AbortedTransaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15331,7 +15455,7 @@ func (x *AbortedTransaction) String() string {
 func (*AbortedTransaction) ProtoMessage() {}
 
 func (x *AbortedTransaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15344,7 +15468,7 @@ func (x *AbortedTransaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortedTransaction.ProtoReflect.Descriptor instead.
 func (*AbortedTransaction) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{212}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{213}
 }
 
 func (x *AbortedTransaction) GetProducerId() int64 {
@@ -15371,7 +15495,7 @@ type PublishRequest_Body struct {
 
 func (x *PublishRequest_Body) Reset() {
 	*x = PublishRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15383,7 +15507,7 @@ func (x *PublishRequest_Body) String() string {
 func (*PublishRequest_Body) ProtoMessage() {}
 
 func (x *PublishRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15423,7 +15547,7 @@ type PublishResults_Result struct {
 
 func (x *PublishResults_Result) Reset() {
 	*x = PublishResults_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15435,7 +15559,7 @@ func (x *PublishResults_Result) String() string {
 func (*PublishResults_Result) ProtoMessage() {}
 
 func (x *PublishResults_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15482,7 +15606,7 @@ type CacheRequest_Call struct {
 
 func (x *CacheRequest_Call) Reset() {
 	*x = CacheRequest_Call{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15494,7 +15618,7 @@ func (x *CacheRequest_Call) String() string {
 func (*CacheRequest_Call) ProtoMessage() {}
 
 func (x *CacheRequest_Call) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15583,7 +15707,7 @@ type CacheRequest_CallWithSteps struct {
 
 func (x *CacheRequest_CallWithSteps) Reset() {
 	*x = CacheRequest_CallWithSteps{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15595,7 +15719,7 @@ func (x *CacheRequest_CallWithSteps) String() string {
 func (*CacheRequest_CallWithSteps) ProtoMessage() {}
 
 func (x *CacheRequest_CallWithSteps) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15636,7 +15760,7 @@ type CacheRequest_Body struct {
 
 func (x *CacheRequest_Body) Reset() {
 	*x = CacheRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15648,7 +15772,7 @@ func (x *CacheRequest_Body) String() string {
 func (*CacheRequest_Body) ProtoMessage() {}
 
 func (x *CacheRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15703,7 +15827,7 @@ type CacheOutcomes_Result struct {
 
 func (x *CacheOutcomes_Result) Reset() {
 	*x = CacheOutcomes_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15715,7 +15839,7 @@ func (x *CacheOutcomes_Result) String() string {
 func (*CacheOutcomes_Result) ProtoMessage() {}
 
 func (x *CacheOutcomes_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15813,7 +15937,7 @@ type CacheOutcomes_Outcome struct {
 
 func (x *CacheOutcomes_Outcome) Reset() {
 	*x = CacheOutcomes_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[225]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15825,7 +15949,7 @@ func (x *CacheOutcomes_Outcome) String() string {
 func (*CacheOutcomes_Outcome) ProtoMessage() {}
 
 func (x *CacheOutcomes_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[225]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15880,7 +16004,7 @@ type HTTPRequest_Delivery struct {
 
 func (x *HTTPRequest_Delivery) Reset() {
 	*x = HTTPRequest_Delivery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[225]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[226]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15892,7 +16016,7 @@ func (x *HTTPRequest_Delivery) String() string {
 func (*HTTPRequest_Delivery) ProtoMessage() {}
 
 func (x *HTTPRequest_Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[225]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[226]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15953,7 +16077,7 @@ type HTTPRequest_Operation struct {
 
 func (x *HTTPRequest_Operation) Reset() {
 	*x = HTTPRequest_Operation{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[226]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[227]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15965,7 +16089,7 @@ func (x *HTTPRequest_Operation) String() string {
 func (*HTTPRequest_Operation) ProtoMessage() {}
 
 func (x *HTTPRequest_Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[226]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[227]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16102,7 +16226,7 @@ type HTTPResult_Outcome struct {
 
 func (x *HTTPResult_Outcome) Reset() {
 	*x = HTTPResult_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[227]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[228]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16114,7 +16238,7 @@ func (x *HTTPResult_Outcome) String() string {
 func (*HTTPResult_Outcome) ProtoMessage() {}
 
 func (x *HTTPResult_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[227]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[228]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16149,7 +16273,7 @@ type ReleasedItems_Item struct {
 
 func (x *ReleasedItems_Item) Reset() {
 	*x = ReleasedItems_Item{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[228]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[229]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16161,7 +16285,7 @@ func (x *ReleasedItems_Item) String() string {
 func (*ReleasedItems_Item) ProtoMessage() {}
 
 func (x *ReleasedItems_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[228]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[229]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16216,7 +16340,7 @@ type Enlistment_Key struct {
 
 func (x *Enlistment_Key) Reset() {
 	*x = Enlistment_Key{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[229]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[230]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16228,7 +16352,7 @@ func (x *Enlistment_Key) String() string {
 func (*Enlistment_Key) ProtoMessage() {}
 
 func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[229]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[230]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16275,7 +16399,7 @@ type Enlistment_Producer struct {
 
 func (x *Enlistment_Producer) Reset() {
 	*x = Enlistment_Producer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[230]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[231]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16287,7 +16411,7 @@ func (x *Enlistment_Producer) String() string {
 func (*Enlistment_Producer) ProtoMessage() {}
 
 func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[230]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[231]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16332,7 +16456,7 @@ type MarkerRequest_Marker struct {
 
 func (x *MarkerRequest_Marker) Reset() {
 	*x = MarkerRequest_Marker{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[231]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[232]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16344,7 +16468,7 @@ func (x *MarkerRequest_Marker) String() string {
 func (*MarkerRequest_Marker) ProtoMessage() {}
 
 func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[231]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[232]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16419,7 +16543,7 @@ type MarkerRequest_Target struct {
 
 func (x *MarkerRequest_Target) Reset() {
 	*x = MarkerRequest_Target{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[232]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[233]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16431,7 +16555,7 @@ func (x *MarkerRequest_Target) String() string {
 func (*MarkerRequest_Target) ProtoMessage() {}
 
 func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[232]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[233]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16475,7 +16599,7 @@ type ResolveRequest_Transaction struct {
 
 func (x *ResolveRequest_Transaction) Reset() {
 	*x = ResolveRequest_Transaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[233]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[234]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16487,7 +16611,7 @@ func (x *ResolveRequest_Transaction) String() string {
 func (*ResolveRequest_Transaction) ProtoMessage() {}
 
 func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[233]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[234]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16555,7 +16679,7 @@ type LagResponse_Point struct {
 
 func (x *LagResponse_Point) Reset() {
 	*x = LagResponse_Point{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[235]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[236]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16567,7 +16691,7 @@ func (x *LagResponse_Point) String() string {
 func (*LagResponse_Point) ProtoMessage() {}
 
 func (x *LagResponse_Point) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[235]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[236]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16607,7 +16731,7 @@ type LagResponse_Series struct {
 
 func (x *LagResponse_Series) Reset() {
 	*x = LagResponse_Series{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[236]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[237]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16619,7 +16743,7 @@ func (x *LagResponse_Series) String() string {
 func (*LagResponse_Series) ProtoMessage() {}
 
 func (x *LagResponse_Series) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[236]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[237]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16659,7 +16783,7 @@ type NodeActivity_Bucket struct {
 
 func (x *NodeActivity_Bucket) Reset() {
 	*x = NodeActivity_Bucket{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[237]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[238]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16671,7 +16795,7 @@ func (x *NodeActivity_Bucket) String() string {
 func (*NodeActivity_Bucket) ProtoMessage() {}
 
 func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[237]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[238]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16713,7 +16837,7 @@ type Proposal_Guard struct {
 
 func (x *Proposal_Guard) Reset() {
 	*x = Proposal_Guard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[238]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16725,7 +16849,7 @@ func (x *Proposal_Guard) String() string {
 func (*Proposal_Guard) ProtoMessage() {}
 
 func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[238]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17193,7 +17317,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x06groups\x18\x01 \x03(\v2\".felix.rpc.QueueGroups.GroupsEntryR\x06groups\x1aO\n" +
 	"\vGroupsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12*\n" +
-	"\x05value\x18\x02 \x01(\v2\x14.felix.rpc.QueueInfoR\x05value:\x028\x01\"\xf4\x03\n" +
+	"\x05value\x18\x02 \x01(\v2\x14.felix.rpc.QueueInfoR\x05value:\x028\x01\"\xa0\x04\n" +
 	"\tQueueInfo\x12\x1a\n" +
 	"\bposition\x18\x01 \x01(\x03R\bposition\x12%\n" +
 	"\x0ehigh_watermark\x18\x02 \x01(\x03R\rhighWatermark\x12\x1b\n" +
@@ -17213,7 +17337,8 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"partitions\x12\x19\n" +
 	"\ablocked\x18\xc9\x01 \x01(\x03R\ablocked\x12&\n" +
 	"\x0ebehind_blocker\x18\xca\x01 \x01(\x03R\rbehindBlocker\x12\x19\n" +
-	"\ablocker\x18\xcb\x01 \x01(\x03R\ablocker\"\x89\x01\n" +
+	"\ablocker\x18\xcb\x01 \x01(\x03R\ablocker\x12*\n" +
+	"\x10first_unfinished\x18\xcc\x01 \x01(\x03R\x0ffirstUnfinished\"\x89\x01\n" +
 	"\n" +
 	"DeadLetter\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x17\n" +
@@ -17917,14 +18042,15 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x06ticket\x18\x03 \x01(\x04R\x06ticket\x12\x12\n" +
 	"\x04gate\x18\x04 \x01(\x04R\x04gate\x12\x18\n" +
 	"\aoverdue\x18\x05 \x03(\fR\aoverdue\x12\x16\n" +
-	"\x06except\x18\x06 \x03(\fR\x06except\"\xc2\x01\n" +
+	"\x06except\x18\x06 \x03(\fR\x06except\"\xf3\x01\n" +
 	"\vCopiedGroup\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x14\n" +
 	"\x05group\x18\x03 \x01(\tR\x05group\x12\x14\n" +
 	"\x05share\x18\x04 \x01(\bR\x05share\x121\n" +
 	"\aoffsets\x18\x05 \x03(\v2\x17.felix.rpc.CopiedOffsetR\aoffsets\x12\x1a\n" +
-	"\bcomplete\x18\x06 \x03(\fR\bcomplete\"]\n" +
+	"\bcomplete\x18\x06 \x03(\fR\bcomplete\x12/\n" +
+	"\x06queues\x18\a \x03(\v2\x17.felix.rpc.CopiedOffsetR\x06queues\"]\n" +
 	"\n" +
 	"CopyResult\x12\x1a\n" +
 	"\bfollowed\x18\x02 \x01(\x03R\bfollowed\x12\x12\n" +
@@ -17935,11 +18061,12 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\"G\n" +
 	"\x0fCopiedGroupList\x124\n" +
-	"\x06groups\x18\x01 \x03(\v2\x1c.felix.rpc.CopiedGroupTopicsR\x06groups\"U\n" +
+	"\x06groups\x18\x01 \x03(\v2\x1c.felix.rpc.CopiedGroupTopicsR\x06groups\"m\n" +
 	"\x11CopiedGroupTopics\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05share\x18\x02 \x01(\bR\x05share\x12\x16\n" +
-	"\x06topics\x18\x03 \x03(\fR\x06topics\".\n" +
+	"\x06topics\x18\x03 \x03(\fR\x06topics\x12\x16\n" +
+	"\x06queues\x18\x04 \x03(\fR\x06queues\".\n" +
 	"\x11QueueFollowResult\x12\x19\n" +
 	"\bis_local\x18\x01 \x01(\bR\aisLocal\"9\n" +
 	"\fWrittenTopic\x12\x14\n" +
@@ -17948,10 +18075,13 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\fCopiedOffset\x12(\n" +
 	"\x05shard\x18\x01 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x1a\n" +
-	"\bmetadata\x18\x03 \x01(\tR\bmetadata\"q\n" +
+	"\bmetadata\x18\x03 \x01(\tR\bmetadata\"\xaa\x01\n" +
 	"\x0fAppliedSnapshot\x12-\n" +
 	"\x05admit\x18\x02 \x03(\v2\x17.felix.rpc.WaitingGroupR\x05admit\x12/\n" +
-	"\x06starts\x18\x03 \x03(\v2\x17.felix.rpc.CopiedOffsetR\x06starts\"\xc0\x02\n" +
+	"\x06starts\x18\x03 \x03(\v2\x17.felix.rpc.CopiedOffsetR\x06starts\x127\n" +
+	"\n" +
+	"unreadable\x18\x04 \x03(\v2\x17.felix.rpc.WaitingGroupR\n" +
+	"unreadable\"\xc0\x02\n" +
 	"\x11MirrorShardStatus\x12(\n" +
 	"\x05shard\x18\x01 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x05R\x05epoch\x12\x14\n" +
@@ -17966,7 +18096,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x05error\x18\n" +
 	" \x01(\tR\x05error\x12\x1f\n" +
 	"\vlast_stable\x18\v \x01(\x03R\n" +
-	"lastStable\"\xd4\x05\n" +
+	"lastStable\"\x87\a\n" +
 	"\x0fMirrorDiscovery\x12\x16\n" +
 	"\x06mirror\x18\x01 \x01(\tR\x06mirror\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x122\n" +
@@ -17989,7 +18119,16 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x0euncopied_count\x18\x17 \x01(\x03R\runcopiedCount\x12\x18\n" +
 	"\adeleted\x18\x18 \x03(\tR\adeleted\x121\n" +
 	"\awritten\x18\x19 \x03(\v2\x17.felix.rpc.WrittenTopicR\awritten\x12)\n" +
-	"\x10schema_conflicts\x18\x1e \x03(\tR\x0fschemaConflicts\"U\n" +
+	"\x10schema_conflicts\x18\x1e \x03(\tR\x0fschemaConflicts\x12-\n" +
+	"\x06delays\x18\x1f \x03(\v2\x15.felix.rpc.MirrorNoteR\x06delays\x12+\n" +
+	"\x05risks\x18  \x03(\v2\x15.felix.rpc.MirrorNoteR\x05risks\x12(\n" +
+	"\x10groups_on_source\x18! \x03(\tR\x0egroupsOnSource\x12+\n" +
+	"\x11unreadable_groups\x18\" \x03(\tR\x10unreadableGroups\"L\n" +
+	"\n" +
+	"MirrorNote\x12\x14\n" +
+	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x12\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\x12\x14\n" +
+	"\x05final\x18\x03 \x01(\bR\x05final\"U\n" +
 	"\rMirrorSkipped\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x16\n" +
 	"\x06config\x18\x02 \x01(\tR\x06config\x12\x16\n" +
@@ -18258,7 +18397,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP() []byte {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescData
 }
 
-var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 242)
+var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 243)
 var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Empty)(nil),                      // 0: felix.rpc.Empty
 	(*Int64)(nil),                      // 1: felix.rpc.Int64
@@ -18445,67 +18584,68 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*AppliedSnapshot)(nil),            // 182: felix.rpc.AppliedSnapshot
 	(*MirrorShardStatus)(nil),          // 183: felix.rpc.MirrorShardStatus
 	(*MirrorDiscovery)(nil),            // 184: felix.rpc.MirrorDiscovery
-	(*MirrorSkipped)(nil),              // 185: felix.rpc.MirrorSkipped
-	(*PutMirror)(nil),                  // 186: felix.rpc.PutMirror
-	(*StopMirror)(nil),                 // 187: felix.rpc.StopMirror
-	(*CancelPromotion)(nil),            // 188: felix.rpc.CancelPromotion
-	(*EndPromotion)(nil),               // 189: felix.rpc.EndPromotion
-	(*EndSchemaImport)(nil),            // 190: felix.rpc.EndSchemaImport
-	(*Cutover)(nil),                    // 191: felix.rpc.Cutover
-	(*MirrorRegistry)(nil),             // 192: felix.rpc.MirrorRegistry
-	(*Mirror)(nil),                     // 193: felix.rpc.Mirror
-	(*MirrorSource)(nil),               // 194: felix.rpc.MirrorSource
-	(*PauseMirror)(nil),                // 195: felix.rpc.PauseMirror
-	(*DeleteMirror)(nil),               // 196: felix.rpc.DeleteMirror
-	(*SyncMirror)(nil),                 // 197: felix.rpc.SyncMirror
-	(*SourceTopic)(nil),                // 198: felix.rpc.SourceTopic
-	(*NewSourceTopic)(nil),             // 199: felix.rpc.NewSourceTopic
-	(*ReportTierStore)(nil),            // 200: felix.rpc.ReportTierStore
-	(*RecordCommits)(nil),              // 201: felix.rpc.RecordCommits
-	(*ClaimTierStore)(nil),             // 202: felix.rpc.ClaimTierStore
-	(*UpdateTier)(nil),                 // 203: felix.rpc.UpdateTier
-	(*FinishTierDeletion)(nil),         // 204: felix.rpc.FinishTierDeletion
-	(*Tier)(nil),                       // 205: felix.rpc.Tier
-	(*EpochStart)(nil),                 // 206: felix.rpc.EpochStart
-	(*TakeoverStart)(nil),              // 207: felix.rpc.TakeoverStart
-	(*TierStore)(nil),                  // 208: felix.rpc.TierStore
-	(*Claim)(nil),                      // 209: felix.rpc.Claim
-	(*TierDeletion)(nil),               // 210: felix.rpc.TierDeletion
-	(*ReportMirroredShard)(nil),        // 211: felix.rpc.ReportMirroredShard
-	(*AbortedTransaction)(nil),         // 212: felix.rpc.AbortedTransaction
-	nil,                                // 213: felix.rpc.RelayRequest.HeaderEntry
-	nil,                                // 214: felix.rpc.UsageTotal.UsageEntry
-	nil,                                // 215: felix.rpc.UsageTotal.OwnEntry
-	nil,                                // 216: felix.rpc.UsageReport.TenantsEntry
-	nil,                                // 217: felix.rpc.TenantUsage.NamespacesEntry
-	(*PublishRequest_Body)(nil),        // 218: felix.rpc.PublishRequest.Body
-	(*PublishResults_Result)(nil),      // 219: felix.rpc.PublishResults.Result
-	(*CacheRequest_Call)(nil),          // 220: felix.rpc.CacheRequest.Call
-	(*CacheRequest_CallWithSteps)(nil), // 221: felix.rpc.CacheRequest.CallWithSteps
-	(*CacheRequest_Body)(nil),          // 222: felix.rpc.CacheRequest.Body
-	(*CacheOutcomes_Result)(nil),       // 223: felix.rpc.CacheOutcomes.Result
-	(*CacheOutcomes_Outcome)(nil),      // 224: felix.rpc.CacheOutcomes.Outcome
-	(*HTTPRequest_Delivery)(nil),       // 225: felix.rpc.HTTPRequest.Delivery
-	(*HTTPRequest_Operation)(nil),      // 226: felix.rpc.HTTPRequest.Operation
-	(*HTTPResult_Outcome)(nil),         // 227: felix.rpc.HTTPResult.Outcome
-	(*ReleasedItems_Item)(nil),         // 228: felix.rpc.ReleasedItems.Item
-	(*Enlistment_Key)(nil),             // 229: felix.rpc.Enlistment.Key
-	(*Enlistment_Producer)(nil),        // 230: felix.rpc.Enlistment.Producer
-	(*MarkerRequest_Marker)(nil),       // 231: felix.rpc.MarkerRequest.Marker
-	(*MarkerRequest_Target)(nil),       // 232: felix.rpc.MarkerRequest.Target
-	(*ResolveRequest_Transaction)(nil), // 233: felix.rpc.ResolveRequest.Transaction
-	nil,                                // 234: felix.rpc.QueueGroups.GroupsEntry
-	(*LagResponse_Point)(nil),          // 235: felix.rpc.LagResponse.Point
-	(*LagResponse_Series)(nil),         // 236: felix.rpc.LagResponse.Series
-	(*NodeActivity_Bucket)(nil),        // 237: felix.rpc.NodeActivity.Bucket
-	(*Proposal_Guard)(nil),             // 238: felix.rpc.Proposal.Guard
-	nil,                                // 239: felix.rpc.NewTopic.OverridesEntry
-	nil,                                // 240: felix.rpc.Topic.OverridesEntry
-	nil,                                // 241: felix.rpc.SourceTopic.ConfigsEntry
+	(*MirrorNote)(nil),                 // 185: felix.rpc.MirrorNote
+	(*MirrorSkipped)(nil),              // 186: felix.rpc.MirrorSkipped
+	(*PutMirror)(nil),                  // 187: felix.rpc.PutMirror
+	(*StopMirror)(nil),                 // 188: felix.rpc.StopMirror
+	(*CancelPromotion)(nil),            // 189: felix.rpc.CancelPromotion
+	(*EndPromotion)(nil),               // 190: felix.rpc.EndPromotion
+	(*EndSchemaImport)(nil),            // 191: felix.rpc.EndSchemaImport
+	(*Cutover)(nil),                    // 192: felix.rpc.Cutover
+	(*MirrorRegistry)(nil),             // 193: felix.rpc.MirrorRegistry
+	(*Mirror)(nil),                     // 194: felix.rpc.Mirror
+	(*MirrorSource)(nil),               // 195: felix.rpc.MirrorSource
+	(*PauseMirror)(nil),                // 196: felix.rpc.PauseMirror
+	(*DeleteMirror)(nil),               // 197: felix.rpc.DeleteMirror
+	(*SyncMirror)(nil),                 // 198: felix.rpc.SyncMirror
+	(*SourceTopic)(nil),                // 199: felix.rpc.SourceTopic
+	(*NewSourceTopic)(nil),             // 200: felix.rpc.NewSourceTopic
+	(*ReportTierStore)(nil),            // 201: felix.rpc.ReportTierStore
+	(*RecordCommits)(nil),              // 202: felix.rpc.RecordCommits
+	(*ClaimTierStore)(nil),             // 203: felix.rpc.ClaimTierStore
+	(*UpdateTier)(nil),                 // 204: felix.rpc.UpdateTier
+	(*FinishTierDeletion)(nil),         // 205: felix.rpc.FinishTierDeletion
+	(*Tier)(nil),                       // 206: felix.rpc.Tier
+	(*EpochStart)(nil),                 // 207: felix.rpc.EpochStart
+	(*TakeoverStart)(nil),              // 208: felix.rpc.TakeoverStart
+	(*TierStore)(nil),                  // 209: felix.rpc.TierStore
+	(*Claim)(nil),                      // 210: felix.rpc.Claim
+	(*TierDeletion)(nil),               // 211: felix.rpc.TierDeletion
+	(*ReportMirroredShard)(nil),        // 212: felix.rpc.ReportMirroredShard
+	(*AbortedTransaction)(nil),         // 213: felix.rpc.AbortedTransaction
+	nil,                                // 214: felix.rpc.RelayRequest.HeaderEntry
+	nil,                                // 215: felix.rpc.UsageTotal.UsageEntry
+	nil,                                // 216: felix.rpc.UsageTotal.OwnEntry
+	nil,                                // 217: felix.rpc.UsageReport.TenantsEntry
+	nil,                                // 218: felix.rpc.TenantUsage.NamespacesEntry
+	(*PublishRequest_Body)(nil),        // 219: felix.rpc.PublishRequest.Body
+	(*PublishResults_Result)(nil),      // 220: felix.rpc.PublishResults.Result
+	(*CacheRequest_Call)(nil),          // 221: felix.rpc.CacheRequest.Call
+	(*CacheRequest_CallWithSteps)(nil), // 222: felix.rpc.CacheRequest.CallWithSteps
+	(*CacheRequest_Body)(nil),          // 223: felix.rpc.CacheRequest.Body
+	(*CacheOutcomes_Result)(nil),       // 224: felix.rpc.CacheOutcomes.Result
+	(*CacheOutcomes_Outcome)(nil),      // 225: felix.rpc.CacheOutcomes.Outcome
+	(*HTTPRequest_Delivery)(nil),       // 226: felix.rpc.HTTPRequest.Delivery
+	(*HTTPRequest_Operation)(nil),      // 227: felix.rpc.HTTPRequest.Operation
+	(*HTTPResult_Outcome)(nil),         // 228: felix.rpc.HTTPResult.Outcome
+	(*ReleasedItems_Item)(nil),         // 229: felix.rpc.ReleasedItems.Item
+	(*Enlistment_Key)(nil),             // 230: felix.rpc.Enlistment.Key
+	(*Enlistment_Producer)(nil),        // 231: felix.rpc.Enlistment.Producer
+	(*MarkerRequest_Marker)(nil),       // 232: felix.rpc.MarkerRequest.Marker
+	(*MarkerRequest_Target)(nil),       // 233: felix.rpc.MarkerRequest.Target
+	(*ResolveRequest_Transaction)(nil), // 234: felix.rpc.ResolveRequest.Transaction
+	nil,                                // 235: felix.rpc.QueueGroups.GroupsEntry
+	(*LagResponse_Point)(nil),          // 236: felix.rpc.LagResponse.Point
+	(*LagResponse_Series)(nil),         // 237: felix.rpc.LagResponse.Series
+	(*NodeActivity_Bucket)(nil),        // 238: felix.rpc.NodeActivity.Bucket
+	(*Proposal_Guard)(nil),             // 239: felix.rpc.Proposal.Guard
+	nil,                                // 240: felix.rpc.NewTopic.OverridesEntry
+	nil,                                // 241: felix.rpc.Topic.OverridesEntry
+	nil,                                // 242: felix.rpc.SourceTopic.ConfigsEntry
 }
 var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	10,  // 0: felix.rpc.Error.details:type_name -> felix.rpc.ErrorDetail
-	213, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
+	214, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
 	80,  // 2: felix.rpc.SchemaRequest.credential:type_name -> felix.rpc.ClientCredential
 	24,  // 3: felix.rpc.SchemaRequest.verified:type_name -> felix.rpc.SchemaClient
 	26,  // 4: felix.rpc.DiskReport.largest:type_name -> felix.rpc.ReplicaSize
@@ -18522,46 +18662,46 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	34,  // 15: felix.rpc.TierCheckRequest.accept:type_name -> felix.rpc.OffsetRange
 	34,  // 16: felix.rpc.TierCheck.lost:type_name -> felix.rpc.OffsetRange
 	8,   // 17: felix.rpc.ReplicaReport.shard:type_name -> felix.rpc.ShardID
-	214, // 18: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
-	215, // 19: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
-	216, // 20: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
-	217, // 21: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
+	215, // 18: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
+	216, // 19: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
+	217, // 20: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
+	218, // 21: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
 	44,  // 22: felix.rpc.WatermarkList.watermarks:type_name -> felix.rpc.Watermark
 	45,  // 23: felix.rpc.PublishRequest.route:type_name -> felix.rpc.Route
-	218, // 24: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
-	219, // 25: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
+	219, // 24: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
+	220, // 25: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
 	45,  // 26: felix.rpc.CacheRequest.route:type_name -> felix.rpc.Route
-	222, // 27: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
-	224, // 28: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
+	223, // 27: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
+	225, // 28: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
 	80,  // 29: felix.rpc.HTTPRequest.credential:type_name -> felix.rpc.ClientCredential
-	226, // 30: felix.rpc.HTTPRequest.operation:type_name -> felix.rpc.HTTPRequest.Operation
-	227, // 31: felix.rpc.HTTPResult.outcomes:type_name -> felix.rpc.HTTPResult.Outcome
-	223, // 32: felix.rpc.HTTPResult.cache:type_name -> felix.rpc.CacheOutcomes.Result
+	227, // 30: felix.rpc.HTTPRequest.operation:type_name -> felix.rpc.HTTPRequest.Operation
+	228, // 31: felix.rpc.HTTPResult.outcomes:type_name -> felix.rpc.HTTPResult.Outcome
+	224, // 32: felix.rpc.HTTPResult.cache:type_name -> felix.rpc.CacheOutcomes.Result
 	8,   // 33: felix.rpc.ReleaseRequest.shard:type_name -> felix.rpc.ShardID
-	228, // 34: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
-	229, // 35: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
-	230, // 36: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
+	229, // 34: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
+	230, // 35: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
+	231, // 36: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
 	8,   // 37: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
 	8,   // 38: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
-	231, // 39: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
-	232, // 40: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
+	232, // 39: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
+	233, // 40: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
 	9,   // 41: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
-	233, // 42: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
+	234, // 42: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
 	8,   // 43: felix.rpc.QueueRef.shard:type_name -> felix.rpc.ShardID
 	8,   // 44: felix.rpc.QueueSeek.shard:type_name -> felix.rpc.ShardID
-	234, // 45: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
+	235, // 45: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
 	65,  // 46: felix.rpc.DeadLetterList.values:type_name -> felix.rpc.DeadLetter
 	8,   // 47: felix.rpc.DeadLetterCopy.source:type_name -> felix.rpc.ShardID
 	8,   // 48: felix.rpc.DeadLetterCopy.target:type_name -> felix.rpc.ShardID
 	8,   // 49: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
 	8,   // 50: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
 	8,   // 51: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
-	236, // 52: felix.rpc.LagResponse.series:type_name -> felix.rpc.LagResponse.Series
-	237, // 53: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
+	237, // 52: felix.rpc.LagResponse.series:type_name -> felix.rpc.LagResponse.Series
+	238, // 53: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
 	77,  // 54: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
 	77,  // 55: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
 	81,  // 56: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
-	238, // 57: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
+	239, // 57: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
 	80,  // 58: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
 	82,  // 59: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
 	83,  // 60: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
@@ -18616,20 +18756,20 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	136, // 109: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
 	137, // 110: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
 	87,  // 111: felix.rpc.Command.change_acls:type_name -> felix.rpc.ChangeACLs
-	186, // 112: felix.rpc.Command.put_mirror:type_name -> felix.rpc.PutMirror
-	195, // 113: felix.rpc.Command.pause_mirror:type_name -> felix.rpc.PauseMirror
-	196, // 114: felix.rpc.Command.delete_mirror:type_name -> felix.rpc.DeleteMirror
-	197, // 115: felix.rpc.Command.sync_mirror:type_name -> felix.rpc.SyncMirror
-	211, // 116: felix.rpc.Command.report_mirrored_shard:type_name -> felix.rpc.ReportMirroredShard
-	187, // 117: felix.rpc.Command.stop_mirror:type_name -> felix.rpc.StopMirror
-	189, // 118: felix.rpc.Command.end_promotion:type_name -> felix.rpc.EndPromotion
-	190, // 119: felix.rpc.Command.end_schema_import:type_name -> felix.rpc.EndSchemaImport
-	200, // 120: felix.rpc.Command.report_tier_store:type_name -> felix.rpc.ReportTierStore
-	203, // 121: felix.rpc.Command.update_tier:type_name -> felix.rpc.UpdateTier
-	204, // 122: felix.rpc.Command.finish_tier_deletion:type_name -> felix.rpc.FinishTierDeletion
-	202, // 123: felix.rpc.Command.claim_tier_store:type_name -> felix.rpc.ClaimTierStore
-	201, // 124: felix.rpc.Command.record_commits:type_name -> felix.rpc.RecordCommits
-	188, // 125: felix.rpc.Command.cancel_promotion:type_name -> felix.rpc.CancelPromotion
+	187, // 112: felix.rpc.Command.put_mirror:type_name -> felix.rpc.PutMirror
+	196, // 113: felix.rpc.Command.pause_mirror:type_name -> felix.rpc.PauseMirror
+	197, // 114: felix.rpc.Command.delete_mirror:type_name -> felix.rpc.DeleteMirror
+	198, // 115: felix.rpc.Command.sync_mirror:type_name -> felix.rpc.SyncMirror
+	212, // 116: felix.rpc.Command.report_mirrored_shard:type_name -> felix.rpc.ReportMirroredShard
+	188, // 117: felix.rpc.Command.stop_mirror:type_name -> felix.rpc.StopMirror
+	190, // 118: felix.rpc.Command.end_promotion:type_name -> felix.rpc.EndPromotion
+	191, // 119: felix.rpc.Command.end_schema_import:type_name -> felix.rpc.EndSchemaImport
+	201, // 120: felix.rpc.Command.report_tier_store:type_name -> felix.rpc.ReportTierStore
+	204, // 121: felix.rpc.Command.update_tier:type_name -> felix.rpc.UpdateTier
+	205, // 122: felix.rpc.Command.finish_tier_deletion:type_name -> felix.rpc.FinishTierDeletion
+	203, // 123: felix.rpc.Command.claim_tier_store:type_name -> felix.rpc.ClaimTierStore
+	202, // 124: felix.rpc.Command.record_commits:type_name -> felix.rpc.RecordCommits
+	189, // 125: felix.rpc.Command.cancel_promotion:type_name -> felix.rpc.CancelPromotion
 	121, // 126: felix.rpc.Command.report_missing_logs:type_name -> felix.rpc.ReportMissingLogs
 	138, // 127: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
 	138, // 128: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
@@ -18677,7 +18817,7 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	160, // 170: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
 	149, // 171: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
 	7,   // 172: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
-	239, // 173: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
+	240, // 173: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
 	138, // 174: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
 	7,   // 175: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
 	162, // 176: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
@@ -18693,7 +18833,7 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	167, // 186: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
 	168, // 187: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
 	157, // 188: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
-	240, // 189: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
+	241, // 189: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
 	169, // 190: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
 	170, // 191: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
 	171, // 192: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
@@ -18701,156 +18841,160 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	184, // 194: felix.rpc.MirrorReport.discoveries:type_name -> felix.rpc.MirrorDiscovery
 	173, // 195: felix.rpc.MirrorReport.waiting:type_name -> felix.rpc.WaitingGroup
 	181, // 196: felix.rpc.CopiedGroup.offsets:type_name -> felix.rpc.CopiedOffset
-	178, // 197: felix.rpc.CopiedGroupList.groups:type_name -> felix.rpc.CopiedGroupTopics
-	8,   // 198: felix.rpc.CopiedOffset.shard:type_name -> felix.rpc.ShardID
-	173, // 199: felix.rpc.AppliedSnapshot.admit:type_name -> felix.rpc.WaitingGroup
-	181, // 200: felix.rpc.AppliedSnapshot.starts:type_name -> felix.rpc.CopiedOffset
-	8,   // 201: felix.rpc.MirrorShardStatus.shard:type_name -> felix.rpc.ShardID
-	185, // 202: felix.rpc.MirrorDiscovery.skipped:type_name -> felix.rpc.MirrorSkipped
-	185, // 203: felix.rpc.MirrorDiscovery.uncopied:type_name -> felix.rpc.MirrorSkipped
-	180, // 204: felix.rpc.MirrorDiscovery.written:type_name -> felix.rpc.WrittenTopic
-	193, // 205: felix.rpc.PutMirror.mirror:type_name -> felix.rpc.Mirror
-	191, // 206: felix.rpc.EndPromotion.observed:type_name -> felix.rpc.Cutover
-	191, // 207: felix.rpc.EndSchemaImport.observed:type_name -> felix.rpc.Cutover
-	194, // 208: felix.rpc.Mirror.source:type_name -> felix.rpc.MirrorSource
-	192, // 209: felix.rpc.Mirror.registry:type_name -> felix.rpc.MirrorRegistry
-	191, // 210: felix.rpc.Mirror.cutover:type_name -> felix.rpc.Cutover
-	198, // 211: felix.rpc.SyncMirror.topics:type_name -> felix.rpc.SourceTopic
-	241, // 212: felix.rpc.SourceTopic.configs:type_name -> felix.rpc.SourceTopic.ConfigsEntry
-	199, // 213: felix.rpc.SourceTopic.new:type_name -> felix.rpc.NewSourceTopic
-	208, // 214: felix.rpc.ReportTierStore.store:type_name -> felix.rpc.TierStore
-	209, // 215: felix.rpc.ClaimTierStore.found:type_name -> felix.rpc.Claim
-	8,   // 216: felix.rpc.UpdateTier.shard:type_name -> felix.rpc.ShardID
-	205, // 217: felix.rpc.UpdateTier.tier:type_name -> felix.rpc.Tier
-	210, // 218: felix.rpc.FinishTierDeletion.tier_deletion:type_name -> felix.rpc.TierDeletion
-	206, // 219: felix.rpc.Tier.epochs:type_name -> felix.rpc.EpochStart
-	207, // 220: felix.rpc.Tier.takeovers:type_name -> felix.rpc.TakeoverStart
-	212, // 221: felix.rpc.ReportMirroredShard.aborting:type_name -> felix.rpc.AbortedTransaction
-	41,  // 222: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
-	41,  // 223: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
-	41,  // 224: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
-	42,  // 225: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
-	9,   // 226: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
-	220, // 227: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
-	220, // 228: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
-	221, // 229: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
-	9,   // 230: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
-	223, // 231: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
-	223, // 232: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
-	225, // 233: felix.rpc.HTTPRequest.Operation.deliveries:type_name -> felix.rpc.HTTPRequest.Delivery
-	220, // 234: felix.rpc.HTTPRequest.Operation.call:type_name -> felix.rpc.CacheRequest.Call
-	9,   // 235: felix.rpc.HTTPResult.Outcome.err:type_name -> felix.rpc.Error
-	8,   // 236: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
-	8,   // 237: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
-	64,  // 238: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
-	235, // 239: felix.rpc.LagResponse.Series.points:type_name -> felix.rpc.LagResponse.Point
-	17,  // 240: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
-	0,   // 241: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
-	0,   // 242: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
-	19,  // 243: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
-	0,   // 244: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
-	21,  // 245: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
-	23,  // 246: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
-	0,   // 247: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
-	27,  // 248: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
-	0,   // 249: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
-	33,  // 250: felix.rpc.Health.CheckTier:input_type -> felix.rpc.TierCheckRequest
-	33,  // 251: felix.rpc.Health.AcceptTierLoss:input_type -> felix.rpc.TierCheckRequest
-	35,  // 252: felix.rpc.Health.TakeOverTier:input_type -> felix.rpc.TierTakeoverRequest
-	0,   // 253: felix.rpc.Health.Disk:input_type -> felix.rpc.Empty
-	6,   // 254: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
-	39,  // 255: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
-	5,   // 256: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
-	46,  // 257: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
-	48,  // 258: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
-	50,  // 259: felix.rpc.HTTP.Execute:input_type -> felix.rpc.HTTPRequest
-	50,  // 260: felix.rpc.HTTP.Wait:input_type -> felix.rpc.HTTPRequest
-	52,  // 261: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
-	54,  // 262: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
-	56,  // 263: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
-	58,  // 264: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
-	8,   // 265: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
-	68,  // 266: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
-	61,  // 267: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
-	62,  // 268: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
-	61,  // 269: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
-	67,  // 270: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
-	62,  // 271: felix.rpc.Queues.Follow:input_type -> felix.rpc.QueueSeek
-	62,  // 272: felix.rpc.Queues.Extend:input_type -> felix.rpc.QueueSeek
-	59,  // 273: felix.rpc.Queues.LockWorker:input_type -> felix.rpc.WorkerLockRequest
-	69,  // 274: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
-	70,  // 275: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
-	0,   // 276: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
-	0,   // 277: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
-	71,  // 278: felix.rpc.Console.Lag:input_type -> felix.rpc.LagRequest
-	79,  // 279: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
-	0,   // 280: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
-	74,  // 281: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
-	2,   // 282: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
-	0,   // 283: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
-	3,   // 284: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
-	0,   // 285: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
-	0,   // 286: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
-	0,   // 287: felix.rpc.Mirrors.Status:input_type -> felix.rpc.Empty
-	174, // 288: felix.rpc.Mirrors.CopyGroup:input_type -> felix.rpc.CopiedGroup
-	176, // 289: felix.rpc.Mirrors.CopiedGroups:input_type -> felix.rpc.CopiedGroupsQuery
-	182, // 290: felix.rpc.Mirrors.Applied:input_type -> felix.rpc.AppliedSnapshot
-	0,   // 291: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
-	1,   // 292: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
-	18,  // 293: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
-	20,  // 294: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
-	0,   // 295: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
-	22,  // 296: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
-	22,  // 297: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
-	30,  // 298: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
-	28,  // 299: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
-	2,   // 300: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
-	37,  // 301: felix.rpc.Health.CheckTier:output_type -> felix.rpc.TierCheck
-	37,  // 302: felix.rpc.Health.AcceptTierLoss:output_type -> felix.rpc.TierCheck
-	36,  // 303: felix.rpc.Health.TakeOverTier:output_type -> felix.rpc.TierTakeover
-	25,  // 304: felix.rpc.Health.Disk:output_type -> felix.rpc.DiskReport
-	40,  // 305: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
-	0,   // 306: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
-	43,  // 307: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
-	47,  // 308: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
-	49,  // 309: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
-	51,  // 310: felix.rpc.HTTP.Execute:output_type -> felix.rpc.HTTPResult
-	51,  // 311: felix.rpc.HTTP.Wait:output_type -> felix.rpc.HTTPResult
-	53,  // 312: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
-	55,  // 313: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
-	57,  // 314: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
-	4,   // 315: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
-	63,  // 316: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
-	66,  // 317: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
-	64,  // 318: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
-	1,   // 319: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
-	0,   // 320: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
-	0,   // 321: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
-	179, // 322: felix.rpc.Queues.Follow:output_type -> felix.rpc.QueueFollowResult
-	0,   // 323: felix.rpc.Queues.Extend:output_type -> felix.rpc.Empty
-	60,  // 324: felix.rpc.Queues.LockWorker:output_type -> felix.rpc.WorkerLockResponse
-	4,   // 325: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
-	1,   // 326: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
-	4,   // 327: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
-	73,  // 328: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
-	72,  // 329: felix.rpc.Console.Lag:output_type -> felix.rpc.LagResponse
-	161, // 330: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
-	2,   // 331: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
-	75,  // 332: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
-	4,   // 333: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
-	76,  // 334: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
-	0,   // 335: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
-	78,  // 336: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
-	2,   // 337: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
-	172, // 338: felix.rpc.Mirrors.Status:output_type -> felix.rpc.MirrorReport
-	175, // 339: felix.rpc.Mirrors.CopyGroup:output_type -> felix.rpc.CopyResult
-	177, // 340: felix.rpc.Mirrors.CopiedGroups:output_type -> felix.rpc.CopiedGroupList
-	0,   // 341: felix.rpc.Mirrors.Applied:output_type -> felix.rpc.Empty
-	291, // [291:342] is the sub-list for method output_type
-	240, // [240:291] is the sub-list for method input_type
-	240, // [240:240] is the sub-list for extension type_name
-	240, // [240:240] is the sub-list for extension extendee
-	0,   // [0:240] is the sub-list for field type_name
+	181, // 197: felix.rpc.CopiedGroup.queues:type_name -> felix.rpc.CopiedOffset
+	178, // 198: felix.rpc.CopiedGroupList.groups:type_name -> felix.rpc.CopiedGroupTopics
+	8,   // 199: felix.rpc.CopiedOffset.shard:type_name -> felix.rpc.ShardID
+	173, // 200: felix.rpc.AppliedSnapshot.admit:type_name -> felix.rpc.WaitingGroup
+	181, // 201: felix.rpc.AppliedSnapshot.starts:type_name -> felix.rpc.CopiedOffset
+	173, // 202: felix.rpc.AppliedSnapshot.unreadable:type_name -> felix.rpc.WaitingGroup
+	8,   // 203: felix.rpc.MirrorShardStatus.shard:type_name -> felix.rpc.ShardID
+	186, // 204: felix.rpc.MirrorDiscovery.skipped:type_name -> felix.rpc.MirrorSkipped
+	186, // 205: felix.rpc.MirrorDiscovery.uncopied:type_name -> felix.rpc.MirrorSkipped
+	180, // 206: felix.rpc.MirrorDiscovery.written:type_name -> felix.rpc.WrittenTopic
+	185, // 207: felix.rpc.MirrorDiscovery.delays:type_name -> felix.rpc.MirrorNote
+	185, // 208: felix.rpc.MirrorDiscovery.risks:type_name -> felix.rpc.MirrorNote
+	194, // 209: felix.rpc.PutMirror.mirror:type_name -> felix.rpc.Mirror
+	192, // 210: felix.rpc.EndPromotion.observed:type_name -> felix.rpc.Cutover
+	192, // 211: felix.rpc.EndSchemaImport.observed:type_name -> felix.rpc.Cutover
+	195, // 212: felix.rpc.Mirror.source:type_name -> felix.rpc.MirrorSource
+	193, // 213: felix.rpc.Mirror.registry:type_name -> felix.rpc.MirrorRegistry
+	192, // 214: felix.rpc.Mirror.cutover:type_name -> felix.rpc.Cutover
+	199, // 215: felix.rpc.SyncMirror.topics:type_name -> felix.rpc.SourceTopic
+	242, // 216: felix.rpc.SourceTopic.configs:type_name -> felix.rpc.SourceTopic.ConfigsEntry
+	200, // 217: felix.rpc.SourceTopic.new:type_name -> felix.rpc.NewSourceTopic
+	209, // 218: felix.rpc.ReportTierStore.store:type_name -> felix.rpc.TierStore
+	210, // 219: felix.rpc.ClaimTierStore.found:type_name -> felix.rpc.Claim
+	8,   // 220: felix.rpc.UpdateTier.shard:type_name -> felix.rpc.ShardID
+	206, // 221: felix.rpc.UpdateTier.tier:type_name -> felix.rpc.Tier
+	211, // 222: felix.rpc.FinishTierDeletion.tier_deletion:type_name -> felix.rpc.TierDeletion
+	207, // 223: felix.rpc.Tier.epochs:type_name -> felix.rpc.EpochStart
+	208, // 224: felix.rpc.Tier.takeovers:type_name -> felix.rpc.TakeoverStart
+	213, // 225: felix.rpc.ReportMirroredShard.aborting:type_name -> felix.rpc.AbortedTransaction
+	41,  // 226: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
+	41,  // 227: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
+	41,  // 228: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
+	42,  // 229: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
+	9,   // 230: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
+	221, // 231: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
+	221, // 232: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
+	222, // 233: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
+	9,   // 234: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
+	224, // 235: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
+	224, // 236: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
+	226, // 237: felix.rpc.HTTPRequest.Operation.deliveries:type_name -> felix.rpc.HTTPRequest.Delivery
+	221, // 238: felix.rpc.HTTPRequest.Operation.call:type_name -> felix.rpc.CacheRequest.Call
+	9,   // 239: felix.rpc.HTTPResult.Outcome.err:type_name -> felix.rpc.Error
+	8,   // 240: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
+	8,   // 241: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
+	64,  // 242: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
+	236, // 243: felix.rpc.LagResponse.Series.points:type_name -> felix.rpc.LagResponse.Point
+	17,  // 244: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
+	0,   // 245: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
+	0,   // 246: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
+	19,  // 247: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
+	0,   // 248: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
+	21,  // 249: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
+	23,  // 250: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
+	0,   // 251: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
+	27,  // 252: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
+	0,   // 253: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
+	33,  // 254: felix.rpc.Health.CheckTier:input_type -> felix.rpc.TierCheckRequest
+	33,  // 255: felix.rpc.Health.AcceptTierLoss:input_type -> felix.rpc.TierCheckRequest
+	35,  // 256: felix.rpc.Health.TakeOverTier:input_type -> felix.rpc.TierTakeoverRequest
+	0,   // 257: felix.rpc.Health.Disk:input_type -> felix.rpc.Empty
+	6,   // 258: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
+	39,  // 259: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
+	5,   // 260: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
+	46,  // 261: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
+	48,  // 262: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
+	50,  // 263: felix.rpc.HTTP.Execute:input_type -> felix.rpc.HTTPRequest
+	50,  // 264: felix.rpc.HTTP.Wait:input_type -> felix.rpc.HTTPRequest
+	52,  // 265: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
+	54,  // 266: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
+	56,  // 267: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
+	58,  // 268: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
+	8,   // 269: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
+	68,  // 270: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
+	61,  // 271: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
+	62,  // 272: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
+	61,  // 273: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
+	67,  // 274: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
+	62,  // 275: felix.rpc.Queues.Follow:input_type -> felix.rpc.QueueSeek
+	62,  // 276: felix.rpc.Queues.Extend:input_type -> felix.rpc.QueueSeek
+	59,  // 277: felix.rpc.Queues.LockWorker:input_type -> felix.rpc.WorkerLockRequest
+	69,  // 278: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
+	70,  // 279: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
+	0,   // 280: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
+	0,   // 281: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
+	71,  // 282: felix.rpc.Console.Lag:input_type -> felix.rpc.LagRequest
+	79,  // 283: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
+	0,   // 284: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
+	74,  // 285: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
+	2,   // 286: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
+	0,   // 287: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
+	3,   // 288: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
+	0,   // 289: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
+	0,   // 290: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
+	0,   // 291: felix.rpc.Mirrors.Status:input_type -> felix.rpc.Empty
+	174, // 292: felix.rpc.Mirrors.CopyGroup:input_type -> felix.rpc.CopiedGroup
+	176, // 293: felix.rpc.Mirrors.CopiedGroups:input_type -> felix.rpc.CopiedGroupsQuery
+	182, // 294: felix.rpc.Mirrors.Applied:input_type -> felix.rpc.AppliedSnapshot
+	0,   // 295: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
+	1,   // 296: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
+	18,  // 297: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
+	20,  // 298: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
+	0,   // 299: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
+	22,  // 300: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
+	22,  // 301: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
+	30,  // 302: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
+	28,  // 303: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
+	2,   // 304: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
+	37,  // 305: felix.rpc.Health.CheckTier:output_type -> felix.rpc.TierCheck
+	37,  // 306: felix.rpc.Health.AcceptTierLoss:output_type -> felix.rpc.TierCheck
+	36,  // 307: felix.rpc.Health.TakeOverTier:output_type -> felix.rpc.TierTakeover
+	25,  // 308: felix.rpc.Health.Disk:output_type -> felix.rpc.DiskReport
+	40,  // 309: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
+	0,   // 310: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
+	43,  // 311: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
+	47,  // 312: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
+	49,  // 313: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
+	51,  // 314: felix.rpc.HTTP.Execute:output_type -> felix.rpc.HTTPResult
+	51,  // 315: felix.rpc.HTTP.Wait:output_type -> felix.rpc.HTTPResult
+	53,  // 316: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
+	55,  // 317: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
+	57,  // 318: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
+	4,   // 319: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
+	63,  // 320: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
+	66,  // 321: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
+	64,  // 322: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
+	1,   // 323: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
+	0,   // 324: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
+	0,   // 325: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
+	179, // 326: felix.rpc.Queues.Follow:output_type -> felix.rpc.QueueFollowResult
+	0,   // 327: felix.rpc.Queues.Extend:output_type -> felix.rpc.Empty
+	60,  // 328: felix.rpc.Queues.LockWorker:output_type -> felix.rpc.WorkerLockResponse
+	4,   // 329: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
+	1,   // 330: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
+	4,   // 331: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
+	73,  // 332: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
+	72,  // 333: felix.rpc.Console.Lag:output_type -> felix.rpc.LagResponse
+	161, // 334: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
+	2,   // 335: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
+	75,  // 336: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
+	4,   // 337: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
+	76,  // 338: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
+	0,   // 339: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
+	78,  // 340: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
+	2,   // 341: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
+	172, // 342: felix.rpc.Mirrors.Status:output_type -> felix.rpc.MirrorReport
+	175, // 343: felix.rpc.Mirrors.CopyGroup:output_type -> felix.rpc.CopyResult
+	177, // 344: felix.rpc.Mirrors.CopiedGroups:output_type -> felix.rpc.CopiedGroupList
+	0,   // 345: felix.rpc.Mirrors.Applied:output_type -> felix.rpc.Empty
+	295, // [295:346] is the sub-list for method output_type
+	244, // [244:295] is the sub-list for method input_type
+	244, // [244:244] is the sub-list for extension type_name
+	244, // [244:244] is the sub-list for extension extendee
+	0,   // [0:244] is the sub-list for field type_name
 }
 
 func init() { file_internal_rpc_internal_rpcpb_rpc_proto_init() }
@@ -18934,7 +19078,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc), len(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   242,
+			NumMessages:   243,
 			NumExtensions: 0,
 			NumServices:   17,
 		},

@@ -1,0 +1,142 @@
+package mirror
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/metadata"
+)
+
+// Most clients commit only in partitions from which they have read a record. A group can therefore run on the source
+// without an offset in a quiet partition. If it moves after its producers, "latest" skips what they have written here.
+
+// readSubscriptions sets the topics of the consumer groups that may have members. After an error, a group's topics are
+// known only from its offsets.
+func readSubscriptions(ctx context.Context, admin *kadm.Client, listed kadm.ListedGroups, found map[string]*sourceGroup) {
+	ctx, cancel := context.WithTimeout(ctx, groupsTimeout)
+	defer cancel()
+	var classic, consumer []string
+	for name, g := range found {
+		switch idle := g.hasState && !g.active; {
+		case idle || g.err != nil || listed[name].ProtocolType != "consumer":
+		case strings.EqualFold(listed[name].GroupType, "consumer"): // KIP-848
+			consumer = append(consumer, name)
+		default:
+			classic = append(classic, name)
+		}
+	}
+	for chunk := range slices.Chunk(classic, groupsPerRequest) {
+		described, _ := admin.DescribeGroups(ctx, chunk...)
+		for _, name := range chunk {
+			d := described[name]
+			found[name].subscribed = d.JoinTopics()
+		}
+	}
+	for chunk := range slices.Chunk(consumer, groupsPerRequest) {
+		described, _ := admin.DescribeConsumerGroups(ctx, chunk...)
+		for _, name := range chunk {
+			d := described[name]
+			found[name].subscribed = append(d.SubscribedTopics(), d.AssignedPartitions().Topics()...)
+		}
+	}
+}
+
+// running reports whether g has members on the source.
+func (g *sourceGroup) running() bool { return g.active || len(g.subscribed) > 0 }
+
+// uncommitted returns the partitions of a consumer group's topics in which it has no offset, in order.
+func (g *sourceGroup) uncommitted(usable map[string]*metadata.Topic) (list []topicPartition) {
+	if g.share || g.err != nil {
+		return nil
+	}
+	topics := slices.Clone(g.subscribed)
+	if len(topics) == 0 { // as during a rebalance
+		for tp := range g.offsets {
+			topics = append(topics, tp.topic)
+		}
+	}
+	slices.Sort(topics)
+	for _, name := range slices.Compact(topics) {
+		for tp := (topicPartition{topic: name}); usable[name] != nil && usable[name].WasCopied(tp.partition); tp.partition++ {
+			if _, ok := g.offsets[tp]; !ok {
+				list = append(list, tp)
+			}
+		}
+	}
+	return list
+}
+
+// isEmpty reports whether a partition of t has no record below its end, or below its stop offset once it has one.
+func (snap *sourceSnapshot) isEmpty(t *metadata.Topic, tp topicPartition) bool {
+	if !t.ReadOnly() {
+		// The source's start proves nothing any more, because the topic has its own retention here.
+		return t.StopOffset(tp.partition) <= t.Mirror.Shards[tp.partition].Accounted
+	}
+	start, known := snap.starts[tp]
+	return known && start == snap.ends[tp]
+}
+
+// emptyPartitions returns the stop offsets of the empty partitions in which g has no offset. They pass no record. They
+// are stored during the promotion already, because the group may leave the source as soon as that ends.
+func (snap *sourceSnapshot) emptyPartitions(g *sourceGroup, usable map[string]*metadata.Topic) (list []copiedOffset) {
+	for _, tp := range g.uncommitted(usable) {
+		switch t := usable[tp.topic]; {
+		case !snap.isEmpty(t, tp):
+		case isPromoting(t):
+			list = append(list, copiedOffset{Shard: t.Shard(tp.partition), Offset: snap.ends[tp]})
+		case wasPromoted(t):
+			list = append(list, copiedOffset{Shard: t.Shard(tp.partition), Offset: t.StopOffset(tp.partition)})
+		}
+	}
+	return list
+}
+
+// groupRisks describes the running groups that have no offset in a partition with records, once for each topic.
+func (snap *sourceSnapshot) groupRisks(usable map[string]*metadata.Topic) (risks []note) {
+	for _, name := range slices.Sorted(maps.Keys(snap.groups)) {
+		g, reported := snap.groups[name], ""
+		if !g.running() {
+			continue
+		}
+		for _, tp := range g.uncommitted(usable) {
+			if t := usable[tp.topic]; tp.topic == reported || !t.Copying() || snap.isEmpty(t, tp) {
+				continue
+			}
+			reported = tp.topic
+			risks = append(risks, note{Topic: tp.topic, Text: fmt.Sprintf("group %.200q has no offset in %v, so it may "+
+				"skip what is written here before it moves: move it before its producers", name, tp)})
+		}
+	}
+	return risks
+}
+
+// checkNewGroups returns a warning if the source denies groups that do not exist. The mirror cannot tell those from
+// groups whose offsets it may not read.
+func checkNewGroups(ctx context.Context, c *client, m *metadata.Mirror) string {
+	const name = "felix-mirror-probe"
+	if selected, _ := selectNames(ctx, m.Groups, m.ExcludeGroups, []string{name}); !selected[name] {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	// Any broker checks the permission. Looking for the coordinator could create the source's offsets topic.
+	for _, b := range c.DiscoveredBrokers() {
+		resp, err := (&kmsg.DescribeGroupsRequest{Groups: []string{name}}).RequestWith(ctx, b)
+		if err != nil || len(resp.Groups) != 1 {
+			continue
+		}
+		if resp.Groups[0].ErrorCode != kerr.GroupAuthorizationFailed.Code {
+			break
+		}
+		return "the source's user may not describe every group, so a new group that reads a mirrored topic here " +
+			"waits until the mirror is removed: list the groups to copy with felixctl mirror set " + m.Name + " --groups"
+	}
+	return ""
+}
