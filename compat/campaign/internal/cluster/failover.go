@@ -23,7 +23,7 @@ const (
 	outputTopic    = "output"
 )
 
-var failoverTopics = []string{mirroredTopic, outputTopic}
+var failoverTopics = []string{mirroredTopic, outputTopic, failoverJobs}
 
 // failoverScenario disturbs both ends of a mirror between two Felix clusters. The runner's cluster is the target.
 type failoverScenario struct {
@@ -83,6 +83,9 @@ func (s *failoverScenario) play(ctx context.Context) error {
 // failOver kills the source under load, and a node of the target during the failover. It then restarts both.
 func (s *failoverScenario) failOver(ctx context.Context, week *ordinaryWeek, random *rand.Rand) error {
 	source := s.workload.primary
+	if err := s.workload.leaveJobsUnfinished(ctx); err != nil {
+		return err
+	}
 	if err := errors.Join(s.workload.awaitCopiedOffsets(ctx), s.workload.leaveTransactionOpen(ctx)); err != nil {
 		return err
 	}
@@ -90,6 +93,7 @@ func (s *failoverScenario) failOver(ctx context.Context, week *ordinaryWeek, ran
 	if _, err := killAll(target{victim: source.nodes[0], others: source.nodes[1:]}); err != nil {
 		return err
 	}
+	s.workload.queue.workers.stop() // on the restarted source, they would finish jobs that the target has skipped
 	if err := week.startLocalGroup(ctx); err != nil {
 		return err
 	}
@@ -123,10 +127,11 @@ func (s *failoverScenario) summary() string {
 	return fmt.Sprintf("%s; %d new groups read a local topic without waiting", formatCounts(s.byName), s.localGroups)
 }
 
-// failoverWorkload adds a read-process-write group to the clients of mirrorWorkload, and has a Felix cluster as its source.
+// failoverWorkload adds a read-process-write group and a queue to the clients of mirrorWorkload. Its source is Felix.
 type failoverWorkload struct {
 	mirrorWorkload
 	primary *deployment // the source
+	queue   failoverQueue
 }
 
 func (w *failoverWorkload) start(ctx context.Context, d *deployment) error {
@@ -139,6 +144,7 @@ func (w *failoverWorkload) start(ctx context.Context, d *deployment) error {
 		}
 	}
 	w.producers.repeat(ctx, transferPause, w.process)
+	w.startQueue(ctx)
 	from := w.primary.nodes[0].ip + kafkaPort + "," + w.primary.nodes[1].ip + kafkaPort
 	from += " --source-registry http://" + w.primary.nodes[0].ip + schemaPort
 	return w.startMirror(ctx, d, from, w.primary.kafkaOptions())
@@ -273,8 +279,12 @@ func (w *failoverWorkload) finish(ctx context.Context) (string, error) {
 			w.violations.Failf("partition %d: %v", p, err)
 		}
 	}
+	queue, err := w.finishQueue(ctx, committed[failoverJobs])
+	if err != nil {
+		return "", err
+	}
 	summary := fmt.Sprintf("%d offsets are a prefix of the source's, %d transactions aborted, "+
-		"%d inputs below the copied offsets have their output", copied, aborted, processed)
+		"%d inputs below the copied offsets have their output, %s", copied, aborted, processed, queue)
 	return summary, errors.Join(w.finishConsumer(ctx, committed[mirroredTopic]), w.checkWritable(ctx, mirroredTopic),
 		w.checkWritable(ctx, outputTopic), w.primary.checkAlive())
 }

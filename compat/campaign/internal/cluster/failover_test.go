@@ -39,3 +39,20 @@ func TestCopiedOffsetMustNotPassInputsOrOutputs(t *testing.T) {
 		t.Error("an offset beyond the end was accepted")
 	}
 }
+
+func TestMovedQueueMustContinueExactlyAtItsPosition(t *testing.T) {
+	jobs, onSource := mirroredRecords("a", "\x00", "b", "c"), []int64{3, 0}
+	if err := checkMovedJobs(2, jobs, onSource, []int64{3, 2}); err != nil {
+		t.Error(err)
+	}
+	for name, err := range map[string]error{
+		"a position after an unfinished job": checkMovedJobs(3, jobs, onSource, []int64{3}),
+		"a position beyond the end":          checkMovedJobs(5, jobs, []int64{0, 2, 3}, nil),
+		"an undelivered job":                 checkMovedJobs(2, jobs, onSource, []int64{3}),
+		"a job below the position":           checkMovedJobs(2, jobs, onSource, []int64{0, 2, 3}),
+	} {
+		if err == nil {
+			t.Errorf("%s was accepted", name)
+		}
+	}
+}
