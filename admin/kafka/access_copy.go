@@ -17,6 +17,8 @@ type Access struct {
 	Quotas []ClientQuota
 	// Users holds the names of the users that have a password.
 	Users []string
+	// Topics holds the names of the topics that are not internal.
+	Topics []string
 	// MatchesHostBlocks is the result of Client.MatchesHostBlocks.
 	MatchesHostBlocks bool
 	// NamesSubjects is set if the user of a client certificate is its whole subject, and not its common name.
@@ -38,7 +40,10 @@ type AccessCopy struct {
 	// NeedPassword and HavePassword divide the source's users by whether they have a password in the target.
 	NeedPassword []string `json:"need_password"`
 	HavePassword []string `json:"have_password"`
-	Warnings     []string `json:"warnings"`
+	// UsersWithoutACL and TopicsWithoutACL may depend on access that the source grants without an ACL.
+	UsersWithoutACL  []string `json:"users_without_acl"`
+	TopicsWithoutACL []string `json:"topics_without_acl"`
+	Warnings         []string `json:"warnings"`
 }
 
 // Skipped is a rule or quota that is not copied.
@@ -108,6 +113,7 @@ func PlanAccessCopy(source, target *Access) *AccessCopy {
 		users[name] = true
 	}
 	p.planUsers(users, target)
+	p.findMissingACLs(source)
 	p.planQuotas(source.Quotas, target.Quotas)
 	return p
 }
@@ -183,6 +189,52 @@ func (p *AccessCopy) planUsers(users map[string]bool, target *Access) {
 			p.NeedPassword = append(p.NeedPassword, name)
 		}
 	}
+}
+
+// findMissingACLs lists the source's topics that no rule matches, and its users that no ALLOW names.
+func (p *AccessCopy) findMissingACLs(source *Access) {
+	allowed, literals, prefixes := map[string]bool{}, map[string]bool{}, map[string]bool{}
+	for _, a := range source.ACLs {
+		allowed[a.Principal] = allowed[a.Principal] || a.Permission == Allow
+		// In Kafka, a DENY also ends the effect of allow.everyone.if.no.acl.found on a topic.
+		if a.ResourceType == TopicResource && a.PatternType == Prefixed {
+			prefixes[a.ResourceName] = true
+		} else if a.ResourceType == TopicResource {
+			literals[a.ResourceName] = true
+		}
+	}
+	for _, topic := range source.Topics {
+		matched := literals[Wildcard] || literals[topic]
+		for i := range len(topic) {
+			matched = matched || prefixes[topic[:i+1]]
+		}
+		if !matched {
+			p.TopicsWithoutACL = append(p.TopicsWithoutACL, topic)
+		}
+	}
+	// An ALLOW for everyone does not help the users of a topic that has no rule.
+	coversAll := allowed[AllUsers] && len(p.TopicsWithoutACL) == 0
+	for _, name := range source.Users {
+		if !coversAll && !allowed[UserPrefix+name] {
+			p.UsersWithoutACL = append(p.UsersWithoutACL, name)
+		}
+	}
+	p.warnOfMissingACLs("no ACL that allows these users by name", p.UsersWithoutACL)
+	p.warnOfMissingACLs("no ACL for these topics", p.TopicsWithoutACL)
+}
+
+const maxNamesInWarning = 20
+
+func (p *AccessCopy) warnOfMissingACLs(missing string, names []string) {
+	if len(names) == 0 {
+		return
+	}
+	list := strings.Join(names[:min(len(names), maxNamesInWarning)], ", ")
+	if more := len(names) - maxNamesInWarning; more > 0 {
+		list += fmt.Sprintf(" and %d more", more)
+	}
+	p.Warnings = append(p.Warnings, fmt.Sprintf("the source has %s: %s; access without an ACL, as through "+
+		"allow.everyone.if.no.acl.found, is denied here: allow it with felixctl acl add", missing, list))
 }
 
 func (p *AccessCopy) planQuotas(source, target []ClientQuota) {

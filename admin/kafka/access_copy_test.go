@@ -3,6 +3,7 @@ package kafka
 import (
 	"maps"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -61,5 +62,32 @@ func TestCopyTakesOnlyTheQuotasThatFelixEnforces(t *testing.T) {
 	}
 	if !slices.EqualFunc(p.Quotas, want, same) || len(p.Skipped) != 2 {
 		t.Errorf("got %+v", p)
+	}
+}
+
+func TestCopyNamesUsersAndTopicsWithoutACL(t *testing.T) {
+	for name, c := range map[string]struct {
+		acl           ACL
+		users, topics string
+	}{
+		"literal":          {ACL{"User:a", Allow, "read", TopicResource, Literal, "pay", Wildcard}, "b", "logs pay.eu"},
+		"prefixed":         {ACL{"User:a", Allow, "read", TopicResource, Prefixed, "pay", Wildcard}, "b", "logs"},
+		"denial":           {ACL{"User:a", Deny, "read", TopicResource, Prefixed, "pay", Wildcard}, "a b", "logs"},
+		"all groups":       {ACL{"User:a", Allow, "read", GroupResource, Literal, Wildcard, Wildcard}, "b", "logs pay pay.eu"},
+		"everyone, prefix": {ACL{AllUsers, Allow, "read", TopicResource, Prefixed, "pay", Wildcard}, "a b", "logs"},
+		"everyone, all":    {ACL{AllUsers, Allow, "read", TopicResource, Literal, Wildcard, Wildcard}, "", ""},
+	} {
+		source := &Access{ACLs: []ACL{c.acl}, Users: []string{"a", "b"}, Topics: []string{"logs", "pay", "pay.eu"}}
+		p := PlanAccessCopy(source, &Access{})
+		if strings.Join(p.UsersWithoutACL, " ") != c.users || strings.Join(p.TopicsWithoutACL, " ") != c.topics {
+			t.Errorf("%s: got the users %q and the topics %q", name, p.UsersWithoutACL, p.TopicsWithoutACL)
+		}
+	}
+}
+
+func TestWarningAboutMissingACLsIsShort(t *testing.T) {
+	p := PlanAccessCopy(&Access{Topics: slices.Repeat([]string{"t"}, maxNamesInWarning+7)}, &Access{})
+	if len(p.Warnings) != 1 || !strings.Contains(p.Warnings[0], "t and 7 more") {
+		t.Errorf("got %q", p.Warnings)
 	}
 }

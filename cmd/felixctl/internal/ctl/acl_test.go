@@ -141,6 +141,23 @@ func TestACLCopyShowsItsPlanAndCanBeRepeated(t *testing.T) {
 	s.run(cli.ExitRejected, "acl copy --from "+newServer(t).Addrs().Kafka, "--skip-acls")
 }
 
+func TestACLCopyWarnsOfMissingACLsAndNamesakeAdministrators(t *testing.T) {
+	testutil.SlowWithRace(t)
+	s, source, open := newSecuredServer(t), newSecuredServer(t), newServer(t)
+	source.run(cli.ExitOK, "topic create orders")
+	source.run(cli.ExitOK, "user create shop")
+	s.run(cli.ExitOK, "user create shop")
+	for _, flags := range []string{"--yes", "--dry-run", "--dry-run -o json"} {
+		got := s.run(cli.ExitOK, "acl copy "+flags+source.sourceFlags(), "users by name: admin, shop;",
+			"no ACL for these topics: orders;", "user admin has the name of an administrator here")
+		if strings.Contains(got.err, "user shop has") || strings.Contains(got.err, "set-password") {
+			t.Errorf("%s: got %s", flags, got.err)
+		}
+	}
+	open.CreateStream("logs", 1)
+	s.run(cli.ExitRejected, "acl copy --from "+open.Addrs().Kafka, "no ACL for these topics: logs;")
+}
+
 func TestACLCopyStoresThousandsOfRulesAtOnce(t *testing.T) {
 	testutil.Slow(t)
 	s, source := newSecuredServer(t), newSecuredServer(t)

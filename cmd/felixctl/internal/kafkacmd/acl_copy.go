@@ -69,7 +69,8 @@ func (c *aclCopy) run(ctx context.Context, settings *apitypes.MirrorSettings) er
 		return err
 	}
 	plan := kafka.PlanAccessCopy(source, target)
-	plan.Warnings = slices.Concat(c.warnings, plan.Warnings, c.boundAdministrators(ctx, plan.Add))
+	plan.Warnings = slices.Concat(c.warnings, plan.Warnings, c.boundAdministrators(ctx, plan.Add),
+		c.namesakeAdministrators(ctx, plan.HavePassword))
 	if err := c.printPlan(plan); err != nil {
 		return err
 	}
@@ -133,14 +134,18 @@ func (c *aclCopy) readSource(ctx context.Context, settings *apitypes.MirrorSetti
 	if !c.skipACLs {
 		access.ACLs, err = client.ACLs(ctx)
 		if errors.Is(err, kerr.SecurityDisabled) {
-			return failed(err, "if it has no ACLs, pass --skip-acls")
+			c.readNames(ctx, client, access)
+			for _, warning := range slices.Concat(c.warnings, kafka.PlanAccessCopy(access, &kafka.Access{}).Warnings) {
+				c.Warnf("%s", warning)
+			}
+			return failed(err, "if it has no ACLs, pass --skip-acls, and allow its clients here with felixctl acl add")
 		} else if err != nil {
 			return failed(err, "its user needs Describe on the cluster")
 		}
 		if access.MatchesHostBlocks, err = client.MatchesHostBlocks(ctx); err != nil {
 			return failed(err, "try again")
 		}
-		access.Users, _ = client.Users(ctx) // a hosted service may keep them elsewhere
+		c.readNames(ctx, client, access)
 	}
 	if !c.skipQuotas {
 		if access.Quotas, err = client.ClientQuotas(ctx); err != nil {
@@ -148,6 +153,20 @@ func (c *aclCopy) readSource(ctx context.Context, settings *apitypes.MirrorSetti
 		}
 	}
 	return access, nil
+}
+
+// readNames adds the source's users and topics to access. A failure is only a warning, because the copy does not need
+// them, and a hosted service may keep its users elsewhere.
+func (c *aclCopy) readNames(ctx context.Context, client *kafka.Client, access *kafka.Access) {
+	const unknown = "the source did not list its %s (%v): check for any that have no ACL, because access is denied here"
+	topics, err := client.Admin.ListTopics(ctx)
+	if err != nil {
+		c.warnings = append(c.warnings, fmt.Sprintf(unknown, "topics", err))
+	}
+	access.Topics = topics.Names()
+	if access.Users, err = client.Users(ctx); err != nil {
+		c.warnings = append(c.warnings, fmt.Sprintf(unknown, "users", err))
+	}
 }
 
 func (c *aclCopy) readTarget(ctx context.Context, client *kafka.Client) (access *kafka.Access, err error) {
@@ -193,25 +212,52 @@ func (c *aclCopy) boundAdministrators(ctx context.Context, acls []kafka.ACL) (wa
 
 // describeAdministrator returns the end of a warning about a DENY for the named user, or "" if that is no administrator.
 func (c *aclCopy) describeAdministrator(ctx context.Context, name string) string {
-	const unknown = "binds that user even if it is an administrator"
-	if c.Control == nil {
-		return unknown
-	}
-	control, err := c.Control.NewControlClient()
-	if err != nil {
-		return unknown
-	}
-	defer control.Close()
-	var user apitypes.UserDetails
-	err = control.Do(ctx, http.MethodGet, control.TenantPath("users", name), nil, &user)
-	manages := func(permission string) bool { return strings.HasPrefix(permission, auth.TenantManage.String()+":") }
-	switch {
-	case err != nil && cli.ExitStatusOf(err) != cli.ExitNotFound:
-		return unknown
-	case slices.ContainsFunc(user.Permissions, manages):
+	switch found, known := c.findAdministrators(ctx, []string{name}); {
+	case !known:
+		return "binds that user even if it is an administrator"
+	case len(found) > 0:
 		return "binds an administrator"
 	}
 	return ""
+}
+
+// namesakeAdministrators warns about the administrators among names, which are users of both clusters.
+func (c *aclCopy) namesakeAdministrators(ctx context.Context, names []string) (warnings []string) {
+	const remedy = "keep its password, and give the clients of the source's user another name"
+	found, known := c.findAdministrators(ctx, names)
+	for _, name := range found {
+		warnings = append(warnings, fmt.Sprintf("the source's user %s has the name of an administrator here: %s", name, remedy))
+	}
+	if !known && len(names) > 0 {
+		warnings = append(warnings, "the roles of the users that exist here could not be read; if one is an administrator, "+remedy)
+	}
+	return warnings
+}
+
+// findAdministrators returns the named users that manage the tenant. known is false if any could not be checked.
+func (c *aclCopy) findAdministrators(ctx context.Context, names []string) (found []string, known bool) {
+	if c.Control == nil {
+		return nil, false
+	}
+	control, err := c.Control.NewControlClient()
+	if err != nil {
+		return nil, false
+	}
+	defer control.Close()
+	manages := func(permission string) bool { return strings.HasPrefix(permission, auth.TenantManage.String()+":") }
+	known = true
+	for _, name := range names {
+		var user apitypes.UserDetails
+		switch err := control.Do(ctx, http.MethodGet, control.TenantPath("users", name), nil, &user); {
+		case err != nil && cli.ExitStatusOf(err) == cli.ExitUnreachable:
+			return found, false // do not wait again for each user
+		case err != nil && cli.ExitStatusOf(err) != cli.ExitNotFound:
+			known = false
+		case slices.ContainsFunc(user.Permissions, manages):
+			found = append(found, name)
+		}
+	}
+	return found, known
 }
 
 func (c *aclCopy) printPlan(plan *kafka.AccessCopy) error {
