@@ -2,6 +2,7 @@ package mirror
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -53,6 +54,12 @@ func (t *tracker) apply(
 	for _, name := range slices.Sorted(maps.Keys(failed)) {
 		if shown = append(shown, explainGroup(name, failed[name])); snap.groups[name].delaysPromotion(usable) {
 			problems = append(problems, shown[len(shown)-1])
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(usable)) {
+		// This can only be a stopped topic. Its queues keep older positions, and its groups go on.
+		if err := snap.queues[name].err; err != nil {
+			shown = append(shown, fmt.Sprintf("the queues of %s: %v", name, err))
 		}
 	}
 	followed := 0

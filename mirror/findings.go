@@ -210,7 +210,7 @@ func (c *stopCheck) checkGroups() {
 			c.add(mirrortypes.FindingGroup, risk.Topic, false, "%s", risk.Text)
 		}
 	}
-	effect := ", so a promotion of their topics cannot complete"
+	effect := ", so a promotion of their topics may not complete"
 	if c.Failover {
 		effect = ""
 	}

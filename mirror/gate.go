@@ -61,7 +61,7 @@ type wait struct {
 	ticket         uint64
 	since, expires time.Time
 	admitted       bool
-	unreadable     time.Time // when the source last responded without the group's offsets
+	unreadable     bool // the source has responded without the group's offsets
 }
 
 // waitingGroup identifies the waits that a group had on one node when it was collected.
@@ -127,8 +127,8 @@ func (g *Gate) admit(group groupKey, t *metadata.Topic, client string, hasOffset
 	}
 	if !w.admitted {
 		w.expires = now.Add(waitLifetime)
-		// The source is not gone if it withholds the offsets, and a group without any would skip its backlog.
-		withheld := !hasOffset && now.Sub(w.unreadable) < maxStoppedWait
+		// A group whose offsets were withheld would skip its backlog, also if the mirror is paused or cut off later.
+		withheld := !hasOffset && w.unreadable
 		if !t.Copying() && !withheld && now.Sub(w.since) >= maxStoppedWait {
 			w.admitted = true
 			g.logger.Warn("a group starts without fresh offsets: remove the mirror if its source is gone",
@@ -201,12 +201,11 @@ func (g *Gate) release(collected []waitingGroup) {
 
 // prolong records that the source has responded, but not with the offsets of these groups.
 func (g *Gate) prolong(unreadable []waitingGroup) {
-	now := time.Now()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, in := range unreadable {
 		for _, w := range g.groups[groupKey{in.Mirror, in.Group}] {
-			w.unreadable = now
+			w.unreadable = true
 		}
 	}
 }

@@ -98,8 +98,9 @@ type sourceGroup struct {
 	err          error                           // why they are unknown
 	// queues holds the positions of the queues with this name, other than those in the offsets of a share group.
 	queues map[topicPartition]copiedOffset
-	// subscribed holds the topics that the members of a consumer group read, as far as they are known.
-	subscribed []string
+	// subscribed holds the topics that the members read, as far as they are known, and lastSubscribed those of the
+	// latest reading that found any.
+	subscribed, lastSubscribed []string
 }
 
 // topics returns the topics in which g has a position.
@@ -147,6 +148,7 @@ func readGroups(
 	// A list omits the groups that the user may not describe, and one whose coordinator is moving. In either case, a
 	// waiting group must not start without offsets, and a copied one must keep them. So these are read by name.
 	names := slices.AppendSeq(listed.Groups(), maps.Keys(copied.groups))
+	names = append(names, plainNames(m.Groups)...) // the operator must learn if one of these is denied
 	for _, w := range waiting {
 		names = append(names, w.Group)
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -394,6 +395,12 @@ func TestGroupWhoseOffsetsTheSourceWithholdsKeepsWaitingAfterThePromotion(t *tes
 
 		m.call(http.MethodPatch, mirrorPath, apitypes.MirrorSettings{ExcludeGroups: &[]string{"garbled"}})
 		m.expectNext("garbled", "orders", 5*time.Second, "0=a")
+		var waiting sync.WaitGroup
+		waiting.Go(func() { m.expectNext("denied", "orders", time.Minute, "") })
+		time.Sleep(15 * time.Second)
+		m.call(http.MethodPost, mirrorPath+"/pause", nil)
+		waiting.Wait()
+		m.call(http.MethodPost, mirrorPath+"/resume", nil)
 		source.change(func() { source.failGroups = nil })
 		m.expectNext("denied", "orders", 15*time.Second, "1=b")
 	})

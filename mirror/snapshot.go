@@ -99,7 +99,7 @@ func (snap *sourceSnapshot) setEnds(
 	for _, t := range topics {
 		name := t.FullName()
 		snap.topics[name] = t.ID
-		if err := snap.queues[name].err; err != nil && found[name] {
+		if err := snap.queues[name].err; err != nil && t.Copying() {
 			snap.unknown[name] = fmt.Sprintf("the queues of %s cannot be read: %v", name, err)
 		}
 		for p := int32(0); t.Copying() && int(p) < len(t.Mirror.Shards); p++ {

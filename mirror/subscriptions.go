@@ -17,15 +17,18 @@ import (
 // Most clients commit only in partitions from which they have read a record. A group can therefore run on the source
 // without an offset in a quiet partition. If it moves after its producers, "latest" skips what they have written here.
 
-// readSubscriptions sets the topics of the consumer groups that may have members. After an error, a group's topics are
+// readSubscriptions sets the topics of the groups that may have members. After an error, a group's topics are
 // known only from its offsets.
 func readSubscriptions(ctx context.Context, admin *kadm.Client, listed kadm.ListedGroups, found map[string]*sourceGroup) {
 	ctx, cancel := context.WithTimeout(ctx, groupsTimeout)
 	defer cancel()
-	var classic, consumer []string
+	var classic, consumer, share []string
 	for name, g := range found {
 		switch idle := g.hasState && !g.active; {
-		case idle || g.err != nil || listed[name].ProtocolType != "consumer":
+		case idle || g.err != nil || !g.listed:
+		case g.share:
+			share = append(share, name)
+		case listed[name].ProtocolType != "consumer":
 		case strings.EqualFold(listed[name].GroupType, "consumer"): // KIP-848
 			consumer = append(consumer, name)
 		default:
@@ -46,18 +49,33 @@ func readSubscriptions(ctx context.Context, admin *kadm.Client, listed kadm.List
 			found[name].subscribed = append(d.SubscribedTopics(), d.AssignedPartitions().Topics()...)
 		}
 	}
+	for chunk := range slices.Chunk(share, groupsPerRequest) {
+		described, _ := admin.DescribeShareGroups(ctx, chunk...)
+		for _, name := range chunk {
+			d := described[name]
+			found[name].subscribed = d.SubscribedTopics()
+		}
+	}
+}
+
+// remember keeps the topics of a group whose members have left, as they do just before they move. before may be nil.
+func (g *sourceGroup) remember(before *sourceGroup) {
+	g.lastSubscribed = g.subscribed
+	if len(g.subscribed) == 0 && before != nil && g.listed {
+		g.lastSubscribed = before.lastSubscribed
+	}
 }
 
 // running reports whether g has members on the source.
 func (g *sourceGroup) running() bool { return g.active || len(g.subscribed) > 0 }
 
-// uncommitted returns the partitions of a consumer group's topics in which it has no offset, in order.
+// uncommitted returns the partitions of a group's topics in which it has no offset, in order.
 func (g *sourceGroup) uncommitted(usable map[string]*metadata.Topic) (list []topicPartition) {
-	if g.share || g.err != nil {
+	if g.err != nil {
 		return nil
 	}
-	topics := slices.Clone(g.subscribed)
-	if len(topics) == 0 { // as during a rebalance
+	topics := slices.Clone(g.lastSubscribed)
+	if len(topics) == 0 {
 		for tp := range g.offsets {
 			topics = append(topics, tp.topic)
 		}
@@ -65,7 +83,9 @@ func (g *sourceGroup) uncommitted(usable map[string]*metadata.Topic) (list []top
 	slices.Sort(topics)
 	for _, name := range slices.Compact(topics) {
 		for tp := (topicPartition{topic: name}); usable[name] != nil && usable[name].WasCopied(tp.partition); tp.partition++ {
-			if _, ok := g.offsets[tp]; !ok {
+			_, hasOffset := g.offsets[tp]
+			_, hasQueue := g.queues[tp]
+			if sharesQueue := g.share && hasQueue; !hasOffset && !sharesQueue {
 				list = append(list, tp)
 			}
 		}
@@ -98,11 +118,11 @@ func (snap *sourceSnapshot) emptyPartitions(g *sourceGroup, usable map[string]*m
 	return list
 }
 
-// groupRisks describes the running groups that have no offset in a partition with records, once for each topic.
+// groupRisks describes the groups that were seen running and have no offset in a partition with records.
 func (snap *sourceSnapshot) groupRisks(usable map[string]*metadata.Topic) (risks []note) {
 	for _, name := range slices.Sorted(maps.Keys(snap.groups)) {
 		g, reported := snap.groups[name], ""
-		if !g.running() {
+		if !g.running() && len(g.lastSubscribed) == 0 {
 			continue
 		}
 		for _, tp := range g.uncommitted(usable) {
@@ -115,6 +135,16 @@ func (snap *sourceSnapshot) groupRisks(usable map[string]*metadata.Topic) (risks
 		}
 	}
 	return risks
+}
+
+// plainNames returns the patterns that are meant as a name. Users rarely escape its dots.
+func plainNames(patterns []string) (names []string) {
+	for _, expr := range patterns {
+		if name := strings.ReplaceAll(expr, `\.`, "."); !strings.ContainsAny(name, `\+*?()|[]{}^$`) {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 // checkNewGroups returns a warning if the source denies groups that do not exist. The mirror cannot tell those from

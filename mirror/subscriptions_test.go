@@ -2,6 +2,7 @@ package mirror_test
 
 import (
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
@@ -25,9 +26,11 @@ func TestRunningGroupGetsTheStopOffsetOnlyOfAnEmptyPartition(t *testing.T) {
 		m.awaitEnd("expired", 2)
 		source.edit("expired", func(s *fakeTopic) { s.start = 2 })
 		m.awaitFindings("promote", apitypes.MirrorPromoteRequest{}, isAboutGroups, `"g" has no offset in partition 0 of quiet`)
+		source.change(func() { source.members = nil }) // applications are often stopped first
+		time.Sleep(10 * time.Second)
+		m.awaitFindings("promote", apitypes.MirrorPromoteRequest{}, isAboutGroups, "partition 0 of quiet")
 		m.promote(time.Minute)
 		m.awaitState("empty", apitypes.MirrorStopped)
-		source.change(func() { source.members = nil })
 		time.Sleep(10 * time.Second)
 		for topic, want := range map[string]int64{"busy": 1, "empty": 0, "expired": 2, "quiet": -1, "unrelated": -1} {
 			m.expectOffset("g", topic, want)
@@ -44,5 +47,8 @@ func TestPromotionWarnsIfNewGroupsWouldWait(t *testing.T) {
 		m.awaitFindings("promote", apitypes.MirrorPromoteRequest{}, isAboutGroups, "--groups")
 		m.call(http.MethodPatch, mirrorPath, apitypes.MirrorSettings{IncludeGroups: &[]string{"billing"}})
 		m.awaitFindings("promote", apitypes.MirrorPromoteRequest{}, isAboutGroups)
+		m.awaitFindings("promote", apitypes.MirrorPromoteRequest{}, func(f apitypes.MirrorFinding) bool {
+			return strings.Contains(f.Text, "billing")
+		}, "needs the permission Describe")
 	})
 }

@@ -334,6 +334,7 @@ func (t *tracker) compareWithNewest(snap *sourceSnapshot) {
 		t.status.Written = append(t.status.Written, writtenTopic{name, written[name]})
 	}
 	for name, g := range snap.groups {
+		g.remember(previous.groups[name])
 		// An older Kafka does not list the states of its groups.
 		if before := previous.groups[name]; before != nil && !g.hasState && before.err == nil && g.err == nil {
 			g.active = !maps.Equal(before.offsets, g.offsets)

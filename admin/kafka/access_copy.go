@@ -221,6 +221,23 @@ func (p *AccessCopy) findMissingACLs(source *Access) {
 	}
 	p.warnOfMissingACLs("no ACL that allows these users by name", p.UsersWithoutACL)
 	p.warnOfMissingACLs("no ACL for these topics", p.TopicsWithoutACL)
+	p.warnOfMissingACLs("no ACL on any group for these readers", readersWithoutGroup(source.ACLs))
+}
+
+// readersWithoutGroup returns the principals that may read a topic, but that no rule allows to use a group.
+func readersWithoutGroup(acls []ACL) (readers []string) {
+	hasGroup := map[string]bool{}
+	for _, a := range acls {
+		switch {
+		case a.Permission != Allow:
+		case a.ResourceType == GroupResource:
+			hasGroup[a.Principal] = true
+		case a.ResourceType == TopicResource && (a.Operation == "read" || a.Operation == "all"):
+			readers = append(readers, a.Principal)
+		}
+	}
+	slices.Sort(readers)
+	return slices.DeleteFunc(slices.Compact(readers), func(name string) bool { return hasGroup[name] || hasGroup[AllUsers] })
 }
 
 const maxNamesInWarning = 20

@@ -91,3 +91,15 @@ func TestWarningAboutMissingACLsIsShort(t *testing.T) {
 		t.Errorf("got %q", p.Warnings)
 	}
 }
+
+func TestReadersWithoutAGroupRuleAreNamed(t *testing.T) {
+	got := readersWithoutGroup([]ACL{
+		{"User:a", Allow, "read", TopicResource, Literal, "t", Wildcard},
+		{"User:b", Allow, "read", TopicResource, Literal, "t", Wildcard},
+		{"User:b", Allow, "read", GroupResource, Literal, "g", Wildcard},
+		{"User:c", Allow, "write", TopicResource, Literal, "t", Wildcard},
+	})
+	if len(got) != 1 || got[0] != "User:a" {
+		t.Errorf("got %v", got)
+	}
+}

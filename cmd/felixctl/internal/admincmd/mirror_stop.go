@@ -152,7 +152,9 @@ func (s *mirrorStop) printFindings(check *apitypes.MirrorCheck, dryRun bool) err
 		}
 		rows = append(rows, []string{effect, f.Text})
 	}
-	if dryRun {
+	if dryRun && len(rows) == 0 && !s.WantsJSON() {
+		s.Infof("there are no findings")
+	} else if dryRun {
 		if err := s.PrintResult(check, []string{"EFFECT", "FINDING"}, rows); err != nil {
 			return err
 		}

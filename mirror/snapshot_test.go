@@ -1,0 +1,34 @@
+package mirror
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+)
+
+// promotedJobs returns a promoted topic whose first partition is empty, and completes snap with it.
+func promotedJobs(snap *sourceSnapshot) map[string]*metadata.Topic {
+	topics := []*metadata.Topic{{
+		ID: ids.TopicID{1}, Namespace: ids.DefaultNamespace, Name: "jobs",
+		Mirror: &metadata.MirroredTopic{State: metadata.MirrorStopped, Shards: []metadata.MirroredShard{{}, {Stop: 5}}},
+	}}
+	snap.setEnds(topics, map[string]bool{"jobs": true}, nil, nil)
+	return snap.usable(topics)
+}
+
+// Kafka reports no start offset for a partition that has delivered nothing.
+func TestShareGroupGetsTheStopOffsetOfAnEmptyPartition(t *testing.T) {
+	snap := &sourceSnapshot{groups: map[string]*sourceGroup{"g": {share: true, lastSubscribed: []string{"jobs"}}}}
+	usable := promotedJobs(snap)
+	if got := snap.request("g", usable).Offsets; !slices.Equal(got, []copiedOffset{{Shard: usable["jobs"].Shard(0)}}) {
+		t.Errorf("got %+v", got)
+	}
+}
+
+func TestUnreadableQueuesDoNotStopTheOffsetsOfAPromotedTopic(t *testing.T) {
+	if promotedJobs(&sourceSnapshot{queues: map[string]topicQueues{"jobs": {err: errNoResult}}})["jobs"] == nil {
+		t.Error("the topic's offsets are not copied")
+	}
+}
