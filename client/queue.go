@@ -188,6 +188,34 @@ func (q *Queue) DeadLetter(ctx context.Context, j Job) error {
 	})
 }
 
+// CancelOutcome is the result of Queue.Cancel.
+type CancelOutcome string
+
+// The outcomes of a cancellation.
+const (
+	// JobCancelled means that the queue will not deliver the job, unless a seek moves back over it.
+	JobCancelled CancelOutcome = "cancelled"
+	// JobRunning means that a worker has claimed the job. It is unchanged, and is retried if it fails.
+	JobRunning CancelOutcome = "running"
+	// JobFinished means that the job was acknowledged, is a dead letter, or was deleted. It may also have been cancelled
+	// before, even by an attempt of the same call whose response was lost.
+	JobFinished CancelOutcome = "finished"
+)
+
+// Cancel finishes a job in this queue without a dead letter, unless it is running. shard and offset are those that its
+// producer got. It requires the permission to consume the queue, and can be repeated. See docs/guides/queues.md.
+//
+// It fails if the offset is not committed yet, if the queue has neither state nor settings, or if a mirror still copies
+// the stream.
+func (q *Queue) Cancel(ctx context.Context, shard uint32, offset int64) (CancelOutcome, error) {
+	a, err := queueRequest[*wire.GroupCancelResult](ctx, q, true,
+		&wire.GroupCancel{GroupScope: q.scope(shard), Offset: uint64(offset)})
+	if err != nil {
+		return "", err
+	}
+	return CancelOutcome(a.Outcome), nil
+}
+
 // DeadLetter describes a job that a queue has stopped delivering. An upstream server reports only Shard and Offset.
 type DeadLetter struct {
 	Shard  uint32

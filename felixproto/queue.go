@@ -74,7 +74,7 @@ func (st *stream) handleQueueRequest(ctx context.Context, m wire.GroupRequest) {
 func queueAction(m wire.GroupRequest) auth.Action {
 	switch m.(type) {
 	case *wire.GroupPoll, *wire.GroupAck, *wire.GroupNack, *wire.GroupExtend, *wire.GroupDeadLetter,
-		*wire.GroupAckBatch, *wire.GroupDeadLetters, *wire.GroupDescribe:
+		*wire.GroupAckBatch, *wire.GroupDeadLetters, *wire.GroupDescribe, *wire.GroupCancel:
 		return auth.GroupConsume
 	}
 	return auth.GroupManage
@@ -126,6 +126,9 @@ func (st *stream) updateQueue(
 	case *wire.GroupRedrive:
 		memory := st.newReservation(func() { st.out.CancelWrite(streamNoError) })
 		return ok, q.Redrive(ctx, clampOffset(m.Offset), &queueReader{st: st, shard: shard, memory: memory})
+	case *wire.GroupCancel:
+		outcome, err := q.Cancel(ctx, clampOffset(m.Offset))
+		return &wire.GroupCancelResult{RequestID: m.RequestID, Outcome: string(outcome)}, err
 	case *wire.GroupDiscard:
 		return ok, q.Discard(ctx, clampOffset(m.Offset))
 	case *wire.GroupRedriveAll:

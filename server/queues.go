@@ -21,6 +21,7 @@ func (n *Node) newQueueService(now func() time.Time) *queue.Service {
 	return queue.New(queue.Options{
 		Host: n.broker.Projections(), Image: n.broker.Image, Publish: n.queueLister().Publish,
 		Extend:     n.queueLister().Extend,
+		Origin:     n.queueLister().Origin,
 		LockWorker: n.queueLister().LockWorker,
 		Admit:      n.services.mirrorGate.Admit,
 		Stream:     n.queueStream,

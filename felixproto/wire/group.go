@@ -182,6 +182,34 @@ func (m *GroupDiscard) codeFields(c *coder) {
 	num(c, "offset", &m.Offset)
 }
 
+// GroupCancel is a request to finish a job that is not running. The response is GroupCancelResult.
+// It is an extension without a feature bit: other servers respond with Unsupported.
+type GroupCancel struct {
+	GroupScope
+	Offset uint64
+}
+
+func (*GroupCancel) wireType() string { return "group_cancel" }
+
+func (m *GroupCancel) codeFields(c *coder) {
+	m.codeGroupScope(c)
+	num(c, "offset", &m.Offset)
+}
+
+// GroupCancelResult is the response to GroupCancel.
+type GroupCancelResult struct {
+	// Outcome is "cancelled", "running" or "finished".
+	Outcome   string
+	RequestID uint64
+}
+
+func (*GroupCancelResult) wireType() string { return "group_cancel_result" }
+
+func (m *GroupCancelResult) codeFields(c *coder) {
+	c.str("outcome", &m.Outcome)
+	num(c, "request_id", &m.RequestID)
+}
+
 // GroupRedrive is a request to redeliver a dead letter. The response is CacheOK.
 type GroupRedrive struct {
 	GroupScope

@@ -155,6 +155,8 @@ func newGroupRequest(wireType []byte) Message {
 		return new(GroupDeadLetter)
 	case "group_dead_letters":
 		return new(GroupDeadLetters)
+	case "group_cancel":
+		return new(GroupCancel)
 	case "group_discard":
 		return new(GroupDiscard)
 	case "group_redrive":
@@ -224,6 +226,8 @@ func newReply(wireType []byte) Message {
 		return new(GroupExtended)
 	case "group_dead_letter_list":
 		return new(GroupDeadLetterList)
+	case "group_cancel_result":
+		return new(GroupCancelResult)
 	case "group_count":
 		return new(GroupCount)
 	case "group_position":

@@ -123,6 +123,9 @@ func (g *group) withhold(records []withheldRecord, end ids.Offset) []withheldRec
 	for ; len(records) > 0 && records[0].offset < end; records = records[1:] {
 		r := records[0]
 		g.pass(r.offset)
+		if g.isCancelled(r.offset) {
+			continue
+		}
 		switch r.dueMs {
 		case invalidTime:
 			g.addDeadLetter(r.offset, 0, InvalidDeliveryTime)

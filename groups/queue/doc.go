@@ -9,6 +9,7 @@
 //
 //   - An offset below the cursor is finished unless it has a job, a waiting job or a pending job. It has at most one of
 //     them, and none is at or above the cursor.
+//   - An offset at or above the cursor is unfinished unless it has a cancellation.
 //   - A key has at most one active job, which is a job or a waiting job.
 //   - A delivery's attempt count is committed before the consumer receives the record.
 //   - The machine runs ahead of its log. Every response waits for the commit, and a rejected append causes a reload.

@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tidwall/btree"
+
 	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/deadline"
@@ -59,6 +61,8 @@ type group struct {
 	claims  storedClaims
 	keys    keyIndex
 	local   bool // see markLocal
+	// cancelled holds the leader epoch of each cancelled record at or above the cursor.
+	cancelled btree.Map[ids.Offset, ids.LeaderEpoch]
 
 	own        metadata.QueueSettings // cached from the metadata with version ownVersion
 	byKey      bool                   // likewise
@@ -138,7 +142,8 @@ func (g *group) ensureJob(offset ids.Offset) *job {
 
 // chargeJobs updates the memory that the jobs are charged. Doing so for each job would contend on the shared budget.
 func (g *group) chargeJobs() {
-	if bytes := int64(len(g.jobs))*jobBytes + g.waiting.bytes + g.keys.totalBytes(); bytes != g.chargedBytes {
+	bytes := int64(len(g.jobs)*jobBytes+g.cancelled.Len()*cancellationBytes) + g.waiting.bytes + g.keys.totalBytes()
+	if bytes != g.chargedBytes {
 		g.memory.Charge(bytes - g.chargedBytes)
 		g.chargedBytes = bytes
 	}
@@ -249,6 +254,7 @@ func (g *group) seek(to ids.Offset) {
 // delete removes the group and queues tombstones for all its records.
 func (g *group) delete() {
 	g.seek(0) // also deletes the stored claims
+	g.dropCancellations(math.MaxInt64)
 	g.discardWhere(func(DeadLetter) bool { return true })
 	if g.dead.target != "" {
 		g.put(copyTargetRecord, 0, nil)

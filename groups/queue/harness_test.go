@@ -12,6 +12,7 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection/projectiontest"
 )
@@ -75,6 +76,11 @@ func run(t *testing.T, opts Options, records int, test func(context.Context, *ha
 	synctest.Test(t, func(t *testing.T) {
 		h := &harness{t: t, opts: opts, stream: projectiontest.NewLog(), state: projectiontest.NewLog(), reader: fakeReader{}}
 		h.image, h.opts.Image = metadata.NewImage(nil), func() *metadata.Image { return h.image }
+		b := metadata.NewBuilder(h.image)
+		b.ReplaceTopic(nil, &metadata.Topic{
+			ID: ids.TopicID{1}, Partitions: make([]metadata.Partition, 1), Config: &kafkaconfig.TopicConfig{},
+		})
+		h.image = b.Build(h.image.Version())
 		h.opts.Visibility = time.Second
 		h.Queue = h.open(h.state)
 		h.publish(records)
@@ -113,6 +119,16 @@ func (h *harness) EndOfEpoch(e ids.LeaderEpoch) (ids.LeaderEpoch, ids.Offset) {
 	return e, h.Term().Bounds().End
 }
 
+// EpochAt starts a new epoch at each of h.epochEnds.
+func (h *harness) EpochAt(offset ids.Offset) (epoch ids.LeaderEpoch) {
+	for _, end := range h.epochEnds {
+		if offset >= end {
+			epoch++
+		}
+	}
+	return epoch
+}
+
 // snapshot formats the stored state of all groups.
 func (h *harness) snapshot(q Queue) string {
 	groups := map[string]string{}
@@ -131,7 +147,7 @@ func (h *harness) snapshot(q Queue) string {
 					jobs[offset] += fmt.Sprint(" key", b.pending&bit, b.redriven&bit, b.hashes[b.index(bit)])
 				}
 			}
-			groups[name] = fmt.Sprint(g.next, jobs, g.dead.Values(), g.removed)
+			groups[name] = fmt.Sprint(g.next, jobs, g.dead.Values(), g.removed, g.cancelled.Keys())
 		}
 		return nil
 	}))

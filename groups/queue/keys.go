@@ -211,8 +211,8 @@ func (x *keyIndex) enqueue(offset ids.Offset, hash keyHash) {
 	x.advance(hash, k)
 }
 
-// take removes a pending job, which must be the lowest of its key. With activate, the job must be runnable, and holds
-// its key until release is called.
+// take removes a pending job. That takes linear time unless it is the lowest of its key.
+// With activate, the job must be runnable, and holds its key until release is called.
 func (x *keyIndex) take(offset ids.Offset, activate bool) (redriven bool) {
 	b, bit := x.block(offset), bitOf(offset)
 	hash, redriven := b.hashes[b.index(bit)], b.redriven&bit != 0
@@ -227,11 +227,11 @@ func (x *keyIndex) take(offset ids.Offset, activate bool) (redriven bool) {
 		return redriven
 	}
 	k := x.keys[hash]
-	last := len(k.pending) - 1
-	k.pending[0] = k.pending[last]
+	i, last := slices.Index(k.pending, offset), len(k.pending)-1
+	k.pending[i] = k.pending[last]
 	x.setPending(k, trimmed(k.pending[:last]))
-	if last > 0 {
-		heap.Fix(&k.pending, 0)
+	if i < last {
+		heap.Fix(&k.pending, i)
 	}
 	if activate {
 		k.active = offset

@@ -133,6 +133,7 @@ func (m *machine) Start(tx *projection.Tx) error {
 		if g.next > end {
 			g.putCursor(end)
 		}
+		g.loadCancellations()
 		g.loadKeys()
 		g.dropWaiting(g.next, math.MaxInt64, 0)
 		for _, j := range g.jobs {

@@ -11,7 +11,7 @@ import (
 type metrics struct {
 	delivered, redelivered, acked, expired, deadLettered, evicted, skipped, capped, failures prometheus.Counter
 
-	removed, copied prometheus.Counter
+	removed, copied, cancelled prometheus.Counter
 }
 
 func newMetrics(s *Service) *metrics {
@@ -35,11 +35,12 @@ func newMetrics(s *Service) *metrics {
 		deadLettered: counter("felix_group_dead_lettered_total", "Queue records that became dead letters."),
 		evicted: counter("felix_group_dead_letters_evicted_total",
 			"Dead letters of deleted or copied records that were discarded because their account was almost full."),
-		removed:  counter("felix_group_jobs_removed_total", "Unfinished jobs that retention, compaction or a trim deleted."),
-		copied:   counter("felix_group_dead_letters_copied_total", "Dead letters written to a dead-letter topic."),
-		skipped:  counter("felix_group_skipped_total", "Offsets that a queue group skipped because they had no record."),
-		capped:   counter("felix_group_polls_capped_total", "Polls that were empty because of the in-flight limit."),
-		failures: counter("felix_group_storage_failures_total", "Failed loads and writes of queue state."),
+		removed:   counter("felix_group_jobs_removed_total", "Unfinished jobs that retention, compaction or a trim deleted."),
+		cancelled: counter("felix_group_jobs_cancelled_total", "Jobs that were cancelled."),
+		copied:    counter("felix_group_dead_letters_copied_total", "Dead letters written to a dead-letter topic."),
+		skipped:   counter("felix_group_skipped_total", "Offsets that a queue group skipped because they had no record."),
+		capped:    counter("felix_group_polls_capped_total", "Polls that were empty because of the in-flight limit."),
+		failures:  counter("felix_group_storage_failures_total", "Failed loads and writes of queue state."),
 	}
 }
 

@@ -15,9 +15,10 @@ const maxExtraRecords = maxPollRecords
 // plan lists the records that a poll should read or, if there are none, the events to wait for. The poll reads without the
 // runtime's lock, so a plan reserves nothing: each job is checked again when it is claimed.
 type plan struct {
-	spans      []Span
-	maxRecords int
-	settings   metadata.QueueSettings
+	spans         []Span
+	maxRecords    int
+	settings      metadata.QueueSettings
+	cancellations bool // the records may have been cancelled
 	// selection describes the ready jobs in spans, and those that were passed over.
 	selection
 
@@ -72,7 +73,8 @@ func (p *Poller) makePlan(maxRecords int) error {
 		g.skipTo(g.m.trimmed)
 		g.putCursor(g.m.trimmed)
 	}
-	p.plan = plan{settings: g.settings(p.q.Defaults)}
+	g.passCancelled()
+	p.plan = plan{settings: g.settings(p.q.Defaults), cancellations: g.cancelled.Len() > 0}
 	capacity := max(p.plan.settings.MaxInFlight-g.inFlight(), 0)
 	if g.byKey {
 		return p.planOrdered(maxRecords, capacity)

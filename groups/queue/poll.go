@@ -172,8 +172,12 @@ func (p *Poller) Claim(ctx context.Context, maxRecords int) ([]Record, error) {
 
 func (p *Poller) startRound() { p.round = claimRound{dueMs: p.q.s.nowMs()} }
 
-// wroteMuch reports whether the plan has withheld delayed records, or has scanned more than a few.
+// wroteMuch reports whether the plan has withheld delayed records, has scanned more than a few, or may have passed
+// cancelled ones.
 func (p *plan) wroteMuch() bool {
+	if p.cancellations && len(p.spans) > 0 {
+		return true
+	}
 	withheld, allowed := 0, 0
 	for i := range p.spans {
 		if withheld += len(p.spans[i].withheld.records); p.spans[i].withheld.scan {
@@ -335,6 +339,9 @@ func (g *group) claimFresh(dst []Record, span Span, d *delivery) []Record {
 	for _, r := range span.Records {
 		withheld = g.withhold(withheld, r.Offset)
 		r.SkippedBefore = g.pass(r.Offset)
+		if g.isCancelled(r.Offset) { // checked only now, because it can happen during the read
+			continue
+		}
 		if r.Undeliverable {
 			g.addDeadLetter(r.Offset, 0, Undeliverable)
 			continue

@@ -24,13 +24,14 @@ const (
 	keyStatesRecord
 	keyHashesRecord
 	localRecord
+	cancellationRecord
 )
 
 const keyPrefixBytes = 9
 
 var valueBytes = map[recordType]int{
 	cursorRecord: 12, deadLetterRecord: 14, waitingRecord: 19, removalsRecord: 24, copyTargetRecord: 17,
-	partitionsRecord: 4, keyStatesRecord: 24, localRecord: 1,
+	partitionsRecord: 4, keyStatesRecord: 24, localRecord: 1, cancellationRecord: 4,
 }
 
 // put writes a record for a change that the caller makes in memory.
@@ -49,6 +50,7 @@ func (g *group) putCursor(next ids.Offset) {
 	binary.BigEndian.PutUint64(value[:], uint64(g.next))
 	binary.BigEndian.PutUint32(value[8:], uint32(g.epoch))
 	g.put(cursorRecord, 0, value[:])
+	g.dropCancellations(next) // only after the cursor, or a crash could deliver their jobs
 }
 
 func appendBool(dst []byte, b bool) []byte {
@@ -141,6 +143,9 @@ func (g *group) apply(t recordType, offset ids.Offset, v []byte) error {
 		g.dead.target = string(v)
 	case localRecord:
 		g.local = true
+	case cancellationRecord:
+		g.cancelled.Set(offset, ids.LeaderEpoch(binary.BigEndian.Uint32(v)))
+		g.chargeJobs()
 	case partitionsRecord:
 		g.partitions = knownPartitions{int(binary.BigEndian.Uint32(v)), true}
 	}
@@ -170,6 +175,9 @@ func (g *group) applyTombstone(t recordType, offset ids.Offset) error {
 		g.partitions = knownPartitions{count: len(g.m.topic.Partitions)}
 	case localRecord:
 		g.local = false
+	case cancellationRecord:
+		g.cancelled.Delete(offset)
+		g.chargeJobs()
 	case userRecord:
 		g.setUser("")
 	}

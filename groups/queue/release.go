@@ -26,6 +26,8 @@ func (s *Service) Release(ctx context.Context, shard ids.ShardID, r *budget.Rele
 			return
 		case g.waiting.count > 0:
 			inUse = "has delayed jobs"
+		case g.cancelled.Len() > 0:
+			inUse = "has cancelled jobs"
 		case g.inFlight() > 0 || tx.Now().Sub(g.usedAt) < s.opts.MaxWait+s.opts.Visibility:
 			// A worker's next poll would create the group again, and repeat every job in the stream.
 			inUse = "has jobs in flight or was polled recently"

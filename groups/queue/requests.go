@@ -157,7 +157,8 @@ type Info struct {
 
 func (g *group) lag() int64 {
 	b := g.m.bounds()
-	return int64(max(b.HighWatermark-max(g.next, b.Start), 0)) + int64(len(g.jobs)+g.waiting.count+g.keys.pending)
+	unread := int64(b.HighWatermark-max(g.next, b.Start)) - int64(g.cancelled.Len())
+	return max(unread, 0) + int64(len(g.jobs)+g.waiting.count+g.keys.pending)
 }
 
 // Groups describes all groups of a shard, by name. The caller must authorize the request first.

@@ -39,7 +39,14 @@ func (m *machine) trimJobs() {
 			}
 		}
 		m.s.metrics.skipped.Add(float64(jobs))
-		g.countRemoved(jobs + int64(max(start-max(g.next, g.removed.end), 0)))
+		unread, cancelled := int64(start-max(g.next, g.removed.end)), g.cancelled.Len()
+		if first, _, ok := g.cancelled.Min(); ok && first < start {
+			// The cursor must replace these cancellations, because the next leader's log may start earlier.
+			g.skipTo(start)
+			g.putCursor(start)
+			unread -= int64(cancelled - g.cancelled.Len())
+		}
+		g.countRemoved(jobs + max(unread, 0))
 		if g.dead.Len() > g.dead.uncopied.Len() {
 			g.updateTarget()
 			// These can no longer be redriven, and the dead-letter topic keeps the record of their failure.

@@ -36,6 +36,7 @@ const (
 type Stream interface {
 	Term() *replica.Term
 	EndOfEpoch(ids.LeaderEpoch) (ids.LeaderEpoch, ids.Offset)
+	EpochAt(ids.Offset) ids.LeaderEpoch
 	Available(from ids.Offset, limit int) (bytes int)
 	// Download returns nil if a read at from need not wait for the object store; see broker.Shard.Download.
 	Download(from ids.Offset) error
@@ -52,6 +53,8 @@ type Options struct {
 	Publish func(context.Context, Copy) error
 	// Extend creates a group at the oldest record of a shard on any node, unless it exists. See Remote.Extend.
 	Extend func(ctx context.Context, shard ids.ShardID, group, user string) error
+	// Origin finds a group on the other shards of a topic. See Remote.Origin. It may be nil.
+	Origin func(ctx context.Context, t *metadata.Topic, group string) Origin
 	// Admit fails while a queue on a mirrored topic must wait for its position on the source. It is called under a lock,
 	// and may be nil.
 	Admit func(topic ids.TopicID, group, client string, hasOffset bool) error

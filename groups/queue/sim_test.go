@@ -35,8 +35,9 @@ type simulation struct {
 	held        []simDelivery
 	due         map[ids.Offset]time.Time
 	attempts    map[ids.Offset][]uint32 // delivered since the latest announcement of a handover
-	ackSent     map[ids.Offset]bool     // and not rejected as stale
+	ackSent     map[ids.Offset]bool     // or a cancellation, and not rejected
 	confirmed   map[ids.Offset]bool
+	cancelled   []ids.Offset
 	copied      map[ids.Offset]bool
 	copiesFail  bool
 	moves       uint32      // announced handovers
@@ -49,9 +50,9 @@ type simDelivery struct {
 	consumer Consumer
 }
 
-// TestCrashSimulation checks that every job ends acknowledged or as a dead letter with a copy, that none is redelivered
-// after a confirmed ack, that none exceeds its attempts or arrives early, and that a planned change of leader costs none
-// an attempt.
+// TestCrashSimulation checks that every job ends acknowledged, cancelled or as a dead letter with a copy, that none is
+// delivered after a confirmed ack or cancellation, that none exceeds its attempts or arrives early, and that a planned
+// change of leader costs none an attempt.
 func TestCrashSimulation(t *testing.T) { simulate(t, false) }
 
 // TestOrderedCrashSimulation also checks that the jobs of a key run in order, and never overlap while their workers can
@@ -126,7 +127,7 @@ func (s *simulation) locked(f func()) {
 }
 
 func (s *simulation) step(ctx context.Context) {
-	switch n := s.rand.IntN(106); {
+	switch n := s.rand.IntN(116); {
 	case n < 7:
 		s.publishPair(s.randomKey(), s.randomKey(), time.Duration(n)*time.Second)
 	case n < 15:
@@ -161,8 +162,41 @@ func (s *simulation) step(ctx context.Context) {
 	case n < 104:
 		s.state.Resume() // a load would wait for the commit
 		s.announce()     // the handover is cancelled, or a crash interrupts it
-	default:
+	case n < 106:
 		s.move(ctx)
+	case n < 112:
+		offset := s.Term().Bounds().End - ids.Offset(s.rand.IntN(16))
+		s.requests.Go(func() { s.cancel(ctx, offset) })
+	default:
+		s.requests.Go(func() { s.pollAndCancel(ctx, upTo(1+n%4), 1) })
+	}
+}
+
+// cancellingReader cancels the last record of each read, before the poll can claim it.
+type cancellingReader struct {
+	Reader
+	cancel func(ids.Offset)
+}
+
+func (r cancellingReader) Read(spans []Span, maxRecords int) error {
+	err := r.Reader.Read(spans, maxRecords)
+	r.cancel(spans[0].Next - 1)
+	return err
+}
+
+func (s *simulation) cancel(ctx context.Context, offset ids.Offset) {
+	outcome, err := s.Cancel(ctx, offset)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	rejected := errors.Is(err, errPastEnd) || errors.Is(err, errUnknownQueue)
+	if mayHaveApplied := err != nil && !rejected; mayHaveApplied || outcome == Cancelled {
+		s.ackSent[offset] = true
+	}
+	if outcome == Cancelled {
+		s.cancelled = append(s.cancelled, offset)
+	}
+	if outcome == Cancelled || outcome == Finished {
+		s.confirmed[offset] = true
 	}
 }
 
@@ -251,12 +285,22 @@ func (s *simulation) move(ctx context.Context) {
 }
 
 func (s *simulation) poll(ctx context.Context, req PollRequest) int {
+	return s.pollAndCancel(ctx, req, 0)
+}
+
+// pollAndCancel polls, and cancels a job during each of the poll's first reads.
+func (s *simulation) pollAndCancel(ctx context.Context, req PollRequest, reads int) int {
 	s.mu.Lock()
 	confirmed := maps.Clone(s.confirmed)
 	s.mu.Unlock()
 	polled, polledAt := 0, time.Now()
 	s.withOrder(func(m *orderModel) { polled = m.tick() })
-	req.Reader = storedReader{s.harness}
+	req.Reader = cancellingReader{storedReader{s.harness}, func(offset ids.Offset) {
+		if reads--; reads >= 0 {
+			s.cancel(ctx, offset)
+		}
+		s.locked(func() { confirmed = maps.Clone(s.confirmed) }) // the claim comes after these
+	}}
 	records, _ := s.Poll(ctx, req) // the injected faults cause errors
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -339,6 +383,9 @@ func (s *simulation) finish(ctx context.Context) {
 	s.equal(s.info(), Info{Position: end, HighWatermark: end, DeadLetters: len(dead)})
 	s.locked(func() { s.equal(slices.Sorted(maps.Keys(s.copied)), dead) })
 	for offset := range end {
+		if slices.Contains(s.cancelled, offset) && slices.Contains(dead, offset) {
+			s.t.Errorf("offset %d was cancelled, but is a dead letter", offset)
+		}
 		if !s.ackSent[offset] && !slices.Contains(dead, offset) {
 			s.t.Errorf("offset %d was lost after attempts %v", offset, s.attempts[offset])
 		}

@@ -1,0 +1,182 @@
+package queue
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"slices"
+
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+)
+
+// A job below the cursor is cancelled by finishing it. For a job at or above the cursor, the group stores a cancellation,
+// which makes the cursor pass the record without a job. See docs/design/queues.md.
+
+const (
+	// cancellationBytes is the approximate memory of a stored cancellation.
+	cancellationBytes = 32
+	// maxPassedCancellations limits the tombstones of one plan, which take more memory until they are committed.
+	maxPassedCancellations = 256
+)
+
+// Outcome is the result of Queue.Cancel. Its values are part of the native protocol.
+type Outcome string
+
+// The outcomes.
+const (
+	Cancelled Outcome = "cancelled" // the job will not be delivered again
+	Running   Outcome = "running"   // a consumer has claimed the job, so it is unchanged
+	// Finished means that the job was acknowledged, is a dead letter, was deleted, or was cancelled earlier.
+	Finished Outcome = "finished"
+)
+
+var (
+	errUnknownQueue = errcode.New(errcode.InvalidRequest,
+		"the topic has no such queue: check its name, or create it with felixctl queue set")
+	errCancellationsFull = errcode.New(errcode.LimitExceeded,
+		"too many jobs are cancelled that the queue has not reached: start a worker, or raise memory_budget_bytes")
+)
+
+// Cancel finishes the job at offset without a dead letter, unless it is running. It reads no record, and is idempotent.
+// A queue that has only settings, or state only on other shards, is created at the shard's oldest record.
+//
+// It fails for an offset at or above the high watermark, an unknown queue, a topic that a mirror still copies, and
+// before metadata version 2.
+func (q Queue) Cancel(ctx context.Context, offset ids.Offset) (Outcome, error) {
+	image := q.s.opts.Image()
+	if err := image.MetadataVersion().Require(metadata.MetadataV2, "cancelling a job"); err != nil {
+		return "", err
+	}
+	t := image.TopicByID(q.rt.ID().Topic)
+	switch {
+	case t == nil:
+		return "", errUnknownShard
+	case t.ReadOnly():
+		return "", errcode.Newf(errcode.PolicyViolation, "mirror %s still copies topic %s: cancel the job on the source",
+			t.Mirror.Name, t.FullName())
+	}
+	hasSettings := len(metadata.QueueConfig(image, t, q.name).Values)+len(image.GroupConfig(t.Tenant, q.name).Values) > 0
+	outcome, err := q.cancel(ctx, offset, hasSettings)
+	if !errors.Is(err, errUnknownQueue) || q.s.opts.Origin == nil {
+		return outcome, err
+	}
+	others := q.s.opts.Origin(ctx, t, q.name)
+	if slices.Max(others.counts) > 0 {
+		return q.cancel(ctx, offset, true)
+	}
+	if errors.Join(others.errs...) != nil {
+		return "", errcode.New(errcode.NotReady, "another partition is unavailable, so the queue cannot be found yet")
+	}
+	return "", errUnknownQueue
+}
+
+func (q Queue) cancel(ctx context.Context, offset ids.Offset, mayCreate bool) (outcome Outcome, _ error) {
+	err := q.commit(ctx, func(m *machine) error {
+		// An uncommitted record may be replaced by another job. One in an open transaction keeps its offset.
+		if offset < 0 || offset >= m.stream.Term().Bounds().HighWatermark {
+			return errPastEnd
+		}
+		if m.groups[q.name] == nil && !mayCreate {
+			return errUnknownQueue
+		}
+		g, err := m.ensureGroup(q.name, q.User)
+		if err != nil {
+			return err
+		}
+		outcome, err = g.cancel(offset)
+		return err
+	})
+	if err != nil {
+		return "", err
+	}
+	return outcome, nil
+}
+
+func (g *group) cancel(offset ids.Offset) (Outcome, error) {
+	_, waiting := g.waiting.get(offset)
+	switch j := g.jobs[offset]; {
+	case j != nil && j.state != ready:
+		return Running, nil
+	case j != nil:
+		g.finish(j)
+	case waiting:
+		g.removeWaiting(offset)
+	case g.keys.isPending(offset):
+		g.keys.take(offset, false)
+		g.saveJob(offset)
+		g.changed.Broadcast() // there may be memory for a scan
+	case offset < max(g.next, g.m.trimmed):
+		return Finished, nil
+	case g.isCancelled(offset):
+		return Cancelled, nil
+	case !g.admitCancellation():
+		return "", errCancellationsFull
+	default:
+		epoch := g.m.stream.EpochAt(offset)
+		g.cancelled.Set(offset, epoch)
+		g.chargeJobs()
+		g.put(cancellationRecord, offset, binary.BigEndian.AppendUint32(nil, uint32(epoch)))
+	}
+	g.m.s.metrics.cancelled.Inc()
+	return Cancelled, nil
+}
+
+// admitCancellation leaves memory for polls, because only they can free that of cancellations.
+func (g *group) admitCancellation() bool {
+	reserved := g.m.accountOf(g.user).Limit() / reservedMemoryDivisor
+	if g.cancelled.Len() < blockOffsets || g.memory.Available() > reserved {
+		return true
+	}
+	g.memory.Reject()
+	return false
+}
+
+func (g *group) isCancelled(offset ids.Offset) bool {
+	_, ok := g.cancelled.Get(offset)
+	return ok
+}
+
+// passCancelled moves the cursor over the cancelled jobs that directly follow it, which saves reading them.
+func (g *group) passCancelled() {
+	if !g.isCancelled(g.next) {
+		return
+	}
+	from, end := g.next, min(g.m.bounds().HighWatermark, g.next+maxPassedCancellations)
+	for g.next < end && g.isCancelled(g.next) {
+		g.pass(g.next)
+	}
+	if g.next > from {
+		g.putCursor(g.next)
+	}
+}
+
+// dropCancellations deletes the cancellations below end.
+func (g *group) dropCancellations(end ids.Offset) {
+	for offset, _, ok := g.cancelled.Min(); ok && offset < end; offset, _, ok = g.cancelled.Min() {
+		g.dropCancellation(offset)
+	}
+}
+
+func (g *group) dropCancellation(offset ids.Offset) {
+	g.cancelled.Delete(offset)
+	g.chargeJobs()
+	g.put(cancellationRecord, offset, nil)
+	g.m.split()
+}
+
+// loadCancellations drops the cancellations of records that the stream has lost, because other jobs get their offsets.
+// Such a job always has another leader epoch. The cursor must be final.
+func (g *group) loadCancellations() {
+	end := g.m.bounds().End
+	offsets, epochs := g.cancelled.KeyValues()
+	for i, offset := range offsets {
+		current := g.m.stream.EpochAt(offset)
+		// A record that has replaced another always has a known epoch.
+		replaced := current != epochs[i] && current != ids.NoEpoch && epochs[i] != ids.NoEpoch
+		if offset < g.next || offset >= end || replaced {
+			g.dropCancellation(offset)
+		}
+	}
+}
