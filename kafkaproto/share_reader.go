@@ -27,8 +27,7 @@ type shareSpace struct {
 }
 
 // shareReader implements queue.Reader for one partition of a ShareFetch. It keeps the stored batches, each once, or a
-// copy with only the wanted records if these are few. It can return offsets that compaction has removed from within a
-// batch, which clients acknowledge as gaps.
+// copy with only the wanted records if these are few.
 type shareReader struct {
 	ctx   context.Context //nolint:containedctx // scoped to the request
 	shard *broker.Shard
@@ -97,7 +96,7 @@ func (r *shareReader) addBatches(c broker.Chunk) error {
 		spans, left := r.spans, r.left
 		r.addRecords(&h, batch)
 		added := left - r.left
-		if added == 0 { // all its records are withheld
+		if added == 0 { // the wanted records are withheld or compacted
 			continue
 		}
 		if rebuilt := rebuildSparse(&h, batch, spans, added); rebuilt != nil {

@@ -72,8 +72,8 @@ func (s *Span) Full() bool {
 }
 
 // AddBatch adds up to limit records of a batch without their payloads, for a Reader that sends stored batches. s.Next
-// must not be before the batch. The batch is decoded only for a scan, or if it may have a delivery time. Otherwise
-// AddBatch also adds the offsets that compaction has removed from it.
+// must not be before the batch. The batch is decoded only for a scan, if it may have a delivery time, or if
+// compaction has removed records from it.
 func (s *Span) AddBatch(h *recordbatch.Header, batch []byte, limit int) (added int) {
 	end, before := min(ids.Offset(h.NextOffset()), s.End), len(s.Records)
 	if s.Next >= end {
@@ -82,7 +82,9 @@ func (s *Span) AddBatch(h *recordbatch.Header, batch []byte, limit int) (added i
 	mayBeDelayed := func() bool {
 		return h.Codec() != recordbatch.CodecNone || bytes.Contains(batch, []byte(recordbatch.DeliverAtHeader))
 	}
-	decode := s.withheld.scan || s.fresh && mayBeDelayed()
+	// An offset without a record must not be claimed, because some clients never acknowledge it.
+	hasGaps := int64(h.RecordCount) < h.NextOffset()-h.BaseOffset
+	decode := hasGaps || s.withheld.scan || s.fresh && mayBeDelayed()
 	// The consumer decides what happens to the rest of a batch that cannot be decoded, unless its keys are needed.
 	if !decode || s.addDecoded(batch, end, before+limit) != nil {
 		for ; s.Next < end && len(s.Records) < before+limit; s.Next++ {

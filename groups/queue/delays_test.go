@@ -119,3 +119,37 @@ func FuzzDeliveryTime(f *testing.F) {
 		}
 	})
 }
+
+// batchReader is a Reader of a stream that consists of one batch.
+type batchReader []byte
+
+func (batchReader) Discard() {}
+
+func (b batchReader) Read(spans []Span, maxRecords int) error {
+	h, err := recordbatch.ParseHeader(b)
+	for i := range spans {
+		maxRecords -= spans[i].AddBatch(&h, b, maxRecords)
+	}
+	return err
+}
+
+func TestGapInACompactedBatchIsNeverAJob(t *testing.T) {
+	const offsets = 6
+	for _, codec := range []recordbatch.Codec{recordbatch.CodecNone, recordbatch.CodecSnappy} {
+		for _, claimedBefore := range []int{0, offsets} {
+			run(t, Options{}, offsets, func(ctx context.Context, h *harness) {
+				_, err := h.Poll(ctx, PollRequest{Reader: h.reader, MaxRecords: claimedBefore})
+				h.ok(err)
+				h.restart()
+				batch, err := scheduledBatch(make([]string, offsets)...)
+				h.ok(err)
+				batch, err = recordbatch.Recompress(nil, recordbatch.Select(batch, []int64{1, 4}, 1<<20),
+					recordbatch.RecompressOptions{Codec: codec, MaxDecodedBytes: 1 << 20})
+				h.ok(err)
+				records, err := h.Poll(ctx, PollRequest{Reader: batchReader(batch), MaxRecords: offsets})
+				h.equal(results(len(records), err), "[2 <nil>]")
+				h.equal(results(records[0].Offset, records[1].Offset, h.info().InFlight), "[1 4 2]")
+			})
+		}
+	}
+}

@@ -92,7 +92,7 @@ func (p *Poller) planUnordered(maxRecords, capacity int) error {
 		if g.memory.Admit(jobBytes) {
 			limit := int(max(min(int64(capacity-len(next.offsets)), g.memory.Available()/jobBytes), 1))
 			span, n := Span{From: g.next, Next: g.next, End: end, fresh: true}, min(left, limit)
-			span.withheld = withholding{nowMs: g.m.s.nowMs(), maxDecodedBytes: g.m.s.opts.MaxDecodedBytes}
+			span.withheld = withholding{nowMs: g.m.s.nowMs()}
 			if p.req.WholeBatches {
 				span.Extra = min(limit-n, maxExtraRecords)
 			}

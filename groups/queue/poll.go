@@ -221,6 +221,9 @@ func (p *Poller) tryClaim(ctx context.Context, maxRecords int) (records []Record
 	if err != nil || len(p.plan.spans) == 0 {
 		return nil, err
 	}
+	for i := range p.plan.spans {
+		p.plan.spans[i].withheld.maxDecodedBytes = p.q.s.opts.MaxDecodedBytes
+	}
 	if err := cmp.Or(p.req.Reader.Read(p.plan.spans, p.plan.maxRecords), ctx.Err()); err != nil {
 		return nil, err
 	}
