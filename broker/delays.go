@@ -14,11 +14,12 @@ func (s *Shard) delayLimit(cfg *kafkaconfig.TopicConfig, now int64) recordbatch.
 	expires := s.Durable() && cfg.CleanupDelete && cfg.RetentionMs >= 0
 	return recordbatch.DelayLimit{
 		Enabled: expires && s.b.Image().MetadataVersion() >= metadata.MetadataV2, RetentionMs: cfg.RetentionMs, Now: now,
+		Seen: &s.delays.hasJobs,
 	}
 }
 
 // MarkQueue records that the shard has a queue, so that every compressed batch is checked for delivery times.
-func (s *Shard) MarkQueue() { s.delays.hasQueue.Store(true) }
+func (s *Shard) MarkQueue() { s.delays.hasJobs.Store(true) }
 
 // checksDelays reports whether to decompress a batch of the given size to check its delivery times. A queue's settings
 // count as a queue, because they are usually made before its first worker starts.
@@ -38,15 +39,16 @@ const (
 )
 
 // delayChecks selects the compressed batches that are decompressed to check their delivery times. That is too costly for
-// every topic. Jobs may be produced before their queue exists, so a shard without one is checked at a low rate.
+// every topic. Jobs may be produced before their queue exists, so a shard without one is checked at a low rate until
+// the first delivery time is seen.
 type delayChecks struct {
-	hasQueue    atomic.Bool
+	hasJobs     atomic.Bool  // the shard has a queue, or a record had a delivery time
 	paidUntilMs atomic.Int64 // when the rate has made up for the batches checked so far
 }
 
 // selects reports whether to check a batch of the given size.
 func (d *delayChecks) selects(size int, nowMs int64) bool {
-	if d.hasQueue.Load() {
+	if d.hasJobs.Load() {
 		return true
 	}
 	paidUntil := max(d.paidUntilMs.Load(), nowMs)

@@ -70,7 +70,34 @@ func TestCompressedBatchesAreCheckedAtALowRateWithoutAQueue(t *testing.T) {
 	if !d.selects(size, nowMs) || d.selects(1, nowMs+1000) || !d.selects(1, nowMs+size/delayCheckBytesPerMs) {
 		t.Error("without a queue, the checks must follow the rate")
 	}
-	if d.hasQueue.Store(true); !d.selects(size, nowMs) {
+	if d.hasJobs.Store(true); !d.selects(size, nowMs) {
 		t.Error("with a queue, every batch must be checked")
+	}
+}
+
+func TestEveryBatchIsCheckedOnceADelayWasSeen(t *testing.T) {
+	for _, codec := range []recordbatch.Codec{recordbatch.CodecNone, recordbatch.CodecZstd} {
+		for _, first := range []time.Duration{time.Minute, 2 * time.Hour} {
+			f := newFixture(t, log.SyncPeriodic)
+			f.meta.update(func(b *metadata.Builder) { b.SetMetadataVersion(metadata.MetadataV2) })
+			s := f.shard(t, f.meta.addTopic(t, "jobs", 1, map[string]string{"retention.ms": "3600000"}), 0)
+			produce := func(codec recordbatch.Codec, delay time.Duration) {
+				b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{Codec: codec})
+				due := strconv.AppendInt(nil, f.now.Add(delay).UnixMilli(), 10)
+				b.Append(f.now.UnixMilli(), nil, nil,
+					recordbatch.RecordHeader{Key: []byte(recordbatch.DeliverAtHeader), Value: due})
+				batch, err := b.Build()
+				if err != nil {
+					t.Fatal(err)
+				}
+				_, err = s.Append(AppendInput{Records: batch, ZstdAllowed: true})
+				if (err != nil) != (delay > time.Hour) {
+					t.Errorf("delay of %v, with a first one of %v: got %v", delay, first, err)
+				}
+			}
+			produce(codec, first)
+			s.delays.paidUntilMs.Store(f.now.Add(time.Hour).UnixMilli())
+			produce(recordbatch.CodecZstd, 2*time.Hour)
+		}
 	}
 }

@@ -2,6 +2,7 @@ package recordbatch
 
 import (
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/felixlog/felix/internal/errcode"
@@ -42,7 +43,14 @@ type DelayLimit struct {
 	Enabled     bool
 	RetentionMs int64 // not negative
 	Now         int64 // Unix milliseconds
+	// Seen, if not nil, is set by a record with a delivery time, even if it is rejected or the limit is not enabled.
+	Seen *atomic.Bool
 }
+
+// unseen reports whether Seen has yet to be set.
+func (l *DelayLimit) unseen() bool { return l.Seen != nil && !l.Seen.Load() }
+
+func (l *DelayLimit) needsHeaders() bool { return l.Enabled || l.unseen() }
 
 const delayMessage = "the record's " + DeliverAtHeader + " is %s, but retention.ms=%d may delete it from %s on: " +
 	"shorten the delay or raise the topic's retention.ms"
@@ -54,9 +62,12 @@ func (l *DelayLimit) check(
 	if timestamp < 0 {
 		timestamp = l.Now // retention uses the time of the write instead
 	}
-	// A job that is already due is no more at risk than one without a delivery time.
 	due := deliveryTime(headers)
-	if due <= l.Now || due-timestamp <= l.RetentionMs {
+	if due != 0 && l.unseen() {
+		l.Seen.Store(true)
+	}
+	// A job that is already due is no more at risk than one without a delivery time.
+	if !l.Enabled || due <= l.Now || due-timestamp <= l.RetentionMs {
 		return invalid
 	}
 	return addError(invalid, errcode.InvalidRecord, index, delayMessage,
@@ -67,7 +78,7 @@ func formatTime(unixMs int64) string { return time.UnixMilli(unixMs).UTC().Forma
 
 // CheckBatch applies the limit to an uncompressed batch whose records will all get the timestamp l.Now.
 func (l *DelayLimit) CheckBatch(batch []byte) error {
-	if !l.Enabled {
+	if !l.needsHeaders() {
 		return nil
 	}
 	h, err := ParseHeader(batch)

@@ -288,7 +288,7 @@ func (w *recordValidator) checkHeaders(
 	invalid *errcode.RecordError, index int, headers HeaderIterator, timestamp int64,
 ) *errcode.RecordError {
 	w.hasHeaders = true
-	if !w.delayLimit.Enabled {
+	if !w.delayLimit.needsHeaders() {
 		return invalid
 	}
 	if w.logAppendTime {
