@@ -344,7 +344,8 @@ func (a *Admin) authorizeDeadLetters(caller *Caller, cmd metadata.SetGroupConfig
 		return metadata.DeadLetterGrant{}, errcode.Newf(errcode.UnauthorizedTopic,
 			"permission to write to the dead-letter topic %s is required", topic)
 	}
-	return metadata.DeadLetterGrant{Topic: topic, Sources: caller.readableTopics()}, nil
+	author := caller.deadLetterAuthor(a.metadata.Image())
+	return metadata.DeadLetterGrant{Topic: topic, Sources: caller.readableTopics(), Author: author}, nil
 }
 
 // ClientQuotas returns the client quotas of the caller's tenant, sorted by entity. It fails with UnauthorizedCluster

@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/metadata"
 )
@@ -161,6 +162,14 @@ func (c *Caller) readableTopics() []string {
 	}
 }
 
+// deadLetterAuthor returns the access.DeadLetterAuthor of a Kafka client that is subject to access rules, or else "".
+func (c *Caller) deadLetterAuthor(m *metadata.Image) string {
+	if p, ok := c.Permissions.(kafkaPermissions); ok {
+		return access.DeadLetterAuthor(m, p.identity, nil)
+	}
+	return ""
+}
+
 // guard wraps cmd so that the controller rejects it if the caller's tenant has been deleted or recreated since the
 // caller authenticated, and charges the caller for it.
 func (c *Caller) guard(cmd metadata.Command) metadata.Command {
@@ -182,7 +191,7 @@ func CallerOf(id *auth.Identity) *Caller {
 // KafkaCallerOf is like CallerOf, but for a Kafka client, to which the ACLs that allow also apply.
 func KafkaCallerOf(id *auth.Identity) *Caller {
 	c := CallerOf(id)
-	c.Permissions = kafkaPermissions{tenant: id.Tenant, grants: id.Grants}
+	c.Permissions = kafkaPermissions{tenant: id.Tenant, grants: id.Grants, identity: id}
 	// An ACL can withdraw this but never grant it, because a tenant's administrators control its ACLs.
 	c.ManagesCluster = c.ManagesCluster &&
 		!id.Grants.Denied(auth.KafkaAlterConfigs, auth.KafkaClusterObject, auth.KafkaClusterName)
@@ -200,7 +209,11 @@ func (p nativePermissions) Allowed(action Action, namespace, stream string) bool
 		action == StreamSubscribe && p.grants.Allowed(auth.StreamSubscribe, p.tenant, namespace, stream)
 }
 
-type kafkaPermissions nativePermissions
+type kafkaPermissions struct {
+	tenant   string
+	grants   *auth.Grants
+	identity *auth.Identity
+}
 
 // Allowed implements Permissions.
 func (p kafkaPermissions) Allowed(action Action, namespace, name string) bool {

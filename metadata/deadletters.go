@@ -18,6 +18,8 @@ const (
 	// deadLetterSources is the key of DeadLetterGrant.Sources in GroupConfig.Values. It is not a setting, so clients
 	// can neither change nor describe it.
 	deadLetterSources = "dead_letter_sources"
+	// deadLetterAuthor is likewise the key of DeadLetterGrant.Author. It requires MetadataV2.
+	deadLetterAuthor = "dead_letter_author"
 
 	maxDeadLetterSourcesBytes = 16 << 10
 )
@@ -25,15 +27,16 @@ const (
 // DeadLetterTarget is the topic that receives a queue's dead letters (KIP-1191).
 type DeadLetterTarget struct {
 	Topic      *Topic
-	CopyRecord bool // include the record's contents, and not only the headers that identify it
+	CopyRecord bool   // include the record's contents, and not only the headers that identify it
+	Author     string // see DeadLetterGrant
 }
 
 // DeadLetterTargetOf returns the dead-letter topic of a group's queue on source, or the zero value if it has none. The
 // queue's own setting takes precedence over the Kafka group's config. If the topic is unusable, the error names the
-// cause and the remedy.
+// cause and the remedy. It does not check the author; see access.Authority.DeadLetterTarget.
 func DeadLetterTargetOf(m *Image, source *Topic, group string) (DeadLetterTarget, error) {
 	c, copyRecord := QueueConfig(m, source, group), true
-	// No user's permissions are checked at the time of a copy, so the opt-in is the only control that the owner of the
+	// Permission to write is not checked at the time of a copy, so the opt-in is the only control that the owner of the
 	// topic has. Felix 0.1.0 does not require it for a queue's own setting.
 	mustOptIn := m.MetadataVersion() >= MetadataV2
 	if c.DeadLetterTopic() == "" {
@@ -68,7 +71,7 @@ func DeadLetterTargetOf(m *Image, source *Topic, group string) (DeadLetterTarget
 	case mustOptIn && !t.Config.AcceptsDeadLetters:
 		problem = "is not enabled; as a user who may change it, run " + optInCommand(source, group, t)
 	default:
-		return DeadLetterTarget{Topic: t, CopyRecord: copyRecord}, nil
+		return DeadLetterTarget{Topic: t, CopyRecord: copyRecord, Author: c.Values[deadLetterAuthor]}, nil
 	}
 	return DeadLetterTarget{}, errcode.Newf(errcode.InvalidConfig, "dead-letter topic %s %s", name, problem)
 }
@@ -81,6 +84,11 @@ func optInCommand(source *Topic, group string, target *Topic) string {
 		return "felixctl topic set " + target.FullName() + " --set " + ConfigAcceptsDeadLetters + "=true"
 	}
 	// "topic set" changes this config through Kafka, which cannot name the stream.
+	return SetDeadLetterTopicCommand(source, group, target)
+}
+
+// SetDeadLetterTopicCommand returns the command that makes target the dead-letter topic of a queue.
+func SetDeadLetterTopicCommand(source *Topic, group string, target *Topic) string {
 	quotedGroup := "'" + strings.ReplaceAll(group, "'", `'\''`) + "'"
 	return "felixctl queue set --dead-letter-topic " + target.FullName() + " -- " + source.FullName() + " " + quotedGroup
 }
@@ -130,6 +138,8 @@ type DeadLetterGrant struct {
 	Topic string // the dead-letter topic, which the user may write to
 	// Sources lists patterns of the topics that the user may read, in the syntax of auth.Grants.ReadableTopics.
 	Sources []string
+	// Author is the result of access.DeadLetterAuthor. It is the only field that a queue's own setting uses.
+	Author string
 }
 
 // CopiesFrom reports whether the dead-letter configs of the Kafka group c apply to t, according to the stored
@@ -180,9 +190,16 @@ func (s SetGroupConfig) setsDeadLetterConfig() bool {
 	})
 }
 
-// resolveDeadLetters validates the dead-letter topic of c, the result of s, and stores the grant's sources in c.
+// resolveDeadLetters validates the dead-letter topic of c, the result of s, and stores the grant in c.
 func (s SetGroupConfig) resolveDeadLetters(m *Image, c *GroupConfig) error {
 	name, sources := c.DeadLetterTopic(), strings.Join(s.Grant.Sources, " ")
+	if name == "" || s.setsDeadLetterConfig() { // setting the same topic again takes the setting over
+		delete(c.Values, deadLetterAuthor)
+		// Felix 0.1.0 would keep the author when another user changes the setting.
+		if name != "" && s.Grant.Author != "" && m.MetadataVersion() >= MetadataV2 {
+			c.Values[deadLetterAuthor] = s.Grant.Author
+		}
+	}
 	switch {
 	case name == "":
 		delete(c.Values, deadLetterSources)

@@ -34,7 +34,7 @@ func TestDeadLetterTargetMustBeUsable(t *testing.T) {
 	}
 	values := map[string]string{QueueDeadLetterTopic: "n.plain"}
 	b.PutGroupConfig(&GroupConfig{Tenant: "t", Topic: topics[0].ID, Group: "g", Values: values})
-	for group, want := range map[string]DeadLetterTarget{"g": {topics[1], true}, "other": {}} {
+	for group, want := range map[string]DeadLetterTarget{"g": {topics[1], true, ""}, "other": {}} {
 		if got, err := DeadLetterTargetOf(b.Current(), topics[0], group); got != want || err != nil {
 			t.Errorf("group %s: got %v, %v", group, got, err)
 		}
@@ -68,7 +68,7 @@ func TestDeadLetterSourcesChangeOnlyWithAGrant(t *testing.T) {
 		{del, deadLetterSources, "", "dlq", "old", false},
 	} {
 		config, err := SetGroupConfig{
-			Tenant: "t", Group: "g", Replace: c.replace, Grant: DeadLetterGrant{c.granted, []string{"new"}},
+			Tenant: "t", Group: "g", Replace: c.replace, Grant: DeadLetterGrant{c.granted, []string{"new"}, ""},
 			Changes: []kafkaconfig.ConfigChange{{Name: c.name, Op: c.op, Value: c.value}},
 		}.Resolve(b.Current())
 		got := rejected

@@ -32,7 +32,8 @@ func (c *GroupConfig) IsSet() bool { return len(c.Values) > 0 }
 // dead-letter topic or a Kafka group's order can need more space.
 func (c *GroupConfig) Bytes() int {
 	const valueBytes = 64
-	longBytes := len(c.DeadLetterTopic()) + len(c.Values[deadLetterSources]) + len(c.Values[orderSources])
+	longBytes := len(c.DeadLetterTopic()) + len(c.Values[deadLetterSources]) + len(c.Values[orderSources]) +
+		len(c.Values[deadLetterAuthor])
 	return textBytes(c.Tenant, c.Group) + longBytes + valueBytes*len(c.Settings())
 }
 

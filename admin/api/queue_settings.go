@@ -5,6 +5,7 @@ import (
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/metadata/kafkaconfig"
@@ -51,7 +52,7 @@ func queueSettingsOf(c *call, image *metadata.Image, t *metadata.Topic) apitypes
 	if s.Effective.DeadLetterTopic == "" { // unlike the group's limits, this applies to native workers too
 		s.Effective.DeadLetterTopic = image.GroupConfig(t.Tenant, config.Group).DeadLetterTopic()
 	}
-	if _, err := metadata.DeadLetterTargetOf(image, t, config.Group); err != nil {
+	if _, err := c.server.opts.Access.DeadLetterTarget(image, t, config.Group); err != nil {
 		s.Warning = "dead letters are not copied: " + errcode.ClientMessage(err)
 	}
 	return s
@@ -94,6 +95,7 @@ func patchQueueSettings(c *call) (response, error) {
 	target, err := cmd.DeadLetterTopicToAuthorize(c.image)
 	if err == nil && target != "" {
 		err = authorizeDeadLetterTopic(c, t, target)
+		cmd.Grant.Author = access.DeadLetterAuthor(c.image, c.identity, t)
 	}
 	if err != nil {
 		return response{}, err

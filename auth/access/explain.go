@@ -13,8 +13,7 @@ import (
 func (a *Authority) Explain(
 	ctx context.Context, m *metadata.Image, tenant, principal string, from netip.Addr, want auth.Permission,
 ) (allowed bool, rule *metadata.Policy, _ error) {
-	id := &auth.Identity{Tenant: tenant, Principal: principal, Origin: &auth.Origin{Unrestricted: true}}
-	allowed = a.grantsOf(m, id).From(from).Allows(want)
+	allowed = a.grantsOf(m, unrestricted(tenant, principal)).From(from).Allows(want)
 	// The deciding rule is found by evaluating each on its own, so that the explanation cannot disagree with the
 	// evaluator. A denial decides if it overrides a grant of exactly want.
 	for _, subject := range append(m.SubjectsOf(tenant, principal), auth.AllUsers) {

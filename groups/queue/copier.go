@@ -36,7 +36,7 @@ type Copy struct {
 
 // target returns g's dead-letter topic in the current metadata. It needs no lock.
 func (g *group) target() (metadata.DeadLetterTarget, error) {
-	return metadata.DeadLetterTargetOf(g.m.s.opts.Image(), g.m.topic, g.name)
+	return g.m.s.opts.DeadLetterTarget(g.m.s.opts.Image(), g.m.topic, g.name)
 }
 
 func encodeTarget(t metadata.DeadLetterTarget) string {

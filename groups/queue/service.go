@@ -49,6 +49,8 @@ type Options struct {
 	Stream func(t *metadata.Topic, partition int32) (Stream, error)
 	// Image returns the metadata with the settings of queues, which override the defaults below.
 	Image func() *metadata.Image
+	// DeadLetterTarget returns the topic that a queue may copy to now. The default is metadata.DeadLetterTargetOf.
+	DeadLetterTarget func(m *metadata.Image, source *metadata.Topic, group string) (metadata.DeadLetterTarget, error)
 	// Publish appends to a dead-letter topic on any node, and waits for the commit. See Remote.Publish.
 	Publish func(context.Context, Copy) error
 	// Extend creates a group at the oldest record of a shard on any node, unless it exists. See Remote.Extend.
@@ -110,6 +112,9 @@ func New(opts Options) *Service {
 	opts = opts.WithDefaults()
 	opts.Memory = cmp.Or(opts.Memory, budget.New(budget.Unlimited))
 	opts.Logger = cmp.Or(opts.Logger, zap.NewNop()).Named("queue")
+	if opts.DeadLetterTarget == nil {
+		opts.DeadLetterTarget = metadata.DeadLetterTargetOf
+	}
 	if opts.Now == nil {
 		opts.Now = time.Now
 	}

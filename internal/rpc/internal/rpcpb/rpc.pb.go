@@ -8829,6 +8829,7 @@ type DeadLetterGrant struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Topic         *string                `protobuf:"bytes,1,opt,name=topic" json:"topic,omitempty"`
 	Sources       []string               `protobuf:"bytes,2,rep,name=sources" json:"sources,omitempty"`
+	Author        *string                `protobuf:"bytes,200,opt,name=author" json:"author,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8875,6 +8876,13 @@ func (x *DeadLetterGrant) GetSources() []string {
 		return x.Sources
 	}
 	return nil
+}
+
+func (x *DeadLetterGrant) GetAuthor() string {
+	if x != nil && x.Author != nil {
+		return *x.Author
+	}
+	return ""
 }
 
 type SetNodeSettings struct {
@@ -17705,10 +17713,11 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\achanges\x18\x03 \x03(\v2\x17.felix.rpc.ConfigChangeR\achanges\x12\x18\n" +
 	"\areplace\x18\x04 \x01(\bR\areplace\x12\x14\n" +
 	"\x05topic\x18\x05 \x01(\fR\x05topic\x120\n" +
-	"\x05grant\x18\x06 \x01(\v2\x1a.felix.rpc.DeadLetterGrantR\x05grant\"A\n" +
+	"\x05grant\x18\x06 \x01(\v2\x1a.felix.rpc.DeadLetterGrantR\x05grant\"Z\n" +
 	"\x0fDeadLetterGrant\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x18\n" +
-	"\asources\x18\x02 \x03(\tR\asources\"V\n" +
+	"\asources\x18\x02 \x03(\tR\asources\x12\x17\n" +
+	"\x06author\x18\xc8\x01 \x01(\tR\x06author\"V\n" +
 	"\x0fSetNodeSettings\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x123\n" +
 	"\bsettings\x18\x02 \x01(\v2\x17.felix.rpc.NodeSettingsR\bsettings\"\x82\x02\n" +
