@@ -84,6 +84,9 @@ func (l queueLister) Groups(ctx context.Context, shard ids.ShardID) (list []apit
 			Waiting: g.Waiting, Removed: g.Removed, Warnings: g.Warnings,
 			Blocked: g.Blocked, Blocker: apitypes.NewBlocker(int64(g.Blocker), int64(g.BehindBlocker)),
 		})
+		if g.Waiting > 0 {
+			list[len(list)-1].RetentionPercent = g.RetentionPercent + 1
+		}
 	}
 	return list, err
 }

@@ -199,7 +199,9 @@ func getStream(c *call) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	return ok(streamOf(t)), nil
+	s := streamOf(t)
+	s.HasQueueSettings = metadata.HasQueueConfig(c.image, t)
+	return ok(s), nil
 }
 
 func createStream(c *call) (response, error) {

@@ -71,10 +71,14 @@ func (r *request) submit() error {
 	return nil
 }
 
+// forced reports whether the user has chosen to proceed after an error from risky.
+func (r *request) forced() bool { return r.value("force") != "" }
+
 // form is the state of one form, for templates.
 type form struct {
 	Action string
 	Failed bool // the form was submitted and failed
+	Risky  bool // the user may override the failure
 	Error  string
 	URL    string
 
@@ -88,6 +92,7 @@ func (v *view) Form(name string) form {
 	f := form{Action: name, URL: v.With(), request: v.request}
 	if v.failure != nil && v.request.http.PostForm.Get("action") == name {
 		f.Failed, f.Error, v.failureShown = true, messageOf(v.failure), true
+		f.Risky = statusOf(v.failure) == http.StatusPreconditionRequired
 	}
 	return f
 }

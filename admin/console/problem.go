@@ -27,6 +27,11 @@ func invalid(format string, args ...any) error {
 	return &problem{http.StatusBadRequest, fmt.Sprintf(format, args...)}
 }
 
+// risky returns an error after which the form offers to proceed anyway. See request.forced.
+func risky(format string, args ...any) error {
+	return &problem{http.StatusPreconditionRequired, fmt.Sprintf(format, args...)}
+}
+
 func notFound(format string, args ...any) error {
 	return &problem{http.StatusNotFound, fmt.Sprintf(format, args...)}
 }

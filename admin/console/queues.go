@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -33,8 +34,15 @@ func queueScreens() []screen {
 			path: path, section: "queues", template: "queue",
 			load: loadQueue,
 			actions: map[string]action{"delete": {
-				command: func(r *request) command { return r.queueCommand("delete").on("yes", true) },
+				command: func(r *request) command {
+					return r.queueCommand("delete").on("yes", true).on("force", r.forced())
+				},
 				confirm: name, run: deleteQueue,
+			}, "cancel": {
+				command: func(r *request) command {
+					return r.queueCommand("cancel").arg(cmp.Or(r.value("job"), "PARTITION:OFFSET"))
+				},
+				run: cancelJob,
 			}},
 		},
 		{
@@ -62,6 +70,7 @@ func openQueue(r *request) error {
 type queue struct {
 	Namespace, Stream, Group string
 	Shards                   []apitypes.QueueGroup
+	ReadOnly                 bool // a mirror copies the topic
 	MayManage                bool
 	Settings                 []apitypes.SettingRow
 	SetCommand               string
@@ -258,6 +267,7 @@ func (r *request) describeQueue() (queue, error) {
 	if err := r.get(r.namespacePath("streams", q.Stream)+"?visible=true", &stream); err != nil {
 		return q, err
 	}
+	q.ReadOnly = stream.Mirror != ""
 	q.Shards = make([]apitypes.QueueGroup, stream.Shards)
 	err = tryInParallel(stream.Shards, func(i int) error {
 		info, err := handle.Describe(r.ctx, uint32(i))
@@ -297,9 +307,61 @@ func deleteQueue(r *request) (outcome, error) {
 	if err != nil {
 		return outcome{}, err
 	}
+	if err := r.checkIdle(); err != nil {
+		return outcome{}, err
+	}
 	err = tryInParallel(len(q.Shards), func(i int) error {
 		_, err := handle.Delete(r.ctx, uint32(i))
 		return err
 	})
 	return outcome{message: "Deleted queue group " + q.Group + ".", next: link("queues")}, err
+}
+
+// checkIdle fails if workers use the queue or if that is unknown, unless the form is forced.
+func (r *request) checkIdle() error {
+	if r.forced() {
+		return nil
+	}
+	q, err := r.describeQueue()
+	if err != nil {
+		return err
+	}
+	if n := q.Total().InFlight; n > 0 {
+		return risky("The queue has %s. Stop its workers first.", plural(int64(n), "claimed job"))
+	}
+	if !r.console.opts.HasKafka() {
+		return nil
+	}
+	c, err := r.groupAdmin()
+	if err != nil {
+		return err
+	}
+	switch n, err := c.ShareConsumers(r.ctx, q.Group, q.StreamName()); {
+	case err != nil:
+		return risky("The queue may have share consumers: %v", err)
+	case n > 0:
+		return risky("The queue has %s. Stop its workers first.", plural(int64(n), "share consumer"))
+	}
+	return nil
+}
+
+func cancelJob(r *request) (outcome, error) {
+	q, err := r.queue(auth.GroupConsume)
+	if err != nil {
+		return outcome{}, err
+	}
+	id := r.value("job")
+	job, err := parseJob(id)
+	if err != nil {
+		return outcome{}, err
+	}
+	switch result, err := q.Cancel(r.ctx, job.Shard, job.Offset); {
+	case err != nil:
+		return outcome{}, err
+	case result == client.JobRunning:
+		return outcome{}, invalid("Job %s is running, so it was left alone.", id)
+	case result == client.JobFinished:
+		return outcome{message: "Job " + id + " had already finished."}, nil
+	}
+	return outcome{message: "Cancelled job " + id + "."}, nil
 }

@@ -74,9 +74,26 @@ func TestQueues(t *testing.T) {
 		}
 		b.get(path).want(http.StatusOK, "Total lag</span><strong>9<", "Oldest job")
 	})
+	t.Run("a seek is rejected while a job is claimed", func(*testing.T) {
+		b.post(path+"/seek?to=earliest", "action", "apply", "confirm", "a/b", "positions", "0:0").
+			want(http.StatusUnprocessableEntity, "1 claimed job", "Proceed anyway")
+	})
+	t.Run("a lower retention asks first", func(*testing.T) {
+		const settings = "/streams/mail/jobs/settings?config=retention.ms"
+		b.post(settings, "action", "set-config", "value", "1h").
+			want(http.StatusUnprocessableEntity, "up to 8 unfinished jobs", "Proceed anyway")
+		b.post(settings, "action", "set-config", "value", "1h", "force", "on").want(http.StatusOK)
+	})
+	t.Run("cancelling requires the permission to consume", func(t *testing.T) {
+		reader := signIn(t, node, "reader", createUser(t, node, "reader", "stream.subscribe:stream:default/mail/jobs"))
+		reader.post(path, "action", "cancel", "job", "1:19").want(http.StatusForbidden)
+		b.get(path).want(http.StatusOK, "Total lag</span><strong>9<")
+		b.post(path, "action", "cancel", "job", "1:19").want(http.StatusOK, "Cancelled job 1:19")
+	})
 	t.Run("deletion requires the name", func(*testing.T) {
 		b.post(path, "action", "delete", "confirm", "a").want(http.StatusUnprocessableEntity, "Type a/b to confirm")
-		b.post(path, "action", "delete", "confirm", "a/b").want(http.StatusOK, "No queue groups found")
+		b.post(path, "action", "delete", "confirm", "a/b").want(http.StatusUnprocessableEntity, "1 claimed job")
+		b.post(path, "action", "delete", "confirm", "a/b", "force", "on").want(http.StatusOK, "No queue groups found")
 	})
 }
 

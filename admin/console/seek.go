@@ -265,6 +265,9 @@ func seekQueue(r *request) (outcome, error) {
 	if err != nil {
 		return outcome{}, err
 	}
+	if err := r.checkIdle(); err != nil {
+		return outcome{}, err
+	}
 	err = tryInParallel(len(jobs), func(i int) error {
 		_, err := q.Seek(r.ctx, jobs[i].Shard, client.FromOffset(jobs[i].Offset))
 		return err
@@ -277,5 +280,5 @@ func seekQueueCommand(r *request) command {
 	for position := range strings.SplitSeq(r.value("positions"), " ") {
 		c = c.arg(cmp.Or(position, "PARTITION:OFFSET"))
 	}
-	return c.on("yes", true)
+	return c.on("yes", true).on("force", r.forced())
 }

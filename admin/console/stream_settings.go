@@ -8,6 +8,9 @@ import (
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/admin/kafka"
 )
 
 // streamSettings is the body of the settings tab.
@@ -106,7 +109,7 @@ func configureCommand(r *request) command {
 		flag("replicas", changed(r, "replicas", "")).
 		flag("consistency", strings.ToLower(changed(r, "consistency", ""))).
 		flag("retention-secs", changed(r, "max_age", "default")).
-		flag("retention-bytes", changed(r, "max_size", "default"))
+		flag("retention-bytes", changed(r, "max_size", "default")).on("yes", r.forced())
 }
 
 // configureStream sends only the changed settings, so that it does not undo a concurrent change of the others.
@@ -140,8 +143,54 @@ func configureStream(r *request) (outcome, error) {
 	if len(changes) == 0 {
 		return outcome{}, invalid("No setting was changed.")
 	}
+	if patch.Retention != nil {
+		page, err := r.loadStream("settings")
+		if err == nil {
+			err = r.checkKeepsJobs(nil, page, kafka.PlanStreamRetention(&page.Stream, patch.Retention))
+		}
+		if err != nil {
+			return outcome{}, err
+		}
+	}
 	err = r.rest(http.MethodPatch, r.namespacePath("streams", r.path("stream")), patch, nil)
 	return outcome{message: "Changed " + strings.Join(changes, ", ") + "."}, err
+}
+
+// checkConfigKeepsJobs is checkKeepsJobs for a topic config. A nil value resets it.
+func (r *request) checkConfigKeepsJobs(page *streamPage, name string, value *string) error {
+	if r.forced() || !(topicConfig{Name: name}).MayDelete() {
+		return nil
+	}
+	c, err := r.groupAdmin()
+	if err != nil {
+		return err
+	}
+	configs, err := c.TopicConfigs(r.ctx, page.Topic)
+	if err != nil {
+		return err
+	}
+	return r.checkKeepsJobs(c, page, kafka.PlanRetention(configs, map[string]*string{name: value}))
+}
+
+// checkKeepsJobs fails if a change of retention may delete unfinished jobs, unless the form is forced. c may be nil.
+func (r *request) checkKeepsJobs(c *kafka.Client, page *streamPage, plan kafka.RetentionChange) error {
+	if r.forced() || !plan.Lowers() {
+		return nil
+	}
+	var n int64
+	queues, err := getAll[apitypes.QueueGroup](r, r.namespacePath("streams", r.path("stream"), "queue-groups"))
+	if err == nil {
+		n, err = plan.JobsAtRisk(r.ctx, c, page.Topic, &page.Stream, queues)
+	}
+	switch {
+	case statusOf(err) == http.StatusForbidden:
+		return risky("This may delete unfinished jobs, and you do not have the permission to count them.")
+	case err != nil:
+		return risky("This may delete an unknown number of unfinished jobs: %v", err)
+	case n > 0:
+		return risky("This may permanently delete up to %s.", plural(n, "unfinished job"))
+	}
+	return nil
 }
 
 func deleteStreamCommand(r *request) command {

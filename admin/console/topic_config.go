@@ -219,7 +219,7 @@ func describeConfigs(r *request, topics []string, names ...string) (map[string]t
 
 func setConfigCommand(r *request) command {
 	c := parseConfig(r.value("config"), r.value("value"))
-	return topicCommand(r, "set").flag("c", c.Name+"="+c.Value)
+	return topicCommand(r, "set").flag("c", c.Name+"="+c.Value).on("yes", r.forced())
 }
 
 func setConfig(r *request) (outcome, error) {
@@ -231,7 +231,7 @@ func setConfig(r *request) (outcome, error) {
 }
 
 func resetConfigCommand(r *request) command {
-	return topicCommand(r, "set").flag("reset", r.value("config"))
+	return topicCommand(r, "set").flag("reset", r.value("config")).on("yes", r.forced())
 }
 
 func resetConfig(r *request) (outcome, error) {
@@ -245,6 +245,9 @@ func alterConfig(r *request, verb string, op kmsg.IncrementalAlterConfigOp, valu
 		return outcome{}, err
 	}
 	name := r.value("config")
+	if err := r.checkConfigKeepsJobs(page, name, value); err != nil {
+		return outcome{}, err
+	}
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
 		ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: page.Topic,

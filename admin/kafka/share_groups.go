@@ -116,3 +116,22 @@ func (c *Client) DetachDeletedQueue(ctx context.Context, group, topic string) er
 	}
 	return nil
 }
+
+// ShareConsumers counts the members of a share group that subscribe to topic. It finds none if the user may not
+// describe the group, which is normal for a user of the native protocol.
+func (c *Client) ShareConsumers(ctx context.Context, group, topic string) (n int, _ error) {
+	if !c.SupportsAPI(ctx, keyShareGroupDescribe) {
+		return 0, ctx.Err()
+	}
+	described, err := c.Admin.DescribeShareGroups(ctx, group)
+	err = cmp.Or(err, described[group].Err)
+	if errors.Is(err, kerr.GroupIDNotFound) || errors.Is(err, kerr.GroupAuthorizationFailed) {
+		return 0, nil
+	}
+	for _, m := range described[group].Members {
+		if slices.Contains(m.SubscribedTopicNames, topic) {
+			n++
+		}
+	}
+	return n, Wrap("look up group "+group, err, "")
+}

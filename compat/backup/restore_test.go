@@ -78,6 +78,10 @@ func TestRestoreDestroyedCluster(t *testing.T) {
 	c.ctl(ctx, fmt.Sprintf("stream create %s --shards %d --consistency quorum", topic, shards))
 	c.ctl(ctx, "cache create "+cacheName+" --consistency quorum")
 	c.ctl(ctx, queueSettings+" --max-attempts 17")
+	c.ctl(ctx, "stream create reminders --consistency quorum")
+	c.ctl(ctx, "queue set reminders senders --max-attempts 3")
+	c.ctl(ctx, "pub reminders pay --count 3")
+	c.ctl(ctx, "queue cancel reminders senders 0:1")
 	load := startWorkload(ctx, c)
 	beforeFirst := load.advance(ctx)
 	first := c.backUp(ctx, location)
@@ -97,6 +101,10 @@ func TestRestoreDestroyedCluster(t *testing.T) {
 	larger.destroy()
 	larger.restore(ctx, location, first.ID, larger.Nodes[1])
 	check(ctx, larger, beforeFirst)
+	jobs := string(larger.ctl(ctx, "queue poll reminders senders --count 3 -o json"))
+	if jobs = strings.ReplaceAll(jobs, " ", ""); strings.Contains(jobs, `"offset":1`) || !strings.Contains(jobs, `"offset":2`) {
+		t.Errorf("got these jobs after 0:1 was cancelled:\n%s", jobs)
+	}
 	must(t, larger.Each((*harness.Node).Kill))
 
 	t.Log("restoring the second backup without the first")

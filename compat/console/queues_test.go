@@ -80,3 +80,24 @@ func TestQueueSeekAppliesThePreview(t *testing.T) {
 	p.see("Deleted queue group resizers")
 	p.seeNo("tr", "resizers")
 }
+
+func TestRunningJobIsNotCancelledAndGuardsItsQueue(t *testing.T) {
+	shared.run(t, `felixctl stream create reminders; seq 2 | felixctl pub reminders
+		felixctl queue poll reminders callers --visibility 10m`)
+	const path = "/queues/default/reminders/callers"
+	p := shared.admin(t)
+	p.open(path)
+	p.click("Cancel a job")
+	p.fill("job", "0:0")
+	p.submit()
+	p.see("Job 0:0 is running")
+	p.fill("job", "0:1")
+	p.submit()
+	p.see("Cancelled job 0:1", "felixctl queue cancel reminders callers 0:1")
+
+	p.confirm("Delete", "callers")
+	p.see("1 claimed job", "Proceed anyway")
+	p.eval(`document.querySelector("[name=force]").checked = true`)
+	p.submit()
+	p.see("Deleted queue group callers", "--force")
+}

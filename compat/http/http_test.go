@@ -139,7 +139,7 @@ func TestGuidesWorkersRenewTheirClaimsAndStopWhenOneIsLost(t *testing.T) {
 
 			add("b.png")
 			await("resizing b.png in attempt 1")
-			c.ctl("queue seek " + language + " resizers latest --yes")
+			c.ctl("queue seek " + language + " resizers latest --yes --force")
 			await("failed:")
 		})
 	}

@@ -70,7 +70,7 @@ var allowedImports = map[string][]string{
 	// parent.
 	"admin/api/apitypes":   {"mirror/mirrortypes"},
 	"admin/backup":         {},
-	"admin/kafka":          {},
+	"admin/kafka":          {"admin/api/apitypes"},
 	"felixproto/transport": {},
 	"felixproto/wire":      {},
 	"log/recordbatch":      {},

@@ -37,7 +37,7 @@ var allCommandsScript = []string{
 	"pub s# hello", "sub s# --from earliest --exit", "topology s#", "inspect shard s#", "inspect subs",
 	"queue poll s# q", "queue nack s# q 0:0", "queue reject s# q 0:0", "queue dead-letters s# q",
 	"queue redrive s# q 0:0", "queue reject s# q 0:0", "queue discard s# q 0:0", "queue ack s# q 0:0",
-	"queue ls s#", "queue set s# q --backoff 1s",
+	"queue cancel s# q 0:0", "queue ls s#", "queue set s# q --backoff 1s",
 	"queue describe s# q", "queue seek s# q latest --yes", "queue delete s# q --yes",
 	"bench latency s# --records 5 --warmup 1", "bench ingest s# --records 5 --warmup 1",
 	"bench fanout s# --records 5 --warmup 1 --fanout 2",

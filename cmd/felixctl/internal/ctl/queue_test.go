@@ -3,10 +3,12 @@ package ctl
 import (
 	"io"
 	"net/http"
+	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
@@ -49,10 +51,10 @@ func TestQueueCommands(t *testing.T) {
 	expectRun(t, cli.ExitOK, "", queue("seek", "earliest", "--yes"))
 	expectRun(t, cli.ExitOK, "", queue("poll"), "0:0  1")
 	expectRun(t, cli.ExitUsage, "", queue("seek", "0:0", "soon", "--yes"))
-	expectRun(t, cli.ExitOK, "", queue("seek", "latest", "0:0", "--yes"))
+	expectRun(t, cli.ExitOK, "", queue("seek", "latest", "0:0", "--yes", "--force"))
 	expectRun(t, cli.ExitOK, "", queue("poll"), "0:0  1")
 	expectRun(t, cli.ExitUsage, "", queue("delete"))
-	expectRun(t, cli.ExitOK, "", queue("delete", "--yes"))
+	expectRun(t, cli.ExitOK, "", queue("delete", "--yes", "--force"))
 	expectRun(t, cli.ExitNotFound, "", queue("delete", "--yes"))
 }
 
@@ -178,4 +180,65 @@ func TestQueueDeleteRemovesTheEmptyShareGroup(t *testing.T) {
 	if got := run(cli.ExitOK, "group ls"); strings.Contains(got.out, "workers") {
 		t.Errorf("the group remains:\n%s", got.out)
 	}
+}
+
+func TestQueueCancelReportsEachJob(t *testing.T) {
+	t.Parallel()
+	run := runner(t, newServer(t).configFlag())
+	page := testutil.ReadFile(t, "../../../../docs/guides/queues.md")
+	for line := range strings.Lines(regexp.MustCompile("(?s)## Cancel a job.*?```sh\n(.*?)```").FindStringSubmatch(page)[1]) {
+		run(cli.ExitOK, strings.TrimSpace(strings.TrimPrefix(line, "felixctl ")))
+	}
+	run(cli.ExitOK, "queue describe reminders senders -o json", `"lag": 0`)
+	run(cli.ExitOK, "produce reminders a --count 3")
+	run(cli.ExitOK, "queue poll reminders senders", "0:1")
+	run(cli.ExitRejected, "queue cancel reminders senders 0:1 0:0", "0:1  running", "0:0  finished")
+	run(cli.ExitRejected, "queue cancel reminders senders 0:9 0:2 -o json", `"failed"`, `"outcome": "cancelled"`)
+	run(cli.ExitOK, "queue poll reminders senders", "0:3")
+}
+
+func TestQueueInUseIsMovedOrDeletedOnlyByForce(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	run := runner(t, s.configFlag())
+	run(cli.ExitOK, "topic create jobs --partitions 2")
+	run(cli.ExitOK, "produce jobs a --partition 1")
+	run(cli.ExitOK, "queue poll jobs g")
+	run(cli.ExitOK, "produce jobs b --partition 0")
+	run(cli.ExitRejected, "queue seek jobs g latest --yes", "1 claimed job", "--force")
+	run(cli.ExitRejected, "queue rm jobs g --yes", "1 claimed job")
+	run(cli.ExitOK, "queue ls -o json", `"lag": 2`)
+	run(cli.ExitOK, "queue seek jobs g latest --yes --force")
+
+	consumer, err := kgo.NewClient(kgo.SeedBrokers(s.Addrs().Kafka), kgo.ShareGroup("g"), kgo.ConsumeTopics("jobs"))
+	testutil.Must(t, err)
+	defer consumer.Close()
+	testutil.Eventually(t, "the consumer has joined", func() bool {
+		groups, _ := kadm.NewClient(consumer).DescribeShareGroups(t.Context(), "g")
+		return len(groups["g"].Members) > 0
+	})
+	run(cli.ExitRejected, "queue rm jobs g --yes", "1 share consumer")
+}
+
+func TestLowerRetentionAsksBeforeItDeletesJobs(t *testing.T) {
+	t.Parallel()
+	run := runner(t, newServer(t).configFlag())
+	const question = "up to 3 unfinished jobs of jobs"
+	run(cli.ExitOK, "topic create jobs --partitions 1")
+	run(cli.ExitOK, "queue set jobs g --backoff 1s")
+	run(cli.ExitOK, "topic set jobs --retention-secs 5d")
+	run(cli.ExitOK, "produce jobs a --count 3 --delay 1h")
+	run(cli.ExitUsage, "topic set jobs --retention-secs 600", question)
+	run(cli.ExitOK, "queue seek jobs g earliest --yes")
+	run(cli.ExitUsage, "topic config jobs --set retention.ms=600000", question)
+	run(cli.ExitOK, "queue poll jobs g")
+	run(cli.ExitUsage, "topic set jobs --retention-bytes 1", question)
+	run(cli.ExitOK, "topic set jobs --reset retention.ms")
+	run(cli.ExitUsage, "cluster config set log.retention.ms=600000", question)
+	run(cli.ExitOK, "topic set jobs --retention-secs 1d")
+	run(cli.ExitOK, "cluster config set log.retention.ms=600000 --yes")
+	run(cli.ExitUsage, "topic set jobs --reset retention.ms", question)
+	run(cli.ExitOK, "topic set jobs --reset retention.ms --set cleanup.policy=compact")
+	run(cli.ExitUsage, "topic set jobs --set cleanup.policy=delete", question)
+	run(cli.ExitOK, "topic set jobs --set cleanup.policy=delete --yes")
 }

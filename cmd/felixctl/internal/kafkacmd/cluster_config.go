@@ -140,6 +140,9 @@ func (a *app) alterBrokerConfigs(ctx context.Context, changes []kadm.AlterConfig
 		mayDelete = mayDelete || strings.HasPrefix(change.Name, "log.retention.") || change.Name == "log.cleanup.policy"
 	}
 	if mayDelete {
+		if err := a.warnOfJobLoss(ctx, changes); err != nil {
+			a.Warnf("cannot count all unfinished jobs that this may delete: %v", err)
+		}
 		if err := a.Confirm("change which records are deleted, in every topic that has no value of its own"); err != nil {
 			return err
 		}

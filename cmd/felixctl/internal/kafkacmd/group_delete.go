@@ -221,19 +221,42 @@ const detachTimeout = 3 * time.Second
 // DetachDeletedQueue completes "queue delete" for a queue that a share group has used. It does nothing if the
 // settings do not lead to a Kafka listener.
 func DetachDeletedQueue(shared *cli.App, cmd *cobra.Command, topic, group string) {
-	settings, _, err := shared.Listeners(cmd)
-	if err != nil || settings == nil {
+	c := optionalClient(shared, cmd)
+	if c == nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), min(shared.Timeout, detachTimeout))
 	defer cancel()
-	c, err := (&app{settings}).connect(ctx)
-	if err != nil {
-		return
-	}
 	defer c.Close()
 	// A user of the native protocol may have no permissions on Kafka's groups.
 	if err := c.DetachDeletedQueue(ctx, group, topic); err != nil && !errors.Is(err, kerr.GroupAuthorizationFailed) {
 		shared.Warnf("an empty share group may remain; see felixctl group ls: %v", err)
 	}
+}
+
+// ShareConsumers counts the share consumers of a queue. It finds none if the settings do not lead to a Kafka listener.
+func ShareConsumers(shared *cli.App, cmd *cobra.Command, topic, group string) (int, error) {
+	c := optionalClient(shared, cmd)
+	if c == nil {
+		return 0, nil
+	}
+	defer c.Close()
+	ctx, cancel := context.WithTimeout(cmd.Context(), shared.Timeout)
+	defer cancel()
+	return c.ShareConsumers(ctx, group, topic)
+}
+
+// optionalClient connects a command of the native protocol to the Kafka listener, or returns nil.
+func optionalClient(shared *cli.App, cmd *cobra.Command) *kafka.Client {
+	settings, _, err := shared.Listeners(cmd)
+	if err != nil || settings == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(cmd.Context(), min(shared.Timeout, detachTimeout))
+	defer cancel()
+	c, err := (&app{settings}).connect(ctx)
+	if err != nil {
+		return nil
+	}
+	return c
 }

@@ -140,10 +140,8 @@ func (a *app) warnIfCompacted(name cli.StreamName, l configList) {
 
 // describeConfigs returns the configuration of a Kafka topic.
 func describeConfigs(ctx context.Context, c *kafka.Client, topic string) (configList, error) {
-	responses, err := c.Admin.DescribeTopicConfigs(ctx, topic)
-	r, missing := responses.On(topic, nil)
-	err = cmp.Or(err, missing, r.Err)
-	return newConfigList(r.Configs), kafka.Wrap("read configuration of "+topic, err, r.ErrMessage)
+	configs, err := c.TopicConfigs(ctx, topic)
+	return newConfigList(configs), err
 }
 
 func (a *topicAdmin) configs(ctx context.Context, t *topic) (configList, error) {
@@ -258,7 +256,7 @@ func (a *topicAdmin) update(ctx context.Context, t *topic, changes configChanges
 	if err != nil {
 		return err
 	}
-	if err := a.confirmRetention(t, before, changes); err != nil {
+	if err := a.confirmRetention(ctx, t, before, changes); err != nil {
 		return err
 	}
 	_, oldReplicas := t.counts()
@@ -315,8 +313,12 @@ func (a *topicAdmin) awaitLevel(ctx context.Context, t *topic, level string) str
 	return "a partition keeps its previous level until a majority of its replicas is in sync"
 }
 
-// confirmRetention asks on a terminal before a retention limit is lowered. A script needs no --yes, as with Kafka's tools.
-func (a *topicAdmin) confirmRetention(t *topic, before configList, changes configChanges) error {
+// confirmRetention asks on a terminal before a retention limit is lowered. As with Kafka's tools, a script needs no
+// --yes, unless jobs are at risk.
+func (a *topicAdmin) confirmRetention(ctx context.Context, t *topic, before configList, changes configChanges) error {
+	if jobs := a.describeJobLoss(ctx, t, changes); jobs != "" {
+		return a.Confirm("lower the retention, which may permanently delete " + jobs)
+	}
 	for _, name := range []string{configMaxAge, configMaxSize} {
 		if changes[name] == nil {
 			continue

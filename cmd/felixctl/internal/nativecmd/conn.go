@@ -40,12 +40,12 @@ type Conn struct {
 // app adds this package's commands to the shared CLI state.
 type app struct{ *cli.App }
 
-// Commands returns the commands that use the native protocol. queueDeleted is called after "queue delete".
-func Commands(shared *cli.App, queueDeleted QueueHook) []*cobra.Command {
+// Commands returns the commands that use the native protocol.
+func Commands(shared *cli.App, hooks QueueHooks) []*cobra.Command {
 	a := &app{shared}
 	return cli.ForServer(cli.NativeServer,
 		a.WithNamespaceFlag(a.topologyCommand(), a.inspectCommand(),
-			a.queueCommand(queueDeleted), a.benchCommand())...)
+			a.queueCommand(hooks), a.benchCommand())...)
 }
 
 // Dial connects and authenticates to the native listener. The caller must call Disconnect.

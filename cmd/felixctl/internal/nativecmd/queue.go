@@ -54,13 +54,46 @@ func (q *queueTarget) notFound() error {
 	return cli.NotFoundErrorf("%s does not exist: see felixctl queue ls", q.name)
 }
 
-// QueueHook lets the commands of another protocol react to a change of a queue.
-type QueueHook func(a *cli.App, cmd *cobra.Command, topic, group string)
+// QueueHooks holds the parts of the queue commands that use Kafka's protocol.
+type QueueHooks struct {
+	// ShareConsumers counts the share consumers of a queue.
+	ShareConsumers func(a *cli.App, cmd *cobra.Command, topic, group string) (int, error)
+	// Deleted is called after "queue delete".
+	Deleted func(a *cli.App, cmd *cobra.Command, topic, group string)
+}
 
-func (a *app) queueCommand(deleted QueueHook) *cobra.Command {
+// idleCheck adds --force to cmd. Without it, the returned function fails if workers use the queue, or if that is
+// unknown. Call it after the confirmation, because a worker may start during the prompt.
+func (a *app) idleCheck(cmd *cobra.Command, hooks QueueHooks) func(context.Context, *queueTarget) error {
+	const op, remedy = "check for running jobs (--force skips this)", "stop its workers first, or pass --force"
+	force := cmd.Flags().Bool("force", false, "proceed although jobs are claimed or a share consumer is active")
+	return func(ctx context.Context, q *queueTarget) error {
+		if *force {
+			return nil
+		}
+		claimed := 0
+		for _, shard := range q.shards {
+			info, err := q.Describe(ctx, shard)
+			if err != nil {
+				return cli.WithOp(op, q.wrapError(ctx, shard, err))
+			}
+			claimed += int(info.InFlight)
+		}
+		if claimed > 0 {
+			return cli.RejectedErrorf("%s has %s: %s", q.name, cli.CountNoun(claimed, "claimed job"), remedy)
+		}
+		consumers, err := hooks.ShareConsumers(a.App, cmd, q.topic, q.group)
+		if consumers > 0 {
+			return cli.RejectedErrorf("%s has %s: %s", q.name, cli.CountNoun(consumers, "share consumer"), remedy)
+		}
+		return cli.WithOp(op, err)
+	}
+}
+
+func (a *app) queueCommand(hooks QueueHooks) *cobra.Command {
 	commands := append(a.queueJobCommands(), a.queuePollCommand(), a.queueDescribeCommand(),
-		a.queueDeadLettersCommand(), a.queueSeekCommand(), a.queueDeleteCommand(deleted), a.queueListCommand(),
-		a.queueSetCommand(), a.queueRedriveCommand(), a.queueDiscardCommand())
+		a.queueDeadLettersCommand(), a.queueSeekCommand(hooks), a.queueDeleteCommand(hooks), a.queueListCommand(),
+		a.queueSetCommand(), a.queueRedriveCommand(), a.queueDiscardCommand(), a.queueCancelCommand())
 	return cli.ParentCommand("queue", "Consume a topic as a work queue and manage dead letters", nil, commands...)
 }
 
@@ -146,13 +179,16 @@ func (a *app) printQueue(ctx context.Context, q *queueTarget) error {
 	return a.PrintResult(view, header, rows)
 }
 
-func (a *app) queueSeekCommand() *cobra.Command {
-	return a.withQueue(&cobra.Command{
+func (a *app) queueSeekCommand(hooks QueueHooks) *cobra.Command {
+	cmd := &cobra.Command{
 		Use: "seek TOPIC GROUP POSITION...", Short: "Move or create a queue group",
 		Long: `Move or create a queue group. POSITION is earliest or latest for all partitions, or PARTITION:OFFSET for
-one partition, which can be repeated. All claims end, and dead letters are kept.`,
+one partition, which can be repeated. Dead letters are kept. A queue with claimed jobs or share consumers
+requires --force, which ends the claims.`,
 		Args: cli.MinArgs(3), Example: "  felixctl queue seek emails senders earliest --yes",
-	}, func(ctx context.Context, q *queueTarget, args []string) error {
+	}
+	checkIdle := a.idleCheck(cmd, hooks)
+	return a.withQueue(cmd, func(ctx context.Context, q *queueTarget, args []string) error {
 		starts, err := q.parseStarts(args)
 		if err != nil {
 			return err
@@ -160,6 +196,9 @@ one partition, which can be repeated. All claims end, and dead letters are kept.
 		a.warnIfNew(ctx, q)
 		position := strings.Join(args, " ")
 		if err := a.Confirm("move " + q.name + " to " + position); err != nil {
+			return err
+		}
+		if err := checkIdle(ctx, q); err != nil {
 			return err
 		}
 		for _, shard := range slices.Sorted(maps.Keys(starts)) {
@@ -190,13 +229,17 @@ func (q *queueTarget) parseStarts(args []string) (map[uint32]client.Start, error
 	return starts, nil
 }
 
-func (a *app) queueDeleteCommand(after QueueHook) *cobra.Command {
+func (a *app) queueDeleteCommand(hooks QueueHooks) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "delete TOPIC GROUP", Aliases: []string{"rm"}, Short: "Delete a queue group and its dead letters",
 		Args: cli.ExactArgs(2), Example: "  felixctl queue delete emails senders --yes",
 	}
+	checkIdle := a.idleCheck(cmd, hooks)
 	return a.withQueue(cmd, func(ctx context.Context, q *queueTarget, _ []string) error {
 		if err := a.Confirm("delete " + q.name + " and its dead letters"); err != nil {
+			return err
+		}
+		if err := checkIdle(ctx, q); err != nil {
 			return err
 		}
 		deleted := false
@@ -210,7 +253,7 @@ func (a *app) queueDeleteCommand(after QueueHook) *cobra.Command {
 		if !deleted {
 			return q.notFound()
 		}
-		after(a.App, cmd, q.topic, q.group)
+		hooks.Deleted(a.App, cmd, q.topic, q.group)
 		return a.PrintDone(map[string]bool{"deleted": true}, "deleted %s", q.name)
 	})
 }

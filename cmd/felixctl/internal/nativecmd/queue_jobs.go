@@ -1,6 +1,7 @@
 package nativecmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -33,6 +34,20 @@ func parseJob(text string) (client.Job, error) {
 		return client.Job{}, cli.UsageErrorf("invalid job %q: use PARTITION:OFFSET, for example 0:42", text)
 	}
 	return client.Job{Shard: uint32(shard), Offset: int64(offset)}, nil
+}
+
+// parseJobs returns the distinct jobs in args.
+func parseJobs(args []string) (jobs []JobRow, _ error) {
+	for _, arg := range args {
+		j, err := parseJob(arg)
+		if err != nil {
+			return nil, err
+		}
+		if row := (JobRow{Shard: j.Shard, Offset: j.Offset}); !slices.Contains(jobs, row) {
+			jobs = append(jobs, row)
+		}
+	}
+	return jobs, nil
 }
 
 func (a *app) queuePollCommand() *cobra.Command {
@@ -97,15 +112,9 @@ visibility timeout unless you acknowledge it with felixctl queue ack.`,
 func (a *app) updateJobs(
 	ctx context.Context, q *queueTarget, args []string, done string, update func(client.Job) error,
 ) error {
-	var jobs []JobRow
-	for _, arg := range args {
-		j, err := parseJob(arg)
-		if err != nil {
-			return err
-		}
-		if row := (JobRow{Shard: j.Shard, Offset: j.Offset}); !slices.Contains(jobs, row) {
-			jobs = append(jobs, row)
-		}
+	jobs, err := parseJobs(args)
+	if err != nil {
+		return err
 	}
 	for i, j := range jobs {
 		if err := update(client.Job{Shard: j.Shard, Offset: j.Offset}); err != nil {
@@ -152,4 +161,41 @@ func (a *app) queueJobCommands() []*cobra.Command {
 		cmd.Flags().IntVar(&attempt, "attempt", 0, "fail if a job was delivered again after this attempt, which poll prints")
 	}
 	return commands
+}
+
+// CancelRow is one entry in the output of "queue cancel".
+type CancelRow struct {
+	JobRow
+	Outcome string `json:"outcome"`
+	Error   string `json:"error,omitempty"`
+}
+
+func (a *app) queueCancelCommand() *cobra.Command {
+	return a.withQueue(&cobra.Command{
+		Use: "cancel TOPIC GROUP PARTITION:OFFSET...", Short: "Cancel jobs that are not running", Args: cli.MinArgs(3),
+		Long: `Finish jobs in one queue without running them, and print each outcome: cancelled, running, finished or failed.
+A running job is left alone, and makes the exit status 4. A failure does not stop the other jobs.`,
+		Example: "  felixctl queue cancel emails senders 0:42 1:7",
+	}, func(ctx context.Context, q *queueTarget, args []string) error {
+		jobs, err := parseJobs(args)
+		if err != nil {
+			return err
+		}
+		var failed, running error
+		view, rows := make([]CancelRow, len(jobs)), make([][]string, len(jobs))
+		for i, j := range jobs {
+			outcome, err := q.Cancel(ctx, j.Shard, j.Offset)
+			view[i] = CancelRow{JobRow: j, Outcome: string(outcome)}
+			rows[i] = []string{j.id(), cli.EscapeUnprintable(string(outcome))}
+			if err != nil {
+				view[i].Outcome, view[i].Error = "failed", cli.ErrorText(err)
+				rows[i][1] = "failed: " + cli.EscapeUnprintable(view[i].Error)
+				failed = cmp.Or(failed, q.conn.wrapQueueError(ctx, q.name+", job "+j.id(), err))
+			} else if outcome == client.JobRunning {
+				running = cli.RejectedErrorf("job %s is running, so it was left alone: try again if it fails", j.id())
+			}
+		}
+		printErr := a.PrintResult(view, []string{"JOB", "OUTCOME"}, rows)
+		return cmp.Or(failed, running, printErr)
+	})
 }
