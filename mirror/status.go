@@ -301,7 +301,11 @@ func (r *running) problems(image *metadata.Image, m *metadata.Mirror) (problems 
 			problems = append(problems, "the source withholds the offsets of the waiting "+status.UnreadableGroups[0])
 		}
 		if len(status.Delays) > 0 && status.Delays[0].Final && status.Error == "" {
-			problems = append(problems, "no offsets are copied, because "+status.Delays[0].Text)
+			// The topic may have failed or stopped since the source was read. It then delays nothing.
+			ended := func(t *metadata.Topic) bool { return t.FullName() == status.Delays[0].Topic && !t.Copying() }
+			if !slices.ContainsFunc(m.TopicsIn(image), ended) {
+				problems = append(problems, "no offsets are copied, because "+status.Delays[0].Text)
+			}
 		}
 		if status.SchemasProblem != "" {
 			problems = append(problems, "the schemas cannot be copied")
