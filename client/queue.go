@@ -193,7 +193,7 @@ type CancelOutcome string
 
 // The outcomes of a cancellation.
 const (
-	// JobCancelled means that the queue will not deliver the job, unless a seek moves back over it.
+	// JobCancelled means that the queue will not deliver the job, unless a seek names its offset or a lower one.
 	JobCancelled CancelOutcome = "cancelled"
 	// JobRunning means that a worker has claimed the job. It is unchanged, and is retried if it fails.
 	JobRunning CancelOutcome = "running"

@@ -18,6 +18,7 @@ import (
 type Retention struct {
 	MaxAgeMs, MaxBytes int64
 	Disabled           bool // cleanup.policy lacks delete
+	Compacts           bool // cleanup.policy includes compact
 }
 
 // Set applies a topic config or its broker synonym, and ignores other configs.
@@ -36,7 +37,7 @@ func (r *Retention) Set(name, value string) {
 	case "retention.bytes":
 		r.MaxBytes = n
 	case "cleanup.policy":
-		r.Disabled = !strings.Contains(value, "delete")
+		r.Disabled, r.Compacts = !strings.Contains(value, "delete"), strings.Contains(value, "compact")
 	}
 }
 
@@ -48,16 +49,15 @@ type RetentionChange struct{ Old, New Retention }
 func PlanRetention(configs []kadm.Config, changes map[string]*string) (p RetentionChange) {
 	for _, c := range configs {
 		p.Old.Set(c.Key, c.MaybeValue())
-		value, changed := changes[c.Key]
-		level := kmsg.ConfigSourceDynamicTopicConfig
-		if !changed && c.Source != level {
-			value, changed = changes["log."+c.Key]
-			level = kmsg.ConfigSourceDynamicDefaultBrokerConfig
+		name, level := c.Key, kmsg.ConfigSourceDynamicTopicConfig
+		if _, changed := changes[name]; !changed && c.Source != level {
+			name, level = changedSynonym(name, changes), kmsg.ConfigSourceDynamicDefaultBrokerConfig
 		}
+		value, changed := changes[name]
 		next := slices.IndexFunc(c.Synonyms, func(s kadm.ConfigSynonym) bool { return s.Source != level && s.Value != nil })
 		switch {
 		case value != nil:
-			p.New.Set(c.Key, *value)
+			p.New.Set(name, *value)
 		case !changed || c.Source != level:
 			p.New.Set(c.Key, c.MaybeValue())
 		case next >= 0:
@@ -65,6 +65,18 @@ func PlanRetention(configs []kadm.Config, changes map[string]*string) (p Retenti
 		}
 	}
 	return p
+}
+
+// changedSynonym returns the broker config for a topic config. If there are several, it prefers one that is in changes.
+func changedSynonym(topicConfig string, changes map[string]*string) string {
+	if topicConfig == "retention.ms" {
+		for _, name := range []string{"log.retention.ms", "log.retention.minutes", "log.retention.hours"} {
+			if _, changed := changes[name]; changed {
+				return name
+			}
+		}
+	}
+	return "log." + topicConfig
 }
 
 // PlanStreamRetention is like PlanRetention for the REST API, which does not show the default behind a limit.
@@ -92,7 +104,11 @@ func (c *Client) TopicConfigs(ctx context.Context, topic string) ([]kadm.Config,
 
 // Lowers reports whether the change deletes records earlier.
 func (p RetentionChange) Lowers() bool {
-	return p.lowers(p.Old.MaxAgeMs, p.New.MaxAgeMs) || p.lowers(p.Old.MaxBytes, p.New.MaxBytes)
+	return p.lowers(p.Old.MaxAgeMs, p.New.MaxAgeMs) || p.deletesAtAnyAge()
+}
+
+func (p RetentionChange) deletesAtAnyAge() bool {
+	return p.lowers(p.Old.MaxBytes, p.New.MaxBytes) || p.New.Compacts && !p.Old.Compacts
 }
 
 func (p RetentionChange) lowers(from, to int64) bool {
@@ -128,7 +144,7 @@ func (p RetentionChange) JobsAtRisk(
 
 func (p RetentionChange) queueAtRisk(q apitypes.QueueGroup) int64 {
 	remainingMs := p.New.MaxAgeMs - (time.Now().UnixMilli() - q.OldestUnixMs)
-	if remainingMs <= 0 || p.lowers(p.Old.MaxBytes, p.New.MaxBytes) {
+	if remainingMs <= 0 || p.deletesAtAnyAge() {
 		return q.Lag
 	}
 	safe := q.InFlight + q.ToRetry + q.Blocked

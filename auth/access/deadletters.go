@@ -81,7 +81,8 @@ func (a *Authority) DeadLetterTarget(
 	}
 	return metadata.DeadLetterTarget{}, errcode.Newf(errcode.UnauthorizedTopic,
 		"%s set the dead-letter topic %s and may read it, but may no longer read %s; retention can delete the "+
-			"waiting records; choose another topic or, to take the setting over, %s",
+			"waiting records; choose another topic, revoke the right to read this one or, to take the setting over "+
+			"and let that user read the records, %s",
 		principal, target.Topic.FullName(), source.FullName(), remedy)
 }
 

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"slices"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
@@ -40,7 +42,7 @@ var (
 )
 
 // Cancel finishes the job at offset without a dead letter, unless it is running. It reads no record, and is idempotent.
-// A queue that has only settings, or state only on other shards, is created at the shard's oldest record.
+// A queue that has only settings, or state only on other shards, is created at the oldest record.
 //
 // It fails for an offset at or above the high watermark, an unknown queue, a topic that a mirror still copies, and
 // before metadata version 2.
@@ -57,19 +59,40 @@ func (q Queue) Cancel(ctx context.Context, offset ids.Offset) (Outcome, error) {
 		return "", errcode.Newf(errcode.PolicyViolation, "mirror %s still copies topic %s: cancel the job on the source",
 			t.Mirror.Name, t.FullName())
 	}
-	hasSettings := len(metadata.QueueConfig(image, t, q.name).Values)+len(image.GroupConfig(t.Tenant, q.name).Values) > 0
-	outcome, err := q.cancel(ctx, offset, hasSettings)
-	if !errors.Is(err, errUnknownQueue) || q.s.opts.Origin == nil {
+	outcome, err := q.cancel(ctx, offset, false)
+	if !errors.Is(err, errUnknownQueue) {
 		return outcome, err
 	}
-	others := q.s.opts.Origin(ctx, t, q.name)
-	if slices.Max(others.counts) > 0 {
-		return q.cancel(ctx, offset, true)
+	var others Origin
+	if q.s.opts.Origin != nil {
+		others = q.s.opts.Origin(ctx, t, q.name)
 	}
-	if errors.Join(others.errs...) != nil {
+	hasSettings := len(metadata.QueueConfig(image, t, q.name).Values)+len(image.GroupConfig(t.Tenant, q.name).Values) > 0
+	switch {
+	case slices.ContainsFunc(others.counts, func(n int) bool { return n > 0 }):
+	case hasSettings:
+		q.createOnAllShards(ctx, t, others)
+	case errors.Join(others.errs...) != nil:
 		return "", errcode.New(errcode.NotReady, "another partition is unavailable, so the queue cannot be found yet")
+	default:
+		return "", errUnknownQueue
 	}
-	return "", errUnknownQueue
+	return q.cancel(ctx, offset, true)
+}
+
+// createOnAllShards creates the queue at the oldest records. A share consumer would otherwise get the old jobs of one
+// partition and skip those of the others. An unavailable partition is left to its first fetch.
+func (q Queue) createOnAllShards(ctx context.Context, t *metadata.Topic, o Origin) {
+	ctx, cancel := context.WithTimeout(ctx, originTimeout)
+	defer cancel()
+	var calls errgroup.Group
+	calls.SetLimit(maxPartitionCalls)
+	for p, err := range o.errs {
+		if err == nil {
+			calls.Go(func() error { return q.s.opts.Extend(ctx, t.Shard(int32(p)), q.name, q.User) })
+		}
+	}
+	_ = calls.Wait()
 }
 
 func (q Queue) cancel(ctx context.Context, offset ids.Offset, mayCreate bool) (outcome Outcome, _ error) {

@@ -197,6 +197,18 @@ func TestQueueCancelReportsEachJob(t *testing.T) {
 	run(cli.ExitOK, "queue poll reminders senders", "0:3")
 }
 
+func TestCancelCreatesAQueueOnEveryPartition(t *testing.T) {
+	t.Parallel()
+	run := runner(t, newServer(t).configFlag())
+	run(cli.ExitOK, "topic create jobs --partitions 2")
+	run(cli.ExitOK, "queue set jobs g --max-attempts 3")
+	run(cli.ExitOK, "produce jobs a --partition 0 --count 3")
+	run(cli.ExitOK, "produce jobs b --partition 1")
+	run(cli.ExitOK, "queue cancel jobs g 1:0")
+	run(cli.ExitOK, "queue describe jobs g -o json", "\"position\": 0,\n    \"end\": 3")
+	run(cli.ExitUsage, "queue seek jobs g 1:0", "acknowledged or cancelled")
+}
+
 func TestQueueInUseIsMovedOrDeletedOnlyByForce(t *testing.T) {
 	t.Parallel()
 	s := newServer(t)
@@ -235,10 +247,12 @@ func TestLowerRetentionAsksBeforeItDeletesJobs(t *testing.T) {
 	run(cli.ExitUsage, "topic set jobs --retention-bytes 1", question)
 	run(cli.ExitOK, "topic set jobs --reset retention.ms")
 	run(cli.ExitUsage, "cluster config set log.retention.ms=600000", question)
+	run(cli.ExitUsage, "cluster config set log.retention.minutes=10", question)
 	run(cli.ExitOK, "topic set jobs --retention-secs 1d")
 	run(cli.ExitOK, "cluster config set log.retention.ms=600000 --yes")
 	run(cli.ExitUsage, "topic set jobs --reset retention.ms", question)
-	run(cli.ExitOK, "topic set jobs --reset retention.ms --set cleanup.policy=compact")
+	run(cli.ExitUsage, "topic set jobs --set cleanup.policy=compact", question)
+	run(cli.ExitOK, "topic set jobs --reset retention.ms --set cleanup.policy=compact --yes")
 	run(cli.ExitUsage, "topic set jobs --set cleanup.policy=delete", question)
 	run(cli.ExitOK, "topic set jobs --set cleanup.policy=delete --yes")
 }

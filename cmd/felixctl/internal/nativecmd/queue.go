@@ -195,6 +195,9 @@ requires --force, which ends the claims.`,
 		}
 		a.warnIfNew(ctx, q)
 		position := strings.Join(args, " ")
+		if position != "latest" {
+			position += " and deliver every job from there, even if it was acknowledged or cancelled"
+		}
 		if err := a.Confirm("move " + q.name + " to " + position); err != nil {
 			return err
 		}
