@@ -3,14 +3,11 @@ package kafkaproto
 import (
 	"cmp"
 	"context"
-	"crypto/x509"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/netip"
 	"reflect"
 	"slices"
-	"time"
 
 	"go.uber.org/zap"
 
@@ -30,13 +27,11 @@ var errForwardedCredential = errcode.New(errcode.UnauthorizedCluster,
 // ForwardedChanges runs on a controller. It authenticates, authorizes and audits the metadata changes that a node with
 // a broker-only certificate forwards for its clients. See docs/design/rpc.md.
 type ForwardedChanges struct {
-	Authenticator *Authenticator
-	Anonymous     *Caller               // nil rejects anonymous clients
-	ClientCAs     func() *x509.CertPool // nil rejects client certificates; must not return nil
+	Clients        *access.Forwarded
+	AnonymousAdmin bool // an anonymous client manages the cluster
 
 	AutoCreateNamespaces bool
 	Audit                *audit.Log
-	Now                  func() time.Time
 }
 
 // Apply implements controller.Authorizer.
@@ -45,8 +40,10 @@ func (f *ForwardedChanges) Apply(
 ) (res metadata.Result, err error) {
 	addr, _ := netip.ParseAddr(claimed.Credential.Address) // only the broker knows it
 	actor := audit.Actor{Protocol: "kafka", Address: addr, Tenant: claimed.Tenant, Via: string(from)}
-	cmd, image := claimed.Command, f.Authenticator.Image()
-	id, err := f.authenticate(ctx, addr, claimed.Tenant, &claimed.Credential)
+	cmd, image := claimed.Command, f.Clients.Authenticator.Image()
+	client, err := f.Clients.Authenticate(ctx, addr, claimed.Tenant, &claimed.Credential)
+	id, err := identityOf(client, err)
+	id.Caller.ManagesCluster = client.Anonymous && f.AnonymousAdmin
 	if err == nil {
 		id.resolve(addr)
 	}
@@ -68,55 +65,6 @@ func (f *ForwardedChanges) Apply(
 	}
 	f.audit(actor, cmd, res, err)
 	return res, err
-}
-
-// authenticate relies on nothing that a broker can derive from its metadata and its configuration for other clients.
-func (f *ForwardedChanges) authenticate(
-	ctx context.Context, from netip.Addr, tenant string, c *metadata.ClientCredential,
-) (id Identity, err error) {
-	v := f.Authenticator
-	switch {
-	case c.Token != "":
-		return v.VerifyToken(ctx, tenant, c.Token)
-	case c.ClientKey != "":
-		id.Source, err = v.Users.VerifyClientKey(access.Attempt{Tenant: tenant, User: c.User, From: from}, c.ClientKey)
-		return id, err
-	case c.StaticPassword != "":
-		return v.verifyStatic(ctx, from, tenant, c.StaticPassword)
-	case c.Certificates != "":
-		return f.verifyChain([]byte(c.Certificates))
-	}
-	return v.anonymous(f.Anonymous, tenant)
-}
-
-// anonymous returns the identity of a tenant's anonymous clients, if allowed is their caller.
-func (v *Authenticator) anonymous(allowed *Caller, tenant string) (id Identity, _ error) {
-	t := v.Image().Tenant(tenant)
-	if allowed == nil || allowed.Tenant != tenant || t == nil {
-		return id, errcode.New(errcode.AuthenticationFailed, "this node does not allow anonymous clients")
-	}
-	id.Caller = *allowed
-	id.Caller.Incarnation = t.Incarnation
-	return id, nil
-}
-
-// verifyChain repeats the checks of a TLS handshake, except that the client holds the private key.
-func (f *ForwardedChanges) verifyChain(der []byte) (Identity, error) {
-	chain, err := x509.ParseCertificates(der)
-	if err != nil || f.ClientCAs == nil {
-		return Identity{}, cmp.Or(err, errors.New("this controller has no kafka.client_ca"))
-	}
-	opts := x509.VerifyOptions{
-		Roots: f.ClientCAs(), Intermediates: x509.NewCertPool(), CurrentTime: f.Now(),
-		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
-	}
-	for _, cert := range chain[1:] {
-		opts.Intermediates.AddCert(cert)
-	}
-	if _, err := chain[0].Verify(opts); err != nil {
-		return Identity{}, err
-	}
-	return f.Authenticator.VerifyCertificate(chain[0])
 }
 
 // authorizeAccess reports whether cmd is one of those that call.changeAccess proposes, and if so authorizes it.

@@ -9,6 +9,7 @@ import (
 	"github.com/xdg-go/scram"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/metadata"
 )
@@ -44,6 +45,45 @@ type SCRAMVerifier interface {
 	// VerifyProof succeeds if proves returns true for one of the user's credentials.
 	VerifyProof(ctx context.Context, from netip.Addr, user string, m metadata.Mechanism,
 		proves func(metadata.Credential) bool) (Identity, error)
+}
+
+// Verifiers provides the verifiers of a Listener.
+type Verifiers struct{ *access.Authenticator }
+
+// VerifyPlain implements Verifier.
+func (v Verifiers) VerifyPlain(ctx context.Context, from netip.Addr, user, password string) (Identity, error) {
+	return identityOf(v.Authenticator.VerifyPlain(ctx, from, user, password))
+}
+
+// VerifyProof implements SCRAMVerifier.
+func (v Verifiers) VerifyProof(
+	ctx context.Context, from netip.Addr, user string, m metadata.Mechanism, proves func(metadata.Credential) bool,
+) (Identity, error) {
+	return identityOf(v.Authenticator.VerifyProof(ctx, from, user, m, proves))
+}
+
+// VerifyToken implements Listener.VerifyToken.
+func (v Verifiers) VerifyToken(ctx context.Context, tenant, token string) (Identity, error) {
+	return identityOf(v.Authenticator.VerifyToken(ctx, tenant, token))
+}
+
+// VerifyCertificate implements Listener.VerifyCertificate.
+func (v Verifiers) VerifyCertificate(cert *x509.Certificate) (Identity, error) {
+	return identityOf(v.Authenticator.VerifyCertificate(cert))
+}
+
+// identityOf converts the result of an authentication.
+func identityOf(c access.Client, err error) (Identity, error) {
+	if err != nil {
+		return Identity{}, err
+	}
+	id := Identity{Expires: c.Expires, credential: c.Credential}
+	if c.FullAccess {
+		id.Caller = Caller{Tenant: c.Source.Tenant, Incarnation: c.Source.Incarnation, Principal: c.Source.Principal}
+	} else {
+		id.Source = c.Source
+	}
+	return id, nil
 }
 
 // source returns Source, or an equivalent without grants if the identity is fixed. The receiver may be nil.

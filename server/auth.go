@@ -1,7 +1,10 @@
 package server
 
 import (
+	"cmp"
 	"crypto/sha256"
+	"crypto/tls"
+	"fmt"
 	"slices"
 	"time"
 
@@ -12,7 +15,6 @@ import (
 	"github.com/felixlog/felix/auth/idp"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/audit"
-	"github.com/felixlog/felix/kafkaproto"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/config"
 )
@@ -41,15 +43,59 @@ func (a *authenticators) open(
 	return err
 }
 
-func (a *authenticators) kafka(k *config.KafkaConfig, image func() *metadata.Image) *kafkaproto.Authenticator {
-	static := kafkaproto.StaticPasswords{}
+func (a *authenticators) clients(k *config.KafkaConfig, image func() *metadata.Image) *access.Authenticator {
+	static := access.StaticPasswords{}
 	for _, u := range k.PlainUsers {
 		static[u.Tenant] = sha256.Sum256([]byte(u.Password))
 	}
-	return &kafkaproto.Authenticator{
+	return &access.Authenticator{
 		Image: image, Users: a.access, Tokens: a.broker, Providers: a.providers, Static: static,
 		DefaultTenant: k.DefaultTenant, DistinguishedName: k.CertificateUser == "dn",
 	}
+}
+
+// forwardedClients returns the authenticator for the clients of other nodes.
+func (n *Node) forwardedClients(now func() time.Time) (*access.Forwarded, error) {
+	k := &n.config.Kafka
+	f := &access.Forwarded{
+		Authenticator: n.auth.clients(k, n.controller.Image), AnonymousTenant: k.AnonymousTenant, Now: now,
+	}
+	// Otherwise tls.client_ca only admits connections, and its certificates name no users.
+	byCertificate := func(l config.KafkaListener) bool { return l.Certificates }
+	if k.ClientCAFile != "" || slices.ContainsFunc(k.Listeners(), byCertificate) {
+		cas, err := n.certs.Trust(cmp.Or(k.ClientCAFile, n.config.TLS.ClientCAFile))
+		if err != nil {
+			return nil, fmt.Errorf("kafka.client_ca: %w", err)
+		}
+		f.ClientCAs = cas.Pool
+	}
+	return f, nil
+}
+
+// clientTLS returns the TLS settings of l, or nil if it uses plaintext.
+func (n *Node) clientTLS(l config.KafkaListener) (conf *tls.Config, err error) {
+	if l.TLS {
+		if conf, err = n.certs.Clients(n.listeners.clientAddrs()...); err != nil {
+			return nil, err
+		}
+	}
+	if l.Certificates {
+		if err := n.certs.RequireClientCA(conf, n.config.Kafka.ClientCAFile); err != nil {
+			return nil, fmt.Errorf("kafka.client_ca: %w", err)
+		}
+	}
+	return conf, nil
+}
+
+// httpSecurity returns the authenticator and the TLS settings of the HTTP API and the schema registry.
+func (n *Node) httpSecurity(users *access.Authenticator) (*access.HTTPAuthenticator, *tls.Config, error) {
+	l := n.config.HTTPSecurity()
+	accepted := access.HTTPListener{Certificates: l.Certificates, BindCertificates: l.TLS && n.config.TLS.BindSubject}
+	if l.Anonymous {
+		accepted.AnonymousTenant = n.config.Kafka.AnonymousTenant
+	}
+	conf, err := n.clientTLS(l)
+	return access.NewHTTPAuthenticator(users, accepted), conf, err
 }
 
 // warnIfNoSigningKeys logs how to create the first signing key if clients need tokens but no tenant can issue one.

@@ -28,7 +28,7 @@ func (n *Node) connectConsoles() *brokers.Client {
 	if n.services.kafka == nil {
 		return b
 	}
-	v := n.auth.kafka(&n.config.Kafka, n.controller.Image)
+	v := kafkaproto.Verifiers{Authenticator: n.auth.clients(&n.config.Kafka, n.controller.Image)}
 	security := kafkaproto.Listener{Name: n.listeners.kafka[0].Name, Verifier: v, VerifyToken: v.VerifyToken}
 	local, remote := b.ListenKafka()
 	n.services.acceptKafka(&n.tasks, local, security)

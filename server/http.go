@@ -13,7 +13,6 @@ import (
 	"github.com/felixlog/felix/httpproto"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/connlimit"
-	"github.com/felixlog/felix/kafkaproto"
 	"github.com/felixlog/felix/server/internal/config"
 )
 
@@ -72,7 +71,7 @@ func shutDownWithin(ctx context.Context, server *http.Server, timeout time.Durat
 
 // openHTTP starts the HTTP API. A broker needs it even without the listener, because other nodes forward to it.
 func (n *Node) openHTTP(now func() time.Time) error {
-	forwarded, err := n.forwardedChanges(now)
+	forwarded, err := n.forwardedClients(now)
 	if err != nil {
 		return err
 	}
@@ -87,11 +86,11 @@ func (n *Node) openHTTP(now func() time.Time) error {
 	if n.listeners.http == nil {
 		return nil
 	}
-	security, err := n.kafkaSecurity(n.config.HTTPSecurity())
+	clients, conf, err := n.httpSecurity(forwarded.Authenticator)
 	if err != nil {
 		return err
 	}
-	s.http = s.httpAPI.NewHTTPServer(kafkaproto.NewHTTPAuthenticator(forwarded.Authenticator, security).Authenticate, security.TLSConfig)
+	s.http = s.httpAPI.NewHTTPServer(clients.Authenticate, conf)
 	n.serveApplications("the HTTP API", s.http, n.listeners.http, connlimit.Options{
 		Max: n.descriptors.httpAPIConnections, Memory: n.memory.Share(budget.HTTPConnections), ConnBytes: httpConnectionBytes,
 	})

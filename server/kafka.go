@@ -5,11 +5,11 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/kafkaproto"
 	"github.com/felixlog/felix/server/internal/config"
 )
@@ -102,29 +102,22 @@ func (n *Node) describeQuorum(ctx context.Context) (kafkaproto.Quorum, error) {
 func (n *Node) kafkaSecurity(l config.KafkaListener) (out kafkaproto.Listener, err error) {
 	k := &n.config.Kafka
 	out = kafkaproto.Listener{Name: l.Name, BindCertificates: l.TLS && n.config.TLS.BindSubject}
-	v := n.auth.kafka(&n.config.Kafka, n.controller.Image)
+	v := kafkaproto.Verifiers{Authenticator: n.auth.clients(&n.config.Kafka, n.controller.Image)}
 	if l.SASL {
 		out.Verifier, out.SCRAM, out.VerifyToken = v, v, v.VerifyToken
 	}
 	if l.Anonymous {
 		out.Anonymous = anonymousCaller(k)
 	}
-	if l.TLS {
-		if out.TLSConfig, err = n.certs.Clients(n.listeners.clientAddrs()...); err != nil {
-			return out, err
-		}
-	}
 	if l.Certificates {
 		out.VerifyCertificate = v.VerifyCertificate
-		if err := n.certs.RequireClientCA(out.TLSConfig, k.ClientCAFile); err != nil {
-			return out, fmt.Errorf("kafka.client_ca: %w", err)
-		}
 	}
-	return out, nil
+	out.TLSConfig, err = n.clientTLS(l)
+	return out, err
 }
 
 func anonymousCaller(k *config.KafkaConfig) *kafkaproto.Caller {
-	return &kafkaproto.Caller{Tenant: k.AnonymousTenant, Principal: "anonymous", ManagesCluster: k.AnonymousAdmin}
+	return &kafkaproto.Caller{Tenant: k.AnonymousTenant, Principal: access.AnonymousPrincipal, ManagesCluster: k.AnonymousAdmin}
 }
 
 // authorizeBrokers lets this node, whenever it leads the controllers, check the changes that brokers forward for their
@@ -133,31 +126,14 @@ func (n *Node) authorizeBrokers(now func() time.Time) error {
 	if n.peers == nil || !n.config.HasRole(config.RoleController) {
 		return nil
 	}
-	f, err := n.forwardedChanges(now)
-	if err == nil {
-		n.controller.SetAuthorizer(f.Apply)
+	clients, err := n.forwardedClients(now)
+	if err != nil {
+		return err
 	}
-	return err
-}
-
-// forwardedChanges returns the authenticator for the clients of other nodes.
-func (n *Node) forwardedChanges(now func() time.Time) (*kafkaproto.ForwardedChanges, error) {
-	k := &n.config.Kafka
 	f := &kafkaproto.ForwardedChanges{
-		Authenticator:        n.auth.kafka(k, n.controller.Image),
-		AutoCreateNamespaces: autoCreateNamespaces, Audit: n.auth.audit, Now: now,
+		Clients: clients, AnonymousAdmin: n.config.Kafka.AnonymousAdmin, AutoCreateNamespaces: autoCreateNamespaces,
+		Audit: n.auth.audit,
 	}
-	// Otherwise tls.client_ca only admits connections, and its certificates name no users.
-	byCertificate := func(l config.KafkaListener) bool { return l.Certificates }
-	if k.ClientCAFile != "" || slices.ContainsFunc(k.Listeners(), byCertificate) {
-		cas, err := n.certs.Trust(cmp.Or(k.ClientCAFile, n.config.TLS.ClientCAFile))
-		if err != nil {
-			return nil, fmt.Errorf("kafka.client_ca: %w", err)
-		}
-		f.ClientCAs = cas.Pool
-	}
-	if k.AnonymousTenant != "" {
-		f.Anonymous = anonymousCaller(k)
-	}
-	return f, nil
+	n.controller.SetAuthorizer(f.Apply)
+	return nil
 }

@@ -20,8 +20,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/internal/testcert"
-	"github.com/felixlog/felix/kafkaproto"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -168,7 +168,7 @@ func TestACLNamesACertificateSubjectAsKafkaDoes(t *testing.T) {
 	s.check(err)
 	cert := &x509.Certificate{RawSubject: der}
 	cert.Subject.FillFromRDNSequence(&subject)
-	v := kafkaproto.Authenticator{Users: s.auth.access, DefaultTenant: "default", DistinguishedName: true}
+	v := access.Authenticator{Users: s.auth.access, DefaultTenant: "default", DistinguishedName: true}
 	id, err := v.VerifyCertificate(cert)
 	s.check(err)
 	if id.Source.Principal != "user:"+name || len(id.Source.Grants.Permissions()) == 0 {

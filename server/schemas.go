@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
+	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/connlimit"
-	"github.com/felixlog/felix/kafkaproto"
 	"github.com/felixlog/felix/schemas"
 )
 
@@ -20,7 +20,7 @@ func (ls *listeners) bindSchemas(ctx context.Context) (err error) {
 // openSchemas starts the schema registry. A node needs it even without the listener: it may lead the registry's shard,
 // and its console reads schemas.
 func (n *Node) openSchemas(now func() time.Time) error {
-	forwarded, err := n.forwardedChanges(now)
+	forwarded, err := n.forwardedClients(now)
 	if err != nil {
 		return err
 	}
@@ -38,15 +38,15 @@ func (n *Node) openSchemas(now func() time.Time) error {
 		n.tasks.onStop(service.ServeRelayed())
 	}
 	users := forwarded.Authenticator
-	n.services.localSchemas = service.Handler(kafkaproto.NewHTTPAuthenticator(users, kafkaproto.Listener{}).Authenticate)
+	n.services.localSchemas = service.Handler(access.NewHTTPAuthenticator(users, access.HTTPListener{}).Authenticate)
 	if n.listeners.schemas == nil {
 		return nil
 	}
-	security, err := n.kafkaSecurity(n.config.HTTPSecurity())
+	clients, conf, err := n.httpSecurity(users)
 	if err != nil {
 		return err
 	}
-	n.services.schemas = service.NewServer(kafkaproto.NewHTTPAuthenticator(users, security).Authenticate, security.TLSConfig)
+	n.services.schemas = service.NewServer(clients.Authenticate, conf)
 	n.serveApplications("the schema registry", n.services.schemas, n.listeners.schemas,
 		connlimit.Options{Max: n.descriptors.httpConnections})
 	return nil

@@ -1,4 +1,4 @@
-package kafkaproto
+package access
 
 import (
 	"cmp"
@@ -13,7 +13,6 @@ import (
 	"sync"
 
 	"github.com/felixlog/felix/auth"
-	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/metadata"
 )
@@ -24,11 +23,18 @@ const maxCachedPasswords = 4096
 var errNoCredential = errcode.New(errcode.AuthenticationFailed,
 	"send a user and its secret with Basic authentication, or a Bearer token")
 
-// HTTPAuthenticator accepts the clients of a Kafka listener over HTTP. Basic authentication stands for SASL PLAIN, and
+// HTTPListener describes which clients a listener accepts, besides those with a password or a token.
+type HTTPListener struct {
+	AnonymousTenant  string // of the clients without credentials; empty rejects them
+	Certificates     bool   // a verified client certificate names a user
+	BindCertificates bool   // a password or token must come with a client certificate of the same principal
+}
+
+// HTTPAuthenticator accepts the same clients over HTTP as over Kafka. Basic authentication stands for SASL PLAIN, and
 // a Bearer token for OAUTHBEARER. It is safe for concurrent use.
 type HTTPAuthenticator struct {
 	users    *Authenticator
-	listener Listener
+	listener HTTPListener
 	salt     string
 
 	mu sync.Mutex
@@ -38,7 +44,7 @@ type HTTPAuthenticator struct {
 }
 
 // NewHTTPAuthenticator returns an authenticator for users. l decides about anonymous clients and certificates.
-func NewHTTPAuthenticator(users *Authenticator, l Listener) *HTTPAuthenticator {
+func NewHTTPAuthenticator(users *Authenticator, l HTTPListener) *HTTPAuthenticator {
 	return &HTTPAuthenticator{users: users, listener: l, salt: rand.Text(), keys: map[[sha256.Size]byte]string{}}
 }
 
@@ -46,7 +52,7 @@ func NewHTTPAuthenticator(users *Authenticator, l Listener) *HTTPAuthenticator {
 func (a *HTTPAuthenticator) Authenticate(
 	r *http.Request, from netip.Addr,
 ) (_ *auth.Identity, _ metadata.ClientCredential, err error) {
-	var id Identity
+	var id Client
 	claimed := &auth.Identity{Address: from}
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	hasCertificate := r.TLS != nil && len(r.TLS.VerifiedChains) > 0
@@ -65,33 +71,33 @@ func (a *HTTPAuthenticator) Authenticate(
 		id, err = a.users.VerifyToken(r.Context(), claimed.Tenant, token)
 	case scheme != "":
 		err = errNoCredential
-	case a.listener.VerifyCertificate != nil && hasCertificate:
-		id, err = a.listener.VerifyCertificate(r.TLS.PeerCertificates[0])
+	case a.listener.Certificates && hasCertificate:
+		id, err = a.users.VerifyCertificate(r.TLS.PeerCertificates[0])
 		for _, cert := range r.TLS.PeerCertificates {
-			id.credential.Certificates += string(cert.Raw)
+			id.Credential.Certificates += string(cert.Raw)
 		}
-	case a.listener.Anonymous != nil:
-		id, err = a.users.anonymous(a.listener.Anonymous, a.listener.Anonymous.Tenant)
+	case a.listener.AnonymousTenant != "":
+		id, err = a.users.anonymous(a.listener.AnonymousTenant, a.listener.AnonymousTenant)
 	default:
-		return nil, id.credential, errNoCredential
+		return nil, id.Credential, errNoCredential
 	}
 	if err == nil && scheme != "" && a.listener.BindCertificates &&
-		(!hasCertificate || id.source().CheckCertificate(r.TLS.PeerCertificates[0]) != nil) {
+		(!hasCertificate || id.Source.CheckCertificate(r.TLS.PeerCertificates[0]) != nil) {
 		err = errcode.New(errcode.AuthenticationFailed, "the client certificate was issued to a different principal")
 	}
-	if named := r.Header.Get("Felix-Tenant"); err == nil && named != "" && named != id.source().Tenant {
+	if named := r.Header.Get("Felix-Tenant"); err == nil && named != "" && named != id.Source.Tenant {
 		err = errcode.New(errcode.AuthenticationFailed, "the credential is not of the tenant in Felix-Tenant: name a user as TENANT/USER")
 	}
 	if err != nil {
 		return claimed, metadata.ClientCredential{}, err
 	}
-	id.credential.Address = from.String()
-	return id.withGrants(from), id.credential, nil
+	id.Credential.Address = from.String()
+	return id.withGrants(from), id.Credential, nil
 }
 
 func (a *HTTPAuthenticator) verifyPassword(
 	ctx context.Context, from netip.Addr, user, password string,
-) (id Identity, err error) {
+) (id Client, err error) {
 	hash, at := sha256.Sum256(fmt.Appendf(nil, "%s %q %q", a.salt, user, password)), a.users.attempt(from, user)
 	a.mu.Lock()
 	key, cached := a.keys[hash]
@@ -102,8 +108,8 @@ func (a *HTTPAuthenticator) verifyPassword(
 			id.Source, err = a.users.Users.VerifyClientKey(at, key)
 			return err
 		})
-		id.credential.User, id.credential.ClientKey = at.User, key
-		if !errors.Is(err, access.ErrBadCredentials) {
+		id.Credential.User, id.Credential.ClientKey = at.User, key
+		if !errors.Is(err, ErrBadCredentials) {
 			return id, err
 		}
 	}
@@ -111,32 +117,21 @@ func (a *HTTPAuthenticator) verifyPassword(
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	delete(a.keys, hash)
-	if err == nil && id.credential.ClientKey != "" {
+	if err == nil && id.Credential.ClientKey != "" {
 		if len(a.keys) >= maxCachedPasswords {
 			clear(a.keys)
 		}
-		a.keys[hash] = id.credential.ClientKey
+		a.keys[hash] = id.Credential.ClientKey
 	}
 	return id, err
 }
 
-// withGrants returns the identity at an address. An anonymous client or one with a static password has full access to
-// its tenant's data.
-func (id *Identity) withGrants(from netip.Addr) *auth.Identity {
-	who := id.source()
-	if id.Source == nil {
+// withGrants returns the identity at an address. It turns FullAccess into grants.
+func (id *Client) withGrants(from netip.Addr) *auth.Identity {
+	who := id.Source
+	if id.FullAccess {
 		all := auth.Permission{Action: auth.TenantManage, Object: auth.Object{Kind: auth.TenantObject, Tenant: who.Tenant}}
 		who.Grants = auth.NewGrants(who.Tenant, auth.Expand([]auth.Permission{all}))
 	}
 	return who.From(from)
-}
-
-// Identify checks a credential that the HTTPAuthenticator of any node has returned.
-func (f *ForwardedChanges) Identify(ctx context.Context, tenant string, c metadata.ClientCredential) (*auth.Identity, error) {
-	from, _ := netip.ParseAddr(c.Address) // only the sender knows it
-	id, err := f.authenticate(ctx, from, tenant, &c)
-	if err != nil {
-		return nil, err
-	}
-	return id.withGrants(from), nil
 }

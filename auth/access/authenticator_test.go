@@ -1,4 +1,4 @@
-package kafkaproto
+package access
 
 import (
 	"crypto/sha256"
@@ -32,7 +32,7 @@ func TestStaticVerifier(t *testing.T) {
 				}
 				return
 			}
-			if id.Caller.Tenant != tt.user || !id.Expires.IsZero() {
+			if id.Source.Tenant != tt.user || !id.Expires.IsZero() {
 				t.Errorf("got %+v, want tenant %s and no expiry", id, tt.user)
 			}
 		})
