@@ -1,7 +1,7 @@
 package console
 
 import (
-	"bytes"
+	"context"
 	"slices"
 	"strings"
 
@@ -41,6 +41,7 @@ func (r *record) fields() *recordfilter.Record {
 
 // selection is the search in a request's query.
 type selection struct {
+	ctx    context.Context //nolint:containedctx // that of the request
 	text   []byte
 	filter *recordfilter.Filter
 	// undecoded selects the records for which the search has no result, instead of the matches.
@@ -54,7 +55,9 @@ func (r *request) selection() (*selection, error) {
 	if err != nil {
 		return nil, invalid("The filter is not valid %s.", err)
 	}
-	return &selection{text: []byte(r.raw("q")), filter: filter, undecoded: r.value("undecoded") != ""}, nil
+	return &selection{
+		ctx: r.http.Context(), text: []byte(r.raw("q")), filter: filter, undecoded: r.value("undecoded") != "",
+	}, nil
 }
 
 // match returns an error if rec might match, but cannot be read or decoded.
@@ -62,12 +65,13 @@ func (s *selection) match(rec *record) (bool, error) {
 	if rec.err != nil {
 		return false, rec.err
 	}
-	inHeader := func(h header) bool { return bytes.Contains(h.name, s.text) || bytes.Contains(h.value, s.text) }
-	hasText := bytes.Contains(rec.value, s.text) || bytes.Contains(rec.key, s.text) || slices.ContainsFunc(rec.headers, inHeader) ||
-		bytes.Contains(rec.encodedValue.decode(), s.text) || bytes.Contains(rec.encodedKey.decode(), s.text)
+	in := func(data []byte) bool { return recordfilter.Contains(data, s.text) }
+	inHeader := func(h header) bool { return in(h.name) || in(h.value) }
+	hasText := in(rec.value) || in(rec.key) || slices.ContainsFunc(rec.headers, inHeader) ||
+		in(rec.encodedValue.decode()) || in(rec.encodedKey.decode())
 	switch {
 	case hasText && s.filter != nil:
-		return s.filter.Match(rec.fields())
+		return s.filter.Match(s.ctx, rec.fields())
 	case hasText:
 		return true, nil
 	case rec.encodedValue.failed():

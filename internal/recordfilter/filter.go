@@ -2,6 +2,7 @@ package recordfilter
 
 import (
 	"cmp"
+	"context"
 	"math"
 	"math/big"
 	"strconv"
@@ -25,13 +26,17 @@ type comparison struct {
 	literal  Value
 }
 
-// Match reports whether r satisfies f. It returns an error instead if Record.Get fails for one of the fields of f.
-func (f *Filter) Match(r *Record) (bool, error) {
+// Match reports whether r satisfies f. It returns an error instead if Record.Get fails for one of the fields of f, or
+// if ctx ends, because each comparison can scan a large record.
+func (f *Filter) Match(ctx context.Context, r *Record) (bool, error) {
 	if f == nil {
 		return true, nil
 	}
 	var results uint64
 	for i, c := range f.comparisons {
+		if err := ctx.Err(); err != nil {
+			return false, err
+		}
 		v, err := r.Get(c.field)
 		if err != nil {
 			return false, err

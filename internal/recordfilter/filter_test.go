@@ -1,6 +1,7 @@
 package recordfilter
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"testing"
@@ -34,7 +35,7 @@ func TestFiltersCompareFields(t *testing.T) {
 	} {
 		for _, text := range filters {
 			f, parseErr := Parse(text)
-			if got, err := f.Match(newRecord("alice", change)); got != want || err != nil || parseErr != nil {
+			if got, err := f.Match(t.Context(), newRecord("alice", change)); got != want || err != nil || parseErr != nil {
 				t.Errorf("%s: got %t, %v, %v", text, got, parseErr, err)
 			}
 		}
@@ -58,7 +59,7 @@ func TestRecordThatCannotBeDecodedIsAnErrorOnlyIfTheFilterNeedsIt(t *testing.T) 
 		{tombstone, `value = null and value.a = null`, ""},
 	} {
 		f, _ := Parse(c.filter)
-		if got, err := f.Match(c.record); got != (c.wantErr == "") || err != nil && err.Error() != c.wantErr {
+		if got, err := f.Match(t.Context(), c.record); got != (c.wantErr == "") || err != nil && err.Error() != c.wantErr {
 			t.Errorf("%s: got %t, %v, want the error %q", c.filter, got, err, c.wantErr)
 		}
 	}
@@ -111,11 +112,38 @@ func FuzzFilter(f *testing.F) {
 		if e, ok := errors.AsType[*SyntaxError](err); err != nil && (!ok || e.Position < 1 || e.Position > len(text)+1) {
 			t.Errorf("got %v", err)
 		}
-		_, _ = filter.Match(newRecord(value, value))
+		Contains([]byte(value), []byte("ü"))
+		_, _ = filter.Match(t.Context(), newRecord(value, value))
 		ConnectPayload([]byte(value))
 		field, err := ParseField(Member("value", text))
 		if len(text) < maxBytes/8 && utf8.ValidString(text) && (err != nil || field.path[0] != text) {
 			t.Errorf("the member %q became %+v, %v", text, field, err)
 		}
 	})
+}
+
+func TestContainsFindsTextThatJSONHasEscaped(t *testing.T) {
+	const data = `{"city": "Z\u00fcrich", "url": "https:\/\/a\/x", "face": "\ud83d\ude00", "path": "c:\\u00e4\\"}`
+	for text, want := range map[string]bool{
+		`"city": "Zürich"`: true, `Z\u00fc`: true, "//a/x": true, "😀": true, `c:\u00e4\"}`: true, "ä": false,
+	} {
+		if got := Contains([]byte(data), []byte(text)); got != want {
+			t.Errorf("%s: got %t", text, got)
+		}
+	}
+}
+
+func TestFilterStopsWithinARecordWhenItsSearchEnds(t *testing.T) {
+	f, _ := Parse(`header.a = "x" or header.b = "x"`)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	var read []string
+	_, err := f.Match(ctx, &Record{Header: func(name string) []byte {
+		read = append(read, name)
+		cancel()
+		return nil
+	}})
+	if !errors.Is(err, context.Canceled) || len(read) != 1 {
+		t.Errorf("got %v after reading %v", err, read)
+	}
 }

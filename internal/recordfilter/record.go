@@ -101,16 +101,33 @@ func (v Value) contains(text string) bool {
 	if strings.Contains(v.Text(), text) {
 		return true
 	}
-	if v.result.Type != gjson.JSON || !strings.Contains(v.result.Raw, `\`) {
-		return false
+	return v.result.Type == gjson.JSON && strings.Contains(unescape(v.result.Raw), text)
+}
+
+// Contains reports whether text is in data, either as it is or, if data is JSON, written with escapes.
+func Contains(data, text []byte) bool {
+	if bytes.Contains(data, text) {
+		return true
 	}
-	for decoder := json.NewDecoder(strings.NewReader(v.result.Raw)); ; {
-		decoder.UseNumber()
-		token, err := decoder.Token()
-		if s, isString := token.(string); err != nil || isString && strings.Contains(s, text) {
-			return err == nil
+	return bytes.IndexByte(data, '\\') >= 0 && json.Valid(data) && strings.Contains(unescape(string(data)), string(text))
+}
+
+// unescape replaces the escapes in valid JSON by the characters that they stand for.
+func unescape(rest string) string {
+	var out strings.Builder
+	for start := strings.IndexByte(rest, '\\'); start >= 0; start = strings.IndexByte(rest, '\\') {
+		// Decode up to the end of the string at once, which keeps surrogate pairs together.
+		end := start
+		for ; rest[end] != '"'; end++ {
+			if rest[end] == '\\' {
+				end++
+			}
 		}
+		out.WriteString(rest[:start])
+		out.WriteString(gjson.Parse(`"` + rest[start:end+1]).Str)
+		rest = rest[end:]
 	}
+	return out.String() + rest
 }
 
 // child returns a member or an element. It avoids the library's paths, in which many characters have a meaning.

@@ -2,7 +2,6 @@ package recordio
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"errors"
 	"slices"
@@ -54,7 +53,7 @@ func (f *Printer) Print(stored *kgo.Record) error {
 	if f.hasKey && (rec.Key == nil || string(rec.Key) != f.key) {
 		return nil
 	}
-	if text := []byte(f.grep); !bytes.Contains(rec.Value, text) && !bytes.Contains(rec.Key, text) {
+	if text := []byte(f.grep); !recordfilter.Contains(rec.Value, text) && !recordfilter.Contains(rec.Key, text) {
 		return nil
 	}
 	if f.filter != nil && !f.matchesFilter(rec) {
@@ -66,7 +65,7 @@ func (f *Printer) Print(stored *kgo.Record) error {
 }
 
 func (f *Printer) matchesFilter(rec *Record) bool {
-	matches, err := f.filter.Match(rec.fields())
+	matches, err := f.filter.Match(context.Background(), rec.fields())
 	if err != nil {
 		if f.undecoded++; f.undecoded <= maxDecodeWarnings {
 			f.warnf("--filter cannot examine record %d:%s: %v", rec.Partition, cli.IntOrDash(rec.Offset), err)
