@@ -76,15 +76,8 @@ func (t *tokenCache) remove(id [sha256.Size]byte) {
 	delete(t.old, id)
 }
 
-// cacheKey hashes the tenant and token, so that cache keys contain no secrets.
-func cacheKey(tenant, token string) (id [sha256.Size]byte) {
-	h := sha256.New()
-	_, _ = h.Write([]byte(tenant)) // never fails
-	_, _ = h.Write([]byte{0})      // separator; not valid in a tenant name
-	_, _ = h.Write([]byte(token))
-	h.Sum(id[:0])
-	return id
-}
+// cacheKey hashes the token, so that cache keys contain no secrets.
+func cacheKey(token string) [sha256.Size]byte { return sha256.Sum256([]byte(token)) }
 
 // cacheEntry is a cached result of Verify.
 type cacheEntry struct {

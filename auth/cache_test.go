@@ -71,14 +71,14 @@ func TestTokenCacheIsBounded(t *testing.T) {
 			t.Fatalf("after %d tokens the cache holds %d bytes", i, total)
 		}
 	}
-	if _, ok := v.cache.get(cacheKey("t1", first), now); !ok {
+	if _, ok := v.cache.get(cacheKey(first), now); !ok {
 		t.Error("a frequently used token was evicted")
 	}
 	v.cache = newTokenCache(-1)
 	if _, err := v.Verify(t.Context(), "t1", first); err != nil {
 		t.Fatal(err)
 	}
-	if _, ok := v.cache.get(cacheKey("t1", first), now); ok {
+	if _, ok := v.cache.get(cacheKey(first), now); ok {
 		t.Error("a disabled cache returned an entry")
 	}
 }

@@ -128,8 +128,8 @@ func (v *Verifier) Verify(ctx context.Context, tenant, token string) (*Identity,
 		}
 		return nil, credErr
 	}
-	now, id := v.opts.Now(), cacheKey(tenant, token)
-	if e, ok := v.cache.get(id, now); ok {
+	now, id := v.opts.Now(), cacheKey(token)
+	if e, ok := v.cache.get(id, now); ok && e.identity.Tenant == tenant {
 		keys, credErr := v.tenantKeys(ctx, tenant)
 		if credErr != nil {
 			return nil, credErr
@@ -160,6 +160,14 @@ func (v *Verifier) Verify(ctx context.Context, tenant, token string) (*Identity,
 	identity.Incarnation, identity.Key = key.Incarnation, key.Public
 	v.cache.put(id, cacheEntry{identity: identity, key: key.Public})
 	return identity, nil
+}
+
+// CachedTenant returns the tenant of a token that Verify has cached, or "". The token must still be verified.
+func (v *Verifier) CachedTenant(token string) string {
+	if e, ok := v.cache.get(cacheKey(token), v.opts.Now()); ok {
+		return e.identity.Tenant
+	}
+	return ""
 }
 
 // tenantKeys validates the tenant name and fetches the tenant's public keys.

@@ -27,7 +27,7 @@ import (
 )
 
 // createTenant creates a tenant with a signing key and returns a signer for its tokens.
-func createTenant(t *testing.T, n *Node, tenant string, seed byte) *auth.Signer {
+func createTenant(t testing.TB, n *Node, tenant string, seed byte) *auth.Signer {
 	t.Helper()
 	key := metadata.KeyFromSeed(bytes.Repeat([]byte{seed}, ed25519.SeedSize))
 	for _, cmd := range []metadata.Command{
@@ -44,7 +44,7 @@ func createTenant(t *testing.T, n *Node, tenant string, seed byte) *auth.Signer 
 	return signer
 }
 
-func mintToken(t *testing.T, by *auth.Signer, c auth.Claims, permissions ...string) string {
+func mintToken(t testing.TB, by *auth.Signer, c auth.Claims, permissions ...string) string {
 	t.Helper()
 	list, err := auth.ParsePermissions(permissions)
 	if err != nil {

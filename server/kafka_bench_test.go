@@ -54,18 +54,20 @@ func BenchmarkKafkaAuthorization(b *testing.B) {
 // cpuPerRequest repeats a request and returns the process's CPU time for each, in nanoseconds.
 func (c *kafkaConn) cpuPerRequest(frame []byte) float64 {
 	const requests = 500
-	cpuTime := func() int64 {
-		var usage syscall.Rusage
-		c.s.check(syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
-		return usage.Utime.Nano() + usage.Stime.Nano()
-	}
 	c.s.check(c.SetDeadline(time.Now().Add(testTimeout)))
-	response, start := make([]byte, 4096), cpuTime()
+	response, start := make([]byte, 4096), c.s.cpuTime()
 	for range requests {
 		_, _ = c.Write(frame) // the read reports a failure
 		if n, err := io.ReadAtLeast(c, response, 4); err != nil || n != 4+int(binary.BigEndian.Uint32(response)) {
 			c.s.t.Fatalf("read %d bytes of a response: %v", n, err)
 		}
 	}
-	return float64(cpuTime()-start) / requests
+	return float64(c.s.cpuTime()-start) / requests
+}
+
+// cpuTime returns the process's CPU time in nanoseconds.
+func (s *securedNode) cpuTime() int64 {
+	var usage syscall.Rusage
+	s.check(syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
+	return usage.Utime.Nano() + usage.Stime.Nano()
 }

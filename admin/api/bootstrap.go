@@ -200,6 +200,6 @@ func (c *call) mintDevToken() (response, error) {
 		return response{}, newError(http.StatusForbidden, codeForbidden,
 			"the principal has none of the requested permissions")
 	}
-	token, err := c.mint(claims)
+	token, err := c.mint(claims, c.server.opts.TokenTTL)
 	return ok(token), err
 }

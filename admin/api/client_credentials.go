@@ -73,7 +73,7 @@ func (c *call) grantClientCredentials() (apitypes.Token, error) {
 	if err != nil {
 		return apitypes.Token{}, err
 	}
-	return c.issueToken(id, &apitypes.TokenRequest{Audience: &audience})
+	return c.issueToken(id, &apitypes.TokenRequest{Audience: &audience}, c.server.opts.TokenTTL)
 }
 
 // parseClientCredentials returns the requested audience, and at least one way to read the client's credentials.

@@ -79,9 +79,9 @@ func TestClientSecretsCountAsGuesses(t *testing.T) {
 		r := newFixture(t)
 		defer func() { _ = r.c.Close() }()
 		start := time.Now()
-		for range 4 {
-			r.postForm(password{"app", "both+readings"}, clientGrant)
-			r.postForm(password{}, clientGrant+"&client_id=app&client_secret=wrong")
+		for _, guess := range []string{"a", "b", "c", "d"} {
+			r.postForm(password{"app", "both+readings" + guess}, clientGrant)
+			r.postForm(password{}, clientGrant+"&client_id=app&client_secret="+guess)
 		}
 		if delay := time.Since(start); delay != 2*time.Second {
 			t.Errorf("12 guesses were delayed by %v, want a second for each after the tenth", delay)

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"net/http"
 	"strings"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -104,14 +105,15 @@ func (c *call) issueLoginTokens(l *metadata.Login, req *apitypes.TokenRequest) (
 	if err != nil {
 		return nil, apitypes.Token{}, newError(http.StatusForbidden, codeForbidden, "the issuer is no longer trusted")
 	}
-	token, err := c.issueToken(id, req)
+	secondsLeft := max(1, l.Expires-c.server.opts.LatestNow().Unix()) // zero would omit the field
+	token, err := c.issueToken(id, req, min(c.server.opts.TokenTTL, time.Duration(secondsLeft)*time.Second))
 	if err != nil {
 		return nil, token, err
 	}
 	secret := rand.Text()
 	l.Digest = digestOf(secret)
 	token.RefreshToken = l.Principal + "-" + l.ID + "." + secret
-	token.RefreshExpiresIn = max(1, l.Expires-c.server.opts.LatestNow().Unix()) // zero would omit the field
+	token.RefreshExpiresIn = secondsLeft
 	return id, token, nil
 }
 

@@ -143,6 +143,7 @@ func TestExchangeValidatesProviderTokens(t *testing.T) {
 
 func TestProviderKeyRotationAndOutage(t *testing.T) {
 	r := newProviderFixture(t)
+	r.s.opts.RefreshTokenTTL = 48 * time.Hour // outlasts the cached keys
 	first, retired := r.login(200, nil), r.externalToken(nil)
 	r.rotateKey()
 	for range 3 {
@@ -175,9 +176,9 @@ func TestRefreshTokensAreSingleUse(t *testing.T) {
 	r.s.opts.Controller, r.s.opts.WriteTimeout = hangingController{r.c}, time.Millisecond
 	r.refresh(503, separate)
 	r.s.opts.Controller, r.s.opts.WriteTimeout = r.c, time.Minute
-	r.now = r.now.Add(29 * 24 * time.Hour)
+	r.now = r.now.Add(11 * time.Hour)
 	separate = r.refresh(200, separate)
-	r.now = r.now.Add(24 * time.Hour)
+	r.now = r.now.Add(time.Hour)
 	checkJSON(t, r.refresh(403, separate), want)
 }
 
@@ -344,4 +345,15 @@ func TestAudienceClaimIsMatchedInsteadOfAud(t *testing.T) {
 	for _, bad := range []any{nil, "", "other", 1, []string{}, object{"felix": true}} {
 		r.login(401, object{"aud": "felix", "client_id": bad})
 	}
+}
+
+func TestLoginAndItsTokensEndAfterTwelveHours(t *testing.T) {
+	r := newProviderFixture(t)
+	login := r.login(200, nil)
+	r.now = r.now.Add(12*time.Hour - time.Minute)
+	login = r.refresh(200, login)
+	r.expect(200, "GET", nsPath, login.field("felix_token"), "")
+	r.now = r.now.Add(time.Minute + auth.Leeway)
+	r.refresh(403, login)
+	r.expect(401, "GET", nsPath, login.field("felix_token"), "")
 }

@@ -48,7 +48,7 @@ type Verifier interface {
 // Defaults of Options.
 const (
 	DefaultTokenTTL        = 15 * time.Minute
-	DefaultRefreshTokenTTL = 30 * 24 * time.Hour
+	DefaultRefreshTokenTTL = 12 * time.Hour
 )
 
 // maxConnectionsPerAddress limits the connections from one non-loopback IP address.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"time"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
@@ -58,7 +59,7 @@ func exchangeToken(c *call) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	token, err := c.issueToken(id, &req)
+	token, err := c.issueToken(id, &req, c.server.opts.TokenTTL)
 	return ok(token), err
 }
 
@@ -73,7 +74,7 @@ func (c *call) verifyUser(candidates ...password) (id *auth.Identity, err error)
 		if id, err = c.server.opts.Access.VerifyPassword(c.ctx, attempt, p.secret); err == nil {
 			return id, nil
 		}
-		actor.Principal = metadata.UserPrefix + p.user
+		actor.Principal = metadata.UserPrefix + access.NameToLog(p.user, p.secret)
 		if errors.Is(err, access.ErrThrottled) {
 			break
 		}
@@ -99,7 +100,7 @@ func parseTokenRequest(req *apitypes.TokenRequest) (audience string, f permissio
 const maxListedPermissionBytes = 4 << 10
 
 // issueToken mints a token for id, which has an origin, with the permissions that req selects.
-func (c *call) issueToken(id *auth.Identity, req *apitypes.TokenRequest) (apitypes.Token, error) {
+func (c *call) issueToken(id *auth.Identity, req *apitypes.TokenRequest, ttl time.Duration) (apitypes.Token, error) {
 	if err := c.chargeConnection(id); err != nil { // an eviction would lose a rotated refresh token
 		return apitypes.Token{}, err
 	}
@@ -132,11 +133,11 @@ func (c *call) issueToken(id *auth.Identity, req *apitypes.TokenRequest) (apityp
 	}
 	return c.mint(auth.Claims{
 		Tenant: id.Tenant, Principal: id.Principal, Audience: audience, Permissions: perms, Exact: true, Origin: &origin,
-	})
+	}, ttl)
 }
 
 // mint sets the validity period of claims and signs them. Their tenant must exist in c.image.
-func (c *call) mint(claims auth.Claims) (apitypes.Token, error) {
+func (c *call) mint(claims auth.Claims, ttl time.Duration) (apitypes.Token, error) {
 	key, _ := c.image.Tenant(claims.Tenant).CurrentKey()
 	if key.Seed == nil {
 		return apitypes.Token{}, errNoSigningKeys
@@ -145,7 +146,6 @@ func (c *call) mint(claims auth.Claims) (apitypes.Token, error) {
 	if err != nil {
 		return apitypes.Token{}, err
 	}
-	ttl := c.server.opts.TokenTTL
 	claims.Issued = c.server.opts.Now()
 	claims.Expires = claims.Issued.Add(ttl)
 	token, err := auth.Mint(claims, signer)

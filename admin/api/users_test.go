@@ -136,9 +136,9 @@ func TestWrongSecretsAreIndistinguishableAndThrottled(t *testing.T) {
 		}
 		var wg sync.WaitGroup
 		var throttled atomic.Int32
-		for range 20 {
+		for _, guess := range "abcdefghijklmnopqrst" {
 			wg.Go(func() {
-				if r.exchange(acme, "app", "wrong", "").status == 429 {
+				if r.exchange(acme, "app", string(guess), "").status == 429 {
 					throttled.Add(1)
 				}
 			})

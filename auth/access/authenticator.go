@@ -82,10 +82,11 @@ func (v *Authenticator) verifyStatic(
 	if t == nil { // the tenant was deleted, and the next startup recreates it
 		return id, ErrBadCredentials
 	}
-	err = v.Users.LimitGuesses(ctx, Attempt{Tenant: tenant, From: from}, func() (err error) {
-		id, err = v.Static.verify(tenant, password)
-		return err
-	})
+	id, mismatch := v.Static.verify(tenant, password)
+	if mismatch != nil || !generatedSecret.MatchString(password) {
+		at := Attempt{Tenant: tenant, From: from}
+		err = v.Users.limitNewGuesses(ctx, at, v.Users.passwords.hash("static", at, password), func() error { return mismatch })
+	}
 	if err != nil {
 		return Client{}, err
 	}
@@ -112,9 +113,12 @@ func (v *Authenticator) VerifyProof(
 // VerifyToken accepts a token from Felix or from an identity provider, and returns an identity that expires with it. If
 // tenant is empty, it is the one that a Felix token names, or the default tenant for a provider's token.
 func (v *Authenticator) VerifyToken(ctx context.Context, tenant, token string) (id Client, err error) {
-	if len(token) <= auth.MaxTokenBytes && !slices.Contains([]string{"", auth.Issuer}, idp.IssuerOf(token)) {
+	switch known := v.Tokens.tokens.CachedTenant(token); {
+	case known != "": // parsing the token would cost as much as the rest of an HTTP request
+		id.Source, err = v.Tokens.Verify(ctx, cmp.Or(tenant, known), token)
+	case len(token) <= auth.MaxTokenBytes && !slices.Contains([]string{"", auth.Issuer}, idp.IssuerOf(token)):
 		id.Source, err = v.Users.VerifyProviderToken(ctx, v.Providers, cmp.Or(tenant, v.DefaultTenant), token)
-	} else {
+	default:
 		claims, _ := auth.ParseUnverified(token) // Verify rejects a malformed or oversized token
 		id.Source, err = v.Tokens.Verify(ctx, cmp.Or(tenant, claims.Tenant), token)
 	}

@@ -21,17 +21,18 @@ type Metadata interface {
 
 // Authority authenticates the clients of one node. It is safe for concurrent use.
 type Authority struct {
-	metadata Metadata
-	now      func() time.Time
-	grants   grantCache
-	guesses  *guessLimiter
-	hashing  *semaphore.Weighted // limits the CPUs that hash passwords
+	metadata  Metadata
+	now       func() time.Time
+	grants    grantCache
+	guesses   *guessLimiter
+	passwords *passwordCache
+	hashing   *semaphore.Weighted // limits the CPUs that hash passwords
 }
 
 // New returns an Authority.
 func New(metadata Metadata, now func() time.Time) *Authority {
 	return &Authority{
-		metadata: metadata, now: now, guesses: newGuessLimiter(),
+		metadata: metadata, now: now, guesses: newGuessLimiter(), passwords: newPasswordCache(),
 		hashing: semaphore.NewWeighted(int64(max(1, runtime.GOMAXPROCS(0)/4))),
 	}
 }

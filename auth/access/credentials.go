@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"fmt"
+	"regexp"
 	"time"
 
 	"github.com/xdg-go/scram"
@@ -15,6 +16,17 @@ import (
 
 // NewSecret returns a random secret with at least 128 bits of entropy. Its prefix helps secret scanners.
 func NewSecret() string { return "felix_" + rand.Text() }
+
+// generatedSecret matches the results of NewSecret.
+var generatedSecret = regexp.MustCompile(`^felix_[A-Z2-7]{26}$`)
+
+// NameToLog returns the user name of a failed attempt. Many services take a secret in its place, without a password.
+func NameToLog(user, password string) string {
+	if password == "" {
+		return "[redacted]"
+	}
+	return user
+}
 
 // Hash returns the hash function of a mechanism.
 func Hash(m metadata.Mechanism) scram.HashGeneratorFcn {

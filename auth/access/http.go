@@ -2,23 +2,14 @@ package access
 
 import (
 	"cmp"
-	"context"
-	"crypto/rand"
-	"crypto/sha256"
-	"errors"
-	"fmt"
 	"net/http"
 	"net/netip"
 	"strings"
-	"sync"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/metadata"
 )
-
-// maxCachedPasswords is the size at which the cache of an HTTPAuthenticator is emptied.
-const maxCachedPasswords = 4096
 
 var errNoCredential = errcode.New(errcode.AuthenticationFailed,
 	"send a user and its secret with Basic authentication, or a Bearer token")
@@ -35,17 +26,11 @@ type HTTPListener struct {
 type HTTPAuthenticator struct {
 	users    *Authenticator
 	listener HTTPListener
-	salt     string
-
-	mu sync.Mutex
-	// keys maps the salted hash of a verified name and password to its SCRAM client key, which is slow to derive. The key
-	// is checked for every request, so a revocation applies at once.
-	keys map[[sha256.Size]byte]string
 }
 
 // NewHTTPAuthenticator returns an authenticator for users. l decides about anonymous clients and certificates.
 func NewHTTPAuthenticator(users *Authenticator, l HTTPListener) *HTTPAuthenticator {
-	return &HTTPAuthenticator{users: users, listener: l, salt: rand.Text(), keys: map[[sha256.Size]byte]string{}}
+	return &HTTPAuthenticator{users: users, listener: l}
 }
 
 // Authenticate implements the Authenticator of packages schemas and httpproto.
@@ -63,9 +48,9 @@ func (a *HTTPAuthenticator) Authenticate(
 	}
 	switch {
 	case isBasic:
-		at := a.users.attempt(from, user)
+		at := a.users.attempt(from, NameToLog(user, password))
 		claimed.Tenant, claimed.Principal = at.Tenant, metadata.UserPrefix+at.User
-		id, err = a.verifyPassword(r.Context(), from, user, password)
+		id, err = a.users.VerifyPlain(r.Context(), from, user, password)
 	case strings.EqualFold(scheme, "Bearer"):
 		claimed.Tenant = cmp.Or(r.Header.Get("Felix-Tenant"), r.Header.Get("Target-Sr-Cluster"))
 		id, err = a.users.VerifyToken(r.Context(), claimed.Tenant, token)
@@ -93,37 +78,6 @@ func (a *HTTPAuthenticator) Authenticate(
 	}
 	id.Credential.Address = from.String()
 	return id.withGrants(from), id.Credential, nil
-}
-
-func (a *HTTPAuthenticator) verifyPassword(
-	ctx context.Context, from netip.Addr, user, password string,
-) (id Client, err error) {
-	hash, at := sha256.Sum256(fmt.Appendf(nil, "%s %q %q", a.salt, user, password)), a.users.attempt(from, user)
-	a.mu.Lock()
-	key, cached := a.keys[hash]
-	a.mu.Unlock()
-	if cached {
-		// If a cached password bypassed the limit, a throttled client could still tell right guesses from wrong ones.
-		err = a.users.Users.LimitGuesses(ctx, at, func() (err error) {
-			id.Source, err = a.users.Users.VerifyClientKey(at, key)
-			return err
-		})
-		id.Credential.User, id.Credential.ClientKey = at.User, key
-		if !errors.Is(err, ErrBadCredentials) {
-			return id, err
-		}
-	}
-	id, err = a.users.VerifyPlain(ctx, from, user, password)
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	delete(a.keys, hash)
-	if err == nil && id.Credential.ClientKey != "" {
-		if len(a.keys) >= maxCachedPasswords {
-			clear(a.keys)
-		}
-		a.keys[hash] = id.Credential.ClientKey
-	}
-	return id, err
 }
 
 // withGrants returns the identity at an address. It turns FullAccess into grants.

@@ -34,24 +34,54 @@ func (a *Authority) VerifyPassword(ctx context.Context, at Attempt, secret strin
 func (a *Authority) VerifyPasswordKey(
 	ctx context.Context, at Attempt, secret string,
 ) (id *auth.Identity, clientKey string, err error) {
-	id, err = a.authenticate(ctx, at, func(m *metadata.Image) (string, error) {
-		wait, cancel := context.WithTimeout(ctx, maxDelay)
-		defer cancel()
-		if a.hashing.Acquire(wait, 1) != nil {
-			return "", ErrThrottled
+	hash := a.passwords.hash("user", at, secret)
+	// Only a generated secret bypasses the limit. Otherwise a throttled client could still tell right guesses from wrong
+	// ones. The key is checked every time, so a revocation applies at once.
+	if key := a.passwords.key(hash); key != "" && generatedSecret.MatchString(secret) {
+		if id, err := a.VerifyClientKey(at, key); err == nil {
+			return id, key, nil
 		}
-		defer a.hashing.Release(1)
+	}
+	var credential string
+	err = a.limitNewGuesses(ctx, at, hash, func() error {
+		return a.withLatest(ctx, func(m *metadata.Image) (err error) {
+			credential, clientKey, err = a.matchPassword(ctx, m, at, secret, hash)
+			return err
+		})
+	})
+	if err != nil {
+		return nil, "", err
+	}
+	id, err = a.identifyUser(at, credential)
+	return id, clientKey, err
+}
+
+// matchPassword returns the ID of the user's credential for secret, and its client key.
+func (a *Authority) matchPassword(
+	ctx context.Context, m *metadata.Image, at Attempt, secret string, hash passwordHash,
+) (credential, clientKey string, _ error) {
+	if key := a.passwords.key(hash); key != "" {
 		for _, mechanism := range metadata.Mechanisms {
-			salted, err := saltSecret(mechanism, KeyFactors(m, at.Tenant, at.User, mechanism), secret)
-			key := deriveKey(mechanism, salted, clientKeyLabel)
-			if credential := credentialWithKey(m, at, mechanism, key); err == nil && credential != "" {
-				clientKey = string(key)
-				return credential, nil
+			if credential := credentialWithKey(m, at, mechanism, []byte(key)); credential != "" {
+				return credential, key, nil
 			}
 		}
-		return "", ErrBadCredentials
-	})
-	return id, clientKey, err
+	}
+	wait, cancel := context.WithTimeout(ctx, maxDelay)
+	defer cancel()
+	if a.hashing.Acquire(wait, 1) != nil {
+		return "", "", ErrThrottled
+	}
+	defer a.hashing.Release(1)
+	for _, mechanism := range metadata.Mechanisms {
+		salted, err := saltSecret(mechanism, KeyFactors(m, at.Tenant, at.User, mechanism), secret)
+		key := deriveKey(mechanism, salted, clientKeyLabel)
+		if credential := credentialWithKey(m, at, mechanism, key); err == nil && credential != "" {
+			a.passwords.putKey(hash, string(key))
+			return credential, string(key), nil
+		}
+	}
+	return "", "", ErrBadCredentials
 }
 
 // VerifyClientKey authenticates a user by the ClientKey of RFC 5802, which another node has learned from that user's
@@ -59,7 +89,7 @@ func (a *Authority) VerifyPasswordKey(
 func (a *Authority) VerifyClientKey(at Attempt, clientKey string) (*auth.Identity, error) {
 	for _, mechanism := range metadata.Mechanisms {
 		if credential := credentialWithKey(a.metadata.Image(), at, mechanism, []byte(clientKey)); credential != "" {
-			return a.Identify(at.Tenant, metadata.UserPrefix+at.User, auth.Origin{Credential: credential})
+			return a.identifyUser(at, credential)
 		}
 	}
 	return nil, ErrBadCredentials
@@ -81,32 +111,35 @@ func credentialWithKey(m *metadata.Image, at Attempt, mechanism metadata.Mechani
 func (a *Authority) VerifyProof(
 	ctx context.Context, at Attempt, mechanism metadata.Mechanism, proves func(metadata.Credential) bool,
 ) (*auth.Identity, error) {
-	return a.authenticate(ctx, at, func(m *metadata.Image) (string, error) {
+	var credential string
+	match := func(m *metadata.Image) error {
 		decoy := SaltedCredential(mechanism, KeyFactors(m, at.Tenant, at.User, mechanism), []byte(NewSecret()), a.now())
 		// Always try two credentials, so that timing does not reveal how many exist.
 		for _, c := range append(m.User(at.Tenant, at.User).CredentialsFor(mechanism), decoy, decoy)[:2] {
 			if proves(c) {
-				return c.ID, nil
+				credential = c.ID
+				return nil
 			}
 		}
-		return "", ErrBadCredentials
-	})
-}
-
-// authenticate starts a session for the credential whose ID match returns.
-func (a *Authority) authenticate(
-	ctx context.Context, at Attempt, match func(*metadata.Image) (string, error),
-) (*auth.Identity, error) {
-	var credential string
-	err := a.LimitGuesses(ctx, at, func() (err error) {
-		m := a.metadata.Image()
-		if credential, err = match(m); errors.Is(err, ErrBadCredentials) && a.catchUp(ctx, m) {
-			credential, err = match(a.metadata.Image())
-		}
-		return err
-	})
-	if err != nil {
+		return ErrBadCredentials
+	}
+	if err := a.LimitGuesses(ctx, at, func() error { return a.withLatest(ctx, match) }); err != nil {
 		return nil, err
 	}
+	return a.identifyUser(at, credential)
+}
+
+// withLatest calls match, and once more if it finds no credential and there are newer ones.
+func (a *Authority) withLatest(ctx context.Context, match func(*metadata.Image) error) error {
+	m := a.metadata.Image()
+	err := match(m)
+	if errors.Is(err, ErrBadCredentials) && a.catchUp(ctx, m) {
+		return match(a.metadata.Image())
+	}
+	return err
+}
+
+// identifyUser starts a session for the user's credential with the given ID.
+func (a *Authority) identifyUser(at Attempt, credential string) (*auth.Identity, error) {
 	return a.Identify(at.Tenant, metadata.UserPrefix+at.User, auth.Origin{Credential: credential})
 }

@@ -2,6 +2,7 @@ package audit
 
 import (
 	"net/netip"
+	"regexp"
 	"strings"
 	"sync"
 	"time"
@@ -69,9 +70,16 @@ func (l *Log) AuthenticationFailed(a Actor, reason string) {
 		return
 	}
 	if suppressed, ok := l.admit(&l.failures, eventFailure, Actor{Address: a.Address}); ok {
+		// A client may have sent its secret in place of a name.
+		a.Tenant, a.Principal, reason = redact(a.Tenant), redact(a.Principal), redact(reason)
 		l.write("authentication failed", a, text("reason", reason, maxNameBytes), suppressed)
 	}
 }
+
+// credential matches a generated secret or a JSON Web Token.
+var credential = regexp.MustCompile(`felix_[A-Z2-7]{26}|eyJ[\w.-]{20,}`)
+
+func redact(s string) string { return credential.ReplaceAllLiteralString(s, "[redacted]") }
 
 // Denied records that an authenticated principal lacked a permission.
 func (l *Log) Denied(a Actor, action, object string) {

@@ -2,7 +2,6 @@ package provision
 
 import (
 	"cmp"
-	"crypto/rand"
 	"fmt"
 	"os"
 	"strings"
@@ -24,7 +23,7 @@ func (d Deployment) createAdminSecret() error {
 	if d.has(adminSecretFile) {
 		return nil
 	}
-	return datadir.WriteFile(d.path(adminSecretFile), []byte(rand.Text()+"\n"), 0o600)
+	return datadir.WriteFile(d.path(adminSecretFile), []byte(access.NewSecret()+"\n"), 0o600)
 }
 
 // writeAdminHash gives a controller what it needs to create the administrator, but not to authenticate as that user.

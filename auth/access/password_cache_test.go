@@ -1,0 +1,91 @@
+package access
+
+import (
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
+
+	"github.com/felixlog/felix/internal/audit"
+	"github.com/felixlog/felix/metadata"
+)
+
+var adminAttempt = Attempt{Tenant: "t", User: "admin"}
+
+func (f *fixture) setSecret(secret string) {
+	f.ensureAdmin(Admin{Tenant: "t", Name: "admin", Secret: secret, Reset: true}, true)
+}
+
+func (f *fixture) expect(secret string, want error) {
+	f.t.Helper()
+	if _, err := f.VerifyPassword(f.t.Context(), adminAttempt, secret); !errors.Is(err, want) {
+		f.t.Errorf("got %v, want %v", err, want)
+	}
+}
+
+// useUpAllowance makes the limiter reject the administrator's next attempts.
+func (f *fixture) useUpAllowance() {
+	user, address, _ := f.guesses.bucketsOf(adminAttempt)
+	for range 100 {
+		f.guesses.reserve(user, address)
+	}
+}
+
+func TestOnlyAVerifiedGeneratedSecretBypassesTheLimit(t *testing.T) {
+	for secret, want := range map[string]error{NewSecret(): nil, NewSecret() + "A": ErrThrottled, "chosen": ErrThrottled} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFixture(t)
+			f.setSecret(secret)
+			f.expect(secret, nil)
+			f.useUpAllowance()
+			f.expect(secret, want)
+			f.expect(NewSecret(), ErrThrottled)
+
+			f.apply(metadata.DeleteUser{Tenant: "t", Name: "admin"})
+			f.expect(secret, ErrThrottled)
+			time.Sleep(time.Minute)
+			f.expect(secret, ErrBadCredentials)
+		})
+	}
+}
+
+func TestRepeatedWrongPasswordIsFreeUntilTheCredentialsChange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, start := newFixture(t), time.Now()
+		for range 200 {
+			f.expect("next", ErrBadCredentials)
+		}
+		f.expect("secret", nil)
+		f.setSecret("next")
+		f.expect("next", nil)
+		f.expect("secret", ErrBadCredentials)
+		f.useUpAllowance()
+		f.expect("secret", ErrBadCredentials)
+		if delay := time.Since(start); delay > 0 {
+			t.Errorf("the attempts were delayed by %v", delay)
+		}
+	})
+}
+
+func TestSecretInPlaceOfAUserNameIsNotLogged(t *testing.T) {
+	f := newFixture(t)
+	a := NewHTTPAuthenticator(&Authenticator{Image: f.Image, Users: f.Authority, DefaultTenant: "t"}, HTTPListener{})
+	for user, password := range map[string]string{"chosen/password": "", NewSecret(): "admin"} {
+		r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", http.NoBody)
+		r.SetBasicAuth(user, password)
+		id, _, err := a.Authenticate(r, netip.Addr{})
+		core, logs := observer.New(zap.InfoLevel)
+		audit.New(zap.New(core), prometheus.NewRegistry(), time.Now).
+			AuthenticationFailed(audit.Actor{Tenant: id.Tenant, Principal: id.Principal}, err.Error())
+		if got := logs.All()[0].ContextMap(); got["principal"] != "user:[redacted]" || got["tenant"] != "t" {
+			t.Errorf("got %v", got)
+		}
+	}
+}
