@@ -153,8 +153,9 @@ install_jars .cache/connect-guide connect/guide.pom.xml
 install_node schemas/node
 install_jars .cache/schemas schemas/pom.xml
 
-# --- http: a client of Confluent's REST proxy, and Schemathesis ---
+# --- http: a client of Confluent's REST proxy, Schemathesis and nginx ---
 apt curl curl
+apt nginx-light /usr/sbin/nginx
 install_node http/node
 install_venv .cache/schemathesis http/requirements.txt
 
