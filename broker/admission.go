@@ -14,6 +14,7 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/logsample"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/replica"
 )
 
 // queueFullRetryAfter is the retry delay suggested to a publisher that finds the queue full.
@@ -161,7 +162,7 @@ func (j *publishJob) Write() {
 	case p.mode != OnCommit || !s.Durable():
 		s.term.Commit(false)
 		p.finish(p.sequenceError())
-	case s.term.ReadLimit() >= res.Next:
+	case p.level == replica.Committed && s.term.ReadLimit() >= res.Next:
 		p.finish(p.sequenceError())
 	default:
 		s.term.Commit(false)
@@ -180,6 +181,10 @@ func (j *publishJob) Reject(reason admission.Status) {
 // ChargeQuota charges the publish to its tenant's quota at most once. If the quota is exhausted, it returns the time
 // to wait.
 func (j *publishJob) ChargeQuota() (throttle time.Duration) {
+	if j.Admitted && !j.charged {
+		j.Shard.limiters().Charge(j.Bytes, j.Records)
+		j.charged = true
+	}
 	if !j.charged {
 		throttle = j.Shard.limiters().TryCharge(j.Bytes, j.Records)
 		j.charged = throttle == 0

@@ -33,7 +33,7 @@ func (p *Publication) awaitCommit(until ids.Offset) {
 	if w.owner != p {
 		w.owner, w.waiter.Notify = p, p.onCommit
 	}
-	w.waiter.Until, w.timeouts = until, &s.b.writes.leaderTimeouts
+	w.waiter.Until, w.waiter.Level, w.timeouts = until, p.level, &s.b.writes.leaderTimeouts
 	if s.topic.Load().Consistency == metadata.ConsistencyQuorum {
 		w.timeouts = &s.b.writes.quorumTimeouts
 	}

@@ -8,14 +8,19 @@ import (
 	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
-// delayLimit returns the limit on delivery times. Queues do not hold back retention, so a job that is due after its
+// DelayLimit returns the limit on delivery times. Queues do not hold back retention, so a job that is due after its
 // record expires would be lost.
-func (s *Shard) delayLimit(cfg *kafkaconfig.TopicConfig, now int64) recordbatch.DelayLimit {
-	expires := s.Durable() && cfg.CleanupDelete && cfg.RetentionMs >= 0
+func (b *Broker) DelayLimit(cfg *kafkaconfig.TopicConfig, durable bool, now int64) recordbatch.DelayLimit {
+	expires := durable && cfg.CleanupDelete && cfg.RetentionMs >= 0
 	return recordbatch.DelayLimit{
-		Enabled: expires && s.b.Image().MetadataVersion() >= metadata.MetadataV2, RetentionMs: cfg.RetentionMs, Now: now,
-		Seen: &s.delays.hasJobs,
+		Enabled: expires && b.Image().MetadataVersion() >= metadata.MetadataV2, RetentionMs: cfg.RetentionMs, Now: now,
 	}
+}
+
+func (s *Shard) delayLimit(cfg *kafkaconfig.TopicConfig, now int64) recordbatch.DelayLimit {
+	limit := s.b.DelayLimit(cfg, s.Durable(), now)
+	limit.Seen = &s.delays.hasJobs
+	return limit
 }
 
 // MarkQueue records that the shard has a queue, so that every compressed batch is checked for delivery times.

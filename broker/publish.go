@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/felixlog/felix/broker/internal/admission"
@@ -9,6 +10,7 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/routing"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/replica"
 )
 
 // PublishMode determines when a publish is acknowledged and what happens to it if the queue is full.
@@ -60,17 +62,22 @@ type Publication struct {
 	Producer, Sequence uint64
 	// KeepIfHoldable returns ownership of Batch to the caller after a Holdable error, so that it can be published again.
 	KeepIfHoldable bool
+	// RequireInSync applies min.insync.replicas to an OnCommit publish to a durable stream.
+	RequireInSync bool
+	// Admitted marks a part of a request that has passed Shard.CheckAdmission. Quotas count it, but do not reject it.
+	Admitted bool
 	// Done is called exactly once, even for FireAndForget, where it serves only for accounting. It may run on any
 	// goroutine, before Publish returns, or while the shard's next write waits for it, so it must not block. It may
 	// call Publish.
 	Done func(*Publication, PublishResult)
 
-	mode     PublishMode // result of effectiveMode
-	charged  bool        // the tenant's quota has been charged
-	detached bool        // this is the broker's copy of an already acknowledged OnAccept publish
-	dup      bool        // the sequence number was already written
-	reused   bool        // dup is set, but the records differ from the original's
-	offset   ids.Offset  // offset of the first record, once written
+	mode     PublishMode   // result of effectiveMode
+	charged  bool          // the tenant's quota has been charged
+	detached bool          // this is the broker's copy of an already acknowledged OnAccept publish
+	dup      bool          // the sequence number was already written
+	reused   bool          // dup is set, but the records differ from the original's
+	offset   ids.Offset    // offset of the first record, once written
+	level    replica.Level // at which an OnCommit publish completes
 	request  admission.Request
 	commit   commitWait
 }
@@ -100,6 +107,13 @@ func (b *Broker) Publish(p *Publication) {
 		p.finish(err)
 		return
 	}
+	if p.RequireInSync && s.Durable() {
+		var err error
+		if p.level, err = s.checkProducible(true); err != nil {
+			p.finish(err)
+			return
+		}
+	}
 	// This cannot wait for the append, because an OnAccept publish is acknowledged once it is queued.
 	if p.HasHeaders {
 		limit := s.delayLimit(s.Topic().Config, b.opts.LatestNow().UnixMilli())
@@ -109,6 +123,25 @@ func (b *Broker) Publish(p *Publication) {
 		}
 	}
 	b.writes.admit(p)
+}
+
+// CheckAdmission returns an error if the shard lacks replicas, is read-only or is over a quota. A request that consists
+// of several publishes calls it on all of its shards before it writes to any.
+func (s *Shard) CheckAdmission() error {
+	if s.tenant == nil {
+		return ErrInternal
+	}
+	if s.Durable() {
+		_, err := s.checkProducible(true)
+		if err = cmp.Or(err, s.term.CheckMajority(), s.account.CheckStorage()); err != nil {
+			return err
+		}
+	}
+	if debt := s.limiters().TryCharge(0, 0); debt > 0 {
+		s.countOverload(&s.tenant.quota, OnCommit)
+		return &OverloadError{Reason: errcode.TenantQuota, RetryAfter: debt}
+	}
+	return nil
 }
 
 // CountRejected adds a publish that the front end rejected for lack of capacity to the queue-full metrics.
@@ -127,6 +160,7 @@ func (s *Shard) countOverload(c *overloadMetrics, mode PublishMode) {
 // reset initializes p's internal state for a new call to Publish.
 func (p *Publication) reset() {
 	p.mode, p.charged, p.dup, p.reused, p.offset = p.effectiveMode(), false, false, false, ids.NoOffset
+	p.level = replica.Committed
 }
 
 // effectiveMode returns p.Mode, or the mode that the stream or the type of publish requires instead.
@@ -166,7 +200,7 @@ func (s *Shard) checkPublishable(p *Publication) error {
 		return ErrEphemeral
 	case p.Producer != 0 && !ownsProducer(p.Caller, p.Producer):
 		return &SequenceError{Reason: errcode.SequenceUnknownProducer}
-	case p.Producer == 0 && s.Durable(): // a possible duplicate is checked when it is appended
+	case p.Producer == 0 && s.Durable() && !p.Admitted: // a possible duplicate is checked when it is appended
 		return s.account.CheckStorage()
 	default:
 		return nil

@@ -32,6 +32,42 @@ paths:
           content: {application/json: {schema: {$ref: "#/components/schemas/Position"}}}
         default: {$ref: "#/components/responses/Error"}
 
+  /topics/{topic}/batch:
+    post:
+      operationId: produce_records
+      summary: Store several records, in the format that a read returns. At most 8 MiB.
+      parameters: [{$ref: "#/components/parameters/topic"}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              additionalProperties: false
+              required: [records]
+              properties:
+                records:
+                  type: array
+                  minItems: 1
+                  items:
+                    type: object
+                    description: Set a field or its _base64 form, not both. A header requires a name.
+                    additionalProperties: false
+                    properties:
+                      key: {type: string, nullable: true}
+                      key_base64: {type: string, format: byte}
+                      value: {type: string, nullable: true}
+                      value_base64: {type: string, format: byte}
+                      headers: {$ref: "#/components/schemas/Record/properties/headers"}
+                      partition: {type: integer, minimum: 0}
+                      delay_ms: {type: integer, format: int64, minimum: 0}
+                      offset: {type: integer, format: int64, description: Ignored.}
+                      timestamp_ms: {type: integer, format: int64, description: Ignored.}
+      responses:
+        "200": {$ref: "#/components/responses/Batch"}
+        "500": {$ref: "#/components/responses/Batch"}
+        default: {$ref: "#/components/responses/Error"}
+
   /topics/{topic}:
     post:
       operationId: produce_batch
@@ -40,6 +76,7 @@ paths:
       requestBody: {$ref: "#/components/requestBodies/Batch"}
       responses:
         "200": {$ref: "#/components/responses/Batch"}
+        "500": {$ref: "#/components/responses/Batch"}
         default: {$ref: "#/components/responses/Error"}
 
   /topics/{topic}/partitions/{partition}:
@@ -50,6 +87,7 @@ paths:
       requestBody: {$ref: "#/components/requestBodies/Batch"}
       responses:
         "200": {$ref: "#/components/responses/Batch"}
+        "500": {$ref: "#/components/responses/Batch"}
         default: {$ref: "#/components/responses/Error"}
 
   /topics/{topic}/partitions/{partition}/records:
@@ -258,7 +296,7 @@ components:
 
   requestBodies:
     Value:
-      description: Any bytes. The content type is ignored.
+      description: Any bytes. A record must not have a content type of Confluent's format.
       content: {application/octet-stream: {schema: {type: string, format: binary}}}
     Batch:
       required: true
@@ -272,7 +310,6 @@ components:
               records:
                 type: array
                 minItems: 1
-                maxItems: 10000
                 items:
                   type: object
                   properties: {key: {}, value: {}, partition: {type: integer, minimum: 0, nullable: true}}
@@ -284,7 +321,6 @@ components:
               records:
                 type: array
                 minItems: 1
-                maxItems: 10000
                 items:
                   type: object
                   properties:
@@ -306,13 +342,15 @@ components:
       description: The request has failed. The statuses 429 and 503 come with Retry-After.
       content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
     Batch:
-      description: At least one record was stored. Check the error of each.
+      description: With 200, every record was stored. With 500 and partially_stored, check the error of each.
       content:
-        application/vnd.kafka.v2+json:
+        application/vnd.kafka.v2+json: &batchResults
           schema:
             type: object
             required: [offsets]
             properties:
+              code: {$ref: "#/components/schemas/Code"}
+              message: {type: string}
               offsets:
                 type: array
                 items:
@@ -322,6 +360,7 @@ components:
                         error_code: {type: integer, nullable: true, description: "50003 if a retry may succeed, or 50002."}
                         error: {type: string, nullable: true}
                         code: {$ref: "#/components/schemas/Code"}
+        application/json: *batchResults
     Finished:
       description: At least one receipt was accepted. If none was, the status is that of the first failure.
       content:
@@ -346,10 +385,10 @@ components:
   schemas:
     Code:
       type: string
-      description: After outcome_unknown, a write may have been applied. After any other code, it was not.
+      description: After outcome_unknown or partially_stored, a write may have been applied. After any other code, it was not.
       enum: [invalid_request, unauthenticated, forbidden, not_found, key_not_found, method_not_allowed, stale_receipt,
              precondition_failed, too_large, unsupported_media_type, offset_out_of_range, quota_exceeded, overloaded,
-             unavailable, outcome_unknown]
+             unavailable, outcome_unknown, partially_stored]
     Error:
       type: object
       required: [code, message]

@@ -34,6 +34,14 @@ const (
 	opCache
 )
 
+// The two steps of a write that needs several record batches.
+const (
+	opAdmit opKind = iota + 32
+	opPublishAdmitted
+)
+
+func (k opKind) publishes() bool { return k == opPublish || k == opAdmit || k == opPublishAdmitted }
+
 // operation is the part of a request that one leader runs. Each kind uses only some of the fields.
 type operation struct {
 	Kind            opKind
@@ -96,7 +104,7 @@ func (s *Server) authorize(client *auth.Identity, op *operation) error {
 	var action auth.Action
 	var allowed bool
 	switch op.Kind {
-	case opPublish:
+	case opPublish, opAdmit, opPublishAdmitted:
 		action, allowed = auth.StreamPublish, g.AllowedTopic(auth.KafkaWrite, op.Namespace, op.Name)
 	case opRead, opAwaitRecord:
 		action, allowed = auth.StreamSubscribe, g.AllowedTopic(auth.KafkaRead, op.Namespace, op.Name)
@@ -224,9 +232,11 @@ func (s *Server) execute(ctx context.Context, req *request) (result, error) {
 		return result{}, err
 	}
 	switch op.Kind {
-	case opPublish:
+	case opAdmit:
+		return result{}, shard.CheckAdmission()
+	case opPublish, opPublishAdmitted:
 		caller := &broker.Caller{Tenant: req.Tenant, Incarnation: req.Incarnation, Principal: req.Principal}
-		offset, err := s.opts.Router.PublishLocally(ctx, caller, shard, op.Batch, op.PayloadBytes)
+		offset, err := s.opts.Router.PublishLocally(ctx, caller, shard, op.Batch, op.PayloadBytes, op.Kind == opPublishAdmitted)
 		return result{Offset: offset}, err
 	case opRead:
 		return s.read(ctx, op, shard)
@@ -252,7 +262,7 @@ func (s *Server) resolve(req *request) (*metadata.Topic, error) {
 		if c := image.Cache(req.Tenant, op.Namespace, op.Name); c != nil {
 			t = image.TopicByID(c.ID)
 		}
-	} else if t = image.Topic(req.Tenant, op.Namespace, op.Name); t != nil && (t.Internal || !t.Durable && op.Kind != opPublish) {
+	} else if t = image.Topic(req.Tenant, op.Namespace, op.Name); t != nil && (t.Internal || !t.Durable && !op.Kind.publishes()) {
 		return nil, route.ErrMalformed
 	}
 	if t == nil || t.ID != op.Topic || !image.HasTenant(req.Tenant, req.Incarnation) {

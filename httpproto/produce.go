@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/broker/route"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/routing"
@@ -23,9 +24,8 @@ import (
 )
 
 const (
-	// maxBatchBytes and maxBatchRecords limit a request in the format of Confluent's REST proxy.
-	maxBatchBytes   = 8 << 20
-	maxBatchRecords = 10_000
+	// maxBatchBytes limits the body of a request with several records.
+	maxBatchBytes = 8 << 20
 	// maxConcurrentOperations limits those of one request.
 	maxConcurrentOperations = 32
 	// recordOverhead is the most bytes that a record without headers takes beside its key and value.
@@ -59,7 +59,10 @@ func (r *newRecord) maxStoredBytes() int { return r.payloadBytes() + recordOverh
 func batchLimit(t *metadata.Topic) int { return min(int(t.Config.MaxMessageBytes), maxValueBytes) }
 
 func produceOne(c *call) (response, error) {
-	op := operation{Kind: opPublish}
+	op, err := c.authorizeWrite()
+	if err = cmp.Or(err, c.rejectConfluentType()); err != nil {
+		return response{}, err
+	}
 	r, err := c.recordInQuery()
 	if err != nil {
 		return response{}, err
@@ -73,10 +76,8 @@ func produceOne(c *call) (response, error) {
 		r.partition, err = checkPartition(t, int64(r.partition))
 	case r.key == nil:
 		r.partition = c.anyPartition(t)
-	case t.Routing == metadata.RoutingMurmur2:
-		r.partition = int32(routing.Kafka(r.key, uint32(len(t.Partitions))))
 	default:
-		r.partition = broker.Route(t, r.key, true)
+		r.partition = partitionOfKey(t, r.key)
 	}
 	if err == nil {
 		r.value, err = c.body(batchLimit(t))
@@ -94,6 +95,38 @@ func produceOne(c *call) (response, error) {
 		return response{}, cmp.Or(err, r.err)
 	}
 	return jsonResponse(http.StatusOK, position{r.partition, r.storedAt()}), nil
+}
+
+// authorizeWrite precedes the reading of a body and the creation of a topic.
+func (c *call) authorizeWrite() (operation, error) {
+	op := operation{Kind: opPublish}
+	op.Namespace, op.Name = ids.ParseStreamName(c.r.PathValue("topic"))
+	err := c.s.authorize(c.client, &op)
+	return op, err
+}
+
+// rejectConfluentType keeps a batch that was sent to the wrong path from being stored with another meaning.
+func (c *call) rejectConfluentType() error {
+	if strings.HasPrefix(strings.ToLower(c.r.Header.Get("Content-Type")), "application/vnd.kafka.") {
+		return unsupportedType("the Content-Type is that of a batch in Confluent's format: send it to POST /topics/TOPIC")
+	}
+	return nil
+}
+
+// partitionOfKey applies the topic's partitioner.
+func partitionOfKey(t *metadata.Topic, key []byte) int32 {
+	if t.Routing == metadata.RoutingMurmur2 {
+		return kafkaPartition(t, key)
+	}
+	return broker.Route(t, key, true)
+}
+
+func kafkaPartition(t *metadata.Topic, key []byte) int32 {
+	return int32(routing.Kafka(key, uint32(len(t.Partitions))))
+}
+
+func deliveryHeader(unixMs int64) recordbatch.RecordHeader {
+	return recordbatch.RecordHeader{Key: []byte(recordbatch.DeliverAtHeader), Value: strconv.AppendInt(nil, unixMs, 10)}
 }
 
 type position struct {
@@ -127,8 +160,7 @@ func (c *call) recordInQuery() (*newRecord, error) {
 		r.headers = append(r.headers, recordbatch.RecordHeader{Key: name, Value: value})
 	}
 	if delay > 0 {
-		due := strconv.AppendInt(nil, c.s.opts.ClusterNow().UnixMilli()+delay, 10)
-		r.headers = append(r.headers, recordbatch.RecordHeader{Key: []byte(recordbatch.DeliverAtHeader), Value: due})
+		r.headers = append(r.headers, deliveryHeader(c.s.opts.ClusterNow().UnixMilli()+delay))
 	}
 	return r, cmp.Or(partitionErr, delayErr)
 }
@@ -148,17 +180,31 @@ func (c *call) anyPartition(t *metadata.Topic) int32 {
 // publish stores the records and sets their outcomes. Those of one partition keep their order. After an error, it has
 // stored none.
 func (c *call) publish(op operation, t *metadata.Topic, records []*newRecord) error {
-	byPartition, total := map[int32][]*newRecord{}, 0
-	for _, r := range records {
-		if r.maxStoredBytes() > batchLimit(t)-recordbatch.HeaderSize {
-			return errcode.Newf(errcode.BatchTooLarge, "a record of %d bytes and its overhead exceed the topic's "+
-				"max.message.bytes, or the limit of %d", r.payloadBytes(), maxValueBytes)
+	byPartition, total, stored := map[int32][]*newRecord{}, 0, recordbatch.HeaderSize
+	delays := c.s.opts.Broker.DelayLimit(t.Config, t.Durable, c.s.opts.ClusterNow().UnixMilli())
+	for i, r := range records {
+		if err := r.check(t, &delays); err != nil {
+			return errcode.Newf(errcode.Of(err), "record %d: %s", i, errcode.ClientMessage(err))
 		}
+		stored += r.maxStoredBytes()
 		byPartition[r.partition], total = append(byPartition[r.partition], r), total+r.payloadBytes()
 	}
 	// Reading the body may have taken long.
 	if err := cmp.Or(c.reauthorize(&op), c.chargeQuota(metadata.ProducerByteRate, 0)); err != nil {
 		return err
+	}
+	// A single record batch is accepted or rejected as a whole anyway.
+	if len(byPartition) > 1 || stored > batchLimit(t) {
+		switch err := c.admit(op, byPartition); {
+		case err == nil:
+			op.Kind = opPublishAdmitted
+		case errcode.ClientMessage(err) == errcode.ClientMessage(route.ErrMalformed):
+			// A leader runs a version without opAdmit, so each part is checked as it is written.
+		case errcode.Of(err).HTTP() == errcode.HTTPOutcomeUnknown:
+			return errcode.New(errcode.NotReady, "nothing was stored, because the leader of a partition did not respond")
+		default:
+			return err
+		}
 	}
 	_ = c.chargeQuota(metadata.ProducerByteRate, total) // it rejects the next request
 	if len(byPartition) == 1 {
@@ -171,6 +217,43 @@ func (c *call) publish(op operation, t *metadata.Topic, records []*newRecord) er
 		group.Go(func() error {
 			c.publishInOrder(op, batchLimit(t), list)
 			return nil
+		})
+	}
+	return group.Wait()
+}
+
+// check returns the error with which a leader would reject r.
+func (r *newRecord) check(t *metadata.Topic, delays *recordbatch.DelayLimit) error {
+	switch {
+	case r.maxStoredBytes() > batchLimit(t)-recordbatch.HeaderSize:
+		return errcode.Newf(errcode.BatchTooLarge, "its %d bytes and its overhead exceed the topic's "+
+			"max.message.bytes, or the limit of %d", r.payloadBytes(), maxValueBytes)
+	case r.key == nil && t.Config.CleanupCompact:
+		return invalidf("a compacted topic requires a key")
+	case len(r.headers) == 0 || !delays.Enabled:
+		return nil
+	}
+	b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{})
+	b.Append(delays.Now, nil, nil, r.headers...)
+	batch, err := b.Build()
+	if err != nil {
+		return err
+	}
+	return delays.CheckBatch(batch)
+}
+
+// admit asks the leader of each partition whether it can be written. It stores nothing.
+func (c *call) admit(op operation, byPartition map[int32][]*newRecord) error {
+	op.Kind = opAdmit
+	group, ctx := errgroup.WithContext(c.ctx)
+	group.SetLimit(maxConcurrentOperations)
+	for partition := range byPartition {
+		group.Go(func() error {
+			if err := ctx.Err(); err != nil {
+				return err
+			}
+			_, err := c.run(partition, op)
+			return err
 		})
 	}
 	return group.Wait()
@@ -211,88 +294,30 @@ func (c *call) publishInOrder(op operation, limit int, records []*newRecord) {
 	}
 }
 
-// confluentRecord is a record in version 2 of the API of Confluent's REST proxy. That ignores unknown fields.
-type confluentRecord struct {
-	Key, Value json.RawMessage
-	Partition  *int64
+// produceRecords stores records that have the format of a read.
+func produceRecords(c *call) (response, error) {
+	op, err := c.authorizeWrite()
+	if err = cmp.Or(err, c.rejectConfluentType()); err != nil {
+		return response{}, err
+	}
+	body, err := c.body(maxBatchBytes)
+	if err != nil {
+		return response{}, err
+	}
+	records, err := parseRecords(body, c.s.opts.ClusterNow().UnixMilli(), c.elementReserver())
+	if err == nil {
+		err = c.publishBatch(op, records, partitionOfKey)
+	}
+	if err != nil {
+		return response{}, err
+	}
+	return c.batchResponse(records, false)
 }
 
-// confluentRecords stops decoding at maxBatchRecords, because an empty record takes far more memory than text.
-type confluentRecords []confluentRecord
-
-// UnmarshalJSON implements json.Unmarshaler.
-func (list *confluentRecords) UnmarshalJSON(text []byte) error {
-	d := json.NewDecoder(bytes.NewReader(text))
-	if token, _ := d.Token(); token != json.Delim('[') {
-		return invalidf("records must be an array")
-	}
-	for *list = nil; d.More(); {
-		if len(*list) == maxBatchRecords {
-			return errcode.Newf(errcode.RecordListTooLarge, "a request can have at most %d records", maxBatchRecords)
-		}
-		var r *confluentRecord
-		if err := d.Decode(&r); err != nil || r == nil {
-			return cmp.Or(err, invalidf("a record must be an object"))
-		}
-		*list = append(*list, *r)
-	}
-	return nil
-}
-
-// parseBatch decodes a request of Confluent's format. A record without a partition gets -1.
-func parseBatch(body []byte, isBinary bool) (records []*newRecord, _ error) {
-	var req struct{ Records confluentRecords }
-	if err := json.Unmarshal(body, &req); errcode.Of(err) == errcode.RecordListTooLarge {
-		return nil, err
-	} else if err != nil {
-		return nil, malformedJSON(err)
-	}
-	if len(req.Records) == 0 {
-		return nil, invalidf(`the body must have the form {"records":[{"value":...}]}`)
-	}
-	for i, given := range req.Records {
-		key, keyErr := embeddedBytes(given.Key, isBinary)
-		value, valueErr := embeddedBytes(given.Value, isBinary)
-		if cmp.Or(keyErr, valueErr) != nil {
-			return nil, invalidf("the key and value of record %d must be base64 strings or null", i)
-		}
-		if err := checkRange("partition", given.Partition, 0, metadata.MaxPartitions); err != nil {
-			return nil, err
-		}
-		records = append(records, &newRecord{key: key, value: value, partition: int32(*cmp.Or(given.Partition, new(int64(-1))))})
-	}
-	return records, nil
-}
-
-// embeddedBytes returns the stored form of a key or value.
-func embeddedBytes(text json.RawMessage, isBinary bool) (data []byte, _ error) {
-	var out bytes.Buffer
-	switch {
-	case len(text) == 0 || string(text) == "null":
-		return nil, nil
-	case isBinary && text[0] != '"':
-		return nil, invalidf("not a string")
-	case isBinary:
-		err := json.Unmarshal(text, &data)
-		return data, err
-	case text[0] == '"' && bytes.ContainsRune(text, '\\'):
-		// The proxy encodes a string again, so the partition of a key does not depend on how its sender escapes it.
-		var s string
-		e := json.NewEncoder(&out)
-		e.SetEscapeHTML(false)
-		if json.Unmarshal(text, &s) == nil && !strings.ContainsRune(s, '\uFFFD') && e.Encode(s) == nil {
-			return bytes.TrimSuffix(out.Bytes(), []byte("\n")), nil
-		}
-	}
-	err := json.Compact(&out, text)
-	return out.Bytes(), err
-}
-
+// produceBatch stores records that have the format of Confluent's REST proxy.
 func produceBatch(c *call) (response, error) {
-	op := operation{Kind: opPublish}
-	// Authorize before reading the body, and create no topic for a malformed one.
-	op.Namespace, op.Name = ids.ParseStreamName(c.r.PathValue("topic"))
-	if err := c.s.authorize(c.client, &op); err != nil {
+	op, err := c.authorizeWrite()
+	if err != nil {
 		return response{}, err
 	}
 	const jsonType, binaryType = "application/vnd.kafka.json.v2+json", "application/vnd.kafka.binary.v2+json"
@@ -300,30 +325,28 @@ func produceBatch(c *call) (response, error) {
 	mediaType = strings.Replace(mediaType, ".v1+", ".v2+", 1) // the two versions produce in the same way
 	if mediaType != jsonType && mediaType != binaryType && mediaType != confluentType {
 		return response{}, unsupportedType("set Content-Type to " + jsonType + " or " + binaryType +
-			", or send one value to /topics/TOPIC/records")
+			", or send one value to /topics/TOPIC/records, or several records to /topics/TOPIC/batch")
 	}
 	body, err := c.body(maxBatchBytes)
 	if err != nil {
 		return response{}, err
 	}
-	records, err := parseBatch(body, mediaType != jsonType)
-	if err != nil {
-		return response{}, err
-	}
-	t, err := c.openTopic(&op)
+	records, err := parseBatch(body, mediaType != jsonType, c.elementReserver())
 	if err == nil {
-		err = c.choosePartitions(t, records)
-	}
-	if err == nil {
-		err = c.publish(op, t, records)
+		err = c.publishBatch(op, records, kafkaPartition)
 	}
 	if err != nil {
 		return response{}, err
 	}
-	return c.batchResponse(records)
+	return c.batchResponse(records, true)
 }
 
-func (c *call) choosePartitions(t *metadata.Topic, records []*newRecord) (err error) {
+// publishBatch opens the topic, chooses the partitions and calls publish.
+func (c *call) publishBatch(op operation, records []*newRecord, byKey func(*metadata.Topic, []byte) int32) error {
+	t, err := c.openTopic(&op)
+	if err != nil {
+		return err
+	}
 	keyless := c.anyPartition(t)
 	for _, r := range records {
 		switch {
@@ -332,7 +355,7 @@ func (c *call) choosePartitions(t *metadata.Topic, records []*newRecord) (err er
 		case r.partition >= 0:
 			r.partition, err = checkPartition(t, int64(r.partition))
 		case r.key != nil:
-			r.partition = int32(routing.Kafka(r.key, uint32(len(t.Partitions))))
+			r.partition = byKey(t, r.key)
 		default:
 			r.partition = keyless
 		}
@@ -340,36 +363,62 @@ func (c *call) choosePartitions(t *metadata.Topic, records []*newRecord) (err er
 			return err
 		}
 	}
-	return nil
+	return c.publish(op, t, records)
 }
 
 // Confluent's codes for a record that has failed.
 const confluentFailure, confluentRetriable = 50002, 50003
 
-func (c *call) batchResponse(records []*newRecord) (response, error) {
-	// Many senders check only the status, so a request that has stored nothing must not seem to have succeeded.
+// batchResponse has the status 200 only if every record was stored, because many senders check nothing else.
+func (c *call) batchResponse(records []*newRecord, isConfluent bool) (response, error) {
 	if !slices.ContainsFunc(records, func(r *newRecord) bool { return r.err == nil }) {
 		unknown := func(r *newRecord) bool { return errcode.Of(r.err).HTTP() == errcode.HTTPOutcomeUnknown }
 		return response{}, records[max(slices.IndexFunc(records, unknown), 0)].err
 	}
-	type recordResult struct {
-		position
-		ErrorCode *int    `json:"error_code"`
-		Error     *string `json:"error"`
-		Code      string  `json:"code,omitempty"`
+	resp, body := response{status: http.StatusOK}, []byte("{")
+	if slices.ContainsFunc(records, func(r *newRecord) bool { return r.err != nil }) {
+		resp.status = http.StatusInternalServerError
+		body = append(body, `"code":"partially_stored","error_code":50001,`+
+			`"message":"only some records were stored: repeat those that have an error in offsets",`...)
 	}
-	results := make([]recordResult, len(records))
+	body = append(c.appendResults(append(body, `"offsets":[`...), records, isConfluent), ']')
+	if isConfluent {
+		resp.contentType, body = confluentType, append(body, `,"key_schema_id":null,"value_schema_id":null`...)
+	}
+	resp.body = append(body, "}\n"...)
+	return resp, nil
+}
+
+type recordResult struct {
+	position
+	ErrorCode *int    `json:"error_code"`
+	Error     *string `json:"error"`
+	Code      string  `json:"code,omitempty"`
+}
+
+// appendResults encodes the outcomes. Only the first failure of a partition has a message, which limits their size.
+func (c *call) appendResults(body []byte, records []*newRecord, isConfluent bool) []byte {
+	explained := map[int32]bool{}
 	for i, r := range records {
-		results[i].position = position{r.partition, r.storedAt()}
+		res := recordResult{position: position{r.partition, r.storedAt()}}
+		var shown any = &res
 		if r.err != nil {
 			e, code := c.errorOf(r.err), confluentFailure
 			if e.Status >= http.StatusTooManyRequests {
 				code = confluentRetriable
 			}
-			results[i].ErrorCode, results[i].Error, results[i].Code = &code, &e.message, e.Code
+			res.ErrorCode, res.Error, res.Code = &code, &e.Code, e.Code
+			if !explained[r.partition] {
+				res.Error, explained[r.partition] = &e.message, true
+			}
+		} else if !isConfluent {
+			shown = &res.position
 		}
+		if i > 0 {
+			body = append(body, ',')
+		}
+		text, _ := json.Marshal(shown) // these types cannot fail
+		body = append(body, text...)
 	}
-	resp := jsonResponse(http.StatusOK, map[string]any{"offsets": results, "key_schema_id": nil, "value_schema_id": nil})
-	resp.contentType = confluentType
-	return resp, nil
+	return body
 }

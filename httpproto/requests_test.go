@@ -508,7 +508,6 @@ func TestBadHTTPRequestsStoreNothing(t *testing.T) {
 			{400, "not valid", batch, `{"records":[{},`, confluentJSON},
 			{400, "record 1", batch, `{"records":[{},{"value":"?"}]}`, confluentBinary},
 			{404, "partitions", batch, `{"records":[{},{"partition":1}]}`, confluentJSON},
-			{413, "at most", batch, `{"records":[` + strings.Repeat("{},", 10_000) + `{}]}`, confluentJSON},
 			{413, "max.message.bytes", batch, `{"records":[{},{"value":"` + strings.Repeat("x", 2<<20) + `"}]}`, confluentJSON},
 			{404, "does not exist", "POST /topics/__consumer_offsets/records", "", ""},
 			{400, "count must be", jobsQueue + "claim", `{"count":101}`, ""},

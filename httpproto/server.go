@@ -122,6 +122,7 @@ func endpoints() []endpoint {
 	)
 	return []endpoint{
 		{http.MethodPost, topic + "/records", "produce", []string{"key", "partition", "header", "delay_ms", "tombstone"}, produceOne},
+		{http.MethodPost, topic + "/batch", "produce_records", nil, produceRecords},
 		{http.MethodPost, topic, "produce_batch", nil, produceBatch},
 		{http.MethodPost, partition, "produce_batch_to_partition", nil, produceBatch},
 		{http.MethodGet, partition + "/records", "read", []string{"from", "from_time_ms", "limit", "wait_ms"}, readRecords},

@@ -62,7 +62,7 @@ func FuzzBatch(f *testing.F) {
 	f.Add([]byte(`{"records":[{"key":"\u0061","value":{"a": 1},"partition":2},{"value":null}]}`), false)
 	f.Add([]byte(`{"records":[{"key":"YQ==","value":""}]}`), true)
 	f.Fuzz(func(t *testing.T, body []byte, isBinary bool) {
-		records, err := parseBatch(body, isBinary)
+		records, err := parseBatch(body, isBinary, func() error { return nil })
 		checkRejection(t, err)
 		for _, r := range records {
 			if r.partition < -1 || !isBinary && r.value != nil && !json.Valid(r.value) {
@@ -70,6 +70,28 @@ func FuzzBatch(f *testing.F) {
 			}
 		}
 	})
+}
+
+func FuzzRecordsToProduce(f *testing.F) {
+	f.Add([]byte(`{"records":[{"key":"","value_base64":"/w==","headers":[{"name":"h"}],"delay_ms":1,"partition":2}]}`))
+	f.Fuzz(func(t *testing.T, body []byte) {
+		records, err := parseRecords(body, 0, func() error { return nil })
+		checkRejection(t, err)
+		if (err == nil) == (len(records) == 0) {
+			t.Errorf("got %v, %v", records, err)
+		}
+	})
+}
+
+func TestPartlyStoredBatchFailsWithEachResult(t *testing.T) {
+	for _, isConfluent := range []bool{false, true} {
+		resp, err := new(call).batchResponse([]*newRecord{{offset: 7}, {err: errNotAttempted}}, isConfluent)
+		for _, want := range []string{"partially_stored", `"offset":7`, `"code":"unavailable"`} {
+			if err != nil || resp.status != 500 || !json.Valid(resp.body) || !strings.Contains(string(resp.body), want) {
+				t.Errorf("got %d %s, %v, want %s", resp.status, resp.body, err, want)
+			}
+		}
+	}
 }
 
 func FuzzQueueAndCounterRequests(f *testing.F) {

@@ -22,7 +22,11 @@ func (n *fixtureNode) httpWith(t *testing.T, token string) testhttp.Client {
 // checkHTTPAccess fails the test unless a request is forbidden exactly if it is not allowed.
 func checkHTTPAccess(c testhttp.Client, allowed bool, about any, request, body string) {
 	c.T.Helper()
-	resp := c.Call(request, body, "Content-Type: application/vnd.kafka.json.v2+json")
+	contentType := "application/vnd.kafka.json.v2+json"
+	if strings.HasSuffix(request, "/records") || strings.HasSuffix(request, "/batch") {
+		contentType = "application/json"
+	}
+	resp := c.Call(request, body, "Content-Type: "+contentType)
 	if forbidden := resp.Status == http.StatusForbidden; forbidden == allowed || resp.Status == http.StatusUnauthorized ||
 		resp.Status == 0 || resp.Status >= http.StatusInternalServerError {
 		c.T.Errorf("%+v: %s: got %d %s", about, request, resp.Status, resp.Body)
@@ -38,6 +42,7 @@ func TestHTTPTopicAndCachePermissions(t *testing.T) {
 	noError(t, topicErr)
 	requests := map[string][][2]string{
 		"publish": {
+			{"POST /topics/t/batch", `{"records":[{}]}`},
 			{"POST /topics/t/records", ""}, {"POST /topics/t", `{"records":[{}]}`}, {"POST /topics/t/partitions/0", `{"records":[{}]}`},
 		},
 		"subscribe": {{"GET /topics/t/partitions/0/records", ""}},

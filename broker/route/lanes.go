@@ -284,28 +284,34 @@ func (r *Router) servePublishes(
 	if err != nil {
 		return nil, err
 	}
-	return r.submit(ctx, caller, shard, req)
+	return r.submit(ctx, caller, shard, req, publishRules{})
 }
 
 // PublishLocally appends an uncompressed batch, which the caller must have authorized, and waits for its commit.
 // payloadBytes counts against the quotas. The results are those of broker.PublishResult.
+// It obeys min.insync.replicas. For admitted, see broker.Publication.
 func (r *Router) PublishLocally(
-	ctx context.Context, caller *broker.Caller, shard *broker.Shard, batch []byte, payloadBytes int,
+	ctx context.Context, caller *broker.Caller, shard *broker.Shard, batch []byte, payloadBytes int, admitted bool,
 ) (ids.Offset, error) {
-	results, err := r.submit(ctx, caller, shard, publishes{[][]byte{batch}, []int{payloadBytes}})
+	rules := publishRules{requireInSync: true, admitted: admitted}
+	results, err := r.submit(ctx, caller, shard, publishes{[][]byte{batch}, []int{payloadBytes}}, rules)
 	if err != nil {
 		return ids.NoOffset, err
 	}
 	return results[0].Offset, results[0].Err
 }
 
+// publishRules holds the fields of broker.Publication that depend on the protocol.
+type publishRules struct{ requireInSync, admitted bool }
+
 func (r *Router) submit(
-	ctx context.Context, caller *broker.Caller, shard *broker.Shard, req publishes,
+	ctx context.Context, caller *broker.Caller, shard *broker.Shard, req publishes, rules publishRules,
 ) ([]publishResult, error) {
 	results, done := make([]publishResult, len(req.Batches)), make(chan struct{}, len(req.Batches))
 	for i, batch := range req.Batches {
 		p := &broker.Publication{
 			Caller: caller, Shard: shard, Bytes: req.PayloadBytes[i], Mode: broker.OnCommit, Expected: ids.NoOffset,
+			RequireInSync: rules.requireInSync, Admitted: rules.admitted,
 			Done: func(_ *broker.Publication, res broker.PublishResult) {
 				results[i] = publishResult{res.Err, res.Offset}
 				done <- struct{}{}

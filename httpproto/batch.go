@@ -1,0 +1,243 @@
+package httpproto
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/httpserver"
+	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
+)
+
+const (
+	// elementBytes is the memory for a record and its result, or for a header, without their data.
+	elementBytes           = 320
+	elementsPerReservation = 128
+	// minElementMemory is available to the elements of one request even if the budget is smaller.
+	minElementMemory = 256 << 20
+)
+
+var errNoRecords = invalidf(`the body must have the form {"records":[{"value":...}]}`)
+
+// elementReserver returns a function to call before decoding a record or a header. An empty one takes far more memory
+// than its text, so the reservation for the body does not cover it.
+func (c *call) elementReserver() func() error {
+	var count int64
+	return func() error {
+		if count++; count%elementsPerReservation != 0 {
+			return nil
+		}
+		// The pool lets its oldest holder exceed the budget by any amount.
+		if limit := max(c.s.opts.Memory.Limit(), minElementMemory); count*elementBytes > limit {
+			return errcode.Newf(errcode.RecordListTooLarge, "the records need over %d bytes of memory: split the batch", limit)
+		}
+		ctx, cancel := context.WithTimeout(c.ctx, memoryWait)
+		defer cancel()
+		if c.s.memory.Acquire(ctx, &c.memory, elementsPerReservation*elementBytes) != nil {
+			return errcode.Newf(errcode.Overloaded, "%w", httpserver.ErrNoMemory)
+		}
+		return nil
+	}
+}
+
+// decodeObjects decodes an array one element at a time. text is valid JSON or empty. strict rejects unknown fields.
+func decodeObjects[T any](text []byte, strict bool, reserve func() error, use func(*T) error) error {
+	d := json.NewDecoder(bytes.NewReader(text))
+	if strict {
+		d.DisallowUnknownFields()
+	}
+	if len(text) == 0 || string(text) == "null" {
+		return nil
+	}
+	if token, _ := d.Token(); token != json.Delim('[') {
+		return invalidf("records and headers must be arrays")
+	}
+	for d.More() {
+		if err := reserve(); err != nil {
+			return err
+		}
+		var element *T
+		if err := d.Decode(&element); err != nil {
+			return malformedJSON(err)
+		}
+		if element == nil {
+			return invalidf("a record or header must be an object")
+		}
+		if err := use(element); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// givenPartition returns -1 if a record names no partition.
+func givenPartition(n *int64) (int32, error) {
+	if n == nil {
+		return -1, nil
+	}
+	return int32(*n), checkRange("partition", n, 0, metadata.MaxPartitions)
+}
+
+// givenRecord has the fields of a record that was read, and a delay.
+type givenRecord struct {
+	Key, Value *string
+	KeyBytes   []byte `json:"key_base64"`
+	ValueBytes []byte `json:"value_base64"`
+	Headers    json.RawMessage
+	Partition  *int64
+	DelayMs    int64 `json:"delay_ms"`
+	// The leader assigns these two anew.
+	Offset      int64
+	TimestampMs int64 `json:"timestamp_ms"`
+}
+
+type givenHeader struct {
+	Name, Value *string
+	NameBytes   []byte `json:"name_base64"`
+	ValueBytes  []byte `json:"value_base64"`
+}
+
+// eitherEncoding returns the bytes of a field that is given as text or in base64, or nil.
+func eitherEncoding(field string, text *string, data []byte) ([]byte, error) {
+	switch {
+	case text == nil:
+		return data, nil
+	case data != nil:
+		return nil, invalidf("set only one of %s and %[1]s_base64", field)
+	}
+	return []byte(*text), nil
+}
+
+// parseRecords decodes records that have the format of a read. Their delays count from nowMs.
+func parseRecords(body []byte, nowMs int64, reserve func() error) (records []*newRecord, _ error) {
+	if !utf8.Valid(body) { // the decoder would replace such bytes
+		return nil, invalidf("the body is not UTF-8: send binary data in key_base64 or value_base64")
+	}
+	var req struct{ Records json.RawMessage }
+	if err := decodeStrictly(body, &req); err != nil {
+		return nil, err
+	}
+	err := decodeObjects(req.Records, true, reserve, func(given *givenRecord) error {
+		key, keyErr := eitherEncoding("key", given.Key, given.KeyBytes)
+		value, valueErr := eitherEncoding("value", given.Value, given.ValueBytes)
+		partition, partitionErr := givenPartition(given.Partition)
+		headers, headersErr := parseHeaders(given.Headers, reserve)
+		delayErr := checkRange("delay_ms", &given.DelayMs, 0, maxDuration.Milliseconds())
+		if err := cmp.Or(keyErr, valueErr, partitionErr, headersErr, delayErr); err != nil {
+			return err
+		}
+		if given.DelayMs > 0 {
+			headers = append(headers, deliveryHeader(nowMs+given.DelayMs))
+		}
+		records = append(records, &newRecord{key: key, value: value, headers: headers, partition: partition})
+		return nil
+	})
+	return decodedRecords(records, err)
+}
+
+// decodedRecords rejects an empty batch, and adds the position at which decoding has stopped to err.
+func decodedRecords(records []*newRecord, err error) ([]*newRecord, error) {
+	switch {
+	case err != nil:
+		return nil, errcode.Newf(errcode.Of(err), "record %d: %s", len(records), errcode.ClientMessage(err))
+	case len(records) == 0:
+		return nil, errNoRecords
+	}
+	return records, nil
+}
+
+func parseHeaders(text []byte, reserve func() error) (headers []recordbatch.RecordHeader, _ error) {
+	err := decodeObjects(text, true, reserve, func(given *givenHeader) error {
+		name, nameErr := eitherEncoding("name", given.Name, given.NameBytes)
+		value, valueErr := eitherEncoding("value", given.Value, given.ValueBytes)
+		if name == nil || string(name) == recordbatch.CommitHeader {
+			return cmp.Or(nameErr, invalidf("a header must have a name other than %s", recordbatch.CommitHeader))
+		}
+		headers = append(headers, recordbatch.RecordHeader{Key: name, Value: value})
+		return valueErr
+	})
+	return headers, err
+}
+
+// confluentRecord is a record in version 2 of the API of Confluent's REST proxy. That ignores unknown fields.
+type confluentRecord struct {
+	Key, Value json.RawMessage
+	Partition  *int64
+	foreignFields
+}
+
+// foreignFields are those that Confluent's format lacks, and whose loss would change the meaning of a record.
+type foreignFields struct {
+	Headers    json.RawMessage
+	DelayMs    json.RawMessage `json:"delay_ms"`
+	KeyBytes   json.RawMessage `json:"key_base64"`
+	ValueBytes json.RawMessage `json:"value_base64"`
+}
+
+func (f *foreignFields) check() error {
+	for _, text := range []json.RawMessage{f.Headers, f.DelayMs, f.KeyBytes, f.ValueBytes} {
+		switch string(text) {
+		case "", "null", "[]", "{}", "0":
+		default:
+			return invalidf("Confluent's format has no headers, delay_ms, key_base64 or value_base64: " +
+				"use POST /topics/TOPIC/batch, or /topics/TOPIC/records for one record")
+		}
+	}
+	return nil
+}
+
+// parseBatch decodes a request of Confluent's format.
+func parseBatch(body []byte, isBinary bool, reserve func() error) (records []*newRecord, _ error) {
+	var req struct {
+		Records json.RawMessage
+		foreignFields
+	}
+	if err := json.Unmarshal(body, &req); err != nil {
+		return nil, malformedJSON(err)
+	}
+	if err := req.check(); err != nil {
+		return nil, err
+	}
+	err := decodeObjects(req.Records, false, reserve, func(given *confluentRecord) error {
+		key, keyErr := embeddedBytes(given.Key, isBinary)
+		value, valueErr := embeddedBytes(given.Value, isBinary)
+		if cmp.Or(keyErr, valueErr) != nil {
+			return invalidf("the key and value must be base64 strings or null")
+		}
+		partition, err := givenPartition(given.Partition)
+		if err = cmp.Or(err, given.check()); err == nil {
+			records = append(records, &newRecord{key: key, value: value, partition: partition})
+		}
+		return err
+	})
+	return decodedRecords(records, err)
+}
+
+// embeddedBytes returns the stored form of a key or value.
+func embeddedBytes(text json.RawMessage, isBinary bool) (data []byte, _ error) {
+	var out bytes.Buffer
+	switch {
+	case len(text) == 0 || string(text) == "null":
+		return nil, nil
+	case isBinary && text[0] != '"':
+		return nil, invalidf("not a string")
+	case isBinary:
+		err := json.Unmarshal(text, &data)
+		return data, err
+	case text[0] == '"' && bytes.ContainsRune(text, '\\'):
+		// The proxy encodes a string again, so the partition of a key does not depend on how its sender escapes it.
+		var s string
+		e := json.NewEncoder(&out)
+		e.SetEscapeHTML(false)
+		if json.Unmarshal(text, &s) == nil && !strings.ContainsRune(s, '\uFFFD') && e.Encode(s) == nil {
+			return bytes.TrimSuffix(out.Bytes(), []byte("\n")), nil
+		}
+	}
+	err := json.Compact(&out, text)
+	return out.Bytes(), err
+}
