@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/cache"
@@ -28,6 +29,9 @@ func (c *call) openCache(r cache.Request) (op operation, _ *metadata.Topic, _ er
 	r.Key = c.r.PathValue("key")
 	if r.Key == "" {
 		return op, nil, invalidf("the path must end with a key")
+	}
+	if !utf8.ValidString(r.Key) { // the native protocol could not name it
+		return op, nil, invalidf("the key must be UTF-8: encode other bytes as text, for example in hex")
 	}
 	op = operation{Kind: opCache, Call: r, MaxBytes: httpserver.SmallBytes}
 	op.Namespace, op.Name = ids.ParseStreamName(name)

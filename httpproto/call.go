@@ -51,6 +51,7 @@ type call struct {
 	caller     *broker.Caller
 	credential metadata.ClientCredential
 	memory     budget.Reservation
+	transfer   *transfer
 }
 
 func (c *call) setClient(client *auth.Identity) {
@@ -123,8 +124,12 @@ func (c *call) body(maxBytes int) ([]byte, error) {
 	if encoding := c.r.Header.Get("Content-Encoding"); encoding != "" && encoding != "identity" {
 		return nil, unsupportedType("send the body without a Content-Encoding")
 	}
-	body, err := httpserver.ReadBody(c.r, maxBytes, c.s.memory, &c.memory, copies)
+	body, err := c.transfer.receive(c.r, func(r *http.Request) ([]byte, error) {
+		return httpserver.ReadBody(r, maxBytes, c.s.memory, &c.memory, copies)
+	})
 	switch {
+	case errors.Is(err, errStalled):
+		return nil, err
 	case errors.Is(err, httpserver.ErrTooLarge):
 		return nil, errcode.Newf(errcode.BatchTooLarge, "%w: the limit is %d bytes", err, maxBytes)
 	case errors.Is(err, httpserver.ErrNoMemory):

@@ -110,6 +110,7 @@ paths:
           in: query
           description: How long to wait for the first record.
           schema: {type: integer, minimum: 0, maximum: 30000, default: 0}
+        - {name: encoding, in: query, schema: {$ref: "#/components/schemas/Encoding"}}
       responses:
         "200":
           description: The records, which may be none.
@@ -122,6 +123,80 @@ paths:
                   records: {type: array, items: {$ref: "#/components/schemas/Record"}}
                   next_offset: {type: integer, format: int64, description: The from of the next request.}
                   end_offset: {type: integer, format: int64, description: The end of the committed records.}
+        default: {$ref: "#/components/responses/Error"}
+
+  /topics/{topic}/partitions:
+    get:
+      operationId: list_partitions
+      summary: List the partitions and their offsets.
+      parameters: [{$ref: "#/components/parameters/topic"}]
+      responses:
+        "200":
+          description: All partitions, in order.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [partitions]
+                properties:
+                  partitions:
+                    type: array
+                    items:
+                      type: object
+                      required: [partition, start_offset, end_offset]
+                      properties:
+                        partition: {type: integer}
+                        start_offset: {type: integer, format: int64, description: The first offset that can be read.}
+                        end_offset: {type: integer, format: int64, description: The end of the committed records.}
+        default: {$ref: "#/components/responses/Error"}
+
+  /topics/{topic}/queues/{queue}:
+    get:
+      operationId: describe_queue
+      summary: Count the jobs of a queue. This does not create it.
+      parameters: [{$ref: "#/components/parameters/topic"}, {$ref: "#/components/parameters/queue"}]
+      responses:
+        "200":
+          description: The sums over all partitions.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [ready, waiting, blocked, claimed, dead]
+                properties:
+                  ready: {type: integer, format: int64, description: Includes all offsets that no claim has reached.}
+                  waiting: {type: integer, format: int64, description: Jobs that are not due.}
+                  blocked: {type: integer, format: int64, description: Jobs that wait for an earlier job of their key.}
+                  claimed: {type: integer, format: int64, description: Jobs that are running.}
+                  dead: {type: integer, format: int64, description: Dead letters.}
+        default: {$ref: "#/components/responses/Error"}
+
+  /topics/{topic}/queues/{queue}/cancel:
+    post:
+      operationId: cancel
+      summary: Finish a job without running it.
+      parameters: [{$ref: "#/components/parameters/topic"}, {$ref: "#/components/parameters/queue"}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              additionalProperties: false
+              required: [partition, offset]
+              properties:
+                partition: {type: integer, minimum: 0}
+                offset: {type: integer, format: int64, minimum: 0}
+      responses:
+        "200":
+          description: The outcome. A running job is unchanged.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [outcome]
+                properties:
+                  outcome: {type: string, enum: [cancelled, finished, running]}
         default: {$ref: "#/components/responses/Error"}
 
   /topics/{topic}/queues/{queue}/claim:
@@ -139,6 +214,7 @@ paths:
                 count: {type: integer, minimum: 1, maximum: 100, default: 1}
                 wait_ms: {type: integer, minimum: 0, maximum: 30000, default: 0, description: How long to wait for the first job.}
                 visibility_ms: {$ref: "#/components/schemas/Visibility"}
+                encoding: {$ref: "#/components/schemas/Encoding"}
                 worker: {type: string, maxLength: 128, description: The worker's name in listings. The default is its IP address.}
       responses:
         "200":
@@ -278,6 +354,23 @@ paths:
         "204": {description: The counter does not exist any more.}
         default: {$ref: "#/components/responses/Error"}
 
+  /health:
+    get:
+      operationId: health
+      summary: Check the node for a load balancer. The status is 503 while it starts or stops.
+      security: []
+      responses:
+        "200":
+          description: The node serves requests.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [status]
+                properties:
+                  status: {type: string, enum: [ready]}
+        default: {$ref: "#/components/responses/Error"}
+
 components:
   securitySchemes:
     basic: {type: http, scheme: basic, description: "USER, or TENANT/USER, and its secret."}
@@ -411,9 +504,9 @@ components:
         offset: {type: integer, format: int64}
         timestamp_ms: {type: integer, format: int64}
         key: {type: string, nullable: true}
-        key_base64: {type: string, format: byte}
+        key_base64: {type: string, format: byte, nullable: true}
         value: {type: string, nullable: true}
-        value_base64: {type: string, format: byte}
+        value_base64: {type: string, format: byte, nullable: true}
         headers:
           type: array
           items:
@@ -422,7 +515,7 @@ components:
               name: {type: string}
               name_base64: {type: string, format: byte}
               value: {type: string, nullable: true}
-              value_base64: {type: string, format: byte}
+              value_base64: {type: string, format: byte, nullable: true}
         error: {type: string, description: Replaces the contents of a record that is too large or cannot be decoded.}
     Job:
       allOf:
@@ -432,6 +525,11 @@ components:
             receipt: {type: string, description: Identifies this delivery. It grants no permission.}
             attempt: {type: integer, minimum: 1}
     Receipts: {type: array, minItems: 1, maxItems: 1000, items: {type: string}}
+    Encoding:
+      type: string
+      enum: [auto, base64]
+      default: auto
+      description: With base64, keys, values and the values of headers are always in the fields with the suffix _base64.
     Visibility:
       type: integer
       format: int64

@@ -32,6 +32,9 @@ const (
 	opExtend
 	opReject
 	opCache
+	opOffsets
+	opDepth
+	opCancel
 )
 
 // The two steps of a write that needs several record batches.
@@ -66,7 +69,7 @@ type operation struct {
 }
 
 type result struct {
-	// NeedBytes is set if nothing was done, because the first record or the value exceeds operation.MaxBytes.
+	// NeedBytes is set if nothing was done, because the first record, its batch or the value exceeds operation.MaxBytes.
 	NeedBytes   int
 	Offset, End ids.Offset // of the first published record or the next one to read; the end of the readable records
 	Records     [][]byte   // each is a JSON object
@@ -106,7 +109,7 @@ func (s *Server) authorize(client *auth.Identity, op *operation) error {
 	switch op.Kind {
 	case opPublish, opAdmit, opPublishAdmitted:
 		action, allowed = auth.StreamPublish, g.AllowedTopic(auth.KafkaWrite, op.Namespace, op.Name)
-	case opRead, opAwaitRecord:
+	case opRead, opAwaitRecord, opOffsets:
 		action, allowed = auth.StreamSubscribe, g.AllowedTopic(auth.KafkaRead, op.Namespace, op.Name)
 	case opCache:
 		object.Kind = auth.CacheObject
@@ -247,6 +250,12 @@ func (s *Server) execute(ctx context.Context, req *request) (result, error) {
 		call.MaxBytes = op.MaxBytes
 		res, err := s.opts.Caches.DoLocally(ctx, t, op.Partitions[0], call)
 		return result{Cache: res, NeedBytes: res.NeedBytes}, err
+	case opOffsets:
+		return offsetsOf(shard), nil
+	case opDepth:
+		return s.depth(ctx, req, shard)
+	case opCancel:
+		return s.cancel(ctx, req, shard)
 	case opAck, opNack, opExtend, opReject:
 		return s.finish(ctx, req, shard)
 	default:

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"sync"
 	"time"
+	"unicode/utf8"
 
 	"golang.org/x/sync/errgroup"
 
@@ -63,14 +64,18 @@ func (c *call) openQueue(op *operation) (*metadata.Topic, error) {
 	if op.Queue = c.r.PathValue("queue"); len(op.Queue) > queue.MaxGroupNameBytes {
 		return nil, invalidf("the name of a queue can have at most %d bytes", queue.MaxGroupNameBytes)
 	}
+	if !utf8.ValidString(op.Queue) { // the other protocols could not name it
+		return nil, invalidf("the name of a queue must be UTF-8")
+	}
 	return c.openTopic(op)
 }
 
 type claimRequest struct {
-	Count        *int64 `json:"count"`
-	WaitMs       *int64 `json:"wait_ms"`
-	VisibilityMs *int64 `json:"visibility_ms"`
-	Worker       string `json:"worker"`
+	Count        *int64   `json:"count"`
+	WaitMs       *int64   `json:"wait_ms"`
+	VisibilityMs *int64   `json:"visibility_ms"`
+	Worker       string   `json:"worker"`
+	Encoding     encoding `json:"encoding"`
 }
 
 func (r *claimRequest) validate() error {
@@ -78,7 +83,7 @@ func (r *claimRequest) validate() error {
 		return invalidf("worker can have at most %d bytes", maxWorkerBytes)
 	}
 	return cmp.Or(checkRange("count", r.Count, 1, maxClaimedJobs), checkRange("wait_ms", r.WaitMs, 0, maxWait.Milliseconds()),
-		checkRange("visibility_ms", r.VisibilityMs, 1, maxDuration.Milliseconds()))
+		checkRange("visibility_ms", r.VisibilityMs, 1, maxDuration.Milliseconds()), r.Encoding.validate())
 }
 
 func claimJobs(c *call) (response, error) {
@@ -127,6 +132,7 @@ func claimJobs(c *call) (response, error) {
 		case len(res.Records) == 0 && (lasting >= 0 || allFailed):
 			return response{}, route.WithoutRedirect(res.Outcomes[max(lasting, 0)].Err)
 		default:
+			req.Encoding.apply(res.Records)
 			return c.recordsResponse("jobs", res.Records, `"visibility_ms":%d`, res.Duration.Milliseconds()), nil
 		}
 	}

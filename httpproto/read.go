@@ -32,6 +32,9 @@ const (
 	maxRecordBytes = 16 << 20
 	// maxScanBytes limits the batches that one operation passes over, such as those of aborted transactions.
 	maxScanBytes = 16 << 20
+	// unreservedStoredBytes and unreservedDecodedBytes limit a compressed batch that needs no reservation. The number of
+	// connections limits the total of the first, and Server.decoders that of the second.
+	unreservedStoredBytes, unreservedDecodedBytes = 32 << 10, 2 << 20
 	// itemOverhead is the size of a record or a header in JSON, beside its data.
 	itemOverhead = 64
 )
@@ -50,7 +53,8 @@ func readRecords(c *call) (response, error) {
 	limit, limitErr := c.number("limit", 1, maxReadRecords, defaultReadRecords)
 	wait, waitErr := c.number("wait_ms", 0, maxWait.Milliseconds(), 0)
 	op := operation{Kind: opRead, Limit: int(limit)}
-	if err := cmp.Or(limitErr, waitErr, c.parseStart(&op)); err != nil {
+	form := encoding(c.query.Get("encoding"))
+	if err := cmp.Or(limitErr, waitErr, form.validate(), c.parseStart(&op)); err != nil {
 		return response{}, err
 	}
 	t, err := c.openTopic(&op)
@@ -72,6 +76,7 @@ func readRecords(c *call) (response, error) {
 		if len(res.Records) > 0 || !time.Now().Before(deadline) ||
 			!c.await(operation{Kind: opAwaitRecord, Namespace: op.Namespace, Name: op.Name, Topic: op.Topic, Offset: op.Offset},
 				c.leadersOf(op.Topic, partition), round, time.Until(deadline)) {
+			form.apply(res.Records)
 			return c.recordsResponse("records", res.Records, `"next_offset":%d,"end_offset":%d`, res.Offset, res.End), nil
 		}
 		if err := c.reauthorize(&op); err != nil {
@@ -182,17 +187,18 @@ type page struct {
 	ctx             context.Context
 	shard           *broker.Shard
 	maxDecodedBytes int
+	decoders        chan struct{}
 
 	maxBytes, usedBytes int
 	readBytes           int // added by the last Read
-	needBytes           int // the size of the first record, if that exceeds maxBytes
+	needBytes           int // the memory for the first record or its batch, if that exceeds maxBytes
 	full                bool
 }
 
 var errNeedsMemory = errors.New("httpproto: the first record exceeds the page")
 
 func (s *Server) newPage(ctx context.Context, shard *broker.Shard, maxBytes int) *page {
-	return &page{ctx: ctx, shard: shard, maxDecodedBytes: s.opts.MaxDecodedBytes, maxBytes: maxBytes}
+	return &page{ctx: ctx, shard: shard, maxDecodedBytes: s.opts.MaxDecodedBytes, decoders: s.decoders, maxBytes: maxBytes}
 }
 
 // Read implements queue.Reader.
@@ -245,8 +251,13 @@ func (p *page) addBatches(span *queue.Span, data []byte, maxRecords int, withhol
 		}
 		data = rest
 		end := min(ids.Offset(h.NextOffset()), span.End)
-		if !h.IsControl() {
-			err = p.addBatch(span, batch, maxRecords, withhold)
+		add := func(maxDecodedBytes int) error { return p.addBatch(span, batch, maxDecodedBytes, maxRecords, withhold) }
+		switch {
+		case h.IsControl():
+		case h.Codec() == recordbatch.CodecNone:
+			err = add(p.maxDecodedBytes)
+		default:
+			err = p.addCompressed(span, h.Codec(), batch, add)
 		}
 		if errors.Is(err, errNeedsMemory) {
 			return err
@@ -266,8 +277,40 @@ func (p *page) addBatches(span *queue.Span, data []byte, maxRecords int, withhol
 	return nil
 }
 
-func (p *page) addBatch(span *queue.Span, batch []byte, maxRecords int, withhold func(*recordbatch.Record) bool) error {
-	reader, err := recordbatch.NewRecordReader(batch, p.maxDecodedBytes)
+// addCompressed calls add with the decompression limit that the page's memory allows.
+func (p *page) addCompressed(span *queue.Span, codec recordbatch.Codec, batch []byte, add func(int) error) error {
+	limit := p.maxDecodedBytes // with the largest reservation; recordbatch decodes still larger batches one at a time
+	if p.maxBytes < maxRecordBytes {
+		if len(batch) > max(p.maxBytes, unreservedStoredBytes) {
+			return p.needMemory(span, len(batch))
+		}
+		limit = min(limit, max(p.maxBytes, unreservedDecodedBytes))
+	}
+	p.decoders <- struct{}{}
+	defer func() { <-p.decoders }()
+	err := add(limit)
+	if err == nil || errors.Is(err, errNeedsMemory) || limit == p.maxDecodedBytes {
+		return err
+	}
+	// Only a failure with the full limit shows that the batch is undeliverable.
+	hint := min(recordbatch.DecodedSizeHint(codec, batch[recordbatch.HeaderSize:]), maxRecordBytes)
+	return p.needMemory(span, max(2*limit, int(hint)+httpserver.SmallBytes))
+}
+
+// needMemory ends the page. If that is empty, it asks for another attempt with the given size.
+func (p *page) needMemory(span *queue.Span, size int) error {
+	p.full = true
+	if p.usedBytes > 0 || len(span.Records) > 0 {
+		return nil
+	}
+	p.needBytes = min(size, maxRecordBytes)
+	return errNeedsMemory
+}
+
+func (p *page) addBatch(
+	span *queue.Span, batch []byte, maxDecodedBytes, maxRecords int, withhold func(*recordbatch.Record) bool,
+) error {
+	reader, err := recordbatch.NewRecordReader(batch, maxDecodedBytes)
 	if err != nil {
 		return err
 	}
@@ -293,13 +336,16 @@ func (p *page) addBatch(span *queue.Span, batch []byte, maxRecords int, withhold
 func (p *page) add(span *queue.Span, r *recordbatch.Record, maxRecords int) error {
 	offset, size := ids.Offset(r.Offset), recordBytes(r)
 	deliverable := size <= maxRecordBytes
-	if len(span.Records) >= maxRecords || deliverable && p.usedBytes+size > p.maxBytes {
+	limit := p.maxBytes
+	if p.usedBytes > 0 {
+		limit = min(limit, pageBytes) // further memory is for decompression
+	}
+	if len(span.Records) >= maxRecords || deliverable && p.usedBytes+size > limit {
 		span.Next, p.full = offset, true
-		if p.usedBytes > 0 || len(span.Records) > 0 || maxRecords == 0 {
+		if maxRecords == 0 {
 			return nil
 		}
-		p.needBytes = size
-		return errNeedsMemory
+		return p.needMemory(span, size)
 	}
 	out := queue.Record{Offset: offset, Undeliverable: !deliverable}
 	if deliverable {

@@ -492,7 +492,7 @@ func TestBadHTTPRequestsStoreNothing(t *testing.T) {
 			status                      int
 			text, request, body, header string
 		}{
-			{403, "web pages", produce, "a=b", "Origin: http://example.com"},
+			{403, "Origin", produce, "a=b", "Origin: http://example.com"},
 			{403, "web pages", produce, "a=b", "Origin: null"},
 			{403, "web pages", jobsQueue + "claim", "", "Sec-Fetch-Site: same-site"},
 			{403, "web pages", "PUT /caches/c/keys/k", "", "Origin: http://example.com"},
@@ -515,6 +515,14 @@ func TestBadHTTPRequestsStoreNothing(t *testing.T) {
 			{400, "not a receipt", jobsQueue + "ack", `{"receipts":["x"]}`, ""},
 			{400, "the condition", "PUT /caches/c/keys/k", "", `If-None-Match: "1"`},
 			{400, "the condition", "PUT /caches/c/keys/k", "", `If-Match: "0"`},
+			{400, "UTF-8", "PUT /caches/c/keys/caf%E9", "", ""},
+			{400, "UTF-8", "POST /caches/c/counters/caf%E9", "", ""},
+			{400, "UTF-8", "POST /topics/jobs/queues/caf%E9/claim", "", ""},
+			{400, "encoding must be", jobsQueue + "claim", `{"encoding":"hex"}`, ""},
+			{400, "encoding must be", "GET /topics/jobs/partitions/0/records?encoding=hex", "", ""},
+			{400, "position of the job", jobsQueue + "cancel", `{"offset":0}`, ""},
+			{400, "invalid_request", jobsQueue + "cancel", `{"partition":0,"offset":9}`, ""},
+			{404, "partitions 0 to 0", jobsQueue + "cancel", `{"partition":1,"offset":0}`, ""},
 			{400, "end with a key", "PUT /caches/c/keys/", "", ""},
 			{401, "TENANT/USER", produce, "", "Felix-Tenant: other"},
 			{404, "does not exist", "PUT /caches/none/keys/k", strings.Repeat("x", 8<<20), ""},

@@ -11,8 +11,10 @@ import (
 	"net/netip"
 	"path"
 	"regexp"
+	"runtime"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -69,6 +71,9 @@ type Server struct {
 	waits   *waits
 	peerLog *zap.Logger
 
+	decoders chan struct{} // a semaphore for decompression
+	ready    atomic.Bool
+
 	requests *prometheus.CounterVec
 	duration *prometheus.HistogramVec
 }
@@ -77,8 +82,9 @@ type Server struct {
 func New(opts Options) *Server {
 	f := promauto.With(opts.Registerer)
 	s := &Server{
-		opts: opts, memory: budget.NewPool(opts.Memory, budget.PoolOptions{TenantPercent: 75}),
-		peerLog: logsample.New(opts.Logger, 5, time.Second),
+		opts: opts, memory: budget.NewPool(opts.Memory, budget.PoolOptions{TenantPercent: 75, Stall: transferStall}),
+		decoders: make(chan struct{}, runtime.GOMAXPROCS(0)),
+		peerLog:  logsample.New(opts.Logger, 5, time.Second),
 		requests: f.NewCounterVec(prometheus.CounterOpts{
 			Name: "felix_http_requests_total", Help: "Requests to the HTTP API, by operation and status.",
 		}, []string{"operation", "status"}),
@@ -107,6 +113,9 @@ func (s *Server) Serve() (stop func()) {
 // the listener down. It can be repeated.
 func (s *Server) EndWaits() { s.waits.close() }
 
+// healthPath is the only endpoint that needs no credentials.
+const healthPath = "/health"
+
 // endpoint is a request of the API.
 type endpoint struct {
 	method, path string
@@ -125,7 +134,10 @@ func endpoints() []endpoint {
 		{http.MethodPost, topic + "/batch", "produce_records", nil, produceRecords},
 		{http.MethodPost, topic, "produce_batch", nil, produceBatch},
 		{http.MethodPost, partition, "produce_batch_to_partition", nil, produceBatch},
-		{http.MethodGet, partition + "/records", "read", []string{"from", "from_time_ms", "limit", "wait_ms"}, readRecords},
+		{http.MethodGet, partition + "/records", "read", []string{"from", "from_time_ms", "limit", "wait_ms", "encoding"}, readRecords},
+		{http.MethodGet, topic + "/partitions", "list_partitions", nil, listPartitions},
+		{http.MethodGet, group, "describe_queue", nil, describeQueue},
+		{http.MethodPost, group + "/cancel", "cancel", nil, cancelJob},
 		{http.MethodPost, group + "/claim", "claim", nil, claimJobs},
 		{http.MethodPost, group + "/ack", "ack", nil, finishJobs(opAck)},
 		{http.MethodPost, group + "/nack", "nack", nil, finishJobs(opNack)},
@@ -137,6 +149,7 @@ func endpoints() []endpoint {
 		{http.MethodGet, counter, "get_counter", nil, getCounter},
 		{http.MethodPost, counter, "add_to_counter", nil, addToCounter},
 		{http.MethodDelete, counter, "delete_counter", nil, deleteCounter},
+		{http.MethodGet, healthPath, "health", nil, checkHealth},
 	}
 }
 
@@ -182,6 +195,7 @@ func (s *Server) NewHTTPServer(authenticate Authenticator, conf *tls.Config) *ht
 
 func (s *Server) handle(w http.ResponseWriter, r *http.Request, e *endpoint, authenticate Authenticator) {
 	c := &call{s: s, r: r, ctx: r.Context()}
+	c.transfer = newTransfer(w, r, &c.memory)
 	defer s.memory.Release(&c.memory)
 	var resp response
 	err := c.begin(e, authenticate)
@@ -202,13 +216,17 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request, e *endpoint, aut
 	} else {
 		s.memory.Release(&c.memory)
 	}
-	s.respond(w, e.operation, resp)
+	s.respond(c.transfer, e.operation, resp)
 }
 
 // begin authenticates the client and checks the query.
 func (c *call) begin(e *endpoint, authenticate Authenticator) error {
+	if e.path == healthPath {
+		return nil
+	}
 	if httpserver.IsChangeByWebPage(c.r) {
-		return errcode.New(errcode.UnauthorizedTopic, "web pages cannot use this API: send the request from a server")
+		return errcode.New(errcode.UnauthorizedTopic, "web pages cannot use this API: "+
+			"send the request from a server, without the headers Origin and Sec-Fetch-Site")
 	}
 	from, _ := netip.ParseAddrPort(c.r.RemoteAddr) // an unknown address fails closed
 	client, credential, err := authenticate(c.r, from.Addr().Unmap())

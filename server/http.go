@@ -97,6 +97,13 @@ func (n *Node) openHTTP(now func() time.Time) error {
 	return nil
 }
 
+// setHTTPReady sets the result of the HTTP API's health check.
+func (s *services) setHTTPReady(ready bool) {
+	if s.httpAPI != nil {
+		s.httpAPI.SetReady(ready)
+	}
+}
+
 // closeHTTP closes the listener of the HTTP API. A write that it aborts has an unknown outcome, so it waits for them.
 func (s *services) closeHTTP(ctx context.Context) {
 	if s.httpAPI != nil {

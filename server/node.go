@@ -149,6 +149,7 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) (err error) {
 		return errors.Join(err, n.listeners.closeAPI())
 	}
 	n.warnIfNoSigningKeys()
+	n.services.setHTTPReady(true)
 	if n.admin != nil {
 		n.admin.setState(serving)
 	}

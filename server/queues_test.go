@@ -140,6 +140,10 @@ func TestQueuePermissions(t *testing.T) {
 	} {
 		token := mintToken(t, signer, auth.Claims{Tenant: "acme"}, c.permissions...)
 		checkHTTPAccess(n.httpWith(t, token), c.consume, c, "POST /topics/jobs/queues/"+c.group+"/claim", "")
+		checkHTTPAccess(n.httpWith(t, token), c.consume, c, "GET /topics/jobs/queues/"+c.group, "")
+		checkHTTPAccess(n.httpWith(t, token), c.consume, c, "POST /topics/jobs/queues/"+c.group+"/cancel",
+			`{"partition":0,"offset":0}`)
+		checkHTTPAccess(n.httpWith(t, token), c.permissions[0] == read, c, "GET /topics/jobs/partitions", "")
 		for _, action := range []string{"/ack", "/nack", "/extend", "/reject"} {
 			checkHTTPAccess(n.httpWith(t, token), c.consume, c, "POST /topics/jobs/queues/"+c.group+action, `{"receipts":[""]}`)
 		}

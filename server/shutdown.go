@@ -30,6 +30,7 @@ func (n *Node) close(ctx context.Context, interrupt <-chan struct{}) error {
 	n.waitForPeers(ctx, interrupt)
 	n.liveness.stopGate.SetStopping()
 	start := time.Now()
+	n.services.setHTTPReady(false)
 	if n.admin != nil {
 		n.admin.setState(draining)
 	}
