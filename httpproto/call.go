@@ -51,7 +51,7 @@ type call struct {
 	caller     *broker.Caller
 	credential metadata.ClientCredential
 	memory     budget.Reservation
-	transfer   *transfer
+	transfer   *httpserver.Transfer
 }
 
 func (c *call) setClient(client *auth.Identity) {
@@ -124,15 +124,11 @@ func (c *call) body(maxBytes int) ([]byte, error) {
 	if encoding := c.r.Header.Get("Content-Encoding"); encoding != "" && encoding != "identity" {
 		return nil, unsupportedType("send the body without a Content-Encoding")
 	}
-	body, err := c.transfer.receive(c.r, func(r *http.Request) ([]byte, error) {
-		return httpserver.ReadBody(r, maxBytes, c.s.memory, &c.memory, copies)
-	})
+	body, err := c.transfer.ReadBody(c.r, maxBytes, c.s.memory, copies)
 	switch {
-	case errors.Is(err, errStalled):
-		return nil, err
 	case errors.Is(err, httpserver.ErrTooLarge):
 		return nil, errcode.Newf(errcode.BatchTooLarge, "%w: the limit is %d bytes", err, maxBytes)
-	case errors.Is(err, httpserver.ErrNoMemory):
+	case errors.Is(err, httpserver.ErrNoMemory), errors.Is(err, httpserver.ErrStalled):
 		return nil, errcode.Newf(errcode.Overloaded, "%w", err)
 	case err != nil:
 		return nil, invalidf("%w", err)

@@ -35,12 +35,8 @@ const (
 	opOffsets
 	opDepth
 	opCancel
-)
-
-// The two steps of a write that needs several record batches.
-const (
-	opAdmit opKind = iota + 32
-	opPublishAdmitted
+	opAdmit           // the first step of a write that needs several record batches
+	opPublishAdmitted // its second step
 )
 
 func (k opKind) publishes() bool { return k == opPublish || k == opAdmit || k == opPublishAdmitted }

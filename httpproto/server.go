@@ -82,7 +82,7 @@ type Server struct {
 func New(opts Options) *Server {
 	f := promauto.With(opts.Registerer)
 	s := &Server{
-		opts: opts, memory: budget.NewPool(opts.Memory, budget.PoolOptions{TenantPercent: 75, Stall: transferStall}),
+		opts: opts, memory: budget.NewPool(opts.Memory, budget.PoolOptions{TenantPercent: 75, Stall: httpserver.StallPolicy}),
 		decoders: make(chan struct{}, runtime.GOMAXPROCS(0)),
 		peerLog:  logsample.New(opts.Logger, 5, time.Second),
 		requests: f.NewCounterVec(prometheus.CounterOpts{
@@ -195,7 +195,7 @@ func (s *Server) NewHTTPServer(authenticate Authenticator, conf *tls.Config) *ht
 
 func (s *Server) handle(w http.ResponseWriter, r *http.Request, e *endpoint, authenticate Authenticator) {
 	c := &call{s: s, r: r, ctx: r.Context()}
-	c.transfer = newTransfer(w, r, &c.memory)
+	c.transfer = httpserver.NewTransfer(w, r, &c.memory)
 	defer s.memory.Release(&c.memory)
 	var resp response
 	err := c.begin(e, authenticate)

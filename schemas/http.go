@@ -39,7 +39,8 @@ func (s *Service) Handler(authenticate Authenticator) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var memory budget.Reservation
 		defer s.bodies.Release(&memory)
-		resp, err := s.serve(r, authenticate, &memory)
+		transfer := httpserver.NewTransfer(w, r, &memory)
+		resp, err := s.serve(r, authenticate, &memory, transfer)
 		if e, ok := errors.AsType[*apiError](err); ok {
 			resp = e.response()
 		} else if err != nil {
@@ -54,11 +55,13 @@ func (s *Service) Handler(authenticate Authenticator) http.Handler {
 		w.Header().Set("Content-Type", "application/vnd.schemaregistry.v1+json")
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.WriteHeader(resp.Status)
-		_, _ = w.Write(resp.Body) // fails only if the client has left
+		_, _ = transfer.Write(resp.Body) // fails only if the client has left
 	})
 }
 
-func (s *Service) serve(r *http.Request, authenticate Authenticator, memory *budget.Reservation) (response, error) {
+func (s *Service) serve(
+	r *http.Request, authenticate Authenticator, memory *budget.Reservation, transfer *httpserver.Transfer,
+) (response, error) {
 	req := request{Method: r.Method, URI: r.URL.RequestURI()}
 	if req.Method == http.MethodHead {
 		req.Method = http.MethodGet
@@ -74,7 +77,7 @@ func (s *Service) serve(r *http.Request, authenticate Authenticator, memory *bud
 		return response{}, err
 	}
 	memory.Owner = client.Owner()
-	if req.Body, err = s.readBody(r, memory); err != nil {
+	if req.Body, err = s.readBody(r, transfer); err != nil {
 		return response{}, err
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
@@ -106,10 +109,10 @@ func (s *Service) authenticate(r *http.Request, authenticate Authenticator, req 
 	return nil, newError(codeUnauthenticated, "%s", errcode.ClientMessage(err))
 }
 
-func (s *Service) readBody(r *http.Request, memory *budget.Reservation) ([]byte, error) {
-	body, err := httpserver.ReadBody(r, maxBodyBytes, s.bodies, memory, 1)
+func (s *Service) readBody(r *http.Request, transfer *httpserver.Transfer) ([]byte, error) {
+	body, err := transfer.ReadBody(r, maxBodyBytes, s.bodies, 1)
 	switch {
-	case errors.Is(err, httpserver.ErrNoMemory):
+	case errors.Is(err, httpserver.ErrNoMemory), errors.Is(err, httpserver.ErrStalled):
 		return nil, errBusy
 	case errors.Is(err, httpserver.ErrTooLarge):
 		return nil, newError(codeTooLarge, "the request is too large: a schema is limited to 1 MiB")

@@ -19,6 +19,7 @@ import (
 	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/httpserver"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/logsample"
 	"github.com/felixlog/felix/internal/rpc"
@@ -72,7 +73,7 @@ type Service struct {
 func New(opts Options) *Service {
 	s := &Service{
 		opts: opts, workers: semaphore.NewWeighted(maxWorkers), peerLog: logsample.New(opts.Logger, 5, time.Second),
-		bodies: budget.NewPool(opts.RequestMemory, budget.PoolOptions{TenantPercent: 50}),
+		bodies: budget.NewPool(opts.RequestMemory, budget.PoolOptions{TenantPercent: 50, Stall: httpserver.StallPolicy}),
 		requests: promauto.With(opts.Registerer).NewCounterVec(prometheus.CounterOpts{
 			Name: "felix_schema_requests_total", Help: "Schema registry requests that this node received, by HTTP status.",
 		}, []string{"status"}),

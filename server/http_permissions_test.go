@@ -43,7 +43,9 @@ func TestHTTPTopicAndCachePermissions(t *testing.T) {
 	requests := map[string][][2]string{
 		"publish": {
 			{"POST /topics/t/batch", `{"records":[{}]}`},
-			{"POST /topics/t/records", ""}, {"POST /topics/t", `{"records":[{}]}`}, {"POST /topics/t/partitions/0", `{"records":[{}]}`},
+			{"POST /topics/t/records", ""},
+			{"POST /topics/t", `{"records":[{}]}`},
+			{"POST /topics/t/partitions/0", `{"records":[{}]}`},
 		},
 		"subscribe": {{"GET /topics/t/partitions/0/records", ""}},
 		// The cache does not exist, which only an authorized client may learn.

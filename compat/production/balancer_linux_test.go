@@ -9,7 +9,6 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -21,7 +20,10 @@ import (
 	"github.com/felixlog/felix/internal/testutil"
 )
 
-const balancerURL = "https://localhost:8443"
+const (
+	balancerURL = "https://localhost:8443"
+	throttled   = "too many authentication attempts"
+)
 
 func TestHTTPGuideBehindNginxSurvivesARollingRestartAndAnOldSecret(t *testing.T) {
 	const serve = "felix serve --config /etc/felix/felix.yml"
@@ -94,9 +96,9 @@ func TestHTTPGuideBehindNginxSurvivesARollingRestartAndAnOldSecret(t *testing.T)
 		}
 		return nil
 	})
-	throttled := regexp.MustCompile(`(?m)^(401|429) Basic ` + regexp.QuoteMeta(basicCredentials(secret)))
-	if got := throttled.FindAllString(testutil.ReadFile(t, "access.log"), -1); len(got) > 0 {
-		t.Errorf("%d valid requests were rejected, the first with status %.3s", len(got), got[0])
+	if log := testutil.ReadFile(t, "worker.log"); strings.Contains(log, throttled) ||
+		statuses[http.StatusTooManyRequests]+statuses[http.StatusUnauthorized] > 0 {
+		t.Errorf("valid requests were rejected; the worker's log:\n%s", log)
 	}
 	t.Logf("%d jobs have run; the statuses of the batches: %v", len(stored), statuses)
 }
@@ -113,7 +115,7 @@ func (s *site) startNginx(config string) {
 		config += module + "_temp_path temp;\n"
 	}
 	s.check(os.WriteFile("nginx.conf", []byte(`daemon off; master_process off; pid nginx.pid; error_log stderr; events {}
-		http { log_format short '$status $http_authorization'; access_log access.log short; `+config+"}"), 0o644))
+		http { access_log off; `+config+"}"), 0o644))
 	s.startProgram("nginx.log", `exec /usr/sbin/nginx -e stderr -p "$HOME" -c nginx.conf`)
 	s.eventually("curl -sSf --cacert felix-config/ca.pem " + balancerURL + "/health")
 }
@@ -158,7 +160,9 @@ func (s *site) batchSender() func(secret string, values ...string) int {
 			return 0
 		}
 		defer resp.Body.Close()
-		_, _ = io.Copy(io.Discard, resp.Body)
+		if text, _ := io.ReadAll(resp.Body); strings.Contains(string(text), throttled) {
+			return http.StatusTooManyRequests
+		}
 		return resp.StatusCode
 	}
 }

@@ -1,6 +1,7 @@
-package httpproto
+package httpserver
 
 import (
+	"errors"
 	"io"
 	"net/http"
 	"slices"
@@ -8,35 +9,35 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/stall"
 )
 
 // writeChunkBytes is the unit in which the progress of a response is measured.
 const writeChunkBytes = 64 << 10
 
-// transferStall applies only while another request waits for the memory of a transfer.
-var transferStall = stall.Policy{Window: 2 * time.Second, MinBytes: 512 << 10}
+// StallPolicy applies only while another request waits for the memory of a transfer.
+var StallPolicy = stall.Policy{Window: 2 * time.Second, MinBytes: 512 << 10}
 
-var errStalled = errcode.New(errcode.Overloaded,
-	"the body arrived too slowly while other requests needed its memory: send it again")
+// ErrStalled is the error of a body that was aborted.
+var ErrStalled = errors.New("the body arrived too slowly while other requests needed its memory: send it again")
 
-// transfer reports the progress of a request's body and of its response to the memory pool, which aborts a stalled one.
-type transfer struct {
+// Transfer reports the progress of a request's body and of its response to the memory pool, which aborts a stalled one.
+type Transfer struct {
 	http.ResponseWriter
 	body                io.Reader
 	memory              *budget.Reservation
 	responding, stalled atomic.Bool
 }
 
-func newTransfer(w http.ResponseWriter, r *http.Request, memory *budget.Reservation) *transfer {
-	t := &transfer{ResponseWriter: w, body: r.Body, memory: memory}
+// NewTransfer monitors a request whose memory comes from a pool with StallPolicy. Write the response to the result.
+func NewTransfer(w http.ResponseWriter, r *http.Request, memory *budget.Reservation) *Transfer {
+	t := &Transfer{ResponseWriter: w, body: r.Body, memory: memory}
 	memory.OnStall = t.abort
 	return t
 }
 
 // abort interrupts a blocked Read or Write. Setting a deadline fails only if the connection is already closed.
-func (t *transfer) abort() {
+func (t *Transfer) abort() {
 	t.stalled.Store(true)
 	conn := http.NewResponseController(t.ResponseWriter)
 	if t.responding.Load() {
@@ -46,29 +47,32 @@ func (t *transfer) abort() {
 	}
 }
 
-// receive calls read with a copy of r whose body is monitored.
-func (t *transfer) receive(r *http.Request, read func(*http.Request) ([]byte, error)) ([]byte, error) {
+// ReadBody is like the function ReadBody, but also returns ErrStalled.
+func (t *Transfer) ReadBody(r *http.Request, maxBytes int, pool *budget.Pool, copies int) ([]byte, error) {
+	if r.Body == nil || r.Body == http.NoBody {
+		return nil, nil
+	}
 	monitored := *r
 	monitored.Body = io.NopCloser(t)
 	t.memory.Transferring.Store(true)
-	body, err := read(&monitored)
+	body, err := ReadBody(&monitored, maxBytes, pool, t.memory, copies)
 	t.memory.Transferring.Store(false)
 	if t.stalled.Load() {
 		t.Header().Set("Connection", "close") // the deadline may have cancelled the connection's context
-		return nil, errStalled
+		return nil, ErrStalled
 	}
 	return body, err
 }
 
 // Read reads the request's body.
-func (t *transfer) Read(p []byte) (int, error) {
+func (t *Transfer) Read(p []byte) (int, error) {
 	n, err := t.body.Read(p)
 	t.memory.Progress.Add(int64(n))
 	return n, err
 }
 
 // Write writes the response's body.
-func (t *transfer) Write(p []byte) (written int, _ error) {
+func (t *Transfer) Write(p []byte) (written int, _ error) {
 	t.responding.Store(true)
 	t.memory.Transferring.Store(true)
 	defer t.memory.Transferring.Store(false)
