@@ -165,7 +165,12 @@ func decodeStrictly(body []byte, v any) error {
 
 func malformedJSON(err error) error {
 	if mismatch, ok := errors.AsType[*json.UnmarshalTypeError](err); ok { // its text names Go types
-		return invalidf("the body has a JSON %s where it needs another type, at %q", mismatch.Value, "."+mismatch.Field)
+		want := "another type"
+		if mismatch.Type.Name() == "string" {
+			want = "a string"
+		}
+		return invalidf("the body has a JSON %s where it needs %s, at %q", mismatch.Value, want,
+			"."+strings.ToLower(mismatch.Field))
 	}
 	return invalidf("the body is not valid: %s", strings.TrimPrefix(err.Error(), "json: "))
 }

@@ -184,7 +184,8 @@ func (c *call) publish(op operation, t *metadata.Topic, records []*newRecord) er
 	delays := c.s.opts.Broker.DelayLimit(t.Config, t.Durable, c.s.opts.ClusterNow().UnixMilli())
 	for i, r := range records {
 		if err := r.check(t, &delays); err != nil {
-			return errcode.Newf(errcode.Of(err), "record %d: %s", i, errcode.ClientMessage(err))
+			reason := strings.TrimPrefix(errcode.ClientMessage(err), "record 0: ") // a delay is checked in a batch of one
+			return errcode.Newf(errcode.Of(err), "record %d: %s", i, reason)
 		}
 		stored += r.maxStoredBytes()
 		byPartition[r.partition], total = append(byPartition[r.partition], r), total+r.payloadBytes()

@@ -60,6 +60,13 @@ func (a *Authority) VerifyPasswordKey(
 func (a *Authority) matchPassword(
 	ctx context.Context, m *metadata.Image, at Attempt, secret string, hash passwordHash,
 ) (credential, clientKey string, _ error) {
+	// This precedes the cache. ErrThrottled is not counted as a guess, so it must not depend on the secret.
+	wait, cancel := context.WithTimeout(ctx, maxDelay)
+	defer cancel()
+	if a.hashing.Acquire(wait, 1) != nil {
+		return "", "", ErrThrottled
+	}
+	defer a.hashing.Release(1)
 	if key := a.passwords.key(hash); key != "" {
 		for _, mechanism := range metadata.Mechanisms {
 			if credential := credentialWithKey(m, at, mechanism, []byte(key)); credential != "" {
@@ -67,12 +74,6 @@ func (a *Authority) matchPassword(
 			}
 		}
 	}
-	wait, cancel := context.WithTimeout(ctx, maxDelay)
-	defer cancel()
-	if a.hashing.Acquire(wait, 1) != nil {
-		return "", "", ErrThrottled
-	}
-	defer a.hashing.Release(1)
 	for _, mechanism := range metadata.Mechanisms {
 		salted, err := saltSecret(mechanism, KeyFactors(m, at.Tenant, at.User, mechanism), secret)
 		key := deriveKey(mechanism, salted, clientKeyLabel)
@@ -134,7 +135,10 @@ func (a *Authority) withLatest(ctx context.Context, match func(*metadata.Image) 
 	m := a.metadata.Image()
 	err := match(m)
 	if errors.Is(err, ErrBadCredentials) && a.catchUp(ctx, m) {
-		return match(a.metadata.Image())
+		// The first check has shown that the guess is wrong, so it counts even if the second cannot run.
+		if second := match(a.metadata.Image()); !errors.Is(second, ErrThrottled) {
+			return second
+		}
 	}
 	return err
 }

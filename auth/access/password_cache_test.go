@@ -1,6 +1,7 @@
 package access
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"net/http/httptest"
@@ -53,6 +54,20 @@ func TestOnlyAVerifiedGeneratedSecretBypassesTheLimit(t *testing.T) {
 			time.Sleep(time.Minute)
 			f.expect(secret, ErrBadCredentials)
 		})
+	}
+}
+
+func TestAbandonedAttemptDoesNotShowWhetherThePasswordIsRight(t *testing.T) {
+	f := newFixture(t)
+	f.expect("secret", nil)
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	for range 50 {
+		for _, guess := range []string{"secret", "wrong"} {
+			if _, err := f.VerifyPassword(ctx, adminAttempt, guess); !errors.Is(err, ErrThrottled) {
+				t.Fatalf("%s: got %v", guess, err)
+			}
+		}
 	}
 }
 
