@@ -118,7 +118,7 @@ func TestKafkaTokenAuthentication(t *testing.T) {
 		{"wrong_static_password", "static", "secret2", "none"},
 		{"token_for_a_static_user", "static", writer, "signature"},
 	}
-	v := n.auth.kafka(&n.config.Kafka, n.controller.Image)
+	v := n.auth.clients(&n.config.Kafka, n.controller.Image)
 	for _, tt := range rejected {
 		t.Run(tt.name, func(t *testing.T) {
 			if err := connect(tt.tenant, tt.password).Ping(t.Context()); !errors.Is(err, kerr.SaslAuthenticationFailed) {

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/datadir"
@@ -36,7 +38,11 @@ func (n *Node) register(ctx context.Context) (ids.BrokerID, error) {
 	if n.peers != nil {
 		cmd.PeerAddr = n.peers.Addr()
 		if !n.config.HasRole(config.RoleController) { // a controller's store has already rejected a duplicate
-			if err := liveness.AwaitPredecessor(ctx, n.liveness.options, cmd.ID, cmd.PeerAddr); err != nil {
+			err := liveness.AwaitPredecessor(ctx, n.liveness.options, cmd.ID, cmd.PeerAddr)
+			if errors.Is(err, liveness.ErrInUse) {
+				err = fmt.Errorf("%w: %w", peer.ErrDuplicateNode, err)
+			}
+			if err != nil {
 				return ids.NoBroker, err
 			}
 		}

@@ -2,6 +2,7 @@ package liveness
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -10,11 +11,13 @@ import (
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/peer"
 )
 
+// ErrInUse means that another process renews the lease of a node.
+var ErrInUse = errors.New("in use by a live node")
+
 // AwaitPredecessor returns once the node holds no lease at a peer address other than addr. If that lease is being
-// renewed, the caller is a copy of a running node, and the error wraps peer.ErrDuplicateNode.
+// renewed, the caller is a copy of a running node, and the error wraps ErrInUse.
 // See docs/design/failover.md.
 func AwaitPredecessor(ctx context.Context, opts Options, id ids.NodeID, addr string) error {
 	var leader controller.Leadership
@@ -37,7 +40,7 @@ func AwaitPredecessor(ctx context.Context, opts Options, id ids.NodeID, addr str
 			leader, since = current, time.Now()
 		}
 		if now.Sub(since) > opts.Timing.downAfter(n.Expiry)+4*pauseThreshold {
-			return fmt.Errorf("%w: %s is in use by a live node at %s", peer.ErrDuplicateNode, id, n.PeerAddr)
+			return fmt.Errorf("%s is %w at %s", id, ErrInUse, n.PeerAddr)
 		}
 		if err := await.Sleep(ctx, TickInterval); err != nil {
 			return err
