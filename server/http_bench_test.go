@@ -17,7 +17,7 @@ import (
 // with a Bearer token. The two alternate, and the time includes the minimal client.
 func BenchmarkHTTPCredentials(b *testing.B) {
 	const action, object, requests = "stream.subscribe", "stream:acme/default/t", 500
-	s, secret := startSecuredNode(b), access.NewSecret()
+	s, secret := startSecuredNode(b, "FELIX_HTTP_LISTEN=127.0.0.1:0"), access.NewSecret()
 	token := mintToken(b, createTenant(b, s.Node, "acme", 1), auth.Claims{Tenant: "acme"}, action+":"+object)
 	s.apply(metadata.CreateTopics{Topics: []metadata.NewTopic{{
 		ID: [16]byte{7, 7}, Tenant: "acme", Namespace: "default", Name: "t", Partitions: 1, ReplicationFactor: 1, Durable: true,
