@@ -95,7 +95,7 @@ test-race: ## Run the quick test suite with the race detector. It needs a C comp
 	$(RACETEST) -short -p $(JOBS) -run '$(RUN)' ./...
 
 # Every client library produces, consumes, joins a group, runs transactions and survives a failover.
-CLIENT_TESTS = JavaFindsTopicsByPatternAndID|CodecMatrix|IdempotentProducer|GroupOfMixedClients|Transactions|Failover|Cluster(Routing|Failover)|ClientFollows.*
+CLIENT_TESTS = ContainerWithSASL.*|JavaFindsTopicsByPatternAndID|CodecMatrix|IdempotentProducer|GroupOfMixedClients|Transactions|Failover|Cluster(Routing|Failover)|ClientFollows.*
 
 .PHONY: test-clients
 test-clients: build ## Run the main tests of real Kafka and native clients against three nodes.

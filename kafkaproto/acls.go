@@ -28,7 +28,12 @@ var (
 
 // authorizeACLs checks that the caller may list (RBACView) or change (RBACPolicyManage) all ACLs of its tenant. A
 // narrower scope is not enough, because a topic prefix or a group can span namespaces.
-func (c *call) authorizeACLs(a auth.Action) error { return c.conn.identity.Load().authorizeACLs(a) }
+func (c *call) authorizeACLs(a auth.Action) error {
+	if err := c.srv.opts.Rules.CheckAuthorizer(c.caller().Tenant); err != nil {
+		return err
+	}
+	return c.conn.identity.Load().authorizeACLs(a)
+}
 
 func (id *Identity) authorizeACLs(a auth.Action) error {
 	if id == nil {
@@ -128,6 +133,9 @@ func handleCreateACLs(c *call) {
 // without its accompanying DENY would grant more than was intended.
 func (c *call) policiesOf(creations []kmsg.CreateACLsRequestCreation) ([]metadata.Policy, error) {
 	if err := c.authorizeACLs(auth.RBACPolicyManage); err != nil {
+		return nil, err
+	}
+	if err := c.srv.opts.Rules.CheckNewRule(c.caller().Tenant); err != nil {
 		return nil, err
 	}
 	var policies []metadata.Policy

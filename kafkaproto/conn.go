@@ -143,6 +143,10 @@ func newConn(s *Server, l *Listener, nc net.Conn, addr netip.Addr) *conn {
 
 // serve reads and handles requests until the connection closes.
 func (c *conn) serve() {
+	if err := c.identifyByListener(); err != nil {
+		c.finishReading(err)
+		return
+	}
 	for {
 		shrinkStack, err := c.serveNext()
 		if err != nil {

@@ -72,6 +72,11 @@ func (v Verifiers) VerifyCertificate(cert *x509.Certificate) (Identity, error) {
 	return identityOf(v.Authenticator.VerifyCertificate(cert))
 }
 
+// AnonymousUser implements Listener.Identify.
+func (v Verifiers) AnonymousUser() (Identity, error) {
+	return identityOf(v.Authenticator.AnonymousUser())
+}
+
 // identityOf converts the result of an authentication.
 func identityOf(c access.Client, err error) (Identity, error) {
 	if err != nil {
@@ -184,6 +189,23 @@ func (c *conn) authenticateCertificate(chain []*x509.Certificate) error {
 	for _, cert := range chain {
 		id.credential.Certificates += string(cert.Raw)
 	}
+	return c.admit(id)
+}
+
+// identifyByListener gives a new connection the identity that its listener assigns, if there is one.
+func (c *conn) identifyByListener() error {
+	if c.authenticated || c.listener.Identify == nil {
+		return nil
+	}
+	id, err := c.listener.Identify()
+	if err != nil {
+		return err
+	}
+	return c.admit(id)
+}
+
+// admit sets the identity of a connection that does not use SASL.
+func (c *conn) admit(id Identity) error {
 	id.resolve(c.addr)
 	if err := c.chargeTo(id.Caller.Owner()); err != nil {
 		return err

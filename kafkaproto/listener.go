@@ -21,10 +21,14 @@ type Listener struct {
 	// SCRAM enables SCRAM-SHA-256 and SCRAM-SHA-512, and VerifyToken enables OAUTHBEARER. Both require Verifier.
 	SCRAM       SCRAMVerifier
 	VerifyToken func(ctx context.Context, tenant, token string) (Identity, error)
+	// Mechanisms, unless it is nil, disables the SASL mechanisms that it does not list.
+	Mechanisms []string
 	// VerifyCertificate authenticates clients by certificate instead of SASL. TLSConfig must require one.
 	VerifyCertificate func(*x509.Certificate) (Identity, error)
 	// Anonymous is the identity of connections that do not use SASL. If it is nil, authentication is required.
 	Anonymous *Caller
+	// Identify replaces all of the above. It returns the user of every connection, which is subject to access rules.
+	Identify func() (Identity, error)
 	// TLSConfig enables TLS. If it is nil, connections use plaintext.
 	TLSConfig *tls.Config
 	// BindCertificates requires the client certificate to match the SASL principal. TLSConfig must require client
@@ -34,8 +38,8 @@ type Listener struct {
 
 func (l *Listener) validate() error {
 	switch {
-	case l.Verifier == nil && l.VerifyCertificate == nil && l.Anonymous == nil:
-		return errors.New("kafkaproto: a listener needs Verifier, VerifyCertificate or Anonymous")
+	case l.Verifier == nil && l.VerifyCertificate == nil && l.Anonymous == nil && l.Identify == nil:
+		return errors.New("kafkaproto: a listener needs Verifier, VerifyCertificate, Anonymous or Identify")
 	case (l.BindCertificates || l.VerifyCertificate != nil) &&
 		(l.TLSConfig == nil || l.TLSConfig.ClientAuth != tls.RequireAndVerifyClientCert):
 		return errors.New("kafkaproto: the listener needs a TLSConfig that requires and verifies client certificates")
@@ -66,7 +70,7 @@ func (l *Listener) securityProtocol() string {
 	if l.TLSConfig != nil {
 		name = "SSL"
 	}
-	if l.Verifier != nil {
+	if l.Verifier != nil && l.Anonymous == nil {
 		name = "SASL_" + name
 	}
 	return name

@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/groups/queue"
 	"github.com/felixlog/felix/internal/audit"
@@ -50,6 +51,8 @@ type Options struct {
 	Listener
 	// MaxSessionLifetime, if positive, limits every SASL session (Kafka: connections.max.reauth.ms).
 	MaxSessionLifetime time.Duration
+	// Rules is zero, except in a development container whose variables configure SASL or an authorizer.
+	Rules access.KafkaRules
 	// Audit may be nil.
 	Audit *audit.Log
 

@@ -5,6 +5,7 @@ import (
 	"crypto/hmac"
 	"crypto/subtle"
 	"encoding/base64"
+	"slices"
 	"strings"
 
 	"github.com/xdg-go/scram"
@@ -48,6 +49,9 @@ func (l *Listener) mechanisms() (names []string) {
 	}
 	if l.VerifyToken != nil {
 		names = append(names, mechanismOAuthBearer)
+	}
+	if l.Mechanisms != nil {
+		names = slices.DeleteFunc(names, func(name string) bool { return !slices.Contains(l.Mechanisms, name) })
 	}
 	return names
 }

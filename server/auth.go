@@ -32,6 +32,9 @@ func (a *authenticators) open(
 	c *controller.Controller, conf *config.Config, log *audit.Log, now func() time.Time,
 ) (err error) {
 	a.audit, a.access = log, access.New(c, now)
+	if err := a.access.UseKafkaRules(conf.Container.Rules); err != nil {
+		return err
+	}
 	a.providers = idp.NewVerifier(idp.Options{
 		Algorithms:   idp.SplitAlgorithms(conf.API.OIDCAlgorithms),
 		AllowPrivate: conf.API.OIDCAllowPrivate, AllowHTTP: conf.API.OIDCAllowHTTP,
@@ -59,6 +62,9 @@ func (n *Node) forwardedClients(now func() time.Time) (*access.Forwarded, error)
 	k := &n.config.Kafka
 	f := &access.Forwarded{
 		Authenticator: n.auth.clients(k, n.controller.Image), AnonymousTenant: k.AnonymousTenant, Now: now,
+	}
+	if n.config.Container.NeedsCredentials() {
+		f.AnonymousTenant = ""
 	}
 	// Otherwise tls.client_ca only admits connections, and its certificates name no users.
 	byCertificate := func(l config.KafkaListener) bool { return l.Certificates }

@@ -1,14 +1,19 @@
 package server
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -73,5 +78,83 @@ func TestAdvertisedHostNameAppliesToAGivenListener(t *testing.T) {
 		"KAFKA_LISTENERS=PLAINTEXT://0.0.0.0:9094", "KAFKA_ADVERTISED_HOST_NAME=localhost").Config
 	if got := fmt.Sprintf("%+v", c.Kafka); !strings.Contains(got, "localhost:9094") {
 		t.Errorf("got %s", got)
+	}
+}
+
+const (
+	withAuthorizer = "KAFKA_AUTHORIZER_CLASS_NAME=org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+	allowEveryone  = "KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND=true"
+)
+
+func saslEnviron(t *testing.T, user string, more ...string) []string {
+	return openEnviron(t, append(more, "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:SASL_PLAINTEXT",
+		"KAFKA_CLIENT_USERS="+user, "KAFKA_CLIENT_PASSWORDS=pw", "KAFKA_SUPER_USERS=User:"+user)...)
+}
+
+func adminAs(t *testing.T, n *Node, user, password string) *kadm.Client {
+	login := scram.Auth{User: user, Pass: password}.AsSha256Mechanism()
+	return kadm.NewClient(newKafkaClient(t, n.Addrs().Kafka, kgo.SASL(login)))
+}
+
+func addACL(t *testing.T, c *kadm.Client) error {
+	results, err := c.CreateACLs(t.Context(),
+		kadm.NewACLs().Topics("a").ResourcePatternType(kadm.ACLPatternLiteral).Deny("User:x").Operations(kadm.OpRead))
+	if err != nil {
+		return err
+	}
+	return results[0].Err
+}
+
+func TestContainerUsersEndWithTheirVariables(t *testing.T) {
+	dir := t.TempDir()
+	n := startTestNode(t, dir, saslEnviron(t, "anna", withAuthorizer)...)
+	_, err := adminAs(t, n, "anna", "pw").AlterUserSCRAMs(t.Context(), nil,
+		[]kadm.UpsertSCRAM{{User: "anna", Mechanism: kadm.ScramSha256, Iterations: 8192, Password: "stored"}})
+	testutil.Must(t, err)
+	for _, password := range []string{"pw", "stored"} {
+		testutil.Must(t, addACL(t, adminAs(t, n, "anna", password)))
+	}
+	if err := newKafkaClient(t, n.Addrs().Kafka).Ping(t.Context()); err == nil {
+		t.Error("kafka.listen serves anonymous clients, although no variable declares it PLAINTEXT")
+	}
+	for _, environ := range [][]string{
+		saslEnviron(t, "ben", withAuthorizer),
+		saslEnviron(t, "anna", withAuthorizer, "FELIX_KAFKA_TLS=false"), // ends development mode
+	} {
+		testutil.Must(t, n.Close(t.Context()))
+		n = startTestNode(t, dir, environ...)
+		if err := addACL(t, adminAs(t, n, "anna", "pw")); !errors.Is(err, kerr.SaslAuthenticationFailed) {
+			t.Errorf("%q: the former password got %v", environ, err)
+		}
+		if err := addACL(t, adminAs(t, n, "anna", "stored")); !errors.Is(err, kerr.ClusterAuthorizationFailed) {
+			t.Errorf("%q: the former super user got %v", environ, err)
+		}
+	}
+}
+
+func TestContainerRejectsACLsThatItWouldIgnore(t *testing.T) {
+	dir := t.TempDir()
+	for _, c := range []struct {
+		variables []string
+		want      error
+	}{
+		{nil, kerr.SecurityDisabled},
+		{[]string{withAuthorizer, allowEveryone}, kerr.InvalidRequest},
+		{[]string{withAuthorizer}, nil},
+	} {
+		n := startTestNode(t, dir, saslEnviron(t, "anna", c.variables...)...)
+		if err := addACL(t, adminAs(t, n, "anna", "pw")); !errors.Is(err, c.want) {
+			t.Errorf("%q: got %v, want %v", c.variables, err, c.want)
+		}
+		err := n.auth.access.CheckChange(metadata.PutPolicy{Policy: metadata.Policy{Tenant: "default"}})
+		if (err == nil) != (c.want == nil) {
+			t.Errorf("%q: a grant got %v", c.variables, err)
+		}
+		testutil.Must(t, n.Close(t.Context()))
+	}
+	c := loadTestConfig(t, dir, saslEnviron(t, "anna", withAuthorizer, allowEveryone)...).Config
+	_, err := openNode(t.Context(), c, nodeOptions{Logger: zap.NewNop()})
+	if err == nil || !strings.Contains(err.Error(), "the volume has ACLs") {
+		t.Errorf("got %v for a stored DENY", err)
 	}
 }

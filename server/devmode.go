@@ -53,3 +53,12 @@ func (n *Node) announceDevMode(p Process) (unlink func()) {
 		}
 	}
 }
+
+// warnIfDevModeEnds logs the cause if the data directory last ran in development mode, and now does not.
+func warnIfDevModeEnds(l *config.Loaded, logger *zap.Logger) {
+	files := devmode.Files{Dir: l.Config.DevDir()}
+	if _, err := files.ReadSeed(); err == nil && !l.Config.Development {
+		logger.Warn("development mode ends for this data directory, and its tokens are revoked",
+			zap.String("cause", l.DevModeDisabledBy))
+	}
+}

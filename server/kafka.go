@@ -11,6 +11,7 @@ import (
 
 	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/kafkaproto"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/config"
 )
 
@@ -18,7 +19,7 @@ import (
 func (n *Node) serveKafka(now func() time.Time) (err error) {
 	k := &n.config.Kafka
 	opts := kafkaproto.Options{
-		Memory: n.memory, Audit: n.auth.audit, MaxSessionLifetime: k.MaxSessionLifetime,
+		Memory: n.memory, Audit: n.auth.audit, MaxSessionLifetime: k.MaxSessionLifetime, Rules: n.config.Container.Rules,
 		Broker: n.broker, Pool: n.pool, Logger: n.rootLogger, Registerer: n.registry, Groups: n.services.groups,
 		AutoCreate: k.AutoCreateTopics, Transactions: n.services.txns, Queues: n.services.queues,
 		RemoteQueues:             n.queueLister().Remote,
@@ -103,8 +104,17 @@ func (n *Node) kafkaSecurity(l config.KafkaListener) (out kafkaproto.Listener, e
 	k := &n.config.Kafka
 	out = kafkaproto.Listener{Name: l.Name, BindCertificates: l.TLS && n.config.TLS.BindSubject}
 	v := kafkaproto.Verifiers{Authenticator: n.auth.clients(&n.config.Kafka, n.controller.Image)}
-	if l.SASL {
+	if n.config.Container.NeedsCredentials() && l.Listen == k.Listen && l.Name == metadata.DefaultListener {
+		l.Anonymous, l.SASL = false, true // Kafka's variables have not declared kafka.listen to be PLAINTEXT
+	}
+	if l.Anonymous && n.config.Container.Enabled() {
+		out.Identify = v.AnonymousUser
+		return out, nil
+	}
+	optionalSASL := l.Anonymous && n.config.Development // so that a developer can try users and ACLs
+	if l.SASL || optionalSASL {
 		out.Verifier, out.SCRAM, out.VerifyToken = v, v, v.VerifyToken
+		out.Mechanisms = n.config.Container.Mechanisms[l.Name]
 	}
 	if l.Anonymous {
 		out.Anonymous = anonymousCaller(k)

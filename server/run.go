@@ -36,6 +36,7 @@ func runNode(ctx context.Context, src config.Sources, l *config.Loaded, p Proces
 	for _, w := range l.Warnings {
 		logger.Named("node").Warn(w)
 	}
+	warnIfDevModeEnds(l, logger.Named("node"))
 
 	// A signal during startup cancels it.
 	starting, cancel := context.WithCancel(ctx)

@@ -17,6 +17,7 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/connlimit"
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/httpserver"
 	"github.com/felixlog/felix/internal/logsample"
 	"github.com/felixlog/felix/metadata"
@@ -301,6 +302,9 @@ var errPanic = errors.New("api: handler panicked")
 // propose submits cmd to the controller. The command is rejected if the caller's tenant has been deleted or
 // re-created since authentication. The error covers the command as a whole; the caller must check per-item errors.
 func (c *call) propose(cmd metadata.Command) (metadata.Result, error) {
+	if err := c.server.opts.Access.CheckChange(cmd); err != nil {
+		return metadata.Result{}, badRequest("%s", errcode.ClientMessage(err))
+	}
 	if id := c.identity; id != nil {
 		cmd = guard(id, cmd)
 	}

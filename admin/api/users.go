@@ -101,7 +101,7 @@ func getUser(c *call) (response, error) {
 	if err := c.authorizeTenant(); err != nil {
 		return response{}, err
 	}
-	u := c.image.User(c.params["tenant"], c.params["user"])
+	u := c.server.opts.Access.User(c.image, c.params["tenant"], c.params["user"])
 	if u == nil {
 		return response{}, notFound("user %s does not exist", truncate(c.params["user"]))
 	}

@@ -145,6 +145,13 @@ func (v *Authenticator) VerifyCertificate(cert *x509.Certificate) (id Client, er
 	return id, err
 }
 
+// AnonymousUser returns a client without credentials to which the rules for User:ANONYMOUS apply, as in Kafka. It fails
+// unless the node has KafkaRules.
+func (v *Authenticator) AnonymousUser() (id Client, err error) {
+	id.Source, err = v.Users.Identify(v.Users.kafka.Tenant, metadata.UserPrefix+AnonymousUser, auth.Origin{})
+	return id, err
+}
+
 // anonymous returns an anonymous client of tenant. allowed is the only tenant that has any, or empty.
 func (v *Authenticator) anonymous(allowed, tenant string) (Client, error) {
 	t := v.Image().Tenant(tenant)

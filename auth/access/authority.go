@@ -27,6 +27,10 @@ type Authority struct {
 	guesses   *guessLimiter
 	passwords *passwordCache
 	hashing   *semaphore.Weighted // limits the CPUs that hash passwords
+
+	// These are zero outside the development container.
+	kafka      KafkaRules
+	configured map[string]*configuredUser
 }
 
 // New returns an Authority.
@@ -103,7 +107,7 @@ func (a *Authority) Identify(tenant, principal string, origin auth.Origin) (*aut
 	s := &session{authority: a, original: &auth.Identity{
 		Tenant: tenant, Incarnation: t.Incarnation, Principal: principal, Issued: a.now(), Origin: &origin,
 	}}
-	if user := userOf(m, s.original); user.HasCredential(origin.Credential) {
+	if user := a.userOf(m, s.original); user.HasCredential(origin.Credential) {
 		s.epoch = user.SessionEpoch
 	}
 	id, err := s.update()

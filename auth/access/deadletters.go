@@ -25,7 +25,7 @@ func DeadLetterAuthor(m *metadata.Image, id *auth.Identity, source *metadata.Top
 		return ""
 	}
 	kind, address := otherAuthor, ""
-	if userOf(m, id) != nil {
+	if storedUserOf(m, id) != nil {
 		kind = userAuthor
 	}
 	if id.Address.IsValid() {
@@ -67,7 +67,7 @@ func (a *Authority) DeadLetterTarget(
 	kind, rest, _ := strings.Cut(target.Author, " ")
 	address, principal, _ := strings.Cut(rest, " ")
 	id := unrestricted(source.Tenant, principal)
-	if kind == userAuthor && userOf(m, id) == nil {
+	if kind == userAuthor && storedUserOf(m, id) == nil {
 		return target, nil // a deleted user reads nothing, whatever the ACLs for all users allow
 	}
 	from, _ := netip.ParseAddr(address) // an empty address is unknown

@@ -149,6 +149,9 @@ func (a *Authority) grantsOf(m *metadata.Image, id *auth.Identity) *auth.Grants 
 	}
 	held, others := splitRules(rulesOf(m, id.Tenant, m.SubjectsOf(id.Tenant, id.Principal, groups...)...))
 	own, shared := auth.NewACLs(id.Tenant, others), allUsers
+	if a.kafka.isSuperUser(id) {
+		held, own, shared = superUserPermissions(id.Tenant), auth.ACLs{}, auth.ACLs{}
+	}
 	switch {
 	case id.Origin == nil:
 		held = id.Grants.Permissions()

@@ -69,7 +69,7 @@ func (a *Authority) matchPassword(
 	defer a.hashing.Release(1)
 	if key := a.passwords.key(hash); key != "" {
 		for _, mechanism := range metadata.Mechanisms {
-			if credential := credentialWithKey(m, at, mechanism, []byte(key)); credential != "" {
+			if credential := a.credentialWithKey(m, at, mechanism, []byte(key)); credential != "" {
 				return credential, key, nil
 			}
 		}
@@ -77,7 +77,7 @@ func (a *Authority) matchPassword(
 	for _, mechanism := range metadata.Mechanisms {
 		salted, err := saltSecret(mechanism, KeyFactors(m, at.Tenant, at.User, mechanism), secret)
 		key := deriveKey(mechanism, salted, clientKeyLabel)
-		if credential := credentialWithKey(m, at, mechanism, key); err == nil && credential != "" {
+		if credential := a.credentialWithKey(m, at, mechanism, key); err == nil && credential != "" {
 			a.passwords.putKey(hash, string(key))
 			return credential, string(key), nil
 		}
@@ -89,7 +89,7 @@ func (a *Authority) matchPassword(
 // authentication. Attempts are not limited, because the key is too long to guess and its hash is no secret to nodes.
 func (a *Authority) VerifyClientKey(at Attempt, clientKey string) (*auth.Identity, error) {
 	for _, mechanism := range metadata.Mechanisms {
-		if credential := credentialWithKey(a.metadata.Image(), at, mechanism, []byte(clientKey)); credential != "" {
+		if credential := a.credentialWithKey(a.metadata.Image(), at, mechanism, []byte(clientKey)); credential != "" {
 			return a.identifyUser(at, credential)
 		}
 	}
@@ -97,9 +97,11 @@ func (a *Authority) VerifyClientKey(at Attempt, clientKey string) (*auth.Identit
 }
 
 // credentialWithKey returns the ID of the user's credential that clientKey belongs to, or "".
-func credentialWithKey(m *metadata.Image, at Attempt, mechanism metadata.Mechanism, clientKey []byte) string {
+func (a *Authority) credentialWithKey(
+	m *metadata.Image, at Attempt, mechanism metadata.Mechanism, clientKey []byte,
+) string {
 	stored := storedKey(mechanism, clientKey)
-	for _, c := range m.User(at.Tenant, at.User).CredentialsFor(mechanism) {
+	for _, c := range a.User(m, at.Tenant, at.User).CredentialsFor(mechanism) {
 		if hmac.Equal(stored, c.StoredKey) {
 			return c.ID
 		}
@@ -115,8 +117,11 @@ func (a *Authority) VerifyProof(
 	var credential string
 	match := func(m *metadata.Image) error {
 		decoy := SaltedCredential(mechanism, KeyFactors(m, at.Tenant, at.User, mechanism), []byte(NewSecret()), a.now())
-		// Always try two credentials, so that timing does not reveal how many exist.
-		for _, c := range append(m.User(at.Tenant, at.User).CredentialsFor(mechanism), decoy, decoy)[:2] {
+		list := a.User(m, at.Tenant, at.User).CredentialsFor(mechanism)
+		for len(list) < 2 { // always try two credentials, so that timing does not reveal how many exist
+			list = append(list, decoy)
+		}
+		for _, c := range list {
 			if proves(c) {
 				credential = c.ID
 				return nil

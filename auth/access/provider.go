@@ -66,7 +66,7 @@ func (a *Authority) verifyProviderToken(
 	if id.Origin.RevokedAt = m.RevokedAt(tenant, id.Principal); s.Issued < id.Origin.RevokedAt {
 		return nil, rejectToken(auth.ReasonRevoked, "%s was revoked after the token was issued", id.Principal)
 	}
-	if impersonatesUser(m, id) {
+	if impersonatesUser(a.userOf(m, id), id) {
 		return nil, rejectToken(auth.ReasonProvider, "%s has a secret, so a provider cannot name it", id.Principal)
 	}
 	current, err := a.startSession(id)
@@ -87,9 +87,8 @@ func rejectToken(r auth.Reason, format string, args ...any) error {
 
 // impersonatesUser reports whether a provider vouches for a user that has a secret. Otherwise an account named "admin"
 // at the provider would be the cluster's administrator.
-func impersonatesUser(m *metadata.Image, id *auth.Identity) bool {
-	name, isUser := strings.CutPrefix(id.Principal, metadata.UserPrefix)
-	user := m.User(id.Tenant, name)
+func impersonatesUser(user *metadata.User, id *auth.Identity) bool {
+	isUser := strings.HasPrefix(id.Principal, metadata.UserPrefix)
 	return id.Origin.Issuer != "" && isUser && user != nil && len(user.Credentials) > 0
 }
 

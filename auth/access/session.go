@@ -73,14 +73,14 @@ func (s *session) isRevoked(m *metadata.Image) bool {
 	case o == nil:
 		return m.RevokedAt(id.Tenant, id.Principal) >= id.Issued.Unix()
 	}
-	user := userOf(m, id)
+	user := s.authority.userOf(m, id)
 	outlivesCredential := s.epoch != "" && user.KeepsSession(s.epoch, o.Credential)
 	return m.RevokedAt(id.Tenant, id.Principal) > o.RevokedAt ||
 		o.Credential != "" && !user.HasCredential(o.Credential) && !outlivesCredential ||
 		o.Login != "" && m.RevokedAt(id.Tenant, o.Login) != 0 ||
-		o.Issuer != "" && t.Issuer(o.Issuer) == nil || impersonatesUser(m, id)
+		o.Issuer != "" && t.Issuer(o.Issuer) == nil || impersonatesUser(user, id)
 }
 
-func userOf(m *metadata.Image, id *auth.Identity) *metadata.User {
+func storedUserOf(m *metadata.Image, id *auth.Identity) *metadata.User {
 	return m.User(id.Tenant, strings.TrimPrefix(id.Principal, metadata.UserPrefix))
 }

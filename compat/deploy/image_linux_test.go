@@ -172,8 +172,8 @@ func testMessageSize(t *testing.T) {
 func testRejectsSecurity(t *testing.T) {
 	for _, variables := range []string{
 		"KAFKA_LISTENERS=SSL://:9093",
-		"KAFKA_CFG_LISTENERS=CLIENT://:9092 -e KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP=CLIENT:SASL_PLAINTEXT",
-		"KAFKA_AUTHORIZER_CLASS_NAME=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+		"KAFKA_CFG_LISTENERS=CLIENT://:9092 -e KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP=CLIENT:SASL_SSL",
+		"KAFKA_AUTHORIZER_CLASS_NAME=com.example.Authorizer",
 	} {
 		expectFailure(t, productionGuide, "podman run -e "+variables+" felix")
 	}

@@ -59,6 +59,7 @@ type Config struct {
 	InitialTopics  []InitialTopic
 	UnusedVolume   string
 	TopicOverrides map[string]string // defaults of topic configs from Kafka's variables, in open mode
+	Container      ContainerSecurity
 }
 
 // KafkaConfig configures the Kafka listener.

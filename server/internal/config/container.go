@@ -121,7 +121,7 @@ var kafkaListenerConfigs = []string{
 	"listeners", "advertised.listeners", "listener.security.protocol.map", "advertised.host.name", "advertised.port",
 }
 
-// kafkaSecurityConfigs lists the broker configs that can ask for TLS, SASL or ACLs, which open mode rejects.
+// kafkaSecurityConfigs lists the broker configs that can ask for TLS, SASL or ACLs.
 var kafkaSecurityConfigs = []string{
 	"listeners", "advertised.listeners", "listener.security.protocol.map", "authorizer.class.name",
 }
@@ -132,9 +132,14 @@ type variable struct{ name, value string }
 func parseKafkaVariable(kv string) (key string, v variable) {
 	name, value, _ := strings.Cut(kv, "=")
 	if suffix, ok := strings.CutPrefix(name, "KAFKA_"); ok {
-		key = strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(suffix, "CFG_"), "_", "."))
+		key = normalizeKey(strings.TrimPrefix(suffix, "CFG_"))
 	}
 	return key, variable{name, strings.TrimSpace(value)}
+}
+
+// normalizeKey separates the words of a name by single dots. The images differ in how they write "-" and "_".
+func normalizeKey(name string) string {
+	return strings.Join(splitList(strings.ToLower(name), "._-"), ".")
 }
 
 // kafkaVariables holds the KAFKA_ and KAFKA_CFG_ variables by broker config name.
@@ -160,7 +165,7 @@ func readKafkaVariables(environ []string) (kafkaVariables, error) {
 func unusedListenerWarnings(environ []string) []string {
 	vars, _ := readKafkaVariables(environ) // none is used, so a conflict does not matter
 	var names []string
-	for _, key := range append(slices.Clone(kafkaListenerConfigs), createTopicsKey) {
+	for _, key := range append(slices.Clone(kafkaListenerConfigs), createTopicsKey, "authorizer.class.name") {
 		if v, ok := vars[key]; ok {
 			names = append(names, v.name)
 		}
@@ -181,10 +186,11 @@ type openDefaults struct {
 	topicDefaults map[string]string       // by broker config name
 	topics        []InitialTopic
 	dataDirs      []string // where a Kafka container would keep its data
+	security      securityReader
 	warnings      []string
 }
 
-func newOpenDefaults(environ []string) (openDefaults, error) {
+func newOpenDefaults(environ []string, readFile func(string) ([]byte, error)) (openDefaults, error) {
 	o := openDefaults{topicDefaults: map[string]string{}, settings: map[string]sourcedValue{
 		"kafka.listen": {"", openOrigin}, "quic_bind": {"0.0.0.0:5000", openOrigin},
 		"api_bind": {"0.0.0.0:8443", openOrigin}, "schema_registry.listen": {"0.0.0.0:8081", openOrigin},
@@ -194,7 +200,8 @@ func newOpenDefaults(environ []string) (openDefaults, error) {
 	if err := checkNoShellCommands(environ); err != nil {
 		return o, err // the other errors would only describe the command as a malformed value
 	}
-	errs := errorList{err, o.addListeners(vars, isBitnami(environ)), o.addTopics(vars, environ)}
+	o.security = securityReader{vars: vars, readFile: readFile}
+	errs := errorList{err, o.addListeners(vars, environ), o.addTopics(vars, environ)}
 	o.dataDirs = slices.Concat(strings.Split(vars["log.dirs"].value, ","), []string{vars["log.dir"].value}, kafkaDataDirs)
 	var ignored []string
 	for _, key := range slices.Sorted(maps.Keys(vars)) {
@@ -203,8 +210,7 @@ func newOpenDefaults(environ []string) (openDefaults, error) {
 		switch setting := kafkaEquivalents[key]; {
 		case slices.Contains(kafkaListenerConfigs, key), key == "controller.listener.names":
 		case key == createTopicsKey, key == createTopicsKey+".separator":
-		case key == "authorizer.class.name":
-			errs = append(errs, securityError(v.name+" enables ACLs"))
+		case o.security.used[key]:
 		case setting != "":
 			o.settings[setting] = sourcedValue{convertKafkaValue(setting, v.value), "environment " + v.name}
 		case topicConfig != nil && topicConfig.Inapplicable() == "":
@@ -272,11 +278,6 @@ func (l *Loaded) checkImage(readFile func(string) ([]byte, error)) error {
 	return nil
 }
 
-func securityError(cause string) error {
-	return fmt.Errorf("%s, but the development container has no TLS, authentication or ACLs for Kafka clients: "+
-		"remove it, or set up a secured node as in %s", cause, productionGuide)
-}
-
 // listeners parses the variables of Kafka's listeners, and applies their defaults.
 func (vars kafkaVariables) listeners(bitnami bool) (listen, advertised, protocols PerListener, _ error) {
 	var errs errorList
@@ -316,18 +317,19 @@ func (vars kafkaVariables) listeners(bitnami bool) (listen, advertised, protocol
 	return listen, advertised, protocols, errors.Join(errs...)
 }
 
-// addListeners converts Kafka's listeners to named listeners, without those of KRaft controllers.
-func (o *openDefaults) addListeners(vars kafkaVariables, bitnami bool) error {
-	listen, advertised, protocols, err := vars.listeners(bitnami)
+// addListeners converts Kafka's listeners to named listeners, without those of KRaft controllers. It also reads their
+// security settings.
+func (o *openDefaults) addListeners(vars kafkaVariables, environ []string) error {
+	listen, advertised, protocols, err := vars.listeners(isBitnami(environ))
 	if err != nil {
 		return err
 	}
 	controllers := strings.Split(strings.ToUpper(strings.ReplaceAll(vars["controller.listener.names"].value, " ", "")), ",")
-	var binds, advertises, security []string
+	var binds, advertises, security, withSASL []string
 	for _, l := range listen {
 		protocol := strings.ToUpper(strings.TrimSpace(cmp.Or(protocols.get(l.name), l.name)))
 		switch kind, known := securityProtocols[protocol]; {
-		case known && !kind.Anonymous:
+		case kind.TLS:
 			return securityError("the Kafka listener " + l.name + " uses " + protocol)
 		case slices.Contains(controllers, l.name):
 			continue
@@ -335,13 +337,15 @@ func (o *openDefaults) addListeners(vars kafkaVariables, bitnami bool) error {
 			// Assuming PLAINTEXT could open a listener that is meant to be secured.
 			return fmt.Errorf("the Kafka listener %s has no protocol: add %[1]s:PLAINTEXT to "+
 				"KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", l.name)
+		case kind.SASL:
+			withSASL = append(withSASL, l.name)
 		}
 		addr, err := withHostname(cmp.Or(advertised.get(l.name), l.value))
 		if err != nil {
 			return err
 		}
 		binds, advertises = append(binds, l.name+"://"+l.value), append(advertises, l.name+"://"+addr)
-		security = append(security, l.name+":PLAINTEXT")
+		security = append(security, l.name+":"+protocol)
 	}
 	if binds == nil {
 		return errors.New("this container has only controller listeners: remove it, because Felix needs no separate controller")
@@ -351,8 +355,8 @@ func (o *openDefaults) addListeners(vars kafkaVariables, bitnami bool) error {
 	}
 	set("kafka.listeners", append(binds, ToolsListener+"://127.0.0.1:0"))
 	set("kafka.advertised_listeners", advertises)
-	set("kafka.listener_security_protocol_map", append(security, ToolsListener+":PLAINTEXT"))
-	return nil
+	set("kafka.listener_security_protocol_map", append(security, ToolsListener+":SASL_PLAINTEXT"))
+	return errors.Join(checkSecurityVariables(environ, vars, listen), o.security.read(withSASL))
 }
 
 // checkAdvertised checks an address for clients. Its host may be empty, which stands for the container's name.
@@ -416,8 +420,8 @@ func (o *openDefaults) apply(l *Loaded) (err error) {
 	if err != nil {
 		return fmt.Errorf("KAFKA_ variables: %w", err)
 	}
-	l.Warnings = append(l.Warnings, "this development container is open: anyone who can reach its Kafka ports can read "+
-		"and change every topic; for TLS and authentication, see "+productionGuide)
+	c.Container = o.security.ContainerSecurity
+	l.Warnings = append(l.Warnings, c.Container.warnings(c.Kafka.Listeners())...)
 	l.Warnings = append(l.Warnings, o.warnings...)
 	c.InitialTopics, c.UnusedVolume = o.topics, unusedVolume(o.dataDirs, c.DataDir)
 	if c.UnusedVolume != "" {

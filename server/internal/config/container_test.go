@@ -77,7 +77,7 @@ func TestOpenModeAcceptsKafkasLargestLimits(t *testing.T) {
 func TestOpenModeRejectsSecurityAndBadValues(t *testing.T) {
 	for variables, want := range map[string]string{
 		"KAFKA_LISTENERS=PLAINTEXT://:9092,SSL://:9093":                                       productionGuide,
-		"KAFKA_ADVERTISED_LISTENERS=sasl_plaintext://k:9092":                                  productionGuide,
+		"KAFKA_ADVERTISED_LISTENERS=sasl_ssl://k:9092":                                        productionGuide,
 		"KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:SASL_SSL":                         productionGuide,
 		"KAFKA_LISTENERS=PLAINTEXT://:9092,SSL://:9093 KAFKA_CONTROLLER_LISTENER_NAMES=SSL":   productionGuide,
 		"KAFKA_CFG_AUTHORIZER_CLASS_NAME=StandardAuthorizer":                                  productionGuide,
@@ -205,7 +205,7 @@ func FuzzKafkaListenerVariables(f *testing.F) {
 		o, err := newOpenDefaults([]string{
 			"KAFKA_LISTENERS=" + listeners, "KAFKA_ADVERTISED_LISTENERS=" + advertised,
 			"KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=" + protocols,
-		})
+		}, os.ReadFile)
 		if err == nil && o.settings["kafka.advertised_listeners"].text == "" {
 			t.Error("accepted without a listener")
 		}

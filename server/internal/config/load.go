@@ -90,7 +90,7 @@ func Load(src Sources) (*Loaded, error) {
 		if err := checkOpenIntended(src, env, table); err != nil {
 			return nil, err
 		}
-		if open, err = newOpenDefaults(src.Environ); err != nil {
+		if open, err = newOpenDefaults(src.Environ, src.ReadFile); err != nil {
 			return nil, err
 		}
 	}
@@ -172,6 +172,11 @@ func (l *Loaded) deriveDefaults() {
 	if l.Config.Cluster.Enabled() && !l.isExplicit("http.listen") {
 		l.Config.HTTPListen = "" // likewise
 	}
+	for _, named := range l.Config.Kafka.NamedListen {
+		if !l.isExplicit("kafka.listen") && portOf(named.value) == portOf(l.Config.Kafka.Listen) {
+			l.Config.Kafka.Listen = "" // the named listener replaces that of development mode
+		}
+	}
 	l.Config.Postgres.deriveBackend()
 }
 
@@ -200,6 +205,10 @@ func devModeDisabledBy(table []setting, src Sources, env, file map[string]string
 			continue
 		}
 		_, inFile := file[s.Key]
+		// In the image, development mode would also open the other ports to the network.
+		if !inFile && env[imageEnv] == "" && s.onlyAddsLoopbackListeners(text) {
+			continue
+		}
 		if s.DisablesDevMode || s.isClientAddress() && text != "" && (inFile || !IsLoopback(text)) {
 			return origin
 		}
@@ -213,6 +222,21 @@ func devModeDisabledBy(table []setting, src Sources, env, file map[string]string
 		}
 	}
 	return ""
+}
+
+// onlyAddsLoopbackListeners reports whether s configures named Kafka listeners, and text has no address but loopback.
+func (s setting) onlyAddsLoopbackListeners(text string) bool {
+	switch s.Key {
+	case "kafka.listener_security_protocol_map":
+		return true // it is invalid without kafka.listeners, which decides
+	case "kafka.listeners", "kafka.advertised_listeners":
+		return !slices.ContainsFunc(strings.Split(text, ","), func(entry string) bool {
+			_, addr, _ := strings.Cut(strings.TrimSpace(entry), "://")
+			return !IsLoopback(addr)
+		})
+	default:
+		return false
+	}
 }
 
 func sharesDevDir(table []setting, src Sources, env, file map[string]string) bool {

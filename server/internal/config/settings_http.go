@@ -16,6 +16,9 @@ func httpSettings() []setting {
 
 // HTTPSecurity returns the Kafka listener whose TLS and authentication settings the schema registry and the HTTP API use.
 func (c *Config) HTTPSecurity() KafkaListener {
+	if c.Container.NeedsCredentials() { // even if the first listener is PLAINTEXT, which may not be published
+		return KafkaListener{SASL: true}
+	}
 	if all := c.Kafka.Listeners(); len(all) > 0 {
 		return all[0]
 	}

@@ -1,9 +1,12 @@
 package devmode
 
 import (
+	"cmp"
 	"fmt"
 	"io"
+	"maps"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/felixlog/felix/server/internal/certs"
@@ -21,7 +24,7 @@ func PrintBanner(w io.Writer, version string, a Addresses, c *config.Config, lin
 	line := func(format string, args ...any) { _, _ = fmt.Fprintf(&b, format+"\n", args...) }
 	line("\n  Felix %s is running in development mode with its data in %s.\n", version, c.DataDir)
 	if a.Kafka != "" {
-		line("    Kafka     %s   (plaintext, no authentication, tenant %s)", a.Kafka, c.Kafka.AnonymousTenant)
+		line("    Kafka     %s   (plaintext, SASL optional, tenant %s)", a.Kafka, c.Kafka.AnonymousTenant)
 	}
 	if a.Native != "" {
 		transports := "QUIC"
@@ -61,19 +64,27 @@ func PrintBanner(w io.Writer, version string, a Addresses, c *config.Config, lin
 func PrintOpenBanner(w io.Writer, version string, c *config.Config) {
 	var b strings.Builder
 	line := func(format string, args ...any) { _, _ = fmt.Fprintf(&b, format+"\n", args...) }
-	line("\n  Felix %s is running in development mode, open to anyone who can reach it.", version)
+	mode, httpAccess := "open to anyone who can reach it", "no authentication"
+	if c.Container.NeedsCredentials() {
+		mode, httpAccess = "with the security settings of its Kafka variables", "needs a user and its password"
+	}
+	line("\n  Felix %s is running in development mode, %s.", version, mode)
 	line("  To keep its data, mount a volume on %s.\n", c.DataDir)
 	for _, l := range c.Kafka.Listeners() {
 		if l.Name != config.ToolsListener {
-			line("    Kafka     %s   (listener %s on %s, no authentication)", l.Advertise, l.Name, l.Listen)
+			mechanisms := cmp.Or(strings.Join(c.Container.Mechanisms[l.Name], " or "), "no authentication")
+			line("    Kafka     %s   (listener %s on %s, %s)", l.Advertise, l.Name, l.Listen, mechanisms)
 		}
+	}
+	if users := c.Container.Rules.Passwords; len(users) > 0 {
+		line("    users     %s", strings.Join(slices.Sorted(maps.Keys(users)), ", "))
 	}
 	line("    native    %s   (CA certificate and token in %s)", config.Dialable(c.NativeListen), c.DevDir())
 	if c.SchemaRegistryListen != "" {
-		line("    schemas   http://%s   (schema registry, no authentication)", config.Dialable(c.SchemaRegistryListen))
+		line("    schemas   http://%s   (schema registry, %s)", config.Dialable(c.SchemaRegistryListen), httpAccess)
 	}
 	if c.HTTPListen != "" {
-		line("    HTTP      http://%s   (records, queues and caches, no authentication)", config.Dialable(c.HTTPListen))
+		line("    HTTP      http://%s   (records, queues and caches, %s)", config.Dialable(c.HTTPListen), httpAccess)
 	}
 	line("\n%s  Run felixctl with:\n    docker exec CONTAINER felixctl topic list\n", ConsoleLines(c))
 	_, _ = io.WriteString(w, b.String()) // the banner is best effort

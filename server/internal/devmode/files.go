@@ -124,7 +124,7 @@ func (d *Issuer) felixctlConfig(nodes ...Addresses) []byte {
 	}
 	if a.Kafka != "" {
 		set("kafka_brokers", a.Kafka)
-		set("kafka_security", "plaintext")
+		set("kafka_security", "sasl") // an anonymous client cannot manage ACLs or passwords
 	}
 	set("schema_registry", a.SchemaRegistry)
 	set("tenant", d.tenant)

@@ -213,7 +213,7 @@ func TestClearTextTokenWarning(t *testing.T) {
 }
 
 func TestTLSAndSASLMismatch(t *testing.T) {
-	plain := newServer(t)
+	plain := newServer(t, "FELIX_KAFKA_ANONYMOUS_TENANT=default", "FELIX_KAFKA_TLS=false")
 	expectRun(t, cli.ExitUnreachable, "", []string{"topic", "list", "--tls", plain.brokersFlag()}, "omit --tls")
 	expectRun(t, cli.ExitRejected, "", []string{"topic", "list", "--tenant", "a", "--token", "b", plain.brokersFlag()},
 		"omit --tenant")

@@ -190,7 +190,8 @@ func TestInMemoryTopicUsesOnlyItsOwnControlAPI(t *testing.T) {
 	run(cli.ExitOK, "topic list", "live.cars", "in memory")
 	run(cli.ExitOK, "topic describe live.cars", "node-1")
 	run(cli.ExitUsage, "topic trim live.cars --before end", "durable topic")
-	other := newServer(t).brokersFlag()
+	second := newServer(t)
+	other := second.brokersFlag() + " --token-file " + second.devDir() + "/token"
 	run(cli.ExitNotFound, "topic delete live.cars --yes "+other)
 	run(cli.ExitUsage, "topic create more --durable=false "+other, "requires the control API")
 	run(cli.ExitOK, "topic delete live.cars --yes", "deleted")

@@ -16,7 +16,12 @@ func TestSecurityGuide(t *testing.T) {
 	guide = regexp.MustCompile(`\w+\.secret`).ReplaceAllString(guide, t.TempDir()+"/$0")
 	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(guide, -1) {
 		for line := range strings.Lines(block[1]) {
-			expectRun(t, cli.ExitOK, "", append(strings.Fields(line)[1:], c))
+			command, comment, _ := strings.Cut(line, "#")
+			want := cli.ExitOK
+			if strings.Contains(comment, "denied") {
+				want = cli.ExitRejected
+			}
+			expectRun(t, want, "", append(strings.Fields(command)[1:], c))
 		}
 	}
 	expectRun(t, cli.ExitNotFound, "", []string{"user", "grant", "shop", "stream.publish:orders", c}, "does not exist")

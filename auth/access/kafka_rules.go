@@ -1,0 +1,157 @@
+package access
+
+import (
+	"crypto/rand"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
+)
+
+// Authorizer is the way in which a Kafka broker is configured to authorize requests.
+type Authorizer uint8
+
+const (
+	// DenyByDefault applies the stored access rules, as Felix always does outside the development container.
+	DenyByDefault Authorizer = iota
+	// AllowEveryone is an authorizer with allow.everyone.if.no.acl.found. Felix supports it only without ACLs.
+	AllowEveryone
+	// NoAuthorizer lets every user do everything.
+	NoAuthorizer
+)
+
+// AnonymousUser is Kafka's name for a client of a PLAINTEXT listener.
+const AnonymousUser = "ANONYMOUS"
+
+// KafkaRules holds the users and the authorizer that Kafka's variables give the development container. They are never
+// stored, so they cannot outlive those variables. See docs/guides/docker.md.
+type KafkaRules struct {
+	Tenant     string            // the only tenant to which the rules apply
+	Passwords  map[string]string // by user name
+	SuperUsers []string          // user names, to which no denial applies
+	Authorizer Authorizer
+}
+
+// configuredUser is a user of KafkaRules.
+type configuredUser struct {
+	password string
+	secretID string // random, so that the user's tokens end with the process
+	hashed   [len(metadata.Mechanisms)]atomic.Pointer[metadata.Credential]
+}
+
+// UseKafkaRules adds rules to the stored users and access rules. Call it before any other method. It fails if the stored
+// ACLs would not have the effect that they have in Kafka.
+func (a *Authority) UseKafkaRules(rules KafkaRules) error {
+	a.kafka, a.configured = rules, map[string]*configuredUser{}
+	for name, password := range rules.Passwords {
+		a.configured[name] = &configuredUser{password: password, secretID: rand.Text()}
+	}
+	if rules.Authorizer != AllowEveryone {
+		return nil
+	}
+	for p := range a.metadata.Image().PoliciesAfter(metadata.Policy{Tenant: rules.Tenant}) {
+		// Kafka would close each resource that has an ACL to all other users, and Felix would leave it open.
+		if o, _ := auth.ParseObject(p.Object); o.IsKafka() {
+			return errcode.New(errcode.InvalidRequest, "the volume has ACLs, which would be ignored: remove "+
+				"KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND at least until you have deleted them, or use a new volume")
+		}
+	}
+	return nil
+}
+
+// User is like m.User, but adds the password that KafkaRules has for the name.
+func (a *Authority) User(m *metadata.Image, tenant, name string) *metadata.User {
+	stored, configured := m.User(tenant, name), a.configured[name]
+	if configured == nil || tenant != a.kafka.Tenant {
+		return stored
+	}
+	u := metadata.User{Tenant: tenant, Name: name}
+	if stored != nil {
+		u = *stored
+		u.Credentials = slices.Clone(stored.Credentials)
+	}
+	for i, mechanism := range metadata.Mechanisms {
+		// A SCRAM exchange has one salt, so the password is hashed again if a stored credential brings another.
+		factors, c := KeyFactors(m, tenant, name, mechanism), configured.hashed[i].Load()
+		if c == nil || string(c.Salt) != factors.Salt || c.Iterations != factors.Iters {
+			hashed, err := hashSecret(mechanism, factors, configured.password, a.now())
+			if err != nil {
+				continue // the password is then rejected
+			}
+			hashed.ID = fmt.Sprintf("%s.%d", configured.secretID, mechanism)
+			c = &hashed
+			configured.hashed[i].Store(c)
+		}
+		u.Credentials = append(u.Credentials, *c)
+	}
+	return &u
+}
+
+func (a *Authority) userOf(m *metadata.Image, id *auth.Identity) *metadata.User {
+	return a.User(m, id.Tenant, strings.TrimPrefix(id.Principal, metadata.UserPrefix))
+}
+
+// isSuperUser reports whether the rules let id do everything.
+func (r *KafkaRules) isSuperUser(id *auth.Identity) bool {
+	name, isUser := strings.CutPrefix(id.Principal, metadata.UserPrefix)
+	switch {
+	case r.Tenant == "", id.Tenant != r.Tenant:
+		return false
+	case !isUser:
+		return id.Principal == auth.DeveloperPrincipal // a DENY for all users must not lock felixctl out
+	default:
+		return r.Authorizer != DenyByDefault || slices.Contains(r.SuperUsers, name)
+	}
+}
+
+func superUserPermissions(tenant string) []auth.Permission {
+	cluster := auth.Object{Kind: auth.KafkaClusterObject, Tenant: tenant, Leaf: auth.KafkaClusterName}
+	return slices.Concat(auth.TenantAdminPermissions(tenant), auth.ClusterAdminPermissions(),
+		[]auth.Permission{{Action: auth.KafkaAll, Object: cluster}})
+}
+
+// CheckAuthorizer returns a SecurityDisabled error if the tenant has no authorizer.
+func (r *KafkaRules) CheckAuthorizer(tenant string) error {
+	if tenant == r.Tenant && r.Authorizer == NoAuthorizer {
+		return errcode.New(errcode.SecurityDisabled, "this container has no authorizer, so every user may do everything: "+
+			"set KAFKA_AUTHORIZER_CLASS_NAME=org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+	}
+	return nil
+}
+
+// CheckNewRule returns an error if a new ACL or grant in the tenant would have no effect.
+func (r *KafkaRules) CheckNewRule(tenant string) error {
+	if tenant == r.Tenant && r.Authorizer == AllowEveryone {
+		return errcode.New(errcode.InvalidRequest, "this container allows everyone, so ACLs and grants would have no "+
+			"effect: remove KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND")
+	}
+	return r.CheckAuthorizer(tenant)
+}
+
+// CheckChange returns an error if KafkaRules would keep a command of the REST API from having its effect.
+func (a *Authority) CheckChange(cmd metadata.Command) error {
+	switch c := cmd.(type) {
+	case metadata.PutPolicy:
+		return a.kafka.CheckNewRule(c.Policy.Tenant)
+	case metadata.CreateUser:
+		if len(c.Policies)+len(c.Roles) > 0 {
+			return a.kafka.CheckNewRule(c.User.Tenant)
+		}
+	case metadata.DeleteUser:
+		return a.checkNotConfigured(c.Tenant, c.Name)
+	case metadata.AlterCredentials:
+		return a.checkNotConfigured(c.Tenant, c.Name)
+	}
+	return nil
+}
+
+func (a *Authority) checkNotConfigured(tenant, name string) error {
+	if tenant == a.kafka.Tenant && a.configured[name] != nil {
+		return errcode.Newf(errcode.InvalidRequest, "the container's variables define the user %s: change them instead", name)
+	}
+	return nil
+}
