@@ -75,7 +75,7 @@ dist: ## Write release archives to dist/, in minutes per platform: make dist PLA
 	GO='$(GO)' VERSION='$(VERSION)' LDFLAGS='$(LDFLAGS)' deploy/release.sh $(PLATFORMS)
 
 .PHONY: run
-run: build ## Start one node: Kafka on 127.0.0.1:9092, metrics on 127.0.0.1:8080, data in ./data.
+run: build ## Start one node: Kafka on 127.0.0.1:9092, metrics on 127.0.0.1:8180, data in ./data.
 	exec ./$(BIN)/felix serve
 
 .PHONY: cluster

@@ -34,24 +34,24 @@ func (n *Node) startDevMode(ctx context.Context, now func() time.Time) error {
 	return nil
 }
 
-// announceDevMode makes a standalone development node known to felixctl until unlink is called, and prints the banner.
+// announceDevMode makes a development node known to felixctl until unlink is called, and prints the banner.
 func (n *Node) announceDevMode(p Process) (unlink func()) {
 	c, addrs := &n.config, n.Addrs()
-	standalone := c.Development && c.SharedDevDir == ""
-	linked := standalone &&
-		devlink.Create(p.Environ, config.Dialable(addrs.API), devmode.Files{Dir: c.DevDir()}.FelixctlConfig())
+	if !c.Development {
+		return func() {}
+	}
+	contextFile := devmode.Files{Dir: c.DevDir()}.FelixctlConfig()
+	unlink = devlink.Hold(p.Environ, contextFile)
+	linked := devlink.Create(p.Environ, config.Dialable(c.APIListen), contextFile) ||
+		devlink.Create(p.Environ, config.Dialable(addrs.API), contextFile)
 	switch {
-	case !standalone || c.LogFormat != "text":
+	case c.SharedDevDir != "" || c.LogFormat != "text":
 	case c.Open:
 		devmode.PrintOpenBanner(p.Out, Version, c)
 	default:
 		devmode.PrintBanner(p.Out, Version, devmode.Addresses(addrs), c, linked)
 	}
-	return func() {
-		if linked {
-			devlink.Remove(p.Environ)
-		}
-	}
+	return unlink
 }
 
 // warnIfDevModeEnds logs the cause if the data directory last ran in development mode, and now does not.

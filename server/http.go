@@ -14,18 +14,23 @@ import (
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/server/internal/config"
+	"github.com/felixlog/felix/server/internal/ports"
 )
 
 // httpConnectionBytes estimates the memory of a connection to the HTTP API, with a small request.
 const httpConnectionBytes = 64 << 10
 
-// bindOptional binds the listener of the schema registry or the HTTP API, if addr is set. A development node starts
-// without it if its port is in use. flag is the name of the flag for addr.
-func (ls *listeners) bindOptional(ctx context.Context, name, flag, addr string) (_ net.Listener, bound string, _ error) {
+// bindOptional binds the listener of the schema registry or the HTTP API, if addr is set, and returns its address.
+// A development node starts without it if its port is in use. key and flag name the setting for addr.
+func (ls *listeners) bindOptional(ctx context.Context, name, key, flag, addr string) (net.Listener, string, error) {
 	if addr == "" {
 		return nil, "", nil
 	}
-	ln, err := listen(ctx, addr)
+	var ln net.Listener
+	var err error = unix.EADDRINUSE
+	if !ls.defaults[key] || !ports.InUse(ctx, addr, false) {
+		ln, err = listen(ctx, addr)
+	}
 	switch {
 	case err == nil:
 		return ln, ln.Addr().String(), nil
@@ -38,7 +43,7 @@ func (ls *listeners) bindOptional(ctx context.Context, name, flag, addr string) 
 }
 
 func (ls *listeners) bindHTTP(ctx context.Context) (err error) {
-	ls.http, ls.addrs.HTTP, err = ls.bindOptional(ctx, "the HTTP API", "http-listen", ls.config.HTTPListen)
+	ls.http, ls.addrs.HTTP, err = ls.bindOptional(ctx, "the HTTP API", "http.listen", "http-listen", ls.config.HTTPListen)
 	return err
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/felixlog/felix/internal/httphost"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/config"
+	"github.com/felixlog/felix/server/internal/ports"
 )
 
 // listeners holds the client and API sockets, which are bound before the servers exist. A disabled listener is nil.
@@ -23,6 +24,8 @@ type listeners struct {
 	config *config.Config
 	logger *zap.Logger
 	addrs  Addresses
+	// defaults is config.Loaded.DefaultListeners.
+	defaults map[string]bool
 
 	kafka          []kafkaListener
 	native         *felixproto.Listener
@@ -96,13 +99,27 @@ func (ls *listeners) advertiseKafka(r *metadata.RegisterNode) {
 	}
 }
 
+// moveIfBusy returns the address to bind for the setting key, whose value is addr. Only a development default moves.
+func (ls *listeners) moveIfBusy(ctx context.Context, key, addr string) string {
+	if !ls.defaults[key] {
+		return addr
+	}
+	chosen := ports.Choose(ctx, addr, key == "quic_bind")
+	if chosen != addr {
+		ls.logger.Warn("a default port is in use, so the listener has moved", zap.String("setting", key),
+			zap.String("default", addr), zap.String("address", chosen))
+	}
+	return chosen
+}
+
 // bindNative binds the native listener's sockets, if it is enabled.
 func (ls *listeners) bindNative(ctx context.Context) error {
 	if ls.config.NativeListen == "" {
 		return nil
 	}
 	c := &ls.config.Native
-	ln, err := felixproto.Listen(ctx, ls.config.NativeListen, c.TCP, int(c.UDPReceiveBuffer), int(c.UDPSendBuffer))
+	addr := ls.moveIfBusy(ctx, "quic_bind", ls.config.NativeListen)
+	ln, err := felixproto.Listen(ctx, addr, c.TCP, int(c.UDPReceiveBuffer), int(c.UDPSendBuffer))
 	if op, ok := errors.AsType[*net.OpError](err); ok && strings.HasPrefix(op.Net, "tcp") {
 		return fmt.Errorf("%w. If another service needs this TCP port, set native_tcp to false to use only UDP",
 			listenError("native clients", "native-listen", err))
@@ -128,7 +145,7 @@ func (ls *listeners) nativeAddress() string {
 // bindAPI binds the API and bootstrap listeners, if enabled.
 func (ls *listeners) bindAPI(ctx context.Context) (err error) {
 	if ls.config.APIListen != "" {
-		if ls.api, err = listen(ctx, ls.config.APIListen); err != nil {
+		if ls.api, err = listen(ctx, ls.moveIfBusy(ctx, "api_bind", ls.config.APIListen)); err != nil {
 			return listenError("the API", "api-listen", err)
 		}
 		ls.addrs.API = ls.api.Addr().String()

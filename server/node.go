@@ -82,6 +82,8 @@ type nodeOptions struct {
 	StartTime time.Time
 	// Now is the clock. The default is time.Now.
 	Now func() time.Time
+	// DefaultListeners is the field of config.Loaded.
+	DefaultListeners map[string]bool
 }
 
 // openNode starts a node and returns when the listeners are serving, every shard on disk has been opened or rejected,
@@ -106,6 +108,7 @@ func openNode(ctx context.Context, c config.Config, opts nodeOptions) (*Node, er
 	n.data.disk = vfs.DiskFrom(ctx)
 	n.services = services{config: &n.config, logger: n.logger, registry: n.registry, metrics: n.metrics}
 	n.listeners.config, n.listeners.logger, n.liveness.logger = &n.config, n.logger, n.logger
+	n.listeners.defaults = opts.DefaultListeners
 	n.initMemory(ctx)
 	if err := n.open(ctx, opts); err != nil {
 		return nil, errors.Join(err, n.data.refuseIfDuplicate(err), n.abortStartup(ctx))
@@ -253,7 +256,7 @@ func (n *Node) openAdmin(ctx context.Context) error {
 	if n.config.MetricsListen == "" {
 		return nil
 	}
-	ln, err := listen(ctx, n.config.MetricsListen)
+	ln, err := listen(ctx, n.listeners.moveIfBusy(ctx, "metrics_bind", n.config.MetricsListen))
 	if err != nil {
 		return listenError("metrics", "metrics-listen", err)
 	}

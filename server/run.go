@@ -49,7 +49,8 @@ func runNode(ctx context.Context, src config.Sources, l *config.Loaded, p Proces
 	defer close(done)
 
 	tuneRuntime(&l.Config)
-	n, err := openNode(starting, l.Config, nodeOptions{Logger: logger, StartTime: p.StartTime})
+	n, err := openNode(starting, l.Config,
+		nodeOptions{Logger: logger, StartTime: p.StartTime, DefaultListeners: l.DefaultListeners})
 	if err != nil {
 		select {
 		case <-stop:

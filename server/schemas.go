@@ -12,8 +12,8 @@ import (
 
 // bindSchemas binds the schema registry's listener, if it is enabled.
 func (ls *listeners) bindSchemas(ctx context.Context) (err error) {
-	ls.schemas, ls.addrs.SchemaRegistry, err = ls.bindOptional(ctx, "the schema registry", "schema-registry-listen",
-		ls.config.SchemaRegistryListen)
+	ls.schemas, ls.addrs.SchemaRegistry, err = ls.bindOptional(ctx, "the schema registry", "schema_registry.listen",
+		"schema-registry-listen", ls.config.SchemaRegistryListen)
 	return err
 }
 

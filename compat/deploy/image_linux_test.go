@@ -100,6 +100,8 @@ func testNoConfiguration(t *testing.T) {
 	startDocumentedNode(t, "README.md") // a new container on the same volume
 	expectOutput(t, "hello", hostKcat+"-C -e -t greetings")
 	expectOutput(t, "online", execFelixctl+"cache get sessions anna")
+	expectOutput(t, "online", "curl -s localhost:8082/caches/sessions/keys/anna")
+	expectOutput(t, "[]", "curl -s localhost:8081/subjects")
 	signIn(t)
 }
 

@@ -21,8 +21,7 @@ func newClusterCommand(p Process) *cobra.Command {
 		Use: "cluster", Short: "Run a development cluster on this machine", Args: noArgs,
 		Long: `Run a development cluster on this machine, with one process per node.
 
-The first node has the loopback ports of felix serve, except that it serves the HTTP API on 8282 and metrics
-on 8180. Each further node listens on the next ports.
+The first node has the loopback ports of felix serve. The command prints those of all nodes.
 Topics have three replicas by default. Credentials for all nodes are in <data-dir>/dev. The nodes inherit
 FELIX_* environment variables.
 

@@ -122,7 +122,10 @@ With no settings, Felix runs in development mode and stores its data in ./data:
   127.0.0.1:8443  control-plane API, with the token in ./data/dev/api-token
   127.0.0.1:8081  schema registry
   127.0.0.1:8082  HTTP API for records, queues and caches
-  127.0.0.1:8080  metrics and health probes
+  127.0.0.1:8180  metrics and health probes
+
+If another program has one of these ports, the registry and the HTTP API stay off, and the other
+listeners move. Only port 9092 must be free.
 
 Flags override environment variables, which override the --config file. See
 docs/reference/configuration.md for all settings. SIGINT or SIGTERM starts a graceful shutdown.

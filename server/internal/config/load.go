@@ -49,6 +49,9 @@ type Loaded struct {
 	// DevModeDisabledBy is the source that turned development mode off, such as "flag --node-id". It is empty in
 	// development mode.
 	DevModeDisabledBy string
+	// DefaultListeners is true for the key of each listener that has its development address because the user chose
+	// none. Such a listener leaves its port to another program.
+	DefaultListeners map[string]bool
 	// Warnings lists unknown variables and insecure or ineffective settings, for the caller to log.
 	Warnings []string
 }
@@ -177,6 +180,7 @@ func (l *Loaded) deriveDefaults() {
 			l.Config.Kafka.Listen = "" // the named listener replaces that of development mode
 		}
 	}
+	l.findDefaultListeners()
 	l.Config.Postgres.deriveBackend()
 }
 

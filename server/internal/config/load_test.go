@@ -36,7 +36,7 @@ func TestLoadDevModeDefaults(t *testing.T) {
 	}
 	want := map[string]any{
 		"listen": "127.0.0.1:9092", "tls": false, "anonymous": "default", "create": true,
-		"connections": 10000, "per_ip": 1024, "request": int64(100 << 20), "admin": "127.0.0.1:8080",
+		"connections": 10000, "per_ip": 1024, "request": int64(100 << 20), "admin": "127.0.0.1:8180",
 		"sync": "periodic", "interval": 250 * time.Millisecond, "segment": int64(256 << 20),
 		"quorum": 5 * time.Second, "decoded": int64(16 << 20),
 	}

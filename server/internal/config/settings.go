@@ -93,7 +93,7 @@ func processSettings() []setting {
 		},
 		{
 			Key: "metrics_bind", Env: "FELIX_BROKER_METRICS_BIND", Flag: "metrics-listen", Kind: "addr",
-			Default: "127.0.0.1:8080",
+			Default: "127.0.0.1:8080", DevDefault: "127.0.0.1:8180",
 			Doc: "Address of the unauthenticated HTTP listener for metrics and health probes. On loopback it also " +
 				"serves pprof. Empty disables it; port 0 picks a free port.",
 			bind: func(c *Config) binding { return bindAddr(&c.MetricsListen) },

@@ -13,16 +13,11 @@ import (
 	"strings"
 
 	"github.com/felixlog/felix/server/internal/config"
+	"github.com/felixlog/felix/server/internal/ports"
 )
 
 // MaxLocalNodes is the maximum size of a Local cluster.
-const MaxLocalNodes = 9
-
-// firstPorts holds the default ports of the first node. Each further node uses the next port.
-var firstPorts = map[string]int{
-	"kafka.listen": 9092, "quic_bind": 5000, "api_bind": 8443, "metrics_bind": 8180, "peer_bind": 5101,
-	"schema_registry.listen": 8081, "http.listen": 8282, // the registries occupy 8082
-}
+const MaxLocalNodes = config.MaxLocalNodes
 
 // Local describes a development cluster on one machine. A node's certificates and configuration are outside its data
 // directory, so that it can restart after that directory is deleted.
@@ -74,9 +69,9 @@ func (l Local) Settings(ctx context.Context) ([]Settings, error) {
 		id := NodeID(i)
 		s := memberSettings(id, "", filepath.Join(l.Dir, id), filepath.Join(l.certDir(), id))
 		s["development_dir"], s["default_replication_factor"] = l.DevDir(), strconv.Itoa(min(l.Nodes, 3))
-		for key, first := range firstPorts {
+		for key, port := range config.LocalPorts(i) {
 			var err error
-			if s[key], err = l.chooseAddr(ctx, key, first+i, taken); err != nil {
+			if s[key], err = l.chooseAddr(ctx, key, port, taken); err != nil {
 				return nil, err
 			}
 		}
@@ -94,7 +89,7 @@ func (l Local) Settings(ctx context.Context) ([]Settings, error) {
 func FreeListeners(ctx context.Context) (s Settings, err error) {
 	l, taken := Local{Host: PrivateLoopback(), FreePorts: true}, map[int]bool{}
 	s = Settings{}
-	for key, first := range firstPorts {
+	for key, first := range config.LocalPorts(0) {
 		if s[key], err = l.chooseAddr(ctx, key, first, taken); err != nil {
 			return nil, err
 		}
@@ -106,41 +101,34 @@ func FreeListeners(ctx context.Context) (s Settings, err error) {
 // chooseAddr returns an unused address for a listener. Free ports are chosen below the kernel's ephemeral range, so
 // that no outgoing connection takes one while its node is down.
 func (l Local) chooseAddr(ctx context.Context, key string, port int, taken map[int]bool) (addr string, err error) {
+	if !l.FreePorts {
+		return defaultAddr(ctx, key, net.JoinHostPort(l.Host, strconv.Itoa(port)))
+	}
 	const lowest, ephemeral, attempts = 10000, 32768, 100
 	for range attempts {
-		for l.FreePorts && (port < lowest || taken[port]) {
+		for port < lowest || taken[port] {
 			port = rand.IntN(ephemeral)
 		}
 		taken[port] = true
 		addr = net.JoinHostPort(l.Host, strconv.Itoa(port))
-		if err = tryBind(ctx, addr, key == "quic_bind"); err == nil {
+		if err = ports.TryBind(ctx, addr, key == "quic_bind"); err == nil {
 			return addr, nil
-		}
-		if !l.FreePorts && (key == "schema_registry.listen" || key == "http.listen") {
-			return addr, nil // the node starts without it, and tries again at each start
-		}
-		if !l.FreePorts {
-			return "", fmt.Errorf("%w: stop the program that uses it, or pass --free-ports", err)
 		}
 	}
 	return "", err
 }
 
-// tryBind checks that addr is free on TCP, and also on UDP if udp is set.
-func tryBind(ctx context.Context, addr string, udp bool) error {
-	var lc net.ListenConfig
-	ln, err := lc.Listen(ctx, "tcp", addr)
-	if err != nil {
-		return err
+// defaultAddr returns the address to configure for a listener whose default is addr.
+func defaultAddr(ctx context.Context, key, addr string) (string, error) {
+	switch {
+	case key != "kafka.listen" && key != "peer_bind":
+		return addr, nil // the node checks the port at each start
+	case !strings.HasSuffix(addr, ":9092"):
+		return ports.Choose(ctx, addr, false), nil
+	case ports.InUse(ctx, addr, false): // Kafka clients would reach the other program
+		return "", fmt.Errorf("%s: address already in use: stop the program that uses it, or pass --free-ports", addr)
 	}
-	if err := ln.Close(); err != nil || !udp {
-		return err
-	}
-	socket, err := lc.ListenPacket(ctx, "udp", addr)
-	if err != nil {
-		return err
-	}
-	return socket.Close()
+	return addr, nil
 }
 
 // WriteConfigs writes the configuration files of a new cluster, either all or none.

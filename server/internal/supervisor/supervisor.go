@@ -89,7 +89,8 @@ func (s *supervisor) start(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := errors.Join(s.removeReadyFile(), c.IssueCerts()); err != nil {
+	// The previous run's context may name ports that now belong to another program.
+	if err := errors.Join(s.removeReadyFile(), os.RemoveAll(s.contextFile()), c.IssueCerts()); err != nil {
 		return err
 	}
 	s.printf("Starting the nodes. Their logs are in %s.\n", filepath.Join(c.Dir, "node-*.log"))
@@ -124,7 +125,7 @@ func (s *supervisor) announce() error {
 	if err := devmode.WriteClusterConfig(&first.Config, addrs); err != nil {
 		return err
 	}
-	s.linked = devlink.Create(s.Environ, addrs[0].API, devmode.Files{Dir: s.Cluster.DevDir()}.FelixctlConfig())
+	s.linked = devlink.Create(s.Environ, first.Config.APIListen, s.contextFile())
 	// The banner suggests killing the first node, so it links to the console of the last one.
 	last, err := config.Load(config.Sources{ConfigFile: s.running[len(s.running)-1].Config, Environ: s.Environ})
 	if err != nil {
@@ -139,6 +140,10 @@ func (s *supervisor) announce() error {
 		return err
 	}
 	return datadir.WriteFileNoSync(s.ReadyFile, append(text, '\n'), 0o644)
+}
+
+func (s *supervisor) contextFile() string {
+	return devmode.Files{Dir: s.Cluster.DevDir()}.FelixctlConfig()
 }
 
 func (s *supervisor) printBanner(console string) {
@@ -169,9 +174,6 @@ func (s *supervisor) printBanner(console string) {
 // stop stops the running nodes and waits for them.
 func (s *supervisor) stop() (err error) {
 	defer s.wg.Wait()
-	if s.linked {
-		devlink.Remove(s.Environ)
-	}
 	s.signal(syscall.SIGTERM)
 	s.signal(syscall.SIGCONT) // a paused node cannot shut down
 	for len(s.running) > 0 {

@@ -1,0 +1,13 @@
+//go:build !unix
+
+package devlink
+
+import (
+	"errors"
+	"os"
+)
+
+const shared, exclusive, tryExclusive = 0, 0, 0
+
+// flock is not needed on systems that run only felixctl.
+func flock(*os.File, int) error { return errors.ErrUnsupported }

@@ -1,0 +1,2 @@
+// Package ports finds ports for development nodes, which share a machine with other programs.
+package ports
