@@ -52,6 +52,7 @@ type ClusterStatus struct {
 	Upgrade string `json:"upgrade,omitempty"`
 
 	joining []string // controllers that do not vote yet
+	drained []string // brokers that a drain has emptied
 }
 
 // NodeRow describes one node in ClusterStatus.
@@ -79,6 +80,12 @@ Without --wait, the exit status is 0 even if the cluster is unhealthy.`,
 	}
 	goal := status.Flags().String("wait", "", "wait until the cluster is healthy; --wait=in-sync selects another `state`")
 	status.Flags().Lookup("wait").NoOptDefVal = goalHealthy
+	status.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
+		if cmd.Flags().Changed("wait") {
+			return nil // see awaitControlClient
+		}
+		return a.ResolveSettings(cmd)
+	}
 	status.RunE = func(cmd *cobra.Command, args []string) error {
 		if cmd.Flags().Changed("wait") {
 			return a.waitForCluster(cmd, *goal)
@@ -229,6 +236,7 @@ func (s *ClusterStatus) addNodes(nodes []apitypes.NodeHealth, states map[string]
 			}
 			state, s.Nodes.Down = "not responding", append(s.Nodes.Down, n.NodeID)
 		}
+		s.excuseIfDrained(n)
 		s.Nodes.Items = append(s.Nodes.Items, NodeRow{n, state})
 		for _, problem := range n.Problems {
 			s.Problems = append(s.Problems, n.NodeID+": "+problem)
@@ -241,6 +249,21 @@ func (s *ClusterStatus) addNodes(nodes []apitypes.NodeHealth, states map[string]
 			s.Notices = append(s.Notices, notice)
 		}
 	}
+}
+
+// excuseIfDrained removes a stopped node from s.Nodes.Down if nothing depends on it.
+func (s *ClusterStatus) excuseIfDrained(n apitypes.NodeHealth) {
+	i := slices.Index(s.Nodes.Down, n.NodeID)
+	if i < 0 || !slices.Contains(s.drained, n.NodeID) {
+		return
+	}
+	remedy := "; start it, or run felixctl node rm " + n.NodeID
+	if slices.Contains(n.Roles, "controller") { // its vote is missing, so stopping another node may not be safe
+		s.Problems = append(s.Problems, n.NodeID+": drained and stopped, but still a controller"+remedy)
+		return
+	}
+	s.Nodes.Down = slices.Delete(s.Nodes.Down, i, i+1)
+	s.Notices = append(s.Notices, n.NodeID+": drained and stopped"+remedy)
 }
 
 // countNodes counts the brokers in s.Nodes and returns the state of each.
@@ -258,6 +281,9 @@ func countNodes(ctx context.Context, c *cli.ControlClient, s *ClusterStatus) (ma
 			state = "stopping" // unlike a drained node, it is about to be down
 		}
 		states[n.Node.NodeID] = state
+		if left := n.Placement.Remaining; left != nil && *left == 0 {
+			s.drained = append(s.drained, n.Node.NodeID)
+		}
 		switch state {
 		case lifecycleLive:
 			s.Nodes.Live++

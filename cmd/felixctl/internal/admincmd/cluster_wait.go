@@ -2,7 +2,10 @@ package admincmd
 
 import (
 	"context"
+	"crypto/tls"
+	"errors"
 	"fmt"
+	"net/http"
 	"strings"
 	"time"
 
@@ -78,14 +81,14 @@ func (a *app) waitForCluster(cmd *cobra.Command, goal string) error {
 		limit = a.Timeout
 	}
 	a.Timeout = min(a.Timeout, waitRequestTimeout)
-	c, err := a.NewControlClient()
-	if err != nil {
-		return err
-	}
-	defer c.Close()
 	ctx, cancel := context.WithTimeout(cmd.Context(), limit)
 	defer cancel()
-	s, err := a.pollStatus(ctx, c, goal)
+	var s *ClusterStatus
+	c, err := a.awaitControlClient(ctx, cmd)
+	if err == nil {
+		defer c.Close()
+		s, err = a.pollStatus(ctx, c, goal)
+	}
 	if cmd.Context().Err() != nil {
 		return cmd.Context().Err()
 	}
@@ -103,6 +106,30 @@ func (a *app) waitForCluster(cmd *cobra.Command, goal string) error {
 		return fmt.Errorf("%s: %s", timedOut, describeObstacles(reasons))
 	}
 	return nil
+}
+
+// awaitControlClient resolves the settings and creates a client. If they depend on a development node that has not
+// started, it waits for that node.
+func (a *app) awaitControlClient(ctx context.Context, cmd *cobra.Command) (c *cli.ControlClient, err error) {
+	line := a.NewStatusLine()
+	defer line.Close()
+	for flags := a.Settings; ; a.Settings = flags {
+		if err = a.ResolveSettings(cmd); err == nil {
+			c, err = a.NewControlClient()
+		}
+		if !a.NeedsDevelopmentNode(cmd, err) {
+			return c, err
+		}
+		line.Set("waiting for a development node: " + err.Error())
+		if await.Sleep(ctx, waitPollInterval) != nil {
+			return nil, cli.WithStatus(cli.ExitUnreachable, err)
+		}
+	}
+}
+
+// isTLSMismatch reports whether err shows that the TLS settings do not fit the server, which waiting does not change.
+func isTLSMismatch(err error) bool {
+	return errors.As(err, new(*tls.CertificateVerificationError)) || errors.Is(err, http.ErrSchemeMismatch)
 }
 
 // pollStatus repeats getClusterStatus until the cluster has reached goal, an error is permanent, or ctx ends. It
@@ -124,7 +151,7 @@ func (a *app) pollStatus(ctx context.Context, c *cli.ControlClient, goal string)
 			return s, nil
 		case err == nil:
 			line.Set("waiting: " + describeObstacles(s.obstacles(goal)))
-		case status == cli.ExitRejected || status == cli.ExitUsage:
+		case status == cli.ExitRejected || status == cli.ExitUsage || isTLSMismatch(err):
 			return nil, err
 		default:
 			line.Set("waiting: " + err.Error())

@@ -32,6 +32,8 @@ type App struct {
 	Settings
 	Context         ContextSettings // the context in effect, or nil
 	implicitContext bool            // the user selected no context
+	contextHint     string          // names the selected context in errors, if the addresses come from it
+	addressHint     string          // explains an address that belongs to another listener
 
 	Control     *App // settings for the control API of the command's cluster, or nil if it is unknown
 	ControlOnly bool // a command marked by WithControlFallback must not use the Kafka listener

@@ -101,6 +101,9 @@ func (a *App) FlagError(cmd *cobra.Command, err error) error {
 		a.asJSON = a.asJSON || isJSON || word == OutputJSON && i > 0 &&
 			(a.Proc.Args[i-1] == "-o" || a.Proc.Args[i-1] == "--output")
 	}
+	if args := cmd.Flags().Args(); cmd.HasSubCommands() && len(args) > 0 {
+		return RejectUnknownCommand(cmd, args) // the flag may be valid for the intended command
+	}
 	return UsageErrorf("%w (see %s --help)", err, cmd.CommandPath())
 }
 

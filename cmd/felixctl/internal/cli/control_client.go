@@ -284,12 +284,12 @@ func (c *ControlClient) transportError(ctx context.Context, err error) error {
 		return UnreachableErrorf("no response from the control API at %s within %s: it may be overloaded; "+
 			"try a longer --timeout", c.base, c.App.Timeout)
 	case errors.As(err, &unknown):
-		return UnreachableErrorf("the certificate of %s is signed by an unknown authority: "+
-			"specify the CA with --controlplane-ca-file", c.base)
+		return WithMessage(ExitUnreachable, err, "the certificate of "+c.base+" is signed by an unknown authority: "+
+			"specify the CA with --controlplane-ca-file")
 	case errors.As(err, &name):
 		return UnreachableErrorf("the certificate of %s does not match the host name: %w", c.base, err)
 	case errors.As(err, &plain), errors.Is(err, http.ErrSchemeMismatch):
-		return UnreachableErrorf("the server at %s does not use TLS: use http://", c.base)
+		return WithMessage(ExitUnreachable, err, "the server at "+c.base+" does not use TLS: use http://")
 	}
 	return UnreachableErrorf("cannot reach the control API at %s (%w): start a server with `felix serve`, "+
 		"or check --controlplane-url", c.base, err)

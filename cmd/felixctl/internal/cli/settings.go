@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"io/fs"
 	"maps"
 	"net"
@@ -238,6 +239,9 @@ func (a *App) ResolveSettings(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
+	if a.addressHint = a.misplacedAddress(cmd, env); namesServer(cmd, env) {
+		a.contextHint = ""
+	}
 	if c == nil {
 		c, a.implicitContext = a.developmentContext(cmd, env), true
 	}
@@ -358,7 +362,9 @@ func (a *App) mergeSources(cmd *cobra.Command, server ServerKind, c ContextSetti
 		a.Tenant = cmp.Or(a.Tenant, DevelopmentTenant)
 	}
 	a.Namespace = cmp.Or(a.Namespace, ids.DefaultNamespace)
-	a.ControlURL = cmp.Or(a.ControlURL, defaultControlURL)
+	if a.ControlURL == "" {
+		a.ControlURL = cmp.Or(issuerContext(a.ControlTokenFile)["controlplane_url"], defaultControlURL)
+	}
 }
 
 // selectedContext returns the context selected by --context, or the file's current context. It returns nil if there is
@@ -372,16 +378,16 @@ func (a *App) selectedContext() (ContextSettings, error) {
 	if name == "" {
 		return nil, nil
 	}
-	return file.Lookup(name)
-}
-
-// developmentContext returns the context of the user's development node. It returns nil if there is none, or if the
-// command names another server, which must not receive that node's tokens.
-func (a *App) developmentContext(cmd *cobra.Command, env environ) ContextSettings {
-	if a.ConfigPath != "" || cmd.Flags().Changed("brokers") || cmd.Flags().Changed("controlplane-url") ||
-		env["FELIX_BROKERS"]+env["FELIX_KAFKA_BROKERS"]+env["FELIX_CONTROLPLANE_URL"] != "" {
-		return nil
+	c, err := file.Lookup(name)
+	if err != nil {
+		return nil, err
 	}
-	c, _ := readCurrentContext(devlink.Path(a.Proc.Environ))
-	return c
+	a.contextHint = fmt.Sprintf("the settings come from the context %q in %s; if its server is gone or was recreated, ",
+		name, file.Path)
+	if a.ConfigPath == "" {
+		a.contextHint += "run felixctl context rm " + name + ", or select another with felixctl context use"
+	} else {
+		a.contextHint += "change --config or FELIX_CLI_CONFIG, or select another with felixctl context use"
+	}
+	return followDevelopmentNode(c), nil
 }

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"sync"
 
@@ -40,8 +41,9 @@ func (a *App) TokenProvider(audience string) (client.TokenSource, error) {
 	if audience == auth.AudienceControlPlane {
 		kind = "control API"
 	}
-	return nil, UsageErrorf("no %s token: pass --user or --%s, use a context, or start a development node with "+
-		"`felix serve` (on other ports, pass --config data/dev/felixctl.toml)", kind, flag)
+	return nil, WithMessage(ExitUsage, errNoToken, fmt.Sprintf(
+		"no %s token: pass --user or --%s, use a context, or start a development node with "+
+			"`felix serve` (on other ports, pass --config data/dev/felixctl.toml)", kind, flag))
 }
 
 // KafkaLogin returns the SASL PLAIN user name and password.

@@ -26,11 +26,11 @@ func Main(ctx context.Context, p cli.Process) int {
 	root.SetIn(p.In)
 	root.SetOut(p.Out)
 	root.SetErr(p.Err)
-	err := root.ExecuteContext(ctx)
+	err := a.execute(ctx, root)
 	if err == nil {
 		return cli.ExitOK
 	}
-	err = a.ExplainError(ctx, err)
+	err = a.AddSettingsHint(a.ExplainError(ctx, err))
 	status := cli.ExitStatusOf(err)
 	if status == cli.ExitFailure && cli.IsBrokenPipe(err) {
 		return cli.ExitOK
@@ -54,7 +54,7 @@ func (a *app) root() *cobra.Command {
 produce and consume work with either the native or the Kafka listener.
 Instead of tokens, --user and --secret-file work for all commands.
 Flags override environment variables, which override the saved context (see felixctl context add).
-Without a context, felixctl uses your development node if it runs on the default ports.
+Without a context, felixctl uses your development node unless it was started with --api-listen.
 
 Exit status: 0 success, 1 other failure, 2 invalid arguments or settings, 3 server unreachable,
 4 request rejected, 5 not found, 130 interrupted.`,

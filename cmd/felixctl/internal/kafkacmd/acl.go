@@ -288,6 +288,8 @@ func (a *app) aclListCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			defer a.Infof("Users can also have access through grants and roles, which are not ACLs: " +
+				"see felixctl user ls, felixctl user show NAME and felixctl rbac policy ls.")
 			return a.PrintResult(list, aclHeader, aclRows(list))
 		})
 	}
