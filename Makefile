@@ -107,7 +107,7 @@ test-clients: build ## Run the main tests of real Kafka and native clients again
 test-alloc: ## Run the allocation tests without the race detector.
 	$(GO) test -run Alloc $$(git grep -l '^func Test.*Alloc' -- '*_test.go' ':!compat' | xargs dirname | sort -u | sed 's,^,./,')
 
-# The tests of compat/deploy run the Testcontainers recipe, because it needs a container engine.
+# The tests of compat/deploy run the Testcontainers program, because it needs a container engine.
 .PHONY: test-harness
 test-harness: build ## Test the compat harness, client agents, campaigns and benchmark tools.
 	$(GO) -C compat test ./harness/... ./campaign/...

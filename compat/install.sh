@@ -167,7 +167,11 @@ fi
 
 # --- deploy: the tools that validate deploy/ ---
 apt systemd systemd-analyze
-CGO_ENABLED=0 go -C deploy/testcontainers test -c -o "$PWD/bin/testcontainers" . # the tests of deploy/ have no network
+CGO_ENABLED=0 go -C deploy/testcontainers build -o "$PWD/bin/testcontainers-go" . # the tests of deploy/ have no network
+install_jars .cache/testcontainers-java deploy/testcontainers/java/pom.xml
+jars=.cache/testcontainers-java build_java bin/testcontainers-java deploy/testcontainers/java
+install_venv .cache/testcontainers-python deploy/testcontainers/python/requirements.txt
+install_node deploy/testcontainers/node
 if ! PATH=$PWD/.cache/deploy/bin:$PATH hash helm docker-compose 2>/dev/null; then
   rm -rf .cache/deploy
   micromamba create -q -y -p "$PWD/.cache/deploy" --override-channels -c conda-forge kubernetes-helm=4 docker-compose=5

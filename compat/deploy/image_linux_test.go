@@ -24,6 +24,7 @@ func TestImage(t *testing.T) {
 	for name, test := range map[string]func(*testing.T){
 		"NoConfiguration":    testNoConfiguration,
 		"OtherHostPorts":     testOtherHostPorts,
+		"RandomHostPort":     testRandomHostPort,
 		"Testcontainers":     testTestcontainers,
 		"UnusedVolume":       testUnusedVolume,
 		"KafkaEnvironments":  testKafkaEnvironments,
@@ -115,14 +116,12 @@ func testOtherHostPorts(t *testing.T) {
 	expectOutput(t, "hello", hostFelixctl(t, "127.0.0.1:15000")+"sub greetings --exit --transport tcp")
 }
 
-func testTestcontainers(t *testing.T) {
-	_, recipe, _ := strings.Cut(read(t, "../../docs/guides/testing-and-embedding.md"), "```go\n")
-	recipe, _, _ = strings.Cut(recipe, "```")
-	if !strings.Contains(read(t, "testcontainers/recipe_test.go"), recipe) {
-		t.Error("the guide's recipe differs from the one that is tested")
-	}
-	// Ryuk, which removes the containers of a crashed test, would need a registry.
-	expectOutput(t, "PASS", "TESTCONTAINERS_RYUK_DISABLED=true "+filepath.Join(harness.ModuleDir(), "bin", "testcontainers"))
+func testRandomHostPort(t *testing.T) {
+	startNode(t, "-p 127.0.0.1::9092")
+	const addr = "$(podman port felix 9092)"
+	sh(t, execFelixctl+"node advertise "+addr)
+	sh(t, "echo hello | kcat -P -t greetings -b "+addr)
+	expectOutput(t, "hello", "kcat -C -c 1 -t greetings -b "+addr)
 }
 
 func testUnusedVolume(t *testing.T) {

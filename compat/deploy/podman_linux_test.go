@@ -22,7 +22,7 @@ helper_binaries_dir = ["%[1]s/lib/podman", "%[1]s/libexec/podman", "%[1]s/bin"]
 cgroup_manager = "cgroupfs"
 events_logger = "file"
 lock_type = "file"
-exit_command_delay = 0 # by default, a process outlives each exec by five minutes
+exit_command_delay = 5 # how long a process outlives each exec; Testcontainers needs time to read the status
 
 [network]
 firewall_driver = "nftables"
@@ -62,19 +62,27 @@ func startPodman(t *testing.T) {
 	await(t, "", "podman", "--url", socket, "version")
 }
 
-// buildImage builds the last stage of the Dockerfile as "felix". It needs no registry: the binaries under test replace
-// the build stage, and an empty directory replaces the base image.
+// buildImage builds the last stage of the Dockerfile as "felix". An empty directory replaces the base image.
 func buildImage(t *testing.T) {
+	sh(t, "tar -c -T /dev/null | podman import - "+baseImage(t, ""))
+	buildStage(t, "", "felix")
+}
+
+// baseImage returns the image of the FROM line in which only suffix follows it.
+func baseImage(t *testing.T, suffix string) string {
+	return regexp.MustCompile(`(?m)^FROM (\S+)` + suffix + `$`).FindStringSubmatch(read(t, deployDir+"Dockerfile"))[1]
+}
+
+// buildStage builds a target of the Dockerfile. It needs no registry: the binaries under test replace the build stage.
+func buildStage(t *testing.T, target, tag string) {
 	felix, err := harness.FelixBinary()
 	check(t, err)
-	stage, empty := t.TempDir(), t.TempDir()
+	stage := t.TempDir()
 	run(t, "install", "-D", "-t", stage+"/src/bin", felix, felix+"ctl")
 	run(t, "install", "-d", stage+"/empty")
-	base := regexp.MustCompile(`(?m)^FROM (\S+)$`).FindStringSubmatch(read(t, deployDir+"Dockerfile"))[1]
-	sh(t, "tar -c -T /dev/null | podman import - "+base)
 	// Podman's default format, OCI, has no health checks.
 	run(t, "podman", "build", "--format=docker", "--pull=never", "--layers=false", "--build-context=build="+stage,
-		"--file="+deployDir+"Dockerfile", "--tag=docker.io/library/felix", empty)
+		"--file="+deployDir+"Dockerfile", "--target="+target, "--tag=docker.io/library/"+tag, deployDir+"..")
 }
 
 // removeContainers deletes all containers and volumes. It first prints their logs if the test has failed.

@@ -204,7 +204,8 @@ conf_dir = %q
 	err = m.importImage(pauseImage, object{"User": "65535", "Entrypoint": []string{"/usr/local/bin/busybox", "sleep", "inf"}},
 		m.containerd+"/bin/busybox")
 	dockerfile, readErr := os.ReadFile(filepath.Join(harness.ModuleDir(), "..", "deploy", "Dockerfile"))
-	_, env, _ := strings.Cut(string(dockerfile), "\nENV ")
+	stages := strings.Split(string(dockerfile), "\nFROM ")
+	_, env, _ := strings.Cut(stages[len(stages)-1], "\nENV ")
 	env, _, _ = strings.Cut(env, "\n")
 	felix := object{
 		"User": "65532:65532", "Entrypoint": []string{"felix"}, "Cmd": []string{"serve"},
