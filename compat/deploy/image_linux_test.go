@@ -25,6 +25,8 @@ func TestImage(t *testing.T) {
 		"NoConfiguration":    testNoConfiguration,
 		"OtherHostPorts":     testOtherHostPorts,
 		"RandomHostPort":     testRandomHostPort,
+		"RedpandaRecipe":     testRedpandaRecipe,
+		"DebeziumAddress":    testDebeziumAddress,
 		"Testcontainers":     testTestcontainers,
 		"UnusedVolume":       testUnusedVolume,
 		"KafkaEnvironments":  testKafkaEnvironments,
@@ -160,6 +162,26 @@ func testKafkaEnvironments(t *testing.T) {
 			expectOutput(t, c.ignored, "podman logs felix 2>&1 | grep 'do not apply'")
 		})
 	}
+}
+
+func testRedpandaRecipe(t *testing.T) {
+	service := regexp.MustCompile("(?m)^  redpanda:\n[^`]*").FindString(read(t, "../../docs/guides/docker.md"))
+	file := filepath.Join(t.TempDir(), "compose.yml")
+	check(t, os.WriteFile(file, []byte("services:\n"+service), 0o644))
+	sh(t, "docker-compose -p recipe -f "+file+" up -d")
+	awaitHealthy(t, "recipe-redpanda-1")
+	exchangeRecords(t, "recipe_default", "redpanda:9092", "localhost:19092")
+	expectOutput(t, "[]", "curl -fsS localhost:18081/subjects")
+	expectOutput(t, "[]", onNetwork("recipe_default")+"curl -fsS redpanda:8081/subjects")
+	expectOutput(t, `"offset":2`, `curl -fsS localhost:18082/topics/orders -d '{"records": [{"value": 1}]}' `+
+		"-H 'Content-Type: application/vnd.kafka.json.v2+json'")
+	expectFailure(t, "KAFKA_ADVERTISED_LISTENERS", "podman run felix redpanda start --smp 1")
+}
+
+func testDebeziumAddress(t *testing.T) {
+	sh(t, "podman network create debezium")
+	startNode(t, "--network=debezium --network-alias=kafka -p 127.0.0.1:9092:9092 -e ZOOKEEPER_CONNECT=zookeeper:2181")
+	exchangeRecords(t, "debezium", "kafka:9092", "127.0.0.1:9092")
 }
 
 func testMessageSize(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -65,6 +66,12 @@ func Main(ctx context.Context, p Process, server Server) int {
 	// The data directory holds keys, records and passwords, so make all files private, including those created by
 	// libraries. The ready file and the exported CA certificate set their modes explicitly.
 	unix.Umask(0o077)
+	if isRedpandaCommand(p.Args) {
+		_, _ = fmt.Fprintln(p.Err, "felix: this is Redpanda's command: remove it, set KAFKA_LISTENERS to its "+
+			"--kafka-addr and KAFKA_ADVERTISED_LISTENERS to its --advertise-kafka-addr, and list each listener as "+
+			"NAME:PLAINTEXT in KAFKA_LISTENER_SECURITY_PROTOCOL_MAP; see docs/guides/docker.md")
+		return ExitUsage
+	}
 	root := newRootCommand(p, server)
 	root.SetArgs(p.Args)
 	root.SetOut(p.Out)
@@ -81,6 +88,14 @@ func Main(ctx context.Context, p Process, server Server) int {
 		_, _ = fmt.Fprintln(p.Err, "felix:", err)
 	}
 	return s.status
+}
+
+// isRedpandaCommand reports whether args come from a Compose file for Redpanda. Such files often have several words in
+// one argument.
+func isRedpandaCommand(args []string) bool {
+	line := strings.TrimPrefix(strings.Join(args, " "), "rpk ")
+	isShortForm := strings.HasPrefix(line, "start ") && strings.Contains(line, "-kafka-addr")
+	return isShortForm || strings.HasPrefix(line, "redpanda ")
 }
 
 func newRootCommand(p Process, server Server) *cobra.Command {

@@ -197,6 +197,7 @@ func newOpenDefaults(environ []string, readFile func(string) ([]byte, error)) (o
 		"http.listen": {"0.0.0.0:8082", openOrigin},
 	}}
 	vars, err := readKafkaVariables(environ)
+	vars.addDebezium(environ)
 	if err := checkNoShellCommands(environ); err != nil {
 		return o, err // the other errors would only describe the command as a malformed value
 	}

@@ -3,6 +3,7 @@ package config
 import (
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -72,6 +73,43 @@ func isBitnami(environ []string) bool {
 	return slices.ContainsFunc(environ, func(kv string) bool {
 		return strings.HasPrefix(kv, "KAFKA_CFG_") || strings.HasPrefix(kv, "ALLOW_PLAINTEXT_LISTENER=")
 	})
+}
+
+// addDebezium adds the broker configs that Debezium's Kafka image derives from its variables, which have no prefix.
+func (vars kafkaVariables) addDebezium(environ []string) {
+	setDefault := func(key string, v variable) {
+		if vars[key].value == "" && v.value != "" {
+			vars[key] = v
+		}
+	}
+	isDebezium := false
+	for _, kv := range environ {
+		switch _, v := parseKafkaVariable(kv); v.name {
+		case "ADVERTISED_HOST_NAME":
+			setDefault("advertised.host.name", v)
+		case "ADVERTISED_PORT":
+			setDefault("advertised.port", v)
+		case "ZOOKEEPER_CONNECT":
+			isDebezium = true
+		case "NODE_ROLE":
+			isDebezium = true
+			setDefault("controller.listener.names", variable{v.name, "CONTROLLER"})
+		}
+	}
+	if isDebezium && vars["listeners"].value == "" {
+		setDefault("advertised.host.name", variable{"the container's address", containerIP()})
+	}
+}
+
+// containerIP returns the first IPv4 address that other containers can reach, or "" if there is none.
+func containerIP() string {
+	addrs, _ := net.InterfaceAddrs() // without an address, the node advertises loopback
+	for _, addr := range addrs {
+		if n, ok := addr.(*net.IPNet); ok && n.IP.To4() != nil && n.IP.IsGlobalUnicast() {
+			return n.IP.String()
+		}
+	}
+	return ""
 }
 
 // commandVariables hold shell commands whose output the wurstmeister/kafka image puts into its configuration.

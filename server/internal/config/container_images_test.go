@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"os"
 	"slices"
 	"strings"
@@ -47,6 +48,25 @@ func TestBitnamiWithoutListenersAdvertisesTheContainer(t *testing.T) {
 	l, err := loadInImage(t.TempDir(), "ALLOW_PLAINTEXT_LISTENER=yes")
 	if err != nil || l.Config.Kafka.Listeners()[0].Advertise != host+":9092" {
 		t.Errorf("got %+v, %v", l, err)
+	}
+}
+
+func TestOpenModeAdvertisesLikeDebeziumsImage(t *testing.T) {
+	own := cmp.Or(containerIP(), "127.0.0.1") + ":9092"
+	for _, c := range []struct{ variables, want string }{
+		{"ZOOKEEPER_CONNECT=z:2181", own},
+		{"NODE_ROLE=combined", own},
+		{"ZOOKEEPER_CONNECT=z:2181 ADVERTISED_HOST_NAME=a ADVERTISED_PORT=19092", "a:19092"},
+		{"ADVERTISED_HOST_NAME=a KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://b:9092", "b:9092"},
+		{"NODE_ROLE=combined KAFKA_LISTENERS=PLAINTEXT://b:9092,CONTROLLER://b:9093", "b:9092"},
+	} {
+		l, err := loadInImage(t.TempDir(), c.variables)
+		if err != nil {
+			t.Fatalf("%s: %v", c.variables, err)
+		}
+		if got := l.Config.Kafka.Listeners()[0].Advertise; got != c.want {
+			t.Errorf("%s: got %s, want %s", c.variables, got, c.want)
+		}
 	}
 }
 
