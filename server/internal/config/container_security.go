@@ -225,11 +225,13 @@ func (r *securityReader) addUser(name, password string) error {
 // A variable is about security if its name or its value says so. One of the two survives a spelling mistake.
 var (
 	securityName = regexp.MustCompile(
-		`sasl|jaas|ssl|tls|authori[sz]|\bacls?\b|everyone|super|principal|kerberos|(key|trust)store|user|passw|delegation`)
+		`sasl|jaas|ssl|tls|authori[sz]|\bacls?\b|everyone|super|principal|kerberos|(key|trust)store|user|passw|delegation`,
+	)
 	securityValue = regexp.MustCompile(`SASL_|\bSSL\b|Authorizer|LoginModule|User:`)
 	// otherConnections matches the configs of connections that Felix does not have, and the options of the JVM.
 	otherConnections = regexp.MustCompile(
-		`zookeeper|inter\.broker|controller|^confluent\.|jmx|opts$|^log4j|^ssl\.endpoint\.identification\.algorithm$`)
+		`zookeeper|inter\.broker|controller|^confluent\.|jmx|opts$|^log4j|^ssl\.endpoint\.identification\.algorithm$`,
+	)
 )
 
 // securityKeys returns the keys that a securityReader understands, even if the other variables make them unnecessary.

@@ -12,7 +12,8 @@ import (
 
 // jaasToken matches white space or a comment, or else captures a quoted string, a word or a punctuation mark.
 var jaasToken = regexp.MustCompile(
-	`^(?:\s+|//.*|(?s:/\*.*?\*/)|("(?:[^"\\\n]|\\.)*"|'(?:[^'\\\n]|\\.)*'|[^\s"'=;{}]+|[=;{}]))`)
+	`^(?:\s+|//.*|(?s:/\*.*?\*/)|("(?:[^"\\\n]|\\.)*"|'(?:[^'\\\n]|\\.)*'|[^\s"'=;{}]+|[=;{}]))`,
+)
 
 var errJAASSyntax = errors.New(`expected JAAS entries such as: MODULE required user_NAME="PASSWORD";`)
 

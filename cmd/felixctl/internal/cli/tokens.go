@@ -43,7 +43,8 @@ func (a *App) TokenProvider(audience string) (client.TokenSource, error) {
 	}
 	return nil, WithMessage(ExitUsage, errNoToken, fmt.Sprintf(
 		"no %s token: pass --user or --%s, use a context, or start a development node with "+
-			"`felix serve` (on other ports, pass --config data/dev/felixctl.toml)", kind, flag))
+			"`felix serve` (on other ports, pass --config data/dev/felixctl.toml)", kind, flag,
+	))
 }
 
 // KafkaLogin returns the SASL PLAIN user name and password.
