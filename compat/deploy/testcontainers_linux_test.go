@@ -43,7 +43,7 @@ func testTestcontainers(t *testing.T) {
 	})
 }
 
-// buildModulesImage builds the Dockerfile's stage for Testcontainers. Some of the host's programs replace its base image.
+// buildModulesImage builds the stage for Testcontainers. Some of the host's programs replace its base image.
 // All of them are in Debian's essential packages, so the real base has them too.
 func buildModulesImage(t *testing.T) {
 	sh(t, "cd "+t.TempDir()+`
