@@ -120,7 +120,7 @@ func TestOpenModeRejectsEmptyAccessSettings(t *testing.T) {
 	}
 	for _, s := range table {
 		// An invalid value gives no result, so ask the rule itself.
-		env := map[string]string{s.Env: "192.0.2.1:1"}
+		env := map[string]string{s.Env: "192.0.2.1:1", imageEnv: dir}
 		if devModeDisabledBy(table, Sources{}, env, nil, "") == "" && !sharesDevDir(table, Sources{}, env, nil) {
 			if l, err := loadInImage(dir, s.Env+"="); err != nil || !l.Config.Open {
 				t.Errorf("an empty %s is not ignored: %v", s.Env, err)
