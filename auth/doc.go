@@ -1,5 +1,7 @@
 // Package auth mints and verifies Felix tokens, parses permissions and makes authorization decisions.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 // A token is a JWT signed with one of its tenant's Ed25519 keys (RFC 7515, RFC 7519, RFC 8037). A [Verifier] returns
 // the same error message for every invalid token; the specific [Reason] is only for logs and metrics. A token's
 // permissions are compiled once into immutable [Grants].

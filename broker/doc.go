@@ -1,6 +1,8 @@
 // Package broker manages the shards on this node and provides the operations that the Kafka and native front ends
 // share.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 // It opens, reconfigures and deletes shards as the cluster metadata changes, authorizes admin requests, and turns a
 // produce or publish request into an append: validation, timestamps, recompression, quotas and admission control. Its
 // API has no Kafka or QUIC types.

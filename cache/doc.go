@@ -1,5 +1,7 @@
 // Package cache serves key-value state that is derived from shard logs.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 // Store implements caches. Each shard is a Table: a projection of a compacted log, with every key indexed in memory.
 // Values that are not in memory are read from the log, and a Watch is a cursor over the same log. An in-memory cache
 // orders its writes through a ring buffer instead, keeps all values, and evicts entries when it is full.

@@ -3,6 +3,8 @@
 // those changes to produce the next image. Other nodes forward their commands to the leader; see
 // docs/design/controller.md.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 // # Invariants
 //
 //   - Applying a log entry does not depend on naming rules, limits, placement or node-local config defaults. Nodes

@@ -2,6 +2,8 @@
 // publishes, subscriptions, reads and discovery on top of package broker. Package wire is the codec, package transport
 // carries the streams, and package delivery sends events to subscribers. See docs/reference/native-protocol.md.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 // The word "stream" has two meanings. A transport stream carries requests or events. A Felix stream is a topic.
 //
 // # Request handling

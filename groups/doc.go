@@ -3,6 +3,8 @@
 // group share one ID space, and a group keeps its offsets when it changes type.
 // Share groups (package share) are in the same ID space, but have no offsets here and never change type.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 // Each group is a pure state machine with no clock, lock, goroutine or I/O. A step takes the current time and
 // produces responses, deadlines and write requests as values. The [Coordinator] drives the state machines and stores
 // their records in a compacted internal topic (see FORMAT.md), with one projection.Runtime per shard.

@@ -1,5 +1,7 @@
 // Package httpproto serves records, queues and caches over HTTP. See docs/reference/http-api.md and openapi.yaml.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 // It is only a front end, and stores nothing. The node that receives a request authenticates and authorizes its client,
 // and converts it to operations, each for the shards of one leader. An operation runs on this node, or is forwarded over
 // one hop. The leader encodes the records that it returns.

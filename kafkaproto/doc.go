@@ -1,6 +1,8 @@
 // Package kafkaproto serves the Kafka protocol on top of package broker. It handles connections, version negotiation
 // and authentication, and has one handler per API. Its exported API contains no Kafka wire types.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 // # Request flow
 //
 // Each connection has one goroutine, the reader. It reads a request, reserves a slot in the connection's response

@@ -3,6 +3,8 @@
 // Leadership and replication belong to package replica. See docs/design/storage.md for the design and FORMAT.md for
 // the file formats.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 // # Terms
 //
 //   - A segment is rolled when it stops being the active segment. It is sealed once it has been synced and its index

@@ -1,6 +1,8 @@
 // Package metadata defines the cluster metadata: the immutable Image, the commands that change it, topic and broker
 // configs, and naming rules.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 // # Images
 //
 // An Image is one version of the metadata: nodes, tenants, namespaces, topics, caches, access rules and client

@@ -1,6 +1,8 @@
 // Package mirror copies topics from another cluster that speaks the Kafka protocol, with the same records at the same
 // offsets. docs/design/mirrors.md explains the rules.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 // Every node runs a [Service]. For each mirror it runs up to two tasks:
 //
 //   - On a broker, a copier appends to the shards that the node leads. It has two fetchers for each source broker.

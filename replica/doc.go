@@ -1,6 +1,8 @@
 // Package replica replicates shards between nodes and decides which records are committed. The protocol is described
 // in docs/design/replication.md.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 // A [Manager] holds all replicas of a node. It has no goroutines, timers or sockets. Its caller supplies metadata,
 // messages and ticks, and pulls messages, proposals and disk jobs, so a simulation can drive the production code
 // deterministically. Clients append and wait through a [Term] and read through its [Reader]. Both fail permanently

@@ -1,6 +1,8 @@
 // Package schemas is a schema registry with the REST API of Confluent's. Each tenant has its own subjects and IDs. The
 // state of all tenants is a projection of one internal shard; see FORMAT.md and docs/reference/schema-registry.md.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 // Any node authenticates a request and relays it to that shard's leader. The leader authenticates it again if the
 // sender has a broker-only certificate. Other nodes send the verified identity and no credential. The leader runs
 // the request on an immutable snapshot of the tenant's registry, so parsing holds no lock. It then commits the

@@ -1,6 +1,8 @@
 // Package tier implements tiered storage: it copies the records of a topic to an object store, serves reads from there,
 // and applies retention to both tiers. See docs/design/tiered-storage.md for the design and FORMAT.md for the objects.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 // The leader of a shard uploads immutable objects and a manifest that lists them. They count only once it has committed
 // the name of the manifest's head to the cluster metadata, as a metadata.Tier. The controller fences that commit.
 //

@@ -1,6 +1,8 @@
 // Package txn implements Kafka's transaction coordinator (KIP-98, KIP-360 and KIP-890) as a projection of the internal
 // transactions topic. See docs/design/transactions.md and FORMAT.md.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 // # Completing a transaction
 //
 // A transaction ends by two-phase commit. A producer commits only after the partitions have acknowledged all its

@@ -1,6 +1,8 @@
 // Package api implements the control plane's REST API. It serves reads from the current metadata image and turns
 // writes into controller commands. See docs/reference/control-api.md.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 // # Request processing
 //
 // A request is checked in this order, and the first failure determines the response: route, authentication, body

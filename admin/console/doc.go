@@ -1,5 +1,7 @@
 // Package console serves the web console under /console on the API listener.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 // The console is a client of the REST, Kafka and native front ends and of the schema registry. It sends each request
 // with the signed-in user's tokens and has no credentials of its own, so the front ends decide what the user may do.
 // The only other data is the history of charts, which it shows beside values that the user has been allowed to read.

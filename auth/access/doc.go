@@ -1,5 +1,7 @@
 // Package access authenticates clients against the cluster metadata and keeps their permissions current.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 // An [Authority] verifies secrets and tokens for all listeners. Each [auth.Identity] that it returns has a session.
 // [auth.Identity.Current] compares the session with the latest metadata image, and derives the permissions again if
 // credentials or access rules have changed. Sessions need no registration, goroutine or cleanup.

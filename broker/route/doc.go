@@ -1,6 +1,8 @@
 // Package route runs a client's request on the leader of its shard. It holds the request while the leadership changes,
 // forwards it if another node leads, and repeats it if it reached the wrong node. See docs/design/moves.md.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 // A service that redirects its clients uses [Router.LeaderShard]. One that forwards their requests declares a [Method]
 // and uses [Router.Run]. Publishes must not block their caller, so they use [Lanes]. The waiting itself is done by
 // [broker.Leaders], which the Kafka front end also uses.

@@ -2,6 +2,8 @@
 // controller leader runs a Monitor, which renews and expires leases and proposes failovers. See
 // docs/design/failover.md. It also runs a Mover, which starts the moves that package placement plans.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 // Invariant: the metadata marks a node as down only after its lease has ended, provided that clock rates differ by
 // less than a quarter. A lease is measured from the sending of a heartbeat, and its expiry from the receipt.
 //

@@ -1,6 +1,8 @@
 // Package pgstore keeps the metadata log in a PostgreSQL database that any number of controllers share. The design is
 // in docs/design/controller.md.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 // In this package, "term" always means the controller term; see controller.Leadership.
 //
 // Invariants:

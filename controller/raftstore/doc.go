@@ -1,6 +1,8 @@
 // Package raftstore implements controller.Store with hashicorp/raft, using raft-boltdb for the log and files for
 // snapshots. Membership, elections and recovery are described in docs/design/controller.md.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 // In this package, "term" always means the Raft term, which package controller calls the controller term.
 //
 // # Durability

@@ -1,6 +1,8 @@
 // Package transport carries the streams of the native protocol over QUIC or over TLS on TCP. Both implement Conn and
 // report the same error types. See docs/reference/native-protocol.md.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 // # TCP
 //
 // Each stream has its own TLS connection, so the kernel provides flow control and a stalled stream delays no other. A

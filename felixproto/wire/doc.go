@@ -2,6 +2,8 @@
 // error codes. The server and the client share it. It is stateless, and only [ReadFrame] performs I/O. See
 // docs/reference/native-protocol.md.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 // To receive, call [ReadFrame] and use [Flags.Layout] to choose a parser: [ParseRequest] or [ParseReply] for JSON, or
 // [ParseBinaryPublish], [ParsePublishAck], [ParseEventBatch] or [ParseBinaryReply]. To send, append complete frames with
 // [AppendMessage], [AppendReply], [AppendBinaryPublish], [AppendPublishAck] or [AppendEventBatch].

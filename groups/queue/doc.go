@@ -2,6 +2,8 @@
 // and redelivers each record until it is acknowledged or becomes a dead letter. See docs/guides/queues.md for
 // its use, and docs/design/queues.md for the states of a job.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 // All groups of a shard share one compacted state log, described in FORMAT.md, and one projection.Runtime. A group
 // stores a cursor and one job for each unfinished record below it, so its size does not depend on the order of acks.
 //

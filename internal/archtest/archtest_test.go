@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/felixlog/felix/internal/testutil"
@@ -81,4 +82,22 @@ func reaches(from, to string, seen map[string]bool) bool {
 	}
 	seen[from] = true
 	return slices.ContainsFunc(allowedImports[from], func(next string) bool { return reaches(next, to, seen) })
+}
+
+func TestOnlyStablePackagesOmitThatTheyMayChange(t *testing.T) {
+	testutil.SlowWithRace(t)
+	sources, err := load(moduleRoot(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, s := range sources {
+		importable := !strings.Contains(s.pkg, "internal/") && s.file.Name.Name != "main"
+		if s.name != "doc.go" || !importable {
+			continue
+		}
+		stable := slices.Contains([]string{"client", "server", "server/servertest"}, s.pkg)
+		if strings.Contains(s.file.Doc.Text(), "This package may change in any release") == stable {
+			t.Errorf("%s contradicts docs/reference/compatibility.md", s.pkg)
+		}
+	}
 }

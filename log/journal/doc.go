@@ -32,4 +32,6 @@
 // # Locking
 //
 // Journal.mu is the only lock. It is never held across a write or sync.
+//
+// This package may change in any release; see docs/reference/compatibility.md.
 package journal

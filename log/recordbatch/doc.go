@@ -1,6 +1,8 @@
 // Package recordbatch parses, validates, builds and rewrites Kafka v2 record batches (KIP-98). It does no I/O.
 // Functions may run concurrently on different data, but values are not safe for concurrent use.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 // # Invariants
 //
 //   - No input causes a panic, or an allocation larger than a small multiple of the input or the given limit. Every

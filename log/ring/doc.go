@@ -2,6 +2,8 @@
 // batches for new and slightly lagging subscribers, along with its idempotent producer state. Nothing is written to
 // disk.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 // # Invariants
 //
 //   - Offsets are contiguous. They are internal and are not sent to clients.

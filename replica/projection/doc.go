@@ -3,6 +3,8 @@
 // runtime loads a [Machine] by replaying the log, runs requests against it one at a time, writes their records in
 // pipelined batches, applies the records once they are committed, and then replies. See docs/design/projections.md.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 //	err := shards.Do(id, func(m *table, tx *projection.Tx) error {
 //		if err := tx.CheckCapacity(); err != nil {
 //			return err

@@ -1,5 +1,7 @@
 // Package transport carries the messages of a replica.Manager between brokers and detects unreachable brokers.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 // Each pair of brokers shares one data connection for the Live lane of all shards, with one sending and one receiving
 // goroutine at each end. The CatchUp lane has a connection in each direction, but only while it is in use. There is no
 // send queue: a sender pulls messages from the manager when the socket can take them. Pings have separate connections,

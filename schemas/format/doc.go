@@ -1,5 +1,7 @@
 // Package format parses, prints and compares Avro, Protobuf and JSON schemas, and converts records to and from JSON.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 // It performs no I/O: references resolve only to the sources passed in and to built-in files. The parsing libraries
 // cannot be interrupted, so limits are checked before calling them. Comparisons and decoders count their steps.
 //

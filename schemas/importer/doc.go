@@ -1,6 +1,8 @@
 // Package importer copies one schema registry into another through their REST APIs, with the same IDs. Both felixctl
 // and mirrors use it. The target must be Felix.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 // # Invariants
 //
 //   - An ID that the target serves stays readable, with the same text and the same referenced schemas.

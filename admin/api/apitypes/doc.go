@@ -2,6 +2,8 @@
 // docs/reference/control-api.md. The server and its clients share these types, so the package depends only on
 // mirror/mirrortypes, which has no dependencies itself.
 //
+// This package may change in any release; see docs/reference/compatibility.md.
+//
 // An optional request field is a pointer if leaving it out differs from sending its zero value. The jsonschema struct
 // tags are the source of the schemas in the OpenAPI document.
 package apitypes
