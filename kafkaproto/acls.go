@@ -29,7 +29,7 @@ var (
 // authorizeACLs checks that the caller may list (RBACView) or change (RBACPolicyManage) all ACLs of its tenant. A
 // narrower scope is not enough, because a topic prefix or a group can span namespaces.
 func (c *call) authorizeACLs(a auth.Action) error {
-	if err := c.srv.opts.Rules.CheckAuthorizer(c.caller().Tenant); err != nil {
+	if err := c.srv.opts.Access.CheckAuthorizer(c.caller().Tenant); err != nil {
 		return err
 	}
 	return c.conn.identity.Load().authorizeACLs(a)
@@ -135,7 +135,7 @@ func (c *call) policiesOf(creations []kmsg.CreateACLsRequestCreation) ([]metadat
 	if err := c.authorizeACLs(auth.RBACPolicyManage); err != nil {
 		return nil, err
 	}
-	if err := c.srv.opts.Rules.CheckNewRule(c.caller().Tenant); err != nil {
+	if err := c.srv.opts.Access.CheckNewRule(c.caller().Tenant); err != nil {
 		return nil, err
 	}
 	var policies []metadata.Policy

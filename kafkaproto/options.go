@@ -51,8 +51,8 @@ type Options struct {
 	Listener
 	// MaxSessionLifetime, if positive, limits every SASL session (Kafka: connections.max.reauth.ms).
 	MaxSessionLifetime time.Duration
-	// Rules is zero, except in a development container whose variables configure SASL or an authorizer.
-	Rules access.KafkaRules
+	// Access adds the users and the authorizer of a development container to the metadata. The default adds nothing.
+	Access *access.Authority
 	// Audit may be nil.
 	Audit *audit.Log
 
@@ -95,6 +95,7 @@ func (o Options) WithDefaults() Options {
 	if o.Logger == nil {
 		o.Logger = zap.NewNop()
 	}
+	o.Access = cmp.Or(o.Access, new(access.Authority))
 	if o.Now == nil {
 		o.Now = time.Now
 	}

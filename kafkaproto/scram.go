@@ -37,7 +37,7 @@ func handleDescribeSCRAM(c *call) {
 	}
 	image, tenant := c.image(), c.caller().Tenant
 	if len(users) == 0 {
-		for u := range image.UsersAfter(tenant, "") {
+		for u := range c.srv.opts.Access.UsersAfter(image, tenant, "") {
 			if len(u.Credentials) > 0 {
 				users = append(users, kmsg.DescribeUserSCRAMCredentialsRequestUser{Name: u.Name})
 			}
@@ -52,7 +52,7 @@ func handleDescribeSCRAM(c *call) {
 		var err error
 		if seen.repeated(u.Name) {
 			err = errcode.Newf(errcode.DuplicateResource, "duplicate user %.64q", u.Name)
-		} else if r.CredentialInfos = credentialInfos(image.User(tenant, u.Name)); r.CredentialInfos == nil {
+		} else if r.CredentialInfos = credentialInfos(c.srv.opts.Access.User(image, tenant, u.Name)); r.CredentialInfos == nil {
 			err = errcode.Newf(errcode.ResourceNotFound, "user %.64q has no SCRAM credentials", u.Name)
 		}
 		if !seen.markHandled(u.Name) {
@@ -147,6 +147,12 @@ func (c *call) alterUser(u *userChange) error {
 	}
 	if u.err != nil {
 		return u.err
+	}
+	if c.srv.opts.Access.RepeatsPassword(&u.cmd) {
+		return nil
+	}
+	if err := c.srv.opts.Access.CheckChange(u.cmd); err != nil {
+		return err
 	}
 	description := []string{principal}
 	for _, m := range u.cmd.Delete {

@@ -83,12 +83,13 @@ func TestAdvertisedHostNameAppliesToAGivenListener(t *testing.T) {
 
 const (
 	withAuthorizer = "KAFKA_AUTHORIZER_CLASS_NAME=org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+	superUsers     = "KAFKA_SUPER_USERS=User:anna;User:carl"
 	allowEveryone  = "KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND=true"
 )
 
 func saslEnviron(t *testing.T, user string, more ...string) []string {
 	return openEnviron(t, append(more, "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:SASL_PLAINTEXT",
-		"KAFKA_CLIENT_USERS="+user, "KAFKA_CLIENT_PASSWORDS=pw", "KAFKA_SUPER_USERS=User:"+user)...)
+		"KAFKA_CLIENT_USERS="+user, "KAFKA_CLIENT_PASSWORDS=pw")...)
 }
 
 func adminAs(t *testing.T, n *Node, user, password string) *kadm.Client {
@@ -107,26 +108,35 @@ func addACL(t *testing.T, c *kadm.Client) error {
 
 func TestContainerUsersEndWithTheirVariables(t *testing.T) {
 	dir := t.TempDir()
-	n := startTestNode(t, dir, saslEnviron(t, "anna", withAuthorizer)...)
-	_, err := adminAs(t, n, "anna", "pw").AlterUserSCRAMs(t.Context(), nil,
-		[]kadm.UpsertSCRAM{{User: "anna", Mechanism: kadm.ScramSha256, Iterations: 8192, Password: "stored"}})
-	testutil.Must(t, err)
-	for _, password := range []string{"pw", "stored"} {
-		testutil.Must(t, addACL(t, adminAs(t, n, "anna", password)))
+	n := startTestNode(t, dir, saslEnviron(t, "anna", withAuthorizer, superUsers)...)
+	anna := adminAs(t, n, "anna", "pw")
+	for _, c := range []struct {
+		user, password string
+		want           error
+	}{{"anna", "pw", nil}, {"anna", "other", kerr.InvalidRequest}, {"carl", "stored", nil}} {
+		altered, err := anna.AlterUserSCRAMs(t.Context(), nil,
+			[]kadm.UpsertSCRAM{{User: c.user, Mechanism: kadm.ScramSha256, Iterations: 8192, Password: c.password}})
+		if err != nil || !errors.Is(altered.Error(), c.want) {
+			t.Errorf("%+v: got %v, %v", c, altered.Error(), err)
+		}
 	}
+	if users, err := anna.DescribeUserSCRAMs(t.Context()); len(users) != 2 {
+		t.Errorf("got the users %v, %v", users, err)
+	}
+	testutil.Must(t, addACL(t, adminAs(t, n, "carl", "stored")))
 	if err := newKafkaClient(t, n.Addrs().Kafka).Ping(t.Context()); err == nil {
 		t.Error("kafka.listen serves anonymous clients, although no variable declares it PLAINTEXT")
 	}
 	for _, environ := range [][]string{
 		saslEnviron(t, "ben", withAuthorizer),
-		saslEnviron(t, "anna", withAuthorizer, "FELIX_KAFKA_TLS=false"), // ends development mode
+		saslEnviron(t, "anna", withAuthorizer, superUsers, "FELIX_KAFKA_TLS=false"), // ends development mode
 	} {
 		testutil.Must(t, n.Close(t.Context()))
 		n = startTestNode(t, dir, environ...)
 		if err := addACL(t, adminAs(t, n, "anna", "pw")); !errors.Is(err, kerr.SaslAuthenticationFailed) {
 			t.Errorf("%q: the former password got %v", environ, err)
 		}
-		if err := addACL(t, adminAs(t, n, "anna", "stored")); !errors.Is(err, kerr.ClusterAuthorizationFailed) {
+		if err := addACL(t, adminAs(t, n, "carl", "stored")); !errors.Is(err, kerr.ClusterAuthorizationFailed) {
 			t.Errorf("%q: the former super user got %v", environ, err)
 		}
 	}
@@ -140,7 +150,7 @@ func TestContainerRejectsACLsThatItWouldIgnore(t *testing.T) {
 	}{
 		{nil, kerr.SecurityDisabled},
 		{[]string{withAuthorizer, allowEveryone}, kerr.InvalidRequest},
-		{[]string{withAuthorizer}, nil},
+		{[]string{withAuthorizer, superUsers}, nil},
 	} {
 		n := startTestNode(t, dir, saslEnviron(t, "anna", c.variables...)...)
 		if err := addACL(t, adminAs(t, n, "anna", "pw")); !errors.Is(err, c.want) {

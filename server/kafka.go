@@ -19,7 +19,7 @@ import (
 func (n *Node) serveKafka(now func() time.Time) (err error) {
 	k := &n.config.Kafka
 	opts := kafkaproto.Options{
-		Memory: n.memory, Audit: n.auth.audit, MaxSessionLifetime: k.MaxSessionLifetime, Rules: n.config.Container.Rules,
+		Memory: n.memory, Audit: n.auth.audit, MaxSessionLifetime: k.MaxSessionLifetime, Access: n.auth.access,
 		Broker: n.broker, Pool: n.pool, Logger: n.rootLogger, Registerer: n.registry, Groups: n.services.groups,
 		AutoCreate: k.AutoCreateTopics, Transactions: n.services.txns, Queues: n.services.queues,
 		RemoteQueues:             n.queueLister().Remote,

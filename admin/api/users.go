@@ -92,7 +92,7 @@ func listUsers(c *call) (response, error) {
 	if p.after != nil {
 		after = p.after[0]
 	}
-	return ok(paginate(p, c.image.UsersAfter(c.params["tenant"], after),
+	return ok(paginate(p, c.server.opts.Access.UsersAfter(c.image, c.params["tenant"], after),
 		func(u *metadata.User) []string { return []string{u.Name} },
 		func(u *metadata.User) any { return describeUser(u) })), nil
 }

@@ -1,11 +1,15 @@
 package access
 
 import (
+	"crypto/hmac"
 	"crypto/rand"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 	"sync/atomic"
+
+	"github.com/xdg-go/scram"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/errcode"
@@ -63,19 +67,15 @@ func (a *Authority) UseKafkaRules(rules KafkaRules) error {
 	return nil
 }
 
-// User is like m.User, but adds the password that KafkaRules has for the name.
+// User is like m.User, but a user of KafkaRules takes the place of a stored one.
 func (a *Authority) User(m *metadata.Image, tenant, name string) *metadata.User {
-	stored, configured := m.User(tenant, name), a.configured[name]
+	configured := a.configured[name]
 	if configured == nil || tenant != a.kafka.Tenant {
-		return stored
+		return m.User(tenant, name)
 	}
 	u := metadata.User{Tenant: tenant, Name: name}
-	if stored != nil {
-		u = *stored
-		u.Credentials = slices.Clone(stored.Credentials)
-	}
 	for i, mechanism := range metadata.Mechanisms {
-		// A SCRAM exchange has one salt, so the password is hashed again if a stored credential brings another.
+		// The hash must have the salt that a SCRAM exchange announces, which depends on the metadata.
 		factors, c := KeyFactors(m, tenant, name, mechanism), configured.hashed[i].Load()
 		if c == nil || string(c.Salt) != factors.Salt || c.Iterations != factors.Iters {
 			hashed, err := hashSecret(mechanism, factors, configured.password, a.now())
@@ -89,6 +89,39 @@ func (a *Authority) User(m *metadata.Image, tenant, name string) *metadata.User 
 		u.Credentials = append(u.Credentials, *c)
 	}
 	return &u
+}
+
+// UsersAfter is like m.UsersAfter, but includes the users of KafkaRules.
+func (a *Authority) UsersAfter(m *metadata.Image, tenant, after string) iter.Seq[*metadata.User] {
+	if tenant != a.kafka.Tenant {
+		return m.UsersAfter(tenant, after)
+	}
+	users := slices.Collect(m.UsersAfter(tenant, after))
+	users = slices.DeleteFunc(users, func(u *metadata.User) bool { return a.configured[u.Name] != nil })
+	for name := range a.configured {
+		if name > after {
+			users = append(users, a.User(m, tenant, name))
+		}
+	}
+	slices.SortFunc(users, func(x, y *metadata.User) int { return strings.Compare(x.Name, y.Name) })
+	return slices.Values(users)
+}
+
+// RepeatsPassword reports whether c only sets the password that KafkaRules already gives the user. Start-up scripts do
+// that for SCRAM. Storing it would keep the user valid after its variable is removed.
+func (a *Authority) RepeatsPassword(c *metadata.AlterCredentials) bool {
+	configured := a.configured[c.Name]
+	if configured == nil || c.Tenant != a.kafka.Tenant || len(c.Delete) > 0 {
+		return false
+	}
+	for _, given := range c.Set {
+		factors := scram.KeyFactors{Salt: string(given.Salt), Iters: min(given.Iterations, metadata.MaxIterations)}
+		own, err := hashSecret(given.Mechanism, factors, configured.password, a.now())
+		if err != nil || !hmac.Equal(own.StoredKey, given.StoredKey) {
+			return false
+		}
+	}
+	return true
 }
 
 func (a *Authority) userOf(m *metadata.Image, id *auth.Identity) *metadata.User {
@@ -115,8 +148,8 @@ func superUserPermissions(tenant string) []auth.Permission {
 }
 
 // CheckAuthorizer returns a SecurityDisabled error if the tenant has no authorizer.
-func (r *KafkaRules) CheckAuthorizer(tenant string) error {
-	if tenant == r.Tenant && r.Authorizer == NoAuthorizer {
+func (a *Authority) CheckAuthorizer(tenant string) error {
+	if tenant == a.kafka.Tenant && a.kafka.Authorizer == NoAuthorizer {
 		return errcode.New(errcode.SecurityDisabled, "this container has no authorizer, so every user may do everything: "+
 			"set KAFKA_AUTHORIZER_CLASS_NAME=org.apache.kafka.metadata.authorizer.StandardAuthorizer")
 	}
@@ -124,22 +157,25 @@ func (r *KafkaRules) CheckAuthorizer(tenant string) error {
 }
 
 // CheckNewRule returns an error if a new ACL or grant in the tenant would have no effect.
-func (r *KafkaRules) CheckNewRule(tenant string) error {
-	if tenant == r.Tenant && r.Authorizer == AllowEveryone {
+func (a *Authority) CheckNewRule(tenant string) error {
+	if tenant == a.kafka.Tenant && a.kafka.Authorizer == AllowEveryone {
 		return errcode.New(errcode.InvalidRequest, "this container allows everyone, so ACLs and grants would have no "+
 			"effect: remove KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND")
 	}
-	return r.CheckAuthorizer(tenant)
+	return a.CheckAuthorizer(tenant)
 }
 
-// CheckChange returns an error if KafkaRules would keep a command of the REST API from having its effect.
+// CheckChange returns an error if KafkaRules would keep cmd from having its effect.
 func (a *Authority) CheckChange(cmd metadata.Command) error {
 	switch c := cmd.(type) {
 	case metadata.PutPolicy:
-		return a.kafka.CheckNewRule(c.Policy.Tenant)
+		return a.CheckNewRule(c.Policy.Tenant)
 	case metadata.CreateUser:
+		if err := a.checkNotConfigured(c.User.Tenant, c.User.Name); err != nil {
+			return err
+		}
 		if len(c.Policies)+len(c.Roles) > 0 {
-			return a.kafka.CheckNewRule(c.User.Tenant)
+			return a.CheckNewRule(c.User.Tenant)
 		}
 	case metadata.DeleteUser:
 		return a.checkNotConfigured(c.Tenant, c.Name)

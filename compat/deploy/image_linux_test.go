@@ -23,6 +23,7 @@ func TestImage(t *testing.T) {
 	buildImage(t)
 	for name, test := range map[string]func(*testing.T){
 		"NoConfiguration":    testNoConfiguration,
+		"Tour":               testTour,
 		"OtherHostPorts":     testOtherHostPorts,
 		"RandomHostPort":     testRandomHostPort,
 		"RedpandaRecipe":     testRedpandaRecipe,
@@ -106,6 +107,22 @@ func testNoConfiguration(t *testing.T) {
 	expectOutput(t, "online", "curl -s localhost:8082/caches/sessions/keys/anna")
 	expectOutput(t, "[]", "curl -s localhost:8081/subjects")
 	signIn(t)
+}
+
+// testTour runs the README's tour, with felixctl in the container.
+func testTour(t *testing.T) {
+	sh(t, "podman volume rm -f felix-data")
+	startDocumentedNode(t, "README.md")
+	defer sh(t, "podman rm -f felix && podman volume rm felix-data")
+	_, tour, _ := strings.Cut(read(t, "../../README.md"), "## A short tour")
+	tour, _, _ = strings.Cut(tour, "\n## ")
+	script := "set -e\n"
+	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(tour, -1) {
+		script += strings.ReplaceAll(block[1], "bin/felixctl", "podman exec -i felix felixctl")
+	}
+	if out := sh(t, script); strings.Count(out, "hello 3") < 2 || strings.Count(out, "online") < 2 {
+		t.Errorf("the tour printed:\n%s", out)
+	}
 }
 
 func testOtherHostPorts(t *testing.T) {

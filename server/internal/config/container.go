@@ -334,9 +334,9 @@ func (o *openDefaults) addListeners(vars kafkaVariables, environ []string) error
 			return securityError("the Kafka listener " + l.name + " uses " + protocol)
 		case slices.Contains(controllers, l.name):
 			continue
-		case !known:
+		case !known, kind.Anonymous && protocols.get(l.name) == "" && securesUnknownListener(protocols, listen):
 			// Assuming PLAINTEXT could open a listener that is meant to be secured.
-			return fmt.Errorf("the Kafka listener %s has no protocol: add %[1]s:PLAINTEXT to "+
+			return fmt.Errorf("the Kafka listener %s has no protocol: add %[1]s:PLAINTEXT or %[1]s:SASL_PLAINTEXT to "+
 				"KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", l.name)
 		case kind.SASL:
 			withSASL = append(withSASL, l.name)
@@ -357,7 +357,7 @@ func (o *openDefaults) addListeners(vars kafkaVariables, environ []string) error
 	set("kafka.listeners", append(binds, ToolsListener+"://127.0.0.1:0"))
 	set("kafka.advertised_listeners", advertises)
 	set("kafka.listener_security_protocol_map", append(security, ToolsListener+":SASL_PLAINTEXT"))
-	return errors.Join(checkSecurityVariables(environ, vars, listen), o.security.read(withSASL))
+	return errors.Join(checkSecurityVariables(environ, vars, listen, withSASL != nil), o.security.read(withSASL))
 }
 
 // checkAdvertised checks an address for clients. Its host may be empty, which stands for the container's name.

@@ -224,13 +224,14 @@ func (r *securityReader) addUser(name, password string) error {
 
 // A variable is about security if its name or its value says so. One of the two survives a spelling mistake.
 var (
-	securityName = regexp.MustCompile(
-		`sasl|jaas|ssl|tls|authori[sz]|\bacls?\b|everyone|super|principal|kerberos|(key|trust)store|user|passw|delegation`,
-	)
-	securityValue = regexp.MustCompile(`SASL_|\bSSL\b|Authorizer|LoginModule|User:`)
+	securityName = regexp.MustCompile(`\b(sasl|jaas|ssl|tls|authori[sz]er|acls?|everyone|super|principal|kerberos|` +
+		`(key|trust)store|delegation|client\.(users?|passwords?))\b`)
+	securityValue = regexp.MustCompile(`(?i:sasl_|(^|[:,])ssl($|[:,]))|Authorizer|LoginModule|User:`)
+	// noSecurity matches the values that turn a feature off, or are Kafka's default.
+	noSecurity = regexp.MustCompile(`(?i)^(none|no|false|jks|plaintext|\S+\.DefaultKafkaPrincipalBuilder)$`)
 	// otherConnections matches the configs of connections that Felix does not have, and the options of the JVM.
 	otherConnections = regexp.MustCompile(
-		`zookeeper|inter\.broker|controller|^confluent\.|jmx|opts$|^log4j|^ssl\.endpoint\.identification\.algorithm$`,
+		`zookeeper|inter\.broker|controller|^confluent\.|jmx|opts$|^log4j|endpoint\.identification|sasl\.mechanisms?$`,
 	)
 )
 
@@ -238,7 +239,7 @@ var (
 func securityKeys(listeners PerListener) []string {
 	keys := []string{
 		"authorizer.class.name", "allow.everyone.if.no.acl.found", "super.users", "client.users", "client.passwords",
-		"client.listener.name", "security.protocol", "sasl.mechanism", "early.start.listeners",
+		"client.listener.name", "security.protocol", "early.start.listeners",
 	}
 	prefixes := []string{""}
 	for _, l := range listeners {
@@ -255,9 +256,10 @@ func securityKeys(listeners PerListener) []string {
 
 // checkSecurityVariables rejects each variable about security that Felix would ignore although Kafka might not, or that
 // is misspelled. The container could otherwise be more open than its user expects.
-func checkSecurityVariables(environ []string, vars kafkaVariables, listeners PerListener) error {
+func checkSecurityVariables(environ []string, vars kafkaVariables, listeners PerListener, hasSASL bool) error {
 	known := securityKeys(listeners)
 	declared := vars["listeners"].value+vars["advertised.listeners"].value+vars["listener.security.protocol.map"].value != ""
+	declared = declared || slices.Contains(environ, "ALLOW_PLAINTEXT_LISTENER=yes")
 	var errs errorList
 	for _, kv := range environ {
 		key, v := parseKafkaVariable(kv)
@@ -266,15 +268,25 @@ func checkSecurityVariables(environ []string, vars kafkaVariables, listeners Per
 		switch {
 		case v.value == "", editDistance(prefix, "KAFKA") > 2, isLinkVariable(v.name, map[string]string{v.name: v.value}):
 		case key == createTopicsKey, otherConnections.MatchString(meant):
+		case noSecurity.MatchString(v.value) && !strings.Contains(meant, "allow"): // to allow nothing asks for security
 		case !securityName.MatchString(meant) && !securityValue.MatchString(v.value):
 		case !slices.Contains(known, key):
 			errs = append(errs, unknownSecurityVariable(v.name, meant, known))
-		case !declared && (strings.Contains(key, "sasl") || strings.HasPrefix(key, "client.") || key == "security.protocol"):
-			errs.addf("%s is set, but the default listener has no authentication: add a SASL_PLAINTEXT listener to "+
-				"KAFKA_LISTENERS", v.name)
+		case hasSASL:
+		case key == "security.protocol", !declared && (strings.Contains(key, "sasl") || strings.HasPrefix(key, "client.")):
+			errs.addf("%s is set, but the listener has no authentication: remove it, or add a SASL_PLAINTEXT "+
+				"listener to KAFKA_LISTENERS", v.name)
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// securesUnknownListener reports whether the protocol map secures a name that is neither a listener nor a protocol.
+func securesUnknownListener(protocols, listeners PerListener) bool {
+	return slices.ContainsFunc(protocols, func(p listenerValue) bool {
+		_, isProtocol := securityProtocols[p.name]
+		return !isProtocol && listeners.get(p.name) == "" && !strings.EqualFold(strings.TrimSpace(p.value), "PLAINTEXT")
+	})
 }
 
 func unknownSecurityVariable(name, key string, known []string) error {

@@ -47,6 +47,9 @@ func TestContainerStopsForSecurityThatItDoesNotUnderstand(t *testing.T) {
 		{strings.Replace(authorizer, "KAFKA", "KAKFA", 1), "did you mean KAFKA_AUTHORIZER_CLASS_NAME"},
 		{"KAFKA_LISTENER_SECURTY_PROTOCOL_MAP=PLAINTEXT:SASL_PLAINTEXT", "did you mean"},
 		{"KAFKA_CLIENT_USERS=a|KAFKA_CLIENT_PASSWORDS=hunter2", "has no authentication"},
+		{"KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTXT:SASL_PLAINTEXT", "has no protocol"},
+		{"KAFKA_LISTENER_SECURITY_PROTOCL_MAP=PLAINTEXT:sasl_plaintext", "did you mean"},
+		{"KAFKA_LISTENERS=PLAINTEXT://:9092|KAFKA_SECURITY_PROTOCOL=SASL_PLAINTEXT", "has no authentication"},
 		{"KAFKA_SSL_KEYSTORE_PASSWORD=hunter2", productionGuide},
 		{authorizer + "KAFKA_SUPER_USER=User:a", "did you mean KAFKA_SUPER_USERS"},
 		{authorizer + "KAFKA_SUPER_USERS=User:a,User:b", "semicolon"},
@@ -90,5 +93,13 @@ func TestOnlyALoopbackListenerOutsideTheImageKeepsDevelopmentMode(t *testing.T) 
 		if l, err := Load(Sources{Environ: strings.Fields(variables)}); err != nil || l.Config.Development != want {
 			t.Errorf("%s: got %v, want development mode %t", variables, err, want)
 		}
+	}
+}
+
+func TestContainerStartsWithVariablesThatAskForNoSecurity(t *testing.T) {
+	_, err := loadSecured(t, "KAFKA_SSL_CLIENT_AUTH=none|KAFKA_SASL_ENABLED=false|KAFKA_TOPIC_USER_EVENTS=a|"+
+		"KAFKA_UI_PASSWORD=b|KAFKA_TLS_TYPE=JKS|KAFKA_CLIENT_USERS=a|KAFKA_CLIENT_PASSWORDS=b|ALLOW_PLAINTEXT_LISTENER=yes")
+	if err != nil {
+		t.Error(err)
 	}
 }

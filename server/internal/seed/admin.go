@@ -31,6 +31,9 @@ func (s *Seeder) EnsureFirstAdmin(ctx context.Context, now time.Time) error {
 	}
 	admin := access.Admin{Tenant: c.Tenant, Name: c.User, Secret: secret, Reset: c.Reset}
 	changed, err := access.EnsureAdmin(ctx, s, admin, now)
+	if err != nil && !c.Reset && s.Image().User(c.Tenant, c.User) != nil {
+		return fmt.Errorf("%w: start once with --reset-admin to replace its secret, or set admin.user to another name", err)
+	}
 	if err != nil || !changed {
 		return err
 	}

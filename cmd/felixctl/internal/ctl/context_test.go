@@ -100,7 +100,7 @@ func TestContextValidate(t *testing.T) {
 	c, dev := startDevNode(t)
 	expectRun(t, cli.ExitOK, "", []string{"context", "validate", c}, "control", "native", "kafka",
 		"token accepted for tenant default until",
-		"using the listener's default tenant")
+		"SASL authentication succeeded")
 	rows := decode[[]checkRow](t, expectRun(t, cli.ExitOK, "", []string{"context", "validate", "dev", "--json", c}))
 	if len(rows) != 4 || !rows[0].OK || !rows[1].OK || !rows[2].OK || !rows[3].OK {
 		t.Errorf("got %+v", rows)

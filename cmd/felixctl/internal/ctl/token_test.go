@@ -178,6 +178,8 @@ func TestTokenMintForOtherTenant(t *testing.T) {
 		"`felixctl token mint --tenant acme --audience controlplane`")
 	expectRun(t, cli.ExitRejected, "", []string{"sub", "orders", "--tenant", "acme", c},
 		"`felixctl token mint --tenant acme`")
+	expectRun(t, cli.ExitRejected, "", []string{"topic", "ls", "--tenant", "acme", c},
+		"`felixctl token mint --tenant acme`")
 	acme := []string{
 		"--tenant=acme", "--controlplane-token=" + mint("--audience", "controlplane"), "--token=" + mint(), c,
 	}

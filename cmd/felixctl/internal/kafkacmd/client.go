@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/felixlog/felix/admin/kafka"
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
 )
@@ -142,6 +143,13 @@ func (a *app) ping(ctx context.Context, c *kafka.Client) error {
 		return ctx.Err()
 	case errors.Is(err, context.DeadlineExceeded):
 		return err // ExplainError adds the address
+	}
+	if errors.Is(err, kerr.SaslAuthenticationFailed) {
+		token, _ := cli.LoadToken(a.Token, a.TokenFile, "token-file") // without one, the general hint applies
+		if _, malformed := auth.ParseUnverified(token); malformed == nil {
+			return cli.WithMessage(cli.ExitRejected, err, "authenticate to "+a.Brokers+": SASL_AUTHENTICATION_FAILED: "+
+				cli.TokenHint(token, auth.AudienceBroker, a.Tenant))
+		}
 	}
 	var kafkaErr *kerr.Error
 	if errors.As(err, &kafkaErr) {
