@@ -2,6 +2,7 @@ package mirror
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/felixlog/felix/internal/ids"
@@ -30,5 +31,18 @@ func TestShareGroupGetsTheStopOffsetOfAnEmptyPartition(t *testing.T) {
 func TestUnreadableQueuesDoNotStopTheOffsetsOfAPromotedTopic(t *testing.T) {
 	if promotedJobs(&sourceSnapshot{queues: map[string]topicQueues{"jobs": {err: errNoResult}}})["jobs"] == nil {
 		t.Error("the topic's offsets are not copied")
+	}
+}
+
+func TestGroupThatWasNeverSeenRunningIsWarnedAboutAfterTheRunningOnes(t *testing.T) {
+	offsets := map[topicPartition]copiedOffset{{"jobs", 0}: {}}
+	snap := &sourceSnapshot{groups: map[string]*sourceGroup{
+		"left": {offsets: offsets}, "running": {offsets: offsets, active: true}, "unrelated": {},
+	}}
+	usable := promotedJobs(snap)
+	usable["jobs"].Mirror.State = metadata.Mirroring
+	got := snap.groupRisks(usable)
+	if len(got) != 2 || !strings.Contains(got[1].Text, `"left" has no offset in partition 1`) {
+		t.Errorf("got %+v", got)
 	}
 }

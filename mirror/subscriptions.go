@@ -118,13 +118,20 @@ func (snap *sourceSnapshot) emptyPartitions(g *sourceGroup, usable map[string]*m
 	return list
 }
 
-// groupRisks describes the groups that were seen running and have no offset in a partition with records.
+// groupRisks describes the groups that have no offset in a partition with records. It includes those that were never
+// seen running, because a new tracker cannot tell them from groups that have just stopped in order to move.
 func (snap *sourceSnapshot) groupRisks(usable map[string]*metadata.Topic) (risks []note) {
+	var seen, others []string
 	for _, name := range slices.Sorted(maps.Keys(snap.groups)) {
-		g, reported := snap.groups[name], ""
-		if !g.running() && len(g.lastSubscribed) == 0 {
-			continue
+		if g := snap.groups[name]; g.running() || len(g.lastSubscribed) > 0 {
+			seen = append(seen, name)
+		} else {
+			others = append(others, name)
 		}
+	}
+	// Only the first risks are shown, and abandoned groups must not displace the running ones.
+	for _, name := range slices.Concat(seen, others) {
+		g, reported := snap.groups[name], ""
 		for _, tp := range g.uncommitted(usable) {
 			if t := usable[tp.topic]; tp.topic == reported || !t.Copying() || snap.isEmpty(t, tp) {
 				continue
