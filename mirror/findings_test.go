@@ -2,6 +2,7 @@ package mirror_test
 
 import (
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
@@ -45,5 +46,22 @@ func TestDryRunNamesOtherTopicsThatDelayAPromotionAndSkippingThemWorks(t *testin
 		m.awaitFindings("promote", apitypes.MirrorPromoteRequest{}, all)
 		m.promote(20 * time.Second)
 		m.awaitState("history", apitypes.MirrorStopped)
+	})
+}
+
+func TestDryRunForgetsASolvedProblemWhileOffsetsAreDelayed(t *testing.T) {
+	testutil.SlowWithRace(t)
+	memnet.Test(t, func(t *testing.T) {
+		source := startLastingSource(t, "orders")
+		source.change(func() { source.denyGroups = true })
+		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{IncludeGroups: &[]string{"billing"}})
+		match := func(f apitypes.MirrorFinding) bool {
+			return strings.Contains(f.Text, "billing") || strings.Contains(f.Text, "the promotion waits")
+		}
+		m.awaitFindings("promote", apitypes.MirrorPromoteRequest{}, match, "billing")
+		source.edit("orders", func(s *fakeTopic) { s.unreadable, s.hidden = true, true })
+		m.awaitFindings("promote", apitypes.MirrorPromoteRequest{}, match, "no longer lists", "billing")
+		source.change(func() { source.denyGroups = false })
+		m.awaitFindings("promote", apitypes.MirrorPromoteRequest{}, match, "no longer lists")
 	})
 }

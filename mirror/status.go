@@ -319,7 +319,7 @@ func (r *running) problems(image *metadata.Image, m *metadata.Mirror) (problems 
 		if len(status.GroupsOnBoth) > 0 {
 			problems = append(problems, fmt.Sprintf("group %.200q has members on both clusters", status.GroupsOnBoth[0]))
 		}
-		if len(status.Uncopied) > 0 && !m.Cutover.Closed {
+		if len(status.Uncopied) > 0 && !m.Cutover.FailedOver {
 			problems = append(problems, "topic "+status.Uncopied[0].Topic+" is not being copied")
 		}
 		for _, t := range m.TopicsIn(image) {

@@ -234,7 +234,24 @@ func (t *tracker) publishFindings(
 		if snap.problem == "" { // a failover and a removal use what was last known
 			s.Risks, s.GroupsOnSource = risks, firstListed(running)
 		}
+		if snap.problem == "" && s.OffsetsProblem != "" {
+			// No snapshot has applied to replace these, so report only what the latest reading confirms.
+			s.GroupProblems = firstListed(snap.unreadableGroups())
+			s.GroupsOnBoth = slices.DeleteFunc(slices.Clone(s.GroupsOnBoth), func(name string) bool {
+				return !slices.Contains(running, name)
+			})
+		}
 	})
+}
+
+// unreadableGroups describes the groups whose offsets the source has not returned.
+func (snap *sourceSnapshot) unreadableGroups() (problems []string) {
+	for _, name := range slices.Sorted(maps.Keys(snap.groups)) {
+		if err := snap.groups[name].err; err != nil {
+			problems = append(problems, explainGroup(name, err))
+		}
+	}
+	return problems
 }
 
 // serveOverdue stores the newest offsets of the groups that have waited long for a stopped topic. They start soon anyway.
