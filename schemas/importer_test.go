@@ -276,3 +276,26 @@ func TestImportOfLostSchemasKeepsTheSubjectsVersions(t *testing.T) {
 		target.checkReplay()
 	})
 }
+
+// importFrom imports as felixctl does.
+func (f *fixture) importFrom(source *fixture) (warnings []string, err error) {
+	m := importer.Import{
+		Source: source.connect("user:u", nil), Target: f.connect("user:u", nil), Progress: func(string) {},
+	}
+	err = m.Run(f.t.Context())
+	return m.Warnings, err
+}
+
+func TestImportOfLostSchemasKeepsASubjectDeleted(t *testing.T) {
+	withTwoFixtures(t, func(source, target *fixture) {
+		source.script(`POST /subjects/a/versions {$int}`)
+		target.follow(source, nil)
+		source.script(`POST /subjects/a/versions {$long} => "id":2,`)
+		target.script("DELETE /mode\nDELETE /subjects/a")
+		if warnings, err := target.importFrom(source); err != nil || len(warnings) != 1 {
+			t.Errorf("got %v and the warnings %q", err, warnings)
+		}
+		target.script(`GET /subjects => []
+			GET /schemas/ids/2/schema => "long"`)
+	})
+}

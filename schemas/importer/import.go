@@ -33,8 +33,8 @@ type Import struct {
 
 	source, target *snapshot
 	problems       problems
-	// diverged holds the subjects in which a version of the target keeps a number that the source uses for another ID.
-	// Their versions and settings do not change, and the source's versions are archived in them.
+	// diverged holds the subjects in which a version of the target keeps a number that the source uses for another ID,
+	// or stays deleted. Their versions and settings do not change, and the source's versions are archived in them.
 	diverged map[string]bool
 	// compared caches the results of equivalent, by the IDs in the source and the target.
 	compared map[[2]int]bool

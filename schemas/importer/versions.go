@@ -56,7 +56,14 @@ func (m *Import) findDiverged() {
 	for _, v := range m.source.versions {
 		existing := m.target.byKey[v.versionKey]
 		switch {
-		case existing == nil || existing.id == v.id || v.rejected || m.diverged[v.subject]:
+		case existing == nil || v.rejected || m.diverged[v.subject]:
+		case existing.id == v.id:
+			// An import restores only what its own client has stored. A mirror's copy was deleted after its failover.
+			if existing.deleted && !v.deleted && !existing.own && !m.Follow {
+				m.diverged[v.subject] = true
+				m.Warnings = append(m.Warnings, fmt.Sprintf("%s stays deleted here, and the subject's missing versions "+
+					"are served only by ID: to copy them, delete it permanently and repeat the import", v))
+			}
 		case existing.deleted && v.deleted: // clients see no difference, so archiving v is enough
 		case m.mayReplace(existing, v):
 		case m.Follow:
