@@ -23,10 +23,14 @@ const (
 func archivedVersion(id int32) int32 { return firstArchivedVersion + id%firstArchivedVersion }
 
 func (c *call) checkArchiving() error {
+	// This comes first, because an import asks for it before it changes the mode.
+	if err := c.requireVersion2("importing a schema whose version is taken"); err != nil {
+		return err
+	}
 	if modeSetting.of(c) != modeImport {
 		return newError(codeNotPermitted, "versions can be archived only in IMPORT mode")
 	}
-	return c.requireVersion2("importing a schema whose version is taken")
+	return nil
 }
 
 // importArchived stores a schema under the ID that it has chosen, without changing the subject's other versions.

@@ -12,7 +12,6 @@ import (
 )
 
 func (m *Import) copyVersions(ctx context.Context) error {
-	m.findDiverged()
 	if m.Follow {
 		if err := m.archiveObsolete(ctx); err != nil {
 			return err
