@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/schemas/format"
@@ -44,10 +45,27 @@ func (c *call) newVersionInfo(v version, s *schema) versionInfo {
 		Deleted: v.Deleted, Archived: v.Archived, OriginalReferences: s.OriginalReferences,
 		Own: c.flag("archived") && v.User == c.client.Owner().User,
 	}
-	if s.ParseError != "" {
-		info.Warning = "Felix cannot parse this schema: " + c.explain(s, s.ParseError)
+	if reason := c.currentParseError(s); reason != "" {
+		info.Warning = "Felix cannot parse this schema: " + c.explain(s, reason)
 	}
 	return info
+}
+
+// currentParseError returns why s cannot be parsed, or "". A reference that its import lacked may exist by now.
+func (c *call) currentParseError(s *schema) string {
+	if s.ParseError == "" || len(s.References) == 0 || c.reparseTime > maxScanTime {
+		return s.ParseError
+	}
+	start := time.Now()
+	_, err := c.parseStored(s)
+	c.reparseTime += time.Since(start)
+	switch {
+	case err == nil:
+		return ""
+	case isUnparsable(err):
+		return err.Error()
+	}
+	return s.ParseError
 }
 
 // describe returns a stored version in the requested format.

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 	"unicode"
 	"unicode/utf8"
 
@@ -90,7 +91,8 @@ type call struct {
 	query                url.Values
 	body                 []byte
 
-	changes []change
+	changes     []change
+	reparseTime time.Duration // spent in currentParseError, which a list calls for each schema
 }
 
 // run computes the response to req and the changes that it depends on. There are no changes after an error.

@@ -141,3 +141,16 @@ func TestVersion1StoresOnlyWhatTheFirstReleaseCanRead(t *testing.T) {
 		}
 	})
 }
+
+func TestWarningEndsWhenTheMissingReferenceIsImported(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.script(`PUT /mode {"mode":"IMPORT"}
+			POST /subjects/whole/versions {$whole,"id":2} => "warning"
+			POST /subjects/part/versions {$part,"id":1}`)
+		for _, request := range []string{"GET /schemas/ids/2", "GET /schemas"} {
+			if got, _ := f.send(request); strings.Contains(got, "warning") {
+				t.Errorf("%s: got %s", request, got)
+			}
+		}
+	})
+}
