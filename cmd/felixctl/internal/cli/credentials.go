@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"fmt"
 	"os"
+	"regexp"
 	"strings"
 	"time"
 
@@ -17,17 +18,34 @@ const DevelopmentTenant = "default"
 // LoadToken returns token if it is set, and the trimmed contents of file otherwise. flag is the flag name to use in
 // errors.
 func LoadToken(token, file, flag string) (string, error) {
-	if token != "" {
-		return token, nil
+	return loadCredential(token, file, flag, strings.TrimSpace)
+}
+
+// generatedSecret matches a secret that Felix has generated. White space around one is never part of it.
+var generatedSecret = regexp.MustCompile(`^\s*felix_[A-Z2-7]{26}\s*$`)
+
+// LoadPassword is like LoadToken, but keeps the spaces around a chosen password, as "user set-password" does.
+func LoadPassword(password, file, flag string) (string, error) {
+	return loadCredential(password, file, flag, func(text string) string {
+		if generatedSecret.MatchString(text) {
+			return strings.TrimSpace(text)
+		}
+		return strings.TrimRight(text, "\r\n")
+	})
+}
+
+func loadCredential(value, file, flag string, trim func(string) string) (string, error) {
+	if value != "" {
+		return value, nil
 	}
 	text, err := ReadLimited(file, 64<<10)
 	if err != nil {
 		return "", UsageErrorf("--%s: %w", flag, err)
 	}
-	if token = strings.TrimSpace(string(text)); token == "" {
+	if value = trim(string(text)); value == "" {
 		return "", UsageErrorf("--%s: %s is empty", flag, file)
 	}
-	return token, nil
+	return value, nil
 }
 
 // ResolveTenant returns the configured tenant, or the tenant named in token if none is configured.

@@ -64,9 +64,9 @@ func (a *App) KafkaLogin() (user, password string, err error) {
 // loadSecret returns the user's secret. It reads a regular file each time, because the secret may have been rotated.
 func (a *App) loadSecret() (string, error) {
 	if info, err := os.Stat(a.secretFile); err != nil || info.Mode().IsRegular() || a.piped == nil {
-		return LoadToken(a.secret, a.secretFile, "secret-file")
+		return LoadPassword(a.secret, a.secretFile, "secret-file")
 	}
-	a.piped.once.Do(func() { a.piped.secret, a.piped.err = LoadToken(a.secret, a.secretFile, "secret-file") })
+	a.piped.once.Do(func() { a.piped.secret, a.piped.err = LoadPassword(a.secret, a.secretFile, "secret-file") })
 	return a.piped.secret, a.piped.err
 }
 

@@ -44,7 +44,7 @@ The source receives only the credentials in URL and --source-secret-file.`,
 			if *secretFile == "" {
 				return nil
 			}
-			secret, err := cli.LoadToken("", *secretFile, "source-secret-file")
+			secret, err := cli.LoadPassword("", *secretFile, "source-secret-file")
 			req.SetBasicAuth(req.URL.User.Username(), secret)
 			return err
 		})
