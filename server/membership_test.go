@@ -286,3 +286,20 @@ func TestFirstNodeToRestartDoesNotTrustItsClock(t *testing.T) {
 		check(first, "no majority confirms")
 	})
 }
+
+func TestLoneMemberWithoutAStoredTimeReportsThatRetentionIsSuspended(t *testing.T) {
+	testutil.SlowWithRace(t)
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		plan := planMembers(t, 2, 1)
+		first, second := startMember(t, plan[0]), startMember(t, plan[1])
+		noError(t, errors.Join(second.Close(t.Context()), first.Close(t.Context())))
+		noError(t, os.Remove(filepath.Join(first.config.DataDir, "time")))
+		first = startMember(t, plan[0])
+		if got := first.agreement.Problem(); !strings.Contains(got, "retention is suspended") {
+			t.Errorf("got the problem %q", got)
+		}
+		startMember(t, plan[1])
+		testutil.Eventually(t, "the problem ends", func() bool { return first.agreement.Problem() == "" })
+	})
+}

@@ -78,6 +78,9 @@ func (c *Checker) Problem() string {
 	if c.Controller.MetadataDiffers() {
 		return controller.MetadataDiffersProblem
 	}
+	if _, checked := c.Clock.Checked(); !checked && len(c.Seeds) > 0 { // see ConfirmCleanup
+		return "no other node has confirmed the clock, so retention is suspended; start the other nodes or remove them"
+	}
 	return cmp.Or(c.Clock.problem(), settingsProblem(c.Controller.Image(), c.RPC.Self().ID))
 }
 
