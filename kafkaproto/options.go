@@ -75,6 +75,9 @@ type Options struct {
 	CommitTimeout time.Duration
 
 	Now func() time.Time // defaults to time.Now
+	// ClusterNow and LatestNow are the earliest and the latest time that it may be in the cluster. A share group's start
+	// counts back from the first, and sessions expire by the second. Both default to Now.
+	ClusterNow, LatestNow func() time.Time
 
 	// Tests lower these to reach the limits quickly.
 	idleTimeout time.Duration // for a connection with no new or pending requests (Kafka: connections.max.idle.ms)
@@ -98,6 +101,12 @@ func (o Options) WithDefaults() Options {
 	o.Access = cmp.Or(o.Access, new(access.Authority))
 	if o.Now == nil {
 		o.Now = time.Now
+	}
+	if o.ClusterNow == nil {
+		o.ClusterNow = o.Now
+	}
+	if o.LatestNow == nil {
+		o.LatestNow = o.Now
 	}
 	return o
 }

@@ -242,7 +242,7 @@ func (f *shareFetch) openPoller(p *sharePart) (err error) {
 		to = queue.Earliest
 	} else if start.MaxAge > 0 {
 		to = p.shard.Bounds().LastStable // before the search, so that no newer record is skipped
-		found, ok, err := p.shard.OffsetForTime(ctx, f.c.srv.opts.Now().Add(-start.MaxAge).UnixMilli())
+		found, ok, err := p.shard.OffsetForTime(ctx, f.c.srv.opts.ClusterNow().Add(-start.MaxAge).UnixMilli())
 		if err != nil {
 			return err
 		} else if ok {

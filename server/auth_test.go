@@ -21,6 +21,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/controller/agreement"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/testcert"
 	"github.com/felixlog/felix/metadata"
@@ -206,4 +207,26 @@ func TestReadAccessToOneTopicDoesNotAllowJoiningGroups(t *testing.T) {
 	if err != nil || resp.ErrorCode != kerr.GroupAuthorizationFailed.Code {
 		t.Errorf("JoinGroup = %+v, %v, want GROUP_AUTHORIZATION_FAILED", resp, err)
 	}
+}
+
+// setClusterTime makes two other nodes outvote the clock of n.
+func setClusterTime(n *Node, now time.Time) {
+	other := agreement.Reading{Wall: now, At: time.Now()}
+	n.clock.Update([]agreement.Reading{other, other}, 3)
+}
+
+func TestTokensExpireByTheClustersTime(t *testing.T) {
+	n := startTestNode(t, t.TempDir(), "FELIX_KAFKA_TLS=false", "FELIX_KAFKA_SASL_PLAIN_USERS=static:secret")
+	acme := createTenant(t, n, "acme", 1)
+	token := mintToken(t, acme, auth.Claims{Tenant: "acme"})
+	// Without a majority, either clock may be right.
+	n.clock.Update([]agreement.Reading{{Wall: time.Now().Add(2 * time.Hour), At: time.Now()}}, 2)
+	if _, err := n.auth.broker.Verify(t.Context(), "acme", token); err == nil {
+		t.Fatal("a token that may have expired was accepted")
+	}
+	now := time.Now().Add(-2 * time.Hour)
+	setClusterTime(n, now)
+	token = mintToken(t, acme, auth.Claims{Tenant: "acme", Issued: now})
+	login := kgo.SASL(plain.Auth{User: "acme", Pass: token}.AsMechanism())
+	noError(t, newKafkaClient(t, n.Addrs().Kafka, login).Ping(t.Context()))
 }

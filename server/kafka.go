@@ -30,6 +30,8 @@ func (n *Node) serveKafka(now func() time.Time) (err error) {
 		CommitTimeout:            n.config.QuorumTimeout,
 		BrokerConfigs:            n.brokerConfigs(),
 		Now:                      now,
+		ClusterNow:               n.clock.Now,
+		LatestNow:                n.clock.Latest,
 	}
 	n.addClusterOptions(&opts)
 	security := make([]kafkaproto.Listener, len(n.listeners.kafka))

@@ -301,7 +301,8 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions) error {
 		return err
 	}
 	auditLog := audit.New(n.rootLogger, n.registry, opts.Now)
-	if err := n.auth.open(n.controller, &n.config, auditLog, opts.Now); err != nil {
+	// While the time is uncertain, a token is rejected if it may have expired.
+	if err := n.auth.open(n.controller, &n.config, auditLog, n.clock.Latest); err != nil {
 		return err
 	}
 	if err := n.authorizeBrokers(opts.Now); err != nil {

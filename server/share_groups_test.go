@@ -3,6 +3,7 @@ package server
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"go.uber.org/zap"
@@ -86,5 +87,23 @@ func TestShareSessionBelongsToItsPrincipal(t *testing.T) {
 	blind.want(ack, 29)
 	s.wantQueuePosition(0)
 	owner.want(ack, 0)
+	s.wantQueuePosition(1)
+}
+
+func TestShareGroupCountsItsStartBackFromTheClustersTime(t *testing.T) {
+	s := startSecuredNode(t)
+	owner := s.addAdmin("default")
+	owner.want(s.request(kmsg.Produce, 9), 0)
+	config := kmsg.NewPtrIncrementalAlterConfigsRequest()
+	config.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
+		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: "billing",
+		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{
+			{Name: "share.auto.offset.reset", Value: new("by_duration:PT1M")},
+		},
+	}}
+	owner.want(config, 0)
+	setClusterTime(s.Node, time.Now().Add(5*time.Minute))
+	owner.want(s.shareRequest(kmsg.ShareGroupHeartbeat), 0)
+	owner.want(s.shareRequest(kmsg.ShareFetch), 0)
 	s.wantQueuePosition(1)
 }
