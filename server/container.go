@@ -4,9 +4,11 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net/url"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"go.uber.org/zap"
 
@@ -90,6 +92,23 @@ func (a *advertiser) advertise(ctx context.Context, text string) error {
 		return err
 	}
 	a.listeners = next
+	next.advertised.store(next.kafka)
 	a.logger.Info("advertising new Kafka addresses", zap.String("listeners", string(cmd.KafkaListeners)))
 	return nil
+}
+
+// advertisedHosts holds the host names of the advertiser's latest change, which the HTTP listeners accept too.
+type advertisedHosts struct{ names atomic.Value }
+
+func (h *advertisedHosts) load() []string {
+	names, _ := h.names.Load().([]string)
+	return names
+}
+
+func (h *advertisedHosts) store(kafka []kafkaListener) {
+	names := make([]string, len(kafka))
+	for i, l := range kafka {
+		names[i] = (&url.URL{Host: l.Advertise}).Hostname()
+	}
+	h.names.Store(names)
 }

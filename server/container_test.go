@@ -3,6 +3,7 @@ package server
 import (
 	"errors"
 	"fmt"
+	"net/http"
 	"strings"
 	"testing"
 
@@ -70,6 +71,17 @@ func TestContainerAdvertisesANewAddress(t *testing.T) {
 	brokers, err := kadm.NewClient(cl).ListBrokers(t.Context())
 	if host, port := metadata.Listeners("A://" + addr).Addr("A"); err != nil || brokers[0].Host != host || brokers[0].Port != port {
 		t.Errorf("got %v, %v; want %s", brokers, err, addr)
+	}
+}
+
+func TestContainerAcceptsHTTPRequestsForTheHostThatItAdvertises(t *testing.T) {
+	n := startTestNode(t, t.TempDir(), openEnviron(t)...)
+	a, hosts := &advertiser{seeder: n.seeder, logger: n.logger, listeners: n.listeners}, n.listeners.allowedHosts()
+	for _, host := range []string{"ci.example.com", "other.example.com"} {
+		noError(t, a.advertise(t.Context(), "PLAINTEXT://"+host+":9092"))
+		if got := hosts.Allows(&http.Request{Host: "ci.example.com:8081"}); got != (host == "ci.example.com") {
+			t.Errorf("after advertising %s, got %v", host, got)
+		}
 	}
 }
 

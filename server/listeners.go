@@ -26,6 +26,8 @@ type listeners struct {
 	addrs  Addresses
 	// defaults is config.Loaded.DefaultListeners.
 	defaults map[string]bool
+	// advertised is shared with the advertiser's copy.
+	advertised *advertisedHosts
 
 	kafka          []kafkaListener
 	native         *felixproto.Listener
@@ -191,7 +193,7 @@ func closeListener(ln net.Listener) error {
 
 // allowedHosts returns the names under which the HTTP listeners of a development node may be reached.
 func (ls *listeners) allowedHosts() httphost.Allowlist {
-	c, hosts := ls.config, httphost.Allowlist{Private: true}
+	c, hosts := ls.config, httphost.Allowlist{Private: true, Added: ls.advertised.load}
 	addrs := []string{c.Native.Advertise, c.Cluster.Advertise, c.APIListen, c.SchemaRegistryListen, c.HTTPListen, c.MetricsListen}
 	for _, l := range c.Kafka.Listeners() {
 		addrs = append(addrs, l.Advertise, l.Listen)

@@ -108,7 +108,7 @@ func openNode(ctx context.Context, c config.Config, opts nodeOptions) (*Node, er
 	n.data.disk = vfs.DiskFrom(ctx)
 	n.services = services{config: &n.config, logger: n.logger, registry: n.registry, metrics: n.metrics}
 	n.listeners.config, n.listeners.logger, n.liveness.logger = &n.config, n.logger, n.logger
-	n.listeners.defaults = opts.DefaultListeners
+	n.listeners.defaults, n.listeners.advertised = opts.DefaultListeners, new(advertisedHosts)
 	n.initMemory(ctx)
 	if err := n.open(ctx, opts); err != nil {
 		return nil, errors.Join(err, n.data.refuseIfDuplicate(err), n.abortStartup(ctx))

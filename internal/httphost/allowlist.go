@@ -14,6 +14,8 @@ var privateSuffixes = []string{".svc", ".local", ".internal", ".localhost"}
 // Allowlist lists the host names of a listener. The zero value allows localhost and IP addresses.
 type Allowlist struct {
 	Names []string // further names, without a port
+	// Added, if set, returns names that can change while the listener serves.
+	Added func() []string
 	// Private also allows the names of container networks: those without a dot, and those with a private suffix.
 	Private bool
 }
@@ -22,12 +24,13 @@ type Allowlist struct {
 func (a Allowlist) Allows(r *http.Request) bool {
 	host := strings.TrimSuffix(strings.ToLower((&url.URL{Host: r.Host}).Hostname()), ".")
 	_, err := netip.ParseAddr(host)
+	isHost := func(name string) bool { return strings.EqualFold(name, host) }
 	switch {
 	case r.TLS != nil:
 		return true // the browser has checked the name against the certificate
 	case err == nil, host == "localhost", host == "":
 		return true // no DNS server was asked
-	case slices.ContainsFunc(a.Names, func(name string) bool { return strings.EqualFold(name, host) }):
+	case slices.ContainsFunc(a.Names, isHost), a.Added != nil && slices.ContainsFunc(a.Added(), isHost):
 		return true
 	case !a.Private:
 		return false
