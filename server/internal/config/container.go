@@ -248,6 +248,9 @@ func (o *openDefaults) limit(s setting, v sourcedValue) string {
 
 // convertKafkaValue converts milliseconds for a setting in seconds, rounding up. The setting rejects an invalid value.
 func convertKafkaValue(setting, value string) string {
+	if setting == "kafka.group_min_session_timeout_ms" && value == "0" {
+		return "1" // the setting's minimum, which also admits every usable timeout
+	}
 	if ms, err := strconv.ParseInt(value, 10, 64); err == nil && ms > 0 && strings.HasSuffix(setting, "_seconds") {
 		return strconv.FormatInt((ms-1)/1000+1, 10)
 	}

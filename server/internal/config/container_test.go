@@ -64,6 +64,13 @@ func TestOpenModeAppliesBrokerConfigs(t *testing.T) {
 	}
 }
 
+func TestOpenModeAcceptsNoMinimumSessionTimeout(t *testing.T) {
+	l, err := loadInImage(t.TempDir(), "KAFKA_GROUP_MIN_SESSION_TIMEOUT_MS=0")
+	if err != nil || l.Config.Groups.MinSessionTimeout != time.Millisecond {
+		t.Errorf("got %v, or a minimum other than 1ms", err)
+	}
+}
+
 func TestOpenModeAcceptsKafkasLargestLimits(t *testing.T) {
 	l, err := loadInImage(t.TempDir(), "FELIX_MEMORY_BUDGET_BYTES=64Mi KAFKA_SOCKET_REQUEST_MAX_BYTES=2147483647 "+
 		"KAFKA_MESSAGE_MAX_BYTES=2147483647 KAFKA_MAX_CONNECTIONS=2147483647 KAFKA_MAX_CONNECTIONS_PER_IP=2147483647 "+
