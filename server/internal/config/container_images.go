@@ -153,8 +153,9 @@ func unusedVolume(dirs []string, dataDir string) (warning string) {
 			return ""
 		}
 		if warning == "" {
-			warning = fmt.Sprintf("the volume at %s is unused, so records may be lost with the container: "+
-				"mount a new volume at %s instead", dir, dataDir)
+			// The image always has a volume at its data path, and cannot reliably tell whether that is anonymous.
+			warning = fmt.Sprintf("the volume at %s is unused: to keep records beyond this container, "+
+				"mount a new volume at %s, unless you already have", dir, dataDir)
 		}
 	}
 	return warning
