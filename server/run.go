@@ -67,28 +67,35 @@ func runNode(ctx context.Context, src config.Sources, l *config.Loaded, p Proces
 	freeMemory := time.AfterFunc(freeMemoryDelay, debug.FreeOSMemory)
 	defer freeMemory.Stop()
 
-	failed := n.waitForStop(starting, p.Reloads, func() { n.reload(src, l, levels) })
+	// Reloads continue during the shutdown, which may keep serving for a long time.
+	wg.Go(func() {
+		for {
+			select {
+			case <-p.Reloads:
+				n.reload(src, l, levels)
+			case <-done:
+				return
+			}
+		}
+	})
+	failed := n.waitForStop(starting)
 	unlink()
 	return errors.Join(failed, n.shutdown(context.WithoutCancel(ctx), interrupt))
 }
 
-// waitForStop calls reload for each signal on reloads, until ctx is done or a listener fails.
-func (n *Node) waitForStop(ctx context.Context, reloads <-chan os.Signal, reload func()) error {
-	for {
-		select {
-		case <-reloads:
-			reload()
-		case <-ctx.Done():
+// waitForStop waits until ctx is done or a listener fails.
+func (n *Node) waitForStop(ctx context.Context) error {
+	select {
+	case <-ctx.Done():
+		return nil
+	case err := <-n.Failed():
+		n.liveness.failed = true
+		if errors.Is(err, liveness.ErrRemoved) { // a service manager would restart a process that fails
+			n.logger.Info("stopping because this node was removed from the cluster")
 			return nil
-		case err := <-n.Failed():
-			n.liveness.failed = true
-			if errors.Is(err, liveness.ErrRemoved) { // a service manager would restart a process that fails
-				n.logger.Info("stopping because this node was removed from the cluster")
-				return nil
-			}
-			n.logger.Error("stopping after a failure", zap.Error(err))
-			return err
 		}
+		n.logger.Error("stopping after a failure", zap.Error(err))
+		return err
 	}
 }
 

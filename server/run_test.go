@@ -5,8 +5,10 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/server/command"
 	"github.com/felixlog/felix/server/internal/certs"
 )
@@ -46,4 +48,18 @@ func TestHangupReloadsCertificatesAndLogLevels(t *testing.T) {
 	if status := p.wait(t); status != command.ExitOK {
 		t.Errorf("got exit status %d, want 0", status)
 	}
+}
+
+func TestHangupReloadsWhileTheStopIsDelayed(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		file := filepath.Join(t.TempDir(), "node.yaml")
+		noError(t, os.WriteFile(file, []byte("shutdown_predrain_ms: 5000\n"), 0o600))
+		p := startMain(t, "--config", file, "--kafka-tls=false", "--kafka-anonymous-tenant", "default")
+		defer p.wait(t)
+		p.waitLine(t, `"msg":"serving"`)
+		p.signal(t)
+		synctest.Wait()
+		p.reloads <- syscall.SIGHUP
+		p.waitLine(t, "configuration reloaded")
+	})
 }
