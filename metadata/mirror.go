@@ -12,6 +12,7 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/pattern"
 	"github.com/felixlog/felix/metadata/kafkaconfig"
+	"github.com/felixlog/felix/mirror/mirrortypes"
 )
 
 // Limits on mirrors.
@@ -98,22 +99,7 @@ func (r MirrorRegistry) String() string { return r.URL }
 func (r MirrorRegistry) GoString() string { return r.String() }
 
 // MirrorSource describes how to connect to the source of a mirror.
-type MirrorSource struct {
-	Addrs                []string // host:port
-	TLS                  bool
-	CA, Certificate, Key string // PEM; an empty CA means the system's
-	// Mechanism is empty without SASL. For OAUTHBEARER, User and Password are the client's ID and secret.
-	Mechanism, User, Password string
-	// These are only for OAUTHBEARER. Each extension has the form NAME=VALUE.
-	TokenURL, Scope string
-	Extensions      []string
-}
-
-// String keeps the secrets out of formatted output.
-func (s MirrorSource) String() string { return strings.Join(s.Addrs, ",") }
-
-// GoString is like String.
-func (s MirrorSource) GoString() string { return s.String() }
+type MirrorSource = mirrortypes.Source
 
 // Bytes returns the size of the mirror's settings.
 func (m *Mirror) Bytes() int {

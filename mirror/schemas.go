@@ -21,7 +21,6 @@ import (
 	"github.com/felixlog/felix/internal/network"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/mirror/connector"
-	"github.com/felixlog/felix/mirror/mirrortypes"
 	"github.com/felixlog/felix/schemas/importer"
 )
 
@@ -40,7 +39,7 @@ func newSourceRegistry(dialer network.Dialer, m *metadata.Mirror) (_ *sr.Client,
 		// The text is omitted, because it may contain a secret.
 		return nil, nil, errors.New("the schema registry's URL must be http(s)://HOST:PORT, without a user or password")
 	}
-	conf, err := connector.HTTPSConfig(mirrortypes.Source(m.Source))
+	conf, err := connector.HTTPSConfig(m.Source)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -17,7 +17,6 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/mirror/connector"
-	"github.com/felixlog/felix/mirror/mirrortypes"
 )
 
 const (
@@ -44,7 +43,7 @@ type source struct {
 
 // newSource validates the settings of m. It does not connect.
 func (s *Service) newSource(m *metadata.Mirror) (*source, error) {
-	c, err := connector.New(mirrortypes.Source(m.Source), connector.Options{Dialer: s.dialer, Environ: s.opts.AWSEnviron})
+	c, err := connector.New(m.Source, connector.Options{Dialer: s.dialer, Environ: s.opts.AWSEnviron})
 	return &source{addrs: m.Source.Addrs, clusterID: m.ClusterID, connector: c}, err
 }
 

@@ -17,7 +17,6 @@ import (
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
-	"github.com/felixlog/felix/mirror/mirrortypes"
 )
 
 // Mirrors reads the sources and the state of mirrors. In production it is a *mirror.Service.
@@ -243,7 +242,7 @@ func redacted(s apitypes.MirrorSettings) apitypes.MirrorSettings {
 }
 
 func applyMirrorSettings(c *call, m *metadata.Mirror, s *apitypes.MirrorSettings) error {
-	m.Source = metadata.MirrorSource(s.ApplyTo(mirrortypes.Source(m.Source)))
+	m.Source = s.ApplyTo(m.Source)
 	src := &m.Source
 	m.Topics, m.ExcludeTopics = valueOr(s.Include, m.Topics), valueOr(s.Exclude, m.ExcludeTopics)
 	m.Groups, m.ExcludeGroups = valueOr(s.IncludeGroups, m.Groups), valueOr(s.ExcludeGroups, m.ExcludeGroups)
@@ -277,7 +276,7 @@ func checkPlaintext(m *metadata.Mirror, given *apitypes.MirrorSettings) error {
 	const remedy = "or allow that with --allow-plaintext-password (allow_plaintext_password in the API)"
 	setsCertificate := given.CA != nil || given.Certificate != nil || given.Key != nil
 	setsLogin := given.Password != nil || given.Mechanism != nil || given.TLS != nil || given.Addresses != nil
-	exposure := mirrortypes.Source(m.Source).Exposure()
+	exposure := m.Source.Exposure()
 
 	// Some registries expect a token as the user, without a password.
 	setsRegistry := given.RegistryURL != nil || given.RegistryUser != nil || given.RegistryPassword != nil

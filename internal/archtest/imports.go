@@ -64,7 +64,7 @@ var allowedImports = map[string][]string{
 	"controller":          {"metadata", "auth"},
 	"log":                 {"log/recordbatch"},
 	"auth":                {"metadata"},
-	"metadata":            {},
+	"metadata":            {"mirror/mirrortypes"},
 
 	// Clients use these packages too. They are separate components so that importing one does not allow importing its
 	// parent.

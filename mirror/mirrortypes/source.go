@@ -14,7 +14,8 @@ const (
 // Mechanisms returns the values of Source.Mechanism.
 func Mechanisms() []string { return []string{Plain, SCRAMSHA256, SCRAMSHA512, OAuthBearer, AWSMSKIAM} }
 
-// Source describes how to connect to another cluster. It converts to and from metadata.MirrorSource.
+// Source describes how to connect to another cluster. It is stored in the metadata and sent between nodes, so a new
+// field requires a metadata version.
 type Source struct {
 	Addrs                []string // host:port
 	TLS                  bool
