@@ -152,7 +152,8 @@ func (t *Faults) report() {
 	for _, f := range t.List() {
 		err := t.openFailures.get(f.Shard, time.Time{})
 		switch {
-		case errors.Is(err, errMetadataOutdated) || errors.Is(err, os.ErrPermission): // these leave the log intact
+		case errors.Is(err, errMetadataOutdated), errors.Is(err, os.ErrPermission), errors.Is(err, log.ErrLaterFormat):
+			// The log is intact.
 		case f.Fault == FaultDamaged || errors.As(err, new(*log.CorruptionError)):
 			t.manager.RepairDamage(f.Shard)
 		case f.Fault != FaultOffline || err != nil: // otherwise the log has opened in the meantime

@@ -28,7 +28,10 @@ const (
 	pageBytes = 32 << 10
 )
 
-var errMalformedRecord = errors.New("cache: unknown or malformed record")
+var (
+	errMalformedRecord = errors.New("cache: malformed record")
+	errUnknownRecord   = errors.New("cache: a record of an unknown key space needs a newer release")
+)
 
 func appendValue(dst, value []byte, expires int64, base uint64) []byte {
 	b := slices.Grow(dst, expiryBytes+baseBytes+len(value))
@@ -55,7 +58,11 @@ func decodeRecord(r *projection.Record) (record, error) {
 		head += baseBytes
 	}
 	switch space := string(r.Key[:min(1, len(r.Key))]); {
-	case (space == valueSpace || space == counterSpace) && r.Value == nil:
+	case space == "":
+		return rec, errMalformedRecord
+	case space != valueSpace && space != counterSpace:
+		return rec, errUnknownRecord
+	case r.Value == nil:
 		return rec, nil
 	case space == valueSpace && len(r.Value) >= head:
 	case space == counterSpace && len(r.Value) == head+counterBytes:

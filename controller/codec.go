@@ -27,6 +27,8 @@ var ErrCorrupt = errors.New("controller: corrupt metadata")
 // ErrUnsupported is returned for intact metadata that another release wrote.
 var ErrUnsupported = errors.New("unsupported")
 
+var errLaterFormat = fmt.Errorf("%w metadata, which needs a newer release", ErrUnsupported)
+
 // castagnoli is the CRC-32C table.
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
@@ -82,7 +84,7 @@ func unframe(b []byte, magic string) (format byte, body []byte, err error) {
 
 // formatError explains an intact entry or snapshot in a format that this release cannot read.
 func formatError(kind string, got, want byte) error {
-	remedy := "upgrade this server"
+	remedy := "it needs a newer release"
 	if got < want {
 		remedy = "an incompatible build wrote it; see docs/guides/upgrade.md"
 	}
@@ -96,11 +98,11 @@ func unmarshalDelta(body []byte) (*metadatapb.Delta, error) {
 	}
 	if metadata.MetadataVersion(d.MetadataVersion) > metadata.MetadataLatest {
 		return nil, fmt.Errorf("%w: the cluster uses metadata version %d, but this server supports up to %d: upgrade it",
-			ErrUnsupported, d.MetadataVersion, metadata.MetadataLatest)
+			errLaterFormat, d.MetadataVersion, metadata.MetadataLatest)
 	}
 	// Ignoring a field would make this member's state differ from the writer's.
 	if proto.Size(d) != len(body) {
-		return nil, fmt.Errorf("%w: the metadata has unknown fields: upgrade this server", ErrUnsupported)
+		return nil, fmt.Errorf("%w: it has unknown fields", errLaterFormat)
 	}
 	return d, nil
 }

@@ -173,7 +173,7 @@ func randomCommand(rng *rand.Rand, i int) metadata.Command {
 }
 
 func TestOtherFormatsAreRejectedWithARemedy(t *testing.T) {
-	for step, remedy := range map[int]string{-1: "docs/guides/upgrade.md", 1: "upgrade this server"} {
+	for step, remedy := range map[int]string{-1: "docs/guides/upgrade.md", 1: "needs a newer release"} {
 		entryErr := newTestState(t).applyEntry(99, appendChecksum([]byte{byte(entryFormat + step)}))
 		_, snapshotErr := DecodeSnapshot(appendChecksum(append([]byte(snapshotMagic), byte(snapshotFormat+step))), nil)
 		for _, err := range []error{entryErr, snapshotErr} {

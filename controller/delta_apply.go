@@ -1,7 +1,6 @@
 package controller
 
 import (
-	"cmp"
 	"crypto/ed25519"
 	"errors"
 	"fmt"
@@ -27,7 +26,8 @@ func (s *state) applyDelta(version uint64, d *metadatapb.Delta) error {
 	b.SetNextProducerID(d.NextProducerId)
 	b.SetLastTenantDeletion(d.LastTenantDeletion)
 	b.SetPlacementPaused(d.PlacementPaused)
-	a := deltaApplier{b: b, sets: &s.sets, err: b.SetTopicDefaults(d.TopicDefaults)}
+	a := deltaApplier{b: b, sets: &s.sets}
+	a.checkKnown(b.SetTopicDefaults(d.TopicDefaults))
 	b.SetMoveControl(metadata.MoveControl{
 		Rebalance:      decodeEnum(&a, d.Rebalance, metadata.RebalanceRunning),
 		BytesPerSecond: d.MoveBytesPerSecond, CopiesPaused: d.CopiesPaused,
@@ -40,7 +40,7 @@ func (s *state) applyDelta(version uint64, d *metadatapb.Delta) error {
 	// This discards the deletions that removing topics has recorded. The delta has those that are still pending.
 	b.SetTiering(a.tiering(d.Tiering, base))
 	if a.err != nil {
-		return fmt.Errorf("%w: %w", ErrCorrupt, a.err)
+		return a.err
 	}
 	s.image = b.Build(version)
 	return nil
@@ -56,9 +56,17 @@ type deltaApplier struct {
 // check records problem unless ok is true. It returns ok.
 func (a *deltaApplier) check(ok bool, problem string) bool {
 	if !ok && a.err == nil {
-		a.err = errors.New(problem)
+		a.err = fmt.Errorf("%w: %s", ErrCorrupt, problem)
 	}
 	return ok
+}
+
+// checkKnown records the error, if any, of parsing a config or an enumeration. The writer has accepted the value and
+// the checksum has matched, so it is not damage.
+func (a *deltaApplier) checkKnown(err error) {
+	if err != nil && a.err == nil {
+		a.err = fmt.Errorf("%w: %w", errLaterFormat, err)
+	}
 }
 
 // remove deletes the resources that d lists as removed, and records the IDs of deleted topics.
@@ -114,7 +122,7 @@ func (a *deltaApplier) put(d *metadatapb.Delta) {
 	for _, stored := range d.Topics {
 		t, m := a.topic(stored), a.b.Current()
 		if a.check(m.TopicByID(t.ID) == m.Topic(t.Tenant, t.Namespace, t.Name), "duplicate topic name or ID") {
-			a.err = cmp.Or(a.err, a.b.PutTopic(t))
+			a.checkKnown(a.b.PutTopic(t))
 		}
 	}
 	for _, c := range d.Caches {
@@ -153,7 +161,9 @@ func (a *deltaApplier) id(b []byte) (id ids.TopicID) {
 
 // decodeEnum converts v to an enumeration whose highest value is last.
 func decodeEnum[T ~uint8](a *deltaApplier, v uint32, last T) T {
-	a.check(v <= uint32(last), "unknown enumeration value")
+	if v > uint32(last) {
+		a.checkKnown(errors.New("unknown enumeration value"))
+	}
 	return T(v)
 }
 

@@ -51,7 +51,7 @@ const (
 
 var (
 	// errUnknownRecord is returned for a record version or kind that this release does not support.
-	errUnknownRecord = errors.New("groups: record of an unknown version or kind; run the release that wrote it")
+	errUnknownRecord = errors.New("groups: a record of an unknown version or kind needs a newer release")
 	// errBadRecord is returned for a malformed record of a supported version.
 	errBadRecord = errors.New("groups: malformed record")
 )

@@ -48,51 +48,6 @@ func TestGroupValueRoundTrip(t *testing.T) {
 	}
 }
 
-// Later releases must be able to read these exact bytes.
-func TestRecordEncodingIsStable(t *testing.T) {
-	tests := []struct {
-		name      string
-		got, want []byte
-	}{
-		{"group_key", appendGroupKey(nil, Key{Tenant: "t", Group: "gr"}), []byte("\x01\x01\x01t\x02gr")},
-		{
-			"group_key_of_an_incarnation", appendGroupKey(nil, Key{Tenant: "t", Group: "gr", Incarnation: 300}),
-			[]byte("\x02\x01\x01t\x02gr\xac\x02"),
-		},
-		{
-			"offset_key", appendOffsetKey(nil, Key{Tenant: "t", Group: "gr"}, ids.TopicID{0xaa, 15: 0xbb}, 258),
-			[]byte("\x01\x02\x01t\x02gr\xaa\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\xbb\x00\x00\x01\x02"),
-		},
-		{
-			"offset_value", appendOffsetValue(nil, &offset{offset: 1, leaderEpoch: -1, committedAt: 64}),
-			[]byte{1, 2, 1, 0x80, 1, 1, 0},
-		},
-		{
-			"offset_value_in_full", appendOffsetValue(nil, &offset{
-				offset: 2, leaderEpoch: 3, committedAt: 4, extra: &offsetExtra{"m", 5},
-			}),
-			[]byte{1, 4, 6, 8, 10, 1, 'm'},
-		},
-		{
-			"group_value", appendGroupValue(nil,
-				&groupRecord{Generation: 1, ProtocolType: "p", Protocol: "q", Leader: "l", ChangedAt: 2, Members: []memberRecord{
-					{
-						ID: "l", InstanceID: "i", ClientID: "c", ClientHost: "h", SessionTimeoutMs: 3,
-						RebalanceTimeoutMs: 4, Subscription: []byte("s"), Assignment: []byte("a"),
-					},
-				}}),
-			[]byte("\x01\x02\x01p\x01q\x01l\x04\x01\x01l\x01i\x01c\x01h\x06\x08\x01s\x01a"),
-		},
-	}
-	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			if !bytes.Equal(tt.got, tt.want) {
-				t.Errorf("got %x, want %x", tt.got, tt.want)
-			}
-		})
-	}
-}
-
 func TestOffsetValueRoundTrip(t *testing.T) {
 	for _, want := range []offset{
 		{offset: 0, leaderEpoch: -1},

@@ -178,6 +178,19 @@ func appendTxnOffsetValue(dst []byte, p *txnProducer, o *offset) []byte {
 	return appendOffsetValue(binary.AppendVarint(dst, int64(p.coordinatorEpoch)), o)
 }
 
+func parseTxnOffsetValue(b []byte) (producerEpoch int16, coordinatorEpoch int32, o offset, _ error) {
+	r := decoder{b: b}
+	if err := r.version(); err != nil {
+		return 0, 0, o, err
+	}
+	epoch, coordinatorEpoch := r.int32(), r.int32()
+	o, err := parseOffsetValue(r.b)
+	if err != nil || r.bad || epoch < 0 || epoch > math.MaxInt16 {
+		return 0, 0, o, cmp.Or(err, errBadRecord)
+	}
+	return int16(epoch), coordinatorEpoch, o, nil
+}
+
 // applyTxnOffset loads the record of a transactional offset. It does nothing after the replay.
 func (s *shard) applyTxnOffset(tx *projection.Tx, k recordKey, record *projection.Record) error {
 	if tx != nil {
@@ -192,17 +205,12 @@ func (s *shard) applyTxnOffset(tx *projection.Tx, k recordKey, record *projectio
 		s.unsetTxnOffsetLocked(key, tp, k.producer)
 		return nil
 	}
-	r := decoder{b: record.Value}
-	if err := r.version(); err != nil {
+	epoch, coordinatorEpoch, o, err := parseTxnOffsetValue(record.Value)
+	if err != nil {
 		return err
 	}
-	epoch, coordinatorEpoch := r.int32(), r.int32()
-	o, err := parseOffsetValue(r.b)
-	if err != nil || r.bad || epoch < 0 || epoch > math.MaxInt16 {
-		return cmp.Or(err, errBadRecord)
-	}
 	p := s.txnProducerLocked(k.producer)
-	p.epoch, p.coordinatorEpoch = int16(epoch), coordinatorEpoch
+	p.epoch, p.coordinatorEpoch = epoch, coordinatorEpoch
 	p.setAccount(s.c.accountOf(key, ""))
 	s.setTxnOffsetLocked(key, tp, txnOffset{o, k.producer}, record.Offset)
 	return nil

@@ -326,18 +326,6 @@ func TestScrubFindsDamageBeforeACheckpoint(t *testing.T) {
 	}
 }
 
-// The files of a released format must stay readable. A change needs a new version; see FORMAT.md.
-func TestCheckpointFormat(t *testing.T) {
-	sums := map[string]uint32{}
-	for name, b := range removeCheckpoints(t, transactionalLog(t)) {
-		sums[path.Base(name)] = crcOf(b)
-	}
-	want := map[string]uint32{"00000000000000000000.entries": 0x54fe5af2, "checkpoint.0": 0x22634e04, "checkpoint.1": 0x37bf0722}
-	if !cmp.Equal(sums, want) {
-		t.Errorf("the checksums are %#v", sums)
-	}
-}
-
 func FuzzCheckpoint(f *testing.F) {
 	disk, _ := multiSegmentLog(f, false)
 	for _, b := range removeCheckpoints(f, disk) {

@@ -13,6 +13,8 @@ import (
 var (
 	// ErrFailed is returned by all operations except reads after a failed sync, until the log is reopened.
 	ErrFailed = errcode.New(errcode.StorageFailed, "log: stopped after a failed sync or an unrecoverable write")
+	// ErrLaterFormat means that a newer release wrote a file. The file is intact, so nothing may repair or replace it.
+	ErrLaterFormat = errors.New("the file needs a newer release")
 	// ErrClosed is returned after Close or Delete.
 	ErrClosed = errcode.New(errcode.StorageFailed, "log: closed")
 	// ErrFencedEpoch means that an append's leader epoch is older than the log's latest.

@@ -15,13 +15,14 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// writeGoldenData writes the data directory stored in testdata/v2, which has every kind of file.
+// writeGoldenData writes the data directory stored in testdata/format/v2, which has every kind of file.
 func writeGoldenData(t testing.TB, fs vfs.FS) {
 	t.Helper()
 	e := newEnv(t, fs, withConfig(func(c *Config) { c.SegmentBytes, c.Compact, c.IndexIntervalBytes = 700, true, 200 }))
@@ -70,7 +71,7 @@ func goldenFiles(t testing.TB, fs vfs.FS, dir string) map[string][]byte {
 // TestFormats opens stored files, and checks that the current code writes the same bytes.
 // Never regenerate them: a format change needs a new version, as described in FORMAT.md.
 func TestFormats(t *testing.T) {
-	const goldenDir = "testdata/v2"
+	const goldenDir = "testdata/format/v2"
 	disk := vfstest.NewMem()
 	writeGoldenData(t, disk)
 	now := goldenFiles(t, disk, testData)
@@ -139,34 +140,65 @@ func TestFormats(t *testing.T) {
 	}
 }
 
-// Open rejects a segment or journal with a newer version, and rebuilds such an index or snapshot.
-func TestNewerFormatVersions(t *testing.T) {
+// withLaterFormat increments a byte in the header of a file, and updates the header's checksum.
+func withLaterFormat(name string, b []byte, at int) []byte {
+	b = bytes.Clone(b)
+	b[at]++
+	switch path.Ext(name) {
+	case segmentSuffix:
+		rechecksum(b)
+	case producersSuffix:
+		binary.BigEndian.PutUint32(b[24:], snapshotCRC(b))
+	case ".journal":
+		binary.BigEndian.PutUint32(b[36:], crc32.Checksum(b[:36], castagnoli))
+	}
+	return b
+}
+
+// Every header has its version and its flags at these positions.
+const versionByte, flagsByte = 9, 10
+
+func TestLaterFormatsAreRejectedUnchanged(t *testing.T) {
+	disk := vfstest.NewMem()
+	writeGoldenData(t, disk)
+	removeCheckpoints(t, disk) // a checkpoint replaces the producer snapshots
+	for _, suffix := range []string{segmentSuffix, producersSuffix, ".journal"} {
+		for _, at := range []int{versionByte, flagsByte} {
+			later := copyDisk(t, disk)
+			for name, b := range goldenFiles(t, later, testData) {
+				if path.Ext(name) == suffix {
+					b = withLaterFormat(name, b, at)
+				}
+				overwriteFile(t, later, name, b)
+				name = strings.Replace(name, "topic", testShard.Topic.String(), 1) // where Inspect finds it
+				testutil.Must(t, later.MkdirAll(path.Dir(name), 0o755))
+				overwriteFile(t, later, name, b)
+			}
+			before := goldenFiles(t, later, testData)
+			_, err := Inspect(later, testData, InspectOptions{VerifyAll: true}, nil) // a repair starts from its report
+			testutil.ExpectNewerFormat(t, err)
+			if suffix == ".journal" {
+				_, err = journal.Open(later, testData+"/journal", journal.Options{})
+			} else {
+				_, err = newEnv(t, later).tryOpen()
+			}
+			testutil.ExpectNewerFormat(t, err)
+			if !maps.EqualFunc(before, goldenFiles(t, later, testData), bytes.Equal) {
+				t.Errorf("%s, byte %d: files have changed", suffix, at)
+			}
+		}
+	}
+}
+
+func TestDerivedFilesOfALaterFormatAreRebuilt(t *testing.T) {
 	disk := vfstest.NewMem()
 	writeGoldenData(t, disk)
 	for name, b := range goldenFiles(t, disk, testData) {
-		newer := bytes.Clone(b)
-		newer[9]++ // every format has its version here
-		if path.Ext(name) == segmentSuffix {
-			rechecksum(newer)
-		}
-		corrupted := copyDisk(t, disk)
-		overwriteFile(t, corrupted, name, newer)
-		switch path.Ext(name) {
-		case segmentSuffix:
-			_, err := newEnv(t, corrupted).tryOpen()
-			var d *CorruptionError
-			if !errors.As(err, &d) || d.File != name || !strings.Contains(err.Error(), "version") {
-				t.Errorf("%s: %v", name, err)
-			}
-		case indexSuffix, producersSuffix, entriesSuffix, ".0", ".1": // these can be rebuilt
-			l := newEnv(t, corrupted).open()
-			if got := mustReadRecords(t, l, 1); len(got) == 0 {
+		if path.Ext(name) == indexSuffix || isCheckpointFile(name) {
+			later := copyDisk(t, disk)
+			overwriteFile(t, later, name, withLaterFormat(name, b, versionByte))
+			if got := mustReadRecords(t, newEnv(t, later).open(), 1); len(got) == 0 {
 				t.Errorf("%s: nothing can be read", name)
-			}
-		default:
-			if _, err := journal.Open(corrupted, testData+"/journal", journal.Options{}); err == nil ||
-				!strings.Contains(err.Error(), "version") {
-				t.Errorf("%s: %v", name, err)
 			}
 		}
 	}
@@ -205,5 +237,97 @@ func TestOlderFormatsAreRejectedUnchanged(t *testing.T) {
 				t.Errorf("%s: %s has changed", suffix, name)
 			}
 		}
+	}
+}
+
+func TestSegmentHeaderFormat(t *testing.T) {
+	want := segmentHeader{base: 11, created: 12, compacted: true, end: 14, cleanEnd: 13}
+	got, _, err := parseSegmentHeader(testutil.Fixture(t, "segment-header", appendSegmentHeader(nil, want)))
+	testutil.ExpectDecoded(t, want, got, err)
+}
+
+func TestTransactionMarkerFormat(t *testing.T) {
+	for name, commit := range map[string]bool{"commit-marker": true, "abort-marker": false} {
+		want := recordbatch.Marker{
+			ProducerID: 11, ProducerEpoch: 12, CoordinatorEpoch: 13, Commit: commit, First: 14, Stable: 15,
+		}
+		written, err := want.Build(16)
+		testutil.Must(t, err)
+		h, batch, _, err := recordbatch.Next(testutil.Fixture(t, name, written))
+		got, _ := recordbatch.ParseMarker(&h, batch)
+		testutil.ExpectDecoded(t, want, got, err)
+	}
+}
+
+func TestProducerSnapshotFormat(t *testing.T) {
+	want, got := newProducerTable(1, 1), newProducerTable(1, 1)
+	want.generationStarts = 11
+	p := want.insert(12, 13)
+	p.lastWrite, p.lastSeq, p.coordinatorEpoch, p.txnStart = 14, 15, 16, 17
+	p.addBatch(batchMetadata{first: 18, last: 19, base: 20, timestamp: 21}, 1)
+	off, err := got.loadSnapshot(testutil.Fixture(t, "producers", want.appendSnapshot(nil, 22)))
+	testutil.ExpectDecoded(t, ids.Offset(22), off, err)
+	fields := func(table *producerTable) []any {
+		p := table.lru.Front()
+		return []any{
+			table.generationStarts, p.id, p.epoch, p.lastWrite, p.lastSeq, p.coordinatorEpoch, p.txnStart, p.recent,
+		}
+	}
+	testutil.ExpectDecoded(t, fields(want), fields(got), nil)
+}
+
+func pinnedIndex() (indexHeader, []indexEntry) {
+	head := indexHeader{
+		identity: 11, base: 100, end: 200, fileBytes: 5000, maxTimestamp: 900, firstTimestamp: 700, blockCRC: 12,
+		prefixCRC: 13, entries: 2, epochs: epochTable{{epoch: 14, offset: 100}, {epoch: 15, offset: 150}},
+		hasAborted: true, aborted: []AbortedTransaction{{ProducerID: 16, First: 110, Marker: 130, Stable: 120}},
+	}
+	return head, []indexEntry{
+		{pos: segmentHeaderBytes, maxTimestampBefore: noTimestamp},
+		{rel: 17, pos: 4000, prevBlockCRC: 18, maxTimestampBefore: 800},
+	}
+}
+
+func expectPinnedIndex(t *testing.T, got indexHeader, x *index) {
+	t.Helper()
+	head, entries := pinnedIndex()
+	got.entryCRC, got.aborted = 0, x.abortedView()
+	testutil.ExpectDecoded(t, []any{head, entries}, []any{got, x.view()}, nil)
+}
+
+func TestIndexAndEntriesFormats(t *testing.T) {
+	head, entries := pinnedIndex()
+	got, x, err := parseIndex(testutil.Fixture(t, "index", appendIndexFile(nil, head, entries)), 0, 0)
+	testutil.Must(t, err)
+	expectPinnedIndex(t, got, x)
+
+	disk := vfstest.NewMem()
+	written, chain := encodeEntries(entries, 0)
+	overwriteFile(t, disk, "entries", testutil.Fixture(t, "entries", written))
+	f, err := disk.OpenFile("entries", os.O_RDONLY, 0)
+	testutil.Must(t, err)
+	defer f.Close()
+	list, _, err := readEntries(f, 0, len(entries), chain)
+	testutil.ExpectDecoded(t, entries, list, err)
+}
+
+func TestCheckpointFormat(t *testing.T) {
+	head, entries := pinnedIndex()
+	_, x, err := parseIndex(appendIndexFile(nil, head, entries), 0, 0)
+	testutil.Must(t, err)
+	ended, snapshot := []endedTransaction{{marker: 130, stableBefore: 105, restored: true}}, []byte("producers")
+	written := encodeCheckpoint(head, x.entries.Load(), ended, snapshot)
+	got, err := parseCheckpoint(testutil.Fixture(t, "checkpoint", written))
+	testutil.Must(t, err)
+	expectPinnedIndex(t, got.head, got.index)
+	testutil.ExpectDecoded(t, []any{ended, snapshot}, []any{got.ended, got.snapshot}, nil)
+
+	// These checkpoints omit the entries that are in the entries file.
+	files := removeCheckpoints(t, transactionalLog(t))
+	for name, b := range files {
+		testutil.Fixture(t, "transactional/"+path.Base(name), b)
+	}
+	if len(files) != checkpointSlots+1 {
+		t.Errorf("the log has %d checkpoint and entries files", len(files))
 	}
 }

@@ -162,8 +162,7 @@ func (r *recovery) remove(file, reason string, lost int64) {
 	r.actions = append(r.actions, repairAction{kind: repairRemove, file: file, reason: reason, lost: lost})
 }
 
-// listFiles reads the directory and each segment's header. It finishes the listing before it reports an unknown
-// format version.
+// listFiles reads the directory and each segment's header.
 func (r *recovery) listFiles() error {
 	entries, err := r.fs.ReadDir(r.dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -173,14 +172,10 @@ func (r *recovery) listFiles() error {
 		return err
 	}
 	var indexes []ids.Offset
-	var formatErr error
 	for _, e := range entries {
 		if base, ok := parseOffsetName(e.Name, segmentSuffix); ok {
 			f, err := r.readSegmentHeader(base)
-			if errors.Is(f.headerErr, errFormat) && formatErr == nil {
-				formatErr, err = err, nil
-			}
-			if err != nil && !errors.Is(f.headerErr, errFormat) {
+			if err != nil {
 				return err
 			}
 			r.files = append(r.files, f)
@@ -202,7 +197,7 @@ func (r *recovery) listFiles() error {
 		}
 		r.indexes[base] = true
 	}
-	return formatErr
+	return nil
 }
 
 // readSegmentHeader returns the size and header of the segment file with the given base offset.
@@ -226,8 +221,8 @@ func (r *recovery) readSegmentHeader(base ids.Offset) (segmentFile, error) {
 	if p.headerErr == nil && p.header.base != base {
 		p.headerErr = errSegmentHeader
 	}
-	if errors.Is(p.headerErr, errFormat) {
-		return p, r.corruptionAt(name, 8, "%v", p.headerErr)
+	if errors.Is(p.headerErr, ErrLaterFormat) {
+		return p, &fs.PathError{Op: "read", Path: name, Err: p.headerErr}
 	}
 	return p, nil
 }

@@ -2,7 +2,6 @@ package log
 
 import (
 	"errors"
-	"fmt"
 	"os"
 
 	"github.com/felixlog/felix/internal/ids"
@@ -52,8 +51,8 @@ func (r *recovery) loadSnapshot(off ids.Offset) (loaded bool, err error) {
 	}
 	t := newProducerTable(r.recoveryInput.producers, r.batches)
 	stored, err := t.loadSnapshot(b)
-	if errors.Is(err, errOldSnapshot) {
-		return false, fmt.Errorf("%s: %w", r.path(off, producersSuffix), err) // a rebuild could forget producers
+	if errors.Is(err, errOldSnapshot) || errors.Is(err, ErrLaterFormat) { // a rebuild could forget producers
+		return false, &os.PathError{Op: "read", Path: r.path(off, producersSuffix), Err: err}
 	}
 	usable := err == nil && stored == off // a damaged snapshot is rebuilt from the batches
 	if usable {

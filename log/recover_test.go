@@ -8,6 +8,7 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/journal"
@@ -269,6 +270,11 @@ func TestRecoveryOfMissingOrCorruptSegments(t *testing.T) {
 					}
 				} else {
 					overwriteFile(t, disk, name, tc.corrupt(readFile(t, disk, name)))
+				}
+				if strings.HasPrefix(tc.name, "middle_unknown_") { // a later format is not damage
+					_, err := newEnv(t, disk).tryOpen()
+					testutil.ExpectNewerFormat(t, err)
+					return
 				}
 				report := inspect(t, disk, InspectOptions{})
 				l, err := newEnv(t, disk).tryOpen()

@@ -156,7 +156,7 @@ func planClosedRepair(l *Log) (*SegmentRepair, error) {
 	if d.followsGap {
 		i--
 	}
-	if i < 0 || errors.Is(rec.files[i].headerErr, errFormat) {
+	if i < 0 {
 		return nil, ErrNotRepairable
 	}
 	if i+2 == len(rec.files) && errors.Is(rec.files[i+1].headerErr, errBlankHeader) && !d.followsGap {

@@ -78,7 +78,11 @@ func (l *Log) PreserveAndReset(st StartState) error { return l.reset(st, true) }
 
 func (l *Log) reset(st StartState, preserve bool) error {
 	producers := newProducerTable(l.shared.MaxProducers, l.shared.ProducerBatches)
-	if off, err := producers.loadSnapshot(st.Producers); err != nil || off != st.Base || st.Epoch < ids.NoEpoch {
+	off, err := producers.loadSnapshot(st.Producers)
+	if errors.Is(err, ErrLaterFormat) {
+		return errcode.Newf(errcode.InvalidRequest, "log: start state for offset %d: %w", st.Base, err)
+	}
+	if err != nil || off != st.Base || st.Epoch < ids.NoEpoch {
 		return errcode.Newf(errcode.InvalidRequest, "log: invalid start state for offset %d", st.Base)
 	}
 	l.preemptCompaction()

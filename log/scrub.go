@@ -38,9 +38,6 @@ func (r *recovery) scrub(base, next ids.Offset) (*scrubResult, error) {
 	f, err := r.readSegmentHeader(base)
 	out := &scrubResult{end: base, epoch: ids.NoEpoch, maxTimestamp: -1}
 	switch {
-	case errors.Is(f.headerErr, errFormat): // unknown format; the rest cannot be parsed
-		out.addCorruption(8, f.headerErr)
-		return out, nil
 	case isMediaError(err):
 		out.addCorruption(0, err)
 		return out, nil

@@ -61,7 +61,6 @@ func appendSegmentHeader(dst []byte, h segmentHeader) []byte {
 var (
 	errBlankHeader   = errors.New("segment header is blank")
 	errSegmentHeader = errors.New("segment header is damaged")
-	errFormat        = errors.New("format version is unknown")
 )
 
 // parseSegmentHeader decodes the header at the start of b. identity is its checksum, which ties an index to this
@@ -78,7 +77,7 @@ func parseSegmentHeader(b []byte) (h segmentHeader, identity uint32, err error) 
 	intact := crc32.Checksum(b[:segmentHeaderBytes-4], castagnoli) == identity
 	if v := binary.BigEndian.Uint16(b[8:]); v != segmentVersion {
 		if intact {
-			return h, 0, fmt.Errorf("%w: %d", errFormat, v)
+			return h, 0, fmt.Errorf("%w: format version %d", ErrLaterFormat, v)
 		}
 		return h, 0, errSegmentHeader
 	}
@@ -87,7 +86,7 @@ func parseSegmentHeader(b []byte) (h segmentHeader, identity uint32, err error) 
 	}
 	flags := binary.BigEndian.Uint16(b[10:])
 	if flags&^flagCompacted != 0 {
-		return h, 0, fmt.Errorf("%w: flags %#x", errFormat, flags)
+		return h, 0, fmt.Errorf("%w: flags %#x", ErrLaterFormat, flags)
 	}
 	h = segmentHeader{
 		base:      ids.Offset(binary.BigEndian.Uint64(b[12:])),

@@ -3,6 +3,7 @@ package log
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"hash/crc32"
 
 	"github.com/felixlog/felix/internal/ids"
@@ -66,13 +67,14 @@ func snapshotCRC(b []byte) uint32 {
 // an error.
 func (t *producerTable) loadSnapshot(b []byte) (ids.Offset, error) {
 	if len(b) < snapshotHeaderBytes || string(b[:8]) != snapshotMagic ||
-		binary.BigEndian.Uint16(b[10:]) != 0 || snapshotCRC(b) != binary.BigEndian.Uint32(b[24:]) {
+		snapshotCRC(b) != binary.BigEndian.Uint32(b[24:]) {
 		return 0, errSnapshot
 	}
-	if version := binary.BigEndian.Uint16(b[8:]); version < snapshotVersion {
+	switch version, flags := binary.BigEndian.Uint16(b[8:]), binary.BigEndian.Uint16(b[10:]); {
+	case version < snapshotVersion:
 		return 0, errOldSnapshot
-	} else if version != snapshotVersion {
-		return 0, errSnapshot
+	case version > snapshotVersion || flags != 0:
+		return 0, fmt.Errorf("%w: producer snapshot version %d, flags %#x", ErrLaterFormat, version, flags)
 	}
 	off := ids.Offset(binary.BigEndian.Uint64(b[12:]))
 	count := int(binary.BigEndian.Uint32(b[20:]))

@@ -28,7 +28,10 @@ const (
 	kindNormalize kind = 'n'
 )
 
-var errMalformedRecord = errors.New("schemas: malformed record, or one from a newer release")
+var (
+	errMalformedRecord = errors.New("schemas: malformed record")
+	errUnknownRecord   = errors.New("schemas: a record of an unknown version or kind needs a newer release")
+)
 
 // tenantID identifies a registry. A recreated tenant gets a new one.
 type tenantID struct {
@@ -77,15 +80,18 @@ type value struct {
 // decodeRecord parses a record of the log. The value is nil for a tombstone.
 func decodeRecord(rawKey, rawValue []byte) (t tenantID, k key, v *value, _ error) {
 	rest, known := strings.CutPrefix(string(rawKey), formatVersion)
+	if !known && len(rawKey) > 0 {
+		return t, "", nil, errUnknownRecord
+	}
 	t.name, rest, _ = strings.Cut(rest, "\x00")
-	if !known || len(rest) <= 8 {
+	if len(rest) <= 8 {
 		return t, "", nil, errMalformedRecord
 	}
 	t.incarnation, k = binary.BigEndian.Uint64([]byte(rest[:8])), key(rest[8:])
+	var err error
 	if rawValue != nil {
-		if v = new(value); json.Unmarshal(rawValue, v) != nil {
-			return t, "", nil, errMalformedRecord
-		}
+		v = new(value)
+		err = json.Unmarshal(rawValue, v)
 	}
 	valid := false
 	switch kind(k[0]) {
@@ -95,8 +101,10 @@ func decodeRecord(rawKey, rawValue []byte) (t tenantID, k key, v *value, _ error
 		valid = len(k) > 2+numberBytes
 	case kindLevel, kindMode, kindLastID, kindNormalize:
 		valid = true
+	default:
+		return t, "", nil, errUnknownRecord
 	}
-	if !valid {
+	if err != nil || !valid {
 		return t, "", nil, errMalformedRecord
 	}
 	return t, k, v, nil

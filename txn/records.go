@@ -21,7 +21,10 @@ const (
 	partitionBytes  = topicIDBytes + 4
 )
 
-var errBadRecord = errors.New("txn: the record is malformed, or was written by a newer release")
+var (
+	errBadRecord     = errors.New("txn: malformed record")
+	errUnknownRecord = errors.New("txn: a record of an unknown version or state needs a newer release")
+)
 
 // ShardOf returns the shard of the transactions topic that stores k. Its leader is the coordinator.
 func ShardOf(k Key) int32 {
@@ -35,6 +38,9 @@ func encodeKey(k Key) []byte {
 }
 
 func parseKey(b []byte) (Key, error) {
+	if len(b) > 0 && b[0] > recordVersion {
+		return Key{}, errUnknownRecord
+	}
 	if len(b) < keyPrefixBytes || b[0] != recordVersion {
 		return Key{}, errBadRecord
 	}
@@ -67,12 +73,17 @@ func parseValue(b []byte) (t Transaction, _ error) {
 			return t, errBadRecord
 		}
 		t.User, b = string(rest[:size]), rest[size:]
+	case len(b) > 0 && b[0] > userVersion:
+		return t, errUnknownRecord
 	default:
 		return t, errBadRecord
 	}
 	n, err := binary.Decode(b, binary.BigEndian, &t.Status)
 	b = b[n:]
-	if err != nil || t.State > CompleteAbort || len(b)%partitionBytes != 0 {
+	if t.State > CompleteAbort {
+		return t, errUnknownRecord
+	}
+	if err != nil || len(b)%partitionBytes != 0 {
 		return t, errBadRecord
 	}
 	for p := range slices.Chunk(b, partitionBytes) {

@@ -222,13 +222,23 @@ func (m *Manifest) Time() (time.Time, error) { return time.Parse(idLayout, m.ID)
 func newID(now time.Time) string { return now.UTC().Format(idLayout) }
 
 func decodeManifest(b []byte) (*Manifest, error) {
+	// The version comes first, because the other fields of a later one may not parse.
+	var head struct {
+		Version int `json:"version"`
+	}
+	switch _, err := unseal(b, &head); {
+	case err != nil:
+		return nil, err
+	case head.Version > tieredFormatVersion:
+		return nil, fmt.Errorf("an %w wrote this backup in format %d, which needs a newer release",
+			errIncompatible, head.Version)
+	case head.Version < FormatVersion:
+		return nil, fmt.Errorf("an %w wrote this backup in format %d; this build supports %d and %d",
+			errIncompatible, head.Version, FormatVersion, tieredFormatVersion)
+	}
 	m := new(Manifest)
 	if _, err := unseal(b, m); err != nil {
 		return nil, err
-	}
-	if m.Version != FormatVersion && m.Version != tieredFormatVersion {
-		return nil, fmt.Errorf("an %w wrote this backup in format %d; this build supports %d and %d",
-			errIncompatible, m.Version, FormatVersion, tieredFormatVersion)
 	}
 	for o := range m.objects() {
 		if !objectName.MatchString(o.Name) {

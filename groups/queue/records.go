@@ -25,6 +25,7 @@ const (
 	keyHashesRecord
 	localRecord
 	cancellationRecord
+	firstUnknownRecord
 )
 
 const keyPrefixBytes = 9
@@ -89,6 +90,9 @@ func (m *machine) Apply(tx *projection.Tx, r *projection.Record) error {
 	if tx != nil {
 		return nil
 	}
+	if len(r.Key) > 0 && recordType(r.Key[0]) >= firstUnknownRecord {
+		return fmt.Errorf("a queue record of type %d needs a newer release", r.Key[0])
+	}
 	if len(r.Key) <= keyPrefixBytes || len(r.Key) > keyPrefixBytes+MaxGroupNameBytes {
 		return fmt.Errorf("invalid queue record key of %d bytes", len(r.Key))
 	}
@@ -97,7 +101,7 @@ func (m *machine) Apply(tx *projection.Tx, r *projection.Record) error {
 	anySize := t == userRecord || t == jobRecord || t == claimsRecord || t == keyHashesRecord
 	valid := anySize || fixed && (r.Value == nil || len(r.Value) == size)
 	if !valid || offset < 0 {
-		return fmt.Errorf("unknown queue record: type %d, offset %d, value of %d bytes", t, offset, len(r.Value))
+		return fmt.Errorf("invalid queue record: type %d, offset %d, value of %d bytes", t, offset, len(r.Value))
 	}
 	g := m.groups[string(name)]
 	if r.Value == nil {
@@ -128,7 +132,7 @@ func (g *group) apply(t recordType, offset ids.Offset, v []byte) error {
 		return block{g, offset}.applyKeys(t, v)
 	case deadLetterRecord:
 		if Reason(v[12]) >= numReasons {
-			return fmt.Errorf("unknown dead letter reason %d", v[12])
+			return fmt.Errorf("dead letter reason %d needs a newer release", v[12])
 		}
 		g.setDead(DeadLetter{offset, decodeInt64(v), binary.BigEndian.Uint32(v[8:]), Reason(v[12]), v[13] != 0})
 	case userRecord:

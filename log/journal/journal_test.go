@@ -497,8 +497,8 @@ func TestCorruptionIsNeverSilent(t *testing.T) {
 	newer[9] = formatVersion + 1
 	corrupted := disk.ProcessKillImage()
 	overwriteFile(t, corrupted, name, newer)
-	if _, err := Open(corrupted, dir, Options{}); !errors.Is(err, ErrVersion) {
-		t.Errorf("a newer version: %v", err)
+	if _, err := Open(corrupted, dir, Options{}); !errors.Is(err, errHeader) {
+		t.Errorf("a damaged version: %v", err)
 	}
 }
 

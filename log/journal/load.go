@@ -108,8 +108,8 @@ func load(fsys vfs.FS, dir string) (*loadResult, error) {
 	l.fileBytes = int64(len(b))
 	l.state = newState(true)
 	l.validBytes, err = replay(name, b, l.seq, l.state)
-	if errors.Is(err, ErrOldFormat) {
-		return nil, fmt.Errorf("%s: %w", name, ErrOldFormat) // not a CorruptionError
+	if errors.Is(err, ErrOldFormat) || errors.Is(err, ErrVersion) {
+		return nil, fmt.Errorf("%s: %w", name, errors.Unwrap(err)) // not a CorruptionError
 	}
 	return l, err
 }

@@ -55,7 +55,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 var (
 	errShort   = errors.New("record is truncated")
 	errCorrupt = errors.New("record checksum mismatch")
-	errUnknown = errors.New("unknown record kind")
+	errUnknown = fmt.Errorf("%w: unknown record kind", ErrVersion)
 )
 
 // appendRecord appends r to dst.
@@ -195,8 +195,8 @@ func appendHeader(dst []byte, h fileHeader) []byte {
 // Errors of a file header.
 var (
 	errHeader = errors.New("file header is damaged")
-	// ErrVersion reports a journal that a newer release may have written.
-	ErrVersion = errors.New("format version is unknown")
+	// ErrVersion reports an intact journal that a newer release wrote.
+	ErrVersion = errors.New("the journal needs a newer release")
 	// ErrOldFormat reports an intact journal of an incompatible build.
 	ErrOldFormat = errors.New("unsupported journal format: " +
 		"an incompatible build wrote it; see docs/guides/upgrade.md")
@@ -206,13 +206,13 @@ func parseHeader(b []byte) (h fileHeader, err error) {
 	if len(b) < headerBytes || string(b[:8]) != magic {
 		return h, errHeader
 	}
-	// Check the version before the checksum, because a newer version may have a different header layout.
-	version := binary.BigEndian.Uint16(b[8:])
-	if version > formatVersion {
-		return h, fmt.Errorf("%w: %d", ErrVersion, version)
-	}
+	// Every version has its checksum here, so a damaged version field does not look like a later format.
 	if crc32.Checksum(b[:headerBytes-4], castagnoli) != binary.BigEndian.Uint32(b[headerBytes-4:]) {
 		return h, errHeader
+	}
+	version := binary.BigEndian.Uint16(b[8:])
+	if version > formatVersion {
+		return h, fmt.Errorf("%w: format version %d", ErrVersion, version)
 	}
 	if version < formatVersion {
 		return h, ErrOldFormat

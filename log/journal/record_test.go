@@ -3,11 +3,14 @@ package journal
 import (
 	"bytes"
 	"errors"
+	"fmt"
+	"maps"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 var allowRecord = cmp.AllowUnexported(record{})
@@ -201,5 +204,22 @@ func TestReplayDistinguishesTornWriteFromCorruption(t *testing.T) {
 				t.Errorf("commit %d, want %d", commit, tc.commit)
 			}
 		})
+	}
+}
+
+func TestJournalFormat(t *testing.T) {
+	header := fileHeader{seq: 11, initialBytes: 120}
+	got, err := parseHeader(testutil.Fixture(t, "header", appendHeader(nil, header)))
+	testutil.ExpectDecoded(t, header, got, err)
+
+	missing := maps.Clone(payloadBytes)
+	for _, want := range sampleRecords() {
+		name := fmt.Sprintf("kind-%02d-log-%d", want.kind, want.shard.Kind)
+		got, _, err := parseRecord(testutil.Fixture(t, name, appendRecord(nil, want)))
+		testutil.ExpectDecoded(t, want, got, err)
+		delete(missing, want.kind)
+	}
+	for k := range missing {
+		t.Errorf("kind %d has no fixture", k)
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/replica"
 )
@@ -86,4 +87,42 @@ func FuzzHeader(f *testing.F) {
 			t.Fatalf("%+v became %+v: %v", first, second, err)
 		}
 	})
+}
+
+func TestHeaderFormat(t *testing.T) {
+	want := replica.Message{
+		Shard: ids.ShardID{Topic: ids.TopicID{11, 15: 12}, Partition: 13, Kind: ids.QueueLog},
+		Epoch: 14, Leader: 15, Seq: 16, Health: replica.Lost, Consumers: 2, Commit: 17, PurgeFloor: 18,
+		Expect: replica.Position{Epoch: 19, End: 20}, Keep: replica.Position{Epoch: 21, End: 22},
+		Transfer: log.Transfer{From: 23, End: 24, Start: 25, PurgedEnd: 26, CompactedEnd: 27, CleanEnd: 28},
+		Reset:    log.StartState{Base: 29, Epoch: 30}, Compaction: replica.CompactionLimits{End: 31, PurgeEnd: 32},
+	}
+	want.Logs[ids.RecordLog] = replica.LogState{
+		Position: replica.Position{Epoch: 33, End: 34},
+		Start:    35, Stored: 36, Commit: 37, PurgedEnd: 38, Conflict: true, Marker: 39, LostHead: 40,
+	}
+	want.Logs[ids.QueueLog] = replica.LogState{
+		Position: replica.Position{Epoch: 41, End: 42},
+		Start:    43, Stored: 44, Commit: 45, PurgedEnd: 46, Conflict: true, Marker: 47, LostHead: 48,
+	}
+	types := map[string]replica.MessageType{
+		"probe":           replica.MsgProbe,
+		"state":           replica.MsgState,
+		"fetch":           replica.MsgFetch,
+		"append":          replica.MsgAppend,
+		"truncate":        replica.MsgTruncate,
+		"reset":           replica.MsgReset,
+		"repair-request":  replica.MsgRepairRequest,
+		"repair-response": replica.MsgRepairResponse,
+	}
+	var got replica.Message
+	for name, kind := range types {
+		want.Type, want.Loading, want.NoFailback = kind, kind == replica.MsgProbe, kind == replica.MsgAppend
+		_, err := parseHeader(testutil.Fixture(t, name, appendHeader(nil, &want)), &got, 0)
+		testutil.ExpectDecoded(t, want, got, err)
+	}
+	want.Type = replica.MsgProbe + replica.MessageType(len(types))
+	if _, err := parseHeader(appendHeader(nil, &want), &got, 0); err == nil {
+		t.Errorf("type %d has no fixture", want.Type)
+	}
 }

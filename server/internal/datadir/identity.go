@@ -12,6 +12,9 @@ import (
 // identityVersion is the only supported format version of meta/node.json.
 const identityVersion = 1
 
+// ErrLaterFormat means that a newer release wrote meta/node.json, so a repair must not remove it.
+var ErrLaterFormat = errors.New("needs a newer release")
+
 // identity is the content of meta/node.json, which names the node that owns the data directory.
 type identity struct {
 	Version int    `json:"version"`
@@ -52,6 +55,8 @@ func readIdentity(path string) (id identity, err error) {
 		return id, fmt.Errorf("data directory: %w", err)
 	}
 	switch err := json.Unmarshal(text, &id); {
+	case id.Version > identityVersion: // even if another field has a new type
+		return identity{}, fmt.Errorf("%s has format version %d, which %w", path, id.Version, ErrLaterFormat)
 	case err != nil:
 		return identity{}, fmt.Errorf("%s: %w", path, err)
 	case id.Version != identityVersion:

@@ -2,8 +2,11 @@ package datadir
 
 import (
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 func TestCheckOwner(t *testing.T) {
@@ -28,4 +31,15 @@ func TestCheckOwner(t *testing.T) {
 			t.Errorf("%q: got %v, want an error that names the file", text, err)
 		}
 	}
+}
+
+func TestIdentityFormat(t *testing.T) {
+	dir, want := t.TempDir(), Membership{
+		ClusterID: "cluster", DirectoryID: "directory", Incarnation: 11, Process: 12, BootID: "boot", Synced: true,
+		Origin: "origin", JournalLost: true,
+	}
+	testutil.Must(t, Claim(dir, "node", want))
+	testutil.Fixture(t, "node.json", []byte(testutil.ReadFile(t, identityPath(dir))))
+	got, err := readIdentity(filepath.Join(testutil.FixtureDir, "node.json"))
+	testutil.ExpectDecoded(t, identity{Version: 1, NodeID: "node", Membership: want}, got, err)
 }

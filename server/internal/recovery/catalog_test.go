@@ -9,6 +9,7 @@ import (
 
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/metadata"
 )
@@ -77,4 +78,14 @@ func TestBrokerSavesTheCatalogOnlyForChangesThatAffectIt(t *testing.T) {
 	expect(lag(1), false)
 	learner := metadata.Reassignment{Topic: foreign, Replicas: []ids.BrokerID{2, 1}}
 	expect(metadata.ReassignPartitions{Changes: []metadata.Reassignment{learner}}, true)
+}
+
+func TestCatalogFormat(t *testing.T) {
+	b := metadata.NewBuilder(metadata.NewImage(nil))
+	b.SetMetadataVersion(metadata.MetadataV2)
+	b.SetClusterID("cluster")
+	want := Catalog{Image: b.Build(11), Journal: journal.Position{File: 12, Bytes: 13}}
+	got, err := decodeCatalog(testutil.Fixture(t, "catalog", want.encode()))
+	testutil.ExpectDecoded(t, want.Journal, got.Journal, err)
+	testutil.ExpectDecoded(t, []any{"cluster", uint64(11)}, []any{got.Image.ClusterID(), got.Image.Version()}, nil)
 }

@@ -157,14 +157,14 @@ func (s *State) checkRaft() error {
 func (s *State) checkJournal() (err error) {
 	s.journal, err = journal.Load(vfs.OS{}, s.path(journalName))
 	switch {
-	case isEnvironmental(err), errors.Is(err, journal.ErrOldFormat):
+	case isEnvironmental(err), errors.Is(err, journal.ErrOldFormat), errors.Is(err, journal.ErrVersion):
 		return fmt.Errorf("read the journal: %w", err)
 	case err != nil:
-		s.report(s.journalVerdict(err), journalName, "%v", err)
+		s.report(s.journalVerdict(), journalName, "%v", err)
 	case !s.journal.Found && s.used:
-		s.report(s.journalVerdict(err), journalName, "the journal is missing")
+		s.report(s.journalVerdict(), journalName, "the journal is missing")
 	case s.journal.End.Before(s.catalog.Journal):
-		s.report(s.journalVerdict(err), journalName, "the journal has been truncated or replaced by an older copy")
+		s.report(s.journalVerdict(), journalName, "the journal has been truncated or replaced by an older copy")
 	}
 	return nil
 }
@@ -176,7 +176,7 @@ func (s *State) checkIdentity() error {
 		s.owner = s.Image.Nodes()[0].ID
 	}
 	switch {
-	case isEnvironmental(err):
+	case isEnvironmental(err), errors.Is(err, datadir.ErrLaterFormat):
 		return err
 	case err != nil:
 		s.report(log.WouldRefuse, identityName, "%v", err)

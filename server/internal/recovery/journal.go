@@ -1,7 +1,6 @@
 package recovery
 
 import (
-	"errors"
 	"slices"
 
 	"github.com/felixlog/felix/internal/ids"
@@ -11,11 +10,11 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-// journalVerdict classifies a damaged or missing journal. loadErr may be nil. A new journal cannot detect missing
+// journalVerdict classifies a damaged or missing journal. A new journal cannot detect missing
 // records, so startup creates one only if other nodes can supply the records of every shard.
-func (s *State) journalVerdict(loadErr error) log.Verdict {
+func (s *State) journalVerdict() log.Verdict {
 	img := s.catalog.Image
-	if !s.member || img == nil || errors.Is(loadErr, journal.ErrVersion) {
+	if !s.member || img == nil {
 		return log.WouldRefuse
 	}
 	self, registered := img.NodeByID(s.owner)

@@ -1,0 +1,34 @@
+package cache
+
+import (
+	"testing"
+
+	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/replica/projection"
+)
+
+func TestRecordFormats(t *testing.T) {
+	pinned := map[byte]bool{}
+	sum := []byte{1, 2, 3, 4, 5, 6, 7, 8}
+	for name, want := range map[string]record{
+		"put":               {key: []byte(valueSpace + "key"), value: []byte("value"), expires: 11},
+		"put-with-base":     {key: []byte(valueSpace + "key"), value: []byte("value"), expires: 11, base: 12},
+		"counter":           {key: []byte(counterSpace + "key"), value: sum, expires: 11},
+		"counter-with-base": {key: []byte(counterSpace + "key"), value: sum, expires: 11, base: 12},
+	} {
+		key, value := testutil.RecordFixture(t, name, want.key, appendValue(nil, want.value, want.expires, want.base))
+		got, err := decodeRecord(&projection.Record{Key: key, Value: value})
+		testutil.ExpectDecoded(t, want, got, err)
+		pinned[key[0]] = true
+	}
+	for space := range byte(255) {
+		if _, err := decodeRecord(&projection.Record{Key: []byte{space, 'k'}}); err == nil && !pinned[space] {
+			t.Errorf("key space %d has no fixture", space)
+		}
+	}
+}
+
+func TestLaterFormatIsNotDamage(t *testing.T) {
+	_, err := decodeRecord(&projection.Record{Key: []byte{99}})
+	testutil.ExpectNewerFormat(t, err)
+}
