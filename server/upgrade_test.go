@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -29,6 +30,7 @@ import (
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/version"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/server"
 	"github.com/felixlog/felix/server/servertest"
 )
 
@@ -45,27 +47,43 @@ const (
 // releaseLayouts holds the number of nodes in each archive of a release.
 var releaseLayouts = map[string]int{"standalone": 1, "cluster": 3}
 
+// The stored releases that precede a feature.
+var (
+	beforeVersion2 = []string{"0.1.0"}
+	before020      = []string{"0.1.0", "0.2.0-rc.1"}
+)
+
 // storedStates lists the kinds of stored state. Each check reads the old state, and then writes to it.
 var storedStates = []struct {
 	write, check func(releaseFixture, context.Context)
+	absentFrom   []string
 }{
-	{releaseFixture.writeQueue, releaseFixture.checkQueue}, // first, before the delayed job is due
-	{releaseFixture.writeTopics, releaseFixture.checkTopics},
-	{releaseFixture.writeProducer, releaseFixture.checkProducer},
-	{releaseFixture.writeTransactions, releaseFixture.checkTransactions},
-	{releaseFixture.writeOffsets, releaseFixture.checkOffsets},
-	{releaseFixture.writeCache, releaseFixture.checkCache},
-	{releaseFixture.writeSchemas, releaseFixture.checkSchemas},
-	{releaseFixture.writeUsers, releaseFixture.checkUsers},
+	// The queues come first, before their delayed jobs are due.
+	{releaseFixture.writeQueue, releaseFixture.checkQueue, nil},
+	{releaseFixture.writeOrderedQueue, releaseFixture.checkOrderedQueue, beforeVersion2},
+	{releaseFixture.writeTopics, releaseFixture.checkTopics, nil},
+	{releaseFixture.writeProducer, releaseFixture.checkProducer, nil},
+	{releaseFixture.writeTransactions, releaseFixture.checkTransactions, nil},
+	{releaseFixture.writeOffsets, releaseFixture.checkOffsets, nil},
+	{releaseFixture.writeCache, releaseFixture.checkCache, nil},
+	{releaseFixture.writeSchemas, releaseFixture.checkSchemas, nil},
+	{releaseFixture.writeUsers, releaseFixture.checkUsers, nil},
+	{releaseFixture.writeTieredTopic, releaseFixture.checkTieredTopic, beforeVersion2},
+	{releaseFixture.writeMirror, releaseFixture.checkMirror, beforeVersion2},
+	{releaseFixture.writeImportedSchemas, releaseFixture.checkImportedSchemas, beforeVersion2},
+	{releaseFixture.writeCancelledJob, releaseFixture.checkCancelledJob, before020},
+	{releaseFixture.writeDeadLetterAuthor, releaseFixture.checkDeadLetterAuthor, before020},
 }
 
 func addReleaseData(t *testing.T) {
 	for layout, nodes := range releaseLayouts {
 		memnet.Run(t, "write/"+layout, func(t *testing.T) {
-			f := newReleaseFixture(t)
+			f := newReleaseFixture(t, version.Release)
 			f.startNodes(nodes)
 			for _, state := range storedStates {
-				state.write(f, t.Context())
+				if f.has(state.absentFrom) {
+					state.write(f, t.Context())
+				}
 			}
 			// After this many metadata changes, the controllers store a snapshot.
 			f.Nodes[0].CreateStream("changed", 1)
@@ -76,12 +94,16 @@ func addReleaseData(t *testing.T) {
 			f.setTopic("changed", "max.message.bytes", "100000")
 			if nodes > 1 {
 				f.Nodes[0].Kill()
+			} else {
+				(&backupFixture{t: t, node: f.Nodes[0], location: filepath.Join(f.dir, "backup")}).backUp()
 			}
 			for _, s := range f.Nodes {
 				s.Stop()
 				f.must(nil, os.RemoveAll(filepath.Join(s.DataDir(), "dev"))) // a TLS key and local paths
 			}
-			f.pack(filepath.Join(releasesDir, version.Release, layout+".tar.gz"))
+			checkpoints, err := filepath.Glob(filepath.Join(f.dir, "*/shards/*/*/checkpoint.*"))
+			f.want("true <nil>", len(checkpoints) > 0, err)
+			f.pack(filepath.Join(releasesDir, f.release, layout+".tar.gz"))
 		})
 	}
 }
@@ -102,21 +124,61 @@ func TestServerStartsOnTheDataOfEveryRelease(t *testing.T) {
 	for _, release := range releases {
 		for layout, nodes := range releaseLayouts {
 			memnet.Run(t, release.Name()+"/"+layout, func(t *testing.T) {
-				f := newReleaseFixture(t)
-				f.unpack(filepath.Join(releasesDir, release.Name(), layout+".tar.gz"))
-				time.Sleep(releaseDataAge)
-				f.startNodes(nodes)
-				ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
-				defer cancel()
-				for _, state := range storedStates {
-					state.check(f, ctx)
-				}
-				if release.Name() == "0.1.0" {
-					f.finalizeVersion2(ctx)
-				}
+				openRelease(t, release.Name(), layout).startAndCheck(nodes)
 			})
 		}
+		if slices.Contains(beforeVersion2, release.Name()) {
+			continue // the archive has no backup
+		}
+		memnet.Run(t, release.Name()+"/backup", func(t *testing.T) {
+			openRelease(t, release.Name(), "standalone").restore().startAndCheck(1)
+		})
 	}
+}
+
+func openRelease(t *testing.T, release, layout string) releaseFixture {
+	f := newReleaseFixture(t, release)
+	f.unpack(filepath.Join(releasesDir, release, layout+".tar.gz"))
+	time.Sleep(releaseDataAge)
+	return f
+}
+
+func (f releaseFixture) startAndCheck(nodes int) {
+	f.startNodes(nodes)
+	ctx, cancel := context.WithTimeout(f.t.Context(), 5*time.Minute)
+	defer cancel()
+	for _, state := range storedStates {
+		if f.has(state.absentFrom) {
+			state.check(f, ctx)
+		}
+	}
+	if !f.has(beforeVersion2) {
+		f.finalizeVersion2(ctx)
+	}
+}
+
+// restore restores the backup into a new directory and a new bucket.
+func (f releaseFixture) restore() releaseFixture {
+	location := filepath.Join(f.dir, "backup")
+	f.dir, f.restored = f.t.TempDir(), true
+	config := filepath.Join(f.dir, "felix.yml")
+	f.must(nil, os.WriteFile(config, []byte("tiered_storage.url: "+f.bucketURL()), 0o600))
+	var out strings.Builder
+	args := []string{"restore", location, "--config", config, "--data-dir", filepath.Join(f.dir, "node-1")}
+	if server.Main(f.t.Context(), server.Process{Args: args, Out: &out, Err: &out}) != 0 {
+		f.t.Fatal(out.String())
+	}
+	return f
+}
+
+// bucketURL creates the bucket's directory if it is missing. It returns "" for a release without tiered storage.
+func (f releaseFixture) bucketURL() string {
+	if !f.has(beforeVersion2) {
+		return ""
+	}
+	dir := filepath.Join(f.dir, "bucket")
+	f.must(nil, os.MkdirAll(dir, 0o700))
+	return "file://" + dir
 }
 
 // finalizeVersion2 checks that a new feature is off, with the remedy in its error and in the status, until an operator
@@ -149,28 +211,35 @@ func (f releaseFixture) finalizeVersion2(ctx context.Context) {
 	f.want("false", bytes.Contains(f.Nodes[0].CallAPI(http.MethodGet, status, nil), []byte(`"upgrade"`)))
 }
 
-// releaseFixture runs nodes whose data directories are in dir.
+// releaseFixture runs nodes whose data directories, bucket and backup are in dir.
 type releaseFixture struct {
 	*queueFixture
-	dir string
+	dir      string
+	release  string // that wrote the data
+	restored bool   // the data comes from the backup
 }
 
-func newReleaseFixture(t *testing.T) releaseFixture {
-	return releaseFixture{&queueFixture{t: t, start: time.Now()}, t.TempDir()}
+func newReleaseFixture(t *testing.T, release string) releaseFixture {
+	return releaseFixture{queueFixture: &queueFixture{t: t, start: time.Now()}, dir: t.TempDir(), release: release}
 }
+
+// has reports whether the data has a kind of state that the given releases lack.
+func (f releaseFixture) has(absentFrom []string) bool { return !slices.Contains(absentFrom, f.release) }
 
 func (f releaseFixture) startNodes(nodes int) {
 	set := servertest.WithSetting
 	compaction := set("storage.retention_interval_seconds", "1")
 	sasl := set("FELIX_KAFKA_SASL_PLAIN_USERS", "default:"+releasePassword) // also enables SCRAM
+	bucket := set("tiered_storage.url", f.bucketURL())
 	if nodes == 1 {
 		// As in a cluster, the CA and the tokens are outside the data directory, and are new on every run.
 		credentials := set("development_dir", f.t.TempDir())
-		s := servertest.Start(f.t, compaction, sasl, credentials, servertest.WithDataDir(filepath.Join(f.dir, "node-1")))
+		s := servertest.Start(f.t, compaction, sasl, bucket, credentials,
+			servertest.WithDataDir(filepath.Join(f.dir, "node-1")))
 		f.Cluster = &servertest.Cluster{Nodes: []*servertest.Server{s}}
 	} else {
 		// Raft stores the addresses of its members, so they must be the same on every run.
-		f.Cluster = servertest.NewCluster(f.t, nodes, compaction, sasl,
+		f.Cluster = servertest.NewCluster(f.t, nodes, compaction, sasl, bucket,
 			set("controllers", "node-1@127.0.0.1:5101,node-2@127.0.0.1:5102,node-3@127.0.0.1:5103"))
 		for i, s := range f.Nodes {
 			s.Configure(servertest.WithDataDir(filepath.Join(f.dir, s.ID())), set("peer_bind", fmt.Sprint("127.0.0.1:", 5101+i)))
@@ -291,7 +360,8 @@ func (f releaseFixture) writeTopics(ctx context.Context) {
 
 func (f releaseFixture) checkTopics(ctx context.Context) {
 	topics, err := f.admin.ListTopics(ctx)
-	f.want("[changed compacted events idempotent jobs payments] 2 <nil>", topics.Names(), len(topics["events"].Partitions), err)
+	names := slices.DeleteFunc(topics.Names(), func(name string) bool { return strings.HasPrefix(name, "v2-") })
+	f.want("[changed compacted events idempotent jobs payments] 2 <nil>", names, len(topics["events"].Partitions), err)
 	f.want(fmt.Sprint(len(f.Nodes)), topics["events"].Partitions.NumReplicas())
 	described, err := f.admin.DescribeTopicConfigs(ctx, "compacted")
 	f.must(nil, err)
@@ -346,24 +416,24 @@ func (f releaseFixture) checkProducer(ctx context.Context) {
 	}
 }
 
-func (f releaseFixture) transact(ctx context.Context, id string, end kgo.TransactionEndTry) {
+func (f releaseFixture) transact(ctx context.Context, topic, id string, end kgo.TransactionEndTry) {
 	c := f.dial(kgo.TransactionalID(id))
 	f.must(nil, c.BeginTransaction())
-	f.produce(ctx, c, "payments", "by", id)
+	f.produce(ctx, c, topic, "by", id)
 	f.must(nil, c.EndTransaction(ctx, end))
 	time.Sleep(time.Second) // the marker may be written after the response
 }
 
 func (f releaseFixture) writeTransactions(ctx context.Context) {
 	f.Nodes[0].CreateStream("payments", 1)
-	f.transact(ctx, "a", kgo.TryAbort)
-	f.transact(ctx, "b", kgo.TryCommit)
+	f.transact(ctx, "payments", "a", kgo.TryAbort)
+	f.transact(ctx, "payments", "b", kgo.TryCommit)
 }
 
 func (f releaseFixture) checkTransactions(ctx context.Context) {
 	described, err := f.admin.DescribeTransactions(ctx, "a", "b")
 	f.want("CompleteAbort CompleteCommit <nil>", described["a"].State, described["b"].State, err)
-	f.transact(ctx, "a", kgo.TryCommit)
+	f.transact(ctx, "payments", "a", kgo.TryCommit)
 	f.want("[2:by=b 4:by=a]", f.consume(ctx, "payments", 2))
 }
 
@@ -415,7 +485,12 @@ func (f releaseFixture) writeSchemas(context.Context) {
 func (f releaseFixture) checkSchemas(context.Context) {
 	stored := f.registry().call(http.MethodGet, "/subjects/events-value/versions/1", "")
 	f.want(`1 {"name":"Event","type":"record","fields":[]}`, stored.ID, stored.Schema)
-	f.want("2", f.registry().register("new-value", "New").ID)
+	next := 2
+	if f.has(beforeVersion2) {
+		next = lastImportedSchemaID + 1
+	}
+	id := f.registry().register("new-value", "New").ID
+	f.want(fmt.Sprint(true, f.restored), id >= next, id > next) // a restored registry skips IDs
 }
 
 // newUserAdmin creates a user that may manage users and ACLs, which anonymous clients may not.
