@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -110,4 +111,16 @@ func TestOrderedQueueLinksToTheJobThatBlocksAKey(t *testing.T) {
 	const record = "/streams/default/orders/records/0/0"
 	b.get("/queues/default/orders/g").want(http.StatusOK, "Blocked", record, "2 jobs")
 	b.get(record).want(http.StatusOK, "account-7")
+}
+
+func TestLowerRetentionFindsADelayedJobWithoutAQueue(t *testing.T) {
+	node := servertest.Start(t)
+	node.CreateStream("jobs", 1)
+	conn := must[*kgo.Client](t)(kgo.NewClient(kgo.SeedBrokers(node.Addrs().Kafka)))
+	defer conn.Close()
+	due := kgo.RecordHeader{Key: "felix-deliver-at", Value: fmt.Append(nil, time.Now().Add(2*time.Hour).UnixMilli())}
+	job := &kgo.Record{Topic: "jobs", Value: make([]byte, 1000), Headers: []kgo.RecordHeader{due}} // it is compressed
+	must[*kgo.Record](t)(conn.ProduceSync(t.Context(), job).First())
+	signInByLink(t, node).post("/streams/default/jobs/settings", "action", "configure", "max_age", "1h").
+		want(http.StatusUnprocessableEntity, "up to 1 unfinished job")
 }

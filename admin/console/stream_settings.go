@@ -2,10 +2,12 @@ package console
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"math"
 	"net/http"
 	"strings"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -179,10 +181,15 @@ func (r *request) checkKeepsJobs(c *kafka.Client, page *streamPage, plan kafka.R
 	}
 	var n int64
 	queues, err := getAll[apitypes.QueueGroup](r, r.namespacePath("streams", r.path("stream"), "queue-groups"))
+	if err == nil && c == nil && page.Topic != "" && r.console.opts.HasKafka() {
+		c, err = r.groupAdmin()
+	}
 	if err == nil {
-		n, err = plan.JobsAtRisk(r.ctx, c, page.Topic, &page.Stream, queues)
+		n, err = plan.JobsAtRisk(r.ctx, c, page.Topic, &page.Stream, queues, time.Now().Add(kafka.JobSearchTime))
 	}
 	switch {
+	case errors.Is(err, kafka.ErrSearchIncomplete):
+		return risky("This may delete records, and %v.", err)
 	case statusOf(err) == http.StatusForbidden:
 		return risky("This may delete unfinished jobs, and you do not have the permission to count them.")
 	case err != nil:

@@ -119,18 +119,24 @@ func (p RetentionChange) lowers(from, to int64) bool {
 }
 
 // JobsAtRisk returns an upper limit for the unfinished jobs that a lower retention deletes, summed over the queues of
-// s. c may be nil, which omits the partitions that no queue has used yet.
+// s. c may be nil, which omits the partitions that no queue has used yet. A topic without a queue is searched for
+// delayed jobs until searchUntil, and the error is ErrSearchIncomplete if that leaves the question open.
 func (p RetentionChange) JobsAtRisk(
 	ctx context.Context, c *Client, topic string, s *apitypes.Stream, queues []apitypes.QueueGroup,
+	searchUntil time.Time,
 ) (n int64, _ error) {
 	used := map[int]bool{}
 	for _, q := range queues {
 		used[q.Shard] = true
 		n += p.queueAtRisk(q)
 	}
-	hasQueue := len(queues) > 0 || s.HasQueueSettings
-	if c == nil || !hasQueue || len(used) == s.Shards {
+	if c == nil || !s.Durable || len(used) == s.Shards {
 		return n, nil
+	}
+	if len(queues) == 0 && !s.HasQueueSettings {
+		if found, err := p.deletesDelayedJob(ctx, c, topic, searchUntil); !found {
+			return 0, err
+		}
 	}
 	ranges, err := c.LogRanges(ctx, []string{topic})
 	for shard := 0; shard < s.Shards && err == nil; shard++ {

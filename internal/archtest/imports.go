@@ -70,7 +70,7 @@ var allowedImports = map[string][]string{
 	// parent.
 	"admin/api/apitypes":   {"mirror/mirrortypes"},
 	"admin/backup":         {},
-	"admin/kafka":          {"admin/api/apitypes"},
+	"admin/kafka":          {"admin/api/apitypes", "log/recordbatch"},
 	"felixproto/transport": {},
 	"felixproto/wire":      {},
 	"log/recordbatch":      {},

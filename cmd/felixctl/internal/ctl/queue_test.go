@@ -256,3 +256,19 @@ func TestLowerRetentionAsksBeforeItDeletesJobs(t *testing.T) {
 	run(cli.ExitUsage, "topic set jobs --set cleanup.policy=delete", question)
 	run(cli.ExitOK, "topic set jobs --set cleanup.policy=delete --yes")
 }
+
+func TestLowerRetentionFindsADelayedJobWithoutAQueue(t *testing.T) {
+	t.Parallel()
+	run := runner(t, newServer(t).configFlag())
+	run(cli.ExitOK, "topic create jobs --partitions 2")
+	run(cli.ExitOK, "produce jobs a --partition 1")
+	if got := run(cli.ExitOK, "topic set jobs --retention-bytes 1GiB"); strings.Contains(got.err, "delayed") {
+		t.Errorf("a topic without jobs got a warning: %s", got.err)
+	}
+	run(cli.ExitOK, "produce jobs a --partition 1 --delay 1h")
+	run(cli.ExitOK, "produce jobs a --partition 1 --count 1100")
+	run(cli.ExitOK, "topic set jobs --retention-secs 1d")
+	run(cli.ExitUsage, "topic set jobs --retention-secs 600", "unfinished jobs of jobs")
+	run(cli.ExitUsage, "topic set jobs --set cleanup.policy=compact", "unfinished jobs of jobs")
+	run(cli.ExitUsage, "cluster config set log.cleanup.policy=compact", "unfinished jobs of jobs")
+}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
@@ -14,7 +15,9 @@ import (
 )
 
 // jobsAtRisk returns an upper limit for the unfinished jobs of t that changes delete.
-func (a *topicAdmin) jobsAtRisk(ctx context.Context, t *topic, changes configChanges) (int64, error) {
+func (a *topicAdmin) jobsAtRisk(
+	ctx context.Context, t *topic, changes configChanges, searchUntil time.Time,
+) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
 	var plan kafka.RetentionChange
@@ -43,7 +46,7 @@ func (a *topicAdmin) jobsAtRisk(ctx context.Context, t *topic, changes configCha
 		}
 		queues = append(queues, q)
 	}
-	return plan.JobsAtRisk(ctx, c, t.name.Topic(), s, queues)
+	return plan.JobsAtRisk(ctx, c, t.name.Topic(), s, queues, searchUntil)
 }
 
 // describeJobLoss returns the unfinished jobs that changes may delete, or "" if there are none.
@@ -51,8 +54,16 @@ func (a *topicAdmin) describeJobLoss(ctx context.Context, t *topic, changes conf
 	if a.control == nil {
 		return "" // the server may be Kafka
 	}
-	n, err := a.jobsAtRisk(ctx, t, changes)
+	n, err := a.jobsAtRisk(ctx, t, changes, time.Now().Add(kafka.JobSearchTime))
+	return a.formatJobLoss(t, n, err)
+}
+
+// formatJobLoss describes the results of jobsAtRisk.
+func (a *topicAdmin) formatJobLoss(t *topic, n int64, err error) string {
 	switch apiErr, ok := errors.AsType[*cli.APIError](err); {
+	case errors.Is(err, kafka.ErrSearchIncomplete):
+		// Any large topic ends here, and a script must be able to lower its retention.
+		a.Warnf("%s: %v", t.name, err)
 	case ok && apiErr.Status == http.StatusForbidden:
 		// Kafka's permission to alter configs does not allow listing queues.
 		a.Warnf("cannot check %s for unfinished jobs: %v", t.name, err)
@@ -80,6 +91,8 @@ func (a *app) warnOfJobLoss(ctx context.Context, list []kadm.AlterConfig) error 
 	}
 	return a.withClient(ctx, func(ctx context.Context, c *kafka.Client) error {
 		admin := &topicAdmin{a, c, control}
+		searchUntil := time.Now().Add(kafka.JobSearchTime)
+		var incomplete error
 		for s, err := range cli.ListItems[apitypes.Stream](ctx, control, cli.StreamsPath(control), nil) {
 			if err != nil {
 				return err
@@ -89,13 +102,16 @@ func (a *app) warnOfJobLoss(ctx context.Context, list []kadm.AlterConfig) error 
 				continue
 			}
 			t := &topic{name: name, detail: &kadm.TopicDetail{Topic: name.Topic()}}
-			if jobs := admin.describeJobLoss(ctx, t, changes); jobs != "" {
+			n, err := admin.jobsAtRisk(ctx, t, changes, searchUntil)
+			if errors.Is(err, kafka.ErrSearchIncomplete) {
+				incomplete = err
+			} else if jobs := admin.formatJobLoss(t, n, err); jobs != "" {
 				a.Warnf("this may delete %s", jobs)
 			}
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
 		}
-		return nil
+		return incomplete
 	})
 }
