@@ -7,8 +7,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 func groupScreens() []screen {
@@ -18,7 +20,9 @@ func groupScreens() []screen {
 		{
 			path: "/groups/{group}", section: "groups", template: "group", load: loadGroup,
 			actions: map[string]action{"delete": {
-				command: func(r *request) command { return felixctl("group", "delete").arg(name(r)).on("yes", true) },
+				command: func(r *request) command {
+					return felixctl("group", "delete").arg(name(r)).on("yes", true).on("force", r.forced())
+				},
 				confirm: name, run: deleteGroup,
 			}},
 		},
@@ -230,12 +234,37 @@ func loadGroup(r *request) (any, error) {
 	return g, nil
 }
 
+// claimedJobs counts the claims in the queues of a share group. Native and HTTP workers are not its members.
+func (r *request) claimedJobs(c *kafka.Client, group string) (n int, _ error) {
+	topics, err := c.QueueTopics(r.ctx, group)
+	for _, topic := range topics {
+		var s apitypes.Stream
+		s.Namespace, s.Stream = ids.ParseStreamName(topic)
+		queues, listErr := r.queuesOf(s)
+		err = cmp.Or(err, listErr)
+		for _, q := range queues {
+			if q.Group == group {
+				n += q.Total().InFlight
+			}
+		}
+	}
+	return n, err
+}
+
 func deleteGroup(r *request) (outcome, error) {
 	c, err := r.groupAdmin()
 	if err != nil {
 		return outcome{}, err
 	}
 	name := r.path("group")
+	if !r.forced() {
+		switch n, err := r.claimedJobs(c, name); {
+		case err != nil:
+			return outcome{}, risky("The group may have claimed jobs: %v", err)
+		case n > 0:
+			return outcome{}, risky("The group has %s. Stop its workers first.", plural(int64(n), "claimed job"))
+		}
+	}
 	_, err = c.Admin.DeleteGroup(r.ctx, name)
 	return outcome{message: "Deleted group " + name + ".", next: link("groups")},
 		kafka.Wrap("delete group "+name, err, "")

@@ -124,3 +124,19 @@ func TestLowerRetentionFindsADelayedJobWithoutAQueue(t *testing.T) {
 	signInByLink(t, node).post("/streams/default/jobs/settings", "action", "configure", "max_age", "1h").
 		want(http.StatusUnprocessableEntity, "up to 1 unfinished job")
 }
+
+func TestShareGroupWithClaimedJobsIsDeletedOnlyByForce(t *testing.T) {
+	node, ctx := servertest.Start(t), t.Context()
+	b, q := signInByLink(t, node), connect(t, node).Queue(node.CreateStream("jobs", 1), "g")
+	conn := must[*kgo.Client](t)(kgo.NewClient(kgo.SeedBrokers(node.Addrs().Kafka)))
+	defer conn.Close()
+	must[*kgo.Record](t)(conn.ProduceSync(ctx, &kgo.Record{Topic: "jobs", Value: []byte("a")}).First())
+	must[kmsg.Response](t)(conn.Request(ctx, &kmsg.AlterShareGroupOffsetsRequest{
+		GroupID: "g", Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{
+			{Topic: "jobs", Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{}}},
+		},
+	}))
+	must[[]client.Job](t)(q.Poll(ctx, 0, client.PollOptions{}))
+	b.post("/groups/g", "action", "delete", "confirm", "g").want(http.StatusUnprocessableEntity, "1 claimed job")
+	b.post("/groups/g", "action", "delete", "confirm", "g", "force", "on").want(http.StatusOK)
+}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -134,4 +135,15 @@ func (c *Client) ShareConsumers(ctx context.Context, group, topic string) (n int
 		}
 	}
 	return n, Wrap("look up group "+group, err, "")
+}
+
+// QueueTopics returns the topics whose queues are deleted with a group. Only a share group has any.
+func (c *Client) QueueTopics(ctx context.Context, group string) ([]string, error) {
+	found := map[string]Group{}
+	if err := c.addShareGroups(ctx, found, []string{group}); err != nil || !found[group].IsShare() {
+		return nil, err
+	}
+	described, err := c.Admin.DescribeShareGroupOffsets(ctx, group)
+	return slices.Sorted(maps.Keys(described[group].Offsets)),
+		Wrap("read the offsets of share group "+group, cmp.Or(err, described[group].Err), "")
 }

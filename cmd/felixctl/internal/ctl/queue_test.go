@@ -272,3 +272,20 @@ func TestLowerRetentionFindsADelayedJobWithoutAQueue(t *testing.T) {
 	run(cli.ExitUsage, "topic set jobs --set cleanup.policy=compact", "unfinished jobs of jobs")
 	run(cli.ExitUsage, "cluster config set log.cleanup.policy=compact", "unfinished jobs of jobs")
 }
+
+func TestShareGroupWithClaimedJobsIsDeletedOnlyByForce(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	run := runner(t, s.configFlag())
+	run(cli.ExitOK, "topic create jobs --partitions 1")
+	run(cli.ExitOK, "produce jobs a")
+	_, err := newKafkaClient(t, s.Addrs().Kafka).Request(t.Context(), &kmsg.AlterShareGroupOffsetsRequest{
+		GroupID: "g", Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{
+			{Topic: "jobs", Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{}}},
+		},
+	})
+	testutil.Must(t, err)
+	run(cli.ExitOK, "queue poll jobs g")
+	run(cli.ExitRejected, "group rm g --yes", "1 claimed job", "--force")
+	run(cli.ExitOK, "group rm g --yes --force", "deleted")
+}

@@ -12,17 +12,20 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 func (a *app) groupDeleteCommand() *cobra.Command {
-	return &cobra.Command{
+	var force bool
+	del := &cobra.Command{
 		Use: "delete GROUP...", Aliases: []string{"rm"}, Short: "Delete groups and their committed offsets",
 		Args:    cli.OneToNArgs(0),
 		Example: "  felixctl group delete billing --yes",
 		Long: "Delete groups and their committed offsets. Nothing is deleted if any group is missing " +
-			"or has members.",
+			"or has members or claimed jobs.",
 		ValidArgsFunction: a.completeGroups,
 		RunE: func(cmd *cobra.Command, names []string) error {
 			names = cli.Unique(names)
@@ -42,6 +45,12 @@ func (a *app) groupDeleteCommand() *cobra.Command {
 			}
 			ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 			defer cancel()
+			// This follows the confirmation, because a worker may start during the prompt.
+			for i := 0; i < len(names) && !force; i++ {
+				if err := a.checkNoClaims(ctx, c, names[i]); err != nil {
+					return err
+				}
+			}
 			responses, err := c.Admin.DeleteGroups(ctx, names...)
 			if err != nil && len(responses) == 0 {
 				return kafka.Wrap("delete "+kafka.FormatGroupNames(names), err, "")
@@ -49,6 +58,44 @@ func (a *app) groupDeleteCommand() *cobra.Command {
 			return a.reportGroupsDeleted(responses, err, names)
 		},
 	}
+	del.Flags().BoolVar(&force, "force", false, "proceed although jobs of a share group's queues are claimed")
+	return del
+}
+
+// checkNoClaims fails if a queue of the group has claimed jobs, or if that is unknown. Native and HTTP workers are not
+// members of the group.
+func (a *app) checkNoClaims(ctx context.Context, c *kafka.Client, group string) error {
+	const op = "check for running jobs (--force skips this)"
+	if a.Control == nil {
+		return nil // the server may be Kafka
+	}
+	topics, err := c.QueueTopics(ctx, group)
+	if err != nil || len(topics) == 0 {
+		return cli.WithOp(op, err)
+	}
+	control, err := a.Control.NewControlClient()
+	if err != nil {
+		return cli.WithOp(op, err)
+	}
+	defer control.Close()
+	claimed := 0
+	for _, topic := range topics {
+		var name cli.StreamName
+		name.Namespace, name.Stream = ids.ParseStreamName(topic)
+		for q, err := range cli.ListItems[apitypes.QueueGroup](ctx, control, control.StreamPath(name)+"/queue-groups", nil) {
+			if err != nil {
+				return cli.WithOp(op, err)
+			}
+			if q.Group == group {
+				claimed += q.InFlight
+			}
+		}
+	}
+	if claimed > 0 {
+		return cli.RejectedErrorf("group %q has %s: stop its workers first, or pass --force",
+			group, cli.CountNoun(claimed, "claimed job"))
+	}
+	return nil
 }
 
 // checkDeletable returns an error if any of the groups does not exist or has members. Otherwise it names the data that
