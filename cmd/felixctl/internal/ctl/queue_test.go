@@ -289,3 +289,14 @@ func TestShareGroupWithClaimedJobsIsDeletedOnlyByForce(t *testing.T) {
 	run(cli.ExitRejected, "group rm g --yes", "1 claimed job", "--force")
 	run(cli.ExitOK, "group rm g --yes --force", "deleted")
 }
+
+func TestQueueSetChecksTheOrderAndWarnsOfAShorterVisibility(t *testing.T) {
+	t.Parallel()
+	run := runner(t, newServer(t).configFlag())
+	run(cli.ExitOK, "topic create jobs --partitions 1")
+	run(cli.ExitUsage, "queue set jobs g --order=", "key, none or default")
+	run(cli.ExitOK, "queue set jobs g --order KEY", "key, set on this queue")
+	run(cli.ExitOK, "produce jobs a")
+	run(cli.ExitOK, "queue poll jobs g")
+	run(cli.ExitOK, "queue set jobs g --visibility 20s", "1 claimed job")
+}

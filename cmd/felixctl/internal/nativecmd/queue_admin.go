@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -166,9 +167,31 @@ func (f limitFlag) Type() string {
 	return "number"
 }
 
+// orderFlag is a pflag.Value for a queue's order.
+type orderFlag struct{ patch *apitypes.NamePatch }
+
+// Set implements pflag.Value.
+func (f orderFlag) Set(text string) error {
+	switch order := strings.ToLower(text); order {
+	case "default":
+		*f.patch = apitypes.NamePatch{Present: true}
+	case "none", "key":
+		*f.patch = apitypes.NamePatch{Present: true, Value: &order}
+	default:
+		return errors.New("--order must be key, none or default")
+	}
+	return nil
+}
+
+// String implements pflag.Value.
+func (orderFlag) String() string { return "" }
+
+// Type implements pflag.Value.
+func (orderFlag) Type() string { return "string" }
+
 func (a *app) queueSetCommand() *cobra.Command {
 	var patch apitypes.QueueSettingsPatch
-	var deadLetterTopic, order string
+	var deadLetterTopic string
 	cmd := a.withControlAPI(&cobra.Command{
 		Use: "set TOPIC GROUP", Aliases: []string{"config"}, Short: "Show or change a queue's settings",
 		Long: `Change a queue's settings, or show them if no flag is given. The value "default" removes a setting. The
@@ -185,15 +208,6 @@ topic must have errors.deadletterqueue.group.enable=true, which this command set
 		if patch.DeadLetterTopic, err = a.deadLetterTopicPatch(ctx, deadLetterTopic); err != nil {
 			return err
 		}
-		switch order {
-		case "":
-		case "default":
-			patch.Order = apitypes.NamePatch{Present: true}
-		case "none", "key":
-			patch.Order = apitypes.NamePatch{Present: true, Value: &order}
-		default:
-			return cli.UsageErrorf("--order must be key, none or default")
-		}
 		method, body := http.MethodGet, any(nil)
 		if patch != (apitypes.QueueSettingsPatch{}) {
 			method, body = http.MethodPatch, patch
@@ -201,9 +215,9 @@ topic must have errors.deadletterqueue.group.enable=true, which this command set
 		var s apitypes.QueueSettings
 		path := c.StreamPath(name) + cli.JoinPath("queue-groups", args[1], "settings")
 		var before apitypes.QueueSettings
-		if patch.Order.Present {
+		if patch.Order.Present || patch.VisibilityMs.Present {
 			// A user who may change the settings but not read them is covered by the second check.
-			if c.Do(ctx, http.MethodGet, path, nil, &before) == nil && !knowsOrder(before) {
+			if c.Do(ctx, http.MethodGet, path, nil, &before) == nil && patch.Order.Present && !knowsOrder(before) {
 				return cli.RejectedErrorf("nothing was changed, because the node would ignore --order: %s", upgradeHint)
 			}
 		}
@@ -214,7 +228,7 @@ topic must have errors.deadletterqueue.group.enable=true, which this command set
 			return cli.RejectedErrorf("the node has ignored --order, and applied any other settings: %s", upgradeHint)
 		}
 		turnedOn := patch.Order.Present && s.Effective.Order == "key" && before.Effective.Order != "key"
-		a.warnAboutQueue(ctx, c, name, args[1], turnedOn)
+		a.warnAboutQueue(ctx, c, name, args[1], turnedOn, s.Effective.VisibilityMs < before.Effective.VisibilityMs)
 		if s.Warning != "" {
 			a.Warnf("%s", cli.EscapeUnprintable(s.Warning))
 		}
@@ -230,7 +244,8 @@ topic must have errors.deadletterqueue.group.enable=true, which this command set
 	f.Var(limitFlag{&patch.VisibilityMs, true}, "visibility", "how long a job stays claimed, such as 90s")
 	f.Var(limitFlag{&patch.BackoffMs, true}, "backoff", "delay after a job's first failure; it doubles with each attempt")
 	f.StringVar(&deadLetterTopic, "dead-letter-topic", "", "`name` of the topic that dead letters are copied to")
-	f.StringVar(&order, "order", "", "`mode`: key runs the jobs of each key one at a time and in order; none does not")
+	f.Var(orderFlag{&patch.Order}, "order",
+		"`mode`: key runs the jobs of each key one at a time and in order; none does not")
 	return cmd
 }
 
@@ -241,10 +256,17 @@ const upgradeHint = "upgrade all nodes, then run felixctl features finalize meta
 // such check.
 func knowsOrder(s apitypes.QueueSettings) bool { return s.Effective.Order != "" }
 
-// warnAboutQueue warns if a queue does not exist, or if its order was turned on while it had delivered jobs.
-func (a *app) warnAboutQueue(ctx context.Context, c *cli.ControlClient, name cli.StreamName, group string, turnedOn bool) {
+// warnAboutQueue warns if a queue does not exist, or if its order was turned on or its visibility timeout shortened
+// while it had delivered jobs.
+func (a *app) warnAboutQueue(
+	ctx context.Context, c *cli.ControlClient, name cli.StreamName, group string, turnedOn, shortened bool,
+) {
 	const effect = "do not hold their keys, so later jobs of those keys can run beside or before them"
 	queues, err := queuesOf(ctx, c, name)
+	if n := queues[group].InFlight; shortened && n > 0 {
+		a.Warnf("the queue has %s: a worker that relies on the longer visibility timeout can overlap with another",
+			cli.CountNoun(n, "claimed job"))
+	}
 	switch q := queues[group]; {
 	case err != nil && turnedOn:
 		a.Warnf("jobs that are claimed or await a retry now %s", effect)
