@@ -2,12 +2,15 @@ package txn
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/replica/projection"
 )
@@ -20,6 +23,8 @@ const (
 	expiryBatchDivisor = 128
 	// rescanDelay follows a scan that found less than a batch. A flood of new IDs would otherwise cause one scan each.
 	rescanDelay = time.Second
+	// An account that a load leaves with less than 1/fullDivisor of its limit is full. Up to 1/spareDivisor more is freed.
+	fullDivisor, spareDivisor = 32, 8
 	// warnPercent is the use of an account at which status warns. New IDs may use 75 percent.
 	warnPercent = 60
 	maxWarnings = 3
@@ -30,6 +35,7 @@ type needsSpaceError struct {
 	owner   budget.Owner
 	account *budget.Budget // nil if there is no limit to check
 	bytes   int64
+	spare   int64 // further bytes to free if there are enough idle IDs
 	// isNew makes the ID leave a quarter of the account free, so that an application that keeps creating IDs stops neither
 	// the user's existing producers nor its groups.
 	isNew bool
@@ -97,7 +103,7 @@ func (x *earlyExpiry) makeSpace(need needsSpaceError) (freed bool) {
 		return false
 	}
 
-	batchBytes := need.account.Limit() / expiryBatchDivisor
+	batchBytes := max(need.account.Limit()/expiryBatchDivisor, need.spare)
 	victims, bytes := selectVictims(x.idleIDs(need.owner), missing, batchBytes)
 	if bytes < missing+batchBytes {
 		scan.retryAt = time.Now().Add(rescanDelay)
@@ -111,6 +117,29 @@ func (x *earlyExpiry) makeSpace(need needsSpaceError) (freed bool) {
 	x.scans[need.owner] = scan
 	x.mu.Unlock()
 	return freedBytes >= missing
+}
+
+// makeSpaceAfterLoad expires IDs of those accounts that a load has filled. A load ignores their limits, so it can take
+// the memory that new IDs leave for the user's groups. It retries until all loaded IDs have had time to become idle.
+func (x *earlyExpiry) makeSpaceAfterLoad(ctx context.Context, accounts []*budget.Budget) {
+	const maxDelay = time.Minute
+	needOf := func(a *budget.Budget) needsSpaceError {
+		limit := a.Limit()
+		return needsSpaceError{owner: a.Owner(), account: a, bytes: limit / fullDivisor, spare: limit / spareDivisor}
+	}
+	end := time.Now().Add(minIdleTime + maxDelay)
+	for delay := rescanDelay; len(accounts) > 0 && time.Now().Before(end); delay = min(2*delay, maxDelay) {
+		if await.Sleep(ctx, delay) != nil {
+			return
+		}
+		accounts = slices.DeleteFunc(accounts, func(a *budget.Budget) bool { return a == nil || needOf(a).missing() <= 0 })
+		// A shard that is still loading may have the IDs that must expire first.
+		if len(accounts) > 0 && !errors.Is(x.c.shards.Each(func(*shard, *projection.Tx) {}), projection.ErrLoading) {
+			for _, a := range accounts {
+				x.makeSpace(needOf(a))
+			}
+		}
+	}
 }
 
 // idleIDs returns the IDs of owner that may expire early.

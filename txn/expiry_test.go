@@ -162,3 +162,30 @@ func TestFloodCostsAnotherLargeUserOnlyTheIDsThatItReplaces(t *testing.T) {
 		}
 	})
 }
+
+func TestLoadIntoAFullAccountExpiresIdleIDs(t *testing.T) {
+	run(t, func(_ context.Context, f *fixture) {
+		keys := f.flood("flink")
+		account := f.opts.Memory.For(budget.Owner{Tenant: key.Tenant, User: "flink"})
+		account.Charge(account.Available()) // what the next leader holds already
+		f.failOver()
+		time.Sleep(minIdleTime / 2)
+		if !f.exists(keys[0]) {
+			t.Fatal("a recent ID has expired")
+		}
+		time.Sleep(minIdleTime)
+		if account.Low() || f.exists(keys[0]) || !f.exists(keys[len(keys)/2]) {
+			t.Errorf("%d bytes are available, or the wrong IDs have expired", account.Available())
+		}
+	})
+}
+
+func TestLoadThatFitsExpiresNoID(t *testing.T) {
+	run(t, func(_ context.Context, f *fixture) {
+		keys := f.flood("flink")
+		f.failOver()
+		if time.Sleep(2 * minIdleTime); !f.exists(keys[0]) {
+			t.Error("an ID has expired")
+		}
+	})
+}

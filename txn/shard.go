@@ -3,7 +3,9 @@ package txn
 import (
 	"context"
 	"errors"
+	"maps"
 	"math/bits"
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -249,6 +251,8 @@ func (s *shard) Start(tx *projection.Tx) error {
 			s.startMarkers(e, tx.Applied())
 		}
 	}
+	accounts := slices.Collect(maps.Keys(s.counts))
+	s.c.wg.Go(func() { s.c.expiry.makeSpaceAfterLoad(s.ctx, accounts) })
 	return nil
 }
 
