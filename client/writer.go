@@ -33,7 +33,7 @@ type shardWriter struct {
 	rewind        bool     // stop sending; rewind when all responses have arrived
 	resetProducer bool     // get a new producer ID at the next rewind
 	leaderMoved   bool     // look up the leader again at the next rewind
-	probe         bool     // the last response was a rejection, so send one batch at a time
+	probe         bool     // the last request was rejected or lost, so send one batch at a time
 	reopen        bool     // the current stream must be replaced
 	producerID    uint64   // 0 if not yet assigned
 	nextSequence  uint64

@@ -86,3 +86,24 @@ func TestRecordsWithDifferentKeysShareABatchOnlyIfWhole(t *testing.T) {
 		}
 	}
 }
+
+func TestOneBatchIsSentAfterAStreamLossUntilItIsAcknowledged(t *testing.T) {
+	sw := newTestWriter(PublisherOptions{Ack: AckMessage})
+	for range 4 {
+		sw.mustAdd([]byte{0}, nil)
+	}
+	var request uint64
+	wantInFlight := func(want int) {
+		t.Helper()
+		if _, err := sw.encodeReady(&request); err != nil || sw.sent != want {
+			t.Fatalf("%d batches are in flight, want %d: %v", sw.sent, want, err)
+		}
+	}
+	wantInFlight(4)
+	sw.handleStreamLoss(errAckTimeout)
+	wantInFlight(1)
+	if err := sw.handleAck(request, 0, nil); err != nil {
+		t.Fatal(err)
+	}
+	wantInFlight(3)
+}

@@ -320,6 +320,8 @@ func (sw *shardWriter) handleStreamLoss(err error) {
 			continue
 		}
 		b.state = batchRetry
+		// If connections last for less than a full window, resending all of it would never get a response.
+		sw.probe = sw.p.opts.Ack != AckNone
 	}
 	sw.rewindLocked()
 	sw.unlockAndNotify()
