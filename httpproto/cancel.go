@@ -2,10 +2,12 @@ package httpproto
 
 import (
 	"context"
+	"errors"
 	"net/http"
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/groups/queue"
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 )
 
@@ -58,5 +60,8 @@ func (s *Server) cancel(ctx context.Context, req *request, shard *broker.Shard) 
 		return result{}, err
 	}
 	outcome, err := q.Cancel(ctx, req.Operation.Offset)
+	if errors.Is(err, queue.ErrUnknownQueue) {
+		err = errcode.New(errcode.GroupIDNotFound, errcode.ClientMessage(err))
+	}
 	return objectResult(cancelBody{outcome}), err
 }

@@ -35,7 +35,8 @@ const (
 )
 
 var (
-	errUnknownQueue = errcode.New(errcode.InvalidRequest,
+	// ErrUnknownQueue rejects a cancellation. Its kind keeps native clients from retrying.
+	ErrUnknownQueue = errcode.New(errcode.InvalidRequest,
 		"the topic has no such queue: check its name, or create it with felixctl queue set")
 	errCancellationsFull = errcode.New(errcode.LimitExceeded,
 		"too many jobs are cancelled that the queue has not reached: start a worker, or raise memory_budget_bytes")
@@ -60,7 +61,7 @@ func (q Queue) Cancel(ctx context.Context, offset ids.Offset) (Outcome, error) {
 			t.Mirror.Name, t.FullName())
 	}
 	outcome, err := q.cancel(ctx, offset, false)
-	if !errors.Is(err, errUnknownQueue) {
+	if !errors.Is(err, ErrUnknownQueue) {
 		return outcome, err
 	}
 	var others Origin
@@ -75,7 +76,7 @@ func (q Queue) Cancel(ctx context.Context, offset ids.Offset) (Outcome, error) {
 	case errors.Join(others.errs...) != nil:
 		return "", errcode.New(errcode.NotReady, "another partition is unavailable, so the queue cannot be found yet")
 	default:
-		return "", errUnknownQueue
+		return "", ErrUnknownQueue
 	}
 	return q.cancel(ctx, offset, true)
 }
@@ -102,7 +103,7 @@ func (q Queue) cancel(ctx context.Context, offset ids.Offset, mayCreate bool) (o
 			return errPastEnd
 		}
 		if m.groups[q.name] == nil && !mayCreate {
-			return errUnknownQueue
+			return ErrUnknownQueue
 		}
 		g, err := m.ensureGroup(q.name, q.User)
 		if err != nil {

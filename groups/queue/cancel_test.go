@@ -85,7 +85,7 @@ func TestCancelRejectsBadRequests(t *testing.T) {
 		h.equal(metadata.IsNotFinalized(err), true)
 	})
 	runV2(t, Options{}, 1, func(ctx context.Context, h *harness) {
-		h.equal(results(h.Cancel(ctx, 0)), results("", errUnknownQueue))
+		h.equal(results(h.Cancel(ctx, 0)), results("", ErrUnknownQueue))
 		h.equal(h.info().Position, ids.NoOffset)
 		h.s.opts.Origin = func(context.Context, *metadata.Topic, string) Origin { return Origin{counts: []int{0, 2}} }
 		h.equal(results(h.Cancel(ctx, 1)), results("", errPastEnd))

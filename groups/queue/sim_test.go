@@ -188,7 +188,7 @@ func (s *simulation) cancel(ctx context.Context, offset ids.Offset) {
 	outcome, err := s.Cancel(ctx, offset)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	rejected := errors.Is(err, errPastEnd) || errors.Is(err, errUnknownQueue)
+	rejected := errors.Is(err, errPastEnd) || errors.Is(err, ErrUnknownQueue)
 	if mayHaveApplied := err != nil && !rejected; mayHaveApplied || outcome == Cancelled {
 		s.ackSent[offset] = true
 	}
