@@ -202,8 +202,9 @@ func (c *call) chargeQuota(rate metadata.QuotaRate, bytes int) error {
 	return nil
 }
 
-// openTopic completes op with the topic in the path, and authorizes it. A write may create the topic.
-func (c *call) openTopic(op *operation) (*metadata.Topic, error) {
+// openTopic completes op with the topic in the path, and authorizes it. A write may create the topic, if that would
+// have the partitions that its records name.
+func (c *call) openTopic(op *operation, records ...*newRecord) (*metadata.Topic, error) {
 	name := c.r.PathValue("topic")
 	op.Namespace, op.Name = ids.ParseStreamName(name)
 	if err := c.s.authorize(c.client, op); err != nil {
@@ -211,6 +212,11 @@ func (c *call) openTopic(op *operation) (*metadata.Topic, error) {
 	}
 	t, err := findFresh(c, func(m *metadata.Image) *metadata.Topic { return m.Topic(c.client.Tenant, op.Namespace, op.Name) })
 	if t == nil && err == nil && op.Kind == opPublish && c.mayCreate(name, op) {
+		count := c.s.opts.Broker.Admin().DefaultPartitions()
+		if slices.ContainsFunc(records, func(r *newRecord) bool { return r.partition >= count }) {
+			return nil, errcode.Newf(errcode.UnknownShard,
+				"the topic %.256q does not exist, and a new one would have only the partitions 0 to %d", name, count-1)
+		}
 		// A concurrent request may create it first, so the lookup decides.
 		createErr := c.s.opts.Broker.Admin().CreateTopic(c.ctx, c.caller, op.Namespace, op.Name)
 		if createErr == nil {

@@ -67,7 +67,7 @@ func produceOne(c *call) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	t, err := c.openTopic(&op)
+	t, err := c.openTopic(&op, r)
 	if err != nil {
 		return response{}, err
 	}
@@ -344,15 +344,25 @@ func produceBatch(c *call) (response, error) {
 
 // publishBatch opens the topic, chooses the partitions and calls publish.
 func (c *call) publishBatch(op operation, records []*newRecord, byKey func(*metadata.Topic, []byte) int32) error {
-	t, err := c.openTopic(&op)
+	if text := c.r.PathValue("partition"); text != "" {
+		n, err := strconv.ParseInt(text, 10, 64)
+		if err != nil {
+			return invalidf("the partition must be a number")
+		}
+		if n < 0 || n > metadata.MaxPartitions {
+			n = metadata.MaxPartitions // no topic has it
+		}
+		for _, r := range records {
+			r.partition = int32(n)
+		}
+	}
+	t, err := c.openTopic(&op, records...)
 	if err != nil {
 		return err
 	}
 	keyless := c.anyPartition(t)
 	for _, r := range records {
 		switch {
-		case c.r.PathValue("partition") != "":
-			r.partition, err = c.partitionInPath(t)
 		case r.partition >= 0:
 			r.partition, err = checkPartition(t, int64(r.partition))
 		case r.key != nil:

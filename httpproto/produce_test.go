@@ -68,3 +68,15 @@ func TestHTTPWritesObeyMinInSyncReplicas(t *testing.T) {
 		c.via[1].Expect(503, "min.insync.replicas", "POST /topics/t", body, confluentJSON)
 	})
 }
+
+func TestWriteToAMissingPartitionCreatesNoTopic(t *testing.T) {
+	testHTTP(t, 1, func(_ *testing.T, c *httpCluster) {
+		via := c.via[0]
+		via.Expect(404, "only the partitions", "POST /topics/new/records?partition=99", "")
+		via.Expect(404, "only the partitions", "POST /topics/new/batch", `{"records":[{},{"partition":99}]}`)
+		via.Expect(404, "only the partitions", "POST /topics/new/partitions/-1", `{"records":[{}]}`, confluentJSON)
+		via.Expect(400, "a number", "POST /topics/new/partitions/x", `{"records":[{}]}`, confluentJSON)
+		via.Expect(404, "does not exist", "GET /topics/new/partitions", "")
+		via.Expect(200, `"offset":0`, "POST /topics/new/records?partition=0", "")
+	})
+}
