@@ -5,7 +5,9 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"strconv"
 	"strings"
+	"unicode/utf16"
 	"unicode/utf8"
 
 	"github.com/felixlog/felix/internal/errcode"
@@ -122,6 +124,9 @@ func parseRecords(body []byte, nowMs int64, reserve func() error) (records []*ne
 	if err := decodeStrictly(body, &req); err != nil {
 		return nil, err
 	}
+	if hasUnpairedSurrogate(req.Records) { // the decoder would replace it too
+		return nil, invalidf("a string has an unpaired surrogate: send binary data in key_base64 or value_base64")
+	}
 	err := decodeObjects(req.Records, true, reserve, func(given *givenRecord) error {
 		key, keyErr := eitherEncoding("key", given.Key, given.KeyBytes)
 		value, valueErr := eitherEncoding("value", given.Value, given.ValueBytes)
@@ -138,6 +143,28 @@ func parseRecords(body []byte, nowMs int64, reserve func() error) (records []*ne
 		return nil
 	})
 	return decodedRecords(records, err)
+}
+
+// hasUnpairedSurrogate reports whether text, which is valid JSON or empty, escapes half of a UTF-16 pair.
+func hasUnpairedSurrogate(text []byte) bool {
+	const escapeBytes = len(`\u0000`)
+	// next consumes an escaped code unit. It returns 0 if text starts with anything else.
+	next := func() rune {
+		if !bytes.HasPrefix(text, []byte(`\u`)) {
+			text = text[min(len(`\n`), len(text)):]
+			return 0
+		}
+		unit, _ := strconv.ParseUint(string(text[len(`\u`):escapeBytes]), 16, 16)
+		text = text[escapeBytes:]
+		return rune(unit)
+	}
+	for i := bytes.IndexByte(text, '\\'); i >= 0; i = bytes.IndexByte(text, '\\') {
+		text = text[i:]
+		if first := next(); utf16.IsSurrogate(first) && utf16.DecodeRune(first, next()) == utf8.RuneError {
+			return true
+		}
+	}
+	return false
 }
 
 // decodedRecords rejects an empty batch, and adds the position at which decoding has stopped to err.
