@@ -10,9 +10,13 @@ var claimMagic = [6]byte{'F', 'L', 'X', 'O', 'W', 'N'}
 
 // storedClaim is the content of the object that identifies the store. See FORMAT.md.
 type storedClaim struct {
-	Magic   [6]byte
-	Version uint16
-	metadata.Claim
+	Magic    [6]byte
+	Version  uint16
+	Takeover uint32
+	Count    uint64
+	Token    uint64
+	AtMs     int64
+	Released bool
 }
 
 // encodeClaim returns no bytes for the zero claim, which is that of a new store.
@@ -20,7 +24,10 @@ func encodeClaim(c metadata.Claim) []byte {
 	if c == (metadata.Claim{}) {
 		return nil
 	}
-	return appendChecksum(appendValues(nil, storedClaim{claimMagic, formatVersion, c}))
+	return appendChecksum(appendValues(nil, storedClaim{
+		Magic: claimMagic, Version: formatVersion,
+		Takeover: c.Takeover, Count: c.Count, Token: c.Token, AtMs: c.AtMs, Released: c.Released,
+	}))
 }
 
 // parseClaim is the inverse of encodeClaim.
@@ -28,10 +35,12 @@ func parseClaim(b []byte) (metadata.Claim, error) {
 	if len(b) == 0 {
 		return metadata.Claim{}, nil
 	}
-	var stored storedClaim
+	var s storedClaim
+	_, err := binary.Decode(b, binary.BigEndian, &s)
+	c := metadata.Claim{Takeover: s.Takeover, Count: s.Count, Token: s.Token, AtMs: s.AtMs, Released: s.Released}
 	// Encoding the claim again checks the magic number, the version, the length and the checksum.
-	if _, err := binary.Decode(b, binary.BigEndian, &stored); err != nil || string(encodeClaim(stored.Claim)) != string(b) {
+	if err != nil || string(encodeClaim(c)) != string(b) {
 		return metadata.Claim{}, errCorrupt
 	}
-	return stored.Claim, nil
+	return c, nil
 }

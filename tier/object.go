@@ -62,6 +62,35 @@ type chunkInfo struct {
 	Checksum     uint32
 }
 
+// storedEpoch is the layout of a metadata.EpochStart in an index.
+type storedEpoch struct {
+	Epoch  ids.LeaderEpoch
+	Offset ids.Offset
+}
+
+// storedAbort is the layout of a log.AbortedTransaction in a chunk.
+type storedAbort struct {
+	ProducerID            int64
+	First, Marker, Stable ids.Offset
+}
+
+func appendAborted(b []byte, aborted ...log.AbortedTransaction) []byte {
+	for _, a := range aborted {
+		b = appendValues(b, storedAbort{ProducerID: a.ProducerID, First: a.First, Marker: a.Marker, Stable: a.Stable})
+	}
+	return b
+}
+
+// parseAborted is the inverse of appendAborted.
+func parseAborted(b []byte) []log.AbortedTransaction {
+	stored, _, _ := cutValues[storedAbort](b, uint32(len(b)/abortedBytes))
+	list := make([]log.AbortedTransaction, len(stored))
+	for i, a := range stored {
+		list[i] = log.AbortedTransaction{ProducerID: a.ProducerID, First: a.First, Marker: a.Marker, Stable: a.Stable}
+	}
+	return list
+}
+
 func (c *chunkInfo) bytes() int64 { return int64(c.BatchBytes) + abortedBytes*int64(c.Aborted) }
 
 func (x *index) base() ids.Offset { return x.chunks[0].Base }
@@ -76,7 +105,7 @@ func (x *index) position(i int) (pos int64) {
 }
 
 func (x *index) encodedBytes() int {
-	return binary.Size(x.indexHeader) + binary.Size(x.chunks) + binary.Size(x.epochs) + trailerBytes
+	return binary.Size(x.indexHeader) + binary.Size(x.chunks) + len(x.epochs)*binary.Size(storedEpoch{}) + trailerBytes
 }
 
 func (x *index) memoryBytes() int64 { return int64(x.encodedBytes()) }
@@ -125,7 +154,11 @@ func cutValues[T any](b []byte, n uint32) (values []T, rest []byte, ok bool) {
 
 func (x *index) encode() []byte {
 	x.Magic, x.Version, x.Chunks, x.Epochs = indexMagic, formatVersion, uint32(len(x.chunks)), uint32(len(x.epochs))
-	return appendChecksum(appendValues(nil, x.indexHeader, x.chunks, x.epochs, uint32(x.encodedBytes())))
+	b := appendValues(nil, x.indexHeader, x.chunks)
+	for _, e := range x.epochs {
+		b = appendValues(b, storedEpoch{Epoch: e.Epoch, Offset: e.Offset})
+	}
+	return appendChecksum(appendValues(b, uint32(x.encodedBytes())))
 }
 
 // parseIndex decodes and validates the index of an object of the given shard.
@@ -136,9 +169,12 @@ func parseIndex(b []byte, shard ids.ShardID) (*index, error) {
 	if !intact || err != nil || x.Magic != indexMagic || x.Version != formatVersion {
 		return nil, errCorrupt
 	}
-	var hasChunks, hasEpochs bool
+	var hasChunks bool
 	x.chunks, body, hasChunks = cutValues[chunkInfo](body[n:], x.Chunks)
-	x.epochs, body, hasEpochs = cutValues[metadata.EpochStart](body, x.Epochs)
+	epochs, body, hasEpochs := cutValues[storedEpoch](body, x.Epochs)
+	for _, e := range epochs {
+		x.epochs = append(x.epochs, metadata.EpochStart{Epoch: e.Epoch, Offset: e.Offset})
+	}
 	complete := hasChunks && hasEpochs && len(body) == 4 && int(binary.BigEndian.Uint32(body)) == len(b)
 	if !complete || len(x.chunks) == 0 || x.Topic != shard.Topic || x.Partition != shard.Partition {
 		return nil, errCorrupt
@@ -167,7 +203,6 @@ func parseChunk(data []byte, info *chunkInfo) ([]block, []log.AbortedTransaction
 	if int64(len(data)) != info.bytes() {
 		return nil, nil, errCorrupt
 	}
-	aborted, _, _ := cutValues[log.AbortedTransaction](data[info.BatchBytes:], info.Aborted)
 	batches := data[:info.BatchBytes]
 	var blocks []block
 	next, blockStart, sum := info.Base, 0, uint32(0)
@@ -188,7 +223,7 @@ func parseChunk(data []byte, info *chunkInfo) ([]block, []log.AbortedTransaction
 	if next != info.End || crc32.Update(sum, castagnoli, data[info.BatchBytes:]) != info.Checksum {
 		return nil, nil, errCorrupt
 	}
-	return blocks, aborted, nil
+	return blocks, parseAborted(data[info.BatchBytes:]), nil
 }
 
 // withEpoch returns epochs followed by a record of the given epoch at offset. It does not modify its argument.

@@ -33,7 +33,8 @@ func buildObject(t testing.TB, base ids.Offset, chunks, batches, valueBytes int)
 			base++
 		}
 		info.End, info.BatchBytes = base, uint32(len(object)-start)
-		object = appendValues(object, log.AbortedTransaction{ProducerID: 5, First: info.Base, Marker: base, Stable: base + 1})
+		object = appendAborted(object,
+			log.AbortedTransaction{ProducerID: 5, First: info.Base, Marker: base, Stable: base + 1})
 		info.Checksum = crc32.Checksum(object[start:], castagnoli)
 		x.chunks = append(x.chunks, info)
 	}

@@ -116,7 +116,8 @@ func (p *page) memoryBytes() int64 { return 80 * int64(len(p.refs)+len(p.entries
 
 func (p *page) encode(shard ids.ShardID) []byte {
 	header := pageHeader{
-		manifestMagic, formatVersion, shard.Topic, shard.Partition, uint32(len(p.refs)), uint32(len(p.entries)),
+		Magic: manifestMagic, Version: formatVersion, Topic: shard.Topic, Partition: shard.Partition,
+		Refs: uint32(len(p.refs)), Entries: uint32(len(p.entries)),
 	}
 	return appendChecksum(appendValues(nil, header, p.refs, p.entries))
 }

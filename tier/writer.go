@@ -163,7 +163,7 @@ func (w *objectWriter) finishChunk() error {
 	}
 	aborted, err := w.aborted(c.Base, c.End)
 	if err == nil {
-		err = w.write(appendValues(nil, aborted))
+		err = w.write(appendAborted(nil, aborted...))
 	}
 	c.Aborted = uint32(len(aborted))
 	w.index.chunks = append(w.index.chunks, *c)
