@@ -21,5 +21,5 @@
 //
 // Each shard has at most one pass running, which does all of its uploads. Readers never wait for a pass.
 // Service.mu, worker.mu, cache.mu and downloader.mu are not held across I/O. Service.mu precedes worker.mu, and
-// downloader.mu precedes cache.mu. owner.mu and storeMonitor.mu come last.
+// downloader.mu precedes cache.mu. ownerState.mu and storeMonitor.mu come last.
 package tier

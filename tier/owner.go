@@ -52,23 +52,13 @@ func (e splitStoreError) Unwrap() error { return e.error }
 type owner struct {
 	s       *Service
 	started chan struct{} // closed after the first round
-	claimed await.Signal  // found has changed
+	claimed await.Signal  // a new claim is in the store
 
 	quit         context.Context //nolint:containedctx // ends the rounds of run before the service stops
 	cancelRounds context.CancelFunc
 
-	rounds   sync.Mutex     // held during a round or a takeover, and guards the fields up to mu
-	reads    int            // consecutive reads that have found the cluster's own claim
-	latest   metadata.Claim // of the metadata
-	latestAt time.Time      // when latest was first seen
-	readAt   time.Time
-
-	mu           sync.Mutex
-	found        metadata.Claim // the cluster's latest claim that this process has found in the store
-	established  bool           // this process may make claims
-	err          error          // of the last round
-	failingSince time.Time
-	watch        takeoverWatch
+	rounds sync.Mutex // keeps rounds and takeovers from overlapping
+	state  ownerState
 }
 
 // latestClaim returns the count of the latest claim in the metadata. Any claim above it is committed after everything
@@ -120,10 +110,7 @@ func (o *owner) hasClaimAfter(count uint64) bool {
 	if err != nil || o.checkMetadata(storeID) != nil {
 		return false
 	}
-	takeover := o.s.opts.Metadata.Image().Tiering().Claim.Takeover
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.found.Count > count && o.found.Takeover == takeover
+	return o.state.hasStoredAfter(o.s.opts.Metadata.Image().Tiering().Claim.Takeover, count)
 }
 
 // awaitClaimAfter waits until hasClaimAfter holds. It fails if that takes longer than it does after a start.
@@ -224,22 +211,22 @@ func (o *owner) round(ctx context.Context, release bool) error {
 	img := o.s.opts.Metadata.Image()
 	storeID, err := o.s.store.current()
 	if err != nil || !usesStore(img) {
-		o.reads = 0
+		o.state.onInterrupted()
 		return nil // the store monitor reports its own errors
 	}
 	if err := o.checkMetadata(storeID); err != nil {
-		o.reads = 0
+		o.state.onInterrupted()
 		return err
 	}
 	before := img.Tiering()
-	if o.latestAt.IsZero() || before.Claim != o.latest {
-		o.latest, o.latestAt = before.Claim, time.Now()
+	hasNoObjects := before.StoreID == ""
+	maxAge := claimInterval + o.stagger(img, storeID)
+	if release || hasNoObjects {
+		maxAge = 0
 	}
-	o.mu.Lock()
-	established, pending := o.established, o.found != before.Claim
-	o.mu.Unlock()
-	due := release || before.StoreID == "" || time.Since(o.latestAt) >= claimInterval+o.stagger(img, storeID)
-	if established && !pending && !due {
+	o.state.onCommitted(before.Claim, time.Now())
+	action := o.state.nextAction(maxAge, time.Now())
+	if action == skipRound {
 		return nil
 	}
 
@@ -248,22 +235,10 @@ func (o *owner) round(ctx context.Context, release bool) error {
 		err = o.accept(ctx, storeID, before, found)
 	}
 	if err != nil {
-		o.reads = 0 // a running owner may not have reached the store either
+		o.state.onInterrupted()
 		return err
 	}
-	if !established {
-		if time.Since(o.readAt) >= tickInterval {
-			o.reads, o.readAt = o.reads+1, time.Now()
-		}
-		// This may be a snapshot of a running cluster, unless that has stopped or has no objects yet.
-		noOtherOwner := found.Released || before.StoreID == ""
-		if !noOtherOwner && o.reads < startupReads {
-			return nil
-		}
-		o.establish()
-		due = due || noOtherOwner
-	}
-	if !due {
+	if !o.state.onAccepted(action, found.Released || hasNoObjects, time.Now()) {
 		return nil
 	}
 	return o.renew(ctx, metadata.ClaimTierStore{StoreID: storeID, Found: found, Released: release})
@@ -301,11 +276,9 @@ func (o *owner) accept(ctx context.Context, storeID string, before *metadata.Tie
 		o.setFound(found)
 		return nil
 	}
-	o.mu.Lock()
-	defer o.mu.Unlock()
 	// A store without conditional writes can apply an old request late. That cannot explain what a new process finds, and
 	// a bucket that was copied a while ago lacks objects.
-	if o.established || before.StoreID == "" {
+	if o.state.isClaiming() || before.StoreID == "" {
 		return nil
 	}
 	return ErrOutdatedStore
@@ -327,7 +300,7 @@ func (o *owner) renew(ctx context.Context, cmd metadata.ClaimTierStore) error {
 	if next.Token != cmd.Token {
 		return nil // another broker was first
 	}
-	o.latest, o.latestAt = next, time.Now()
+	o.state.onCommitted(next, time.Now())
 	_, err := o.write(ctx, cmd.StoreID, cmd.Found, next)
 	return err
 }
@@ -357,28 +330,14 @@ func (o *owner) propose(ctx context.Context, cmd metadata.ClaimTierStore) error 
 }
 
 func (o *owner) setFound(c metadata.Claim) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if c.Count > o.found.Count {
-		o.found = c
+	if o.state.onStored(c) {
 		o.claimed.Broadcast()
 	}
 }
 
-func (o *owner) establish() {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.established = true
-}
-
 // report records the result of a round for the status and the log.
 func (o *owner) report(ctx context.Context, err error) {
-	o.mu.Lock()
-	if o.err == nil {
-		o.failingSince = time.Now()
-	}
-	o.err = err
-	o.mu.Unlock()
+	o.state.onResult(err, time.Now())
 	if err := o.problem(); err != nil && ctx.Err() == nil {
 		o.s.metrics.errors.WithLabelValues(string(OpClaim)).Inc()
 		o.s.warnings.Error("uploads and deletions have stopped; felixctl cluster status has the remedy", zap.Error(err))
@@ -386,14 +345,7 @@ func (o *owner) report(ctx context.Context, err error) {
 }
 
 // problem returns why the cluster cannot renew its claim.
-func (o *owner) problem() error {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if kindOf(o.err) == Failure && time.Since(o.failingSince) < claimFailureDelay {
-		return nil
-	}
-	return o.err
-}
+func (o *owner) problem() error { return o.state.problem(time.Now()) }
 
 // Release makes a last claim if this node is the cluster's only broker. Every snapshot of the running node is then a copy,
 // and the next start need not wait for a running owner. Call it when the node has stopped accepting writes.

@@ -82,14 +82,14 @@ func (s *Service) TakeOver(ctx context.Context, foundID string) (Ownership, erro
 	o, err := s.Ownership(ctx)
 	switch {
 	case err != nil:
-		s.owner.watchClaim(metadata.Claim{}, time.Time{}) // the wait starts again
+		s.owner.state.watchClaim(metadata.Claim{}, time.Time{}) // the wait starts again
 		return o, err
 	case o.Obstacle == nil:
 		return o, nil
 	case o.FoundID() != foundID:
 		return o, ErrOwnerRunning
 	}
-	if o.Remaining = max(o.Remaining-s.owner.watchClaim(o.Found, time.Now()), 0); o.Remaining > 0 {
+	if o.Remaining = max(o.Remaining-s.owner.state.watchClaim(o.Found, time.Now()), 0); o.Remaining > 0 {
 		return o, nil
 	}
 	storeID, err := s.store.current()
@@ -104,18 +104,7 @@ func (s *Service) TakeOver(ctx context.Context, foundID string) (Ownership, erro
 	if o, err = s.Ownership(ctx); err != nil || o.Obstacle != nil {
 		return o, cmp.Or[error](err, ErrOwnerRunning) // it came back at the last moment
 	}
-	s.owner.establish()
+	s.owner.state.onTakeover()
 	s.opts.Logger.Warn("this cluster has taken over the object store", zap.Uint32("takeover", o.Own.Takeover))
 	return o, nil
-}
-
-// watchClaim records that the store had the given claim at the time now, and returns for how long it has had that.
-func (o *owner) watchClaim(claim metadata.Claim, now time.Time) time.Duration {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if w := o.watch; w.claim != claim || now.IsZero() || now.Sub(w.readAt) > maxTakeoverPause {
-		o.watch = takeoverWatch{claim: claim, since: now}
-	}
-	o.watch.readAt = now
-	return now.Sub(o.watch.since)
 }
