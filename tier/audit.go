@@ -158,8 +158,10 @@ func (p *pass) sweep(ctx context.Context, w *window) error {
 		unexpiredRecords := ok && suffix == recordsSuffix && id.Offset >= p.tier.Start
 		return unexpiredRecords && p.now.Sub(id.created()) < minOrphanAge
 	})
-	if len(names) == 0 {
-		return nil
+	// This release cannot tell what the object of a later one is needed for.
+	names, err := p.bucket.withoutNewerFormats(ctx, names)
+	if err != nil || len(names) == 0 {
+		return err
 	}
 	// This commit follows the listing. It proves that no later leader had uploaded anything by then, and it makes every
 	// update that is still in flight fail. No manifest can therefore come to list these objects.
@@ -170,7 +172,7 @@ func (p *pass) sweep(ctx context.Context, w *window) error {
 	b := p.bucket
 	b.after = p.s.latestClaim()
 	p.s.passes.Release(1) // the other shards must not wait for this
-	err := p.s.owner.awaitClaimAfter(ctx, b.after)
+	err = p.s.owner.awaitClaimAfter(ctx, b.after)
 	_ = p.s.passes.Acquire(context.WithoutCancel(ctx), 1) // cannot fail
 	if err != nil {
 		return err

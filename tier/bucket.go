@@ -50,7 +50,11 @@ func (b bucket) readAt(ctx context.Context, name string, p []byte, off int64) er
 
 func (b bucket) corrupt(name string) error { return objectError("read", b.dir+name, errCorrupt) }
 
-func (b bucket) readPage(ctx context.Context, name string, size int64) (*page, error) {
+func (b bucket) readPage(ctx context.Context, name string, size int64) (_ *page, err error) {
+	if b.store == nil {
+		return nil, errNoStore
+	}
+	defer func() { err = b.diagnose(ctx, name, err) }()
 	if size < 0 || size > maxPageBytes {
 		return nil, b.corrupt(name)
 	}
@@ -65,7 +69,8 @@ func (b bucket) readPage(ctx context.Context, name string, size int64) (*page, e
 	return p, nil
 }
 
-func (b bucket) readIndex(ctx context.Context, e *entry) (*index, error) {
+func (b bucket) readIndex(ctx context.Context, e *entry) (_ *index, err error) {
+	defer func() { err = b.diagnose(ctx, e.name(), err) }()
 	data := make([]byte, e.IndexBytes)
 	if err := b.readAt(ctx, e.name(), data, e.Bytes-int64(len(data))); err != nil {
 		return nil, err
@@ -84,19 +89,27 @@ func (b bucket) parseIndex(data []byte, e *entry) (*index, error) {
 
 // readUnlisted returns the index of an object that no manifest describes.
 func (b bucket) readUnlisted(ctx context.Context, id objectID, size int64) (*index, error) {
-	e := entry{objectID: id, Bytes: size}
-	if size < trailerBytes {
-		return nil, b.corrupt(e.name())
-	}
-	var trailer [trailerBytes]byte
-	if err := b.readAt(ctx, e.name(), trailer[:], size-trailerBytes); err != nil {
+	indexBytes, err := b.readIndexSize(ctx, id.name(recordsSuffix), size)
+	if err != nil {
 		return nil, err
 	}
-	e.IndexBytes = binary.BigEndian.Uint32(trailer[:])
-	if int64(e.IndexBytes) > min(size, maxIndexBytes) {
-		return nil, b.corrupt(e.name())
+	return b.readIndex(ctx, &entry{objectID: id, Bytes: size, IndexBytes: uint32(indexBytes)})
+}
+
+// readIndexSize reads the trailer of an object with records, which is the same in all versions.
+func (b bucket) readIndexSize(ctx context.Context, name string, size int64) (int64, error) {
+	if size < trailerBytes {
+		return 0, b.corrupt(name)
 	}
-	return b.readIndex(ctx, &e)
+	var trailer [trailerBytes]byte
+	if err := b.readAt(ctx, name, trailer[:], size-trailerBytes); err != nil {
+		return 0, err
+	}
+	indexBytes := int64(binary.BigEndian.Uint32(trailer[:]))
+	if indexBytes > min(size, maxIndexBytes) {
+		return 0, b.corrupt(name)
+	}
+	return indexBytes, nil
 }
 
 // listPage is like objectstore.Store.ListPage.

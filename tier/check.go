@@ -64,8 +64,12 @@ func (s *Service) check(ctx context.Context, b bucket, readAll bool) (Report, er
 		}
 		// Which records are lost is only known once the leader has rebuilt the manifest.
 		if w := s.worker(b.shard); w != nil && !repaired {
-			if repaired = true; w.runNow(ctx, (*pass).repairIfPossible) == nil {
+			repaired = true
+			switch err := w.runNow(ctx, (*pass).repairIfPossible); {
+			case err == nil:
 				continue
+			case errors.Is(err, errNewerFormat):
+				return Report{}, err
 			}
 		}
 		s.requestAudit(b.shard)

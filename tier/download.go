@@ -153,7 +153,7 @@ func (d *downloader) forget() {
 	defer d.mu.Unlock()
 	for p, dl := range d.downloads {
 		age := time.Since(dl.failedAt)
-		old := age >= damageMemory || age >= failureMemory && !isDamage(dl.err)
+		old := age >= damageMemory || age >= failureMemory && kindOf(dl.err) == Failure
 		if dl.pending == nil && (old || d.s.isObsolete(p) || d.s.cache.find(p) != nil) {
 			delete(d.downloads, p)
 		}
@@ -272,6 +272,7 @@ var chunkBuffers = sync.Pool{New: func() any { return new(chunkBuffer) }}
 // readChunk downloads and verifies a chunk. It passes the batches to use, which must not retain them.
 func (d *downloader) readChunk(ctx context.Context, loc *location, use func(ch *chunk, batches []byte)) (err error) {
 	b, e, x := loc.bucket, &loc.entry, loc.index
+	defer func() { err = b.diagnose(ctx, e.name(), err) }()
 	pos, size := int64(0), e.Bytes
 	if x != nil {
 		pos, size = x.position(loc.chunk), x.chunks[loc.chunk].bytes()

@@ -60,6 +60,13 @@ func gapError(base, end ids.Offset) error {
 // isDamage reports whether err means that an object is missing or corrupt, so that a retry will not help.
 func isDamage(err error) bool { return errors.Is(err, errMissing) || errors.Is(err, errCorrupt) }
 
+func ignoreDamage(err error) error {
+	if isDamage(err) {
+		return nil
+	}
+	return err
+}
+
 // withOffsets adds the offsets from base to end to an error about a missing or corrupt object, so that an operator can
 // skip them. It keeps any offsets that err already has.
 func withOffsets(err error, base, end ids.Offset) error {
@@ -86,7 +93,7 @@ func operatorError(err error) error {
 // userError is like operatorError, but hides any message of the store. action completes the phrase "cannot".
 func userError(err error, action string) error {
 	e, ok := errors.AsType[*storeError](err)
-	if !ok || isDamage(err) {
+	if !ok || isDamage(err) || errors.Is(err, errNewerFormat) {
 		return operatorError(err)
 	}
 	return errcode.New(errcode.StorageFailed, fmt.Sprintf("cannot %s the object store: %s; "+

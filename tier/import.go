@@ -138,7 +138,8 @@ func retry(ctx context.Context, bytes int64, request func(context.Context) error
 		attempt, cancel := withTimeout(ctx, bytes)
 		err := request(attempt)
 		cancel()
-		if err == nil || time.Now().After(deadline) || await.Sleep(ctx, pause) != nil {
+		final := err == nil || errors.Is(err, errNewerFormat)
+		if final || time.Now().After(deadline) || await.Sleep(ctx, pause) != nil {
 			return err
 		}
 	}

@@ -54,7 +54,7 @@ func newMetrics(s *Service) *metrics {
 		})
 	gauge("not_owner", "1 if this cluster is a copy, if the object store is outdated, or if the nodes' URLs for it differ.",
 		func() float64 {
-			if kindOf(s.owner.problem()) != Failure {
+			if kind := kindOf(s.owner.problem()); kind == Copy || kind == OutdatedStore || kind == SplitStore {
 				return 1
 			}
 			return 0

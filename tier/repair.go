@@ -126,6 +126,7 @@ func (r *repairer) step(ctx context.Context, end ids.Offset) error {
 		if damage == nil && r.w.knownCorrupt()[listed.objectID] {
 			damage = r.bucket.corrupt(listed.name())
 		}
+		damage = r.bucket.diagnose(ctx, listed.name(), damage)
 		if damage == nil {
 			// A listed object is known to have the shard's records, so no other one ever replaces it while it is intact.
 			return r.keep(ctx, listed.entry)

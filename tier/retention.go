@@ -2,6 +2,7 @@ package tier
 
 import (
 	"context"
+	"errors"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -124,6 +125,14 @@ func (p *pass) applyRetention(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// An object of a later release keeps its records. If the store fails, records expire but their objects stay listed.
+	readErr := inParallel(ctx, x.entries, func(ctx context.Context, e entry) error {
+		_, err := p.bucket.readIndex(ctx, &e)
+		return ignoreDamage(err)
+	})
+	if errors.Is(readErr, errNewerFormat) {
+		return readErr
+	}
 	start := x.end
 	if p.tier.Manifest == "" {
 		start = p.expiredLocalEnd()
@@ -136,6 +145,9 @@ func (p *pass) applyRetention(ctx context.Context) error {
 		if err := p.s.AdvanceStart(ctx, p.log, start); err != nil {
 			return err
 		}
+	}
+	if readErr != nil {
+		return readErr
 	}
 	if len(x.entries) > 0 {
 		if err := p.removeExpired(ctx, m, &x); err != nil {

@@ -389,12 +389,15 @@ const (
 	Copy                             // see ErrCopy
 	OutdatedStore                    // see ErrOutdatedStore
 	SplitStore                       // the nodes have different locations for the store
+	NewerFormat                      // an intact object needs a newer release
 )
 
 func kindOf(err error) ProblemKind {
 	switch {
 	case isDamage(err):
 		return Damage
+	case errors.Is(err, errNewerFormat):
+		return NewerFormat
 	case errors.Is(err, ErrCopy):
 		return Copy
 	case errors.Is(err, ErrOutdatedStore):

@@ -172,6 +172,9 @@ func (m *storeMonitor) readClaim(ctx context.Context, id string) (metadata.Claim
 	} else if err != nil {
 		return metadata.Claim{}, objectError("read", name, err)
 	}
+	if err := checkVersion(data, claimMagic); err != nil {
+		return metadata.Claim{}, objectError("read", name, err)
+	}
 	claim, err := parseClaim(data)
 	if err != nil {
 		return claim, errcode.New(errcode.StorageFailed, "the object "+name+" is corrupt: replace it with an empty one")

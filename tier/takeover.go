@@ -58,7 +58,7 @@ func (s *Service) Ownership(ctx context.Context) (Ownership, error) {
 		err = s.opts.Sync(ctx)
 	}
 	if err != nil {
-		return Ownership{}, err
+		return Ownership{}, operatorError(err)
 	}
 	t := s.opts.Metadata.Image().Tiering()
 	o := Ownership{Own: t.Claim, Found: found}

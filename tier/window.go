@@ -1,6 +1,7 @@
 package tier
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -64,15 +65,22 @@ func (w *window) compare(ctx context.Context, t *metadata.Tier, m manifest, visi
 		w.listed[r.name()] = true
 		return overlapping(r)
 	}
-	return m.walk(ctx, w.offsets.Start, choose, func(p part) bool {
+	var failure error
+	err := m.walk(ctx, w.offsets.Start, choose, func(p part) bool {
 		name := p.name()
 		if name <= w.after || w.more && name > w.last {
 			return true
 		}
 		w.listed[name] = true
+		if p.End <= t.Start {
+			return true
+		}
 		size, exists := w.sizes[name]
-		return p.End <= t.Start || visit(p, w.b.checkSize(&p.entry, size, exists))
+		damage := w.b.diagnose(ctx, name, w.b.checkSize(&p.entry, size, exists))
+		failure = ignoreDamage(damage)
+		return failure == nil && visit(p, damage)
 	})
+	return cmp.Or(err, failure)
 }
 
 // checkSize returns an error unless e's object exists with the right size.

@@ -372,6 +372,9 @@ func (w *worker) runNow(ctx context.Context, steps ...func(*pass, context.Contex
 		if w.s.isCopy() {
 			return errcode.Newf(errcode.PolicyViolation, "%w; see felixctl cluster status", ErrCopy)
 		}
+		if err := w.s.owner.problem(); errors.Is(err, errNewerFormat) {
+			return err
+		}
 		if err := w.s.owner.awaitClaimAfter(ctx, p.afterClaim); err != nil {
 			return err
 		}
@@ -446,6 +449,7 @@ func (w *worker) finish(ctx context.Context, op Operation, p *plan, err error) {
 	backoff := min(max(2*w.failures[op].backoff, minBackoff), maxBackoff)
 	w.failures[op] = failure{err: err, backoff: backoff, retryAt: time.Now().Add(backoff)}
 	switch a := &w.audits; {
+	case errors.Is(err, errNewerFormat): // an audit would not help
 	case op == OpAudit && isDamage(err):
 		// Only an operator can help, and each audit lists the whole shard.
 		a.damagePause = min(max(2*a.damagePause, minDamagePause), maxDamagePause)

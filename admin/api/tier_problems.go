@@ -41,6 +41,11 @@ var tierAdvice = []struct {
 			"copy the objects once more",
 	},
 	{
+		apitypes.TierNewerFormat, "an object needs a newer release",
+		"it is intact, so leave it as it is, and upgrade all nodes to the release that wrote it; the disks may grow " +
+			"until then",
+	},
+	{
 		apitypes.TierDamage, "an object is missing or corrupt",
 		"felixctl topic verify --read-all lists all such objects; " + apitypes.TierDamageRemedy,
 	},

@@ -41,6 +41,11 @@ func tierReports(st tier.Status, store metadata.TierStore) []api.TierReport {
 
 	// A shard counts only toward its first problem, so the order is that of urgency.
 	for _, p := range st.Problems {
+		if p.Kind == tier.NewerFormat {
+			s.add(apitypes.TierNewerFormat, p.Shard, p.Message)
+		}
+	}
+	for _, p := range st.Problems {
 		if p.Kind == tier.Damage {
 			s.add(apitypes.TierDamage, p.Shard, p.Message)
 		}
@@ -81,6 +86,8 @@ func nodeProblem(st tier.Status, store metadata.TierStore) (_ apitypes.TierProbl
 	for _, p := range st.Problems {
 		switch {
 		case p.Op != tier.OpClaim:
+		case p.Kind == tier.NewerFormat:
+			return apitypes.TierNewerFormat, p.Message
 		case p.Kind == tier.Copy:
 			return apitypes.TierCopy, p.Message
 		case p.Kind == tier.OutdatedStore:
