@@ -93,7 +93,7 @@ func operatorError(err error) error {
 // userError is like operatorError, but hides any message of the store. action completes the phrase "cannot".
 func userError(err error, action string) error {
 	e, ok := errors.AsType[*storeError](err)
-	if !ok || isDamage(err) || errors.Is(err, errNewerFormat) {
+	if !ok || isDamage(err) || errors.Is(err, errNewerFormat) || errors.Is(err, errClaimCorrupt) {
 		return operatorError(err)
 	}
 	return errcode.New(errcode.StorageFailed, fmt.Sprintf("cannot %s the object store: %s; "+

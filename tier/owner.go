@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"sync"
 	"time"
@@ -41,7 +42,16 @@ var (
 	ErrOutdatedStore = errcode.New(errcode.NotReady, "the object store lacks the cluster's latest changes")
 
 	errUnclaimed = errcode.New(errcode.NotReady, "the cluster has yet to renew its claim to the object store")
+
+	errClaimCorrupt  = errors.New("the claim is corrupt")
+	errClaimConflict = errors.New("the store reports a conflict, but no other writer has replaced the claim")
 )
+
+// mayBeTransient reports whether the error of a round can end without an operator. A conflict can, because the other
+// writer's request may still be in flight.
+func mayBeTransient(err error) bool {
+	return kindOf(err) == Failure || errors.Is(err, errClaimConflict)
+}
 
 // splitStoreError wraps the error of metadata.Image.CheckStoreLocations.
 type splitStoreError struct{ error }
@@ -313,7 +323,10 @@ func (o *owner) write(ctx context.Context, storeID string, old, next metadata.Cl
 	name := o.s.layout().storeDir() + storeID
 	switch err := o.s.opts.Store.Replace(ctx, name, encodeClaim(old), encodeClaim(next)); {
 	case errors.Is(err, objectstore.ErrChanged):
-		return false, nil
+		if found, readErr := o.s.store.readClaim(ctx, storeID); readErr != nil || found != old {
+			return false, readErr
+		}
+		return false, objectError("write", name, fmt.Errorf("%w: %w", errClaimConflict, err))
 	case err != nil:
 		return false, operatorError(objectError("write", name, err))
 	}
@@ -356,7 +369,7 @@ func (s *Service) Release(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
 	defer cancel()
 	s.owner.cancelRounds() // a round that waits for the store must not delay the shutdown
-	if err := s.owner.round(ctx, true); err != nil && kindOf(err) == Failure {
+	if err := s.owner.round(ctx, true); err != nil && mayBeTransient(err) {
 		s.opts.Logger.Warn("cannot release the claim to the object store", zap.Error(err))
 	}
 }

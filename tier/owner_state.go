@@ -140,7 +140,7 @@ func (st *ownerState) hasStoredAfter(takeover uint32, count uint64) bool {
 func (st *ownerState) problem(now time.Time) error {
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	if kindOf(st.err) == Failure && now.Sub(st.failingSince) < claimFailureDelay {
+	if mayBeTransient(st.err) && now.Sub(st.failingSince) < claimFailureDelay {
 		return nil
 	}
 	return st.err

@@ -25,6 +25,7 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/objectstore"
 	"github.com/felixlog/felix/internal/objectstore/storetest"
 	"github.com/felixlog/felix/internal/testcluster"
 	"github.com/felixlog/felix/internal/testutil"
@@ -443,5 +444,34 @@ func TestOnlyOperatorsSeeTheMessagesOfTheStore(t *testing.T) {
 			}
 		}
 		c.awaitTierProblem("account 12345", "credentials")
+	})
+}
+
+func TestStatusNamesTheCauseOfAStuckClaim(t *testing.T) {
+	testutil.SlowWithRace(t)
+	memnet.Test(t, func(t *testing.T) {
+		c := startTiered(t, 1)
+		c.fill()
+		claim := c.claimName()
+		c.Store.SetHook(func(_ context.Context, op storetest.Op, name string, do func() error) error {
+			if op == storetest.OpPut && name == claim {
+				return fmt.Errorf("status 409: %w", objectstore.ErrChanged)
+			}
+			return do()
+		})
+		c.awaitTierProblem("cannot be renewed", "status 409", "conditional writes")
+		c.Store.SetHook(nil)
+		c.awaitTierProblem()
+
+		c.Cluster.Nodes[0].Stop()
+		data := c.Store.Objects()[claim]
+		data[7] ^= 2 // a later version, but with the old checksum
+		c.Store.Set(claim, data)
+		c.Cluster.Nodes[0].Restart()
+		c.awaitTierProblem("cannot be renewed", "is corrupt")
+		c.Store.Set(claim, []byte{})
+		c.takeOver()
+		c.awaitTierProblem()
+		c.Expect("t", 0, 40)
 	})
 }

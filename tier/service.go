@@ -390,6 +390,7 @@ const (
 	OutdatedStore                    // see ErrOutdatedStore
 	SplitStore                       // the nodes have different locations for the store
 	NewerFormat                      // an intact object needs a newer release
+	StuckClaim                       // the claim is corrupt, or the store rejects each write of it as a conflict
 )
 
 func kindOf(err error) ProblemKind {
@@ -398,6 +399,8 @@ func kindOf(err error) ProblemKind {
 		return Damage
 	case errors.Is(err, errNewerFormat):
 		return NewerFormat
+	case errors.Is(err, errClaimCorrupt), errors.Is(err, errClaimConflict):
+		return StuckClaim
 	case errors.Is(err, ErrCopy):
 		return Copy
 	case errors.Is(err, ErrOutdatedStore):

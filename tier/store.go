@@ -177,7 +177,7 @@ func (m *storeMonitor) readClaim(ctx context.Context, id string) (metadata.Claim
 	}
 	claim, err := parseClaim(data)
 	if err != nil {
-		return claim, errcode.New(errcode.StorageFailed, "the object "+name+" is corrupt: replace it with an empty one")
+		return claim, newStoreError("the object "+name+" is corrupt: replace it with an empty one", errClaimCorrupt)
 	}
 	return claim, nil
 }

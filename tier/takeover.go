@@ -99,7 +99,7 @@ func (s *Service) TakeOver(ctx context.Context, foundID string) (Ownership, erro
 	s.owner.rounds.Lock()
 	defer s.owner.rounds.Unlock()
 	if err := s.owner.renew(ctx, metadata.ClaimTierStore{StoreID: storeID, Found: o.Found, TakeOver: true}); err != nil {
-		return o, err
+		return o, operatorError(err)
 	}
 	if o, err = s.Ownership(ctx); err != nil || o.Obstacle != nil {
 		return o, cmp.Or[error](err, ErrOwnerRunning) // it came back at the last moment

@@ -46,6 +46,11 @@ var tierAdvice = []struct {
 			"until then",
 	},
 	{
+		apitypes.TierStuckClaim, "the claim to the object store cannot be renewed",
+		diskGrows + "after a conflict, check that the store and any proxy allow conditional writes (If-Match) to " +
+			"that object; after replacing a corrupt one, run felixctl cluster take-over-bucket",
+	},
+	{
 		apitypes.TierDamage, "an object is missing or corrupt",
 		"felixctl topic verify --read-all lists all such objects; " + apitypes.TierDamageRemedy,
 	},

@@ -88,6 +88,8 @@ func nodeProblem(st tier.Status, store metadata.TierStore) (_ apitypes.TierProbl
 		case p.Op != tier.OpClaim:
 		case p.Kind == tier.NewerFormat:
 			return apitypes.TierNewerFormat, p.Message
+		case p.Kind == tier.StuckClaim:
+			return apitypes.TierStuckClaim, p.Message
 		case p.Kind == tier.Copy:
 			return apitypes.TierCopy, p.Message
 		case p.Kind == tier.OutdatedStore:

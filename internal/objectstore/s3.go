@@ -75,7 +75,7 @@ func (b *bucket) Replace(ctx context.Context, name string, old, data []byte) err
 	}
 	switch minio.ToErrorResponse(err).StatusCode {
 	case http.StatusConflict:
-		return ErrChanged
+		return fmt.Errorf("status 409 (%w): %w", err, ErrChanged)
 	case http.StatusPreconditionFailed, http.StatusNotImplemented, http.StatusBadRequest:
 		// If the content is still the same, the service does not understand the condition.
 		if _, err = b.expect(ctx, name, old); err == nil {

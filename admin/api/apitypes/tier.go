@@ -63,7 +63,7 @@ type TierTakeoverRequest struct {
 
 // TierProblem is one kind of problem of tiered storage, summed over all nodes.
 type TierProblem struct {
-	Kind         TierProblemKind `json:"kind" jsonschema:"enum=copy,enum=outdated_store,enum=split_store,enum=newer_format,enum=damage,enum=wrong_store,enum=unreachable,enum=upload,enum=purge,enum=operation"`
+	Kind         TierProblemKind `json:"kind" jsonschema:"enum=copy,enum=outdated_store,enum=split_store,enum=newer_format,enum=stuck_claim,enum=damage,enum=wrong_store,enum=unreachable,enum=upload,enum=purge,enum=operation"`
 	Nodes        []string        `json:"nodes"`
 	Shards       int64           `json:"shards" jsonschema_description:"Number of affected shards."`
 	WaitingBytes int64           `json:"waiting_bytes" jsonschema_description:"Size of their records that are due for upload."`
@@ -80,6 +80,7 @@ const (
 	TierOutdatedStore TierProblemKind = "outdated_store" // the store lacks the cluster's latest changes
 	TierSplitStore    TierProblemKind = "split_store"    // the nodes have different URLs for the store
 	TierNewerFormat   TierProblemKind = "newer_format"   // an intact object needs a newer release
+	TierStuckClaim    TierProblemKind = "stuck_claim"    // the claim is corrupt, or cannot be replaced
 	TierDamage        TierProblemKind = "damage"         // an object is missing or corrupt
 	TierWrongStore    TierProblemKind = "wrong_store"    // a node has no store, or has not found the cluster's
 	TierUnreachable   TierProblemKind = "unreachable"    // a node can no longer reach the store
