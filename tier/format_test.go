@@ -165,3 +165,8 @@ func TestStoredFormatOfNames(t *testing.T) {
 		}
 	}
 }
+
+func TestStoredFormatOfTheOwnersNote(t *testing.T) {
+	want := ownerNote{Version: 1, Host: "drill-1", Address: "[fd00::7]:9092"}
+	expectDecoded(t, parseNote(pinned(t, "note"+noteSuffix, want.encode())), want)
+}

@@ -75,7 +75,7 @@ func (c *tieredCluster) createOld(hours int64) oldRecords {
 	importer := tier.Importer{Store: c.Store, ClusterID: path[0], Time: time.Now()}
 	for _, name := range c.objects("") {
 		if _, storeID, ok := strings.Cut(name, "/store/"); ok {
-			importer.StoreID = storeID
+			importer.StoreID = strings.TrimSuffix(storeID, ".owner")
 		} else {
 			c.Store.Set(name, nil)
 		}

@@ -67,7 +67,8 @@ type owner struct {
 	quit         context.Context //nolint:containedctx // ends the rounds of run before the service stops
 	cancelRounds context.CancelFunc
 
-	rounds sync.Mutex // keeps rounds and takeovers from overlapping
+	rounds sync.Mutex   // keeps rounds and takeovers from overlapping
+	note   noteSchedule // guarded by rounds
 	state  ownerState
 }
 
@@ -186,9 +187,17 @@ func (o *owner) run(ctx context.Context) {
 	case <-o.s.store.checked:
 	case <-ctx.Done():
 	}
+	var note ownerNote
+	var noteReadAt time.Time
 	for o.s.opts.Store != nil && ctx.Err() == nil && o.quit.Err() == nil {
 		err := o.round(ctx, false)
 		first()
+		if errors.Is(err, ErrCopy) {
+			if time.Since(noteReadAt) >= noteRetryInterval {
+				note, noteReadAt = o.readNote(ctx), time.Now()
+			}
+			err = note.annotate(err)
+		}
 		o.report(ctx, err)
 		o.pause(ctx, err == nil)
 	}
@@ -311,7 +320,10 @@ func (o *owner) renew(ctx context.Context, cmd metadata.ClaimTierStore) error {
 		return nil // another broker was first
 	}
 	o.state.onCommitted(next, time.Now())
-	_, err := o.write(ctx, cmd.StoreID, cmd.Found, next)
+	written, err := o.write(ctx, cmd.StoreID, cmd.Found, next)
+	if written {
+		o.writeNote(ctx, cmd.StoreID)
+	}
 	return err
 }
 

@@ -475,3 +475,33 @@ func TestStatusNamesTheCauseOfAStuckClaim(t *testing.T) {
 		c.Expect("t", 0, 40)
 	})
 }
+
+func TestStatusOfACopyNamesTheOwner(t *testing.T) {
+	testutil.SlowWithRace(t)
+	memnet.Test(t, func(t *testing.T) {
+		c := startTiered(t, 1)
+		c.fill()
+		c.Cluster.Nodes[0].Stop()
+		clone, _ := c.startCopy(c.snapshot())
+		var writes atomic.Int32
+		clone.Store.SetHook(func(_ context.Context, op storetest.Op, name string, do func() error) error {
+			if op == storetest.OpPut && strings.HasSuffix(name, ".owner") {
+				writes.Add(1)
+				return fs.ErrPermission
+			}
+			return do()
+		})
+		c.Cluster.Nodes[0].Restart()
+		host, _ := os.Hostname()
+		c.awaitTierProblem("runs from a copy", "host "+host, clone.Cluster.Nodes[0].Addrs().Kafka)
+		time.Sleep(time.Minute) // virtual
+		if n := writes.Load(); n > 0 {
+			t.Errorf("the note was written %d more times", n)
+		}
+		// An owner that cannot write the note is healthy.
+		clone.Cluster.Nodes[0].Restart()
+		clone.Produce("t", 40, 50)
+		clone.AwaitOffset("t", testcluster.AtLocalStart, 40)
+		clone.awaitTierProblem()
+	})
+}

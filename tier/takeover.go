@@ -87,7 +87,7 @@ func (s *Service) TakeOver(ctx context.Context, foundID string) (Ownership, erro
 	case o.Obstacle == nil:
 		return o, nil
 	case o.FoundID() != foundID:
-		return o, ErrOwnerRunning
+		return o, s.owner.readNote(ctx).annotate(ErrOwnerRunning)
 	}
 	if o.Remaining = max(o.Remaining-s.owner.state.watchClaim(o.Found, time.Now()), 0); o.Remaining > 0 {
 		return o, nil
