@@ -50,13 +50,19 @@ func (c *tieredCluster) startCopy(dir string) (_ *tieredCluster, changes *atomic
 		}
 		return do()
 	})
-	node := servertest.Start(c.T, servertest.WithDataDir(dir))
-	node.SetTierStore(other.Store)
-	node.Restart()
-	other.Cluster = &servertest.Cluster{Nodes: []*servertest.Server{node}}
-	other.Kafka = other.Dial(kgo.ProducerBatchCompression(kgo.NoCompression()))
-	other.Admin = kadm.NewClient(other.Kafka)
+	other.startFrom(dir)
 	return other, changes
+}
+
+// startFrom starts the cluster's only node from a snapshot.
+func (c *tieredCluster) startFrom(dir string, options ...servertest.Option) {
+	node := servertest.Start(c.T, servertest.WithDataDir(dir))
+	node.SetTierStore(c.Store)
+	node.Configure(options...)
+	node.Restart()
+	c.Cluster = &servertest.Cluster{Nodes: []*servertest.Server{node}}
+	c.Kafka = c.Dial(kgo.ProducerBatchCompression(kgo.NoCompression()))
+	c.Admin = kadm.NewClient(c.Kafka)
 }
 
 func (c *tieredCluster) ownership() (state apitypes.TierTakeover) {
@@ -504,4 +510,44 @@ func TestStatusOfACopyNamesTheOwner(t *testing.T) {
 		clone.AwaitOffset("t", testcluster.AtLocalStart, 40)
 		clone.awaitTierProblem()
 	})
+}
+
+// These are the steps under "Snapshots and copies" in docs/guides/tiered-storage.md.
+func TestPreparedDrillThatStartsFirstDoesNotHarmTheOriginal(t *testing.T) {
+	testutil.SlowWithRace(t)
+	for name, readOnly := range map[string]bool{"read-only credentials": true, "copy of the bucket": false} {
+		memnet.Run(t, name, func(t *testing.T) {
+			c := startTiered(t, 1)
+			c.fill()
+			c.Cluster.Nodes[0].Stop()
+			drill := &tieredCluster{testcluster.Tiered{T: t}}
+			if readOnly {
+				drill.Store = c.Store.View()
+				drill.Store.SetHook(func(_ context.Context, op storetest.Op, _ string, do func() error) error {
+					if op == storetest.OpPut || op == storetest.OpDelete {
+						return fs.ErrPermission
+					}
+					return do()
+				})
+				drill.startFrom(c.snapshot())
+			} else {
+				drill.Store = storetest.NewMemory()
+				for name, data := range c.Store.Objects() {
+					drill.Store.Set(name, data)
+				}
+				drill.startFrom(c.snapshot(), servertest.WithSetting("tiered_storage.url", "s3://drill"))
+			}
+			drill.Produce("t", 40, 41)
+			drill.Expect("t", 0, 41)
+			_, err := drill.Admin.DeleteTopic(t.Context(), "t")
+			testutil.Must(t, err)
+			time.Sleep(time.Minute) // virtual
+
+			c.Cluster.Nodes[0].Restart()
+			c.Produce("t", 40, 50)
+			c.AwaitOffset("t", testcluster.AtLocalStart, 40)
+			c.Expect("t", 0, 50)
+			c.awaitTierProblem()
+		})
+	}
 }
