@@ -1,10 +1,12 @@
 package ctl
 
 import (
+	"context"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/kafkacmd"
@@ -62,4 +64,49 @@ func TestTieredTopicIsDescribedAndVerified(t *testing.T) {
 	run(cli.ExitOK, "consume t --from earliest --count 1 --format offset=%o", "offset=2")
 	run(cli.ExitOK, "cluster take-over-bucket", "already owns")
 	run(cli.ExitOK, "topic verify t --read-all", "intact")
+}
+
+// onWrite is an io.Writer that passes each write to a function.
+type onWrite func(string)
+
+func (f onWrite) Write(p []byte) (int, error) {
+	f(string(p))
+	return len(p), nil
+}
+
+func TestReadersExplainAndOutlastAFailureOfTheObjectStore(t *testing.T) {
+	testutil.Slow(t)
+	t.Parallel()
+	bucket := t.TempDir()
+	config := newServer(t, "tiered_storage.url=file://"+bucket).configFlag()
+	run := runner(t, config)
+	run(cli.ExitOK, "topic create t -c segment.bytes=1048576 -c remote.storage.enable=true -c local.retention.bytes=1")
+	for range 3 { // one segment each
+		expectRun(t, cli.ExitOK, strings.Repeat("x", 600_000), []string{"produce", "t", "--compression=none", config})
+	}
+	testutil.Eventually(t, "two segments are only in the store", func() bool {
+		topics := decode[[]kafkacmd.TopicInfo](t, run(cli.ExitOK, "topic describe t -o json"))
+		return topics[0].Partitions[0].Tier.LocalStart == 2
+	})
+	objects, err := filepath.Glob(filepath.Join(bucket, "*/*/0/*.records"))
+	testutil.Must(t, err)
+	for _, name := range objects {
+		testutil.Must(t, os.Rename(name, name+".away"))
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 40*time.Second)
+	defer cancel()
+	for i, line := range []string{"consume t --from 0", "sub t --from 1"} {
+		var out strings.Builder
+		restore := onWrite(func(text string) {
+			t.Log(text)
+			if strings.Contains(text, "object") && strings.Contains(text, "retrying") {
+				_ = os.Rename(objects[i]+".away", objects[i])
+			}
+		})
+		args := append(strings.Fields(line), "--count=1", "--format=%S", config)
+		status := Main(ctx, cli.Process{Args: args, Out: &out, Err: restore})
+		if status != cli.ExitOK || !strings.Contains(out.String(), "600000") {
+			t.Errorf("%s: got status %d and %q", line, status, out.String())
+		}
+	}
 }

@@ -227,13 +227,14 @@ func (r *consumer) handleFetchErrors(ctx context.Context, fetches kgo.Fetches) e
 		} else if _, unfinished := r.ends[e.Partition]; r.flags.Exit && !unfinished {
 			continue // this partition is finished
 		}
-		if errors.Is(e.Err, kerr.KafkaStorageError) {
-			return kafka.Wrap(where, e.Err, "a disk or the object store has failed; see felixctl cluster status")
-		}
 		if !isTransient(e.Err) {
 			return kafka.Wrap(where, e.Err, "")
 		}
-		transientErr = kafka.Wrap(where, e.Err, "")
+		hint := ""
+		if errors.Is(e.Err, kerr.KafkaStorageError) {
+			hint = "a disk or the object store has failed; see felixctl cluster status"
+		}
+		transientErr = kafka.Wrap(where, e.Err, hint)
 	}
 	if transientErr == nil {
 		return nil
@@ -255,9 +256,9 @@ func (r *consumer) handleFetchErrors(ctx context.Context, fetches kgo.Fetches) e
 	}
 }
 
-// isTransient reports whether a fetch error is worth retrying. Corruption and storage errors are treated as permanent.
+// isTransient reports whether a fetch error is worth retrying. Corruption is treated as permanent.
 func isTransient(err error) bool {
-	if errors.Is(err, kerr.CorruptMessage) || errors.Is(err, kerr.KafkaStorageError) {
+	if errors.Is(err, kerr.CorruptMessage) {
 		return false
 	}
 	if _, ok := errors.AsType[*kgo.ErrGroupSession](err); ok {

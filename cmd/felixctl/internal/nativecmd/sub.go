@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -12,6 +13,7 @@ import (
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/logpos"
 )
 
@@ -141,6 +143,7 @@ func (r *subscriber) follow(ctx context.Context, shards []uint32) error {
 		return r.WrapError(ctx, op, err)
 	}
 	defer func() { _ = s.Close() }()
+	defer r.reportStalls(ctx, s)()
 	for {
 		events, err := s.NextBatch(ctx)
 		var gap *client.GapError
@@ -182,6 +185,39 @@ func (r *subscriber) follow(ctx context.Context, shards []uint32) error {
 		if err := r.flags.Out.Flush(); err != nil {
 			return err
 		}
+	}
+}
+
+// reportStalls warns if s waits for records that the server cannot read, until stop is called. A subscription retries
+// silently, so a read at its position gets the cause.
+func (r *subscriber) reportStalls(ctx context.Context, s *client.Subscription) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	type position struct {
+		next    int64
+		checked bool
+	}
+	positions := map[uint32]position{}
+	check := func() {
+		for _, shard := range s.Shards() {
+			p, known := positions[shard.Shard]
+			if !known || p.next != shard.Next {
+				p = position{next: shard.Next}
+			} else if !p.checked && shard.Next < shard.Live {
+				_, err := r.Read(ctx, r.stream, shard.Shard, client.ReadOptions{From: shard.Next, MaxRecords: 1})
+				p.checked = err == nil
+				if failure, ok := errors.AsType[*client.Error](err); ok && failure.Code == client.CodeStorage {
+					r.app.Warnf("partition %d at offset %d: %s: retrying", shard.Shard, shard.Next, failure.Message)
+					p.checked = true
+				}
+			}
+			positions[shard.Shard] = p
+		}
+	}
+	var wg sync.WaitGroup
+	wg.Go(func() { await.Every(ctx, time.Second, check) })
+	return func() {
+		cancel()
+		wg.Wait()
 	}
 }
 
