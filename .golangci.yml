@@ -19,6 +19,7 @@ linters:
     - forbidigo
     - govet
     - ineffassign
+    - lll
     - misspell
     - nilerr
     - noctx
@@ -88,6 +89,8 @@ linters:
       enable:
         - nilness
         - unusedwrite
+    lll:
+      line-length: 120
     nolintlint:
       require-explanation: true
       require-specific: true
@@ -135,6 +138,11 @@ linters:
       # sleeping for synchronisation, so reviewers check it.
       - path: _test\.go|^internal/testutil/
         linters: [forbidigo]
+      # Tests have tables and long inputs, and a struct tag cannot be split.
+      - path: _test\.go|^compat/
+        linters: [lll]
+      - source: '`json:".*`$'
+        linters: [lll]
       # Examples show user code, which may use the standard log package.
       - path: example_test\.go|^client/examples/
         linters: [depguard]

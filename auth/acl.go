@@ -123,7 +123,9 @@ func (x aclIndex) link() {
 
 // contains reports whether f returns true for an entry whose pattern matches the resource.
 func (x aclIndex) contains(kind ObjectKind, name []byte, f func(*aclEntry) bool) bool {
-	end := sort.Search(len(x), func(i int) bool { return x[i].kind > kind || x[i].kind == kind && x[i].name > string(name) })
+	end := sort.Search(len(x), func(i int) bool {
+		return x[i].kind > kind || x[i].kind == kind && x[i].name > string(name)
+	})
 	for i := int32(end - 1); i >= 0 && x[i].kind == kind; i = x[i].parent {
 		e, n := &x[i], len(x[i].name)
 		if (n == len(name) || e.prefix && n < len(name)) && e.name == string(name[:n]) && f(e) {

@@ -46,14 +46,15 @@ func (c Cluster) Targets() []rpc.Target {
 
 // ServeUsage lets every node ask for this node's quota usage. measure adds that of the tenants in its argument.
 func (c Cluster) ServeUsage(measure func(metadata.UsageReport)) (stop func()) {
-	return usageMethod.Handle(c.RPC, func(_ context.Context, _ ids.NodeID, tenants []string) (metadata.UsageReport, error) {
-		report := metadata.UsageReport{}
-		for _, tenant := range tenants {
-			report[tenant] = metadata.TenantUsage{}
-		}
-		measure(report)
-		return report, nil
-	})
+	return usageMethod.Handle(c.RPC,
+		func(_ context.Context, _ ids.NodeID, tenants []string) (metadata.UsageReport, error) {
+			report := metadata.UsageReport{}
+			for _, tenant := range tenants {
+				report[tenant] = metadata.TenantUsage{}
+			}
+			measure(report)
+			return report, nil
+		})
 }
 
 // collectUsage returns the report of each live broker. It is nil for a broker that did not respond.

@@ -20,8 +20,8 @@ import (
 const DefaultCompactionBytesPerSecond = 64 << 20
 
 const (
-	// lagStepSeconds gives the lag at which compaction stops waiting for the periodic pass, in seconds at the default rate.
-	// The automatic rate is the default one times the number of such steps in the lag.
+	// lagStepSeconds gives the lag at which compaction stops waiting for the periodic pass, in seconds at the default
+	// rate. The automatic rate is the default one times the number of such steps in the lag.
 	lagStepSeconds = 2
 	// maxRateSteps leaves some of a fast disk to clients when a large log is compacted for the first time.
 	maxRateSteps = 16
@@ -46,8 +46,8 @@ type compactor struct {
 	// running holds the logs that have a pass. The value is the log's size at the start of a worker's pass, and 0 for a
 	// periodic pass.
 	running map[*localShard]int64
-	// failed holds the logs whose last pass failed. They are left to the periodic pass, because a retry in each second would
-	// repeat the I/O and flood the server's log.
+	// failed holds the logs whose last pass failed. They are left to the periodic pass, because a retry in each second
+	// would repeat the I/O and flood the server's log.
 	failed map[ids.ShardID]bool
 }
 
@@ -184,8 +184,8 @@ func (c *compactor) checkLag(ctx context.Context) bool {
 
 // catchUp compacts the largest waiting log that may start. It returns false if there is none.
 //
-// Logs of similar size take turns, because concurrent passes would only share the same rate. A much smaller log does not
-// wait, because it could fill the disk during the pass of a large one.
+// Logs of similar size take turns, because concurrent passes would only share the same rate. A much smaller log does
+// not wait, because it could fill the disk during the pass of a large one.
 func (c *compactor) catchUp(ctx context.Context) bool {
 	c.mu.Lock()
 	i := slices.IndexFunc(c.waiting, func(next laggingLog) bool {

@@ -43,9 +43,9 @@ const (
 	delayCheckBurstBytes = 64 << 10
 )
 
-// delayChecks selects the compressed batches that are decompressed to check their delivery times. That is too costly for
-// every topic. Jobs may be produced before their queue exists, so a shard without one is checked at a low rate until
-// the first delivery time is seen.
+// delayChecks selects the compressed batches that are decompressed to check their delivery times. That is too costly
+// for every topic. Jobs may be produced before their queue exists, so a shard without one is checked at a low rate
+// until the first delivery time is seen.
 type delayChecks struct {
 	hasJobs     atomic.Bool  // the shard has a queue, or a record had a delivery time
 	paidUntilMs atomic.Int64 // when the rate has made up for the batches checked so far

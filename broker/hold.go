@@ -105,8 +105,8 @@ func (l *Leaders) latestShard(id ids.ShardID) (*Shard, error) {
 // maxFailoverWait is how long after losing contact with a leader this node expects the controller to replace it.
 const maxFailoverWait = 2 * time.Second
 
-// AwaitFailover waits briefly if this node has just lost contact with a leader that the metadata still shows as healthy.
-// Call it before naming leaders to a client, which would otherwise try the dead one and then back off.
+// AwaitFailover waits briefly if this node has just lost contact with a leader that the metadata still shows as
+// healthy. Call it before naming leaders to a client, which would otherwise try the dead one and then back off.
 func (l *Leaders) AwaitFailover(ctx context.Context) {
 	if l.b.transport == nil {
 		return

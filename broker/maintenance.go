@@ -36,8 +36,8 @@ func (b *Broker) enforceRetention(ctx context.Context) {
 	}
 }
 
-// issueCleanups decides what retention and compaction may remove from those of the logs that this node leads. It returns
-// false if the controller has not confirmed that within the timeout.
+// issueCleanups decides what retention and compaction may remove from those of the logs that this node leads. It
+// returns false if the controller has not confirmed that within the timeout.
 func (b *Broker) issueCleanups(ctx context.Context, logs []*localShard, timeout time.Duration) bool {
 	plans, now := map[*localShard]replica.Cleanup{}, b.opts.ClusterNow()
 	for _, s := range logs {

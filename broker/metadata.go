@@ -129,7 +129,8 @@ func (b *Broker) warnInapplicableDefaults(old, now *kafkaconfig.TopicConfig) {
 // applyTopic applies a new version of the shard's topic.
 func (s *localShard) applyTopic(t *metadata.Topic) {
 	old := s.topic.Swap(t)
-	if released := old.FollowsSourceStart() != t.FollowsSourceStart(); s.log != nil && (old.Config != t.Config || released) {
+	if released := old.FollowsSourceStart() != t.FollowsSourceStart(); s.log != nil &&
+		(old.Config != t.Config || released) {
 		s.log.SetConfig(s.logConfig())
 		s.replica.SetSyncRecords(t.Config.SyncRecords())
 		was, now := old.Config, t.Config

@@ -66,7 +66,8 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	}, []string{"phase"})
 	decompressed := f.NewCounterVec(prometheus.CounterOpts{
 		Name: "felix_broker_batches_decompressed_total",
-		Help: "Batches decompressed during produce: normal, high_ratio (unusually high compression ratio) or busy (rejected).",
+		Help: "Batches decompressed during produce: normal, high_ratio (unusually high compression ratio) or " +
+			"busy (rejected).",
 	}, []string{"kind"})
 	return &metrics{
 		decompressNormal:    decompressed.WithLabelValues("normal"),

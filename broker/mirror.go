@@ -13,8 +13,8 @@ import (
 	"github.com/felixlog/felix/tier"
 )
 
-// MirrorWriter is the only way to change the records of a mirrored topic. Its appends keep their offsets, and check none
-// of the rules for producers. Calls must not overlap, and Commit must follow the last append.
+// MirrorWriter is the only way to change the records of a mirrored topic. Its appends keep their offsets, and check
+// none of the rules for producers. Calls must not overlap, and Commit must follow the last append.
 //
 // An append fails with an *OffsetMismatchError unless it begins at the log end offset. The other errors are those of
 // Shard.Append.
@@ -22,7 +22,9 @@ type MirrorWriter struct{ *Shard }
 
 // AppendBatch appends a data batch, or one without records. It sets the leader epoch in place.
 func (w MirrorWriter) AppendBatch(h recordbatch.Header, batch []byte) error {
-	return w.appendAt(ids.Offset(h.BaseOffset), log.AppendInput{Batch: batch, Header: h, RejectNew: w.account.CheckStorage()})
+	return w.appendAt(ids.Offset(h.BaseOffset), log.AppendInput{
+		Batch: batch, Header: h, RejectNew: w.account.CheckStorage(),
+	})
 }
 
 // AppendMarker appends a marker with the producer and the outcome of m. timestamp is in Unix milliseconds.
@@ -69,8 +71,8 @@ func (w MirrorWriter) UncommittedBytes(limit int) int {
 	return 0
 }
 
-// ExcessSegments returns the number of segments that are on disk only because tiered storage has yet to move them. It is
-// 0 if the topic does not upload.
+// ExcessSegments returns the number of segments that are on disk only because tiered storage has yet to move them. It
+// is 0 if the topic does not upload.
 func (w MirrorWriter) ExcessSegments() int {
 	t := w.Topic()
 	if !t.Tiered() || t.Config.RemoteCopyDisable {

@@ -39,7 +39,8 @@ func (p *ProducerIDs) AllocateProducerID(ctx context.Context) (int64, error) {
 	for {
 		p.mu.Lock()
 		// A block from before the first mirror may overlap the IDs of that mirror's source.
-		outdated := p.next < metadata.MinMirrorProducerID && p.metadata.Image().NextProducerID() >= metadata.MinMirrorProducerID
+		outdated := p.next < metadata.MinMirrorProducerID &&
+			p.metadata.Image().NextProducerID() >= metadata.MinMirrorProducerID
 		if p.next < p.end && !outdated {
 			id := p.next
 			p.next++

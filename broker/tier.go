@@ -17,7 +17,8 @@ import (
 // that check, and scripts create one as soon as the node is ready.
 const storeCheckWait = 2 * time.Second
 
-// A commit waits for the controller for recordCommitsTimeout at most. After a failure, none does for recordCommitsPause.
+// A commit waits for the controller for recordCommitsTimeout at most. After a failure, none does for
+// recordCommitsPause.
 const (
 	recordCommitsTimeout = time.Second
 	recordCommitsPause   = 30 * time.Second

@@ -35,7 +35,9 @@ type execution struct {
 }
 
 // execute decides a valid request and queues its records, which are committed in one batch.
-func (m *machine) execute(tx *projection.Tx, r *Request, appliedOnly bool, loader *valueLoader) (res Result, err error) {
+func (m *machine) execute(
+	tx *projection.Tx, r *Request, appliedOnly bool, loader *valueLoader,
+) (res Result, err error) {
 	e := execution{m: m, tx: tx, appliedOnly: appliedOnly, loader: loader, writes: m.writeBuffer[:0]}
 	e.nowMs = loader.begin(m.term, tx.Now().UnixMilli())
 	defer clear(m.writeBuffer[:])

@@ -18,7 +18,8 @@ const (
 	maxInlineBytes = 4 << 10
 )
 
-// item is the index entry for the latest record of a key. Only usedAt changes. It fills the allocator's 48-byte size class.
+// item is the index entry for the latest record of a key. Only usedAt changes. It fills the allocator's 48-byte size
+// class.
 type item struct {
 	data          string // the key, followed by the value if that is in memory
 	usedAt        uint64 // see machine.touch

@@ -20,7 +20,8 @@ type backoff struct {
 // a cluster elects a new leader.
 const failoverRetries = 40
 
-// redirectRetries is the number of redirects whose backoff starts at a millisecond, because a planned move is that fast.
+// redirectRetries is the number of redirects whose backoff starts at a millisecond, because a planned move is that
+// fast.
 const redirectRetries = 6
 
 func (c *Client) newBackoff() backoff {

@@ -11,8 +11,8 @@ import (
 	"github.com/felixlog/felix/felixproto/wire"
 )
 
-// GetMany returns one entry for each key, in the same order. The keys may be in any shards, which it reads concurrently.
-// Use Transact to read keys at the same instant.
+// GetMany returns one entry for each key, in the same order. The keys may be in any shards, which it reads
+// concurrently. Use Transact to read keys at the same instant.
 func (c *Cache) GetMany(ctx context.Context, keys ...string) ([]CacheEntry, error) {
 	return c.readMany(ctx, keys, OpGet)
 }
@@ -67,8 +67,8 @@ type ScanOptions struct {
 	KeysOnly bool // set only Key and Exists
 }
 
-// Scan iterates over the entries whose keys start with prefix, shard by shard and in byte order within each. It is not a
-// snapshot: a key that exists throughout is returned exactly once, and any other at most once. An error ends it.
+// Scan iterates over the entries whose keys start with prefix, shard by shard and in byte order within each. It is not
+// a snapshot: a key that exists throughout is returned exactly once, and any other at most once. An error ends it.
 func (c *Cache) Scan(ctx context.Context, prefix string, o ScanOptions) iter.Seq2[CacheEntry, error] {
 	return func(yield func(CacheEntry, error) bool) {
 		m := wire.CacheCall{CacheStep: wire.CacheStep{Key: prefix}}

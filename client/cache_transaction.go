@@ -119,8 +119,8 @@ var errTransactionSteps = &Error{
 }
 
 // Transact executes ops atomically and in order, so each sees the writes of the earlier ones. If a condition does not
-// hold, nothing changes; that is not an error. After ErrOutcomeUnknown, all writes were applied or none. After any other
-// error, none was.
+// hold, nothing changes; that is not an error. After ErrOutcomeUnknown, all writes were applied or none. After any
+// other error, none was.
 //
 // All keys must be in one shard, so give them the same {tag}. A transaction can have 256 operations, write 1 MiB and
 // return 1 MiB. See docs/guides/cache.md.

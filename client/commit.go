@@ -26,11 +26,15 @@ func (c *Client) PublishIf(ctx context.Context, s Stream, expected int64, key []
 }
 
 // PublishIfTo is like PublishIf but writes to the given shard regardless of the key.
-func (c *Client) PublishIfTo(ctx context.Context, s Stream, shard uint32, expected int64, key []byte, values ...[]byte) (Ack, error) {
+func (c *Client) PublishIfTo(
+	ctx context.Context, s Stream, shard uint32, expected int64, key []byte, values ...[]byte,
+) (Ack, error) {
 	return c.publishIf(ctx, s, &shard, expected, key, values)
 }
 
-func (c *Client) publishIf(ctx context.Context, s Stream, explicitShard *uint32, expected int64, key []byte, values [][]byte) (Ack, error) {
+func (c *Client) publishIf(
+	ctx context.Context, s Stream, explicitShard *uint32, expected int64, key []byte, values [][]byte,
+) (Ack, error) {
 	if expected < 0 {
 		return Ack{}, errors.New("felix: expected offset must not be negative")
 	}
@@ -237,7 +241,9 @@ func (c *Client) StateIn(ctx context.Context, s Stream, shard uint32, entityKey 
 	return c.state(ctx, s, &shard, entityKey, key)
 }
 
-func (c *Client) state(ctx context.Context, s Stream, explicitShard *uint32, entityKey []byte, key string) (State, error) {
+func (c *Client) state(
+	ctx context.Context, s Stream, explicitShard *uint32, entityKey []byte, key string,
+) (State, error) {
 	if !utf8.ValidString(key) {
 		return State{}, errNotUTF8("a state key")
 	}

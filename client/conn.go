@@ -16,9 +16,10 @@ import (
 // The frame flags and protocol features that every stream offers during authentication.
 const (
 	defaultFlags    = wire.KnownFlags &^ (wire.FlagPublisher | wire.FlagTimestamps)
-	defaultFeatures = wire.FeatureTopology | wire.FeatureRedirect | wire.FeatureStreamShards | wire.FeatureIdempotentProducer |
-		wire.FeatureErrorCodes | wire.FeatureShardMoved | wire.FeatureUnsupported | wire.FeatureSequenceReused | wire.FeatureAtomicCommit |
-		wire.FeatureStreamPublishWindow | wire.FeatureShardOwners | wire.FeatureSubscriptionLagged | wire.FeatureRecordTimestamps |
+	defaultFeatures = wire.FeatureTopology | wire.FeatureRedirect | wire.FeatureStreamShards |
+		wire.FeatureIdempotentProducer | wire.FeatureErrorCodes | wire.FeatureShardMoved | wire.FeatureUnsupported |
+		wire.FeatureSequenceReused | wire.FeatureAtomicCommit | wire.FeatureStreamPublishWindow |
+		wire.FeatureShardOwners | wire.FeatureSubscriptionLagged | wire.FeatureRecordTimestamps |
 		wire.FeaturePublishConditional | wire.FeatureStreamRead | wire.FeatureSubscribeQueue | wire.FeatureInspect |
 		wire.FeatureExplicitShard | wire.FeatureGroupSkipped | wire.FeatureRecords | wire.FeatureCacheFrames |
 		wire.FeatureGroupAckAttempts | wire.FeatureGroupWait | wire.FeatureGroupOrder

@@ -261,7 +261,8 @@ func (cn *conn) isReportedDown(ctx context.Context) bool {
 		return false
 	}
 	servers, err := other.topology(ctx)
-	return err == nil && !slices.ContainsFunc(servers, func(s Server) bool { return s.Addr == remote || s.Addr == cn.addr })
+	return err == nil &&
+		!slices.ContainsFunc(servers, func(s Server) bool { return s.Addr == remote || s.Addr == cn.addr })
 }
 
 // isFailover reports whether err is expected while a shard's leadership changes.

@@ -170,7 +170,9 @@ type SubscriptionFilter struct {
 
 // Subscriptions iterates over the subscriptions on the server at addr, and stops after an error. The address,
 // permission and errors are as for InspectShard.
-func (c *Client) Subscriptions(ctx context.Context, addr string, f SubscriptionFilter) iter.Seq2[SubscriptionView, error] {
+func (c *Client) Subscriptions(
+	ctx context.Context, addr string, f SubscriptionFilter,
+) iter.Seq2[SubscriptionView, error] {
 	return func(yield func(SubscriptionView, error) bool) {
 		m := &wire.SubscriptionsList{Filter: wire.Some(c.filter(f)), Limit: 1000}
 		for {

@@ -85,7 +85,9 @@ func jsonBytes(encoded, count int) int {
 }
 
 // errExplicitShardUnsupported means that the server would ignore a request's explicit shard.
-var errExplicitShardUnsupported = &Error{Code: CodeUnsupported, Class: ClassFatal, Message: "the server does not support explicit shards"}
+var errExplicitShardUnsupported = &Error{
+	Code: CodeUnsupported, Class: ClassFatal, Message: "the server does not support explicit shards",
+}
 
 // errRecordsUnsupported means that a publish needs whole records, which an upstream server lacks.
 var errRecordsUnsupported = &Error{

@@ -207,7 +207,9 @@ func (p *Publisher) abort() {
 
 // maxPayloadBytes returns the space for length-prefixed payloads in a binary frame with the given key.
 func (p *Publisher) maxPayloadBytes(key []byte) int {
-	return wire.DefaultMaxFrameBytes - frameOverhead - len(key) - len(p.c.cfg.Tenant) - len(p.stream.Namespace) - len(p.stream.Name)
+	return wire.DefaultMaxFrameBytes - frameOverhead - len(key) - len(p.c.cfg.Tenant) - len(p.stream.Namespace) - len(
+		p.stream.Name,
+	)
 }
 
 // lengthPrefixBytes is the size of the length that precedes each payload.

@@ -142,8 +142,8 @@ func decodeJobs(shard uint32, a *wire.GroupRecords) ([]Job, error) {
 	return jobs, nil
 }
 
-// Nack releases a job for redelivery after delay, or after the queue's backoff if delay is 0. After its last attempt, the
-// job becomes a dead letter instead. Nack returns ErrStaleClaim if this delivery has already ended.
+// Nack releases a job for redelivery after delay, or after the queue's backoff if delay is 0. After its last attempt,
+// the job becomes a dead letter instead. Nack returns ErrStaleClaim if this delivery has already ended.
 func (q *Queue) Nack(ctx context.Context, j Job, delay time.Duration) error {
 	return q.update(ctx, false, &wire.GroupNack{
 		GroupScope: q.scope(j.Shard), Offset: uint64(j.Offset), Attempts: uint32(j.Attempts),
@@ -392,7 +392,9 @@ func (q *Queue) update(ctx context.Context, idempotent bool, m wire.GroupRequest
 
 // queueRequest sends m to its shard's leader with retries, and expects a response of type A. idempotent allows retries
 // when the outcome is unknown.
-func queueRequest[A wire.Message](ctx context.Context, q *Queue, idempotent bool, m wire.GroupRequest) (a A, err error) {
+func queueRequest[A wire.Message](
+	ctx context.Context, q *Queue, idempotent bool, m wire.GroupRequest,
+) (a A, err error) {
 	if !utf8.ValidString(q.group) {
 		return a, errNotUTF8("a group name")
 	}

@@ -20,9 +20,9 @@ var ErrDeadLetter = errors.New("felix: the job cannot succeed")
 var errClaimEnded = fmt.Errorf("%w: the claim could not be extended in time", ErrStaleClaim)
 
 // JobHandler processes a job. Returning nil acknowledges the job, and an error schedules another attempt. ctx is
-// cancelled if the claim is lost or WorkOptions.DrainTimeout passes. On an ordered queue it is also cancelled shortly before
-// a claim that could not be extended ends. The handler must then return at once, because another worker may get its key.
-// A job can be delivered more than once.
+// cancelled if the claim is lost or WorkOptions.DrainTimeout passes. On an ordered queue it is also cancelled shortly
+// before a claim that could not be extended ends. The handler must then return at once, because another worker may get
+// its key. A job can be delivered more than once.
 type JobHandler func(ctx context.Context, job Job) error
 
 // WorkOptions configures Queue.Work. Zero fields use their defaults.
@@ -119,8 +119,8 @@ type workerShard struct {
 	claims atomic.Int64 // that are not finished
 }
 
-// pollOptions returns the options that all polls of a shard share. A new connection of a named consumer normally takes over
-// the claims of the older ones. That would deliver the jobs that this worker is still running a second time.
+// pollOptions returns the options that all polls of a shard share. A new connection of a named consumer normally takes
+// over the claims of the older ones. That would deliver the jobs that this worker is still running a second time.
 func (w *worker) pollOptions(shard *workerShard) PollOptions {
 	return PollOptions{Visibility: w.opts.Visibility, Consumer: w.opts.Consumer, keepClaims: shard.claims.Load() > 0}
 }
@@ -285,8 +285,8 @@ func (c *claim) confirm(sent time.Time, granted time.Duration) {
 	c.stopAt.Store(int64(sent.Sub(c.polled) + c.lifetime(granted)*9/10))
 }
 
-// timeLeft returns the time until the job must stop. An unordered job has no limit, because a new leader may still honor its
-// claim, and a second run harms no other job.
+// timeLeft returns the time until the job must stop. An unordered job has no limit, because a new leader may still
+// honor its claim, and a second run harms no other job.
 func (c *claim) timeLeft() time.Duration {
 	if !c.queue.ordered {
 		return math.MaxInt64

@@ -25,8 +25,8 @@ type Record struct {
 	DeliverAt time.Time
 }
 
-// Header is a record header, with a Key string and a Value that is nil if it is null. Headers keep their order, and keys
-// may repeat.
+// Header is a record header, with a Key string and a Value that is nil if it is null. Headers keep their order, and
+// keys may repeat.
 type Header = wire.RecordHeader
 
 func isCommitHeader(h Header) bool { return h.Key == "felix.commit" }

@@ -239,7 +239,9 @@ const maxRedirects = 3
 
 // request sends m to a shard's leader, with redirects and retries. idempotent allows retries when the outcome is
 // unknown.
-func (c *Client) request(ctx context.Context, s Stream, shard uint32, idempotent bool, m wire.Message) (wire.Message, error) {
+func (c *Client) request(
+	ctx context.Context, s Stream, shard uint32, idempotent bool, m wire.Message,
+) (wire.Message, error) {
 	var resp wire.Message
 	err := c.retry(ctx, idempotent, func() (err error) {
 		resp, err = c.requestOnce(ctx, s, shard, idempotent, m)
@@ -255,7 +257,9 @@ func (c *Client) request(ctx context.Context, s Stream, shard uint32, idempotent
 }
 
 // requestOnce makes one attempt to send m, following redirects.
-func (c *Client) requestOnce(ctx context.Context, s Stream, shard uint32, idempotent bool, m wire.Message) (wire.Message, error) {
+func (c *Client) requestOnce(
+	ctx context.Context, s Stream, shard uint32, idempotent bool, m wire.Message,
+) (wire.Message, error) {
 	r, err := c.routeOnce(ctx, s)
 	if err != nil {
 		return nil, err

@@ -51,7 +51,8 @@ type SubscribeOptions struct {
 	// Shards lists the shards to read. Default: all. The subscription then also finds added shards within 5 seconds,
 	// and reads them from their oldest retained record unless Start is Since.
 	Shards []uint32
-	// QueueCapacity is how many published batches the server queues for each shard, 1 to 4,096. Default: the server's, 512.
+	// QueueCapacity is how many published batches the server queues for each shard, 1 to 4,096. Default: the server's,
+	// 512.
 	QueueCapacity int
 	// FollowLag suppresses LaggedError, so that a slow subscriber catches up silently.
 	FollowLag bool

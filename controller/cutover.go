@@ -58,8 +58,11 @@ func failOver(b *metadata.Builder, mirror *metadata.Mirror, topics []*metadata.T
 	})
 }
 
-// startPromotion leaves the failed topics as they are. The tracker completes a promotion only if the source has deleted them.
-func startPromotion(b *metadata.Builder, mirror *metadata.Mirror, topics []*metadata.Topic, c *metadata.StopMirror) error {
+// startPromotion leaves the failed topics as they are. The tracker completes a promotion only if the source has deleted
+// them.
+func startPromotion(
+	b *metadata.Builder, mirror *metadata.Mirror, topics []*metadata.Topic, c *metadata.StopMirror,
+) error {
 	if mirror.Paused {
 		return metadata.Conflictf("mirror_not_ready", "mirror %[1]s is paused: run felixctl mirror resume %[1]s", mirror.Name)
 	}

@@ -1,6 +1,6 @@
 // Package controller implements the replicated metadata state machine. The leader executes commands against the latest
-// metadata.Image and commits the resulting changes to a Store (see FORMAT.md). Every node, including the leader, applies
-// those changes to produce the next image. Other nodes forward their commands to the leader; see
+// metadata.Image and commits the resulting changes to a Store (see FORMAT.md). Every node, including the leader,
+// applies those changes to produce the next image. Other nodes forward their commands to the leader; see
 // docs/design/controller.md.
 //
 // This package may change in any release; see docs/reference/compatibility.md.

@@ -107,8 +107,8 @@ func (s suspicions) hasMajority(p *metadata.Partition, b ids.BrokerID) bool {
 	return n > len(p.Replicas)/2
 }
 
-// replaceIsolatedLeader fails a Quorum shard over if its leader has no majority and another replica has one. It does not
-// wait for the lease, because the successor's fence stops the old leader even if the suspicion is false.
+// replaceIsolatedLeader fails a Quorum shard over if its leader has no majority and another replica has one. It does
+// not wait for the lease, because the successor's fence stops the old leader even if the suspicion is false.
 func (e *partitionEditor) replaceIsolatedLeader(t *metadata.Topic, p *metadata.Partition, s suspicions) {
 	if len(s) == 0 || !t.UsesQuorum(p) || s.hasMajority(p, p.Leader) || e.node(p.Leader).ReadsOnLease(t) {
 		return

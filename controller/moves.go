@@ -74,7 +74,8 @@ func setRebalance(b *metadata.Builder, state metadata.RebalanceState) {
 	b.SetMoveControl(control)
 }
 
-// scheduleRebalance is called when n joins, returns or regains disk space. A broker that still has replicas causes no rebalance.
+// scheduleRebalance is called when n joins, returns or regains disk space. A broker that still has replicas causes no
+// rebalance.
 func scheduleRebalance(b *metadata.Builder, n metadata.Node) {
 	m := b.Current()
 	acceptsShards := n.Live && !n.Draining && n.PeerAddr != ""

@@ -135,8 +135,8 @@ func (e *partitionEditor) markRecovering(t *metadata.Topic, p *metadata.Partitio
 	return true
 }
 
-// restartFrom starts a term of a shard that has no copy that is known to be complete. All replicas become recovering, so
-// the leader fetches the furthest log of the live ones and may reset the others.
+// restartFrom starts a term of a shard that has no copy that is known to be complete. All replicas become recovering,
+// so the leader fetches the furthest log of the live ones and may reset the others.
 func restartFrom(p *metadata.Partition, leader ids.BrokerID) {
 	startTerm(p, leader)
 	followers := without(p.Replicas, leader)
@@ -220,13 +220,14 @@ func removeNode(b *metadata.Builder, c metadata.RemoveNode) error {
 	case !ok || n.Removed:
 		return errcode.Newf(errcode.ResourceNotFound, "node %.64q does not exist", c.ID)
 	case n.Live && (!n.Draining || m.Copies(n.Broker) > 0):
-		return metadata.Conflictf(metadata.ConflictNodeLive, "node %s is live: drain it and wait until it has no shards", c.ID)
+		return metadata.Conflictf(metadata.ConflictNodeLive, "node %s is live: drain it and wait until it has no shards",
+			c.ID)
 	case slices.ContainsFunc(m.Nodes(), removedWitness):
 		return metadata.Conflictf(metadata.ConflictStalePlan, "another controller is being removed: try again")
 	}
 	if count := countDependents(m, n.Broker); count > 0 {
-		return metadata.Conflictf(metadata.ConflictLastReplica, "node %s may have the last good replica of %d offline shards: "+
-			"restart it, or lose their records with felixctl placement abandon", c.ID, count)
+		return metadata.Conflictf(metadata.ConflictLastReplica, "node %s may have the last good replica of %d "+
+			"offline shards: restart it, or lose their records with felixctl placement abandon", c.ID, count)
 	}
 	n.Removed, n.Live = true, false // a node without shards has no use for its lease
 	b.PutNode(n)

@@ -229,8 +229,8 @@ func setConsistency(t *metadata.Topic, level metadata.Consistency) {
 	deferCommitRule(t, former)
 }
 
-// deferCommitRule makes each replicated partition of t keep the former rule until its leader adopts t.CommitRule. With a
-// single replica, all rules behave the same.
+// deferCommitRule makes each replicated partition of t keep the former rule until its leader adopts t.CommitRule. With
+// a single replica, all rules behave the same.
 func deferCommitRule(t *metadata.Topic, former metadata.Consistency) {
 	if former == t.CommitRule() || former == metadata.ConsistencyDefault {
 		return

@@ -92,8 +92,8 @@ func availableOnly(all []*candidate) []*candidate {
 	return slices.DeleteFunc(slices.Clone(all), func(c *candidate) bool { return !c.available })
 }
 
-// eligible returns the brokers on which to place new shards. If too few are available, it adds unavailable ones, as long
-// as they are a minority of each replica set. Their replicas catch up when they return.
+// eligible returns the brokers on which to place new shards. If too few are available, it adds unavailable ones, as
+// long as they are a minority of each replica set. Their replicas catch up when they return.
 func eligible(all []*candidate, factor int) ([]*candidate, error) {
 	out := availableOnly(all)
 	if factor > len(all) || len(out) <= factor/2 {
@@ -108,8 +108,8 @@ func eligible(all []*candidate, factor int) ([]*candidate, error) {
 	return out, nil
 }
 
-// addFollowers appends brokers to set until it has factor members or none is left. It prefers the zones in which the set
-// has the fewest members, then the brokers with the lowest disk level, and then the least loaded ones.
+// addFollowers appends brokers to set until it has factor members or none is left. It prefers the zones in which the
+// set has the fewest members, then the brokers with the lowest disk level, and then the least loaded ones.
 func addFollowers(m *metadata.Image, brokers []*candidate, set []ids.BrokerID, factor int) []ids.BrokerID {
 	inZone := map[string]int{}
 	for _, b := range set {
@@ -141,8 +141,8 @@ func addFollowers(m *metadata.Image, brokers []*candidate, set []ids.BrokerID, f
 }
 
 // place greedily assigns count new partitions to the least loaded brokers: first all preferred leaders, then the
-// followers. For a new topic, brokers differ by at most one leader and, unless they have zones, by one replica. Ties are
-// broken by the load from other topics. Brokers that are low on disk space get only what the others cannot take.
+// followers. For a new topic, brokers differ by at most one leader and, unless they have zones, by one replica. Ties
+// are broken by the load from other topics. Brokers that are low on disk space get only what the others cannot take.
 func (s *state) place(m *metadata.Image, all []*candidate, count, factor int) ([]metadata.Partition, error) {
 	brokers, err := eligible(all, factor)
 	if err != nil {
@@ -188,7 +188,9 @@ func (s *state) place(m *metadata.Image, all []*candidate, count, factor int) ([
 
 // assignManually validates a client-supplied replica assignment as Kafka does and returns the partitions. Each
 // partition must have factor replicas; 0 means as many as the first.
-func (s *state) assignManually(m *metadata.Image, assignment [][]ids.BrokerID, factor int) ([]metadata.Partition, error) {
+func (s *state) assignManually(
+	m *metadata.Image, assignment [][]ids.BrokerID, factor int,
+) ([]metadata.Partition, error) {
 	if err := s.checkPartitionLimits(m, 0, len(assignment)); err != nil {
 		return nil, err
 	}

@@ -72,8 +72,9 @@ func replacedWithJournal(t *metadata.Topic, p *metadata.Partition, b ids.BrokerI
 	}
 }
 
-// reportMissingLogs treats the loss of a log's files like the loss of the whole directory. If the shard goes offline, it
-// awaits the next start of the same directory, which may have its files again. Otherwise the broker reports once more.
+// reportMissingLogs treats the loss of a log's files like the loss of the whole directory. If the shard goes offline,
+// it awaits the next start of the same directory, which may have its files again. Otherwise the broker reports once
+// more.
 func reportMissingLogs(b *metadata.Builder, c metadata.ReportMissingLogs) ([]metadata.ItemResult, error) {
 	if err := b.Current().MetadataVersion().Require(metadata.MetadataV2, "reporting missing logs"); err != nil {
 		return nil, err
@@ -101,8 +102,8 @@ func isAwaited(p *metadata.Partition, b ids.BrokerID, c metadata.RegisterNode) b
 		metadata.Replacement{Broker: b, Directory: c.Directory, Incarnation: c.PreviousIncarnation})
 }
 
-// markReplaced records that recovering replicas may lack even synced records, and that no data directory can bring those
-// back.
+// markReplaced records that recovering replicas may lack even synced records, and that no data directory can bring
+// those back.
 func markReplaced(p *metadata.Partition, brokers ...ids.BrokerID) {
 	for _, b := range intersect(brokers, p.Recovering()) {
 		if !p.IsReplaced(b) {

@@ -59,7 +59,9 @@ func (s *state) apply(position uint64, cmd metadata.Command) metadata.Result {
 }
 
 // execute applies an unguarded command to b. It returns b, or a new builder if the command rolled back.
-func (s *state) execute(b *metadata.Builder, position uint64, cmd metadata.Command) (*metadata.Builder, metadata.Result) {
+func (s *state) execute(
+	b *metadata.Builder, position uint64, cmd metadata.Command,
+) (*metadata.Builder, metadata.Result) {
 	var res metadata.Result
 	switch c := cmd.(type) {
 	case metadata.FinalizeMetadataVersion:

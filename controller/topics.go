@@ -221,7 +221,8 @@ func (s *state) growTopic(b *metadata.Builder, c *metadata.NewPartitions) (*meta
 		return nil, err
 	}
 	if t.ReadOnly() {
-		return nil, errcode.Newf(errcode.PolicyViolation, "mirror %s copies the partitions of topic %s: add them on the source",
+		return nil, errcode.Newf(errcode.PolicyViolation,
+			"mirror %s copies the partitions of topic %s: add them on the source",
 			t.Mirror.Name, t.FullName())
 	}
 	next := *t

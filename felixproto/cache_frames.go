@@ -50,7 +50,9 @@ func setRequest(r *cache.Request, s *wire.CacheStep) {
 }
 
 func binaryResult(res *cache.Result) wire.CacheResult {
-	m := wire.CacheResult{CacheOutcome: binaryOutcome(res), FailedStep: uint32(res.FailedStep), Keys: res.Keys, Next: res.Next}
+	m := wire.CacheResult{
+		CacheOutcome: binaryOutcome(res), FailedStep: uint32(res.FailedStep), Keys: res.Keys, Next: res.Next,
+	}
 	for i := range res.Steps {
 		m.Steps = append(m.Steps, binaryOutcome(&res.Steps[i]))
 	}

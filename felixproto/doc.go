@@ -8,10 +8,10 @@
 //
 // # Request handling
 //
-// One goroutine per request stream reads requests and handles most of them synchronously. It converts a publish to a record
-// batch and submits it to the broker, whose completion callback sends the ack. If the client negotiated pipelining, acks
-// are sent in request order. Sending never blocks: a temporary writer goroutine handles responses that flow control
-// delays, and the stream pauses reading while too many are pending.
+// One goroutine per request stream reads requests and handles most of them synchronously. It converts a publish to a
+// record batch and submits it to the broker, whose completion callback sends the ack. If the client negotiated
+// pipelining, acks are sent in request order. Sending never blocks: a temporary writer goroutine handles responses that
+// flow control delays, and the stream pauses reading while too many are pending.
 //
 // In a cluster, package route forwards plain publishes and cache calls to their shard's leader. Other requests are
 // redirected.

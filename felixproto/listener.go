@@ -247,7 +247,8 @@ func (s *Server) admit(ctx context.Context, remote net.Addr) (context.Context, e
 	return context.WithValue(ctx, admissionKey{}, a), nil
 }
 
-// countEvicted adds delta to the number of evicted handshakes from the source of ip that have not ended, and returns it.
+// countEvicted adds delta to the number of evicted handshakes from the source of ip that have not ended, and returns
+// it.
 func (s *Server) countEvicted(ip netip.Addr, delta int) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()

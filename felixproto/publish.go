@@ -159,7 +159,8 @@ func (sess *session) publishTarget(r *publishRequest) (*metadata.Topic, int32, e
 		return nil, 0, err
 	}
 	if (r.format == ackConditional || r.format == ackCommit) && !topic.Durable {
-		return nil, 0, invalidRequest("the stream is in memory only; conditional publishes and commits require a durable stream")
+		return nil, 0,
+			invalidRequest("the stream is in memory only; conditional publishes and commits require a durable stream")
 	}
 	if !r.whole && maxPayloadSize(r.payloads) > MaxRecordBytes {
 		return nil, 0, invalidRequest("a record exceeds the maximum record size")

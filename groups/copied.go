@@ -10,8 +10,8 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-// Each offset that a mirror has stored is marked as copied. A local commit replaces it with an ordinary one, which a mirror
-// never changes. See "Source snapshots" in docs/design/mirrors.md.
+// Each offset that a mirror has stored is marked as copied. A local commit replaces it with an ordinary one, which a
+// mirror never changes. See "Source snapshots" in docs/design/mirrors.md.
 
 // CopyRequest holds what a mirror has read about one group from another cluster.
 type CopyRequest struct {
@@ -30,8 +30,8 @@ type CopyResult struct {
 	HasMembers bool
 }
 
-// CopyOffsets stores the offsets of r that no local client has committed, and blocks until they are committed. They have no
-// leader epoch, because the source's epochs mean nothing here. Its errors are those of Commit.
+// CopyOffsets stores the offsets of r that no local client has committed, and blocks until they are committed. They
+// have no leader epoch, because the source's epochs mean nothing here. Its errors are those of Commit.
 func (c *Coordinator) CopyOffsets(r *CopyRequest) (res CopyResult, _ error) {
 	result := make(chan error, 1)
 	if err := c.do(r.Key, func(s *shard) (err error) {
@@ -108,8 +108,11 @@ func (s *shard) queueCopiedLocked(e *groupEntry, r *CommitRequest) (*groupEntry,
 	return e, nil
 }
 
-// deleteCopiedLocked deletes the copied offsets of the complete topics that were not read, and the group if nothing is left.
-func (s *shard) deleteCopiedLocked(e *groupEntry, latest map[offsetKey]offset, read map[offsetKey]bool, complete []ids.TopicID) {
+// deleteCopiedLocked deletes the copied offsets of the complete topics that were not read, and the group if nothing is
+// left.
+func (s *shard) deleteCopiedLocked(
+	e *groupEntry, latest map[offsetKey]offset, read map[offsetKey]bool, complete []ids.TopicID,
+) {
 	var deleted []offsetKey
 	for at, o := range latest {
 		if o.copied && !read[at] && slices.Contains(complete, s.topics.id(at)) {
@@ -124,12 +127,12 @@ func (s *shard) deleteCopiedLocked(e *groupEntry, latest map[offsetKey]offset, r
 	s.queueTombstonesLocked(e, deleted)
 }
 
-// hasHadMembers reports whether a consumer has joined the group. It may have started from a copied offset without having
-// committed one yet.
+// hasHadMembers reports whether a consumer has joined the group. It may have started from a copied offset without
+// having committed one yet.
 func (e *groupEntry) hasHadMembers() bool { return e.hasRecord || e.consumer != nil || !e.idle() }
 
-// latestOffsetsLocked returns the offsets that e, which may be nil, has once its pending records are committed. The caller
-// must not modify the result.
+// latestOffsetsLocked returns the offsets that e, which may be nil, has once its pending records are committed. The
+// caller must not modify the result.
 func (s *shard) latestOffsetsLocked(e *groupEntry) map[offsetKey]offset {
 	if e == nil {
 		return nil
@@ -173,8 +176,9 @@ func (e *WaitError) Unwrap() error {
 		"the group waits for mirror %[1]s to copy its offsets: see felixctl mirror describe %[1]s", e.Mirror)
 }
 
-// AdmitFetch returns the error of Options.Admit unless the group's offsets for all the given partitions of t were committed
-// locally. Call it before reading them for a client. A consumer could otherwise start from an outdated offset, or from none.
+// AdmitFetch returns the error of Options.Admit unless the group's offsets for all the given partitions of t were
+// committed locally. Call it before reading them for a client. A consumer could otherwise start from an outdated
+// offset, or from none.
 func (c *Coordinator) AdmitFetch(k Key, t *metadata.Topic, partitions []int32, client string) error {
 	if c.opts.Admit == nil || t.Mirror == nil {
 		return nil
@@ -237,8 +241,8 @@ func (c *Coordinator) CopiedGroups(tenant string, incarnation uint64) (list []Co
 	return list, nil
 }
 
-// copiedSince returns the time from which the retention of a copied offset counts, in Unix milliseconds. It returns false
-// while the topic's mirror exists, because the group's consumers may move here at any time.
+// copiedSince returns the time from which the retention of a copied offset counts, in Unix milliseconds. It returns
+// false while the topic's mirror exists, because the group's consumers may move here at any time.
 func copiedSince(t *metadata.Topic) (ms int64, expires bool) {
 	if t == nil || t.Mirror == nil {
 		return 0, true

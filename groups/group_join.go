@@ -169,7 +169,9 @@ func (g *group) update(m *member, r *JoinRequest) {
 // replaceStatic gives a restarted static member a new ID and fences the old one. If the group is stable and its
 // selected protocol stays the same, the member keeps its assignment without a rebalance. Subscriptions are not
 // compared, because many clients embed their generation in them.
-func (g *group) replaceStatic(now time.Time, m *member, id string, r *JoinRequest, done func(*JoinResult), fx *effects) {
+func (g *group) replaceStatic(
+	now time.Time, m *member, id string, r *JoinRequest, done func(*JoinResult), fx *effects,
+) {
 	leader := g.leader
 	g.failJoin(m, m.id, ErrFencedInstance, fx)
 	failSync(m, ErrFencedInstance, fx)

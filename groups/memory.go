@@ -6,7 +6,8 @@ import (
 	"github.com/felixlog/felix/replica/projection"
 )
 
-// ErrOffsetMemoryFull rejects a commit that needs more memory than the user's part of Options.OffsetMemory has available.
+// ErrOffsetMemoryFull rejects a commit that needs more memory than the user's part of Options.OffsetMemory has
+// available.
 var ErrOffsetMemoryFull = errcode.New(errcode.InvalidCommitOffsetSize,
 	"groups: the user's share of committed_offsets memory is full: delete unused groups or raise memory_budget_bytes")
 

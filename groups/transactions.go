@@ -150,8 +150,8 @@ func (c *Coordinator) ConfirmStable(k Key) (unstable []TopicPartition, _ error) 
 	return unstable, clientError(<-result)
 }
 
-// WriteMarker commits or discards a producer's transactional offsets in a shard that this node leads in the given epoch.
-// It rejects stale markers as a log does. wait blocks until the result is durable, or for Options.CommitTimeout.
+// WriteMarker commits or discards a producer's transactional offsets in a shard that this node leads in the given
+// epoch. It rejects stale markers as a log does. wait blocks until the result is durable, or for Options.CommitTimeout.
 func (c *Coordinator) WriteMarker(
 	_ context.Context, id ids.ShardID, epoch ids.LeaderEpoch, m replica.EndTransaction,
 ) (wait func() error, err error) {

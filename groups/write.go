@@ -49,7 +49,8 @@ func (s *shard) queueOffsetLocked(e *groupEntry, topic ids.TopicID, partition in
 	e.changesEnd = s.tx.Put(s.key, value) + 1
 }
 
-// queueTombstonesLocked queues tombstones for offsets of e. It sorts keys, so that the log does not depend on map order.
+// queueTombstonesLocked queues tombstones for offsets of e. It sorts keys, so that the log does not depend on map
+// order.
 func (s *shard) queueTombstonesLocked(e *groupEntry, keys []offsetKey) {
 	slices.Sort(keys)
 	for _, at := range slices.Compact(keys) {

@@ -16,7 +16,9 @@ import (
 )
 
 var (
-	errNoKey        = &apiError{HTTP: errcode.HTTP{Status: http.StatusNotFound, Code: "key_not_found"}, message: "the key does not exist"}
+	errNoKey = &apiError{
+		HTTP: errcode.HTTP{Status: http.StatusNotFound, Code: "key_not_found"}, message: "the key does not exist",
+	}
 	errPrecondition = &apiError{
 		HTTP:    errcode.HTTP{Status: http.StatusPreconditionFailed, Code: "precondition_failed"},
 		message: "the key's version does not meet the condition",
@@ -38,9 +40,12 @@ func (c *call) openCache(r cache.Request) (op operation, _ *metadata.Topic, _ er
 	if err := c.s.authorize(c.client, &op); err != nil {
 		return op, nil, err
 	}
-	found, err := findFresh(c, func(m *metadata.Image) *metadata.Cache { return m.Cache(c.client.Tenant, op.Namespace, op.Name) })
+	found, err := findFresh(c, func(m *metadata.Image) *metadata.Cache {
+		return m.Cache(c.client.Tenant, op.Namespace, op.Name)
+	})
 	if found == nil {
-		return op, nil, cmp.Or(err, errcode.Newf(errcode.UnknownShard, "the cache %.256q does not exist: see felixctl cache create", name))
+		return op, nil, cmp.Or(err,
+			errcode.Newf(errcode.UnknownShard, "the cache %.256q does not exist: see felixctl cache create", name))
 	}
 	t, err := c.s.opts.Broker.Admin().CacheTopic(c.ctx, c.caller, found)
 	if err != nil && errcode.Of(err).HTTP().Status >= http.StatusInternalServerError {
@@ -72,8 +77,8 @@ func (c *call) callCache(r cache.Request, readValue func() ([]byte, error)) (cac
 	return res.Cache, err
 }
 
-// etagOf returns the ETag of a version. A cache also takes a small number as the offset of a write, so the prefix keeps a
-// number that a client has made up from matching.
+// etagOf returns the ETag of a version. A cache also takes a small number as the offset of a write, so the prefix keeps
+// a number that a client has made up from matching.
 func etagOf(version uint64) string { return `"v` + strconv.FormatUint(version, 10) + `"` }
 
 // conditional returns the request that always, ifVersion or ifAbsent describes, according to the headers (RFC 9110,
@@ -92,7 +97,8 @@ func (c *call) conditional(always, ifVersion cache.Op, allowsAbsent bool) (cache
 			return cache.Request{Op: ifVersion, Version: version}, nil
 		}
 	}
-	return cache.Request{}, invalidf("the condition must be If-Match with one ETag from this API, or If-None-Match: * for a PUT")
+	return cache.Request{},
+		invalidf("the condition must be If-Match with one ETag from this API, or If-None-Match: * for a PUT")
 }
 
 func getKey(c *call) (response, error) {
@@ -163,7 +169,9 @@ func addToCounter(c *call) (response, error) {
 	if err := checkRange("ttl_ms", req.TTLMs, 1, maxDuration.Milliseconds()); err != nil {
 		return response{}, err
 	}
-	res, err := c.callCache(cache.Request{Op: cache.CounterAdd, Delta: *cmp.Or(req.Delta, new(int64(1))), TTL: millis(req.TTLMs)}, nil)
+	res, err := c.callCache(cache.Request{
+		Op: cache.CounterAdd, Delta: *cmp.Or(req.Delta, new(int64(1))), TTL: millis(req.TTLMs),
+	}, nil)
 	return jsonResponse(http.StatusOK, counterBody{res.Counter}), err
 }
 

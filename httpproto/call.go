@@ -139,7 +139,9 @@ func (c *call) body(maxBytes int) ([]byte, error) {
 }
 
 func unsupportedType(message string) error {
-	return &apiError{HTTP: errcode.HTTP{Status: http.StatusUnsupportedMediaType, Code: "unsupported_media_type"}, message: message}
+	return &apiError{
+		HTTP: errcode.HTTP{Status: http.StatusUnsupportedMediaType, Code: "unsupported_media_type"}, message: message,
+	}
 }
 
 // decode reads a JSON body into v. An empty body leaves v as it is.
@@ -197,7 +199,9 @@ func (c *call) reserve(bytes int) error {
 // chargeQuota adds bytes to the client's Kafka quota. It fails if that is exceeded, so call it with 0 first.
 func (c *call) chargeQuota(rate metadata.QuotaRate, bytes int) error {
 	if d := c.s.opts.Broker.Quotas().ChargeClientQuota(c.caller, clientID, rate, bytes); d > 0 {
-		return &apiError{HTTP: errcode.HTTPQuotaExceeded, message: "the client has exceeded its " + rate.String(), retryAfter: d}
+		return &apiError{
+			HTTP: errcode.HTTPQuotaExceeded, message: "the client has exceeded its " + rate.String(), retryAfter: d,
+		}
 	}
 	return nil
 }
@@ -210,7 +214,9 @@ func (c *call) openTopic(op *operation, records ...*newRecord) (*metadata.Topic,
 	if err := c.s.authorize(c.client, op); err != nil {
 		return nil, err
 	}
-	t, err := findFresh(c, func(m *metadata.Image) *metadata.Topic { return m.Topic(c.client.Tenant, op.Namespace, op.Name) })
+	t, err := findFresh(c, func(m *metadata.Image) *metadata.Topic {
+		return m.Topic(c.client.Tenant, op.Namespace, op.Name)
+	})
 	if t == nil && err == nil && op.Kind == opPublish && c.mayCreate(name, op) {
 		count := c.s.opts.Broker.Admin().DefaultPartitions()
 		if slices.ContainsFunc(records, func(r *newRecord) bool { return r.partition >= count }) {
@@ -222,7 +228,9 @@ func (c *call) openTopic(op *operation, records ...*newRecord) (*metadata.Topic,
 		if createErr == nil {
 			c.s.opts.Audit.Changed(actorOf(c.client), "AutoCreateTopic", "topic:"+name)
 		}
-		t, err = findFresh(c, func(m *metadata.Image) *metadata.Topic { return m.Topic(c.client.Tenant, op.Namespace, op.Name) })
+		t, err = findFresh(c, func(m *metadata.Image) *metadata.Topic {
+			return m.Topic(c.client.Tenant, op.Namespace, op.Name)
+		})
 		if t == nil && createErr != nil {
 			return nil, notCreated(createErr)
 		}

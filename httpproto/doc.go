@@ -3,8 +3,8 @@
 // This package may change in any release; see docs/reference/compatibility.md.
 //
 // It is only a front end, and stores nothing. The node that receives a request authenticates and authorizes its client,
-// and converts it to operations, each for the shards of one leader. An operation runs on this node, or is forwarded over
-// one hop. The leader encodes the records that it returns.
+// and converts it to operations, each for the shards of one leader. An operation runs on this node, or is forwarded
+// over one hop. The leader encodes the records that it returns.
 //
 // # Invariants
 //

@@ -99,7 +99,9 @@ var (
 // authorize checks that client may run op. HTTP clients sign in as Kafka clients do, so their ACLs apply in addition to
 // their permissions.
 func (s *Server) authorize(client *auth.Identity, op *operation) error {
-	g, object := client.Grants, auth.Object{Kind: auth.StreamObject, Tenant: client.Tenant, Namespace: op.Namespace, Name: op.Name}
+	g, object := client.Grants, auth.Object{
+		Kind: auth.StreamObject, Tenant: client.Tenant, Namespace: op.Namespace, Name: op.Name,
+	}
 	var action auth.Action
 	var allowed bool
 	switch op.Kind {
@@ -121,11 +123,14 @@ func (s *Server) authorize(client *auth.Identity, op *operation) error {
 	if action == auth.GroupConsume {
 		return errcode.New(errcode.UnauthorizedTopic, "the request "+g.QueueRequirement(action, object))
 	}
-	return errcode.Newf(errcode.UnauthorizedTopic, "the request requires the permission %s on %.512s, and no ACL that denies it", action, object)
+	return errcode.Newf(errcode.UnauthorizedTopic,
+		"the request requires the permission %s on %.512s, and no ACL that denies it", action, object)
 }
 
 func (c *call) requestFor(op *operation) request {
-	req := request{Tenant: c.client.Tenant, Incarnation: c.client.Incarnation, Principal: c.client.Principal, Operation: *op}
+	req := request{
+		Tenant: c.client.Tenant, Incarnation: c.client.Incarnation, Principal: c.client.Principal, Operation: *op,
+	}
 	if c.s.opts.RPC.BrokerOnly() {
 		req.Credential = c.credential
 	}
@@ -136,14 +141,15 @@ func (c *call) requestFor(op *operation) request {
 func (c *call) run(partition int32, op operation) (res result, err error) {
 	op.Partitions = []int32{partition}
 	req := c.requestFor(&op)
-	err = c.s.opts.Router.Run(c.ctx, ids.ShardID{Topic: op.Topic, Partition: partition}, func(to *errcode.NotLeaderError) (err error) {
-		node := c.s.opts.Broker.Self()
-		if to != nil {
-			node = ids.BrokerID(to.Leader)
-		}
-		res, err = c.s.send(c.ctx, executeMethod, node, &req)
-		return err
-	})
+	err = c.s.opts.Router.Run(c.ctx, ids.ShardID{Topic: op.Topic, Partition: partition},
+		func(to *errcode.NotLeaderError) (err error) {
+			node := c.s.opts.Broker.Self()
+			if to != nil {
+				node = ids.BrokerID(to.Leader)
+			}
+			res, err = c.s.send(c.ctx, executeMethod, node, &req)
+			return err
+		})
 	return res, err
 }
 
@@ -162,7 +168,9 @@ func (c *call) withMemory(op *operation, attempt func() (result, error)) (result
 }
 
 // send makes one attempt to run req on a broker. It was not applied if route.Misrouted is true for the error.
-func (s *Server) send(ctx context.Context, m *rpc.Method[request, result], to ids.BrokerID, req *request) (result, error) {
+func (s *Server) send(
+	ctx context.Context, m *rpc.Method[request, result], to ids.BrokerID, req *request,
+) (result, error) {
 	op, b := &req.Operation, s.opts.Broker
 	if to == b.Self() {
 		return s.execute(ctx, req)
@@ -235,7 +243,8 @@ func (s *Server) execute(ctx context.Context, req *request) (result, error) {
 		return result{}, shard.CheckAdmission()
 	case opPublish, opPublishAdmitted:
 		caller := &broker.Caller{Tenant: req.Tenant, Incarnation: req.Incarnation, Principal: req.Principal}
-		offset, err := s.opts.Router.PublishLocally(ctx, caller, shard, op.Batch, op.PayloadBytes, op.Kind == opPublishAdmitted)
+		offset, err := s.opts.Router.PublishLocally(ctx, caller, shard, op.Batch, op.PayloadBytes,
+			op.Kind == opPublishAdmitted)
 		return result{Offset: offset}, err
 	case opRead:
 		return s.read(ctx, op, shard)
@@ -267,7 +276,8 @@ func (s *Server) resolve(req *request) (*metadata.Topic, error) {
 		if c := image.Cache(req.Tenant, op.Namespace, op.Name); c != nil {
 			t = image.TopicByID(c.ID)
 		}
-	} else if t = image.Topic(req.Tenant, op.Namespace, op.Name); t != nil && (t.Internal || !t.Durable && !op.Kind.publishes()) {
+	} else if t = image.Topic(req.Tenant, op.Namespace, op.Name); t != nil &&
+		(t.Internal || !t.Durable && !op.Kind.publishes()) {
 		return nil, route.ErrMalformed
 	}
 	if t == nil || t.ID != op.Topic || !image.HasTenant(req.Tenant, req.Incarnation) {

@@ -170,7 +170,8 @@ func (c *call) anyPartition(t *metadata.Topic) int32 {
 	image, first := c.s.opts.Broker.Image(), rand.N(len(t.Partitions))
 	for i := range t.Partitions {
 		p := (first + i) % len(t.Partitions)
-		if node, _ := image.Node(t.Partitions[p].Leader); node.Available() && image.Offline(t, &t.Partitions[p]) == metadata.Online {
+		if node, _ := image.Node(t.Partitions[p].Leader); node.Available() &&
+			image.Offline(t, &t.Partitions[p]) == metadata.Online {
 			return int32(p)
 		}
 	}

@@ -82,7 +82,8 @@ func (r *claimRequest) validate() error {
 	if len(r.Worker) > maxWorkerBytes {
 		return invalidf("worker can have at most %d bytes", maxWorkerBytes)
 	}
-	return cmp.Or(checkRange("count", r.Count, 1, maxClaimedJobs), checkRange("wait_ms", r.WaitMs, 0, maxWait.Milliseconds()),
+	return cmp.Or(checkRange("count", r.Count, 1, maxClaimedJobs),
+		checkRange("wait_ms", r.WaitMs, 0, maxWait.Milliseconds()),
 		checkRange("visibility_ms", r.VisibilityMs, 1, maxDuration.Milliseconds()), r.Encoding.validate())
 }
 
@@ -255,7 +256,9 @@ func (s *Server) awaitJob(ctx context.Context, req *request, t *metadata.Topic) 
 		polls.Go(func() error {
 			q, _, err := s.openQueue(req, t, partition)
 			if err == nil {
-				_, err = q.Poll(ctx, queue.PollRequest{WaitOnly: true, Wait: leaderWait, Consumer: queue.Consumer{Principal: req.Principal}})
+				_, err = q.Poll(ctx, queue.PollRequest{
+					WaitOnly: true, Wait: leaderWait, Consumer: queue.Consumer{Principal: req.Principal},
+				})
 			}
 			if ctx.Err() != nil {
 				err = nil // another partition has ended the wait
@@ -324,7 +327,8 @@ func (c *call) finishAll(op operation, t *metadata.Topic, receipts []string) (er
 			errs[i] = errOtherQueue
 		default:
 			indexes[r.Partition] = append(indexes[r.Partition], i)
-			deliveries[r.Partition] = append(deliveries[r.Partition], queue.Delivery{Offset: r.Offset, Attempt: r.Attempt, Nonce: r.Nonce})
+			deliveries[r.Partition] = append(deliveries[r.Partition],
+				queue.Delivery{Offset: r.Offset, Attempt: r.Attempt, Nonce: r.Nonce})
 		}
 	}
 	var mu sync.Mutex
@@ -380,7 +384,9 @@ func (c *call) finishResponse(receipts []string, errs []error, granted time.Dura
 	return jsonResponse(c.errorOf(errs[0]).Status, body)
 }
 
-var ackTypes = map[opKind]int8{opAck: queue.AckAccept, opNack: queue.AckRelease, opExtend: queue.AckRenew, opReject: queue.AckReject}
+var ackTypes = map[opKind]int8{
+	opAck: queue.AckAccept, opNack: queue.AckRelease, opExtend: queue.AckRenew, opReject: queue.AckReject,
+}
 
 // finish applies an operation to each of its deliveries separately, so that a stale one fails by itself.
 func (s *Server) finish(ctx context.Context, req *request, shard *broker.Shard) (res result, _ error) {

@@ -243,7 +243,9 @@ func (p *page) fill(span *queue.Span, maxRecords int, withhold func(*recordbatch
 	return nil
 }
 
-func (p *page) addBatches(span *queue.Span, data []byte, maxRecords int, withhold func(*recordbatch.Record) bool) error {
+func (p *page) addBatches(
+	span *queue.Span, data []byte, maxRecords int, withhold func(*recordbatch.Record) bool,
+) error {
 	for len(data) > 0 && !p.full && span.Next < span.End {
 		h, batch, rest, err := recordbatch.Next(data)
 		if err != nil {

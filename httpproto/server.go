@@ -101,7 +101,8 @@ func New(opts Options) *Server {
 
 // Serve runs the operations of all nodes, including this one, until stop is called.
 func (s *Server) Serve() (stop func()) {
-	stopExecute, stopWait := executeMethod.Handle(s.opts.RPC, s.serveOperation), waitMethod.Handle(s.opts.RPC, s.serveOperation)
+	stopExecute, stopWait := executeMethod.Handle(s.opts.RPC, s.serveOperation), waitMethod.Handle(s.opts.RPC,
+		s.serveOperation)
 	return func() {
 		s.EndWaits()
 		stopWait()
@@ -130,11 +131,19 @@ func endpoints() []endpoint {
 		partition, group    = topic + "/partitions/{partition}", topic + "/queues/{queue}"
 	)
 	return []endpoint{
-		{http.MethodPost, topic + "/records", "produce", []string{"key", "partition", "header", "delay_ms", "tombstone"}, produceOne},
+		{
+			http.MethodPost, topic + "/records", "produce",
+			[]string{"key", "partition", "header", "delay_ms", "tombstone"},
+			produceOne,
+		},
 		{http.MethodPost, topic + "/batch", "produce_records", nil, produceRecords},
 		{http.MethodPost, topic, "produce_batch", nil, produceBatch},
 		{http.MethodPost, partition, "produce_batch_to_partition", nil, produceBatch},
-		{http.MethodGet, partition + "/records", "read", []string{"from", "from_time_ms", "limit", "wait_ms", "encoding"}, readRecords},
+		{
+			http.MethodGet, partition + "/records", "read",
+			[]string{"from", "from_time_ms", "limit", "wait_ms", "encoding"},
+			readRecords,
+		},
 		{http.MethodGet, topic + "/partitions", "list_partitions", nil, listPartitions},
 		{http.MethodGet, group, "describe_queue", nil, describeQueue},
 		{http.MethodPost, group + "/cancel", "cancel", nil, cancelJob},
@@ -177,16 +186,20 @@ func (s *Server) NewHTTPServer(authenticate Authenticator, conf *tls.Config) *ht
 	unknown := func(w http.ResponseWriter, _ *http.Request) {
 		reject(w, http.StatusNotFound, "not_found", "there is no such request: see /openapi.yaml")
 	}
-	for _, pattern := range []string{"/", "/caches/{cache}/keys", "/caches/{cache}/counters"} { // mux would redirect the last two
+	// mux would redirect the last two
+	for _, pattern := range []string{"/", "/caches/{cache}/keys", "/caches/{cache}/counters"} {
 		mux.HandleFunc(pattern, unknown)
 	}
 	mux.HandleFunc("GET /openapi.yaml", func(w http.ResponseWriter, _ *http.Request) {
-		s.respond(w, "openapi", response{status: http.StatusOK, contentType: "text/plain; charset=utf-8", body: openAPIDocument})
+		s.respond(w, "openapi", response{
+			status: http.StatusOK, contentType: "text/plain; charset=utf-8", body: openAPIDocument,
+		})
 	})
 	return httpserver.New(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		// mux would redirect such a path, and the client would then use another key.
 		if p := r.URL.EscapedPath(); p != "/" && path.Clean(p) != strings.TrimSuffix(p, "/") {
-			reject(w, http.StatusBadRequest, "invalid_request", "the path has an empty or relative segment: percent-encode the key")
+			reject(w, http.StatusBadRequest, "invalid_request",
+				"the path has an empty or relative segment: percent-encode the key")
 			return
 		}
 		mux.ServeHTTP(w, r)

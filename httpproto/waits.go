@@ -50,7 +50,9 @@ func (w *waits) close() {
 
 // subscribe notifies done when the call with the given key ends. It starts that with run, unless it is running. If
 // competing is set, the waiters want the same jobs, so only some of them are notified.
-func (w *waits) subscribe(key string, competing bool, done chan<- struct{}, run func(context.Context) error) (unsubscribe func()) {
+func (w *waits) subscribe(
+	key string, competing bool, done chan<- struct{}, run func(context.Context) error,
+) (unsubscribe func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	waiters := w.waiters[key]

@@ -101,7 +101,9 @@ func policyOf(tenant string, a *kmsg.CreateACLsRequestCreation) (metadata.Policy
 	if a.Host != auth.Any {
 		r.Host = a.Host
 	}
-	p := metadata.Policy{Tenant: tenant, Subject: subjectOf(a.Principal), Object: r.Object.String(), Action: r.ActionText()}
+	p := metadata.Policy{
+		Tenant: tenant, Subject: subjectOf(a.Principal), Object: r.Object.String(), Action: r.ActionText(),
+	}
 	_, err := auth.ParseRule(p.Action, p.Object)
 	return p, err
 }

@@ -67,7 +67,8 @@ func (c *call) describeGroup(name string) kmsg.DescribeGroupsResponseGroup {
 	for i := range d.Members {
 		from := &d.Members[i]
 		m := kmsg.NewDescribeGroupsResponseGroupMember()
-		m.MemberID, m.InstanceID, m.ClientID, m.ClientHost = from.MemberID, nullable(from.InstanceID), from.ClientID, from.ClientHost
+		m.MemberID, m.InstanceID, m.ClientID, m.ClientHost = from.MemberID, nullable(from.InstanceID), from.ClientID,
+			from.ClientHost
 		m.ProtocolMetadata, m.MemberAssignment = from.Metadata, from.Assignment
 		out.Members = append(out.Members, m)
 	}

@@ -114,7 +114,8 @@ func groupCode(k errcode.Kind, key, version int16) int16 {
 	case errcode.NotLeader, errcode.LeadershipLost, errcode.Draining, errcode.StorageFailed, errcode.FencedEpoch,
 		errcode.NotReady, errcode.Moving, errcode.LeaseExpired, errcode.NoMajority:
 		return errcode.NotCoordinator.Kafka()
-	case errcode.NoLeader, errcode.QuorumTimeout, errcode.NotEnoughReplicas, errcode.NotEnoughReplicasAfterAppend, errcode.Overloaded:
+	case errcode.NoLeader, errcode.QuorumTimeout, errcode.NotEnoughReplicas, errcode.NotEnoughReplicasAfterAppend,
+		errcode.Overloaded:
 		return errcode.CoordinatorNotAvailable.Kafka()
 	case errcode.BatchTooLarge, errcode.RecordListTooLarge, errcode.GroupMaxSizeReached:
 		switch {

@@ -256,8 +256,8 @@ func (f *fetchOp) respond() {
 }
 
 // recheckEpochs fails each partition whose leader epoch has risen since the request arrived, which can happen within a
-// term. librdkafka takes a batch of a later epoch than it asked for as a truncation. The check follows the read, because
-// an epoch is visible before its first batch.
+// term. librdkafka takes a batch of a later epoch than it asked for as a truncation. The check follows the read,
+// because an epoch is visible before its first batch.
 func (f *fetchOp) recheckEpochs() {
 	for i := range f.parts {
 		p := &f.parts[i]
@@ -287,7 +287,8 @@ func (f *fetchOp) postponeLeadershipErrors() {
 		if p.err == nil || p.shard == nil || !broker.Holdable(p.err) {
 			continue
 		}
-		if now := assignment(f.srv.backend.Image(), p.topic.Shard(p.index)); now != nil && now.Leader == f.srv.backend.Self() {
+		if now := assignment(f.srv.backend.Image(), p.topic.Shard(p.index)); now != nil &&
+			now.Leader == f.srv.backend.Self() {
 			p.err = nil
 		}
 	}

@@ -11,8 +11,8 @@ import (
 // Fetching from followers (KIP-392). A leader sends a consumer whose rack is another zone to an in-sync follower there.
 // The follower serves what it knows to be committed, and sends the consumer back for everything else.
 //
-// As in Kafka, a follower serves a consumer of any rack, or of none. librdkafka relies on that: when the leadership moves
-// to the follower that it was reading from, it switches to the former leader and stays there.
+// As in Kafka, a follower serves a consumer of any rack, or of none. librdkafka relies on that: when the leadership
+// moves to the follower that it was reading from, it switches to the former leader and stays there.
 
 // firstFollowerFetchVersion is the Fetch version from which clients expect a follower to serve them.
 const firstFollowerFetchVersion = 11

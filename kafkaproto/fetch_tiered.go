@@ -8,8 +8,8 @@ import (
 )
 
 // A partition whose records are only in the object store never delays a fetch. It counts as empty until its download
-// has finished, which wakes the fetch like a new record. The download continues after the fetch has timed out, so that a
-// consumer advances however slow the store is. A failed download is reported with the response, but does not hasten
+// has finished, which wakes the fetch like a new record. The download continues after the fetch has timed out, so that
+// a consumer advances however slow the store is. A failed download is reported with the response, but does not hasten
 // it, or the client would retry in a tight loop.
 
 // download returns the result of broker.Shard.Download. tiered is false if p's records are local.

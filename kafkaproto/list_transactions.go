@@ -38,7 +38,9 @@ func handleListTransactions(c *call) {
 	c.reply(resp)
 }
 
-func (c *call) listTransactions(req *kmsg.ListTransactionsRequest, states map[string]bool) ([]transactionListing, error) {
+func (c *call) listTransactions(
+	req *kmsg.ListTransactionsRequest, states map[string]bool,
+) ([]transactionListing, error) {
 	if c.srv.opts.Transactions == nil {
 		return nil, nil
 	}

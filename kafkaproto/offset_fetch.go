@@ -31,16 +31,18 @@ import (
 // offsets omits deleted and unauthorized topics. With require_stable, a partition that has an offset in an open
 // transaction gets UNSTABLE_OFFSET_COMMIT.
 //
-// A request that names a mirrored partition is delayed until the mirror has copied the group's latest offset. If that takes
-// long, the partition gets UNSTABLE_OFFSET_COMMIT with require_stable, and the group COORDINATOR_LOAD_IN_PROGRESS without.
-// A request for all offsets never waits, and neither does a caller that may read neither the topic nor the group.
+// A request that names a mirrored partition is delayed until the mirror has copied the group's latest offset. If that
+// takes long, the partition gets UNSTABLE_OFFSET_COMMIT with require_stable, and the group COORDINATOR_LOAD_IN_PROGRESS
+// without. A request for all offsets never waits, and neither does a caller that may read neither the topic nor the
+// group.
 //
 // Differences from Kafka: duplicate groups and partitions are returned once, so that a request cannot amplify the
 // response.
 
 const (
-	// maxCopyDelay is how long the start of a wait for a mirror is hidden from the client, because some retry badly or not at
-	// all. It covers a normal wait. The connection's heartbeats wait too, so it must stay well below a session timeout.
+	// maxCopyDelay is how long the start of a wait for a mirror is hidden from the client, because some retry badly or
+	// not at all. It covers a normal wait. The connection's heartbeats wait too, so it must stay well below a session
+	// timeout.
 	maxCopyDelay     = 6 * time.Second
 	copyPollInterval = 250 * time.Millisecond
 )
@@ -160,7 +162,8 @@ func (f *offsetFetcher) fetchGroup(want *offsetQuery) kmsg.OffsetFetchResponseGr
 		return out
 	}
 	code, kind := f.c.errorCode(err), errcode.Of(err)
-	temporary := kind == errcode.CoordinatorLoading || kind == errcode.NotCoordinator || kind == errcode.CoordinatorNotAvailable
+	temporary := kind == errcode.CoordinatorLoading || kind == errcode.NotCoordinator ||
+		kind == errcode.CoordinatorNotAvailable
 	switch {
 	case f.c.version < 2:
 		out.Topics = partitionErrors(want.topics, code)
@@ -232,8 +235,9 @@ func (f *offsetFetcher) fetchPartitions(
 	return out, waitErr
 }
 
-// admit returns an error if the client must wait for the offsets of a mirrored topic. A client that has set require_stable
-// retries single partitions, and can use the others meanwhile. Other clients retry only an error of the group.
+// admit returns an error if the client must wait for the offsets of a mirrored topic. A client that has set
+// require_stable retries single partitions, and can use the others meanwhile. Other clients retry only an error of the
+// group.
 func (f *offsetFetcher) admit(key groups.Key, t *metadata.Topic, partitions []int32) (topicErr, groupErr error) {
 	caller := f.c.caller()
 	readsTopic := caller.Allowed(broker.StreamSubscribe, t.Namespace, t.Name)

@@ -32,7 +32,8 @@ var placeholderKey = (&kmsg.OffsetCommitKey{Version: 1}).AppendTo(nil)
 // maxPlaceholderBytes is the size of a placeholder with the longest timestamp and offset deltas.
 const maxPlaceholderBytes = 30
 
-var errDuplicateOffsetsPartition = errcode.New(errcode.InvalidRequest, "duplicate partition of "+metadata.GroupsKafkaName)
+var errDuplicateOffsetsPartition = errcode.New(errcode.InvalidRequest,
+	"duplicate partition of "+metadata.GroupsKafkaName)
 
 // offsetsView is one partition of __consumer_offsets as one caller sees it.
 type offsetsView struct {

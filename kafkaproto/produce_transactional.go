@@ -14,7 +14,8 @@ import (
 
 var (
 	// errNotVerified has a code that all producers retry, as in Kafka.
-	errNotVerified    = errcode.New(errcode.NotEnoughReplicas, "the transaction could not be verified with its coordinator")
+	errNotVerified = errcode.New(errcode.NotEnoughReplicas,
+		"the transaction could not be verified with its coordinator")
 	errMixedProducers = errcode.New(errcode.InvalidProducerIDMapping, "the request has batches of several producers")
 )
 

@@ -52,7 +52,8 @@ func handleDescribeSCRAM(c *call) {
 		var err error
 		if seen.repeated(u.Name) {
 			err = errcode.Newf(errcode.DuplicateResource, "duplicate user %.64q", u.Name)
-		} else if r.CredentialInfos = credentialInfos(c.srv.opts.Access.User(image, tenant, u.Name)); r.CredentialInfos == nil {
+		} else if r.CredentialInfos = credentialInfos(c.srv.opts.Access.User(image, tenant,
+			u.Name)); r.CredentialInfos == nil {
 			err = errcode.Newf(errcode.ResourceNotFound, "user %.64q has no SCRAM credentials", u.Name)
 		}
 		if !seen.markHandled(u.Name) {

@@ -26,8 +26,8 @@ import (
 //
 //	2  acquire mode (KIP-1206), lock renewal (KIP-1222)
 //
-// The request applies its acknowledgements, as ShareAcknowledge does, and then acquires records in the partitions of its
-// session. The response has the batches of these records; see shareReader. While the handler waits for records, the
+// The request applies its acknowledgements, as ShareAcknowledge does, and then acquires records in the partitions of
+// its session. The response has the batches of these records; see shareReader. While the handler waits for records, the
 // connection reads no other request, as in Kafka.
 //
 // Differences from Kafka: only committed records are delivered. The fetch responds as soon as it has one record,
@@ -326,7 +326,8 @@ func (f *shareFetch) awaitRecords(ctx context.Context) {
 
 // claim tries each partition once, and reports whether it has acquired records.
 func (f *shareFetch) claim() bool {
-	// A consumer runs the jobs of a fetch in turn. If one outlasts the claims, other workers pass all those that follow it.
+	// A consumer runs the jobs of a fetch in turn. If one outlasts the claims, other workers pass all those that follow
+	// it.
 	const maxOrderedJobs = 10
 	maxBytes := min(max(int(f.req.MaxBytes), 1), maxShareFetchBytes)
 	if f.quota != nil {

@@ -35,8 +35,8 @@ func (c *conn) quotaDebt(clientID []byte, namespace string) time.Duration {
 }
 
 // waitForQuota blocks while the client or its tenant is over its produce quota, unless that would take longer than
-// maxWait. Muting a connection cannot enforce a quota, because the client can open more. A request with acks=0 cannot be
-// retried, so it waits without a time limit. It returns the remaining debt.
+// maxWait. Muting a connection cannot enforce a quota, because the client can open more. A request with acks=0 cannot
+// be retried, so it waits without a time limit. It returns the remaining debt.
 func (c *conn) waitForQuota(clientID []byte, namespace string, acks int16, maxWait time.Duration) time.Duration {
 	deadline, debt := time.Now().Add(maxWait), c.quotaDebt(clientID, namespace)
 	for ; debt > toleratedDebt; debt = c.quotaDebt(clientID, namespace) {
@@ -53,8 +53,9 @@ func (c *conn) waitForQuota(clientID []byte, namespace string, acks int16, maxWa
 	return debt
 }
 
-// waitForQuotaBeforeReading calls waitForQuota if the next request is a large Produce request, which then needs no memory
-// while it waits. It returns the time waited, consumes no input, and leaves errors to the code that reads the request.
+// waitForQuotaBeforeReading calls waitForQuota if the next request is a large Produce request, which then needs no
+// memory while it waits. It returns the time waited, consumes no input, and leaves errors to the code that reads the
+// request.
 //
 // The quota must be checked again before the append, because a client can start many requests and finish them later.
 func (c *conn) waitForQuotaBeforeReading(size int) time.Duration {

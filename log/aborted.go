@@ -47,8 +47,8 @@ func markersFrom(list []AbortedTransaction, from ids.Offset) []AbortedTransactio
 	return list[sort.Search(len(list), func(i int) bool { return list[i].Marker >= from }):]
 }
 
-// Aborted returns the aborted transactions that overlap [from, end), ordered by marker. The result is complete if end is
-// at most LastStable. Call it after reading the records. Its errors are those of Read, and it may read index files.
+// Aborted returns the aborted transactions that overlap [from, end), ordered by marker. The result is complete if end
+// is at most LastStable. Call it after reading the records. Its errors are those of Read, and it may read index files.
 func (l *Log) Aborted(from, end ids.Offset) (list []AbortedTransaction, err error) {
 	for range readAttempts {
 		v := l.view.Load()

@@ -247,8 +247,8 @@ func (w *batchIterator) checkCRC() error {
 	return nil
 }
 
-// checkSkipped verifies a batch that seems to end at or before from, if a gap follows it. In a compacted segment, a corrupt
-// last offset would otherwise pass for compaction.
+// checkSkipped verifies a batch that seems to end at or before from, if a gap follows it. In a compacted segment, a
+// corrupt last offset would otherwise pass for compaction.
 func (w *batchIterator) checkSkipped(from ids.Offset) error {
 	if !w.s.compacted {
 		return nil

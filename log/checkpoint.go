@@ -93,8 +93,8 @@ func (c *logCheckpoints) writeFinal() {
 	c.write(c.capture())
 }
 
-// prepare is like capture, and acquires c.mu. Pass the result to finish once the records are synced and the durable mark
-// is stored.
+// prepare is like capture, and acquires c.mu. Pass the result to finish once the records are synced and the durable
+// mark is stored.
 func (c *logCheckpoints) prepare() *pendingCheckpoint {
 	c.mu.Lock()
 	defer c.mu.Unlock()

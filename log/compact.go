@@ -257,7 +257,8 @@ func (c *cleaner) eachRecord(h *recordbatch.Header, batch []byte, visit func(*re
 		scratch := c.l.shared.Pool.Get(min(len(batch)*4, c.l.shared.MaxDecodedBytes))
 		defer scratch.Release()
 		var err error
-		if records, err = recordbatch.DecompressRecords(scratch.Bytes()[:0], *h, batch, c.l.shared.MaxDecodedBytes); err == nil {
+		if records, err = recordbatch.DecompressRecords(scratch.Bytes()[:0], *h, batch,
+			c.l.shared.MaxDecodedBytes); err == nil {
 			err = checkRecords(h, records) // produce validates only uncompressed records
 		}
 		if err != nil {

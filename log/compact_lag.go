@@ -43,7 +43,8 @@ func (l *Log) CompactionLag(cfg Config, now int64) (lag CompactionLag) {
 	return lag
 }
 
-// CompactionLimiter limits the bytes that all compaction passes of a node read and write. It is safe for concurrent use.
+// CompactionLimiter limits the bytes that all compaction passes of a node read and write. It is safe for concurrent
+// use.
 type CompactionLimiter struct{ bucket *rate.Limiter }
 
 // NewCompactionLimiter returns a limiter for a positive rate in bytes per second.

@@ -74,8 +74,8 @@ func (w *cleanedWriter) addBatch(_ int64, h *recordbatch.Header, batch []byte) (
 	return w.indexBatch(at)
 }
 
-// keepsHeader reports whether the batch h stays even if it is empty. As in Kafka, the last batch of a pass does, so that
-// consumers can advance to the log end.
+// keepsHeader reports whether the batch h stays even if it is empty. As in Kafka, the last batch of a pass does, so
+// that consumers can advance to the log end.
 func (c *cleaner) keepsHeader(h *recordbatch.Header) bool {
 	return ids.Offset(h.NextOffset()) == c.mapEnd || c.l.isLastOfProducer(h) || c.l.startsEpoch(h)
 }

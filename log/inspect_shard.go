@@ -214,7 +214,8 @@ func (x *shardInspection) reportRecoverable(got *recoveredState) {
 	if len(r.Findings) > 0 {
 		r.Verdict = WouldRepair
 	}
-	r.Start, r.End, r.Epoch, r.Producers, r.Scanned = got.start, got.end, got.epochs.latest(), got.producers.len(), got.scanned
+	r.Start, r.End, r.Epoch, r.Producers, r.Scanned = got.start, got.end, got.epochs.latest(),
+		got.producers.len(), got.scanned
 	r.ProducerIDs = slices.Collect(maps.Keys(got.producers.byID))
 	for i, seg := range got.segments {
 		r.Bytes += seg.size.Load()

@@ -99,8 +99,8 @@ type producerTable struct {
 	stopOffset       ids.Offset // from the latest AppendInput
 }
 
-// local returns the producer with the given ID, unless its last batch was copied by a mirror that has stopped. Otherwise
-// a local producer's batch could be taken for a duplicate, and acknowledged without being stored.
+// local returns the producer with the given ID, unless its last batch was copied by a mirror that has stopped.
+// Otherwise a local producer's batch could be taken for a duplicate, and acknowledged without being stored.
 func (t *producerTable) local(id int64) *producer {
 	p := t.byID[id]
 	if p != nil && len(p.recent) > 0 && p.recent[len(p.recent)-1].base < t.stopOffset {

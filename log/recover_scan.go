@@ -104,8 +104,9 @@ func (r *recovery) rebuildIndex(i int, s *segment) error {
 	return nil
 }
 
-// scan verifies the batches of f that s does not have yet, builds its index and advances r.order. It returns the first invalid batch, if
-// any. visit may be nil. A compacted segment's end offset comes from its header, not from its last batch.
+// scan verifies the batches of f that s does not have yet, builds its index and advances r.order. It returns the first
+// invalid batch, if any. visit may be nil. A compacted segment's end offset comes from its header, not from its last
+// batch.
 func (r *recovery) scan(f *segmentFile, s *segment, visit visitor) (*badBatch, error) {
 	file, err := r.fs.OpenFile(r.path(f.base, segmentSuffix), os.O_RDONLY, 0)
 	if err != nil {

@@ -329,7 +329,8 @@ func (s *Syncer) runWorker() {
 	}
 }
 
-// RunQueued performs the requested syncs and checkpoints on the calling goroutine. Simulations call it instead of Start.
+// RunQueued performs the requested syncs and checkpoints on the calling goroutine. Simulations call it instead of
+// Start.
 func (s *Syncer) RunQueued() {
 	s.mu.Lock()
 	for s.queue.len() > 0 {

@@ -60,7 +60,8 @@ func (l *Log) raiseStartLocked(to ids.Offset, segments []*segment) {
 // TruncateTo durably removes the records at and after end. If end is inside a batch, it removes the entire batch. It
 // must not overlap Append, but reads below the new end may run concurrently.
 //
-// It waits for any running sync and rescans up to one segment, so the caller must not hold a lock that OnDurable acquires.
+// It waits for any running sync and rescans up to one segment, so the caller must not hold a lock that OnDurable
+// acquires.
 //
 // It returns an *errcode.RangeError, ErrBelowCommit or ErrCompacted if it would remove a record that is below the log
 // start offset, committed or compacted. An error while changing files fails the log.

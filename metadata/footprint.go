@@ -67,8 +67,8 @@ func (m *Image) FootprintOf(tenant, user string) Footprint {
 	return Footprint{}
 }
 
-// DiffHoldings returns the holdings that are new or changed in to, and those that only from has. In both lists, a tenant's
-// total precedes the holdings of its users.
+// DiffHoldings returns the holdings that are new or changed in to, and those that only from has. In both lists, a
+// tenant's total precedes the holdings of its users.
 func DiffHoldings(from, to *Image) (put, removed []*Holding) { return from.holdings.diff(to.holdings) }
 
 // ActAs makes user the owner of each resource that is created or enlarged from now on. Other resources keep their

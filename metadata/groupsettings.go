@@ -74,7 +74,8 @@ var queueSettings = []GroupSetting{
 
 var kafkaGroupSettings = []GroupSetting{
 	intSetting(consumerHeartbeatMs, "5000", 100, maxSessionMs, "Interval between a member's heartbeats."),
-	intSetting(consumerSessionMs, "45000", 6000, maxSessionMs, "Time without a heartbeat after which a member is removed."),
+	intSetting(consumerSessionMs, "45000", 6000, maxSessionMs,
+		"Time without a heartbeat after which a member is removed."),
 	enumSetting(ShareDeadLetterCopy, kafkaconfig.TypeBoolean,
 		"Whether the dead-letter topic receives the contents of each record.", "false", "true"),
 	{

@@ -27,8 +27,8 @@ const (
 	MaxAbortedTransactions = 100
 )
 
-// The first mirror moves the next producer ID to a random value in this range. Producers of the source keep their IDs if
-// they change clusters without a restart, and both clusters would otherwise count from 0.
+// The first mirror moves the next producer ID to a random value in this range. Producers of the source keep their IDs
+// if they change clusters without a restart, and both clusters would otherwise count from 0.
 const (
 	MinMirrorProducerID = 1 << 32
 	MaxMirrorProducerID = 1 << 37
@@ -296,8 +296,8 @@ func (t *Topic) StopOffset(partition int32) ids.Offset {
 	return t.Mirror.Shards[partition].Stop
 }
 
-// CheckWritable returns an error if t is read-only. Its kind is NotEnoughReplicas, which clients retry, if t is about to
-// become writable, and otherwise PolicyViolation.
+// CheckWritable returns an error if t is read-only. Its kind is NotEnoughReplicas, which clients retry, if t is about
+// to become writable, and otherwise PolicyViolation.
 func (t *Topic) CheckWritable() error {
 	switch {
 	case !t.ReadOnly():

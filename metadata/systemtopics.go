@@ -56,7 +56,9 @@ func TransactionsTopic() NewTopic {
 }
 
 // SchemasTopicID is the fixed ID of the internal topic that stores the schema registry.
-var SchemasTopicID = ids.TopicID{0x66, 0x65, 0x6c, 0x69, 0x78, 0x00, 0x80, 0x00, 0x80, 0x00, 's', 'c', 'h', 'e', 'm', 'a'}
+var SchemasTopicID = ids.TopicID{
+	0x66, 0x65, 0x6c, 0x69, 0x78, 0x00, 0x80, 0x00, 0x80, 0x00, 's', 'c', 'h', 'e', 'm', 'a',
+}
 
 // SchemasTopic returns the definition of the schemas topic. It is created and replicated like the transactions topic.
 func SchemasTopic() NewTopic {

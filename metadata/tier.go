@@ -105,8 +105,8 @@ type TierStore struct {
 	Failure string
 }
 
-// Claim shows which history of the cluster owns the object store. The owner commits a new one every few seconds, and then
-// writes it to the store. See "One owner of the bucket" in docs/design/tiered-storage.md.
+// Claim shows which history of the cluster owns the object store. The owner commits a new one every few seconds, and
+// then writes it to the store. See "One owner of the bucket" in docs/design/tiered-storage.md.
 type Claim struct {
 	// Takeover counts the takeovers of the store, and Count the claims. Neither decreases.
 	Takeover uint32
@@ -173,8 +173,9 @@ func (t *Tiering) SameStores(o *Tiering) bool {
 	return t.StoreID == o.StoreID && maps.Equal(t.Nodes, o.Nodes)
 }
 
-// CheckStoreLocations returns an error if two brokers have found the given store ID in different places. One of those is
-// a copy, and lacks whatever is written to the other. A broker that is down counts too, because it may be restarting.
+// CheckStoreLocations returns an error if two brokers have found the given store ID in different places. One of those
+// is a copy, and lacks whatever is written to the other. A broker that is down counts too, because it may be
+// restarting.
 func (m *Image) CheckStoreLocations(storeID string) error {
 	var first Node
 	stores := m.Tiering().Nodes
@@ -259,8 +260,8 @@ type ReportTierStore struct {
 // ClaimTierStore reports the claim that a broker has found in its object store. If that is the cluster's latest, it
 // commits the next one. If it is foreign, it records that the cluster is a copy. Otherwise it changes nothing.
 //
-// The first claim selects the cluster's store. The command fails with ConflictTierStore if the broker has another store,
-// or if the brokers do not agree on it.
+// The first claim selects the cluster's store. The command fails with ConflictTierStore if the broker has another
+// store, or if the brokers do not agree on it.
 type ClaimTierStore struct {
 	Broker  ids.BrokerID
 	StoreID string

@@ -6,8 +6,8 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// Transient holds the fields of a Partition that are usually empty. It is immutable: each setter replaces it, so copies of
-// a Partition do not affect each other.
+// Transient holds the fields of a Partition that are usually empty. It is immutable: each setter replaces it, so copies
+// of a Partition do not affect each other.
 type Transient struct {
 	// Target, if not empty, is the replica set that the shard is changing to, one member at a time. A broker that is
 	// only in Target is a learner: it receives records but does not count toward a majority.

@@ -96,7 +96,8 @@ func (g *sourceGroup) delaysPromotion(usable map[string]*metadata.Topic) bool {
 func firstListed[T any](list []T) []T { return list[:min(len(list), maxListed)] }
 
 // admitEarly ends the waits that need not wait for a snapshot to apply: those for topics in which the group has no
-// offsets, and the overdue ones for stopped topics, which take the offsets of snap. snap may be old, and waiting is current.
+// offsets, and the overdue ones for stopped topics, which take the offsets of snap. snap may be old, and waiting is
+// current.
 func (t *tracker) admitEarly(ctx context.Context, m *metadata.Mirror, snap *sourceSnapshot, waiting []waitingGroup) {
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()

@@ -46,7 +46,9 @@ type fetcher struct {
 }
 
 func newFetcher(c *copier, s *source, to endpoint, bytesPerSecond int64) (_ *fetcher, err error) {
-	f := &fetcher{copier: c, endpoint: to, maxBytes: maxFetchBytes, memory: c.opts.Memory.For(budget.Owner{Tenant: c.tenant})}
+	f := &fetcher{
+		copier: c, endpoint: to, maxBytes: maxFetchBytes, memory: c.opts.Memory.For(budget.Owner{Tenant: c.tenant}),
+	}
 	if bytesPerSecond > 0 {
 		f.maxBytes = min(max(bytesPerSecond/fetchesPerSecond, 1), maxFetchBytes)
 	}

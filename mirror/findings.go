@@ -18,8 +18,8 @@ const (
 	maxFindingsOfKind = 20
 )
 
-// CheckStop lists what a promotion or a failover of m would leave behind. It uses the last reading of the source, and never
-// contacts that. It waits at most two seconds for other nodes.
+// CheckStop lists what a promotion or a failover of m would leave behind. It uses the last reading of the source, and
+// never contacts that. It waits at most two seconds for other nodes.
 func (s *Service) CheckStop(
 	ctx context.Context, image *metadata.Image, m *metadata.Mirror, stop mirrortypes.Stop,
 ) mirrortypes.MirrorCheck {
@@ -68,7 +68,9 @@ func checkStop(
 	c.checkSchemas()
 	for _, kind := range mirrortypes.FindingKinds() {
 		if n := c.omitted[kind] - maxFindingsOfKind; n > 0 {
-			c.Findings = append(c.Findings, mirrortypes.MirrorFinding{Kind: kind, Text: fmt.Sprintf("and %d more of the kind %s", n, kind)})
+			c.Findings = append(c.Findings, mirrortypes.MirrorFinding{
+				Kind: kind, Text: fmt.Sprintf("and %d more of the kind %s", n, kind),
+			})
 		}
 	}
 	return c.MirrorCheck
@@ -145,11 +147,13 @@ func (c *stopCheck) checkTopic(t *metadata.Topic, shards map[ids.ShardID]shardSt
 	switch failed := t.InMirrorState(metadata.MirrorFailed); {
 	case failed && slices.Contains(c.tracked.Deleted, name):
 		if c.selects(name) {
-			c.add(mirrortypes.FindingDeleted, name, false, "topic %s no longer exists on the source, and keeps its records", name)
+			c.add(mirrortypes.FindingDeleted, name, false, "topic %s no longer exists on the source, and keeps its records",
+				name)
 		}
 		return
 	case failed:
-		c.addLeftBehind(mirrortypes.FindingFailed, name, "has failed ("+t.Mirror.Failure+"): delete it to have it copied again")
+		c.addLeftBehind(mirrortypes.FindingFailed, name,
+			"has failed ("+t.Mirror.Failure+"): delete it to have it copied again")
 		return
 	case !c.selects(name):
 		return
@@ -163,11 +167,13 @@ func (c *stopCheck) checkTopic(t *metadata.Topic, shards map[ids.ShardID]shardSt
 	case lag == nil && c.Failover:
 		c.add(mirrortypes.FindingLag, name, false, "the lag of %s is unknown", name)
 	case lag != nil && (*lag > 0 || c.Failover && behind > 0):
-		c.add(mirrortypes.FindingLag, name, false, "the last known lag of %s is %d offsets and %v", name, *lag, behind.Round(time.Second))
+		c.add(mirrortypes.FindingLag, name, false, "the last known lag of %s is %d offsets and %v", name, *lag,
+			behind.Round(time.Second))
 	}
 	if i := slices.IndexFunc(c.tracked.Written, func(w writtenTopic) bool { return w.Topic == name }); i >= 0 {
 		ago := c.now.Sub(time.UnixMilli(c.tracked.Written[i].AtMs)).Round(time.Second)
-		c.add(mirrortypes.FindingWritten, name, false, "topic %s was still being written on the source %v ago", name, max(ago, 0))
+		c.add(mirrortypes.FindingWritten, name, false, "topic %s was still being written on the source %v ago",
+			name, max(ago, 0))
 	}
 	for p := range int32(len(t.Partitions)) {
 		if s := shards[t.Shard(p)]; s.LastStable < s.End {
@@ -225,9 +231,11 @@ func (c *stopCheck) checkGroups() {
 	}
 	switch {
 	case c.Failover && c.tracked.SnapshotMs == 0:
-		c.add(mirrortypes.FindingOffsets, "", false, "the offsets of groups have an unknown age, and may never have been copied")
+		c.add(mirrortypes.FindingOffsets, "", false,
+			"the offsets of groups have an unknown age, and may never have been copied")
 	case c.Failover:
-		c.add(mirrortypes.FindingOffsets, "", false, "the offsets of groups are %v old, so consumers repeat what they have read since",
+		c.add(mirrortypes.FindingOffsets, "", false,
+			"the offsets of groups are %v old, so consumers repeat what they have read since",
 			max(c.now.Sub(time.UnixMilli(c.tracked.SnapshotMs)), 0).Round(time.Second))
 	case c.tracked.SnapshotMs != 0 && c.tracked.Groups+len(c.tracked.LocalGroups) == 0:
 		c.add(mirrortypes.FindingOffsets, "", false,
@@ -245,6 +253,7 @@ func (c *stopCheck) checkSchemas() {
 	if problem := c.tracked.SchemasProblem; problem != "" {
 		c.add(mirrortypes.FindingSchemas, "", false, "schemas may be missing, because they cannot be copied: %s", problem)
 	} else if c.Failover {
-		c.add(mirrortypes.FindingSchemas, "", false, "schemas that were registered in the last %v may be missing", schemaInterval)
+		c.add(mirrortypes.FindingSchemas, "", false, "schemas that were registered in the last %v may be missing",
+			schemaInterval)
 	}
 }

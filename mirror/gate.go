@@ -33,8 +33,8 @@ const (
 	waitBytes       = 96
 )
 
-// Gate delays a client's request for a group's position in a mirrored topic, until a source snapshot has applied that was
-// read after that request. It is safe for concurrent use.
+// Gate delays a client's request for a group's position in a mirrored topic, until a source snapshot has applied that
+// was read after that request. It is safe for concurrent use.
 type Gate struct {
 	image  func() *metadata.Image
 	logger *zap.Logger
@@ -112,7 +112,9 @@ func followsOffsets(t *metadata.Topic) bool {
 	return t.Mirror != nil && !t.InMirrorState(metadata.MirrorFailed) && !t.Mirror.FailedOver
 }
 
-func (g *Gate) admit(group groupKey, t *metadata.Topic, client string, hasOffset bool) (since time.Time, admitted bool) {
+func (g *Gate) admit(
+	group groupKey, t *metadata.Topic, client string, hasOffset bool,
+) (since time.Time, admitted bool) {
 	now, key := time.Now(), waitKey{t.ID, maphash.String(g.seed, client)}
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -311,8 +311,8 @@ func (s *Service) copyGroup(ctx context.Context, g *copiedGroup) (none groups.Co
 	return s.opts.Groups.CopyOffsets(req)
 }
 
-// copyShareGroup moves the queues of a share group. Each queue knows whether it has been used here, so the group may have
-// members meanwhile.
+// copyShareGroup moves the queues of a share group. Each queue knows whether it has been used here, so the group may
+// have members meanwhile.
 func (s *Service) copyShareGroup(ctx context.Context, g *copiedGroup) (res groups.CopyResult, _ error) {
 	used, _ := s.opts.Groups.ShareTopics(g.key()) // the change below reports any error again
 	added := map[ids.TopicID]bool{}
@@ -339,7 +339,8 @@ func (s *Service) copyShareGroup(ctx context.Context, g *copiedGroup) (res group
 	return groups.CopyResult{Followed: len(g.Offsets) - kept, Kept: kept, HasMembers: len(described.Members) > 0}, err
 }
 
-// deleteShareGroup deletes the queues of the complete topics that were never used here, and the group if it has no others.
+// deleteShareGroup deletes the queues of the complete topics that were never used here, and the group if it has no
+// others.
 func (s *Service) deleteShareGroup(ctx context.Context, g *copiedGroup) error {
 	var queues []copiedOffset
 	for _, id := range g.Complete {
@@ -354,7 +355,8 @@ func (s *Service) deleteShareGroup(ctx context.Context, g *copiedGroup) error {
 	}
 	// The next expiry deletes a group without topics.
 	err := s.opts.Groups.ChangeShare(&groups.ShareChange{
-		Key: g.key(), Kind: groups.DeleteQueues, Topics: slices.Clone(g.Complete), Apply: func([]ids.TopicID) error { return nil },
+		Key: g.key(), Kind: groups.DeleteQueues, Topics: slices.Clone(g.Complete),
+		Apply: func([]ids.TopicID) error { return nil },
 	})
 	if errors.Is(err, groups.ErrNonEmptyGroup) || errors.Is(err, groups.ErrGroupNotFound) {
 		return nil // it has changed since it was listed

@@ -26,7 +26,8 @@ const (
 	// maxExcessSegments is how far the first copy of a tiered partition may run ahead of its uploads once the disk is
 	// half full. A source is often faster than the object store, and may hold more than the disks.
 	maxExcessSegments = 2
-	// spacePollInterval is how often a copy that waits for disk space checks it, and maxSpaceWait is when its status says so.
+	// spacePollInterval is how often a copy that waits for disk space checks it, and maxSpaceWait is when its status
+	// says so.
 	spacePollInterval = 100 * time.Millisecond
 	maxSpaceWait      = 30 * time.Second
 )
@@ -156,8 +157,10 @@ func (p *partition) describeSpaceProblem() string {
 		return paused + ": add disk space, or tier the copy with felixctl topic set TOPIC -c remote.storage.enable=true " +
 			"-c local.retention.bytes=BYTES"
 	case b.LastStable < b.HighWatermark:
-		return fmt.Sprintf("%s, and the records from offset %d cannot be uploaded before their transaction ends: add disk space",
-			paused, b.LastStable)
+		return fmt.Sprintf(
+			"%s, and the records from offset %d cannot be uploaded before their transaction ends: add disk space",
+			paused, b.LastStable,
+		)
 	default:
 		return paused + ": add disk space, or keep less on disk with felixctl topic set TOPIC -c local.retention.bytes=BYTES"
 	}

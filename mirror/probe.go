@@ -106,8 +106,10 @@ func (s *Service) storageWarnings(
 		}
 	}
 	if len(tieredOnSource) > 0 {
-		warning := fmt.Sprintf("the source tiers %d of the topics, such as %s, but their copies would keep all records on disk",
-			len(tieredOnSource), tieredOnSource[0])
+		warning := fmt.Sprintf(
+			"the source tiers %d of the topics, such as %s, but their copies would keep all records on disk",
+			len(tieredOnSource), tieredOnSource[0],
+		)
 		if !m.Tiered {
 			warning += ": " + tierRemedy
 		}

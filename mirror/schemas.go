@@ -35,7 +35,8 @@ const (
 // newSourceRegistry returns a client for the registry of m's source, and a function that closes its connections.
 func newSourceRegistry(dialer network.Dialer, m *metadata.Mirror) (_ *sr.Client, closeIdle func(), _ error) {
 	u, err := url.Parse(m.Registry.URL)
-	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || strings.ContainsAny(m.Registry.URL, "@?#") {
+	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" ||
+		strings.ContainsAny(m.Registry.URL, "@?#") {
 		// The text is omitted, because it may contain a secret.
 		return nil, nil, errors.New("the schema registry's URL must be http(s)://HOST:PORT, without a user or password")
 	}

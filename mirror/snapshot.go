@@ -12,8 +12,8 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-// sourceSnapshot is a reading of the source, in the order of its fields. Whatever a group had written before it committed
-// an offset is therefore below the ends, and no group is behind a start unless it was so on the source.
+// sourceSnapshot is a reading of the source, in the order of its fields. Whatever a group had written before it
+// committed an offset is therefore below the ends, and no group is behind a start unless it was so on the source.
 type sourceSnapshot struct {
 	waiting []waitingGroup
 	copied  copiedGroups
@@ -82,7 +82,9 @@ func (t *tracker) readPositions(ctx context.Context, m *metadata.Mirror, control
 }
 
 // readEnds completes snap with the ends of the mirror's topics. found is the field of that name.
-func (snap *sourceSnapshot) readEnds(ctx context.Context, control *client, topics []*metadata.Topic, found map[string]bool) {
+func (snap *sourceSnapshot) readEnds(
+	ctx context.Context, control *client, topics []*metadata.Topic, found map[string]bool,
+) {
 	copying := func(t *metadata.Topic) bool { return t.Copying() && found[t.FullName()] }
 	// A partition without a result counts as having an open transaction.
 	stable, _ := listOffsets(ctx, control, stableOffset, partitionsOf(topics, isPromoting))
@@ -109,7 +111,8 @@ func (snap *sourceSnapshot) setEnds(
 				snap.unknown[name] = fmt.Sprintf("the source no longer lists topic %[1]s: let its user read the topic "+
 					"again, or stop copying it with felixctl mirror failover %[2]s --topics %[1]s", name, t.Mirror.Name)
 			case !read:
-				snap.unknown[name] = fmt.Sprintf("the end of %v is unknown: %v", tp, explain("the source", cmp.Or(err, errNoResult)))
+				snap.unknown[name] = fmt.Sprintf("the end of %v is unknown: %v", tp,
+					explain("the source", cmp.Or(err, errNoResult)))
 			case end < snap.localEnds[t.Shard(p)].End:
 				// Without topic IDs, this is how a topic looks that was created again.
 				snap.unknown[name] = fmt.Sprintf("%v is shorter on the source than here", tp)
@@ -127,8 +130,8 @@ type note struct {
 // delays lists what keeps snap from applying, at most once for each topic. A promotion waits for these conditions, and
 // its dry run reports them.
 //
-// Limiting each offset to its own partition would not be enough: a group would skip input whose output has not been copied.
-// Only the topics that are being copied count, because no further record arrives in the others.
+// Limiting each offset to its own partition would not be enough: a group would skip input whose output has not been
+// copied. Only the topics that are being copied count, because no further record arrives in the others.
 func (snap *sourceSnapshot) delays(topics []*metadata.Topic, shards map[ids.ShardID]shardStatus) []note {
 	if snap.problem != "" {
 		return []note{{Text: snap.problem, Final: true}}
@@ -228,8 +231,8 @@ func (snap *sourceSnapshot) resolve(
 	return list
 }
 
-// complete returns the topics of a group's copied offsets for which snap proves that the group has no further ones. Kafka
-// drops the offsets of a deleted topic, so a topic counts only while it is being copied and exists on the source.
+// complete returns the topics of a group's copied offsets for which snap proves that the group has no further ones.
+// Kafka drops the offsets of a deleted topic, so a topic counts only while it is being copied and exists on the source.
 func (snap *sourceSnapshot) complete(group string, usable map[string]*metadata.Topic) (topics []ids.TopicID) {
 	if g := snap.groups[group]; g.err != nil || g.assumedEmpty {
 		return nil
@@ -242,8 +245,8 @@ func (snap *sourceSnapshot) complete(group string, usable map[string]*metadata.T
 	return topics
 }
 
-// admission returns w with the exceptions that remain once its group's offsets for the stored topics are stored. It returns
-// false if the group was not read.
+// admission returns w with the exceptions that remain once its group's offsets for the stored topics are stored. It
+// returns false if the group was not read.
 func (snap *sourceSnapshot) admission(w waitingGroup, stored map[string]*metadata.Topic) (waitingGroup, bool) {
 	g := snap.groups[w.Group]
 	if g == nil || g.err != nil || snap.topics == nil {

@@ -83,7 +83,8 @@ func (s *source) checkCluster(addr string, resp *kmsg.MetadataResponse) error {
 		// A broker that has just started may not know its cluster yet. It would report every topic as missing.
 		return &connectError{text: addr + " reports no cluster ID or no brokers"}
 	case s.clusterID != "" && *resp.ClusterID != s.clusterID:
-		return suspectf("%s belongs to another cluster (%.64q), and not to the source (%s)", addr, *resp.ClusterID, s.clusterID)
+		return suspectf("%s belongs to another cluster (%.64q), and not to the source (%s)", addr,
+			*resp.ClusterID, s.clusterID)
 	}
 	return nil
 }

@@ -59,7 +59,8 @@ func (c *copier) status() (list []shardStatus) {
 		b := s.latest.Bounds()
 		st := shardStatus{
 			Shard: id, Epoch: b.Epoch, Start: b.Start, End: b.HighWatermark, LastStable: b.LastStable,
-			SourceStart: s.sourceStart, SourceEnd: s.sourceEnd, SyncedMs: s.progress.synced.UnixMilli(), Copied: s.progress.copied,
+			SourceStart: s.sourceStart, SourceEnd: s.sourceEnd, SyncedMs: s.progress.synced.UnixMilli(),
+			Copied: s.progress.copied,
 		}
 		// The stored time can be hours old. It would overstate the lag of a partition that has just changed its leader.
 		lag := min(now.Sub(s.progress.synced), now.Sub(s.since))
@@ -125,7 +126,9 @@ func (o *Options) collect(ctx context.Context) clusterStatus {
 }
 
 // Describe returns the settings and the state of mirrors in image. It waits at most two seconds for other nodes.
-func (s *Service) Describe(ctx context.Context, image *metadata.Image, mirrors ...*metadata.Mirror) []mirrortypes.Mirror {
+func (s *Service) Describe(
+	ctx context.Context, image *metadata.Image, mirrors ...*metadata.Mirror,
+) []mirrortypes.Mirror {
 	list := []mirrortypes.Mirror{}
 	if len(mirrors) == 0 {
 		return list
@@ -202,7 +205,9 @@ func stateOf(m *metadata.Mirror, t *metadata.Topic) string {
 	return mirrortypes.Mirroring
 }
 
-func describeTopic(m *metadata.Mirror, t *metadata.Topic, shards map[ids.ShardID]shardStatus) mirrortypes.MirroredTopic {
+func describeTopic(
+	m *metadata.Mirror, t *metadata.Topic, shards map[ids.ShardID]shardStatus,
+) mirrortypes.MirroredTopic {
 	if t.InMirrorState(metadata.MirrorStopping, metadata.MirrorStopped) {
 		return describeStop(m, t)
 	}
@@ -269,7 +274,8 @@ func (s *Service) Warnings() (warnings []string) {
 		}
 		problems := r.problems(image, m)
 		if waiting := s.stalledGroups(m); len(waiting) > 0 {
-			problems = slices.Insert(problems, 0, fmt.Sprintf("group %.200q cannot start until its offsets are copied", waiting[0]))
+			problems = slices.Insert(problems, 0,
+				fmt.Sprintf("group %.200q cannot start until its offsets are copied", waiting[0]))
 		}
 		for _, problem := range problems[:min(len(problems), maxWarnings)] {
 			warnings = append(warnings, fmt.Sprintf("mirror %s: %s; see felixctl mirror describe %[1]s", m.Name, problem))

@@ -19,7 +19,9 @@ import (
 
 // readSubscriptions sets the topics of the groups that may have members. After an error, a group's topics are
 // known only from its offsets.
-func readSubscriptions(ctx context.Context, admin *kadm.Client, listed kadm.ListedGroups, found map[string]*sourceGroup) {
+func readSubscriptions(
+	ctx context.Context, admin *kadm.Client, listed kadm.ListedGroups, found map[string]*sourceGroup,
+) {
 	ctx, cancel := context.WithTimeout(ctx, groupsTimeout)
 	defer cancel()
 	var classic, consumer, share []string

@@ -254,7 +254,8 @@ func (snap *sourceSnapshot) unreadableGroups() (problems []string) {
 	return problems
 }
 
-// serveOverdue stores the newest offsets of the groups that have waited long for a stopped topic. They start soon anyway.
+// serveOverdue stores the newest offsets of the groups that have waited long for a stopped topic. They start soon
+// anyway.
 func (t *tracker) serveOverdue(ctx context.Context, m *metadata.Mirror) {
 	t.mu.Lock()
 	newest := t.newest
@@ -400,7 +401,9 @@ func keepSkipped(
 }
 
 // followSource creates and updates topics.
-func (t *tracker) followSource(ctx context.Context, m *metadata.Mirror, control *client, allConfigs bool) (*discovery, error) {
+func (t *tracker) followSource(
+	ctx context.Context, m *metadata.Mirror, control *client, allConfigs bool,
+) (*discovery, error) {
 	started := t.opts.Now()
 	image := t.opts.Controller.Image()
 	d, err := discover(ctx, control, image, m, allConfigs)

@@ -39,8 +39,8 @@ func (t *Term) ID() uint64 {
 	return t.id.Load()
 }
 
-// ReadLog passes a durable shard's log to read, which must not modify it. AdvanceStart waits meanwhile. committed returns
-// the current high watermark. The caller must discard what it has read if ReadLog returns an error.
+// ReadLog passes a durable shard's log to read, which must not modify it. AdvanceStart waits meanwhile. committed
+// returns the current high watermark. The caller must discard what it has read if ReadLog returns an error.
 func (t *Term) ReadLog(read func(l *log.Log, committed func() ids.Offset) error) error {
 	l, durable := t.r.store.(*log.Log)
 	if !durable {

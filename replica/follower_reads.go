@@ -23,8 +23,8 @@ const (
 const consumerTicks = 600
 
 // Following returns a read-only Term for the records that this follower knows to be committed, however far it lags.
-// Only the Term's reads, and waits at the levels Committed and Stable, may be used. It ends at the latest with the leader
-// epoch, and before any truncation.
+// Only the Term's reads, and waits at the levels Committed and Stable, may be used. It ends at the latest with the
+// leader epoch, and before any truncation.
 //
 // Following fails with ErrClosed or ErrDeleted, or with ErrNotFollowing until the next ManagerOptions.OnChange.
 func (r *Replica) Following() (*Term, error) {
@@ -33,7 +33,8 @@ func (r *Replica) Following() (*Term, error) {
 	return r.followerTermLocked()
 }
 
-// FollowingInSync is like Following for a consumer's fetch. It fails, and the Term ends, if the follower may be outdated.
+// FollowingInSync is like Following for a consumer's fetch. It fails, and the Term ends, if the follower may be
+// outdated.
 func (r *Replica) FollowingInSync() (*Term, error) {
 	s := r.shard
 	s.mu.Lock()

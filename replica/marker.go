@@ -40,8 +40,8 @@ func rank(p Position, marker ids.LeaderEpoch) Position {
 
 func (r *Replica) rank() Position { return rank(r.position, markerEpoch(r.marker, r.position)) }
 
-// countedEnd returns the end of the records that a replica contributes to a commit, given the end that it has stored and
-// the epoch of the marker at its position.
+// countedEnd returns the end of the records that a replica contributes to a commit, given the end that it has stored
+// and the epoch of the marker at its position.
 func (r *Replica) countedEnd(stored ids.Offset, marker ids.LeaderEpoch) ids.Offset {
 	// A replica that has stored neither the marker nor a record of this term can be outranked by one that lacks the
 	// inherited records. It counts as one short, which fails every comparison with the start of the term.

@@ -16,8 +16,8 @@ type MessageType uint8
 // MsgAppend, MsgTruncate and MsgReset change the receiver's log. A leader sends them to its followers, and a
 // follower sends one in response to each MsgFetch.
 const (
-	// MsgProbe asks for a MsgState. It serves as the fence, the leadership confirmation and the loss detector. Commit tells
-	// a follower that has just started how far behind it is; 0.1.0 neither sets nor reads it.
+	// MsgProbe asks for a MsgState. It serves as the fence, the leadership confirmation and the loss detector. Commit
+	// tells a follower that has just started how far behind it is; 0.1.0 neither sets nor reads it.
 	MsgProbe MessageType = iota + 1
 	// MsgState describes a follower in Health and Logs. It acknowledges all messages up to Seq.
 	MsgState

@@ -199,8 +199,8 @@ func (t *Term) CancelWait(w *Waiter) bool {
 }
 
 // AdvanceStart durably raises the leader's log start offset, which must not exceed the high watermark. To wait for the
-// followers, Await the offset at level Deleted. It fails for the records of a mirrored topic. In a tiered shard it raises
-// only the local start, and fails with ErrNotUploaded above the Tier's end.
+// followers, Await the offset at level Deleted. It fails for the records of a mirrored topic. In a tiered shard it
+// raises only the local start, and fails with ErrNotUploaded above the Tier's end.
 func (t *Term) AdvanceStart(to ids.Offset) error { return t.advanceStart(to, false) }
 
 // AdvanceMirroredStart is AdvanceStart for a mirror.

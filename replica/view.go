@@ -31,8 +31,8 @@ type role struct {
 // leaseOnly reports whether nothing works without the lease, which then also confirms reads.
 func (r *role) leaseOnly() bool { return r.rule.needsLease() && r.readsNeedLease }
 
-// sharedView publishes a view under a sequence lock, so that a commit allocates nothing. The shard's lock serializes the
-// writers.
+// sharedView publishes a view under a sequence lock, so that a commit allocates nothing. The shard's lock serializes
+// the writers.
 type sharedView struct {
 	sequence                         atomic.Uint64 // odd during a store
 	role                             atomic.Pointer[role]

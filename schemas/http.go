@@ -84,7 +84,8 @@ func (s *Service) serve(
 	defer cancel()
 	resp, err := s.relay(ctx, client, &req)
 	// A slow reader keeps its response in memory. Only a GET can have one that is much larger than its request.
-	if n := int64(len(resp.Body)); n > httpserver.SmallBytes && req.Method == http.MethodGet && !s.bodies.TryAcquire(memory, n) {
+	if n := int64(len(resp.Body)); n > httpserver.SmallBytes && req.Method == http.MethodGet &&
+		!s.bodies.TryAcquire(memory, n) {
 		return response{}, errBusy
 	}
 	return resp, err

@@ -167,8 +167,10 @@ func (c *call) bind(pattern, segments []string) error {
 
 func checkSubject(name string) error {
 	switch {
-	case name == "" || len(name) > maxSubjectBytes || !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl):
-		return newError(codeBadSubject, "a subject must have 1 to %d bytes of UTF-8, and no control character", maxSubjectBytes)
+	case name == "" || len(name) > maxSubjectBytes || !utf8.ValidString(name) ||
+		strings.ContainsFunc(name, unicode.IsControl):
+		return newError(codeBadSubject, "a subject must have 1 to %d bytes of UTF-8, and no control character",
+			maxSubjectBytes)
 	case strings.HasPrefix(name, ":.") || strings.HasPrefix(name, allContexts):
 		return errContext
 	}

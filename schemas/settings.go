@@ -29,8 +29,10 @@ type setting struct {
 var (
 	levelSetting = setting{
 		kind: kindLevel, field: "compatibilityLevel", codeUnset: codeNoLevel, codeInvalid: codeBadLevel,
-		values: []string{"BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE", "NONE"},
-		noun:   "compatibility", companion: &normalizeSetting,
+		values: []string{
+			"BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE", "NONE",
+		},
+		noun: "compatibility", companion: &normalizeSetting,
 	}
 	normalizeSetting = setting{kind: kindNormalize, field: "normalize", values: []string{""}}
 	modeSetting      = setting{

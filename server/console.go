@@ -21,7 +21,9 @@ import (
 // connectConsoles lets the console of every node use this node's Kafka server. It returns the connection to the brokers
 // for this node's console.
 func (n *Node) connectConsoles() *brokers.Client {
-	b := &brokers.Client{RPC: n.rpc, Peers: n.peers, Image: n.controller.Image, Targets: n.brokers().Targets, Now: n.clock.Now}
+	b := &brokers.Client{
+		RPC: n.rpc, Peers: n.peers, Image: n.controller.Image, Targets: n.brokers().Targets, Now: n.clock.Now,
+	}
 	if n.services.native != nil {
 		b.NativeAddr = config.Dialable(n.listeners.addrs.Native)
 	}

@@ -129,7 +129,9 @@ func (n *Node) kafkaSecurity(l config.KafkaListener) (out kafkaproto.Listener, e
 }
 
 func anonymousCaller(k *config.KafkaConfig) *kafkaproto.Caller {
-	return &kafkaproto.Caller{Tenant: k.AnonymousTenant, Principal: access.AnonymousPrincipal, ManagesCluster: k.AnonymousAdmin}
+	return &kafkaproto.Caller{
+		Tenant: k.AnonymousTenant, Principal: access.AnonymousPrincipal, ManagesCluster: k.AnonymousAdmin,
+	}
 }
 
 // authorizeBrokers lets this node, whenever it leads the controllers, check the changes that brokers forward for their

@@ -37,7 +37,9 @@ type listeners struct {
 
 // bind binds every listener, or none if one fails.
 func (ls *listeners) bind(ctx context.Context) error {
-	for _, bind := range []func(context.Context) error{ls.bindKafka, ls.bindNative, ls.bindAPI, ls.bindSchemas, ls.bindHTTP} {
+	for _, bind := range []func(context.Context) error{
+		ls.bindKafka, ls.bindNative, ls.bindAPI, ls.bindSchemas, ls.bindHTTP,
+	} {
 		if err := bind(ctx); err != nil {
 			return errors.Join(err, ls.closeClients(), ls.closeAPI())
 		}
@@ -194,7 +196,9 @@ func closeListener(ln net.Listener) error {
 // allowedHosts returns the names under which the HTTP listeners of a development node may be reached.
 func (ls *listeners) allowedHosts() httphost.Allowlist {
 	c, hosts := ls.config, httphost.Allowlist{Private: true, Added: ls.advertised.load}
-	addrs := []string{c.Native.Advertise, c.Cluster.Advertise, c.APIListen, c.SchemaRegistryListen, c.HTTPListen, c.MetricsListen}
+	addrs := []string{
+		c.Native.Advertise, c.Cluster.Advertise, c.APIListen, c.SchemaRegistryListen, c.HTTPListen, c.MetricsListen,
+	}
 	for _, l := range c.Kafka.Listeners() {
 		addrs = append(addrs, l.Advertise, l.Listen)
 	}

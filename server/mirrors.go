@@ -54,15 +54,17 @@ func (n *Node) mirrorNodes() []rpc.Target {
 // mirrorRegistry implements mirror.Options.Registry. It sends no credential, so the registry's leader accepts it only
 // from a node with a controller's certificate.
 func (n *Node) mirrorRegistry(m *metadata.Mirror) http.Handler {
-	return n.services.schemaService.Handler(func(*http.Request, netip.Addr) (_ *auth.Identity, none metadata.ClientCredential, _ error) {
-		tenant := n.controller.Image().Tenant(m.Tenant)
-		if tenant == nil {
-			return nil, none, errcode.New(errcode.ResourceNotFound, "the mirror's tenant does not exist")
-		}
-		all := auth.Permission{Action: auth.TenantManage, Object: auth.Object{Kind: auth.TenantObject, Tenant: m.Tenant}}
-		return &auth.Identity{
-			Tenant: m.Tenant, Incarnation: tenant.Incarnation, Principal: "mirror:" + m.Name,
-			Grants: auth.NewGrants(m.Tenant, []auth.Permission{all}),
-		}, none, nil
-	})
+	return n.services.schemaService.Handler(
+		func(*http.Request, netip.Addr) (_ *auth.Identity, none metadata.ClientCredential, _ error) {
+			tenant := n.controller.Image().Tenant(m.Tenant)
+			if tenant == nil {
+				return nil, none, errcode.New(errcode.ResourceNotFound, "the mirror's tenant does not exist")
+			}
+			all := auth.Permission{Action: auth.TenantManage, Object: auth.Object{Kind: auth.TenantObject, Tenant: m.Tenant}}
+			return &auth.Identity{
+				Tenant: m.Tenant, Incarnation: tenant.Incarnation, Principal: "mirror:" + m.Name,
+				Grants: auth.NewGrants(m.Tenant, []auth.Permission{all}),
+			}, none, nil
+		},
+	)
 }

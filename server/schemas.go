@@ -26,8 +26,9 @@ func (n *Node) openSchemas(now func() time.Time) error {
 	}
 	opts := schemas.Options{
 		RPC: n.rpc, Image: n.controller.Image, Sync: n.controller.Sync, EnsureTopic: n.seeder.EnsureSchemasTopic,
-		Identify: forwarded.Identify, Memory: n.memory.Share(budget.Schemas), RequestMemory: n.memory.Share(budget.HTTPRequests),
-		Audit: n.auth.audit, Logger: n.rootLogger.Named("schemas"), Registerer: n.registry,
+		Identify: forwarded.Identify, Memory: n.memory.Share(budget.Schemas),
+		RequestMemory: n.memory.Share(budget.HTTPRequests),
+		Audit:         n.auth.audit, Logger: n.rootLogger.Named("schemas"), Registerer: n.registry,
 	}
 	if n.broker != nil {
 		opts.Host = n.broker.Projections()

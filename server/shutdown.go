@@ -19,8 +19,8 @@ const closeTimeDivisor = 5
 const minCloseTime = 5 * time.Second
 
 // shutdown implements Close. It waits for other nodes if configured, fails the readiness probe, waits for the predrain
-// delay, drains clients, closes the logs, writes the clean-shutdown marker and finally closes the metrics listener. Each
-// value received from interrupt, which may be nil, ends one of the waits early.
+// delay, drains clients, closes the logs, writes the clean-shutdown marker and finally closes the metrics listener.
+// Each value received from interrupt, which may be nil, ends one of the waits early.
 func (n *Node) shutdown(ctx context.Context, interrupt <-chan struct{}) error {
 	n.closeOnce.Do(func() { n.closeErr = n.close(ctx, interrupt) })
 	return n.closeErr

@@ -111,8 +111,9 @@ func hasSameManifest(a, b *metadata.Tier) bool {
 	return a.Generation == b.Generation && a.Manifest == b.Manifest && a.ExpiredEnd == b.ExpiredEnd
 }
 
-// commitFirstTier fixes the offset at which the uploads begin. If objects of this generation exist already, the metadata
-// has lost their commits, and the log has been trimmed since. The Tier then begins with them, so that a repair lists them.
+// commitFirstTier fixes the offset at which the uploads begin. If objects of this generation exist already, the
+// metadata has lost their commits, and the log has been trimmed since. The Tier then begins with them, so that a repair
+// lists them.
 func (p *pass) commitFirstTier(ctx context.Context) error {
 	first := p.tier.First
 	err := p.bucket.eachObject(ctx, "", func(id objectID) bool {

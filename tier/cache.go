@@ -74,8 +74,8 @@ type chunk struct {
 	finished  atomic.Bool // a read has reached the end
 }
 
-// cache holds downloaded data in two LRU lists, one limited by memory and one by disk space. Its files are never synced,
-// and are removed at the next start.
+// cache holds downloaded data in two LRU lists, one limited by memory and one by disk space. Its files are never
+// synced, and are removed at the next start.
 type cache struct {
 	fs           vfs.FS
 	dir          string

@@ -92,7 +92,9 @@ func (s *Service) checkObjects(ctx context.Context, b bucket, t *metadata.Tier, 
 		return Report{}, err
 	}
 	// An object that has expired during the check is not lost.
-	found = slices.DeleteFunc(found, func(d damage) bool { return s.isObsolete(position{b.shard, t.Generation, d.End - 1}) })
+	found = slices.DeleteFunc(found, func(d damage) bool {
+		return s.isObsolete(position{b.shard, t.Generation, d.End - 1})
+	})
 	localStart := s.reportToWorker(b.shard, found, readAll)
 	for _, d := range found {
 		text := d.err.Error()

@@ -14,7 +14,8 @@ import (
 var (
 	errMissing    = errors.New("it is missing")
 	errNotLeading = errcode.New(errcode.NotReady, "the partition has no leader that uses the object store; try again")
-	errNoStore    = errcode.New(errcode.StorageFailed, "this node has no object store: set tiered_storage.url and restart it")
+	errNoStore    = errcode.New(errcode.StorageFailed,
+		"this node has no object store: set tiered_storage.url and restart it")
 )
 
 // storeError is a failure of the object store. It matches its cause. Its text is for operators: it has no file paths,

@@ -197,8 +197,8 @@ func sharesEpochs(t *metadata.Tier, x *index, end ids.Offset) bool {
 }
 
 // rebuildPage makes up the page that r refers to, or t's head if r is nil, from the objects that remain. It is for a
-// copy, which cannot repair its manifest. A large range gets references to pages that do not exist, so that each is made
-// up in turn when a reader needs it.
+// copy, which cannot repair its manifest. A large range gets references to pages that do not exist, so that each is
+// made up in turn when a reader needs it.
 func rebuildPage(ctx context.Context, b bucket, tags ownerTags, t *metadata.Tier, r *pageRef) (*page, error) {
 	offsets := Range{0, t.End}
 	if r != nil {

@@ -35,8 +35,8 @@ type Source interface {
 	Aborted(ctx context.Context, from, to ids.Offset) ([]log.AbortedTransaction, error)
 }
 
-// Importer writes the objects of a cluster that has never run, as for a restore. It needs no claim, because the store ID
-// is new and no other cluster has objects with it. It is safe for concurrent use.
+// Importer writes the objects of a cluster that has never run, as for a restore. It needs no claim, because the store
+// ID is new and no other cluster has objects with it. It is safe for concurrent use.
 type Importer struct {
 	Store              objectstore.Store
 	ClusterID, StoreID string
@@ -46,8 +46,8 @@ type Importer struct {
 	OnObject func()
 }
 
-// CreateStoreID creates the object that identifies the store. It returns false if a cluster has already run with that ID,
-// in which case the caller must choose another.
+// CreateStoreID creates the object that identifies the store. It returns false if a cluster has already run with that
+// ID, in which case the caller must choose another.
 func (im *Importer) CreateStoreID(ctx context.Context) (created bool, _ error) {
 	name := layout{im.ClusterID}.storeDir() + im.StoreID
 	ctx, cancel := withTimeout(ctx, 0)
@@ -68,8 +68,8 @@ func (im *Importer) CreateStoreID(ctx context.Context) (created bool, _ error) {
 	return true, nil
 }
 
-// Import uploads the offsets in r of a shard of t, with a manifest. It returns the shard's Tier, whose log start offset is
-// start. r must begin and end between two batches.
+// Import uploads the offsets in r of a shard of t, with a manifest. It returns the shard's Tier, whose log start offset
+// is start. r must begin and end between two batches.
 func (im *Importer) Import(
 	ctx context.Context, t *metadata.Topic, partition int32, r Range, start ids.Offset, source Source,
 ) (*metadata.Tier, error) {
@@ -196,7 +196,9 @@ func (s *shardImport) writeObject(ctx context.Context, id objectID, end ids.Offs
 }
 
 // addBatches adds the offsets up to end, unless the object is full before.
-func (s *shardImport) addBatches(w *objectWriter, batches []byte, end ids.Offset, limit *objectLimit) (full bool, _ error) {
+func (s *shardImport) addBatches(
+	w *objectWriter, batches []byte, end ids.Offset, limit *objectLimit,
+) (full bool, _ error) {
 	for w.chunk.End < end {
 		if len(batches) == 0 {
 			if err := w.fillGap(end); err != nil {

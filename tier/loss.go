@@ -71,7 +71,8 @@ func (p *pass) acceptLoss(ctx context.Context, lost Range) error {
 	p.w.forgetOldest()
 	p.s.downloads.forgetFailures(p.bucket.shard)
 	p.s.opts.Logger.Warn("an operator has accepted the loss of tiered records; readers continue after them",
-		append(p.s.shardFields(p.bucket.shard, nil), zap.Int64("from", int64(lost.Start)), zap.Int64("to", int64(lost.End-1)))...)
+		append(p.s.shardFields(p.bucket.shard, nil), zap.Int64("from", int64(lost.Start)),
+			zap.Int64("to", int64(lost.End-1)))...)
 	return nil
 }
 
@@ -116,7 +117,9 @@ func (p *pass) replaceWithGap(ctx context.Context, m manifest, lost Range) error
 }
 
 // uploadGap uploads an object without records, which continues the objects of m. created is in Unix milliseconds.
-func (p *pass) uploadGap(ctx context.Context, m manifest, r Range, epoch ids.LeaderEpoch, created int64) (entry, error) {
+func (p *pass) uploadGap(
+	ctx context.Context, m manifest, r Range, epoch ids.LeaderEpoch, created int64,
+) (entry, error) {
 	markers, err := p.lostMarkers(ctx, m, r)
 	if err != nil {
 		return entry{}, err

@@ -35,9 +35,9 @@ type markerScan struct {
 	stable ids.Offset
 }
 
-// lostMarkers returns the markers that must take the place of those in gap, in the order of their offsets. Readers of the
-// store do not need them, because each chunk lists its aborted transactions. A backup or a mirror has only the batches, and
-// would give a transaction without a marker the outcome of its producer's next one.
+// lostMarkers returns the markers that must take the place of those in gap, in the order of their offsets. Readers of
+// the store do not need them, because each chunk lists its aborted transactions. A backup or a mirror has only the
+// batches, and would give a transaction without a marker the outcome of its producer's next one.
 func (p *pass) lostMarkers(ctx context.Context, m manifest, gap Range) ([]gapMarker, error) {
 	s := &markerScan{gap: gap, seen: map[int64]bool{}, aborts: map[ids.Offset]gapMarker{}}
 	m = m.withoutDamagedPages(func(*pageRef, error) {})

@@ -7,7 +7,8 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-// manifest lists a shard's objects in the order of their end offsets. Entries overlap or leave gaps only after a repair.
+// manifest lists a shard's objects in the order of their end offsets. Entries overlap or leave gaps only after a
+// repair.
 //
 // It is a tree that grows at its right edge. The head has the newest entries, and refers to immutable pages with the
 // older ones. An upload rewrites only the head, and a lookup reads one page per level.
@@ -183,8 +184,8 @@ func (m manifest) parts(ctx context.Context, r Range) (parts []part, _ error) {
 	return parts, err
 }
 
-// firstGap returns the first range within r that no entry covers. It is empty if there is none. It reads only pages that
-// have a gap.
+// firstGap returns the first range within r that no entry covers. It is empty if there is none. It reads only pages
+// that have a gap.
 func (m manifest) firstGap(ctx context.Context, r Range) (Range, error) {
 	gap := r
 	choose := func(page *pageRef) pageAction {

@@ -44,8 +44,8 @@ func (w *manifestWriter) add(ctx context.Context, e entry) error {
 	return nil
 }
 
-// seal moves the head's entries to a page. Like the digits of a counter, a full run of pages of one level becomes a page
-// of the next. The levels in the head therefore descend, and each occurs fewer than pageEntries times.
+// seal moves the head's entries to a page. Like the digits of a counter, a full run of pages of one level becomes a
+// page of the next. The levels in the head therefore descend, and each occurs fewer than pageEntries times.
 func (w *manifestWriter) seal(ctx context.Context) error {
 	full := page{entries: w.head.entries}
 	w.head.entries = nil

@@ -52,14 +52,17 @@ func newMetrics(s *Service) *metrics {
 			}
 			return 0
 		})
-	gauge("not_owner", "1 if this cluster is a copy, if the object store is outdated, or if the nodes' URLs for it differ.",
+	gauge("not_owner",
+		"1 if this cluster is a copy, if the object store is outdated, or if the nodes' URLs for it differ.",
 		func() float64 {
 			if kind := kindOf(s.owner.problem()); kind == Copy || kind == OutdatedStore || kind == SplitStore {
 				return 1
 			}
 			return 0
 		})
-	gauge("cache_bytes", "Disk space of the downloaded records.", func() float64 { return float64(s.cache.usedDiskBytes()) })
+	gauge("cache_bytes", "Disk space of the downloaded records.", func() float64 {
+		return float64(s.cache.usedDiskBytes())
+	})
 	m := &metrics{
 		uploadedBytes:   counter("uploaded_bytes", "Bytes of records written to the object store."),
 		uploadedObjects: counter("uploaded_objects", "Objects with records written to the object store."),

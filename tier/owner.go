@@ -138,8 +138,8 @@ func (o *owner) awaitClaimAfter(ctx context.Context, count uint64) error {
 	return nil
 }
 
-// confirm reads the claim, and fails unless it is the cluster's own and has a count above the given one. This process may
-// have been paused during a takeover, and a directory can be unmounted or a bucket replaced at any time.
+// confirm reads the claim, and fails unless it is the cluster's own and has a count above the given one. This process
+// may have been paused during a takeover, and a directory can be unmounted or a bucket replaced at any time.
 func (o *owner) confirm(ctx context.Context, storeID string, tags ownerTags, count uint64) error {
 	if err := o.checkMetadata(storeID); err != nil {
 		return err
@@ -223,7 +223,8 @@ func (o *owner) pause(ctx context.Context, interruptible bool) {
 	}
 }
 
-// round reads the claim if there is a reason to, and makes the next one if that is due. If release is set, it is due now.
+// round reads the claim if there is a reason to, and makes the next one if that is due. If release is set, it is due
+// now.
 func (o *owner) round(ctx context.Context, release bool) error {
 	o.rounds.Lock()
 	defer o.rounds.Unlock()
@@ -372,8 +373,8 @@ func (o *owner) report(ctx context.Context, err error) {
 // problem returns why the cluster cannot renew its claim.
 func (o *owner) problem() error { return o.state.problem(time.Now()) }
 
-// Release makes a last claim if this node is the cluster's only broker. Every snapshot of the running node is then a copy,
-// and the next start need not wait for a running owner. Call it when the node has stopped accepting writes.
+// Release makes a last claim if this node is the cluster's only broker. Every snapshot of the running node is then a
+// copy, and the next start need not wait for a running owner. Call it when the node has stopped accepting writes.
 func (s *Service) Release(ctx context.Context) {
 	if s.opts.Store == nil || len(s.opts.Metadata.Image().Tiering().Nodes) != 1 {
 		return

@@ -449,6 +449,8 @@ func (s *Service) Status() Status {
 		st.Problems = append(st.Problems, newProblem(OpRead, id, err))
 	}
 	slices.SortFunc(st.Shards, func(a, b ShardStatus) int { return a.Shard.Compare(b.Shard) })
-	slices.SortFunc(st.Problems, func(a, b Problem) int { return cmp.Or(a.Shard.Compare(b.Shard), cmp.Compare(a.Op, b.Op)) })
+	slices.SortFunc(st.Problems, func(a, b Problem) int {
+		return cmp.Or(a.Shard.Compare(b.Shard), cmp.Compare(a.Op, b.Op))
+	})
 	return st
 }

@@ -22,8 +22,8 @@ const (
 )
 
 // ErrOwnerRunning rejects a takeover.
-var ErrOwnerRunning = errcode.New(errcode.PolicyViolation, "the cluster that owns the object store is running: stop it "+
-	"first, or give this cluster a copy of the bucket")
+var ErrOwnerRunning = errcode.New(errcode.PolicyViolation, "the cluster that owns the object store is running: stop "+
+	"it first, or give this cluster a copy of the bucket")
 
 // takeoverWatch is the state of a takeover that waits for the owner's next claim.
 type takeoverWatch struct {

@@ -58,7 +58,9 @@ func (b bucket) listWindow(ctx context.Context, after string) (*window, error) {
 
 // compare calls visit for each entry of t's manifest m whose name belongs to the window, until it returns false. damage
 // is not nil if the object is missing or has another size. It omits the entries below the log start offset.
-func (w *window) compare(ctx context.Context, t *metadata.Tier, m manifest, visit func(p part, damage error) bool) error {
+func (w *window) compare(
+	ctx context.Context, t *metadata.Tier, m manifest, visit func(p part, damage error) bool,
+) error {
 	w.listed[t.Manifest] = true
 	overlapping := enterUpTo(w.offsets.End - 1)
 	choose := func(r *pageRef) pageAction {
@@ -94,8 +96,8 @@ func (b bucket) checkSize(e *entry, size int64, exists bool) error {
 	return nil
 }
 
-// unlisted returns the window's objects of t's generation that t's manifest does not refer to. compare must have visited
-// all entries.
+// unlisted returns the window's objects of t's generation that t's manifest does not refer to. compare must have
+// visited all entries.
 func (w *window) unlisted(tags ownerTags, t *metadata.Tier) (names []string) {
 	for name := range w.sizes {
 		id, suffix, ok := parseName(name)

@@ -177,7 +177,8 @@ func (w *worker) plan(wait bool) *plan {
 			return nil
 		}
 	}
-	// This image is loaded after the bounds and the Tier, so it has the epoch of each record and the commit of each object.
+	// This image is loaded after the bounds and the Tier, so it has the epoch of each record and the commit of each
+	// object.
 	img := w.s.opts.Metadata.Image()
 	current := img.TopicByID(w.id.Topic)
 	if current == nil {
@@ -280,8 +281,8 @@ func (w *worker) planLocked(p *plan, b replica.Bounds) {
 	}
 }
 
-// ExcessSegments counts the full segments of l that exceed the local retention of the tiered topic t. It omits those that
-// cannot be uploaded yet, because a transaction is open at lastStable.
+// ExcessSegments counts the full segments of l that exceed the local retention of the tiered topic t. It omits those
+// that cannot be uploaded yet, because a transaction is open at lastStable.
 func ExcessSegments(l *log.Log, t *metadata.Topic, lastStable ids.Offset, now time.Time) (n int) {
 	ms, bytes := t.Config.LocalRetention()
 	end := min(retentionStart(l, ms, bytes, now), lastStable)
@@ -530,7 +531,8 @@ func (w *worker) reportDamage(object string) {
 	w.requestAuditLocked()
 }
 
-// reportRecovery requests an audit, because a reader has got past damage. The status would otherwise show it for longer.
+// reportRecovery requests an audit, because a reader has got past damage. The status would otherwise show it for
+// longer.
 func (w *worker) reportRecovery() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -590,6 +592,6 @@ func (w *worker) addStatus(st *Status) {
 	}
 }
 
-// isWaiting reports whether a step has failed only because the node has yet to check or claim the store. If that lasts, it
-// is a problem of the node.
+// isWaiting reports whether a step has failed only because the node has yet to check or claim the store. If that lasts,
+// it is a problem of the node.
 func isWaiting(err error) bool { return errors.Is(err, errNotChecked) || errors.Is(err, errUnclaimed) }

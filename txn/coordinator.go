@@ -91,10 +91,12 @@ func (c *Coordinator) Close(ctx context.Context) {
 	c.wg.Wait()
 }
 
-// Init handles InitProducerId. It fences the ID's earlier producers, aborts their transaction and returns the new epoch.
-// current is NoProducer, unless the producer is recovering from an error (KIP-360).
-// The ID's memory is charged to user from then on.
-func (c *Coordinator) Init(ctx context.Context, k Key, user string, current Producer, timeoutMs int32) (Producer, error) {
+// Init handles InitProducerId. It fences the ID's earlier producers, aborts their transaction and returns the new
+// epoch. current is NoProducer, unless the producer is recovering from an error (KIP-360). The ID's memory is charged
+// to user from then on.
+func (c *Coordinator) Init(
+	ctx context.Context, k Key, user string, current Producer, timeoutMs int32,
+) (Producer, error) {
 	if timeoutMs <= 0 || int64(timeoutMs) > c.opts.MaxTimeout.Milliseconds() {
 		return NoProducer, ErrInvalidTimeout
 	}
@@ -114,7 +116,9 @@ func (c *Coordinator) Add(ctx context.Context, k Key, p Producer, partitions []i
 }
 
 // Verify returns the partitions that are not part of p's transaction, or ErrInvalidState if none is ongoing.
-func (c *Coordinator) Verify(ctx context.Context, k Key, p Producer, list []ids.ShardID) (missing []ids.ShardID, _ error) {
+func (c *Coordinator) Verify(
+	ctx context.Context, k Key, p Producer, list []ids.ShardID,
+) (missing []ids.ShardID, _ error) {
 	t, err := c.do(ctx, k, func(t *Transaction, _ int64) error { return t.check(p) })
 	if err != nil || t.State != Ongoing {
 		return nil, cmp.Or[error](err, ErrInvalidState)
@@ -127,8 +131,8 @@ func (c *Coordinator) Verify(ctx context.Context, k Key, p Producer, list []ids.
 	return missing, nil
 }
 
-// End commits or aborts p's transaction. It returns once the decision is durable, and the markers follow. If bump is set
-// (EndTxn version 5), the next transaction must use the returned producer.
+// End commits or aborts p's transaction. It returns once the decision is durable, and the markers follow. If bump is
+// set (EndTxn version 5), the next transaction must use the returned producer.
 func (c *Coordinator) End(ctx context.Context, k Key, p Producer, commit, bump bool) (Producer, error) {
 	t, err := c.do(ctx, k, func(t *Transaction, newID int64) error {
 		if bump {
@@ -187,7 +191,9 @@ func (c *Coordinator) AwaitMarkers(ctx context.Context, partition int32) error {
 }
 
 // do runs a transition, and repeats it after allocating a producer ID, making space, or waiting for markers or a pause.
-func (c *Coordinator) do(ctx context.Context, k Key, step func(t *Transaction, newID int64) error) (Transaction, error) {
+func (c *Coordinator) do(
+	ctx context.Context, k Key, step func(t *Transaction, newID int64) error,
+) (Transaction, error) {
 	for newID, waited, replaces := int64(-1), false, false; ; {
 		t, completed, err := c.attempt(k, func(t *Transaction) error { return step(t, newID) }, replaces)
 		need, needsSpace := errors.AsType[needsSpaceError](err)

@@ -39,8 +39,9 @@ func newMetrics(r prometheus.Registerer, c *Coordinator) *metrics {
 		open:          gauge("open", "Transactions that are ongoing or waiting for their markers."),
 		oldest:        gauge("oldest_open_seconds", "Age of the oldest open transaction, or 0."),
 
-		orphans:        counter("orphans_total", "Open transactions that a partition ended because no coordinator had them."),
-		blocked:        sampled("blocked_partitions", "Partitions led by this node with a transaction open for over 5 seconds."),
+		orphans: counter("orphans_total", "Open transactions that a partition ended because no coordinator had them."),
+		blocked: sampled("blocked_partitions",
+			"Partitions led by this node with a transaction open for over 5 seconds."),
 		blockedSeconds: sampled("blocked_seconds", "Longest time that one transaction has blocked such a partition, or 0."),
 	}
 	if r != nil {

@@ -92,7 +92,8 @@ func (s *shard) memoryBytes(k Key, t *Transaction) (bytes int64, markers uint64)
 		}
 	}
 	names := len(k.Tenant) + len(k.ID) + len(t.User)
-	return int64(entryBytes + names + len(t.Partitions)*entryPartitionBytes + bits.OnesCount64(markers)*markerBytes), markers
+	return int64(entryBytes + names + len(t.Partitions)*entryPartitionBytes +
+		bits.OnesCount64(markers)*markerBytes), markers
 }
 
 // accountOf returns the budget that t is charged to as the state of k.
@@ -181,7 +182,9 @@ func (s *shard) put(tx *projection.Tx, k Key, t Transaction) {
 
 // update applies a transition to a copy of k's state, and stores the copy if it has changed. replaces is true if
 // other IDs have just expired to make space for k.
-func (s *shard) update(tx *projection.Tx, k Key, transition func(*Transaction) error, replaces bool) (Transaction, error) {
+func (s *shard) update(
+	tx *projection.Tx, k Key, transition func(*Transaction) error, replaces bool,
+) (Transaction, error) {
 	old, oldBytes := Transaction{Status: Status{Producer: NoProducer, Previous: NoProducer, Marker: NoProducer}}, int64(0)
 	if e := s.entries[k]; e != nil {
 		old, oldBytes = e.Transaction, e.bytes

@@ -55,7 +55,8 @@ func badRequest(format string, args ...any) *apiError {
 // unauthenticated returns the 401 error used for every invalid token and for unknown tenants.
 func unauthenticated() *apiError {
 	return newError(http.StatusUnauthorized, codeUnauthenticated,
-		"invalid token or unknown tenant: send Authorization: Bearer with a token for this tenant and audience felix-controlplane")
+		"invalid token or unknown tenant: send Authorization: Bearer with a token for this tenant and audience "+
+			"felix-controlplane")
 }
 
 // forbidden returns a 403 error that names the missing permission without revealing whether the object exists.

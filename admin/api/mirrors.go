@@ -27,7 +27,9 @@ type Mirrors interface {
 	Check(ctx context.Context, m *metadata.Mirror) (apitypes.MirrorPlan, error)
 	Describe(ctx context.Context, image *metadata.Image, mirrors ...*metadata.Mirror) []apitypes.Mirror
 	// CheckStop lists what a promotion or a failover would leave behind, without contacting the source.
-	CheckStop(ctx context.Context, image *metadata.Image, m *metadata.Mirror, stop apitypes.MirrorStop) apitypes.MirrorCheck
+	CheckStop(
+		ctx context.Context, image *metadata.Image, m *metadata.Mirror, stop apitypes.MirrorStop,
+	) apitypes.MirrorCheck
 	// EndImportMode lets clients register schemas again after m has been deleted.
 	EndImportMode(ctx context.Context, m *metadata.Mirror) error
 	// Now returns the time that the deadline of a promotion is compared with.
@@ -216,7 +218,8 @@ func checkSecretsStay(old, m *metadata.Mirror, given *apitypes.MirrorSettings) e
 	switch {
 	case now.Password != "" && given.Password == nil && (trust || destination || was.Mechanism != now.Mechanism):
 		return badRequest("to change the source's addresses, TLS, mechanism or token URL, give its password again")
-	case m.Registry.URL != "" && m.Registry.Password != "" && given.RegistryPassword == nil && (trust || old.Registry.URL != m.Registry.URL):
+	case m.Registry.URL != "" && m.Registry.Password != "" && given.RegistryPassword == nil &&
+		(trust || old.Registry.URL != m.Registry.URL):
 		return badRequest("to change the registry's URL or TLS, give its password again")
 	}
 	return nil
@@ -261,7 +264,8 @@ func applyMirrorSettings(c *call, m *metadata.Mirror, s *apitypes.MirrorSettings
 		return badRequest("bytes_per_second and local_retention_bytes must not be negative")
 	case valueOr(s.LocalRetentionBytes, 0) > 0 && !m.Tiered:
 		return badRequest("a local retention requires --tiered (tiered in the API)")
-	case max(len(src.Addrs), len(m.Topics), countPatterns(m.ExcludeTopics), len(m.Groups), len(m.ExcludeGroups)) > maxMirrorListItems:
+	case max(len(src.Addrs), len(m.Topics), countPatterns(m.ExcludeTopics), len(m.Groups),
+		len(m.ExcludeGroups)) > maxMirrorListItems:
 		return badRequest("addresses and each list of patterns can have at most %d items", maxMirrorListItems)
 	}
 	if err := c.server.opts.Mirrors.Validate(c.ctx, m); err != nil {
@@ -323,7 +327,9 @@ func deleteMirror(c *call) (response, error) {
 	if err := cmp.Or(err, queryErr); err != nil {
 		return response{}, err
 	}
-	resp, err := c.execute(metadata.DeleteMirror{Name: m.Name, DeleteTopics: deleteTopics, AtMs: c.server.opts.Mirrors.Now().UnixMilli()})
+	resp, err := c.execute(metadata.DeleteMirror{
+		Name: m.Name, DeleteTopics: deleteTopics, AtMs: c.server.opts.Mirrors.Now().UnixMilli(),
+	})
 	if err != nil || !m.Cutover.Importing {
 		return resp, err
 	}
@@ -366,7 +372,9 @@ func failOverMirror(c *call) (response, error) {
 }
 
 // stopMirror makes all checks of a promotion or a failover, and then starts it unless the request is a dry run.
-func stopMirror(c *call, m *metadata.Mirror, stop apitypes.MirrorStop, timeoutMillis int64, dryRun bool) (response, error) {
+func stopMirror(
+	c *call, m *metadata.Mirror, stop apitypes.MirrorStop, timeoutMillis int64, dryRun bool,
+) (response, error) {
 	if stop.Topics != nil && len(stop.Topics) == 0 {
 		return response{}, badRequest("topics is empty: omit it to select all topics")
 	}

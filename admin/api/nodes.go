@@ -13,7 +13,9 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-var lifecycles = []string{metadata.LifecycleLive, metadata.LifecycleDraining, metadata.LifecycleDown, metadata.LifecycleLeft}
+var lifecycles = []string{
+	metadata.LifecycleLive, metadata.LifecycleDraining, metadata.LifecycleDown, metadata.LifecycleLeft,
+}
 
 // nodeOf returns the API representation of n.
 func (c *call) nodeOf(n metadata.Node) apitypes.PlacedNode {

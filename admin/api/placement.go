@@ -163,7 +163,9 @@ const (
 )
 
 // planOf returns the pending action for s. The Action is empty if there is none.
-func planOf(m *metadata.Image, plan *placement.Plan, moves map[ids.ShardID]metadata.ShardMove, s shard) apitypes.PlanEntry {
+func planOf(
+	m *metadata.Image, plan *placement.Plan, moves map[ids.ShardID]metadata.ShardMove, s shard,
+) apitypes.PlanEntry {
 	p, e := s.partition(), apitypes.PlanEntry{ShardName: s.name()}
 	move, planned := moves[s.id()]
 	_, unplaceable := slices.BinarySearchFunc(plan.Unplaceable, s.id(), ids.ShardID.Compare)

@@ -115,7 +115,8 @@ func listDeadLetters(c *call) (response, error) {
 	return listQueueState(c, t, "dead-letters", key, read)
 }
 
-var errQueueCursor = errcode.New(errcode.InvalidRequest, "invalid cursor: pass the next_cursor returned by this endpoint")
+var errQueueCursor = errcode.New(errcode.InvalidRequest,
+	"invalid cursor: pass the next_cursor returned by this endpoint")
 
 // mayViewGroup is false if grants on individual groups restrict the caller to other groups of t.
 func (c *call) mayViewGroup(t *metadata.Topic, group string) bool {

@@ -72,8 +72,8 @@ const (
 	notServing metadata.OfflineReason = "not_serving"
 )
 
-// healthView combines the metadata with the reports of the nodes. The reports keep it accurate while the controllers have
-// no majority and cannot update the metadata.
+// healthView combines the metadata with the reports of the nodes. The reports keep it accurate while the controllers
+// have no majority and cannot update the metadata.
 type healthView struct {
 	image        *metadata.Image // with the nodes that did not respond marked as unreachable
 	reports      []NodeReport
@@ -222,8 +222,8 @@ func (h *healthView) current(s shard) (n int) {
 	return n
 }
 
-// ReplicaPeers returns the brokers that share a partition with the node self. The value is true if one of those replicas
-// is out of sync or cannot write, while that of self is working. The partition may then depend on self.
+// ReplicaPeers returns the brokers that share a partition with the node self. The value is true if one of those
+// replicas is out of sync or cannot write, while that of self is working. The partition may then depend on self.
 func ReplicaPeers(m *metadata.Image, reports []NodeReport, self ids.NodeID) (behind map[ids.NodeID]bool) {
 	own, isBroker := m.NodeByID(self)
 	if !isBroker {

@@ -20,7 +20,9 @@ const (
 // scalingRoutes returns the routes that drain, remove and fill brokers.
 func scalingRoutes() []route {
 	const perm = "node.manage on cluster:*"
-	dryRun := []parameter{{name: "dry_run", description: "Return the planned moves and change nothing.", schema: boolSchema}}
+	dryRun := []parameter{
+		{name: "dry_run", description: "Return the planned moves and change nothing.", schema: boolSchema},
+	}
 	nodeErrors := []int{http.StatusNotFound, http.StatusConflict}
 	return []route{
 		{
@@ -120,7 +122,8 @@ func updateNode(c *call) (response, error) {
 	if req.Lifecycle != metadata.LifecycleLive && req.Lifecycle != metadata.LifecycleDraining {
 		return response{}, badRequest("lifecycle must be live or draining")
 	}
-	return c.changeNode(metadata.DrainNode{ID: c.nodeInPath(), Draining: req.Lifecycle == metadata.LifecycleDraining}, dryRun)
+	return c.changeNode(metadata.DrainNode{ID: c.nodeInPath(), Draining: req.Lifecycle == metadata.LifecycleDraining},
+		dryRun)
 }
 
 func removeNode(c *call) (response, error) {

@@ -97,8 +97,8 @@ func firstShards(m *metadata.Image, start [4]string) iter.Seq[shard] {
 	}
 }
 
-// yieldNamespace yields shard 0 of the caches and then the streams of ns that follow the given kind and name. It reports
-// whether to continue.
+// yieldNamespace yields shard 0 of the caches and then the streams of ns that follow the given kind and name. It
+// reports whether to continue.
 func yieldNamespace(m *metadata.Image, ns *metadata.Namespace, kind, after string, yield func(shard) bool) bool {
 	if kind == kindCache {
 		for c := range m.CachesAfter(ns.Tenant, ns.Name, after) {

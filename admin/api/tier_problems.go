@@ -28,7 +28,8 @@ var tierAdvice = []struct {
 	{
 		apitypes.TierCopy, "this cluster runs from a copy of its data, and uploads and deletes nothing",
 		"new records stay on disk, and older ones may be unreadable; if this cluster replaces the one that went on, stop " +
-			"that one and run felixctl cluster take-over-bucket, which gives up the records that it wrote after the copy was made",
+			"that one and run felixctl cluster take-over-bucket, which gives up the records that it wrote after the " +
+			"copy was made",
 	},
 	{
 		apitypes.TierOutdatedStore, "the object store is an outdated copy, so uploads and deletions have stopped",

@@ -24,8 +24,8 @@ const (
 
 var errOutdated = errors.New("retention or compaction deletes records faster than they are copied")
 
-var errTooLarge = fmt.Errorf("a backup can hold at most %d TiB of records, in a manifest and objects of at most %d GiB: "+
-	"lower the retention of the largest topics, or copy them with a mirror instead", MaxBytes>>40, MaxObjectBytes>>30)
+var errTooLarge = fmt.Errorf("a backup can hold at most %d TiB of records, in a manifest and objects of at most %d "+
+	"GiB: lower the retention of the largest topics, or copy them with a mirror instead", MaxBytes>>40, MaxObjectBytes>>30)
 
 // creation is one run of Create.
 type creation struct {

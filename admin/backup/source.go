@@ -51,8 +51,8 @@ type Head struct {
 	Local *LocalStart `json:"local,omitempty"`
 }
 
-// LocalStart is the state of a tiered log at its first batch on disk. Every transaction that begins below Base ends below
-// Head.Committed.
+// LocalStart is the state of a tiered log at its first batch on disk. Every transaction that begins below Base ends
+// below Head.Committed.
 type LocalStart struct {
 	Base      ids.Offset      `json:"base"`
 	BaseEpoch ids.LeaderEpoch `json:"base_epoch"`

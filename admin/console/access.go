@@ -134,7 +134,9 @@ func createUser(r *request) (outcome, error) {
 func rotateSecret(r *request) (outcome, error) {
 	var created apitypes.UserSecret
 	err := r.rest(http.MethodPost, r.tenantPath("users", r.path("user"), "secrets"), nil, &created)
-	return outcome{message: "Generated a new password. The old one works until you revoke it.", secret: created.Secret}, err
+	return outcome{
+		message: "Generated a new password. The old one works until you revoke it.", secret: created.Secret,
+	}, err
 }
 
 type ownPermissions struct {

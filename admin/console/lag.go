@@ -26,7 +26,8 @@ type LagPoint struct {
 	Parts int32
 }
 
-// LagHistory holds the points of each topic, oldest first. Each has LagPoints of them, of which the last has the given age.
+// LagHistory holds the points of each topic, oldest first. Each has LagPoints of them, of which the last has the given
+// age.
 type LagHistory struct {
 	Topics map[string][]LagPoint
 	Age    time.Duration
@@ -38,7 +39,8 @@ type lagSeries struct {
 	parts int
 }
 
-// lagChart returns the points with which a lag chart opens. The user must be allowed to see the current lag of each topic.
+// lagChart returns the points with which a lag chart opens. The user must be allowed to see the current lag of each
+// topic.
 func (r *request) lagChart(group string, queues bool, topics map[string]lagSeries) (points []chartPoint) {
 	if r.isBackground() || len(topics) == 0 {
 		return nil // a refresh does not replace the chart

@@ -89,6 +89,7 @@ func startMove(r *request) (outcome, error) {
 }
 
 func cancelMove(r *request) (outcome, error) {
-	path := joinPath(apiPath("shard-moves"), r.movedShard()) + "?kind=" + url.QueryEscape(cmp.Or(r.value("kind"), "stream"))
+	path := joinPath(apiPath("shard-moves"), r.movedShard()) + "?kind=" +
+		url.QueryEscape(cmp.Or(r.value("kind"), "stream"))
 	return outcome{message: "Cancelled the move.", next: link("moves")}, r.rest(http.MethodDelete, path, nil, nil)
 }

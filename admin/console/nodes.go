@@ -143,8 +143,9 @@ func drainNode(r *request) (outcome, error) {
 		return outcome{}, err
 	}
 	if change.Unplaceable > 0 {
-		return outcome{}, invalid("Without %s, there are too few brokers with disk space for the replicas of %s. Add a node first.",
-			id, plural(int64(change.Unplaceable), "partition"))
+		return outcome{},
+			invalid("Without %s, there are too few brokers with disk space for the replicas of %s. Add a node first.",
+				id, plural(int64(change.Unplaceable), "partition"))
 	}
 	err = r.rest(http.MethodPost, apiPath("nodes", id, "drain"), nil, &change)
 	next := fmt.Sprintf("%s?of=%d", link("nodes", id), member{PlacedNode: change.PlacedNode}.Remaining())

@@ -38,7 +38,8 @@ func (r *request) discover(ctx context.Context) (*oidc.Provider, *oauth2.Config,
 	}
 	conf := &oauth2.Config{
 		ClientID: opts.ClientID, ClientSecret: opts.ClientSecret, Endpoint: provider.Endpoint(),
-		Scopes: append([]string{oidc.ScopeOpenID}, opts.Scopes...), RedirectURL: r.console.origin(r.http) + Root + callbackPath,
+		Scopes:      append([]string{oidc.ScopeOpenID}, opts.Scopes...),
+		RedirectURL: r.console.origin(r.http) + Root + callbackPath,
 	}
 	if opts.ClientSecret == "" {
 		conf.Endpoint.AuthStyle = oauth2.AuthStyleInParams

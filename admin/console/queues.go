@@ -292,7 +292,9 @@ func loadQueue(r *request) (any, error) {
 		q.Settings, q.SetCommand = s.Rows(), r.queueCommand("set").flag("max-attempts", "10").String()
 	}
 	if err == nil {
-		used := slices.DeleteFunc(slices.Clone(q.Shards), func(s apitypes.QueueGroup) bool { return s.Position == client.NoOffset })
+		used := slices.DeleteFunc(slices.Clone(q.Shards), func(s apitypes.QueueGroup) bool {
+			return s.Position == client.NoOffset
+		})
 		q.History = r.lagChart(q.Group, true, map[string]lagSeries{q.StreamName(): {"lag", len(used)}})
 	}
 	return q, err

@@ -92,7 +92,8 @@ func loadDraft(r *request) (any, error) {
 	if d.Verdict = new(verdict); err == nil {
 		err = d.check(r)
 	}
-	if status := statusOf(err); status == http.StatusBadRequest || status == http.StatusUnprocessableEntity || status == http.StatusForbidden {
+	if status := statusOf(err); status == http.StatusBadRequest || status == http.StatusUnprocessableEntity ||
+		status == http.StatusForbidden {
 		d.Verdict.Problems, d.Verdict.Invalid, err = []string{messageOf(err)}, true, nil // keep the user's text
 	}
 	return d, err
@@ -126,7 +127,8 @@ func (d *schemaDraft) check(r *request) error {
 		return err
 	}
 	var result sr.CheckCompatibilityResult
-	err = registry.Do(sr.WithParams(r.ctx, sr.Verbose), http.MethodPost, "/compatibility/subjects"+subject+"/versions", s, &result)
+	err = registry.Do(sr.WithParams(r.ctx, sr.Verbose), http.MethodPost,
+		"/compatibility/subjects"+subject+"/versions", s, &result)
 	if d.Verdict.Problems = result.Messages; err == nil && result.Is {
 		d.Verdict.Problems = nil
 	} else if len(result.Messages) == 0 {
@@ -150,7 +152,8 @@ func diffLines(before, after string) (lines []diffLine, omitted int) {
 
 func draftCommand(verb string) func(*request) command {
 	return func(r *request) command {
-		return felixctl("schema", verb).arg(r.value("name")).arg("FILE").flag("type", strings.ToLower(cmp.Or(r.value("type"), "Avro")))
+		return felixctl("schema", verb).arg(r.value("name")).arg("FILE").flag("type",
+			strings.ToLower(cmp.Or(r.value("type"), "Avro")))
 	}
 }
 

@@ -135,7 +135,9 @@ func (k *kafkaSource) read(
 	p.Partition, p.FetchOffset, p.PartitionMaxBytes = s.Shard, from, maxBytes
 	req := kmsg.NewPtrFetchRequest()
 	req.MaxBytes, req.IsolationLevel = maxBytes, readCommitted
-	req.Topics = []kmsg.FetchRequestTopic{{Topic: k.topic, TopicID: k.id, Partitions: []kmsg.FetchRequestTopicPartition{p}}}
+	req.Topics = []kmsg.FetchRequestTopic{
+		{Topic: k.topic, TopicID: k.id, Partitions: []kmsg.FetchRequestTopicPartition{p}},
+	}
 	resp, err := req.RequestWith(ctx, k.client.Broker(int(s.broker)))
 	// A throttled fetch has no records. The server delays the next request.
 	hasRecords := func(t kmsg.FetchResponseTopic) bool {

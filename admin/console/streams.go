@@ -97,7 +97,9 @@ func (r *request) pageOfStreams() (page apitypes.Page[apitypes.Stream], _ error)
 			sizes[name] += max(s.Bytes, 0) // an offline shard must not hide a large topic
 		}
 	}
-	page.Items, page.NextCursor = largestFirst(r, all, func(s apitypes.Stream) int64 { return sizes[nameOf(s)] + s.RemoteBytes })
+	page.Items, page.NextCursor = largestFirst(r, all, func(s apitypes.Stream) int64 {
+		return sizes[nameOf(s)] + s.RemoteBytes
+	})
 	return page, err
 }
 

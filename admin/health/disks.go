@@ -87,8 +87,8 @@ func (c Cluster) Disks(ctx context.Context) map[ids.BrokerID]placement.Disk {
 	return disks
 }
 
-// FreeBytes returns what the disks of the available brokers can store in total before placement avoids them. ok is false
-// unless each has reported its size.
+// FreeBytes returns what the disks of the available brokers can store in total before placement avoids them. ok is
+// false unless each has reported its size.
 func (c Cluster) FreeBytes(ctx context.Context) (bytes int64, ok bool) {
 	disks := c.Disks(ctx)
 	for _, node := range c.Image().Nodes() {
@@ -112,14 +112,15 @@ func waitingNotices(m *metadata.Image, waiting []placement.ReplicaSize) []string
 	for _, w := range waiting {
 		bytes += w.Bytes
 		if t := m.TopicByID(w.Shard.Topic); t != nil && len(names) < maxNamedPartitions {
-			names = append(names, fmt.Sprintf("partition %d of %s (%d MiB)", w.Shard.Partition, t.FullName(), (w.Bytes+mib-1)/mib))
+			names = append(names, fmt.Sprintf("partition %d of %s (%d MiB)", w.Shard.Partition, t.FullName(),
+				(w.Bytes+mib-1)/mib))
 		}
 	}
 	if others := len(waiting) - len(names); others > 0 {
 		names = append(names, fmt.Sprintf("%d more in felixctl placement plan", others))
 	}
-	return []string{fmt.Sprintf("new replicas wait for %d MiB of disk space, because they would take a disk above %d%%: %s; "+
-		"restart the nodes that are down, end a drain with felixctl node undrain, "+
+	return []string{fmt.Sprintf("new replicas wait for %d MiB of disk space, because they would take a disk above "+
+		"%d%%: %s; restart the nodes that are down, end a drain with felixctl node undrain, "+
 		"add a node, enlarge the disks, or lower a topic's retention",
 		(bytes+mib-1)/mib, placement.CriticalPercent, strings.Join(names, ", "))}
 }

@@ -23,8 +23,8 @@ const (
 	maxSilence = 30 * time.Second
 )
 
-// StopGate delays a node's shutdown while another node is down or out of sync, so that the cluster keeps its majorities. It needs no
-// controller. The zero value is ready and safe for concurrent use.
+// StopGate delays a node's shutdown while another node is down or out of sync, so that the cluster keeps its
+// majorities. It needs no controller. The zero value is ready and safe for concurrent use.
 //
 // Nodes that want to stop at the same time take turns. Each one first announces that it is about to stop, and then
 // reads the reports of the others. Of two such nodes, at least one therefore sees the other, and tries again later.

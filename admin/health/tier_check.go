@@ -151,7 +151,9 @@ func (c *tierChecker) findOrStart(ctx context.Context, tenant string, req api.Ti
 	c.wg.Go(func() {
 		defer close(check.done)
 		if lost := req.Accept; lost != (apitypes.OffsetRange{}) {
-			check.err = c.service.AcceptLoss(ctx, req.Shard, tier.Range{Start: ids.Offset(lost.Start), End: ids.Offset(lost.End)})
+			check.err = c.service.AcceptLoss(ctx, req.Shard, tier.Range{
+				Start: ids.Offset(lost.Start), End: ids.Offset(lost.End),
+			})
 		} else {
 			check.report, check.err = c.service.Check(ctx, req.Shard, req.ReadAll)
 		}
@@ -201,8 +203,8 @@ func (c Cluster) CheckTier(ctx context.Context, req api.TierCheckRequest) (apity
 	}
 }
 
-// TakeOverTier implements api.Options.TakeOverTier. If the choice of broker changes between two requests, the wait starts
-// again.
+// TakeOverTier implements api.Options.TakeOverTier. If the choice of broker changes between two requests, the wait
+// starts again.
 func (c Cluster) TakeOverTier(ctx context.Context, req apitypes.TierTakeoverRequest) (apitypes.TierTakeover, error) {
 	image := c.Image()
 	target, err := firstWithStore(image, image.Nodes())

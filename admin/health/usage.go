@@ -65,8 +65,8 @@ func describeRejection(u budget.Usage) string {
 	return fmt.Sprintf("%s has used up its share of %s with %d KiB; %s", who, u.Component, u.UsedBytes>>10, remedy)
 }
 
-// Accounts returns the largest accounts of each node, in one tenant or in all if tenant is empty. Rejected accounts come
-// first. missing lists the nodes that did not respond.
+// Accounts returns the largest accounts of each node, in one tenant or in all if tenant is empty. Rejected accounts
+// come first. missing lists the nodes that did not respond.
 func (c Cluster) Accounts(ctx context.Context, tenant string) (all []apitypes.Account, missing []string) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()

@@ -69,7 +69,8 @@ func IsUserName(name string) bool {
 	return name == Wildcard || IsCertificateSubject(name) || !strings.ContainsAny(name, `/\:*`)
 }
 
-// PlanAccessCopy returns the changes that give target the access rules of source, without allowing more than source does.
+// PlanAccessCopy returns the changes that give target the access rules of source, without allowing more than source
+// does.
 func PlanAccessCopy(source, target *Access) *AccessCopy {
 	p := &AccessCopy{}
 	onlyInTarget, users := map[ACL]bool{}, map[string]bool{}
@@ -99,15 +100,18 @@ func PlanAccessCopy(source, target *Access) *AccessCopy {
 		p.Add = append(p.Add, a)
 		if a.Permission == Allow {
 			allowsEveryone = allowsEveryone || a.Principal == AllUsers
-			allowsBrokerConfigs = allowsBrokerConfigs || a.ResourceType == ClusterResource && slices.Contains([]string{"all", "alter_configs"}, a.Operation)
+			allowsBrokerConfigs = allowsBrokerConfigs ||
+				a.ResourceType == ClusterResource && slices.Contains([]string{"all", "alter_configs"}, a.Operation)
 		}
 	}
 	p.TargetOnly = SortACLs(slices.Collect(maps.Keys(onlyInTarget)))
 	if allowsEveryone {
-		p.Warnings = append(p.Warnings, "an ALLOW for "+AllUsers+" also applies to the users of this tenant that the source does not have")
+		p.Warnings = append(p.Warnings,
+			"an ALLOW for "+AllUsers+" also applies to the users of this tenant that the source does not have")
 	}
 	if allowsBrokerConfigs {
-		p.Warnings = append(p.Warnings, "no ACL allows changing broker configs here: that requires the permission node.manage")
+		p.Warnings = append(p.Warnings,
+			"no ACL allows changing broker configs here: that requires the permission node.manage")
 	}
 	for _, name := range source.Users {
 		users[name] = true
@@ -237,7 +241,9 @@ func readersWithoutGroup(acls []ACL) (readers []string) {
 		}
 	}
 	slices.Sort(readers)
-	return slices.DeleteFunc(slices.Compact(readers), func(name string) bool { return hasGroup[name] || hasGroup[AllUsers] })
+	return slices.DeleteFunc(slices.Compact(readers), func(name string) bool {
+		return hasGroup[name] || hasGroup[AllUsers]
+	})
 }
 
 const maxNamesInWarning = 20

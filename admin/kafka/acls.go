@@ -49,8 +49,10 @@ type enumeration []string
 var (
 	permissions   = enumeration{2: Deny, Allow}
 	patternTypes  = enumeration{3: Literal, Prefixed}
-	resourceTypes = enumeration{2: TopicResource, GroupResource, ClusterResource, TransactionResource, "delegation_token", "user"}
-	operations    = enumeration{
+	resourceTypes = enumeration{
+		2: TopicResource, GroupResource, ClusterResource, TransactionResource, "delegation_token", "user",
+	}
+	operations = enumeration{
 		2: "all", "read", "write", "create", "delete", "alter", "describe", "cluster_action", "describe_configs",
 		"alter_configs", "idempotent_write", "create_tokens", "describe_tokens", "two_phase_commit",
 	}
@@ -71,7 +73,8 @@ func Operations() []string { return slices.Clone(operations[2:]) }
 
 // String describes a in one line.
 func (a ACL) String() string {
-	text := fmt.Sprintf("%s %s to %s on %s %q", strings.ToUpper(a.Permission), a.Principal, a.Operation, a.ResourceType, a.ResourceName)
+	text := fmt.Sprintf("%s %s to %s on %s %q", strings.ToUpper(a.Permission), a.Principal, a.Operation, a.ResourceType,
+		a.ResourceName)
 	if a.PatternType != Literal {
 		text += " (" + a.PatternType + ")"
 	}

@@ -36,7 +36,9 @@ type unreadRange struct {
 
 // deletesDelayedJob reports whether topic has a delayed job that the change may delete. Without a queue, only the
 // records show that. The partitions take turns, so a search that ends early has seen the newest and oldest of each.
-func (p RetentionChange) deletesDelayedJob(ctx context.Context, c *Client, topic string, until time.Time) (bool, error) {
+func (p RetentionChange) deletesDelayedJob(
+	ctx context.Context, c *Client, topic string, until time.Time,
+) (bool, error) {
 	ctx, cancel := context.WithDeadline(ctx, until)
 	defer cancel()
 	details, listErr := c.Admin.ListTopics(ctx, topic)

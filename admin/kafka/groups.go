@@ -35,8 +35,8 @@ type GroupRow struct {
 	Coordinator  int32  `json:"coordinator"`
 }
 
-// ListGroups returns the groups that are in one of the states, or all groups if there are no states. It fails instead of
-// returning a partial list.
+// ListGroups returns the groups that are in one of the states, or all groups if there are no states. It fails instead
+// of returning a partial list.
 func (c *Client) ListGroups(ctx context.Context, states ...string) ([]GroupRow, error) {
 	listed, err := c.Admin.ListGroups(ctx, states...)
 	switch {

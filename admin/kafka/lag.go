@@ -106,8 +106,11 @@ func (c *Client) GroupOffsets(ctx context.Context, v Group) ([]GroupOffset, erro
 	return out, nil
 }
 
-// TotalLags returns the lag of the named groups among listed, with few requests. After an error, it holds what is known.
-func (c *Client) TotalLags(ctx context.Context, listed kadm.ListedGroups, names []string) (_ map[string]int64, err error) {
+// TotalLags returns the lag of the named groups among listed, with few requests. After an error, it holds what is
+// known.
+func (c *Client) TotalLags(
+	ctx context.Context, listed kadm.ListedGroups, names []string,
+) (_ map[string]int64, err error) {
 	const groupsPerRequest = 500
 	lags, ends := map[string]int64{}, kadm.ListedOffsets{}
 	for chunk := range slices.Chunk(names, groupsPerRequest) {
@@ -140,7 +143,9 @@ func (c *Client) addShareLags(ctx context.Context, lags map[string]int64, groups
 }
 
 // addCommittedLags adds the high watermarks that it reads to ends.
-func (c *Client) addCommittedLags(ctx context.Context, lags map[string]int64, groups []string, ends kadm.ListedOffsets) (err error) {
+func (c *Client) addCommittedLags(
+	ctx context.Context, lags map[string]int64, groups []string, ends kadm.ListedOffsets,
+) (err error) {
 	fetched, missing := c.Admin.FetchManyOffsets(ctx, groups...), map[string]bool{}
 	for _, g := range fetched {
 		if !errors.Is(g.Err, kerr.GroupIDNotFound) {

@@ -59,8 +59,8 @@ func (c *Client) ClientQuotas(ctx context.Context) ([]ClientQuota, error) {
 	return list, Wrap("list client quotas", err, "")
 }
 
-// SetClientQuotas sets the given limits, removes those that are 0, and keeps all others. Each entity succeeds or fails by
-// itself, and the first error is returned.
+// SetClientQuotas sets the given limits, removes those that are 0, and keeps all others. Each entity succeeds or fails
+// by itself, and the first error is returned.
 func (c *Client) SetClientQuotas(ctx context.Context, list ...ClientQuota) error {
 	entries := make([]kadm.AlterClientQuotaEntry, len(list))
 	for i, q := range list {

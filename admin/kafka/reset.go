@@ -48,7 +48,8 @@ type Reset struct {
 }
 
 // PlanReset computes new offsets for a group that has no members, and changes nothing. An empty scope selects the
-// partitions that have a committed offset or, for ToSaved, a saved one. After an error, the result is nil or incomplete.
+// partitions that have a committed offset or, for ToSaved, a saved one. After an error, the result is nil or
+// incomplete.
 func (c *Client) PlanReset(ctx context.Context, group string, scope Scope, target ResetTarget) (*Reset, error) {
 	views, err := c.Groups(ctx, []string{group})
 	if err != nil {

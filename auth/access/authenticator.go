@@ -35,8 +35,8 @@ type Client struct {
 	Credential metadata.ClientCredential
 }
 
-// Authenticator verifies the credentials of Kafka and HTTP clients against the cluster's users and tokens. It is safe for
-// concurrent use. No error contains the credential, and an Overloaded error means that the client should try again.
+// Authenticator verifies the credentials of Kafka and HTTP clients against the cluster's users and tokens. It is safe
+// for concurrent use. No error contains the credential, and an Overloaded error means that the client should try again.
 type Authenticator struct {
 	Image             func() *metadata.Image
 	Users             *Authority
@@ -85,7 +85,8 @@ func (v *Authenticator) verifyStatic(
 	id, mismatch := v.Static.verify(tenant, password)
 	if mismatch != nil || !generatedSecret.MatchString(password) {
 		at := Attempt{Tenant: tenant, From: from}
-		err = v.Users.limitNewGuesses(ctx, at, v.Users.passwords.hash("static", at, password), func() error { return mismatch })
+		err = v.Users.limitNewGuesses(ctx, at, v.Users.passwords.hash("static", at, password),
+			func() error { return mismatch })
 	}
 	if err != nil {
 		return Client{}, err

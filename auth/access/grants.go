@@ -72,7 +72,8 @@ func MayAlterSCRAM(m *metadata.Image, g *auth.Grants, tenant, principal string) 
 	}
 	return MayManagePrincipal(m, g, tenant, principal) ||
 		g.AllowedByACL(auth.KafkaAlter, auth.KafkaClusterObject, auth.KafkaClusterName) &&
-			!slices.ContainsFunc(PermissionsOf(m, tenant, principal), func(p auth.Permission) bool { return !p.Object.IsKafka() })
+			!slices.ContainsFunc(PermissionsOf(m, tenant, principal),
+				func(p auth.Permission) bool { return !p.Object.IsKafka() })
 }
 
 // maxCachedPermissions limits a grantCache to about 16 MiB.

@@ -71,7 +71,8 @@ func (a *HTTPAuthenticator) Authenticate(
 		err = errcode.New(errcode.AuthenticationFailed, "the client certificate was issued to a different principal")
 	}
 	if named := r.Header.Get("Felix-Tenant"); err == nil && named != "" && named != id.Source.Tenant {
-		err = errcode.New(errcode.AuthenticationFailed, "the credential is not of the tenant in Felix-Tenant: name a user as TENANT/USER")
+		err = errcode.New(errcode.AuthenticationFailed,
+			"the credential is not of the tenant in Felix-Tenant: name a user as TENANT/USER")
 	}
 	if err != nil {
 		return claimed, metadata.ClientCredential{}, err

@@ -47,8 +47,8 @@ type configuredUser struct {
 	hashed   [len(metadata.Mechanisms)]atomic.Pointer[metadata.Credential]
 }
 
-// UseKafkaRules adds rules to the stored users and access rules. Call it before any other method. It fails if the stored
-// ACLs would not have the effect that they have in Kafka.
+// UseKafkaRules adds rules to the stored users and access rules. Call it before any other method. It fails if the
+// stored ACLs would not have the effect that they have in Kafka.
 func (a *Authority) UseKafkaRules(rules KafkaRules) error {
 	a.kafka, a.configured = rules, map[string]*configuredUser{}
 	for name, password := range rules.Passwords {

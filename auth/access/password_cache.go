@@ -82,8 +82,9 @@ func putLimited[K comparable, V any](m map[K]V, key K, value V) {
 	m[key] = value
 }
 
-// limitNewGuesses is like LimitGuesses, but rejects a password that is known to be wrong without using the allowance. One
-// client with an old secret would otherwise throttle all others at its address. A repeat teaches an attacker nothing.
+// limitNewGuesses is like LimitGuesses, but rejects a password that is known to be wrong without using the allowance.
+// One client with an old secret would otherwise throttle all others at its address. A repeat teaches an attacker
+// nothing.
 func (a *Authority) limitNewGuesses(ctx context.Context, at Attempt, hash passwordHash, check func() error) error {
 	p := wrongPassword{hash, connlimit.Source(at.From)}
 	if a.passwords.isWrong(p, credentialIDs(a.metadata.Image(), at)) {

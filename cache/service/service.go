@@ -144,9 +144,11 @@ func (s *Caches) Do(ctx context.Context, client *auth.Identity, calls ...*Call) 
 	running.Wait()
 }
 
-// DoLocally executes r, which the caller must have authorized, on a shard of t that this node leads. It does not wait for
-// a leader: after an error for which route.Misrouted is true, the caller may repeat it.
-func (s *Caches) DoLocally(ctx context.Context, t *metadata.Topic, partition int32, r cache.Request) (cache.Result, error) {
+// DoLocally executes r, which the caller must have authorized, on a shard of t that this node leads. It does not wait
+// for a leader: after an error for which route.Misrouted is true, the caller may repeat it.
+func (s *Caches) DoLocally(
+	ctx context.Context, t *metadata.Topic, partition int32, r cache.Request,
+) (cache.Result, error) {
 	if routed, err := partitionOf(t, &r, partition); err != nil || routed != partition {
 		return cache.Result{}, route.ErrMalformed
 	}

@@ -27,7 +27,8 @@ type Agent struct {
 	surrendered bool
 }
 
-// NewAgent returns an Agent for a node that has registered with opts.Timing.Expiry. It has no lease until Run is called.
+// NewAgent returns an Agent for a node that has registered with opts.Timing.Expiry. It has no lease until Run is
+// called.
 func NewAgent(self metadata.Node, opts Options) *Agent {
 	a := &Agent{opts: opts, self: self, wake: make(chan struct{}, 1)}
 	opts.Metrics.lease.Store(&a.Lease)

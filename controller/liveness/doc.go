@@ -1,5 +1,5 @@
-// Package liveness tracks which brokers are alive. Each broker runs an Agent, which sends heartbeats and holds a Lease. The
-// controller leader runs a Monitor, which renews and expires leases and proposes failovers. See
+// Package liveness tracks which brokers are alive. Each broker runs an Agent, which sends heartbeats and holds a Lease.
+// The controller leader runs a Monitor, which renews and expires leases and proposes failovers. See
 // docs/design/failover.md. It also runs a Mover, which starts the moves that package placement plans.
 //
 // This package may change in any release; see docs/reference/compatibility.md.

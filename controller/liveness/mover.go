@@ -194,7 +194,8 @@ func (m *Mover) next(now time.Time, image *metadata.Image) metadata.Command {
 	if levels := m.changedLevels(image); len(levels) > 0 {
 		return metadata.SetDiskLevels{Levels: levels}
 	}
-	if image.MoveControl().Rebalance == metadata.RebalancePending && due(now.Sub(m.nodesChanged), m.policy.RebalanceAfter) {
+	if image.MoveControl().Rebalance == metadata.RebalancePending &&
+		due(now.Sub(m.nodesChanged), m.policy.RebalanceAfter) {
 		return metadata.StartRebalance{}
 	}
 	if m.idle != nil && placement.SameInputs(m.idle, image) {

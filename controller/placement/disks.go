@@ -8,7 +8,8 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-// A disk receives replicas up to LowPercent. Once it exceeds CriticalPercent, replicas move away until it is at LowPercent.
+// A disk receives replicas up to LowPercent. Once it exceeds CriticalPercent, replicas move away until it is at
+// LowPercent.
 const (
 	LowPercent      = 80
 	CriticalPercent = 90
@@ -131,8 +132,8 @@ func (pl *planner) isUrgent(s shard) bool {
 	return metadata.IsCoordinatorTopic(s.topic.ID) || writable < required
 }
 
-// HasSpace reports whether broker b may receive a replica of a shard beside those of the moves in flight, and returns the
-// replica's size. The shard must exist.
+// HasSpace reports whether broker b may receive a replica of a shard beside those of the moves in flight, and returns
+// the replica's size. The shard must exist.
 func HasSpace(m *metadata.Image, c Conditions, id ids.ShardID, b ids.BrokerID) (bytes int64, ok bool) {
 	pl := newPlanner(m, c)
 	s, _ := pl.shardByID(id)
@@ -221,7 +222,9 @@ func (pl *planner) freeDisks() {
 			critical = append(critical, b)
 		}
 	}
-	slices.SortStableFunc(critical, func(a, b *broker) int { return cmp.Compare(b.space.fraction(0), a.space.fraction(0)) })
+	slices.SortStableFunc(critical, func(a, b *broker) int {
+		return cmp.Compare(b.space.fraction(0), a.space.fraction(0))
+	})
 	for _, b := range critical {
 		pl.freeDisk(b)
 	}

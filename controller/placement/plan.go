@@ -174,8 +174,8 @@ func (pl *planner) pass(reason metadata.MoveReason, matches func(shard) bool, ch
 	}
 }
 
-// evacuateAll is a pass of evacuate. The space may not suffice for all shards, so the urgent ones go first, and then those
-// with the fewest copies. Among equals, a draining broker's own shards precede those that it only follows.
+// evacuateAll is a pass of evacuate. The space may not suffice for all shards, so the urgent ones go first, and then
+// those with the fewest copies. Among equals, a draining broker's own shards precede those that it only follows.
 func (pl *planner) evacuateAll(reason metadata.MoveReason, matches func(shard) bool) {
 	type ranked struct {
 		shard

@@ -134,7 +134,9 @@ func (s *TCPServer) serveSocket(ctx context.Context, sock *socket, slot *connlim
 }
 
 // runSession serves a control connection until its session ends.
-func (s *TCPServer) runSession(server context.Context, sock *socket, conn *tls.Conn, slot *connlimit.Slot) *RejectError {
+func (s *TCPServer) runSession(
+	server context.Context, sock *socket, conn *tls.Conn, slot *connlimit.Slot,
+) *RejectError {
 	lifetime, cancel := context.WithCancel(context.WithoutCancel(server))
 	defer cancel()
 	ctx, err := s.opts.Admit(lifetime, sock.RemoteAddr())

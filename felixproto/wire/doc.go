@@ -5,8 +5,8 @@
 // This package may change in any release; see docs/reference/compatibility.md.
 //
 // To receive, call [ReadFrame] and use [Flags.Layout] to choose a parser: [ParseRequest] or [ParseReply] for JSON, or
-// [ParseBinaryPublish], [ParsePublishAck], [ParseEventBatch] or [ParseBinaryReply]. To send, append complete frames with
-// [AppendMessage], [AppendReply], [AppendBinaryPublish], [AppendPublishAck] or [AppendEventBatch].
+// [ParseBinaryPublish], [ParsePublishAck], [ParseEventBatch] or [ParseBinaryReply]. To send, append complete frames
+// with [AppendMessage], [AppendReply], [AppendBinaryPublish], [AppendPublishAck] or [AppendEventBatch].
 //
 // # Invariants
 //

@@ -63,7 +63,8 @@ func (m *GroupPoll) codeFields(c *coder) {
 type GroupAck struct {
 	GroupScope
 	Offset uint64
-	// Attempts identifies the delivery attempt to finish. 0 means any. A server without FeatureGroupAckAttempts ignores it.
+	// Attempts identifies the delivery attempt to finish. 0 means any. A server without FeatureGroupAckAttempts ignores
+	// it.
 	Attempts uint32
 }
 

@@ -13,8 +13,8 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-// A job below the cursor is cancelled by finishing it. For a job at or above the cursor, the group stores a cancellation,
-// which makes the cursor pass the record without a job. See docs/design/queues.md.
+// A job below the cursor is cancelled by finishing it. For a job at or above the cursor, the group stores a
+// cancellation, which makes the cursor pass the record without a job. See docs/design/queues.md.
 
 const (
 	// cancellationBytes is the approximate memory of a stored cancellation.

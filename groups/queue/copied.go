@@ -42,8 +42,8 @@ func (g *group) markLocal() {
 	}
 }
 
-// Follow moves or creates a queue on a mirrored topic, or deletes it if to is ids.NoOffset. It limits the position to the
-// records that the shard has. If the queue has been used here, it changes nothing and returns true.
+// Follow moves or creates a queue on a mirrored topic, or deletes it if to is ids.NoOffset. It limits the position to
+// the records that the shard has. If the queue has been used here, it changes nothing and returns true.
 func (l Remote) Follow(ctx context.Context, shard ids.ShardID, group string, to ids.Offset) (isLocal bool, _ error) {
 	return callLeader(ctx, l, followMethod, shard, queueSeek{Shard: shard, Group: group, To: to})
 }

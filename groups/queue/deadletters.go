@@ -169,7 +169,8 @@ func (q Queue) Discard(ctx context.Context, offset ids.Offset) error {
 	})
 }
 
-// Redrive makes a dead letter ready for delivery, with its attempts reset. It fails if reader no longer finds the record.
+// Redrive makes a dead letter ready for delivery, with its attempts reset. It fails if reader no longer finds the
+// record.
 func (q Queue) Redrive(ctx context.Context, offset ids.Offset, reader Reader) error {
 	if err := q.updateDeadLetter(ctx, offset, func(*group) error { return nil }); err != nil {
 		return err

@@ -11,9 +11,9 @@ import (
 // An ordered queue runs the jobs of each key one at a time, in offset order. See docs/design/queues.md.
 //
 // A poll never delivers a record on its first read. It first scans records, which only reads their keys and makes them
-// pending. A pending job has no job struct, so it is small. It is runnable if it is the lowest pending job of a key that
-// has no active job, and blocked otherwise. A poll activates runnable jobs, which makes them ready. From then on they are
-// ordinary jobs, except that they hold their keys until they are finished.
+// pending. A pending job has no job struct, so it is small. It is runnable if it is the lowest pending job of a key
+// that has no active job, and blocked otherwise. A poll activates runnable jobs, which makes them ready. From then on
+// they are ordinary jobs, except that they hold their keys until they are finished.
 //
 // A job that waits for its first delivery, because it is delayed or redriven, has no key. It is scanned when it is due.
 

@@ -12,8 +12,8 @@ import (
 // maxExtraRecords limits Span.Extra, so that a huge batch does not go to one consumer.
 const maxExtraRecords = maxPollRecords
 
-// plan lists the records that a poll should read or, if there are none, the events to wait for. The poll reads without the
-// runtime's lock, so a plan reserves nothing: each job is checked again when it is claimed.
+// plan lists the records that a poll should read or, if there are none, the events to wait for. The poll reads without
+// the runtime's lock, so a plan reserves nothing: each job is checked again when it is claimed.
 type plan struct {
 	spans         []Span
 	maxRecords    int
@@ -127,8 +127,8 @@ func (p *Poller) planOrdered(maxRecords, capacity int) error {
 	return nil
 }
 
-// planKnownJobs plans the consumer's reserved jobs, and then the ready, due and pending ones. It returns how many further
-// jobs the poll may claim.
+// planKnownJobs plans the consumer's reserved jobs, and then the ready, due and pending ones. It returns how many
+// further jobs the poll may claim.
 func (p *Poller) planKnownJobs(maxRecords, capacity int, mayActivate bool) (left int) {
 	g, next := p.g, &p.plan
 	// Reserved jobs are in flight already, so they need no capacity.

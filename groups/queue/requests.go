@@ -70,7 +70,9 @@ func (q Queue) Ack(ctx context.Context, deliveries ...Delivery) error {
 // Respond applies AckAccept, AckRelease, AckReject or AckRenew to one delivery, which must have an attempt. duration is
 // the delay of a release, or the timeout of a renewal. The errors are those of Ack.
 func (q Queue) Respond(ctx context.Context, d Delivery, ackType int8, duration time.Duration) error {
-	return q.acknowledgeOffsets(ctx, jobAck{offset: d.Offset, ackType: ackType, duration: duration, attempt: d.Attempt, nonce: d.Nonce})
+	return q.acknowledgeOffsets(ctx, jobAck{
+		offset: d.Offset, ackType: ackType, duration: duration, attempt: d.Attempt, nonce: d.Nonce,
+	})
 }
 
 // Nack releases a record for redelivery after delay, or after the queue's backoff if that is 0. A nonzero

@@ -10,11 +10,12 @@ import (
 // A job that crashes its worker uses up an attempt of every job that the worker holds. To keep the others from becoming
 // dead letters with it, a job that has used half of its attempts is a suspect, and two rules isolate it:
 //
-//   - As in Kafka's share groups, each delivery of suspects is half as large as the one before, and a job's last attempt
-//     is delivered alone.
+//   - As in Kafka's share groups, each delivery of suspects is half as large as the one before, and a job's last
+//     attempt is delivered alone.
 //   - A consumer holds one delivery of suspects at a time, on all shards; see worker_locks.go for those of other nodes.
-//     Otherwise a worker with several handlers would collect them again with several polls. A nack shows that the worker
-//     survived, so a nacked job is exempt, and a backlog that failed during an outage is still processed concurrently.
+//     Otherwise a worker with several handlers would collect them again with several polls. A nack shows that the
+//     worker survived, so a nacked job is exempt, and a backlog that failed during an outage is still processed
+//     concurrently.
 
 // maxDelivery returns the most jobs that j's next delivery may have, or 0 if j is not a suspect.
 func (j *job) maxDelivery(maxAttempts int) int {

@@ -29,8 +29,8 @@ func (s *status) warnings(nowMs int64) (list []string) {
 			"raise the topic's retention, and publish them again", s.Removed))
 	}
 	if s.scanStopped {
-		list = append(list, fmt.Sprintf("%d blocked jobs fill their share of the queue's memory, so later jobs of other keys wait "+
-			"too: finish or dead-letter the job that felixctl queue describe names, or add memory", s.Blocked))
+		list = append(list, fmt.Sprintf("%d blocked jobs fill their share of the queue's memory, so later jobs of "+
+			"other keys wait too: finish or dead-letter the job that felixctl queue describe names, or add memory", s.Blocked))
 	}
 	if s.copyProblem != nil {
 		list = append(list, fmt.Sprintf("%d dead letters wait for the dead-letter topic: %v", s.Uncopied, s.copyProblem))

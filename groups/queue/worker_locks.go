@@ -42,7 +42,8 @@ type WorkerLockRequest struct {
 
 type workerLockResponse struct{ Refused bool }
 
-// lockWorker acquires the lock for d and keeps it until d ends. It returns false if another node has one for the worker.
+// lockWorker acquires the lock for d and keeps it until d ends. It returns false if another node has one for the
+// worker.
 func (s *Service) lockWorker(ctx context.Context, d *suspectDelivery, group, worker string) bool {
 	if s.opts.LockWorker == nil || worker == "" {
 		return true

@@ -21,7 +21,8 @@ var allowedImports = map[string][]string{
 
 	"server": {
 		"admin/api", "admin/api/apitypes", "admin/backup", "admin/backup/archive", "admin/console",
-		"admin/console/brokers", "admin/health", "admin/release", "kafkaproto", "felixproto", "httpproto", "schemas", "mirror",
+		"admin/console/brokers", "admin/health", "admin/release", "kafkaproto", "felixproto", "httpproto",
+		"schemas", "mirror",
 		"groups", "txn", "cache", "cache/service", "broker", "broker/route/leader", "tier", "log", "log/recordbatch",
 		"controller", "metadata", "auth",
 		"client", // server/servertest returns a client configuration
@@ -45,7 +46,9 @@ var allowedImports = map[string][]string{
 		"felixproto/wire", "felixproto/transport", "groups", "cache", "cache/service", "broker", "log/recordbatch",
 		"metadata", "auth",
 	},
-	"httpproto": {"groups", "cache", "cache/service", "broker", "broker/route/leader", "log/recordbatch", "metadata", "auth"},
+	"httpproto": {
+		"groups", "cache", "cache/service", "broker", "broker/route/leader", "log/recordbatch", "metadata", "auth",
+	},
 
 	"groups":  {"broker/route/leader", "replica", "log/recordbatch", "metadata"},
 	"txn":     {"broker/route/leader", "replica", "log/recordbatch", "metadata"},
@@ -88,14 +91,18 @@ var allowedImports = map[string][]string{
 // internal APIs.
 var restrictedModules = map[string][]string{
 	"github.com/twmb/franz-go/pkg/kmsg": {"kafkaproto", "admin/kafka", "admin/console", "mirror", "internal/testcluster"},
-	"github.com/twmb/franz-go/pkg/kgo":  {"cmd/felixctl", "admin/kafka", "admin/console", "mirror", "internal/testcluster"},
-	"github.com/twmb/franz-go/pkg/kadm": {"cmd/felixctl", "admin/kafka", "admin/console", "mirror", "internal/testcluster"},
-	"github.com/quic-go/quic-go":        {"felixproto", "client"},
-	"github.com/hashicorp/raft":         {"controller/raftstore"},
-	"github.com/minio/minio-go":         {"internal/objectstore"},
-	"github.com/jackc/pgx":              {"controller/pgstore"},
-	"github.com/golang-jwt/jwt":         {"auth"},
-	"github.com/spf13/cobra":            {"cmd", "server"},
+	"github.com/twmb/franz-go/pkg/kgo": {
+		"cmd/felixctl", "admin/kafka", "admin/console", "mirror", "internal/testcluster",
+	},
+	"github.com/twmb/franz-go/pkg/kadm": {
+		"cmd/felixctl", "admin/kafka", "admin/console", "mirror", "internal/testcluster",
+	},
+	"github.com/quic-go/quic-go": {"felixproto", "client"},
+	"github.com/hashicorp/raft":  {"controller/raftstore"},
+	"github.com/minio/minio-go":  {"internal/objectstore"},
+	"github.com/jackc/pgx":       {"controller/pgstore"},
+	"github.com/golang-jwt/jwt":  {"auth"},
+	"github.com/spf13/cobra":     {"cmd", "server"},
 }
 
 // peerUsers are the packages that may import internal/peer or its subpackages, to set it up or to use its byte streams.

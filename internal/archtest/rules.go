@@ -99,7 +99,8 @@ func skips(s source) []string {
 			return true
 		}
 		recv, ok := sel.X.(*ast.Ident)
-		if ok && slices.Contains([]string{"t", "b", "f", "tb"}, recv.Name) && slices.Contains([]string{"Skip", "Skipf", "SkipNow"}, sel.Sel.Name) {
+		if ok && slices.Contains([]string{"t", "b", "f", "tb"}, recv.Name) &&
+			slices.Contains([]string{"Skip", "Skipf", "SkipNow"}, sel.Sel.Name) {
 			if !inFuzzBody(s, call.Pos()) {
 				out = append(out, s.position(call.Pos())+": tests must not be skipped")
 			}

@@ -16,8 +16,8 @@ type Owner struct {
 	User string
 }
 
-// FairShare returns the limit of a tenant or a user, given the capacity that the others leave free: seven eighths of it.
-// It rounds up, so that an account can have the last of a number of objects.
+// FairShare returns the limit of a tenant or a user, given the capacity that the others leave free: seven eighths of
+// it. It rounds up, so that an account can have the last of a number of objects.
 func FairShare(free int64) int64 { return free - free/8 }
 
 // accounts holds the accounts within a budget or within a tenant's account.
@@ -44,8 +44,8 @@ func (b *Budget) For(o Owner) *Budget {
 	return b.account(o.Tenant, Owner{Tenant: o.Tenant}).account(o.User, o)
 }
 
-// SetAccountLimit replaces the limits of b's accounts, for a component that does its own admission. Call it before For. It
-// does nothing if b is nil.
+// SetAccountLimit replaces the limits of b's accounts, for a component that does its own admission. Call it before For.
+// It does nothing if b is nil.
 func (b *Budget) SetAccountLimit(limit func(Owner) int64) {
 	if b != nil {
 		b.accounts.limit = limit
@@ -104,7 +104,8 @@ func (b *Budget) Owner() Owner { return b.owner }
 func (b *Budget) isAccount() bool { return b.owner.Tenant != "" }
 
 // minimum returns the bytes that an account can always use: an equal part of its parent's minimum, with one part left
-// for a newcomer. The minimums of n accounts that arrive one after another add up to less than ln(n+1) times the parent's.
+// for a newcomer. The minimums of n accounts that arrive one after another add up to less than ln(n+1) times the
+// parent's.
 func (b *Budget) minimum() int64 {
 	if !b.isAccount() {
 		return b.Guarantee() / minimumDivisor

@@ -57,8 +57,8 @@ func (n *Node) OnRejection(notify func(Usage)) {
 	n.rejections.notify = notify
 }
 
-// Reject records that b could not grow. TryAcquire and Admit call it. Call it directly for a related limit, such as one on
-// the number of objects. It does nothing if b is nil.
+// Reject records that b could not grow. TryAcquire and Admit call it. Call it directly for a related limit, such as one
+// on the number of objects. It does nothing if b is nil.
 func (b *Budget) Reject() {
 	var account *Budget
 	for ; b != nil; b = b.parent {

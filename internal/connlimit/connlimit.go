@@ -22,7 +22,8 @@ var (
 
 // ErrShareFull is returned by [Slot.MarkAuthenticated].
 var ErrShareFull = errcode.New(errcode.Overloaded,
-	"the user's share of the node's connections is full: close some, or raise the connection limits or memory_budget_bytes")
+	"the user's share of the node's connections is full: close some, or raise the connection limits or "+
+		"memory_budget_bytes")
 
 const (
 	// gracePeriod is how long a new connection is safe from addresses that have about as many unauthenticated ones as its
@@ -196,8 +197,8 @@ func (l *Limiter) Unauthenticated() int {
 	return l.pendingCount
 }
 
-// MarkAuthenticated charges the connection to owner and protects it from eviction. It returns ErrShareFull if that would
-// exceed the owner's share of the connections, of those from its address or of their memory. The caller must then
+// MarkAuthenticated charges the connection to owner and protects it from eviction. It returns ErrShareFull if that
+// would exceed the owner's share of the connections, of those from its address or of their memory. The caller must then
 // reject the client. The zero owner has no such limit. Once a call has succeeded, later ones do nothing.
 func (s *Slot) MarkAuthenticated(owner budget.Owner) error {
 	if s == nil || s.authenticated.Load() {

@@ -51,7 +51,9 @@ func IsChangeByWebPage(r *http.Request) bool {
 
 // ReadBody returns the body of r, which may have up to maxBytes. Beyond SmallBytes, it grows memory by copies times the
 // size as the data arrives. The caller must release memory.
-func ReadBody(r *http.Request, maxBytes int, pool *budget.Pool, memory *budget.Reservation, copies int) ([]byte, error) {
+func ReadBody(
+	r *http.Request, maxBytes int, pool *budget.Pool, memory *budget.Reservation, copies int,
+) ([]byte, error) {
 	if r.Body == nil || r.Body == http.NoBody {
 		return nil, nil
 	}

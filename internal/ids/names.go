@@ -74,7 +74,8 @@ func TopicName(namespace, stream string) string {
 	return namespace + "." + stream
 }
 
-// StreamName returns the name by which people know a stream: its Kafka topic name, or "namespace/stream" if it has none.
+// StreamName returns the name by which people know a stream: its Kafka topic name, or "namespace/stream" if it has
+// none.
 func StreamName(namespace, stream string) string {
 	if name := TopicName(namespace, stream); name != "" {
 		return name

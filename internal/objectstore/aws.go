@@ -6,8 +6,8 @@ import (
 	"fmt"
 )
 
-// AWSCredentials finds and renews credentials as an S3 store does, for the clients of other AWS services. It is safe for
-// concurrent use.
+// AWSCredentials finds and renews credentials as an S3 store does, for the clients of other AWS services. It is safe
+// for concurrent use.
 type AWSCredentials struct {
 	cache *credentialCache
 	role  string // empty unless the environment names it

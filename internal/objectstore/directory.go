@@ -43,8 +43,8 @@ func (d *directory) Put(ctx context.Context, name string, data []byte) error {
 	}))
 }
 
-// Replace implements Store. It locks the file that it replaces, so a caller that has waited for the lock must check that the
-// name still leads to the old content.
+// Replace implements Store. It locks the file that it replaces, so a caller that has waited for the lock must check
+// that the name still leads to the old content.
 func (d *directory) Replace(ctx context.Context, name string, old, data []byte) error {
 	lock := flock.New(filepath.Join(d.root, name), flock.SetFlag(os.O_RDWR))
 	defer func() { _ = lock.Close() }()

@@ -60,8 +60,8 @@ func (b *bucket) Put(ctx context.Context, name string, data []byte) error {
 	return opaque(err)
 }
 
-// Replace implements Store, with If-Match. In a bucket with versioning, it tries to delete the replaced version, because
-// some services slow down or fail when one object has many thousands.
+// Replace implements Store, with If-Match. In a bucket with versioning, it tries to delete the replaced version,
+// because some services slow down or fail when one object has many thousands.
 func (b *bucket) Replace(ctx context.Context, name string, old, data []byte) error {
 	header, err := b.expect(ctx, name, old)
 	if err != nil {
@@ -204,7 +204,9 @@ func parseRange(header http.Header, length int64) (first, size int64, err error)
 // List implements Store.
 func (b *bucket) List(ctx context.Context, dir string) (map[string]int64, error) {
 	sizes := map[string]int64{}
-	for o := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix + dir, Recursive: true}) {
+	for o := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{
+		Prefix: b.prefix + dir, Recursive: true,
+	}) {
 		if o.Err != nil {
 			return nil, opaque(o.Err)
 		}

@@ -69,8 +69,8 @@ func (c *comparison) holds(v Value) bool {
 	}
 }
 
-// compare orders v and a literal. The literal decides whether they are numbers or texts, because headers and many decimals
-// are numbers in the form of a string.
+// compare orders v and a literal. The literal decides whether they are numbers or texts, because headers and many
+// decimals are numbers in the form of a string.
 func compare(v, literal Value) (order int, ok bool) {
 	switch {
 	case v.IsNull() || literal.IsNull():

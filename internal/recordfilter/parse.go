@@ -52,7 +52,8 @@ func (e *SyntaxError) Error() string {
 	if len(before) == 0 {
 		return fmt.Sprintf("at position %d: %s", e.Position, e.Problem)
 	}
-	return fmt.Sprintf("at position %d, after %#q: %s", e.Position, string(before[max(0, len(before)-context):]), e.Problem)
+	return fmt.Sprintf("at position %d, after %#q: %s", e.Position,
+		string(before[max(0, len(before)-context):]), e.Problem)
 }
 
 // Parse parses a filter. It returns nil for an empty text. Errors have the type *SyntaxError.

@@ -149,8 +149,8 @@ func child(parent gjson.Result, name string) (found gjson.Result) {
 	return found
 }
 
-// ConnectPayload returns the payload of the envelope in which Kafka Connect's JSON converter sends a value with its schema.
-// It returns false if data is not such an envelope.
+// ConnectPayload returns the payload of the envelope in which Kafka Connect's JSON converter sends a value with its
+// schema. It returns false if data is not such an envelope.
 func ConnectPayload(data []byte) (payload []byte, ok bool) {
 	// Checking the first name spares other large values from being parsed.
 	start := bytes.TrimLeft(data[:min(len(data), 64)], "{ \t\r\n")

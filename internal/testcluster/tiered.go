@@ -70,7 +70,8 @@ func (c *Tiered) Dial(opts ...kgo.Opt) *kgo.Client {
 	return DialKafka(c.T, c.Cluster.KafkaAddrs(), opts...)
 }
 
-// Create creates a tiered topic with small segments, which keeps only the active one locally. Each config is name=value.
+// Create creates a tiered topic with small segments, which keeps only the active one locally. Each config is
+// name=value.
 func (c *Tiered) Create(topic string, partitions int32, configs ...string) {
 	c.T.Helper()
 	all := map[string]*string{

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// SimSeeds returns the seeds of a simulation: 1 to n, or 1 to short with -short. FELIX_SIM_SEED selects one seed instead,
-// or the first of FELIX_SIM_SEEDS consecutive seeds.
+// SimSeeds returns the seeds of a simulation: 1 to n, or 1 to short with -short. FELIX_SIM_SEED selects one seed
+// instead, or the first of FELIX_SIM_SEEDS consecutive seeds.
 func SimSeeds(t testing.TB, n, short int) []uint64 {
 	if testing.Short() {
 		n = short

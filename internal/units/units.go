@@ -49,7 +49,8 @@ func ParseLimit(s string, units []Unit) (*int64, error) {
 	for _, u := range units[1:] {
 		parts = append(parts, u.Suffix)
 	}
-	return nil, fmt.Errorf(`expected "default" or a positive integer with an optional unit (%s)`, strings.Join(parts, ", "))
+	return nil, fmt.Errorf(`expected "default" or a positive integer with an optional unit (%s)`,
+		strings.Join(parts, ", "))
 }
 
 // DescribeLimit formats the limit that is in effect, which is negative if there is none. configured is nil if the limit

@@ -30,7 +30,8 @@ var topicConfigs = []ConfigDef{
 			}
 			return c.CompressionType
 		},
-		"Compression codec of stored batches. The value producer keeps the producer's codec; other values recompress batches as needed.",
+		"Compression codec of stored batches. The value producer keeps the producer's codec; other values recompress "+
+			"batches as needed.",
 		Synonym{Name: "compression.type"}),
 	intDef("compression.zstd.level", "3", -131072, 22, func(c *TopicConfig) *int32 { return &c.CompressionZstdLevel },
 		"Zstandard level for batches that the broker compresses itself, when compression.type is zstd.",
@@ -101,7 +102,9 @@ var topicConfigs = []ConfigDef{
 		Synonym{Name: "min.insync.replicas"}),
 	boolDef("preallocate", func(c *TopicConfig) *bool { return &c.Preallocate },
 		"Whether disk space for segments is preallocated.", Synonym{Name: "log.preallocate"}),
-	sinceVersion(2, longDef("remote.copy.lag.bytes", "-1", -1, func(c *TopicConfig) *int64 { return &c.RemoteCopyLagBytes },
+	sinceVersion(2, longDef("remote.copy.lag.bytes", "-1", -1, func(c *TopicConfig) *int64 {
+		return &c.RemoteCopyLagBytes
+	},
 		"Bytes that follow a segment before it is copied to tiered storage. "+
 			"Ignored, because a segment is uploaded as soon as it has rolled.",
 		Synonym{Name: "log.remote.copy.lag.bytes"})),
@@ -120,7 +123,8 @@ var topicConfigs = []ConfigDef{
 		"Maximum partition size before old segments are deleted, if cleanup.policy includes delete; -1 means no limit.",
 		Synonym{Name: "log.retention.bytes"}),
 	longDef("retention.ms", "604800000", -1, func(c *TopicConfig) *int64 { return &c.RetentionMs },
-		"How long records are retained before their segments are deleted, if cleanup.policy includes delete; -1 means no limit.",
+		"How long records are retained before their segments are deleted, if cleanup.policy includes delete; -1 "+
+			"means no limit.",
 		Synonym{Name: "log.retention.ms"}, Synonym{Name: "log.retention.minutes", UnitMs: minuteMs},
 		Synonym{Name: "log.retention.hours", UnitMs: hourMs}),
 	wideIntDef("segment.bytes", "268435456", 1<<20, maxInt32, func(c *TopicConfig) *int64 { return &c.SegmentBytes },
@@ -177,7 +181,8 @@ func cleanupPolicyDef() ConfigDef {
 
 func gzipLevelDef() ConfigDef {
 	d := intDef("compression.gzip.level", "-1", -1, 9, func(c *TopicConfig) *int32 { return &c.CompressionGzipLevel },
-		"Gzip level for batches that the broker compresses itself, when compression.type is gzip; -1 is the codec's own default.",
+		"Gzip level for batches that the broker compresses itself, when compression.type is gzip; -1 is the codec's "+
+			"own default.",
 		Synonym{Name: "compression.gzip.level"})
 	plain := d.set
 	d.set = func(c *TopicConfig, value string) (string, error) {

@@ -90,8 +90,8 @@ func newTLSConfig(s *mirrortypes.Source) (*tls.Config, error) {
 	return conf, nil
 }
 
-// HTTPSConfig returns the TLS settings for a schema registry or token endpoint that belongs to s. They have the brokers'
-// client certificate and CA. They trust the system's CAs too, because such a service often runs elsewhere.
+// HTTPSConfig returns the TLS settings for a schema registry or token endpoint that belongs to s. They have the
+// brokers' client certificate and CA. They trust the system's CAs too, because such a service often runs elsewhere.
 func HTTPSConfig(s mirrortypes.Source) (*tls.Config, error) {
 	conf, err := newTLSConfig(&s)
 	if conf == nil {
@@ -161,7 +161,8 @@ func (c *Connector) Dial(ctx context.Context, _, addr string) (net.Conn, error) 
 	return secure, nil
 }
 
-// Explain is like Describe, but knows the mechanism. If a broker has rejected a token, the next connection gets another.
+// Explain is like Describe, but knows the mechanism. If a broker has rejected a token, the next connection gets
+// another.
 func (c *Connector) Explain(addr string, err error) string {
 	if c.login != nil && errors.Is(err, kerr.SaslAuthenticationFailed) {
 		return addr + " rejected " + c.login.rejected()

@@ -18,7 +18,8 @@ import (
 type iamLogin struct{ credentials *objectstore.AWSCredentials }
 
 func newIAMLogin(environ []string) (login, error) {
-	// The name of the role's session is part of the principal, which must not change when a connection authenticates again.
+	// The name of the role's session is part of the principal, which must not change when a connection authenticates
+	// again.
 	credentials, err := objectstore.NewAWSCredentials(slices.Concat([]string{"AWS_ROLE_SESSION_NAME=felix"}, environ))
 	return iamLogin{credentials}, err
 }
@@ -30,7 +31,8 @@ func (l iamLogin) Authenticate(ctx context.Context, addr string) (sasl.Session, 
 	defer cancel()
 	key, err := l.credentials.Get(keyCtx)
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-		return nil, nil, credentialError("the source of AWS credentials, such as STS, did not respond in time: check the network")
+		return nil, nil,
+			credentialError("the source of AWS credentials, such as STS, did not respond in time: check the network")
 	}
 	if err != nil {
 		return nil, nil, credentialError(fmt.Sprintf("%v: check the AWS role or key", err))

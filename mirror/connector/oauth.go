@@ -177,7 +177,8 @@ func (l *oauthLogin) describe(err error) string {
 	endpoint := "the token URL " + l.config.TokenURL
 	if transport, ok := errors.AsType[*url.Error](err); ok {
 		// Other errors of the transport may quote what the server has sent.
-		return cmp.Or(describeKnown(endpoint, transport.Err), endpoint+" closed the connection, or is not an HTTP server: check the URL")
+		return cmp.Or(describeKnown(endpoint, transport.Err),
+			endpoint+" closed the connection, or is not an HTTP server: check the URL")
 	}
 	response, ok := errors.AsType[*oauth2.RetrieveError](err)
 	if !ok {

@@ -14,7 +14,8 @@ import (
 const (
 	// minTimerDelay prevents a busy loop if a deadline stays in the past.
 	minTimerDelay = time.Millisecond
-	// maxTimerDelay limits how late a deadline is noticed after Options.Now has jumped, as when the nodes confirm the time.
+	// maxTimerDelay limits how late a deadline is noticed after Options.Now has jumped, as when the nodes confirm the
+	// time.
 	maxTimerDelay = 30 * time.Second
 )
 

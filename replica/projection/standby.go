@@ -24,8 +24,8 @@ const (
 )
 
 // follower applies committed records to a runtime's suspended machine, which is then called its standby, while another
-// node leads. It starts an update only in stateUnloaded, and a load waits for that update, so the machine has one owner.
-// The fields are guarded by Runtime.mu.
+// node leads. It starts an update only in stateUnloaded, and a load waits for that update, so the machine has one
+// owner. The fields are guarded by Runtime.mu.
 type follower struct {
 	running  bool // Runtime.follow is running
 	due      bool // the log or the term may have changed since the last update began

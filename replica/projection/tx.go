@@ -115,8 +115,8 @@ func (tx *Tx) CheckCapacity() error {
 }
 
 // Admit is CheckCapacity for logs that all users share. It also returns ErrFull unless owner has capacity for a request
-// whose records have about the given size, and otherwise charges owner for them while they are pending. The limit covers
-// all shards. One request of a user may exceed it, unless the tenant is at its limit too.
+// whose records have about the given size, and otherwise charges owner for them while they are pending. The limit
+// covers all shards. One request of a user may exceed it, unless the tenant is at its limit too.
 func (tx *Tx) Admit(owner budget.Owner, bytes int64) error {
 	account := tx.accounts.For(owner)
 	if bytes > account.Available() {

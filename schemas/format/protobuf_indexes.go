@@ -73,7 +73,9 @@ func writeOutNested(m *messageProto) {
 		case nested.GetOptions().GetMapEntry():
 			nested.Options.MapEntry = nil
 			nested.Options.UninterpretedOption = append(nested.Options.UninterpretedOption, &uninterpretedOption{
-				Name:            []*descriptorpb.UninterpretedOption_NamePart{{NamePart: new("map_entry"), IsExtension: new(false)}},
+				Name: []*descriptorpb.UninterpretedOption_NamePart{
+					{NamePart: new("map_entry"), IsExtension: new(false)},
+				},
 				IdentifierValue: new("true"),
 			})
 		case groups[nested.GetName()]:

@@ -52,7 +52,9 @@ func escape(subject string) string {
 func VersionsPath(subject string) string { return "/subjects/" + escape(subject) + "/versions" }
 
 // Get returns the value, which is empty if the subject inherits it, and all fields of the response.
-func (s *Setting) Get(ctx context.Context, c *sr.Client, subject string) (value string, fields map[string]any, _ error) {
+func (s *Setting) Get(
+	ctx context.Context, c *sr.Client, subject string,
+) (value string, fields map[string]any, _ error) {
 	err := c.Do(ctx, http.MethodGet, s.pathOf(subject), nil, &fields)
 	value, _ = fields[s.getField].(string)
 	return value, fields, Ignore(err, sr.ErrSubjectNotFound, sr.ErrSubjectLevelCompatibilityNotConfigured,

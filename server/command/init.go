@@ -16,8 +16,9 @@ import (
 	"github.com/felixlog/felix/server/internal/provision"
 )
 
-const initHelp = `Write a secure configuration for one node or a cluster: certificates, a configuration file for each node,
-the first administrator's secret and a felixctl context. Without arguments, it configures one node on loopback.
+const initHelp = `Write a secure configuration for one node or a cluster: certificates, a configuration file for each
+node, the first administrator's secret and a felixctl context.
+Without arguments, it configures one node on loopback.
 
 The nodes of the first run become the controllers. Run it again with the same --dir to add brokers, or to renew
 certificates, which last a year. Existing configuration files and secrets are kept. See docs/guides/production.md.`
@@ -80,8 +81,9 @@ func nextSteps(d provision.Deployment, hosts []provision.Host, local bool) strin
 		"  felixctl context add production --from %s --use\n  felixctl cluster status --wait\n", file, d.ContextFile())
 	isName := func(h provision.Host) bool { return net.ParseIP(h.Name) == nil }
 	if len(hosts) > 1 && slices.ContainsFunc(hosts, isName) {
-		b.WriteString("\nWarning: the Rust and Python clients of the native protocol cannot follow a redirect to a host name.\n" +
-			"If you use them, give IP addresses instead. Kafka clients, the Go client and felixctl work with either.\n")
+		b.WriteString("\nWarning: the Rust and Python clients of the native protocol cannot follow a redirect to a " +
+			"host name.\nIf you use them, give IP addresses instead. Kafka clients, the Go client and felixctl work " +
+			"with either.\n")
 	}
 	return b.String()
 }

@@ -54,8 +54,8 @@ type Server struct {
 	disk      vfs.Disk
 }
 
-// runningNode is a *server.Node. A field of that type would make the compiler instantiate all the server's generic types
-// again in each package that imports this one, which takes several seconds.
+// runningNode is a *server.Node. A field of that type would make the compiler instantiate all the server's generic
+// types again in each package that imports this one, which takes several seconds.
 type runningNode interface {
 	Close(context.Context) error
 	Abort()
@@ -164,7 +164,8 @@ func (s *Server) AdminConfig() client.AdminConfig {
 	}
 }
 
-// CreateStream creates a durable stream with the given Kafka topic name. With three replicas, it has Quorum consistency.
+// CreateStream creates a durable stream with the given Kafka topic name. With three replicas, it has Quorum
+// consistency.
 func (s *Server) CreateStream(name string, shards int) client.Stream {
 	s.t.Helper()
 	admin, err := client.NewAdmin(s.AdminConfig())

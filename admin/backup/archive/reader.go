@@ -12,7 +12,8 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// cachedChunks is the number of chunks that a Reader keeps. The search for markers is usually just ahead of the batches.
+// cachedChunks is the number of chunks that a Reader keeps. The search for markers is usually just ahead of the
+// batches.
 const cachedChunks = 4
 
 // Reader reads the copy of one log in the order of its offsets. It implements tier.Source, and is not safe for

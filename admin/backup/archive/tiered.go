@@ -68,7 +68,8 @@ func (l tieredLog) ReadTransferBelow(from, limit ids.Offset, maxBytes int) (log.
 		return t, err
 	}
 	t = log.Transfer{From: from, End: from, Start: b.Start, PurgedEnd: l.PurgedEnd()}
-	// A read returns at most one object. Those of a slow partition are tiny, and each chunk costs an entry in the manifest.
+	// A read returns at most one object. Those of a slow partition are tiny, and each chunk costs an entry in the
+	// manifest.
 	first, total, deadline := b.Start, 0, time.Now().Add(maxGatherTime)
 	for more := true; more; {
 		var part log.Transfer

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// A console's Kafka connection starts with the browser's IP address in 16 bytes, like the PROXY protocol. ACLs that name
-// a host and the audit log depend on it. All zeros mean that the address is unknown.
+// A console's Kafka connection starts with the browser's IP address in 16 bytes, like the PROXY protocol. ACLs that
+// name a host and the audit log depend on it. All zeros mean that the address is unknown.
 
 // addressTimeout limits how long one connection can delay those after it.
 const addressTimeout = 2 * time.Second

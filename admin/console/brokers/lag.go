@@ -40,8 +40,8 @@ func slotAt(t time.Time) int64 { return t.UnixNano() / int64(console.LagInterval
 // LagSource calls visit with the lag of each group on each topic. A queue is visited once for each shard.
 type LagSource = func(visit func(topic ids.TopicID, group string, records int64))
 
-// LagRecorder keeps the recent lag of the groups that a broker coordinates and of the queues on the shards that it leads.
-// If there are too many, it keeps those with the most lag. It is safe for concurrent use.
+// LagRecorder keeps the recent lag of the groups that a broker coordinates and of the queues on the shards that it
+// leads. If there are too many, it keeps those with the most lag. It is safe for concurrent use.
 type LagRecorder struct {
 	Groups, Queues LagSource
 	Now            func() time.Time // the cluster's time
@@ -153,7 +153,9 @@ func (c *Client) LagHistory(ctx context.Context, q console.LagQuery) console.Lag
 	}
 	sampled := now.Add(-console.LagInterval / 2) // the latest point is that of this time's slot
 	req := lagRequest{Group: q.Group, Topics: slices.Collect(maps.Keys(names)), Queues: q.Queues, Last: slotAt(sampled)}
-	h := console.LagHistory{Topics: map[string][]console.LagPoint{}, Age: time.Duration(sampled.UnixNano()) % console.LagInterval}
+	h := console.LagHistory{
+		Topics: map[string][]console.LagPoint{}, Age: time.Duration(sampled.UnixNano()) % console.LagInterval,
+	}
 	for _, response := range collect(ctx, c.RPC, lagMethod, c.Targets(), req) {
 		for _, t := range response.Series {
 			sums := h.Topics[names[t.Topic]]

@@ -42,7 +42,8 @@ func (s *Subscription) isStalledLocked() bool {
 	return s.backlog.detector.Stalled(subscriberStall, s.backlog.clock, s.w.reservation.Progress.Load())
 }
 
-// checkStall is the timer callback that drops a stalled client's backlog. It removes a Lagged subscription from its hub.
+// checkStall is the timer callback that drops a stalled client's backlog. It removes a Lagged subscription from its
+// hub.
 func (s *Subscription) checkStall() {
 	s.mu.Lock()
 	if s.state == CatchingUp {

@@ -1,9 +1,9 @@
 // Package delivery streams a shard's committed records to native subscribers.
 //
 // A [Subscription] first replays the log one page at a time, at its client's pace. When it reaches the end it joins the
-// shard's hub and becomes live. The hub reads newly committed records once, encodes them once and adds the shared frames
-// to the queue of every live subscription. The hub never waits for a subscriber. A shard has one hub for each event
-// format in use.
+// shard's hub and becomes live. The hub reads newly committed records once, encodes them once and adds the shared
+// frames to the queue of every live subscription. The hub never waits for a subscriber. A shard has one hub for each
+// event format in use.
 //
 // When a queue is full, a subscription to an ephemeral stream drops the frame. A subscription to a durable stream
 // instead reads the missed range from the log after draining its queue. It drops that range only if the client reads

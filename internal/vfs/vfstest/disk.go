@@ -13,8 +13,8 @@ import (
 	"github.com/felixlog/felix/internal/vfs"
 )
 
-// Disk is a directory of the operating system that behaves like a small or slow volume. It counts the sizes of all files
-// in the directory, but limits only the writes that go through it. It is safe for concurrent use.
+// Disk is a directory of the operating system that behaves like a small or slow volume. It counts the sizes of all
+// files in the directory, but limits only the writes that go through it. It is safe for concurrent use.
 type Disk struct {
 	vfs.OS
 	dir       string

@@ -48,8 +48,8 @@ type ClusterConfig struct {
 // Enabled reports whether the node is a member of a cluster, rather than standalone.
 func (c *ClusterConfig) Enabled() bool { return len(c.Controllers) > 0 }
 
-// ElectionTimeout returns how long the controllers wait for their leader. It follows the failure detection of the brokers,
-// but leaves time for several elections within a lease.
+// ElectionTimeout returns how long the controllers wait for their leader. It follows the failure detection of the
+// brokers, but leaves time for several elections within a lease.
 func (c *ClusterConfig) ElectionTimeout() time.Duration {
 	return min(c.SuspectAfter*2/5, c.ExpiryTimeout/10)
 }

@@ -234,8 +234,8 @@ func newOpenDefaults(environ []string, readFile func(string) ([]byte, error)) (o
 	return o, errors.Join(errs...)
 }
 
-// limit returns v's text, or the setting's maximum if that is lower. Compose files often give Kafka its largest number to
-// turn a limit off.
+// limit returns v's text, or the setting's maximum if that is lower. Compose files often give Kafka its largest number
+// to turn a limit off.
 func (o *openDefaults) limit(s setting, v sourcedValue) string {
 	outside, ok := errors.AsType[*rangeError](s.bind(new(Config)).set(v.text))
 	if !ok || outside.value < outside.high {
@@ -328,7 +328,8 @@ func (o *openDefaults) addListeners(vars kafkaVariables, environ []string) error
 	if err != nil {
 		return err
 	}
-	controllers := strings.Split(strings.ToUpper(strings.ReplaceAll(vars["controller.listener.names"].value, " ", "")), ",")
+	controllers := strings.Split(strings.ToUpper(strings.ReplaceAll(vars["controller.listener.names"].value, " ", "")),
+		",")
 	var binds, advertises, security, withSASL []string
 	for _, l := range listen {
 		protocol := strings.ToUpper(strings.TrimSpace(cmp.Or(protocols.get(l.name), l.name)))
@@ -352,7 +353,9 @@ func (o *openDefaults) addListeners(vars kafkaVariables, environ []string) error
 		security = append(security, l.name+":"+protocol)
 	}
 	if binds == nil {
-		return errors.New("this container has only controller listeners: remove it, because Felix needs no separate controller")
+		return errors.New(
+			"this container has only controller listeners: remove it, because Felix needs no separate controller",
+		)
 	}
 	set := func(key string, entries []string) {
 		o.settings[key] = sourcedValue{strings.Join(entries, ","), openOrigin}

@@ -145,7 +145,8 @@ func (r *securityReader) readListener(name string) error {
 
 // jaasSource returns the variable or file with the users of a listener and mechanism, in Kafka's order of precedence.
 func (r *securityReader) jaasSource(listener, mechanism string) (variable, error) {
-	if v := r.use("listener.name."+listener+"."+mechanism+".sasl.jaas.config", mechanism+".sasl.jaas.config"); v.name != "" {
+	if v := r.use("listener.name."+listener+"."+mechanism+".sasl.jaas.config",
+		mechanism+".sasl.jaas.config"); v.name != "" {
 		return v, nil
 	}
 	if match := jaasFileOption.FindStringSubmatch(r.vars["opts"].value); match != nil {
@@ -258,7 +259,8 @@ func securityKeys(listeners PerListener) []string {
 // is misspelled. The container could otherwise be more open than its user expects.
 func checkSecurityVariables(environ []string, vars kafkaVariables, listeners PerListener, hasSASL bool) error {
 	known := securityKeys(listeners)
-	declared := vars["listeners"].value+vars["advertised.listeners"].value+vars["listener.security.protocol.map"].value != ""
+	declared := vars["listeners"].value+vars["advertised.listeners"].value+
+		vars["listener.security.protocol.map"].value != ""
 	declared = declared || slices.Contains(environ, "ALLOW_PLAINTEXT_LISTENER=yes")
 	var errs errorList
 	for _, kv := range environ {

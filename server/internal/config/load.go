@@ -218,7 +218,9 @@ func devModeDisabledBy(table []setting, src Sources, env, file map[string]string
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(env)) {
-		controlsAccess := slices.ContainsFunc(accessEnvPrefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
+		controlsAccess := slices.ContainsFunc(accessEnvPrefixes, func(prefix string) bool {
+			return strings.HasPrefix(name, prefix)
+		})
 		known := slices.ContainsFunc(table, func(s setting) bool { return slices.Contains(s.variables(), name) })
 		foreign := isClientVariable(name) || isLinkVariable(name, env)
 		if controlsAccess && !known && !foreign && env[name] != "" {

@@ -1,8 +1,8 @@
 package config
 
 func httpSettings() []setting {
-	const rules = " It uses TLS and allows anonymous clients exactly if the first Kafka listener does. Empty disables it; " +
-		"port 0 picks a free port."
+	const rules = " It uses TLS and allows anonymous clients exactly if the first Kafka listener does. Empty " +
+		"disables it; port 0 picks a free port."
 	return []setting{{
 		Key: "schema_registry.listen", Env: "FELIX_SCHEMA_REGISTRY_LISTEN", Flag: "schema-registry-listen", Kind: "addr",
 		Default: "", DevDefault: "127.0.0.1:8081", Doc: "Address of the schema registry's HTTP API." + rules,
@@ -14,7 +14,8 @@ func httpSettings() []setting {
 	}}
 }
 
-// HTTPSecurity returns the Kafka listener whose TLS and authentication settings the schema registry and the HTTP API use.
+// HTTPSecurity returns the Kafka listener whose TLS and authentication settings the schema registry and the HTTP API
+// use.
 func (c *Config) HTTPSecurity() KafkaListener {
 	if c.Container.NeedsCredentials() { // even if the first listener is PLAINTEXT, which may not be published
 		return KafkaListener{SASL: true}

@@ -54,7 +54,8 @@ func storageSettings() []setting {
 		{
 			Key: "storage.retention_interval_seconds", Env: "FELIX_DURABLE_RETENTION_INTERVAL_SECONDS", Kind: "s",
 			Default: seconds(brokerDefaults.MaintenanceInterval),
-			Doc:     "Interval between retention and compaction checks. A size limit and the lag of compaction are also checked at each new segment.",
+			Doc: "Interval between retention and compaction checks. A size limit and the lag of compaction are " +
+				"also checked at each new segment.",
 			bind: func(c *Config) binding {
 				return bindDuration(&c.Storage.RetentionInterval, time.Second, time.Second, day)
 			},

@@ -69,7 +69,9 @@ func Permissions(tenant string) ([]auth.Permission, error) {
 	if err != nil {
 		return nil, err
 	}
-	ofCluster, err := auth.ParsePermissions([]string{"tenant.manage:cluster:*", "node.view:cluster:*", "node.manage:cluster:*"})
+	ofCluster, err := auth.ParsePermissions([]string{
+		"tenant.manage:cluster:*", "node.view:cluster:*", "node.manage:cluster:*",
+	})
 	return append(inTenant, ofCluster...), err
 }
 

@@ -40,7 +40,9 @@ func developmentKey(seed []byte) metadata.NewSigningKey {
 func (r Keyring) hasKey(tenant string, seed []byte) bool {
 	t := r.Image().Tenant(tenant)
 	public := ed25519.NewKeyFromSeed(seed)[ed25519.SeedSize:] // only controllers know the seeds
-	return t != nil && slices.ContainsFunc(t.Keys, func(k metadata.SigningKey) bool { return bytes.Equal(k.Public, public) })
+	return t != nil && slices.ContainsFunc(t.Keys, func(k metadata.SigningKey) bool {
+		return bytes.Equal(k.Public, public)
+	})
 }
 
 // publish adds key to the tenant and retires all earlier development keys, which invalidates their tokens. The key

@@ -115,7 +115,8 @@ func (r *Repair) Run(ctx context.Context) (err error) {
 		_, err := fmt.Fprintln(r.Out, "No repair is needed.")
 		return errors.Join(err, r.warnAboutCommits(found))
 	}
-	if _, err := fmt.Fprintf(r.Out, "%s\nPlan:\n- %s\n\n", found.findings(), strings.Join(plan.Steps, "\n- ")); err != nil {
+	if _, err := fmt.Fprintf(r.Out, "%s\nPlan:\n- %s\n\n", found.findings(),
+		strings.Join(plan.Steps, "\n- ")); err != nil {
 		return err
 	}
 	if !r.Yes && !r.confirm() {

@@ -47,7 +47,9 @@ func issuePeerCert(dir, node string, units ...string) error {
 	if err != nil {
 		return err
 	}
-	return writeFiles(filepath.Join(dir, node), map[string][]byte{"peer.pem": cert, "peer.key": key, "peer-ca.pem": ca.PEM()})
+	return writeFiles(filepath.Join(dir, node), map[string][]byte{
+		"peer.pem": cert, "peer.key": key, "peer-ca.pem": ca.PEM(),
+	})
 }
 
 func writeFiles(dir string, files map[string][]byte) (err error) {

@@ -176,7 +176,8 @@ func (p *Plan) planLog(r *log.ShardReport, used *usage, only *LastCopy) error {
 		text += ".\n  These records may still be on " + s.otherCopies(r.Shard) + ", or in a previous data directory. " +
 			"Unless felixctl cluster status has advised this repair, answer no and start the node"
 	}
-	p.step("Repair %s, keeping every intact batch. Its next offset is %d.\n  Lost: %s.", s.Name(r.Shard), salvage.End, text)
+	p.step("Repair %s, keeping every intact batch. Its next offset is %d.\n  Lost: %s.", s.Name(r.Shard),
+		salvage.End, text)
 	return nil
 }
 

@@ -152,8 +152,8 @@ func (r *Restore) checkEmpty() error {
 	return err
 }
 
-// checkSpace fails if the node's share does not fit. A backup of tiered topics can be much larger than the disks that it
-// was taken from.
+// checkSpace fails if the node's share does not fit. A backup of tiered topics can be much larger than the disks that
+// it was taken from.
 func (r *Restore) checkSpace(share *backup.Manifest) error {
 	dir := r.Dir
 	space, err := r.Disk.Space(dir)

@@ -16,7 +16,8 @@ import (
 	"github.com/felixlog/felix/tier"
 )
 
-// attempt is the content of the file restoringName. It lets the next attempt continue the uploads of an interrupted one.
+// attempt is the content of the file restoringName. It lets the next attempt continue the uploads of an interrupted
+// one.
 type attempt struct {
 	Backup    string `json:"backup"`
 	Name      string `json:"name"`
@@ -92,8 +93,8 @@ func (r *Restore) uploadTiered(ctx context.Context, img *metadata.Image, a attem
 	return b.Build(img.Version()), nil
 }
 
-// newImporter returns an importer whose store ID no cluster has used. That keeps its objects apart from all others, even
-// from those of an earlier restore with the same cluster ID.
+// newImporter returns an importer whose store ID no cluster has used. That keeps its objects apart from all others,
+// even from those of an earlier restore with the same cluster ID.
 func (r *Restore) newImporter(ctx context.Context, a attempt) (*tier.Importer, error) {
 	created, err := r.Manifest.Time()
 	if err != nil {

@@ -24,7 +24,9 @@ func (a *app) backupCommand() *cobra.Command {
 }
 
 // withRepository returns a cobra RunE function that calls work with the location in the first argument.
-func (a *app) withRepository(work func(context.Context, *backup.Repository) error) func(*cobra.Command, []string) error {
+func (a *app) withRepository(
+	work func(context.Context, *backup.Repository) error,
+) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		store, err := objectstore.Open(args[0], a.Proc.Environ)
 		if err != nil {

@@ -66,7 +66,8 @@ func (s *backupSource) get(ctx context.Context, path string) ([]byte, error) {
 	}
 }
 
-// getOnce sends one request. It discards a client that fails, because a new one reloads the token and tries all addresses.
+// getOnce sends one request. It discards a client that fails, because a new one reloads the token and tries all
+// addresses.
 func (s *backupSource) getOnce(ctx context.Context, path string) ([]byte, error) {
 	c, err := s.acquire()
 	if err != nil {

@@ -22,8 +22,8 @@ func (a *app) takeOverBucketCommand() *cobra.Command {
 has gone on without it. This command makes it the owner, so that uploads and retention continue. Use it only if this
 cluster replaces the original, or has its own copy of the bucket.
 
-The command states what it gives up and asks for confirmation. It then watches the bucket for up to 25 seconds, and fails
-if the other cluster is running. Until then, Ctrl-C cancels it.`,
+The command states what it gives up and asks for confirmation. It then watches the bucket for up to 25 seconds, and
+fails if the other cluster is running. Until then, Ctrl-C cancels it.`,
 		Example: "  felixctl cluster take-over-bucket --dry-run",
 	}
 	dryRun := cmd.Flags().Bool("dry-run", false, "only state what would be given up")

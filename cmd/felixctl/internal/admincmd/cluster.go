@@ -98,7 +98,8 @@ Without --wait, the exit status is 0 even if the cluster is unhealthy.`,
 			return a.printStatus(s)
 		})(cmd, args)
 	}
-	return cli.ParentCommand("cluster", "Show cluster-wide status, change broker configs, and take over the bucket", nil, status, a.takeOverBucketCommand())
+	return cli.ParentCommand("cluster", "Show cluster-wide status, change broker configs, and take over the bucket", nil,
+		status, a.takeOverBucketCommand())
 }
 
 func getClusterStatus(ctx context.Context, c *cli.ControlClient) (*ClusterStatus, error) {
@@ -374,7 +375,8 @@ func (a *app) printNodes(nodes []NodeRow) error {
 			strconv.FormatInt(n.LagRecords, 10), diskCell(n.NodeHealth), cli.OrDash(n.Version),
 		}
 	}
-	return a.printSection([]string{"NODE", "STATE", "ROLES", "ZONE", "LEADERS", "REPLICAS", "LAG", "DISK", "VERSION"}, rows)
+	return a.printSection([]string{"NODE", "STATE", "ROLES", "ZONE", "LEADERS", "REPLICAS", "LAG", "DISK", "VERSION"},
+		rows)
 }
 
 // diskCell describes the use of a node's disk.

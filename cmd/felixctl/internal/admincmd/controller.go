@@ -35,8 +35,8 @@ func (a *app) controllerCommand() *cobra.Command {
 	return cli.ParentCommand("controller", "List and remove controllers", []string{"controllers"}, list, remove)
 }
 
-// warnIfTwoControllersRemain warns if removing a node leaves a Raft group that cannot tolerate a failure. The warning is
-// only advice, so a failure to list the controllers is ignored.
+// warnIfTwoControllersRemain warns if removing a node leaves a Raft group that cannot tolerate a failure. The warning
+// is only advice, so a failure to list the controllers is ignored.
 func (a *app) warnIfTwoControllersRemain(ctx context.Context, c *cli.ControlClient, node string) {
 	var voters []string
 	for m, err := range cli.ListItems[apitypes.Controller](ctx, c, cli.JoinPath("v1", "controllers"), nil) {

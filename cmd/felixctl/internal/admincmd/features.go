@@ -112,6 +112,7 @@ func nameOldNodes(ctx context.Context, c *cli.ControlClient, feature string, err
 	}
 	return &cli.APIError{
 		Status: http.StatusConflict, Code: "feature_unsupported",
-		Message: fmt.Sprintf("%s is not supported by these nodes: %s; upgrade or remove them", feature, strings.Join(old, ", ")),
+		Message: fmt.Sprintf("%s is not supported by these nodes: %s; upgrade or remove them", feature,
+			strings.Join(old, ", ")),
 	}
 }

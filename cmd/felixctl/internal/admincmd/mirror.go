@@ -252,7 +252,8 @@ func (a mirrorCommands) removeCommand() *cobra.Command {
 		Use: "rm NAME", Aliases: []string{"remove", "delete"}, Short: "Delete a mirror that has no read-only topics",
 		Args: cli.ExactArgs(1), Example: "  felixctl mirror rm old --delete-topics --yes",
 	}
-	deleteTopics := cmd.Flags().Bool("delete-topics", false, "also delete its read-only topics, but not those of the source")
+	deleteTopics := cmd.Flags().Bool("delete-topics", false,
+		"also delete its read-only topics, but not those of the source")
 	cmd.RunE = deleteSpec{
 		kind: "mirror",
 		path: func(_ *cli.ControlClient, name string) string {
@@ -269,7 +270,9 @@ func (a mirrorCommands) removeCommand() *cobra.Command {
 			if !*deleteTopics {
 				return "", nil
 			}
-			readOnly := slices.DeleteFunc(m.Topics, func(t apitypes.MirroredTopic) bool { return t.State == apitypes.MirrorStopped })
+			readOnly := slices.DeleteFunc(m.Topics, func(t apitypes.MirroredTopic) bool {
+				return t.State == apitypes.MirrorStopped
+			})
 			return "and the records of its " + cli.CountNoun(len(readOnly), "read-only topic"), nil
 		},
 	}.run(a.app)

@@ -122,7 +122,9 @@ func mirrorFields(m *apitypes.Mirror) [][]string {
 		{"topics", mirrorSummary(m)},
 	}
 	if m.Tiered {
-		fields = append(fields, []string{"new copies", "tiered, with " + cli.FormatBytes(m.LocalRetentionBytes) + " of each partition on disk"})
+		fields = append(fields, []string{
+			"new copies", "tiered, with " + cli.FormatBytes(m.LocalRetentionBytes) + " of each partition on disk",
+		})
 	}
 	if len(m.IncludeGroups)+len(m.ExcludeGroups) > 0 {
 		fields = append(fields, []string{"groups", formatPatterns(m.IncludeGroups, m.ExcludeGroups, "all groups")})

@@ -55,8 +55,8 @@ func (a mirrorCommands) promoteCommand() *cobra.Command {
 		Long: `Wait until the source's producers have stopped for 10 seconds, and until all records, transactions, group
 offsets and schemas have been copied. Then make the topics writable. This cannot be undone.
 
-The command first lists its findings, such as topics that are still being written. It changes nothing if a topic that the
-mirror selects has failed or is not being copied, unless you leave that out with --skip-topics or --topics.
+The command first lists its findings, such as topics that are still being written. It changes nothing if a topic that
+the mirror selects has failed or is not being copied, unless you leave that out with --skip-topics or --topics.
 
 Producers that already use this cluster retry meanwhile. After --max-wait or Ctrl-C the topics return to mirroring, and
 those producers fail.`,
@@ -90,9 +90,9 @@ those producers fail.`,
 	return cmd
 }
 
-// checkPromotion returns the findings. Those that block may rest on a reading from before the operator's last step, such as
-// the creation of the mirror, so it then waits for the next one. A dry run always does, because producers may be moved
-// on the strength of it.
+// checkPromotion returns the findings. Those that block may rest on a reading from before the operator's last step,
+// such as the creation of the mirror, so it then waits for the next one. A dry run always does, because producers may
+// be moved on the strength of it.
 func (s *mirrorStop) checkPromotion(
 	ctx context.Context, req *apitypes.MirrorPromoteRequest, dryRun bool,
 ) (*apitypes.MirrorCheck, error) {
@@ -189,7 +189,8 @@ func (s *mirrorStop) promote(ctx context.Context, req *apitypes.MirrorPromoteReq
 	if n := m.Offsets.Groups; n > 0 {
 		s.Infof("the offsets of %s follow the source until they are committed here", cli.CountNoun(n, "group"))
 	}
-	s.Infof("restart the clients with this cluster's address; when none uses the source, run felixctl mirror rm %s", s.name)
+	s.Infof("restart the clients with this cluster's address; when none uses the source, run felixctl mirror rm %s",
+		s.name)
 	return nil
 }
 
@@ -287,7 +288,8 @@ func (s *mirrorStop) wait(ctx context.Context) (*apitypes.Mirror, error) {
 				waitingFor, deadline = text, time.Now().Add(stopPatience)
 			}
 			line.Set(text)
-			err = cli.RejectedErrorf("the topics are not writable yet (%s): see felixctl cluster status, and repeat the command", text)
+			err = cli.RejectedErrorf("the topics are not writable yet (%s): see felixctl cluster status, and repeat the command",
+				text)
 		}
 		if time.Now().After(deadline) || cli.ExitStatusOf(err) == cli.ExitNotFound {
 			return nil, err
@@ -321,7 +323,9 @@ func (s *mirrorStop) progress(m *apitypes.Mirror, lastReason string) (text strin
 		return "", cli.RejectedErrorf("the promotion timed out or was canceled, and the topics are still mirrored and "+
 			"read-only: %s", cmp.Or(lastReason, "see felixctl mirror describe "+s.name))
 	}
-	copying := slices.ContainsFunc(m.Topics, func(t apitypes.MirroredTopic) bool { return t.State != apitypes.MirrorStopped })
+	copying := slices.ContainsFunc(m.Topics, func(t apitypes.MirroredTopic) bool {
+		return t.State != apitypes.MirrorStopped
+	})
 	if !copying && m.Schemas != nil && m.Schemas.Importing {
 		return "making the schema registry writable", nil
 	}
@@ -340,7 +344,9 @@ func (s *mirrorStop) printStopped(m *apitypes.Mirror) error {
 		}
 		for _, p := range t.Partitions {
 			for _, a := range p.Aborted {
-				aborted = append(aborted, []string{t.Topic, fmt.Sprint(p.Partition), fmt.Sprint(a.ProducerID), fmt.Sprint(a.FirstOffset)})
+				aborted = append(aborted, []string{
+					t.Topic, fmt.Sprint(p.Partition), fmt.Sprint(a.ProducerID), fmt.Sprint(a.FirstOffset),
+				})
 			}
 		}
 	}

@@ -43,7 +43,8 @@ func (a *app) namespaceCreateCommand() *cobra.Command {
 	create.Flags().StringVar(&display, "display-name", "", "human-readable name")
 	create.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 		var n apitypes.Namespace
-		if err := c.Do(ctx, http.MethodPost, cli.NamespacesPath(c), apitypes.NamespaceRequest{Namespace: args[0], DisplayName: display}, &n); err != nil {
+		if err := c.Do(ctx, http.MethodPost, cli.NamespacesPath(c),
+			apitypes.NamespaceRequest{Namespace: args[0], DisplayName: display}, &n); err != nil {
 			return cli.WithOp("create namespace "+args[0], err)
 		}
 		return a.PrintDone(n, "created namespace %s", n.Namespace)
@@ -69,7 +70,8 @@ func (a *app) namespaceRemoveCommand() *cobra.Command {
 			}
 			caches, err := countItems(ctx, c, c.TenantPath("namespaces", name, "caches"))
 			if err != nil {
-				return fmt.Sprintf("and all data in its %s and its caches", cli.CountNoun(streams, "topic")), nil //nolint:nilerr // the counts are optional
+				//nolint:nilerr // the counts are optional
+				return fmt.Sprintf("and all data in its %s and its caches", cli.CountNoun(streams, "topic")), nil
 			}
 			return fmt.Sprintf("and all data in its %s and %s", cli.CountNoun(streams, "topic"),
 				cli.CountNoun(caches, "cache")), nil

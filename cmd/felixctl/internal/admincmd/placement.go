@@ -91,7 +91,9 @@ func (a *app) placementMovesCommand() *cobra.Command {
 			}
 			rows := make([][]string, len(v.Items))
 			for i, m := range v.Items {
-				leaving := slices.DeleteFunc(slices.Clone(m.Origin), func(node string) bool { return slices.Contains(m.Target, node) })
+				leaving := slices.DeleteFunc(slices.Clone(m.Origin), func(node string) bool {
+					return slices.Contains(m.Target, node)
+				})
 				from := cmp.Or(strings.Join(leaving, ","), m.Leader)
 				rows[i] = shardCells(m.ShardName, from, m.Destination, m.Step, cli.PtrOrDash(m.LagRecords),
 					cli.OrDash(m.Reason), cli.OrDash(m.Problem))

@@ -45,7 +45,9 @@ func progressOf(v *apitypes.Moves) progress {
 }
 
 // followMoves shows a progress bar until poll reports that nothing is left.
-func (a *app) followMoves(ctx context.Context, c *cli.ControlClient, poll func(*apitypes.Moves) (progress, error)) error {
+func (a *app) followMoves(
+	ctx context.Context, c *cli.ControlClient, poll func(*apitypes.Moves) (progress, error),
+) error {
 	line := a.NewStatusLine()
 	defer line.Close()
 	for total, responded := 1, time.Now(); ; {

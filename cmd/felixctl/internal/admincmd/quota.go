@@ -13,7 +13,8 @@ import (
 )
 
 func (a *app) quotaCommand() *cobra.Command {
-	return cli.ParentCommand("quota", "Limit tenants, namespaces and Kafka clients, and show their usage", []string{"quotas"},
+	return cli.ParentCommand("quota", "Limit tenants, namespaces and Kafka clients, and show their usage",
+		[]string{"quotas"},
 		a.withTargetTenant(a.quotaListCommand(), a.quotaSetCommand(), a.quotaRemoveCommand())...)
 }
 

@@ -120,7 +120,9 @@ func (a *app) placementRebalanceCommand() *cobra.Command {
 	return cmd
 }
 
-func (a *app) rebalance(ctx context.Context, c *cli.ControlClient, flags *moveFlags, req apitypes.RebalanceRequest) error {
+func (a *app) rebalance(
+	ctx context.Context, c *cli.ControlClient, flags *moveFlags, req apitypes.RebalanceRequest,
+) error {
 	var f apitypes.Forecast
 	req.DryRun = flags.dryRun
 	switch err := c.Do(ctx, http.MethodPost, cli.JoinPath("v1", "placement", "rebalance"), req, &f); {
@@ -163,8 +165,10 @@ func unplaceableNote(f *apitypes.Forecast) string {
 	if f.Waiting == 0 {
 		return "there are too few brokers for the replicas of " + cli.CountNoun(f.Unplaceable, "partition")
 	}
-	return fmt.Sprintf("there are too few brokers with disk space for the replicas of %s (%d MiB would take a disk above 90%%)",
-		cli.CountNoun(f.Unplaceable, "partition"), (f.WaitingBytes+1<<20-1)>>20)
+	return fmt.Sprintf(
+		"there are too few brokers with disk space for the replicas of %s (%d MiB would take a disk above 90%%)",
+		cli.CountNoun(f.Unplaceable, "partition"), (f.WaitingBytes+1<<20-1)>>20,
+	)
 }
 
 func (a *app) nodeDrainCommand() *cobra.Command {
@@ -212,7 +216,9 @@ func (a *app) nodeDrainCommand() *cobra.Command {
 }
 
 // previewDrain sends the dry run of a drain or removal.
-func previewDrain(ctx context.Context, c *cli.ControlClient, name, method, suffix string) (*apitypes.NodeChange, error) {
+func previewDrain(
+	ctx context.Context, c *cli.ControlClient, name, method, suffix string,
+) (*apitypes.NodeChange, error) {
 	change := new(apitypes.NodeChange)
 	if err := c.Do(ctx, method, nodePath(name)+suffix+dryRunQuery, nil, change); err != nil {
 		return nil, lookupError("node", name, err)
@@ -220,7 +226,9 @@ func previewDrain(ctx context.Context, c *cli.ControlClient, name, method, suffi
 	return change, nil
 }
 
-func (a *app) drain(ctx context.Context, c *cli.ControlClient, name string, wait bool) (n apitypes.PlacedNode, err error) {
+func (a *app) drain(
+	ctx context.Context, c *cli.ControlClient, name string, wait bool,
+) (n apitypes.PlacedNode, err error) {
 	if err := c.Do(ctx, http.MethodPost, nodePath(name)+"/drain", nil, &n); err != nil || !wait {
 		return n, lookupError("node", name, err)
 	}

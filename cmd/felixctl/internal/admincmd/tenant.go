@@ -75,7 +75,8 @@ func (a *app) tenantCreateCommand() *cobra.Command {
 	create.Flags().StringVar(&display, "display-name", "", "human-readable name")
 	create.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 		var t apitypes.Tenant
-		if err := c.Do(ctx, http.MethodPost, cli.TenantsPath(c), apitypes.TenantRequest{TenantID: args[0], DisplayName: display}, &t); err != nil {
+		if err := c.Do(ctx, http.MethodPost, cli.TenantsPath(c),
+			apitypes.TenantRequest{TenantID: args[0], DisplayName: display}, &t); err != nil {
 			return cli.WithOp("create tenant "+args[0], err)
 		}
 		return a.PrintDone(t, "created tenant %s", t.TenantID)

@@ -49,8 +49,8 @@ func (a *app) userCreateCommand() *cobra.Command {
 		Use: "create NAME", Short: "Create a user and print its secret", Args: cli.ExactArgs(1),
 		Long: "Create a user and print its secret. The secret cannot be retrieved later.\n\n" + presetHelp + "\n\n" +
 			grantHelp,
-		Example: "  felixctl user create shop --producer orders --consumer orders --group packers --secret-out shop.secret\n" +
-			"  felixctl user create totals --streams totals --consumer orders --producer totals\n" +
+		Example: "  felixctl user create shop --producer orders --consumer orders --group packers --secret-out " +
+			"shop.secret\n  felixctl user create totals --streams totals --consumer orders --producer totals\n" +
 			"  felixctl user create cdc --connect cdc --producer 'shop.*'",
 	}
 	presets := addPresetFlags(cmd)

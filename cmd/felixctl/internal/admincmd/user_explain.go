@@ -87,7 +87,9 @@ func explain(
 
 // kafkaEquivalent returns what a Kafka client needs instead of p, if p is for reading or writing a stream.
 func kafkaEquivalent(p auth.Permission) (_ auth.Permission, exists bool) {
-	op, exists := map[auth.Action]auth.Action{auth.StreamPublish: auth.KafkaWrite, auth.StreamSubscribe: auth.KafkaRead}[p.Action]
+	op, exists := map[auth.Action]auth.Action{
+		auth.StreamPublish: auth.KafkaWrite, auth.StreamSubscribe: auth.KafkaRead,
+	}[p.Action]
 	o := exampleOf(p).Object
 	topic := ids.TopicName(o.Namespace, o.Name)
 	acl := auth.Permission{Action: op, Object: auth.Object{Kind: auth.KafkaTopicObject, Tenant: o.Tenant, Leaf: topic}}

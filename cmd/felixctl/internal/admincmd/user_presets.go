@@ -10,7 +10,8 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-const presetHelp = `These flags stand for the permissions that common applications need. A name that ends in * is a prefix.
+const presetHelp = `These flags stand for the permissions that common applications need.
+A name that ends in * is a prefix.
 
   --producer TOPIC                  write to a topic
   --consumer TOPIC --group GROUP    read a topic in a consumer group, or consume the queue of that name

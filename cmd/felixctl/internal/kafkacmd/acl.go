@@ -68,7 +68,8 @@ func (f *aclFlags) register(cmd *cobra.Command, isFilter bool, defaultPattern st
 		list(&f.principals, "principal", "`principal` of an ALLOW or a DENY")
 		patternTypes = append(patternTypes, patternMatch, patternAny)
 	}
-	flags.StringVar(&f.patternType, "resource-pattern-type", defaultPattern, "`type` of the names: "+strings.Join(patternTypes, ", "))
+	flags.StringVar(&f.patternType, "resource-pattern-type", defaultPattern,
+		"`type` of the names: "+strings.Join(patternTypes, ", "))
 	cli.CompleteFlag(cmd, "resource-pattern-type", patternTypes...)
 	cli.CompleteFlag(cmd, "operation", kafka.Operations()...)
 	cmd.PreRunE = func(*cobra.Command, []string) error { return f.normalize(patternTypes) }
@@ -118,7 +119,8 @@ type aclTarget struct {
 	names, operations []string
 }
 
-// targets returns the resources that the flags name. As in kafka-acls.sh, --producer and --consumer choose the operations.
+// targets returns the resources that the flags name. As in kafka-acls.sh, --producer and --consumer choose the
+// operations.
 func (f *aclFlags) targets() (list []aclTarget) {
 	add := func(resourceType string, names, ofProducer, ofConsumer []string) {
 		t := aclTarget{resourceType, names, slices.Clone(f.operations)}
@@ -256,7 +258,8 @@ func (f *aclFlags) selectsName(acl kafka.ACL, name string) bool {
 
 // selected returns the ACLs that the flags select.
 func (f *aclFlags) selected(ctx context.Context, c *kafka.Client, cmd *cobra.Command) ([]kafka.ACL, error) {
-	onlyType := cmd.Flags().Changed("resource-pattern-type") && (f.patternType == kafka.Literal || f.patternType == kafka.Prefixed)
+	onlyType := cmd.Flags().Changed("resource-pattern-type") &&
+		(f.patternType == kafka.Literal || f.patternType == kafka.Prefixed)
 	list, err := c.ACLs(ctx)
 	return slices.DeleteFunc(list, func(acl kafka.ACL) bool {
 		return !f.selects(acl) || onlyType && acl.PatternType != f.patternTypeOf(acl.ResourceType)
@@ -276,8 +279,8 @@ func aclRows(list []kafka.ACL) [][]string {
 func (a *app) aclListCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "ls", Aliases: []string{"list"}, Short: "List ACLs", Args: cli.NoArgs,
-		Long: "List all ACLs of the tenant, or those that the flags select. For all that apply to a name, including prefixes\n" +
-			"and *, pass --resource-pattern-type match.",
+		Long: "List all ACLs of the tenant, or those that the flags select. For all that apply to a name, including " +
+			"prefixes\nand *, pass --resource-pattern-type match.",
 		Example: "  felixctl acl ls --principal billing\n  felixctl acl ls --topic invoices --resource-pattern-type match",
 	}
 	var f aclFlags
@@ -301,8 +304,8 @@ func (a *app) aclAddCommand() *cobra.Command {
 		Use: "add", Aliases: []string{"create"}, Short: "Add ACLs", Args: cli.NoArgs,
 		Long: "Add an ACL for every combination of the principals, hosts, resources and operations, or none if one is\n" +
 			"invalid. A DENY overrides every permission, also those of administrators.",
-		Example: "  felixctl acl add --allow-principal User:billing --producer --consumer --topic invoices --group billing\n" +
-			"  felixctl acl add --deny-principal intern --operation read --topic pay. --resource-pattern-type prefixed",
+		Example: "  felixctl acl add --allow-principal User:billing --producer --consumer --topic invoices --group " +
+			"billing\n  felixctl acl add --deny-principal intern --operation read --topic pay. --resource-pattern-type prefixed",
 	}
 	var f aclFlags
 	f.register(cmd, false, kafka.Literal)
@@ -311,7 +314,9 @@ func (a *app) aclAddCommand() *cobra.Command {
 			return err
 		}
 		list := f.newACLs()
-		err := a.withClient(cmd.Context(), func(ctx context.Context, c *kafka.Client) error { return c.CreateACLs(ctx, list) })
+		err := a.withClient(cmd.Context(), func(ctx context.Context, c *kafka.Client) error {
+			return c.CreateACLs(ctx, list)
+		})
 		if err != nil {
 			return err
 		}

@@ -181,7 +181,8 @@ func (c *aclCopy) readTarget(ctx context.Context, client *kafka.Client) (access 
 		// A DENY for everyone may hide the configs. Rules for subjects are then not copied, which allows less.
 		configs, err := brokerConfigs(ctx, client)
 		if err != nil {
-			c.warnings = append(c.warnings, fmt.Sprintf("it is unknown how this cluster names the users of certificates (%v)", err))
+			c.warnings = append(c.warnings,
+				fmt.Sprintf("it is unknown how this cluster names the users of certificates (%v)", err))
 		}
 		access.NamesSubjects = configs.get("ssl.principal.mapping.rules").Value == "DEFAULT"
 	}
@@ -210,7 +211,8 @@ func (c *aclCopy) boundAdministrators(ctx context.Context, acls []kafka.ACL) (wa
 	return warnings
 }
 
-// describeAdministrator returns the end of a warning about a DENY for the named user, or "" if that is no administrator.
+// describeAdministrator returns the end of a warning about a DENY for the named user, or "" if that is no
+// administrator.
 func (c *aclCopy) describeAdministrator(ctx context.Context, name string) string {
 	switch found, known := c.findAdministrators(ctx, []string{name}); {
 	case !known:
@@ -226,10 +228,12 @@ func (c *aclCopy) namesakeAdministrators(ctx context.Context, names []string) (w
 	const remedy = "keep its password, and give the clients of the source's user another name"
 	found, known := c.findAdministrators(ctx, names)
 	for _, name := range found {
-		warnings = append(warnings, fmt.Sprintf("the source's user %s has the name of an administrator here: %s", name, remedy))
+		warnings = append(warnings, fmt.Sprintf("the source's user %s has the name of an administrator here: %s",
+			name, remedy))
 	}
 	if !known && len(names) > 0 {
-		warnings = append(warnings, "the roles of the users that exist here could not be read; if one is an administrator, "+remedy)
+		warnings = append(warnings,
+			"the roles of the users that exist here could not be read; if one is an administrator, "+remedy)
 	}
 	return warnings
 }
@@ -285,7 +289,8 @@ func (c *aclCopy) printPlan(plan *kafka.AccessCopy) error {
 		if len(section.rows) == 0 {
 			continue
 		}
-		err := cmp.Or(c.PrintSeparator(printed), c.PrintDone(nil, "%s", section.title), c.PrintTable(section.header, section.rows))
+		err := cmp.Or(c.PrintSeparator(printed), c.PrintDone(nil, "%s", section.title),
+			c.PrintTable(section.header, section.rows))
 		if err != nil {
 			return err
 		}
@@ -298,7 +303,8 @@ func (c *aclCopy) printPlan(plan *kafka.AccessCopy) error {
 		c.Infof("this cluster already has %d of the source's ACLs", plan.Existing)
 	}
 	if len(plan.HavePassword) > 0 {
-		c.Infof("these users exist here, and get the access of their namesakes on the source: %s", strings.Join(plan.HavePassword, ", "))
+		c.Infof("these users exist here, and get the access of their namesakes on the source: %s",
+			strings.Join(plan.HavePassword, ", "))
 	}
 	if len(plan.NeedPassword) > 0 {
 		c.Infof("these users need a password (felixctl user set-password), unless they use OAuth or a certificate: %s",

@@ -28,7 +28,8 @@ func quotaRows(list []kafka.ClientQuota) [][]string {
 
 func (a *app) clientQuotaCommand() *cobra.Command {
 	list := &cobra.Command{
-		Use: "ls", Aliases: []string{"list"}, Short: "List client quotas", Args: cli.NoArgs, Example: "  felixctl quota client ls",
+		Use: "ls", Aliases: []string{"list"}, Short: "List client quotas", Args: cli.NoArgs,
+		Example: "  felixctl quota client ls",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.withClient(cmd.Context(), func(ctx context.Context, c *kafka.Client) error {
 				quotas, err := c.ClientQuotas(ctx)

@@ -32,7 +32,9 @@ func brokerConfigs(ctx context.Context, c *kafka.Client) (list configList, _ err
 	for _, r := range results {
 		err = cmp.Or(err, kafka.Wrap(op, r.Err, r.ErrMessage))
 		for _, config := range r.Configs {
-			list = append(list, configEntry{Name: config.Key, Value: config.MaybeValue(), Source: brokerConfigSources[config.Source.String()]})
+			list = append(list, configEntry{
+				Name: config.Key, Value: config.MaybeValue(), Source: brokerConfigSources[config.Source.String()],
+			})
 		}
 	}
 	slices.SortFunc(list, func(x, y configEntry) int { return strings.Compare(x.Name, y.Name) })
@@ -55,8 +57,8 @@ func (a *app) clusterConfigCommand() *cobra.Command {
 	}
 	set := &cobra.Command{
 		Use: "set NAME=VALUE...", Short: "Change cluster-wide defaults for topic configs", Args: cli.MinArgs(1),
-		Long: "Change broker configs for the whole cluster, without a restart. They are the defaults of all topics, also of\n" +
-			"existing ones, so a shorter retention deletes records at once. This requires the permission node.manage.",
+		Long: "Change broker configs for the whole cluster, without a restart. They are the defaults of all topics, " +
+			"also of\nexisting ones, so a shorter retention deletes records at once. This requires the permission node.manage.",
 		Example: "  felixctl cluster config set log.retention.ms=2592000000 message.max.bytes=4000000",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var changes []kadm.AlterConfig

@@ -194,7 +194,10 @@ func (a *app) printOffsets(info GroupInfo) error {
 		if owner == "" {
 			owner = cli.OrDash(o.Owner)
 		}
-		rows = append(rows, []string{o.Topic, fmt.Sprint(o.Partition), cli.IntOrDash(o.Committed), cli.IntOrDash(o.Start), cli.IntOrDash(o.End), cli.IntOrDash(o.Lag), owner})
+		rows = append(rows, []string{
+			o.Topic, fmt.Sprint(o.Partition), cli.IntOrDash(o.Committed), cli.IntOrDash(o.Start), cli.IntOrDash(o.End),
+			cli.IntOrDash(o.Lag), owner,
+		})
 		failures = append(failures, o.Error)
 	}
 	if len(info.Offsets) > 0 {

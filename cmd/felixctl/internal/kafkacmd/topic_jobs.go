@@ -40,7 +40,8 @@ func (a *topicAdmin) jobsAtRisk(
 		return 0, err
 	}
 	var queues []apitypes.QueueGroup
-	for q, err := range cli.ListItems[apitypes.QueueGroup](ctx, a.control, a.control.StreamPath(t.name)+"/queue-groups", nil) {
+	for q, err := range cli.ListItems[apitypes.QueueGroup](ctx, a.control,
+		a.control.StreamPath(t.name)+"/queue-groups", nil) {
 		if err != nil {
 			return 0, err
 		}

@@ -97,7 +97,9 @@ func (a *app) benchSubcommand(
 			b.result = BenchResult{
 				Bench: name, Stream: b.stream.String(), Bytes: f.size, Concurrency: f.concurrency, Fanout: f.fanout,
 			}
-			if b.publisher, err = n.NewPublisher(b.stream, client.PublisherOptions{AckOnCommit: true, DeliveryTimeout: a.Timeout}); err != nil {
+			if b.publisher, err = n.NewPublisher(b.stream, client.PublisherOptions{
+				AckOnCommit: true, DeliveryTimeout: a.Timeout,
+			}); err != nil {
 				return n.WrapError(ctx, "publish to "+b.stream.String(), err)
 			}
 			if err := run(n, ctx, b); err != nil {

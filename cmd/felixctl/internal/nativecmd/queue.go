@@ -213,7 +213,8 @@ requires --force, which ends the claims.`,
 	})
 }
 
-// parseStarts returns the new position of each shard that the arguments select. A later argument overrides earlier ones.
+// parseStarts returns the new position of each shard that the arguments select. A later argument overrides earlier
+// ones.
 func (q *queueTarget) parseStarts(args []string) (map[uint32]client.Start, error) {
 	starts := map[uint32]client.Start{}
 	for _, arg := range args {

@@ -79,7 +79,9 @@ func queuesOf(ctx context.Context, c *cli.ControlClient, name cli.StreamName) (m
 }
 
 // selectStreams returns the stream in args, or all durable streams if there is none.
-func (a *app) selectStreams(ctx context.Context, c *cli.ControlClient, args []string) (names []cli.StreamName, _ error) {
+func (a *app) selectStreams(
+	ctx context.Context, c *cli.ControlClient, args []string,
+) (names []cli.StreamName, _ error) {
 	if len(args) > 0 {
 		name, err := a.ResolveStream(ctx, args[0])
 		return []cli.StreamName{name}, err

@@ -43,7 +43,8 @@ func (r *subscriber) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	endsInFuture := r.flags.HasUntil && r.flags.Until.Kind == logpos.FromTime && r.flags.Until.Value > time.Now().UnixMilli()
+	endsInFuture := r.flags.HasUntil && r.flags.Until.Kind == logpos.FromTime &&
+		r.flags.Until.Value > time.Now().UnixMilli()
 	if endsInFuture && !r.flags.Exit {
 		bounded, cancel := context.WithDeadlineCause(ctx, time.UnixMilli(r.flags.Until.Value), errUntilReached)
 		defer cancel()

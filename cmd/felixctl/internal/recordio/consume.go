@@ -125,8 +125,10 @@ template with %t topic, %p partition, %o offset, %k key, %s value, %K key size, 
 	fl.StringVar(&f.format, "format", "raw", "record format: raw, offsets, json or a template")
 	fl.StringVarP(&f.key, "key", "k", "", "print only records with this key")
 	fl.StringVar(&f.grep, "grep", "", "print only records whose key or value contains this text")
-	fl.StringVar(&f.filterText, "filter", "", "print only records whose fields meet this `condition`, such as 'value.after.city = \"Oslo\"'")
-	fl.BoolVar(&f.printsUndecoded, "include-undecoded", false, "with --filter, also print the records that it cannot decode")
+	fl.StringVar(&f.filterText, "filter", "",
+		"print only records whose fields meet this `condition`, such as 'value.after.city = \"Oslo\"'")
+	fl.BoolVar(&f.printsUndecoded, "include-undecoded", false,
+		"with --filter, also print the records that it cannot decode")
 	fl.StringVar(&f.Isolation, "isolation", ReadCommitted,
 		"read_committed, or read_uncommitted to include open and aborted transactions (Kafka only)")
 	cli.CompleteFlag(consume, "isolation", ReadCommitted, readUncommitted)
@@ -217,7 +219,8 @@ func (a *Commands) consume(cmd *cobra.Command, f *Printer, topic string) (err er
 		a.Infof("%d of %d records matched", f.printed, f.Read)
 	}
 	if f.undecoded > 0 && !f.printsUndecoded {
-		a.Warnf("%s could not be decoded, and may match too: print them with --include-undecoded", cli.CountNoun(int(f.undecoded), "record"))
+		a.Warnf("%s could not be decoded, and may match too: print them with --include-undecoded",
+			cli.CountNoun(int(f.undecoded), "record"))
 	}
 	return err
 }

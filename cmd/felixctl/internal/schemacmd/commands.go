@@ -26,7 +26,9 @@ func Commands(shared *cli.App) []*cobra.Command {
 		a.settingCommand(&importer.Level), a.settingCommand(&importer.Mode), a.importCommand()))
 }
 
-func (a *app) withRegistry(work func(context.Context, *sr.Client, []string) error) func(*cobra.Command, []string) error {
+func (a *app) withRegistry(
+	work func(context.Context, *sr.Client, []string) error,
+) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		if slices.Contains(args, "") { // an unset shell variable must not select the whole tenant
 			return cli.UsageErrorf("an argument is empty (see %s --help)", cmd.CommandPath())

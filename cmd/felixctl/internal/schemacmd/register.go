@@ -66,7 +66,8 @@ func (a *app) registerCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.PrintDone(rowOf(storedSchema{SubjectSchema: stored}), "schema %d is version %d of %s", stored.ID, stored.Version, subject)
+		return a.PrintDone(rowOf(storedSchema{SubjectSchema: stored}), "schema %d is version %d of %s", stored.ID,
+			stored.Version, subject)
 	})
 }
 
@@ -84,6 +85,7 @@ func (a *app) checkCommand() *cobra.Command {
 		if !result.Is {
 			return cli.RejectedErrorf("the schema is incompatible with %s: %s", subject, strings.Join(result.Messages, "; "))
 		}
-		return a.PrintDone(map[string]any{"subject": subject, "compatible": true}, "the schema is compatible with %s", subject)
+		return a.PrintDone(map[string]any{"subject": subject, "compatible": true},
+			"the schema is compatible with %s", subject)
 	})
 }
