@@ -13,7 +13,7 @@ func FuzzParseChange(f *testing.F) {
 	f.Add(appendOffsetKey(nil, k, ids.TopicID{1}, 2), appendOffsetValue(nil, &offset{offset: 7}))
 	member := &consumer.Member{Assigned: consumer.Partitions{{Partition: 1}}}
 	f.Add(appendConsumerKey(nil, k, "m"), encodeConsumerMember(member))
-	f.Add(appendConsumerKey(nil, k, ""), appendConsumerHeader(nil, consumer.Header{Epoch: 2}))
+	f.Add(appendConsumerKey(nil, k, ""), encodeConsumerHeader(consumer.Header{Epoch: 2}))
 	f.Add(appendTxnOffsetKey(nil, k, ids.TopicID{1}, 2, 24), appendTxnOffsetValue(nil, new(txnProducer), new(offset)))
 	env := &consumer.Env{Topic: func(string) (consumer.Topic, bool) { return consumer.Topic{Partitions: 4}, true }}
 	f.Fuzz(func(t *testing.T, key, value []byte) {

@@ -32,7 +32,7 @@ func (s *shard) queueConsumerChangesLocked(e *groupEntry) {
 		if e.empty() {
 			g.ChangedAt = s.c.opts.stampMs() // the retention of its offsets starts now
 		}
-		s.queueMemberLocked(e, "", appendConsumerHeader(nil, g.Header))
+		s.queueMemberLocked(e, "", encodeConsumerHeader(g.Header))
 		if g.AssignmentEpoch == g.Epoch {
 			s.c.metrics.assignments.Inc()
 		}
@@ -96,8 +96,8 @@ func appendConsumerKey(dst []byte, k Key, member string) []byte {
 	return appendBytes(appendGroupID(append(dst, versionOf(k), kindConsumer), k), member)
 }
 
-func appendConsumerHeader(dst []byte, h consumer.Header) []byte {
-	dst = appendInt32(appendInt32(append(dst, valueVersion), h.Epoch), h.AssignmentEpoch)
+func encodeConsumerHeader(h consumer.Header) []byte {
+	dst := appendInt32(appendInt32([]byte{valueVersion}, h.Epoch), h.AssignmentEpoch)
 	return binary.AppendVarint(binary.AppendUvarint(dst, h.TopicsHash), h.ChangedAt)
 }
 

@@ -39,7 +39,7 @@ func TestRecordFormats(t *testing.T) {
 	f.pinOffsets()
 	f.pinConsumerGroup()
 	f.pinShareGroup()
-	key, value := appendUserKey(nil, f.group), appendBytes([]byte{valueVersion}, "user")
+	key, value := encodeUserKey(f.group), appendBytes([]byte{valueVersion}, "user")
 	user, err := parseUserValue(f.pin("user", recordKey{kind: kindUser}, key, value))
 	testutil.ExpectDecoded(t, "user", user, err)
 
@@ -84,7 +84,7 @@ func (f recordFixtures) pinConsumerGroup() {
 		return f.pin(name, recordKey{kind: kindConsumer, member: []byte(member)}, key, value)
 	}
 	header := consumer.Header{Epoch: 11, AssignmentEpoch: 12, TopicsHash: 13, ChangedAt: 14}
-	got, err := parseConsumerHeader(pin("consumer-header", "", appendConsumerHeader(nil, header)))
+	got, err := parseConsumerHeader(pin("consumer-header", "", encodeConsumerHeader(header)))
 	testutil.ExpectDecoded(f.t, header, got, err)
 
 	partition := func(n byte) consumer.Partitions {

@@ -56,7 +56,7 @@ func (s *shard) queueUserLocked(e *groupEntry) {
 	if e.userStored || e.account.user == "" {
 		return
 	}
-	s.tx.Put(appendUserKey(nil, e.key), appendBytes([]byte{valueVersion}, e.account.user))
+	s.tx.Put(encodeUserKey(e.key), appendBytes([]byte{valueVersion}, e.account.user))
 	e.userStored, e.hasUserRecord = true, true
 	s.tx.OnResult(func(_ *projection.Tx, err error) { e.userStored = e.userStored && err == nil })
 }

@@ -79,8 +79,8 @@ func appendGroupKey(dst []byte, k Key) []byte {
 	return appendGroupID(append(dst, versionOf(k), kindGroup), k)
 }
 
-func appendUserKey(dst []byte, k Key) []byte {
-	return appendGroupID(append(dst, versionOf(k), kindUser), k)
+func encodeUserKey(k Key) []byte {
+	return appendGroupID([]byte{versionOf(k), kindUser}, k)
 }
 
 // parseUserValue decodes the value of a user record. It returns errUnknownRecord or errBadRecord on failure.

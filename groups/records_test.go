@@ -142,7 +142,7 @@ func FuzzParseKey(f *testing.F) {
 		case kindShare:
 			encoded = appendShareKey(nil, group, string(k.member))
 		case kindUser:
-			encoded = appendUserKey(nil, group)
+			encoded = encodeUserKey(group)
 		case kindTxnOffset:
 			encoded = appendTxnOffsetKey(nil, group, k.topic, k.partition, k.producer)
 		default:
@@ -203,7 +203,7 @@ func FuzzReplayRecord(f *testing.F) {
 	f.Add(appendGroupKey(nil, testKey), appendGroupValue(nil, testGroupRecord()))
 	f.Add(appendOffsetKey(nil, recreatedKey, topicA, 3), value)
 	f.Add(appendTxnOffsetKey(nil, testKey, topicA, 3, 24), appendTxnOffsetValue(nil, new(txnProducer), new(offset)))
-	headerKey, header := appendConsumerKey(nil, testKey, ""), appendConsumerHeader(nil, consumer.Header{Epoch: 2})
+	headerKey, header := appendConsumerKey(nil, testKey, ""), encodeConsumerHeader(consumer.Header{Epoch: 2})
 	f.Add(headerKey, header)
 	member := &consumer.Member{
 		Assigned: consumer.Partitions{{Topic: topicA, Partition: 1}},

@@ -69,7 +69,7 @@ func (s *shard) deleteGroupLocked(e *groupEntry) {
 			s.tx.Put(s.key, nil)
 		}
 		if e.hasUserRecord {
-			s.tx.Put(appendUserKey(nil, e.key), nil)
+			s.tx.Put(encodeUserKey(e.key), nil)
 		}
 		s.dropConsumerLocked(e)
 		if e.share != nil {

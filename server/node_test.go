@@ -40,6 +40,14 @@ func loadTestConfig(t testing.TB, dir string, environ ...string) *config.Loaded 
 	if err != nil {
 		t.Fatal(err)
 	}
+	// A development node of the person who runs the tests may have the default ports.
+	for key, addr := range map[string]*string{
+		"http.listen": &l.Config.HTTPListen, "schema_registry.listen": &l.Config.SchemaRegistryListen,
+	} {
+		if *addr != "" && strings.HasSuffix(l.Origins[key], " mode") {
+			*addr = "127.0.0.1:0"
+		}
+	}
 	return l
 }
 

@@ -25,7 +25,7 @@ const (
 	keyHashesRecord
 	localRecord
 	cancellationRecord
-	firstUnknownRecord
+	firstUnknownRecord = iota + 1
 )
 
 const keyPrefixBytes = 9

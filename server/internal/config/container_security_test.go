@@ -43,12 +43,12 @@ func TestContainerReadsUsersInEachSpelling(t *testing.T) {
 func TestContainerStopsForSecurityThatItDoesNotUnderstand(t *testing.T) {
 	for _, c := range [][2]string{
 		{strings.Replace(authorizer, "IZER", "ISER", 1), "did you mean KAFKA_AUTHORIZER_CLASS_NAME"},
-		{strings.Replace(authorizer, "AUTHOR", "AUTOR", 1), "did you mean KAFKA_AUTHORIZER_CLASS_NAME"},
+		{strings.Replace(authorizer, "AUTHOR", "ATHR", 1), "did you mean KAFKA_AUTHORIZER_CLASS_NAME"},
 		{strings.Replace(authorizer, "KAFKA", "KAKFA", 1), "did you mean KAFKA_AUTHORIZER_CLASS_NAME"},
 		{"KAFKA_LISTENER_SECURTY_PROTOCOL_MAP=PLAINTEXT:SASL_PLAINTEXT", "did you mean"},
 		{"KAFKA_CLIENT_USERS=a|KAFKA_CLIENT_PASSWORDS=hunter2", "has no authentication"},
 		{"KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTXT:SASL_PLAINTEXT", "has no protocol"},
-		{"KAFKA_LISTENER_SECURITY_PROTOCL_MAP=PLAINTEXT:sasl_plaintext", "did you mean"},
+		{"KAFKA_LISTENER_SECURITY_PRTCOL_MAP=PLAINTEXT:sasl_plaintext", "did you mean"},
 		{"KAFKA_LISTENERS=PLAINTEXT://:9092|KAFKA_SECURITY_PROTOCOL=SASL_PLAINTEXT", "has no authentication"},
 		{"KAFKA_SSL_KEYSTORE_PASSWORD=hunter2", productionGuide},
 		{authorizer + "KAFKA_SUPER_USER=User:a", "did you mean KAFKA_SUPER_USERS"},

@@ -48,8 +48,7 @@ unless --topic selects a subset.`,
 		Example: `  felixctl group reset-offsets billing --topic orders --to-earliest
   felixctl group reset-offsets billing --topic orders:0,2 --to-datetime 2026-01-31T12:00:00Z --execute
   felixctl group reset-offsets billing --all-topics --shift-by -100 --execute
-  felixctl group describe billing -o json > before.json
-  felixctl group reset-offsets billing --from-file before.json --execute`,
+  felixctl group describe billing -o json > a.json; felixctl group reset-offsets billing --from-file a.json --execute`,
 		ValidArgsFunction: a.completeGroup,
 	}
 	fl := reset.Flags()
