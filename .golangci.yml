@@ -144,7 +144,7 @@ linters:
       - source: '`json:".*`$'
         linters: [lll]
       # Examples show user code, which may use the standard log package.
-      - path: example_test\.go|^client/examples/
+      - path: example_test\.go|^client/examples/|^compat/deploy/testcontainers/
         linters: [depguard]
       # Black-box programs print tables and pace real processes.
       - path: ^compat/

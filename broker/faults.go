@@ -122,6 +122,11 @@ func (t *Faults) Offline(id ids.ShardID) bool {
 	return t.shards[id] == FaultOffline
 }
 
+// NeedsNewerRelease reports whether this node's replica of a shard cannot be opened because it has a later format.
+func (t *Faults) NeedsNewerRelease(id ids.ShardID) bool {
+	return errors.Is(t.openFailures.get(id, time.Time{}), log.ErrLaterFormat)
+}
+
 // List returns the faults of this node's shards, sorted by shard.
 func (t *Faults) List() []ShardFault {
 	faults := map[ids.ShardID]Fault{}

@@ -62,7 +62,7 @@ func (c *call) setClient(client *auth.Identity) {
 // reauthorize checks op against the current access rules, after a wait.
 func (c *call) reauthorize(op *operation) error {
 	current, err := c.client.Current()
-	if err != nil || !current.Expires.IsZero() && c.s.opts.ClusterNow().After(current.Expires) {
+	if err != nil || !current.Expires.IsZero() && c.s.opts.TokenNow().After(current.Expires) {
 		return errcode.New(errcode.AuthenticationFailed, "the credential has expired or was revoked")
 	}
 	c.setClient(current)

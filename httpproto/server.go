@@ -52,7 +52,8 @@ type Options struct {
 	AutoCreateTopics bool
 	MaxDecodedBytes  int              // limit for the decompressed size of a stored batch
 	Memory           *budget.Budget   // for the bodies of requests and responses
-	ClusterNow       func() time.Time // the clock from which a delay counts, and by which tokens expire
+	ClusterNow       func() time.Time // the clock from which a delay counts
+	TokenNow         func() time.Time // the clock by which tokens expire
 
 	Audit      *audit.Log
 	Logger     *zap.Logger

@@ -126,7 +126,7 @@ func FuzzQueryAndConditions(f *testing.F) {
 	f.Fuzz(func(t *testing.T, query, etag string) {
 		for _, e := range endpoints() {
 			r := &http.Request{URL: &url.URL{RawQuery: query}, Header: http.Header{"If-Match": {etag}}}
-			c := &call{r: r, s: &Server{opts: Options{ClusterNow: time.Now}}}
+			c := &call{r: r, s: &Server{opts: Options{TokenNow: time.Now}}}
 			if err := c.parseQuery(e.query); err != nil {
 				checkRejection(t, err)
 				continue

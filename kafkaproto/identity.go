@@ -135,7 +135,7 @@ func (c *conn) setIdentity(id Identity) {
 // sessionExpired reports whether the connection's credential has expired.
 func (c *conn) sessionExpired() bool {
 	id := c.identity.Load()
-	return id != nil && !id.Expires.IsZero() && c.srv.opts.LatestNow().After(id.Expires)
+	return id != nil && !id.Expires.IsZero() && c.srv.opts.TokenNow().After(id.Expires)
 }
 
 // checkIdentity returns the connection's identity if its permissions may have changed, and otherwise nil. If the

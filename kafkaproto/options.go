@@ -75,9 +75,8 @@ type Options struct {
 	CommitTimeout time.Duration
 
 	Now func() time.Time // defaults to time.Now
-	// ClusterNow and LatestNow are the earliest and the latest time that it may be in the cluster. A share group's start
-	// counts back from the first, and sessions expire by the second. Both default to Now.
-	ClusterNow, LatestNow func() time.Time
+	// A share group's start counts back from ClusterNow, and sessions expire by TokenNow. Both default to Now.
+	ClusterNow, TokenNow func() time.Time
 
 	// Tests lower these to reach the limits quickly.
 	idleTimeout time.Duration // for a connection with no new or pending requests (Kafka: connections.max.idle.ms)
@@ -105,8 +104,8 @@ func (o Options) WithDefaults() Options {
 	if o.ClusterNow == nil {
 		o.ClusterNow = o.Now
 	}
-	if o.LatestNow == nil {
-		o.LatestNow = o.Now
+	if o.TokenNow == nil {
+		o.TokenNow = o.Now
 	}
 	return o
 }

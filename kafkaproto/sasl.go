@@ -127,7 +127,7 @@ func (c *conn) authenticate(message []byte) (challenge []byte, lifetime time.Dur
 }
 
 func (c *conn) startSession(id Identity) (lifetime time.Duration, err error) {
-	who, now := id.source(), c.srv.opts.LatestNow()
+	who, now := id.source(), c.srv.opts.TokenNow()
 	if tc, ok := c.nc.(*tls.Conn); ok && c.listener.BindCertificates &&
 		who.CheckCertificate(tc.ConnectionState().PeerCertificates[0]) != nil {
 		return 0, errcode.New(errcode.AuthenticationFailed, "the client certificate was issued to a different principal")

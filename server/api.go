@@ -35,7 +35,7 @@ func (n *Node) serveAPI(b *brokers.Client, now func() time.Time) error {
 	if err != nil {
 		return err
 	}
-	web, err := n.openConsole(b, n.clock.Latest) // its sessions renew their tokens before they expire
+	web, err := n.openConsole(b, n.clock.Corrected) // its sessions renew their tokens before they expire
 	if err != nil {
 		return fmt.Errorf("create the console: %w", err)
 	}

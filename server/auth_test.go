@@ -221,8 +221,12 @@ func TestTokensExpireByTheClustersTime(t *testing.T) {
 	token := mintToken(t, acme, auth.Claims{Tenant: "acme"})
 	// Without a majority, either clock may be right.
 	n.clock.Update([]agreement.Reading{{Wall: time.Now().Add(2 * time.Hour), At: time.Now()}}, 2)
+	if _, err := n.auth.broker.Verify(t.Context(), "acme", token); err != nil {
+		t.Fatalf("another node's clock has ended a token: %v", err)
+	}
+	setClusterTime(n, time.Now().Add(2*time.Hour))
 	if _, err := n.auth.broker.Verify(t.Context(), "acme", token); err == nil {
-		t.Fatal("a token that may have expired was accepted")
+		t.Fatal("an expired token was accepted")
 	}
 	now := time.Now().Add(-2 * time.Hour)
 	setClusterTime(n, now)

@@ -42,5 +42,6 @@ func TestReplicaOfALaterFormatIsNotRebuilt(t *testing.T) {
 		if testutil.ReadFile(t, file) != string(later) {
 			t.Error("the segment was replaced")
 		}
+		f.wantAPI("/v1/placement/replication", "needs a newer release")
 	})
 }

@@ -84,7 +84,7 @@ func (n *Node) openHTTP(now func() time.Time) error {
 	s.httpAPI = httpproto.New(httpproto.Options{
 		Broker: n.broker, Router: s.router, Queues: s.queues, Caches: s.caches, RPC: n.rpc, Identify: forwarded.Identify,
 		AutoCreateTopics: n.config.Kafka.AutoCreateTopics, MaxDecodedBytes: n.maxStoredDecodedBytes(),
-		Memory: n.memory.Share(budget.HTTPRequests), ClusterNow: n.clock.Latest,
+		Memory: n.memory.Share(budget.HTTPRequests), ClusterNow: n.clock.Latest, TokenNow: n.clock.Corrected,
 		Audit: n.auth.audit, Logger: n.rootLogger.Named("http"), Registerer: n.registry,
 	})
 	n.tasks.onStop(s.httpAPI.Serve())

@@ -31,7 +31,7 @@ func (n *Node) serveKafka(now func() time.Time) (err error) {
 		BrokerConfigs:            n.brokerConfigs(),
 		Now:                      now,
 		ClusterNow:               n.clock.Now,
-		LatestNow:                n.clock.Latest,
+		TokenNow:                 n.clock.Corrected,
 	}
 	n.addClusterOptions(&opts)
 	security := make([]kafkaproto.Listener, len(n.listeners.kafka))

@@ -301,8 +301,7 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions) error {
 		return err
 	}
 	auditLog := audit.New(n.rootLogger, n.registry, opts.Now)
-	// While the time is uncertain, a token is rejected if it may have expired.
-	if err := n.auth.open(n.controller, &n.config, auditLog, n.clock.Latest); err != nil {
+	if err := n.auth.open(n.controller, &n.config, auditLog, n.clock.Corrected); err != nil {
 		return err
 	}
 	if err := n.authorizeBrokers(opts.Now); err != nil {

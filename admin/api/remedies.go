@@ -125,6 +125,8 @@ func (h *healthView) formerCopy(s shard, b ids.BrokerID) string {
 func (h *healthView) faultRemedy(s shard, f ReplicaReport) string {
 	p, version := s.partition(), h.image.MetadataVersion()
 	switch {
+	case f.Problem == "newer_format":
+		return "its files are intact, but the node needs a newer release to read them"
 	case f.Problem == "read_only":
 		return "check the disk and restart the node"
 	case len(p.Replicas) == 1 && len(learners(p)) == 0 && !s.topic.AwaitsDirectory(p):

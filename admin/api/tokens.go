@@ -146,7 +146,7 @@ func (c *call) mint(claims auth.Claims, ttl time.Duration) (apitypes.Token, erro
 	if err != nil {
 		return apitypes.Token{}, err
 	}
-	claims.Issued = c.server.opts.LatestNow() // the clock by which tokens are verified
+	claims.Issued = c.server.opts.Access.Now()
 	claims.Expires = claims.Issued.Add(ttl)
 	token, err := auth.Mint(claims, signer)
 	return apitypes.Token{Token: token, ExpiresIn: int64(ttl.Seconds()), Type: "Bearer"}, err

@@ -194,8 +194,12 @@ func (n *Node) report(ctx context.Context) api.NodeReport {
 func (n *Node) addStorage(r *api.NodeReport, self ids.BrokerID) {
 	for _, f := range n.Broker.Faults().List() {
 		d := n.Broker.Status().Diagnose(f)
+		problem := f.Fault.String()
+		if n.Broker.Faults().NeedsNewerRelease(f.Shard) {
+			problem = "newer_format"
+		}
 		r.Faults = append(r.Faults, api.ReplicaReport{
-			Shard: f.Shard, Broker: self, Problem: f.Fault.String(), Missing: d.Missing, Unrepairable: d.Unrepairable,
+			Shard: f.Shard, Broker: self, Problem: problem, Missing: d.Missing, Unrepairable: d.Unrepairable,
 			LastCopy: d.LastCopy,
 		})
 		if d.Missing && f.Shard.Kind == ids.RecordLog {

@@ -41,6 +41,9 @@ func New(metadata Metadata, now func() time.Time) *Authority {
 	}
 }
 
+// Now returns the time by which tokens are verified.
+func (a *Authority) Now() time.Time { return a.now() }
+
 // syncTimeout limits the wait for newer metadata, so that authentication does not depend on the controllers.
 const syncTimeout = 2 * time.Second
 

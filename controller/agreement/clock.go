@@ -107,6 +107,15 @@ func (c *Clock) Latest() time.Time {
 	return latest
 }
 
+// Corrected returns the time by which tokens are issued and expire: the cluster's time if it is confirmed, and
+// otherwise the wall clock's. Another node's wrong clock thus never locks out this node's clients.
+func (c *Clock) Corrected() time.Time {
+	if e := c.estimate.Load(); e != nil && e.confirmed() {
+		return c.Now()
+	}
+	return c.Wall()
+}
+
 // Checked returns the result of Now, and whether it rests on more than this node's unconfirmed wall clock.
 func (c *Clock) Checked() (now time.Time, ok bool) {
 	ok = c.estimate.Load() != nil // first, so that now is not from before the first estimate

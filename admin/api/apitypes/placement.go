@@ -104,7 +104,7 @@ type ShardSummary struct {
 type ShardFault struct {
 	ShardName
 	Node  string `json:"node"`
-	Fault string `json:"fault" jsonschema:"enum=damaged,enum=read_only,enum=offline"`
+	Fault string `json:"fault" jsonschema:"enum=damaged,enum=read_only,enum=offline,enum=newer_format"`
 	// Remedy is omitted by a node of 0.1.0.
 	Remedy string `json:"remedy,omitempty" jsonschema_description:"Advice for an operator."`
 }

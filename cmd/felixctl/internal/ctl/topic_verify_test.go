@@ -2,6 +2,7 @@ package ctl
 
 import (
 	"context"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -80,9 +81,9 @@ func TestReadersExplainAndOutlastAFailureOfTheObjectStore(t *testing.T) {
 	bucket := t.TempDir()
 	config := newServer(t, "tiered_storage.url=file://"+bucket).configFlag()
 	run := runner(t, config)
-	run(cli.ExitOK, "topic create t -c segment.bytes=1048576 -c remote.storage.enable=true -c local.retention.bytes=1")
+	run(cli.ExitOK, "topic create t -p 2 -c segment.bytes=1048576 -c remote.storage.enable=true -c local.retention.bytes=1")
 	for range 3 { // one segment each
-		expectRun(t, cli.ExitOK, strings.Repeat("x", 600_000), []string{"produce", "t", "--compression=none", config})
+		expectRun(t, cli.ExitOK, strings.Repeat("x", 600_000), []string{"produce", "t", "--partition=0", "--compression=none", config})
 	}
 	testutil.Eventually(t, "two segments are only in the store", func() bool {
 		topics := decode[[]kafkacmd.TopicInfo](t, run(cli.ExitOK, "topic describe t -o json"))
@@ -95,7 +96,14 @@ func TestReadersExplainAndOutlastAFailureOfTheObjectStore(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 40*time.Second)
 	defer cancel()
-	for i, line := range []string{"consume t --from 0", "sub t --from 1"} {
+	// Records that arrive in another partition must not keep --exit waiting.
+	write := onWrite(func(string) { expectRun(t, cli.ExitOK, "x", []string{"produce", "t", "--partition=1", config}) })
+	write("") // an empty partition would not be read
+	args := []string{"consume", "t", "--from=earliest", "--exit", "--timeout=3s", config}
+	if status := Main(ctx, cli.Process{Args: args, Out: io.Discard, Err: write}); status != cli.ExitRejected {
+		t.Fatalf("--exit ended with status %d", status)
+	}
+	for i, line := range []string{"consume t --partition 0 --from 0", "sub t --partition 0 --from 1"} {
 		var out strings.Builder
 		restore := onWrite(func(text string) {
 			t.Log(text)

@@ -205,6 +205,12 @@ func (r *consumer) printAll(ctx context.Context, fetches kgo.Fetches) error {
 			delete(r.ends, p)
 		}
 	}
+	fetches.EachPartition(func(p kgo.FetchTopicPartition) {
+		// New records in a finished partition would count as progress, and keep --exit waiting for one that fails.
+		if _, unfinished := r.ends[p.Partition]; r.flags.Exit && !unfinished && len(p.Records) > 0 {
+			r.client.PauseFetchPartitions(map[string][]int32{r.topic: {p.Partition}})
+		}
+	})
 	return nil
 }
 
