@@ -219,7 +219,7 @@ campaign: build ## A campaign: make campaign KIND=kill|disk|cluster|moves|resize
 release-check: build ## Run the short campaigns that have not passed with this code, or ONLY=kill,disk. It needs root.
 	compat/install.sh
 	compat/install.sh flink
-	cd compat && $(GO) run ./campaign -kind release -seed '$(SEED)' -only '$(ONLY)'
+	cd compat && $(GO) run ./campaign -kind release -only '$(ONLY)'
 
 .PHONY: cover
 cover: ## Write a coverage report to cover.html.

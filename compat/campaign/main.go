@@ -29,7 +29,7 @@ func main() {
 	var o campaign.Options
 	flag.StringVar(&o.Kind, "kind", "kill", kindNames()+"; release runs a short form of most of them")
 	flag.IntVar(&o.Rounds, "n", 10, "number of rounds; minutes for soak; minutes per target for fuzz")
-	flag.Uint64Var(&o.Seed, "seed", 1, "random seed")
+	flag.Uint64Var(&o.Seed, "seed", 1, "random seed; the release check derives its own from the version")
 	flag.StringVar(&o.Ledger, "ledger", filepath.Join(harness.ModuleDir(), "campaign", "LEDGER.md"),
 		"Markdown file to append the result to; empty to disable")
 	flag.StringVar(&o.Out, "out", filepath.Join(harness.ModuleDir(), "campaign", "out"),

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"os"
 	"os/exec"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/felixlog/felix/compat/campaign/internal/campaign"
 	"github.com/felixlog/felix/compat/harness"
+	"github.com/felixlog/felix/internal/version"
 )
 
 // releaseCheck runs the short form of each kind that has not passed with the current code. The ledger is its only state.
@@ -21,14 +23,21 @@ type releaseCheck struct {
 	kinds  []kind
 	only   []string // the names of the kinds that may run; nil for all
 	ledger string
+	seed   string
 	// run runs a kind, which appends its result to the ledger.
 	run func(context.Context, kind) error
 	// isCurrent reports whether a commit in the ledger has the code under test.
 	isCurrent func(commit string) bool
 }
 
+// releaseSeed derives a seed from a release's name. Each release thus meets new faults, and repeating its check cannot
+// replace a seed that has failed.
+func releaseSeed(release string) string {
+	return fmt.Sprint(crc32.ChecksumIEEE([]byte(release)) % 1_000_000)
+}
+
 func runReleaseCheck(ctx context.Context, o campaign.Options) error {
-	check := releaseCheck{kinds: kinds, ledger: o.Ledger}
+	check := releaseCheck{kinds: kinds, ledger: o.Ledger, seed: releaseSeed(version.Release)}
 	if o.Only != "" {
 		check.only = strings.Split(o.Only, ",")
 	}
@@ -43,7 +52,7 @@ func runReleaseCheck(ctx context.Context, o campaign.Options) error {
 	}
 	check.run = func(ctx context.Context, k kind) error {
 		// A cluster campaign starts its program again in new namespaces, so each kind needs its own process.
-		args := []string{"-release", "-kind", k.name, "-seed", fmt.Sprint(o.Seed), "-ledger", o.Ledger, "-out", o.Out}
+		args := []string{"-release", "-kind", k.name, "-seed", check.seed, "-ledger", o.Ledger, "-out", o.Out}
 		cmd := exec.CommandContext(ctx, os.Args[0], append(args, strings.Fields(k.short)...)...)
 		cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 		cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
@@ -112,7 +121,7 @@ func (c releaseCheck) list(w io.Writer) error {
 		return err
 	}
 	table := tabwriter.NewWriter(w, 0, 8, 2, ' ', 0)
-	_, _ = fmt.Fprint(table, "\nkind\tlast passed\tat commit\tstatus\n") // Flush returns any error
+	_, _ = fmt.Fprintf(table, "\nkind\tlast passed\tat commit\tfailures with seed %s\tstatus\n", c.seed) // Flush returns any error
 	for _, k := range c.kinds {
 		history, status := runs[k.name], "passed with older code"
 		switch last := history.Last; {
@@ -129,7 +138,9 @@ func (c releaseCheck) list(w io.Writer) error {
 		if k.short == "" {
 			status += " (run it with make campaign)"
 		}
-		_, _ = fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", k.name, history.LastPassed.Date, history.LastPassed.Commit, status)
+		failures := slices.DeleteFunc(history.Failures, func(r campaign.LedgerRow) bool { return r.Seed != c.seed })
+		_, _ = fmt.Fprintf(table, "%s\t%s\t%s\t%d\t%s\n", k.name, history.LastPassed.Date, history.LastPassed.Commit,
+			len(failures), status)
 	}
 	return table.Flush()
 }

@@ -20,6 +20,7 @@ func TestReleaseCheckContinuesAndRepeatsOnlyWhatHasNotPassed(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	text += "| day | kill | older | 7 | release check: of another release | **1 violations** |\n"
 	record("kill", "old", "ok")
 	text += "| day | kill | new | 1 | one kill | ok |\n"
 	record("disk", "old", "ok")
@@ -29,7 +30,7 @@ func TestReleaseCheckContinuesAndRepeatsOnlyWhatHasNotPassed(t *testing.T) {
 	var ran []string
 	check := releaseCheck{
 		kinds:  []kind{{"kill", nil, "-n 1"}, {"disk", nil, "-n 1"}, {"moves", nil, "-n 1"}, {"soak", nil, ""}, {"fuzz", nil, ""}},
-		ledger: ledger, isCurrent: func(commit string) bool { return commit == "new" },
+		ledger: ledger, seed: "1", isCurrent: func(commit string) bool { return commit == "new" },
 		run: func(ctx context.Context, k kind) error {
 			switch ran = append(ran, k.name); {
 			case ctx == first && k.name == "disk":
@@ -45,12 +46,15 @@ func TestReleaseCheckContinuesAndRepeatsOnlyWhatHasNotPassed(t *testing.T) {
 	}
 	var out strings.Builder
 	err := check.check(first, &out)
-	const want = "kill day new passed disk day old FAILED at new moves never run soak day old passed with older code"
+	const want = "kill day new 0 passed disk day old 1 FAILED at new moves 0 never run soak day old 0 passed with older code"
 	if got := strings.Join(strings.Fields(out.String()), " "); err == nil || !strings.Contains(got, want) {
 		t.Errorf("got %v and\n%s", err, &out)
 	}
 	if err := check.check(t.Context(), &out); err != nil || !slices.Equal(ran, []string{"kill", "disk", "moves", "disk", "moves"}) {
 		t.Errorf("ran %v: %v", ran, err)
+	}
+	if !strings.Contains(strings.Join(strings.Fields(out.String()), " "), "disk day new 1 passed") {
+		t.Errorf("the list hides a failure:\n%s", &out)
 	}
 	check.isCurrent = func(string) bool { return false }
 	if err := check.check(t.Context(), &out); err == nil {
@@ -59,5 +63,12 @@ func TestReleaseCheckContinuesAndRepeatsOnlyWhatHasNotPassed(t *testing.T) {
 	check.only = []string{"soak"}
 	if err := check.check(t.Context(), &out); err == nil {
 		t.Error("a kind without a short form was accepted")
+	}
+}
+
+func TestEachReleaseHasItsOwnSeed(t *testing.T) {
+	seeds := []string{releaseSeed("0.2.0-rc.1"), releaseSeed("0.2.0"), releaseSeed("0.2.1")}
+	if len(slices.Compact(slices.Sorted(slices.Values(seeds)))) != len(seeds) {
+		t.Errorf("got %v", seeds)
 	}
 }

@@ -70,13 +70,16 @@ func AppendLedger(o Options, v Result) error {
 
 // LedgerRow is a recorded run. Commit is empty if there is none.
 type LedgerRow struct {
-	Date, Commit string
-	Passed       bool
-	Release      bool // see Options.Release
+	Date, Commit, Seed string
+	Passed             bool
+	Release            bool // see Options.Release
 }
 
 // History holds the latest runs of one kind.
-type History struct{ Last, LastPassed LedgerRow }
+type History struct {
+	Last, LastPassed LedgerRow
+	Failures         []LedgerRow // all failed runs of release checks
+}
 
 // ReadLedger returns the history of each kind in a ledger.
 func ReadLedger(file string) (map[string]History, error) {
@@ -91,9 +94,11 @@ func ReadLedger(file string) (map[string]History, error) {
 			continue
 		}
 		h := kinds[cells[1]]
-		h.Last = LedgerRow{cells[0], cells[2], cells[len(cells)-1] == "ok", strings.HasPrefix(cells[4], releaseMark)}
+		h.Last = LedgerRow{cells[0], cells[2], cells[3], cells[len(cells)-1] == "ok", strings.HasPrefix(cells[4], releaseMark)}
 		if h.Last.Passed {
 			h.LastPassed = h.Last
+		} else if h.Last.Release {
+			h.Failures = append(h.Failures, h.Last)
 		}
 		kinds[cells[1]] = h
 	}

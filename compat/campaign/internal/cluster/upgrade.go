@@ -39,12 +39,15 @@ type upgradeScenario struct {
 	*runner
 	previous, current string // server binaries
 	state, backedUp   idleState
+	from              string // the version of the previous binary
+	finalized         bool   // the previous release already has currentVersion
 	restarts          int
 	passed            []string
 }
 
 // RunUpgrade upgrades three controllers and a broker from the previous release, one node at a time. It rolls them
-// back, upgrades them again and finalizes the metadata version.
+// back, upgrades them again and finalizes the metadata version. It leaves out the steps that the previous build
+// does not allow or need.
 func RunUpgrade(ctx context.Context, o campaign.Options) (campaign.Result, error) {
 	previous, err := previousRelease(ctx, o)
 	if err != nil {
@@ -70,19 +73,11 @@ func (r *upgradeScenario) play(ctx context.Context) error {
 	if err := errors.Join(r.state.create(ctx, r.deployment), r.createTopic(ctx, limitedTopic, 1, 3)); err != nil {
 		return fmt.Errorf("create the idle state: %w", err)
 	}
-	for _, stage := range []struct {
-		name string
-		run  func(context.Context) error
-	}{
-		{"backup", r.backUp},
-		{"upgrade", r.upgrade},
-		{"rollback", r.rollBack},
-		{"second upgrade", r.upgrade},
-		{"finalize", r.finalize},
-		{"downgrade rejected", r.rejectDowngrades},
-		{"commit", r.state.commit},
-		{"restore", r.restore},
-	} {
+	stages, err := r.stages(ctx)
+	if err != nil {
+		return err
+	}
+	for _, stage := range stages {
 		err := stage.run(ctx)
 		if err == nil {
 			err = r.checkClients(ctx)
@@ -94,6 +89,28 @@ func (r *upgradeScenario) play(ctx context.Context) error {
 		logf("passed: %s", stage.name)
 	}
 	return nil
+}
+
+type upgradeStage struct {
+	name string
+	run  func(context.Context) error
+}
+
+func (r *upgradeScenario) stages(ctx context.Context) ([]upgradeStage, error) {
+	var features apitypes.Features
+	version, err := exec.CommandContext(ctx, r.previous, "--version").Output()
+	if err := errors.Join(err, r.getJSON(ctx, r.nodes[0], "/v1/fleet/features", &features)); err != nil {
+		return nil, err
+	}
+	r.from, r.finalized = lastLine(string(version)), slices.Contains(features.Enabled, currentVersion)
+	stages := []upgradeStage{{"backup", r.backUp}, {"upgrade", r.upgrade}}
+	if !strings.Contains(r.from, "-rc.") { // there is no way back to a release candidate
+		stages = append(stages, upgradeStage{"rollback", r.rollBack}, upgradeStage{"second upgrade", r.upgrade})
+	}
+	if !r.finalized {
+		stages = append(stages, upgradeStage{"finalize", r.finalize}, upgradeStage{"downgrade rejected", r.rejectDowngrades})
+	}
+	return append(stages, upgradeStage{"commit", r.state.commit}, upgradeStage{"restore", r.restore}), nil
 }
 
 // checkClients requires progress of all workloads, and the idle state.
@@ -228,6 +245,9 @@ func (r *upgradeScenario) moveLeaders(ctx context.Context, binary string) error 
 
 // checkGates requires a mixed cluster to reject what the previous release cannot read.
 func (r *upgradeScenario) checkGates(ctx context.Context) error {
+	if r.finalized {
+		return nil
+	}
 	for _, n := range r.running(r.current) {
 		if err := r.expectRejection(ctx, n, newConfigCommand, "felixctl "+finalizeCommand); err != nil {
 			return err
@@ -379,8 +399,8 @@ func (r *upgradeScenario) restore(ctx context.Context) (err error) {
 	}
 	var features apitypes.Features
 	err = d.getJSON(ctx, n, "/v1/fleet/features", &features)
-	if !slices.Contains(features.Enabled, previousVersion) || slices.Contains(features.Enabled, currentVersion) {
-		return errors.Join(err, fmt.Errorf("want the backup's %s, got %q", previousVersion, features.Enabled))
+	if !slices.Contains(features.Enabled, previousVersion) || slices.Contains(features.Enabled, currentVersion) != r.finalized {
+		return errors.Join(err, fmt.Errorf("want the backup's metadata version, got %q", features.Enabled))
 	}
 	c, err := d.dialNative(ctx, n)
 	if err != nil {
@@ -391,5 +411,5 @@ func (r *upgradeScenario) restore(ctx context.Context) (err error) {
 }
 
 func (r *upgradeScenario) summary() string {
-	return fmt.Sprintf("%d restarts; passed: %s", r.restarts, strings.Join(r.passed, ", "))
+	return fmt.Sprintf("from %s, %d restarts; passed: %s", r.from, r.restarts, strings.Join(r.passed, ", "))
 }
