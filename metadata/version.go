@@ -21,7 +21,7 @@ const (
 
 	MetadataLatest = MetadataV2
 	// MetadataReleased is the version of the last release. A later one may still change incompatibly.
-	MetadataReleased = MetadataV1
+	MetadataReleased = MetadataV2
 )
 
 // conflictNotFinalized is the ConflictError code of Require.

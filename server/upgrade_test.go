@@ -206,7 +206,7 @@ func (f releaseFixture) finalizeVersion2(ctx context.Context) {
 	finalized := f.Nodes[0].CallAPI(http.MethodPost, finalize, nil)
 	f.want("true", bytes.Contains(finalized, listed))
 	f.wantAPI(configs, optIn+`"true"`)
-	f.want("true", bytes.Contains(finalized, []byte("has not been released")))
+	f.want("false", bytes.Contains(finalized, []byte("has not been released")))
 	f.must(nil, create().Err)
 	f.want("false", bytes.Contains(f.Nodes[0].CallAPI(http.MethodGet, status, nil), []byte(`"upgrade"`)))
 }

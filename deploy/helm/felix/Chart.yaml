@@ -2,6 +2,6 @@ apiVersion: v2
 name: felix
 description: A log server that speaks the Kafka protocol
 type: application
-version: 0.2.0-rc.1
-appVersion: "0.2.0-rc.1"
+version: 0.2.0
+appVersion: "0.2.0"
 kubeVersion: ">=1.25.0-0"

@@ -1,4 +1,4 @@
-# The image built from deploy/Dockerfile, such as registry.example.com/felix:0.2.0-rc.1. Required.
+# The image built from deploy/Dockerfile, such as registry.example.com/felix:0.2.0. Required.
 image: ""
 imagePullSecrets: []
 
