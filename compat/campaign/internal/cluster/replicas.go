@@ -156,6 +156,8 @@ type replicaChecker struct {
 	dataDirs []string
 	// copies lists the directories in which each log has ever been seen, so that a copy that is not rebuilt is noticed.
 	copies map[string][]string
+	// required holds the number of copies that each log had when they first agreed.
+	required map[string]int
 	// factors, if set, lists the valid numbers of copies. Logs may then move, and a copy that is left behind is an error.
 	factors []int
 	// expiring lists the IDs of the topics in which retention deletes records.
@@ -164,7 +166,7 @@ type replicaChecker struct {
 
 func (c *replicaChecker) discover() {
 	if c.copies == nil || c.factors != nil {
-		c.copies = map[string][]string{}
+		c.copies, c.required = map[string][]string{}, map[string]int{}
 	}
 	for _, dataDir := range c.dataDirs {
 		dirs, _ := filepath.Glob(filepath.Join(dataDir, "shards", "*", "*")) // the pattern is valid
@@ -173,6 +175,16 @@ func (c *replicaChecker) discover() {
 			if !strings.Contains(name, ".removed") && !slices.Contains(c.copies[name], dir) {
 				c.copies[name] = append(c.copies[name], dir)
 			}
+		}
+	}
+	// A replica leaves a full disk, so a copy may disappear if one on another node has replaced it.
+	for name, required := range c.required {
+		present := slices.DeleteFunc(slices.Clone(c.copies[name]), func(dir string) bool {
+			_, err := os.Stat(dir)
+			return err != nil
+		})
+		if len(present) >= required {
+			c.copies[name] = present
 		}
 	}
 }
@@ -191,6 +203,9 @@ func (c *replicaChecker) awaitConvergence(ctx context.Context) error {
 		})
 		if err != nil {
 			return err
+		}
+		if goal > 0 && c.required[name] == 0 { // the replicas of an empty log may have no directories yet
+			c.required[name] = len(c.copies[name])
 		}
 	}
 	return nil

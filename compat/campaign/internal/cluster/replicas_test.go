@@ -79,3 +79,14 @@ func TestReplicaCheckerDetectsCopyLeftBehindByAMove(t *testing.T) {
 		expect(t, c.awaitConvergence(t.Context()), "")
 	})
 }
+
+func TestReplicaCheckerAcceptsACopyThatHasMoved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := replicaChecker{dataDirs: []string{writeLog(t, "=1"), writeLog(t, "=1")}}
+		expect(t, c.awaitConvergence(t.Context()), "")
+		expect(t, os.RemoveAll(c.dataDirs[0]), "")
+		expect(t, c.awaitConvergence(t.Context()), "ends at offset 0")
+		c.dataDirs = append(c.dataDirs, writeLog(t, "=1"))
+		expect(t, c.awaitConvergence(t.Context()), "")
+	})
+}
