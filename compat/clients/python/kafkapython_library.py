@@ -180,7 +180,9 @@ class Library:
         consumer.partitions_for_topic(req["topic"])
         try:
             while not stop.is_set():
-                got = consumer.poll(100)
+                # If a join completes between two polls, the library discards the result and joins again, which makes
+                # the group rebalance. A longer poll covers the first join even on a busy machine.
+                got = consumer.poll(100 if consumer.assignment() else 2000)
                 for records in got.values():
                     for m in records:
                         tracker.record(to_record(m))
