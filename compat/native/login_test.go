@@ -107,15 +107,41 @@ func (c terminal) login(flags, name, want string) {
 	c.t.Fatal(err)
 }
 
-func TestLoginWithIdentityProvider(t *testing.T) {
-	provider := exec.CommandContext(t.Context(), "node", filepath.Join(harness.ModuleDir(), "native/oidc/provider.js"))
-	issuer := awaitMatch(t, startWithOutput(t, provider), `^http://\S+`)
-	s := newServer(t, "FELIX_EXCHANGE_TOKEN_TTL_SECONDS=1")
-	admin, alice := terminal{t, s.devFile("felixctl.toml")}, terminal{t, filepath.Join(t.TempDir(), "config.toml")}
+// startWithProvider starts an identity provider and a server that trusts it. Alice has not logged in yet.
+func startWithProvider(t *testing.T, env ...string) (provider *exec.Cmd, issuer string, admin, alice terminal) {
+	t.Helper()
+	provider = exec.CommandContext(t.Context(), "node", filepath.Join(harness.ModuleDir(), "native/oidc/provider.js"))
+	issuer = awaitMatch(t, startWithOutput(t, provider), `^http://\S+`)
+	s := newServer(t, env...)
+	admin, alice = terminal{t, s.devFile("felixctl.toml")}, terminal{t, filepath.Join(t.TempDir(), "config.toml")}
 	admin.run("issuer add %s --audience felix --groups-claim groups", issuer)
 	admin.run("rbac policy add group:%s#devs namespace:default/default ns.manage", issuer)
 	alice.run("context add work --use --from %s", admin.config)
+	return provider, issuer, admin, alice
+}
 
+func TestEveryListenerRenewsARejectedLoginToken(t *testing.T) {
+	_, issuer, admin, alice := startWithProvider(t)
+	admin.run("topic create orders")
+	key := admin.run("key create")
+	admin.run("key activate %s", key)
+	alice.login("--client-id felix --scope groups --issuer "+issuer, "alice", "logged in")
+	commands := []string{"topic list", "schema ls", "produce --protocol native orders record"}
+	for _, command := range commands {
+		retired := key
+		key = admin.run("key create")
+		admin.run("key activate %s", key)
+		admin.run("key rm --yes %s", retired)
+		alice.run("%s", command)
+	}
+	admin.run("issuer revoke %s alice", issuer)
+	for _, command := range commands {
+		alice.fails(command, "run felixctl login")
+	}
+}
+
+func TestLoginWithIdentityProvider(t *testing.T) {
+	provider, issuer, admin, alice := startWithProvider(t, "FELIX_EXCHANGE_TOKEN_TTL_SECONDS=1")
 	flags := "--client-id felix --scope groups --issuer " + issuer
 	alice.login(flags, "mallory", "has no permissions")
 	alice.login(flags, "alice", "logged in as "+admin.run("issuer principal %s alice", issuer))

@@ -95,6 +95,23 @@ func (a *App) SaveLogin(ctx context.Context, l *Login, idToken, path string) err
 	return withLoginLock(ctx, path, func() error { return l.write(path) })
 }
 
+// UsesLogin reports whether broker tokens come from the login file.
+func (a *App) UsesLogin() bool {
+	return a.LoginFile != "" && a.Token == "" && a.TokenFile == "" && a.User == ""
+}
+
+// RenewLogin replaces the login's broker token, and returns the new one. Call it when a server has rejected the
+// token: either its signing key was retired, or the error explains that the login has ended.
+func (a *App) RenewLogin(ctx context.Context) (string, error) {
+	tokens := &loginTokens{app: a, audience: auth.AudienceBroker}
+	rejected, err := tokens.Token(ctx)
+	if err != nil {
+		return "", err
+	}
+	tokens.Invalidate(rejected)
+	return tokens.Token(ctx)
+}
+
 // loginTokens is a client.TokenSource that keeps the tokens in a login file fresh.
 type loginTokens struct {
 	app      *App

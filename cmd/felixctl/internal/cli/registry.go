@@ -25,6 +25,7 @@ var ErrNoRegistry = UsageErrorf("no schema registry is configured for this clust
 // Registry is a client of a schema registry. The caller must close it.
 type Registry struct {
 	*sr.Client
+	http      *http.Client
 	transport *http.Transport
 }
 
@@ -58,9 +59,13 @@ func (a *App) OpenRegistry(cmd *cobra.Command) (*Registry, error) {
 	if err := LoadTLSFiles(conf, kafka.CAFile, "ca-file", kafka.ClientCertFile, kafka.ClientKeyFile); err != nil {
 		return nil, err
 	}
-	return a.NewRegistry(cmp.Or(a.RegistryURL, defaultRegistryURL), conf, func(req *http.Request) error {
+	r, err := a.NewRegistry(cmp.Or(a.RegistryURL, defaultRegistryURL), conf, func(req *http.Request) error {
 		return identity.authenticateToRegistry(req, req.URL.Scheme == "https" && len(conf.Certificates) > 0)
 	})
+	if err == nil && identity.UsesLogin() {
+		r.http.Transport = loginRenewer{r.http.Transport, identity}
+	}
+	return r, err
 }
 
 func (a *App) authenticateToRegistry(req *http.Request, hasCertificate bool) error {
@@ -103,19 +108,21 @@ func (a *App) NewRegistry(list string, conf *tls.Config, authenticate func(*http
 		Proxy: http.ProxyFromEnvironment, DialContext: dialer.DialContext,
 		TLSClientConfig: conf, TLSHandshakeTimeout: dialer.Timeout,
 	}}
-	var warn sync.Once
-	r.Client, err = sr.NewClient(sr.URLs(addresses...), sr.UserAgent("felixctl"), sr.HTTPClient(&http.Client{
+	r.http = &http.Client{
 		Transport: busyRetrier{r.transport}, Timeout: a.Timeout,
 		// Do not follow redirects, which could leak the credential to another server.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-	}), sr.PreReq(func(req *http.Request) error {
+	}
+	var warn sync.Once
+	prepare := sr.PreReq(func(req *http.Request) error {
 		err := authenticate(req)
 		hasSecret := req.URL.User != nil || req.Header.Get("Authorization") != ""
 		if hasSecret && req.URL.Scheme == "http" && !isLoopback(req.URL.Hostname()) {
 			warn.Do(func() { a.Warnf("sending the credential to %s in clear text: use https", req.URL.Host) })
 		}
 		return err
-	}))
+	})
+	r.Client, err = sr.NewClient(sr.URLs(addresses...), sr.UserAgent("felixctl"), sr.HTTPClient(r.http), prepare)
 	return r, err
 }
 
@@ -159,13 +166,43 @@ func (b busyRetrier) RoundTrip(req *http.Request) (*http.Response, error) {
 			return nil, req.Context().Err()
 		case <-time.After(delay):
 		}
-		if req.GetBody != nil {
-			req = req.Clone(req.Context())
-			if req.Body, err = req.GetBody(); err != nil {
-				return nil, err
-			}
+		if req, err = cloneForRetry(req); err != nil {
+			return nil, err
 		}
 	}
+}
+
+// loginRenewer repeats a request once with a new token, if the registry has rejected that of the login.
+type loginRenewer struct {
+	next http.RoundTripper
+	app  *App
+}
+
+// RoundTrip implements http.RoundTripper.
+func (l loginRenewer) RoundTrip(req *http.Request) (*http.Response, error) {
+	resp, err := l.next.RoundTrip(req)
+	// A URL with its own credentials must not receive the login's token.
+	if err != nil || resp.StatusCode != http.StatusUnauthorized || req.URL.User != nil {
+		return resp, err
+	}
+	_ = resp.Body.Close()
+	token, err := l.app.RenewLogin(req.Context())
+	if err != nil {
+		return nil, err
+	}
+	if req, err = cloneForRetry(req); err != nil {
+		return nil, err
+	}
+	req.Header.Set("Authorization", "Bearer "+token)
+	return l.next.RoundTrip(req)
+}
+
+func cloneForRetry(req *http.Request) (_ *http.Request, err error) {
+	req = req.Clone(req.Context())
+	if req.GetBody != nil {
+		req.Body, err = req.GetBody()
+	}
+	return req, err
 }
 
 // RegistryError gives an error of a Registry its exit status and a message for the user. It returns other errors

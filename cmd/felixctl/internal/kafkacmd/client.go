@@ -136,6 +136,12 @@ func (a *app) ping(ctx context.Context, c *kafka.Client) error {
 	wait, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
 	err := c.Ping(wait)
+	if errors.Is(err, kerr.SaslAuthenticationFailed) && a.UsesLogin() {
+		if _, err := a.RenewLogin(ctx); err != nil {
+			return err
+		}
+		err = c.Ping(wait)
+	}
 	switch {
 	case err == nil:
 		return nil
