@@ -61,6 +61,7 @@ func newSite(t *testing.T) *site {
 	s.shell = append(s.shell, "env", "-i", "HOME="+home, "PATH="+home+":"+os.Getenv("PATH"), "bash", "-c")
 	for _, ip := range hosts {
 		s.check(netns.AddHost(ip, ip))
+		t.Cleanup(func() { s.check(netns.RemoveHost(ip)) })
 	}
 	return s
 }

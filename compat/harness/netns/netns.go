@@ -61,3 +61,8 @@ func AddHost(host, ip string) error {
 		"ip link add "+host+" type veth peer name eth0 netns "+host, "ip link set "+host+" master br0 up",
 		on+"ip addr add "+ip+"/24 dev eth0", on+"ip link set eth0 up", on+"ip link set lo up")
 }
+
+// RemoveHost undoes AddHost, so that the name and the address can be used again.
+func RemoveHost(host string) error {
+	return Run("ip link delete "+host, "ip netns delete "+host, "ip neighbour flush dev br0")
+}
