@@ -29,7 +29,7 @@ spec:
         {{- if $.Values.schemaRegistry.enabled }}
         - {port: 8081, protocol: TCP}
         {{- end }}
-        {{- if $.Values.httpAPI.enabled }}
+        {{- if dig "httpAPI" "enabled" false $.Values.AsMap }}
         - {port: 8082, protocol: TCP}
         {{- end }}
     {{- end }}

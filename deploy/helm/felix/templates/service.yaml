@@ -16,7 +16,7 @@ spec:
     {{- if .Values.schemaRegistry.enabled }}
     - {name: schemas, port: 8081}
     {{- end }}
-    {{- if .Values.httpAPI.enabled }}
+    {{- if dig "httpAPI" "enabled" false .Values.AsMap }}
     - {name: http-api, port: 8082}
     {{- end }}
     - {name: peer, port: 5001}

@@ -84,7 +84,7 @@ spec:
             - name: FELIX_SCHEMA_REGISTRY_LISTEN
               value: 0.0.0.0:8081
             {{- end }}
-            {{- if .Values.httpAPI.enabled }}
+            {{- if dig "httpAPI" "enabled" false .Values.AsMap }}
             - name: FELIX_HTTP_LISTEN
               value: 0.0.0.0:8082
             {{- end }}
@@ -120,7 +120,7 @@ spec:
             {{- if .Values.schemaRegistry.enabled }}
             - {name: schemas, containerPort: 8081}
             {{- end }}
-            {{- if .Values.httpAPI.enabled }}
+            {{- if dig "httpAPI" "enabled" false .Values.AsMap }}
             - {name: http-api, containerPort: 8082}
             {{- end }}
             - {name: peer, containerPort: 5001}
