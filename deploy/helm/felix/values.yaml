@@ -1,4 +1,4 @@
-# The image built from deploy/Dockerfile, such as registry.example.com/felix:0.2.0. Required.
+# The image built from deploy/Dockerfile, such as registry.example.com/felix:0.3.0-dev. Required.
 image: ""
 imagePullSecrets: []
 
