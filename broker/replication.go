@@ -75,7 +75,7 @@ func (b *Broker) initReplication() {
 	} else {
 		opts.LeaseValid, opts.LeaseDuration, opts.MaxLag = c.Lease.Valid, c.LeaseDuration, c.MaxLag
 		opts.MoveBytesPerSecond = c.MoveBytesPerSecond
-		opts.WakeSender = func(to ids.BrokerID, lane replica.Lane) { b.transport.Wake(to, lane) }
+		opts.WakeSender = func(to ids.BrokerID, lane replica.Lane, conn int) { b.transport.Wake(to, lane, conn) }
 		b.manager = replica.NewManager(opts)
 		self, _ := img.Node(b.opts.Self)
 		b.transport = transport.New(transport.Options{

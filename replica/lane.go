@@ -1,9 +1,15 @@
 package replica
 
-import "slices"
+import (
+	"hash/crc32"
+	"slices"
 
-// Lane is one of the independent message streams from one node to another. Each has its own connection and goroutines,
-// so that a shard that waits for a disk cannot delay the shards that need none (head-of-line blocking).
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// Lane is one of the independent message streams from one node to another. Each has its own connections and
+// goroutines, so that a shard that waits for a disk cannot delay the shards that need none (head-of-line
+// blocking).
 type Lane uint8
 
 const (
@@ -14,6 +20,23 @@ const (
 	// Lanes is the number of lanes.
 	Lanes
 )
+
+// MaxConnections is the largest number of connections of the Live lane to one peer. The CatchUp lane has one.
+const MaxConnections = 16
+
+// shardHash selects the connection of a shard's Live messages.
+type shardHash uint32
+
+// hashShard uses Fibonacci hashing (Knuth, TAOCP section 6.4). In a cluster of n nodes, each leads about every n-th
+// partition of a topic. A remainder could put all of those on one connection, and a random hash would be less even.
+func hashShard(id ids.ShardID) shardHash {
+	const goldenRatio = 0x9E3779B9
+	return shardHash(crc32.ChecksumIEEE(id.Topic[:]) + uint32(id.Partition)*goldenRatio)
+}
+
+func (h shardHash) connection(connections int32) int {
+	return int(uint64(h) * uint64(connections) >> 32)
+}
 
 // nextLane returns the lane for the next message of a leader that has completed its fence. draining is true if the link
 // needs the other lane, but must first wait for its acknowledgements on this one.

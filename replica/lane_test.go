@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/metadata"
 )
@@ -12,7 +13,7 @@ import (
 func TestLinkChangesLanesOnlyAfterItsMessagesAreAcknowledged(t *testing.T) {
 	s, m, _ := newScenario(t, metadata.ConsistencyQuorum, true)
 	leader, follower := m.leader(), s.node(2).process
-	pull := func(lane Lane) []Message { return leader.manager.Pull(2, lane, nil) }
+	pull := func(lane Lane) []Message { return leader.manager.Pull(2, lane, 0, nil) }
 	m.write()
 	s.require(len(pull(Live)) == 0, "the records for which the follower must create its log are on the live lane")
 	first := pull(CatchUp)
@@ -75,7 +76,7 @@ func TestLiveLaneDoesNoIOWhileAFollowerCatchesUp(t *testing.T) {
 	for range 200 {
 		for lane := range Lanes {
 			before := leader.fs.Calls()
-			messages := leader.manager.Pull(2, lane, nil)
+			messages := leader.manager.Pull(2, lane, 0, nil)
 			reads[lane] += leader.fs.Calls() - before
 			for i := range messages {
 				follower.receive(1, &messages[i])
@@ -115,6 +116,47 @@ func deliver(from, to *simProcess) {
 		msg.Transfer.Release()
 		for to.manager.RunJob() {
 			continue
+		}
+	}
+}
+
+func TestEachShardSendsOnOneConnectionAfterTheirNumberChanges(t *testing.T) {
+	s, m, _ := newScenario(t, metadata.ConsistencyQuorum, true)
+	const shards = 8
+	for range shards - 1 {
+		s.createTopic(metadata.ConsistencyQuorum, 3, true)
+	}
+	s.converge()
+	manager := m.leader().manager
+	for _, n := range []int{MaxConnections, 3, 1} {
+		manager.SetPeer(2, true) // leaves probes in the previous queues
+		manager.SetPeer(2, false)
+		manager.SetConnections(2, n)
+		manager.SetPeer(2, true)
+		probes := 0
+		for conn := range n {
+			for _, msg := range manager.Pull(2, Live, conn, nil) {
+				probes++
+				if want := hashShard(msg.Shard).connection(int32(n)); conn != want {
+					t.Errorf("%v uses connection %d of %d, want %d", msg.Shard, conn, n, want)
+				}
+			}
+		}
+		if probes != shards {
+			t.Errorf("%d probes on %d connections, want %d", probes, n, shards)
+		}
+	}
+}
+
+func TestPartitionsOfOneLeaderUseAllConnections(t *testing.T) {
+	const connections, each = 8, 8
+	for nodes := int32(1); nodes <= 16; nodes++ {
+		var counts [connections]int
+		for i := range int32(connections * each) {
+			counts[hashShard(ids.ShardID{Topic: ids.TopicID{1}, Partition: i * nodes}).connection(connections)]++
+		}
+		if slices.Min(counts[:]) < each/2 || slices.Max(counts[:]) > each*2 {
+			t.Errorf("%d nodes: %v", nodes, counts)
 		}
 	}
 }

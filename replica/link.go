@@ -15,6 +15,7 @@ type link struct {
 	peer    *peer
 	inPeer  list.Node[link] // guarded by peer.mu
 	sending [Lanes]queueEntry[link]
+	hash    shardHash
 	removed bool // no longer in shard.links
 
 	// From the latest metadata.
@@ -150,7 +151,7 @@ func (s *shard) setLinks(brokers []ids.BrokerID) {
 	})
 	for _, b := range brokers {
 		if b != s.self() && s.link(b) == nil {
-			l := &link{shard: s, broker: b, peer: s.m.peer(b), lag: outOfSync}
+			l := &link{shard: s, broker: b, peer: s.m.peer(b), hash: hashShard(s.id), lag: outOfSync}
 			l.peer.add(l)
 			l.reconnect()
 			s.links = append(s.links, l)

@@ -42,7 +42,9 @@ type Manager struct {
 type peer struct {
 	up     atomic.Bool
 	copies copyBucket
-	live   queue[link] // for the Live lane
+	// The Live lane has a queue for each of its connections.
+	live        [MaxConnections]queue[link]
+	connections atomic.Int32
 	// These share the CatchUp lane. Lagging followers have their own queue, so that they cannot starve those that
 	// commits wait for.
 	inSync, lagging queue[link]
@@ -169,6 +171,22 @@ func (m *Manager) SetPeer(peer ids.BrokerID, up bool) {
 	}
 }
 
+// SetConnections spreads the Live lane to a peer over n connections, from 1 to MaxConnections. The default is 1. The
+// peer must be down, and no Pull for that lane may be running.
+func (m *Manager) SetConnections(peer ids.BrokerID, n int) {
+	p := m.peer(peer)
+	p.connections.Store(int32(n))
+	// A link that stayed in a queue without a sender would never send again. No link is queued while the peer is down,
+	// and SetPeer queues them anew.
+	for i := range p.live {
+		for l := p.live[i].pop(); l != nil; l = p.live[i].pop() {
+			l.shard.mu.Lock()
+			l.sending[Live].queued = false
+			l.shard.mu.Unlock()
+		}
+	}
+}
+
 // SetHealth sets the node's health. Unless it is Healthy, the node hands over its shards.
 func (m *Manager) SetHealth(h Health) {
 	was := Health(m.health.Swap(uint32(h)))
@@ -220,7 +238,7 @@ func (m *Manager) leaseValid() bool {
 }
 
 // Receive processes a message and retains none of its memory. It writes to the page cache, and may open a log, so each
-// Lane needs its own calling goroutine. Satisfied waiters are added to done.
+// connection needs its own calling goroutine. Satisfied waiters are added to done.
 func (m *Manager) Receive(from ids.BrokerID, msg *Message, done *Completions) {
 	s := m.shard(msg.Shard)
 	if s == nil {
@@ -292,9 +310,12 @@ func (m *Manager) peer(b ids.BrokerID) *peer {
 	p = m.peers[b]
 	if p == nil {
 		p = new(peer)
+		p.connections.Store(1)
 		if m.opts.WakeSender != nil {
-			p.live.wake = func() { m.opts.WakeSender(b, Live) }
-			p.inSync.wake = func() { m.opts.WakeSender(b, CatchUp) }
+			for i := range p.live {
+				p.live[i].wake = func() { m.opts.WakeSender(b, Live, i) }
+			}
+			p.inSync.wake = func() { m.opts.WakeSender(b, CatchUp, 0) }
 			p.lagging.wake = p.inSync.wake
 		}
 		m.peers[b] = p

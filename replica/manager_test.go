@@ -99,7 +99,7 @@ func TestAppendsArePipelinedUpToTheWindow(t *testing.T) {
 	manager, sent := m.leader().manager, 0
 	for range 50 {
 		m.write()
-		for _, msg := range manager.Pull(2, Live, nil) {
+		for _, msg := range manager.Pull(2, Live, 0, nil) {
 			sent += msg.payloadBytes()
 			msg.Transfer.Release()
 		}
@@ -125,7 +125,7 @@ func TestLaggingFollowersDoNotStarveOthersOnTheCatchUpLane(t *testing.T) {
 		}
 	}
 	live.write() // the follower must create the log
-	if msgs := manager.Pull(2, CatchUp, nil); len(msgs) != 2 || msgs[0].Shard != live.id {
+	if msgs := manager.Pull(2, CatchUp, 0, nil); len(msgs) != 2 || msgs[0].Shard != live.id {
 		t.Errorf("pulled %d messages, want that of the live shard and one other", len(msgs))
 	}
 }

@@ -96,7 +96,7 @@ type ManagerOptions struct {
 
 	// These functions signal work for Pull, Proposals and RunJob. They are called with locks held, so they must neither
 	// block nor call the Manager.
-	WakeSender   func(peer ids.BrokerID, lane Lane)
+	WakeSender   func(peer ids.BrokerID, lane Lane, conn int)
 	WakeProposer func()
 	WakeWorker   func()
 

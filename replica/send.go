@@ -8,16 +8,16 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// Pull appends the messages for one lane to a peer to dst: at most a few hundred, with a few TransferBytes in total.
-// One goroutine per peer and lane calls it until it adds nothing, and releases each message's Transfer after sending.
-// For the CatchUp lane, it may read from disk.
+// Pull appends the messages for one connection to a peer to dst: at most a few hundred, with a few TransferBytes in
+// total. conn numbers the lane's connections from 0. One goroutine per connection calls Pull until it adds nothing, and
+// releases each message's Transfer after sending. For the CatchUp lane, it may read from disk.
 //
 // Messages are built only when they are pulled, so a busy connection coalesces appends and acknowledgements. Shards
 // take turns.
-func (m *Manager) Pull(peer ids.BrokerID, lane Lane, dst []Message) []Message {
+func (m *Manager) Pull(peer ids.BrokerID, lane Lane, conn int, dst []Message) []Message {
 	p := m.peer(peer)
 	if lane == Live {
-		return m.pullQueue(&p.live, lane, dst)
+		return m.pullQueue(&p.live[conn], lane, dst)
 	}
 	return m.pullQueue(&p.lagging, lane, m.pullQueue(&p.inSync, lane, dst))
 }
@@ -48,7 +48,7 @@ func (l *link) schedule() {
 		switch e := &l.sending[lane]; {
 		case e.queued || !l.wantsToSend(lane):
 		case lane == Live:
-			l.peer.live.push(l, e)
+			l.peer.live[l.hash.connection(l.peer.connections.Load())].push(l, e)
 		case l.catchingUp():
 			l.peer.lagging.push(l, e)
 		default:

@@ -111,7 +111,7 @@ func (n *simNode) start(fate diskFate) {
 	p.manager = NewManager(ManagerOptions{
 		Self: n.broker, Storage: p, LeaseDuration: simTiming.Lease(), MaxLag: 2 * time.Second, TransferBytes: 300,
 		LeaseValid: func() bool { return s.now < p.leaseEnd },
-		WakeSender: func(b ids.BrokerID, lane Lane) {
+		WakeSender: func(b ids.BrokerID, lane Lane, _ int) {
 			p.wake(&p.peer(b).sending[lane], func() bool { return p.send(b, lane) })
 		},
 		WakeProposer: func() { p.wake(&p.proposing, p.propose) },
@@ -268,12 +268,12 @@ func (p *simProcess) propose() bool {
 
 // pull returns the next messages of all lanes.
 func (p *simProcess) pull(to ids.BrokerID) []Message {
-	return p.manager.Pull(to, CatchUp, p.manager.Pull(to, Live, nil))
+	return p.manager.Pull(to, CatchUp, 0, p.manager.Pull(to, Live, 0, nil))
 }
 
 func (p *simProcess) send(to ids.BrokerID, lane Lane) (more bool) {
 	s, receiver := p.sim, p.sim.node(to).process
-	for _, msg := range p.manager.Pull(to, lane, nil) {
+	for _, msg := range p.manager.Pull(to, lane, 0, nil) {
 		var data []byte
 		for _, c := range msg.Transfer.Chunks {
 			data = append(data, c.Data...)
@@ -288,7 +288,7 @@ func (p *simProcess) send(to ids.BrokerID, lane Lane) (more bool) {
 	}
 	queues := p.manager.peer(to)
 	if lane == Live {
-		return queues.live.len() > 0
+		return queues.live[0].len() > 0
 	}
 	return queues.inSync.len()+queues.lagging.len() > 0
 }

@@ -1,12 +1,15 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
 	"net/http/pprof"
+	"net/url"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -80,6 +83,7 @@ func newAdminServer(reg *prometheus.Registry, m *metrics, logger *zap.Logger, lo
 		// Enabled only on loopback, because profiles expose internals and cost CPU time.
 		mux.HandleFunc("GET /debug/pprof/", pprof.Index)
 		mux.HandleFunc("GET /debug/pprof/cmdline", pprof.Cmdline)
+		mux.HandleFunc("GET /debug/pprof/mutex", serveMutexProfile)
 		mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
 		mux.HandleFunc("GET /debug/pprof/symbol", pprof.Symbol)
 		mux.HandleFunc("POST /debug/pprof/symbol", pprof.Symbol)
@@ -91,6 +95,25 @@ func newAdminServer(reg *prometheus.Registry, m *metrics, logger *zap.Logger, lo
 		ErrorLog:       httpserver.ErrorLog(logger, zap.DebugLevel),
 	}
 	return a
+}
+
+// mutexProfiling is held during a profile, because the sampling rate applies to the whole process.
+var mutexProfiling sync.Mutex
+
+// serveMutexProfile records contention on locks for the requested seconds, by default 30. Sampling costs CPU time, so
+// it is off at other times.
+func serveMutexProfile(w http.ResponseWriter, r *http.Request) {
+	if !mutexProfiling.TryLock() {
+		writeText(w, http.StatusConflict, "another profile of locks is running: wait for it to end")
+		return
+	}
+	defer mutexProfiling.Unlock()
+	const eventsPerSample = 5
+	previous := runtime.SetMutexProfileFraction(eventsPerSample)
+	defer runtime.SetMutexProfileFraction(previous)
+	r = r.Clone(r.Context())
+	r.Form = url.Values{"seconds": {cmp.Or(r.URL.Query().Get("seconds"), "30")}}
+	pprof.Handler("mutex").ServeHTTP(w, r)
 }
 
 // scrapeLog adapts the node's logger to promhttp.Logger.

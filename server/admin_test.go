@@ -6,8 +6,10 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"runtime"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"go.uber.org/zap"
 
@@ -105,4 +107,25 @@ func TestHealthReportsFullDisk(t *testing.T) {
 	if a.serveHealth(w, nil); w.Code != http.StatusServiceUnavailable {
 		t.Errorf("got %d %q, want 503", w.Code, w.Body)
 	}
+}
+
+func TestLocksAreSampledOnlyDuringAProfile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		reg := newRegistry()
+		handler := newAdminServer(reg.Registry, newMetrics(reg), zap.NewNop(), true).server.Handler
+		profile := func() int {
+			w := httptest.NewRecorder()
+			handler.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), "GET", "http://localhost/debug/pprof/mutex", nil))
+			return w.Code
+		}
+		before, first := runtime.SetMutexProfileFraction(-1), make(chan int)
+		go func() { first <- profile() }()
+		synctest.Wait()
+		if rate, second := runtime.SetMutexProfileFraction(-1), profile(); rate == 0 || second != 409 {
+			t.Errorf("during a profile, the sampling rate is %d and a second one gets status %d", rate, second)
+		}
+		if status, rate := <-first, runtime.SetMutexProfileFraction(-1); status != 200 || rate != before {
+			t.Errorf("got status %d, and then the sampling rate %d", status, rate)
+		}
+	})
 }

@@ -76,8 +76,10 @@ var benchmarks = []benchmark{
 	{"http", (*bench).httpAPI, false},
 }
 
-// optionalBenchmarks take a long time and much disk space. They run only if -bench names them without a wildcard.
+// optionalBenchmarks take a long time and much disk space, or need strace. They run only if -bench names them without a
+// wildcard.
 var optionalBenchmarks = []benchmark{
+	{"replication", (*bench).replication, false},
 	{"storage", (*bench).storage, false},
 	{"tiered", (*bench).tiered, false},
 }
@@ -91,7 +93,7 @@ func (b *bench) flags(root string) *flag.FlagSet {
 			return nil
 		})
 	}
-	list("bench", &b.patterns, "benchmarks or scenarios, such as produce,cache/tcp/*-1 (default all but storage, tiered)")
+	list("bench", &b.patterns, "benchmarks or scenarios, such as produce,cache/tcp/*-1 (default all but the optional)")
 	list("servers", &b.servers, "servers, such as kafka,felix (default all but the optional ones)")
 	fs.IntVar(&b.trials, "trials", 5, "trials per server")
 	fs.IntVar(&b.repeats, "repeats", 2, "maximum repetitions of a trial with too much steal time")

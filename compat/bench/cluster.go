@@ -228,14 +228,14 @@ func (c *cluster) createTopic(ctx context.Context, partitions, leaders int) (str
 	return c.createTopicWith(ctx, partitions, leaders, min(clusterNodes, len(c.Nodes)), nil)
 }
 
-// createTopicWith is like createTopic, with replicas on the first factor nodes and the given configs.
+// createTopicWith is like createTopic, with the given replication factor and configs.
 func (c *cluster) createTopicWith(
 	ctx context.Context, partitions, leaders, factor int, configs map[string]string,
 ) (string, error) {
 	c.topics++
 	t := kmsg.CreateTopicsRequestTopic{Topic: "bench" + strconv.Itoa(c.topics), NumPartitions: -1, ReplicationFactor: -1}
 	for p := range partitions {
-		replicas := slices.Concat(c.brokerIDs[p%leaders:factor], c.brokerIDs[:p%leaders])
+		replicas := slices.Concat(c.brokerIDs[p%leaders:max(factor, leaders)], c.brokerIDs[:p%leaders])[:factor]
 		t.ReplicaAssignment = append(t.ReplicaAssignment,
 			kmsg.CreateTopicsRequestTopicReplicaAssignment{Partition: int32(p), Replicas: replicas})
 	}

@@ -31,13 +31,29 @@ type hello struct {
 	Node     ids.NodeID `json:"node"`
 	Service  string     `json:"service,omitempty"` // set by the dialer
 	Addr     string     `json:"addr,omitempty"`    // the dialer's advertised address
+	// Features lists the extensions of services that the sender supports; see Transport.EnableFeature.
+	Features []string `json:"features,omitempty"`
 	// The listener sets these fields to reject the connection. Reason is a key of reasons.
 	Reason string `json:"reason,omitempty"`
 	Error  string `json:"error,omitempty"`
 }
 
 func (t *Transport) hello() hello {
-	return hello{Protocol: protocol, Cluster: t.ClusterID(), Node: t.opts.Node}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return hello{Protocol: protocol, Cluster: t.clusterID, Node: t.opts.Node, Features: t.features}
+}
+
+// EnableFeature announces an extension of a service on all later connections. Call it before Listen and Dial.
+func (t *Transport) EnableFeature(name string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.features = append(t.features, name)
+}
+
+// HasFeature reports whether both ends announced a feature on this connection. Both get the same result.
+func (c *Conn) HasFeature(name string) bool {
+	return slices.Contains(c.features, name) && slices.Contains(c.remote.Features, name)
 }
 
 func writeHello(w io.Writer, h hello) error {
@@ -221,6 +237,7 @@ func (t *Transport) clientHandshake(ctx context.Context, c *Conn, node ids.NodeI
 	}
 	local := t.hello()
 	local.Service, local.Addr = service, t.Addr()
+	c.features = local.Features
 	if err := writeHello(c, local); err != nil {
 		return err
 	}
@@ -251,10 +268,11 @@ func (t *Transport) serverHandshake(ctx context.Context, c *Conn) (serve func(*C
 	if c.remote, err = readHello(c); err != nil {
 		return nil, err
 	}
-	local := t.hello()
 	t.mu.Lock()
 	serve = t.services[c.remote.Service]
 	t.mu.Unlock()
+	local := t.hello() // after the lookup, so that it has the features of a service that has just started
+	c.features = local.Features
 	if err = t.authenticate(c, c.remote.Node, x509.ExtKeyUsageClientAuth); err == nil {
 		err = t.checkProtocol(c.remote.Node, c.remote.Protocol)
 	}

@@ -30,6 +30,8 @@ const (
 	acceptRetryDelay = 50 * time.Millisecond
 	// defaultMaxConnections suffices for 250 nodes, each of which opens at most eight, besides those of Raft.
 	defaultMaxConnections = 2048
+	// defaultMaxConnectionsPerIP suffices for eight nodes behind one address, with 32 parallel connections in total.
+	defaultMaxConnectionsPerIP = 96
 	// rejectionLogInterval limits the log rate, because a misconfigured node reconnects continuously.
 	rejectionLogInterval = 10 * time.Second
 	// selfServicePrefix starts the random service name of CheckAdvertisedAddr.
@@ -62,7 +64,7 @@ type Options struct {
 	Memory *budget.Budget
 
 	MaxConnections      int           // inbound; default 2048
-	MaxConnectionsPerIP int           // inbound, except from loopback; default 64
+	MaxConnectionsPerIP int           // inbound, except from loopback; default 96
 	HandshakeTimeout    time.Duration // default 5 s
 
 	// DialContext replaces the TCP dialer in tests.
@@ -91,6 +93,7 @@ type Transport struct {
 	mu          sync.Mutex
 	revocations map[ids.NodeID]time.Time
 	clusterID   string
+	features    []string               // append-only
 	services    map[string]func(*Conn) // each function takes ownership of the connection, and may block
 	conns       map[*Conn]struct{}
 	clients     map[destination]*client
@@ -112,7 +115,8 @@ func Serve(ln net.Listener, opts Options) (*Transport, error) {
 		opts: opts, ln: ln, clusterID: opts.ClusterID, metrics: newMetrics(opts.Registerer),
 		logger: logsample.New(cmp.Or(opts.Logger, zap.NewNop()).Named("peer"), 2, rejectionLogInterval),
 		limiter: connlimit.New(connlimit.Options{
-			Max: cmp.Or(opts.MaxConnections, defaultMaxConnections), MaxPerIP: cmp.Or(opts.MaxConnectionsPerIP, 64),
+			Max:            cmp.Or(opts.MaxConnections, defaultMaxConnections),
+			MaxPerIP:       cmp.Or(opts.MaxConnectionsPerIP, defaultMaxConnectionsPerIP),
 			ExemptLoopback: true,
 		}),
 		services: map[string]func(*Conn){}, conns: map[*Conn]struct{}{}, clients: map[destination]*client{},

@@ -243,7 +243,7 @@ func TestReadWaitsForAQuorumToConfirmTheLeader(t *testing.T) {
 		f.log.Assign(metadata.Partition{Leader: 1, Epoch: f.log.Replica.Epoch() + 1, Replicas: []ids.BrokerID{1, 2, 3}})
 		f.log.Manager.SetPeer(2, true)
 		first := f.read()
-		ack := f.log.Manager.Pull(2, replica.Live, nil)[0]
+		ack := f.log.Manager.Pull(2, replica.Live, 0, nil)[0]
 		ack.Type = replica.MsgState
 		second := f.read()
 		f.wantPending(first, second)

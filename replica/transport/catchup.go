@@ -5,6 +5,8 @@ import (
 	"context"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/replica"
 )
@@ -18,8 +20,22 @@ const catchUpIdleTime = 5 * time.Second
 // lost messages like any others.
 func (l *link) sendCatchUp() {
 	for l.ctx.Err() == nil {
-		if messages := l.pull(l.ctx, replica.CatchUp, nil); len(messages) > 0 {
+		if messages := l.pullCatchUp(l.ctx, nil); len(messages) > 0 {
 			l.reportClosed(l.sendUntilIdle(messages))
+		}
+	}
+}
+
+// pullCatchUp appends the next messages to the empty slice dst. It waits until there are any, or until ctx is done.
+func (l *link) pullCatchUp(ctx context.Context, dst []replica.Message) []replica.Message {
+	for {
+		if dst = l.t.opts.Manager.Pull(l.node.Broker, replica.CatchUp, 0, dst); len(dst) > 0 {
+			return dst
+		}
+		select {
+		case <-l.pending[replica.CatchUp][0]:
+		case <-ctx.Done():
+			return dst
 		}
 	}
 }
@@ -51,7 +67,7 @@ func (l *link) sendUntilIdle(messages []replica.Message) error {
 			return err
 		}
 		idle, stop := context.WithTimeout(ctx, catchUpIdleTime)
-		messages = l.pull(idle, replica.CatchUp, messages[:0])
+		messages = l.pullCatchUp(idle, messages[:0])
 		stop()
 	}
 	return nil
@@ -66,6 +82,10 @@ func (l *link) receiveCatchUp(c *peer.Conn) {
 	}
 	if slot := &l.inbound[replica.CatchUp]; slot.acquire(l.ctx, c) {
 		defer slot.release()
-		l.reportClosed(l.exchange(c, nil))
+		defer l.buffer(c)()
+		g, ctx := errgroup.WithContext(l.ctx)
+		defer closeWhenDone(ctx, c)()
+		l.newStream(c, replica.CatchUp, 0).start(ctx, g)
+		l.reportClosed(g.Wait())
 	}
 }

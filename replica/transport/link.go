@@ -14,30 +14,34 @@ import (
 
 	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/logsample"
 	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 )
 
 const (
-	minRedialDelay   = 5 * time.Millisecond
-	maxRedialDelay   = 250 * time.Millisecond
-	handshakeTimeout = 5 * time.Second
+	minRedialDelay     = 5 * time.Millisecond
+	maxRedialDelay     = 250 * time.Millisecond
+	handshakeTimeout   = 5 * time.Second
+	failureLogInterval = 10 * time.Second
 )
 
 // link holds the connections to one incarnation of another broker.
 type link struct {
-	t      *Transport
-	node   metadata.Node
-	logger *zap.Logger
-	ctx    context.Context
-	cancel context.CancelFunc
-	wg     sync.WaitGroup
+	t       *Transport
+	node    metadata.Node
+	logger  *zap.Logger
+	sampled *zap.Logger // for failures that recur with each attempt to connect
+	ctx     context.Context
+	cancel  context.CancelFunc
+	wg      sync.WaitGroup
 
-	pending [replica.Lanes]chan struct{} // the manager has messages
+	pending [replica.Lanes][]chan struct{} // the manager has messages for a connection
 	pingDue chan struct{}
 
-	inbound [replica.Lanes]slot // the connections from which messages are received
+	inbound  [replica.Lanes]slot    // the connections from which messages are received
+	accepted atomic.Pointer[bundle] // the latest that the peer has begun to open
 
 	stateMu              sync.Mutex
 	connected, suspected bool
@@ -48,7 +52,7 @@ type link struct {
 	refused atomic.Bool               // the latest attempt to connect found no process at the peer's address
 }
 
-// slot admits one connection at a time.
+// slot admits one connection at a time. The first connection of a bundle holds it for all.
 type slot struct {
 	latest atomic.Pointer[peer.Conn]
 	inUse  chan struct{} // semaphore
@@ -74,14 +78,19 @@ func (t *Transport) startLink(ctx context.Context, n metadata.Node) *link {
 		t: t, node: n, logger: t.opts.Logger.With(zap.String("node", string(n.ID))),
 		pingDue: make(chan struct{}, 1),
 	}
-	for lane := range replica.Lanes {
-		l.pending[lane], l.inbound[lane].inUse = make(chan struct{}, 1), make(chan struct{}, 1)
+	for lane, connections := range [...]int{replica.Live: replica.MaxConnections, replica.CatchUp: 1} {
+		l.inbound[lane].inUse = make(chan struct{}, 1)
+		for range connections {
+			l.pending[lane] = append(l.pending[lane], make(chan struct{}, 1))
+		}
 	}
+	t.opts.Metrics.setConnections(n.ID, 0)
+	l.sampled = logsample.New(l.logger, 1, failureLogInterval)
 	l.ctx, l.cancel = context.WithCancel(ctx)
 	l.wg.Go(func() { l.redial(pingService, l.sendPings) })
 	l.wg.Go(l.sendCatchUp)
 	if l.dials() {
-		l.wg.Go(func() { l.redial(dataService, l.serveData) })
+		l.wg.Go(func() { l.redial(dataService, func(c *peer.Conn) { l.reportClosed(l.dialBundle(c)) }) })
 	}
 	return l
 }
@@ -93,9 +102,10 @@ func (l *link) stop() {
 	for lane := range l.inbound {
 		l.inbound[lane].inUse <- struct{}{}
 	}
+	l.t.opts.Metrics.forget(l.node.ID)
 }
 
-// dials reports whether this end opens the data connection.
+// dials reports whether this end opens the connections of the Live lane.
 func (l *link) dials() bool { return l.t.opts.Self.Broker < l.node.Broker }
 
 // redial calls use with one connection after another until the link stops. use must close the connection.
@@ -201,44 +211,48 @@ func (l *link) setSuspected(suspected bool) {
 	}
 }
 
-// serveData replaces the link's data connection with c and uses it until it fails.
-func (l *link) serveData(c *peer.Conn) {
-	defer closeWhenDone(l.ctx, c)()
-	if err := l.handshake(c, l.dials()); err != nil {
-		l.reportClosed(err)
-		return
-	}
-	if !l.inbound[replica.Live].acquire(l.ctx, c) {
-		return
-	}
-	defer l.inbound[replica.Live].release()
-	l.setConnected(true)
-	defer l.setConnected(false)
-	l.reportClosed(l.exchange(c, l.sendLive))
-}
-
 var errSuperseded = errors.New("another process has registered with the same node id")
 
 // handshake exchanges incarnations, so that a replaced process cannot acknowledge records for its successor.
 func (l *link) handshake(c *peer.Conn, dialed bool) error {
 	var remote uint64
-	first := func() error { return binary.Write(c, binary.BigEndian, l.t.opts.Self.Incarnation) }
-	second := func() error { return binary.Read(c, binary.BigEndian, &remote) }
+	first := func() error { return writeHandshake(c, l.t.opts.Self.Incarnation) }
+	second := func() error { return readHandshake(c, &remote) }
 	if !dialed {
 		first, second = second, first
 	}
-	err := errors.Join(c.SetDeadline(time.Now().Add(handshakeTimeout)), first(), second(), c.SetDeadline(time.Time{}))
+	err := first()
+	if err == nil {
+		err = second()
+	}
 	if err == nil && remote < l.node.Incarnation {
 		return fmt.Errorf("incarnation %d: %w", remote, errSuperseded)
 	}
 	return err
 }
 
+// writeHandshake sends a value of fixed size within handshakeTimeout.
+func writeHandshake(c *peer.Conn, value any) error {
+	deadline := time.Now().Add(handshakeTimeout)
+	return errors.Join(c.SetDeadline(deadline), binary.Write(c, binary.BigEndian, value), c.SetDeadline(time.Time{}))
+}
+
+// readHandshake is the counterpart of writeHandshake.
+func readHandshake(c *peer.Conn, value any) error {
+	deadline := time.Now().Add(handshakeTimeout)
+	return errors.Join(c.SetDeadline(deadline), binary.Read(c, binary.BigEndian, value), c.SetDeadline(time.Time{}))
+}
+
 func (l *link) reportClosed(err error) {
-	if errors.Is(err, peer.ErrMalformed) || errors.Is(err, errSuperseded) {
+	switch {
+	case errors.Is(err, peer.ErrMalformed), errors.Is(err, errSuperseded):
 		l.t.opts.Metrics.rejected.Inc()
 		l.logger.Warn("replication connection rejected", zap.Error(err))
-		return
+	case errors.Is(err, errSilent), errors.Is(err, errIncomplete):
+		l.t.opts.Metrics.stalls.Inc()
+		l.sampled.Warn("reconnecting for replication; if this recurs, check that node and any firewall or proxy in between",
+			zap.Error(err))
+	default:
+		l.logger.Debug("replication connection closed", zap.Error(err))
 	}
-	l.logger.Debug("replication connection closed", zap.Error(err))
 }

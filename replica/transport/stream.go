@@ -6,6 +6,9 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"strconv"
+	"sync/atomic"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -24,25 +27,96 @@ const (
 	completionQueueLength = 64
 	// messagesPerCompletion limits how long waiters are collected while messages keep arriving.
 	messagesPerCompletion = 256
+
+	heartbeatInterval  = time.Second
+	maxSilentIntervals = 5
 )
 
-// exchange receives messages until c fails, and runs send meanwhile unless it is nil. Waiters are notified on a third
-// goroutine, because their callbacks read logs and encode responses, which would delay every shard that shares the
-// connection.
-func (l *link) exchange(c *peer.Conn, send func(context.Context, *peer.Conn) error) error {
-	defer l.buffer(c)()
-	g, ctx := errgroup.WithContext(l.ctx)
-	defer closeWhenDone(ctx, c)()
+var errSilent = errors.New("a connection has delivered neither messages nor heartbeats")
+
+// stream receives the messages of one connection. On the Live lane, it also sends.
+type stream struct {
+	link  *link
+	conn  *peer.Conn
+	lane  replica.Lane
+	index int // among the lane's connections
+
+	heartbeatDue chan struct{}
+	reads        atomic.Uint64 // incremented before and after each read, and therefore odd during one
+
+	receiving, sending, notifying busyTimer
+}
+
+func (l *link) newStream(c *peer.Conn, lane replica.Lane, index int) *stream {
+	s := &stream{link: l, conn: c, lane: lane, index: index, heartbeatDue: make(chan struct{}, 1)}
+	busy, node, name := l.t.opts.Metrics.busy, string(l.node.ID), "catch-up"
+	if lane == replica.Live {
+		name = strconv.Itoa(index)
+		s.sending.seconds = busy.WithLabelValues(node, name, "sender")
+	}
+	s.receiving.seconds = busy.WithLabelValues(node, name, "receiver")
+	s.notifying.seconds = busy.WithLabelValues(node, name, "notifier")
+	return s
+}
+
+// start runs the stream's goroutines in g. The caller must close the connection when ctx is done.
+func (s *stream) start(ctx context.Context, g *errgroup.Group) {
 	completions := make(chan replica.Completions, completionQueueLength)
-	r := &receiver{link: l, r: bufio.NewReaderSize(c, recordBytes), completions: completions}
+	r := &receiver{link: s.link, r: bufio.NewReaderSize(s, recordBytes), busy: &s.receiving, completions: completions}
 	g.Go(r.run)
-	if send != nil {
-		g.Go(func() error { return send(ctx, c) })
+	// Waiters are notified on their own goroutine, because their callbacks read logs and encode responses, which would
+	// delay every shard that shares the connection.
+	g.Go(func() error {
+		for done := range completions {
+			s.notifying.start()
+			done.Notify()
+			s.notifying.stop()
+		}
+		return nil
+	})
+	g.Go(func() error { return s.watch(ctx) })
+	if s.lane == replica.Live {
+		g.Go(func() error { return s.send(ctx) })
 	}
-	for done := range completions {
-		done.Notify()
+}
+
+// Read reads from the connection, and records the progress for watch.
+func (s *stream) Read(p []byte) (int, error) {
+	s.reads.Add(1)
+	defer s.reads.Add(1)
+	return s.conn.Read(p)
+}
+
+// watch updates the metrics and requests heartbeats. It returns errSilent if the connection stalls. Pings use another
+// connection and cannot show that, and neither can TCP's timeouts if a proxy acknowledges the data.
+func (s *stream) watch(ctx context.Context) error {
+	hasHeartbeats := s.lane == replica.Live && s.conn.HasFeature(parallelFeature)
+	// Silence is counted in ticks, so a pause of this process does not count.
+	ticker := time.NewTicker(heartbeatInterval)
+	defer ticker.Stop()
+	var previous uint64
+	for silent := 0; silent < maxSilentIntervals; {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-ticker.C:
+		}
+		s.receiving.publish()
+		s.sending.publish()
+		s.notifying.publish()
+		if !hasHeartbeats {
+			continue
+		}
+		wake(s.heartbeatDue)
+		// A receiver that waits for its own disk is not reading, and that says nothing about the connection.
+		reads := s.reads.Load()
+		if inSameRead := reads == previous && reads%2 == 1; inSameRead {
+			silent++
+		} else {
+			previous, silent = reads, 0
+		}
 	}
-	return g.Wait()
+	return errSilent
 }
 
 // buffer prepares c for messages, and returns a function that releases the memory.
@@ -52,32 +126,28 @@ func (l *link) buffer(c *peer.Conn) (release func()) {
 	return func() { l.t.opts.Memory.Release(connectionBytes) }
 }
 
-// sendLive writes the messages of the Live lane to c.
-func (l *link) sendLive(ctx context.Context, c *peer.Conn) error {
-	w := bufio.NewWriterSize(c, recordBytes)
+// send writes messages and heartbeats until the connection fails.
+func (s *stream) send(ctx context.Context) (err error) {
+	l, w := s.link, bufio.NewWriterSize(s.conn, recordBytes)
 	var messages []replica.Message
-	for {
-		if messages = l.pull(ctx, replica.Live, messages[:0]); len(messages) == 0 {
-			return ctx.Err()
+	s.sending.start()
+	for err == nil {
+		messages = l.t.opts.Manager.Pull(l.node.Broker, s.lane, s.index, messages[:0])
+		if len(messages) > 0 {
+			err = l.write(s.conn, w, messages)
+			continue
 		}
-		if err := l.write(c, w, messages); err != nil {
-			return err
-		}
-	}
-}
-
-// pull appends a lane's next messages to the empty slice dst. It waits until there are any, or until ctx is done.
-func (l *link) pull(ctx context.Context, lane replica.Lane, dst []replica.Message) []replica.Message {
-	for {
-		if dst = l.t.opts.Manager.Pull(l.node.Broker, lane, dst); len(dst) > 0 {
-			return dst
-		}
+		s.sending.stop()
 		select {
-		case <-l.pending[lane]:
+		case <-l.pending[s.lane][s.index]:
+		case <-s.heartbeatDue:
+			err = errors.Join(peer.WriteFrame(w), w.Flush(), s.conn.Flush())
 		case <-ctx.Done():
-			return dst
+			err = ctx.Err()
 		}
+		s.sending.start()
 	}
+	return err
 }
 
 // write sends messages through w, the buffer of c, with one flush. It releases them.
@@ -117,6 +187,7 @@ func writeMessage(w *bufio.Writer, m *replica.Message) {
 type receiver struct {
 	link        *link
 	r           *bufio.Reader
+	busy        *busyTimer
 	completions chan<- replica.Completions
 	done        replica.Completions
 
@@ -130,6 +201,9 @@ func (r *receiver) run() error {
 	defer close(r.completions)
 	defer r.complete()
 	for n := 1; ; n++ {
+		if err := r.awaitMessage(); err != nil {
+			return err
+		}
 		if err := r.receive(); err != nil {
 			return err
 		}
@@ -137,6 +211,17 @@ func (r *receiver) run() error {
 			r.complete()
 		}
 	}
+}
+
+// awaitMessage waits for the first byte of the next message. At all other times, the receiver counts as busy.
+func (r *receiver) awaitMessage() error {
+	if r.r.Buffered() > 0 {
+		return nil
+	}
+	r.busy.stop()
+	defer r.busy.start()
+	_, err := r.r.Peek(1)
+	return err
 }
 
 // complete queues the satisfied waiters for notification.
@@ -151,6 +236,9 @@ func (r *receiver) receive() (err error) {
 	opts, m := &r.link.t.opts, &r.message
 	if r.header, err = peer.ReadFrame(r.r, r.header, maxHeaderBytes); err != nil {
 		return err
+	}
+	if len(r.header) == 0 {
+		return nil // a heartbeat
 	}
 	size, err := parseHeader(r.header, m, opts.MaxPayloadBytes)
 	if err != nil {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"io"
 	"net"
+	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -34,7 +35,8 @@ const (
 // Manager is the part of *replica.Manager that a Transport drives.
 type Manager interface {
 	SetPeer(peer ids.BrokerID, up bool)
-	Pull(peer ids.BrokerID, lane replica.Lane, dst []replica.Message) []replica.Message
+	SetConnections(peer ids.BrokerID, n int)
+	Pull(peer ids.BrokerID, lane replica.Lane, conn int, dst []replica.Message) []replica.Message
 	Receive(from ids.BrokerID, msg *replica.Message, done *replica.Completions)
 }
 
@@ -51,6 +53,7 @@ type Options struct {
 	// Hung reports that the node cannot make progress. It then ignores pings, so that its peers replace it.
 	Hung func() bool
 
+	Cores           int // determines the number of connections; default GOMAXPROCS
 	MaxPayloadBytes int // at least peer.MaxMessageBytes, which is the default
 	Pool            *buf.Pool
 	Memory          *budget.Budget
@@ -73,6 +76,7 @@ type Transport struct {
 func New(opts Options) *Transport {
 	opts.PingInterval = cmp.Or(opts.PingInterval, DefaultPingInterval)
 	opts.SuspectAfter = cmp.Or(opts.SuspectAfter, DefaultSuspectAfter)
+	opts.Cores = cmp.Or(opts.Cores, runtime.GOMAXPROCS(0))
 	opts.MaxPayloadBytes = max(opts.MaxPayloadBytes, peer.MaxMessageBytes)
 	return &Transport{
 		opts: opts, changed: make(chan struct{}, 1), links: map[ids.BrokerID]*link{},
@@ -88,12 +92,12 @@ func (t *Transport) SetNodes(nodes []metadata.Node) {
 	wake(t.changed)
 }
 
-// Wake signals that the manager has messages for a broker. It does not block.
-func (t *Transport) Wake(to ids.BrokerID, lane replica.Lane) {
+// Wake signals that the manager has messages for a connection to a broker. It does not block.
+func (t *Transport) Wake(to ids.BrokerID, lane replica.Lane, conn int) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	if l := t.links[to]; l != nil {
-		wake(l.pending[lane])
+		wake(l.pending[lane][conn])
 	}
 }
 
@@ -108,6 +112,7 @@ func wake(c chan<- struct{}) {
 func (t *Transport) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
+	t.opts.Peers.EnableFeature(parallelFeature)
 	t.updateLinks(ctx)
 	wg.Go(func() { serve(ctx, t.opts.Peers.Listen(dataService), t.acceptData) })
 	wg.Go(func() { serve(ctx, t.opts.Peers.Listen(catchUpService), t.acceptCatchUp) })
@@ -222,7 +227,7 @@ func (t *Transport) linkOf(c *peer.Conn) *link {
 
 func (t *Transport) acceptData(c *peer.Conn) {
 	if l := t.linkOf(c); l != nil && !l.dials() {
-		l.serveData(c)
+		l.reportClosed(l.acceptBundle(c))
 	}
 }
 

@@ -34,11 +34,23 @@ type endpoint struct {
 	received             atomic.Int64 // payload bytes
 	catchUp              chan replica.Message
 	transport            *Transport
+
+	connections, connects atomic.Int64
+	live                  [replica.MaxConnections]chan replica.Message
+	disk                  chan struct{} // a MsgReset blocks its receiver until this is closed
+}
+
+func (e *endpoint) SetConnections(_ ids.BrokerID, n int) {
+	e.connections.Store(int64(n))
+	e.connects.Add(1)
 }
 
 func (e *endpoint) SetPeer(_ ids.BrokerID, up bool) { e.up.Store(up) }
 
-func (e *endpoint) Pull(_ ids.BrokerID, lane replica.Lane, dst []replica.Message) []replica.Message {
+func (e *endpoint) Pull(_ ids.BrokerID, lane replica.Lane, conn int, dst []replica.Message) []replica.Message {
+	if lane == replica.Live && len(e.live[conn]) > 0 {
+		return append(dst, <-e.live[conn])
+	}
 	if lane == replica.CatchUp && len(e.catchUp) > 0 {
 		return append(dst, <-e.catchUp)
 	}
@@ -46,6 +58,9 @@ func (e *endpoint) Pull(_ ids.BrokerID, lane replica.Lane, dst []replica.Message
 }
 
 func (e *endpoint) Receive(_ ids.BrokerID, m *replica.Message, _ *replica.Completions) {
+	if m.Type == replica.MsgReset {
+		<-e.disk
+	}
 	e.received.Add(int64(payloadBytes(m)))
 }
 
@@ -53,9 +68,19 @@ func startEndpoint(
 	t *testing.T, network *peertest.Network, self metadata.Node, options ...func(*peer.Options),
 ) *endpoint {
 	t.Helper()
-	e, memory := &endpoint{catchUp: make(chan replica.Message, 1)}, budget.New(1<<20)
+	return startWithCores(t, network, self, 1, options...)
+}
+
+func startWithCores(
+	t *testing.T, network *peertest.Network, self metadata.Node, cores int, options ...func(*peer.Options),
+) *endpoint {
+	t.Helper()
+	e, memory := &endpoint{catchUp: make(chan replica.Message, 1), disk: make(chan struct{})}, budget.New(1<<30)
+	for i := range e.live {
+		e.live[i] = make(chan replica.Message, 1)
+	}
 	tr := New(Options{
-		Self: self, Peers: network.Start(self.ID, options...), Manager: e, Hung: e.hung.Load,
+		Self: self, Peers: network.Start(self.ID, options...), Manager: e, Hung: e.hung.Load, Cores: cores,
 		OnSuspects: func(s []ids.BrokerID) { e.suspicious.Store(len(s) > 0) },
 		Pool:       buf.NewPool(0), Memory: memory, Metrics: NewMetrics(nil), Logger: zap.NewNop(),
 	})
@@ -108,7 +133,7 @@ func TestCatchUpConnectionIsOpenOnlyWhileItIsNeeded(t *testing.T) {
 			m, before := fullMessage(), a.received.Load()
 			m.Transfer.Chunks = []log.Chunk{{Data: []byte("abc")}}
 			b.catchUp <- m
-			b.transport.Wake(testNodes[0].Broker, replica.CatchUp)
+			b.transport.Wake(testNodes[0].Broker, replica.CatchUp, 0)
 			synctest.Wait()
 			return a.received.Load() > before
 		}

@@ -37,7 +37,11 @@ func dialRaw(spec *Spec, n int) (clients rawClients, _ error) {
 		return nil, errors.New("a raw load needs partitions and records of at least 16 bytes")
 	}
 	for i := range n {
-		conn, err := rawkafka.DialTLS(spec.Broker, spec.CAFile, stallTimeout)
+		addr := spec.Broker
+		if len(spec.Leaders) > 0 {
+			addr = spec.Leaders[i%len(spec.Leaders)]
+		}
+		conn, err := rawkafka.DialTLS(addr, spec.CAFile, stallTimeout)
 		if err != nil {
 			return clients, err
 		}

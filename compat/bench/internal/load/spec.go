@@ -28,6 +28,8 @@ type Spec struct {
 	Kind   string `json:"kind"`
 	Client string `json:"client"` // "franz", "raw" or "pubsub"
 	Broker string `json:"broker"`
+	// Leaders replaces Broker for raw clients. Client i connects to Leaders[i%len(Leaders)], which must lead its partitions.
+	Leaders []string `json:"leaders,omitempty"`
 	// CAFile makes the raw clients connect with TLS, and User makes them authenticate with SASL/PLAIN.
 	CAFile   string `json:"ca_file,omitempty"`
 	User     string `json:"user,omitempty"`

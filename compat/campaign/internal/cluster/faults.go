@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"syscall"
 	"time"
 
@@ -82,6 +83,8 @@ var faults = []fault{
 		before: awaitConvergence, inject: flipLastingBits, after: awaitScrub,
 	},
 	{name: "large-packets", scope: degraded, inject: dropLargePackets},
+	{name: "connection-reset", scope: degraded, inject: cutConnection("reject with tcp reset"), during: outlastConnection},
+	{name: "connection-stall", scope: degraded, inject: cutConnection("drop"), during: outlastConnection},
 	{name: "stalled-disk", inject: stallDisk(time.Hour)},
 	{name: "slow-disk", scope: degraded, inject: stallDisk(475 * time.Millisecond)},
 	{name: "store-outage", scope: noNode, inject: disturbStore((*harness.S3Proxy).Cut)},
@@ -159,6 +162,32 @@ func dropLargePackets(t target) (heal func() error, err error) {
 		}
 	}
 	return t.reconnect, err
+}
+
+// cutConnection applies an nftables verdict to one connection between the victim and a peer. New connections work.
+func cutConnection(verdict string) func(target) (func() error, error) {
+	return func(t target) (func() error, error) {
+		conns, err := t.victim.peerConnections()
+		if err != nil {
+			return nil, err
+		}
+		c := conns[t.random.IntN(len(conns))]
+		logf("  cutting %v, one of %d", c, len(conns))
+		heal := func() error {
+			// Only replication closes other connections too, so this shows which kind was hit.
+			open, err := t.victim.peerConnections()
+			closed := slices.DeleteFunc(conns, func(c connection) bool { return slices.Contains(open, c) })
+			logf("  %d connections have closed", len(closed))
+			return errors.Join(err, t.reconnect())
+		}
+		return heal, t.victim.cut(c, verdict)
+	}
+}
+
+// outlastConnection requires every replica to be in sync again while the connection is still cut.
+func outlastConnection(ctx context.Context, t target) error {
+	const detection = 7 * time.Second
+	return errors.Join(harness.Sleep(ctx, detection), awaitConvergence(ctx, t))
 }
 
 func stallDisk(period time.Duration) func(target) (func() error, error) {

@@ -2,6 +2,9 @@ package cluster
 
 import (
 	"errors"
+	"fmt"
+	"net/netip"
+	"os/exec"
 	"strings"
 
 	"github.com/felixlog/felix/compat/harness/netns"
@@ -33,5 +36,31 @@ func (h host) dropLargeFrom(ip string) error {
 	return netns.Run(h.enter() + "nft add rule ip faults in ip saddr " + ip + " meta length > 1400 drop")
 }
 
-// acceptAll undoes dropFrom and dropLargeFrom.
+// connection is a TCP connection of a host.
+type connection struct{ Local, Remote netip.AddrPort }
+
+// peerConnections returns the host's connections with other nodes. It fails if there are none.
+func (h host) peerConnections() (conns []connection, _ error) {
+	argv := strings.Fields(h.enter() + "ss -Htn state established ( sport = " + peerPort + " or dport = " + peerPort + " )")
+	out, err := exec.Command(argv[0], argv[1:]...).Output()
+	for line := range strings.Lines(string(out)) {
+		fields := strings.Fields(line) // the lengths of two queues, and the addresses
+		c := connection{netip.MustParseAddrPort(fields[2]), netip.MustParseAddrPort(fields[3])}
+		if c.Local.Addr() != c.Remote.Addr() {
+			conns = append(conns, c)
+		}
+	}
+	if err == nil && len(conns) == 0 {
+		err = fmt.Errorf("%s has no connections with other nodes", h.name)
+	}
+	return conns, err
+}
+
+// cut applies an nftables verdict to the packets that arrive on c.
+func (h host) cut(c connection, verdict string) error {
+	return netns.Run(fmt.Sprintf("%snft add rule ip faults in ip saddr %s tcp sport %d tcp dport %d %s",
+		h.enter(), c.Remote.Addr(), c.Remote.Port(), c.Local.Port(), verdict))
+}
+
+// acceptAll undoes dropFrom, dropLargeFrom and cut.
 func (h host) acceptAll() error { return netns.Run(h.enter() + "nft flush chain ip faults in") }
