@@ -28,7 +28,7 @@ const MaxConnections = 16
 type shardHash uint32
 
 // hashShard uses Fibonacci hashing (Knuth, TAOCP section 6.4). In a cluster of n nodes, each leads about every n-th
-// partition of a topic. A remainder could put all of those on one connection, and a random hash would be less even.
+// partition of a topic. A remainder could put all of those on one connection.
 func hashShard(id ids.ShardID) shardHash {
 	const goldenRatio = 0x9E3779B9
 	return shardHash(crc32.ChecksumIEEE(id.Topic[:]) + uint32(id.Partition)*goldenRatio)

@@ -1,14 +1,12 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
 	"net/http/pprof"
-	"net/url"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -100,8 +98,8 @@ func newAdminServer(reg *prometheus.Registry, m *metrics, logger *zap.Logger, lo
 // mutexProfiling is held during a profile, because the sampling rate applies to the whole process.
 var mutexProfiling sync.Mutex
 
-// serveMutexProfile records contention on locks for the requested seconds, by default 30. Sampling costs CPU time, so
-// it is off at other times.
+// serveMutexProfile records contention on locks for the requested seconds. Sampling costs CPU time, so it is off at
+// other times. Without that parameter, the response is the sum of the earlier profiles.
 func serveMutexProfile(w http.ResponseWriter, r *http.Request) {
 	if !mutexProfiling.TryLock() {
 		writeText(w, http.StatusConflict, "another profile of locks is running: wait for it to end")
@@ -111,8 +109,6 @@ func serveMutexProfile(w http.ResponseWriter, r *http.Request) {
 	const eventsPerSample = 5
 	previous := runtime.SetMutexProfileFraction(eventsPerSample)
 	defer runtime.SetMutexProfileFraction(previous)
-	r = r.Clone(r.Context())
-	r.Form = url.Values{"seconds": {cmp.Or(r.URL.Query().Get("seconds"), "30")}}
 	pprof.Handler("mutex").ServeHTTP(w, r)
 }
 

@@ -115,7 +115,7 @@ func TestLocksAreSampledOnlyDuringAProfile(t *testing.T) {
 		handler := newAdminServer(reg.Registry, newMetrics(reg), zap.NewNop(), true).server.Handler
 		profile := func() int {
 			w := httptest.NewRecorder()
-			handler.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), "GET", "http://localhost/debug/pprof/mutex", nil))
+			handler.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), "GET", "http://localhost/debug/pprof/mutex?seconds=30", nil))
 			return w.Code
 		}
 		before, first := runtime.SetMutexProfileFraction(-1), make(chan int)

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -83,7 +84,8 @@ func (l *link) dialBundle(first *peer.Conn) error {
 	if err := l.handshake(first, true); err != nil {
 		return err
 	}
-	offer, count := greeting{Bundle: rand.Uint64(), Count: uint8(l.t.offeredConnections())}, uint8(1)
+	offer := greeting{Bundle: rand.Uint64(), Count: cmp.Or(l.reducedOffer, uint8(l.t.offeredConnections()))}
+	count := uint8(1)
 	if first.HasFeature(parallelFeature) {
 		if err := errors.Join(writeHandshake(first, offer), readHandshake(first, &count)); err != nil {
 			return err
@@ -99,8 +101,11 @@ func (l *link) dialBundle(first *peer.Conn) error {
 		dials.Go(func() error { return l.dialMember(b, greeting{Bundle: b.id, Index: index, Count: count}) })
 	}
 	if err := errors.Join(b.add(0, first), dials.Wait()); err != nil {
-		return fmt.Errorf("%w: %w", errIncomplete, err)
+		// A firewall or proxy may limit connections. Repeating the same offer would then keep the peer down for good.
+		l.reducedOffer = count / 2
+		return fmt.Errorf("%w, so trying %d: %w", errIncomplete, l.reducedOffer, err)
 	}
+	l.reducedOffer = 0
 	return l.serveBundle(b)
 }
 

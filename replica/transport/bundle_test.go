@@ -57,8 +57,8 @@ type proxy struct {
 
 type proxyConn struct {
 	net.Conn
-	proxy   *proxy
-	discard atomic.Bool
+	proxy             *proxy
+	discard, timedOut atomic.Bool
 }
 
 func (p *proxy) install(o *peer.Options) {
@@ -85,6 +85,9 @@ func (c *proxyConn) Write(b []byte) (int, error) {
 		c.proxy.mu.Lock()
 		c.proxy.byIndex[g.Index] = c
 		c.proxy.mu.Unlock()
+	}
+	if c.timedOut.Load() {
+		return 0, syscall.ETIMEDOUT
 	}
 	if c.discard.Load() {
 		return len(b), nil
@@ -175,18 +178,33 @@ func TestFailureOfAnyConnectionReopensAll(t *testing.T) {
 	}
 }
 
-func TestPeerIsDownUntilAllConnectionsAreOpen(t *testing.T) {
+func TestNodesUseFewerConnectionsWhileTheNetworkRejectsSome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var p proxy
 		p.full.Store(true)
 		a, b := startPair(t, &p)
-		time.Sleep(2 * handshakeTimeout)
 		if a.up.Load() || b.up.Load() {
-			t.Error("the peer is up")
+			t.Error("the peer is up without all of its connections")
 		}
-		p.full.Store(false)
 		time.Sleep(time.Second)
-		expectBundle(t, a, b, 4, 1)
+		expectBundle(t, a, b, 1, 1)
+		p.full.Store(false)
+		_ = p.conn(0).Close()
+		time.Sleep(time.Second)
+		expectBundle(t, a, b, 4, 2)
+	})
+}
+
+func TestTimeoutOfTCPCountsAsAStall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var p proxy
+		a, b := startPair(t, &p)
+		p.conn(2).timedOut.Store(true)
+		time.Sleep(2 * heartbeatInterval)
+		expectBundle(t, a, b, 4, 2)
+		if got := counterValue(a.transport.opts.Metrics.stalls); got != 1 {
+			t.Errorf("%v stalls, want 1", got)
+		}
 	})
 }
 

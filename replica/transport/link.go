@@ -40,8 +40,9 @@ type link struct {
 	pending [replica.Lanes][]chan struct{} // the manager has messages for a connection
 	pingDue chan struct{}
 
-	inbound  [replica.Lanes]slot    // the connections from which messages are received
-	accepted atomic.Pointer[bundle] // the latest that the peer has begun to open
+	inbound      [replica.Lanes]slot    // the connections from which messages are received
+	accepted     atomic.Pointer[bundle] // the latest that the peer has begun to open
+	reducedOffer uint8                  // for the next call of dialBundle, or 0
 
 	stateMu              sync.Mutex
 	connected, suspected bool
@@ -248,7 +249,7 @@ func (l *link) reportClosed(err error) {
 	case errors.Is(err, peer.ErrMalformed), errors.Is(err, errSuperseded):
 		l.t.opts.Metrics.rejected.Inc()
 		l.logger.Warn("replication connection rejected", zap.Error(err))
-	case errors.Is(err, errSilent), errors.Is(err, errIncomplete):
+	case errors.Is(err, errSilent), errors.Is(err, syscall.ETIMEDOUT), errors.Is(err, errIncomplete):
 		l.t.opts.Metrics.stalls.Inc()
 		l.sampled.Warn("reconnecting for replication; if this recurs, check that node and any firewall or proxy in between",
 			zap.Error(err))
