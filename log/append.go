@@ -80,6 +80,9 @@ type AppendInput struct {
 	End *EndTransaction
 
 	inherited bool // see Transfer.Inherited
+	// run, if not nil, is a validated part of a transfer that begins with Batch. Append also stores those of its later
+	// batches that can share one write call.
+	run []byte
 }
 
 // AppendResult holds the offsets assigned to an appended batch.
@@ -120,8 +123,7 @@ func (l *Log) Append(in AppendInput) (AppendResult, error) {
 	}
 	h := &in.Header
 	end := ids.Offset(l.end.Load())
-	epochs := l.view.Load().epochs
-	if in.Epoch < epochs.latest() {
+	if in.Epoch < l.view.Load().epochs.latest() {
 		return AppendResult{}, ErrFencedEpoch
 	}
 	if int64(len(in.Batch)) > l.cfg.SegmentBytes && in.Origin == OriginClient {
@@ -164,12 +166,36 @@ func (l *Log) Append(in AppendInput) (AppendResult, error) {
 	}
 	h.BaseOffset, h.LeaderEpoch = int64(end), int32(in.Epoch)
 	pos := l.active.size.Load()
-	if err := l.writeLocked(in.Batch, pos); err != nil {
+	data := l.coalesceLocked(&in, pos)
+	if err := l.writeLocked(data, pos); err != nil {
 		return AppendResult{}, err
 	}
-	next := ids.Offset(h.NextOffset())
-	l.recordAppendLocked(&in, pos, next, epochs)
-	return AppendResult{Base: end, Next: next, MaxTimestamp: h.MaxTimestamp}, nil
+	l.recordAppendLocked(&in)
+	for rest := data[len(in.Batch):]; len(rest) > 0; {
+		in.Header, in.Batch, rest, _ = recordbatch.Next(rest) // coalesceLocked has parsed it
+		l.recordAppendLocked(&in)
+	}
+	return AppendResult{Base: end, Next: ids.Offset(h.NextOffset()), MaxTimestamp: h.MaxTimestamp}, nil
+}
+
+// coalesceLocked returns the batches to write at pos: in.Batch, followed by those of in.run that Append would store
+// directly after it.
+func (l *Log) coalesceLocked(in *AppendInput, pos int64) []byte {
+	n, next := len(in.Batch), in.Header.NextOffset()
+	// The disk reserve admits batches one by one. The first timestamp of a segment decides when it rolls, and is set
+	// only after the write.
+	if len(in.run) <= n || l.shared.Reserve.Full() || l.active.firstTimestamp < 0 {
+		return in.Batch
+	}
+	for n < min(len(in.run), writeChunk) {
+		h, batch, _, err := recordbatch.Next(in.run[n:])
+		follows := err == nil && h.BaseOffset == next && h.LeaderEpoch == in.Header.LeaderEpoch
+		if !follows || !l.fitsActiveLocked(&h, pos+int64(n+len(batch)), ids.Offset(next)) {
+			break
+		}
+		n, next = n+len(batch), h.NextOffset()
+	}
+	return in.run[:n]
 }
 
 // checkProducerLocked validates the sequence number of a Kafka or native producer's batch. For a duplicate it returns
@@ -184,11 +210,11 @@ func (l *Log) checkProducerLocked(in *AppendInput) (*batchMetadata, error) {
 	return nil, l.producers.checkTransaction(&in.Header, in.Verification)
 }
 
-// recordAppendLocked updates the index, epochs, producer state, tail cache and log end offset for a batch written at
-// pos.
-func (l *Log) recordAppendLocked(in *AppendInput, pos int64, next ids.Offset, epochs epochTable) {
+// recordAppendLocked updates the index, epochs, producer state, tail cache and log end offset for the next batch
+// in the active segment's file.
+func (l *Log) recordAppendLocked(in *AppendInput) {
 	s, h := l.active, &in.Header
-	base := ids.Offset(h.BaseOffset)
+	pos, base, next := s.size.Load(), ids.Offset(h.BaseOffset), ids.Offset(h.NextOffset())
 	s.addBatch(pos, h, in.Batch, int64(l.cfg.IndexIntervalBytes))
 	backlog := int64(len(in.Batch))
 	if x := s.idx.Load(); x.lastEntryPos == pos {
@@ -200,8 +226,8 @@ func (l *Log) recordAppendLocked(in *AppendInput, pos int64, next ids.Offset, ep
 	if h.MaxTimestamp < 0 {
 		s.lastWrite.Store(l.shared.stampMs())
 	}
-	if in.Epoch > epochs.latest() {
-		l.publishLocked(l.view.Load().segments, epochs.with(in.Epoch, base))
+	if v := l.view.Load(); in.Epoch > v.epochs.latest() {
+		l.publishLocked(v.segments, v.epochs.with(in.Epoch, base))
 	}
 	l.producers.countGenerationStarts(h)
 	if h.HasProducer() {
@@ -272,18 +298,20 @@ func (l *Log) maybeRollLocked(h *recordbatch.Header, n int, end ids.Offset) erro
 		// be appended to.
 		return l.rollLocked()
 	}
-	size := s.size.Load()
-	if size == segmentHeaderBytes {
-		return nil
-	}
-	full := size+int64(n) > l.cfg.SegmentBytes
-	offsetOverflow := int64(end-s.base)+int64(h.LastOffsetDelta) > math.MaxInt32
-	old := s.firstTimestamp >= 0 && h.MaxTimestamp >= 0 &&
-		h.MaxTimestamp-s.firstTimestamp > l.cfg.SegmentAge.Milliseconds()
-	if !full && !offsetOverflow && !old {
+	if size := s.size.Load(); size == segmentHeaderBytes || l.fitsActiveLocked(h, size+int64(n), end) {
 		return nil
 	}
 	return l.rollLocked()
+}
+
+// fitsActiveLocked reports whether the active segment can take a batch at offset base that makes it size bytes long.
+func (l *Log) fitsActiveLocked(h *recordbatch.Header, size int64, base ids.Offset) bool {
+	s := l.active
+	full := size > l.cfg.SegmentBytes
+	offsetOverflow := int64(base-s.base)+int64(h.LastOffsetDelta) > math.MaxInt32
+	old := s.firstTimestamp >= 0 && h.MaxTimestamp >= 0 &&
+		h.MaxTimestamp-s.firstTimestamp > l.cfg.SegmentAge.Milliseconds()
+	return !full && !offsetOverflow && !old
 }
 
 // createFirstSegmentLocked creates the log directory and a segment with base offset end.

@@ -37,7 +37,8 @@ func fiveSegmentLog(t testing.TB, e *env) *Log {
 	return l
 }
 
-func TestCompactedLogRollsOnFullDisk(t *testing.T) {
+func newEnvWithReserve(t *testing.T) (*env, *diskreserve.Reserve) {
+	t.Helper()
 	disk := vfstest.NewMem()
 	reserve, err := diskreserve.Open(diskreserve.Options{
 		FS: disk, Dir: "reserve", Logger: zap.NewNop(), Space: func() (vfs.Space, error) { return vfs.Space{}, nil },
@@ -45,7 +46,11 @@ func TestCompactedLogRollsOnFullDisk(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	e := newEnv(t, disk, withShared(func(s *Shared) { s.Reserve = reserve }))
+	return newEnv(t, disk, withShared(func(s *Shared) { s.Reserve = reserve })), reserve
+}
+
+func TestCompactedLogRollsOnFullDisk(t *testing.T) {
+	e, reserve := newEnvWithReserve(t)
 	e.config.Compact = true
 	l := e.open()
 	mustAppend(t, l, batchSpec{key: "k"})

@@ -145,19 +145,12 @@ func (l *Log) AppendTransfer(t *Transfer) error {
 			return err
 		}
 	}
-	err := t.EachBatch(func(h recordbatch.Header, batch []byte) error {
-		if ids.Offset(h.BaseOffset) < t.From {
-			return nil // the rest of this empty batch becomes a gap
-		}
-		if err := l.fillGap(ids.Offset(h.BaseOffset), t.Inherited); err != nil {
+	for _, c := range t.Chunks {
+		if err := l.appendReplicated(c.Data, t.Inherited); err != nil {
 			return err
 		}
-		return l.appendReplicated(h, batch, t.Inherited)
-	})
-	if err == nil {
-		err = l.fillGap(t.End, t.Inherited)
 	}
-	if err != nil || t.Start == 0 {
+	if err := l.fillGap(t.End, t.Inherited); err != nil || t.Start == 0 {
 		return err
 	}
 	return l.AdvanceStart(min(t.Start, t.End))
@@ -201,20 +194,33 @@ func (l *Log) checkTransfer(t *Transfer) error {
 func (l *Log) fillGap(end ids.Offset, inherited bool) error {
 	for b := l.Bounds(); b.End < end; b = l.Bounds() {
 		batch := recordbatch.Empty(int64(b.End), int32(min(end-b.End, math.MaxInt32)), int32(max(b.Epoch, 0)))
-		h, err := recordbatch.ParseHeader(batch)
-		if err == nil {
-			err = l.appendReplicated(h, batch, inherited)
-		}
-		if err != nil {
+		if err := l.appendReplicated(batch, inherited); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (l *Log) appendReplicated(h recordbatch.Header, batch []byte, inherited bool) error {
-	_, err := l.Append(AppendInput{
-		Batch: batch, Header: h, Epoch: ids.LeaderEpoch(h.LeaderEpoch), Origin: OriginReplica, inherited: inherited,
-	})
-	return err
+// appendReplicated appends validated batches, and fills the gaps before them.
+func (l *Log) appendReplicated(batches []byte, inherited bool) error {
+	for len(batches) > 0 {
+		h, batch, rest, err := recordbatch.Next(batches)
+		if err != nil {
+			return err
+		}
+		in := AppendInput{
+			Batch: batch, Header: h, Epoch: ids.LeaderEpoch(h.LeaderEpoch), Origin: OriginReplica, inherited: inherited, run: batches,
+		}
+		batches = rest
+		if h.BaseOffset < l.end.Load() {
+			continue // it was written with an earlier batch, or it is empty and its rest becomes a gap
+		}
+		if err := l.fillGap(ids.Offset(h.BaseOffset), inherited); err != nil {
+			return err
+		}
+		if _, err := l.Append(in); err != nil {
+			return err
+		}
+	}
+	return nil
 }
