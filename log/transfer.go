@@ -209,7 +209,8 @@ func (l *Log) appendReplicated(batches []byte, inherited bool) error {
 			return err
 		}
 		in := AppendInput{
-			Batch: batch, Header: h, Epoch: ids.LeaderEpoch(h.LeaderEpoch), Origin: OriginReplica, inherited: inherited, run: batches,
+			Batch: batch, Header: h, Epoch: ids.LeaderEpoch(h.LeaderEpoch), Origin: OriginReplica,
+			inherited: inherited, run: batches,
 		}
 		batches = rest
 		if h.BaseOffset < l.end.Load() {

@@ -41,6 +41,9 @@ func TestHangingStoreFailsOnlyWrites(t *testing.T) {
 	populate(r)
 	// Make the requests to drain, move and cancel valid, so that they reach the store.
 	r.propose(metadata.RegisterNode{ID: "node-2", MaxMetadataVersion: metadata.MetadataLatest})
+	r.propose(metadata.CreateTopics{Topics: []metadata.NewTopic{{
+		ID: ids.NewTopicID(), Tenant: acme, Namespace: "ns", Name: "idle", Durable: true, Assignment: [][]ids.BrokerID{{1}},
+	}}})
 	r.propose(metadata.MoveShards{Moves: []metadata.ShardMove{
 		{Topic: r.c.Image().Topic(acme, "ns", "s").ID, From: []ids.BrokerID{1}, To: []ids.BrokerID{2}},
 	}})
@@ -56,6 +59,9 @@ func TestHangingStoreFailsOnlyWrites(t *testing.T) {
 			rt.operationID() == "createGrouping"
 		path, body := e.expand(rt.path, stagedKey.ID, missing)
 		body = strings.ReplaceAll(body, "node-1", "node-2")
+		if rt.operationID() == "startMove" { // s is already moving
+			body = strings.Replace(body, `"stream":"s"`, `"stream":"idle"`, 1)
+		}
 		began := time.Now()
 		res := r.do(rt.method, path+e.query, r.tokenFor(rt), body)
 		if elapsed := time.Since(began); elapsed > 30*time.Second {

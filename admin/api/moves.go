@@ -25,15 +25,22 @@ const (
 // applyOrPreview commits cmd, unless dryRun is set, and returns the image that results from it.
 func (c *call) applyOrPreview(cmd metadata.Command, dryRun bool) (*metadata.Image, error) {
 	m, res := controller.Execute(c.image, cmd)
-	err := res.Err
-	if !dryRun && err == nil {
-		res, err = c.propose(cmd)
-		m = c.server.opts.Controller.Image()
+	// cmd was derived from c.image, so it must be valid there too. During a move, that image lists the old and the new
+	// replicas. The controller would accept a target with all of them if the move had ended meanwhile.
+	if err := firstError(res); err != nil || dryRun {
+		return m, err
 	}
+	res, err := c.propose(cmd)
+	return c.server.opts.Controller.Image(), cmp.Or(err, firstError(res))
+}
+
+// firstError returns the error of a command, or else that of its first failed item.
+func firstError(res metadata.Result) error {
+	err := res.Err
 	for _, item := range res.Items {
 		err = cmp.Or(err, item.Err)
 	}
-	return m, err
+	return err
 }
 
 func (c *call) plan(m *metadata.Image) *placement.Plan {

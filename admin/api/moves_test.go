@@ -60,3 +60,31 @@ func TestMoveNamesTheMemberThatBlocksIt(t *testing.T) {
 		`"source":"node-2","destination":"node-3"}`, 200, "")
 	r.operate("GET /v1/shard-moves", 200, `"problem":"node-2: disk_failing"`)
 }
+
+func TestMoveRepeatedWhileTheFirstEndsAddsNoReplica(t *testing.T) {
+	beforeProposal := func() {}
+	r := newFixtureWithDownNode(t, func(o *Options) {
+		c := o.Controller
+		o.Controller = stubController{c, func(cmd metadata.Command) (metadata.Result, error) {
+			beforeProposal()
+			return c.Propose(t.Context(), cmd)
+		}}
+	})
+	topic := ids.TopicID{1}
+	partition := func() *metadata.Partition { return &r.c.Image().TopicByID(topic).Partitions[0] }
+	step := func(leader ids.BrokerID, replicas ...ids.BrokerID) {
+		p := partition()
+		r.propose(metadata.AlterPartitions{Broker: p.Leader, Changes: []metadata.PartitionChange{{
+			Topic: topic, Version: p.Version, Leader: leader, NewTerm: leader != p.Leader, Replicas: replicas, LeaderComplete: true,
+		}}})
+	}
+	const move = `POST /v1/shard-moves {"tenant_id":"acme","namespace":"ns","stream":"s0","shard":0,"destination":"node-3"}`
+	r.operate(move, 200, "")
+	step(1, 1, 3)
+	step(1, 1, 3) // makes the new member promotable
+	beforeProposal = func() { step(3, 3) }
+	r.operate(move, 409, metadata.ConflictAlreadyMoving)
+	if got := partition().Planned(); len(got) != 1 {
+		t.Errorf("planned replicas: got %v, want only broker 3", got)
+	}
+}
