@@ -50,7 +50,7 @@ linters:
             - "!**/admin/console/**"
             - "!**/admin/kafka/**"
             - "!**/mirror/**"
-            - "!**/internal/testcluster/**"
+            - "!**/server/testcluster/**"
             - "!**/compat/**"
             - "!$test"
           deny:

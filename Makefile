@@ -12,7 +12,7 @@ GO          ?= go
 PKG         := github.com/felixlog/felix
 # Use the same flags for builds, tests and lint, so that they share compiled packages. The binaries are stripped, so
 # generating debug information would only take time.
-export GOFLAGS += -trimpath -gcflags=$(PKG)/...=-dwarf=false
+export GOFLAGS += -trimpath -gcflags=all=-dwarf=false
 export CGO_ENABLED := 0
 BIN         := bin
 VERSION     := $(shell sed -n 's/^const Release = "\(.*\)"/\1/p' internal/version/version.go)
@@ -31,6 +31,7 @@ JOBS        ?= $(shell echo $$((2 * $$(getconf _NPROCESSORS_ONLN))))
 # accesses that are not synchronised.
 RACETEST     = CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(GO) test $(TESTFLAGS) -race -cpu 1
 RUN         ?= .
+PKGS        ?= ./...
 
 FUZZTIME    ?= 10s
 SEED        ?= 1
@@ -61,7 +62,7 @@ help: ## List the targets.
 .PHONY: build
 build: ## Build bin/felix and bin/felixctl: static and stripped.
 	@mkdir -p $(BIN)
-	@echo 'building felix and felixctl: the first build takes about three minutes on two cores' >&2
+	@echo 'building felix and felixctl: the first build takes about four minutes on two cores' >&2
 	$(GO) build -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/felix ./cmd/felixctl
 
 .PHONY: release
@@ -88,11 +89,11 @@ demo-consistency: build ## Apply the same fault to a Leader and a Quorum stream,
 
 .PHONY: test
 test: ## Run the quick test suite and the fuzz corpora, with fixed seeds. It needs only Go.
-	$(GO) test $(TESTFLAGS) -short -p $(JOBS) -parallel $(JOBS) -run '$(RUN)' ./...
+	$(GO) test $(TESTFLAGS) -short -p $(JOBS) -parallel $(JOBS) -run '$(RUN)' $(PKGS)
 
 .PHONY: test-race
 test-race: ## Run the quick test suite with the race detector. It needs a C compiler.
-	$(RACETEST) -short -p $(JOBS) -run '$(RUN)' ./...
+	$(RACETEST) -short -p $(JOBS) -run '$(RUN)' $(PKGS)
 
 # Every client library produces, consumes, joins a group, runs transactions and survives a failover.
 CLIENT_TESTS = ContainerWithSASL.*|JavaFindsTopicsByPatternAndID|CodecMatrix|IdempotentProducer|GroupOfMixedClients|Transactions|Failover|Cluster(Routing|Failover)|ClientFollows.*
@@ -125,12 +126,12 @@ verify: ## Run the slow and the randomised checks that CI leaves out, except for
 
 .PHONY: verify-full
 verify-full: ## Run all tests, also the slow ones, at their full size.
-	$(GO) test $(TESTFLAGS) -run '$(RUN)' ./...
+	$(GO) test $(TESTFLAGS) -run '$(RUN)' $(PKGS)
 
 .PHONY: verify-race
 verify-race: SHUFFLE = on
 verify-race: ## Run all tests in random order with the race detector, the largest at a reduced size.
-	$(RACETEST) -timeout 60m -run '$(RUN)' ./...
+	$(RACETEST) -timeout 60m -run '$(RUN)' $(PKGS)
 
 # Expanded once for each use. make prints the command, and with it the seed.
 RANDOM_SEED = $(shell date +%s)

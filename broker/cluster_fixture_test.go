@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap/zaptest"
 
 	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/internal/cores"
 	"github.com/felixlog/felix/internal/diskreserve"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
@@ -151,6 +152,7 @@ func (c *testCluster) start(b ids.BrokerID) {
 		o.Shared.Reserve, o.Shared.Tail = reserve, log.NewTailCache(nil, -1, o.Shared.Pool, nil)
 		o.Cluster = &ClusterOptions{
 			Peers: peers, Lease: n, LeaseDuration: testLease, DiskStalled: watchdog.Stalled, OnHung: func(bool) {},
+			Cores:      cores.ForTest(c.t.Name(), int(b)),
 			OnSuspects: func(s []ids.BrokerID) { n.suspects.Store(&s) },
 			Sync:       func(context.Context) error { return nil },
 			ConfirmCleanup: func(context.Context, time.Time) error {

@@ -43,6 +43,8 @@ type ClusterOptions struct {
 	// OnSuspects receives the unreachable brokers whenever they change. It must not block.
 	OnSuspects                 func([]ids.BrokerID)
 	PingInterval, SuspectAfter time.Duration
+	// Cores determines the number of replication connections. Default GOMAXPROCS.
+	Cores int
 	// MaxLag is how long a follower may trail its leader and remain in sync.
 	MaxLag time.Duration
 	// MoveBytesPerSecond limits the copying to learners, unless the metadata has a limit. 0 means no limit.
@@ -80,7 +82,7 @@ func (b *Broker) initReplication() {
 		self, _ := img.Node(b.opts.Self)
 		b.transport = transport.New(transport.Options{
 			Self: self, Peers: c.Peers, Manager: b.manager, PingInterval: c.PingInterval, SuspectAfter: c.SuspectAfter,
-			OnSuspects: c.OnSuspects, Hung: b.health.hung.Load, MaxPayloadBytes: c.MaxBatchBytes,
+			OnSuspects: c.OnSuspects, Hung: b.health.hung.Load, MaxPayloadBytes: c.MaxBatchBytes, Cores: c.Cores,
 			Pool: b.opts.Shared.Pool, Memory: b.opts.Memory.Share(budget.Replication), Metrics: metrics, Logger: b.logger,
 		})
 		b.transport.SetNodes(img.Nodes())

@@ -3,10 +3,9 @@ package cache
 import (
 	"unsafe"
 
-	"github.com/tidwall/btree"
-
 	"github.com/felixlog/felix/internal/deadline"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/sorted"
 )
 
 const (
@@ -96,15 +95,15 @@ func indexBytes(key []byte, expires bool) int64 {
 
 // index holds the items of a cache shard or of an entity state view, ordered by key. Even lookups must not overlap.
 type index struct {
-	*btree.BTreeG[*item]
-	hint     btree.PathHint
+	sorted.Tree[*item]
+	hint     sorted.Hint
 	probe    item   // reused, because a search key escapes to the heap
 	probeKey []byte // the memory of probe.data
 }
 
 func newIndex() *index {
 	less := func(a, b *item) bool { return a.data[:a.keySize] < b.data[:b.keySize] }
-	return &index{BTreeG: btree.NewBTreeGOptions(less, btree.Options{NoLocks: true})}
+	return &index{Tree: sorted.NewTree(less)}
 }
 
 // pivot returns a search key that is valid until the next call.

@@ -96,8 +96,9 @@ type AppendResult struct {
 	MaxTimestamp int64
 }
 
-// Append writes one batch to the end of the log. The data is not durable until it is synced; see RequestSync and
-// SyncNow. Calls must not overlap, but Read may run concurrently.
+// Append writes in.Batch to the end of the log. As part of a Transfer, it can write the following batches with the same
+// call; the result then still describes in.Batch alone. The data is not durable until it is synced; see RequestSync
+// and SyncNow. Calls must not overlap, but Read may run concurrently.
 //
 // On error, nothing is appended. The error kinds are:
 //

@@ -2,6 +2,7 @@ package log
 
 import (
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/felixlog/felix/internal/ids"
@@ -69,29 +70,44 @@ func (s *Salvage) LimitTo(offsets []ids.Offset) error {
 
 func (r OffsetRange) contains(off ids.Offset) bool { return r.Start <= off && off < r.End }
 
-// limitSegment divides the damage of seg between s.Lost and s.Deferred, and reports whether any is lost.
+// limitSegment decides which of the damaged batches of seg are given up. Those that contain one of offsets go to
+// s.Lost, and the others to s.Deferred. It reports whether any is given up.
 func (s *Salvage) limitSegment(seg *salvagedSegment, offsets []ids.Offset) (loses bool) {
 	var runs []batchRun
 	for _, rest := range seg.runs {
-		if rest.batches > 0 {
+		if intact := rest.batches > 0; intact {
 			runs = append(runs, rest)
 			continue
 		}
+		// A damaged run can span several batches. Decide for each separately, because another replica may still have
+		// those that the operator did not name.
 		for rest.Start < rest.End {
-			run := rest
-			if i, _ := slices.BinarySearch(s.boundaries, run.Start+1); i < len(s.boundaries) {
-				run.End = min(run.End, s.boundaries[i])
-			}
-			if slices.ContainsFunc(offsets, run.contains) {
-				s.addLost(run.OffsetRange)
+			batch := rest
+			batch.End = min(rest.End, s.boundaryAfter(rest.Start))
+			retainedStart := max(batch.Start, s.r.entry.Start)
+			switch {
+			case slices.ContainsFunc(offsets, batch.contains):
+				s.addLost(batch.OffsetRange)
 				loses = true
-			} else if start := max(run.Start, s.r.entry.Start); start < run.End { // deleted records need no repair
-				run.deferred = true
-				s.Deferred = append(s.Deferred, OffsetRange{start, run.End})
+			case retainedStart < batch.End:
+				// The batch stays marked as damaged. As a gap, it would never be copied from another replica.
+				batch.deferred = true
+				s.Deferred = append(s.Deferred, OffsetRange{retainedStart, batch.End})
+			default:
+				// The batch is below the log start offset, so it can become a gap without losing a record.
 			}
-			runs, rest.Start = append(runs, run), run.End
+			runs = append(runs, batch)
+			rest.Start = batch.End
 		}
 	}
 	seg.runs = runs
 	return loses
+}
+
+// boundaryAfter returns the first known start of a damaged batch above off, or math.MaxInt64.
+func (s *Salvage) boundaryAfter(off ids.Offset) ids.Offset {
+	if i, _ := slices.BinarySearch(s.boundaries, off+1); i < len(s.boundaries) {
+		return s.boundaries[i]
+	}
+	return math.MaxInt64
 }

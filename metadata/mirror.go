@@ -12,7 +12,7 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/pattern"
 	"github.com/felixlog/felix/metadata/kafkaconfig"
-	"github.com/felixlog/felix/mirror/mirrortypes"
+	"github.com/felixlog/felix/metadata/mirrorsource"
 )
 
 // Limits on mirrors.
@@ -99,7 +99,7 @@ func (r MirrorRegistry) String() string { return r.URL }
 func (r MirrorRegistry) GoString() string { return r.String() }
 
 // MirrorSource describes how to connect to the source of a mirror.
-type MirrorSource = mirrortypes.Source
+type MirrorSource = mirrorsource.Source
 
 // Bytes returns the size of the mirror's settings.
 func (m *Mirror) Bytes() int {

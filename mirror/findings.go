@@ -183,23 +183,30 @@ func (c *stopCheck) checkTopic(t *metadata.Topic, shards map[ids.ShardID]shardSt
 	}
 }
 
-// checkDelays reports what the promotion would wait for, in any topic.
+// checkDelays adds a finding for each reason that the groups' offsets cannot be copied yet. A promotion waits for
+// these in every topic that is not left out, because a group could otherwise skip input whose output is missing.
 func (c *stopCheck) checkDelays() {
+	// A failover does not wait, and an unreadable source has its own finding.
 	if c.Failover || c.tracked.Error != "" {
 		return
 	}
 	for _, d := range c.tracked.Delays {
-		reported := slices.ContainsFunc(c.Findings, func(f mirrortypes.MirrorFinding) bool {
-			return f.Text == d.Text || f.Topic == d.Topic && f.Kind == mirrortypes.FindingNotCopied
+		alreadyReported := slices.ContainsFunc(c.Findings, func(f mirrortypes.MirrorFinding) bool {
+			topicNotCopied := f.Topic == d.Topic && f.Kind == mirrortypes.FindingNotCopied
+			return f.Text == d.Text || topicNotCopied
 		})
+		if alreadyReported {
+			continue
+		}
 		format := "the promotion waits, because %s"
 		switch {
-		case reported:
-			continue
 		case d.Topic == "":
+			// The whole mirror is delayed, so leaving out a topic would not help.
 		case slices.Contains(c.LeftOut, d.Topic):
+			// The promotion does not wait for a topic that is left out, so state the risk instead.
 			format = "%s; groups may have passed input whose output it lacks"
 		case d.Final || !c.selects(d.Topic):
+			// More copying will not end this delay, or the topic is not being promoted. Name the way around it.
 			format += "; a promotion of all topics can leave that one out with --skip-topics"
 		}
 		c.add(mirrortypes.FindingOffsets, d.Topic, false, format, d.Text)

@@ -7,19 +7,22 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tidwall/btree"
-
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/sorted"
 )
 
-// registry is the committed state of one tenant. The zero value is empty.
+// registry is the committed state of one tenant.
 type registry struct {
-	records btree.Map[key, entry]
+	records sorted.Map[key, entry]
 	// index holds, for each of a record's search terms, the term followed by the record's key.
-	index    btree.Set[key]
+	index    sorted.Set[key]
 	revision ids.Offset // one more than the offset of the last record
 	bytes    int64
+}
+
+func newRegistry() *registry {
+	return &registry{records: sorted.NewMap[key, entry](), index: sorted.NewSet[key]()}
 }
 
 // entry is a record and the memory that is charged for it.
@@ -98,7 +101,9 @@ func (r *registry) set(k key, v *value, account *budget.Budget) {
 
 // snapshot returns a copy in constant time, because the trees are copy-on-write.
 func (r *registry) snapshot() *registry {
-	return &registry{records: *r.records.Copy(), index: *r.index.Copy(), revision: r.revision, bytes: r.bytes}
+	return &registry{
+		records: sorted.CloneMap(r.records), index: sorted.CloneSet(r.index), revision: r.revision, bytes: r.bytes,
+	}
 }
 
 // get returns a record's value, or nil.

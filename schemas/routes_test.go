@@ -307,7 +307,7 @@ func FuzzRequests(f *testing.F) {
 	})
 	client, memory := identity(f, "t", "tenant.manage:tenant:t"), budget.New(budget.Unlimited)
 	f.Fuzz(func(t *testing.T, script string) {
-		r := new(registry)
+		r := newRegistry()
 		for line := range strings.Lines(script) {
 			line, _, _ = strings.Cut(strings.TrimSpace(line), " => ")
 			parts := strings.SplitN(line+"  ", " ", 3)

@@ -138,7 +138,7 @@ func (s *Service) relay(ctx context.Context, client *auth.Identity, req *request
 		}
 	}
 	if missing() {
-		if resp, changes, err := s.run(ctx, client, req, new(registry)); len(changes) == 0 {
+		if resp, changes, err := s.run(ctx, client, req, newRegistry()); len(changes) == 0 {
 			return resp, err
 		}
 		if err := s.opts.EnsureTopic(ctx); err != nil {

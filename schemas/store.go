@@ -38,7 +38,7 @@ func (m *machine) registry(t tenantID) *registry {
 	if r := m.registries[t]; r != nil {
 		return r
 	}
-	return new(registry)
+	return newRegistry()
 }
 
 // Apply implements projection.Machine.

@@ -109,7 +109,7 @@ func FuzzDecodeRecord(f *testing.F) {
 		if err != nil {
 			return
 		}
-		var r registry
+		r := newRegistry()
 		r.set(k, v, nil)
 		mapped(r.versions(key(kindVersion), true), version.name)
 		if again := k.encode(tenant); !bytes.Equal(again, rawKey) {

@@ -2,6 +2,7 @@ package server
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/cores"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
@@ -23,14 +25,14 @@ var _ broker.Metadata = (*controller.Controller)(nil)
 const maxHeldRequests = 1024
 
 // openBroker creates the broker and its shared storage resources. It does not open any shards.
-func (n *Node) openBroker(self ids.BrokerID, now func() time.Time) error {
+func (n *Node) openBroker(ctx context.Context, self ids.BrokerID, now func() time.Time) error {
 	n.shared = n.newLogResources(now)
 	n.shared.Syncer.Start()
 	var err error
 	n.broker, err = broker.New(broker.Options{
 		Memory:   n.memory,
 		Metadata: n.catalog, Self: self, Shared: n.shared, Dir: n.data.path("shards"),
-		Cluster: n.setUpReplication(), HoldTime: n.config.Cluster.MoveHold, MaxHeld: maxHeldRequests,
+		Cluster: n.setUpReplication(ctx), HoldTime: n.config.Cluster.MoveHold, MaxHeld: maxHeldRequests,
 		CommitOnSync:             n.config.Storage.SyncMode == "on_commit",
 		MaxDecodedBytes:          int(n.config.MaxBatchDecodedBytes),
 		MaintenanceInterval:      n.config.Storage.RetentionInterval,
@@ -118,7 +120,7 @@ func (n *Node) diskConcurrency() int {
 
 // setUpReplication returns the broker's cluster options and makes the logs use a disk watchdog. On a standalone node
 // it returns nil.
-func (n *Node) setUpReplication() *broker.ClusterOptions {
+func (n *Node) setUpReplication(ctx context.Context) *broker.ClusterOptions {
 	c := &n.config.Cluster
 	if !c.Enabled() {
 		return nil
@@ -130,6 +132,7 @@ func (n *Node) setUpReplication() *broker.ClusterOptions {
 		Peers: n.peers, Lease: l.agent, LeaseDuration: l.options.Timing.Lease(), OnSuspects: l.agent.SetSuspects,
 		PingInterval: c.PingInterval, SuspectAfter: c.SuspectAfter, MaxLag: c.ReplicaLagTime,
 		MoveBytesPerSecond: int64(c.MoveBytesPerSecond),
+		Cores:              cores.From(ctx),
 		MaxBatchBytes:      n.maxStoredDecodedBytes(),
 		DiskStalled:        watchdog.Stalled, OnHung: n.services.suspendClients,
 		Sync: n.controller.Sync, ConfirmCleanup: n.agreement.ConfirmCleanup,

@@ -12,10 +12,10 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/felixlog/felix/client"
-	"github.com/felixlog/felix/internal/testcluster"
 	"github.com/felixlog/felix/internal/testhttp"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
+	"github.com/felixlog/felix/server/testcluster"
 )
 
 func TestClosedNodeIsGarbageCollected(t *testing.T) { expectCollected(t, 1) }

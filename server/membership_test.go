@@ -6,6 +6,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -16,6 +17,7 @@ import (
 	"go.uber.org/zap/zapcore"
 	"go.uber.org/zap/zaptest"
 
+	"github.com/felixlog/felix/internal/cores"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
@@ -45,7 +47,8 @@ func planMembers(t *testing.T, nodes, controllers int) []provision.Settings {
 func tryStartMember(t *testing.T, s provision.Settings) (*Node, error) {
 	ctx, cancel := context.WithTimeout(memnet.Context(t), time.Minute)
 	defer cancel()
-	n, err := Start(ctx, Options{Settings: s})
+	number, _ := strconv.Atoi(strings.TrimPrefix(s["node_id"], "node-"))
+	n, err := Start(cores.With(ctx, cores.ForTest(t.Name(), number)), Options{Settings: s})
 	if err == nil {
 		t.Cleanup(n.Abort)
 	}

@@ -334,7 +334,7 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions) error {
 
 // startBroker opens the shards and serves the client protocols.
 func (n *Node) startBroker(ctx context.Context, self ids.BrokerID, opts nodeOptions) error {
-	if err := n.openBroker(self, opts.Now); err != nil {
+	if err := n.openBroker(ctx, self, opts.Now); err != nil {
 		return err
 	}
 	if err := createInitialTopics(ctx, n.broker, &n.config); err != nil {

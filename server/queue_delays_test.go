@@ -15,9 +15,9 @@ import (
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/network/memnet"
-	"github.com/felixlog/felix/internal/testcluster"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
+	"github.com/felixlog/felix/server/testcluster"
 )
 
 const queuePath = "/v1/tenants/default/namespaces/default/streams/jobs/queue-groups"

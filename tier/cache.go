@@ -13,12 +13,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tidwall/btree"
-
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/list"
+	"github.com/felixlog/felix/internal/sorted"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
@@ -88,7 +87,7 @@ type cache struct {
 
 	mu                     sync.Mutex
 	named                  map[string]*item
-	chunks                 *btree.BTreeG[*item] // by end position
+	chunks                 sorted.Tree[*item] // by end position
 	inMemory, onDisk       list.List[item]
 	memoryBytes, diskBytes int64     // diskBytes includes the files that are being written
 	thrashedAt             time.Time // when a chunk that was being read had to be evicted
@@ -99,7 +98,7 @@ func newCache(opts *Options, memoryLimit int64) *cache {
 	return &cache{
 		fs: opts.FS, dir: opts.CacheDir, pool: opts.Pool, memory: opts.Memory, memoryLimit: memoryLimit,
 		maxDiskBytes: opts.CacheBytes, diskFull: opts.DiskFull,
-		named: map[string]*item{}, chunks: btree.NewBTreeGOptions(less, btree.Options{NoLocks: true}),
+		named: map[string]*item{}, chunks: sorted.NewTree(less),
 	}
 }
 

@@ -87,8 +87,8 @@ type idleID struct {
 	bytes     int64
 }
 
-// makeSpace expires IDs of need's owner, and reports whether it has freed the missing bytes. It is false if none were
-// missing any more.
+// makeSpace expires idle IDs of need's owner, and reports whether this call has freed all the bytes that were missing.
+// It returns false, without a scan, if the ID fits by now or the owner was scanned in vain within rescanDelay.
 func (x *earlyExpiry) makeSpace(need needsSpaceError) (freed bool) {
 	x.scanMu.Lock()
 	defer x.scanMu.Unlock()
@@ -103,9 +103,11 @@ func (x *earlyExpiry) makeSpace(need needsSpaceError) (freed bool) {
 		return false
 	}
 
-	batchBytes := max(need.account.Limit()/expiryBatchDivisor, need.spare)
-	victims, bytes := selectVictims(x.idleIDs(need.owner), missing, batchBytes)
-	if bytes < missing+batchBytes {
+	// A scan visits every ID on the node, so free enough for the next requests too.
+	extraBytes := max(need.account.Limit()/expiryBatchDivisor, need.spare)
+	victims, victimBytes := selectVictims(x.idleIDs(need.owner), missing, extraBytes)
+	if victimBytes < missing+extraBytes {
+		// Too few IDs are idle, so an immediate scan would find nothing more.
 		scan.retryAt = time.Now().Add(rescanDelay)
 	}
 	age, freedBytes := x.expire(victims)
@@ -113,6 +115,7 @@ func (x *earlyExpiry) makeSpace(need needsSpaceError) (freed bool) {
 		scan.expiredAt, scan.age = time.Now(), age
 	}
 	x.mu.Lock()
+	// Forget the scans that neither delay another nor appear in status, so that the map stays small.
 	maps.DeleteFunc(x.scans, func(_ budget.Owner, s lastScan) bool { return !s.expiring() && time.Now().After(s.retryAt) })
 	x.scans[need.owner] = scan
 	x.mu.Unlock()

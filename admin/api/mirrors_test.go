@@ -12,7 +12,7 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
-	"github.com/felixlog/felix/mirror/mirrortypes"
+	"github.com/felixlog/felix/metadata/mirrorsource"
 )
 
 // fakeMirrors has a source that rejects the password "wrong".
@@ -175,8 +175,8 @@ func TestStoredClientSecretIsNotSentToAnotherTokenURL(t *testing.T) {
 }
 
 func TestNewMechanismDropsTheSettingsOfThePreviousOne(t *testing.T) {
-	oauth := mirrortypes.Source{Mechanism: "OAUTHBEARER", User: "u", Password: "p", TokenURL: "a", Scope: "s", Extensions: []string{"a=b"}}
-	for settings, want := range map[*apitypes.MirrorSettings]mirrortypes.Source{
+	oauth := mirrorsource.Source{Mechanism: "OAUTHBEARER", User: "u", Password: "p", TokenURL: "a", Scope: "s", Extensions: []string{"a=b"}}
+	for settings, want := range map[*apitypes.MirrorSettings]mirrorsource.Source{
 		{Mechanism: new("PLAIN"), Password: new("q")}: {Mechanism: "PLAIN", User: "u", Password: "q"},
 		{Mechanism: new("AWS_MSK_IAM")}:               {Mechanism: "AWS_MSK_IAM"},
 		{Mechanism: new("OAUTHBEARER")}:               oauth,

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"syscall"
+	"testing"
 	"time"
 )
 
@@ -43,6 +44,10 @@ type Cluster struct {
 
 // StartCluster starts a cluster and waits until every node is ready. The caller must stop it.
 func StartCluster(ctx context.Context, kind Kind, o ClusterOptions) (_ *Cluster, err error) {
+	if testing.Testing() && o.Nodes != 1 {
+		// With fewer cores, the nodes would not replicate over several connections. Benchmarks keep the machine's.
+		o.FelixEnv = append([]string{"GOMAXPROCS=4"}, o.FelixEnv...)
+	}
 	o.Nodes = cmp.Or(o.Nodes, 3)
 	c := &Cluster{Kind: kind, o: o, dir: o.Dir}
 	if c.dir == "" {

@@ -35,14 +35,17 @@ func (pl *planner) balance() {
 	pl.Balanced = true
 }
 
-// listSpared sets Plan.Spared.
+// listSpared sets Plan.Spared to the brokers that are low on space and have less than their share of the replicas.
 func (pl *planner) listSpared() {
-	most := 0
+	mostReplicas := 0
 	for i := range pl.brokers {
-		most = max(most, pl.brokers[i].total.Replicas)
+		mostReplicas = max(mostReplicas, pl.brokers[i].total.Replicas)
 	}
 	for i := range pl.brokers {
-		if b := &pl.brokers[i]; b.Eligible() && b.DiskLevel != metadata.DiskNormal && b.total.Replicas < most-1 {
+		b := &pl.brokers[i]
+		lowOnSpace := b.DiskLevel != metadata.DiskNormal
+		belowShare := b.total.Replicas < mostReplicas-1 // balanced brokers can differ by one replica
+		if b.Eligible() && lowOnSpace && belowShare {
 			pl.Spared = append(pl.Spared, b.Broker)
 		}
 	}

@@ -194,7 +194,7 @@ func (g *group) dropCancellation(offset ids.Offset) {
 // Such a job always has another leader epoch. The cursor must be final.
 func (g *group) loadCancellations() {
 	end := g.m.bounds().End
-	offsets, epochs := g.cancelled.KeyValues()
+	offsets, epochs := g.cancelled.Keys(), g.cancelled.Values()
 	for i, offset := range offsets {
 		current := g.m.stream.EpochAt(offset)
 		// A record that has replaced another always has a known epoch.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/sorted"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
@@ -50,7 +51,7 @@ func (g *group) updateTarget() metadata.DeadLetterTarget {
 	if target.Topic == nil || encodeTarget(target) == g.dead.target {
 		return target
 	}
-	g.dead.Copy().Scan(func(_ ids.Offset, l DeadLetter) bool {
+	sorted.CloneMap(g.dead.Map).Scan(func(_ ids.Offset, l DeadLetter) bool {
 		if l.Copied {
 			l.Copied = false
 			g.putDeadLetter(l)

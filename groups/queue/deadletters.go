@@ -4,9 +4,8 @@ import (
 	"context"
 	"math"
 
-	"github.com/tidwall/btree"
-
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/sorted"
 )
 
 // Reason tells why a job became a dead letter. Its values are stored.
@@ -50,13 +49,17 @@ type DeadLetter struct {
 
 // deadLetters holds a group's dead letters by offset.
 type deadLetters struct {
-	btree.Map[ids.Offset, DeadLetter]
-	uncopied btree.Set[ids.Offset]
+	sorted.Map[ids.Offset, DeadLetter]
+	uncopied sorted.Set[ids.Offset]
 
 	// See copier.go.
 	target      string // the encodeTarget of the copied dead letters; stored
 	copying     bool   // the group is in Service.copies, or a worker has it
 	copyProblem error
+}
+
+func newDeadLetters() deadLetters {
+	return deadLetters{Map: sorted.NewMap[ids.Offset, DeadLetter](), uncopied: sorted.NewSet[ids.Offset]()}
 }
 
 // list returns the first limit dead letters in [from, end).
@@ -109,7 +112,7 @@ func (g *group) discard(offset ids.Offset) {
 
 // discardWhere deletes the dead letters that match, and returns their number.
 func (g *group) discardWhere(match func(DeadLetter) bool) (n int) {
-	g.dead.Copy().Scan(func(offset ids.Offset, l DeadLetter) bool {
+	sorted.CloneMap(g.dead.Map).Scan(func(offset ids.Offset, l DeadLetter) bool {
 		if match(l) {
 			g.discard(offset)
 			g.m.split()

@@ -7,12 +7,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tidwall/btree"
-
 	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/deadline"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/sorted"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica/projection"
 )
@@ -62,7 +61,7 @@ type group struct {
 	keys    keyIndex
 	local   bool // see markLocal
 	// cancelled holds the leader epoch of each cancelled record at or above the cursor.
-	cancelled btree.Map[ids.Offset, ids.LeaderEpoch]
+	cancelled sorted.Map[ids.Offset, ids.LeaderEpoch]
 
 	own        metadata.QueueSettings // cached from the metadata with version ownVersion
 	byKey      bool                   // likewise

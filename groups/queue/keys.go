@@ -11,9 +11,8 @@ import (
 	"math/bits"
 	"slices"
 
-	"github.com/tidwall/btree"
-
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/sorted"
 )
 
 // Approximate memory of a keyIndex, in bytes, apart from the contents of its slices.
@@ -80,17 +79,21 @@ func (h offsetHeap) Swap(i, j int)      { h[i], h[j] = h[j], h[i] }
 func (*offsetHeap) Push(any) { panic("unused") }
 func (*offsetHeap) Pop() any { panic("unused") }
 
-// keyIndex holds the keys of a group's jobs, by offset and by key. It is empty unless the group is or was ordered. The
-// zero value is ready. See order.go.
+// keyIndex holds the keys of a group's jobs, by offset and by key. It is empty unless the group is or was ordered. See
+// order.go.
 type keyIndex struct {
-	blocks btree.Map[ids.Offset, *keyBlock] // by base offset
+	blocks sorted.Map[ids.Offset, *keyBlock] // by base offset
 	keys   map[keyHash]*keyState
 	// runnable has the lowest pending job of each key without an active job, and all pending jobs without a key.
-	runnable btree.Set[ids.Offset]
+	runnable sorted.Set[ids.Offset]
 
 	pending  int
 	peakKeys int
 	bytes    int64 // of blocks and keys
+}
+
+func newKeyIndex() keyIndex {
+	return keyIndex{blocks: sorted.NewMap[ids.Offset, *keyBlock](), runnable: sorted.NewSet[ids.Offset]()}
 }
 
 func (x *keyIndex) totalBytes() int64 { return x.bytes + int64(x.runnable.Len())*runnableBytes }

@@ -7,6 +7,7 @@ import (
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/deadline"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/sorted"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection"
@@ -52,6 +53,7 @@ func (m *machine) accountOf(user string) *budget.Budget {
 
 func (m *machine) addGroup(name string) *group {
 	g := &group{
+		dead: newDeadLetters(), keys: newKeyIndex(), cancelled: sorted.NewMap[ids.Offset, ids.LeaderEpoch](),
 		m: m, name: name, epoch: ids.NoEpoch, memory: m.accountOf("").Child(budget.Unlimited),
 		jobs: map[ids.Offset]*job{}, waiting: newSchedule(), members: map[memberID]*member{}, claims: storedClaims{},
 		readSlot: make(chan struct{}, 1), partitions: knownPartitions{count: len(m.topic.Partitions)},

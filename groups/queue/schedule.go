@@ -6,9 +6,8 @@ import (
 	"math"
 	"slices"
 
-	"github.com/tidwall/btree"
-
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/sorted"
 )
 
 // Memory of a schedule, in bytes. A bucket's includes its entries in both trees.
@@ -43,15 +42,15 @@ func (b *bucket) offsetOf(w *waitingJob) ids.Offset { return b.base + ids.Offset
 
 // schedule holds a group's waiting jobs, ordered both by offset and by time.
 type schedule struct {
-	byOffset btree.Map[ids.Offset, *bucket]
-	byTime   *btree.BTreeG[*bucket]
+	byOffset sorted.Map[ids.Offset, *bucket]
+	byTime   sorted.Tree[*bucket]
 	count    int
 	bytes    int64
 }
 
 func newSchedule() *schedule {
 	earlier := func(a, b *bucket) bool { return cmp.Or(cmp.Compare(a.dueMs, b.dueMs), cmp.Compare(a.base, b.base)) < 0 }
-	return &schedule{byTime: btree.NewBTreeGOptions(earlier, btree.Options{NoLocks: true})}
+	return &schedule{byOffset: sorted.NewMap[ids.Offset, *bucket](), byTime: sorted.NewTree(earlier)}
 }
 
 // find returns the bucket of offset, which may be nil, and the position that its job has or would have there.
@@ -174,6 +173,9 @@ func (s *schedule) from(offset ids.Offset) iter.Seq2[ids.Offset, *waitingJob] {
 
 // first returns the lowest offset at or after from that has a job, or math.MaxInt64.
 func (s *schedule) first(from ids.Offset) ids.Offset {
+	if s.count == 0 { // the usual case, for which the loop would allocate
+		return math.MaxInt64
+	}
 	for offset := range s.from(from) {
 		return offset
 	}

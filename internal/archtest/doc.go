@@ -1,7 +1,8 @@
 // Package archtest checks the repository rules that the linters do not cover:
 //
 //   - Imports point down the layers listed in imports.go (see docs/design/architecture.md).
-//   - Every package has a doc.go, and every exported name has a doc comment.
+//   - Few packages are compiled a second time for the tests of another.
+//   - Every package with code has a doc.go, and every exported name has a doc comment.
 //   - Non-test code starts goroutines through a WaitGroup or errgroup, so that Close can wait for them.
 //   - Package server handles no request from another node.
 //   - No non-test file is longer than 1,000 lines, and no test skips itself.

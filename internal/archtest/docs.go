@@ -93,7 +93,7 @@ func packageDocs(sources []source) []string {
 	}
 	var out []string
 	for pkg, st := range packages {
-		if !st.hasDoc {
+		if !st.hasDoc && st.hasCode {
 			out = append(out, pkg+": no doc.go with a package comment")
 		}
 		if componentOf(pkg) == "" && st.hasCode {

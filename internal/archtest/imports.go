@@ -15,7 +15,7 @@ var allowedImports = map[string][]string{
 	"cmd/felix": {"server"},
 	"cmd/felixctl": {
 		"client", "auth", "admin/api/apitypes", "admin/backup", "admin/kafka", "schemas/serde", "schemas/format",
-		"schemas/importer", "mirror/connector", "mirror/mirrortypes",
+		"schemas/importer", "mirror/connector", "metadata/mirrorsource",
 	},
 	"client": {"felixproto/wire", "felixproto/transport"},
 
@@ -28,7 +28,7 @@ var allowedImports = map[string][]string{
 		"client", // server/servertest returns a client configuration
 	},
 
-	"admin/api": {"admin/api/apitypes", "admin/backup", "mirror/mirrortypes", "controller", "metadata", "auth"},
+	"admin/api": {"admin/api/apitypes", "admin/backup", "controller", "metadata", "auth"},
 	"admin/backup/archive": {
 		"admin/backup", "txn", "broker", "broker/route/leader", "replica", "log", "log/recordbatch", "controller",
 		"metadata",
@@ -67,35 +67,35 @@ var allowedImports = map[string][]string{
 	"controller":          {"metadata", "auth"},
 	"log":                 {"log/recordbatch"},
 	"auth":                {"metadata"},
-	"metadata":            {"mirror/mirrortypes"},
+	"metadata":            {"metadata/mirrorsource"},
 
 	// Clients use these packages too. They are separate components so that importing one does not allow importing its
 	// parent.
-	"admin/api/apitypes":   {"mirror/mirrortypes"},
-	"admin/backup":         {},
-	"admin/kafka":          {"admin/api/apitypes", "log/recordbatch"},
-	"felixproto/transport": {},
-	"felixproto/wire":      {},
-	"log/recordbatch":      {},
-	"mirror/connector":     {"mirror/mirrortypes"},
-	"mirror/mirrortypes":   {},
-	"schemas/importer":     {"schemas/format"},
-	"schemas/serde":        {"schemas/format"},
-	"schemas/format":       {},
+	"admin/api/apitypes":    {"mirror/mirrortypes", "metadata/mirrorsource"},
+	"admin/backup":          {},
+	"admin/kafka":           {"admin/api/apitypes", "log/recordbatch"},
+	"felixproto/transport":  {},
+	"felixproto/wire":       {},
+	"log/recordbatch":       {},
+	"metadata/mirrorsource": {},
+	"mirror/connector":      {"metadata/mirrorsource"},
+	"mirror/mirrortypes":    {},
+	"schemas/importer":      {"schemas/format"},
+	"schemas/serde":         {"schemas/format"},
+	"schemas/format":        {},
 
-	"internal":             {}, // leaf libraries
-	"internal/testcluster": {"server", "log/recordbatch"},
+	"internal": {}, // leaf libraries
 }
 
 // restrictedModules confines third-party modules to the listed directories, so that their types do not spread into
 // internal APIs.
 var restrictedModules = map[string][]string{
-	"github.com/twmb/franz-go/pkg/kmsg": {"kafkaproto", "admin/kafka", "admin/console", "mirror", "internal/testcluster"},
+	"github.com/twmb/franz-go/pkg/kmsg": {"kafkaproto", "admin/kafka", "admin/console", "mirror", "server/testcluster"},
 	"github.com/twmb/franz-go/pkg/kgo": {
-		"cmd/felixctl", "admin/kafka", "admin/console", "mirror", "internal/testcluster",
+		"cmd/felixctl", "admin/kafka", "admin/console", "mirror", "server/testcluster",
 	},
 	"github.com/twmb/franz-go/pkg/kadm": {
-		"cmd/felixctl", "admin/kafka", "admin/console", "mirror", "internal/testcluster",
+		"cmd/felixctl", "admin/kafka", "admin/console", "mirror", "server/testcluster",
 	},
 	"github.com/quic-go/quic-go": {"felixproto", "client"},
 	"github.com/hashicorp/raft":  {"controller/raftstore"},

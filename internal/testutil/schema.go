@@ -70,7 +70,7 @@ func (s Schema) CheckAgainstRelease(t testing.TB, latest int) {
 		t.Fatal(err)
 	}
 	for _, problem := range s.compare(lines[1:], released, latest) {
-		t.Errorf("%s; see \"Formats and releases\" in CONTRIBUTING.md", problem)
+		t.Errorf("%s; see \"Stored formats and peer messages\" in CONTRIBUTING.md", problem)
 	}
 }
 

@@ -18,7 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/felixlog/felix/internal/network"
-	"github.com/felixlog/felix/mirror/mirrortypes"
+	"github.com/felixlog/felix/metadata/mirrorsource"
 )
 
 // Timeout covers the connection, the TLS handshake, SASL authentication and one small request.
@@ -46,7 +46,7 @@ type login interface {
 }
 
 // New validates the settings of s. It does not connect. Its errors are meant for the user.
-func New(s mirrortypes.Source, opts Options) (_ *Connector, err error) {
+func New(s mirrorsource.Source, opts Options) (_ *Connector, err error) {
 	if len(s.Addrs) == 0 {
 		return nil, errors.New("the source has no address")
 	}
@@ -66,7 +66,7 @@ func New(s mirrortypes.Source, opts Options) (_ *Connector, err error) {
 	return c, nil
 }
 
-func newTLSConfig(s *mirrortypes.Source) (*tls.Config, error) {
+func newTLSConfig(s *mirrorsource.Source) (*tls.Config, error) {
 	if !s.TLS {
 		if s.CA+s.Certificate+s.Key != "" {
 			return nil, errors.New("certificates require TLS")
@@ -92,7 +92,7 @@ func newTLSConfig(s *mirrortypes.Source) (*tls.Config, error) {
 
 // HTTPSConfig returns the TLS settings for a schema registry or token endpoint that belongs to s. They have the
 // brokers' client certificate and CA. They trust the system's CAs too, because such a service often runs elsewhere.
-func HTTPSConfig(s mirrortypes.Source) (*tls.Config, error) {
+func HTTPSConfig(s mirrorsource.Source) (*tls.Config, error) {
 	conf, err := newTLSConfig(&s)
 	if conf == nil {
 		return &tls.Config{MinVersion: tls.VersionTLS12}, err
@@ -104,29 +104,29 @@ func HTTPSConfig(s mirrortypes.Source) (*tls.Config, error) {
 	return conf, nil
 }
 
-func newLogin(s *mirrortypes.Source, opts Options) (login, error) {
+func newLogin(s *mirrorsource.Source, opts Options) (login, error) {
 	hasOAuthSettings := s.TokenURL != "" || s.Scope != "" || len(s.Extensions) > 0
 	switch {
-	case s.Mechanism == mirrortypes.OAuthBearer:
+	case s.Mechanism == mirrorsource.OAuthBearer:
 		return newOAuthLogin(s, opts.Dialer)
 	case hasOAuthSettings:
 		return nil, errors.New("a token URL, scope or extension requires the mechanism OAUTHBEARER")
-	case s.Mechanism == mirrortypes.AWSMSKIAM && s.User+s.Password != "":
+	case s.Mechanism == mirrorsource.AWSMSKIAM && s.User+s.Password != "":
 		return nil, errors.New("the mechanism AWS_MSK_IAM uses the AWS credentials of the process, and no user or password")
-	case s.Mechanism == mirrortypes.AWSMSKIAM:
+	case s.Mechanism == mirrorsource.AWSMSKIAM:
 		return newIAMLogin(opts.Environ)
 	case s.Mechanism+s.User+s.Password == "":
 		return nil, nil
 	case s.User == "" || s.Password == "":
 		return nil, errors.New("SASL requires a user and a password")
-	case s.Mechanism == mirrortypes.Plain:
+	case s.Mechanism == mirrorsource.Plain:
 		return passwordLogin{plain.Auth{User: s.User, Pass: s.Password}.AsMechanism()}, nil
-	case s.Mechanism == mirrortypes.SCRAMSHA256:
+	case s.Mechanism == mirrorsource.SCRAMSHA256:
 		return passwordLogin{scram.Auth{User: s.User, Pass: s.Password}.AsSha256Mechanism()}, nil
-	case s.Mechanism == mirrortypes.SCRAMSHA512:
+	case s.Mechanism == mirrorsource.SCRAMSHA512:
 		return passwordLogin{scram.Auth{User: s.User, Pass: s.Password}.AsSha512Mechanism()}, nil
 	}
-	return nil, fmt.Errorf("the SASL mechanism must be one of %s", strings.Join(mirrortypes.Mechanisms(), ", "))
+	return nil, fmt.Errorf("the SASL mechanism must be one of %s", strings.Join(mirrorsource.Mechanisms(), ", "))
 }
 
 type passwordLogin struct{ sasl.Mechanism }

@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/aws"
 
 	"github.com/felixlog/felix/internal/objectstore"
-	"github.com/felixlog/felix/mirror/mirrortypes"
+	"github.com/felixlog/felix/metadata/mirrorsource"
 )
 
 // iamLogin implements AWS_MSK_IAM, in which a client sends a request with AWS Signature Version 4.
@@ -24,7 +24,7 @@ func newIAMLogin(environ []string) (login, error) {
 	return iamLogin{credentials}, err
 }
 
-func (iamLogin) Name() string { return mirrortypes.AWSMSKIAM }
+func (iamLogin) Name() string { return mirrorsource.AWSMSKIAM }
 
 func (l iamLogin) Authenticate(ctx context.Context, addr string) (sasl.Session, []byte, error) {
 	keyCtx, cancel := context.WithTimeout(ctx, tokenTimeout)

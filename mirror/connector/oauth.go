@@ -20,7 +20,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/felixlog/felix/internal/network"
-	"github.com/felixlog/felix/mirror/mirrortypes"
+	"github.com/felixlog/felix/metadata/mirrorsource"
 )
 
 const (
@@ -55,7 +55,7 @@ type tokenState struct {
 	err        error // of the last request
 }
 
-func newOAuthLogin(s *mirrortypes.Source, dialer network.Dialer) (login, error) {
+func newOAuthLogin(s *mirrorsource.Source, dialer network.Dialer) (login, error) {
 	u, err := url.Parse(s.TokenURL)
 	switch {
 	case s.User == "" || s.Password == "" || s.TokenURL == "":
@@ -93,7 +93,7 @@ func newOAuthLogin(s *mirrortypes.Source, dialer network.Dialer) (login, error) 
 	return l, nil
 }
 
-func (*oauthLogin) Name() string { return mirrortypes.OAuthBearer }
+func (*oauthLogin) Name() string { return mirrorsource.OAuthBearer }
 
 func (l *oauthLogin) Authenticate(ctx context.Context, addr string) (sasl.Session, []byte, error) {
 	token, err := l.token(ctx)

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/network/memnet"
-	"github.com/felixlog/felix/mirror/mirrortypes"
+	"github.com/felixlog/felix/metadata/mirrorsource"
 )
 
 const secret = "s3cret"
@@ -24,8 +24,8 @@ func startProvider(t *testing.T, handle http.HandlerFunc) *oauthLogin {
 	server := &http.Server{Handler: handle, ReadHeaderTimeout: time.Minute}
 	go func() { _ = server.Serve(listener) }()
 	t.Cleanup(func() { _ = server.Close() })
-	c, err := New(mirrortypes.Source{
-		Addrs: []string{"a:1"}, Mechanism: mirrortypes.OAuthBearer, User: "app", Password: secret,
+	c, err := New(mirrorsource.Source{
+		Addrs: []string{"a:1"}, Mechanism: mirrorsource.OAuthBearer, User: "app", Password: secret,
 		TokenURL: "http://" + listener.Addr().String() + "/token", Extensions: []string{"logicalCluster=lkc-1"},
 	}, Options{Dialer: memnet.Of(t)})
 	if err != nil {
@@ -101,12 +101,12 @@ func TestTokenErrorsNameTheSettingAndNoSecret(t *testing.T) {
 }
 
 func TestSettingsOfAnotherMechanismAreRejected(t *testing.T) {
-	const oauth, iam, url = mirrortypes.OAuthBearer, mirrortypes.AWSMSKIAM, "https://a/token"
-	for want, s := range map[string]mirrortypes.Source{
+	const oauth, iam, url = mirrorsource.OAuthBearer, mirrorsource.AWSMSKIAM, "https://a/token"
+	for want, s := range map[string]mirrorsource.Source{
 		"requires a token URL":   {Mechanism: oauth, User: "u", Password: secret},
 		"without a user":         {Mechanism: oauth, User: "u", Password: secret, TokenURL: "https://u:" + secret + "@a/"},
 		"NAME=VALUE":             {Mechanism: oauth, User: "u", Password: secret, TokenURL: url, Extensions: []string{"a=b\x01auth=c"}},
-		"requires the mechanism": {Mechanism: mirrortypes.Plain, User: "u", Password: secret, TokenURL: url},
+		"requires the mechanism": {Mechanism: mirrorsource.Plain, User: "u", Password: secret, TokenURL: url},
 		"no user or password":    {Mechanism: iam, User: "u", Password: secret},
 	} {
 		s.Addrs = []string{"a:1"}

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/cores"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/objectstore"
 	"github.com/felixlog/felix/internal/vfs"
@@ -48,9 +49,10 @@ func NewCluster(t testing.TB, nodes int, options ...Option) *Cluster {
 		t.Fatalf("servertest: %v", err)
 	}
 	c := &Cluster{}
-	for _, settings := range all {
+	for i, settings := range all {
 		s := &Server{t: t, opts: server.Options{DataDir: settings["data_dir"], Settings: settings}}
 		delete(settings, "data_dir")
+		s.cores = cores.ForTest(t.Name(), i+1)
 		s.Configure(options...)
 		if s.opts.Logger != nil {
 			s.opts.Logger = s.opts.Logger.With(zap.String("self", s.ID()))
@@ -79,7 +81,7 @@ func (s *Server) start(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	ctx = vfs.WithDisk(objectstore.With(ctx, s.tierStore), cmp.Or[vfs.Disk](s.disk, roomyDisk{}))
-	node, err := server.Start(ctx, s.opts)
+	node, err := server.Start(cores.With(ctx, s.cores), s.opts)
 	if err != nil {
 		return fmt.Errorf("start %s: %w", s.ID(), err)
 	}

@@ -1,9 +1,12 @@
 package servertest
 
 import (
+	"fmt"
+	"io"
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
@@ -34,5 +37,27 @@ func TestCredentialsAndMetadataSurviveCrashAndWipe(t *testing.T) {
 				t.Errorf("%s: got %s, want three replicas", s.ID(), got)
 			}
 		}
+	})
+}
+
+func TestClusterReplicatesOverSeveralConnectionsOnAnyMachine(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c := NewCluster(t, 3)
+		c.Nodes[2].cores = 1
+		c.Start()
+		testutil.Within(t, time.Minute, func() error {
+			resp, err := httpClient(t).Get("http://" + c.Nodes[0].Addrs().Metrics + "/metrics")
+			if err != nil {
+				return err
+			}
+			defer resp.Body.Close()
+			metrics, err := io.ReadAll(resp.Body)
+			for _, want := range []string{`{peer="node-2"} 4`, `{peer="node-3"} 1`} {
+				if !strings.Contains(string(metrics), "felix_broker_replication_connections"+want+"\n") {
+					return fmt.Errorf("the metrics lack the connections %s", want)
+				}
+			}
+			return err
+		})
 	})
 }

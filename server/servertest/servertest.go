@@ -52,6 +52,7 @@ type Server struct {
 
 	tierStore objectstore.Store // nil unless it replaces tiered_storage.url
 	disk      vfs.Disk
+	cores     int // see package cores
 }
 
 // runningNode is a *server.Node. A field of that type would make the compiler instantiate all the server's generic

@@ -3,6 +3,7 @@ package apitypes
 import (
 	"strings"
 
+	"github.com/felixlog/felix/metadata/mirrorsource"
 	"github.com/felixlog/felix/mirror/mirrortypes"
 )
 
@@ -55,7 +56,7 @@ type MirrorSettings struct {
 }
 
 // ApplyTo returns source with the settings of s that concern the connection.
-func (s *MirrorSettings) ApplyTo(source mirrortypes.Source) mirrortypes.Source {
+func (s *MirrorSettings) ApplyTo(source mirrorsource.Source) mirrorsource.Source {
 	if s.Mechanism != nil && !strings.EqualFold(*s.Mechanism, source.Mechanism) {
 		// These belong to the previous mechanism. Only a user's name stays, and only if it gets a password again.
 		source.Password, source.TokenURL, source.Scope, source.Extensions = "", "", "", nil

@@ -118,14 +118,18 @@ func (l Local) chooseAddr(ctx context.Context, key string, port int, taken map[i
 	return "", err
 }
 
-// defaultAddr returns the address to configure for a listener whose default is addr.
+// defaultAddr returns the address to write into a node's configuration for a listener whose usual address is addr.
 func defaultAddr(ctx context.Context, key, addr string) (string, error) {
+	isFirstKafkaPort := strings.HasSuffix(addr, ":9092")
 	switch {
 	case key != "kafka.listen" && key != "peer_bind":
-		return addr, nil // the node checks the port at each start
-	case !strings.HasSuffix(addr, ":9092"):
+		// The node moves or disables these listeners by itself, at each start at which their ports are busy.
+		return addr, nil
+	case !isFirstKafkaPort:
+		// The other nodes must know this address, so a busy port is replaced now and for good.
 		return ports.Choose(ctx, addr, false), nil
-	case ports.InUse(ctx, addr, false): // Kafka clients would reach the other program
+	case ports.InUse(ctx, addr, false):
+		// Clients connect to 9092 by default. If it moved, they would reach the other program without noticing.
 		return "", fmt.Errorf("%s: address already in use: stop the program that uses it, or pass --free-ports", addr)
 	}
 	return addr, nil

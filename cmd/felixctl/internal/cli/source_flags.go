@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
-	"github.com/felixlog/felix/mirror/mirrortypes"
+	"github.com/felixlog/felix/metadata/mirrorsource"
 )
 
 const maxPEMBytes = 256 << 10
@@ -26,14 +26,14 @@ func AddSourceFlags(cmd *cobra.Command) func() (apitypes.MirrorSettings, error) 
 	f.String("source-ca-file", "", "PEM `file` of CA certificates for verifying the source (default: the system's CAs)")
 	f.String("source-cert-file", "", "PEM `file` with a client certificate")
 	f.String("source-key-file", "", "PEM `file` with the key of the client certificate")
-	f.String("source-mechanism", "", "SASL `mechanism`: "+strings.Join(mirrortypes.Mechanisms(), ", "))
+	f.String("source-mechanism", "", "SASL `mechanism`: "+strings.Join(mirrorsource.Mechanisms(), ", "))
 	f.String("source-user", "", "SASL user `name` on the source, or the OAuth client ID")
 	f.String("source-secret-file", "", "`file` containing the password of that user, or the OAuth client secret")
 	f.String("source-token-url", "", "`URL` of the token endpoint for OAUTHBEARER")
 	f.String("source-scope", "", "space-separated `scopes` of the token")
 	f.StringArray("source-extension", nil, "OAUTHBEARER extension as `NAME=VALUE` (repeatable)")
 	f.Bool("allow-plaintext-password", false, "allow a password, client secret or token to be sent without TLS")
-	CompleteFlag(cmd, "source-mechanism", mirrortypes.Mechanisms()...)
+	CompleteFlag(cmd, "source-mechanism", mirrorsource.Mechanisms()...)
 	return func() (s apitypes.MirrorSettings, err error) {
 		f.Visit(func(flag *pflag.Flag) {
 			if problem := setSourceSetting(&s, f, flag.Name, flag.Value.String()); problem != nil {

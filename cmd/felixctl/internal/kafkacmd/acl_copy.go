@@ -18,8 +18,8 @@ import (
 	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/metadata/mirrorsource"
 	"github.com/felixlog/felix/mirror/connector"
-	"github.com/felixlog/felix/mirror/mirrortypes"
 )
 
 // aclCopy is one run of "acl copy".
@@ -108,7 +108,7 @@ func (c *aclCopy) run(ctx context.Context, settings *apitypes.MirrorSettings) er
 }
 
 func (c *aclCopy) readSource(ctx context.Context, settings *apitypes.MirrorSettings) (*kafka.Access, error) {
-	s := settings.ApplyTo(mirrortypes.Source{})
+	s := settings.ApplyTo(mirrorsource.Source{})
 	to, err := connector.New(s, connector.Options{Dialer: &net.Dialer{}, Environ: c.Proc.Environ})
 	if err != nil {
 		return nil, cli.UsageErrorf("%w", err)

@@ -2,6 +2,7 @@ package campaign
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -39,6 +40,19 @@ func (o Options) FsyncMode() string {
 		return o.Fsync
 	}
 	return []string{"periodic", "none", "on_commit"}[o.Seed%3]
+}
+
+// CoresEnv prints and returns the GOMAXPROCS variable of a node, which is numbered from 1. The seed selects it, unless
+// the campaign's own environment sets it. Only every third node can get too few cores for parallel replication.
+func (o Options) CoresEnv(node int) string {
+	choices := []string{"8", "12", "16"}
+	if node%3 == 0 {
+		choices = []string{"2", "2", "8", "16"}
+	}
+	choice := choices[rand.New(rand.NewPCG(o.Seed, uint64(node))).IntN(len(choices))]
+	env := "GOMAXPROCS=" + cmp.Or(os.Getenv("GOMAXPROCS"), choice)
+	fmt.Printf("node-%d has %s\n", node, env)
+	return env
 }
 
 // CheckAlive returns an error if the server's process has exited.
@@ -129,7 +143,7 @@ func StartServer(ctx context.Context, o Options, dir string) (harness.Server, er
 	fmt.Printf("fsync mode %s, seed %d, in %s\n", mode, o.Seed, dir)
 	server, err := harness.FromEnv(harness.Options{
 		Dir:      filepath.Join(dir, "server"),
-		FelixEnv: []string{"FELIX_DURABLE_FSYNC_MODE=" + mode},
+		FelixEnv: []string{"FELIX_DURABLE_FSYNC_MODE=" + mode, o.CoresEnv(1)},
 	})
 	if err != nil {
 		return nil, err

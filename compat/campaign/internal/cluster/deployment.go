@@ -95,7 +95,7 @@ func (d *deployment) createNodes(ctx context.Context) (err error) {
 	for i := range d.hosts {
 		number := d.hostOffset + i + 1
 		n := &node{host: host{name: fmt.Sprint("node-", number), ip: fmt.Sprint(subnet, number)}, dir: d.dir, binary: d.binary}
-		n.env, n.volume.inodes = slices.Clone(d.env), d.inodes
+		n.env, n.volume.inodes = append(slices.Clone(d.env), d.o.CoresEnv(number)), d.inodes
 		d.all, d.replicas.dataDirs = append(d.all, n), append(d.replicas.dataDirs, n.dataDir())
 	}
 	err = netns.Run("mount --make-rshared /") // see node.start

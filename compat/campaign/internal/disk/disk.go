@@ -114,7 +114,7 @@ func (d *runner) start(ctx context.Context) error {
 	}
 	if d.felix, err = harness.NewFelix(harness.Options{
 		Dir:      d.dir,
-		FelixEnv: []string{"FELIX_DURABLE_FSYNC_MODE=" + mode},
+		FelixEnv: []string{"FELIX_DURABLE_FSYNC_MODE=" + mode, d.o.CoresEnv(1)},
 	}); err != nil {
 		return err
 	}

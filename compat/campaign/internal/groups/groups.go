@@ -111,7 +111,7 @@ func (g *runner) open(ctx context.Context) error {
 	fmt.Printf("fsync mode %s, seed %d, in %s\n", mode, g.o.Seed, g.dir)
 	if g.server, err = harness.FromEnv(harness.Options{
 		Dir:      g.dir,
-		FelixEnv: []string{"FELIX_DURABLE_FSYNC_MODE=" + mode},
+		FelixEnv: []string{"FELIX_DURABLE_FSYNC_MODE=" + mode, g.o.CoresEnv(1)},
 	}); err != nil {
 		return err
 	}

@@ -107,7 +107,7 @@ func (k *runner) prepare(ctx context.Context) error {
 func (k *runner) serverOptions() harness.Options {
 	mode := k.o.FsyncMode()
 	fmt.Printf("fsync mode %s, seed %d, in %s\n", mode, k.o.Seed, k.dir)
-	return harness.Options{Dir: k.dir, FelixEnv: []string{"FELIX_DURABLE_FSYNC_MODE=" + mode}}
+	return harness.Options{Dir: k.dir, FelixEnv: []string{"FELIX_DURABLE_FSYNC_MODE=" + mode, k.o.CoresEnv(1)}}
 }
 
 // newTopic creates a topic and starts producing to it.

@@ -1,0 +1,2 @@
+// Package integration tests groups/queue on whole nodes.
+package integration

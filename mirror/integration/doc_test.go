@@ -1,0 +1,2 @@
+// Package integration tests mirror on whole nodes.
+package integration

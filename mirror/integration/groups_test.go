@@ -1,0 +1,407 @@
+package integration
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/server/servertest"
+)
+
+// change changes the source atomically.
+func (s *fakeSource) change(change func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	change()
+}
+
+// deleteTopic also drops the offsets of the topic, as Kafka does.
+func (s *fakeSource) deleteTopic(name string) {
+	s.change(func() {
+		delete(s.topics, name)
+		for _, offsets := range s.groups {
+			delete(offsets, name)
+		}
+	})
+}
+
+func (s *fakeSource) createTopic(name string) {
+	s.change(func() {
+		s.topics[name] = &fakeTopic{id: ids.NewTopicID(), configs: map[string]string{"retention.ms": "-1"}}
+	})
+}
+
+func (m *mirrorTarget) createLocal(topic string) {
+	m.t.Helper()
+	_, err := kadm.NewClient(m.kafka()).CreateTopic(m.t.Context(), 1, -1, nil, topic)
+	testutil.Must(m.t, err)
+	m.produce(topic, "local")
+}
+
+func (m *mirrorTarget) expectNext(group, topic string, limit time.Duration, want string) {
+	m.t.Helper()
+	if got := m.consumeOne(group, topic, limit); got != want {
+		m.t.Errorf("within %v, group %s got %q from %s, want %q", limit, group, got, topic, want)
+	}
+}
+
+func (m *mirrorTarget) expectOffset(group, topic string, want int64) {
+	m.t.Helper()
+	if got := m.offset(group, topic); got != want {
+		m.t.Errorf("group %s is at offset %d of %s, want %d", group, got, topic, want)
+	}
+}
+
+func isBlocking(f apitypes.MirrorFinding) bool { return f.Blocks }
+
+func TestGroupNeverWaitsForATopicThatIsNotMirrored(t *testing.T) {
+	testutil.SlowWithRace(t)
+	memnet.Test(t, func(t *testing.T) {
+		source := startLastingSource(t, "orders")
+		source.write("orders", "a", "b")
+		source.commit("copied", "orders", 1)
+		m := startTarget(t, 3).create(source.addr, apitypes.MirrorSettings{})
+		m.createLocal("local")
+		m.awaitOffset("copied", "orders", 1)
+		m.call(http.MethodPost, mirrorPath+"/pause", nil)
+		m.expectNext("paused", "local", 4*time.Second, "0=local")
+		m.call(http.MethodPost, mirrorPath+"/resume", nil)
+		source.stop()
+		m.expectNext("down", "local", 4*time.Second, "0=local")
+		m.expectNext("copied", "local", 4*time.Second, "0=local")
+		m.expectOffset("copied", "orders", 1) // a monitor does not wait either
+		m.expectNext("copied", "orders", 40*time.Second, "")
+	})
+}
+
+func TestTopicThatFailsOrIsDeletedHoldsBackNoOther(t *testing.T) {
+	testutil.Slow(t)
+	memnet.Test(t, func(t *testing.T) {
+		source := startLastingSource(t, "orders", "deleted", "truncated")
+		for _, topic := range []string{"orders", "deleted", "truncated"} {
+			source.write(topic, "a", "b", "c")
+			source.commit("g", topic, 1)
+		}
+		source.edit("deleted", func(s *fakeTopic) { s.configs["retention.ms"] = "60000" })
+		m := startTarget(t, 3, servertest.WithSetting("storage.retention_interval_seconds", "10"))
+		m.create(source.addr, apitypes.MirrorSettings{}).awaitOffset("g", "deleted", 1)
+		source.deleteTopic("deleted")
+		source.edit("truncated", func(s *fakeTopic) { s.truncate(1) })
+		source.commit("g", "truncated", 0)
+		source.commit("g", "orders", 2)
+		source.commit("later", "orders", 2)
+		source.edit("orders", func(s *fakeTopic) { s.start = 1 })
+		m.expectNext("g", "orders", time.Minute, "2=c")
+		m.awaitOffset("later", "orders", 2)
+		m.awaitStart("orders", 1)
+		m.expectOffset("g", "deleted", 1)
+		m.expectNext("g", "truncated", 5*time.Second, "1=b")
+		time.Sleep(time.Minute)
+		m.awaitStart("deleted", 3)
+
+		var all apitypes.MirrorPromoteRequest
+		m.awaitFindings("promote", all, isBlocking, "topic truncated has failed")
+		source.createTopic("deleted")
+		m.awaitFindings("promote", all, isBlocking, "topic deleted has failed", "--skip-topics truncated")
+		m.awaitFindings("failover", apitypes.MirrorFailoverRequest{}, func(f apitypes.MirrorFinding) bool {
+			return f.Kind == "failed" || f.Blocks
+		}, "passed input whose output it lacks", "passed input whose output it lacks")
+		source.deleteTopic("deleted")
+		all.SkipTopics = []string{"truncated"}
+		m.awaitFindings("promote", all, isBlocking)
+		m.call(http.MethodPost, mirrorPath+"/promote", all)
+		m.awaitState("orders", apitypes.MirrorStopped)
+		m.awaitState("deleted", apitypes.MirrorStopped)
+
+		// The remedy for the topic that was left out still works.
+		m.awaitState("truncated", apitypes.MirrorFailed)
+		_, err := kadm.NewClient(m.kafka()).DeleteTopic(t.Context(), "truncated")
+		testutil.Must(t, err)
+		m.awaitEnd("truncated", 1)
+	})
+}
+
+func TestGroupMovesWithEachWaveOfTopics(t *testing.T) {
+	testutil.Slow(t)
+	memnet.Test(t, func(t *testing.T) {
+		source := startLastingSource(t, "first", "second")
+		source.write("first", "a", "b", "c")
+		source.write("second", "a", "b", "c")
+		source.commit("g", "first", 1)
+		m := startTarget(t, 3).create(source.addr, apitypes.MirrorSettings{})
+		m.promote(time.Minute, "first")
+		m.awaitState("first", apitypes.MirrorStopped)
+		m.expectNext("g", "first", time.Minute, "1=b")
+		m.restartAll()
+
+		m.kafka(kgo.ConsumerGroup("g"), kgo.ConsumeTopics("first"), kgo.DisableAutoCommit())
+		for i := range int64(4) { // its other members keep committing
+			source.commit("g", "second", i%2)
+			time.Sleep(5 * time.Second)
+			if i == 3 {
+				m.awaitFindings("promote", apitypes.MirrorPromoteRequest{}, func(f apitypes.MirrorFinding) bool {
+					return f.Kind == "group"
+				}, "members on both clusters", "keeps the offsets")
+			}
+		}
+		m.promote(time.Minute)
+		m.awaitState("second", apitypes.MirrorStopped)
+		source.commit("g", "second", 2)
+		m.awaitOffset("g", "second", 2)
+		m.expectOffset("g", "first", 2)
+	})
+}
+
+func TestWaitForAStoppedTopicEndsWithTheNewestOffsets(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		source := startLastingSource(t, "stopped", "lagging")
+		source.write("stopped", "a", "b", "c")
+		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		m.promote(time.Minute, "stopped")
+		m.awaitState("stopped", apitypes.MirrorStopped)
+		source.edit("lagging", func(s *fakeTopic) { s.stalled = true })
+		source.write("lagging", "x")
+		time.Sleep(10 * time.Second)
+		source.commit("g", "stopped", 1)
+		source.commit("h", "stopped", 2)
+		m.expectNext("g", "stopped", 35*time.Second, "1=b")
+		m.call(http.MethodPost, mirrorPath+"/pause", nil)
+		m.expectNext("h", "stopped", 35*time.Second, "2=c")
+	})
+}
+
+func TestCopiedOffsetsAreDeletedOnlyIfTheSourceConfirmsIt(t *testing.T) {
+	testutil.Slow(t)
+	memnet.Test(t, func(t *testing.T) {
+		source := startLastingSource(t, "orders", "stopped", "other")
+		for _, topic := range []string{"orders", "stopped", "other"} {
+			source.write(topic, "a", "b", "c")
+		}
+		for _, group := range []string{"deleted", "failing", "joined", "kept"} {
+			source.commit(group, "orders", 1)
+		}
+		source.commit("kept", "stopped", 1)
+		m := startTarget(t, 3, servertest.WithSetting("kafka.offsets_retention_minutes", "2"),
+			servertest.WithSetting("kafka.offsets_retention_check_interval_ms", "5000"))
+		m.create(source.addr, apitypes.MirrorSettings{}).promote(time.Minute, "stopped")
+		m.awaitState("stopped", apitypes.MirrorStopped)
+		member := m.kafka(kgo.ConsumerGroup("joined"), kgo.ConsumeTopics("orders"), kgo.DisableAutoCommit())
+		testutil.Must(t, member.PollRecords(t.Context(), 1).Err())
+		member.Close()
+
+		source.change(func() {
+			source.groups, source.failGroups = nil, map[string]*kerr.Error{"failing": kerr.UnknownServerError}
+			source.topics["orders"].start, source.topics["other"].start = 2, 2
+		})
+		m.awaitOffset("deleted", "orders", -1)
+		m.awaitOffset("kept", "orders", -1)
+		m.awaitStart("other", 2)
+		time.Sleep(3 * time.Minute)
+		m.awaitStart("orders", 0) // the failing group may need the records
+		m.expectOffset("failing", "orders", 1)
+		m.expectOffset("joined", "orders", 1)
+		m.expectOffset("kept", "stopped", 1)
+		groups, err := kadm.NewClient(m.kafka()).ListGroups(t.Context())
+		if _, listed := groups["deleted"]; listed || err != nil {
+			t.Errorf("the groups are %v, %v", groups.Groups(), err)
+		}
+
+		m.call(http.MethodDelete, mirrorPath+"?delete_topics=true", nil)
+		time.Sleep(100 * time.Second)
+		m.expectOffset("kept", "stopped", 1)
+		testutil.Within(t, time.Minute, func() error {
+			if offset := m.offset("kept", "stopped"); offset != -1 {
+				return fmt.Errorf("the offset %d has not expired", offset)
+			}
+			return nil
+		})
+	})
+}
+
+func TestShareGroupThatTheSourceDeletesIsDeletedHere(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		source, ctx := startTarget(t, 1), t.Context()
+		source.createLocal("jobs")
+		req := &kmsg.AlterShareGroupOffsetsRequest{GroupID: "workers", Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{{
+			Topic: "jobs", Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{StartOffset: 1}},
+		}}}
+		resp, err := req.RequestWith(ctx, source.kafka())
+		testutil.Must(t, errors.Join(err, kerr.ErrorForCode(resp.ErrorCode)))
+		m := startTarget(t, 1, servertest.WithSetting("kafka.offsets_retention_check_interval_ms", "5000"))
+		m.create(source.nodes[0].Addrs().Kafka, apitypes.MirrorSettings{})
+		awaitGroups := func(n int) {
+			t.Helper()
+			testutil.Within(t, time.Minute, func() error {
+				if groups, err := kadm.NewClient(m.kafka()).ListGroups(ctx); len(groups) != n || err != nil {
+					return fmt.Errorf("the groups are %v, %w", groups.Groups(), err)
+				}
+				return nil
+			})
+		}
+		awaitGroups(1)
+		_, err = kadm.NewClient(source.kafka()).DeleteGroup(ctx, "workers")
+		testutil.Must(t, err)
+		awaitGroups(0)
+	})
+}
+
+func TestCopiedRetentionAppliesWhileNoSnapshotDoes(t *testing.T) {
+	testutil.Slow(t)
+	memnet.Test(t, func(t *testing.T) {
+		source := startFakeSource(t, "orders")
+		source.write("orders", "a")
+		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		m.awaitEnd("orders", 1)
+		m.call(http.MethodPost, mirrorPath+"/pause", nil)
+		time.Sleep(58 * time.Minute)
+		m.expect("orders", "0=a")
+		time.Sleep(3 * time.Minute)
+		m.awaitStart("orders", 1)
+		m.call(http.MethodPost, mirrorPath+"/resume", nil)
+		time.Sleep(15 * time.Second)
+		source.write("orders", "b")
+		time.Sleep(6 * time.Minute)
+		m.expect("orders", "1=b")
+	})
+}
+
+func TestPromotionLeavesNoSelectedTopicBehind(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		source := startLastingSource(t, "orders", "taken")
+		source.edit("orders", func(s *fakeTopic) { s.appendInTransaction(1, "open") })
+		m := startTarget(t, 1)
+		m.createLocal("taken")
+		m.createLocal("late")
+		m.create(source.addr, apitypes.MirrorSettings{})
+		var req apitypes.MirrorPromoteRequest
+		m.awaitFindings("promote", req, isBlocking, "topic taken is not being copied")
+		m.awaitFindings("promote", req, func(f apitypes.MirrorFinding) bool { return f.Topic == "orders" }, "open transaction")
+		source.edit("orders", func(s *fakeTopic) { s.appendControl(1, commitMarker) })
+		m.awaitFindings("promote", req, func(f apitypes.MirrorFinding) bool { return f.Topic == "orders" }, "still being written")
+
+		req.SkipTopics = []string{"taken"}
+		m.call(http.MethodPost, mirrorPath+"/promote", req)
+		m.awaitState("orders", apitypes.MirrorPromoting)
+		m.call(http.MethodPost, mirrorPath+"/cancel-promotion", nil)
+		m.awaitState("orders", apitypes.Mirroring)
+
+		// The checks are repeated before the topics stop.
+		m.call(http.MethodPost, mirrorPath+"/promote", req)
+		source.createTopic("late")
+		m.expectPromotionWaits("topic late is not being copied")
+		source.deleteTopic("late")
+		source.edit("orders", func(s *fakeTopic) { s.configs["retention.ms"] = "123456789" })
+		m.awaitState("orders", apitypes.MirrorStopped)
+		configs, err := kadm.NewClient(m.kafka()).DescribeTopicConfigs(t.Context(), "orders")
+		testutil.Must(t, err)
+		for _, c := range configs[0].Configs {
+			if c.Key == "retention.ms" && c.MaybeValue() != "123456789" {
+				t.Errorf("retention.ms is %s", c.MaybeValue())
+			}
+		}
+	})
+}
+
+// aiokafka reads only the errors of partitions, and librdkafka 1.9 retries only UNSTABLE_OFFSET_COMMIT.
+func TestWaitForOffsetsIsHiddenOrReportedOnEachPartition(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		source := startLastingSource(t, "orders")
+		source.write("orders", "a", "b", "c")
+		source.commit("g", "orders", 1)
+		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		m.createLocal("local")
+		m.awaitOffset("g", "orders", 1)
+		fetch := func(version int16, clientID string) (*kmsg.OffsetFetchResponse, kmsg.OffsetFetchResponseTopicPartition) {
+			versions := kversion.Stable()
+			versions.SetMaxKeyVersion(kmsg.OffsetFetch.Int16(), version)
+			req := &kmsg.OffsetFetchRequest{Group: "g", RequireStable: true, Topics: []kmsg.OffsetFetchRequestTopic{
+				{Topic: "orders", Partitions: []int32{0}}, {Topic: "local", Partitions: []int32{0}},
+			}}
+			resp, err := req.RequestWith(t.Context(), m.kafka(kgo.MaxVersions(versions), kgo.ClientID(clientID)).SeedBrokers()[0])
+			if err != nil || len(resp.Topics) != 2 {
+				t.Fatalf("version %d: got %+v, %v", version, resp, err)
+			}
+			return resp, resp.Topics[0].Partitions[0]
+		}
+		source.commit("g", "orders", 2)
+		if resp, p := fetch(3, "first"); resp.ErrorCode != 0 || p.ErrorCode != 0 || p.Offset != 2 {
+			t.Errorf("a single request has got %+v", resp)
+		}
+		m.call(http.MethodPost, mirrorPath+"/pause", nil)
+		if resp, p := fetch(3, "old"); resp.ErrorCode != kerr.CoordinatorLoadInProgress.Code || p.ErrorCode != resp.ErrorCode {
+			t.Errorf("version 3 has got %+v", resp)
+		}
+		resp, p := fetch(7, "new")
+		if resp.ErrorCode != 0 || p.ErrorCode != kerr.UnstableOffsetCommit.Code || resp.Topics[1].Partitions[0].ErrorCode != 0 {
+			t.Errorf("version 7 has got %+v", resp)
+		}
+	})
+}
+
+func TestGroupThatCannotBeCopiedDelaysOnlyItsOwnTopics(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		source := startLastingSource(t, "orders", "other")
+		source.commit("g", "orders", 0)
+		m := startTarget(t, 1)
+		m.createLocal("jobs")
+		req := &kmsg.AlterShareGroupOffsetsRequest{GroupID: "g", Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{{
+			Topic: "jobs", Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{}},
+		}}}
+		resp, err := req.RequestWith(t.Context(), m.kafka())
+		testutil.Must(t, errors.Join(err, kerr.ErrorForCode(resp.ErrorCode)))
+		m.create(source.addr, apitypes.MirrorSettings{}).promote(time.Minute, "other")
+		m.awaitState("other", apitypes.MirrorStopped)
+		if problems := fmt.Sprint(m.describe().Offsets); !strings.Contains(problems, "felixctl group delete") {
+			t.Errorf("got %s", problems)
+		}
+	})
+}
+
+func TestGroupWhoseOffsetsTheSourceWithholdsKeepsWaitingAfterThePromotion(t *testing.T) {
+	testutil.SlowWithRace(t)
+	memnet.Test(t, func(t *testing.T) {
+		source := startLastingSource(t, "orders")
+		source.write("orders", "a", "b", "c")
+		source.commit("copied", "orders", 1)
+		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		m.promote(time.Minute)
+		m.awaitState("orders", apitypes.MirrorStopped)
+		source.change(func() {
+			denied := kerr.GroupAuthorizationFailed
+			source.failGroups, source.garbledGroup = map[string]*kerr.Error{"denied": denied, "copied": denied}, "garbled"
+		})
+		for group, offset := range map[string]int64{"denied": 1, "garbled": 1, "negative": -7, "other": 2} {
+			source.commit(group, "orders", offset)
+		}
+		for _, group := range []string{"denied", "garbled", "negative"} {
+			m.expectNext(group, "orders", 45*time.Second, "")
+		}
+		m.expectNext("other", "orders", 15*time.Second, "2=c")
+		m.expectNext("copied", "orders", 45*time.Second, "1=b")
+
+		m.call(http.MethodPatch, mirrorPath, apitypes.MirrorSettings{ExcludeGroups: &[]string{"garbled"}})
+		m.expectNext("garbled", "orders", 5*time.Second, "0=a")
+		var waiting sync.WaitGroup
+		waiting.Go(func() { m.expectNext("denied", "orders", time.Minute, "") })
+		time.Sleep(15 * time.Second)
+		m.call(http.MethodPost, mirrorPath+"/pause", nil)
+		waiting.Wait()
+		m.call(http.MethodPost, mirrorPath+"/resume", nil)
+		source.change(func() { source.failGroups = nil })
+		m.expectNext("denied", "orders", 15*time.Second, "1=b")
+	})
+}

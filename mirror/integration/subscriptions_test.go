@@ -1,0 +1,54 @@
+package integration
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testutil"
+)
+
+func isAboutGroups(f apitypes.MirrorFinding) bool { return f.Kind == "group" }
+
+func TestRunningGroupGetsTheStopOffsetOnlyOfAnEmptyPartition(t *testing.T) {
+	testutil.SlowWithRace(t)
+	memnet.Test(t, func(t *testing.T) {
+		source := startLastingSource(t, "busy", "empty", "expired", "quiet", "unrelated")
+		for _, topic := range []string{"busy", "expired", "quiet"} {
+			source.write(topic, "a", "b")
+		}
+		source.commit("g", "busy", 1)
+		source.change(func() { source.members = map[string][]string{"g": {"busy", "empty", "expired", "quiet"}} })
+		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		m.awaitEnd("expired", 2)
+		source.edit("expired", func(s *fakeTopic) { s.start = 2 })
+		m.awaitFindings("promote", apitypes.MirrorPromoteRequest{}, isAboutGroups, `"g" has no offset in partition 0 of quiet`)
+		source.change(func() { source.members = nil }) // applications are often stopped first
+		time.Sleep(10 * time.Second)
+		m.awaitFindings("promote", apitypes.MirrorPromoteRequest{}, isAboutGroups, "partition 0 of quiet")
+		m.promote(time.Minute)
+		m.awaitState("empty", apitypes.MirrorStopped)
+		time.Sleep(10 * time.Second)
+		for topic, want := range map[string]int64{"busy": 1, "empty": 0, "expired": 2, "quiet": -1, "unrelated": -1} {
+			m.expectOffset("g", topic, want)
+		}
+	})
+}
+
+func TestPromotionWarnsIfNewGroupsWouldWait(t *testing.T) {
+	testutil.SlowWithRace(t)
+	memnet.Test(t, func(t *testing.T) {
+		source := startLastingSource(t, "orders")
+		source.change(func() { source.denyGroups = true })
+		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		m.awaitFindings("promote", apitypes.MirrorPromoteRequest{}, isAboutGroups, "--groups")
+		m.call(http.MethodPatch, mirrorPath, apitypes.MirrorSettings{IncludeGroups: &[]string{"billing"}})
+		m.awaitFindings("promote", apitypes.MirrorPromoteRequest{}, isAboutGroups)
+		m.awaitFindings("promote", apitypes.MirrorPromoteRequest{}, func(f apitypes.MirrorFinding) bool {
+			return strings.Contains(f.Text, "billing")
+		}, "needs the permission Describe")
+	})
+}

@@ -1,0 +1,2 @@
+// Package integration tests tier on whole nodes.
+package integration
