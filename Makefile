@@ -42,9 +42,11 @@ PEER        ?= felix
 ARGS        ?=
 ONLY        ?=
 VULNDB      ?=
-# `make dist` builds with this Go release, and `make vulncheck` checks it. Go downloads it; "local" is the installed Go.
-RELEASE_GO  ?= go1.26.10
+# Releases are built with this Go, and `make vulncheck` checks it. Go downloads it; "local" is the installed Go.
+RELEASE_GO  ?= go$(shell cat deploy/release/go-version)
 PLATFORMS   ?= $(foreach os,linux darwin windows,$(os)/amd64 $(os)/arm64)
+# The image that the chart in dist/ runs, without its tag.
+IMAGE       ?= ghcr.io/felixlog/felix
 
 # Each tool is pinned in a separate module file, which keeps it out of the server's go.mod.
 tool         = $(GO) tool -modfile=$(CURDIR)/internal/tools/$(1).mod $(1)
@@ -70,10 +72,18 @@ release: build ## Build bin/felix with profile-guided optimisation.
 	@echo 'building felix with profile-guided optimisation: the first build takes a few minutes' >&2
 	$(GO) build -pgo=cmd/felix/felix.pgo -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/felix
 
+dist image-files vulncheck: export GOTOOLCHAIN = $(RELEASE_GO)
+
 .PHONY: dist
-dist vulncheck: export GOTOOLCHAIN = $(RELEASE_GO)
-dist: ## Write release archives to dist/, in minutes per platform: make dist PLATFORMS='linux/amd64 darwin/arm64'.
-	GO='$(GO)' VERSION='$(VERSION)' LDFLAGS='$(LDFLAGS)' deploy/release.sh $(PLATFORMS)
+dist: ## Write the archives, packages and chart to dist/, in minutes per platform: make dist PLATFORMS='linux/amd64'.
+	GO='$(GO)' VERSION='$(VERSION)' LDFLAGS='$(LDFLAGS)' IMAGE='$(IMAGE)' deploy/release/dist.sh $(PLATFORMS)
+
+# For the build stage of deploy/Dockerfile.
+.PHONY: image-files
+image-files:
+	$(GO) build -pgo=cmd/felix/felix.pgo -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/felix ./cmd/felixctl
+	cp LICENSE $(BIN)
+	GO='$(GO)' deploy/release/notices.sh ./cmd/felixctl ./cmd/felix >$(BIN)/THIRD_PARTY_NOTICES
 
 .PHONY: run
 run: build ## Start one node: Kafka on 127.0.0.1:9092, metrics on 127.0.0.1:8180, data in ./data.
@@ -159,6 +169,10 @@ lint: ## Check formatting, go.mod, generated files, vet and the linters; nothing
 	  [ "$$before" = "$$after" ] || { echo 'make generate changes files: commit the result'; git diff --stat; exit 1; }
 	@echo 'lint: golangci-lint, including vet'
 	@$(call tool,golangci-lint) run ./...
+	@echo 'lint: all platforms, and the tests for macOS'
+	@$(GO) run ./internal/tools/typecheck -platforms '$(filter windows/%,$(PLATFORMS))' ./cmd/felixctl
+	@$(GO) run ./internal/tools/typecheck -platforms '$(filter-out windows/%,$(PLATFORMS))' ./cmd/...
+	@$(GO) run ./internal/tools/typecheck -platforms darwin/arm64 -test ./...
 	@echo 'lint: imports and package rules'
 	@$(GO) test -vet=off -count=1 ./internal/archtest
 

@@ -167,6 +167,15 @@ fi
 
 # --- deploy: the tools that validate deploy/ ---
 apt systemd systemd-analyze
+apt systemd-container systemd-nspawn
+apt rpm rpm
+apt procps pgrep
+apt mmdebstrap mmdebstrap
+if [ ! -e .cache/debian.tar ]; then # a clean system, on which a test installs the package
+  mmdebstrap --quiet --variant=minbase --include=systemd,sudo --format=tar bookworm .cache/debian.tmp
+  mv .cache/debian.tmp .cache/debian.tar
+fi
+CGO_ENABLED=0 go -C .. tool -modfile=internal/tools/nfpm.mod nfpm --version >/dev/null # the tests have no network
 CGO_ENABLED=0 go -C deploy/testcontainers build -o "$PWD/bin/testcontainers-go" . # the tests of deploy/ have no network
 install_jars .cache/testcontainers-java deploy/testcontainers/java/pom.xml
 jars=.cache/testcontainers-java build_java bin/testcontainers-java deploy/testcontainers/java

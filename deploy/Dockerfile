@@ -6,11 +6,12 @@ RUN go mod download
 COPY . .
 ARG TARGETARCH
 ARG COMMIT
-RUN GOARCH=$TARGETARCH make release COMMIT=$COMMIT && mkdir /empty
+RUN GOARCH=$TARGETARCH make image-files COMMIT=$COMMIT && mkdir /empty
 
 # For the Kafka modules of Testcontainers; see docs/guides/testing-and-embedding.md.
 FROM docker.io/library/debian:12-slim AS testcontainers
 COPY --from=build /src/bin/felix /src/bin/felixctl /usr/local/bin/
+COPY --from=build /src/bin/LICENSE /src/bin/THIRD_PARTY_NOTICES /usr/share/licenses/felix/
 COPY --from=build --chown=65532:65532 /empty /var/lib/felix
 # The modules' start scripts write to this directory, and use the paths that follow.
 COPY --from=build --chown=65532:65532 /empty /etc/confluent/docker
@@ -29,6 +30,7 @@ CMD ["sh", "-c", "/etc/kafka/docker/run"]
 # The production image is last, so that it is the default target.
 FROM gcr.io/distroless/static-debian12:nonroot
 COPY --from=build /src/bin/felix /src/bin/felixctl /usr/local/bin/
+COPY --from=build /src/bin/LICENSE /src/bin/THIRD_PARTY_NOTICES /usr/share/licenses/felix/
 # A new volume inherits the owner of its mount point.
 COPY --from=build --chown=65532:65532 /empty /var/lib/felix
 COPY --from=build --chown=65532:65532 /empty /etc/felix

@@ -109,7 +109,7 @@ func (in *input) readNonblocking(fd uintptr) bool {
 // never exceeds want, the bytes still expected. The kernel also wakes the reader on a full receive window or EOF.
 func (in *input) setLowWater(fd uintptr, want int) {
 	mark := 1
-	if want >= maxLowWaterBytes/4 {
+	if useLowWater && want >= maxLowWaterBytes/4 {
 		mark = min(want, maxLowWaterBytes)
 	}
 	if mark == in.lowWater || mark == 1 && in.lowWater == 0 {

@@ -16,6 +16,9 @@ const maxSyscallBytes = 512 << 10
 // pollClosed is the poll(2) event for a socket that the client has closed, even if unread data remains.
 const pollClosed = unix.POLLRDHUP
 
+// useLowWater enables SO_RCVLOWAT, which on Linux delays only the wake-up of a reader.
+const useLowWater = true
+
 // readSocket is read(2) on a non-blocking socket.
 func readSocket(fd int, b []byte) (int, error) {
 	if len(b) == 0 {

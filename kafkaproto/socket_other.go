@@ -7,6 +7,10 @@ import "golang.org/x/sys/unix"
 // pollClosed is the poll(2) event for a socket that the client has closed.
 const pollClosed = unix.POLLHUP
 
+// useLowWater disables SO_RCVLOWAT. On macOS it also makes a non-blocking read fail while less data is buffered, which
+// would hide the progress of a slow client.
+const useLowWater = false
+
 // readSocket is read(2) on a non-blocking socket.
 func readSocket(fd int, b []byte) (int, error) { return unix.Read(fd, b) }
 

@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/network"
+	"github.com/felixlog/felix/server/internal/ports"
 )
 
 // httpGet fetches a path from the HTTP server at addr.
@@ -36,7 +37,7 @@ func httpGet(ctx context.Context, addr, path string) (status int, body string, e
 func TestAdminProbes(t *testing.T) {
 	reg := newRegistry()
 	a := newAdminServer(reg.Registry, newMetrics(reg), zap.NewNop(), false)
-	ln, err := listen(t.Context(), "127.0.0.1:0")
+	ln, err := ports.Listen(t.Context(), "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,13 +67,13 @@ func TestAdminProbes(t *testing.T) {
 	check("/metrics", 200, "felix_ready_state 0\n")
 	check("/metrics", 200, "felix_build_info{")
 	check("/metrics", 200, "go_goroutines")
-	check("/metrics", 200, "process_resident_memory_bytes")
+	check("/metrics", 200, "process_cpu_seconds_total")
 	check("/metrics", 200, `felix_drain_forced_total{subsystem="kafka"} 0`)
 	check("/healthz", 404, "")
 	check("/debug/pprof/", 404, "")
 
 	b := newAdminServer(reg.Registry, a.metrics, zap.NewNop(), true)
-	ln, err = listen(t.Context(), "127.0.0.1:0")
+	ln, err = ports.Listen(t.Context(), "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}

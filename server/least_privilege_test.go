@@ -42,6 +42,7 @@ import (
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/felixlog/felix/server/internal/devmode"
+	"github.com/felixlog/felix/server/internal/ports"
 	"github.com/felixlog/felix/server/internal/provision"
 	"github.com/felixlog/felix/txn"
 )
@@ -399,7 +400,7 @@ func TestRemovedNodeReturnsOnlyWithANewCertificate(t *testing.T) {
 		c.check(err)
 		creds, err := c.broker.certs.Peer()
 		c.check(err)
-		ln, err := listen(memnet.Context(t), "127.0.0.1:0")
+		ln, err := ports.Listen(memnet.Context(t), "127.0.0.1:0")
 		c.check(err)
 		thief, err := peer.Serve(ln, peer.Options{
 			Node: "node-2",

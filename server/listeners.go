@@ -71,7 +71,7 @@ type kafkaListener struct {
 func (ls *listeners) bindKafka(ctx context.Context) error {
 	var named metadata.Listeners
 	for _, l := range ls.config.Kafka.Listeners() {
-		ln, err := listen(ctx, l.Listen)
+		ln, err := ports.Listen(ctx, l.Listen)
 		switch {
 		case err != nil && l.Name == metadata.DefaultListener:
 			return listenError("Kafka clients", "kafka-listen", err)
@@ -149,13 +149,13 @@ func (ls *listeners) nativeAddress() string {
 // bindAPI binds the API and bootstrap listeners, if enabled.
 func (ls *listeners) bindAPI(ctx context.Context) (err error) {
 	if ls.config.APIListen != "" {
-		if ls.api, err = listen(ctx, ls.moveIfBusy(ctx, "api_bind", ls.config.APIListen)); err != nil {
+		if ls.api, err = ports.Listen(ctx, ls.moveIfBusy(ctx, "api_bind", ls.config.APIListen)); err != nil {
 			return listenError("the API", "api-listen", err)
 		}
 		ls.addrs.API = ls.api.Addr().String()
 	}
 	if b := &ls.config.API; b.Bootstrap {
-		if ls.bootstrap, err = listen(ctx, b.BootstrapListen); err != nil {
+		if ls.bootstrap, err = ports.Listen(ctx, b.BootstrapListen); err != nil {
 			return fmt.Errorf("listen for bootstrap (FELIX_BOOTSTRAP_BIND_ADDR): %w", err)
 		}
 		ls.addrs.Bootstrap = ls.bootstrap.Addr().String()

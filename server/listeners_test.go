@@ -8,6 +8,7 @@ import (
 
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/server/internal/config"
+	"github.com/felixlog/felix/server/internal/ports"
 )
 
 func TestDevelopmentListenersMoveOnlyWhileTheirPortsAreBusy(t *testing.T) {
@@ -15,7 +16,7 @@ func TestDevelopmentListenersMoveOnlyWhileTheirPortsAreBusy(t *testing.T) {
 		ctx := memnet.Context(t)
 		l, err := config.Load(config.Sources{ReadFile: noFile, Flags: map[string]string{"data-dir": t.TempDir()}})
 		udp, udpErr := memnet.Of(t).ListenPacket(ctx, "udp", "127.0.0.1:5000")
-		tcp, tcpErr := listen(ctx, "127.0.0.1:8443")
+		tcp, tcpErr := ports.Listen(ctx, "127.0.0.1:8443")
 		if err := errors.Join(err, udpErr, tcpErr); err != nil {
 			t.Fatal(err)
 		}

@@ -231,7 +231,7 @@ func TestRegistrationReportsOnlyUncleanReboots(t *testing.T) {
 			boot                string
 			clean, synced, want bool
 		}{
-			{boot: stored.BootID, want: datadir.BootID() == ""},
+			{boot: stored.BootID},
 			{boot: "earlier", clean: true},
 			{boot: "earlier", synced: true},
 			{boot: "earlier", want: true},
@@ -250,7 +250,7 @@ func TestRegistrationReportsOnlyUncleanReboots(t *testing.T) {
 			t.Fatal(err)
 		}
 		var got metadata.RegisterNode
-		if restored.Describe(&got, metadata.Node{}, false); stored.Origin != "" && !got.Rebooted {
+		if restored.Describe(&got, metadata.Node{}, false); !got.Rebooted {
 			t.Error("a copy of a running node's directory was not reported")
 		}
 	})

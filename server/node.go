@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
-	"net/netip"
 	"sync"
 	"time"
 
@@ -24,7 +22,6 @@ import (
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/network"
 	"github.com/felixlog/felix/internal/objectstore"
 	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/internal/rpc"
@@ -36,6 +33,7 @@ import (
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/datadir"
 	"github.com/felixlog/felix/server/internal/devmode"
+	"github.com/felixlog/felix/server/internal/ports"
 	"github.com/felixlog/felix/server/internal/seed"
 )
 
@@ -256,7 +254,7 @@ func (n *Node) openAdmin(ctx context.Context) error {
 	if n.config.MetricsListen == "" {
 		return nil
 	}
-	ln, err := listen(ctx, n.listeners.moveIfBusy(ctx, "metrics_bind", n.config.MetricsListen))
+	ln, err := ports.Listen(ctx, n.listeners.moveIfBusy(ctx, "metrics_bind", n.config.MetricsListen))
 	if err != nil {
 		return listenError("metrics", "metrics-listen", err)
 	}
@@ -276,15 +274,6 @@ func listenError(name, flag string, err error) error {
 		return fmt.Errorf("listen for %s: %w: is another node running? Choose another port with --%s", name, err, flag)
 	}
 	return fmt.Errorf("listen for %s: %w", name, err)
-}
-
-// listen binds a TCP address. Unlike net.Listen, it treats 0.0.0.0 as IPv4 only.
-func listen(ctx context.Context, addr string) (net.Listener, error) {
-	family := "tcp"
-	if at, err := netip.ParseAddrPort(addr); err == nil && at.Addr().Is4() {
-		family = "tcp4"
-	}
-	return network.BinderOr(ctx, &net.ListenConfig{}).Listen(ctx, family, addr)
 }
 
 // openData opens the journal, controller and broker, and starts serving clients.

@@ -22,6 +22,7 @@ import (
 
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/server/internal/config"
+	"github.com/felixlog/felix/server/internal/ports"
 )
 
 // testTimeout limits every wait in a test. It expires only if something hangs.
@@ -272,7 +273,7 @@ func TestDataFilesArePrivate(t *testing.T) {
 }
 
 func TestListenOnIPv4WildcardExcludesIPv6(t *testing.T) {
-	ln, err := listen(t.Context(), "0.0.0.0:0")
+	ln, err := ports.Listen(t.Context(), "0.0.0.0:0")
 	if err != nil {
 		t.Fatal(err)
 	}

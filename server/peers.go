@@ -14,6 +14,7 @@ import (
 	"github.com/felixlog/felix/internal/network"
 	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/server/internal/ports"
 )
 
 // openPeers starts the peer listener, unless the node is standalone.
@@ -26,7 +27,7 @@ func (n *Node) openPeers(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	ln, err := listen(ctx, c.Listen)
+	ln, err := ports.Listen(ctx, c.Listen)
 	if err != nil {
 		return listenError("other nodes", "peer-listen", err)
 	}

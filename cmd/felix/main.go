@@ -20,6 +20,10 @@ func main() {
 	if len(os.Args) > 1 && os.Args[1] == "serve" {
 		signal.Notify(reloads, syscall.SIGHUP)
 	}
+	// The nodes of a cluster do not get the signal of a closed terminal, so it must stop them. nohup ignores the signal.
+	if len(os.Args) > 1 && os.Args[1] == "cluster" && !signal.Ignored(syscall.SIGHUP) {
+		signal.Notify(signals, syscall.SIGHUP)
+	}
 	os.Exit(server.Main(context.Background(), server.Process{
 		Args: os.Args[1:], Environ: os.Environ(), In: os.Stdin, Out: os.Stdout, Err: os.Stderr,
 		Signals: signals, Reloads: reloads, StartTime: start,

@@ -252,4 +252,4 @@ func testProductionCompose(t *testing.T) {
 	expectFailure(t, "outside development mode", "podman run -v felix-single_data-1:/var/lib/felix felix")
 }
 
-func TestReleaseWorkflow(t *testing.T) { run(t, "actionlint", "../../.github/workflows/release.yml") }
+func TestWorkflowsAreValid(t *testing.T) { run(t, "sh", "-c", "cd ../.. && actionlint") }

@@ -53,6 +53,9 @@ func startPodman(t *testing.T) {
 	check(t, os.WriteFile(dir+"/policy.json", []byte(`{"default": [{"type": "insecureAcceptAnything"}]}`), 0o644))
 	check(t, os.WriteFile(dir+"/test.conf", fmt.Appendf(nil, podmanConfig, filepath.Join(podman, "../..")), 0o644))
 	const socket = "unix:///run/podman.sock"
+	for _, name := range []string{"GOENV", "GOMODCACHE", "GOCACHE"} { // writeNotices needs them
+		t.Setenv(name, strings.TrimSpace(run(t, "go", "env", name)))
+	}
 	t.Setenv("HOME", home)
 	t.Setenv("CONTAINERS_CONF", dir+"/test.conf")
 	t.Setenv("DOCKER_HOST", socket)
@@ -78,11 +81,14 @@ func buildStage(t *testing.T, target, tag string) {
 	felix, err := harness.FelixBinary()
 	check(t, err)
 	stage := t.TempDir()
-	run(t, "install", "-D", "-t", stage+"/src/bin", felix, felix+"ctl")
+	run(t, "install", "-D", "-t", stage+"/src/bin", felix, felix+"ctl", deployDir+"../LICENSE")
+	writeNotices(t, stage+"/src/bin")
 	run(t, "install", "-d", stage+"/empty")
 	// Podman's default format, OCI, has no health checks.
 	run(t, "podman", "build", "--format=docker", "--pull=never", "--layers=false", "--build-context=build="+stage,
 		"--file="+deployDir+"Dockerfile", "--target="+target, "--tag=docker.io/library/"+tag, deployDir+"..")
+	expectOutput(t, "Mozilla Public License", "id=$(podman create "+tag+"); "+
+		"podman cp $id:/usr/share/licenses/felix/THIRD_PARTY_NOTICES - | grep -a Mozilla; podman rm --volumes $id")
 }
 
 // removeContainers deletes all containers and volumes. It first prints their logs if the test has failed.

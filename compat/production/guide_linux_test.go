@@ -18,6 +18,8 @@ import (
 const (
 	asShop = " --user shop --secret-file shop.secret"
 	asOld  = " --user shop --secret-file old.secret"
+
+	installOnHosts = `for d in */node-?; do [[ $d = felix-config/* ]] || install -D -m 600 -t "${d%/*}/etc/felix" "$d"/*; done`
 )
 
 // readGuide returns the guide with the addresses of the test's hosts.
@@ -43,11 +45,13 @@ func TestProductionGuide(t *testing.T) {
 	grantSchemas := regexp.MustCompile("felixctl user grant shop --schema-writer [^`]+").FindString(guide)
 	compatDir := harness.ModuleDir() // before newSite changes the working directory
 	all := strings.Join(steps, "")
-	if len(steps) != 7 || strings.Count(all, "\n") > 10 || regexp.MustCompile("(?i)dev|insecure|FELIX_").MatchString(all) {
-		t.Fatalf("want 7 steps with at most 10 commands and no development switch:\n%s", all)
+	if len(steps) != 8 || strings.Count(all, "\n") > 12 || regexp.MustCompile("(?i)dev|insecure|FELIX_").MatchString(all) {
+		t.Fatalf("want 8 steps with at most 12 commands and no development switch:\n%s", all)
 	}
-	generate, serve, connect, addUser := steps[0], strings.TrimSpace(steps[1]), steps[2], steps[3]
-	rotate, finish, revoke := steps[4], steps[5], steps[6]
+	// compat/deploy runs the steps that need root and systemd. Here, an unprivileged user runs the unit's command.
+	const serve = "felix serve --config /etc/felix/felix.yml"
+	generate, connect, addUser := steps[1]+installOnHosts, steps[3], steps[4]
+	rotate, finish, revoke := steps[5], steps[6], steps[7]
 
 	s := newSite(t)
 	s.run(generate)

@@ -226,12 +226,13 @@ func TestRecoveryFromCrashImages(t *testing.T) {
 		}
 		// Wait until the kernel confirms that all threads have stopped.
 		var status syscall.WaitStatus
-		if _, err := syscall.Wait4(cmd.Process.Pid, &status, syscall.WUNTRACED, nil); err != nil || !status.Stopped() {
+		_, err := syscall.Wait4(cmd.Process.Pid, &status, syscall.WUNTRACED, nil)
+		if err != nil || status.Exited() || status.Signaled() { // on macOS, Stopped is false after SIGSTOP
 			t.Fatalf("the child did not stop: %v, %v", status, err)
 		}
 		before := a.clone()
 		image := filepath.Join(t.TempDir(), "image")
-		err := os.CopyFS(image, os.DirFS(dir))
+		err = os.CopyFS(image, os.DirFS(dir))
 		_ = cmd.Process.Signal(syscall.SIGCONT)
 		if err != nil {
 			t.Fatal(err)

@@ -10,9 +10,11 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/gofrs/flock"
@@ -108,8 +110,9 @@ func createWithParents(file string) (f pendingFile, err error) {
 			f, err = createPending(file)
 		}
 		// Delete, in any process, can remove the directory until it holds the temporary file. MkdirAll reports
-		// ErrExist if the directory is created and removed again while it runs.
-		if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrExist) {
+		// ErrExist if the directory is created and removed again while it runs. macOS can report EINVAL for a
+		// directory that is being removed.
+		if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrExist) && !errors.Is(err, syscall.EINVAL) {
 			break
 		}
 	}
@@ -174,7 +177,7 @@ func (d *directory) Size(ctx context.Context, name string) (int64, error) {
 // List implements Store.
 func (d *directory) List(ctx context.Context, dir string) (map[string]int64, error) {
 	sizes := map[string]int64{}
-	return sizes, fs.WalkDir(os.DirFS(d.root), filepath.Clean(dir), func(name string, e fs.DirEntry, err error) error {
+	return sizes, fs.WalkDir(os.DirFS(d.root), path.Clean(dir), func(name string, e fs.DirEntry, err error) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}

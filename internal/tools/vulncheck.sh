@@ -38,7 +38,7 @@ status=0
 govulncheck -db "$database" -show version ./... || status=$?
 case $status in
 0) ;;
-3) echo 'vulncheck: upgrade the modules above. For the standard library, raise RELEASE_GO in the Makefile.' >&2 ;;
+3) echo 'vulncheck: upgrade the modules above. For the standard library, raise deploy/release/go-version.' >&2 ;;
 *) echo "vulncheck: nothing was checked. If $database is unreachable, set VULNDB to another URL or to \"module\"." >&2 ;;
 esac
 exit $status

@@ -170,6 +170,9 @@ func (f *osFile) Datasync() error {
 
 // Preallocate implements File.
 func (f *osFile) Preallocate(off, n int64) error {
+	if f.fd.Load() < 0 { // a platform without preallocation would not notice
+		return f.wrap("fallocate", os.ErrClosed)
+	}
 	if n <= 0 {
 		return nil
 	}

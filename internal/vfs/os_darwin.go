@@ -1,12 +1,21 @@
 package vfs
 
-import "golang.org/x/sys/unix"
+import (
+	"errors"
+
+	"golang.org/x/sys/unix"
+)
 
 const openDirect = 0
 
 // fsync uses F_FULLFSYNC, because a plain fsync on macOS leaves the data in the drive's cache.
 func fsync(fd int) error {
 	_, err := unix.FcntlInt(uintptr(fd), unix.F_FULLFSYNC, 0)
+	// Some volumes, such as SMB shares, lack it. Any other error must be returned, because a second sync could succeed
+	// although the data was lost.
+	if errors.Is(err, errors.ErrUnsupported) {
+		return unix.Fsync(fd)
+	}
 	return err
 }
 

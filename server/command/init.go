@@ -70,15 +70,18 @@ func newInitCommand(p Process) *cobra.Command {
 func nextSteps(d provision.Deployment, hosts []provision.Host, local bool) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "Wrote %s. It holds private keys and the administrator's secret: keep it safe.\n\n", d.Dir)
-	file := d.ConfigFile(hosts[0])
-	if !local {
-		file = "/etc/felix/felix.yml"
+	if local {
+		fmt.Fprintf(&b, "Start the node:\n  felix serve --config %s\n", d.ConfigFile(hosts[0]))
+	} else {
 		for _, h := range hosts {
-			fmt.Fprintf(&b, "Copy %s to /etc/felix on %s.\n", filepath.Join(d.Dir, h.Node), h.Name)
+			fmt.Fprintf(&b, "Copy %s to %s.\n", filepath.Join(d.Dir, h.Node), h.Name)
 		}
+		fmt.Fprintf(&b, "Start each node from its own directory. With the systemd unit:\n"+
+			"  sudo install -o felix -m 600 -t /etc/felix %s/*\n  sudo systemctl enable --now felix\n"+
+			"Otherwise, run felix serve --config DIRECTORY/felix.yml as the node's user.\n", hosts[0].Node)
 	}
-	fmt.Fprintf(&b, "Start each node:\n  felix serve --config %s\nThen connect as the administrator:\n"+
-		"  felixctl context add production --from %s --use\n  felixctl cluster status --wait\n", file, d.ContextFile())
+	fmt.Fprintf(&b, "Then connect as the administrator:\n"+
+		"  felixctl context add production --from %s --use\n  felixctl cluster status --wait\n", d.ContextFile())
 	isName := func(h provision.Host) bool { return net.ParseIP(h.Name) == nil }
 	if len(hosts) > 1 && slices.ContainsFunc(hosts, isName) {
 		b.WriteString("\nWarning: the Rust and Python clients of the native protocol cannot follow a redirect to a " +

@@ -26,12 +26,12 @@ type Lock struct{ file *os.File }
 // Acquire creates dir if necessary and locks it exclusively. It fails immediately if dir is already locked.
 func Acquire(dir string) (*Lock, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("data directory: %w", err)
+		return nil, accessError(dir, err)
 	}
 	path := filepath.Join(dir, lockName)
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("data directory: %w", err)
+		return nil, accessError(dir, err)
 	}
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		holder := describeHolder(f)
@@ -47,6 +47,15 @@ func Acquire(dir string) (*Lock, error) {
 		return nil, errors.Join(fmt.Errorf("write %s: %w", path, err), f.Close())
 	}
 	return &Lock{file: f}, nil
+}
+
+// accessError wraps a failure to use dir. The usual cause of a denial is an earlier command that ran as root.
+func accessError(dir string, err error) error {
+	if errors.Is(err, os.ErrPermission) {
+		return fmt.Errorf("data directory: %w: run this command as the directory's owner, or give the directory to this "+
+			"user with sudo mkdir -p %s && sudo chown -R %d:%d %[2]s", err, dir, os.Geteuid(), os.Getegid())
+	}
+	return fmt.Errorf("data directory: %w", err)
 }
 
 // writeAt writes text at the start of f.

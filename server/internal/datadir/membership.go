@@ -4,9 +4,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	mathrand "math/rand/v2"
-	"os"
 	"path/filepath"
-	"strings"
 
 	"go.uber.org/zap"
 
@@ -38,15 +36,6 @@ type Membership struct {
 func ReadMembership(dataDir string) (Membership, error) {
 	id, err := readIdentity(identityPath(dataDir))
 	return id.Membership, err
-}
-
-// BootID returns an ID that changes whenever the machine restarts, or "" if the platform has none.
-func BootID() string {
-	text, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	if err != nil {
-		return ""
-	}
-	return strings.TrimSpace(string(text))
 }
 
 // ForgetIncarnation makes the next registration report that the node may have lost records.
@@ -144,7 +133,8 @@ func (d *Member) RecordIncarnation(incarnation uint64, clean bool) {
 	if incarnation != m.Incarnation {
 		m.Process, m.JournalLost = 0, false
 	}
-	m.Incarnation, m.BootID, m.Origin = incarnation, BootID(), Origin(d.Config.DataDir)
+	m.Incarnation = incarnation
+	m.recordMachine(BootID(), Origin(d.Config.DataDir))
 	if err := d.save(m); err != nil {
 		d.Logger.Warn("the next start will verify all replicas", zap.Error(err))
 	}

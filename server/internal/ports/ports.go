@@ -38,7 +38,27 @@ func InUse(ctx context.Context, addr string, udp bool) bool {
 	if errors.Is(tryBind(ctx, network.BinderOr(ctx, &net.ListenConfig{}), addr, udp), syscall.EADDRINUSE) {
 		return true
 	}
-	// On macOS the bind succeeds although a program listens on the wildcard address, and takes its local clients.
+	return responds(ctx, addr)
+}
+
+// Listen binds a TCP address. Unlike net.Listen, it treats 0.0.0.0 as IPv4 only, and fails with EADDRINUSE on every
+// platform if another program serves a loopback address.
+func Listen(ctx context.Context, addr string) (net.Listener, error) {
+	family := "tcp"
+	if at, err := netip.ParseAddrPort(addr); err == nil {
+		if at.Addr().Is4() {
+			family = "tcp4"
+		}
+		if at.Addr().IsLoopback() && at.Port() != 0 && responds(ctx, addr) {
+			return nil, &net.OpError{Op: "listen", Net: family, Addr: net.TCPAddrFromAddrPort(at), Err: syscall.EADDRINUSE}
+		}
+	}
+	return network.BinderOr(ctx, &net.ListenConfig{}).Listen(ctx, family, addr)
+}
+
+// responds reports whether a program accepts TCP connections on addr. Binding cannot show that on macOS, where it
+// succeeds beside a program that listens on the wildcard address, and takes that program's local clients.
+func responds(ctx context.Context, addr string) bool {
 	conn, err := network.DialerOr(ctx, &net.Dialer{Timeout: dialTimeout}).DialContext(ctx, "tcp", addr)
 	if err == nil {
 		_ = conn.Close()

@@ -64,14 +64,13 @@ func (l Local) IssueCerts() error {
 func (l Local) Settings(ctx context.Context) ([]Settings, error) {
 	nodes := make([]Settings, l.Nodes)
 	var controllers []string
-	taken := map[int]bool{}
 	for i := range nodes {
 		id := NodeID(i)
 		s := memberSettings(id, "", filepath.Join(l.Dir, id), filepath.Join(l.certDir(), id))
 		s["development_dir"], s["default_replication_factor"] = l.DevDir(), strconv.Itoa(min(l.Nodes, 3))
 		for key, port := range config.LocalPorts(i) {
 			var err error
-			if s[key], err = l.chooseAddr(ctx, key, port, taken); err != nil {
+			if s[key], err = l.chooseAddr(ctx, key, port); err != nil {
 				return nil, err
 			}
 		}
@@ -87,10 +86,10 @@ func (l Local) Settings(ctx context.Context) ([]Settings, error) {
 // FreeListeners returns listen addresses for a standalone node in a test. Unlike those that the kernel chooses for
 // port 0, they stay free while the node is stopped.
 func FreeListeners(ctx context.Context) (s Settings, err error) {
-	l, taken := Local{Host: PrivateLoopback(), FreePorts: true}, map[int]bool{}
+	l := Local{Host: PrivateLoopback(), FreePorts: true}
 	s = Settings{}
 	for key, first := range config.LocalPorts(0) {
-		if s[key], err = l.chooseAddr(ctx, key, first, taken); err != nil {
+		if s[key], err = l.chooseAddr(ctx, key, first); err != nil {
 			return nil, err
 		}
 	}
@@ -100,16 +99,21 @@ func FreeListeners(ctx context.Context) (s Settings, err error) {
 
 // chooseAddr returns an unused address for a listener. Free ports are chosen below the kernel's ephemeral range, so
 // that no outgoing connection takes one while its node is down.
-func (l Local) chooseAddr(ctx context.Context, key string, port int, taken map[int]bool) (addr string, err error) {
+func (l Local) chooseAddr(ctx context.Context, key string, port int) (addr string, err error) {
 	if !l.FreePorts {
 		return defaultAddr(ctx, key, net.JoinHostPort(l.Host, strconv.Itoa(port)))
 	}
 	const lowest, ephemeral, attempts = 10000, 32768, 100
 	for range attempts {
-		for port < lowest || taken[port] {
-			port = rand.IntN(ephemeral)
+		port = lowest + 2*rand.IntN((ephemeral-lowest)/2)
+		// A port is unbound until its node starts, and on macOS all tests share 127.0.0.1. Each even port is therefore
+		// reserved, across processes and until ctx is done, by a UDP socket on the next port.
+		var reservation net.PacketConn
+		reservation, err = new(net.ListenConfig).ListenPacket(ctx, "udp", net.JoinHostPort(l.Host, strconv.Itoa(port+1)))
+		if err != nil {
+			continue
 		}
-		taken[port] = true
+		context.AfterFunc(ctx, func() { _ = reservation.Close() })
 		addr = net.JoinHostPort(l.Host, strconv.Itoa(port))
 		if err = ports.TryBind(ctx, addr, key == "quic_bind"); err == nil {
 			return addr, nil

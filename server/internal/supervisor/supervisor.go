@@ -32,7 +32,7 @@ type Options struct {
 	Executable string // the felix binary
 	Environ    []string
 	Out        io.Writer
-	// Signals stops the nodes: gracefully on the first signal, and with SIGKILL on the second.
+	// Signals stops the nodes: gracefully on the first signal, and with SIGKILL on a later one except SIGHUP.
 	Signals <-chan os.Signal
 }
 
@@ -178,8 +178,10 @@ func (s *supervisor) stop() (err error) {
 	s.signal(syscall.SIGCONT) // a paused node cannot shut down
 	for len(s.running) > 0 {
 		select {
-		case <-s.Signals:
-			s.signal(syscall.SIGKILL)
+		case sig := <-s.Signals:
+			if sig != syscall.SIGHUP { // both the shell and the kernel report a closed terminal
+				s.signal(syscall.SIGKILL)
+			}
 		case n := <-s.exited:
 			s.forget(n)
 			if n.cmd.ProcessState.ExitCode() > 0 {

@@ -43,19 +43,20 @@ const (
 // KafkaSecurityModes lists the valid values of kafka_security.
 var KafkaSecurityModes = []string{securityPlaintext, securityTLS, securitySASL, securitySASLTLS}
 
-// defaultContextFile returns the default path of the context file, or "" if neither XDG_CONFIG_HOME nor HOME is set.
+// defaultContextFile returns the default path of the context file, or "" if the environment names no directory for it.
 func defaultContextFile(env environ) string {
-	dir := env["XDG_CONFIG_HOME"]
-	if dir == "" {
-		home := env["HOME"]
-		switch {
-		case home == "":
-			return ""
-		case runtime.GOOS == "darwin":
-			dir = filepath.Join(home, "Library", "Application Support")
-		default:
-			dir = filepath.Join(home, ".config")
-		}
+	var dir string
+	switch home := env["HOME"]; {
+	case env["XDG_CONFIG_HOME"] != "":
+		dir = env["XDG_CONFIG_HOME"]
+	case home != "" && runtime.GOOS == "darwin":
+		dir = filepath.Join(home, "Library", "Application Support")
+	case home != "":
+		dir = filepath.Join(home, ".config")
+	case env["APPDATA"] != "": // Windows
+		dir = env["APPDATA"]
+	default:
+		return ""
 	}
 	return filepath.Join(dir, "felixctl", "config.toml")
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -31,7 +32,7 @@ func (a *App) LoadContexts() (*ContextFile, error) {
 		f.Path = defaultContextFile(parseEnviron(a.Proc.Environ))
 	}
 	if f.Path == "" {
-		return f, fmt.Errorf("neither HOME nor XDG_CONFIG_HOME is set: specify a file with --config: %w",
+		return f, fmt.Errorf("none of HOME, XDG_CONFIG_HOME and APPDATA is set: specify a file with --config: %w",
 			fs.ErrNotExist)
 	}
 	text, err := ReadLimited(f.Path, maxContextFileBytes)
@@ -45,7 +46,8 @@ func (a *App) LoadContexts() (*ContextFile, error) {
 	if err := f.parse(); err != nil {
 		return f, err
 	}
-	if info, err := os.Stat(f.Path); err == nil && info.Mode().Perm()&0o077 != 0 && f.hasInlineTokens() {
+	hasModes := runtime.GOOS != "windows"
+	if info, err := os.Stat(f.Path); err == nil && hasModes && info.Mode().Perm()&0o077 != 0 && f.hasInlineTokens() {
 		a.Warnf("other users can read the tokens in %s: run chmod 600 %s", f.Path, f.Path)
 	}
 	return f, nil

@@ -276,14 +276,13 @@ func (c *ControlClient) transportError(ctx context.Context, err error) error {
 	if errors.As(err, &out) {
 		err = out.Err
 	}
-	var unknown x509.UnknownAuthorityError
 	var name x509.HostnameError
 	var plain tls.RecordHeaderError
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
 		return UnreachableErrorf("no response from the control API at %s within %s: it may be overloaded; "+
 			"try a longer --timeout", c.base, c.App.Timeout)
-	case errors.As(err, &unknown):
+	case IsUnknownAuthority(err):
 		return WithMessage(ExitUnreachable, err, "the certificate of "+c.base+" is signed by an unknown authority: "+
 			"specify the CA with --controlplane-ca-file")
 	case errors.As(err, &name):

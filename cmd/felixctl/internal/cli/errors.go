@@ -2,6 +2,8 @@ package cli
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -104,6 +106,17 @@ func ExitStatusOf(err error) int {
 func IsBrokenPipe(err error) bool {
 	var file *fs.PathError
 	return errors.As(err, &file) && errors.Is(file, syscall.EPIPE)
+}
+
+// IsUnknownAuthority reports whether err means that no trusted CA has signed the server's certificate.
+func IsUnknownAuthority(err error) bool {
+	if errors.As(err, new(x509.UnknownAuthorityError)) {
+		return true
+	}
+	// The macOS verifier returns an untyped error for a certificate that also breaks one of Apple's rules, such as the
+	// maximum lifetime. Specifying the CA is still the remedy, because that selects Go's verifier.
+	hasOtherCause := errors.As(err, new(x509.HostnameError)) || errors.As(err, new(x509.CertificateInvalidError))
+	return errors.As(err, new(*tls.CertificateVerificationError)) && !hasOtherCause
 }
 
 func isKafkaNotFound(e *kerr.Error) bool {

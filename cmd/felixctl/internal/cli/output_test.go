@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
+	"runtime"
 	"testing"
 	"time"
 )
@@ -65,6 +66,9 @@ func TestIsTerminal(t *testing.T) {
 	defer func() { _ = null.Close() }()
 	if IsTerminal(file) || IsTerminal(null) {
 		t.Error("IsTerminal returned true for a regular file or the null device")
+	}
+	if runtime.GOOS != "linux" {
+		return // on macOS, /dev/ptmx is not a terminal until its other end is opened
 	}
 	if terminal, err := os.Open("/dev/ptmx"); err == nil { // not available on every system
 		defer func() { _ = terminal.Close() }()

@@ -42,7 +42,7 @@ func (a *app) completionsCommand() *cobra.Command {
 		Use: "completions SHELL", Aliases: []string{"completion"}, Short: "Print a shell completion script",
 		Long: `Print a completion script for bash, zsh or fish. The script also completes the names of topics,
 groups and other resources by querying the configured server.`,
-		Example: "  source <(felixctl completions bash)\n  felixctl completions fish > " +
+		Example: "  eval \"$(felixctl completions bash)\"\n  felixctl completions fish > " +
 			"~/.config/fish/completions/felixctl.fish",
 		Args: cli.ExactArgs(1), ValidArgs: shells,
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -30,6 +30,7 @@ func TestContextPrecedence(t *testing.T) {
 		want string // expected broker address
 	}{
 		{"current", []string{home}, nil, a},
+		{"windows", []string{"APPDATA=" + dir}, nil, a},
 		{"named_file", nil, []string{"--config", file}, a},
 		{"variable_file", []string{"FELIX_CLI_CONFIG=" + file}, nil, a},
 		{"named_context", []string{home}, []string{"--context", "two"}, b},

@@ -161,8 +161,7 @@ func (a *app) ping(ctx context.Context, c *kafka.Client) error {
 	if errors.As(err, &kafkaErr) {
 		return kafka.Wrap("authenticate to "+a.Brokers, err, "")
 	}
-	var unknown x509.UnknownAuthorityError
-	if errors.As(err, &unknown) {
+	if cli.IsUnknownAuthority(err) {
 		return cli.UnreachableErrorf("the certificate of %s is signed by an unknown authority: "+
 			"specify the CA with --ca-file", a.Brokers)
 	}

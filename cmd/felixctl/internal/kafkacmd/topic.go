@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"syscall"
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -18,6 +17,7 @@ import (
 	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/network"
 )
 
 func (a *app) topicCommand() *cobra.Command {
@@ -78,7 +78,7 @@ func (a *app) withTopicAdmin(work func(context.Context, *topicAdmin, []string) e
 			switch {
 			case err == nil:
 				defer admin.kafka.Close()
-			case admin.control != nil && errors.Is(err, syscall.ECONNREFUSED):
+			case admin.control != nil && errors.Is(err, network.ErrRefused):
 				a.Warnf("there is no Kafka listener at %s: using only the control API", a.Brokers)
 			default:
 				return err

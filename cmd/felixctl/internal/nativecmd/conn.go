@@ -230,10 +230,9 @@ func (n *Conn) serverError(op string, serverErr *client.Error, forbiddenHint str
 
 // connectionError converts a connection failure into a user-facing error with a hint.
 func (n *Conn) connectionError(err *client.ConnectionError) error {
-	var unknown x509.UnknownAuthorityError
 	var name x509.HostnameError
 	switch {
-	case errors.As(err, &unknown):
+	case cli.IsUnknownAuthority(err):
 		return cli.UnreachableErrorf("the certificate of %s is signed by an unknown authority: "+
 			"specify the CA with --ca-file (data/dev/ca.pem for a development node)", err.Addr)
 	case errors.As(err, &name):

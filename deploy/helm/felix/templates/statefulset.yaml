@@ -63,7 +63,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: felix
-          image: {{ required "set image to the image built from deploy/Dockerfile" .Values.image | quote }}
+          image: {{ .Values.image | default .Chart.Annotations.image | required "set image to the image built from deploy/Dockerfile" | quote }}
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}

@@ -1,12 +1,12 @@
+//go:build linux || darwin
+
 package udp
 
 import (
-	"encoding/binary"
 	"errors"
 	"net"
 
 	"golang.org/x/net/ipv4"
-	"golang.org/x/sys/unix"
 )
 
 // Receive buffer sizes.
@@ -40,11 +40,7 @@ func New(conn net.PacketConn) (net.PacketConn, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = raw.Control(func(fd uintptr) {
-		// Kernels before 5.0 reject this option and deliver datagrams one at a time.
-		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_UDP, unix.UDP_GRO, 1)
-	})
-	if err != nil {
+	if err := raw.Control(enableGRO); err != nil {
 		return nil, err
 	}
 	c := &packetConn{UDPConn: socket, batch: ipv4.NewPacketConn(socket), msgs: make([]ipv4.Message, readMessages)}
@@ -112,18 +108,3 @@ func (c *packetConn) next(m *ipv4.Message) bool {
 
 // longHeaderBits are set in the first byte of QUIC handshake packets (RFC 9000, section 17.2).
 const longHeaderBits = 0xc0
-
-// segmentSize returns the datagram size from a UDP_GRO control message, or 0 if there is none.
-func segmentSize(control []byte) int {
-	for len(control) > 0 {
-		h, data, rest, err := unix.ParseOneSocketControlMessage(control)
-		if err != nil {
-			return 0
-		}
-		if h.Level == unix.IPPROTO_UDP && h.Type == unix.UDP_GRO && len(data) >= 4 {
-			return int(int32(binary.NativeEndian.Uint32(data)))
-		}
-		control = rest
-	}
-	return 0
-}

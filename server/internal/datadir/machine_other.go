@@ -1,0 +1,9 @@
+//go:build !linux && !darwin
+
+package datadir
+
+import "errors"
+
+func readBootID() (string, error) { return "", errors.ErrUnsupported }
+
+func fileIdentity(string) string { return "" }
