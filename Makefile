@@ -53,9 +53,9 @@ tool         = $(GO) tool -modfile=$(CURDIR)/internal/tools/$(1).mod $(1)
 # All Go files that git does not ignore.
 GOFILES      = $$(git ls-files --cached --others --exclude-standard '*.go' ':!*.pb.go' | xargs -r ls 2>/dev/null)
 
-# The Go modules under compat. COMPATGO omits the librdkafka clients, which only `make compat` builds.
+# The Go modules under compat. COMPATGO omits librdkafka and the old Sarama, which only `make compat` builds.
 COMPAT       = $(patsubst %/go.mod,%,$(wildcard compat/go.mod compat/*/go.mod compat/*/*/go.mod))
-COMPATGO     = $(filter-out %/rdkafka1 %/rdkafka2,$(COMPAT))
+COMPATGO     = $(filter-out %/rdkafka1 %/rdkafka2 %/oldsarama,$(COMPAT))
 
 .PHONY: help
 help: ## List the targets.

@@ -101,6 +101,9 @@ install_node clients/node
 build_java bin/java clients/java
 [ "${1:-}" != clients ] || exit 0
 
+# --- clients: Sarama 1.38, which sends request versions that Kafka 4 has removed ---
+build_go oldsarama
+
 # --- native: the identity provider for felixctl login and the console ---
 install_node native/oidc
 

@@ -127,13 +127,15 @@ func (pub *publisher) publishErrorResponse(p *pendingPublish, err error) wire.Me
 	switch {
 	case typed && errors.As(err, &mismatch):
 		return &wire.PublishRefused{
-			RequestID: p.id, Reason: wire.RefusedOffsetMismatch, Tail: uint64(mismatch.Tail), Message: err.Error(),
+			RequestID: p.id, Reason: wire.RefusedOffsetMismatch, Tail: uint64(mismatch.Tail),
+			Message: errcode.ClientMessage(err),
 		}
 	case typed && errors.As(err, &seq):
 		return pub.sequenceErrorResponse(p.id, seq)
 	case p.format == ackIdempotent && redirect:
 		return &wire.PublishRefused{
-			RequestID: p.id, Reason: wire.RefusedNotLeader, NodeID: owner.NodeID, Addr: owner.Addr, Message: err.Error(),
+			RequestID: p.id, Reason: wire.RefusedNotLeader, NodeID: owner.NodeID, Addr: owner.Addr,
+			Message: errcode.ClientMessage(err),
 		}
 	case p.format == ackConditional || p.format == ackCommit:
 		return pub.st.errorResponse(err)

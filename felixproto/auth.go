@@ -9,6 +9,7 @@ import (
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/connlimit"
+	"github.com/felixlog/felix/internal/errcode"
 )
 
 // The frame flags and features that this server supports.
@@ -80,7 +81,7 @@ func (st *stream) preAuthError(err error) error {
 		if bad.Type != "auth" {
 			return errNotAuthenticated
 		}
-		return invalidRequest(bad.Error())
+		return invalidRequest(errcode.ClientMessage(bad))
 	case errors.As(err, &bad) && bad.Fault == wire.FaultTooLarge:
 		// Reset the stream without reading the payload.
 		return &wire.DecodeError{Fault: wire.FaultTooLarge, Action: wire.AbortStream}

@@ -164,7 +164,7 @@ func (s *shard) hasTxnOffsetLocked(k Key, topic ids.TopicID, partition int32) bo
 // WaitError means that a client must wait for a mirror to copy its group's offsets. Its kind is CoordinatorLoading.
 type WaitError struct {
 	Mirror string
-	Since  time.Time // when the wait began; zero if there was no room to record it
+	Since  time.Time // when the wait began; zero if it is not recorded
 }
 
 // Error implements error.
@@ -204,6 +204,14 @@ func (c *Coordinator) AdmitFetch(k Key, t *metadata.Topic, partitions []int32, c
 		return err
 	}
 	return c.opts.Admit(t.ID, k.Group, client, hasOffset)
+}
+
+// AdmitMissing is like AdmitFetch, for the name of a topic that does not exist. A mirror may be about to create it.
+func (c *Coordinator) AdmitMissing(k Key, topic string) error {
+	if c.opts.AdmitMissing == nil {
+		return nil
+	}
+	return c.opts.AdmitMissing(k.Tenant, topic, k.Group)
 }
 
 // CopiedGroup is a group with positions that a mirror has stored.

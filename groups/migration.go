@@ -73,7 +73,9 @@ func (g *group) toConsumer(env *consumer.Env) (*consumer.Group, error) {
 		claim(m, reported[i])
 		m.Target = m.Assigned
 	}
-	return consumer.Load(env, consumer.Header{Epoch: g.generation + 1, AssignmentEpoch: g.generation}, members)
+	// As in Kafka, the epoch continues from the generation, and a new group starts at 1. The first step always advances
+	// it, even if it only replaces a static member, because the header has no hash of the topics yet.
+	return consumer.Load(env, consumer.Header{Epoch: max(g.generation, 1), AssignmentEpoch: g.generation}, members)
 }
 
 // toProfile returns m's profile in a consumer group, and the partitions that it reported when it last joined.

@@ -28,6 +28,8 @@ type Options struct {
 	// Admit fails while a client must wait for a mirror to copy a group's offsets for a topic. It must not block, and is
 	// optional. hasOffset reports that the group already has an offset in that topic.
 	Admit func(topic ids.TopicID, group, client string, hasOffset bool) error
+	// AdmitMissing is like Admit, for the name of a topic that does not exist.
+	AdmitMissing func(tenant, topic, group string) error
 
 	MinSessionTimeout time.Duration // group.min.session.timeout.ms
 	MaxSessionTimeout time.Duration // group.max.session.timeout.ms

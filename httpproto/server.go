@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"net/netip"
 	"path"
-	"regexp"
 	"runtime"
 	"strconv"
 	"strings"
@@ -317,9 +316,6 @@ func (e *apiError) response() response {
 	return resp
 }
 
-// packagePrefix matches the start of an error that names its Go package.
-var packagePrefix = regexp.MustCompile(`^(broker|projection|replica|route|queue|cache|log): `)
-
 // errorOf converts the error of a request.
 func (c *call) errorOf(err error) *apiError {
 	if e, ok := errors.AsType[*apiError](err); ok {
@@ -332,7 +328,7 @@ func (c *call) errorOf(err error) *apiError {
 	default:
 		c.s.peerLog.Warn("request failed", zap.Error(err))
 	}
-	e := &apiError{HTTP: errcode.Of(err).HTTP(), message: packagePrefix.ReplaceAllString(errcode.ClientMessage(err), "")}
+	e := &apiError{HTTP: errcode.Of(err).HTTP(), message: errcode.ClientMessage(err)}
 	if overload, ok := errors.AsType[*errcode.OverloadError](err); ok {
 		e.retryAfter = overload.RetryAfter
 		if overload.Reason == errcode.TenantQuota {

@@ -11,9 +11,9 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-// DescribeAcls, CreateAcls and DeleteAcls, versions 1 to 3.
+// DescribeAcls, CreateAcls and DeleteAcls, versions 0 to 3.
 //
-//	1  pattern types
+//	1  pattern types; version 0 creates and matches only literal names
 //	2  flexible
 //	3  the resource type of users (delegation tokens)
 //

@@ -26,3 +26,19 @@ func TestACLsAreDisabledForAnonymousClients(t *testing.T) {
 		t.Errorf("delete: %+v", resp)
 	}
 }
+
+// Version 0 has no pattern type, so the handlers rely on the decoder's default.
+func TestACLVersion0MeansLiteralNames(t *testing.T) {
+	describe := &kmsg.DescribeACLsRequest{}
+	create := &kmsg.CreateACLsRequest{Creations: make([]kmsg.CreateACLsRequestCreation, 1)}
+	remove := &kmsg.DeleteACLsRequest{Filters: make([]kmsg.DeleteACLsRequestFilter, 1)}
+	for _, req := range []kmsg.Request{describe, create, remove} {
+		if err := req.ReadFrom(req.AppendTo(nil)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if describe.ResourcePatternType != literal || create.Creations[0].ResourcePatternType != literal ||
+		remove.Filters[0].ResourcePatternType != literal {
+		t.Errorf("got %+v, %+v and %+v", describe, create, remove)
+	}
+}

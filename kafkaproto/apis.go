@@ -116,7 +116,7 @@ func adminAPIs() []api {
 		{key: 23, name: "OffsetForLeaderEpoch", min: 2, max: 4, flexible: 4, handle: handleOffsetForLeaderEpoch},
 		{key: 32, name: "DescribeConfigs", min: 0, max: 4, flexible: 4, handle: handleDescribeConfigs},
 		{key: 33, name: "AlterConfigs", min: 0, max: 2, flexible: 2, handle: handleAlterConfigs},
-		{key: 35, name: "DescribeLogDirs", min: 1, max: 5, flexible: 2, handle: handleDescribeLogDirs},
+		{key: 35, name: "DescribeLogDirs", min: 0, max: 5, flexible: 2, handle: handleDescribeLogDirs},
 		{key: 37, name: "CreatePartitions", min: 0, max: 3, flexible: 2, handle: handleCreatePartitions},
 		{key: 44, name: "IncrementalAlterConfigs", min: 0, max: 1, flexible: 1, handle: handleIncrementalAlterConfigs},
 		{key: 60, name: "DescribeCluster", min: 0, max: 2, flexible: 0, handle: handleDescribeCluster},
@@ -129,7 +129,7 @@ func adminAPIs() []api {
 // JoinGroup v5 and OffsetCommit v7.
 func groupAPIs() []api {
 	return []api{
-		{key: 8, name: "OffsetCommit", min: 2, max: 10, flexible: 8, handle: handleOffsetCommit},
+		{key: 8, name: "OffsetCommit", min: 1, max: 10, flexible: 8, handle: handleOffsetCommit},
 		{key: 9, name: "OffsetFetch", min: 1, max: 10, flexible: 6, handle: handleOffsetFetch},
 		{key: 11, name: "JoinGroup", min: 0, max: 9, flexible: 6, handle: handleJoinGroup},
 		{key: 12, name: "Heartbeat", min: 0, max: 4, flexible: 4, handle: handleHeartbeat},
@@ -175,9 +175,9 @@ func transactionAPIs() []api {
 // the Kafka protocol.
 func operatorAPIs() []api {
 	return []api{
-		{key: 29, name: "DescribeAcls", min: 1, max: 3, flexible: 2, handle: handleDescribeACLs},
-		{key: 30, name: "CreateAcls", min: 1, max: 3, flexible: 2, handle: handleCreateACLs},
-		{key: 31, name: "DeleteAcls", min: 1, max: 3, flexible: 2, handle: handleDeleteACLs},
+		{key: 29, name: "DescribeAcls", min: 0, max: 3, flexible: 2, handle: handleDescribeACLs},
+		{key: 30, name: "CreateAcls", min: 0, max: 3, flexible: 2, handle: handleCreateACLs},
+		{key: 31, name: "DeleteAcls", min: 0, max: 3, flexible: 2, handle: handleDeleteACLs},
 		{key: 34, name: "AlterReplicaLogDirs", min: 1, max: 2, flexible: 2, handle: handleAlterReplicaLogDirs},
 		{key: 38, name: "CreateDelegationToken", min: 1, max: 3, flexible: 2, handle: handleCreateDelegationToken},
 		{key: 39, name: "RenewDelegationToken", min: 1, max: 2, flexible: 2, handle: handleRenewDelegationToken},

@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
 )
 
 // An empty request in any supported version must get a response that decodes.
@@ -95,5 +97,36 @@ func TestVersionRangesCoverKafka(t *testing.T) {
 					a.name, a.advertisedMin(), a.max, a.min, want[0], want[1])
 			}
 		}
+	}
+}
+
+// Sarama 1.38 sends these versions with its default settings, without asking which ones the server supports.
+func TestVersionsOfOldClientsAreServed(t *testing.T) {
+	h, _ := newGroupHarness(t, nil)
+	for key, version := range map[kmsg.Key]int16{
+		kmsg.OffsetCommit: 1, kmsg.DescribeLogDirs: 0, kmsg.DescribeACLs: 0, kmsg.CreateACLs: 0, kmsg.DeleteACLs: 0,
+	} {
+		if !h.srv.apis.find(int16(key)).supports(version) {
+			t.Errorf("%s v%d is not served", key.Name(), version)
+		}
+	}
+}
+
+func TestUnsupportedVersionWarningIdentifiesTheClient(t *testing.T) {
+	core, logs := observer.New(zap.WarnLevel)
+	h := newHarness(t, func(o *Options) { o.Logger = zap.New(core) })
+	const attempts = 30
+	for range attempts {
+		c := h.dial()
+		c.send(withVersion(kmsg.NewPtrProduceRequest(), 2))
+		c.wantClosed()
+	}
+	warnings := logs.FilterMessageSnippet("unsupported request version").All()
+	if len(warnings) == 0 || len(warnings) == attempts {
+		t.Fatalf("%d warnings for %d requests", len(warnings), attempts)
+	}
+	got := warnings[0].ContextMap()
+	if got["client_id"] != "test" || got["api"] != "Produce" || got["oldest_version"] != int16(3) {
+		t.Errorf("got %v", got)
 	}
 }

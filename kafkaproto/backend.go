@@ -101,6 +101,7 @@ type groupOffsets interface {
 	Commit(r *groups.CommitRequest, done func(err error, itemErrs []error))
 	CommitInTransaction(r *groups.TxnCommitRequest) (itemErrs []error, _ error)
 	AdmitFetch(k groups.Key, t *metadata.Topic, partitions []int32, client string) error
+	AdmitMissing(k groups.Key, topic string) error
 	Confirm(k groups.Key) error
 	ConfirmStable(k groups.Key) (unstable []groups.TopicPartition, _ error)
 	Offset(k groups.Key, topic ids.TopicID, partition int32) (groups.CommittedOffset, bool, error)

@@ -2,6 +2,7 @@ package kafkaproto
 
 import (
 	"context"
+	"fmt"
 	"reflect"
 	"slices"
 	"time"
@@ -93,6 +94,18 @@ func (c *call) errorFields(err error) (int16, *string) {
 		return 0, nil
 	}
 	return c.errorCode(err), new(errcode.ClientMessage(err))
+}
+
+// groupErrorFields is like errorFields, but names the group in an error about its existence, type or size. Kafka's
+// tools print the message without any context.
+func (c *call) groupErrorFields(group string, err error) (int16, *string) {
+	code, message := c.errorFields(err)
+	switch errcode.Of(err) {
+	case errcode.GroupIDNotFound, errcode.NonEmptyGroup, errcode.GroupMaxSizeReached:
+		return code, new(fmt.Sprintf("group %.255q: %s", group, *message))
+	default:
+		return code, message
+	}
 }
 
 // emptyResponse returns a new response of the request's type and version. Handlers must set every field whose kmsg

@@ -5,7 +5,9 @@ import (
 	"maps"
 	"math"
 	"net"
+	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -84,7 +86,25 @@ func (c *call) brokerConfigValues(image *metadata.Image) map[string]string {
 	if n, ok := image.Node(c.admin().Self()); ok {
 		addr := net.JoinHostPort(n.KafkaHost, strconv.Itoa(int(n.KafkaPort)))
 		values["advertised.listeners"] = cmp.Or(string(n.KafkaListeners), c.conn.listener.securityProtocol()+"://"+addr)
+		values["listener.security.protocol.map"] = c.srv.protocolMap(n.KafkaListeners != "")
 		values["broker.rack"] = n.Rack
 	}
 	return values
+}
+
+// protocolMap returns the value of listener.security.protocol.map. Unless the node has named listeners, its listener
+// is named after its protocol, as in advertised.listeners.
+func (s *Server) protocolMap(named bool) string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var entries []string
+	for _, l := range s.listeners {
+		name := l.securityProtocol()
+		if named {
+			name = cmp.Or(l.Name, metadata.DefaultListener)
+		}
+		entries = append(entries, name+":"+l.securityProtocol())
+	}
+	slices.Sort(entries)
+	return strings.Join(slices.Compact(entries), ",")
 }

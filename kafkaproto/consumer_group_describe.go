@@ -32,7 +32,7 @@ func handleConsumerGroupDescribe(c *call) {
 		seen[name] = true
 		out := kmsg.ConsumerGroupDescribeResponseGroup{Group: name, AuthorizedOperations: noOperations}
 		if err := c.describeConsumerGroup(&out); err != nil {
-			out.ErrorCode, out.ErrorMessage = c.errorFields(err)
+			out.ErrorCode, out.ErrorMessage = c.groupErrorFields(name, err)
 		} else if req.IncludeAuthorizedOperations {
 			out.AuthorizedOperations = groupOperations(c.caller(), name)
 		}

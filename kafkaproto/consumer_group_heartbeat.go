@@ -88,7 +88,7 @@ func (c *call) findTopics(regex string) (names []string, err error) {
 
 func (c *call) replyConsumerHeartbeat(resp *kmsg.ConsumerGroupHeartbeatResponse, res groups.ConsumerHeartbeatResult) {
 	if res.Err != nil {
-		resp.ErrorCode, resp.ErrorMessage = c.errorFields(res.Err)
+		resp.ErrorCode, resp.ErrorMessage = c.groupErrorFields(c.group, res.Err)
 		c.reply(resp)
 		return
 	}

@@ -4,6 +4,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 )
 
@@ -16,6 +17,9 @@ import (
 // The count is the new total and must exceed the current one, or the result is INVALID_PARTITIONS. Streams created
 // through the native API always get that error, because their key-to-shard mapping is fixed. A duplicate topic gets one
 // INVALID_REQUEST result.
+
+var errEmptyAssignment = errcode.New(errcode.InvalidReplicaAssignment,
+	"the list of assignments is empty: assign every new partition, or omit the list")
 
 func handleCreatePartitions(c *call) {
 	req := c.req.(*kmsg.CreatePartitionsRequest)
@@ -39,6 +43,11 @@ func handleCreatePartitions(c *call) {
 		t, err := c.authorizeTopic(image, requested.Topic, broker.TopicAlter)
 		if duplicate {
 			err = errDuplicateTopic
+		}
+		// The controller cannot tell an empty list from a null one. An invalid count takes precedence.
+		emptyAssignment := requested.Assignment != nil && len(requested.Assignment) == 0
+		if err == nil && emptyAssignment && int(requested.Count) > len(t.Partitions) {
+			err = errEmptyAssignment
 		}
 		if err != nil {
 			out.ErrorCode, out.ErrorMessage = c.errorFields(err)

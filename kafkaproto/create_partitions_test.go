@@ -19,6 +19,9 @@ func TestCreatePartitions(t *testing.T) {
 		for _, name := range names {
 			rt := kmsg.NewCreatePartitionsRequestTopic()
 			rt.Topic, rt.Count = name, count
+			if assignment != nil {
+				rt.Assignment = []kmsg.CreatePartitionsRequestTopicAssignment{}
+			}
 			for _, a := range assignment {
 				ra := kmsg.NewCreatePartitionsRequestTopicAssignment()
 				ra.Replicas = a
@@ -40,6 +43,7 @@ func TestCreatePartitions(t *testing.T) {
 		{"same", []string{"t"}, 6, nil, []errcode.Kind{errcode.InvalidPartitions}},
 		{"duplicate", []string{"u", "u"}, 6, nil, []errcode.Kind{errcode.InvalidRequest}},
 		{"assigned", []string{"u"}, 4, [][]int32{{h.self}}, []errcode.Kind{errcode.OK}},
+		{"empty_assignment", []string{"u"}, 6, [][]int32{}, []errcode.Kind{errcode.InvalidReplicaAssignment}},
 		{"invalid_assignment", []string{"u"}, 6, [][]int32{{h.self}}, []errcode.Kind{errcode.InvalidReplicaAssignment}},
 	} {
 		got := send(false, c.topics, c.count, c.assignment)

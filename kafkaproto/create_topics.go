@@ -86,6 +86,9 @@ func (c *call) newTopic(requested *kmsg.CreateTopicsRequestTopic) (broker.NewTop
 	if !c.caller().MayCreateTopic(namespace, stream) {
 		return t, nil // skip validation so that the broker's authorization error takes precedence
 	}
+	if requested.Topic == metadataTopic {
+		return t, errcode.Newf(errcode.InvalidRequest, "internal topic %s cannot be created", metadataTopic)
+	}
 	if metadata.IsReservedTopic(namespace, stream) {
 		if c.srv.topicByName(c.image(), c.caller().Tenant, namespace, stream) != nil {
 			return t, errcode.Newf(errcode.TopicExists, "internal topic %s already exists", stream)

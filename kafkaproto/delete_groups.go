@@ -37,10 +37,10 @@ func handleDeleteGroups(c *call) {
 		out.Group = name
 		key, err := c.authorizeGroup(name, broker.GroupManage)
 		if err != nil {
-			out.ErrorCode, out.ErrorMessage = c.errorFields(err)
+			out.ErrorCode, out.ErrorMessage = c.groupErrorFields(name, err)
 		} else if _, err := c.srv.opts.Groups.ShareTopics(key); err == nil {
 			_, err = deleteQueues(c, &groups.ShareChange{Key: key, Kind: groups.DeleteShareGroup})
-			out.ErrorCode, out.ErrorMessage = c.errorFields(err)
+			out.ErrorCode, out.ErrorMessage = c.groupErrorFields(name, err)
 		} else {
 			keys, indexes = append(keys, key), append(indexes, len(resp.Groups))
 		}
@@ -48,7 +48,8 @@ func handleDeleteGroups(c *call) {
 	}
 	done := deferResponse(c, batchResult{err: groups.ErrNotCoordinator}, func(c *call, res batchResult) {
 		for i, k := range indexes {
-			resp.Groups[k].ErrorCode, resp.Groups[k].ErrorMessage = c.errorFields(res.errAt(i))
+			out := &resp.Groups[k]
+			out.ErrorCode, out.ErrorMessage = c.groupErrorFields(out.Group, res.errAt(i))
 		}
 		c.reply(resp)
 	})

@@ -79,7 +79,7 @@ func TestDescribeConfigs(t *testing.T) {
 	}
 	for name, want := range map[string]string{
 		"num.partitions": "2", "broker.id": self, "log.retention.ms": "604800000",
-		"advertised.listeners": "PLAINTEXT://127.0.0.1:9092",
+		"advertised.listeners": "PLAINTEXT://127.0.0.1:9092", "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT",
 	} {
 		if got := orEmpty(byName[name].Value); got != want {
 			t.Errorf("%s = %q, want %q", name, got, want)

@@ -48,19 +48,19 @@ func (c *call) describeGroup(name string) kmsg.DescribeGroupsResponseGroup {
 	out.Members = []kmsg.DescribeGroupsResponseGroupMember{}
 	key, err := c.authorizeGroup(name, broker.GroupDescribe)
 	if err != nil {
-		out.ErrorCode, out.ErrorMessage = c.errorFields(err)
+		out.ErrorCode, out.ErrorMessage = c.groupErrorFields(name, err)
 		return out
 	}
 	d, err := c.srv.opts.Groups.Describe(key)
 	if errcode.Of(err) == errcode.GroupIDNotFound {
 		out.State = stateDead
 		if c.version >= 6 {
-			out.ErrorCode, out.ErrorMessage = c.errorFields(err)
+			out.ErrorCode, out.ErrorMessage = c.groupErrorFields(name, err)
 		}
 		return out
 	}
 	if err != nil {
-		out.ErrorCode, out.ErrorMessage = c.errorFields(err)
+		out.ErrorCode, out.ErrorMessage = c.groupErrorFields(name, err)
 		return out
 	}
 	out.State, out.ProtocolType, out.Protocol = d.State, d.ProtocolType, d.Protocol

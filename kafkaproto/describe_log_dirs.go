@@ -8,7 +8,7 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-// DescribeLogDirs, versions 1 to 5.
+// DescribeLogDirs, versions 0 to 5.
 //
 //	2  flexible
 //	3  top-level error

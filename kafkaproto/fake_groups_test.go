@@ -312,6 +312,14 @@ func (g *fakeGroups) AdmitFetch(_ groups.Key, t *metadata.Topic, _ []int32, _ st
 	return &groups.WaitError{Mirror: t.Mirror.Name}
 }
 
+// AdmitMissing behaves as if a mirror had reserved the name "awaited".
+func (*fakeGroups) AdmitMissing(_ groups.Key, topic string) error {
+	if topic != "awaited" {
+		return nil
+	}
+	return &groups.WaitError{Mirror: "m"}
+}
+
 func (g *fakeGroups) ConfirmStable(k groups.Key) ([]groups.TopicPartition, error) {
 	return nil, g.Confirm(k)
 }

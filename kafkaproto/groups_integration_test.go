@@ -284,3 +284,61 @@ func deleteGroup(c *client, name string) int16 {
 	req.Groups = []string{name}
 	return c.roundTrip(req).(*kmsg.DeleteGroupsResponse).Groups[0].ErrorCode
 }
+
+// joinConsumerGroup adds a member with the consumer protocol and returns its epoch.
+func joinConsumerGroup(t *testing.T, c *client, group string) int32 {
+	t.Helper()
+	req := withVersion(kmsg.NewPtrConsumerGroupHeartbeatRequest(), 1)
+	req.Group, req.MemberID, req.RebalanceTimeoutMillis = group, "new", 60_000
+	req.SubscribedTopicNames, req.Topics = []string{"t"}, []kmsg.ConsumerGroupHeartbeatRequestTopic{}
+	resp := c.roundTrip(req).(*kmsg.ConsumerGroupHeartbeatResponse)
+	wantCode(t, "join", resp.ErrorCode, errcode.OK)
+	return resp.MemberEpoch
+}
+
+func TestConvertedGroupContinuesFromItsGeneration(t *testing.T) {
+	h, _ := newCoordinatorHarness(t, newGroupLogs(), testTenant)
+	classic := &member{client: h.dial(), group: "g"}
+	req := classic.joinRequest(3)
+	generation := classic.receiveJoin(req, classic.send(req)).Generation
+	if epoch := joinConsumerGroup(t, h.dial(), "g"); epoch != generation+1 {
+		t.Errorf("epoch %d after generation %d", epoch, generation)
+	}
+	if epoch := joinConsumerGroup(t, h.dial(), "fresh"); epoch != 2 {
+		t.Errorf("a new group has epoch %d, want 2", epoch)
+	}
+}
+
+func TestOffsetFetchWithAnEpochRequiresAMember(t *testing.T) {
+	h, _ := newCoordinatorHarness(t, newGroupLogs(), testTenant)
+	c := h.dial()
+	epoch := joinConsumerGroup(t, c, "g")
+	for epoch, want := range map[int32]errcode.Kind{-1: errcode.OK, epoch: errcode.UnknownMember} {
+		req := withVersion(kmsg.NewPtrOffsetFetchRequest(), 9)
+		req.Groups = []kmsg.OffsetFetchRequestGroup{{Group: "g", MemberEpoch: epoch}}
+		wantCode(t, "fetch", c.roundTrip(req).(*kmsg.OffsetFetchResponse).Groups[0].ErrorCode, want)
+	}
+}
+
+func TestGroupErrorsNameTheGroup(t *testing.T) {
+	h, _ := newCoordinatorHarness(t, newGroupLogs(), testTenant)
+	c := h.dial()
+	joinConsumerGroup(t, c, "busy")
+	names := []string{"typo"}
+	classic := c.roundTrip(&kmsg.DescribeGroupsRequest{Version: 6, Groups: names})
+	consumer := c.roundTrip(&kmsg.ConsumerGroupDescribeRequest{Version: 1, Groups: names})
+	share := c.roundTrip(&kmsg.ShareGroupDescribeRequest{Version: 1, GroupIDs: names})
+	deleted := c.roundTrip(&kmsg.DeleteGroupsRequest{Version: 3, Groups: []string{"typo", "busy"}})
+	const missing = `group "typo": no such group`
+	for message, want := range map[*string]string{
+		classic.(*kmsg.DescribeGroupsResponse).Groups[0].ErrorMessage:         missing,
+		consumer.(*kmsg.ConsumerGroupDescribeResponse).Groups[0].ErrorMessage: missing,
+		share.(*kmsg.ShareGroupDescribeResponse).Groups[0].ErrorMessage:       missing,
+		deleted.(*kmsg.DeleteGroupsResponse).Groups[0].ErrorMessage:           missing,
+		deleted.(*kmsg.DeleteGroupsResponse).Groups[1].ErrorMessage:           `group "busy": group has members`,
+	} {
+		if got := orEmpty(message); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

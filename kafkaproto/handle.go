@@ -41,7 +41,8 @@ func (c *conn) handle(frame *buf.Ref) {
 			c.replyUnsupportedAPIVersions(a, h)
 			return
 		}
-		c.reject(rejectUnsupportedAPI, h)
+		r.RestOfHeader(&h, false) // the client ID has the same encoding in every version
+		c.rejectVersion(a, h)
 		return
 	case !c.authenticated && !a.preAuth && c.sasl == nil:
 		c.reject(rejectUnauthenticated, h)
@@ -212,5 +213,16 @@ func (c *conn) reject(reason rejectReason, h wire.RequestHeader) {
 	c.srv.metrics.countRejection(reason)
 	c.srv.peerLog.Info("request rejected", zap.Stringer("reason", reason), zap.Int16("api_key", h.Key),
 		zap.Int16("api_version", h.Version), zap.Stringer("remote", c.addr))
+	c.close(errProtocol)
+}
+
+// rejectVersion closes the connection because of an unsupported request version. The client gets no response and may
+// report nothing, so the warning has to identify it.
+func (c *conn) rejectVersion(a *api, h wire.RequestHeader) {
+	c.srv.metrics.countRejection(rejectUnsupportedAPI)
+	c.srv.versionLog.Warn("a client sent an unsupported request version: upgrade it, or change its protocol version",
+		zap.String("client_id", auditedName(string(h.ClientID))),
+		zap.String("api", a.name), zap.Int16("version", h.Version),
+		zap.Int16("oldest_version", a.min), zap.Int16("newest_version", a.max), zap.Stringer("remote", c.addr))
 	c.close(errProtocol)
 }

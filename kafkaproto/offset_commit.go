@@ -9,8 +9,9 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-// OffsetCommit, versions 2 to 10.
+// OffsetCommit, versions 1 to 10.
 //
+//	1    commit timestamp, only in this version
 //	2-4  retention time
 //	3    throttle_time_ms
 //	6    leader epoch
@@ -24,6 +25,9 @@ import (
 //
 // A commit by a non-member requires no extra permission, because the caller could join the empty group and commit as
 // its only member.
+//
+// Differences from Kafka: version 1 is still supported, because Sarama 1.38 sends it. Kafka 3 counts retention from its
+// commit timestamp. Felix ignores the timestamp, so that a client's clock cannot expire an offset early.
 
 // responseIndex locates a partition's entry in an OffsetCommit or OffsetDelete response.
 type responseIndex struct{ topic, partition int }
@@ -37,7 +41,7 @@ func handleOffsetCommit(c *call) {
 		Key:  key, MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Generation: req.Generation,
 		RetentionMs: req.RetentionTimeMillis, ClassicOnly: c.version < 9,
 	}
-	if c.version > 4 {
+	if c.version < 2 || c.version > 4 {
 		commit.RetentionMs = -1
 	}
 	var indexes []responseIndex

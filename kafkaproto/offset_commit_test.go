@@ -28,6 +28,7 @@ func offsetCommitTopic(name string, id ids.TopicID, partitions ...int32) kmsg.Of
 	for _, n := range partitions {
 		p := kmsg.NewOffsetCommitRequestTopicPartition()
 		p.Partition, p.Offset, p.LeaderEpoch, p.Metadata = n, 100+int64(n), 7, new("note")
+		p.Timestamp = 1 // only version 1 has it, and it must not affect the retention
 		t.Partitions = append(t.Partitions, p)
 	}
 	return t
@@ -44,7 +45,7 @@ func TestOffsetCommit(t *testing.T) {
 	foreign := &metadata.Topic{Tenant: "t2", Namespace: "default", Name: "t", Durable: true}
 	h.backend.putTopic(foreign, 1)
 	c := h.dial()
-	for v := int16(2); v <= 10; v++ {
+	for v := int16(1); v <= 10; v++ {
 		t.Run(fmt.Sprint(v), func(t *testing.T) {
 			fake.set(func() {
 				fake.commits, fake.itemErrs, fake.err = nil, []error{nil, groups.ErrOffsetMetadataTooLarge}, nil
@@ -73,7 +74,7 @@ func TestOffsetCommit(t *testing.T) {
 			if v >= 6 {
 				epoch = 7
 			}
-			if v <= 4 {
+			if v >= 2 && v <= 4 {
 				retention = 1000
 			}
 			if v >= 7 {

@@ -17,6 +17,9 @@ func handleOffsetDelete(c *call) {
 	req := c.req.(*kmsg.OffsetDeleteRequest)
 	resp := c.emptyResponse().(*kmsg.OffsetDeleteResponse)
 	key, err := c.authorizeGroup(req.Group, broker.GroupManage)
+	if err == nil && req.Group == "" {
+		err = groups.ErrInvalidGroupID
+	}
 	if err != nil {
 		resp.ErrorCode = c.errorCode(err)
 		c.reply(resp)

@@ -46,3 +46,9 @@ func TestOffsetDelete(t *testing.T) {
 	req.Topics = nil
 	wantCode(t, "no topics", c.roundTrip(req).(*kmsg.OffsetDeleteResponse).ErrorCode, errcode.NonEmptyGroup)
 }
+
+func TestOffsetDeleteRejectsEmptyGroupID(t *testing.T) {
+	h, _ := newGroupHarness(t, nil)
+	resp := h.dial().roundTrip(kmsg.NewPtrOffsetDeleteRequest()).(*kmsg.OffsetDeleteResponse)
+	wantCode(t, "empty group ID", resp.ErrorCode, errcode.InvalidGroupID)
+}

@@ -34,7 +34,7 @@ import (
 // A request that names a mirrored partition is delayed until the mirror has copied the group's latest offset. If that
 // takes long, the partition gets UNSTABLE_OFFSET_COMMIT with require_stable, and the group COORDINATOR_LOAD_IN_PROGRESS
 // without. A request for all offsets never waits, and neither does a caller that may read neither the topic nor the
-// group.
+// group. A topic that a mirror has yet to create gets the same errors, without the delay.
 //
 // Differences from Kafka: duplicate groups and partitions are returned once, so that a request cannot amplify the
 // response.
@@ -121,6 +121,9 @@ func (f *offsetFetcher) fetchGroups(queries []offsetQuery) []kmsg.OffsetFetchRes
 func (f *offsetFetcher) namesMirroredTopic(want *offsetQuery) bool {
 	return slices.ContainsFunc(want.topics, func(requested kmsg.OffsetFetchRequestGroupTopic) bool {
 		t, err := f.c.authorizeOffsetTopic(f.image, requested.Topic, requested.TopicID)
+		if errors.Is(err, errNoTopic) {
+			return f.image.MirrorReserving(f.c.context(), f.c.caller().Tenant, requested.Topic) != nil
+		}
 		return err == nil && t != nil && t.Mirror != nil
 	})
 }
@@ -148,7 +151,8 @@ func (f *offsetFetcher) fetchGroup(want *offsetQuery) kmsg.OffsetFetchResponseGr
 	if err == nil {
 		err = f.confirm(key) // a deposed coordinator must not return stale offsets
 	}
-	if err == nil && want.member != "" {
+	fromMember := want.member != "" || want.epoch > 0
+	if err == nil && fromMember {
 		err = f.c.srv.opts.Groups.CheckMemberEpoch(key, want.member, want.epoch)
 	}
 	switch {
@@ -188,6 +192,7 @@ func (f *offsetFetcher) fetchPartitions(
 ) ([]kmsg.OffsetFetchResponseGroupTopic, error) {
 	out := make([]kmsg.OffsetFetchResponseGroupTopic, 0, len(topics))
 	seen := map[partitionKey]struct{}{}
+	var rejected []kmsg.OffsetFetchResponseGroupTopic // as in Kafka, unknown IDs and unauthorized topics come last
 	var waitErr error
 	for i := range topics {
 		requested := &topics[i]
@@ -199,10 +204,11 @@ func (f *offsetFetcher) fetchPartitions(
 		if f.c.version < 10 && errcode.Of(topicErr) == errcode.UnknownShard {
 			topicErr = nil // an unknown topic name is reported as having no committed offsets
 		}
-		if topicErr == nil && t != nil && t.Mirror != nil {
+		isRejected := topicErr != nil
+		if !isRejected && (t == nil || t.Mirror != nil) {
 			// The loop continues after an error, so that the client waits for all its topics at once.
 			var groupErr error
-			topicErr, groupErr = f.admit(key, t, requested.Partitions)
+			topicErr, groupErr = f.admit(key, t, requested)
 			waitErr = cmp.Or(waitErr, groupErr)
 		}
 		result := kmsg.NewOffsetFetchResponseGroupTopic()
@@ -230,21 +236,37 @@ func (f *offsetFetcher) fetchPartitions(
 			}
 			result.Partitions = append(result.Partitions, part)
 		}
-		out = append(out, result)
+		if isRejected {
+			rejected = append(rejected, result)
+		} else {
+			out = append(out, result)
+		}
 	}
-	return out, waitErr
+	return append(out, rejected...), waitErr
 }
 
 // admit returns an error if the client must wait for the offsets of a mirrored topic. A client that has set
 // require_stable retries single partitions, and can use the others meanwhile. Other clients retry only an error of the
-// group.
-func (f *offsetFetcher) admit(key groups.Key, t *metadata.Topic, partitions []int32) (topicErr, groupErr error) {
+// group. t is nil if no topic has the requested name.
+func (f *offsetFetcher) admit(
+	key groups.Key, t *metadata.Topic, requested *kmsg.OffsetFetchRequestGroupTopic,
+) (topicErr, groupErr error) {
+	namespace, stream := ids.ParseStreamName(requested.Topic)
+	if t != nil {
+		namespace, stream = t.Namespace, t.Name
+	}
 	caller := f.c.caller()
-	readsTopic := caller.Allowed(broker.StreamSubscribe, t.Namespace, t.Name)
+	readsTopic := caller.Allowed(broker.StreamSubscribe, namespace, stream)
 	if !readsTopic && !caller.AllowedGroup(broker.GroupConsume, key.Group) {
 		return nil, nil // a monitor can neither consume from an outdated offset nor commit one
 	}
-	err := f.c.srv.opts.Groups.AdmitFetch(key, t, partitions, string(f.c.clientID)+"@"+f.c.conn.addr.String())
+	var err error
+	if t == nil {
+		err = f.c.srv.opts.Groups.AdmitMissing(key, requested.Topic)
+	} else {
+		client := string(f.c.clientID) + "@" + f.c.conn.addr.String()
+		err = f.c.srv.opts.Groups.AdmitFetch(key, t, requested.Partitions, client)
+	}
 	wait, waits := errors.AsType[*groups.WaitError](err)
 	if waits && wait.Since.After(f.waitingSince) {
 		f.waitingSince = wait.Since

@@ -215,3 +215,33 @@ func TestOnlyACallerThatMayReadWaitsForAMirror(t *testing.T) {
 		wantCode(t, fmt.Sprint(action), resp.Topics[0].Partitions[0].ErrorCode, want)
 	}
 }
+
+func TestOffsetFetchWaitsForATopicThatAMirrorWillCreate(t *testing.T) {
+	h, _ := newGroupHarness(t, nil)
+	h.backend.update(func(b *metadata.Builder) {
+		b.PutMirror(&metadata.Mirror{Name: "m", Tenant: testTenant, Reserved: []string{"awaited"}})
+	})
+	for stable, want := range map[bool]errcode.Kind{
+		false: errcode.CoordinatorLoading, true: errcode.UnstableOffsetCommit,
+	} {
+		req := withVersion(kmsg.NewPtrOffsetFetchRequest(), 7)
+		req.Group, req.RequireStable = "g", stable
+		req.Topics = []kmsg.OffsetFetchRequestTopic{{Topic: "awaited", Partitions: []int32{0}}}
+		resp := h.dial().roundTrip(req).(*kmsg.OffsetFetchResponse)
+		wantCode(t, fmt.Sprint("require_stable ", stable), resp.Topics[0].Partitions[0].ErrorCode, want)
+	}
+}
+
+func TestOffsetFetchListsUnknownTopicIDsLast(t *testing.T) {
+	h, _ := newGroupHarness(t, nil)
+	topic, unknown := h.backend.addTopic("default", "t", 1), ids.TopicID{1: 9}
+	req := withVersion(kmsg.NewPtrOffsetFetchRequest(), 10)
+	req.Groups = []kmsg.OffsetFetchRequestGroup{{
+		Group: "g", MemberEpoch: -1,
+		Topics: []kmsg.OffsetFetchRequestGroupTopic{{TopicID: unknown}, {TopicID: topic.ID}},
+	}}
+	got := h.dial().roundTrip(req).(*kmsg.OffsetFetchResponse).Groups[0].Topics
+	if len(got) != 2 || got[0].TopicID != topic.ID || got[1].TopicID != unknown {
+		t.Errorf("got %+v", got)
+	}
+}

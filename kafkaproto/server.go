@@ -31,9 +31,11 @@ type Server struct {
 	opts    Options
 	logger  *zap.Logger
 	peerLog *zap.Logger // sampled, for events that clients can trigger at any rate
-	backend backend
-	apis    *apiTable
-	metrics *metrics
+	// versionLog is sampled more strictly, because a client with an unsupported version reconnects forever.
+	versionLog *zap.Logger
+	backend    backend
+	apis       *apiTable
+	metrics    *metrics
 
 	requestMemory  *budget.Pool   // requests being read or handled
 	responseMemory *budget.Budget // unwritten responses and prefetched data
@@ -67,8 +69,8 @@ type Server struct {
 	wg        sync.WaitGroup
 
 	mu        sync.Mutex
-	listeners map[net.Listener]struct{} // guarded by mu
-	conns     list.List[conn]           // guarded by mu
+	listeners map[net.Listener]*Listener // guarded by mu
+	conns     list.List[conn]            // guarded by mu
 }
 
 // New returns a server. Call Serve to accept connections.
@@ -90,6 +92,7 @@ func newServer(opts Options, n backend) (*Server, error) {
 		opts:           opts,
 		logger:         logger,
 		peerLog:        logsample.New(logger, 5, time.Second),
+		versionLog:     logsample.New(logger, 10, time.Minute),
 		backend:        n,
 		apis:           newAPITable(servedAPIs(opts.Groups != nil)...),
 		requestMemory:  newRequestPool(&opts),
@@ -98,7 +101,7 @@ func newServer(opts Options, n backend) (*Server, error) {
 		listingSlots:   newListingSlots(&opts),
 		sessions:       newFetchSessionCache(maxFetchSessions, opts.Memory.Share(budget.FetchSessions), opts.Now),
 		shares:         newShareSessions(opts.Queues, opts.Memory.Share(budget.FetchSessions)),
-		listeners:      map[net.Listener]struct{}{},
+		listeners:      map[net.Listener]*Listener{},
 		connLimit: connlimit.New(connlimit.Options{
 			Max: opts.MaxConnections, MaxPerIP: opts.MaxConnectionsPerAddress, ExemptLoopback: true,
 			Memory: opts.Memory.Share(budget.KafkaConnections),
@@ -125,7 +128,7 @@ func (s *Server) ServeListener(ln net.Listener, l Listener) error {
 	if err := l.validate(); err != nil {
 		return errors.Join(err, ln.Close())
 	}
-	if !s.track(ln) {
+	if !s.track(ln, &l) {
 		_ = ln.Close()
 		return ErrServerClosed
 	}
@@ -158,13 +161,13 @@ func isTemporary(err error) bool {
 }
 
 // track registers ln so that Close closes it. It returns false if the server is already closing.
-func (s *Server) track(ln net.Listener) bool {
+func (s *Server) track(ln net.Listener, l *Listener) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closing.Load() {
 		return false
 	}
-	s.listeners[ln] = struct{}{}
+	s.listeners[ln] = l
 	return true
 }
 

@@ -26,7 +26,7 @@ func handleShareGroupDescribe(c *call) {
 		}
 		out := kmsg.ShareGroupDescribeResponseGroup{GroupID: name, AuthorizedOperations: noOperations}
 		if err := describeShareGroup(c, &out); err != nil {
-			out.ErrorCode, out.ErrorMessage = c.errorFields(err)
+			out.ErrorCode, out.ErrorMessage = c.groupErrorFields(name, err)
 		} else if req.IncludeAuthorizedOperations {
 			out.AuthorizedOperations = groupOperations(c.caller(), name)
 		}

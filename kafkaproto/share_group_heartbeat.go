@@ -45,7 +45,7 @@ func handleShareGroupHeartbeat(c *call) {
 
 func replyShareHeartbeat(c *call, resp *kmsg.ShareGroupHeartbeatResponse, res groups.ConsumerHeartbeatResult) {
 	if res.Err != nil {
-		resp.ErrorCode, resp.ErrorMessage = c.errorFields(res.Err)
+		resp.ErrorCode, resp.ErrorMessage = c.groupErrorFields(c.group, res.Err)
 		c.reply(resp)
 		return
 	}

@@ -83,7 +83,7 @@ func handleDescribeShareGroupOffsets(c *call) {
 		}
 		out := kmsg.DescribeShareGroupOffsetsResponseGroup{GroupID: g.GroupID}
 		err := describeShareOffsets(c, g.Topics, &out)
-		if out.ErrorCode, out.ErrorMessage = c.errorFields(err); err != nil {
+		if out.ErrorCode, out.ErrorMessage = c.groupErrorFields(g.GroupID, err); err != nil {
 			out.Topics = nil
 		}
 		resp.Groups = append(resp.Groups, out)
@@ -187,7 +187,7 @@ func handleAlterShareGroupOffsets(c *call) {
 	if err == nil {
 		err = seekQueues(c, key, parseSeeks(c, req, resp))
 	}
-	if resp.ErrorCode, resp.ErrorMessage = c.errorFields(err); err != nil {
+	if resp.ErrorCode, resp.ErrorMessage = c.groupErrorFields(req.GroupID, err); err != nil {
 		resp.Topics = nil
 	}
 	c.reply(resp)
@@ -256,7 +256,7 @@ func handleDeleteShareGroupOffsets(c *call) {
 	if err == nil {
 		resp.Topics, err = deleteShareOffsets(c, key, req.Topics)
 	}
-	resp.ErrorCode, resp.ErrorMessage = c.errorFields(err)
+	resp.ErrorCode, resp.ErrorMessage = c.groupErrorFields(req.GroupID, err)
 	c.reply(resp)
 }
 

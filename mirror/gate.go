@@ -92,18 +92,38 @@ func (g *Gate) Admit(topic ids.TopicID, group, client string, hasOffset bool) er
 		return nil
 	}
 	m := image.Mirror(t.Mirror.Name)
-	if m == nil || m.Cutover.FailedOver {
-		return nil
-	}
-	// If the patterns cannot be evaluated, waiting is the safe choice.
-	selected, err := selectNames(context.Background(), m.Groups, m.ExcludeGroups, []string{group})
-	if err == nil && !selected[group] {
+	if !followsGroup(m, group) {
 		return nil
 	}
 	if since, admitted := g.admit(groupKey{m.Name, group}, t, client, hasOffset); !admitted {
 		return &groups.WaitError{Mirror: m.Name, Since: since}
 	}
 	return nil
+}
+
+// AdmitMissing is like Admit, for a Kafka topic name that the caller has not found. It returns a *groups.WaitError if a
+// mirror is going to copy that topic. The wait is not recorded, because only the creation of the copy can end it.
+func (g *Gate) AdmitMissing(tenant, topic, group string) error {
+	image := g.image()
+	m := image.MirrorReserving(context.Background(), tenant, topic)
+	namespace, stream := ids.ParseStreamName(topic)
+	if t := image.Topic(tenant, namespace, stream); t != nil && followsOffsets(t) {
+		m = image.Mirror(t.Mirror.Name) // the copy has replaced the reservation since the caller's lookup
+	}
+	if !followsGroup(m, group) {
+		return nil
+	}
+	return &groups.WaitError{Mirror: m.Name}
+}
+
+// followsGroup reports whether m, which may be nil, copies the offsets of a group.
+func followsGroup(m *metadata.Mirror, group string) bool {
+	if m == nil || m.Cutover.FailedOver {
+		return false
+	}
+	// If the patterns cannot be evaluated, waiting is the safe choice.
+	selected, err := selectNames(context.Background(), m.Groups, m.ExcludeGroups, []string{group})
+	return err != nil || selected[group]
 }
 
 // followsOffsets reports whether a mirror may still change the offsets of groups for t. The source of a topic that has

@@ -62,3 +62,29 @@ func TestAdmissionCoversOnlyTheRequestsThatPrecededTheReading(t *testing.T) {
 		t.Error("the admission does not follow the order of the requests")
 	}
 }
+
+func TestGroupWaitsForATopicThatHasNoCopyYet(t *testing.T) {
+	b := metadata.NewBuilder(metadata.NewImage(nil))
+	b.PutMirror(&metadata.Mirror{Name: "m", Tenant: "t", Reserved: []string{"orders"}, ExcludeGroups: []string{"own"}})
+	if err := b.PutTopic(&metadata.Topic{
+		ID: ids.TopicID{1}, Tenant: "t", Namespace: ids.DefaultNamespace, Name: "just-created",
+		Mirror: &metadata.MirroredTopic{Name: "m"},
+	}); err != nil {
+		t.Fatal(err)
+	}
+	gate := NewGate(b.Current, zap.NewNop())
+	for _, c := range []struct {
+		tenant, topic, group string
+		waits                bool
+	}{
+		{"t", "orders", "g", true},
+		{"t", "just-created", "g", true},
+		{"t", "orders", "own", false},
+		{"t", "unknown", "g", false},
+		{"other", "orders", "g", false},
+	} {
+		if err := gate.AdmitMissing(c.tenant, c.topic, c.group); (err != nil) != c.waits {
+			t.Errorf("%+v: got %v", c, err)
+		}
+	}
+}

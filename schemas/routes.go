@@ -1,6 +1,7 @@
 package schemas
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"net/http"
@@ -225,11 +226,32 @@ func (c *call) decodeBody(v any, unsupported ...string) error {
 		}
 	}
 	for _, name := range unsupported {
-		if !slices.Contains([]string{"", "null", "false", "{}", "[]", `""`}, string(fields[name])) {
+		if !isUnset(fields[name]) {
 			return newError(codeNotPermitted, "this registry does not support %.64q", name)
 		}
 	}
 	return nil
+}
+
+// isUnset reports whether a JSON field is absent or has no content. Clients serialize unused metadata and rule sets as
+// objects whose members are null or empty.
+func isUnset(field json.RawMessage) bool {
+	var members map[string]json.RawMessage
+	if json.Unmarshal(field, &members) != nil {
+		return isEmpty(field) || slices.Contains([]string{"", "false", `""`}, string(field))
+	}
+	for _, member := range members {
+		if !isEmpty(member) {
+			return false
+		}
+	}
+	return true
+}
+
+// isEmpty reports whether a JSON value is null, an empty object or an empty array.
+func isEmpty(value json.RawMessage) bool {
+	var compact bytes.Buffer
+	return json.Compact(&compact, value) == nil && slices.Contains([]string{"null", "{}", "[]"}, compact.String())
 }
 
 // put records a change that is charged to the client.

@@ -22,6 +22,8 @@ var scripts = map[string]string{
 		POST /subjects/a/versions {$int} => {"subject":"a","version":1,"id":1,
 		POST /subjects/a/versions?normalize=False {"schema":"{\"type\": \"int\"}"} => "version":1,"id":1,
 		POST /subjects/a/versions {$long,"metadata":null,"id":-1,"unknown":1} => "version":2,"id":2,
+		POST /subjects/a/versions {$long,"metadata":{"tags":null,"properties":{ }}} => "version":2,"id":2,
+		POST /subjects/a/versions {$long,"ruleSet":{"domainRules":[],"migrationRules":[]}} => "version":2,"id":2,
 		POST /subjects/a/versions {$int} => "version":1,"id":1,
 		POST /subjects/b%2Fc/versions/ {$long} => "subject":"b/c","version":1,"id":2,
 		POST /subjects/a {$long} => "version":2,"id":2,
@@ -59,6 +61,7 @@ var scripts = map[string]string{
 		PUT /config {"compatibility":"SOME"} => error 42203
 		PUT /mode {"mode":"SOME"} => error 42204
 		POST /subjects/a/versions {$long,"ruleSet":{"domainRules":[{}]}} => error 42205
+		POST /subjects/a/versions {$long,"metadata":{"properties":{"owner":""}}} => error 42205
 		PUT /config/a {"compatibility":"NONE","alias":"b"} => error 42205
 		GET /subjects/:.context:a/versions => error 42208
 		GET /subjects/a%00/versions => error 42208

@@ -84,16 +84,16 @@ func toAPIError(err error) *apiError {
 	switch errcode.Of(err) {
 	case errcode.InvalidTopic, errcode.InvalidPartitions, errcode.InvalidConfig, errcode.InvalidRequest,
 		errcode.RecordListTooLarge:
-		return badRequest("%s", err)
+		return badRequest("%s", errcode.ClientMessage(err))
 	case errcode.InvalidReplicationFactor, errcode.EligibleLeadersNotAvailable:
 		// Out-of-range values are rejected before proposing, so this means that too few nodes are live.
-		return newError(http.StatusConflict, codeUnplaceable, "%s", err)
+		return newError(http.StatusConflict, codeUnplaceable, "%s", errcode.ClientMessage(err))
 	case errcode.PolicyViolation, errcode.LimitExceeded:
-		return newError(http.StatusConflict, codeLimitExceeded, "%s", err)
+		return newError(http.StatusConflict, codeLimitExceeded, "%s", errcode.ClientMessage(err))
 	case errcode.TopicExists:
-		return newError(http.StatusConflict, codeExists, "%s", err)
+		return newError(http.StatusConflict, codeExists, "%s", errcode.ClientMessage(err))
 	case errcode.ResourceNotFound, errcode.UnknownShard, errcode.UnknownTopicID:
-		return notFound("%s", err)
+		return notFound("%s", errcode.ClientMessage(err))
 	case errcode.QuorumTimeout, errcode.NotController, errcode.StorageFailed, errcode.Overloaded,
 		errcode.LeadershipLost, errcode.Draining:
 		return unavailable()

@@ -171,3 +171,9 @@ func TestOpenContainerAcceptsAnAdvertisedAddress(t *testing.T) {
 		t.Errorf("advertised %q", got)
 	}
 }
+
+func TestErrorMessagesOmitThePackageName(t *testing.T) {
+	if got := toAPIError(errcode.New(errcode.InvalidRequest, "controller: bad")).message; got != "bad" {
+		t.Errorf("got %q", got)
+	}
+}

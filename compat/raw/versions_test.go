@@ -119,7 +119,10 @@ var kafkaRanges = map[kmsg.Key]versionRange{
 }
 
 // legacyMinVersions holds the versions below Kafka 4's minimum that kafka-go and other fixed-version clients send.
-var legacyMinVersions = map[kmsg.Key]int16{kmsg.CreateTopics: 0, kmsg.DeleteTopics: 0, kmsg.DescribeConfigs: 0}
+var legacyMinVersions = map[kmsg.Key]int16{
+	kmsg.CreateTopics: 0, kmsg.DeleteTopics: 0, kmsg.DescribeConfigs: 0, kmsg.OffsetCommit: 1, kmsg.DescribeLogDirs: 0,
+	kmsg.DescribeACLs: 0, kmsg.CreateACLs: 0, kmsg.DeleteACLs: 0,
+}
 
 // apiVersions sends an ApiVersions request of the given version.
 func (c *client) apiVersions(version int16) *kmsg.ApiVersionsResponse {

@@ -11,7 +11,8 @@ type Error struct {
 	text string
 }
 
-// New returns a sentinel error of kind k. By convention, text is lower case and starts with the package name.
+// New returns a sentinel error of kind k. By convention, text is lower case and starts with the package name,
+// which ClientMessage removes.
 func New(k Kind, text string) *Error { return &Error{kind: k, text: text} }
 
 // Newf returns an error of kind k, formatted as by fmt.Errorf.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"slices"
 	"strings"
 	"syscall"
 )
@@ -29,10 +30,10 @@ func IsSensitive(err error) bool {
 const maxMessageBytes = 1 << 10
 
 // ClientMessage returns the text to send to a client for err, which must not be nil. A sensitive error is reduced to
-// its cause, such as "no space left on device".
+// its cause, such as "no space left on device". The text does not start with the name of a Go package.
 func ClientMessage(err error) string {
 	if !IsSensitive(err) {
-		text := err.Error()
+		text := trimPackage(err.Error())
 		if len(text) > maxMessageBytes {
 			return strings.ToValidUTF8(text[:maxMessageBytes], "") + "..."
 		}
@@ -47,7 +48,24 @@ func ClientCause(err error) string {
 		return errno.Error()
 	}
 	if sentinel, ok := errors.AsType[*Error](err); ok {
-		return sentinel.text
+		return trimPackage(sentinel.text)
 	}
 	return strings.ReplaceAll(Of(err).String(), "_", " ")
+}
+
+// trimPackage removes the package names from the start of an error's text. They help in the server log, but mean
+// nothing to a client. It works on the text, because an error from another node has no other structure.
+func trimPackage(text string) string {
+	name, rest, found := strings.Cut(text, ": ")
+	if found && slices.Contains(packageNames, name) {
+		return trimPackage(rest)
+	}
+	return text
+}
+
+// packageNames lists the packages that put their name before their errors. Other first words, such as the name of a
+// setting, are part of the message.
+var packageNames = []string{
+	"auth", "broker", "cache", "controller", "felixproto", "groups", "httpproto", "journal", "kafkaproto", "log",
+	"projection", "queue", "raftstore", "replica", "ring", "route", "schemas", "txn", "wire",
 }

@@ -44,6 +44,7 @@ var brokerConfigs = []brokerConfigDef{
 	{"group.share.delivery.count.limit", TypeInt, "5", "Default deliveries before a record becomes a dead letter."},
 	{"group.share.partition.max.record.locks", TypeInt, "10000", "Default limit on a partition's acquired records."},
 	{"group.share.record.lock.duration.ms", TypeInt, "30000", "Default time for which a record is acquired."},
+	{"listener.security.protocol.map", TypeString, "", "Security protocol of each listener."},
 	{"listeners", TypeList, "", "Addresses that the Kafka listener is bound to."},
 	{"log.dirs", TypeList, "", "Directory in which records are stored."},
 	{"log.retention.check.interval.ms", TypeLong, "60000", "Interval between retention and compaction checks."},

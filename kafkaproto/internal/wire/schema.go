@@ -82,8 +82,8 @@ func schemaOf(key int16) (requestSchema, bool) {
 		}}, true
 	case 8: // OffsetCommit
 		return requestSchema{8, []field{
-			text(), i32(), text(), text().since(7), i64().until(4),
-			array(text().until(9), uuid().since(10), array(i32(), i64(), i32().since(6), text())),
+			text(), i32(), text(), text().since(7), i64().since(2).until(4),
+			array(text().until(9), uuid().since(10), array(i32(), i64(), i64().until(1), i32().since(6), text())),
 		}}, true
 	case 9: // OffsetFetch
 		return requestSchema{6, []field{
@@ -143,9 +143,9 @@ func schemaOf(key int16) (requestSchema, bool) {
 			array(text(), array(i32(), i64(), i32().since(2), text())),
 		}}, true
 	case 29: // DescribeAcls
-		return requestSchema{2, []field{i8(), text(), i8(), text(), text(), i8(), i8()}}, true
+		return requestSchema{2, []field{i8(), text(), i8().since(1), text(), text(), i8(), i8()}}, true
 	case 30, 31: // CreateAcls, DeleteAcls
-		return requestSchema{2, []field{array(i8(), text(), i8(), text(), text(), i8(), i8())}}, true
+		return requestSchema{2, []field{array(i8(), text(), i8().since(1), text(), text(), i8(), i8())}}, true
 	case 32: // DescribeConfigs
 		return requestSchema{
 			4, []field{array(i8(), text(), list(text())), boolean().since(1), boolean().since(3)},
