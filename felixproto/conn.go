@@ -113,8 +113,11 @@ func (c *conn) markAuthenticated(owner budget.Owner) error {
 	if c.authenticated.Load() {
 		return nil
 	}
-	if c.slot.MarkAuthenticated(owner) != nil || c.q.MarkAuthenticated(owner) != nil {
-		return errConnectionShareFull
+	if err := c.slot.MarkAuthenticated(owner); err != nil {
+		return connectionShareError(err)
+	}
+	if err := c.q.MarkAuthenticated(owner); err != nil {
+		return connectionShareError(err)
 	}
 	c.authenticated.Store(true)
 	if c.authTimer != nil {

@@ -10,7 +10,6 @@ import (
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/broker/route"
 	"github.com/felixlog/felix/felixproto/wire"
-	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -23,10 +22,6 @@ var (
 	errNoCertificate = errcode.New(errcode.AuthenticationFailed, "felixproto: the client presented no certificate")
 	errOtherTenant   = errcode.New(errcode.UnauthorizedTopic, "forbidden: tenant mismatch")
 
-	// errConnectionShareFull is retriable, or it would end the clients that reconnect after a failover.
-	errConnectionShareFull = &requestError{
-		code: wire.CodeLimitExceeded, retry: wire.RetryAfter, retryAfterMillis: 1000, message: connlimit.ErrShareFull.Error(),
-	}
 	errStreamMemoryFull = limitExceeded(
 		"the user's share of native_connections memory is full: close some publishers or subscribers, or raise " +
 			"memory_budget_bytes",
@@ -174,4 +169,12 @@ func (st *stream) failure(err error) wire.Failure {
 		return wire.Failure{Message: f.Message}
 	}
 	return f
+}
+
+// connectionShareError converts a connlimit.ErrShareFull. The result is retriable, or it would end the clients that
+// reconnect after a failover.
+func connectionShareError(err error) error {
+	return &requestError{
+		code: wire.CodeLimitExceeded, retry: wire.RetryAfter, retryAfterMillis: 1000, message: err.Error(),
+	}
 }

@@ -83,6 +83,7 @@ func New(opts Options) (*Server, error) {
 		peerLog: logsample.New(logger, 5, time.Second),
 		connLimiter: connlimit.New(connlimit.Options{
 			Max: opts.MaxConnections, MaxPerIP: opts.MaxConnectionsPerAddress, Memory: connMemory,
+			PerIPSetting: "max_connections_per_ip",
 		}),
 		states: cache.NewStates(cache.Options{
 			Host:   opts.Broker.Projections(),

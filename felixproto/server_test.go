@@ -15,6 +15,7 @@ import (
 
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log"
@@ -291,7 +292,7 @@ func TestCloseWhileConnecting(t *testing.T) {
 }
 
 func TestFullConnectionShareIsRetriable(t *testing.T) {
-	if f := new(Server).failureOf(errConnectionShareFull); f.Retry != "retry_after" {
+	if f := new(Server).failureOf(connectionShareError(connlimit.ErrShareFull)); f.Retry != "retry_after" {
 		t.Errorf("got %+v", f)
 	}
 }

@@ -128,7 +128,7 @@ func (c *conn) openEventStream(id uint64) (transport.SendStream, error) {
 			return nil, limitExceeded("the client allows no more event streams")
 		}
 		if errors.Is(err, connlimit.ErrShareFull) {
-			return nil, errConnectionShareFull
+			return nil, connectionShareError(err)
 		}
 		if errors.Is(err, transport.ErrNotConnected) {
 			return nil, &requestError{code: wire.CodeOverloaded, message: err.Error() + ": the server may be out of sockets"}

@@ -104,7 +104,8 @@ func newServer(opts Options, n backend) (*Server, error) {
 		listeners:      map[net.Listener]*Listener{},
 		connLimit: connlimit.New(connlimit.Options{
 			Max: opts.MaxConnections, MaxPerIP: opts.MaxConnectionsPerAddress, ExemptLoopback: true,
-			Memory: opts.Memory.Share(budget.KafkaConnections),
+			PerIPSetting: "kafka.max_connections_per_ip",
+			Memory:       opts.Memory.Share(budget.KafkaConnections),
 		}),
 	}
 	s.fetchOps.New = func() any { return new(fetchOp) }

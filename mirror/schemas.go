@@ -16,6 +16,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/sr"
 	"go.uber.org/zap"
+	"golang.org/x/net/http/httpproxy"
 
 	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/network"
@@ -51,7 +52,10 @@ func newSourceRegistry(dialer network.Dialer, m *metadata.Mirror) (_ *sr.Client,
 		}
 		return &writeFirstConn{Conn: conn, written: make(chan struct{})}, nil
 	}
-	transport := &http.Transport{DialContext: dial, TLSClientConfig: conf, TLSHandshakeTimeout: connectTimeout}
+	proxy := func(r *http.Request) (*url.URL, error) { return httpproxy.FromEnvironment().ProxyFunc()(r.URL) }
+	transport := &http.Transport{
+		DialContext: dial, Proxy: proxy, TLSClientConfig: conf, TLSHandshakeTimeout: connectTimeout,
+	}
 	opts := []sr.ClientOpt{sr.URLs(m.Registry.URL), sr.UserAgent("felix-mirror"), sr.HTTPClient(&http.Client{
 		Transport: limitedTransport{transport}, Timeout: requestTimeout,
 		// A redirect could pass the credential to another server.

@@ -51,3 +51,24 @@ func TestOnlyARegistrysOwnErrorIsQuoted(t *testing.T) {
 		server.Close()
 	}
 }
+
+func TestSourceRegistryIsReachedThroughTheProxy(t *testing.T) {
+	targets := make(chan string, 1)
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		targets <- r.Method + " " + r.Host
+		w.WriteHeader(http.StatusForbidden)
+	}))
+	defer proxy.Close()
+	t.Setenv("HTTPS_PROXY", proxy.URL)
+	t.Setenv("NO_PROXY", "other.invalid")
+	m := &metadata.Mirror{}
+	m.Registry.URL = "https://registry.invalid:8081"
+	client, closeIdle, err := newSourceRegistry(&net.Dialer{}, m)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer closeIdle()
+	if _, err := client.Subjects(t.Context()); len(targets) == 0 || <-targets != "CONNECT registry.invalid:8081" {
+		t.Errorf("the proxy got no request: %v", err)
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -244,4 +245,33 @@ func TestMainExitStatus(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestMainStopsWhileItsLogIsNotRead(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		unread, out := io.Pipe()
+		defer unread.Close()
+		dir, signals, status := t.TempDir(), make(chan os.Signal, 1), make(chan int)
+		ready := filepath.Join(dir, "ready")
+		go func() {
+			status <- Main(memnet.Context(t), Process{
+				Args: []string{"serve", "--data-dir", dir, "--ready-file", ready}, Out: out, Err: out, Signals: signals,
+			})
+		}()
+		testutil.Within(t, time.Minute, func() error { _, err := os.Stat(ready); return err })
+		token := strings.TrimSpace(testutil.ReadFile(t, filepath.Join(dir, "dev", "api-token")))
+		req, _ := http.NewRequest(http.MethodGet, "http://127.0.0.1:8443/v1/placement/replication", nil)
+		req.Header.Set("Authorization", "Bearer "+token)
+		resp, err := (&http.Transport{DialContext: memnet.Of(t).DialContext, DisableKeepAlives: true}).RoundTrip(req)
+		testutil.Must(t, err)
+		report, _ := io.ReadAll(resp.Body)
+		resp.Body.Close()
+		if !strings.Contains(string(report), "its log is not being read") {
+			t.Errorf("status has no notice: %s", report)
+		}
+		signals <- os.Interrupt
+		if got := <-status; got != command.ExitOK {
+			t.Errorf("got exit status %d", got)
+		}
+	})
 }

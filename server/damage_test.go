@@ -87,7 +87,7 @@ var damageMatrix = []damageRow{
 	{"QUIC reset key", "native-reset.key", always(recovers)},
 	{"development directory", "dev", directory(recovers, recovers)},
 	{"development key", "dev/signing-key.pem", [...]damageOutcome{recovers, noStart, noStart, recovers}},
-	{"generated CA", "dev/ca.*", always(recovers)},
+	{"generated CA", "dev/ca.*", [...]damageOutcome{recovers, noStart, noStart, recovers}},
 	{"generated certificate", "dev/server.*", always(recovers)},
 	{"development tokens", "dev/*token", always(recovers)},
 	{"console sign-in link", "dev/console-link", always(recovers)},
@@ -161,7 +161,7 @@ func (f *damageFixture) observe(t *testing.T, dir string, want damageOutcome) da
 	var err error
 	requireUnchanged(t, dir, func() bool {
 		n, err = openFixtureNode(t, dir)
-		// The development key is read late, and its error has its own advice.
+		// The development key and the CA are read late, and their errors have their own advice.
 		return err != nil && !strings.Contains(err.Error(), "remove it")
 	})
 	if err != nil {

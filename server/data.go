@@ -119,7 +119,7 @@ func (d *dataDir) openReserve(reg prometheus.Registerer) (err error) {
 
 // openJournal opens the journal and consumes the clean-shutdown marker, so that a later crash is detected.
 func (d *dataDir) openJournal(logger *zap.Logger) error {
-	found, err := datadir.HasEntries(d.path("shards"))
+	found, err := datadir.HasEntries(d.config.DataDir, "shards")
 	if err != nil {
 		return err
 	}

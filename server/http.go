@@ -29,7 +29,7 @@ func (ls *listeners) bindOptional(ctx context.Context, name, key, flag, addr str
 	var ln net.Listener
 	var err error = unix.EADDRINUSE
 	if !ls.defaults[key] || !ports.InUse(ctx, addr, false) {
-		ln, err = ports.Listen(ctx, addr)
+		ln, err = ls.listen(ctx, key, addr)
 	}
 	switch {
 	case err == nil:

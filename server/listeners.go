@@ -24,13 +24,13 @@ type listeners struct {
 	config *config.Config
 	logger *zap.Logger
 	addrs  Addresses
-	// defaults is config.Loaded.DefaultListeners.
-	defaults map[string]bool
+	// These are config.Loaded.DefaultListeners and LocalhostListeners.
+	defaults, localhost map[string]bool
 	// advertised is shared with the advertiser's copy.
 	advertised *advertisedHosts
 
 	kafka          []kafkaListener
-	native         *felixproto.Listener
+	native         []*felixproto.Listener // one for each address family
 	api, bootstrap net.Listener
 	schemas, http  net.Listener
 }
@@ -49,7 +49,9 @@ func (ls *listeners) bind(ctx context.Context) error {
 
 // closeClients and closeAPI release the ports after a failed startup.
 func (ls *listeners) closeClients() (err error) {
-	ls.native.Close()
+	for _, l := range ls.native {
+		l.Close()
+	}
 	err = errors.Join(closeListener(ls.schemas), closeListener(ls.http))
 	for _, l := range ls.kafka {
 		err = errors.Join(err, closeListener(l.socket))
@@ -71,7 +73,11 @@ type kafkaListener struct {
 func (ls *listeners) bindKafka(ctx context.Context) error {
 	var named metadata.Listeners
 	for _, l := range ls.config.Kafka.Listeners() {
-		ln, err := ports.Listen(ctx, l.Listen)
+		key := "kafka.listeners"
+		if l.Name == metadata.DefaultListener {
+			key = "kafka.listen"
+		}
+		ln, err := ls.listen(ctx, key, l.Listen)
 		switch {
 		case err != nil && l.Name == metadata.DefaultListener:
 			return listenError("Kafka clients", "kafka-listen", err)
@@ -103,6 +109,14 @@ func (ls *listeners) advertiseKafka(r *metadata.RegisterNode) {
 	}
 }
 
+// listen binds the TCP address of the setting key.
+func (ls *listeners) listen(ctx context.Context, key, addr string) (net.Listener, error) {
+	if ls.localhost[key] {
+		return ports.ListenLocalhost(ctx, addr)
+	}
+	return ports.Listen(ctx, addr)
+}
+
 // moveIfBusy returns the address to bind for the setting key, whose value is addr. Only a development default moves.
 func (ls *listeners) moveIfBusy(ctx context.Context, key, addr string) string {
 	if !ls.defaults[key] {
@@ -122,15 +136,24 @@ func (ls *listeners) bindNative(ctx context.Context) error {
 		return nil
 	}
 	c := &ls.config.Native
-	addr := ls.moveIfBusy(ctx, "quic_bind", ls.config.NativeListen)
-	ln, err := felixproto.Listen(ctx, addr, c.TCP, int(c.UDPReceiveBuffer), int(c.UDPSendBuffer))
+	bind := func(addr string) error {
+		ln, err := felixproto.Listen(ctx, addr, c.TCP, int(c.UDPReceiveBuffer), int(c.UDPSendBuffer))
+		if err == nil {
+			ls.native = append(ls.native, ln)
+		}
+		return err
+	}
+	err := bind(ls.moveIfBusy(ctx, "quic_bind", ls.config.NativeListen))
+	if err == nil && ls.localhost["quic_bind"] {
+		err = ports.IgnoreMissingIPv6(bind(ports.IPv6Twin(ls.native[0].Addr().String())))
+	}
 	if op, ok := errors.AsType[*net.OpError](err); ok && strings.HasPrefix(op.Net, "tcp") {
 		return fmt.Errorf("%w. If another service needs this TCP port, set native_tcp to false to use only UDP",
 			listenError("native clients", "native-listen", err))
 	} else if err != nil {
 		return listenError("native clients", "native-listen", err)
 	}
-	ls.native, ls.addrs.Native = ln, ln.Addr().String()
+	ls.addrs.Native = ls.native[0].Addr().String()
 	return nil
 }
 
@@ -149,13 +172,13 @@ func (ls *listeners) nativeAddress() string {
 // bindAPI binds the API and bootstrap listeners, if enabled.
 func (ls *listeners) bindAPI(ctx context.Context) (err error) {
 	if ls.config.APIListen != "" {
-		if ls.api, err = ports.Listen(ctx, ls.moveIfBusy(ctx, "api_bind", ls.config.APIListen)); err != nil {
+		if ls.api, err = ls.listen(ctx, "api_bind", ls.moveIfBusy(ctx, "api_bind", ls.config.APIListen)); err != nil {
 			return listenError("the API", "api-listen", err)
 		}
 		ls.addrs.API = ls.api.Addr().String()
 	}
 	if b := &ls.config.API; b.Bootstrap {
-		if ls.bootstrap, err = ports.Listen(ctx, b.BootstrapListen); err != nil {
+		if ls.bootstrap, err = ls.listen(ctx, "FELIX_BOOTSTRAP_BIND_ADDR", b.BootstrapListen); err != nil {
 			return fmt.Errorf("listen for bootstrap (FELIX_BOOTSTRAP_BIND_ADDR): %w", err)
 		}
 		ls.addrs.Bootstrap = ls.bootstrap.Addr().String()

@@ -67,9 +67,9 @@ func (n *Node) serveNative(ctx context.Context, now func() time.Time) error {
 	}
 	n.services.native = server
 	serving := context.WithoutCancel(ctx)
-	n.tasks.serve("native clients", felixproto.ErrServerClosed, func() error {
-		return server.Serve(serving, n.listeners.native)
-	})
+	for _, ln := range n.listeners.native {
+		n.tasks.serve("native clients", felixproto.ErrServerClosed, func() error { return server.Serve(serving, ln) })
+	}
 	return nil
 }
 

@@ -33,15 +33,16 @@ import (
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/datadir"
 	"github.com/felixlog/felix/server/internal/devmode"
-	"github.com/felixlog/felix/server/internal/ports"
+	"github.com/felixlog/felix/server/internal/logsink"
 	"github.com/felixlog/felix/server/internal/seed"
 )
 
 // Node is a running Felix server. Its methods are safe for concurrent use.
 type Node struct {
 	config     config.Config
-	logger     *zap.Logger // named "node"
-	rootLogger *zap.Logger // parent of the components' loggers
+	logger     *zap.Logger   // named "node"
+	rootLogger *zap.Logger   // parent of the components' loggers
+	log        *logsink.Sink // nil in an embedded node
 	registry   *registry
 	metrics    *metrics
 	tasks      tasks
@@ -80,8 +81,10 @@ type nodeOptions struct {
 	StartTime time.Time
 	// Now is the clock. The default is time.Now.
 	Now func() time.Time
-	// DefaultListeners is the field of config.Loaded.
-	DefaultListeners map[string]bool
+	// These are the fields of config.Loaded.
+	DefaultListeners, LocalhostListeners map[string]bool
+	// Log is the output of Logger. It is nil in an embedded node.
+	Log *logsink.Sink
 }
 
 // openNode starts a node and returns when the listeners are serving, every shard on disk has been opened or rejected,
@@ -107,6 +110,9 @@ func openNode(ctx context.Context, c config.Config, opts nodeOptions) (*Node, er
 	n.services = services{config: &n.config, logger: n.logger, registry: n.registry, metrics: n.metrics}
 	n.listeners.config, n.listeners.logger, n.liveness.logger = &n.config, n.logger, n.logger
 	n.listeners.defaults, n.listeners.advertised = opts.DefaultListeners, new(advertisedHosts)
+	n.listeners.localhost = opts.LocalhostListeners
+	n.log = opts.Log
+	n.registry.MustRegister(n.log)
 	n.initMemory(ctx)
 	if err := n.open(ctx, opts); err != nil {
 		return nil, errors.Join(err, n.data.refuseIfDuplicate(err), n.abortStartup(ctx))
@@ -132,7 +138,7 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := certs.PrepareSharedCA(ctx, &n.config, opts.Now()); err != nil {
+	if err := certs.PrepareCA(ctx, &n.config, opts.Now(), n.logger); err != nil {
 		return err
 	}
 	if err := n.openAdmin(ctx); err != nil {
@@ -206,6 +212,7 @@ func (n *Node) serveCalls(ctx context.Context) {
 		Controller: n.controller, Agreement: n.agreement, Heartbeats: n.liveness.options.Metrics,
 		Broker: n.broker, Agent: n.liveness.agent, Memory: n.memory, QueueWarnings: n.services.queues.Warnings,
 		StopGate: &n.liveness.stopGate, UnusedVolume: n.config.UnusedVolume, MirrorWarnings: n.services.mirrors.Warnings,
+		LogNotices: n.log.Notices, OutOfInodes: n.data.reserve.OutOfInodes,
 		Shortage: n.liveness.mover.Shortage, TransactionWarnings: func() []string { return n.services.txns.Warnings() },
 	}
 	if n.admin != nil {
@@ -223,7 +230,10 @@ func (n *Node) serveCalls(ctx context.Context) {
 		Broker: n.broker, Transactions: n.services.txns.Coordinator,
 		Groups: n.services.groups, Queues: n.services.queues,
 	}.Serve(n.rpc))
-	lags := &brokers.LagRecorder{Groups: n.services.groups.EachLag, Queues: n.services.queues.EachLag, Now: n.clock.Now}
+	lags := &brokers.LagRecorder{Queues: n.services.queues.EachLag, Now: n.clock.Now}
+	if n.services.groups != nil {
+		lags.Groups = n.services.groups.EachLag
+	}
 	n.tasks.onStop(lags.Serve(n.rpc))
 	n.tasks.run(ctx, lags.Run)
 	n.tasks.run(ctx, n.services.queues.Run)
@@ -254,7 +264,8 @@ func (n *Node) openAdmin(ctx context.Context) error {
 	if n.config.MetricsListen == "" {
 		return nil
 	}
-	ln, err := ports.Listen(ctx, n.listeners.moveIfBusy(ctx, "metrics_bind", n.config.MetricsListen))
+	addr := n.listeners.moveIfBusy(ctx, "metrics_bind", n.config.MetricsListen)
+	ln, err := n.listeners.listen(ctx, "metrics_bind", addr)
 	if err != nil {
 		return listenError("metrics", "metrics-listen", err)
 	}

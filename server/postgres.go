@@ -25,7 +25,8 @@ func (n *Node) postgresOpener(seeds []controller.Member) controller.OpenStore {
 		if err != nil {
 			return nil, err
 		}
-		if hasRaft, err := datadir.HasEntries(n.data.path("raft")); err != nil || hasRaft && n.data.member.ClusterID == "" {
+		hasRaft, err := datadir.HasEntries(n.config.DataDir, "raft")
+		if err != nil || hasRaft && n.data.member.ClusterID == "" {
 			return nil, cmp.Or(err, recovery.ErrStandalone)
 		}
 		if others := raftstore.Running(ctx, n.rpc, seeds); len(others) > 0 {

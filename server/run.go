@@ -13,6 +13,7 @@ import (
 	"github.com/felixlog/felix/controller/liveness"
 	"github.com/felixlog/felix/server/command"
 	"github.com/felixlog/felix/server/internal/config"
+	"github.com/felixlog/felix/server/internal/logsink"
 )
 
 // freeMemoryDelay is how long after startup the process returns unused memory to the operating system.
@@ -29,7 +30,10 @@ func Main(ctx context.Context, p Process) int {
 // runNode runs a node until a signal arrives, ctx is done or a listener fails, and then shuts it down. Each further
 // signal interrupts one wait of the shutdown.
 func runNode(ctx context.Context, src config.Sources, l *config.Loaded, p Process) error {
-	logger, levels, err := config.NewLogger(&l.Config, p.Out)
+	sink := logsink.New(p.Out)
+	defer sink.Flush()
+	p.Out = sink // for the banner
+	logger, levels, err := config.NewLogger(&l.Config, sink, sink.Audit())
 	if err != nil {
 		return err
 	}
@@ -49,8 +53,10 @@ func runNode(ctx context.Context, src config.Sources, l *config.Loaded, p Proces
 	defer close(done)
 
 	tuneRuntime(&l.Config)
-	n, err := openNode(starting, l.Config,
-		nodeOptions{Logger: logger, StartTime: p.StartTime, DefaultListeners: l.DefaultListeners})
+	n, err := openNode(starting, l.Config, nodeOptions{
+		Logger: logger, Log: sink, StartTime: p.StartTime,
+		DefaultListeners: l.DefaultListeners, LocalhostListeners: l.LocalhostListeners,
+	})
 	if err != nil {
 		select {
 		case <-stop:

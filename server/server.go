@@ -41,7 +41,9 @@ func Start(ctx context.Context, opts Options) (*Node, error) {
 	for _, w := range loaded.Warnings {
 		logger.Named("node").Warn(w)
 	}
-	return openNode(ctx, loaded.Config, nodeOptions{Logger: logger, DefaultListeners: loaded.DefaultListeners})
+	return openNode(ctx, loaded.Config, nodeOptions{
+		Logger: logger, DefaultListeners: loaded.DefaultListeners, LocalhostListeners: loaded.LocalhostListeners,
+	})
 }
 
 // Close shuts the node down gracefully. It completes requests in flight, disconnects clients, and syncs and closes

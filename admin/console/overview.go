@@ -143,6 +143,8 @@ func noticeTitle(node, kind string) string {
 		return "A queue on node " + node + " needs attention."
 	case apitypes.NoticeLimit:
 		return "Node " + node + " has rejected requests at a limit."
+	case apitypes.NoticeLogging:
+		return "Node " + node + " cannot write its log."
 	case apitypes.NoticeDisk:
 		return "A disk is nearly full."
 	case apitypes.NoticeReplicas:

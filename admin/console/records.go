@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
@@ -180,10 +179,9 @@ func (r *request) initialPosition(src recordSource) (func(*shardState) (int64, e
 		offset, err := r.number("offset", 0)
 		return func(*shardState) (int64, error) { return offset, nil }, err
 	case startTime:
-		ms, ok := logpos.ParseTime(strings.Replace(strings.TrimSuffix(r.value("time"), " UTC"), " ", "T", 1),
-			r.console.opts.Now().UTC())
-		if !ok {
-			return nil, invalid("Enter a time such as 2026-01-31 12:00 (UTC), or 15m for 15 minutes ago.")
+		ms, err := r.time("time")
+		if err != nil {
+			return nil, err
 		}
 		offsets := src.offsetsAt(r.ctx, time.UnixMilli(ms))
 		return func(s *shardState) (int64, error) {
@@ -264,4 +262,17 @@ func (s *scanner) precedes(a, b *row) bool {
 		return a.Error != ""
 	}
 	return a.Time.Before(b.Time) != s.backward
+}
+
+// time parses a field that holds a time, and returns it in Unix milliseconds.
+func (r *request) time(field string) (int64, error) {
+	ms, err := logpos.ParseTime(r.value(field), r.console.opts.Now())
+	switch {
+	case errors.Is(err, logpos.ErrSeconds):
+		return 0, invalid("A number is a time in Unix milliseconds, and this one would be in 1970. Append 000 to Unix " +
+			"seconds, or enter a time such as 2026-01-31 12:00 (UTC).")
+	case err != nil:
+		return 0, invalid("Enter a time such as 2026-01-31 12:00 (UTC), or 15m for 15 minutes ago.")
+	}
+	return ms, nil
 }

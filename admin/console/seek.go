@@ -69,10 +69,9 @@ func (r *request) seekTarget() (t kafka.ResetTarget, err error) {
 	case "latest":
 		t.To.Kind = logpos.FromLatest
 	case "time":
-		ms, ok := logpos.ParseTime(r.value("value"), time.Now().UTC())
-		if t = kafka.AtTime(ms); !ok {
-			err = invalid("Enter a time such as 2026-01-31T12:00:00Z, or an age such as 15m.")
-		}
+		var ms int64
+		ms, err = r.time("value")
+		t = kafka.AtTime(ms)
 	case "offset":
 		t.To.Kind = logpos.FromOffset
 		if t.To.Value, err = r.number("value", -1); err != nil || t.To.Value < 0 {

@@ -16,6 +16,7 @@ import (
 	"github.com/felixlog/felix/controller/agreement"
 	"github.com/felixlog/felix/controller/liveness"
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/diskreserve"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/metadata"
@@ -42,6 +43,8 @@ type Node struct {
 	QueueWarnings       func(context.Context) []string // called only with a Broker
 	TransactionWarnings func() []string                // called only with a Broker
 	MirrorWarnings      func() []string                // optional
+	LogNotices          func() []string                // about the node's own log output; optional
+	OutOfInodes         func() bool                    // called only while the disk is full
 	Shortage            func() liveness.Shortage
 }
 
@@ -99,6 +102,8 @@ func (n *Node) diskProblem() string {
 	switch {
 	case n.Broker.Health().DiskStalled():
 		return "disk is not responding" + remedy
+	case n.Broker.Health().DiskFull() && n.OutOfInodes():
+		return "disk is full: " + diskreserve.InodesRemedy
 	case n.Broker.Health().DiskFull():
 		return "disk is full; " + fullDiskRemedy(n.Broker.Tier().Status(), n.hasTieredTopics())
 	case n.Broker.Health().DiskSlow():
@@ -147,6 +152,9 @@ func (n *Node) report(ctx context.Context) api.NodeReport {
 		shortage := n.Shortage()
 		r.AddNotices(apitypes.NoticeDisk, waitingNotices(n.Controller.Image(), shortage.Waiting)...)
 		r.AddNotices(apitypes.NoticeDisk, overfullNotices(n.Controller.Image(), shortage.Overfull)...)
+	}
+	if n.LogNotices != nil {
+		r.AddNotices(apitypes.NoticeLogging, n.LogNotices()...)
 	}
 	if n.MirrorWarnings != nil {
 		r.AddNotices(apitypes.NoticeMirror, n.MirrorWarnings()...)

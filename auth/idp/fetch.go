@@ -16,6 +16,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/net/http/httpproxy"
+
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -136,6 +138,9 @@ func (o Options) get(ctx context.Context, target string, out any) error {
 	}
 	resp, err := o.newClient().Do(req)
 	if err != nil {
+		if proxy, _ := httpproxy.FromEnvironment().ProxyFunc()(req.URL); proxy != nil && !o.AllowPrivate {
+			err = fmt.Errorf("%w; the proxy in the environment is used only with FELIX_CONTROLPLANE_OIDC_ALLOW_PRIVATE_IDP", err)
+		}
 		return fmt.Errorf("%w: %w", ErrUnreachable, err)
 	}
 	defer func() { _ = resp.Body.Close() }()

@@ -1,6 +1,7 @@
 package idp
 
 import (
+	"context"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -51,5 +52,16 @@ func TestOnlyAnIssuerWithALoopbackURLReachesThisHost(t *testing.T) {
 		if err == nil {
 			_ = conn.Close()
 		}
+	}
+}
+
+func TestErrorNamesTheSettingThatAllowsAProxy(t *testing.T) {
+	t.Setenv("HTTPS_PROXY", "http://proxy.invalid:3128")
+	t.Setenv("NO_PROXY", "other.invalid")
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel() // fails the request without a DNS query
+	err := Options{}.get(ctx, "https://login.example.com/keys", nil)
+	if err == nil || !strings.Contains(err.Error(), "proxy in the environment is used only with FELIX_") {
+		t.Errorf("got %v", err)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"os/signal"
+	"slices"
 	"syscall"
 	"time"
 
@@ -12,20 +13,31 @@ import (
 
 func main() {
 	start := time.Now()
-	signals := make(chan os.Signal, 4)
-	if len(os.Args) < 2 || os.Args[1] != "log" { // the log tools are safe to kill at any point
-		signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
-	}
-	reloads := make(chan os.Signal, 1)
-	if len(os.Args) > 1 && os.Args[1] == "serve" {
-		signal.Notify(reloads, syscall.SIGHUP)
-	}
-	// The nodes of a cluster do not get the signal of a closed terminal, so it must stop them. nohup ignores the signal.
-	if len(os.Args) > 1 && os.Args[1] == "cluster" && !signal.Ignored(syscall.SIGHUP) {
-		signal.Notify(signals, syscall.SIGHUP)
-	}
+	signals, reloads := handleSignals(os.Args[1:])
 	os.Exit(server.Main(context.Background(), server.Process{
 		Args: os.Args[1:], Environ: os.Environ(), In: os.Stdin, Out: os.Stdout, Err: os.Stderr,
 		Signals: signals, Reloads: reloads, StartTime: start,
 	}))
+}
+
+// handleSignals returns the channels of the signals that stop and reload the command in args.
+func handleSignals(args []string) (stops, reloads chan os.Signal) {
+	is := func(words ...string) bool { return len(args) >= len(words) && slices.Equal(args[:len(words)], words) }
+	stops, reloads = make(chan os.Signal, 4), make(chan os.Signal, 1)
+	if !is("log") { // the log tools are safe to kill at any point
+		signal.Notify(stops, os.Interrupt, syscall.SIGTERM)
+	}
+	// When the reader of the output exits, a write must fail instead of killing the process. Only the commands that
+	// just print should end with their reader, as in `felix log inspect | head`.
+	if !is("log", "inspect") && !is("log", "verify") {
+		signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
+	}
+	if is("serve") {
+		signal.Notify(reloads, syscall.SIGHUP)
+	}
+	// The nodes of a cluster do not get the signal of a closed terminal, so it must stop them. nohup ignores the signal.
+	if is("cluster") && !signal.Ignored(syscall.SIGHUP) {
+		signal.Notify(stops, syscall.SIGHUP)
+	}
+	return stops, reloads
 }

@@ -84,3 +84,24 @@ func TestClusterUnderNohupOutlivesItsTerminal(t *testing.T) {
 		return nil
 	})
 }
+
+// serveToPipe starts a node whose output is a pipe, and returns the pipe's other end.
+func serveToPipe(t *testing.T) (cmd *exec.Cmd, r *os.File) {
+	dir := t.TempDir()
+	cmd = command(t, dir, "", "serve", "--kafka-listen=127.0.0.1:0", "--native-listen=", "--api-listen=",
+		"--metrics-listen=", "--http-listen=", "--schema-registry-listen=")
+	r, w, err := os.Pipe()
+	testutil.Must(t, err)
+	t.Cleanup(func() { r.Close(); w.Close() })
+	cmd.Stdout, cmd.Stderr = w, w
+	start(t, dir, cmd)
+	return cmd, r
+}
+
+func TestNodeStopsCleanlyAfterTheReaderOfItsLogHasExited(t *testing.T) {
+	testutil.SlowWithRace(t)
+	cmd, r := serveToPipe(t)
+	testutil.Must(t, r.Close())
+	testutil.Must(t, cmd.Process.Signal(syscall.SIGTERM))
+	testutil.Must(t, cmd.Wait())
+}

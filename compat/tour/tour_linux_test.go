@@ -92,16 +92,21 @@ func TestPagesWorkWithPlainAndDottedNames(t *testing.T) {
 }
 
 // run runs a script in a directory that contains only bin, and returns its standard output.
-func run(t *testing.T, script string) string {
+func run(t *testing.T, script string) string { return runAs(t, nil, script) }
+
+// runAs is like run. The script's shell gets the given prefix, which may change its user.
+func runAs(t *testing.T, prefix []string, script string) string {
 	dir := t.TempDir()
 	felix, binaryErr := harness.FelixBinary()
 	root, rootErr := filepath.Abs("../..")
-	if err := cmp.Or(binaryErr, rootErr, os.Symlink(filepath.Dir(felix), filepath.Join(dir, "bin"))); err != nil {
+	if err := cmp.Or(binaryErr, rootErr, os.Chmod(filepath.Dir(dir), 0o755), os.Chmod(dir, 0o777),
+		exec.Command("install", "-D", "-t", filepath.Join(dir, "bin"), felix, felix+"ctl").Run()); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "bash", "-c", prelude+script)
+	argv := append(prefix, "bash", "-c", prelude+script)
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	cmd.Dir, cmd.Stderr = dir, t.Output()
 	cmd.Env = []string{"ROOT=" + root, "HOME=" + dir, "BUILD_HOME=" + os.Getenv("HOME")}
 	for _, v := range os.Environ() {

@@ -158,12 +158,23 @@ func listSnapshots(dir string) ([]snapshotMeta, error) {
 	return list, nil
 }
 
-// Create durably writes a single-member store whose state is snapshot as of log position index. dir must not exist.
-// If the store replaces a group, index must come from NextLineage.
+// IsOwnName reports whether an entry of a store's directory belongs to the store. The directory may be a volume, on
+// which other programs create entries too.
+func IsOwnName(name string) bool { return strings.HasPrefix(name, "raft.") || name == snapshotsName }
+
+// Create durably writes a single-member store whose state is snapshot as of log position index. dir must hold no
+// store. If the new one replaces a group, index must come from NextLineage.
 func Create(dir string, node ids.NodeID, index uint64, snapshot []byte) error {
 	term := lineage(index)<<lineageShift + 1
-	if err := os.Mkdir(dir, dirMode); err != nil {
+	if err := os.Mkdir(dir, dirMode); err != nil && !errors.Is(err, fs.ErrExist) { // it may be a mount point
 		return err
+	}
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return err
+	}
+	if slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return IsOwnName(e.Name()) }) {
+		return fmt.Errorf("raftstore: %s: %w", dir, fs.ErrExist)
 	}
 	files, err := raft.NewFileSnapshotStore(dir, keptSnapshots, io.Discard)
 	if err != nil {

@@ -25,6 +25,19 @@ var ErrShareFull = errcode.New(errcode.Overloaded,
 	"the user's share of the node's connections is full: close some, or raise the connection limits or "+
 		"memory_budget_bytes")
 
+// addressShareError is an ErrShareFull for the limit on one address.
+type addressShareError struct{ setting string }
+
+func (e addressShareError) Error() string {
+	text := "the user's share of the connections from this IP address is full: close some"
+	if e.setting != "" {
+		text += ", or raise " + e.setting
+	}
+	return text
+}
+
+func (addressShareError) Unwrap() error { return ErrShareFull }
+
 const (
 	// gracePeriod is how long a new connection is safe from addresses that have about as many unauthenticated ones as its
 	// own. Without it, the clients of a burst would evict each other before any had authenticated.
@@ -39,6 +52,8 @@ const (
 type Options struct {
 	Max      int // maximum number of open connections
 	MaxPerIP int // maximum from one IP address; 0 means no limit
+	// PerIPSetting names the setting for MaxPerIP in errors. It is empty if there is none.
+	PerIPSetting string
 	// ExemptLoopback exempts loopback addresses from MaxPerIP, because a local proxy connects for many clients.
 	ExemptLoopback bool
 	// Memory, if set, is charged for each connection. Unauthenticated ones may use half of what the others leave.
@@ -214,8 +229,12 @@ func (s *Slot) MarkAuthenticated(owner budget.Owner) error {
 	// The memory of unauthenticated connections counts as free, or a flood of them would reduce every user's share.
 	evictable := budget.FairShare(budget.FairShare(l.pendingBytes))
 	hasMemory := memory == nil || memory.Available()+evictable >= s.bytes
-	if fits := hasMemory && count.Admit(1) && fromIP.Admit(1); !fits && owner.Tenant != "" {
+	fitsNode := hasMemory && count.Admit(1)
+	if fits := fitsNode && fromIP.Admit(1); !fits && owner.Tenant != "" {
 		memory.Reject()
+		if fitsNode {
+			return addressShareError{l.opts.PerIPSetting}
+		}
 		return ErrShareFull
 	}
 	count.Charge(1)

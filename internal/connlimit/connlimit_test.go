@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -155,4 +156,16 @@ func TestUserBeyondItsShareIsRejectedAndKeepsItsConnections(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestFullShareOfAnAddressNamesItsSetting(t *testing.T) {
+	run(t, Options{Max: 1000, MaxPerIP: 64, PerIPSetting: "per_ip"}, func(f *fixture) {
+		var err error
+		for err == nil {
+			err = f.acquire("192.0.2.1", nil).MarkAuthenticated(budget.Owner{Tenant: "a", User: "u"})
+		}
+		if !strings.HasSuffix(err.Error(), "from this IP address is full: close some, or raise per_ip") {
+			t.Errorf("got %v", err)
+		}
+	})
 }

@@ -58,6 +58,7 @@ type Reserve struct {
 	opts      Options
 	unitBytes int64
 	full      atomic.Bool // written under mu
+	fewInodes atomic.Bool // at the last measurement, inodes were scarcer than bytes
 
 	mu   sync.Mutex
 	held int64 // units that this process has allocated
@@ -79,6 +80,13 @@ func Open(opts Options) (*Reserve, error) {
 
 // Full reports whether client records must be rejected. It does not lock or block.
 func (r *Reserve) Full() bool { return r != nil && r.full.Load() }
+
+// OutOfInodes reports whether the volume is full for lack of inodes rather than bytes. It does not lock or block.
+func (r *Reserve) OutOfInodes() bool { return r.Full() && r.fewInodes.Load() }
+
+// InodesRemedy explains OutOfInodes to an operator.
+const InodesRemedy = "it has no free inodes (see df -i); delete other programs' files or a topic with many " +
+	"partitions, or enlarge the volume"
 
 // AdmitBackground returns ErrFull if offset commits, compaction and index writes have used their part of the reserve.
 func (r *Reserve) AdmitBackground() error {
@@ -151,6 +159,7 @@ func (r *Reserve) freeUnits() int64 {
 	if err != nil || space.TotalBytes <= 0 {
 		return math.MaxInt64
 	}
+	r.fewInodes.Store(space.FreeInodes < min(space.FreeBytes/r.unitBytes, totalUnits+resumeUnits))
 	return min(space.FreeBytes/r.unitBytes, space.FreeInodes)
 }
 
@@ -182,8 +191,13 @@ func (r *Reserve) allocateFile(name string) error {
 // releaseLocked marks the volume as full and deletes all but keep ballast files. It needs no file descriptor.
 func (r *Reserve) releaseLocked(keep int64) {
 	if !r.full.Swap(true) {
+		r.freeUnits() // for OutOfInodes
+		logger := r.opts.Logger
+		if r.OutOfInodes() {
+			logger = logger.With(zap.String("cause", InodesRemedy))
+		}
 		space, err := r.opts.Space()
-		r.opts.Logger.Error("disk is full; rejecting records until space is freed",
+		logger.Error("disk is full; rejecting records until space is freed",
 			zap.Int64("free_bytes", space.FreeBytes), zap.Int64("free_inodes", space.FreeInodes),
 			zap.Int64("reserve_bytes", r.unitBytes*totalUnits), zap.Error(err))
 	}

@@ -64,6 +64,9 @@ func TestReserveFollowsFreeSpace(t *testing.T) {
 				(err == nil) != step.background {
 				t.Fatalf("inodes %v: ballast %d, full %v, background %v; want %+v", inodes, v.ballast(), r.Full(), err, step)
 			}
+			if r.OutOfInodes() != (inodes && step.full) {
+				t.Errorf("inodes %v, %s: OutOfInodes is %v", inodes, step.name, r.OutOfInodes())
+			}
 		}
 	}
 }

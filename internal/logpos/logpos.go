@@ -1,6 +1,7 @@
 package logpos
 
 import (
+	"errors"
 	"strconv"
 	"strings"
 	"time"
@@ -24,23 +25,52 @@ type Position struct {
 	Value int64
 }
 
-// ParseTime converts s to Unix milliseconds. It accepts Unix milliseconds, a duration before now, an RFC 3339 time or a
-// date. A time without a zone is in the location of now.
-func ParseTime(s string, now time.Time) (ms int64, ok bool) {
+// Errors of ParseTime.
+var (
+	ErrNotATime = errors.New("not a time")
+	ErrSeconds  = errors.New("a number is a time in Unix milliseconds, and this one would be in 1970: " +
+		"append 000 to Unix seconds, or write a date like 2026-01-31")
+)
+
+// ParseTime converts s to Unix milliseconds. It accepts Unix milliseconds, a duration before now, or a form of
+// ParseDateTime. It returns ErrSeconds for a number of 8 to 10 digits, which is Unix seconds or a date without dashes.
+func ParseTime(s string, now time.Time) (ms int64, err error) {
 	if ms, err := strconv.ParseInt(s, 10, 64); err == nil && ms >= 0 {
-		return ms, true
+		if 1e7 <= ms && ms < 1e10 {
+			return 0, ErrSeconds
+		}
+		return ms, nil
 	}
-	if d, err := time.ParseDuration(strings.TrimPrefix(s, "-")); err == nil {
-		return now.Add(-d).UnixMilli(), true
+	age := strings.TrimPrefix(s, "-")
+	if d, err := time.ParseDuration(age); err == nil {
+		return now.Add(-d).UnixMilli(), nil
 	}
-	if text, ok := strings.CutSuffix(strings.TrimPrefix(s, "-"), "d"); ok {
-		days, err := strconv.ParseUint(text, 10, 14)
-		return now.Add(-time.Duration(days) * 24 * time.Hour).UnixMilli(), err == nil
-	}
-	for _, layout := range []string{time.RFC3339Nano, "2006-01-02T15:04:05", "2006-01-02T15:04", "2006-01-02"} {
-		if t, err := time.ParseInLocation(layout, s, now.Location()); err == nil {
-			return t.UnixMilli(), true
+	if text, ok := strings.CutSuffix(age, "d"); ok {
+		if days, err := strconv.ParseUint(text, 10, 14); err == nil {
+			return now.Add(-time.Duration(days) * 24 * time.Hour).UnixMilli(), nil
 		}
 	}
-	return 0, false
+	t, err := ParseDateTime(s)
+	return t.UnixMilli(), err
+}
+
+// ParseDateTime parses an ISO 8601 date, with an optional time and zone. The default is UTC, as in Kafka's tools.
+func ParseDateTime(s string) (time.Time, error) {
+	s = strings.Replace(strings.TrimSuffix(s, " UTC"), " ", "T", 1)
+	for _, clock := range []string{"T15:04:05", "T15:04"} {
+		for _, zone := range []string{"", "Z07:00", "Z0700", "Z07"} {
+			if t, err := time.Parse(time.DateOnly+clock+zone, s); err == nil {
+				return t, nil
+			}
+		}
+	}
+	if t, err := time.Parse(time.DateOnly, s); err == nil {
+		return t, nil
+	}
+	return time.Time{}, ErrNotATime
+}
+
+// FormatTime shows how a time was understood, such as "2026-01-31 12:00:00 UTC". ParseTime accepts the result.
+func FormatTime(ms int64) string {
+	return time.UnixMilli(ms).UTC().Format("2006-01-02 15:04:05.999 UTC")
 }

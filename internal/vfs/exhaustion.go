@@ -2,6 +2,7 @@ package vfs
 
 import (
 	"errors"
+	"fmt"
 	"syscall"
 )
 
@@ -26,4 +27,13 @@ type Space struct {
 	FreeBytes int64
 	// FreeInodes is math.MaxInt64 if the file system has no inode limit.
 	FreeInodes int64
+}
+
+// ExplainUnsupported adds a remedy to err if it means that the file system lacks an operation that Felix needs.
+func ExplainUnsupported(err error, operation string) error {
+	if errors.Is(err, errors.ErrUnsupported) || errors.Is(err, syscall.EINVAL) || errors.Is(err, syscall.ENOLCK) {
+		return fmt.Errorf("%w: this file system cannot %s, as is common for network and shared folders: "+
+			"use a local disk or a named volume", err, operation)
+	}
+	return err
 }

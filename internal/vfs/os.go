@@ -89,7 +89,7 @@ func (OS) SyncDir(name string) error {
 		err = closeErr
 	}
 	if err != nil {
-		return &os.PathError{Op: "fsync", Path: name, Err: err}
+		return &os.PathError{Op: "fsync", Path: name, Err: ExplainUnsupported(err, "sync a directory")}
 	}
 	return nil
 }

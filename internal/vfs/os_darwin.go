@@ -2,6 +2,7 @@ package vfs
 
 import (
 	"errors"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -25,3 +26,6 @@ func preallocate(int, int64, int64) error { return nil }
 
 // PageCache implements File. It returns nil, because macOS has no non-blocking file read.
 func (*osFile) PageCache() PageCache { return nil }
+
+// blockBytes returns the unit of the block counts.
+func blockBytes(st *syscall.Statfs_t) uint64 { return uint64(st.Bsize) }

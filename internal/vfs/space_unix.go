@@ -14,10 +14,14 @@ func VolumeSpace(dir string) (Space, error) {
 	if err := retryOnEINTR(func() error { return syscall.Statfs(dir, &st) }); err != nil {
 		return Space{}, &os.PathError{Op: "statfs", Path: dir, Err: err}
 	}
-	block := uint64(st.Bsize)
+	return spaceOf(&st), nil
+}
+
+func spaceOf(st *syscall.Statfs_t) Space {
+	block := blockBytes(st)
 	s := Space{TotalBytes: int64(st.Blocks * block), FreeBytes: int64(st.Bavail * block), FreeInodes: math.MaxInt64}
 	if st.Files > 0 {
 		s.FreeInodes = int64(min(st.Ffree, math.MaxInt64))
 	}
-	return s, nil
+	return s
 }

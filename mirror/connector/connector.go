@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
+	"github.com/felixlog/felix/internal/keypair"
 	"github.com/felixlog/felix/internal/network"
 	"github.com/felixlog/felix/metadata/mirrorsource"
 )
@@ -81,7 +82,7 @@ func newTLSConfig(s *mirrorsource.Source) (*tls.Config, error) {
 		}
 	}
 	if s.Certificate+s.Key != "" {
-		pair, err := tls.X509KeyPair([]byte(s.Certificate), []byte(s.Key))
+		pair, err := keypair.Parse([]byte(s.Certificate), []byte(s.Key))
 		if err != nil {
 			return nil, fmt.Errorf("the client certificate or its key is invalid: %w", err)
 		}

@@ -9,12 +9,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/felixlog/felix/server/internal/config"
+	"github.com/felixlog/felix/server/internal/logsink"
 	"github.com/felixlog/felix/server/internal/provision"
 	"github.com/felixlog/felix/server/internal/supervisor"
 )
 
 func newClusterCommand(p Process) *cobra.Command {
-	opts := supervisor.Options{Environ: p.Environ, Out: p.Out, Signals: p.Signals}
+	out := logsink.New(p.Out) // a blocked write would keep the supervisor from stopping its nodes
+	opts := supervisor.Options{Environ: p.Environ, Out: out, Signals: p.Signals}
 	c := &opts.Cluster
 	c.Host = "127.0.0.1"
 	cmd := &cobra.Command{
@@ -54,6 +56,7 @@ Running this command again restarts the same cluster on the same ports. See docs
 		if opts.Executable, err = os.Executable(); err != nil {
 			return err
 		}
+		defer out.Flush()
 		return supervisor.Run(cmd.Context(), opts)
 	}
 	return cmd

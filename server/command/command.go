@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/felixlog/felix/server/internal/config"
+	"github.com/felixlog/felix/server/internal/logsink"
 )
 
 // Process holds the operating system inputs and outputs of Main. Args excludes the program name. StartTime is used
@@ -85,7 +86,8 @@ func Main(ctx context.Context, p Process, server Server) int {
 		s = &statusError{status: ExitFailure, err: err}
 	}
 	if !s.quiet {
-		_, _ = fmt.Fprintln(p.Err, "felix:", err)
+		// Standard error may be a pipe that is not being read, which must not keep the process alive.
+		_, _ = fmt.Fprintln(logsink.New(p.Err), "felix:", err)
 	}
 	return s.status
 }

@@ -43,7 +43,7 @@ type LagSource = func(visit func(topic ids.TopicID, group string, records int64)
 // LagRecorder keeps the recent lag of the groups that a broker coordinates and of the queues on the shards that it
 // leads. If there are too many, it keeps those with the most lag. It is safe for concurrent use.
 type LagRecorder struct {
-	Groups, Queues LagSource
+	Groups, Queues LagSource        // Groups is nil without a Kafka listener
 	Now            func() time.Time // the cluster's time
 
 	mu     sync.Mutex
@@ -79,6 +79,9 @@ func (r *LagRecorder) Run(ctx context.Context) {
 func (r *LagRecorder) record(slot int64) {
 	current := map[seriesKey]console.LagPoint{}
 	for isQueue, source := range map[bool]LagSource{false: r.Groups, true: r.Queues} {
+		if source == nil {
+			continue
+		}
 		source(func(topic ids.TopicID, group string, records int64) {
 			key := seriesKey{topic, sha256.Sum256([]byte(group)), isQueue}
 			current[key] = console.LagPoint{Records: current[key].Records + records, Parts: current[key].Parts + 1}

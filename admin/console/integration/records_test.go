@@ -129,7 +129,7 @@ func TestPagesCoverAllShardsInTimeOrder(t *testing.T) {
 		}
 	}
 	for query, want := range map[string]string{
-		"start=time&time=soon": "Enter a time", "shard=4": "from 0 to 3", "cursor=!": "cursor in this link", "start=x": "must be newest",
+		"start=time&time=1767225600": "Append 000", "start=time&time=soon": "Enter a time", "shard=4": "from 0 to 3", "cursor=!": "cursor in this link", "start=x": "must be newest",
 	} {
 		b.get("/streams/default/orders?"+query).want(http.StatusOK, want, "Show records")
 	}

@@ -4,7 +4,6 @@ import (
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
-	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"errors"
@@ -14,6 +13,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/felixlog/felix/internal/keypair"
 	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/server/internal/datadir"
 )
@@ -24,14 +24,23 @@ type Authority struct {
 	key  any
 }
 
-// OpenAuthority loads the CA in <base>.pem and <base>.key. If there is no certificate, it creates a CA called name.
+// OpenAuthority loads the CA in <base>.pem and <base>.key. If there is neither, it creates a CA called name.
 func OpenAuthority(base, name string, now time.Time) (*Authority, error) {
 	certFile, keyFile := base+".pem", base+".key"
-	if _, err := os.Stat(certFile); errors.Is(err, fs.ErrNotExist) {
-		// The suffix tells the CAs of different clusters apart in error messages.
-		return createAuthority(certFile, keyFile, name+" "+rand.Text()[:8], now)
+	if _, err := os.Stat(certFile); !errors.Is(err, fs.ErrNotExist) {
+		return loadAuthority(certFile, keyFile)
 	}
-	pair, err := tls.LoadX509KeyPair(certFile, keyFile)
+	if _, err := os.Stat(keyFile); err == nil {
+		// A new CA would overwrite the key of one that nodes and clients may still trust.
+		return nil, fmt.Errorf("%s is missing: copy it back from a node's directory, or remove %s to create a new CA",
+			certFile, keyFile)
+	}
+	// The suffix tells the CAs of different clusters apart in error messages.
+	return createAuthority(certFile, keyFile, name+" "+rand.Text()[:8], now)
+}
+
+func loadAuthority(certFile, keyFile string) (*Authority, error) {
+	pair, err := keypair.Load(certFile, keyFile)
 	if err != nil {
 		return nil, fmt.Errorf("load the CA %s: %w", certFile, err)
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/felixlog/felix/internal/keypair"
 	"github.com/felixlog/felix/server/internal/config"
 )
 
@@ -41,7 +42,7 @@ func Check(c *config.Config) error {
 		}
 	}
 	if c.TLS.APICertFile != "" && c.APIListen != "" {
-		if _, err := tls.LoadX509KeyPair(c.TLS.APICertFile, c.TLS.APIKeyFile); err != nil {
+		if _, err := keypair.Load(c.TLS.APICertFile, c.TLS.APIKeyFile); err != nil {
 			return fmt.Errorf("api_tls_cert and api_tls_key: %w", err)
 		}
 	}
@@ -69,7 +70,7 @@ func loadListenerConfig(c *config.Config, certFile, keyFile string) (*tls.Config
 // Load returns a TLS configuration for a certificate and key. If clientCAFile is not empty, clients must present a
 // certificate signed by that CA.
 func Load(certFile, keyFile, clientCAFile string) (*tls.Config, error) {
-	pair, err := tls.LoadX509KeyPair(certFile, keyFile)
+	pair, err := keypair.Load(certFile, keyFile)
 	if err != nil {
 		return nil, err
 	}

@@ -9,6 +9,10 @@ import (
 	"testing"
 	"time"
 
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
+
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/internal/config"
 )
 
@@ -72,32 +76,6 @@ func TestGeneratedCertificate(t *testing.T) {
 		t.Errorf("the CA changed, %v", err)
 	}
 
-	// A CA that is about to expire or cannot be loaded is replaced.
-	late := now.Add(caLifetime - certLifetime)
-	for _, step := range []struct {
-		name    string
-		corrupt func() error
-	}{
-		{"near_expiry", func() error { return nil }},
-		{"no_key", func() error { return os.Remove(filepath.Join(c.DataDir, "dev", "ca.key")) }},
-		{"garbage", func() error { return os.WriteFile(ca, []byte("x"), 0o600) }},
-	} {
-		if err := step.corrupt(); err != nil {
-			t.Fatal(step.name, err)
-		}
-		fresh, err := ServerConfig(c, hosts, late)
-		if err != nil {
-			t.Fatal(step.name, err)
-		}
-		text, err := os.ReadFile(ca)
-		if err != nil || string(text) == string(given) {
-			t.Errorf("%s: the CA was not replaced, %v", step.name, err)
-		}
-		if err := verifyServer(t, fresh, ca, "localhost", late); err != nil {
-			t.Errorf("%s: %v", step.name, err)
-		}
-		given = text
-	}
 	for _, name := range []string{"server.key", "ca.key", "ca.pem", "server.pem"} {
 		info, err := os.Stat(filepath.Join(c.DataDir, "dev", name))
 		if err != nil || info.Mode().Perm() != 0o600 {
@@ -179,5 +157,46 @@ func TestConfiguredCertificate(t *testing.T) {
 				t.Errorf("got %v, want an error with %q", err, tt.want)
 			}
 		})
+	}
+}
+
+func TestOnlyAnExpiredCAIsReplaced(t *testing.T) {
+	c, created := &config.Config{DataDir: t.TempDir()}, time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	files := generatedFilesOf(c)
+	core, logs := observer.New(zap.WarnLevel)
+	start := func(now time.Time) error {
+		testutil.Must(t, PrepareCA(t.Context(), c, now, zap.New(core)))
+		_, err := ServerConfig(c, Hosts(), now)
+		return err
+	}
+	testutil.Must(t, start(created))
+	cert, key := testutil.ReadFile(t, files.ca()), testutil.ReadFile(t, files.caKey())
+
+	testutil.Must(t, start(created.Add(-2*time.Hour)))
+	testutil.Must(t, start(created.Add(caLifetime-time.Hour)))
+	testutil.Must(t, os.WriteFile(files.caKey(), []byte("damaged"), 0o600))
+	if err := start(created); err == nil || !strings.Contains(err.Error(), "remove it to generate a new CA") {
+		t.Errorf("got %v with a damaged key", err)
+	}
+	if testutil.ReadFile(t, files.ca()) != cert || logs.Len() > 0 {
+		t.Fatal("a CA that has not expired was replaced")
+	}
+
+	testutil.Must(t, os.WriteFile(files.caKey(), []byte(key), 0o600))
+	testutil.Must(t, start(created.Add(caLifetime+time.Hour)))
+	if testutil.ReadFile(t, files.ca()) == cert || logs.Len() != 1 {
+		t.Fatalf("the expired CA was not replaced with a warning: %v", logs.All())
+	}
+	old, _ := filepath.Glob(logs.All()[0].ContextMap()["old_files"].(string))
+	if len(old) != 2 || testutil.ReadFile(t, old[0]) != key || testutil.ReadFile(t, old[1]) != cert {
+		t.Errorf("the old files were not kept: %q", old)
+	}
+}
+
+func TestKeyOfACAWithoutItsCertificateIsNotOverwritten(t *testing.T) {
+	base := filepath.Join(t.TempDir(), "ca")
+	testutil.Must(t, os.WriteFile(base+".key", []byte("key"), 0o600))
+	if _, err := OpenAuthority(base, "test", time.Now()); err == nil || testutil.ReadFile(t, base+".key") != "key" {
+		t.Errorf("got %v", err)
 	}
 }

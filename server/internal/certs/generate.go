@@ -2,17 +2,20 @@ package certs
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/tls"
+	"crypto/rand"
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
+
+	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/datadir"
@@ -22,7 +25,7 @@ const (
 	// certLifetime is the validity period of a generated server certificate. Each startup issues a new one.
 	certLifetime = 365 * 24 * time.Hour
 	// caLifetime is the validity period of the generated CA. The CA persists across restarts so that clients can keep
-	// trusting it. It is replaced when it would expire before a newly issued server certificate.
+	// trusting it. It is replaced only after it has expired.
 	caLifetime = 10 * 365 * 24 * time.Hour
 )
 
@@ -73,43 +76,85 @@ func (d generatedFiles) issue(hosts []string, now time.Time) error {
 	return errors.Join(datadir.WriteFileNoSync(d.key(), key, 0o600), datadir.WriteFileNoSync(d.cert(), cert, 0o600))
 }
 
-// PrepareSharedCA creates the generated CA under a lock if several nodes share it, so that they all use the same one.
-func PrepareSharedCA(ctx context.Context, c *config.Config, now time.Time) error {
+// PrepareCA moves the generated CA aside if it has expired. If several nodes share the CA, it also creates it, under a
+// lock, so that they all use the same one.
+func PrepareCA(ctx context.Context, c *config.Config, now time.Time, logger *zap.Logger) error {
+	d := generatedFilesOf(c)
 	if c.SharedDevDir == "" {
-		return nil
+		return d.retireExpiredCA(now, logger)
 	}
 	if err := os.MkdirAll(c.SharedDevDir, 0o700); err != nil {
 		return err
 	}
-	d := generatedFilesOf(c)
-	if d.loadCA(now) != nil {
-		return nil
+	if ca, err := loadAuthority(d.ca(), d.caKey()); err == nil && now.Before(ca.cert.NotAfter) {
+		return nil // the directory may be read-only
 	}
 	return datadir.WithLock(ctx, c.SharedDevDir, func() error {
+		if err := d.retireExpiredCA(now, logger); err != nil {
+			return err
+		}
 		_, err := d.loadOrCreateCA(now)
 		return err
 	})
 }
 
-// loadOrCreateCA loads the stored CA, or creates one if it is missing, unreadable or about to expire.
-func (d generatedFiles) loadOrCreateCA(now time.Time) (*Authority, error) {
-	if ca := d.loadCA(now); ca != nil {
-		return ca, nil
+// retireExpiredCA renames the CA's files if it has expired. Clients have copies of the CA, so nothing else is a reason
+// to replace it: a CA that is not valid yet means that the clock is behind.
+func (d generatedFiles) retireExpiredCA(now time.Time, logger *zap.Logger) error {
+	ca, err := loadAuthority(d.ca(), d.caKey())
+	if err != nil || now.Before(ca.cert.NotAfter) {
+		return nil //nolint:nilerr // loadOrCreateCA reports it, if the node needs the CA
 	}
-	return createAuthority(d.ca(), d.caKey(), "Felix development CA", now)
+	kept, err := d.setCAAside()
+	if err == nil {
+		logger.Warn("the generated CA has expired and is replaced: give clients the new file", zap.String("file", d.ca()),
+			zap.Time("expired", ca.cert.NotAfter), zap.String("old_files", kept))
+	}
+	return err
 }
 
-// loadCA returns the stored CA, or nil if it is not usable.
-func (d generatedFiles) loadCA(now time.Time) *Authority {
-	pair, err := tls.LoadX509KeyPair(d.ca(), d.caKey())
-	if err == nil {
-		key, ok := pair.PrivateKey.(*ecdsa.PrivateKey)
-		if ok && pair.Leaf.CheckSignatureFrom(pair.Leaf) == nil &&
-			now.After(pair.Leaf.NotBefore) && now.Add(certLifetime).Before(pair.Leaf.NotAfter) {
-			return &Authority{cert: pair.Leaf, key: key}
+// setCAAside renames those of the CA's files that exist, and returns a pattern for their new names.
+func (d generatedFiles) setCAAside() (string, error) {
+	suffix := ".old-" + strings.ToLower(rand.Text()[:8])
+	for _, name := range []string{d.ca(), d.caKey()} { // after a crash in between, the CA counts as missing
+		if err := os.Rename(name, name+suffix); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return "", err
 		}
 	}
-	return nil
+	return filepath.Join(d.caDir, "ca.*"+suffix), nil
+}
+
+// loadOrCreateCA loads the stored CA, or creates one if there is no certificate.
+func (d generatedFiles) loadOrCreateCA(now time.Time) (*Authority, error) {
+	if _, err := os.Stat(d.ca()); errors.Is(err, fs.ErrNotExist) {
+		if _, err := d.setCAAside(); err != nil {
+			return nil, err
+		}
+		return createAuthority(d.ca(), d.caKey(), "Felix development CA", now)
+	}
+	return d.loadCA()
+}
+
+func (d generatedFiles) loadCA() (*Authority, error) {
+	ca, err := loadAuthority(d.ca(), d.caKey())
+	if err == nil && ca.cert.CheckSignatureFrom(ca.cert) != nil {
+		err = fmt.Errorf("the CA %s is damaged", d.ca())
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w; restore ca.pem and its key, or remove it to generate a new CA, which clients "+
+			"must then be given", err)
+	}
+	return ca, nil
+}
+
+// CheckGeneratedCA returns an error if devDir has a generated CA that a node could not use.
+func CheckGeneratedCA(devDir string) error {
+	d := generatedFiles{caDir: devDir}
+	if _, err := os.Stat(d.ca()); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	_, err := d.loadCA()
+	return err
 }
 
 // EncodeKey encodes a private key as PKCS #8 PEM.

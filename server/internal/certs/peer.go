@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/keypair"
 	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/server/internal/config"
 )
@@ -33,7 +34,7 @@ func PeerCredentials(
 		},
 	}
 	cas.verify = func(pool *x509.CertPool) error {
-		next, err := tls.LoadX509KeyPair(f.certFile, f.keyFile)
+		next, err := keypair.Load(f.certFile, f.keyFile)
 		if err == nil && verifyPeerCert(&next, pool, c) == nil {
 			return nil
 		}

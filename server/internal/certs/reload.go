@@ -12,6 +12,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/keypair"
 )
 
 // reloadInterval is the minimum time between checks of the certificate files.
@@ -125,7 +127,7 @@ func (f *reloader) reloadIfChanged() {
 	f.cert, f.key = cert, key
 	pair, err := tls.Certificate{}, errors.Join(err1, err2)
 	if err == nil {
-		pair, err = tls.LoadX509KeyPair(f.certFile, f.keyFile)
+		pair, err = keypair.Load(f.certFile, f.keyFile)
 	}
 	if err == nil && pair.Leaf.Equal(f.current.Load().Leaf) {
 		return // the certificate itself is unchanged

@@ -52,6 +52,9 @@ type Loaded struct {
 	// DefaultListeners is true for the key of each listener that has its development address because the user chose
 	// none. Such a listener leaves its port to another program.
 	DefaultListeners map[string]bool
+	// LocalhostListeners is true for the name of each listener that is on 127.0.0.1 because the user chose no address.
+	// Such a listener also serves ::1.
+	LocalhostListeners map[string]bool
 	// Warnings lists unknown variables and insecure or ineffective settings, for the caller to log.
 	Warnings []string
 }
@@ -181,6 +184,7 @@ func (l *Loaded) deriveDefaults() {
 		}
 	}
 	l.findDefaultListeners()
+	l.findLocalhostListeners()
 	l.Config.Postgres.deriveBackend()
 }
 

@@ -3,7 +3,6 @@ package config
 import (
 	"fmt"
 	"io"
-	"os"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -85,24 +84,30 @@ func (f *LogFilter) Set(text string) error {
 // componentCore is a zapcore.Core that filters entries by the level configured for their logger name.
 type componentCore struct {
 	zapcore.Core
+	audit  zapcore.Core
 	levels *LogFilter
 }
 
 // Check drops entries below their component's level.
 func (c componentCore) Check(e zapcore.Entry, ce *zapcore.CheckedEntry) *zapcore.CheckedEntry {
-	if e.Level < c.levels.current.Load().levelFor(e.LoggerName) {
+	switch {
+	case e.Level < c.levels.current.Load().levelFor(e.LoggerName):
 		return ce
+	case e.LoggerName == "audit":
+		return c.audit.Check(e, ce)
+	default:
+		return c.Core.Check(e, ce)
 	}
-	return c.Core.Check(e, ce)
 }
 
 // With returns a child core with the same filter.
 func (c componentCore) With(fields []zapcore.Field) zapcore.Core {
-	return componentCore{Core: c.Core.With(fields), levels: c.levels}
+	return componentCore{Core: c.Core.With(fields), audit: c.audit.With(fields), levels: c.levels}
 }
 
-// NewLogger returns a logger that writes one line per entry to out, in the configured format and levels.
-func NewLogger(c *Config, out io.Writer) (*zap.Logger, *LogFilter, error) {
+// NewLogger returns a logger that writes one line per entry to out, in the configured format and levels. Audit
+// entries go to audit instead. Both must be safe for concurrent use.
+func NewLogger(c *Config, out, audit io.Writer) (*zap.Logger, *LogFilter, error) {
 	l := &LogFilter{lowest: zap.NewAtomicLevel()}
 	if err := l.Set(c.LogLevels); err != nil {
 		return nil, nil, err
@@ -119,6 +124,7 @@ func NewLogger(c *Config, out io.Writer) (*zap.Logger, *LogFilter, error) {
 		enc.ConsoleSeparator = "  "
 		encoder = zapcore.NewConsoleEncoder(enc)
 	}
-	core := zapcore.NewCore(encoder, zapcore.Lock(zapcore.AddSync(out)), l.lowest)
-	return zap.New(componentCore{Core: core, levels: l}, zap.ErrorOutput(zapcore.Lock(os.Stderr))), l, nil
+	newCore := func(w io.Writer) zapcore.Core { return zapcore.NewCore(encoder, zapcore.AddSync(w), l.lowest) }
+	core := componentCore{Core: newCore(out), audit: newCore(audit), levels: l}
+	return zap.New(core, zap.ErrorOutput(zapcore.AddSync(out))), l, nil
 }

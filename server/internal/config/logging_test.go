@@ -11,7 +11,7 @@ import (
 
 func TestLogLevelsByComponent(t *testing.T) {
 	var out bytes.Buffer
-	logger, _, err := NewLogger(&Config{LogLevels: "warn,kafkaproto=debug,log.compact=info", LogFormat: "json"}, &out)
+	logger, _, err := NewLogger(&Config{LogLevels: "warn,kafkaproto=debug,log.compact=info", LogFormat: "json"}, &out, &out)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -46,12 +46,24 @@ func TestLogLevelsByComponent(t *testing.T) {
 
 func TestLogText(t *testing.T) {
 	var out bytes.Buffer
-	logger, _, err := NewLogger(&Config{LogLevels: "info", LogFormat: "text"}, &out)
+	logger, _, err := NewLogger(&Config{LogLevels: "info", LogFormat: "text"}, &out, &out)
 	if err != nil {
 		t.Fatal(err)
 	}
 	logger.Named("node").Info("serving", zap.String("kafka", "127.0.0.1:1"))
 	if s := out.String(); !strings.Contains(s, "INFO") || !strings.Contains(s, "serving") || strings.Count(s, "\n") != 1 {
 		t.Errorf("got %q, want one readable line", s)
+	}
+}
+
+func TestAuditEntriesHaveTheirOwnWriter(t *testing.T) {
+	var out, audit bytes.Buffer
+	logger, _, err := NewLogger(&Config{LogLevels: "info"}, &out, &audit)
+	if err != nil {
+		t.Fatal(err)
+	}
+	logger.With(zap.Int("n", 1)).Named("audit").Info("denied")
+	if out.Len() > 0 || !strings.Contains(audit.String(), `denied  {"n": 1}`) {
+		t.Errorf("got %q, and %q for audit", &out, &audit)
 	}
 }

@@ -44,3 +44,19 @@ func (l *Loaded) findDefaultListeners() {
 		delete(l.DefaultListeners, "quic_bind")
 	}
 }
+
+// findLocalhostListeners sets l.LocalhostListeners.
+func (l *Loaded) findLocalhostListeners() {
+	c := &l.Config
+	l.LocalhostListeners = map[string]bool{}
+	for name, addr := range map[string]string{
+		"kafka.listen": c.Kafka.Listen, "quic_bind": c.NativeListen, "api_bind": c.APIListen,
+		"metrics_bind": c.MetricsListen, "schema_registry.listen": c.SchemaRegistryListen, "http.listen": c.HTTPListen,
+		"FELIX_BOOTSTRAP_BIND_ADDR": c.API.BootstrapListen,
+	} {
+		origin := l.Origins[name]
+		isDefault := origin == "default" || origin == "development mode"
+		fromFelixCluster := c.SharedDevDir != "" && strings.HasPrefix(origin, "file ")
+		l.LocalhostListeners[name] = (isDefault || fromFelixCluster) && strings.HasPrefix(addr, "127.0.0.1:")
+	}
+}

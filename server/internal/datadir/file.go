@@ -1,12 +1,12 @@
 package datadir
 
 import (
-	"errors"
-	"io"
 	"os"
 	"path/filepath"
 
 	"github.com/google/renameio/v2"
+
+	"github.com/felixlog/felix/internal/vfs"
 )
 
 // WriteFile atomically replaces a file and syncs it and its directory, so that it survives a machine crash.
@@ -15,15 +15,7 @@ func WriteFile(path string, data []byte, perm os.FileMode) error {
 	if err := replace(path, data, perm, (*renameio.PendingFile).CloseAtomicallyReplace); err != nil {
 		return err
 	}
-	return syncDir(filepath.Dir(path))
-}
-
-func syncDir(path string) error {
-	dir, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return vfs.OS{}.SyncDir(filepath.Dir(path))
 }
 
 // WriteFileNoSync is like WriteFile without the fsyncs. It is for files that every startup rewrites.
@@ -42,20 +34,4 @@ func replace(path string, data []byte, perm os.FileMode, commit func(*renameio.P
 		return err
 	}
 	return commit(f)
-}
-
-// HasEntries reports whether dir exists and is not empty.
-func HasEntries(dir string) (bool, error) {
-	d, err := os.Open(dir)
-	if errors.Is(err, os.ErrNotExist) {
-		return false, nil
-	}
-	if err != nil {
-		return false, err
-	}
-	names, err := d.Readdirnames(1)
-	if errors.Is(err, io.EOF) {
-		err = nil // the directory is empty
-	}
-	return len(names) > 0, errors.Join(err, d.Close())
 }

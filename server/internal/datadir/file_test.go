@@ -6,21 +6,13 @@ import (
 	"testing"
 )
 
-func TestHasEntries(t *testing.T) {
-	dir := t.TempDir()
-	for name, want := range map[string]bool{"missing": false, "empty": false, "full": true} {
-		path := filepath.Join(dir, name)
-		if name != "missing" {
-			if err := os.Mkdir(path, 0o700); err != nil {
-				t.Fatal(err)
-			}
+func TestHasEntriesIgnoresForeignNames(t *testing.T) {
+	for name, want := range map[string]bool{"": false, "raft": false, "raft/lost+found": false, "raft/snapshots": true} {
+		dir := t.TempDir()
+		if err := os.MkdirAll(filepath.Join(dir, name), 0o700); err != nil {
+			t.Fatal(err)
 		}
-		if name == "full" {
-			if err := os.WriteFile(filepath.Join(path, "x"), nil, 0o600); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if got, err := HasEntries(path); err != nil || got != want {
+		if got, err := HasEntries(dir, "raft"); err != nil || got != want {
 			t.Errorf("%s: got %v, %v, want %v", name, got, err, want)
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"github.com/felixlog/felix/internal/vfs"
 )
 
 // identityVersion is the only supported format version of meta/node.json.
@@ -81,5 +83,5 @@ func Claim(dataDir, nodeID string, m Membership) error {
 	if err := WriteFile(path, append(text, '\n'), 0o600); err != nil {
 		return err
 	}
-	return syncDir(dataDir)
+	return vfs.OS{}.SyncDir(dataDir)
 }

@@ -40,7 +40,7 @@ func Acquire(dir string) (*Lock, error) {
 			return nil, fmt.Errorf("data directory %s is in use by another process%s: stop it, or choose another "+
 				"--data-dir", dir, holder)
 		}
-		return nil, fmt.Errorf("lock %s: %w", path, err)
+		return nil, lockError(path, err)
 	}
 	pid := strconv.Itoa(os.Getpid()) + "\n"
 	if err := errors.Join(f.Truncate(0), writeAt(f, pid)); err != nil && !vfs.IsDiskFull(err) {
@@ -56,6 +56,10 @@ func accessError(dir string, err error) error {
 			"user with sudo mkdir -p %s && sudo chown -R %d:%d %[2]s", err, dir, os.Geteuid(), os.Getegid())
 	}
 	return fmt.Errorf("data directory: %w", err)
+}
+
+func lockError(path string, err error) error {
+	return fmt.Errorf("lock %s: %w", path, vfs.ExplainUnsupported(err, "lock files"))
 }
 
 // writeAt writes text at the start of f.
@@ -104,7 +108,7 @@ func AcquireShared(dir string) (release func(), err error) {
 		if errors.Is(err, unix.EWOULDBLOCK) {
 			return nil, fmt.Errorf("data directory %s is in use%s: stop the node first", dir, holder)
 		}
-		return nil, fmt.Errorf("lock %s: %w", filepath.Join(dir, lockName), err)
+		return nil, lockError(filepath.Join(dir, lockName), err)
 	}
 	return func() { _ = f.Close() }, nil
 }
@@ -149,7 +153,7 @@ func WithLock(ctx context.Context, dir string, f func() error) error {
 			return f()
 		}
 		if !errors.Is(err, unix.EWOULDBLOCK) {
-			return fmt.Errorf("lock %s: %w", dir, err)
+			return lockError(dir, err)
 		}
 		if await.Sleep(ctx, 10*time.Millisecond) != nil {
 			return ctx.Err()

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 )
 
@@ -36,5 +37,11 @@ func TestLockRejectsRegularFile(t *testing.T) {
 	}
 	if _, err := Acquire(file); err == nil {
 		t.Error("a regular file was accepted as the data directory")
+	}
+}
+
+func TestUnsupportedLockNamesARemedy(t *testing.T) {
+	if err := lockError("LOCK", syscall.ENOLCK); !strings.Contains(err.Error(), "cannot lock files") {
+		t.Errorf("got %v", err)
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"crypto/rand"
 	"fmt"
 	mathrand "math/rand/v2"
-	"path/filepath"
 
 	"go.uber.org/zap"
 
@@ -92,7 +91,7 @@ func (d *Member) Load() (err error) {
 		return nil
 	}
 	// Nothing else ties these logs to a cluster, and a broker deletes the logs of topics that it does not know.
-	standalone, err := HasEntries(filepath.Join(c.DataDir, "raft"))
+	standalone, err := HasEntries(c.DataDir, "raft")
 	if standalone {
 		return fmt.Errorf("data directory %s holds a standalone node's metadata: "+
 			"give the node the controller role, or use an empty directory", c.DataDir)

@@ -58,7 +58,7 @@ func (c *Check) inspect() (result, error) {
 	if err != nil {
 		return result{}, err
 	}
-	state.CheckDevKey()
+	state.CheckDevKeys()
 	start := time.Now()
 	lastProgress := start
 	report, err := state.InspectLogs(c.InspectOptions, func(done, total int, _ *log.ShardReport) {

@@ -33,8 +33,12 @@ func tryBind(ctx context.Context, binder network.Binder, addr string, udp bool) 
 	return socket.Close()
 }
 
-// InUse reports whether another program listens on a loopback address, on TCP or, if udp is set, on UDP.
+// InUse reports whether another program listens on a loopback address or its IPv6Twin: on TCP or, if udp is set,
+// on UDP.
 func InUse(ctx context.Context, addr string, udp bool) bool {
+	if twin := IPv6Twin(addr); twin != "" && InUse(ctx, twin, udp) {
+		return true
+	}
 	if errors.Is(tryBind(ctx, network.BinderOr(ctx, &net.ListenConfig{}), addr, udp), syscall.EADDRINUSE) {
 		return true
 	}

@@ -115,7 +115,11 @@ func (l Local) chooseAddr(ctx context.Context, key string, port int) (addr strin
 		}
 		context.AfterFunc(ctx, func() { _ = reservation.Close() })
 		addr = net.JoinHostPort(l.Host, strconv.Itoa(port))
-		if err = ports.TryBind(ctx, addr, key == "quic_bind"); err == nil {
+		err = ports.TryBind(ctx, addr, key == "quic_bind")
+		if twin := ports.IPv6Twin(addr); err == nil && twin != "" {
+			err = ports.IgnoreMissingIPv6(ports.TryBind(ctx, twin, key == "quic_bind"))
+		}
+		if err == nil {
 			return addr, nil
 		}
 	}
@@ -134,7 +138,8 @@ func defaultAddr(ctx context.Context, key, addr string) (string, error) {
 		return ports.Choose(ctx, addr, false), nil
 	case ports.InUse(ctx, addr, false):
 		// Clients connect to 9092 by default. If it moved, they would reach the other program without noticing.
-		return "", fmt.Errorf("%s: address already in use: stop the program that uses it, or pass --free-ports", addr)
+		return "", fmt.Errorf("%s or %s: address already in use: stop the program that uses it, or pass --free-ports",
+			addr, ports.IPv6Twin(addr))
 	}
 	return addr, nil
 }

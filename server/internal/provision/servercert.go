@@ -1,7 +1,6 @@
 package provision
 
 import (
-	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -10,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/felixlog/felix/internal/keypair"
 	"github.com/felixlog/felix/server/internal/certs"
 )
 
@@ -55,7 +55,7 @@ func (d Deployment) loadOwnCert(hosts []Host) (own ownCert, err error) {
 
 // verify applies the checks that clients of each name will make, and returns the server name for native clients.
 func (o ownCert) verify(names []string) (string, error) {
-	pair, err := tls.X509KeyPair(o.files[serverCertFile], o.files[serverKeyFile])
+	pair, err := keypair.Parse(o.files[serverCertFile], o.files[serverKeyFile])
 	if err != nil {
 		return "", err
 	}
@@ -115,7 +115,7 @@ func kubernetesNames(host string) []string {
 
 // currentNames returns the names in a host's certificate, if it has one, so that a renewal keeps them.
 func (d Deployment) currentNames(h Host) []string {
-	pair, err := tls.LoadX509KeyPair(d.path(h.Node, serverCertFile), d.path(h.Node, serverKeyFile))
+	pair, err := keypair.Load(d.path(h.Node, serverCertFile), d.path(h.Node, serverKeyFile))
 	if err != nil {
 		return nil
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/felixlog/felix/server/internal/datadir"
 	"github.com/felixlog/felix/server/internal/devmode"
 )
@@ -29,6 +30,7 @@ const (
 	shardsName   = "shards"
 	identityName = "meta/node.json"
 	devKeyName   = "dev/signing-key.pem"
+	devCAName    = "dev/ca.pem"
 )
 
 // State is the result of checking a data directory.
@@ -53,12 +55,12 @@ func Check(dir string) (*State, error) {
 		return nil, fmt.Errorf("the restore of %s did not complete: run felix restore again", dir)
 	}
 	s := &State{dir: dir}
-	entries, err := os.ReadDir(s.path(shardsName))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	entries, err := datadir.OwnEntries(dir, shardsName)
+	if err != nil {
 		return nil, err
 	}
 	_, err = os.Stat(s.path(identityName))
-	s.used = err == nil || slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != "lost+found" })
+	s.used = err == nil || len(entries) > 0
 	for _, check := range []func() error{s.checkCatalog, s.checkRaft, s.checkIdentity, s.checkJournal} {
 		if err := check(); err != nil {
 			return nil, err
@@ -186,11 +188,15 @@ func (s *State) checkIdentity() error {
 	return nil
 }
 
-// CheckDevKey adds a finding if the development key cannot be parsed, which stops a node in development mode.
-func (s *State) CheckDevKey() {
+// CheckDevKeys adds a finding if the development key or the generated CA is unusable, which stops a node that needs it.
+func (s *State) CheckDevKeys() {
 	_, err := devmode.Files{Dir: filepath.Dir(s.path(devKeyName))}.ReadSeed()
 	if err != nil && !errors.Is(err, fs.ErrNotExist) && !isEnvironmental(err) {
 		s.report(log.WouldRefuse, devKeyName, "%v", err)
+	}
+	err = certs.CheckGeneratedCA(filepath.Dir(s.path(devCAName)))
+	if err != nil && !isEnvironmental(err) {
+		s.report(log.WouldRefuse, devCAName, "%v", err)
 	}
 }
 

@@ -32,7 +32,7 @@ func (s *State) checkMemberRaft(img *metadata.Image, stored raftstore.Stored, er
 	switch saved := s.catalog.Image; {
 	case errors.Is(err, fs.ErrNotExist):
 		// A node without the controller role has no log.
-		if left, _ := os.ReadDir(s.path(raftName)); len(left) > 0 {
+		if left, _ := datadir.OwnEntries(s.dir, raftName); len(left) > 0 {
 			s.report(log.WouldRepair, raftName, "the metadata log is missing"+remedy)
 		}
 	case err != nil:

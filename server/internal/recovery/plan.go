@@ -74,6 +74,10 @@ func (s *State) Plan(ctx context.Context, report *log.Report, o Options) (*Plan,
 	if s.reported(devKeyName) {
 		p.step("Remove %s; the next start creates a new key.\n  Lost: the development tokens issued so far.", devKeyName)
 	}
+	if s.reported(devCAName) {
+		p.step("Remove %s; the next start creates a new CA.\n  Lost: the trust of clients, which need the new file.",
+			devCAName)
+	}
 	if s.lostLogsWithJournal() {
 		p.step("Create a new journal. %s/ has no logs either, so answer no if you can put it back.\n  Lost: all records "+
 			"that this node had. In a cluster, it counts as a new disk and copies what the other nodes have.", shardsName)
@@ -230,7 +234,7 @@ func (p *Plan) Apply() error {
 			return err
 		}
 	}
-	for _, name := range []string{identityName, devKeyName, journalName} {
+	for _, name := range []string{identityName, devKeyName, devCAName, journalName} {
 		if s.reported(name) {
 			if err := p.quarantine.move(name); err != nil {
 				return err

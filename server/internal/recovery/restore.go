@@ -128,17 +128,15 @@ func isRestoring(dir string) bool {
 	return err == nil
 }
 
-// stateFiles lists the contents of stateDirs. The directories themselves may be mount points.
+// stateFiles lists Felix's files in stateDirs. The directories themselves may be mount points.
 func (r *Restore) stateFiles() (files []string, _ error) {
 	for _, dir := range stateDirs {
-		entries, err := os.ReadDir(r.path(dir))
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		names, err := datadir.OwnEntries(r.Dir, dir)
+		if err != nil {
 			return nil, err
 		}
-		for _, e := range entries {
-			if e.Name() != "lost+found" {
-				files = append(files, filepath.Join(r.Dir, dir, e.Name()))
-			}
+		for _, name := range names {
+			files = append(files, filepath.Join(r.Dir, dir, name))
 		}
 	}
 	return files, nil
@@ -183,7 +181,7 @@ func (r *Restore) clear() error {
 	for _, name := range files {
 		err = errors.Join(err, os.RemoveAll(name))
 	}
-	return errors.Join(err, os.RemoveAll(r.path(raftName)))
+	return err
 }
 
 // plan returns the metadata of the new cluster, without the Tiers. nonce makes the ID of a standalone node unique.

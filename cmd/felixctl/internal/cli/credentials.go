@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/keypair"
 )
 
 // DevelopmentTenant is the tenant whose tokens are signed with a development node's key file.
@@ -74,7 +75,7 @@ func LoadTLSFiles(conf *tls.Config, ca, caFlag, cert, key string) error {
 		}
 	}
 	if cert != "" {
-		pair, err := tls.LoadX509KeyPair(cert, key)
+		pair, err := keypair.Load(cert, key)
 		if err != nil {
 			return UsageErrorf("--client-cert-file, --client-key-file: %w", err)
 		}

@@ -228,6 +228,10 @@ func TestAddPartitionsAndTrim(t *testing.T) {
 	run(cli.ExitRejected, "topic trim t --before 2 --yes", "partition 1 of t ends at offset 1")
 	run(cli.ExitNotFound, "topic trim t --before 2 -p 9 --yes")
 	run(cli.ExitOK, "topic trim t --before 1h", "no records")
+	run(cli.ExitOK, "topic trim t --before 2001-01-31T02:00+0200", "before 2001-01-31 00:00:00 UTC")
+	run(cli.ExitUsage, "topic trim t --before @1767225600 --yes", "append 000")
+	run(cli.ExitUsage, "group reset-offsets g --topic t --to-datetime 1767225600", "append 000")
+	run(cli.ExitOK, "group reset-offsets g --topic t --to-datetime 2001-01-31", "after 2001-01-31 00:00:00 UTC")
 	run(cli.ExitOK, "topic trim-prefix t --before 2 --partition 0 --yes", "trimmed")
 	run(cli.ExitUsage, "topic trim t --before end",
 		"offsets 2 to 2 of partition 0, offsets 0 to 0 of partition 1 from t")

@@ -60,7 +60,7 @@ unless --topic selects a subset.`,
 	fl.Int64Var(&f.offset, "to-offset", 0, "reset to this `offset`")
 	fl.Int64Var(&f.shift, "shift-by", 0, "add `N` to the committed offset; N may be negative")
 	fl.StringVar(&f.datetime, "to-datetime", "",
-		"reset to the first record at or after this `time`, e.g. 2026-01-31T12:00:00Z")
+		"reset to the first record at or after this `time` (UTC by default), e.g. 2026-01-31T12:00")
 	fl.StringVar(&f.ago, "by-duration", "", "reset to the first record no older than this `duration`, e.g. 90m or 36h")
 	fl.BoolVar(&f.current, "to-current", false, "keep the committed offset, or use the high watermark if there is none")
 	fl.StringVar(&f.file, "from-file", "",
@@ -80,6 +80,9 @@ unless --topic selects a subset.`,
 		t, err := f.target(cmd.Flags(), time.Now())
 		if err != nil {
 			return err
+		}
+		if t.To.Kind == logpos.FromTime {
+			a.Infof("selecting the first records at or after %s", logpos.FormatTime(t.To.Value))
 		}
 		return a.resetOffsets(cmd.Context(), args[0], &f, t)
 	}
@@ -123,8 +126,11 @@ func (f *resetFlags) target(fl *pflag.FlagSet, now time.Time) (kafka.ResetTarget
 	case "shift-by":
 		return kafka.ResetTarget{Kind: kafka.ToShifted, Shift: f.shift}, nil
 	case "to-datetime":
-		ms, ok := logpos.ParseTime(f.datetime, now)
-		if !ok {
+		ms, err := logpos.ParseTime(f.datetime, now)
+		if errors.Is(err, logpos.ErrSeconds) {
+			return kafka.ResetTarget{}, cli.UsageErrorf("--to-datetime: %w", err)
+		}
+		if err != nil {
 			return kafka.ResetTarget{},
 				cli.UsageErrorf("--to-datetime: invalid time %q: use a form like 2026-01-31T12:00:00Z, "+
 					"2026-01-31T12:00:00+02:00 or 2026-01-31", f.datetime)

@@ -107,11 +107,15 @@ will delete from each partition, and asks for confirmation. The remaining record
 		Args: cli.ExactArgs(1), ValidArgsFunction: a.completeTopic,
 	}
 	before := cmd.Flags().String("before", "",
-		"first `position` to keep: an offset, end, or a time such as 2026-01-31 or 36h (ago)")
+		"first `position` to keep: an offset, end, or a time such as 2026-01-31 (UTC) or 36h (ago)")
 	partitions := cmd.Flags().Int32SliceP("partition", "p", nil, "trim only these partitions")
 	var position logpos.Position
 	cmd.PreRunE = func(*cobra.Command, []string) (err error) {
-		if position, err = recordio.ParsePosition(*before, time.Now()); err != nil {
+		position, err = recordio.ParsePosition(*before, time.Now())
+		if errors.Is(err, logpos.ErrSeconds) {
+			return err
+		}
+		if err != nil {
 			position, err = recordio.ParsePosition("@"+*before, time.Now())
 		}
 		if err != nil || strings.HasPrefix(*before, "-") {
@@ -122,6 +126,9 @@ will delete from each partition, and asks for confirmation. The remaining record
 	cmd.RunE = a.withTopic(func(ctx context.Context, a *topicAdmin, t *topic) error {
 		if t.detail == nil {
 			return kafkaRequiredError("trimming")
+		}
+		if position.Kind == logpos.FromTime {
+			a.Infof("selecting the records before %s", logpos.FormatTime(position.Value))
 		}
 		plan, err := a.planTrim(ctx, *t.detail, *partitions, position)
 		if err != nil {

@@ -100,7 +100,7 @@ and formatted. If that fails, they are printed as stored.
 has the operators =, !=, <, <=, >, >= and contains, and combines them with and, or, not and parentheses. It
 looks inside Kafka Connect's envelope, and reports the records that it cannot decode.
 
-TIME is a date, an RFC 3339 time, Unix milliseconds, or a duration before now. In-memory topics have no
+TIME is a date or time (UTC by default), Unix milliseconds, or a duration before now. In-memory topics have no
 offsets, so they support only --from earliest and latest, without --exit.
 
 Formats: raw (the value), offsets (PARTITION:OFFSET and the value), json (one object per line), or a

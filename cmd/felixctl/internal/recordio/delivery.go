@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/logpos"
 )
 
 const deliverAtHeader = "felix-deliver-at"
@@ -22,7 +23,8 @@ type deliveryFlags struct {
 
 func (f *deliveryFlags) register(fl *pflag.FlagSet) {
 	fl.DurationVar(&f.delay, "delay", 0, "time until queues may deliver each record, counted from when it is read")
-	fl.StringVar(&f.atText, "deliver-at", "", "earliest `time` at which queues may deliver the records (RFC 3339)")
+	fl.StringVar(&f.atText, "deliver-at", "",
+		"earliest `time` at which queues may deliver the records (RFC 3339; UTC by default)")
 }
 
 func (f *deliveryFlags) parse(fl *pflag.FlagSet) (err error) {
@@ -34,8 +36,8 @@ func (f *deliveryFlags) parse(fl *pflag.FlagSet) (err error) {
 	case fl.Changed("delay"):
 		return cli.UsageErrorf("--delay and --deliver-at cannot be combined")
 	}
-	if f.at, err = time.Parse(time.RFC3339, f.atText); err != nil {
-		return cli.UsageErrorf("invalid --deliver-at %q: use RFC 3339, for example 2030-01-31T09:00:00Z", f.atText)
+	if f.at, err = logpos.ParseDateTime(f.atText); err != nil {
+		return cli.UsageErrorf("invalid --deliver-at %q: use a form like 2030-01-31T09:00:00Z", f.atText)
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package recordio
 
 import (
+	"errors"
 	"math"
 	"strconv"
 	"strings"
@@ -20,8 +21,11 @@ func ParsePosition(s string, now time.Time) (logpos.Position, error) {
 		return logpos.Position{Kind: logpos.FromLatest}, nil
 	}
 	if text, ok := strings.CutPrefix(s, "@"); ok {
-		ms, ok := logpos.ParseTime(text, now)
-		if !ok {
+		ms, err := logpos.ParseTime(text, now)
+		if errors.Is(err, logpos.ErrSeconds) {
+			return logpos.Position{}, cli.UsageErrorf("invalid time @%s: %w", text, err)
+		}
+		if err != nil {
 			return logpos.Position{}, cli.UsageErrorf("invalid time @%s: use a form like @2026-01-31T12:00:00Z, "+
 				"@2026-01-31, @1767225600000 (Unix milliseconds) or @15m (15 minutes ago)", text)
 		}

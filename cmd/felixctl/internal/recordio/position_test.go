@@ -39,7 +39,7 @@ func TestParsePosition(t *testing.T) {
 			}
 		})
 	}
-	for _, bad := range []string{"", "yesterday", "1.5", "@", "@noon", "--1", "1 "} {
+	for _, bad := range []string{"", "yesterday", "1.5", "@", "@noon", "@1767225600", "--1", "1 "} {
 		if got, err := ParsePosition(bad, now); err == nil || cli.ExitStatusOf(err) != cli.ExitUsage {
 			t.Errorf("%q: got %+v, %v, want an error with status %d", bad, got, err, cli.ExitUsage)
 		}
