@@ -195,7 +195,8 @@ func Create(dir string, node ids.NodeID, index uint64, snapshot []byte) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(db.SetUint64([]byte(keyCurrentTerm), term), db.Close(), restrictPermissions(dir, os.Chmod),
+	return errors.Join(db.SetUint64([]byte(keyCurrentTerm), term), db.Close(),
+		restrictPermissions(filepath.Join(dir, snapshotsName), os.Chmod), // the rest of dir may be another program's
 		syncFile(filepath.Join(dir, snapshotsName, sink.ID())), syncFile(dir))
 }
 

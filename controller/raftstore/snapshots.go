@@ -58,12 +58,6 @@ func restrictPermissions(dir string, chmod func(string, fs.FileMode) error) erro
 		if err != nil {
 			return err
 		}
-		if filepath.Dir(path) == filepath.Clean(dir) && !IsOwnName(e.Name()) {
-			if e.IsDir() {
-				return fs.SkipDir // such as lost+found, which only root can read
-			}
-			return nil
-		}
 		info, err := e.Info()
 		if err == nil && info.Mode().Perm()&0o077 != 0 {
 			err = chmod(path, info.Mode().Perm()&0o700)
