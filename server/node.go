@@ -50,7 +50,7 @@ type Node struct {
 	// The components, in the order of their startup.
 	memory      *budget.Node
 	pool        *buf.Pool
-	certs       certs.Store
+	certs       *certs.Store
 	descriptors descriptorLimits
 	data        dataDir
 	admin       *adminServer // nil if the metrics listener is disabled
@@ -104,7 +104,7 @@ func openNode(ctx context.Context, c config.Config, opts nodeOptions) (*Node, er
 		tasks: tasks{failed: make(chan error, 4)},
 	}
 	n.metrics, n.clock.Wall = newMetrics(n.registry), opts.Now
-	n.certs = certs.Store{Config: &n.config, Metrics: certs.NewMetrics(n.registry), Logger: n.logger, Now: opts.Now}
+	n.certs = certs.NewStore(&n.config, n.registry, n.logger, opts.Now)
 	n.data = dataDir{config: &n.config, logger: n.logger, member: datadir.Member{Config: &n.config, Logger: n.logger}}
 	n.data.disk = vfs.DiskFrom(ctx)
 	n.services = services{config: &n.config, logger: n.logger, registry: n.registry, metrics: n.metrics}
@@ -156,6 +156,7 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) (err error) {
 		return errors.Join(err, n.listeners.closeAPI())
 	}
 	n.warnIfNoSigningKeys()
+	n.tasks.run(ctx, n.certs.Monitor)
 	n.services.setHTTPReady(true)
 	if n.admin != nil {
 		n.admin.setState(serving)
@@ -212,7 +213,7 @@ func (n *Node) serveCalls(ctx context.Context) {
 		Controller: n.controller, Agreement: n.agreement, Heartbeats: n.liveness.options.Metrics,
 		Broker: n.broker, Agent: n.liveness.agent, Memory: n.memory, QueueWarnings: n.services.queues.Warnings,
 		StopGate: &n.liveness.stopGate, UnusedVolume: n.config.UnusedVolume, MirrorWarnings: n.services.mirrors.Warnings,
-		LogNotices: n.log.Notices, OutOfInodes: n.data.reserve.OutOfInodes,
+		LogNotices: n.log.Notices, OutOfInodes: n.data.reserve.OutOfInodes, Certificates: n.certs.Findings,
 		Shortage: n.liveness.mover.Shortage, TransactionWarnings: func() []string { return n.services.txns.Warnings() },
 	}
 	if n.admin != nil {

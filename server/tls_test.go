@@ -12,11 +12,12 @@ import (
 )
 
 func TestAPITLS(t *testing.T) {
-	s := certs.Store{Config: new(config.Config), Metrics: certs.NewMetrics(nil), Logger: zap.NewNop(), Now: time.Now}
+	c := new(config.Config)
+	s := certs.NewStore(c, nil, zap.NewNop(), time.Now)
 	if conf, err := s.API(); conf != nil || err != nil {
 		t.Errorf("got %v, %v without a certificate, want plain HTTP", conf, err)
 	}
-	s.Config.TLS.APICertFile, s.Config.TLS.APIKeyFile = writeCertificate(t, testcert.NewCA().Server())
+	c.TLS.APICertFile, c.TLS.APIKeyFile = writeCertificate(t, testcert.NewCA().Server())
 	conf, err := s.API()
 	if err != nil {
 		t.Fatal(err)

@@ -16,7 +16,8 @@ type Activity struct {
 	// Produces counts the Kafka produce requests, and Latency those up to each duration.
 	Produces float64
 	Latency  []Bucket
-	// CertificateExpiry is the Unix time at which the first of the node's certificates expires, or 0.
+	// CertificateExpiry is the Unix time at which the first of the node's certificates expires, or 0. Only the
+	// console of release 0.2.0 reads it.
 	CertificateExpiry int64
 }
 

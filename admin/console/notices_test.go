@@ -2,7 +2,6 @@ package console
 
 import (
 	"testing"
-	"time"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 )
@@ -19,7 +18,7 @@ func TestNoticeTitleMatchesItsKind(t *testing.T) {
 	} {
 		node := apitypes.NodeHealth{NodeID: "n", Responding: true, Notices: []string{"text"}, NoticeKinds: tt.kinds}
 		o := overview{Nodes: []apitypes.NodeHealth{node}}
-		o.checkNodes(nil, time.Now())
+		o.checkNodes()
 		if got := o.Reasons[0].Text; got != tt.want {
 			t.Errorf("%q: got %q, want %q", tt.kinds, got, tt.want)
 		}

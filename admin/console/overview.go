@@ -8,7 +8,6 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 )
@@ -16,8 +15,6 @@ import (
 const (
 	// mapShards is the number of shards on one page of the map.
 	mapShards = "240"
-	// certificateWarning is how long before its expiry a certificate is reported.
-	certificateWarning = 14 * 24 * time.Hour
 )
 
 // Levels of a reason, which are also CSS classes.
@@ -71,7 +68,7 @@ func loadOverview(r *request) (any, error) {
 	// Other viewers share the sample, so this request must not cancel it.
 	latest := r.console.rates.sample(context.WithoutCancel(r.ctx), &r.console.opts)
 	o.Rates, o.History = latest.rates, r.console.history.charts(r.console.opts.Now())
-	o.checkNodes(latest.activity, r.console.opts.Now())
+	o.checkNodes()
 	o.checkShards(&report)
 	for _, p := range report.TierProblems {
 		level := levelWarn
@@ -109,7 +106,7 @@ func (o *overview) Level() string {
 	return o.Reasons[0].Level
 }
 
-func (o *overview) checkNodes(activity map[string]Activity, now time.Time) {
+func (o *overview) checkNodes() {
 	for _, n := range o.Nodes {
 		for _, problem := range n.Problems {
 			o.add(levelWarn, "Node "+n.NodeID+" has a problem.", sentence(problem))
@@ -129,16 +126,14 @@ func (o *overview) checkNodes(activity map[string]Activity, now time.Time) {
 		if slices.Contains(n.Roles, "broker") {
 			o.Brokers, o.Shards = append(o.Brokers, n), o.Shards+n.Leaders
 		}
-		if at := activity[n.NodeID].CertificateExpiry; at > 0 && time.Unix(at, 0).Sub(now) < certificateWarning {
-			o.add(levelWarn, fmt.Sprintf("A certificate of %s is valid only until %s.",
-				n.NodeID, time.Unix(at, 0).UTC().Format("2006-01-02 15:04 MST")), "Renew it.")
-		}
 	}
 }
 
 // noticeTitle names the subject of a node's notice. A node of another version may report an unknown kind, or none.
 func noticeTitle(node, kind string) string {
 	switch kind {
+	case apitypes.NoticeCertificate:
+		return "A certificate of node " + node + " needs attention."
 	case apitypes.NoticeQueue:
 		return "A queue on node " + node + " needs attention."
 	case apitypes.NoticeLimit:

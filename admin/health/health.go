@@ -46,6 +46,9 @@ type Node struct {
 	LogNotices          func() []string                // about the node's own log output; optional
 	OutOfInodes         func() bool                    // called only while the disk is full
 	Shortage            func() liveness.Shortage
+
+	// Certificates is optional. Its problems affect status but no probe, because a restart does not renew a certificate.
+	Certificates func() (problems, notices []string)
 }
 
 // Serve lets every node ask about this node's health.
@@ -152,6 +155,11 @@ func (n *Node) report(ctx context.Context) api.NodeReport {
 		shortage := n.Shortage()
 		r.AddNotices(apitypes.NoticeDisk, waitingNotices(n.Controller.Image(), shortage.Waiting)...)
 		r.AddNotices(apitypes.NoticeDisk, overfullNotices(n.Controller.Image(), shortage.Overfull)...)
+	}
+	if n.Certificates != nil {
+		problems, notices := n.Certificates()
+		r.Problems = append(r.Problems, problems...)
+		r.AddNotices(apitypes.NoticeCertificate, notices...)
 	}
 	if n.LogNotices != nil {
 		r.AddNotices(apitypes.NoticeLogging, n.LogNotices()...)

@@ -22,9 +22,9 @@ const (
 	installOnHosts = `for d in */node-?; do [[ $d = felix-config/* ]] || install -D -m 600 -t "${d%/*}/etc/felix" "$d"/*; done`
 )
 
-// readGuide returns the guide with the addresses of the test's hosts.
-func readGuide(t *testing.T) string {
-	text, err := os.ReadFile("../../docs/guides/production.md")
+// readGuide returns a guide with the addresses of the test's hosts.
+func readGuide(t *testing.T, name string) string {
+	text, err := os.ReadFile("../../docs/guides/" + name)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,7 +40,7 @@ func codeBlocks(guide, language string) (blocks []string) {
 }
 
 func TestProductionGuide(t *testing.T) {
-	guide := readGuide(t)
+	guide := readGuide(t, "production.md")
 	steps, properties := codeBlocks(guide, "sh"), codeBlocks(guide, "properties")
 	grantSchemas := regexp.MustCompile("felixctl user grant shop --schema-writer [^`]+").FindString(guide)
 	compatDir := harness.ModuleDir() // before newSite changes the working directory

@@ -69,12 +69,12 @@ groups:
         expr: (felix_tls_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "The server certificate of {{ $labels.instance }} expires within 14 days."
+          summary: "A listener's certificate or CA on {{ $labels.instance }} expires within 14 days. Run felixctl cluster status."
       - alert: FelixPeerCertificateExpiring
         expr: (felix_peer_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "The peer certificate of {{ $labels.instance }} expires within 14 days."
+          summary: "The peer certificate or CA of {{ $labels.instance }} expires within 14 days. Run felixctl cluster status."
       - alert: FelixCertificateReloadFailed
         expr: increase(felix_tls_certificate_reload_failures_total[10m]) > 0
         labels: {severity: warning}

@@ -88,11 +88,13 @@ type NodeHealth struct {
 	Problems []string `json:"problems,omitempty" jsonschema_description:"Problems of the node as a whole, each with its remedy."`
 	Notices  []string `json:"notices,omitempty" jsonschema_description:"Findings that do not affect health, such as a user at its limit."`
 
-	NoticeKinds []string `json:"notice_kinds,omitempty" jsonschema_description:"The kind of each notice, in the same order: disk, limit, logging, metadata, mirror, queue, replicas or volume. Later releases may add kinds. Omitted if the node runs 0.1.0."`
+	NoticeKinds []string `json:"notice_kinds,omitempty" jsonschema_description:"The kind of each notice, in the same order: certificate, disk, limit, logging, metadata, mirror, queue, replicas or volume. Later releases may add kinds. Omitted if the node runs 0.1.0."`
 }
 
 // The values of NodeHealth.NoticeKinds.
 const (
+	NoticeCertificate = "certificate" // a certificate ends soon, cannot be loaded or lacks an address
+
 	NoticeDisk     = "disk"     // a disk is nearly full, and its replicas cannot move
 	NoticeLimit    = "limit"    // an account has used up its share of a resource
 	NoticeLogging  = "logging"  // the node cannot write its own log

@@ -2,12 +2,14 @@ package integration
 
 import (
 	"crypto/tls"
+	"crypto/x509"
 	"fmt"
 	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/felixlog/felix/internal/testcert"
 	"github.com/felixlog/felix/internal/testutil"
@@ -27,7 +29,9 @@ func TestSecuredClusterIsUsableThroughOneNodeAndShowsAFailover(t *testing.T) {
 	cluster := servertest.NewCluster(t, 3, servertest.WithSetting("development_dir", ""),
 		servertest.WithSetting("admin.secret_file", secretFile))
 	for _, node := range cluster.Nodes {
-		cert, key, err := ca.Server().WriteFiles(dir, node.ID())
+		cert, key, err := ca.Issue(x509.Certificate{
+			DNSNames: []string{"localhost"}, NotBefore: time.Now().AddDate(-1, 0, 0), NotAfter: time.Now().AddDate(0, 0, 5),
+		}).WriteFiles(dir, node.ID())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -52,7 +56,7 @@ func TestSecuredClusterIsUsableThroughOneNodeAndShowsAFailover(t *testing.T) {
 	b.await("/streams/default/positions", "in-memory")
 	b.post("/streams/default/positions/settings", "action", "delete", "confirm", "positions").want(http.StatusOK)
 	b.await("/streams/default/orders/shards", "<td>node-1</td>", "<td>node-2</td>", "<td>node-3</td>")
-	b.await("/", "3 of 3", "certificate of node-2 is valid only until")
+	b.await("/", "3 of 3", "A certificate of node node-2 needs attention", "node-2.pem expires on")
 
 	b.post("/streams", "action", "create", "name", "single", "shards", "3", "replicas", "1").want(http.StatusOK)
 	b.await("/streams?search=single", ">0 B<")

@@ -1,16 +1,20 @@
 package certs
 
 import (
+	"cmp"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
+	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"io/fs"
 	"net"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/felixlog/felix/internal/keypair"
@@ -18,13 +22,23 @@ import (
 	"github.com/felixlog/felix/server/internal/datadir"
 )
 
+// The common names of the certificates that felix init writes. A CA's name also has a random suffix.
+const (
+	ServerCAName = "Felix server CA"
+	PeerCAName   = "Felix peer CA"
+	serverName   = "Felix server"
+)
+
 // Authority is a CA and its private key.
 type Authority struct {
 	cert *x509.Certificate
 	key  any
+	// bundle has all certificates of the CA's file, which are several while one CA replaces another.
+	bundle []*x509.Certificate
 }
 
-// OpenAuthority loads the CA in <base>.pem and <base>.key. If there is neither, it creates a CA called name.
+// OpenAuthority loads the CA in <base>.pem whose key is in <base>.key. If there is neither file, it creates a CA called
+// name.
 func OpenAuthority(base, name string, now time.Time) (*Authority, error) {
 	certFile, keyFile := base+".pem", base+".key"
 	if _, err := os.Stat(certFile); !errors.Is(err, fs.ErrNotExist) {
@@ -40,11 +54,58 @@ func OpenAuthority(base, name string, now time.Time) (*Authority, error) {
 }
 
 func loadAuthority(certFile, keyFile string) (*Authority, error) {
-	pair, err := keypair.Load(certFile, keyFile)
-	if err != nil {
+	bundle, certErr := ReadBundle(certFile)
+	key, keyErr := os.ReadFile(keyFile)
+	if err := cmp.Or(certErr, keyErr); err != nil {
 		return nil, fmt.Errorf("load the CA %s: %w", certFile, err)
 	}
-	return &Authority{cert: pair.Leaf, key: pair.PrivateKey}, nil
+	var err error
+	for _, cert := range bundle {
+		var pair tls.Certificate
+		if pair, err = keypair.Parse(EncodeBundle(cert), key); err == nil {
+			return &Authority{cert: cert, key: pair.PrivateKey, bundle: bundle}, nil
+		}
+	}
+	return nil, fmt.Errorf("load the CA %s: %w", certFile, err)
+}
+
+// ReadBundle returns the certificates in a PEM file, of which there is at least one.
+func ReadBundle(file string) (bundle []*x509.Certificate, err error) {
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return nil, err
+	}
+	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+		if block.Type != "CERTIFICATE" {
+			continue
+		}
+		cert, err := x509.ParseCertificate(block.Bytes)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", file, err)
+		}
+		bundle = append(bundle, cert)
+	}
+	if len(bundle) == 0 {
+		return nil, cmp.Or(keypair.CheckFormat(text), fmt.Errorf("%s contains no certificate", file))
+	}
+	return bundle, nil
+}
+
+// EncodeBundle returns certificates as PEM.
+func EncodeBundle(bundle ...*x509.Certificate) (text []byte) {
+	for _, cert := range bundle {
+		text = append(text, pemBlock("CERTIFICATE", cert.Raw)...)
+	}
+	return text
+}
+
+// Names returns the DNS names and IP addresses for which cert is valid.
+func Names(cert *x509.Certificate) []string {
+	names := slices.Clone(cert.DNSNames)
+	for _, ip := range cert.IPAddresses {
+		names = append(names, ip.String())
+	}
+	return names
 }
 
 func createAuthority(certFile, keyFile, name string, now time.Time) (*Authority, error) {
@@ -64,6 +125,7 @@ func createAuthority(certFile, keyFile, name string, now time.Time) (*Authority,
 	if ca.cert, err = x509.ParseCertificate(der); err != nil {
 		return nil, err
 	}
+	ca.bundle = []*x509.Certificate{ca.cert}
 	keyText, err := EncodeKey(key)
 	if err != nil {
 		return nil, err
@@ -75,14 +137,17 @@ func createAuthority(certFile, keyFile, name string, now time.Time) (*Authority,
 	return ca, datadir.WriteFile(certFile, ca.PEM(), 0o600)
 }
 
-// PEM returns the CA's certificate.
-func (a *Authority) PEM() []byte { return pemBlock("CERTIFICATE", a.cert.Raw) }
+// PEM returns all certificates of the CA's file.
+func (a *Authority) PEM() []byte { return EncodeBundle(a.bundle...) }
+
+// Certificate returns the certificate that belongs to the CA's key.
+func (a *Authority) Certificate() *x509.Certificate { return a.cert }
 
 // IssueServer returns a PEM server certificate and key for the given DNS names and IP addresses. It is separate from
 // the CA certificate because some clients reject a CA as a leaf.
 func (a *Authority) IssueServer(hosts []string, now time.Time) (cert, key []byte, err error) {
 	leaf := &x509.Certificate{
-		Subject: pkix.Name{CommonName: "Felix server"}, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+		Subject: pkix.Name{CommonName: serverName}, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	}
 	for _, h := range hosts {
 		if ip := net.ParseIP(h); ip != nil {

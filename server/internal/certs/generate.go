@@ -22,7 +22,8 @@ import (
 )
 
 const (
-	// certLifetime is the validity period of a generated server certificate. Each startup issues a new one.
+	// certLifetime is the validity period of a generated server certificate. Each startup issues a new one, and so
+	// does a running node shortly before the end.
 	certLifetime = 365 * 24 * time.Hour
 	// caLifetime is the validity period of the generated CA. The CA persists across restarts so that clients can keep
 	// trusting it. It is replaced only after it has expired.
@@ -69,6 +70,10 @@ func (d generatedFiles) issue(hosts []string, now time.Time) error {
 	if err != nil {
 		return err
 	}
+	return d.issueFrom(ca, hosts, now)
+}
+
+func (d generatedFiles) issueFrom(ca *Authority, hosts []string, now time.Time) error {
 	cert, key, err := ca.IssueServer(hosts, now)
 	if err != nil {
 		return err

@@ -7,29 +7,25 @@ import (
 	"slices"
 	"time"
 
-	"go.uber.org/zap"
-
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/keypair"
 	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/server/internal/config"
 )
 
-// PeerCredentials returns the credentials for connections between nodes, or nil if those do not use TLS. The
-// certificate and the CAs are reloaded when their files change or reload is called, unless the CAs would then reject
-// the certificate.
-func PeerCredentials(
-	c *config.Config, m *Metrics, logger *zap.Logger, now func() time.Time,
-) (creds *peer.Credentials, reload func(), err error) {
+// Peer returns the credentials for connections between nodes, or nil if those do not use TLS. The certificate and the
+// CAs are reloaded when their files change, unless the CAs would then reject the certificate.
+func (s *Store) Peer() (*peer.Credentials, error) {
+	c := s.config
 	conf, err := loadPeerConfig(c)
 	if conf == nil {
-		return nil, func() {}, err
+		return nil, err
 	}
-	cas := newTrust(c.Cluster.CAFile, conf.ClientCAs, m, logger, now)
+	cas := s.newTrust(c.Cluster.CAFile, conf.ClientCAs)
 	f := &reloader{
-		certFile: c.Cluster.CertFile, keyFile: c.Cluster.KeyFile, metrics: m.WithoutExpiry(), logger: logger, now: now,
+		certFile: c.Cluster.CertFile, keyFile: c.Cluster.KeyFile, caFiles: []string{c.Cluster.CAFile}, store: s,
 		verify: func(pair *tls.Certificate) error {
-			cas.reload() // they may have been replaced together
+			_ = cas.refresh() // they may have been replaced together
 			return verifyPeerCert(pair, cas.Pool(), c)
 		},
 	}
@@ -40,16 +36,11 @@ func PeerCredentials(
 		}
 		return verifyPeerCert(f.current.Load(), pool, c)
 	}
-	f.setCurrent(&conf.Certificates[0])
-	m.peer.Store(f)
-	creds = &peer.Credentials{
+	f.current.Store(&conf.Certificates[0])
+	s.update(func(u *inUse) { u.peer, u.trusts = f, append(u.trusts, cas) })
+	return &peer.Credentials{
 		CAs: cas.Pool, Certificate: func() (*tls.Certificate, error) { return f.getCertificate(nil) },
-	}
-	reload = func() {
-		cas.reload()
-		f.reload()
-	}
-	return creds, reload, nil
+	}, nil
 }
 
 // loadPeerConfig loads and verifies the peer_tls files. It returns nil if the node does not use them.
@@ -58,13 +49,18 @@ func loadPeerConfig(c *config.Config) (*tls.Config, error) {
 		return nil, nil
 	}
 	conf, err := Load(c.Cluster.CertFile, c.Cluster.KeyFile, c.Cluster.CAFile)
-	if err == nil {
-		err = verifyPeerCert(&conf.Certificates[0], conf.ClientCAs, c)
-	}
 	if err != nil {
 		return nil, fmt.Errorf("peer_tls.cert, peer_tls.key and peer_tls.ca: %w", err)
 	}
-	return conf, nil
+	if err = verifyPeerCert(&conf.Certificates[0], conf.ClientCAs, c); err == nil {
+		return conf, nil
+	}
+	now := time.Now() // the clock that crypto/x509 has used
+	links := chainOf(&conf.Certificates[0], c.Cluster.CertFile, c.Cluster.CAFile)
+	if i := slices.IndexFunc(links, func(l link) bool { return now.After(l.cert.NotAfter) }); i >= 0 {
+		return nil, fmt.Errorf("%w: %s", peer.ErrCertificate, links[i].describe(c, now))
+	}
+	return nil, fmt.Errorf("peer_tls.cert, peer_tls.key and peer_tls.ca: %w", err)
 }
 
 // verifyPeerCert applies the checks that other nodes will make.

@@ -31,7 +31,7 @@ func TestPeerCertificateReloadsOnlyIfPeersWouldAcceptIt(t *testing.T) {
 		return cert.TLS.Leaf
 	}
 	first := install(ca, "a")
-	creds, _, err := PeerCredentials(c, NewMetrics(nil), zap.NewNop(), func() time.Time { return now })
+	creds, err := NewStore(c, nil, zap.NewNop(), func() time.Time { return now }).Peer()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,13 +63,14 @@ func TestPeerCAReloadsOnlyIfItCoversTheNode(t *testing.T) {
 		}
 	}
 	install(first, first)
-	creds, reload, err := PeerCredentials(c, NewMetrics(nil), zap.NewNop(), time.Now)
+	s := NewStore(c, nil, zap.NewNop(), time.Now)
+	creds, err := s.Peer()
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, issuer := range []*testcert.Cert{first, second} {
 		install(second, issuer)
-		reload()
+		s.Reload()
 		if !creds.CAs().Equal(issuer.Pool()) {
 			t.Error("the node does not trust the issuer of its certificate")
 		}

@@ -1,16 +1,15 @@
 package certs
 
 import (
+	"bytes"
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promauto"
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/keypair"
@@ -24,72 +23,17 @@ const reloadInterval = time.Second
 // certificate stays in use.
 type reloader struct {
 	certFile, keyFile string
-	logger            *zap.Logger
-	now               func() time.Time
-	metrics           *Metrics
+	caFiles           []string // may hold the certificate's issuers
+	store             *Store
 	verify            func(*tls.Certificate) error // optional check of a new certificate
 
 	current   atomic.Pointer[tls.Certificate]
 	checking  sync.Mutex   // held while one handshake checks the files; the others use current
 	lastCheck atomic.Int64 // Unix nanoseconds
 
-	cert, key os.FileInfo // file state at the last load; guarded by checking
-}
-
-// Metrics reports certificate expiry and reloads.
-type Metrics struct {
-	peer              *atomic.Pointer[reloader] // set by PeerCredentials
-	expires           prometheus.Gauge
-	reloads, failures prometheus.Counter
-}
-
-// WithoutExpiry returns a copy of m that counts reloads but does not export the expiry time. That gauge describes
-// only the certificate of the Kafka and native listeners.
-func (m Metrics) WithoutExpiry() *Metrics {
-	m.expires = prometheus.NewGauge(prometheus.GaugeOpts{Name: "unregistered"})
-	return &m
-}
-
-// NewMetrics registers the certificate metrics with r.
-func NewMetrics(r prometheus.Registerer) *Metrics {
-	f := promauto.With(r)
-	peer := new(atomic.Pointer[reloader])
-	f.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "felix_peer_certificate_expiry_timestamp_seconds",
-		Help: "Expiry of the node's peer certificate in Unix time, or 0 without peer TLS.",
-	}, func() float64 {
-		if peer.Load() == nil {
-			return 0
-		}
-		// Check the files here too, because a stable cluster has no handshakes.
-		cert, _ := peer.Load().getCertificate(nil)
-		return float64(cert.Leaf.NotAfter.Unix())
-	})
-	return &Metrics{
-		expires: f.NewGauge(prometheus.GaugeOpts{
-			Name: "felix_tls_certificate_expiry_timestamp_seconds",
-			Help: "Expiry of the Kafka and native listeners' certificate in Unix time, or 0 without TLS.",
-		}),
-		peer: peer,
-		reloads: f.NewCounter(prometheus.CounterOpts{
-			Name: "felix_tls_certificate_reloads_total", Help: "Certificates reloaded after their files changed.",
-		}),
-		failures: f.NewCounter(prometheus.CounterOpts{
-			Name: "felix_tls_certificate_reload_failures_total",
-			Help: "Failed certificate reloads. The previous certificate stays in use.",
-		}),
-	}
-}
-
-// Watch modifies conf to reload its single certificate whenever certFile or keyFile changes. The returned function
-// reloads it immediately.
-func Watch(conf *tls.Config, certFile, keyFile string, m *Metrics, logger *zap.Logger, now func() time.Time) func() {
-	f := &reloader{certFile: certFile, keyFile: keyFile, metrics: m, logger: logger, now: now}
-	f.setCurrent(&conf.Certificates[0])
-	f.lastCheck.Store(f.now().UnixNano())
-	// If Certificates stayed set, crypto/tls would skip GetCertificate for clients that send no SNI.
-	conf.Certificates, conf.GetCertificate = nil, f.getCertificate
-	return f.reload
+	// These are guarded by checking.
+	cert, key os.FileInfo // file state at the last load
+	rejected  error       // why the files are not in use
 }
 
 // reload loads the files even if their size and modification time are unchanged.
@@ -100,14 +44,17 @@ func (f *reloader) reload() {
 	f.reloadIfChanged()
 }
 
-func (f *reloader) setCurrent(pair *tls.Certificate) {
-	f.current.Store(pair)
-	f.metrics.expires.Set(float64(pair.Leaf.NotAfter.Unix()))
+// refresh loads the files if they have changed, and returns the reason why they are not in use, or nil.
+func (f *reloader) refresh() error {
+	f.checking.Lock()
+	defer f.checking.Unlock()
+	f.reloadIfChanged()
+	return f.rejected
 }
 
 // getCertificate implements tls.Config.GetCertificate.
 func (f *reloader) getCertificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-	if now := f.now().UnixNano(); now-f.lastCheck.Load() >= int64(reloadInterval) &&
+	if now := f.store.now().UnixNano(); now-f.lastCheck.Load() >= int64(reloadInterval) &&
 		f.checking.TryLock() {
 		f.lastCheck.Store(now)
 		f.reloadIfChanged()
@@ -116,37 +63,46 @@ func (f *reloader) getCertificate(*tls.ClientHelloInfo) (*tls.Certificate, error
 	return f.current.Load(), nil
 }
 
-// reloadIfChanged loads the certificate if either file changed since the last call.
+// reloadIfChanged loads the certificate if either file changed since the last call. It also retries rejected files,
+// which become usable when their validity begins, their CA is installed or their owner is corrected.
 func (f *reloader) reloadIfChanged() {
 	// Stat before reading, so that the next check notices a change made during the read.
-	cert, err1 := os.Stat(f.certFile)
-	key, err2 := os.Stat(f.keyFile)
-	if sameFile(cert, f.cert) && sameFile(key, f.key) {
+	cert, _ := os.Stat(f.certFile) // load reports the errors
+	key, _ := os.Stat(f.keyFile)
+	changed := !sameFile(cert, f.cert) || !sameFile(key, f.key)
+	if !changed && f.rejected == nil {
 		return
 	}
 	f.cert, f.key = cert, key
-	pair, err := tls.Certificate{}, errors.Join(err1, err2)
-	if err == nil {
-		pair, err = keypair.Load(f.certFile, f.keyFile)
+	if f.rejected = f.load(); f.rejected != nil && changed {
+		f.store.failures.Inc()
+		f.store.logger.Error("certificate reload failed; keeping the previous certificate",
+			zap.String("tls_cert", f.certFile), zap.Time("expires", f.current.Load().Leaf.NotAfter), zap.Error(f.rejected))
 	}
-	if err == nil && pair.Leaf.Equal(f.current.Load().Leaf) {
-		return // the certificate itself is unchanged
-	}
-	if now := f.now(); err == nil && (now.After(pair.Leaf.NotAfter) || now.Before(pair.Leaf.NotBefore)) {
-		err = fmt.Errorf("certificate is only valid from %v to %v", pair.Leaf.NotBefore, pair.Leaf.NotAfter)
-	}
-	if err == nil && f.verify != nil {
-		err = f.verify(&pair)
-	}
+}
+
+func (f *reloader) load() error {
+	pair, err := keypair.Load(f.certFile, f.keyFile)
 	if err != nil {
-		f.metrics.failures.Inc()
-		f.logger.Error("certificate reload failed; keeping the previous certificate", zap.String("tls_cert", f.certFile),
-			zap.Time("expires", f.current.Load().Leaf.NotAfter), zap.Error(err))
-		return
+		return err
 	}
-	f.setCurrent(&pair)
-	f.metrics.reloads.Inc()
-	f.logger.Info("certificate reloaded", zap.String("tls_cert", f.certFile), zap.Time("expires", pair.Leaf.NotAfter))
+	// Compare the whole chain, because an intermediate CA can be renewed by itself.
+	if slices.EqualFunc(pair.Certificate, f.current.Load().Certificate, bytes.Equal) {
+		return nil
+	}
+	if now := f.store.now(); now.After(pair.Leaf.NotAfter) || now.Before(pair.Leaf.NotBefore) {
+		return fmt.Errorf("certificate is only valid from %v to %v", pair.Leaf.NotBefore, pair.Leaf.NotAfter)
+	}
+	if f.verify != nil {
+		if err := f.verify(&pair); err != nil {
+			return err
+		}
+	}
+	f.current.Store(&pair)
+	f.store.reloads.Inc()
+	f.store.logger.Info("certificate reloaded", zap.String("tls_cert", f.certFile),
+		zap.Time("expires", pair.Leaf.NotAfter))
+	return nil
 }
 
 // sameFile reports whether a and b describe the same unmodified file. Two missing (nil) files are the same.

@@ -56,13 +56,12 @@ func TestCertificateReload(t *testing.T) {
 	expired, expiredKey := pair(now.Add(-2 * certLifetime))
 	write(certFile, cert1)
 	write(keyFile, key1)
-	conf, err := ServerConfig(&config.Config{DataDir: dir, TLS: config.TLSConfig{CertFile: certFile, KeyFile: keyFile}},
-		nil, now)
+	c := &config.Config{DataDir: dir, TLS: config.TLSConfig{CertFile: certFile, KeyFile: keyFile}}
+	m := NewStore(c, nil, zap.NewNop(), func() time.Time { return now })
+	conf, err := m.Clients()
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := NewMetrics(prometheus.NewRegistry())
-	Watch(conf, certFile, keyFile, m, zap.NewNop(), func() time.Time { return now })
 	if len(conf.Certificates) != 0 {
 		t.Error("Certificates is still set, so clients without SNI would never see a reload")
 	}
@@ -105,9 +104,6 @@ func TestCertificateReload(t *testing.T) {
 			}
 			if r, f := metricValue(t, m.reloads), metricValue(t, m.failures); r != step.reloads || f != step.failures {
 				t.Errorf("%v reloads and %v failures, want %v and %v", r, f, step.reloads, step.failures)
-			}
-			if at := metricValue(t, m.expires); at != float64(want.Leaf.NotAfter.Unix()) {
-				t.Errorf("expiry metric = %v, want %v", at, want.Leaf.NotAfter.Unix())
 			}
 		})
 	}

@@ -7,7 +7,6 @@ import (
 	"os"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"go.uber.org/zap"
 )
@@ -15,23 +14,24 @@ import (
 // Trust holds the CAs in a file, and reloads them when it changes. Like a certificate, the file is checked at most
 // once per reloadInterval, and an invalid one is logged once and ignored. It is safe for concurrent use.
 type Trust struct {
-	file    string
-	logger  *zap.Logger
-	now     func() time.Time
-	metrics *Metrics
-	verify  func(*x509.CertPool) error // optional check of new CAs
+	file   string
+	store  *Store
+	verify func(*x509.CertPool) error // optional check of new CAs
 
 	current   atomic.Pointer[x509.CertPool]
 	checking  sync.Mutex   // held while one handshake checks the file; the others use current
 	lastCheck atomic.Int64 // Unix nanoseconds
-	info      os.FileInfo  // file state at the last load; guarded by checking
+
+	// These are guarded by checking.
+	info     os.FileInfo // file state at the last load
+	rejected error       // why the file is not in use
 }
 
 // newTrust returns a Trust for file, from which pool was loaded.
-func newTrust(file string, pool *x509.CertPool, m *Metrics, logger *zap.Logger, now func() time.Time) *Trust {
-	t := &Trust{file: file, metrics: m, logger: logger, now: now}
+func (s *Store) newTrust(file string, pool *x509.CertPool) *Trust {
+	t := &Trust{file: file, store: s}
 	t.current.Store(pool)
-	t.lastCheck.Store(now().UnixNano())
+	t.lastCheck.Store(s.now().UnixNano())
 	return t
 }
 
@@ -49,12 +49,10 @@ func loadPool(file string) (*x509.CertPool, error) {
 
 // Pool returns the current CAs.
 func (t *Trust) Pool() *x509.CertPool {
-	now := t.now().UnixNano()
+	now := t.store.now().UnixNano()
 	if now-t.lastCheck.Load() >= int64(reloadInterval) && t.checking.TryLock() {
 		t.lastCheck.Store(now)
-		if info, _ := os.Stat(t.file); !sameFile(info, t.info) {
-			t.reloadLocked()
-		}
+		t.reloadIfChanged()
 		t.checking.Unlock()
 	}
 	return t.current.Load()
@@ -77,25 +75,46 @@ func (t *Trust) Require(conf *tls.Config) {
 func (t *Trust) reload() {
 	t.checking.Lock()
 	defer t.checking.Unlock()
-	t.reloadLocked()
+	t.info = nil
+	t.reloadIfChanged()
 }
 
-func (t *Trust) reloadLocked() {
+// refresh is like reloader.refresh.
+func (t *Trust) refresh() error {
+	t.checking.Lock()
+	defer t.checking.Unlock()
+	t.reloadIfChanged()
+	return t.rejected
+}
+
+// reloadIfChanged is like reloader.reloadIfChanged.
+func (t *Trust) reloadIfChanged() {
 	// Stat before reading, so that the next check notices a change made during the read.
-	t.info, _ = os.Stat(t.file) // loadPool reports the error
+	info, _ := os.Stat(t.file) // load reports the error
+	changed := !sameFile(info, t.info)
+	if !changed && t.rejected == nil {
+		return
+	}
+	t.info = info
+	if t.rejected = t.load(); t.rejected != nil && changed {
+		t.store.failures.Inc()
+		t.store.logger.Error("CA reload failed; keeping the previous CAs", zap.String("ca_file", t.file),
+			zap.Error(t.rejected))
+	}
+}
+
+func (t *Trust) load() error {
 	pool, err := loadPool(t.file)
-	if err == nil && pool.Equal(t.current.Load()) {
-		return
+	if err != nil || pool.Equal(t.current.Load()) {
+		return err
 	}
-	if err == nil && t.verify != nil {
-		err = t.verify(pool)
-	}
-	if err != nil {
-		t.metrics.failures.Inc()
-		t.logger.Error("CA reload failed; keeping the previous CAs", zap.String("ca_file", t.file), zap.Error(err))
-		return
+	if t.verify != nil {
+		if err := t.verify(pool); err != nil {
+			return err
+		}
 	}
 	t.current.Store(pool)
-	t.metrics.reloads.Inc()
-	t.logger.Info("CA reloaded", zap.String("ca_file", t.file))
+	t.store.reloads.Inc()
+	t.store.logger.Info("CA reloaded", zap.String("ca_file", t.file))
+	return nil
 }

@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/testcert"
@@ -65,10 +64,8 @@ func TestClientCAReloads(t *testing.T) {
 		t.Fatal(err)
 	}
 	write(first.CertPEM)
-	s := Store{
-		Config:  &config.Config{TLS: config.TLSConfig{CertFile: certFile, KeyFile: keyFile, ClientCAFile: caFile}},
-		Metrics: NewMetrics(prometheus.NewRegistry()), Logger: zap.NewNop(), Now: func() time.Time { return now },
-	}
+	c := &config.Config{TLS: config.TLSConfig{CertFile: certFile, KeyFile: keyFile, ClientCAFile: caFile}}
+	s := NewStore(c, nil, zap.NewNop(), func() time.Time { return now })
 	server, err := s.Clients()
 	if err != nil {
 		t.Fatal(err)
@@ -96,7 +93,7 @@ func TestClientCAReloads(t *testing.T) {
 	write([]byte("no certificate"))
 	s.Reload()
 	want("with an invalid file", true)
-	if got := metricValue(t, s.Metrics.failures); got != 1 {
+	if got := metricValue(t, s.failures); got != 1 {
 		t.Errorf("got %v failures", got)
 	}
 	write(second.CertPEM)

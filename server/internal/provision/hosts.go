@@ -25,6 +25,10 @@ const (
 	httpPort    = "8082"
 
 	controllersFile = "controllers.txt"
+	configFile      = "felix.yml"
+
+	// DefaultDir is the directory of a deployment unless the operator names another.
+	DefaultDir = "felix-config"
 )
 
 // Host is a node that has a machine of its own.
@@ -59,7 +63,7 @@ type Deployment struct {
 	CertFile, KeyFile, CAFile string
 	// PostgresURLFile, if set, holds the URL of the database in which the controllers store the metadata.
 	PostgresURLFile string
-	// SchemaRegistry enables the schema registry on the hosts that are added.
+	// SchemaRegistry enables the schema registry on the hosts that are added. They also get it if a controller has it.
 	SchemaRegistry bool
 	// HTTP likewise enables the HTTP API.
 	HTTP bool
@@ -75,7 +79,7 @@ func (d Deployment) has(parts ...string) bool {
 }
 
 // ConfigFile returns the path of a host's configuration file.
-func (d Deployment) ConfigFile(h Host) string { return d.path(h.Node, "felix.yml") }
+func (d Deployment) ConfigFile(h Host) string { return d.path(h.Node, configFile) }
 
 // Add issues certificates for hosts, and writes a configuration file for each host that has none. The hosts of the
 // first call become the controllers, or a standalone node if there is only one. Later hosts are only brokers.
@@ -95,15 +99,16 @@ func (d Deployment) Add(hosts []Host) error {
 		return err
 	}
 	if d.isStandalone(controllers) && !slices.Equal(hosts, controllers) {
-		return fmt.Errorf("%s describes the single node %s@%s: to change that, move %s and %s aside, and name all nodes",
+		return fmt.Errorf("%s describes the single node %s@%s: to change its address, use felix init set-address; "+
+			"to add nodes, move %s and %s aside, and name all nodes",
 			d.Dir, controllers[0].Node, controllers[0].Name, d.path(controllersFile), d.ConfigFile(controllers[0]))
 	}
 	for _, h := range hosts {
-		if d.SchemaRegistry && d.has(h.Node, "felix.yml") && !d.servesSchemas(h) {
+		if d.SchemaRegistry && d.has(h.Node, configFile) && !d.servesSchemas(h) {
 			return fmt.Errorf("%s already exists: set schema_registry.listen to %s in it, and repeat this command",
 				d.ConfigFile(h), h.bindAddr(schemasPort))
 		}
-		if d.HTTP && d.has(h.Node, "felix.yml") && d.configOf(h).HTTPListen == "" {
+		if d.HTTP && d.has(h.Node, configFile) && d.configOf(h).HTTPListen == "" {
 			return fmt.Errorf("%s already exists: set http.listen to %s in it, and repeat this command",
 				d.ConfigFile(h), h.bindAddr(httpPort))
 		}
@@ -111,12 +116,41 @@ func (d Deployment) Add(hosts []Host) error {
 	if err := errors.Join(d.createAdminSecret(), writeFiles(d.Dir, own.files)); err != nil {
 		return err
 	}
+	for _, h := range controllers {
+		d.SchemaRegistry = d.SchemaRegistry || d.servesSchemas(h)
+		d.HTTP = d.HTTP || d.configOf(h).HTTPListen != ""
+	}
 	for _, h := range hosts {
 		if err := d.addHost(h, controllers, own); err != nil {
 			return err
 		}
 	}
 	return d.writeContext(controllers, own)
+}
+
+// Renew issues new certificates for all nodes of an existing deployment, and returns those nodes.
+func (d Deployment) Renew() ([]Host, error) {
+	hosts, err := d.Hosts()
+	if err != nil {
+		return nil, err
+	}
+	own, err := d.loadOwnCert(hosts)
+	if err != nil {
+		return nil, err
+	}
+	controllers, err := d.loadControllers()
+	if err != nil {
+		return nil, err
+	}
+	if err := writeFiles(d.Dir, own.files); err != nil {
+		return nil, err
+	}
+	for _, h := range hosts {
+		if err := errors.Join(d.writeServerCert(h, own), d.writePeerCert(h)); err != nil {
+			return nil, err
+		}
+	}
+	return hosts, d.writeContext(controllers, own)
 }
 
 // servesSchemas reports whether a host's configuration file enables the schema registry.
@@ -151,21 +185,34 @@ func (d Deployment) isStandalone(controllers []Host) bool {
 	return len(controllers) == 1 && !d.has("peer-ca.pem") && !d.has(postgresURLFile)
 }
 
-func (h Host) isAmong(hosts []Host) bool {
-	return slices.ContainsFunc(hosts, func(other Host) bool { return other.Node == h.Node })
+func (h Host) isSameNode(other Host) bool { return other.Node == h.Node }
+
+func (h Host) isAmong(hosts []Host) bool { return slices.ContainsFunc(hosts, h.isSameNode) }
+
+// writePeerCert writes a host's peer certificate, unless it is a standalone node.
+func (d Deployment) writePeerCert(h Host) error {
+	controllers, err := d.loadControllers()
+	switch {
+	case err != nil:
+		return err
+	case d.isStandalone(controllers):
+		return nil
+	case h.isAmong(controllers):
+		return issuePeerCert(d.Dir, h.Node)
+	default:
+		return issuePeerCert(d.Dir, h.Node, peer.BrokerOnlyUnit)
+	}
 }
 
 func (d Deployment) addHost(h Host, controllers []Host, own ownCert) error {
 	if err := os.MkdirAll(d.path(h.Node), 0o700); err != nil {
 		return err
 	}
-	err := d.writeServerCert(h, own)
-	if !h.isAmong(controllers) {
-		err = errors.Join(err, issuePeerCert(d.Dir, h.Node, peer.BrokerOnlyUnit))
-	} else if !d.isStandalone(controllers) {
-		err = errors.Join(err, issuePeerCert(d.Dir, h.Node), d.copyPostgresURL(h))
+	err := errors.Join(d.writeServerCert(h, own), d.writePeerCert(h))
+	if h.isAmong(controllers) {
+		err = errors.Join(err, d.copyPostgresURL(h))
 	}
-	if err != nil || d.has(h.Node, "felix.yml") {
+	if err != nil || d.has(h.Node, configFile) {
 		return err
 	}
 	if h.isAmong(controllers) {
@@ -177,10 +224,21 @@ func (d Deployment) addHost(h Host, controllers []Host, own ownCert) error {
 }
 
 func (d Deployment) loadOrCreateControllers(hosts []Host) ([]Host, error) {
+	if !d.Exists() {
+		return hosts, d.writeControllers(hosts)
+	}
+	return d.loadControllers()
+}
+
+func (d Deployment) writeControllers(hosts []Host) error {
+	return datadir.WriteFile(d.path(controllersFile), []byte(joinHosts(hosts, "\n", Host.controllerEntry)+"\n"), 0o600)
+}
+
+func (d Deployment) loadControllers() ([]Host, error) {
 	path := d.path(controllersFile)
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return hosts, datadir.WriteFile(path, []byte(joinHosts(hosts, "\n", Host.controllerEntry)+"\n"), 0o600)
+		return nil, fmt.Errorf("%s does not exist: pass the directory that felix init wrote as --dir", path)
 	}
 	var controllers []Host
 	for entry := range strings.FieldsSeq(string(text)) {

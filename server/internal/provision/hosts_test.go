@@ -74,3 +74,14 @@ func TestAddedNodeGetsTheObjectStoreOfTheOthers(t *testing.T) {
 		t.Errorf("got %q, want %q", got, url)
 	}
 }
+
+func TestAddedNodeGetsTheRegistryAndTheHTTPAPIOfTheOthers(t *testing.T) {
+	for _, enabled := range []bool{false, true} {
+		d, added := Deployment{Dir: t.TempDir(), DataDir: "data"}, Host{"d", "10.0.0.4"}
+		check(t, Deployment{Dir: d.Dir, DataDir: "data", SchemaRegistry: enabled, HTTP: enabled}.Add(threeHosts))
+		check(t, d.Add([]Host{added}))
+		if c := d.configOf(added); (c.SchemaRegistryListen != "") != enabled || (c.HTTPListen != "") != enabled {
+			t.Errorf("got %q and %q, want listeners: %v", c.SchemaRegistryListen, c.HTTPListen, enabled)
+		}
+	}
+}

@@ -28,7 +28,7 @@ func (s Settings) write(path string) error {
 func memberSettings(node, controllers, dataDir, certDir string) Settings {
 	return Settings{
 		"node_id": node, "controllers": controllers, "data_dir": dataDir,
-		"peer_tls.cert": filepath.Join(certDir, "peer.pem"),
+		"peer_tls.cert": filepath.Join(certDir, peerCertFile),
 		"peer_tls.key":  filepath.Join(certDir, "peer.key"),
 		"peer_tls.ca":   filepath.Join(certDir, "peer-ca.pem"),
 	}
@@ -39,7 +39,7 @@ func issuePeerCert(dir, node string, units ...string) error {
 	if err := os.MkdirAll(filepath.Join(dir, node), 0o700); err != nil {
 		return err
 	}
-	ca, err := certs.OpenAuthority(filepath.Join(dir, "peer-ca"), "Felix peer CA", time.Now())
+	ca, err := certs.OpenAuthority(filepath.Join(dir, PeerCA.base), PeerCA.commonName, time.Now())
 	if err != nil {
 		return err
 	}
@@ -48,7 +48,7 @@ func issuePeerCert(dir, node string, units ...string) error {
 		return err
 	}
 	return writeFiles(filepath.Join(dir, node), map[string][]byte{
-		"peer.pem": cert, "peer.key": key, "peer-ca.pem": ca.PEM(),
+		peerCertFile: cert, "peer.key": key, "peer-ca.pem": ca.PEM(),
 	})
 }
 

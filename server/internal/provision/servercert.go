@@ -17,6 +17,7 @@ const (
 	serverCertFile = "server.pem"
 	serverKeyFile  = "server.key"
 	caFile         = "ca.pem"
+	peerCertFile   = "peer.pem"
 )
 
 // ownCert is the operator's certificate for the client listeners. The zero value stands for generated certificates.
@@ -45,7 +46,9 @@ func (d Deployment) loadOwnCert(hosts []Host) (own ownCert, err error) {
 	}
 	names := slices.Clone(d.ExtraNames)
 	for _, h := range hosts {
-		names = append(names, h.Name)
+		if h.Name != "" { // Renew does not know the host of a broker without a valid configuration file
+			names = append(names, h.Name)
+		}
 	}
 	if own.serverName, err = own.verify(names); err != nil {
 		return own, fmt.Errorf("check --tls-cert, --tls-key and --tls-ca: %w", err)
@@ -81,7 +84,7 @@ func (d Deployment) writeServerCert(h Host, own ownCert) error {
 	if own.files != nil {
 		return writeFiles(d.path(h.Node), own.files)
 	}
-	ca, err := certs.OpenAuthority(d.path("ca"), "Felix server CA", time.Now())
+	ca, err := certs.OpenAuthority(d.path(ServerCA.base), ServerCA.commonName, time.Now())
 	if err != nil {
 		return err
 	}
@@ -115,13 +118,9 @@ func kubernetesNames(host string) []string {
 
 // currentNames returns the names in a host's certificate, if it has one, so that a renewal keeps them.
 func (d Deployment) currentNames(h Host) []string {
-	pair, err := keypair.Load(d.path(h.Node, serverCertFile), d.path(h.Node, serverKeyFile))
+	chain, err := certs.ReadBundle(d.path(h.Node, serverCertFile))
 	if err != nil {
 		return nil
 	}
-	names := pair.Leaf.DNSNames
-	for _, ip := range pair.Leaf.IPAddresses {
-		names = append(names, ip.String())
-	}
-	return names
+	return certs.Names(chain[0])
 }

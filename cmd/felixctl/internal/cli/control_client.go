@@ -276,6 +276,9 @@ func (c *ControlClient) transportError(ctx context.Context, err error) error {
 	if errors.As(err, &out) {
 		err = out.Err
 	}
+	if expired := ExpiredCertificateError(c.base, err); expired != nil {
+		return expired
+	}
 	var name x509.HostnameError
 	var plain tls.RecordHeaderError
 	switch {

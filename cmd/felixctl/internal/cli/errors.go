@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"net"
 	"syscall"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -117,6 +118,25 @@ func IsUnknownAuthority(err error) bool {
 	// maximum lifetime. Specifying the CA is still the remedy, because that selects Go's verifier.
 	hasOtherCause := errors.As(err, new(x509.HostnameError)) || errors.As(err, new(x509.CertificateInvalidError))
 	return errors.As(err, new(*tls.CertificateVerificationError)) && !hasOtherCause
+}
+
+// ExpiredCertificateError returns an error with a remedy if err means that the certificate of the server at addr, or its
+// CA, is not valid at this time. Otherwise it returns nil.
+func ExpiredCertificateError(addr string, err error) error {
+	invalid, ok := errors.AsType[x509.CertificateInvalidError](err)
+	if !ok || invalid.Reason != x509.Expired {
+		return nil
+	}
+	if time.Now().Before(invalid.Cert.NotBefore) {
+		return UnreachableErrorf("the certificate of %s is not valid yet (%w): check this machine's clock", addr, err)
+	}
+	remedy := "run felix init renew, and install the new files"
+	if invalid.Cert.IsCA {
+		remedy = "start to replace that CA with felix init replace-ca server add"
+	}
+	return WithMessage(ExitUnreachable, err, fmt.Sprintf("the certificate %q of %s expired on %s: %s "+
+		"(see docs/guides/runbooks.md)", invalid.Cert.Subject.CommonName, addr,
+		invalid.Cert.NotAfter.UTC().Format("2006-01-02 15:04 UTC"), remedy))
 }
 
 func isKafkaNotFound(e *kerr.Error) bool {

@@ -165,6 +165,9 @@ func (a *app) ping(ctx context.Context, c *kafka.Client) error {
 		return cli.UnreachableErrorf("the certificate of %s is signed by an unknown authority: "+
 			"specify the CA with --ca-file", a.Brokers)
 	}
+	if expired := cli.ExpiredCertificateError(a.Brokers, err); expired != nil {
+		return expired
+	}
 	var name x509.HostnameError
 	if errors.As(err, &name) {
 		return cli.UnreachableErrorf("the certificate of %s does not match the host name (%w): "+

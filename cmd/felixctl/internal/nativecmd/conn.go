@@ -230,6 +230,9 @@ func (n *Conn) serverError(op string, serverErr *client.Error, forbiddenHint str
 
 // connectionError converts a connection failure into a user-facing error with a hint.
 func (n *Conn) connectionError(err *client.ConnectionError) error {
+	if expired := cli.ExpiredCertificateError(err.Addr, err); expired != nil {
+		return expired
+	}
 	var name x509.HostnameError
 	switch {
 	case cli.IsUnknownAuthority(err):

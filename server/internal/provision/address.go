@@ -1,0 +1,134 @@
+package provision
+
+import (
+	"fmt"
+	"net"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/felixlog/felix/server/internal/config"
+	"github.com/felixlog/felix/server/internal/datadir"
+)
+
+var (
+	advertisedKeys = []string{"peer_advertise_addr", "kafka.advertise_addr", "client_advertise_addr"}
+	bindKeys       = []string{
+		"peer_bind", "kafka.listen", "quic_bind", "api_bind", "schema_registry.listen", "http.listen", "metrics_bind",
+	}
+)
+
+// SetAddress gives an existing node a new host: in its certificate, its configuration file, the other nodes' lists of
+// controllers and the felixctl context. The certificate keeps the old address, so it can be installed before the move.
+func (d Deployment) SetAddress(h Host) error {
+	hosts, err := d.Hosts()
+	if err != nil {
+		return err
+	}
+	if !h.isAmong(hosts) || !d.has(h.Node, configFile) {
+		return fmt.Errorf("%s does not exist: to add that node, run felix init %s@%s", d.ConfigFile(h), h.Node, h.Name)
+	}
+	old := Host{Node: h.Node, Name: d.configuredHost(h)}
+	if old.Name == "" {
+		return fmt.Errorf("%s is invalid, or advertises no address: correct it first", d.ConfigFile(h))
+	}
+	if i := slices.IndexFunc(hosts, func(o Host) bool { return o.Name == h.Name && o.Node != h.Node }); i >= 0 {
+		return fmt.Errorf("%s is the address of %s: if that node was removed, delete %s", h.Name, hosts[i].Node,
+			d.path(hosts[i].Node))
+	}
+	if _, err := d.loadOwnCert([]Host{h}); err != nil {
+		return err // before any file changes
+	}
+	controllers, err := d.loadControllers()
+	if err != nil {
+		return err
+	}
+	if i := slices.IndexFunc(controllers, h.isSameNode); i >= 0 {
+		controllers[i] = h
+	}
+	if err := d.writeControllers(controllers); err != nil {
+		return err
+	}
+	entry := regexp.MustCompile(`(^|[,\s])` + regexp.QuoteMeta(h.Node) + `@[^,\s]+:`)
+	for _, node := range hosts {
+		err := d.editConfig(node, func(key, value string) string {
+			switch {
+			case key == "controllers":
+				return entry.ReplaceAllString(value, "${1}"+h.Node+"@"+h.addr(""))
+			case node.Node == h.Node:
+				return movedAddress(key, value, old, h)
+			default:
+				return value
+			}
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return d.Add([]Host{h})
+}
+
+// movedAddress returns the value of a setting after its node has moved. An address that the operator has changed to
+// something else, such as a load balancer, stays.
+func movedAddress(key, value string, old, next Host) string {
+	host, port, err := net.SplitHostPort(value)
+	switch {
+	case err != nil:
+		return value
+	case slices.Contains(advertisedKeys, key) && host == old.Name:
+		return next.addr(port)
+	case !slices.Contains(bindKeys, key):
+		return value
+	case value == old.bindAddr(port) && key != "metrics_bind": // metrics have no authentication, so never widen them
+		return next.bindAddr(port)
+	case host == old.Name && !config.IsLoopback(value):
+		return next.addr(port)
+	default:
+		return value
+	}
+}
+
+// editConfig replaces each value in a node's configuration file, if it has one, with the result of change. It keeps
+// comments and the order of the keys.
+func (d Deployment) editConfig(h Host, change func(key, value string) string) error {
+	if !d.has(h.Node, configFile) {
+		return nil
+	}
+	text, err := os.ReadFile(d.ConfigFile(h))
+	if err != nil {
+		return err
+	}
+	var doc yaml.Node
+	if err := yaml.Unmarshal(text, &doc); err != nil {
+		return fmt.Errorf("%s: %w", d.ConfigFile(h), err)
+	}
+	if !editValues(&doc, "", change) {
+		return nil
+	}
+	if text, err = yaml.Marshal(&doc); err != nil {
+		return err
+	}
+	return datadir.WriteFile(d.ConfigFile(h), text, 0o600)
+}
+
+func editValues(n *yaml.Node, key string, change func(key, value string) string) (changed bool) {
+	if n.Kind == yaml.ScalarNode {
+		old := n.Value
+		n.Value = change(key, old)
+		return n.Value != old
+	}
+	for i, child := range n.Content {
+		childKey := key
+		if n.Kind == yaml.MappingNode {
+			if i%2 == 0 {
+				continue // a key, which precedes its value
+			}
+			childKey = strings.TrimPrefix(key+"."+n.Content[i-1].Value, ".")
+		}
+		changed = editValues(child, childKey, change) || changed
+	}
+	return changed
+}
