@@ -142,6 +142,10 @@ func (r Keyring) Revoke(ctx context.Context, files Files) error {
 		// The key can still be found by its ID prefix.
 		r.Logger.Warn("cannot read development key", zap.Error(err))
 	}
+	// Warn first: once the keys and files are gone, a later start cannot know that it is the first.
+	if seed != nil || r.hasDevelopmentKey() {
+		r.warnOfRemainingAccess()
+	}
 	for range revokeAttempts {
 		if err = r.retireAll(ctx, seed, ""); err == nil {
 			break
@@ -162,6 +166,39 @@ func (r Keyring) Revoke(ctx context.Context, files Files) error {
 		}
 	}
 	return nil
+}
+
+func (r Keyring) hasDevelopmentKey() bool {
+	return slices.ContainsFunc(r.Image().Tenants(), func(t *metadata.Tenant) bool {
+		return slices.ContainsFunc(t.Keys, func(k metadata.SigningKey) bool { return isDevelopmentKey(k, nil) })
+	})
+}
+
+// maxLoggedUsers limits the names in the warning for one tenant.
+const maxLoggedUsers = 100
+
+// warnOfRemainingAccess logs the users and identity providers that outlast development mode, in which any client may
+// have created them. They are not deleted, because applications may depend on them.
+func (r Keyring) warnOfRemainingAccess() {
+	image := r.Image()
+	for _, t := range image.Tenants() {
+		var users, issuers []string
+		count := 0
+		for u := range image.UsersAfter(t.Name, "") {
+			if count++; count <= maxLoggedUsers {
+				users = append(users, u.Name)
+			}
+		}
+		for _, issuer := range t.Issuers {
+			issuers = append(issuers, issuer.URL)
+		}
+		if count+len(issuers) > 0 {
+			r.Logger.Warn("users and identity providers from development mode remain valid, and anyone may have "+
+				"added them; check felixctl user ls and felixctl issuer ls, and remove those that you do not know",
+				zap.String("tenant", t.Name), zap.Int("user_count", count), zap.Strings("users", users),
+				zap.Strings("issuers", issuers))
+		}
+	}
 }
 
 // NewSeed returns a random Ed25519 seed.
