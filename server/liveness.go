@@ -23,6 +23,7 @@ type livenessState struct {
 	agent    *liveness.Agent // nil on a standalone node and without the broker role
 	stopGate health.StopGate
 	failed   bool // the node cannot keep serving, so its shutdown must not wait
+	removed  bool // that is because an operator has removed it
 	graceful bool // announceStop was called
 }
 

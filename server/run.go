@@ -97,6 +97,7 @@ func (n *Node) waitForStop(ctx context.Context) error {
 	case err := <-n.Failed():
 		n.liveness.failed = true
 		if errors.Is(err, liveness.ErrRemoved) { // a service manager would restart a process that fails
+			n.liveness.removed = true
 			n.logger.Info("stopping because this node was removed from the cluster")
 			return nil
 		}

@@ -1,6 +1,9 @@
 package server
 
 import (
+	"errors"
+	"io"
+	"net"
 	"os"
 	"path/filepath"
 	"syscall"
@@ -8,6 +11,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/controller/liveness"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/server/command"
 	"github.com/felixlog/felix/server/internal/certs"
@@ -62,4 +68,30 @@ func TestHangupReloadsWhileTheStopIsDelayed(t *testing.T) {
 		p.reloads <- syscall.SIGHUP
 		p.waitLine(t, "configuration reloaded")
 	})
+}
+
+func TestAbortedRequestsDoNotFailTheExitOfARemovedNode(t *testing.T) {
+	t.Parallel()
+	for cause, want := range map[error]error{liveness.ErrRemoved: nil, net.ErrClosed: ErrForced} {
+		n, err := openNode(t.Context(), loadTestConfig(t, t.TempDir()).Config, nodeOptions{Logger: zap.NewNop()})
+		noError(t, err)
+		t.Cleanup(n.Abort)
+		n.config.ShutdownDrain = 500 * time.Millisecond
+		send := func(request string) net.Conn {
+			c, err := new(net.Dialer).DialContext(t.Context(), "tcp", n.Addrs().API)
+			noError(t, err)
+			t.Cleanup(func() { _ = c.Close() })
+			_, err = io.WriteString(c, request)
+			noError(t, err)
+			return c
+		}
+		send("GET")
+		// A response on a later connection shows that the server has accepted the unfinished request.
+		_, _ = io.Copy(io.Discard, send("GET / HTTP/1.0\r\n\r\n"))
+
+		n.tasks.fail(cause)
+		if err := errors.Join(n.waitForStop(t.Context()), n.shutdown(t.Context(), nil)); !errors.Is(err, want) {
+			t.Errorf("after %q: got %v, want %v", cause, err, want)
+		}
+	}
 }

@@ -66,6 +66,10 @@ func (n *Node) close(ctx context.Context, interrupt <-chan struct{}) error {
 	default:
 		n.logger.Info("drain complete", zap.Duration("took", elapsed))
 	}
+	if n.liveness.removed {
+		// The other nodes reject this one, so requests that depend on them could not have completed.
+		forced = nil
+	}
 	return errors.Join(forced, failed, n.finishClose())
 }
 

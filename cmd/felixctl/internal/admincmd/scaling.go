@@ -325,13 +325,16 @@ func (a *app) removeNode(ctx context.Context, c *cli.ControlClient, name string,
 
 // removeStoppedController removes a controller, if it exists. It retries while the process is shutting down.
 func removeStoppedController(ctx context.Context, c *cli.ControlClient, name string) error {
-	for start := time.Now(); ; {
+	for start, unanswered := time.Now(), 0; ; {
+		c.ChooseAgain() // the node that has served the requests so far may be the one that is stopping
 		err := c.Do(ctx, http.MethodDelete, cli.JoinPath("v1", "controllers", name), nil, nil)
 		if err == nil || cli.ExitStatusOf(err) == cli.ExitNotFound {
 			return nil
 		}
-		_, responded := errors.AsType[*cli.APIError](err)
-		if !responded || time.Since(start) > progressPatience || awaitNextPoll(ctx) != nil {
+		if _, responded := errors.AsType[*cli.APIError](err); !responded {
+			unanswered++ // that node may drop one request when it exits
+		}
+		if unanswered > 1 || time.Since(start) > progressPatience || awaitNextPoll(ctx) != nil {
 			return err
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -77,5 +78,32 @@ func TestRemovingOneOfThreeControllersWarns(t *testing.T) {
 		if strings.Contains(got.err, "only two controllers") != want {
 			t.Errorf("%s: got %q, want a warning: %t", node, got.err, want)
 		}
+	}
+}
+
+func TestRemovingTheNodeThatServesTheAPIContinuesOnAnother(t *testing.T) {
+	var stopping, removed atomic.Bool
+	serve := func(isRemovedNode bool) string {
+		api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			removesController := r.Method == http.MethodDelete && r.URL.Path == "/v1/controllers/a"
+			if isRemovedNode && (removesController || stopping.Load()) {
+				stopping.Store(true)
+				panic(http.ErrAbortHandler)
+			}
+			if removesController {
+				removed.Store(true)
+			}
+			w.Header().Set("Content-Type", "application/json")
+			_, _ = io.WriteString(w, "{}")
+		}))
+		t.Cleanup(api.Close)
+		return api.URL
+	}
+	got := expectRun(t, cli.ExitOK, "", []string{
+		"node", "rm", "a", "--yes", "--controlplane-url=" + serve(true) + "," + serve(false),
+		"--controlplane-token=x", "--tenant=t",
+	})
+	if !removed.Load() || strings.Contains(got.err, "may still be a controller") {
+		t.Errorf("removed: %t, with the output %q", removed.Load(), got.err)
 	}
 }
