@@ -167,7 +167,8 @@ func (l *Loaded) validateCluster() []error {
 	if listed := c.controllerAddr(l.Config.NodeID); !isReachable(c.Advertise) {
 		errs.addf("set peer_advertise_addr to a host and port that other nodes can reach")
 	} else if listed != "" && listed != c.Advertise {
-		errs.addf("duplicate node id %s: controllers lists it at %s, but this node's peer_advertise_addr is %s",
+		errs.addf("controllers lists this node, %s, at %s, but its peer_advertise_addr is %s: if its address has "+
+			"changed, use the new one in both settings; if it is another node, give it its own node_id",
 			l.Config.NodeID, listed, c.Advertise)
 	}
 	if !c.AllowUnauthenticated && slices.Contains([]string{c.CertFile, c.KeyFile, c.CAFile}, "") {

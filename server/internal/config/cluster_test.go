@@ -46,7 +46,7 @@ func TestInvalidClusterSettings(t *testing.T) {
 		"FELIX_CONTROLLERS=a@0.0.0.0:1":   "id@host:port",
 		"FELIX_CONTROLLERS=a@x:1,a@y:1":   "duplicate node id",
 		"FELIX_CONTROLLERS=":              "need a cluster",
-		"FELIX_NODE_ADVERTISE_ADDR=x:1":   "duplicate node id a",
+		"FELIX_NODE_ADVERTISE_ADDR=x:1":   "use the new one in both settings",
 		"FELIX_NODE_ID=":                  "node_id must be set",
 		"FELIX_NODE_ID=d":                 "set peer_advertise_addr",
 		"FELIX_INTERNAL_TLS_CA=":          "felix init",
