@@ -110,6 +110,14 @@ func (b *Broker) startReplication(ctx context.Context) {
 	}
 }
 
+// NetworkNotices describes the peers with which this node replicates over fewer connections than it should.
+func (b *Broker) NetworkNotices() []string {
+	if b.transport == nil {
+		return nil
+	}
+	return b.transport.Notices()
+}
+
 // proposer submits the manager's changes of shard assignments to the controller.
 type proposer struct {
 	self       ids.BrokerID

@@ -1,13 +1,13 @@
 package transport
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -84,7 +84,7 @@ func (l *link) dialBundle(first *peer.Conn) error {
 	if err := l.handshake(first, true); err != nil {
 		return err
 	}
-	offer := greeting{Bundle: rand.Uint64(), Count: cmp.Or(l.reducedOffer, uint8(l.t.offeredConnections()))}
+	offer := greeting{Bundle: rand.Uint64(), Count: l.reduction.limit(uint8(l.t.offeredConnections()))}
 	count := uint8(1)
 	if first.HasFeature(parallelFeature) {
 		if err := errors.Join(writeHandshake(first, offer), readHandshake(first, &count)); err != nil {
@@ -97,16 +97,26 @@ func (l *link) dialBundle(first *peer.Conn) error {
 	b := newBundle(l.ctx, offer.Bundle, count)
 	defer b.close()
 	var dials errgroup.Group
+	var members atomic.Int32
 	for index := uint8(1); index < count; index++ {
-		dials.Go(func() error { return l.dialMember(b, greeting{Bundle: b.id, Index: index, Count: count}) })
+		dials.Go(func() error {
+			err := l.dialMember(b, greeting{Bundle: b.id, Index: index, Count: count})
+			if err == nil {
+				members.Add(1)
+			}
+			return err
+		})
 	}
 	if err := errors.Join(b.add(0, first), dials.Wait()); err != nil {
 		// A firewall or proxy may limit connections. Repeating the same offer would then keep the peer down for good.
-		l.reducedOffer = count / 2
-		return fmt.Errorf("%w, so trying %d: %w", errIncomplete, l.reducedOffer, err)
+		l.reduction.lower(count, uint8(1+members.Load()))
+		return fmt.Errorf("%w, so trying %d: %w", errIncomplete, l.reduction.offer, err)
 	}
-	l.reducedOffer = 0
-	return l.serveBundle(b)
+	if l.reduction.offer == 0 {
+		l.reduction = reduction{}
+		return l.serveBundle(b)
+	}
+	return l.serveReduced(b)
 }
 
 func (l *link) dialMember(b *bundle, g greeting) error {

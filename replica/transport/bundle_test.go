@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"io"
@@ -15,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/internal/peer/peertest"
 	"github.com/felixlog/felix/log"
@@ -53,21 +55,37 @@ type proxy struct {
 	mu      sync.Mutex
 	byIndex map[uint8]*proxyConn
 	full    atomic.Bool // only the first connection of a bundle works
+	// If limit is not 0, a dial times out while that many connections are open, as it does if a firewall drops packets.
+	limit, open atomic.Int32
 }
 
 type proxyConn struct {
 	net.Conn
-	proxy             *proxy
-	discard, timedOut atomic.Bool
+	proxy                     *proxy
+	discard, timedOut, closed atomic.Bool
 }
 
 func (p *proxy) install(o *peer.Options) {
 	dial := o.DialContext
 	p.byIndex = map[uint8]*proxyConn{}
 	o.DialContext = func(ctx context.Context, to string) (net.Conn, error) {
+		if open, limit := p.open.Add(1), p.limit.Load(); limit > 0 && open > limit {
+			p.open.Add(-1)
+			return nil, cmp.Or(await.Sleep(ctx, handshakeTimeout), error(syscall.ETIMEDOUT))
+		}
 		c, err := dial(ctx, to)
+		if err != nil {
+			p.open.Add(-1)
+		}
 		return &proxyConn{Conn: c, proxy: p}, err
 	}
+}
+
+func (c *proxyConn) Close() error {
+	if !c.closed.Swap(true) {
+		c.proxy.open.Add(-1)
+	}
+	return c.Conn.Close()
 }
 
 func (p *proxy) conn(index uint8) *proxyConn {
@@ -189,8 +207,7 @@ func TestNodesUseFewerConnectionsWhileTheNetworkRejectsSome(t *testing.T) {
 		time.Sleep(time.Second)
 		expectBundle(t, a, b, 1, 1)
 		p.full.Store(false)
-		_ = p.conn(0).Close()
-		time.Sleep(time.Second)
+		time.Sleep(minProbeDelay)
 		expectBundle(t, a, b, 4, 2)
 	})
 }

@@ -40,9 +40,10 @@ type link struct {
 	pending [replica.Lanes][]chan struct{} // the manager has messages for a connection
 	pingDue chan struct{}
 
-	inbound      [replica.Lanes]slot    // the connections from which messages are received
-	accepted     atomic.Pointer[bundle] // the latest that the peer has begun to open
-	reducedOffer uint8                  // for the next call of dialBundle, or 0
+	inbound   [replica.Lanes]slot    // the connections from which messages are received
+	accepted  atomic.Pointer[bundle] // the latest that the peer has begun to open
+	reduction reduction              // owned by dialBundle
+	notice    atomic.Pointer[string] // set while a reduced bundle is in use
 
 	stateMu              sync.Mutex
 	connected, suspected bool
