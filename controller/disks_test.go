@@ -290,6 +290,59 @@ func TestRaisedReplicationFactorCopiesOnlyWhatFits(t *testing.T) {
 	}
 }
 
+func TestEveryMissingCopyCountsTowardTheSpaceThatAShardWaitsFor(t *testing.T) {
+	for name, tt := range map[string]struct {
+		consistency string
+		capacity    []int64
+		want        int64
+	}{
+		"no copy fits":              {"leader", []int64{1000, 100, 100}, 600},
+		"one copy fits":             {"leader", []int64{1000, 1000, 100}, 300},
+		"that would make it a pair": {"quorum", []int64{1000, 1000, 100}, 600},
+		"a further broker is full":  {"leader", []int64{1000, 100, 100, 100}, 600},
+	} {
+		t.Run(name, func(t *testing.T) {
+			fleet := newTestFleet(t, len(tt.capacity), tt.consistency, brokerSet{1})
+			m := diskModel{testFleet: fleet, sizes: []int64{300}, capacity: tt.capacity}
+			m.run(errcode.OK, metadata.UpdateStream{Stream: metadata.TopicRef{ID: topicID(1)}, ReplicationFactor: 3})
+			plan := m.planWith(m.reports())
+			if len(plan.Waiting) != 1 || plan.Waiting[0].Bytes != tt.want || plan.WaitingBytes != 300 {
+				t.Errorf("got %+v, want it to wait for %d bytes", plan, tt.want)
+			}
+		})
+	}
+}
+
+func TestDiskIsCrowdedOnlyIfARebalanceWouldRelieveIt(t *testing.T) {
+	for name, tt := range map[string]struct {
+		other []int64
+		want  brokerSet
+	}{
+		"another disk has space": {[]int64{450, 480}, brokerSet{1}},
+		"no replica fits there":  {[]int64{450, 650}, nil},
+		"no disk is low":         {[]int64{0, 0}, nil},
+		"the low disk has fewer": {[]int64{0, 750}, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			one, two := brokerSet{1}, brokerSet{2}
+			m := diskModel{
+				testFleet: newTestFleet(t, 2, "", one, one, one, one, two), sizes: []int64{100, 100, 100, 100, 100},
+				capacity: []int64{1000, 1000}, other: tt.other,
+			}
+			c := placement.Conditions{Disks: m.reports()}
+			m.run(errcode.OK, metadata.StartRebalance{Unpin: true})
+			m.planWith(c.Disks)
+			if got := placement.Crowded(m.image, c); got != nil {
+				t.Errorf("during a rebalance: got %v", got)
+			}
+			m.run(errcode.OK, metadata.FinishRebalance{Nodes: m.image.Nodes()})
+			if got := placement.Crowded(m.image, c); !slices.Equal(got, tt.want) {
+				t.Errorf("got %v, want %v", got, tt.want)
+			}
+		})
+	}
+}
+
 func TestDiskThatOnlyAnotherZoneCouldFreeSaysSo(t *testing.T) {
 	m := diskModel{testFleet: newTestFleet(t, 0, ""), sizes: []int64{10}, capacity: []int64{1000, 1000, 1000, 1000}}
 	m.joinZones("a", "b", "c", "a")

@@ -179,7 +179,7 @@ func planOf(
 	case unplaceable:
 		e.Action, e.Reason = actionUnplaceable, "no node is available for a new replica"
 		if bytes, waits := plan.WaitsForSpace(s.id()); waits {
-			e.Reason = "a new replica waits for " + mebibytes(bytes) + " of disk space"
+			e.Reason = "the partition waits for " + mebibytes(bytes) + " of disk space"
 		}
 	case planned:
 		e.Action = actionWaiting

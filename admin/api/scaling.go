@@ -71,10 +71,7 @@ func (c *call) forecast(m *metadata.Image, dryRun bool) apitypes.Forecast {
 	plan := c.plan(m)
 	out := apitypes.Forecast{
 		DryRun: dryRun, Total: len(plan.Moves), Unplaceable: len(plan.Unplaceable), Moves: []apitypes.PlannedMove{},
-		Waiting: len(plan.Waiting), Spared: nodeNames(m, plan.Spared),
-	}
-	for _, w := range plan.Waiting {
-		out.WaitingBytes += w.Bytes
+		Waiting: len(plan.Waiting), WaitingBytes: plan.WaitingBytes, Spared: nodeNames(m, plan.Spared),
 	}
 	moves := movesByShard(plan)
 	for s := range allShards(m) {

@@ -84,6 +84,7 @@ func (m *Mover) Lost() []ids.BrokerID { return *m.lost.Load() }
 type Shortage struct {
 	Overfull []placement.Overfull
 	Waiting  []placement.ReplicaSize
+	Crowded  []ids.BrokerID // see placement.Crowded; empty while shards move
 }
 
 // Shortage returns that of the latest plan. It is safe for concurrent use, and valid only on the controller leader.
@@ -216,9 +217,13 @@ func (m *Mover) next(now time.Time, image *metadata.Image) metadata.Command {
 		}
 	}
 	plan := placement.New(image, c)
-	m.shortage.Store(&Shortage{plan.Overfull, plan.Waiting})
 	m.unplaced = len(plan.Unplaceable) > 0
 	m.moving = len(plan.Moves)+plan.InFlight > 0
+	shortage := Shortage{Overfull: plan.Overfull, Waiting: plan.Waiting}
+	if !m.moving {
+		shortage.Crowded = placement.Crowded(image, c)
+	}
+	m.shortage.Store(&shortage)
 	moves := plan.Admit(image, m.policy.Limits)
 	m.opts.Metrics.moves.setBacklog(len(plan.Moves)-len(moves), len(plan.Unplaceable))
 	switch {

@@ -18,6 +18,35 @@ var thresholds = []gain{{0, 0, metadata.MaxPartitions}, {}}
 
 func (g gain) exceeds(o gain) bool { return slices.Compare(g[:], o[:]) > 0 }
 
+// mayBalance reports false while a broker may return soon, which would make a rebalance move shards twice.
+func (pl *planner) mayBalance() bool {
+	return !slices.ContainsFunc(pl.image.Nodes(), func(n metadata.Node) bool {
+		b := &pl.brokers[n.Broker]
+		return !b.leaving() && (!n.Available() || b.unreported)
+	})
+}
+
+// Crowded returns the brokers that are low on space and that a rebalance would relieve, unless one is about to run.
+// That happens if brokers return after some of their replicas have been rebuilt elsewhere.
+func Crowded(m *metadata.Image, c Conditions) (crowded []ids.BrokerID) {
+	isLow := func(n metadata.Node) bool { return n.Eligible() && n.DiskLevel != metadata.DiskNormal }
+	if m.MoveControl().Rebalance != metadata.RebalanceIdle || !slices.ContainsFunc(m.Nodes(), isLow) {
+		return nil
+	}
+	pl := newPlanner(m, c)
+	if !pl.mayBalance() {
+		return nil
+	}
+	before := slices.Clone(pl.brokers)
+	pl.balance()
+	for _, n := range m.Nodes() {
+		if isLow(n) && pl.brokers[n.Broker].total.Replicas < before[n.Broker].total.Replicas {
+			crowded = append(crowded, n.Broker)
+		}
+	}
+	return crowded
+}
+
 // balance spreads the replicas and, once they have stopped moving, the preferred leaders.
 func (pl *planner) balance() {
 	pl.balancing = true

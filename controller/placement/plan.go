@@ -14,8 +14,11 @@ type Plan struct {
 	Moves []metadata.ShardMove // at most one per shard, the most urgent first
 	// Unplaceable lists the shards that need a new replica for which there is no broker.
 	Unplaceable []ids.ShardID
-	// Waiting lists those of them for which a broker lacks only the disk space, the most urgent first.
+	// Waiting lists those of them for which a broker lacks only the disk space, the most urgent first. Each size is the
+	// sum of the shard's missing replicas.
 	Waiting []ReplicaSize
+	// WaitingBytes is the size of one replica of each shard in Waiting.
+	WaitingBytes int64
 	// Spared lists the brokers to which the running rebalance gives less than their share, because they are low on space.
 	Spared []ids.BrokerID
 	// Overfull lists the critical disks that no move can free.
@@ -29,7 +32,7 @@ type Plan struct {
 	missing map[ids.ShardID]int64
 }
 
-// WaitsForSpace reports whether Waiting has a shard, and returns its size.
+// WaitsForSpace reports whether Waiting has a shard, and returns the size of its missing replicas.
 func (p *Plan) WaitsForSpace(id ids.ShardID) (bytes int64, waits bool) {
 	bytes, unplaceable := p.missing[id]
 	return bytes, unplaceable && bytes >= 0
@@ -86,12 +89,7 @@ func New(m *metadata.Image, c Conditions) *Plan {
 	pl.evacuateAll(metadata.MoveRestore, pl.incomplete)
 	pl.freeDisks()
 	pl.evacuateAll(metadata.MoveDrain, pl.onDraining)
-	// A broker that may return soon would make a rebalance move shards twice.
-	mayChange := func(n metadata.Node) bool {
-		b := &pl.brokers[n.Broker]
-		return !b.leaving() && (!n.Available() || b.unreported)
-	}
-	if !slices.ContainsFunc(m.Nodes(), mayChange) && m.MoveControl().Rebalance == metadata.RebalanceRunning {
+	if pl.mayBalance() && m.MoveControl().Rebalance == metadata.RebalanceRunning {
 		pl.balance()
 	}
 	slices.SortFunc(pl.Unplaceable, ids.ShardID.Compare)
@@ -349,14 +347,18 @@ func (pl *planner) replace(s shard) []ids.BrokerID {
 		if to == nil {
 			pl.addUnplaceable(s, set)
 			// A Quorum pair is offline while either node is down, which is worse than the one replica that it has.
-			becomesPair := len(s.Planned()) == 1 && len(set) == 2 && s.topic.Consistency == metadata.ConsistencyQuorum
-			if waitsForSpace := pl.missing[s.topic.Shard(s.index)] >= 0; becomesPair && waitsForSpace {
+			if waitsForSpace := pl.missing[s.topic.Shard(s.index)] >= 0; s.becomesPair(set) && waitsForSpace {
 				return s.Planned()
 			}
 			return set
 		}
 		set = slices.Replace(set, at, min(at+1, len(set)), to.Broker)
 	}
+}
+
+// becomesPair reports whether set would turn the only replica of s into a Quorum pair.
+func (s shard) becomesPair(set []ids.BrokerID) bool {
+	return len(s.Planned()) == 1 && len(set) == 2 && s.topic.Consistency == metadata.ConsistencyQuorum
 }
 
 // addUnplaceable records that no broker can join set, the planned replicas of s.
@@ -366,10 +368,25 @@ func (pl *planner) addUnplaceable(s shard, set []ids.BrokerID) {
 		return
 	}
 	pl.missing[id], pl.Unplaceable = -1, append(pl.Unplaceable, id)
-	lacksSpace := func(b *broker) bool { return !slices.Contains(set, b.Broker) && !b.unreported }
-	if slices.ContainsFunc(pl.destinations, lacksSpace) && !pl.brokers[s.Leader].unreported {
-		pl.missing[id], pl.Waiting = pl.sizeOf(s), append(pl.Waiting, ReplicaSize{id, pl.sizeOf(s)})
+	lackSpace := 0
+	for _, b := range pl.destinations {
+		lackSpace += one(!slices.Contains(set, b.Broker) && !b.unreported)
 	}
+	if lackSpace == 0 || pl.brokers[s.Leader].unreported {
+		return
+	}
+	needed := 0
+	if s.topic.Durable {
+		needed = max(s.topic.ReplicationFactor-len(set), 0)
+	}
+	for _, b := range set {
+		needed += one(pl.brokers[b].leaving())
+	}
+	// More space does not help a replica that has no broker. The second replica of a pair waits for the third.
+	copies := min(needed, lackSpace) + one(s.becomesPair(set))
+	bytes := int64(copies) * pl.sizeOf(s)
+	pl.missing[id], pl.Waiting = bytes, append(pl.Waiting, ReplicaSize{id, bytes})
+	pl.WaitingBytes += pl.sizeOf(s)
 }
 
 // evacuate is like replace, and chooses a successor for a preferred leader that is replaced or draining.
