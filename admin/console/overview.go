@@ -140,6 +140,8 @@ func noticeTitle(node, kind string) string {
 		return "Node " + node + " has rejected requests at a limit."
 	case apitypes.NoticeLogging:
 		return "Node " + node + " cannot write its log."
+	case apitypes.NoticeNetwork:
+		return "Node " + node + " cannot open all its connections."
 	case apitypes.NoticeDisk:
 		return "A disk is nearly full."
 	case apitypes.NoticeReplicas:

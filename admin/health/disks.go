@@ -148,3 +148,17 @@ func overfullNotices(m *metadata.Image, disks []placement.Overfull) (notices []s
 	}
 	return notices
 }
+
+// crowdedNotices advises a rebalance if that would relieve some disks.
+func crowdedNotices(m *metadata.Image, crowded []ids.BrokerID) []string {
+	if len(crowded) == 0 {
+		return nil
+	}
+	var names []string
+	for _, b := range crowded {
+		node, _ := m.Node(b)
+		names = append(names, string(node.ID))
+	}
+	return []string{fmt.Sprintf("disks are above %d%% on %s, while other nodes have space and fewer replicas; "+
+		"run felixctl placement rebalance", placement.LowPercent, strings.Join(names, ", "))}
+}

@@ -152,9 +152,11 @@ func (n *Node) report(ctx context.Context) api.NodeReport {
 	}
 	if leadership.Local { // one node reports for the cluster
 		r.AddNotices(apitypes.NoticeReplicas, quorumPairs(n.Controller.Image())...)
+		r.AddNotices(apitypes.NoticeReplicas, brokerPair(n.Controller.Image())...)
 		shortage := n.Shortage()
 		r.AddNotices(apitypes.NoticeDisk, waitingNotices(n.Controller.Image(), shortage.Waiting)...)
 		r.AddNotices(apitypes.NoticeDisk, overfullNotices(n.Controller.Image(), shortage.Overfull)...)
+		r.AddNotices(apitypes.NoticeDisk, crowdedNotices(n.Controller.Image(), shortage.Crowded)...)
 	}
 	if n.Certificates != nil {
 		problems, notices := n.Certificates()
@@ -171,6 +173,7 @@ func (n *Node) report(ctx context.Context) api.NodeReport {
 		return r
 	}
 	r.AddNotices(apitypes.NoticeLimit, n.TransactionWarnings()...)
+	r.AddNotices(apitypes.NoticeNetwork, n.Broker.NetworkNotices()...)
 	r.AddNotices(apitypes.NoticeQueue, n.QueueWarnings(ctx)...)
 	if unknown := n.Broker.Files().UnknownTopics(); len(unknown) > 0 && n.Agent != nil {
 		r.AddNotices(apitypes.NoticeMetadata, fmt.Sprintf("has the files of topics that the metadata does not list: %d, "+

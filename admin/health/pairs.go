@@ -30,6 +30,22 @@ func quorumPairs(image *metadata.Image) (notices []string) {
 	return notices
 }
 
+// brokerPair returns a notice if the cluster has two brokers. Unlike a single one, they appear to tolerate a failure,
+// but the topics of the coordinators need a majority of three.
+func brokerPair(image *metadata.Image) []string {
+	brokers := 0
+	for _, n := range image.Nodes() {
+		if !n.Removed {
+			brokers++
+		}
+	}
+	if brokers != 2 {
+		return nil
+	}
+	return []string{"the cluster has two brokers, so consumer groups and transactions can be unavailable while " +
+		"either is stopped; add a third broker"}
+}
+
 // pairList counts topics or caches, and keeps the smallest name as an example.
 type pairList struct {
 	count        int

@@ -18,3 +18,15 @@ func TestQuorumPairGetsANotice(t *testing.T) {
 		t.Errorf("three replicas: got %q", got)
 	}
 }
+
+func TestTwoBrokersGetANotice(t *testing.T) {
+	for _, tc := range []struct{ brokers, removed, notices int }{{1, 0, 0}, {2, 0, 1}, {3, 0, 0}, {3, 1, 1}} {
+		b := metadata.NewBuilder(metadata.NewImage(nil))
+		for i, id := range []ids.NodeID{"a", "b", "c"}[:tc.brokers] {
+			b.PutNode(metadata.Node{ID: id, Broker: ids.BrokerID(i + 1), Live: i > 0, Removed: i < tc.removed})
+		}
+		if got := brokerPair(b.Build(1)); len(got) != tc.notices {
+			t.Errorf("%+v: got %q", tc, got)
+		}
+	}
+}

@@ -88,7 +88,7 @@ type NodeHealth struct {
 	Problems []string `json:"problems,omitempty" jsonschema_description:"Problems of the node as a whole, each with its remedy."`
 	Notices  []string `json:"notices,omitempty" jsonschema_description:"Findings that do not affect health, such as a user at its limit."`
 
-	NoticeKinds []string `json:"notice_kinds,omitempty" jsonschema_description:"The kind of each notice, in the same order: certificate, disk, limit, logging, metadata, mirror, queue, replicas or volume. Later releases may add kinds. Omitted if the node runs 0.1.0."`
+	NoticeKinds []string `json:"notice_kinds,omitempty" jsonschema_description:"The kind of each notice, in the same order: certificate, disk, limit, logging, metadata, mirror, network, queue, replicas or volume. Later releases may add kinds. Omitted if the node runs 0.1.0."`
 }
 
 // The values of NodeHealth.NoticeKinds.
@@ -100,8 +100,9 @@ const (
 	NoticeLogging  = "logging"  // the node cannot write its own log
 	NoticeMetadata = "metadata" // the node has files that the metadata does not list
 	NoticeMirror   = "mirror"   // a mirror cannot copy something
+	NoticeNetwork  = "network"  // the network rejects some replication connections
 	NoticeQueue    = "queue"    // a queue needs attention
-	NoticeReplicas = "replicas" // a topic or cache has Quorum consistency with two replicas
+	NoticeReplicas = "replicas" // a topic, a cache or the consumer groups have too few replicas to tolerate a restart
 	NoticeVolume   = "volume"   // the development container's volume is unused
 )
 
