@@ -104,6 +104,9 @@ func TestProviderTokenAuthenticatesItsSubjectAndGroups(t *testing.T) {
 	if text := s.wantBearerRejected(p.bearer(nil)); !strings.Contains(text, principal+" has no permissions") {
 		t.Errorf("got %q", text)
 	}
+	if text := s.wantBearerRejected(p.bearer(jwt.MapClaims{"groups": "devs"})); !strings.Contains(text, `["devs"]`) {
+		t.Errorf("got %q, want the token's groups", text)
+	}
 	s.allowWrite("default", auth.GroupSubject(testIssuer, "devs"))
 	s.wantBearerAccepted(p.bearer(jwt.MapClaims{"groups": []string{"x", "devs"}})).want(s.request(kmsg.Produce, 9), 0)
 

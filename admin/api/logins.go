@@ -107,6 +107,11 @@ func (c *call) issueLoginTokens(l *metadata.Login, req *apitypes.TokenRequest) (
 	}
 	secondsLeft := max(1, l.Expires-c.server.opts.LatestNow().Unix()) // zero would omit the field
 	token, err := c.issueToken(id, req, min(c.server.opts.TokenTTL, time.Duration(secondsLeft)*time.Second))
+	if denied, ok := errors.AsType[*apiError](err); ok && denied.status == http.StatusForbidden {
+		if issuer := c.image.Tenant(l.Tenant).Issuer(l.Issuer); issuer != nil {
+			denied.message += "; " + idp.DescribeGroups(issuer, l.Groups)
+		}
+	}
 	if err != nil {
 		return nil, token, err
 	}

@@ -141,6 +141,29 @@ func TestExchangeValidatesProviderTokens(t *testing.T) {
 	}
 }
 
+func TestRejectedLoginNamesTheGroupsOfItsToken(t *testing.T) {
+	r := newProviderFixture(t)
+	wantRejected := func(claims object, want string) {
+		t.Helper()
+		if got := r.login(403, claims).field("message"); !strings.Contains(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+	nested := object{"groups": nil, "realm_access": object{"roles": []string{"devs"}}}
+	wantRejected(nested, `no groups in the claim "groups"`)
+	wantRejected(object{"groups": []string{"ops", "dev"}},
+		`the groups ["dev" "ops"], which rules name as group:`+r.provider.URL+"#NAME")
+
+	setGroupsClaim := func(claim string) {
+		body := strings.Replace(issuerBody(r.provider.URL, ""), `"groups"`, `"`+claim+`"`, 1)
+		r.expect(200, "POST", issuersPath, r.operatorToken(), body)
+	}
+	setGroupsClaim("")
+	wantRejected(nested, "without --groups-claim")
+	setGroupsClaim("realm_access.roles")
+	r.expect(200, "GET", nsPath, r.login(200, nested).field("felix_token"), "")
+}
+
 func TestProviderKeyRotationAndOutage(t *testing.T) {
 	r := newProviderFixture(t)
 	r.s.opts.RefreshTokenTTL = 48 * time.Hour // outlasts the cached keys

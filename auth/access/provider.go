@@ -76,7 +76,8 @@ func (a *Authority) verifyProviderToken(
 	case len(current.Grants.Permissions()) == 0:
 		// A provider can have any number of subjects that the tenant has never heard of.
 		return nil, errcode.Newf(errcode.AuthenticationFailed,
-			"principal %s has no permissions in tenant %s: add an ACL or access rule", id.Principal, tenant)
+			"principal %s has no permissions in tenant %s: add an ACL or access rule; %s",
+			id.Principal, tenant, idp.DescribeGroups(issuer, s.Groups))
 	}
 	return current, nil
 }

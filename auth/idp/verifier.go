@@ -132,14 +132,34 @@ func checkAudience(issuer *metadata.Issuer, claims jwt.MapClaims) error {
 	return nil
 }
 
+// findClaim returns the object that holds a claim, and the claim's key in it. The object is nil if there is none.
+//
+// A name is a path of nested objects, such as Keycloak's realm_access.roles, unless a claim has that literal name.
+// Other providers name their claims with URLs, which also contain dots.
+func findClaim(claims jwt.MapClaims, name string) (object map[string]any, key string) {
+	if name == "" { // the issuer does not use this claim
+		return nil, ""
+	}
+	if _, isLiteral := claims[name]; isLiteral {
+		return claims, name
+	}
+	path := strings.Split(name, ".")
+	object = claims
+	for _, parent := range path[:len(path)-1] {
+		object, _ = object[parent].(map[string]any)
+	}
+	return object, path[len(path)-1]
+}
+
 // stringsIn returns the strings in a claim that holds one value or a list.
 func stringsIn(claims jwt.MapClaims, claim string) (out []string) {
-	values, isList := claims[claim].([]any)
+	object, key := findClaim(claims, claim)
+	values, isList := object[key].([]any)
 	if !isList {
-		values = []any{claims[claim]}
+		values = []any{object[key]}
 	}
 	for _, v := range values {
-		if text, ok := v.(string); ok && claim != "" {
+		if text, ok := v.(string); ok {
 			out = append(out, text)
 		}
 	}
@@ -148,9 +168,31 @@ func stringsIn(claims jwt.MapClaims, claim string) (out []string) {
 
 // nameIn returns the text of a claim, or "" if it is missing or is an email address that the provider has not verified.
 func nameIn(claims jwt.MapClaims, claim string) string {
-	if verified, ok := claims["email_verified"]; claim == "" || claim == "email" && ok && fmt.Sprint(verified) != "true" {
+	object, key := findClaim(claims, claim)
+	if verified, ok := object["email_verified"]; key == "email" && ok && fmt.Sprint(verified) != "true" {
 		return ""
 	}
-	name, _ := claims[claim].(string)
+	name, _ := object[key].(string)
 	return name
+}
+
+// maxDescribedGroups limits the length of an error message, because a directory can report thousands of groups.
+const maxDescribedGroups = 20
+
+// DescribeGroups explains which groups a verified token of the issuer has. It tells the token's holder whether to
+// correct the issuer's settings, the provider's configuration or the access rules.
+func DescribeGroups(issuer *metadata.Issuer, groups []string) string {
+	switch {
+	case issuer.GroupsClaim == "":
+		return "the token has no groups, because the issuer was added without --groups-claim"
+	case len(groups) == 0:
+		return fmt.Sprintf("the token has no groups in the claim %.64q: check that the provider sends it",
+			issuer.GroupsClaim)
+	}
+	list := fmt.Sprintf("%.128q", groups[:min(len(groups), maxDescribedGroups)])
+	if more := len(groups) - maxDescribedGroups; more > 0 {
+		list += fmt.Sprintf(" and %d more", more)
+	}
+	return fmt.Sprintf("the token has the groups %s, which rules name as %s",
+		list, auth.GroupSubject(issuer.URL, "NAME"))
 }

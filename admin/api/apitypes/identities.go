@@ -45,7 +45,8 @@ type Issuer struct {
 	Claims       ClaimMappings `json:"claim_mappings,omitempty"`
 }
 
-// ClaimMappings names the claims that identify a subject and its audience.
+// ClaimMappings names the claims that identify a subject and its audience. A name is a dotted path into nested claims,
+// unless the token has a claim with that literal name.
 type ClaimMappings struct {
 	Subject   string `json:"subject_claim,omitempty" jsonschema_description:"Defaults to sub."`
 	Groups    string `json:"groups_claim,omitempty" jsonschema_description:"Access rules name its values group:ISSUER#VALUE."`

@@ -25,6 +25,8 @@ func (a *app) issuerAddCommand() *cobra.Command {
 	var i apitypes.Issuer
 	cmd := &cobra.Command{
 		Use: "add URL", Short: "Trust an identity provider, or replace its settings", Args: cli.ExactArgs(1),
+		Long: `Trust an identity provider, or replace its settings.
+A claim's name is a path, such as realm_access.roles, unless the token has a claim with that literal name.`,
 		Example: "  felixctl issuer add https://login.example.com --audience felix --groups-claim groups",
 	}
 	f := cmd.Flags()
