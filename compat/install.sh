@@ -107,6 +107,23 @@ build_go oldsarama
 # --- native: the identity provider for felixctl login and the console ---
 install_node native/oidc
 
+# --- production: Keycloak ---
+keycloak=.cache/keycloak-26.4.7
+if [ ! -e "$keycloak/.built" ]; then
+  rm -rf "$keycloak"
+  mvn -q -B -f harness/pom.xml dependency:copy -Dartifact=org.keycloak:keycloak-quarkus-dist:26.4.7:tar.gz \
+    -Dmdep.stripVersion -DoutputDirectory="$PWD/$keycloak"
+  archive=$keycloak/keycloak-quarkus-dist.tar.gz
+  echo "aca60ab72ae4d67adc6b8fe7fca5e08d16a6bb5e4a4f2ebb54050e3f5503fd2b  $archive" | sha256sum --check --quiet
+  tar -xzf "$archive" -C "$keycloak" --strip-components=1
+  rm "$archive"
+  # Build the server and create its database here, because a first start takes minutes on a busy machine.
+  "$keycloak/bin/kc.sh" build --db dev-file >/dev/null
+  PASSWORD=password "$keycloak/bin/kc.sh" bootstrap-admin user --optimized --username admin \
+    --password:env PASSWORD >/dev/null
+  touch "$keycloak/.built"
+fi
+
 # --- raw: the plug-in that gives Apache Kafka tiered storage in a directory ---
 if [ ! -e "$jars/tiered/kafka-storage-4.4.0-test-fixtures.jar" ]; then
   mvn -q -B -f harness/pom.xml dependency:copy -Dartifact=org.apache.kafka:kafka-storage:4.4.0:jar:test-fixtures \

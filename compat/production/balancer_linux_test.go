@@ -131,7 +131,7 @@ r.install_opener(opener)
 	s.startProgram("worker.log", "exec python3 worker.py")
 }
 
-func (s *site) startProgram(log, script string) {
+func (s *site) startProgram(log, script string) *harness.Process {
 	p, err := harness.StartProcess(log, append(s.shell[:len(s.shell):len(s.shell)], script)...)
 	s.check(err)
 	s.Cleanup(func() {
@@ -139,6 +139,7 @@ func (s *site) startProgram(log, script string) {
 			s.Errorf("%s (%v):\n%s", log, err, p.LogTail())
 		}
 	})
+	return p
 }
 
 // batchSender returns a function that sends one value to each of the first partitions. It returns the status, or 0.
