@@ -116,8 +116,9 @@ func startKeycloakSite(t *testing.T, settings string) *site {
 		"#!/bin/sh\nexec java $KAFKA_OPTS -cp 'jars/*' org.apache.kafka.tools.ConsoleProducer \"$@\"\n")
 	s.writeFile("xdg-open", "#!/bin/sh\n") // the test is the browser
 	s.run("chmod +x kafka-console-producer.sh xdg-open")
-	keycloak := s.startProgram("keycloak.log",
-		"exec kc.sh start --optimized --cache local --http-enabled true --http-port 8180 --hostname "+keycloakURL)
+	// kc.sh runs Java as a child process, which would survive it outside a PID namespace.
+	keycloak := s.startProgram("keycloak.log", "exec unshare --pid --kill-child "+
+		"kc.sh start --optimized --cache local --http-enabled true --http-port 8180 --hostname "+keycloakURL)
 
 	s.run("felix init; cat >> felix-config/node-1/felix.yml <<END\n" + settings + "END")
 	s.startProgram("felix.log", "exec felix serve --config felix-config/node-1/felix.yml")
