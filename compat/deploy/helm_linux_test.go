@@ -31,25 +31,28 @@ type statefulSet struct {
 }
 
 type podSpec struct {
-	SecurityContext struct{ RunAsUser, RunAsGroup, FSGroup int }
-	Containers      []struct {
-		Env []struct {
-			Name, Value string
-			ValueFrom   struct{ FieldRef struct{ FieldPath string } }
-		}
-		VolumeMounts []struct {
-			Name, MountPath, SubPathExpr string
-			ReadOnly                     bool
-		}
-		ReadinessProbe, LivenessProbe struct{ HTTPGet httpGet }
-	}
-	Volumes []struct {
+	SecurityContext            struct{ RunAsUser, RunAsGroup, FSGroup int }
+	InitContainers, Containers []containerSpec
+	Volumes                    []struct {
 		Name      string
 		Projected struct {
 			DefaultMode int
 			Sources     []struct{ Secret secretSource }
 		}
 	}
+}
+
+type containerSpec struct {
+	Command []string
+	Env     []struct {
+		Name, Value string
+		ValueFrom   struct{ FieldRef struct{ FieldPath string } }
+	}
+	VolumeMounts []struct {
+		Name, MountPath, SubPathExpr string
+		ReadOnly                     bool
+	}
+	ReadinessProbe, LivenessProbe struct{ HTTPGet httpGet }
 }
 
 type secretSource struct {
@@ -65,13 +68,18 @@ type httpGet struct {
 func (g httpGet) url(ip string) string { return fmt.Sprintf("http://%s:%d%s", ip, g.Port, g.Path) }
 
 func renderChart(t *testing.T, values string) (set statefulSet) {
+	renderSpec(t, chart, "statefulset.yaml", values, &set)
+	return set
+}
+
+// renderSpec decodes the field "spec" of one template of the chart in dir.
+func renderSpec(t *testing.T, dir, template, values string, spec any) {
 	var doc struct{ Spec any }
-	rendered := run(t, "helm", "template", "felix", chart, "--set=image=felix,env.FELIX_LOG_FORMAT=json", values,
-		"--kube-version=1.30.0", "--show-only=templates/statefulset.yaml")
+	rendered := run(t, "helm", "template", "felix", dir, "--set=image=felix,env.FELIX_LOG_FORMAT=json", values,
+		"--kube-version=1.30.0", "--show-only=templates/"+template)
 	check(t, yaml.Unmarshal([]byte(rendered), &doc))
 	text, err := json.Marshal(doc.Spec) // JSON field names match without regard to case
-	check(t, cmp.Or(err, json.Unmarshal(text, &set)))
-	return set
+	check(t, cmp.Or(err, json.Unmarshal(text, spec)))
 }
 
 // container prepares a pod's volumes and variables as the kubelet does.
@@ -97,6 +105,9 @@ func (p podSpec) container(e *engine, name, ip string) container {
 		}
 	}
 	for _, v := range p.Volumes {
+		if v.Projected.Sources == nil {
+			continue // a claim, whose files keep their owner
+		}
 		dir := e.volume(name + v.Name)
 		for _, source := range v.Projected.Sources {
 			for _, item := range source.Secret.Items {
@@ -239,8 +250,10 @@ func TestHelmNetworkPolicy(t *testing.T) {
 		anyPod    = "[map[namespaceSelector:map[]]]"
 		neighbors = "[map[podSelector:map[]]]"
 		outside   = "[map[ipBlock:map[cidr:10.0.0.0/8]]]"
-		closed    = `networkPolicy={"clients":[],"metrics":[]}`
-		external  = closed + `,external={"enabled":true,"domain":"a","sourceRanges":["10.0.0.0/8"]}`
+		backups   = "[map[podSelector:map[matchLabels:map[app.kubernetes.io/instance:felix " +
+			"app.kubernetes.io/name:felix-backup]]]]"
+		closed   = `networkPolicy={"clients":[],"metrics":[]}`
+		external = closed + `,external={"enabled":true,"domain":"a","sourceRanges":["10.0.0.0/8"]}`
 	)
 	for values, want := range map[string]map[int]string{
 		`networkPolicy={}`: {
@@ -255,6 +268,7 @@ func TestHelmNetworkPolicy(t *testing.T) {
 		closed:                          {5001: nodes, 5000: nodes + nodes},
 		external:                        {5001: nodes, 5000: nodes + nodes, 9094: outside},
 		external + ",external.api=true": {5001: nodes, 5000: nodes + nodes, 9094: outside, 8443: outside},
+		closed + `,backup={"enabled":true,"existingClaim":"a"}`: {5001: nodes, 5000: nodes + nodes, 8443: backups},
 	} {
 		var policy struct {
 			Spec struct {

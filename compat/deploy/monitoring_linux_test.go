@@ -6,21 +6,25 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
 
 const (
-	alerts     = deployDir + "prometheus/alerts.yml"
-	alertTests = deployDir + "prometheus/alerts_test.yml"
-	dashboard  = deployDir + "grafana/felix.json"
+	alerts           = deployDir + "prometheus/alerts.yml"
+	alertTests       = deployDir + "prometheus/alerts_test.yml"
+	backupAlertTests = deployDir + "prometheus/alerts_backup_test.yml"
+	dashboard        = deployDir + "grafana/felix.json"
 )
+
+var metricName = regexp.MustCompile(`felix_\w+`)
 
 func TestAlerts(t *testing.T) {
 	run(t, "promtool", "check", "rules", alerts)
-	run(t, "promtool", "test", "rules", alertTests)
+	run(t, "promtool", "test", "rules", alertTests, backupAlertTests)
 	for _, m := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(read(t, alerts), -1) {
-		if !strings.Contains(read(t, alertTests), `"`+m[1]+`"`) {
+		if !strings.Contains(read(t, alertTests)+read(t, backupAlertTests), `"`+m[1]+`"`) {
 			t.Errorf("%s has no test", m[1])
 		}
 	}
@@ -45,12 +49,14 @@ func TestDashboardQueriesParse(t *testing.T) {
 // The reference is generated from a running node. Unlike a scrape, it includes metrics that have no series yet.
 func TestMonitoringUsesExistingMetrics(t *testing.T) {
 	reference := read(t, "../../docs/reference/metrics.md")
-	for _, name := range regexp.MustCompile(`felix_\w+`).FindAllString(read(t, alerts)+read(t, dashboard), -1) {
+	// That node does not use Postgres, and the backup unit writes its own metric.
+	elsewhere := read(t, "../../controller/pgstore/metrics.go") + read(t, deployDir+"systemd/felix-backup.service")
+	for _, name := range metricName.FindAllString(read(t, alerts)+read(t, dashboard), -1) {
 		row := "| `" + name + "` |"
 		if base, ok := strings.CutSuffix(name, "_bucket"); ok {
 			row = "| `" + base + "` | histogram |"
 		}
-		if !strings.Contains(reference, row) {
+		if !strings.Contains(reference, row) && !slices.Contains(metricName.FindAllString(elsewhere, -1), name) {
 			t.Errorf("metric %s does not exist", name)
 		}
 	}

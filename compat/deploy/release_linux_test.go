@@ -73,6 +73,8 @@ func TestRPMHasTheProgramsTheUnitAndTheNotices(t *testing.T) {
 		"-rw-r--r-- root /usr/lib/systemd/system/felix.service", "drwx------ felix /etc/felix\n",
 		"drwx------ felix /var/lib/felix\n", "/usr/share/licenses/felix/THIRD_PARTY_NOTICES",
 		"/usr/share/bash-completion/completions/felixctl", "/usr/share/zsh/site-functions/_felixctl", "useradd --system",
+		"-rw-r--r-- root /usr/lib/systemd/system/felix-backup.service",
+		"-rw-r--r-- root /usr/lib/systemd/system/felix-backup.timer",
 	} {
 		if !strings.Contains(listing, want) {
 			t.Errorf("no %q in:\n%s", want, listing)

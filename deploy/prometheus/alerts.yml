@@ -178,3 +178,141 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Tiered storage keeps failing to {{ $labels.operation }} on {{ $labels.instance }}. Run felixctl cluster status."
+      - alert: FelixSegmentRepaired
+        expr: increase(felix_broker_replication_repairs_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} repaired a damaged segment from other replicas. Check its disk."
+      - alert: FelixCatalogOutdated
+        expr: increase(felix_storage_catalog_failures_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot save the copy of the metadata that recovery uses. Check its log."
+      - alert: FelixSyncFallingBehind
+        expr: felix_storage_unsynced_bytes > 2^30 and deriv(felix_storage_unsynced_bytes[10m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} cannot keep up with writes. Add brokers or use a faster disk."
+      # The process exits soon after it counts this, so a scrape can miss it. The log always has it.
+      - alert: FelixShutdownForced
+        expr: max_over_time(felix_drain_forced_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} aborted requests when it stopped. Raise shutdown_drain_timeout_ms."
+      - alert: FelixConnectionLimitReached
+        expr: increase(felix_kafka_refused_total{reason=~".*limit"}[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} closes Kafka connections ({{ $labels.reason }}). Find the client, or raise the limit."
+      - alert: FelixShardsUnplaceable
+        expr: max without (instance, pod) (felix_shards_unplaceable) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A drain or a repair has no broker for its replicas. Add one."
+      - alert: FelixPlacementPaused
+        expr: |
+          max without (instance, pod) (felix_shard_moves_waiting) > 0
+          and max without (instance, pod) (felix_shards_reassigning) == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Partitions wait to be moved, but placement is paused. Run felixctl placement resume."
+      - alert: FelixMovesStuck
+        expr: |
+          max without (instance, pod) (felix_shards_reassigning) > 0
+          unless sum without (instance, pod) (rate(felix_broker_replication_copied_bytes_total[5m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Partition moves copy nothing. Run felixctl cluster status."
+      - alert: FelixPostgresNotReady
+        expr: felix_meta_postgres_ready == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write to Postgres or knows no leader. Check its log."
+      - alert: FelixPostgresElections
+        expr: increase(felix_meta_postgres_leader_changes_total[15m]) > 3
+        labels: {severity: warning}
+        annotations:
+          summary: "The controllers keep changing their leader. Check the commit latency of Postgres."
+      - alert: FelixQuotaRejecting
+        expr: increase(felix_tenant_quota_rejected_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Tenant {{ $labels.tenant }} has hit its {{ $labels.quota }} quota. Run felixctl quota ls."
+      - alert: FelixTenantThrottled
+        expr: increase(felix_tenant_publish_throttled_total[5m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Tenant {{ $labels.tenant }} keeps exceeding its publish quota. Run felixctl quota ls."
+      - alert: FelixTransactionBlocking
+        expr: felix_transactions_blocked_seconds > 900
+        labels: {severity: warning}
+        annotations:
+          summary: "A transaction has blocked consumers on {{ $labels.instance }} for 15 minutes. Run felixctl txn list."
+      - alert: FelixTransactionOrphaned
+        expr: increase(felix_transactions_orphans_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} ended a transaction that its coordinator had lost. Check its log."
+      - alert: FelixQueueStopped
+        expr: |
+          sum without (instance, pod) (felix_queue_due_jobs) > 0
+          and resets(sum without (instance, pod) (felix_queue_due_jobs)[15m:1m]) == 0
+          and max without (instance, pod) (felix_queue_oldest_job_age_seconds) > 900
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Queue {{ $labels.group }} of {{ $labels.topic }} has old jobs, and its backlog does not shrink. Check its workers."
+      - alert: FelixQueueDeadLetters
+        expr: sum without (instance, pod) (felix_queue_dead_letters) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Queue {{ $labels.group }} of {{ $labels.topic }} has dead letters to redrive or discard. Run felixctl queue dead-letters."
+      # Only a group's coordinator reports its lag. This series continues when the coordinator moves.
+      - record: group:felix_kafka_group_lag:max
+        expr: max without (instance, pod) (felix_kafka_group_lag)
+      # The lag never falls, and it either keeps growing or is large. A small constant lag is normal: it can consist of
+      # transaction markers, or of the records since the last commit.
+      - alert: FelixGroupStopped
+        expr: |
+          resets(group:felix_kafka_group_lag:max[15m]) == 0
+          and min_over_time(group:felix_kafka_group_lag:max[15m]) > 0
+          and (changes(group:felix_kafka_group_lag:max[15m]) > 2 or min_over_time(group:felix_kafka_group_lag:max[15m]) > 1000)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Group {{ $labels.group }} has stopped consuming {{ $labels.topic }}, or keeps falling behind. Run felixctl group describe."
+      # felix-backup.service writes this metric for node_exporter. It is 0 until the first success.
+      - alert: FelixBackupsStopped
+        expr: time() - felix_backup_last_success_timestamp_seconds > 30 * 3600
+        for: 1h
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has completed no backup for 30 hours. Check felix-backup.timer and journalctl -u felix-backup."
+      # These metrics come from kube-state-metrics. A CronJob that has never succeeded has only the second.
+      - alert: FelixBackupCronJobStopped
+        expr: |
+          time() - (
+            kube_cronjob_status_last_successful_time{cronjob=~".*felix-backup"}
+            or kube_cronjob_created{cronjob=~".*felix-backup"}
+          ) > 30 * 3600
+        for: 1h
+        labels: {severity: critical}
+        annotations:
+          summary: "CronJob {{ $labels.cronjob }} has completed no backup for 30 hours. Check its pods, and whether it is suspended."
+      # The two rules above are silent once the host or the CronJob is gone. Delete this one if you back up in another way.
+      - alert: FelixBackupsMissing
+        expr: |
+          count(up{job="felix"})
+          unless on () felix_backup_last_success_timestamp_seconds
+          unless on () kube_cronjob_created{cronjob=~".*felix-backup"}
+        for: 6h
+        labels: {severity: warning}
+        annotations:
+          summary: "No backup schedule reports to Prometheus. See Schedule backups in docs/guides/runbooks.md."

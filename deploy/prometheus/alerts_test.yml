@@ -251,3 +251,160 @@ tests:
       - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
         eval_time: 30m
         exp_samples: [{labels: '{alertname="FelixTierErrors",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_broker_replication_repairs_total{job="felix",cluster="good"}', values: '1x60'}
+      - {series: 'felix_broker_replication_repairs_total{job="felix",cluster="bad"}', values: '0x10 1x50'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixSegmentRepaired",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_storage_catalog_failures_total{job="felix",cluster="good"}', values: '1x60'}
+      - {series: 'felix_storage_catalog_failures_total{job="felix",cluster="bad"}', values: '0+1x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixCatalogOutdated",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_storage_unsynced_bytes{job="felix",cluster="good"}', values: '0+1000x60'}
+      - {series: 'felix_storage_unsynced_bytes{job="felix",cluster="bad"}', values: '0+200000000x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixSyncFallingBehind",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_drain_forced_total{job="felix",cluster="good"}', values: '0x60'}
+      - {series: 'felix_drain_forced_total{job="felix",cluster="bad"}', values: '0x10 1 stale _ 0x40'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixShutdownForced",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_kafka_refused_total{reason="malformed",job="felix",cluster="good"}', values: '0+1x60'}
+      - {series: 'felix_kafka_refused_total{reason="per_ip_limit",job="felix",cluster="bad"}', values: '0+1x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixConnectionLimitReached",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_shards_unplaceable{job="felix",cluster="good"}', values: '0x60'}
+      - {series: 'felix_shards_unplaceable{job="felix",cluster="bad"}', values: '1x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixShardsUnplaceable",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_shard_moves_waiting{job="felix",cluster="good"}', values: '5x60'}
+      - {series: 'felix_shards_reassigning{job="felix",cluster="good"}', values: '1x60'}
+      - {series: 'felix_broker_replication_copied_bytes_total{job="felix",cluster="good"}', values: '0+9x60'}
+      - {series: 'felix_shard_moves_waiting{job="felix",cluster="bad"}', values: '5x60'}
+      - {series: 'felix_shards_reassigning{job="felix",cluster="bad"}', values: '0x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixPlacementPaused",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_shards_reassigning{instance="a",job="felix",cluster="good"}', values: '1x60'}
+      - {series: 'felix_broker_replication_copied_bytes_total{instance="a",job="felix",cluster="good"}', values: '7x60'}
+      - {series: 'felix_broker_replication_copied_bytes_total{instance="b",job="felix",cluster="good"}', values: '0+9x60'}
+      - {series: 'felix_shards_reassigning{job="felix",cluster="bad"}', values: '1x60'}
+      - {series: 'felix_broker_replication_copied_bytes_total{job="felix",cluster="bad"}', values: '7x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixMovesStuck",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_meta_postgres_ready{job="felix",cluster="good"}', values: '1x60'}
+      - {series: 'felix_meta_postgres_ready{job="felix",cluster="bad"}', values: '0x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixPostgresNotReady",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_meta_postgres_leader_changes_total{job="felix",cluster="good"}', values: '1x20 2x40'}
+      - {series: 'felix_meta_postgres_leader_changes_total{job="felix",cluster="bad"}', values: '0+1x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixPostgresElections",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_tenant_quota_rejected_total{job="felix",cluster="good"}', values: '1x60'}
+      - {series: 'felix_tenant_quota_rejected_total{job="felix",cluster="bad"}', values: '0+1x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixQuotaRejecting",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_tenant_publish_throttled_total{job="felix",cluster="good"}', values: '0x27 1x33'}
+      - {series: 'felix_tenant_publish_throttled_total{job="felix",cluster="bad"}', values: '0+1x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixTenantThrottled",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_transactions_blocked_seconds{job="felix",cluster="good"}', values: '60x60'}
+      - {series: 'felix_transactions_blocked_seconds{job="felix",cluster="bad"}', values: '0+60x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixTransactionBlocking",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_transactions_orphans_total{job="felix",cluster="good"}', values: '1x60'}
+      - {series: 'felix_transactions_orphans_total{job="felix",cluster="bad"}', values: '0x10 1x50'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixTransactionOrphaned",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_queue_due_jobs{group="busy",job="felix",cluster="good"}', values: '5x60'}
+      - {series: 'felix_queue_oldest_job_age_seconds{group="busy",job="felix",cluster="good"}', values: '2x60'}
+      - {series: 'felix_queue_due_jobs{group="delayed",job="felix",cluster="good"}', values: '0x60'}
+      - {series: 'felix_queue_oldest_job_age_seconds{group="delayed",job="felix",cluster="good"}', values: '900+60x60'}
+      - {series: 'felix_queue_due_jobs{group="draining",job="felix",cluster="good"}', values: '900-9x60'}
+      - {series: 'felix_queue_oldest_job_age_seconds{group="draining",job="felix",cluster="good"}', values: '2000x60'}
+      - {series: 'felix_queue_due_jobs{job="felix",cluster="bad"}', values: '5x60'}
+      - {series: 'felix_queue_oldest_job_age_seconds{job="felix",cluster="bad"}', values: '0+60x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixQueueStopped",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_queue_dead_letters{job="felix",cluster="good"}', values: '0x60'}
+      - {series: 'felix_queue_dead_letters{job="felix",cluster="bad"}', values: '1x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixQueueDeadLetters",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_kafka_group_lag{group="idle",job="felix",cluster="good"}', values: '0x60'}
+      - {series: 'felix_kafka_group_lag{group="markers",job="felix",cluster="good"}', values: '0x10 1x10 2x40'}
+      - {series: 'felix_kafka_group_lag{group="steady",job="felix",cluster="good"}', values: '50x60'}
+      - {series: 'felix_kafka_group_lag{group="jitter",job="felix",cluster="good"}', values: '2000+100x4 2000+100x4 2000+100x4 2000+100x4 2000+100x4 2000+100x4 2000+100x4 2000+100x4 2000+100x4 2000+100x4 2000+100x4 2000+100x4'}
+      - {series: 'felix_kafka_group_lag{group="draining",job="felix",cluster="good"}', values: '90000-100x60'}
+      - {series: 'felix_kafka_group_lag{group="new",job="felix",cluster="good"}', values: '_x35 5000x25'}
+      - {series: 'felix_kafka_group_lag{group="recovered",job="felix",cluster="good"}', values: '0+100x35 0x25'}
+      - {series: 'felix_kafka_group_lag{group="growing",job="felix",cluster="bad"}', values: '0+5x60'}
+      - {series: 'felix_kafka_group_lag{group="backlog",job="felix",cluster="bad"}', values: '5000x60'}
+      - {series: 'felix_kafka_group_lag{group="moved",instance="a",job="felix",cluster="bad"}', values: '0+5x32 stale'}
+      - {series: 'felix_kafka_group_lag{group="moved",instance="b",job="felix",cluster="bad"}', values: '_x36 180+5x24'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{alertname="FelixGroupStopped",cluster="bad"}', value: 3}]

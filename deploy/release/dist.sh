@@ -38,7 +38,7 @@ for platform in "$@"; do
   install -m 644 LICENSE README.md "$work/$name"
 
   if [ "$os" = linux ]; then
-    install -m 644 deploy/systemd/felix.service "$work/$name"
+    install -m 644 deploy/systemd/* "$work/$name"
     # The packages need this machine's own programs, which print the shell completions.
     [ -d "$work/host" ] || build "$("$go" env GOHOSTOS)" "$("$go" env GOHOSTARCH)" "$work/host" "${programs[@]}"
     deploy/release/packages.sh "$work/$name" "$work/host" "$arch" "$work/dist/$name"

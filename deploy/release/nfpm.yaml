@@ -13,7 +13,7 @@ license: Apache-2.0
 contents:
   - {src: "${STAGE}/felix", dst: /usr/bin/felix, expand: true, file_info: {mode: 0755}}
   - {src: "${STAGE}/felixctl", dst: /usr/bin/felixctl, expand: true, file_info: {mode: 0755}}
-  - {src: "${STAGE}/felix.service", dst: /usr/lib/systemd/system/felix.service, expand: true, file_info: {mode: 0644}}
+  - {src: "${STAGE}/systemd/*", dst: /usr/lib/systemd/system/, expand: true, file_info: {mode: 0644}}
   - {src: "${STAGE}/bash/*", dst: /usr/share/bash-completion/completions/, expand: true}
   - {src: "${STAGE}/fish/*", dst: /usr/share/fish/vendor_completions.d/, expand: true}
   - {src: "${STAGE}/zsh/*", dst: /usr/share/zsh/vendor-completions/, expand: true, packager: deb}

@@ -11,8 +11,10 @@ export STAGE
 trap 'rm -rf "$STAGE"' EXIT
 
 cp "$files/felix" "$files/felixctl" "$files/THIRD_PARTY_NOTICES" "$STAGE"
-sed 's,/usr/local/bin/,/usr/bin/,' deploy/systemd/felix.service >"$STAGE/felix.service"
-mkdir "$STAGE/bash" "$STAGE/zsh" "$STAGE/fish"
+mkdir "$STAGE/systemd" "$STAGE/bash" "$STAGE/zsh" "$STAGE/fish"
+for unit in deploy/systemd/*; do
+  sed 's,/usr/local/bin/,/usr/bin/,' "$unit" >"$STAGE/systemd/${unit##*/}"
+done
 completions() { # completions PROGRAM COMMAND
   "$host/$1" "$2" bash >"$STAGE/bash/$1"
   "$host/$1" "$2" zsh >"$STAGE/zsh/_$1"

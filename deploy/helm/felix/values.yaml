@@ -21,6 +21,19 @@ tieredStorage:
   existingSecret: "" # has AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; empty selects the IAM role
   cacheSize: "" # on each pod's volume, such as 10GiB; the default is 1GiB
 
+# A CronJob that creates a backup and deletes the oldest ones. See "Scheduled backups" in deploy/README.md.
+backup:
+  enabled: false
+  schedule: "0 2 * * *" # the alert expects a backup at least once a day
+  keep: 14
+  existingClaim: "" # a PersistentVolumeClaim for the backups, instead of url
+  url: "" # s3://BUCKET/PREFIX
+  region: ""
+  endpoint: "" # for a store other than Amazon's
+  existingSecret: "" # has AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
+  serviceAccountName: "" # an existing ServiceAccount with an IAM role, instead of existingSecret
+  resources: {}
+
 serviceAccount:
   annotations: {} # such as eks.amazonaws.com/role-arn; if there are any, the pods get a ServiceAccount named RELEASE
 

@@ -18,6 +18,13 @@ spec:
         - {port: 5001, protocol: TCP}
         - {port: 5000, protocol: UDP}
         - {port: 5000, protocol: TCP}
+    {{- if dig "backup" "enabled" false .Values.AsMap }}
+    - from:
+        - podSelector:
+            matchLabels: {{- include "felix.backupLabels" . | nindent 14 }}
+      ports:
+        - {port: 8443, protocol: TCP}
+    {{- end }}
     {{- /* A rule with an empty list of sources would admit everyone. */}}
     {{- with .Values.networkPolicy.clients }}
     - from: {{ toJson . }}

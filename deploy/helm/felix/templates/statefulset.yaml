@@ -63,7 +63,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: felix
-          image: {{ .Values.image | default .Chart.Annotations.image | required "set image to the image built from deploy/Dockerfile" | quote }}
+          image: {{ include "felix.image" . }}
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
