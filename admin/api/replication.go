@@ -34,6 +34,9 @@ type NodeReport struct {
 	Extents          []LogExtent     // the record logs of offline shards, and those that have lost their files
 
 	DiskUsedBytes, DiskTotalBytes int64 // 0 if unknown
+
+	// Authorities is a digest of the CAs that the node trusts and that have issued its certificates, or "" if unknown.
+	Authorities string
 }
 
 // AddNotices appends notices of one kind, such as apitypes.NoticeQueue.
@@ -302,7 +305,7 @@ func (h *healthView) nodes() (out []apitypes.NodeHealth) {
 	for id, r := range h.progress {
 		lag[id.broker] += r.Lag
 	}
-	for _, r := range h.reports {
+	for _, r := range withAuthorityNotices(h.reports) {
 		row := apitypes.NodeHealth{
 			NodeID: string(r.Node), Roles: []string{}, Responding: r.Responding, ControllerLeader: r.ControllerLeader,
 			Version: r.Version, CatchingUp: r.CatchingUp, Stopping: r.StopRequested,
@@ -323,6 +326,32 @@ func (h *healthView) nodes() (out []apitypes.NodeHealth) {
 		out = append(out, row)
 	}
 	return out
+}
+
+// withAuthorityNotices returns a copy of reports, with a notice for each node whose CAs differ from those of most
+// nodes. Such a node can look healthy until its connections are opened again. It is not a problem, because a rolling
+// replacement of a CA passes through this state and must be able to wait for health.
+func withAuthorityNotices(reports []NodeReport) []NodeReport {
+	counts := map[string]int{}
+	var usual NodeReport
+	for _, r := range reports {
+		if r.Authorities == "" {
+			continue
+		}
+		counts[r.Authorities]++
+		if counts[r.Authorities] > counts[usual.Authorities] {
+			usual = r
+		}
+	}
+	reports = slices.Clone(reports)
+	for i := range reports {
+		if r := &reports[i]; r.Authorities != "" && r.Authorities != usual.Authorities {
+			r.Notices, r.NoticeKinds = slices.Clip(r.Notices), slices.Clip(r.NoticeKinds)
+			r.AddNotices(apitypes.NoticeCertificate, "has different CAs from "+string(usual.Node)+", so nodes or "+
+				"clients may reject it; install the current .pem and .key files on every node before any further step")
+		}
+	}
+	return reports
 }
 
 // faults returns the first maxListedFaults storage faults in the cluster, and their total number.

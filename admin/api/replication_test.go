@@ -108,3 +108,17 @@ func TestDirectoriesArePutBackOneAtATime(t *testing.T) {
 		t.Errorf("got %s", res)
 	}
 }
+
+func TestNodeWithOtherCAsThanMostGetsANotice(t *testing.T) {
+	reports := withAuthorityNotices([]NodeReport{
+		{Node: "missed", Authorities: "old"},
+		{Node: "b", Authorities: "new"},
+		{Node: "c", Authorities: "new"},
+		{Node: "earlier-release"},
+	})
+	for _, r := range reports {
+		if got, want := len(r.Notices) > 0, r.Node == "missed"; got != want {
+			t.Errorf("%s has the notices %q", r.Node, r.Notices)
+		}
+	}
+}

@@ -145,7 +145,7 @@ func noticeTitle(node, kind string) string {
 	case apitypes.NoticeDisk:
 		return "A disk is nearly full."
 	case apitypes.NoticeReplicas:
-		return "A topic or cache cannot tolerate a restart."
+		return "Some data has too few replicas to tolerate a restart."
 	case apitypes.NoticeVolume:
 		return "The container's volume is mounted at the wrong path."
 	default:

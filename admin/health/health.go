@@ -49,6 +49,7 @@ type Node struct {
 
 	// Certificates is optional. Its problems affect status but no probe, because a restart does not renew a certificate.
 	Certificates func() (problems, notices []string)
+	Authorities  func() string // see api.NodeReport; set together with Certificates
 }
 
 // Serve lets every node ask about this node's health.
@@ -162,6 +163,7 @@ func (n *Node) report(ctx context.Context) api.NodeReport {
 		problems, notices := n.Certificates()
 		r.Problems = append(r.Problems, problems...)
 		r.AddNotices(apitypes.NoticeCertificate, notices...)
+		r.Authorities = n.Authorities()
 	}
 	if n.LogNotices != nil {
 		r.AddNotices(apitypes.NoticeLogging, n.LogNotices()...)

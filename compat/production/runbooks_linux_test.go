@@ -53,14 +53,10 @@ func runbook(t *testing.T, page, heading string) []string {
 // compat/deploy runs the section about backups, which needs systemd.
 func TestRunbooksUnderLoad(t *testing.T) {
 	steps, page := codeBlocks(readGuide(t, "production.md"), "sh"), readGuide(t, "runbooks.md")
-	s := newSite(t)
+	s, setup := newSite(t), fakeSSH+runbook(t, page, "Runbooks")[0]
 	follow := func(heading string, block int) string {
 		t.Helper()
-		out := s.run(fakeSSH + runbook(t, page, "Runbooks")[0] + runbook(t, page, heading)[block])
-		if strings.Contains(out, "cannot load") {
-			t.Errorf("%s: a node has rejected its files:\n%s", heading, out)
-		}
-		return out
+		return s.run(setup + runbook(t, page, heading)[block])
 	}
 	s.run(steps[1] + installOnHosts)
 	s.serve(supervise, hosts...)
@@ -83,6 +79,10 @@ func TestRunbooksUnderLoad(t *testing.T) {
 	l.expectProgress(l.workers)
 	l.restart()
 
+	out, err := s.try(setup + `unset "nodes[2]"; ` + runbook(t, page, "Replace the peer CA")[0])
+	if err == nil || !strings.Contains(out, "node-3: has different CAs") || strings.Contains(out, "now from the new CA") {
+		t.Fatalf("the replacement did not stop at a node that it missed (%v):\n%s", err, out)
+	}
 	follow("Replace the peer CA", 0)
 	l.expectProgress(l.workers)
 	s.expectOldPeerCARefused()

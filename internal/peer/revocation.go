@@ -20,7 +20,8 @@ const revocationGrace = 2 * time.Second
 // issued. NotBefore is a poor substitute, because issuers set it early to tolerate slow clocks.
 const IssueTimeLayout = "20060102150405.000Z"
 
-func issueTime(cert *x509.Certificate) time.Time {
+// IssueTime returns the time by which cert is revoked.
+func IssueTime(cert *x509.Certificate) time.Time {
 	if at, err := time.Parse(IssueTimeLayout, cert.Subject.SerialNumber); err == nil {
 		return at
 	}
@@ -50,11 +51,11 @@ func (t *Transport) SetRevocations(revoked map[ids.NodeID]time.Time) {
 // checkRevocationLocked returns an error if cert, which is nil without TLS, is revoked for node.
 func (t *Transport) checkRevocationLocked(node ids.NodeID, cert *x509.Certificate) error {
 	at, revoked := t.revocations[node]
-	if !revoked || cert == nil || issueTime(cert).After(at) {
+	if !revoked || cert == nil || IssueTime(cert).After(at) {
 		return nil
 	}
 	return fmt.Errorf("%w: node %s was removed or revoked at %s, and needs a certificate that was issued later: "+
-		"run felix init for it", ErrRevoked, node, at.UTC().Format(time.RFC3339))
+		"run felix init %[2]s@HOST", ErrRevoked, node, at.UTC().Format(time.RFC3339))
 }
 
 // OnRevoked calls f in its own goroutine once a controller has rejected this node's certificate as revoked.

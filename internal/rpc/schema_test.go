@@ -28,6 +28,9 @@ var addedCalls = testutil.Schema{
 	"rpc Health.AcceptTierLoss(TierCheckRequest) TierCheck":     2,
 }
 
+// ignorableFields holds the fields of responses that were added without a metadata version.
+var ignorableFields = testutil.Schema{"felix.rpc.NodeReport: string authorities = 13": testutil.Ignorable}
+
 func TestCallsAreCompatibleWithTheLastRelease(t *testing.T) {
 	s := testutil.Schema{}
 	s.AddProto(schema())
@@ -44,5 +47,6 @@ func TestCallsAreCompatibleWithTheLastRelease(t *testing.T) {
 		}
 	}
 	maps.Copy(s, addedCalls)
+	maps.Copy(s, ignorableFields)
 	s.CheckAgainstRelease(t, int(metadata.MetadataLatest))
 }

@@ -23,6 +23,10 @@ var writeReleasedSchema = flag.Bool("write-released-schema", false, "declare the
 // through an element that names one.
 type Schema map[string]int
 
+// Ignorable stands in place of a version for a response's field that older nodes ignore, and whose absence means
+// "unknown".
+const Ignorable = -1
+
 // AddProto adds the messages, fields and methods of a file. A field's number, divided by 100, is its version.
 func (s Schema) AddProto(file protoreflect.FileDescriptor) {
 	s.addMessages(file.Messages())
@@ -87,6 +91,9 @@ func (s Schema) compare(elements []string, released, latest int) (problems []str
 		parent, _, nested := strings.Cut(element, ": ")
 		inNewParent := nested && !known[parent]
 		namesVersion := s[element] > released && s[element] <= latest
+		if s[element] == Ignorable {
+			continue
+		}
 		if !known[element] && !inNewParent && !namesVersion {
 			problems = append(problems, fmt.Sprintf("%q is new, and must name metadata version %d", element, released+1))
 		}

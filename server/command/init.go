@@ -26,8 +26,8 @@ Without arguments, it configures one node on loopback, or renews the certificate
 The nodes of the first run become the controllers. Run it again with the same --dir to add brokers. Existing
 configuration files and secrets are kept. Certificates last a year. See docs/guides/production.md.`
 
-const replaceCAHelp = `Replace the CA that clients trust (server), or the one that nodes trust (peer), without an outage.
-Install the new files on every node after each of the three steps:
+const replaceCAHelp = `Replace the CA that clients trust (server), or the one that nodes trust (peer).
+To avoid an outage, install the new files on every node after each of the three steps:
 
   add      creates a new CA, and trusts it beside the old one
   switch   issues the nodes' certificates from the new CA
@@ -36,9 +36,9 @@ Install the new files on every node after each of the three steps:
 Repeating a step is harmless. The old key is renamed, not deleted. See docs/guides/runbooks.md.`
 
 // installCertificates tells the operator to install the files that a command has renewed.
-const installCertificates = "Install each node's .pem and .key files on its host. Nodes load them without a restart:\n" +
+const installCertificates = "Install each node's .pem and .key files on its host, without a restart:\n" +
 	"  sudo install -o felix -m 600 -t /etc/felix *.pem *.key\n" +
-	"Then check that felixctl cluster status reports no certificate.\n"
+	"Then check that felixctl cluster status says neither \"cannot load\" nor \"different CAs\".\n"
 
 // initCommand holds the flags of felix init and its subcommands.
 type initCommand struct {
@@ -131,7 +131,13 @@ func (c *initCommand) renew(*cobra.Command, []string) error {
 	for _, h := range hosts {
 		fmt.Fprintf(&b, "Wrote the certificates in %s.\n", filepath.Join(c.Dir, h.Node))
 	}
-	return c.print(b.String()+"\n"+installCertificates, c.Warnings(hosts))
+	warnings := c.Warnings(hosts)
+	if c.CertFile != "" {
+		warnings = append(warnings, "if this certificate has another CA or another first DNS name, clients will reject "+
+			"it. Before you install it, give them both CAs, and native clients the server_name in "+c.ContextFile()+
+			". Import that context again.")
+	}
+	return c.print(b.String()+"\n"+installCertificates, warnings)
 }
 
 func (c *initCommand) setAddress(_ *cobra.Command, args []string) error {
@@ -164,6 +170,10 @@ func (c *initCommand) replaceCA(_ *cobra.Command, args []string) error {
 	file := filepath.Join(c.Dir, ca.File())
 	giveToClients := "Give " + file + " to every client, and restart those that read it only once.\n"
 	next := "When all of that is done, and not before, run:\n  " + c.Command(ca, c.NextStep(ca)) + "\n"
+	if c.HasExpired(ca) {
+		next = "The old CA has expired, so do not wait for a healthy status before you run:\n  " +
+			c.Command(ca, c.NextStep(ca)) + "\n"
+	}
 	var done string
 	switch {
 	case step == provision.Add:
@@ -181,7 +191,7 @@ func (c *initCommand) replaceCA(_ *cobra.Command, args []string) error {
 		done = file + " now has only the new CA."
 		next = "Finally, restart the nodes one at a time, to close the connections that the old CA has admitted.\n"
 	}
-	return c.print(done+"\n\n"+installCertificates+next, nil)
+	return c.print(done+"\n\n"+installCertificates+next, c.MissingNodes())
 }
 
 func (c *initCommand) list(*cobra.Command, []string) error {

@@ -46,8 +46,7 @@ func OpenAuthority(base, name string, now time.Time) (*Authority, error) {
 	}
 	if _, err := os.Stat(keyFile); err == nil {
 		// A new CA would overwrite the key of one that nodes and clients may still trust.
-		return nil, fmt.Errorf("%s is missing: copy it back from a node's directory, or remove %s to create a new CA",
-			certFile, keyFile)
+		return nil, fmt.Errorf("%s is missing, but %s exists: copy it back from a node's directory", certFile, keyFile)
 	}
 	// The suffix tells the CAs of different clusters apart in error messages.
 	return createAuthority(certFile, keyFile, name+" "+rand.Text()[:8], now)
@@ -161,7 +160,15 @@ func (a *Authority) IssueServer(hosts []string, now time.Time) (cert, key []byte
 
 // IssuePeer returns a PEM certificate and key that identify a node to other nodes. units are its organizational units.
 func (a *Authority) IssuePeer(node string, now time.Time, units ...string) (cert, key []byte, err error) {
-	subject := pkix.Name{CommonName: node, OrganizationalUnit: units, SerialNumber: now.UTC().Format(peer.IssueTimeLayout)}
+	return a.RenewPeer(node, now, now, units...)
+}
+
+// RenewPeer is like IssuePeer, but the certificate states that it was issued at firstIssued. A revocation of the
+// certificate that it replaces therefore covers it too.
+func (a *Authority) RenewPeer(node string, firstIssued, now time.Time, units ...string) (cert, key []byte, err error) {
+	subject := pkix.Name{
+		CommonName: node, OrganizationalUnit: units, SerialNumber: firstIssued.UTC().Format(peer.IssueTimeLayout),
+	}
 	return a.sign(&x509.Certificate{
 		Subject: subject, DNSNames: []string{node},
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},

@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/hex"
 	"fmt"
 	"net"
 	"slices"
@@ -179,6 +181,26 @@ func (s *Store) Findings() (problems, notices []string) {
 	}
 	// Several listeners can use the same files.
 	return slices.Compact(slices.Sorted(slices.Values(problems))), slices.Compact(slices.Sorted(slices.Values(notices)))
+}
+
+// Authorities returns a digest that is the same on all nodes that have received the same step of a CA's replacement.
+// It returns "" unless the node has the certificates of felix init, because others may rightly differ between nodes.
+func (s *Store) Authorities() string {
+	u := s.inUse.Load()
+	if u.peer == nil || u.peer.current.Load().Leaf.Subject.SerialNumber == "" {
+		return ""
+	}
+	signed := []*reloader{u.peer}
+	if len(u.listeners) > 0 && strings.HasPrefix(u.listeners[0].current.Load().Leaf.Issuer.CommonName, ServerCAName) {
+		signed = append(signed, u.listeners[0])
+	}
+	digest := sha256.New()
+	for _, f := range signed {
+		digest.Write(f.current.Load().Leaf.RawIssuer)
+	}
+	trusted, _ := ReadBundle(s.config.Cluster.CAFile) // Findings reports an error
+	digest.Write(EncodeBundle(trusted...))
+	return hex.EncodeToString(digest.Sum(nil)[:8])
 }
 
 // uncoveredAddresses describes the advertised Kafka addresses that the certificate lacks. The native address does not

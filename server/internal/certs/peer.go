@@ -34,6 +34,9 @@ func (s *Store) Peer() (*peer.Credentials, error) {
 		if err == nil && verifyPeerCert(&next, pool, c) == nil {
 			return nil
 		}
+		if verifyPeerCert(f.current.Load(), cas.current.Load(), c) != nil {
+			return nil // its CA has expired, so new CAs cannot make things worse
+		}
 		return verifyPeerCert(f.current.Load(), pool, c)
 	}
 	f.current.Store(&conf.Certificates[0])

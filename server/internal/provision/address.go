@@ -68,7 +68,7 @@ func (d Deployment) SetAddress(h Host) error {
 			return err
 		}
 	}
-	return d.Add([]Host{h})
+	return d.renew([]Host{h})
 }
 
 // movedAddress returns the value of a setting after its node has moved. An address that the operator has changed to

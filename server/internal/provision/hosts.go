@@ -1,6 +1,7 @@
 package provision
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -9,9 +10,11 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
+	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/datadir"
 )
@@ -113,7 +116,7 @@ func (d Deployment) Add(hosts []Host) error {
 				d.ConfigFile(h), h.bindAddr(httpPort))
 		}
 	}
-	if err := errors.Join(d.createAdminSecret(), writeFiles(d.Dir, own.files)); err != nil {
+	if err := errors.Join(d.createAdminSecret(), d.saveOwnCert(own)); err != nil {
 		return err
 	}
 	for _, h := range controllers {
@@ -134,23 +137,25 @@ func (d Deployment) Renew() ([]Host, error) {
 	if err != nil {
 		return nil, err
 	}
+	return hosts, d.renew(hosts)
+}
+
+func (d Deployment) renew(hosts []Host) error {
 	own, err := d.loadOwnCert(hosts)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	controllers, err := d.loadControllers()
 	if err != nil {
-		return nil, err
+		return err
 	}
-	if err := writeFiles(d.Dir, own.files); err != nil {
-		return nil, err
+	if err := d.saveOwnCert(own); err != nil {
+		return err
 	}
 	for _, h := range hosts {
-		if err := errors.Join(d.writeServerCert(h, own), d.writePeerCert(h)); err != nil {
-			return nil, err
-		}
+		err = errors.Join(err, d.writeServerCert(h, own), d.renewPeerCert(h))
 	}
-	return hosts, d.writeContext(controllers, own)
+	return errors.Join(err, d.writeContext(controllers, own))
 }
 
 // servesSchemas reports whether a host's configuration file enables the schema registry.
@@ -190,25 +195,57 @@ func (h Host) isSameNode(other Host) bool { return other.Node == h.Node }
 func (h Host) isAmong(hosts []Host) bool { return slices.ContainsFunc(hosts, h.isSameNode) }
 
 // writePeerCert writes a host's peer certificate, unless it is a standalone node.
-func (d Deployment) writePeerCert(h Host) error {
-	controllers, err := d.loadControllers()
+func (d Deployment) writePeerCert(h Host, controllers []Host, firstIssued time.Time) error {
 	switch {
-	case err != nil:
-		return err
 	case d.isStandalone(controllers):
 		return nil
 	case h.isAmong(controllers):
-		return issuePeerCert(d.Dir, h.Node)
+		return issuePeerCert(d.Dir, h.Node, firstIssued)
 	default:
-		return issuePeerCert(d.Dir, h.Node, peer.BrokerOnlyUnit)
+		return issuePeerCert(d.Dir, h.Node, firstIssued, peer.BrokerOnlyUnit)
 	}
+}
+
+// renewPeerCert replaces a host's peer certificate with one that has the same time of issue. The directory may be that
+// of a revoked node, which only naming it to Add may admit again.
+func (d Deployment) renewPeerCert(h Host) error {
+	controllers, err := d.loadControllers()
+	if err != nil || d.isStandalone(controllers) {
+		return err
+	}
+	chain, err := certs.ReadBundle(d.path(h.Node, peerCertFile))
+	if err != nil {
+		return fmt.Errorf("%w: if the node is in use, run felix init %s@%s; otherwise delete its directory",
+			err, h.Node, cmp.Or(h.Name, "HOST"))
+	}
+	return d.writePeerCert(h, controllers, peer.IssueTime(chain[0]))
+}
+
+// checkCAsExist returns an error if a CA is missing although a node has it. A new one would cut off that node or its
+// clients.
+func (d Deployment) checkCAsExist(own ownCert) error {
+	hosts, _ := d.Hosts() // none before the first run
+	for _, ca := range []CA{ServerCA, PeerCA} {
+		i := slices.IndexFunc(hosts, func(h Host) bool { return d.has(h.Node, ca.File()) })
+		if i < 0 || ca == ServerCA && own.files != nil {
+			continue
+		}
+		if !d.has(ca.File()) {
+			return fmt.Errorf("%s is missing: copy it back from %s", d.path(ca.File()), d.path(hosts[i].Node))
+		}
+		if !d.has(ca.keyFile()) {
+			return fmt.Errorf("%s is missing: restore it, or replace the CA with %s", d.path(ca.keyFile()),
+				d.Command(ca, d.NextStep(ca)))
+		}
+	}
+	return nil
 }
 
 func (d Deployment) addHost(h Host, controllers []Host, own ownCert) error {
 	if err := os.MkdirAll(d.path(h.Node), 0o700); err != nil {
 		return err
 	}
-	err := errors.Join(d.writeServerCert(h, own), d.writePeerCert(h))
+	err := errors.Join(d.writeServerCert(h, own), d.writePeerCert(h, controllers, time.Now()))
 	if h.isAmong(controllers) {
 		err = errors.Join(err, d.copyPostgresURL(h))
 	}

@@ -94,10 +94,23 @@ func (d Deployment) Warnings(hosts []Host) (warnings []string) {
 				issuer.Subject.CommonName, certs.FormatEnd(issuer), remedy))
 		}
 	}
+	warnings = append(warnings, d.MissingNodes()...)
 	for _, h := range hosts {
 		if configured := d.configuredHost(h); configured != "" && configured != h.Name {
 			warnings = append(warnings, fmt.Sprintf("%s still has the address %s. To change it, run felix init "+
 				"set-address %s@%s.", d.ConfigFile(h), configured, h.Node, h.Name))
+		}
+	}
+	return warnings
+}
+
+// MissingNodes returns a warning for each controller that has no directory, and so gets no new certificates.
+func (d Deployment) MissingNodes() (warnings []string) {
+	controllers, _ := d.loadControllers() // the directory may be that of one node
+	for _, h := range controllers {
+		if !d.has(h.Node) {
+			warnings = append(warnings, fmt.Sprintf("%s lists %s, which has no directory. If it is in use, run felix "+
+				"init %[2]s@%s.", d.path(controllersFile), h.Node, h.Name))
 		}
 	}
 	return warnings

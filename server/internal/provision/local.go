@@ -11,6 +11,7 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/ports"
@@ -53,7 +54,7 @@ func (l Local) ExistingNodes() int {
 // IssueCerts creates or renews the nodes' peer certificates.
 func (l Local) IssueCerts() error {
 	for i := range l.Nodes {
-		if err := issuePeerCert(l.certDir(), NodeID(i)); err != nil {
+		if err := issuePeerCert(l.certDir(), NodeID(i), time.Now()); err != nil {
 			return err
 		}
 	}

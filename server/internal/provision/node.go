@@ -34,8 +34,9 @@ func memberSettings(node, controllers, dataDir, certDir string) Settings {
 	}
 }
 
-// issuePeerCert writes a new peer certificate to <dir>/<node>. It creates the peer CA in dir if necessary.
-func issuePeerCert(dir, node string, units ...string) error {
+// issuePeerCert writes a new peer certificate to <dir>/<node>. It creates the peer CA in dir if necessary. firstIssued
+// is as for Authority.RenewPeer.
+func issuePeerCert(dir, node string, firstIssued time.Time, units ...string) error {
 	if err := os.MkdirAll(filepath.Join(dir, node), 0o700); err != nil {
 		return err
 	}
@@ -43,7 +44,7 @@ func issuePeerCert(dir, node string, units ...string) error {
 	if err != nil {
 		return err
 	}
-	cert, key, err := ca.IssuePeer(node, time.Now(), units...)
+	cert, key, err := ca.RenewPeer(node, firstIssued, time.Now(), units...)
 	if err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/felixlog/felix/internal/keypair"
 	"github.com/felixlog/felix/server/internal/certs"
 )
 
@@ -77,6 +78,12 @@ func (d Deployment) NextStep(ca CA) Step {
 	}
 }
 
+// HasExpired reports whether the CA that signs has expired.
+func (d Deployment) HasExpired(ca CA) bool {
+	bundle, err := certs.ReadBundle(d.path(ca.File()))
+	return err == nil && time.Now().After(bundle[0].NotAfter)
+}
+
 // ReplaceCA performs one step. It may be the next step, or the previous one again.
 func (d Deployment) ReplaceCA(ca CA, step Step) error {
 	hosts, err := d.Hosts()
@@ -100,7 +107,8 @@ func (d Deployment) ReplaceCA(ca CA, step Step) error {
 	case step == Retire && next == Add:
 		return nil // it was done, or nothing is being replaced
 	default:
-		return fmt.Errorf("nothing was changed, because the next step is %s", d.Command(ca, next))
+		return fmt.Errorf("nothing was changed: once every node has its current files, the next step is %s",
+			d.Command(ca, next))
 	}
 }
 
@@ -126,18 +134,15 @@ func (d Deployment) switchCA(ca CA, hosts []Host) error {
 			return err
 		}
 	}
+	var err error
 	for _, h := range hosts {
-		var err error
 		if ca == ServerCA {
-			err = d.writeServerCert(h, ownCert{})
+			err = errors.Join(err, d.writeServerCert(h, ownCert{}))
 		} else {
-			err = d.writePeerCert(h)
-		}
-		if err != nil {
-			return err
+			err = errors.Join(err, d.renewPeerCert(h))
 		}
 	}
-	return nil
+	return err
 }
 
 // activateNewCA makes the new CA the one that signs.
@@ -168,6 +173,10 @@ func (d Deployment) activateNewCA(ca CA, hosts []Host) error {
 		if err := os.Rename(d.path(newKey), d.path(ca.keyFile())); err != nil {
 			return err
 		}
+	}
+	if _, err := keypair.Load(newCert, d.path(ca.keyFile())); err != nil {
+		return fmt.Errorf("%s is missing: restore it, or delete %s and repeat %s", d.path(newKey), newCert,
+			d.Command(ca, Add))
 	}
 	old := slices.DeleteFunc(bundle, next[0].Equal)
 	// Earlier releases of felix init sign with the first certificate of the file.

@@ -3,6 +3,7 @@ package provision
 import (
 	"bytes"
 	"crypto/x509"
+	"errors"
 	"io/fs"
 	"maps"
 	"os"
@@ -12,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/server/internal/certs"
 )
 
@@ -152,4 +154,45 @@ func TestCAThatEndsBeforeItsCertificatesIsAWarning(t *testing.T) {
 	if got := d.Warnings(threeHosts); len(got) != 1 || !strings.Contains(got[0], "replace-ca peer add") {
 		t.Errorf("got %q", got)
 	}
+}
+
+func TestOnlyNamingANodeGivesItALaterTimeOfIssue(t *testing.T) {
+	d, broker := newDeployment(t), Host{"broker", "10.0.0.44"}
+	issued := func() time.Time {
+		chain, err := certs.ReadBundle(d.path(broker.Node, peerCertFile))
+		check(t, err)
+		return peer.IssueTime(chain[0])
+	}
+	revoked := time.Now().Add(-time.Hour).Truncate(time.Second)
+	check(t, issuePeerCert(d.Dir, broker.Node, revoked, peer.BrokerOnlyUnit))
+	_, err := d.Renew()
+	check(t, errors.Join(err, d.ReplaceCA(PeerCA, Add), d.ReplaceCA(PeerCA, Switch), d.SetAddress(broker)))
+	if !issued().Equal(revoked) {
+		t.Errorf("a revoked node has got a certificate of %v", issued())
+	}
+	check(t, d.Add([]Host{broker}))
+	if !issued().After(revoked) {
+		t.Error("the node cannot be admitted again")
+	}
+}
+
+func TestMissingCAIsNeverCreatedAgain(t *testing.T) {
+	for _, ca := range []CA{ServerCA, PeerCA} {
+		d := newDeployment(t)
+		check(t, errors.Join(os.Remove(d.path(ca.File())), os.Remove(d.path(ca.keyFile()))))
+		before := snapshot(t, d)
+		if _, err := d.Renew(); err == nil || d.Add(threeHosts) == nil || !maps.Equal(before, snapshot(t, d)) {
+			t.Errorf("%s: got %v, want an error and no change", ca.Name, err)
+		}
+	}
+}
+
+func TestSwitchWithoutTheNewKeyFails(t *testing.T) {
+	d := newDeployment(t)
+	check(t, errors.Join(d.ReplaceCA(PeerCA, Add), os.Remove(d.path("peer-ca.new.key"))))
+	if err := d.ReplaceCA(PeerCA, Switch); err == nil {
+		t.Fatal("the old key was taken for the new one")
+	}
+	check(t, os.Remove(d.path("peer-ca.new.pem")))
+	check(t, errors.Join(d.ReplaceCA(PeerCA, Add), d.ReplaceCA(PeerCA, Switch), d.ReplaceCA(PeerCA, Retire)))
 }

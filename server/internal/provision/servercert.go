@@ -26,15 +26,16 @@ type ownCert struct {
 	serverName string            // a DNS name for which the certificate is valid
 }
 
-// loadOwnCert reads the operator's certificate, or the copy from an earlier run, and checks that it suits hosts.
+// loadOwnCert reads the operator's certificate, or the copy from an earlier run, and checks that it suits hosts. It
+// also checks that the CAs for all other certificates exist.
 func (d Deployment) loadOwnCert(hosts []Host) (own ownCert, err error) {
 	paths := map[string]string{serverCertFile: d.CertFile, serverKeyFile: d.KeyFile, caFile: d.CAFile}
 	if d.CertFile == "" && !d.has(serverCertFile) {
-		return own, nil
+		return own, d.checkCAsExist(own)
 	}
 	own.files = map[string][]byte{}
 	for name, path := range paths {
-		if path == "" && d.has(name) {
+		if path == "" && d.has(serverCertFile) && d.has(name) { // otherwise ca.pem is the generated CA
 			path = d.path(name)
 		}
 		if path == "" {
@@ -53,7 +54,19 @@ func (d Deployment) loadOwnCert(hosts []Host) (own ownCert, err error) {
 	if own.serverName, err = own.verify(names); err != nil {
 		return own, fmt.Errorf("check --tls-cert, --tls-key and --tls-ca: %w", err)
 	}
-	return own, nil
+	return own, d.checkCAsExist(own)
+}
+
+// saveOwnCert keeps the operator's certificate for later runs. If it replaces generated ones, their CA is set aside.
+func (d Deployment) saveOwnCert(own ownCert) error {
+	if own.files != nil && !d.has(serverCertFile) && d.has(ServerCA.keyFile()) {
+		for _, name := range []string{ServerCA.newBase() + ".pem", ServerCA.oldFile(), caFile, ServerCA.keyFile()} {
+			if err := d.setAside(name); err != nil {
+				return err
+			}
+		}
+	}
+	return writeFiles(d.Dir, own.files)
 }
 
 // verify applies the checks that clients of each name will make, and returns the server name for native clients.

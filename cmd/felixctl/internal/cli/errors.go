@@ -120,8 +120,8 @@ func IsUnknownAuthority(err error) bool {
 	return errors.As(err, new(*tls.CertificateVerificationError)) && !hasOtherCause
 }
 
-// ExpiredCertificateError returns an error with a remedy if err means that the certificate of the server at addr, or its
-// CA, is not valid at this time. Otherwise it returns nil.
+// ExpiredCertificateError returns an error with a remedy if err means that the certificate of the server at addr, or
+// its CA, is not valid at this time. Otherwise it returns nil.
 func ExpiredCertificateError(addr string, err error) error {
 	invalid, ok := errors.AsType[x509.CertificateInvalidError](err)
 	if !ok || invalid.Reason != x509.Expired {

@@ -1732,6 +1732,7 @@ type NodeReport struct {
 	StalledMoves     []*ShardID             `protobuf:"bytes,10,rep,name=stalled_moves,json=stalledMoves" json:"stalled_moves,omitempty"`
 	DiskFull         *bool                  `protobuf:"varint,11,opt,name=disk_full,json=diskFull" json:"disk_full,omitempty"`
 	Notices          []string               `protobuf:"bytes,12,rep,name=notices" json:"notices,omitempty"`
+	Authorities      *string                `protobuf:"bytes,13,opt,name=authorities" json:"authorities,omitempty"`
 	CatchingUp       *bool                  `protobuf:"varint,200,opt,name=catching_up,json=catchingUp" json:"catching_up,omitempty"`
 	StopRequested    *bool                  `protobuf:"varint,201,opt,name=stop_requested,json=stopRequested" json:"stop_requested,omitempty"`
 	Stopping         *bool                  `protobuf:"varint,202,opt,name=stopping" json:"stopping,omitempty"`
@@ -1856,6 +1857,13 @@ func (x *NodeReport) GetNotices() []string {
 		return x.Notices
 	}
 	return nil
+}
+
+func (x *NodeReport) GetAuthorities() string {
+	if x != nil && x.Authorities != nil {
+		return *x.Authorities
+	}
+	return ""
 }
 
 func (x *NodeReport) GetCatchingUp() bool {
@@ -17030,7 +17038,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"used_bytes\x18\x05 \x01(\x03R\tusedBytes\x12\x1f\n" +
 	"\vlimit_bytes\x18\x06 \x01(\x03R\n" +
 	"limitBytes\x12\x1a\n" +
-	"\brejected\x18\a \x01(\bR\brejected\"\xfc\x05\n" +
+	"\brejected\x18\a \x01(\bR\brejected\"\x9e\x06\n" +
 	"\n" +
 	"NodeReport\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1e\n" +
@@ -17050,6 +17058,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	" \x03(\v2\x12.felix.rpc.ShardIDR\fstalledMoves\x12\x1b\n" +
 	"\tdisk_full\x18\v \x01(\bR\bdiskFull\x12\x18\n" +
 	"\anotices\x18\f \x03(\tR\anotices\x12 \n" +
+	"\vauthorities\x18\r \x01(\tR\vauthorities\x12 \n" +
 	"\vcatching_up\x18\xc8\x01 \x01(\bR\n" +
 	"catchingUp\x12&\n" +
 	"\x0estop_requested\x18\xc9\x01 \x01(\bR\rstopRequested\x12\x1b\n" +
