@@ -5,7 +5,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"iter"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 	"unicode/utf8"
@@ -21,6 +24,11 @@ type WatchOptions struct {
 	Prefix bool
 	// Current delivers the current values before any changes.
 	Current bool
+	// Position, if not empty, continues an earlier watch of the same key or prefix; see CacheEvent.Position. Current is
+	// then ignored, and the changes since that position can arrive after CacheReady. If a shard cannot continue, the
+	// watch reports CacheReset and its current values. A position that is damaged or belongs to another watch causes
+	// ErrInvalidPosition.
+	Position Position
 }
 
 // CacheEventKind is the type of a CacheEvent.
@@ -33,8 +41,9 @@ const (
 	CacheDelete CacheEventKind = "delete"
 	// CacheReady is delivered once, when the watch covers all shards and has delivered any current values.
 	CacheReady CacheEventKind = "ready"
-	// CacheReset means that the watch could not resume where it was interrupted, because changes were compacted
-	// or the server has lost some. Discard the keys received from Shard; its current values follow.
+	// CacheReset means that the watch could not resume where it was interrupted, because changes were compacted,
+	// the server has lost some, or the cache was recreated. Discard the keys received from Shard; its current
+	// values follow.
 	CacheReset CacheEventKind = "reset"
 )
 
@@ -47,6 +56,56 @@ type CacheEvent struct {
 	Offset  int64     // position in the shard
 	Version int64     // for a put, the version to pass to PutIf or DeleteIf
 	Expires time.Time // zero if the value never expires
+
+	progress *watchProgress
+}
+
+// Position returns the position after this event, for use as WatchOptions.Position. A program that stores it must also
+// store each key's Shard, to be able to handle a CacheReset.
+func (e CacheEvent) Position() Position {
+	if e.progress == nil {
+		return ""
+	}
+	return savedPosition{Scope: e.progress.scope, Shards: e.progress.shards()}.encode()
+}
+
+// watchProgress is the immutable position of a watch: base with a list of changes. Sharing base keeps the cost of an
+// event independent of the number of shards.
+type watchProgress struct {
+	scope string
+	base  map[uint32]shardPosition
+
+	previous *watchProgress // nil if there are no changes
+	changes  int
+	shard    uint32
+	position shardPosition
+}
+
+// shards returns the position of each shard in a new map.
+func (p *watchProgress) shards() map[uint32]shardPosition {
+	if p.previous == nil {
+		return maps.Clone(p.base)
+	}
+	shards := p.previous.shards()
+	shards[p.shard] = p.position
+	return shards
+}
+
+// with returns the progress after a shard has reached a position.
+func (p *watchProgress) with(shard uint32, position shardPosition) *watchProgress {
+	if p.changes >= len(p.base) {
+		p = &watchProgress{scope: p.scope, base: p.shards()}
+	}
+	return &watchProgress{
+		scope: p.scope, base: p.base, previous: p, changes: p.changes + 1, shard: shard, position: position,
+	}
+}
+
+// shardUpdate is an event of a shardWatch and its position afterwards. The event has no Kind if only the position has
+// changed.
+type shardUpdate struct {
+	event    CacheEvent
+	position shardPosition
 }
 
 // rewatchDelay is the pause before an interrupted watch is resumed.
@@ -62,30 +121,77 @@ func (c *Cache) Watch(ctx context.Context, key string, opts WatchOptions) iter.S
 		ctx, fail := context.WithCancelCause(ctx)
 		defer fail(nil)
 		defer context.AfterFunc(c.c.ctx, func() { fail(ErrClosed) })()
-		requests, err := c.watchRequests(ctx, key, opts)
-		if err != nil {
-			fail(err)
+		scope := c.watchScope(key, opts.Prefix)
+		saved, err := opts.Position.decode(scope)
+		var requests []wire.CacheWatch
+		if err == nil {
+			requests, err = c.watchRequests(ctx, key, opts)
 		}
-		events := make(chan CacheEvent)
+		if err != nil {
+			yield(CacheEvent{}, err)
+			return
+		}
+		updates, shards := make(chan shardUpdate), map[uint32]shardPosition{}
 		for _, request := range requests {
-			w := &shardWatch{c: c.c, request: request, events: events}
+			w := &shardWatch{c: c.c, request: request, updates: updates}
+			if saved != nil {
+				w.resumeFrom(saved)
+			}
+			shards[request.Shard.Value] = w.position()
 			wg.Go(func() { fail(w.run(ctx)) })
 		}
-		for starting := len(requests); ; {
+		progress, ok := resetRemovedShards(scope, saved, shards, yield)
+		for starting := len(requests); ok; {
 			select {
 			case <-ctx.Done():
 				yield(CacheEvent{}, context.Cause(ctx))
 				return
-			case e := <-events:
+			case u := <-updates:
+				e := u.event
+				progress = progress.with(e.Shard, u.position)
 				if e.Kind == CacheReady {
 					starting--
 				}
-				if (e.Kind != CacheReady || starting == 0) && !yield(e, nil) {
-					return
-				}
+				isInternal := e.Kind == "" || e.Kind == CacheReady && starting > 0
+				e.progress = progress
+				ok = isInternal || yield(e, nil)
 			}
 		}
 	}
+}
+
+// watchScope returns the scope of a watch's position.
+func (c *Cache) watchScope(key string, prefix bool) string {
+	kind := "key"
+	if prefix {
+		kind = "prefix"
+	}
+	return fmt.Sprintf("%s %q of cache %s/%s of tenant %s", kind, key, c.scope.Namespace, c.scope.Cache, c.scope.TenantID)
+}
+
+// resetRemovedShards yields a CacheReset for each saved shard that is not watched, which means that the cache was
+// recreated with other shards. It returns the progress afterwards, and false if the loop has ended.
+func resetRemovedShards(
+	scope string, saved, watched map[uint32]shardPosition, yield func(CacheEvent, error) bool,
+) (*watchProgress, bool) {
+	// A removed shard stays in the position until its reset, in case the program stops in between.
+	remaining := maps.Clone(watched)
+	for shard := range saved {
+		if _, ok := watched[shard]; !ok {
+			remaining[shard] = shardPosition{Next: NoOffset}
+		}
+	}
+	for _, shard := range slices.Sorted(maps.Keys(remaining)) {
+		if _, ok := watched[shard]; ok {
+			continue
+		}
+		delete(remaining, shard)
+		progress := &watchProgress{scope: scope, base: maps.Clone(remaining)}
+		if !yield(CacheEvent{Kind: CacheReset, Shard: shard, progress: progress}, nil) {
+			return nil, false
+		}
+	}
+	return &watchProgress{scope: scope, base: watched}, true
 }
 
 // watchRequests returns one request for each shard that can hold a matching key.
@@ -114,9 +220,33 @@ func (c *Cache) watchRequests(ctx context.Context, key string, opts WatchOptions
 type shardWatch struct {
 	c              *Client
 	request        wire.CacheWatch // resumes after the last delivered event
-	events         chan<- CacheEvent
+	updates        chan<- shardUpdate
 	started, ready bool
+	cacheID        string // of the cache that request's offset belongs to; empty if unknown
 	leaderHint     string // address from the last redirect; used for one attempt
+}
+
+// resumeFrom continues as if the saved watch had just been interrupted.
+func (w *shardWatch) resumeFrom(saved map[uint32]shardPosition) {
+	w.started = true
+	p, ok := saved[w.request.Shard.Value]
+	if !ok || p.Next == NoOffset {
+		w.restart()
+		return
+	}
+	w.request.FromOffset, w.request.Retained = wire.Some(uint64(p.Next)), false
+	w.request.History.Value, w.cacheID = p.History, p.ID
+}
+
+// restart makes the next attempt begin with a CacheReset and the current values.
+func (w *shardWatch) restart() { w.request.FromOffset, w.request.Retained = wire.Opt[uint64]{}, true }
+
+// position returns the position after the last event. There is no offset until all current values have been delivered.
+func (w *shardWatch) position() shardPosition {
+	if !w.request.FromOffset.Set {
+		return shardPosition{Next: NoOffset}
+	}
+	return shardPosition{Next: clampInt64(w.request.FromOffset.Value), History: w.request.History.Value, ID: w.cacheID}
 }
 
 func (w *shardWatch) run(ctx context.Context) error {
@@ -165,23 +295,28 @@ func (w *shardWatch) follow(ctx context.Context) error {
 	}
 	if q == nil {
 		cn.cancelAwait(id, streams)
-		if cursor, ok := errors.AsType[*CursorError](err); ok && cursor.Reason == string(wire.CursorDiverged) {
+		if _, lost := errors.AsType[*CursorError](err); lost && w.request.FromOffset.Set {
 			// Lost changes cannot be undone one by one, so start again from the current values.
-			w.request.FromOffset, w.request.Retained = wire.Opt[uint64]{}, true
+			w.restart()
 			return nil
 		}
 		return err
 	}
 	defer q.CancelRead(noError)
 	defer context.AfterFunc(ctx, func() { q.CancelRead(noError) })()
-	if started.Resnapshot { // ask again, because only a retained watch says where its snapshot ends
-		w.request.FromOffset, w.request.Retained = wire.Opt[uint64]{}, true
+	recreated := w.cacheID != "" && started.CacheID != "" && started.CacheID != w.cacheID
+	// Ask again, because only a retained watch says where its snapshot ends.
+	if started.Resnapshot || recreated && w.request.FromOffset.Set {
+		w.restart()
 		return nil
 	}
 	if w.started && w.request.Retained {
 		w.emit(ctx, CacheEvent{Kind: CacheReset})
 	}
 	w.started, w.request.History.Value = true, started.History
+	if w.request.Retained || started.CacheID != "" { // a server of an earlier release sends none
+		w.cacheID = started.CacheID
+	}
 	return w.receive(ctx, &requestStream{cn: cn, in: bufio.NewReader(q)}, started)
 }
 
@@ -190,10 +325,11 @@ func (w *shardWatch) receive(ctx context.Context, in *requestStream, started *wi
 	for n := uint64(0); ; n++ {
 		if n == started.RetainedCount.Value {
 			w.request.Retained, w.request.FromOffset = false, wire.Some(w.request.FromOffset.Or(started.ResumeOffset))
+			var e CacheEvent
 			if !w.ready {
-				w.ready = true
-				w.emit(ctx, CacheEvent{Kind: CacheReady})
+				w.ready, e.Kind = true, CacheReady
 			}
+			w.emit(ctx, e)
 		}
 		m, err := w.readMessage(ctx, in)
 		if _, failed := m.(*wire.Error); failed {
@@ -215,10 +351,10 @@ func (w *shardWatch) receive(ctx context.Context, in *requestStream, started *wi
 		if change.ExpiresAtMillis != 0 {
 			e.Expires = time.UnixMilli(clampInt64(change.ExpiresAtMillis))
 		}
-		w.emit(ctx, e)
 		if !w.request.Retained {
 			w.request.FromOffset = wire.Some(change.Offset + 1)
 		}
+		w.emit(ctx, e)
 	}
 }
 
@@ -240,7 +376,7 @@ func (w *shardWatch) emit(ctx context.Context, e CacheEvent) {
 	}
 	e.Shard = w.request.Shard.Value
 	select {
-	case w.events <- e:
+	case w.updates <- shardUpdate{e, w.position()}:
 	case <-ctx.Done():
 	}
 }

@@ -154,7 +154,8 @@ type Change struct {
 // Commit is an event about an entity, together with the changes it makes to that entity's key-value state.
 type Commit struct {
 	// EntityKey identifies the entity and becomes the record's key. It selects the shard by NativeHash, whatever the
-	// stream's partitioner; see Client.EntityShardOf.
+	// stream's partitioner; see Client.EntityShardOf. A published record with this key goes to the same shard only if
+	// the topic was created with the routing "modulo" or "jump_hash".
 	EntityKey []byte
 	// Event is the record value delivered to subscribers.
 	Event []byte
@@ -169,6 +170,9 @@ type Commit struct {
 
 // Commit atomically writes an event and its state changes as one record of a durable stream. The returned offset
 // becomes the version of each changed key.
+//
+// State is stored only in these records, so it disappears when the topic's retention deletes the commit that wrote it,
+// by default after seven days. To keep it, set the topic's retention.ms to -1.
 //
 // Commit never retries a request that may have been applied. It returns the same errors as PublishIf.
 func (c *Client) Commit(ctx context.Context, s Stream, commit Commit) (Ack, error) {
@@ -221,7 +225,7 @@ func (c *Client) Commit(ctx context.Context, s Stream, commit Commit) (Ack, erro
 
 // State is the value and version of one key of an entity's state.
 type State struct {
-	// Value is nil if the key was never written, or was deleted.
+	// Value is nil if the key was never written, was deleted, or has outlived the retention.
 	Value []byte
 	// Version is the offset of the commit that wrote the value, or NoOffset.
 	Version int64
@@ -229,7 +233,8 @@ type State struct {
 	AsOf int64
 }
 
-// State returns one key of an entity's state, as written by Commit.
+// State returns one key of an entity's state, as written by Commit. A key is absent once retention has deleted that
+// commit.
 //
 // Errors include ErrNotFound, ErrForbidden, and ErrInvalidRequest for an ephemeral stream.
 func (c *Client) State(ctx context.Context, s Stream, entityKey []byte, key string) (State, error) {

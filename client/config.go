@@ -33,7 +33,8 @@ type Config struct {
 	// development mode writes its CA to <data-dir>/dev/ca.pem.
 	CAFile  string
 	RootCAs *x509.CertPool
-	// ServerName is the DNS name that every server's certificate must have. Default: "localhost".
+	// ServerName, if set, is the DNS name that every server's certificate must have. By default, a certificate must be
+	// valid for the host that was dialed, or for "localhost".
 	ServerName string
 	// Certificates are the client certificates for mutual TLS.
 	Certificates []tls.Certificate
@@ -73,7 +74,6 @@ type Config struct {
 
 func (c Config) withDefaults() Config {
 	c.Tenant = cmp.Or(c.Tenant, "default")
-	c.ServerName = cmp.Or(c.ServerName, "localhost")
 	c.Transport = cmp.Or(c.Transport, TransportAuto)
 	c.Connections = cmp.Or(c.Connections, 1)
 	c.SubscriptionsPerConnection = cmp.Or(c.SubscriptionsPerConnection, 64)
@@ -126,6 +126,33 @@ func (c *Config) tlsConfig() (*tls.Config, error) {
 		RootCAs: roots, ServerName: c.ServerName, Certificates: c.Certificates, NextProtos: []string{alpnProtocol},
 		MinVersion: tls.VersionTLS13,
 	}, nil
+}
+
+// tlsFor returns the TLS configuration for connections to host.
+func (c *Client) tlsFor(host string) *tls.Config {
+	if c.tls.ServerName != "" {
+		return c.tls
+	}
+	// Nodes redirect to IP addresses that their certificates may lack, so generated ones are all valid for localhost.
+	const sharedName = "localhost"
+	conf := c.tls.Clone()
+	conf.ServerName = sharedName
+	conf.InsecureSkipVerify = true //nolint:gosec // crypto/tls accepts only one name, so VerifyConnection replaces it
+	conf.VerifyConnection = func(state tls.ConnectionState) error {
+		chain := state.PeerCertificates // never empty for a client
+		opts := x509.VerifyOptions{Roots: conf.RootCAs, Intermediates: x509.NewCertPool(), DNSName: host}
+		if chain[0].VerifyHostname(sharedName) == nil {
+			opts.DNSName = sharedName
+		}
+		for _, cert := range chain[1:] {
+			opts.Intermediates.AddCert(cert)
+		}
+		if _, err := chain[0].Verify(opts); err != nil {
+			return &tls.CertificateVerificationError{UnverifiedCertificates: chain, Err: err}
+		}
+		return nil
+	}
+	return conf
 }
 
 // quicConfig builds the QUIC configuration. The connection window starts at its full size, because unread event

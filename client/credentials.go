@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -57,7 +58,7 @@ func NewRenewingToken(c Credentials) (*RenewingToken, error) {
 	if len(c.URLs) == 0 || c.User == "" || c.Secret == nil {
 		return nil, errors.New("felix: Credentials requires URLs, User and Secret")
 	}
-	c.Tenant, c.Audience = cmp.Or(c.Tenant, "default"), cmp.Or(c.Audience, "felix-broker")
+	c.Tenant, c.Audience = cmp.Or(c.Tenant, "default"), cmp.Or(c.Audience, audienceBroker)
 	if c.HTTPClient == nil {
 		var err error
 		if c.HTTPClient, err = newHTTPClient(c.CAFile); err != nil {
@@ -68,8 +69,8 @@ func NewRenewingToken(c Credentials) (*RenewingToken, error) {
 }
 
 // newHTTPClient returns a client for the REST API that follows no redirect and keeps no idle connection.
-func newHTTPClient(caFile string) (*http.Client, error) {
-	conf, err := (&Config{CAFile: caFile}).tlsConfig()
+func newHTTPClient(caFile string, certificates ...tls.Certificate) (*http.Client, error) {
+	conf, err := (&Config{CAFile: caFile, Certificates: certificates}).tlsConfig()
 	if err != nil {
 		return nil, err
 	}

@@ -1,17 +1,12 @@
 // Package client is the Go client for Felix's native protocol over QUIC or TCP. It publishes to streams,
-// subscribes to them, reads ranges of records and inspects servers. An [Admin] creates, describes and deletes
-// topics and caches.
+// subscribes to them, reads ranges of records and inspects servers. An [Admin] manages topics and caches.
 //
 // # Getting started
 //
-// [Connect] returns a [Client] that a whole program can share. A [Publisher] writes to one stream, and a
-// [Subscription] reads one.
+// [Open] connects to the same server as felixctl, and [Connect] to one that the program configures itself. Both return
+// a [Client] that a whole program can share. A [Publisher] writes to one stream, and a [Subscription] reads one.
 //
-//	c, err := client.Connect(ctx, client.Config{
-//		Addrs:  []string{"127.0.0.1:5000"},
-//		CAFile: "data/dev/ca.pem",
-//		Token:  client.TokenFile("data/dev/token"),
-//	})
+//	c, admin, err := client.Open(ctx, client.OpenOptions{})
 //	...
 //	defer c.Close()
 //
@@ -40,7 +35,8 @@
 // A subscription to a durable stream resumes automatically after a lost connection, a server restart or a leader
 // change, without gaps or duplicates. If it cannot, it returns an error such as [CursorError] or [ErrReplaced]. If
 // the server has lost records, it reports a [TruncatedError] and continues where the histories diverge. An ephemeral
-// stream has no offsets, so its subscription reports a [GapError] and continues with new records.
+// stream has no offsets, so its subscription reports a [GapError] and continues with new records. To continue in
+// another process, store a [Position].
 //
 // Blocking calls take a context, and PublisherOptions.DeliveryTimeout limits the wait of every enqueued record. The
 // client detects a dead server within Config.IdleTimeout and reconnects with exponential backoff. In a cluster,

@@ -178,7 +178,7 @@ func (e *CursorError) Error() string {
 }
 
 // LaggedError reports that a subscriber to a durable stream overflowed its queue on the server. No events are lost:
-// the next call resumes from ResumeFrom by reading the log.
+// the next call resumes from ResumeFrom by reading the log. It is returned only with SubscribeOptions.ReportLag.
 type LaggedError struct {
 	Shard uint32
 	// ResumeFrom is the offset of the next event that will be delivered.

@@ -1,7 +1,9 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"net"
 	"strconv"
@@ -43,6 +45,12 @@ type link struct {
 	release func() // frees the socket after q has closed
 }
 
+// target is a server to dial.
+type target struct {
+	remotes []*net.UDPAddr // all addresses of its host
+	tls     *tls.Config
+}
+
 // openLink connects to addr with the configured transport. ctx must have a deadline.
 func (c *Client) openLink(ctx context.Context, addr string, role connRole) (link, error) {
 	ctx = network.With(ctx, network.From(c.ctx))
@@ -53,17 +61,19 @@ func (c *Client) openLink(ctx context.Context, addr string, role connRole) (link
 		}
 		return link{}, err
 	}
+	host, _, _ := net.SplitHostPort(addr)
+	to := target{remotes: remotes, tls: c.tlsFor(cmp.Or(host, "localhost"))} // an empty name would skip the check
 	if role == roleCache {
-		return c.dialEach(ctx, remotes, true)
+		return c.dialEach(ctx, to, true)
 	}
 	if c.cfg.Transport != TransportAuto {
-		return c.dialEach(ctx, remotes, c.cfg.Transport == TransportTCP)
+		return c.dialEach(ctx, to, c.cfg.Transport == TransportTCP)
 	}
 	until := c.preferTCPUntil.Load()
 	preferTCP := until != nil && time.Now().Before(*until)
-	l, err := c.raceTransports(ctx, remotes, preferTCP)
+	l, err := c.raceTransports(ctx, to, preferTCP)
 	if err == nil && l.tcp && !preferTCP {
-		l = c.retryQUIC(ctx, l)
+		l = c.retryQUIC(ctx, l, to.tls)
 	}
 	switch {
 	case err != nil:
@@ -77,11 +87,11 @@ func (c *Client) openLink(ctx context.Context, addr string, role connRole) (link
 
 // retryQUIC replaces a TCP link if its server responds to a new QUIC handshake. TCP may have won only because the
 // server started after the first QUIC packets were sent.
-func (c *Client) retryQUIC(ctx context.Context, tcp link) link {
+func (c *Client) retryQUIC(ctx context.Context, tcp link, conf *tls.Config) link {
 	ctx, cancel := context.WithTimeout(ctx, fallbackDelay)
 	defer cancel()
 	remote, _ := tcp.q.RemoteAddr().(*net.TCPAddr)
-	l, err := c.dialQUIC(ctx, net.UDPAddrFromAddrPort(remote.AddrPort()))
+	l, err := c.dialQUIC(ctx, net.UDPAddrFromAddrPort(remote.AddrPort()), conf)
 	if err != nil {
 		return tcp
 	}
@@ -91,7 +101,7 @@ func (c *Client) retryQUIC(ctx context.Context, tcp link) link {
 
 // raceTransports starts the second transport when the first has failed or has used its head start. A rejection over
 // QUIC is final. A failure over TCP is not, because another program may own that port.
-func (c *Client) raceTransports(ctx context.Context, remotes []*net.UDPAddr, tcpFirst bool) (link, error) {
+func (c *Client) raceTransports(ctx context.Context, to target, tcpFirst bool) (link, error) {
 	type result struct {
 		link
 		err error
@@ -115,7 +125,7 @@ func (c *Client) raceTransports(ctx context.Context, remotes []*net.UDPAddr, tcp
 			tcp := order[0]
 			order, pending, headStart = order[1:], pending+1, time.After(fallbackDelay)
 			dials.Go(func() {
-				l, err := c.dialEach(ctx, remotes, tcp)
+				l, err := c.dialEach(ctx, to, tcp)
 				results <- result{l, err}
 			})
 		}
@@ -125,12 +135,41 @@ func (c *Client) raceTransports(ctx context.Context, remotes []*net.UDPAddr, tcp
 			if pending--; r.err == nil || !r.tcp && !isUnreachable(r.err) {
 				return r.link, r.err
 			}
+			if r.tcp && errors.Is(r.err, network.ErrRefused) && refusesUDP(ctx, to.remotes) {
+				return link{}, r.err
+			}
 			if err == nil || !isUnreachable(r.err) || !r.tcp && isUnreachable(err) {
 				err = r.err // the most informative error: a server's, and otherwise QUIC's
 			}
 		}
 	}
 	return link{}, err
+}
+
+// refusesUDP reports whether every address rejects a datagram with an ICMP error. QUIC cannot see that error, because
+// its socket is not connected, and would wait for its timeout.
+func refusesUDP(ctx context.Context, remotes []*net.UDPAddr) bool {
+	if network.From(ctx) != nil {
+		return false // a simulated network has no ICMP
+	}
+	for _, remote := range remotes {
+		conn, err := net.DialUDP("udp", nil, remote)
+		if err != nil {
+			continue // QUIC cannot reach it either, as with an IPv6 address on an IPv4 host
+		}
+		stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
+		_ = conn.SetDeadline(time.Now().Add(fallbackDelay))
+		probe := []byte{0} // too short for a server to respond
+		if _, err = conn.Write(probe); err == nil {
+			_, err = conn.Read(probe)
+		}
+		stop()
+		_ = conn.Close()
+		if !errors.Is(err, network.ErrRefused) {
+			return false
+		}
+	}
+	return true
 }
 
 // isUnreachable reports whether a dial failed without a response from a server.
@@ -146,15 +185,16 @@ func isUnreachable(err error) bool {
 }
 
 // dialEach tries each address with an equal share of the remaining time.
-func (c *Client) dialEach(ctx context.Context, remotes []*net.UDPAddr, tcp bool) (l link, err error) {
+func (c *Client) dialEach(ctx context.Context, to target, tcp bool) (l link, err error) {
 	dial := c.dialQUIC
 	if tcp {
 		dial = c.dialTCP
 	}
 	deadline, _ := ctx.Deadline()
-	for i, remote := range remotes {
-		part, cancel := context.WithTimeoutCause(ctx, time.Until(deadline)/time.Duration(len(remotes)-i), errDialTimeout)
-		next, nextErr := dial(part, remote)
+	for i, remote := range to.remotes {
+		share := time.Until(deadline) / time.Duration(len(to.remotes)-i)
+		part, cancel := context.WithTimeoutCause(ctx, share, errDialTimeout)
+		next, nextErr := dial(part, remote, to.tls)
 		if nextErr != nil && part.Err() != nil {
 			nextErr = context.Cause(part)
 		}
@@ -169,16 +209,16 @@ func (c *Client) dialEach(ctx context.Context, remotes []*net.UDPAddr, tcp bool)
 	return link{tcp: tcp}, err
 }
 
-func (c *Client) dialTCP(ctx context.Context, remote *net.UDPAddr) (link, error) {
+func (c *Client) dialTCP(ctx context.Context, remote *net.UDPAddr, conf *tls.Config) (link, error) {
 	q, err := transport.DialTCP(ctx, remote.String(), transport.TCPOptions{
-		TLS: c.tls, IdleTimeout: c.cfg.IdleTimeout, HandshakeTimeout: c.cfg.DialTimeout,
+		TLS: conf, IdleTimeout: c.cfg.IdleTimeout, HandshakeTimeout: c.cfg.DialTimeout,
 		MaxStreams: int(c.quic.MaxIncomingUniStreams), ReceiveBufferBytes: c.cfg.StreamWindowBytes,
 	})
 	return link{q: q, tcp: true, release: func() {}}, err
 }
 
 // dialQUIC gives each connection its own UDP socket, so that connections receive in parallel.
-func (c *Client) dialQUIC(ctx context.Context, remote *net.UDPAddr) (link, error) {
+func (c *Client) dialQUIC(ctx context.Context, remote *net.UDPAddr, conf *tls.Config) (link, error) {
 	socket, err := network.BinderOr(ctx, &net.ListenConfig{}).ListenPacket(ctx, "udp", ":0")
 	if err != nil {
 		return link{}, err
@@ -189,7 +229,7 @@ func (c *Client) dialQUIC(ctx context.Context, remote *net.UDPAddr) (link, error
 	}
 	endpoint := &quic.Transport{Conn: packets}
 	release := func() { _, _ = endpoint.Close(), socket.Close() }
-	q, err := endpoint.Dial(ctx, remote, c.tls, c.quic)
+	q, err := endpoint.Dial(ctx, remote, conf, c.quic)
 	if err != nil {
 		release()
 		return link{}, err

@@ -65,6 +65,9 @@ const (
 //
 // When ctx ends, Work stops polling, finishes the jobs that it has claimed and returns nil. It stops in the same way
 // after a permanent error, such as ErrForbidden or ErrNotFound, and returns that error.
+//
+// Work does not recover a panic in handle, so the process ends, as with any goroutine. Each job that it had claimed has
+// then used an attempt, and runs again when its claim expires. To prevent that, recover in handle and return an error.
 func (q *Queue) Work(ctx context.Context, o WorkOptions, handle JobHandler) error {
 	if o.Concurrency < 0 || o.Prefetch < 0 || o.Visibility < 0 || o.RetryDelay < 0 || o.DrainTimeout < 0 {
 		return errors.New("felix: WorkOptions: values must not be negative")

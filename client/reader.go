@@ -30,7 +30,7 @@ type shardReader struct {
 	shard uint32
 	start Start // used until the first subscribe succeeds
 
-	streamID       string // from the first subscribe response; empty if the server sent none
+	streamID       string // from the saved position or the first subscribe response; empty if the server sent none
 	next           int64  // next expected offset; NoOffset if unknown or the stream is ephemeral
 	justSubscribed bool   // no batch has arrived since subscribing, so an offset gap is not a loss
 	leaderHint     string // leader address from a shard_moved message
@@ -47,7 +47,8 @@ type shardReader struct {
 }
 
 func newShardReader(s *Subscription, shard uint32, start Start) *shardReader {
-	r := &shardReader{s: s, shard: shard, start: start, next: NoOffset, free: make(chan *delivery, 2)}
+	r := &shardReader{s: s, shard: shard, start: start, streamID: s.savedID, next: NoOffset}
+	r.free = make(chan *delivery, 2)
 	r.delivered.Store(NoOffset)
 	r.setHistory(s.opts.Histories[shard])
 	return r
@@ -153,7 +154,7 @@ func (r *shardReader) handleStreamEnd(err error) error {
 	)
 	switch {
 	case errors.As(err, &lagged):
-		if r.s.opts.FollowLag || r.deliver(&delivery{r: r, err: err}) {
+		if !r.s.opts.ReportLag || r.deliver(&delivery{r: r, err: err}) {
 			return nil
 		}
 		return ErrClosed

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,6 +41,13 @@ func Since(t time.Time) Start { return Start{time: t} }
 
 // SubscribeOptions configures a Subscription. Zero fields use their defaults.
 type SubscribeOptions struct {
+	// Position, if not empty, continues an earlier subscription to the stream; see Subscription.Position. Start is then
+	// ignored, and shards that the position lacks are read from their oldest record. An entry in Offsets overrides it
+	// for one shard, which is how to skip records after a CursorError.
+	//
+	// Subscribe fails with ErrInvalidPosition if it is damaged or belongs to another stream, and with ErrReplaced if the
+	// stream was recreated.
+	Position Position
 	// Start is the starting position for shards not listed in Offsets. Default: Latest, or Earliest if Offsets is not
 	// empty, because such a shard was added after the offsets were saved.
 	Start Start
@@ -54,7 +62,12 @@ type SubscribeOptions struct {
 	// QueueCapacity is how many published batches the server queues for each shard, 1 to 4,096. Default: the server's,
 	// 512.
 	QueueCapacity int
-	// FollowLag suppresses LaggedError, so that a slow subscriber catches up silently.
+	// ReportLag returns a LaggedError whenever the subscriber has fallen behind the server's queue. With or without it,
+	// the subscription catches up from the log, and misses nothing.
+	ReportLag bool
+	// FollowLag has no effect.
+	//
+	// Deprecated: Catching up without an error is the default.
 	FollowLag bool
 	// Timestamps enables Event.Time.
 	Timestamps bool
@@ -76,6 +89,35 @@ func (o *SubscribeOptions) validate() error {
 		}
 	}
 	return nil
+}
+
+// applyPosition replaces Offsets and Histories with maps that include Position, and returns the ID of its stream.
+func (o *SubscribeOptions) applyPosition(scope string) (streamID string, err error) {
+	saved, err := o.Position.decode(scope)
+	if saved == nil {
+		return "", err
+	}
+	offsets, histories := map[uint32]int64{}, map[uint32]string{}
+	for shard, p := range saved {
+		if p.Next == NoOffset {
+			return "", ErrInvalidPosition // only a watch has such a position
+		}
+		streamID = cmp.Or(streamID, p.ID)
+		if _, overridden := o.Offsets[shard]; !overridden {
+			offsets[shard], histories[shard] = p.Next, p.History
+		}
+	}
+	for shard, offset := range o.Offsets {
+		offsets[shard], histories[shard] = offset, o.Histories[shard]
+	}
+	// Any other start would skip the records of a shard that was added while the program was stopped.
+	o.Offsets, o.Histories, o.Start = offsets, histories, Earliest()
+	return streamID, nil
+}
+
+// streamScope returns the scope of a position in s.
+func (c *Client) streamScope(s Stream) string {
+	return fmt.Sprintf("topic %s of tenant %s", s, c.cfg.Tenant)
 }
 
 // Event is a record delivered to a subscriber.
@@ -100,6 +142,7 @@ type Subscription struct {
 	c       *Client
 	stream  Stream
 	opts    SubscribeOptions
+	savedID string                         // of the stream that opts.Position belongs to, or ""
 	readers atomic.Pointer[[]*shardReader] // copy-on-write; only followAddedShards replaces it
 
 	ctx    context.Context //nolint:containedctx // lifetime of the shard readers
@@ -149,10 +192,14 @@ func (c *Client) Subscribe(ctx context.Context, stream Stream, o SubscribeOption
 	if err := o.validate(); err != nil {
 		return nil, err
 	}
+	stream = stream.withDefaults()
+	savedID, err := o.applyPosition(c.streamScope(stream))
+	if err != nil {
+		return nil, err
+	}
 	if len(o.Offsets) > 0 && o.Start == (Start{}) {
 		o.Start = Earliest()
 	}
-	stream = stream.withDefaults()
 	ctx, cancel := c.requestContext(ctx)
 	defer cancel()
 	shards := o.Shards
@@ -165,7 +212,7 @@ func (c *Client) Subscribe(ctx context.Context, stream Stream, o SubscribeOption
 			shards = append(shards, shard)
 		}
 	}
-	s := &Subscription{c: c, stream: stream, opts: o, out: make(chan *delivery)}
+	s := &Subscription{c: c, stream: stream, opts: o, savedID: savedID, out: make(chan *delivery)}
 	s.ctx, s.cancel = context.WithCancelCause(c.ctx)
 	if err := c.register(s); err != nil {
 		s.cancel(err)
@@ -277,8 +324,10 @@ func (s *Subscription) abort() {
 
 // Next returns the next event. Events of one shard are in order; different shards are interleaved.
 //
-// After a *LaggedError, a *GapError, a *TruncatedError, a *RecordTooLargeError or a context error, the caller may
-// continue. All other errors are terminal and are returned by every later call:
+// A lost connection, a leader change or a slow caller causes no error. A *TruncatedError, a *GapError and a
+// *RecordTooLargeError report records that were lost or skipped. The caller may continue after these, after a context
+// error, and after a *LaggedError if it has set ReportLag. All other errors are terminal and are returned by every
+// later call:
 //   - io.EOF if the server gracefully ended the subscription on every shard
 //   - *CursorError if retention deleted the next event
 //   - ErrNotFound or ErrReplaced if the stream was deleted
@@ -378,8 +427,30 @@ func (s *Subscription) Events(ctx context.Context) iter.Seq2[Event, error] {
 	}
 }
 
+// Position returns the position after the events that have been returned so far, for use as SubscribeOptions.Position.
+// It is empty for an ephemeral stream. Call it between two events, on the goroutine that reads them.
+func (s *Subscription) Position() Position {
+	saved := savedPosition{Scope: s.c.streamScope(s.stream), Shards: map[uint32]shardPosition{}}
+	// Keep the shards that are not being read. A server that has not learned of an added shard yet omits it at first.
+	for shard, offset := range s.opts.Offsets {
+		saved.Shards[shard] = shardPosition{Next: offset, History: s.opts.Histories[shard], ID: s.savedID}
+	}
+	for _, r := range *s.readers.Load() {
+		p := shardPosition{Next: r.delivered.Load(), History: *r.deliveredHistory.Load()}
+		// A new shard that has no subscription yet is omitted, so that it is read from its start.
+		if subscribed := r.subscribed.Load(); subscribed != nil && p.Next != NoOffset {
+			p.ID = subscribed.streamID
+			saved.Shards[r.shard] = p
+		}
+	}
+	if len(saved.Shards) == 0 {
+		return ""
+	}
+	return saved.encode()
+}
+
 // Positions returns the offset to resume from for each shard, for use as SubscribeOptions.Offsets. It is empty for an
-// ephemeral stream.
+// ephemeral stream. Prefer Position, which also detects lost records and a recreated stream.
 func (s *Subscription) Positions() map[uint32]int64 {
 	out := map[uint32]int64{}
 	for _, r := range *s.readers.Load() {

@@ -50,6 +50,7 @@ func (st *stream) handleCacheWatch(ctx context.Context, m *wire.CacheWatch) erro
 	var history *delivery.HistoryFeed
 	if m.History.Set {
 		history, resp.History = delivery.NewHistoryFeed(shard)
+		resp.CacheID = shard.ID().Topic.String()
 	}
 	st.reply(resp)
 	notifyMoved := st.features.Has(wire.FeatureShardMoved)

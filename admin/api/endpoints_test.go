@@ -171,6 +171,12 @@ var endpoints = map[string]endpoint{
 	"GET /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}/configs": {
 		exists: "ns s", missing: "ns s2", perm: permStream, ok: 200, absent: 404,
 	},
+	"PATCH /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}/configs": {
+		exists: "ns s", missing: "ns x", body: `{"reset":["unknown"]}`, perm: permStream, ok: 400, absent: 404,
+	},
+	"POST /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}/partitions": { // s is a native stream
+		exists: "ns s", missing: "ns x", body: `{"count":9}`, perm: permStream, ok: 400, absent: 404,
+	},
 	"PATCH /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}": {
 		exists: "ns s", missing: "ns x", body: `{"delivery":"AtMostOnce"}`, perm: permStream, ok: 200, absent: 404,
 	},
@@ -340,6 +346,7 @@ var tenantRoutes = []struct{ method, path, body string }{
 	{http.MethodPatch, "/namespaces/ns/streams/s/queue-groups/g/settings", `{}`},
 	{http.MethodPost, "/namespaces/ns/topics", `{"stream":"t"}`},
 	{http.MethodGet, "/namespaces/ns/streams/s/configs", ""},
+	{http.MethodPost, "/namespaces/ns/streams/s/partitions", `{"count":9}`},
 	{http.MethodGet, "/namespaces/ns/streams/s/tier", ""},
 	{http.MethodPatch, "/namespaces/ns/streams/s", `{"delivery":"AtMostOnce"}`},
 	{http.MethodDelete, "/namespaces/ns/streams/s", ""},

@@ -266,6 +266,22 @@ func newAPIRoutes() []route {
 			extraErrors: []int{http.StatusNotFound},
 		},
 		{
+			method: http.MethodPatch, path: "/v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}/configs",
+			auth: authPathTenant, perm: "stream.manage on the stream",
+			summary: "Set or reset a stream's Kafka topic configs", handle: patchTopicConfigs,
+			request:     apitypes.TopicConfigsPatch{},
+			responses:   map[int]any{http.StatusOK: apitypes.TopicConfigs{}},
+			extraErrors: []int{http.StatusNotFound, http.StatusConflict},
+		},
+		{
+			method: http.MethodPost, path: "/v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}/partitions",
+			auth: authPathTenant, perm: "stream.manage on the stream",
+			summary: "Add partitions to a topic", handle: addPartitions,
+			request:     apitypes.PartitionsRequest{},
+			responses:   map[int]any{http.StatusOK: apitypes.Stream{}},
+			extraErrors: []int{http.StatusNotFound, http.StatusConflict},
+		},
+		{
 			method: http.MethodPatch, path: "/v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}",
 			auth: authPathTenant, perm: "stream.manage on the stream",
 			summary: "Update a stream's retention, consistency, delivery or replication factor", handle: patchStream,

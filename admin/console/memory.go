@@ -50,7 +50,7 @@ func (l rowLayout) newMemoryRow(rec *record) row {
 
 // subscribe subscribes to one shard of an in-memory stream, or to all if shard is "".
 func (r *request) subscribe(stream apitypes.Stream, shard string, start client.Start) (*client.Subscription, error) {
-	opts := client.SubscribeOptions{Start: start, FollowLag: true, ReuseBuffers: true}
+	opts := client.SubscribeOptions{Start: start, ReuseBuffers: true}
 	if shard != "" {
 		number, err := parseShard(shard, stream.Shards)
 		if err != nil {

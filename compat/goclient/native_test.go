@@ -91,7 +91,7 @@ type nativeReader struct {
 
 func (s *nativeClient) subscribe(t *testing.T, name string, shard uint32, from int64) reader {
 	t.Helper()
-	o := client.SubscribeOptions{Shards: []uint32{shard}, Timestamps: true, FollowLag: true}
+	o := client.SubscribeOptions{Shards: []uint32{shard}, Timestamps: true}
 	switch from {
 	case fromEarliest:
 		o.Start = client.Earliest()

@@ -140,7 +140,7 @@ func TestEphemeralReplay(t *testing.T) {
 func TestStalledSubscriberGetsLaggedError(t *testing.T) {
 	n := newNativeClient(t, shared, func(c *client.Config) { c.StreamWindowBytes = 1 << 14 })
 	name := shared.createStream(t, streamConfig{})
-	sub, err := n.c.Subscribe(timeoutContext(t), stream(name), client.SubscribeOptions{QueueCapacity: 2})
+	sub, err := n.c.Subscribe(timeoutContext(t), stream(name), client.SubscribeOptions{QueueCapacity: 2, ReportLag: true})
 	must(t, err)
 	defer func() { must(t, sub.Close()) }()
 	p := n.publisher(t, name, client.PublisherOptions{MaxBatchRecords: 1})

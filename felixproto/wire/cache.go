@@ -200,6 +200,8 @@ type CacheWatchStarted struct {
 	RetainedCount Opt[uint64]
 	// History is as in Subscribed.
 	History string
+	// CacheID distinguishes caches that were created under the same name. It is an extension, and is sent with History.
+	CacheID string
 }
 
 func (*CacheWatchStarted) wireType() string { return "cache_watch_started" }
@@ -210,6 +212,7 @@ func (m *CacheWatchStarted) codeFields(c *coder) {
 	c.booleanOrZero("resnapshot", &m.Resnapshot)
 	numOpt(c, "retained_count", &m.RetainedCount)
 	c.strOmitZero("history", &m.History)
+	c.strOmitZero("cache_id", &m.CacheID)
 }
 
 // CacheEvent reports one change on a watch's event stream.

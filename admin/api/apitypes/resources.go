@@ -94,6 +94,18 @@ type TopicRequest struct {
 	Shards            *int64            `json:"shards,omitempty" jsonschema:"minimum=1,maximum=100000" jsonschema_description:"Defaults to kafka.default_partitions."`
 	ReplicationFactor *int64            `json:"replication_factor,omitempty" jsonschema:"minimum=1,maximum=7" jsonschema_description:"Defaults to default_replication_factor."`
 	Configs           map[string]string `json:"configs,omitempty" jsonschema_description:"Kafka topic configs."`
+	Routing           *string           `json:"routing,omitempty" jsonschema:"enum=modulo,enum=jump_hash,enum=murmur2" jsonschema_description:"Defaults to murmur2. Any other creates a native stream, which has a fixed number of at most 1024 shards."`
+}
+
+// TopicConfigsPatch is a request to change a stream's Kafka topic configs atomically.
+type TopicConfigsPatch struct {
+	Set   map[string]string `json:"set,omitempty"`
+	Reset []string          `json:"reset,omitempty" jsonschema_description:"The configs that return to their defaults."`
+}
+
+// PartitionsRequest is a request to add partitions to a topic.
+type PartitionsRequest struct {
+	Count int64 `json:"count" jsonschema:"minimum=1,maximum=100000" jsonschema_description:"The new total, which must exceed the current one."`
 }
 
 // TopicConfigs holds a stream's Kafka topic configs.

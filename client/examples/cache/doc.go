@@ -1,5 +1,5 @@
 // Cache shows a session, a lock and a rate limiter. With "make run" running:
 //
-//	bin/felixctl --config data/dev/felixctl.toml cache create sessions
+//	bin/felixctl cache create sessions
 //	go run ./client/examples/cache
 package main

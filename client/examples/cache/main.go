@@ -11,9 +11,7 @@ import (
 
 func main() {
 	ctx := context.Background()
-	c, err := client.Connect(ctx, client.Config{
-		Addrs: []string{"127.0.0.1:5000"}, CAFile: "data/dev/ca.pem", Token: client.TokenFile("data/dev/token"),
-	})
+	c, _, err := client.Open(ctx, client.OpenOptions{})
 	if err == nil {
 		cache := c.Cache("sessions")
 		err = errors.Join(session(ctx, cache), report(ctx, cache), limit(ctx, cache), c.Close())

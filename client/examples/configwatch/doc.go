@@ -1,7 +1,6 @@
 // Configwatch keeps a local copy of the settings under "shop/" and prints it after each change. With "make run"
 // running:
 //
-//	export FELIX_CLI_CONFIG=data/dev/felixctl.toml
 //	bin/felixctl cache create settings
 //	go run ./client/examples/configwatch &
 //	bin/felixctl cache put settings shop/theme dark

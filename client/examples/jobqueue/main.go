@@ -12,16 +12,13 @@ import (
 )
 
 func main() {
-	cfg := client.Config{
-		Addrs: []string{"127.0.0.1:5000"}, CAFile: "data/dev/ca.pem", Token: client.TokenFile("data/dev/token"),
-	}
-	if err := run(context.Background(), cfg, log.Default()); err != nil {
+	if err := run(context.Background(), client.OpenOptions{}, log.Default()); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run(ctx context.Context, cfg client.Config, out *log.Logger) (err error) {
-	c, err := client.Connect(ctx, cfg)
+func run(ctx context.Context, server client.OpenOptions, out *log.Logger) (err error) {
+	c, _, err := client.Open(ctx, server)
 	if err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/server/servertest"
 )
 
@@ -12,7 +13,7 @@ func TestRun(t *testing.T) {
 	s := servertest.Start(t)
 	s.CreateStream("jobs", 1)
 	var out strings.Builder
-	if err := run(t.Context(), s.ClientConfig(), log.New(&out, "", 0)); err != nil {
+	if err := run(t.Context(), client.OpenOptions{File: s.FelixctlConfig()}, log.New(&out, "", 0)); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{"easy: attempt 1", "flaky: attempt 2", "dead letter at offset 2: rejected"} {

@@ -3,34 +3,22 @@ package cli
 import (
 	"net"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
+
+	"github.com/felixlog/felix/internal/contexts"
 )
 
 // Default listener ports.
 const (
 	KafkaPort  = "9092"
-	NativePort = "5000"
+	NativePort = contexts.NativePort
 )
 
-// ParseSeeds parses a comma-separated list of host or host:port addresses and adds defaultPort where the port is
-// missing. An IPv6 address with a port must be in brackets.
+// ParseSeeds is like contexts.ParseAddrs for the value of --brokers.
 func ParseSeeds(list, defaultPort string) ([]string, error) {
-	var seeds []string
-	for seed := range strings.SplitSeq(list, ",") {
-		seed = strings.TrimSpace(seed)
-		host, port, err := net.SplitHostPort(seed)
-		if err != nil {
-			host, port = strings.TrimSuffix(strings.TrimPrefix(seed, "["), "]"), defaultPort
-			if strings.Contains(host, ":") && net.ParseIP(host) == nil {
-				host = ""
-			}
-		}
-		if n, err := strconv.ParseUint(port, 10, 16); host == "" || err != nil || n == 0 {
-			return nil, UsageErrorf("invalid --brokers %q: expected host:port[,host:port...]", list)
-		}
-		seeds = append(seeds, net.JoinHostPort(host, port))
+	seeds, err := contexts.ParseAddrs(list, defaultPort)
+	if err != nil {
+		return nil, UsageErrorf("invalid --brokers %q: %w", list, err)
 	}
 	return seeds, nil
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/felixlog/felix/internal/contexts"
 	"github.com/felixlog/felix/internal/version"
 )
 
@@ -60,12 +61,7 @@ type environ map[string]string
 
 // parseEnviron also accepts the variable that matches each flag, such as FELIX_TENANT for FELIX_AUTH_TENANT.
 func parseEnviron(list []string) environ {
-	env := environ{}
-	for _, kv := range list {
-		if k, v, ok := strings.Cut(kv, "="); ok {
-			env[k] = v
-		}
-	}
+	env := contexts.ParseEnviron(list)
 	for _, s := range settingTable[1:] { // FELIX_CONFIG names the server's configuration file
 		env[s.envVar] = cmp.Or(env[s.envVar], env["FELIX_"+strings.ToUpper(strings.ReplaceAll(s.flag, "-", "_"))])
 	}

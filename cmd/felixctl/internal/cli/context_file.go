@@ -14,6 +14,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/felixlog/felix/internal/contexts"
 )
 
 // ContextFile is a parsed context file. It is edited line by line to preserve the user's comments and layout.
@@ -29,13 +31,13 @@ type ContextFile struct {
 func (a *App) LoadContexts() (*ContextFile, error) {
 	f := &ContextFile{Path: a.ConfigPath, Contexts: map[string]ContextSettings{}}
 	if f.Path == "" {
-		f.Path = defaultContextFile(parseEnviron(a.Proc.Environ))
+		f.Path = contexts.DefaultFile(parseEnviron(a.Proc.Environ))
 	}
 	if f.Path == "" {
 		return f, fmt.Errorf("none of HOME, XDG_CONFIG_HOME and APPDATA is set: specify a file with --config: %w",
 			fs.ErrNotExist)
 	}
-	text, err := ReadLimited(f.Path, maxContextFileBytes)
+	text, err := ReadLimited(f.Path, contexts.MaxFileBytes)
 	if err != nil {
 		return f, err
 	}
@@ -54,14 +56,14 @@ func (a *App) LoadContexts() (*ContextFile, error) {
 }
 
 func (f *ContextFile) parse() error {
-	contexts, current, err := parseContexts(strings.Join(f.lines, ""))
+	all, current, err := contexts.Parse(strings.Join(f.lines, ""))
 	if err != nil {
 		return UsageErrorf("%s, %w", f.Path, err)
 	}
-	for name, c := range contexts {
-		contexts[name] = c.withAbsolutePaths(f.Path)
+	for name, c := range all {
+		all[name] = c.WithAbsolutePaths(f.Path)
 	}
-	f.Contexts, f.Current = contexts, current
+	f.Contexts, f.Current = all, current
 	return nil
 }
 
@@ -113,7 +115,7 @@ func (f *ContextFile) Put(name string, c ContextSettings) error {
 		f.lines = append(f.lines, "\n")
 	}
 	f.lines = append(f.lines, "[context."+name+"]\n")
-	for _, key := range contextKeys {
+	for _, key := range contexts.Keys {
 		if c[key] == "" {
 			continue
 		}
@@ -127,32 +129,32 @@ func (f *ContextFile) Put(name string, c ContextSettings) error {
 
 // Remove deletes the named context's table. It keeps the comments directly above the next table.
 func (f *ContextFile) Remove(name string) {
-	entries := scanTOML(strings.Join(f.lines, ""))
-	i := slices.IndexFunc(entries, func(e tomlEntry) bool { return e.isTable && e.key[1] == name })
+	entries := contexts.Scan(strings.Join(f.lines, ""))
+	i := slices.IndexFunc(entries, func(e contexts.Entry) bool { return e.IsTable && e.Key[1] == name })
 	if i < 0 {
 		return
 	}
 	end := len(f.lines)
-	if n := slices.IndexFunc(entries[i+1:], func(e tomlEntry) bool { return e.isTable }); n >= 0 {
+	if n := slices.IndexFunc(entries[i+1:], func(e contexts.Entry) bool { return e.IsTable }); n >= 0 {
 		last, next := entries[i+n], entries[i+n+1]
-		end = next.first
-		for end > last.end && strings.HasPrefix(strings.TrimSpace(f.lines[end-1]), "#") {
+		end = next.First
+		for end > last.End && strings.HasPrefix(strings.TrimSpace(f.lines[end-1]), "#") {
 			end--
 		}
 	}
-	f.lines = slices.Delete(f.lines, entries[i].first, end)
+	f.lines = slices.Delete(f.lines, entries[i].First, end)
 }
 
 // SetCurrent sets the context that commands use by default. An empty name clears it.
 func (f *ContextFile) SetCurrent(name string) {
 	at := 0
 	// Only the current key may precede the first table.
-	if entries := scanTOML(strings.Join(f.lines, "")); len(entries) > 0 && !entries[0].isTable {
-		at = entries[0].first
-		f.lines = slices.Delete(f.lines, at, entries[0].end)
+	if entries := contexts.Scan(strings.Join(f.lines, "")); len(entries) > 0 && !entries[0].IsTable {
+		at = entries[0].First
+		f.lines = slices.Delete(f.lines, at, entries[0].End)
 	}
 	if name != "" {
-		f.lines = slices.Insert(f.lines, at, currentKey+" = "+strconv.Quote(name)+"\n")
+		f.lines = slices.Insert(f.lines, at, contexts.CurrentKey+" = "+strconv.Quote(name)+"\n")
 	}
 }
 
@@ -220,19 +222,12 @@ func (a *App) ContextFromFlags(cmd *cobra.Command, from string) (ContextSettings
 
 // readCurrentContext returns the current context of a file.
 func readCurrentContext(path string) (ContextSettings, error) {
-	text, err := ReadLimited(path, maxContextFileBytes)
-	if errors.Is(err, fs.ErrNotExist) {
+	c, err := contexts.ReadCurrent(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist), errors.Is(err, contexts.ErrNoCurrent):
 		return nil, NotFoundErrorf("%w", err)
-	}
-	if err != nil {
+	case err != nil:
 		return nil, UsageErrorf("%w", err)
 	}
-	contexts, current, err := parseContexts(string(text))
-	if err != nil {
-		return nil, UsageErrorf("%s, %w", path, err)
-	}
-	if contexts[current] == nil {
-		return nil, NotFoundErrorf("%s has no current context", path)
-	}
-	return contexts[current].withAbsolutePaths(path), nil
+	return c, nil
 }

@@ -5,11 +5,11 @@ import (
 	"crypto/x509"
 	"fmt"
 	"os"
-	"regexp"
 	"strings"
 	"time"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/contexts"
 	"github.com/felixlog/felix/internal/keypair"
 )
 
@@ -22,17 +22,9 @@ func LoadToken(token, file, flag string) (string, error) {
 	return loadCredential(token, file, flag, strings.TrimSpace)
 }
 
-// generatedSecret matches a secret that Felix has generated. White space around one is never part of it.
-var generatedSecret = regexp.MustCompile(`^\s*felix_[A-Z2-7]{26}\s*$`)
-
 // LoadPassword is like LoadToken, but keeps the spaces around a chosen password, as "user set-password" does.
 func LoadPassword(password, file, flag string) (string, error) {
-	return loadCredential(password, file, flag, func(text string) string {
-		if generatedSecret.MatchString(text) {
-			return strings.TrimSpace(text)
-		}
-		return strings.TrimRight(text, "\r\n")
-	})
+	return loadCredential(password, file, flag, contexts.TrimPassword)
 }
 
 func loadCredential(value, file, flag string, trim func(string) string) (string, error) {

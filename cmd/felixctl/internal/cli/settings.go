@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/felixlog/felix/auth"
-	"github.com/felixlog/felix/internal/devlink"
+	"github.com/felixlog/felix/internal/contexts"
 	"github.com/felixlog/felix/internal/ids"
 )
 
@@ -59,9 +59,9 @@ type Settings struct {
 // Defaults, which match a development node.
 const (
 	defaultKafkaBrokers  = "127.0.0.1:9092"
-	defaultNativeBrokers = "127.0.0.1:5000"
-	defaultControlURL    = "http://" + devlink.DefaultAPI
-	defaultRegistryURL   = "http://127.0.0.1:8081"
+	defaultNativeBrokers = contexts.DefaultBrokers
+	defaultControlURL    = contexts.DefaultControlURL
+	defaultRegistryURL   = contexts.DefaultRegistryURL
 )
 
 // setting defines a string setting by its flag, environment variable and context key. key is empty if the setting does
@@ -363,7 +363,7 @@ func (a *App) mergeSources(cmd *cobra.Command, server ServerKind, c ContextSetti
 	}
 	a.Namespace = cmp.Or(a.Namespace, ids.DefaultNamespace)
 	if a.ControlURL == "" {
-		a.ControlURL = cmp.Or(issuerContext(a.ControlTokenFile)["controlplane_url"], defaultControlURL)
+		a.ControlURL = cmp.Or(contexts.OfIssuer(a.ControlTokenFile)["controlplane_url"], defaultControlURL)
 	}
 }
 
@@ -389,5 +389,5 @@ func (a *App) selectedContext() (ContextSettings, error) {
 	} else {
 		a.contextHint += "change --config or FELIX_CLI_CONFIG, or select another with felixctl context use"
 	}
-	return followDevelopmentNode(c), nil
+	return c.FollowDevelopmentNode(), nil
 }

@@ -35,7 +35,7 @@ func (a *App) TokenProvider(audience string) (client.TokenSource, error) {
 	case a.User != "":
 		return a.newUserTokens(audience)
 	case a.LoginFile != "":
-		return &loginTokens{app: a, audience: audience}, nil
+		return a.newLoginTokens(audience), nil
 	}
 	kind := "broker"
 	if audience == auth.AudienceControlPlane {
@@ -54,7 +54,7 @@ func (a *App) KafkaLogin() (user, password string, err error) {
 		return a.Tenant, password, err
 	}
 	if a.User == "" {
-		password, err = (&loginTokens{app: a, audience: auth.AudienceBroker}).Token(context.Background())
+		password, err = a.newLoginTokens(auth.AudienceBroker).Token(context.Background())
 		return a.Tenant, password, err
 	}
 	password, err = a.loadSecret()

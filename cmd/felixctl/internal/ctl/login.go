@@ -14,13 +14,14 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/contexts"
 )
 
 // loginTimeout limits the wait for a person to sign in.
 const loginTimeout = 10 * time.Minute
 
 type loginOptions struct {
-	cli.Login
+	contexts.Login
 	clientSecret, idTokenFile string
 	device, noBrowser         bool
 	port                      uint16
@@ -61,7 +62,7 @@ func (a *app) login(cmd *cobra.Command, o *loginOptions) error {
 	if err != nil {
 		return err
 	}
-	if last, err := cli.ReadLogin(settings["login_file"]); err == nil && o.Issuer == "" {
+	if last, err := contexts.ReadLogin(settings["login_file"]); err == nil && o.Issuer == "" {
 		o.Issuer, o.ClientID = last.Issuer, cmp.Or(o.ClientID, last.ClientID)
 		if o.Scopes == nil {
 			o.Scopes = last.Scopes

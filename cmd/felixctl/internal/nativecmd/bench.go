@@ -202,7 +202,7 @@ func (n *Conn) benchIngest(ctx context.Context, b *benchRun) error {
 }
 
 func (n *Conn) benchLatency(ctx context.Context, b *benchRun) error {
-	s, err := n.Subscribe(ctx, b.stream, client.SubscribeOptions{FollowLag: true})
+	s, err := n.Subscribe(ctx, b.stream, client.SubscribeOptions{})
 	if err != nil {
 		return err
 	}
@@ -246,7 +246,7 @@ func (n *Conn) benchFanout(ctx context.Context, b *benchRun) error {
 		}
 	}()
 	for range b.flags.fanout {
-		s, err := n.Subscribe(ctx, b.stream, client.SubscribeOptions{FollowLag: true, ReuseBuffers: true})
+		s, err := n.Subscribe(ctx, b.stream, client.SubscribeOptions{ReuseBuffers: true})
 		if err != nil {
 			return err
 		}

@@ -7,7 +7,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"strings"
 	"time"
@@ -79,7 +78,7 @@ func dial(ctx context.Context, a *cli.App, monitor *recordio.ConnMonitor) (*Conn
 	conf := client.Config{
 		Addrs: seeds, Tenant: n.tenant, Token: tokens, RootCAs: files.RootCAs,
 		Certificates:   files.Certificates,
-		ServerName:     cmp.Or(a.ServerName, defaultServerName(seeds[0])),
+		ServerName:     a.ServerName,
 		DialTimeout:    min(dialTimeout, a.AttemptTimeout(len(seeds))),
 		RequestTimeout: a.Timeout,
 		Transport:      client.Transport(a.Transport),
@@ -90,16 +89,6 @@ func dial(ctx context.Context, a *cli.App, monitor *recordio.ConnMonitor) (*Conn
 		return nil, n.WrapError(ctx, "connect to "+a.Brokers, err)
 	}
 	return n, nil
-}
-
-// defaultServerName returns the TLS server name for addr. It uses "localhost" for an IP address, because broker
-// certificates do not list IP addresses.
-func defaultServerName(addr string) string {
-	host, _, err := net.SplitHostPort(addr)
-	if err != nil || net.ParseIP(host) != nil {
-		return "localhost"
-	}
-	return host
 }
 
 // Disconnect closes the connection without printing an outage warning.

@@ -112,7 +112,7 @@ func newRecord(key, value []byte, headers []client.Header) *kgo.Record {
 
 // follow subscribes to the shards and prints events until --count or --until is reached or the subscription ends.
 func (r *subscriber) follow(ctx context.Context, shards []uint32) error {
-	o := client.SubscribeOptions{FollowLag: true, Timestamps: true, ReuseBuffers: true}
+	o := client.SubscribeOptions{Timestamps: true, ReuseBuffers: true}
 	// Otherwise the subscription also reads added shards, to which an offset would not apply.
 	if len(r.flags.Partitions) > 0 || r.flags.From.Kind == logpos.FromOffset || r.flags.Until.Kind == logpos.FromOffset {
 		o.Shards = shards

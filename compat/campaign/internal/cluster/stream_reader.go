@@ -47,7 +47,7 @@ func isFatalFetchError(err error) bool {
 
 func (s streamReader) readNative(ctx context.Context) error {
 	sub, err := s.d.clients[1].Subscribe(ctx, client.Stream{Name: s.stream},
-		client.SubscribeOptions{Start: client.Earliest(), FollowLag: true})
+		client.SubscribeOptions{Start: client.Earliest()})
 	if err != nil {
 		return err
 	}
