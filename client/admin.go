@@ -156,6 +156,7 @@ func (r *apiResource) cacheInfo(name string) CacheInfo {
 // Errors include ErrExists, ErrForbidden, and ErrInvalidRequest for an invalid name, count or config.
 func (a *Admin) CreateTopic(ctx context.Context, name string, o TopicOptions) error {
 	namespace, stream := ids.ParseStreamName(name)
+	o.Routing, o.Consistency = apiRouting(o.Routing), apiConsistency(o.Consistency)
 	in := &apiResource{Stream: stream, Shards: o.Partitions, Replicas: o.Replicas, Routing: o.Routing}
 	if o.InMemory {
 		if len(o.Configs) > 0 {
@@ -170,6 +171,16 @@ func (a *Admin) CreateTopic(ctx context.Context, name string, o TopicOptions) er
 		in.Configs["felix.consistency"] = strings.ToLower(o.Consistency)
 	}
 	return a.do(ctx, apiCall{method: http.MethodPost, path: inNamespace(namespace, "topics"), in: in})
+}
+
+// apiRouting and apiConsistency also accept the spellings of felixctl.
+func apiRouting(name string) string { return strings.ReplaceAll(name, "-", "_") }
+
+func apiConsistency(level string) string {
+	if known, ok := map[string]string{"auto": "", "leader": "Leader", "quorum": "Quorum"}[strings.ToLower(level)]; ok {
+		return known
+	}
+	return level
 }
 
 func (a *Admin) createInMemoryTopic(ctx context.Context, namespace string, in *apiResource) error {
@@ -290,6 +301,7 @@ func (a *Admin) DeleteTopic(ctx context.Context, name string) error {
 // Errors include ErrExists, ErrForbidden, ErrInvalidRequest, and ErrNotFound for an unknown namespace.
 func (a *Admin) CreateCache(ctx context.Context, name string, o CacheOptions) error {
 	namespace, cache := parseCacheName(name)
+	o.Routing, o.Consistency = apiRouting(o.Routing), apiConsistency(o.Consistency)
 	return a.do(ctx, apiCall{
 		method: http.MethodPost, path: inNamespace(namespace, "caches"),
 		in: &apiResource{

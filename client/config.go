@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"strings"
 	"time"
@@ -136,7 +137,10 @@ func (c *Client) tlsFor(host string) *tls.Config {
 	// Nodes redirect to IP addresses that their certificates may lack, so generated ones are all valid for localhost.
 	const sharedName = "localhost"
 	conf := c.tls.Clone()
-	conf.ServerName = sharedName
+	conf.ServerName = host // for SNI
+	if net.ParseIP(host) != nil {
+		conf.ServerName = sharedName
+	}
 	conf.InsecureSkipVerify = true //nolint:gosec // crypto/tls accepts only one name, so VerifyConnection replaces it
 	conf.VerifyConnection = func(state tls.ConnectionState) error {
 		chain := state.PeerCertificates // never empty for a client

@@ -10,10 +10,12 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"path/filepath"
 	"strings"
 	"time"
 
 	"github.com/felixlog/felix/internal/contexts"
+	"github.com/felixlog/felix/internal/devlink"
 	"github.com/felixlog/felix/internal/keypair"
 )
 
@@ -33,8 +35,9 @@ type OpenOptions struct {
 // Admin whose tokens renew. The caller must close the Client.
 //
 // If no context is selected, Open connects to the development node that this user is running, on whichever ports it
-// has. A context or file that is named but missing is an error. Open ignores felixctl's other variables, and the
-// context's namespace. If the context has no control API, the methods of the Admin return an error.
+// has. A context or file that is named but missing is an error. Open ignores felixctl's other variables and the
+// context's namespace, but does not use the development node if a variable names another server. If the context has
+// no control API, the methods of the Admin return an error.
 //
 // The other errors are those of Connect.
 func Open(ctx context.Context, o OpenOptions) (*Client, *Admin, error) {
@@ -70,6 +73,10 @@ func (o OpenOptions) loader(environ []string) func() (contexts.Settings, error) 
 		}
 		// Only a program that has named nothing may fall back. Any other could write production data to a laptop.
 		if name == "" && file == "" && current == "" {
+			if env["FELIX_BROKERS"]+env["FELIX_CONTROLPLANE_URL"] != "" {
+				return nil, errors.New("FELIX_BROKERS or FELIX_CONTROLPLANE_URL names a server, but Open uses only " +
+					"contexts: save one with felixctl context add, or use Connect")
+			}
 			if development := contexts.Development(environ); development != nil {
 				return development, nil
 			}
@@ -144,10 +151,13 @@ func (s *savedContext) newAdmin() *Admin {
 		cfg.Token = TokenFunc(func(context.Context) (string, error) { return "", err })
 	case contexts.OfIssuer(s.Settings["controlplane_token_file"]) != nil:
 		// The API of a development node has no TLS, so nothing else shows that the node still has this address.
+		file := filepath.Join(filepath.Dir(s.Settings["controlplane_token_file"]), contexts.DevelopmentFile)
+		wasHeld := devlink.IsHeld(os.Environ(), file)
 		cfg.Token = TokenFunc(func(ctx context.Context) (string, error) {
 			latest, _ := s.reload()
 			same := func(key string) bool { return latest[key] == s.Settings[key] }
-			if !same("controlplane_url") || !same("controlplane_token_file") {
+			stopped := wasHeld && !devlink.IsHeld(os.Environ(), file)
+			if stopped || !same("controlplane_url") || !same("controlplane_token_file") {
 				return "", errors.New("felix: the development node has stopped or moved: start it, and call Open again")
 			}
 			return tokens.Token(ctx)

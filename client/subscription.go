@@ -218,11 +218,25 @@ func (c *Client) Subscribe(ctx context.Context, stream Stream, o SubscribeOption
 		s.cancel(err)
 		return nil, err
 	}
-	if err := s.open(ctx, shards); err != nil {
+	if err = s.open(ctx, shards); err == nil && o.Position != "" && len(o.Shards) == 0 {
+		err = o.checkShardsExist(uint32(len(shards))) // after open, which detects a recreated stream
+	}
+	if err != nil {
 		s.abort()
 		return nil, err
 	}
 	return s, nil
+}
+
+// checkShardsExist returns an error if records were read from a shard that the stream no longer has, as after the
+// restore of a backup from before that shard was added.
+func (o *SubscribeOptions) checkShardsExist(count uint32) error {
+	for shard, offset := range o.Offsets {
+		if shard >= count && offset > 0 {
+			return &CursorError{Shard: shard, Reason: InFuture, Requested: offset}
+		}
+	}
+	return nil
 }
 
 // open starts a reader for each shard and waits until all have subscribed.

@@ -62,6 +62,9 @@ func TestHangingStoreFailsOnlyWrites(t *testing.T) {
 		if rt.operationID() == "startMove" { // s is already moving
 			body = strings.Replace(body, `"stream":"s"`, `"stream":"idle"`, 1)
 		}
+		if rt.operationID() == "patchTopicConfigs" { // s is in memory
+			path, body = strings.Replace(path, "/s/", "/idle/", 1), `{"set":{"retention.ms":"-1"}}`
+		}
 		began := time.Now()
 		res := r.do(rt.method, path+e.query, r.tokenFor(rt), body)
 		if elapsed := time.Since(began); elapsed > 30*time.Second {

@@ -92,6 +92,9 @@ func TestMirrorChangesOnlyAfterItsSourceWasChecked(t *testing.T) {
 	r.propose(metadata.SyncMirror{Name: "m", ClusterID: "source", Topics: []metadata.SourceTopic{{
 		ID: id, New: &metadata.NewSourceTopic{Name: "orders", Starts: []ids.Offset{0}, ReplicationFactor: 1},
 	}}})
+	const copied = "/v1/tenants/acme/namespaces/default/streams/orders"
+	r.expect(409, http.MethodPost, copied+"/partitions", r.adminToken(acme), `{"count":2}`)
+	r.expect(409, http.MethodPatch, copied+"/configs", r.adminToken(acme), `{"set":{"cleanup.policy":"compact"}}`)
 	r.expect(400, http.MethodPost, "/v1/mirrors/m/promote", token, `{"topics":["other"]}`)
 	r.expect(400, http.MethodPost, "/v1/mirrors/m/promote", token, `{"timeout_ms":1}`)
 	r.expect(403, http.MethodPost, "/v1/mirrors/m/failover", r.adminToken(acme), `{}`)

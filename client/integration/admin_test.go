@@ -185,8 +185,8 @@ func TestAdminCreatesChangesAndListsTopics(t *testing.T) {
 func TestTopicOfAnyRoutingHasQuorumWithThreeReplicas(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		admin := (&testServer{Server: servertest.StartCluster(t, 3).Nodes[0], t: t}).admin()
-		for _, routing := range []string{"murmur2", "jump_hash"} {
-			for level, want := range map[string]string{"": "Quorum", "Leader": "Leader"} {
+		for _, routing := range []string{"murmur2", "jump-hash"} {
+			for level, want := range map[string]string{"": "Quorum", "auto": "Quorum", "Leader": "Leader"} {
 				must(t, admin.CreateTopic(testContext(t), routing+level, client.TopicOptions{Routing: routing, Consistency: level}))
 				if info, err := admin.DescribeTopic(testContext(t), routing+level); err != nil || info.Consistency != want {
 					t.Errorf("%s: got %+v, %v, want %s", routing, info, err, want)

@@ -26,7 +26,7 @@ import (
 // newHome gives the test a home directory in which s is the running development node. It returns a function that
 // replaces felixctl's context file, and one that makes the node look stopped.
 func newHome(t *testing.T, s *testServer) (save func(format string, args ...any), stop func()) {
-	for _, name := range []string{"XDG_CONFIG_HOME", "FELIX_CONTEXT", "FELIX_CLI_CONFIG"} {
+	for _, name := range []string{"XDG_CONFIG_HOME", "FELIX_CONTEXT", "FELIX_CLI_CONFIG", "FELIX_BROKERS", "FELIX_CONTROLPLANE_URL"} {
 		t.Setenv(name, "")
 	}
 	t.Setenv("HOME", t.TempDir())
@@ -85,10 +85,17 @@ func TestOpenFindsTheDevelopmentNodeOnlyIfNothingElseIsNamed(t *testing.T) {
 	}
 
 	save("")
+	t.Setenv("FELIX_BROKERS", "production.example:5000")
+	expectError(client.OpenOptions{}, "FELIX_BROKERS")
+	t.Setenv("FELIX_BROKERS", "")
+
+	_, byFile := open(t, client.OpenOptions{File: s.FelixctlConfig()})
 	stop()
 	expectError(client.OpenOptions{}, "no development node is running")
-	_, err = admin.ListTopics(ctx)
-	expectErrorText(t, err, "has stopped or moved") // another program may have its port now
+	for _, admin := range []*client.Admin{admin, byFile} {
+		_, err = admin.ListTopics(ctx)
+		expectErrorText(t, err, "has stopped or moved") // another program may have its port now
+	}
 }
 
 func TestOpenUsesTheUserOfASavedContext(t *testing.T) {

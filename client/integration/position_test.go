@@ -65,6 +65,25 @@ func TestPositionBelongsToOneTopic(t *testing.T) {
 	})
 }
 
+func TestPositionInAShardThatNoLongerExistsIsAnError(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		s, ctx := startServer(t), testContext(t)
+		orders, c := s.CreateStream("orders", 1), s.connect()
+		// As if shard 1 had been read before a restore removed it.
+		sub, err := c.Subscribe(ctx, orders, client.SubscribeOptions{Offsets: map[uint32]int64{1: 10}})
+		must(t, err)
+		o := client.SubscribeOptions{Position: sub.Position()}
+		_, err = c.Subscribe(ctx, orders, o)
+		lost, ok := errors.AsType[*client.CursorError](err)
+		if !ok || lost.Shard != 1 {
+			t.Fatalf("got %v", err)
+		}
+		o.Offsets = map[uint32]int64{lost.Shard: lost.Available}
+		_, err = c.Subscribe(ctx, orders, o)
+		must(t, err)
+	})
+}
+
 // cacheCopy is what a program that watches a cache stores.
 type cacheCopy struct {
 	position client.Position

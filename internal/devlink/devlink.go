@@ -74,6 +74,12 @@ func Find(environ []string) string {
 	return target
 }
 
+// IsHeld reports whether a running node holds contextFile. An embedded node never does.
+func IsHeld(environ []string, contextFile string) bool {
+	defer serialize(Path(environ))()
+	return errors.Is(probe(contextFile), syscall.EWOULDBLOCK)
+}
+
 // lockSuffix names the file beside a context file on which each running node holds a shared lock.
 const lockSuffix = ".lock"
 

@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"time"
@@ -78,7 +79,7 @@ func dial(ctx context.Context, a *cli.App, monitor *recordio.ConnMonitor) (*Conn
 	conf := client.Config{
 		Addrs: seeds, Tenant: n.tenant, Token: tokens, RootCAs: files.RootCAs,
 		Certificates:   files.Certificates,
-		ServerName:     a.ServerName,
+		ServerName:     cmp.Or(a.ServerName, defaultServerName(seeds[0])),
 		DialTimeout:    min(dialTimeout, a.AttemptTimeout(len(seeds))),
 		RequestTimeout: a.Timeout,
 		Transport:      client.Transport(a.Transport),
@@ -89,6 +90,16 @@ func dial(ctx context.Context, a *cli.App, monitor *recordio.ConnMonitor) (*Conn
 		return nil, n.WrapError(ctx, "connect to "+a.Brokers, err)
 	}
 	return n, nil
+}
+
+// defaultServerName returns the host name in addr. For an IP address it returns "", which accepts a certificate for
+// that address or for localhost.
+func defaultServerName(addr string) string {
+	host, _, err := net.SplitHostPort(addr)
+	if err != nil || net.ParseIP(host) != nil {
+		return ""
+	}
+	return host
 }
 
 // Disconnect closes the connection without printing an outage warning.
