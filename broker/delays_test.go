@@ -23,8 +23,8 @@ func TestDelayBeyondRetentionIsRejected(t *testing.T) {
 		age, delay time.Duration
 		rejected   bool
 	}{
-		"at the limit":      {delay: time.Hour},
-		"beyond the limit":  {delay: time.Hour + time.Millisecond, rejected: true},
+		"at the limit":      {delay: 54 * time.Minute},
+		"beyond the limit":  {delay: 54*time.Minute + time.Millisecond, rejected: true},
 		"old timestamp":     {age: 50 * time.Minute, delay: 20 * time.Minute, rejected: true},
 		"already due":       {age: 2 * time.Hour, delay: -time.Minute},
 		"before finalizing": {version: metadata.MetadataV1, delay: 2 * time.Hour},

@@ -154,6 +154,16 @@ func (l *Leaders) Stranded() bool {
 	return slices.ContainsFunc(l.b.transport.Suspects(), silent)
 }
 
+// Alone reports whether this member of a cluster has lost its lease and has contact with no other broker, so that it
+// can neither serve nor forward a request.
+func (l *Leaders) Alone() bool {
+	if l.b.transport == nil || l.b.opts.Cluster.Lease.Valid() {
+		return false
+	}
+	inContact := func(n metadata.Node) bool { return l.b.transport.SeenWithin(n.Broker, 0) }
+	return !slices.ContainsFunc(l.b.Image().Nodes(), inContact)
+}
+
 func (l *Leaders) inMinority() bool {
 	suspects, available, lost := l.b.transport.Suspects(), 0, 0
 	for _, n := range l.b.Image().Nodes() {

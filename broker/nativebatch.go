@@ -19,7 +19,8 @@ func (s *Shard) appendNative(p *Publication) (log.AppendResult, error) {
 	if err := s.validateNative(topic, p, batch); err != nil {
 		return log.AppendResult{}, err
 	}
-	recordbatch.SetTimestamps(batch, s.b.opts.LatestNow().UnixMilli(), topic.Config.LogAppendTime)
+	p.timestampMs = s.b.opts.LatestNow().UnixMilli()
+	recordbatch.SetTimestamps(batch, p.timestampMs, topic.Config.LogAppendTime)
 	if p.Producer != 0 {
 		recordbatch.SetProducer(batch, recordbatch.Producer{
 			ID: int64(p.Producer), BaseSequence: log.NativeSequence(p.Sequence),

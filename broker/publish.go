@@ -71,15 +71,16 @@ type Publication struct {
 	// call Publish.
 	Done func(*Publication, PublishResult)
 
-	mode     PublishMode   // result of effectiveMode
-	charged  bool          // the tenant's quota has been charged
-	detached bool          // this is the broker's copy of an already acknowledged OnAccept publish
-	dup      bool          // the sequence number was already written
-	reused   bool          // dup is set, but the records differ from the original's
-	offset   ids.Offset    // offset of the first record, once written
-	level    replica.Level // at which an OnCommit publish completes
-	request  admission.Request
-	commit   commitWait
+	mode        PublishMode   // result of effectiveMode
+	charged     bool          // the tenant's quota has been charged
+	detached    bool          // this is the broker's copy of an already acknowledged OnAccept publish
+	dup         bool          // the sequence number was already written
+	reused      bool          // dup is set, but the records differ from the original's
+	offset      ids.Offset    // offset of the first record, once written
+	timestampMs int64         // of all records, once written
+	level       replica.Level // at which an OnCommit publish completes
+	request     admission.Request
+	commit      commitWait
 }
 
 // PublishResult is the result of a publish.
@@ -88,6 +89,8 @@ type PublishResult struct {
 	// an OnCommit publish to a durable stream succeeded.
 	Offset    ids.Offset
 	Duplicate bool // the batch is a retry and was not written again
+	// TimestampMs is that of all records. It is 0 without an Offset, and for a duplicate.
+	TimestampMs int64
 	// Err carries an errcode.Kind. After QuorumTimeout, LeadershipLost, Unacknowledged or StorageFailed, the batch
 	// may have been written. After *SequenceError, *OffsetMismatchError, ErrEphemeral, ErrEmptyBatch, ErrNoLeader,
 	// NotLeader, BatchTooLarge, LimitExceeded or Overloaded (which includes a full disk), it was not.
@@ -234,6 +237,9 @@ func (p *Publication) finish(err error) {
 		res.Duplicate = p.dup
 		if p.mode == OnCommit && p.Shard.Durable() {
 			res.Offset = p.offset
+			if !p.dup {
+				res.TimestampMs = p.timestampMs
+			}
 		}
 	}
 	p.Done(p, res)

@@ -146,6 +146,7 @@ func deleteKey(c *call) (response, error) {
 
 type counterBody struct {
 	Value int64 `json:"value"`
+	TTLMs int64 `json:"ttl_ms,omitempty"` // the time left
 }
 
 func getCounter(c *call) (response, error) {
@@ -153,7 +154,7 @@ func getCounter(c *call) (response, error) {
 	if err == nil && !res.Exists {
 		err = errNoKey
 	}
-	return jsonResponse(http.StatusOK, counterBody{res.Counter}), err
+	return jsonResponse(http.StatusOK, counterBody{res.Counter, res.TTL.Milliseconds()}), err
 }
 
 type addRequest struct {
@@ -172,7 +173,7 @@ func addToCounter(c *call) (response, error) {
 	res, err := c.callCache(cache.Request{
 		Op: cache.CounterAdd, Delta: *cmp.Or(req.Delta, new(int64(1))), TTL: millis(req.TTLMs),
 	}, nil)
-	return jsonResponse(http.StatusOK, counterBody{res.Counter}), err
+	return jsonResponse(http.StatusOK, counterBody{res.Counter, res.TTL.Milliseconds()}), err
 }
 
 func deleteCounter(c *call) (response, error) {

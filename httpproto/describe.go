@@ -23,6 +23,9 @@ func checkHealth(c *call) (response, error) {
 	if !c.s.ready.Load() {
 		return response{}, &apiError{HTTP: errcode.HTTPUnavailable, message: "the node is starting or stopping"}
 	}
+	if c.s.opts.Broker.Leaders().Alone() {
+		return response{}, &apiError{HTTP: errcode.HTTPUnavailable, message: "the node cannot reach its cluster"}
+	}
 	return jsonResponse(http.StatusOK, map[string]string{"status": "ready"}), nil
 }
 

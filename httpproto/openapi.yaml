@@ -187,6 +187,7 @@ paths:
               properties:
                 partition: {type: integer, minimum: 0}
                 offset: {type: integer, format: int64, minimum: 0}
+                timestamp_ms: {type: integer, format: int64, description: "If the record has another, the request fails with timestamp_mismatch."}
       responses:
         "200":
           description: The outcome. A running job is unchanged.
@@ -197,6 +198,49 @@ paths:
                 required: [outcome]
                 properties:
                   outcome: {type: string, enum: [cancelled, finished, running]}
+        default: {$ref: "#/components/responses/Error"}
+
+  /topics/{topic}/queues/{queue}/dead-letters:
+    get:
+      operationId: list_dead_letters
+      summary: List dead letters with their records, by partition and offset, up to about 1 MiB.
+      parameters:
+        - $ref: "#/components/parameters/topic"
+        - $ref: "#/components/parameters/queue"
+        - {name: from, in: query, schema: {type: string, pattern: "^[0-9]+:[0-9]+$"}, description: "PARTITION:OFFSET, as in next."}
+        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
+        - {name: encoding, in: query, schema: {$ref: "#/components/schemas/Encoding"}}
+      responses:
+        "200":
+          description: One page, which may be empty even if it is not the last.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [dead_letters, next]
+                properties:
+                  dead_letters: {type: array, items: {$ref: "#/components/schemas/DeadLetter"}}
+                  next: {type: string, nullable: true, description: "The from of the next request, or null after the last page."}
+        default: {$ref: "#/components/responses/Error"}
+
+  /topics/{topic}/queues/{queue}/redrive:
+    post:
+      operationId: redrive
+      summary: Return dead letters to the queue, with their attempts reset. Those of deleted records stay.
+      parameters: [{$ref: "#/components/parameters/topic"}, {$ref: "#/components/parameters/queue"}]
+      requestBody: {$ref: "#/components/requestBodies/DeadLetters"}
+      responses:
+        "200": {$ref: "#/components/responses/Count"}
+        default: {$ref: "#/components/responses/Error"}
+
+  /topics/{topic}/queues/{queue}/discard:
+    post:
+      operationId: discard
+      summary: Delete dead letters. Their records stay in the topic.
+      parameters: [{$ref: "#/components/parameters/topic"}, {$ref: "#/components/parameters/queue"}]
+      requestBody: {$ref: "#/components/requestBodies/DeadLetters"}
+      responses:
+        "200": {$ref: "#/components/responses/Count"}
         default: {$ref: "#/components/responses/Error"}
 
   /topics/{topic}/queues/{queue}/claim:
@@ -254,7 +298,7 @@ paths:
               required: [receipts]
               properties:
                 receipts: {$ref: "#/components/schemas/Receipts"}
-                delay_ms: {type: integer, format: int64, minimum: 0, description: The default is the queue's backoff.}
+                delay_ms: {type: integer, format: int64, minimum: 0, description: "The default is the queue's backoff, or else 5 s. Both double with each attempt."}
       responses:
         "200": {$ref: "#/components/responses/Finished"}
         default: {$ref: "#/components/responses/Error"}
@@ -357,7 +401,7 @@ paths:
   /health:
     get:
       operationId: health
-      summary: Check the node for a load balancer. The status is 503 while it starts or stops.
+      summary: Check the node for a load balancer. The status is 503 while it starts or stops, or is cut off from its cluster.
       security: []
       responses:
         "200":
@@ -429,8 +473,25 @@ components:
             additionalProperties: false
             required: [receipts]
             properties: {receipts: {$ref: "#/components/schemas/Receipts"}}
+    DeadLetters:
+      required: true
+      description: Either partition and offset, or all.
+      content:
+        application/json:
+          schema:
+            type: object
+            additionalProperties: false
+            properties:
+              partition: {type: integer, minimum: 0}
+              offset: {type: integer, format: int64, minimum: 0}
+              all: {type: boolean}
 
   responses:
+    Count:
+      description: The number of dead letters that were changed.
+      content:
+        application/json:
+          schema: {type: object, required: [count], properties: {count: {type: integer, format: int64}}}
     Error:
       description: The request has failed. The statuses 429 and 503 come with Retry-After.
       content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
@@ -473,7 +534,12 @@ components:
       description: The counter.
       content:
         application/json:
-          schema: {type: object, required: [value], properties: {value: {type: integer, format: int64}}}
+          schema:
+            type: object
+            required: [value]
+            properties:
+              value: {type: integer, format: int64}
+              ttl_ms: {type: integer, format: int64, description: "The time until the counter expires, if it does."}
 
   schemas:
     Code:
@@ -481,7 +547,7 @@ components:
       description: After outcome_unknown or partially_stored, a write may have been applied. After any other code, it was not.
       enum: [invalid_request, unauthenticated, forbidden, not_found, key_not_found, method_not_allowed, stale_receipt,
              precondition_failed, too_large, unsupported_media_type, offset_out_of_range, quota_exceeded, overloaded,
-             unavailable, outcome_unknown, partially_stored]
+             unavailable, outcome_unknown, partially_stored, timestamp_mismatch]
     Error:
       type: object
       required: [code, message]
@@ -495,6 +561,7 @@ components:
       properties:
         partition: {type: integer}
         offset: {type: integer, format: int64, nullable: true, description: Null if the topic is only in memory.}
+        timestamp_ms: {type: integer, format: int64, description: "Absent in Confluent's format, without an offset, and if the leader runs 0.2.0."}
     Record:
       type: object
       description: A key, value or header that is not UTF-8, or has control characters, is in the field with the suffix _base64 instead.
@@ -524,6 +591,15 @@ components:
           properties:
             receipt: {type: string, description: Identifies this delivery. It grants no permission.}
             attempt: {type: integer, minimum: 1}
+    DeadLetter:
+      allOf:
+        - $ref: "#/components/schemas/Record"
+        - required: [reason, attempts, failed_at_ms]
+          description: If the record was deleted, error replaces its contents.
+          properties:
+            reason: {type: string, description: "Such as attempts_exhausted or rejected."}
+            attempts: {type: integer}
+            failed_at_ms: {type: integer, format: int64}
     Receipts: {type: array, minItems: 1, maxItems: 1000, items: {type: string}}
     Encoding:
       type: string

@@ -37,7 +37,17 @@ const (
 	opCancel
 	opAdmit           // the first step of a write that needs several record batches
 	opPublishAdmitted // its second step
+	opDeadLetters
+	opRedrive
+	opDiscard
 )
+
+// DeadLettersFeature is the peer feature of a node that runs the operations on dead letters. Release 0.2.0 does not.
+const DeadLettersFeature = "http-dead-letters"
+
+func (k opKind) needsDeadLettersFeature() bool {
+	return k == opDeadLetters || k == opRedrive || k == opDiscard
+}
 
 func (k opKind) publishes() bool { return k == opPublish || k == opAdmit || k == opPublishAdmitted }
 
@@ -57,6 +67,7 @@ type operation struct {
 	TimeMs int64
 	Limit  int // records or jobs
 
+	// Queue turns an opRead into the search for the timestamp of that queue's job. Release 0.2.0 just reads the record.
 	Queue, Worker string
 	Duration      time.Duration // a visibility timeout or the delay of a nack; 0 selects the queue's setting
 	Deliveries    []queue.Delivery
@@ -64,10 +75,13 @@ type operation struct {
 	Call cache.Request
 }
 
+func (op *operation) findsJob() bool { return op.Kind == opRead && op.Queue != "" }
+
 type result struct {
 	// NeedBytes is set if nothing was done, because the first record, its batch or the value exceeds operation.MaxBytes.
 	NeedBytes   int
 	Offset, End ids.Offset // of the first published record or the next one to read; the end of the readable records
+	TimestampMs int64      // of the published records; 0 from release 0.2.0
 	Records     [][]byte   // each is a JSON object
 	Duration    time.Duration
 	// Outcomes has one element for each delivery, or for each partition on which a claim has failed.
@@ -93,6 +107,10 @@ var (
 
 	errNotServed = errcode.New(errcode.NotReady,
 		"the partition's leader is starting or stopping, or runs a version without the HTTP API")
+	errNeedsUpgrade = &apiError{
+		HTTP:    errcode.HTTPUnavailable,
+		message: "the partition's leader is not connected, or runs a release before 0.3.0: use felixctl queue meanwhile",
+	}
 	errNoResponse = errcode.New(errcode.Unacknowledged, "the partition's leader did not respond")
 )
 
@@ -104,7 +122,11 @@ func (s *Server) authorize(client *auth.Identity, op *operation) error {
 	}
 	var action auth.Action
 	var allowed bool
-	switch op.Kind {
+	kind := op.Kind
+	if op.findsJob() {
+		kind = opCancel // it reveals only a timestamp, and is a part of a cancellation
+	}
+	switch kind {
 	case opPublish, opAdmit, opPublishAdmitted:
 		action, allowed = auth.StreamPublish, g.AllowedTopic(auth.KafkaWrite, op.Namespace, op.Name)
 	case opRead, opAwaitRecord, opOffsets:
@@ -113,18 +135,25 @@ func (s *Server) authorize(client *auth.Identity, op *operation) error {
 		object.Kind = auth.CacheObject
 		action, allowed = service.Authorize(g, client.Tenant, op.Namespace, op.Name, &op.Call)
 	default:
-		object.Kind, object.Leaf = auth.GroupObject, op.Queue
-		action, allowed = auth.GroupConsume, g.AllowedGroup(auth.GroupConsume, client.Tenant, op.Namespace, op.Name, op.Queue)
+		object, action = queueObject(client.Tenant, op), auth.GroupConsume
+		if kind == opRedrive || kind == opDiscard {
+			action = auth.GroupManage
+		}
+		allowed = g.AllowedGroup(action, client.Tenant, op.Namespace, op.Name, op.Queue)
 	}
 	if allowed {
 		return nil
 	}
 	s.opts.Audit.Denied(actorOf(client), action.String(), object.String())
-	if action == auth.GroupConsume {
+	if object.Kind == auth.GroupObject {
 		return errcode.New(errcode.UnauthorizedTopic, "the request "+g.QueueRequirement(action, object))
 	}
 	return errcode.Newf(errcode.UnauthorizedTopic,
 		"the request requires the permission %s on %.512s, and no ACL that denies it", action, object)
+}
+
+func queueObject(tenant string, op *operation) auth.Object {
+	return auth.Object{Kind: auth.GroupObject, Tenant: tenant, Namespace: op.Namespace, Name: op.Name, Leaf: op.Queue}
 }
 
 func (c *call) requestFor(op *operation) request {
@@ -175,8 +204,12 @@ func (s *Server) send(
 	if to == b.Self() {
 		return s.execute(ctx, req)
 	}
-	if node, _ := b.Image().Node(to); node.Unreachable && !node.Stopping {
+	node, known := b.Image().Node(to)
+	if node.Unreachable && !node.Stopping {
 		return result{}, route.ErrLeaderUnreachable // a connection to it may still be open, and the outcome would be unknown
+	}
+	if known && op.Kind.needsDeadLettersFeature() && !s.opts.RPC.HasAnnounced(node.ID, DeadLettersFeature) {
+		return result{}, errNeedsUpgrade
 	}
 	shards := make([]ids.ShardID, len(op.Partitions))
 	for i, p := range op.Partitions {
@@ -243,10 +276,13 @@ func (s *Server) execute(ctx context.Context, req *request) (result, error) {
 		return result{}, shard.CheckAdmission()
 	case opPublish, opPublishAdmitted:
 		caller := &broker.Caller{Tenant: req.Tenant, Incarnation: req.Incarnation, Principal: req.Principal}
-		offset, err := s.opts.Router.PublishLocally(ctx, caller, shard, op.Batch, op.PayloadBytes,
+		offset, timestampMs, err := s.opts.Router.PublishLocally(ctx, caller, shard, op.Batch, op.PayloadBytes,
 			op.Kind == opPublishAdmitted)
-		return result{Offset: offset}, err
+		return result{Offset: offset, TimestampMs: timestampMs}, err
 	case opRead:
+		if op.findsJob() {
+			return s.findJob(ctx, op, shard)
+		}
 		return s.read(ctx, op, shard)
 	case opAwaitRecord:
 		return result{}, awaitRecord(ctx, shard, op.Offset)
@@ -261,6 +297,10 @@ func (s *Server) execute(ctx context.Context, req *request) (result, error) {
 		return s.depth(ctx, req, shard)
 	case opCancel:
 		return s.cancel(ctx, req, shard)
+	case opDeadLetters:
+		return s.deadLetters(ctx, req, shard)
+	case opRedrive, opDiscard:
+		return s.changeOnLeader(ctx, req, shard)
 	case opAck, opNack, opExtend, opReject:
 		return s.finish(ctx, req, shard)
 	default:

@@ -40,8 +40,9 @@ type newRecord struct {
 	headers    []recordbatch.RecordHeader
 	partition  int32
 
-	offset ids.Offset // NoOffset in a topic that is only in memory
-	err    error
+	offset      ids.Offset // NoOffset in a topic that is only in memory
+	timestampMs int64      // 0 if unknown
+	err         error
 }
 
 func (r *newRecord) payloadBytes() int {
@@ -94,7 +95,7 @@ func produceOne(c *call) (response, error) {
 	if err := c.publish(op, t, []*newRecord{r}); err != nil || r.err != nil {
 		return response{}, cmp.Or(err, r.err)
 	}
-	return jsonResponse(http.StatusOK, position{r.partition, r.storedAt()}), nil
+	return jsonResponse(http.StatusOK, r.position()), nil
 }
 
 // authorizeWrite precedes the reading of a body and the creation of a topic.
@@ -129,16 +130,18 @@ func deliveryHeader(unixMs int64) recordbatch.RecordHeader {
 	return recordbatch.RecordHeader{Key: []byte(recordbatch.DeliverAtHeader), Value: strconv.AppendInt(nil, unixMs, 10)}
 }
 
+// position is the response to a write. It is also a valid cancelRequest.
 type position struct {
-	Partition int32  `json:"partition"`
-	Offset    *int64 `json:"offset"`
+	Partition   int32  `json:"partition"`
+	Offset      *int64 `json:"offset"`
+	TimestampMs int64  `json:"timestamp_ms,omitempty"`
 }
 
-func (r *newRecord) storedAt() *int64 {
+func (r *newRecord) position() position {
 	if r.err != nil || r.offset == ids.NoOffset {
-		return nil
+		return position{Partition: r.partition}
 	}
-	return new(int64(r.offset))
+	return position{r.partition, new(int64(r.offset)), r.timestampMs}
 }
 
 // recordInQuery returns a record without its value.
@@ -282,7 +285,7 @@ func (c *call) publishInOrder(op operation, limit int, records []*newRecord) {
 			res, err = c.run(records[0].partition, op)
 		}
 		for i, r := range records[:n] {
-			r.err, r.offset = err, res.Offset
+			r.err, r.offset, r.timestampMs = err, res.Offset, res.TimestampMs
 			if res.Offset != ids.NoOffset {
 				r.offset += ids.Offset(i)
 			}
@@ -412,7 +415,10 @@ type recordResult struct {
 func (c *call) appendResults(body []byte, records []*newRecord, isConfluent bool) []byte {
 	explained := map[int32]bool{}
 	for i, r := range records {
-		res := recordResult{position: position{r.partition, r.storedAt()}}
+		res := recordResult{position: r.position()}
+		if isConfluent {
+			res.TimestampMs = 0 // some of its clients reject unknown fields
+		}
 		var shown any = &res
 		if r.err != nil {
 			e, code := c.errorOf(r.err), confluentFailure

@@ -28,6 +28,11 @@ import (
 const (
 	maxClaimedJobs, maxReceipts = 100, 1000
 	maxWorkerBytes              = 128
+
+	// defaultBackoff delays the first retry on a queue without a backoff, as in the Go client's Queue.Work. It doubles
+	// with each attempt, so five attempts outlast an outage of a minute.
+	defaultBackoff = 5 * time.Second
+	maxDoublings   = 10
 )
 
 // receipt identifies one delivery of a job. It is neither secret nor signed, because it grants no permission.
@@ -409,7 +414,11 @@ func (s *Server) finish(ctx context.Context, req *request, shard *broker.Shard) 
 	group.SetLimit(maxClaimedJobs)
 	for i, d := range op.Deliveries {
 		group.Go(func() error {
-			res.Outcomes[i].Err = q.Respond(ctx, d, ackTypes[op.Kind], cmp.Or(res.Duration, op.Duration))
+			duration := cmp.Or(res.Duration, op.Duration)
+			if op.Kind == opNack && duration == 0 && q.Settings().Backoff == 0 {
+				duration = defaultBackoff << min(d.Attempt-1, maxDoublings)
+			}
+			res.Outcomes[i].Err = q.Respond(ctx, d, ackTypes[op.Kind], duration)
 			return nil
 		})
 	}

@@ -37,6 +37,8 @@ const (
 	unreservedStoredBytes, unreservedDecodedBytes = 32 << 10, 2 << 20
 	// itemOverhead is the size of a record or a header in JSON, beside its data.
 	itemOverhead = 64
+
+	undeliverableText = "the record is too large or cannot be decoded"
 )
 
 // The negative values of operation.Offset.
@@ -155,8 +157,8 @@ func (s *Server) read(ctx context.Context, op *operation, shard *broker.Shard) (
 	res := result{NeedBytes: p.needBytes, Offset: span.Next, End: b.LastStable}
 	for _, r := range span.Records {
 		if r.Undeliverable {
-			r.Payload = fmt.Appendf(nil, `{"partition":%d,"offset":%d,"error":"the record is too large or cannot be decoded"}`,
-				op.Partitions[0], r.Offset)
+			r.Payload = fmt.Appendf(nil, `{"partition":%d,"offset":%d,"error":%q}`,
+				op.Partitions[0], r.Offset, undeliverableText)
 		}
 		res.Records = append(res.Records, r.Payload)
 	}
@@ -186,6 +188,7 @@ func awaitRecord(ctx context.Context, shard *broker.Shard, offset ids.Offset) er
 type page struct {
 	ctx             context.Context
 	shard           *broker.Shard
+	uncommitted     bool // also read the records of open and aborted transactions
 	maxDecodedBytes int
 	decoders        chan struct{}
 
@@ -226,7 +229,11 @@ func (p *page) fill(span *queue.Span, maxRecords int, withhold func(*recordbatch
 		if span.End == from+1 {
 			size = 1 // the batch of one job, which is returned whole
 		}
-		chunks, n, err := p.shard.Committed().Read(p.ctx, from, size, true, nil)
+		read := p.shard.Committed().Read
+		if p.uncommitted {
+			read = p.shard.Read
+		}
+		chunks, n, err := read(p.ctx, from, size, true, nil)
 		for _, chunk := range chunks {
 			if err == nil {
 				err = p.addBatches(span, chunk.Data, maxRecords, withhold)

@@ -147,6 +147,13 @@ func endpoints() []endpoint {
 		{http.MethodGet, topic + "/partitions", "list_partitions", nil, listPartitions},
 		{http.MethodGet, group, "describe_queue", nil, describeQueue},
 		{http.MethodPost, group + "/cancel", "cancel", nil, cancelJob},
+		{
+			http.MethodGet, group + "/dead-letters", "list_dead_letters",
+			[]string{"from", "limit", "encoding"},
+			listDeadLetters,
+		},
+		{http.MethodPost, group + "/redrive", "redrive", nil, changeDeadLetters(opRedrive, "group_redrive")},
+		{http.MethodPost, group + "/discard", "discard", nil, changeDeadLetters(opDiscard, "group_discard")},
 		{http.MethodPost, group + "/claim", "claim", nil, claimJobs},
 		{http.MethodPost, group + "/ack", "ack", nil, finishJobs(opAck)},
 		{http.MethodPost, group + "/nack", "nack", nil, finishJobs(opNack)},

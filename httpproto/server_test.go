@@ -98,13 +98,22 @@ func FuzzQueueAndCounterRequests(f *testing.F) {
 	f.Add([]byte(`{"count":1,"wait_ms":2,"visibility_ms":3,"worker":"w"}`))
 	f.Add([]byte(`{"receipts":["` + receipt{Attempt: 1}.String() + `"],"delay_ms":1}`))
 	f.Add([]byte(`{"partition":0,"offset":1}`))
+	f.Add([]byte(`{"partition":0,"offset":1,"timestamp_ms":2}`))
+	f.Add([]byte(`{"all":true}`))
+	f.Add([]byte(`1:2`))
 	f.Add([]byte(`{"encoding":"base64"}`))
 	f.Add([]byte(`{"delta":-1,"ttl_ms":1}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		var claim claimRequest
 		var finish finishRequest
 		var cancel cancelRequest
+		var letters deadLetterRequest
+		partition, offset, startErr := parseListingStart(string(body))
+		if partition < 0 || offset < 0 {
+			t.Errorf("a listing starts at %d:%d", partition, offset)
+		}
 		for _, err := range []error{
+			decodeStrictly(body, &letters), letters.validate(), startErr,
 			decodeStrictly(body, &claim), decodeStrictly(body, &finish), decodeStrictly(body, new(addRequest)),
 			claim.validate(), finish.validate(opNack), decodeStrictly(body, &cancel), cancel.validate(),
 		} {

@@ -162,6 +162,33 @@ func (snap *sourceSnapshot) queueRisks() (risks []note) {
 	return risks
 }
 
+// repeatedJobs describes the queues that may run finished jobs again after a stop. Only the position of the oldest
+// unfinished job is copied, so the source does not reveal which of the later ones are finished.
+func (snap *sourceSnapshot) repeatedJobs(usable map[string]*metadata.Topic) (risks []note) {
+	for _, name := range slices.Sorted(maps.Keys(snap.groups)) {
+		g, later := snap.groups[name], map[string]ids.Offset{}
+		positions := []map[topicPartition]copiedOffset{g.queues}
+		if g.share {
+			positions = append(positions, g.offsets)
+		}
+		for _, partitions := range positions {
+			for tp, position := range partitions {
+				if t := usable[tp.topic]; t != nil && t.Copying() && position.Offset >= 0 {
+					later[tp.topic] += max(snap.ends[tp]-position.Offset-1, 0)
+				}
+			}
+		}
+		for _, topic := range slices.Sorted(maps.Keys(later)) {
+			if n := later[topic]; n > 0 {
+				risks = append(risks, note{Topic: topic, Text: fmt.Sprintf("queue %.200q of %s continues at its oldest "+
+					"unfinished job, so up to %d later jobs run again even if they were finished or cancelled: first let "+
+					"it finish, or cancel its delayed jobs and write them again afterwards", name, topic, n)})
+			}
+		}
+	}
+	return risks
+}
+
 // copiedQueues returns the queues on this node that follow a source.
 func (s *Service) copiedQueues() (list []groups.CopiedGroup) {
 	if s.opts.LocalQueues == nil {

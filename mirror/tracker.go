@@ -215,7 +215,8 @@ func (t *tracker) publishFindings(
 ) {
 	topics := m.TopicsIn(t.opts.Controller.Image())
 	delays := snap.delays(topics, shards)
-	risks := append(snap.groupRisks(snap.usable(topics)), snap.queueRisks()...)
+	usable := snap.usable(topics)
+	risks := slices.Concat(snap.groupRisks(usable), snap.queueRisks(), snap.repeatedJobs(usable))
 	if r.newGroups != "" {
 		risks = slices.Insert(risks, 0, note{Text: r.newGroups})
 	}

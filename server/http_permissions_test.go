@@ -95,17 +95,25 @@ func TestLeaderChecksTheHTTPClientsOfABrokerOnlyNode(t *testing.T) {
 		c := startSplitCluster(t)
 		other := c.addBroker()
 		shop := testhttp.Client{T: t, Addr: "shop:" + userSecret + "@" + c.broker.Addrs().HTTP}
-		for _, action := range []string{"stream.publish", "stream.subscribe"} {
+		grant := func(action, object string) {
 			_, err := c.controller.seeder.Propose(t.Context(), metadata.PutPolicy{Policy: metadata.Policy{
-				Tenant: "default", Subject: "user:shop", Action: action, Object: "stream:default/default/shop",
+				Tenant: "default", Subject: "user:shop", Action: action, Object: object,
 			}})
 			c.check(errors.Join(err, c.broker.controller.Sync(t.Context()), other.controller.Sync(t.Context())))
 		}
+		grant("stream.publish", "stream:default/default/shop")
+		grant("group.consume", "group:default/default/shop/q")
 		c.request(c.controller, http.StatusCreated, "POST /v1/tenants/default/namespaces/default/streams",
 			c.token("admin", auth.AudienceControlPlane), `{"stream":"shop","shards":2,"replication_factor":1,"durable":true}`)
 		leaders := map[ids.BrokerID]bool{}
+		shop.Expect(200, "", "POST /topics/shop/queues/q/claim", "")
+		for _, partition := range []string{"0", "1"} { // none of this requires the permission to read the topic
+			written := shop.Expect(200, `"offset":0`, "POST /topics/shop/records?partition="+partition, "v").Body
+			shop.Expect(200, "cancelled", "POST /topics/shop/queues/q/cancel", written)
+		}
+		shop.Expect(200, `"next":null`, "GET /topics/shop/queues/q/dead-letters", "")
+		grant("stream.subscribe", "stream:default/default/shop")
 		for p, partition := range []string{"0", "1"} {
-			shop.Expect(200, `"offset":0`, "POST /topics/shop/records?partition="+partition, "v")
 			shop.Expect(200, `"value":"v"`, "GET /topics/shop/partitions/"+partition+"/records", "")
 			leaders[c.broker.broker.Image().Topic("default", "default", "shop").Partitions[p].Leader] = true
 		}

@@ -143,6 +143,12 @@ func TestQueuePermissions(t *testing.T) {
 		checkHTTPAccess(n.httpWith(t, token), c.consume, c, "GET /topics/jobs/queues/"+c.group, "")
 		checkHTTPAccess(n.httpWith(t, token), c.consume, c, "POST /topics/jobs/queues/"+c.group+"/cancel",
 			`{"partition":0,"offset":0}`)
+		checkHTTPAccess(n.httpWith(t, token), c.consume, c, "POST /topics/jobs/queues/"+c.group+"/cancel",
+			`{"partition":0,"offset":0,"timestamp_ms":1}`)
+		checkHTTPAccess(n.httpWith(t, token), c.consume, c, "GET /topics/jobs/queues/"+c.group+"/dead-letters", "")
+		for _, action := range []string{"/redrive", "/discard"} {
+			checkHTTPAccess(n.httpWith(t, token), c.manage, c, "POST /topics/jobs/queues/"+c.group+action, `{"all":true}`)
+		}
 		checkHTTPAccess(n.httpWith(t, token), c.permissions[0] == read, c, "GET /topics/jobs/partitions", "")
 		for _, action := range []string{"/ack", "/nack", "/extend", "/reject"} {
 			checkHTTPAccess(n.httpWith(t, token), c.consume, c, "POST /topics/jobs/queues/"+c.group+action, `{"receipts":[""]}`)

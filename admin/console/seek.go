@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/felixlog/felix/admin/delayed"
 	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/client"
@@ -22,6 +23,7 @@ type seekPage struct {
 	Topics      []string // only for a Kafka group
 	Members     int      // a Kafka group cannot be moved while it has members
 	Rows        []*kafka.ResetRow
+	Delayed     string // the delayed jobs of a queue that are among the skipped records, or ""
 	Error       string // why there is no preview
 }
 
@@ -185,7 +187,17 @@ func loadQueueSeek(r *request) (any, error) {
 	if r.value("to") != "" {
 		if page.Rows, err = planQueueSeek(r, q); err != nil {
 			page.Rows, page.Error = nil, messageOf(err)
+			return page, nil
 		}
+		c, err := r.nativeForQueue(auth.GroupConsume)
+		if err != nil {
+			return nil, err
+		}
+		offsets := map[uint32]int64{}
+		for _, row := range page.Rows {
+			offsets[uint32(row.Partition)] = row.New
+		}
+		page.Delayed = delayed.BySeek(r.ctx, c, r.queueStream(), q.Group, offsets).String()
 	}
 	return page, nil
 }

@@ -265,8 +265,9 @@ func (p publishes) Size() (requests int, bytes int64) {
 }
 
 type publishResult struct {
-	Err    error
-	Offset ids.Offset
+	Err         error
+	Offset      ids.Offset
+	TimestampMs int64 `rpc:"-"`
 }
 
 // servePublishes submits forwarded publishes in order and waits for all of their results.
@@ -292,13 +293,13 @@ func (r *Router) servePublishes(
 // It obeys min.insync.replicas. For admitted, see broker.Publication.
 func (r *Router) PublishLocally(
 	ctx context.Context, caller *broker.Caller, shard *broker.Shard, batch []byte, payloadBytes int, admitted bool,
-) (ids.Offset, error) {
+) (_ ids.Offset, timestampMs int64, _ error) {
 	rules := publishRules{requireInSync: true, admitted: admitted}
 	results, err := r.submit(ctx, caller, shard, publishes{[][]byte{batch}, []int{payloadBytes}}, rules)
 	if err != nil {
-		return ids.NoOffset, err
+		return ids.NoOffset, 0, err
 	}
-	return results[0].Offset, results[0].Err
+	return results[0].Offset, results[0].TimestampMs, results[0].Err
 }
 
 // publishRules holds the fields of broker.Publication that depend on the protocol.
@@ -313,7 +314,7 @@ func (r *Router) submit(
 			Caller: caller, Shard: shard, Bytes: req.PayloadBytes[i], Mode: broker.OnCommit, Expected: ids.NoOffset,
 			RequireInSync: rules.requireInSync, Admitted: rules.admitted,
 			Done: func(_ *broker.Publication, res broker.PublishResult) {
-				results[i] = publishResult{res.Err, res.Offset}
+				results[i] = publishResult{res.Err, res.Offset, res.TimestampMs}
 				done <- struct{}{}
 			},
 		}

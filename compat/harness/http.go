@@ -79,8 +79,12 @@ func (q HTTPQueue) Claim(ctx context.Context, count int) ([]HTTPJob, error) {
 	return response.Jobs, err
 }
 
-// Finish sends "ack", "nack", "extend" or "reject" for a job.
+// Finish sends "ack", "nack", "extend" or "reject" for a job. A nack has no backoff.
 func (q HTTPQueue) Finish(ctx context.Context, action string, j HTTPJob) error {
-	_, err := q.post(ctx, action, `{"receipts":["`+j.Receipt+`"]}`)
+	body := `{"receipts":["` + j.Receipt + `"]`
+	if action == "nack" {
+		body += `,"delay_ms":1`
+	}
+	_, err := q.post(ctx, action, body+"}")
 	return err
 }

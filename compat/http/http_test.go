@@ -144,3 +144,45 @@ func TestGuidesWorkersRenewTheirClaimsAndStopWhenOneIsLost(t *testing.T) {
 		})
 	}
 }
+
+func TestGuidesWorkersOutlastAShortOutage(t *testing.T) {
+	const jobs = 10
+	c, page := startCluster(t), testutil.ReadFile(t, "../../docs/guides/http.md")
+	// Each handler replaces the guide's, and fails for two seconds after its first call.
+	for language, w := range map[string]struct{ program, file, pattern, handler string }{
+		"js": {"node", "worker.mjs", `(?s)async function resize.*?\n}\n`, `let began;
+async function resize() {
+  if (Date.now() - (began ??= Date.now()) < 2000) throw new Error("the mail server is down");
+  console.log("sent");
+}
+`},
+		"python": {"python3", "worker.py", `(?s)def resize.*?\n\n`, `def resize(job, stop, calls=[]):
+    calls.append(time.monotonic())
+    if calls[-1] - calls[0] < 2: raise RuntimeError("the mail server is down")
+    print("sent", flush=True)
+
+`},
+	} {
+		t.Run(language, func(t *testing.T) {
+			dir := t.TempDir()
+			source, log := filepath.Join(dir, w.file), filepath.Join(dir, "log")
+			program := regexp.MustCompile("(?s)```" + language + "\n(.*?)```").FindStringSubmatch(page)[1]
+			program = regexp.MustCompile(w.pattern).ReplaceAllLiteralString(program, w.handler)
+			must(t, os.WriteFile(source, []byte(strings.NewReplacer("127.0.0.1:8082", c.api[0], "images", language).Replace(program)), 0o600))
+			for range jobs {
+				_, _, err := c.api.Do(t.Context(), "POST /topics/"+language+"/records", nil, []byte("mail"))
+				must(t, err)
+			}
+			worker, err := harness.StartProcess(log, w.program, source)
+			must(t, err)
+			defer func() { must(t, worker.Kill()) }()
+			testutil.EventuallyWithin(t, time.Minute, "every mail is sent", func() bool {
+				return strings.Count(testutil.ReadFile(t, log), "sent\n") == jobs
+			})
+			dead := c.ctl("queue describe " + language + " resizers --json")
+			if !strings.Contains(testutil.ReadFile(t, log), "is down") || !regexp.MustCompile(`"dead_letters": ?0`).MatchString(dead) {
+				t.Errorf("got %s after:\n%s", dead, testutil.ReadFile(t, log))
+			}
+		})
+	}
+}

@@ -160,6 +160,11 @@ type Info struct {
 func (g *group) lag() int64 {
 	b := g.m.bounds()
 	unread := int64(b.HighWatermark-max(g.next, b.Start)) - int64(g.cancelled.Len())
+	// The job of an open transaction can be cancelled, but was not counted in the first place.
+	g.cancelled.Ascend(b.HighWatermark, func(ids.Offset, ids.LeaderEpoch) bool {
+		unread++
+		return true
+	})
 	return max(unread, 0) + int64(len(g.jobs)+g.waiting.count+g.keys.pending)
 }
 

@@ -1,8 +1,12 @@
 package integration
 
 import (
+	"fmt"
 	"testing"
 	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
@@ -45,4 +49,41 @@ func TestHTTPHealthCheckFailsBeforeTheListenerCloses(t *testing.T) {
 		c.via[0].Expect(503, "unavailable", "GET /health", "")
 		<-stopped
 	}, servertest.WithSetting("shutdown_predrain_ms", "2000"))
+}
+
+func TestHTTPHealthCheckFailsOnlyOnANodeThatIsCutOff(t *testing.T) {
+	testutil.SlowWithRace(t)
+	testHTTP(t, 3, func(t *testing.T, c *httpCluster) {
+		c.Nodes[2].Kill()
+		time.Sleep(time.Minute)
+		c.via[0].Expect(200, "ready", "GET /health", "")
+		c.Nodes[1].Kill()
+		time.Sleep(time.Minute)
+		c.via[0].Expect(503, "cannot reach its cluster", "GET /health", "")
+		c.Nodes[1].Restart()
+		testutil.EventuallyWithin(t, time.Minute, "the node is healthy", func() bool {
+			return c.via[0].Call("GET /health", "").Status == 200
+		})
+	})
+}
+
+func TestCancellingAJobOfAnOpenTransactionHidesNoOtherJob(t *testing.T) {
+	testHTTP(t, 1, func(t *testing.T, c *httpCluster) {
+		const depth = "GET /topics/jobs/queues/q"
+		c.createTopic("jobs", 1)
+		a, kafka := c.via[0], c.kafka(kgo.TransactionalID("x"), kgo.DefaultProduceTopic("jobs"))
+		a.Expect(200, "", jobsQueue+"claim", "")
+		a.Expect(200, "", "POST /topics/jobs/records", "committed")
+		c.must(kafka.BeginTransaction())
+		job := kgo.StringRecord("open")
+		c.must(kafka.ProduceSync(t.Context(), job).FirstErr())
+		const saved = `{"partition":0,"offset":1,"timestamp_ms":%d}`
+		a.Expect(409, "timestamp_mismatch", jobsQueue+"cancel", fmt.Sprintf(saved, job.Timestamp.UnixMilli()+1))
+		a.Expect(200, "cancelled", jobsQueue+"cancel", fmt.Sprintf(saved, job.Timestamp.UnixMilli()))
+		a.Expect(200, `"ready":1,`, depth, "")
+		c.must(kafka.EndTransaction(t.Context(), kgo.TryCommit))
+		if jobs := a.Expect(200, "committed", jobsQueue+"claim", `{"count":5}`).Records(); len(jobs) != 1 {
+			t.Errorf("got %+v", jobs)
+		}
+	})
 }

@@ -30,7 +30,7 @@ func TestBatchKeepsHeadersAndDelaysOrStoresNothing(t *testing.T) {
 		via.Expect(400, "requires a key", "POST /topics/compacted/batch", first+`{"partition":1}]}`)
 
 		const record = `"key":"","value_base64":"/w==","headers":[{"name":"h","value":null}]`
-		via.Expect(200, `{"offsets":[{"partition":0,"offset":0},`, batch,
+		via.Expect(200, `{"offsets":[{"partition":0,"offset":0,"timestamp_ms":`, batch,
 			`{"records":[{"partition":0,`+record+`},{"value":"later","delay_ms":9000}]}`)
 		via.Expect(200, record, jobsQueue+"claim", `{"count":2}`)
 		via.Expect(200, `"value":"later"`, jobsQueue+"claim", `{"wait_ms":20000}`)

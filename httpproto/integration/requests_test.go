@@ -44,13 +44,15 @@ type httpCluster struct {
 
 func testHTTP(t *testing.T, nodes int, test func(*testing.T, *httpCluster), options ...servertest.Option) {
 	t.Parallel()
-	memnet.Test(t, func(t *testing.T) {
-		c := &httpCluster{Cluster: testcluster.Start(t, nodes, options...), t: t}
-		for _, n := range c.Nodes {
-			c.via = append(c.via, testhttp.Client{T: t, Addr: n.Addrs().HTTP})
-		}
-		test(t, c)
-	})
+	memnet.Test(t, func(t *testing.T) { test(t, newHTTPCluster(t, testcluster.Start(t, nodes, options...))) })
+}
+
+func newHTTPCluster(t *testing.T, cluster *servertest.Cluster) *httpCluster {
+	c := &httpCluster{Cluster: cluster, t: t}
+	for _, n := range c.Nodes {
+		c.via = append(c.via, testhttp.Client{T: t, Addr: n.Addrs().HTTP})
+	}
+	return c
 }
 
 func (c *httpCluster) must(err error) {
@@ -143,7 +145,7 @@ func TestRecordsAreTheSameInAllThreeProtocols(t *testing.T) {
 		publisher, err := native.NewPublisher(stream, client.PublisherOptions{})
 		c.must(err)
 		for i, r := range cases {
-			c.via[i%3].Expect(200, fmt.Sprintf(`{"partition":0,"offset":%d}`, 3*i), "POST /topics/t/records?"+r.query, string(r.value))
+			c.via[i%3].Expect(200, fmt.Sprintf(`{"partition":0,"offset":%d,`, 3*i), "POST /topics/t/records?"+r.query, string(r.value))
 			c.must(kafka.ProduceSync(ctx, &kgo.Record{Topic: "t", Key: r.key, Value: r.value, Headers: r.headers}).FirstErr())
 			published := client.Record{Key: r.key, Value: r.value}
 			for _, h := range r.headers {
@@ -470,8 +472,10 @@ func TestHTTPCacheConditionsAndLifetimes(t *testing.T) {
 		a.Expect(204, "", "DELETE"+key, "", "If-Match: "+second)
 		a.Expect(204, "", "DELETE"+key, "")
 		a.Expect(204, "", "PUT"+key+"?ttl_ms=5000", "")
-		a.Expect(200, `{"value":1}`, "POST"+counter, `{"ttl_ms":5000}`)
-		b.Expect(200, `{"value":-2}`, "POST"+counter, `{"delta":-3}`)
+		a.Expect(200, `{"value":1,"ttl_ms":5000}`, "POST"+counter, `{"ttl_ms":5000}`)
+		time.Sleep(1500 * time.Millisecond)
+		b.Expect(200, `{"value":-2,"ttl_ms":3`, "POST"+counter, `{"delta":-3,"ttl_ms":9000}`)
+		a.Expect(200, `{"value":-2,"ttl_ms":3`, "GET"+counter, "")
 		b.Expect(200, "", "GET"+key, "")
 		time.Sleep(6 * time.Second)
 		b.Expect(404, "key_not_found", "GET"+key, "")

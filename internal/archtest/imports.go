@@ -15,7 +15,7 @@ var allowedImports = map[string][]string{
 	"cmd/felix": {"server"},
 	"cmd/felixctl": {
 		"client", "auth", "admin/api/apitypes", "admin/backup", "admin/kafka", "schemas/serde", "schemas/format",
-		"schemas/importer", "mirror/connector", "metadata/mirrorsource",
+		"schemas/importer", "mirror/connector", "metadata/mirrorsource", "admin/delayed",
 	},
 	"client": {"felixproto/wire", "felixproto/transport"},
 
@@ -39,6 +39,7 @@ var allowedImports = map[string][]string{
 	// The console is a client of the front ends, so it cannot bypass their authorization.
 	"admin/console": {
 		"admin/api/apitypes", "admin/kafka", "client", "auth", "log/recordbatch", "schemas/serde", "schemas/format",
+		"admin/delayed",
 	},
 
 	"kafkaproto": {"groups", "txn", "broker", "log/recordbatch", "metadata", "auth"},
@@ -73,6 +74,7 @@ var allowedImports = map[string][]string{
 	// parent.
 	"admin/api/apitypes":    {"mirror/mirrortypes", "metadata/mirrorsource"},
 	"admin/backup":          {},
+	"admin/delayed":         {"client", "log/recordbatch"},
 	"admin/kafka":           {"admin/api/apitypes", "log/recordbatch"},
 	"felixproto/transport":  {},
 	"felixproto/wire":       {},

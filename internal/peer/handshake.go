@@ -56,6 +56,24 @@ func (c *Conn) HasFeature(name string) bool {
 	return slices.Contains(c.features, name) && slices.Contains(c.remote.Features, name)
 }
 
+// HasAnnounced reports whether a node announced a feature on its latest connection with this one. It is false if there
+// has been none.
+func (t *Transport) HasAnnounced(node ids.NodeID, feature string) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.Contains(t.announced[node], feature)
+}
+
+// recordFeatures remembers the hello of an authenticated node.
+func (t *Transport) recordFeatures(h hello) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.announced == nil || len(t.announced) >= maxKnownNodes {
+		t.announced = map[ids.NodeID][]string{}
+	}
+	t.announced[h.Node] = h.Features
+}
+
 func writeHello(w io.Writer, h hello) error {
 	text, err := json.Marshal(h)
 	if err != nil {
@@ -257,6 +275,7 @@ func (t *Transport) clientHandshake(ctx context.Context, c *Conn, node ids.NodeI
 	case c.remote.Node != node:
 		return fmt.Errorf("%w: the address belongs to node %s", ErrWrongNode, c.remote.Node)
 	}
+	t.recordFeatures(c.remote)
 	return nil
 }
 
@@ -291,5 +310,6 @@ func (t *Transport) serverHandshake(ctx context.Context, c *Conn) (serve func(*C
 		return nil, err
 	}
 	t.addresses.learn(c.remote.Node, c.remote.Addr)
+	t.recordFeatures(c.remote)
 	return serve, writeHello(c, local)
 }

@@ -93,8 +93,9 @@ type Transport struct {
 	mu          sync.Mutex
 	revocations map[ids.NodeID]time.Time
 	clusterID   string
-	features    []string               // append-only
-	services    map[string]func(*Conn) // each function takes ownership of the connection, and may block
+	features    []string                // append-only
+	announced   map[ids.NodeID][]string // the features of other nodes
+	services    map[string]func(*Conn)  // each function takes ownership of the connection, and may block
 	conns       map[*Conn]struct{}
 	clients     map[destination]*client
 }

@@ -29,7 +29,10 @@ var addedCalls = testutil.Schema{
 }
 
 // ignorableFields holds the fields of responses that were added without a metadata version.
-var ignorableFields = testutil.Schema{"felix.rpc.NodeReport: string authorities = 13": testutil.Ignorable}
+var ignorableFields = testutil.Schema{
+	"felix.rpc.NodeReport: string authorities = 13": testutil.Ignorable,
+	"felix.rpc.HTTPResult: int64 timestamp_ms = 8":  testutil.Ignorable,
+}
 
 func TestCallsAreCompatibleWithTheLastRelease(t *testing.T) {
 	s := testutil.Schema{}

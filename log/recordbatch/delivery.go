@@ -38,7 +38,8 @@ func deliveryTime(headers HeaderIterator) (unixMs int64) {
 	return unixMs
 }
 
-// DelayLimit rejects a record that retention may delete before its delivery time. The zero value rejects nothing.
+// DelayLimit rejects a record that retention may delete before its delivery time, or soon after it. The zero value
+// rejects nothing.
 type DelayLimit struct {
 	Enabled     bool
 	RetentionMs int64 // not negative
@@ -52,8 +53,9 @@ func (l *DelayLimit) unseen() bool { return l.Seen != nil && !l.Seen.Load() }
 
 func (l *DelayLimit) needsHeaders() bool { return l.Enabled || l.unseen() }
 
-const delayMessage = "the record's " + DeliverAtHeader + " is %s, but retention.ms=%d may delete it from %s on: " +
-	"shorten the delay or raise the topic's retention.ms"
+const delayMessage = "the record's " + DeliverAtHeader + " is %s, but a delay can be at most nine tenths of the " +
+	"topic's retention.ms=%d, which leaves time for retries: shorten the delay, or run felixctl topic set TOPIC " +
+	"-c retention.ms=%d"
 
 // check adds a record that exceeds the limit to invalid, like addError. timestamp is the one that will be stored.
 func (l *DelayLimit) check(
@@ -66,12 +68,12 @@ func (l *DelayLimit) check(
 	if due != 0 && l.unseen() {
 		l.Seen.Store(true)
 	}
+	delay := due - timestamp
 	// A job that is already due is no more at risk than one without a delivery time.
-	if !l.Enabled || due <= l.Now || due-timestamp <= l.RetentionMs {
+	if !l.Enabled || due <= l.Now || delay <= l.RetentionMs-l.RetentionMs/10 {
 		return invalid
 	}
-	return addError(invalid, errcode.InvalidRecord, index, delayMessage,
-		formatTime(due), l.RetentionMs, formatTime(timestamp+l.RetentionMs))
+	return addError(invalid, errcode.InvalidRecord, index, delayMessage, formatTime(due), l.RetentionMs, 2*delay)
 }
 
 func formatTime(unixMs int64) string { return time.UnixMilli(unixMs).UTC().Format(time.RFC3339) }

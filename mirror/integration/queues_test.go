@@ -2,6 +2,7 @@ package integration
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -53,5 +54,27 @@ func TestNativeQueueContinuesAtItsOldestUnfinishedJob(t *testing.T) {
 			}
 		}
 		m.expectOffset("namesake", "jobs", 1)
+	})
+}
+
+func TestDryRunCountsTheJobsThatAQueueMayRepeat(t *testing.T) {
+	testutil.SlowWithRace(t)
+	memnet.Test(t, func(t *testing.T) {
+		source, ctx := startTarget(t, 1), t.Context()
+		source.createLocal("jobs")
+		for i := range 3 {
+			source.produce("jobs", fmt.Sprint(i))
+		}
+		q := source.native().Queue(client.Stream{Name: "jobs"}, "workers")
+		claimed, err := q.Poll(ctx, 0, client.PollOptions{MaxJobs: 4})
+		testutil.Must(t, err)
+		for _, job := range claimed[1:] {
+			testutil.Must(t, q.Ack(ctx, job))
+		}
+		m := startTarget(t, 1).create(source.nodes[0].Addrs().Kafka, apitypes.MirrorSettings{})
+		repeats := func(f apitypes.MirrorFinding) bool { return strings.Contains(f.Text, `queue "workers" of jobs`) }
+		m.awaitFindings("promote", apitypes.MirrorPromoteRequest{}, repeats, "up to 3 later jobs run again")
+		testutil.Must(t, q.Ack(ctx, claimed[0]))
+		m.awaitFindings("promote", apitypes.MirrorPromoteRequest{}, repeats)
 	})
 }

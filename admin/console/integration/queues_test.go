@@ -140,3 +140,12 @@ func TestShareGroupWithClaimedJobsIsDeletedOnlyByForce(t *testing.T) {
 	b.post("/groups/g", "action", "delete", "confirm", "g").want(http.StatusUnprocessableEntity, "1 claimed job")
 	b.post("/groups/g", "action", "delete", "confirm", "g", "force", "on").want(http.StatusOK)
 }
+
+func TestSeekPreviewCountsTheDelayedJobsThatItDrops(t *testing.T) {
+	node, ctx := servertest.Start(t), t.Context()
+	b, c, stream := signInByLink(t, node), connect(t, node), node.CreateStream("jobs", 1)
+	p := must[*client.Publisher](t)(c.NewPublisher(stream, client.PublisherOptions{}))
+	must[client.Ack](t)(p.Publish(ctx, client.Record{DeliverAt: time.Now().Add(time.Hour)}))
+	must[[]client.Job](t)(c.Queue(stream, "g").Poll(ctx, 0, client.PollOptions{}))
+	b.get("/queues/default/jobs/g/seek?to=latest").want(http.StatusOK, "also drops 1 delayed job that is not due yet")
+}

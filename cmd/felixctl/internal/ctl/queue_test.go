@@ -85,6 +85,22 @@ func TestDelayedJobsWaitInQueue(t *testing.T) {
 	run(cli.ExitUsage, "produce jobs a --delay 1s --deliver-at 2030-01-31T09:00:00Z")
 }
 
+func TestSeekCountsTheDelayedJobsThatItDrops(t *testing.T) {
+	testutil.SlowWithRace(t)
+	t.Parallel()
+	run := runner(t, newServer(t).configFlag())
+	run(cli.ExitOK, "topic create jobs --partitions 1")
+	run(cli.ExitOK, "produce jobs known --count 2 --delay 1h")
+	run(cli.ExitOK, "queue poll jobs workers")
+	run(cli.ExitOK, "produce jobs backlog --count 5")
+	run(cli.ExitOK, "produce jobs unread --count 3 --delay 1h")
+	run(cli.ExitUsage, "queue seek jobs workers 0:8", "dropping 3 delayed jobs")
+	run(cli.ExitUsage, "queue seek jobs workers latest", "dropping 5 delayed jobs")
+	run(cli.ExitOK, "queue seek jobs workers latest --yes", "dropping 5 delayed jobs")
+	run(cli.ExitOK, "queue seek jobs workers earliest --yes -o json", `"dropped_delayed_jobs": 0`)
+	run(cli.ExitOK, "queue seek jobs new latest --yes -o json", `"dropped_delayed_jobs": 5`)
+}
+
 func TestQueueRedrivesAndDiscardsMany(t *testing.T) {
 	t.Parallel()
 	run := runner(t, newServer(t).configFlag())

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/admin/delayed"
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/internal/ids"
@@ -198,27 +200,43 @@ requires --force, which ends the claims.`,
 		if position != "latest" {
 			position += " and deliver every job from there, even if it was acknowledged or cancelled"
 		}
-		if err := a.Confirm("move " + q.name + " to " + position); err != nil {
+		offsets, dropped := map[uint32]int64{}, ""
+		for shard, start := range starts {
+			offsets[shard] = start.offset
+		}
+		skipped := delayed.BySeek(ctx, q.conn.Client, client.Stream{Name: q.topic}, q.group, offsets)
+		if skipped.String() != "" {
+			dropped = ", dropping " + skipped.String()
+		}
+		if err := a.Confirm("move " + q.name + " to " + position + dropped); err != nil {
 			return err
 		}
 		if err := checkIdle(ctx, q); err != nil {
 			return err
 		}
 		for _, shard := range slices.Sorted(maps.Keys(starts)) {
-			if _, err := q.Seek(ctx, shard, starts[shard]); err != nil {
+			if _, err := q.Seek(ctx, shard, starts[shard].Start); err != nil {
 				return q.wrapError(ctx, shard, err)
 			}
 		}
-		return a.PrintDone(map[string]string{"position": position}, "moved %s to %s", q.name, position)
+		result := map[string]any{"position": position, "dropped_delayed_jobs": skipped.Count}
+		return a.PrintDone(result, "moved %s to %s%s", q.name, position, dropped)
 	})
+}
+
+// seekTarget is the new position of a shard. offset is beyond the end for latest, and 0 for earliest.
+type seekTarget struct {
+	client.Start
+	offset int64
 }
 
 // parseStarts returns the new position of each shard that the arguments select. A later argument overrides earlier
 // ones.
-func (q *queueTarget) parseStarts(args []string) (map[uint32]client.Start, error) {
-	starts := map[uint32]client.Start{}
+func (q *queueTarget) parseStarts(args []string) (map[uint32]seekTarget, error) {
+	starts := map[uint32]seekTarget{}
+	ends := map[string]seekTarget{"earliest": {client.Earliest(), 0}, "latest": {client.Latest(), math.MaxInt64}}
 	for _, arg := range args {
-		if start, named := map[string]client.Start{"earliest": client.Earliest(), "latest": client.Latest()}[arg]; named {
+		if start, named := ends[arg]; named {
 			for _, shard := range q.shards {
 				starts[shard] = start
 			}
@@ -228,7 +246,7 @@ func (q *queueTarget) parseStarts(args []string) (map[uint32]client.Start, error
 		if err != nil {
 			return nil, cli.UsageErrorf("invalid position %s: use earliest, latest or PARTITION:OFFSET", strconv.Quote(arg))
 		}
-		starts[job.Shard] = client.FromOffset(job.Offset)
+		starts[job.Shard] = seekTarget{client.FromOffset(job.Offset), job.Offset}
 	}
 	return starts, nil
 }

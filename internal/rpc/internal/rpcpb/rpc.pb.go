@@ -3156,6 +3156,7 @@ type HTTPResult struct {
 	Duration      *int64                 `protobuf:"varint,5,opt,name=duration" json:"duration,omitempty"` // nanoseconds
 	Outcomes      []*HTTPResult_Outcome  `protobuf:"bytes,6,rep,name=outcomes" json:"outcomes,omitempty"`
 	Cache         *CacheOutcomes_Result  `protobuf:"bytes,7,opt,name=cache" json:"cache,omitempty"`
+	TimestampMs   *int64                 `protobuf:"varint,8,opt,name=timestamp_ms,json=timestampMs" json:"timestamp_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3237,6 +3238,13 @@ func (x *HTTPResult) GetCache() *CacheOutcomes_Result {
 		return x.Cache
 	}
 	return nil
+}
+
+func (x *HTTPResult) GetTimestampMs() int64 {
+	if x != nil && x.TimestampMs != nil {
+		return *x.TimestampMs
+	}
+	return 0
 }
 
 type ReleaseRequest struct {
@@ -17242,7 +17250,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\n" +
 	"deliveries\x18\x0f \x03(\v2\x1f.felix.rpc.HTTPRequest.DeliveryR\n" +
 	"deliveries\x120\n" +
-	"\x04call\x18\x10 \x01(\v2\x1c.felix.rpc.CacheRequest.CallR\x04call\"\xac\x02\n" +
+	"\x04call\x18\x10 \x01(\v2\x1c.felix.rpc.CacheRequest.CallR\x04call\"\xcf\x02\n" +
 	"\n" +
 	"HTTPResult\x12\x1d\n" +
 	"\n" +
@@ -17252,7 +17260,8 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\arecords\x18\x04 \x03(\fR\arecords\x12\x1a\n" +
 	"\bduration\x18\x05 \x01(\x03R\bduration\x129\n" +
 	"\boutcomes\x18\x06 \x03(\v2\x1d.felix.rpc.HTTPResult.OutcomeR\boutcomes\x125\n" +
-	"\x05cache\x18\a \x01(\v2\x1f.felix.rpc.CacheOutcomes.ResultR\x05cache\x1a-\n" +
+	"\x05cache\x18\a \x01(\v2\x1f.felix.rpc.CacheOutcomes.ResultR\x05cache\x12!\n" +
+	"\ftimestamp_ms\x18\b \x01(\x03R\vtimestampMs\x1a-\n" +
 	"\aOutcome\x12\"\n" +
 	"\x03err\x18\x01 \x01(\v2\x10.felix.rpc.ErrorR\x03err\"\x95\x01\n" +
 	"\x0eReleaseRequest\x12(\n" +
