@@ -235,12 +235,17 @@ func (c *call) changeDeadLetter(op operation, t *metadata.Topic, req *deadLetter
 func (c *call) changeAllDeadLetters(op operation, t *metadata.Topic) (int64, error) {
 	op.Offset = allOffsets
 	var total atomic.Int64
+	var inDoubt atomic.Bool
 	var group errgroup.Group
 	group.SetLimit(maxConcurrentOperations)
 	for p := range int32(len(t.Partitions)) {
 		group.Go(func() error {
 			var body countBody
 			if err := c.runForObject(p, op, &body); err != nil {
+				// A leader works in steps, so even a partition that has failed may have changed.
+				if c.errorOf(err).Status >= http.StatusInternalServerError && !errors.Is(err, errNeedsUpgrade) {
+					inDoubt.Store(true)
+				}
 				return c.inPartition(p, err)
 			}
 			total.Add(body.Count)
@@ -248,8 +253,7 @@ func (c *call) changeAllDeadLetters(op operation, t *metadata.Topic) (int64, err
 		})
 	}
 	err := group.Wait()
-	// A leader works in steps, so even the partition that has failed may have changed.
-	if err != nil && (total.Load() > 0 || c.errorOf(err).Status >= http.StatusInternalServerError) {
+	if err != nil && (total.Load() > 0 || inDoubt.Load()) {
 		err = &apiError{HTTP: errcode.HTTPOutcomeUnknown, message: fmt.Sprintf(
 			"at least %d dead letters were changed; repeat the request for the others: %v", total.Load(), err,
 		)}

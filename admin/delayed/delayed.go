@@ -15,34 +15,32 @@ import (
 )
 
 const (
-	// searchTime limits the reading of records that no poll has reached.
+	// searchTime limits the reading of the skipped records.
 	searchTime         = 3 * time.Second
 	maxConcurrentReads = 8
 )
 
 // Skipped describes the jobs that are not due yet, and that a seek would drop.
 type Skipped struct {
-	// Count includes retries. It can be too high for a seek that stops between two waiting jobs.
+	// Count includes cancelled jobs, which the records do not reveal.
 	Count int64
 	// Incomplete means that there may be more, because some records could not be searched.
 	Incomplete bool
 }
 
-// String returns a phrase such as "37 delayed jobs that are not due yet", or "" if the seek certainly drops none.
+// String returns a phrase such as "up to 37 delayed jobs that are not due yet", or "" if the seek certainly drops none.
 func (s Skipped) String() string {
-	text := fmt.Sprintf("%d delayed jobs that are not due yet", s.Count)
-	if s.Count == 1 {
-		text = "1 delayed job that is not due yet"
-	}
 	switch {
-	case s.Count == 0 && s.Incomplete:
+	case s.Incomplete && s.Count == 0:
 		return "any delayed jobs among the skipped records, which could not all be searched"
+	case s.Incomplete:
+		return fmt.Sprintf("about %d delayed jobs, and any among the records that could not be searched", s.Count)
 	case s.Count == 0:
 		return ""
-	case s.Incomplete:
-		return "at least " + text
+	case s.Count == 1:
+		return "1 delayed job that is not due yet, unless it was cancelled"
 	default:
-		return text
+		return fmt.Sprintf("up to %d delayed jobs that are not due yet", s.Count)
 	}
 }
 
@@ -74,10 +72,16 @@ func countInShard(
 	if err != nil || to <= max(info.Position, 0) {
 		return 0, err
 	}
-	// The queue counts only the delayed jobs that a poll has reached. Those behind a backlog are among the others.
-	n, to := info.Waiting, min(to, info.End)
-	from := info.End - (info.Lag - info.InFlight - info.Ready - info.Waiting - info.Blocked)
-	if info.Position == client.NoOffset {
+	n, err := search(ctx, c, s, shard, info.Position, min(to, info.End))
+	if err != nil && to >= info.End {
+		n = max(n, info.Waiting) // the queue knows those that a poll has reached
+	}
+	return n, err
+}
+
+// search counts the records in a range that are not due yet. from is NoOffset for a group that does not exist.
+func search(ctx context.Context, c *client.Client, s client.Stream, shard uint32, from, to int64) (n int64, _ error) {
+	if from == client.NoOffset {
 		bounds, err := c.Bounds(ctx, s, shard)
 		if err != nil {
 			return 0, err
@@ -85,10 +89,10 @@ func countInShard(
 		from = bounds.Start
 	}
 	if from >= to {
-		return n, nil
+		return 0, nil
 	}
 	now := time.Now().UnixMilli()
-	for r, err := range c.Records(ctx, s, shard, client.ReadOptions{From: max(from, 0), To: to}) {
+	for r, err := range c.Records(ctx, s, shard, client.ReadOptions{From: from, To: to}) {
 		if _, tooLarge := errors.AsType[*client.RecordTooLargeError](err); err != nil && !tooLarge {
 			return n, err
 		}

@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"fmt"
 	"io"
 	"net/http"
 	"regexp"
@@ -80,6 +81,7 @@ func TestDelayedJobsWaitInQueue(t *testing.T) {
 	}
 	run(cli.ExitOK, "queue describe jobs workers -o json", `"waiting": 2`)
 	run(cli.ExitOK, "queue ls -o json", `"waiting": 2`)
+	run(cli.ExitRejected, "produce jobs a --delay 168h", "felixctl topic set jobs -c retention.ms=")
 	run(cli.ExitUsage, "produce jobs a --delay -1s")
 	run(cli.ExitUsage, "produce jobs a --deliver-at noon")
 	run(cli.ExitUsage, "produce jobs a --delay 1s --deliver-at 2030-01-31T09:00:00Z")
@@ -94,9 +96,12 @@ func TestSeekCountsTheDelayedJobsThatItDrops(t *testing.T) {
 	run(cli.ExitOK, "queue poll jobs workers")
 	run(cli.ExitOK, "produce jobs backlog --count 5")
 	run(cli.ExitOK, "produce jobs unread --count 3 --delay 1h")
-	run(cli.ExitUsage, "queue seek jobs workers 0:8", "dropping 3 delayed jobs")
-	run(cli.ExitUsage, "queue seek jobs workers latest", "dropping 5 delayed jobs")
-	run(cli.ExitOK, "queue seek jobs workers latest --yes", "dropping 5 delayed jobs")
+	run(cli.ExitUsage, "queue seek jobs workers 0:8", "dropping up to 3 delayed jobs")
+	run(cli.ExitUsage, "queue seek jobs workers 0:1", "dropping 1 delayed job")
+	for offset := 2; offset < 7; offset++ {
+		run(cli.ExitOK, fmt.Sprint("queue cancel jobs workers 0:", offset))
+	}
+	run(cli.ExitOK, "queue seek jobs workers latest --yes", "dropping up to 5 delayed jobs")
 	run(cli.ExitOK, "queue seek jobs workers earliest --yes -o json", `"dropped_delayed_jobs": 0`)
 	run(cli.ExitOK, "queue seek jobs new latest --yes -o json", `"dropped_delayed_jobs": 5`)
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"sync/atomic"
 
@@ -112,8 +113,13 @@ func (w *producer) Diagnose(ctx context.Context, prefix string) error {
 func (w *producer) onAck(r *kgo.Record, err error) {
 	if err != nil {
 		var message string
-		if errors.Is(err, kerr.PolicyViolation) { // the client library drops the server's message
+		isDelay := func(h kgo.RecordHeader) bool { return h.Key == "felix-deliver-at" }
+		switch { // the client library drops the server's message
+		case errors.Is(err, kerr.PolicyViolation):
 			message = "the topic is over a storage quota, or is a read-only mirror: see felixctl quota ls and mirror ls"
+		case errors.Is(err, kerr.InvalidRecord) && slices.ContainsFunc(r.Headers, isDelay):
+			message = "the record is invalid, probably because its delay exceeds nine tenths of the topic's retention: " +
+				"shorten the delay, or run felixctl topic set " + w.acks.Topic + " -c retention.ms=MILLISECONDS"
 		}
 		err = kafka.Wrap("produce to "+w.acks.Topic, err, message)
 	}

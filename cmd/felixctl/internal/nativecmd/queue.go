@@ -220,6 +220,9 @@ requires --force, which ends the claims.`,
 			}
 		}
 		result := map[string]any{"position": position, "dropped_delayed_jobs": skipped.Count}
+		if skipped.Incomplete {
+			result["dropped_delayed_jobs"] = nil
+		}
 		return a.PrintDone(result, "moved %s to %s%s", q.name, position, dropped)
 	})
 }
