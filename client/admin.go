@@ -226,7 +226,8 @@ func (a *Admin) list(ctx context.Context, path []string, query url.Values) (item
 			Items      []apiResource `json:"items"`
 			NextCursor string        `json:"next_cursor"`
 		}
-		if err := a.do(ctx, apiCall{method: http.MethodGet, path: path, query: "?" + query.Encode(), out: &page}); err != nil {
+		call := apiCall{method: http.MethodGet, path: path, query: "?" + query.Encode(), out: &page}
+		if err := a.do(ctx, call); err != nil {
 			return nil, err
 		}
 		items = append(items, page.Items...)

@@ -306,6 +306,7 @@ func ExampleCache_Watch() {
 			delete(entries, e.Key)
 		case client.CacheReset:
 			maps.DeleteFunc(entries, func(_ string, old client.CacheEvent) bool { return old.Shard == e.Shard })
+		case client.CacheReady: // the entries are current
 		}
 		position = e.Position()
 		if e.Kind == client.CacheReady {

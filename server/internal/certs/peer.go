@@ -34,10 +34,10 @@ func (s *Store) Peer() (*peer.Credentials, error) {
 		if err == nil && verifyPeerCert(&next, pool, c) == nil {
 			return nil
 		}
-		if verifyPeerCert(f.current.Load(), cas.current.Load(), c) != nil {
-			return nil // its CA has expired, so new CAs cannot make things worse
+		if verifyPeerCert(f.current.Load(), cas.current.Load(), c) == nil {
+			return verifyPeerCert(f.current.Load(), pool, c)
 		}
-		return verifyPeerCert(f.current.Load(), pool, c)
+		return nil // its CA has expired, so new CAs cannot make things worse
 	}
 	f.current.Store(&conf.Certificates[0])
 	s.update(func(u *inUse) { u.peer, u.trusts = f, append(u.trusts, cas) })
