@@ -149,6 +149,46 @@ func (g *Grants) matches(indexes []aclIndex, op Action, kind ObjectKind, name []
 type ACLs struct {
 	allow, deny aclIndex
 	namesHosts  bool
+	openRule
+}
+
+// openRule is Kafka's allow.everyone.if.no.acl.found. It is zero outside the development container.
+type openRule struct {
+	closed aclIndex // the ACLs of all principals; on their resources, whatever no ACL allows is denied
+	open   bool     // everything is allowed on the other resources
+}
+
+// OpenExcept returns s with the rule that a resource is open to everyone unless one of all names it. all must have the
+// rules of every principal of the tenant.
+func (s ACLs) OpenExcept(tenant string, all []Rule) ACLs {
+	named := NewACLs(tenant, all)
+	s.closed, s.open = slices.Concat(named.allow, named.deny), true
+	s.closed.link()
+	return s
+}
+
+// OpenPermissions returns the permissions that accompany ACLs.OpenExcept: the use of all streams, caches and schemas.
+// Unlike an administrator's, they include no way around a denial, such as a backup or another user's secret.
+func OpenPermissions(tenant string) []Permission {
+	subjects := Object{Kind: SubjectObject, Tenant: tenant, Prefix: true}
+	return []Permission{
+		{NamespaceManage, Object{Kind: NamespaceObject, Tenant: tenant, Namespace: Any}},
+		{SchemaRead, subjects},
+		{SchemaWrite, subjects},
+		{SchemaManage, subjects},
+	}
+}
+
+// OpenByDefault reports whether the holder may use every Kafka resource that has no ACL.
+func (g *Grants) OpenByDefault() bool { return g != nil && g.open }
+
+// denies reports whether an ACL denies op on a resource, or has closed the resource to the holder.
+func (g *Grants) denies(op Action, kind ObjectKind, name []byte) bool {
+	return g.matches(g.deny, op, kind, name) || g.isClosed(kind, name) && !g.matches(g.allow, op, kind, name)
+}
+
+func (g *Grants) isClosed(kind ObjectKind, name []byte) bool {
+	return g.closed.contains(kind, name, func(*aclEntry) bool { return true })
 }
 
 // NewACLs compiles those rules that are ACLs of tenant.
@@ -175,7 +215,7 @@ func NewACLs(tenant string, rules []Rule) (s ACLs) {
 
 // Denials returns the ACLs of s that deny.
 func (s ACLs) Denials() ACLs {
-	s.allow = nil
+	s.allow, s.open = nil, false
 	return s
 }
 
@@ -185,6 +225,9 @@ func (g *Grants) addACLs(s ACLs) {
 	}
 	if len(s.deny) > 0 {
 		g.deny = append(slices.Clip(g.deny), s.deny)
+	}
+	if s.open || len(s.closed) > 0 {
+		g.openRule = s.openRule
 	}
 	g.namesHosts = g.namesHosts || s.namesHosts
 }

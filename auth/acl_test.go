@@ -143,3 +143,31 @@ func FuzzRule(f *testing.F) {
 		}
 	})
 }
+
+func TestResourceIsOpenUntilItHasAnACL(t *testing.T) {
+	rule := func(action, topic string) Rule {
+		r, err := ParseRule(action, "kafka-topic:t/"+topic)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return r
+	}
+	own := []Rule{rule("kafka.read", "shared-*")}
+	all := append([]Rule{rule("kafka.write", "hers"), rule("kafka.all", "team-*"), rule("kafka.read", "shared-1")}, own...)
+	g := NewGrants("t", Expand(OpenPermissions("t"))).WithACLs(NewACLs("t", own).OpenExcept("t", all))
+	for topic, want := range map[string][2]bool{
+		"other": {true, true}, "hers": {}, "team-a": {}, "shared-1": {true, false},
+	} {
+		kafka := [2]bool{g.AllowedKafka(KafkaRead, KafkaTopicObject, topic), g.AllowedKafka(KafkaWrite, KafkaTopicObject, topic)}
+		native := [2]bool{g.Allowed(StreamSubscribe, "t", "default", topic), g.Allowed(StreamPublish, "t", "default", topic)}
+		if kafka != want || native != want || g.AllowedGroup(GroupConsume, "t", "default", topic, "g") != want[0] {
+			t.Errorf("%s: may read and write %v with Kafka and %v natively, want %v", topic, kafka, native, want)
+		}
+	}
+	if got := g.ReadableTopics(); !slices.Equal(got, []string{"!hers", "!team-*", "*"}) {
+		t.Errorf("the readable topics are %q", got)
+	}
+	if !g.MayManageACLs() || g.AllowedCluster(TenantManage) || g.AllowedTenant(TenantManage, "t") {
+		t.Error("an open cluster must allow changing ACLs, and no other administration")
+	}
+}

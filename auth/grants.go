@@ -27,6 +27,7 @@ type Grants struct {
 	allow, deny []aclIndex // none is empty
 	namesHosts  bool       // a decision can depend on from
 	from        netip.Addr // the client's address, if known
+	openRule
 }
 
 // actionSet is a bit set of actions.

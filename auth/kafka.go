@@ -87,18 +87,18 @@ func hasTopicName(namespace, stream string) bool {
 // DeniedTopic reports whether an ACL denies the Kafka operation op on a stream. This binds every protocol. A stream
 // that Kafka clients cannot name is subject to the denials of the name that it would have.
 func (g *Grants) DeniedTopic(op Action, namespace, stream string) bool {
-	return g != nil && len(g.deny) > 0 &&
-		g.matches(g.deny, op, KafkaTopicObject, appendTopicName(make([]byte, 0, maxTopicName), namespace, stream))
+	return g != nil && len(g.deny)+len(g.closed) > 0 &&
+		g.denies(op, KafkaTopicObject, appendTopicName(make([]byte, 0, maxTopicName), namespace, stream))
 }
 
 // Denied reports whether an ACL denies op on a Kafka resource.
 func (g *Grants) Denied(op Action, kind ObjectKind, name string) bool {
-	return g != nil && g.matches(g.deny, op, kind, []byte(name))
+	return g != nil && g.denies(op, kind, []byte(name))
 }
 
 // AllowedByACL reports whether ACLs alone allow op on a Kafka resource, as Kafka's StandardAuthorizer would.
 func (g *Grants) AllowedByACL(op Action, kind ObjectKind, name string) bool {
-	return g != nil && !g.Denied(op, kind, name) && g.matches(g.allow, op, kind, []byte(name))
+	return g != nil && !g.Denied(op, kind, name) && (g.open || g.matches(g.allow, op, kind, []byte(name)))
 }
 
 // AllowedTopic reports whether a Kafka client may perform op on a stream. It does not allocate.
@@ -126,7 +126,7 @@ func (g *Grants) AllowedKafka(op Action, kind ObjectKind, name string) bool {
 			return g.AllowedTopic(op, namespace, stream)
 		}
 		return g.AllowedTopic(op, ids.DefaultNamespace, name)
-	case g.onTenant.has(TenantManage), g.matches(g.allow, op, kind, []byte(name)):
+	case g.open, g.onTenant.has(TenantManage), g.matches(g.allow, op, kind, []byte(name)):
 		return true
 	case kind == KafkaClusterObject:
 		manages, describes := g.onCluster.has(NodeManage), op == KafkaDescribe || op == KafkaDescribeConfigs
@@ -158,6 +158,9 @@ func (g *Grants) AllowedToWriteAnyTopic() bool {
 			}
 		}
 	}
+	if g.isClosed(KafkaTopicObject, nil) { // only an ACL on all topics matches the empty name
+		return false
+	}
 	return slices.ContainsFunc(g.list, func(p Permission) bool {
 		switch o := p.Object; {
 		case p.Action != StreamPublish || o.Tenant != g.tenant:
@@ -181,11 +184,23 @@ func (g *Grants) ReadableTopics() []string {
 	if slices.Contains(patterns, Any) {
 		patterns = []string{Any}
 	}
-	for _, p := range g.readPatterns(g.deny) {
+	for _, p := range append(g.readPatterns(g.deny), g.closedPatterns()...) {
 		patterns = append(patterns, "!"+p)
 	}
 	slices.Sort(patterns)
 	return slices.Compact(patterns)
+}
+
+// closedPatterns returns the patterns of the closed topics, unless the holder may read all that a pattern matches.
+func (g *Grants) closedPatterns() []string {
+	var unreadable aclIndex
+	for _, e := range g.closed {
+		covers := func(own *aclEntry) bool { return (own.prefix || !e.prefix) && own.appliesTo(KafkaRead, g.from) }
+		if !slices.ContainsFunc(g.allow, func(x aclIndex) bool { return x.contains(e.kind, []byte(e.name), covers) }) {
+			unreadable = append(unreadable, aclEntry{name: e.name, kind: e.kind, prefix: e.prefix, operations: 1 << KafkaRead})
+		}
+	}
+	return g.readPatterns([]aclIndex{unreadable})
 }
 
 // readPatterns returns the patterns of the ACLs that apply to reading a topic.

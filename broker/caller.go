@@ -193,7 +193,7 @@ func KafkaCallerOf(id *auth.Identity) *Caller {
 	c := CallerOf(id)
 	c.Permissions = kafkaPermissions{tenant: id.Tenant, grants: id.Grants, identity: id}
 	// An ACL can withdraw this but never grant it, because a tenant's administrators control its ACLs.
-	c.ManagesCluster = c.ManagesCluster &&
+	c.ManagesCluster = (c.ManagesCluster || id.Grants.OpenByDefault()) &&
 		!id.Grants.Denied(auth.KafkaAlterConfigs, auth.KafkaClusterObject, auth.KafkaClusterName)
 	return c
 }

@@ -195,6 +195,11 @@ if [ ! -e .cache/debian.tar ]; then # a clean system, on which a test installs t
   mmdebstrap --quiet --variant=minbase --include=systemd,sudo --format=tar bookworm .cache/debian.tmp
   mv .cache/debian.tmp .cache/debian.tar
 fi
+if [ ! -e .cache/debian-java.tar ]; then # replaces the base of the development image, and has the packages that it installs
+  mmdebstrap --quiet --variant=minbase --include=curl,netcat-openbsd,openjdk-17-jre-headless,procps --format=tar bookworm \
+    .cache/debian-java.tmp
+  mv .cache/debian-java.tmp .cache/debian-java.tar
+fi
 CGO_ENABLED=0 go -C .. tool -modfile=internal/tools/nfpm.mod nfpm --version >/dev/null # the tests have no network
 CGO_ENABLED=0 go -C deploy/testcontainers build -o "$PWD/bin/testcontainers-go" . # the tests of deploy/ have no network
 install_jars .cache/testcontainers-java deploy/testcontainers/java/pom.xml

@@ -8,24 +8,32 @@ ARG TARGETARCH
 ARG COMMIT
 RUN GOARCH=$TARGETARCH make image-files COMMIT=$COMMIT && mkdir /empty
 
-# For the Kafka modules of Testcontainers; see docs/guides/testing-and-embedding.md.
-FROM docker.io/library/debian:12-slim AS testcontainers
+FROM --platform=$BUILDPLATFORM golang:1.26 AS tools
+COPY LICENSE /src/
+COPY deploy/dev-image /src/deploy/dev-image
+RUN /src/deploy/dev-image/assemble.sh /tmp/jars /out
+
+# Replaces Kafka's images in Compose files and Testcontainers; see docs/guides/docker.md.
+FROM docker.io/library/debian:12-slim AS dev
+RUN mkdir -p /usr/share/man/man1 && apt-get update \
+    && apt-get install -y --no-install-recommends curl netcat-openbsd openjdk-17-jre-headless procps \
+    && rm -rf /var/lib/apt/lists/*
+COPY --from=tools /out/ /
+# The start scripts of Testcontainers and Compose files edit this directory.
+RUN chown -R 65532:65532 /etc/confluent/docker
 COPY --from=build /src/bin/felix /src/bin/felixctl /usr/local/bin/
 COPY --from=build /src/bin/LICENSE /src/bin/THIRD_PARTY_NOTICES /usr/share/licenses/felix/
 COPY --from=build --chown=65532:65532 /empty /var/lib/felix
-# The modules' start scripts write to this directory, and use the paths that follow.
-COPY --from=build --chown=65532:65532 /empty /etc/confluent/docker
-COPY --chmod=755 deploy/testcontainers/launch /etc/kafka/docker/run
-COPY --chmod=755 deploy/testcontainers/launch /etc/confluent/docker/run
-COPY --chmod=755 deploy/testcontainers/launch /etc/confluent/docker/launch
-COPY --chmod=755 --chown=65532:65532 deploy/testcontainers/noop /etc/confluent/docker/configure
-COPY --chmod=755 deploy/testcontainers/noop /etc/confluent/docker/bash-config
-COPY --chmod=755 deploy/testcontainers/noop /usr/local/bin/zookeeper-server-start
-COPY --chmod=755 deploy/testcontainers/sh /usr/local/bin/sh
 USER 65532:65532
 WORKDIR /tmp
 ENV FELIX_IMAGE_CONFIG_DIR=/etc/felix FELIX_DATA_DIR=/var/lib/felix FELIX_METRICS_LISTEN=0.0.0.0:8080 HOME=/var/lib/felix
-CMD ["sh", "-c", "/etc/kafka/docker/run"]
+ENV PATH=/usr/local/bin:/usr/bin:/opt/kafka/bin
+VOLUME /var/lib/felix
+HEALTHCHECK --interval=2s --start-period=60s CMD ["felix", "probe", "http://127.0.0.1:8080/ready"]
+CMD ["/etc/kafka/docker/run"]
+
+# The name that the target had in release 0.2.0.
+FROM dev AS testcontainers
 
 # The production image is last, so that it is the default target.
 FROM gcr.io/distroless/static-debian12:nonroot

@@ -22,7 +22,8 @@ import (
 
 var (
 	errNoAuthorizer = errcode.New(errcode.SecurityDisabled,
-		"ACLs do not apply to anonymous connections: authenticate as an administrator to manage them")
+		"ACLs do not apply to anonymous connections: authenticate as an administrator to manage them; "+
+			"felixctl does that on a development node if you omit --brokers")
 	errACLFilter = errcode.New(errcode.InvalidRequest, "the filter has an UNKNOWN element")
 )
 
@@ -133,9 +134,6 @@ func handleCreateACLs(c *call) {
 // without its accompanying DENY would grant more than was intended.
 func (c *call) policiesOf(creations []kmsg.CreateACLsRequestCreation) ([]metadata.Policy, error) {
 	if err := c.authorizeACLs(auth.RBACPolicyManage); err != nil {
-		return nil, err
-	}
-	if err := c.srv.opts.Access.CheckNewRule(c.caller().Tenant); err != nil {
 		return nil, err
 	}
 	var policies []metadata.Policy

@@ -32,9 +32,7 @@ func (a *authenticators) open(
 	c *controller.Controller, conf *config.Config, log *audit.Log, now func() time.Time,
 ) (err error) {
 	a.audit, a.access = log, access.New(c, now)
-	if err := a.access.UseKafkaRules(conf.Container.Rules); err != nil {
-		return err
-	}
+	a.access.UseKafkaRules(conf.Container.Rules)
 	a.providers = idp.NewVerifier(idp.Options{
 		Algorithms:   idp.SplitAlgorithms(conf.API.OIDCAlgorithms),
 		AllowPrivate: conf.API.OIDCAllowPrivate, AllowHTTP: conf.API.OIDCAllowHTTP,

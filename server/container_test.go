@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testhttp"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 )
@@ -161,7 +162,6 @@ func TestContainerRejectsACLsThatItWouldIgnore(t *testing.T) {
 		want      error
 	}{
 		{nil, kerr.SecurityDisabled},
-		{[]string{withAuthorizer, allowEveryone}, kerr.InvalidRequest},
 		{[]string{withAuthorizer, superUsers}, nil},
 	} {
 		n := startTestNode(t, dir, saslEnviron(t, "anna", c.variables...)...)
@@ -174,9 +174,35 @@ func TestContainerRejectsACLsThatItWouldIgnore(t *testing.T) {
 		}
 		testutil.Must(t, n.Close(t.Context()))
 	}
-	c := loadTestConfig(t, dir, saslEnviron(t, "anna", withAuthorizer, allowEveryone)...).Config
-	_, err := openNode(t.Context(), c, nodeOptions{Logger: zap.NewNop()})
-	if err == nil || !strings.Contains(err.Error(), "the volume has ACLs") {
-		t.Errorf("got %v for a stored DENY", err)
+}
+
+func TestACLClosesOnlyItsTopicOnEveryPortOfAContainerThatAllowsEveryone(t *testing.T) {
+	dir, environ := t.TempDir(), openEnviron(t, withAuthorizer, allowEveryone, "KAFKA_DEFAULT_REPLICATION_FACTOR=3")
+	n := startTestNode(t, dir, environ...)
+	web := testhttp.Client{T: t, Addr: n.Addrs().HTTP}
+	web.Expect(200, "", "POST /topics/a/records", "confidential")
+	testutil.Must(t, addACL(t, kadm.NewClient(newKafkaClient(t, n.Addrs().Kafka))))
+	for range 2 {
+		kafka := newKafkaClient(t, n.Addrs().Kafka)
+		if err := kafka.ProduceSync(t.Context(), &kgo.Record{Topic: "a"}).FirstErr(); !errors.Is(err, kerr.TopicAuthorizationFailed) {
+			t.Errorf("writing to the closed topic: got %v", err)
+		}
+		for _, request := range []string{
+			"GET /topics/a/partitions/0/records", "POST /topics/a/records", "POST /topics/a/queues/q/claim",
+			"GET /topics/a/queues/q/dead-letters",
+		} {
+			web.Expect(403, "forbidden", request, "")
+		}
+		web.Expect(200, "", "POST /topics/b/records", "public")
+		web.Expect(200, "public", "POST /topics/b/queues/q/claim", "")
+		registry := testhttp.Client{T: t, Addr: n.Addrs().SchemaRegistry}
+		registry.Expect(200, "id", "POST /subjects/b-value/versions", `{"schema":"\"string\""}`, "Content-Type: application/json")
+		testutil.Must(t, n.Close(t.Context()))
+		n = startTestNode(t, dir, environ...)
+		web.Addr = n.Addrs().HTTP
+	}
+	grant := metadata.PutPolicy{Policy: metadata.Policy{Tenant: "default", Object: "stream:default/default/a"}}
+	if err := n.auth.access.CheckChange(grant); err == nil {
+		t.Error("a grant without an effect was accepted")
 	}
 }

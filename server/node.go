@@ -213,7 +213,7 @@ func (n *Node) serveCalls(ctx context.Context) {
 		Controller: n.controller, Agreement: n.agreement, Heartbeats: n.liveness.options.Metrics,
 		Broker: n.broker, Agent: n.liveness.agent, Memory: n.memory, QueueWarnings: n.services.queues.Warnings,
 		StopGate: &n.liveness.stopGate, UnusedVolume: n.config.UnusedVolume, MirrorWarnings: n.services.mirrors.Warnings,
-		LogNotices: n.log.Notices, OutOfInodes: n.data.reserve.OutOfInodes,
+		NoCluster: n.config.NoCluster, LogNotices: n.log.Notices, OutOfInodes: n.data.reserve.OutOfInodes,
 		Certificates: n.certs.Findings, Authorities: n.certs.Authorities,
 		Shortage: n.liveness.mover.Shortage, TransactionWarnings: func() []string { return n.services.txns.Warnings() },
 	}

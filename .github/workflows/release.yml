@@ -67,7 +67,9 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with: {persist-credentials: false}
-      # The Dockerfile cross-compiles, so no emulator is needed.
+      # Felix is cross-compiled. The emulator only installs Debian's packages in the development image.
+      - uses: docker/setup-qemu-action@v3
+        with: {platforms: arm64}
       - name: Build both images for both platforms
         run: |
           docker buildx create --use
@@ -78,15 +80,16 @@ jobs:
           mkdir "$RUNNER_TEMP/images"
           both=(--platform "linux/amd64,linux/arm64" --provenance=false)
           build "${both[@]}" --output "type=oci,dest=$RUNNER_TEMP/images/felix.tar"
-          build "${both[@]}" --output "type=oci,dest=$RUNNER_TEMP/images/testcontainers.tar" --target testcontainers
+          build "${both[@]}" --output "type=oci,dest=$RUNNER_TEMP/images/dev.tar" --target dev
           build --tag felix --load
-          build --tag felix-testcontainers --load --target testcontainers
+          build --tag felix-dev --load --target dev
       - name: Check that they start
         run: |
           docker compose -f deploy/compose/dev.yml up --wait
           docker compose -f deploy/compose/dev.yml exec -T felix felixctl topic create check
-          docker run --detach --name second felix-testcontainers
+          docker run --detach --name second felix-dev
           timeout 60 sh -c 'until docker exec second felixctl topic create check; do sleep 1; done'
+          docker exec second kafka-topics.sh --bootstrap-server localhost:9092 --describe --topic check
       - uses: actions/upload-artifact@v4
         with: {name: images, path: "${{ runner.temp }}/images", if-no-files-found: error}
 
@@ -117,7 +120,7 @@ jobs:
           helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
           push() {
             skopeo copy --all oci-archive:images/felix.tar "docker://$IMAGE:$1"
-            skopeo copy --all oci-archive:images/testcontainers.tar "docker://$IMAGE-testcontainers:$1"
+            skopeo copy --all oci-archive:images/dev.tar "docker://$IMAGE-dev:$1"
           }
           push "$VERSION"
           helm push dist/*-chart.tgz "oci://${IMAGE%/*}/charts"

@@ -146,6 +146,8 @@ func noticeTitle(node, kind string) string {
 		return "A disk is nearly full."
 	case apitypes.NoticeReplicas:
 		return "Some data has too few replicas to tolerate a restart."
+	case apitypes.NoticeBrokers:
+		return "The container's variables expect a cluster, but it runs alone."
 	case apitypes.NoticeVolume:
 		return "The container's volume is mounted at the wrong path."
 	default:

@@ -39,6 +39,7 @@ type Node struct {
 	Agent        *liveness.Agent // nil on a standalone node and without the broker role
 	StopGate     *StopGate
 	UnusedVolume string // a warning about the development container's mounts, or ""
+	NoCluster    string // a warning that the development container seems to be one of several, or ""
 
 	QueueWarnings       func(context.Context) []string // called only with a Broker
 	TransactionWarnings func() []string                // called only with a Broker
@@ -150,6 +151,9 @@ func (n *Node) report(ctx context.Context) api.NodeReport {
 	n.StopGate.addTo(&r)
 	if n.UnusedVolume != "" {
 		r.AddNotices(apitypes.NoticeVolume, n.UnusedVolume)
+	}
+	if n.NoCluster != "" {
+		r.AddNotices(apitypes.NoticeBrokers, n.NoCluster)
 	}
 	if leadership.Local { // one node reports for the cluster
 		r.AddNotices(apitypes.NoticeReplicas, quorumPairs(n.Controller.Image())...)

@@ -159,6 +159,9 @@ func (v *Authenticator) anonymous(allowed, tenant string) (Client, error) {
 	if allowed == "" || allowed != tenant || t == nil {
 		return Client{}, errcode.New(errcode.AuthenticationFailed, "this node does not allow anonymous clients")
 	}
+	if v.Users != nil && v.Users.kafka.Tenant == tenant { // full access would bypass the container's ACLs
+		return v.AnonymousUser()
+	}
 	who := &auth.Identity{Tenant: tenant, Incarnation: t.Incarnation, Principal: AnonymousPrincipal}
 	return Client{Source: who, FullAccess: true, Anonymous: true}, nil
 }

@@ -37,6 +37,16 @@ func rulesOf(m *metadata.Image, tenant string, subjects ...string) (rules []auth
 	return rules
 }
 
+// allRules returns the rules in all policies of a tenant.
+func allRules(m *metadata.Image, tenant string) (rules []auth.Rule) {
+	for p := range m.PoliciesAfter(metadata.Policy{Tenant: tenant}) {
+		if r, err := auth.ParseRule(p.Action, p.Object); err == nil {
+			rules = append(rules, r)
+		}
+	}
+	return rules
+}
+
 func splitRules(rules []auth.Rule) (perms []auth.Permission, others []auth.Rule) {
 	for _, r := range rules {
 		if r.IsPermission() {
@@ -147,11 +157,16 @@ func (a *Authority) grantsOf(m *metadata.Image, id *auth.Identity) *auth.Grants 
 	}
 	if !compiled {
 		allUsers = auth.NewACLs(id.Tenant, rulesOf(m, id.Tenant, auth.AllUsers))
+		if a.kafka.allowsEveryone(id.Tenant) {
+			allUsers = allUsers.OpenExcept(id.Tenant, allRules(m, id.Tenant))
+		}
 	}
 	held, others := splitRules(rulesOf(m, id.Tenant, m.SubjectsOf(id.Tenant, id.Principal, groups...)...))
 	own, shared := auth.NewACLs(id.Tenant, others), allUsers
 	if a.kafka.isSuperUser(id) {
 		held, own, shared = superUserPermissions(id.Tenant), auth.ACLs{}, auth.ACLs{}
+	} else if a.kafka.allowsEveryone(id.Tenant) {
+		held = append(held, auth.OpenPermissions(id.Tenant)...)
 	}
 	switch {
 	case id.Origin == nil:

@@ -22,7 +22,7 @@ type Authorizer uint8
 const (
 	// DenyByDefault applies the stored access rules, as Felix always does outside the development container.
 	DenyByDefault Authorizer = iota
-	// AllowEveryone is an authorizer with allow.everyone.if.no.acl.found. Felix supports it only without ACLs.
+	// AllowEveryone is an authorizer with allow.everyone.if.no.acl.found: a resource is open until it has an ACL.
 	AllowEveryone
 	// NoAuthorizer lets every user do everything.
 	NoAuthorizer
@@ -47,24 +47,12 @@ type configuredUser struct {
 	hashed   [len(metadata.Mechanisms)]atomic.Pointer[metadata.Credential]
 }
 
-// UseKafkaRules adds rules to the stored users and access rules. Call it before any other method. It fails if the
-// stored ACLs would not have the effect that they have in Kafka.
-func (a *Authority) UseKafkaRules(rules KafkaRules) error {
+// UseKafkaRules adds rules to the stored users and access rules. Call it before any other method.
+func (a *Authority) UseKafkaRules(rules KafkaRules) {
 	a.kafka, a.configured = rules, map[string]*configuredUser{}
 	for name, password := range rules.Passwords {
 		a.configured[name] = &configuredUser{password: password, secretID: rand.Text()}
 	}
-	if rules.Authorizer != AllowEveryone {
-		return nil
-	}
-	for p := range a.metadata.Image().PoliciesAfter(metadata.Policy{Tenant: rules.Tenant}) {
-		// Kafka would close each resource that has an ACL to all other users, and Felix would leave it open.
-		if o, _ := auth.ParseObject(p.Object); o.IsKafka() {
-			return errcode.New(errcode.InvalidRequest, "the volume has ACLs, which would be ignored: remove "+
-				"KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND at least until you have deleted them, or use a new volume")
-		}
-	}
-	return nil
 }
 
 // User is like m.User, but a user of KafkaRules takes the place of a stored one.
@@ -137,8 +125,12 @@ func (r *KafkaRules) isSuperUser(id *auth.Identity) bool {
 	case !isUser:
 		return id.Principal == auth.DeveloperPrincipal // a DENY for all users must not lock felixctl out
 	default:
-		return r.Authorizer != DenyByDefault || slices.Contains(r.SuperUsers, name)
+		return r.Authorizer == NoAuthorizer || slices.Contains(r.SuperUsers, name)
 	}
+}
+
+func (r *KafkaRules) allowsEveryone(tenant string) bool {
+	return tenant == r.Tenant && r.Authorizer == AllowEveryone
 }
 
 func superUserPermissions(tenant string) []auth.Permission {
@@ -156,11 +148,11 @@ func (a *Authority) CheckAuthorizer(tenant string) error {
 	return nil
 }
 
-// CheckNewRule returns an error if a new ACL or grant in the tenant would have no effect.
-func (a *Authority) CheckNewRule(tenant string) error {
-	if tenant == a.kafka.Tenant && a.kafka.Authorizer == AllowEveryone {
-		return errcode.New(errcode.InvalidRequest, "this container allows everyone, so ACLs and grants would have no "+
-			"effect: remove KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND")
+// checkNewRule returns an error if a new rule on an object would have no effect. The object is empty for a role.
+func (a *Authority) checkNewRule(tenant, object string) error {
+	if o, _ := auth.ParseObject(object); a.kafka.allowsEveryone(tenant) && !o.IsKafka() {
+		return errcode.New(errcode.InvalidRequest, "this container allows everyone, so only ACLs have an effect: use "+
+			"felixctl acl add, or remove KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND")
 	}
 	return a.CheckAuthorizer(tenant)
 }
@@ -169,13 +161,18 @@ func (a *Authority) CheckNewRule(tenant string) error {
 func (a *Authority) CheckChange(cmd metadata.Command) error {
 	switch c := cmd.(type) {
 	case metadata.PutPolicy:
-		return a.CheckNewRule(c.Policy.Tenant)
+		return a.checkNewRule(c.Policy.Tenant, c.Policy.Object)
 	case metadata.CreateUser:
 		if err := a.checkNotConfigured(c.User.Tenant, c.User.Name); err != nil {
 			return err
 		}
-		if len(c.Policies)+len(c.Roles) > 0 {
-			return a.CheckNewRule(c.User.Tenant)
+		for _, p := range c.Policies {
+			if err := a.checkNewRule(c.User.Tenant, p.Object); err != nil {
+				return err
+			}
+		}
+		if len(c.Roles) > 0 {
+			return a.checkNewRule(c.User.Tenant, "")
 		}
 	case metadata.DeleteUser:
 		return a.checkNotConfigured(c.Tenant, c.Name)

@@ -28,7 +28,6 @@ func TestImage(t *testing.T) {
 		"RandomHostPort":     testRandomHostPort,
 		"RedpandaRecipe":     testRedpandaRecipe,
 		"DebeziumAddress":    testDebeziumAddress,
-		"Testcontainers":     testTestcontainers,
 		"UnusedVolume":       testUnusedVolume,
 		"KafkaEnvironments":  testKafkaEnvironments,
 		"MessageSize":        testMessageSize,

@@ -76,7 +76,8 @@ func baseImage(t *testing.T, suffix string) string {
 	return regexp.MustCompile(`(?m)^FROM (\S+)` + suffix + `$`).FindStringSubmatch(read(t, deployDir+"Dockerfile"))[1]
 }
 
-// buildStage builds a target of the Dockerfile. It needs no registry: the binaries under test replace the build stage.
+// buildStage builds a target of the Dockerfile. It needs no registry: the binaries under test replace the build stage,
+// and the script of the tools stage runs on the host.
 func buildStage(t *testing.T, target, tag string) {
 	felix, err := harness.FelixBinary()
 	check(t, err)
@@ -84,8 +85,11 @@ func buildStage(t *testing.T, target, tag string) {
 	run(t, "install", "-D", "-t", stage+"/src/bin", felix, felix+"ctl", deployDir+"../LICENSE")
 	writeNotices(t, stage+"/src/bin")
 	run(t, "install", "-d", stage+"/empty")
+	run(t, deployDir+"dev-image/assemble.sh", harness.KafkaJars(), stage+"/out")
 	// Podman's default format, OCI, has no health checks.
 	run(t, "podman", "build", "--format=docker", "--pull=never", "--layers=false", "--build-context=build="+stage,
+		"--build-context=tools="+stage, "--network=none",
+		"--runtime-flag=cgroup-manager=disabled", "--ulimit=nofile=1024:1024", "--ulimit=nproc=4096:4096",
 		"--file="+deployDir+"Dockerfile", "--target="+target, "--tag=docker.io/library/"+tag, deployDir+"..")
 	expectOutput(t, "Mozilla Public License", "id=$(podman create "+tag+"); "+
 		"podman cp $id:/usr/share/licenses/felix/THIRD_PARTY_NOTICES - | grep -a Mozilla; podman rm --volumes $id")

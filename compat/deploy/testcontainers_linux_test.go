@@ -10,14 +10,13 @@ import (
 )
 
 const (
-	modulesImage = "felix-testcontainers:8.0.0"
-	readyPhrase  = "Transitioning from RECOVERY to RUNNING"
+	devImage    = "felix-dev:8.0.0"
+	readyPhrase = "Transitioning from RECOVERY to RUNNING"
 )
 
 var shellError = regexp.MustCompile(`(?m)(not found|Permission denied|No such file or directory)$`)
 
 func testTestcontainers(t *testing.T) {
-	buildModulesImage(t)
 	t.Setenv("TESTCONTAINERS_RYUK_DISABLED", "true") // Ryuk and Java's checks would need a registry
 	t.Setenv("TESTCONTAINERS_CHECKS_DISABLE", "true")
 	t.Setenv("TESTCONTAINERS_HOST_OVERRIDE", "127.0.0.1") // the test itself may run in a container
@@ -34,7 +33,7 @@ func testTestcontainers(t *testing.T) {
 		})
 	}
 	t.Run("FailedStartEndsTheContainer", func(t *testing.T) {
-		out := sh(t, "podman run -e KAFKA_CREATE_TOPICS=orders "+modulesImage+
+		out := sh(t, "podman run -e KAFKA_CREATE_TOPICS=orders "+devImage+
 			" sh -c /etc/kafka/docker/run 2>&1 || echo status=$?")
 		explained := strings.Contains(out, "KAFKA_CREATE_TOPICS") && strings.Contains(out, "status=2")
 		if !explained || strings.Contains(out, readyPhrase) {
@@ -43,21 +42,9 @@ func testTestcontainers(t *testing.T) {
 	})
 }
 
-// buildModulesImage builds the stage for Testcontainers. Some of the host's programs replace its base image.
-// All of them are in Debian's essential packages, so the real base has them too.
-func buildModulesImage(t *testing.T) {
-	sh(t, "cd "+t.TempDir()+`
-		programs=$(printf '/bin/%s ' bash cat grep hostname rm sed sh sleep)
-		cp -L --parents $programs $(ldd $programs | grep -o '/[^ ]* (' | tr -d '(' | sort -u) .
-		mkdir -p usr/sbin
-		mkdir -m 1777 tmp
-		tar -c * | podman import --change ENV=PATH=/usr/local/bin:/bin - `+baseImage(t, " AS testcontainers"))
-	buildStage(t, "testcontainers", modulesImage)
-}
-
 // testModule checks each container that a program starts. See testcontainers/doc.go.
 func testModule(t *testing.T, program string) {
-	cmd := exec.CommandContext(t.Context(), "timeout", strings.Fields("180 "+program+" "+modulesImage)...)
+	cmd := exec.CommandContext(t.Context(), "timeout", strings.Fields("180 "+program+" "+devImage)...)
 	cmd.Stderr = t.Output()
 	in, err := cmd.StdinPipe()
 	check(t, err)

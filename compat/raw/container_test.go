@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -18,6 +19,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/felixlog/felix/compat/harness"
+	"github.com/felixlog/felix/internal/testhttp"
 	"github.com/felixlog/felix/internal/testutil"
 )
 
@@ -28,7 +30,7 @@ type composeService struct {
 	addrs          map[string]string // Felix's ready file
 }
 
-func startComposeService(t *testing.T, kind harness.Kind, file string) *composeService {
+func startComposeService(t *testing.T, kind harness.Kind, file string, variables ...string) *composeService {
 	t.Helper()
 	ports, err := harness.FreePorts(3)
 	testutil.Must(t, err)
@@ -40,6 +42,10 @@ func startComposeService(t *testing.T, kind harness.Kind, file string) *composeS
 		Services map[string]struct{ Environment map[string]string }
 	}
 	testutil.Must(t, yaml.Unmarshal([]byte(text), &compose))
+	for _, v := range variables {
+		name, value, _ := strings.Cut(v, "=")
+		compose.Services["kafka"].Environment[name] = value
+	}
 	command := s.felixCommand
 	if kind == harness.Kafka {
 		command = s.kafkaCommand
@@ -219,20 +225,81 @@ func TestContainerAuthorizesAsKafkaDoes(t *testing.T) {
 			admin.authenticate("admin", "admin")
 			app.authenticate("app", "pw")
 			setUpContainerACLs(admin)
-			requests := &aclServer{admin: admin}
 			for _, r := range containerRequests {
-				var allowed [3]bool
-				for i, c := range []*client{stranger, app, admin} {
-					allowed[i] = true
-					req := requests.request(r.key, r.version, []string{r.topic}, r.values)
-					for _, result := range requests.results(do[kmsg.Response](c, req)) {
-						allowed[i] = allowed[i] && !strings.Contains(codeName(result.code), "AUTHORIZATION_FAILED")
-					}
-				}
-				if want := [3]bool{r.stranger, r.app, true}; allowed != want {
+				allowed := whoMay(admin, r.key, r.version, r.topic, r.values, stranger, app, admin)
+				if want := []bool{r.stranger, r.app, true}; !slices.Equal(allowed, want) {
 					t.Errorf("%s %s: anonymous, app and admin are allowed %v, want %v", r.key.Name(), r.topic, allowed, want)
 				}
 			}
 		})
 	}
+}
+
+// whoMay sends a request with each client, and reports for which it was authorized.
+func whoMay(admin *client, key kmsg.Key, version int16, topic string, values fields, clients ...*client) (allowed []bool) {
+	requests := &aclServer{admin: admin}
+	for _, c := range clients {
+		ok := true
+		for _, result := range requests.results(do[kmsg.Response](c, requests.request(key, version, []string{topic}, values))) {
+			ok = ok && !strings.Contains(codeName(result.code), "AUTHORIZATION_FAILED")
+		}
+		allowed = append(allowed, ok)
+	}
+	return allowed
+}
+
+func TestContainerThatAllowsEveryoneAuthorizesAsKafkaDoes(t *testing.T) {
+	const stages = 3 // no ACLs, those of setUpContainerACLs, and one on the cluster
+	outcomes := map[harness.Kind][]string{}
+	for _, kind := range []harness.Kind{harness.Felix, harness.Kafka} {
+		s := startComposeService(t, kind, "authorizer.yml", "KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND=true")
+		admin, app, stranger := dialAddr(t, s.host), dialAddr(t, s.host), dialAddr(t, s.internal)
+		admin.authenticate("admin", "admin")
+		app.authenticate("app", "pw")
+		for stage := range stages {
+			switch stage {
+			case 1:
+				setUpContainerACLs(admin)
+			case 2:
+				acl := allowApp("kafka-cluster", kmsg.ACLResourcePatternTypeLiteral, kmsg.ACLOperationDescribe)
+				acl.ResourceType = kmsg.ACLResourceTypeCluster
+				before := len(admin.describeAllACLs())
+				await(t, "the ACL, created with "+stranger.createACLs(acl), func() bool { return len(admin.describeAllACLs()) > before })
+			}
+			for _, r := range containerRequests {
+				if r.key != kmsg.DeleteTopics || stage != 1 { // the next stage needs the topic
+					allowed := whoMay(admin, r.key, r.version, r.topic, r.values, stranger, app)
+					outcomes[kind] = append(outcomes[kind], fmt.Sprintln("stage", stage, r.key.Name(), r.topic, allowed))
+				}
+			}
+		}
+		if kind == harness.Felix {
+			s.checkClosedTopicOnOtherPorts(t)
+		}
+	}
+	for i, want := range outcomes[harness.Kafka] {
+		if got := outcomes[harness.Felix][i]; got != want {
+			t.Errorf("anonymous and app: Felix has %sKafka has %s", got, want)
+		}
+	}
+	if all := strings.Join(outcomes[harness.Kafka], ""); !strings.Contains(all, "[false true]") || !strings.Contains(all, "[true false]") {
+		t.Errorf("the ACLs had no effect:\n%s", all)
+	}
+}
+
+// checkClosedTopicOnOtherPorts checks that app, which may read orders and not news, finds no way to read news.
+func (s *composeService) checkClosedTopicOnOtherPorts(t *testing.T) {
+	const asApp = " --user app --secret pw"
+	for args, allowed := range map[string]bool{
+		"sub news --exit": true, "sub orders --exit" + asApp: true, "sub unlisted --exit" + asApp: true,
+		"sub news --exit" + asApp: false, "queue poll news workers" + asApp: false,
+		"backup create " + t.TempDir() + asApp: false, "user create ANONYMOUS" + asApp: false,
+	} {
+		if out, err := s.felixctl(t, args); allowed != (err == nil) {
+			t.Errorf("felixctl %s: got %v: %s", args, err, out)
+		}
+	}
+	web := testhttp.Client{T: t, Addr: "app:pw@" + s.addrs["http"]}
+	web.Expect(200, "", "GET /topics/orders/partitions/0/records", "")
+	web.Expect(403, "", "GET /topics/news/partitions/0/records", "")
 }

@@ -95,6 +95,7 @@ type NodeHealth struct {
 const (
 	NoticeCertificate = "certificate" // a certificate ends soon, cannot be loaded or lacks an address
 
+	NoticeBrokers  = "brokers"  // the development container's variables imply further brokers
 	NoticeDisk     = "disk"     // a disk is nearly full, and its replicas cannot move
 	NoticeLimit    = "limit"    // an account has used up its share of a resource
 	NoticeLogging  = "logging"  // the node cannot write its own log

@@ -58,6 +58,7 @@ type Config struct {
 	// InitialTopics and UnusedVolume are set only in open mode. UnusedVolume warns of a volume at Kafka's data path.
 	InitialTopics  []InitialTopic
 	UnusedVolume   string
+	NoCluster      string            // warns of Kafka's variables that imply further brokers, in open mode
 	TopicOverrides map[string]string // defaults of topic configs from Kafka's variables, in open mode
 	Container      ContainerSecurity
 }

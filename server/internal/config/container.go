@@ -145,20 +145,20 @@ func normalizeKey(name string) string {
 // kafkaVariables holds the KAFKA_ and KAFKA_CFG_ variables by broker config name.
 type kafkaVariables map[string]variable
 
-// readKafkaVariables returns an error, in addition to the result, if the two spellings of a variable differ.
-func readKafkaVariables(environ []string) (kafkaVariables, error) {
-	vars, errs := kafkaVariables{}, errorList{}
+// readKafkaVariables also returns an error for each key whose two spellings have different values.
+func readKafkaVariables(environ []string) (_ kafkaVariables, conflicts map[string]error) {
+	vars, conflicts := kafkaVariables{}, map[string]error{}
 	for _, kv := range environ {
 		key, v := parseKafkaVariable(kv)
 		if key == "" || v.value == "" {
 			continue
 		}
 		if other, seen := vars[key]; seen && other.name != v.name && other.value != v.value {
-			errs.addf("%s and %s give one setting different values: unset one of them", other.name, v.name)
+			conflicts[key] = fmt.Errorf("%s and %s give one setting different values: unset one of them", other.name, v.name)
 		}
 		vars[key] = v
 	}
-	return vars, errors.Join(errs...)
+	return vars, conflicts
 }
 
 // unusedListenerWarnings returns one warning if Kafka's variables for listeners or topics are set outside open mode.
@@ -182,12 +182,13 @@ type sourcedValue struct{ text, origin string }
 
 // openDefaults holds the defaults of open mode. Felix's own flags and variables override them.
 type openDefaults struct {
-	settings      map[string]sourcedValue // by key
-	topicDefaults map[string]string       // by broker config name
-	topics        []InitialTopic
-	dataDirs      []string // where a Kafka container would keep its data
-	security      securityReader
-	warnings      []string
+	settings       map[string]sourcedValue // by key
+	topicDefaults  map[string]string       // by broker config name
+	topics         []InitialTopic
+	dataDirs       []string // where a Kafka container would keep its data
+	furtherBrokers []string // the variables that imply a cluster
+	security       securityReader
+	warnings       []string
 }
 
 func newOpenDefaults(environ []string, readFile func(string) ([]byte, error)) (openDefaults, error) {
@@ -196,13 +197,13 @@ func newOpenDefaults(environ []string, readFile func(string) ([]byte, error)) (o
 		"api_bind": {"0.0.0.0:8443", openOrigin}, "schema_registry.listen": {"0.0.0.0:8081", openOrigin},
 		"http.listen": {"0.0.0.0:8082", openOrigin},
 	}}
-	vars, err := readKafkaVariables(environ)
+	vars, conflicts := readKafkaVariables(environ)
 	vars.addDebezium(environ)
 	if err := checkNoShellCommands(environ); err != nil {
 		return o, err // the other errors would only describe the command as a malformed value
 	}
 	o.security = securityReader{vars: vars, readFile: readFile}
-	errs := errorList{err, o.addListeners(vars, environ), o.addTopics(vars, environ)}
+	errs := errorList{o.addListeners(vars, environ), o.addTopics(vars, environ)}
 	o.dataDirs = slices.Concat(strings.Split(vars["log.dirs"].value, ","), []string{vars["log.dir"].value}, kafkaDataDirs)
 	var ignored []string
 	for _, key := range slices.Sorted(maps.Keys(vars)) {
@@ -220,17 +221,20 @@ func newOpenDefaults(environ []string, readFile func(string) ([]byte, error)) (o
 				errs.addf("%s: %w", v.name, err)
 			}
 		case isRemoteStorageConfig(key): // see remoteStorageWarnings
+			continue
 		default:
 			ignored = append(ignored, v.name)
+			// A conflict matters only if a value takes effect, or if the other one might have asked for security.
+			if !slices.Contains(securityKeys(nil), key) && key != "opts" {
+				continue
+			}
 		}
+		errs = append(errs, conflicts[key])
 	}
 	if ignored != nil {
 		o.warnings = append(o.warnings, "these variables do not apply to Felix: "+strings.Join(ignored, ", "))
 	}
-	if v := vars["controller.quorum.voters"]; strings.Contains(v.value, ",") {
-		o.warnings = append(o.warnings, v.name+" lists several nodes, but development containers do not form a "+
-			"cluster: run only one, or see "+productionGuide)
-	}
+	o.noteFurtherBrokers(environ)
 	return o, errors.Join(errs...)
 }
 
@@ -260,6 +264,7 @@ func convertKafkaValue(setting, value string) string {
 // kafkaConfigFiles lists where the images of Apache, Confluent and Bitnami read a mounted configuration.
 var kafkaConfigFiles = []string{
 	"/mnt/shared/config/server.properties", "/etc/kafka/server.properties", "/bitnami/kafka/config/server.properties",
+	"/opt/bitnami/kafka/config/server.properties",
 }
 
 // checkImage reports the mistakes after which the image would be healthy but not what its user expects.
@@ -433,6 +438,12 @@ func (o *openDefaults) apply(l *Loaded) (err error) {
 	c.InitialTopics, c.UnusedVolume = o.topics, unusedVolume(o.dataDirs, c.DataDir)
 	if c.UnusedVolume != "" {
 		l.Warnings = append(l.Warnings, c.UnusedVolume)
+	}
+	if o.furtherBrokers != nil {
+		c.NoCluster = "development containers do not form a cluster, and every topic has one replica, despite " +
+			strings.Join(o.furtherBrokers, ", ") + ": remove any other brokers, because each would keep its own records, " +
+			"and then those variables; or see " + productionGuide
+		l.Warnings = append(l.Warnings, c.NoCluster)
 	}
 	// Compose files often give Kafka a limit far above their needs, which should not stop a small container.
 	const requestKey = "kafka.max_request_bytes"

@@ -46,9 +46,25 @@ func (o *openDefaults) addTopics(vars kafkaVariables, environ []string) error {
 		o.topics, replicated = append(o.topics, t), replicated || replicas > 1
 	}
 	if replicated {
-		o.warnings = append(o.warnings, "the topics in "+v.name+" get one replica, because there is only one node")
+		o.furtherBrokers = append(o.furtherBrokers, v.name)
 	}
 	return nil
+}
+
+var (
+	countsBrokers    = regexp.MustCompile(`replication\.factor$|\.replicas$|min\.isr$`)
+	listsControllers = regexp.MustCompile(`^controller\.quorum\.(voters|bootstrap\.servers)$|^initial\.controllers$`)
+)
+
+// noteFurtherBrokers records the variables that make sense only in a cluster.
+func (o *openDefaults) noteFurtherBrokers(environ []string) {
+	for _, kv := range environ {
+		key, v := parseKafkaVariable(kv)
+		n, _ := strconv.Atoi(v.value) // another value implies nothing
+		if countsBrokers.MatchString(key) && n > 1 || listsControllers.MatchString(key) && strings.Contains(v.value, ",") {
+			o.furtherBrokers = append(o.furtherBrokers, v.name)
+		}
+	}
 }
 
 func parseInitialTopic(entry string) (t InitialTopic, replicas uint64, _ error) {
@@ -118,7 +134,7 @@ var commandVariables = []string{"HOSTNAME_COMMAND", "PORT_COMMAND", "BROKER_ID_C
 // substitution matches the syntax with which a shell or that image would put a command's output into a value.
 var substitution = regexp.MustCompile("\\$[({]|`|_\\{")
 
-// checkNoShellCommands returns an error if a variable that would take effect needs a shell, which the image lacks.
+// checkNoShellCommands returns an error if a variable that would take effect needs a shell.
 func checkNoShellCommands(environ []string) error {
 	var names []string
 	for _, kv := range environ {
@@ -132,14 +148,14 @@ func checkNoShellCommands(environ []string) error {
 	if names == nil {
 		return nil
 	}
-	return fmt.Errorf("%s: the image has no shell to run commands or to expand variables; use plain values, or set the "+
+	return fmt.Errorf("%s: Felix neither runs commands nor expands variables; use plain values, or set the "+
 		"address after the start with felixctl node advertise", strings.Join(names, ", "))
 }
 
-// kafkaDataDirs lists where Compose files mount the volumes of Kafka's images. Felix's image has none of them.
+// kafkaDataDirs lists where Compose files mount the volumes of other images. Felix's images have none of them.
 var kafkaDataDirs = []string{
 	"/var/lib/kafka/data", "/var/lib/kafka", "/bitnami/kafka", "/bitnami", "/kafka", "/opt/kafka/data",
-	"/tmp/kafka-logs", "/tmp/kraft-combined-logs",
+	"/tmp/kafka-logs", "/tmp/kraft-combined-logs", "/var/lib/redpanda/data", "/var/lib/redpanda",
 }
 
 // unusedVolume returns a warning if one of dirs exists, and dataDir is not inside any of them.

@@ -109,3 +109,40 @@ func TestVolumeAtKafkasDataPathIsReported(t *testing.T) {
 		}
 	}
 }
+
+func TestVolumeAtRedpandasDataPathIsKnown(t *testing.T) {
+	if !slices.Contains(kafkaDataDirs, "/var/lib/redpanda/data") {
+		t.Errorf("got %q", kafkaDataDirs)
+	}
+}
+
+func TestVariablesThatImplyFurtherBrokersAreReported(t *testing.T) {
+	for variable, want := range map[string]bool{
+		"KAFKA_DEFAULT_REPLICATION_FACTOR=3": true, "KAFKA_CFG_OFFSETS_TOPIC_REPLICATION_FACTOR=2": true,
+		"KAFKA_MIN_INSYNC_REPLICAS=2": true, "KAFKA_TRANSACTION_STATE_LOG_MIN_ISR=2": true,
+		"KAFKA_CONTROLLER_QUORUM_VOTERS=1@a:1,2@b:1": true, "KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=a:1,b:1": true,
+		"KAFKA_CREATE_TOPICS=a:1:2": true, "KAFKA_DEFAULT_REPLICATION_FACTOR=1": false, "KAFKA_NUM_PARTITIONS=3": false,
+		"KAFKA_CONTROLLER_QUORUM_VOTERS=1@a:1": false,
+	} {
+		l, err := loadInImage(t.TempDir(), variable)
+		if err != nil {
+			t.Fatal(err)
+		}
+		name, _, _ := strings.Cut(variable, "=")
+		if got := l.Config.NoCluster; want != (strings.Contains(got, name) && slices.Contains(l.Warnings, got)) {
+			t.Errorf("%s: got %q", variable, got)
+		}
+	}
+}
+
+func TestOnlyAConflictThatMattersStopsTheStart(t *testing.T) {
+	for name, matters := range map[string]bool{
+		"OFFSETS_TOPIC_REPLICATION_FACTOR": false, "NODE_ID": false, "NUM_PARTITIONS": true, "LOG_RETENTION_HOURS": true,
+		"SUPER_USERS": true,
+	} {
+		_, err := loadInImage(t.TempDir(), "KAFKA_"+name+"=1 KAFKA_CFG_"+name+"=3")
+		if matters != (err != nil) || matters && !strings.Contains(err.Error(), "different values") {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}

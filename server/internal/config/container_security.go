@@ -301,8 +301,8 @@ func unknownSecurityVariable(name, key string, known []string) error {
 // warnings describes who can use the container.
 func (s *ContainerSecurity) warnings(listeners []KafkaListener) (out []string) {
 	if s.Rules.Authorizer == access.AllowEveryone {
-		out = append(out, "the authorizer allows everyone, and adding an ACL fails: to use ACLs, remove "+
-			"KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND")
+		out = append(out, "the authorizer allows everyone on each resource that has no ACL; until the cluster has one, "+
+			"every client can also change ACLs")
 	}
 	if !s.NeedsCredentials() {
 		return append(out, "this development container is open: anyone who can reach its Kafka ports can read "+
