@@ -177,7 +177,7 @@ func TestContainerRejectsACLsThatItWouldIgnore(t *testing.T) {
 }
 
 func TestACLClosesOnlyItsTopicOnEveryPortOfAContainerThatAllowsEveryone(t *testing.T) {
-	dir, environ := t.TempDir(), openEnviron(t, withAuthorizer, allowEveryone, "KAFKA_DEFAULT_REPLICATION_FACTOR=3")
+	dir, environ := t.TempDir(), openEnviron(t, withAuthorizer, allowEveryone)
 	n := startTestNode(t, dir, environ...)
 	web := testhttp.Client{T: t, Addr: n.Addrs().HTTP}
 	web.Expect(200, "", "POST /topics/a/records", "confidential")

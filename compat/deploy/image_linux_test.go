@@ -28,7 +28,7 @@ func TestImage(t *testing.T) {
 		"RandomHostPort":     testRandomHostPort,
 		"RedpandaRecipe":     testRedpandaRecipe,
 		"DebeziumAddress":    testDebeziumAddress,
-		"UnusedVolume":       testUnusedVolume,
+		"Notices":            testNotices,
 		"KafkaEnvironments":  testKafkaEnvironments,
 		"MessageSize":        testMessageSize,
 		"RejectsSecurity":    testRejectsSecurity,
@@ -142,11 +142,12 @@ func testRandomHostPort(t *testing.T) {
 	expectOutput(t, "hello", "kcat -C -c 1 -t greetings -b "+addr)
 }
 
-func testUnusedVolume(t *testing.T) {
-	startNode(t, "-v kafka-data:/var/lib/kafka/data")
-	const remedy = "mount a new volume at /var/lib/felix"
-	expectOutput(t, remedy, "podman logs felix 2>&1")
-	expectOutput(t, remedy, execFelixctl+"cluster status")
+func testNotices(t *testing.T) {
+	startNode(t, "-v data:/var/lib/redpanda/data -e KAFKA_DEFAULT_REPLICATION_FACTOR=3")
+	for _, remedy := range []string{"mount a new volume at /var/lib/felix", "remove any other brokers"} {
+		expectOutput(t, remedy, "podman logs felix 2>&1")
+		expectOutput(t, remedy, execFelixctl+"cluster status")
+	}
 }
 
 // exchangeRecords writes from the host and from another container, and reads both records in both places.

@@ -110,12 +110,6 @@ func TestVolumeAtKafkasDataPathIsReported(t *testing.T) {
 	}
 }
 
-func TestVolumeAtRedpandasDataPathIsKnown(t *testing.T) {
-	if !slices.Contains(kafkaDataDirs, "/var/lib/redpanda/data") {
-		t.Errorf("got %q", kafkaDataDirs)
-	}
-}
-
 func TestVariablesThatImplyFurtherBrokersAreReported(t *testing.T) {
 	for variable, want := range map[string]bool{
 		"KAFKA_DEFAULT_REPLICATION_FACTOR=3": true, "KAFKA_CFG_OFFSETS_TOPIC_REPLICATION_FACTOR=2": true,
