@@ -19,13 +19,15 @@ RUN mkdir -p /usr/share/man/man1 && apt-get update \
     && apt-get install -y --no-install-recommends curl netcat-openbsd openjdk-17-jre-headless procps \
     && rm -rf /var/lib/apt/lists/*
 COPY --from=tools /out/ /
-# The start scripts of Testcontainers and Compose files edit this directory.
-RUN chown -R 65532:65532 /etc/confluent/docker
+# Start scripts edit Confluent's scripts, and write to the working directory. Apache's image works in /, so its health
+# checks name ./opt. With dash as /bin/sh, a check that ends in "&>/dev/null" would always pass.
+RUN mkdir /home/appuser && ln -s /opt /home/appuser/opt && chown -hR 65532:65532 /etc/confluent/docker /home/appuser \
+    && ln -sf bash /bin/sh
 COPY --from=build /src/bin/felix /src/bin/felixctl /usr/local/bin/
 COPY --from=build /src/bin/LICENSE /src/bin/THIRD_PARTY_NOTICES /usr/share/licenses/felix/
 COPY --from=build --chown=65532:65532 /empty /var/lib/felix
 USER 65532:65532
-WORKDIR /tmp
+WORKDIR /home/appuser
 ENV FELIX_IMAGE_CONFIG_DIR=/etc/felix FELIX_DATA_DIR=/var/lib/felix FELIX_METRICS_LISTEN=0.0.0.0:8080 HOME=/var/lib/felix
 ENV PATH=/usr/local/bin:/usr/bin:/opt/kafka/bin
 VOLUME /var/lib/felix

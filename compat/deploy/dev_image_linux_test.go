@@ -14,7 +14,6 @@ func TestDevImage(t *testing.T) {
 	run(t, "podman", "import", "../.cache/debian-java.tar", baseImage(t, " AS dev"))
 	buildStage(t, "dev", devImage)
 	buildImage(t) // for onNetwork
-	t.Log(sh(t, "podman images"))
 	for name, test := range map[string]func(*testing.T){
 		"ComposeFiles":   testComposeStyles,
 		"Tools":          testKafkaTools,
@@ -61,6 +60,12 @@ func testComposeStyles(t *testing.T) {
 			expectCheckFailsWithoutANode(t, file, c.service)
 		})
 	}
+	t.Run("BackgroundLauncherStops", func(t *testing.T) {
+		sh(t, "podman run -d --name daemon "+devImage+" sh -ec 'kafka-server-start -daemon /missing; sleep infinity'")
+		awaitHealthy(t, "daemon")
+		expectOutput(t, "status=0", "podman stop daemon; podman inspect -f 'status={{.State.ExitCode}}' daemon")
+		expectOutput(t, "drain complete", "podman logs daemon")
+	})
 	t.Run("OwnCheck", func(t *testing.T) {
 		sh(t, "podman run -d --name idle "+devImage+" sleep 100")
 		expectFailure(t, "unhealthy", "podman healthcheck run idle || { echo unhealthy; false; }")
@@ -77,7 +82,7 @@ func expectCheckFailsWithoutANode(t *testing.T, file, service string) {
 	test := project.Services[service].Healthcheck.Test
 	argv := test[1:]
 	if test[0] == "CMD-SHELL" {
-		argv = []string{"sh", "-c", test[1]}
+		argv = []string{"/bin/sh", "-c", test[1]}
 	}
 	out, err := try(t, append([]string{"podman", "run", "--rm", "--network=none", devImage, "timeout", "8"}, argv...)...)
 	if err == nil || shellError.MatchString(out+err.Error()) {
@@ -131,9 +136,10 @@ func testKafkaTools(t *testing.T) {
 
 func testFailedStarts(t *testing.T) {
 	const podman = "podman run --rm -e KAFKA_CREATE_TOPICS=orders " + devImage + " "
-	for _, launcher := range []string{"", "/etc/confluent/docker/run", "/entrypoint.sh /run.sh", "kafka-server-start /missing"} {
+	for _, launcher := range []string{"", "/etc/confluent/docker/run", "/entrypoint.sh /run.sh", "kafka-server-start -daemon /missing"} {
 		expectFailure(t, "KAFKA_CREATE_TOPICS", podman+launcher)
 	}
+	expectFailure(t, "SASL_SSL", "podman run --rm "+devImage+" kafka-server-start --override=listeners=SASL_SSL://:9092")
 	expectFailure(t, "would be ignored", podman+"kafka-server-start.sh /etc/hosts")
 	expectFailure(t, "KAFKA_CLIENT_USERS", podman+"kafka-storage format --add-scram x")
 }

@@ -30,7 +30,7 @@ put_tool kafka-server-start kafka-server-start
 put_tool kafka-storage kafka-storage
 put launch /etc/kafka/docker/run /etc/confluent/docker/{run,launch} /opt/bitnami/scripts/kafka/run.sh /run.sh
 put entrypoint /__cacert_entrypoint.sh /opt/bitnami/scripts/kafka/entrypoint.sh /entrypoint.sh
-put noop /etc/confluent/docker/{bash-config,configure} /opt/bitnami/scripts/kafka/setup.sh
+put noop /etc/confluent/docker/{bash-config,configure,ensure} /opt/bitnami/scripts/kafka/setup.sh
 put noop /usr/local/bin/zookeeper-server-start
 put sh /usr/local/bin/sh
 chmod -R go+rX "$root"
