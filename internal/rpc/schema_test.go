@@ -28,11 +28,9 @@ var addedCalls = testutil.Schema{
 	"rpc Health.AcceptTierLoss(TierCheckRequest) TierCheck":     2,
 }
 
-// ignorableFields holds the fields of responses that were added without a metadata version.
-var ignorableFields = testutil.Schema{
-	"felix.rpc.NodeReport: string authorities = 13": testutil.Ignorable,
-	"felix.rpc.HTTPResult: int64 timestamp_ms = 8":  testutil.Ignorable,
-}
+// ignorableFields holds the fields of responses that were added after the last release without a metadata version.
+// Each maps to testutil.Ignorable.
+var ignorableFields = testutil.Schema{}
 
 func TestCallsAreCompatibleWithTheLastRelease(t *testing.T) {
 	s := testutil.Schema{}
