@@ -91,6 +91,29 @@ func TestPagesWorkWithPlainAndDottedNames(t *testing.T) {
 	}
 }
 
+func TestArchiveREADMENeedsNoClone(t *testing.T) {
+	text, err := exec.Command("../../deploy/release/readme.sh", "1.2.3", "registry.example.com/felix").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	readme := string(text)
+	for _, link := range regexp.MustCompile(`\]\((.*?)\)`).FindAllStringSubmatch(readme, -1) {
+		if !regexp.MustCompile(`^https://\S+/(blob|raw)/v1\.2\.3/[^:]+$`).MatchString(link[1]) {
+			t.Errorf("the link %s does not lead to the release's tag", link[1])
+		}
+	}
+	if found := regexp.MustCompile("(?m)(^|`)(make |bin/|docker build)|published yet").FindString(readme); found != "" {
+		t.Errorf("the README still has %q", found)
+	}
+	script := strings.ReplaceAll(scriptOf(readme), "./felix ", "start ")
+	out := run(t, "ln -s bin/felixctl .\n"+script)
+	for _, want := range []string{"hello 3\nhello 1\n", "online"} {
+		if !strings.Contains(out, want) {
+			t.Errorf("no %q in the output", want)
+		}
+	}
+}
+
 // run runs a script in a directory that contains only bin, and returns its standard output.
 func run(t *testing.T, script string) string { return runAs(t, nil, script) }
 

@@ -35,7 +35,8 @@ for platform in "$@"; do
   [ "$os" = windows ] || programs+=(./cmd/felix)
   build "$os" "$arch" "$work/$name" "${programs[@]}"
   GOOS=$os GOARCH=$arch deploy/release/notices.sh "${programs[@]}" >"$work/$name/THIRD_PARTY_NOTICES"
-  install -m 644 LICENSE README.md "$work/$name"
+  deploy/release/readme.sh "$VERSION" "$IMAGE" >"$work/$name/README.md"
+  install -m 644 LICENSE "$work/$name"
 
   if [ "$os" = linux ]; then
     install -m 644 deploy/systemd/* "$work/$name"
