@@ -373,7 +373,9 @@ func TestOlderDirectoryLimitsWhatAbandonLoses(t *testing.T) {
 				putBack := o.takeOut(2, lost...)
 				o.nodes[1].SetDisk(vfstest.NewDisk(o.path(2), 2<<20)) // keeps it from completing its copy
 				o.start(2)
-				o.awaitAdvice("node-2: disk is full", "storage faults    0")
+				// The write that fails may be larger than the margin of this tiny disk's reserve. The node then reports a
+				// full disk only between each retry and the next check of its space, so wait for the replica's problem.
+				o.awaitAdvice("node-2: disk_failing", "storage faults    0")
 				o.kill(3)
 				o.takeOut(3)
 				o.start(3, 4)
