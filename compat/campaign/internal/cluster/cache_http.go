@@ -74,7 +74,9 @@ func (o *cacheOp) executeOverHTTP(ctx context.Context, api harness.HTTPAPI, cach
 		e.Value = response
 		e.Version, err = strconv.ParseInt(strings.Trim(etag, `"v`), 10, 64)
 	} else if o.key == counterKey {
-		_, err = fmt.Sscanf(string(response), `{"value":%d}`, &e.Counter)
+		var counter struct{ Value int64 }
+		err = json.Unmarshal(response, &counter)
+		e.Counter = counter.Value
 	}
 	o.setResult(e)
 	return err
