@@ -64,7 +64,8 @@ type HTTPJob struct {
 	BinaryValue []byte `json:"value_base64"`
 }
 
-func (q HTTPQueue) post(ctx context.Context, action, body string) ([]byte, error) {
+// Post sends a request such as "cancel" to the queue, and returns the body of the response.
+func (q HTTPQueue) Post(ctx context.Context, action, body string) ([]byte, error) {
 	response, _, err := q.API.Do(ctx, "POST /topics/"+q.Topic+"/queues/"+q.Queue+"/"+action, nil, []byte(body))
 	return response, err
 }
@@ -72,7 +73,7 @@ func (q HTTPQueue) post(ctx context.Context, action, body string) ([]byte, error
 // Claim claims up to count jobs, and waits up to half a second for the first.
 func (q HTTPQueue) Claim(ctx context.Context, count int) ([]HTTPJob, error) {
 	var response struct{ Jobs []HTTPJob }
-	body, err := q.post(ctx, "claim", fmt.Sprintf(`{"count":%d,"wait_ms":500}`, count))
+	body, err := q.Post(ctx, "claim", fmt.Sprintf(`{"count":%d,"wait_ms":500}`, count))
 	if err == nil {
 		err = json.Unmarshal(body, &response)
 	}
@@ -85,6 +86,6 @@ func (q HTTPQueue) Finish(ctx context.Context, action string, j HTTPJob) error {
 	if action == "nack" {
 		body += `,"delay_ms":1`
 	}
-	_, err := q.post(ctx, action, body+"}")
+	_, err := q.Post(ctx, action, body+"}")
 	return err
 }

@@ -333,7 +333,7 @@ func (r *runner) violations() (all []string) {
 }
 
 // formatCounts returns a list such as "2 kill, 1 pause".
-func formatCounts(counts map[string]int) string {
+func formatCounts[N int | int64](counts map[string]N) string {
 	var items []string
 	for _, name := range slices.Sorted(maps.Keys(counts)) {
 		items = append(items, fmt.Sprint(counts[name], " ", name))

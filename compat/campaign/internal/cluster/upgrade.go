@@ -39,8 +39,9 @@ type upgradeScenario struct {
 	*runner
 	previous, current string // server binaries
 	state, backedUp   idleState
-	from              string // the version of the previous binary
-	finalized         bool   // the previous release already has currentVersion
+	from              string          // the version of the previous binary
+	finalized         bool            // the previous release already has currentVersion
+	cancellations     *cancelWorkload // nil if the previous release cannot cancel jobs over HTTP
 	restarts          int
 	passed            []string
 }
@@ -58,6 +59,15 @@ func RunUpgrade(ctx context.Context, o campaign.Options) (campaign.Result, error
 	r.binary, r.ctl, r.replicas.factors = previous, previous+"ctl", []int{1, 3}
 	workloads := newMoveWorkloads()
 	workloads["queue"] = &queueWorkload{shareConsumers: 2}
+	version, err := exec.CommandContext(ctx, previous, "--version").Output()
+	if err != nil {
+		return campaign.Result{}, err
+	}
+	r.from = lastLine(string(version))
+	if !strings.Contains(r.from, " 0.1.") && !strings.Contains(r.from, " 0.2.0-rc.") {
+		r.cancellations = &cancelWorkload{}
+		workloads["cancel"] = r.cancellations
+	}
 	return r.execute(ctx, r, workloads)
 }
 
@@ -98,12 +108,14 @@ type upgradeStage struct {
 
 func (r *upgradeScenario) stages(ctx context.Context) ([]upgradeStage, error) {
 	var features apitypes.Features
-	version, err := exec.CommandContext(ctx, r.previous, "--version").Output()
-	if err := errors.Join(err, r.getJSON(ctx, r.nodes[0], "/v1/fleet/features", &features)); err != nil {
+	if err := r.getJSON(ctx, r.nodes[0], "/v1/fleet/features", &features); err != nil {
 		return nil, err
 	}
-	r.from, r.finalized = lastLine(string(version)), slices.Contains(features.Enabled, currentVersion)
+	r.finalized = slices.Contains(features.Enabled, currentVersion)
 	stages := []upgradeStage{{"backup", r.backUp}, {"upgrade", r.upgrade}}
+	if r.workloads["cancel"] != nil {
+		stages = append(stages, upgradeStage{"new features", r.cancellations.awaitNewFeatures})
+	}
 	if !strings.Contains(r.from, "-rc.") { // there is no way back to a release candidate
 		stages = append(stages, upgradeStage{"rollback", r.rollBack}, upgradeStage{"second upgrade", r.upgrade})
 	}
