@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"fmt"
+	"os"
 	"time"
 
 	"go.uber.org/zap"
@@ -49,7 +50,7 @@ func (n *Node) announceDevMode(p Process) (unlink func()) {
 	case c.Open:
 		devmode.PrintOpenBanner(p.Out, Version, c)
 	default:
-		devmode.PrintBanner(p.Out, Version, devmode.Addresses(addrs), c, linked)
+		devmode.PrintBanner(p.Out, Version, devmode.Felixctl(os.Args[0]), devmode.Addresses(addrs), c, linked)
 	}
 	return unlink
 }

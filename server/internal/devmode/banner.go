@@ -6,15 +6,32 @@ import (
 	"io"
 	"maps"
 	"os"
+	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/felixlog/felix/server/internal/config"
 )
 
-// PrintBanner prints the node's addresses and example commands. linked reports that felixctl finds the node by itself.
-func PrintBanner(w io.Writer, version string, a Addresses, c *config.Config, linked bool) {
+// Felixctl returns the shell word that runs felixctl, for a user who started the server as program. That is
+// "./felixctl" in an archive, "./bin/felixctl" after make run, and "felixctl" if the programs are on the PATH.
+func Felixctl(program string) string {
+	dir, _ := filepath.Split(program)
+	path := dir + "felixctl"
+	if _, err := os.Stat(path); err != nil {
+		return "felixctl"
+	}
+	if strings.Contains(path, " ") {
+		return strconv.Quote(path)
+	}
+	return path
+}
+
+// PrintBanner prints the node's addresses and example commands, which start with felixctl. linked reports that felixctl
+// finds the node by itself.
+func PrintBanner(w io.Writer, version, felixctl string, a Addresses, c *config.Config, linked bool) {
 	files := Files{c.DevDir()}
 	metrics := "off"
 	if a.Metrics != "" {
@@ -50,11 +67,11 @@ func PrintBanner(w io.Writer, version string, a Addresses, c *config.Config, lin
 	line("    metrics   %s\n\n%s  Try it in another terminal:", metrics, ConsoleLines(c))
 	if a.Kafka != "" {
 		line("    echo hello | kcat -b %[1]s -P -t greetings\n    kcat -b %[1]s -C -t greetings -e\n    "+
-			"bin/felixctl topic list%[2]s", a.Kafka, brokersFlag(a.Kafka))
+			"%[2]s topic list%[3]s", a.Kafka, felixctl, brokersFlag(a.Kafka))
 	}
 	if a.Native != "" && a.API != "" { // the native protocol does not auto-create streams
-		line("%s    bin/felixctl topic create payments", files.ExportLine(linked))
-		line("    bin/felixctl pub payments hello\n    bin/felixctl sub payments --exit")
+		line("%s    %s topic create payments", files.ExportLine(linked), felixctl)
+		line("    %[1]s pub payments hello\n    %[1]s sub payments --exit", felixctl)
 	}
 	line("\n  Press Ctrl-C to shut down gracefully.\n")
 	_, _ = io.WriteString(w, b.String()) // the banner is best effort

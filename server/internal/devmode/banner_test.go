@@ -29,7 +29,7 @@ func TestPrintBanner(t *testing.T) {
 			[]string{
 				"native    127.0.0.1:5000   (QUIC; CA certificate data/dev/ca.pem, token data/dev/token)\n",
 				"API       http://127.0.0.1:8443   (token data/dev/api-token)\n",
-				"export FELIX_CLI_CONFIG=data/dev/felixctl.toml\n", "bin/felixctl topic create ",
+				"export FELIX_CLI_CONFIG=data/dev/felixctl.toml\n", "    ./felixctl topic create ",
 			},
 			"https://",
 		},
@@ -52,7 +52,7 @@ func TestPrintBanner(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			var out strings.Builder
-			PrintBanner(&out, "1.0", tt.addrs, &config.Config{
+			PrintBanner(&out, "1.0", "./felixctl", tt.addrs, &config.Config{
 				DataDir: "data",
 				Kafka:   config.KafkaConfig{AnonymousTenant: "default"},
 			}, false)
@@ -71,7 +71,8 @@ func TestPrintBanner(t *testing.T) {
 // The banner's example commands must not create a stream that the tour also creates.
 func TestBannerDoesNotConflictWithTour(t *testing.T) {
 	var out strings.Builder
-	PrintBanner(&out, "1.0", Addresses{Kafka: "127.0.0.1:9092", Native: "127.0.0.1:5000", API: "127.0.0.1:8443"},
+	PrintBanner(&out, "1.0", "./felixctl",
+		Addresses{Kafka: "127.0.0.1:9092", Native: "127.0.0.1:5000", API: "127.0.0.1:8443"},
 		&config.Config{DataDir: "data"}, true)
 	tour, err := os.ReadFile("../../../docs/guides/tour.md")
 	if err != nil {
@@ -96,8 +97,28 @@ func TestBannerShowsTheConsoleLinkUnlessTheConsoleIsDisabled(t *testing.T) {
 	}
 	for _, c.Console.Enabled = range []bool{true, false} {
 		var out strings.Builder
-		if PrintBanner(&out, "1.0", Addresses{}, c, true); strings.Contains(out.String(), link) != c.Console.Enabled {
+		PrintBanner(&out, "1.0", "./felixctl", Addresses{}, c, true)
+		if strings.Contains(out.String(), link) != c.Console.Enabled {
 			t.Errorf("with console.enabled = %v, the banner is:\n%s", c.Console.Enabled, &out)
+		}
+	}
+}
+
+func TestBannerNamesTheFelixctlBesideTheServer(t *testing.T) {
+	t.Chdir(t.TempDir())
+	err := os.CopyFS(".", fstest.MapFS{"felixctl": {}, "bin/felixctl": {}, "my tools/felixctl": {}, "alone/felix": {}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for program, want := range map[string]string{
+		"./felix":        "./felixctl",
+		"./bin/felix":    "./bin/felixctl",
+		"felix":          "felixctl",
+		"alone/felix":    "felixctl",
+		"my tools/felix": `"my tools/felixctl"`,
+	} {
+		if got := Felixctl(program); got != want {
+			t.Errorf("for %s: got %s, want %s", program, got, want)
 		}
 	}
 }

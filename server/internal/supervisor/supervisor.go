@@ -160,15 +160,16 @@ func (s *supervisor) printBanner(console string) {
 
 %s
 %s  Try it in another terminal:
-%s    bin/felixctl topic create orders --partitions 3
-    echo hello | bin/felixctl produce orders
-    kill -9 %d
-    bin/felixctl consume orders --exit
-    bin/felixctl cluster status
+%s    %[5]s topic create orders --partitions 3
+    echo hello | %[5]s produce orders
+    kill -9 %[6]d
+    %[5]s consume orders --exit
+    %[5]s cluster status
 
   Press Ctrl-C to stop all nodes.
 
-`, s.Cluster.Dir, &table, console, devmode.Files{Dir: s.Cluster.DevDir()}.ExportLine(s.linked), s.running[0].PID)
+`, s.Cluster.Dir, &table, console, devmode.Files{Dir: s.Cluster.DevDir()}.ExportLine(s.linked),
+		devmode.Felixctl(os.Args[0]), s.running[0].PID)
 }
 
 // stop stops the running nodes and waits for them.
