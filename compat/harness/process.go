@@ -160,23 +160,39 @@ var (
 	portsTried atomic.Int64
 )
 
+// reservationTime is long enough for a server to bind its ports.
+const reservationTime = 5 * time.Minute
+
 // FreePorts returns n distinct loopback TCP ports that were free at the time of the call. Concurrent calls return
-// different ports.
+// different ports, also in other processes and in `felix cluster --free-ports`. Like that command, it takes even ports,
+// and reserves each with a UDP socket on the next one.
 func FreePorts(n int) ([]int, error) {
 	ports := make([]int, 0, n)
 	for tried := 1; len(ports) < n; tried++ {
-		port := firstPort + int((portOffset+portsTried.Add(1))%portCount)
-		l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port))
+		port := firstPort + int(2*(portOffset+portsTried.Add(1))%portCount)
+		err := reservePort(port)
 		if errors.Is(err, syscall.EADDRINUSE) && tried < portCount {
 			continue
 		}
 		if err != nil {
 			return nil, err
 		}
-		_ = l.Close()
 		ports = append(ports, port)
 	}
 	return ports, nil
+}
+
+func reservePort(port int) error {
+	reservation, err := net.ListenPacket("udp", fmt.Sprint("127.0.0.1:", port+1))
+	if err != nil {
+		return err
+	}
+	time.AfterFunc(reservationTime, func() { _ = reservation.Close() })
+	l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port))
+	if err != nil {
+		return err
+	}
+	return l.Close()
 }
 
 // FreePort returns a loopback TCP port that was free at the time of the call.

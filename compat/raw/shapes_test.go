@@ -160,11 +160,11 @@ var topicShapes = []shape{
 	same("partitions-twice", "CreatePartitions with a topic twice", invalid, func(m *shareMember) kmsg.Request {
 		return partitionsOf(slices.Repeat([]kmsg.CreatePartitionsRequestTopic{{Topic: m.topic, Count: 2}}, 2)...)
 	}),
-	same("partitions-empty-assignment", "CreatePartitions with an empty list of assignments", accepted,
-		func(m *shareMember) kmsg.Request {
+	same("partitions-empty-assignment", "CreatePartitions with an empty list of assignments",
+		"INVALID_REPLICA_ASSIGNMENT (39)", func(m *shareMember) kmsg.Request {
 			empty := []kmsg.CreatePartitionsRequestTopicAssignment{}
 			return partitionsOf(kmsg.CreatePartitionsRequestTopic{Topic: m.topic, Count: 2, Assignment: empty})
-		}).onKafka("INVALID_REPLICA_ASSIGNMENT (39)", "An empty list means the same as null"),
+		}),
 	same("cursor-negative", "DescribeTopicPartitions with a cursor at partition -1", invalid,
 		func(m *shareMember) kmsg.Request { return cursorOn(m.topic, -1, m.topic) }),
 	same("cursor-empty", "DescribeTopicPartitions with a cursor on an empty name", invalid,
