@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Usage: deploy/release/readme.sh VERSION IMAGE
 # Prints the README of an archive. It is the repository's, with commands that need no clone, and links to the release's tag.
+# It lacks the line that publishing makes false.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 version=$1 image=$2
@@ -27,6 +28,7 @@ END
   -e 's,^bin/felixctl ,./felixctl ,' \
   -e 's,^make cluster ,./felix cluster ,' \
   -e 's,`\./felixctl` in an archive\, ,,' \
+  -e 's,\) adds consumer,) needs a clone of the repository. It adds consumer,' \
   -e '/^- No binaries or images are published yet/d' \
   -e "s,(!\[[^]]*\]\()([^):]+\)),\1$repository/raw/v$version/\2,g" \
   -e "s,\]\(([^):]+\)),]($repository/blob/v$version/\1,g"
