@@ -150,12 +150,13 @@ func (g *guideRun) start(name, script string) *harness.Process {
 	return p
 }
 
-// startCluster follows the production guide, except that each node reads its files where felix init wrote them.
+// startCluster follows the production guide, except that each node runs without systemd, and reads its files where
+// felix init wrote them.
 func (g *guideRun) startCluster() {
 	g.run("scp() { :; }; " + g.blockOf("production.md", "sh", "felix init"))
 	for i := 1; i <= 3; i++ {
-		env := fmt.Sprintf("export i=%d FELIX_DATA_DIR=data-%[1]d FELIX_METRICS_LISTEN=%[2]s%[1]d:8080; ", i, g.subnet)
-		g.start(fmt.Sprint("node-", i), env+"exec "+g.blockOf("production.md", "sh", "felix serve"))
+		env := fmt.Sprintf("export FELIX_DATA_DIR=data-%d FELIX_METRICS_LISTEN=%s%[1]d:8080; ", i, g.subnet)
+		g.start(fmt.Sprint("node-", i), fmt.Sprintf("%sexec felix serve --config felix-config/node-%d/felix.yml", env, i))
 	}
 	g.run(g.blockOf("production.md", "sh", "context add"))
 }
