@@ -18,6 +18,7 @@ public final class ShareWorker {
         String maxJobs = System.getenv("QUEUE_WORKER_MAX_JOBS");
         Map<String, Object> config = Map.of("bootstrap.servers", args[0], "group.id", args[2],
             "share.acknowledgement.mode", "explicit", "fetch.max.bytes", 65536,
+            "allow.auto.create.topics", false, // would race with a test that deletes and recreates the topic
             "max.poll.records", maxJobs == null ? "50" : maxJobs,
             "share.acquire.mode", maxJobs == null ? "batch_optimized" : "record_limit");
         var type = args[3].equals("reject") ? AcknowledgeType.REJECT : AcknowledgeType.ACCEPT;
