@@ -98,7 +98,7 @@ func TestHTTPListsEveryDeadLetterOfALargeCompressedBatch(t *testing.T) {
 	testHTTP(t, 1, func(t *testing.T, c *httpCluster) {
 		c.createTopic("jobs", 1)
 		kafka := c.kafka(kgo.DefaultProduceTopic("jobs"), kgo.ProducerBatchMaxBytes(8<<20), kgo.ManualFlushing(),
-			kgo.ProducerBatchCompression(kgo.ZstdCompression()))
+			kgo.ProducerBatchCompression(kgo.GzipCompression())) // pooled zstd decoders cannot cross synctest bubbles
 		var want []string
 		for i, v := range []string{"first", strings.Repeat("x", 3<<20), "last"} {
 			kafka.Produce(t.Context(), kgo.StringRecord(v), nil)
