@@ -43,6 +43,9 @@ func (c forwardedConn) Close() error {
 
 // dial connects to the pod that addr names, and verifies its certificate for that name.
 func (r *release) dial(ctx context.Context, _, addr string) (net.Conn, error) {
+	// The client sets no deadline for a custom dialer, so a tunnel that never responds would stop it for good.
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
 	host, port, _ := strings.Cut(addr, ":")
 	pod, _, _ := strings.Cut(host, ".")
 	argv := r.kubectlArgv("port-forward", "--address=127.0.0.1", "--pod-running-timeout=1s", pod, ":"+port)
@@ -79,6 +82,7 @@ func (r *release) kafkaClient(opts ...kgo.Opt) *kgo.Client {
 		seeds = append(seeds, fmt.Sprintf("%s.felix.%s.svc:9092", podName(i), r.namespace))
 	}
 	cl, err := kgo.NewClient(append(opts, kgo.SeedBrokers(seeds...), kgo.Dialer(r.dial), kgo.MetadataMinAge(time.Second),
+		kgo.AlwaysRetryEOF(), // a tunnel may close during the first request of a connection
 		kgo.SASL(scram.Auth{User: "admin", Pass: strings.TrimSpace(string(secret))}.AsSha512Mechanism()))...)
 	check(r.t, err)
 	r.t.Cleanup(cl.Close)
@@ -87,14 +91,15 @@ func (r *release) kafkaClient(opts ...kgo.Opt) *kgo.Client {
 
 // load is an idempotent Kafka producer that writes a numbered record to each partition in turn.
 type load struct {
-	r      *release
-	stop   func() error
-	rounds atomic.Int64 // acknowledged in all partitions
+	r       *release
+	stop    func()
+	rounds  atomic.Int64          // acknowledged in all partitions
+	failure atomic.Pointer[error] // why the producer gave up
 }
 
 func (r *release) startLoad() *load {
 	cl := r.kafkaClient(kgo.DefaultProduceTopic(loadTopic), kgo.RecordPartitioner(kgo.ManualPartitioner()),
-		kgo.UnknownTopicRetries(-1))
+		kgo.UnknownTopicRetries(-1), kgo.WithLogger(r.clientLog()))
 	check(r.t, retry(r.t.Context(), time.Minute, func() error {
 		_, err := kadm.NewClient(cl).CreateTopic(r.t.Context(), loadPartitions, 3, nil, loadTopic)
 		if errors.Is(err, kerr.TopicAlreadyExists) {
@@ -104,26 +109,48 @@ func (r *release) startLoad() *load {
 	}))
 	l := &load{r: r}
 	running, cancel := context.WithCancel(r.t.Context())
-	var failure error
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		for failure == nil && harness.Sleep(running, 100*time.Millisecond) == nil {
+		for harness.Sleep(running, 100*time.Millisecond) == nil {
 			var records []*kgo.Record
 			for p := range int32(loadPartitions) {
 				records = append(records, &kgo.Record{Partition: p, Value: strconv.AppendInt(nil, l.rounds.Load(), 10)})
 			}
-			if failure = cl.ProduceSync(r.t.Context(), records...).FirstErr(); failure == nil {
-				l.rounds.Add(1)
+			if err := cl.ProduceSync(r.t.Context(), records...).FirstErr(); err != nil {
+				l.failure.Store(&err)
+				return
 			}
+			l.rounds.Add(1)
 		}
 	})
-	l.stop = func() error {
+	l.stop = func() {
 		cancel()
 		wg.Wait()
-		return failure
 	}
 	l.awaitWrites()
 	return l
+}
+
+// clientLog returns a logger whose last lines are shown if the test fails.
+func (r *release) clientLog() kgo.Logger {
+	file, err := os.CreateTemp(r.dir, "client")
+	check(r.t, err)
+	r.t.Cleanup(func() {
+		check(r.t, file.Close())
+		if r.t.Failed() {
+			out, err := command(context.WithoutCancel(r.t.Context()), "tail", "-n", "100", file.Name())
+			r.t.Logf("the producer's log: %v\n%s", err, out)
+		}
+	})
+	return kgo.BasicLogger(file, kgo.LogLevelInfo, func() string { return time.Now().UTC().Format("15:04:05.000 ") })
+}
+
+// checkProducer ends the test if the producer has given up.
+func (l *load) checkProducer() {
+	l.r.t.Helper()
+	if err := l.failure.Load(); err != nil {
+		l.r.t.Fatalf("the producer gave up: %v", *err)
+	}
 }
 
 // awaitWrites requires every partition to acknowledge new records.
@@ -131,6 +158,7 @@ func (l *load) awaitWrites() {
 	l.r.t.Helper()
 	goal := l.rounds.Load() + 2
 	check(l.r.t, retry(l.r.t.Context(), time.Minute, func() error {
+		l.checkProducer()
 		if l.rounds.Load() < goal {
 			return errors.New("writes have stopped")
 		}
@@ -143,7 +171,8 @@ func (l *load) verify() {
 	t := l.r.t
 	t.Helper()
 	l.awaitWrites()
-	check(t, l.stop())
+	l.stop()
+	l.checkProducer()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	cl := l.r.kafkaClient(kgo.ConsumeTopics(loadTopic))
