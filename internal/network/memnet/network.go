@@ -56,6 +56,7 @@ type Network struct {
 	lastPort uint16
 	latency  time.Duration
 	drop     func(from string, size int) bool
+	lookup   func(ctx context.Context, host string) ([]string, error)
 }
 
 type endpoint struct {
@@ -76,6 +77,24 @@ func (n *Network) SetLatency(oneWay time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.latency = oneWay
+}
+
+// SetResolver makes LookupHost call lookup, which returns IP addresses and may wait until ctx is done.
+func (n *Network) SetResolver(lookup func(ctx context.Context, host string) ([]string, error)) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.lookup = lookup
+}
+
+// LookupHost implements network.Resolver. No name exists until SetResolver is called.
+func (n *Network) LookupHost(ctx context.Context, host string) ([]string, error) {
+	n.mu.Lock()
+	lookup := n.lookup
+	n.mu.Unlock()
+	if lookup == nil {
+		return nil, &net.DNSError{Name: host, Err: "no such host", IsNotFound: true}
+	}
+	return lookup(ctx, host)
 }
 
 // resolveLocked parses addr, and chooses a port if it has none.
