@@ -48,11 +48,7 @@ func newFeed(c *Controller, seeds []Member) *feed {
 // follow applies the leader's changes until the controller is closed or a change cannot be applied.
 func (f *feed) follow() {
 	for ctx := f.c.lifetime; ctx.Err() == nil; {
-		var resp feedResponse
-		err := f.c.CallLeader(ctx, func(ctx context.Context, leader rpc.Target) (err error) {
-			resp, err = f.fetch(ctx, leader)
-			return err
-		})
+		resp, err := f.fetch(ctx)
 		if err != nil {
 			_ = await.Sleep(ctx, probeInterval)
 		} else if len(resp.Chunk) > 0 {
@@ -67,12 +63,22 @@ func (f *feed) follow() {
 	}
 }
 
-// fetch returns the next delta as a single chunk.
-func (f *feed) fetch(ctx context.Context, leader rpc.Target) (feedResponse, error) {
+// fetch returns the next delta as a single chunk, or an empty one if the caller must ask again. Each chunk has its own
+// deadline, because all the metadata can take a long time on a slow link.
+func (f *feed) fetch(ctx context.Context) (feedResponse, error) {
 	req := feedRequest{Version: f.c.Image().Version()}
 	var delta []byte
+	var sender ids.NodeID
 	for len(delta) <= maxSnapshotBytes {
-		resp, err := feedMethod.Call(ctx, f.c.rpc, leader, req)
+		var resp feedResponse
+		err := f.c.CallLeader(ctx, func(ctx context.Context, leader rpc.Target) (err error) {
+			if leader.ID != sender {
+				// Another leader may encode the same change differently, so its chunks do not fit those received.
+				sender, delta, req.Target, req.Offset = leader.ID, nil, 0, 0
+			}
+			resp, err = feedMethod.Call(ctx, f.c.rpc, leader, req)
+			return err
+		})
 		if err != nil {
 			return resp, err
 		}

@@ -12,8 +12,8 @@ import (
 const (
 	// feedWait is how long the leader holds a feed request while nothing changes.
 	feedWait = 200 * time.Millisecond
-	// feedChunkBytes keeps a response well below the peer frame limit.
-	feedChunkBytes = 1 << 20
+	// feedChunkBytes lets a response arrive well within leaderTimeout, also if several nodes share a slow link.
+	feedChunkBytes = 256 << 10
 )
 
 // feedRequest asks for the changes after Version. If Offset is not zero, it continues the delta that leads to Target.

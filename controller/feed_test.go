@@ -2,27 +2,31 @@ package controller
 
 import (
 	"bytes"
+	"context"
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/felixlog/felix/internal/peer/peertest"
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/metadata"
 )
 
-func TestFeedSendsLargeImageInChunks(t *testing.T) {
+func TestFeedSendsLargeImageOverASlowLink(t *testing.T) {
 	b := metadata.NewBuilder(openController(t).Image())
-	b.PutTenant(metadata.Tenant{Name: "large", DisplayName: strings.Repeat("x", 2*feedChunkBytes)})
+	b.PutTenant(metadata.Tenant{Name: "large", DisplayName: strings.Repeat("x", 5<<20)}) // takes 21 s
 	want := b.Build(100)
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.NewNetwork(t)
 		for _, opts := range []Options{
 			{Node: "a", Store: Draft(want)}, {Node: "b", Seeds: []Member{{ID: "a", Addr: peertest.Addr("a")}}},
 		} {
-			opts.Peers = network.Start(opts.Node)
+			opts.Peers = network.Start(opts.Node, peertest.LimitRate(250_000))
 			opts.RPC = rpc.NewEndpoint(opts.Node, opts.Peers)
-			c, err := Open(t.Context(), opts)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			c, err := Open(ctx, opts)
 			if err != nil {
 				t.Fatal(err)
 			}

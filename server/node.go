@@ -217,6 +217,9 @@ func (n *Node) serveCalls(ctx context.Context) {
 		Certificates: n.certs.Findings, Authorities: n.certs.Authorities,
 		Shortage: n.liveness.mover.Shortage, TransactionWarnings: func() []string { return n.services.txns.Warnings() },
 	}
+	if n.peers != nil {
+		h.LookupNotices = n.peers.Notices
+	}
 	if n.admin != nil {
 		n.admin.faults, n.admin.diskFull, n.admin.problem = h.Faults, n.data.reserve.Full, h.Problem
 		n.admin.behind = h.Behind

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 
 	"go.uber.org/zap"
 
@@ -32,14 +31,11 @@ func (n *Node) openPeers(ctx context.Context) error {
 	if err != nil {
 		return listenError("other nodes", "peer-listen", err)
 	}
-	var dial func(context.Context, string) (net.Conn, error) // nil selects the default
-	if replaced := network.From(ctx); replaced != nil {
-		dial = func(ctx context.Context, to string) (net.Conn, error) { return replaced.DialContext(ctx, "tcp", to) }
-	}
 	n.peers, err = peer.Serve(ln, peer.Options{
 		Node: ids.NodeID(n.config.NodeID), ClusterID: n.data.member.ClusterID, Advertise: c.Advertise,
 		Credentials: creds, AllowUnauthenticated: c.AllowUnauthenticated, BrokerMayDial: rpc.BrokerMayDial,
-		Memory: n.memory.Share(budget.Replication), DialContext: dial, Logger: n.rootLogger, Registerer: n.registry,
+		Memory: n.memory.Share(budget.Replication), Network: network.From(ctx),
+		Logger: n.rootLogger, Registerer: n.registry,
 	})
 	if err != nil {
 		return errors.Join(err, ln.Close())
@@ -47,6 +43,9 @@ func (n *Node) openPeers(ctx context.Context) error {
 	n.peers.EnableFeature(httpproto.DeadLettersFeature)
 	n.peers.OnRevoked(func(err error) { n.tasks.fail(fmt.Errorf("%w: %w", liveness.ErrRemoved, err)) })
 	n.logger.Info("joining the cluster", zap.String("peer", c.Advertise), zap.Stringers("controllers", c.Controllers))
+	for _, m := range c.Controllers {
+		n.peers.Prefetch(m.Addr)
+	}
 	return n.peers.CheckAdvertisedAddr(ctx)
 }
 

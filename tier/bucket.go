@@ -12,12 +12,14 @@ import (
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/objectstore"
+	"github.com/felixlog/felix/internal/stall"
 )
 
 const (
-	// requestTimeout limits one request to the store, or the time for which an upload may make no progress.
-	requestTimeout = 30 * time.Second
-	// minBytesPerSecond extends the timeout of a large request.
+	// requestTimeout is how long a request to the store may move fewer than minProgressBytes.
+	requestTimeout   = 30 * time.Second
+	minProgressBytes = 64 << 10
+	// minBytesPerSecond extends the timeout of a large request, because a directory does not report its progress.
 	minBytesPerSecond = 256 << 10
 	// maxParallelRequests limits the small requests that one operation has in flight.
 	maxParallelRequests = 8
@@ -32,8 +34,11 @@ type bucket struct {
 	dir   string
 }
 
+// withTimeout returns the context for a request that transfers the given number of bytes. It ends when the request
+// stalls. A limit on the total time would fail every one of several downloads that share a slow link.
 func withTimeout(ctx context.Context, bytes int64) (context.Context, context.CancelFunc) {
-	return context.WithTimeout(ctx, requestTimeout+time.Duration(bytes/minBytesPerSecond)*time.Second)
+	window := requestTimeout + time.Duration(bytes/minBytesPerSecond)*time.Second
+	return stall.WithPolicy(ctx, stall.Policy{Window: window, MinBytes: minProgressBytes})
 }
 
 func (b bucket) readAt(ctx context.Context, name string, p []byte, off int64) error {

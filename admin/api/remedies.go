@@ -31,7 +31,7 @@ func (h *healthView) shardRemedy(s shard, r *apitypes.Replication) string {
 	}
 	switch {
 	case slices.ContainsFunc(s.partition().Replicas, h.cutOff):
-		return "check that the unavailable node is running, and check its network and MTU"
+		return "check that the unavailable node is running and that its host name resolves; then check its network and MTU"
 	case !r.UnderReplicated:
 		return ""
 	case slices.ContainsFunc(r.Details, func(d apitypes.ReplicaDetail) bool { return d.Problem == "disk_failing" }):

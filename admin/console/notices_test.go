@@ -13,7 +13,7 @@ func TestNoticeTitleMatchesItsKind(t *testing.T) {
 	}{
 		{[]string{apitypes.NoticeQueue}, "A queue on node n needs attention."},
 		{[]string{apitypes.NoticeLimit}, "Node n has rejected requests at a limit."},
-		{[]string{apitypes.NoticeNetwork}, "Node n cannot open all its connections."},
+		{[]string{apitypes.NoticeNetwork}, "Node n has a problem with its network."},
 		{[]string{"unknown"}, "Node n has a notice."},
 		{nil, "Node n has a notice."}, // a 0.1.0 node
 	} {

@@ -141,7 +141,7 @@ func noticeTitle(node, kind string) string {
 	case apitypes.NoticeLogging:
 		return "Node " + node + " cannot write its log."
 	case apitypes.NoticeNetwork:
-		return "Node " + node + " cannot open all its connections."
+		return "Node " + node + " has a problem with its network."
 	case apitypes.NoticeDisk:
 		return "A disk is nearly full."
 	case apitypes.NoticeReplicas:

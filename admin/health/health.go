@@ -44,6 +44,7 @@ type Node struct {
 	QueueWarnings       func(context.Context) []string // called only with a Broker
 	TransactionWarnings func() []string                // called only with a Broker
 	MirrorWarnings      func() []string                // optional
+	LookupNotices       func() []string                // about the host names of other nodes; optional
 	LogNotices          func() []string                // about the node's own log output; optional
 	OutOfInodes         func() bool                    // called only while the disk is full
 	Shortage            func() liveness.Shortage
@@ -168,6 +169,9 @@ func (n *Node) report(ctx context.Context) api.NodeReport {
 		r.Problems = append(r.Problems, problems...)
 		r.AddNotices(apitypes.NoticeCertificate, notices...)
 		r.Authorities = n.Authorities()
+	}
+	if n.LookupNotices != nil {
+		r.AddNotices(apitypes.NoticeNetwork, n.LookupNotices()...)
 	}
 	if n.LogNotices != nil {
 		r.AddNotices(apitypes.NoticeLogging, n.LogNotices()...)

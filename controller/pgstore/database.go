@@ -9,6 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/felixlog/felix/internal/network"
 )
 
 const (
@@ -81,6 +83,7 @@ func (d Database) connect(ctx context.Context) (*pgx.Conn, error) {
 		return nil, errBadURL
 	}
 	config.ConnectTimeout = cmp.Or(config.ConnectTimeout, d.timeout())
+	config.LookupFunc = network.LookupHost // it has its own deadline, and ConnectTimeout starts after it
 	config.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsReadWrite
 	config.RuntimeParams["application_name"] = cmp.Or(config.RuntimeParams["application_name"], "felix")
 	conn, err := pgx.ConnectConfig(ctx, config)

@@ -165,6 +165,26 @@ func TestLeaderWhoseLargeMessagesAreLostIsReplaced(t *testing.T) {
 	})
 }
 
+func TestMemberCatchesUpOnLargeEntriesOverASlowLink(t *testing.T) {
+	withSeeds(t, func(t *testing.T, g *group) {
+		g.launch("n1", peertest.LimitRate(250_000))
+		g.start("n1", "n2", "n3")
+		g.kill("n3")
+		cmd := metadata.RegisterNode{ID: "n1", MaxMetadataVersion: metadata.MetadataLatest}
+		for i := range 30 { // Raft sends them in one request, which takes 7 s
+			cmd.Rack = strings.Repeat("x", 60_000+i)
+			g.propose("n1", cmd)
+		}
+		select {
+		case <-g.launch("n3").opened:
+			g.check(g.nodes["n3"].err)
+		case <-time.After(time.Minute):
+			t.Fatal("n3 has not caught up")
+		}
+		g.converged(0)
+	})
+}
+
 func TestNodeSpeaksOnlyForItself(t *testing.T) {
 	withGroup(t, func(t *testing.T, g *group) {
 		var other ids.BrokerID

@@ -10,11 +10,13 @@ import (
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
+	"github.com/felixlog/felix/internal/stall"
 )
 
 const (
 	raftService = "raft"
-	rpcTimeout  = 5 * time.Second
+	// rpcTimeout is how long a request may make no progress.
+	rpcTimeout = 5 * time.Second
 	// pooledConns is the number of idle connections per member: for heartbeats, entries and commit notifications.
 	pooledConns = 3
 )
@@ -75,7 +77,8 @@ func (l streamLayer) Dial(target raft.ServerAddress, timeout time.Duration) (net
 	if err != nil {
 		return nil, err
 	}
-	return l.track(c), nil
+	// Raft sets one deadline for a request of any size. It would repeat a large one for ever on a slow link.
+	return l.track(stall.RenewDeadlines(c)), nil
 }
 
 func (l streamLayer) track(c net.Conn) net.Conn {

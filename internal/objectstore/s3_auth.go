@@ -9,6 +9,8 @@ import (
 	"net/http"
 
 	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"github.com/felixlog/felix/internal/stall"
 )
 
 // s3Auth connects a credentialCache to the S3 client. As a credentials.Provider, it supplies the credentials of each
@@ -53,7 +55,7 @@ func (a *s3Auth) RetrieveWithCredContext(cc *credentials.CredContext) (credentia
 
 // RoundTrip implements http.RoundTripper.
 func (a *s3Auth) RoundTrip(req *http.Request) (*http.Response, error) {
-	resp, err := a.next.RoundTrip(req)
+	resp, err := a.send(req)
 	if err != nil || resp.StatusCode != http.StatusBadRequest && resp.StatusCode != http.StatusForbidden {
 		return resp, err
 	}
@@ -74,6 +76,19 @@ func (a *s3Auth) RoundTrip(req *http.Request) (*http.Response, error) {
 		resp.Header.Set("X-Minio-Error-Desc", fmt.Sprintf("anonymous access was denied, and %v", cause))
 	}
 	return resp, nil
+}
+
+// send reports the bodies of the request and of its response to stall.Progress.
+func (a *s3Auth) send(req *http.Request) (*http.Response, error) {
+	if req.Body != nil && req.Body != http.NoBody {
+		req = req.Clone(req.Context()) // a RoundTripper must not modify its request
+		req.Body = stall.Body(req.Context(), req.Body)
+	}
+	resp, err := a.next.RoundTrip(req)
+	if err == nil {
+		resp.Body = stall.Body(req.Context(), resp.Body)
+	}
+	return resp, err
 }
 
 // isTokenRejected reports whether an S3 error code means that the request needs a new session token.

@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/network"
 )
 
 // sendQueueLength is how many requests may wait for a connection's writer before Call blocks.
@@ -38,6 +40,9 @@ func (t *Transport) Call(ctx context.Context, node ids.NodeID, addr, service str
 	c, response := t.client(destination{node, addr, service}), make(chan message, 1)
 	id, err := c.send(ctx, request, response)
 	if err != nil {
+		if ctx.Err() != nil && !network.IsLookupError(err) {
+			err = cmp.Or(t.hosts.unanswered(ctx, addr), err)
+		}
 		return nil, fmt.Errorf("%w: %w", ErrNotSent, err)
 	}
 	select {

@@ -8,6 +8,9 @@
 // A service either owns its byte streams ([Transport.Listen], [Transport.Dial]) or uses pipelined requests
 // ([Transport.Handle], [Transport.Call]). Only package rpc uses the latter.
 //
+// A node's address may have a host name. The transport keeps the latest answer for each name, and dials it while a
+// lookup is slow or fails; see docs/design/slow-links.md.
+//
 // The kernel closes a connection whose peer has acknowledged nothing for a few seconds. That does not detect a paused
 // process, so callers still need deadlines.
 //

@@ -36,6 +36,7 @@ func IsMisconfigured(err error) bool {
 
 const (
 	reasonNetwork = "network"
+	reasonLookup  = "lookup" // only a label of failed dials; it is never sent
 	reasonRevoked = "revoked"
 )
 

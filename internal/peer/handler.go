@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/stall"
 )
 
 // A connection is not read while its requests in flight exceed these limits.
@@ -31,7 +32,8 @@ func (t *Transport) Handle(service string, h Handler) {
 	t.setService(service, func(c *Conn) {
 		defer func() { _ = c.Close() }()
 		t.serveRequests(c, h, &requestMemory{
-			conn: c, own: semaphore.NewWeighted(ownRequestBytes), shared: shared, sharedBytes: sharedBytes,
+			conn: stall.RenewDeadlines(c), budget: t.opts.Memory,
+			own: semaphore.NewWeighted(ownRequestBytes), shared: shared, sharedBytes: sharedBytes,
 		})
 	})
 }
@@ -68,7 +70,7 @@ func (t *Transport) serveRequests(c *Conn, h Handler, memory *requestMemory) {
 	for {
 		var weight int64
 		var release func()
-		req, err := readMessage(c, MaxMessageBytes, func(size int64) (err error) {
+		req, err := readMessage(memory.conn, MaxMessageBytes, func(size int64) (err error) {
 			// Wait for this connection's own limit first, so that no shared memory is held meanwhile.
 			weight = min(max(size, maxInFlightBytes/maxInFlight), maxInFlightBytes)
 			if err = inFlight.Acquire(ctx, weight); err == nil {

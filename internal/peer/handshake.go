@@ -310,6 +310,7 @@ func (t *Transport) serverHandshake(ctx context.Context, c *Conn) (serve func(*C
 		return nil, err
 	}
 	t.addresses.learn(c.remote.Node, c.remote.Addr)
+	t.Prefetch(c.remote.Addr)
 	t.recordFeatures(c.remote)
 	return serve, writeHello(c, local)
 }

@@ -2,9 +2,12 @@ package peer
 
 import (
 	"context"
+	"net"
 	"time"
 
 	"golang.org/x/sync/semaphore"
+
+	"github.com/felixlog/felix/internal/budget"
 )
 
 const (
@@ -14,15 +17,16 @@ const (
 	// and other small calls therefore never queue behind another node's large ones.
 	ownRequestBytes = 256 << 10
 
-	// A request that holds shared memory must arrive within this time, or a paused sender would block other nodes.
+	// A request that holds shared memory must make progress within this time, or a paused sender would block other
+	// nodes.
 	arrivalTimeout = 5 * time.Second
-	arrivalPerByte = 100 * time.Nanosecond
 )
 
 // requestMemory limits the bytes of the requests that one connection is receiving or serving. The limits are fixed, so
 // the memory that clients use cannot delay a call. It is used by the connection's reader.
 type requestMemory struct {
-	conn        *Conn
+	conn        net.Conn // renews its deadline while a request arrives
+	budget      *budget.Budget
 	own, shared *semaphore.Weighted // shared is for all connections of the service
 	sharedBytes int64
 	hasDeadline bool
@@ -46,12 +50,11 @@ func (m *requestMemory) acquire(ctx context.Context, size int64) (release func()
 		}
 		m.hasDeadline = true
 		// If this fails, so does the read.
-		_ = m.conn.SetReadDeadline(time.Now().Add(arrivalTimeout + time.Duration(size)*arrivalPerByte))
+		_ = m.conn.SetReadDeadline(time.Now().Add(arrivalTimeout))
 	}
-	budget := m.conn.transport.opts.Memory
-	budget.Charge(size)
+	m.budget.Charge(size)
 	return func() {
-		budget.Release(size)
+		m.budget.Release(size)
 		from.Release(weight)
 	}, nil
 }

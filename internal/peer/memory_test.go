@@ -67,3 +67,15 @@ func TestRequestsOfAllPeersShareOneLimit(t *testing.T) {
 		}
 	})
 }
+
+func TestLargeRequestArrivesOverASlowLink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := peertest.NewNetwork(t)
+		server := network.Start("s")
+		server.Handle("test", func(context.Context, *peer.Conn, []byte) []byte { return nil })
+		from := network.Start("a", peertest.LimitRate(250_000))
+		if _, err := from.Call(t.Context(), "s", server.Addr(), "test", make([]byte, 4<<20)); err != nil {
+			t.Error(err)
+		}
+	})
+}

@@ -36,5 +36,6 @@ func newMetrics(r prometheus.Registerer) *metrics {
 			counter.WithLabelValues(reason)
 		}
 	}
+	m.dialFailures.WithLabelValues(reasonLookup)
 	return m
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/logsample"
+	"github.com/felixlog/felix/internal/network"
 )
 
 const (
@@ -67,7 +68,9 @@ type Options struct {
 	MaxConnectionsPerIP int           // inbound, except from loopback; default 96
 	HandshakeTimeout    time.Duration // default 5 s
 
-	// DialContext replaces the TCP dialer in tests.
+	// Network replaces the operating system's network and name servers in tests.
+	Network network.Network
+	// DialContext replaces both the lookup and the TCP dialer in tests.
 	DialContext func(ctx context.Context, addr string) (net.Conn, error)
 	Logger      *zap.Logger
 	Registerer  prometheus.Registerer
@@ -82,6 +85,7 @@ type Transport struct {
 	metrics *metrics
 
 	addresses addressBook
+	hosts     hostCache
 
 	ctx    context.Context // canceled by Close, under mu
 	cancel context.CancelFunc
@@ -107,14 +111,10 @@ func Serve(ln net.Listener, opts Options) (*Transport, error) {
 	}
 	opts.Advertise = cmp.Or(opts.Advertise, ln.Addr().String())
 	opts.HandshakeTimeout = cmp.Or(opts.HandshakeTimeout, 5*time.Second)
-	if opts.DialContext == nil {
-		opts.DialContext = func(ctx context.Context, addr string) (net.Conn, error) {
-			return (&net.Dialer{Timeout: connectTimeout}).DialContext(ctx, "tcp", addr)
-		}
-	}
+	logger := cmp.Or(opts.Logger, zap.NewNop()).Named("peer")
 	t := &Transport{
 		opts: opts, ln: ln, clusterID: opts.ClusterID, metrics: newMetrics(opts.Registerer),
-		logger: logsample.New(cmp.Or(opts.Logger, zap.NewNop()).Named("peer"), 2, rejectionLogInterval),
+		logger: logsample.New(logger, 2, rejectionLogInterval),
 		limiter: connlimit.New(connlimit.Options{
 			Max:            cmp.Or(opts.MaxConnections, defaultMaxConnections),
 			MaxPerIP:       cmp.Or(opts.MaxConnectionsPerIP, defaultMaxConnectionsPerIP),
@@ -122,7 +122,8 @@ func Serve(ln net.Listener, opts Options) (*Transport, error) {
 		}),
 		services: map[string]func(*Conn){}, conns: map[*Conn]struct{}{}, clients: map[destination]*client{},
 	}
-	t.ctx, t.cancel = context.WithCancel(context.Background())
+	t.ctx, t.cancel = context.WithCancel(network.With(context.Background(), opts.Network))
+	t.hosts.ctx, t.hosts.logger = t.ctx, logger
 	t.revoked, t.markRevoked = context.WithCancelCause(context.Background())
 	t.wg.Go(t.acceptLoop)
 	return t, nil
@@ -166,6 +167,7 @@ func (t *Transport) Close() error {
 		_ = c.Close()
 	}
 	t.wg.Wait()
+	t.hosts.wait()
 	if errors.Is(err, net.ErrClosed) {
 		return nil
 	}
@@ -175,26 +177,84 @@ func (t *Transport) Close() error {
 // Dial connects to a service of node at addr. If node is empty, any node of the cluster is accepted. ctx applies only
 // until the connection is established. If the node has connected to this one from another address, attempts alternate
 // between the two until one succeeds.
+//
+// If the lookup of a host name is slow or fails, Dial uses the previous answer. Without one, it waits for the lookup
+// for up to Options.HandshakeTimeout, which then starts again for the connection. The lookup continues after Dial has
+// given up, and the next call uses its answer.
 func (t *Transport) Dial(ctx context.Context, node ids.NodeID, addr, service string) (*Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, t.opts.HandshakeTimeout)
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(t.ctx, cancel)()
 	given := addr
 	addr = t.addresses.resolve(node, given)
-	raw, err := t.opts.DialContext(ctx, addr)
+	c, err := t.connect(ctx, node, addr, service)
 	if err == nil {
-		c := &Conn{Conn: raw, raw: raw, transport: t}
-		if err = t.establish(ctx, c, func() error { return t.clientHandshake(ctx, c, node, service) }); err == nil {
-			return c, nil
-		}
+		return c, nil
 	}
 	t.addresses.failed(node, given, addr)
-	t.metrics.dialFailures.WithLabelValues(reasonOf(err)).Inc()
+	reason := reasonOf(err)
+	if network.IsLookupError(err) {
+		reason = reasonLookup
+	}
+	t.metrics.dialFailures.WithLabelValues(reason).Inc()
 	if IsMisconfigured(err) {
 		t.logger.Warn("cannot connect to a peer", zap.String("node", string(node)), zap.String("address", addr),
 			zap.Error(err))
 	}
 	return nil, fmt.Errorf("connect to node %s at %s: %w", node, addr, err)
+}
+
+// connect makes one attempt to reach node at addr.
+func (t *Transport) connect(ctx context.Context, node ids.NodeID, addr, service string) (*Conn, error) {
+	if t.opts.DialContext != nil {
+		return t.open(ctx, node, service, func(ctx context.Context) (net.Conn, error) {
+			return t.opts.DialContext(ctx, addr)
+		})
+	}
+	name, port, err := net.SplitHostPort(addr)
+	if err != nil {
+		return nil, err
+	}
+	waiting, cancel := context.WithTimeout(ctx, t.opts.HandshakeTimeout)
+	ips, lookupErr := t.hosts.lookup(waiting, name)
+	cancel()
+	if ips == nil {
+		return nil, lookupErr
+	}
+	dialer := network.DialerOr(t.ctx, new(net.Dialer))
+	c, err := t.open(ctx, node, service, func(ctx context.Context) (net.Conn, error) {
+		ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+		defer cancel()
+		return network.DialAny(ctx, ips, port, func(ctx context.Context, addr string) (net.Conn, error) {
+			return dialer.DialContext(ctx, "tcp", addr)
+		})
+	})
+	switch {
+	case err == nil || lookupErr == nil:
+		return c, err
+	case IsMisconfigured(err) && !errors.Is(err, ErrRevoked):
+		// The address may belong to another node or cluster by now. Do not wrap err: callers would take it for a
+		// mistake in the configuration, and some stop the node for that.
+		return nil, fmt.Errorf("%w, and the previous address does not lead to the node: %s", lookupErr, err.Error())
+	}
+	return nil, fmt.Errorf("%w, and the previous address failed: %w", lookupErr, err)
+}
+
+// open dials and runs the handshake within Options.HandshakeTimeout.
+func (t *Transport) open(
+	ctx context.Context, node ids.NodeID, service string, dial func(context.Context) (net.Conn, error),
+) (*Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, t.opts.HandshakeTimeout)
+	defer cancel()
+	raw, err := dial(ctx)
+	if err != nil {
+		return nil, err
+	}
+	c := &Conn{Conn: raw, raw: raw, transport: t}
+	if err := t.establish(ctx, c, func() error { return t.clientHandshake(ctx, c, node, service) }); err != nil {
+		return nil, err
+	}
+	return c, nil
 }
 
 // establish runs handshake until ctx is done, and then tracks c. It closes c on failure.
@@ -296,7 +356,14 @@ func (t *Transport) setService(name string, serve func(*Conn)) {
 
 // CheckAdvertisedAddr fails if the advertised address leads to another process with this node's ID, as it does when a
 // configuration was copied to a second host. The controller would mistake this process for that node with a new disk.
+// It waits for the lookup of the address, for up to network.LookupTimeout.
 func (t *Transport) CheckAdvertisedAddr(ctx context.Context) error {
+	if name, _, err := net.SplitHostPort(t.Addr()); err == nil && t.opts.DialContext == nil {
+		// Otherwise a slow lookup would use up the time of the dial, and the duplicate would go unnoticed.
+		if ips, _ := t.hosts.lookup(ctx, name); ips == nil {
+			return nil // in Kubernetes, for example, a new pod's name does not exist yet
+		}
+	}
 	const timeout = 2 * time.Second
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

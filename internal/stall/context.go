@@ -9,8 +9,24 @@ import (
 	"time"
 )
 
-// ErrStalled is wrapped by the cause of a context that WithPolicy has canceled.
+// ErrStalled is matched by the error of a context that WithPolicy has ended.
 var ErrStalled = errors.New("the transfer has stalled")
+
+// stallError is also a context.DeadlineExceeded, so that callers do not take it for a shutdown.
+type stallError struct{ window time.Duration }
+
+func (e stallError) Error() string { return fmt.Sprintf("%v for %v", ErrStalled, e.window) }
+func (stallError) Unwrap() []error { return []error{ErrStalled, context.DeadlineExceeded} }
+
+// stallContext returns the stall from Err, because most libraries report that instead of context.Cause.
+type stallContext struct{ context.Context } //nolint:containedctx // it is a context
+
+func (c stallContext) Err() error {
+	if stalled, ok := errors.AsType[stallError](context.Cause(c.Context)); ok {
+		return stalled
+	}
+	return c.Context.Err()
+}
 
 // watchdog cancels a context unless its timer is reset in time.
 type watchdog struct {
@@ -24,13 +40,11 @@ type watchdog struct {
 type watchdogKey struct{}
 
 // WithPolicy is like context.WithTimeout with p.Window, but the time starts again whenever [Progress] has reported
-// another p.MinBytes for the context. After a stall, context.Cause wraps ErrStalled.
+// another p.MinBytes for the context. After a stall, its error matches ErrStalled and context.DeadlineExceeded.
 func WithPolicy(ctx context.Context, p Policy) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	w := &watchdog{policy: p, timer: time.AfterFunc(p.Window, func() {
-		cancel(fmt.Errorf("%w for %v", ErrStalled, p.Window))
-	})}
-	return context.WithValue(ctx, watchdogKey{}, w), func() {
+	w := &watchdog{policy: p, timer: time.AfterFunc(p.Window, func() { cancel(stallError{p.Window}) })}
+	return stallContext{context.WithValue(ctx, watchdogKey{}, w)}, func() {
 		cancel(nil)
 		w.mu.Lock()
 		defer w.mu.Unlock()

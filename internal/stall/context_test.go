@@ -16,7 +16,8 @@ func TestContextEndsOneWindowAfterTheLastRealProgress(t *testing.T) {
 		time.AfterFunc(4*time.Second, func() { Progress(ctx, 100) })
 		time.AfterFunc(8*time.Second, func() { Progress(ctx, 99) })
 		<-ctx.Done()
-		if took := time.Since(start); !errors.Is(context.Cause(ctx), ErrStalled) || took != 9*time.Second {
+		if took := time.Since(start); !errors.Is(context.Cause(ctx), ErrStalled) || took != 9*time.Second ||
+!errors.Is(ctx.Err(), context.DeadlineExceeded) {
 			t.Errorf("got %v after %v", context.Cause(ctx), took)
 		}
 	})

@@ -101,7 +101,7 @@ const (
 	NoticeLogging  = "logging"  // the node cannot write its own log
 	NoticeMetadata = "metadata" // the node has files that the metadata does not list
 	NoticeMirror   = "mirror"   // a mirror cannot copy something
-	NoticeNetwork  = "network"  // the network rejects some replication connections
+	NoticeNetwork  = "network"  // the network rejects some connections, or a lookup fails
 	NoticeQueue    = "queue"    // a queue needs attention
 	NoticeReplicas = "replicas" // a topic, a cache or the consumer groups have too few replicas to tolerate a restart
 	NoticeVolume   = "volume"   // the development container's volume is unused

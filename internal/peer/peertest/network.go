@@ -3,6 +3,7 @@ package peertest
 import (
 	"context"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -83,6 +84,45 @@ func (c *narrowConn) Write(b []byte) (int, error) {
 		return len(b), nil
 	}
 	return c.Conn.Write(b)
+}
+
+// LimitRate returns an option for Start. The connections that the node dials carry at most bytesPerSecond in each
+// direction, each on its own.
+func LimitRate(bytesPerSecond int) func(*peer.Options) {
+	return func(o *peer.Options) {
+		dial := o.DialContext
+		o.DialContext = func(ctx context.Context, to string) (net.Conn, error) {
+			c, err := dial(ctx, to)
+			if err != nil {
+				return nil, err
+			}
+			return slowConn{Conn: c, perByte: time.Second / time.Duration(bytesPerSecond)}, nil
+		}
+	}
+}
+
+type slowConn struct {
+	net.Conn
+	perByte time.Duration
+}
+
+const slowPieceBytes = 4 << 10
+
+func (c slowConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b[:min(len(b), slowPieceBytes)])
+	<-time.After(time.Duration(n) * c.perByte)
+	return n, err
+}
+
+func (c slowConn) Write(b []byte) (written int, _ error) {
+	for piece := range slices.Chunk(b, slowPieceBytes) {
+		<-time.After(time.Duration(len(piece)) * c.perByte)
+		n, err := c.Conn.Write(piece)
+		if written += n; err != nil {
+			return written, err
+		}
+	}
+	return written, nil
 }
 
 // Isolate breaks the connections of node, and makes new ones fail until Heal is called.
