@@ -42,6 +42,9 @@ type Manager struct {
 type peer struct {
 	up     atomic.Bool
 	copies copyBucket
+	// These are values of Manager.now: when the current connections were opened, and when a slow link will have carried
+	// the messages pulled so far.
+	connectedAt, carriedAt atomic.Int64
 	// The Live lane has a queue for each of its connections.
 	live        [MaxConnections]queue[link]
 	connections atomic.Int32
@@ -172,10 +175,11 @@ func (m *Manager) SetPeer(peer ids.BrokerID, up bool) {
 }
 
 // SetConnections spreads the Live lane to a peer over n connections, from 1 to MaxConnections. The default is 1. The
-// peer must be down, and no Pull for that lane may be running.
+// peer must be down, and no Pull for that lane may be running. Call it whenever the lane has new connections.
 func (m *Manager) SetConnections(peer ids.BrokerID, n int) {
 	p := m.peer(peer)
 	p.connections.Store(int32(n))
+	p.connectedAt.Store(m.now.Load())
 	// A link that stayed in a queue without a sender would never send again. No link is queued while the peer is down,
 	// and SetPeer queues them anew.
 	for i := range p.live {

@@ -31,6 +31,7 @@ const (
 	withdrawalPeriodTicks ticks = 600 // between two withdrawals of healthy followers
 
 	stallTicks      ticks = 50  // without a delivery before a leader gives way
+	slowLinkTicks   ticks = 600 // likewise, while a slow link may still be carrying large messages
 	fetchStallTicks ticks = 20  // without a delivery before a new leader ignores a follower that it does not need
 	moveStallTicks  ticks = 100 // without progress before a move counts as stalled
 )
@@ -39,6 +40,10 @@ const (
 	// windowTransfers and windowMessages limit the unacknowledged data per follower and log.
 	windowTransfers = 4
 	windowMessages  = 64
+
+	// slowLinkBytes is the least that a working connection is assumed to carry in one tick. It is a sixth of 2 Mbit/s,
+	// because the connections to several followers share a link.
+	slowLinkBytes = 4 << 10
 
 	maxPullMessages = 128 // from each queue
 	maxProposals    = 4096

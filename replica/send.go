@@ -17,14 +17,14 @@ import (
 func (m *Manager) Pull(peer ids.BrokerID, lane Lane, conn int, dst []Message) []Message {
 	p := m.peer(peer)
 	if lane == Live {
-		return m.pullQueue(&p.live[conn], lane, dst)
+		return m.pullQueue(p, &p.live[conn], lane, dst)
 	}
-	return m.pullQueue(&p.lagging, lane, m.pullQueue(&p.inSync, lane, dst))
+	return m.pullQueue(p, &p.lagging, lane, m.pullQueue(p, &p.inSync, lane, dst))
 }
 
-func (m *Manager) pullQueue(q *queue[link], lane Lane, dst []Message) []Message {
-	limit := len(dst) + maxPullMessages
-	for bytes := 0; bytes < m.opts.TransferBytes/2 && len(dst) < limit; {
+func (m *Manager) pullQueue(p *peer, q *queue[link], lane Lane, dst []Message) []Message {
+	limit, bytes := len(dst)+maxPullMessages, 0
+	for bytes < m.opts.TransferBytes/2 && len(dst) < limit {
 		l := q.pop()
 		if l == nil {
 			break
@@ -39,6 +39,7 @@ func (m *Manager) pullQueue(q *queue[link], lane Lane, dst []Message) []Message 
 			bytes += dst[i].payloadBytes()
 		}
 	}
+	p.carry(m.now.Load(), bytes)
 	return dst
 }
 

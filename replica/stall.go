@@ -64,7 +64,30 @@ func (l *link) tickDelivery() (changed bool) {
 		changed, l.delivery = l.delivery.elapsed > 0, stallTimer{value: received}
 		return changed
 	}
-	return l.delivery.tick(received, waiting && l.peer.up.Load(), stallTicks)
+	return l.delivery.tick(received, waiting && l.peer.up.Load(), slowLinkTicks)
+}
+
+// undelivered reports whether the follower should have received what was sent to it.
+//
+// A follower acknowledges only whole messages, and one of 1 MiB takes longer than stallTicks on a slow link. If leaders
+// gave way for that, each successor would truncate the records and fail in the same way. A connection that carries
+// nothing at all is closed by the transport after about stallTicks, so the longer wait does not apply to that fault.
+func (l *link) undelivered() bool {
+	waited, now := l.delivery.elapsed, l.shard.m.now.Load()
+	if waited < stallTicks {
+		return false
+	}
+	reconnected := l.peer.connectedAt.Load() > now-int64(waited)
+	return reconnected || waited >= slowLinkTicks || now >= l.peer.carriedAt.Load()
+}
+
+// carry records that bytes were pulled for the peer at the tick now. Concurrent calls may lose an update, which only
+// shortens the estimate.
+func (p *peer) carry(now int64, bytes int) {
+	if bytes >= slowLinkBytes {
+		start := max(now, p.carriedAt.Load())
+		p.carriedAt.Store(min(start+int64(bytes/slowLinkBytes), now+int64(slowLinkTicks)))
+	}
 }
 
 // skipStalledSource treats the follower with the furthest log as disconnected if its records do not arrive, and the
@@ -117,7 +140,7 @@ func (s *shard) cutOff() bool {
 		return self.Live && self.Unreachable && !self.Stopping
 	}
 	// The followers in question must be able to commit without this node. That also leaves it without a majority.
-	stalled := func(l *link) bool { return l.delivery.elapsed >= stallTicks && l.mayTakeOver() }
+	stalled := func(l *link) bool { return l.undelivered() && l.mayTakeOver() }
 	return s.countFollowers(stalled) >= s.majority()
 }
 

@@ -49,6 +49,26 @@ func TestLeadershipReturnsAlthoughTheEndOfTheFailbackDelayIsNotDelivered(t *test
 	s.runUntil("the failback", 5*time.Second, func() bool { return m.leader().broker == 1 })
 }
 
+func TestLeaderWaitsForALargeMessageUntilItsConnectionIsLost(t *testing.T) {
+	s, m, term := newScenario(t, metadata.ConsistencyQuorum, true)
+	m.writeCommitted()
+	leader := m.leader().manager
+	s.dropRecordsFrom(1)
+	m.write()
+	for _, follower := range []ids.BrokerID{2, 3} {
+		leader.peer(follower).carry(leader.now.Load(), 1<<20) // as if the write were that large
+	}
+	s.runFor(15 * time.Second)
+	s.require(term.Ended() == nil, "the leader gave way while a slow link could still deliver")
+
+	for _, follower := range []ids.BrokerID{2, 3} {
+		leader.SetPeer(follower, false)
+		leader.SetConnections(follower, 1)
+		leader.SetPeer(follower, true)
+	}
+	s.runUntil("a successor", time.Second, func() bool { return m.leader().broker != 1 })
+}
+
 func TestLeaderStaysIfItsRecordsReachOneFollower(t *testing.T) {
 	s, m, term := newScenario(t, metadata.ConsistencyQuorum, true)
 	s.network.narrow[route{1, 2}] = true

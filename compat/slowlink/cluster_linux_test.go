@@ -11,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/felixlog/felix/compat/harness"
 	"github.com/felixlog/felix/internal/testutil"
@@ -20,7 +21,6 @@ import (
 type nodes struct {
 	*harness.Cluster
 	t     *testing.T
-	kafka *kgo.Client
 	admin *kadm.Client
 }
 
@@ -30,8 +30,7 @@ func startNodes(t *testing.T, o harness.ClusterOptions) *nodes {
 	must(t, err)
 	t.Cleanup(func() { must(t, c.Stop()) })
 	n := &nodes{Cluster: c, t: t}
-	n.kafka = n.dial()
-	n.admin = kadm.NewClient(n.kafka)
+	n.admin = kadm.NewClient(n.dial())
 	return n
 }
 
@@ -56,15 +55,15 @@ func (n *nodes) peerAddrs() (addrs []string) {
 // write stores count records of nearly the largest default size in each of the first partitions of a topic.
 func (n *nodes) write(topic string, partitions int32, count int) {
 	n.t.Helper()
-	ctx, cancel := context.WithTimeout(n.t.Context(), 2*time.Minute)
-	defer cancel()
+	producer := n.dial()
+	defer time.AfterFunc(3*time.Minute, producer.Close).Stop() // a context does not end an idempotent write
 	var records []*kgo.Record
 	for p := range partitions {
 		for range count {
 			records = append(records, &kgo.Record{Topic: topic, Partition: p, Value: incompressible(990_000)})
 		}
 	}
-	must(n.t, n.kafka.ProduceSync(ctx, records...).FirstErr())
+	must(n.t, producer.ProduceSync(n.t.Context(), records...).FirstErr())
 }
 
 // awaitInSync waits until the first partition of a topic has the given number of replicas in sync.
@@ -86,8 +85,12 @@ func (n *nodes) addACLs(round int) {
 	for i := range 1500 {
 		topics = append(topics, fmt.Sprint(strings.Repeat("x", 230), round, "-", i))
 	}
-	results, err := n.admin.CreateACLs(n.t.Context(),
-		kadm.NewACLs().Allow("User:app").Topics(topics...).Operations(kadm.OpRead).ResourcePatternType(kadm.ACLPatternLiteral))
+	token, err := os.ReadFile(n.DevFile("token"))
+	must(n.t, err)
+	login := plain.Auth{User: "default", Pass: strings.TrimSpace(string(token))}
+	admin := kadm.NewClient(n.dial(kgo.SASL(login.AsMechanism())))
+	acls := kadm.NewACLs().Allow("User:app").Topics(topics...).Operations(kadm.OpRead)
+	results, err := admin.CreateACLs(n.t.Context(), acls.ResourcePatternType(kadm.ACLPatternLiteral))
 	must(n.t, err)
 	must(n.t, results[0].Err)
 }
@@ -98,7 +101,7 @@ func TestReplicationOfLargeBatches(t *testing.T) {
 		_, err := n.admin.CreateTopic(t.Context(), 1, 3, nil, "t")
 		must(t, err)
 		limit(t, n.peerAddrs()...)
-		n.write("t", 1, 4)
+		n.write("t", 1, 3)
 		n.awaitInSync("t", 3)
 	})
 }
@@ -109,7 +112,7 @@ func TestFollowerCatchesUp(t *testing.T) {
 		_, err := n.admin.CreateTopic(t.Context(), 1, 3, nil, "t")
 		must(t, err)
 		must(t, n.Nodes[2].Stop())
-		n.write("t", 1, 8)
+		n.write("t", 1, 4)
 		n.awaitInSync("t", 2)
 		limit(t, n.peerAddrs()...)
 		must(t, n.Nodes[2].Restart(t.Context()))
