@@ -17,6 +17,10 @@ import (
 	"github.com/felixlog/felix/internal/testutil"
 )
 
+// patientCluster follows the cluster guide's advice for slow links. A round trip on the full link can take half a
+// second, so the default would cause elections at random.
+var patientCluster = harness.ClusterOptions{FelixEnv: []string{"FELIX_LEADER_SUSPECT_AFTER_MS=3000"}}
+
 // nodes is a Felix cluster with a Kafka client that is not behind the slow link.
 type nodes struct {
 	*harness.Cluster
@@ -97,7 +101,7 @@ func (n *nodes) addACLs(round int) {
 
 func TestReplicationOfLargeBatches(t *testing.T) {
 	isolate(t, func() {
-		n := startNodes(t, harness.ClusterOptions{})
+		n := startNodes(t, patientCluster)
 		_, err := n.admin.CreateTopic(t.Context(), 1, 3, nil, "t")
 		must(t, err)
 		limit(t, n.peerAddrs()...)
@@ -108,7 +112,7 @@ func TestReplicationOfLargeBatches(t *testing.T) {
 
 func TestFollowerCatchesUp(t *testing.T) {
 	isolate(t, func() {
-		n := startNodes(t, harness.ClusterOptions{})
+		n := startNodes(t, patientCluster)
 		_, err := n.admin.CreateTopic(t.Context(), 1, 3, nil, "t")
 		must(t, err)
 		must(t, n.Nodes[2].Stop())
@@ -123,7 +127,7 @@ func TestFollowerCatchesUp(t *testing.T) {
 // Raft sends all the entries in one request, for which it sets a deadline of five seconds.
 func TestControllerCatchesUp(t *testing.T) {
 	isolate(t, func() {
-		n := startNodes(t, harness.ClusterOptions{})
+		n := startNodes(t, patientCluster)
 		must(t, n.Nodes[2].Stop())
 		for round := range 8 {
 			n.addACLs(round)
@@ -136,7 +140,7 @@ func TestControllerCatchesUp(t *testing.T) {
 // A call to the controller leader has a deadline of ten seconds.
 func TestNewBrokerReceivesTheMetadata(t *testing.T) {
 	isolate(t, func() {
-		n := startNodes(t, harness.ClusterOptions{})
+		n := startNodes(t, patientCluster)
 		for round := range 12 {
 			n.addACLs(round)
 		}

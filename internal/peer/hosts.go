@@ -19,7 +19,9 @@ const (
 	lookupGrace = 100 * time.Millisecond
 	// slowLookup is the duration from which a lookup is logged.
 	slowLookup = 2 * time.Second
-	// lookupReportInterval separates the warnings about one name. It is also how long a failure remains a notice.
+	// Each message about lookups is logged lookupReports times in lookupReportInterval. That interval is also how long a
+	// failure remains a notice.
+	lookupReports        = 3
 	lookupReportInterval = time.Minute
 )
 
@@ -47,7 +49,6 @@ type host struct {
 	running chan struct{} // closed when the current lookup ends; nil if there is none
 	started time.Time
 	ended   time.Time
-	warned  time.Time
 }
 
 // lookup returns the IP addresses of name. It waits for a new answer until ctx is done, but only for lookupGrace if it
@@ -110,31 +111,27 @@ func (c *hostCache) startLocked(name string) *host {
 }
 
 func (c *hostCache) run(name string, h *host) {
+	slow := time.AfterFunc(slowLookup, func() {
+		c.logger.Warn("the lookup of a node's host name is slow; check this machine's name servers", zap.String("host", name))
+	})
 	ips, err := network.LookupHost(c.ctx, name)
+	slow.Stop()
 	c.mu.Lock()
-	recovered := h.err != nil && err == nil
+	recovered, previous := h.err != nil && err == nil, h.ips
 	if err == nil {
 		h.ips = ips
 	}
 	h.err, h.ended = err, time.Now()
 	close(h.running)
 	h.running = nil
-	took, previous := h.ended.Sub(h.started), h.ips
-	warn := (err != nil || took >= slowLookup) && h.ended.Sub(h.warned) >= lookupReportInterval
-	if warn {
-		h.warned = h.ended
-	}
 	c.mu.Unlock()
 	switch {
 	case c.ctx.Err() != nil:
-	case warn && err != nil:
-		c.logger.Warn("cannot look up the host name of a node; check the name and this machine's name servers",
+	case err != nil:
+		c.logger.Warn("the lookup of a node's host name has failed; check the name and this machine's name servers",
 			zap.Error(err), zap.Strings("still_using", previous))
-	case warn:
-		c.logger.Warn("looking up the host name of a node is slow; check this machine's name servers",
-			zap.String("host", name), zap.Duration("took", took))
 	case recovered:
-		c.logger.Info("the host name of a node resolves again", zap.String("host", name))
+		c.logger.Info("the lookup of a node's host name works again", zap.String("host", name))
 	}
 }
 

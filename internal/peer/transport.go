@@ -123,7 +123,7 @@ func Serve(ln net.Listener, opts Options) (*Transport, error) {
 		services: map[string]func(*Conn){}, conns: map[*Conn]struct{}{}, clients: map[destination]*client{},
 	}
 	t.ctx, t.cancel = context.WithCancel(network.With(context.Background(), opts.Network))
-	t.hosts.ctx, t.hosts.logger = t.ctx, logger
+	t.hosts.ctx, t.hosts.logger = t.ctx, logsample.New(logger, lookupReports, lookupReportInterval)
 	t.revoked, t.markRevoked = context.WithCancelCause(context.Background())
 	t.wg.Go(t.acceptLoop)
 	return t, nil

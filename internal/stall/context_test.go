@@ -17,7 +17,7 @@ func TestContextEndsOneWindowAfterTheLastRealProgress(t *testing.T) {
 		time.AfterFunc(8*time.Second, func() { Progress(ctx, 99) })
 		<-ctx.Done()
 		if took := time.Since(start); !errors.Is(context.Cause(ctx), ErrStalled) || took != 9*time.Second ||
-!errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			!errors.Is(ctx.Err(), context.DeadlineExceeded) {
 			t.Errorf("got %v after %v", context.Cause(ctx), took)
 		}
 	})
