@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/stall"
 )
 
 // AdminConfig configures an Admin. URLs and Token are required.
@@ -387,7 +388,7 @@ func (a *Admin) tryURLs(ctx context.Context, token string, call apiCall) (err er
 }
 
 func (a *Admin) send(ctx context.Context, base, token string, call apiCall) error {
-	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
+	ctx, cancel := stall.WithTimeout(ctx, adminTimeout, context.DeadlineExceeded)
 	defer cancel()
 	var body bytes.Buffer
 	if call.in != nil {
@@ -416,11 +417,11 @@ func (a *Admin) send(ctx context.Context, base, token string, call apiCall) erro
 		return markOutcomeUnknown(&ConnectionError{Addr: base, Err: err}, call.method == http.MethodGet || connecting.Load())
 	}
 	defer func() { _ = resp.Body.Close() }()
-	return call.decode(resp)
+	return call.decode(ctx, resp)
 }
 
-func (call apiCall) decode(resp *http.Response) error {
-	body := json.NewDecoder(io.LimitReader(resp.Body, maxAdminResponseBytes))
+func (call apiCall) decode(ctx context.Context, resp *http.Response) error {
+	body := json.NewDecoder(io.LimitReader(stall.WatchReader(ctx, resp.Body), maxAdminResponseBytes))
 	created, creates := call.in.(*apiResource)
 	switch {
 	case creates && resp.StatusCode == http.StatusOK: // it exists with the same settings

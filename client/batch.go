@@ -21,6 +21,7 @@ type batch struct {
 
 	requestID    uint64 // unique within the current QUIC stream
 	sentAt       time.Time
+	windowBytes  int // its place in the publisher's send window while it is in flight
 	hasSequence  bool
 	sequence     uint64
 	maybeWritten bool // an earlier attempt may have been written

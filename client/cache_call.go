@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/stall"
 )
 
 // cacheCall is an encoded cache request.
@@ -72,6 +73,8 @@ func cacheRequest(
 	}
 	ctx, cancel := c.timeoutContext(ctx, time.Until(call.deadline))
 	defer cancel()
+	deadline := call.deadline
+	pausedBefore, _ := c.clock.Paused()
 	err = c.retry(ctx, isRead, func() error {
 		if err := first; !errors.Is(err, errNotOpen) {
 			first = errNotOpen
@@ -80,6 +83,8 @@ func cacheRequest(
 		owner, call.shard = cache.ownerOf(ctx, to)
 		cn, err := c.connectAny(ctx, owner, roleRequests, 0)
 		if err == nil {
+			paused, _ := c.clock.Paused() // lookups count as little as they do for ctx
+			call.deadline = deadline.Add(min(paused-pausedBefore, stall.MaxPause))
 			a, err = expect[*wire.CacheResult](cn.forCacheCalls(ctx).cacheRoundTrip(ctx, &call, true))
 		}
 		return err
@@ -156,6 +161,7 @@ func (cn *conn) soloRoundTrip(ctx context.Context, call *cacheCall, mayOpen bool
 	if ctx.Done() != nil {
 		stop = rs.abortOnDone(ctx)
 	}
+	rs.readTimeout = cn.c.cfg.RequestTimeout
 	_ = rs.q.SetReadDeadline(call.deadline)
 	_ = rs.write(ctx, call.frame) // if the server has stopped reading, its response has the reason
 	m, err = rs.readMessage(ctx)
@@ -173,7 +179,23 @@ func (cn *conn) soloRoundTrip(ctx context.Context, call *cacheCall, mayOpen bool
 	case cn.c.ctx.Err() != nil:
 		err = ErrClosed
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		err = context.DeadlineExceeded
+		err = rs.timeoutError(call)
 	}
 	return nil, markOutcomeUnknown(err, call.isRead)
+}
+
+// deadlineOf returns the deadline of call, which the progress of a large frame on the stream extends.
+func (rs *requestStream) deadlineOf(call *cacheCall) time.Time {
+	if extended := rs.progress.Last().Add(rs.cn.c.cfg.RequestTimeout); extended.After(call.deadline) {
+		return extended
+	}
+	return call.deadline
+}
+
+// timeoutError returns the error of a call that has reached its deadline.
+func (rs *requestStream) timeoutError(call *cacheCall) error {
+	if rs.deadlineOf(call).After(call.deadline) {
+		return stall.Error(rs.cn.c.cfg.RequestTimeout, context.DeadlineExceeded)
+	}
+	return context.DeadlineExceeded
 }

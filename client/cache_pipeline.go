@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/stall"
 )
 
 const (
@@ -136,20 +137,26 @@ func (p *pipeline) roundTrip(ctx context.Context, call *cacheCall) (wire.Message
 	if !ok {
 		w = newResponseWaiter()
 	}
+	stall.Watch(ctx, &p.rs.progress)
 	w.setDeadline(call.deadline)
-	if err := p.enqueue(ctx, call.frame, w); err != nil {
+	if err := p.enqueue(ctx, call, w); err != nil {
 		w.stop()
 		return nil, err
 	}
 	// After a failure, wakeCallers may have finished before the request was queued.
 	var m wire.Message
-	if p.ctx.Err() == nil {
+	for waiting := p.ctx.Err() == nil; waiting; {
 		select {
 		case m = <-w.response:
+			waiting = m == nil && p.extend(call, w)
 		case <-ctx.Done():
+			waiting = false
 		}
 	}
 	if m != nil {
+		if len(call.frame) >= stall.MarkBytes {
+			p.rs.progress.Mark() // the calls after this one have waited for its upload
+		}
 		if w.setDeadline(time.Time{}); len(w.response) == 0 { // otherwise the deadline has passed too
 			pool.Put(w)
 		}
@@ -161,26 +168,41 @@ func (p *pipeline) roundTrip(ctx context.Context, call *cacheCall) (wire.Message
 	if m != nil {
 		return m, nil
 	}
-	return nil, markOutcomeUnknown(cmp.Or(context.Cause(ctx), context.Cause(p.ctx), context.DeadlineExceeded), call.isRead)
+	return nil, markOutcomeUnknown(cmp.Or(context.Cause(ctx), context.Cause(p.ctx), p.rs.timeoutError(call)), call.isRead)
+}
+
+// extend restarts the timer of w, and reports whether it has, if the stream is still transferring the frame of call or
+// of an earlier one. Responses arrive in order, so this cannot continue for ever.
+func (p *pipeline) extend(call *cacheCall, w *responseWaiter) bool {
+	deadline := p.rs.deadlineOf(call)
+	if p.ctx.Err() != nil || time.Until(deadline) <= 0 {
+		return false
+	}
+	w.setDeadline(deadline)
+	return true
 }
 
 // enqueue passes a request to writeLoop. After an error, the request was not sent.
-func (p *pipeline) enqueue(ctx context.Context, frame []byte, w *responseWaiter) error {
-	request := pipelinedCall{frame: frame, response: w.response}
+func (p *pipeline) enqueue(ctx context.Context, call *cacheCall, w *responseWaiter) error {
+	request := pipelinedCall{frame: call.frame, response: w.response}
 	select {
 	case p.requests <- request: // much cheaper than the full select
 		return nil
 	default:
 	}
-	select {
-	case p.requests <- request:
-		return nil
-	case <-w.response:
-		return context.DeadlineExceeded
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	case <-p.ctx.Done():
-		return context.Cause(p.ctx)
+	for {
+		select {
+		case p.requests <- request:
+			return nil
+		case <-w.response:
+			if !p.extend(call, w) {
+				return p.rs.timeoutError(call)
+			}
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-p.ctx.Done():
+			return context.Cause(p.ctx)
+		}
 	}
 }
 
@@ -202,6 +224,12 @@ func (p *pipeline) wakeCallers() {
 // writeLoop combines the requests that are waiting into one write. calls counts the calls in progress on all lanes.
 func (p *pipeline) writeLoop(calls *atomic.Int32) {
 	var combined []byte
+	mark := func() {
+		// While an earlier request awaits its response, sending a later one says nothing about the server.
+		if len(p.sent) <= 1 {
+			p.rs.progress.Mark()
+		}
+	}
 	for {
 		var call pipelinedCall
 		select {
@@ -236,7 +264,7 @@ func (p *pipeline) writeLoop(calls *atomic.Int32) {
 		if len(call.frame) < pipelineWriteBytes { // otherwise frames is large, and may belong to the caller
 			combined = frames
 		}
-		if err := p.rs.write(p.ctx, frames); err != nil {
+		if err := p.rs.writeMarking(p.ctx, frames, mark); err != nil {
 			// Let readLoop end the pipeline, because a server that stops reading still responds to earlier requests.
 			p.retired.Store(true)
 			_ = p.rs.q.SetReadDeadline(time.Now().Add(p.rs.cn.c.cfg.RequestTimeout))

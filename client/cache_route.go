@@ -33,7 +33,11 @@ func (c *Cache) ownerOf(ctx context.Context, to cacheTarget) (addr string, shard
 func (c *Cache) route(ctx context.Context) route {
 	r, expired := c.cachedRoute()
 	if expired {
-		ctx, cancel := context.WithTimeout(ctx, silenceTimeout)
+		timeout := silenceTimeout
+		if cn := c.c.openConnection(""); cn != nil {
+			timeout += queryRoundTrips * cn.roundTripTime()
+		}
+		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		name := Stream{Namespace: c.scope.Namespace, Name: c.scope.Cache}
 		owners, mapping, err := c.c.owners(ctx, wire.KindCache, name)

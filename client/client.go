@@ -16,6 +16,7 @@ import (
 
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/stall"
 )
 
 // NoOffset means that no offset is available, because the stream is ephemeral or the server acknowledged before
@@ -57,6 +58,7 @@ type Client struct {
 	cancel context.CancelCauseFunc
 
 	preferTCPUntil atomic.Pointer[time.Time] // set when TransportAuto falls back
+	clock          stall.Clock               // paused during lookups, which may run in the background of a request
 
 	// These pools hold channels and timers. They are not global, because using one outside the testing/synctest bubble
 	// that created it is a fatal error.
@@ -139,7 +141,7 @@ func Connect(ctx context.Context, cfg Config) (*Client, error) {
 		cacheRoutes: map[wire.CacheScope]route{}, routeFetches: map[Stream]*routeFetch{},
 		acquiring: map[chan struct{}]<-chan struct{}{},
 	}
-	c.ctx, c.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
+	c.ctx, c.cancel = context.WithCancelCause(stall.WithClock(context.WithoutCancel(ctx), &c.clock))
 	if err = c.chooseSeed(ctx); err == nil {
 		err = c.discover(ctx)
 	}
@@ -206,15 +208,16 @@ func (c *Client) requestContext(ctx context.Context) (context.Context, context.C
 	return c.timeoutContext(ctx, c.cfg.RequestTimeout)
 }
 
-// timeoutContext returns a context that ends after timeout, or when the client is closed.
+// timeoutContext returns a context that ends after timeout, or when the client is closed. Lookups and a large
+// transfer that makes progress extend the timeout.
 func (c *Client) timeoutContext(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	ctx, end := context.WithCancelCause(ctx)
+	ctx, end := context.WithCancelCause(stall.WithClock(ctx, &c.clock))
+	ctx, cancel := stall.WithTimeout(ctx, timeout, context.DeadlineExceeded)
 	stop := context.AfterFunc(c.ctx, func() { end(ErrClosed) })
 	return ctx, func() {
 		stop()
-		end(nil)
 		cancel()
+		end(nil)
 	}
 }
 
@@ -447,6 +450,7 @@ func (c *Client) retry(ctx context.Context, idempotent bool, f func() error) err
 			return err
 		}
 		last = err
+		stall.Unwatch(ctx)
 		c.maybeFailOver(err)
 		if notFound.expired(err) {
 			return err

@@ -59,9 +59,11 @@ type Config struct {
 	// IdleTimeout is the time without any packets after which a connection is considered lost. Default: 6 s.
 	IdleTimeout time.Duration
 	// DialTimeout limits each connection attempt, authentication and metadata request. After a timeout the client
-	// tries the next server. Default: 5 s.
+	// tries the next server. The lookup of a host name does not count, and may take 30 s. Default: 5 s.
 	DialTimeout time.Duration
-	// RequestTimeout limits each request made by a Client method, including retries. Default: 30 s.
+	// RequestTimeout limits each request made by a Client method, including retries. Up to 30 s of lookups do
+	// not count, and a large request or response continues until it has made no progress for this time. To limit the
+	// total time of a call, give its context a deadline. Default: 30 s.
 	RequestTimeout time.Duration
 	// BackoffMin and BackoffMax control the delay between retries. The delay is random, up to a ceiling that doubles
 	// from BackoffMin to BackoffMax. Defaults: 50 ms and 2 s.

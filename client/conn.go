@@ -11,6 +11,7 @@ import (
 
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/stall"
 )
 
 // The frame flags and protocol features that every stream offers during authentication.
@@ -42,7 +43,7 @@ type conn struct {
 	streams streamPool // for queue requests, and for all single requests over TCP
 
 	subscriptions atomic.Int32 // event streams that are open or being opened
-	silent        atomic.Bool  // no packet has arrived for silenceTimeout
+	silent        atomic.Bool  // no packet has arrived for silenceLimit
 	draining      atomic.Bool  // the server has reported that it is shutting down
 	isolated      atomic.Bool  // the server has reported that it has lost contact with its cluster
 
@@ -58,13 +59,10 @@ type conn struct {
 
 // dial opens a connection. Authentication happens later, on each stream.
 func (c *Client) dial(ctx context.Context, addr string, role connRole) (*conn, error) {
-	caller := ctx
-	ctx, cancel := context.WithTimeoutCause(ctx, c.cfg.DialTimeout, errDialTimeout)
-	defer cancel()
 	cn := &conn{c: c, addr: addr, role: role, waiting: map[uint64]chan transport.ReceiveStream{}}
 	var err error
 	if cn.link, err = c.openLink(ctx, addr, role); err != nil {
-		if caller.Err() == nil { // a canceled dial says nothing about the server
+		if ctx.Err() == nil { // a canceled dial says nothing about the server
 			cn.notify(err)
 		}
 		return nil, &ConnectionError{Addr: addr, Err: err}
@@ -112,7 +110,7 @@ var (
 // responseContext applies DialTimeout to authentication and metadata requests. The idle timeout cannot detect a
 // hung server, which still sends keep-alives.
 func (cn *conn) responseContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(ctx, cn.c.cfg.DialTimeout, &ConnectionError{Addr: cn.addr, Err: errUnresponsive})
+	return stall.WithTimeout(ctx, cn.c.cfg.DialTimeout, &ConnectionError{Addr: cn.addr, Err: errUnresponsive})
 }
 
 // close closes the connection and waits for its goroutines.

@@ -13,6 +13,9 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/felixlog/felix/internal/network"
+	"github.com/felixlog/felix/internal/stall"
 )
 
 // Credentials identifies a user that was created with "felixctl user create".
@@ -76,7 +79,10 @@ func newHTTPClient(caFile string, certificates ...tls.Certificate) (*http.Client
 	}
 	conf.NextProtos = nil
 	return &http.Client{
-		Transport:     &http.Transport{TLSClientConfig: conf, Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true},
+		Transport: &http.Transport{
+			TLSClientConfig: conf, Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true,
+			DialContext: network.HTTPDialer(adminTimeout),
+		},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}, nil
 }
@@ -87,7 +93,7 @@ func (r *RenewingToken) Token(ctx context.Context) (string, error) {
 	case r.exchanging <- struct{}{}:
 		defer func() { <-r.exchanging }()
 	case <-ctx.Done():
-		return "", ctx.Err()
+		return "", context.Cause(ctx)
 	}
 	now := time.Now().Round(0) // the monotonic clock stops while the machine is suspended
 	r.mu.Lock()
@@ -145,7 +151,7 @@ func (r *RenewingToken) exchange(ctx context.Context) (token string, lifetime ti
 }
 
 func (c *Credentials) exchangeAt(ctx context.Context, base, secret string) (string, time.Duration, error) {
-	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
+	ctx, cancel := stall.WithTimeout(ctx, exchangeTimeout, context.DeadlineExceeded)
 	defer cancel()
 	target := strings.TrimRight(base, "/") + "/v1/tenants/" + url.PathEscape(c.Tenant) + "/token/exchange"
 	body := strings.NewReader(fmt.Sprintf(`{"audience":%q}`, c.Audience))

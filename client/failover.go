@@ -4,16 +4,23 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"net"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/felixlog/felix/internal/await"
+	"github.com/felixlog/felix/internal/network"
 )
 
 const (
 	// silenceTimeout is how long a server in a cluster may be silent before the client turns to another one.
 	silenceTimeout = 500 * time.Millisecond
+	// maxRoundTrip limits the round-trip time that is added to the short timeouts in this file.
+	maxRoundTrip = time.Second
+	// queryRoundTrips is the number of round trips that a metadata request can take. Over TCP it may need a new stream,
+	// with a TCP handshake, a TLS handshake, a hello and authentication. One more allows for jitter.
+	queryRoundTrips = 6
 	// redialTimeout replaces silenceTimeout when dialing a server that has already failed.
 	redialTimeout = 50 * time.Millisecond
 	// silenceCheckInterval is how often a connection to a cluster is checked for received packets.
@@ -60,7 +67,7 @@ func (c *Client) watchCluster() {
 			if cn.silent.Load() || cn.draining.Load() {
 				continue
 			}
-			ctx, cancel := context.WithTimeout(c.ctx, 2*silenceTimeout)
+			ctx, cancel := context.WithTimeout(c.ctx, 2*silenceTimeout+queryRoundTrips*cn.roundTripTime())
 			if _, err := cn.topology(ctx); errors.As(err, new(*Error)) && !isFailover(err) {
 				wait = rejectedInterval
 			}
@@ -181,6 +188,10 @@ func (c *Client) responsiveConnection(ctx context.Context, k slotKey) (*conn, er
 	case <-d.done:
 		return d.cn, d.err
 	case <-time.After(time.Until(d.waitUntil)):
+		host, _, _ := net.SplitHostPort(k.addr)
+		if _, lookingUp := c.clock.Paused(); lookingUp && network.IsName(host) {
+			return nil, &ConnectionError{Addr: k.addr, Err: network.LookupEnded(ctx, host)}
+		}
 		return nil, &ConnectionError{Addr: k.addr, Err: errDialTimeout}
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
@@ -213,6 +224,16 @@ func (c *Client) startDial(k slotKey, s *connSlot) *backgroundDial {
 	return d
 }
 
+// roundTripTime returns the recent round-trip time, including the queues of a busy link. It is rounded down, so that it
+// is 0 on a local network.
+func (cn *conn) roundTripTime() time.Duration {
+	return min(cn.q.RTT(), maxRoundTrip).Truncate(silenceCheckInterval / 2)
+}
+
+// silenceLimit returns how long the server may be silent. A distant server cannot respond to a probe within
+// silenceTimeout, and a lost probe takes another round trip.
+func (cn *conn) silenceLimit() time.Duration { return silenceTimeout + 2*cn.roundTripTime() }
+
 // monitor probes the server until the connection closes.
 //
 // In a cluster, new requests avoid a silent server. Requests in flight are abandoned only when another server confirms
@@ -237,7 +258,7 @@ func (cn *conn) monitor() {
 		if silence%probeInterval == silenceTimeout/2 && !cn.q.Probe() {
 			return
 		}
-		cn.silent.Store(silence >= silenceTimeout)
+		cn.silent.Store(silence >= cn.silenceLimit())
 		if cn.silent.Load() && cn.isReportedDown(ctx) && cn.q.Received() == received {
 			cn.notify(errServerLost)
 			_ = cn.q.CloseWithError(noError, errServerLost.Error())
@@ -247,7 +268,7 @@ func (cn *conn) monitor() {
 
 // isReportedDown reports whether another server omits cn's server from the cluster's topology.
 func (cn *conn) isReportedDown(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, 2*silenceTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 2*silenceTimeout+queryRoundTrips*cn.roundTripTime())
 	defer cancel()
 	remote := cn.q.RemoteAddr().String()
 	except := []string{cn.addr, remote}

@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"net"
+	"net/netip"
 	"strconv"
 	"sync"
 	"time"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/internal/network"
+	"github.com/felixlog/felix/internal/stall"
 	"github.com/felixlog/felix/internal/udp"
 )
 
@@ -51,16 +53,15 @@ type target struct {
 	tls     *tls.Config
 }
 
-// openLink connects to addr with the configured transport. ctx must have a deadline.
+// openLink connects to addr with the configured transport. DialTimeout starts after the lookup.
 func (c *Client) openLink(ctx context.Context, addr string, role connRole) (link, error) {
 	ctx = network.With(ctx, network.From(c.ctx))
-	remotes, err := resolveAddrs(ctx, addr)
+	remotes, err := c.resolveAddrs(ctx, addr)
 	if err != nil {
-		if ctx.Err() != nil {
-			err = context.Cause(ctx)
-		}
 		return link{}, err
 	}
+	ctx, cancel := context.WithTimeoutCause(ctx, c.cfg.DialTimeout, errDialTimeout)
+	defer cancel()
 	host, _, _ := net.SplitHostPort(addr)
 	to := target{remotes: remotes, tls: c.tlsFor(cmp.Or(host, "localhost"))} // an empty name would skip the check
 	if role == roleCache {
@@ -245,7 +246,7 @@ func isHostPort(addr string) bool {
 }
 
 // resolveAddrs returns all addresses for a host:port.
-func resolveAddrs(ctx context.Context, addr string) ([]*net.UDPAddr, error) {
+func (c *Client) resolveAddrs(ctx context.Context, addr string) ([]*net.UDPAddr, error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		return nil, err
@@ -254,13 +255,21 @@ func resolveAddrs(ctx context.Context, addr string) ([]*net.UDPAddr, error) {
 	if err != nil {
 		return nil, err
 	}
-	ips, err := net.DefaultResolver.LookupIPAddr(ctx, host)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(c.ctx, cancel)() // Close waits for the dial
+	defer stall.Pause(c.ctx)()
+	ips, err := network.LookupHost(ctx, host)
 	if err != nil {
 		return nil, err
 	}
 	out := make([]*net.UDPAddr, len(ips))
 	for i, ip := range ips {
-		out[i] = &net.UDPAddr{IP: ip.IP, Zone: ip.Zone, Port: number}
+		parsed, err := netip.ParseAddr(ip)
+		if err != nil {
+			return nil, &net.DNSError{Name: host, Err: "no such host", IsNotFound: true}
+		}
+		out[i] = net.UDPAddrFromAddrPort(netip.AddrPortFrom(parsed.Unmap(), uint16(number)))
 	}
 	return out, nil
 }

@@ -34,6 +34,8 @@ const (
 // Publisher writes to one stream. It is safe for concurrent use. Records that one goroutine publishes to one shard
 // are stored in call order.
 type Publisher struct {
+	window sendWindow
+
 	c      *Client
 	stream Stream
 	names  [3][]byte // tenant, namespace, stream

@@ -43,7 +43,7 @@ type PublisherOptions struct {
 	// limit, Publish and PublishAsync block and TryPublish fails. Default: 8 MiB.
 	MaxBufferedBytes int
 	// MaxBatchBytes and MaxBatchRecords limit automatic batching. A batch never exceeds one frame. Defaults: 256 KiB
-	// and 10,000.
+	// (60 KiB with AckNone) and 10,000.
 	MaxBatchBytes, MaxBatchRecords int
 	// MaxInFlight limits the unacknowledged batches per shard. It is capped by the server's publish window, and at 64
 	// for idempotent publishers. Default: 256.
@@ -54,13 +54,21 @@ type PublisherOptions struct {
 	//
 	// A reconnect or write that starts just before the deadline can delay the failure by up to a second.
 	DeliveryTimeout time.Duration
-	// AckTimeout is how long to wait for an acknowledgement before treating the QUIC stream as lost. Default: 30 s.
+	// AckTimeout is how long to wait for an acknowledgement before treating the QUIC stream as lost. It starts again
+	// when an earlier batch of the shard is acknowledged. Default: 30 s.
 	AckTimeout time.Duration
 	// AckOnCommit requests acknowledgement after the write, even if the server has FELIX_ACK_ON_COMMIT=0.
 	AckOnCommit bool
 }
 
+// unackedBatchBytes is the size of batches and writes with AckNone, which has no send window. A server limits the time
+// for a frame only above 64 KiB, so any number of shards can share a slow link.
+const unackedBatchBytes = 60 << 10
+
 func (o PublisherOptions) withDefaults() PublisherOptions {
+	if o.Ack == AckNone {
+		o.MaxBatchBytes = cmp.Or(o.MaxBatchBytes, unackedBatchBytes)
+	}
 	o.MaxBufferedBytes = cmp.Or(o.MaxBufferedBytes, 8<<20)
 	o.MaxBatchBytes = cmp.Or(o.MaxBatchBytes, 256<<10)
 	o.MaxBatchRecords = cmp.Or(o.MaxBatchRecords, 10_000)

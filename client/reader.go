@@ -13,6 +13,7 @@ import (
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/await"
+	"github.com/felixlog/felix/internal/stall"
 )
 
 // subscribeResult is an immutable summary of a successful subscribe response.
@@ -198,7 +199,7 @@ var (
 // subscribe opens an event stream, retrying until it succeeds, fails permanently or ctx is done.
 func (r *shardReader) subscribe(ctx context.Context) (src *eventStream, err error) {
 	err = r.s.c.retry(ctx, true, func() (err error) {
-		attempt, cancel := context.WithTimeoutCause(ctx, openTimeout,
+		attempt, cancel := stall.WithTimeout(ctx, openTimeout,
 			&ConnectionError{Addr: r.s.stream.String(), Err: errDialTimeout})
 		defer cancel()
 		if src, err = r.trySubscribe(attempt); err != nil {

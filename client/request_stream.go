@@ -7,9 +7,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"time"
 
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/stall"
 )
 
 // requestStream is an authenticated bidirectional stream opened by the client.
@@ -19,6 +22,11 @@ type requestStream struct {
 	in   *bufio.Reader
 	buf  []byte // read buffer; holds the last frame
 	auth *wire.AuthOK
+
+	source   stall.MarkingReader // under in
+	progress stall.Meter         // of large frames
+	// readTimeout, if not 0, is the time by which the progress of a response renews the read deadline.
+	readTimeout time.Duration
 }
 
 // streamOptions configures a new requestStream.
@@ -68,7 +76,9 @@ func (cn *conn) openStreamWithToken(ctx context.Context, token string, o streamO
 	}
 	ctx, cancel := cn.responseContext(ctx)
 	defer cancel()
-	rs := &requestStream{cn: cn, q: q, in: bufio.NewReaderSize(q, 4<<10)}
+	rs := &requestStream{cn: cn, q: q}
+	rs.source = stall.MarkingReader{Reader: q, Mark: rs.markRead}
+	rs.in = bufio.NewReaderSize(&rs.source, 4<<10)
 	stop := rs.abortOnDone(ctx)
 	defer stop()
 	auth := &wire.Auth{TenantID: cn.c.cfg.Tenant, Token: token, ClientFlags: wire.Some(o.flags)}
@@ -78,7 +88,7 @@ func (cn *conn) openStreamWithToken(ctx context.Context, token string, o streamO
 		frame = wire.AppendMessage(frame, o.request)
 	}
 	// If authentication fails, the server stops reading and the write may fail. The response has the real error.
-	if rs.write(ctx, frame) == nil && o.closeAfter {
+	if rs.writeRequest(ctx, frame) == nil && o.closeAfter {
 		_ = q.Close()
 	}
 	m, err := rs.readMessage(ctx)
@@ -119,8 +129,38 @@ func (rs *requestStream) write(ctx context.Context, b []byte) error {
 	return nil
 }
 
+// writeRequest is like write, but a large request extends the timeouts of ctx while it makes progress.
+func (rs *requestStream) writeRequest(ctx context.Context, b []byte) error {
+	if len(b) > largeRequestBytes {
+		stall.Watch(ctx, &rs.progress)
+	}
+	return rs.writeMarking(ctx, b, rs.progress.Mark)
+}
+
+// writeMarking is like write, but calls mark after each piece of a large b.
+func (rs *requestStream) writeMarking(ctx context.Context, b []byte, mark func()) error {
+	if len(b) <= largeRequestBytes {
+		return rs.write(ctx, b)
+	}
+	for piece := range slices.Chunk(b, largeRequestBytes) {
+		if err := rs.write(ctx, piece); err != nil {
+			return err
+		}
+		mark()
+	}
+	return nil
+}
+
+func (rs *requestStream) markRead() {
+	rs.progress.Mark()
+	if rs.readTimeout > 0 {
+		_ = rs.q.SetReadDeadline(time.Now().Add(rs.readTimeout)) // the next read reports a broken stream
+	}
+}
+
 // readFrame returns the next frame. The payload is valid until the next call.
 func (rs *requestStream) readFrame(ctx context.Context) (wire.Flags, []byte, error) {
+	rs.source.Reset()
 	h, payload, err := wire.ReadFrame(rs.in, rs.buf, wire.DefaultMaxFrameBytes)
 	if err != nil {
 		return 0, nil, rs.cn.wrapIOError(ctx, err)
@@ -129,8 +169,9 @@ func (rs *requestStream) readFrame(ctx context.Context) (wire.Flags, []byte, err
 	return h.Flags, payload, nil
 }
 
-// readMessage reads and parses a response.
+// readMessage reads and parses a response. A large one extends the timeouts of ctx while it makes progress.
 func (rs *requestStream) readMessage(ctx context.Context) (wire.Message, error) {
+	stall.Watch(ctx, &rs.progress)
 	flags, payload, err := rs.readFrame(ctx)
 	if err != nil {
 		return nil, err
@@ -224,7 +265,7 @@ func (cn *conn) openRequest(ctx context.Context, m wire.Message, closeAfter bool
 	}
 	defer rs.abortOnDone(ctx)()
 	if err = rs.checkSupport(m); err == nil {
-		err = rs.write(ctx, wire.AppendMessage(nil, m))
+		err = rs.writeRequest(ctx, wire.AppendMessage(nil, m))
 	}
 	if err != nil {
 		rs.finish()

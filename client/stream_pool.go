@@ -91,7 +91,7 @@ func (p *streamPool) roundTrip(ctx context.Context, cn *conn, m wire.Message) (w
 // exchange writes frame, which may be empty, and reads a response. It then returns s to the pool or closes it.
 func (p *streamPool) exchange(ctx context.Context, s *pooledStream, frame []byte) (wire.Message, error) {
 	stop := s.abortOnDone(ctx)
-	_ = s.write(ctx, frame) // if the server has stopped reading, its response has the reason
+	_ = s.writeRequest(ctx, frame) // if the server has stopped reading, its response has the reason
 	response, err := s.readMessage(ctx)
 	if _, rejected := response.(*wire.Error); stop() && err == nil && !rejected {
 		p.put(s)

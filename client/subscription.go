@@ -15,6 +15,7 @@ import (
 
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/await"
+	"github.com/felixlog/felix/internal/stall"
 )
 
 // Start is the starting position of a subscription. The zero value is Latest.
@@ -264,6 +265,7 @@ func (s *Subscription) open(ctx context.Context, shards []uint32) error {
 			stop()
 			return err
 		}
+		stall.Renew(ctx) // on a slow link, the other shards' handshakes compete with the events of this one
 	}
 	if !stop() {
 		return context.Cause(ctx)

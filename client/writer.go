@@ -8,6 +8,7 @@ import (
 
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/await"
+	"github.com/felixlog/felix/internal/stall"
 )
 
 // shardWriter delivers one publisher's records to one shard. It preserves order by using one queue, one writing
@@ -38,6 +39,7 @@ type shardWriter struct {
 	producerID    uint64   // 0 if not yet assigned
 	nextSequence  uint64
 	retryAt       time.Time     // nothing is sent before this time
+	headAckedAt   time.Time     // when the oldest batch in flight last got a response
 	window        int           // maximum batches in flight
 	backoff       backoff       // for consecutive rejections
 	leaderHint    string        // leader address from the last redirect
@@ -52,6 +54,7 @@ type shardWriter struct {
 	// opened.
 	leaderAddr      string
 	switchingLeader bool // the stream is being closed because the leader changed
+	waitsForWindow  bool // it may have a place in the line of the send window
 
 	buf *[]byte // encoded frames to write; nil if none
 }
@@ -235,7 +238,7 @@ func (sw *shardWriter) attemptTimeout(limit time.Duration) time.Duration {
 
 // open opens a QUIC stream to the shard's leader and obtains a producer ID if necessary.
 func (sw *shardWriter) open(ctx context.Context) (*requestStream, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, sw.attemptTimeout(openTimeout),
+	ctx, cancel := stall.WithTimeout(ctx, sw.attemptTimeout(openTimeout),
 		&ConnectionError{Addr: sw.p.stream.String(), Err: errDialTimeout})
 	defer cancel()
 	c := sw.p.c
@@ -319,6 +322,8 @@ func (sw *shardWriter) runStream(ctx context.Context, rs *requestStream) error {
 	if err := sw.sendLoop(ctx, rs); err != nil {
 		cancel(err)
 	}
+	sw.p.window.leave(sw)
+	sw.waitsForWindow = false
 	<-ctx.Done()
 	err := context.Cause(ctx)
 	stop()
@@ -340,14 +345,14 @@ var (
 	errAckTimeout = errors.New("timed out waiting for a publish acknowledgement")
 )
 
-// closeSendTimeout is how long an AckNone stream waits for the server to read the remaining data.
+// closeSendTimeout is how long an AckNone stream waits for a former leader to read the remaining data.
 const closeSendTimeout = 5 * time.Second
 
 // closeSend half-closes an AckNone stream. Unlike abort, it does not discard unsent data. The server closes its side
 // once it has read everything.
-func (rs *requestStream) closeSend() {
+func (rs *requestStream) closeSend(timeout time.Duration) {
 	_ = rs.q.Close()
-	_ = rs.q.SetReadDeadline(time.Now().Add(closeSendTimeout))
+	_ = rs.q.SetReadDeadline(time.Now().Add(timeout))
 }
 
 // leaderChanged reports whether the shard's known leader has changed since the stream was opened.
@@ -369,7 +374,7 @@ func (sw *shardWriter) sendLoop(ctx context.Context, rs *requestStream) error {
 	for ctx.Err() == nil {
 		if sw.p.opts.Ack == AckNone && sw.leaderChanged() {
 			sw.switchingLeader = true
-			rs.closeSend()
+			rs.closeSend(closeSendTimeout)
 			<-ctx.Done()
 			return nil
 		}
@@ -400,9 +405,10 @@ func (sw *shardWriter) sendLoop(ctx context.Context, rs *requestStream) error {
 				return &ConnectionError{Addr: rs.cn.addr, Err: errAckTimeout}
 			}
 		case <-draining:
-			// The queue is empty and the publisher is closing.
+			// The queue is empty and the publisher is closing. On a slow link, the sockets of all shards can hold many
+			// seconds of data.
 			draining = nil
-			rs.closeSend()
+			rs.closeSend(max(closeSendTimeout, sw.p.opts.AckTimeout))
 		case <-ctx.Done():
 		}
 	}
@@ -421,6 +427,14 @@ func (sw *shardWriter) encodeReady(lastRequestID *uint64) (checkAfter time.Durat
 	sw.buf = nil
 	sw.mu.Lock()
 	defer sw.unlockAndNotify()
+	var windowWait time.Duration
+	defer func() {
+		waits := windowWait > 0 && sw.buf == nil
+		if sw.waitsForWindow && !waits {
+			sw.p.window.leave(sw)
+		}
+		sw.waitsForWindow = waits
+	}()
 	sw.expireLocked()
 	if len(sw.queue) == 0 {
 		return 0, nil
@@ -439,12 +453,21 @@ func (sw *shardWriter) encodeReady(lastRequestID *uint64) (checkAfter time.Durat
 		// progress.
 		window = 1
 	}
-	for !sw.rewind && sw.sent < min(len(sw.queue), window) && (sw.buf == nil || len(*sw.buf) < maxWriteBytes) {
+	writeBytes := maxWriteBytes
+	if sw.p.opts.Ack == AckNone {
+		writeBytes = unackedBatchBytes
+	}
+	for !sw.rewind && sw.sent < min(len(sw.queue), window) && (sw.buf == nil || len(*sw.buf) < writeBytes) {
 		b := sw.queue[sw.sent]
-		sw.sent++
 		if b.state == batchDone {
+			sw.sent++
 			continue // it stays queued only to keep completions in order
 		}
+		if windowWait = sw.admitLocked(b, now); windowWait > 0 {
+			checkAfter = min(checkAfter, windowWait)
+			break
+		}
+		sw.sent++
 		b.sentAt = now
 		*lastRequestID++
 		b.requestID = *lastRequestID
@@ -455,7 +478,7 @@ func (sw *shardWriter) encodeReady(lastRequestID *uint64) (checkAfter time.Durat
 		*sw.buf = sw.appendFrameLocked(*sw.buf, b)
 	}
 	if sw.sent > 0 {
-		checkAfter = min(checkAfter, sw.queue[0].sentAt.Add(sw.p.opts.AckTimeout).Sub(now))
+		checkAfter = min(checkAfter, sw.ackDeadlineLocked().Sub(now))
 	}
 	return max(checkAfter, time.Millisecond), nil
 }

@@ -21,6 +21,10 @@ func (sw *shardWriter) handleAck(request uint64, offset int64, rejection error) 
 		return ErrProtocol // no such request is in flight
 	}
 	b := sw.queue[index]
+	sw.releaseLocked(b, rejection == nil)
+	if index == 0 && sw.sent > 1 {
+		sw.headAckedAt = time.Now()
+	}
 	if rejection == nil {
 		b.state, b.ack, b.err = batchDone, Ack{Shard: sw.shard, Offset: offset}, nil
 		sw.backoff.failures, sw.probe = 0, false
@@ -186,6 +190,7 @@ func (sw *shardWriter) completeLocked(b *batch) {
 	if sw.completions == nil {
 		sw.completions, _ = completionPool.Get().(*[]completion)
 	}
+	sw.releaseLocked(b, false)
 	ack := b.ack
 	for _, p := range b.promises {
 		*sw.completions = append(*sw.completions, completion{p: p, ack: ack, err: b.err})
@@ -303,6 +308,7 @@ func (sw *shardWriter) handleStreamLoss(err error) {
 	sw.mu.Lock()
 	afterGap := false // a sequence gap proves that later batches were not written
 	for _, b := range sw.queue[:sw.sent] {
+		sw.releaseLocked(b, false)
 		switch {
 		case b.state == batchRetry || b.state == batchDropped:
 			afterGap = afterGap || b.hasSequence && !b.maybeWritten
@@ -331,7 +337,17 @@ func (sw *shardWriter) handleStreamLoss(err error) {
 func (sw *shardWriter) overdue() bool {
 	sw.mu.Lock()
 	defer sw.mu.Unlock()
-	return sw.sent > 0 && (time.Since(sw.queue[0].sentAt) >= sw.p.opts.AckTimeout || sw.timeLeftLocked() <= 0)
+	return sw.sent > 0 && (time.Until(sw.ackDeadlineLocked()) <= 0 || sw.timeLeftLocked() <= 0)
+}
+
+// ackDeadlineLocked returns when the oldest batch in flight is overdue. The time that it has spent in the transport's
+// buffers after earlier batches does not count.
+func (sw *shardWriter) ackDeadlineLocked() time.Time {
+	since := sw.queue[0].sentAt
+	if sw.headAckedAt.After(since) {
+		since = sw.headAckedAt
+	}
+	return since.Add(sw.p.opts.AckTimeout)
 }
 
 // timeLeftLocked returns the time until the oldest batch reaches its delivery deadline.

@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"encoding/json"
 	"net/http"
+	"slices"
 	"strconv"
+	"time"
 
 	"go.uber.org/zap"
 )
@@ -48,7 +50,7 @@ func (s *Server) write(w http.ResponseWriter, a response) {
 		h.Set("Content-Type", binaryType)
 		h.Set("Content-Length", strconv.Itoa(len(b)))
 		w.WriteHeader(a.status)
-		_, _ = w.Write(b)
+		writeBinary(w, b)
 		return
 	}
 	h.Set("Content-Type", "application/json")
@@ -62,6 +64,20 @@ func (s *Server) write(w http.ResponseWriter, a response) {
 		return
 	}
 	out.finish()
+}
+
+// binaryPieceBytes is the amount of a binary body that a client must read within responseTimeout.
+const binaryPieceBytes = 256 << 10
+
+// writeBinary writes the data of a backup, which can be large, and shares its link with other such responses.
+func writeBinary(w http.ResponseWriter, b []byte) {
+	conn := http.NewResponseController(w)
+	for piece := range slices.Chunk(b, binaryPieceBytes) {
+		_ = conn.SetWriteDeadline(time.Now().Add(responseTimeout)) // a request from this process has no deadline
+		if _, err := w.Write(piece); err != nil {
+			return
+		}
+	}
 }
 
 // responseEncoder writes a JSON response. It sends long lists in chunks instead of buffering them whole.

@@ -1,12 +1,15 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -285,37 +288,55 @@ func (c *creation) copyLog(ctx context.Context, id LogID, l Log, cut Cut) (*Log,
 }
 
 // extend appends chunks to l until it ends at or after target. It reads at least once, to compare l with the log.
+//
+// It reads the next chunk while it stores the previous one, so that neither link is idle. It holds at most two chunks.
 func (c *creation) extend(ctx context.Context, l *Log, target ids.Offset) error {
+	puts, ctx := errgroup.WithContext(ctx)
+	puts.SetLimit(1)
+	var stored []Chunk // only one put runs at a time
+	err := c.readChunks(ctx, l, target, func(batches []byte, end ids.Offset) {
+		puts.Go(func() error {
+			o, err := c.put(ctx, batches)
+			stored = append(stored, Chunk{o, end})
+			return err
+		})
+	})
+	// A failed put cancels the read, so its error comes first. After any error, the caller discards l.
+	err = cmp.Or(puts.Wait(), err)
+	l.Chunks = append(l.Chunks, stored...)
+	return err
+}
+
+// readChunks passes each chunk up to target to store. It advances all fields of l except Chunks.
+func (c *creation) readChunks(ctx context.Context, l *Log, target ids.Offset, store func([]byte, ids.Offset)) error {
+	empty := len(l.Chunks) == 0
 	for more := true; more; more = l.End < target {
 		var r Range
 		batches, err := c.read(ctx, l.ID, l.End, target, &r)
 		switch {
 		case err != nil:
 			return err
-		case !l.canContinue(&r), r.End <= l.End && l.End < target:
+		case r.OutOfRange, !empty && !l.canContinue(&r), r.End <= l.End && l.End < target:
 			return errOutdated
 		case r.End <= l.End:
 			l.Tail = r.Tail // it may have a new term
 			return nil
 		}
-		o, err := c.put(ctx, batches)
-		if err != nil {
-			return err
-		}
-		if len(l.Chunks) == 0 || r.PurgedEnd < l.PurgedEnd {
+		store(batches, r.End)
+		if empty || r.PurgedEnd < l.PurgedEnd {
 			l.PurgedEnd = r.PurgedEnd
 		}
-		l.Chunks, l.End, l.Epoch, l.Tail = append(l.Chunks, Chunk{o, r.End}), r.End, r.Epoch, r.Tail
+		empty, l.End, l.Epoch, l.Tail = false, r.End, r.Epoch, r.Tail
 		target = max(target, r.SupersededBelow)
 	}
 	return nil
 }
 
-// canContinue reports whether r, which was read at the end of l, can be appended to it.
+// canContinue reports whether r, which was read at the end of l, can be appended to its chunks.
 func (l *Log) canContinue(r *Range) bool {
 	diverged := r.PreviousEpoch != l.Epoch || !r.PreviousTail.matches(l.Tail)
 	missedTombstones := r.PurgedEnd > max(l.End, l.PurgedEnd)
-	return !r.OutOfRange && (len(l.Chunks) == 0 || !diverged && !missedTombstones)
+	return !diverged && !missedTombstones
 }
 
 func (c *creation) read(ctx context.Context, id LogID, from, limit ids.Offset, header any) ([]byte, error) {

@@ -7,11 +7,14 @@ import (
 	"maps"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/felixlog/felix/admin/backup"
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/objectstore"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 var (
@@ -152,4 +155,55 @@ func TestServerAndBackupsOfAnotherBuildAreRejected(t *testing.T) {
 	f.expect(err, "nothing was deleted")
 	f.version--
 	f.create(true, "use the felixctl of that build")
+}
+
+// slowStore takes a second for each object, and fails once it has stored limit of them.
+type slowStore struct {
+	objectstore.Store
+	limit int
+}
+
+func (s *slowStore) Put(ctx context.Context, name string, data []byte) error {
+	time.Sleep(time.Second)
+	if s.limit--; s.limit < 0 {
+		return errors.New("the location is full")
+	}
+	return s.Store.Put(ctx, name, data)
+}
+
+// slowSource has one log, and takes a second for each of its chunks.
+type slowSource struct {
+	*fixture
+	chunks ids.Offset
+}
+
+func (s slowSource) Read(ctx context.Context, id backup.LogID, from, _ ids.Offset) ([]byte, error) {
+	switch {
+	case id != records:
+		return backup.Seal(backup.Head{})
+	case from == ids.NoOffset:
+		return backup.Seal(backup.Head{Committed: s.chunks})
+	}
+	if err := await.Sleep(ctx, time.Second); err != nil {
+		return nil, err
+	}
+	tail := backup.Tail{Term: 1}
+	return backup.Seal(backup.Range{End: from + 1, PreviousTail: tail, Tail: tail}, fmt.Append(nil, from))
+}
+
+func TestNextChunkIsReadWhileOneIsStored(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, start := newFixture(t), time.Now()
+		f.Store = &slowStore{Store: f.Store, limit: 15}
+		m, err := f.Create(t.Context(), slowSource{f, 10}, f.now, true)
+		if err != nil {
+			t.Fatal(err)
+		}
+		testutil.ExpectElapsed(t, start, 13*time.Second) // the last chunk, the metadata and the manifest follow the reads
+		if chunks := m.Logs[0].Chunks; len(chunks) != 10 || chunks[9].End != 10 {
+			t.Errorf("got the chunks %v", chunks)
+		}
+		_, err = f.Create(t.Context(), slowSource{f, 10}, f.now.Add(time.Hour), true)
+		f.expect(err, "the location is full")
+	})
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"time"
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/network"
@@ -29,11 +30,14 @@ func DialTCP(ctx context.Context, addr string, opts TCPOptions) (Conn, error) {
 	opts.TLS.ClientSessionCache = tls.NewLRUClientSessionCache(1)
 	c := &clientSession{addr: addr, handshakes: make(chan struct{}, maxHandshakes)}
 	c.init(context.WithoutCancel(ctx), &opts, "")
+	began := time.Now()
 	control, accepted, err := c.connect(ctx, message{kind: msgSession})
 	if err != nil {
 		c.cancel(err)
 		return nil, err
 	}
+	const roundTrips = 3 // TCP, TLS and the hello
+	c.rtt.Store(int64(time.Since(began) / roundTrips))
 	c.control, c.id, c.addr = control, accepted.data, control.sock.RemoteAddr().String()
 	c.wg.Go(func() { c.run(c.handleControl) })
 	return c, nil

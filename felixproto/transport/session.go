@@ -55,7 +55,9 @@ type session struct {
 	cancel context.CancelCauseFunc
 
 	received     atomic.Uint64
-	incoming     chan *tcpStream // bidirectional streams for AcceptStream
+	rtt          atomic.Int64              // a time.Duration
+	probedAt     atomic.Pointer[time.Time] // when the oldest unanswered ping was sent
+	incoming     chan *tcpStream           // bidirectional streams for AcceptStream
 	incomingUni  chan *tcpStream
 	closeStreams sync.Once
 	wg           sync.WaitGroup // its goroutines end promptly after close
@@ -76,8 +78,10 @@ func (s *session) IsTCP() bool              { return true }
 func (s *session) RemoteAddr() net.Addr     { return s.control.sock.RemoteAddr() }
 func (s *session) TLS() tls.ConnectionState { return s.control.tls.ConnectionState() }
 func (s *session) Received() uint64         { return s.received.Load() }
+func (s *session) RTT() time.Duration       { return time.Duration(s.rtt.Load()) }
 
 func (s *session) Probe() bool {
+	s.probedAt.CompareAndSwap(nil, new(time.Now()))
 	s.send(message{kind: msgPing})
 	return s.ctx.Err() == nil
 }
@@ -197,7 +201,11 @@ func (s *session) run(handle func(message)) {
 		case msgClose:
 			s.close(&CloseError{Remote: true, ErrorCode: CloseCode(m.value), ErrorMessage: m.data})
 			return
-		default: // msgPong, or an extension
+		case msgPong:
+			if sent := s.probedAt.Swap(nil); sent != nil {
+				s.rtt.Store(int64(s.RTT()+time.Since(*sent)) / 2)
+			}
+		default: // an extension
 		}
 	}
 }

@@ -59,6 +59,11 @@ func (st *tcpStream) Read(p []byte) (n int, err error) {
 	defer st.readMu.Unlock()
 	if !st.readEnded.Load() {
 		if n, err = st.tls.Read(p); err == nil {
+			// A response shows that the server is alive while a busy link delays its pongs. An event does not, because it
+			// may have waited in the socket for a slow subscriber.
+			if isClient := st.slot == nil; isClient && st.kind == msgRequestStream {
+				st.session.received.Add(1)
+			}
 			return n, nil
 		}
 	}

@@ -58,6 +58,8 @@ type Conn interface {
 	// Probe prompts a live peer to send something, which increases Received. It returns false if that is impossible.
 	Probe() bool
 	Received() uint64
+	// RTT returns the smoothed round-trip time. Over TCP, only the handshake and Probe measure it.
+	RTT() time.Duration
 	// MarkAuthenticated charges the connection's sockets to their owner; see connlimit.Slot.
 	MarkAuthenticated(budget.Owner) error
 }
@@ -107,6 +109,7 @@ func (c quicConn) AcceptUniStream(ctx context.Context) (ReceiveStream, error) {
 }
 func (c quicConn) TLS() tls.ConnectionState             { return c.ConnectionState().TLS }
 func (c quicConn) Received() uint64                     { return c.ConnectionStats().PacketsReceived }
+func (c quicConn) RTT() time.Duration                   { return c.ConnectionStats().SmoothedRTT }
 func (c quicConn) IsTCP() bool                          { return false }
 func (c quicConn) MarkAuthenticated(budget.Owner) error { return nil }
 

@@ -19,8 +19,6 @@ import (
 	"github.com/felixlog/felix/txn"
 )
 
-const backupChunkBytes = 4 << 20
-
 var readMethod = rpc.NewMethod[readRequest, []byte]("Backup.Read", rpc.Bulk)
 
 // readRequest has the arguments of Source.Read.
@@ -41,11 +39,13 @@ type logServer struct {
 	broker *broker.Broker
 	txns   *txn.Service
 	reads  *semaphore.Weighted // limits concurrent reads
+	rpc    *rpc.Endpoint
+	chunks chunkSizer
 }
 
 // Serve lets the Source of every controller read this node's logs.
 func Serve(e *rpc.Endpoint, b *broker.Broker, txns *txn.Service) (stop func()) {
-	s := &logServer{b, txns, semaphore.NewWeighted(backup.Workers)}
+	s := &logServer{broker: b, txns: txns, reads: semaphore.NewWeighted(backup.Workers), rpc: e}
 	stopReads, stopCuts := readMethod.Handle(e, s.read), cutMethod.Handle(e, s.runCutStep)
 	return func() {
 		stopReads()
@@ -134,7 +134,7 @@ func (s *logServer) awaitMarkers(ctx context.Context, id ids.ShardID) error {
 	return s.txns.AwaitMarkers(ctx, id.Partition)
 }
 
-func (s *logServer) read(ctx context.Context, _ ids.NodeID, req readRequest) (sealed []byte, _ error) {
+func (s *logServer) read(ctx context.Context, caller ids.NodeID, req readRequest) (sealed []byte, _ error) {
 	b, id, from := s.broker, req.Log, req.From
 	term, err := b.Term(id.WithKind(ids.RecordLog))
 	if err != nil {
@@ -155,15 +155,21 @@ func (s *logServer) read(ctx context.Context, _ ids.NodeID, req readRequest) (se
 		return nil, err
 	}
 	defer s.reads.Release(1)
+	maxBytes := maxChunkBytes
+	if from != ids.NoOffset && caller != s.rpc.Self().ID {
+		var done func(int)
+		maxBytes, done = s.chunks.next(id)
+		defer func() { done(len(sealed)) }()
+	}
 	if _, tiered := term.Tiered(); !tiered {
 		err = term.ReadLog(func(l *log.Log, committed func() ids.Offset) (err error) {
-			sealed, err = Export(l, term.ID(), committed, from, req.Limit, backupChunkBytes)
+			sealed, err = Export(l, term.ID(), committed, from, req.Limit, maxBytes)
 			return err
 		})
 	}
 	// Check again: if tiering has just been switched on, the local log may not have been the whole log.
 	if l, tiered := term.Tiered(); tiered {
-		sealed, err = Export(tieredLog{l, ctx}, term.ID(), term.ReadLimit, from, req.Limit, backupChunkBytes)
+		sealed, err = Export(tieredLog{l, ctx}, term.ID(), term.ReadLimit, from, req.Limit, maxBytes)
 		err = cmp.Or(term.Ended(), err)
 	} else if sealed == nil && err == nil {
 		err = replica.ErrNotTiered // the caller retries

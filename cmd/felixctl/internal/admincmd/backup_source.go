@@ -90,8 +90,10 @@ func (s *backupSource) acquire() (*cli.ControlClient, error) {
 	if len(s.idle) == 0 {
 		return s.app.NewControlClient()
 	}
-	c := s.idle[0]
-	s.idle = s.idle[1:]
+	// Use the most recent connection, because TCP returns to slow start on one that has been idle (RFC 5681).
+	last := len(s.idle) - 1
+	c := s.idle[last]
+	s.idle = s.idle[:last]
 	return c, nil
 }
 

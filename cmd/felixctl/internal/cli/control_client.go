@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"io"
 	"iter"
-	"net"
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
@@ -25,6 +24,7 @@ import (
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/network"
+	"github.com/felixlog/felix/internal/stall"
 )
 
 const (
@@ -82,14 +82,11 @@ func (a *App) newAnonymousClient() (*ControlClient, error) {
 	if err := LoadTLSFiles(conf, a.controlCAFile, "controlplane-ca-file", a.ClientCertFile, a.ClientKeyFile); err != nil {
 		return nil, err
 	}
-	dialer := net.Dialer{Timeout: a.AttemptTimeout(len(urls))}
-	dial := func(ctx context.Context, protocol, addr string) (net.Conn, error) {
-		return network.DialerOr(ctx, &dialer).DialContext(ctx, protocol, addr)
-	}
+	timeout := a.AttemptTimeout(len(urls))
 	c.http = &http.Client{
 		Transport: &http.Transport{
-			Proxy: http.ProxyFromEnvironment, DialContext: dial,
-			TLSClientConfig: conf, ForceAttemptHTTP2: true, TLSHandshakeTimeout: dialer.Timeout,
+			Proxy: http.ProxyFromEnvironment, DialContext: network.HTTPDialer(timeout),
+			TLSClientConfig: conf, ForceAttemptHTTP2: true, TLSHandshakeTimeout: timeout,
 		},
 		// Do not follow redirects, which could leak the token to another server.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
@@ -115,7 +112,8 @@ func (a *App) controlURLs() (urls []string, _ error) {
 
 // NewBootstrapClient returns a client for the bootstrap listener at baseURL. The caller must close it.
 func (a *App) NewBootstrapClient(baseURL, token string) *ControlClient {
-	return &ControlClient{App: a, base: baseURL, http: &http.Client{}, bootstrapToken: token}
+	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, DialContext: network.HTTPDialer(a.Timeout)}
+	return &ControlClient{App: a, base: baseURL, http: &http.Client{Transport: transport}, bootstrapToken: token}
 }
 
 // Close closes the client's idle connections.
@@ -156,8 +154,8 @@ type APIError struct {
 // Error returns the server's message.
 func (e *APIError) Error() string { return e.Message }
 
-// Do sends one request, limited by --timeout. A non-nil in is sent as JSON, and the response is decoded into a non-nil
-// out.
+// Do sends one request. It fails if the response does not begin, or makes no progress, within --timeout. A non-nil in
+// is sent as JSON, and the response is decoded into a non-nil out.
 func (c *ControlClient) Do(ctx context.Context, method, path string, in, out any) error {
 	_, err := c.DoWithStatus(ctx, method, path, in, out)
 	return err
@@ -184,7 +182,7 @@ func (c *ControlClient) sendWithToken(ctx context.Context, method, path string, 
 		c.probed = true
 		c.preferReady(ctx)
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.App.Timeout)
+	ctx, cancel := stall.WithTimeout(ctx, c.App.Timeout, context.DeadlineExceeded)
 	defer cancel()
 	return c.send(ctx, method, path, in, out, len(c.fallbacks))
 }
@@ -198,7 +196,7 @@ func (c *ControlClient) preferReady(ctx context.Context) {
 	urls := append([]string{c.base}, c.fallbacks...)
 	for i, base := range urls {
 		probe := ControlClient{App: c.App, base: base, http: c.http}
-		ctx, cancel := context.WithTimeout(ctx, min(time.Second, c.App.AttemptTimeout(len(urls))))
+		ctx, cancel := stall.WithTimeout(ctx, min(time.Second, c.App.AttemptTimeout(len(urls))), context.DeadlineExceeded)
 		_, err := probe.send(ctx, http.MethodGet, "/v1/system/ready", nil, nil, 0)
 		cancel()
 		if err == nil {
@@ -244,11 +242,15 @@ func (c *ControlClient) send(ctx context.Context, method, path string, in, out a
 		return 0, c.transportError(ctx, err)
 	}
 	defer func() { _ = resp.Body.Close() }()
+	response := stall.WatchReader(ctx, resp.Body)
 	if raw, ok := out.(*RawResponse); ok && resp.StatusCode == http.StatusOK {
-		raw.Data, err = io.ReadAll(http.MaxBytesReader(nil, resp.Body, raw.MaxBytes))
+		raw.Data, err = io.ReadAll(http.MaxBytesReader(nil, io.NopCloser(response), raw.MaxBytes))
+		if err != nil && !errors.As(err, new(*http.MaxBytesError)) {
+			err = c.transportError(ctx, err)
+		}
 		return resp.StatusCode, err
 	}
-	text, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes+1))
+	text, err := io.ReadAll(io.LimitReader(response, maxResponseBytes+1))
 	if err != nil {
 		return 0, c.transportError(ctx, err)
 	}
@@ -270,7 +272,12 @@ func (c *ControlClient) send(ctx context.Context, method, path string, in, out a
 // transportError converts a network or TLS failure into a user-facing error with a hint.
 func (c *ControlClient) transportError(ctx context.Context, err error) error {
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
-		return ctx.Err()
+		if err = context.Cause(ctx); !errors.Is(err, context.DeadlineExceeded) {
+			return ctx.Err()
+		}
+	}
+	if explained := c.App.NetworkError(c.base, "--controlplane-url", err); explained != nil {
+		return explained
 	}
 	var out *url.Error
 	if errors.As(err, &out) {
@@ -285,6 +292,8 @@ func (c *ControlClient) transportError(ctx context.Context, err error) error {
 	case errors.Is(err, context.DeadlineExceeded):
 		return UnreachableErrorf("no response from the control API at %s within %s: it may be overloaded; "+
 			"try a longer --timeout", c.base, c.App.Timeout)
+	case errors.Is(err, io.ErrUnexpectedEOF):
+		return UnreachableErrorf("the connection to the control API at %s ended during a response: try again", c.base)
 	case IsUnknownAuthority(err):
 		return WithMessage(ExitUnreachable, err, "the certificate of "+c.base+" is signed by an unknown authority: "+
 			"specify the CA with --controlplane-ca-file")

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/felixlog/felix/admin/kafka"
+	"github.com/felixlog/felix/internal/stall"
 )
 
 // Exit statuses, as documented in docs/reference/felixctl.md.
@@ -120,6 +121,21 @@ func IsUnknownAuthority(err error) bool {
 	return errors.As(err, new(*tls.CertificateVerificationError)) && !hasOtherCause
 }
 
+// NetworkError returns an error with a remedy if err means that the name of the server at addr could not be looked up,
+// or that a transfer has stalled. Otherwise it returns nil. flag is the source of addr.
+func (a *App) NetworkError(addr, flag string, err error) error {
+	// Drop the cause, because ExplainError would attribute a timeout to the server.
+	if lookup, ok := errors.AsType[*net.DNSError](err); ok {
+		return UnreachableErrorf("cannot reach %s (%s): check %s and this machine's name servers", addr,
+			lookup.Error(), flag)
+	}
+	if errors.Is(err, stall.ErrStalled) {
+		return UnreachableErrorf("a transfer to or from %s has stalled for %s: check the network, or try a longer "+
+			"--timeout", addr, a.Timeout)
+	}
+	return nil
+}
+
 // ExpiredCertificateError returns an error with a remedy if err means that the certificate of the server at addr, or
 // its CA, is not valid at this time. Otherwise it returns nil.
 func ExpiredCertificateError(addr string, err error) error {
@@ -162,6 +178,8 @@ func (a *App) ExplainError(ctx context.Context, err error) error {
 		return err
 	case ctx.Err() != nil && errors.Is(err, context.Canceled):
 		return InterruptedErrorf("interrupted")
+	case has && errors.As(err, new(*net.DNSError)):
+		return err // the lookup has timed out, not the server
 	case errors.Is(err, context.DeadlineExceeded) && (!has || known.status == ExitUnreachable):
 		return UnreachableErrorf("no response from the server at %s within %s: it may be overloaded; "+
 			"try a longer --timeout", a.Brokers, a.Timeout)

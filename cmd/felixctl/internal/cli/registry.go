@@ -5,7 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
-	"net"
+	"io"
 	"net/http"
 	"net/url"
 	"strings"
@@ -16,6 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/sr"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/network"
+	"github.com/felixlog/felix/internal/stall"
 )
 
 // ErrNoRegistry means that no schema registry is known to belong to the command's cluster.
@@ -103,13 +105,13 @@ func (a *App) NewRegistry(list string, conf *tls.Config, authenticate func(*http
 	for _, u := range urls {
 		addresses = append(addresses, u.String())
 	}
-	dialer := net.Dialer{Timeout: a.AttemptTimeout(len(urls))}
+	timeout := a.AttemptTimeout(len(urls))
 	r := &Registry{transport: &http.Transport{
-		Proxy: http.ProxyFromEnvironment, DialContext: dialer.DialContext,
-		TLSClientConfig: conf, TLSHandshakeTimeout: dialer.Timeout,
+		Proxy: http.ProxyFromEnvironment, DialContext: network.HTTPDialer(timeout),
+		TLSClientConfig: conf, TLSHandshakeTimeout: timeout,
 	}}
 	r.http = &http.Client{
-		Transport: busyRetrier{r.transport}, Timeout: a.Timeout,
+		Transport: stallLimiter{busyRetrier{r.transport}, a.Timeout},
 		// Do not follow redirects, which could leak the credential to another server.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
@@ -150,6 +152,36 @@ func RedactURLs(list string) string {
 	return strings.Join(out, ",")
 }
 
+// stallLimiter fails a request whose response does not begin, or makes no progress, within timeout.
+type stallLimiter struct {
+	next    http.RoundTripper
+	timeout time.Duration
+}
+
+// RoundTrip implements http.RoundTripper.
+func (l stallLimiter) RoundTrip(req *http.Request) (*http.Response, error) {
+	ctx, cancel := stall.WithTimeout(req.Context(), l.timeout, context.DeadlineExceeded)
+	resp, err := l.next.RoundTrip(req.WithContext(ctx))
+	if err != nil {
+		cancel()
+		return nil, err
+	}
+	resp.Body = limitedBody{stall.WatchReader(ctx, resp.Body), resp.Body, cancel}
+	return resp, nil
+}
+
+// limitedBody releases the timeout of its request when it is closed.
+type limitedBody struct {
+	io.Reader
+	body   io.Closer
+	cancel context.CancelFunc
+}
+
+func (b limitedBody) Close() error {
+	defer b.cancel()
+	return b.body.Close()
+}
+
 // busyRetrier repeats a request that gets the status 429, with exponential backoff.
 type busyRetrier struct{ next http.RoundTripper }
 
@@ -163,7 +195,7 @@ func (b busyRetrier) RoundTrip(req *http.Request) (*http.Response, error) {
 		_ = resp.Body.Close()
 		select {
 		case <-req.Context().Done():
-			return nil, req.Context().Err()
+			return nil, context.Cause(req.Context())
 		case <-time.After(delay):
 		}
 		if req, err = cloneForRetry(req); err != nil {
@@ -214,6 +246,10 @@ func RegistryError(err error) error {
 	if e, ok := errors.AsType[*url.Error](err); ok && !errors.Is(err, context.Canceled) {
 		// Drop the cause, because ExplainError would attribute a timeout to the brokers.
 		return UnreachableErrorf("cannot reach the schema registry: %s", e.Error())
+	}
+	if errors.Is(err, stall.ErrStalled) {
+		return UnreachableErrorf("the response of the schema registry has stalled: check the network, or try a longer " +
+			"--timeout")
 	}
 	e, ok := errors.AsType[*sr.ResponseError](err)
 	switch {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/stall"
 )
 
 // tokenSettings returns the configured token and token file for an audience, and the flag of the latter.
@@ -100,7 +101,7 @@ func (a *App) newUserTokens(audience string) (client.TokenSource, error) {
 // Token implements client.TokenSource.
 func (u userTokens) Token(ctx context.Context) (string, error) {
 	a := u.api.App
-	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	ctx, cancel := stall.WithTimeout(ctx, a.Timeout, context.DeadlineExceeded)
 	defer cancel()
 	defer u.api.Close() // exchanges are minutes apart
 	token, err := u.RenewingToken.Token(ctx)

@@ -156,9 +156,11 @@ func (n *Conn) wrapError(ctx context.Context, op string, err error, forbiddenHin
 	var serverErr *client.Error
 	var connErr *client.ConnectionError
 	var cursor *client.CursorError
-	switch {
-	case err == nil || errors.As(err, &known):
+	if err == nil || errors.As(err, &known) {
 		return err
+	}
+	networkErr := n.app.NetworkError(n.app.Brokers, "--brokers", err)
+	switch {
 	case ctx.Err() != nil && errors.Is(err, context.Canceled):
 		return ctx.Err()
 	case errors.Is(err, client.ErrOutcomeUnknown): // checked first because it may wrap a server error
@@ -173,6 +175,8 @@ func (n *Conn) wrapError(ctx context.Context, op string, err error, forbiddenHin
 		return cli.RejectedErrorf("%s: partition %d: offset %d is out of range: start at the nearest offset, %d, "+
 			"or use --from %s",
 			op, cursor.Shard, cursor.Requested, cursor.Available, nearest)
+	case networkErr != nil:
+		return networkErr
 	case errors.As(err, &connErr):
 		return n.connectionError(connErr)
 	case errors.Is(err, client.ErrTooLarge):

@@ -42,8 +42,9 @@ func (Protocol) NewWriter(
 	if err != nil {
 		return nil, err
 	}
-	// Let the command time out first, since its error is more specific.
-	o := client.PublisherOptions{AckOnCommit: true, DeliveryTimeout: 2*t.Timeout + time.Second}
+	// Let the command time out first, since its error is more specific. A record can also wait for a full buffer to
+	// cross a slow link, which takes over half a minute at 2 Mbit/s.
+	o := client.PublisherOptions{AckOnCommit: true, DeliveryTimeout: 2*t.Timeout + time.Minute}
 	if acks.NoAcks {
 		o.Guarantee, o.Ack, o.AckOnCommit = client.AtMostOnce, client.AckNone, false
 	} else if !f.Idempotent {
