@@ -110,7 +110,8 @@ var (
 // responseContext applies DialTimeout to authentication and metadata requests. The idle timeout cannot detect a
 // hung server, which still sends keep-alives.
 func (cn *conn) responseContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	return stall.WithTimeout(ctx, cn.c.cfg.DialTimeout, &ConnectionError{Addr: cn.addr, Err: errUnresponsive})
+	return stall.WithTimeout(stall.WithOwnClock(ctx), cn.c.cfg.DialTimeout,
+		&ConnectionError{Addr: cn.addr, Err: errUnresponsive})
 }
 
 // close closes the connection and waits for its goroutines.

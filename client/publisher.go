@@ -34,13 +34,12 @@ const (
 // Publisher writes to one stream. It is safe for concurrent use. Records that one goroutine publishes to one shard
 // are stored in call order.
 type Publisher struct {
-	window sendWindow
-
 	c      *Client
 	stream Stream
 	names  [3][]byte // tenant, namespace, stream
 	opts   PublisherOptions
 	budget budget
+	window sendWindow
 
 	ctx    context.Context //nolint:containedctx // lifetime of the shard writers
 	cancel context.CancelCauseFunc

@@ -2,14 +2,11 @@ package integration
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"net"
 	"sync"
 	"testing"
 	"time"
-
-	"golang.org/x/net/dns/dnsmessage"
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/client/internal/testhook"
@@ -17,43 +14,11 @@ import (
 	"github.com/felixlog/felix/internal/testutil"
 )
 
-// serveDNS responds to one query that has the framing of TCP: with ips if it is an A query, and otherwise with no
-// records.
-func serveDNS(conn net.Conn, ips ...[4]byte) {
-	defer func() { _ = conn.Close() }()
-	const lengthBytes = 2
-	buf := make([]byte, 1<<12)
-	n, err := conn.Read(buf)
-	var m dnsmessage.Message
-	if err != nil || m.Unpack(buf[lengthBytes:n]) != nil || len(m.Questions) != 1 {
-		return
-	}
-	m.Response, m.RecursionAvailable, m.Additionals = true, true, nil
-	if q := m.Questions[0]; q.Type == dnsmessage.TypeA {
-		for _, ip := range ips {
-			m.Answers = append(m.Answers, dnsmessage.Resource{
-				Header: dnsmessage.ResourceHeader{Name: q.Name, Type: q.Type, Class: q.Class, TTL: 60},
-				Body:   &dnsmessage.AResource{A: ip},
-			})
-		}
-	}
-	if b, err := m.Pack(); err == nil {
-		_, _ = conn.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(b))), b...))
-	}
-}
-
 func TestDialTriesEveryResolvedAddress(t *testing.T) {
-	original := net.DefaultResolver
-	defer func() { net.DefaultResolver = original }()
-	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
-		near, far := net.Pipe()
-		go serveDNS(far, [4]byte{127, 0, 0, 2}, [4]byte{127, 0, 0, 3}, [4]byte{127, 0, 0, 1})
-		return near, nil
-	}}
-	// The first lookup creates global channels in package net, which must not belong to a synctest bubble.
-	_, err := net.DefaultResolver.LookupIPAddr(t.Context(), "felix.example.")
-	must(t, err)
 	memnet.Test(t, func(t *testing.T) {
+		memnet.Of(t).SetResolver(func(context.Context, string) ([]string, error) {
+			return []string{"127.0.0.2", "127.0.0.3", "127.0.0.1"}, nil
+		})
 		f := newFakeServer(t, "n1")
 		_, port, err := net.SplitHostPort(f.addr)
 		must(t, err)

@@ -23,6 +23,8 @@ const (
 // Clock measures the time that a client spends on the lookup of host names, which its timeouts leave out. The zero
 // value is ready to use, and it is safe for concurrent use.
 type Clock struct {
+	outer *Clock // if not nil, it is paused along with this one
+
 	mu     sync.Mutex
 	pauses int
 	since  time.Time     // when pauses became positive
@@ -36,18 +38,31 @@ func WithClock(ctx context.Context, c *Clock) context.Context {
 	return context.WithValue(ctx, clockKey{}, c)
 }
 
+// WithOwnClock returns a context whose later timeouts leave out only the pauses that it causes itself. Use it to detect
+// a failure, which an unrelated lookup must not delay.
+func WithOwnClock(ctx context.Context) context.Context {
+	outer, _ := ctx.Value(clockKey{}).(*Clock)
+	return WithClock(ctx, &Clock{outer: outer})
+}
+
 // Pause stops the clock of ctx, if it has one, until the first call to resume.
 func Pause(ctx context.Context) (resume func()) {
-	c, ok := ctx.Value(clockKey{}).(*Clock)
-	if !ok {
+	c, _ := ctx.Value(clockKey{}).(*Clock)
+	return c.pause()
+}
+
+func (c *Clock) pause() (resume func()) {
+	if c == nil {
 		return func() {}
 	}
+	resumeOuter := c.outer.pause()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.pauses++; c.pauses == 1 {
 		c.since = time.Now()
 	}
 	return sync.OnceFunc(func() {
+		resumeOuter()
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if c.pauses--; c.pauses == 0 {

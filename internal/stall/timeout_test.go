@@ -30,7 +30,7 @@ func TestTimeout(t *testing.T) {
 			Unwatch(ctx)
 		}},
 		"lookup": {want: limit + 15*time.Second, run: func(ctx context.Context) {
-			defer Pause(ctx)()
+			defer Pause(WithOwnClock(ctx))()
 			time.Sleep(15 * time.Second)
 		}},
 		"steps": {want: limit + limit/2, run: func(ctx context.Context) {
@@ -58,4 +58,16 @@ func TestTimeout(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestOwnClockIgnoresOtherPauses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		shared, start := WithClock(t.Context(), new(Clock)), time.Now()
+		defer Pause(shared)()
+		ctx, cancel := WithTimeout(WithOwnClock(shared), time.Second, context.DeadlineExceeded)
+		defer cancel()
+		if <-ctx.Done(); time.Since(start) != time.Second {
+			t.Errorf("ended after %v", time.Since(start))
+		}
+	})
 }

@@ -78,6 +78,7 @@ func (w *publisher) Finish(ctx context.Context) error { return w.WrapError(ctx, 
 func (w *publisher) Close()                           { w.Disconnect() }
 
 func (w *publisher) Diagnose(_ context.Context, prefix string) error {
-	return cli.UnreachableErrorf("%s: the server at %s may be overloaded or out of disk space, or replicas may be "+
-		"down; check its log and felixctl cluster status, or try a longer --timeout", prefix, w.app.Brokers)
+	return cli.UnreachableErrorf("%s: the link may have stalled, the server at %s may be overloaded or out of disk "+
+		"space, or replicas may be down; check its log and felixctl cluster status, or try a longer --timeout", prefix,
+		w.app.Brokers)
 }
