@@ -19,14 +19,14 @@ import (
 	"github.com/felixlog/felix/server/servertest"
 )
 
-// slowLookups makes every name resolve to 127.0.0.1 after delay.
+// slowLookups resolves the names of byName after delay.
 func slowLookups(t *testing.T, delay time.Duration) {
-	memnet.Of(t).SetResolver(func(ctx context.Context, _ string) ([]string, error) {
-		return []string{"127.0.0.1"}, await.Sleep(ctx, delay)
+	memnet.Of(t).SetResolver(func(ctx context.Context, host string) ([]string, error) {
+		return []string{strings.TrimSuffix(host, ".example")}, await.Sleep(ctx, delay)
 	})
 }
 
-func byName(addr string) string { return strings.Replace(addr, "127.0.0.1", "felix.example", 1) }
+func byName(addr string) string { return strings.Replace(addr, ":", ".example:", 1) }
 
 func TestLookupsDoNotCountAgainstTimeouts(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
@@ -34,6 +34,29 @@ func TestLookupsDoNotCountAgainstTimeouts(t *testing.T) {
 		s := startServer(t)
 		c := s.connect(func(c *client.Config) { c.Addrs, c.RequestTimeout = []string{byName(c.Addrs[0])}, time.Second })
 		_, err := c.Subscribe(testContext(t), s.CreateStream("orders", 1), client.SubscribeOptions{}) // it dials again
+		must(t, err)
+	})
+}
+
+func TestRequestWaitsForLookupOfAdvertisedName(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		slowLookups(t, 20*time.Second)
+		seed, leader := newFakeServer(t, "a"), newFakeServer(t, "b")
+		name := byName(leader.addr)
+		seed.shards, seed.owners = 2, []wire.ShardOwner{{NodeID: "b", Addr: name}, {Shard: 1, NodeID: "a", Addr: seed.addr}}
+		leader.shards, leader.owners = seed.shards, seed.owners
+		respond := func(response wire.Message) func(*fakeStream, wire.Message) bool {
+			return func(st *fakeStream, m wire.Message) bool {
+				_, isRead := m.(*wire.StreamRead)
+				if isRead {
+					st.send(response)
+				}
+				return isRead
+			}
+		}
+		seed.onRequest, leader.onRequest = respond(&wire.NotLeader{NodeID: "b", Addr: name}), respond(&wire.StreamRecords{})
+		c := seed.connect(func(c *client.Config) { c.RequestTimeout = 10 * time.Second })
+		_, err := c.Read(testContext(t), client.Stream{Name: "orders"}, 0, client.ReadOptions{})
 		must(t, err)
 	})
 }
@@ -55,9 +78,10 @@ func TestAdminAndTokenExchangeWaitForLookups(t *testing.T) {
 		slowLookups(t, 20*time.Second)
 		ln, err := memnet.Of(t).Listen(t.Context(), "tcp", "127.0.0.1:0")
 		must(t, err)
-		api := &http.Server{ReadTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		respond := func(w http.ResponseWriter, _ *http.Request) {
 			_, _ = w.Write([]byte(`{"felix_token": "t", "expires_in": 900}`))
-		})}
+		}
+		api := &http.Server{ReadTimeout: time.Minute, Handler: http.HandlerFunc(respond)}
 		go func() { _ = api.Serve(ln) }()
 		defer func() { must(t, api.Close()) }()
 		urls := []string{"http://" + byName(ln.Addr().String())}
