@@ -54,7 +54,9 @@ func TestRequestWaitsForLookupOfAdvertisedName(t *testing.T) {
 				return isRead
 			}
 		}
-		seed.onRequest, leader.onRequest = respond(&wire.NotLeader{NodeID: "b", Addr: name}), respond(&wire.StreamRecords{})
+		redirect := new(wire.NotLeader)
+		redirect.NodeID, redirect.Addr = "b", name
+		seed.onRequest, leader.onRequest = respond(redirect), respond(&wire.StreamRecords{})
 		c := seed.connect(func(c *client.Config) { c.RequestTimeout = 10 * time.Second })
 		_, err := c.Read(testContext(t), client.Stream{Name: "orders"}, 0, client.ReadOptions{})
 		must(t, err)

@@ -166,6 +166,7 @@ func pubAndSubCommands(t *testing.T, transport string) {
 func TestSubscribeBesidePublisherOverQUIC(t *testing.T) {
 	subscribeBesidePublisher(t, client.TransportQUIC)
 }
+
 func TestSubscribeBesidePublisherOverTCP(t *testing.T) {
 	subscribeBesidePublisher(t, client.TransportTCP)
 }
