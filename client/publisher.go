@@ -39,6 +39,7 @@ type Publisher struct {
 	names  [3][]byte // tenant, namespace, stream
 	opts   PublisherOptions
 	budget budget
+	window sendWindow
 
 	ctx    context.Context //nolint:containedctx // lifetime of the shard writers
 	cancel context.CancelCauseFunc
