@@ -273,7 +273,7 @@ func (c *copier) findLeaders(ctx context.Context, control *client) {
 		names = append(names, p.name.topic)
 	}
 	slices.Sort(names)
-	limited, cancel := context.WithTimeout(ctx, 2*connectTimeout)
+	limited, cancel := control.clock.WithTimeout(ctx, 2*connectTimeout)
 	defer cancel()
 	resp, err := control.metadata(limited, slices.Compact(names))
 	if ctx.Err() != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/pace"
 )
 
 const (
@@ -23,6 +24,8 @@ const (
 	fetchersPerBroker = 2
 	maxFetchBytes     = 4 << 20
 	minFetchBytes     = 64 << 10
+	// fetchTime is how long a response should take on a slow link. Nothing is stored until all of it has arrived.
+	fetchTime = 5 * time.Second
 	// fetchesPerSecond divides a limited rate into requests, so that caught-up partitions do not wait long for a turn.
 	fetchesPerSecond = 4
 	// fetchWait is how long the source may wait for new records.
@@ -39,7 +42,7 @@ type fetcher struct {
 	endpoint endpoint
 	client   *client
 	memory   *budget.Budget
-	maxBytes int64 // of a request
+	size     pace.Sizer // of a request
 	// starved is set if the next lagging partition must go first. Only the first partition with records can exceed the
 	// size of a request, so a large batch could otherwise wait forever.
 	starved bool
@@ -47,13 +50,15 @@ type fetcher struct {
 
 func newFetcher(c *copier, s *source, to endpoint, bytesPerSecond int64) (_ *fetcher, err error) {
 	f := &fetcher{
-		copier: c, endpoint: to, maxBytes: maxFetchBytes, memory: c.opts.Memory.For(budget.Owner{Tenant: c.tenant}),
+		copier: c, endpoint: to, memory: c.opts.Memory.For(budget.Owner{Tenant: c.tenant}),
+		size: pace.Sizer{Target: fetchTime, Max: maxFetchBytes},
 	}
 	if bytesPerSecond > 0 {
-		f.maxBytes = min(max(bytesPerSecond/fetchesPerSecond, 1), maxFetchBytes)
+		f.size.Max = min(max(bytesPerSecond/fetchesPerSecond, 1), maxFetchBytes)
 	}
 	maxResponseBytes := int32(min(int64(c.opts.MaxBatchBytes)+maxControlBytes, 1<<30))
-	f.client, err = s.connect([]string{to.addr}, kgo.MaxVersions(to.versions()),
+	// With the source's clock, a backlog would keep the requests of the other clients from timing out.
+	f.client, err = s.connect([]string{to.addr}, new(pace.Clock), kgo.MaxVersions(to.versions()),
 		kgo.BrokerMaxReadBytes(maxResponseBytes))
 	return f, err
 }
@@ -95,6 +100,7 @@ func (f *fetcher) fetch(ctx context.Context, claimed []*partition, wait time.Dur
 	req, offsets := f.newRequest(claimed, int32(size), wait)
 
 	round := fetched{sent: c.opts.Now(), maxBatchBytes: c.opts.MaxBatchBytes, reportMissed: c.reportMissed}
+	paused := f.client.clock.Paused()
 	resp, err := req.RequestWith(ctx, f.client.SeedBrokers()[0])
 	round.received, round.conn = c.opts.Now(), f.client.latest.Load()
 	if ctx.Err() != nil {
@@ -118,6 +124,8 @@ func (f *fetcher) fetch(ctx context.Context, claimed []*partition, wait time.Dur
 	}
 
 	results, responseBytes := indexResults(resp)
+	// Only the time of the transfer counts. Smaller requests would not help with a distant source.
+	f.size.Observe(responseBytes, f.client.clock.Paused()-paused)
 	excess := max(responseBytes-size, 0) // a batch may be larger than the request
 	f.memory.Charge(excess)
 	defer f.memory.Release(excess)
@@ -150,7 +158,7 @@ func (f *fetcher) fetch(ctx context.Context, claimed []*partition, wait time.Dur
 // acquireMemory charges the buffer of a response to the tenant, and returns its size. When memory is short, the copy
 // continues with small requests.
 func (f *fetcher) acquireMemory() int64 {
-	size := f.maxBytes
+	size := f.size.Size()
 	for ; size > minFetchBytes; size /= 2 {
 		if f.memory.Available() >= size && f.memory.TryAcquire(size) {
 			return size

@@ -17,6 +17,7 @@ import (
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/pace"
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/metadata"
 )
@@ -170,9 +171,9 @@ func readGroups(
 			consumers = append(consumers, name)
 		}
 	}
-	readInChunks(ctx, admin, consumers, found, readConsumerGroups)
-	readInChunks(ctx, admin, shares, found, readShareGroups)
-	readSubscriptions(ctx, admin, listed, found)
+	readInChunks(ctx, c.clock, admin, consumers, found, readConsumerGroups)
+	readInChunks(ctx, c.clock, admin, shares, found, readShareGroups)
+	readSubscriptions(ctx, c.clock, admin, listed, found)
 	for _, g := range found {
 		switch {
 		case errors.Is(g.err, kerr.GroupIDNotFound):
@@ -194,17 +195,18 @@ type groupReader func(ctx context.Context, admin *kadm.Client, names []string, f
 
 // readInChunks reads many groups in each request, and singly those that may have failed because of another.
 func readInChunks(
-	ctx context.Context, admin *kadm.Client, names []string, found map[string]*sourceGroup, read groupReader,
+	ctx context.Context, clock *pace.Clock, admin *kadm.Client, names []string, found map[string]*sourceGroup,
+	read groupReader,
 ) {
 	var failed []string
 	for chunk := range slices.Chunk(names, groupsPerRequest) {
-		limited, cancel := context.WithTimeout(ctx, groupsTimeout)
+		limited, cancel := clock.WithTimeout(ctx, groupsTimeout)
 		if suspects := read(limited, admin, chunk, found); len(suspects) > 1 {
 			failed = append(failed, suspects...)
 		}
 		cancel()
 	}
-	ctx, cancel := context.WithTimeout(ctx, groupsTimeout)
+	ctx, cancel := clock.WithTimeout(ctx, groupsTimeout)
 	defer cancel()
 	// One at a time, because a malformed response fails all requests that are in flight on its connection.
 	for _, name := range failed {

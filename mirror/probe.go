@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/pace"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/mirror/mirrortypes"
 )
@@ -182,7 +183,7 @@ func probe(ctx context.Context, c *client, topics []*sourceTopic, maxBatchBytes 
 	if len(samples) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	ctx, cancel := c.clock.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	resp, err := c.metadata(ctx, names)
 	if err != nil {
@@ -209,7 +210,8 @@ func probe(ctx context.Context, c *client, topics []*sourceTopic, maxBatchBytes 
 // probeBroker reads the samples of the partitions that one broker leads. A response has at most one batch that exceeds
 // the size of the request (KIP-74), so it repeats the request for the partitions that got none.
 func probeBroker(ctx context.Context, s *source, to endpoint, pending []*sample, maxBatchBytes int) error {
-	c, err := s.connect([]string{to.addr}, kgo.MaxVersions(to.versions()))
+	// The samples are optional, so their transfer must not postpone probeTimeout.
+	c, err := s.connect([]string{to.addr}, new(pace.Clock), kgo.MaxVersions(to.versions()))
 	if err != nil {
 		return err
 	}

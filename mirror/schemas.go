@@ -20,6 +20,7 @@ import (
 
 	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/network"
+	"github.com/felixlog/felix/internal/pace"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/mirror/connector"
 	"github.com/felixlog/felix/schemas/importer"
@@ -34,7 +35,9 @@ const (
 )
 
 // newSourceRegistry returns a client for the registry of m's source, and a function that closes its connections.
-func newSourceRegistry(dialer network.Dialer, m *metadata.Mirror) (_ *sr.Client, closeIdle func(), _ error) {
+func newSourceRegistry(
+	dialer network.Dialer, clock *pace.Clock, m *metadata.Mirror,
+) (_ *sr.Client, closeIdle func(), _ error) {
 	u, err := url.Parse(m.Registry.URL)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" ||
 		strings.ContainsAny(m.Registry.URL, "@?#") {
@@ -46,18 +49,18 @@ func newSourceRegistry(dialer network.Dialer, m *metadata.Mirror) (_ *sr.Client,
 		return nil, nil, err
 	}
 	dial := func(ctx context.Context, protocol, addr string) (net.Conn, error) {
-		conn, err := dialer.DialContext(ctx, protocol, addr)
+		conn, err := clock.Dial(ctx, dialer, protocol, addr, requestTimeout)
 		if err != nil {
 			return nil, err
 		}
-		return &writeFirstConn{Conn: conn, written: make(chan struct{})}, nil
+		return &writeFirstConn{Conn: clock.Watch(conn), written: make(chan struct{})}, nil
 	}
 	proxy := func(r *http.Request) (*url.URL, error) { return httpproxy.FromEnvironment().ProxyFunc()(r.URL) }
 	transport := &http.Transport{
 		DialContext: dial, Proxy: proxy, TLSClientConfig: conf, TLSHandshakeTimeout: connectTimeout,
 	}
 	opts := []sr.ClientOpt{sr.URLs(m.Registry.URL), sr.UserAgent("felix-mirror"), sr.HTTPClient(&http.Client{
-		Transport: limitedTransport{transport}, Timeout: requestTimeout,
+		Transport: pace.Transport{Next: limitedTransport{transport}, Clock: clock, Timeout: requestTimeout},
 		// A redirect could pass the credential to another server.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	})}
@@ -127,11 +130,11 @@ func (o *Options) localRegistry(m *metadata.Mirror) (*sr.Client, error) {
 }
 
 // checkRegistry tests the address and the credential of m's registry, if it has one.
-func (s *Service) checkRegistry(ctx context.Context, m *metadata.Mirror) error {
+func (s *Service) checkRegistry(ctx context.Context, clock *pace.Clock, m *metadata.Mirror) error {
 	if m.Registry.URL == "" {
 		return nil
 	}
-	source, closeIdle, err := newSourceRegistry(s.dialer, m)
+	source, closeIdle, err := newSourceRegistry(s.dialer, clock, m)
 	if err != nil {
 		return err
 	}
@@ -179,7 +182,8 @@ func (t *tracker) copySchemas(ctx context.Context, m *metadata.Mirror) (err erro
 	t.schemasMu.Lock()
 	defer t.schemasMu.Unlock()
 	defer func() { t.setSchemasProblem(ctx, err) }()
-	source, closeIdle, err := newSourceRegistry(t.dialer, m)
+	clock := new(pace.Clock)
+	source, closeIdle, err := newSourceRegistry(t.dialer, clock, m)
 	if err != nil {
 		return err
 	}
@@ -188,7 +192,7 @@ func (t *tracker) copySchemas(ctx context.Context, m *metadata.Mirror) (err erro
 	if err != nil {
 		return err
 	}
-	limited, cancel := context.WithTimeout(ctx, importTimeout)
+	limited, cancel := clock.WithTimeout(ctx, importTimeout)
 	defer cancel()
 	run := importer.Import{Source: source, Target: target, Progress: func(string) {}, Partial: true, Follow: true}
 	if err := run.Run(limited); err != nil {

@@ -11,6 +11,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/internal/pace"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -41,7 +42,7 @@ func TestOnlyARegistrysOwnErrorIsQuoted(t *testing.T) {
 		tracker := &tracker{dialer: &net.Dialer{}, logger: zap.NewNop(), opts: &Options{
 			Registry: func(*metadata.Mirror) http.Handler { return http.NotFoundHandler() },
 		}}
-		checkErr := (&Service{dialer: tracker.dialer}).checkRegistry(t.Context(), m)
+		checkErr := (&Service{dialer: tracker.dialer}).checkRegistry(t.Context(), new(pace.Clock), m)
 		copyErr := tracker.copySchemas(t.Context(), m)
 		for _, got := range []string{fmt.Sprint(checkErr), fmt.Sprint(copyErr), tracker.current().SchemasProblem} {
 			if !strings.Contains(got, want) || strings.Contains(got, "SECRET") {
@@ -63,7 +64,7 @@ func TestSourceRegistryIsReachedThroughTheProxy(t *testing.T) {
 	t.Setenv("NO_PROXY", "other.invalid")
 	m := &metadata.Mirror{}
 	m.Registry.URL = "https://registry.invalid:8081"
-	client, closeIdle, err := newSourceRegistry(&net.Dialer{}, m)
+	client, closeIdle, err := newSourceRegistry(&net.Dialer{}, new(pace.Clock), m)
 	if err != nil {
 		t.Fatal(err)
 	}

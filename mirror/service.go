@@ -20,6 +20,7 @@ import (
 	"github.com/felixlog/felix/groups/queue"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/network"
+	"github.com/felixlog/felix/internal/pace"
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/mirror/mirrortypes"
@@ -138,7 +139,7 @@ func (s *Service) start(ctx context.Context, r *running, m *metadata.Mirror) {
 	var control *client
 	if !m.Paused && !m.Cutover.FailedOver {
 		var err error
-		if control, err = s.connect(m); err != nil { // another node has accepted these settings
+		if control, err = s.connect(m, new(pace.Clock)); err != nil { // another node has accepted these settings
 			s.opts.Logger.Error("cannot start a mirror: change its settings", zap.String("mirror", m.Name), zap.Error(err))
 			control = nil
 		}
@@ -158,12 +159,12 @@ func (s *Service) start(ctx context.Context, r *running, m *metadata.Mirror) {
 	}
 }
 
-func (s *Service) connect(m *metadata.Mirror) (*client, error) {
-	src, err := s.newSource(m)
+func (s *Service) connect(m *metadata.Mirror, clock *pace.Clock) (*client, error) {
+	src, err := s.newSource(m, clock)
 	if err != nil {
 		return nil, err
 	}
-	return src.connect(src.addrs)
+	return src.connect(src.addrs, clock)
 }
 
 // Now returns the cluster's time.
@@ -171,12 +172,12 @@ func (s *Service) Now() time.Time { return s.opts.Now() }
 
 // Validate checks the settings of m without connecting. Its errors are meant for the user.
 func (s *Service) Validate(ctx context.Context, m *metadata.Mirror) error {
-	_, sourceErr := s.newSource(m)
+	_, sourceErr := s.newSource(m, new(pace.Clock))
 	_, topicsErr := selectNames(ctx, m.Topics, m.ExcludeTopics, nil)
 	_, groupsErr := selectNames(ctx, m.Groups, m.ExcludeGroups, nil)
 	var registryErr error
 	if m.Registry.URL != "" {
-		_, _, registryErr = newSourceRegistry(s.dialer, m)
+		_, _, registryErr = newSourceRegistry(s.dialer, new(pace.Clock), m)
 	}
 	return cmp.Or(sourceErr, topicsErr, groupsErr, registryErr)
 }
@@ -184,14 +185,17 @@ func (s *Service) Validate(ctx context.Context, m *metadata.Mirror) error {
 // Check connects to every broker of m's source, and returns what m would copy. It sets m.Reserved, and
 // m.ClusterID if that is empty. Its errors are meant for the user, and contain no secret.
 func (s *Service) Check(ctx context.Context, m *metadata.Mirror) (plan mirrortypes.MirrorPlan, _ error) {
+	clock := new(pace.Clock)
+	ctx, cancel := clock.WithTimeout(ctx, checkTimeout)
+	defer cancel()
 	image := s.opts.Controller.Image()
-	if err := s.checkBrokers(ctx, m, image.ClusterID()); err != nil {
+	if err := s.checkBrokers(ctx, clock, m, image.ClusterID()); err != nil {
 		return plan, err
 	}
-	if err := s.checkRegistry(ctx, m); err != nil {
+	if err := s.checkRegistry(ctx, clock, m); err != nil {
 		return plan, err
 	}
-	control, err := s.connect(m)
+	control, err := s.connect(m, clock)
 	if err != nil {
 		return plan, err
 	}
@@ -205,8 +209,8 @@ func (s *Service) Check(ctx context.Context, m *metadata.Mirror) (plan mirrortyp
 }
 
 // checkBrokers requires one of the given addresses to work, and then all that the source advertises.
-func (s *Service) checkBrokers(ctx context.Context, m *metadata.Mirror, ownClusterID string) error {
-	src, err := s.newSource(m)
+func (s *Service) checkBrokers(ctx context.Context, clock *pace.Clock, m *metadata.Mirror, ownClusterID string) error {
+	src, err := s.newSource(m, clock)
 	if err != nil {
 		return err
 	}

@@ -15,14 +15,17 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/pace"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/mirror/connector"
 )
 
 const (
 	connectTimeout = connector.Timeout
-	// requestTimeout is long enough for a full fetch over a slow link.
+	// requestTimeout limits the time without progress of a request to the source.
 	requestTimeout = 30 * time.Second
+	// checkTimeout limits the time without progress of Service.Check.
+	checkTimeout = 8 * time.Second
 	// maxControlBytes limits every response other than that of a fetch.
 	maxControlBytes = 16 << 20
 
@@ -39,12 +42,14 @@ type source struct {
 	addrs     []string
 	clusterID string // empty until the first contact
 	connector *connector.Connector
+	// clock measures the timeouts of requests. It stops during lookups, and during transfers other than a fetcher's.
+	clock *pace.Clock
 }
 
 // newSource validates the settings of m. It does not connect.
-func (s *Service) newSource(m *metadata.Mirror) (*source, error) {
-	c, err := connector.New(m.Source, connector.Options{Dialer: s.dialer, Environ: s.opts.AWSEnviron})
-	return &source{addrs: m.Source.Addrs, clusterID: m.ClusterID, connector: c}, err
+func (s *Service) newSource(m *metadata.Mirror, clock *pace.Clock) (*source, error) {
+	c, err := connector.New(m.Source, connector.Options{Dialer: s.dialer, Clock: clock, Environ: s.opts.AWSEnviron})
+	return &source{addrs: m.Source.Addrs, clusterID: m.ClusterID, connector: c, clock: clock}, err
 }
 
 // newKafkaClient returns a client with the source's credentials. extra takes precedence over the other options.
@@ -62,13 +67,13 @@ func (s *source) newKafkaClient(addrs []string, extra ...kgo.Opt) (*kgo.Client, 
 
 // identify returns the cluster ID and the brokers that the broker at addr reports. It fails if the ID is not the
 // source's.
-func (s *source) identify(ctx context.Context, addr string) (*kmsg.MetadataResponse, error) {
-	c, err := s.newKafkaClient([]string{addr})
+func (s *source) identify(ctx context.Context, addr string, extra ...kgo.Opt) (*kmsg.MetadataResponse, error) {
+	c, err := s.newKafkaClient([]string{addr}, extra...)
 	if err != nil {
 		return nil, err
 	}
 	defer c.Close()
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	ctx, cancel := s.clock.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	resp, err := (&kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}}).RequestWith(ctx, c.SeedBrokers()[0])
 	if err != nil {
@@ -93,12 +98,13 @@ func (s *source) checkCluster(addr string, resp *kmsg.MetadataResponse) error {
 type client struct {
 	*kgo.Client
 	source *source
+	clock  *pace.Clock              // stops during the transfers of this client
 	latest atomic.Pointer[net.Conn] // identifies the newest connection
 }
 
 // connect returns a client that starts from addrs. It does no I/O. The caller must close the client.
-func (s *source) connect(addrs []string, extra ...kgo.Opt) (_ *client, err error) {
-	c := &client{source: s}
+func (s *source) connect(addrs []string, transfers *pace.Clock, extra ...kgo.Opt) (_ *client, err error) {
+	c := &client{source: s, clock: transfers}
 	c.Client, err = s.newKafkaClient(addrs, append(extra, kgo.Dialer(c.dial))...)
 	return c, err
 }
@@ -106,10 +112,18 @@ func (s *source) connect(addrs []string, extra ...kgo.Opt) (_ *client, err error
 // dial checks the cluster at addr first. The address may have passed to another cluster since the last connection, or
 // the source may advertise one that means another machine here, such as localhost.
 func (c *client) dial(ctx context.Context, _, addr string) (net.Conn, error) {
-	if _, err := c.source.identify(ctx, addr); err != nil {
+	var checked atomic.Pointer[string] // the IP address that has responded, which saves a second lookup
+	_, err := c.source.identify(ctx, addr, kgo.Dialer(func(ctx context.Context, protocol, addr string) (net.Conn, error) {
+		conn, err := c.source.connector.Dial(ctx, protocol, addr)
+		if err == nil {
+			checked.Store(new(conn.RemoteAddr().String()))
+		}
+		return conn, err
+	}))
+	if err != nil {
 		return nil, err
 	}
-	conn, err := c.source.connector.Dial(ctx, "tcp", addr)
+	conn, err := c.source.connector.DialAt(ctx, addr, *checked.Load(), c.clock)
 	if err != nil {
 		return nil, explain(addr, err)
 	}

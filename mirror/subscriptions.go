@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/felixlog/felix/internal/pace"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -20,9 +21,9 @@ import (
 // readSubscriptions sets the topics of the groups that may have members. After an error, a group's topics are
 // known only from its offsets.
 func readSubscriptions(
-	ctx context.Context, admin *kadm.Client, listed kadm.ListedGroups, found map[string]*sourceGroup,
+	ctx context.Context, clock *pace.Clock, admin *kadm.Client, listed kadm.ListedGroups, found map[string]*sourceGroup,
 ) {
-	ctx, cancel := context.WithTimeout(ctx, groupsTimeout)
+	ctx, cancel := clock.WithTimeout(ctx, groupsTimeout)
 	defer cancel()
 	var classic, consumer, share []string
 	for name, g := range found {

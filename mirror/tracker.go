@@ -279,7 +279,7 @@ func (t *tracker) setBlocker(m *metadata.Mirror, blocker string) {
 
 // read follows the source's topics, and returns a new snapshot.
 func (t *tracker) read(ctx context.Context, m *metadata.Mirror, control *client, r *round) *sourceSnapshot {
-	limited, cancel := context.WithTimeout(ctx, requestTimeout)
+	limited, cancel := control.clock.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	// A promotion must end with the source's latest configs.
 	allConfigs := time.Since(r.configsRead) >= configInterval || m.Cutover.PromoteByMs != 0

@@ -37,8 +37,10 @@ type Mirrors interface {
 }
 
 const (
-	// mirrorCheckTimeout is below the default timeout of felixctl, so that the user learns which step has failed.
-	mirrorCheckTimeout = 8 * time.Second
+	// mirrorCheckTimeout ends a check that is still making progress, while a response can still be written.
+	mirrorCheckTimeout = responseTimeout - 15*time.Second
+	// endImportTimeout is below the default timeout of felixctl, so that the user learns which step has failed.
+	endImportTimeout   = 8 * time.Second
 	maxMirrorListItems = 64
 	// A promotion takes at least 10 seconds.
 	minPromotionTimeout, maxPromotionTimeout = 15 * time.Second, 24 * time.Hour
@@ -334,7 +336,7 @@ func deleteMirror(c *call) (response, error) {
 		return resp, err
 	}
 	c.releaseFrom(0) // other requests must not wait for the registry
-	ctx, cancel := context.WithTimeout(c.request.Context(), mirrorCheckTimeout)
+	ctx, cancel := context.WithTimeout(c.request.Context(), endImportTimeout)
 	defer cancel()
 	if err := c.server.opts.Mirrors.EndImportMode(ctx, m); err != nil {
 		return response{}, newError(http.StatusConflict, "registry_unavailable", "the mirror was deleted, but the schema "+

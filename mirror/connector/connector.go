@@ -1,6 +1,7 @@
 package connector
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -19,15 +20,19 @@ import (
 
 	"github.com/felixlog/felix/internal/keypair"
 	"github.com/felixlog/felix/internal/network"
+	"github.com/felixlog/felix/internal/pace"
 	"github.com/felixlog/felix/metadata/mirrorsource"
 )
 
-// Timeout covers the connection, the TLS handshake, SASL authentication and one small request.
+// Timeout covers the connection, the TLS handshake, SASL authentication and one small request. It is measured
+// on a pace.Clock, so it excludes the lookup of a host name.
 const Timeout = 5 * time.Second
 
 // Options holds what a Connector takes from its process.
 type Options struct {
 	Dialer network.Dialer
+	// Clock is stopped during lookups and transfers. If it is nil, the Connector has its own.
+	Clock *pace.Clock
 	// Environ holds the AWS_ variables that select the credentials of AWS_MSK_IAM, as NAME=value.
 	Environ []string
 }
@@ -35,6 +40,7 @@ type Options struct {
 // Connector connects to one cluster. It is safe for concurrent use.
 type Connector struct {
 	dialer network.Dialer
+	clock  *pace.Clock
 	tls    *tls.Config // nil for plaintext
 	login  login       // nil without SASL
 }
@@ -57,7 +63,8 @@ func New(s mirrorsource.Source, opts Options) (_ *Connector, err error) {
 			return nil, fmt.Errorf("the source's address %.300q is not HOST:PORT", addr)
 		}
 	}
-	c := &Connector{dialer: opts.Dialer}
+	opts.Clock = cmp.Or(opts.Clock, new(pace.Clock))
+	c := &Connector{dialer: opts.Dialer, clock: opts.Clock}
 	if c.tls, err = newTLSConfig(&s); err != nil {
 		return nil, err
 	}
@@ -109,7 +116,7 @@ func newLogin(s *mirrorsource.Source, opts Options) (login, error) {
 	hasOAuthSettings := s.TokenURL != "" || s.Scope != "" || len(s.Extensions) > 0
 	switch {
 	case s.Mechanism == mirrorsource.OAuthBearer:
-		return newOAuthLogin(s, opts.Dialer)
+		return newOAuthLogin(s, opts)
 	case hasOAuthSettings:
 		return nil, errors.New("a token URL, scope or extension requires the mechanism OAUTHBEARER")
 	case s.Mechanism == mirrorsource.AWSMSKIAM && s.User+s.Password != "":
@@ -146,12 +153,21 @@ func (c *Connector) ClientOptions() []kgo.Opt {
 
 // Dial opens a connection to addr, and completes any TLS handshake.
 func (c *Connector) Dial(ctx context.Context, _, addr string) (net.Conn, error) {
+	return c.DialAt(ctx, addr, addr, c.clock)
+}
+
+// DialAt is like Dial, but connects to at, which is addr or one of its IP addresses. The connection's transfers stop
+// the clock transfers.
+func (c *Connector) DialAt(ctx context.Context, addr, at string, transfers *pace.Clock) (net.Conn, error) {
+	conn, err := c.clock.Dial(ctx, c.dialer, "tcp", at, Timeout)
+	if err != nil {
+		return nil, err
+	}
+	if conn = transfers.Watch(conn); c.tls == nil {
+		return conn, nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
-	conn, err := c.dialer.DialContext(ctx, "tcp", addr)
-	if err != nil || c.tls == nil {
-		return conn, err
-	}
 	conf := c.tls.Clone()
 	conf.ServerName, _, _ = net.SplitHostPort(addr)
 	secure := tls.Client(conn, conf)

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 )
@@ -38,6 +39,9 @@ func describeKnown(addr string, err error) string {
 	if untrusted, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		return fmt.Sprintf("the TLS certificate of %s is not trusted (%v): check the CA", addr, untrusted.Err)
 	}
+	if lookup, ok := errors.AsType[*net.DNSError](err); ok {
+		return fmt.Sprintf("cannot connect to %s (%v): check the address and the name servers", addr, lookup)
+	}
 	op, isNetwork := errors.AsType[*net.OpError](err)
 	handshake, isHandshake := errors.AsType[handshakeError](err)
 	switch {
@@ -54,6 +58,8 @@ func describeKnown(addr string, err error) string {
 		return addr + " does not offer this SASL mechanism: choose another"
 	case errors.Is(err, kerr.IllegalSaslState):
 		return addr + " does not use SASL: omit the user, or choose another listener"
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		return "the connection to " + addr + " has stalled: check the network and the source"
 	case errors.Is(err, context.DeadlineExceeded):
 		return addr + " did not respond in time: check the address and the network"
 	}

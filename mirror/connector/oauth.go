@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"net/url"
 	"regexp"
@@ -19,7 +20,7 @@ import (
 	"golang.org/x/oauth2/clientcredentials"
 	"golang.org/x/sync/semaphore"
 
-	"github.com/felixlog/felix/internal/network"
+	"github.com/felixlog/felix/internal/pace"
 	"github.com/felixlog/felix/metadata/mirrorsource"
 )
 
@@ -40,6 +41,7 @@ var extensionSyntax = regexp.MustCompile(`^([A-Za-z]+)=([ -~]+)$`)
 type oauthLogin struct {
 	config     clientcredentials.Config
 	client     *http.Client
+	clock      *pace.Clock
 	extensions map[string]string
 
 	renewing *semaphore.Weighted // held during a request for a token
@@ -55,7 +57,7 @@ type tokenState struct {
 	err        error // of the last request
 }
 
-func newOAuthLogin(s *mirrorsource.Source, dialer network.Dialer) (login, error) {
+func newOAuthLogin(s *mirrorsource.Source, opts Options) (login, error) {
 	u, err := url.Parse(s.TokenURL)
 	switch {
 	case s.User == "" || s.Password == "" || s.TokenURL == "":
@@ -68,19 +70,22 @@ func newOAuthLogin(s *mirrorsource.Source, dialer network.Dialer) (login, error)
 	if err != nil {
 		return nil, err
 	}
+	dial := func(ctx context.Context, protocol, addr string) (net.Conn, error) {
+		return opts.Clock.Dial(ctx, opts.Dialer, protocol, addr, tokenTimeout)
+	}
 	l := &oauthLogin{
 		config: clientcredentials.Config{
 			ClientID: s.User, ClientSecret: s.Password, TokenURL: s.TokenURL, Scopes: strings.Fields(s.Scope),
 		},
 		client: &http.Client{
 			Transport: &http.Transport{
-				DialContext: dialer.DialContext, Proxy: http.ProxyFromEnvironment, TLSClientConfig: conf,
+				DialContext: dial, Proxy: http.ProxyFromEnvironment, TLSClientConfig: conf,
 				DisableKeepAlives: true,
 			},
 			// A redirect could pass the secret to another server.
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		},
-		extensions: map[string]string{}, renewing: semaphore.NewWeighted(1),
+		clock: opts.Clock, extensions: map[string]string{}, renewing: semaphore.NewWeighted(1),
 	}
 	for _, extension := range s.Extensions {
 		parts := extensionSyntax.FindStringSubmatch(extension)
@@ -153,7 +158,7 @@ func (l *oauthLogin) request(ctx context.Context, s tokenState) *tokenState {
 	if time.Now().Before(s.validUntil) {
 		timeout /= 2 // leaves time to connect with the old token
 	}
-	ctx, cancel := context.WithTimeout(context.WithValue(ctx, oauth2.HTTPClient, l.client), timeout)
+	ctx, cancel := l.clock.WithTimeout(context.WithValue(ctx, oauth2.HTTPClient, l.client), timeout)
 	defer cancel()
 	token, err := l.config.Token(ctx)
 	now := time.Now()

@@ -25,10 +25,12 @@ import (
 // fakeSource is a Kafka broker whose logs a test can put into states that a real one rarely reaches. Each topic has one
 // partition. The package compat/mirror uses Apache Kafka instead.
 type fakeSource struct {
-	t        *testing.T
-	addr     string
-	listener net.Listener
-	wg       sync.WaitGroup
+	t    *testing.T
+	addr string
+	// advertisedHost, if set, replaces the IP address in responses. Set it before the first request.
+	advertisedHost string
+	listener       net.Listener
+	wg             sync.WaitGroup
 
 	mu                sync.Mutex
 	conns             []net.Conn
@@ -285,7 +287,7 @@ func (s *fakeSource) describeGroup(name string) kmsg.DescribeGroupsResponseGroup
 func (s *fakeSource) hostPort() (string, int32) {
 	host, port, _ := net.SplitHostPort(s.addr)
 	number, _ := strconv.Atoi(port)
-	return host, int32(number)
+	return cmp.Or(s.advertisedHost, host), int32(number)
 }
 
 // commit sets a group's offset for a topic.

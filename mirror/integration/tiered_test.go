@@ -109,7 +109,7 @@ func TestFirstCopyWaitsForUploadsButNotForItsOwnTransaction(t *testing.T) {
 		const records = 15 * testcluster.RecordsPerSegment
 		c, source := testcluster.StartTiered(t, 1), startLargeSource(t, 0, "open", "plain")
 		node := c.Cluster.Nodes[0]
-		node.SetDisk(vfstest.NewDisk(node.DataDir(), 24<<20))
+		node.SetDisk(vfstest.NewDisk(node.DataDir(), 27<<20))
 		node.Restart()
 		source.edit("open", func(topic *fakeTopic) {
 			for n := range int64(records) {
