@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -156,6 +157,7 @@ topics, and Describe on the groups.`,
 		if req.Addresses == nil {
 			return cli.UsageErrorf("--from is required, as in --from kafka.example.com:9092")
 		}
+		allowForSourceCheck(cmd, c)
 		var plan apitypes.MirrorPlan
 		if err := c.Do(ctx, http.MethodPost, fmt.Sprint(mirrorPath(), "?dry_run=", *dryRun), req, &plan); err != nil {
 			return cli.WithOp("create mirror "+args[0], err)
@@ -227,6 +229,7 @@ applies only to new copies.`,
 		if req == (apitypes.MirrorSettings{}) {
 			return cli.UsageErrorf("nothing to change: specify a setting, such as --rate 20MB")
 		}
+		allowForSourceCheck(cmd, c)
 		if err := c.Do(ctx, http.MethodPatch, mirrorPath(args[0]), req, nil); err != nil {
 			return lookupError("mirror", args[0], err)
 		}
@@ -310,4 +313,12 @@ func removalFindings(m *apitypes.Mirror) (findings []string) {
 		add("the source has not been read since the controllers' last election: repeat the command in a few seconds")
 	}
 	return findings
+}
+
+// allowForSourceCheck raises the default timeout for a request that makes the server connect to a mirror's source. The
+// server reports a silent source within seconds, but keeps going on a slow link or with slow lookups.
+func allowForSourceCheck(cmd *cobra.Command, c *cli.ControlClient) {
+	if !cmd.Flags().Changed("timeout") {
+		c.App.Timeout = time.Minute
+	}
 }

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -9,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/felixlog/felix/internal/contexts"
+	"github.com/felixlog/felix/internal/pace"
 	"github.com/felixlog/felix/internal/version"
 )
 
@@ -38,6 +40,14 @@ type App struct {
 
 	Control     *App // settings for the control API of the command's cluster, or nil if it is unknown
 	ControlOnly bool // a command marked by WithControlFallback must not use the Kafka listener
+
+	// Clock measures --timeout for the Kafka listener. It stops while a lookup or a transfer is making progress.
+	Clock pace.Clock
+}
+
+// WithKafkaTimeout returns a context that expires after --timeout without progress on the Kafka connections.
+func (a *App) WithKafkaTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	return a.Clock.WithTimeout(ctx, a.Timeout)
 }
 
 // WantsJSON reports whether --json or -o json was given.

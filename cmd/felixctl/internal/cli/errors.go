@@ -163,11 +163,20 @@ func (a *App) ExplainError(ctx context.Context, err error) error {
 	case ctx.Err() != nil && errors.Is(err, context.Canceled):
 		return InterruptedErrorf("interrupted")
 	case errors.Is(err, context.DeadlineExceeded) && (!has || known.status == ExitUnreachable):
-		return UnreachableErrorf("no response from the server at %s within %s: it may be overloaded; "+
-			"try a longer --timeout", a.Brokers, a.Timeout)
+		if lookupErr := a.Clock.LookupError(); lookupErr != nil {
+			return LookupFailedError(lookupErr)
+		}
+		return UnreachableErrorf("no response from the server at %s within %s: the server or the network has stalled; "+
+			"check both, or try a longer --timeout", a.Brokers, a.Timeout)
 	default:
 		return err
 	}
+}
+
+// LookupFailedError returns the error for a host name that could not be looked up. It does not wrap err, which may be a
+// timeout that is not the server's.
+func LookupFailedError(err error) error {
+	return UnreachableErrorf("cannot look up the server's host name (%s): check the name and the name servers", err.Error())
 }
 
 // PrintError writes err to standard error in the selected output format.

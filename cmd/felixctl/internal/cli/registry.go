@@ -16,6 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/sr"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/network"
+	"github.com/felixlog/felix/internal/pace"
 )
 
 // ErrNoRegistry means that no schema registry is known to belong to the command's cluster.
@@ -103,13 +105,19 @@ func (a *App) NewRegistry(list string, conf *tls.Config, authenticate func(*http
 	for _, u := range urls {
 		addresses = append(addresses, u.String())
 	}
-	dialer := net.Dialer{Timeout: a.AttemptTimeout(len(urls))}
+	clock, connectTimeout := new(pace.Clock), a.AttemptTimeout(len(urls))
+	dial := func(ctx context.Context, protocol, addr string) (net.Conn, error) {
+		conn, err := clock.Dial(ctx, network.DialerOr(ctx, &net.Dialer{}), protocol, addr, connectTimeout)
+		if err != nil {
+			return nil, err
+		}
+		return clock.Watch(conn), nil
+	}
 	r := &Registry{transport: &http.Transport{
-		Proxy: http.ProxyFromEnvironment, DialContext: dialer.DialContext,
-		TLSClientConfig: conf, TLSHandshakeTimeout: dialer.Timeout,
+		Proxy: http.ProxyFromEnvironment, DialContext: dial, TLSClientConfig: conf, TLSHandshakeTimeout: connectTimeout,
 	}}
 	r.http = &http.Client{
-		Transport: busyRetrier{r.transport}, Timeout: a.Timeout,
+		Transport: pace.Transport{Next: busyRetrier{r.transport}, Clock: clock, Timeout: a.Timeout},
 		// Do not follow redirects, which could leak the credential to another server.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}

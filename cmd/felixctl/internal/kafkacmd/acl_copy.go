@@ -109,7 +109,7 @@ func (c *aclCopy) run(ctx context.Context, settings *apitypes.MirrorSettings) er
 
 func (c *aclCopy) readSource(ctx context.Context, settings *apitypes.MirrorSettings) (*kafka.Access, error) {
 	s := settings.ApplyTo(mirrorsource.Source{})
-	to, err := connector.New(s, connector.Options{Dialer: &net.Dialer{}, Environ: c.Proc.Environ})
+	to, err := connector.New(s, connector.Options{Dialer: &net.Dialer{}, Clock: &c.Clock, Environ: c.Proc.Environ})
 	if err != nil {
 		return nil, cli.UsageErrorf("%w", err)
 	}
@@ -122,7 +122,7 @@ func (c *aclCopy) readSource(ctx context.Context, settings *apitypes.MirrorSetti
 		return nil, cli.UsageErrorf("%w", err)
 	}
 	defer kc.Close()
-	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	ctx, cancel := c.WithKafkaTimeout(ctx)
 	defer cancel()
 	if err := kc.Ping(ctx); err != nil {
 		return nil, cli.UnreachableErrorf("connect to the source: %s", to.Explain(s.String(), err))

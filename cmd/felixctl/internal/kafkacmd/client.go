@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"net"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -17,6 +18,7 @@ import (
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
+	"github.com/felixlog/felix/internal/network"
 )
 
 // app adds this package's commands to the shared CLI state.
@@ -73,7 +75,6 @@ func (a *app) clientOptions() ([]kgo.Opt, error) {
 	opts := []kgo.Opt{
 		kgo.SeedBrokers(seeds...),
 		kgo.ClientID("felixctl"),
-		kgo.DialTimeout(a.AttemptTimeout(len(seeds))),
 		kgo.RetryTimeout(a.Timeout),
 		kgo.MetadataMinAge(recordio.MaxPollInterval), // notice a restarted broker quickly
 	}
@@ -86,14 +87,38 @@ func (a *app) clientOptions() ([]kgo.Opt, error) {
 			return login, err
 		})))
 	}
+	var conf *tls.Config
 	if a.KafkaUsesTLS() {
-		conf, err := a.tlsConfig()
-		if err != nil {
+		if conf, err = a.tlsConfig(); err != nil {
 			return nil, err
 		}
-		opts = append(opts, kgo.DialTLSConfig(conf))
 	}
-	return opts, nil
+	return append(opts, kgo.Dialer(func(ctx context.Context, _, addr string) (net.Conn, error) {
+		return a.dial(ctx, addr, conf, a.AttemptTimeout(len(seeds)))
+	})), nil
+}
+
+// dial connects to a broker, with TLS unless conf is nil. The lookup of its name does not count against timeout.
+func (a *app) dial(ctx context.Context, addr string, conf *tls.Config, timeout time.Duration) (net.Conn, error) {
+	conn, err := a.Clock.Dial(ctx, network.DialerOr(ctx, &net.Dialer{}), "tcp", addr, timeout)
+	if err != nil {
+		return nil, err
+	}
+	if conn = a.Clock.Watch(conn); conf == nil {
+		return conn, nil
+	}
+	if conf.ServerName == "" {
+		conf = conf.Clone()
+		conf.ServerName, _, _ = net.SplitHostPort(addr) // the dial has checked it
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	secure := tls.Client(conn, conf)
+	if err := secure.HandshakeContext(ctx); err != nil {
+		_ = conn.Close()
+		return nil, err
+	}
+	return secure, nil
 }
 
 // completeKafka provides shell completion from the names that list returns. It offers nothing on error.
@@ -110,7 +135,7 @@ func (a *app) completeKafka(
 		}
 		a = &app{settings}
 	}
-	ctx, cancel := context.WithTimeout(cmd.Context(), a.Timeout)
+	ctx, cancel := context.WithTimeout(cmd.Context(), a.Timeout) // the shell is waiting
 	defer cancel()
 	c, err := a.connect(ctx)
 	if err != nil {
@@ -133,7 +158,7 @@ func (a *app) tlsConfig() (*tls.Config, error) {
 // ping checks that a seed broker responds, and explains common TLS, SASL and address mistakes. Without this check the
 // client library would retry silently for minutes.
 func (a *app) ping(ctx context.Context, c *kafka.Client) error {
-	wait, cancel := context.WithTimeout(ctx, a.Timeout)
+	wait, cancel := a.WithKafkaTimeout(ctx)
 	defer cancel()
 	err := c.Ping(wait)
 	if errors.Is(err, kerr.SaslAuthenticationFailed) && a.UsesLogin() {
@@ -147,6 +172,8 @@ func (a *app) ping(ctx context.Context, c *kafka.Client) error {
 		return nil
 	case errors.Is(ctx.Err(), context.Canceled):
 		return ctx.Err()
+	case network.IsLookupError(err):
+		return cli.LookupFailedError(err)
 	case errors.Is(err, context.DeadlineExceeded):
 		return err // ExplainError adds the address
 	}

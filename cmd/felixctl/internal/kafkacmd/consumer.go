@@ -17,6 +17,7 @@ import (
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
 	"github.com/felixlog/felix/internal/logpos"
+	"github.com/felixlog/felix/internal/pace"
 )
 
 // consumer holds the state of one consume command.
@@ -32,7 +33,7 @@ type consumer struct {
 	next    map[int32]int64 // next offset to read, by partition
 	leaders map[int32]int32 // leader broker ID, by partition
 
-	lastRecordTime time.Time     // when records last arrived, or when reading started
+	lastRecordTime time.Time     // on app.Clock: when records last arrived, or when reading started
 	fetchBaseline  map[int32]int // fetch counts per broker at the last record or error
 	lastFetchErr   error         // latest transient fetch error since lastRecordTime
 	// disrupted is set after a fetch error or a leader change. The client may then leave a partition out of its
@@ -62,7 +63,7 @@ func (r *consumer) OnFetchBatchRead(_ kgo.BrokerMetadata, _ string, _ int32, m k
 
 // start resolves the start offsets and creates the consuming client.
 func (r *consumer) start(ctx context.Context, from logpos.Position) error {
-	setup, cancel := context.WithTimeout(ctx, r.app.Timeout)
+	setup, cancel := r.app.WithKafkaTimeout(ctx)
 	defer cancel()
 	// The consuming client needs its offsets at construction, so a separate client looks them up.
 	metadataClient, err := r.app.connect(setup)
@@ -84,7 +85,7 @@ func (r *consumer) start(ctx context.Context, from logpos.Position) error {
 	}
 	r.client, err = r.app.connect(setup, append(opts, kgo.KeepControlRecords(), kgo.KeepRetryableFetchErrors(),
 		kgo.FetchMaxWait(recordio.PollInterval(r.app.Timeout)), kgo.FetchIsolationLevel(isolation),
-		kgo.WithHooks(r.monitor, r))...)
+		kgo.FetchMaxBytes(pace.InitialBytes), kgo.WithHooks(r.monitor, r, newFetchSizer(&r.app.Clock)))...)
 	return err
 }
 
@@ -217,7 +218,7 @@ func (r *consumer) printAll(ctx context.Context, fetches kgo.Fetches) error {
 // markProgress restarts the idle timeout and the count of empty fetches.
 func (r *consumer) markProgress() {
 	r.skipped.Store(false)
-	r.lastRecordTime, r.fetchBaseline, r.lastFetchErr = time.Now(), r.monitor.FetchCounts(), nil
+	r.lastRecordTime, r.fetchBaseline, r.lastFetchErr = r.app.Clock.Now(), r.monitor.FetchCounts(), nil
 }
 
 // handleFetchErrors returns the first fatal error in fetches. For transient errors it warns once and backs off.
@@ -292,7 +293,7 @@ func (r *consumer) checkIdle(ctx context.Context) error {
 	} else if !r.disrupted && drained {
 		return r.verifyEndOffsets(ctx)
 	}
-	if time.Since(r.lastRecordTime) < r.app.Timeout {
+	if r.app.Clock.Now().Sub(r.lastRecordTime) < r.app.Timeout {
 		return nil
 	}
 	var unread []string
@@ -330,7 +331,7 @@ func (r *consumer) drained() bool {
 // verifyEndOffsets marks the remaining partitions as finished after rechecking their high watermarks. Compaction can
 // leave the last offsets without records, but a high watermark that moved backwards is reported as data loss.
 func (r *consumer) verifyEndOffsets(ctx context.Context) error {
-	wait, cancel := context.WithTimeout(ctx, r.app.Timeout)
+	wait, cancel := r.app.WithKafkaTimeout(ctx)
 	defer cancel()
 	ranges, err := r.client.LogRanges(wait, []string{r.topic})
 	if err != nil {

@@ -76,7 +76,7 @@ func (r *consumer) commit(ctx context.Context, printed []*kgo.Record) error {
 	if len(printed) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), r.app.Timeout)
+	ctx, cancel := r.app.WithKafkaTimeout(context.WithoutCancel(ctx))
 	defer cancel()
 	return kafka.Wrap("commit the offsets of group "+r.flags.Group, r.client.CommitRecords(ctx, printed...), "")
 }

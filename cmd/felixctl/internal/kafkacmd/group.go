@@ -51,7 +51,7 @@ func (a *app) groupListCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		ctx, cancel := context.WithTimeout(cmd.Context(), a.Timeout)
+		ctx, cancel := a.WithKafkaTimeout(cmd.Context())
 		defer cancel()
 		c, err := a.connect(ctx)
 		if err != nil {

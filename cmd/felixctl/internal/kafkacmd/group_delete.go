@@ -43,7 +43,7 @@ func (a *app) groupDeleteCommand() *cobra.Command {
 			if err := a.Confirm("permanently delete " + groups + " and all " + contents); err != nil {
 				return err
 			}
-			ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+			ctx, cancel := a.WithKafkaTimeout(ctx)
 			defer cancel()
 			// This follows the confirmation, because a worker may start during the prompt.
 			for i := 0; i < len(names) && !force; i++ {
@@ -101,7 +101,7 @@ func (a *app) checkNoClaims(ctx context.Context, c *kafka.Client, group string) 
 // checkDeletable returns an error if any of the groups does not exist or has members. Otherwise it names the data that
 // will be deleted with them.
 func (a *app) checkDeletable(ctx context.Context, c *kafka.Client, names []string) (contents string, _ error) {
-	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	ctx, cancel := a.WithKafkaTimeout(ctx)
 	defer cancel()
 	views, err := c.Groups(ctx, names)
 	if err != nil {
@@ -195,7 +195,7 @@ provided that none of them is subscribed to those topics.`,
 func (a *app) committedInScope(
 	ctx context.Context, c *kafka.Client, group string, sc kafka.Scope,
 ) (map[kafka.Partition]kafka.CommittedOffset, error) {
-	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	ctx, cancel := a.WithKafkaTimeout(ctx)
 	defer cancel()
 	if _, err := c.Group(ctx, group); err != nil {
 		return nil, err
@@ -236,7 +236,7 @@ func (a *app) deleteOffsets(
 		Deleted   bool   `json:"deleted"`
 		Error     string `json:"error,omitempty"`
 	}
-	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	ctx, cancel := a.WithKafkaTimeout(ctx)
 	defer cancel()
 	set := kadm.TopicsSet{}
 	for key := range commits {
@@ -299,7 +299,7 @@ func optionalClient(shared *cli.App, cmd *cobra.Command) *kafka.Client {
 	if err != nil || settings == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(cmd.Context(), min(shared.Timeout, detachTimeout))
+	ctx, cancel := settings.Clock.WithTimeout(cmd.Context(), min(shared.Timeout, detachTimeout))
 	defer cancel()
 	c, err := (&app{settings}).connect(ctx)
 	if err != nil {

@@ -53,7 +53,7 @@ To back up a group's offsets, save the JSON output. Restore them with reset-offs
 		if parts == (groupSections{}) {
 			parts = groupSections{true, true, true}
 		}
-		ctx, cancel := context.WithTimeout(cmd.Context(), a.Timeout)
+		ctx, cancel := a.WithKafkaTimeout(cmd.Context())
 		defer cancel()
 		c, err := a.connect(ctx)
 		if err != nil {

@@ -160,7 +160,7 @@ func (a *app) resetOffsets(ctx context.Context, group string, f *resetFlags, t k
 			return err
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	ctx, cancel := a.WithKafkaTimeout(ctx)
 	defer cancel()
 	c, err := a.connect(ctx)
 	if err != nil {

@@ -27,6 +27,7 @@ type producer struct {
 	app    *app
 	client *kafka.Client
 	acks   *recordio.AckTracker
+	window *sendWindow
 }
 
 func producerOptions(t *recordio.Target, f *recordio.ProduceFlags) []kgo.Opt {
@@ -81,24 +82,28 @@ func (Protocol) NewWriter(
 		c.Close()
 		return nil, err
 	}
-	return &producer{app: a, client: c, acks: acks}, nil
+	return &producer{app: a, client: c, acks: acks, window: newSendWindow()}, nil
 }
 
-func (w *producer) Write(ctx context.Context, r *kgo.Record) { w.client.Produce(ctx, r, w.onAck) }
-func (w *producer) Finish(ctx context.Context) error         { return w.client.Flush(ctx) }
-func (w *producer) Close()                                   { w.client.Close() }
+func (w *producer) Write(ctx context.Context, r *kgo.Record) {
+	w.window.acquire(ctx, recordBytes(r))
+	w.client.Produce(ctx, r, w.onAck)
+}
+
+func (w *producer) Finish(ctx context.Context) error { return w.client.Flush(ctx) }
+func (w *producer) Close()                           { w.client.Close() }
 
 func (w *producer) Diagnose(ctx context.Context, prefix string) error {
 	// The producer silently retries errors such as KAFKA_STORAGE_ERROR. ListOffsets exposes them.
-	probeCtx, cancel := context.WithTimeout(ctx, min(w.app.Timeout, recordio.InterruptGrace))
+	probeCtx, cancel := w.app.Clock.WithTimeout(ctx, min(w.app.Timeout, recordio.InterruptGrace))
 	defer cancel()
 	ranges, err := w.client.LogRanges(probeCtx, []string{w.acks.Topic})
 	if err != nil {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		return cli.UnreachableErrorf("%s: the server at %s is not responding and may be overloaded", prefix,
-			w.app.Brokers)
+		return cli.UnreachableErrorf("%s: the transfer has stalled, and the server at %s is not responding: "+
+			"check the network and the server", prefix, w.app.Brokers)
 	}
 	for _, key := range kafka.SortedPartitions(ranges) {
 		if err := ranges[key].Err; err != nil {
@@ -111,6 +116,7 @@ func (w *producer) Diagnose(ctx context.Context, prefix string) error {
 
 // onAck is the produce callback. It records the outcome of one record.
 func (w *producer) onAck(r *kgo.Record, err error) {
+	w.window.release(recordBytes(r))
 	if err != nil {
 		var message string
 		isDelay := func(h kgo.RecordHeader) bool { return h.Key == "felix-deliver-at" }
@@ -133,7 +139,7 @@ const defaultBatchBytes = 1_000_012
 // writeSettings returns the topic's max.message.bytes, capped at the maximum request size, and its partitioner. Each is
 // zero if it is unknown.
 func (a *app) writeSettings(ctx context.Context, c *kafka.Client, topic string) (limit int32, partitioner string) {
-	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	ctx, cancel := a.WithKafkaTimeout(ctx)
 	defer cancel()
 	configs, err := describeConfigs(ctx, c, topic)
 	if err != nil {
@@ -155,7 +161,7 @@ func (a *app) checkPartition(ctx context.Context, c *kafka.Client, topic string,
 	if partition < 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	ctx, cancel := a.WithKafkaTimeout(ctx)
 	defer cancel()
 	details, err := c.Admin.ListTopicsWithInternal(ctx, topic)
 	if err != nil {

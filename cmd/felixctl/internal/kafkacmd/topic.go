@@ -120,7 +120,7 @@ func (a *topicAdmin) find(ctx context.Context, args []string) (topics []*topic, 
 
 func (a *topicAdmin) lookup(ctx context.Context, name cli.StreamName) (*topic, error) {
 	if a.kafka != nil && name.Topic() != "" {
-		ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+		ctx, cancel := a.WithKafkaTimeout(ctx)
 		defer cancel()
 		details, err := lookupTopics(ctx, a.kafka, []string{name.Topic()})
 		if err == nil {
@@ -203,7 +203,7 @@ func (a *app) topicDeleteCommand() *cobra.Command {
 // describeContents formats the number of records in t for the confirmation prompt.
 func (a *topicAdmin) describeContents(ctx context.Context, t *topic) string {
 	if t.detail != nil {
-		ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+		ctx, cancel := a.WithKafkaTimeout(ctx)
 		defer cancel()
 		rows, err := summarizeTopics(ctx, a.kafka, kadm.TopicDetails{t.detail.Topic: *t.detail})
 		if err == nil && rows[0].Records >= 0 {
@@ -219,7 +219,7 @@ func (a *topicAdmin) delete(ctx context.Context, t *topic) error {
 	if t.detail == nil {
 		return cli.WithOp(op, a.control.Do(ctx, http.MethodDelete, a.control.StreamPath(t.name), nil, nil))
 	}
-	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	ctx, cancel := a.WithKafkaTimeout(ctx)
 	defer cancel()
 	r, err := a.kafka.Admin.DeleteTopic(ctx, t.detail.Topic)
 	return kafka.Wrap(op, err, r.ErrMessage)

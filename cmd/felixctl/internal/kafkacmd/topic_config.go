@@ -148,7 +148,7 @@ func (a *topicAdmin) configs(ctx context.Context, t *topic) (configList, error) 
 	if t.detail == nil {
 		return streamConfigs(t.stream), nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	ctx, cancel := a.WithKafkaTimeout(ctx)
 	defer cancel()
 	list, err := describeConfigs(ctx, a.kafka, t.detail.Topic)
 	for i, e := range list {
@@ -369,7 +369,7 @@ func (a *topicAdmin) alterConfigs(ctx context.Context, topic string, changes con
 		}
 		list = append(list, kadm.AlterConfig{Op: op, Name: name, Value: value})
 	}
-	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	ctx, cancel := a.WithKafkaTimeout(ctx)
 	defer cancel()
 	responses, err := a.kafka.Admin.AlterTopicConfigs(ctx, list, topic)
 	r, missing := responses.On(topic, nil)

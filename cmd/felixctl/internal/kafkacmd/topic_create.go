@@ -133,7 +133,7 @@ func (a *topicAdmin) create(ctx context.Context, name cli.StreamName, f *createF
 	if a.kafka == nil {
 		return a.createTopicByAPI(ctx, name, f)
 	}
-	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	ctx, cancel := a.WithKafkaTimeout(ctx)
 	defer cancel()
 	r, err := a.kafka.Admin.CreateTopic(ctx, f.partitions, f.replicas, f.changes, name.Topic())
 	if err != nil {

@@ -122,7 +122,7 @@ func (a *topicAdmin) describe(ctx context.Context, t *topic) (TopicInfo, error) 
 		}
 		return info, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	ctx, cancel := a.WithKafkaTimeout(ctx)
 	defer cancel()
 	ranges, err := a.kafka.LogRanges(ctx, []string{info.Name})
 	if err != nil {
@@ -153,7 +153,7 @@ func (a *topicAdmin) addTiers(ctx context.Context, t *topic, info *TopicInfo) {
 	}
 	var localStarts kadm.ListedOffsets
 	if t.detail != nil {
-		ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+		ctx, cancel := a.WithKafkaTimeout(ctx)
 		defer cancel()
 		localStarts, _ = a.kafka.Admin.ListLocalLogStartOffsets(ctx, info.Name) // the result can be partial
 	}

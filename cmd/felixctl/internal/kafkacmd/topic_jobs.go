@@ -18,7 +18,7 @@ import (
 func (a *topicAdmin) jobsAtRisk(
 	ctx context.Context, t *topic, changes configChanges, searchUntil time.Time,
 ) (int64, error) {
-	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	ctx, cancel := a.WithKafkaTimeout(ctx)
 	defer cancel()
 	var plan kafka.RetentionChange
 	var c *kafka.Client

@@ -88,7 +88,7 @@ func (a *topicAdmin) listKafka(ctx context.Context, internal bool) ([]TopicRow, 
 	if a.kafka == nil {
 		return []TopicRow{}, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	ctx, cancel := a.WithKafkaTimeout(ctx)
 	defer cancel()
 	details, err := a.kafka.Admin.ListTopicsWithInternal(ctx)
 	if err != nil {

@@ -56,7 +56,7 @@ Partitions cannot be removed.`,
 				return err
 			}
 		}
-		ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+		ctx, cancel := a.WithKafkaTimeout(ctx)
 		defer cancel()
 		responses, err := a.kafka.Admin.UpdatePartitions(ctx, total, name)
 		if err := cmp.Or(err, responses.Error()); err != nil {
@@ -163,7 +163,7 @@ func selectRanges(
 func (a *topicAdmin) planTrim(
 	ctx context.Context, t kadm.TopicDetail, partitions []int32, before logpos.Position,
 ) (plan []TrimResult, _ error) {
-	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	ctx, cancel := a.WithKafkaTimeout(ctx)
 	defer cancel()
 	ranges, err := selectRanges(ctx, a.kafka, t, partitions)
 	if err != nil {
@@ -198,7 +198,7 @@ func (a *topicAdmin) trim(ctx context.Context, plan []TrimResult) error {
 	if err := a.Confirm("permanently delete " + strings.Join(parts, ", ") + " from " + plan[0].Topic); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	ctx, cancel := a.WithKafkaTimeout(ctx)
 	defer cancel()
 	responses, requestErr := a.kafka.Admin.DeleteRecords(ctx, offsets)
 	var out cli.Results[TrimResult]

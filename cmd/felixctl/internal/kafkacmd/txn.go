@@ -28,7 +28,7 @@ func formatAge(v kafka.Transaction) string {
 
 // withClient calls f with a new client, within the command's timeout.
 func (a *app) withClient(ctx context.Context, f func(context.Context, *kafka.Client) error, opts ...kgo.Opt) error {
-	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	ctx, cancel := a.WithKafkaTimeout(ctx)
 	defer cancel()
 	c, err := a.connect(ctx, opts...)
 	if err != nil {

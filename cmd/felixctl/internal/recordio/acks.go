@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/pace"
 )
 
 // AckTracker counts the sent, acknowledged and failed records of produce or pub. It is safe for concurrent use.
@@ -139,6 +140,7 @@ func UnacknowledgedSuffix(n int) string {
 
 // AckTimer measures how long records have been pending without any acknowledgement.
 type AckTimer struct {
+	Clock *pace.Clock
 	since time.Time
 	acked int
 }
@@ -146,8 +148,8 @@ type AckTimer struct {
 // Idle returns the time since acked last changed or pending was last zero. Call it periodically with the current
 // counts.
 func (p *AckTimer) Idle(acked, pending int) time.Duration {
-	if now := time.Now(); acked != p.acked || pending == 0 || p.since.IsZero() {
+	if now := p.Clock.Now(); acked != p.acked || pending == 0 || p.since.IsZero() {
 		p.since, p.acked = now, acked
 	}
-	return time.Since(p.since)
+	return p.Clock.Now().Sub(p.since)
 }

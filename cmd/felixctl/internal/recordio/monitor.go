@@ -15,8 +15,8 @@ import (
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 )
 
-// fetchKey is the Kafka API key of Fetch.
-const fetchKey = 1
+// FetchKey is the Kafka API key of Fetch.
+const FetchKey = 1
 
 // ConnMonitor uses client library hooks to observe two events that the libraries otherwise hide: connection failures
 // that they retry, and empty fetch responses. It is safe for concurrent use.
@@ -74,7 +74,7 @@ func (w *ConnMonitor) OnConnect(addr string, err error) {
 
 // OnBrokerRead implements kgo.HookBrokerRead. It counts fetch responses.
 func (w *ConnMonitor) OnBrokerRead(meta kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, err error) {
-	if key != fetchKey || err != nil {
+	if key != FetchKey || err != nil {
 		return
 	}
 	w.mu.Lock()

@@ -189,7 +189,7 @@ func (w *producer) supervise(ctx context.Context, finished <-chan error) error {
 	tick := time.NewTicker(PollInterval(w.app.Timeout))
 	defer tick.Stop()
 	interrupt := ctx.Done()
-	var timer AckTimer
+	timer := AckTimer{Clock: &w.app.Clock}
 	var grace <-chan time.Time
 	for {
 		select {

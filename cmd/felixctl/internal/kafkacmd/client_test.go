@@ -1,0 +1,46 @@
+package kafkacmd
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kfake"
+
+	"github.com/felixlog/felix/admin/kafka"
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testutil"
+)
+
+func TestLookupDoesNotCountAgainstTimeout(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		n := memnet.Of(t)
+		fake, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.ListenFn(func(protocol, _ string) (net.Listener, error) {
+			return n.Listen(t.Context(), protocol, "127.0.0.1:9092")
+		}))
+		testutil.Must(t, err)
+		defer fake.Close()
+		n.SetResolver(func(_ context.Context, host string) ([]string, error) {
+			if time.Sleep(5 * time.Second); host == "unknown" {
+				return nil, errors.New("no such host")
+			}
+			return []string{"127.0.0.1"}, nil
+		})
+		connect := func(brokers string) error {
+			a := &app{&cli.App{
+				Proc: cli.Process{Out: io.Discard, Err: io.Discard}, Settings: cli.Settings{Brokers: brokers, Timeout: time.Second},
+			}}
+			err := a.withClient(memnet.Context(t), func(ctx context.Context, _ *kafka.Client) error { return ctx.Err() })
+			return a.ExplainError(t.Context(), err)
+		}
+		testutil.Must(t, connect("a:9092,b:9092,c:9092"))
+		if err := connect("unknown:9092"); err == nil || !strings.Contains(err.Error(), "lookup unknown: no such host") {
+			t.Errorf("got %v, want the failed lookup", err)
+		}
+	})
+}
