@@ -22,6 +22,7 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/pace"
 )
 
 var errNoKafka = unavailable("This page requires a Kafka listener, and no broker has one. Set kafka.listen.")
@@ -109,6 +110,8 @@ type clients struct {
 	kafkaMu   sync.Mutex
 	kafka     *kgo.Client
 	kafkaFrom netip.Addr // the browser address that kafka reports
+	// clock measures the timeouts of pages and reads. It stops while another node is sending a Kafka response.
+	clock pace.Clock
 
 	nativeMu sync.Mutex // held while connecting
 	native   *client.Client
@@ -178,7 +181,11 @@ func (r *request) newKafkaClient(extra ...kgo.Opt) (*kgo.Client, error) {
 		kgo.SeedBrokers(KafkaSeed), kgo.ClientID("felix-console"), kgo.DisableClientMetrics(),
 		kgo.RetryTimeout(requestTimeout / 2), kgo.MetadataMinAge(100 * time.Millisecond),
 		kgo.Dialer(func(ctx context.Context, _, addr string) (net.Conn, error) {
-			return s.opts.DialKafka(ctx, addr, from)
+			conn, err := s.opts.DialKafka(ctx, addr, from)
+			if err != nil {
+				return nil, err
+			}
+			return s.clients.clock.Watch(conn), nil
 		}),
 		kgo.SASL(oauth.Oauth(func(ctx context.Context) (a oauth.Auth, err error) {
 			a.Token, err = s.brokerToken(ctx)

@@ -108,7 +108,7 @@ func (r *request) limitTime() (restore func()) { return r.limitTimeTo(requestTim
 
 func (r *request) limitTimeTo(timeout time.Duration) (restore func()) {
 	parent := r.ctx
-	ctx, cancel := context.WithTimeout(parent, timeout)
+	ctx, cancel := r.session.clients.clock.WithTimeout(parent, timeout)
 	r.ctx = ctx
 	return func() {
 		cancel()

@@ -119,7 +119,7 @@ func readOnce(
 		return from, 0, err
 	}
 	defer release()
-	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	ctx, cancel := r.session.clients.clock.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	// The timeout also limits decoding, which can expand a few bytes to megabytes.
 	next, size, err = src.read(ctx, s, from, maxBytes, func(rec *record) bool { return visit(rec) && ctx.Err() == nil })

@@ -64,7 +64,7 @@ type Client struct {
 func (c *Client) ListenKafka() (local, remote net.Listener) {
 	c.pipe = &pipeListener{conns: make(chan net.Conn), closed: make(chan struct{})}
 	if c.Peers != nil {
-		remote = browserListener{c.Peers.Listen(kafkaService)}
+		remote = browserListener{peerListener{c.Peers.Listen(kafkaService)}}
 	}
 	return browserListener{c.pipe}, remote
 }
