@@ -24,11 +24,11 @@ func TestTimeoutCountsOnlyTimeWithoutProgress(t *testing.T) {
 		separate              bool // each second's bytes are a response of their own
 		min, max              time.Duration
 	}{
-		"silent peer":             {conns: 1, min: timeout, max: timeout},
-		"slow, then silent":       {conns: 1, bytesPerSecond: 20_000, lasts: minute, min: minute, max: minute + timeout},
-		"overlapping transfers":   {conns: 3, bytesPerSecond: 20_000, lasts: minute, min: minute, max: minute + timeout},
-		"one byte at a time":      {conns: 1, bytesPerSecond: 1, lasts: minute, min: timeout, max: timeout + time.Second},
-		"repeated quick requests": {conns: 1, bytesPerSecond: 20_000, lasts: minute, separate: true, min: timeout, max: timeout},
+		"silent peer":           {conns: 1, min: timeout, max: timeout},
+		"slow, then silent":     {conns: 1, bytesPerSecond: 20_000, lasts: minute, min: minute, max: minute + timeout},
+		"overlapping transfers": {conns: 3, bytesPerSecond: 20_000, lasts: minute, min: minute, max: minute + timeout},
+		"one byte at a time":    {conns: 1, bytesPerSecond: 1, lasts: minute, min: timeout, max: timeout + time.Second},
+		"quick retries":         {conns: 1, bytesPerSecond: 20_000, lasts: minute, separate: true, min: timeout, max: timeout},
 	} {
 		memnet.Run(t, name, func(t *testing.T) {
 			var clock Clock

@@ -176,7 +176,8 @@ func (a *App) ExplainError(ctx context.Context, err error) error {
 // LookupFailedError returns the error for a host name that could not be looked up. It does not wrap err, which may be a
 // timeout that is not the server's.
 func LookupFailedError(err error) error {
-	return UnreachableErrorf("cannot look up the server's host name (%s): check the name and the name servers", err.Error())
+	return UnreachableErrorf("cannot look up the server's host name (%s): check the name and the name servers",
+		err.Error())
 }
 
 // PrintError writes err to standard error in the selected output format.
