@@ -17,7 +17,6 @@ import (
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
 	"github.com/felixlog/felix/internal/logpos"
-	"github.com/felixlog/felix/internal/pace"
 )
 
 // consumer holds the state of one consume command.
@@ -85,7 +84,7 @@ func (r *consumer) start(ctx context.Context, from logpos.Position) error {
 	}
 	r.client, err = r.app.connect(setup, append(opts, kgo.KeepControlRecords(), kgo.KeepRetryableFetchErrors(),
 		kgo.FetchMaxWait(recordio.PollInterval(r.app.Timeout)), kgo.FetchIsolationLevel(isolation),
-		kgo.FetchMaxBytes(pace.InitialBytes), kgo.WithHooks(r.monitor, r, newFetchSizer(&r.app.Clock)))...)
+		kgo.WithHooks(r.monitor, r, newFetchSizer(&r.app.Clock)))...)
 	return err
 }
 

@@ -46,7 +46,12 @@ func newFetchSizer(clock *pace.Clock) *fetchSizer {
 	}
 }
 
-func (s *fetchSizer) OnNewClient(c *kgo.Client) { s.client = c }
+// OnNewClient sets the first size. The option kgo.FetchMaxBytes would lower the limit of each partition too, and a
+// fetch session (KIP-227) would keep that limit after the size has grown.
+func (s *fetchSizer) OnNewClient(c *kgo.Client) {
+	s.client = c
+	c.UpdateFetchMaxBytes(pace.InitialBytes, maxFetchPartitionBytes)
+}
 
 func (s *fetchSizer) OnBrokerWrite(meta kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
 	if key == recordio.FetchKey {
@@ -65,7 +70,7 @@ func (s *fetchSizer) OnBrokerRead(meta kgo.BrokerMetadata, key int16, bytes int,
 	// Only the time of the transfer counts. Smaller requests would not help with a distant server or an object store.
 	s.sizer.Observe(int64(bytes), s.clock.Paused()-s.paused[meta.NodeID])
 	size := int32(s.sizer.Size()) //nolint:gosec // at most maxFetchBytes
-	s.client.UpdateFetchMaxBytes(size, min(size, maxFetchPartitionBytes))
+	s.client.UpdateFetchMaxBytes(size, maxFetchPartitionBytes)
 }
 
 // sendWindow limits a producer's unacknowledged bytes to those that the link carries in transferTime. Otherwise one
