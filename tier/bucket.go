@@ -16,9 +16,8 @@ import (
 )
 
 const (
-	// requestTimeout is how long a request to the store may move fewer than minProgressBytes.
-	requestTimeout   = 30 * time.Second
-	minProgressBytes = 64 << 10
+	// requestTimeout is how long a request to the store may make no progress.
+	requestTimeout = 30 * time.Second
 	// minBytesPerSecond extends the timeout of a large request, because a directory does not report its progress.
 	minBytesPerSecond = 256 << 10
 	// maxParallelRequests limits the small requests that one operation has in flight.
@@ -38,7 +37,7 @@ type bucket struct {
 // stalls. A limit on the total time would fail every one of several downloads that share a slow link.
 func withTimeout(ctx context.Context, bytes int64) (context.Context, context.CancelFunc) {
 	window := requestTimeout + time.Duration(bytes/minBytesPerSecond)*time.Second
-	return stall.WithPolicy(ctx, stall.Policy{Window: window, MinBytes: minProgressBytes})
+	return stall.WithTimeout(ctx, window, context.DeadlineExceeded)
 }
 
 func (b bucket) readAt(ctx context.Context, name string, p []byte, off int64) error {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"sync"
 	"time"
 )
 
@@ -112,30 +113,30 @@ func DialAny(ctx context.Context, ips []string, port string, dial DialFunc) (net
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	delay, firstFailed := context.WithTimeout(ctx, attemptDelay)
-	defer firstFailed()
-	others := make(chan net.Conn, 1)
-	go func() {
-		var c net.Conn
-		if <-delay.Done(); ctx.Err() == nil {
-			c, _ = DialAny(ctx, ips[1:], port, dial)
+	delay, endDelay := context.WithTimeout(ctx, attemptDelay)
+	defer endDelay()
+	var others sync.WaitGroup
+	var other net.Conn
+	others.Go(func() {
+		if <-delay.Done(); ctx.Err() != nil {
+			return
 		}
-		if c != nil {
+		if c, err := DialAny(ctx, ips[1:], port, dial); err == nil {
+			other = c
 			cancel()
 		}
-		others <- c
-	}()
+	})
 	c, err := dial(ctx, first)
-	if err != nil {
-		firstFailed()
-		if c = <-others; c == nil {
-			return nil, err
-		}
-		return c, nil
+	if err == nil {
+		cancel()
 	}
-	cancel()
-	if extra := <-others; extra != nil {
-		_ = extra.Close()
+	endDelay()
+	others.Wait()
+	switch {
+	case other == nil:
+		return c, err
+	case err == nil:
+		_ = c.Close() // both have connected at the same moment
 	}
-	return c, nil
+	return other, nil
 }

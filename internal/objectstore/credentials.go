@@ -23,6 +23,8 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"github.com/felixlog/felix/internal/await"
+	"github.com/felixlog/felix/internal/network"
+	"github.com/felixlog/felix/internal/stall"
 )
 
 const (
@@ -30,6 +32,8 @@ const (
 	fetchTimeout  = 10 * time.Second
 	fetchAttempts = 3
 	fetchPause    = 100 * time.Millisecond
+	// connectTimeout limits connecting to a service, after the lookup of its name.
+	connectTimeout = 30 * time.Second
 	// localTimeout limits a request to the instance metadata service. Outside AWS, its address often drops packets.
 	localTimeout = 2 * time.Second
 	// minRefreshInterval keeps a busy client from flooding a source that fails or returns expired credentials.
@@ -121,7 +125,7 @@ func (c *credentialCache) get(ctx context.Context) (credentials.Value, error) {
 
 // refresh has its own context, because several requests may wait for it, or none.
 func (c *credentialCache) refresh() {
-	ctx, cancel := context.WithTimeout(context.Background(), fetchTimeout)
+	ctx, cancel := stall.WithTimeout(context.Background(), fetchTimeout, context.DeadlineExceeded)
 	defer cancel()
 	value, err := c.fetch(ctx)
 	for attempt := 1; attempt < fetchAttempts && err != nil && !isTimeout(err); attempt++ {
@@ -383,8 +387,12 @@ func awsRegion(env map[string]string) string {
 // connections per host.
 func newAWSTransport(env map[string]string) (*http.Transport, error) {
 	transport, err := minio.DefaultTransport(true)
-	if err != nil || env["AWS_CA_BUNDLE"] == "" {
-		return transport, err
+	if err != nil {
+		return nil, err
+	}
+	transport.DialContext = network.HTTPDialer(connectTimeout)
+	if env["AWS_CA_BUNDLE"] == "" {
+		return transport, nil
 	}
 	bundle, err := os.ReadFile(env["AWS_CA_BUNDLE"])
 	if err != nil {

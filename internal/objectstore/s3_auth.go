@@ -78,15 +78,23 @@ func (a *s3Auth) RoundTrip(req *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-// send reports the bodies of the request and of its response to stall.Progress.
+// send makes the progress of the request's body and of its response extend a stall.WithTimeout of the request.
 func (a *s3Auth) send(req *http.Request) (*http.Response, error) {
+	var progress stall.Meter
+	stall.Watch(req.Context(), &progress)
+	watched := func(body io.ReadCloser) io.ReadCloser {
+		return struct {
+			io.Reader
+			io.Closer
+		}{&stall.MarkingReader{Reader: body, Mark: progress.Mark}, body}
+	}
 	if req.Body != nil && req.Body != http.NoBody {
 		req = req.Clone(req.Context()) // a RoundTripper must not modify its request
-		req.Body = stall.Body(req.Context(), req.Body)
+		req.Body = watched(req.Body)
 	}
 	resp, err := a.next.RoundTrip(req)
 	if err == nil {
-		resp.Body = stall.Body(req.Context(), resp.Body)
+		resp.Body = watched(resp.Body)
 	}
 	return resp, err
 }

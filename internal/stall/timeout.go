@@ -20,6 +20,9 @@ const (
 	pausedInterval = 50 * time.Millisecond
 )
 
+// ErrStalled is wrapped by the error of a transfer that has begun and then stopped.
+var ErrStalled = errors.New("the transfer has stalled")
+
 // Clock measures the time that a client spends on the lookup of host names, which its timeouts leave out. The zero
 // value is ready to use, and it is safe for concurrent use.
 type Clock struct {
