@@ -55,7 +55,7 @@ func (a *s3Auth) RetrieveWithCredContext(cc *credentials.CredContext) (credentia
 
 // RoundTrip implements http.RoundTripper.
 func (a *s3Auth) RoundTrip(req *http.Request) (*http.Response, error) {
-	resp, err := a.send(req)
+	resp, err := stall.RoundTrip(a.next, req)
 	if err != nil || resp.StatusCode != http.StatusBadRequest && resp.StatusCode != http.StatusForbidden {
 		return resp, err
 	}
@@ -76,27 +76,6 @@ func (a *s3Auth) RoundTrip(req *http.Request) (*http.Response, error) {
 		resp.Header.Set("X-Minio-Error-Desc", fmt.Sprintf("anonymous access was denied, and %v", cause))
 	}
 	return resp, nil
-}
-
-// send makes the progress of the request's body and of its response extend a stall.WithTimeout of the request.
-func (a *s3Auth) send(req *http.Request) (*http.Response, error) {
-	var progress stall.Meter
-	stall.Watch(req.Context(), &progress)
-	watched := func(body io.ReadCloser) io.ReadCloser {
-		return struct {
-			io.Reader
-			io.Closer
-		}{&stall.MarkingReader{Reader: body, Mark: progress.Mark}, body}
-	}
-	if req.Body != nil && req.Body != http.NoBody {
-		req = req.Clone(req.Context()) // a RoundTripper must not modify its request
-		req.Body = watched(req.Body)
-	}
-	resp, err := a.next.RoundTrip(req)
-	if err == nil {
-		resp.Body = watched(resp.Body)
-	}
-	return resp, err
 }
 
 // isTokenRejected reports whether an S3 error code means that the request needs a new session token.

@@ -110,6 +110,7 @@ type MarkingReader struct {
 // Reset discards the bytes since the last Mark, so that small messages do not add up to progress.
 func (r *MarkingReader) Reset() { r.bytes = 0 }
 
+// Read implements io.Reader.
 func (r *MarkingReader) Read(p []byte) (int, error) {
 	n, err := r.Reader.Read(p)
 	if r.bytes += n; r.bytes >= MarkBytes {

@@ -5,7 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
-	"net"
+	"io"
 	"net/http"
 	"net/url"
 	"strings"
@@ -17,7 +17,7 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/network"
-	"github.com/felixlog/felix/internal/pace"
+	"github.com/felixlog/felix/internal/stall"
 )
 
 // ErrNoRegistry means that no schema registry is known to belong to the command's cluster.
@@ -105,19 +105,13 @@ func (a *App) NewRegistry(list string, conf *tls.Config, authenticate func(*http
 	for _, u := range urls {
 		addresses = append(addresses, u.String())
 	}
-	clock, connectTimeout := new(pace.Clock), a.AttemptTimeout(len(urls))
-	dial := func(ctx context.Context, protocol, addr string) (net.Conn, error) {
-		conn, err := clock.Dial(ctx, network.DialerOr(ctx, &net.Dialer{}), protocol, addr, connectTimeout)
-		if err != nil {
-			return nil, err
-		}
-		return clock.Watch(conn), nil
-	}
+	timeout := a.AttemptTimeout(len(urls))
 	r := &Registry{transport: &http.Transport{
-		Proxy: http.ProxyFromEnvironment, DialContext: dial, TLSClientConfig: conf, TLSHandshakeTimeout: connectTimeout,
+		Proxy: http.ProxyFromEnvironment, DialContext: network.HTTPDialer(timeout),
+		TLSClientConfig: conf, TLSHandshakeTimeout: timeout,
 	}}
 	r.http = &http.Client{
-		Transport: pace.Transport{Next: busyRetrier{r.transport}, Clock: clock, Timeout: a.Timeout},
+		Transport: stallLimiter{busyRetrier{r.transport}, a.Timeout},
 		// Do not follow redirects, which could leak the credential to another server.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
@@ -158,6 +152,35 @@ func RedactURLs(list string) string {
 	return strings.Join(out, ",")
 }
 
+// stallLimiter fails a request whose response does not begin, or makes no progress, within timeout.
+type stallLimiter struct {
+	next    http.RoundTripper
+	timeout time.Duration
+}
+
+// RoundTrip implements http.RoundTripper.
+func (l stallLimiter) RoundTrip(req *http.Request) (*http.Response, error) {
+	ctx, cancel := stall.WithTimeout(req.Context(), l.timeout, context.DeadlineExceeded)
+	resp, err := stall.RoundTrip(l.next, req.WithContext(ctx))
+	if err != nil {
+		cancel()
+		return nil, err
+	}
+	resp.Body = limitedBody{resp.Body, cancel}
+	return resp, nil
+}
+
+// limitedBody releases the timeout of its request when it is closed.
+type limitedBody struct {
+	io.ReadCloser
+	cancel context.CancelFunc
+}
+
+func (b limitedBody) Close() error {
+	defer b.cancel()
+	return b.ReadCloser.Close()
+}
+
 // busyRetrier repeats a request that gets the status 429, with exponential backoff.
 type busyRetrier struct{ next http.RoundTripper }
 
@@ -171,7 +194,7 @@ func (b busyRetrier) RoundTrip(req *http.Request) (*http.Response, error) {
 		_ = resp.Body.Close()
 		select {
 		case <-req.Context().Done():
-			return nil, req.Context().Err()
+			return nil, context.Cause(req.Context())
 		case <-time.After(delay):
 		}
 		if req, err = cloneForRetry(req); err != nil {
@@ -222,6 +245,10 @@ func RegistryError(err error) error {
 	if e, ok := errors.AsType[*url.Error](err); ok && !errors.Is(err, context.Canceled) {
 		// Drop the cause, because ExplainError would attribute a timeout to the brokers.
 		return UnreachableErrorf("cannot reach the schema registry: %s", e.Error())
+	}
+	if errors.Is(err, stall.ErrStalled) {
+		return UnreachableErrorf("the response of the schema registry has stalled: check the network, or try a longer " +
+			"--timeout")
 	}
 	e, ok := errors.AsType[*sr.ResponseError](err)
 	switch {
