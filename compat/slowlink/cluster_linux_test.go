@@ -21,6 +21,9 @@ import (
 // second, so the default would cause elections at random.
 var patientCluster = harness.ClusterOptions{FelixEnv: []string{"FELIX_LEADER_SUSPECT_AFTER_MS=3000"}}
 
+// largeRecordBytes nearly fills a batch of the default maximum size.
+const largeRecordBytes = 990_000
+
 // nodes is a Felix cluster with a Kafka client that is not behind the slow link.
 type nodes struct {
 	*harness.Cluster
@@ -56,7 +59,7 @@ func (n *nodes) peerAddrs() (addrs []string) {
 	return addrs
 }
 
-// write stores count records of nearly the largest default size in each of the first partitions of a topic.
+// write stores count large records in each of the first partitions of a topic.
 func (n *nodes) write(topic string, partitions int32, count int) {
 	n.t.Helper()
 	producer := n.dial()
@@ -64,7 +67,7 @@ func (n *nodes) write(topic string, partitions int32, count int) {
 	var records []*kgo.Record
 	for p := range partitions {
 		for range count {
-			records = append(records, &kgo.Record{Topic: topic, Partition: p, Value: incompressible(990_000)})
+			records = append(records, &kgo.Record{Topic: topic, Partition: p, Value: incompressible(largeRecordBytes)})
 		}
 	}
 	must(n.t, producer.ProduceSync(n.t.Context(), records...).FirstErr())
@@ -120,7 +123,16 @@ func TestFollowerCatchesUp(t *testing.T) {
 		n.awaitInSync("t", 2)
 		limit(t, n.peerAddrs()...)
 		must(t, n.Nodes[2].Restart(t.Context()))
-		n.awaitInSync("t", 3)
+		// A follower can count as in sync before it has the records, so measure its log.
+		testutil.Within(t, 2*time.Minute, func() error {
+			dirs, err := n.admin.DescribeAllLogDirs(t.Context(), kadm.TopicsSet{"t": {0: {}}})
+			for broker, dir := range dirs {
+				if dir.Size() < 4*largeRecordBytes {
+					return fmt.Errorf("broker %d has only %d bytes", broker, dir.Size())
+				}
+			}
+			return err
+		})
 	})
 }
 

@@ -13,8 +13,12 @@ import (
 	"github.com/felixlog/felix/internal/network"
 )
 
-// minRecheck keeps a timeout that is nearly due from spinning while its clock is stopped.
-const minRecheck = 10 * time.Millisecond
+const (
+	// minRecheck keeps a timeout that is nearly due from spinning while its clock is stopped.
+	minRecheck = 10 * time.Millisecond
+	// maxFailedAddrs limits Clock.failed, because the server chooses the addresses.
+	maxFailedAddrs = 1024
+)
 
 // Clock measures the time that a client spends without progress. The zero value is ready for use. It is safe for
 // concurrent use.
@@ -24,6 +28,9 @@ type Clock struct {
 	pausedUntil time.Time     // the end of the latest one, so that concurrent pauses count once
 	lookups     []time.Time   // when each pending lookup started, oldest first
 	lookupErr   error         // of the latest dial
+	// failed holds the addresses whose latest dial has failed. Their lookups do not stop the clock, or a client that
+	// keeps dialing a dead server would take many times its timeout to notice.
+	failed map[string]bool
 }
 
 // Paused returns the total time for which the clock has been stopped. It includes a pending lookup, but not a failed
@@ -49,29 +56,37 @@ func (c *Clock) pause(d time.Duration) {
 	c.pausedUntil = now
 }
 
-// Dial is like [network.Dial], and stops the clock during the lookup. Pass the result to [Clock.Watch].
+// Dial is like [network.Dial], and stops the clock during the lookup, unless the previous dial of addr has failed. Pass
+// the result to [Clock.Watch].
 func (c *Clock) Dial(
 	ctx context.Context, dialer network.Dialer, protocol, addr string, connectTimeout time.Duration,
 ) (net.Conn, error) {
 	if replaced, ok := dialer.(network.Network); ok {
 		ctx = network.With(ctx, replaced) // network.Dial cannot see it through the wrapper
 	}
-	started := c.startLookup()
+	endLookup := c.startLookup(addr)
 	var lookup sync.Once
 	conn, err := network.Dial(ctx, dialerFunc(func(ctx context.Context, protocol, addr string) (net.Conn, error) {
-		lookup.Do(func() { c.endLookup(started, nil) })
+		lookup.Do(func() { endLookup(nil) })
 		return dialer.DialContext(ctx, protocol, addr)
 	}), protocol, addr, connectTimeout)
-	lookup.Do(func() { c.endLookup(started, err) })
+	lookup.Do(func() { endLookup(err) })
 	if ctx.Err() == nil {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.lookupErr = nil
-		if lookupErr, ok := errors.AsType[*net.DNSError](err); ok {
-			c.lookupErr = lookupErr
-		}
+		c.recordDialLocked(addr, err)
 	}
 	return conn, err
+}
+
+func (c *Clock) recordDialLocked(addr string, err error) {
+	if c.failed == nil || len(c.failed) >= maxFailedAddrs {
+		c.failed = map[string]bool{}
+	}
+	c.failed[addr], c.lookupErr = err != nil, nil
+	if lookupErr, ok := errors.AsType[*net.DNSError](err); ok {
+		c.lookupErr = lookupErr
+	}
 }
 
 type dialerFunc func(ctx context.Context, protocol, addr string) (net.Conn, error)
@@ -80,12 +95,15 @@ func (f dialerFunc) DialContext(ctx context.Context, protocol, addr string) (net
 	return f(ctx, protocol, addr)
 }
 
-func (c *Clock) startLookup() time.Time {
+func (c *Clock) startLookup(addr string) (end func(error)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	now := time.Now()
-	c.lookups = append(c.lookups, now)
-	return now
+	if c.failed[addr] {
+		return func(error) {}
+	}
+	started := time.Now()
+	c.lookups = append(c.lookups, started)
+	return func(err error) { c.endLookup(started, err) }
 }
 
 func (c *Clock) endLookup(started time.Time, err error) {

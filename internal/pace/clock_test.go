@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/network"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
@@ -114,12 +115,32 @@ func TestLookupStopsClockUnlessItFails(t *testing.T) {
 	})
 }
 
+func TestSlowLookupsDoNotHideADeadServer(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		const lookup = 5 * time.Second
+		memnet.Of(t).SetResolver(func(ctx context.Context, _ string) ([]string, error) {
+			return []string{"127.0.0.1"}, await.Sleep(ctx, lookup)
+		})
+		var clock Clock
+		start := time.Now()
+		ctx, cancel := clock.WithTimeout(t.Context(), timeout)
+		defer cancel()
+		for await.Sleep(ctx, 100*time.Millisecond) == nil {
+			if _, err := clock.Dial(ctx, memnet.Of(t), "tcp", "broker:9092", time.Second); err == nil {
+				t.Fatal("connected to a closed port")
+			}
+		}
+		testutil.ExpectElapsed(t, start, lookup+timeout)
+	})
+}
+
 func TestDeadlineOfParentIsObeyed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		parent, cancelParent := context.WithTimeout(t.Context(), time.Second)
 		defer cancelParent()
 		var clock Clock
-		start := clock.startLookup()
+		start := time.Now()
+		clock.startLookup("broker:9092")
 		ctx, cancel := clock.WithTimeout(parent, timeout)
 		defer cancel()
 		<-ctx.Done()

@@ -3,6 +3,7 @@ package archive
 import (
 	"cmp"
 	"context"
+	"errors"
 
 	"golang.org/x/sync/semaphore"
 
@@ -120,8 +121,12 @@ func callLeader[Req, Resp any](
 	}
 	resp, err = leader.Call(ctx, leader.Client{RPC: s.RPC, Image: c.Image}, m, id.ShardID, req)
 	if err != nil && errcode.Of(err) != errcode.InvalidRequest {
+		cause := errcode.ClientMessage(err)
+		if errors.Is(err, rpc.ErrNotSent) || errors.Is(err, rpc.ErrNoResponse) {
+			cause = "it did not respond in time; check that node and the network between the nodes"
+		}
 		err = errcode.Newf(errcode.LeadershipLost, "cannot read shard %d of %s/%s from its leader: %s",
-			id.Partition, t.Tenant, t.FullName(), errcode.ClientMessage(err))
+			id.Partition, t.Tenant, t.FullName(), cause)
 	}
 	return resp, false, err
 }

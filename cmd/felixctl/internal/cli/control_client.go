@@ -290,8 +290,8 @@ func (c *ControlClient) transportError(ctx context.Context, err error) error {
 	var plain tls.RecordHeaderError
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
-		return UnreachableErrorf("no response from the control API at %s within %s: it may be overloaded; "+
-			"try a longer --timeout", c.base, c.App.Timeout)
+		return UnreachableErrorf("no response from the control API at %s within %s: the server or the network has "+
+			"stalled; check both, or try a longer --timeout", c.base, c.App.Timeout)
 	case errors.Is(err, io.ErrUnexpectedEOF):
 		return UnreachableErrorf("the connection to the control API at %s ended during a response: try again", c.base)
 	case IsUnknownAuthority(err):

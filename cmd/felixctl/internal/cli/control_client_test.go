@@ -41,7 +41,7 @@ func TestHTTPRequestsFailOnlyWithoutProgress(t *testing.T) {
 	}{
 		"slow":          {lookup: 20 * time.Second, pieceBytes: piece},
 		"stalled":       {pieceBytes: piece, stalls: true, want: "has stalled"},
-		"trickle":       {pieceBytes: 1, want: "within 10s"},
+		"trickle":       {pieceBytes: 1, want: "has stalled"},
 		"failed lookup": {lookup: time.Hour, want: "lookup localhost"},
 	} {
 		for client, request := range clients {
@@ -69,6 +69,9 @@ func TestHTTPRequestsFailOnlyWithoutProgress(t *testing.T) {
 				a := &App{Settings: Settings{ControlURL: "http://localhost:8443", Timeout: 10 * time.Second}}
 				ctx := memnet.Context(t)
 				err = a.ExplainError(ctx, request(ctx, a))
+				if err != nil && strings.Contains(err.Error(), "the server at") {
+					t.Errorf("%q names the brokers, which were not used", err)
+				}
 				if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
 					t.Errorf("got %v, want %q", err, c.want)
 				}

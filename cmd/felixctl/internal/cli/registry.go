@@ -246,7 +246,7 @@ func RegistryError(err error) error {
 		// Drop the cause, because ExplainError would attribute a timeout to the brokers.
 		return UnreachableErrorf("cannot reach the schema registry: %s", e.Error())
 	}
-	if errors.Is(err, stall.ErrStalled) {
+	if errors.Is(err, context.DeadlineExceeded) { // while it read the body
 		return UnreachableErrorf("the response of the schema registry has stalled: check the network, or try a longer " +
 			"--timeout")
 	}

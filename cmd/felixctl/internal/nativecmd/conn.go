@@ -183,8 +183,8 @@ func (n *Conn) wrapError(ctx context.Context, op string, err error, forbiddenHin
 		return cli.RejectedErrorf("%s: %w: the limits are 16 MiB per frame, including key and topic name, "+
 			"and 65535 bytes per key", op, err)
 	case errors.Is(err, context.DeadlineExceeded):
-		return cli.UnreachableErrorf("%s: no response from the server at %s within %s: it may be overloaded; "+
-			"try a longer --timeout",
+		return cli.UnreachableErrorf("%s: no response from the server at %s within %s: the server or the network has "+
+			"stalled; check both, or try a longer --timeout",
 			op, n.app.Brokers, n.app.Timeout)
 	default:
 		return fmt.Errorf("%s: %w", op, err)
