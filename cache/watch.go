@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -19,6 +20,8 @@ type WatchRequest struct {
 	Prefix   bool       // Key is a prefix
 	From     ids.Offset // first change to deliver, or NoOffset for new changes only
 	Retained bool       // start with the current values; requires From to be NoOffset
+	// ProgressInterval, if not 0, is how often an idle watch advances its position past the changes to other keys.
+	ProgressInterval time.Duration
 }
 
 // Event is a change to a key, or its current value.
@@ -52,6 +55,7 @@ type Watch struct {
 	snapshot []ids.Offset // unread current values, ascending
 	charged  int64        // memory of snapshot
 	wake     chan struct{}
+	progress <-chan time.Time // ticks of WatchRequest.ProgressInterval, or nil
 
 	encodings    *encodings
 	largestValue *atomic.Int64 // of the machine
@@ -84,6 +88,7 @@ func (t Table) Watch(ctx context.Context, r WatchRequest) (*Watch, error) {
 		return nil, err
 	}
 	slices.Sort(w.snapshot)
+	w.progress = time.Tick(r.ProgressInterval)
 	return w, nil
 }
 
@@ -183,11 +188,34 @@ func (w *Watch) notify(offset ids.Offset) {
 func (w *Watch) fail(err error, applied ids.Offset) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.next == w.end {
-		w.next, w.end = applied, applied
-	}
+	w.skipToLocked(applied)
 	w.err = err
 	w.signal()
+}
+
+// skipToLocked moves a watch without unread events to applied, and reports whether that has advanced it. The caller
+// runs in the machine, so notify has been called for every matching change below applied.
+func (w *Watch) skipToLocked(applied ids.Offset) bool {
+	if w.next != w.end || applied <= w.next {
+		return false
+	}
+	w.next, w.end = applied, applied
+	return true
+}
+
+// skipOtherKeys advances the position of an idle watch to the end of the log, and reports whether it has changed.
+func (w *Watch) skipOtherKeys() (advanced bool) {
+	// Do fails only if the term has ended, which fails the watch.
+	_ = w.table.runtime.Do(func(m *machine, tx *projection.Tx) error {
+		// The machine of a later term has not notified this watch.
+		if _, registered := m.watches[w.bucket()][w]; registered {
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			advanced = w.skipToLocked(tx.Applied())
+		}
+		return nil
+	})
+	return advanced
 }
 
 func (w *Watch) signal() {
@@ -203,7 +231,8 @@ func (w *Watch) unread() (next, end ids.Offset, err error) {
 	return w.next, w.end, w.err
 }
 
-// Wait blocks until Read can make progress, and returns an estimate of the most bytes that it will load.
+// Wait blocks until Read can make progress, and returns an estimate of the most bytes that it will load. It returns 0
+// if there is nothing to read, but Position has advanced; see WatchRequest.ProgressInterval.
 func (w *Watch) Wait(ctx context.Context) (int64, error) {
 	for ctx.Err() == nil {
 		if next, end, err := w.unread(); err != nil || next < end || len(w.snapshot) > 0 {
@@ -211,6 +240,10 @@ func (w *Watch) Wait(ctx context.Context) (int64, error) {
 		}
 		select {
 		case <-w.wake:
+		case <-w.progress:
+			if w.skipOtherKeys() {
+				return 0, nil
+			}
 		case <-ctx.Done():
 		}
 	}

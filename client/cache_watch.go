@@ -29,6 +29,8 @@ type WatchOptions struct {
 	// watch reports CacheReset and its current values. A position that is damaged or belongs to another watch causes
 	// ErrInvalidPosition.
 	Position Position
+	// Progress enables CacheProgress events. Set it if the program stores its position.
+	Progress bool
 }
 
 // CacheEventKind is the type of a CacheEvent.
@@ -45,6 +47,10 @@ const (
 	// the server has lost some, or the cache was recreated. Discard the keys received from Shard; its current
 	// values follow.
 	CacheReset CacheEventKind = "reset"
+	// CacheProgress means that the position has passed changes to other keys; see WatchOptions.Progress. It comes at
+	// most every five seconds for each shard. A program that stores this position avoids a CacheReset at its next start,
+	// if those changes have been compacted by then.
+	CacheProgress CacheEventKind = "progress"
 )
 
 // CacheEvent is one notification from a watch.
@@ -152,7 +158,8 @@ func (c *Cache) Watch(ctx context.Context, key string, opts WatchOptions) iter.S
 				if e.Kind == CacheReady {
 					starting--
 				}
-				isInternal := e.Kind == "" || e.Kind == CacheReady && starting > 0
+				isInternal := e.Kind == "" || e.Kind == CacheReady && starting > 0 ||
+					e.Kind == CacheProgress && !opts.Progress
 				e.progress = progress
 				ok = isInternal || yield(e, nil)
 			}
@@ -338,6 +345,11 @@ func (w *shardWatch) receive(ctx context.Context, in *requestStream, started *wi
 		if moved, ok := m.(*wire.ShardMoved); ok && moved.ResumeFrom.Set && !w.request.Retained {
 			// The last event may be old enough for the records after it to have been compacted.
 			w.request.FromOffset.Value = max(w.request.FromOffset.Value, moved.ResumeFrom.Value)
+		}
+		if progress, ok := m.(*wire.CacheWatchProgress); ok && !w.request.Retained {
+			w.request.FromOffset.Value = max(w.request.FromOffset.Value, progress.ResumeFrom)
+			w.emit(ctx, CacheEvent{Kind: CacheProgress})
+			continue
 		}
 		change, ok := m.(*wire.CacheEvent)
 		if !ok {

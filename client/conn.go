@@ -23,7 +23,7 @@ const (
 		wire.FeatureShardOwners | wire.FeatureSubscriptionLagged | wire.FeatureRecordTimestamps |
 		wire.FeaturePublishConditional | wire.FeatureStreamRead | wire.FeatureSubscribeQueue | wire.FeatureInspect |
 		wire.FeatureExplicitShard | wire.FeatureGroupSkipped | wire.FeatureRecords | wire.FeatureCacheFrames |
-		wire.FeatureGroupAckAttempts | wire.FeatureGroupWait | wire.FeatureGroupOrder
+		wire.FeatureGroupAckAttempts | wire.FeatureGroupWait | wire.FeatureGroupOrder | wire.FeatureProgress
 )
 
 // noError is the QUIC error code for canceling streams and closing connections. The server ignores it.

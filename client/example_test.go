@@ -137,7 +137,7 @@ func ExampleGuarantee() {
 }
 
 // A subscription survives lost connections, server restarts and a slow handler. Store its position to continue after
-// your own program restarts.
+// your own program restarts. The example of Subscription.Position also stores it while no events arrive.
 func ExampleClient_Subscribe() {
 	ctx := context.Background()
 	c, _, err := client.Open(ctx, client.OpenOptions{})
@@ -146,10 +146,27 @@ func ExampleClient_Subscribe() {
 	}
 	defer c.Close()
 
-	saved, err := os.ReadFile("orders.position") // better: in the same transaction as the events' effects
-	if err != nil && !errors.Is(err, os.ErrNotExist) {
+	const path = "orders.position" // better: in the same transaction as the events' effects
+	saved, err := os.ReadFile(path)
+	if err == nil && len(saved) == 0 {
+		err = errors.New(path + " is empty: delete it to read the topic from its start")
+	}
+	if err != nil && !errors.Is(err, os.ErrNotExist) { // only a missing file means a first start
 		log.Fatal(err)
 	}
+	// Replace the file in one step. os.WriteFile would empty it first, and the program could stop in between.
+	save := func(p client.Position) error {
+		f, err := os.Create(path + ".tmp")
+		if err != nil {
+			return err
+		}
+		_, err = f.WriteString(string(p))
+		if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
+			return err
+		}
+		return os.Rename(f.Name(), path)
+	}
+
 	sub, err := c.Subscribe(ctx, client.Stream{Name: "orders"},
 		client.SubscribeOptions{Start: client.Earliest(), Position: client.Position(saved)})
 	if err != nil {
@@ -161,13 +178,47 @@ func ExampleClient_Subscribe() {
 			log.Fatal(err)
 		}
 		fmt.Printf("%s has %s\n", event.Key, event.Value)
-		if err := os.WriteFile("orders.position", []byte(sub.Position()), 0o600); err != nil {
+		if err := save(sub.Position()); err != nil {
 			log.Fatal(err)
 		}
 		if string(event.Value) == "paid" {
 			break
 		}
 	}
+}
+
+// The position also advances past transaction markers and other offsets without an event. A program that runs for long
+// therefore stores it after each event, when it is idle, and at its end.
+func ExampleSubscription_Position() {
+	ctx, stop := context.WithCancel(context.Background()) // a real program uses signal.NotifyContext
+	defer stop()
+	c, _, err := client.Open(ctx, client.OpenOptions{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+
+	var position client.Position // from the database
+	sub, err := c.Subscribe(ctx, client.Stream{Name: "orders"},
+		client.SubscribeOptions{Start: client.Earliest(), Position: position})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer sub.Close()
+	for ctx.Err() == nil {
+		wait, cancel := context.WithTimeout(ctx, time.Minute)
+		event, err := sub.Next(wait)
+		idle := err != nil && errors.Is(err, context.Cause(wait)) // the minute has passed, or the program is stopping
+		cancel()
+		if err == nil {
+			fmt.Printf("shipping for %s\n", event.Key)
+			stop()
+		} else if !idle {
+			log.Fatal(err)
+		}
+		position = sub.Position() // into the database
+	}
+	fmt.Println("stopped at", position)
 }
 
 // A subscriber that accepts lost and skipped records must say so for each kind.
@@ -294,7 +345,7 @@ func ExampleCache_Watch() {
 
 	var position client.Position
 	entries := map[string]client.CacheEvent{}
-	options := client.WatchOptions{Prefix: true, Current: true, Position: position}
+	options := client.WatchOptions{Prefix: true, Current: true, Position: position, Progress: true}
 	for e, err := range c.Cache("settings").Watch(ctx, "shop/", options) {
 		if err != nil {
 			log.Fatal(err)
@@ -307,6 +358,7 @@ func ExampleCache_Watch() {
 		case client.CacheReset:
 			maps.DeleteFunc(entries, func(_ string, old client.CacheEvent) bool { return old.Shard == e.Shard })
 		case client.CacheReady: // the entries are current
+		case client.CacheProgress: // only the position has changed
 		}
 		position = e.Position()
 		if e.Kind == client.CacheReady {

@@ -33,6 +33,8 @@ type shardPosition struct {
 	// Next is the offset to resume from. It is NoOffset if a watch needs the current values first.
 	Next    int64  `json:"next"`
 	History string `json:"history,omitempty"`
+	// Passed counts the offsets directly before Next that are known to hold no event.
+	Passed int64 `json:"passed,omitempty"`
 	// ID distinguishes topics or caches that were created under the same name. It is empty if the server sent none.
 	ID string `json:"id,omitempty"`
 }
@@ -64,7 +66,7 @@ func (p Position) decode(scope string) (map[uint32]shardPosition, error) {
 		return nil, fmt.Errorf("%w: it belongs to %.300s, not to %s", ErrInvalidPosition, saved.Scope, scope)
 	}
 	for _, shard := range saved.Shards {
-		if shard.Next < NoOffset {
+		if shard.Next < NoOffset || shard.Passed < 0 || shard.Passed > max(shard.Next, 0) {
 			return nil, damaged
 		}
 	}

@@ -33,22 +33,34 @@ type shardReader struct {
 
 	streamID       string // from the saved position or the first subscribe response; empty if the server sent none
 	next           int64  // next expected offset; NoOffset if unknown or the stream is ephemeral
+	eventsEnd      int64  // offset after the last event; the offsets from there to next hold none
+	gap            gap    // follows the events of the next frame
 	justSubscribed bool   // no batch has arrived since subscribing, so an offset gap is not a loss
 	leaderHint     string // leader address from a shard_moved message
 	buf            []byte // read buffer; holds the last frame
 
-	history   string          // token that identifies the records before next; empty if the server sent none
-	truncated *TruncatedError // not reported to the subscriber yet
+	history    string          // token that identifies the records before next; empty if the server sent none
+	truncated  *TruncatedError // not reported to the subscriber yet
+	lostEvents bool            // the truncation has removed events, and not only offsets that held none
 
 	deliveredHistory atomic.Pointer[string] // token that identifies the records before delivered
 
-	delivered  atomic.Int64 // offset after the last event returned to the subscriber
+	// delivered and deliveredEventsEnd are next and eventsEnd, as far as the subscriber has read.
+	delivered, deliveredEventsEnd atomic.Int64
+
 	subscribed atomic.Pointer[subscribeResult]
 	free       chan *delivery // for reuse
 }
 
+// gap is a range of offsets that hold no event.
+type gap struct{ from, end int64 }
+
 func newShardReader(s *Subscription, shard uint32, start Start) *shardReader {
-	r := &shardReader{s: s, shard: shard, start: start, streamID: s.savedID, next: NoOffset}
+	r := &shardReader{s: s, shard: shard, start: start, streamID: s.savedID, next: NoOffset, eventsEnd: NoOffset}
+	if saved, ok := s.saved[shard]; ok {
+		r.eventsEnd = saved.Next - saved.Passed
+	}
+	r.deliveredEventsEnd.Store(r.eventsEnd)
 	r.free = make(chan *delivery, 2)
 	r.delivered.Store(NoOffset)
 	r.setHistory(s.opts.Histories[shard])
@@ -63,7 +75,7 @@ func (r *shardReader) setHistory(token string) {
 	}
 }
 
-// recycle returns a consumed delivery to the reader. It runs on the subscriber's goroutine.
+// recycle returns a consumed delivery to the reader. It is safe for concurrent use.
 func (r *shardReader) recycle(d *delivery) {
 	if !r.s.opts.ReuseBuffers {
 		d.buf = nil
@@ -170,10 +182,17 @@ func (r *shardReader) handleStreamEnd(err error) error {
 
 // reportTruncation delivers a pending TruncatedError. It returns false if the subscription is closed.
 func (r *shardReader) reportTruncation() bool {
-	if r.truncated != nil && !r.deliver(&delivery{r: r, err: r.truncated}) {
-		return false
+	if r.truncated != nil {
+		// Without lost events, the program has nothing to undo, and only its position moves back.
+		d := &delivery{r: r, next: r.truncated.ResumeFrom}
+		if r.lostEvents {
+			d.err = r.truncated
+		}
+		if !r.deliver(d) {
+			return false
+		}
 	}
-	r.truncated = nil
+	r.truncated, r.lostEvents = nil, false
 	r.setHistory(r.history)
 	return true
 }
@@ -361,6 +380,9 @@ func (r *shardReader) handleRejection(request *wire.Subscribe, resp wire.Message
 		r.delivered.CompareAndSwap(NoOffset, r.truncated.Position) // the first subscribe, with a saved position
 	}
 	r.next, r.truncated.ResumeFrom = int64(m.Available), int64(m.Available)
+	if r.eventsEnd == NoOffset || r.next < r.eventsEnd {
+		r.eventsEnd, r.lostEvents = r.next, true
+	}
 	return errRewound
 }
 
@@ -378,6 +400,10 @@ func (r *shardReader) handleSubscribed(ok *wire.Subscribed) {
 		a.durable, a.start, a.live = true, clampInt64(ok.StartOffset.Value), optionalOffset(ok.LiveOffset)
 		if r.next == NoOffset {
 			r.next = a.start
+			if r.eventsEnd == NoOffset {
+				r.eventsEnd = a.start
+			}
+			r.deliveredEventsEnd.Store(r.eventsEnd)
 			r.delivered.Store(a.start)
 		}
 		if first := r.subscribed.Load(); first != nil {
@@ -385,7 +411,7 @@ func (r *shardReader) handleSubscribed(ok *wire.Subscribed) {
 		}
 	}
 	r.setHistory(ok.History)
-	r.justSubscribed = true
+	r.justSubscribed, r.gap = true, gap{}
 	r.subscribed.Store(a)
 }
 
@@ -499,15 +525,23 @@ func (r *shardReader) handleEvents(flags wire.Flags, payload []byte) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrProtocol, err)
 	}
-	if err := r.checkContinuity(&b); err != nil {
+	before := r.next
+	if isGap := b.Count() == 0 && b.SkippedBefore > 0 && r.next != NoOffset; isGap {
+		r.gap = gap{from: clampInt64(b.BaseOffset - b.SkippedBefore), end: clampInt64(b.BaseOffset)}
+	} else if err := r.checkContinuity(&b); err != nil {
+		return err
+	} else if err := r.decode(&b, d); err != nil {
 		return err
 	}
-	if err := r.decode(&b, d); err != nil {
-		return err
+	// A gap that starts later waits for the events before it, so the position never passes one of them.
+	if r.gap.from <= r.next {
+		r.next = max(r.next, r.gap.end)
 	}
-	if len(d.events) == 0 {
+	if len(d.events) == 0 && r.next == before {
+		r.recycle(d)
 		return nil
 	}
+	d.next = r.next
 	if !r.deliver(d) {
 		return ErrClosed
 	}
@@ -558,8 +592,8 @@ func (r *shardReader) decode(b *wire.EventBatch, d *delivery) error {
 		}
 		if durable {
 			e.Offset = int64(ev.Offset)
-			e.SkippedBefore = e.Offset - r.next
-			r.next = e.Offset + 1
+			e.SkippedBefore = e.Offset - r.eventsEnd
+			r.next, r.eventsEnd = e.Offset+1, e.Offset+1
 		}
 		if payloads.tooLarge(ev.Payload) {
 			d.tooLarge = append(d.tooLarge, len(d.events)-1)

@@ -92,16 +92,16 @@ func (o *SubscribeOptions) validate() error {
 	return nil
 }
 
-// applyPosition replaces Offsets and Histories with maps that include Position, and returns the ID of its stream.
-func (o *SubscribeOptions) applyPosition(scope string) (streamID string, err error) {
-	saved, err := o.Position.decode(scope)
-	if saved == nil {
-		return "", err
+// applyPosition replaces Offsets and Histories with maps that include Position, and returns the ID of its stream
+// and the shards that Offsets does not override.
+func (o *SubscribeOptions) applyPosition(scope string) (streamID string, saved map[uint32]shardPosition, err error) {
+	if saved, err = o.Position.decode(scope); saved == nil {
+		return "", nil, err
 	}
 	offsets, histories := map[uint32]int64{}, map[uint32]string{}
 	for shard, p := range saved {
 		if p.Next == NoOffset {
-			return "", ErrInvalidPosition // only a watch has such a position
+			return "", nil, ErrInvalidPosition // only a watch has such a position
 		}
 		streamID = cmp.Or(streamID, p.ID)
 		if _, overridden := o.Offsets[shard]; !overridden {
@@ -110,10 +110,11 @@ func (o *SubscribeOptions) applyPosition(scope string) (streamID string, err err
 	}
 	for shard, offset := range o.Offsets {
 		offsets[shard], histories[shard] = offset, o.Histories[shard]
+		delete(saved, shard)
 	}
 	// Any other start would skip the records of a shard that was added while the program was stopped.
 	o.Offsets, o.Histories, o.Start = offsets, histories, Earliest()
-	return streamID, nil
+	return streamID, saved, nil
 }
 
 // streamScope returns the scope of a position in s.
@@ -126,8 +127,8 @@ type Event struct {
 	Shard uint32
 	// Offset is the record's offset in its shard, NoOffset on an ephemeral stream.
 	Offset int64
-	// SkippedBefore counts the offsets immediately before this one that hold no event, because of leader change
-	// markers or compaction. The previous event has offset Offset - 1 - SkippedBefore.
+	// SkippedBefore counts the offsets immediately before this one that hold no event, because of transaction
+	// markers, aborted records, leader changes or compaction. The previous event has offset Offset - 1 - SkippedBefore.
 	SkippedBefore int64
 	// Time is when the leader wrote the record. It is set only for durable streams with SubscribeOptions.Timestamps.
 	Time time.Time
@@ -144,6 +145,7 @@ type Subscription struct {
 	stream  Stream
 	opts    SubscribeOptions
 	savedID string                         // of the stream that opts.Position belongs to, or ""
+	saved   map[uint32]shardPosition       // the shards that start at opts.Position
 	readers atomic.Pointer[[]*shardReader] // copy-on-write; only followAddedShards replaces it
 
 	ctx    context.Context //nolint:containedctx // lifetime of the shard readers
@@ -158,12 +160,13 @@ type Subscription struct {
 	err     error // terminal error
 }
 
-// delivery is a batch of events or an error, passed from a shardReader to the subscriber.
+// delivery is a batch of events, a new position or an error, passed from a shardReader to the subscriber.
 type delivery struct {
 	r        *shardReader
 	events   []Event
 	tooLarge []int  // indexes of the events that are still to be reported as a RecordTooLargeError
 	buf      []byte // backs the event values
+	next     int64  // the shard's position after the events, or after a TruncatedError
 	err      error
 	final    bool // err is terminal; io.EOF ends only this shard
 }
@@ -176,7 +179,8 @@ type ShardState struct {
 	// Start is the offset at which the subscription started. Live is the shard's end offset at the latest subscribe
 	// or resubscribe; earlier records are replayed history.
 	Start, Live int64
-	// Next is the offset to resume from: one past the last event returned, or Start if there was none.
+	// Next is the offset to resume from: after the last event returned, or Start if there was none, and after the
+	// following offsets that are known to hold no event.
 	Next int64
 	// QueueCapacity is the capacity granted by the server, if SubscribeOptions.QueueCapacity was set.
 	QueueCapacity int
@@ -194,7 +198,7 @@ func (c *Client) Subscribe(ctx context.Context, stream Stream, o SubscribeOption
 		return nil, err
 	}
 	stream = stream.withDefaults()
-	savedID, err := o.applyPosition(c.streamScope(stream))
+	savedID, saved, err := o.applyPosition(c.streamScope(stream))
 	if err != nil {
 		return nil, err
 	}
@@ -213,7 +217,7 @@ func (c *Client) Subscribe(ctx context.Context, stream Stream, o SubscribeOption
 			shards = append(shards, shard)
 		}
 	}
-	s := &Subscription{c: c, stream: stream, opts: o, savedID: savedID, out: make(chan *delivery)}
+	s := &Subscription{c: c, stream: stream, opts: o, savedID: savedID, saved: saved, out: make(chan *delivery)}
 	s.ctx, s.cancel = context.WithCancelCause(c.ctx)
 	if err := c.register(s); err != nil {
 		s.cancel(err)
@@ -381,7 +385,13 @@ func (s *Subscription) next(ctx context.Context, limit int) (_ []Event, err erro
 	}
 	s.pos += n
 	if last := d.events[s.pos-1].Offset; last != NoOffset {
-		d.r.delivered.Store(last + 1)
+		next := last + 1
+		if s.pos == len(d.events) {
+			next = d.next
+		}
+		// In this order, a concurrent Position cannot count an event among the offsets without one.
+		d.r.deliveredEventsEnd.Store(last + 1)
+		d.r.delivered.Store(next)
 	}
 	return events, err
 }
@@ -400,10 +410,14 @@ func (s *Subscription) receive(ctx context.Context) error {
 		switch {
 		case d.err == nil:
 			s.current, s.pos = d, 0
+			if len(d.events) == 0 {
+				d.r.delivered.Store(d.next)
+			}
 			return nil
 		case !d.final:
-			if truncated, ok := errors.AsType[*TruncatedError](d.err); ok {
-				d.r.delivered.Store(truncated.ResumeFrom)
+			if _, ok := errors.AsType[*TruncatedError](d.err); ok {
+				d.r.deliveredEventsEnd.Store(min(d.r.deliveredEventsEnd.Load(), d.next))
+				d.r.delivered.Store(d.next)
 			}
 			return d.err
 		case errors.Is(d.err, io.EOF):
@@ -445,17 +459,26 @@ func (s *Subscription) Events(ctx context.Context) iter.Seq2[Event, error] {
 
 // Position returns the position after the events that have been returned so far, for use as SubscribeOptions.Position.
 // It is empty for an ephemeral stream. Call it between two events, on the goroutine that reads them.
+//
+// The position also passes offsets that hold no event, such as transaction markers and aborted records. That continues
+// while Next waits, so also store the position when Next has been idle for a while, and at the end. Otherwise retention
+// may delete such offsets after the stored position, and the next Subscribe fails with a CursorError.
 func (s *Subscription) Position() Position {
 	saved := savedPosition{Scope: s.c.streamScope(s.stream), Shards: map[uint32]shardPosition{}}
 	// Keep the shards that are not being read. A server that has not learned of an added shard yet omits it at first.
 	for shard, offset := range s.opts.Offsets {
-		saved.Shards[shard] = shardPosition{Next: offset, History: s.opts.Histories[shard], ID: s.savedID}
+		saved.Shards[shard] = shardPosition{
+			Next: offset, History: s.opts.Histories[shard], Passed: s.saved[shard].Passed, ID: s.savedID,
+		}
 	}
 	for _, r := range *s.readers.Load() {
 		p := shardPosition{Next: r.delivered.Load(), History: *r.deliveredHistory.Load()}
 		// A new shard that has no subscription yet is omitted, so that it is read from its start.
 		if subscribed := r.subscribed.Load(); subscribed != nil && p.Next != NoOffset {
 			p.ID = subscribed.streamID
+			if eventsEnd := r.deliveredEventsEnd.Load(); eventsEnd != NoOffset {
+				p.Passed = max(p.Next-eventsEnd, 0)
+			}
 			saved.Shards[r.shard] = p
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
@@ -20,9 +21,12 @@ import (
 // watchMemoryBytes estimates the goroutine stack and key that a watch needs beyond subscriptionMemoryBytes.
 const watchMemoryBytes = 12 << 10
 
+// watchProgressInterval is how often an idle watch is told that it has passed changes to other keys.
+const watchProgressInterval = 5 * time.Second
+
 // handleCacheWatch opens an event stream and starts a goroutine that delivers the watch's events.
 func (st *stream) handleCacheWatch(ctx context.Context, m *wire.CacheWatch) error {
-	w, shard, err := st.sess.openWatch(ctx, m)
+	w, shard, err := st.sess.openWatch(ctx, m, st.features.Has(wire.FeatureProgress))
 	if err != nil {
 		return err
 	}
@@ -77,10 +81,15 @@ func mayWatch(g *auth.Grants, m *wire.CacheWatch) bool {
 }
 
 // openWatch authorizes and starts a watch.
-func (sess *session) openWatch(ctx context.Context, m *wire.CacheWatch) (*cache.Watch, *broker.Shard, error) {
+func (sess *session) openWatch(
+	ctx context.Context, m *wire.CacheWatch, progress bool,
+) (*cache.Watch, *broker.Shard, error) {
 	r := cache.WatchRequest{Key: m.Key.Or(m.Prefix.Value), Prefix: m.Prefix.Set, From: ids.NoOffset, Retained: m.Retained}
 	if m.FromOffset.Set {
 		r.From = clampOffset(m.FromOffset.Value)
+	}
+	if progress {
+		r.ProgressInterval = watchProgressInterval
 	}
 	if !mayWatch(sess.identity.Grants, m) {
 		return nil, nil, sess.deny(auth.CacheRead.String(), cacheObject(m.CacheScope))
@@ -150,7 +159,14 @@ func (c *conn) deliverWatchPage(
 	if err != nil {
 		return err
 	}
-	if frame := w.ReadEncoded(smallResponseBytes); frame != nil {
+	var frame []byte
+	if size > 0 {
+		frame = w.ReadEncoded(smallResponseBytes)
+	} else {
+		next, _ := w.Position()
+		frame = wire.AppendMessage(nil, &wire.CacheWatchProgress{ResumeFrom: uint64(next)})
+	}
+	if frame != nil {
 		if err = history.Update(out.Write); err == nil {
 			_, err = out.Write(frame)
 		}

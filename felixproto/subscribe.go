@@ -109,6 +109,8 @@ func (st *stream) deliveryParams(
 	if topic.Durable {
 		p.Flags = st.flags & (wire.FlagOffsets | wire.FlagSkipped | wire.FlagTimestamps)
 		p.NotifyLag = p.Flags.Has(wire.FlagOffsets) && st.features.Has(wire.FeatureSubscriptionLagged)
+		// Without NotifyLag, events can be dropped silently, and progress would pass them.
+		p.Progress = p.NotifyLag && p.Flags.Has(wire.FlagSkipped) && st.features.Has(wire.FeatureProgress)
 	}
 	if st.features.Has(wire.FeatureRecords) {
 		p.Flags |= wire.FlagRecords

@@ -110,7 +110,7 @@ func (w *cacheCopy) follow(ctx context.Context, cache *client.Cache, stop func()
 		case client.CacheReset:
 			w.resets++
 			maps.DeleteFunc(w.values, func(key, _ string) bool { return w.shards[key] == e.Shard })
-		case client.CacheReady:
+		case client.CacheReady, client.CacheProgress:
 		}
 		if w.position = e.Position(); stop() {
 			break

@@ -247,6 +247,16 @@ func (*CacheWatchLagged) wireType() string { return "cache_watch_lagged" }
 
 func (m *CacheWatchLagged) codeFields(c *coder) { num(c, "resume_from", &m.ResumeFrom) }
 
+// CacheWatchProgress advances the position of a watch past changes to other keys. It requires FeatureProgress.
+type CacheWatchProgress struct {
+	// ResumeFrom is an offset below which the watch has received all its changes.
+	ResumeFrom uint64
+}
+
+func (*CacheWatchProgress) wireType() string { return "cache_watch_progress" }
+
+func (m *CacheWatchProgress) codeFields(c *coder) { num(c, "resume_from", &m.ResumeFrom) }
+
 // CounterAdd is a request to add Delta to a counter. The response is a CounterValue with the new total.
 type CounterAdd struct {
 	CacheScope

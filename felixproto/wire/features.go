@@ -55,6 +55,9 @@ const (
 	FeatureGroupWait Features = 0x8_0000_0000_0000
 	// FeatureGroupOrder enables GroupRecords.Ordered. It is an extension.
 	FeatureGroupOrder Features = 0x10_0000_0000_0000
+	// FeatureProgress tells a subscriber which offsets hold no event, with an event batch that is empty, and enables
+	// CacheWatchProgress. It is an extension.
+	FeatureProgress Features = 0x20_0000_0000_0000
 )
 
 // Has reports whether f includes all bits of other.

@@ -269,6 +269,8 @@ func newEventReply(wireType []byte) Message {
 		return new(CacheEvent)
 	case "cache_watch_lagged":
 		return new(CacheWatchLagged)
+	case "cache_watch_progress":
+		return new(CacheWatchProgress)
 	case "counter_value":
 		return new(CounterValue)
 	}

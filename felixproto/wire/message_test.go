@@ -635,7 +635,7 @@ var replyTypes = []string{
 	"stream_deleted", "history",
 	"event_batch", "shard_moved", "subscription_lagged", "cache_ok", "cache_value", "cache_condition_result",
 	"cache_watch_started",
-	"cache_event", "cache_watch_lagged", "counter_value",
+	"cache_event", "cache_watch_lagged", "cache_watch_progress", "counter_value",
 }
 
 func TestAckBatchIsLimited(t *testing.T) {

@@ -12,6 +12,9 @@
 // Each replayed page holds a memory reservation. Under memory pressure, a stalled subscriber's reservation is revoked,
 // even in the middle of a frame. The frame is encoded again from the log when the client resumes reading.
 //
+// Some offsets hold no event: transaction markers, aborted records, the start of a leader epoch and compacted records.
+// A client with [Params.Progress] is told about them, so that its position does not fall behind the log's start.
+//
 // # Invariants
 //
 //   - There is no gap or duplicate between replayed and live events.

@@ -13,8 +13,12 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// maxLivePageBytes is the frame memory after which a hub delivers its page instead of decoding another batch.
-const maxLivePageBytes = 2 << 20
+const (
+	// maxLivePageBytes is the frame memory after which a hub delivers its page instead of decoding another batch.
+	maxLivePageBytes = 2 << 20
+	// markerBytes is enough for a dozen transaction markers.
+	markerBytes = 1 << 10
+)
 
 var errEventTooLarge = errcode.New(errcode.BatchTooLarge, "felixproto: record exceeds the maximum event size")
 
@@ -42,6 +46,7 @@ type frameEncoder struct {
 	stopOffset ids.Offset // if not 0, encoding stops before this offset
 	// firstFrameEvents, if not 0, limits the events in the next frame, so that a partly written frame can be reproduced.
 	firstFrameEvents int
+	inTransaction    bool // the latest batch held records of a transaction
 
 	current *frame       // the frame being built, or nil
 	events  pooledBuffer // the events of current
@@ -73,8 +78,14 @@ func (e *frameEncoder) readPage(ctx context.Context, shard Shard) ([]*frame, err
 			chunk.Ref.Release()
 		}
 		switch {
-		case err != nil || len(frames) > 0 || e.stopped():
+		case err != nil:
 			return frames, err
+		case len(frames) > 0 || e.stopped():
+			e.skipMarkers(ctx, shard)
+			for i, next := len(frames)-1, e.next; i >= 0; i-- {
+				frames[i].next, next = next, frames[i].base
+			}
+			return frames, nil
 		case e.next > from: // the batches held no events; keep reading
 		case len(chunks) > 0:
 			return nil, nil
@@ -85,6 +96,26 @@ func (e *frameEncoder) readPage(ctx context.Context, shard Shard) ([]*frame, err
 				return nil, nil
 			}
 		}
+	}
+}
+
+// skipMarkers advances past the markers that directly follow a page, if it ends within a transaction. A subscriber's
+// position after the transaction's last event then includes them, wherever the page or the segment has ended.
+func (e *frameEncoder) skipMarkers(ctx context.Context, shard Shard) {
+	if !e.inTransaction || e.stopOffset > 0 || e.stopped() {
+		return
+	}
+	chunks, _, _ := shard.Read(ctx, e.next, markerBytes, false, nil) // the next page reports an error
+	onlyMarkers := true
+	for _, chunk := range chunks {
+		for rest := chunk.Data; onlyMarkers && len(rest) > 0; {
+			h, batch, after, err := recordbatch.Next(rest)
+			if onlyMarkers = err == nil && h.IsControl(); onlyMarkers {
+				e.addBatch(h, batch)
+			}
+			rest = after
+		}
+		chunk.Ref.Release()
 	}
 }
 
@@ -112,6 +143,7 @@ func (e *frameEncoder) addBatch(h recordbatch.Header, batch []byte) {
 	if end <= e.next {
 		return
 	}
+	e.inTransaction = h.IsTransactional() && !h.IsControl()
 	if !h.IsControl() {
 		if err := e.addRecords(h, batch); err != nil {
 			e.onUndeliverable(e.prevEnd, err)

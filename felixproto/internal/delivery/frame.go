@@ -25,6 +25,7 @@ type frame struct {
 	base         ids.Offset // offset of the first event
 	count        int        // number of events
 	skipped      int64      // number of offsets without an event directly before base
+	next         ids.Offset // the offsets from end() to here hold no event
 	batches      int        // number of record batches that start in the frame, but at least 1
 	payloadBytes int
 	encoded      *buf.Ref

@@ -207,11 +207,17 @@ func (h *hub) readPage() ([]*frame, error) {
 func (h *hub) deliver(frames []*frame) (more bool, err error) {
 	h.mu.Lock()
 	inBurst := len(frames) > 1 || h.m.bursts.Load() > 0
+	eventsEnd := h.next
 	for _, f := range frames {
-		h.subs = offerToAll(h.subs, f, inBurst, h.writers)
+		h.subs, eventsEnd = offerToAll(h.subs, f, inBurst, h.writers), f.end()
 		f.release()
 	}
 	h.next = h.encoder.next
+	if h.next > eventsEnd {
+		for _, s := range h.subs {
+			s.pass(h.next)
+		}
+	}
 	if len(h.subs) == 0 {
 		h.mu.Unlock()
 		return !h.tryRetire(), nil

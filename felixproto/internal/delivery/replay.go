@@ -144,7 +144,7 @@ func (r *replayer) resumePartial() error {
 		return nil
 	}
 	w.position, r.partial = p.start+ids.Offset(p.count), nil
-	w.recordWritten(w.position, p.count, p.eventBytes)
+	w.recordWritten(w.position, p.next, p.count, p.eventBytes)
 	r.encoder.seek(w.position)
 	return nil
 }
@@ -166,6 +166,7 @@ func (r *replayer) matchesPartial(frames []*frame) bool {
 	if len(frames) == 0 || frames[0].base != p.start || frames[0].count != p.count {
 		return false
 	}
+	frames[0].next = p.next // more of the log may be known now, but the header has been written already
 	events, _ := frames[0].events(p.start, w.flags)
 	return len(w.appendHeader(nil, frames[0], p.start, len(events)))+len(events) == p.totalBytes
 }

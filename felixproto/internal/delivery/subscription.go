@@ -48,6 +48,7 @@ type Params struct {
 	ShardID   ids.ShardID
 	Flags     wire.Flags // optional event fields to send: offsets, skipped count, timestamps, whole records
 	NotifyLag bool       // end with subscription_lagged instead of dropping silently; durable streams only
+	Progress  bool       // announce the offsets that hold no event; requires NotifyLag
 	Capacity  int        // maximum number of record batches in the queue
 	OnClose   func()     // called once, when the subscription closes
 	// History is nil unless the client requested history tokens. It is owned like Subscription.w.
@@ -70,6 +71,7 @@ type Subscription struct {
 	running   bool       // run is active or about to start, and will see newly queued frames
 	hub       *hub       // set once, when the subscription first becomes Live
 	replayEnd ids.Offset // earlier events were read from the log; written only by run
+	passed    ids.Offset // the hub has offered all earlier events
 	queue     frameQueue
 	backlog   backlog
 	dropped   uint64 // number of records dropped
@@ -81,7 +83,7 @@ type Subscription struct {
 func (m *Manager) NewSubscription(out transport.SendStream, start ids.Offset, p Params) *Subscription {
 	s := &Subscription{Params: p, m: m, replayEnd: start, running: true, w: eventWriter{
 		opts: &m.opts, out: out, flags: p.Flags, metrics: m.metrics.forTenant(p.Topic.Tenant), position: start,
-		tcp: p.Conn.IsTCP(), shard: p.Shard,
+		tcp: p.Conn.IsTCP(), shard: p.Shard, progress: p.Progress, announced: start,
 		reservation: budget.Reservation{
 			Owner: p.Owner, Conn: p.ConnID,
 			OnStall: func() { _ = out.SetWriteDeadline(time.Unix(1, 0)) }, // interrupts the blocked write
@@ -165,6 +167,19 @@ func (s *Subscription) offer(f *frame, inBurst bool) bool {
 	return true
 }
 
+// pass records that the hub has offered all events below next, although the last offsets hold none.
+func (s *Subscription) pass(next ids.Offset) {
+	if !s.Progress {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.passed = next
+	if !s.running && s.w.announced < next {
+		s.ensureRunningLocked()
+	}
+}
+
 // recordDropLocked counts dropped records and logs the subscription's first drop.
 func (s *Subscription) recordDropLocked(from ids.Offset, count int) {
 	if !s.w.hasDropped.Swap(true) {
@@ -224,9 +239,12 @@ func (s *Subscription) drain() (err error) {
 		s.mu.Lock()
 		frames = s.queue.pop(frames[:0], s.m.opts.WriteBytes)
 		state, backlogStart, shardErr := s.state, s.backlog.start, s.shardErr
+		// In any other state, some of the offered events have not been queued.
+		passed := max(s.passed, s.replayEnd)
+		announce := s.Progress && state == Live && passed > s.w.announced
 		if len(frames) == 0 {
 			s.queue.frames, s.w.directBytes = nil, 0
-			s.running = state == Lagged || state == CatchingUp || shardErr != nil
+			s.running = state == Lagged || state == CatchingUp || shardErr != nil || announce
 		}
 		s.mu.Unlock()
 		switch {
@@ -235,6 +253,10 @@ func (s *Subscription) drain() (err error) {
 				_, err = s.w.writeFrames(frames, s.replayEnd, 0)
 			}
 			releaseFrames(frames)
+		case announce: // the queue was empty, so every event below passed has been written
+			if err = s.History.Update(s.w.writeChunks); err == nil {
+				err = s.w.writeProgress(passed)
+			}
 		case state == Lagged:
 			return s.finish(&wire.SubscriptionLagged{SubscriptionID: s.ID, ResumeFrom: uint64(backlogStart)})
 		case state == CatchingUp && shardErr == nil:

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// maxHeaderBytes is an upper limit on the size of an event frame's header.
+	// maxHeaderBytes is an upper limit on the size of an event frame's header, and of an empty frame before it.
 	maxHeaderBytes = 64
 	// maxUnsentBytes is how much of an interrupted frame is kept after its memory is revoked.
 	maxUnsentBytes = 4 << 10
@@ -35,16 +35,19 @@ var directBuffers = sync.Pool{New: func() any { return new(directBuffer) }}
 // eventWriter adds per-subscriber headers to frames and writes them to an event stream. Only its atomic fields may be
 // used concurrently.
 type eventWriter struct {
-	shard   Shard
-	opts    *Options
-	out     transport.SendStream
-	tcp     bool
-	flags   wire.Flags
-	metrics *tenantMetrics
+	shard Shard
+	opts  *Options
+	out   transport.SendStream
+	tcp   bool
+	flags wire.Flags
+	// progress enables the empty frames that announce offsets without an event.
+	progress bool
+	metrics  *tenantMetrics
 	// reservation holds the memory of the page being replayed. Its progress fields track all blocking writes.
 	reservation budget.Reservation
 
 	position    ids.Offset   // offset after the last event buffered or written
+	announced   ids.Offset   // the client has been told about all earlier offsets
 	writtenEnd  atomic.Int64 // offset after the last event completely written
 	hasDropped  atomic.Bool  // the subscription has dropped events
 	directBytes int          // bytes written by tryWriteDirect since the queue was last drained
@@ -58,6 +61,7 @@ type frameInfo struct {
 	count                  int        // number of events
 	eventBytes, totalBytes int        // size without and with the header
 	skipped                int64      // see frame.skipped
+	next                   ids.Offset // see frame.next
 }
 
 // partialFrame records how much of a frame was written before its memory was revoked.
@@ -97,7 +101,7 @@ func (w *eventWriter) writeFrames(frames []*frame, from ids.Offset, skipBytes in
 		headerAt := len(b)
 		b = w.appendHeader(b, f, start, len(events))
 		w.buffered = append(w.buffered, frameInfo{
-			start: start, prevPosition: w.position, count: count, skipped: f.skipped,
+			start: start, prevPosition: w.position, count: count, skipped: f.skipped, next: f.next,
 			eventBytes: len(events), totalBytes: len(b) - headerAt + len(events),
 		})
 		w.position = f.end()
@@ -134,7 +138,7 @@ func (w *eventWriter) flush(head, tail []byte, sent int) (*partialFrame, error) 
 			return &partialFrame{frameInfo: info, sentBytes: sent - frameAt, unsent: copyRange(head, tail, sent, end)},
 				nil
 		}
-		w.recordWritten(info.start+ids.Offset(info.count), info.count, info.eventBytes)
+		w.recordWritten(info.start+ids.Offset(info.count), info.next, info.count, info.eventBytes)
 		frameAt += info.totalBytes
 	}
 	return nil, nil
@@ -175,20 +179,38 @@ func (w *eventWriter) tryWriteDirect(f *frame, inBurst bool) bool {
 	}
 	w.directBytes += size
 	w.position = f.end()
-	w.recordWritten(w.position, count, len(events))
+	w.recordWritten(w.position, f.next, count, len(events))
 	return true
 }
 
 // recordWritten updates the metrics and the reported position after a frame has been completely written.
-func (w *eventWriter) recordWritten(end ids.Offset, events, bytes int) {
+func (w *eventWriter) recordWritten(end, next ids.Offset, events, bytes int) {
+	w.announced = max(w.announced, next)
 	w.metrics.messages.Add(float64(events))
 	w.metrics.bytes.Add(float64(bytes))
 	w.shard.CountDelivered(bytes)
 	w.writtenEnd.Store(int64(end))
 }
 
+// writeProgress tells the client that the offsets from its last event to next hold none.
+func (w *eventWriter) writeProgress(next ids.Offset) error {
+	w.announced = next
+	_, err := w.writeChunks(w.appendGap(nil, w.position, next))
+	return err
+}
+
+// appendGap appends an empty frame, which means that the offsets [from, end) hold no event.
+func (w *eventWriter) appendGap(b []byte, from, end ids.Offset) []byte {
+	head := wire.EventHead{Flags: w.flags, BaseOffset: uint64(end), SkippedBefore: uint64(end - from)}
+	return wire.AppendEventBatch(b, &head, 0, wire.Payloads{})
+}
+
 // appendHeader appends the wire header for f's events from offset start onward, which occupy eventBytes.
 func (w *eventWriter) appendHeader(b []byte, f *frame, start ids.Offset, eventBytes int) []byte {
+	// The gap after the events is sent before them, because a program may store its position as soon as it has one.
+	if w.progress && f.next > f.end() {
+		b = w.appendGap(b, f.end(), f.next)
+	}
 	// SkippedBefore normally comes from the subscriber's own position, because a hub does not know about gaps before
 	// its first event. After a drop, only the encoder can tell empty offsets from dropped events.
 	head := wire.EventHead{Flags: w.flags, BaseOffset: uint64(start), SkippedBefore: uint64(start - w.position)}
