@@ -170,8 +170,9 @@ func TestReadersSkipFullyCompactedLog(t *testing.T) {
 	if a := s.ack(); a.Failed {
 		t.Fatalf("%+v", a)
 	}
-	if ev := events.next(); ev.Offset != n || string(ev.Payload) != "x" {
-		t.Errorf("event %d %q", ev.Offset, ev.Payload)
+	// The client has not offered FeatureProgress, so no empty batch comes first.
+	if b, m, err := events.batch(); b == nil || b.BaseOffset != n || b.Count() != 1 {
+		t.Errorf("got %+v, %+v, %v; want the new event", b, m, err)
 	}
 	if live := r.server.liveOffset(context.Background(), shard, empty); live != 0 {
 		t.Errorf("live offset for the earlier bounds = %d, want 0", live)

@@ -31,6 +31,8 @@ type fakeShard struct {
 	mu      sync.Mutex
 	batches [][]byte
 	waiter  *broker.Waiter
+	// hasEvent, if not nil, selects the offsets for which fixture.publish writes a record, and not an empty batch.
+	hasEvent func(offset int) bool
 }
 
 func (*fakeShard) CountDelivered(int) {}
@@ -172,6 +174,9 @@ func (f *fixture) publish(n, size int) {
 		b.Append(1, nil, payloadAt(offset, size))
 		batch, err := b.Build()
 		must(f.t, err)
+		if s.hasEvent != nil && !s.hasEvent(offset) {
+			batch = recordbatch.Empty(int64(offset), 1, 0)
+		}
 		batches = append(batches, batch)
 	}
 	s.mu.Lock()

@@ -17,15 +17,20 @@ func TestReplayResumesAfterRevocation(t *testing.T) {
 			f := newFixture(t, true, 1)
 			f.publish(n, size)
 			f.sub.Start()
-			m, res := f.sub.m, &f.sub.w.reservation
-			f.waitFor("the client's window is almost full", func() bool {
-				return res.Progress.Load() >= int64(clientWindow-m.opts.WriteBytes) && res.Transferring.Load()
-			})
-			// Acquiring the whole budget succeeds only once the subscription has released its page.
-			var other budget.Reservation
-			must(t, m.replayMemory.Acquire(t.Context(), &other, m.opts.ReplayMemory.Limit()))
-			m.replayMemory.Release(&other)
+			f.revokeMemory()
 			f.expectEvents(0, n, size)
 		})
 	}
+}
+
+// revokeMemory interrupts a replay that the client does not read.
+func (f *fixture) revokeMemory() {
+	m, res := f.sub.m, &f.sub.w.reservation
+	f.waitFor("the client's window is almost full", func() bool {
+		return res.Progress.Load() >= int64(clientWindow-m.opts.WriteBytes) && res.Transferring.Load()
+	})
+	// Acquiring the whole budget succeeds only once the subscription has released its page.
+	var other budget.Reservation
+	must(f.t, m.replayMemory.Acquire(f.t.Context(), &other, m.opts.ReplayMemory.Limit()))
+	m.replayMemory.Release(&other)
 }
