@@ -40,10 +40,15 @@ func (q *Queue) Ack(ctx context.Context, j Job) error {
 	if e, ok := errors.AsType[*Error](b.err); ok && len(b.offsets) > 1 &&
 		(e.Code == CodeStaleClaim || e.Code == CodeInvalidRequest || e.Code == CodeUnsupported) {
 		// The batch changed nothing. The cause may be another caller's offset, or a server without batches.
-		return q.ack(ctx, j.Shard, []uint64{uint64(j.Offset)}, []uint32{uint32(j.Attempts)})
+		return q.update(ctx, true, unbatchedAck{&wire.GroupAck{
+			GroupScope: q.scope(j.Shard), Offset: uint64(j.Offset), Attempts: uint32(j.Attempts),
+		}})
 	}
 	return b.err
 }
+
+// unbatchedAck is an ack of a rejected batch. All acks of that batch are repeated at once, so they must share streams.
+type unbatchedAck struct{ *wire.GroupAck }
 
 // enqueueAck adds j to its shard's newest unsent batch, and starts the shard's sender if necessary.
 func (q *Queue) enqueueAck(j Job) (*ackBatch, error) {

@@ -29,8 +29,10 @@ type JobHandler func(ctx context.Context, job Job) error
 type WorkOptions struct {
 	// Concurrency is the maximum number of handlers that run at once. Default: 1.
 	Concurrency int
-	// Prefetch is the number of extra jobs to claim ahead of the handlers. It speeds up very short jobs. Other workers
-	// cannot receive a prefetched job, and it loses an attempt if this process dies. Default: 0.
+	// Prefetch is the number of extra jobs to claim ahead of the handlers. It speeds up short jobs, because a
+	// handler then starts its next job while the previous ack is in flight. A job counts as claimed until its ack
+	// returns. Other workers cannot receive a prefetched job. If this process dies, prefetched jobs lose an attempt,
+	// and jobs whose acks were in flight may run again. Default: 0.
 	Prefetch int
 	// Visibility is how long a job stays claimed after this process dies. Default: the queue's setting.
 	Visibility time.Duration
@@ -59,12 +61,12 @@ const (
 	firstExtension = time.Second
 )
 
-// Work calls handle for the jobs of all shards, and extends each claim until its handler returns. It keeps retrying
-// through server outages. Over all shards, it claims at most Concurrency plus Prefetch jobs at a time. Only a poll
-// whose response takes more than a second can exceed that.
+// Work calls handle for the jobs of all shards, and extends each claim until the server has the job's result. It keeps
+// retrying through server outages. Over all shards, it claims at most Concurrency plus Prefetch jobs at a time. Only a
+// poll whose response takes more than a second can exceed that.
 //
-// When ctx ends, Work stops polling, finishes the jobs that it has claimed and returns nil. It stops in the same way
-// after a permanent error, such as ErrForbidden or ErrNotFound, and returns that error.
+// When ctx ends, Work stops polling, finishes the jobs that it has claimed, waits for their acks and returns nil. It
+// stops in the same way after a permanent error, such as ErrForbidden or ErrNotFound, and returns that error.
 //
 // Work does not recover a panic in handle, so the process ends, as with any goroutine. Each job that it had claimed has
 // then used an attempt, and runs again when its claim expires. To prevent that, recover in handle and return an error.
@@ -309,22 +311,32 @@ func (w *worker) newClaim(ctx context.Context, job Job, terms *claimTerms) *clai
 	return c
 }
 
-// run handles a job, sends the result to the server and releases a slot.
+// run handles a job and starts to finish it.
 func (w *worker) run(ctx context.Context, c *claim) {
 	defer w.wg.Done()
-	defer w.slots.release(1)
-	defer c.shard.claims.Add(-1)
 	if c.timeLeft() <= 0 { // its timer may not have fired yet, as after a pause of the process
 		c.end(errClaimEnded)
 	}
-	job, failure := c.job, context.Cause(c.ctx)
+	failure := context.Cause(c.ctx)
 	if failure == nil {
-		failure = w.handle(c.ctx, job)
+		handlerCtx, cancel := context.WithCancel(c.ctx) // the claim outlives the handler
+		failure = w.handle(handlerCtx, c.job)
+		cancel()
 	}
-	c.end(nil)
-	if c.extend.Stop() {
-		w.wg.Done()
+	if w.opts.Prefetch == 0 {
+		w.finish(ctx, c, failure) // the next job needs this job's slot anyway
+		return
 	}
+	// The job keeps its slot, which limits these goroutines. The order of a key is safe, because the server delivers
+	// its next job only after it has this result.
+	w.wg.Go(func() { w.finish(ctx, c, failure) })
+}
+
+// finish sends a job's result to the server, and then ends its claim and releases its slot.
+func (w *worker) finish(ctx context.Context, c *claim, failure error) {
+	defer w.slots.release(1)
+	defer c.shard.claims.Add(-1)
+	job := c.job
 	ctx = context.WithoutCancel(ctx) // send the result even after the drain timeout
 	var err error
 	switch {
@@ -334,6 +346,12 @@ func (w *worker) run(ctx context.Context, c *claim) {
 		err = w.q.DeadLetter(ctx, job)
 	default:
 		err = w.q.Nack(ctx, job, c.backoff<<min(max(job.Attempts-1, 0), 10))
+	}
+	// The claim is extended until here, because it could expire while the result waits for earlier requests. If the
+	// result was not recorded, the claim now expires and the job is delivered again.
+	c.end(nil)
+	if c.extend.Stop() {
+		w.wg.Done()
 	}
 	if err := errors.Join(failure, err); err != nil {
 		w.report(fmt.Errorf("job %d:%d, attempt %d: %w", job.Shard, job.Offset, job.Attempts, err))

@@ -18,8 +18,10 @@ const (
 )
 
 // streamPool holds a connection's idle request streams. A stream carries one request at a time, so a long poll delays
-// no other request and can be canceled.
+// no other request and can be canceled. Only job updates, which are short, share a stream.
 type streamPool struct {
+	updates updatePipelines
+
 	mu   sync.Mutex
 	idle []*pooledStream
 }
@@ -69,13 +71,16 @@ func (p *streamPool) roundTrip(ctx context.Context, cn *conn, m wire.Message) (w
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
+	if class, ok := classifyUpdate(m); ok {
+		return p.updates.roundTrip(ctx, cn, class, m)
+	}
 	if s := p.get(); s != nil {
 		if err := s.checkSupport(m); err != nil {
 			p.put(s)
 			return nil, err
 		}
 		response, err := p.exchange(ctx, s, wire.AppendMessage(nil, m))
-		if e, ok := response.(*wire.Error); !ok || Code(e.Code) != CodeUnauthenticated && !isRevoked(e) {
+		if !hasStaleToken(response) {
 			return response, err
 		}
 	}
@@ -83,9 +88,29 @@ func (p *streamPool) roundTrip(ctx context.Context, cn *conn, m wire.Message) (w
 	if err != nil {
 		return nil, err
 	}
+	return p.exchange(ctx, p.adopt(rs), nil)
+}
+
+// hasStaleToken reports whether a request was rejected because of its stream's token, so that a new stream may succeed.
+func hasStaleToken(response wire.Message) bool {
+	e, ok := response.(*wire.Error)
+	return ok && (Code(e.Code) == CodeUnauthenticated || isRevoked(e))
+}
+
+// adopt starts the lifetime of a new stream, which is in use.
+func (p *streamPool) adopt(rs *requestStream) *pooledStream {
 	s := &pooledStream{requestStream: rs}
 	time.AfterFunc(pooledStreamLifetime, func() { p.expire(s) })
-	return p.exchange(ctx, s, nil)
+	return s
+}
+
+// release returns s to the pool if it is reusable, and closes it otherwise.
+func (p *streamPool) release(s *pooledStream, reusable bool) {
+	if reusable {
+		p.put(s)
+	} else {
+		s.finish()
+	}
 }
 
 // exchange writes frame, which may be empty, and reads a response. It then returns s to the pool or closes it.
@@ -93,10 +118,7 @@ func (p *streamPool) exchange(ctx context.Context, s *pooledStream, frame []byte
 	stop := s.abortOnDone(ctx)
 	_ = s.writeRequest(ctx, frame) // if the server has stopped reading, its response has the reason
 	response, err := s.readMessage(ctx)
-	if _, rejected := response.(*wire.Error); stop() && err == nil && !rejected {
-		p.put(s)
-	} else {
-		s.finish()
-	}
+	_, rejected := response.(*wire.Error)
+	p.release(s, stop() && err == nil && !rejected)
 	return response, err
 }

@@ -2,6 +2,7 @@ package integration
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"sync/atomic"
@@ -147,4 +148,35 @@ func TestShareFetchGetsFewOrderedJobsUnlessItSetsALimit(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestPrefetchingWorkerRunsOneJobOfAKeyAtATime(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		const keys, jobs = 3, 30
+		memnet.Of(t).SetLatency(15 * time.Millisecond) // acks must be in flight while handlers are free
+		var names []string
+		for i := range jobs {
+			names = append(names, fmt.Sprint(i%keys))
+		}
+		q := startWorkedQueue(t, "key", 1, names...)
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		var finished [keys]atomic.Int64
+		var total atomic.Int64
+		o := client.WorkOptions{Concurrency: 4, Prefetch: 20, RetryDelay: time.Millisecond}
+		testutil.Must(t, q.Work(ctx, o, func(_ context.Context, j client.Job) error {
+			if n := finished[j.Offset%keys].Load(); n != j.Offset/keys {
+				t.Errorf("job %d started after %d jobs of its key", j.Offset, n)
+			}
+			time.Sleep(time.Millisecond)
+			if j.Offset%4 == 0 && j.Attempts == 1 {
+				return errors.New("failed")
+			}
+			finished[j.Offset%keys].Add(1)
+			if total.Add(1) == jobs {
+				stop()
+			}
+			return nil
+		}))
+	})
 }
