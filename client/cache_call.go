@@ -41,7 +41,11 @@ func (c *Cache) call(ctx context.Context, m *wire.CacheCall, isRead bool) (*wire
 	}
 	buffer := cacheFrames.Get().(*[]byte)
 	*buffer = m.Append((*buffer)[:0])
-	return cacheRequest(ctx, c, to, isRead, buffer)
+	result, err := cacheRequest(ctx, c, to, isRead, buffer)
+	if err != nil {
+		return nil, cacheAccess(cachePermission(m), c.scope).explain(err)
+	}
+	return result, nil
 }
 
 // cacheFrames holds buffers for requests that are smaller than pipelineWriteBytes.

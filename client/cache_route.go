@@ -80,7 +80,8 @@ func (c *Cache) shardsView(ctx context.Context) (view *wire.CacheShardsView, err
 		return err
 	})
 	if err == nil && view.Shards == 0 {
-		return nil, &Error{Code: CodeNotFound, Class: ClassFatal, Message: "no cache " + c.scope.Cache}
+		name := cacheAccess("", c.scope).displayName()
+		return nil, &Error{Code: CodeNotFound, Class: ClassFatal, Message: "there is no cache " + name}
 	}
-	return view, err
+	return view, cacheAccess("", c.scope).explain(err)
 }

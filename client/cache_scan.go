@@ -82,8 +82,11 @@ func (c *Cache) Scan(ctx context.Context, prefix string, o ScanOptions) iter.Seq
 				}
 			}
 		}
+		if isNoShard(err) {
+			err = errCacheResized(c.scope)
+		}
 		if err != nil {
-			yield(CacheEntry{}, err)
+			yield(CacheEntry{}, cacheAccess(permissionCacheRead, c.scope).explain(err))
 		}
 	}
 }

@@ -128,12 +128,12 @@ func (c *Cache) Watch(ctx context.Context, key string, opts WatchOptions) iter.S
 			requests, err = c.watchRequests(ctx, key, opts)
 		}
 		if err != nil {
-			yield(CacheEvent{}, err)
+			yield(CacheEvent{}, cacheAccess(permissionCacheRead, c.scope).explain(err))
 			return
 		}
 		updates, shards := make(chan shardUpdate), map[uint32]shardPosition{}
 		for _, request := range requests {
-			w := &shardWatch{c: c.c, request: request, updates: updates}
+			w := &shardWatch{c: c.c, request: request, updates: updates, watched: len(requests)}
 			if saved != nil {
 				w.resumeFrom(saved)
 			}
@@ -221,6 +221,7 @@ type shardWatch struct {
 	c              *Client
 	request        wire.CacheWatch // resumes after the last delivered event
 	updates        chan<- shardUpdate
+	watched        int // number of shards that the whole watch covers
 	started, ready bool
 	cacheID        string // of the cache that request's offset belongs to; empty if unknown
 	leaderHint     string // address from the last redirect; used for one attempt
@@ -262,6 +263,8 @@ func (w *shardWatch) run(ctx context.Context) error {
 			}
 		}
 		switch {
+		case isNoShard(err): // a cache never gains shards, so this is another cache
+			return errCacheResized(w.request.CacheScope)
 		case err == nil:
 			err = await.Sleep(ctx, rewatchDelay)
 		case shouldRetry(err, true) && !errors.Is(err, ErrNotFound): // a re-created cache has unrelated offsets
@@ -269,9 +272,19 @@ func (w *shardWatch) run(ctx context.Context) error {
 			err = b.wait(ctx, err)
 		}
 		if err != nil {
-			return err
+			return cacheAccess(permissionCacheRead, w.request.CacheScope).explain(err)
 		}
 	}
+}
+
+// checkShardCount returns an error unless a prefix watch still covers exactly the shards of its cache.
+func (w *shardWatch) checkShardCount(ctx context.Context, cn *conn) error {
+	view, err := query[*wire.CacheShardsView](ctx, cn,
+		&wire.CacheShards{CacheScope: w.request.CacheScope, RequestID: w.c.requestID()})
+	if err == nil && int(view.Shards) != w.watched {
+		return errCacheResized(w.request.CacheScope)
+	}
+	return err
 }
 
 // follow opens the watch and delivers events until it is interrupted.
@@ -305,6 +318,11 @@ func (w *shardWatch) follow(ctx context.Context) error {
 	defer q.CancelRead(noError)
 	defer context.AfterFunc(ctx, func() { q.CancelRead(noError) })()
 	recreated := w.cacheID != "" && started.CacheID != "" && started.CacheID != w.cacheID
+	if recreated && w.request.Prefix.Set {
+		if err := w.checkShardCount(ctx, cn); err != nil {
+			return err
+		}
+	}
 	// Ask again, because only a retained watch says where its snapshot ends.
 	if started.Resnapshot || recreated && w.request.FromOffset.Set {
 		w.restart()

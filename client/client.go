@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -83,6 +84,7 @@ type Client struct {
 	cacheRoutes  map[wire.CacheScope]route // guarded by mu: at most maxRoutes entries
 	tails        map[streamShard]tail      // guarded by mu: at most maxRoutes entries
 	routeFetches map[Stream]*routeFetch    // guarded by mu
+	mostShards   map[Stream]uint32         // guarded by mu: the highest shard count seen; at most maxRoutes entries
 
 	// acquiring, guarded by mu, has a channel for each lock acquisition in progress, which is closed when that ends. The
 	// value is the Done channel of the caller's context.
@@ -139,7 +141,7 @@ func Connect(ctx context.Context, cfg Config) (*Client, error) {
 		servers: slices.Clone(cfg.Addrs), routes: map[Stream]*route{},
 		children: map[aborter]struct{}{}, newest: map[string]*conn{},
 		cacheRoutes: map[wire.CacheScope]route{}, routeFetches: map[Stream]*routeFetch{},
-		acquiring: map[chan struct{}]<-chan struct{}{},
+		acquiring: map[chan struct{}]<-chan struct{}{}, mostShards: map[Stream]uint32{},
 	}
 	c.ctx, c.cancel = context.WithCancelCause(stall.WithClock(context.WithoutCancel(ctx), &c.clock))
 	if err = c.chooseSeed(ctx); err == nil {
@@ -284,7 +286,11 @@ func (c *Client) connectAny(ctx context.Context, addr string, r connRole, index 
 			return cn, err
 		}
 	}
-	return c.connectExcept(ctx, r, index)
+	cn, err := c.connectExcept(ctx, r, index)
+	if node := c.cfg.development; node != nil && errors.As(err, new(*ConnectionError)) {
+		err = cmp.Or(node.checkUnchanged(), err)
+	}
+	return cn, err
 }
 
 // connectExcept returns a connection to any known server whose address is not in except.

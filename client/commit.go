@@ -50,7 +50,7 @@ func (c *Client) publishIf(
 	defer cancel()
 	r, err := c.route(ctx, s)
 	if err != nil {
-		return Ack{}, err
+		return Ack{}, c.streamAccess(permissionPublish, s).explain(err)
 	}
 	if explicitShard == nil && r.murmur2 {
 		explicitShard = new(r.partition(StreamPartitioner, key))
@@ -198,7 +198,7 @@ func (c *Client) Commit(ctx context.Context, s Stream, commit Commit) (Ack, erro
 	}
 	shard, err := c.shardFor(ctx, s, key, commit.Shard)
 	if err != nil {
-		return Ack{}, err
+		return Ack{}, c.streamAccess(permissionPublish, s).explain(err)
 	}
 	m := &wire.Commit{
 		StreamScope: c.scope(s), EntityKey: key, Event: commit.Event, RequestID: c.requestID(),
@@ -260,7 +260,7 @@ func (c *Client) state(
 	}
 	shard, err := c.shardFor(ctx, s, entityKey, explicitShard)
 	if err != nil {
-		return State{}, err
+		return State{}, c.streamAccess(permissionSubscribe, s).explain(err)
 	}
 	m := &wire.StateGet{
 		StreamScope: c.scope(s), EntityKey: entityKey, Key: key, RequestID: c.requestID(),

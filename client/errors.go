@@ -173,6 +173,9 @@ type CursorError struct {
 
 // Error implements the error interface.
 func (e *CursorError) Error() string {
+	if e.Reason == InFuture && e.Requested == 0 { // every shard that exists has reached offset 0
+		return fmt.Sprintf("felix: shard %d no longer exists, as after a restore: subscribe again", e.Shard)
+	}
 	return fmt.Sprintf("felix: shard %d: offset %d is %s, %d is available", e.Shard, e.Requested,
 		strings.ReplaceAll(e.Reason, "_", " "), e.Available)
 }

@@ -317,6 +317,9 @@ func (p *Publisher) chooseShard(ctx context.Context, r *route, c *publishCall) (
 				return 0, err
 			}
 			if *c.shard >= r.shards {
+				if p.c.hasSeenShard(p.stream, *c.shard) {
+					return 0, errShardRemoved(p.stream, *c.shard)
+				}
 				return 0, errNoShard(p.stream)
 			}
 		}
@@ -365,7 +368,7 @@ func (p *Publisher) loadRoute(ctx context.Context) (*route, error) {
 	defer cancel()
 	r, err := p.c.route(ctx, p.stream)
 	if err != nil {
-		return nil, err
+		return nil, p.c.streamAccess(permissionPublish, p.stream).explain(err)
 	}
 	p.route.Store(r)
 	return r, nil

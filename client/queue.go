@@ -110,7 +110,7 @@ func (q *Queue) pollOnce(ctx context.Context, shard uint32, o PollOptions) ([]Jo
 	a, err := expect[*wire.GroupRecords](q.c.requestOnce(ctx, q.stream, shard, true, q.newPoll(shard, o)))
 	if err != nil {
 		q.c.invalidateRoute(q.stream)
-		return nil, queueSettings{}, err
+		return nil, queueSettings{}, q.access(permissionConsume).explain(err)
 	}
 	jobs, err := decodeJobs(shard, a)
 	millis := func(n uint64) time.Duration { return time.Duration(min(n, math.MaxInt32)) * time.Millisecond }
@@ -415,7 +415,7 @@ func queueRequest[A wire.Message](
 		return err
 	})
 	if retryErr != nil {
-		return a, retryErr
+		return a, q.c.requestAccess(q.stream, m).explain(retryErr)
 	}
 	return a, err
 }

@@ -86,7 +86,7 @@ func (q *Queue) Work(ctx context.Context, o WorkOptions, handle JobHandler) erro
 	for started := 0; ctx.Err() == nil; {
 		shards, err := q.c.Shards(ctx, q.stream)
 		if err != nil {
-			w.handleRequestError(ctx, err)
+			w.handleRequestError(ctx, q.access(permissionConsume).explain(err))
 			continue
 		}
 		for shard := started; shard < shards; shard++ {

@@ -165,7 +165,7 @@ func (r *shardReader) handleStreamEnd(err error) error {
 		}
 		return nil
 	}
-	return err
+	return r.s.c.streamAccess(permissionSubscribe, r.s.stream).explain(err)
 }
 
 // reportTruncation delivers a pending TruncatedError. It returns false if the subscription is closed.
@@ -206,9 +206,12 @@ func (r *shardReader) subscribe(ctx context.Context) (src *eventStream, err erro
 			r.s.c.invalidateRoute(r.s.stream)
 			r.leaderHint = ""
 		}
+		if isNoShard(err) {
+			return r.explainMissingShard(attempt, err)
+		}
 		return err
 	})
-	return src, err
+	return src, r.s.c.streamAccess(permissionSubscribe, r.s.stream).explain(err)
 }
 
 // trySubscribe makes one attempt to subscribe, following redirects.

@@ -206,6 +206,15 @@ func isRevoked(m wire.Message) bool {
 	return ok && Code(e.Code) == CodeRevoked
 }
 
+// isFailure reports whether m is a response that responseError converts to an *Error with the server's message.
+func isFailure(m wire.Message) bool {
+	switch m.(type) {
+	case *wire.Error, *wire.PublishError:
+		return true
+	}
+	return false
+}
+
 // responseError converts an error response to a Go error. Any other message yields ErrProtocol.
 func responseError(m wire.Message) error {
 	switch m := m.(type) {

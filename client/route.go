@@ -107,7 +107,7 @@ func (c *Client) Owners(ctx context.Context, s Stream) ([]Owner, error) {
 		out, _, err = c.owners(ctx, wire.KindStream, s)
 		return err
 	})
-	return out, err
+	return out, c.streamAccess("", s).explain(err)
 }
 
 // owners returns the leader of each shard and, for a cache, its mapping.
@@ -202,7 +202,7 @@ func (c *Client) fetchRoute(ctx context.Context, s Stream) (*route, error) {
 		&wire.StreamShards{StreamScope: c.scope(s), RequestID: c.requestID()})
 	switch {
 	case err != nil:
-		return nil, err
+		return nil, c.streamAccess("", s).explain(err)
 	case view.Shards == 0:
 		return nil, errNoStream(s)
 	case view.Shards > maxShards:
@@ -210,7 +210,7 @@ func (c *Client) fetchRoute(ctx context.Context, s Stream) (*route, error) {
 	}
 	owners, _, err := c.owners(ctx, wire.KindStream, s)
 	if err != nil && !errors.Is(err, ErrUnsupported) {
-		return nil, err
+		return nil, c.streamAccess("", s).explain(err)
 	}
 	r := newRoute(view.Shards, view.Routing, owners)
 	r.whole, r.murmur2 = view.Partitioner != "", view.Partitioner == wire.PartitionerMurmur2
@@ -219,7 +219,10 @@ func (c *Client) fetchRoute(ctx context.Context, s Stream) (*route, error) {
 	if len(c.routes) >= maxRoutes {
 		clear(c.routes)
 	}
-	c.routes[s] = r
+	if _, known := c.mostShards[s]; !known && len(c.mostShards) >= maxRoutes {
+		clear(c.mostShards)
+	}
+	c.routes[s], c.mostShards[s] = r, max(c.mostShards[s], r.shards)
 	return r, nil
 }
 
@@ -253,7 +256,10 @@ func (c *Client) request(
 		}
 		return err
 	})
-	return resp, err
+	if err == nil && isFailure(resp) {
+		err = responseError(resp)
+	}
+	return resp, c.requestAccess(s, m).explain(err)
 }
 
 // requestOnce makes one attempt to send m, following redirects.
@@ -280,6 +286,9 @@ func (c *Client) requestOnce(
 		}
 		redirect, ok := resp.(*wire.NotLeader)
 		if !ok {
+			if err := c.checkShardRejection(ctx, s, shard, resp); err != nil {
+				return nil, err
+			}
 			return resp, nil
 		}
 		c.invalidateRoute(s)

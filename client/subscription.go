@@ -207,7 +207,7 @@ func (c *Client) Subscribe(ctx context.Context, stream Stream, o SubscribeOption
 	if len(shards) == 0 {
 		r, err := c.refreshRoute(ctx, stream)
 		if err != nil {
-			return nil, err
+			return nil, c.streamAccess(permissionSubscribe, stream).explain(err)
 		}
 		for shard := range r.shards {
 			shards = append(shards, shard)

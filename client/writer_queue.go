@@ -73,6 +73,9 @@ func (sw *shardWriter) handleRejectionLocked(index int, err error) {
 			sw.p.c.invalidateRoute(sw.p.stream)
 			sw.p.route.Store(nil)
 		}
+		if isNoShard(err) {
+			err = errShardRemoved(sw.p.stream, sw.shard)
+		}
 		sw.failLocked(b, err)
 	}
 	if moved {
@@ -101,6 +104,7 @@ func (sw *shardWriter) retryLocked(b *batch, err error) {
 // failLocked fails b permanently. If b may have been written, its sequence number cannot be reused, so the writer
 // switches to a new producer ID.
 func (sw *shardWriter) failLocked(b *batch, err error) {
+	err = sw.p.c.streamAccess(permissionPublish, sw.p.stream).explain(err)
 	b.state, b.err = batchDone, err
 	if b.maybeWritten && !errors.Is(err, ErrOutcomeUnknown) {
 		b.err = &outcomeUnknownError{err}

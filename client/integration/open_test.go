@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"iter"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -19,6 +20,7 @@ import (
 	"github.com/felixlog/felix/internal/contexts"
 	"github.com/felixlog/felix/internal/devlink"
 	"github.com/felixlog/felix/internal/network"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testcert"
 	"github.com/felixlog/felix/server/servertest"
 )
@@ -186,5 +188,50 @@ func TestClosedPortIsReportedAsRefused(t *testing.T) {
 	})
 	if !errors.Is(err, network.ErrRefused) {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestOpenedClientEndsIfItsDevelopmentNodeCannotReturn(t *testing.T) {
+	for want, change := range map[string]func(*testServer){
+		"has a new CA": func(s *testServer) { s.Wipe() },
+		"has moved to": func(s *testServer) { s.Configure(servertest.WithSetting("quic_bind", "127.0.0.1:5999")) },
+	} {
+		t.Run(want, func(t *testing.T) {
+			memnet.Test(t, func(t *testing.T) {
+				s, ctx := startServer(t), testContext(t)
+				stream := s.CreateStream("orders", 1)
+				must(t, s.admin().CreateCache(ctx, "c", client.CacheOptions{}))
+				c, _ := open(t, client.OpenOptions{
+					File: s.FelixctlConfig(), Configure: func(cfg *client.Config) { cfg.Transport = testTransport() },
+				})
+				sub, err := c.Subscribe(ctx, stream, client.SubscribeOptions{})
+				must(t, err)
+				p, err := c.NewPublisher(stream, client.PublisherOptions{})
+				must(t, err)
+				watch, stop := iter.Pull2(c.Cache("c").Watch(ctx, "k", client.WatchOptions{}))
+				defer stop()
+				_, err, _ = watch()
+				must(t, err)
+				worked := startWork(ctx, c.Queue(stream, "g"))
+
+				s.Stop()
+				time.Sleep(time.Minute) // fake time; an ordinary restart ends nothing
+				s.Restart()
+				must(t, errorOf(p.Publish(ctx, client.Record{})))
+				readValues(t, sub, 1)
+
+				s.Stop()
+				change(s)
+				s.Restart()
+				_, watchErr, _ := watch()
+				for _, err := range []error{
+					watchErr, errorOf(sub.Next(ctx)), <-worked, errorOf(p.Publish(ctx, client.Record{})),
+					errorOf(c.Cache("c").Get(ctx, "k")),
+				} {
+					expectErrorText(t, err, want)
+					expectErrorText(t, err, "call Open again")
+				}
+			})
+		})
 	}
 }
