@@ -12,6 +12,7 @@ import (
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/server/servertest"
 )
 
 func expectNotFound(t *testing.T, call string, err error) {
@@ -146,5 +147,18 @@ func TestSubscriptionWaitsForAServerThatHasNotLearnedOfAShard(t *testing.T) {
 		sub, err := f.connect().Subscribe(testContext(t), testStream, client.SubscribeOptions{Shards: []uint32{1}})
 		must(t, err)
 		readValues(t, sub, 1)
+	})
+}
+
+func TestRemovedShardIsNotFoundInAClusterWithANodeDown(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		cluster, ctx := servertest.StartCluster(t, 3), testContext(t)
+		s := &testServer{Server: cluster.Nodes[0], t: t}
+		stream, c := s.CreateStream("orders", 4), s.connect()
+		must(t, errorOf(c.Shards(ctx, stream)))
+		s.deleteStream("orders")
+		s.CreateStream("orders", 1)
+		cluster.Nodes[2].Kill()
+		expectNotFound(t, "Read", errorOf(c.Read(ctx, stream, 3, client.ReadOptions{})))
 	})
 }
