@@ -219,8 +219,10 @@ func (n *Conn) serverError(op string, serverErr *client.Error, forbiddenHint str
 			hint = "try again later"
 		}
 	}
-	text := serverErr.Message
-	if !strings.HasSuffix(text, " "+op) { // do not repeat the subject if the server's message ends with it
+	text := strings.TrimPrefix(serverErr.Message, string(serverErr.Code)+": ") // the code follows in parentheses
+	namesSubject := strings.HasSuffix(text, " "+op) || strings.HasPrefix(text, "there is no ") ||
+		serverErr.Code == client.CodeForbidden && strings.HasPrefix(text, "requires ")
+	if !namesSubject {
 		text = op + ": " + text
 	}
 	if hint != "" {
