@@ -56,6 +56,7 @@ type Watch struct {
 	charged  int64        // memory of snapshot
 	wake     chan struct{}
 	progress <-chan time.Time // ticks of WatchRequest.ProgressInterval, or nil
+	reported ids.Offset       // the position at the start, or when Wait last returned 0
 
 	encodings    *encodings
 	largestValue *atomic.Int64 // of the machine
@@ -89,6 +90,10 @@ func (t Table) Watch(ctx context.Context, r WatchRequest) (*Watch, error) {
 	}
 	slices.Sort(w.snapshot)
 	w.progress = time.Tick(r.ProgressInterval)
+	w.reported = w.ResumeOffset
+	if r.From != ids.NoOffset {
+		w.reported = r.From
+	}
 	return w, nil
 }
 
@@ -193,29 +198,26 @@ func (w *Watch) fail(err error, applied ids.Offset) {
 	w.signal()
 }
 
-// skipToLocked moves a watch without unread events to applied, and reports whether that has advanced it. The caller
-// runs in the machine, so notify has been called for every matching change below applied.
-func (w *Watch) skipToLocked(applied ids.Offset) bool {
-	if w.next != w.end || applied <= w.next {
-		return false
+// skipToLocked moves a watch without unread events to applied. The caller runs in the machine, so notify has been
+// called for every matching change below applied.
+func (w *Watch) skipToLocked(applied ids.Offset) {
+	if w.next == w.end && applied > w.next {
+		w.next, w.end = applied, applied
 	}
-	w.next, w.end = applied, applied
-	return true
 }
 
-// skipOtherKeys advances the position of an idle watch to the end of the log, and reports whether it has changed.
-func (w *Watch) skipOtherKeys() (advanced bool) {
+// skipOtherKeys advances the position of an idle watch to the end of the log.
+func (w *Watch) skipOtherKeys() {
 	// Do fails only if the term has ended, which fails the watch.
 	_ = w.table.runtime.Do(func(m *machine, tx *projection.Tx) error {
 		// The machine of a later term has not notified this watch.
 		if _, registered := m.watches[w.bucket()][w]; registered {
 			w.mu.Lock()
 			defer w.mu.Unlock()
-			advanced = w.skipToLocked(tx.Applied())
+			w.skipToLocked(tx.Applied())
 		}
 		return nil
 	})
-	return advanced
 }
 
 func (w *Watch) signal() {
@@ -241,7 +243,10 @@ func (w *Watch) Wait(ctx context.Context) (int64, error) {
 		select {
 		case <-w.wake:
 		case <-w.progress:
-			if w.skipOtherKeys() {
+			// Read also passes other keys, so compare with the last report, and not with the position before the skip.
+			w.skipOtherKeys()
+			if next, _, _ := w.unread(); next > w.reported {
+				w.reported = next
 				return 0, nil
 			}
 		case <-ctx.Done():

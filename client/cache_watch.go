@@ -365,8 +365,10 @@ func (w *shardWatch) receive(ctx context.Context, in *requestStream, started *wi
 			w.request.FromOffset.Value = max(w.request.FromOffset.Value, moved.ResumeFrom.Value)
 		}
 		if progress, ok := m.(*wire.CacheWatchProgress); ok && !w.request.Retained {
-			w.request.FromOffset.Value = max(w.request.FromOffset.Value, progress.ResumeFrom)
-			w.emit(ctx, CacheEvent{Kind: CacheProgress})
+			if progress.ResumeFrom > w.request.FromOffset.Value {
+				w.request.FromOffset.Value = progress.ResumeFrom
+				w.emit(ctx, CacheEvent{Kind: CacheProgress})
+			}
 			continue
 		}
 		change, ok := m.(*wire.CacheEvent)

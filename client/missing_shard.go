@@ -18,7 +18,7 @@ func isNoShard(err error) bool {
 	return ok && e.Code == CodeInvalidRequest && strings.HasSuffix(e.Message, "no such shard")
 }
 
-func errShardRemoved(s Stream, shard uint32) error {
+func errShardRemoved(s Stream, shard uint32) *Error {
 	return &Error{Code: CodeNotFound, Class: ClassFatal, Message: fmt.Sprintf(
 		"the stream %s no longer has shard %d: it was recreated with fewer shards, or restored from a backup", s, shard,
 	)}

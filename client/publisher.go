@@ -317,10 +317,7 @@ func (p *Publisher) chooseShard(ctx context.Context, r *route, c *publishCall) (
 				return 0, err
 			}
 			if *c.shard >= r.shards {
-				if p.c.hasSeenShard(p.stream, *c.shard) {
-					return 0, errShardRemoved(p.stream, *c.shard)
-				}
-				return 0, errNoShard(p.stream)
+				return *c.shard, p.checkMissingShard(ctx, *c.shard)
 			}
 		}
 		return *c.shard, nil
@@ -328,6 +325,19 @@ func (p *Publisher) chooseShard(ctx context.Context, r *route, c *publishCall) (
 		return r.partition(p.opts.Partitioner, c.key), nil
 	}
 	return p.sticky.choose(r, c.size, len(c.records), &p.opts), nil
+}
+
+// checkMissingShard returns an error for a shard that the latest route lacks, unless that route may be out of date.
+func (p *Publisher) checkMissingShard(ctx context.Context, shard uint32) error {
+	if !p.c.hasSeenShard(p.stream, shard) {
+		return errNoShard(p.stream)
+	}
+	ctx, cancel := p.c.requestContext(ctx)
+	defer cancel()
+	if p.c.confirmShardRemoved(ctx, p.stream, shard) == nil {
+		return errShardRemoved(p.stream, shard)
+	}
+	return nil // the shard's writer retries, or reports the cause
 }
 
 // maybeRefresh refreshes the route if it is older than its TTL.

@@ -44,6 +44,15 @@ func (sw *shardWriter) handleAck(request uint64, offset int64, rejection error) 
 // handleRejectionLocked decides whether to retry or fail the rejected batch queue[index].
 func (sw *shardWriter) handleRejectionLocked(index int, err error) {
 	b := sw.queue[index]
+	if isNoShard(err) {
+		// The stream may have been recreated with fewer shards, or the server may be about to learn of an added one.
+		// Like a stream that is not found, the shard is therefore tried again for notFoundGrace.
+		sw.p.route.Store(nil)
+		sw.p.c.invalidateRoute(sw.p.stream)
+		missing := errShardRemoved(sw.p.stream, sw.shard)
+		missing.Class = ClassRetry
+		err = missing
+	}
 	b.err = err
 	var (
 		sequence  *SequenceError
@@ -68,14 +77,6 @@ func (sw *shardWriter) handleRejectionLocked(index int, err error) {
 	case sw.p.opts.Guarantee != AtMostOnce && shouldRetry(err, true):
 		sw.retryLocked(b, err)
 	default:
-		if b.whole && errors.Is(err, ErrInvalidRequest) {
-			// The stream may have been recreated with fewer shards.
-			sw.p.c.invalidateRoute(sw.p.stream)
-			sw.p.route.Store(nil)
-		}
-		if isNoShard(err) {
-			err = errShardRemoved(sw.p.stream, sw.shard)
-		}
 		sw.failLocked(b, err)
 	}
 	if moved {

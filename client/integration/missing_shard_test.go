@@ -150,6 +150,24 @@ func TestSubscriptionWaitsForAServerThatHasNotLearnedOfAShard(t *testing.T) {
 	})
 }
 
+func TestPublisherWaitsForAServerThatHasNotLearnedOfAShard(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		f := newFakeServer(t, "n1")
+		f.onPublish = func(n int, p *wire.BinaryPublish) (fault publishFault) {
+			if n < 2 {
+				failure := wire.Failure{Message: "no such shard", Code: "invalid_request", Retry: "fatal"}
+				fault.reject = &wire.PublishError{RequestID: p.RequestID, Failure: failure}
+			}
+			return fault
+		}
+		p, err := f.connect().NewPublisher(testStream, client.PublisherOptions{})
+		must(t, err)
+		if _, err = p.Publish(testContext(t), client.Record{Value: []byte("v")}); err != nil || len(f.stored()) != 1 {
+			t.Errorf("got %v, and the server has %q", err, f.stored())
+		}
+	})
+}
+
 func TestRemovedShardIsNotFoundInAClusterWithANodeDown(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		cluster, ctx := servertest.StartCluster(t, 3), testContext(t)

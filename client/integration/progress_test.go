@@ -216,6 +216,11 @@ func TestIdleWatchPassesChangesToOtherKeys(t *testing.T) {
 		if progress.Kind != client.CacheProgress {
 			t.Fatalf("got %+v", progress)
 		}
+		changeOthers() // while the watch is stopped
+		resumed := next(client.WatchOptions{Progress: true, Position: progress.Position()}, func() {})
+		if resumed.Kind != client.CacheProgress || resumed.Position() == progress.Position() {
+			t.Fatalf("got %+v after resuming", resumed)
+		}
 		must(t, kv.Put(ctx, "mine", []byte("first"), 0))
 		if e := next(client.WatchOptions{Position: progress.Position()}, func() {}); string(e.Value) != "first" {
 			t.Errorf("got %+v, want the change after the position", e)

@@ -37,6 +37,7 @@ func watch(ctx context.Context, cache *client.Cache, apply func(map[string]strin
 			maps.DeleteFunc(settings, func(key, _ string) bool { return shards[key] == e.Shard })
 		case client.CacheReady:
 			ready = true
+		case client.CacheProgress: // only with WatchOptions.Progress
 		}
 		if ready {
 			apply(settings)

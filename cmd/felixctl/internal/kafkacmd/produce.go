@@ -111,7 +111,8 @@ func (w *producer) Diagnose(ctx context.Context, prefix string) error {
 		}
 	}
 	return fmt.Errorf("%s, although the server at %s is responding: "+
-		"on a slow link, try a longer --timeout; otherwise check felixctl cluster status for a full disk", prefix, w.app.Brokers)
+		"on a slow link, try a longer --timeout; otherwise check felixctl cluster status for a full disk",
+		prefix, w.app.Brokers)
 }
 
 // onAck is the produce callback. It records the outcome of one record.
