@@ -15,6 +15,7 @@ type ackBatch struct {
 	offsets  []uint64
 	attempts []uint32
 	deadline time.Time
+	onDone   []func(*ackBatch) // called by the sender once err is set; they must not block
 	done     chan struct{}
 	err      error // valid once done is closed
 }
@@ -28,7 +29,7 @@ func (q *Queue) Ack(ctx context.Context, j Job) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	b, err := q.enqueueAck(j)
+	b, err := q.enqueueAck(j, nil)
 	if err != nil {
 		return err
 	}
@@ -37,6 +38,11 @@ func (q *Queue) Ack(ctx context.Context, j Job) error {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
+	return q.ackResult(ctx, b, j)
+}
+
+// ackResult returns the result of j's ack, whose batch has returned.
+func (q *Queue) ackResult(ctx context.Context, b *ackBatch, j Job) error {
 	if e, ok := errors.AsType[*Error](b.err); ok && len(b.offsets) > 1 &&
 		(e.Code == CodeStaleClaim || e.Code == CodeInvalidRequest || e.Code == CodeUnsupported) {
 		// The batch changed nothing. The cause may be another caller's offset, or a server without batches.
@@ -50,8 +56,9 @@ func (q *Queue) Ack(ctx context.Context, j Job) error {
 // unbatchedAck is an ack of a rejected batch. All acks of that batch are repeated at once, so they must share streams.
 type unbatchedAck struct{ *wire.GroupAck }
 
-// enqueueAck adds j to its shard's newest unsent batch, and starts the shard's sender if necessary.
-func (q *Queue) enqueueAck(j Job) (*ackBatch, error) {
+// enqueueAck adds j to its shard's newest unsent batch, and starts the shard's sender if necessary. onDone may be
+// nil.
+func (q *Queue) enqueueAck(j Job, onDone func(*ackBatch)) (*ackBatch, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	batches, sending := q.acks[j.Shard]
@@ -70,6 +77,9 @@ func (q *Queue) enqueueAck(j Job) (*ackBatch, error) {
 	}
 	b := batches[len(batches)-1]
 	b.offsets, b.attempts = append(b.offsets, uint64(j.Offset)), append(b.attempts, uint32(j.Attempts))
+	if onDone != nil {
+		b.onDone = append(b.onDone, onDone)
+	}
 	return b, nil
 }
 
@@ -85,6 +95,9 @@ func (q *Queue) sendAcks(shard uint32) {
 		b.err = q.ack(ctx, shard, b.offsets, b.attempts)
 		cancel()
 		close(b.done)
+		for _, f := range b.onDone {
+			f(b)
+		}
 	}
 }
 

@@ -278,10 +278,12 @@ func (t *claimTerms) lifetime(granted time.Duration) time.Duration {
 type claim struct {
 	*claimTerms
 	job    Job
-	ctx    context.Context //nolint:containedctx // ends with the claim
+	ctx    context.Context //nolint:containedctx // ends when the handler returns or the claim is lost
 	end    context.CancelCauseFunc
 	extend *time.Timer  // starts keepClaimed; counted in worker.wg
 	stopAt atomic.Int64 // the time.Duration after polled at which an ordered job must stop
+	// stopExtending is nil until the extend timer has fired or the job has finished.
+	stopExtending atomic.Pointer[context.CancelFunc]
 }
 
 // confirm records that the server has granted the claim in response to a request that was sent at the given time.
@@ -306,7 +308,7 @@ func (w *worker) newClaim(ctx context.Context, job Job, terms *claimTerms) *clai
 	w.wg.Add(1)
 	c.extend = time.AfterFunc(min(c.lifetime(c.visibility)/3, firstExtension, c.timeLeft()), func() {
 		defer w.wg.Done()
-		c.end(w.keepClaimed(c))
+		c.end(w.keepClaimed(ctx, c))
 	})
 	return c
 }
@@ -319,53 +321,87 @@ func (w *worker) run(ctx context.Context, c *claim) {
 	}
 	failure := context.Cause(c.ctx)
 	if failure == nil {
-		handlerCtx, cancel := context.WithCancel(c.ctx) // the claim outlives the handler
-		failure = w.handle(handlerCtx, c.job)
-		cancel()
+		failure = w.handle(c.ctx, c.job)
 	}
-	if w.opts.Prefetch == 0 {
-		w.finish(ctx, c, failure) // the next job needs this job's slot anyway
-		return
+	c.end(nil)
+	ctx = context.WithoutCancel(ctx) // send the result even after the drain timeout
+	// With Prefetch, the handler goes on to its next job. This job keeps its slot, which limits the results in flight.
+	// The order of a key is safe, because the server delivers its next job only after it has this result.
+	switch {
+	case w.opts.Prefetch == 0: // the next job needs this job's slot anyway
+		w.finish(c, failure, w.sendResult(ctx, c, failure))
+	case failure != nil:
+		w.wg.Go(func() { w.finish(c, failure, w.sendResult(ctx, c, failure)) })
+	default:
+		w.ackInBackground(ctx, c)
 	}
-	// The job keeps its slot, which limits these goroutines. The order of a key is safe, because the server delivers
-	// its next job only after it has this result.
-	w.wg.Go(func() { w.finish(ctx, c, failure) })
 }
 
-// finish sends a job's result to the server, and then ends its claim and releases its slot.
-func (w *worker) finish(ctx context.Context, c *claim, failure error) {
-	defer w.slots.release(1)
-	defer c.shard.claims.Add(-1)
-	job := c.job
-	ctx = context.WithoutCancel(ctx) // send the result even after the drain timeout
-	var err error
+// sendResult acknowledges a job, or rejects it if failure is not nil.
+func (w *worker) sendResult(ctx context.Context, c *claim, failure error) error {
 	switch {
 	case failure == nil:
-		err = w.q.Ack(ctx, job)
+		return w.q.Ack(ctx, c.job)
 	case errors.Is(failure, ErrDeadLetter):
-		err = w.q.DeadLetter(ctx, job)
-	default:
-		err = w.q.Nack(ctx, job, c.backoff<<min(max(job.Attempts-1, 0), 10))
+		return w.q.DeadLetter(ctx, c.job)
 	}
-	// The claim is extended until here, because it could expire while the result waits for earlier requests. If the
-	// result was not recorded, the claim now expires and the job is delivered again.
-	c.end(nil)
-	if c.extend.Stop() {
+	return w.q.Nack(ctx, c.job, c.backoff<<min(max(c.job.Attempts-1, 0), 10))
+}
+
+// ackInBackground finishes a job when its batch of acks returns. A goroutine for each job would cost more than a short
+// job does.
+func (w *worker) ackInBackground(ctx context.Context, c *claim) {
+	w.wg.Add(1)
+	_, err := w.q.enqueueAck(c.job, func(b *ackBatch) {
+		defer w.wg.Done()
+		if b.err == nil {
+			w.finish(c, nil, nil)
+		} else { // a second request and OnError can block
+			w.wg.Go(func() { w.finish(c, nil, w.q.ackResult(ctx, b, c.job)) })
+		}
+	})
+	if err != nil {
+		w.finish(c, nil, err)
 		w.wg.Done()
-	}
-	if err := errors.Join(failure, err); err != nil {
-		w.report(fmt.Errorf("job %d:%d, attempt %d: %w", job.Shard, job.Offset, job.Attempts, err))
 	}
 }
 
-// keepClaimed extends a claim until its context ends or it is lost, and returns the reason.
-func (w *worker) keepClaimed(c *claim) error {
+// finish stops extending a claim, reports its handler's failure and the error of sending that result, and releases its
+// slot.
+func (w *worker) finish(c *claim, failure, sendErr error) {
+	// The claim is extended until here, because it could expire while the result waits for earlier requests. If the
+	// result was not recorded, the claim now expires and the job is delivered again.
+	if c.extend.Stop() {
+		w.wg.Done()
+	} else if stop := c.stopExtending.Swap(&alreadyStopped); stop != nil {
+		(*stop)()
+	}
+	if err := errors.Join(failure, sendErr); err != nil {
+		w.report(fmt.Errorf("job %d:%d, attempt %d: %w", c.job.Shard, c.job.Offset, c.job.Attempts, err))
+	}
+	c.shard.claims.Add(-1)
+	w.slots.release(1)
+}
+
+// alreadyStopped is the value of claim.stopExtending once the job has finished.
+var alreadyStopped = context.CancelFunc(func() {})
+
+// keepClaimed extends a claim until the job has finished, ctx ends or the claim is lost, and returns the reason.
+func (w *worker) keepClaimed(ctx context.Context, c *claim) error {
+	ctx, stop := context.WithCancel(ctx) // not c.ctx, which ends with the handler
+	defer stop()
+	if !c.stopExtending.CompareAndSwap(nil, &stop) {
+		return nil
+	}
 	// This is a timer of its own, because OnError can block the loop.
-	expiry := time.AfterFunc(c.timeLeft(), func() { c.end(errClaimEnded) })
+	expiry := time.AfterFunc(c.timeLeft(), func() {
+		c.end(errClaimEnded)
+		stop()
+	})
 	defer expiry.Stop()
-	for wait, interval := time.Duration(0), c.lifetime(c.visibility)/3; await.Sleep(c.ctx, wait) == nil; {
+	for wait, interval := time.Duration(0), c.lifetime(c.visibility)/3; await.Sleep(ctx, wait) == nil; {
 		// A former leader that does not respond must leave time to reach the new one.
-		attemptCtx, cancel := context.WithTimeout(c.ctx, max(interval, firstExtension))
+		attemptCtx, cancel := context.WithTimeout(ctx, max(interval, firstExtension))
 		sent := time.Now()
 		granted, err := w.q.Extend(attemptCtx, c.job, c.visibility)
 		cancel()
@@ -377,10 +413,10 @@ func (w *worker) keepClaimed(c *claim) error {
 			wait = interval
 		case errors.Is(err, ErrStaleClaim), errors.Is(err, ErrClosed):
 			return err
-		case c.ctx.Err() == nil:
+		case ctx.Err() == nil:
 			wait = min(interval/4, w.q.c.cfg.BackoffMax)
 			w.report(fmt.Errorf("extend job %d:%d: %w", c.job.Shard, c.job.Offset, err))
 		}
 	}
-	return context.Cause(c.ctx)
+	return context.Cause(ctx)
 }
