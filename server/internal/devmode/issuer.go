@@ -144,7 +144,7 @@ func (d *Issuer) Mint(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if err := datadir.WriteFileNoSync(path, []byte(token+"\n"), 0o600); err != nil {
+		if err := datadir.WriteFileNoSync(path, []byte(token), 0o600); err != nil {
 			return err
 		}
 	}

@@ -14,16 +14,17 @@ import (
 const (
 	adminSecretFile = "admin.secret"
 	adminHashFile   = "admin.hash"
+	contextFile     = "felixctl.toml"
 )
 
 // ContextFile returns the path of the administrator's felixctl context.
-func (d Deployment) ContextFile() string { return d.path("felixctl.toml") }
+func (d Deployment) ContextFile() string { return d.path(contextFile) }
 
 func (d Deployment) createAdminSecret() error {
 	if d.has(adminSecretFile) {
 		return nil
 	}
-	return datadir.WriteFile(d.path(adminSecretFile), []byte(access.NewSecret()+"\n"), 0o600)
+	return datadir.WriteFile(d.path(adminSecretFile), []byte(access.NewSecret()), 0o600)
 }
 
 // writeAdminHash gives a controller what it needs to create the administrator, but not to authenticate as that user.

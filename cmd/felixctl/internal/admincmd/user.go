@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"os"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -38,7 +36,7 @@ func (a *app) targetPath(c *cli.ControlClient, segments ...string) string {
 	return cli.JoinPath("v1", "tenants", cmp.Or(a.targetTenant, c.Tenant)) + cli.JoinPath(segments...)
 }
 
-const secretOutUsage = "write the secret to this file, readable only by you, instead of standard output"
+const secretOutUsage = "write the secret to this file, readable only by you; - means standard output, the default"
 
 func (a *app) userCreateCommand() *cobra.Command {
 	var req apitypes.CreateUserRequest
@@ -78,24 +76,20 @@ func (a *app) userCreateCommand() *cobra.Command {
 }
 
 // requestSecret sends a request that generates a secret. It prints the secret, or atomically replaces file with it.
-func (a *app) requestSecret(ctx context.Context, c *cli.ControlClient, path string, req any, file string) (err error) {
-	var temp *os.File
-	if file != "" { // detect an unwritable directory before the secret exists
-		if temp, err = os.CreateTemp(filepath.Dir(file), ".secret"); err != nil {
-			return cli.UsageErrorf("--secret-out: %w", err)
-		}
-		defer func() { _, _ = temp.Close(), os.Remove(temp.Name()) }() // both fail after a successful rename
+func (a *app) requestSecret(ctx context.Context, c *cli.ControlClient, path string, req any, file string) error {
+	destination, err := prepareSecretFile(file)
+	if err != nil {
+		return cli.UsageErrorf("--secret-out: %w", err)
+	}
+	if destination != nil {
+		defer destination.discard()
 	}
 	var out apitypes.UserSecret
 	if err := c.Do(ctx, http.MethodPost, path, req, &out); err != nil {
 		return err
 	}
-	if temp != nil {
-		_, err = temp.WriteString(out.Secret + "\n")
-		if err = errors.Join(err, temp.Sync(), temp.Close()); err == nil {
-			err = os.Rename(temp.Name(), file)
-		}
-		if err == nil {
+	if destination != nil {
+		if err = destination.write(out.Secret); err == nil {
 			return a.PrintDone(map[string]string{"name": out.Name, "secret_file": file},
 				"wrote the secret of user %s to %s", out.Name, file)
 		}

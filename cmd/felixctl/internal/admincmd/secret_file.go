@@ -1,0 +1,56 @@
+package admincmd
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+)
+
+// secretFile is the destination of --secret-out, which is replaced atomically.
+type secretFile struct {
+	path string
+	temp *os.File // beside path, with mode 0600
+}
+
+// prepareSecretFile checks that path can be replaced. Call it before the secret is generated. It returns nil if path
+// means standard output. Otherwise the caller must call discard.
+func prepareSecretFile(path string) (*secretFile, error) {
+	if path == "" || path == "-" || path == "/dev/stdout" {
+		return nil, nil
+	}
+	// The rename would replace a link or a device itself, and would take a file from its owner.
+	existing, err := os.Lstat(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+	case err != nil:
+		return nil, err
+	case existing.Mode()&fs.ModeSymlink != 0:
+		return nil, fmt.Errorf("%s is a symbolic link: name the file that it points to, or use - to print the secret", path)
+	case !existing.Mode().IsRegular():
+		return nil, fmt.Errorf("%s is not a regular file: name one, or use - to print the secret", path)
+	default:
+		if owner, foreign := foreignOwner(existing); foreign {
+			return nil, fmt.Errorf("%s belongs to user %s: use --secret-out new.secret, and then run: "+
+				"sudo install -o %[2]s -m 600 new.secret %[1]s && rm new.secret", path, owner)
+		}
+	}
+	temp, err := os.CreateTemp(filepath.Dir(path), ".secret")
+	if err != nil {
+		return nil, err
+	}
+	return &secretFile{path: path, temp: temp}, nil
+}
+
+// write replaces the file. It adds no line break, because some programs take the whole file as the password.
+func (f *secretFile) write(secret string) error {
+	_, err := f.temp.WriteString(secret)
+	if err := errors.Join(err, f.temp.Sync(), f.temp.Close()); err != nil {
+		return err
+	}
+	return os.Rename(f.temp.Name(), f.path)
+}
+
+// discard removes the temporary file. Both calls fail harmlessly after a successful write.
+func (f *secretFile) discard() { _, _ = f.temp.Close(), os.Remove(f.temp.Name()) }
