@@ -143,8 +143,9 @@ func (ls *listeners) bindNative(ctx context.Context) error {
 		}
 		return err
 	}
-	err := bind(ls.moveIfBusy(ctx, "quic_bind", ls.config.NativeListen))
-	if err == nil && ls.localhost["quic_bind"] {
+	addr, isLocalhost := ports.ResolveLocalhost(ls.config.NativeListen)
+	err := bind(ls.moveIfBusy(ctx, "quic_bind", addr))
+	if err == nil && (isLocalhost || ls.localhost["quic_bind"]) {
 		err = ports.IgnoreMissingIPv6(bind(ports.IPv6Twin(ls.native[0].Addr().String())))
 	}
 	if op, ok := errors.AsType[*net.OpError](err); ok && strings.HasPrefix(op.Net, "tcp") {

@@ -2,14 +2,17 @@ package production
 
 import (
 	"context"
+	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"os"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
@@ -36,7 +39,7 @@ systemctl() {
 `
 	// supervise stands for the systemd unit. The site replaces /etc/ with the host's directory.
 	supervise = `env FELIX_METRICS_LISTEN=0.0.0.0:8080 bash -c 'while sleep 0.05; do [ -e /etc/../stopped ] ||
-setpriv --pdeathsig KILL felix serve --config /etc/felix/felix.yml; done'`
+env $(cat /etc/default-felix 2>/dev/null) setpriv --pdeathsig KILL felix serve --config /etc/felix/felix.yml; done'`
 )
 
 // runbook returns the commands of one section of the runbooks.
@@ -52,19 +55,9 @@ func runbook(t *testing.T, page, heading string) []string {
 
 // compat/deploy runs the section about backups, which needs systemd.
 func TestRunbooksUnderLoad(t *testing.T) {
-	steps, page := codeBlocks(readGuide(t, "production.md"), "sh"), readGuide(t, "runbooks.md")
-	s, setup := newSite(t), fakeSSH+runbook(t, page, "Runbooks")[0]
-	follow := func(heading string, block int) string {
-		t.Helper()
-		return s.run(setup + runbook(t, page, heading)[block])
-	}
-	s.run(steps[1] + installOnHosts)
-	s.serve(supervise, hosts...)
-	s.run(steps[3] + steps[4] + "felixctl user grant shop --group packers")
-	s.awaitSecret(asShop)
+	l := startUnderLoad(t)
+	s, follow := l.site, l.follow
 	s.run("felix init node-4@" + netns.Subnet + "4; mv felix-config/node-4 intruder")
-	l := &load{site: s, acked: map[string]bool{}}
-	l.restart()
 
 	served := func() string { return s.run("cat */etc/felix/server.pem") }
 	before := served()
@@ -79,7 +72,7 @@ func TestRunbooksUnderLoad(t *testing.T) {
 	l.expectProgress(l.workers)
 	l.restart()
 
-	out, err := s.try(setup + `unset "nodes[2]"; ` + runbook(t, page, "Replace the peer CA")[0])
+	out, err := s.try(l.script(`unset "nodes[2]"`, "Replace the peer CA", 0))
 	if err == nil || !strings.Contains(out, "node-3: has different CAs") || strings.Contains(out, "now from the new CA") {
 		t.Fatalf("the replacement did not stop at a node that it missed (%v):\n%s", err, out)
 	}
@@ -109,6 +102,127 @@ func TestRunbooksUnderLoad(t *testing.T) {
 	s.eventually("test -z \"$( (felixctl group ls; felixctl topic ls) | grep -e packers -e orders)\"")
 }
 
+// startUnderLoad follows the production guide, and starts an application.
+func startUnderLoad(t *testing.T) *load {
+	steps, page := codeBlocks(readGuide(t, "production.md"), "sh"), readGuide(t, "runbooks.md")
+	l := &load{site: newSite(t), runbooks: page, acked: map[string]bool{}}
+	l.run(steps[1] + installOnHosts)
+	l.serve(supervise, hosts...)
+	l.run(steps[3] + steps[4] + "felixctl user grant shop --group packers")
+	l.awaitSecret(asShop)
+	l.restart()
+	return l
+}
+
+// script returns one block of the runbooks, after the functions that it needs and the commands in before.
+func (l *load) script(before, heading string, block int) string {
+	return fakeSSH + runbook(l.T, l.runbooks, "Runbooks")[0] + before + "\n" + runbook(l.T, l.runbooks, heading)[block]
+}
+
+func (l *load) follow(heading string, block int) string {
+	l.Helper()
+	return l.run(l.script("", heading, block))
+}
+
+func TestRunbooksStopBeforeTheyCauseAnOutage(t *testing.T) {
+	const (
+		// impatient shortens the ten minutes of in_sync.
+		impatient = `felixctl() { timeout 3 felixctl "$@"; }`
+		// unreachable lets the first check pass, so that the next one is that of push.
+		unreachable = `felixctl() { if [ -e checked ]; then
+timeout 3 felixctl "$@" --controlplane-url https://127.0.0.1:1; else touch checked; command felixctl "$@"; fi; }`
+	)
+	l := startUnderLoad(t)
+	expectStop := func(before, heading string) {
+		t.Helper()
+		state := func() string { return l.run("cat */data/LOCK */etc/felix/{felix.yml,peer.pem,server.pem}") }
+		was := state()
+		if out, err := l.try(l.script(before, heading, 0)); err == nil || state() != was {
+			t.Fatalf("%s: got %v, want a failure before any node restarts or changes its certificate:\n%s", heading, err, out)
+		}
+		l.expectProgress(l.workers)
+	}
+
+	expectStop(unreachable, "Replace the peer CA")
+	if trusted := l.run("grep -c BEGIN " + hosts[0] + "/etc/felix/peer-ca.pem"); trusted != "2\n" {
+		t.Errorf("the node trusts %s CAs, want the old one and the new one", trusted)
+	}
+
+	l.run(fakeSSH + "ssh " + hosts[1] + " sudo systemctl stop felix")
+	for _, heading := range []string{"Replace the peer CA", "Replace the CA that clients trust", "Change a node's address"} {
+		expectStop(impatient, heading)
+	}
+	expectStop(impatient+"; restart_all || exit", "Runbooks")
+
+	l.run(fakeSSH + "ssh " + hosts[1] + " sudo systemctl start felix")
+	l.follow("Replace the peer CA", 0)
+	l.stop()
+	l.checkLog()
+}
+
+func TestRunbookRecoversALostConfiguration(t *testing.T) {
+	const heading = "Recover a lost felix-config"
+	l := startUnderLoad(t)
+	l.run("rm -r felix-config")
+	l.follow(heading, 0)
+	if out, err := l.try("felix init node-1@" + hosts[0]); err == nil || !strings.Contains(out, "ca.key is missing") {
+		t.Fatalf("felix init did not refuse to create a new CA (%v):\n%s", err, out)
+	}
+
+	l.run("echo 0123456789abcdef > felix-config/admin.secret; scp felix-config/admin.secret " + hosts[0] + ":/etc/felix")
+	defaults := hosts[0] + "/etc/default-felix"
+	l.run(fakeSSH + "echo FELIX_RESET_ADMIN=true FELIX_ADMIN_SECRET_FILE=" + hosts[0] + "/etc/felix/admin.secret > " +
+		defaults + "; ssh " + hosts[0] + " sudo systemctl restart felix")
+	l.await(func() error {
+		if log, err := os.ReadFile(l.nodes[hosts[0]].LogPath); !strings.Contains(string(log), "administrator reset") {
+			return errors.Join(err, errors.New("the administrator was not reset"))
+		}
+		return nil
+	})
+	l.run("rm " + defaults + " " + hosts[0] + "/etc/felix/admin.secret")
+
+	l.follow(heading, 1)
+	l.follow("Replace the peer CA", 0)
+	l.follow("Replace the CA that clients trust", 0)
+	l.restart()
+	l.follow("Replace the CA that clients trust", 1)
+	l.follow("Renew the certificates", 0)
+	l.stop()
+	l.checkLog()
+}
+
+func TestRunbookReplacesExpiredCAs(t *testing.T) {
+	l := startUnderLoad(t)
+	for _, ca := range []struct{ name, base string }{{"peer", "peer-ca"}, {"server", "ca"}} {
+		l.stop()
+		l.stop = nil
+		end := time.Now().Add(3 * time.Second)
+		l.shortenCA("felix-config/"+ca.base, end)
+		l.run("for to in felix-config/node-? */etc/felix; do cp felix-config/" + ca.base + ".pem $to; done")
+		l.check(harness.Sleep(t.Context(), time.Until(end)+time.Second))
+		for _, ip := range hosts[1:] { // so that they need new connections
+			l.run(fakeSSH + "ssh " + ip + " sudo systemctl restart felix")
+		}
+		if out, err := l.try("timeout 3 felixctl cluster status --wait=in-sync"); err == nil {
+			t.Fatalf("the cluster works with an expired %s CA:\n%s", ca.name, out)
+		}
+		l.run(strings.Replace(l.script("", "Replace a CA that has expired", 0), "ca=peer", "ca="+ca.name, 1))
+		l.restart()
+	}
+	l.stop()
+	l.checkLog()
+}
+
+// shortenCA signs the CA in base.pem again with its own key, so that it ends at the given time.
+func (s *site) shortenCA(base string, end time.Time) {
+	pair, err := tls.LoadX509KeyPair(base+".pem", base+".key")
+	s.check(err)
+	pair.Leaf.NotAfter = end
+	der, err := x509.CreateCertificate(rand.Reader, pair.Leaf, pair.Leaf, pair.Leaf.PublicKey, pair.PrivateKey)
+	s.check(err)
+	s.check(os.WriteFile(base+".pem", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o600))
+}
+
 // expectOldPeerCARefused starts a node that trusts the new peer CA, but has a certificate from the old one.
 func (s *site) expectOldPeerCARefused() {
 	s.run("cat felix-config/peer-ca.pem >> intruder/peer-ca.pem")
@@ -134,9 +248,10 @@ const clientCAFile = "client-ca.pem"
 // load is an application that writes over both protocols, and records what was acknowledged.
 type load struct {
 	*site
-	workers []*worker
-	stop    func()
-	starts  int
+	runbooks string // the page
+	workers  []*worker
+	stop     func()
+	starts   int
 
 	mu    sync.Mutex
 	acked map[string]bool

@@ -63,17 +63,20 @@ func newInitCommand(p Process) *cobra.Command {
 	flags.BoolVar(&c.HTTP, "http", false, "serve the HTTP API for records, queues and caches on port 8082")
 	renew := &cobra.Command{Use: "renew", Short: "Renew the certificates of all nodes", Args: noArgs, RunE: c.renew}
 	setAddress := &cobra.Command{Use: "set-address ID@HOST", Short: "Give a node a new address", RunE: c.setAddress}
-	for _, issuing := range []*cobra.Command{cmd, renew, setAddress} {
+	replaceCA := &cobra.Command{
+		Use: "replace-ca server|peer add|switch|retire", Short: "Replace a CA in three steps", Long: replaceCAHelp,
+		RunE: c.replaceCA,
+	}
+	for _, issuing := range []*cobra.Command{cmd, renew, setAddress, replaceCA} {
 		flags := issuing.Flags()
-		flags.StringSliceVar(&c.ExtraNames, "san", nil, "additional host `names` or IP addresses that clients connect to")
+		if issuing != replaceCA {
+			flags.StringSliceVar(&c.ExtraNames, "san", nil, "additional host `names` or IP addresses that clients connect to")
+		}
 		flags.StringVar(&c.CertFile, "tls-cert", "", "`file` with your own certificate chain, valid for every host")
 		flags.StringVar(&c.KeyFile, "tls-key", "", "`file` with the private key of --tls-cert")
 		flags.StringVar(&c.CAFile, "tls-ca", "", "`file` with the CA of --tls-cert, unless it is a public one")
 	}
-	cmd.AddCommand(renew, setAddress, &cobra.Command{
-		Use: "replace-ca server|peer add|switch|retire", Short: "Replace a CA in three steps", Long: replaceCAHelp,
-		RunE: c.replaceCA,
-	}, &cobra.Command{
+	cmd.AddCommand(renew, setAddress, replaceCA, &cobra.Command{
 		Use: "list", Aliases: []string{"ls"}, Short: "List the certificates, with their names and ends", Args: noArgs,
 		Example: "  felix init list\n  sudo felix init list --dir /etc/felix", RunE: c.list,
 	})
@@ -146,14 +149,15 @@ func (c *initCommand) setAddress(_ *cobra.Command, args []string) error {
 		return usageError(cmp.Or(err, errors.New("name one node and its new address, such as node-3@10.0.0.33")))
 	}
 	h := hosts[0]
-	if err := c.SetAddress(h); err != nil {
+	warnings, err := c.SetAddress(h)
+	if err != nil {
 		return err
 	}
 	return c.print(fmt.Sprintf("%s now has the address %s in %s.\n\n"+
 		"Install its felix.yml and its .pem and .key files, and restart it at that address.\n"+
 		"Install the other nodes' felix.yml too; they need no restart.\n"+
 		"Then replace the old address in your clients' settings, and import %s again.\n",
-		h.Node, h.Name, c.Dir, c.ContextFile()), c.Warnings(hosts))
+		h.Node, h.Name, c.Dir, c.ContextFile()), append(warnings, c.Warnings(hosts)...))
 }
 
 func (c *initCommand) replaceCA(_ *cobra.Command, args []string) error {
@@ -189,7 +193,8 @@ func (c *initCommand) replaceCA(_ *cobra.Command, args []string) error {
 		done, next = file+" now has only the new CA.", giveToClients
 	default:
 		done = file + " now has only the new CA."
-		next = "Finally, restart the nodes one at a time, to close the connections that the old CA has admitted.\n"
+		next = "Finally, restart the nodes one at a time, to close the connections that the old CA has admitted.\n" +
+			"Before each restart, wait for felixctl cluster status --wait=in-sync.\n"
 	}
 	return c.print(done+"\n\n"+installCertificates+next, c.MissingNodes())
 }

@@ -18,6 +18,15 @@ func IPv6Twin(addr string) string {
 	return ""
 }
 
+// ResolveLocalhost returns the address on 127.0.0.1 and true if addr's host is localhost, and otherwise addr and false.
+// A listener on that name must also serve its IPv6Twin, because clients choose either.
+func ResolveLocalhost(addr string) (string, bool) {
+	if host, port, err := net.SplitHostPort(addr); err == nil && strings.EqualFold(host, "localhost") {
+		return net.JoinHostPort("127.0.0.1", port), true
+	}
+	return addr, false
+}
+
 // IgnoreMissingIPv6 returns the error of binding an IPv6Twin only if the port is in use. Another program would then get
 // some of the clients of localhost. Any other error means that the host lacks IPv6, which systems report in many ways.
 func IgnoreMissingIPv6(err error) error {

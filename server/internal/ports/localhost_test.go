@@ -31,6 +31,24 @@ func TestPortThatIsTakenOnOneFamilyIsBusy(t *testing.T) {
 	})
 }
 
+func TestListenerOnLocalhostServesBothFamilies(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		ctx := memnet.Context(t)
+		for addr, wantIPv6 := range map[string]bool{"localhost:5000": true, "127.0.0.1:5001": false} {
+			ln, err := Listen(ctx, addr)
+			testutil.Must(t, err)
+			other, err := Listen(ctx, IPv6Twin(ln.Addr().String()))
+			if errors.Is(err, syscall.EADDRINUSE) != wantIPv6 {
+				t.Errorf("a second listener on ::1 beside %s got %v", addr, err)
+			}
+			if err == nil {
+				other.Close()
+			}
+			ln.Close()
+		}
+	})
+}
+
 type withoutIPv6 struct{ network.Network }
 
 func (n withoutIPv6) Listen(ctx context.Context, family, addr string) (net.Listener, error) {

@@ -46,8 +46,11 @@ func InUse(ctx context.Context, addr string, udp bool) bool {
 }
 
 // Listen binds a TCP address. Unlike net.Listen, it treats 0.0.0.0 as IPv4 only, and fails with EADDRINUSE on every
-// platform if another program serves a loopback address.
+// platform if another program serves a loopback address. The name localhost means both 127.0.0.1 and ::1.
 func Listen(ctx context.Context, addr string) (net.Listener, error) {
+	if resolved, isLocalhost := ResolveLocalhost(addr); isLocalhost {
+		return ListenLocalhost(ctx, resolved)
+	}
 	family := "tcp"
 	if at, err := netip.ParseAddrPort(addr); err == nil {
 		if at.Addr().Is4() {

@@ -12,69 +12,98 @@ import (
 
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/datadir"
+	"github.com/felixlog/felix/server/internal/ports"
 )
 
 var (
-	advertisedKeys = []string{"peer_advertise_addr", "kafka.advertise_addr", "client_advertise_addr"}
-	bindKeys       = []string{
-		"peer_bind", "kafka.listen", "quic_bind", "api_bind", "schema_registry.listen", "http.listen", "metrics_bind",
+	advertisedKeys = []string{
+		"peer_advertise_addr", "kafka.advertise_addr", "kafka.advertised_listeners", "client_advertise_addr",
+	}
+	bindKeys = []string{
+		"peer_bind", "kafka.listen", "kafka.listeners", "quic_bind", "api_bind", "schema_registry.listen", "http.listen",
+		"metrics_bind",
 	}
 )
 
 // SetAddress gives an existing node a new host: in its certificate, its configuration file, the other nodes' lists of
 // controllers and the felixctl context. The certificate keeps the old address, so it can be installed before the move.
-func (d Deployment) SetAddress(h Host) error {
+// It returns a warning for each setting that still has the old address.
+func (d Deployment) SetAddress(h Host) (warnings []string, _ error) {
 	hosts, err := d.Hosts()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if !h.isAmong(hosts) || !d.has(h.Node, configFile) {
-		return fmt.Errorf("%s does not exist: to add that node, run felix init %s@%s", d.ConfigFile(h), h.Node, h.Name)
+		return nil, fmt.Errorf("%s does not exist: to add that node, run felix init %s@%s", d.ConfigFile(h), h.Node, h.Name)
 	}
 	old := Host{Node: h.Node, Name: d.configuredHost(h)}
 	if old.Name == "" {
-		return fmt.Errorf("%s is invalid, or advertises no address: correct it first", d.ConfigFile(h))
+		return nil, fmt.Errorf("%s is invalid, or advertises no address: correct it first", d.ConfigFile(h))
 	}
 	if i := slices.IndexFunc(hosts, func(o Host) bool { return o.Name == h.Name && o.Node != h.Node }); i >= 0 {
-		return fmt.Errorf("%s is the address of %s: if that node was removed, delete %s", h.Name, hosts[i].Node,
+		return nil, fmt.Errorf("%s is the address of %s: if that node was removed, delete %s", h.Name, hosts[i].Node,
 			d.path(hosts[i].Node))
 	}
 	if _, err := d.loadOwnCert([]Host{h}); err != nil {
-		return err // before any file changes
+		return nil, err // before any file changes
 	}
 	controllers, err := d.loadControllers()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if i := slices.IndexFunc(controllers, h.isSameNode); i >= 0 {
 		controllers[i] = h
 	}
-	if err := d.writeControllers(controllers); err != nil {
-		return err
-	}
-	entry := regexp.MustCompile(`(^|[,\s])` + regexp.QuoteMeta(h.Node) + `@[^,\s]+:`)
-	for _, node := range hosts {
-		err := d.editConfig(node, func(key, value string) string {
-			switch {
-			case key == "controllers":
-				return entry.ReplaceAllString(value, "${1}"+h.Node+"@"+h.addr(""))
-			case node.Node == h.Node:
-				return movedAddress(key, value, old, h)
-			default:
-				return value
-			}
-		})
-		if err != nil {
-			return err
+	for _, node := range hosts { // an invalid file must stop this before any other changes
+		if err := d.editConfig(node, func(_, value string) string { return value }); err != nil {
+			return nil, err
 		}
 	}
-	return d.renew([]Host{h})
+	if err := d.writeControllers(controllers); err != nil {
+		return nil, err
+	}
+	entry := regexp.MustCompile(`(^|[,\s])` + regexp.QuoteMeta(h.Node) + `@[^,\s]+:`)
+	mentionsOld := regexp.MustCompile(`(^|[^\w.-])` + regexp.QuoteMeta(old.Name) + `($|[^\w.-])`)
+	for _, node := range hosts {
+		err := d.editConfig(node, func(key, value string) string {
+			if key == "controllers" {
+				value = entry.ReplaceAllString(value, "${1}"+h.Node+"@"+h.addr(""))
+			} else if node.Node == h.Node {
+				value = movedValue(key, value, old, h)
+			}
+			if old != h && mentionsOld.MatchString(value) {
+				warnings = append(warnings, fmt.Sprintf("%s still has the old address in %s. If it means %s, change it "+
+					"before you install that file.", d.ConfigFile(node), key, h.Node))
+			}
+			return value
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return slices.Compact(warnings), d.renew([]Host{h})
+}
+
+// movedValue is like movedAddress, but also accepts a list of named listeners.
+func movedValue(key, value string, old, next Host) string {
+	entries := strings.Split(value, ",")
+	for i, entry := range entries {
+		if name, addr, isNamed := strings.Cut(strings.TrimRight(entry, " "), "://"); isNamed {
+			entries[i] = name + "://" + movedAddress(key, addr, old, next)
+		} else {
+			entries[i] = movedAddress(key, entry, old, next)
+		}
+	}
+	return strings.Join(entries, ",")
 }
 
 // movedAddress returns the value of a setting after its node has moved. An address that the operator has changed to
 // something else, such as a load balancer, stays.
 func movedAddress(key, value string, old, next Host) string {
 	host, port, err := net.SplitHostPort(value)
+	resolved, _ := ports.ResolveLocalhost(value)
+	// Metrics have no authentication, and a named listener may have none, so never widen them beyond loopback.
+	mayWiden := key != "metrics_bind" && key != "kafka.listeners"
 	switch {
 	case err != nil:
 		return value
@@ -82,7 +111,7 @@ func movedAddress(key, value string, old, next Host) string {
 		return next.addr(port)
 	case !slices.Contains(bindKeys, key):
 		return value
-	case value == old.bindAddr(port) && key != "metrics_bind": // metrics have no authentication, so never widen them
+	case mayWiden && (value == old.bindAddr(port) || resolved == old.bindAddr(port)):
 		return next.bindAddr(port)
 	case host == old.Name && !config.IsLoopback(value):
 		return next.addr(port)

@@ -30,6 +30,8 @@ const (
 	controllersFile = "controllers.txt"
 	configFile      = "felix.yml"
 
+	seeRecovery = `see "Recover a lost felix-config" in docs/guides/runbooks.md`
+
 	// DefaultDir is the directory of a deployment unless the operator names another.
 	DefaultDir = "felix-config"
 )
@@ -224,14 +226,19 @@ func (d Deployment) renewPeerCert(h Host) error {
 // checkCAsExist returns an error if a CA is missing although a node has it. A new one would cut off that node or its
 // clients.
 func (d Deployment) checkCAsExist(own ownCert) error {
-	hosts, _ := d.Hosts() // none before the first run
+	hosts, _ := d.nodeDirs() // none before the first run
+	if len(hosts) > 0 && !d.Exists() && !d.has(caFile) && !d.has(serverCertFile) && !d.has(PeerCA.File()) {
+		return fmt.Errorf("%s has the directories of existing nodes, but not their CAs, and new ones would cut off "+
+			"those nodes and their clients: %s", d.Dir, seeRecovery)
+	}
 	for _, ca := range []CA{ServerCA, PeerCA} {
 		i := slices.IndexFunc(hosts, func(h Host) bool { return d.has(h.Node, ca.File()) })
 		if i < 0 || ca == ServerCA && own.files != nil {
 			continue
 		}
 		if !d.has(ca.File()) {
-			return fmt.Errorf("%s is missing: copy it back from %s", d.path(ca.File()), d.path(hosts[i].Node))
+			return fmt.Errorf("%s is missing: copy it back from %s, or %s", d.path(ca.File()), d.path(hosts[i].Node),
+				seeRecovery)
 		}
 		if !d.has(ca.keyFile()) {
 			return fmt.Errorf("%s is missing: restore it, or replace the CA with %s", d.path(ca.keyFile()),
@@ -275,7 +282,8 @@ func (d Deployment) loadControllers() ([]Host, error) {
 	path := d.path(controllersFile)
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%s does not exist: pass the directory that felix init wrote as --dir", path)
+		return nil, fmt.Errorf("%s does not exist: pass the directory that felix init wrote as --dir, or %s", path,
+			seeRecovery)
 	}
 	var controllers []Host
 	for entry := range strings.FieldsSeq(string(text)) {
@@ -330,14 +338,18 @@ func (d Deployment) settings(h Host, controllers []Host) Settings {
 			s["postgres.url_path"] = filepath.Join(dir, postgresURLFile)
 		}
 	}
-	s["kafka.listen"], s["kafka.advertise_addr"] = h.bindAddr(kafkaPort), h.addr(kafkaPort)
-	s["quic_bind"], s["client_advertise_addr"] = h.bindAddr(nativePort), h.addr(nativePort)
-	s["api_bind"] = h.bindAddr(apiPort)
+	listenOn := h
+	if h.Name == "127.0.0.1" && d.isStandalone(controllers) {
+		listenOn.Name = "localhost" // it includes ::1, which clients of that name may try
+	}
+	s["kafka.listen"], s["kafka.advertise_addr"] = listenOn.bindAddr(kafkaPort), h.addr(kafkaPort)
+	s["quic_bind"], s["client_advertise_addr"] = listenOn.bindAddr(nativePort), h.addr(nativePort)
+	s["api_bind"] = listenOn.bindAddr(apiPort)
 	if d.SchemaRegistry {
-		s["schema_registry.listen"] = h.bindAddr(schemasPort)
+		s["schema_registry.listen"] = listenOn.bindAddr(schemasPort)
 	}
 	if d.HTTP {
-		s["http.listen"] = h.bindAddr(httpPort)
+		s["http.listen"] = listenOn.bindAddr(httpPort)
 	}
 	if url := d.storeURL(controllers); url != "" {
 		s["tiered_storage.url"] = url

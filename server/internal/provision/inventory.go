@@ -22,6 +22,20 @@ func (d Deployment) Hosts() (hosts []Host, err error) {
 	if err != nil {
 		return nil, err
 	}
+	hosts, err = d.nodeDirs()
+	for i, h := range hosts {
+		if c := slices.IndexFunc(controllers, h.isSameNode); c >= 0 {
+			hosts[i].Name = controllers[c].Name
+		}
+	}
+	if err == nil && len(hosts) == 0 {
+		err = fmt.Errorf("%s has no directory of a node: name the nodes, as in felix init node-1@10.0.0.1", d.Dir)
+	}
+	return hosts, err
+}
+
+// nodeDirs returns the nodes that have a directory, with the hosts in their configuration files.
+func (d Deployment) nodeDirs() (hosts []Host, _ error) {
 	entries, err := os.ReadDir(d.Dir)
 	for _, e := range entries {
 		h := Host{Node: e.Name()}
@@ -32,13 +46,7 @@ func (d Deployment) Hosts() (hosts []Host, err error) {
 			continue // a copy of another node's directory
 		}
 		h.Name = d.configuredHost(h)
-		if i := slices.IndexFunc(controllers, h.isSameNode); i >= 0 {
-			h.Name = controllers[i].Name
-		}
 		hosts = append(hosts, h)
-	}
-	if err == nil && len(hosts) == 0 {
-		err = fmt.Errorf("%s has no directory of a node: name the nodes, as in felix init node-1@10.0.0.1", d.Dir)
 	}
 	return hosts, err
 }

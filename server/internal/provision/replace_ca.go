@@ -95,7 +95,37 @@ func (d Deployment) ReplaceCA(ca CA, step Step) error {
 			"--tls-cert, --tls-key and --tls-ca", d.Dir)
 	case ca == PeerCA && !d.has(ca.File()) && len(hosts) == 1:
 		return fmt.Errorf("%s describes a single node, which has no peer CA", d.Dir)
+	case d.CertFile != "" && !d.has(serverCertFile):
+		return fmt.Errorf("%s uses generated certificates: to change to your own, run felix init renew with --tls-cert",
+			d.Dir)
 	}
+	// The operator installs all .pem files after each step. An expired copy of the operator's own certificate would
+	// overwrite the valid one on the hosts. Renew cannot update the copy if the peer CA's key is lost, so do that here.
+	own, err := d.readOwnCert(hosts)
+	if err == nil {
+		err = d.runStep(ca, step, hosts)
+	}
+	if err != nil {
+		return err
+	}
+	if d.CertFile != "" {
+		err = d.saveOwnCert(own)
+		for _, h := range hosts {
+			err = errors.Join(err, d.writeServerCert(h, own))
+		}
+	}
+	if d.has(contextFile) {
+		return err
+	}
+	// After the loss of the directory, the operator needs a context to check the next steps.
+	controllers, loadErr := d.loadControllers()
+	if loadErr != nil {
+		return errors.Join(err, loadErr)
+	}
+	return errors.Join(err, d.writeContext(controllers, own))
+}
+
+func (d Deployment) runStep(ca CA, step Step, hosts []Host) error {
 	next := d.NextStep(ca)
 	switch {
 	case step == Add && !d.has(ca.oldFile()):

@@ -166,7 +166,8 @@ func TestOnlyNamingANodeGivesItALaterTimeOfIssue(t *testing.T) {
 	revoked := time.Now().Add(-time.Hour).Truncate(time.Second)
 	check(t, issuePeerCert(d.Dir, broker.Node, revoked, peer.BrokerOnlyUnit))
 	_, err := d.Renew()
-	check(t, errors.Join(err, d.ReplaceCA(PeerCA, Add), d.ReplaceCA(PeerCA, Switch), d.SetAddress(broker)))
+	check(t, errors.Join(err, d.ReplaceCA(PeerCA, Add), d.ReplaceCA(PeerCA, Switch)))
+	setAddress(t, d, broker)
 	if !issued().Equal(revoked) {
 		t.Errorf("a revoked node has got a certificate of %v", issued())
 	}
@@ -195,4 +196,49 @@ func TestSwitchWithoutTheNewKeyFails(t *testing.T) {
 	}
 	check(t, os.Remove(d.path("peer-ca.new.pem")))
 	check(t, errors.Join(d.ReplaceCA(PeerCA, Add), d.ReplaceCA(PeerCA, Switch), d.ReplaceCA(PeerCA, Retire)))
+}
+
+func TestNodeDirectoriesWithoutTheirCAsAreNotInitializedAgain(t *testing.T) {
+	lost, d := newDeployment(t), Deployment{Dir: t.TempDir(), DataDir: "data"}
+	for _, h := range threeHosts {
+		check(t, os.CopyFS(d.path(h.Node), os.DirFS(lost.path(h.Node))))
+	}
+	before := snapshot(t, d)
+	err := d.Add(threeHosts)
+	if err == nil || !strings.Contains(err.Error(), seeRecovery) || !maps.Equal(before, snapshot(t, d)) {
+		t.Errorf("got %v, want an error that names the runbook, and no change", err)
+	}
+}
+
+func TestCAReplacementDoesNotHandOutAnExpiredOwnCertificate(t *testing.T) {
+	dir := t.TempDir()
+	issuer, err := certs.OpenAuthority(filepath.Join(dir, "ca"), "company", time.Now().AddDate(-3, 0, 0))
+	check(t, err)
+	issue := func(at time.Time) (cert, key []byte) {
+		cert, key, err := issuer.IssueServer([]string{"felix.example.com", "10.0.0.1", "10.0.0.2", "10.0.0.3"}, at)
+		check(t, err)
+		return cert, key
+	}
+	valid, key := issue(time.Now())
+	check(t, writeFiles(dir, map[string][]byte{serverCertFile: valid, serverKeyFile: key}))
+	d := Deployment{Dir: t.TempDir(), DataDir: "data"}
+	withFlags := d
+	withFlags.CertFile, withFlags.KeyFile = filepath.Join(dir, serverCertFile), filepath.Join(dir, serverKeyFile)
+	withFlags.CAFile = filepath.Join(dir, "ca.pem")
+	check(t, withFlags.Add(threeHosts))
+	expired, key := issue(time.Now().AddDate(-2, 0, 0))
+	for _, to := range []string{d.Dir, d.path("a")} {
+		check(t, writeFiles(to, map[string][]byte{serverCertFile: expired, serverKeyFile: key}))
+	}
+
+	before := snapshot(t, d)
+	err = d.ReplaceCA(PeerCA, Add)
+	if err == nil || !strings.Contains(err.Error(), "--tls-cert") || !maps.Equal(before, snapshot(t, d)) {
+		t.Fatalf("got %v, want an error that names --tls-cert, and no change", err)
+	}
+	check(t, withFlags.ReplaceCA(PeerCA, Add))
+	if snapshot(t, d)["a/"+serverCertFile] != string(valid) {
+		t.Error("the node's directory does not have the certificate of --tls-cert")
+	}
+	check(t, d.ReplaceCA(PeerCA, Switch))
 }

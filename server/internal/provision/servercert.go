@@ -28,10 +28,19 @@ type ownCert struct {
 
 // loadOwnCert reads the operator's certificate, or the copy from an earlier run, and checks that it suits hosts. It
 // also checks that the CAs for all other certificates exist.
-func (d Deployment) loadOwnCert(hosts []Host) (own ownCert, err error) {
+func (d Deployment) loadOwnCert(hosts []Host) (ownCert, error) {
+	own, err := d.readOwnCert(hosts)
+	if err != nil {
+		return own, err
+	}
+	return own, d.checkCAsExist(own)
+}
+
+// readOwnCert is loadOwnCert without the check of the CAs.
+func (d Deployment) readOwnCert(hosts []Host) (own ownCert, err error) {
 	paths := map[string]string{serverCertFile: d.CertFile, serverKeyFile: d.KeyFile, caFile: d.CAFile}
 	if d.CertFile == "" && !d.has(serverCertFile) {
-		return own, d.checkCAsExist(own)
+		return own, nil
 	}
 	own.files = map[string][]byte{}
 	for name, path := range paths {
@@ -51,10 +60,15 @@ func (d Deployment) loadOwnCert(hosts []Host) (own ownCert, err error) {
 			names = append(names, h.Name)
 		}
 	}
-	if own.serverName, err = own.verify(names); err != nil {
-		return own, fmt.Errorf("check --tls-cert, --tls-key and --tls-ca: %w", err)
+	own.serverName, err = own.verify(names)
+	switch {
+	case err == nil:
+		return own, nil
+	case d.CertFile == "":
+		return own, fmt.Errorf("the copy of your own certificate in %s cannot be used (%w): pass a valid one with "+
+			"--tls-cert and --tls-key", d.path(serverCertFile), err)
 	}
-	return own, d.checkCAsExist(own)
+	return own, fmt.Errorf("check --tls-cert, --tls-key and --tls-ca: %w", err)
 }
 
 // saveOwnCert keeps the operator's certificate for later runs. If it replaces generated ones, their CA is set aside.
