@@ -1,7 +1,10 @@
 package config
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
+	"io"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -10,8 +13,8 @@ import (
 // parseFile flattens a YAML file into a map from dotted key to text. Lists are joined with commas. Unknown and
 // duplicate keys are errors.
 func parseFile(text []byte, path string, table []setting) (map[string]string, error) {
-	var doc yaml.Node
-	if err := yaml.Unmarshal(text, &doc); err != nil {
+	doc, err := decodeSingleDocument(text)
+	if err != nil {
 		return nil, fmt.Errorf("configuration file %s: %w", path, err)
 	}
 	values := map[string]string{}
@@ -25,6 +28,25 @@ func parseFile(text []byte, path string, table []setting) (map[string]string, er
 		}
 	}
 	return values, f.readMapping("", doc.Content[0])
+}
+
+// decodeSingleDocument returns the first YAML document. Any further one must be empty, because its settings would not
+// apply. The decoder skips a byte order mark.
+func decodeSingleDocument(text []byte) (*yaml.Node, error) {
+	var first yaml.Node
+	decoder := yaml.NewDecoder(bytes.NewReader(text))
+	err := decoder.Decode(&first)
+	for err == nil {
+		var next yaml.Node
+		if err = decoder.Decode(&next); err == nil && len(next.Content) > 0 && next.Content[0].Tag != "!!null" {
+			return nil, fmt.Errorf("line %d starts a second YAML document: remove the ---, and merge the settings",
+				next.Line)
+		}
+	}
+	if !errors.Is(err, io.EOF) {
+		return nil, err
+	}
+	return &first, nil
 }
 
 type fileReader struct {

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"strings"
 	"testing"
 )
 
@@ -26,4 +27,24 @@ func FuzzConfigFile(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestSecondYAMLDocumentMustBeEmpty(t *testing.T) {
+	for text, want := range map[string]string{
+		"---\nlog: info\n":                  "",
+		"\ufefflog: info\n":                 "",
+		"log: info\n---\n# nothing\n---\n":  "",
+		"log: info\n...\n":                  "",
+		"log: info\n---\nzone: a\n":         "line 2 starts a second YAML document",
+		"log: info\n---\n---\nzone: a\n":    "line 3 starts a second YAML document",
+		"log: info\n---\nzone: [unclosed\n": "yaml:",
+	} {
+		values, err := parseFile([]byte(text), "felix.yml", settings())
+		if want == "" && (err != nil || values["log"] != "info") {
+			t.Errorf("%q: got %v, %v", text, values, err)
+		}
+		if want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
+			t.Errorf("%q: got %v, want %q", text, err, want)
+		}
+	}
 }
