@@ -176,7 +176,7 @@ func (c *Coordinator) CheckMemberEpoch(k Key, member string, epoch int32) error 
 type ConsumerDescription struct {
 	consumer.Header
 	State, Assignor string
-	Members         []consumer.Member // without Revoking and Acquired
+	Members         []consumer.Member // without Acquired; Revoking is merged into Assigned
 }
 
 // DescribeConsumer describes a consumer group. It fails with GroupIDNotFound for a missing or classic group.
@@ -196,8 +196,10 @@ func (c *Coordinator) DescribeConsumer(k Key) (ConsumerDescription, error) {
 		}
 		d = ConsumerDescription{Header: g.Header, State: g.State(), Assignor: g.Assignor()}
 		for _, m := range g.Members() {
+			// As in Kafka, a member holds a partition until it has confirmed the revocation.
+			held := consumer.NewPartitions(slices.Concat(m.Assigned, m.Revoking))
 			d.Members = append(d.Members,
-				consumer.Member{Profile: m.Profile, Epoch: m.Epoch, Assigned: m.Assigned, Target: m.Target})
+				consumer.Member{Profile: m.Profile, Epoch: m.Epoch, Assigned: held, Target: m.Target})
 		}
 		return nil
 	})

@@ -63,6 +63,26 @@ func (h *harness) beginHandover() (a, b *testConsumer) {
 	return a, b
 }
 
+func TestDescriptionShowsTheHolderOfRevokedPartitions(t *testing.T) {
+	h := newHarness(t, nil)
+	a, b := h.beginHandover()
+	wantHeld := func(want map[string]int) {
+		t.Helper()
+		d, err := h.c.DescribeConsumer(testKey)
+		got := map[string]int{}
+		for _, m := range d.Members {
+			got[m.ID] = len(m.Assigned)
+		}
+		if err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("got %v, %v; want %v", got, err, want)
+		}
+	}
+	wantHeld(map[string]int{"a": 4, "b": 0})
+	h.wantAssigned(a, 2)
+	h.wantAssigned(b, 2)
+	wantHeld(map[string]int{"a": 2, "b": 2})
+}
+
 func TestHandoverSurvivesFailover(t *testing.T) {
 	h := newHarness(t, func(o *Options) { o.MaxGroupSize = 2 })
 	a, b := h.beginHandover()
