@@ -6,6 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
@@ -21,7 +22,7 @@ import (
 //
 // Differences from Kafka: each node is asked for its version, so the timestamps are the time of the request, and a
 // node that does not respond has offset -1. Controllers have no listeners, and those without the broker role have no
-// ID and are omitted.
+// broker ID, so they are numbered from firstControllerID in the order of their names.
 
 // Quorum describes the controllers of a cluster.
 type Quorum struct {
@@ -32,7 +33,14 @@ type Quorum struct {
 	Versions map[ids.NodeID]uint64
 }
 
-const metadataTopic = "__cluster_metadata"
+const (
+	metadataTopic = "__cluster_metadata"
+	// firstControllerID is far above the broker IDs, which are consecutive.
+	firstControllerID = 1_000_000
+)
+
+var errNoControllerLeader = errcode.New(errcode.NoLeader,
+	"the controllers have no leader: make sure that a majority of them is running")
 
 func handleDescribeQuorum(c *call) {
 	req := c.req.(*kmsg.DescribeQuorumRequest)
@@ -90,15 +98,11 @@ func (c *call) describeQuorum(image *metadata.Image, p *kmsg.DescribeQuorumRespo
 	}
 	p.LeaderID, p.LeaderEpoch, p.HighWatermark = int32(ids.NoBroker), int32(q.Term), int64(image.Version())
 	now := c.srv.opts.Now().UnixMilli()
-	for i := range image.Nodes() {
-		n := &image.Nodes()[i]
+	describe := func(node ids.NodeID, id int32) kmsg.DescribeQuorumResponseTopicPartitionReplicaState {
 		v := kmsg.NewDescribeQuorumResponseTopicPartitionReplicaState()
-		v.ReplicaID, v.LogEndOffset, v.LastFetchTimestamp, v.LastCaughtUpTimestamp = int32(n.Broker), -1, -1, -1
-		if n.ID == q.Leader {
-			p.LeaderID = v.ReplicaID
-		}
-		version, known := q.Versions[n.ID]
-		if n.ID == q.Leader || n.ID == self.ID {
+		v.ReplicaID, v.LogEndOffset, v.LastFetchTimestamp, v.LastCaughtUpTimestamp = id, -1, -1, -1
+		version, known := q.Versions[node]
+		if node == q.Leader || node == self.ID {
 			version, known = image.Version(), true
 		}
 		if known {
@@ -108,10 +112,30 @@ func (c *call) describeQuorum(image *metadata.Image, p *kmsg.DescribeQuorumRespo
 		if v.LogEndOffset == p.HighWatermark {
 			v.LastCaughtUpTimestamp = now
 		}
-		if slices.Contains(q.Voters, n.ID) {
-			p.CurrentVoters = append(p.CurrentVoters, v)
-		} else if n.Live {
-			p.Observers = append(p.Observers, v)
+		return v
+	}
+	// kafka-metadata-quorum crashes unless the leader is among the voters.
+	voters := slices.Clone(q.Voters)
+	if q.Leader != "" {
+		voters = append(voters, q.Leader)
+	} else if p.ErrorCode == 0 {
+		p.ErrorCode, p.ErrorMessage = c.errorFields(errNoControllerLeader)
+	}
+	slices.Sort(voters)
+	voters = slices.Compact(voters)
+	for i, node := range voters {
+		id := int32(firstControllerID + i)
+		if n, isBroker := image.NodeByID(node); isBroker {
+			id = int32(n.Broker)
+		}
+		if node == q.Leader {
+			p.LeaderID = id
+		}
+		p.CurrentVoters = append(p.CurrentVoters, describe(node, id))
+	}
+	for i := range image.Nodes() {
+		if n := &image.Nodes()[i]; n.Live && !slices.Contains(voters, n.ID) {
+			p.Observers = append(p.Observers, describe(n.ID, int32(n.Broker)))
 		}
 	}
 }

@@ -1,9 +1,12 @@
 package kafkaproto
 
 import (
+	"context"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/internal/ids"
 )
 
 func TestDescribeQuorum(t *testing.T) {
@@ -31,5 +34,27 @@ func TestDescribeQuorum(t *testing.T) {
 				t.Errorf("%v: %+v", topics, m)
 			}
 		}
+	}
+}
+
+func TestDescribeQuorumListsControllersThatAreNotBrokers(t *testing.T) {
+	describe := func(leader ids.NodeID) kmsg.DescribeQuorumResponseTopicPartition {
+		h := newBrokerHarness(t, func(o *Options) {
+			o.Quorum = func(context.Context) (Quorum, error) {
+				return Quorum{Leader: leader, Voters: []ids.NodeID{"c3", "c1", "c2"}}, nil
+			}
+		})
+		req := &kmsg.DescribeQuorumRequest{Version: 2, Topics: []kmsg.DescribeQuorumRequestTopic{
+			{Topic: metadataTopic, Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)},
+		}}
+		return h.roundTrip(req).(*kmsg.DescribeQuorumResponse).Topics[0].Partitions[0]
+	}
+	p := describe("c2")
+	if p.ErrorCode != 0 || len(p.CurrentVoters) != 3 || len(p.Observers) != 1 || p.LeaderID != firstControllerID+1 ||
+		p.CurrentVoters[1].ReplicaID != p.LeaderID || p.CurrentVoters[1].LogEndOffset != p.HighWatermark {
+		t.Errorf("got %+v", p)
+	}
+	if p := describe(""); p.ErrorCode == 0 {
+		t.Errorf("without a leader, got %+v", p)
 	}
 }
