@@ -35,7 +35,8 @@ type overview struct {
 
 	Nodes           []apitypes.NodeHealth
 	Responding      int
-	Shards          int // with a leader
+	Shards          int // without the internal ones
+	InternalShards  int
 	UnderReplicated int
 	Moves           int
 
@@ -50,7 +51,7 @@ type reason struct{ Level, Text, Remedy string }
 // loadOverview returns nil if the user may not view the cluster.
 func loadOverview(r *request) (any, error) {
 	var report apitypes.ReplicationPage
-	err := r.get(apiPath("placement", "replication")+"?under_replicated=true", &report)
+	err := r.get(apiPath("placement", "replication")+"?under_replicated=true&summary=true", &report)
 	if statusOf(err) == http.StatusForbidden {
 		return nil, nil
 	} else if err != nil {
@@ -65,6 +66,9 @@ func loadOverview(r *request) (any, error) {
 		return nil, err
 	}
 	o := &overview{Nodes: report.Nodes, UnderReplicated: report.UnderReplicated, NextCursor: assignments.NextCursor}
+	if report.Summary != nil {
+		o.Shards, o.InternalShards = report.Summary.Total, report.Internal
+	}
 	// Other viewers share the sample, so this request must not cancel it.
 	latest := r.console.rates.sample(context.WithoutCancel(r.ctx), &r.console.opts)
 	o.Rates, o.History = latest.rates, r.console.history.charts(r.console.opts.Now())
@@ -124,7 +128,7 @@ func (o *overview) checkNodes() {
 			o.add(levelWarn, n.NodeID+" is not responding.", "Check its process, its log and the network.")
 		}
 		if slices.Contains(n.Roles, "broker") {
-			o.Brokers, o.Shards = append(o.Brokers, n), o.Shards+n.Leaders
+			o.Brokers = append(o.Brokers, n)
 		}
 	}
 }

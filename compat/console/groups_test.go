@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chromedp/chromedp"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -64,6 +65,7 @@ func TestGroupsShowMembersAndLiveLag(t *testing.T) {
 		p.seeIn(".chart", "payments", "1.1k")
 	})
 	p.screenshot("group")
+	expectHeadingsFitOnAPhone(p)
 
 	p.confirm("Delete", "fraud-check")
 	p.seeIn("dialog[open] [role=alert]", "has members")
@@ -129,4 +131,14 @@ func TestOpenTransactionCanBeAborted(t *testing.T) {
 	if err := producer.EndTransaction(t.Context(), kgo.TryCommit); err == nil {
 		t.Error("the producer committed the aborted transaction")
 	}
+}
+
+// expectHeadingsFitOnAPhone checks that no column heading overlaps the next, and that only the table scrolls sideways.
+func expectHeadingsFitOnAPhone(p *page) {
+	p.Helper()
+	p.do(chromedp.EmulateViewport(390, 800))
+	defer p.do(chromedp.ResetViewport())
+	p.screenshot("group-phone")
+	p.poll("the headings fit", `innerWidth === 390 && document.documentElement.scrollWidth <= 390 &&
+		[...document.querySelectorAll("table.even th")].every(th => th.scrollWidth <= th.clientWidth)`)
 }

@@ -32,8 +32,10 @@ func (s *status) warnings(nowMs int64) (list []string) {
 		list = append(list, fmt.Sprintf("%d blocked jobs fill their share of the queue's memory, so later jobs of "+
 			"other keys wait too: finish or dead-letter the job that felixctl queue describe names, or add memory", s.Blocked))
 	}
-	if s.copyProblem != nil {
+	if s.copyProblem != nil && s.Uncopied > 0 {
 		list = append(list, fmt.Sprintf("%d dead letters wait for the dead-letter topic: %v", s.Uncopied, s.copyProblem))
+	} else if s.copyProblem != nil {
+		list = append(list, fmt.Sprintf("dead letters cannot be copied to the dead-letter topic: %v", s.copyProblem))
 	}
 	return list
 }

@@ -73,3 +73,12 @@ func TestSecuredClusterIsUsableThroughOneNodeAndShowsAFailover(t *testing.T) {
 	b.await("/streams/default/single/trim?before=end", "is unavailable")
 	b.await("/streams/default/single/settings", "with all its records")
 }
+
+func TestOverviewCountsInternalPartitionsSeparately(t *testing.T) {
+	t.Parallel()
+	cluster := servertest.NewCluster(t, 1)
+	cluster.Start()
+	b := signInByLink(t, cluster.Nodes[0])
+	b.post("/streams", "action", "create", "name", "orders", "shards", "3").want(http.StatusOK)
+	b.get("/").want(http.StatusOK, "<span>Partitions</span><strong>3</strong>", " internal</small>")
+}
