@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
+	"regexp"
 	"strings"
 	"time"
 
@@ -63,9 +65,22 @@ func AppendLedger(o Options, v Result) error {
 		outcome = fmt.Sprintf("**%d violations**: %s", len(v.Violations), strings.ReplaceAll(first, "|", "/"))
 	}
 	text += fmt.Sprintf("| %s | %s | %s | %d | %s | %s |\n", time.Now().UTC().Format("2006-01-02 15:04"), o.Kind,
-		o.Commit, o.Seed, v.Summary, outcome)
+		o.Commit, o.Seed, relativePaths(v.Summary, o), relativePaths(outcome, o))
 	_, err = f.WriteString(text)
 	return errors.Join(err, f.Close())
+}
+
+// relativePaths removes this machine's directories from the paths in text. A path becomes relative to the repository,
+// or else starts with the name of the output directory or of an entry in the temporary directory.
+func relativePaths(text string, o Options) string {
+	dirs := []string{filepath.Dir(harness.ModuleDir())}
+	if out, err := filepath.Abs(o.Out); err == nil && o.Out != "" {
+		dirs = append(dirs, filepath.Dir(out))
+	}
+	for _, dir := range append(dirs, filepath.Clean(os.TempDir())) {
+		text = regexp.MustCompile(`(^|[^\w./-])`+regexp.QuoteMeta(dir+"/")).ReplaceAllString(text, "$1")
+	}
+	return text
 }
 
 // LedgerRow is a recorded run. Commit is empty if there is none.
