@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"strconv"
 	"time"
 
@@ -34,6 +35,18 @@ func (a *app) withRepository(
 		}
 		progress := backup.NewProgress(func(line string) { a.Infof("%s", line) })
 		return work(cmd.Context(), &backup.Repository{Store: store, Progress: progress})
+	}
+}
+
+// requireWritableLocation returns a cobra PreRunE function that rejects a directory on Windows, which cannot sync one.
+// The command would otherwise fail only after its first change.
+func requireWritableLocation(goos string) func(*cobra.Command, []string) error {
+	return func(_ *cobra.Command, args []string) error {
+		if _, isDirectory := objectstore.Directory(args[0]); isDirectory && goos == "windows" {
+			return cli.UsageErrorf("on Windows, felixctl cannot create or delete backups in a directory: " +
+				"use S3 (s3://BUCKET/PREFIX), or run the command on Linux or macOS")
+		}
+		return nil
 	}
 }
 
@@ -71,6 +84,7 @@ func (a *app) backupCreateCommand() *cobra.Command {
 		Long: "Back up the running cluster. Only records that the previous backup lacks are copied. The backup contains\n" +
 			"the private signing keys. Restore it with felix restore.\n\n" + objectstore.Help,
 		Example: "  felixctl backup create /mnt/backups/felix",
+		PreRunE: requireWritableLocation(runtime.GOOS),
 	}
 	full := cmd.Flags().Bool("full", false, "copy everything, without using earlier backups")
 	retry := cmd.Flags().Duration("retry", 2*time.Minute, "how long to wait for an unavailable partition or node")
@@ -129,6 +143,7 @@ func (a *app) backupPruneCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "prune LOCATION", Short: "Delete all but the newest backups", Args: cli.ExactArgs(1),
 		Example: "  felixctl backup prune /mnt/backups/felix --keep 7",
+		PreRunE: requireWritableLocation(runtime.GOOS),
 	}
 	keep := cmd.Flags().Int("keep", 0, "number of backups to keep (required)")
 	cmd.RunE = a.withRepository(func(ctx context.Context, repo *backup.Repository) error {
