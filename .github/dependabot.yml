@@ -1,4 +1,5 @@
 # The clients under compat are left out, because the tests need their exact versions.
+# If an update of a Go module fails with "updates to go.mod needed", run make tidy on its branch.
 version: 2
 updates:
   - package-ecosystem: gomod

@@ -115,6 +115,9 @@ jobs:
               --notes "See the [changelog]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/v$VERSION/CHANGELOG.md)."
           gh release upload "v$VERSION" dist/* --repo "$GITHUB_REPOSITORY" --clobber
       - name: Push the images and the chart
+        env:
+          # By default skopeo keeps its credentials under /run, where the runner's user may be unable to write.
+          REGISTRY_AUTH_FILE: ${{ runner.temp }}/registry-auth.json
         run: |
           skopeo login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
           helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
