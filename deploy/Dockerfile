@@ -1,5 +1,6 @@
 # Build from the repository root: docker build -f deploy/Dockerfile -t felix .
-FROM --platform=$BUILDPLATFORM golang:1.26 AS build
+# Docker without buildx sets neither BUILDPLATFORM nor TARGETARCH. Both then mean the architecture of the machine.
+FROM --platform=${BUILDPLATFORM:-linux} golang:1.26 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download
@@ -8,7 +9,7 @@ ARG TARGETARCH
 ARG COMMIT
 RUN GOARCH=$TARGETARCH make image-files COMMIT=$COMMIT && mkdir /empty
 
-FROM --platform=$BUILDPLATFORM golang:1.26 AS tools
+FROM --platform=${BUILDPLATFORM:-linux} golang:1.26 AS tools
 COPY LICENSE /src/
 COPY deploy/dev-image /src/deploy/dev-image
 RUN /src/deploy/dev-image/assemble.sh /tmp/jars /out
@@ -21,7 +22,10 @@ RUN mkdir -p /usr/share/man/man1 && apt-get update \
 COPY --from=tools /out/ /
 # Start scripts edit Confluent's scripts, and write to the working directory. Apache's image works in /, so its health
 # checks name ./opt. With dash as /bin/sh, a check that ends in "&>/dev/null" would always pass.
-RUN mkdir /home/appuser && ln -s /opt /home/appuser/opt && chown -hR 65532:65532 /etc/confluent/docker /home/appuser \
+# They also name the user of Kafka's images, and write to those images' directories for configuration and data.
+RUN echo 'appuser:x:65532:65532::/home/appuser:/bin/bash' >>/etc/passwd && echo 'appuser:x:65532:' >>/etc/group \
+    && mkdir -p /home/appuser /opt/bitnami/kafka/config /var/lib/kafka/data && ln -s /opt /home/appuser/opt \
+    && chown -hR 65532:65532 /etc/confluent/docker /home/appuser /opt/bitnami/kafka/config /var/lib/kafka \
     && ln -sf bash /bin/sh
 COPY --from=build /src/bin/felix /src/bin/felixctl /usr/local/bin/
 COPY --from=build /src/bin/LICENSE /src/bin/THIRD_PARTY_NOTICES /usr/share/licenses/felix/
@@ -31,7 +35,7 @@ WORKDIR /home/appuser
 ENV FELIX_IMAGE_CONFIG_DIR=/etc/felix FELIX_DATA_DIR=/var/lib/felix FELIX_METRICS_LISTEN=0.0.0.0:8080 HOME=/var/lib/felix
 ENV PATH=/usr/local/bin:/usr/bin:/opt/kafka/bin
 VOLUME /var/lib/felix
-HEALTHCHECK --interval=2s --start-period=60s CMD ["felix", "probe", "http://127.0.0.1:8080/ready"]
+HEALTHCHECK --interval=2s --start-period=60s CMD ["felix", "probe", "/ready"]
 CMD ["/etc/kafka/docker/run"]
 
 # The name that the target had in release 0.2.0.
@@ -48,7 +52,7 @@ USER 65532:65532
 # While /etc/felix is empty, the image runs an open development node. felixctl finds that node through HOME.
 ENV FELIX_IMAGE_CONFIG_DIR=/etc/felix FELIX_DATA_DIR=/var/lib/felix FELIX_METRICS_LISTEN=0.0.0.0:8080 HOME=/var/lib/felix
 VOLUME /var/lib/felix
-HEALTHCHECK --interval=2s --start-period=60s CMD ["felix", "probe", "http://127.0.0.1:8080/ready"]
+HEALTHCHECK --interval=2s --start-period=60s CMD ["felix", "probe", "/ready"]
 EXPOSE 9092 5000/udp 5000/tcp 8443 5001 8080 8081 8082
 ENTRYPOINT ["felix"]
 CMD ["serve"]

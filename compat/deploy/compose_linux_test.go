@@ -59,7 +59,7 @@ func testCompose(t *testing.T, file string) {
 			}
 		}
 	}
-	e.probe(nodes["felix-1"], "http://localhost:8080/ready")
+	e.probe(nodes["felix-1"], "http://127.0.0.1:8080/ready")
 	e.exercise(project.Services["felixctl"].container(e), func() {
 		e.stop(nodes["felix-1"])
 		run(t, initialize...)
@@ -71,13 +71,13 @@ func testCompose(t *testing.T, file string) {
 		await(t, "", e.argv(s.container(e))...)
 	}
 	config := e.volume("config")
-	kcat := strings.Fields("timeout 20 kcat -b localhost:9092 -X security.protocol=SASL_SSL -X sasl.mechanism=PLAIN " +
+	kcat := strings.Fields("timeout 20 kcat -b 127.0.0.1:9092 -X security.protocol=SASL_SSL -X sasl.mechanism=PLAIN " +
 		"-X broker.address.family=v4 -X ssl.ca.location=" + config + "/ca.pem " +
 		"-X sasl.username=admin -X sasl.password=" + read(t, config+"/admin.secret"))
-	await(t, "at localhost:9092", append(kcat, "-L")...)
+	await(t, "at 127.0.0.1:9092", append(kcat, "-L")...)
 	await(t, "from-native", append(kcat, "-C", "-e", "-t", "orders")...)
 	await(t, `"offset"`, "curl", "-sS", "-4", "--cacert", config+"/ca.pem", "-u", "admin:"+strings.TrimSpace(read(t, config+"/admin.secret")),
-		"https://localhost:8282/topics/orders/records", "-d", "from-http")
+		"https://127.0.0.1:8282/topics/orders/records", "-d", "from-http")
 }
 
 // forward stands in for a published TCP port.

@@ -66,6 +66,18 @@ func testComposeStyles(t *testing.T) {
 		expectOutput(t, "status=0", "podman stop daemon; podman inspect -f 'status={{.State.ExitCode}}' daemon")
 		expectOutput(t, "drain complete", "podman logs daemon")
 	})
+	t.Run("UserAndDirectoriesOfKafkasImages", func(t *testing.T) {
+		sh(t, "podman run -d --name scripted --user appuser -e FELIX_METRICS_LISTEN=0.0.0.0:9000 "+devImage+
+			" sh -ec 'touch /opt/bitnami/kafka/config/a /var/lib/kafka/data/a; exec /etc/kafka/docker/run'")
+		awaitHealthy(t, "scripted")
+		expectOutput(t, "appuser:appuser", "podman exec scripted stat -c %U:%G /var/lib/kafka/data/a")
+		if log := sh(t, "podman logs scripted 2>&1"); strings.Contains(log, "is unused") {
+			t.Errorf("a directory of the image is reported as a volume:\n%s", log)
+		}
+		sh(t, "podman run -d --name mounted -v old:/var/lib/kafka/data "+devImage)
+		awaitHealthy(t, "mounted")
+		expectOutput(t, "the volume at /var/lib/kafka/data is unused", "podman logs mounted 2>&1")
+	})
 	t.Run("OwnCheck", func(t *testing.T) {
 		sh(t, "podman run -d --name idle "+devImage+" sleep 100")
 		expectFailure(t, "unhealthy", "podman healthcheck run idle || { echo unhealthy; false; }")

@@ -103,7 +103,7 @@ func testNoConfiguration(t *testing.T) {
 	startDocumentedNode(t, "README.md") // a new container on the same volume
 	expectOutput(t, "hello", hostKcat+"-C -e -t greetings")
 	expectOutput(t, "online", execFelixctl+"cache get sessions anna")
-	expectOutput(t, "online", "curl -s localhost:8082/caches/sessions/keys/anna")
+	expectOutput(t, "online", "curl -s 127.0.0.1:8082/caches/sessions/keys/anna")
 	expectOutput(t, "[]", "curl -s localhost:8081/subjects")
 	signIn(t)
 }
@@ -187,7 +187,7 @@ func testRedpandaRecipe(t *testing.T) {
 	check(t, os.WriteFile(file, []byte("services:\n"+service), 0o644))
 	sh(t, "docker-compose -p recipe -f "+file+" up -d")
 	awaitHealthy(t, "recipe-redpanda-1")
-	exchangeRecords(t, "recipe_default", "redpanda:9092", "localhost:19092")
+	exchangeRecords(t, "recipe_default", "redpanda:9092", "127.0.0.1:19092")
 	expectOutput(t, "[]", "curl -fsS localhost:18081/subjects")
 	expectOutput(t, "[]", onNetwork("recipe_default")+"curl -fsS redpanda:8081/subjects")
 	expectOutput(t, `"offset":2`, `curl -fsS localhost:18082/topics/orders -d '{"records": [{"value": 1}]}' `+

@@ -48,7 +48,7 @@ services:
     environment:
       FELIX_HTTP_LISTEN: 0.0.0.0:8082
       FELIX_KAFKA_LISTENERS: HOST://:19092
-      FELIX_KAFKA_ADVERTISED_LISTENERS: HOST://localhost:9092
+      FELIX_KAFKA_ADVERTISED_LISTENERS: HOST://127.0.0.1:9092
     ports: ["127.0.0.1:9092:19092", "127.0.0.1:8443:8443", "127.0.0.1:8080:8080", "127.0.0.1:8282:8082"]
     volumes:
       - {<<: *config, volume: {subpath: felix-1, nocopy: true}}
@@ -62,7 +62,7 @@ services:
     environment:
       FELIX_HTTP_LISTEN: 0.0.0.0:8082
       FELIX_KAFKA_LISTENERS: HOST://:19092
-      FELIX_KAFKA_ADVERTISED_LISTENERS: HOST://localhost:9093
+      FELIX_KAFKA_ADVERTISED_LISTENERS: HOST://127.0.0.1:9093
     ports: ["127.0.0.1:9093:19092", "127.0.0.1:8444:8443", "127.0.0.1:8081:8080", "127.0.0.1:8283:8082"]
     volumes:
       - {<<: *config, volume: {subpath: felix-2, nocopy: true}}
@@ -76,7 +76,7 @@ services:
     environment:
       FELIX_HTTP_LISTEN: 0.0.0.0:8082
       FELIX_KAFKA_LISTENERS: HOST://:19092
-      FELIX_KAFKA_ADVERTISED_LISTENERS: HOST://localhost:9094
+      FELIX_KAFKA_ADVERTISED_LISTENERS: HOST://127.0.0.1:9094
     ports: ["127.0.0.1:9094:19092", "127.0.0.1:8445:8443", "127.0.0.1:8082:8080", "127.0.0.1:8284:8082"]
     volumes:
       - {<<: *config, volume: {subpath: felix-3, nocopy: true}}

@@ -46,7 +46,7 @@ services:
     environment:
       FELIX_HTTP_LISTEN: 0.0.0.0:8082
       FELIX_KAFKA_LISTENERS: HOST://:19092
-      FELIX_KAFKA_ADVERTISED_LISTENERS: HOST://localhost:9092
+      FELIX_KAFKA_ADVERTISED_LISTENERS: HOST://127.0.0.1:9092
     ports: ["127.0.0.1:9092:19092", "127.0.0.1:8443:8443", "127.0.0.1:8080:8080", "127.0.0.1:8282:8082"]
     volumes:
       - {<<: *config, volume: {subpath: felix-1, nocopy: true}}

@@ -152,17 +152,36 @@ func checkNoShellCommands(environ []string) error {
 		"address after the start with felixctl node advertise", strings.Join(names, ", "))
 }
 
-// kafkaDataDirs lists where Compose files mount the volumes of other images. Felix's images have none of them.
+// kafkaDataDirs lists where Compose files mount the volumes of other images.
 var kafkaDataDirs = []string{
 	"/var/lib/kafka/data", "/var/lib/kafka", "/bitnami/kafka", "/bitnami", "/kafka", "/opt/kafka/data",
 	"/tmp/kafka-logs", "/tmp/kraft-combined-logs", "/var/lib/redpanda/data", "/var/lib/redpanda",
 }
 
-// unusedVolume returns a warning if one of dirs exists, and dataDir is not inside any of them.
+// imageDataDirs are the kafkaDataDirs that the development image has itself, because start scripts write to them.
+var imageDataDirs = []string{"/var/lib/kafka/data", "/var/lib/kafka"}
+
+// hasMount reports whether mountInfo, in the format of /proc/self/mountinfo, has a mount at or below dir.
+func hasMount(mountInfo, dir string) bool {
+	const mountPointField = 4
+	for line := range strings.Lines(mountInfo) {
+		if f := strings.Fields(line); len(f) > mountPointField && strings.HasPrefix(f[mountPointField]+"/", dir+"/") {
+			return true
+		}
+	}
+	return false
+}
+
+// unusedVolume returns a warning if one of dirs is a volume, and dataDir is not inside any of them. A directory that
+// exists is a volume, unless the image has it.
 func unusedVolume(dirs []string, dataDir string) (warning string) {
+	mountInfo, _ := os.ReadFile("/proc/self/mountinfo") // without it, only a warning is lost
 	for _, dir := range dirs {
 		dir = filepath.Clean(strings.TrimSpace(dir))
 		if info, err := os.Stat(dir); err != nil || !info.IsDir() || !filepath.IsAbs(dir) || dir == "/tmp" {
+			continue
+		}
+		if slices.Contains(imageDataDirs, dir) && !hasMount(string(mountInfo), dir) {
 			continue
 		}
 		if strings.HasPrefix(dataDir+"/", dir+"/") {
