@@ -111,7 +111,8 @@ func newRootCommand(p Process, server Server) *cobra.Command {
 		return usageError(fmt.Errorf("%w (see %s --help)", err, cmd.CommandPath()))
 	})
 	root.AddCommand(newServeCommand(p, server), newClusterCommand(p), newInitCommand(p), newLogCommand(p))
-	root.AddCommand(newVersionCommand(p, server.Version), newRestoreCommand(p), newPostgresCommand(p), newProbeCommand())
+	root.AddCommand(newVersionCommand(p, server.Version), newRestoreCommand(p), newPostgresCommand(p),
+		newProbeCommand(p.Environ))
 	return root
 }
 
