@@ -8,12 +8,12 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"strings"
 	"time"
 
 	"github.com/quic-go/quic-go"
 
+	"github.com/felixlog/felix/internal/textfile"
 	"github.com/felixlog/felix/internal/udp"
 )
 
@@ -118,7 +118,7 @@ func (c *Config) validate() error {
 func (c *Config) tlsConfig() (*tls.Config, error) {
 	roots := c.RootCAs
 	if c.CAFile != "" {
-		text, err := os.ReadFile(c.CAFile)
+		text, err := textfile.Read(c.CAFile)
 		if err != nil {
 			return nil, fmt.Errorf("felix: read CA file: %w", err)
 		}
@@ -197,7 +197,7 @@ type TokenFile string
 
 // Token returns the file's contents without surrounding white space.
 func (t TokenFile) Token(context.Context) (string, error) {
-	text, err := os.ReadFile(string(t))
+	text, err := textfile.Read(string(t))
 	if err != nil {
 		return "", fmt.Errorf("felix: token: %w", err)
 	}

@@ -16,6 +16,8 @@ import (
 
 	"github.com/pelletier/go-toml/v2"
 	"github.com/pelletier/go-toml/v2/unstable"
+
+	"github.com/felixlog/felix/internal/textfile"
 )
 
 // Settings maps the keys of one [context.NAME] table in the context file to their values.
@@ -50,17 +52,20 @@ func ParseEnviron(environ []string) map[string]string {
 }
 
 // DefaultFile returns the default path of the context file, or "" if the environment names no directory for it.
-func DefaultFile(env map[string]string) string {
+func DefaultFile(env map[string]string) string { return defaultFileOn(runtime.GOOS, env) }
+
+func defaultFileOn(goos string, env map[string]string) string {
 	var dir string
 	switch home := env["HOME"]; {
 	case env["XDG_CONFIG_HOME"] != "":
 		dir = env["XDG_CONFIG_HOME"]
-	case home != "" && runtime.GOOS == "darwin":
+	case env["APPDATA"] != "" && (goos == "windows" || home == ""):
+		// On Windows, only some shells set HOME, such as Git Bash. All of them must find the same file.
+		dir = env["APPDATA"]
+	case home != "" && goos == "darwin":
 		dir = filepath.Join(home, "Library", "Application Support")
 	case home != "":
 		dir = filepath.Join(home, ".config")
-	case env["APPDATA"] != "": // Windows
-		dir = env["APPDATA"]
 	default:
 		return ""
 	}
@@ -149,7 +154,7 @@ func (c Settings) WithoutCredentials() Settings {
 	return c
 }
 
-// ReadLimited reads a file. It returns an error if path is a directory or is larger than limit bytes.
+// ReadLimited reads a text file. It returns an error if path is a directory or is larger than limit bytes.
 func ReadLimited(path string, limit int64) ([]byte, error) {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -158,7 +163,7 @@ func ReadLimited(path string, limit int64) ([]byte, error) {
 	if info.IsDir() || info.Size() > limit {
 		return nil, errors.New(path + " is a directory or is too large")
 	}
-	return os.ReadFile(path)
+	return textfile.Read(path)
 }
 
 // Read returns the contexts in a file, with absolute paths, and the name of the current one.

@@ -1,6 +1,8 @@
 package contexts
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -81,5 +83,26 @@ func TestParseContextsUnquotesKeys(t *testing.T) {
 				t.Errorf("got error %v, diff (-want +got):\n%s", err, diff)
 			}
 		})
+	}
+}
+
+func TestDefaultFileOnWindowsDoesNotDependOnHome(t *testing.T) {
+	for _, c := range []struct{ goos, home, want string }{
+		{"windows", "", "appdata"}, {"windows", "home", "appdata"}, {"linux", "home", "home/.config"},
+	} {
+		got := defaultFileOn(c.goos, map[string]string{"HOME": c.home, "APPDATA": "appdata"})
+		if got != filepath.Join(c.want, "felixctl", "config.toml") {
+			t.Errorf("%+v: got %s", c, got)
+		}
+	}
+}
+
+func TestContextFileMayStartWithByteOrderMark(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "config.toml")
+	if err := os.WriteFile(path, []byte("\ufeffcurrent = 'a'\r\n[context.a]\r\nuser = 'b'\r\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if c, err := ReadCurrent(path); err != nil || c["user"] != "b" {
+		t.Errorf("got %v, %v", c, err)
 	}
 }

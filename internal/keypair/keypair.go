@@ -4,17 +4,18 @@ import (
 	"bytes"
 	"crypto/tls"
 	"errors"
-	"os"
 	"unicode/utf8"
+
+	"github.com/felixlog/felix/internal/textfile"
 )
 
 // Load is like tls.LoadX509KeyPair.
 func Load(certFile, keyFile string) (tls.Certificate, error) {
-	cert, err := os.ReadFile(certFile)
+	cert, err := textfile.Read(certFile)
 	if err != nil {
 		return tls.Certificate{}, err
 	}
-	key, err := os.ReadFile(keyFile)
+	key, err := textfile.Read(keyFile)
 	if err != nil {
 		return tls.Certificate{}, err
 	}

@@ -25,6 +25,7 @@ import (
 	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/network"
 	"github.com/felixlog/felix/internal/stall"
+	"github.com/felixlog/felix/internal/textfile"
 )
 
 const (
@@ -360,7 +361,7 @@ func (c *credentialChain) instanceMetadata(ctx context.Context) (credentials.Val
 }
 
 func readToken(file string) (string, error) {
-	data, err := os.ReadFile(file)
+	data, err := textfile.Read(file)
 	if err != nil {
 		return "", err
 	}
@@ -394,7 +395,7 @@ func newAWSTransport(env map[string]string) (*http.Transport, error) {
 	if env["AWS_CA_BUNDLE"] == "" {
 		return transport, nil
 	}
-	bundle, err := os.ReadFile(env["AWS_CA_BUNDLE"])
+	bundle, err := textfile.Read(env["AWS_CA_BUNDLE"])
 	if err != nil {
 		return nil, opaque(fmt.Errorf("AWS_CA_BUNDLE: %w", err))
 	}

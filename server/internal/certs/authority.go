@@ -19,6 +19,7 @@ import (
 
 	"github.com/felixlog/felix/internal/keypair"
 	"github.com/felixlog/felix/internal/peer"
+	"github.com/felixlog/felix/internal/textfile"
 	"github.com/felixlog/felix/server/internal/datadir"
 )
 
@@ -54,7 +55,7 @@ func OpenAuthority(base, name string, now time.Time) (*Authority, error) {
 
 func loadAuthority(certFile, keyFile string) (*Authority, error) {
 	bundle, certErr := ReadBundle(certFile)
-	key, keyErr := os.ReadFile(keyFile)
+	key, keyErr := textfile.Read(keyFile)
 	if err := cmp.Or(certErr, keyErr); err != nil {
 		return nil, fmt.Errorf("load the CA %s: %w", certFile, err)
 	}
@@ -70,7 +71,7 @@ func loadAuthority(certFile, keyFile string) (*Authority, error) {
 
 // ReadBundle returns the certificates in a PEM file, of which there is at least one.
 func ReadBundle(file string) (bundle []*x509.Certificate, err error) {
-	text, err := os.ReadFile(file)
+	text, err := textfile.Read(file)
 	if err != nil {
 		return nil, err
 	}

@@ -17,6 +17,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/internal/textfile"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/datadir"
 )
@@ -35,7 +36,7 @@ func exportCA(caFile, to string) error {
 	if to == "" {
 		return nil
 	}
-	text, err := os.ReadFile(caFile)
+	text, err := textfile.Read(caFile)
 	if err == nil {
 		err = datadir.WriteFile(to, text, 0o644)
 	}

@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 
 	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/textfile"
 )
 
 // Trust holds the CAs in a file, and reloads them when it changes. Like a certificate, the file is checked at most
@@ -36,7 +38,7 @@ func (s *Store) newTrust(file string, pool *x509.CertPool) *Trust {
 }
 
 func loadPool(file string) (*x509.CertPool, error) {
-	text, err := os.ReadFile(file)
+	text, err := textfile.Read(file)
 	if err != nil {
 		return nil, err
 	}

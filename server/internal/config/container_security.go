@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/felixlog/felix/auth/access"
+	"github.com/felixlog/felix/internal/textfile"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -150,7 +151,7 @@ func (r *securityReader) jaasSource(listener, mechanism string) (variable, error
 		return v, nil
 	}
 	if match := jaasFileOption.FindStringSubmatch(r.vars["opts"].value); match != nil {
-		text, err := r.readFile(match[1])
+		text, err := textfile.ReadWith(r.readFile, match[1])
 		if err != nil {
 			return variable{}, fmt.Errorf("%s: mount the JAAS file, readable by all users: %w", r.vars["opts"].name, err)
 		}
@@ -158,7 +159,7 @@ func (r *securityReader) jaasSource(listener, mechanism string) (variable, error
 		return variable{match[1], string(text)}, nil
 	}
 	for _, path := range bitnamiJAASFiles {
-		if text, err := r.readFile(path); !errors.Is(err, fs.ErrNotExist) {
+		if text, err := textfile.ReadWith(r.readFile, path); !errors.Is(err, fs.ErrNotExist) {
 			return variable{path, string(text)}, err
 		}
 	}

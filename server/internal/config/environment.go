@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+
+	"github.com/felixlog/felix/internal/textfile"
 )
 
 // flagVariable returns the environment variable that matches a flag, such as FELIX_DATA_DIR for data-dir.
@@ -39,7 +41,7 @@ func readEnvironment(src Sources, table []setting) (map[string]string, error) {
 	errs := errorList{checkSynonyms(env, FileEnv, legacyFileEnv)}
 	for _, s := range table {
 		if name := s.fileVariable(); s.Secret && env[name] != "" {
-			text, err := src.ReadFile(env[name])
+			text, err := textfile.ReadWith(src.ReadFile, env[name])
 			if env[name] = strings.TrimRight(string(text), "\r\n"); err != nil {
 				errs.addf("%s: %w", name, err)
 			} else if env[name] == "" { // treating it as unset could turn development mode on

@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/textfile"
 	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/datadir"
@@ -80,7 +81,7 @@ func (d Files) createSeed() ([]byte, error) {
 
 // ReadSeed returns the Ed25519 seed of the stored development key.
 func (d Files) ReadSeed() ([]byte, error) {
-	text, err := os.ReadFile(d.SigningKey())
+	text, err := textfile.Read(d.SigningKey())
 	if err != nil {
 		return nil, err
 	}

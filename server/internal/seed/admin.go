@@ -3,7 +3,6 @@ package seed
 import (
 	"context"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -11,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/auth/access"
+	"github.com/felixlog/felix/internal/textfile"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -56,7 +56,7 @@ func hadAdmin(m *metadata.Image, tenant string) bool {
 }
 
 func readAdminSecret(path string) (string, error) {
-	text, err := os.ReadFile(path)
+	text, err := textfile.Read(path)
 	secret := strings.TrimSpace(string(text))
 	if err == nil && len(secret) < minAdminSecretLength {
 		err = fmt.Errorf("%s must hold at least %d characters, for example from `openssl rand -hex 16`",

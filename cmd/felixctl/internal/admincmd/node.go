@@ -34,7 +34,7 @@ form of KAFKA_ADVERTISED_LISTENERS. The host 0.0.0.0 stands for 127.0.0.1. Other
 
 Run it before the first client. Like a restart, a new address empties in-memory topics and caches, and ends the claims
 on jobs.`,
-		Example: "  docker exec felix felixctl node advertise localhost:32768",
+		Example: "  docker exec felix felixctl node advertise 127.0.0.1:32768",
 		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 			req := apitypes.AdvertisedListeners{Listeners: args[0]}
 			if err := c.Do(ctx, http.MethodPut, cli.JoinPath("v1", "system", "advertised-listeners"), req, nil); err != nil {

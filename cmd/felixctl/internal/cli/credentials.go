@@ -4,13 +4,13 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
-	"os"
 	"strings"
 	"time"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/contexts"
 	"github.com/felixlog/felix/internal/keypair"
+	"github.com/felixlog/felix/internal/textfile"
 )
 
 // DevelopmentTenant is the tenant whose tokens are signed with a development node's key file.
@@ -57,7 +57,7 @@ func (a *App) ResolveTenant(token string) (string, error) {
 // use in errors about the CA bundle.
 func LoadTLSFiles(conf *tls.Config, ca, caFlag, cert, key string) error {
 	if ca != "" {
-		text, err := os.ReadFile(ca)
+		text, err := textfile.Read(ca)
 		if err != nil {
 			return UsageErrorf("--%s: %w", caFlag, err)
 		}

@@ -7,7 +7,6 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"path/filepath"
 	"strings"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/textfile"
 )
 
 const (
@@ -84,7 +84,7 @@ func (a *app) tokenText(args []string) (string, error) {
 	var text []byte
 	var err error
 	if path == "-" {
-		text, err = io.ReadAll(io.LimitReader(a.Proc.In, auth.MaxTokenBytes+2))
+		text, err = textfile.ReadAll(a.Proc.In, auth.MaxTokenBytes+2)
 	} else {
 		text, err = cli.ReadLimited(path, auth.MaxTokenBytes+2)
 	}

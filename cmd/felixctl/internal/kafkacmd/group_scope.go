@@ -14,6 +14,7 @@ import (
 
 	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/textfile"
 )
 
 // resolveScope is like parseScope, but first resolves each topic name.
@@ -76,6 +77,9 @@ func (a *app) readOffsetFile(path, group string) (map[kafka.Partition]kafka.Comm
 	}
 	if err == nil && len(text) > maxOffsetFileBytes {
 		err = fmt.Errorf("file exceeds %s", cli.FormatBytes(maxOffsetFileBytes))
+	}
+	if err == nil {
+		text, err = textfile.Decode(text)
 	}
 	if err != nil {
 		return nil, cli.UsageErrorf("--from-file %s: %w", path, err)

@@ -3,13 +3,13 @@ package kafkacmd
 import (
 	"cmp"
 	"context"
-	"io"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/textfile"
 )
 
 const maxPasswordBytes = 4 << 10
@@ -29,7 +29,7 @@ connections stay. To replace a secret without downtime, use felixctl user rotate
 		case "":
 			return cli.UsageErrorf("--password-file is required")
 		case "-":
-			text, err = io.ReadAll(io.LimitReader(a.Proc.In, maxPasswordBytes+1))
+			text, err = textfile.ReadAll(a.Proc.In, maxPasswordBytes)
 		default:
 			text, err = cli.ReadLimited(*file, maxPasswordBytes)
 		}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/textfile"
 )
 
 const cacheTxnHelp = `Apply the operations on standard input entirely or not at all. Each line is one of:
@@ -61,6 +62,9 @@ func readCacheOps(in io.Reader) (ops []client.CacheOp, lines []string, err error
 	text, err := io.ReadAll(in)
 	if err != nil {
 		return nil, nil, err
+	}
+	if text, err = textfile.Decode(text); err != nil {
+		return nil, nil, cli.UsageErrorf("standard input: %w", err)
 	}
 	for i, line := range strings.Split(string(text), "\n") {
 		if line = strings.TrimSpace(line); line == "" {

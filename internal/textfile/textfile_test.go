@@ -1,0 +1,38 @@
+package textfile
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func TestByteOrderMarkIsSkipped(t *testing.T) {
+	for text, want := range map[string]string{
+		"": "", "a": "a", "\ufeff": "", "\ufeffa\r\n": "a\r\n", "a\n\ufeffb": "a\n\ufeffb",
+		"\ufeff-----BEGIN A\n\ufeff-----BEGIN B\n": "-----BEGIN A\n-----BEGIN B\n",
+	} {
+		if got, err := ReadAll(strings.NewReader(text), 100); err != nil || string(got) != want {
+			t.Errorf("%q: got %q, %v; want %q", text, got, err, want)
+		}
+	}
+}
+
+func TestUTF16IsRejectedWithTheFileName(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "secret")
+	for _, text := range []string{"\xff\xfea\x00", "\xfe\xff\x00a"} {
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := Read(path); !errors.Is(err, errUTF16) || !strings.Contains(err.Error(), path) {
+			t.Errorf("%q: got %v", text, err)
+		}
+	}
+}
+
+func TestLongTextIsRejectedInsteadOfTruncated(t *testing.T) {
+	if got, err := ReadAll(strings.NewReader("\ufeff123456"), 5); err == nil {
+		t.Errorf("got %q", got)
+	}
+}
