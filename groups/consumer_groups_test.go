@@ -64,7 +64,7 @@ func (h *harness) beginHandover() (a, b *testConsumer) {
 }
 
 func TestDescriptionShowsTheHolderOfRevokedPartitions(t *testing.T) {
-	h := newHarness(t, nil)
+	h := newHarness(t)
 	a, b := h.beginHandover()
 	wantHeld := func(want map[string]int) {
 		t.Helper()
