@@ -72,6 +72,9 @@ func (s *Service) serve(
 	if httpserver.IsChangeByWebPage(r) {
 		return response{}, newError(codeForbidden, "web pages cannot change the registry: remove the Origin header")
 	}
+	if req.Method == http.MethodGet && r.URL.Path == "/health" {
+		return s.checkHealth()
+	}
 	client, err := s.authenticate(r, authenticate, &req)
 	if err != nil {
 		return response{}, err
@@ -89,6 +92,20 @@ func (s *Service) serve(
 		return response{}, errBusy
 	}
 	return resp, err
+}
+
+// SetReady sets the result of the health check, which fails at first.
+func (s *Service) SetReady(ready bool) { s.ready.Store(ready) }
+
+// checkHealth responds to a load balancer. It requires no credentials, so it must reveal only the state of the node.
+func (s *Service) checkHealth() (response, error) {
+	switch {
+	case !s.ready.Load():
+		return response{}, newError(codeUnavailable, "the node is starting or stopping")
+	case s.opts.Alone != nil && s.opts.Alone():
+		return response{}, newError(codeUnavailable, "the node cannot reach its cluster")
+	}
+	return response{Status: http.StatusOK, Body: []byte(`{"status":"ready"}`)}, nil
 }
 
 // authenticate identifies the client of r, and adds it to req.

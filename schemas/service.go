@@ -5,6 +5,7 @@ import (
 	"errors"
 	"hash/crc32"
 	"net/http"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -45,6 +46,8 @@ type Options struct {
 	Sync func(context.Context) error
 	// EnsureTopic creates metadata.SchemasTopic unless it exists.
 	EnsureTopic func(context.Context) error
+	// Alone reports whether the node is cut off from its cluster. It may be nil.
+	Alone func() bool
 	// Identify checks a credential that the Authenticator of any node has returned.
 	Identify func(ctx context.Context, tenant string, c metadata.ClientCredential) (*auth.Identity, error)
 
@@ -67,6 +70,7 @@ type Service struct {
 	bodies   *budget.Pool
 	requests *prometheus.CounterVec
 	peerLog  *zap.Logger // sampled, for messages that clients can trigger
+	ready    atomic.Bool
 }
 
 // New returns a Service. Call it before the host starts. It starts no goroutines.

@@ -102,10 +102,13 @@ func (n *Node) openHTTP(now func() time.Time) error {
 	return nil
 }
 
-// setHTTPReady sets the result of the HTTP API's health check.
+// setHTTPReady sets the result of the health checks of the HTTP API and the schema registry.
 func (s *services) setHTTPReady(ready bool) {
 	if s.httpAPI != nil {
 		s.httpAPI.SetReady(ready)
+	}
+	if s.schemaService != nil {
+		s.schemaService.SetReady(ready)
 	}
 }
 

@@ -31,7 +31,7 @@ func (n *Node) openSchemas(now func() time.Time) error {
 		Audit:         n.auth.audit, Logger: n.rootLogger.Named("schemas"), Registerer: n.registry,
 	}
 	if n.broker != nil {
-		opts.Host = n.broker.Projections()
+		opts.Host, opts.Alone = n.broker.Projections(), n.broker.Leaders().Alone
 	}
 	service := schemas.New(opts)
 	n.services.schemaService = service
