@@ -156,7 +156,9 @@ func (s *Store) catchUp(ctx context.Context) error {
 	defer cancel()
 	for s.raft.AppliedIndex() < resp.LastIndex {
 		if await.Sleep(wait, catchUpPoll) != nil {
-			return fmt.Errorf("received %d of %d metadata log entries", s.raft.AppliedIndex(), resp.LastIndex)
+			return fmt.Errorf("received %d of %d metadata log entries; if that number does not grow, check that the "+
+				"leader can reach this node at its advertised address %s",
+				s.raft.AppliedIndex(), resp.LastIndex, s.self.Address)
 		}
 	}
 	if err := s.releaseVote(); err != nil {
