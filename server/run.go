@@ -30,10 +30,10 @@ func Main(ctx context.Context, p Process) int {
 // runNode runs a node until a signal arrives, ctx is done or a listener fails, and then shuts it down. Each further
 // signal interrupts one wait of the shutdown.
 func runNode(ctx context.Context, src config.Sources, l *config.Loaded, p Process) error {
-	sink := logsink.New(p.Out)
+	sink, toJournal := logsink.New(p.Out), logsink.IsJournal(p.Out, p.Environ)
 	defer sink.Flush()
 	p.Out = sink // for the banner
-	logger, levels, err := config.NewLogger(&l.Config, sink, sink.Audit())
+	logger, levels, err := config.NewLogger(&l.Config, sink, sink.Audit(), toJournal)
 	if err != nil {
 		return err
 	}
@@ -48,7 +48,10 @@ func runNode(ctx context.Context, src config.Sources, l *config.Loaded, p Proces
 	stop, interrupt := make(chan struct{}), make(chan struct{}, 1)
 	done := make(chan struct{})
 	var wg sync.WaitGroup
-	wg.Go(func() { relaySignals(p.Signals, done, func() { close(stop); cancel() }, interrupt) })
+	beginStop := sync.OnceFunc(func() { close(stop); cancel() })
+	wg.Go(func() { relaySignals(p.Signals, done, beginStop, interrupt) })
+	reloads := make(chan struct{}, 1)
+	wg.Go(func() { relayHangups(p, &l.Config, done, beginStop, reloads) })
 	defer wg.Wait()
 	defer close(done)
 
@@ -77,7 +80,7 @@ func runNode(ctx context.Context, src config.Sources, l *config.Loaded, p Proces
 	wg.Go(func() {
 		for {
 			select {
-			case <-p.Reloads:
+			case <-reloads:
 				n.reload(src, l, levels)
 			case <-done:
 				return
@@ -121,6 +124,28 @@ func (n *Node) reload(src config.Sources, started *config.Loaded, levels *config
 		n.logger.Warn("some changed settings take effect only after a restart", zap.Strings("settings", names))
 	}
 	n.logger.Info("configuration reloaded", zap.String("log", l.Config.LogLevels), zap.String("from", l.Origins["log"]))
+}
+
+// relayHangups handles SIGHUP until done is closed. It calls stop if the node ends with its terminal, and otherwise
+// sends on reloads. It never interrupts a shutdown, because both the shell and the kernel report a closed terminal.
+func relayHangups(p Process, c *config.Config, done <-chan struct{}, stop func(), reloads chan<- struct{}) {
+	inLocalCluster := c.SharedDevDir != ""
+	endsWithTerminal := c.Development && !inLocalCluster && !config.InImage(p.Environ) && p.InForeground != nil
+	for {
+		select {
+		case <-done:
+			return
+		case <-p.Reloads:
+		}
+		if endsWithTerminal && p.InForeground() {
+			stop()
+			continue
+		}
+		select {
+		case reloads <- struct{}{}:
+		default: // a reload is already pending
+		}
+	}
 }
 
 // relaySignals calls first for the first signal and sends on interrupt for each later one, until done is closed.

@@ -13,10 +13,11 @@ import (
 
 func main() {
 	start := time.Now()
+	inForeground := watchForeground()
 	signals, reloads := handleSignals(os.Args[1:])
 	os.Exit(server.Main(context.Background(), server.Process{
 		Args: os.Args[1:], Environ: os.Environ(), In: os.Stdin, Out: os.Stdout, Err: os.Stderr,
-		Signals: signals, Reloads: reloads, StartTime: start,
+		Signals: signals, Reloads: reloads, InForeground: inForeground, StartTime: start,
 	}))
 }
 

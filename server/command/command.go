@@ -10,8 +10,10 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
 
+	"github.com/felixlog/felix/internal/fileerr"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/logsink"
 )
@@ -27,6 +29,9 @@ type Process struct {
 	Signals   <-chan os.Signal // requests to stop
 	Reloads   <-chan os.Signal // requests to reload certificates and log levels
 	StartTime time.Time
+	// InForeground reports whether the process is the foreground job of a terminal, or was until that was closed. A
+	// development node then stops on a request to reload, because SIGHUP also means a closed terminal. It may be nil.
+	InForeground func() bool
 }
 
 // Server is the node that "felix serve" runs.
@@ -77,7 +82,7 @@ func Main(ctx context.Context, p Process, server Server) int {
 	root.SetArgs(p.Args)
 	root.SetOut(p.Out)
 	root.SetErr(p.Err)
-	err := root.ExecuteContext(ctx)
+	cmd, err := root.ExecuteContextC(ctx)
 	if err == nil {
 		return ExitOK
 	}
@@ -86,10 +91,29 @@ func Main(ctx context.Context, p Process, server Server) int {
 		s = &statusError{status: ExitFailure, err: err}
 	}
 	if !s.quiet {
-		// Standard error may be a pipe that is not being read, which must not keep the process alive.
-		_, _ = fmt.Fprintln(logsink.New(p.Err), "felix:", err)
+		printError(p, fileerr.InDir(directoryOf(cmd), err))
 	}
 	return s.status
+}
+
+// directoryOf returns the directory in which cmd keeps its files according to its flags, or "".
+func directoryOf(cmd *cobra.Command) string {
+	for _, name := range []string{"dir", "data-dir"} { // felix init has both, and writes only to the first
+		if flag := cmd.Flags().Lookup(name); flag != nil {
+			return flag.Value.String()
+		}
+	}
+	return ""
+}
+
+// printError prints the error that ends a command.
+func printError(p Process, err error) {
+	text := fmt.Appendln(nil, "felix:", fileerr.Explain(err, p.Environ))
+	if logsink.IsJournal(p.Err, p.Environ) {
+		text = logsink.WithPriority(zap.ErrorLevel, text)
+	}
+	// Standard error may be a pipe that is not being read, which must not keep the process alive.
+	_, _ = logsink.New(p.Err).Write(text)
 }
 
 // isRedpandaCommand reports whether args come from a Compose file for Redpanda. Such files often have several words in
@@ -146,7 +170,8 @@ listeners move. Only port 9092 must be free.
 
 Flags override environment variables, which override the --config file. See
 docs/reference/configuration.md for all settings. SIGINT or SIGTERM starts a graceful shutdown.
-SIGHUP reloads certificates and log levels.`,
+SIGHUP reloads certificates and log levels, but stops a development node in the foreground of a
+terminal.`,
 		Args: noArgs,
 	}
 	serve.Flags().StringVar(&configFile, "config", "", "YAML configuration file; overrides "+config.FileEnv)
@@ -176,7 +201,7 @@ SIGHUP reloads certificates and log levels.`,
 		if errors.Is(err, server.Logged) {
 			return &statusError{status: ExitFailure, err: err, quiet: true}
 		}
-		return err
+		return fileerr.InDir(l.Config.DataDir, err)
 	}
 	return serve
 }

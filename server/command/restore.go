@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/felixlog/felix/admin/backup"
+	"github.com/felixlog/felix/internal/fileerr"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/objectstore"
 	"github.com/felixlog/felix/internal/vfs"
@@ -69,7 +70,7 @@ topics go to that object store. See docs/guides/backup.md.
 			_, err = fmt.Fprintf(p.Out, "Before you start the nodes, run felix postgres import on %s with an empty database.\n",
 				slices.Min(r.Controllers))
 		}
-		return err
+		return fileerr.InDir(r.Dir, err)
 	}
 	return cmd
 }

@@ -30,6 +30,11 @@ const (
 	productionGuide = "docs/guides/production.md"
 )
 
+// InImage reports whether environ is that of the container image.
+func InImage(environ []string) bool {
+	return slices.ContainsFunc(environ, func(v string) bool { return strings.HasPrefix(v, imageEnv+"=") })
+}
+
 // mountedConfig returns the configuration file in the image's directory, or "" if that directory is empty. Any entry
 // counts, so that a wrong or partial mount is an error and does not open the node.
 func mountedConfig(dir string) string {

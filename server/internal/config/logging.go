@@ -8,7 +8,10 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"go.uber.org/zap/buffer"
 	"go.uber.org/zap/zapcore"
+
+	"github.com/felixlog/felix/server/internal/logsink"
 )
 
 // logLevels is the parsed log setting: a default level and overrides by logger name.
@@ -105,9 +108,27 @@ func (c componentCore) With(fields []zapcore.Field) zapcore.Core {
 	return componentCore{Core: c.Core.With(fields), audit: c.audit.With(fields), levels: c.levels}
 }
 
+// journalEncoder adds the priorities of systemd's journal.
+type journalEncoder struct{ zapcore.Encoder }
+
+// Clone implements zapcore.Encoder.
+func (e journalEncoder) Clone() zapcore.Encoder { return journalEncoder{e.Encoder.Clone()} }
+
+// EncodeEntry implements zapcore.Encoder.
+func (e journalEncoder) EncodeEntry(entry zapcore.Entry, fields []zapcore.Field) (*buffer.Buffer, error) {
+	b, err := e.Encoder.EncodeEntry(entry, fields)
+	if err != nil {
+		return nil, err
+	}
+	text := logsink.WithPriority(entry.Level, b.Bytes())
+	b.Reset()
+	b.AppendBytes(text)
+	return b, nil
+}
+
 // NewLogger returns a logger that writes one line per entry to out, in the configured format and levels. Audit
-// entries go to audit instead. Both must be safe for concurrent use.
-func NewLogger(c *Config, out, audit io.Writer) (*zap.Logger, *LogFilter, error) {
+// entries go to audit instead. Both must be safe for concurrent use. toJournal adds a priority to each line.
+func NewLogger(c *Config, out, audit io.Writer, toJournal bool) (*zap.Logger, *LogFilter, error) {
 	l := &LogFilter{lowest: zap.NewAtomicLevel()}
 	if err := l.Set(c.LogLevels); err != nil {
 		return nil, nil, err
@@ -123,6 +144,9 @@ func NewLogger(c *Config, out, audit io.Writer) (*zap.Logger, *LogFilter, error)
 		enc.EncodeLevel = zapcore.CapitalLevelEncoder
 		enc.ConsoleSeparator = "  "
 		encoder = zapcore.NewConsoleEncoder(enc)
+	}
+	if toJournal {
+		encoder = journalEncoder{encoder}
 	}
 	newCore := func(w io.Writer) zapcore.Core { return zapcore.NewCore(encoder, zapcore.AddSync(w), l.lowest) }
 	core := componentCore{Core: newCore(out), audit: newCore(audit), levels: l}

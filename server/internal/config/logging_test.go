@@ -11,7 +11,7 @@ import (
 
 func TestLogLevelsByComponent(t *testing.T) {
 	var out bytes.Buffer
-	logger, _, err := NewLogger(&Config{LogLevels: "warn,kafkaproto=debug,log.compact=info", LogFormat: "json"}, &out, &out)
+	logger, _, err := NewLogger(&Config{LogLevels: "warn,kafkaproto=debug,log.compact=info", LogFormat: "json"}, &out, &out, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -46,7 +46,7 @@ func TestLogLevelsByComponent(t *testing.T) {
 
 func TestLogText(t *testing.T) {
 	var out bytes.Buffer
-	logger, _, err := NewLogger(&Config{LogLevels: "info", LogFormat: "text"}, &out, &out)
+	logger, _, err := NewLogger(&Config{LogLevels: "info", LogFormat: "text"}, &out, &out, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,7 +58,7 @@ func TestLogText(t *testing.T) {
 
 func TestAuditEntriesHaveTheirOwnWriter(t *testing.T) {
 	var out, audit bytes.Buffer
-	logger, _, err := NewLogger(&Config{LogLevels: "info"}, &out, &audit)
+	logger, _, err := NewLogger(&Config{LogLevels: "info"}, &out, &audit, false)
 	if err != nil {
 		t.Fatal(err)
 	}

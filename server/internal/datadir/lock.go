@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/felixlog/felix/internal/await"
+	"github.com/felixlog/felix/internal/fileerr"
 	"github.com/felixlog/felix/internal/vfs"
 )
 
@@ -49,13 +50,9 @@ func Acquire(dir string) (*Lock, error) {
 	return &Lock{file: f}, nil
 }
 
-// accessError wraps a failure to use dir. The usual cause of a denial is an earlier command that ran as root.
+// accessError wraps a failure to use dir.
 func accessError(dir string, err error) error {
-	if errors.Is(err, os.ErrPermission) {
-		return fmt.Errorf("data directory: %w: run this command as the directory's owner, or give the directory to this "+
-			"user with sudo mkdir -p %s && sudo chown -R %d:%d %[2]s", err, dir, os.Geteuid(), os.Getegid())
-	}
-	return fmt.Errorf("data directory: %w", err)
+	return fileerr.InDir(dir, fmt.Errorf("data directory: %w", err))
 }
 
 func lockError(path string, err error) error {
@@ -87,10 +84,13 @@ func (l *Lock) Release() error { return l.file.Close() }
 func AcquireShared(dir string) (release func(), err error) {
 	info, err := os.Stat(dir)
 	if err != nil {
-		return nil, fmt.Errorf("data directory: %w", err)
+		return nil, accessError(dir, err)
 	}
 	if !info.IsDir() {
 		return nil, fmt.Errorf("data directory: %s is a file", dir)
+	}
+	if _, err := os.Stat(filepath.Join(dir, lockName)); errors.Is(err, os.ErrPermission) {
+		return nil, accessError(dir, err) // isDataDir would find nothing
 	}
 	if !isDataDir(dir) {
 		return nil, fmt.Errorf("%s is not a Felix data directory: it has no %s, meta/node.json or shards/", dir, lockName)
@@ -100,7 +100,7 @@ func AcquireShared(dir string) (release func(), err error) {
 		return func() {}, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("data directory: %w", err)
+		return nil, accessError(dir, err)
 	}
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB); err != nil {
 		holder := describeHolder(f)

@@ -13,6 +13,7 @@ import (
 	"github.com/felixlog/felix/cmd/felixctl/internal/nativecmd"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
 	"github.com/felixlog/felix/cmd/felixctl/internal/schemacmd"
+	"github.com/felixlog/felix/internal/fileerr"
 )
 
 // app adds this package's commands to the shared CLI state.
@@ -35,7 +36,7 @@ func Main(ctx context.Context, p cli.Process) int {
 	if status == cli.ExitFailure && cli.IsBrokenPipe(err) {
 		return cli.ExitOK
 	}
-	a.PrintError(err, status)
+	a.PrintError(fileerr.Explain(err, p.Environ), status)
 	return status
 }
 

@@ -1,0 +1,62 @@
+//go:build unix
+
+package fileerr
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/felixlog/felix/internal/testutil"
+)
+
+func TestFileErrorsGetARemedy(t *testing.T) {
+	dir, err := filepath.EvalSymlinks(t.TempDir())
+	testutil.Must(t, err)
+	file, missing := dir+"/file", dir+"/new disk/felix"
+	testutil.Must(t, os.WriteFile(file, nil, 0o600))
+	closed := dir + "/closed"
+	testutil.Must(t, errors.Join(os.Chmod(dir, 0o755), os.Mkdir(closed, 0o700)))
+	denied := func(op, path string) error { return &fs.PathError{Op: op, Path: path, Err: syscall.EACCES} }
+	readOnly := InDir(dir, &fs.PathError{Op: "open", Path: file, Err: syscall.EROFS})
+	const unit, image = "INVOCATION_ID=1", "FELIX_IMAGE_CONFIG_DIR="
+	for name, c := range map[string]struct {
+		err                 error
+		env, want, unwanted string
+	}{
+		"owner":           {denied("open", file), "", file + " belongs to user " + owner{uid: os.Geteuid()}.name(), "mounted"},
+		"single file":     {denied("open", file), "", "sudo chown -R 4321:8765 " + file, "mkdir"},
+		"whole directory": {InDir(dir, denied("open", file)), "", "sudo chown -R 4321:8765 " + dir, "8765 " + file},
+		"other directory": {InDir(missing, denied("open", file)), "", "8765 " + file, missing},
+		"new directory":   {InDir(missing, denied("mkdir", filepath.Dir(missing))), "", "mkdir -p '" + missing + "'", "--user"},
+		"missing disk":    {InDir(dir, denied("open", dir+"/LOCK")), unit, "check that the volume is mounted", "--user"},
+		"closed parent":   {InDir(closed+"/d", denied("mkdir", closed+"/d")), "", "chmod o+x " + closed, "chown"},
+		"system":          {denied("open", "/usr/missing"), "", "choose another path", "chown"},
+		"rename":          {&os.LinkError{Op: "rename", Old: "x", New: file, Err: syscall.EPERM}, "", "8765 " + file, "mkdir"},
+		"joined": {
+			errors.Join(&fs.PathError{Path: "x", Err: fs.ErrNotExist}, denied("open", file)), "", "8765 " + file, "mkdir",
+		},
+		"bind mount":         {InDir(dir, denied("open", dir+"/LOCK")), image, "8765 HOST_DIRECTORY", "8765 " + dir},
+		"read-only unit":     {readOnly, unit, "ReadWritePaths=" + dir + " ", "chown"},
+		"read-only image":    {readOnly, image, "writable volume at " + dir, "ReadWritePaths"},
+		"read-only anywhere": {readOnly, "", "mount " + dir + " for writing", "ReadWritePaths"},
+	} {
+		got := explain(c.err, []string{c.env}, owner{4321, 8765})
+		if text := got.Error(); !errors.Is(got, c.err) || !strings.Contains(text, c.want) ||
+			strings.Contains(text, c.unwanted) {
+			t.Errorf("%s: got %q, want %q without %q", name, text, c.want, c.unwanted)
+		}
+	}
+}
+
+func TestOtherErrorsStayUnchanged(t *testing.T) {
+	for _, err := range []error{os.NewSyscallError("bind", syscall.EACCES), &fs.PathError{Err: fs.ErrNotExist}} {
+		if got := Explain(err, nil); got.Error() != err.Error() {
+			t.Errorf("got %q, want %q", got, err)
+		}
+	}
+}
