@@ -145,7 +145,17 @@ func TestDebianPackageInstallsUpgradesAndRemoves(t *testing.T) {
 		process = "systemctl show felix --property=MainPID --value"
 		consume = ctl + "cluster status --wait && " + ctl + "consume orders --exit"
 	)
-	steps := regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(read(t, "../../docs/guides/production.md"), -1)
+	guide := read(t, "../../"+productionGuide)
+	steps := regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(guide, -1)
+	quote := func(pattern string) string {
+		t.Helper()
+		text := regexp.MustCompile(pattern).FindString(guide)
+		if text == "" {
+			t.Fatalf("the guide has no %s", pattern)
+		}
+		return text
+	}
+	initOneMachine := quote("felix init node-1@127[^`]+")
 	install, start := steps[0][1], steps[2][1]
 	d := bootDebian(t)
 
@@ -155,7 +165,7 @@ func TestDebianPackageInstallsUpgradesAndRemoves(t *testing.T) {
 	d.expect("__start_felixctl", "cat /usr/share/bash-completion/completions/felixctl")
 	d.expect("Apache License", "cat /usr/share/licenses/felix/THIRD_PARTY_NOTICES")
 
-	d.run("felix init node-1@127.0.0.1; cp -rp felix-config/node-1 .; " + start)
+	d.run(initOneMachine + "; " + start + steps[3][1])
 	d.run(ctl + "cluster status --wait; " + ctl + "topic create orders; echo first | " + ctl + "produce orders")
 	d.expect("felix /usr/bin/felix", `p=/proc/$(`+process+`); echo $(stat -c %U $p) $(readlink $p/exe)`)
 	d.run("systemctl reload felix")
@@ -179,7 +189,7 @@ func TestDebianPackageInstallsUpgradesAndRemoves(t *testing.T) {
 	d.expect("first", "systemctl start felix; "+consume)
 
 	// A command that ran as root has left its files in the data directory.
-	d.run("systemctl stop felix; chown root /var/lib/felix/LOCK")
+	d.run("systemctl stop felix; chown -R root /var/lib/felix/raft /var/lib/felix/shards")
 	denied := d.run("sudo -u felix felix serve --config /etc/felix/felix.yml || true")
 	_, remedy, found := strings.Cut(denied, "this user with ")
 	if !found {
@@ -194,4 +204,18 @@ func TestDebianPackageInstallsUpgradesAndRemoves(t *testing.T) {
 	d.run(regexp.MustCompile("rm /usr/local/bin/felix [^`]+").FindString(read(t, deployDir+"README.md")))
 	d.expect("first", consume)
 	d.expect("/usr/bin/felix", "readlink /proc/$("+process+")/exe")
+
+	// A new node keeps its data on a second disk. A bind mount stands in for that.
+	d.run("systemctl disable --now felix; rm -r felix-config /etc/felix/* /var/lib/felix/*; mkdir -p /disk /mnt/data; " +
+		"echo /disk /mnt/data none bind >>/etc/fstab; systemctl daemon-reload; systemctl start mnt-data.mount")
+	d.run(strings.Replace(initOneMachine, "init", "init "+quote("--data-dir /[^`]+"), 1) + "; " +
+		quote("sudo install -d [^`]+") + "; " + start)
+	d.expect("ReadWritePaths=/mnt/data/felix",
+		"until journalctl --unit=felix --priority=err | grep 'read-only file system'; do sleep 0.1; done")
+	d.run("systemctl stop felix; mkdir /etc/systemd/system/felix.service.d; " +
+		"echo '" + quote("\\[Unit][^`]+") + "' >/etc/systemd/system/felix.service.d/override.conf; " +
+		"systemctl daemon-reload; systemctl start felix")
+	d.run(ctl + "cluster status --wait; " + ctl + "topic create orders; echo second | " + ctl + "produce orders")
+	d.expect("inactive", "systemctl stop mnt-data.mount; "+state)
+	d.expect("second", "systemctl start felix; test -d /disk/felix/shards; "+consume)
 }
