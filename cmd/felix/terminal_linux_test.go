@@ -83,7 +83,7 @@ func TestLinesHavePrioritiesOnlyInTheJournal(t *testing.T) {
 		var got string
 		text := testutil.ReadFile(t, filepath.Join(dir, "out"))
 		for line := range strings.Lines(text) {
-			if strings.HasPrefix(line, "<") {
+			if strings.HasPrefix(line, "<") && !strings.HasSuffix(got, line[:3]) { // the machine may cause more warnings
 				got += line[:3]
 			}
 		}

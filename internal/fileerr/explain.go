@@ -183,7 +183,7 @@ func (f *failure) deniedRemedy() string {
 		return fact + ": choose another path, or run the command as that user"
 	}
 	remedy := fact + ": "
-	if info.IsDir() && contains(obstacle, target) {
+	if target == f.dir && contains(obstacle, target) {
 		remedy += checkMounted
 	}
 	if o.uid == 0 {

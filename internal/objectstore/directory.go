@@ -19,6 +19,7 @@ import (
 
 	"github.com/gofrs/flock"
 
+	"github.com/felixlog/felix/internal/fileerr"
 	"github.com/felixlog/felix/internal/vfs"
 )
 
@@ -84,7 +85,7 @@ func (d *directory) write(ctx context.Context, name string, fill func(io.Writer)
 	file := filepath.Join(d.root, name)
 	f, err := createWithParents(file)
 	if err != nil {
-		return err
+		return fileerr.InDir(d.root, err)
 	}
 	defer func() { _ = f.Cleanup() }()
 	if err := errors.Join(fill(f), ctx.Err()); err != nil {
@@ -132,7 +133,7 @@ func (d *directory) open(ctx context.Context, name string) (*os.File, int64, err
 		}
 	}
 	if err != nil {
-		return nil, 0, err
+		return nil, 0, fileerr.InDir(d.root, err)
 	}
 	info, err := f.Stat()
 	if err != nil {
@@ -181,13 +182,16 @@ func (d *directory) List(ctx context.Context, dir string) (map[string]int64, err
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
+		if failed, ok := errors.AsType[*fs.PathError](err); ok {
+			failed.Path = filepath.Join(d.root, name) // DirFS omits the root
+		}
 		if err == nil && !e.IsDir() {
 			var info fs.FileInfo
 			if info, err = e.Info(); err == nil {
 				sizes[name] = info.Size()
 			}
 		}
-		return ignoreMissing(err)
+		return fileerr.InDir(d.root, ignoreMissing(err))
 	})
 }
 
@@ -268,7 +272,7 @@ func (d *directory) Delete(ctx context.Context, name string) error {
 			_ = os.Remove(dir) // succeeds only if it is empty
 		}
 	}
-	return ignoreMissing(err)
+	return fileerr.InDir(d.root, ignoreMissing(err))
 }
 
 func ignoreMissing(err error) error {

@@ -105,3 +105,12 @@ func TestDirectoryListsManyFilesInPages(t *testing.T) {
 		t.Errorf("got %d of %d objects in %d pages, and %v", len(got), len(want), pages, err)
 	}
 }
+
+func TestErrorOfListHasTheWholePath(t *testing.T) {
+	root := t.TempDir()
+	s, loop := open(t, root), filepath.Join(root, "a")
+	testutil.Must(t, os.Symlink("a", loop))
+	if _, err := s.List(t.Context(), "a/"); err == nil || !strings.Contains(err.Error(), loop) {
+		t.Errorf("got %v, want an error that names %s", err, loop)
+	}
+}
