@@ -28,15 +28,21 @@ func TestFileErrorsGetARemedy(t *testing.T) {
 		err                 error
 		env, want, unwanted string
 	}{
-		"owner":           {denied("open", file), "", file + " belongs to user " + owner{uid: os.Geteuid()}.name(), "mounted"},
+		"owner": {
+			denied("open", file), "", file + " belongs to user " + owner{uid: os.Geteuid()}.name(), "mounted",
+		},
 		"single file":     {denied("open", file), "", "sudo chown -R 4321:8765 " + file, "mkdir"},
 		"whole directory": {InDir(dir, denied("open", file)), "", "sudo chown -R 4321:8765 " + dir, "8765 " + file},
 		"other directory": {InDir(missing, denied("open", file)), "", "8765 " + file, missing},
-		"new directory":   {InDir(missing, denied("mkdir", filepath.Dir(missing))), "", "mkdir -p '" + missing + "'", "--user"},
-		"missing disk":    {InDir(dir, denied("open", dir+"/LOCK")), unit, "check that the volume is mounted", "--user"},
-		"closed parent":   {InDir(closed+"/d", denied("mkdir", closed+"/d")), "", "chmod o+x " + closed, "chown"},
-		"system":          {denied("open", "/usr/missing"), "", "choose another path", "chown"},
-		"rename":          {&os.LinkError{Op: "rename", Old: "x", New: file, Err: syscall.EPERM}, "", "8765 " + file, "mkdir"},
+		"new directory": {
+			InDir(missing, denied("mkdir", filepath.Dir(missing))), "", "mkdir -p '" + missing + "'", "--user",
+		},
+		"missing disk":  {InDir(dir, denied("open", dir+"/LOCK")), unit, "check that the volume is mounted", "--user"},
+		"closed parent": {InDir(closed+"/d", denied("mkdir", closed+"/d")), "", "chmod o+x " + closed, "chown"},
+		"system":        {denied("open", "/usr/missing"), "", "choose another path", "chown"},
+		"rename": {
+			&os.LinkError{Op: "rename", Old: "x", New: file, Err: syscall.EPERM}, "", "8765 " + file, "mkdir",
+		},
 		"joined": {
 			errors.Join(&fs.PathError{Path: "x", Err: fs.ErrNotExist}, denied("open", file)), "", "8765 " + file, "mkdir",
 		},

@@ -11,7 +11,8 @@ import (
 
 func TestLogLevelsByComponent(t *testing.T) {
 	var out bytes.Buffer
-	logger, _, err := NewLogger(&Config{LogLevels: "warn,kafkaproto=debug,log.compact=info", LogFormat: "json"}, &out, &out, false)
+	c := &Config{LogLevels: "warn,kafkaproto=debug,log.compact=info", LogFormat: "json"}
+	logger, _, err := NewLogger(c, &out, &out, false)
 	if err != nil {
 		t.Fatal(err)
 	}
