@@ -13,7 +13,7 @@ import (
 // parseFile flattens a YAML file into a map from dotted key to text. Lists are joined with commas. Unknown and
 // duplicate keys are errors.
 func parseFile(text []byte, path string, table []setting) (map[string]string, error) {
-	doc, err := decodeSingleDocument(text)
+	doc, err := DecodeSingleDocument(text)
 	if err != nil {
 		return nil, fmt.Errorf("configuration file %s: %w", path, err)
 	}
@@ -30,9 +30,9 @@ func parseFile(text []byte, path string, table []setting) (map[string]string, er
 	return values, f.readMapping("", doc.Content[0])
 }
 
-// decodeSingleDocument returns the first YAML document. Any further one must be empty, because its settings would not
+// DecodeSingleDocument returns the first YAML document. Any further one must be empty, because its settings would not
 // apply. The decoder skips a byte order mark.
-func decodeSingleDocument(text []byte) (*yaml.Node, error) {
+func DecodeSingleDocument(text []byte) (*yaml.Node, error) {
 	var first yaml.Node
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	err := decoder.Decode(&first)

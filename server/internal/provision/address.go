@@ -130,14 +130,14 @@ func (d Deployment) editConfig(h Host, change func(key, value string) string) er
 	if err != nil {
 		return err
 	}
-	var doc yaml.Node
-	if err := yaml.Unmarshal(text, &doc); err != nil {
+	doc, err := config.DecodeSingleDocument(text) // writing the file back would drop a second one
+	if err != nil {
 		return fmt.Errorf("%s: %w", d.ConfigFile(h), err)
 	}
-	if !editValues(&doc, "", change) {
+	if !editValues(doc, "", change) {
 		return nil
 	}
-	if text, err = yaml.Marshal(&doc); err != nil {
+	if text, err = yaml.Marshal(doc); err != nil {
 		return err
 	}
 	return datadir.WriteFile(d.ConfigFile(h), text, 0o600)

@@ -79,9 +79,11 @@ console.url: https://10.0.0.3:8443
 
 func TestSetAddressChangesNothingBesideAnInvalidFile(t *testing.T) {
 	d := newDeployment(t)
-	check(t, os.WriteFile(d.path("c", configFile), []byte("a: ["), 0o600))
-	before := snapshot(t, d)
-	if _, err := d.SetAddress(Host{"a", "10.0.0.11"}); err == nil || !maps.Equal(before, snapshot(t, d)) {
-		t.Errorf("got %v, want an error and no change", err)
+	for _, text := range []string{"a: [", snapshot(t, d)["c/"+configFile] + "---\nzone: a\n"} {
+		check(t, os.WriteFile(d.path("c", configFile), []byte(text), 0o600))
+		before := snapshot(t, d)
+		if _, err := d.SetAddress(Host{"a", "10.0.0.11"}); err == nil || !maps.Equal(before, snapshot(t, d)) {
+			t.Errorf("got %v, want an error and no change", err)
+		}
 	}
 }

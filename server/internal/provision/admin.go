@@ -3,10 +3,10 @@ package provision
 import (
 	"cmp"
 	"fmt"
-	"os"
 	"strings"
 
 	"github.com/felixlog/felix/auth/access"
+	"github.com/felixlog/felix/internal/textfile"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/datadir"
 )
@@ -29,7 +29,7 @@ func (d Deployment) createAdminSecret() error {
 
 // writeAdminHash gives a controller what it needs to create the administrator, but not to authenticate as that user.
 func (d Deployment) writeAdminHash(h Host) error {
-	secret, err := os.ReadFile(d.path(adminSecretFile))
+	secret, err := textfile.Read(d.path(adminSecretFile))
 	if err != nil {
 		return err
 	}

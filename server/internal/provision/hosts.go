@@ -14,6 +14,7 @@ import (
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
+	"github.com/felixlog/felix/internal/textfile"
 	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/datadir"
@@ -280,7 +281,7 @@ func (d Deployment) writeControllers(hosts []Host) error {
 
 func (d Deployment) loadControllers() ([]Host, error) {
 	path := d.path(controllersFile)
-	text, err := os.ReadFile(path)
+	text, err := textfile.Read(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%s does not exist: pass the directory that felix init wrote as --dir, or %s", path,
 			seeRecovery)

@@ -2,10 +2,10 @@ package provision
 
 import (
 	"fmt"
-	"os"
 	"strings"
 
 	"github.com/felixlog/felix/controller/pgstore"
+	"github.com/felixlog/felix/internal/textfile"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/datadir"
 )
@@ -14,7 +14,7 @@ const postgresURLFile = "postgres.url"
 
 // ReadPostgresURL returns the connection URL in a file.
 func ReadPostgresURL(path string) (string, error) {
-	text, err := os.ReadFile(path)
+	text, err := textfile.Read(path)
 	if err != nil {
 		return "", fmt.Errorf("read the Postgres URL: %w", err)
 	}
@@ -44,7 +44,7 @@ func (d Deployment) copyPostgresURL(h Host) error {
 	if !d.has(postgresURLFile) {
 		return nil
 	}
-	url, err := os.ReadFile(d.path(postgresURLFile))
+	url, err := textfile.Read(d.path(postgresURLFile))
 	if err != nil {
 		return err
 	}

@@ -242,3 +242,12 @@ func TestCAReplacementDoesNotHandOutAnExpiredOwnCertificate(t *testing.T) {
 	}
 	check(t, d.ReplaceCA(PeerCA, Switch))
 }
+
+func TestEditedFilesMayStartWithAByteOrderMark(t *testing.T) {
+	d := newDeployment(t)
+	for _, name := range []string{controllersFile, caFile, PeerCA.File()} {
+		check(t, os.WriteFile(d.path(name), []byte("\ufeff"+snapshot(t, d)[name]), 0o600))
+	}
+	_, err := d.Renew()
+	check(t, err)
+}

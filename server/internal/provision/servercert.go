@@ -4,12 +4,12 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/felixlog/felix/internal/keypair"
+	"github.com/felixlog/felix/internal/textfile"
 	"github.com/felixlog/felix/server/internal/certs"
 )
 
@@ -50,7 +50,7 @@ func (d Deployment) readOwnCert(hosts []Host) (own ownCert, err error) {
 		if path == "" {
 			continue
 		}
-		if own.files[name], err = os.ReadFile(path); err != nil {
+		if own.files[name], err = textfile.Read(path); err != nil {
 			return own, err
 		}
 	}
