@@ -71,7 +71,7 @@ func scriptOf(page string) string {
 
 func TestPagesWorkWithPlainAndDottedNames(t *testing.T) {
 	for page, outputs := range map[string][]string{
-		"README.md":           {"hello 3\nhello 1\n", "online"},
+		"README.md":           {"one coffee\n", "hello 3\nhello 1\n", "online"},
 		"docs/guides/tour.md": {"anna ordered 1 cake", "\n1 scone\n", "  cart\n", "in memory", "online", "deleted"},
 	} {
 		text, err := os.ReadFile("../../" + page)
@@ -98,7 +98,8 @@ func TestArchiveREADMENeedsNoClone(t *testing.T) {
 	}
 	readme := string(text)
 	for _, link := range regexp.MustCompile(`\]\((.*?)\)`).FindAllStringSubmatch(readme, -1) {
-		if !regexp.MustCompile(`^https://\S+/(blob|raw)/v1\.2\.3/[^:]+$`).MatchString(link[1]) {
+		isPage := !strings.HasSuffix(link[1], "/issues") && link[1] != "https://github.com/GetFelix/felix"
+		if isPage && !regexp.MustCompile(`^https://\S+/(blob|raw)/v1\.2\.3/[^:]+$`).MatchString(link[1]) {
 			t.Errorf("the link %s does not lead to the release's tag", link[1])
 		}
 	}

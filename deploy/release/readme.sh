@@ -23,7 +23,7 @@ link that signs you in to the console. Ctrl-C stops it. You can also [run a cont
 \`$image:$version\`, or [install this archive as a service](deploy/README.md#systemd) on Linux.
 
 END
-  sed -n '/^## Features$/,$p' README.md
+  sed -e '1,/Ctrl-C stops it\.$/d' -e '/^## Run in a container$/,/^## How Felix compares$/{/^## How/!d;}' README.md | tail -n +2
 } | sed -E \
   -e 's,^bin/felixctl ,./felixctl ,' \
   -e 's,^make cluster ,./felix cluster ,' \
