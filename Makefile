@@ -218,7 +218,7 @@ compat: build ## Run real clients and applications against a server: make compat
 	cd compat && $(GO) test -count=1 -timeout 30m -run '$(RUN)' ./postgres/...
 
 .PHONY: test-kubernetes
-test-kubernetes: build ## Test the Helm chart on a private Kubernetes cluster (needs root), or on KUBE_CONTEXT; see deploy/README.md.
+test-kubernetes: build ## Test the Helm chart on a private Kubernetes cluster (needs root), or on KUBE_CONTEXT; see deploy/release/README.md.
 	$(if $(KUBE_CONTEXT),,compat/install.sh kubernetes)
 	cd compat && FELIX_TEST_KUBERNETES=1 $(GO) test -count=1 -timeout 40m -parallel 4 -v -run '$(RUN)' ./kubernetes
 

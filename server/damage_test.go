@@ -279,7 +279,7 @@ func TestRecoveryGuideListsDamageMatrix(t *testing.T) {
 	for _, r := range damageMatrix {
 		fmt.Fprintf(&b, "| %s | `%s` | %s | %s | %s | %s |\n", r.name, r.kind(), r.want[0], r.want[1], r.want[2], r.want[3])
 	}
-	testutil.GoldenSection(t, "../docs/guides/recovery.md", "<!-- begin matrix -->\n", "<!-- end matrix -->", b.String())
+	testutil.GoldenSection(t, "../docs/reference/damage.md", "<!-- begin matrix -->\n", "<!-- end matrix -->", b.String())
 }
 
 // testConfirmation checks that a repair changes nothing until the user confirms it, and then quarantines the damaged

@@ -89,7 +89,7 @@ type ReplicationPage struct {
 	Items           []Replication `json:"items"`
 	NextCursor      string        `json:"next_cursor,omitempty"`
 
-	Summary *ShardSummary `json:"summary,omitempty" jsonschema_description:"Present if the request asks for it, unless the node runs 0.1.0."`
+	Summary *ShardSummary `json:"summary,omitempty" jsonschema_description:"Present if the request asks for it."`
 }
 
 // ShardSummary counts the shards of the whole cluster.
