@@ -11,8 +11,8 @@ import (
 
 var shownOutput = regexp.MustCompile("(?s)```text\n(.*?)```")
 
-// statusPrelude defines "shows PATTERN", which waits until the status matches, because a failure takes time to detect.
-// The sed program masks what differs between runs: column widths, leaders, lag, disks and versions.
+// statusPrelude defines "shows", which waits until the status matches its input, because a failure takes time to detect.
+// A line of three dots matches any lines. mask removes what varies: column widths, leaders, lag, disks and versions.
 const statusPrelude = `
 mask() {
   sed -E 's/ +/ /g; s/ \(leader\)//; s/^(node-. live .* -) [0-9]+ ([0-9]+) [0-9]+ [0-9]+% of .*/\1 \2/
@@ -34,6 +34,7 @@ func TestTroubleshootingGuideShowsRealStatus(t *testing.T) {
 		t.Fatalf("the guide shows %d outputs, want 3", n)
 	}
 	script := scriptOf(shownOutput.ReplaceAllString(page, "```sh\nshows <<'EOF'\n${1}EOF\n```"))
+	script = strings.ReplaceAll(script, "make run\n", "") // scriptOf restarts a killed node, but these must stay down
 	run(t, statusPrelude+"trap 'node=$(jobs -p); stop' EXIT\nmake cluster\n"+script)
 }
 
