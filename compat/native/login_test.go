@@ -175,9 +175,9 @@ func TestLoginWithIdentityProvider(t *testing.T) {
 
 func TestPythonTokenProvider(t *testing.T) {
 	s, script := suite.server, filepath.Join(harness.ModuleDir(), "native/python/token_provider.py")
-	guide := testutil.ReadFile(t, filepath.Join(harness.ModuleDir(), "../docs/guides/security.md"))
+	guide := testutil.ReadFile(t, filepath.Join(harness.ModuleDir(), "../docs/guides/clients.md"))
 	if !strings.Contains(guide, testutil.ReadFile(t, script)) {
-		t.Error("the example in the security guide differs from token_provider.py")
+		t.Error("the example in the clients guide differs from token_provider.py")
 	}
 	admin, name := terminal{t, s.devFile("felixctl.toml")}, s.uniqueStreamName(t)
 	secret := filepath.Join(t.TempDir(), "secret")

@@ -40,9 +40,9 @@ func codeBlocks(guide, language string) (blocks []string) {
 }
 
 func TestProductionGuide(t *testing.T) {
-	guide := readGuide(t, "production.md")
-	steps, properties := codeBlocks(guide, "sh"), codeBlocks(guide, "properties")
-	grantSchemas := regexp.MustCompile("felixctl user grant shop --schema-writer [^`]+").FindString(guide)
+	steps, clients := codeBlocks(readGuide(t, "production.md"), "sh"), readGuide(t, "clients.md")
+	properties := codeBlocks(clients, "properties") // for kcat, Java and the schema registry
+	grantSchemas := regexp.MustCompile("felixctl user grant shop --schema-writer [^`]+").FindString(clients)
 	compatDir := harness.ModuleDir() // before newSite changes the working directory
 	all := strings.Join(steps, "")
 	if len(steps) != 8 || strings.Count(all, "\n") > 12 || regexp.MustCompile("(?i)dev|insecure|FELIX_").MatchString(all) {
@@ -61,7 +61,7 @@ func TestProductionGuide(t *testing.T) {
 	s.run(addUser)
 	s.awaitSecret(asShop)
 	s.checkLeastPrivilege(properties[0])
-	s.checkRegistryAccess(compatDir, grantSchemas, properties[1])
+	s.checkRegistryAccess(compatDir, grantSchemas, properties[2])
 	application := slices.Concat(s.startNative(), s.startKafka())
 	s.expectProgress(application)
 

@@ -108,7 +108,7 @@ func startUnderLoad(t *testing.T) *load {
 	l := &load{site: newSite(t), runbooks: page, acked: map[string]bool{}}
 	l.run(steps[1] + installOnHosts)
 	l.serve(supervise, hosts...)
-	l.run(steps[3] + steps[4] + "felixctl user grant shop --group packers")
+	l.run(steps[3] + steps[4])
 	l.awaitSecret(asShop)
 	l.restart()
 	return l
