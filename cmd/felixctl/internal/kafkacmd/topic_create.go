@@ -177,7 +177,7 @@ func (a *topicAdmin) compareExisting(
 	}
 	if len(differences) > 0 {
 		return r, cli.RejectedErrorf("topic %s exists with other settings: %s: "+
-			"see felixctl topic set, or pass --if-not-exists", name, strings.Join(differences, "; "))
+			"see felixctl topic set and add-partitions, or pass --if-not-exists", name, strings.Join(differences, "; "))
 	}
 	return r, nil
 }
