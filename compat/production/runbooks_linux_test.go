@@ -143,6 +143,7 @@ timeout 3 felixctl "$@" --controlplane-url https://127.0.0.1:1; else touch check
 		l.expectProgress(l.workers)
 	}
 
+	l.checkInitAfterSudo()
 	expectStop(unreachable, "Replace the peer CA")
 	if trusted := l.run("grep -c BEGIN " + hosts[0] + "/etc/felix/peer-ca.pem"); trusted != "2\n" {
 		t.Errorf("the node trusts %s CAs, want the old one and the new one", trusted)
@@ -152,12 +153,33 @@ timeout 3 felixctl "$@" --controlplane-url https://127.0.0.1:1; else touch check
 	for _, heading := range []string{"Replace the peer CA", "Replace the CA that clients trust", "Change a node's address"} {
 		expectStop(impatient, heading)
 	}
-	expectStop(impatient+"; restart_all || exit", "Runbooks")
+	for _, function := range []string{"restart_all", "push"} {
+		expectStop(impatient+"; "+function+" || exit", "Runbooks")
+	}
 
 	l.run(fakeSSH + "ssh " + hosts[1] + " sudo systemctl start felix")
 	l.follow("Replace the peer CA", 0)
 	l.stop()
 	l.checkLog()
+}
+
+// checkInitAfterSudo checks that felix init changes nothing while it cannot read one of its files.
+func (s *site) checkInitAfterSudo() {
+	const file = "felix-config/node-3/peer.pem"
+	if err := os.Chown(file, 54321, 54321); err != nil {
+		return // the test does not run as root
+	}
+	state := func() string {
+		return s.run("cat felix-config/controllers.txt felix-config/*.pem felix-config/*/felix.yml")
+	}
+	before := state()
+	for _, step := range []string{"renew", "set-address node-3@" + netns.Subnet + "9", "replace-ca peer add"} {
+		out, err := s.try("felix init " + step)
+		if err == nil || !strings.Contains(out, "sudo chown -R") || strings.Contains(out, "delete") || state() != before {
+			s.Errorf("felix init %s: got %v, want only a chown as the remedy, and no change:\n%s", step, err, out)
+		}
+	}
+	s.check(os.Chown(file, nobody, nobody))
 }
 
 func TestRunbookRecoversALostConfiguration(t *testing.T) {

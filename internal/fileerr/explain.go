@@ -19,6 +19,8 @@ var (
 	// systemDir matches the directories whose owner must never change.
 	systemDir = regexp.MustCompile(`^/(|etc|home|media|mnt|opt|root|run|srv|tmp|var|Users|Volumes|` +
 		`(home|Users)/[^/]+|var/(backups|cache|lib|log|run|tmp)|(bin|boot|dev|lib|proc|sbin|sys|usr)(/.*)?)$`)
+	// configDir matches the configuration of other programs.
+	configDir = regexp.MustCompile(`^/(private/)?etc/`)
 	shellWord = regexp.MustCompile(`^[\w/.@+-]+$`)
 )
 
@@ -179,7 +181,7 @@ func (f *failure) deniedRemedy() string {
 		return fact + ": choose a path outside it, or let other users pass through it with sudo chmod o+x " +
 			quote(obstacle)
 	}
-	if systemDir.MatchString(target) {
+	if !f.mayTakeOver(target) {
 		return fact + ": choose another path, or run the command as that user"
 	}
 	remedy := fact + ": "
@@ -198,6 +200,32 @@ func (f *failure) deniedRemedy() string {
 		remedy += "sudo mkdir -p " + quote(target) + " && "
 	}
 	return remedy + fmt.Sprintf("sudo chown -R %s %s", f.self, quote(target))
+}
+
+// mayTakeOver reports whether it is safe to advise giving target to this user. A file that the user has merely named,
+// such as /etc/shadow or the key of a node that runs as another user, must keep its owner.
+func (f *failure) mayTakeOver(target string) bool {
+	isCommandsDir := target == f.dir
+	if resolved, err := filepath.EvalSymlinks(target); err == nil {
+		target = resolved // the remedy would name this path
+	}
+	switch {
+	case systemDir.MatchString(target):
+		return false
+	case f.createsDir && target == f.path:
+		return true // it does not exist yet
+	case isCommandsDir:
+		return !configDir.MatchString(target) || strings.Contains(target, "felix")
+	}
+	// Another user's file inside this user's directory is what a command under sudo leaves behind.
+	for dir := filepath.Dir(target); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		if info, err := os.Stat(dir); err == nil {
+			if o, _ := ownerOf(info); o.uid == f.self.uid {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // findObstacle returns the file or directory whose permissions have probably denied the operation.

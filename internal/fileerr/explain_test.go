@@ -31,9 +31,10 @@ func TestFileErrorsGetARemedy(t *testing.T) {
 		"owner": {
 			denied("open", file), "", file + " belongs to user " + owner{uid: os.Geteuid()}.name(), "mounted",
 		},
-		"single file":     {denied("open", file), "", "sudo chown -R 4321:8765 " + file, "mkdir"},
+		"named file":      {denied("open", file), "", "choose another path", "chown"},
+		"other program":   {InDir("/etc/apt", denied("open", "/etc/apt/x")), "", "choose another path", "chown"},
 		"whole directory": {InDir(dir, denied("open", file)), "", "sudo chown -R 4321:8765 " + dir, "8765 " + file},
-		"other directory": {InDir(missing, denied("open", file)), "", "8765 " + file, missing},
+		"other directory": {InDir(missing, denied("open", file)), "", file + " belongs", missing},
 		"new directory": {
 			InDir(missing, denied("mkdir", filepath.Dir(missing))), "", "mkdir -p '" + missing + "'", "--user",
 		},
@@ -41,10 +42,10 @@ func TestFileErrorsGetARemedy(t *testing.T) {
 		"closed parent": {InDir(closed+"/d", denied("mkdir", closed+"/d")), "", "chmod o+x " + closed, "chown"},
 		"system":        {denied("open", "/usr/missing"), "", "choose another path", "chown"},
 		"rename": {
-			&os.LinkError{Op: "rename", Old: "x", New: file, Err: syscall.EPERM}, "", "8765 " + file, "mkdir",
+			&os.LinkError{Op: "rename", Old: "x", New: file, Err: syscall.EPERM}, "", file + " belongs", "mkdir",
 		},
 		"joined": {
-			errors.Join(&fs.PathError{Path: "x", Err: fs.ErrNotExist}, denied("open", file)), "", "8765 " + file, "mkdir",
+			errors.Join(&fs.PathError{Path: "x", Err: fs.ErrNotExist}, denied("open", file)), "", file + " belongs", "mkdir",
 		},
 		"bind mount":         {InDir(dir, denied("open", dir+"/LOCK")), image, "8765 HOST_DIRECTORY", "8765 " + dir},
 		"read-only unit":     {readOnly, unit, "ReadWritePaths=" + dir + " ", "chown"},
@@ -55,6 +56,23 @@ func TestFileErrorsGetARemedy(t *testing.T) {
 		if text := got.Error(); !errors.Is(got, c.err) || !strings.Contains(text, c.want) ||
 			strings.Contains(text, c.unwanted) {
 			t.Errorf("%s: got %q, want %q without %q", name, text, c.want, c.unwanted)
+		}
+	}
+}
+
+func TestOnlyFilesInTheUsersDirectoryAreGivenBack(t *testing.T) {
+	dir, err := filepath.EvalSymlinks(t.TempDir())
+	testutil.Must(t, err)
+	testutil.Must(t, os.Symlink("/etc/passwd", dir+"/link"))
+	self, wantChown := owner{os.Geteuid(), os.Getegid()}, map[string]bool{dir + "/link": false}
+	if self.uid == 0 { // only root can set up a file and its directory with different owners
+		self, wantChown[dir+"/file"] = owner{4321, 8765}, true
+		testutil.Must(t, errors.Join(os.WriteFile(dir+"/file", nil, 0o600), os.Chown(dir, self.uid, self.gid)))
+	}
+	for path, want := range wantChown {
+		got := explain(&fs.PathError{Op: "open", Path: path, Err: syscall.EACCES}, nil, self)
+		if strings.Contains(got.Error(), "chown") != want {
+			t.Errorf("got %q, want a chown: %v", got, want)
 		}
 	}
 }

@@ -29,7 +29,7 @@ var (
 // controllers and the felixctl context. The certificate keeps the old address, so it can be installed before the move.
 // It returns a warning for each setting that still has the old address.
 func (d Deployment) SetAddress(h Host) (warnings []string, _ error) {
-	hosts, err := d.Hosts()
+	hosts, err := d.hostsToChange()
 	if err != nil {
 		return nil, err
 	}

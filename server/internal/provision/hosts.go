@@ -90,6 +90,9 @@ func (d Deployment) ConfigFile(h Host) string { return d.path(h.Node, configFile
 // Add issues certificates for hosts, and writes a configuration file for each host that has none. The hosts of the
 // first call become the controllers, or a standalone node if there is only one. Later hosts are only brokers.
 func (d Deployment) Add(hosts []Host) error {
+	if err := d.checkReadable(); err != nil {
+		return err
+	}
 	own, err := d.loadOwnCert(hosts)
 	if err != nil {
 		return err
@@ -136,7 +139,7 @@ func (d Deployment) Add(hosts []Host) error {
 
 // Renew issues new certificates for all nodes of an existing deployment, and returns those nodes.
 func (d Deployment) Renew() ([]Host, error) {
-	hosts, err := d.Hosts()
+	hosts, err := d.hostsToChange()
 	if err != nil {
 		return nil, err
 	}

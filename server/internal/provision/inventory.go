@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"slices"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/felixlog/felix/server/internal/certs"
 )
 
@@ -32,6 +34,31 @@ func (d Deployment) Hosts() (hosts []Host, err error) {
 		err = fmt.Errorf("%s has no directory of a node: name the nodes, as in felix init node-1@10.0.0.1", d.Dir)
 	}
 	return hosts, err
+}
+
+// checkReadable returns an error if the caller may not read one of the deployment's files, as after a command that ran
+// under sudo. Call it before changing any file. A later step would stop halfway, or take the file for a missing one.
+func (d Deployment) checkReadable() error {
+	for _, pattern := range []string{"*", "*/*.*"} {
+		names, _ := fs.Glob(os.DirFS(d.Dir), pattern) // the patterns are valid
+		for _, name := range names {
+			if name == "lost+found" {
+				continue
+			}
+			if err := unix.Access(d.path(name), unix.R_OK); errors.Is(err, fs.ErrPermission) {
+				return &fs.PathError{Op: "read", Path: d.path(name), Err: err}
+			}
+		}
+	}
+	return nil
+}
+
+// hostsToChange is like Hosts, for a command that will change files.
+func (d Deployment) hostsToChange() ([]Host, error) {
+	if err := d.checkReadable(); err != nil {
+		return nil, err
+	}
+	return d.Hosts()
 }
 
 // nodeDirs returns the nodes that have a directory, with the hosts in their configuration files.

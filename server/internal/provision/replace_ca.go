@@ -86,7 +86,7 @@ func (d Deployment) HasExpired(ca CA) bool {
 
 // ReplaceCA performs one step. It may be the next step, or the previous one again.
 func (d Deployment) ReplaceCA(ca CA, step Step) error {
-	hosts, err := d.Hosts()
+	hosts, err := d.hostsToChange()
 	switch {
 	case err != nil:
 		return err

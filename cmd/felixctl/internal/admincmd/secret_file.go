@@ -32,8 +32,12 @@ func prepareSecretFile(path string) (*secretFile, error) {
 		return nil, fmt.Errorf("%s is not a regular file: name one, or use - to print the secret", path)
 	default:
 		if owner, foreign := foreignOwner(existing); foreign {
-			return nil, fmt.Errorf("%s belongs to user %s: use --secret-out new.secret, and then run: "+
-				"sudo install -o %[2]s -m 600 new.secret %[1]s && rm new.secret", path, owner)
+			other := "new.secret"
+			if filepath.Base(path) == other {
+				other = "newer.secret"
+			}
+			return nil, fmt.Errorf("%s belongs to user %s: use --secret-out %s, and then run: "+
+				"sudo install -o %[2]s -m 600 %[3]s %[4]s && rm %[3]s", path, owner, other, quoteArgs(path))
 		}
 	}
 	temp, err := os.CreateTemp(filepath.Dir(path), ".secret")

@@ -3,6 +3,7 @@
 package admincmd
 
 import (
+	"errors"
 	"os"
 	"strings"
 	"testing"
@@ -19,6 +20,10 @@ func TestSecretFileReplacesOnlyTheCallersRegularFile(t *testing.T) {
 		testutil.Must(t, os.WriteFile("foreign", nil, 0o600))
 		testutil.Must(t, os.Chown("foreign", 54321, 54321))
 		refused["foreign"] = "sudo install -o 54321 -m 600 new.secret foreign"
+		for name, remedy := range map[string]string{"a b": "new.secret 'a b'", "new.secret": "newer.secret new.secret"} {
+			testutil.Must(t, errors.Join(os.WriteFile(name, nil, 0o600), os.Chown(name, 54321, 54321)))
+			refused[name] = remedy
+		}
 	} else {
 		refused["/etc/passwd"] = "sudo install -o root"
 	}
