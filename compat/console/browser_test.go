@@ -40,7 +40,8 @@ func startBrowser() (context.Context, func(), error) {
 		return nil, nil, fmt.Errorf("%w (run compat/install.sh)", err)
 	}
 	ctx, stop := chromedp.NewExecAllocator(context.Background(), append(chromedp.DefaultExecAllocatorOptions[:],
-		chromedp.ExecPath(path), chromedp.StartTimeout(timeout), chromedp.DisableGPU, chromedp.WindowSize(1360, 900),
+		chromedp.ExecPath(path), chromedp.StartTimeout(timeout), chromedp.DisableGPU,
+		chromedp.WindowSize(windowWidth, windowHeight),
 		chromedp.IgnoreCertErrors, // the secured cluster has its own CA
 		chromedp.Flag("no-sandbox", os.Geteuid() == 0), chromedp.Flag("no-proxy-server", true),
 		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true),
@@ -68,6 +69,9 @@ type page struct {
 	mu       sync.Mutex
 	problems []string
 }
+
+// The size of the browser's window, in pixels.
+const windowWidth, windowHeight = 1360, 900
 
 // idleTabs holds the tabs of finished tests, because opening a tab with its own cookies costs as much as a short test.
 // The tests do not run in parallel.

@@ -137,7 +137,8 @@ func TestOpenTransactionCanBeAborted(t *testing.T) {
 func expectHeadingsFitOnAPhone(p *page) {
 	p.Helper()
 	p.do(chromedp.EmulateViewport(390, 800))
-	defer p.do(chromedp.ResetViewport())
+	// The next test reuses the tab, and chromedp.ResetViewport would leave it narrow.
+	defer p.do(chromedp.EmulateViewport(windowWidth, windowHeight))
 	p.screenshot("group-phone")
 	p.poll("the headings fit", `innerWidth === 390 && document.documentElement.scrollWidth <= 390 &&
 		[...document.querySelectorAll("table.even th")].every(th => th.scrollWidth <= th.clientWidth)`)

@@ -3,6 +3,7 @@ package console
 import (
 	"fmt"
 	"net/url"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -186,7 +187,10 @@ func TestLagChartsOpenWithTheirHistory(t *testing.T) {
 	p.open("/queues/default/backlog/packers")
 	p.see("Most blocked by")
 	p.screenshot("queue-ordered")
-	if got := p.eval(`String(innerWidth === 1360 && [...document.querySelectorAll("th, .card")].every((e) => e.scrollWidth <= e.clientWidth))`); got != "true" {
+	if got := p.eval(`String(innerWidth)`); got != strconv.Itoa(windowWidth) {
+		t.Fatalf("the page is %s pixels wide, want %d", got, windowWidth)
+	}
+	if got := p.eval(`String([...document.querySelectorAll("th, .card")].every((e) => e.scrollWidth <= e.clientWidth))`); got != "true" {
 		t.Error("the headings of an ordered queue do not fit")
 	}
 }
