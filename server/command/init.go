@@ -57,7 +57,7 @@ func newInitCommand(p Process) *cobra.Command {
 	cmd.PersistentFlags().StringVar(&c.Dir, "dir", provision.DefaultDir, "the configuration's `directory`")
 	flags := cmd.Flags()
 	flags.StringVar(&c.DataDir, "data-dir", "",
-		"data `directory` on each host (default /var/lib/felix, or inside --dir without arguments)")
+		"data `directory` on each host (default: the controllers', or /var/lib/felix; inside --dir without arguments)")
 	flags.StringVar(&c.PostgresURLFile, "postgres-url-file", "", "`file` with the URL of a database for the metadata")
 	flags.BoolVar(&c.SchemaRegistry, "schema-registry", false, "serve the schema registry on port 8081")
 	flags.BoolVar(&c.HTTP, "http", false, "serve the HTTP API for records, queues and caches on port 8082")
@@ -106,7 +106,6 @@ func (c *initCommand) add(cmd *cobra.Command, args []string) error {
 		}
 		args, c.DataDir = []string{"node-1@127.0.0.1"}, cmp.Or(c.DataDir, config.DirPlaceholder+"/data")
 	}
-	c.DataDir = cmp.Or(c.DataDir, "/var/lib/felix")
 	hosts, err := provision.ParseHosts(args)
 	if err != nil {
 		return usageError(err)

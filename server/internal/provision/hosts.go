@@ -12,6 +12,8 @@ import (
 	"strings"
 	"time"
 
+	"go.yaml.in/yaml/v3"
+
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/internal/textfile"
@@ -30,6 +32,7 @@ const (
 
 	controllersFile = "controllers.txt"
 	configFile      = "felix.yml"
+	defaultDataDir  = "/var/lib/felix"
 
 	seeRecovery = `see "Recover a lost felix-config" in docs/guides/runbooks.md`
 
@@ -61,7 +64,7 @@ func ParseHosts(args []string) ([]Host, error) {
 // Deployment describes a production installation of one node, or of a cluster on separate hosts.
 type Deployment struct {
 	Dir     string // holds the CAs, the administrator's credential and one directory per node
-	DataDir string // the data directory on each host
+	DataDir string // the data directory on each added host; by default the controllers', or /var/lib/felix
 	// ExtraNames are additional DNS names and IP addresses for the client listeners' certificates.
 	ExtraNames []string
 	// CertFile and KeyFile, if set, replace the generated certificates of the client listeners. CAFile verifies them,
@@ -125,6 +128,7 @@ func (d Deployment) Add(hosts []Host) error {
 	if err := errors.Join(d.createAdminSecret(), d.saveOwnCert(own)); err != nil {
 		return err
 	}
+	d.DataDir = cmp.Or(d.DataDir, d.commonDataDir(controllers), defaultDataDir)
 	for _, h := range controllers {
 		d.SchemaRegistry = d.SchemaRegistry || d.servesSchemas(h)
 		d.HTTP = d.HTTP || d.configOf(h).HTTPListen != ""
@@ -174,6 +178,25 @@ func (d Deployment) configOf(h Host) *config.Config {
 		return new(config.Config)
 	}
 	return &l.Config
+}
+
+// commonDataDir returns the data_dir on which the configuration files of hosts agree, or "". It returns the value as it
+// is written, because a loaded one would have this machine's path in place of config.DirPlaceholder.
+func (d Deployment) commonDataDir(hosts []Host) string {
+	var dirs []string
+	for _, h := range hosts {
+		var file struct {
+			DataDir string `yaml:"data_dir"`
+		}
+		text, err := textfile.Read(d.ConfigFile(h))
+		if err == nil && yaml.Unmarshal(text, &file) == nil {
+			dirs = append(dirs, file.DataDir)
+		}
+	}
+	if len(slices.Compact(dirs)) != 1 {
+		return ""
+	}
+	return dirs[0]
 }
 
 // storeURL returns the tiered_storage.url in the existing configuration files, or "". The controllers go first, because

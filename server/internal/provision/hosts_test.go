@@ -75,6 +75,27 @@ func TestAddedNodeGetsTheObjectStoreOfTheOthers(t *testing.T) {
 	}
 }
 
+func TestAddedNodeGetsTheDataDirectoryOfTheControllers(t *testing.T) {
+	for name, c := range map[string]struct{ first, second, flag, want string }{
+		"default":                {"", defaultDataDir, "", defaultDataDir},
+		"another disk":           {"/mnt/felix", "/mnt/felix", "", "/mnt/felix"},
+		"flag":                   {"/mnt/felix", "/mnt/felix", "/srv/felix", "/srv/felix"},
+		"the controllers differ": {"/mnt/a", "/mnt/b", "", defaultDataDir},
+		"placeholder":            {"${CONFIG_DIR}/data", "${CONFIG_DIR}/data", "", "${CONFIG_DIR}/data"},
+	} {
+		d, added := Deployment{Dir: t.TempDir(), DataDir: c.first}, Host{"d", "10.0.0.4"}
+		check(t, d.Add(threeHosts))
+		d.DataDir = c.second
+		check(t, d.settings(threeHosts[1], threeHosts).write(d.ConfigFile(threeHosts[1])))
+		d.DataDir = c.flag
+		check(t, d.Add([]Host{added}))
+		want := strings.Replace(c.want, config.DirPlaceholder, d.path(added.Node), 1)
+		if got := d.configOf(added).DataDir; got != want {
+			t.Errorf("%s: got %q, want %q", name, got, want)
+		}
+	}
+}
+
 func TestAddedNodeGetsTheRegistryAndTheHTTPAPIOfTheOthers(t *testing.T) {
 	for _, enabled := range []bool{false, true} {
 		d, added := Deployment{Dir: t.TempDir(), DataDir: "data"}, Host{"d", "10.0.0.4"}
