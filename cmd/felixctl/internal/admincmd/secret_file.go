@@ -42,7 +42,8 @@ func prepareSecretFile(path string) (*secretFile, error) {
 	}
 	temp, err := os.CreateTemp(filepath.Dir(path), ".secret")
 	if err != nil {
-		return nil, err
+		// The error would name the temporary file, which the user does not know.
+		return nil, fmt.Errorf("cannot write %s: create a file in %s: %w", path, filepath.Dir(path), errors.Unwrap(err))
 	}
 	return &secretFile{path: path, temp: temp}, nil
 }

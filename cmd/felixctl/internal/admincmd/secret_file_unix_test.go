@@ -16,6 +16,7 @@ func TestSecretFileReplacesOnlyTheCallersRegularFile(t *testing.T) {
 	testutil.Must(t, os.WriteFile("own", []byte("old"), 0o644))
 	testutil.Must(t, os.Symlink("own", "link"))
 	refused := map[string]string{"link": "symbolic link", "/dev/null": "not a regular file", ".": "not a regular file"}
+	refused["missing/file"] = "cannot write missing/file: create a file in missing: no such file or directory"
 	if os.Geteuid() == 0 {
 		testutil.Must(t, os.WriteFile("foreign", nil, 0o600))
 		testutil.Must(t, os.Chown("foreign", 54321, 54321))
