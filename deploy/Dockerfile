@@ -38,7 +38,7 @@ VOLUME /var/lib/felix
 HEALTHCHECK --interval=2s --start-period=60s CMD ["felix", "probe", "/ready"]
 CMD ["/etc/kafka/docker/run"]
 
-# The name that the target had in release 0.2.0.
+# An earlier name of the same target.
 FROM dev AS testcontainers
 
 # The production image is last, so that it is the default target.
