@@ -201,8 +201,9 @@ func TestSimRebuildsAndDrainsFillNoDiskAndContinueWhenThereIsSpace(t *testing.T)
 			for range partitions {
 				m.sizes = append(m.sizes, 100+rnd.Int64N(40)*rnd.Int64N(30))
 			}
-			for b, d := range m.reports() {
-				m.capacity[b-1] = d.UsedBytes * 100 / (60 + rnd.Int64N(30))
+			disks := m.reports()
+			for i := range m.capacity {
+				m.capacity[i] = disks[ids.BrokerID(i+1)].UsedBytes * 100 / (60 + rnd.Int64N(30))
 			}
 			for step := range 6 {
 				b, fails := ids.BrokerID(1+rnd.IntN(brokers)), rnd.IntN(2) == 0
@@ -237,6 +238,22 @@ func TestSimRebuildsAndDrainsFillNoDiskAndContinueWhenThereIsSpace(t *testing.T)
 	}
 	if waited == 0 {
 		t.Error("no partition ever waited for space")
+	}
+}
+
+func TestUnlistedReplicaKeepsItsSizeAfterAMoveToABrokerWithSmallReplicas(t *testing.T) {
+	before := newTestFleet(t, 5, "leader", brokerSet{1, 2, 3})
+	after := newTestFleet(t, 5, "leader", brokerSet{1, 2, 4})
+	for name, small := range map[string]ids.BrokerID{"reports before the move": 4, "reports after the move": 3} {
+		disks := map[ids.BrokerID]placement.Disk{5: {TotalBytes: 1000, UsedBytes: 850}}
+		for b := ids.BrokerID(1); b <= 4; b++ {
+			disks[b] = placement.Disk{TotalBytes: 1000, OtherMaxBytes: 100}
+		}
+		disks[small] = placement.Disk{TotalBytes: 1000, OtherMaxBytes: 10}
+		c := placement.Conditions{Disks: disks, Reported: before.image}
+		if bytes, ok := placement.HasSpace(after.image, c, after.topic().Shard(0), 5); bytes != 100 || ok {
+			t.Errorf("%s: got %d bytes and %v, want 100 bytes that do not fit", name, bytes, ok)
+		}
 	}
 }
 

@@ -204,9 +204,15 @@ func (pl *planner) sizeOf(s shard) int64 {
 	if bytes, listed := pl.sizes[s.topic.Shard(s.index)]; listed || !s.topic.Durable {
 		return bytes
 	}
-	// No replica is listed, so each of its brokers gives a limit.
+	// No replica is listed, so each broker that had one when it reported gives a limit. A move may have ended just
+	// before or just after the reports, so those brokers are either the current replicas or the earlier ones.
+	return max(pl.unlistedLimit(s.Replicas), pl.unlistedLimit(pl.reportedReplicas(s)))
+}
+
+// unlistedLimit returns the largest size that a replica can have if all members store it and none has listed it.
+func (pl *planner) unlistedLimit(members []ids.BrokerID) int64 {
 	limit, known := int64(0), false
-	for _, member := range s.Replicas {
+	for _, member := range members {
 		if d := &pl.brokers[member].space; d.isKnown() && (!known || d.OtherMaxBytes < limit) {
 			limit, known = d.OtherMaxBytes, true
 		}
