@@ -93,8 +93,9 @@ func (a *app) clientOptions() ([]kgo.Opt, error) {
 			return nil, err
 		}
 	}
+	timeout := a.AttemptTimeout(len(seeds)) // read here, because the client dials from its own goroutines
 	return append(opts, kgo.Dialer(func(ctx context.Context, _, addr string) (net.Conn, error) {
-		return a.dial(ctx, addr, conf, a.AttemptTimeout(len(seeds)))
+		return a.dial(ctx, addr, conf, timeout)
 	})), nil
 }
 
