@@ -45,7 +45,7 @@ type ReplicaStatus struct {
 // FollowerStatus is a leader's view of a follower or learner.
 type FollowerStatus struct {
 	Broker ids.BrokerID
-	Lag    int64  // records that the follower has not acknowledged
+	Lag    int64  // records that the follower lacks; see replica.FollowerStatus
 	Reason string // why the follower is not in sync, or empty
 }
 

@@ -195,6 +195,7 @@ func (s *shard) maybeFinishFence() {
 	for k, r := range s.logs {
 		r.wantStart = max(r.wantStart, r.start)
 		for _, l := range s.links {
+			l.assumedEnd[k] = l.estimatedEnd(r)
 			if l.heard {
 				l.logs[k].compare(r)
 				l.probe = l.probe || s.lead.markerPending[k] // the probe carries the marker

@@ -60,6 +60,11 @@ func (s *shard) becomeLeader(epoch ids.LeaderEpoch) {
 // unavailable. In each case the followers must acknowledge their logs again.
 func (s *shard) continueTerm(epoch ids.LeaderEpoch) {
 	forgetful := slices.DeleteFunc(slices.Clone(s.links), func(l *link) bool { return !l.forgetful() })
+	for _, l := range s.links {
+		for k, r := range s.logs {
+			l.assumedEnd[k] = l.estimatedEnd(r)
+		}
+	}
 	s.enterEpoch(epoch, s.self())
 	for _, l := range forgetful { // the metadata may not record their loss yet
 		for k, end := range s.ends() {

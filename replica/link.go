@@ -29,6 +29,8 @@ type link struct {
 	pinned bool
 	lag    lagTracker
 	repair repairExchange
+	// assumedEnd holds the follower's presumed log end offsets when this epoch began; see estimatedEnd.
+	assumedEnd offsets
 	session
 }
 

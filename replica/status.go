@@ -47,8 +47,10 @@ type Status struct {
 type FollowerStatus struct {
 	Broker  ids.BrokerID
 	Learner bool
-	Lag     int64 // offsets that the follower has not acknowledged in this epoch, summed over the shard's logs
-	Reason  Reason
+	// Lag counts the offsets that the follower lacks, summed over the shard's logs. For a replica that has not
+	// responded since this node became the leader, it counts only the offsets that were added since then.
+	Lag    int64
+	Reason Reason
 }
 
 // Stats counts events since the Manager was created.
@@ -153,11 +155,33 @@ func (s *shard) status() Status {
 	for _, l := range s.links {
 		f := FollowerStatus{Broker: l.broker, Learner: !l.member, Reason: l.reason()}
 		for _, r := range s.logs {
-			f.Lag += int64(r.position.End - r.matchOf(l))
+			f.Lag += int64(r.position.End - l.estimatedEnd(r))
 		}
 		st.Followers = append(st.Followers, f)
 	}
 	return st
+}
+
+// estimatedEnd returns the end of the records of r that the follower probably has. It is only for reporting lag: unlike
+// progress.match, it is no proof that the follower has stored anything.
+func (l *link) estimatedEnd(r *Replica) ids.Offset {
+	p := &l.logs[r.kind]
+	switch {
+	case p.matches:
+		return p.match
+	case !l.member || l.replaced || l.health == Lost || l.halted(r.kind):
+		// This follower may have to copy the whole log.
+		return p.match
+	case l.heard:
+		// The follower has described a log that is not yet compared or truncated. It will keep its committed records.
+		return min(p.state.Commit, r.position.End)
+	case l.shard.phase == fencing:
+		// A new leader has no record of earlier acknowledgements. A silent replica is usually the failed leader, which
+		// has all that this node has.
+		return r.position.End
+	default:
+		return min(l.assumedEnd[r.kind], r.position.End)
+	}
 }
 
 func (s *shard) reason() Reason {
