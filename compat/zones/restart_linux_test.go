@@ -18,7 +18,7 @@ import (
 	"github.com/felixlog/felix/internal/testutil"
 )
 
-func TestConsumersInEachZoneReadEveryRecordOnceThroughRollingRestarts(t *testing.T) {
+func TestConsumersInEachZoneReadEveryRecordThroughRollingRestarts(t *testing.T) {
 	const name, partitions, restarts = "restarts", 12, 20
 	nodes := startCluster(t, 3)
 	producer := dial(t, nodes[0], kgo.DefaultProduceTopic(name), kgo.RecordPartitioner(kgo.ManualPartitioner()))
@@ -50,6 +50,9 @@ func TestConsumersInEachZoneReadEveryRecordOnceThroughRollingRestarts(t *testing
 	}
 	for _, n := range nodes {
 		testutil.Eventually(t, n.name+" serves consumers as a follower", func() bool { return n.followerBytes(t) > 0 })
+	}
+	for _, r := range readers {
+		r.checkRewinds(t, admin, name)
 	}
 	t.Logf("each consumer read at least %d records of each partition", written())
 }
@@ -94,6 +97,7 @@ type reader struct {
 	ready    bool
 	next     map[int32]int64
 	problems []string
+	rewinds  []agent.Record // the first of each run of repeated records
 }
 
 func startReader(t *testing.T, near *node, topic string, partitions int32) *reader {
@@ -108,7 +112,11 @@ func startReader(t *testing.T, near *node, topic string, partitions int32) *read
 	}
 	stop, err := client.Stream(ctx, agent.Request{
 		Op: agent.OpTail, Bootstrap: near.addr(), Topic: topic, Assign: slices.Sorted(maps.Keys(r.next)),
-		Config: map[string]string{"client.rack": r.rack, "fetch.wait.max.ms": "500"}, // the library's default wait
+		Config: map[string]string{
+			"client.rack":       r.rack,
+			"fetch.wait.max.ms": "500",      // the library's default
+			"auto.offset.reset": "earliest", // a reset fails checkRewinds
+		},
 	}, r.handleEvent)
 	check(t, err)
 	t.Cleanup(func() {
@@ -125,14 +133,16 @@ func (r *reader) handleEvent(e agent.Event) {
 	defer r.mu.Unlock()
 	r.ready = r.ready || e.Ready
 	if got := e.Record; got != nil {
-		if want := r.next[got.Partition]; got.Offset != want {
+		if want := r.next[got.Partition]; got.Offset < want {
+			r.rewinds = append(r.rewinds, *got)
+		} else if got.Offset > want {
 			r.problems = append(r.problems, fmt.Sprintf("partition %d: got offset %d, want %d", got.Partition, got.Offset, want))
 		}
 		r.next[got.Partition] = got.Offset + 1
 	}
 }
 
-// reached reports whether all partitions were read up to end. It fails the test if a record was repeated or missed.
+// reached reports whether all partitions were read up to end. It fails the test if a record was missed.
 func (r *reader) reached(t *testing.T, end int64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -140,4 +150,35 @@ func (r *reader) reached(t *testing.T, end int64) bool {
 		t.Fatalf("the consumer in %s:\n%s", r.rack, strings.Join(r.problems, "\n"))
 	}
 	return r.ready && slices.Min(slices.Collect(maps.Values(r.next))) >= end
+}
+
+// checkRewinds fails the test if the consumer has repeated records, unless it went back to the start of a leader epoch.
+//
+// A race in librdkafka 2.11 causes that, although each response is correct. After a new epoch, one thread asks where
+// the previous epoch ended (KIP-320), while another can still send a fetch with the new epoch. If the fetch and a
+// metadata refresh complete first, the library compares that end with its advanced position, and infers a truncation.
+func (r *reader) checkRewinds(t *testing.T, admin *kadm.Client, topic string) {
+	r.mu.Lock()
+	rewinds := slices.Clone(r.rewinds)
+	r.mu.Unlock()
+	for _, to := range rewinds {
+		report := t.Errorf
+		if to.Offset > 0 && endsAnEpoch(t, admin, topic, to.Partition, to.Offset) {
+			report = t.Logf
+		}
+		report("the consumer in %s went back to offset %d of partition %d", r.rack, to.Offset, to.Partition)
+	}
+}
+
+// endsAnEpoch reports whether offset, which must hold a record, is the end offset of one of a partition's leader epochs.
+func endsAnEpoch(t *testing.T, admin *kadm.Client, topic string, partition int32, offset int64) bool {
+	for epoch := int32(0); ; epoch++ {
+		ends, err := admin.OffsetForLeaderEpoch(t.Context(), kadm.OffsetForLeaderEpochRequest{topic: {partition: epoch}})
+		check(t, err)
+		end := ends[topic][partition]
+		check(t, end.Err)
+		if end.EndOffset < 0 || end.EndOffset >= offset {
+			return end.EndOffset == offset
+		}
+	}
 }
