@@ -14,6 +14,11 @@ import (
 	"github.com/felixlog/felix/replica"
 )
 
+// errBatchDeferred is NOT_LEADER_OR_FOLLOWER on the wire. librdkafka takes that code for "not written", and does not
+// count it against the application's retries.
+var errBatchDeferred = errcode.New(errcode.BatchDeferred,
+	"an earlier batch of this producer may still be in flight: send this batch again")
+
 // AppendInput is the data for one partition of a Kafka produce request.
 type AppendInput struct {
 	// Records is one v2 record batch as the producer sent it. Append modifies it in place to set the offset, the
@@ -30,6 +35,9 @@ type AppendInput struct {
 	RequireAll bool
 	// RequireFirstSequence rejects the batch of an unknown producer unless it starts at sequence 0.
 	RequireFirstSequence bool
+	// DeferOutOfOrder implies RequireFirstSequence, and rejects a batch that is out of order with the retriable kind
+	// errcode.BatchDeferred instead of errcode.OutOfOrderSequence.
+	DeferOutOfOrder bool
 	// DeferCommit is set if the caller will call Commit after its last append. Otherwise Append starts the commit in
 	// the background.
 	DeferCommit bool
@@ -64,6 +72,10 @@ type AppendResult struct {
 // returns an *OverloadError. Invalid records yield an *errcode.RecordError or an error from package recordbatch.
 func (s *Shard) Append(in AppendInput) (AppendResult, error) {
 	res, err := s.append(in)
+	if in.DeferOutOfOrder && errors.Is(err, log.ErrOutOfOrderSequence) {
+		s.b.metrics.publishDeferred.Inc()
+		return res, errBatchDeferred
+	}
 	if err != nil {
 		var notLeader *errcode.NotLeaderError
 		if errors.As(err, &notLeader) {
@@ -138,7 +150,8 @@ func (s *Shard) append(in AppendInput) (AppendResult, error) {
 	}
 	res, err := s.appendScheduled(log.AppendInput{
 		Batch: batch, Owner: owner, Origin: log.OriginClient, Header: h, RejectNew: s.checkStorage(h, batch),
-		RequireFirstSequence: in.RequireFirstSequence, Verification: in.Verification.log, User: in.User,
+		RequireFirstSequence: in.RequireFirstSequence || in.DeferOutOfOrder,
+		Verification:         in.Verification.log, User: in.User,
 	})
 	if owner != in.Owner {
 		owner.Release()

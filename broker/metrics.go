@@ -15,7 +15,7 @@ const (
 
 type metrics struct {
 	publishOK, publishError, publishNotOwner              prometheus.Counter
-	publishAccepted, publishDropped                       prometheus.Counter
+	publishAccepted, publishDropped, publishDeferred      prometheus.Counter
 	publishBytes                                          prometheus.Counter
 	ingressDropped                                        prometheus.Counter
 	ackedDropped                                          *prometheus.CounterVec
@@ -77,6 +77,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		publishError:        requests.WithLabelValues("error"),
 		publishNotOwner:     requests.WithLabelValues("not_owner"),
 		publishAccepted:     requests.WithLabelValues("accepted"),
+		publishDeferred:     requests.WithLabelValues("deferred"),
 		publishDropped:      requests.WithLabelValues("dropped"),
 		publishBytes: f.NewCounter(prometheus.CounterOpts{
 			Name: "felix_publish_bytes_total",

@@ -124,35 +124,8 @@ func (e *partitionEditor) replaceIsolatedLeader(t *metadata.Topic, p *metadata.P
 	}
 }
 
-// availableWithZone returns the brokers to which a leader may send consumers (KIP-392).
-func (e *partitionEditor) availableWithZone() (brokers []ids.BrokerID) {
-	for _, n := range e.b.Current().Nodes() {
-		if n.Available() && n.Rack != "" {
-			brokers = append(brokers, n.Broker)
-		}
-	}
-	return brokers
-}
-
-// recallConsumers raises the epoch of each shard that has lost a follower since availableWithZone returned before.
-// franz-go retries an unreachable follower for 30 minutes unless the leader or its epoch changes. The term continues.
-func (e *partitionEditor) recallConsumers(before []ids.BrokerID) {
-	lost := without(before, e.availableWithZone()...)
-	if len(lost) == 0 {
-		return
-	}
-	e.editAll(func(t *metadata.Topic, p *metadata.Partition) {
-		// A shard that has just failed over skips an epoch, which is harmless.
-		lostFollower := len(without(intersect(p.Replicas, lost), p.Leader)) > 0
-		if lostFollower && t.Durable && !t.Internal && p.Leader != ids.NoBroker {
-			p.Epoch++
-		}
-	})
-}
-
 func updateFleet(b *metadata.Builder, c metadata.UpdateFleet, position uint64) {
 	e := newPartitionEditor(b)
-	readable := e.availableWithZone()
 	var current []ids.BrokerID
 	for _, state := range c.Nodes {
 		n, ok := b.Current().Node(state.Broker)
@@ -187,7 +160,6 @@ func updateFleet(b *metadata.Builder, c metadata.UpdateFleet, position uint64) {
 			}
 		})
 	}
-	e.recallConsumers(readable)
 	for _, t := range b.Current().CoordinatorTopics() {
 		growCoordinatorTopic(b, t)
 	}

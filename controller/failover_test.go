@@ -192,8 +192,9 @@ func TestLeaseReadsDelayCacheFailover(t *testing.T) {
 	f.expect("leader 2 of [1 2 3], epoch 1 since 1")
 }
 
-func TestLossOfFollowerWithZoneRaisesEpochOnce(t *testing.T) {
-	for zone, want := range map[string]string{"": "epoch 0 since 0", "b": "epoch 1 since 0"} {
+// A new epoch under the same leader can make a librdkafka consumer skip records; see docs/known-issues.md.
+func TestLossOfFollowerKeepsEpoch(t *testing.T) {
+	for _, zone := range []string{"", "b"} {
 		for _, lose := range []func(testFleet){
 			func(f testFleet) { f.update(nil, 2) },
 			func(f testFleet) { f.run(errcode.OK, metadata.StopNode{Broker: 2, Incarnation: 2}) },
@@ -202,10 +203,8 @@ func TestLossOfFollowerWithZoneRaisesEpochOnce(t *testing.T) {
 			cmd := f.registration(2)
 			cmd.Rack, cmd.Clean = zone, true
 			f.run(errcode.OK, cmd)
-			for range 2 {
-				lose(f)
-				f.expect("leader 1 of [1 2 3], " + want)
-			}
+			lose(f)
+			f.expect("leader 1 of [1 2 3], epoch 0 since 0")
 		}
 	}
 }

@@ -204,11 +204,9 @@ func stopNode(b *metadata.Builder, c metadata.StopNode) error {
 		return errcode.Newf(errcode.FencedEpoch, "broker %d has registered again", c.Broker)
 	}
 	e := newPartitionEditor(b)
-	readable := e.availableWithZone()
 	n.Stopping, n.Unreachable, n.Live = true, true, n.Live && !c.Surrender
 	b.PutNode(n)
 	e.editAll(e.replaceDownLeader)
-	e.recallConsumers(readable)
 	return nil
 }
 

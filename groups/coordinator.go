@@ -184,5 +184,7 @@ func newMemberID(r *JoinRequest) string {
 	var u [16]byte
 	_, _ = rand.Read(u[:]) // never fails
 	u[6], u[8] = u[6]&0x0f|0x40, u[8]&0x3f|0x80
-	return fmt.Sprintf("%s-%x-%x-%x-%x-%x", cmp.Or(r.InstanceID, r.ClientID), u[:4], u[4:6], u[6:8], u[8:10], u[10:])
+	// The prefix is shortened, because the ID must fit in a Kafka string for anyone to describe the group.
+	prefix := cmp.Or(r.InstanceID, r.ClientID)
+	return fmt.Sprintf("%.8000s-%x-%x-%x-%x-%x", prefix, u[:4], u[4:6], u[6:8], u[8:10], u[10:])
 }

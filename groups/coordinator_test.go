@@ -154,3 +154,10 @@ func TestShardLoadsWhenItsTermBegins(t *testing.T) {
 		wantErr(t, receive(t, h.commit(testKey, member.MemberID, member.Generation, 5)).err, nil)
 	})
 }
+
+func TestMemberIDFitsInAKafkaString(t *testing.T) {
+	longest := string(make([]byte, maxNameBytes))
+	if id := newMemberID(&JoinRequest{ClientID: longest}); len(id) > maxNameBytes {
+		t.Errorf("the member ID has %d bytes", len(id))
+	}
+}

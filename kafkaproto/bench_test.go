@@ -98,8 +98,15 @@ func handleFrame(c *conn, frame []byte) {
 	c.srv.requestMemory.Release(&c.in.memory)
 }
 
-func BenchmarkHandleProduce(b *testing.B) {
+func BenchmarkHandleProduce(b *testing.B) { benchmarkProduce(b, newBenchConn(b)) }
+
+func BenchmarkHandleProduceFromLibrdkafka(b *testing.B) {
 	c := newBenchConn(b)
+	c.librdkafka.Store(true)
+	benchmarkProduce(b, c)
+}
+
+func benchmarkProduce(b *testing.B, c *conn) {
 	req := newProduceRequest("a", 0, makeBatch(b, 1, make([]byte, 1024)))
 	req.Acks = 1
 	frame := encode(req, 1)[sizeBytes:]

@@ -128,7 +128,17 @@ func (c *call) reply(resp kmsg.Response) {
 	}
 	r.head = slices.Grow(r.head, int(size))
 	r.begin(c.correlationID, c.api, c.version)
-	r.head = resp.AppendTo(r.head)
+	encoded := resp.AppendTo(r.head)
+	if encoded == nil {
+		// kmsg does not encode a field that is too long for its length prefix.
+		r.release()
+		c.failure = errcode.Internal
+		c.srv.peerLog.Warn("closing a connection whose response has a string of more than 32767 bytes",
+			zap.String("api", c.api.name), zap.Stringer("remote", c.conn.addr))
+		c.abort()
+		return
+	}
+	r.head = encoded
 	c.finish(r)
 }
 

@@ -75,6 +75,7 @@ type conn struct {
 	quotaWaited   time.Duration       // before the current request was read
 	holdAfter     time.Time           // requests do not wait for a shard before this time
 	failedFirst   map[uint64]struct{} // see recordFirstBatch
+	deferred      deferredBatches
 
 	tenant        atomic.Pointer[tenantRef] // nil before authentication
 	closed        atomic.Bool

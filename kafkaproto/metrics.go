@@ -116,7 +116,8 @@ func newMetrics(reg prometheus.Registerer, apis *apiTable, sessions func() int) 
 			"Duplicate records from idempotent producers that were not written again."),
 		produceErrors: f.NewCounterVec(prometheus.CounterOpts{
 			Name: "felix_kafka_produce_errors_total",
-			Help: "Partition entries of produce requests that failed, by error.",
+			Help: "Partition entries of produce requests that failed, by error. The error batch_deferred is not a fault: " +
+				"a librdkafka producer was asked to send a batch again, in case it had overtaken another.",
 		}, []string{"error"}),
 		fetchWait: f.NewHistogram(prometheus.HistogramOpts{
 			Name: "felix_kafka_fetch_wait_seconds", Help: "How long fetches waited for records.",

@@ -203,9 +203,12 @@ func (p *produceOp) appendAll(c *call, requestErr error) {
 			next++
 			part.topic = topic
 			if part.err = cmp.Or(requestErr, err); part.err == nil {
-				p.appendPart(c, t, part, broker.AppendInput{Records: part.records, Owner: c.frame})
+				p.appendPart(c, t, part, broker.AppendInput{
+					Records: part.records, Owner: c.frame, DeferOutOfOrder: p.mayDefer(t, part),
+				})
 			}
 			p.recordFirstBatch(t, part, part.records)
+			p.recordDeferral(t, part)
 		}
 	}
 	p.countAppended(c)

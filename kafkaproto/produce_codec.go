@@ -2,7 +2,6 @@ package kafkaproto
 
 import (
 	"errors"
-	"math"
 	"time"
 
 	"github.com/felixlog/felix/internal/errcode"
@@ -27,9 +26,7 @@ func (p *produceOp) decode(body []byte, reserve func() bool) (transactional, ok 
 		if p.version >= 13 {
 			t.id = r.UUID()
 		} else {
-			if t.name, _ = r.StringBytes(flexible); len(t.name) > math.MaxInt16 {
-				return false, false
-			}
+			t.name, _ = r.StringBytes(flexible)
 			t.nameFrom = len(p.names)
 			p.names = append(p.names, t.name...)
 			t.nameEnd = len(p.names)

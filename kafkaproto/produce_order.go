@@ -2,7 +2,11 @@ package kafkaproto
 
 import (
 	"hash/maphash"
+	"math"
+	"slices"
+	"time"
 
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
 )
@@ -56,4 +60,100 @@ func (p *produceOp) recordFirstBatch(t *produceTopic, part *producePart, batch [
 	default:
 		c.failedFirst[key] = struct{}{}
 	}
+}
+
+// A batch can also overtake one that was sent to another node. When a request to a former leader fails, librdkafka may
+// send the following batch to the new leader first (librdkafka issue 4953). Neither usual outcome is safe:
+//
+//   - If the log accepts the batch because the producer is unknown, librdkafka reports the earlier one as delivered.
+//   - After OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka raises its epoch, and resends batches that are already stored.
+//
+// Such a batch is therefore deferred: it gets a retriable error, after which librdkafka resends its batches in order.
+// If it returns with no earlier batch before it, it has overtaken none, and gets the usual outcome.
+
+const (
+	// maxDeferredPartitions limits the partitions with deferred batches on one connection. The batches of further
+	// partitions are not deferred, because their return would not be recognised.
+	maxDeferredPartitions = 256
+	// maxDeferredSequences limits the batches that are remembered for one partition. librdkafka has five in flight.
+	maxDeferredSequences = 16
+	// deferralExpiry is twice librdkafka's largest retry.backoff.ms. If every retry came after the expiry, the batch
+	// would be deferred for ever.
+	deferralExpiry = 10 * time.Minute
+)
+
+// deferredBatches holds a connection's deferred batches, as long as no earlier batch has arrived since.
+type deferredBatches struct {
+	byKey map[uint64]deferredSequences // by sequenceKey
+	// expires is when all entries are dropped, so that batches which never return cannot fill the map for good. A
+	// batch that is dropped too early is only deferred once more.
+	expires time.Time
+}
+
+// deferredSequences identifies the deferred batches of one producer in one partition.
+type deferredSequences struct {
+	epoch     int16
+	sequences []int32 // base sequences, in ascending order
+}
+
+// mayDefer reports whether part's batch, which is not transactional, must be deferred if it is out of order.
+func (p *produceOp) mayDefer(t *produceTopic, part *producePart) bool {
+	// With acks=0 there is no response, and so no retry.
+	if !p.conn.librdkafka.Load() || p.acks == 0 {
+		return false
+	}
+	d := &p.conn.deferred
+	if len(d.byKey) == 0 || p.started.After(d.expires) {
+		d.byKey = nil
+		return true
+	}
+	h, err := recordbatch.ParseHeader(part.records)
+	if err != nil {
+		return false // the append rejects it
+	}
+	entry, tracked := d.byKey[p.sequenceKey(t, part.index, h.ProducerID)]
+	if !tracked {
+		return len(d.byKey) < maxDeferredPartitions
+	}
+	returned := entry.epoch == h.ProducerEpoch && slices.Contains(entry.sequences, h.BaseSequence)
+	return !returned
+}
+
+// recordDeferral updates the connection's deferred batches with the outcome of part, whatever that is.
+func (p *produceOp) recordDeferral(t *produceTopic, part *producePart) {
+	d := &p.conn.deferred
+	deferred := part.err != nil && errcode.Of(part.err) == errcode.BatchDeferred
+	if !deferred && len(d.byKey) == 0 {
+		return
+	}
+	h, err := recordbatch.ParseHeader(part.records)
+	if err != nil {
+		return
+	}
+	key := p.sequenceKey(t, part.index, h.ProducerID)
+	entry := d.byKey[key]
+	if part.err == nil || entry.epoch != h.ProducerEpoch {
+		entry = deferredSequences{epoch: h.ProducerEpoch}
+	}
+	// If this batch has failed, the producer may retry it, so the later batches could still overtake it.
+	entry.sequences = slices.DeleteFunc(entry.sequences, func(s int32) bool { return sequenceAfter(s, h.BaseSequence) })
+	if deferred {
+		// A full list loses its last element. It must keep the first, with which the producer starts its retries.
+		kept := min(len(entry.sequences), maxDeferredSequences-1)
+		entry.sequences = append(entry.sequences[:kept], h.BaseSequence)
+	}
+	switch {
+	case len(entry.sequences) == 0:
+		delete(d.byKey, key)
+	case d.byKey == nil:
+		d.byKey, d.expires = map[uint64]deferredSequences{key: entry}, p.started.Add(deferralExpiry)
+	default:
+		d.byKey[key] = entry
+	}
+}
+
+// sequenceAfter reports whether sequence a is later than b. Sequences wrap around to 0 after math.MaxInt32.
+func sequenceAfter(a, b int32) bool {
+	distance := (a - b) & math.MaxInt32
+	return distance > 0 && distance <= math.MaxInt32/2
 }

@@ -32,16 +32,20 @@ func TestConsumersInEachZoneReadEveryRecordThroughRollingRestarts(t *testing.T) 
 		readers = append(readers, startReader(t, n, name, partitions))
 	}
 	written := produceContinuously(t, producer, partitions)
+	before := awaitPreferredLeaders(t, admin, name, partitions)
 	for i := range restarts {
-		nodes[i%len(nodes)].restart(t)
+		restarted := nodes[i%len(nodes)]
+		restarted.restart(t)
 		// Consumers change their replica again when the leadership returns.
-		testutil.Eventually(t, "the preferred replicas lead", func() bool {
-			topics, _ := admin.ListTopics(t.Context(), name)
-			all := topics[name].Partitions.Sorted()
-			return len(all) == partitions && !slices.ContainsFunc(all, func(p kadm.PartitionDetail) bool {
-				return len(p.ISR) < 3 || p.Leader != p.Replicas[0]
-			})
-		})
+		after := awaitPreferredLeaders(t, admin, name, partitions)
+		for _, p := range before {
+			onlyFollowerStopped := fmt.Sprint("node-", p.Leader) != restarted.name
+			if epoch := after[p.Partition].LeaderEpoch; onlyFollowerStopped && epoch != p.LeaderEpoch {
+				t.Errorf("partition %d went from epoch %d to %d when its follower %s restarted",
+					p.Partition, p.LeaderEpoch, epoch, restarted.name)
+			}
+		}
+		before = after
 		end := written() + 1 // so that each partition must deliver a record from after the restart
 		for _, r := range readers {
 			goal := fmt.Sprintf("the consumer in %s reaches offset %d after restart %d", r.rack, end, i+1)
@@ -55,6 +59,18 @@ func TestConsumersInEachZoneReadEveryRecordThroughRollingRestarts(t *testing.T) 
 		r.checkRewinds(t, admin, name)
 	}
 	t.Logf("each consumer read at least %d records of each partition", written())
+}
+
+// awaitPreferredLeaders returns a topic's partitions once all replicas are in sync and the preferred ones lead.
+func awaitPreferredLeaders(t *testing.T, admin *kadm.Client, topic string, partitions int) (all []kadm.PartitionDetail) {
+	testutil.Eventually(t, "the preferred replicas lead", func() bool {
+		topics, _ := admin.ListTopics(t.Context(), topic)
+		all = topics[topic].Partitions.Sorted()
+		return len(all) == partitions && !slices.ContainsFunc(all, func(p kadm.PartitionDetail) bool {
+			return len(p.ISR) < 3 || p.Leader != p.Replicas[0]
+		})
+	})
+	return all
 }
 
 // produceContinuously writes to all partitions until the test ends. written returns the records in each partition.
@@ -153,9 +169,10 @@ func (r *reader) reached(t *testing.T, end int64) bool {
 }
 
 // checkRewinds fails the test if the consumer has repeated records, unless it went back to the start of a leader epoch.
+// The test checks that only a change of leader starts an epoch, so no rewind is allowed when a follower stops.
 //
-// A race in librdkafka 2.11 causes that, although each response is correct. After a new epoch, one thread asks where
-// the previous epoch ended (KIP-320), while another can still send a fetch with the new epoch. If the fetch and a
+// A race in librdkafka 2.11 causes the rewind, although each response is correct. After a new epoch, one thread asks
+// where the previous epoch ended (KIP-320), while another can still send a fetch with the new epoch. If the fetch and a
 // metadata refresh complete first, the library compares that end with its advanced position, and infers a truncation.
 func (r *reader) checkRewinds(t *testing.T, admin *kadm.Client, topic string) {
 	r.mu.Lock()

@@ -122,6 +122,7 @@ const (
 	ShareSessionLimitReached
 
 	RebootstrapRequired // the client has reached another cluster or node than it expected (KIP-1242)
+	BatchDeferred       // a batch may have overtaken an earlier one of its producer, and was not written
 	kindCount
 )
 
@@ -247,6 +248,7 @@ var table = [kindCount]Info{
 	Moving:                       {"moving", 6, true},
 	LeaseExpired:                 {"lease_expired", 6, true},
 	NoMajority:                   {"no_majority", 6, true},
+	BatchDeferred:                {"batch_deferred", 6, true},
 }
 
 // Info returns the description of k, or that of Internal if k is out of range.

@@ -119,8 +119,16 @@ func (r *Reader) length(flexible, wide bool) int {
 }
 
 // StringBytes reads a nullable string. ok is false for null.
+//
+// As in Kafka, a string has at most 32,767 bytes, even where its length prefix could express more. A longer one could
+// not be encoded again, so storing it would break other clients' responses, such as the list of groups.
 func (r *Reader) StringBytes(flexible bool) (s []byte, ok bool) {
-	return r.sized(r.length(flexible, false))
+	n := r.length(flexible, false)
+	if n > math.MaxInt16 {
+		r.Fail()
+		return nil, false
+	}
+	return r.sized(n)
 }
 
 // Bytes reads a nullable byte string. ok is false for null.

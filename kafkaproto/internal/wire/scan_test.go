@@ -20,6 +20,7 @@ func TestScanRequestRejectsMalformedInput(t *testing.T) {
 		{"tag count in an empty ApiVersions", 18, 3, []byte{2, 'a', 2, 'b', 0x80, 0x80, 0x80, 0x80, 0x01}},
 		{"overlong varint", 3, 9, []byte{0x80, 0x80, 0x80, 0x80, 0x80, 0x01}},
 		{"string length negative", 17, 0, []byte{0xff, 0xfe}},
+		{"compact string of 32,768 bytes", 10, 3, append([]byte{0x81, 0x80, 0x02}, make([]byte, 1<<15+2)...)},
 		{"struct marker below -1", 75, 0, []byte{1, 0, 0, 0, 1, 0x80, 1, 0, 0, 0, 0, 0, 0}},
 		{"no schema", 99, 0, nil},
 	}
