@@ -1,6 +1,7 @@
 package kafkaproto
 
 import (
+	"math"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -30,6 +31,10 @@ func handleListGroups(c *call) {
 	if caller.Authenticated() {
 		all := caller.AllowedCluster(broker.ClusterDescribe)
 		err = c.srv.opts.Groups.List(caller.Tenant, caller.Incarnation, func(o groups.Listing) bool {
+			// Earlier builds stored names that no response can hold. One of them must not break the whole list.
+			if max(len(o.Group), len(o.ProtocolType)) > math.MaxInt16 {
+				return true
+			}
 			if states.matches(o.State) && types.matches(o.Type) && (all || caller.AllowedGroup(broker.GroupDescribe, o.Group)) {
 				g := kmsg.NewListGroupsResponseGroup()
 				g.Group, g.ProtocolType, g.GroupState, g.GroupType = o.Group, o.ProtocolType, o.State, o.Type

@@ -70,3 +70,12 @@ func TestListGroups(t *testing.T) {
 		t.Errorf("while loading: %+v", resp.Groups)
 	}
 }
+
+func TestListGroupsOmitsANameThatCannotBeEncoded(t *testing.T) {
+	h, fake := newGroupHarness(t, nil)
+	fake.set(func() { fake.lists[testTenant] = []groups.Listing{{Group: string(make([]byte, 1<<15))}, {Group: "a"}} })
+	resp := h.dial().roundTrip(&kmsg.ListGroupsRequest{Version: 5}).(*kmsg.ListGroupsResponse)
+	if len(resp.Groups) != 1 || resp.Groups[0].Group != "a" {
+		t.Errorf("got %d groups, want only a", len(resp.Groups))
+	}
+}

@@ -194,3 +194,8 @@ func TestProduceAndConsume(t *testing.T) {
 	expectRun(t, cli.ExitOK, "", []string{"consume", "pairs", "--exit", "--key", "", b}, "empty\n",
 		"1 of 13 records matched")
 }
+
+func TestProduceRejectsOverlongTopicName(t *testing.T) {
+	run := runner(t, newServer(t).brokersFlag())
+	run(cli.ExitRejected, "produce "+strings.Repeat("x", 250)+" value", "1 to 249")
+}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"sync"
 	"sync/atomic"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -22,12 +23,16 @@ import (
 // Protocol implements recordio.Protocol for the Kafka listener.
 type Protocol struct{}
 
+// maxTopicBytes is Kafka's limit for the name of a topic.
+const maxTopicBytes = 249
+
 // producer implements recordio.Writer.
 type producer struct {
-	app    *app
-	client *kafka.Client
-	acks   *recordio.AckTracker
-	window *sendWindow
+	app       *app
+	client    *kafka.Client
+	acks      *recordio.AckTracker
+	window    *sendWindow
+	callbacks sync.WaitGroup // one for each record whose onAck has not returned
 }
 
 func producerOptions(t *recordio.Target, f *recordio.ProduceFlags) []kgo.Opt {
@@ -65,6 +70,9 @@ func partitionOf(partitioner string, key []byte, n int) uint32 {
 func (Protocol) NewWriter(
 	ctx context.Context, t recordio.Target, f *recordio.ProduceFlags, acks *recordio.AckTracker,
 ) (recordio.Writer, error) {
+	if len(t.Name.Topic()) > maxTopicBytes { // the client would not ask the server, and its own error has no remedy
+		return nil, kafka.Wrap("produce to "+t.Name.Topic(), kerr.InvalidTopicException, "")
+	}
 	a := &app{t.App}
 	var batch atomic.Int32
 	batch.Store(defaultBatchBytes)
@@ -87,11 +95,20 @@ func (Protocol) NewWriter(
 
 func (w *producer) Write(ctx context.Context, r *kgo.Record) {
 	w.window.acquire(ctx, recordBytes(r))
+	w.callbacks.Add(1)
 	w.client.Produce(ctx, r, w.onAck)
 }
 
-func (w *producer) Finish(ctx context.Context) error { return w.client.Flush(ctx) }
-func (w *producer) Close()                           { w.client.Close() }
+func (w *producer) Finish(ctx context.Context) error {
+	if err := w.client.Flush(ctx); err != nil {
+		return err
+	}
+	// Flush does not wait for a record that the client has rejected without buffering it.
+	w.callbacks.Wait()
+	return nil
+}
+
+func (w *producer) Close() { w.client.Close() }
 
 func (w *producer) Diagnose(ctx context.Context, prefix string) error {
 	// The producer silently retries errors such as KAFKA_STORAGE_ERROR. ListOffsets exposes them.
@@ -117,6 +134,7 @@ func (w *producer) Diagnose(ctx context.Context, prefix string) error {
 
 // onAck is the produce callback. It records the outcome of one record.
 func (w *producer) onAck(r *kgo.Record, err error) {
+	defer w.callbacks.Done()
 	w.window.release(recordBytes(r))
 	if err != nil {
 		var message string
