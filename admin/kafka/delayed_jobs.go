@@ -9,8 +9,6 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/log/recordbatch"
 )
@@ -75,22 +73,11 @@ func (p RetentionChange) deletesDelayedJob(
 
 // searchOnce searches the records of one fetch, including those of open transactions, and advances r.
 func (p RetentionChange) searchOnce(ctx context.Context, c *Client, t kadm.TopicDetail, r *unreadRange) (bool, error) {
-	part := kmsg.NewFetchRequestTopicPartition()
-	part.Partition, part.FetchOffset, part.PartitionMaxBytes = r.partition, r.next, searchFetchBytes
-	req := kmsg.NewPtrFetchRequest()
-	req.MinBytes, req.MaxWaitMillis = 1, 500 // tiered records may have to be downloaded first
-	req.Topics = []kmsg.FetchRequestTopic{
-		{Topic: t.Topic, TopicID: t.ID, Partitions: []kmsg.FetchRequestTopicPartition{part}},
-	}
-	resp, err := req.RequestWith(ctx, c.Broker(int(t.Partitions[r.partition].Leader)))
+	fetched, _, err := c.FetchOnce(ctx, PartitionFetch{
+		Topic: t.Topic, TopicID: t.ID, Partition: r.partition, Leader: t.Partitions[r.partition].Leader,
+		Offset: r.next, MaxBytes: searchFetchBytes, MaxWait: DownloadWait,
+	})
 	if err != nil {
-		return false, err
-	}
-	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-		return false, cmp.Or(kerr.ErrorForCode(resp.ErrorCode), ErrPartitionOmitted)
-	}
-	fetched := &resp.Topics[0].Partitions[0]
-	if err := kerr.ErrorForCode(fetched.ErrorCode); err != nil {
 		return false, err
 	}
 	for rest := fetched.RecordBatches; ctx.Err() == nil; {

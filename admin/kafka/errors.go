@@ -70,7 +70,7 @@ func kafkaHint(err error) string {
 	case errors.Is(err, kerr.UnknownTopicOrPartition):
 		return "see felixctl topic list, or create it with felixctl topic create; " +
 			"in-memory topics (--durable=false) are not visible to Kafka clients: use the native listener"
-	case errors.Is(err, kerr.LeaderNotAvailable):
+	case errors.Is(err, kerr.LeaderNotAvailable), errors.Is(err, ErrUnavailable):
 		return "see felixctl cluster status"
 	case errors.Is(err, kerr.TopicAlreadyExists):
 		return "pass --if-not-exists to ignore this error"

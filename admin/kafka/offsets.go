@@ -4,12 +4,15 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/internal/logpos"
 )
@@ -26,45 +29,120 @@ type LogRange struct {
 	Err        error
 }
 
-// LogRanges fetches the log start offset and high watermark of every partition of the topics.
+// ErrUnavailable matches the error of a partition whose leader is unknown or has not responded.
+var ErrUnavailable = errors.New("the partition is unavailable")
+
+// unavailable returns an ErrUnavailable that mentions cause. It does not wrap a timeout, which callers would blame on
+// the whole cluster.
+func unavailable(cause error) error {
+	switch {
+	case errors.Is(cause, context.Canceled):
+		return cause
+	case errors.Is(cause, context.DeadlineExceeded):
+		return fmt.Errorf("%w: its leader did not respond in time", ErrUnavailable)
+	default:
+		return fmt.Errorf("%w: %w", ErrUnavailable, cause)
+	}
+}
+
+// LogRanges is like PartitionRanges for every partition of the topics. The error of a whole topic, such as one that
+// does not exist, is stored under partition -1. LogRanges itself fails only if it cannot look up the topics.
 func (c *Client) LogRanges(ctx context.Context, topics []string) (map[Partition]LogRange, error) {
-	starts, startErr := c.Admin.ListStartOffsets(ctx, topics...)
-	ends, endErr := c.Admin.ListEndOffsets(ctx, topics...)
-	out := map[Partition]LogRange{}
-	if err := cmp.Or(startErr, endErr); err != nil {
-		// kadm omits partitions that have no leader. If this lookup fails too, the first error is reported.
-		details, _ := c.Admin.ListTopicsWithInternal(ctx, topics...)
-		details.EachPartition(func(p kadm.PartitionDetail) {
-			if p.Err != nil {
-				out[Partition{p.Topic, p.Partition}] = LogRange{Err: p.Err}
-			}
-		})
-		if len(out) == 0 && (len(starts) == 0 || len(ends) == 0) {
-			return nil, Wrap("list offsets", err, "")
+	details, err := c.Admin.ListTopicsWithInternal(ctx, topics...)
+	if err != nil {
+		return nil, Wrap("list offsets", err, "")
+	}
+	var keys []Partition
+	details.EachPartition(func(p kadm.PartitionDetail) { keys = append(keys, Partition{p.Topic, p.Partition}) })
+	out := c.PartitionRanges(ctx, keys)
+	for _, t := range details {
+		if t.Err != nil {
+			out[Partition{t.Topic, -1}] = LogRange{Err: t.Err}
 		}
 	}
-	starts.Each(func(o kadm.ListedOffset) {
-		out[Partition{o.Topic, o.Partition}] = LogRange{Start: o.Offset, Err: o.Err}
-	})
-	ends.Each(func(o kadm.ListedOffset) {
-		key := Partition{o.Topic, o.Partition}
-		s, ok := out[key]
-		if !ok {
-			s.Err = errors.New("log start offset unknown")
-		}
-		s.End = o.Offset
-		if s.Err == nil {
-			s.Err = o.Err
-		}
-		out[key] = s
-	})
 	return out, nil
+}
+
+// PartitionRanges returns the log start offset and high watermark of each of the partitions, or its error.
+func (c *Client) PartitionRanges(ctx context.Context, keys []Partition) map[Partition]LogRange {
+	// The requests are concurrent, so that a silent broker cannot use up the time before the others get the second.
+	var starts map[Partition]ListedOffset
+	var wg sync.WaitGroup
+	wg.Go(func() { starts = c.listOffsets(ctx, keys, earliestTimestamp, readUncommitted) })
+	ends := c.listOffsets(ctx, keys, latestTimestamp, readUncommitted)
+	wg.Wait()
+	out := make(map[Partition]LogRange, len(keys))
+	for _, key := range keys {
+		start, end := starts[key], ends[key]
+		if err := cmp.Or(start.Err, end.Err); err != nil {
+			out[key] = LogRange{Err: err}
+		} else {
+			out[key] = LogRange{Start: start.Offset, End: max(start.Offset, end.Offset)} // the start may be newer
+		}
+	}
+	return out
+}
+
+// ListedOffset is an offset of a partition, or the error from fetching it.
+type ListedOffset struct {
+	Offset int64
+	Err    error
+}
+
+// StableOffsets returns the last stable offset of each of the partitions, or its error.
+func (c *Client) StableOffsets(ctx context.Context, keys []Partition) map[Partition]ListedOffset {
+	return c.listOffsets(ctx, keys, latestTimestamp, readCommitted)
+}
+
+// The special timestamps of ListOffsets, and the isolation levels.
+const (
+	latestTimestamp, earliestTimestamp = -1, -2
+	readUncommitted, readCommitted     = 0, 1
+)
+
+// listOffsets returns a result for every key. kadm omits the partitions of a broker that has failed, and always asks
+// for whole topics, so it would also wait for brokers that the caller does not need.
+func (c *Client) listOffsets(
+	ctx context.Context, keys []Partition, timestamp int64, isolation int8,
+) map[Partition]ListedOffset {
+	out := make(map[Partition]ListedOffset, len(keys))
+	if len(keys) == 0 {
+		return out
+	}
+	byTopic := map[string][]kmsg.ListOffsetsRequestTopicPartition{}
+	for _, key := range keys {
+		p := kmsg.NewListOffsetsRequestTopicPartition()
+		p.Partition, p.Timestamp = key.Index, timestamp
+		byTopic[key.Topic] = append(byTopic[key.Topic], p)
+		out[key] = ListedOffset{Err: ErrPartitionOmitted}
+	}
+	req := kmsg.NewPtrListOffsetsRequest()
+	req.IsolationLevel = isolation
+	for topic, partitions := range byTopic {
+		req.Topics = append(req.Topics, kmsg.ListOffsetsRequestTopic{Topic: topic, Partitions: partitions})
+	}
+	for _, shard := range c.RequestSharded(ctx, req) {
+		if shard.Err != nil {
+			for _, t := range shard.Req.(*kmsg.ListOffsetsRequest).Topics {
+				for _, p := range t.Partitions {
+					out[Partition{t.Topic, p.Partition}] = ListedOffset{Err: unavailable(shard.Err)}
+				}
+			}
+			continue
+		}
+		for _, t := range shard.Resp.(*kmsg.ListOffsetsResponse).Topics {
+			for _, p := range t.Partitions {
+				out[Partition{t.Topic, p.Partition}] = ListedOffset{p.Offset, kerr.ErrorForCode(p.ErrorCode)}
+			}
+		}
+	}
+	return out
 }
 
 var errNoPartition = errors.New("the topic has no such partition")
 
 // LookupLogRange returns the log range of one partition. If the partition is absent, the result carries the topic-level
-// error, which kadm stores under partition -1, or errNoPartition.
+// error, which LogRanges stores under partition -1, or errNoPartition.
 func LookupLogRange(ranges map[Partition]LogRange, key Partition) LogRange {
 	if s, ok := ranges[key]; ok {
 		return s
@@ -107,15 +185,17 @@ func (c *Client) ResolvePosition(
 	ctx context.Context, p logpos.Position, topic string, ranges map[Partition]LogRange,
 ) (map[int32]int64, error) {
 	out := map[int32]int64{}
-	var at kadm.ListedOffsets
-	var lookupErr error // it may concern only partitions that are not in ranges
+	keys := SortedPartitions(ranges)
+	for _, key := range keys {
+		if err := ranges[key].Err; err != nil {
+			return nil, Wrap(fmt.Sprintf("list offsets of %s partition %d", topic, key.Index), err, "")
+		}
+	}
+	var at map[Partition]ListedOffset
 	if p.Kind == logpos.FromTime {
-		at, lookupErr = c.Admin.ListOffsetsAfterMilli(ctx, p.Value, topic)
+		at = c.listOffsets(ctx, keys, max(p.Value, 0), readUncommitted) // negative timestamps are special
 	}
 	for key, s := range ranges {
-		if s.Err != nil {
-			return nil, Wrap("list offsets of "+topic, s.Err, "")
-		}
 		var offset int64
 		switch p.Kind {
 		case logpos.FromEarliest:
@@ -127,12 +207,9 @@ func (c *Client) ResolvePosition(
 		case logpos.FromLast:
 			offset = s.End - p.Value
 		case logpos.FromTime:
-			found, ok := at.Lookup(topic, key.Index)
-			if !ok { // taking the end instead would make a trim delete the whole partition
-				found.Err = cmp.Or[error](lookupErr, kerr.LeaderNotAvailable)
-			}
-			if found.Err != nil {
-				return nil, Wrap("look up offsets by time in "+topic, found.Err, "")
+			found := at[key]
+			if found.Err != nil { // taking the end instead would make a trim delete the whole partition
+				return nil, Wrap(fmt.Sprintf("look up offsets by time in %s partition %d", topic, key.Index), found.Err, "")
 			}
 			if offset = s.End; found.Offset >= 0 {
 				offset = found.Offset

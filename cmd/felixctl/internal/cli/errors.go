@@ -97,7 +97,7 @@ func ExitStatusOf(err error) int {
 			return ExitNotFound
 		}
 		return ExitRejected
-	case errors.As(err, &network), errors.Is(err, context.DeadlineExceeded):
+	case errors.As(err, &network), errors.Is(err, context.DeadlineExceeded), errors.Is(err, kafka.ErrUnavailable):
 		return ExitUnreachable
 	default:
 		return ExitFailure

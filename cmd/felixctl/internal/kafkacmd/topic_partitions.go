@@ -152,11 +152,13 @@ func selectRanges(
 				len(t.Partitions))
 		}
 	}
-	ranges, err := c.LogRanges(ctx, []string{t.Topic})
-	maps.DeleteFunc(ranges, func(key kafka.Partition, _ kafka.LogRange) bool {
-		return len(partitions) > 0 && !slices.Contains(partitions, key.Index)
-	})
-	return ranges, err
+	var keys []kafka.Partition
+	for p := range t.Partitions {
+		if len(partitions) == 0 || slices.Contains(partitions, p) {
+			keys = append(keys, kafka.Partition{Topic: t.Topic, Index: p})
+		}
+	}
+	return c.PartitionRanges(ctx, keys), nil
 }
 
 // planTrim resolves before to fixed offsets, so that records written during the confirmation prompt are kept.
