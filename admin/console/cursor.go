@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/binary"
@@ -34,6 +35,7 @@ type cursor struct {
 	position int64 // after the records that have been read
 	span     int64 // offsets that the next backward step covers
 	err      error
+	deleted  bool  // the records at which the previous page ended have been deleted since
 	rows     []row // read but not yet used, in scan order
 
 	scanned tally
@@ -162,6 +164,8 @@ func (s *scanner) failure() (f shardFailure) {
 	for _, c := range s.cursors {
 		if c.err != nil {
 			f.Shards, f.Message = append(f.Shards, c.shard.Shard), messageOf(c.err)
+		} else if c.deleted {
+			f.Shards, f.Message = append(f.Shards, c.shard.Shard), cmp.Or(f.Message, messageOf(errDeleted))
 		}
 	}
 	return f

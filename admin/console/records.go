@@ -124,6 +124,7 @@ func (r *request) newScanner(stream apitypes.Stream) (*scanner, error) {
 		c := &cursor{shard: &shards[i], first: unknownPosition, span: firstSpan, err: shards[i].Err}
 		if i < len(positions) {
 			c.first = positions[i]
+			c.deleted = c.err == nil && c.first != unknownPosition && c.first < c.shard.Start
 		}
 		if c.err == nil && c.first == unknownPosition {
 			c.first, c.err = initial(c.shard)
@@ -187,7 +188,8 @@ func (r *request) initialPosition(src recordSource) (func(*shardState) (int64, e
 		return func(s *shardState) (int64, error) {
 			switch {
 			case int(s.Shard) >= len(offsets) || offsets[s.Shard] == nil:
-				return unknownPosition, errNoLeader
+				return unknownPosition, unavailable("The time could not be looked up, because the partition's leader is " +
+					"unavailable or the object store is slow. Try again.")
 			case *offsets[s.Shard] < 0:
 				return s.End, nil
 			default:
@@ -214,7 +216,8 @@ func (r *request) browse(stream apitypes.Stream, list *recordList) error {
 			continue
 		}
 		list.Total += c.shard.End - c.shard.Start
-		if list.Next == "" && (len(c.rows) > 0 || s.remaining(c) > 0) {
+		// After a failed read, the next page tries again from the same position.
+		if list.Next == "" && (len(c.rows) > 0 || s.remaining(c) > 0 || c.err != nil) {
 			list.Next = s.encodePositions(s.resumePosition)
 		}
 		if list.Previous == "" && (s.backward && c.first < c.shard.End || !s.backward && c.first > c.shard.Start) {

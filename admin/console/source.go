@@ -1,7 +1,9 @@
 package console
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"iter"
 	"time"
 
@@ -10,6 +12,7 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/ids"
 )
 
@@ -20,6 +23,18 @@ const (
 	maxParallelShards = 4
 	// readTimeout limits one read, so that a shard whose leader is unresponsive does not block the others.
 	readTimeout = 4 * time.Second
+	// retryTimeout is how long a read is repeated while the leader responds without records. It leaves a part of
+	// requestTimeout for the rest of the page.
+	retryTimeout = 8 * time.Second
+	// retryPause prevents a busy loop if the leader responds at once.
+	retryPause = 20 * time.Millisecond
+)
+
+// A read that has failed with one of these is worth repeating.
+var (
+	errThrottled = unavailable("Your quota consumer_byte_rate is used up. Try again later.")
+	errNotReady  = unavailable("The records did not arrive in time, because the object store is slow or the node is busy. " +
+		"Try again.")
 )
 
 // record is a record that a source has read. Its slices are valid only during the callback that receives it.
@@ -92,7 +107,7 @@ func (r *request) read(
 	for {
 		var missing []string
 		var skipped []int64
-		next, size, err = readOnce(ctx, r, src, s, from, maxBytes, func(rec *record) bool {
+		next, size, err = readWithRetries(ctx, r, src, s, from, maxBytes, func(rec *record) bool {
 			missing = r.schemas.attach(rec, missing)
 			if len(missing) == 0 {
 				return visit(rec)
@@ -108,6 +123,32 @@ func (r *request) read(
 			return skipped[0], size, nil
 		}
 	}
+}
+
+// readWithRetries repeats readOnce until it returns records or fails for another reason. Callers read only below the
+// end of a shard, so a response without records never means that there are none.
+func readWithRetries(
+	ctx context.Context, r *request, src recordSource, s *shardState, from int64, maxBytes int32,
+	visit func(*record) bool,
+) (next int64, size int, err error) {
+	var delay error
+	for deadline := time.Now().Add(retryTimeout); time.Now().Before(deadline); {
+		next, size, err = readOnce(ctx, r, src, s, from, maxBytes, visit)
+		switch {
+		case errors.Is(err, errThrottled), errors.Is(err, errNotReady):
+			delay = err
+		case errors.Is(err, errNoLeader) && errors.Is(delay, errThrottled):
+			// The server delays the request that follows a throttled one, possibly beyond readTimeout.
+		case errors.Is(err, errNoLeader) && ctx.Err() != nil:
+			return from, 0, cmp.Or(delay, errNotReady) // the page has run out of time, which is not this leader's fault
+		default:
+			return next, size, err
+		}
+		if await.Sleep(ctx, retryPause) != nil {
+			break
+		}
+	}
+	return from, 0, delay
 }
 
 func readOnce(
@@ -187,6 +228,9 @@ func (n *nativeSource) read(
 ) (next int64, size int, err error) {
 	page, err := n.client.Read(ctx, nativeName(n.stream), uint32(s.Shard), //nolint:gosec // not negative
 		client.ReadOptions{From: from, MaxBytes: int(maxBytes)})
+	if errors.Is(err, context.DeadlineExceeded) && n.stream.Tiered { // this protocol waits for the download
+		return from, 0, errNotReady
+	}
 	if err != nil {
 		return from, 0, err
 	}

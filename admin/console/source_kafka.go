@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -30,7 +31,10 @@ const (
 // readCommitted is the isolation level that hides open and aborted transactions.
 const readCommitted = 1
 
-var errNoLeader = unavailable("The partition's leader is unavailable.")
+var (
+	errNoLeader = unavailable("The partition's leader is unavailable.")
+	errDeleted  = notFound("The records were deleted before the console could read them.")
+)
 
 // kafkaSource reads committed records with single Fetch requests. A kgo consumer would prefetch without regard to the
 // console's limits, and would keep retrying a shard that is offline.
@@ -90,8 +94,12 @@ func (k *kafkaSource) listOffsets(ctx context.Context, timestamp int64, set func
 			byBroker[s.broker] = append(byBroker[s.broker], p)
 		}
 	}
+	timeout := readTimeout
+	if timestamp >= 0 { // a lookup by time may need the object store
+		timeout = retryTimeout
+	}
 	inParallel(brokers, func(_ int, broker int32) {
-		ctx, cancel := context.WithTimeout(ctx, readTimeout)
+		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		req := kmsg.NewPtrListOffsetsRequest()
 		req.IsolationLevel = readCommitted
@@ -113,6 +121,9 @@ func shardError(code int16) error {
 	if errors.Is(err, kerr.NotLeaderForPartition) || errors.Is(err, kerr.LeaderNotAvailable) {
 		return errNoLeader
 	}
+	if errors.Is(err, kerr.OffsetOutOfRange) {
+		return errDeleted
+	}
 	return err
 }
 
@@ -126,37 +137,22 @@ func (k *kafkaSource) offsetsAt(ctx context.Context, t time.Time) []*int64 {
 	return found
 }
 
-var errThrottled = unavailable("Your quota consumer_byte_rate is used up. Try again later.")
-
 func (k *kafkaSource) read(
 	ctx context.Context, s *shardState, from int64, maxBytes int32, visit func(*record) bool,
 ) (next int64, size int, err error) {
-	p := kmsg.NewFetchRequestTopicPartition()
-	p.Partition, p.FetchOffset, p.PartitionMaxBytes = s.Shard, from, maxBytes
-	req := kmsg.NewPtrFetchRequest()
-	req.MaxBytes, req.IsolationLevel = maxBytes, readCommitted
-	req.Topics = []kmsg.FetchRequestTopic{
-		{Topic: k.topic, TopicID: k.id, Partitions: []kmsg.FetchRequestTopicPartition{p}},
-	}
-	resp, err := req.RequestWith(ctx, k.client.Broker(int(s.broker)))
-	// A throttled fetch has no records. The server delays the next request.
-	hasRecords := func(t kmsg.FetchResponseTopic) bool {
-		return len(t.Partitions) > 0 && len(t.Partitions[0].RecordBatches) > 0
-	}
-	throttled := false
-	for err == nil && resp.ThrottleMillis > 0 && !slices.ContainsFunc(resp.Topics, hasRecords) {
-		throttled = true
-		resp, err = req.RequestWith(ctx, k.client.Broker(int(s.broker)))
-	}
-	if err != nil && throttled {
-		return from, 0, errThrottled
-	}
-	if err != nil || len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
+	fetched, throttled, err := kafka.New(k.client).FetchOnce(ctx, kafka.PartitionFetch{
+		Topic: k.topic, TopicID: k.id, Partition: s.Shard, Leader: s.broker, Offset: from, MaxBytes: maxBytes,
+		MaxWait: kafka.DownloadWait, ReadCommitted: true,
+	})
+	switch {
+	case fetched == nil:
 		return from, 0, errNoLeader
-	}
-	fetched := &resp.Topics[0].Partitions[0]
-	if err := shardError(fetched.ErrorCode); err != nil {
-		return from, 0, err
+	case err != nil:
+		return from, 0, shardError(fetched.ErrorCode)
+	case len(fetched.RecordBatches) == 0 && throttled:
+		return from, 0, errThrottled
+	case len(fetched.RecordBatches) == 0:
+		return from, 0, errNotReady
 	}
 	next, err = k.visitBatches(ctx, fetched, from, visit)
 	return next, len(fetched.RecordBatches), err

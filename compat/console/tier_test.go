@@ -24,3 +24,26 @@ func TestTieredTopicShowsItsRemoteSizeAndDamage(t *testing.T) {
 	p.see("Tiered storage: an object is missing or corrupt", "partition 0 of events", "felixctl topic verify")
 	p.screenshot("overview-tier-damage")
 }
+
+func TestTieredRecordsAreOpenedBrowsedAndSearchedAfterARestart(t *testing.T) {
+	c := newCluster(t, 1, "FELIX_TIERED_STORAGE_URL=file://"+t.TempDir())
+	// Each action has its own topic, so that none fills the cache for another.
+	c.run(t, `for topic in opened browsed searched; do
+		felixctl topic create $topic -c remote.storage.enable=true -c local.retention.bytes=1 -c segment.bytes=1048576
+		seq -f 'order-%-1000g' 0 1899 | tr ' ' x | felixctl produce $topic --compression none
+	done
+	for topic in opened browsed searched; do
+		until felixctl topic describe $topic -o json | grep -E '"local_start_offset": ?[1-9]'; do sleep 0.1; done
+	done`)
+	check(t, c.Nodes[0].Stop())
+	check(t, c.Nodes[0].Restart(t.Context()))
+	p := c.admin(t)
+	p.open("/streams/default/opened/records/0/7")
+	p.see("Partition 0, offset 7", "order-7x")
+	p.open("/streams/default/browsed?start=oldest")
+	p.seeIn("#rows", "order-0x", "order-49x")
+	p.click("Newer")
+	p.seeIn("#rows", "order-50x", "order-99x")
+	p.open("/streams/default/searched?q=order-7x")
+	p.seeIn("#progress", "1 match.", "Scanned 1,900 records", "The search is complete")
+}

@@ -24,8 +24,8 @@ const (
 // concurrent use.
 type Clock struct {
 	mu          sync.Mutex
-	paused      time.Duration // the total of the completed pauses
-	pausedUntil time.Time     // the end of the latest one, so that concurrent pauses count once
+	paused      time.Duration // the total of the pauses, except for pending lookups
+	pausedUntil time.Time     // the end of the latest one, so that concurrent pauses count once; see also PauseFor
 	lookups     []time.Time   // when each pending lookup started, oldest first
 	lookupErr   error         // of the latest dial
 	// failed holds the addresses whose latest dial has failed. Their lookups do not stop the clock, or a client that
@@ -39,7 +39,7 @@ func (c *Clock) Paused() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.lookups) == 0 {
-		return c.paused
+		return c.paused + min(0, time.Since(c.pausedUntil))
 	}
 	return c.paused + min(time.Since(c.lookups[0]), time.Since(c.pausedUntil))
 }
@@ -51,9 +51,22 @@ func (c *Clock) Now() time.Time { return time.Now().Add(-c.Paused()) }
 func (c *Clock) pause(d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	now := time.Now()
-	c.paused += min(d, now.Sub(c.pausedUntil))
-	c.pausedUntil = now
+	c.pauseLocked(d, time.Now())
+}
+
+// PauseFor stops the clock for the next d, for example because the server has throttled the client.
+func (c *Clock) PauseFor(d time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.pauseLocked(d, time.Now().Add(d))
+}
+
+// pauseLocked excludes the duration d before end. If end is in the future, Paused subtracts the part that is to come.
+func (c *Clock) pauseLocked(d time.Duration, end time.Time) {
+	if end.After(c.pausedUntil) {
+		c.paused += min(d, end.Sub(c.pausedUntil))
+		c.pausedUntil = end
+	}
 }
 
 // Dial is like [network.Dial], and stops the clock during the lookup, unless the previous dial of addr has failed. Pass

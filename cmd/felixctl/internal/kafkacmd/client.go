@@ -54,6 +54,7 @@ func (a *app) connect(ctx context.Context, extra ...kgo.Opt) (*kafka.Client, err
 	if err != nil {
 		return nil, err
 	}
+	opts = append(opts, kgo.WithContext(context.WithoutCancel(ctx))) // its own dials also use the network in ctx
 	kc, err := kgo.NewClient(append(opts, extra...)...)
 	if err != nil {
 		return nil, cli.UsageErrorf("%w", err)

@@ -7,9 +7,9 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -19,92 +19,99 @@ import (
 	"github.com/felixlog/felix/internal/logpos"
 )
 
+// metadataMaxAge is how long it can take a consumer to notice an added partition.
+const metadataMaxAge = 3 * time.Second
+
 // consumer holds the state of one consume command.
 type consumer struct {
 	app     *app
 	flags   *recordio.Printer
 	client  *kafka.Client
+	lookups *kafka.Client // does not consume, so its requests never wait for a long poll
 	monitor *recordio.ConnMonitor
 	topic   string
+	detail  kadm.TopicDetail
 	member  membership
 
-	ends    map[int32]int64 // with --exit, the end offset of each unfinished partition
-	next    map[int32]int64 // next offset to read, by partition
-	leaders map[int32]int32 // leader broker ID, by partition
+	ends map[int32]int64 // with --exit, the end offset of each unfinished partition
+	next map[int32]int64 // next offset to read, by partition
+	// awaited holds the partitions that are known to have another record, which the client has yet to deliver.
+	awaited map[int32]bool
 
-	lastRecordTime time.Time     // on app.Clock: when records last arrived, or when reading started
-	fetchBaseline  map[int32]int // fetch counts per broker at the last record or error
-	lastFetchErr   error         // latest transient fetch error since lastRecordTime
-	// disrupted is set after a fetch error or a leader change. The client may then leave a partition out of its
-	// fetches for a while, so empty responses prove nothing.
-	disrupted bool
-	// skipped is set if records arrived after markProgress. The client does not deliver those that were aborted.
-	skipped atomic.Bool
+	lastRecordTime time.Time // on app.Clock: when a position last advanced, or when reading started
+	lastFetchErr   error     // latest transient fetch error since lastRecordTime
+	truncationErr  error     // set if a partition has been seen to end too early since lastRecordTime
 }
 
 // NewReader implements recordio.Protocol.
 func (Protocol) NewReader(ctx context.Context, t recordio.Target, f *recordio.Printer) (recordio.Reader, error) {
 	r := &consumer{
 		app: &app{t.App}, flags: f, topic: t.Name.Topic(), monitor: t.Monitor,
-		ends: map[int32]int64{}, next: map[int32]int64{}, leaders: map[int32]int32{},
+		ends: map[int32]int64{}, next: map[int32]int64{}, awaited: map[int32]bool{},
 	}
 	return r, r.start(ctx, f.From)
 }
 
-func (r *consumer) Close() { r.client.CloseAllowingRebalance() }
-
-// OnFetchBatchRead implements kgo.HookFetchBatchRead.
-func (r *consumer) OnFetchBatchRead(_ kgo.BrokerMetadata, _ string, _ int32, m kgo.FetchBatchMetrics) {
-	if m.NumRecords > 0 {
-		r.skipped.Store(true)
-	}
+func (r *consumer) Close() {
+	r.client.CloseAllowingRebalance()
+	r.lookups.Close()
 }
 
-// start resolves the start offsets and creates the consuming client.
-func (r *consumer) start(ctx context.Context, from logpos.Position) error {
-	setup, cancel := r.app.WithKafkaTimeout(ctx)
-	defer cancel()
-	// The consuming client needs its offsets at construction, so a separate client looks them up.
-	metadataClient, err := r.app.connect(setup)
+// OnBrokerThrottle implements kgo.HookBrokerThrottle. The time that a quota imposes does not count toward --timeout.
+func (r *consumer) OnBrokerThrottle(_ kgo.BrokerMetadata, interval time.Duration, _ bool) {
+	r.app.Clock.PauseFor(interval)
+}
+
+// start resolves the start offsets and creates the consuming client, which needs them at construction.
+func (r *consumer) start(ctx context.Context, from logpos.Position) (err error) {
+	if r.lookups, err = r.app.connect(ctx, kgo.WithHooks(r)); err != nil {
+		return err
+	}
+	defer func() {
+		if err != nil {
+			r.lookups.Close()
+		}
+	}()
+	offsets, err := r.plan(ctx, from)
 	if err != nil {
 		return err
 	}
-	defer metadataClient.Close()
-	offsets, err := r.plan(setup, metadataClient, from)
-	if err != nil {
-		return err
+	// By default, the client would silently skip records that are deleted before it reaches them.
+	opts := []kgo.Opt{
+		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{r.topic: offsets}),
+		kgo.ConsumeResetOffset(kgo.NoResetOffset()),
 	}
-	isolation := kgo.ReadUncommitted()
-	if r.flags.Isolation == recordio.ReadCommitted {
-		isolation = kgo.ReadCommitted()
-	}
-	opts := []kgo.Opt{kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{r.topic: offsets})}
 	if r.flags.Group != "" && !r.done() {
 		opts = r.groupOptions()
 	}
-	r.client, err = r.app.connect(setup, append(opts, kgo.KeepControlRecords(), kgo.KeepRetryableFetchErrors(),
-		kgo.FetchMaxWait(recordio.PollInterval(r.app.Timeout)), kgo.FetchIsolationLevel(isolation),
-		kgo.WithHooks(r.monitor, r, newFetchSizer(&r.app.Clock)))...)
+	r.client, err = r.app.connect(ctx, append(opts, kgo.KeepControlRecords(), kgo.KeepRetryableFetchErrors(),
+		kgo.FetchMaxWait(recordio.PollInterval(r.app.Timeout)), kgo.FetchIsolationLevel(r.isolation()),
+		kgo.MetadataMaxAge(metadataMaxAge), kgo.WithHooks(r.monitor, r, newFetchSizer(&r.app.Clock)))...)
 	return err
 }
 
-// plan returns the start offset of each partition to read, and stores the end offsets and leaders in r.
-func (r *consumer) plan(ctx context.Context, c *kafka.Client, from logpos.Position) (map[int32]kgo.Offset, error) {
-	details, err := lookupTopics(ctx, c, []string{r.topic})
+func (r *consumer) isolation() kgo.IsolationLevel {
+	if r.flags.Isolation == recordio.ReadCommitted {
+		return kgo.ReadCommitted()
+	}
+	return kgo.ReadUncommitted()
+}
+
+// plan returns the start offset of each partition to read, and stores the end offsets in r.
+func (r *consumer) plan(ctx context.Context, from logpos.Position) (map[int32]kgo.Offset, error) {
+	starts, ranges, err := r.lookUpOffsets(ctx, from)
 	if err != nil {
 		return nil, err
 	}
-	ranges, err := selectRanges(ctx, c, details[r.topic], r.flags.Partitions)
-	if err != nil {
-		return nil, err
-	}
-	r.stopAtOpenTransactions(ctx, c, ranges)
-	starts, err := c.ResolvePosition(ctx, from, r.topic, ranges)
-	if err != nil {
-		return nil, err
+	if from.Kind == logpos.FromLast {
+		for key, s := range ranges {
+			if starts[key.Index], err = r.startOfLast(ctx, key.Index, s, from.Value); err != nil {
+				return nil, err
+			}
+		}
 	}
 	if r.flags.Group != "" {
-		if err := r.resumeFromCommitted(ctx, c, starts, ranges); err != nil {
+		if err := r.resumeFromCommitted(ctx, starts, ranges); err != nil {
 			return nil, err
 		}
 	}
@@ -116,27 +123,65 @@ func (r *consumer) plan(ctx context.Context, c *kafka.Client, from logpos.Positi
 		}
 		offsets[p] = kgo.NewOffset().At(at)
 		r.next[p], r.ends[p] = at, end
-		r.leaders[p] = details[r.topic].Partitions[p].Leader
 	}
 	return offsets, nil
 }
 
-// stopAtOpenTransactions lowers the end of each range to its last stable offset, if only committed records are read. If
-// that offset is unavailable, checkIdle finds the end instead.
-func (r *consumer) stopAtOpenTransactions(
-	ctx context.Context, c *kafka.Client, ranges map[kafka.Partition]kafka.LogRange,
-) {
-	if r.flags.Isolation != recordio.ReadCommitted {
-		return
+// lookUpOffsets returns the offset at from and the readable range of each selected partition. It fails if any of them
+// is unavailable.
+func (r *consumer) lookUpOffsets(
+	ctx context.Context, from logpos.Position,
+) (starts map[int32]int64, ranges map[kafka.Partition]kafka.LogRange, err error) {
+	ctx, cancel := r.app.WithKafkaTimeout(ctx)
+	defer cancel()
+	details, err := lookupTopics(ctx, r.lookups, []string{r.topic})
+	if err != nil {
+		return nil, nil, err
 	}
-	stable, _ := c.Admin.ListCommittedOffsets(ctx, r.topic)
-	for key, s := range ranges {
-		if o, ok := stable.Lookup(key.Topic, key.Index); ok && o.Err == nil && 0 <= o.Offset && o.Offset < s.End {
-			r.app.Infof("partition %d has an open transaction at offset %d: see felixctl txn list", key.Index, o.Offset)
-			s.End = o.Offset
-			ranges[key] = s
+	r.detail = details[r.topic]
+	if ranges, err = selectRanges(ctx, r.lookups, r.detail, r.flags.Partitions); err != nil {
+		return nil, nil, err
+	}
+	if starts, err = r.lookups.ResolvePosition(ctx, from, r.topic, ranges); err != nil {
+		return nil, nil, err
+	}
+	if from.Kind == logpos.FromOffset && r.flags.Group == "" {
+		for _, p := range slices.Sorted(maps.Keys(starts)) {
+			// Of several partitions, a short one is read from its end, which omits no record at or after the offset.
+			deleted, pastEnd := from.Value < starts[p], from.Value > starts[p] && len(starts) == 1
+			if deleted || pastEnd {
+				return nil, nil, r.outOfRangeError(p, from.Value, starts[p])
+			}
 		}
 	}
+	if r.flags.Isolation != recordio.ReadCommitted {
+		return starts, ranges, nil
+	}
+	keys := kafka.SortedPartitions(ranges)
+	stable := r.lookups.StableOffsets(ctx, keys)
+	for _, key := range keys {
+		o, s := stable[key], ranges[key]
+		if o.Err != nil {
+			return nil, nil, kafka.Wrap(fmt.Sprintf("list offsets of %s partition %d", r.topic, key.Index), o.Err, "")
+		}
+		if o.Offset < s.End {
+			recordio.WarnOfOpenTransaction(r.app.App, key.Index, o.Offset)
+			ranges[key] = kafka.LogRange{Start: s.Start, End: o.Offset}
+			if from.Kind != logpos.FromOffset { // the transaction's records are new when it commits
+				starts[key.Index] = min(starts[key.Index], o.Offset)
+			}
+		}
+	}
+	return starts, ranges, nil
+}
+
+func (r *consumer) outOfRangeError(partition int32, offset, nearest int64) error {
+	position := "earliest"
+	if nearest < offset {
+		position = "latest"
+	}
+	return cli.RejectedErrorf("read %s: partition %d: offset %d is out of range: start at the nearest offset, %d, "+
+		"or use --from %s", r.topic, partition, offset, nearest, position)
 }
 
 // Run polls and prints records until --count or --exit is satisfied, ctx is canceled or a fatal error occurs.
@@ -144,6 +189,7 @@ func (r *consumer) Run(ctx context.Context) error {
 	r.markProgress()
 	for !r.done() {
 		fetches := r.poll(ctx)
+		r.followResumedOffsets()
 		// Print the records first, because they precede any error in the same response.
 		if err := r.printAll(ctx, fetches); err != nil {
 			return err
@@ -158,6 +204,7 @@ func (r *consumer) Run(ctx context.Context) error {
 		if r.flags.Exit && r.flags.Group != "" {
 			r.followAssignment()
 		}
+		r.addNewPartitions()
 		if r.flags.Exit && !r.done() {
 			if err := r.checkIdle(ctx); err != nil {
 				return err
@@ -167,6 +214,22 @@ func (r *consumer) Run(ctx context.Context) error {
 	return nil
 }
 
+// addNewPartitions starts to read the partitions that were added since the command started, if it follows the whole
+// topic. A group gets them in a rebalance, and an offset in --from would not apply to them.
+func (r *consumer) addNewPartitions() {
+	if r.flags.Exit || r.flags.Group != "" || len(r.flags.Partitions) > 0 || r.flags.From.Kind == logpos.FromOffset {
+		return
+	}
+	for p := int32(len(r.next)); ; p++ {
+		// The client reports neither a leader nor an epoch for a partition that it does not know.
+		if leader, epoch, _ := r.client.PartitionLeader(r.topic, p); leader < 0 && epoch < 0 {
+			return
+		}
+		r.next[p] = 0
+		r.client.AddConsumePartitions(map[string]map[int32]kgo.Offset{r.topic: {p: kgo.NewOffset().At(0)}})
+	}
+}
+
 func (r *consumer) poll(ctx context.Context) kgo.Fetches {
 	wait, cancel := context.WithTimeout(ctx, recordio.PollInterval(r.app.Timeout))
 	defer cancel()
@@ -174,6 +237,12 @@ func (r *consumer) poll(ctx context.Context) kgo.Fetches {
 }
 
 func (r *consumer) printAll(ctx context.Context, fetches kgo.Fetches) error {
+	fetches.EachPartition(func(p kgo.FetchTopicPartition) {
+		delete(r.awaited, p.Partition)
+		if r.flags.Group != "" && len(p.Records) > 0 { // a group's client continues at the log start offset by itself
+			r.skipDeleted(p.Partition, min(p.LogStartOffset, p.Records[0].Offset))
+		}
+	})
 	var consumed []*kgo.Record // includes transaction markers, so that the group's lag reaches zero
 	for it := fetches.RecordIter(); !it.Done() && !r.done(); {
 		rec := it.Next()
@@ -214,10 +283,9 @@ func (r *consumer) printAll(ctx context.Context, fetches kgo.Fetches) error {
 	return nil
 }
 
-// markProgress restarts the idle timeout and the count of empty fetches.
+// markProgress restarts the idle timeout.
 func (r *consumer) markProgress() {
-	r.skipped.Store(false)
-	r.lastRecordTime, r.fetchBaseline, r.lastFetchErr = r.app.Clock.Now(), r.monitor.FetchCounts(), nil
+	r.lastRecordTime, r.lastFetchErr, r.truncationErr = r.app.Clock.Now(), nil, nil
 }
 
 // handleFetchErrors returns the first fatal error in fetches. For transient errors it warns once and backs off.
@@ -232,6 +300,11 @@ func (r *consumer) handleFetchErrors(ctx context.Context, fetches kgo.Fetches) e
 			where = "consume as group " + r.flags.Group
 		} else if _, unfinished := r.ends[e.Partition]; r.flags.Exit && !unfinished {
 			continue // this partition is finished
+		}
+		if errors.Is(e.Err, kerr.OffsetOutOfRange) {
+			if s, at := r.logRange(ctx, e.Partition), r.next[e.Partition]; s.Err == nil {
+				return r.outOfRangeError(e.Partition, at, min(max(at, s.Start), s.End))
+			}
 		}
 		if !isTransient(e.Err) {
 			return kafka.Wrap(where, e.Err, "")
@@ -250,7 +323,7 @@ func (r *consumer) handleFetchErrors(ctx context.Context, fetches kgo.Fetches) e
 			r.app.Warnf("%v: retrying", transientErr)
 		}
 	}
-	r.lastFetchErr, r.fetchBaseline, r.disrupted = transientErr, r.monitor.FetchCounts(), true
+	r.lastFetchErr = transientErr
 	// With KeepRetryableFetchErrors the client retries immediately, so back off here.
 	backoff := time.NewTimer(recordio.PollInterval(r.app.Timeout))
 	defer backoff.Stop()
@@ -277,23 +350,14 @@ func isTransient(err error) bool {
 	return kerr.IsRetriable(err) || kgo.IsRetryableBrokerErr(err) || errors.Is(err, context.DeadlineExceeded)
 }
 
-// checkIdle decides whether "consume --exit" should stop when no records arrive. It finishes the partitions if the
-// brokers have no more records, and fails after --timeout without progress. A timeout is never treated as the end of
-// the topic.
+// checkIdle handles a "consume --exit" for which no records arrive. It fails after --timeout without progress. Neither
+// silence nor an empty response is ever treated as the end of a partition.
 func (r *consumer) checkIdle(ctx context.Context) error {
-	for p := range r.ends {
-		if leader, _, err := r.client.PartitionLeader(r.topic, p); err == nil && leader >= 0 && leader != r.leaders[p] {
-			r.leaders[p], r.disrupted = leader, true
-		}
-	}
-	drained := r.drained()
-	if r.skipped.Load() {
-		r.markProgress()
-	} else if !r.disrupted && drained {
-		return r.verifyEndOffsets(ctx)
-	}
-	if r.app.Clock.Now().Sub(r.lastRecordTime) < r.app.Timeout {
+	switch idle := r.app.Clock.Now().Sub(r.lastRecordTime); {
+	case idle < recordio.PollInterval(r.app.Timeout):
 		return nil
+	case idle < r.app.Timeout:
+		return r.skipOffsetsWithoutRecords(ctx)
 	}
 	var unread []string
 	for _, p := range slices.Sorted(maps.Keys(r.ends)) {
@@ -302,9 +366,11 @@ func (r *consumer) checkIdle(ctx context.Context) error {
 	rest := strings.Join(unread, ", ")
 	addr, connErr := r.monitor.Unreachable()
 	switch {
+	case r.truncationErr != nil:
+		return r.truncationErr
 	case connErr != nil:
-		return cli.UnreachableErrorf("%s was not read to its end (%s): the server at %s is unreachable: %w", r.topic,
-			rest, addr, connErr)
+		return cli.UnreachableErrorf("%s was not read to its end (%s): the server at %s is unreachable: %s", r.topic,
+			rest, addr, connErr.Error()) // a wrapped timeout would be replaced with a general message
 	case r.lastFetchErr != nil:
 		return r.lastFetchErr
 	default:
@@ -312,45 +378,6 @@ func (r *consumer) checkIdle(ctx context.Context) error {
 			"try a longer --timeout",
 			r.topic, rest, r.app.Brokers, r.app.Timeout)
 	}
-}
-
-// drained reports whether the leader of every unfinished partition has responded to two fetches since the last record
-// or error. The client fetches again only after the previous response is consumed, so the first of the two must have
-// been empty.
-func (r *consumer) drained() bool {
-	now := r.monitor.FetchCounts()
-	for p := range r.ends {
-		if leader := r.leaders[p]; now[leader] < r.fetchBaseline[leader]+2 {
-			return false
-		}
-	}
-	return true
-}
-
-// verifyEndOffsets marks the remaining partitions as finished after rechecking their high watermarks. Compaction can
-// leave the last offsets without records, but a high watermark that moved backwards is reported as data loss.
-func (r *consumer) verifyEndOffsets(ctx context.Context) error {
-	wait, cancel := r.app.WithKafkaTimeout(ctx)
-	defer cancel()
-	ranges, err := r.client.LogRanges(wait, []string{r.topic})
-	if err != nil {
-		return err
-	}
-	for _, p := range slices.Sorted(maps.Keys(r.ends)) {
-		s, ok := ranges[kafka.Partition{Topic: r.topic, Index: p}]
-		switch {
-		case !ok:
-			return cli.NotFoundErrorf("%s partition %d no longer exists: read up to offset %d of %d", r.topic, p,
-				r.next[p], r.ends[p])
-		case s.Err != nil:
-			return kafka.Wrap(fmt.Sprintf("read %s partition %d at offset %d", r.topic, p, r.next[p]), s.Err, "")
-		case s.End < r.ends[p]:
-			return fmt.Errorf("%s partition %d was truncated to offset %d from %d while reading: records were lost",
-				r.topic, p, s.End, r.ends[p])
-		}
-		delete(r.ends, p)
-	}
-	return nil
 }
 
 // inRange reports whether rec precedes the offset at which --exit stops.

@@ -3,8 +3,10 @@ package kafkacmd
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -18,28 +20,40 @@ import (
 type membership struct {
 	starts   map[int32]int64         // for partitions without a committed offset; immutable after joining
 	assigned atomic.Pointer[[]int32] // nil during a rebalance; used only with --exit
+	// resumed maps each newly assigned partition to the offset at which the client starts, until Run has taken it.
+	resumed sync.Map
 }
 
 // resumeFromCommitted replaces the start offsets of the partitions for which the group has committed an offset.
 func (r *consumer) resumeFromCommitted(
-	ctx context.Context, c *kafka.Client, starts map[int32]int64, ranges map[kafka.Partition]kafka.LogRange,
+	ctx context.Context, starts map[int32]int64, ranges map[kafka.Partition]kafka.LogRange,
 ) error {
-	committed, err := c.Admin.FetchOffsets(ctx, r.flags.Group)
+	ctx, cancel := r.app.WithKafkaTimeout(ctx)
+	defer cancel()
+	committed, err := r.lookups.Admin.FetchOffsets(ctx, r.flags.Group)
 	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
 		return kafka.Wrap("read the offsets of group "+r.flags.Group, err, "")
 	}
 	var skipped kadm.Offsets
 	for key, s := range ranges {
-		if o, ok := committed.Lookup(r.topic, key.Index); ok && o.Err == nil && o.At >= 0 {
-			starts[key.Index] = max(o.At, s.Start)
-		} else if o.Err == nil && starts[key.Index] == s.End {
+		o, ok := committed.Lookup(r.topic, key.Index)
+		if o.Err != nil { // --from must not replace an offset that is merely unknown
+			return kafka.Wrap(fmt.Sprintf("read the offset of group %s in partition %d", r.flags.Group, key.Index), o.Err, "")
+		}
+		hasOffset := ok && o.At >= 0
+		if hasOffset {
+			r.next[key.Index] = o.At
+			r.skipDeleted(key.Index, s.Start)
+			starts[key.Index] = r.next[key.Index]
+		}
+		if usable := hasOffset && o.At >= s.Start; !usable && starts[key.Index] == s.End {
 			skipped.AddOffset(r.topic, key.Index, s.End, -1)
 		}
 	}
 	// Without a commit, the next run would start at the new end and miss the records in between. It fails if the group
 	// has members, which then read those records.
 	if len(skipped) > 0 {
-		_, _ = c.Admin.CommitOffsets(ctx, r.flags.Group, skipped)
+		_, _ = r.lookups.Admin.CommitOffsets(ctx, r.flags.Group, skipped)
 	}
 	r.member.starts = starts
 	return nil
@@ -65,9 +79,29 @@ func (r *consumer) groupOptions() []kgo.Opt {
 				if start, ok := r.member.starts[p]; ok && o.EpochOffset().Offset < 0 {
 					committed[r.topic][p] = kgo.NewOffset().At(start)
 				}
+				r.member.resumed.Store(p, committed[r.topic][p].EpochOffset().Offset)
 			}
 			return committed, nil
 		}),
+	}
+}
+
+// followResumedOffsets advances the positions over the records that other members of the group have read.
+func (r *consumer) followResumedOffsets() {
+	for key, offset := range r.member.resumed.Range {
+		r.member.resumed.CompareAndDelete(key, offset)
+		p := key.(int32)
+		r.next[p] = max(r.next[p], offset.(int64))
+		delete(r.awaited, p)
+	}
+}
+
+// skipDeleted moves the group's position in p to the log start offset if it is below that, and warns.
+func (r *consumer) skipDeleted(p int32, start int64) {
+	if at := r.next[p]; at < start {
+		r.app.Warnf("partition %d: offsets %d to %d were deleted before group %s had read them; continuing from offset %d",
+			p, at, start-1, r.flags.Group, start)
+		r.next[p] = start
 	}
 }
 

@@ -3,6 +3,7 @@ package kafkacmd
 import (
 	"bufio"
 	"io"
+	"net"
 	"strings"
 	"testing"
 	"time"
@@ -12,13 +13,17 @@ import (
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
+	"github.com/felixlog/felix/internal/network/memnet"
 )
 
 // newTestConsumer returns a "consume --exit" consumer of the offsets [at, end) in a fake partition that holds two
 // records.
 func newTestConsumer(t *testing.T, at, end int64) *consumer {
 	t.Helper()
-	fake, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(1, "orders"))
+	fake, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(1, "orders"),
+		kfake.ListenFn(func(protocol, addr string) (net.Listener, error) {
+			return memnet.Of(t).Listen(t.Context(), protocol, addr)
+		}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,17 +41,17 @@ func newTestConsumer(t *testing.T, at, end int64) *consumer {
 			Exit: true, Out: bufio.NewWriter(io.Discard),
 			Format: func(dst []byte, _ *recordio.Record) []byte { return dst },
 		},
-		ends: map[int32]int64{0: end}, next: map[int32]int64{0: at}, leaders: map[int32]int32{},
+		ends: map[int32]int64{0: end}, next: map[int32]int64{0: at}, awaited: map[int32]bool{},
 	}
-	seed, err := a.connect(t.Context(), kgo.DefaultProduceTopic("orders"))
+	seed, err := a.connect(memnet.Context(t), kgo.DefaultProduceTopic("orders"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer seed.Close()
+	t.Cleanup(seed.Close)
 	if err := seed.ProduceSync(t.Context(), kgo.StringRecord("a"), kgo.StringRecord("b")).FirstErr(); err != nil {
 		t.Fatal(err)
 	}
-	r.client, err = a.connect(t.Context(), kgo.FetchMaxWait(recordio.PollInterval(r.app.Timeout)),
+	r.client, err = a.connect(memnet.Context(t), kgo.FetchMaxWait(recordio.PollInterval(r.app.Timeout)),
 		kgo.WithHooks(r.monitor),
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{"orders": {0: kgo.NewOffset().At(at)}}))
 	if err != nil {
@@ -57,40 +62,38 @@ func newTestConsumer(t *testing.T, at, end int64) *consumer {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.leaders[0] = details["orders"].Partitions[0].Leader
+	r.lookups, r.detail = seed, details["orders"]
 	return r
 }
 
-func TestConsumerStopsAtCompactedTail(t *testing.T) {
-	r := newTestConsumer(t, 2, 2)
-	r.next[0] = 1 // as if the record at 1 had been compacted away
-	if err := r.Run(t.Context()); err != nil || r.flags.Read != 0 || len(r.ends) != 0 {
-		t.Errorf("got %v, %d records, unfinished %v", err, r.flags.Read, r.ends)
-	}
+func TestConsumerDoesNotTakeEmptyFetchesForTheEnd(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		r := newTestConsumer(t, 2, 2)
+		r.next[0] = 1 // the client gets only empty responses, although this record is unread
+		err := r.Run(t.Context())
+		if cli.ExitStatusOf(err) != cli.ExitUnreachable || !strings.Contains(err.Error(), "partition 0 at offset 1 of 2") {
+			t.Errorf("got %v, want a timeout", err)
+		}
+	})
+}
+
+func TestConsumerFinishesAPartitionThatAnotherMemberHasRead(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		r := newTestConsumer(t, 2, 2)
+		r.next[0] = 0
+		r.member.resumed.Store(int32(0), int64(2))
+		if err := r.Run(t.Context()); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 func TestConsumerReportsTruncation(t *testing.T) {
-	err := newTestConsumer(t, 0, 5).Run(t.Context())
-	if err == nil || !strings.Contains(err.Error(), "truncated to offset 2 from 5") ||
-		cli.ExitStatusOf(err) != cli.ExitFailure {
-		t.Errorf("got %v, want a data loss error", err)
-	}
-}
-
-// The former leader keeps responding to fetches for other partitions, which must not count as the end of this one.
-func TestConsumerDoesNotStopEarlyAfterALeaderChange(t *testing.T) {
-	r := newTestConsumer(t, 0, 2)
-	r.client.PollFetches(t.Context()) // load the metadata, but leave the records unread
-	for range 2 {
-		r.monitor.OnBrokerRead(kgo.BrokerMetadata{NodeID: r.leaders[0]}, 1, 0, 0, 0, nil)
-		r.monitor.OnBrokerRead(kgo.BrokerMetadata{NodeID: 7}, 1, 0, 0, 0, nil)
-	}
-	r.leaders[0], r.lastRecordTime, r.app.Timeout = 7, time.Now(), time.Minute
-	if err := r.checkIdle(t.Context()); err != nil || r.done() {
-		t.Errorf("with unread records: done %v, error %v", r.done(), err)
-	}
-	r.next[0] = 2
-	if err := r.Run(t.Context()); err != nil || !r.done() {
-		t.Errorf("at the end: done %v, error %v", r.done(), err)
-	}
+	memnet.Test(t, func(t *testing.T) {
+		err := newTestConsumer(t, 0, 5).Run(t.Context())
+		if err == nil || !strings.Contains(err.Error(), "truncated to offset 2 from 5") ||
+			cli.ExitStatusOf(err) != cli.ExitFailure {
+			t.Errorf("got %v, want a data loss error", err)
+		}
+	})
 }

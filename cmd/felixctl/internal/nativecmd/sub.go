@@ -3,6 +3,7 @@ package nativecmd
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"sync"
@@ -36,8 +37,7 @@ func (Protocol) NewReader(ctx context.Context, t recordio.Target, f *recordio.Pr
 func (r *subscriber) Close() { r.Disconnect() }
 
 // Run prints the selected records. It subscribes if it may have to wait for new records, and uses range reads
-// otherwise. A subscription cannot detect the end of a range whose last offset holds no event, such as a leader change
-// marker.
+// otherwise.
 func (r *subscriber) Run(ctx context.Context) error {
 	shards, err := selectShards(r.flags, r.stream, r.shardTotal)
 	if err != nil {
@@ -45,26 +45,20 @@ func (r *subscriber) Run(ctx context.Context) error {
 	}
 	endsInFuture := r.flags.HasUntil && r.flags.Until.Kind == logpos.FromTime &&
 		r.flags.Until.Value > time.Now().UnixMilli()
-	if endsInFuture && !r.flags.Exit {
-		bounded, cancel := context.WithDeadlineCause(ctx, time.UnixMilli(r.flags.Until.Value), errUntilReached)
-		defer cancel()
-		err := r.follow(bounded, shards)
-		if errors.Is(err, errUntilReached) {
-			return nil
-		}
-		return err
+	mayWait := !r.flags.HasUntil || endsInFuture || r.flags.Until.Kind == logpos.FromOffset
+	if mayWait && !r.flags.Exit {
+		err = r.follow(ctx, shards)
+	} else {
+		err = r.readAll(ctx, shards, nil)
 	}
-	if r.flags.Exit || r.flags.HasUntil && r.flags.Until.Kind != logpos.FromOffset {
-		if err = r.readAll(ctx, shards); err == nil && r.skipped > 0 {
-			err = cli.RejectedErrorf("skipped %s: use --protocol kafka", cli.CountNoun(r.skipped, "large record"))
-		}
-		return err
+	if hasEnd := r.flags.Exit || r.flags.HasUntil; hasEnd && err == nil && r.skipped > 0 {
+		return cli.RejectedErrorf("skipped %s: use --protocol kafka", cli.CountNoun(r.skipped, "large record"))
 	}
-	return r.follow(ctx, shards)
+	return err
 }
 
-// errUntilReached is the cancellation cause when the clock reaches the --until time.
-var errUntilReached = errors.New("reached the --until time")
+// errUntilReached ends a subscription at the --until offset, or when the clock reaches the --until time.
+var errUntilReached = errors.New("reached the --until position")
 
 // selectShards returns the shards named by --shard, or all shards. An absolute --from or --until offset requires a
 // single shard.
@@ -146,17 +140,19 @@ func (r *subscriber) follow(ctx context.Context, shards []uint32) error {
 	defer func() { _ = s.Close() }()
 	defer r.reportStalls(ctx, s)()
 	for {
-		events, err := s.NextBatch(ctx)
+		events, err := r.nextBatch(ctx, s)
 		var gap *client.GapError
 		var truncated *client.TruncatedError
 		var large *client.RecordTooLargeError
 		switch {
+		case errors.Is(err, errUntilReached):
+			return r.readBacklog(ctx, s, o.Shards)
 		case errors.As(err, &large):
-			r.app.Warnf("%v", err)
-			r.skipped++
-			if r.flags.HasUntil && r.flags.Until.Kind == logpos.FromOffset && large.Offset >= r.flags.Until.Value-1 {
+			if r.flags.HasUntil && r.flags.Until.Kind == logpos.FromOffset && large.Offset >= r.flags.Until.Value {
 				return nil
 			}
+			r.app.Warnf("%v", err)
+			r.skipped++
 			continue
 		case errors.As(err, &gap):
 			r.app.Warnf("partition %d: records of this in-memory topic may have been missed while disconnected", gap.Shard)
@@ -165,6 +161,8 @@ func (r *subscriber) follow(ctx context.Context, shards []uint32) error {
 			r.app.Warnf("partition %d: the log was truncated and offsets %d to %d were lost; continuing from offset %[2]d",
 				truncated.Shard, truncated.ResumeFrom, truncated.Position-1)
 			continue
+		case errors.Is(err, io.EOF) && r.flags.HasUntil:
+			return cli.UnreachableErrorf("%s: the server ended the subscription before --until was reached", op)
 		case errors.Is(err, io.EOF):
 			return r.flags.Out.Flush()
 		case err != nil:
@@ -179,7 +177,7 @@ func (r *subscriber) follow(ctx context.Context, shards []uint32) error {
 			if err != nil {
 				return err
 			}
-			if done || r.flags.HasUntil && r.flags.Until.Kind == logpos.FromOffset && e.Offset == r.flags.Until.Value-1 {
+			if done {
 				return r.flags.Out.Flush()
 			}
 		}
@@ -187,6 +185,53 @@ func (r *subscriber) follow(ctx context.Context, shards []uint32) error {
 			return err
 		}
 	}
+}
+
+// nextBatch is s.NextBatch, but returns errUntilReached once the subscription is no longer needed.
+func (r *subscriber) nextBatch(ctx context.Context, s *client.Subscription) ([]client.Event, error) {
+	if !r.flags.HasUntil {
+		return s.NextBatch(ctx)
+	}
+	for until := r.flags.Until; ; {
+		// The position passes transaction markers without an event, so it has to be polled.
+		wait := recordio.MaxPollInterval
+		if until.Kind == logpos.FromTime {
+			wait = time.Until(time.UnixMilli(until.Value))
+		} else if s.Shards()[0].Next >= until.Value { // an offset applies to a single shard
+			wait = 0
+		}
+		if wait <= 0 {
+			return nil, errUntilReached
+		}
+		limited, cancel := context.WithTimeoutCause(ctx, wait, errCheckUntil)
+		events, err := s.NextBatch(limited)
+		cancel()
+		if !errors.Is(err, errCheckUntil) {
+			return events, err
+		}
+	}
+}
+
+var errCheckUntil = errors.New("--until must be checked again")
+
+// readBacklog prints the records before the --until time that s had not delivered when that time came. If shards is
+// nil, it reads all, including those that s had yet to discover.
+func (r *subscriber) readBacklog(ctx context.Context, s *client.Subscription, shards []uint32) error {
+	positions := s.Positions()
+	if inMemory := len(positions) == 0; inMemory || r.flags.Until.Kind != logpos.FromTime {
+		return nil
+	}
+	_ = s.Close() // it would keep prefetching
+	if shards == nil {
+		owners, err := r.Owners(ctx, r.stream)
+		if err != nil {
+			return r.WrapError(ctx, "look up "+r.stream.String(), err)
+		}
+		for shard := range max(len(owners), len(positions)) { // the server that responded may have older metadata
+			shards = append(shards, uint32(shard))
+		}
+	}
+	return r.readAll(ctx, shards, positions)
 }
 
 // reportStalls warns if s waits for records that the server cannot read, until stop is called. A subscription retries
@@ -229,75 +274,94 @@ func (r *subscriber) bounds(ctx context.Context, shard uint32) (client.Bounds, e
 		return b, cli.RejectedErrorf("%s is an in-memory topic and has no offsets: use --from earliest or latest, "+
 			"without --exit or --until", r.stream)
 	}
-	return b, r.WrapError(ctx, "get offsets of "+r.stream.String(), err)
+	return b, r.WrapError(ctx, fmt.Sprintf("get offsets of %s partition %d", r.stream, shard), err)
 }
 
-// startOfLast returns the offset at which a shard's last n records begin. It has to count them, because transaction
-// markers, compaction and leader changes without dense offsets leave offsets that hold no record.
+// startOfLast returns the offset at which a shard's last n records begin.
 func (r *subscriber) startOfLast(ctx context.Context, shard uint32, b client.Bounds, n int64) (int64, error) {
-	for to, width := b.End, n; n > 0; width *= 2 {
-		if to-b.Start <= n {
-			return b.Start, nil
-		}
-		from := max(b.Start, to-width)
-		var offsets []int64
+	return recordio.StartOfLast(b.Start, b.End, n, func(from, to int64) (offsets []int64, _ error) {
 		for rec, err := range r.Records(ctx, r.stream, shard, client.ReadOptions{From: from, To: to}) {
 			if large, ok := errors.AsType[*client.RecordTooLargeError](err); ok {
 				rec.Offset = large.Offset
 			} else if err != nil {
-				return 0, r.WrapError(ctx, "read "+r.stream.String(), err)
+				return nil, r.WrapError(ctx, "read "+r.stream.String(), err)
 			}
 			offsets = append(offsets, rec.Offset)
 		}
-		if surplus := int64(len(offsets)) - n; surplus >= 0 {
-			return offsets[surplus], nil
-		}
-		to, n = from, n-int64(len(offsets))
-	}
-	return b.End, nil
+		return offsets, nil
+	})
 }
 
-// readAll prints the planned range of each shard in turn. It never waits for new records.
-func (r *subscriber) readAll(ctx context.Context, shards []uint32) error {
-	for _, shard := range shards {
-		from, to, err := r.offsetRange(ctx, shard)
-		if err != nil {
+// readAll prints the planned range of each shard in turn. It never waits for new records. Unless positions is nil, it
+// replaces --from, and a shard that it lacks is new and starts at 0.
+func (r *subscriber) readAll(ctx context.Context, shards []uint32, positions map[uint32]int64) (err error) {
+	// All ranges are fixed first. Otherwise a shard could lose records unnoticed while the earlier ones are read.
+	ranges := make([]client.Bounds, len(shards))
+	for i, shard := range shards {
+		start := r.flags.From
+		if positions != nil {
+			start = logpos.Position{Kind: logpos.FromOffset, Value: positions[shard]}
+		}
+		if ranges[i].Start, ranges[i].End, err = r.offsetRange(ctx, shard, start); err != nil {
 			return err
 		}
-		if from >= to {
-			continue
-		}
-		done, err := r.readShard(ctx, shard, from, to)
-		if err != nil || done {
-			return errors.Join(r.flags.Out.Flush(), err)
-		}
 	}
-	return r.flags.Out.Flush()
+	for i := 0; i < len(shards) && err == nil && !r.flags.Done(); i++ {
+		err = r.readShard(ctx, shards[i], ranges[i].Start, ranges[i].End)
+	}
+	return errors.Join(r.flags.Out.Flush(), err)
 }
 
-// readShard prints the records with offsets in [from, to). done reports that the command should stop, because --count
-// was reached or printing failed.
-func (r *subscriber) readShard(ctx context.Context, shard uint32, from, to int64) (done bool, err error) {
-	for rec, err := range r.Records(ctx, r.stream, shard, client.ReadOptions{From: from, To: to}) {
-		if _, ok := errors.AsType[*client.RecordTooLargeError](err); ok {
-			r.app.Warnf("%v", err)
-			r.skipped++
-			continue
-		} else if err != nil {
-			return false, r.WrapError(ctx, "read "+r.stream.String(), err)
+// readShard prints the records with offsets in [from, to), or until --count is reached.
+func (r *subscriber) readShard(ctx context.Context, shard uint32, from, to int64) error {
+	for from < to {
+		page, err := r.Read(ctx, r.stream, shard, client.ReadOptions{From: from, To: to})
+		if err != nil {
+			return r.WrapError(ctx, "read "+r.stream.String(), err)
 		}
-		done, err := r.printRecord(shard, rec.Offset, rec.Time, newRecord(rec.Key, rec.Value, rec.Headers))
-		if err != nil || done {
-			return true, err
+		if page.Next == from {
+			return r.explainEarlyEnd(ctx, shard, from, to)
+		}
+		from = page.Next
+		for _, rec := range page.Records {
+			done, err := r.printRecord(shard, rec.Offset, rec.Time, newRecord(rec.Key, rec.Value, rec.Headers))
+			if err != nil {
+				return err
+			}
+			if done {
+				to = rec.Offset
+				break
+			}
+		}
+		for _, offset := range page.TooLarge {
+			if offset < to {
+				r.app.Warnf("%v", &client.RecordTooLargeError{Shard: shard, Offset: offset})
+				r.skipped++
+			}
 		}
 		r.app.Progressf(&r.lastProgress, "%s read, partition %d at offset %d of %d",
-			cli.CountNoun(int(r.flags.Read), "record"), shard, rec.Offset, to)
+			cli.CountNoun(int(r.flags.Read), "record"), shard, min(from, to), to)
 	}
-	return false, nil
+	return nil
 }
 
-// offsetRange resolves the flags to the half-open offset range [from, to) of one shard.
-func (r *subscriber) offsetRange(ctx context.Context, shard uint32) (from, to int64, err error) {
+// explainEarlyEnd handles a shard whose committed records end at offset at, before the planned end. Below the high
+// watermark, only an open transaction stops a read.
+func (r *subscriber) explainEarlyEnd(ctx context.Context, shard uint32, at, end int64) error {
+	b, err := r.bounds(ctx, shard)
+	if err != nil {
+		return err
+	}
+	if b.End < end {
+		return fmt.Errorf("%s partition %d was truncated to offset %d from %d while reading: records were lost",
+			r.stream, shard, b.End, end)
+	}
+	recordio.WarnOfOpenTransaction(r.app, int32(shard), at)
+	return nil
+}
+
+// offsetRange resolves start and --until to the half-open offset range [from, to) of one shard.
+func (r *subscriber) offsetRange(ctx context.Context, shard uint32, start logpos.Position) (from, to int64, err error) {
 	b, err := r.bounds(ctx, shard)
 	if err != nil {
 		return 0, 0, err
@@ -322,10 +386,10 @@ func (r *subscriber) offsetRange(ctx context.Context, shard uint32) (from, to in
 		}
 		return b.End, nil
 	}
-	if from, err = resolve(r.flags.From); err != nil {
+	if from, err = resolve(start); err != nil {
 		return 0, 0, err
 	}
-	if r.flags.From.Kind == logpos.FromOffset && from > b.End {
+	if start.Kind == logpos.FromOffset && from > b.End {
 		return 0, 0, cli.RejectedErrorf("read %s: partition %d: offset %d is past the end: start at the end offset, %d, "+
 			"or use --from latest",
 			r.stream, shard, from, b.End)

@@ -90,7 +90,8 @@ With --group it joins a consumer group, reads the partitions assigned to it and 
 has printed. --from then applies only to partitions without a committed offset.
 
 If the server becomes unreachable, the command retries: for --timeout with --exit, otherwise forever.
-If the server reports corrupt data or a storage error, the command exits with status 4.
+If the server reports corrupt data or a storage error, the command exits with status 4. So it does if records are
+deleted before it has read them, except with --group, where it warns and continues with the oldest record.
 A record that is too large for the native protocol is reported on standard error and skipped.
 
 With a schema registry, keys and values that carry a schema ID are decoded to JSON before they are filtered

@@ -3,7 +3,6 @@ package recordio
 import (
 	"context"
 	"errors"
-	"maps"
 	"net"
 	"strconv"
 	"sync"
@@ -18,25 +17,21 @@ import (
 // FetchKey is the Kafka API key of Fetch.
 const FetchKey = 1
 
-// ConnMonitor uses client library hooks to observe two events that the libraries otherwise hide: connection failures
-// that they retry, and empty fetch responses. It is safe for concurrent use.
+// ConnMonitor uses client library hooks to observe the connection failures that the libraries retry silently. It is
+// safe for concurrent use.
 type ConnMonitor struct {
 	app *cli.App
 
 	mu        sync.Mutex
 	reporting bool             // whether outages are tracked and printed
 	down      map[string]error // latest connection error, by address
-	fetches   map[int32]int    // number of fetch responses, by broker ID
 }
 
-var (
-	_ kgo.HookBrokerConnect = (*ConnMonitor)(nil)
-	_ kgo.HookBrokerRead    = (*ConnMonitor)(nil)
-)
+var _ kgo.HookBrokerConnect = (*ConnMonitor)(nil)
 
 // NewConnMonitor returns a monitor that prints warnings through a. Reporting starts disabled.
 func NewConnMonitor(a *cli.App) *ConnMonitor {
-	return &ConnMonitor{app: a, down: map[string]error{}, fetches: map[int32]int{}}
+	return &ConnMonitor{app: a, down: map[string]error{}}
 }
 
 // SetReporting enables or disables outage warnings. No warning is printed after SetReporting(false) returns.
@@ -72,16 +67,6 @@ func (w *ConnMonitor) OnConnect(addr string, err error) {
 	}
 }
 
-// OnBrokerRead implements kgo.HookBrokerRead. It counts fetch responses.
-func (w *ConnMonitor) OnBrokerRead(meta kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, err error) {
-	if key != FetchKey || err != nil {
-		return
-	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.fetches[meta.NodeID]++
-}
-
 // Unreachable returns the address and error of a server that is currently unreachable. err is nil if there is none.
 func (w *ConnMonitor) Unreachable() (addr string, err error) {
 	w.mu.Lock()
@@ -90,13 +75,6 @@ func (w *ConnMonitor) Unreachable() (addr string, err error) {
 		return addr, err
 	}
 	return "", nil
-}
-
-// FetchCounts returns the number of fetch responses received from each broker.
-func (w *ConnMonitor) FetchCounts() map[int32]int {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return maps.Clone(w.fetches)
 }
 
 // PollInterval returns how often to check for progress, so that several checks fit within timeout.

@@ -40,3 +40,29 @@ func ParsePosition(s string, now time.Time) (logpos.Position, error) {
 	}
 	return logpos.Position{Kind: logpos.FromOffset, Value: n}, nil
 }
+
+// StartOfLast returns the offset at which the last n records in [start, end) begin. It has to count them, because
+// transactions, compaction and leader changes without dense offsets leave offsets that hold no record. offsetsIn
+// returns the offsets of the records in [from, to), in ascending order.
+func StartOfLast(start, end, n int64, offsetsIn func(from, to int64) ([]int64, error)) (int64, error) {
+	for to, width := end, n; n > 0; width *= 2 {
+		if to-start <= n {
+			return start, nil
+		}
+		from := max(start, to-width)
+		offsets, err := offsetsIn(from, to)
+		if err != nil {
+			return 0, err
+		}
+		if surplus := int64(len(offsets)) - n; surplus >= 0 {
+			return offsets[surplus], nil
+		}
+		to, n = from, n-int64(len(offsets))
+	}
+	return end, nil
+}
+
+// WarnOfOpenTransaction reports that a partition's committed records end at offset for now.
+func WarnOfOpenTransaction(a *cli.App, partition int32, offset int64) {
+	a.Warnf("partition %d has an open transaction at offset %d: see felixctl txn list", partition, offset)
+}
