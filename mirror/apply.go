@@ -50,9 +50,13 @@ func (t *tracker) apply(
 	}
 	t.announce(ctx, applied)
 
-	var shown, local, onBoth []string
+	// A group that is missing from the list may read any topic.
+	problems = snap.unlistedGroups()
+	shown := slices.Clone(problems)
+	var local, onBoth []string
 	for _, name := range slices.Sorted(maps.Keys(failed)) {
-		if shown = append(shown, explainGroup(name, failed[name])); snap.groups[name].delaysPromotion(usable) {
+		shown = append(shown, explainGroup(name, failed[name]))
+		if snap.groups[name].delaysPromotion(usable, snap.copied.groups[name]) {
 			problems = append(problems, shown[len(shown)-1])
 		}
 	}
@@ -62,6 +66,7 @@ func (t *tracker) apply(
 			shown = append(shown, fmt.Sprintf("the queues of %s: %v", name, err))
 		}
 	}
+	shown = append(shown, snap.unwatched...)
 	followed := 0
 	for _, name := range slices.Sorted(maps.Keys(results)) {
 		r := results[name]
@@ -83,13 +88,19 @@ func (t *tracker) apply(
 }
 
 // delaysPromotion reports whether a group that could not be copied may have offsets for a topic that is being promoted.
-func (g *sourceGroup) delaysPromotion(usable map[string]*metadata.Topic) bool {
+func (g *sourceGroup) delaysPromotion(usable map[string]*metadata.Topic, copied groups.CopiedGroup) bool {
 	for name := range g.topics() {
 		if t := usable[name]; t != nil && isPromoting(t) {
 			return true
 		}
 	}
-	// A group that the source does not list was read only because of its name here.
+	for _, t := range usable {
+		hadOffsets := slices.Contains(copied.Topics, t.ID) || slices.Contains(copied.Queues, t.ID)
+		if g.err != nil && hadOffsets && isPromoting(t) {
+			return true
+		}
+	}
+	// Any other group that the source does not list was read only because of its name here.
 	return g.listed && g.err != nil
 }
 

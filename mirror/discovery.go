@@ -47,6 +47,8 @@ type discovery struct {
 	names, found map[string]bool
 	// awaited holds the selected topics that have no copy, but get one unless a local topic has their name.
 	awaited []string
+	// offline is the result of checkCoordinators.
+	offline error
 }
 
 // postpone lists a topic that cannot be created or updated at present.
@@ -84,6 +86,7 @@ func discover(
 	if err != nil {
 		return nil, err
 	}
+	d.offline = checkCoordinators(resp)
 	var describe, created []*sourceTopic
 	for _, t := range d.topics {
 		if t.local == nil || allConfigs {

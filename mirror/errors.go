@@ -30,7 +30,13 @@ func suspectf(format string, args ...any) error {
 func suspectDeleted(text string) error { return &failure{text: text, suspected: true, deleted: true} }
 
 // connectError is an error whose text names the setting to check.
-type connectError struct{ text string }
+type connectError struct {
+	text string
+	// dialErr is set if a dial has failed within maxRetriedDial. kgo tries another broker only if it finds that error.
+	dialErr error
+}
+
+func (e *connectError) Unwrap() error { return e.dialErr }
 
 func (e *connectError) Error() string { return e.text }
 

@@ -138,31 +138,31 @@ type copiedOffset struct {
 }
 
 // readGroups reads the groups that m selects, among those that the source lists, that wait, or that were copied before.
-func readGroups(
-	ctx context.Context, c *client, m *metadata.Mirror, waiting []waitingGroup, copied copiedGroups,
-) (map[string]*sourceGroup, error) {
+func (snap *sourceSnapshot) readGroups(ctx context.Context, c *client, m *metadata.Mirror) error {
 	admin := kadm.NewClient(c.Client)
 	listed, err := admin.ListGroups(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("cannot list the source's groups: %w", explain("the source", err))
+	partial, isSharded := errors.AsType[*kadm.ShardErrors](err)
+	isPartial := isSharded && !partial.AllFailed
+	if err != nil && !isPartial {
+		return fmt.Errorf("cannot list the source's groups: %w", explain("the source", err))
 	}
 	// A list omits the groups that the user may not describe, and one whose coordinator is moving. In either case, a
 	// waiting group must not start without offsets, and a copied one must keep them. So these are read by name.
-	names := slices.AppendSeq(listed.Groups(), maps.Keys(copied.groups))
+	names := slices.AppendSeq(listed.Groups(), maps.Keys(snap.copied.groups))
 	names = append(names, plainNames(m.Groups)...) // the operator must learn if one of these is denied
-	for _, w := range waiting {
+	for _, w := range snap.waiting {
 		names = append(names, w.Group)
 	}
 	selected, err := selectNames(ctx, m.Groups, m.ExcludeGroups, names)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	found := map[string]*sourceGroup{}
 	var consumers, shares []string
 	for _, name := range slices.Sorted(maps.Keys(selected)) {
 		listing, isListed := listed[name]
 		g := &sourceGroup{listed: isListed, share: listing.ProtocolType == "share", err: errNoResult}
-		g.share = g.share || !isListed && copied.groups[name].Share
+		g.share = g.share || !isListed && snap.copied.groups[name].Share
 		g.hasState = listing.State != ""
 		g.active = g.hasState && listing.State != "Empty" && listing.State != "Dead"
 		if found[name] = g; g.share {
@@ -175,18 +175,16 @@ func readGroups(
 	readInChunks(ctx, c.clock, admin, shares, found, readShareGroups)
 	readSubscriptions(ctx, c.clock, admin, listed, found)
 	for _, g := range found {
-		switch {
-		case errors.Is(g.err, kerr.GroupIDNotFound):
+		if errors.Is(g.err, kerr.GroupIDNotFound) {
 			g.err = nil
-		case errors.Is(g.err, kerr.GroupAuthorizationFailed): // it may have offsets
-		case len(listed) == 0 && errors.Is(g.err, kerr.CoordinatorNotAvailable):
-			// A source that has never had a group may have no coordinator either.
-			g.err, g.assumedEmpty = nil, true
-		case g.err != nil && g.share && !g.listed:
-			g.err, g.assumedEmpty = nil, true // the source may not have share groups at all
 		}
 	}
-	return found, nil
+	snap.groups, snap.noneListed = found, len(listed) == 0
+	if isPartial {
+		snap.unlisted = explain("a broker", partial.Errs[0].Err)
+		failUnlistedGroups(ctx, c, found, partial.Errs)
+	}
+	return nil
 }
 
 // groupReader sets the offsets and the error of the named groups, and changes no others. It returns the groups whose

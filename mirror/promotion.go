@@ -120,9 +120,19 @@ func (t *tracker) expirePromotion(ctx context.Context, m *metadata.Mirror) {
 }
 
 // watchPromoted lists the promoted topics that have grown on the source. Nothing can stop its producers from here.
-func (t *tracker) watchPromoted(ctx context.Context, control *client, topics []*metadata.Topic, found map[string]bool) {
+// It returns a description of each partition that it could not check.
+func (t *tracker) watchPromoted(
+	ctx context.Context, control *client, topics []*metadata.Topic, found map[string]bool,
+) (unwatched []string) {
 	watched := func(t *metadata.Topic) bool { return wasPromoted(t) && found[t.FullName()] }
-	ends, _ := listOffsets(ctx, control, latestOffset, partitionsOf(topics, watched)) // the source may be gone
+	partitions := partitionsOf(topics, watched)
+	ends, _ := listOffsets(ctx, control, latestOffset, partitions) // the source may be gone
+	for _, tp := range partitions {
+		if _, read := ends[tp]; !read {
+			unwatched = append(unwatched,
+				fmt.Sprintf("%v: it is unavailable on the source, and may have been written there after the promotion", tp))
+		}
+	}
 	before := t.current().WrittenLater
 	var written []string
 	for _, topic := range topics {
@@ -141,4 +151,5 @@ func (t *tracker) watchPromoted(ctx context.Context, control *client, topics []*
 		}
 	}
 	t.update(func(s *trackerStatus) { s.WrittenLater = written })
+	return unwatched
 }

@@ -34,6 +34,10 @@ type sourceSnapshot struct {
 	// postponed lists the topics that are probably about to be copied. A group's output may be in them.
 	postponed []string
 
+	noneListed bool     // the source's list of groups was empty
+	unlisted   error    // why that list may be incomplete
+	unwatched  []string // the result of watchPromoted
+
 	problem string // why it can never apply
 }
 
@@ -66,8 +70,7 @@ func (t *tracker) readPositions(ctx context.Context, m *metadata.Mirror, control
 	// A partition without a start keeps its records until the next snapshot.
 	copying := partitionsOf(topics, (*metadata.Topic).Copying)
 	snap.starts, _ = listOffsets(ctx, control, earliestOffset, copying)
-	var err error
-	if snap.groups, err = readGroups(ctx, control, m, snap.waiting, snap.copied); err != nil {
+	if err := snap.readGroups(ctx, control, m); err != nil {
 		snap.problem = err.Error()
 		return snap
 	}

@@ -2,6 +2,7 @@ package mirror
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -26,6 +27,9 @@ const (
 	requestTimeout = 30 * time.Second
 	// checkTimeout limits the time without progress of Service.Check.
 	checkTimeout = 8 * time.Second
+	// maxRetriedDial is the longest failed dial that a request retries. Slower ones would use up its time, and the
+	// timeout would hide their cause.
+	maxRetriedDial = time.Second
 	// maxControlBytes limits every response other than that of a fetch.
 	maxControlBytes = 16 << 20
 
@@ -75,9 +79,14 @@ func (s *source) identify(ctx context.Context, addr string, extra ...kgo.Opt) (*
 	defer c.Close()
 	ctx, cancel := s.clock.WithTimeout(ctx, connectTimeout)
 	defer cancel()
+	started := time.Now()
 	resp, err := (&kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}}).RequestWith(ctx, c.SeedBrokers()[0])
 	if err != nil {
-		return nil, &connectError{text: s.connector.Explain(addr, err)}
+		explained := &connectError{text: s.connector.Explain(addr, err)}
+		if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" && time.Since(started) < maxRetriedDial {
+			explained.dialErr = op
+		}
+		return nil, explained
 	}
 	return resp, s.checkCluster(addr, resp)
 }

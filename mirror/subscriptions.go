@@ -64,7 +64,8 @@ func readSubscriptions(
 // remember keeps the topics of a group whose members have left, as they do just before they move. before may be nil.
 func (g *sourceGroup) remember(before *sourceGroup) {
 	g.lastSubscribed = g.subscribed
-	if len(g.subscribed) == 0 && before != nil && g.listed {
+	mayExist := g.listed || g.err != nil
+	if len(g.subscribed) == 0 && before != nil && mayExist {
 		g.lastSubscribed = before.lastSubscribed
 	}
 }

@@ -97,6 +97,7 @@ type round struct {
 	schemasCopied time.Time // by the promotion
 	foreignSource bool      // the source is known not to be Felix
 	newGroups     string    // the result of checkNewGroups
+	offline       error     // the result of checkCoordinators
 }
 
 func (t *tracker) current() trackerStatus {
@@ -246,7 +247,8 @@ func (t *tracker) publishFindings(
 }
 
 // unreadableGroups describes the groups whose offsets the source has not returned.
-func (snap *sourceSnapshot) unreadableGroups() (problems []string) {
+func (snap *sourceSnapshot) unreadableGroups() []string {
+	problems := snap.unlistedGroups()
 	for _, name := range slices.Sorted(maps.Keys(snap.groups)) {
 		if err := snap.groups[name].err; err != nil {
 			problems = append(problems, explainGroup(name, err))
@@ -284,8 +286,14 @@ func (t *tracker) read(ctx context.Context, m *metadata.Mirror, control *client,
 	// A promotion must end with the source's latest configs.
 	allConfigs := time.Since(r.configsRead) >= configInterval || m.Cutover.PromoteByMs != 0
 	snap := t.readPositions(limited, m, control, r)
-	t.reportUnreadable(ctx, snap)
 	d, err := t.followSource(limited, m, control, allConfigs)
+	// The groups were listed between two discoveries. A coordinator that was offline in either may have been missed.
+	wasOffline := r.offline
+	if d != nil {
+		r.offline = d.offline
+	}
+	snap.classifyMissingGroups(m, cmp.Or(r.offline, wasOffline))
+	t.reportUnreadable(ctx, snap)
 	if ctx.Err() == nil {
 		t.publishDiscovery(m, d, allConfigs, err)
 	}
@@ -302,7 +310,7 @@ func (t *tracker) read(ctx context.Context, m *metadata.Mirror, control *client,
 	snap.readEnds(limited, control, topics, d.found)
 	t.compareWithNewest(snap)
 	t.admitEarly(ctx, m, snap, nil)
-	t.watchPromoted(limited, control, topics, d.found)
+	snap.unwatched = t.watchPromoted(limited, control, topics, d.found)
 	return snap
 }
 

@@ -3,6 +3,7 @@ package integration
 import (
 	"cmp"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -43,6 +44,7 @@ type fakeSource struct {
 	failGroups        map[string]*kerr.Error // fails the OffsetFetch of these
 	members           map[string][]string    // the topics of each group that has a member
 	garbledGroup      string                 // the response with its offsets is cut short
+	deadBroker        bool                   // the metadata lists a second broker, which rejects connections
 	// tamper, if set, changes each encoded fetch response, including its length.
 	tamper func([]byte) []byte
 }
@@ -57,6 +59,7 @@ type fakeTopic struct {
 	stalled    bool            // fetches return no records
 	unreadable bool            // the user lacks the permission Read
 	hidden     bool            // it also lacks Describe
+	leaderless bool
 }
 
 func startFakeSource(t *testing.T, topics ...string) *fakeSource {
@@ -230,6 +233,9 @@ func (s *fakeSource) respond(req kmsg.Request) kmsg.Response {
 			return resp
 		}
 		for name := range s.groups {
+			if errors.Is(s.failGroups[name], kerr.CoordinatorNotAvailable) {
+				continue
+			}
 			resp.Groups = append(resp.Groups, kmsg.ListGroupsResponseGroup{Group: name, ProtocolType: "consumer"})
 		}
 		return resp
@@ -260,6 +266,9 @@ func (s *fakeSource) respond(req kmsg.Request) kmsg.Response {
 		for _, r := range req.(*kmsg.ListOffsetsRequest).Topics {
 			t := cmp.Or(s.topics[r.Topic], &fakeTopic{})
 			p := kmsg.ListOffsetsResponseTopicPartition{Offset: map[int64]int64{-1: t.end, -2: t.start}[r.Partitions[0].Timestamp]}
+			if t.leaderless {
+				p.ErrorCode = kerr.NotLeaderForPartition.Code
+			}
 			if req.(*kmsg.ListOffsetsRequest).IsolationLevel == 1 {
 				for _, first := range t.open {
 					p.Offset = min(p.Offset, first)
@@ -306,6 +315,9 @@ func (s *fakeSource) commit(group, topic string, offset int64) {
 func (s *fakeSource) describeTopics(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
 	host, port := s.hostPort()
 	resp.ClusterID, resp.Brokers = new(s.clusterID), []kmsg.MetadataResponseBroker{{Host: host, Port: port}}
+	if s.deadBroker {
+		resp.Brokers = append(resp.Brokers, kmsg.MetadataResponseBroker{NodeID: 1, Host: host, Port: 1})
+	}
 	if req.Topics == nil {
 		for name, t := range s.topics {
 			if !t.hidden {
@@ -319,6 +331,9 @@ func (s *fakeSource) describeTopics(req *kmsg.MetadataRequest, resp *kmsg.Metada
 			out.ErrorCode = kerr.TopicAuthorizationFailed.Code
 		} else if t != nil {
 			out.ErrorCode, out.TopicID, out.Partitions = 0, t.id, []kmsg.MetadataResponseTopicPartition{{LeaderEpoch: t.epoch}}
+			if t.leaderless {
+				out.Partitions[0].Leader, out.Partitions[0].ErrorCode = -1, kerr.LeaderNotAvailable.Code
+			}
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
