@@ -126,11 +126,20 @@ func (q queue) Total() (t queueTotals) {
 // Warnings returns the first few warnings of the shards. One problem often affects all of them.
 func (q queue) Warnings() (warnings []string) {
 	const limit = 3
+	var repeated []string // these come last, so that they do not displace another problem
+	seen := map[string]bool{}
 	for _, s := range q.Shards {
 		for _, w := range s.Warnings {
-			warnings = append(warnings, "Partition "+strconv.Itoa(s.Shard)+": "+w)
+			text := "Partition " + strconv.Itoa(s.Shard) + ": " + w
+			if seen[w] {
+				repeated = append(repeated, text)
+			} else {
+				warnings = append(warnings, text)
+			}
+			seen[w] = true
 		}
 	}
+	warnings = append(warnings, repeated...)
 	if more := len(warnings) - limit; more > 0 {
 		return append(warnings[:limit], "felixctl queue describe shows "+plural(int64(more), "more warning")+".")
 	}

@@ -214,7 +214,9 @@ func planQueueSeek(r *request, q queue) ([]*kafka.ResetRow, error) {
 	var rows []*kafka.ResetRow
 	for _, s := range q.Shards {
 		if shards == nil || slices.Contains(shards, int32(s.Shard)) {
-			rows = append(rows, &kafka.ResetRow{Topic: q.StreamName(), Partition: int32(s.Shard), Old: s.Position})
+			row := &kafka.ResetRow{Topic: q.StreamName(), Partition: int32(s.Shard), Old: s.Position}
+			row.End = s.End
+			rows = append(rows, row)
 		}
 	}
 	if len(rows) < len(shards) {
@@ -228,7 +230,7 @@ func planQueueSeek(r *request, q queue) ([]*kafka.ResetRow, error) {
 	return rows, tryInParallel(len(rows), func(i int) error { return planShardSeek(r.ctx, c, stream, target, rows[i]) })
 }
 
-// planShardSeek sets the log range and the new position of row.
+// planShardSeek sets the log range and the new position of row. row.End must hold the end of the queue.
 func planShardSeek(
 	ctx context.Context, c *client.Client, s client.Stream, t kafka.ResetTarget, row *kafka.ResetRow,
 ) error {
@@ -236,6 +238,7 @@ func planShardSeek(
 	if err != nil {
 		return err
 	}
+	bounds.End = max(row.End, bounds.Start) // a queue ends at the oldest open transaction
 	offset := bounds.End
 	switch {
 	case t.Kind == kafka.ToShifted:

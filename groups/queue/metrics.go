@@ -35,7 +35,8 @@ func newMetrics(s *Service) *metrics {
 		deadLettered: counter("felix_group_dead_lettered_total", "Queue records that became dead letters."),
 		evicted: counter("felix_group_dead_letters_evicted_total",
 			"Dead letters of deleted or copied records that were discarded because their account was almost full."),
-		removed:   counter("felix_group_jobs_removed_total", "Unfinished jobs that retention, compaction or a trim deleted."),
+		removed: counter("felix_group_jobs_removed_total", "Unfinished jobs that retention, compaction or a trim deleted. "+
+			"Jobs that compaction deleted before a poll reached them are not counted."),
 		cancelled: counter("felix_group_jobs_cancelled_total", "Jobs that were cancelled."),
 		copied:    counter("felix_group_dead_letters_copied_total", "Dead letters written to a dead-letter topic."),
 		skipped:   counter("felix_group_skipped_total", "Offsets that a queue group skipped because they had no record."),

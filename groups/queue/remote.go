@@ -143,6 +143,16 @@ func (h remoteHandler) seek(ctx context.Context, from ids.NodeID, r queueSeek) (
 		return 0, errNotCoordinator
 	}
 	q, err := h.queue(r.Shard, r.Group)
+	if err != nil {
+		return 0, err
+	}
+	// Kafka's tools resolve "latest" to the high watermark, but a queue ends at the oldest open transaction.
+	err = q.commit(ctx, func(m *machine) error {
+		if b := m.stream.Term().Bounds(); r.To <= b.HighWatermark {
+			r.To = min(r.To, b.LastStable)
+		}
+		return nil
+	})
 	if err == nil {
 		q.User = r.User
 		position, _, err = q.Seek(ctx, r.To, false)
@@ -169,7 +179,8 @@ func (l Remote) Describe(ctx context.Context, shard ids.ShardID, group string) (
 	return callLeader(ctx, l, describeMethod, shard, queueRef{shard, group})
 }
 
-// Seek is Queue.Seek on the shard's leader. A new group is charged to user.
+// Seek is Queue.Seek on the shard's leader. A new group is charged to user. An offset between the last stable offset
+// and the high watermark moves the group to the last stable offset.
 func (l Remote) Seek(ctx context.Context, shard ids.ShardID, group, user string, to ids.Offset) (ids.Offset, error) {
 	return callLeader(ctx, l, seekMethod, shard, queueSeek{shard, group, user, to})
 }

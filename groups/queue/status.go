@@ -58,6 +58,10 @@ func (s *status) complete(ctx context.Context) Info {
 	}
 	if s.g != nil {
 		s.Warnings = s.warnings(s.g.m.s.nowMs())
+		// This lasts as long as the topic's setting, so it is not among the node's warnings.
+		if t := s.g.m.s.opts.Image().TopicByID(s.g.m.topic.ID); t != nil && t.Config.CleanupCompact {
+			s.Warnings = append(s.Warnings, compactionWarning)
+		}
 	}
 	return s.Info
 }
@@ -144,7 +148,8 @@ func newCollector(s *Service) *collector {
 		func(q *status) float64 { return float64(q.DeadLetters) })
 	gauge("felix_queue_dead_letters_uncopied", "Dead letters that have yet to reach the queue's dead-letter topic.",
 		func(q *status) float64 { return float64(q.Uncopied) })
-	gauge("felix_queue_removed_jobs", "Unfinished jobs of a queue that retention, compaction or a trim has deleted.",
+	gauge("felix_queue_removed_jobs", "Unfinished jobs of a queue that retention, compaction or a trim has deleted. "+
+		"Jobs that compaction deleted before a poll reached them are not counted.",
 		func(q *status) float64 { return float64(q.Removed) })
 	gauge("felix_queue_retention_used_ratio",
 		"Part of the retention time or size that a queue's unfinished and waiting jobs need. From 1 on, they can be deleted.",

@@ -18,7 +18,10 @@ const (
 	warningCacheTime        = time.Second
 )
 
-// warnings returns Info.Warnings.
+const compactionWarning = "the topic is compacted, so a job may never run if a later record has the same key: " +
+	"set cleanup.policy=delete if every job must run"
+
+// warnings returns Info.Warnings, except for compactionWarning.
 func (s *status) warnings(nowMs int64) (list []string) {
 	if s.RetentionPercent >= retentionWarningPercent {
 		list = append(list, fmt.Sprintf("retention may delete unfinished or waiting jobs, which need %d%% of its limit: "+
@@ -47,7 +50,7 @@ type warningCache struct {
 	at   time.Time
 }
 
-// Warnings returns the Info.Warnings of the queues on this node with their names, summed over the shards. The caller
+// Warnings returns the warnings of the queues on this node with their names, summed over the shards. The caller
 // must not modify the result.
 func (s *Service) Warnings(ctx context.Context) []string {
 	c := &s.warnings

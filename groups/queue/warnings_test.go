@@ -1,9 +1,14 @@
 package queue
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"slices"
+	"strings"
 	"testing"
+
+	"github.com/felixlog/felix/internal/ids"
 )
 
 func TestDeadLetterWarningOmitsACountOfZero(t *testing.T) {
@@ -17,4 +22,15 @@ func TestDeadLetterWarningOmitsACountOfZero(t *testing.T) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
+}
+
+func TestDescribeWarnsOfACompactedTopic(t *testing.T) {
+	run(t, Options{}, 1, func(ctx context.Context, h *harness) {
+		h.wantPoll(upTo(1), "0/1")
+		h.ok(h.Ack(ctx, 0))
+		h.equal(len(h.info().Warnings), 0)
+		h.image.TopicByID(ids.TopicID{1}).Config.CleanupCompact = true
+		h.equal(strings.Contains(fmt.Sprint(h.info().Warnings), "the topic is compacted"), true)
+		h.equal(len(h.s.Warnings(ctx)), 0)
+	})
 }

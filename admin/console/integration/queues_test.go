@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
 )
 
@@ -148,4 +149,23 @@ func TestSeekPreviewCountsTheDelayedJobsThatItDrops(t *testing.T) {
 	must[client.Ack](t)(p.Publish(ctx, client.Record{DeliverAt: time.Now().Add(time.Hour)}))
 	must[[]client.Job](t)(c.Queue(stream, "g").Poll(ctx, 0, client.PollOptions{}))
 	b.get("/queues/default/jobs/g/seek?to=latest").want(http.StatusOK, "also drops 1 delayed job that is not due yet")
+}
+
+func TestSeekToLatestStopsAtAnOpenTransaction(t *testing.T) {
+	node, ctx := servertest.Start(t), t.Context()
+	b, c, stream := signInByLink(t, node), connect(t, node), node.CreateStream("jobs", 2)
+	for shard := range uint32(2) {
+		must[client.Ack](t)(c.PublishIfTo(ctx, stream, shard, 0, nil, []byte("job")))
+	}
+	q := c.Queue(stream, "g")
+	must[int64](t)(q.Seek(ctx, 0, client.Earliest()))
+	conn := must[*kgo.Client](t)(kgo.NewClient(kgo.SeedBrokers(node.Addrs().Kafka), kgo.TransactionalID("open"),
+		kgo.RecordPartitioner(kgo.ManualPartitioner())))
+	defer conn.Close()
+	testutil.Must(t, conn.BeginTransaction())
+	testutil.Must(t, conn.ProduceSync(ctx, &kgo.Record{Topic: "jobs", Partition: 1}).FirstErr())
+
+	const path = "/queues/default/jobs/g/seek?to=latest"
+	b.get(path).want(http.StatusOK, `value="0:1 1:1"`)
+	b.post(path, "action", "apply", "confirm", "g", "positions", "0:1 1:1").want(http.StatusOK)
 }

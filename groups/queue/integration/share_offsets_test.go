@@ -74,3 +74,33 @@ func TestShareGroupOffsetsNeedEveryLeader(t *testing.T) {
 		t.Errorf("after the deletion: offsets %v, error %d", offsets, code)
 	}
 }
+
+func TestShareGroupResetStopsAtAnOpenTransaction(t *testing.T) {
+	node, ctx := servertest.Start(t), t.Context()
+	node.CreateStream("jobs", 1)
+	conn, err := kgo.NewClient(kgo.SeedBrokers(node.Addrs().Kafka), kgo.TransactionalID("open"))
+	testutil.Must(t, err)
+	defer conn.Close()
+	produce := func() {
+		testutil.Must(t, conn.BeginTransaction())
+		testutil.Must(t, conn.ProduceSync(ctx, &kgo.Record{Topic: "jobs"}).FirstErr())
+	}
+	produce()
+	testutil.Must(t, conn.EndTransaction(ctx, kgo.TryCommit))
+	produce() // at offset 2, after the marker
+
+	for offset, want := range map[int64]int16{3: 0, 4: kerr.InvalidRequest.Code} {
+		req := kmsg.AlterShareGroupOffsetsRequest{GroupID: "g", Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{{
+			Topic: "jobs", Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{StartOffset: offset}},
+		}}}
+		resp, err := req.RequestWith(ctx, conn)
+		testutil.Must(t, err)
+		if got := resp.Topics[0].Partitions[0].ErrorCode; got != want {
+			t.Errorf("offset %d: got error %d, want %d", offset, got, want)
+		}
+	}
+	described, err := kadm.NewClient(conn).DescribeShareGroupOffsets(ctx, "g")
+	if got := described["g"].Offsets["jobs"][0].StartOffset; got != 2 || err != nil {
+		t.Errorf("got position %d and error %v, want 2", got, err)
+	}
+}
