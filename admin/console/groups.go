@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/admin/kafka"
@@ -51,7 +52,11 @@ func (r *request) groupAdmin() (*kafka.Client, error) {
 		return nil, err
 	}
 	context.AfterFunc(r.ctx, conn.Close)
-	return kafka.New(conn), nil
+	c := kafka.New(conn)
+	c.WithStepTimeout = func(ctx context.Context) (context.Context, context.CancelFunc) {
+		return r.session.clients.clock.WithTimeout(ctx, requestTimeout/3)
+	}
+	return c, nil
 }
 
 // group is a Kafka group with its lag. A lag of -1 is unknown.
@@ -182,8 +187,8 @@ func loadGroups(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	listed, err := c.Admin.ListGroups(r.ctx)
-	if err = kafka.Wrap("list groups", err, ""); err != nil && len(listed) == 0 {
+	listed, err := c.FindGroups(r.ctx)
+	if err != nil && len(listed) == 0 {
 		return nil, err
 	}
 	search := r.value("search")
@@ -196,7 +201,8 @@ func loadGroups(r *request) (any, error) {
 		ctx, cancel := context.WithTimeout(r.ctx, sortTimeout)
 		lags, err := c.TotalLags(ctx, listed, names)
 		if cancel(); err != nil {
-			list.Problem = "The order may be wrong, because some lag is unknown. " + messageOf(err)
+			list.Problem = strings.TrimSpace(list.Problem + " The order may be wrong, because some lag is unknown. " +
+				messageOf(err))
 		}
 		names, list.NextCursor = largestFirst(r, names, func(name string) int64 { return lags[name] })
 	} else {
@@ -214,7 +220,12 @@ func loadGroups(r *request) (any, error) {
 		return !exists
 	})
 	list.Groups = make([]group, len(names))
-	inParallel(names, func(i int, name string) { list.Groups[i] = r.describeGroup(c, described[name]) })
+	// With a limit on concurrency, groups that wait for an unavailable partition would use up the time of the others.
+	var wg sync.WaitGroup
+	for i, name := range names {
+		wg.Go(func() { list.Groups[i] = r.describeGroup(c, described[name]) })
+	}
+	wg.Wait()
 	return list, nil
 }
 

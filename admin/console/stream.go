@@ -3,6 +3,7 @@ package console
 import (
 	"cmp"
 	"maps"
+	"net/http"
 	"slices"
 	"strconv"
 
@@ -147,13 +148,14 @@ func loadShards(r *request) (any, error) {
 
 type consumerList struct {
 	Groups  []consumerRow
-	Omitted int // groups that were not examined
+	Omitted int    // groups that were not examined
+	Problem string // why groups may be missing
 }
 
 type consumerRow struct {
 	Group, State string
 	Shards       int   // with a committed offset
-	Lag          int64 // in the shards that are available
+	Lag          int64 // unknown if a shard is unavailable
 }
 
 // loadConsumers finds the Kafka groups that have committed offsets for the stream.
@@ -163,30 +165,39 @@ func loadConsumers(r *request) (any, error) {
 	if err != nil || page.Topic == "" {
 		return page, err
 	}
-	admin, err := r.admin()
+	c, err := r.groupAdmin()
 	if err != nil {
 		return nil, err
 	}
-	groups, err := admin.ListGroups(r.ctx)
+	groups, err := c.FindGroups(r.ctx)
 	if err != nil && len(groups) == 0 {
 		return nil, err
 	}
-	ends, _ := admin.ListEndOffsets(r.ctx, page.Topic) // the result can be partial
+	shards := measureTopics(r, page.Topic)[page.Topic].shards
 	names := slices.Sorted(maps.Keys(groups))
 	list := consumerList{Omitted: max(0, len(names)-maxGroups)}
 	names = names[:len(names)-list.Omitted]
-	fetched := admin.FetchManyOffsets(r.ctx, names...)
+	fetched := c.Admin.FetchManyOffsets(r.ctx, names...)
 	for _, name := range names {
 		row := consumerRow{Group: name, State: groups[name].State}
+		if statusOf(fetched[name].Err) == http.StatusServiceUnavailable {
+			err = cmp.Or(err, fetched[name].Err)
+		}
 		for shard, committed := range fetched[name].Fetched[page.Topic] {
-			if end, ok := ends.Lookup(page.Topic, shard); ok && end.Err == nil {
-				row.Lag += max(0, end.Offset-committed.At)
+			switch {
+			case committed.Err != nil || int(shard) >= len(shards) || shards[shard].End == unknown:
+				row.Lag = unknown
+			case row.Lag != unknown:
+				row.Lag += max(0, shards[shard].End-committed.At)
 			}
 			row.Shards++
 		}
 		if row.Shards > 0 {
 			list.Groups = append(list.Groups, row)
 		}
+	}
+	if err != nil {
+		list.Problem = "Some groups may be missing. " + messageOf(err)
 	}
 	page.Body = list
 	return page, nil

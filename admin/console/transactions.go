@@ -2,7 +2,9 @@ package console
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -42,6 +44,7 @@ type transactionList struct {
 	Transactions []transaction
 	Total        int
 	Blocked      []blockedShard
+	Problems     []string // why the lists are incomplete
 }
 
 func loadTransactions(r *request) (any, error) {
@@ -50,11 +53,14 @@ func loadTransactions(r *request) (any, error) {
 		return nil, err
 	}
 	open, err := c.ListTransactions(r.ctx, false)
-	if err != nil {
+	if err != nil && len(open) == 0 {
 		return nil, err
 	}
 	slices.SortStableFunc(open, func(a, b kafka.Transaction) int { return cmp.Compare(a.StartedAt, b.StartedAt) })
 	list, topics := transactionList{Total: len(open)}, map[string]bool{}
+	if err != nil {
+		list.Problems = append(list.Problems, "Some transactions may be missing. "+messageOf(err))
+	}
 	for _, t := range open[:min(len(open), maxTransactions)] {
 		list.Transactions = append(list.Transactions, transaction{
 			t, time.UnixMilli(t.StartedAt),
@@ -66,22 +72,33 @@ func loadTransactions(r *request) (any, error) {
 		}
 	}
 	if len(topics) > 0 { // an empty list would request every topic
-		list.Blocked = r.blockedShards(c, slices.Collect(maps.Keys(topics)))
+		list.Blocked, err = r.blockedShards(c, slices.Collect(maps.Keys(topics)))
+		if err != nil && statusOf(err) != http.StatusForbidden {
+			list.Problems = append(list.Problems, "Some blocked partitions may be missing. "+messageOf(err))
+		}
 	}
 	return list, nil
 }
 
-// blockedShards omits the shards that are offline or that the user may not describe.
-func (r *request) blockedShards(c *kafka.Client, topics []string) (blocked []blockedShard) {
-	stable, _ := c.Admin.ListCommittedOffsets(r.ctx, topics...)
-	ranges, _ := c.LogRanges(r.ctx, topics)
-	for _, p := range kafka.SortedPartitions(ranges) {
-		o, ok := stable.Lookup(p.Topic, p.Index)
-		if end := ranges[p].End; ok && o.Err == nil && 0 <= o.Offset && o.Offset < end {
+// blockedShards omits the shards that it cannot check, and returns the error of the first.
+func (r *request) blockedShards(c *kafka.Client, topics []string) (blocked []blockedShard, _ error) {
+	ctx, cancel := c.WithStepTimeout(r.ctx)
+	defer cancel()
+	ranges, err := c.LogRanges(ctx, topics)
+	keys := kafka.SortedPartitions(ranges)
+	available := slices.DeleteFunc(slices.Clone(keys), func(p kafka.Partition) bool { return ranges[p].Err != nil })
+	stable := c.StableOffsets(r.ctx, available)
+	for _, p := range keys {
+		o, end := stable[p], ranges[p].End
+		switch failure := cmp.Or(ranges[p].Err, o.Err); {
+		case statusOf(failure) == http.StatusNotFound: // the topic was deleted
+		case failure != nil:
+			err = cmp.Or(err, fmt.Errorf("partition %d of %s: %w", p.Index, p.Topic, failure))
+		case 0 <= o.Offset && o.Offset < end:
 			blocked = append(blocked, blockedShard{p.Topic, topicLink(p.Topic), p.Index, o.Offset, end, end - o.Offset})
 		}
 	}
-	return blocked
+	return blocked, err
 }
 
 // abortTransaction aborts the transaction that the page showed, and not a later one with the same ID.

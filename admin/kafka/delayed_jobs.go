@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/felixlog/felix/log/recordbatch"
 )
@@ -24,6 +25,7 @@ const (
 )
 
 // ErrSearchIncomplete means that a topic has no queue and shows no sign of jobs, but has not been read completely.
+// The cause is a limit of the search or a missing permission, and never a failure of the cluster.
 var ErrSearchIncomplete = errors.New("not all records were searched for delayed jobs")
 
 // unreadRange is a part of a partition that has yet to be searched.
@@ -32,65 +34,110 @@ type unreadRange struct {
 	next, end int64
 }
 
+// jobSearch is the state that the fetches of one search share.
+type jobSearch struct {
+	until     time.Time
+	throttled map[int32]bool // by broker, as of its latest response
+}
+
 // deletesDelayedJob reports whether topic has a delayed job that the change may delete. Without a queue, only the
 // records show that. The partitions take turns, so a search that ends early has seen the newest and oldest of each.
 func (p RetentionChange) deletesDelayedJob(
 	ctx context.Context, c *Client, topic string, until time.Time,
 ) (bool, error) {
-	ctx, cancel := context.WithDeadline(ctx, until)
-	defer cancel()
-	details, listErr := c.Admin.ListTopics(ctx, topic)
-	ranges, rangesErr := c.LogRanges(ctx, []string{topic})
-	failure := cmp.Or(listErr, details[topic].Err, rangesErr)
-	var newest, older []unreadRange
-	for partition := range details[topic].Partitions {
-		r := LookupLogRange(ranges, Partition{topic, partition})
-		if failure = cmp.Or(failure, r.Err); r.Err == nil {
-			split := max(r.Start, r.End-newestRecords)
-			newest = append(newest, unreadRange{partition, split, r.End})
-			older = append(older, unreadRange{partition, r.Start, split})
-		}
+	outOfTime := fmt.Errorf("%w within %s", ErrSearchIncomplete, JobSearchTime)
+	searchTime := time.Until(until)
+	if searchTime <= 0 {
+		return false, outOfTime
 	}
-	for unread := slices.Concat(newest, older); len(unread) > 0 && ctx.Err() == nil; unread = unread[1:] {
-		if r := unread[0]; r.next < r.end {
-			found, err := p.searchOnce(ctx, c, details[topic], &r)
-			if found {
-				return true, nil
-			}
-			if failure = cmp.Or(failure, err); err == nil {
-				unread = append(unread, r)
-			}
-		}
-	}
-	switch {
-	case ctx.Err() != nil:
-		return false, fmt.Errorf("%w within %s", ErrSearchIncomplete, JobSearchTime)
-	case failure != nil:
-		return false, fmt.Errorf("%w: %w", ErrSearchIncomplete, failure)
-	}
-	return false, nil
-}
-
-// searchOnce searches the records of one fetch, including those of open transactions, and advances r.
-func (p RetentionChange) searchOnce(ctx context.Context, c *Client, t kadm.TopicDetail, r *unreadRange) (bool, error) {
-	fetched, _, err := c.FetchOnce(ctx, PartitionFetch{
-		Topic: t.Topic, TopicID: t.ID, Partition: r.partition, Leader: t.Partitions[r.partition].Leader,
-		Offset: r.next, MaxBytes: searchFetchBytes, MaxWait: DownloadWait,
-	})
+	t, unread, err := c.rangesToSearch(ctx, topic)
 	if err != nil {
 		return false, err
 	}
-	for rest := fetched.RecordBatches; ctx.Err() == nil; {
+	// The lookup does not count, and the deadline does not interrupt a fetch. Otherwise a silent broker would be
+	// indistinguishable from a large topic.
+	s := jobSearch{until: time.Now().Add(searchTime), throttled: map[int32]bool{}}
+	var skipped error
+	reading := false
+	for ; len(unread) > 0 && time.Now().Before(s.until); unread = unread[1:] {
+		r := unread[0]
+		found, err := p.searchOnce(ctx, c, t, &r, &s)
+		switch {
+		case found:
+			return true, nil
+		case errors.Is(err, ErrSearchIncomplete):
+			skipped = err
+		case err != nil:
+			return false, fmt.Errorf("partition %d: %w", r.partition, err)
+		case r.next < r.end:
+			unread = append(unread, r)
+		}
+		reading = reading || r.next > unread[0].next || s.throttled[t.Partitions[r.partition].Leader]
+	}
+	switch {
+	case len(unread) == 0:
+		return false, skipped
+	case !reading:
+		return false, errors.New("the brokers returned no records in time")
+	}
+	return false, outOfTime
+}
+
+// rangesToSearch returns the ranges of a topic that have records, with the newest of each partition first.
+func (c *Client) rangesToSearch(ctx context.Context, topic string) (kadm.TopicDetail, []unreadRange, error) {
+	ctx, cancel := c.WithStepTimeout(ctx)
+	defer cancel()
+	details, listErr := c.Admin.ListTopics(ctx, topic)
+	ranges, rangesErr := c.LogRanges(ctx, []string{topic})
+	var newest, older []unreadRange
+	for key, r := range ranges {
+		split := max(r.Start, r.End-newestRecords)
+		newest = append(newest, unreadRange{partition: key.Index, next: split, end: r.End})
+		older = append(older, unreadRange{partition: key.Index, next: r.Start, end: split})
+	}
+	unread := slices.DeleteFunc(slices.Concat(newest, older), func(r unreadRange) bool { return r.next == r.end })
+	return details[topic], unread, cmp.Or(listErr, details[topic].Err, rangesErr, firstRangeError(ranges))
+}
+
+// searchOnce searches the records of one fetch, including those of open transactions, and advances r.
+func (p RetentionChange) searchOnce(
+	ctx context.Context, c *Client, t kadm.TopicDetail, r *unreadRange, s *jobSearch,
+) (bool, error) {
+	ctx, cancel := c.WithStepTimeout(ctx)
+	defer cancel()
+	leader := t.Partitions[r.partition].Leader
+	if s.throttled[leader] { // the quota may delay this fetch for longer than any timeout
+		ctx, cancel = context.WithDeadline(ctx, s.until)
+		defer cancel()
+	}
+	fetched, throttled, err := c.FetchOnce(ctx, PartitionFetch{
+		Topic: t.Topic, TopicID: t.ID, Partition: r.partition, Leader: leader,
+		Offset: r.next, MaxBytes: searchFetchBytes, MaxWait: DownloadWait,
+	})
+	switch {
+	case err != nil && s.throttled[leader] && errors.Is(ctx.Err(), context.DeadlineExceeded):
+		return false, nil
+	case errors.Is(err, kerr.OffsetOutOfRange): // retention has overtaken the search
+		return false, fmt.Errorf("%w: %w", ErrSearchIncomplete, err)
+	case err != nil:
+		return false, err
+	}
+	s.throttled[leader] = throttled
+	for rest := fetched.RecordBatches; ; {
 		h, batch, more, err := recordbatch.Next(rest)
 		if errors.Is(err, recordbatch.ErrShort) {
 			break
 		} else if err != nil {
 			return false, err
 		}
-		if found, err := p.searchBatch(h, batch); found || err != nil {
-			return found, err
+		found, err := p.searchBatch(h, batch)
+		if err != nil { // a valid batch may exceed searchDecodedBytes
+			return false, fmt.Errorf("%w: %w", ErrSearchIncomplete, err)
 		}
 		rest, r.next = more, max(r.next, h.NextOffset())
+		if found || !time.Now().Before(s.until) {
+			return found, nil
+		}
 	}
 	return false, nil
 }

@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // Group types reported by the broker. The type identifies the rebalance protocol.
@@ -35,17 +37,47 @@ type GroupRow struct {
 	Coordinator  int32  `json:"coordinator"`
 }
 
-// ListGroups returns the groups that are in one of the states, or all groups if there are no states. It fails instead
-// of returning a partial list.
+// ListGroups returns the groups that are in one of the states, or all groups if there are no states. After an error, it
+// also returns the groups that it has found.
 func (c *Client) ListGroups(ctx context.Context, states ...string) ([]GroupRow, error) {
-	listed, err := c.Admin.ListGroups(ctx, states...)
-	switch {
-	case err == nil:
-		return c.groupRows(ctx, listed, states)
-	case !c.SupportsAPI(ctx, keyListGroups) && ctx.Err() == nil:
+	listed, listErr := c.FindGroups(ctx, states...)
+	if listErr != nil && len(listed) == 0 && !c.SupportsAPI(ctx, keyListGroups) && ctx.Err() == nil {
 		return nil, rejectedf("list groups: the server does not support consumer groups")
 	}
-	return nil, Wrap("list groups", err, "")
+	ctx, cancel := c.WithStepTimeout(ctx)
+	defer cancel()
+	rows, err := c.groupRows(ctx, listed, states)
+	return rows, cmp.Or(listErr, err)
+}
+
+// FindGroups is like ListGroups, but does not describe the groups.
+func (c *Client) FindGroups(ctx context.Context, states ...string) (kadm.ListedGroups, error) {
+	ctx, cancel := c.WithStepTimeout(ctx)
+	defer cancel()
+	listed, err := c.Admin.ListGroups(ctx, states...)
+	return listed, Wrap("list groups", c.listError(ctx, err, "__consumer_offsets"), "")
+}
+
+// listError returns why a list that was requested from every broker is incomplete, or nil. err is the error of that
+// request, and topic stores the listed objects.
+func (c *Client) listError(ctx context.Context, err error, topic string) error {
+	if shards, ok := errors.AsType[*kadm.ShardErrors](err); ok && !shards.AllFailed && interrupted(ctx) == nil {
+		first := shards.Errs[0]
+		if _, responded := errors.AsType[*kerr.Error](first.Err); !responded {
+			return &messageError{fmt.Sprintf("broker %d is unavailable (%v)", first.Broker.NodeID, first.Err), ErrUnavailable}
+		}
+	}
+	if err != nil {
+		return err
+	}
+	// No broker lists the objects of a partition without a leader, and none reports an error for it.
+	details, _ := c.Admin.ListTopicsWithInternal(ctx, topic) // the server may hide the topic
+	for _, p := range details[topic].Partitions.Sorted() {
+		if p.Leader < 0 {
+			return fmt.Errorf("%s partition %d: %w", topic, p.Partition, ErrUnavailable)
+		}
+	}
+	return nil
 }
 
 // groupRows describes the listed groups and returns rows sorted by name. It filters by state on the client, because old
@@ -58,16 +90,13 @@ func (c *Client) groupRows(ctx context.Context, listed kadm.ListedGroups, states
 		}
 	}
 	views, err := c.Groups(ctx, names)
-	if err != nil {
-		return nil, err
-	}
 	rows := make([]GroupRow, 0, len(listed))
 	for _, g := range listed.Sorted() {
 		row := GroupRow{
 			Group: g.Group, State: g.State, Type: strings.ToLower(g.GroupType), ProtocolType: g.ProtocolType,
 			Members: -1, Coordinator: g.Coordinator,
 		}
-		if slices.Contains(names, g.Group) {
+		if err == nil && slices.Contains(names, g.Group) {
 			v, ok := views[g.Group]
 			if !ok {
 				continue
@@ -79,7 +108,7 @@ func (c *Client) groupRows(ctx context.Context, listed kadm.ListedGroups, states
 		}
 		rows = append(rows, row)
 	}
-	return rows, nil
+	return rows, err
 }
 
 // canDescribe reports whether Groups supports a listed type. Old brokers report no type.
@@ -182,10 +211,16 @@ func (c *Client) Group(ctx context.Context, name string) (Group, error) {
 // UndescribedGroupError returns the error for a group that could not be described: it either does not exist or has an
 // unsupported type.
 func (c *Client) UndescribedGroupError(ctx context.Context, name string) error {
-	listed, err := c.Admin.ListGroups(ctx)
-	if g, ok := listed[name]; err == nil && ok && !canDescribe(g.GroupType) {
-		return rejectedf("group %q has type %s: only %s, %s and %s groups are supported", name, g.GroupType,
-			groupTypeClassic, groupTypeConsumer, GroupTypeShare)
+	// Only the group's coordinator is asked, because another broker may be unavailable.
+	coordinator := c.Admin.FindGroupCoordinators(ctx, name)[name]
+	resp, _ := c.Broker(int(coordinator.NodeID)).RetriableRequest(ctx, kmsg.NewPtrListGroupsRequest())
+	if listed, ok := resp.(*kmsg.ListGroupsResponse); ok {
+		for _, g := range listed.Groups {
+			if g.Group == name && !canDescribe(g.GroupType) {
+				return rejectedf("group %q has type %s: only %s, %s and %s groups are supported", name, g.GroupType,
+					groupTypeClassic, groupTypeConsumer, GroupTypeShare)
+			}
+		}
 	}
 	return notFoundf("group %q does not exist: see felixctl group list", name)
 }
@@ -209,6 +244,8 @@ const (
 
 // SupportsAPI reports whether any broker supports the API key. It assumes support if no broker responds.
 func (c *Client) SupportsAPI(ctx context.Context, key int16) bool {
+	ctx, cancel := c.WithStepTimeout(ctx)
+	defer cancel()
 	versions, err := c.Admin.ApiVersions(ctx)
 	if err != nil {
 		return true

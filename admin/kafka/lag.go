@@ -91,19 +91,14 @@ func (c *Client) GroupOffsets(ctx context.Context, v Group) ([]GroupOffset, erro
 			}
 		}
 	}
-	ranges := map[Partition]LogRange{}
-	if topics := TopicsOf(rows); len(topics) > 0 { // an empty list would request every topic
-		if ranges, err = c.LogRanges(ctx, topics); err != nil {
-			return nil, err
-		}
-	}
+	ranges := c.PartitionRanges(ctx, SortedPartitions(rows))
 	out := make([]GroupOffset, 0, len(rows))
 	for _, key := range SortedPartitions(rows) {
 		r := rows[key]
 		r.setLogRange(LookupLogRange(ranges, key))
 		out = append(out, *r)
 	}
-	return out, nil
+	return out, interrupted(ctx)
 }
 
 // TotalLags returns the lag of the named groups among listed, with few requests. After an error, it holds what is
@@ -112,7 +107,7 @@ func (c *Client) TotalLags(
 	ctx context.Context, listed kadm.ListedGroups, names []string,
 ) (_ map[string]int64, err error) {
 	const groupsPerRequest = 500
-	lags, ends := map[string]int64{}, kadm.ListedOffsets{}
+	lags, ends := map[string]int64{}, map[Partition]ListedOffset{}
 	for chunk := range slices.Chunk(names, groupsPerRequest) {
 		var shared, others []string
 		for _, name := range chunk {
@@ -133,9 +128,13 @@ func (c *Client) addShareLags(ctx context.Context, lags map[string]int64, groups
 	}
 	described, err := c.Admin.DescribeShareGroupOffsets(ctx, groups...)
 	for name, g := range described {
+		if !errors.Is(g.Err, kerr.GroupIDNotFound) {
+			err = cmp.Or(err, g.Err)
+		}
 		for _, partitions := range g.Offsets {
 			for _, o := range partitions {
 				lags[name] += max(o.Lag, 0)
+				err = cmp.Or(err, lagError(o.Err))
 			}
 		}
 	}
@@ -144,30 +143,40 @@ func (c *Client) addShareLags(ctx context.Context, lags map[string]int64, groups
 
 // addCommittedLags adds the high watermarks that it reads to ends.
 func (c *Client) addCommittedLags(
-	ctx context.Context, lags map[string]int64, groups []string, ends kadm.ListedOffsets,
+	ctx context.Context, lags map[string]int64, groups []string, ends map[Partition]ListedOffset,
 ) (err error) {
-	fetched, missing := c.Admin.FetchManyOffsets(ctx, groups...), map[string]bool{}
+	fetched, missing := c.Admin.FetchManyOffsets(ctx, groups...), map[Partition]bool{}
 	for _, g := range fetched {
 		if !errors.Is(g.Err, kerr.GroupIDNotFound) {
 			err = cmp.Or(err, g.Err)
 		}
-		for topic := range g.Fetched {
-			if topic != "" && ends[topic] == nil {
-				missing[topic] = true
+		g.Fetched.Each(func(o kadm.OffsetResponse) {
+			key := Partition{o.Topic, o.Partition}
+			if _, known := ends[key]; !known && o.Topic != "" && o.At >= 0 {
+				missing[key] = true
 			}
-		}
+		})
 	}
-	if len(missing) > 0 { // an empty list would request every topic
-		listed, listErr := c.Admin.ListEndOffsets(ctx, slices.Collect(maps.Keys(missing))...)
-		maps.Copy(ends, listed)
-		err = cmp.Or(err, listErr)
-	}
+	ctx, cancel := c.WithStepTimeout(ctx)
+	defer cancel()
+	maps.Copy(ends, c.listOffsets(ctx, SortedPartitions(missing), latestTimestamp, readUncommitted))
 	for name, g := range fetched {
 		g.Fetched.Each(func(o kadm.OffsetResponse) {
-			if end, known := ends.Lookup(o.Topic, o.Partition); known && end.Err == nil && o.Err == nil && o.At >= 0 {
+			end := ends[Partition{o.Topic, o.Partition}]
+			if failure := cmp.Or(o.Err, end.Err); failure != nil {
+				err = cmp.Or(err, lagError(failure))
+			} else if o.At >= 0 {
 				lags[name] += max(end.Offset-o.At, 0)
 			}
 		})
+	}
+	return err
+}
+
+// lagError returns the error of a partition, unless its topic was deleted and so has no lag.
+func lagError(err error) error {
+	if errors.Is(err, kerr.UnknownTopicOrPartition) || errors.Is(err, kerr.UnknownTopicID) {
+		return nil
 	}
 	return err
 }

@@ -45,6 +45,25 @@ func unavailable(cause error) error {
 	}
 }
 
+// partitionError marks err as an ErrUnavailable, unless it is nil or a broker has reported another cause.
+func partitionError(err error) error {
+	_, fromBroker := errors.AsType[*kerr.Error](err)
+	noLeader := errors.Is(err, kerr.LeaderNotAvailable) || errors.Is(err, kerr.NotLeaderForPartition)
+	otherCause := fromBroker && !noLeader
+	if err == nil || otherCause {
+		return err
+	}
+	return unavailable(err)
+}
+
+// interrupted returns the error of ctx if it was canceled. A timeout fails only the partitions that are pending.
+func interrupted(ctx context.Context) error {
+	if errors.Is(ctx.Err(), context.Canceled) {
+		return ctx.Err()
+	}
+	return nil
+}
+
 // LogRanges is like PartitionRanges for every partition of the topics. The error of a whole topic, such as one that
 // does not exist, is stored under partition -1. LogRanges itself fails only if it cannot look up the topics.
 func (c *Client) LogRanges(ctx context.Context, topics []string) (map[Partition]LogRange, error) {
@@ -60,7 +79,7 @@ func (c *Client) LogRanges(ctx context.Context, topics []string) (map[Partition]
 			out[Partition{t.Topic, -1}] = LogRange{Err: t.Err}
 		}
 	}
-	return out, nil
+	return out, interrupted(ctx)
 }
 
 // PartitionRanges returns the log start offset and high watermark of each of the partitions, or its error.
@@ -125,14 +144,14 @@ func (c *Client) listOffsets(
 		if shard.Err != nil {
 			for _, t := range shard.Req.(*kmsg.ListOffsetsRequest).Topics {
 				for _, p := range t.Partitions {
-					out[Partition{t.Topic, p.Partition}] = ListedOffset{Err: unavailable(shard.Err)}
+					out[Partition{t.Topic, p.Partition}] = ListedOffset{Err: partitionError(shard.Err)}
 				}
 			}
 			continue
 		}
 		for _, t := range shard.Resp.(*kmsg.ListOffsetsResponse).Topics {
 			for _, p := range t.Partitions {
-				out[Partition{t.Topic, p.Partition}] = ListedOffset{p.Offset, kerr.ErrorForCode(p.ErrorCode)}
+				out[Partition{t.Topic, p.Partition}] = ListedOffset{p.Offset, partitionError(kerr.ErrorForCode(p.ErrorCode))}
 			}
 		}
 	}

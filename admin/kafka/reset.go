@@ -117,10 +117,7 @@ func (r *Reset) plan(ctx context.Context) error {
 		}
 		chosen[key] = true
 	}
-	ranges, err := r.client.LogRanges(ctx, TopicsOf(chosen))
-	if err != nil {
-		return err
-	}
+	ranges := r.client.PartitionRanges(ctx, keys)
 	byTopic := map[string]map[Partition]LogRange{}
 	for _, key := range keys {
 		s := LookupLogRange(ranges, key)

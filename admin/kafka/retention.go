@@ -3,12 +3,15 @@ package kafka
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
@@ -120,7 +123,7 @@ func (p RetentionChange) lowers(from, to int64) bool {
 
 // JobsAtRisk returns an upper limit for the unfinished jobs that a lower retention deletes, summed over the queues of
 // s. c may be nil, which omits the partitions that no queue has used yet. A topic without a queue is searched for
-// delayed jobs until searchUntil, and the error is ErrSearchIncomplete if that leaves the question open.
+// delayed jobs until searchUntil; see ErrSearchIncomplete. After any other error, the number is unknown.
 func (p RetentionChange) JobsAtRisk(
 	ctx context.Context, c *Client, topic string, s *apitypes.Stream, queues []apitypes.QueueGroup,
 	searchUntil time.Time,
@@ -135,17 +138,35 @@ func (p RetentionChange) JobsAtRisk(
 	}
 	if len(queues) == 0 && !s.HasQueueSettings {
 		if found, err := p.deletesDelayedJob(ctx, c, topic, searchUntil); !found {
+			if errors.Is(err, kerr.TopicAuthorizationFailed) {
+				err = fmt.Errorf("%w: %w", ErrSearchIncomplete, err)
+			}
 			return 0, err
 		}
 	}
-	ranges, err := c.LogRanges(ctx, []string{topic})
-	for shard := 0; shard < s.Shards && err == nil; shard++ {
-		if r := LookupLogRange(ranges, Partition{topic, int32(shard)}); !used[shard] {
-			n += r.End - r.Start
-			err = r.Err
+	var unused []Partition
+	for shard := range s.Shards {
+		if !used[shard] {
+			unused = append(unused, Partition{topic, int32(shard)})
 		}
 	}
-	return n, err
+	ctx, cancel := c.WithStepTimeout(ctx)
+	defer cancel()
+	ranges := c.PartitionRanges(ctx, unused)
+	for _, r := range ranges {
+		n += r.End - r.Start
+	}
+	return n, firstRangeError(ranges)
+}
+
+// firstRangeError returns the error of the first partition that has one.
+func firstRangeError(ranges map[Partition]LogRange) error {
+	for _, key := range SortedPartitions(ranges) {
+		if err := ranges[key].Err; err != nil {
+			return fmt.Errorf("partition %d: %w", key.Index, err)
+		}
+	}
+	return nil
 }
 
 func (p RetentionChange) queueAtRisk(q apitypes.QueueGroup) int64 {

@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,17 +32,21 @@ const TxnOngoing = "Ongoing"
 
 var openTxnStates = []string{TxnOngoing, "PrepareCommit", "PrepareAbort"}
 
-// ListTransactions describes the open transactions or, if all is set, every transactional ID.
+// ListTransactions describes the open transactions or, if all is set, every transactional ID. After an error, it also
+// returns those that it has found.
 func (c *Client) ListTransactions(ctx context.Context, all bool) ([]Transaction, error) {
 	states := openTxnStates
 	if all {
 		states = nil
 	}
-	listed, err := c.Admin.ListTransactions(ctx, nil, states)
-	if err != nil {
-		return nil, Wrap("list transactions", err, "")
-	}
-	return c.Transactions(ctx, listed.TransactionalIDs()...)
+	listCtx, cancel := c.WithStepTimeout(ctx)
+	defer cancel()
+	listed, err := c.Admin.ListTransactions(listCtx, nil, states)
+	listErr := Wrap("list transactions", c.listError(listCtx, err, "__transaction_state"), "")
+	ctx, cancel = c.WithStepTimeout(ctx)
+	defer cancel()
+	views, err := c.Transactions(ctx, listed.TransactionalIDs()...)
+	return views, cmp.Or(listErr, err)
 }
 
 // AbortOptions returns the options of the client that Abort needs.
@@ -49,21 +54,20 @@ func (v *Transaction) AbortOptions() []kgo.Opt {
 	return []kgo.Opt{kgo.TransactionalID(v.ID), kgo.TransactionTimeout(time.Duration(v.TimeoutMs) * time.Millisecond)}
 }
 
-// Transactions describes those of the IDs that exist, sorted by ID.
+// Transactions describes those of the IDs that exist, sorted by ID. After an error, some are missing.
 func (c *Client) Transactions(ctx context.Context, names ...string) ([]Transaction, error) {
 	views := []Transaction{}
 	if len(names) == 0 {
 		return views, nil
 	}
 	described, err := c.Admin.DescribeTransactions(ctx, names...)
-	if err != nil {
-		return nil, Wrap("describe transactions", err, "")
-	}
+	err = Wrap("describe transactions", err, "")
 	for _, d := range described.Sorted() {
 		if errors.Is(d.Err, kerr.TransactionalIDNotFound) {
 			continue
 		} else if d.Err != nil {
-			return nil, Wrap("describe transaction "+d.TxnID, d.Err, "")
+			err = cmp.Or(err, Wrap("describe transaction "+d.TxnID, d.Err, ""))
+			continue
 		}
 		v := Transaction{
 			ID: d.TxnID, State: d.State, AgeMs: -1, TimeoutMs: d.TimeoutMillis, ProducerID: d.ProducerID,
@@ -80,7 +84,7 @@ func (c *Client) Transactions(ctx context.Context, names ...string) ([]Transacti
 		}
 		views = append(views, v)
 	}
-	return views, nil
+	return views, err
 }
 
 // Abort initializes c, which has the same transactional ID. That fences the producer and aborts its transaction.

@@ -54,3 +54,28 @@ func TestShareGroupPagesShowTopicsAndLag(t *testing.T) {
 	// The user may not describe the group's topic.
 	signIn(t, node, "viewer", secret).get("/groups/g").want(http.StatusForbidden)
 }
+
+func TestPagesMarkAnUnavailablePartition(t *testing.T) {
+	testutil.Slow(t)
+	cluster := servertest.StartCluster(t, 3)
+	admin := must[*kadm.Client](t)(kadm.NewOptClient(kgo.SeedBrokers(cluster.KafkaAddrs()...)))
+	defer admin.Close()
+	must[kadm.CreateTopicResponse](t)(admin.CreateTopic(t.Context(), 3, 1, nil, "orders"))
+	producer := must[*kgo.Client](t)(kgo.NewClient(kgo.SeedBrokers(cluster.KafkaAddrs()...), kgo.TransactionalID("open"),
+		kgo.RecordPartitioner(kgo.ManualPartitioner())))
+	defer producer.Close()
+	testutil.Must(t, producer.BeginTransaction())
+	var offsets kadm.Offsets
+	for p := range int32(3) {
+		offsets.AddOffset("orders", p, 0, -1)
+		produceRecords(t, producer, &kgo.Record{Topic: "orders", Partition: p})
+	}
+	testutil.Eventually(t, "the group exists", func() bool { return admin.CommitAllOffsets(t.Context(), "g", offsets) == nil })
+	b := signInByLink(t, cluster.Nodes[0])
+	b.await("/transactions", "Blocked partitions").without("may be missing")
+
+	cluster.Nodes[2].Kill()
+	b.await("/streams/default/orders/consumers", "a partition is unavailable")
+	b.await("/transactions", "Blocked partitions", "Some blocked partitions may be missing")
+	b.await("/groups?sort=lag", ">orders</a>", "some lag is unknown")
+}

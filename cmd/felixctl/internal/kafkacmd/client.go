@@ -54,12 +54,13 @@ func (a *app) connect(ctx context.Context, extra ...kgo.Opt) (*kafka.Client, err
 	if err != nil {
 		return nil, err
 	}
-	opts = append(opts, kgo.WithContext(context.WithoutCancel(ctx))) // its own dials also use the network in ctx
+	opts = append(opts, kgo.WithContext(context.WithoutCancel(ctx))) // background dials use the same network
 	kc, err := kgo.NewClient(append(opts, extra...)...)
 	if err != nil {
 		return nil, cli.UsageErrorf("%w", err)
 	}
 	c := kafka.New(kc)
+	c.WithStepTimeout = a.WithKafkaTimeout
 	c.Admin.SetTimeoutMillis(int32(a.Timeout.Milliseconds()))
 	if err := a.ping(ctx, c); err != nil {
 		kc.Close()
@@ -94,9 +95,13 @@ func (a *app) clientOptions() ([]kgo.Opt, error) {
 			return nil, err
 		}
 	}
-	timeout := a.AttemptTimeout(len(seeds)) // read here, because the client dials from its own goroutines
+	// The settings are read here, because the client dials from its own goroutines.
+	limits := newDialLimits(a.Timeout, a.AttemptTimeout(len(seeds)))
 	return append(opts, kgo.Dialer(func(ctx context.Context, _, addr string) (net.Conn, error) {
-		return a.dial(ctx, addr, conf, timeout)
+		started := time.Now()
+		conn, err := a.dial(ctx, addr, conf, limits.timeout(addr))
+		limits.record(addr, time.Since(started), err)
+		return conn, err
 	})), nil
 }
 

@@ -1,6 +1,7 @@
 package kafkacmd
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -51,15 +52,14 @@ func (a *app) groupListCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		ctx, cancel := a.WithKafkaTimeout(cmd.Context())
-		defer cancel()
+		ctx := cmd.Context()
 		c, err := a.connect(ctx)
 		if err != nil {
 			return err
 		}
 		defer c.Close()
 		rows, err := c.ListGroups(ctx, wanted...)
-		if err != nil {
+		if err != nil && len(rows) == 0 {
 			return err
 		}
 		table := make([][]string, len(rows))
@@ -69,7 +69,8 @@ func (a *app) groupListCommand() *cobra.Command {
 				cli.IntOrDash(int64(r.Members)),
 			}
 		}
-		return a.PrintResult(rows, []string{"GROUP", "STATE", "TYPE", "PROTOCOL TYPE", "MEMBERS"}, table)
+		return cmp.Or(a.PrintResult(rows, []string{"GROUP", "STATE", "TYPE", "PROTOCOL TYPE", "MEMBERS"}, table),
+			cli.WithOp("the list is incomplete", err))
 	}
 	return list
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"time"
@@ -268,7 +269,7 @@ const detachTimeout = 3 * time.Second
 // DetachDeletedQueue completes "queue delete" for a queue that a share group has used. It does nothing if the
 // settings do not lead to a Kafka listener.
 func DetachDeletedQueue(shared *cli.App, cmd *cobra.Command, topic, group string) {
-	c := optionalClient(shared, cmd)
+	c, _ := optionalClient(shared, cmd, min(shared.Timeout, detachTimeout))
 	if c == nil {
 		return
 	}
@@ -283,9 +284,9 @@ func DetachDeletedQueue(shared *cli.App, cmd *cobra.Command, topic, group string
 
 // ShareConsumers counts the share consumers of a queue. It finds none if the settings do not lead to a Kafka listener.
 func ShareConsumers(shared *cli.App, cmd *cobra.Command, topic, group string) (int, error) {
-	c := optionalClient(shared, cmd)
+	c, err := optionalClient(shared, cmd, shared.Timeout)
 	if c == nil {
-		return 0, nil
+		return 0, err
 	}
 	defer c.Close()
 	ctx, cancel := context.WithTimeout(cmd.Context(), shared.Timeout)
@@ -293,17 +294,21 @@ func ShareConsumers(shared *cli.App, cmd *cobra.Command, topic, group string) (i
 	return c.ShareConsumers(ctx, group, topic)
 }
 
-// optionalClient connects a command of the native protocol to the Kafka listener, or returns nil.
-func optionalClient(shared *cli.App, cmd *cobra.Command) *kafka.Client {
+// optionalClient connects a command of the native protocol to the Kafka listener, or returns nil. It fails only if
+// the listener has an address of its own, and is silent.
+func optionalClient(shared *cli.App, cmd *cobra.Command, timeout time.Duration) (c *kafka.Client, silent error) {
 	settings, _, err := shared.Listeners(cmd)
-	if err != nil || settings == nil {
-		return nil
+	if err == nil && settings != nil {
+		hasOwnAddress := settings.Brokers != shared.Brokers
+		if !hasOwnAddress {
+			timeout = min(timeout, detachTimeout)
+		}
+		ctx, cancel := settings.Clock.WithTimeout(cmd.Context(), timeout)
+		defer cancel()
+		c, err = (&app{settings}).connect(ctx)
+		if netErr, ok := errors.AsType[net.Error](err); ok && netErr.Timeout() && hasOwnAddress {
+			silent = cli.UnreachableErrorf("no response from the Kafka listener at %s", settings.Brokers)
+		}
 	}
-	ctx, cancel := settings.Clock.WithTimeout(cmd.Context(), min(shared.Timeout, detachTimeout))
-	defer cancel()
-	c, err := (&app{settings}).connect(ctx)
-	if err != nil {
-		return nil
-	}
-	return c
+	return c, silent
 }

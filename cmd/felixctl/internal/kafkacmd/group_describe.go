@@ -53,8 +53,7 @@ To back up a group's offsets, save the JSON output. Restore them with reset-offs
 		if parts == (groupSections{}) {
 			parts = groupSections{true, true, true}
 		}
-		ctx, cancel := a.WithKafkaTimeout(cmd.Context())
-		defer cancel()
+		ctx := cmd.Context()
 		c, err := a.connect(ctx)
 		if err != nil {
 			return err
@@ -81,7 +80,9 @@ To back up a group's offsets, save the JSON output. Restore them with reset-offs
 func describeGroups(
 	ctx context.Context, c *kafka.Client, names []string, parts groupSections,
 ) ([]GroupInfo, error) {
-	views, err := c.Groups(ctx, names)
+	lookupCtx, cancel := c.WithStepTimeout(ctx)
+	defer cancel()
+	views, err := c.Groups(lookupCtx, names)
 	if err != nil {
 		return nil, err
 	}
@@ -89,7 +90,7 @@ func describeGroups(
 	for _, name := range names {
 		v, ok := views[name]
 		if !ok {
-			return nil, c.UndescribedGroupError(ctx, name)
+			return nil, c.UndescribedGroupError(lookupCtx, name)
 		}
 		info := GroupInfo{
 			Group: name, State: v.State, Type: v.Type, ProtocolType: v.ProtocolType, Protocol: v.Protocol,
@@ -100,7 +101,10 @@ func describeGroups(
 			info.Members = v.Members
 		}
 		if parts.offsets && !v.IsShare() {
-			if info.Offsets, err = c.GroupOffsets(ctx, v); err != nil {
+			ctx, cancel := c.WithStepTimeout(ctx)
+			info.Offsets, err = c.GroupOffsets(ctx, v)
+			cancel()
+			if err != nil {
 				return nil, err
 			}
 			total := kafka.TotalLag(info.Offsets)

@@ -32,6 +32,7 @@ type producer struct {
 	client    *kafka.Client
 	acks      *recordio.AckTracker
 	window    *sendWindow
+	partition int32          // negative unless all records go to one
 	callbacks sync.WaitGroup // one for each record whose onAck has not returned
 }
 
@@ -90,7 +91,7 @@ func (Protocol) NewWriter(
 		c.Close()
 		return nil, err
 	}
-	return &producer{app: a, client: c, acks: acks, window: newSendWindow()}, nil
+	return &producer{app: a, client: c, acks: acks, window: newSendWindow(), partition: f.Partition}, nil
 }
 
 func (w *producer) Write(ctx context.Context, r *kgo.Record) {
@@ -123,7 +124,8 @@ func (w *producer) Diagnose(ctx context.Context, prefix string) error {
 			"check the network and the server", prefix, w.app.Brokers)
 	}
 	for _, key := range kafka.SortedPartitions(ranges) {
-		if err := ranges[key].Err; err != nil {
+		unused := w.partition >= 0 && key.Index >= 0 && key.Index != w.partition
+		if err := ranges[key].Err; err != nil && !unused {
 			return kafka.Wrap(fmt.Sprintf("%s: partition %d", prefix, key.Index), err, "")
 		}
 	}

@@ -124,11 +124,10 @@ func (a *topicAdmin) describe(ctx context.Context, t *topic) (TopicInfo, error) 
 	}
 	ctx, cancel := a.WithKafkaTimeout(ctx)
 	defer cancel()
-	ranges, err := a.kafka.LogRanges(ctx, []string{info.Name})
+	ranges, sizes, err := measurePartitions(ctx, a.kafka, kadm.TopicDetails{info.Name: *t.detail})
 	if err != nil {
 		return info, err
 	}
-	sizes := partitionSizes(ctx, a.kafka, kadm.TopicDetails{info.Name: *t.detail})
 	id := ids.TopicID(t.detail.ID)
 	info.ID, info.IDBase64, info.Internal = id.String(), id.Base64(), t.detail.IsInternal
 	for _, p := range t.detail.Partitions.Sorted() {
@@ -191,7 +190,7 @@ func describePartition(
 		Partition: p.Partition, Leader: p.Leader, Epoch: p.LeaderEpoch, Replicas: p.Replicas, InSync: p.ISR, Start: -1,
 		End: -1, Bytes: -1,
 	}
-	if s := ranges[key]; s.Err == nil {
+	if s := kafka.LookupLogRange(ranges, key); s.Err == nil {
 		info.Start, info.End = s.Start, s.End
 	} else {
 		info.Error = s.Err.Error()
@@ -199,8 +198,8 @@ func describePartition(
 	if p.Err != nil {
 		info.Error = p.Err.Error()
 	}
-	if sizes != nil {
-		info.Bytes = sizes[key]
+	if size, ok := sizes[key]; ok {
+		info.Bytes = size
 	}
 	return info
 }

@@ -16,14 +16,14 @@ import (
 
 // jobsAtRisk returns an upper limit for the unfinished jobs of t that changes delete.
 func (a *topicAdmin) jobsAtRisk(
-	ctx context.Context, t *topic, changes configChanges, searchUntil time.Time,
+	ctx context.Context, t *topic, changes configChanges, searchTime time.Duration,
 ) (int64, error) {
-	ctx, cancel := a.WithKafkaTimeout(ctx)
-	defer cancel()
 	var plan kafka.RetentionChange
 	var c *kafka.Client
 	if t.detail != nil {
 		c = a.kafka
+		ctx, cancel := a.WithKafkaTimeout(ctx)
+		defer cancel()
 		configs, err := c.TopicConfigs(ctx, t.detail.Topic)
 		if err != nil {
 			return 0, err
@@ -47,7 +47,7 @@ func (a *topicAdmin) jobsAtRisk(
 		}
 		queues = append(queues, q)
 	}
-	return plan.JobsAtRisk(ctx, c, t.name.Topic(), s, queues, searchUntil)
+	return plan.JobsAtRisk(ctx, c, t.name.Topic(), s, queues, time.Now().Add(searchTime))
 }
 
 // describeJobLoss returns the unfinished jobs that changes may delete, or "" if there are none.
@@ -55,7 +55,7 @@ func (a *topicAdmin) describeJobLoss(ctx context.Context, t *topic, changes conf
 	if a.control == nil {
 		return "" // the server may be Kafka
 	}
-	n, err := a.jobsAtRisk(ctx, t, changes, time.Now().Add(kafka.JobSearchTime))
+	n, err := a.jobsAtRisk(ctx, t, changes, kafka.JobSearchTime)
 	return a.formatJobLoss(t, n, err)
 }
 
@@ -103,7 +103,7 @@ func (a *app) warnOfJobLoss(ctx context.Context, list []kadm.AlterConfig) error 
 				continue
 			}
 			t := &topic{name: name, detail: &kadm.TopicDetail{Topic: name.Topic()}}
-			n, err := admin.jobsAtRisk(ctx, t, changes, searchUntil)
+			n, err := admin.jobsAtRisk(ctx, t, changes, time.Until(searchUntil))
 			if errors.Is(err, kafka.ErrSearchIncomplete) {
 				incomplete = err
 			} else if jobs := admin.formatJobLoss(t, n, err); jobs != "" {

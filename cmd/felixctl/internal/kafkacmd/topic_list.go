@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -88,9 +89,9 @@ func (a *topicAdmin) listKafka(ctx context.Context, internal bool) ([]TopicRow, 
 	if a.kafka == nil {
 		return []TopicRow{}, nil
 	}
-	ctx, cancel := a.WithKafkaTimeout(ctx)
+	listCtx, cancel := a.WithKafkaTimeout(ctx)
 	defer cancel()
-	details, err := a.kafka.Admin.ListTopicsWithInternal(ctx)
+	details, err := a.kafka.Admin.ListTopicsWithInternal(listCtx)
 	if err != nil {
 		return nil, kafka.Wrap("list topics", err, "")
 	}
@@ -98,8 +99,10 @@ func (a *topicAdmin) listKafka(ctx context.Context, internal bool) ([]TopicRow, 
 		details.FilterInternal()
 	}
 	maps.DeleteFunc(details, func(name string, _ kadm.TopicDetail) bool { return a.hides(name) })
-	rows, err := summarizeTopics(ctx, a.kafka, details)
+	rows, err := summarizeTopics(listCtx, a.kafka, details)
 	if err == nil && a.control == nil { // otherwise appendStreams does this with less traffic
+		ctx, cancel := a.WithKafkaTimeout(ctx) // an unavailable partition may have used up listCtx
+		defer cancel()
 		markCopies(ctx, a.kafka, rows)
 	}
 	return rows, err
@@ -201,41 +204,41 @@ func summarizeTopics(ctx context.Context, c *kafka.Client, details kadm.TopicDet
 	if len(details) == 0 {
 		return rows, nil
 	}
-	ranges, err := c.LogRanges(ctx, details.Names())
+	ranges, sizes, err := measurePartitions(ctx, c, details)
 	if err != nil {
 		return nil, err
 	}
-	sizes := partitionSizes(ctx, c, details)
 	for _, t := range details.Sorted() {
 		row := TopicRow{
 			Name: t.Topic, ID: ids.TopicID(t.ID).String(), Partitions: len(t.Partitions),
-			Replicas: t.Partitions.NumReplicas(), Durable: true, Bytes: -1,
+			Replicas: t.Partitions.NumReplicas(), Durable: true,
 		}
 		for _, p := range t.Partitions.Numbers() {
-			s := ranges[kafka.Partition{Topic: t.Topic, Index: p}]
+			key := kafka.Partition{Topic: t.Topic, Index: p}
+			if size, ok := sizes[key]; ok && row.Bytes >= 0 {
+				row.Bytes += size
+			} else {
+				row.Bytes = -1
+			}
+			s := kafka.LookupLogRange(ranges, key)
 			if s.Err != nil {
 				row.Failed = append(row.Failed, FailedPartition{Partition: p, Error: s.Err.Error()})
 			}
 			row.Records += s.End - s.Start
 		}
-		if len(row.Failed) > 0 {
-			row.Records = -1 // a partial sum would be misleading
-		} else if sizes != nil {
-			row.Bytes = 0
-			for p := range t.Partitions {
-				row.Bytes += sizes[kafka.Partition{Topic: t.Topic, Index: p}]
-			}
+		if len(row.Failed) > 0 || t.Err != nil {
+			row.Records, row.Bytes = -1, -1 // a partial sum would be misleading
 		}
 		rows = append(rows, row)
 	}
 	return rows, nil
 }
 
-// partitionSizes returns the size in bytes of each partition on its leader, or nil if DescribeLogDirs is unsupported or
-// denied, or if a partition's leader did not respond.
-func partitionSizes(
+// measurePartitions returns the log range of each partition, and its size in bytes on its leader. A size is absent if
+// DescribeLogDirs has failed. All requests are concurrent, so that a silent broker affects only its own partitions.
+func measurePartitions(
 	ctx context.Context, c *kafka.Client, details kadm.TopicDetails,
-) map[kafka.Partition]int64 {
+) (map[kafka.Partition]kafka.LogRange, map[kafka.Partition]int64, error) {
 	sets := map[int32]kadm.TopicsSet{}
 	details.EachPartition(func(p kadm.PartitionDetail) {
 		if set := sets[p.Leader]; p.Leader >= 0 {
@@ -243,15 +246,24 @@ func partitionSizes(
 			sets[p.Leader] = set
 		}
 	})
-	out := map[kafka.Partition]int64{}
+	sizes := map[kafka.Partition]int64{}
+	var mu sync.Mutex
+	var wg sync.WaitGroup
 	for leader, set := range sets {
-		dirs, err := c.Admin.DescribeBrokerLogDirs(ctx, leader, set)
-		if err != nil || dirs.Error() != nil {
-			return nil
-		}
-		dirs.EachPartition(func(p kadm.DescribedLogDirPartition) {
-			out[kafka.Partition{Topic: p.Topic, Index: p.Partition}] += p.Size
+		wg.Go(func() {
+			dirs, err := c.Admin.DescribeBrokerLogDirs(ctx, leader, set)
+			if err != nil || dirs.Error() != nil {
+				return
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			set.Each(func(topic string, p int32) { sizes[kafka.Partition{Topic: topic, Index: p}] = 0 })
+			dirs.EachPartition(func(p kadm.DescribedLogDirPartition) {
+				sizes[kafka.Partition{Topic: p.Topic, Index: p.Partition}] += p.Size
+			})
 		})
 	}
-	return out
+	ranges, err := c.LogRanges(ctx, details.Names())
+	wg.Wait()
+	return ranges, sizes, err
 }

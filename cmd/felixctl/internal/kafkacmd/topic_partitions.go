@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -49,9 +50,12 @@ Partitions cannot be removed.`,
 		}
 		a.Warnf("keys may move to other partitions, so a key's new records can be read before its older ones; " +
 			"consumer groups that start at the latest offset can miss the first records of the new partitions")
-		if groups := a.orderedQueues(ctx, t); len(groups) > 0 {
+		groups, failed := a.orderedQueues(ctx, t)
+		if len(groups) > 0 {
 			a.Warnf("these queues keep order per key, but not across this change: %s; to keep it, stop the producers "+
 				"and wait until felixctl queue ls shows no lag", cli.EscapeUnprintable(strings.Join(groups, ", ")))
+		}
+		if len(groups) > 0 || failed {
 			if err := a.Confirm("add partitions to " + name); err != nil {
 				return err
 			}
@@ -68,23 +72,27 @@ Partitions cannot be removed.`,
 	return cmd
 }
 
-// orderedQueues returns the groups of t that keep order per key, as far as the caller may list them.
-func (a *topicAdmin) orderedQueues(ctx context.Context, t *topic) []string {
+// orderedQueues returns the groups of t that keep order per key, as far as the caller may list them. failed means
+// that there may be more for another reason.
+func (a *topicAdmin) orderedQueues(ctx context.Context, t *topic) (_ []string, failed bool) {
 	if a.control == nil {
-		return nil
+		return nil, false
 	}
 	groups := map[string]bool{}
 	path := a.control.StreamPath(t.name) + "/queue-groups"
 	for g, err := range cli.ListItems[apitypes.QueueGroup](ctx, a.control, path, nil) {
 		if err != nil {
 			a.Warnf("cannot check for queues that keep order per key: %v", err)
+			apiErr, ok := errors.AsType[*cli.APIError](err)
+			denied := ok && (apiErr.Status == http.StatusForbidden || apiErr.Status == http.StatusUnauthorized)
+			failed = !denied
 			break
 		}
 		if g.Ordered {
 			groups[g.Group] = true
 		}
 	}
-	return slices.Sorted(maps.Keys(groups))
+	return slices.Sorted(maps.Keys(groups)), failed
 }
 
 // TrimResult is the output of "topic trim" for one partition.

@@ -57,17 +57,21 @@ func (a *app) txnListCommand() *cobra.Command {
 	}
 	all := list.Flags().Bool("all", false, "include transactional IDs without an open transaction")
 	list.RunE = func(cmd *cobra.Command, _ []string) error {
-		return a.withClient(cmd.Context(), func(ctx context.Context, c *kafka.Client) error {
-			views, err := c.ListTransactions(ctx, *all)
-			if err != nil {
-				return err
-			}
-			table := make([][]string, len(views))
-			for i, v := range views {
-				table[i] = []string{v.ID, v.State, formatAge(v), cli.OrDash(strings.Join(v.Partitions, " "))}
-			}
-			return a.PrintResult(views, []string{"TRANSACTIONAL ID", "STATE", "AGE", "PARTITIONS"}, table)
-		})
+		c, err := a.connect(cmd.Context())
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		views, err := c.ListTransactions(cmd.Context(), *all)
+		if err != nil && len(views) == 0 {
+			return err
+		}
+		table := make([][]string, len(views))
+		for i, v := range views {
+			table[i] = []string{v.ID, v.State, formatAge(v), cli.OrDash(strings.Join(v.Partitions, " "))}
+		}
+		return cmp.Or(a.PrintResult(views, []string{"TRANSACTIONAL ID", "STATE", "AGE", "PARTITIONS"}, table),
+			cli.WithOp("the list is incomplete", err))
 	}
 	return list
 }
