@@ -39,6 +39,10 @@ func (r *request) findRecord(stream apitypes.Stream, use func(*record)) error {
 		return missing
 	}
 	s := &shards[shard]
+	if offset >= s.End {
+		missing = notFound("Partition %d has no committed record at offset %d yet. Its committed records end before "+
+			"offset %d, possibly because of an open transaction.", shard, offset, s.End)
+	}
 	if s.Err != nil || offset < s.Start || offset >= s.End {
 		return cmp.Or(s.Err, missing)
 	}

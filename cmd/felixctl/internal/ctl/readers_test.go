@@ -463,3 +463,35 @@ func TestUntilPrintsTheBacklogAfterItsTime(t *testing.T) {
 		f.expectAll(f.consume(fmt.Sprint("--until @", time.Now().Add(5*time.Second).UnixMilli())))
 	})
 }
+
+func TestReadFailsIfItsTopicIsRecreated(t *testing.T) {
+	testutil.SlowWithRace(t)
+	for _, protocol := range []string{"kafka", "native"} {
+		memnet.Run(t, protocol, func(t *testing.T) {
+			f := newReaderFixture(t, 1)
+			f.fill(50, testcluster.RecordBytes)
+			f.onOutput = sync.OnceFunc(func() {
+				f.run(cli.ExitOK, "topic delete t --yes")
+				f.Kafka = f.Dial()
+				f.fill(50, 0)
+			})
+			if _, err := f.consume("--exit --protocol " + protocol); err == nil || !strings.Contains(err.Error(), "status 5") {
+				t.Errorf("got %v, want status 5", err)
+			}
+		})
+	}
+}
+
+func TestConsumeNamesThePartitionOfAnOffsetThatIsOutOfRange(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		f := newReaderFixture(t, 1)
+		f.partitions = 2
+		f.fill(3, 0)
+		f.trim(2)
+		f.run(cli.ExitRejected, "consume t --exit --from 0", "the nearest offset, 2, with --partition 0")
+		var offsets kadm.Offsets
+		offsets.AddOffset("t", 1, 50, -1)
+		testutil.Must(t, f.Admin.CommitAllOffsets(t.Context(), "g", offsets))
+		f.run(cli.ExitOK, "consume t --exit --group g", "partition 1 ends at offset 3, but group g has committed offset 50")
+	})
+}

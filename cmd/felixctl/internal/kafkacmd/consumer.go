@@ -167,8 +167,8 @@ func (r *consumer) lookUpOffsets(
 		if o.Offset < s.End {
 			recordio.WarnOfOpenTransaction(r.app.App, key.Index, o.Offset)
 			ranges[key] = kafka.LogRange{Start: s.Start, End: o.Offset}
-			if from.Kind != logpos.FromOffset { // the transaction's records are new when it commits
-				starts[key.Index] = min(starts[key.Index], o.Offset)
+			if from.Kind != logpos.FromOffset && starts[key.Index] == s.End { // its records are new when it commits
+				starts[key.Index] = o.Offset
 			}
 		}
 	}
@@ -180,8 +180,17 @@ func (r *consumer) outOfRangeError(partition int32, offset, nearest int64) error
 	if nearest < offset {
 		position = "latest"
 	}
-	return cli.RejectedErrorf("read %s: partition %d: offset %d is out of range: start at the nearest offset, %d, "+
-		"or use --from %s", r.topic, partition, offset, nearest, position)
+	text := fmt.Sprintf("read %s: partition %d: offset %d is out of range: start at the nearest offset, %d",
+		r.topic, partition, offset, nearest)
+	if len(r.detail.Partitions) > 1 { // that offset would skip records of the other partitions
+		text += fmt.Sprintf(", with --partition %d", partition)
+	}
+	return cli.WithMessage(cli.ExitRejected, kerr.OffsetOutOfRange, text+", or use --from "+position)
+}
+
+func (r *consumer) truncatedError(partition int32, end, formerEnd int64) error {
+	return fmt.Errorf("%s partition %d was truncated to offset %d from %d while reading: records were lost",
+		r.topic, partition, end, formerEnd)
 }
 
 // Run polls and prints records until --count or --exit is satisfied, ctx is canceled or a fatal error occurs.
@@ -302,8 +311,12 @@ func (r *consumer) handleFetchErrors(ctx context.Context, fetches kgo.Fetches) e
 			continue // this partition is finished
 		}
 		if errors.Is(e.Err, kerr.OffsetOutOfRange) {
-			if s, at := r.logRange(ctx, e.Partition), r.next[e.Partition]; s.Err == nil {
-				return r.outOfRangeError(e.Partition, at, min(max(at, s.Start), s.End))
+			switch s, at := r.logRange(ctx, e.Partition), r.next[e.Partition]; {
+			case s.Err != nil:
+			case at < s.Start:
+				return r.outOfRangeError(e.Partition, at, s.Start)
+			case at > s.End:
+				return r.truncatedError(e.Partition, s.End, at)
 			}
 		}
 		if !isTransient(e.Err) {

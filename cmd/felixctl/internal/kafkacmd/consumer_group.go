@@ -46,6 +46,12 @@ func (r *consumer) resumeFromCommitted(
 			r.skipDeleted(key.Index, s.Start)
 			starts[key.Index] = r.next[key.Index]
 		}
+		if hasOffset && o.At > s.End { // s may end at an open transaction, or be older than the commit
+			if now := r.logRange(ctx, key.Index); now.Err == nil && o.At > now.End {
+				r.app.Warnf("partition %d ends at offset %d, but group %s has committed offset %d: "+
+					"choose its position with felixctl group reset-offsets", key.Index, now.End, r.flags.Group, o.At)
+			}
+		}
 		if usable := hasOffset && o.At >= s.Start; !usable && starts[key.Index] == s.End {
 			skipped.AddOffset(r.topic, key.Index, s.End, -1)
 		}

@@ -86,8 +86,7 @@ func (r *consumer) skipOnce(ctx context.Context, p, maxBytes int32) {
 		r.next[p], r.awaited[p] = got.Records[0].Offset, true
 	case 0 <= got.HighWatermark && got.HighWatermark < r.ends[p]:
 		// It is reported only after --timeout, because a new leader's high watermark can lag for a moment.
-		r.truncationErr = fmt.Errorf("%s partition %d was truncated to offset %d from %d while reading: records were lost",
-			r.topic, p, got.HighWatermark, r.ends[p])
+		r.truncationErr = r.truncatedError(p, got.HighWatermark, r.ends[p])
 	default:
 		r.next[p] = next
 	}

@@ -46,15 +46,39 @@ func (r *subscriber) Run(ctx context.Context) error {
 	endsInFuture := r.flags.HasUntil && r.flags.Until.Kind == logpos.FromTime &&
 		r.flags.Until.Value > time.Now().UnixMilli()
 	mayWait := !r.flags.HasUntil || endsInFuture || r.flags.Until.Kind == logpos.FromOffset
+	hasEnd := r.flags.Exit || r.flags.HasUntil
+	var identity client.Position
+	if hasEnd {
+		identity, _ = r.identify(ctx, shards[0], "") // the read reports any failure that matters to it
+	}
 	if mayWait && !r.flags.Exit {
 		err = r.follow(ctx, shards)
 	} else {
 		err = r.readAll(ctx, shards, nil)
 	}
-	if hasEnd := r.flags.Exit || r.flags.HasUntil; hasEnd && err == nil && r.skipped > 0 {
+	if err == nil && identity != "" {
+		// Range reads name the topic, so they would have continued in a new topic of that name.
+		if _, err := r.identify(ctx, shards[0], identity); errors.Is(err, client.ErrReplaced) {
+			return cli.NotFoundErrorf("%s was deleted and created again during the read: the output may be incomplete, "+
+				"and may have records of both topics", r.stream)
+		}
+	}
+	if hasEnd && err == nil && r.skipped > 0 {
 		return cli.RejectedErrorf("skipped %s: use --protocol kafka", cli.CountNoun(r.skipped, "large record"))
 	}
 	return err
+}
+
+// identify returns a position that holds the topic's ID, which only a subscription reveals. It fails with
+// client.ErrReplaced if earlier is the position of another topic.
+func (r *subscriber) identify(ctx context.Context, shard uint32, earlier client.Position) (client.Position, error) {
+	s, err := r.Subscribe(ctx, r.stream,
+		client.SubscribeOptions{Shards: []uint32{shard}, Start: client.Latest(), Position: earlier})
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = s.Close() }()
+	return s.Position(), nil
 }
 
 // errUntilReached ends a subscription at the --until offset, or when the clock reaches the --until time.
@@ -297,17 +321,22 @@ func (r *subscriber) startOfLast(ctx context.Context, shard uint32, b client.Bou
 func (r *subscriber) readAll(ctx context.Context, shards []uint32, positions map[uint32]int64) (err error) {
 	// All ranges are fixed first. Otherwise a shard could lose records unnoticed while the earlier ones are read.
 	ranges := make([]client.Bounds, len(shards))
+	var planErr error
 	for i, shard := range shards {
 		start := r.flags.From
 		if positions != nil {
 			start = logpos.Position{Kind: logpos.FromOffset, Value: positions[shard]}
 		}
-		if ranges[i].Start, ranges[i].End, err = r.offsetRange(ctx, shard, start); err != nil {
-			return err
+		if ranges[i].Start, ranges[i].End, planErr = r.offsetRange(ctx, shard, start); planErr != nil {
+			shards = shards[:i] // these may be enough for --count
+			break
 		}
 	}
 	for i := 0; i < len(shards) && err == nil && !r.flags.Done(); i++ {
 		err = r.readShard(ctx, shards[i], ranges[i].Start, ranges[i].End)
+	}
+	if err == nil && !r.flags.Done() {
+		err = planErr
 	}
 	return errors.Join(r.flags.Out.Flush(), err)
 }

@@ -3,11 +3,14 @@ package recordio
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"github.com/twmb/franz-go/pkg/kerr"
 
+	kafkaadmin "github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 )
 
@@ -117,6 +120,9 @@ func (a *Commands) open(cmd *cobra.Command, arg string, try func(Protocol, Targe
 		t.App, t.Monitor = app, NewConnMonitor(app)
 		failure := try(protocols[app], t)
 		if failure == nil {
+			if errors.Is(err, kafkaadmin.ErrUnavailable) {
+				a.Warnf("%v; trying the native protocol", err)
+			}
 			a.Brokers = app.Brokers // for error messages
 			return t, nil
 		}
@@ -127,6 +133,9 @@ func (a *Commands) open(cmd *cobra.Command, arg string, try func(Protocol, Targe
 		// at which Kafka has responded is not a native one.
 		responded := cli.ExitStatusOf(failure) != cli.ExitUnreachable
 		if responded && (app == native || app.Brokers == a.Brokers) {
+			break
+		}
+		if errors.Is(failure, kerr.OffsetOutOfRange) { // both listeners have the same offsets
 			break
 		}
 	}
