@@ -351,7 +351,10 @@ func (c *Client) maybeFailOver(err error) {
 func (c *Client) discover(ctx context.Context) error {
 	var err error
 	for range c.cfg.Addrs {
-		if _, err = c.topology(ctx); !errors.Is(err, errUnresponsive) || ctx.Err() != nil {
+		_, err = c.topology(ctx)
+		serverFailed := errors.Is(err, errUnresponsive) || errors.Is(err, ErrDraining) ||
+			errors.As(err, new(*ConnectionError))
+		if !serverFailed || ctx.Err() != nil {
 			break
 		}
 		c.maybeFailOver(err)

@@ -24,6 +24,13 @@ func errShardRemoved(s Stream, shard uint32) *Error {
 	)}
 }
 
+func errShardNotLearned(s Stream, shard uint32) *Error {
+	return &Error{
+		Code: CodeShardUnavailable, Class: ClassRetry,
+		Message: fmt.Sprintf("the server has not learned of shard %d of the stream %s yet", shard, s),
+	}
+}
+
 func errCacheResized(s wire.CacheScope) error {
 	return &Error{Code: CodeNotFound, Class: ClassFatal, Message: fmt.Sprintf(
 		"the cache %s was recreated with another number of shards: start again", cacheAccess("", s).displayName(),
@@ -39,10 +46,7 @@ func (c *Client) hasSeenShard(s Stream, shard uint32) bool {
 
 // confirmShardRemoved returns nil if no available server knows the shard. If one does, or may, the error is retriable.
 func (c *Client) confirmShardRemoved(ctx context.Context, s Stream, shard uint32) error {
-	notYet := &Error{
-		Code: CodeShardUnavailable, Class: ClassRetry,
-		Message: fmt.Sprintf("the server has not learned of shard %d of the stream %s yet", shard, s),
-	}
+	notYet := errShardNotLearned(s, shard)
 	first, err := c.connectAny(ctx, "", roleRequests, 0)
 	if err != nil {
 		return err

@@ -11,17 +11,17 @@ import (
 )
 
 const (
-	// maxPipelinedUpdates limits the updates of one write. Their responses must fit in the server's buffer for a stream,
-	// because none is read until the write has finished.
-	maxPipelinedUpdates = 64
-	// The server executes the requests of a stream one at a time, so updates share a log write only if they use several
-	// streams. These limit a connection's streams beyond the first of each updateClass. Over TCP, each is a socket.
+	// maxPipelinedUpdates limits the updates of one write. The server executes the requests of a stream one at a time,
+	// and each can wait for a commit, so a claim would expire at the end of a long line.
+	maxPipelinedUpdates = 4
+	// These limit a connection's streams, beyond the first of each updateClass, that are used for less than a full
+	// write. Over TCP, each is a socket.
 	maxExtraUpdateStreamsQUIC = 64
 	maxExtraUpdateStreamsTCP  = 3
 )
 
 // updatePipelines sends a connection's job updates, which are the queue requests that change one job and have no batch
-// form. A worker can have hundreds in flight, so they are pipelined on a limited number of pooled streams.
+// form. A worker can have hundreds in flight, so a few of them share each pooled stream.
 type updatePipelines struct {
 	mu           sync.Mutex                     // acquired before Client.mu
 	backlogs     map[updateClass]*updateBacklog // a class has an entry while it has a sender
@@ -88,7 +88,7 @@ func (p *updatePipelines) roundTrip(
 	return u.response, u.err
 }
 
-// enqueue adds u to the unsent updates, and starts a sender if the limit allows.
+// enqueue adds u to the unsent updates, and starts a sender if the limit allows or they fill a write.
 func (p *updatePipelines) enqueue(cn *conn, class updateClass, u *jobUpdate) error {
 	limit := maxExtraUpdateStreamsQUIC
 	if cn.tcp {
@@ -97,7 +97,8 @@ func (p *updatePipelines) enqueue(cn *conn, class updateClass, u *jobUpdate) err
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	q, sending := p.backlogs[class]
-	if sending && p.extraSenders >= limit {
+	// A full write always gets its own sender, so that the wait of an update does not grow with the number in flight.
+	if sending && p.extraSenders >= limit && (len(q.unsent)+1)%maxPipelinedUpdates != 0 {
 		q.unsent = append(q.unsent, u)
 		return nil
 	}

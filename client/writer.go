@@ -34,6 +34,7 @@ type shardWriter struct {
 	rewind        bool     // stop sending; rewind when all responses have arrived
 	resetProducer bool     // get a new producer ID at the next rewind
 	leaderMoved   bool     // look up the leader again at the next rewind
+	shardRejected bool     // a server does not know the shard, so check that it exists before the next stream opens
 	probe         bool     // the last request was rejected or lost, so send one batch at a time
 	reopen        bool     // the current stream must be replaced
 	producerID    uint64   // 0 if not yet assigned
@@ -243,9 +244,12 @@ func (sw *shardWriter) open(ctx context.Context) (*requestStream, error) {
 	defer cancel()
 	c := sw.p.c
 	sw.mu.Lock()
-	addr, producer := sw.leaderHint, sw.producerID
-	sw.leaderHint = ""
+	addr, producer, rejected := sw.leaderHint, sw.producerID, sw.shardRejected
+	sw.leaderHint, sw.shardRejected = "", false
 	sw.mu.Unlock()
+	if rejected && c.confirmShardRemoved(ctx, sw.p.stream, sw.shard) == nil {
+		return nil, errShardRemoved(sw.p.stream, sw.shard)
+	}
 	if addr == "" {
 		r, err := c.routeOnce(ctx, sw.p.stream)
 		if err != nil {

@@ -44,14 +44,18 @@ func (sw *shardWriter) handleAck(request uint64, offset int64, rejection error) 
 // handleRejectionLocked decides whether to retry or fail the rejected batch queue[index].
 func (sw *shardWriter) handleRejectionLocked(index int, err error) {
 	b := sw.queue[index]
-	if isNoShard(err) {
+	noShard := isNoShard(err)
+	if noShard {
 		// The stream may have been recreated with fewer shards, or the server may be about to learn of an added one.
-		// Like a stream that is not found, the shard is therefore tried again for notFoundGrace.
+		// The other servers are asked when the stream is reopened.
 		sw.p.route.Store(nil)
-		sw.p.c.invalidateRoute(sw.p.stream)
-		missing := errShardRemoved(sw.p.stream, sw.shard)
-		missing.Class = ClassRetry
-		err = missing
+		sw.shardRejected = true
+		err = errShardNotLearned(sw.p.stream, sw.shard)
+		if sw.p.opts.Guarantee == AtMostOnce { // the batch fails before that
+			err = &Error{Code: CodeNotFound, Class: ClassRetry, Message: fmt.Sprintf(
+				"the server does not know shard %d of the stream %s: it was just added, or has been removed",
+				sw.shard, sw.p.stream)}
+		}
 	}
 	b.err = err
 	var (
@@ -79,7 +83,7 @@ func (sw *shardWriter) handleRejectionLocked(index int, err error) {
 	default:
 		sw.failLocked(b, err)
 	}
-	if moved {
+	if moved || noShard {
 		// This server may no longer lead the shard. Later batches need a new stream even if this one is not retried.
 		sw.p.c.invalidateRoute(sw.p.stream)
 		sw.rewind, sw.leaderMoved = true, true

@@ -61,6 +61,10 @@ func TestAutoTransportPrefersTCPForCacheCalls(t *testing.T) {
 		p := newCacheTransportProbe(t)
 		p.expectCall(t, "tcp", 0)
 		must(t, p.last.Load().conn.CloseWithError(7, "cut"))
+		// This call is too early to redial, and opens a stream over QUIC. Without that stream, the next call would choose
+		// its connection a second time, when the dial that it has started may or may not have finished.
+		time.Sleep(time.Second)
+		p.expectCall(t, "udp", 0)
 		time.Sleep(2 * cacheRedialInterval)
 		p.expectCall(t, "udp", 0)
 		time.Sleep(time.Second)

@@ -153,8 +153,9 @@ func TestSubscriptionWaitsForAServerThatHasNotLearnedOfAShard(t *testing.T) {
 func TestPublisherWaitsForAServerThatHasNotLearnedOfAShard(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		f := newFakeServer(t, "n1")
-		f.onPublish = func(n int, p *wire.BinaryPublish) (fault publishFault) {
-			if n < 2 {
+		learnedAt := time.Now().Add(15 * time.Second)
+		f.onPublish = func(_ int, p *wire.BinaryPublish) (fault publishFault) {
+			if time.Now().Before(learnedAt) {
 				failure := wire.Failure{Message: "no such shard", Code: "invalid_request", Retry: "fatal"}
 				fault.reject = &wire.PublishError{RequestID: p.RequestID, Failure: failure}
 			}

@@ -81,7 +81,7 @@ func TestPrefetchingHandlerDoesNotWaitForResults(t *testing.T) {
 				if took > jobs*jobTime+20*distantRoundTrip {
 					t.Errorf("the jobs took %v, of which the handler needed %v", took, jobs*jobTime)
 				}
-				if transport == client.TransportTCP && streams.Load() > 20 {
+				if transport == client.TransportTCP && streams.Load() > jobs/10 {
 					t.Errorf("the worker opened %d connections", streams.Load())
 				}
 				info, err := near.Describe(testContext(t), 0)
@@ -93,7 +93,7 @@ func TestPrefetchingHandlerDoesNotWaitForResults(t *testing.T) {
 	}
 }
 
-func TestPrefetchedJobsAreExtendedOverFewConnections(t *testing.T) {
+func TestPrefetchedJobsAreExtendedOverSharedConnections(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		const jobs = 600
 		_, far, streams := distantQueue(t, client.TransportTCP, jobs)
@@ -104,7 +104,7 @@ func TestPrefetchedJobsAreExtendedOverFewConnections(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 			return nil
 		})
-		if took > 4500*time.Millisecond || streams.Load() > 40 {
+		if took > 4500*time.Millisecond || streams.Load() > jobs/2 {
 			t.Errorf("the jobs took %v and %d connections", took, streams.Load())
 		}
 	})
@@ -141,7 +141,7 @@ func TestConcurrentJobUpdatesShareConnectionsButNotResults(t *testing.T) {
 				})
 			}
 			wg.Wait()
-			if streams.Load() > 15 {
+			if streams.Load() > jobs/3 {
 				t.Errorf("the client opened %d connections", streams.Load())
 			}
 		})
@@ -237,4 +237,53 @@ func TestPipelinedNacksAreRepeatedIfTheServerDidNotExecuteThem(t *testing.T) {
 		}
 		wg.Wait()
 	})
+}
+
+func TestJobUpdatesDoNotWaitInLineForSlowCommits(t *testing.T) {
+	const jobs, commitTime = 200, 100 * time.Millisecond
+	for _, transport := range []client.Transport{client.TransportQUIC, client.TransportTCP} {
+		memnet.Run(t, string(transport), func(t *testing.T) {
+			f := newFakeServer(t, "a")
+			f.onRequest = func(st *fakeStream, m wire.Message) bool {
+				switch m := m.(type) {
+				case *wire.GroupExtend:
+					time.Sleep(commitTime)
+					st.send(&wire.GroupExtended{VisibleMillis: m.Offset + 1})
+				case *wire.GroupNack, *wire.GroupDeadLetter:
+					time.Sleep(commitTime)
+					st.send(&wire.CacheOK{})
+				default:
+					return false
+				}
+				return true
+			}
+			c := f.connect(func(cfg *client.Config) { cfg.Transport = transport })
+			q, ctx := c.Queue(client.Stream{Name: "jobs"}, "g"), testContext(t)
+			for name, update := range map[string]func(client.Job) error{
+				"Nack":       func(j client.Job) error { return q.Nack(ctx, j, 0) },
+				"DeadLetter": func(j client.Job) error { return q.DeadLetter(ctx, j) },
+				"Extend": func(j client.Job) error {
+					granted, err := q.Extend(ctx, j, time.Hour)
+					if err == nil && granted.Milliseconds() != j.Offset+1 {
+						return errors.New("got another job's response")
+					}
+					return err
+				},
+			} {
+				start := time.Now()
+				var wg sync.WaitGroup
+				for offset := range int64(jobs) {
+					wg.Go(func() {
+						if err := update(client.Job{Offset: offset, Attempts: 1}); err != nil {
+							t.Errorf("%s of job %d: %v", name, offset, err)
+						}
+					})
+				}
+				wg.Wait()
+				if took := time.Since(start); took > 10*commitTime {
+					t.Errorf("%s took %v for %d jobs", name, took, jobs)
+				}
+			}
+		})
+	}
 }
