@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/twmb/avro"
 )
@@ -15,7 +16,13 @@ var errMalformed = errors.New("the record is truncated or does not match the sch
 
 func (s *avroSchema) encode(data []byte, _ string) ([]byte, error) {
 	var v any
-	if err := s.compiled.DecodeJSON(data, &v, avro.TaggedUnions(), avro.RejectUnknownKeys()); err != nil {
+	err := s.compiled.DecodeJSON(data, &v, avro.TaggedUnions(), avro.RejectUnknownKeys())
+	if strings.Contains(s.compiled.String(), `"decimal"`) { // other schemas need no second pass over data
+		if err := s.rejectQuotedDecimals(data, v); err != nil {
+			return nil, err
+		}
+	}
+	if err != nil {
 		return nil, err
 	}
 	return s.compiled.Encode(v)

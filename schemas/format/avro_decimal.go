@@ -1,0 +1,148 @@
+package format
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/twmb/avro"
+)
+
+var (
+	// numberText captures the sign, integer part, fraction and exponent of a number. Each may be empty.
+	numberText = regexp.MustCompile(`^ *(?:\+|(-))?(\d*)(?:(\.\d+)|\.)?([eE][+-]?\d+)? *$`)
+	// stringOrNonFinite matches a JSON string, or an unquoted NaN or infinity, which only the Avro library accepts.
+	stringOrNonFinite = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|(?i:nan|inf(?:inity)?)`)
+)
+
+// rejectQuotedDecimals fails if data has a string like "9.99" for a decimal. In Avro's JSON encoding, that string is
+// the raw bytes of another number. decoded is the library's value for data, or nil if the library has rejected it.
+func (s *avroSchema) rejectQuotedDecimals(data []byte, decoded any) error {
+	if !json.Valid(data) {
+		data = stringOrNonFinite.ReplaceAllFunc(data, func(token []byte) []byte {
+			if token[0] == '"' {
+				return token
+			}
+			return []byte("0")
+		})
+	}
+	d := json.NewDecoder(bytes.NewReader(data))
+	d.UseNumber()
+	var input any
+	if err := d.Decode(&input); err != nil {
+		return fmt.Errorf("invalid JSON: %w", err)
+	}
+	return s.root.checkDecimals(input, decoded, nil)
+}
+
+// checkDecimals is rejectQuotedDecimals for the value at path.
+func (t *avroType) checkDecimals(input, decoded any, path []string) error {
+	switch t.kind {
+	case "union":
+		return t.checkBranchDecimals(input, decoded, path)
+	case "array":
+		items := as[[]any](decoded)
+		for i, value := range as[[]any](input) {
+			var item any
+			if i < len(items) {
+				item = items[i]
+			}
+			if err := t.element.checkDecimals(value, item, append(path, strconv.Itoa(i))); err != nil {
+				return err
+			}
+		}
+	case "record", "map":
+		object, members := as[map[string]any](input), as[map[string]any](decoded)
+		for _, key := range slices.Sorted(maps.Keys(object)) {
+			name, typ := t.memberFor(key)
+			if typ == nil {
+				continue // the library rejects an unknown field
+			}
+			if err := typ.checkDecimals(object[key], members[name], append(path, key)); err != nil {
+				return err
+			}
+		}
+	default:
+		if text, ok := input.(string); ok && t.isDecimal() {
+			return t.checkDecimalString(text, path)
+		}
+	}
+	return nil
+}
+
+// memberFor returns the name and type of the map entry or record field that a JSON key sets. The type may be nil.
+func (t *avroType) memberFor(key string) (name string, typ *avroType) {
+	if t.kind == "map" {
+		return key, t.element
+	}
+	for _, f := range t.fields {
+		if f.name == key {
+			return f.name, f.typ
+		}
+		if slices.Contains(as[[]any](f.attributes["aliases"]), any(key)) {
+			name, typ = f.name, f.typ
+		}
+	}
+	return name, typ
+}
+
+// checkBranchDecimals checks the union branch that the library has selected, so a string branch still accepts "9.99".
+func (t *avroType) checkBranchDecimals(input, decoded any, path []string) error {
+	branches := slices.DeleteFunc(slices.Clone(t.branches), func(b *avroType) bool { return b.kind == "null" })
+	for _, branch := range branches {
+		value, selected := as[map[string]any](decoded)[branch.label()]
+		if selected || len(branches) == 1 {
+			return branch.checkDecimals(branch.untagged(input), value, path)
+		}
+	}
+	return nil
+}
+
+// untagged returns the input for the union branch t without the optional object that names the branch.
+func (t *avroType) untagged(input any) any {
+	object := as[map[string]any](input)
+	if len(object) != 1 {
+		return input
+	}
+	for key, value := range object {
+		if t.kind != "record" && t.kind != "map" {
+			return value
+		}
+		namesBranch := key == t.label() || key == shortName(t.label())
+		if namesBranch && is[map[string]any](value) {
+			return value
+		}
+	}
+	return input
+}
+
+func (t *avroType) checkDecimalString(text string, path []string) error {
+	parts := numberText.FindStringSubmatch(text)
+	if parts == nil {
+		return nil
+	}
+	sign, integer, fraction, exponent := parts[1], parts[2], parts[3], parts[4]
+	if integer == "" && fraction == "" {
+		return nil
+	}
+	subject := "the value"
+	if len(path) > 0 {
+		subject = fmt.Sprintf("field %q", strings.Join(path, "."))
+	}
+	if len(text) > maxDigits {
+		return fmt.Errorf("%s is a decimal: write the number without quotes", subject)
+	}
+	number := sign + cmp.Or(strings.TrimLeft(integer, "0"), "0") + fraction + exponent
+	if t.kind == "fixed" && len(text) != t.number("size") { // the string cannot be raw bytes
+		return fmt.Errorf("%s is a decimal: write %s without quotes", subject, number)
+	}
+	scale := t.number("scale")
+	return fmt.Errorf("%s is a decimal, so the string %q is ambiguous: write %s without quotes, or %s if you mean "+
+		"the string's raw bytes", subject, text, number, avro.RatFromBytes([]byte(text), scale).FloatString(scale))
+}

@@ -1,0 +1,51 @@
+package format
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestQuotedNumberIsRejectedForADecimal(t *testing.T) {
+	const (
+		fixed = `{"type":"fixed","name":"F","size":4,"logicalType":"decimal","precision":9,"scale":2}`
+		both  = "write 9.99 without quotes, or 9593306.17 "
+	)
+	price := decimal(10, 2)
+	inner := `["int",{"type":"record","name":"I","fields":[{"name":"p","aliases":["q"],"type":["int",` + price + `]}]}]`
+	for _, c := range []struct{ typ, value, field, want string }{
+		{price, `"9.99"`, "a", both},
+		{price, `"\u0039.99"`, "a", both},
+		{price, `"9.99","f":NaN`, "a", both},
+		{price, `"-.5"`, "a", "write -0.5 "},
+		{price, `"+01e2"`, "a", "write 1e2 "},
+		{fixed, `"9.99"`, "a", both},
+		{`["null",` + fixed + `]`, `"19.99"`, "a", "write 19.99 "},
+		{`["string",` + fixed + `]`, `{"n.F":"9.99"}`, "a", both},
+		{`["null",` + price + `]`, `"9.99"`, "a", both},
+		{`[` + price + `,"string"]`, `"9.99"`, "a", both},
+		{`["string",` + price + `]`, `{"bytes":"9.99"}`, "a", both},
+		{`{"type":"array","items":["int",` + price + `]}`, `[1,"9.99"]`, "a.1", both},
+		{`["int",{"type":"map","values":["int",` + price + `]}]`, `{"map":"9.99"}`, "a.map", both},
+		{inner, `{"q":"9.99"}`, "a.q", both},
+		{inner, `{"n.I":{"p":"9.99"}}`, "a.p", both},
+		{inner, `{"I":{"p":"9.99"}}`, "a.p", both},
+		// These are not ambiguous.
+		{price, `9.99,"f":-Infinity`, "", ""},
+		{price, `9593306.17`, "", ""},
+		{price, `"\u0003\u00e7"`, "", ""},
+		{price, `"-"`, "", ""},
+		{`["string",` + price + `]`, `"9.99"`, "", ""},
+		{`[` + price + `,"string"]`, `{"string":"9.99"}`, "", ""},
+		{decimal(2, 3), `"9.99"`, "", ""},
+	} {
+		s := mustParse(t, Avro, record(`{"name":"a","type":`+c.typ+`},{"name":"f","type":"double","default":0}`))
+		_, err := s.Encode([]byte(`{"a":`+c.value+`}`), "")
+		ok := c.want == ""
+		if err != nil {
+			ok = strings.Contains(err.Error(), `field "`+c.field+`"`) && strings.Contains(err.Error(), c.want)
+		}
+		if !ok {
+			t.Errorf("%s for %s: got %v, want %q for the field %q", c.value, c.typ, err, c.want, c.field)
+		}
+	}
+}
