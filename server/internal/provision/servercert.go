@@ -4,6 +4,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -61,6 +62,11 @@ func (d Deployment) readOwnCert(hosts []Host) (own ownCert, err error) {
 		}
 	}
 	own.serverName, err = own.verify(names)
+	if d.CertFile != "" && d.CAFile == "" && errors.As(err, new(x509.UnknownAuthorityError)) {
+		// The CA of the previous certificate has not issued this one, but a public CA may have.
+		delete(own.files, caFile)
+		own.serverName, err = own.verify(names)
+	}
 	switch {
 	case err == nil:
 		return own, nil
@@ -80,8 +86,15 @@ func (d Deployment) saveOwnCert(own ownCert) error {
 			}
 		}
 	}
+	if own.hasPublicCA() { // felixctl would otherwise trust only the previous CA
+		if err := d.setAside(caFile); err != nil {
+			return err
+		}
+	}
 	return writeFiles(d.Dir, own.files)
 }
+
+func (o ownCert) hasPublicCA() bool { return o.files != nil && o.files[caFile] == nil }
 
 // verify applies the checks that clients of each name will make, and returns the server name for native clients.
 func (o ownCert) verify(names []string) (string, error) {
@@ -108,6 +121,11 @@ func (o ownCert) verify(names []string) (string, error) {
 
 // writeServerCert writes the certificate for the client listeners. It has its own CA, so it cannot identify a peer.
 func (d Deployment) writeServerCert(h Host, own ownCert) error {
+	if own.hasPublicCA() && d.has(h.Node, caFile) {
+		if err := os.Remove(d.path(h.Node, caFile)); err != nil {
+			return err
+		}
+	}
 	if own.files != nil {
 		return writeFiles(d.path(h.Node), own.files)
 	}
