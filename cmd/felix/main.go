@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/server"
+	felixcmd "github.com/felixlog/felix/server/command"
 )
 
 func main() {
@@ -23,7 +24,8 @@ func main() {
 
 // handleSignals returns the channels of the signals that stop and reload the command in args.
 func handleSignals(args []string) (stops, reloads chan os.Signal) {
-	is := func(words ...string) bool { return len(args) >= len(words) && slices.Equal(args[:len(words)], words) }
+	path := felixcmd.Path(args)
+	is := func(words ...string) bool { return len(path) >= len(words) && slices.Equal(path[:len(words)], words) }
 	stops, reloads = make(chan os.Signal, 4), make(chan os.Signal, 1)
 	if !is("log") { // the log tools are safe to kill at any point
 		signal.Notify(stops, os.Interrupt, syscall.SIGTERM)

@@ -105,3 +105,23 @@ func TestNodeStopsCleanlyAfterTheReaderOfItsLogHasExited(t *testing.T) {
 	testutil.Must(t, cmd.Process.Signal(syscall.SIGTERM))
 	testutil.Must(t, cmd.Wait())
 }
+
+func TestServeHandlesHangupWhenAFlagComesFirst(t *testing.T) {
+	defer signal.Reset(os.Interrupt, syscall.SIGTERM, syscall.SIGPIPE, syscall.SIGHUP)
+	for _, args := range []string{"--config felix.yml serve", "--config=felix.yml serve", "--data-dir cluster serve"} {
+		_, reloads := handleSignals(strings.Fields(args))
+		testutil.Must(t, syscall.Kill(os.Getpid(), syscall.SIGHUP))
+		select {
+		case <-reloads:
+		case <-time.After(time.Minute):
+			t.Fatalf("felix %s did not get the request to reload", args)
+		}
+	}
+}
+
+func TestUnitRestartsANodeThatAnEarlyReloadHasKilled(t *testing.T) {
+	const setting = "\nRestartForceExitStatus=SIGHUP\n"
+	if !strings.Contains(testutil.ReadFile(t, "../../deploy/systemd/felix.service"), setting) {
+		t.Errorf("the unit lacks %q", setting)
+	}
+}

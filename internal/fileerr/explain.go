@@ -16,9 +16,11 @@ import (
 )
 
 var (
-	// systemDir matches the directories whose owner must never change.
-	systemDir = regexp.MustCompile(`^/(|etc|home|media|mnt|opt|root|run|srv|tmp|var|Users|Volumes|` +
-		`(home|Users)/[^/]+|var/(backups|cache|lib|log|run|tmp)|(bin|boot|dev|lib|proc|sbin|sys|usr)(/.*)?)$`)
+	// systemDir matches the directories whose owner must never change. On macOS, some are links into /private.
+	systemDir = regexp.MustCompile(`^(/private)?/(|etc|home|media|mnt|opt|private|root|run|srv|tmp|var|` +
+		`Applications|Library|Users|Volumes|(home|Users)/[^/]+|` +
+		`var/(backups|cache|db|empty|folders|lib|local|log|mail|opt|root|run|spool|tmp)|` +
+		`(bin|boot|dev|lib|lib64|proc|sbin|sys|System|usr)(/.*)?)$`)
 	// configDir matches the configuration of other programs.
 	configDir = regexp.MustCompile(`^/(private/)?etc/`)
 	shellWord = regexp.MustCompile(`^[\w/.@+-]+$`)
@@ -40,6 +42,14 @@ type dirError struct {
 
 func (e *dirError) Unwrap() error { return e.error }
 
+// OnlyReading records that the command which failed with err only reads files. They may belong to a running node, so
+// the remedy must not change their owner. err must not be nil.
+func OnlyReading(err error) error { return &readerError{err} }
+
+type readerError struct{ error }
+
+func (e *readerError) Unwrap() error { return e.error }
+
 // Explain wraps err with a remedy if a file's permissions or a read-only file system have caused it. It returns other
 // errors unchanged. environ is the environment of the process.
 func Explain(err error, environ []string) error {
@@ -57,6 +67,7 @@ func explain(err error, environ []string, self owner) error {
 	f := failure{
 		path: absolute(cause.Path), createsDir: cause.Op == "mkdir", self: self,
 		inImage: isSet("FELIX_IMAGE_CONFIG_DIR"), inUnit: isSet("INVOCATION_ID"),
+		onlyReads: errors.As(err, new(*readerError)),
 	}
 	if marked, ok := errors.AsType[*dirError](err); ok {
 		if dir := absolute(marked.dir); contains(dir, f.path) || contains(f.path, dir) {
@@ -108,11 +119,21 @@ func (o owner) name() string {
 	return id
 }
 
+// sudoUser returns the argument for sudo -u, which requires a # before a numeric ID.
+func (o owner) sudoUser() string {
+	name := o.name()
+	if name == strconv.Itoa(o.uid) {
+		name = "#" + name
+	}
+	return quote(name)
+}
+
 // failure describes a failed file operation.
 type failure struct {
 	path            string
 	dir             string // the directory of InDir, if it is related to path
 	createsDir      bool
+	onlyReads       bool
 	self            owner
 	inImage, inUnit bool
 }
@@ -176,6 +197,9 @@ func (f *failure) deniedRemedy() string {
 		}
 		return remedy + "; on Kubernetes, set fsGroup"
 	}
+	if f.onlyReads {
+		return fact + ": run the command as that user, with sudo -u " + o.sudoUser()
+	}
 	isAbove := obstacle != target && contains(obstacle, target)
 	if isAbove && info.Mode()&0o001 == 0 { // no change to target would help
 		return fact + ": choose a path outside it, or let other users pass through it with sudo chmod o+x " +
@@ -188,6 +212,11 @@ func (f *failure) deniedRemedy() string {
 	if target == f.dir && contains(obstacle, target) {
 		remedy += checkMounted
 	}
+	chown := f.chownFor(target, o)
+	if chown == "" {
+		return remedy + target + " may hold the files of other programs, so run the command as that user, or choose " +
+			"a directory that only Felix uses; if Felix already has files there, give only those to this user"
+	}
 	if o.uid == 0 {
 		remedy += "if root does not need it, as after a command that was run with sudo, "
 	} else {
@@ -199,12 +228,62 @@ func (f *failure) deniedRemedy() string {
 	} else {
 		remedy += "sudo mkdir -p " + quote(target) + " && "
 	}
-	return remedy + fmt.Sprintf("sudo chown -R %s %s", f.self, quote(target))
+	return remedy + fmt.Sprintf("sudo %s %s %s", chown, f.self, quote(target))
+}
+
+// chownFor returns the command that gives target to this user, or "" if that could take another program's files.
+// previous owns the file or directory that has denied the operation.
+func (f *failure) chownFor(target string, previous owner) string {
+	if info, err := os.Stat(target); err != nil || !info.IsDir() {
+		return "chown"
+	}
+	entries, err := os.ReadDir(target)
+	if err != nil {
+		// Felix's directories are private, so often only their name or location identifies them.
+		leftBySudo := previous.uid == 0 && f.isInOwnDir(target)
+		if leftBySudo || strings.Contains(filepath.Base(target), "felix") {
+			return "chown -R"
+		}
+		return ""
+	}
+	entries = slices.DeleteFunc(entries, func(e fs.DirEntry) bool { return e.Name() == "lost+found" })
+	if len(entries) == 0 {
+		return "chown"
+	}
+	for _, e := range entries {
+		if info, err := e.Info(); err == nil {
+			if o, _ := ownerOf(info); o.uid != 0 && o.uid != f.self.uid && o.uid != previous.uid {
+				return "" // a third user shares the directory
+			}
+		}
+	}
+	if f.hasFelixFiles(target) {
+		return "chown -R"
+	}
+	return ""
+}
+
+// hasFelixFiles reports whether dir holds a node's data, a configuration, backups or tiered objects.
+func (f *failure) hasFelixFiles(dir string) bool {
+	if info, err := os.Stat(f.path); err == nil && !info.IsDir() && contains(dir, f.path) {
+		return true // the command has tried to use this file
+	}
+	patterns := []string{
+		"shards", "meta/node.json", "config/node-1.yml", "controllers.txt", "felix.yml", "felixctl.toml",
+		"backups/*T*Z", "*/store/*.owner",
+	}
+	return slices.ContainsFunc(patterns, func(pattern string) bool {
+		matches, _ := fs.Glob(os.DirFS(dir), pattern) // the patterns are valid
+		return len(matches) > 0
+	})
 }
 
 // mayTakeOver reports whether it is safe to advise giving target to this user. A file that the user has merely named,
 // such as /etc/shadow or the key of a node that runs as another user, must keep its owner.
 func (f *failure) mayTakeOver(target string) bool {
+	if systemDir.MatchString(target) { // even if it is a link to another place
+		return false
+	}
 	isCommandsDir := target == f.dir
 	if resolved, err := filepath.EvalSymlinks(target); err == nil {
 		target = resolved // the remedy would name this path
@@ -218,6 +297,11 @@ func (f *failure) mayTakeOver(target string) bool {
 		return !configDir.MatchString(target) || strings.Contains(target, "felix")
 	}
 	// Another user's file inside this user's directory is what a command under sudo leaves behind.
+	return f.isInOwnDir(target)
+}
+
+// isInOwnDir reports whether a directory above target belongs to this user.
+func (f *failure) isInOwnDir(target string) bool {
 	for dir := filepath.Dir(target); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
 		if info, err := os.Stat(dir); err == nil {
 			if o, _ := ownerOf(info); o.uid == f.self.uid {

@@ -77,6 +77,50 @@ func TestOnlyFilesInTheUsersDirectoryAreGivenBack(t *testing.T) {
 	}
 }
 
+func TestCommandThatOnlyReadsIsAdvisedToRunAsTheOwner(t *testing.T) {
+	dir := t.TempDir()
+	err := InDir(dir, OnlyReading(&fs.PathError{Op: "open", Path: dir, Err: syscall.EACCES}))
+	got := explain(err, nil, owner{4321, 8765}).Error()
+	if !strings.HasSuffix(got, "sudo -u "+owner{uid: os.Geteuid()}.sudoUser()) || strings.Contains(got, "chown") {
+		t.Errorf("got %q", got)
+	}
+	got = explain(err, []string{"FELIX_IMAGE_CONFIG_DIR="}, owner{4321, 8765}).Error()
+	if !strings.Contains(got, "HOST_DIRECTORY") {
+		t.Errorf("in the image: got %q", got)
+	}
+}
+
+func TestRecursiveChownRequiresFelixFiles(t *testing.T) {
+	check := func(dir, want string) {
+		t.Helper()
+		err := InDir(dir, &fs.PathError{Op: "open", Path: dir + "/LOCK", Err: syscall.EACCES})
+		if got := explain(err, nil, owner{4321, 8765}); !strings.Contains(got.Error(), want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+	const shared = "files of other programs"
+	for entry, want := range map[string]string{"lost+found": "chown 4321", "shards": "chown -R", "database": shared} {
+		dir := t.TempDir()
+		testutil.Must(t, os.Mkdir(dir+"/"+entry, 0o700))
+		check(dir, want)
+		testutil.Must(t, os.Mkdir(dir+"/other", 0o700))
+		if os.Chown(dir+"/other", 5555, 5555) == nil { // requires root
+			check(dir, shared)
+		}
+	}
+}
+
+func TestSystemDirectoriesOfMacOSKeepTheirOwner(t *testing.T) {
+	for dir, want := range map[string]bool{
+		"/private": false, "/private/etc": false, "/private/var/lib": false, "/Library": false,
+		"/private/etc/felix": true, "/private/var/lib/felix": true,
+	} {
+		if got := (&failure{dir: dir}).mayTakeOver(dir); got != want {
+			t.Errorf("%s: got %v, want %v", dir, got, want)
+		}
+	}
+}
+
 func TestOtherErrorsStayUnchanged(t *testing.T) {
 	for _, err := range []error{os.NewSyscallError("bind", syscall.EACCES), &fs.PathError{Err: fs.ErrNotExist}} {
 		if got := Explain(err, nil); got.Error() != err.Error() {

@@ -90,10 +90,30 @@ func Main(ctx context.Context, p Process, server Server) int {
 	if !errors.As(err, &s) {
 		s = &statusError{status: ExitFailure, err: err}
 	}
+	if onlyReads(cmd) {
+		err = fileerr.OnlyReading(err)
+	}
 	if !s.quiet {
 		printError(p, fileerr.InDir(directoryOf(cmd), err))
 	}
 	return s.status
+}
+
+// Path returns the names of the subcommand that args select, such as "log" and "inspect". Flags may precede them.
+func Path(args []string) []string {
+	cmd, _, _ := newRootCommand(Process{}, Server{}).Find(args) // Main reports invalid arguments
+	return strings.Fields(cmd.CommandPath())[1:]
+}
+
+// onlyReads reports whether cmd, with its flags, changes no files.
+func onlyReads(cmd *cobra.Command) bool {
+	switch cmd.CommandPath() {
+	case "felix log inspect", "felix log verify", "felix init list", "felix probe":
+		return true
+	}
+	dryRun, _ := cmd.Flags().GetBool("dry-run") // false if cmd has no such flag
+	printConfig, _ := cmd.Flags().GetBool("print-config")
+	return dryRun || printConfig
 }
 
 // directoryOf returns the directory in which cmd keeps its files according to its flags, or "".

@@ -36,8 +36,22 @@ func Main(ctx context.Context, p cli.Process) int {
 	if status == cli.ExitFailure && cli.IsBrokenPipe(err) {
 		return cli.ExitOK
 	}
+	if cmd, _, _ := root.Find(p.Args); !writesFiles(cmd) {
+		err = fileerr.OnlyReading(err)
+	}
 	a.PrintError(fileerr.Explain(err, p.Environ), status)
 	return status
+}
+
+// writesFiles reports whether the purpose of cmd includes changing local files.
+func writesFiles(cmd *cobra.Command) bool {
+	switch cmd.CommandPath() {
+	case "felixctl backup create", "felixctl backup prune", "felixctl context add", "felixctl context use",
+		"felixctl context rm", "felixctl login", "felixctl man":
+		dryRun, _ := cmd.Flags().GetBool("dry-run") // false if cmd has no such flag
+		return !dryRun
+	}
+	return cmd.Flags().Changed("secret-out")
 }
 
 // root builds the felixctl command tree.

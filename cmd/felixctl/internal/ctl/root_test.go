@@ -126,3 +126,15 @@ func TestInterruptExitStatus(t *testing.T) {
 		t.Errorf("got status %d and %q", status, errs)
 	}
 }
+
+func TestCommandsThatWriteFilesAreRecognized(t *testing.T) {
+	root := (&app{&cli.App{}}).root()
+	for args, want := range map[string]bool{
+		"backup list d": false, "backup verify d": false, "context ls": false, "backup create d": true,
+		"backup prune d": true, "context add c": true, "context use c": true, "context rm c": true, "login": true,
+	} {
+		if cmd, _, _ := root.Find(strings.Fields(args)); writesFiles(cmd) != want {
+			t.Errorf("felixctl %s: want %v", args, want)
+		}
+	}
+}
