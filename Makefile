@@ -49,7 +49,7 @@ PLATFORMS   ?= $(foreach os,linux darwin windows,$(os)/amd64 $(os)/arm64)
 IMAGE       ?= ghcr.io/felixlog/felix
 
 # Each tool is pinned in a separate module file, which keeps it out of the server's go.mod.
-tool         = $(GO) tool -modfile=$(CURDIR)/internal/tools/$(1).mod $(1)
+tool         = $(GO) tool -modfile="$(CURDIR)/internal/tools/$(1).mod" $(1)
 # All Go files that git does not ignore.
 GOFILES      = $$(git ls-files --cached --others --exclude-standard '*.go' ':!*.pb.go' | xargs -r ls 2>/dev/null)
 
@@ -178,7 +178,7 @@ lint: ## Check formatting, go.mod, generated files, vet and the linters; nothing
 
 .PHONY: lint-compat
 lint-compat: ## Run the linters on the test harness, campaigns and benchmarks.
-	@for m in $(COMPATGO); do (cd $$m && $(call tool,golangci-lint) run -c $(CURDIR)/.golangci.yml ./...); done
+	@for m in $(COMPATGO); do (cd $$m && $(call tool,golangci-lint) run -c "$(CURDIR)/.golangci.yml" ./...); done
 
 .PHONY: vulncheck
 vulncheck: ## Check the dependencies and RELEASE_GO for known vulnerabilities: make vulncheck VULNDB=URL|module.
