@@ -77,6 +77,9 @@ func (c *Client) confirmShardRemoved(ctx context.Context, s Stream, shard uint32
 		case view.Shards == 0:
 			return errNoStream(s)
 		case shard < view.Shards:
+			c.mu.Lock()
+			c.mostShards[s] = max(c.mostShards[s], view.Shards)
+			c.mu.Unlock()
 			return notYet
 		}
 	}

@@ -329,12 +329,14 @@ func (p *Publisher) chooseShard(ctx context.Context, r *route, c *publishCall) (
 
 // checkMissingShard returns an error for a shard that the latest route lacks, unless that route may be out of date.
 func (p *Publisher) checkMissingShard(ctx context.Context, shard uint32) error {
+	ctx, cancel := p.c.requestContext(ctx)
+	defer cancel()
+	err := p.c.confirmShardRemoved(ctx, p.stream, shard)
+	// A server with newer metadata than that of the route may know a shard that has just been added.
 	if !p.c.hasSeenShard(p.stream, shard) {
 		return errNoShard(p.stream)
 	}
-	ctx, cancel := p.c.requestContext(ctx)
-	defer cancel()
-	if p.c.confirmShardRemoved(ctx, p.stream, shard) == nil {
+	if err == nil {
 		return errShardRemoved(p.stream, shard)
 	}
 	return nil // the shard's writer retries, or reports the cause

@@ -132,8 +132,34 @@ func (p *updatePipelines) sendAll(cn *conn, class updateClass) {
 		if len(batch) == 0 {
 			return
 		}
-		sendUpdates(cn, batch)
+		unsent, err := sendUpdates(cn, batch)
+		if err != nil && p.handOver(class, unsent) {
+			return
+		}
+		for _, u := range unsent {
+			u.complete(nil, &notSentError{err})
+		}
 	}
+}
+
+// notSentError is the error of a request that has certainly not reached the server, and so may be repeated.
+type notSentError struct{ error }
+
+func (e *notSentError) Unwrap() error { return e.error }
+
+// handOver leaves updates to the other senders of their class, and reports whether there is one. The caller must then
+// exit. A server that rejects further sockets still serves those that it has accepted.
+func (p *updatePipelines) handOver(class updateClass, updates []*jobUpdate) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	q := p.backlogs[class]
+	if q.senders == 1 {
+		return false
+	}
+	q.unsent = slices.Insert(q.unsent, 0, updates...)
+	q.senders--
+	p.extraSenders--
+	return true
 }
 
 // nextBatch removes the oldest unsent updates. If there are none, the sender must exit.
@@ -156,8 +182,9 @@ func (p *updatePipelines) nextBatch(class updateClass) (batch []*jobUpdate) {
 	return nil
 }
 
-// sendUpdates completes all updates of batch, using an idle or new stream of cn.
-func sendUpdates(cn *conn, batch []*jobUpdate) {
+// sendUpdates completes the updates of batch, using an idle or new stream of cn. If it cannot open one, it returns the
+// updates that the server has not executed.
+func sendUpdates(cn *conn, batch []*jobUpdate) (unsent []*jobUpdate, _ error) {
 	// Resetting the stream would leave the outcome of all updates unknown, so it waits until no caller is left.
 	ctx, cancel := context.WithCancel(cn.c.ctx)
 	defer cancel()
@@ -172,17 +199,15 @@ func sendUpdates(cn *conn, batch []*jobUpdate) {
 	}
 	if s := cn.streams.get(); s != nil {
 		if batch = exchangeUpdates(ctx, s, batch, true); len(batch) == 0 {
-			return
+			return nil, nil
 		}
 	}
 	rs, err := cn.openStream(ctx, streamOptions{flags: defaultFlags, features: defaultFeatures})
 	if err != nil {
-		for _, u := range batch {
-			u.complete(nil, err)
-		}
-		return
+		return batch, err
 	}
 	exchangeUpdates(ctx, cn.streams.adopt(rs), batch, false)
+	return nil, nil
 }
 
 // exchangeUpdates writes the requests of batch and completes each with its response. It then returns s to the pool or

@@ -282,7 +282,7 @@ func (c *Client) requestOnce(
 		}
 		resp, err := cn.roundTrip(ctx, m)
 		if err != nil {
-			return nil, markOutcomeUnknown(err, idempotent)
+			return nil, markOutcomeUnknown(err, idempotent || errors.As(err, new(*notSentError)))
 		}
 		redirect, ok := resp.(*wire.NotLeader)
 		if !ok {

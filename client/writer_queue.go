@@ -54,7 +54,8 @@ func (sw *shardWriter) handleRejectionLocked(index int, err error) {
 		if sw.p.opts.Guarantee == AtMostOnce { // the batch fails before that
 			err = &Error{Code: CodeNotFound, Class: ClassRetry, Message: fmt.Sprintf(
 				"the server does not know shard %d of the stream %s: it was just added, or has been removed",
-				sw.shard, sw.p.stream)}
+				sw.shard, sw.p.stream,
+			)}
 		}
 	}
 	b.err = err

@@ -287,3 +287,40 @@ func TestJobUpdatesDoNotWaitInLineForSlowCommits(t *testing.T) {
 		})
 	}
 }
+
+func TestNacksAreNotLostWhenFurtherStreamsCannotBeOpened(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		const jobs = 100
+		var nacks, opened atomic.Int64
+		f := newFakeServer(t, "a")
+		f.onRequest = func(st *fakeStream, m wire.Message) bool {
+			_, ok := m.(*wire.GroupNack)
+			if ok {
+				time.Sleep(time.Millisecond)
+				nacks.Add(1)
+				st.send(&wire.CacheOK{})
+			}
+			return ok
+		}
+		c := f.connect(func(cfg *client.Config) {
+			cfg.Token = client.TokenFunc(func(context.Context) (string, error) { // each new stream needs the token
+				if opened.Add(1) > 10 {
+					return "", errors.New("no further streams")
+				}
+				return "t", nil
+			})
+		})
+		q, ctx := c.Queue(client.Stream{Name: "jobs"}, "g"), testContext(t)
+		var wg sync.WaitGroup
+		for offset := range int64(jobs) {
+			wg.Go(func() {
+				if err := q.Nack(ctx, client.Job{Offset: offset}, 0); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		if wg.Wait(); nacks.Load() != jobs {
+			t.Errorf("the server executed %d of %d nacks", nacks.Load(), jobs)
+		}
+	})
+}

@@ -244,6 +244,9 @@ func (f *failure) chownFor(target string, previous owner) string {
 		if leftBySudo || strings.Contains(filepath.Base(target), "felix") {
 			return "chown -R"
 		}
+		if previous.uid == 0 { // root keeps its access, and the next attempt can see whose files are inside
+			return "chown"
+		}
 		return ""
 	}
 	entries = slices.DeleteFunc(entries, func(e fs.DirEntry) bool { return e.Name() == "lost+found" })
@@ -265,7 +268,8 @@ func (f *failure) chownFor(target string, previous owner) string {
 
 // hasFelixFiles reports whether dir holds a node's data, a configuration, backups or tiered objects.
 func (f *failure) hasFelixFiles(dir string) bool {
-	if info, err := os.Stat(f.path); err == nil && !info.IsDir() && contains(dir, f.path) {
+	commonName := filepath.Base(f.path) == "LOCK" // many databases have such a file
+	if info, err := os.Stat(f.path); err == nil && !info.IsDir() && contains(dir, f.path) && !commonName {
 		return true // the command has tried to use this file
 	}
 	patterns := []string{

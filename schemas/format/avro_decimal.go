@@ -16,7 +16,9 @@ import (
 
 var (
 	// numberText captures the sign, integer part, fraction and exponent of a number. Each may be empty.
-	numberText = regexp.MustCompile(`^ *(?:\+|(-))?(\d*)(?:(\.\d+)|\.)?([eE][+-]?\d+)? *$`)
+	numberText = regexp.MustCompile(`^\s*(?:\+|(-))?(\d*)(?:(\.\d+)|\.)?([eE][+-]?\d+)?\s*$`)
+	// formattedNumber matches a price such as "9,99", "1,000" or "$9.99".
+	formattedNumber = regexp.MustCompile(`^\s*[-+]?[$£]?\d[\d,.]*\d\s*$`)
 	// stringOrNonFinite matches a JSON string, or an unquoted NaN or infinity, which only the Avro library accepts.
 	stringOrNonFinite = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|(?i:nan|inf(?:inity)?)`)
 )
@@ -124,20 +126,18 @@ func (t *avroType) untagged(input any) any {
 
 func (t *avroType) checkDecimalString(text string, path []string) error {
 	parts := numberText.FindStringSubmatch(text)
-	if parts == nil {
-		return nil
-	}
-	sign, integer, fraction, exponent := parts[1], parts[2], parts[3], parts[4]
-	if integer == "" && fraction == "" {
+	isNumber := parts != nil && parts[2]+parts[3] != ""
+	if !isNumber && !formattedNumber.MatchString(text) {
 		return nil
 	}
 	subject := "the value"
 	if len(path) > 0 {
 		subject = fmt.Sprintf("field %q", strings.Join(path, "."))
 	}
-	if len(text) > maxDigits {
-		return fmt.Errorf("%s is a decimal: write the number without quotes", subject)
+	if !isNumber || len(text) > maxDigits {
+		return fmt.Errorf("%s is a decimal: write the number without quotes, like 1234.56", subject)
 	}
+	sign, integer, fraction, exponent := parts[1], parts[2], parts[3], parts[4]
 	number := sign + cmp.Or(strings.TrimLeft(integer, "0"), "0") + fraction + exponent
 	if t.kind == "fixed" && len(text) != t.number("size") { // the string cannot be raw bytes
 		return fmt.Errorf("%s is a decimal: write %s without quotes", subject, number)
