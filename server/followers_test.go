@@ -146,12 +146,14 @@ func TestFetchFromFollower(t *testing.T) {
 			t.Error("the follower counted no bytes")
 		}
 
-		// The loss of a follower raises the epoch, but the term and the waiting fetch continue.
+		// The removal of a follower raises the epoch, but the term and the waiting fetch continue.
 		maxWait = time.Minute
 		waiting := make(chan kmsg.FetchResponseTopicPartition)
 		go func() { waiting <- fetch(leader, "", 4, epoch) }()
 		time.Sleep(time.Second)
-		c.Node(near).Stop()
+		remaining := slices.DeleteFunc(slices.Clone(p.Replicas), func(b int32) bool { return b == follower })
+		c.must(c.admin.AlterPartitionAssignments(ctx, kadm.AlterPartitionAssignmentsReq{"jobs": {0: remaining}}))
+		time.Sleep(5 * time.Second)
 		c.must(kafka.ProduceSync(ctx, kgo.StringRecord("c")).First())
 		if got := <-waiting; got.ErrorCode != kerr.FencedLeaderEpoch.Code || len(got.RecordBatches) > 0 {
 			t.Errorf("a fetch that waited into a new epoch got %+v", got)

@@ -33,8 +33,8 @@ const (
 // A read that has failed with one of these is worth repeating.
 var (
 	errThrottled = unavailable("Your quota consumer_byte_rate is used up. Try again later.")
-	errNotReady  = unavailable("The records did not arrive in time, because the object store is slow or the node is busy. " +
-		"Try again.")
+	errNotReady  = unavailable("The records did not arrive in time, because the object store is slow or the node is " +
+		"busy. Try again.")
 )
 
 // record is a record that a source has read. Its slices are valid only during the callback that receives it.

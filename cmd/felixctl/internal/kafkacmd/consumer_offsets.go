@@ -75,7 +75,8 @@ func (r *consumer) skipOnce(ctx context.Context, p, maxBytes int32) {
 	if leader < 0 {
 		return
 	}
-	got, next := r.fetchOnce(ctx, kafka.PartitionFetch{Partition: p, Leader: leader, Offset: r.next[p], MaxBytes: maxBytes})
+	got, next := r.fetchOnce(ctx,
+		kafka.PartitionFetch{Partition: p, Leader: leader, Offset: r.next[p], MaxBytes: maxBytes})
 	switch {
 	case errors.Is(got.Err, kerr.OffsetOutOfRange) && r.flags.Group != "":
 		if s := r.logRange(ctx, p); s.Err == nil && r.client.BufferedFetchRecords() == 0 {

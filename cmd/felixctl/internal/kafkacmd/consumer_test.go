@@ -70,7 +70,7 @@ func TestConsumerDoesNotTakeEmptyFetchesForTheEnd(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		r := newTestConsumer(t, 2, 2)
 		r.next[0] = 1 // the client gets only empty responses, although this record is unread
-		err := r.Run(t.Context())
+		err := r.Run(memnet.Context(t))
 		if cli.ExitStatusOf(err) != cli.ExitUnreachable || !strings.Contains(err.Error(), "partition 0 at offset 1 of 2") {
 			t.Errorf("got %v, want a timeout", err)
 		}
@@ -82,7 +82,7 @@ func TestConsumerFinishesAPartitionThatAnotherMemberHasRead(t *testing.T) {
 		r := newTestConsumer(t, 2, 2)
 		r.next[0] = 0
 		r.member.resumed.Store(int32(0), int64(2))
-		if err := r.Run(t.Context()); err != nil {
+		if err := r.Run(memnet.Context(t)); err != nil {
 			t.Error(err)
 		}
 	})
@@ -90,7 +90,7 @@ func TestConsumerFinishesAPartitionThatAnotherMemberHasRead(t *testing.T) {
 
 func TestConsumerReportsTruncation(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
-		err := newTestConsumer(t, 0, 5).Run(t.Context())
+		err := newTestConsumer(t, 0, 5).Run(memnet.Context(t))
 		if err == nil || !strings.Contains(err.Error(), "truncated to offset 2 from 5") ||
 			cli.ExitStatusOf(err) != cli.ExitFailure {
 			t.Errorf("got %v, want a data loss error", err)
