@@ -50,6 +50,22 @@ type readerError struct{ error }
 
 func (e *readerError) Unwrap() error { return e.error }
 
+// CopyingFrom records that the command which failed with err reads the files in dir, but writes elsewhere. Another user
+// may still write to dir, so the remedy must not change its owner. It returns nil if err is nil.
+func CopyingFrom(dir string, err error) error {
+	if cause := findCause(err); cause == nil || !contains(absolute(dir), absolute(cause.Path)) {
+		return err
+	}
+	return &sourceError{error: err, dir: absolute(dir)}
+}
+
+type sourceError struct {
+	error
+	dir string
+}
+
+func (e *sourceError) Unwrap() error { return e.error }
+
 // Explain wraps err with a remedy if a file's permissions or a read-only file system have caused it. It returns other
 // errors unchanged. environ is the environment of the process.
 func Explain(err error, environ []string) error {
@@ -73,6 +89,9 @@ func explain(err error, environ []string, self owner) error {
 		if dir := absolute(marked.dir); contains(dir, f.path) || contains(f.path, dir) {
 			f.dir = dir
 		}
+	}
+	if marked, ok := errors.AsType[*sourceError](err); ok {
+		f.source = marked.dir
 	}
 	var remedy string
 	if errors.Is(cause, syscall.EROFS) {
@@ -132,6 +151,7 @@ func (o owner) sudoUser() string {
 type failure struct {
 	path            string
 	dir             string // the directory of InDir, if it is related to path
+	source          string // the directory of CopyingFrom, if it contains path
 	createsDir      bool
 	onlyReads       bool
 	self            owner
@@ -183,6 +203,10 @@ func (f *failure) deniedRemedy() string {
 		return "restore the owner's permissions with chmod u+rwX " + quote(obstacle)
 	}
 	fact := fmt.Sprintf("%s belongs to user %s, and this command runs as user %s", obstacle, o.name(), f.self.name())
+	if f.source != "" { // running the command as that user would give its output the wrong owner
+		return fmt.Sprintf("%s: copy %s to another place, make %s the owner of the copy, and use the copy", fact,
+			f.source, f.self)
+	}
 	target := f.dir
 	if target == "" && f.createsDir && systemDir.MatchString(obstacle) {
 		target = f.path

@@ -90,6 +90,19 @@ func TestCommandThatOnlyReadsIsAdvisedToRunAsTheOwner(t *testing.T) {
 	}
 }
 
+func TestSourceOfACopyKeepsItsOwner(t *testing.T) {
+	source, destination := t.TempDir(), t.TempDir()
+	for _, environ := range [][]string{nil, {"FELIX_IMAGE_CONFIG_DIR="}} {
+		for dir, wantCopy := range map[string]bool{source: true, destination: false} {
+			err := CopyingFrom(source, InDir(dir, &fs.PathError{Op: "open", Path: dir, Err: syscall.EACCES}))
+			got := explain(err, environ, owner{4321, 8765}).Error()
+			if strings.Contains(got, "use the copy") != wantCopy || wantCopy && strings.Contains(got, "chown") {
+				t.Errorf("got %q, want advice to copy: %v", got, wantCopy)
+			}
+		}
+	}
+}
+
 func TestRecursiveChownRequiresFelixFiles(t *testing.T) {
 	check := func(dir, want string) {
 		t.Helper()

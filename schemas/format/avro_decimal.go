@@ -19,6 +19,8 @@ var (
 	numberText = regexp.MustCompile(`^\s*(?:\+|(-))?(\d*)(?:(\.\d+)|\.)?([eE][+-]?\d+)?\s*$`)
 	// formattedNumber matches a price such as "9,99", "1,000" or "$9.99".
 	formattedNumber = regexp.MustCompile(`^\s*[-+]?[$£]?\d[\d,.]*\d\s*$`)
+	// missingNumber matches the strings that programs commonly export for a value that is absent or not finite.
+	missingNumber = regexp.MustCompile(`(?i)^(?:|nan|[-+]?inf(?:inity)?|null|none|n/a)$`)
 	// stringOrNonFinite matches a JSON string, or an unquoted NaN or infinity, which only the Avro library accepts.
 	stringOrNonFinite = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|(?i:nan|inf(?:inity)?)`)
 )
@@ -127,12 +129,17 @@ func (t *avroType) untagged(input any) any {
 func (t *avroType) checkDecimalString(text string, path []string) error {
 	parts := numberText.FindStringSubmatch(text)
 	isNumber := parts != nil && parts[2]+parts[3] != ""
-	if !isNumber && !formattedNumber.MatchString(text) {
+	isMissing := missingNumber.MatchString(text)
+	if !isNumber && !isMissing && !formattedNumber.MatchString(text) {
 		return nil
 	}
 	subject := "the value"
 	if len(path) > 0 {
 		subject = fmt.Sprintf("field %q", strings.Join(path, "."))
+	}
+	if isMissing {
+		return fmt.Errorf("%s is a decimal, and %q is not a number: write a number, or null if the schema allows it, "+
+			"without quotes", subject, text)
 	}
 	if !isNumber || len(text) > maxDigits {
 		return fmt.Errorf("%s is a decimal: write the number without quotes, like 1234.56", subject)

@@ -70,6 +70,9 @@ topics go to that object store. See docs/guides/backup.md.
 			_, err = fmt.Fprintf(p.Out, "Before you start the nodes, run felix postgres import on %s with an empty database.\n",
 				slices.Min(r.Controllers))
 		}
+		if dir, ok := objectstore.Directory(args[0]); ok {
+			err = fileerr.CopyingFrom(dir, err)
+		}
 		return fileerr.InDir(r.Dir, err)
 	}
 	return cmd

@@ -11,6 +11,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/felixlog/felix/admin/kafka"
 )
 
 // errNoToken is the cause of the error for a command that has no credential.
@@ -54,7 +56,8 @@ func (a *App) misplacedAddress(cmd *cobra.Command, env environ) string {
 // AddSettingsHint adds the probable cause to an error that can result from a wrong address or an outdated context.
 func (a *App) AddSettingsHint(err error) error {
 	status := ExitStatusOf(err)
-	suspect := status == ExitUnreachable
+	// A partition is known to be unavailable only after a broker has responded, so the address is right.
+	suspect := status == ExitUnreachable && !errors.Is(err, kafka.ErrUnavailable)
 	if response, ok := errors.AsType[*APIError](err); ok {
 		suspect = response.Status == http.StatusUnauthorized
 	} else if file, ok := errors.AsType[*fs.PathError](err); ok {

@@ -444,6 +444,16 @@ func TestGroupWarnsOnceOfDeletedRecordsAndCommitsTheEnd(t *testing.T) {
 	})
 }
 
+func TestSubDoesNotTakeItsStartForThatOfAnOpenTransaction(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		f := newReaderFixture(t, 1)
+		f.fill(3, 0)
+		f.begin("open", 3)
+		f.run(cli.ExitOK, "sub t --exit --from 1", "transaction at offset 3:")
+		f.run(cli.ExitOK, "sub t --exit --from 4", "transaction at offset 4 or earlier:")
+	})
+}
+
 func TestUntilEndsAtATransactionMarker(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		f := newReaderFixture(t, 1)

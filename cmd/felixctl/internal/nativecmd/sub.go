@@ -343,13 +343,14 @@ func (r *subscriber) readAll(ctx context.Context, shards []uint32, positions map
 
 // readShard prints the records with offsets in [from, to), or until --count is reached.
 func (r *subscriber) readShard(ctx context.Context, shard uint32, from, to int64) error {
+	start := from
 	for from < to {
 		page, err := r.Read(ctx, r.stream, shard, client.ReadOptions{From: from, To: to})
 		if err != nil {
 			return r.WrapError(ctx, "read "+r.stream.String(), err)
 		}
 		if page.Next == from {
-			return r.explainEarlyEnd(ctx, shard, from, to)
+			return r.explainEarlyEnd(ctx, shard, start, from, to)
 		}
 		from = page.Next
 		for _, rec := range page.Records {
@@ -374,9 +375,9 @@ func (r *subscriber) readShard(ctx context.Context, shard uint32, from, to int64
 	return nil
 }
 
-// explainEarlyEnd handles a shard whose committed records end at offset at, before the planned end. Below the high
+// explainEarlyEnd handles a read of [start, end) in a shard whose committed records end at offset at. Below the high
 // watermark, only an open transaction stops a read.
-func (r *subscriber) explainEarlyEnd(ctx context.Context, shard uint32, at, end int64) error {
+func (r *subscriber) explainEarlyEnd(ctx context.Context, shard uint32, start, at, end int64) error {
 	b, err := r.bounds(ctx, shard)
 	if err != nil {
 		return err
@@ -384,6 +385,10 @@ func (r *subscriber) explainEarlyEnd(ctx context.Context, shard uint32, at, end 
 	if b.End < end {
 		return fmt.Errorf("%s partition %d was truncated to offset %d from %d while reading: records were lost",
 			r.stream, shard, b.End, end)
+	}
+	if at == start && start > b.Start { // the read may have started inside the transaction
+		r.app.Warnf("partition %d has an open transaction at offset %d or earlier: see felixctl txn list", shard, at)
+		return nil
 	}
 	recordio.WarnOfOpenTransaction(r.app, int32(shard), at)
 	return nil
