@@ -19,8 +19,8 @@ var (
 	numberText = regexp.MustCompile(`^\s*(?:\+|(-))?(\d*)(?:(\.\d+)|\.)?([eE][+-]?\d+)?\s*$`)
 	// formattedNumber matches a price such as "9,99", "1,000" or "$9.99".
 	formattedNumber = regexp.MustCompile(`^\s*[-+]?[$£]?\d[\d,.]*\d\s*$`)
-	// missingNumber matches the strings that programs commonly export for a value that is absent or not finite.
-	missingNumber = regexp.MustCompile(`(?i)^(?:|nan|[-+]?inf(?:inity)?|null|none|n/a)$`)
+	// printableText matches placeholders such as "", "NA" and "-", which cannot be told apart from raw bytes.
+	printableText = regexp.MustCompile(`^[[:print:]]*$`)
 	// stringOrNonFinite matches a JSON string, or an unquoted NaN or infinity, which only the Avro library accepts.
 	stringOrNonFinite = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|(?i:nan|inf(?:inity)?)`)
 )
@@ -129,27 +129,31 @@ func (t *avroType) untagged(input any) any {
 func (t *avroType) checkDecimalString(text string, path []string) error {
 	parts := numberText.FindStringSubmatch(text)
 	isNumber := parts != nil && parts[2]+parts[3] != ""
-	isMissing := missingNumber.MatchString(text)
-	if !isNumber && !isMissing && !formattedNumber.MatchString(text) {
+	isFormatted := !isNumber && formattedNumber.MatchString(text)
+	if !isNumber && !isFormatted && !printableText.MatchString(text) {
 		return nil
 	}
 	subject := "the value"
 	if len(path) > 0 {
 		subject = fmt.Sprintf("field %q", strings.Join(path, "."))
 	}
-	if isMissing {
-		return fmt.Errorf("%s is a decimal, and %q is not a number: write a number, or null if the schema allows it, "+
-			"without quotes", subject, text)
-	}
-	if !isNumber || len(text) > maxDigits {
+	if isFormatted || len(text) > maxDigits {
 		return fmt.Errorf("%s is a decimal: write the number without quotes, like 1234.56", subject)
+	}
+	var orRawBytes string
+	if scale := t.number("scale"); text != "" && (t.kind != "fixed" || len(text) == t.number("size")) {
+		orRawBytes = fmt.Sprintf(", or %s if you mean the string's raw bytes",
+			avro.RatFromBytes([]byte(text), scale).FloatString(scale))
+	}
+	if !isNumber {
+		return fmt.Errorf("%s is a decimal, and %q is not a number: write a number without quotes, or null if the "+
+			"schema allows it%s", subject, text, orRawBytes)
 	}
 	sign, integer, fraction, exponent := parts[1], parts[2], parts[3], parts[4]
 	number := sign + cmp.Or(strings.TrimLeft(integer, "0"), "0") + fraction + exponent
-	if t.kind == "fixed" && len(text) != t.number("size") { // the string cannot be raw bytes
+	if orRawBytes == "" {
 		return fmt.Errorf("%s is a decimal: write %s without quotes", subject, number)
 	}
-	scale := t.number("scale")
-	return fmt.Errorf("%s is a decimal, so the string %q is ambiguous: write %s without quotes, or %s if you mean "+
-		"the string's raw bytes", subject, text, number, avro.RatFromBytes([]byte(text), scale).FloatString(scale))
+	return fmt.Errorf("%s is a decimal, so the string %q is ambiguous: write %s without quotes%s",
+		subject, text, number, orRawBytes)
 }

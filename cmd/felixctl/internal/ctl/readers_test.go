@@ -454,6 +454,33 @@ func TestSubDoesNotTakeItsStartForThatOfAnOpenTransaction(t *testing.T) {
 	})
 }
 
+func TestPubNamesAnUnavailablePartition(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		f := newReaderFixture(t, 3)
+		f.run(cli.ExitOK, "topic create t --partitions 6 --replicas 1")
+		f.Cluster.Nodes[2].Kill()
+		// Until the cluster has noticed the failure, pub reports the leader's address as unreachable instead.
+		testutil.Eventually(t, "an offline partition", func() bool {
+			return strings.Contains(f.run(cli.ExitOK, "topology t").out, "unavailable")
+		})
+		var failures int
+		for p := range 6 {
+			got := runCtl(t, "", nil, "pub", "t", "x", "-p", fmt.Sprint(p), "--config="+f.node.FelixctlConfig())
+			if got.status == cli.ExitOK {
+				continue
+			}
+			failures++
+			want := fmt.Sprintf("partition %d: the partition is unavailable", p)
+			if got.status != cli.ExitUnreachable || !strings.Contains(got.err, want) || strings.Contains(got.err, "context") {
+				t.Errorf("got %+v, want %q and no hint about the context", got, want)
+			}
+		}
+		if failures != 2 {
+			t.Errorf("%d partitions failed, want 2", failures)
+		}
+	})
+}
+
 func TestUntilEndsAtATransactionMarker(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		f := newReaderFixture(t, 1)

@@ -2,10 +2,12 @@ package nativecmd
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
@@ -32,6 +34,9 @@ type publisher struct {
 	p    *client.Publisher
 	acks *recordio.AckTracker
 	op   string
+
+	stream    client.Stream
+	partition int32 // negative if the partitioner chooses
 }
 
 // NewWriter implements recordio.Protocol.
@@ -50,7 +55,7 @@ func (Protocol) NewWriter(
 	} else if !f.Idempotent {
 		o.Guarantee = client.AtLeastOnce
 	}
-	w := &publisher{Conn: n, acks: acks, op: "publish to " + s.String()}
+	w := &publisher{Conn: n, acks: acks, op: "publish to " + s.String(), stream: s, partition: f.Partition}
 	if w.p, err = n.NewPublisher(s, o); err != nil {
 		n.Disconnect()
 		return nil, n.WrapError(ctx, w.op, err)
@@ -77,7 +82,15 @@ func (w *publisher) Write(ctx context.Context, r *kgo.Record) {
 func (w *publisher) Finish(ctx context.Context) error { return w.WrapError(ctx, w.op, w.p.Close(ctx)) }
 func (w *publisher) Close()                           { w.Disconnect() }
 
-func (w *publisher) Diagnose(_ context.Context, prefix string) error {
+func (w *publisher) Diagnose(ctx context.Context, prefix string) error {
+	ctx, cancel := w.app.Clock.WithTimeout(ctx, min(w.app.Timeout, recordio.InterruptGrace))
+	defer cancel()
+	owners, _ := w.Owners(ctx, w.stream) // without a response, the general advice below applies
+	for _, o := range owners {
+		if o.Unavailable != "" && (w.partition < 0 || int32(o.Shard) == w.partition) {
+			return kafka.Wrap(fmt.Sprintf("%s: partition %d", prefix, o.Shard), kafka.ErrUnavailable, "")
+		}
+	}
 	return cli.UnreachableErrorf("%s: the link may have stalled, the server at %s may be overloaded or out of disk "+
 		"space, or replicas may be down; check its log and felixctl cluster status, or try a longer --timeout", prefix,
 		w.app.Brokers)
