@@ -29,7 +29,8 @@ func WriteOverlay(dir string, edits ...Edit) (string, error) {
 		if n := bytes.Count(source, []byte(e.Old)); n != 1 {
 			return "", fmt.Errorf("%s contains %q %d times, want once", e.File, e.Old, n)
 		}
-		copies[original] = filepath.Join(dir, fmt.Sprintf("edited-%d.go", i))
+		// The underscore hides the copy from go mod tidy and go vet, since dir can be inside this module.
+		copies[original] = filepath.Join(dir, fmt.Sprintf("_edited-%d.go", i))
 		if err := os.WriteFile(copies[original], bytes.Replace(source, []byte(e.Old), []byte(e.New), 1), 0o600); err != nil {
 			return "", err
 		}
