@@ -76,6 +76,15 @@ func TestProducerBelongsToItsPrincipal(t *testing.T) {
 	raw.Release()
 }
 
+func TestOnlyTheFirstBlockOfProducerIDsFollowsASkip(t *testing.T) {
+	p := &ProducerIDs{metadata: newAdminFixture(t, nil).b.opts.Metadata, skip: MaxProducerIDSkip}
+	for i := range int64(2 * producerIDBlockSize) {
+		if id, err := p.AllocateProducerID(t.Context()); err != nil || id != MaxProducerIDSkip+i {
+			t.Fatalf("allocation %d returned %d, %v", i, id, err)
+		}
+	}
+}
+
 func TestProducerIDsAreNeverRepeated(t *testing.T) {
 	f := newAdminFixture(t, nil)
 	const workers, each = 8, 700 // several blocks

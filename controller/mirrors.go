@@ -35,8 +35,8 @@ func putMirror(b *metadata.Builder, c metadata.PutMirror) error {
 		next.Cutover = metadata.Cutover{Importing: next.Registry.URL != ""}
 		next.Reserved = sortedReservations(next.Reserved)
 		b.PutMirror(&next)
-		if m.NextProducerID() < metadata.MinMirrorProducerID {
-			b.SetNextProducerID(min(max(c.NextProducerID, metadata.MinMirrorProducerID), metadata.MaxMirrorProducerID))
+		if m.NextProducerID() < metadata.MinRandomProducerID {
+			b.SetNextProducerID(min(max(c.NextProducerID, metadata.MinRandomProducerID), metadata.MaxRandomProducerID))
 		}
 		return nil
 	}

@@ -66,6 +66,7 @@ func (p *produceOp) recordFirstBatch(t *produceTopic, part *producePart, batch [
 // send the following batch to the new leader first (librdkafka issue 4953). Neither usual outcome is safe:
 //
 //   - If the log accepts the batch because the producer is unknown, librdkafka reports the earlier one as delivered.
+//     A transaction then commits without that batch.
 //   - After OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka raises its epoch, and resends batches that are already stored.
 //
 // Such a batch is therefore deferred: it gets a retriable error, after which librdkafka resends its batches in order.
@@ -96,7 +97,7 @@ type deferredSequences struct {
 	sequences []int32 // base sequences, in ascending order
 }
 
-// mayDefer reports whether part's batch, which is not transactional, must be deferred if it is out of order.
+// mayDefer reports whether part's batch must be deferred if it is out of order.
 func (p *produceOp) mayDefer(t *produceTopic, part *producePart) bool {
 	// With acks=0 there is no response, and so no retry.
 	if !p.conn.librdkafka.Load() || p.acks == 0 {

@@ -99,10 +99,14 @@ func (p *produceOp) verifyAndAppend(c *call, key txn.Key, parts []transactionalP
 				Records: part.records, Owner: c.frame, Verification: part.verification,
 				// With KIP-890, each transaction has its own epoch and so starts at sequence 0.
 				RequireFirstSequence: part.opens && e.Add,
+				// A deferral cannot hide a fenced producer: the coordinator has checked the epoch above, and the log
+				// checks it before the sequence. It opens no transaction in the log, so the retry is verified again.
+				DeferOutOfOrder: p.mayDefer(part.requested, part.producePart),
 			})
-			if errors.Is(part.err, broker.ErrUnverified) {
-				part.shard, part.err, overtaken = nil, nil, append(overtaken, part)
-			}
+		}
+		p.recordDeferral(part.requested, part.producePart)
+		if errors.Is(part.err, broker.ErrUnverified) {
+			part.shard, part.err, overtaken = nil, nil, append(overtaken, part)
 		}
 	}
 	return overtaken

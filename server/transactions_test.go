@@ -2,9 +2,11 @@ package server
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -77,6 +79,101 @@ func TestTransactionalIDsRequirePermission(t *testing.T) {
 	admin.want(s.txnRequest(kmsg.WriteTxnMarkers, 1, "Committed", true), 31)
 	admin.want(s.request(kmsg.DeleteACLs, 3, acl...), 0)
 	app.want(s.txnRequest(kmsg.EndTxn, 3, producer...), 53)
+}
+
+// librdkafkaTransaction writes batches of one record to the topic orders, with the requests that librdkafka uses.
+type librdkafkaTransaction struct {
+	*kafkaConn
+	producer recordbatch.Producer
+}
+
+// begin starts a transaction. With newEpoch, it first fences the previous producer.
+func (c *librdkafkaTransaction) begin(newEpoch bool) {
+	if newEpoch {
+		p := c.initProducer()
+		c.producer = recordbatch.Producer{ID: p[1].(int64), Epoch: p[3].(int16)}
+	}
+	c.want(c.request(kmsg.AddPartitionsToTxn, 3), 0)
+}
+
+func (c *librdkafkaTransaction) request(key kmsg.Key, version int16, overrides ...any) kmsg.Request {
+	return c.s.txnRequest(key, version, append(overrides, "ProducerID", c.producer.ID, "ProducerEpoch", c.producer.Epoch)...)
+}
+
+// produce sends a batch for each sequence, and checks that all get the given error code.
+func (c *librdkafkaTransaction) produce(code int16, sequences ...int32) {
+	c.s.t.Helper()
+	for _, c.producer.BaseSequence = range sequences {
+		batch := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{Producer: &c.producer, Transactional: true})
+		batch.Append(time.Now().UnixMilli(), nil, nil)
+		records, err := batch.Build()
+		c.s.check(err)
+		c.want(c.request(kmsg.Produce, 10, "Records", records), code)
+	}
+}
+
+// end ends the transaction, and waits until its marker has made the log stable up to the given offset.
+func (c *librdkafkaTransaction) end(commit bool, stable ids.Offset) {
+	c.want(c.request(kmsg.EndTxn, 3, "Commit", commit), 0)
+	shard, err := c.s.broker.Leaders().AwaitShard(c.s.t.Context(), ids.ShardID{Topic: c.s.orders}, time.Time{})
+	c.s.check(err)
+	testutil.Eventually(c.s.t, "the transaction is complete", func() bool {
+		described := c.want(c.request(kmsg.DescribeTransactions, 0), 0).(*kmsg.DescribeTransactionsResponse)
+		return shard.Bounds().LastStable == stable && strings.HasPrefix(described.TransactionStates[0].State, "Complete")
+	})
+}
+
+func TestLibrdkafkaBatchThatMayHaveOvertakenAnotherIsDeferredInATransaction(t *testing.T) {
+	const stored = 0
+	deferred, outOfOrder := kerr.NotLeaderForPartition.Code, kerr.OutOfOrderSequenceNumber.Code
+	for name, test := range map[string]func(*librdkafkaTransaction){
+		"unknown producer": func(c *librdkafkaTransaction) {
+			c.produce(deferred, 1, 2)
+			c.produce(stored, 0, 1, 2)
+			c.end(true, 4)
+		},
+		"expired producer": func(c *librdkafkaTransaction) {
+			c.produce(deferred, 10, 11)
+			c.produce(stored, 10, 11)
+			c.end(true, 3)
+		},
+		"true gap": func(c *librdkafkaTransaction) {
+			c.produce(stored, 0)
+			c.produce(deferred, 2)
+			c.produce(outOfOrder, 2, 2)
+			c.end(false, 2)
+		},
+		"first batch after an abort": func(c *librdkafkaTransaction) {
+			c.produce(stored, 0)
+			c.end(false, 2)
+			c.begin(false)
+			c.produce(deferred, 2)
+			c.produce(stored, 1, 2)
+			c.end(false, 5)
+			c.begin(true)
+			c.produce(deferred, 1)
+			c.produce(stored, 0, 1)
+			c.end(true, 8)
+		},
+		"the retry is verified again": func(c *librdkafkaTransaction) {
+			c.produce(deferred, 1)
+			c.end(false, 1)
+			c.produce(kerr.InvalidTxnState.Code, 1, 0)
+		},
+		"fenced producer": func(c *librdkafkaTransaction) {
+			c.produce(deferred, 1)
+			c.end(false, 1)
+			c.initProducer()
+			c.produce(kerr.InvalidProducerEpoch.Code, 2, 1, 0)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := &librdkafkaTransaction{kafkaConn: startSecuredNode(t).login("default")}
+			c.want(&kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: "librdkafka", ClientSoftwareVersion: "1"}, 0)
+			c.begin(true)
+			test(c)
+		})
+	}
 }
 
 // Writing without asking a coordinator leaves the same state as a coordinator that has lost its log.

@@ -39,8 +39,11 @@ func TestLibrdkafkaContinuesAfterItsProducerStateIsGone(t *testing.T) {
 		return n
 	}
 	for _, name := range []string{"librdkafka 1", "librdkafka 2"} {
-		for _, retries := range []string{"1", "2147483647"} {
-			t.Run(fmt.Sprint(name, " with ", retries, " retries"), func(t *testing.T) {
+		for _, c := range []struct {
+			retries       string
+			transactional bool
+		}{{"1", false}, {"2147483647", false}, {"1", true}, {"2147483647", true}} {
+			t.Run(fmt.Sprintf("%s/%+v", name, c), func(t *testing.T) {
 				// The producer writes one record to each partition every four seconds, and its state expires in between.
 				const partitions = 4
 				admin := newAdmin(t)
@@ -51,11 +54,18 @@ func TestLibrdkafkaContinuesAfterItsProducerStateIsGone(t *testing.T) {
 					}
 				}
 				create()
+				config := map[string]string{"retries": c.retries}
+				if c.transactional {
+					config["transactional.id"] = topic
+				}
 				var mu sync.Mutex
 				var acked int
 				stop := startStream(t, client(t, name), agent.Request{
-					Op: agent.OpLoad, Topic: topic, Config: map[string]string{"retries": retries},
-					Load: &agent.Load{Name: "p", Rate: 1, Burst: true, MaxInFlight: 100, First: make([]int64, partitions)},
+					Op: agent.OpLoad, Topic: topic, Config: config,
+					Load: &agent.Load{
+						Name: "p", Rate: 1, Burst: true, MaxInFlight: 100, First: make([]int64, partitions),
+						Transactional: c.transactional,
+					},
 				}, func(e agent.Event) {
 					mu.Lock()
 					defer mu.Unlock()

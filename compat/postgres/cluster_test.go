@@ -23,6 +23,7 @@ import (
 
 	"github.com/felixlog/felix/compat/harness"
 	"github.com/felixlog/felix/compat/harness/pgtest"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/internal/testutil"
 )
 
@@ -59,6 +60,9 @@ func TestCluster(t *testing.T) {
 	defer wg.Wait()
 	defer s.client.Close()
 	s.expectProgress()
+	if id, _, err := s.client.ProducerID(t.Context()); err != nil || id < metadata.MinRandomProducerID {
+		t.Errorf("got producer ID %d, %v, want one from a random start", id, err)
+	}
 
 	s.failPostgres()
 	s.failControllers()

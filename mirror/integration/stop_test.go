@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -197,7 +199,8 @@ func TestFailoverAbortsOpenTransactionsAndForgetsTheSourcesProducers(t *testing.
 		m.expect("orders", want...)
 
 		c := m.kafka()
-		if id, _, err := c.ProducerID(ctx); err != nil || id < metadata.MinMirrorProducerID {
+		// The source counts its producer IDs from 0, as Kafka does.
+		if id, _, err := c.ProducerID(ctx); err != nil || id < metadata.MinRandomProducerID {
 			t.Errorf("a new producer has the ID %d, %v", id, err)
 		}
 		var ask kadm.OffsetForLeaderEpochRequest
@@ -213,6 +216,34 @@ func TestFailoverAbortsOpenTransactionsAndForgetsTheSourcesProducers(t *testing.
 		})
 		m.nodes[0].Restart()
 		m.expect("orders", want...)
+	})
+}
+
+// A node without a catalog compares the producer IDs in its logs with those that its metadata has issued.
+func TestMirroredProducerIDsDoNotMakeTheMetadataOutdated(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		source := startLastingSource(t, "orders")
+		source.edit("orders", func(s *fakeTopic) {
+			aboveAnyStart := &recordbatch.Producer{ID: metadata.MaxRandomProducerID + 1<<30}
+			s.append(recordbatch.BuilderOptions{Producer: aboveAnyStart}, "old")
+		})
+		node := servertest.Start(t)
+		m := (&mirrorTarget{t, []*servertest.Server{node}}).create(source.addr, apitypes.MirrorSettings{})
+		m.awaitEnd("orders", 1)
+		restartWithoutCatalog := func() {
+			node.Stop()
+			testutil.Must(t, os.Remove(filepath.Join(node.DataDir(), "shards", "catalog")))
+			node.Restart()
+			if _, err := os.Stat(filepath.Join(node.DataDir(), "quarantine")); !errors.Is(err, os.ErrNotExist) {
+				t.Fatalf("the node replaced its metadata log: %v", err)
+			}
+			m.expect("orders", "0=old")
+		}
+		restartWithoutCatalog()
+		m.failOver()
+		m.awaitState("orders", apitypes.MirrorStopped)
+		m.call(http.MethodDelete, mirrorPath, nil)
+		restartWithoutCatalog()
 	})
 }
 

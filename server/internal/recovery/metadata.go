@@ -56,6 +56,19 @@ func (u *usage) add(id ids.ShardID, epoch ids.LeaderEpoch, producers iter.Seq[in
 	}
 }
 
+// hasUpcomingProducerID reports whether a log holds a producer ID that img is about to issue, which shows that img
+// is out of date. An ID far above img's next one shows nothing: it comes from a mirror's source, or from a producer that
+// kept running while this cluster replaced another. Those clusters started their IDs at other random values.
+func hasUpcomingProducerID(report *log.Report, img *metadata.Image) bool {
+	upcoming := func(id int64) bool {
+		distance := broker.ProducerSerial(id) - img.NextProducerID()
+		return distance >= 0 && distance < producerIDMargin
+	}
+	return slices.ContainsFunc(report.Shards, func(r log.ShardReport) bool {
+		return r.Verdict != log.WouldRefuse && slices.ContainsFunc(r.ProducerIDs, upcoming)
+	})
+}
+
 // advance returns the next version of img, with every leader epoch and the next producer ID raised above the values
 // in both img and u.
 func (u *usage) advance(img *metadata.Image) *metadata.Image {
@@ -111,7 +124,9 @@ func unknownLogs(img *metadata.Image, report *log.Report) map[ids.TopicID]int32 
 // adopt returns metadata in which each topic in counts exists with that many partitions. It starts from the surviving
 // metadata, or from a new cluster if there is none.
 func (p *Plan) adopt(ctx context.Context, counts map[ids.TopicID]int32, o Options) (_ *metadata.Image, err error) {
-	c, err := controller.Open(ctx, controller.Options{Store: controller.Draft(p.state.Image)})
+	c, err := controller.Open(ctx, controller.Options{
+		Store: controller.Draft(p.state.Image), FirstProducerID: metadata.RandomProducerID(),
+	})
 	if err != nil {
 		return nil, err
 	}

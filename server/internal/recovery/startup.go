@@ -34,8 +34,7 @@ func Prepare(dir, node string, now time.Time, logger *zap.Logger) error {
 	if err != nil {
 		return err
 	}
-	used := usageOf(report)
-	if used.nextProducerID > s.Image.NextProducerID() && !s.reported(raftName) {
+	if hasUpcomingProducerID(report, s.Image) && !s.reported(raftName) {
 		s.report(log.WouldRepair, raftName, "the logs contain producer IDs that the metadata log has not issued")
 	}
 	s.logFindings(logger)
@@ -46,7 +45,7 @@ func Prepare(dir, node string, now time.Time, logger *zap.Logger) error {
 		return err
 	}
 	q := newQuarantine(dir, now)
-	if err := s.replaceRaft(used.advance(s.Image), q); err != nil {
+	if err := s.replaceRaft(usageOf(report).advance(s.Image), q); err != nil {
 		return fmt.Errorf("replace the outdated metadata log: %w", err)
 	}
 	logger.Warn("replaced outdated metadata log and raised leader epochs", zap.String("previous", q.dir))
