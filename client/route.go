@@ -146,41 +146,47 @@ func (c *Client) route(ctx context.Context, s Stream) (r *route, err error) {
 	return r, err
 }
 
-// routeFetch is a route lookup in progress. After a failover, all shards of a stream need one at the same time.
+// routeFetch is a route lookup in progress. After a failover, all shards of a stream and all jobs of a worker need one at
+// the same time, and over TCP each lookup of its own would need a socket.
 type routeFetch struct {
-	done  chan struct{}
-	route *route // set before done is closed; nil if the lookup failed
+	done  chan struct{} // closed once route and err are set
+	route *route
+	err   error
 }
 
-// routeOnce is like route but does not retry. Concurrent calls share a successful lookup.
-func (c *Client) routeOnce(ctx context.Context, s Stream) (_ *route, err error) {
+// routeOnce is like route but does not retry. Concurrent calls share one lookup and its result.
+func (c *Client) routeOnce(ctx context.Context, s Stream) (*route, error) {
 	c.mu.Lock()
 	r, f := c.routes[s], c.routeFetches[s]
-	if r != nil && time.Since(r.fetchedAt) < routeTTL {
+	switch {
+	case r != nil && time.Since(r.fetchedAt) < routeTTL:
 		c.mu.Unlock()
 		return r, nil
-	}
-	if f == nil {
+	case c.closed:
+		c.mu.Unlock()
+		return nil, ErrClosed
+	case f == nil:
 		f = &routeFetch{done: make(chan struct{})}
 		c.routeFetches[s] = f
-		c.mu.Unlock()
-		f.route, err = c.fetchRoute(ctx, s)
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		delete(c.routeFetches, s)
-		close(f.done)
-		return f.route, err
+		c.wg.Go(func() { c.runRouteFetch(f, s) })
 	}
 	c.mu.Unlock()
 	select {
 	case <-f.done:
+		return f.route, f.err
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
-	if f.route == nil {
-		return c.fetchRoute(ctx, s)
-	}
-	return f.route, nil
+}
+
+// runRouteFetch completes f. It uses the client's context, so that the lookup does not fail for all callers when the
+// one that started it gives up. DialTimeout limits each of its steps.
+func (c *Client) runRouteFetch(f *routeFetch, s Stream) {
+	f.route, f.err = c.fetchRoute(c.ctx, s)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.routeFetches, s)
+	close(f.done)
 }
 
 // refreshRoute is like route but bypasses the cache.

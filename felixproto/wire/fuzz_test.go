@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"unicode/utf8"
@@ -280,6 +281,24 @@ func FuzzRequest(f *testing.F) {
 		if _, err := ParseRequest(b); err == nil {
 			if _, err := ParseRequestWithout(b, FeatureExplicitShard); err != nil {
 				t.Fatalf("%s: %v", b, err)
+			}
+		}
+	})
+}
+
+func FuzzGroupUpdateBatch(f *testing.F) {
+	f.Add([]byte(updateBatchJSON))
+	f.Add([]byte(strings.Replace(updateBatchJSON, "nack", "cancel", 1)))
+	f.Add([]byte(strings.ReplaceAll(updateBatchJSON, "[1", "[1"+strings.Repeat(",1", MaxGroupAcks))))
+	f.Add([]byte(`{"type":"group_update_results","results":[0,1],"failures":[{"message":"m"}],"max_visible_ms":1,"request_id":1}`))
+	actions := []UpdateAction{UpdateAck, UpdateNack, UpdateDeadLetter, UpdateExtend}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		checkParseRoundTrip(t, b, ParseRequest)
+		checkParseRoundTrip(t, b, ParseReply)
+		request, err := ParseRequest(b)
+		if m, ok := request.(*GroupUpdateBatch); ok && err == nil {
+			if !slices.Contains(actions, m.Action) || max(len(m.Offsets), len(m.Attempts), len(m.Millis)) > MaxGroupAcks {
+				t.Fatalf("%s was accepted", b)
 			}
 		}
 	})

@@ -67,3 +67,20 @@ func TestAckOfAnEarlierDeliveryIsRejected(t *testing.T) {
 		h.equal(h.info(), Info{Position: 4, HighWatermark: 4})
 	})
 }
+
+func TestEachUpdateOfABatchHasItsOwnResult(t *testing.T) {
+	run(t, Options{}, 6, func(ctx context.Context, h *harness) {
+		h.wantPoll(upTo(5), "0/1 1/1 2/1 3/1 4/1")
+		h.equal(results(h.UpdateEach(ctx, AckRenew, 0, Update{4, 1, time.Hour}, Update{0, 2, time.Hour}, Update{1, 1, 0})),
+			results([]error{nil, ErrClaimLost, errZeroExtension}, nil))
+		h.equal(results(h.UpdateEach(ctx, AckRelease, 0, Update{9, 1, 0}, Update{0, 1, 0}, Update{5, 1, 0}, Update{0, 1, 0})),
+			results([]error{errPastEnd, nil, errNotDelivered, ErrClaimLost}, nil))
+		h.equal(results(h.UpdateEach(ctx, AckAccept, 0, Update{2, 2, 0}, Update{1, 1, 0})),
+			results([]error{ErrClaimLost, nil}, nil))
+		h.equal(results(h.UpdateEach(ctx, AckReject, 0, Update{2, 1, 0}, Update{1, 1, 0})),
+			results([]error{nil, errFinished}, nil))
+		h.equal(results(h.deadOffsets(0, 9)), results([]ids.Offset{2}, nil))
+		time.Sleep(time.Second)
+		h.wantPoll(upTo(9), "0/2 3/2 5/1")
+	})
+}
