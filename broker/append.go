@@ -38,6 +38,9 @@ type AppendInput struct {
 	// DeferOutOfOrder implies RequireFirstSequence, and rejects a batch that is out of order with the retriable kind
 	// errcode.BatchDeferred instead of errcode.OutOfOrderSequence.
 	DeferOutOfOrder bool
+	// WasDeferred is set for a deferred batch that has returned with no earlier one before it. If the producer is known
+	// only from a transaction marker, the batch may then have any sequence, like that of an unknown producer.
+	WasDeferred bool
 	// DeferCommit is set if the caller will call Commit after its last append. Otherwise Append starts the commit in
 	// the background.
 	DeferCommit bool
@@ -150,8 +153,8 @@ func (s *Shard) append(in AppendInput) (AppendResult, error) {
 	}
 	res, err := s.appendScheduled(log.AppendInput{
 		Batch: batch, Owner: owner, Origin: log.OriginClient, Header: h, RejectNew: s.checkStorage(h, batch),
-		RequireFirstSequence: in.RequireFirstSequence || in.DeferOutOfOrder,
-		Verification:         in.Verification.log, User: in.User,
+		RequireFirstSequence: in.RequireFirstSequence || in.DeferOutOfOrder, ResumeAfterMarker: in.WasDeferred,
+		Verification: in.Verification.log, User: in.User,
 	})
 	if owner != in.Owner {
 		owner.Release()

@@ -203,9 +203,8 @@ func (p *produceOp) appendAll(c *call, requestErr error) {
 			next++
 			part.topic = topic
 			if part.err = cmp.Or(requestErr, err); part.err == nil {
-				p.appendPart(c, t, part, broker.AppendInput{
-					Records: part.records, Owner: c.frame, DeferOutOfOrder: p.mayDefer(t, part),
-				})
+				mayDefer, _ := p.checkDeferral(t, part)
+				p.appendPart(c, t, part, broker.AppendInput{Records: part.records, Owner: c.frame, DeferOutOfOrder: mayDefer})
 			}
 			p.recordFirstBatch(t, part, part.records)
 			p.recordDeferral(t, part)

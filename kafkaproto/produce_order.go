@@ -97,27 +97,28 @@ type deferredSequences struct {
 	sequences []int32 // base sequences, in ascending order
 }
 
-// mayDefer reports whether part's batch must be deferred if it is out of order.
-func (p *produceOp) mayDefer(t *produceTopic, part *producePart) bool {
+// checkDeferral reports whether part's batch must be deferred if it is out of order, or else whether it has been
+// deferred and has returned.
+func (p *produceOp) checkDeferral(t *produceTopic, part *producePart) (mayDefer, returned bool) {
 	// With acks=0 there is no response, and so no retry.
 	if !p.conn.librdkafka.Load() || p.acks == 0 {
-		return false
+		return false, false
 	}
 	d := &p.conn.deferred
 	if len(d.byKey) == 0 || p.started.After(d.expires) {
 		d.byKey = nil
-		return true
+		return true, false
 	}
 	h, err := recordbatch.ParseHeader(part.records)
 	if err != nil {
-		return false // the append rejects it
+		return false, false // the append rejects it
 	}
 	entry, tracked := d.byKey[p.sequenceKey(t, part.index, h.ProducerID)]
 	if !tracked {
-		return len(d.byKey) < maxDeferredPartitions
+		return len(d.byKey) < maxDeferredPartitions, false
 	}
-	returned := entry.epoch == h.ProducerEpoch && slices.Contains(entry.sequences, h.BaseSequence)
-	return !returned
+	returned = entry.epoch == h.ProducerEpoch && slices.Contains(entry.sequences, h.BaseSequence)
+	return !returned, returned
 }
 
 // recordDeferral updates the connection's deferred batches with the outcome of part, whatever that is.

@@ -95,13 +95,17 @@ func (p *produceOp) verifyAndAppend(c *call, key txn.Key, parts []transactionalP
 		case part.opens && slices.Contains(res.Missing, part.topic.Shard(part.index)):
 			part.err = notInTransaction(p.version >= 11)
 		default:
+			// A deferral cannot hide a fenced producer: the log checks the epoch before the sequence, and so does the
+			// coordinator if the batch would open a transaction. It opens none in the log, so its retry is verified again.
+			mayDefer, returned := p.checkDeferral(part.requested, part.producePart)
 			p.appendPart(c, part.requested, part.producePart, broker.AppendInput{
 				Records: part.records, Owner: c.frame, Verification: part.verification,
 				// With KIP-890, each transaction has its own epoch and so starts at sequence 0.
 				RequireFirstSequence: part.opens && e.Add,
-				// A deferral cannot hide a fenced producer: the coordinator has checked the epoch above, and the log
-				// checks it before the sequence. It opens no transaction in the log, so the retry is verified again.
-				DeferOutOfOrder: p.mayDefer(part.requested, part.producePart),
+				DeferOutOfOrder:      mayDefer,
+				// If the application aborts during a deferral, the marker is all that the log knows of the producer. The
+				// next transaction continues its sequence, and OUT_OF_ORDER_SEQUENCE_NUMBER would be fatal to it.
+				WasDeferred: returned,
 			})
 		}
 		p.recordDeferral(part.requested, part.producePart)

@@ -65,6 +65,8 @@ type AppendInput struct {
 	User string
 	// RequireFirstSequence rejects the batch of an unknown Kafka producer unless it starts at sequence 0.
 	RequireFirstSequence bool
+	// ResumeAfterMarker treats a Kafka producer as unknown if the log has only transaction markers of its epoch.
+	ResumeAfterMarker bool
 	// StopOffset is the end of the batches that a mirror has copied. Their producers belong to another cluster, and a
 	// local producer with the same ID does not continue them.
 	StopOffset ids.Offset
@@ -205,7 +207,7 @@ func (l *Log) checkProducerLocked(in *AppendInput) (*batchMetadata, error) {
 	if IsNativeProducer(in.Header.ProducerID) {
 		return l.producers.checkNative(in.Header.ProducerID, in.Sequence)
 	}
-	if dup, err := l.producers.check(&in.Header, in.RequireFirstSequence); dup != nil || err != nil {
+	if dup, err := l.producers.check(in); dup != nil || err != nil {
 		return dup, err
 	}
 	return nil, l.producers.checkTransaction(&in.Header, in.Verification)

@@ -116,12 +116,14 @@ func newProducerTable(limit, window int) *producerTable {
 func (t *producerTable) len() int { return len(t.byID) }
 
 // check validates the epoch and sequence number of a Kafka producer's batch (KIP-360, KAFKA-15591). For a duplicate
-// it returns the original batch. If requireFirst is set, an unknown producer must start at sequence 0.
-func (t *producerTable) check(h *recordbatch.Header, requireFirst bool) (dup *batchMetadata, err error) {
+// it returns the original batch.
+func (t *producerTable) check(in *AppendInput) (dup *batchMetadata, err error) {
+	h := &in.Header
 	p := t.local(h.ProducerID)
+	onlyMarkers := p != nil && p.epoch == h.ProducerEpoch && p.lastSeq < 0
 	switch {
-	case p == nil:
-		if requireFirst && h.BaseSequence != 0 {
+	case p == nil, onlyMarkers && in.ResumeAfterMarker:
+		if in.RequireFirstSequence && h.BaseSequence != 0 {
 			// The producer's first batch may still be in flight. Accepting this one would lose it.
 			return nil, ErrOutOfOrderSequence
 		}

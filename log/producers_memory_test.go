@@ -19,7 +19,7 @@ func TestFullProducerMemoryRejectsNewProducersUntilOthersAreIdle(t *testing.T) {
 	if err := table.admit(&AppendInput{Header: *producerHeader(capacity, 0, 0, 1)}); !errors.Is(err, ErrProducerMemoryFull) {
 		t.Errorf("new producer: %v", err)
 	}
-	if dup, err := table.check(producerHeader(0, 0, 0, 1), false); dup == nil || err != nil {
+	if dup, err := table.check(&AppendInput{Header: *producerHeader(0, 0, 0, 1)}); dup == nil || err != nil {
 		t.Errorf("retry of a known producer: %v, %v", dup, err)
 	}
 	table.expireIdle(lowMemoryProducerExpiry.Milliseconds()+1, DefaultProducerExpiry)
@@ -40,7 +40,7 @@ func TestLowMemoryKeepsProducersThatMayRetry(t *testing.T) {
 	table.loadedAt = idle // the node was down since the append
 	for _, now := range []int64{idle, 2 * idle, 3 * idle} {
 		table.expireIdle(now, DefaultProducerExpiry)
-		if dup, err := table.check(producerHeader(1, 0, 0, 1), false); dup == nil {
+		if dup, err := table.check(&AppendInput{Header: *producerHeader(1, 0, 0, 1)}); dup == nil {
 			t.Fatalf("the retry at %d ms is not recognized: %v", now, err)
 		}
 	}

@@ -111,7 +111,7 @@ func TestIdempotence(t *testing.T) {
 					table.append(s.h, base, 0)
 					continue
 				}
-				dup, err := table.check(s.h, s.requireFirst)
+				dup, err := table.check(&AppendInput{Header: *s.h, RequireFirstSequence: s.requireFirst})
 				if !errors.Is(err, s.err) || (err == nil) != (s.err == nil) || (dup != nil) != s.dup {
 					t.Fatalf("step %d: duplicate %v, %v; want %v, %v", i, dup != nil, err, s.dup, s.err)
 				}
@@ -133,7 +133,7 @@ func TestProducerWindow(t *testing.T) {
 		table.append(producerHeader(1, 0, i, 1), ids.Offset(i), 0)
 	}
 	for i := range int32(8) {
-		dup, err := table.check(producerHeader(1, 0, i, 1), false)
+		dup, err := table.check(&AppendInput{Header: *producerHeader(1, 0, i, 1)})
 		if i < 3 {
 			if !errors.Is(err, ErrOutOfOrderSequence) {
 				t.Errorf("sequence %d has left the window: %v", i, err)

@@ -97,7 +97,8 @@ func (c *librdkafkaTransaction) begin(newEpoch bool) {
 }
 
 func (c *librdkafkaTransaction) request(key kmsg.Key, version int16, overrides ...any) kmsg.Request {
-	return c.s.txnRequest(key, version, append(overrides, "ProducerID", c.producer.ID, "ProducerEpoch", c.producer.Epoch)...)
+	overrides = append(overrides, "ProducerID", c.producer.ID, "ProducerEpoch", c.producer.Epoch)
+	return c.s.txnRequest(key, version, overrides...)
 }
 
 // produce sends a batch for each sequence, and checks that all get the given error code.
@@ -154,6 +155,20 @@ func TestLibrdkafkaBatchThatMayHaveOvertakenAnotherIsDeferredInATransaction(t *t
 			c.produce(deferred, 1)
 			c.produce(stored, 0, 1)
 			c.end(true, 8)
+		},
+		"abort during the deferral of an expired producer": func(c *librdkafkaTransaction) {
+			c.produce(deferred, 10)
+			c.end(false, 1)
+			c.begin(false)
+			c.produce(stored, 10, 11)
+			c.end(true, 4)
+		},
+		"overtaking batch of a producer that has only a marker": func(c *librdkafkaTransaction) {
+			c.end(false, 1)
+			c.begin(false)
+			c.produce(deferred, 11, 10, 11)
+			c.produce(stored, 10, 11)
+			c.end(true, 4)
 		},
 		"the retry is verified again": func(c *librdkafkaTransaction) {
 			c.produce(deferred, 1)

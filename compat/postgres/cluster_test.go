@@ -23,8 +23,8 @@ import (
 
 	"github.com/felixlog/felix/compat/harness"
 	"github.com/felixlog/felix/compat/harness/pgtest"
-	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/metadata"
 )
 
 const (

@@ -57,8 +57,8 @@ func (u *usage) add(id ids.ShardID, epoch ids.LeaderEpoch, producers iter.Seq[in
 }
 
 // hasUpcomingProducerID reports whether a log holds a producer ID that img is about to issue, which shows that img
-// is out of date. An ID far above img's next one shows nothing: it comes from a mirror's source, or from a producer that
-// kept running while this cluster replaced another. Those clusters started their IDs at other random values.
+// is out of date. An ID far above img's next one shows nothing: it comes from a mirror's source, or from a producer
+// that kept running while this cluster replaced another. Those clusters started their IDs at other random values.
 func hasUpcomingProducerID(report *log.Report, img *metadata.Image) bool {
 	upcoming := func(id int64) bool {
 		distance := broker.ProducerSerial(id) - img.NextProducerID()

@@ -10,8 +10,8 @@ import (
 
 func TestProducerIDsStayRecoverableThroughManyRestarts(t *testing.T) {
 	const nodes, restarts, recoveries, block = 3, 100_000, 1000, 1000
-	last := int64(metadata.MaxRandomProducerID + nodes*restarts*(broker.MaxProducerIDSkip+block) + recoveries*producerIDMargin)
-	if last >= maxIssuedProducerID || broker.ProducerSerial(last) != last {
+	const used = nodes*restarts*(broker.MaxProducerIDSkip+block) + recoveries*producerIDMargin
+	if last := int64(metadata.MaxRandomProducerID + used); last >= maxIssuedProducerID || broker.ProducerSerial(last) != last {
 		t.Errorf("producer IDs can reach %d", last)
 	}
 }
