@@ -15,6 +15,7 @@
 //   - Nothing is appended until the last copied batch has been compared with the source. The comparison is valid for
 //     one local term, one leader epoch of the source and one connection.
 //   - Every connection has been checked against the mirror's cluster ID.
+//   - Schemas change only if a broker has confirmed that ID both before and after the source's registry was read.
 //   - At most one fetcher works on a partition at a time.
 //   - Group offsets and log start offsets apply only when every record that preceded them on the source is stable here,
 //     in all topics that are being copied.

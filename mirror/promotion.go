@@ -56,7 +56,8 @@ func (p *promotion) observe(
 
 // promote completes the promotion of m if it can. snap has just applied.
 func (t *tracker) promote(
-	ctx context.Context, m *metadata.Mirror, r *round, snap *sourceSnapshot, shards map[ids.ShardID]shardStatus,
+	ctx context.Context, m *metadata.Mirror, control *client, r *round, snap *sourceSnapshot,
+	shards map[ids.ShardID]shardStatus,
 ) (waitingFor string) {
 	all, status := m.TopicsIn(t.opts.Controller.Image()), t.current()
 	topics := slices.DeleteFunc(slices.Clone(all), func(t *metadata.Topic) bool { return !isPromoting(t) })
@@ -75,7 +76,7 @@ func (t *tracker) promote(
 	// The schemas are read after the records, so none that a record refers to is missing.
 	if m.Registry.URL != "" {
 		t.update(func(s *trackerStatus) { s.Promotion = "copying the schemas" })
-		if err := t.copySchemas(ctx, m); err != nil {
+		if err := t.copySchemas(ctx, m, control.confirmCluster); err != nil {
 			return "the schemas cannot be copied: " + err.Error()
 		}
 		// That may have taken long, so the ends must be read once more.

@@ -152,7 +152,7 @@ func summarize(text string) string {
 }
 
 // runSchemas makes the tenant's registry follow the source's until the last topic has stopped.
-func (t *tracker) runSchemas(ctx context.Context, m *metadata.Mirror) {
+func (t *tracker) runSchemas(ctx context.Context, m *metadata.Mirror, control *client) {
 	var copied time.Time
 	for ; m.Cutover.Importing && ctx.Err() == nil; _ = await.Sleep(ctx, time.Second) {
 		readOnly := slices.ContainsFunc(m.TopicsIn(t.opts.Controller.Image()), (*metadata.Topic).ReadOnly)
@@ -169,7 +169,7 @@ func (t *tracker) runSchemas(ctx context.Context, m *metadata.Mirror) {
 			}
 			t.setSchemasProblem(ctx, err)
 		case !m.Paused && !m.Cutover.FailedOver && time.Since(copied) >= schemaInterval:
-			_ = t.copySchemas(ctx, m) // the status has the error
+			_ = t.copySchemas(ctx, m, control.confirmCluster) // the status has the error
 			copied = time.Now()
 		}
 	}
@@ -178,10 +178,20 @@ func (t *tracker) runSchemas(ctx context.Context, m *metadata.Mirror) {
 // copySchemas copies the schemas that the tenant's registry lacks, and leaves it in IMPORT mode. A new local schema
 // could otherwise take the ID of the source's next one. It returns an error only if the copy fails as a whole. The
 // problems of single subjects are in trackerStatus.SchemaConflicts.
-func (t *tracker) copySchemas(ctx context.Context, m *metadata.Mirror) (err error) {
+func (t *tracker) copySchemas(
+	ctx context.Context, m *metadata.Mirror, confirmCluster func(context.Context) error,
+) (err error) {
 	t.schemasMu.Lock()
 	defer t.schemasMu.Unlock()
 	defer func() { t.setSchemasProblem(ctx, err) }()
+	// A registry does not name its cluster. If another cluster has taken the source's addresses, following its registry
+	// would delete versions here, and give its schemas the IDs that copied records use. That cluster may also reject the
+	// mirror's credentials, so only a response with the source's ID is enough. The second check covers a replacement
+	// while the registry was being read.
+	confirmSource := func() error { return confirmCluster(ctx) }
+	if err := confirmSource(); err != nil {
+		return err
+	}
 	clock := new(pace.Clock)
 	source, closeIdle, err := newSourceRegistry(t.dialer, clock, m)
 	if err != nil {
@@ -194,7 +204,9 @@ func (t *tracker) copySchemas(ctx context.Context, m *metadata.Mirror) (err erro
 	}
 	limited, cancel := clock.WithTimeout(ctx, importTimeout)
 	defer cancel()
-	run := importer.Import{Source: source, Target: target, Progress: func(string) {}, Partial: true, Follow: true}
+	run := importer.Import{
+		Source: source, Target: target, Progress: func(string) {}, Partial: true, Follow: true, ConfirmSource: confirmSource,
+	}
 	if err := run.Run(limited); err != nil {
 		return errors.New(summarize(importer.Describe(err)))
 	}

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net"
@@ -43,7 +44,7 @@ func TestOnlyARegistrysOwnErrorIsQuoted(t *testing.T) {
 			Registry: func(*metadata.Mirror) http.Handler { return http.NotFoundHandler() },
 		}}
 		checkErr := (&Service{dialer: tracker.dialer}).checkRegistry(t.Context(), new(pace.Clock), m)
-		copyErr := tracker.copySchemas(t.Context(), m)
+		copyErr := tracker.copySchemas(t.Context(), m, func(context.Context) error { return nil })
 		for _, got := range []string{fmt.Sprint(checkErr), fmt.Sprint(copyErr), tracker.current().SchemasProblem} {
 			if !strings.Contains(got, want) || strings.Contains(got, "SECRET") {
 				t.Errorf("the response %q gives %q, want %q", raw, got, want)

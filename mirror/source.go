@@ -154,6 +154,24 @@ func (c *client) metadata(ctx context.Context, names []string) (*kmsg.MetadataRe
 	return resp, c.source.checkCluster("a broker", resp)
 }
 
+// confirmCluster returns nil if a broker responds with the cluster ID of the source. c may be nil.
+func (c *client) confirmCluster(ctx context.Context) error {
+	const problem = "the source's brokers must confirm its cluster ID first"
+	if c == nil {
+		return errors.New(problem)
+	}
+	ctx, cancel := c.clock.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	resp, err := (&kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}}).RequestWith(ctx, c)
+	if err == nil {
+		err = c.source.checkCluster("a broker", resp)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", problem, explain("the source", err))
+	}
+	return nil
+}
+
 // Timestamps of a ListOffsets request.
 const (
 	latestOffset   = -1

@@ -145,7 +145,7 @@ func (t *tracker) lead(ctx context.Context, m *metadata.Mirror, control *client)
 	defer tasks.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	tasks.Go(func() { t.runSchemas(ctx, m) })
+	tasks.Go(func() { t.runSchemas(ctx, m, control) })
 	tasks.Go(func() {
 		for r := new(round); ctx.Err() == nil; {
 			next := time.Now().Add(trackInterval)
@@ -175,14 +175,16 @@ func (t *tracker) track(ctx context.Context, m *metadata.Mirror, control *client
 	if r.pending == nil {
 		r.pending = latest
 	}
-	shards := t.advance(ctx, m, r)
+	shards := t.advance(ctx, m, control, r)
 	if ctx.Err() == nil {
 		t.publishFindings(m, r, latest, shards)
 	}
 }
 
 // advance applies the pending snapshot and completes the promotion, if it can. It returns the partitions' latest state.
-func (t *tracker) advance(ctx context.Context, m *metadata.Mirror, r *round) map[ids.ShardID]shardStatus {
+func (t *tracker) advance(
+	ctx context.Context, m *metadata.Mirror, control *client, r *round,
+) map[ids.ShardID]shardStatus {
 	// A copy that keeps up reaches the snapshot almost at once.
 	for delay := superviseInterval; ctx.Err() == nil; delay *= 2 {
 		shards, topics := t.opts.collect(ctx).shards, m.TopicsIn(t.opts.Controller.Image())
@@ -194,7 +196,7 @@ func (t *tracker) advance(ctx context.Context, m *metadata.Mirror, r *round) map
 			if problems := t.apply(ctx, m, snap, ready); len(problems) > 0 {
 				t.update(func(s *trackerStatus) { s.Promotion = "some offsets cannot be copied: " + problems[0] })
 			} else if m.Cutover.PromoteByMs != 0 {
-				waitingFor := t.promote(ctx, m, r, snap, shards)
+				waitingFor := t.promote(ctx, m, control, r, snap, shards)
 				t.update(func(s *trackerStatus) { s.Promotion = waitingFor })
 			}
 			return shards

@@ -9,11 +9,13 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sr"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/server/servertest"
 )
 
 // awaitSchemaGauges waits for the gauges of a target with one node.
@@ -81,4 +83,89 @@ func TestOneSubjectDoesNotStopTheOtherSchemas(t *testing.T) {
 		source.nodes[0].Stop()
 		m.awaitSchemaGauges(0, 1)
 	})
+}
+
+// registerVersions registers a version of the subject "orders-value" for each list of one-letter field names.
+func (m *mirrorTarget) registerVersions(versions ...string) (lastID int) {
+	m.t.Helper()
+	for _, names := range versions {
+		var fields []string
+		for _, name := range names {
+			fields = append(fields, fmt.Sprintf(`{"name":"%c","type":"string","default":""}`, name))
+		}
+		text := `{"type":"record","name":"R","fields":[` + strings.Join(fields, ",") + `]}`
+		s, err := m.registry().CreateSchema(m.t.Context(), "orders-value", sr.Schema{Schema: text})
+		testutil.Must(m.t, err)
+		lastID = s.ID
+	}
+	return lastID
+}
+
+// listSchemas returns the subjects, and the versions of "orders-value".
+func (m *mirrorTarget) listSchemas() string {
+	subjects, _ := m.registry().Subjects(m.t.Context())
+	versions, _ := m.registry().SubjectVersions(m.t.Context(), "orders-value")
+	return fmt.Sprint(subjects, versions)
+}
+
+func TestMirrorCopiesNothingFromAClusterThatReplacesItsSource(t *testing.T) {
+	testutil.SlowWithRace(t)
+	// Brokers that cannot be asked for their cluster ID may belong to another cluster too.
+	for _, brokersRespond := range []bool{true, false} {
+		memnet.Run(t, fmt.Sprint("brokers respond ", brokersRespond), func(t *testing.T) {
+			source, m, ctx := startTarget(t, 1), startTarget(t, 1), t.Context()
+			fill := func(value string, topics ...string) {
+				c := source.kafka()
+				defer c.Close()
+				for _, topic := range topics {
+					source.nodes[0].CreateStream(topic, 1)
+					testutil.Must(t, c.ProduceSync(ctx, &kgo.Record{Topic: topic, Value: []byte(value)}).FirstErr())
+				}
+			}
+			commit := func(at int64) {
+				offsets := kadm.OffsetsList{{Topic: "orders", At: at, LeaderEpoch: -1}}.Offsets()
+				testutil.Must(t, kadm.NewClient(source.kafka()).CommitAllOffsets(ctx, "g", offsets))
+			}
+			fill("old", "orders")
+			commit(1)
+			copiedID := source.registerVersions("a", "ab", "abc")
+			m.create(source.nodes[0].Addrs().Kafka, apitypes.MirrorSettings{
+				RegistryURL: new("http://" + source.nodes[0].Addrs().SchemaRegistry),
+			})
+			m.awaitEnd("orders", 1)
+			time.Sleep(10 * time.Second)
+
+			source.nodes[0].Wipe()
+			if !brokersRespond {
+				source.nodes[0].Configure(servertest.WithSetting("kafka.listen", "127.0.0.1:5198"))
+			}
+			source.nodes[0].Restart()
+			fill("foreign", "orders", "foreign")
+			commit(0)
+			source.registerVersions("a")
+			_, err := source.registry().CreateSchema(ctx, "foreign", sr.Schema{Schema: `"int"`})
+			testutil.Must(t, err)
+			time.Sleep(3 * time.Minute)
+
+			if problem := m.describe().Schemas.Error; strings.Contains(problem, "another cluster") != brokersRespond || problem == "" {
+				t.Errorf("the status has the error %q", problem)
+			}
+			m.failOver()
+			m.awaitState("orders", apitypes.MirrorStopped)
+			m.expect("orders", "0=old")
+			admin := kadm.NewClient(m.kafka())
+			topics, err := admin.ListTopics(ctx)
+			testutil.Must(t, err)
+			offsets, err := admin.FetchOffsets(ctx, "g")
+			testutil.Must(t, err)
+			got := fmt.Sprint(m.listSchemas(), " ", topics.Names(), offsets["orders"][0].At)
+			if want := "[orders-value] [1 2 3] [orders] 1"; got != want {
+				t.Errorf("got the subjects, versions, topics and offset %s, want %s", got, want)
+			}
+			m.call(http.MethodDelete, mirrorPath, nil)
+			if id := m.registerVersions("abcd"); id < copiedID+10_000 {
+				t.Errorf("a new schema has the ID %d, which the lost source may have used", id)
+			}
+		})
+	}
 }

@@ -16,7 +16,7 @@ import (
 // skippedIDs is the number of IDs that SkipIDs leaves to the schemas that only the source has.
 const skippedIDs = 10_000
 
-// Import is one copy of a registry. The caller sets the first five fields. It is not safe for concurrent use.
+// Import is one copy of a registry. The caller sets the first six fields. It is not safe for concurrent use.
 type Import struct {
 	Source, Target *sr.Client
 	Progress       func(text string)
@@ -25,6 +25,9 @@ type Import struct {
 	// Follow archives the versions that earlier imports by the same client have stored and that the source has deleted
 	// permanently. A subject that is created again on the source thereby gets its new versions.
 	Follow bool
+	// ConfirmSource, if not nil, is called after the source has been read. If it fails, Run changes nothing, and returns
+	// a *RejectedError with its text.
+	ConfirmSource func() error
 
 	InImportMode       bool // the target may be in IMPORT mode
 	Subjects, Versions int  // of the source
@@ -48,6 +51,11 @@ func (m *Import) Run(ctx context.Context) error {
 	m.diverged, m.compared = map[string]bool{}, map[[2]int]bool{}
 	if err := m.source.read(ctx, m.Progress); err != nil {
 		return err
+	}
+	if m.ConfirmSource != nil {
+		if err := m.ConfirmSource(); err != nil {
+			return rejectf("%v", err)
+		}
 	}
 	m.source.sortByDependency()
 	m.Subjects, m.Versions, m.problems = len(m.source.subjects)-1, len(m.source.versions), m.source.problems
