@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"math"
 	"regexp"
 	"slices"
 	"strconv"
@@ -17,15 +18,11 @@ import (
 var (
 	// numberText captures the sign, integer part, fraction and exponent of a number. Each may be empty.
 	numberText = regexp.MustCompile(`^\s*(?:\+|(-))?(\d*)(?:(\.\d+)|\.)?([eE][+-]?\d+)?\s*$`)
-	// formattedNumber matches a price such as "9,99", "1,000" or "$9.99".
-	formattedNumber = regexp.MustCompile(`^\s*[-+]?[$£]?\d[\d,.]*\d\s*$`)
-	// printableText matches placeholders such as "", "NA" and "-", which cannot be told apart from raw bytes.
-	printableText = regexp.MustCompile(`^[[:print:]]*$`)
 	// stringOrNonFinite matches a JSON string, or an unquoted NaN or infinity, which only the Avro library accepts.
 	stringOrNonFinite = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|(?i:nan|inf(?:inity)?)`)
 )
 
-// rejectQuotedDecimals fails if data has a string like "9.99" for a decimal. In Avro's JSON encoding, that string is
+// rejectQuotedDecimals fails if data has any string for a decimal. In Avro's JSON encoding, a string like "9.99" is
 // the raw bytes of another number. decoded is the library's value for data, or nil if the library has rejected it.
 func (s *avroSchema) rejectQuotedDecimals(data []byte, decoded any) error {
 	if !json.Valid(data) {
@@ -74,7 +71,7 @@ func (t *avroType) checkDecimals(input, decoded any, path []string) error {
 		}
 	default:
 		if text, ok := input.(string); ok && t.isDecimal() {
-			return t.checkDecimalString(text, path)
+			return t.quotedDecimalError(text, path)
 		}
 	}
 	return nil
@@ -126,34 +123,27 @@ func (t *avroType) untagged(input any) any {
 	return input
 }
 
-func (t *avroType) checkDecimalString(text string, path []string) error {
-	parts := numberText.FindStringSubmatch(text)
-	isNumber := parts != nil && parts[2]+parts[3] != ""
-	isFormatted := !isNumber && formattedNumber.MatchString(text)
-	if !isNumber && !isFormatted && !printableText.MatchString(text) {
-		return nil
-	}
+// quotedDecimalError returns the error for a string in place of a decimal, with the numbers that it may stand for.
+func (t *avroType) quotedDecimalError(text string, path []string) error {
 	subject := "the value"
 	if len(path) > 0 {
 		subject = fmt.Sprintf("field %q", strings.Join(path, "."))
 	}
-	if isFormatted || len(text) > maxDigits {
-		return fmt.Errorf("%s is a decimal: write the number without quotes, like 1234.56", subject)
+	advice := "write a number without quotes, like 1234.56"
+	if len(text) > maxDigits {
+		return fmt.Errorf("%s is a decimal: %s", subject, advice)
 	}
-	var orRawBytes string
-	if scale := t.number("scale"); text != "" && (t.kind != "fixed" || len(text) == t.number("size")) {
-		orRawBytes = fmt.Sprintf(", or %s if you mean the string's raw bytes",
-			avro.RatFromBytes([]byte(text), scale).FloatString(scale))
+	if parts := numberText.FindStringSubmatch(text); parts != nil && parts[2]+parts[3] != "" {
+		sign, integer, fraction, exponent := parts[1], parts[2], parts[3], parts[4]
+		advice = "write " + sign + cmp.Or(strings.TrimLeft(integer, "0"), "0") + fraction + exponent + " without quotes"
 	}
-	if !isNumber {
-		return fmt.Errorf("%s is a decimal, and %q is not a number: write a number without quotes, or null if the "+
-			"schema allows it%s", subject, text, orRawBytes)
+	var raw []byte // Avro's JSON encoding has one code point for each byte
+	for _, r := range text {
+		raw = append(raw, byte(r))
 	}
-	sign, integer, fraction, exponent := parts[1], parts[2], parts[3], parts[4]
-	number := sign + cmp.Or(strings.TrimLeft(integer, "0"), "0") + fraction + exponent
-	if orRawBytes == "" {
-		return fmt.Errorf("%s is a decimal: write %s without quotes", subject, number)
+	isBytes := text != "" && slices.Max([]rune(text)) <= math.MaxUint8
+	if scale := t.number("scale"); isBytes && (t.kind != "fixed" || len(raw) == t.number("size")) {
+		advice += ", or " + avro.RatFromBytes(raw, scale).FloatString(scale) + " if you mean the string's raw bytes"
 	}
-	return fmt.Errorf("%s is a decimal, so the string %q is ambiguous: write %s without quotes%s",
-		subject, text, number, orRawBytes)
+	return fmt.Errorf("%s is a decimal, and cannot be the string %q: %s", subject, text, advice)
 }

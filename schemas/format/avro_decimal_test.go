@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestQuotedNumberIsRejectedForADecimal(t *testing.T) {
+func TestStringIsRejectedForADecimal(t *testing.T) {
 	const (
 		fixed = `{"type":"fixed","name":"F","size":4,"logicalType":"decimal","precision":9,"scale":2}`
 		both  = "write 9.99 without quotes, or 9593306.17 "
@@ -20,15 +20,15 @@ func TestQuotedNumberIsRejectedForADecimal(t *testing.T) {
 		{price, `"+01e2"`, "a", "write 1e2 "},
 		{price, `"9,99"`, "a", "without quotes"},
 		{price, `"$9.9"`, "a", "without quotes"},
-		{price, `""`, "a", "is not a number"},
-		{price, `"NaN"`, "a", "is not a number"},
+		{price, `""`, "a", "write a number"},
+		{price, `"NaN"`, "a", "write a number"},
 		{price, `"NA"`, "a", "or 200.33 if"},
 		{price, `"-"`, "a", "or 0.45 if"},
-		{price, `" "`, "a", "is not a number"},
-		{price, `"NaN "`, "a", "is not a number"},
-		{fixed, `"free"`, "a", "is not a number"},
-		{price, `"-Inf"`, "a", "is not a number"},
-		{`["null",` + price + `]`, `"null"`, "a", "is not a number"},
+		{price, `" "`, "a", "write a number"},
+		{price, `"NaN "`, "a", "write a number"},
+		{fixed, `"free"`, "a", "write a number"},
+		{price, `"-Inf"`, "a", "write a number"},
+		{`["null",` + price + `]`, `"null"`, "a", "write a number"},
 		{price, `"9.9\n"`, "a", "write 9.9 "},
 		{fixed, `"9.99"`, "a", both},
 		{`["null",` + fixed + `]`, `"19.99"`, "a", "write 19.99 "},
@@ -41,12 +41,13 @@ func TestQuotedNumberIsRejectedForADecimal(t *testing.T) {
 		{inner, `{"q":"9.99"}`, "a.q", both},
 		{inner, `{"n.I":{"p":"9.99"}}`, "a.p", both},
 		{inner, `{"I":{"p":"9.99"}}`, "a.p", both},
-		// These are not ambiguous.
+		{price, `"¥100"`, "a", "or -15235030.56 if"},
+		{price, `"€100"`, "a", "write a number"},
+		{price, `"\u0003\u00e7"`, "a", "or 9.99 if"},
+		{price, `"\n"`, "a", "or 0.10 if"},
+		// These are not strings for a valid decimal.
 		{price, `9.99,"f":-Infinity`, "", ""},
 		{price, `9593306.17`, "", ""},
-		{price, `"\u0003\u00e7"`, "", ""},
-		{price, `"N\u00e7"`, "", ""},
-		{price, `"\n"`, "", ""},
 		{`["string",` + price + `]`, `"9.99"`, "", ""},
 		{`[` + price + `,"string"]`, `{"string":"9.99"}`, "", ""},
 		{decimal(2, 3), `"9.99"`, "", ""},
