@@ -52,7 +52,7 @@ func newTierService(b *Broker) *tier.Service {
 		Confirm: func(ctx context.Context, now time.Time) error { return b.confirmMetadata(ctx, now, confirmTimeout) },
 		FS:      o.Shared.FS, DiskFull: o.Shared.Reserve.Full, Pool: o.Shared.Pool,
 		Memory: o.Memory.Share(budget.TieredStorage), MaxDecodedBytes: o.Shared.MaxDecodedBytes,
-		Logger: o.Logger.Named("tier"), Registerer: o.Registerer, Now: o.ClusterNow,
+		Logger: o.Logger.Named("tier"), Registerer: o.Registerer, Now: o.ClusterNow, ExpiryDelay: o.MaintenanceInterval,
 	})
 }
 

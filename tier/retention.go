@@ -19,6 +19,14 @@ func (p *plan) limitsTotal() bool {
 	return p.topic.Config.CleanupDelete && !p.topic.FollowsSourceStart()
 }
 
+// retentionMs returns the limit on the age of records that applies now, or -1.
+func (p *plan) retentionMs() int64 {
+	if p.delaysExpiry {
+		return -1
+	}
+	return p.topic.Config.RetentionMs
+}
+
 // totalBytes returns the size to which retention.bytes applies.
 func (p *plan) totalBytes() int64 {
 	total := p.tier.Bytes
@@ -34,7 +42,7 @@ func (p *plan) totalBytes() int64 {
 // isExpired reports whether the oldest entry of a shard with the given size is deleted or exceeds the total retention.
 func (p *plan) isExpired(e *entry, totalBytes int64) bool {
 	c := p.topic.Config
-	tooOld := c.RetentionMs >= 0 && p.now.UnixMilli()-e.newestTime() > c.RetentionMs
+	tooOld := p.retentionMs() >= 0 && p.now.UnixMilli()-e.newestTime() > p.retentionMs()
 	// As in an untiered log, the size limit leaves the newest records.
 	tooLarge := c.RetentionBytes >= 0 && totalBytes-e.countedBytes() >= max(c.RetentionBytes, 1)
 	return e.End <= p.tier.Start || p.limitsTotal() && (tooOld || tooLarge)
@@ -44,7 +52,7 @@ func (p *plan) isExpired(e *entry, totalBytes int64) bool {
 // 0. All others are uploaded before they expire, so that an outage of the store deletes nothing that is unsent.
 func (p *plan) expiredLocalEnd() ids.Offset {
 	if c := p.topic.Config; c.RemoteCopyDisable && p.limitsTotal() {
-		return retentionStart(p.log.Local(), c.RetentionMs, c.RetentionBytes, p.now)
+		return retentionStart(p.log.Local(), p.retentionMs(), c.RetentionBytes, p.now)
 	}
 	return 0
 }

@@ -85,12 +85,16 @@ type Options struct {
 	Logger     *zap.Logger
 	Registerer prometheus.Registerer
 	Now        func() time.Time // the cluster's time, for retention
+	// ExpiryDelay is the time after New in which no record expires by age, as for a log that is not tiered. It lets an
+	// operator raise the retention of a restored topic. It may be 0.
+	ExpiryDelay time.Duration
 }
 
 // Service uploads and expires the records of the tiered shards that this node leads, and reads them. It is safe for
 // concurrent use.
 type Service struct {
 	opts     Options
+	created  time.Time
 	ctx      context.Context //nolint:containedctx // downloads outlive their requests
 	cancel   context.CancelFunc
 	metrics  *metrics
@@ -115,7 +119,7 @@ func New(opts Options) *Service {
 	s := &Service{
 		opts: opts, warnings: logsample.New(opts.Logger, 1, 10*time.Second), cache: newCache(&opts, memory),
 		readAheadChunks: int(min(readAheadChunks, memory/chunkBytes)), uploadRate: newLimiter(opts.UploadBytesPerSecond),
-		passes: semaphore.NewWeighted(maxPasses), workers: map[ids.ShardID]*worker{},
+		passes: semaphore.NewWeighted(maxPasses), workers: map[ids.ShardID]*worker{}, created: time.Now(),
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.downloads = &downloader{

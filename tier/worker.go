@@ -117,6 +117,8 @@ type plan struct {
 	tier  *metadata.Tier
 	now   time.Time // the cluster's time
 
+	delaysExpiry bool // see Options.ExpiryDelay
+
 	afterClaim uint64 // see ownedBucket.after
 	audit      bool
 	uploadTo   ids.Offset // above tier.End if there are records to upload
@@ -168,6 +170,7 @@ func (w *worker) plan(wait bool) *plan {
 	// The local start is loaded first, so that it exceeds the Tier's end only if records are missing.
 	b := l.Bounds()
 	p := &plan{log: l, topic: topic, tier: l.Tier(), now: w.s.opts.Now()}
+	p.delaysExpiry = time.Since(w.s.created) < w.s.opts.ExpiryDelay
 	if p.tier == nil {
 		p.tier = &metadata.Tier{Start: b.LocalStart, End: b.LocalStart}
 	}

@@ -58,6 +58,9 @@ func (r *Repository) Create(ctx context.Context, source Source, now time.Time, f
 	if parent != "" && !full {
 		if err := c.loadPrevious(ctx, parent, catalog.ClusterID); errors.Is(err, errIncompatible) {
 			return nil, fmt.Errorf("%w; use a new location", err)
+		} else if errors.Is(err, errOtherCluster) {
+			return nil, fmt.Errorf("%w. If this cluster was restored from there, use --full. Otherwise restore that "+
+				"backup, or use another location, because felixctl backup prune would delete it", err)
 		} else if err != nil {
 			return nil, fmt.Errorf("%w; use --full for a backup that does not depend on it", err)
 		}
@@ -107,13 +110,15 @@ func (c *creation) metadata(ctx context.Context) (catalog Catalog, snapshot []by
 	return catalog, snapshot, err
 }
 
+var errOtherCluster = errors.New("the location has the backups of another cluster")
+
 func (c *creation) loadPrevious(ctx context.Context, id, clusterID string) error {
 	m, err := c.Load(ctx, id)
 	if err != nil {
 		return err
 	}
 	if m.ClusterID != clusterID {
-		return fmt.Errorf("backup %s is of cluster %s, not %s", id, m.ClusterID, clusterID)
+		return fmt.Errorf("%w: backup %s is of cluster %s, not %s", errOtherCluster, id, m.ClusterID, clusterID)
 	}
 	stored, err := c.Store.List(ctx, dataDir)
 	for _, l := range m.Logs {

@@ -360,3 +360,62 @@ func TestNodeThatWasRestoredWithAStoreRejectsAFounderWithoutOne(t *testing.T) {
 		}
 	})
 }
+
+func TestRestoreWarnsOfExpiredRecordsAndItsRemedyKeepsThem(t *testing.T) {
+	testutil.Slow(t)
+	const records, interval = 25, "FELIX_DURABLE_RETENTION_INTERVAL_SECONDS"
+	memnet.Test(t, func(t *testing.T) {
+		c, location := startTiered(t, 3), t.TempDir()
+		c.Create("tiered", 1, "retention.ms=600000")
+		c.Create("local", 1, "retention.ms=600000", "remote.storage.enable=false")
+		c.Create("unprotected", 1, "retention.ms=600000")
+		c.Create("recent", 1, "remote.storage.enable=false")
+		for _, topic := range []string{"tiered", "local", "unprotected", "recent"} {
+			c.Produce(topic, 0, records)
+		}
+		c.AwaitOffset("tiered", testcluster.AtLocalStart, 20)
+		c.backUp(location)
+		restore := func() (output string) {
+			for _, n := range c.Cluster.Nodes {
+				n.Wipe()
+			}
+			for _, n := range c.Cluster.Nodes {
+				out, ok := restoreNode(t.Context(), n, location, c.Store)
+				if !ok {
+					t.Fatal(out)
+				}
+				output += out
+			}
+			return output
+		}
+		if out := restore(); strings.Contains(out, "retention") {
+			t.Errorf("the restore of a new backup printed:\n%s", out)
+		}
+		time.Sleep(11 * time.Minute)
+		out := restore()
+		for text, want := range map[string]bool{
+			interval + "=86400": true, "topic set tiered -c retention.ms=-1": true, "topic set local ": true, "recent": false,
+		} {
+			if strings.Contains(out, text) != want {
+				t.Errorf("%q is in the output: %v, want %v:\n%s", text, !want, want, out)
+			}
+		}
+		startWith := func(seconds string) {
+			for _, n := range c.Cluster.Nodes {
+				n.Stop()
+				n.Configure(servertest.WithSetting(interval, seconds))
+			}
+			c.Cluster.Start()
+			c.Kafka = c.Dial()
+			c.Admin = kadm.NewClient(c.Kafka)
+			time.Sleep(2 * time.Minute)
+		}
+		startWith("86400")
+		c.Alter("tiered", "retention.ms=-1")
+		c.Alter("local", "retention.ms=-1")
+		startWith("60")
+		c.AwaitOffset("unprotected", testcluster.AtStart, records)
+		c.Expect("tiered", 0, records)
+		c.Expect("local", 0, records)
+	})
+}

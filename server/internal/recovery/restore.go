@@ -53,6 +53,8 @@ type Restore struct {
 	Name        string            // distinguishes this cluster from others that are restored from the same backup
 	Brokers     []metadata.Node   // with only ID and Rack
 	Controllers []ids.NodeID      // empty for a standalone node
+
+	expired expiredTopics
 }
 
 // Restored summarizes a restore.
@@ -65,6 +67,8 @@ type Restored struct {
 	Uploader    ids.NodeID
 	// Leftover is the directory in the object store that an interrupted restore of another backup or name has left, or "".
 	Leftover string
+	// Expired lists the topics from which retention will delete records that this node has restored, sorted by name.
+	Expired []*metadata.Topic
 }
 
 // Run restores the node. It verifies the node's share of the backup before it changes anything. If it fails after that,
@@ -112,7 +116,7 @@ func (r *Restore) Run(ctx context.Context) (_ Restored, err error) {
 	} else if err != nil {
 		return Restored{}, fmt.Errorf("%w; run the restore again", err)
 	}
-	done.Logs = len(share.Logs)
+	done.Logs, done.Expired = len(share.Logs), r.expired.sorted()
 	for _, l := range r.tieredLogs(img) {
 		local := l.WithoutTiered()
 		done.TieredBytes += l.Bytes() - local.Bytes()
@@ -305,6 +309,10 @@ func (r *Restore) writeLogs(ctx context.Context, img *metadata.Image, logs []bac
 		err = archive.Import(ctx, r.Repository, &logs[i], l)
 		if err == nil && id.Topic == metadata.TransactionsTopicID {
 			err = fenceProducers(l)
+		}
+		// Without an object store, a tiered topic keeps all its records.
+		if t := img.TopicByID(id.Topic); err == nil && id.Kind == ids.RecordLog && (!t.Tiered() || r.Store != nil) {
+			err = r.expired.checkLog(t, l)
 		}
 		return errors.Join(err, l.Close(true))
 	})

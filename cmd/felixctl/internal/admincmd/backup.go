@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"runtime"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -157,7 +158,13 @@ func (a *app) backupPruneCommand() *cobra.Command {
 			return cli.NotFoundErrorf("the location has no complete backup")
 		}
 		n := max(0, len(list)-*keep)
-		if err := a.Confirm("permanently delete " + cli.CountNoun(n, "backup") + " older than " + list[n]); err != nil {
+		action := "permanently delete " + cli.CountNoun(n, "backup") + " older than " + list[n]
+		if others := ofOtherClusters(ctx, repo, list[:n], list[len(list)-1]); len(others) > 0 {
+			a.Warnf("these backups will be deleted, and are of another cluster than the newest one: %s",
+				strings.Join(others, ", "))
+			action += fmt.Sprintf(", including %d of another cluster", len(others))
+		}
+		if err := a.Confirm(action); err != nil {
 			return err
 		}
 		freed, err := repo.Prune(ctx, list[n])
@@ -168,4 +175,19 @@ func (a *app) backupPruneCommand() *cobra.Command {
 			cli.CountNoun(n, "backup"), cli.FormatBytes(freed))
 	})
 	return cmd
+}
+
+// ofOtherClusters names those of the given backups whose cluster ID differs from that of the backup newest. It omits
+// the ones with an unreadable manifest, which prune must still be able to delete.
+func ofOtherClusters(ctx context.Context, repo *backup.Repository, backups []string, newest string) (names []string) {
+	current, err := repo.Load(ctx, newest)
+	if err != nil {
+		return nil // Prune reports it
+	}
+	for _, id := range backups {
+		if m, err := repo.Load(ctx, id); err == nil && m.ClusterID != current.ClusterID {
+			names = append(names, id+" (cluster "+m.ClusterID+")")
+		}
+	}
+	return names
 }

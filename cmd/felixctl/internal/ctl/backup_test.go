@@ -1,9 +1,15 @@
 package ctl
 
 import (
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 func TestBackup(t *testing.T) {
@@ -19,4 +25,28 @@ func TestBackup(t *testing.T) {
 	expectRun(t, cli.ExitOK, "", []string{"backup", "prune", dir, "--keep", "2", "--yes"}, "deleted 0 backups")
 	expectRun(t, cli.ExitOK, "", []string{"backup", "ls", dir}, created.ID)
 	expectRun(t, cli.ExitOK, "", []string{"backup", "verify", dir, "--backup", created.ID}, "is intact")
+}
+
+func TestBackupsOfAnotherClusterAreNamedBeforeTheyAreDeleted(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		s, dir := newServer(t), t.TempDir()
+		run := runner(t, s.configFlag())
+		create := func(flags string) string {
+			time.Sleep(time.Second) // the time is the ID
+			return decode[struct{ ID string }](t, run(cli.ExitOK, "backup create --json "+dir+flags)).ID
+		}
+		damaged, other := create(""), create("")
+		testutil.Must(t, os.WriteFile(filepath.Join(dir, "backups", damaged), []byte("damaged"), 0o600))
+		s.Wipe()
+		s.Restart()
+		time.Sleep(time.Second)
+		run(cli.ExitFailure, "backup create "+dir, "was restored from there, use --full", "use another location")
+		own := create(" --full")
+		create("")
+		got := run(cli.ExitUsage, "backup prune --keep 1 "+dir, other+" (cluster ", "including 1 of another cluster")
+		if strings.Contains(got.err, own) {
+			t.Errorf("a backup of this cluster is named in %s", got.err)
+		}
+		run(cli.ExitOK, "backup prune --keep 1 --yes "+dir, "deleted 3 backups")
+	})
 }
