@@ -287,8 +287,8 @@ func (c *Client) connectAny(ctx context.Context, addr string, r connRole, index 
 		}
 	}
 	cn, err := c.connectExcept(ctx, r, index)
-	if node := c.cfg.development; node != nil && errors.As(err, new(*ConnectionError)) {
-		err = cmp.Or(node.checkUnchanged(), err)
+	if errors.As(err, new(*ConnectionError)) {
+		err = cmp.Or(c.checkDevelopmentNode(), err)
 	}
 	return cn, err
 }

@@ -73,8 +73,6 @@ type Config struct {
 	// when a dial fails or the latest connection is lost. Connections that the client closes or cancels are not
 	// reported. It may be called concurrently, must not block and must not call the client.
 	OnConnection func(addr string, err error)
-
-	development *developmentNode // set by Open if it has selected one
 }
 
 func (c Config) withDefaults() Config {

@@ -60,7 +60,7 @@ func Open(ctx context.Context, o OpenOptions) (*Client, *Admin, error) {
 		o.Configure(&cfg)
 	}
 	if slices.Equal(cfg.Addrs, addrs) { // otherwise the context no longer describes the server
-		cfg.development = saved.developmentNode()
+		ctx = contexts.WithDevelopmentNode(ctx, saved.developmentNode())
 	}
 	c, err := Connect(ctx, cfg)
 	if err != nil {
@@ -176,57 +176,21 @@ func (s *savedContext) newAdmin() *Admin {
 	return &Admin{cfg: cfg}
 }
 
-// developmentNode is the identity that a development node had when Open connected to it.
-type developmentNode struct {
-	latest      func() contexts.Settings // returns nil while the node has no files
-	brokers, ca string
-}
-
 // developmentNode returns nil unless the context is that of a development node.
-func (s *savedContext) developmentNode() *developmentNode {
-	const key = "controlplane_token_file"
-	first := contexts.OfIssuer(s.Settings[key])
-	if first == nil {
-		return nil
-	}
-	latest := func() contexts.Settings {
-		// Open may now select a node with another data directory.
+func (s *savedContext) developmentNode() *contexts.DevelopmentNode {
+	return contexts.NewDevelopmentNode(s.Settings["controlplane_token_file"], func() contexts.Settings {
 		selected, _ := s.reload()
-		if node := contexts.OfIssuer(selected[key]); node != nil {
-			return node
-		}
-		return contexts.OfIssuer(s.Settings[key])
-	}
-	return &developmentNode{latest: latest, brokers: first["brokers"], ca: readCA(first)}
+		return selected
+	})
 }
 
-// readCA returns the text of a context's CA file, or "" if it cannot be read.
-func readCA(c contexts.Settings) string {
-	text, _ := contexts.ReadLimited(c["ca_file"], contexts.MaxFileBytes)
-	return string(text)
-}
-
-// checkUnchanged returns a permanent error if the node's files show that no retry can reach it. The client does not
-// follow the node, because after a reset its offsets, producer IDs and claims belong to data that is gone.
-func (n *developmentNode) checkUnchanged() error {
-	latest := n.latest()
-	if latest == nil {
-		return nil // it may return
-	}
-	var change string
-	ca, addrs := readCA(latest), strings.Split(latest["brokers"], ",")
-	isOld := func(addr string) bool { return slices.Contains(strings.Split(n.brokers, ","), addr) }
-	switch {
-	case ca != "" && ca != n.ca:
-		change = "was reset or replaced, and has a new CA"
-	case !slices.ContainsFunc(addrs, isOld): // one address of a cluster is enough to discover the others
-		change = "has moved to " + latest["brokers"]
-	default:
+// checkDevelopmentNode returns a permanent error if the client's development node has been reset or has moved.
+func (c *Client) checkDevelopmentNode() error {
+	change := contexts.DevelopmentNodeFrom(c.ctx).Change()
+	if change == "" {
 		return nil
 	}
-	return &Error{
-		Class: ClassFatal, Message: "the development node " + change + ": restart this program, or call Open again",
-	}
+	return &Error{Class: ClassFatal, Message: change + ": restart this program, or call Open again"}
 }
 
 var errNoControlAPI = errors.New("felix: the context has no control API: add it again with --controlplane-url")

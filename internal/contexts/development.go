@@ -1,8 +1,10 @@
 package contexts
 
 import (
+	"context"
 	"maps"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/felixlog/felix/internal/devlink"
@@ -53,4 +55,64 @@ func (c Settings) FollowDevelopmentNode() Settings {
 		}
 	}
 	return c
+}
+
+// DevelopmentNode is the identity that a development node had when a client connected to it.
+type DevelopmentNode struct {
+	tokenFile   string
+	selected    func() Settings
+	brokers, ca string
+}
+
+// NewDevelopmentNode returns the identity of the node that writes a control API token file, or nil if no development
+// node does. selected returns the context that the client would choose if it started again, which may be nil.
+func NewDevelopmentNode(tokenFile string, selected func() Settings) *DevelopmentNode {
+	first := OfIssuer(tokenFile)
+	if first == nil {
+		return nil
+	}
+	return &DevelopmentNode{tokenFile: tokenFile, selected: selected, brokers: first["brokers"], ca: readCA(first)}
+}
+
+// readCA returns the text of a context's CA file, or "" if it cannot be read.
+func readCA(c Settings) string {
+	text, _ := ReadLimited(c["ca_file"], MaxFileBytes)
+	return string(text)
+}
+
+// Change describes why the node's files show that no retry can reach it, or returns "". A client does not follow the
+// node, because after a reset its offsets, producer IDs and claims belong to data that is gone. n may be nil.
+func (n *DevelopmentNode) Change() string {
+	if n == nil {
+		return ""
+	}
+	latest := OfIssuer(n.selected()["controlplane_token_file"]) // may be a node with another data directory
+	if latest == nil {
+		latest = OfIssuer(n.tokenFile)
+	}
+	if latest == nil {
+		return "" // it may return
+	}
+	ca, addrs := readCA(latest), strings.Split(latest["brokers"], ",")
+	isOld := func(addr string) bool { return slices.Contains(strings.Split(n.brokers, ","), addr) }
+	switch {
+	case ca != "" && ca != n.ca:
+		return "the development node was reset or replaced, and has a new CA"
+	case !slices.ContainsFunc(addrs, isOld): // one address of a cluster is enough to discover the others
+		return "the development node has moved to " + latest["brokers"]
+	}
+	return ""
+}
+
+type developmentNodeKey struct{}
+
+// WithDevelopmentNode returns a context with which client.Connect creates a client that fails once n has changed.
+func WithDevelopmentNode(ctx context.Context, n *DevelopmentNode) context.Context {
+	return context.WithValue(ctx, developmentNodeKey{}, n)
+}
+
+// DevelopmentNodeFrom returns the node that ctx carries, or nil.
+func DevelopmentNodeFrom(ctx context.Context) *DevelopmentNode {
+	n, _ := ctx.Value(developmentNodeKey{}).(*DevelopmentNode)
+	return n
 }

@@ -5,6 +5,7 @@ import (
 	"math"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // Unit is a number suffix, such as "h" or "MiB", and its multiplier.
@@ -78,4 +79,21 @@ func FormatLimit(limit *int64, units []Unit) string {
 		}
 	}
 	return strconv.FormatInt(*limit/best.Factor, 10) + best.Suffix
+}
+
+// ParseDuration is like time.ParseDuration, but the text may start with a whole number of days of 24 hours, as in "7d"
+// or "1d12h".
+func ParseDuration(s string) (time.Duration, error) {
+	const day = 24 * time.Hour
+	number, rest, hasDays := strings.Cut(s, "d")
+	if !hasDays {
+		return time.ParseDuration(s)
+	}
+	days, err := strconv.ParseUint(number, 10, 16) // so many days fit into a Duration
+	more, restErr := time.ParseDuration("0s" + rest)
+	total := time.Duration(days)*day + more
+	if err != nil || restErr != nil || total < 0 {
+		return 0, fmt.Errorf("invalid duration %q: use a form like 90s, 12h, 7d or 1d12h", s)
+	}
+	return total, nil
 }

@@ -1,6 +1,9 @@
 package units
 
-import "testing"
+import (
+	"testing"
+	"time"
+)
 
 func FuzzLimitRoundTrips(f *testing.F) {
 	for _, seed := range []string{"", "default", "90", "7d", "36h", "1GiB", "500MB", "1025", "-1"} {
@@ -18,4 +21,17 @@ func FuzzLimitRoundTrips(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestDurationMayStartWithDays(t *testing.T) {
+	const day, invalid = 24 * time.Hour, -time.Nanosecond
+	for text, want := range map[string]time.Duration{
+		"0": 0, "90s": 90 * time.Second, "7d": 7 * day, "1d12h": 36 * time.Hour, "-1h": -time.Hour,
+		"d": invalid, "1.5d": invalid, "-1d": invalid, "1d-1h": invalid, "1d5": invalid, "1h1d": invalid,
+		"999999d": invalid, "65535d2000000h": invalid,
+	} {
+		if got, err := ParseDuration(text); (err != nil) != (want == invalid) || err == nil && got != want {
+			t.Errorf("%q: got %v, %v", text, got, err)
+		}
+	}
 }

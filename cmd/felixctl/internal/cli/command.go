@@ -2,7 +2,9 @@ package cli
 
 import (
 	"cmp"
+	"errors"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -103,6 +105,13 @@ func (a *App) FlagError(cmd *cobra.Command, err error) error {
 	}
 	if args := cmd.Flags().Args(); cmd.HasSubCommands() && len(args) > 0 {
 		return RejectUnknownCommand(cmd, args) // the flag may be valid for the intended command
+	}
+	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok {
+		number := "-" + unknown.GetSpecifiedShortnames()
+		if _, err := strconv.ParseFloat(number, 64); err == nil {
+			return UsageErrorf("%s looks like a flag: put all flags first, and -- before the number, as in %s -- %[1]s",
+				number, strings.Join(append([]string{cmd.CommandPath()}, cmd.Flags().Args()...), " "))
+		}
 	}
 	return UsageErrorf("%w (see %s --help)", err, cmd.CommandPath())
 }

@@ -36,3 +36,24 @@ func (a *App) NeedsDevelopmentNode(cmd *cobra.Command, err error) bool {
 	return errors.Is(err, errNoToken) && a.implicitContext && a.ConfigPath == "" &&
 		devlink.Path(a.Proc.Environ) != "" && !namesServer(cmd, parseEnviron(a.Proc.Environ))
 }
+
+// DevelopmentNode returns the identity of the development node whose CA the command trusts, or nil if there is none.
+func (a *App) DevelopmentNode() *contexts.DevelopmentNode {
+	caFile, err := filepath.Abs(a.CAFile)
+	if err != nil {
+		return nil
+	}
+	// Flags can name the node's files without its context.
+	for _, tokenFile := range []string{a.Context["controlplane_token_file"], filepath.Join(filepath.Dir(caFile), "api-token")} {
+		if contexts.OfIssuer(tokenFile)["ca_file"] != caFile {
+			continue
+		}
+		return contexts.NewDevelopmentNode(tokenFile, func() ContextSettings {
+			if a.implicitContext && a.Context != nil {
+				return contexts.Development(a.Proc.Environ)
+			}
+			return nil
+		})
+	}
+	return nil
+}

@@ -160,7 +160,8 @@ In production, get tokens from the bootstrap listener. See docs/reference/contro
 	mint.Flags().StringVar(&audience, "audience", "broker",
 		"token `audience`: broker for the client listeners, or controlplane for the control API")
 	mint.Flags().StringArrayVar(&permissions, "allow", nil, "grant this `action:object` permission (repeatable)")
-	mint.Flags().DurationVar(&ttl, "ttl", time.Hour, "token lifetime, at most 720h; only for locally signed tokens")
+	cli.DurationVar(mint.Flags(), &ttl, "ttl", time.Hour,
+		"token lifetime, at most 720h; only for locally signed tokens")
 	cli.CompleteFlag(mint, "audience", "broker", "controlplane")
 	mint.RunE = func(cmd *cobra.Command, _ []string) error {
 		claims := auth.Claims{Tenant: cmp.Or(a.Tenant, cli.DevelopmentTenant), Principal: principal, Issued: time.Now()}

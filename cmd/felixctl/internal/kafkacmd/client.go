@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"net"
 	"time"
 
@@ -101,6 +102,9 @@ func (a *app) clientOptions() ([]kgo.Opt, error) {
 		started := time.Now()
 		conn, err := a.dial(ctx, addr, conf, limits.timeout(addr))
 		limits.record(addr, time.Since(started), err)
+		if isTimeout(err) && ctx.Err() == nil && !network.IsLookupError(err) {
+			err = fmt.Errorf("%w; if the broker is far away, try a longer --timeout", err)
+		}
 		return conn, err
 	})), nil
 }

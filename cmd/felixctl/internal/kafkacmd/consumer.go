@@ -1,12 +1,14 @@
 package kafkacmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -104,10 +106,16 @@ func (r *consumer) plan(ctx context.Context, from logpos.Position) (map[int32]kg
 		return nil, err
 	}
 	if from.Kind == logpos.FromLast {
-		for key, s := range ranges {
-			if starts[key.Index], err = r.startOfLast(ctx, key.Index, s, from.Value); err != nil {
-				return nil, err
-			}
+		keys, found := kafka.SortedPartitions(ranges), make([]int64, len(ranges))
+		_, err := recordio.LookUpEach(len(keys), func(i int) (err error) {
+			found[i], err = r.startOfLast(ctx, keys[i].Index, ranges[keys[i]], from.Value)
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
+		for i, key := range keys {
+			starts[key.Index] = found[i]
 		}
 	}
 	if r.flags.Group != "" {
@@ -195,6 +203,25 @@ func (r *consumer) truncatedError(partition int32, end, formerEnd int64) error {
 
 // Run polls and prints records until --count or --exit is satisfied, ctx is canceled or a fatal error occurs.
 func (r *consumer) Run(ctx context.Context) error {
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	watcher.Go(func() { fail(r.awaitReplacement(ctx)) })
+	switch err := r.printRecords(ctx); {
+	case errors.Is(err, context.Canceled):
+		return cmp.Or(context.Cause(ctx), err)
+	case errors.Is(err, errTopicUnknown): // --timeout has passed, so one more lookup is enough
+		if _, replaced, _ := r.lookUpIdentity(ctx); replaced {
+			return recordio.ReplacedError(r.topic)
+		}
+		return err
+	default:
+		return err
+	}
+}
+
+func (r *consumer) printRecords(ctx context.Context) error {
 	r.markProgress()
 	for !r.done() {
 		fetches := r.poll(ctx)
@@ -313,6 +340,12 @@ func (r *consumer) handleFetchErrors(ctx context.Context, fetches kgo.Fetches) e
 		if errors.Is(e.Err, kerr.OffsetOutOfRange) {
 			switch s, at := r.logRange(ctx, e.Partition), r.next[e.Partition]; {
 			case s.Err != nil:
+			case at < s.Start && r.flags.Exit && r.flags.Group == "":
+				r.flags.SkipDeleted(e.Partition, at, min(s.Start, r.ends[e.Partition]))
+				r.next[e.Partition] = s.Start
+				r.client.SetOffsets(map[string]map[int32]kgo.EpochOffset{r.topic: {e.Partition: {Epoch: -1, Offset: s.Start}}})
+				r.markProgress()
+				continue
 			case at < s.Start:
 				return r.outOfRangeError(e.Partition, at, s.Start)
 			case at > s.End:
@@ -327,6 +360,9 @@ func (r *consumer) handleFetchErrors(ctx context.Context, fetches kgo.Fetches) e
 			hint = "a disk or the object store has failed; see felixctl cluster status"
 		}
 		transientErr = kafka.Wrap(where, e.Err, hint)
+		if isUnknownTopic(e.Err) { // the usual advice, to create the topic, would not help this command
+			transientErr = cli.NotFoundErrorf("%s: %w", where, errTopicUnknown)
+		}
 	}
 	if transientErr == nil {
 		return nil

@@ -1,6 +1,8 @@
 package kafkacmd
 
 import (
+	"errors"
+	"net"
 	"sync"
 	"time"
 )
@@ -10,14 +12,16 @@ import (
 type dialLimits struct {
 	command, attempt time.Duration // the timeout of the command, and the maximum for one dial
 
-	mu       sync.Mutex
-	slowest  time.Duration // of the successful dials
-	reached  map[string]bool
-	failedAt map[string]time.Time
+	mu         sync.Mutex
+	slowest    time.Duration // of the successful dials
+	reached    map[string]bool
+	timedOutAt map[string]time.Time
 }
 
 func newDialLimits(command, attempt time.Duration) *dialLimits {
-	return &dialLimits{command: command, attempt: attempt, reached: map[string]bool{}, failedAt: map[string]time.Time{}}
+	return &dialLimits{
+		command: command, attempt: attempt, reached: map[string]bool{}, timedOutAt: map[string]time.Time{},
+	}
 }
 
 func (l *dialLimits) timeout(addr string) time.Duration {
@@ -27,7 +31,7 @@ func (l *dialLimits) timeout(addr string) time.Duration {
 		return l.attempt // the link may be slow or congested
 	}
 	limit := l.command / 4
-	if l.failedRecentlyLocked(addr) {
+	if l.timedOutRecentlyLocked(addr) {
 		limit = l.command / 40
 	}
 	return min(max(limit, 4*l.slowest), l.attempt)
@@ -36,13 +40,20 @@ func (l *dialLimits) timeout(addr string) time.Duration {
 func (l *dialLimits) record(addr string, elapsed time.Duration, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if err == nil {
+	switch {
+	case err == nil:
 		l.reached[addr], l.slowest = true, max(l.slowest, elapsed)
-	} else if !l.failedRecentlyLocked(addr) { // a distant broker thus gets a longer attempt from time to time
-		l.failedAt[addr] = time.Now()
+	case !isTimeout(err): // a refusal costs no time, and says nothing about how long a connection takes
+	case !l.timedOutRecentlyLocked(addr): // a distant broker thus gets a longer attempt from time to time
+		l.timedOutAt[addr] = time.Now()
 	}
 }
 
-func (l *dialLimits) failedRecentlyLocked(addr string) bool {
-	return time.Since(l.failedAt[addr]) < l.command
+func isTimeout(err error) bool {
+	netErr, ok := errors.AsType[net.Error](err)
+	return ok && netErr.Timeout()
+}
+
+func (l *dialLimits) timedOutRecentlyLocked(addr string) bool {
+	return time.Since(l.timedOutAt[addr]) < l.command
 }

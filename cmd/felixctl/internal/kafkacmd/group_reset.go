@@ -14,6 +14,7 @@ import (
 	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/internal/logpos"
+	"github.com/felixlog/felix/internal/units"
 )
 
 // resetFlags holds the flags of "group reset-offsets".
@@ -137,10 +138,10 @@ func (f *resetFlags) target(fl *pflag.FlagSet, now time.Time) (kafka.ResetTarget
 		}
 		return kafka.AtTime(ms), nil
 	case "by-duration":
-		d, err := time.ParseDuration(f.ago)
+		d, err := units.ParseDuration(f.ago)
 		if err != nil || d < 0 {
 			return kafka.ResetTarget{},
-				cli.UsageErrorf("--by-duration: invalid duration %q: use a form like 30s, 90m or 36h", f.ago)
+				cli.UsageErrorf("--by-duration: invalid duration %q: use a form like 90m, 36h or 7d", f.ago)
 		}
 		return kafka.AtTime(now.Add(-d).UnixMilli()), nil
 	case "to-current":

@@ -125,6 +125,9 @@ func (w *producer) Diagnose(ctx context.Context, prefix string) error {
 	}
 	for _, key := range kafka.SortedPartitions(ranges) {
 		unused := w.partition >= 0 && key.Index >= 0 && key.Index != w.partition
+		if w.topicWasReplaced(ranges[key].Err) {
+			return fmt.Errorf("%s: %w", prefix, recordio.ReplacedError(w.acks.Topic))
+		}
 		if err := ranges[key].Err; err != nil && !unused {
 			return kafka.Wrap(fmt.Sprintf("%s: partition %d", prefix, key.Index), err, "")
 		}
@@ -138,7 +141,9 @@ func (w *producer) Diagnose(ctx context.Context, prefix string) error {
 func (w *producer) onAck(r *kgo.Record, err error) {
 	defer w.callbacks.Done()
 	w.window.release(recordBytes(r))
-	if err != nil {
+	if err != nil && w.topicWasReplaced(err) {
+		err = recordio.ReplacedError(w.acks.Topic)
+	} else if err != nil {
 		var message string
 		isDelay := func(h kgo.RecordHeader) bool { return h.Key == "felix-deliver-at" }
 		switch { // the client library drops the server's message
@@ -151,6 +156,13 @@ func (w *producer) onAck(r *kgo.Record, err error) {
 		err = kafka.Wrap("produce to "+w.acks.Topic, err, message)
 	}
 	w.acks.Complete(r.Partition, r.Offset, err)
+}
+
+// topicWasReplaced reports whether err, with which the client has given up a record, means that the topic is gone.
+func (w *producer) topicWasReplaced(err error) bool {
+	// Before the first acknowledgement, an unknown name more likely means that the topic has never existed.
+	acked, _ := w.acks.Counts()
+	return errors.Is(err, kerr.UnknownTopicID) || isUnknownTopic(err) && acked > 0
 }
 
 // defaultBatchBytes is the batch size limit used when the topic's max.message.bytes is unknown. It fits Kafka's

@@ -164,7 +164,8 @@ func (a *app) cachePutCommand() *cobra.Command {
 		Long:    "Set the value of a key. If VALUE is -, read it from standard input.",
 		Example: "  felixctl cache put sessions anna online --ttl 30m",
 	}
-	ttl := cmd.Flags().Duration("ttl", 0, "time after which the key expires; 0 means never")
+	var ttl time.Duration
+	cli.DurationVar(cmd.Flags(), &ttl, "ttl", 0, "time after which the key expires; 0 means never")
 	cmd.RunE = a.withCache(func(ctx context.Context, r *cacheRun) (err error) {
 		value := []byte(r.args[0])
 		if r.args[0] == "-" {
@@ -172,7 +173,7 @@ func (a *app) cachePutCommand() *cobra.Command {
 				return err
 			}
 		}
-		if err := r.Put(ctx, r.key, value, *ttl); err != nil {
+		if err := r.Put(ctx, r.key, value, ttl); err != nil {
 			return r.wrap(ctx, err)
 		}
 		return a.PrintDone(cacheJSON{Key: r.key}, "stored %q", r.key)
@@ -259,6 +260,7 @@ func (a *app) cacheWatchCommand() *cobra.Command {
 	count := cmd.Flags().Uint("count", 0, "exit after this many events; 0 means no limit")
 	cmd.RunE = a.withCache(func(ctx context.Context, r *cacheRun) error {
 		opts.Prefix = opts.Prefix || r.key == ""
+		r.conn.monitor.SetReporting(true)
 		var printed uint
 		for e, err := range r.Watch(ctx, r.key, opts) {
 			if err != nil {
@@ -307,7 +309,8 @@ func (a *app) counterAddCommand() *cobra.Command {
 			return a.printCounter(r.key, sum, r.wrap(ctx, err))
 		}),
 	}
-	cmd.Flags().DurationVar(&ttl, "ttl", 0, "time after which the counter expires, if this creates it; 0 means never")
+	cli.DurationVar(cmd.Flags(), &ttl, "ttl", 0,
+		"time after which the counter expires, if this creates it; 0 means never")
 	return cmd
 }
 

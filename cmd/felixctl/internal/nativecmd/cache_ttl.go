@@ -8,6 +8,7 @@ import (
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/units"
 )
 
 const noExpiry = "never"
@@ -24,7 +25,7 @@ func parseTTL(s string) (time.Duration, error) {
 	if s == noExpiry {
 		return 0, nil
 	}
-	ttl, err := time.ParseDuration(s)
+	ttl, err := units.ParseDuration(s)
 	if err != nil || ttl <= 0 {
 		return 0, cli.UsageErrorf("a TTL must be a positive duration such as 30m, or never; got %q", s)
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
+	"github.com/felixlog/felix/internal/contexts"
 )
 
 const (
@@ -35,6 +36,7 @@ type Conn struct {
 	monitor *recordio.ConnMonitor
 	token   string
 	tenant  string
+	node    *contexts.DevelopmentNode // nil for any other server
 }
 
 // app adds this package's commands to the shared CLI state.
@@ -65,7 +67,7 @@ func dial(ctx context.Context, a *cli.App, monitor *recordio.ConnMonitor) (*Conn
 	if err != nil {
 		return nil, err
 	}
-	n := &Conn{app: a, monitor: monitor}
+	n := &Conn{app: a, monitor: monitor, node: a.DevelopmentNode()}
 	if n.token, err = tokens.Token(ctx); err != nil {
 		return nil, err
 	}
@@ -85,7 +87,7 @@ func dial(ctx context.Context, a *cli.App, monitor *recordio.ConnMonitor) (*Conn
 		Transport:      client.Transport(a.Transport),
 		OnConnection:   n.monitor.OnConnect,
 	}
-	n.Client, err = client.Connect(ctx, conf)
+	n.Client, err = client.Connect(contexts.WithDevelopmentNode(ctx, n.node), conf)
 	if err != nil {
 		return nil, n.WrapError(ctx, "connect to "+a.Brokers, err)
 	}
@@ -158,6 +160,11 @@ func (n *Conn) wrapError(ctx context.Context, op string, err error, forbiddenHin
 	var cursor *client.CursorError
 	if err == nil || errors.As(err, &known) {
 		return err
+	}
+	if errors.As(err, &serverErr) && serverErr.Code == "" { // the client's own error has advice for Go programs
+		if change := n.node.Change(); change != "" {
+			return cli.NotFoundErrorf("%s: %s: run the command again", op, change)
+		}
 	}
 	networkErr := n.app.NetworkError(n.app.Brokers, "--brokers", err)
 	switch {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/units"
 )
 
 // withControlAPI completes a queue command that uses the control API instead of the native protocol.
@@ -149,7 +150,7 @@ func (f limitFlag) Set(text string) error {
 	n, err := strconv.ParseInt(text, 10, 64)
 	if f.isDuration {
 		var d time.Duration
-		d, err = time.ParseDuration(text)
+		d, err = units.ParseDuration(text)
 		n = d.Milliseconds()
 	}
 	if f.patch.Value = &n; err != nil || n <= 0 {

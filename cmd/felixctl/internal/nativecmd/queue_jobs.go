@@ -103,7 +103,8 @@ visibility timeout unless you acknowledge it with felixctl queue ack.`,
 		return list.Finish()
 	})
 	cmd.Flags().IntVar(&o.MaxJobs, "count", 1, "maximum number of jobs to claim")
-	cmd.Flags().DurationVar(&o.Visibility, "visibility", 0, "how long the jobs stay claimed; 0 uses the queue's setting")
+	cli.DurationVar(cmd.Flags(), &o.Visibility, "visibility", 0,
+		"how long the jobs stay claimed; 0 uses the queue's setting")
 	return cmd
 }
 
@@ -146,7 +147,7 @@ func (a *app) queueJobCommands() []*cobra.Command {
 	var delay time.Duration
 	nack := command("nack", "Release jobs for another attempt", "released",
 		func(ctx context.Context, q *queueTarget, j client.Job) error { return q.Nack(ctx, j, delay) })
-	nack.Flags().DurationVar(&delay, "delay", 0, "time until the job can be delivered again")
+	cli.DurationVar(nack.Flags(), &delay, "delay", 0, "time until the job can be delivered again")
 	reject := command("reject", "Turn jobs into dead letters", "rejected",
 		func(ctx context.Context, q *queueTarget, j client.Job) error { return q.DeadLetter(ctx, j) })
 	ack := command("ack", "Finish jobs", "acknowledged",

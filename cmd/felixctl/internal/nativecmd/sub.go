@@ -56,11 +56,14 @@ func (r *subscriber) Run(ctx context.Context) error {
 	} else {
 		err = r.readAll(ctx, shards, nil)
 	}
+	if errors.Is(err, client.ErrNotFound) { // the topic existed when the reader was opened
+		return recordio.ReplacedError(r.stream.String())
+	}
 	if err == nil && identity != "" {
 		// Range reads name the topic, so they would have continued in a new topic of that name.
 		if _, err := r.identify(ctx, shards[0], identity); errors.Is(err, client.ErrReplaced) {
-			return cli.NotFoundErrorf("%s was deleted and created again during the read: the output may be incomplete, "+
-				"and may have records of both topics", r.stream)
+			return fmt.Errorf("%w: the output may be incomplete, and may have records of both topics",
+				recordio.ReplacedError(r.stream.String()))
 		}
 	}
 	if hasEnd && err == nil && r.skipped > 0 {
@@ -146,15 +149,20 @@ func (r *subscriber) follow(ctx context.Context, shards []uint32) error {
 	case logpos.FromOffset:
 		o.Start = client.FromOffset(r.flags.From.Value)
 	case logpos.FromLast:
+		starts := make([]int64, len(shards))
+		_, err := recordio.LookUpEach(len(shards), func(i int) error {
+			b, err := r.bounds(ctx, shards[i])
+			if err == nil {
+				starts[i], err = r.startOfLast(ctx, shards[i], b, r.flags.From.Value)
+			}
+			return err
+		})
+		if err != nil {
+			return err
+		}
 		o.Offsets = map[uint32]int64{}
-		for _, shard := range shards {
-			b, err := r.bounds(ctx, shard)
-			if err != nil {
-				return err
-			}
-			if o.Offsets[shard], err = r.startOfLast(ctx, shard, b, r.flags.From.Value); err != nil {
-				return err
-			}
+		for i, shard := range shards {
+			o.Offsets[shard] = starts[i]
 		}
 	}
 	s, err := r.Subscribe(ctx, r.stream, o)
@@ -321,17 +329,15 @@ func (r *subscriber) startOfLast(ctx context.Context, shard uint32, b client.Bou
 func (r *subscriber) readAll(ctx context.Context, shards []uint32, positions map[uint32]int64) (err error) {
 	// All ranges are fixed first. Otherwise a shard could lose records unnoticed while the earlier ones are read.
 	ranges := make([]client.Bounds, len(shards))
-	var planErr error
-	for i, shard := range shards {
+	planned, planErr := recordio.LookUpEach(len(shards), func(i int) (err error) {
 		start := r.flags.From
 		if positions != nil {
-			start = logpos.Position{Kind: logpos.FromOffset, Value: positions[shard]}
+			start = logpos.Position{Kind: logpos.FromOffset, Value: positions[shards[i]]}
 		}
-		if ranges[i].Start, ranges[i].End, planErr = r.offsetRange(ctx, shard, start); planErr != nil {
-			shards = shards[:i] // these may be enough for --count
-			break
-		}
-	}
+		ranges[i].Start, ranges[i].End, err = r.offsetRange(ctx, shards[i], start)
+		return err
+	})
+	shards = shards[:planned] // these may be enough for --count
 	for i := 0; i < len(shards) && err == nil && !r.flags.Done(); i++ {
 		err = r.readShard(ctx, shards[i], ranges[i].Start, ranges[i].End)
 	}
@@ -346,6 +352,11 @@ func (r *subscriber) readShard(ctx context.Context, shard uint32, from, to int64
 	start := from
 	for from < to {
 		page, err := r.Read(ctx, r.stream, shard, client.ReadOptions{From: from, To: to})
+		if cursor, ok := errors.AsType[*client.CursorError](err); ok && r.flags.Exit && cursor.Available > from {
+			r.flags.SkipDeleted(int32(shard), from, min(cursor.Available, to))
+			from = cursor.Available
+			continue
+		}
 		if err != nil {
 			return r.WrapError(ctx, "read "+r.stream.String(), err)
 		}
@@ -422,6 +433,10 @@ func (r *subscriber) offsetRange(ctx context.Context, shard uint32, start logpos
 	}
 	if from, err = resolve(start); err != nil {
 		return 0, 0, err
+	}
+	if start.Kind == logpos.FromOffset && from < b.Start && r.flags.Exit { // readShard would skip the deleted offsets
+		deleted := &client.CursorError{Shard: shard, Reason: client.TooOld, Requested: from, Available: b.Start}
+		return 0, 0, r.WrapError(ctx, "read "+r.stream.String(), deleted)
 	}
 	if start.Kind == logpos.FromOffset && from > b.End {
 		return 0, 0, cli.RejectedErrorf("read %s: partition %d: offset %d is past the end: start at the end offset, %d, "+

@@ -40,6 +40,7 @@ type Printer struct {
 	warnf                                      func(format string, args ...any)
 	hasKey                                     bool // --key was given, even as ""
 	decoder                                    Decoder
+	incomplete                                 bool // offsets were deleted before they were read
 
 	Out           *bufio.Writer
 	Format        Formatter
@@ -75,6 +76,20 @@ func (f *Printer) matchesFilter(rec *Record) bool {
 	return matches
 }
 
+// SkipDeleted warns that the offsets [from, to) were deleted before --exit had read them. The reader continues after
+// them, and the command fails at its end.
+func (f *Printer) SkipDeleted(partition int32, from, to int64) {
+	f.incomplete = true
+	f.warnf("partition %d: offsets %d to %d were deleted before they were read; continuing with the oldest record",
+		partition, from, to-1)
+}
+
+// ReplacedError is the error of a command whose topic was deleted while it ran. The command does not follow a new topic
+// of that name, because its offsets belong to the old one.
+func ReplacedError(topic string) error {
+	return cli.NotFoundErrorf("topic %s was deleted or recreated while this command was running", topic)
+}
+
 // Done reports whether --count has been reached.
 func (f *Printer) Done() bool { return f.Count > 0 && f.printed >= f.Count }
 
@@ -91,7 +106,8 @@ has printed. --from then applies only to partitions without a committed offset.
 
 If the server becomes unreachable, the command retries: for --timeout with --exit, otherwise forever.
 If the server reports corrupt data or a storage error, the command exits with status 4. So it does if records are
-deleted before it has read them, except with --group, where it warns and continues with the oldest record.
+deleted before it has read them. With --exit it first warns and reads the remaining records. With --group it
+warns and continues with the oldest record. If the topic is deleted or the cluster is replaced, the status is 5.
 A record that is too large for the native protocol is reported on standard error and skipped.
 
 With a schema registry, keys and values that carry a schema ID are decoded to JSON before they are filtered
@@ -215,6 +231,10 @@ func (a *Commands) consume(cmd *cobra.Command, f *Printer, topic string) (err er
 		if f.Exit || f.Count > 0 || f.HasUntil {
 			err = cli.InterruptedErrorf("interrupted before the end: %d record%s read", f.Read, cli.Plural(f.Read))
 		}
+	}
+	if err == nil && f.incomplete {
+		err = cli.RejectedErrorf("the output is incomplete, because records of %s were deleted before they were read: "+
+			"read faster, or raise the topic's retention", t.Name)
 	}
 	if f.grep != "" || f.hasKey || f.filter != nil {
 		a.Infof("%d of %d records matched", f.printed, f.Read)

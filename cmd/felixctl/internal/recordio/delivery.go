@@ -22,7 +22,7 @@ type deliveryFlags struct {
 }
 
 func (f *deliveryFlags) register(fl *pflag.FlagSet) {
-	fl.DurationVar(&f.delay, "delay", 0, "time until queues may deliver each record, counted from when it is read")
+	cli.DurationVar(fl, &f.delay, "delay", 0, "time until queues may deliver each record, counted from when it is read")
 	fl.StringVar(&f.atText, "deliver-at", "",
 		"earliest `time` at which queues may deliver the records (RFC 3339; UTC by default)")
 }

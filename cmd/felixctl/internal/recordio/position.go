@@ -5,7 +5,10 @@ import (
 	"math"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/internal/logpos"
@@ -60,6 +63,36 @@ func StartOfLast(start, end, n int64, offsetsIn func(from, to int64) ([]int64, e
 		to, n = from, n-int64(len(offsets))
 	}
 	return end, nil
+}
+
+// maxLookups limits the partitions that LookUpEach works on at a time. Over TCP, each native request needs a socket.
+const maxLookups = 32
+
+// LookUpEach calls lookUp concurrently for the indexes below n, so that a distant server does not cost a round trip for
+// each partition. It starts no further call after a failure. It returns the lowest index that has failed and its error,
+// or n and nil.
+func LookUpEach(n int, lookUp func(i int) error) (succeeded int, _ error) {
+	var (
+		calls  errgroup.Group
+		failed atomic.Bool
+	)
+	calls.SetLimit(maxLookups)
+	errs := make([]error, n)
+	for i := 0; i < n && !failed.Load(); i++ {
+		calls.Go(func() error {
+			if errs[i] = lookUp(i); errs[i] != nil {
+				failed.Store(true)
+			}
+			return nil
+		})
+	}
+	_ = calls.Wait() // errs has the errors
+	for i, err := range errs {
+		if err != nil {
+			return i, err
+		}
+	}
+	return n, nil
 }
 
 // WarnOfOpenTransaction reports that a partition's committed records end at offset for now.
