@@ -239,7 +239,10 @@ groups:
         annotations:
           summary: "The controllers keep changing their leader. Check the commit latency of Postgres."
       - alert: FelixQuotaRejecting
-        expr: increase(felix_tenant_quota_rejected_total[10m]) > 0
+        # A node exports the counter only once the quota is reached, so its first sample can hold a whole burst.
+        expr: >-
+          increase(felix_tenant_quota_rejected_total[10m]) > 0
+          or (felix_tenant_quota_rejected_total > 0 unless felix_tenant_quota_rejected_total offset 10m)
         labels: {severity: warning}
         annotations:
           summary: "Tenant {{ $labels.tenant }} has hit its {{ $labels.quota }} quota. Run felixctl quota ls."

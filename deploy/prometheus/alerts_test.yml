@@ -347,6 +347,17 @@ tests:
         exp_samples: [{labels: '{alertname="FelixQuotaRejecting",cluster="bad"}', value: 1}]
   - interval: 1m
     input_series:
+      - {series: 'felix_tenant_quota_rejected_total{job="felix",cluster="good"}', values: '_x25 0x35'}
+      - {series: 'felix_tenant_quota_rejected_total{job="felix",cluster="bad"}', values: '_x25 7x35'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixQuotaRejecting",cluster="bad"}', value: 1}]
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 40m
+        exp_samples: []
+  - interval: 1m
+    input_series:
       - {series: 'felix_tenant_publish_throttled_total{job="felix",cluster="good"}', values: '0x27 1x33'}
       - {series: 'felix_tenant_publish_throttled_total{job="felix",cluster="bad"}', values: '0+1x60'}
     promql_expr_test:
