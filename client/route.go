@@ -146,8 +146,8 @@ func (c *Client) route(ctx context.Context, s Stream) (r *route, err error) {
 	return r, err
 }
 
-// routeFetch is a route lookup in progress. After a failover, all shards of a stream and all jobs of a worker need one at
-// the same time, and over TCP each lookup of its own would need a socket.
+// routeFetch is a route lookup in progress. After a failover, all shards of a stream and all jobs of a worker need one
+// at the same time, and over TCP each lookup of its own would need a socket.
 type routeFetch struct {
 	done  chan struct{} // closed once route and err are set
 	route *route

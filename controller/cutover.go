@@ -76,8 +76,9 @@ func startPromotion(
 	}
 	for _, t := range topics {
 		if t.InMirrorState(metadata.MirrorFailed) && !all {
-			return metadata.Conflictf("mirror_not_ready", "topic %s has failed: delete it to have it copied again, or "+
-				"run felixctl mirror failover %s --topics %[1]s", t.FullName(), mirror.Name)
+			return metadata.Conflictf("mirror_not_ready", "topic %s has failed: run felixctl mirror failover %s "+
+				"--topics %[1]s to keep its records; if the source still has them all, you can instead delete the topic "+
+				"to have it copied again", t.FullName(), mirror.Name)
 		}
 	}
 	for _, t := range mirror.TopicsIn(b.Current()) {

@@ -363,7 +363,7 @@ func (c *copier) reportFailures(ctx context.Context) {
 			continue
 		}
 		if c.report(ctx, p.id, metadata.ReportMirroredShard{Failure: p.failure, SourceDeleted: p.sourceDeleted}) == nil {
-			c.logger.Error("a mirrored topic has failed, and keeps its records: delete it to copy it again",
+			c.logger.Error("a mirrored topic has failed, and keeps its records: see felixctl mirror describe",
 				zap.String("topic", p.name.topic), zap.String("reason", p.failure))
 		}
 	}

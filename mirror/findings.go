@@ -153,7 +153,8 @@ func (c *stopCheck) checkTopic(t *metadata.Topic, shards map[ids.ShardID]shardSt
 		return
 	case failed:
 		c.addLeftBehind(mirrortypes.FindingFailed, name,
-			"has failed ("+t.Mirror.Failure+"): delete it to have it copied again")
+			"has failed ("+t.Mirror.Failure+"): a failover keeps its records; if the source still has them all, you "+
+				"can instead delete the topic to have it copied again")
 		return
 	case !c.selects(name):
 		return

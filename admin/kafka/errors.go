@@ -70,6 +70,8 @@ func kafkaHint(err error) string {
 	case errors.Is(err, kerr.UnknownTopicOrPartition):
 		return "see felixctl topic list, or create it with felixctl topic create; " +
 			"in-memory topics (--durable=false) are not visible to Kafka clients: use the native listener"
+	case errors.Is(err, errLeaderTimedOut):
+		return "see felixctl cluster status, or give felixctl a longer --timeout"
 	case errors.Is(err, kerr.LeaderNotAvailable), errors.Is(err, ErrUnavailable):
 		return "see felixctl cluster status"
 	case errors.Is(err, kerr.TopicAlreadyExists):

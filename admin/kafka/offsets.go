@@ -32,6 +32,8 @@ type LogRange struct {
 // ErrUnavailable matches the error of a partition whose leader is unknown or has not responded.
 var ErrUnavailable = errors.New("the partition is unavailable")
 
+var errLeaderTimedOut = fmt.Errorf("%w: its leader did not respond in time", ErrUnavailable)
+
 // unavailable returns an ErrUnavailable that mentions cause. It does not wrap a timeout, which callers would blame on
 // the whole cluster.
 func unavailable(cause error) error {
@@ -39,7 +41,7 @@ func unavailable(cause error) error {
 	case errors.Is(cause, context.Canceled):
 		return cause
 	case errors.Is(cause, context.DeadlineExceeded):
-		return fmt.Errorf("%w: its leader did not respond in time", ErrUnavailable)
+		return errLeaderTimedOut
 	default:
 		return fmt.Errorf("%w: %w", ErrUnavailable, cause)
 	}

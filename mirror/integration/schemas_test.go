@@ -150,6 +150,10 @@ func TestMirrorCopiesNothingFromAClusterThatReplacesItsSource(t *testing.T) {
 			if problem := m.describe().Schemas.Error; strings.Contains(problem, "another cluster") != brokersRespond || problem == "" {
 				t.Errorf("the status has the error %q", problem)
 			}
+			check := string(m.call(http.MethodPost, mirrorPath+"/failover?dry_run=true", map[string]any{}))
+			if brokersRespond && !strings.Contains(check, "a failover keeps its records") {
+				t.Errorf("the check before a failover does not say how to keep the only copy: %s", check)
+			}
 			m.failOver()
 			m.awaitState("orders", apitypes.MirrorStopped)
 			m.expect("orders", "0=old")

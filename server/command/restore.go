@@ -160,7 +160,8 @@ func retentionWarning(expired []*metadata.Topic) string {
 Warning: some restored records are older than their topic's retention. The first retention check deletes them,
 by default a minute after a node starts. To keep them:
   1. Start every node with FELIX_DURABLE_RETENTION_INTERVAL_SECONDS=86400, and do not start the producers yet.
-  2. Turn off the retention of these topics, and of those that the restores of other nodes have listed:
+     Also set FELIX_KAFKA_OFFSETS_RETENTION_MINUTES=5256000 until your consumers have rejoined their groups.
+  2. On the restored cluster, turn off the retention of these topics, and of any that other nodes have listed:
 `)
 	for _, t := range expired {
 		fmt.Fprintf(&text, "       felixctl topic set %s -c retention.ms=-1", ids.StreamName(t.Namespace, t.Name))
@@ -169,6 +170,7 @@ by default a minute after a node starts. To keep them:
 		}
 		text.WriteString("\n")
 	}
-	text.WriteString("  3. Restart the nodes without that setting. Set a retention again when you no longer need the records.\n")
+	text.WriteString("  3. Restart the nodes without the first setting.\n" +
+		"Set a retention again when you no longer need the old records.\n")
 	return text.String()
 }

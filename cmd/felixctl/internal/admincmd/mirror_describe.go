@@ -219,8 +219,8 @@ func (a mirrorCommands) printMirroredTopics(topics []apitypes.MirroredTopic) err
 		return err
 	}
 	if slices.ContainsFunc(topics, func(t apitypes.MirroredTopic) bool { return t.State == apitypes.MirrorFailed }) {
-		a.Infof("a failed topic keeps its records; remove the cause and then delete the topic to have it " +
-			"copied again, or fail it over to make it writable")
+		a.Infof("a failed topic keeps its records: fail it over to make it writable; if the source still has them all, " +
+			"you can instead remove the cause, and delete the topic to have it copied again")
 	}
 	return nil
 }

@@ -108,7 +108,8 @@ func (a *App) FlagError(cmd *cobra.Command, err error) error {
 	}
 	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok {
 		number := "-" + unknown.GetSpecifiedShortnames()
-		if _, err := strconv.ParseFloat(number, 64); err == nil {
+		_, notNumber := strconv.ParseFloat(number, 64)
+		if notNumber == nil && cmd.ValidateArgs(append(slices.Clone(cmd.Flags().Args()), number)) == nil {
 			return UsageErrorf("%s looks like a flag: put all flags first, and -- before the number, as in %s -- %[1]s",
 				number, strings.Join(append([]string{cmd.CommandPath()}, cmd.Flags().Args()...), " "))
 		}

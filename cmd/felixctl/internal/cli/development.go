@@ -44,7 +44,8 @@ func (a *App) DevelopmentNode() *contexts.DevelopmentNode {
 		return nil
 	}
 	// Flags can name the node's files without its context.
-	for _, tokenFile := range []string{a.Context["controlplane_token_file"], filepath.Join(filepath.Dir(caFile), "api-token")} {
+	besideCA := filepath.Join(filepath.Dir(caFile), "api-token")
+	for _, tokenFile := range []string{a.Context["controlplane_token_file"], besideCA} {
 		if contexts.OfIssuer(tokenFile)["ca_file"] != caFile {
 			continue
 		}

@@ -503,19 +503,22 @@ func TestUntilPrintsTheBacklogAfterItsTime(t *testing.T) {
 
 func TestReadFailsIfItsTopicIsRecreated(t *testing.T) {
 	testutil.SlowWithRace(t)
-	for _, protocol := range []string{"kafka", "native"} {
-		memnet.Run(t, protocol, func(t *testing.T) {
-			f := newReaderFixture(t, 1)
-			f.fill(50, testcluster.RecordBytes)
-			f.onOutput = sync.OnceFunc(func() {
-				f.run(cli.ExitOK, "topic delete t --yes")
-				f.Kafka = f.Dial()
-				f.fill(50, 0)
+	for _, flags := range []string{"--protocol kafka", "--group g", "--protocol native"} {
+		for _, records := range []int{1, 50} {
+			memnet.Run(t, fmt.Sprint(flags, " with ", records), func(t *testing.T) {
+				f := newReaderFixture(t, 1)
+				f.fill(50, testcluster.RecordBytes)
+				f.onOutput = sync.OnceFunc(func() {
+					f.run(cli.ExitOK, "topic delete t --yes")
+					f.Kafka = f.Dial()
+					f.fill(records, 0)
+				})
+				_, err := f.consume("--exit " + flags)
+				if text := fmt.Sprint(err); !strings.Contains(text, "status 5") || !strings.Contains(text, "t was deleted or recreated") {
+					t.Errorf("got %v, want status 5", err)
+				}
 			})
-			if _, err := f.consume("--exit --protocol " + protocol); err == nil || !strings.Contains(err.Error(), "status 5") {
-				t.Errorf("got %v, want status 5", err)
-			}
-		})
+		}
 	}
 }
 

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -101,10 +103,17 @@ func TestReadersFailIfTheDevelopmentNodeIsWiped(t *testing.T) {
 		for _, line := range append(followingReaders, "cache watch c k --current") {
 			readers = append(readers, follow(t, nil, line, s.configFlag(), "first"))
 		}
+		// A copy of the CA does not show that this is a development node, so the reader only warns.
+		ca, err := os.ReadFile(s.CAFile())
+		testutil.Must(t, err)
+		copied := filepath.Join(t.TempDir(), "ca.pem")
+		testutil.Must(t, os.WriteFile(copied, ca, 0o600))
+		waiting := follow(t, nil, "sub t --ca-file "+copied, s.configFlag(), "first")
 		s.Wipe()
 		time.Sleep(30 * time.Second)
 		s.Restart()
 		fill("second")
+		waiting.err.wait(t, "is now signed by an unknown authority")
 		for _, r := range readers {
 			r.wait(cli.ExitNotFound, "is unreachable", "was reset or replaced")
 			if strings.Contains(r.out.String(), "second") {
@@ -192,12 +201,13 @@ func TestReadersLookUpManyDistantPartitionsConcurrently(t *testing.T) {
 		f.partitions = 200
 		f.fill(2, 0)
 		memnet.Of(t).SetLatency(roundTrip / 2)
-		for _, flags := range []string{
-			"--protocol native --exit --count 1", "--protocol native --from -1 --count 1", "--protocol kafka --from -1 --exit",
+		for flags, roundTrips := range map[string]time.Duration{
+			"--protocol native --exit --count 1": 20, "--protocol native --from -1 --count 1": 100,
+			"--protocol kafka --from -1 --exit": 100,
 		} {
 			start := time.Now()
 			got, err := f.consume(flags)
-			if took := time.Since(start); err != nil || len(got) == 0 || took > 100*roundTrip {
+			if took := time.Since(start); err != nil || len(got) == 0 || took > roundTrips*roundTrip {
 				t.Errorf("%s: got %d records and %v after %v", flags, len(got), err, took)
 			}
 		}
@@ -215,5 +225,6 @@ func TestDurationsAcceptDaysAndNegativeNumbersGetAHint(t *testing.T) {
 		run(cli.ExitOK, "produce t later --delay 1d")
 		run(cli.ExitUsage, "cache put c k v --ttl 1.5d", "7d or 1d12h")
 		run(cli.ExitUsage, "counter add c k -15", "felixctl counter add c k -- -15")
+		run(cli.ExitUsage, "consume t -5", "consume --help")
 	})
 }

@@ -211,8 +211,8 @@ func (r *consumer) Run(ctx context.Context) error {
 	switch err := r.printRecords(ctx); {
 	case errors.Is(err, context.Canceled):
 		return cmp.Or(context.Cause(ctx), err)
-	case errors.Is(err, errTopicUnknown): // --timeout has passed, so one more lookup is enough
-		if _, replaced, _ := r.lookUpIdentity(ctx); replaced {
+	case errors.Is(err, errTopicUnknown), isUnknownTopic(err): // the command fails anyway, so one lookup is enough
+		if _, replaced, _ := r.checkTopic(ctx, time.Nanosecond); replaced {
 			return recordio.ReplacedError(r.topic)
 		}
 		return err
@@ -332,6 +332,9 @@ func (r *consumer) handleFetchErrors(ctx context.Context, fetches kgo.Fetches) e
 			continue // the poll timed out
 		}
 		where := fmt.Sprintf("read %s partition %d at offset %d", r.topic, e.Partition, r.next[e.Partition])
+		if e.Partition < 0 {
+			where = "read " + r.topic
+		}
 		if _, ok := errors.AsType[*kgo.ErrGroupSession](e.Err); ok {
 			where = "consume as group " + r.flags.Group
 		} else if _, unfinished := r.ends[e.Partition]; r.flags.Exit && !unfinished {

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
@@ -29,7 +28,8 @@ func isUnknownTopic(err error) bool {
 func (r *consumer) awaitReplacement(ctx context.Context) error {
 	var cluster string
 	for lastRefuted := time.Now(); ; {
-		id, replaced, err := r.lookUpIdentity(ctx)
+		// This normally sends no request, because the consuming client refreshes its metadata anyway.
+		id, replaced, err := r.checkTopic(ctx, metadataMaxAge+time.Second)
 		cluster = cmp.Or(cluster, id)
 		switch {
 		case err != nil:
@@ -48,23 +48,9 @@ func (r *consumer) awaitReplacement(ctx context.Context) error {
 	}
 }
 
-// lookUpIdentity returns the cluster's ID, and whether the topic is missing or has a new ID. It normally sends no
-// request, because the consuming client refreshes its metadata anyway.
-func (r *consumer) lookUpIdentity(ctx context.Context) (cluster string, replaced bool, _ error) {
+// checkTopic calls kafka.Client.CheckTopic for at most --timeout.
+func (r *consumer) checkTopic(ctx context.Context, maxAge time.Duration) (cluster string, replaced bool, _ error) {
 	ctx, cancel := r.app.WithKafkaTimeout(ctx)
 	defer cancel()
-	req := &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &r.topic}}}
-	resp, err := r.client.RequestCachedMetadata(ctx, req, metadataMaxAge+time.Second)
-	if err != nil {
-		return "", false, err
-	}
-	if resp.ClusterID != nil {
-		cluster = *resp.ClusterID
-	}
-	for _, t := range resp.Topics {
-		// An old Kafka has no topic IDs, and a response with an error may omit the ID.
-		haveIDs := t.TopicID != [16]byte{} && r.detail.ID != [16]byte{}
-		replaced = t.ErrorCode == kerr.UnknownTopicOrPartition.Code || haveIDs && t.TopicID != r.detail.ID
-	}
-	return cluster, replaced, nil
+	return r.client.CheckTopic(ctx, &r.detail, maxAge)
 }

@@ -263,6 +263,9 @@ func (a *app) cacheWatchCommand() *cobra.Command {
 		r.conn.monitor.SetReporting(true)
 		var printed uint
 		for e, err := range r.Watch(ctx, r.key, opts) {
+			if errors.Is(err, client.ErrNotFound) { // it existed when the command started
+				return cli.NotFoundErrorf("cache %s was deleted or recreated while this command was running", r.name)
+			}
 			if err != nil {
 				return r.wrap(ctx, err)
 			}

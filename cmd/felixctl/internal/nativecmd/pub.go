@@ -2,6 +2,7 @@ package nativecmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -72,14 +73,21 @@ func (w *publisher) Write(ctx context.Context, r *kgo.Record) {
 		rec.Shard = new(uint32(r.Partition))
 	}
 	onAck := func(ack client.Ack, err error) {
-		w.acks.Complete(int32(ack.Shard), ack.Offset, w.WrapError(ctx, w.op, err))
+		w.acks.Complete(int32(ack.Shard), ack.Offset, w.wrap(ctx, err))
 	}
 	if err := w.p.PublishAsync(ctx, rec, onAck); err != nil {
 		onAck(client.Ack{}, err)
 	}
 }
 
-func (w *publisher) Finish(ctx context.Context) error { return w.WrapError(ctx, w.op, w.p.Close(ctx)) }
+func (w *publisher) wrap(ctx context.Context, err error) error {
+	if errors.Is(err, client.ErrNotFound) { // the topic existed when the writer was opened
+		return recordio.ReplacedError(w.stream.String())
+	}
+	return w.WrapError(ctx, w.op, err)
+}
+
+func (w *publisher) Finish(ctx context.Context) error { return w.wrap(ctx, w.p.Close(ctx)) }
 func (w *publisher) Close()                           { w.Disconnect() }
 
 func (w *publisher) Diagnose(ctx context.Context, prefix string) error {

@@ -26,6 +26,7 @@ type subscriber struct {
 	shardTotal   int
 	lastProgress time.Time
 	skipped      int // records that were too large
+	pages        int // range reads that have returned records or gaps
 }
 
 // NewReader implements recordio.Protocol.
@@ -59,8 +60,10 @@ func (r *subscriber) Run(ctx context.Context) error {
 	if errors.Is(err, client.ErrNotFound) { // the topic existed when the reader was opened
 		return recordio.ReplacedError(r.stream.String())
 	}
-	if err == nil && identity != "" {
-		// Range reads name the topic, so they would have continued in a new topic of that name.
+	serverResponds := err == nil || cli.ExitStatusOf(err) != cli.ExitUnreachable && ctx.Err() == nil
+	oneReadWasEnough := r.pages == 1 && r.flags.Done() // its records cannot be from two topics
+	if serverResponds && !oneReadWasEnough && identity != "" {
+		// Range reads name the topic, so they would have continued in a new topic of that name, or failed at its end.
 		if _, err := r.identify(ctx, shards[0], identity); errors.Is(err, client.ErrReplaced) {
 			return fmt.Errorf("%w: the output may be incomplete, and may have records of both topics",
 				recordio.ReplacedError(r.stream.String()))
@@ -327,21 +330,39 @@ func (r *subscriber) startOfLast(ctx context.Context, shard uint32, b client.Bou
 // readAll prints the planned range of each shard in turn. It never waits for new records. Unless positions is nil, it
 // replaces --from, and a shard that it lacks is new and starts at 0.
 func (r *subscriber) readAll(ctx context.Context, shards []uint32, positions map[uint32]int64) (err error) {
-	// All ranges are fixed first. Otherwise a shard could lose records unnoticed while the earlier ones are read.
 	ranges := make([]client.Bounds, len(shards))
-	planned, planErr := recordio.LookUpEach(len(shards), func(i int) (err error) {
+	plan := func(ctx context.Context, i int) (err error) {
 		start := r.flags.From
 		if positions != nil {
 			start = logpos.Position{Kind: logpos.FromOffset, Value: positions[shards[i]]}
 		}
 		ranges[i].Start, ranges[i].End, err = r.offsetRange(ctx, shards[i], start)
 		return err
+	}
+	if err := plan(ctx, 0); err != nil {
+		return err
+	}
+	// All ranges are fixed now. Otherwise a shard could lose records unnoticed while the earlier ones are read. The first
+	// shard is read meanwhile, because it is often enough for --count.
+	var (
+		planning sync.WaitGroup
+		planned  int // after the first shard
+		planErr  error
+	)
+	planCtx, stopPlanning := context.WithCancel(ctx)
+	defer stopPlanning()
+	planning.Go(func() {
+		planned, planErr = recordio.LookUpEach(len(shards)-1, func(i int) error { return plan(planCtx, i+1) })
 	})
-	shards = shards[:planned] // these may be enough for --count
-	for i := 0; i < len(shards) && err == nil && !r.flags.Done(); i++ {
+	err = r.readShard(ctx, shards[0], ranges[0].Start, ranges[0].End)
+	if err != nil || r.flags.Done() {
+		stopPlanning()
+	}
+	planning.Wait()
+	for i := 1; i <= planned && err == nil && !r.flags.Done(); i++ {
 		err = r.readShard(ctx, shards[i], ranges[i].Start, ranges[i].End)
 	}
-	if err == nil && !r.flags.Done() {
+	if err == nil && !r.flags.Done() { // the shards before a failed one may have been enough for --count
 		err = planErr
 	}
 	return errors.Join(r.flags.Out.Flush(), err)
@@ -364,6 +385,7 @@ func (r *subscriber) readShard(ctx context.Context, shard uint32, from, to int64
 			return r.explainEarlyEnd(ctx, shard, start, from, to)
 		}
 		from = page.Next
+		r.pages++
 		for _, rec := range page.Records {
 			done, err := r.printRecord(shard, rec.Offset, rec.Time, newRecord(rec.Key, rec.Value, rec.Headers))
 			if err != nil {

@@ -47,19 +47,24 @@ func (w *ConnMonitor) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration, 
 	w.OnConnect(net.JoinHostPort(meta.Host, strconv.Itoa(int(meta.Port))), err)
 }
 
-// OnConnect records the result of a connection attempt. It warns once when a server becomes unreachable and once when
-// it recovers.
+// OnConnect records the result of a connection attempt. It warns once when a server becomes unreachable, once if it
+// presents an unknown certificate, and once when it recovers.
 func (w *ConnMonitor) OnConnect(addr string, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	_, was := w.down[addr]
+	previous, was := w.down[addr]
 	switch {
 	case !w.reporting, errors.Is(err, context.Canceled), errors.Is(err, kgo.ErrClientClosed),
 		errors.Is(err, client.ErrClosed):
 	case err == nil && was:
 		delete(w.down, addr)
 		w.app.Warnf("reconnected to the server at %s", addr)
-	case err != nil:
+	case cli.IsUnknownAuthority(err) && !cli.IsUnknownAuthority(previous):
+		// A cluster can be between two certificates, so this is no reason to stop.
+		w.down[addr] = err
+		w.app.Warnf("the certificate of %s is now signed by an unknown authority: retrying; if the server was reset or "+
+			"replaced, run the command again with its new CA", addr)
+	case err != nil && !cli.IsUnknownAuthority(previous):
 		w.down[addr] = err
 		if !was {
 			w.app.Warnf("the server at %s is unreachable (%v): retrying", addr, err)
