@@ -68,7 +68,7 @@ type Client struct {
 
 	ttlExcess atomic.Int64   // a time.Duration; see RateLimiter.restartWindow
 	clustered atomic.Bool    // responses have named more than one node
-	wg        sync.WaitGroup // senders, background dials, lookups and discovery; incremented under mu
+	wg        sync.WaitGroup // senders, background dials and discovery; incremented under mu
 
 	mu        sync.Mutex
 	closed    bool                  // guarded by mu

@@ -149,44 +149,51 @@ func (c *Client) route(ctx context.Context, s Stream) (r *route, err error) {
 // routeFetch is a route lookup in progress. After a failover, all shards of a stream and all jobs of a worker need one
 // at the same time, and over TCP each lookup of its own would need a socket.
 type routeFetch struct {
-	done  chan struct{} // closed once route and err are set
+	done chan struct{}
+	// These are set before done is closed. Both are nil if the caller that made the lookup has given up.
 	route *route
 	err   error
 }
 
-// routeOnce is like route but does not retry. Concurrent calls share one lookup and its result.
+// routeOnce is like route but does not retry. Concurrent calls share one lookup and its result. If its caller gives up,
+// one of the others makes the next lookup, which can then avoid a server that has fallen silent.
 func (c *Client) routeOnce(ctx context.Context, s Stream) (*route, error) {
-	c.mu.Lock()
-	r, f := c.routes[s], c.routeFetches[s]
-	switch {
-	case r != nil && time.Since(r.fetchedAt) < routeTTL:
+	for {
+		c.mu.Lock()
+		r, f := c.routes[s], c.routeFetches[s]
+		if r != nil && time.Since(r.fetchedAt) < routeTTL {
+			c.mu.Unlock()
+			return r, nil
+		}
+		if f == nil {
+			f = &routeFetch{done: make(chan struct{})}
+			c.routeFetches[s] = f
+			c.mu.Unlock()
+			return c.runRouteFetch(ctx, f, s)
+		}
 		c.mu.Unlock()
-		return r, nil
-	case c.closed:
-		c.mu.Unlock()
-		return nil, ErrClosed
-	case f == nil:
-		f = &routeFetch{done: make(chan struct{})}
-		c.routeFetches[s] = f
-		c.wg.Go(func() { c.runRouteFetch(f, s) })
-	}
-	c.mu.Unlock()
-	select {
-	case <-f.done:
-		return f.route, f.err
-	case <-ctx.Done():
-		return nil, context.Cause(ctx)
+		select {
+		case <-f.done:
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+		if f.route != nil || f.err != nil {
+			return f.route, f.err
+		}
 	}
 }
 
-// runRouteFetch completes f. It uses the client's context, so that the lookup does not fail for all callers when the
-// one that started it gives up. DialTimeout limits each of its steps.
-func (c *Client) runRouteFetch(f *routeFetch, s Stream) {
-	f.route, f.err = c.fetchRoute(c.ctx, s)
+// runRouteFetch makes the lookup f, and completes it.
+func (c *Client) runRouteFetch(ctx context.Context, f *routeFetch, s Stream) (*route, error) {
+	r, err := c.fetchRoute(ctx, s)
+	if err == nil || ctx.Err() == nil {
+		f.route, f.err = r, err
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.routeFetches, s)
 	close(f.done)
+	return r, err
 }
 
 // refreshRoute is like route but bypasses the cache.

@@ -14,6 +14,7 @@ import (
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/network"
 	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // newUpdateServer returns a server with two shards that accepts every nack, dead letter, extension and cancellation. It
@@ -98,10 +99,10 @@ func (s countedSocket) Close() error {
 	return s.Conn.Close()
 }
 
-// distantTCPQueue returns the queue "g" of the topic "jobs" for a client that is 80 ms away. The test fails if that
+// distantTCPQueue returns the queue "g" of the topic "jobs" for a distant client. The test fails if that
 // client has more than maxSockets at a time.
-func distantTCPQueue(t *testing.T, cfg client.Config, maxSockets int) *client.Queue {
-	memnet.Of(t).SetLatency(40 * time.Millisecond)
+func distantTCPQueue(t *testing.T, cfg client.Config, roundTrip time.Duration, maxSockets int) *client.Queue {
+	memnet.Of(t).SetLatency(roundTrip / 2)
 	sockets := &socketCounter{Network: memnet.Of(t)}
 	cfg.Transport = client.TransportTCP
 	c, err := client.Connect(network.With(t.Context(), sockets), cfg)
@@ -116,13 +117,22 @@ func distantTCPQueue(t *testing.T, cfg client.Config, maxSockets int) *client.Qu
 }
 
 func TestDistantWorkerKeepsItsClaimsWithFewSockets(t *testing.T) {
-	for name, o := range map[string]client.WorkOptions{
-		"handlers": {Concurrency: 2000}, "prefetch": {Concurrency: 500, Prefetch: 5000},
+	for name, c := range map[string]struct {
+		client.WorkOptions
+		shards, maxSockets int
+	}{
+		"handlers":    {client.WorkOptions{Concurrency: 2000}, 3, 24},
+		"prefetch":    {client.WorkOptions{Concurrency: 500, Prefetch: 5000}, 3, 24},
+		"many shards": {client.WorkOptions{Concurrency: 2000}, 200, 5 * 200},
 	} {
 		memnet.Run(t, name, func(t *testing.T) {
+			if c.shards > 3 {
+				testutil.Slow(t)
+			}
+			o := c.WorkOptions
 			jobs := o.Concurrency + o.Prefetch
 			s := startServer(t)
-			p, err := s.connect().NewPublisher(s.CreateStream("jobs", 3), client.PublisherOptions{})
+			p, err := s.connect().NewPublisher(s.CreateStream("jobs", c.shards), client.PublisherOptions{})
 			must(t, err)
 			for i := range jobs {
 				must(t, p.PublishAsync(testContext(t), client.Record{Key: fmt.Append(nil, i)}, func(client.Ack, error) {}))
@@ -135,7 +145,7 @@ func TestDistantWorkerKeepsItsClaimsWithFewSockets(t *testing.T) {
 				}
 			}
 			var runs atomic.Int64
-			workUntil(t, distantTCPQueue(t, s.ClientConfig(), 24), o, jobs, func() error {
+			workUntil(t, distantTCPQueue(t, s.ClientConfig(), 80*time.Millisecond, c.maxSockets), o, jobs, func() error {
 				n := runs.Add(1)
 				time.Sleep(time.Duration(int64(o.Concurrency)*(1+n%4)) * time.Millisecond)
 				return []error{nil, errFailed, client.ErrDeadLetter}[n%3]
@@ -173,7 +183,7 @@ func TestServerWithoutBatchesKeepsTheClaimsOfAHundredHandlers(t *testing.T) {
 			return update(st, m)
 		}
 		o := client.WorkOptions{Concurrency: jobs, Visibility: visibility}
-		workUntil(t, distantTCPQueue(t, f.config(), 40), o, jobs, func() error {
+		workUntil(t, distantTCPQueue(t, f.config(), 200*time.Millisecond, 40), o, jobs, func() error {
 			time.Sleep(4 * visibility)
 			return errors.New("failed")
 		})
@@ -190,7 +200,7 @@ func TestCancellationsUseALimitedNumberOfSockets(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		f := newUpdateServer(t, true, func(wire.UpdateAction, uint32, int) {})
 		// A socket that is being closed overlaps with its successor.
-		q, ctx := distantTCPQueue(t, f.config(), 2*16+4), testContext(t)
+		q, ctx := distantTCPQueue(t, f.config(), 80*time.Millisecond, 2*16+4), testContext(t)
 		updateAll(t, 1000, func(j client.Job) error { return errorOf(q.Cancel(ctx, 0, j.Offset)) })
 	})
 }
@@ -213,19 +223,24 @@ func TestCallersShareOneRouteLookupEvenIfItFails(t *testing.T) {
 				return fails
 			}
 			q, ctx := f.connect().Queue(client.Stream{Name: "jobs"}, "g"), testContext(t)
-			// The caller that starts the lookup gives up before it ends.
+			// The caller that starts the first lookup gives up while the others wait for it.
 			short, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
 			defer cancel()
-			if err := q.Nack(short, client.Job{}, 0); !errors.Is(err, context.DeadlineExceeded) {
-				t.Errorf("got %v", err)
-			}
+			var first sync.WaitGroup
+			defer first.Wait()
+			first.Go(func() {
+				if err := q.Nack(short, client.Job{}, 0); !errors.Is(err, context.DeadlineExceeded) {
+					t.Errorf("got %v", err)
+				}
+			})
+			time.Sleep(50 * time.Millisecond)
 			updateAll(t, 100, func(j client.Job) error {
 				if err := q.Nack(ctx, j, 0); errors.Is(err, client.ErrForbidden) != fails || !fails && err != nil {
 					return fmt.Errorf("got %w", err)
 				}
 				return nil
 			})
-			if n := lookups.Load(); n != 1 {
+			if n := lookups.Load(); n != 2 {
 				t.Errorf("the client made %d lookups", n)
 			}
 		})
@@ -401,4 +416,36 @@ func TestBatchedNacksAreRepeatedOnlyIfTheServerDidNotExecuteThem(t *testing.T) {
 			wg.Wait()
 		})
 	}
+}
+
+func TestBusyStreamIsReplacedIfTheTokenChangesAndFromTimeToTime(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		f := newUpdateServer(t, true, func(wire.UpdateAction, uint32, int) {})
+		var token atomic.Value
+		token.Store("first")
+		c := f.connect(func(cfg *client.Config) {
+			cfg.Token = client.TokenFunc(func(context.Context) (string, error) { return token.Load().(string), nil })
+		})
+		q, ctx := c.Queue(client.Stream{Name: "jobs"}, "g"), testContext(t)
+		// rejectedAfter makes requests until one needs a new stream that the server rejects.
+		rejectedAfter := func() time.Duration {
+			start := time.Now()
+			for time.Since(start) < time.Minute && q.Nack(ctx, client.Job{}, 0) == nil {
+				time.Sleep(100 * time.Millisecond)
+			}
+			return time.Since(start)
+		}
+		must(t, q.Nack(ctx, client.Job{}, 0))
+		f.withLock(func() { f.tokens = map[string]bool{"first": true} })
+		token.Store("second")
+		if took := rejectedAfter(); took > 1100*time.Millisecond {
+			t.Errorf("the new token applied after %v", took)
+		}
+		token.Store("first")
+		must(t, q.Nack(ctx, client.Job{}, 0))
+		f.withLock(func() { f.tokens = map[string]bool{} })
+		if took := rejectedAfter(); took < 15*time.Second || took > 31*time.Second {
+			t.Errorf("the expired token was used for %v", took)
+		}
+	})
 }
