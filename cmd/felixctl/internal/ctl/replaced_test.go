@@ -201,13 +201,13 @@ func TestReadersLookUpManyDistantPartitionsConcurrently(t *testing.T) {
 		f.partitions = 200
 		f.fill(2, 0)
 		memnet.Of(t).SetLatency(roundTrip / 2)
-		for flags, roundTrips := range map[string]time.Duration{
+		for flags, roundTrips := range map[string]int{
 			"--protocol native --exit --count 1": 20, "--protocol native --from -1 --count 1": 100,
 			"--protocol kafka --from -1 --exit": 100,
 		} {
 			start := time.Now()
 			got, err := f.consume(flags)
-			if took := time.Since(start); err != nil || len(got) == 0 || took > roundTrips*roundTrip {
+			if took := time.Since(start); err != nil || len(got) == 0 || took > time.Duration(roundTrips)*roundTrip {
 				t.Errorf("%s: got %d records and %v after %v", flags, len(got), err, took)
 			}
 		}
