@@ -16,6 +16,23 @@ type Verification struct {
 	log  log.Verification
 }
 
+// TransactionTag is a comparable value that tells the transactions of one producer epoch apart, as long as the shard has
+// stored no batch of that epoch. Once it has, the producer's sequence reveals any gap, and the tag no longer changes
+// at the end of a transaction.
+type TransactionTag struct {
+	// firstEpoch identifies the leader's term. Another leader may have written a marker, which markerEnd would not show.
+	firstEpoch ids.LeaderEpoch
+	markerEnd  ids.Offset
+}
+
+// Tag returns the tag of the transaction in which v began, or the zero tag if no verification was needed.
+func (v Verification) Tag() TransactionTag {
+	if v.term == nil {
+		return TransactionTag{}
+	}
+	return TransactionTag{firstEpoch: v.term.FirstEpoch(), markerEnd: v.log.MarkerEnd()}
+}
+
 // mismatch returns the error for using v in another term.
 func (v Verification) mismatch() error {
 	if v.term == nil {

@@ -24,6 +24,8 @@ func TestRequestAllocations(t *testing.T) {
 		{"produce acks=1", encode(acksOne, 1)[sizeBytes:]},
 		{"produce acks=all, already committed", encode(acksAll, 1)[sizeBytes:]},
 		{"fetch", encode(full, 1)[sizeBytes:]},
+		{"fetch of brod", encode(newBrodFetch(), 1)[sizeBytes:]},
+		{"fetch of kafka-go", encode(newKafkaGoFetch(0, 1<<20), 1)[sizeBytes:]},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			handleFrame(c, tc.frame)

@@ -1,8 +1,6 @@
 package kafkaproto
 
 import (
-	"strings"
-
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/internal/errcode"
@@ -27,8 +25,7 @@ func handleAPIVersions(c *call) {
 		c.reply(resp)
 		return
 	}
-	name := req.ClientSoftwareName
-	c.conn.librdkafka.Store(strings.Contains(name, "rdkafka") || strings.HasPrefix(name, "confluent-kafka"))
+	c.conn.setLibrary(libraryByName(req.ClientSoftwareName))
 	c.addFeatures(resp)
 	resp.ApiKeys = make([]kmsg.ApiVersionsResponseApiKey, 0, len(c.srv.apis.sorted))
 	for _, a := range c.srv.apis.sorted {

@@ -102,7 +102,7 @@ func BenchmarkHandleProduce(b *testing.B) { benchmarkProduce(b, newBenchConn(b))
 
 func BenchmarkHandleProduceFromLibrdkafka(b *testing.B) {
 	c := newBenchConn(b)
-	c.librdkafka.Store(true)
+	c.setLibrary(librdkafka)
 	benchmarkProduce(b, c)
 }
 

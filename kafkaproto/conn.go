@@ -59,8 +59,8 @@ type conn struct {
 	caller   Caller                     // applies while identity is nil: the anonymous or zero Caller
 	identity atomic.Pointer[Identity]   // stored only by the reader
 	memory   atomic.Pointer[connMemory] // of the current caller; stored only by the reader
-	// librdkafka is set if the client has named that library, or one of Confluent's bindings of it, in ApiVersions.
-	librdkafka atomic.Bool
+
+	namedLibrary atomic.Uint32 // see library
 
 	// Owned by the reader.
 	lastAllowed   lastAllowed

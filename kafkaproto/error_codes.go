@@ -71,6 +71,8 @@ func fetchCode(k errcode.Kind, version int16) int16 {
 	case errcode.FetchSessionIDNotFound, errcode.InvalidFetchSessionEpoch, errcode.FetchSessionTopicIDError,
 		errcode.UnsupportedVersion:
 		return k.Kafka() // top level only
+	case errcode.FetchTimedOut:
+		return k.Kafka() // only for brod, which retries it without a delay; see fetch_hold.go
 	case errcode.NoLeader, errcode.NotController, errcode.NotReady, errcode.Moving, errcode.LeaseExpired,
 		errcode.NoMajority:
 		return errcode.NotLeader.Kafka()

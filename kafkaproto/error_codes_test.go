@@ -51,6 +51,9 @@ func TestErrorCodesAreNotFatalToClients(t *testing.T) {
 		errcode.UnsupportedVersion:       true,
 	}
 	for _, k := range errcode.Kinds() {
+		if k == errcode.FetchTimedOut {
+			continue // only a held fetch has this error, and the Java consumer's fetches have another form
+		}
 		for version := int16(4); version <= 18; version++ {
 			if code := wireCode(k, keyFetch, version); !tolerated[code] && !topLevel[k] {
 				t.Errorf("%v in v%d maps to %d, which is fatal to the Java consumer", k, version, code)

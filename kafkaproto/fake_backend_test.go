@@ -214,6 +214,7 @@ type fakeShard struct {
 	autoCommit     bool // every append advances the high watermark
 	needsSync      bool
 	confirmErr     error
+	readErr        error
 	throttle       time.Duration
 	err            error
 	commits        atomic.Int32
@@ -380,6 +381,9 @@ func (s *fakeShard) Read(
 	s.reads.Add(1)
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.readErr != nil {
+		return dst, 0, s.readErr
+	}
 	if from < s.start || from > s.end {
 		return dst, 0, &errcode.RangeError{Requested: int64(from), Start: int64(s.start), End: int64(s.end)}
 	}

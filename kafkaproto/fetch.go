@@ -34,6 +34,8 @@ import (
 // Records are charged to consumer_byte_rate after they are read. A client over that quota immediately gets an empty
 // response with a throttle time, and its connection is muted.
 //
+// The fetches of brod and of kafka-go's Reader are treated differently; see fetch_hold.go and fetch_empty.go.
+//
 // Differences from Kafka: followers do not replicate with Fetch, so a request with a replica ID gets
 // TOPIC_AUTHORIZATION_FAILED. If max_bytes is 0 or less, only the server's limit applies.
 
@@ -49,13 +51,15 @@ type fetchOp struct {
 	version       int16
 	correlationID int32
 	image         *metadata.Image
+	maxWait       time.Duration
 	minBytes      int
 	maxBytes      int
 	readCommitted bool
-	zone          string // of the consumer, or ""
-	sameZone      bool   // this node is in zone
-	sendfile      bool   // the response may contain regions
-	full          bool   // the response includes every partition, not only the changed ones
+	zone          string        // of the consumer, or ""
+	sameZone      bool          // this node is in zone
+	sendfile      bool          // the response may contain regions
+	full          bool          // the response includes every partition, not only the changed ones
+	library       clientLibrary // the result of libraryByFetch
 	session       *fetchSession
 	sessionID     int32
 	topError      error
@@ -71,11 +75,12 @@ type fetchOp struct {
 	mu            sync.Mutex
 	claimed       bool          // guarded by mu: a goroutine has become responsible for completing the slot
 	parked        bool          // guarded by mu: the fetch had to wait
+	cannotWait    bool          // guarded by mu: a shutdown, changed permissions or a full budget ends the wait
 	needsMemory   bool          // guarded by mu: enough data is available, but response memory is not
 	checkPending  bool          // guarded by mu: records arrived since the last completion check
 	checkDuration time.Duration // guarded by mu: duration of the last completion check
 	started       time.Time
-	deadline      time.Time // when max_wait_ms expires
+	deadline      time.Time // when max_wait_ms expires, or when a held fetch reads again
 	timer         *time.Timer
 	charge        int64 // bytes acquired from accounts.responses
 
@@ -93,6 +98,9 @@ type fetchPart struct {
 	epoch     ids.LeaderEpoch
 	lastEpoch ids.LeaderEpoch
 	session   *sessionPart
+
+	hasLogStart  bool // the request has a log start offset other than -1
+	skippedEmpty bool // omitEmptyBatches has advanced offset
 
 	topic    *metadata.Topic
 	shard    shard
@@ -134,19 +142,24 @@ func handleFetch(c *call) {
 	if req.maxBytes > 0 {
 		f.maxBytes = min(f.maxBytes, req.maxBytes)
 	}
-	f.readCommitted = req.readCommitted
+	f.readCommitted, f.library = req.readCommitted, libraryByFetch(f.version, &req, f.parts)
 	f.setZone(req.rack)
 	// A region keeps its file open, so its response must not wait in the queue for another request.
-	f.sendfile = c.conn.raw != nil && c.conn.hasSingleRequest()
+	// omitEmptyBatches cannot see the batches of a region, and the log of any topic may have empty ones.
+	f.sendfile = c.conn.raw != nil && c.conn.hasSingleRequest() && f.library != kafkaGoReader
 	f.openSession(c.caller(), &req)
 	if f.topError == nil {
 		f.prepare(c, req.replica)
 	}
-	f.started = time.Now()
-	f.deadline = f.started.Add(min(req.maxWait, maxFetchWait))
+	f.started, f.maxWait = time.Now(), min(req.maxWait, maxFetchWait)
+	f.deadline = f.started.Add(f.maxWait)
 	if f.image.Quotas(c.caller().Tenant) != nil {
 		f.quota = &fetchQuota{caller: *c.caller(), client: string(c.clientID)}
 		f.maxBytes = f.quota.limitBytes(f.image, f.maxBytes)
+	}
+	// A fetch of brod is held until its quota allows a read. A muted connection would not notice a disconnect meanwhile,
+	// and the fetch would use up quota for a client that has left.
+	if f.quota != nil && f.library != brod {
 		if f.throttle = f.quota.charge(f.srv, 0); f.throttle > 0 {
 			c.throttle(f.throttle)
 			f.deadline = f.started
@@ -154,10 +167,11 @@ func handleFetch(c *call) {
 	}
 	if f.start() {
 		f.retain()
-		f.respond()
-		f.maybePrefetch()
-		f.release()
-		return
+		defer f.release()
+		if held := f.respondOrHold(); !held {
+			f.maybePrefetch()
+			return
+		}
 	}
 	c.conn.refreshIdentity() // Apply has missed this fetch if the rules changed before it was parked
 }
@@ -233,16 +247,23 @@ func (f *fetchOp) resumeSession(owner sessionOwner, req *fetchRequest) error {
 	return nil
 }
 
-// respond reads the records, sends the response and releases the handler's reference. Only the goroutine that claimed
-// the fetch calls it.
-func (f *fetchOp) respond() {
+// respondOrHold reads the records, sends the response and releases the handler's reference. Only the goroutine that
+// claimed the fetch calls it. If it holds the fetch instead, the caller has lost the claim and may only release its
+// own reference.
+func (f *fetchOp) respondOrHold() (held bool) {
 	read := f.read()
 	if f.readCommitted {
 		f.findAborted()
 	}
 	f.recheckEpochs()
+	if f.maybeHold() {
+		return true
+	}
 	f.postponeLeadershipErrors()
 	f.returnToLeader()
+	if f.looksLikeGap() { // must follow everything that drops records or clears an error
+		f.parts[0].err = errFetchTimedOut
+	}
 	if f.session != nil {
 		f.session.omitUnchanged(f.parts, f.full)
 	}
@@ -253,6 +274,7 @@ func (f *fetchOp) respond() {
 	r.memory, r.charge, f.charge = f.accounts.responses, f.charge, 0
 	f.conn.completeEncoded(f.api, f.slot, r) // must precede release, because the slot refers to f until then
 	f.release()
+	return false
 }
 
 // recheckEpochs fails each partition whose leader epoch has risen since the request arrived, which can happen within a
@@ -370,6 +392,9 @@ func (f *fetchOp) read() int {
 		prefetched.memory.Release(prefetched.charge)
 		f.srv.metrics.countPrefetch(f.usedPrefetch)
 	}
+	if f.library == kafkaGoReader && total > 0 {
+		total = f.omitEmptyBatches()
+	}
 	// Correct the charge to the actual size. An oversized first batch may exceed the budget.
 	f.accounts.responses.Charge(int64(total) - f.charge)
 	f.charge = int64(total)
@@ -471,7 +496,7 @@ func (f *fetchOp) release() {
 	pool := &f.srv.fetchOps
 	f.srv, f.conn, f.slot, f.image, f.session, f.topError = nil, nil, nil, nil, nil, nil
 	f.sessionID, f.claimed, f.parked, f.needsMemory, f.checkPending, f.checkDuration = 0, false, false, false, false, 0
-	f.usedPrefetch, f.throttle, f.quota, f.accounts = false, 0, nil, connMemory{}
+	f.usedPrefetch, f.cannotWait, f.throttle, f.quota, f.accounts = false, false, 0, nil, connMemory{}
 	clear(f.offsetsViews[:])
 	pool.Put(f)
 }

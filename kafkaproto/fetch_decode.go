@@ -96,7 +96,7 @@ func (f *fetchOp) decodeTopic(r *wire.Reader, flexible bool) {
 			p.lastEpoch = ids.LeaderEpoch(r.Int32())
 		}
 		if f.version >= 5 {
-			r.Int64() // a follower's log start offset
+			p.hasLogStart = ids.Offset(r.Int64()) != ids.NoOffset // its value matters only for followers
 		}
 		p.maxBytes = int(r.Int32())
 		if flexible {

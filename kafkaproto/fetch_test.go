@@ -240,11 +240,12 @@ func TestFetchAdvancesOverGapAtLogEnd(t *testing.T) {
 	s.mu.Lock()
 	s.hw, s.end = 7, 7
 	s.mu.Unlock()
-	req := newFetchRequest("a", 0)
-	req.Topics[0].Partitions[0].FetchOffset = 2
-	got := h.dial().roundTrip(req).(*kmsg.FetchResponse).Topics[0].Partitions[0]
-	if records, next := scanBatchHeaders(got.RecordBatches); records != 0 || next != 7 {
-		t.Errorf("got %d records up to offset %d, want an empty batch up to 7", records, next)
+	for _, req := range []*kmsg.FetchRequest{newFetchRequest("a", 0), newBrodFetch()} {
+		req.Topics[0].Partitions[0].FetchOffset = 2
+		got := h.dial().roundTrip(req).(*kmsg.FetchResponse).Topics[0].Partitions[0]
+		if records, next := scanBatchHeaders(got.RecordBatches); records != 0 || next != 7 {
+			t.Errorf("got %d records up to offset %d, want an empty batch up to 7", records, next)
+		}
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 // A delayed fetch is claimed exactly once, under its lock, by the handler, a shard whose high watermark advanced, the
 // timer or the closing connection. The claimant cancels the remaining waiters and completes the slot. The handler,
 // the timer and each waiter hold a reference, so the fetchOp is not reused while any of them can still call it.
+// Only hold gives up a claim, after which the fetch is claimed once more.
 
 // minResponseGrant is the least response memory that a fetch accepts, unless it needs less. Below that it waits.
 const minResponseGrant = 1 << 20
@@ -32,9 +33,8 @@ func (f *fetchOp) start() bool {
 	if f.claimLocked(!time.Now().Before(f.deadline)) {
 		return true
 	}
-	f.parked = true
-	pipelined := f.conn.park(f.slot, f)
-	if f.conn.draining.Load() || !f.reserveDelayMemory(pipelined) {
+	f.parkLocked()
+	if f.cannotWait {
 		return f.claimLocked(true)
 	}
 	if f.batchesChecksLocked() {
@@ -54,6 +54,13 @@ func (f *fetchOp) start() bool {
 	}
 	f.armTimerLocked()
 	return false
+}
+
+// parkLocked attaches the fetch to its slot, and sets cannotWait if it must respond now. Only the handler may call it.
+func (f *fetchOp) parkLocked() {
+	f.parked = true
+	pipelined := f.conn.park(f.slot, f)
+	f.cannotWait = f.conn.draining.Load() || !f.reserveDelayMemory(pipelined)
 }
 
 // batchesChecksLocked reports whether this fetch checks for enough data on a timer instead of after every append,
@@ -225,7 +232,7 @@ func (f *fetchOp) onTimer() {
 	}
 	f.mu.Unlock()
 	if claimed {
-		f.respond()
+		f.respondOrHold()
 	}
 	f.release()
 }
@@ -252,13 +259,14 @@ func (f *fetchOp) retain() { f.refs.Add(1) }
 // forceComplete implements delayedRequest.
 func (f *fetchOp) forceComplete() {
 	f.mu.Lock()
+	f.cannotWait = true
 	claimed := f.claimLocked(true)
 	if claimed {
 		f.cancelWaitsLocked()
 	}
 	f.mu.Unlock()
 	if claimed {
-		f.respond()
+		f.respondOrHold()
 	}
 }
 
@@ -293,14 +301,14 @@ const (
 	maxInlineBurst = 4
 )
 
-// respond calls f.respond, either inline or on a new goroutine.
+// respond calls f.respondOrHold, either inline or on a new goroutine.
 func (w *wakeDispatcher) respond(f *fetchOp) {
 	if int64(time.Since(w.started))-w.last.Load() > int64(burstGap) {
 		w.burstLen.Store(0)
 	} else if w.burstLen.Add(1) >= maxInlineBurst && !f.conn.closed.Load() {
-		f.srv.wg.Go(f.respond)
+		f.srv.wg.Go(func() { f.respondOrHold() })
 		return
 	}
-	f.respond()
+	f.respondOrHold()
 	w.last.Store(int64(time.Since(w.started)))
 }

@@ -147,7 +147,8 @@ const failedBrokerTime = 10 * time.Second
 // rd_kafka_send_offsets_to_transaction then waits forever (librdkafka issue 5511). While the broker is listed, the
 // client looks for a new coordinator. Other clients would only waste attempts on it.
 func (m *metadataBuilder) listsFailed(n *metadata.Node) bool {
-	return m.c.conn.librdkafka.Load() && n.KafkaHost != "" && m.c.srv.backend.SeenWithin(n.Broker, failedBrokerTime)
+	return m.c.conn.library() == librdkafka && n.KafkaHost != "" &&
+		m.c.srv.backend.SeenWithin(n.Broker, failedBrokerTime)
 }
 
 // addAllTopics adds every topic that the caller may describe.

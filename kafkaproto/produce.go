@@ -203,11 +203,11 @@ func (p *produceOp) appendAll(c *call, requestErr error) {
 			next++
 			part.topic = topic
 			if part.err = cmp.Or(requestErr, err); part.err == nil {
-				mayDefer, _ := p.checkDeferral(t, part)
+				mayDefer, _ := p.checkDeferral(t, part, broker.TransactionTag{})
 				p.appendPart(c, t, part, broker.AppendInput{Records: part.records, Owner: c.frame, DeferOutOfOrder: mayDefer})
 			}
 			p.recordFirstBatch(t, part, part.records)
-			p.recordDeferral(t, part)
+			p.recordDeferral(t, part, broker.TransactionTag{})
 		}
 	}
 	p.countAppended(c)
@@ -270,6 +270,11 @@ func (p *produceOp) countAppended(c *call) {
 			p.srv.backend.ChargeClientQuota(c.caller(), unsafeString(c.clientID), metadata.ProducerByteRate, p.bytes))
 	}
 	p.throttleMs = max(p.throttleMs, c.throttle(p.throttleTime))
+	if p.bytes > 0 && p.conn.library() == rskafka {
+		// rskafka takes a throttle time for a rejection, and would send the stored batch again. The connection is still
+		// muted, which enforces the quota.
+		p.throttleMs = 0
+	}
 	m := p.srv.metrics
 	m.produceRecords.Add(float64(p.appended))
 	m.produceBytes.Add(float64(p.bytes))

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
@@ -94,14 +95,17 @@ type deferredBatches struct {
 // deferredSequences identifies the deferred batches of one producer in one partition.
 type deferredSequences struct {
 	epoch     int16
-	sequences []int32 // base sequences, in ascending order
+	txn       broker.TransactionTag // after an abort, librdkafka reuses the sequences for other batches
+	sequences []int32               // base sequences, in ascending order
 }
 
 // checkDeferral reports whether part's batch must be deferred if it is out of order, or else whether it has been
 // deferred and has returned.
-func (p *produceOp) checkDeferral(t *produceTopic, part *producePart) (mayDefer, returned bool) {
+func (p *produceOp) checkDeferral(
+	t *produceTopic, part *producePart, txn broker.TransactionTag,
+) (mayDefer, returned bool) {
 	// With acks=0 there is no response, and so no retry.
-	if !p.conn.librdkafka.Load() || p.acks == 0 {
+	if p.conn.library() != librdkafka || p.acks == 0 {
 		return false, false
 	}
 	d := &p.conn.deferred
@@ -117,12 +121,12 @@ func (p *produceOp) checkDeferral(t *produceTopic, part *producePart) (mayDefer,
 	if !tracked {
 		return len(d.byKey) < maxDeferredPartitions, false
 	}
-	returned = entry.epoch == h.ProducerEpoch && slices.Contains(entry.sequences, h.BaseSequence)
+	returned = entry.epoch == h.ProducerEpoch && entry.txn == txn && slices.Contains(entry.sequences, h.BaseSequence)
 	return !returned, returned
 }
 
 // recordDeferral updates the connection's deferred batches with the outcome of part, whatever that is.
-func (p *produceOp) recordDeferral(t *produceTopic, part *producePart) {
+func (p *produceOp) recordDeferral(t *produceTopic, part *producePart, txn broker.TransactionTag) {
 	d := &p.conn.deferred
 	deferred := part.err != nil && errcode.Of(part.err) == errcode.BatchDeferred
 	if !deferred && len(d.byKey) == 0 {
@@ -134,8 +138,8 @@ func (p *produceOp) recordDeferral(t *produceTopic, part *producePart) {
 	}
 	key := p.sequenceKey(t, part.index, h.ProducerID)
 	entry := d.byKey[key]
-	if part.err == nil || entry.epoch != h.ProducerEpoch {
-		entry = deferredSequences{epoch: h.ProducerEpoch}
+	if part.err == nil || entry.epoch != h.ProducerEpoch || entry.txn != txn {
+		entry = deferredSequences{epoch: h.ProducerEpoch, txn: txn}
 	}
 	// If this batch has failed, the producer may retry it, so the later batches could still overtake it.
 	entry.sequences = slices.DeleteFunc(entry.sequences, func(s int32) bool { return sequenceAfter(s, h.BaseSequence) })

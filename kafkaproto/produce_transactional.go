@@ -97,7 +97,7 @@ func (p *produceOp) verifyAndAppend(c *call, key txn.Key, parts []transactionalP
 		default:
 			// A deferral cannot hide a fenced producer: the log checks the epoch before the sequence, and so does the
 			// coordinator if the batch would open a transaction. It opens none in the log, so its retry is verified again.
-			mayDefer, returned := p.checkDeferral(part.requested, part.producePart)
+			mayDefer, returned := p.checkDeferral(part.requested, part.producePart, part.verification.Tag())
 			p.appendPart(c, part.requested, part.producePart, broker.AppendInput{
 				Records: part.records, Owner: c.frame, Verification: part.verification,
 				// With KIP-890, each transaction has its own epoch and so starts at sequence 0.
@@ -108,7 +108,7 @@ func (p *produceOp) verifyAndAppend(c *call, key txn.Key, parts []transactionalP
 				WasDeferred: returned,
 			})
 		}
-		p.recordDeferral(part.requested, part.producePart)
+		p.recordDeferral(part.requested, part.producePart, part.verification.Tag())
 		if errors.Is(part.err, broker.ErrUnverified) {
 			part.shard, part.err, overtaken = nil, nil, append(overtaken, part)
 		}

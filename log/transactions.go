@@ -24,19 +24,29 @@ var (
 // Verification permits a batch to open a transaction, unless a marker that may end it arrives first (KIP-890). It is
 // valid until the log is truncated, reopened or appended to as a follower. The zero value permits nothing.
 type Verification struct {
-	valid bool
-	end   ids.Offset
+	valid     bool
+	end       ids.Offset
+	markerEnd ids.Offset
 }
+
+// MarkerEnd returns the offset after the producer's last marker, if the log knew the producer only from markers, and
+// otherwise 0. It ignores markers that raised the epoch or that another leader wrote.
+func (v Verification) MarkerEnd() ids.Offset { return v.markerEnd }
 
 // BeginVerification reports whether the producer's next transactional batch would open a transaction. If so, the caller
 // must confirm with the coordinator that the transaction includes this partition, and then append the batch with v.
 func (l *Log) BeginVerification(producerID int64, epoch int16) (v Verification, needed bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if p := l.producers.byID[producerID]; p.inTransaction() && p.epoch == epoch {
+	p := l.producers.byID[producerID]
+	if p.inTransaction() && p.epoch == epoch {
 		return Verification{}, false
 	}
-	return Verification{valid: true, end: ids.Offset(l.end.Load())}, true
+	v = Verification{valid: true, end: ids.Offset(l.end.Load())}
+	if p != nil && p.lastSeq < 0 { // the log has no batch of the producer's epoch
+		v.markerEnd = p.markerEnd
+	}
+	return v, true
 }
 
 // MirrorCoordinatorEpoch identifies the markers that a mirror has written. No coordinator has this epoch, and neither

@@ -21,7 +21,9 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/auth/access"
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testcert"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -51,6 +53,37 @@ func TestRemovingAnACLStopsWaitingFetchesAndFetchSessions(t *testing.T) {
 	s.wantAudit("permission denied", "user:app", "action", "Produce")
 	s.wantAudit("administrative change", "user:admin", "object", "kafka.read on kafka-topic:default/orders for user:app")
 	s.wantAudit("administrative change", "default", "object", "topic:orders")
+}
+
+func TestRevocationEndsAHeldFetch(t *testing.T) {
+	for name, revoke := range map[string]func(*securedNode, *kafkaConn){
+		"permission": func(s *securedNode, admin *kafkaConn) { admin.want(s.request(kmsg.DeleteACLs, 3), 0) },
+		"user":       func(s *securedNode, _ *kafkaConn) { s.apply(metadata.DeleteUser{Tenant: "default", Name: "app"}) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := startSecuredNode(t)
+			s.addUser("default", "app", "kafka.write:kafka-topic:default/orders")
+			admin, app := s.addAdmin("default"), s.login("app")
+			admin.want(s.request(kmsg.CreateACLs, 3), 0)
+			admin.want(s.request(kmsg.AlterClientQuotas, 0, "Type", "user", "Key", "consumer_byte_rate", "Value", 1), 0)
+			app.want(s.request(kmsg.Produce, 9), 0)
+			// This is the form of brod. The first fetch uses up the quota for a minute, so the second is held.
+			fetch := s.request(kmsg.Fetch, 10, "MaxBytes", 1<<20)
+			app.want(fetch, 0)
+			app.send(fetch)
+			// Requests are handled in order, so the fetch is held once this record is stored.
+			app.send(s.request(kmsg.Produce, 9, "Acks", 0))
+			shard, err := s.broker.Leaders().AwaitShard(t.Context(), ids.ShardID{Topic: s.orders}, time.Time{})
+			s.check(err)
+			testutil.Eventually(t, "the record is stored", func() bool { return shard.Bounds().End == 2 })
+			began := time.Now()
+			revoke(s, admin)
+			p := app.receive(fetch).(*kmsg.FetchResponse).Topics[0].Partitions[0]
+			if p.ErrorCode != kerr.RequestTimedOut.Code || time.Since(began) > 20*time.Second {
+				t.Errorf("got %+v after %v", p, time.Since(began))
+			}
+		})
+	}
 }
 
 func TestSCRAMAcceptsBothSecretsDuringRotation(t *testing.T) {

@@ -113,3 +113,19 @@ func TestStalledConsumerDoesNotKeepDeletedSegments(t *testing.T) {
 	testutil.Eventually(t, "the deleted segment is closed", func() bool { return !segmentOpen() })
 	c.wantRecords(req, stored)
 }
+
+// A repair or a mirror can leave empty batches in any log, and sendfile would pass them to kafka-go.
+func TestFetchOfKafkaGoDoesNotUseSendfile(t *testing.T) {
+	s, stored := startNodeWithBacklog(t)
+	other := s.request(kmsg.Fetch, 13, "PartitionMaxBytes", 32<<20)
+	c := s.startSendfile(other, stored)
+	c.wantRecords(other, stored)
+	c.want(s.request(kmsg.Metadata, 9), 0) // after this response, every earlier call of sendfile has been counted
+	before := s.sendfileBytes()
+	req := s.request(kmsg.Fetch, 10, "PartitionMaxBytes", 32<<20, "MaxBytes", 32<<20, "LogStartOffset", 0)
+	c.send(req)
+	c.wantRecords(req, stored)
+	if sent := s.sendfileBytes() - before; sent > 0 {
+		t.Errorf("%d bytes were sent with sendfile", sent)
+	}
+}

@@ -144,6 +144,13 @@ func TestLibrdkafkaBatchThatMayHaveOvertakenAnotherIsDeferredInATransaction(t *t
 			c.produce(outOfOrder, 2, 2)
 			c.end(false, 2)
 		},
+		"a true gap is not deferred again after an abort": func(c *librdkafkaTransaction) {
+			c.produce(stored, 0)
+			c.produce(deferred, 2)
+			c.end(false, 2)
+			c.begin(false)
+			c.produce(outOfOrder, 2)
+		},
 		"first batch after an abort": func(c *librdkafkaTransaction) {
 			c.produce(stored, 0)
 			c.end(false, 2)
@@ -160,7 +167,16 @@ func TestLibrdkafkaBatchThatMayHaveOvertakenAnotherIsDeferredInATransaction(t *t
 			c.produce(deferred, 10)
 			c.end(false, 1)
 			c.begin(false)
+			c.produce(deferred, 10)
 			c.produce(stored, 10, 11)
+			c.end(true, 4)
+		},
+		"a deferral ends with its transaction": func(c *librdkafkaTransaction) {
+			c.produce(deferred, 1)
+			c.end(false, 1)
+			c.begin(false)
+			c.produce(deferred, 1)
+			c.produce(stored, 0, 1)
 			c.end(true, 4)
 		},
 		"overtaking batch of a producer that has only a marker": func(c *librdkafkaTransaction) {

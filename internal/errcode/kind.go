@@ -123,6 +123,7 @@ const (
 
 	RebootstrapRequired // the client has reached another cluster or node than it expected (KIP-1242)
 	BatchDeferred       // a batch may have overtaken an earlier one of its producer, and was not written
+	FetchTimedOut       // a held fetch could not read its records in time
 	kindCount
 )
 
@@ -249,6 +250,7 @@ var table = [kindCount]Info{
 	LeaseExpired:                 {"lease_expired", 6, true},
 	NoMajority:                   {"no_majority", 6, true},
 	BatchDeferred:                {"batch_deferred", 6, true},
+	FetchTimedOut:                {"fetch_timed_out", 7, true},
 }
 
 // Info returns the description of k, or that of Internal if k is out of range.
