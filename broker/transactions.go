@@ -16,9 +16,9 @@ type Verification struct {
 	log  log.Verification
 }
 
-// TransactionTag is a comparable value that tells the transactions of one producer epoch apart, as long as the shard has
-// stored no batch of that epoch. Once it has, the producer's sequence reveals any gap, and the tag no longer changes
-// at the end of a transaction.
+// TransactionTag is a comparable value that tells the transactions of one producer epoch apart, as long as the shard
+// has stored no batch of that epoch. Once it has, the producer's sequence reveals any gap, and the tag no longer
+// changes at the end of a transaction.
 type TransactionTag struct {
 	// firstEpoch identifies the leader's term. Another leader may have written a marker, which markerEnd would not show.
 	firstEpoch ids.LeaderEpoch

@@ -8,8 +8,8 @@ import (
 )
 
 // The Reader of segmentio/kafka-go panics if two batches without records are adjacent, and returns to offset 1 if a
-// response has nothing else. Compaction, mirrors and repairs leave such batches where Kafka has none, so a fetch of that
-// client never gets one. Other clients do, because they need them to reach the end of a log.
+// response has nothing else. Compaction, mirrors and repairs leave such batches where Kafka has none, so a fetch of
+// that client never gets one. Other clients do, because they need them to reach the end of a log.
 
 // omitEmptyBatches removes the empty batches from what was read for the only partition, and returns the remaining
 // bytes. While nothing remains, it reads again after them, because the client cannot advance by itself.

@@ -12,7 +12,7 @@ import (
 // of response memory, or a record that arrived during the read. A held fetch has no records and no response memory.
 //
 // If a response lists a partition below its end with neither records nor an error, brod assumes a gap and skips an
-// offset. Its fetch is therefore held, even beyond max_wait_ms, and gets REQUEST_TIMED_OUT if it cannot wait any longer.
+// offset. Its fetch is therefore held, even beyond max_wait_ms, and gets REQUEST_TIMED_OUT if it cannot wait longer.
 // No immediate response is safe: brod:fetch crashes if the partition is omitted and returns any error to its caller,
 // and brod:fold stops early if the reported end is lowered. Other clients keep the empty response, because they may
 // have other partitions to fetch, and most of them do not accept this error.

@@ -18,6 +18,7 @@ type storedBatch struct {
 	last       int64
 	codec      int
 	appendTime bool
+	control    bool
 	count      int32
 	producer   int64 // -1: not idempotent
 	epoch      int16
@@ -111,6 +112,7 @@ func parseBatches(b []byte) ([]storedBatch, error) {
 			last:       base + int64(int32(binary.BigEndian.Uint32(b[23:]))),
 			codec:      int(attributes & 7),
 			appendTime: attributes&8 != 0,
+			control:    attributes&32 != 0,
 			count:      int32(binary.BigEndian.Uint32(b[57:])),
 			producer:   int64(binary.BigEndian.Uint64(b[43:])),
 			epoch:      int16(binary.BigEndian.Uint16(b[51:])),

@@ -15,5 +15,10 @@
 // with two owners at once. Members that a test kills run as separate processes. The tests fail if the server does not
 // advertise JoinGroup.
 //
+// In the TestClientsRead tests, every client reads a topic whose fetch responses are unusual: it is compacted,
+// mirrored, repaired, transactional, tiered or throttled. Each must get exactly the expected records, and then those
+// that are written afterwards. These tests add Sarama 1.38, kafka-go's Reader with and without a group, and an
+// imitation of brod, the client of Erlang and Elixir. brod itself is not tested. They record no outcomes.
+//
 // One JVM serves all Java client tests. Each command-line tool runs as a separate process.
 package clients

@@ -98,15 +98,20 @@ func useNewCluster(t *testing.T) clusterServer {
 	if err != nil {
 		t.Fatal(err)
 	}
+	useServer(t, c)
+	return c
+}
+
+// useServer directs the clients to a running server, and stops it when the test ends.
+func useServer(t *testing.T, s testServer) {
 	shared := suite.addr
-	suite.addr = c.Addr()
+	suite.addr = s.Addr()
 	t.Cleanup(func() {
 		suite.addr = shared
-		if err := c.Stop(); err != nil {
+		if err := s.Stop(); err != nil {
 			t.Error(err)
 		}
 	})
-	return c
 }
 
 // forAllClientsAtOnce is like forEachClient, but runs the subtests concurrently, regardless of -parallel.

@@ -22,7 +22,7 @@ import (
 	"github.com/felixlog/felix/internal/testutil"
 )
 
-// suite holds the server and clients that all tests share. After TestMain, only useNewCluster and
+// suite holds the server and clients that all tests share. After TestMain, only useServer and
 // securedServer change it.
 var suite struct {
 	server  testServer

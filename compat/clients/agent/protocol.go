@@ -12,7 +12,7 @@ const (
 	OpTail       = "tail"       // emit each new record of the partitions in Assign until OpStop
 	OpLoad       = "load"       // produce continuously and emit the acks until OpStop
 	OpMember     = "member"     // join Group and emit records and assignment changes; OpStop leaves it
-	OpStop       = "stop"       // stop the running tail, load or member, which then responds
+	OpStop       = "stop"       // stop the running tail, follow, load or member, which responds
 )
 
 // Admin values of Request.Op. If the library lacks an operation, the agent sets Response.Unsupported.
@@ -26,6 +26,10 @@ const (
 	OpReset       = "reset"        // commit offset From for each partition in Assign; the group must be empty
 	OpCommitted   = "committed"    // return the committed offset of each partition in Assign, or -1
 )
+
+// OpFollow is like OpTail, but starts at the beginning of each partition and emits no Ready. If Group is set, it joins
+// that group instead of using Assign, and does not report its assignment. Only the kafka-go agent supports it.
+const OpFollow = "follow"
 
 // OpTransact runs three transactions with Topic as their transactional ID, and aborts the second. Transaction i, counted
 // from 1, writes a record to partitions 0 and 1 and commits offset i of partition i-1 for Group.

@@ -56,6 +56,11 @@ type TransactionLibrary interface {
 	Transact(req Request) error
 }
 
+// FollowLibrary is implemented by a Library that supports OpFollow.
+type FollowLibrary interface {
+	Follow(ctx context.Context, req Request, emit func(Event)) error
+}
+
 // ErrUnsupported is returned for an operation that the library does not provide.
 var ErrUnsupported = errors.New("operation not supported by the library")
 
@@ -100,7 +105,7 @@ func Serve(r io.Reader, w io.Writer, lib Library) error {
 			return fmt.Errorf("read request: %w", err)
 		}
 		switch req.Op {
-		case OpTail, OpLoad, OpMember:
+		case OpTail, OpFollow, OpLoad, OpMember:
 			ctx, cancel := context.WithCancel(context.Background())
 			running = cancel
 			wg.Go(func() { write(stream(ctx, lib, req, func(e Event) { write(e) })) })
@@ -118,11 +123,17 @@ func Serve(r io.Reader, w io.Writer, lib Library) error {
 	}
 }
 
-// stream runs a tail, load or member operation until ctx is done.
+// stream runs a tail, follow, load or member operation until ctx is done.
 func stream(ctx context.Context, lib Library, req Request, emit func(Event)) Response {
 	switch req.Op {
 	case OpTail:
 		return respond(Response{}, lib.Tail(ctx, req, emit))
+	case OpFollow:
+		follower, ok := lib.(FollowLibrary)
+		if !ok {
+			return respond(Response{}, ErrUnsupported)
+		}
+		return respond(Response{}, follower.Follow(ctx, req, emit))
 	case OpMember:
 		groups, ok := lib.(GroupLibrary)
 		if !ok || req.Group == nil {

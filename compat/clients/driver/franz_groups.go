@@ -42,6 +42,9 @@ func (franz) Member(ctx context.Context, req agent.Request, emit func(agent.Even
 	if g.Commit {
 		opts = append(opts, kgo.DisableAutoCommit())
 	}
+	if req.Config["isolation.level"] == "read_committed" {
+		opts = append(opts, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	}
 	if g.ConsumerProtocol {
 		opts = append(opts, kgo.ServerSideBalancer())
 	}

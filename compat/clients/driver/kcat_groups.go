@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"regexp"
 	"strconv"
@@ -47,6 +48,7 @@ func (kcat) Member(ctx context.Context, req agent.Request, emit func(agent.Event
 	if g.SessionMS != 0 {
 		settings["session.timeout.ms"], settings["heartbeat.interval.ms"] = strconv.Itoa(g.SessionMS), strconv.Itoa(g.SessionMS/10)
 	}
+	maps.Copy(settings, req.Config)
 	req.Config = settings
 	cmd := kcatCommand(ctx, req, "-G", g.ID, "-u", "-f", groupFormat, req.Topic)
 	pipeReader, pipeWriter, err := os.Pipe()

@@ -26,8 +26,9 @@ func main() {
 type library struct{}
 
 var (
-	_ agent.Library      = library{}
-	_ agent.GroupLibrary = library{}
+	_ agent.Library       = library{}
+	_ agent.GroupLibrary  = library{}
+	_ agent.FollowLibrary = library{}
 )
 
 func (library) Version() string {

@@ -3,12 +3,15 @@
 //	oldsarama ADDRESS TOPIC create
 //	oldsarama ADDRESS TOPIC produce VALUE...
 //	oldsarama ADDRESS TOPIC consume
+//	oldsarama ADDRESS TOPIC follow
 //
 // consume joins the group that is named after the topic, prints one record's value, commits and leaves.
+// follow prints the committed records of all partitions as JSON until it is killed.
 package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log"
@@ -19,7 +22,7 @@ import (
 
 func main() {
 	if len(os.Args) < 4 {
-		log.Fatal("usage: oldsarama ADDRESS TOPIC create|produce|consume [VALUE...]")
+		log.Fatal("usage: oldsarama ADDRESS TOPIC create|produce|consume|follow [VALUE...]")
 	}
 	addrs, topic := os.Args[1:2], os.Args[2]
 	sarama.Logger = log.Default() // a failed commit is only logged
@@ -31,6 +34,8 @@ func main() {
 		err = produce(addrs, topic, os.Args[4:])
 	case "consume":
 		err = consume(addrs, topic)
+	case "follow":
+		err = follow(addrs, topic)
 	default:
 		err = fmt.Errorf("unknown command %q", command)
 	}
@@ -68,6 +73,39 @@ func consume(addrs []string, topic string) error {
 		return err
 	}
 	return errors.Join(group.Consume(context.Background(), []string{topic}, printOne{}), group.Close())
+}
+
+func follow(addrs []string, topic string) error {
+	config := sarama.NewConfig()
+	config.Consumer.IsolationLevel = sarama.ReadCommitted
+	consumer, err := sarama.NewConsumer(addrs, config)
+	if err != nil {
+		return err
+	}
+	partitions, err := consumer.Partitions(topic)
+	if err != nil {
+		return err
+	}
+	messages := make(chan *sarama.ConsumerMessage)
+	for _, p := range partitions {
+		partition, err := consumer.ConsumePartition(topic, p, sarama.OffsetOldest)
+		if err != nil {
+			return err
+		}
+		go func() {
+			for m := range partition.Messages() {
+				messages <- m
+			}
+		}()
+	}
+	out := json.NewEncoder(os.Stdout)
+	for {
+		m := <-messages
+		record := map[string]any{"partition": m.Partition, "offset": m.Offset, "key": m.Key, "value": m.Value}
+		if err := out.Encode(record); err != nil {
+			return err
+		}
+	}
 }
 
 // printOne is a handler that ends its session after one record.

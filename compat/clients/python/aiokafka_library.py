@@ -13,6 +13,7 @@ from agent import AssignmentTracker, Unsupported, decode, headers, record, timeo
 
 SETTINGS = {
     "acks": ("acks", lambda v: v if v == "all" else int(v)),
+    "client.id": ("client_id", str),
     "enable.idempotence": ("enable_idempotence", lambda v: v == "true"),
     "fetch.wait.max.ms": ("fetch_max_wait_ms", int),
     "isolation.level": ("isolation_level", str),

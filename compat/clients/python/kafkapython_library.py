@@ -15,6 +15,7 @@ from agent import AssignmentTracker, Unsupported, decode, headers, record, timeo
 # Maps a request's config names to kafka-python options and their parsers.
 SETTINGS = {
     "acks": ("acks", lambda v: v if v == "all" else int(v)),
+    "client.id": ("client_id", str),
     "enable.idempotence": ("enable_idempotence", lambda v: v == "true"),
     "fetch.wait.max.ms": ("fetch_max_wait_ms", int),
     "isolation.level": ("isolation_level", str),

@@ -71,6 +71,8 @@ func config(req agent.Request) (*sarama.Config, error) {
 				return nil, err
 			}
 			c.Producer.RequiredAcks = sarama.RequiredAcks(acks)
+		case "client.id":
+			c.ClientID = value
 		case "enable.idempotence":
 			c.Producer.Idempotent = value == "true"
 			c.Producer.RequiredAcks, c.Net.MaxOpenRequests = sarama.WaitForAll, 1
