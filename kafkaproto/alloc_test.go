@@ -25,6 +25,7 @@ func TestRequestAllocations(t *testing.T) {
 		{"produce acks=all, already committed", encode(acksAll, 1)[sizeBytes:]},
 		{"fetch", encode(full, 1)[sizeBytes:]},
 		{"fetch of brod", encode(newBrodFetch(), 1)[sizeBytes:]},
+		{"fetch of KafkaJS", encode(newKafkaJSFetch(0), 1)[sizeBytes:]},
 		{"fetch of kafka-go", encode(newKafkaGoFetch(0, 1<<20), 1)[sizeBytes:]},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

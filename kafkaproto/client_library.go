@@ -18,6 +18,8 @@ const (
 	brod
 	// kafkaGoReader is the Reader of segmentio/kafka-go, which cannot read batches without records. See fetch_empty.go.
 	kafkaGoReader
+	// kafkaJS advances only to the offset after a record. See fetch_empty.go. Other clients send the same fetch.
+	kafkaJS
 )
 
 // libraryByName recognises a client by the software name in its ApiVersions request (KIP-511).
@@ -32,22 +34,29 @@ func libraryByName(name string) clientLibrary {
 	}
 }
 
-// lastRecognisedFetchVersion is the newest Fetch version that brod 4.6 and the Reader of kafka-go 0.4.51 send.
-const lastRecognisedFetchVersion = 10
+// The newest Fetch versions that the recognised clients send.
+const (
+	lastSimpleFetchVersion  = 10 // brod 4.6 and the Reader of kafka-go 0.4.51
+	lastKafkaJSFetchVersion = 11 // KafkaJS 2.2.4
+)
 
-// libraryByFetch recognises the clients that send no software name by the form of their Fetch request. Both brod and
-// kafka-go's Reader use no session, and fetch one partition with the same limit as the whole response.
-func libraryByFetch(version int16, req *fetchRequest, parts []fetchPart) clientLibrary {
+// libraryByFetch recognises a client by the form of its Fetch request. named is the result of libraryByName.
+func libraryByFetch(named clientLibrary, version int16, req *fetchRequest, parts []fetchPart) clientLibrary {
+	if named == librdkafka || version > lastKafkaJSFetchVersion || req.epoch != finalSessionEpoch || len(parts) == 0 {
+		return otherLibrary
+	}
+	// brod and kafka-go's Reader fetch one partition with the same limit as the whole response.
+	isSimple := version <= lastSimpleFetchVersion && len(parts) == 1 && parts[0].maxBytes == req.maxBytes
 	switch {
-	case version > lastRecognisedFetchVersion, req.epoch != finalSessionEpoch:
-		return otherLibrary
-	case len(parts) != 1 || parts[0].maxBytes != req.maxBytes:
-		return otherLibrary
-	case parts[0].hasLogStart:
+	case isSimple && parts[0].hasLogStart:
 		// kafka-go sends 0 and brod -1. They must be told apart, because kafka-go disconnects soon after max_wait_ms.
 		return kafkaGoReader
-	default:
+	case isSimple && named != rskafka: // rskafka would return brod's REQUEST_TIMED_OUT to the application
 		return brod
+	case parts[0].hasLogStart: // Sarama, which reads empty batches correctly
+		return otherLibrary
+	default:
+		return kafkaJS
 	}
 }
 

@@ -21,6 +21,32 @@ func TestLibraryIsRecognisedByItsSoftwareName(t *testing.T) {
 	}
 }
 
+func TestLibraryIsRecognisedByItsFetch(t *testing.T) {
+	const limit = 1000
+	simple, withStart := []fetchPart{{maxBytes: limit}}, []fetchPart{{maxBytes: limit, hasLogStart: true}}
+	for name, c := range map[string]struct {
+		named   clientLibrary
+		version int16
+		epoch   int32
+		parts   []fetchPart
+		want    clientLibrary
+	}{
+		"brod":            {otherLibrary, 10, finalSessionEpoch, simple, brod},
+		"kafka-go":        {otherLibrary, 10, finalSessionEpoch, withStart, kafkaGoReader},
+		"KafkaJS":         {otherLibrary, 11, finalSessionEpoch, simple, kafkaJS},
+		"rskafka":         {rskafka, 4, finalSessionEpoch, simple, kafkaJS},
+		"librdkafka":      {librdkafka, 11, finalSessionEpoch, simple, otherLibrary},
+		"Sarama":          {otherLibrary, 11, finalSessionEpoch, withStart, otherLibrary},
+		"a session":       {otherLibrary, 10, 0, simple, otherLibrary},
+		"a newer version": {otherLibrary, 12, finalSessionEpoch, simple, otherLibrary},
+		"no partitions":   {otherLibrary, 10, finalSessionEpoch, nil, otherLibrary},
+	} {
+		if got := libraryByFetch(c.named, c.version, &fetchRequest{maxBytes: limit, epoch: c.epoch}, c.parts); got != c.want {
+			t.Errorf("%s: got %d, want %d", name, got, c.want)
+		}
+	}
+}
+
 // Kafka sends the throttle time to rskafka too, which then stores the batch again.
 func TestRskafkaIsThrottledWithoutAThrottleTime(t *testing.T) {
 	for name, wantThrottleTime := range map[string]bool{"rskafka": false, "apache-kafka-java": true} {

@@ -34,7 +34,7 @@ import (
 // Records are charged to consumer_byte_rate after they are read. A client over that quota immediately gets an empty
 // response with a throttle time, and its connection is muted.
 //
-// The fetches of brod and of kafka-go's Reader are treated differently; see fetch_hold.go and fetch_empty.go.
+// The fetches of brod, KafkaJS and kafka-go's Reader are treated differently; see fetch_hold.go and fetch_empty.go.
 //
 // Differences from Kafka: followers do not replicate with Fetch, so a request with a replica ID gets
 // TOPIC_AUTHORIZATION_FAILED. If max_bytes is 0 or less, only the server's limit applies.
@@ -51,7 +51,6 @@ type fetchOp struct {
 	version       int16
 	correlationID int32
 	image         *metadata.Image
-	maxWait       time.Duration
 	minBytes      int
 	maxBytes      int
 	readCommitted bool
@@ -84,6 +83,7 @@ type fetchOp struct {
 	timer         *time.Timer
 	charge        int64 // bytes acquired from accounts.responses
 
+	skippedEmpty bool                            // the last read has skipped empty batches
 	usedPrefetch bool                            // the response contains prefetched records
 	offsetsViews [metadata.GroupsPartitions]bool // the partitions of __consumer_offsets in the request
 }
@@ -99,8 +99,8 @@ type fetchPart struct {
 	lastEpoch ids.LeaderEpoch
 	session   *sessionPart
 
-	hasLogStart  bool // the request has a log start offset other than -1
-	skippedEmpty bool // omitEmptyBatches has advanced offset
+	hasLogStart bool       // the request has a log start offset other than -1
+	skipped     ids.Offset // how far skipEmptyBatches has advanced offset
 
 	topic    *metadata.Topic
 	shard    shard
@@ -142,7 +142,7 @@ func handleFetch(c *call) {
 	if req.maxBytes > 0 {
 		f.maxBytes = min(f.maxBytes, req.maxBytes)
 	}
-	f.readCommitted, f.library = req.readCommitted, libraryByFetch(f.version, &req, f.parts)
+	f.readCommitted, f.library = req.readCommitted, libraryByFetch(c.conn.library(), f.version, &req, f.parts)
 	f.setZone(req.rack)
 	// A region keeps its file open, so its response must not wait in the queue for another request.
 	// omitEmptyBatches cannot see the batches of a region, and the log of any topic may have empty ones.
@@ -151,8 +151,8 @@ func handleFetch(c *call) {
 	if f.topError == nil {
 		f.prepare(c, req.replica)
 	}
-	f.started, f.maxWait = time.Now(), min(req.maxWait, maxFetchWait)
-	f.deadline = f.started.Add(f.maxWait)
+	f.started = time.Now()
+	f.deadline = f.started.Add(min(req.maxWait, maxFetchWait))
 	if f.image.Quotas(c.caller().Tenant) != nil {
 		f.quota = &fetchQuota{caller: *c.caller(), client: string(c.clientID)}
 		f.maxBytes = f.quota.limitBytes(f.image, f.maxBytes)
@@ -248,16 +248,25 @@ func (f *fetchOp) resumeSession(owner sessionOwner, req *fetchRequest) error {
 }
 
 // respondOrHold reads the records, sends the response and releases the handler's reference. Only the goroutine that
-// claimed the fetch calls it. If it holds the fetch instead, the caller has lost the claim and may only release its
-// own reference.
+// claimed the fetch calls it. If it makes the fetch wait longer instead, the caller has lost the claim and may only
+// release its own reference.
 func (f *fetchOp) respondOrHold() (held bool) {
 	read := f.read()
+	for read == 0 && f.shouldWaitAfterEmptyBatches() {
+		if !f.startAgain() {
+			return true
+		}
+		read = f.read()
+	}
 	if f.readCommitted {
 		f.findAborted()
 	}
 	f.recheckEpochs()
-	if f.maybeHold() {
+	if f.looksLikeGap() && f.hold() {
 		return true
+	}
+	if f.library == kafkaJS {
+		f.reportSkippedOffsets()
 	}
 	f.postponeLeadershipErrors()
 	f.returnToLeader()
@@ -328,6 +337,7 @@ const maxUncheckedFetchParts = 4096
 func (f *fetchOp) read() int {
 	left := int(f.charge)
 	total, misses := 0, 0
+	f.skippedEmpty = false
 	if f.quota != nil && f.throttle == 0 {
 		f.throttle = f.quota.charge(f.srv, 0) // other fetches may have used up the quota during the wait
 	}
@@ -356,36 +366,17 @@ func (f *fetchOp) read() int {
 		if seen != nil && seen.markHandled(p.topic.Shard(p.index)) {
 			continue
 		}
-		var n int
-		if got := prefetched.find(p.shard, p.offset); got != nil && got.bytes <= min(left, p.maxBytes) &&
-			p.offset >= p.bounds.Start {
-			f.chunks, n = prefetched.take(f.srv.ctx, got, min(left, p.maxBytes), f.chunks)
-			p.endChunk, p.bytes, f.usedPrefetch = len(f.chunks), n, true
-			left -= n
-			total += n
-			continue
+		f.readPartition(p, left, total == 0, prefetched)
+		for f.skipsEmptyBatches() && f.skipEmptyBatches(p) {
+			f.readPartition(p, left, total == 0, prefetched)
 		}
-		f.chunks, n, p.err = p.shard.Read(f.srv.ctx, p.offset, min(left, max(p.maxBytes, 0)), total == 0, f.chunks)
-		if p.err != nil {
-			for j := p.firstChunk; j < len(f.chunks); j++ {
-				f.chunks[j].Ref.Release()
-			}
-			f.chunks, p.err = f.chunks[:p.firstChunk], readError(p.err)
-			continue
-		}
-		if n == 0 && total == 0 { // no size limit applied, so there is no batch below the high watermark
-			n = f.fillGap(p)
-		}
-		if n == 0 && left < p.maxBytes {
+		if didNotFit := p.bytes == 0 && p.err == nil && p.offset < p.end(p.bounds); didNotFit && left < p.maxBytes {
 			if misses++; misses == maxEmptyReads {
 				left = 0 // treat the response as full; the next fetch serves the remaining partitions
 			}
 		}
-		p.endChunk, p.bytes = len(f.chunks), n
-		// Reload the bounds so that the reported high watermark covers all the returned records.
-		p.bounds = p.shard.Bounds()
-		left -= n
-		total += n
+		left -= p.bytes
+		total += p.bytes
 	}
 	if prefetched != nil {
 		prefetched.release()
@@ -402,6 +393,38 @@ func (f *fetchOp) read() int {
 		f.quota.charge(f.srv, total) // any excess throttles the next fetch
 	}
 	return total
+}
+
+// readPartition appends at most left bytes of p's batches to f.chunks. isFirst means that the response has no batch
+// yet, so the first one may exceed the limits. p.offset must be below the end in p.bounds.
+func (f *fetchOp) readPartition(p *fetchPart, left int, isFirst bool, prefetched *prefetch) {
+	if got := prefetched.find(p.shard, p.offset); got != nil && got.bytes <= min(left, p.maxBytes) &&
+		p.offset >= p.bounds.Start {
+		f.chunks, p.bytes = prefetched.take(f.srv.ctx, got, min(left, p.maxBytes), f.chunks)
+		p.endChunk, f.usedPrefetch = len(f.chunks), true
+		return
+	}
+	f.chunks, p.bytes, p.err = p.shard.Read(f.srv.ctx, p.offset, min(left, max(p.maxBytes, 0)), isFirst, f.chunks)
+	if p.err != nil {
+		f.dropChunks(p)
+		p.err = readError(p.err)
+		return
+	}
+	if p.bytes == 0 && isFirst { // no size limit applied, so there is no batch below the high watermark
+		p.bytes = f.fillGap(p)
+	}
+	p.endChunk = len(f.chunks)
+	// Reload the bounds so that the reported high watermark covers all the returned records.
+	p.bounds = p.shard.Bounds()
+}
+
+// dropChunks releases the chunks of p, which must be the last partition that was read.
+func (f *fetchOp) dropChunks(p *fetchPart) {
+	for _, c := range f.chunks[p.firstChunk:] {
+		c.Ref.Release()
+	}
+	clear(f.chunks[p.firstChunk:])
+	f.chunks, p.endChunk, p.bytes = f.chunks[:p.firstChunk], p.firstChunk, 0
 }
 
 // fillGap adds an empty batch from p's offset to the high watermark and returns its size. A log can end in a gap,

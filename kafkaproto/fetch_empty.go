@@ -1,72 +1,150 @@
 package kafkaproto
 
 import (
+	"math"
+	"time"
+
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// The Reader of segmentio/kafka-go panics if two batches without records are adjacent, and returns to offset 1 if a
-// response has nothing else. Compaction, mirrors and repairs leave such batches where Kafka has none, so a fetch of
-// that client never gets one. Other clients do, because they need them to reach the end of a log.
+// Compaction, mirrors and repairs leave batches without records where Kafka has none. Two clients cannot read past
+// them. If a partition's response has nothing else, KafkaJS repeats its fetch at once and for ever, and the Reader of
+// segmentio/kafka-go returns to offset 1. kafka-go also panics if two of them are adjacent.
+//
+// The server therefore skips such batches for these clients. It reads on until it finds a record, and waits as usual if
+// the log ends first. kafka-go never gets an empty batch. KafkaJS gets one when the wait is over, because other clients
+// send the same request, and need that batch to reach the end of the log.
 
-// omitEmptyBatches removes the empty batches from what was read for the only partition, and returns the remaining
-// bytes. While nothing remains, it reads again after them, because the client cannot advance by itself.
-func (f *fetchOp) omitEmptyBatches() int {
-	p := &f.parts[0]
-	for p.bytes > 0 {
-		var end ids.Offset
-		if f.chunks, p.bytes, end = removeEmptyBatches(f.chunks); p.bytes > 0 {
-			break
-		}
-		// Downloads and aborted transactions are looked up by p.offset, so it must follow the read.
-		p.offset, p.skippedEmpty = end, true
-		var err error
-		f.chunks, p.bytes, err = p.shard.Read(f.srv.ctx, end, min(int(f.charge), max(p.maxBytes, 0)), true, f.chunks)
-		p.endChunk, p.bounds = len(f.chunks), p.shard.Bounds()
-		if err != nil {
-			f.fail(p, readError(err))
-			f.chunks = f.chunks[:0]
-		}
-	}
-	p.endChunk = len(f.chunks)
-	return p.bytes
-}
+const (
+	// emptyScanBytes is the size of the reads that search for the end of a run of empty batches.
+	emptyScanBytes = 64 << 10
+	// kafkaGoWaitMargin delays a response without records past kafka-go's own deadline, which it has rounded down to
+	// milliseconds. Before that deadline, it takes such a response below the high watermark for a broken connection.
+	kafkaGoWaitMargin = 2 * time.Millisecond
+)
 
-// foundOnlyEmptyBatches reports whether the fetch has no records or error, although there were batches to read.
-func (f *fetchOp) foundOnlyEmptyBatches() bool {
-	if f.library != kafkaGoReader {
+// skipsEmptyBatches reports whether the client cannot advance past empty batches by itself.
+func (f *fetchOp) skipsEmptyBatches() bool { return f.library == kafkaGoReader || f.library == kafkaJS }
+
+// skipEmptyBatches drops what was just read for p unless it has records, and advances p.offset past the empty batches
+// there. It reports whether p must be read again. Downloads, waits and aborted transactions then use the new offset.
+func (f *fetchOp) skipEmptyBatches(p *fetchPart) bool {
+	if p.bytes == 0 || hasRecords(f.chunks[p.firstChunk:]) {
 		return false
 	}
-	p := &f.parts[0]
-	return p.skippedEmpty && p.err == nil && p.bytes == 0
+	if view, ok := p.shard.(broker.Reader); ok {
+		view.Regions = false // the search must see every batch
+		p.shard = view
+	}
+	for foundRecords := false; !foundRecords && len(f.chunks) > p.firstChunk; {
+		foundRecords = f.advanceOverEmptyBatches(p)
+		f.dropChunks(p)
+		if !foundRecords {
+			// An empty batch always fits, so a read that returns nothing also ends the search. If it has failed, the
+			// caller's read reports that.
+			var err error
+			if f.chunks, _, err = p.shard.Read(f.srv.ctx, p.offset, emptyScanBytes, false, f.chunks); err != nil {
+				f.dropChunks(p)
+			}
+		}
+	}
+	return p.offset < p.end(p.bounds)
 }
 
-// removeEmptyBatches removes the batches without records from chunks, which must have no regions. It returns the
-// remaining chunks, their size, and the offset after the last batch that it has removed.
-func removeEmptyBatches(chunks []broker.Chunk) (kept []broker.Chunk, bytes int, end ids.Offset) {
-	kept = chunks[:0]
+// advanceOverEmptyBatches advances p.offset past the empty batches at the start of p's chunks, up to any region. It
+// reports whether a batch with records follows them.
+func (f *fetchOp) advanceOverEmptyBatches(p *fetchPart) (foundRecords bool) {
+	for _, c := range f.chunks[p.firstChunk:] {
+		if c.Region != nil {
+			return false
+		}
+		for rest := c.Data; len(rest) > 0; {
+			h, _, tail, err := recordbatch.Next(rest)
+			if err != nil || h.RecordCount > 0 { // the log has verified the framing
+				return true
+			}
+			end := ids.Offset(h.NextOffset())
+			p.skipped += end - p.offset
+			p.offset, f.skippedEmpty, rest = end, true, tail
+		}
+	}
+	return false
+}
+
+// hasRecords reports whether chunks certainly contain a record. An empty batch is only a header, so a region has a
+// record if its size is not a multiple of that.
+func hasRecords(chunks []broker.Chunk) bool {
 	for _, c := range chunks {
-		if data, next := withoutEmptyBatches(c.Data); next != ids.NoOffset {
+		if c.Len()%recordbatch.HeaderSize != 0 {
+			return true
+		}
+		if records, _ := scanBatchHeaders(c.Data); records > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// shouldWaitAfterEmptyBatches reports whether a fetch that has read nothing should start again at its advanced offsets.
+// The client's own offsets stay before the empty batches, so it would spin if it got the response at once.
+//
+// A fetch that has been parked does not wait twice, because callbacks of its first wait may still be in flight. Its
+// client's next fetch finds the empty batches at once, and waits then.
+func (f *fetchOp) shouldWaitAfterEmptyBatches() bool { return f.skippedEmpty && !f.parked }
+
+// startAgain gives up the claim on a fetch that has never been parked, and calls start.
+func (f *fetchOp) startAgain() bool {
+	f.mu.Lock()
+	f.claimed = false
+	if f.library == kafkaGoReader {
+		f.deadline = f.deadline.Add(kafkaGoWaitMargin)
+	}
+	f.mu.Unlock()
+	return f.start()
+}
+
+// reportSkippedOffsets gives each partition without records one empty batch in place of those that were skipped.
+func (f *fetchOp) reportSkippedOffsets() {
+	for i := range f.parts {
+		p := &f.parts[i]
+		if p.skipped == 0 || p.bytes > 0 || p.err != nil {
+			continue
+		}
+		batch := recordbatch.Empty(int64(p.offset-p.skipped), int32(min(p.skipped, math.MaxInt32)), int32(ids.NoEpoch))
+		f.chunks = append(f.chunks, broker.Chunk{Data: batch, Ref: buf.Wrap(batch)})
+		p.firstChunk, p.endChunk, p.bytes = len(f.chunks)-1, len(f.chunks), len(batch)
+		f.accounts.responses.Charge(int64(len(batch)))
+		f.charge += int64(len(batch))
+	}
+}
+
+// omitEmptyBatches removes the empty batches from between the records of the only partition, which must have no
+// regions. It returns the remaining bytes.
+func (f *fetchOp) omitEmptyBatches() int {
+	p, kept := &f.parts[0], f.chunks[:0]
+	p.bytes = 0
+	for _, c := range f.chunks {
+		if data, changed := withoutEmptyBatches(c.Data); changed {
 			c.Ref.Release()
-			end = next
 			if len(data) == 0 {
 				continue
 			}
 			c = broker.Chunk{Data: data, Ref: buf.Wrap(data)}
 		}
 		kept = append(kept, c)
-		bytes += c.Len()
+		p.bytes += c.Len()
 	}
-	clear(chunks[len(kept):])
-	return kept, bytes, end
+	clear(f.chunks[len(kept):])
+	f.chunks, p.endChunk = kept, len(kept)
+	return p.bytes
 }
 
-// withoutEmptyBatches returns a copy of the batches that have records, and the offset after the last one that has none.
-// It copies because other readers may share the data. If no batch is empty, it copies nothing and returns NoOffset.
-func withoutEmptyBatches(batches []byte) (kept []byte, end ids.Offset) {
-	end = ids.NoOffset
+// withoutEmptyBatches returns a copy of the batches that have records, because other readers may share the data. If no
+// batch is empty, it copies nothing and returns false.
+func withoutEmptyBatches(batches []byte) (kept []byte, changed bool) {
 	uncopied := 0 // position of the first batch that has been neither copied nor removed
 	for at := 0; at < len(batches); {
 		h, err := recordbatch.ParseHeader(batches[at:])
@@ -75,12 +153,12 @@ func withoutEmptyBatches(batches []byte) (kept []byte, end ids.Offset) {
 		}
 		if h.RecordCount == 0 {
 			kept = append(kept, batches[uncopied:at]...)
-			uncopied, end = at+h.Size(), ids.Offset(h.NextOffset())
+			uncopied = at + h.Size()
 		}
 		at += h.Size()
 	}
-	if end == ids.NoOffset {
-		return nil, end
+	if uncopied == 0 {
+		return nil, false
 	}
-	return append(kept, batches[uncopied:]...), end
+	return append(kept, batches[uncopied:]...), true
 }

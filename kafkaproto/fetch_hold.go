@@ -16,8 +16,6 @@ import (
 // No immediate response is safe: brod:fetch crashes if the partition is omitted and returns any error to its caller,
 // and brod:fold stops early if the reported end is lowered. Other clients keep the empty response, because they may
 // have other partitions to fetch, and most of them do not accept this error.
-//
-// A fetch of kafka-go's Reader is held until max_wait_ms if it has found only empty batches; see fetch_empty.go.
 
 // Between reads, a held fetch pauses for its age divided by holdPauseDivisor, within these limits.
 const (
@@ -25,6 +23,9 @@ const (
 	maxHoldPause     = 100 * time.Millisecond
 	holdPauseDivisor = 8
 )
+
+// maxQuotaPause limits the pause of a throttled fetch, so that it notices a raised quota.
+const maxQuotaPause = time.Second
 
 var errFetchTimedOut = errcode.New(errcode.FetchTimedOut, "the records could not be read in time")
 
@@ -37,23 +38,9 @@ func (f *fetchOp) looksLikeGap() bool {
 	return p.err == nil && p.bytes == 0 && p.offset < p.end(p.bounds)
 }
 
-// maybeHold holds the fetch if its client must not get the result of the read. It reports whether it did, in which case
-// another goroutine may already have claimed the fetch again.
-func (f *fetchOp) maybeHold() bool {
-	switch {
-	case f.looksLikeGap():
-		return f.hold(maxFetchWait)
-	case f.foundOnlyEmptyBatches():
-		// The client's offset stays before those batches, so it would spin if it got the response at once.
-		return f.hold(f.maxWait)
-	default:
-		return false
-	}
-}
-
 // hold gives up the claim on a fetch that has read nothing, and sets its timer to read again. It returns false if the
-// fetch cannot wait, or has reached maxAge.
-func (f *fetchOp) hold(maxAge time.Duration) bool {
+// fetch cannot wait, or has waited for maxFetchWait. After true, another goroutine may already have claimed it.
+func (f *fetchOp) hold() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if !f.parked { // only the handler can claim a fetch that is not parked, so this is its goroutine
@@ -61,12 +48,12 @@ func (f *fetchOp) hold(maxAge time.Duration) bool {
 	}
 	age := time.Since(f.started)
 	// A connection that has closed since the claim could not abandon the fetch, and will not try again.
-	if f.cannotWait || age >= maxAge || f.conn.closed.Load() {
+	if f.cannotWait || age >= maxFetchWait || f.conn.closed.Load() {
 		return false
 	}
 	// With a longer pause than the throttle time, other consumers would use up a shared quota first.
-	pause := cmp.Or(f.throttle, min(max(age/holdPauseDivisor, minHoldPause), maxHoldPause))
-	f.deadline = f.started.Add(min(age+pause, maxAge))
+	pause := cmp.Or(min(f.throttle, maxQuotaPause), min(max(age/holdPauseDivisor, minHoldPause), maxHoldPause))
+	f.deadline = f.started.Add(min(age+pause, maxFetchWait))
 	f.accounts.responses.Release(f.charge) // for records that were read and then dropped
 	clear(f.chunks)
 	f.chunks, f.charge, f.throttle, f.claimed = f.chunks[:0], 0, 0, false

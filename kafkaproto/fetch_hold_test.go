@@ -38,6 +38,16 @@ func addUnreadable(t *testing.T, h *harness, err error) (sh *fakeShard, stored [
 	return sh, stored
 }
 
+// throttleConsumers gives every fetch a throttle time until unthrottle is called.
+func throttleConsumers(h *harness, throttle time.Duration) (unthrottle func()) {
+	h.backend.update(func(b *metadata.Builder) {
+		everyone := metadata.QuotaEntity{Tenant: testTenant, User: metadata.QuotaName{Kind: metadata.QuotaDefault}}
+		b.PutQuota(metadata.ClientQuota{Entity: everyone, Consumer: 1})
+		h.backend.throttles = map[metadata.QuotaRate]time.Duration{metadata.ConsumerByteRate: throttle}
+	})
+	return func() { h.backend.update(func(*metadata.Builder) { h.backend.throttles = nil }) }
+}
+
 func TestBrodFetchWaitsForItsRecords(t *testing.T) {
 	for cause, err := range map[string]error{
 		"quota": nil, "memory": nil, "download": &broker.DownloadPending{}, "read again": broker.ErrReadAgain,
@@ -48,12 +58,7 @@ func TestBrodFetchWaitsForItsRecords(t *testing.T) {
 			unblock := func() { sh.set(func() { sh.readErr = nil }) }
 			switch cause {
 			case "quota":
-				h.backend.update(func(b *metadata.Builder) {
-					everyone := metadata.QuotaEntity{Tenant: testTenant, User: metadata.QuotaName{Kind: metadata.QuotaDefault}}
-					b.PutQuota(metadata.ClientQuota{Entity: everyone, Consumer: 1})
-					h.backend.throttles = map[metadata.QuotaRate]time.Duration{metadata.ConsumerByteRate: time.Millisecond}
-				})
-				unblock = func() { h.backend.update(func(*metadata.Builder) { h.backend.throttles = nil }) }
+				unblock = throttleConsumers(h, time.Millisecond)
 			case "memory":
 				account := h.srv.responseMemory.For(budget.Owner{Tenant: testTenant})
 				account.Charge(account.Limit())
@@ -188,6 +193,21 @@ func TestHeldFetchesStayWithinTheMemoryBudget(t *testing.T) {
 		synctest.Wait()
 		if delayed.Used() != 0 {
 			t.Errorf("%d bytes are still charged", delayed.Used())
+		}
+	})
+}
+
+func TestHeldFetchNoticesARaisedQuota(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newFakePipeHarness(t, nil)
+		_, stored := addUnreadable(t, h, nil)
+		unthrottle := throttleConsumers(h, time.Minute)
+		c, req, began := h.pipe(), newBrodFetch(), time.Now()
+		id := c.send(req)
+		synctest.Wait()
+		unthrottle()
+		if p := onlyPartition(c.receive(req, id)); !bytes.Equal(p.RecordBatches, stored) || time.Since(began) > maxQuotaPause {
+			t.Errorf("got %+v after %v", p, time.Since(began))
 		}
 	})
 }

@@ -8,7 +8,7 @@ import (
 // A delayed fetch is claimed exactly once, under its lock, by the handler, a shard whose high watermark advanced, the
 // timer or the closing connection. The claimant cancels the remaining waiters and completes the slot. The handler,
 // the timer and each waiter hold a reference, so the fetchOp is not reused while any of them can still call it.
-// Only hold gives up a claim, after which the fetch is claimed once more.
+// Only hold and startAgain give up a claim, after which the fetch is claimed once more.
 
 // minResponseGrant is the least response memory that a fetch accepts, unless it needs less. Below that it waits.
 const minResponseGrant = 1 << 20

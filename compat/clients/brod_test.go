@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -17,6 +18,9 @@ import (
 	"github.com/felixlog/felix/compat/raw"
 	"github.com/felixlog/felix/internal/testutil"
 )
+
+// brodSleepTimeout is brod's default pause after a fetch at the end of a partition.
+const brodSleepTimeout = time.Second
 
 // startBrod starts an imitation of the consumer of brod 4.6, the client of Erlang and Elixir, which the tests do not
 // install. It follows brod_consumer.erl in the form of its requests and in the choice of the next offset.
@@ -63,6 +67,8 @@ func consumeLikeBrod(conn *raw.Conn, topic string, partition int32, emit func(ag
 		if len(part.RecordBatches) == 0 {
 			if offset < min(part.HighWatermark, part.LastStableOffset) {
 				offset++ // brod assumes that compaction has removed this offset
+			} else {
+				time.Sleep(brodSleepTimeout)
 			}
 			continue
 		}

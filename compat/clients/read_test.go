@@ -89,11 +89,12 @@ func rotateLeaders(ctx context.Context, t *testing.T, topic string) {
 
 // A mirror fills the gaps of its source with empty batches. The source is the shared server, which may be Kafka.
 func TestClientsReadMirrorOfCompactedTopic(t *testing.T) {
-	source := suite.addr
-	m := newTopicModel(t, compactAtOnce())
+	source, configs := suite.addr, compactAtOnce()
+	configs["max.message.bytes"] = "2097152"
+	m := newTopicModel(t, configs)
 	m.write(0, "a", "b", "c", "d", "c", "e", "large")
-	// This batch exceeds kafka-go's limit, so it cannot share a response with the empty batch before it.
-	m.write(1_010_000, "large")
+	// This batch exceeds the limit of every reader, so it cannot share a response with the empty batch before it.
+	m.write(1_100_000, "large")
 	m.compact()
 	// The copy inherits this config. Otherwise its own compaction could remove the empty batches before they are read.
 	m.setConfig("min.compaction.lag.ms", "3600000")
@@ -157,12 +158,38 @@ func TestClientsReadRepairedTopic(t *testing.T) {
 			m.requireLayout("^D{20}ddD{16}dd+$")
 			m.producer = m.newProducer(kgo.DisableIdempotentWrite())
 
-			sent := sumMetric(t, "felix_log_sendfile_bytes_total", server.ListenerAddr("metrics"))
-			checkReaders(t, m, m.writeOne)
-			if padBytes > 0 && sumMetric(t, "felix_log_sendfile_bytes_total", server.ListenerAddr("metrics")) == sent {
+			metrics := server.ListenerAddr("metrics")
+			sent := sumMetric(t, "felix_log_sendfile_bytes_total", metrics)
+			checkReaders(t, m, func() {
+				checkNoReaderSpins(t, metrics)
+				m.writeOne()
+			})
+			if padBytes > 0 && sumMetric(t, "felix_log_sendfile_bytes_total", metrics) == sent {
 				t.Error("no reader was served with sendfile")
 			}
 		})
+	}
+}
+
+// checkNoReaderSpins checks that the fetches of idle readers wait. It compares two counters, so it does not depend on
+// the speed of the machine.
+func checkNoReaderSpins(t *testing.T, metricsAddr string) {
+	t.Helper()
+	count := func() (all, waited float64) {
+		waited = sumMetric(t, "felix_kafka_fetch_wait_seconds_count", metricsAddr)
+		return sumMetric(t, `felix_kafka_requests_total{api="Fetch",error="ok"}`, metricsAddr), waited
+	}
+	const sample = 100
+	allBefore, waitedBefore := count()
+	testutil.Within(t, time.Minute, func() error {
+		if _, waited := count(); waited-waitedBefore < sample {
+			return errors.New("too few fetches have waited")
+		}
+		return nil
+	})
+	// brod's fetches never wait at the end of a log, so its imitation pauses between them.
+	if all, waited := count(); all-allBefore < sample || all-allBefore > 2*(waited-waitedBefore) {
+		t.Errorf("%v of %v fetches waited", waited-waitedBefore, all-allBefore)
 	}
 }
 

@@ -48,7 +48,7 @@ func newTopicModel(t *testing.T, configs map[string]string) *topicModel {
 
 func (m *topicModel) newProducer(opts ...kgo.Opt) *kgo.Client {
 	return dial(m.t, append(opts, kgo.DefaultProduceTopic(m.topic), kgo.RecordPartitioner(kgo.ManualPartitioner()),
-		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(1<<20), kgo.ProducerLinger(0),
+		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(2<<20), kgo.ProducerLinger(0),
 		kgo.MetadataMinAge(100*time.Millisecond))...)
 }
 
