@@ -345,7 +345,7 @@ func (f *fetchOp) read() int {
 		left = 0
 	}
 	prefetched := f.conn.takePrefetch()
-	var seen keyCounts[ids.ShardID]
+	var seen, searched keyCounts[ids.ShardID]
 	if len(f.parts) > maxUncheckedFetchParts {
 		seen = keyCounts[ids.ShardID]{}
 	}
@@ -367,8 +367,15 @@ func (f *fetchOp) read() int {
 			continue
 		}
 		f.readPartition(p, left, total == 0, prefetched)
-		for f.skipsEmptyBatches() && f.skipEmptyBatches(p) {
-			f.readPartition(p, left, total == 0, prefetched)
+		if f.mustSkipEmptyBatches(p) {
+			if searched == nil {
+				searched = keyCounts[ids.ShardID]{}
+			}
+			// Skipped bytes count against no limit, so a request that repeats a partition must not repeat the search.
+			isRepeated := searched.markHandled(p.topic.Shard(p.index))
+			for !isRepeated && f.mustSkipEmptyBatches(p) && f.skipEmptyBatches(p) {
+				f.readPartition(p, left, total == 0, prefetched)
+			}
 		}
 		if didNotFit := p.bytes == 0 && p.err == nil && p.offset < p.end(p.bounds); didNotFit && left < p.maxBytes {
 			if misses++; misses == maxEmptyReads {

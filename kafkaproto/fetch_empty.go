@@ -26,15 +26,15 @@ const (
 	kafkaGoWaitMargin = 2 * time.Millisecond
 )
 
-// skipsEmptyBatches reports whether the client cannot advance past empty batches by itself.
-func (f *fetchOp) skipsEmptyBatches() bool { return f.library == kafkaGoReader || f.library == kafkaJS }
+// mustSkipEmptyBatches reports whether the client might not advance with what was just read for p.
+func (f *fetchOp) mustSkipEmptyBatches(p *fetchPart) bool {
+	needsRecords := f.library == kafkaGoReader || f.library == kafkaJS
+	return needsRecords && p.bytes > 0 && !hasRecords(f.chunks[p.firstChunk:])
+}
 
-// skipEmptyBatches drops what was just read for p unless it has records, and advances p.offset past the empty batches
-// there. It reports whether p must be read again. Downloads, waits and aborted transactions then use the new offset.
+// skipEmptyBatches drops what was just read for p, and advances p.offset past the empty batches there. It reports
+// whether there is more to read now. Downloads, waits and aborted transactions then use the new offset.
 func (f *fetchOp) skipEmptyBatches(p *fetchPart) bool {
-	if p.bytes == 0 || hasRecords(f.chunks[p.firstChunk:]) {
-		return false
-	}
 	if view, ok := p.shard.(broker.Reader); ok {
 		view.Regions = false // the search must see every batch
 		p.shard = view
@@ -43,15 +43,17 @@ func (f *fetchOp) skipEmptyBatches(p *fetchPart) bool {
 		foundRecords = f.advanceOverEmptyBatches(p)
 		f.dropChunks(p)
 		if !foundRecords {
-			// An empty batch always fits, so a read that returns nothing also ends the search. If it has failed, the
-			// caller's read reports that.
+			// An empty batch always fits, so a read that returns nothing also ends the search. If it has failed, the next
+			// read reports that.
 			var err error
 			if f.chunks, _, err = p.shard.Read(f.srv.ctx, p.offset, emptyScanBytes, false, f.chunks); err != nil {
 				f.dropChunks(p)
 			}
 		}
 	}
-	return p.offset < p.end(p.bounds)
+	// A read would report an earlier failure of the download at once, and the client would retry in a tight loop.
+	_, err := p.download()
+	return err == nil && p.offset < p.end(p.bounds)
 }
 
 // advanceOverEmptyBatches advances p.offset past the empty batches at the start of p's chunks, up to any region. It

@@ -198,3 +198,18 @@ func TestKafkaJSWaitsAfterTheLastEmptyBatch(t *testing.T) {
 		}
 	})
 }
+
+func TestRepeatedPartitionIsSearchedForRecordsOnce(t *testing.T) {
+	const repeats = 100
+	h := newHarness(t, nil)
+	sh := h.backend.shard(h.backend.addTopic("default", "a", 1), 0)
+	appendEmptied(t, sh, 3000)
+	req := newKafkaJSFetch(make([]int32, repeats)...)
+	req.MaxWaitMillis = 0
+	for i := range repeats {
+		req.Topics[0].Partitions[i].PartitionMaxBytes = recordbatch.HeaderSize
+	}
+	if h.dial().roundTrip(req); sh.reads.Load() > repeats+10 {
+		t.Errorf("%d reads", sh.reads.Load())
+	}
+}

@@ -177,7 +177,7 @@ func checkNoReaderSpins(t *testing.T, metricsAddr string) {
 	t.Helper()
 	count := func() (all, waited float64) {
 		waited = sumMetric(t, "felix_kafka_fetch_wait_seconds_count", metricsAddr)
-		return sumMetric(t, `felix_kafka_requests_total{api="Fetch",error="ok"}`, metricsAddr), waited
+		return sumMetric(t, `felix_kafka_requests_total{api="Fetch",error="none"}`, metricsAddr), waited
 	}
 	const sample = 100
 	allBefore, waitedBefore := count()
