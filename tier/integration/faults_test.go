@@ -21,6 +21,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/felixlog/felix/client"
@@ -319,6 +320,51 @@ func TestOutageOfTheStoreDeletesNothingAndResetsNoConsumer(t *testing.T) {
 		if lag := c.metric(node, "felix_tier_upload_lag_seconds"); lag != 0 {
 			t.Errorf("the lag is still %v s", lag)
 		}
+	})
+}
+
+// KafkaJS cannot advance past an empty batch, so the server reads on into the next object.
+func TestFailedDownloadAfterAnEmptyBatchDoesNotHastenTheResponse(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c, ctx := startTiered(t, 1), t.Context()
+		c.Create("t", 1, "remote.storage.enable=false", "segment.ms=1000", "min.cleanable.dirty.ratio=0")
+		for _, key := range [][]byte{[]byte("a"), nil} { // compaction empties the batch without a key
+			testutil.Must(t, c.Kafka.ProduceSync(ctx, &kgo.Record{Topic: "t", Key: key}).FirstErr())
+		}
+		c.Alter("t", "cleanup.policy=compact")
+		testutil.Within(t, 10*time.Minute, func() error {
+			if batches := c.fetch("t", 1)[0].RecordBatches; len(batches) != recordbatch.HeaderSize {
+				return errors.New("the last batch is not empty")
+			}
+			return nil
+		})
+		c.Alter("t", "cleanup.policy=delete")
+		c.Alter("t", "remote.storage.enable=true", "local.retention.ms=1000")
+		c.AwaitOffset("t", testcluster.AtLocalStart, 2)
+		c.Produce("t", 2, 3)
+		c.AwaitOffset("t", testcluster.AtLocalStart, 3)
+		name := c.objects(".records")[1]
+		intact := c.Store.Objects()[name]
+		c.Store.Set(name, nil)
+		c.Cluster.Nodes[0].Restart()
+
+		versions := kversion.Stable()
+		versions.SetMaxKeyVersion(kmsg.Fetch.Int16(), 11)
+		c.Kafka = c.Dial(kgo.MaxVersions(versions))
+		c.fetch("t", 1) // downloads the first object
+		for range 3 {
+			began := time.Now()
+			if p := c.fetch("t", 1)[0]; p.ErrorCode != kerr.KafkaStorageError.Code || time.Since(began) < 500*time.Millisecond {
+				t.Errorf("got error %d after %v", p.ErrorCode, time.Since(began))
+			}
+		}
+		c.Store.Set(name, intact)
+		testutil.Within(t, time.Minute, func() error {
+			if p := c.fetch("t", 1)[0]; len(p.RecordBatches) < testcluster.RecordBytes {
+				return fmt.Errorf("got error %d and %d bytes", p.ErrorCode, len(p.RecordBatches))
+			}
+			return nil
+		})
 	})
 }
 
