@@ -76,15 +76,21 @@ func (f *fetchOp) advanceOverEmptyBatches(p *fetchPart) (foundRecords bool) {
 	return false
 }
 
-// hasRecords reports whether chunks certainly contain a record. An empty batch is only a header, so a region has a
-// record if its size is not a multiple of that.
+// hasRecords reports whether chunks certainly contain a record. It does not read regions. An empty batch is only a
+// header and has at least one offset, so the size of a chunk usually shows that it has something else.
 func hasRecords(chunks []broker.Chunk) bool {
 	for _, c := range chunks {
-		if c.Len()%recordbatch.HeaderSize != 0 {
+		switch {
+		case c.Len()%recordbatch.HeaderSize != 0:
 			return true
-		}
-		if records, _ := scanBatchHeaders(c.Data); records > 0 {
-			return true
+		case c.Region != nil:
+			if ids.Offset(c.Len()/recordbatch.HeaderSize) > c.Region.End-c.Region.Base {
+				return true
+			}
+		default:
+			if records, _ := scanBatchHeaders(c.Data); records > 0 {
+				return true
+			}
 		}
 	}
 	return false
