@@ -70,16 +70,16 @@ func NewImage(defaults *kafkaconfig.TopicConfig) *Image {
 	return &Image{
 		nextBroker: FirstBroker, nodeDefaults: defaults, defaults: defaults, features: AllFeatures,
 
-		sorted:       newSortedSet[*Topic](),
-		caches:       newSortedSet[*Cache](),
-		policies:     newSortedSet[*Policy](),
-		groupings:    newSortedSet[*Grouping](),
-		users:        newSortedSet[*User](),
-		logins:       newSortedSet[*Login](),
-		revocations:  newSortedSet[*Revocation](),
-		groupConfigs: newSortedSet[*GroupConfig](),
-		mirrors:      newSortedSet[*Mirror](),
-		holdings:     newSortedSet[*Holding](),
+		sorted:       newSortedSet[*Topic](noHistory),
+		caches:       newSortedSet[*Cache](longHistory),
+		policies:     newSortedSet[*Policy](longHistory),
+		groupings:    newSortedSet[*Grouping](longHistory),
+		users:        newSortedSet[*User](longHistory),
+		logins:       newSortedSet[*Login](shortHistory),
+		revocations:  newSortedSet[*Revocation](longHistory),
+		groupConfigs: newSortedSet[*GroupConfig](shortHistory),
+		mirrors:      newSortedSet[*Mirror](noHistory),
+		holdings:     newSortedSet[*Holding](longHistory),
 	}
 }
 

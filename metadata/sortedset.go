@@ -33,11 +33,24 @@ type treeSet[T keyed[T]] struct {
 	owner *owner // the builder that may modify this version in place
 	tree  *btree.BTreeG[T]
 	last  *write[T]
+	// maxHistory is the length at which the list of writes starts over.
+	maxHistory int
 }
 
-func newSortedSet[T keyed[T]]() sortedSet[T] {
+// The lengths of a set's history of writes. Without a history, diff scans the whole set. But the history keeps replaced
+// and deleted elements alive, so its length must suit the size of the largest element.
+const (
+	// noHistory is for elements of hundreds of kilobytes.
+	noHistory = 0
+	// shortHistory is for elements of tens of kilobytes.
+	shortHistory = 256
+	// longHistory is for elements of a few kilobytes at most.
+	longHistory = 4096
+)
+
+func newSortedSet[T keyed[T]](maxHistory int) sortedSet[T] {
 	less := func(a, b T) bool { return a.compareKey(b) < 0 }
-	return &treeSet[T]{tree: btree.NewBTreeGOptions(less, btree.Options{NoLocks: true})}
+	return &treeSet[T]{tree: btree.NewBTreeGOptions(less, btree.Options{NoLocks: true}), maxHistory: maxHistory}
 }
 
 // write is an element of an immutable list of recently written keys, which lets diff avoid scanning the set.
@@ -47,13 +60,13 @@ type write[T any] struct {
 	depth    int
 }
 
-// maxWriteHistory is the length at which the list of writes starts over.
-const maxWriteHistory = 4096
-
 // recordWrite adds key to the list of recently written keys that diff uses.
 func (s *treeSet[T]) recordWrite(key T) {
+	if s.maxHistory == noHistory {
+		return
+	}
 	w := &write[T]{key: key}
-	if s.last != nil && s.last.depth < maxWriteHistory {
+	if s.last != nil && s.last.depth < s.maxHistory {
 		w.previous, w.depth = s.last, s.last.depth+1
 	}
 	s.last = w
@@ -73,7 +86,7 @@ func (s *treeSet[T]) mutable(o *owner) *treeSet[T] {
 	// Copy writes to its receiver, which readers and other builders may be using, so call it on a private copy of the
 	// tree header. The original needs no new isolation ID because it is never modified again.
 	header := *s.tree
-	return &treeSet[T]{owner: o, tree: header.Copy(), last: s.last}
+	return &treeSet[T]{owner: o, tree: header.Copy(), last: s.last, maxHistory: s.maxHistory}
 }
 
 func (s *treeSet[T]) put(o *owner, v T) sortedSet[T] {

@@ -3,9 +3,11 @@ package metadata
 import (
 	"fmt"
 	"math/rand/v2"
+	"runtime"
 	"slices"
 	"sync"
 	"testing"
+	"weak"
 )
 
 // This test applies random changes and compares current and older versions with a sorted slice.
@@ -45,7 +47,7 @@ func TestSortedSetAgainstModel(t *testing.T) {
 		}
 	}
 	var kept []version
-	now := version{list: newSortedSet[*Cache]()}
+	now := version{list: newSortedSet[*Cache](longHistory)}
 	for round := range 300 {
 		o := new(owner)
 		now.names = slices.Clone(now.names)
@@ -86,7 +88,7 @@ func TestSortedSetAgainstModel(t *testing.T) {
 }
 
 func BenchmarkSortedSetPut(b *testing.B) {
-	list := newSortedSet[*Cache]()
+	list := newSortedSet[*Cache](longHistory)
 	o := new(owner)
 	for i := range 100_000 {
 		list = list.put(o, &Cache{Name: fmt.Sprintf("%06d", i)})
@@ -100,7 +102,7 @@ func BenchmarkSortedSetPut(b *testing.B) {
 // Writing to a copy of a set must not modify the original, because dry runs copy the published image while other
 // goroutines read it.
 func TestSortedSetWriteLeavesSourceUntouched(t *testing.T) {
-	base := newSortedSet[*Cache]()
+	base := newSortedSet[*Cache](longHistory)
 	base = base.put(new(owner), &Cache{Name: "a"})
 	before := fmt.Sprintf("%+v", *base.(*treeSet[*Cache]).tree) // includes the unexported isolation ID
 	var wg sync.WaitGroup
@@ -115,5 +117,52 @@ func TestSortedSetWriteLeavesSourceUntouched(t *testing.T) {
 	wg.Wait()
 	if after := fmt.Sprintf("%+v", *base.(*treeSet[*Cache]).tree); after != before {
 		t.Errorf("source tree changed from %s to %s", before, after)
+	}
+}
+
+func TestImageKeepsFewOldVersionsOfLargeElements(t *testing.T) {
+	for name, c := range map[string]struct {
+		writes int
+		put    func(b *Builder) (isAlive func() bool)
+	}{
+		"topic": {1, func(b *Builder) func() bool { return watchAlive(putTestTopic(t, b, 1)) }},
+		"mirror": {1, func(b *Builder) func() bool {
+			m := &Mirror{Name: "m"}
+			b.PutMirror(m)
+			return watchAlive(m)
+		}},
+		"login": {2 * shortHistory, func(b *Builder) func() bool {
+			l := &Login{ID: "l"}
+			b.PutLogin(l)
+			return watchAlive(l)
+		}},
+	} {
+		b := NewBuilder(NewImage(nil))
+		isAlive := c.put(b)
+		for version := range uint64(c.writes) {
+			b = NewBuilder(b.Build(version + 1))
+			c.put(b)
+		}
+		image := b.Build(uint64(c.writes) + 1)
+		if runtime.GC(); isAlive() {
+			t.Errorf("the first %s is still in memory after %d changes", name, c.writes)
+		}
+		runtime.KeepAlive(image)
+	}
+}
+
+func watchAlive[T any](p *T) (isAlive func() bool) {
+	w := weak.Make(p)
+	return func() bool { return w.Value() != nil }
+}
+
+func TestSortedSetDiffNeedsNoHistory(t *testing.T) {
+	a, b, c := &Cache{Name: "a"}, &Cache{Name: "b"}, &Cache{Name: "c"}
+	for _, history := range []int{noHistory, 1, longHistory} {
+		from := newSortedSet[*Cache](history).put(new(owner), a).put(new(owner), b)
+		put, removed := from.diff(from.put(new(owner), c).remove(new(owner), a))
+		if !slices.Equal(put, []*Cache{c}) || !slices.Equal(removed, []*Cache{a}) {
+			t.Errorf("history of %d: got %v and %v", history, put, removed)
+		}
 	}
 }

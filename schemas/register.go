@@ -87,6 +87,10 @@ func register(c *call) (any, error) {
 
 // addSchema stores s under a new ID.
 func (c *call) addSchema(s *submission) (any, error) {
+	// This changes no digest. A moved text keeps its entries, because only they make terms search for its digests.
+	if s.Type == format.Protobuf && !s.moved {
+		s.Text = s.parsed.WithMapFields(s.sources)
+	}
 	image := c.service.opts.Image()
 	if !image.Rebuilt() || c.skippedIn() == image.ClusterID() {
 		s.id = c.idAfter(c.lastID())

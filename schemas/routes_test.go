@@ -107,6 +107,13 @@ var scripts = map[string]string{
 		PUT /mode {"mode":"READONLY","recursive":true} => error 42205
 		GET /config => BACKWARD
 		PUT /config {"compatibility":"NONE","alias":null,"validateFields":false} => {"compatibility":"NONE"}`,
+	"config_can_be_written_back": `
+		PUT /config/a {"compatibilityLevel":"BACKWARD","normalize":true} => error 42205
+		PUT /config/a {"compatibilityLevel":"BACKWARD","compatibility":"FULL"} => {"compatibility":"FULL"}
+		PUT /config/a {"compatibilityLevel":"FULL"} => error 42205
+		PUT /config/a {"compatibilityLevel":"NONE","normalize":true} => error 42205
+		PUT /config/a {"compatibilityLevel":"FULL","normalize":true} => {"normalize":true}
+		GET /config/a => {"compatibilityLevel":"FULL","normalize":true}`,
 	"normalize_is_a_setting": `
 		POST /subjects/j/versions {"schema":"{\"x\":1,\"a\":2}","schemaType":"JSON"} => "id":1,
 		POST /subjects/j {"schema":"{\"a\":2,\"x\":1}","schemaType":"JSON"} => error 40403

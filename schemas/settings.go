@@ -134,10 +134,17 @@ func putConfig(c *call) (_ any, err error) {
 	var body struct {
 		Level     string `json:"compatibility,omitempty"`
 		Normalize *bool  `json:"normalize,omitempty"`
+		// Reported is left over from GET if a client changes another field and writes the result back.
+		Reported string `json:"compatibilityLevel,omitempty"`
 	}
-	if err := c.decodeSettings(&body, "compatibility", "normalize"); err != nil {
+	if err := c.decodeSettings(&body, "compatibility", "compatibilityLevel", "normalize"); err != nil {
 		return nil, err
 	}
+	keepsLevel := body.Normalize != nil && !levelSetting.isInherited(c) && body.Reported == levelSetting.of(c)
+	if body.Reported != "" && body.Level == "" && !keepsLevel {
+		return nil, newError(codeNotPermitted, `"compatibilityLevel" is read-only: set "compatibility"`)
+	}
+	body.Reported = ""
 	if body.Level != "" || body.Normalize == nil {
 		if body.Level, err = levelSetting.parse(body.Level); err != nil {
 			return nil, err

@@ -29,6 +29,7 @@ type submission struct {
 	importing   bool
 	archived    bool
 	normalize   bool
+	moved       bool // the digests have movedPrefix
 
 	submitted string          // the text in the request
 	sources   []format.Source // its references
@@ -104,7 +105,7 @@ func (c *call) chooseText(s *submission) (err error) {
 		// A Java serializer that normalizes does not count the entry messages in its text, so they have to move. One
 		// that is only subject to the setting counts them. The prefix keeps it apart from a text with map<> fields
 		// that is sent without normalization.
-		s.Text = s.parsed.Normalized()
+		s.Text, s.moved = s.parsed.Normalized(), true
 		if s.parsed, err = c.parse(format.ParseLenient, s.Type, s.Text, s.sources); err != nil {
 			return err
 		}

@@ -3,11 +3,15 @@ package schemas
 import (
 	"bytes"
 	"encoding/base64"
+	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/schemas/format"
 )
 
 func protobuf(body string) string {
@@ -73,6 +77,19 @@ func TestNormalizingClientFindsTheTextWithMapFields(t *testing.T) {
 			f.checkReplay()
 		})
 	}
+}
+
+func TestNewSchemaGetsMapFieldsUnlessItIsImported(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.script(`POST /subjects/a/versions {` + entryLast + `} => "id":1,
+			GET /schemas/ids/1/schema => ` + paid + ` map<string, string> labels = 1; }
+			POST /subjects/a {` + entryLast + `} => "id":1,
+			POST /subjects/a?normalize=true {` + entryLast + `} => "id":1,
+			POST /subjects/b/versions {` + byHand + `} => "id":1,
+			PUT /mode/i {"mode":"IMPORT"}
+			POST /subjects/i/versions {` + entryLast + `,"id":7} => ` + labelsEntry)
+		f.checkReplay()
+	})
 }
 
 func TestWarningDoesNotQuoteAReferenceThatTheClientMayNotRead(t *testing.T) {
@@ -152,5 +169,34 @@ func TestWarningEndsWhenTheMissingReferenceIsImported(t *testing.T) {
 				t.Errorf("%s: got %s", request, got)
 			}
 		}
+	})
+}
+
+// An earlier build had higher limits, and has stored these schemas as valid ones.
+func TestStoredSchemaBeyondTheLimitsIsServedAndDeleted(t *testing.T) {
+	var ranges, options []string
+	for i := 1; i <= 300; i++ {
+		ranges, options = append(ranges, strconv.Itoa(i)), append(options, fmt.Sprintf("(a%d)=1", i))
+	}
+	text := "message M {extensions " + strings.Join(ranges, ",") + " [" + strings.Join(options, ",") + "];}"
+	body := `{"schemaType":"PROTOBUF",` + schemaField(text) + `}`
+	withFixture(t, func(f *fixture) {
+		f.script("POST /subjects/new/versions " + body + " => error 42209")
+		stored := &schema{Type: format.Protobuf, Text: text, Verbatim: true}
+		stored.setDigests("plain", "normal")
+		tenant := tenantID{name: "t"}
+		base, err := f.store.read(f.t.Context(), tenant)
+		testutil.Must(f.t, err)
+		testutil.Must(f.t, f.store.commit(f.t.Context(), tenant, "u", base, []change{
+			{schemaKey(1), &value{Schema: stored}}, {versionKey("old", 1), &value{ID: 1}},
+		}))
+		f.script(`GET /schemas/ids/1/schema => ` + text + `
+			GET /subjects/old/versions/latest => "id":1,
+			GET /schemas => "id":1,
+			POST /subjects/old ` + body + ` => "id":1,
+			POST /subjects/old/versions ` + body + ` => "id":1,
+			DELETE /subjects/old => [1]
+			DELETE /subjects/old?permanent=true => [1]
+			GET /schemas/ids/1 => error 40403`)
 	})
 }

@@ -88,8 +88,8 @@ type Console struct {
 	reads, transfers *budget.Pool   // slots for reading records, and for downloads and large forms
 	largeBatch       chan struct{}  // semaphore for decompressing a large batch; it requires a slot of reads
 	streams          *budget.Budget // counts event streams
-	schemaLoads      *budget.Pool   // slots for fetching and parsing a schema
-	schemaMemory     *budget.Budget // counts the text of cached schemas
+	parsers          *budget.Pool   // slots for parsing a schema; see acquireParser
+	schemaMemory     *budget.Budget // counts the estimated memory of cached schemas
 	rejections       *zap.Logger
 }
 
@@ -102,7 +102,7 @@ func New(opts Options) (*Console, error) {
 	c := &Console{opts: opts, url: external, metrics: newMetrics(opts.Registerer)}
 	c.reads, c.transfers = newSlots(maxReads), newSlots(maxTransfers)
 	c.largeBatch, c.streams = make(chan struct{}, 1), budget.New(maxEventStreams)
-	c.schemaLoads, c.schemaMemory = newSlots(maxSchemaLoads), budget.New(maxCachedSchemaBytes)
+	c.parsers, c.schemaMemory = newSlots(maxParsers), budget.New(maxCachedSchemaBytes)
 	c.rejections = logsample.New(opts.Logger, 1, budget.RejectionWindow)
 	c.sessions = newSessionStore(c.metrics)
 	c.handler = sync.OnceValue(c.routes)

@@ -21,23 +21,24 @@ const (
 	// can each appear to name another schema.
 	maxSchemaLookups = 256
 	maxSchemaWait    = 3 * time.Second
-	// maxSchemaLoads limits the schemas that a node fetches and parses concurrently.
-	maxSchemaLoads = 4
-	// maxCachedSchemaBytes limits the text of the schemas in all of a node's caches.
-	maxCachedSchemaBytes = 8 << 20
+	// maxParsers limits the schemas that a node's console parses concurrently, to one for each of two tenants. A hostile
+	// schema can take hundreds of megabytes meanwhile; see SECURITY.md.
+	maxParsers = 2
+	// maxCachedSchemaBytes limits the estimated memory of the schemas in all of a node's caches.
+	maxCachedSchemaBytes = 64 << 20
 	// maxEncodedBytes is the size of the largest key or value that is decoded.
 	maxEncodedBytes = 1 << 20
 )
 
 var (
 	errTooManySchemas   = errors.New("these records name too many schemas. Open the record to decode it")
-	errSchemaMemory     = errors.New("the console's memory for schemas is in use. Try again")
+	errSchemaMemory     = errors.New("the console's memory for schemas is in use. Try again, or use felixctl consume")
 	errTooLargeToDecode = errors.New("the console decodes at most 1 MiB. Use felixctl consume")
 )
 
 // loadedSchema is the result of a lookup.
 type loadedSchema struct {
-	schema *format.Schema
+	schema *format.Decoder
 	err    error
 }
 
@@ -131,21 +132,25 @@ func (c *schemaCache) load(ctx context.Context, ids []string) {
 	for _, id := range ids {
 		if _, ok := c.get(id); !ok {
 			started := time.Now()
-			schema, size, err := c.fetch(ctx, id)
-			c.put(id, loadedSchema{schema, registryError(err)}, int64(size), time.Since(started))
+			schema, err := c.fetch(ctx, id)
+			c.put(id, loadedSchema{schema, registryError(err)}, time.Since(started))
 		}
 	}
 }
 
-func (c *schemaCache) fetch(ctx context.Context, id string) (*format.Schema, int, error) {
+func (c *schemaCache) fetch(ctx context.Context, id string) (*format.Decoder, error) {
 	ctx, cancel := context.WithTimeout(ctx, maxSchemaWait-c.timeWaited())
 	defer cancel()
-	slots, slot := c.request.console.schemaLoads, &budget.Reservation{Owner: c.request.owner()}
-	if err := slots.Acquire(ctx, slot, 1); err != nil {
-		return nil, 0, errRegistryUnavailable
+	release, err := c.request.acquireParser(ctx)
+	if err != nil {
+		return nil, err
 	}
-	defer slots.Release(slot)
-	return serde.Load(ctx, newRegistryClient(c.request), id)
+	defer release()
+	schema, _, err := serde.Load(ctx, newRegistryClient(c.request), id)
+	if err != nil {
+		return nil, err
+	}
+	return schema.Decoder(), nil
 }
 
 func (c *schemaCache) timeWaited() time.Duration {
@@ -154,7 +159,7 @@ func (c *schemaCache) timeWaited() time.Duration {
 	return c.waited
 }
 
-func (c *schemaCache) put(id string, loaded loadedSchema, size int64, waited time.Duration) {
+func (c *schemaCache) put(id string, loaded loadedSchema, waited time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.entries == nil {
@@ -165,8 +170,8 @@ func (c *schemaCache) put(id string, loaded loadedSchema, size int64, waited tim
 	case errors.Is(loaded.err, errRegistryUnavailable):
 		c.stopped = loaded.err
 	case loaded.err != nil:
-	case c.memory.TryAcquire(size):
-		c.bytes += size
+	case c.memory.TryAcquire(int64(loaded.schema.MemoryBytes())):
+		c.bytes += int64(loaded.schema.MemoryBytes())
 	default:
 		loaded = loadedSchema{err: errSchemaMemory}
 	}

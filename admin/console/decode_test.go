@@ -3,14 +3,29 @@ package console
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
+	"io"
 	"net/http"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/testutil"
 )
+
+// newSchemaRequest returns a request of a signed-in user, whose console has the given registry.
+func newSchemaRequest(t *testing.T, registry http.HandlerFunc) *request {
+	r := sampleRequest("")
+	r.ctx, r.session.ctx, r.session.opts = t.Context(), t.Context(), &r.console.opts
+	r.session.identity, r.session.started, r.session.renewAt = &auth.Identity{}, time.Now(), time.Now().Add(time.Hour)
+	r.schemas.request, r.console.opts.Schemas = r, registry
+	r.console.parsers, r.console.schemaMemory = newSlots(maxParsers), budget.New(maxCachedSchemaBytes)
+	return r
+}
 
 func TestSchemaLookupsAreLimited(t *testing.T) {
 	for name, tc := range map[string]struct {
@@ -22,11 +37,8 @@ func TestSchemaLookupsAreLimited(t *testing.T) {
 		"outage":      {func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, 1, errRegistryUnavailable},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			r, lookups := sampleRequest(""), 0
-			r.session.ctx, r.session.opts = t.Context(), &r.console.opts
-			r.session.identity, r.session.started, r.session.renewAt = &auth.Identity{}, time.Now(), time.Now().Add(time.Hour)
-			r.schemas.request, r.console.schemaLoads, r.console.schemaMemory = r, newSlots(maxSchemaLoads), budget.New(1)
-			r.console.opts.Schemas = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			lookups := 0
+			r := newSchemaRequest(t, func(w http.ResponseWriter, r *http.Request) {
 				lookups++
 				tc.registry(w, r)
 			})
@@ -43,4 +55,57 @@ func TestSchemaLookupsAreLimited(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestCachedSchemasAreChargedAsParsed(t *testing.T) {
+	text := `["null"`
+	for i := range 100 {
+		text += fmt.Sprintf(`,{"type":"fixed","name":"F%d","size":1}`, i)
+	}
+	text += "]"
+	r := newSchemaRequest(t, func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = fmt.Fprintf(w, `{"schema":%q}`, text)
+	})
+	r.console.schemaMemory = budget.New(int64(100 * len(text)))
+	var last *record
+	for id := range uint32(20) {
+		last = r.schemas.resolve(t.Context(), &record{value: binary.BigEndian.AppendUint32([]byte{0}, id+1)})
+		if err := last.encodedValue.err; id == 0 && err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := last.encodedValue.err; !errors.Is(err, errSchemaMemory) {
+		t.Errorf("got %v with %d bytes charged", err, r.console.schemaMemory.Used())
+	}
+	if r.schemas.expire(0); r.console.schemaMemory.Used() != 0 {
+		t.Errorf("%d bytes are still charged", r.console.schemaMemory.Used())
+	}
+}
+
+func TestTenantParsesOneSchemaAtATime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var running, highest atomic.Int32
+		registry := func(w http.ResponseWriter, _ *http.Request) {
+			highest.Store(max(highest.Load(), running.Add(1)))
+			time.Sleep(time.Millisecond)
+			running.Add(-1)
+			_, _ = io.WriteString(w, `{"schema":"\"int\""}`)
+		}
+		parsers := newSlots(maxParsers)
+		var requests sync.WaitGroup
+		for i := range 8 {
+			r := newSchemaRequest(t, registry)
+			r.console.parsers, r.session.principal = parsers, fmt.Sprint("user:", i)
+			requests.Go(func() {
+				if value := []byte("1"); i%2 == 0 {
+					testutil.Must(t, r.encodePart(partSchema{schemaVersion: schemaVersion{Subject: "s", Version: 1}}, &value))
+				} else {
+					testutil.Must(t, r.schemas.resolve(t.Context(), &record{value: []byte{0, 0, 0, 0, 1}}).encodedValue.err)
+				}
+			})
+		}
+		if requests.Wait(); highest.Load() != 1 {
+			t.Errorf("%d schemas were loaded at the same time", highest.Load())
+		}
+	})
 }

@@ -33,6 +33,16 @@ func (r *request) acquireRead(ctx context.Context) (release func(), err error) {
 	return func() { slots.Release(slot) }, slots.Acquire(ctx, slot, 1)
 }
 
+// acquireParser waits until the node has capacity to parse a schema, and to encode a value with it. The caller must not
+// call acquireRead before release, because others wait here while they hold a read.
+func (r *request) acquireParser(ctx context.Context) (release func(), err error) {
+	slots, slot := r.console.parsers, &budget.Reservation{Owner: r.owner()}
+	if err := slots.Acquire(ctx, slot, 1); err != nil {
+		return nil, errRegistryUnavailable
+	}
+	return func() { slots.Release(slot) }, nil
+}
+
 // acquireTransfer waits until the node has capacity for a download or a large form. Until release is called, the
 // request is interrupted if its browser stalls while another request is waiting.
 func (r *request) acquireTransfer() (release func(), err error) {

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/routing"
+	"github.com/felixlog/felix/schemas/format"
 	"github.com/felixlog/felix/schemas/serde"
 )
 
@@ -125,7 +127,7 @@ func (r *request) encodeRecord(page *streamPage, rec *client.Record) error {
 }
 
 func (r *request) encodePart(p partSchema, data *[]byte) error {
-	release, err := r.acquireRead(r.ctx) // limits the memory of parsed schemas
+	release, err := r.acquireParser(r.ctx)
 	if err != nil {
 		return err
 	}
@@ -134,7 +136,11 @@ func (r *request) encodePart(p partSchema, data *[]byte) error {
 	if err != nil {
 		return registryError(err)
 	}
-	if *data, err = encoder.Encode(*data, r.value(p.Field+"-message")); err != nil {
+	*data, err = encoder.EncodeLimited(*data, r.value(p.Field+"-message"))
+	switch {
+	case errors.Is(err, format.ErrTooLarge):
+		return invalid("For the console, the %s is %s. Publish it with this form's felixctl command.", p.Name, err)
+	case err != nil:
 		return invalid("The %s does not match version %d of %s: %s", p.Name, p.Version, p.Subject, err)
 	}
 	return nil

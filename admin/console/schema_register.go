@@ -1,13 +1,18 @@
 package console
 
 import (
+	"bytes"
 	"cmp"
+	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"strconv"
 	"strings"
 
 	"github.com/aymanbagabas/go-udiff"
+	"github.com/go-json-experiment/json/jsontext"
 	"github.com/twmb/franz-go/pkg/sr"
 
 	"github.com/felixlog/felix/schemas/format"
@@ -61,11 +66,26 @@ func readDraft(r *request) (d *schemaDraft, err error) {
 	return d, err
 }
 
+// indentSchema indents JSON, unless the indentation alone could exceed the size limit of a schema.
 func indentSchema(text string) string {
-	if p := newPayload([]byte(text), "", format.MaxBytes); p.View == viewJSON {
-		text = p.Text
+	var indented bytes.Buffer
+	if canIndent(text) && json.Indent(&indented, []byte(text), "", "  ") == nil {
+		text = indented.String()
 	}
 	return strings.TrimSpace(text) + "\n"
+}
+
+// canIndent reports whether text is JSON to which indentation adds about format.MaxBytes at most. A long list that is
+// deeply nested would grow to many times its size.
+func canIndent(text string) bool {
+	d := jsontext.NewDecoder(strings.NewReader(text), jsontext.AllowDuplicateNames(true))
+	for added := 0; added <= format.MaxBytes; {
+		if _, err := d.ReadToken(); err != nil {
+			return errors.Is(err, io.EOF)
+		}
+		added += 1 + d.StackDepth() // a line has two spaces for each level, and usually two tokens
+	}
+	return false
 }
 
 // schema returns the draft for the registry. It has the references of the latest version.
@@ -110,16 +130,9 @@ func (d *schemaDraft) check(r *request) error {
 		return err
 	}
 	defer release()
-	before, after := "", d.Text
-	if d.Latest != nil {
-		before = indentSchema(d.Latest.Schema)
+	if err := d.compareText(r, format.Type(s.Type.String())); err != nil {
+		return err
 	}
-	// The registry stores its own spelling, which is not a change. A schema with references is compared as it was entered.
-	if parsed, err := format.Parse(format.Type(s.Type.String()), d.Text, nil); err == nil {
-		after = parsed.Text()
-	}
-	d.Verdict.Diff, d.Verdict.Omitted = diffLines(before, indentSchema(after))
-
 	registry, subject := newRegistryClient(r), subjectPath(d.Subject)
 	var existing schemaVersion
 	err = registryError(registry.Do(r.ctx, http.MethodPost, "/subjects"+subject, s, &existing))
@@ -135,6 +148,25 @@ func (d *schemaDraft) check(r *request) error {
 		d.Verdict.Problems = []string{"The registry gives no reason."}
 	}
 	return registryError(err)
+}
+
+// compareText fills d.Verdict with the difference from the latest version.
+func (d *schemaDraft) compareText(r *request, kind format.Type) error {
+	release, err := r.acquireParser(r.ctx)
+	if err != nil {
+		return err
+	}
+	defer release()
+	before, after := "", d.Text
+	if d.Latest != nil {
+		before = indentSchema(d.Latest.Schema)
+	}
+	// The registry stores its own spelling, which is not a change. A schema with references is compared as it was entered.
+	if parsed, err := format.Parse(kind, d.Text, nil); err == nil {
+		after = parsed.Text()
+	}
+	d.Verdict.Diff, d.Verdict.Omitted = diffLines(before, indentSchema(after))
+	return nil
 }
 
 func diffLines(before, after string) (lines []diffLine, omitted int) {

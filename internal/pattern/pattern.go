@@ -89,14 +89,14 @@ func compile(expr string) (_ *regexp.Regexp, nodes int, _ error) {
 	if len(expr) > maxBytes {
 		return invalid("the expression exceeds %d bytes", maxBytes)
 	}
-	if len(wideRange.FindAllStringIndex(expr, -1)) > maxWideRanges {
+	if CountWideRanges(expr) > maxWideRanges {
 		return invalid("the expression has more than %d character ranges outside ASCII", maxWideRanges)
 	}
 	tree, err := syntax.Parse(expr, syntax.Perl)
 	if err != nil {
 		return invalid("%v", err)
 	}
-	if nodes = countNodes(tree); nodes > maxNodes || nodes*tree.MaxCap() > maxCaptureSlots {
+	if nodes = CountNodes(tree); nodes > maxNodes || nodes*tree.MaxCap() > maxCaptureSlots {
 		return invalid("the expression has too many repetitions or capturing groups")
 	}
 	re, err := regexp.Compile(`^(?:` + expr + `)$`)
@@ -109,14 +109,18 @@ func compile(expr string) (_ *regexp.Regexp, nodes int, _ error) {
 	return re, nodes, nil
 }
 
-// countNodes cannot overflow, because the parser limits the product of nested repetitions to 1,000.
-func countNodes(re *syntax.Regexp) int {
+// CountWideRanges returns an upper bound of the character ranges in expr that end outside ASCII.
+func CountWideRanges(expr string) int { return len(wideRange.FindAllStringIndex(expr, -1)) }
+
+// CountNodes returns the size of re after its counted repetitions are expanded. It cannot overflow, because the parser
+// limits the product of nested repetitions to 1,000.
+func CountNodes(re *syntax.Regexp) int {
 	n := 1
 	if re.Op == syntax.OpLiteral {
 		n = len(re.Rune)
 	}
 	for _, sub := range re.Sub {
-		n += countNodes(sub)
+		n += CountNodes(sub)
 	}
 	return n * max(1, re.Min, re.Max)
 }

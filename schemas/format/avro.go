@@ -11,15 +11,20 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/twmb/avro"
 )
 
-// avroSchema validates and encodes with the library. It compares and decodes with its own type graph, because the
-// library cannot limit the steps of either.
+// avroSchema reads JSON and encodes scalars with the library. It compares and decodes with its own type graph, because
+// the library cannot limit the steps of either.
 type avroSchema struct {
 	root     *avroType
 	compiled *avro.Schema
+	// checksNumbers is false if checkInput can omit its second pass over a value.
+	checksNumbers bool
+	// scalars caches an *avro.Schema for each *avroType with attributes, and for the name of each type without.
+	scalars sync.Map
 }
 
 type avroType struct {
@@ -111,8 +116,9 @@ func parseAvro(text string, refs []Source, lenient bool) (*Schema, error) {
 		return nil, err
 	}
 	return &Schema{
-		typ: Avro, text: plain, normalized: normalized, serialized: plain, codec: &avroSchema{root, compiled},
-		inlined: root.canonical(false), repaired: r.repaired || repaired,
+		typ: Avro, text: plain, normalized: normalized, serialized: plain, inlined: root.canonical(false),
+		codec:    &avroSchema{root: root, compiled: compiled, checksNumbers: numberTypes.MatchString(compiled.String())},
+		repaired: r.repaired || repaired,
 	}, nil
 }
 
@@ -334,9 +340,19 @@ func (r *avroResolver) checkDefaultCost() error {
 	return nil
 }
 
+// defaultBytesPerStep is the length of a string or key in a default that counts as one step. The library copies it each
+// time that it fills in the default. It is also the number of an enum's symbols that are searched in one step.
+const defaultBytesPerStep = 8
+
+// countDefault adds to r.steps the work to expand v as a default of t, trying every branch of a union. It reports
+// whether the total is within maxSteps.
 func (r *avroResolver) countDefault(t *avroType, v any, depth int) bool {
 	object, items := as[map[string]any](v), as[[]any](v)
-	r.steps += 1 + depth + len(as[string](v))/8 + len(object) + len(items) + len(as[[]any](t.attributes["symbols"]))/8
+	r.steps += 1 + depth + len(object) + len(items)
+	r.steps += len(as[string](v))/defaultBytesPerStep + len(as[[]any](t.attributes["symbols"]))/defaultBytesPerStep
+	for key := range object {
+		r.steps += len(key) / defaultBytesPerStep
+	}
 	ok := r.steps <= maxSteps
 	for _, branch := range t.branches {
 		ok = ok && r.countDefault(branch, v, depth+1)

@@ -7,7 +7,6 @@ import (
 	"math"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/twmb/avro"
 )
@@ -17,15 +16,10 @@ var errMalformed = errors.New("the record is truncated or does not match the sch
 func (s *avroSchema) encode(data []byte, _ string) ([]byte, error) {
 	var v any
 	err := s.compiled.DecodeJSON(data, &v, avro.TaggedUnions(), avro.RejectUnknownKeys())
-	if strings.Contains(s.compiled.String(), `"decimal"`) { // other schemas need no second pass over data
-		if err := s.rejectQuotedDecimals(data, v); err != nil {
-			return nil, err
-		}
-	}
-	if err != nil {
+	if err := cmp.Or(s.checkInput(data, v), err); err != nil { // checkInput's errors give better advice
 		return nil, err
 	}
-	return s.compiled.Encode(v)
+	return s.appendValue(nil, s.root, v, make([]string, 0, maxDepth)) // the capacity saves allocations
 }
 
 func (s *avroSchema) decode(payload []byte) ([]byte, error) {

@@ -2,6 +2,7 @@ package format
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -38,6 +39,16 @@ func readJSON(text string, depthLimit int) (any, error) {
 			}
 		}
 	}
+}
+
+// checkUnambiguousJSON fails if data is not valid JSON, or if a parser would drop or replace a part of it: the earlier
+// value of a repeated name, or text that is not valid Unicode.
+func checkUnambiguousJSON(data []byte) error {
+	if jsontext.Value(data).IsValid() {
+		return nil
+	}
+	_, err := jsontext.NewDecoder(bytes.NewReader(data)).ReadValue() // its error has the value's path
+	return fmt.Errorf("invalid JSON: %w", cmp.Or(err, errors.New("there is text after the value")))
 }
 
 // appendJSON prints a value from readJSON. Keys in leading come first, and the others are sorted.

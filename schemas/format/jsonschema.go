@@ -222,7 +222,34 @@ func (s *jsonSchema) encode(data []byte, _ string) ([]byte, error) {
 		return nil, err
 	}
 	if err := s.root.Validate(v); err != nil {
+		if e, ok := errors.AsType[*jsonschema.ValidationError](err); ok && countCauses(e) > maxProblems {
+			keepCauses(e, maxProblems)
+		}
 		return nil, err
 	}
 	return s.decode(data)
+}
+
+// countCauses returns the number of errors below e.
+func countCauses(e *jsonschema.ValidationError) (n int) {
+	for _, cause := range e.Causes {
+		n += 1 + countCauses(cause)
+	}
+	return n
+}
+
+// keepCauses keeps the first n innermost causes of e, because each can quote much of the schema and the value. It
+// returns how many more could be kept.
+func keepCauses(e *jsonschema.ValidationError, n int) int {
+	var leaves []*jsonschema.ValidationError
+	for i := 0; i < len(e.Causes) && n > 0; i++ {
+		if cause := e.Causes[i]; len(cause.Causes) == 0 {
+			leaves, n = append(leaves, cause), n-1
+		} else {
+			n = keepCauses(cause, n)
+			leaves = append(leaves, cause.Causes...)
+		}
+	}
+	e.Causes = leaves
+	return n
 }

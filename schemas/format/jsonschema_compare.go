@@ -4,10 +4,8 @@ import (
 	"cmp"
 	"maps"
 	"math/big"
-	"regexp"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/santhosh-tekuri/jsonschema/v6"
 )
@@ -19,10 +17,12 @@ type subschema = jsonschema.Schema
 type jsonComparison struct {
 	*search[subschema]
 	anything, nothing *subschema
+	compiled          map[string]measuredPattern
 }
 
 func (s *jsonSchema) compare(c *comparison, writer codec) {
 	j := jsonComparison{search: newSearch[subschema](c), anything: &subschema{}, nothing: &subschema{Bool: new(false)}}
+	j.compiled = map[string]measuredPattern{}
 	j.check("", s.root, writer.(*jsonSchema).root)
 }
 
@@ -292,14 +292,7 @@ func (c *jsonComparison) property(s *subschema, name string) any {
 	}
 	patterns := c.patterns(s)
 	for _, source := range sortedKeys(c, patterns, nil) {
-		cost := len(source) * (4 + len(name)/16)
-		if strings.ContainsAny(source, `{\`) {
-			cost *= 100 // counted repetitions and Unicode classes expand
-		}
-		if !c.spend(cost) {
-			break
-		}
-		if matched, _ := regexp.MatchString(source, name); matched {
+		if c.matches(source, name) {
 			return patterns[source]
 		}
 	}

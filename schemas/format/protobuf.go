@@ -6,6 +6,7 @@ package format
 //
 //   - Text is stored as it was submitted.
 //   - A descriptor is printed with its entry messages written out.
+//   - In both, a new schema gets map<> fields instead if no position depends on an entry; see WithMapFields.
 //   - The linked descriptor has the written messages first, so an index in it is the index in a record.
 
 import (
@@ -33,6 +34,7 @@ import (
 type protoSchema struct {
 	file  protoreflect.FileDescriptor
 	types *protoregistry.Types // resolves Any
+	bytes int                  // estimates the memory of file and types
 }
 
 func parseProtobuf(text string, refs []Source) (*Schema, error) {
@@ -45,7 +47,7 @@ func parseProtobuf(text string, refs []Source) (*Schema, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Schema{typ: Protobuf, codec: &protoSchema{root.file, messageTypes(root.file)}}
+	s := &Schema{typ: Protobuf, codec: &protoSchema{root.file, messageTypes(root.file), l.memoryBytes}}
 	if root.printed != "" {
 		s.text, s.normalized = root.printed, root.printed
 	} else {
@@ -56,7 +58,11 @@ func parseProtobuf(text string, refs []Source) (*Schema, error) {
 	if s.canonical, s.normalCanonical, err = canonicalForms(root, s.numbering); err != nil {
 		return nil, err
 	}
-	s.serialized, err = serializeProto(root.file)
+	unwrapped, err := l.registry.FindFileByPath(protoFileName) // the linker's wrapper hides the edition
+	if err != nil {
+		return nil, err
+	}
+	s.serialized, err = serializeProto(unwrapped)
 	return s, err
 }
 
@@ -75,6 +81,8 @@ type protoLinker struct {
 	linked   map[string]*linkedProto // nil while the file's imports are being linked
 	registry protoregistry.Files
 	printed  protoLoader // limits the texts that are printed from descriptors
+	// memoryBytes estimates the memory of the files that were linked from text.
+	memoryBytes int
 }
 
 type linkedProto struct {
@@ -197,6 +205,7 @@ func (l *protoLinker) linkText(f *protoFile, dependencies linker.Files) (linker.
 	if err != nil {
 		return nil, err
 	}
+	l.memoryBytes += descriptorMemory(f.descriptor)
 	return l.add(file, dependencies)
 }
 
@@ -260,9 +269,20 @@ var printerFlaws = regexp.MustCompile(`("(?:[^"\\]|\\.)*")|(\[)\.|(\de)\+`)
 
 func printProto(file protoreflect.FileDescriptor) (string, error) {
 	printer := protoprint.Printer{Compact: true, ForceFullyQualifiedNames: true}
-	printed, err := printer.PrintProtoToString(file)
-	if len(printed) > MaxBytes {
-		return "", errTooLargeFormatted
+	var printed limitedText
+	if err := printer.PrintProtoFile(file, &printed); err != nil {
+		return "", err
 	}
-	return printed, err
+	return string(printed), nil
+}
+
+// limitedText is a writer that fails beyond MaxBytes. One byte of a descriptor can become a line with several long names.
+type limitedText []byte
+
+func (t *limitedText) Write(b []byte) (int, error) {
+	if len(*t)+len(b) > MaxBytes {
+		return 0, errTooLargeFormatted
+	}
+	*t = append(*t, b...)
+	return len(b), nil
 }

@@ -162,22 +162,8 @@ func (f *protoFile) moveEntriesLast() string {
 	if len(f.entries) == 0 {
 		return ""
 	}
-	text, tree := f.text, f.parsed.AST()
-	offsets := itemOffsets(tree)
-	if strings.HasPrefix(text, byteOrderMark) { // the parser skips it
-		for i := range offsets {
-			offsets[i] += len(byteOrderMark)
-		}
-	}
-	span := func(m *messageProto) (start, end int) {
-		node := f.parsed.MessageNode(m)
-		return offsets[node.Start()], offsets[node.Start()] + len(tree.NodeInfo(node).RawText())
-	}
-	type edit struct {
-		start, end  int
-		replacement string
-	}
-	var edits []edit
+	text, span := f.text, f.spans()
+	var edits []textEdit
 	var visit func(messages []*messageProto)
 	visit = func(messages []*messageProto) {
 		var pending []*messageProto // entries after the last ordinary message so far
@@ -193,29 +179,52 @@ func (f *protoFile) moveEntriesLast() string {
 				continue
 			}
 			for _, entry := range pending {
-				start, end := span(entry)
-				edits = append(edits, edit{start, end, ""})
+				start, end := span(f.parsed.MessageNode(entry))
+				edits = append(edits, textEdit{start, end, ""})
 				moved.WriteString("\n" + text[start:end])
 			}
-			_, last = span(m)
+			_, last = span(f.parsed.MessageNode(m))
 			pending = nil
 		}
 		if moved.Len() > 0 {
-			edits = append(edits, edit{last, last, moved.String()})
+			edits = append(edits, textEdit{last, last, moved.String()})
 		}
 	}
 	visit(f.descriptor.MessageType)
 	if len(edits) == 0 {
 		return ""
 	}
-	slices.SortStableFunc(edits, func(a, b edit) int { return cmp.Compare(a.start, b.start) })
+	return applyEdits(text, 0, len(text), edits)
+}
+
+type textEdit struct {
+	start, end  int
+	replacement string
+}
+
+// applyEdits returns text[start:end] after the edits, which must lie within it and must not overlap.
+func applyEdits(text string, start, end int, edits []textEdit) string {
+	slices.SortStableFunc(edits, func(a, b textEdit) int { return cmp.Compare(a.start, b.start) })
 	var out strings.Builder
-	copied := 0
 	for _, e := range edits {
-		out.WriteString(text[copied:e.start] + e.replacement)
-		copied = e.end
+		out.WriteString(text[start:e.start] + e.replacement)
+		start = e.end
 	}
-	return out.String() + text[copied:]
+	return out.String() + text[start:end]
+}
+
+// spans returns a function that finds a node in f.text.
+func (f *protoFile) spans() func(ast.Node) (start, end int) {
+	tree := f.parsed.AST()
+	offsets := itemOffsets(tree)
+	if strings.HasPrefix(f.text, byteOrderMark) { // the parser skips it
+		for i := range offsets {
+			offsets[i] += len(byteOrderMark)
+		}
+	}
+	return func(node ast.Node) (start, end int) {
+		return offsets[node.Start()], offsets[node.Start()] + len(tree.NodeInfo(node).RawText())
+	}
 }
 
 const byteOrderMark = "\ufeff"

@@ -11,12 +11,19 @@ import (
 	"github.com/bufbuild/protocompile/parser"
 	"github.com/bufbuild/protocompile/reporter"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protopath"
+	"google.golang.org/protobuf/reflect/protorange"
+	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/descriptorpb"
 )
 
 const (
 	protoFileName    = "default"
 	maxProtoElements = 10000 // declarations and option values, including those of references
+	// maxOptionBytes limits the encoded custom options in descriptors. protovalidate's own file has about a third of it.
+	maxOptionBytes = 128 << 10
+	// optionBytesPerElement is the size of the smallest parsed option value, rounded down.
+	optionBytesPerElement = 4
 )
 
 // protoFile is a file that is within the limits, but is not yet linked.
@@ -46,7 +53,7 @@ func loadProtoFiles(text string, refs []Source) (map[string]*protoFile, error) {
 }
 
 // protoLoader reads the files of one schema and checks their limits.
-type protoLoader struct{ elements int }
+type protoLoader struct{ elements, optionBytes int }
 
 func (l *protoLoader) load(source Source) (*protoFile, error) {
 	if strings.TrimSpace(source.Text) == "" {
@@ -76,7 +83,22 @@ func (l *protoLoader) unmarshal(name string, raw []byte) (*descriptorpb.FileDesc
 		return nil, fmt.Errorf("invalid file descriptor: %w", err)
 	}
 	file.Name, file.SourceCodeInfo = &name, nil
-	return file, nil
+	return file, protorange.Range(file.ProtoReflect(), l.checkElement)
+}
+
+// checkElement limits the names and custom options of a descriptor. Each byte of an option can be printed as a name.
+func (l *protoLoader) checkElement(path protopath.Values) error {
+	m, ok := path.Index(-1).Value.Interface().(protoreflect.Message)
+	if !ok || path.Len() == 1 { // the file's own name is the reference's, which has another limit
+		return nil
+	}
+	if named, ok := m.Interface().(interface{ GetName() string }); ok && len(named.GetName()) > maxNameBytes {
+		return tooLarge(maxNameBytes, "bytes in a name")
+	}
+	if l.optionBytes += len(m.GetUnknown()); l.optionBytes > maxOptionBytes {
+		return tooLarge(maxOptionBytes, "bytes of custom options in a descriptor")
+	}
+	return nil
 }
 
 func (l *protoLoader) parse(f *protoFile, source Source) (err error) {
@@ -91,7 +113,24 @@ func (l *protoLoader) parse(f *protoFile, source Source) (err error) {
 	}
 	f.parsed, err = parser.ResultFromAST(tree, false, handler)
 	f.descriptor = f.parsed.FileDescriptorProto()
+	forEachMessage(f.descriptor.MessageType, l.countSharedOptions)
+	if l.elements > maxProtoElements {
+		return tooLarge(maxProtoElements, "declarations")
+	}
 	return err
+}
+
+// countSharedOptions counts the options of a statement like "extensions 1, 2, 3 [...]" again for each further range,
+// because the linker copies them.
+func (l *protoLoader) countSharedOptions(m *messageProto) {
+	var previous []*uninterpretedOption
+	for _, r := range m.ExtensionRange {
+		options := r.GetOptions().GetUninterpretedOption()
+		if l.elements <= maxProtoElements && slices.Equal(options, previous) {
+			l.elements += proto.Size(r.GetOptions()) / optionBytesPerElement
+		}
+		previous = options
+	}
 }
 
 // prepare limits qualified names, fills f.entries, and adds the JSON names that generated code omits from its

@@ -137,3 +137,10 @@ func TestNormalizationIgnoresTheOrderOfDeclarations(t *testing.T) {
 		}
 	}
 }
+
+func TestDescriptorKeepsItsEdition(t *testing.T) {
+	s := mustParse(t, Protobuf, `edition = "2023"; message M {int32 n=1;}`)
+	if got := mustParse(t, Protobuf, s.Serialized()); canonical(got) != canonical(s) {
+		t.Errorf("got %s", got.Text())
+	}
+}

@@ -211,7 +211,7 @@ func (s *Schema) Decode(payload []byte) (json []byte, err error) {
 }
 
 // Encode validates json and converts it to the bytes after a record's schema ID. message names a Protobuf message;
-// the default is the first. Validation has no step limit, so a server must not call Encode with untrusted schemas.
+// the default is the first. Validation has no step limit, so a server must call EncodeLimited instead.
 func (s *Schema) Encode(json []byte, message string) (payload []byte, err error) {
 	defer containFailure(&err)
 	return s.codec.encode(json, message)

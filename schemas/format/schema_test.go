@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"google.golang.org/protobuf/encoding/prototext"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/descriptorpb"
 )
@@ -425,5 +426,65 @@ func TestTextsNeverChange(t *testing.T) {
 		if sum := crc32.ChecksumIEEE([]byte(forms)); sum != want {
 			t.Errorf("the checksum is %#x:\n%q", sum, forms)
 		}
+	}
+}
+
+// encodeProto encodes pairs of a field number and an int or a string.
+func encodeProto(pairs ...any) string {
+	var b []byte
+	for pair := range slices.Chunk(pairs, 2) {
+		number := protowire.Number(pair[0].(int))
+		if n, ok := pair[1].(int); ok {
+			b = protowire.AppendVarint(protowire.AppendTag(b, number, protowire.VarintType), uint64(n))
+		} else {
+			b = protowire.AppendString(protowire.AppendTag(b, number, protowire.BytesType), pair[1].(string))
+		}
+	}
+	return string(b)
+}
+
+// Each of these schemas is within MaxBytes, but a library would multiply two of its dimensions.
+func TestSchemasThatExpandAreRejectedEarly(t *testing.T) {
+	enumOption := func(nameBytes, uses int) string {
+		return base64.StdEncoding.EncodeToString([]byte(encodeProto(
+			3, "google/protobuf/descriptor.proto",
+			5, encodeProto(1, "E", 2, encodeProto(1, strings.Repeat("A", nameBytes), 2, 0)),
+			7, encodeProto(1, "x", 2, ".google.protobuf.FileOptions", 3, 5000, 4, 3, 5, 14, 6, ".E"),
+			8, encodeProto(5000, strings.Repeat("\x00", uses)))))
+	}
+	item := `{"type":"record","name":"I","fields":[{"name":"f","type":{"type":"map","values":"null"},"default":{"` +
+		strings.Repeat("k", 200_000) + `":null}}]}`
+	for name, c := range map[string]struct {
+		typ  Type
+		text string
+	}{
+		"key in a default": {Avro, record(`{"name":"f","type":` + avroArray(item) + `,"default":` + list(20_000, "{}") + `}`)},
+		"shared options":   {Protobuf, "message M {extensions 9999" + series(4900, ",@") + " [(a)=1" + series(4900, ",(a@)=1") + "];}"},
+		"service name": {Protobuf, descriptor(t, `message_type{name:"M"} service{name:"`+strings.Repeat("S", 200_000)+`"`+
+			series(9000, `method{name:"m@" input_type:".M" output_type:".M"}`)+`}`)},
+		"long option value":  {Protobuf, enumOption(50_000, 50_000)},
+		"many option values": {Protobuf, enumOption(1, maxOptionBytes)},
+		"printed options":    {Protobuf, enumOption(maxNameBytes-10, maxOptionBytes/2)},
+	} {
+		var err error
+		if n := allocatedMiB(func() { _, err = Parse(c.typ, c.text, nil) }); !errors.Is(err, ErrTooLarge) || n > 200 {
+			t.Errorf("%s: got %v after allocating %d MiB", name, err, n)
+		}
+	}
+}
+
+func TestComparisonLimitsItsPatterns(t *testing.T) {
+	hostile := mustParse(t, JSON, `{"patternProperties":{"(?:`+strings.Repeat("(a?)", 490)+`){1000}":{}}}`)
+	named := mustParse(t, JSON, `{"properties":{"aaaaaaaa":{}}}`)
+	var problems []string
+	if n := allocatedMiB(func() { problems = hostile.CanRead(named) }); len(problems) == 0 || n > 16 {
+		t.Errorf("got %q after allocating %d MiB", problems, n)
+	}
+
+	const tags = `"additionalProperties":false,"patternProperties":{"^[\\p{L}\\p{Z}\\p{N}_.:/=+\\-@]{1,128}$":{}}`
+	before := mustParse(t, JSON, `{`+tags+`}`)
+	after := mustParse(t, JSON, `{`+tags+`,"properties":{"t":{}`+series(30, `,"t@":{}`)+`}}`)
+	if problems := after.CanRead(before); len(problems) > 0 {
+		t.Errorf("an ordinary Unicode pattern: got %q", problems)
 	}
 }

@@ -187,3 +187,9 @@ func (e *Encoder) Encode(json []byte, message string) ([]byte, error) {
 	payload, err := e.schema.Encode(json, message)
 	return slices.Concat(e.prefix, payload), err
 }
+
+// EncodeLimited is like format.Schema.EncodeLimited, but the result starts with the schema's ID.
+func (e *Encoder) EncodeLimited(json []byte, message string) ([]byte, error) {
+	payload, err := e.schema.EncodeLimited(json, message)
+	return slices.Concat(e.prefix, payload), err
+}

@@ -65,6 +65,9 @@ func TestPublishEncodesOrAsksIfItCannotSeeTheSchema(t *testing.T) {
 		want(http.StatusOK, "Avro</span> 7", `Protobuf</span> {"sku":`)
 	b.post(path+"/publish", "action", "publish", "key", "seven", "value", "{}").want(http.StatusUnprocessableEntity, "The key does not match")
 
+	b.post(path+"/publish", "action", "publish", "key", "1e65000", "value", "{}").
+		want(http.StatusUnprocessableEntity, "the key is too large", "felixctl command")
+
 	clerk := signIn(t, node, "clerk", createUser(t, node, "clerk", "stream.publish:stream:default/default/orders"))
 	clerk.get(path+"/publish").want(http.StatusOK, "cannot tell whether")
 	clerk.post(path+"/publish", "action", "publish", "value", "{}").want(http.StatusUnprocessableEntity, "The value may need a schema")

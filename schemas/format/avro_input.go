@@ -19,19 +19,25 @@ var (
 	// numberText captures the sign, integer part, fraction and exponent of a number. Each may be empty.
 	numberText = regexp.MustCompile(`^\s*(?:\+|(-))?(\d*)(?:(\.\d+)|\.)?([eE][+-]?\d+)?\s*$`)
 	// stringOrNonFinite matches a JSON string, or an unquoted NaN or infinity, which only the Avro library accepts.
-	stringOrNonFinite = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|(?i:nan|inf(?:inity)?)`)
+	stringOrNonFinite = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|-?(?i:nan|inf(?:inity)?)`)
 )
 
-// rejectQuotedDecimals fails if data has any string for a decimal. In Avro's JSON encoding, a string like "9.99" is
-// the raw bytes of another number. decoded is the library's value for data, or nil if the library has rejected it.
-func (s *avroSchema) rejectQuotedDecimals(data []byte, decoded any) error {
+// checkInput fails if the library reads a part of data as another value than the user has written. decoded is the
+// library's value for data, or nil if the library has rejected it.
+func (s *avroSchema) checkInput(data []byte, decoded any) error {
 	if !json.Valid(data) {
 		data = stringOrNonFinite.ReplaceAllFunc(data, func(token []byte) []byte {
 			if token[0] == '"' {
 				return token
 			}
-			return []byte("0")
+			return slices.Concat([]byte(`"`), token, []byte(`"`))
 		})
+	}
+	if err := checkUnambiguousJSON(data); err != nil {
+		return err
+	}
+	if !s.checksNumbers {
+		return nil
 	}
 	d := json.NewDecoder(bytes.NewReader(data))
 	d.UseNumber()
@@ -39,14 +45,17 @@ func (s *avroSchema) rejectQuotedDecimals(data []byte, decoded any) error {
 	if err := d.Decode(&input); err != nil {
 		return fmt.Errorf("invalid JSON: %w", err)
 	}
-	return s.root.checkDecimals(input, decoded, nil)
+	return s.root.checkInput(input, decoded, nil)
 }
 
-// checkDecimals is rejectQuotedDecimals for the value at path.
-func (t *avroType) checkDecimals(input, decoded any, path []string) error {
+// numberTypes matches a schema that may have a type whose values avroType.checkInput can reject.
+var numberTypes = regexp.MustCompile(`"(?:decimal|float|double)"`)
+
+// checkInput checks the decimals and floating-point numbers in the value at path.
+func (t *avroType) checkInput(input, decoded any, path []string) error {
 	switch t.kind {
 	case "union":
-		return t.checkBranchDecimals(input, decoded, path)
+		return t.checkBranchInput(input, decoded, path)
 	case "array":
 		items := as[[]any](decoded)
 		for i, value := range as[[]any](input) {
@@ -54,7 +63,7 @@ func (t *avroType) checkDecimals(input, decoded any, path []string) error {
 			if i < len(items) {
 				item = items[i]
 			}
-			if err := t.element.checkDecimals(value, item, append(path, strconv.Itoa(i))); err != nil {
+			if err := t.element.checkInput(value, item, append(path, strconv.Itoa(i))); err != nil {
 				return err
 			}
 		}
@@ -65,16 +74,39 @@ func (t *avroType) checkDecimals(input, decoded any, path []string) error {
 			if typ == nil {
 				continue // the library rejects an unknown field
 			}
-			if err := typ.checkDecimals(object[key], members[name], append(path, key)); err != nil {
+			if err := typ.checkInput(object[key], members[name], append(path, key)); err != nil {
 				return err
 			}
 		}
+	case "float", "double":
+		return t.checkFloat(input, decoded, path)
 	default:
+		// In Avro's JSON encoding, a string like "9.99" is the raw bytes of another number.
 		if text, ok := input.(string); ok && t.isDecimal() {
 			return t.quotedDecimalError(text, path)
 		}
 	}
 	return nil
+}
+
+// checkFloat rejects null, which the library reads as NaN, and a number that it rounds to an infinity.
+func (t *avroType) checkFloat(input, decoded any, path []string) error {
+	f := as[float64](decoded) + float64(as[float32](decoded)) // the other one is 0
+	switch {
+	case input == nil && math.IsNaN(f):
+		return fmt.Errorf(`%s is a %s, and cannot be null: write a number or "NaN"`, describePath(path), t.kind)
+	case is[json.Number](input) && math.IsInf(f, 0):
+		return fmt.Errorf("%s is a %s, and %s is out of its range", describePath(path), t.kind, input)
+	}
+	return nil
+}
+
+// describePath names the value at path in an error.
+func describePath(path []string) string {
+	if len(path) == 0 {
+		return "the value"
+	}
+	return fmt.Sprintf("field %q", strings.Join(path, "."))
 }
 
 // memberFor returns the name and type of the map entry or record field that a JSON key sets. The type may be nil.
@@ -93,13 +125,13 @@ func (t *avroType) memberFor(key string) (name string, typ *avroType) {
 	return name, typ
 }
 
-// checkBranchDecimals checks the union branch that the library has selected, so a string branch still accepts "9.99".
-func (t *avroType) checkBranchDecimals(input, decoded any, path []string) error {
+// checkBranchInput checks the union branch that the library has selected, so a string branch still accepts "9.99".
+func (t *avroType) checkBranchInput(input, decoded any, path []string) error {
 	branches := slices.DeleteFunc(slices.Clone(t.branches), func(b *avroType) bool { return b.kind == "null" })
 	for _, branch := range branches {
 		value, selected := as[map[string]any](decoded)[branch.label()]
 		if selected || len(branches) == 1 {
-			return branch.checkDecimals(branch.untagged(input), value, path)
+			return branch.checkInput(branch.untagged(input), value, path)
 		}
 	}
 	return nil
@@ -125,10 +157,7 @@ func (t *avroType) untagged(input any) any {
 
 // quotedDecimalError returns the error for a string in place of a decimal, with the numbers that it may stand for.
 func (t *avroType) quotedDecimalError(text string, path []string) error {
-	subject := "the value"
-	if len(path) > 0 {
-		subject = fmt.Sprintf("field %q", strings.Join(path, "."))
-	}
+	subject := describePath(path)
 	advice := "write a number without quotes, like 1234.56"
 	if len(text) > maxDigits {
 		return fmt.Errorf("%s is a decimal: %s", subject, advice)

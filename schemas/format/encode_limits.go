@@ -1,0 +1,233 @@
+package format
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/santhosh-tekuri/jsonschema/v6"
+)
+
+// The libraries that encode a value cannot be interrupted, and a small value can keep them busy for a long time: Avro
+// fills in defaults and expands exponents, and JSON Schema tries every alternative. So the server first estimates the
+// work from above, in steps, and rejects a value that could need too many. A step stands for about 100 bytes that
+// stay in use, or for an operation that leaves at most a few hundred bytes of garbage.
+//
+// The weights were measured with the libraries' current algorithms. TestHostileValues and TestCostliestAcceptedValues
+// fail if an update of a library makes them too low.
+
+const (
+	// maxEncodeBytes limits the JSON of one value.
+	maxEncodeBytes = 64 << 10
+	// maxEncodeSteps lets one value keep about 50 MiB in use.
+	maxEncodeSteps = 1 << 19
+	// bytesPerStep is the length of a string or a decimal that counts as one step. The libraries copy it about three times.
+	bytesPerStep = 32
+)
+
+// The weights for Avro. Each is the number of cheap operations that count as one step.
+const (
+	// branchesPerStep applies to the search of a union for the branch that fits a value.
+	branchesPerStep = 8
+	// fieldsPerBranch is the number of a record's fields that cost as much to search for a name as one branch.
+	fieldsPerBranch = 8
+	// decimalDigitsPerByte is rounded down from 2.4, so the size of a decimal is never underestimated.
+	decimalDigitsPerByte = 2
+)
+
+// The weights for JSON Schema. They follow the errors that the library builds, because it keeps the error of every
+// alternative that has failed.
+const (
+	// visitSteps covers the validator and the error for one pair of a subschema and a value.
+	visitSteps = 2
+	// namesPerStep applies to the names that an error lists: those in the value's path, and the missing properties.
+	namesPerStep = 4
+	// numberSteps covers the five keywords for numbers, each of which can add an error with exact fractions.
+	numberSteps = 12
+	// comparisonsPerStep applies to the comparisons of values for enum, const and uniqueItems.
+	comparisonsPerStep = 2
+	// validationMatchesPerStep applies to the product of a pattern's size and a text's length, which limits the work of
+	// one match. It is high because matching allocates nothing.
+	validationMatchesPerStep = 256
+)
+
+// EncodeLimited is like Encode, but is safe for an untrusted schema and value. It returns ErrTooLarge if the JSON
+// exceeds 64 KiB, or if encoding it could need more than about 50 MiB at once. It is safe for concurrent use.
+func (s *Schema) EncodeLimited(data []byte, message string) ([]byte, error) {
+	if len(data) > maxEncodeBytes {
+		return nil, tooLarge(maxEncodeBytes, "bytes of JSON")
+	}
+	// The estimate would see only the last value of a repeated name, but a library would convert them all.
+	if err := checkUnambiguousJSON(data); err != nil {
+		return nil, err
+	}
+	v, err := readJSON(string(data), maxDepth) // also limits the exponents of numbers
+	if err != nil {
+		return nil, err
+	}
+	// Protobuf fills in no defaults and tries no alternatives, so the limits above suffice for it.
+	steps := 0
+	switch codec := s.codec.(type) {
+	case *avroSchema:
+		steps = codec.estimateEncoding(v)
+	case *jsonSchema:
+		steps = codec.estimateValidation(v)
+	}
+	if steps > maxEncodeSteps {
+		return nil, fmt.Errorf("%w: encoding it with this schema could take too many steps", ErrTooLarge)
+	}
+	return s.Encode(data, message)
+}
+
+// countValues returns the number of values and of objects in v. A long string counts as several values.
+func countValues(v any) (values, objects int) {
+	values = 1 + len(as[string](v))/bytesPerStep
+	if is[map[string]any](v) {
+		objects = 1
+	}
+	for _, item := range slices.AppendSeq(slices.Clip(as[[]any](v)), maps.Values(as[map[string]any](v))) {
+		n, m := countValues(item)
+		values, objects = values+n, objects+m
+	}
+	return values, objects
+}
+
+// estimateEncoding returns the most steps that encoding v can take. It assumes that each value has the schema's
+// costliest type, so the result holds whichever branches of unions the library chooses.
+func (s *avroSchema) estimateEncoding(v any) (steps int) {
+	worst := avroWorstCase{visited: map[*avroType]bool{}}
+	worst.add(s.root)
+	given, objects := countValues(v)
+	encoded := given + objects*worst.defaultSteps // each object may omit every field
+	return encoded*(1+worst.decimalBytes/bytesPerStep) + given*worst.branches/branchesPerStep
+}
+
+// avroWorstCase holds the highest costs of any type in a schema.
+type avroWorstCase struct {
+	visited      map[*avroType]bool
+	defaultSteps int // to fill in all the defaults of one record
+	branches     int // that are searched for one value, or an equivalent number of fields
+	decimalBytes int // to which one short number can expand
+}
+
+// add includes t, which may be nil, and the types in it.
+func (w *avroWorstCase) add(t *avroType) {
+	// Counting the defaults of each record can itself take maxSteps, so stop once they are too costly.
+	if t == nil || w.visited[t] || w.defaultSteps > maxEncodeSteps {
+		return
+	}
+	w.visited[t] = true
+	w.branches = max(w.branches, len(t.branches), len(t.fields)/fieldsPerBranch)
+	switch t.attributes["logicalType"] {
+	case "decimal":
+		// A decimal is padded to its fixed size and multiplied by its scale. The upper limits only prevent an overflow.
+		size, scale := min(t.number("size"), maxSteps*bytesPerStep), min(t.number("scale"), maxSteps)
+		w.decimalBytes = max(w.decimalBytes, size, scale/decimalDigitsPerByte)
+	case "big-decimal": // each value has its own scale
+		w.decimalBytes = max(w.decimalBytes, maxDecimalPrecision/decimalDigitsPerByte)
+	}
+	if t.kind == "record" {
+		var r avroResolver
+		r.countDefault(t, map[string]any{}, 0)
+		w.defaultSteps = max(w.defaultSteps, r.steps)
+	}
+	for _, f := range t.fields {
+		w.add(f.typ)
+	}
+	for _, branch := range t.branches {
+		w.add(branch)
+	}
+	w.add(t.element)
+}
+
+// estimateValidation returns the most steps that validating v can take. It stops counting above maxEncodeSteps.
+func (s *jsonSchema) estimateValidation(v any) (steps int) {
+	c := validationCost{patternNodes: map[jsonschema.Regexp]int{}}
+	c.visit(s.root, v, 0)
+	return c.steps
+}
+
+// validationCost counts the steps of one validation with a JSON Schema.
+type validationCost struct {
+	steps        int
+	patternNodes map[jsonschema.Regexp]int // the size of each pattern whose compilation has been counted
+}
+
+// spend counts n steps and reports whether they are within the limit.
+func (c *validationCost) spend(n int) bool {
+	c.steps += n
+	return c.steps <= maxEncodeSteps
+}
+
+// visit counts every pair of a subschema and a value that the library might visit. Unlike the library, it never stops
+// at an alternative that fits. schema may be nil or a boolean, which cost nothing beyond their parent.
+func (c *validationCost) visit(schema, v any, depth int) {
+	s, object, items := as[*subschema](schema), as[map[string]any](v), as[[]any](v)
+	if s == nil {
+		return
+	}
+	errorSteps := visitSteps + depth/namesPerStep + len(s.Required)/namesPerStep
+	if !c.spend(errorSteps + len(object) + len(items) + len(as[string](v))/bytesPerStep) {
+		return
+	}
+	if is[json.Number](v) {
+		c.spend(numberSteps + depth) // each of those errors has the path too
+	}
+	if s.DynamicRef != nil || s.RecursiveRef != nil { // only the library knows their targets
+		c.spend(maxEncodeSteps)
+	}
+	if s.Enum != nil || s.Const != nil || s.UniqueItems {
+		comparisons := 1 + len(items) // the hashes of items can all be equal
+		if s.Enum != nil {
+			comparisons += len(s.Enum.Values)
+		}
+		values, _ := countValues(v)
+		c.spend(values + values*comparisons/comparisonsPerStep)
+	}
+	c.matches(s.Pattern, as[string](v))
+	c.spend((len(s.Dependencies) + len(s.DependentRequired) + len(s.DependentSchemas)) * (1 + depth/namesPerStep))
+	for _, part := range slices.Concat([]*subschema{s.Ref, s.Not, s.If, s.Then, s.Else}, s.AllOf, s.AnyOf, s.OneOf) {
+		c.visit(part, v, depth+1)
+	}
+	for i, item := range items {
+		itemSchema, _ := itemAt(s, i)
+		for _, part := range []any{itemSchema, s.Contains, s.UnevaluatedItems} {
+			c.visit(part, item, depth+1)
+		}
+	}
+	c.visitMembers(s, object, depth)
+}
+
+// visitMembers is the part of visit for the members of an object.
+func (c *validationCost) visitMembers(s *subschema, object map[string]any, depth int) {
+	for name, member := range object {
+		c.spend(len(as[[]string](s.Dependencies[name])) + len(s.DependentRequired[name]))
+		c.visit(s.Dependencies[name], object, depth+1)
+		c.visit(s.DependentSchemas[name], object, depth+1)
+		c.visit(s.PropertyNames, name, depth+1)
+		c.visit(s.Properties[name], member, depth+1)
+		if s.Properties[name] == nil {
+			c.visit(otherProperties(s), member, depth+1)
+		}
+		for p, part := range s.PatternProperties {
+			if c.matches(p, name) {
+				c.visit(part, member, depth+1)
+			} else if c.steps > maxEncodeSteps {
+				return
+			}
+		}
+	}
+}
+
+// matches counts the steps to match text with p, which may be nil. If they are within the limit, it reports whether the
+// text matches.
+func (c *validationCost) matches(p jsonschema.Regexp, text string) bool {
+	if p == nil {
+		return false
+	}
+	if c.patternNodes[p] == 0 {
+		c.patternNodes[p] = measurePattern(p.String(), c.spend)
+	}
+	return c.spend(1+c.patternNodes[p]*(1+len(text))/validationMatchesPerStep) && p.MatchString(text)
+}
