@@ -22,7 +22,7 @@ const (
 	maxEncodeBytes = 64 << 10
 	// maxEncodeSteps lets one value keep about 50 MiB in use.
 	maxEncodeSteps = 1 << 19
-	// bytesPerStep is the length of a string or a decimal that counts as one step. The libraries copy it about three times.
+	// bytesPerStep is the length of a string or a decimal that counts as one step. It is copied about three times.
 	bytesPerStep = 32
 )
 

@@ -32,7 +32,7 @@ const (
 const (
 	// patternLookupBytesPerStep applies to finding the compiled expression by its text.
 	patternLookupBytesPerStep = 16
-	// comparisonMatchesPerStep applies to the product of the nodes and the name's length, which limits the work of a match.
+	// comparisonMatchesPerStep applies to the product of the nodes and the name's length, which limits a match's work.
 	comparisonMatchesPerStep = 16
 	// groupMatchBytes is added to the name's length for each capturing group, whose positions a match copies.
 	groupMatchBytes = 8
@@ -65,8 +65,8 @@ type measuredPattern struct {
 	nodes int
 }
 
-// matches reports whether name matches an expression. It returns false if the comparison runs out of steps. A comparison
-// compiles each expression only once.
+// matches reports whether name matches an expression. It returns false if the comparison runs out of steps. A
+// comparison compiles each expression only once.
 func (c *jsonComparison) matches(source, name string) bool {
 	if !c.spend(len(source) / patternLookupBytesPerStep) {
 		return false

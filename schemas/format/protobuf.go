@@ -276,7 +276,8 @@ func printProto(file protoreflect.FileDescriptor) (string, error) {
 	return string(printed), nil
 }
 
-// limitedText is a writer that fails beyond MaxBytes. One byte of a descriptor can become a line with several long names.
+// limitedText is a writer that fails beyond MaxBytes. One byte of a descriptor can become a line with several long
+// names.
 type limitedText []byte
 
 func (t *limitedText) Write(b []byte) (int, error) {

@@ -450,7 +450,8 @@ func TestSchemasThatExpandAreRejectedEarly(t *testing.T) {
 			3, "google/protobuf/descriptor.proto",
 			5, encodeProto(1, "E", 2, encodeProto(1, strings.Repeat("A", nameBytes), 2, 0)),
 			7, encodeProto(1, "x", 2, ".google.protobuf.FileOptions", 3, 5000, 4, 3, 5, 14, 6, ".E"),
-			8, encodeProto(5000, strings.Repeat("\x00", uses)))))
+			8, encodeProto(5000, strings.Repeat("\x00", uses)),
+		)))
 	}
 	item := `{"type":"record","name":"I","fields":[{"name":"f","type":{"type":"map","values":"null"},"default":{"` +
 		strings.Repeat("k", 200_000) + `":null}}]}`
