@@ -88,6 +88,7 @@ type Console struct {
 	reads, transfers *budget.Pool   // slots for reading records, and for downloads and large forms
 	largeBatch       chan struct{}  // semaphore for decompressing a large batch; it requires a slot of reads
 	streams          *budget.Budget // counts event streams
+	schemaLoads      *budget.Pool   // slots for loading a schema into a cache
 	parsers          *budget.Pool   // slots for parsing a schema; see acquireParser
 	schemaMemory     *budget.Budget // counts the estimated memory of cached schemas
 	rejections       *zap.Logger
@@ -102,7 +103,8 @@ func New(opts Options) (*Console, error) {
 	c := &Console{opts: opts, url: external, metrics: newMetrics(opts.Registerer)}
 	c.reads, c.transfers = newSlots(maxReads), newSlots(maxTransfers)
 	c.largeBatch, c.streams = make(chan struct{}, 1), budget.New(maxEventStreams)
-	c.parsers, c.schemaMemory = newSlots(maxParsers), budget.New(maxCachedSchemaBytes)
+	c.schemaLoads, c.parsers = newSlots(maxSchemaLoads), newSlots(maxParsers)
+	c.schemaMemory = budget.New(maxCachedSchemaBytes)
 	c.rejections = logsample.New(opts.Logger, 1, budget.RejectionWindow)
 	c.sessions = newSessionStore(c.metrics)
 	c.handler = sync.OnceValue(c.routes)

@@ -21,6 +21,8 @@ const (
 	// can each appear to name another schema.
 	maxSchemaLookups = 256
 	maxSchemaWait    = 3 * time.Second
+	// maxSchemaLoads limits the schemas that a node fetches concurrently for its caches.
+	maxSchemaLoads = 4
 	// maxParsers limits the schemas that a node's console parses concurrently, to one for each of two tenants. A hostile
 	// schema can take hundreds of megabytes meanwhile; see SECURITY.md.
 	maxParsers = 2
@@ -141,12 +143,21 @@ func (c *schemaCache) load(ctx context.Context, ids []string) {
 func (c *schemaCache) fetch(ctx context.Context, id string) (*format.Decoder, error) {
 	ctx, cancel := context.WithTimeout(ctx, maxSchemaWait-c.timeWaited())
 	defer cancel()
+	slots, slot := c.request.console.schemaLoads, &budget.Reservation{Owner: c.request.owner()}
+	if err := slots.Acquire(ctx, slot, 1); err != nil {
+		return nil, errRegistryUnavailable
+	}
+	defer slots.Release(slot)
+	unparsed, err := serde.Fetch(ctx, newRegistryClient(c.request), id)
+	if err != nil {
+		return nil, err
+	}
 	release, err := c.request.acquireParser(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer release()
-	schema, _, err := serde.Load(ctx, newRegistryClient(c.request), id)
+	schema, err := unparsed.Parse()
 	if err != nil {
 		return nil, err
 	}

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"sync"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -23,6 +23,7 @@ func newSchemaRequest(t *testing.T, registry http.HandlerFunc) *request {
 	r.ctx, r.session.ctx, r.session.opts = t.Context(), t.Context(), &r.console.opts
 	r.session.identity, r.session.started, r.session.renewAt = &auth.Identity{}, time.Now(), time.Now().Add(time.Hour)
 	r.schemas.request, r.console.opts.Schemas = r, registry
+	r.console.reads, r.console.schemaLoads = newSlots(maxReads), newSlots(maxSchemaLoads)
 	r.console.parsers, r.console.schemaMemory = newSlots(maxParsers), budget.New(maxCachedSchemaBytes)
 	return r
 }
@@ -82,30 +83,56 @@ func TestCachedSchemasAreChargedAsParsed(t *testing.T) {
 	}
 }
 
-func TestTenantParsesOneSchemaAtATime(t *testing.T) {
+func TestTenantFetchesSchemasConcurrentlyButParsesOneAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var running, highest atomic.Int32
+		var fetched, finished atomic.Int32
 		registry := func(w http.ResponseWriter, _ *http.Request) {
-			highest.Store(max(highest.Load(), running.Add(1)))
-			time.Sleep(time.Millisecond)
-			running.Add(-1)
+			fetched.Add(1)
 			_, _ = io.WriteString(w, `{"schema":"\"int\""}`)
 		}
-		parsers := newSlots(maxParsers)
-		var requests sync.WaitGroup
-		for i := range 8 {
+		first := newSchemaRequest(t, registry)
+		release, err := first.acquireParser(t.Context())
+		testutil.Must(t, err)
+		for i := range 2 {
 			r := newSchemaRequest(t, registry)
-			r.console.parsers, r.session.principal = parsers, fmt.Sprint("user:", i)
-			requests.Go(func() {
-				if value := []byte("1"); i%2 == 0 {
-					testutil.Must(t, r.encodePart(partSchema{schemaVersion: schemaVersion{Subject: "s", Version: 1}}, &value))
+			r.console.parsers, r.session.principal = first.console.parsers, fmt.Sprint("user:", i)
+			go func() {
+				defer finished.Add(1)
+				var err error
+				if value := []byte("1"); i == 0 {
+					err = r.encodePart(partSchema{schemaVersion: schemaVersion{Subject: "s", Version: 1}}, &value)
 				} else {
-					testutil.Must(t, r.schemas.resolve(t.Context(), &record{value: []byte{0, 0, 0, 0, 1}}).encodedValue.err)
+					err = r.schemas.resolve(t.Context(), &record{value: []byte{0, 0, 0, 0, 1}}).encodedValue.err
 				}
-			})
+				if err != nil {
+					t.Error(err)
+				}
+			}()
 		}
-		if requests.Wait(); highest.Load() != 1 {
-			t.Errorf("%d schemas were loaded at the same time", highest.Load())
+		if synctest.Wait(); fetched.Load() != 2 || finished.Load() != 0 {
+			t.Errorf("while the parser is in use, %d schemas were fetched and %d parsed", fetched.Load(), finished.Load())
+		}
+		release()
+		if synctest.Wait(); finished.Load() != 2 {
+			t.Errorf("%d schemas were parsed", finished.Load())
 		}
 	})
+}
+
+func TestPageWithALargeSchemaCountsAsATransfer(t *testing.T) {
+	for size, want := range map[int]int64{100: 0, 100_000: 1} {
+		r := newSchemaRequest(t, func(w http.ResponseWriter, req *http.Request) {
+			if strings.HasSuffix(req.URL.Path, "/versions") {
+				_, _ = io.WriteString(w, "[1]")
+			} else {
+				_, _ = fmt.Fprintf(w, `{"schema":%q}`, strings.Repeat("x", size))
+			}
+		})
+		r.console.transfers, r.identity = newSlots(maxTransfers), &auth.Identity{Grants: auth.NewGrants("default", nil)}
+		page, err := describeSchema(r, "s", "latest")
+		testutil.Must(t, err)
+		if used := r.console.transfers.Used(); len(page.Schema) != size || used != want {
+			t.Errorf("%d bytes: the page has %d, and uses %d transfers", size, len(page.Schema), used)
+		}
+	}
 }

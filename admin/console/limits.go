@@ -33,8 +33,8 @@ func (r *request) acquireRead(ctx context.Context) (release func(), err error) {
 	return func() { slots.Release(slot) }, slots.Acquire(ctx, slot, 1)
 }
 
-// acquireParser waits until the node has capacity to parse a schema, and to encode a value with it. The caller must not
-// call acquireRead before release, because others wait here while they hold a read.
+// acquireParser waits until the node has capacity to parse a schema, and to encode a value with it. A tenant has one such
+// slot, so the caller must not wait for the network or for another slot before it calls release.
 func (r *request) acquireParser(ctx context.Context) (release func(), err error) {
 	slots, slot := r.console.parsers, &budget.Reservation{Owner: r.owner()}
 	if err := slots.Acquire(ctx, slot, 1); err != nil {
@@ -66,6 +66,12 @@ func (r *request) acquireTransfer() (release func(), err error) {
 			<-interrupted // the writer must not be used after the handler has returned
 		}
 	}, nil
+}
+
+// inTransfer reports whether the request has called acquireTransfer.
+func (r *request) inTransfer() bool {
+	_, ok := r.writer.(*transfer)
+	return ok
 }
 
 // reject counts and logs that a limit has stopped the request.

@@ -127,12 +127,21 @@ func (r *request) encodeRecord(page *streamPage, rec *client.Record) error {
 }
 
 func (r *request) encodePart(p partSchema, data *[]byte) error {
-	release, err := r.acquireParser(r.ctx)
+	releaseRead, err := r.acquireRead(r.ctx) // limits the texts that wait for a parser
 	if err != nil {
 		return err
 	}
-	defer release()
-	encoder, err := serde.NewEncoder(r.ctx, newRegistryClient(r), p.Subject, p.Version)
+	defer releaseRead()
+	unparsed, err := serde.FetchVersion(r.ctx, newRegistryClient(r), p.Subject, p.Version)
+	if err != nil {
+		return registryError(err)
+	}
+	releaseParser, err := r.acquireParser(r.ctx)
+	if err != nil {
+		return err
+	}
+	defer releaseParser()
+	encoder, err := unparsed.NewEncoder()
 	if err != nil {
 		return registryError(err)
 	}

@@ -26,6 +26,8 @@ type request struct {
 	ctx     context.Context //nolint:containedctx // request-scoped; also done when the session ends
 	stream  *eventStream    // set by events
 	schemas schemaCache
+	// endTransfer is set if loading the page has acquired a transfer, which must last until the page is written.
+	endTransfer func()
 
 	// These fields are zero before sign-in.
 	session  *session

@@ -66,7 +66,7 @@ func readDraft(r *request) (d *schemaDraft, err error) {
 	return d, err
 }
 
-// indentSchema indents JSON, unless the indentation alone could exceed the size limit of a schema.
+// indentSchema indents JSON, unless that would make it much larger.
 func indentSchema(text string) string {
 	var indented bytes.Buffer
 	if canIndent(text) && json.Indent(&indented, []byte(text), "", "  ") == nil {
@@ -75,11 +75,14 @@ func indentSchema(text string) string {
 	return strings.TrimSpace(text) + "\n"
 }
 
-// canIndent reports whether text is JSON to which indentation adds about format.MaxBytes at most. A long list that is
-// deeply nested would grow to many times its size.
+// maxIndentGrowth limits the indentation of a schema to a multiple of its size. Ordinary schemas need far less.
+const maxIndentGrowth = 16
+
+// canIndent reports whether text is JSON whose indentation stays within maxIndentGrowth and the size limit of a schema.
+// A long list that is deeply nested would exceed them.
 func canIndent(text string) bool {
 	d := jsontext.NewDecoder(strings.NewReader(text), jsontext.AllowDuplicateNames(true))
-	for added := 0; added <= format.MaxBytes; {
+	for added := 0; added <= min(maxIndentGrowth*len(text), format.MaxBytes); {
 		if _, err := d.ReadToken(); err != nil {
 			return errors.Is(err, io.EOF)
 		}

@@ -115,6 +115,16 @@ func describeSchema(r *request, subject, version string) (*schemaPage, error) {
 	if err := getFromRegistry(ctx, r, page, "subjects", subject, "versions", version); err != nil {
 		return nil, err
 	}
+	// A page stays in memory until the browser has read it, so one with a large schema counts as a transfer. The text is
+	// fetched again afterwards, because any number of requests can be waiting.
+	if len(page.Schema) > smallFormBytes && !r.inTransfer() {
+		release, err := r.acquireTransfer()
+		if err != nil {
+			return nil, err
+		}
+		r.endTransfer = release
+		return describeSchema(r, subject, version)
+	}
 	for _, setting := range []string{"config", "mode"} {
 		if err := getFromRegistry(sr.WithParams(r.ctx, sr.DefaultToGlobal), r, page, setting, subject); err != nil {
 			return nil, err

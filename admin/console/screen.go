@@ -18,7 +18,8 @@ const (
 	maxFormBytes   = 4 << 20
 	// smallFormBytes limits the forms that need no session. A larger form counts as a transfer.
 	smallFormBytes = 16 << 10
-	// maxTransfers limits a node's concurrent downloads and large forms, which are held in memory.
+	// maxTransfers limits a node's concurrent downloads, large forms and pages with a large schema, which are held in
+	// memory.
 	maxTransfers = 4
 )
 
@@ -60,6 +61,11 @@ func (c *Console) signedIn(s *screen) http.HandlerFunc {
 		r := &request{console: c, screen: s, writer: w, http: hr, ctx: ctx}
 		r.schemas.request = r
 		defer r.schemas.expire(0)
+		defer func() {
+			if r.endTransfer != nil {
+				r.endTransfer()
+			}
+		}()
 		err := r.authenticate()
 		if err == nil {
 			defer context.AfterFunc(r.session.ctx, cancel)()

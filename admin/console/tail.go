@@ -36,6 +36,7 @@ func tail(r *request) error {
 		return err
 	}
 	send := func(rows []row, status tailStatus) error {
+		r.schemas.expire(schemaCacheTTL) // the tail of an idle topic must not keep memory that other pages need
 		if slices.Reverse(rows); len(rows) > 0 {
 			if err := events.send("prepend", "rows", "rows", rows); err != nil {
 				return err

@@ -21,8 +21,8 @@ import (
 type avroSchema struct {
 	root     *avroType
 	compiled *avro.Schema
-	// checksNumbers is false if checkInput can omit its second pass over a value.
-	checksNumbers bool
+	// mayHaveDecimals is false if no type is a decimal.
+	mayHaveDecimals bool
 	// scalars caches an *avro.Schema for each *avroType with attributes, and for the name of each type without.
 	scalars sync.Map
 }
@@ -115,9 +115,10 @@ func parseAvro(text string, refs []Source, lenient bool) (*Schema, error) {
 	if err != nil {
 		return nil, err
 	}
+	mayHaveDecimals := strings.Contains(compiled.String(), `"decimal"`)
 	return &Schema{
 		typ: Avro, text: plain, normalized: normalized, serialized: plain, inlined: root.canonical(false),
-		codec:    &avroSchema{root: root, compiled: compiled, checksNumbers: numberTypes.MatchString(compiled.String())},
+		codec:    &avroSchema{root: root, compiled: compiled, mayHaveDecimals: mayHaveDecimals},
 		repaired: r.repaired || repaired,
 	}, nil
 }

@@ -36,7 +36,7 @@ func (s *avroSchema) checkInput(data []byte, decoded any) error {
 	if err := checkUnambiguousJSON(data); err != nil {
 		return err
 	}
-	if !s.checksNumbers {
+	if !s.mayHaveDecimals && !hasNonFinite(decoded) { // other values need no second pass over data
 		return nil
 	}
 	d := json.NewDecoder(bytes.NewReader(data))
@@ -48,8 +48,19 @@ func (s *avroSchema) checkInput(data []byte, decoded any) error {
 	return s.root.checkInput(input, decoded, nil)
 }
 
-// numberTypes matches a schema that may have a type whose values avroType.checkInput can reject.
-var numberTypes = regexp.MustCompile(`"(?:decimal|float|double)"`)
+// hasNonFinite reports whether a value of the library has a NaN or an infinity.
+func hasNonFinite(decoded any) bool {
+	for _, member := range as[map[string]any](decoded) {
+		if hasNonFinite(member) {
+			return true
+		}
+	}
+	f := floatOf(decoded)
+	return math.IsNaN(f) || math.IsInf(f, 0) || slices.ContainsFunc(as[[]any](decoded), hasNonFinite)
+}
+
+// floatOf returns the value of a float or a double, and 0 for any other type.
+func floatOf(decoded any) float64 { return as[float64](decoded) + float64(as[float32](decoded)) }
 
 // checkInput checks the decimals and floating-point numbers in the value at path.
 func (t *avroType) checkInput(input, decoded any, path []string) error {
@@ -91,7 +102,7 @@ func (t *avroType) checkInput(input, decoded any, path []string) error {
 
 // checkFloat rejects null, which the library reads as NaN, and a number that it rounds to an infinity.
 func (t *avroType) checkFloat(input, decoded any, path []string) error {
-	f := as[float64](decoded) + float64(as[float32](decoded)) // the other one is 0
+	f := floatOf(decoded)
 	switch {
 	case input == nil && math.IsNaN(f):
 		return fmt.Errorf(`%s is a %s, and cannot be null: write a number or "NaN"`, describePath(path), t.kind)

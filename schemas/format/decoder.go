@@ -20,9 +20,7 @@ const (
 	// symbolBytes is the size of an enum's symbol without its text, with the spare capacity of the list.
 	symbolBytes = 64
 	// protoElementBytes covers the descriptor of one declaration or option, without its name.
-	protoElementBytes = 1 << 10
-	// protoValueBytes covers one value in the list of a custom option.
-	protoValueBytes = 32
+	protoElementBytes = 768
 	// protoSizeFactor applies to the encoded size of a file, because names are also kept in their JSON and text forms.
 	protoSizeFactor = 4
 )
@@ -61,10 +59,16 @@ func (d *Decoder) MemoryBytes() int { return d.bytes }
 // descriptorMemory estimates the memory of the runtime's descriptors for a file.
 func descriptorMemory(file *descriptorpb.FileDescriptorProto) (bytes int) {
 	_ = protorange.Range(file.ProtoReflect(), func(path protopath.Values) error { // it never fails
-		if is[protoreflect.Message](path.Index(-1).Value.Interface()) {
-			bytes += protoElementBytes + maxNameBytes // for its qualified name
-		} else {
-			bytes += protoValueBytes
+		if !is[protoreflect.Message](path.Index(-1).Value.Interface()) {
+			return nil
+		}
+		bytes += protoElementBytes + len(file.GetPackage())
+		for _, scope := range path.Values { // the qualified name has the names of the enclosing declarations
+			if m, ok := scope.Interface().(protoreflect.Message); ok {
+				if named, ok := m.Interface().(interface{ GetName() string }); ok {
+					bytes += len(named.GetName())
+				}
+			}
 		}
 		return nil
 	})

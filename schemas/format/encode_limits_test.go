@@ -141,6 +141,11 @@ func TestEncodeLimitedAcceptsOrdinaryValues(t *testing.T) {
 			t.Errorf("%s: got %q, %v; want %q", c.json, got, err, want)
 		}
 	}
+	const name = `{"pattern":"^[\\p{L}\\p{N} ]{1,255}$"}`
+	names := mustParse(t, JSON, closed(`"a":`+name+series(30, `,"a@":`+name)))
+	if _, err := names.EncodeLimited([]byte(`{"a":"Ada"`+series(30, `,"a@":"Ada"`)+`}`), ""); err != nil {
+		t.Errorf("many properties with one pattern: %v", err)
+	}
 	line := `{"sku":"A-@","price":9.99}`
 	for typ, schema := range map[Type]string{
 		Avro: avroArray(record(`{"name":"sku","type":"string"},{"name":"price","type":` + decimal(10, 2) + `}` +

@@ -84,7 +84,13 @@ func compileJSONSchema(sources []Source, documents []any) (*jsonschema.Schema, e
 	compiler := jsonschema.NewCompiler()
 	compiler.DefaultDraft(jsonschema.Draft7)
 	compiler.UseLoader(loader)
-	compiler.UseRegexpEngine(newPattern)
+	shared := map[string]jsonschema.Regexp{} // many properties often have the same pattern
+	compiler.UseRegexpEngine(func(source string) (jsonschema.Regexp, error) {
+		if shared[source] == nil {
+			shared[source] = newPattern(source)
+		}
+		return shared[source], nil
+	})
 	root, err := compiler.Compile(jsonRootURL)
 	if err != nil {
 		return nil, cmp.Or(loader.limitErr, err)
@@ -197,8 +203,8 @@ type pattern struct {
 	compile func() (*regexp.Regexp, error)
 }
 
-func newPattern(source string) (jsonschema.Regexp, error) {
-	return &pattern{source, sync.OnceValues(func() (*regexp.Regexp, error) { return regexp.Compile(source) })}, nil
+func newPattern(source string) *pattern {
+	return &pattern{source, sync.OnceValues(func() (*regexp.Regexp, error) { return regexp.Compile(source) })}
 }
 
 func (p *pattern) String() string { return p.source }

@@ -1,12 +1,17 @@
 package format
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
+	"unicode/utf8"
 
+	"github.com/go-json-experiment/json/jsontext"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
@@ -210,7 +215,39 @@ func (s *protoSchema) encode(data []byte, name string) ([]byte, error) {
 	}
 	message := dynamicpb.NewMessage(m)
 	if err := (protojson.UnmarshalOptions{Resolver: s.types}).Unmarshal(data, message); err != nil {
-		return nil, err
+		return nil, withFieldPath(err, data)
 	}
 	return proto.MarshalOptions{Deterministic: true}.MarshalAppend(indexes, message)
+}
+
+// errorPosition captures the line and the column in an error of package protojson. Both count from 1.
+var errorPosition = regexp.MustCompile(`\(line (\d+):(\d+)\)`)
+
+// withFieldPath adds the path of the value in data at which protojson has failed. Its errors may have only a position.
+func withFieldPath(err error, data []byte) error {
+	position := errorPosition.FindStringSubmatch(err.Error())
+	if position == nil {
+		return err
+	}
+	line, _ := strconv.Atoi(position[1])
+	column, _ := strconv.Atoi(position[2]) // in code points
+	offset := 0
+	for ; line > 1; line-- {
+		offset += bytes.IndexByte(data[offset:], '\n') + 1
+	}
+	for ; column > 1; column-- {
+		_, size := utf8.DecodeRune(data[offset:])
+		offset += size
+	}
+	d := jsontext.NewDecoder(bytes.NewReader(data), jsontext.AllowDuplicateNames(true))
+	for d.InputOffset() <= int64(offset) {
+		if _, syntaxErr := d.ReadToken(); syntaxErr != nil {
+			break
+		}
+	}
+	path := slices.Collect(d.StackPointer().Tokens())
+	if len(path) == 0 {
+		return err
+	}
+	return fmt.Errorf("%s: %w", describePath(path), err)
 }

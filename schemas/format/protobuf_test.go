@@ -144,3 +144,19 @@ func TestDescriptorKeepsItsEdition(t *testing.T) {
 		t.Errorf("got %s", got.Text())
 	}
 }
+
+func TestProtobufValueThatDoesNotFitIsRejectedByName(t *testing.T) {
+	s := mustParse(t, Protobuf, proto3+`import "google/protobuf/timestamp.proto";
+		message M {string s=1; M m=2; google.protobuf.Timestamp at=3; map<int32,M> by_id=4; repeated int32 list=5;}`)
+	for value, path := range map[string]string{
+		`{"s":"é€", "m":{"at":"today"}}`:    "m.at",
+		"{\n \"s\": \"\",\n \"list\": 1\n}": "list",
+		`{"list":[1,"x"]}`:                  "list.1",
+		`{"by_id":{"x":{}}}`:                "by_id.x",
+		`{"m":{"unknown":1}}`:               "m.unknown",
+	} {
+		if _, err := s.Encode([]byte(value), ""); err == nil || !strings.HasPrefix(err.Error(), `field "`+path+`"`) {
+			t.Errorf("%s: got %v, want an error for %s", value, err, path)
+		}
+	}
+}

@@ -2,6 +2,7 @@ package serde
 
 import (
 	"context"
+	"encoding/binary"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/sr"
@@ -10,15 +11,45 @@ import (
 )
 
 // Split returns the schema ID or GUID of a key or value, or "" if it has none, and the input for format.Schema.Decode.
-// Together with Load, it replaces a Decoder for callers that cannot wait for the registry while they hold a record.
+// Together with Fetch, it replaces a Decoder for callers that cannot wait for the registry while they hold a record.
 func Split(data, header []byte) (id string, payload []byte) {
 	id, _, payload = split(data, header)
 	return id, payload
 }
 
-// Load fetches and parses the schema with an ID or GUID. size is the length of its text, including its references.
-func Load(ctx context.Context, client *sr.Client, id string) (schema *format.Schema, size int, err error) {
-	d := NewDecoder(client)
-	c := d.lookUp(ctx, id, strings.Contains(id, "-"))
-	return c.schema, d.cacheBytes, c.err
+// Unparsed is a schema's text with that of its references. Parsing can take far more memory than fetching, so a server
+// limits the two separately.
+type Unparsed struct {
+	id      int // 0 unless it is the result of FetchVersion
+	stored  sr.Schema
+	sources []format.Source
+}
+
+// Fetch reads the schema with an ID or GUID from the registry.
+func Fetch(ctx context.Context, client *sr.Client, id string) (*Unparsed, error) {
+	var stored sr.Schema
+	if err := client.Do(ctx, "GET", schemaPath(id, strings.Contains(id, "-")), nil, &stored); err != nil {
+		return nil, err
+	}
+	return (&loader{client: client}).fetch(ctx, 0, stored)
+}
+
+// FetchVersion reads a version of a subject from the registry, or the latest one if version is -1.
+func FetchVersion(ctx context.Context, client *sr.Client, subject string, version int) (*Unparsed, error) {
+	stored, err := client.SchemaByVersion(ctx, subject, version)
+	if err != nil {
+		return nil, err
+	}
+	return (&loader{client: client}).fetch(ctx, stored.ID, stored.Schema)
+}
+
+// Parse parses the schema with format.ParseLenient.
+func (u *Unparsed) Parse() (*format.Schema, error) {
+	return format.ParseLenient(format.Type(u.stored.Type.String()), u.stored.Schema, u.sources)
+}
+
+// NewEncoder parses a result of FetchVersion, and returns its Encoder.
+func (u *Unparsed) NewEncoder() (*Encoder, error) {
+	schema, err := u.Parse()
+	return &Encoder{binary.BigEndian.AppendUint32([]byte{0}, uint32(u.id)), schema}, err
 }

@@ -107,18 +107,17 @@ func (d *Decoder) lookUp(ctx context.Context, id string, isGUID bool) cached {
 	if d.outage.isValid() {
 		return d.outage
 	}
-	path := "/schemas/ids/"
-	if isGUID {
-		path = "/schemas/guids/"
-	}
 	var stored sr.Schema
-	c := cached{err: d.client.Do(ctx, "GET", path+id, nil, &stored), loadedAt: time.Now()}
+	c := cached{err: d.client.Do(ctx, "GET", schemaPath(id, isGUID), nil, &stored), loadedAt: time.Now()}
 	if e, ok := errors.AsType[*sr.ResponseError](c.err); c.err != nil && (!ok || e.StatusCode >= 500) {
 		d.outage = c
 	}
 	l := loader{client: d.client}
 	if c.err == nil {
-		c.schema, c.err = l.parse(ctx, stored)
+		var unparsed *Unparsed
+		if unparsed, c.err = l.fetch(ctx, 0, stored); c.err == nil {
+			c.schema, c.err = unparsed.Parse()
+		}
 	}
 	if d.cacheBytes > maxCacheBytes {
 		clear(d.cache)
@@ -129,6 +128,13 @@ func (d *Decoder) lookUp(ctx context.Context, id string, isGUID bool) cached {
 	return c
 }
 
+func schemaPath(id string, isGUID bool) string {
+	if isGUID {
+		return "/schemas/guids/" + id
+	}
+	return "/schemas/ids/" + id
+}
+
 // loader fetches the references of one schema.
 type loader struct {
 	client  *sr.Client
@@ -137,11 +143,11 @@ type loader struct {
 	bytes   int
 }
 
-func (l *loader) parse(ctx context.Context, s sr.Schema) (*format.Schema, error) {
+func (l *loader) fetch(ctx context.Context, id int, s sr.Schema) (*Unparsed, error) {
 	if err := l.addReferences(ctx, s); err != nil {
 		return nil, err
 	}
-	return format.ParseLenient(format.Type(s.Type.String()), s.Schema, l.sources)
+	return &Unparsed{id: id, stored: s, sources: l.sources}, nil
 }
 
 func (l *loader) addReferences(ctx context.Context, s sr.Schema) error {
@@ -174,12 +180,11 @@ type Encoder struct {
 
 // NewEncoder returns an Encoder for a version of a subject, or for the latest one if version is -1.
 func NewEncoder(ctx context.Context, client *sr.Client, subject string, version int) (*Encoder, error) {
-	stored, err := client.SchemaByVersion(ctx, subject, version)
+	unparsed, err := FetchVersion(ctx, client, subject, version)
 	if err != nil {
 		return nil, err
 	}
-	schema, err := (&loader{client: client}).parse(ctx, stored.Schema)
-	return &Encoder{binary.BigEndian.AppendUint32([]byte{0}, uint32(stored.ID)), schema}, err
+	return unparsed.NewEncoder()
 }
 
 // Encode is like format.Schema.Encode, but the result starts with the schema's ID.
