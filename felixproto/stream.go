@@ -263,8 +263,8 @@ func (st *stream) finish(err error) {
 	case isRequestError(err):
 		st.drain()
 		st.replyError(err)
-	case st.c.s.opts.Router.Clustered() && st.isStopping() && !errors.Is(err, io.EOF):
-		// This proves that later requests were not executed, so the client can send them to another node.
+	case st.isStopping() && !errors.Is(err, io.EOF):
+		// This proves that later requests were not executed, so the client can send them again.
 		st.drain()
 		st.reply(&wire.Error{Failure: st.c.s.failureOf(errStopping)})
 	}

@@ -75,6 +75,7 @@ type queue struct {
 	Settings                 []apitypes.SettingRow
 	SetCommand               string
 	History                  []chartPoint
+	hasWorkers               []bool // by shard; only describeQueue sets it
 }
 
 // StreamName returns the name of the queue's stream.
@@ -277,9 +278,10 @@ func (r *request) describeQueue() (queue, error) {
 		return q, err
 	}
 	q.ReadOnly = stream.Mirror != ""
-	q.Shards = make([]apitypes.QueueGroup, stream.Shards)
+	q.Shards, q.hasWorkers = make([]apitypes.QueueGroup, stream.Shards), make([]bool, stream.Shards)
 	err = tryInParallel(stream.Shards, func(i int) error {
 		info, err := handle.Describe(r.ctx, uint32(i))
+		q.hasWorkers[i] = info.HasWorkers
 		q.Shards[i] = apitypes.QueueGroup{
 			Shard: i, Position: info.Position, End: info.End, Lag: info.Lag, OldestUnixMs: info.OldestUnixMs,
 			InFlight: int(info.InFlight), ToRetry: int(info.Ready), DeadLetters: int(info.DeadLetters),
@@ -320,6 +322,10 @@ func deleteQueue(r *request) (outcome, error) {
 	}
 	if err := r.checkIdle(); err != nil {
 		return outcome{}, err
+	}
+	if !r.forced() && slices.Contains(q.hasWorkers, true) {
+		return outcome{}, risky("The queue has workers, which would create it again and repeat its finished jobs. " +
+			"Stop them, and wait ten seconds.")
 	}
 	err = tryInParallel(len(q.Shards), func(i int) error {
 		_, err := handle.Delete(r.ctx, uint32(i))

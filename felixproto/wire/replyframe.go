@@ -50,8 +50,11 @@ func (m *StreamRecords) appendBinary(dst []byte) []byte {
 	return dst
 }
 
+// streamIDBytes is the length of GroupRecords.StreamID, which is the optional last field of a binary response.
+const streamIDBytes = 32
+
 func (m *GroupRecords) appendBinary(dst []byte) []byte {
-	start, size := len(dst), maxReplyOverhead
+	start, size := len(dst), maxReplyOverhead+len(m.StreamID)
 	for i := range m.Records {
 		size += groupRecordPrefix + len(m.Records[i].Payload)
 	}
@@ -66,6 +69,7 @@ func (m *GroupRecords) appendBinary(dst []byte) []byte {
 		dst = appendUint64s(dst, r.Offset, r.TimestampMicros.Value, r.SkippedBefore)
 		dst = AppendPayload(binary.BigEndian.AppendUint32(dst, r.Attempts), r.Payload)
 	}
+	dst = append(dst, m.StreamID...)
 	EndFrame(dst[start:])
 	return dst
 }
@@ -100,6 +104,9 @@ func ParseBinaryReply(b []byte) (Message, error) {
 				Offset: r.u64(), TimestampMicros: Some(r.u64()), SkippedBefore: r.u64(), Attempts: r.u32(),
 				Payload: r.next(r.count(1)),
 			}
+		}
+		if len(r.b) == streamIDBytes { // only a poll with WantStreamID gets it
+			jobs.StreamID = string(r.next(streamIDBytes))
 		}
 		m = jobs
 	case replyCacheResult:

@@ -50,6 +50,8 @@ type group struct {
 	memory *budget.Budget
 	usedAt time.Time // of the latest poll or seek, or else of the load
 
+	workers workerActivity
+
 	// Stored state.
 	next    ids.Offset      // the cursor: the first offset that was never delivered
 	epoch   ids.LeaderEpoch // of the stream when next was written

@@ -72,6 +72,8 @@ func (q Queue) Poll(ctx context.Context, req PollRequest) ([]Record, error) {
 	if err != nil {
 		return nil, err
 	}
+	p.g.noteWorker(1)
+	defer p.g.noteWorker(-1)
 	waitCtx, cancel := context.WithTimeout(ctx, min(req.Wait, q.s.opts.MaxWait))
 	defer cancel()
 	for req.MaxRecords > 0 || req.WaitOnly {
@@ -134,6 +136,9 @@ func (q Queue) NewPoller(ctx context.Context, req PollRequest) (*Poller, error) 
 		if err == nil {
 			p.g.markLocal()
 			p.reclaimer = p.g.reclaimerOf(req.Consumer)
+			if req.Consumer.ShareSession == 0 {
+				p.g.noteWorker(0)
+			}
 		}
 		return err
 	})

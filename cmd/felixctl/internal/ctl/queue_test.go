@@ -1,19 +1,27 @@
 package ctl
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net/http"
 	"regexp"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/server/servertest"
+	"github.com/felixlog/felix/server/testcluster"
 )
 
 func TestQueueCommands(t *testing.T) {
@@ -320,4 +328,79 @@ func TestQueueSetChecksTheOrderAndWarnsOfAShorterVisibility(t *testing.T) {
 	run(cli.ExitOK, "produce jobs a")
 	run(cli.ExitOK, "queue poll jobs g")
 	run(cli.ExitOK, "queue set jobs g --visibility 20s", "1 claimed job")
+}
+
+func TestQueueWithAnIdleWorkerIsDeletedOnlyByForce(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		s := newServer(t)
+		run := runner(t, s.configFlag())
+		stream := s.CreateStream("jobs", 2)
+		run(cli.ExitOK, "produce jobs a --partition 0")
+
+		// A script can still poll, acknowledge and delete.
+		run(cli.ExitOK, "queue poll jobs script")
+		run(cli.ExitOK, "queue ack jobs script 0:0")
+		run(cli.ExitOK, "queue delete jobs script --yes", "waiting five seconds", "deleted")
+
+		ctx, stop := context.WithCancel(memnet.Context(t))
+		c, err := client.Connect(ctx, s.ClientConfig())
+		testutil.Must(t, err)
+		var worker sync.WaitGroup
+		worker.Go(func() {
+			_ = c.Queue(stream, "g").Work(ctx, client.WorkOptions{}, func(context.Context, client.Job) error { return nil })
+		})
+		time.Sleep(time.Minute)
+		run(cli.ExitRejected, "queue delete jobs g --yes", "has workers", "--force")
+		run(cli.ExitOK, "queue delete jobs g --yes --force")
+		stop()
+		worker.Wait()
+		testutil.Must(t, c.Close())
+	})
+}
+
+func TestQueueCommandsDoNotWaitForEachDistantPartition(t *testing.T) {
+	testutil.SlowWithRace(t)
+	memnet.Test(t, func(t *testing.T) {
+		const partitions, roundTrip = 64, 80 * time.Millisecond
+		s := newServer(t)
+		run := runner(t, s.configFlag())
+		s.CreateStream("jobs", partitions)
+		run(cli.ExitOK, "produce jobs a --partition 0")
+		memnet.Of(t).SetLatency(roundTrip / 2)
+		for _, command := range []string{
+			"poll jobs g", "describe jobs g", "seek jobs g latest --yes --force", "delete jobs g --yes --force",
+		} {
+			began := time.Now()
+			if run(cli.ExitOK, "queue "+command); time.Since(began) >= partitions*roundTrip {
+				t.Errorf("%s took %v", command, time.Since(began))
+			}
+		}
+	})
+}
+
+func TestQueuePollPrintsItsJobsIfALaterPartitionIsDown(t *testing.T) {
+	testutil.SlowWithRace(t)
+	memnet.Test(t, func(t *testing.T) {
+		cluster := servertest.StartCluster(t, 3)
+		run := runner(t, "--config="+cluster.Nodes[0].FelixctlConfig())
+		run(cli.ExitOK, "topic create jobs --partitions 3 --replicas 1")
+		run(cli.ExitOK, "queue seek jobs g earliest --yes")
+		run(cli.ExitOK, "produce jobs work --partition 0 --count 3")
+		topics, err := kadm.NewClient(testcluster.DialKafka(t, cluster.KafkaAddrs())).Metadata(t.Context(), "jobs")
+		testutil.Must(t, err)
+		owner := topics.Topics["jobs"].Partitions[0].Leader
+		// Stop a node that has neither partition 0 nor the address in felixctl's configuration.
+		for _, b := range topics.Brokers {
+			i := slices.Index(cluster.KafkaAddrs(), fmt.Sprint(b.Host, ":", b.Port))
+			if b.NodeID != owner && i > 0 {
+				cluster.Nodes[i].Kill()
+				break
+			}
+		}
+		got := runCtl(t, "", nil, "--config="+cluster.Nodes[0].FelixctlConfig(),
+			"queue", "poll", "jobs", "g", "--count=10", "--timeout=5s")
+		if got.status == cli.ExitOK || strings.Count(got.out, "work") != 3 {
+			t.Errorf("got %+v", got)
+		}
+	})
 }

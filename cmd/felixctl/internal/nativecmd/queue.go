@@ -25,6 +25,7 @@ type queueTarget struct {
 	conn         *Conn
 	name         string // for messages
 	shards       []uint32
+	hasWorkers   bool // as of the latest idleCheck
 }
 
 func (q *queueTarget) wrapError(ctx context.Context, shard uint32, err error) error {
@@ -33,11 +34,15 @@ func (q *queueTarget) wrapError(ctx context.Context, shard uint32, err error) er
 
 // exists reports whether any shard has the group.
 func (q *queueTarget) exists(ctx context.Context) (bool, error) {
-	for _, shard := range q.shards {
-		if info, err := q.Describe(ctx, shard); err != nil {
-			return false, q.wrapError(ctx, shard, err)
-		} else if info.Position != client.NoOffset {
+	hasGroup := func(ctx context.Context, shard uint32) (bool, error) {
+		info, err := q.Describe(ctx, shard)
+		return err == nil && info.Position != client.NoOffset, err
+	}
+	for _, shards := range [][]uint32{q.shards[:1], q.shards[1:]} { // the first one usually has it
+		if found, err := mapShards(ctx, q, shards, concurrentShards, hasGroup); slices.Contains(found, true) {
 			return true, nil
+		} else if err != nil {
+			return false, err
 		}
 	}
 	return false, nil
@@ -73,13 +78,15 @@ func (a *app) idleCheck(cmd *cobra.Command, hooks QueueHooks) func(context.Conte
 		if *force {
 			return nil
 		}
+		q.hasWorkers = false
 		claimed := 0
-		for _, shard := range q.shards {
-			info, err := q.Describe(ctx, shard)
-			if err != nil {
-				return cli.WithOp(op, q.wrapError(ctx, shard, err))
-			}
+		infos, err := q.describeAll(ctx)
+		if err != nil {
+			return cli.WithOp(op, err)
+		}
+		for _, info := range infos {
 			claimed += int(info.InFlight)
+			q.hasWorkers = q.hasWorkers || info.HasWorkers
 		}
 		if claimed > 0 {
 			return cli.RejectedErrorf("%s has %s: %s", q.name, cli.CountNoun(claimed, "claimed job"), remedy)
@@ -145,11 +152,12 @@ func (a *app) queueDescribeCommand() *cobra.Command {
 
 func (a *app) printQueue(ctx context.Context, q *queueTarget) error {
 	view, rows, exists := make([]QueueRow, len(q.shards)), make([][]string, len(q.shards)), false
+	infos, err := q.describeAll(ctx)
+	if err != nil {
+		return err
+	}
 	for i, shard := range q.shards {
-		info, err := q.Describe(ctx, shard)
-		if err != nil {
-			return q.wrapError(ctx, shard, err)
-		}
+		info := infos[i]
 		exists = exists || info.Position != client.NoOffset
 		view[i] = QueueRow{
 			shard, info.Position, info.End, info.InFlight, info.Ready, info.DeadLetters, info.Lag, info.OldestUnixMs,
@@ -214,10 +222,13 @@ requires --force, which ends the claims.`,
 		if err := checkIdle(ctx, q); err != nil {
 			return err
 		}
-		for _, shard := range slices.Sorted(maps.Keys(starts)) {
-			if _, err := q.Seek(ctx, shard, starts[shard].Start); err != nil {
-				return q.wrapError(ctx, shard, err)
-			}
+		limit := concurrentShards
+		if len(args) > 1 {
+			limit = 1 // an offset that is out of range must stop the later partitions
+		}
+		seek := func(ctx context.Context, shard uint32) (int64, error) { return q.Seek(ctx, shard, starts[shard].Start) }
+		if _, err := mapShards(ctx, q, slices.Sorted(maps.Keys(starts)), limit, seek); err != nil {
+			return err
 		}
 		result := map[string]any{"position": position, "dropped_delayed_jobs": skipped.Count}
 		if skipped.Incomplete {
@@ -259,7 +270,7 @@ func (a *app) queueDeleteCommand(hooks QueueHooks) *cobra.Command {
 		Use: "delete TOPIC GROUP", Aliases: []string{"rm"}, Short: "Delete a queue group and its dead letters",
 		Args: cli.ExactArgs(2), Example: "  felixctl queue delete emails senders --yes",
 	}
-	checkIdle := a.idleCheck(cmd, hooks)
+	checkIdle := a.unusedCheck(cmd, hooks)
 	return a.withQueue(cmd, func(ctx context.Context, q *queueTarget, _ []string) error {
 		if err := a.Confirm("delete " + q.name + " and its dead letters"); err != nil {
 			return err
@@ -267,15 +278,11 @@ func (a *app) queueDeleteCommand(hooks QueueHooks) *cobra.Command {
 		if err := checkIdle(ctx, q); err != nil {
 			return err
 		}
-		deleted := false
-		for _, shard := range q.shards {
-			existed, err := q.Delete(ctx, shard)
-			if err != nil {
-				return q.wrapError(ctx, shard, err)
-			}
-			deleted = deleted || existed
+		existed, err := mapShards(ctx, q, q.shards, concurrentShards, q.Delete)
+		if err != nil {
+			return err
 		}
-		if !deleted {
+		if !slices.Contains(existed, true) {
 			return q.notFound()
 		}
 		hooks.Deleted(a.App, cmd, q.topic, q.group)

@@ -70,15 +70,20 @@ visibility timeout unless you acknowledge it with felixctl queue ack.`,
 		defer decoder.Close()
 		isNew := a.warnIfNew(ctx, q)
 		// A shard without the group would show no lag, and a share consumer would start at its end.
-		for i := 0; isNew && i < len(q.shards); i++ {
-			if err := q.Join(ctx, q.shards[i]); err != nil {
-				return q.wrapError(ctx, q.shards[i], err)
+		if isNew {
+			join := func(ctx context.Context, shard uint32) (none struct{}, _ error) { return none, q.Join(ctx, shard) }
+			if _, err := mapShards(ctx, q, q.shards, concurrentShards, join); err != nil {
+				return err
 			}
 		}
 		list := a.NewListWriter("JOB", "ATTEMPTS", "KEY", "HEADERS", "VALUE")
-		for _, shard := range q.shards {
+		wanted := o.MaxJobs
+		for _, shard := range q.shards { // in turn, because concurrent polls could claim too many jobs
 			jobs, err := q.Poll(ctx, shard, o)
 			if err != nil {
+				if o.MaxJobs < wanted {
+					_ = list.Finish() // these jobs are claimed, so print them; err matters more than a failure of that
+				}
 				return q.wrapError(ctx, shard, err)
 			}
 			for _, j := range jobs {
