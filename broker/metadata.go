@@ -129,13 +129,16 @@ func (b *Broker) warnInapplicableDefaults(old, now *kafkaconfig.TopicConfig) {
 // applyTopic applies a new version of the shard's topic.
 func (s *localShard) applyTopic(t *metadata.Topic) {
 	old := s.topic.Swap(t)
-	if released := old.FollowsSourceStart() != t.FollowsSourceStart(); s.log != nil &&
-		(old.Config != t.Config || released) {
+	// A mirror's copy also gets a new log config when its own retention starts or stops applying.
+	configChanged := old.Config != t.Config || old.FollowsSourceStart() != t.FollowsSourceStart()
+	if s.log != nil && configChanged {
 		s.log.SetConfig(s.logConfig())
 		s.replica.SetSyncRecords(t.Config.SyncRecords())
 		was, now := old.Config, t.Config
 		limitsChanged := was.RetentionBytes != now.RetentionBytes || was.RetentionMs != now.RetentionMs
-		if released || limitsChanged || was.CleanupDelete != now.CleanupDelete || old.Tiered() != t.Tiered() {
+		// A failover must not trigger retention: a copy is read-only until then, so the operator has had no chance
+		// to raise its limits. The periodic pass applies them, and the operator can postpone that pass.
+		if limitsChanged || was.CleanupDelete != now.CleanupDelete || old.Tiered() != t.Tiered() {
 			s.b.retention.watch(s.id, true)
 		}
 	}

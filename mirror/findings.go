@@ -258,10 +258,15 @@ func (c *stopCheck) checkSchemas() {
 	for _, conflict := range c.tracked.SchemaConflicts {
 		c.add(mirrortypes.FindingSchemas, "", false, "a schema subject differs from the source's: %s", conflict)
 	}
+	var remedy string
+	if c.Failover {
+		remedy = "; after the failover, run felixctl schema import once the source's registry is reachable"
+	}
 	if problem := c.tracked.SchemasProblem; problem != "" {
-		c.add(mirrortypes.FindingSchemas, "", false, "schemas may be missing, because they cannot be copied: %s", problem)
+		c.add(mirrortypes.FindingSchemas, "", false, "schemas may be missing, because they cannot be copied: %s%s",
+			problem, remedy)
 	} else if c.Failover {
-		c.add(mirrortypes.FindingSchemas, "", false, "schemas that were registered in the last %v may be missing",
-			schemaInterval)
+		c.add(mirrortypes.FindingSchemas, "", false, "schemas that were registered in the last %v may be missing%s",
+			schemaInterval, remedy)
 	}
 }

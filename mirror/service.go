@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"reflect"
 	"sync"
 	"time"
 
@@ -73,7 +74,16 @@ type running struct {
 	tracker *tracker
 
 	settings *metadata.Mirror // used only by Run
+	control  *client          // used only by Run; nil while paused, after a failover, or with invalid settings
 	stop     func()           // waits for the tasks
+}
+
+// disconnect closes the mirror's client, if it has one. The tasks must have stopped.
+func (r *running) disconnect() {
+	if r.control != nil {
+		r.control.Close()
+		r.control = nil
+	}
 }
 
 // New returns a Service that dials on the network of ctx. It starts nothing.
@@ -106,6 +116,7 @@ func (s *Service) apply(ctx context.Context, image *metadata.Image) {
 	for name, r := range s.mirrors {
 		if m := image.Mirror(name); m == nil || m.Tenant != r.settings.Tenant || m.ClusterID != r.settings.ClusterID {
 			r.stop()
+			r.disconnect()
 			s.metrics.remove(name)
 			s.mu.Lock()
 			delete(s.mirrors, name)
@@ -135,9 +146,17 @@ func (s *Service) apply(ctx context.Context, image *metadata.Image) {
 	}
 }
 
+// start starts the tasks of r with the settings m. Any earlier tasks must have stopped.
 func (s *Service) start(ctx context.Context, r *running, m *metadata.Mirror) {
-	var control *client
-	if !m.Paused && !m.Cutover.FailedOver {
+	// Keep the client across other changes, such as a promotion. It has discovered all of the source's brokers, whereas
+	// a new client would know only the bootstrap addresses, which may be down by now.
+	active := !m.Paused && !m.Cutover.FailedOver
+	sourceChanged := r.settings != nil && !reflect.DeepEqual(m.Source, r.settings.Source)
+	if !active || sourceChanged {
+		r.disconnect()
+	}
+	control := r.control
+	if active && control == nil {
 		var err error
 		if control, err = s.connect(m, new(pace.Clock)); err != nil { // another node has accepted these settings
 			s.opts.Logger.Error("cannot start a mirror: change its settings", zap.String("mirror", m.Name), zap.Error(err))
@@ -150,12 +169,9 @@ func (s *Service) start(ctx context.Context, r *running, m *metadata.Mirror) {
 	if r.copier != nil {
 		tasks.Go(func() { r.copier.run(ctx, m, control) })
 	}
-	r.settings, r.stop = m, func() {
+	r.settings, r.control, r.stop = m, control, func() {
 		cancel()
 		tasks.Wait()
-		if control != nil {
-			control.Close()
-		}
 	}
 }
 

@@ -33,8 +33,8 @@ func (r *request) acquireRead(ctx context.Context) (release func(), err error) {
 	return func() { slots.Release(slot) }, slots.Acquire(ctx, slot, 1)
 }
 
-// acquireParser waits until the node has capacity to parse a schema, and to encode a value with it. A tenant has one such
-// slot, so the caller must not wait for the network or for another slot before it calls release.
+// acquireParser waits until the node has capacity to parse a schema, and to encode a value with it. A tenant has one
+// such slot, so the caller must not wait for the network or for another slot before it calls release.
 func (r *request) acquireParser(ctx context.Context) (release func(), err error) {
 	slots, slot := r.console.parsers, &budget.Reservation{Owner: r.owner()}
 	if err := slots.Acquire(ctx, slot, 1); err != nil {

@@ -48,7 +48,8 @@ func TestMigration(t *testing.T) {
 func guideCommands(t *testing.T, sourceAddr string) (create, describe, check, promote, remove string) {
 	guide, err := os.ReadFile(filepath.Join(harness.ModuleDir(), "..", "docs", "guides", "migrate-from-kafka.md"))
 	must(t, err)
-	text := strings.NewReplacer("kafka.example.com:9092", sourceAddr, " old", " m").Replace(string(guide))
+	const guideBrokers = "kafka-1.example.com:9092,kafka-2.example.com:9092"
+	text := strings.NewReplacer(guideBrokers, sourceAddr, " old", " m").Replace(string(guide))
 	found := regexp.MustCompile(`(?m)^felixctl (.*)$`).FindAllStringSubmatch(text, -1)
 	if len(found) != 5 {
 		t.Fatalf("the guide has the commands %q, want five", found)

@@ -369,6 +369,52 @@ func TestRetentionAppliesOnceATopicHasStopped(t *testing.T) {
 	})
 }
 
+func TestFailoverLeavesExpiredRecordsToThePeriodicRetentionCheck(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		source := startFakeSource(t, "kept", "expired")
+		source.write("kept", "a")
+		source.write("expired", "a")
+		m := startTarget(t, 1, servertest.WithSetting("storage.retention_interval_seconds", "120"))
+		m.create(source.addr, apitypes.MirrorSettings{})
+		m.awaitEnd("kept", 1)
+		m.awaitEnd("expired", 1)
+		time.Sleep(5 * time.Second) // the records outlive their retention
+		m.failOver()
+		m.awaitState("kept", apitypes.MirrorStopped)
+		m.awaitState("expired", apitypes.MirrorStopped)
+		time.Sleep(10 * time.Second)
+		m.expect("expired", "0=a")
+
+		unlimited := []kadm.AlterConfig{{Name: "retention.ms", Value: new("-1")}}
+		altered, err := kadm.NewClient(m.kafka()).AlterTopicConfigs(t.Context(), unlimited, "kept")
+		testutil.Must(t, err)
+		testutil.Must(t, altered[0].Err)
+		time.Sleep(2 * time.Minute)
+		m.awaitStart("expired", 1)
+		m.expect("kept", "0=a")
+	})
+}
+
+func TestPromotionSucceedsWhileTheOnlyBootstrapBrokerIsDown(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		source := startTarget(t, 3)
+		_, err := kadm.NewClient(source.kafka()).CreateTopic(t.Context(), 1, 3, nil, "orders")
+		testutil.Must(t, err)
+		source.produce("orders", "a")
+		bootstrap := source.nodes[2]
+		m := startTarget(t, 1).create(bootstrap.Addrs().Kafka, apitypes.MirrorSettings{})
+		m.awaitEnd("orders", 1)
+
+		bootstrap.Kill()
+		time.Sleep(15 * time.Second)
+		source.produce("orders", "b")
+		m.awaitEnd("orders", 2)
+		m.promote(time.Minute)
+		m.awaitState("orders", apitypes.MirrorStopped)
+		m.expect("orders", "0=a", "1=b")
+	})
+}
+
 func TestCopiedOffsetsNeverOvertakeAnyTopic(t *testing.T) {
 	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {

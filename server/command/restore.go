@@ -163,7 +163,14 @@ by default a minute after a node starts. To keep them:
      Also set FELIX_KAFKA_OFFSETS_RETENTION_MINUTES=5256000 until your consumers have rejoined their groups.
   2. On the restored cluster, turn off the retention of these topics, and of any that other nodes have listed:
 `)
+	failoverPrinted := map[string]bool{} // by mirror name
 	for _, t := range expired {
+		if t.ReadOnly() && !failoverPrinted[t.Mirror.Name] {
+			failoverPrinted[t.Mirror.Name] = true
+			fmt.Fprintf(&text, "       # Copies are read-only until a failover, which ends their mirror for good.\n"+
+				"       # If you will resume the mirror instead, skip this command and the mirror's topics.\n"+
+				"       felixctl mirror failover %s\n", t.Mirror.Name)
+		}
 		fmt.Fprintf(&text, "       felixctl topic set %s -c retention.ms=-1", ids.StreamName(t.Namespace, t.Name))
 		if t.Tenant != "default" {
 			text.WriteString("   # in the tenant " + t.Tenant)

@@ -18,9 +18,10 @@ type expiredTopics struct {
 	byID map[ids.TopicID]*metadata.Topic
 }
 
-// expiresByAge reports whether retention deletes the old records of t.
+// expiresByAge reports whether retention deletes the old records of t. That includes a mirror's copy, whose retention
+// applies after a failover, or after an hour without the source.
 func expiresByAge(t *metadata.Topic) bool {
-	return t.Config.CleanupDelete && t.Config.RetentionMs >= 0 && !t.Internal && !t.FollowsSourceStart()
+	return t.Config.CleanupDelete && t.Config.RetentionMs >= 0 && !t.Internal
 }
 
 // check adds t if retention will delete a segment or object whose newest record has the given Unix milliseconds.

@@ -143,7 +143,7 @@ func (a mirrorCommands) createCommand() *cobra.Command {
 topics, partitions, configs and the offsets of groups. Its topics are read-only here until they are promoted, and
 nothing is written to the source. The source's user needs the permissions Read and DescribeConfigs on the
 topics, and Describe on the groups.`,
-		Example: "  felixctl mirror create old --from kafka.example.com:9092\n" +
+		Example: "  felixctl mirror create old --from kafka-1.example.com:9092,kafka-2.example.com:9092\n" +
 			"  felixctl mirror create old --from kafka.example.com:9093 --topics 'orders,shop\\..*' --source-tls " +
 			"--source-mechanism SCRAM-SHA-512 --source-user reader --source-secret-file reader.secret",
 	}
