@@ -89,6 +89,8 @@ type Console struct {
 	largeBatch       chan struct{}  // semaphore for decompressing a large batch; it requires a slot of reads
 	streams          *budget.Budget // counts event streams
 	schemaLoads      *budget.Pool   // slots for loading a schema into a cache
+	schemaPages      *budget.Pool   // slots for sending a page with a large schema
+	encodings        *budget.Pool   // slots for encoding a value with a schema
 	parsers          *budget.Pool   // slots for parsing a schema; see acquireParser
 	schemaMemory     *budget.Budget // counts the estimated memory of cached schemas
 	rejections       *zap.Logger
@@ -104,6 +106,7 @@ func New(opts Options) (*Console, error) {
 	c.reads, c.transfers = newSlots(maxReads), newSlots(maxTransfers)
 	c.largeBatch, c.streams = make(chan struct{}, 1), budget.New(maxEventStreams)
 	c.schemaLoads, c.parsers = newSlots(maxSchemaLoads), newSlots(maxParsers)
+	c.schemaPages, c.encodings = newSlots(maxSchemaPages), newSlots(maxEncodings)
 	c.schemaMemory = budget.New(maxCachedSchemaBytes)
 	c.rejections = logsample.New(opts.Logger, 1, budget.RejectionWindow)
 	c.sessions = newSessionStore(c.metrics)

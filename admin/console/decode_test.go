@@ -24,6 +24,7 @@ func newSchemaRequest(t *testing.T, registry http.HandlerFunc) *request {
 	r.session.identity, r.session.started, r.session.renewAt = &auth.Identity{}, time.Now(), time.Now().Add(time.Hour)
 	r.schemas.request, r.console.opts.Schemas = r, registry
 	r.console.reads, r.console.schemaLoads = newSlots(maxReads), newSlots(maxSchemaLoads)
+	r.console.schemaPages, r.console.encodings = newSlots(maxSchemaPages), newSlots(maxEncodings)
 	r.console.parsers, r.console.schemaMemory = newSlots(maxParsers), budget.New(maxCachedSchemaBytes)
 	return r
 }
@@ -128,10 +129,10 @@ func TestPageWithALargeSchemaCountsAsATransfer(t *testing.T) {
 				_, _ = fmt.Fprintf(w, `{"schema":%q}`, strings.Repeat("x", size))
 			}
 		})
-		r.console.transfers, r.identity = newSlots(maxTransfers), &auth.Identity{Grants: auth.NewGrants("default", nil)}
+		r.identity = &auth.Identity{Grants: auth.NewGrants("default", nil)}
 		page, err := describeSchema(r, "s", "latest")
 		testutil.Must(t, err)
-		if used := r.console.transfers.Used(); len(page.Schema) != size || used != want {
+		if used := r.console.schemaPages.Used(); len(page.Schema) != size || used != want {
 			t.Errorf("%d bytes: the page has %d, and uses %d transfers", size, len(page.Schema), used)
 		}
 	}

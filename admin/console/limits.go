@@ -46,10 +46,15 @@ func (r *request) acquireParser(ctx context.Context) (release func(), err error)
 // acquireTransfer waits until the node has capacity for a download or a large form. Until release is called, the
 // request is interrupted if its browser stalls while another request is waiting.
 func (r *request) acquireTransfer() (release func(), err error) {
+	return r.acquireTransferIn(r.console.transfers)
+}
+
+// acquireTransferIn is like acquireTransfer for the given slots.
+func (r *request) acquireTransferIn(slots *budget.Pool) (release func(), err error) {
 	stalled, onStall := context.WithCancel(context.Background())
 	t := &transfer{ResponseWriter: r.writer, ReadCloser: r.http.Body}
 	t.slot.Owner, t.slot.OnStall = r.owner(), onStall
-	if err := r.console.transfers.Acquire(r.ctx, &t.slot, 1); err != nil {
+	if err := slots.Acquire(r.ctx, &t.slot, 1); err != nil {
 		return nil, err
 	}
 	interrupted := make(chan struct{})
@@ -61,14 +66,14 @@ func (r *request) acquireTransfer() (release func(), err error) {
 	})
 	r.writer, r.http.Body = t, t
 	return func() {
-		r.console.transfers.Release(&t.slot)
+		slots.Release(&t.slot)
 		if !stop() {
 			<-interrupted // the writer must not be used after the handler has returned
 		}
 	}, nil
 }
 
-// inTransfer reports whether the request has called acquireTransfer.
+// inTransfer reports whether the request has acquired a transfer.
 func (r *request) inTransfer() bool {
 	_, ok := r.writer.(*transfer)
 	return ok

@@ -10,6 +10,7 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/routing"
 	"github.com/felixlog/felix/schemas/format"
 	"github.com/felixlog/felix/schemas/serde"
@@ -126,21 +127,24 @@ func (r *request) encodeRecord(page *streamPage, rec *client.Record) error {
 	return nil
 }
 
+// maxEncodings limits the publishes that hold a schema's text while they fetch it or wait for a parser.
+const maxEncodings = 8
+
 func (r *request) encodePart(p partSchema, data *[]byte) error {
-	releaseRead, err := r.acquireRead(r.ctx) // limits the texts that wait for a parser
-	if err != nil {
-		return err
+	slots, slot := r.console.encodings, &budget.Reservation{Owner: r.owner()}
+	if err := slots.Acquire(r.ctx, slot, 1); err != nil {
+		return errRegistryUnavailable
 	}
-	defer releaseRead()
+	defer slots.Release(slot)
 	unparsed, err := serde.FetchVersion(r.ctx, newRegistryClient(r), p.Subject, p.Version)
 	if err != nil {
 		return registryError(err)
 	}
-	releaseParser, err := r.acquireParser(r.ctx)
+	release, err := r.acquireParser(r.ctx)
 	if err != nil {
 		return err
 	}
-	defer releaseParser()
+	defer release()
 	encoder, err := unparsed.NewEncoder()
 	if err != nil {
 		return registryError(err)

@@ -118,7 +118,7 @@ func describeSchema(r *request, subject, version string) (*schemaPage, error) {
 	// A page stays in memory until the browser has read it, so one with a large schema counts as a transfer. The text is
 	// fetched again afterwards, because any number of requests can be waiting.
 	if len(page.Schema) > smallFormBytes && !r.inTransfer() {
-		release, err := r.acquireTransfer()
+		release, err := r.acquireTransferIn(r.console.schemaPages)
 		if err != nil {
 			return nil, err
 		}

@@ -18,9 +18,11 @@ const (
 	maxFormBytes   = 4 << 20
 	// smallFormBytes limits the forms that need no session. A larger form counts as a transfer.
 	smallFormBytes = 16 << 10
-	// maxTransfers limits a node's concurrent downloads, large forms and pages with a large schema, which are held in
-	// memory.
+	// maxTransfers limits a node's concurrent downloads and large forms, which are held in memory.
 	maxTransfers = 4
+	// maxSchemaPages limits the pages with a large schema in the same way. They have slots of their own, because a
+	// request that waits for a slot interrupts the slow holders, and a page must not interrupt a download.
+	maxSchemaPages = 8
 )
 
 // screen describes one URL of the console. Either load or serve is set.

@@ -59,10 +59,14 @@ func (d *Decoder) MemoryBytes() int { return d.bytes }
 // descriptorMemory estimates the memory of the runtime's descriptors for a file.
 func descriptorMemory(file *descriptorpb.FileDescriptorProto) (bytes int) {
 	_ = protorange.Range(file.ProtoReflect(), func(path protopath.Values) error { // it never fails
-		if !is[protoreflect.Message](path.Index(-1).Value.Interface()) {
+		element, ok := path.Index(-1).Value.Interface().(protoreflect.Message)
+		if !ok {
 			return nil
 		}
 		bytes += protoElementBytes + len(file.GetPackage())
+		if len(as[*messageProto](element.Interface()).GetField()) > 0 {
+			bytes += protoElementBytes // for the indexes of its fields
+		}
 		for _, scope := range path.Values { // the qualified name has the names of the enclosing declarations
 			if m, ok := scope.Interface().(protoreflect.Message); ok {
 				if named, ok := m.Interface().(interface{ GetName() string }); ok {

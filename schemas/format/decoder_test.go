@@ -50,6 +50,7 @@ func TestDecoderStaysWithinItsEstimate(t *testing.T) {
 		"messages":    {Protobuf, "package " + long + ";" + series(n, "message "+long+"@ {}")},
 		"maps":        {Protobuf, message(series(n, "map<string,M> "+long+"@=@;"))},
 		"short names": {Protobuf, proto3 + series(n/10, "message M@ {"+series(10, "int32 a@=@;")+"}")},
+		"one field":   {Protobuf, proto3 + series(n/2, "message M@ {int32 a=1;}")},
 		"enum values": {Protobuf, "enum E {" + series(n, "A@=@;") + "}"},
 		"options":     {Protobuf, message(series(n/2, `int32 a@=@ [(x)={y:"`+long+`"}];`))},
 	} {

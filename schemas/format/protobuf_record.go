@@ -242,7 +242,7 @@ func withFieldPath(err error, data []byte) error {
 	d := jsontext.NewDecoder(bytes.NewReader(data), jsontext.AllowDuplicateNames(true))
 	for d.InputOffset() <= int64(offset) {
 		if _, syntaxErr := d.ReadToken(); syntaxErr != nil {
-			break
+			return err // the path would be that of the last valid value
 		}
 	}
 	path := slices.Collect(d.StackPointer().Tokens())

@@ -159,4 +159,7 @@ func TestProtobufValueThatDoesNotFitIsRejectedByName(t *testing.T) {
 			t.Errorf("%s: got %v, want an error for %s", value, err, path)
 		}
 	}
+	if _, err := s.Encode([]byte(`{"s":"a",m:1}`), ""); err == nil || strings.HasPrefix(err.Error(), "field") {
+		t.Errorf("invalid JSON after a valid field: got %v", err)
+	}
 }
