@@ -28,7 +28,7 @@ func RerunOverTCP(t *testing.T, skip string) {
 	t.Helper()
 	RequireQUIC(t)
 	args := []string{"-test.short", "-test.skip=" + skip}
-	for _, name := range []string{"test.shuffle", "test.timeout"} {
+	for _, name := range []string{"test.shuffle", "test.timeout", "test.cpu"} { // the race detector needs one CPU
 		args = append(args, "-"+name+"="+flag.Lookup(name).Value.String())
 	}
 	cmd := exec.CommandContext(t.Context(), os.Args[0], args...) //nolint:gosec // the test binary itself
