@@ -76,7 +76,7 @@ func flipBits(t target) (heal func() error, err error) {
 func flipLastingBits(t target) (heal func() error, err error) {
 	return nil, flipBitsIn(t, func(dir string) bool {
 		paths, _ := filepath.Glob(filepath.Join(dir, "*.log")) // the pattern is valid
-		return len(paths) == 1 && !slices.Contains(t.d.replicas.expiring, filepath.Base(filepath.Dir(dir)))
+		return len(paths) == 1 && !t.d.replicas.hasRetention(dir)
 	})
 }
 

@@ -164,6 +164,11 @@ type replicaChecker struct {
 	expiring []string
 }
 
+// hasRetention reports whether retention deletes records of the log in dir.
+func (c *replicaChecker) hasRetention(dir string) bool {
+	return slices.Contains(c.expiring, filepath.Base(filepath.Dir(dir)))
+}
+
 func (c *replicaChecker) discover() {
 	if c.copies == nil || c.factors != nil {
 		c.copies, c.required = map[string][]string{}, map[string]int{}
@@ -172,7 +177,10 @@ func (c *replicaChecker) discover() {
 		dirs, _ := filepath.Glob(filepath.Join(dataDir, "shards", "*", "*")) // the pattern is valid
 		for _, dir := range dirs {
 			name := strings.TrimPrefix(dir, dataDir)
-			if !strings.Contains(name, ".removed") && !slices.Contains(c.copies[name], dir) {
+			// A node that returns with an older disk sets a log aside if the leader has deleted its offsets, and so cannot
+			// compare them. Without retention, only lost records would explain such a log, so it counts as a stray copy.
+			setAside := strings.Contains(name, ".lost-") && c.hasRetention(dir)
+			if !setAside && !strings.Contains(name, ".removed") && !slices.Contains(c.copies[name], dir) {
 				c.copies[name] = append(c.copies[name], dir)
 			}
 		}
@@ -221,7 +229,7 @@ func (c *replicaChecker) compareCopies(dirs []string, goal *int64) error {
 		if err != nil {
 			return err
 		}
-		l.expiring = slices.Contains(c.expiring, filepath.Base(filepath.Dir(dir)))
+		l.expiring = c.hasRetention(dir)
 		logs, longest = append(logs, l), max(longest, l.end)
 	}
 	switch {

@@ -80,6 +80,18 @@ func TestReplicaCheckerDetectsCopyLeftBehindByAMove(t *testing.T) {
 	})
 }
 
+func TestReplicaCheckerAcceptsALogSetAsideOnlyInATopicWithRetention(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dataDirs := []string{writeLog(t, "_ =2"), writeLog(t, "_ =2")}
+		const logDir = "shards/topic/0"
+		expect(t, os.Rename(filepath.Join(writeLog(t, "=1"), logDir), filepath.Join(dataDirs[0], logDir+".lost-1")), "")
+		c := replicaChecker{dataDirs: dataDirs}
+		expect(t, c.awaitConvergence(t.Context()), "only copy")
+		c = replicaChecker{dataDirs: dataDirs, expiring: []string{"topic"}}
+		expect(t, c.awaitConvergence(t.Context()), "")
+	})
+}
+
 func TestReplicaCheckerAcceptsACopyThatHasMoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := replicaChecker{dataDirs: []string{writeLog(t, "=1"), writeLog(t, "=1")}}
