@@ -48,18 +48,23 @@ func buildWithAdjustableClock(ctx context.Context, dir string) (path string, err
 	if err != nil {
 		return "", fmt.Errorf("go env: %w", err)
 	}
-	pkg := filepath.Join(string(bytes.TrimSpace(goroot)), "src", "time")
+	tmp, err := os.MkdirTemp("", "felix-clock-")
+	if err != nil {
+		return "", err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(tmp)) }()
+	// A Go that GOTOOLCHAIN has downloaded is in the module cache, where overlays are refused. A link gives it another path.
+	root := filepath.Join(tmp, "goroot")
+	if err := os.Symlink(string(bytes.TrimSpace(goroot)), root); err != nil {
+		return "", err
+	}
+	pkg := filepath.Join(root, "src", "time")
 	source, err := os.ReadFile(filepath.Join(pkg, "time.go"))
 	const reading = "func Now() Time {\n\tsec, nsec, mono := runtimeNow()\n"
 	if !bytes.Contains(source, []byte(reading)) {
 		return "", errors.Join(err, errors.New("time.Now has changed in this Go release: update the clock faults"))
 	}
 	source = bytes.Replace(source, []byte(reading), []byte(reading+"\tsec += *wallClockError\n"), 1)
-	tmp, err := os.MkdirTemp("", "felix-clock-")
-	if err != nil {
-		return "", err
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(tmp)) }()
 	replace := map[string]string{}
 	for name, text := range map[string][]byte{"time.go": source, "wallclock.go": []byte(clockSource)} {
 		replace[filepath.Join(pkg, name)] = filepath.Join(tmp, name)
@@ -72,8 +77,9 @@ func buildWithAdjustableClock(ctx context.Context, dir string) (path string, err
 		return "", err
 	}
 	logf("building a server with an adjustable clock; the first build takes a few minutes")
-	build := exec.CommandContext(ctx, "go", "build", "-trimpath", "-overlay", overlay, "-o", path, "./cmd/felix")
-	build.Dir, build.Env = filepath.Dir(harness.ModuleDir()), append(os.Environ(), "CGO_ENABLED=0")
+	build := exec.CommandContext(ctx, filepath.Join(root, "bin", "go"), "build", "-trimpath", "-overlay", overlay, "-o", path, "./cmd/felix")
+	build.Dir = filepath.Dir(harness.ModuleDir())
+	build.Env = append(os.Environ(), "CGO_ENABLED=0", "GOROOT="+root, "GOTOOLCHAIN=local")
 	if out, err := build.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build with an adjustable clock: %w: %s", err, out)
 	}
