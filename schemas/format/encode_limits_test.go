@@ -92,6 +92,10 @@ func TestHostileValues(t *testing.T) {
 func TestCostliestAcceptedValues(t *testing.T) {
 	testutil.Slow(t)
 	testutil.SlowWithRace(t)
+	limitMiB := uint64(400) // nearly all of it is garbage; the costliest case allocates about 320 MiB
+	if testutil.RaceEnabled {
+		limitMiB *= 2 // sync.Pool then drops objects at random, so fmt and math/big allocate more
+	}
 	for name, c := range costlyValues {
 		var highest uint64
 		sort.Search(c.limit, func(n int) bool {
@@ -101,7 +105,7 @@ func TestCostliestAcceptedValues(t *testing.T) {
 			highest = max(highest, allocatedMiB(func() { _, err = s.EncodeLimited([]byte(value), "") }))
 			return errors.Is(err, ErrTooLarge)
 		})
-		if highest > 400 { // nearly all of it is garbage; the costliest case allocates about 320 MiB
+		if highest > limitMiB {
 			t.Errorf("%s: a value allocated %d MiB", name, highest)
 		}
 	}
