@@ -6,6 +6,8 @@ import sys
 from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
+from google.rpc.error_details_pb2 import Help
+from google.type.money_pb2 import Money
 
 writer, reader = (SchemaRegistryClient({"url": url}) for url in sys.argv[1:])
 checked = 0
@@ -23,3 +25,11 @@ for package in ("google.api", "google.rpc"):
             assert writer.register_schema("text." + info.name, stored.schema) == stored.schema_id, info.name
             checked += 1
 assert checked > 20, checked
+
+# A client caches the response to its registration, and its deserializer then reads the schema from that cache.
+# The schema of Money is new to the registry, and that of Help is already stored under another subject.
+for sent in (Money(currency_code="EUR", units=7), Help(links=[Help.Link(url="https://example.com")])):
+    shared = SchemaRegistryClient({"url": sys.argv[1]})
+    context = SerializationContext("shared." + sent.DESCRIPTOR.name, MessageField.VALUE)
+    data = ProtobufSerializer(type(sent), shared)(sent, context)
+    assert ProtobufDeserializer(type(sent), schema_registry_client=shared)(data, context) == sent, context.topic
