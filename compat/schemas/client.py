@@ -6,8 +6,8 @@ import sys
 from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
+from google.logging.type.http_request_pb2 import HttpRequest
 from google.rpc.error_details_pb2 import Help
-from google.type.money_pb2 import Money
 
 writer, reader = (SchemaRegistryClient({"url": url}) for url in sys.argv[1:])
 checked = 0
@@ -27,8 +27,8 @@ for package in ("google.api", "google.rpc"):
 assert checked > 20, checked
 
 # A client caches the response to its registration, and its deserializer then reads the schema from that cache.
-# The schema of Money is new to the registry, and that of Help is already stored under another subject.
-for sent in (Money(currency_code="EUR", units=7), Help(links=[Help.Link(url="https://example.com")])):
+# The schema of HttpRequest is new to the registry, and that of Help is already stored under another subject.
+for sent in (HttpRequest(status=404), Help(links=[Help.Link(url="https://example.com")])):
     shared = SchemaRegistryClient({"url": sys.argv[1]})
     context = SerializationContext("shared." + sent.DESCRIPTOR.name, MessageField.VALUE)
     data = ProtobufSerializer(type(sent), shared)(sent, context)
