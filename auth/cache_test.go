@@ -11,7 +11,7 @@ func TestCachedTokenIsRevalidated(t *testing.T) {
 	signer, other := newSigner(t, "k1", 1), newSigner(t, "k2", 2)
 	token := mint(t, validClaims(t), signer)
 	now := start
-	keys := &fixedKeys{keys: map[string][]Key{"t1": {signer.Key()}}}
+	keys := &fixedKeys{keys: map[string][]Key{"t1": {signer.Key()}, "t3": {signer.Key()}}}
 	v, err := NewVerifier(VerifierOptions{
 		Audience: AudienceBroker, Keys: keys, Now: func() time.Time { return now },
 	})
@@ -34,6 +34,9 @@ func TestCachedTokenIsRevalidated(t *testing.T) {
 	check("the key is restored", ReasonNone)
 	if _, err := v.Verify(t.Context(), "t2", token); ReasonOf(err) != ReasonUnknownTenant {
 		t.Errorf("another tenant: got %v", DetailOf(err))
+	}
+	if _, err := v.Verify(t.Context(), "t3", token); ReasonOf(err) != ReasonTenant {
+		t.Errorf("another tenant with the same key: got %v", DetailOf(err))
 	}
 	delete(keys.keys, "t1")
 	check("the tenant is deleted", ReasonUnknownTenant)
@@ -80,6 +83,42 @@ func TestTokenCacheIsBounded(t *testing.T) {
 	}
 	if _, ok := v.cache.get(cacheKey(first), now); ok {
 		t.Error("a disabled cache returned an entry")
+	}
+}
+
+func TestCachedTenantKnowsOnlyTokensThatAreStillValid(t *testing.T) {
+	signer, now := newSigner(t, "k1", 1), start
+	keys := &fixedKeys{keys: map[string][]Key{"t1": {signer.Key()}}}
+	v := newVerifier(t, AudienceBroker, keys, &now)
+	token := mint(t, validClaims(t), signer)
+	if got := v.CachedTenant(token); got != "" {
+		t.Errorf("before the verification: got %q", got)
+	}
+	if _, err := v.Verify(t.Context(), "t1", token); err != nil || v.CachedTenant(token) != "t1" {
+		t.Errorf("after the verification: got %q, %v", v.CachedTenant(token), err)
+	}
+	keys.keys["t1"] = []Key{newSigner(t, "k2", 2).Key()}
+	if _, err := v.Verify(t.Context(), "t1", token); ReasonOf(err) != ReasonSignature || v.CachedTenant(token) != "" {
+		t.Errorf("after a rejection: got %q, %+v", v.CachedTenant(token), err)
+	}
+}
+
+func TestTokenCacheEvictsTheLeastRecentlyUsedTokens(t *testing.T) {
+	entry := cacheEntry{identity: &Identity{Expires: start.Add(time.Hour)}}
+	cache := newTokenCache(10 * entrySize(entry))
+	cache.put(cacheKey("idle"), entry)
+	cache.put(cacheKey("busy"), entry)
+	for i := range 20 {
+		cache.put(cacheKey(fmt.Sprint(i)), entry)
+		if _, ok := cache.get(cacheKey("busy"), start); !ok {
+			t.Fatalf("a token in use was evicted after %d others", i+1)
+		}
+	}
+	if _, ok := cache.get(cacheKey("idle"), start); ok {
+		t.Error("an idle token is still cached")
+	}
+	if _, ok := cache.get(cacheKey("17"), start); !ok {
+		t.Error("a recent token was evicted")
 	}
 }
 

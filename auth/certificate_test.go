@@ -40,6 +40,7 @@ func TestCheckCertificate(t *testing.T) {
 			"uri_of_another_kind", "p:alice", "", &x509.Certificate{URIs: []*url.URL{uri("spiffe:principal:p:alice")}},
 			false,
 		},
+		{"uri_without_the_prefix", "p:alice", "", &x509.Certificate{URIs: []*url.URL{uri("p:alice")}}, false},
 		{"actor", "p:alice", "gateway.example", &x509.Certificate{DNSNames: []string{"gateway.example"}}, true},
 		{"neither", "p:alice", "gateway.example", &x509.Certificate{DNSNames: []string{"other.example"}}, false},
 		{

@@ -42,6 +42,15 @@ func TestDistinguishedNameIsSpelledAsInJava(t *testing.T) {
 	}
 }
 
+func TestDistinguishedNameRejectsTrailingBytes(t *testing.T) {
+	const name = "\x30\x0c\x31\x0a\x30\x08\x06\x03\x55\x04\x03\x0c\x01a"
+	for der, want := range map[string]string{name: "CN=a", name + "\x00": ""} {
+		if got := DistinguishedName([]byte(der)); got != want {
+			t.Errorf("%q: got %q, want %q", der, got, want)
+		}
+	}
+}
+
 func FuzzDistinguishedName(f *testing.F) {
 	f.Add([]byte("\x30\x0c\x31\x0a\x30\x08\x06\x03\x55\x04\x03\x0c\x01a"))
 	f.Fuzz(func(t *testing.T, der []byte) {

@@ -64,6 +64,16 @@ func permissions(t testing.TB, list ...string) []Permission {
 	return out
 }
 
+// object parses text or fails the test.
+func object(t testing.TB, text string) Object {
+	t.Helper()
+	o, err := ParseObject(text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return o
+}
+
 // validClaims returns valid claims for a broker token in tenant t1.
 func validClaims(t testing.TB) Claims {
 	return Claims{

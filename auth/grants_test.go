@@ -1,6 +1,9 @@
 package auth
 
-import "testing"
+import (
+	"net/netip"
+	"testing"
+)
 
 // grants compiles permissions of tenant t1.
 func grants(t testing.TB, list ...string) *Grants { return NewGrants("t1", permissions(t, list...)) }
@@ -84,6 +87,7 @@ func TestAllowedGroup(t *testing.T) {
 		{"topic_acl", []string{"kafka.read:kafka-topic:t1/ns.ord*", join}, GroupConsume, "orders", "billing", true},
 		{"kafka_group_does_not_manage", []string{sub, join}, GroupManage, "orders", "billing", false},
 		{"implied_by_manage", []string{manage}, GroupManage, "orders", "billing", true},
+		{"manage_on_the_stream", []string{"group.manage:stream:t1/ns/orders"}, GroupManage, "orders", "billing", true},
 		{"subscribe_does_not_manage", []string{sub}, GroupManage, "orders", "billing", false},
 		{"manage_does_not_consume", []string{manage}, GroupConsume, "orders", "billing", false},
 		{"consume_on_the_stream", []string{"group.consume:stream:t1/ns/orders"}, GroupConsume, "orders", "billing", true},
@@ -146,6 +150,8 @@ func TestAllowedGroup(t *testing.T) {
 			[]string{"group.consume:group:t1/other/orders/workers", sub, manage},
 			GroupConsume, "orders", "billing", true,
 		},
+		{"no_stream_to_manage", []string{"group.manage:group:t1/ns/*/*"}, GroupManage, "", "billing", false},
+		{"not_a_group_action", []string{"rbac.view:group:t1/ns/orders/billing"}, RBACView, "orders", "billing", false},
 		{"no_stream", []string{"group.consume:group:t1/ns/*/*"}, GroupConsume, "", "billing", false},
 	}
 	for _, tt := range tests {
@@ -185,6 +191,7 @@ func TestAllowedCache(t *testing.T) {
 		{"wider_prefix", "cache.read:cache:t1/ns/c/room1*", false, true, true, true},
 		{"narrower_prefix", "cache.read:cache:t1/ns/c/room1/a*", false, true, false, false},
 		{"key_of_another_cache", "cache.read:cache:t1/ns/d/room1/*", false, false, false, false},
+		{"key_of_another_namespace", "cache.read:cache:t1/other/c/room1/*", false, false, false, false},
 		{"other_action", "cache.write:cache:t1/ns/c", false, false, false, false},
 	}
 	for _, tt := range tests {
@@ -209,6 +216,52 @@ func TestAllowedCache(t *testing.T) {
 	}
 }
 
+func TestAllowedAnyCacheKey(t *testing.T) {
+	for granted, want := range map[string]bool{
+		"cache.read:cache:t1/ns/c": true, "cache.read:cache:t1/ns/c/k": true, "cache.read:cache:t1/ns/c/k*": true,
+		"cache.read:cache:t1/ns/d/k": false, "cache.write:cache:t1/ns/c/k": false,
+	} {
+		if got := grants(t, granted).AllowedAnyCacheKey(CacheRead, "t1", "ns", "c"); got != want {
+			t.Errorf("%s: got %t, want %t", granted, got, want)
+		}
+	}
+}
+
+func TestDescribingAStreamRequiresAPermissionOnItOrOnOneOfItsQueues(t *testing.T) {
+	for rule, want := range map[string]bool{
+		"stream.publish on stream:t/n/s":   true,
+		"stream.subscribe on stream:t/n/s": true,
+		"stream.manage on stream:t/n/s":    true,
+		"group.consume on stream:t/n/s":    true,
+		"group.consume on group:t/n/s/g":   true,
+		"group.manage on group:t/n/*/*":    true,
+		"kafka.read on kafka-topic:t/n.s":  true,
+		"kafka.write on kafka-topic:t/n.s": false,
+		"stream.publish on stream:t/n/x":   false,
+		"group.consume on group:t/n/x/g":   false,
+		"group.consume on group:t/x/s/g":   false,
+		"cache.read on cache:t/n/s":        false,
+	} {
+		g := grantsOf(t, rule)
+		if got := g.MayDescribeStream("t", "n", "s"); got != want {
+			t.Errorf("%s: got %t, want %t", rule, got, want)
+		}
+		if g.MayDescribeStream("other", "n", "s") {
+			t.Errorf("%s: allowed in another tenant", rule)
+		}
+		if grantsOf(t, rule, "deny kafka.describe on kafka-topic:t/n.s").MayDescribeStream("t", "n", "s") {
+			t.Errorf("%s: allowed despite a DENY", rule)
+		}
+	}
+}
+
+func TestNewGrantsIgnoresAnActionOnTheWrongKindOfObject(t *testing.T) {
+	g := NewGrants("t", []Permission{{TenantManage, object(t, "tenant:t")}, {StreamPublish, object(t, "tenant:t")}})
+	if !g.AllowedTenant(TenantManage, "t") || g.AllowedTenant(StreamPublish, "t") {
+		t.Error("want only tenant.manage on the tenant")
+	}
+}
+
 func TestAllowedCluster(t *testing.T) {
 	g := grants(t, "node.view:cluster:*", "node.manage:node:b1", "tenant.manage:tenant:t1")
 	if !g.AllowedCluster(NodeView) || g.AllowedCluster(NodeManage) || g.AllowedCluster(TenantManage) {
@@ -230,6 +283,14 @@ func TestEmptyGrantsAllowNothing(t *testing.T) {
 			g.AllowedGroup(GroupConsume, "t1", "ns", "s", "g") || g.AllowedKafka(KafkaRead, KafkaGroupObject, "g") ||
 			g.AllowedCluster(NodeView) || g.AllowedNode(NodeManage, "n") || len(g.Permissions()) != 0 {
 			t.Errorf("%s: something is allowed", name)
+		}
+		if g.AllowedTopic(KafkaRead, "ns", "s") || g.AllowedByACL(KafkaRead, KafkaGroupObject, "g") ||
+			g.From(netip.IPv6Loopback()).AllowedToWriteAnyTopic() || g.MayManageACLs() || g.MayViewACLs() ||
+			g.OpenByDefault() || g.HasACLs() || len(g.ReadableTopics()) != 0 {
+			t.Errorf("%s: a Kafka client is allowed something", name)
+		}
+		if g.Denied(KafkaRead, KafkaGroupObject, "g") {
+			t.Errorf("%s: an ACL denies something", name)
 		}
 	}
 }

@@ -43,6 +43,7 @@ func TestActionNames(t *testing.T) {
 }
 
 func TestParseObject(t *testing.T) {
+	longestStream, longestGroup := strings.Repeat("s", 249), strings.Repeat("g", 255)
 	tests := []struct {
 		name, in string
 		want     Object
@@ -99,6 +100,14 @@ func TestParseObject(t *testing.T) {
 		},
 		{"cluster", "cluster:*", Object{Kind: ClusterObject}},
 		{"node", "node:broker-1", Object{Kind: NodeObject, Name: "broker-1"}},
+		{"kafka_prefix", "kafka-topic:t1/a*", Object{Kind: KafkaTopicObject, Tenant: "t1", Leaf: "a", Prefix: true}},
+		{"kafka_name_with_a_star", `kafka-group:t1/*"a*b"`, Object{Kind: KafkaGroupObject, Tenant: "t1", Leaf: "a*b"}},
+		{"kafka_name_with_a_tab", `kafka-txn:t1/*"a\tb"`, Object{Kind: KafkaTxnObject, Tenant: "t1", Leaf: "a\tb"}},
+		{"kafka_name_not_utf8", `kafka-user:t1/*"\xff"`, Object{Kind: KafkaUserObject, Tenant: "t1", Leaf: "\xff"}},
+		{
+			"longest_names", "group:t1/ns/" + longestStream + "/" + longestGroup,
+			Object{Kind: GroupObject, Tenant: "t1", Namespace: "ns", Name: longestStream, Leaf: longestGroup},
+		},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -133,6 +142,8 @@ func TestParseObjectRejectsMalformedInput(t *testing.T) {
 		"group:t1/ns/s/\xff", "group:t1/ns/s/" + strings.Repeat("g", maxGroupName+1), "group:t1/ns/s*/*",
 		"group:*/ns/s/g",
 		"cluster:", "cluster:nodes", "cluster:**", "cluster", "node:*", "node:", "node:a/b", "topic:t1/ns/s",
+		"kafka-topic:t1", "kafka-topic:t1/", "kafka-topic:*/a", "kafka-topic:t1/a*b", "kafka-topic:t1/a\n",
+		`kafka-topic:t1/*"a"`, `kafka-topic:t1/*"a*`, "kafka-cluster:t1/other",
 		"cache:t1/ns/c/" + strings.Repeat("k", MaxPermissionLength),
 	} {
 		if o, err := ParseObject(in); errcode.Of(err) != errcode.InvalidRequest {
@@ -179,12 +190,25 @@ func TestValidActionObjectCombinations(t *testing.T) {
 }
 
 func TestParsePermissions(t *testing.T) {
-	if _, err := ParsePermissions(make([]string, MaxPermissions+1)); err == nil {
-		t.Error("too many permissions parse")
+	many := slices.Repeat([]string{"node.view:cluster:*"}, MaxPermissions+1)
+	if _, err := ParsePermissions(many); errcode.Of(err) != errcode.InvalidRequest {
+		t.Errorf("too many permissions: got %v, want InvalidRequest", err)
+	}
+	if got := permissions(t, many[1:]...); len(got) != MaxPermissions {
+		t.Errorf("got %d permissions, want %d", len(got), MaxPermissions)
 	}
 	_, err := ParsePermissions([]string{"node.view:cluster:*", "node.view:cluster"})
 	if err == nil || !strings.Contains(err.Error(), "permission 1") {
 		t.Errorf("got %v, want an error with the index", err)
+	}
+}
+
+func TestLengthOfAPermissionIncludesItsAction(t *testing.T) {
+	const cache = "cache.read:cache:t1/ns/c/"
+	longest := cache + strings.Repeat("k", MaxPermissionLength-len(cache))
+	permissions(t, longest)
+	if _, err := ParsePermission(longest + "k"); errcode.Of(err) != errcode.InvalidRequest {
+		t.Errorf("got %v, want InvalidRequest", err)
 	}
 }
 
@@ -197,6 +221,7 @@ func TestExpand(t *testing.T) {
 		{"plain", []string{"stream.subscribe:stream:t1/ns/s", "node.view:cluster:*"}, nil},
 		{"twice", []string{"node.view:cluster:*", "node.view:cluster:*"}, nil},
 		{"cluster", []string{"tenant.manage:cluster:*"}, nil},
+		{"other_actions_on_the_tenant", []string{"rbac.view:tenant:t1", "token.delegate:tenant:t1"}, nil},
 		{"namespace", []string{"ns.manage:namespace:t1/ns"}, []string{
 			"stream.manage:stream:t1/ns/*", "stream.publish:stream:t1/ns/*", "stream.subscribe:stream:t1/ns/*",
 			"cache.manage:cache:t1/ns/*", "cache.read:cache:t1/ns/*", "cache.write:cache:t1/ns/*",

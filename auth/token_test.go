@@ -19,6 +19,7 @@ func TestMintAndVerify(t *testing.T) {
 	v := newVerifier(t, AudienceBroker, &fixedKeys{keys: map[string][]Key{"t1": {signer.Key()}}}, &now)
 	c := validClaims(t)
 	c.Actor = "p:gateway"
+	c.Origin = &Origin{Credential: "c", Issuer: "i", Groups: []string{"g"}, Login: "l", Unrestricted: true, RevokedAt: 7}
 	token := mint(t, c, signer)
 	id, err := v.Verify(t.Context(), "t1", token)
 	if err != nil {
@@ -28,6 +29,10 @@ func TestMintAndVerify(t *testing.T) {
 	want := []any{"t1", "p:alice", "p:gateway", AudienceBroker, start.Unix(), start.Add(15 * time.Minute).Unix(), true}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)
+	}
+	// Revocation depends on these.
+	if !cmp.Equal(id.Origin, c.Origin) || !id.Key.Equal(signer.Key().Public) {
+		t.Errorf("got the origin %+v and the key %x", id.Origin, id.Key)
 	}
 	if !id.Grants.Allowed(StreamPublish, "t1", "payments", "orders") ||
 		id.Grants.Allowed(StreamSubscribe, "t1", "payments", "orders") {
@@ -46,6 +51,32 @@ func TestMintAndVerify(t *testing.T) {
 	}
 }
 
+func TestMintedTokenCarriesItsClaims(t *testing.T) {
+	c := validClaims(t)
+	c.Audience, c.Actor, c.NotBefore = AudienceControlPlane, "p:gateway", start.Add(time.Minute)
+	got, err := ParseUnverified(mint(t, c, newSigner(t, "k1", 1)))
+	want := Unverified{
+		Tenant: "t1", Principal: "p:alice", Actor: "p:gateway", Audience: AudienceControlPlane, KeyID: "k1",
+		Permissions: []string{"stream.publish:stream:t1/payments/orders"},
+		Issued:      c.Issued, NotBefore: c.NotBefore, Expires: c.Expires,
+	}
+	if diff := cmp.Diff(want, got); err != nil || diff != "" {
+		t.Error(err, diff)
+	}
+}
+
+func TestMintAddsImpliedPermissionsUnlessTheListIsExact(t *testing.T) {
+	c := validClaims(t)
+	c.Permissions = permissions(t, "ns.manage:namespace:t1/ns")
+	for exact, want := range map[bool][]Permission{false: Expand(c.Permissions), true: c.Permissions} {
+		c.Exact = exact
+		u, err := ParseUnverified(mint(t, c, newSigner(t, "k1", 1)))
+		if diff := cmp.Diff(want, permissions(t, u.Permissions...)); err != nil || diff != "" {
+			t.Errorf("exact = %t: %v %s", exact, err, diff)
+		}
+	}
+}
+
 func TestMintRejectsInvalidClaims(t *testing.T) {
 	signer := newSigner(t, "", 1)
 	if want := KeyID(signer.Key().Public); signer.Key().ID != want {
@@ -61,6 +92,7 @@ func TestMintRejectsInvalidClaims(t *testing.T) {
 	}{
 		{"no_tenant", func(c *Claims) { c.Tenant = "" }},
 		{"no_principal", func(c *Claims) { c.Principal = "" }},
+		{"principal_not_utf8", func(c *Claims) { c.Principal = "p:\xff" }},
 		{"no_audience", func(c *Claims) { c.Audience = "" }},
 		{"expires_when_issued", func(c *Claims) { c.Expires = c.Issued }},
 		{"zero_issue_time", func(c *Claims) { c.Issued = time.Time{} }},

@@ -129,6 +129,7 @@ func (v *Verifier) Verify(ctx context.Context, tenant, token string) (*Identity,
 		return nil, credErr
 	}
 	now, id := v.opts.Now(), cacheKey(token)
+	// A cache hit skips validateClaims, so it must compare the tenant too: two tenants may have the same key.
 	if e, ok := v.cache.get(id, now); ok && e.identity.Tenant == tenant {
 		keys, credErr := v.tenantKeys(ctx, tenant)
 		if credErr != nil {

@@ -5,9 +5,11 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 func TestVerifyRejectionReasons(t *testing.T) {
@@ -24,6 +26,7 @@ func TestVerifyRejectionReasons(t *testing.T) {
 		return signRaw(t, h, rawClaims(nil), ours)
 	}
 	at := func(d time.Duration) int64 { return start.Add(d).Unix() }
+	longestTenant := strings.Repeat("t", ids.MaxNameLength)
 	many := make([]string, MaxPermissions+1)
 	for i := range many {
 		many[i] = "a"
@@ -37,6 +40,7 @@ func TestVerifyRejectionReasons(t *testing.T) {
 		{"tenant_slash", "t1/..", good, ReasonUnknownTenant},
 		{"tenant_encoded_dots", "%2e%2e", good, ReasonUnknownTenant},
 		{"tenant_long", strings.Repeat("t", 10<<10), good, ReasonUnknownTenant},
+		{"tenant_longest", longestTenant, with("tid", longestTenant), ReasonNone},
 		{"tenant_nul", "t1\x00", good, ReasonUnknownTenant},
 		{"tenant_empty", "", good, ReasonUnknownTenant},
 		{"unknown_tenant", "t9", good, ReasonUnknownTenant},
@@ -50,6 +54,7 @@ func TestVerifyRejectionReasons(t *testing.T) {
 		{"rs256", "t1", header("alg", "RS256"), ReasonAlgorithm},
 		{"es256", "t1", header("alg", "ES256"), ReasonAlgorithm},
 		{"61_seconds_late", "t1", with("exp", at(-61*time.Second)), ReasonExpired},
+		{"60_seconds_late", "t1", with("exp", at(-time.Minute)), ReasonExpired},
 		{"59_seconds_late", "t1", with("exp", at(-59*time.Second)), ReasonNone},
 		{"nbf", "t1", with("nbf", at(2*time.Minute)), ReasonNotYetValid},
 		{"nbf_in_leeway", "t1", with("nbf", at(time.Minute)), ReasonNone},
@@ -104,6 +109,7 @@ func TestVerifyRejectionReasons(t *testing.T) {
 		{"exp_with_a_fraction", "t1", with("exp", 1.5e9+0.5), ReasonMalformed},
 		{"exp_as_text", "t1", with("exp", "1700000000"), ReasonMalformed},
 		{"exp_negative", "t1", with("exp", -1), ReasonMalformed},
+		{"nbf_out_of_range", "t1", with("nbf", json.Number("9223372036854775807")), ReasonMalformed},
 		{"exp_out_of_range", "t1", with("exp", json.Number("9223372036854775807")), ReasonMalformed},
 		{"exp_overflow", "t1", with("exp", json.Number("9223372036854775808")), ReasonMalformed},
 		{"sub_empty", "t1", with("sub", ""), ReasonMalformed},
@@ -133,6 +139,7 @@ func TestVerifyRejectionReasons(t *testing.T) {
 		{"four_parts", "t1", good + ".", ReasonMalformed},
 		{"padded", "t1", good + "=", ReasonMalformed},
 		{"line_break", "t1", good[:10] + "\n" + good[10:], ReasonMalformed},
+		{"encoding_before_algorithm", "t1", hs256(t, ours) + "~", ReasonMalformed},
 		{"no_signature", "t1", strings.TrimSuffix(good, signature), ReasonSignature},
 		{"too_large", "t1", good + strings.Repeat("A", MaxTokenBytes), ReasonMalformed},
 		{"too_large_and_no_tenant", "t1/", good + strings.Repeat("A", MaxTokenBytes), ReasonMalformed},
@@ -143,6 +150,7 @@ func TestVerifyRejectionReasons(t *testing.T) {
 			now := start
 			v := newVerifier(t, AudienceBroker, &fixedKeys{keys: map[string][]Key{
 				"t1": {ours.Key(), second.Key()}, "t2": {theirs.Key()}, "t3": {ours.Key()}, "t4": {},
+				longestTenant: {ours.Key()},
 			}}, &now)
 			id, err := v.Verify(t.Context(), tt.tenant, tt.token)
 			if got := ReasonOf(err); got != tt.want {
@@ -215,5 +223,39 @@ func TestVerifierOptions(t *testing.T) {
 		if _, err := NewVerifier(o); err == nil {
 			t.Errorf("%+v: accepted", o)
 		}
+	}
+}
+
+func TestControlPlaneAcceptsOnlyItsOwnTokens(t *testing.T) {
+	signer, now := newSigner(t, "k1", 1), start
+	v := newVerifier(t, AudienceControlPlane, &fixedKeys{keys: map[string][]Key{"t1": {signer.Key()}}}, &now)
+	for audience, want := range map[string]Reason{AudienceControlPlane: ReasonNone, AudienceBroker: ReasonAudience} {
+		c := validClaims(t)
+		c.Audience = audience
+		if _, err := v.Verify(t.Context(), "t1", mint(t, c, signer)); ReasonOf(err) != want {
+			t.Errorf("%s: got %+v, want %v", audience, err, want)
+		}
+	}
+}
+
+func TestVerifierUsesTheSystemClockByDefault(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		signer, c := newSigner(t, "k1", 1), validClaims(t)
+		keys := &fixedKeys{keys: map[string][]Key{"t1": {signer.Key()}}}
+		v, err := NewVerifier(VerifierOptions{Audience: AudienceBroker, Keys: keys})
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Until(c.Issued))
+		if _, err := v.Verify(t.Context(), "t1", mint(t, c, signer)); err != nil {
+			t.Errorf("got %+v", err)
+		}
+	})
+}
+
+func TestIdentityWithoutASessionNeverChanges(t *testing.T) {
+	id := &Identity{Tenant: "t1", Principal: "p:alice"}
+	if got, err := id.Current(); got != id || err != nil {
+		t.Errorf("got %v, %v, want the same identity", got, err)
 	}
 }
