@@ -99,6 +99,7 @@ func isPublic(ip netip.Addr) bool {
 }
 
 func (o Options) checkAddress(ip netip.Addr) error {
+	// Prefix.Contains matches neither an IPv4-mapped address nor one with a zone, so those would pass as public.
 	ip = ip.Unmap().WithZone("")
 	switch {
 	case o.AllowPrivate, isPublic(ip), o.allowLoopback && ip.IsLoopback():

@@ -146,6 +146,7 @@ func (v *Verifier) fetchKeys(ctx context.Context, issuer *metadata.Issuer) (keys
 	}
 	for _, text := range set.Keys[:min(len(set.Keys), maxKeys)] {
 		var k jose.JSONWebKey // keys of unknown types are skipped (RFC 7517, section 5)
+		// Anyone could sign with a private or symmetric key that has been published.
 		if len(text) > maxKeyBytes || k.UnmarshalJSON(text) != nil || !k.IsPublic() || k.Use == "enc" {
 			continue
 		}

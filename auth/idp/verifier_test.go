@@ -1,13 +1,20 @@
 package idp
 
 import (
+	"crypto/rand"
+	"crypto/rsa"
 	"encoding/json"
+	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/golang-jwt/jwt/v5"
+	"github.com/google/go-cmp/cmp"
 
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -17,6 +24,82 @@ func parseClaims(t *testing.T, text string) (claims jwt.MapClaims) {
 		t.Fatal(err)
 	}
 	return claims
+}
+
+func TestVerifyReturnsTheMappedClaims(t *testing.T) {
+	s := newKeyServer(t)
+	s.issuer.UserClaim, s.issuer.GroupsClaim = "login", "roles"
+	claims := s.claims(jwt.MapClaims{"login": "al", "roles": []string{"ops", "devs", "ops"}})
+	token := sign(t, jwt.SigningMethodES256, s.key, claims)
+	got, err := s.Verify(t.Context(), s.issuer, token)
+	testutil.Must(t, err)
+	want := Subject{
+		Name: "alice", User: "al", Groups: []string{"devs", "ops"}, Issued: start, Expires: time.Unix(start+3600, 0),
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Error(diff)
+	}
+	if got := IssuerOf(token); got != s.issuer.URL {
+		t.Errorf("got the issuer %q, want %q", got, s.issuer.URL)
+	}
+}
+
+func TestVerifyChecksTheClaims(t *testing.T) {
+	s := newKeyServer(t)
+	for _, tt := range []struct {
+		claim string
+		value any
+		want  string
+	}{
+		{"iss", "https://other.example", "different provider"},
+		{"aud", []string{"other", "felix"}, ""},
+		{"aud", "other", "none of the issuer's audiences"},
+		{"aud", nil, "no audience"},
+		{"exp", start - 59, ""},
+		{"exp", start - 61, "expired"},
+		{"exp", nil, "exp claim is required"},
+		{"nbf", start + 59, ""},
+		{"nbf", start + 61, "not valid yet"},
+		{"iat", start + 59, ""},
+		{"iat", start + 61, "used before issued"},
+		{"iat", 0, `no claim "iat"`},
+		{"iat", nil, `no claim "iat"`},
+		{"sub", nil, `no verified claim "sub"`},
+	} {
+		desc := fmt.Sprint(tt.claim, " = ", tt.value)
+		token := sign(t, jwt.SigningMethodES256, s.key, s.claims(jwt.MapClaims{tt.claim: tt.value}))
+		_, err := s.Verify(t.Context(), s.issuer, token)
+		expectError(t, desc, err, tt.want)
+		if errors.Is(err, ErrNoAudience) != (tt.want == "no audience") || errors.Is(err, ErrUnreachable) {
+			t.Errorf("%s: %v is of the wrong kind", desc, err)
+		}
+	}
+}
+
+func TestOnlyAllowedAlgorithmsAreAccepted(t *testing.T) {
+	s := newKeyServer(t)
+	rsaKey, err := rsa.GenerateKey(rand.Reader, 1024) // small, to be quick
+	testutil.Must(t, err)
+	s.publish(publicJWK(s.key), publicJWK(rsaKey))
+	const rejected = "unexpected signature algorithm"
+	for _, tt := range []struct {
+		allowed string
+		method  jwt.SigningMethod
+		key     any
+		want    string
+	}{
+		{"", jwt.SigningMethodES256, s.key, ""},
+		{"", jwt.SigningMethodRS256, rsaKey, ""},
+		{"", jwt.SigningMethodRS384, rsaKey, rejected},
+		{"", jwt.SigningMethodHS256, rsaKey.N.Bytes(), rejected},
+		{"", jwt.SigningMethodNone, jwt.UnsafeAllowNoneSignatureType, rejected},
+		{"RS256, RS384", jwt.SigningMethodRS384, rsaKey, ""},
+		{"RS256, RS384", jwt.SigningMethodES256, s.key, rejected},
+	} {
+		v := NewVerifier(Options{Algorithms: SplitAlgorithms(tt.allowed)}, s.now)
+		_, err := v.Verify(t.Context(), s.issuer, sign(t, tt.method, tt.key, s.claims(nil)))
+		expectError(t, fmt.Sprintf("%s with the list %q", tt.method.Alg(), tt.allowed), err, tt.want)
+	}
 }
 
 func TestClaimNameIsAPathUnlessAClaimHasThatName(t *testing.T) {
@@ -58,6 +141,8 @@ func TestClaimNameIsAPathUnlessAClaimHasThatName(t *testing.T) {
 func TestUnverifiedEmailAddressIsNoName(t *testing.T) {
 	for _, c := range []struct{ name, claims, want string }{
 		{"email", `{"email": "a@b", "email_verified": false}`, ""},
+		{"email", `{"email": "a@b"}`, "a@b"},
+		{"sub", `{"sub": "a", "email": "a@b", "email_verified": false}`, "a"},
 		{"user.email", `{"user": {"email": "a@b", "email_verified": false}}`, ""},
 		{"user.email", `{"user": {"email": "a@b", "email_verified": true}}`, "a@b"},
 	} {
