@@ -39,7 +39,9 @@ func (o Object) Contains(b Object) bool {
 	case TenantObject:
 		return true
 	case NamespaceObject:
-		return namespace && b.Kind != TenantObject && b.Kind != SubjectObject
+		// The wildcard also matches objects that have no namespace. Of those, it must contain only topics: otherwise a
+		// manager of the namespaces' rules could grant itself Alter on the Kafka cluster, which is the whole tenant.
+		return namespace && (b.Namespace != "" || b.Kind == KafkaTopicObject)
 	case StreamObject:
 		return name && (b.Kind == StreamObject || b.Kind == GroupObject)
 	case CacheObject:
