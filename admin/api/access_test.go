@@ -3,6 +3,7 @@ package api
 import (
 	"bytes"
 	"encoding/json"
+	"net"
 	"net/http"
 	"slices"
 	"strings"
@@ -13,6 +14,8 @@ import (
 	"go.uber.org/zap/zapcore"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/connlimit"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // This test calls every endpoint, for existing and missing resources, with no token, a broker token, another tenant's
@@ -266,5 +269,103 @@ func TestSecretsAreNotLeaked(t *testing.T) {
 	}
 	if _, err := json.Marshal(r.c.Image().Tenant(acme)); err == nil {
 		t.Error("marshaling a tenant with private keys succeeded, want an error")
+	}
+}
+
+func TestBearerToken(t *testing.T) {
+	for _, c := range []struct{ header, token, reason string }{
+		{"Bearer abc", "abc", ""},
+		{"bearer  abc ", "abc", ""},
+		{"Basic abc", "", rejectMalformed},
+		{"Bearer ", "", rejectMalformed},
+		{"Bearer abc def", "", rejectMalformed},
+		{"Bearer abc\tdef", "", rejectMalformed},
+		{"Bearer abc,def", "", rejectMalformed},
+	} {
+		if token, reason := bearerToken(http.Header{"Authorization": {c.header}}); token != c.token || reason != c.reason {
+			t.Errorf("%q: got %q and reason %q, want %q and %q", c.header, token, reason, c.token, c.reason)
+		}
+	}
+}
+
+func TestOperatorAdministersOnlyTenantsThatExist(t *testing.T) {
+	r := newFixture(t)
+	r.expect(200, "GET", usersPath, r.operatorToken(), "")
+	r.expect(401, "GET", "/v1/tenants/nobody/users", r.operatorToken(), "")
+}
+
+// A token that is signed with a development node's key file can name the objects of any tenant.
+func TestPermissionsOnAnotherTenantHaveNoEffect(t *testing.T) {
+	r := newFixture(t)
+	for _, c := range []struct {
+		permission, method, path, body string
+		allowed                        int
+	}{
+		{"ns.manage:namespace:TENANT/ns", "GET", "/v1/tenants/acme/namespaces", "", 200},
+		{"stream.publish:stream:TENANT/ns/s", "GET", nsPath + "/streams?visible=true", "", 200},
+		{"rbac.assignment.manage:tenant:TENANT", "POST", rulesPath + "groupings", `{"user":"p:u","role":"role:r"}`, 201},
+	} {
+		r.expect(403, c.method, c.path, r.token(acme, strings.Replace(c.permission, "TENANT", other, 1)), c.body)
+		r.expect(c.allowed, c.method, c.path, r.token(acme, strings.Replace(c.permission, "TENANT", acme, 1)), c.body)
+	}
+}
+
+func TestDenialForAHostAppliesOnlyToItsAddress(t *testing.T) {
+	r, _ := newPopulatedFixture(t)
+	r.putPolicy(auth.AllUsers, "deny kafka.describe from 192.0.2.7", "kafka-topic:acme/ns.s")
+	for address, want := range map[string]int{"192.0.2.7:1": 403, "192.0.2.8:1": 200} {
+		req := newRequest("GET", nsPath+"/streams/s", r.adminToken(acme), "")
+		req.RemoteAddr = address
+		if res := r.send(req); res.status != want {
+			t.Errorf("from %s: got %s, want %d", address, res, want)
+		}
+	}
+}
+
+func TestDenialsAreAuditedWithTheMissingPermission(t *testing.T) {
+	r := newFixture(t)
+	token := r.token(acme)
+	for path, want := range map[string]string{
+		"/v1/nodes":           "action=node.view object=cluster:*",
+		"/v1/tenants/acme":    "action=tenant.manage object=cluster:*",
+		usersPath:             "action=tenant.manage object=tenant:acme",
+		nsPath:                "action=ns.manage object=namespace:acme/ns",
+		nsPath + "/streams/s": "action=stream.manage object=stream:acme/ns/s",
+	} {
+		r.expectAudit(func() { r.expect(403, "GET", path, token, "") },
+			"permission denied tenant=acme principal=p:test "+want)
+	}
+}
+
+func TestOneUserCannotHoldAllConnections(t *testing.T) {
+	const maxConnections = 32
+	for _, name := range []string{"with a token", "with a secret"} {
+		t.Run(name, func(t *testing.T) {
+			r := newFixture(t)
+			in := fakeListener{conns: make(chan net.Conn, 1)}
+			ln := connlimit.Listen(in, connlimit.Options{Max: maxConnections})
+			sendOnNewConnection := func(req *http.Request) testResponse {
+				in.conns <- fakeConn{from: "192.0.2.1", closed: make(chan struct{})}
+				conn, err := ln.Accept()
+				testutil.Must(t, err)
+				return r.send(req.WithContext(connlimit.ConnContext(t.Context(), conn)))
+			}
+			secret := r.createUser("app")
+			req := newRequest("GET", nsPath, r.userToken(200, secret, forAPI), "")
+			if name == "with a secret" {
+				req = newRequest("POST", acmeExchange, "", "")
+				req.SetBasicAuth("app", secret)
+			}
+			res, open := sendOnNewConnection(req), 1
+			for ; res.status == 200 && open < maxConnections-1; open++ {
+				res = sendOnNewConnection(req)
+			}
+			if open == 1 || res.status != 503 || res.header.Get("Connection") != "close" {
+				t.Errorf("connection %d: got %s %v, want 503 and a closed connection after some successes", open, res, res.header)
+			}
+			if res := sendOnNewConnection(newRequest("GET", "/v1/nodes", r.operatorToken(), "")); res.status != 200 {
+				t.Errorf("another user: got %s, want 200", res)
+			}
+		})
 	}
 }

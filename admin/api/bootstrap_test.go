@@ -118,6 +118,7 @@ func TestDevToken(t *testing.T) {
 	}{
 		{"/internal/bootstrap/tenants/nobody/dev-token", `{"principal":"p:dev"}`, http.StatusNotFound},
 		{"/internal/bootstrap/tenants/bare/dev-token", `{"principal":"p:dev"}`, http.StatusNotFound},
+		{"/internal/bootstrap/tenants/nobody/dev-token", `{"principal":"p:dev","audience":"other"}`, http.StatusBadRequest},
 		{devTokenPath, `{}`, http.StatusBadRequest},
 		{devTokenPath, `{"principal":""}`, http.StatusBadRequest},
 		{devTokenPath, `{"principal":"p:dev","audience":"other"}`, http.StatusBadRequest},
@@ -207,6 +208,9 @@ func TestConcurrentInitializeSucceedsOnce(t *testing.T) {
 	}
 	if succeeded != 1 || len(r.c.Image().Tenant("new").Keys) != 1 {
 		t.Errorf("%d succeeded, and the tenant has %d keys", succeeded, len(r.c.Image().Tenant("new").Keys))
+	}
+	if got := r.counter("felix_bootstrap_attempts_total", outcomeRejected, "already_initialized"); got != calls-1 {
+		t.Errorf("%v attempts are counted as already_initialized, want %d", got, calls-1)
 	}
 }
 
@@ -340,4 +344,40 @@ func TestDevTokenFollowsRBACRules(t *testing.T) {
 		!cmp.Equal(perms[0].String(), "ns.manage:namespace:acme/ns") {
 		t.Errorf("permissions through a group: %v", perms)
 	}
+}
+
+func TestRejectedBootstrapTokensAreAudited(t *testing.T) {
+	for _, c := range []struct {
+		configured string
+		sent       []string
+		reason     string
+	}{
+		{"secret", nil, rejectMissing},
+		{"secret", []string{""}, rejectMalformed},
+		{"secret", []string{"secret", "secret"}, rejectMalformed},
+		{"secret", []string{"wrong"}, rejectInvalid},
+		{"", []string{""}, rejectNoToken},
+		{"", []string{"secret"}, rejectNoToken},
+	} {
+		r := newFixture(t, func(o *Options) { o.Bootstrap.Token, o.Bootstrap.Previous = c.configured, "" })
+		req := newRequest(http.MethodPost, devTokenPath, "", `{"principal":"p:dev"}`)
+		req.Header[bootstrapHeader] = c.sent
+		r.expectAudit(func() {
+			if res := r.sendTo(r.s.httpBootstrap.Handler, req); res.status != http.StatusUnauthorized {
+				t.Errorf("configured %q, sent %q: got %s, want 401", c.configured, c.sent, res)
+			}
+		}, "authentication failed tenant=acme principal=bootstrap reason="+c.reason)
+	}
+}
+
+func TestRevocationEndsEarlierDevTokens(t *testing.T) {
+	r := newFixture(t)
+	r.putPolicy("p:alice", "ns.manage", "namespace:acme/ns")
+	mint := func() string {
+		return r.bootstrap(devTokenPath, "secret", `{"principal":"p:alice","audience":"felix-controlplane"}`).field("felix_token")
+	}
+	earlier := mint()
+	r.revoke(200, "p:alice")
+	r.expect(401, "GET", nsPath, earlier, "")
+	r.expect(200, "GET", nsPath, mint(), "")
 }

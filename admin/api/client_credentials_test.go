@@ -2,13 +2,16 @@ package api
 
 import (
 	"net/url"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/auth/access"
+	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -71,6 +74,9 @@ func TestClientCredentialsGrant(t *testing.T) {
 		if res.status != c.status || got != c.want || challenged != (c.status == 401) {
 			t.Errorf("%v %.80s: got %s %v, want %d %s", c.basic, c.form, res, res.header, c.status, c.want)
 		}
+		if res.header.Get("Cache-Control") != "no-store" || res.header.Get("Pragma") != "no-cache" { // RFC 6749, section 5.1
+			t.Errorf("%v %.80s: the headers %v allow caching", c.basic, c.form, res.header)
+		}
 	}
 }
 
@@ -87,6 +93,70 @@ func TestClientSecretsCountAsGuesses(t *testing.T) {
 			t.Errorf("12 guesses were delayed by %v, want a second for each after the tenth", delay)
 		}
 	})
+}
+
+// Each reading of a header costs a guess, so there is a second one only if decoding succeeds and changes something.
+func TestBasicCredentialsAreReadWithAndWithoutDecoding(t *testing.T) {
+	for _, want := range [][]password{
+		{{"app", "plain"}},
+		{{"app", "a%2Bb"}, {"app", "a+b"}},
+		{{"my+app", "plain"}, {"my app", "plain"}},
+		{{"my+app", "100%"}},
+		{{"100%", "a+b"}},
+	} {
+		req := newRequest("POST", acmeExchange, "", "")
+		req.SetBasicAuth(want[0].user, want[0].secret)
+		if _, got, err := parseClientCredentials(req, clientGrant); err != nil || !slices.Equal(got, want) {
+			t.Errorf("got %q and error %v, want %q", got, err, want)
+		}
+	}
+}
+
+func TestThrottledClientGetsNoSecondReading(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t)
+		defer func() { _ = r.c.Close() }()
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		for _, guess := range "abcdefghijklmno" { // ten fail at once, and five fill the next five seconds
+			wg.Go(func() { r.exchange(acme, "my+app", string(guess), "") })
+			synctest.Wait()
+		}
+		res := r.postForm(password{"my+app", "p"}, clientGrant)
+		if res.status != 429 || res.field("error") != "temporarily_unavailable" || res.header.Get("Retry-After") != "5" {
+			t.Errorf("got %s %v, want 429 temporarily_unavailable with Retry-After", res, res.header)
+		}
+	})
+}
+
+func TestClientCredentialsGrantReportsAnOutageAsTemporary(t *testing.T) {
+	r := newFixture(t)
+	secret := r.expect(201, "POST", "/v1/tenants/bare/users", r.operatorToken(),
+		`{"name":"app","permissions":["tenant.manage:tenant:bare"]}`).field("secret")
+	r.store.Fail(controller.ErrUnknownOutcome) // the tenant's first token requires storing a signing key
+	req := newRequest("POST", "/v1/tenants/bare/token/exchange", "", clientGrant+"&client_id=app&client_secret="+secret)
+	req.Header.Set("Content-Type", formType)
+	if res := r.send(req); res.status != 503 || res.field("error") != "temporarily_unavailable" {
+		t.Errorf("got %s, want 503 temporarily_unavailable", res)
+	}
+}
+
+// RFC 6749, section 5.2, limits a description to printable ASCII without quotes and backslashes.
+func TestOAuthErrorDescriptionHasOnlyAllowedCharacters(t *testing.T) {
+	r := newFixture(t)
+	idle := password{`~zoë "z"`, "x"}
+	r.setSecret(idle.user, idle.secret)
+	if got, want := r.postForm(idle, clientGrant).field("error_description"), "user:~zo? ?z? has"; !strings.Contains(got, want) {
+		t.Errorf("got %q, want it to contain %q", got, want)
+	}
+}
+
+// curl -d sends this content type even without a body.
+func TestEmptyFormIsAnOrdinaryExchange(t *testing.T) {
+	r := newFixture(t)
+	if res := r.postForm(password{"app", r.createUser("app")}, ""); res.status != 200 || res.field("felix_token") == "" {
+		t.Errorf("got %s, want a felix_token", res)
+	}
 }
 
 func FuzzClientCredentials(f *testing.F) {

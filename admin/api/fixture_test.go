@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -15,12 +16,15 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/goleak"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/storetest"
+	"github.com/felixlog/felix/internal/audit"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -290,4 +294,49 @@ func (r *fixture) rbacAdminToken(tenant string) string {
 	r.t.Helper()
 	of := ":tenant:" + tenant
 	return r.token(tenant, "tenant.manage"+of, "rbac.view"+of, "rbac.policy.manage"+of, "rbac.assignment.manage"+of)
+}
+
+// putPolicy stores a policy of acme.
+func (r *fixture) putPolicy(subject, action, object string) {
+	r.t.Helper()
+	r.propose(metadata.PutPolicy{Policy: metadata.Policy{Tenant: acme, Subject: subject, Action: action, Object: object}})
+}
+
+// recreateTenant replaces a tenant with a new one of the same name.
+func (r *fixture) recreateTenant(name string) {
+	r.t.Helper()
+	r.propose(metadata.DeleteTenant{Name: name})
+	r.propose(metadata.CreateTenant{Name: name, Key: access.NewSigningKey()})
+}
+
+// expectAudit fails the test unless action writes exactly the given audit entries. An entry is written as its message,
+// followed by its fields other than protocol and address.
+func (r *fixture) expectAudit(action func(), want ...string) {
+	r.t.Helper()
+	core, logs := observer.New(zap.InfoLevel)
+	r.s.opts.Audit = audit.New(zap.New(core), nil, r.s.opts.Now)
+	action()
+	var got []string
+	for _, entry := range logs.All() {
+		text, values := entry.Message, entry.ContextMap()
+		for _, field := range entry.Context {
+			if value, ok := values[field.Key]; ok && field.Key != "protocol" && field.Key != "address" {
+				text += fmt.Sprintf(" %s=%v", field.Key, value)
+			}
+		}
+		got = append(got, text)
+	}
+	if !slices.Equal(got, want) {
+		r.t.Errorf("got audit entries %q, want %q", got, want)
+	}
+}
+
+// values returns one field of each item on a page, separated by spaces.
+func (r testResponse) values(field string) string {
+	items, _ := r.body["items"].([]any)
+	var list []string
+	for _, item := range items {
+		list = append(list, fmt.Sprint(item.(map[string]any)[field]))
+	}
+	return strings.Join(list, " ")
 }

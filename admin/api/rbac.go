@@ -22,6 +22,7 @@ type scope struct {
 func (c *call) scopeOf(a auth.Action) scope {
 	s := scope{call: c}
 	for _, p := range c.identity.Grants.Permissions() {
+		// The list can name another tenant's objects. One of those must not make the scope tenant-wide here.
 		if p.Action == a && p.Object.Tenant == c.params["tenant"] {
 			s.objects = append(s.objects, p.Object)
 			s.tenantWide = s.tenantWide || p.Object.Kind == auth.TenantObject

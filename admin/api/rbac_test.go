@@ -272,3 +272,33 @@ func TestScopedManagerCannotInheritTheFutureGrantsOfAPrincipal(t *testing.T) {
 		r.expect(403, "POST", rulesPath+"groupings", narrow, `{"user":"user:lead","role":"`+principal+`"}`)
 	}
 }
+
+func TestOnlyTenantWideManagerMayAssignAPrincipalAsARole(t *testing.T) {
+	r := newFixture(t)
+	r.putPolicy("user:ops", "stream.publish", "stream:acme/ns/s")
+	const body = `{"user":"user:lead","role":"user:ops"}`
+	r.expect(403, "POST", rulesPath+"groupings", r.token(acme, permAssign), body)
+	r.expect(201, "POST", rulesPath+"groupings", r.token(acme, "rbac.assignment.manage:tenant:acme", permAssign), body)
+}
+
+func TestGrantingAClusterPermissionRequiresTenantWideScope(t *testing.T) {
+	r := newFixture(t)
+	for _, object := range []string{"cluster:*", "node:node-1"} {
+		body := policyJSON("role:r", object, "node.manage")
+		r.expect(403, "POST", rulesPath+"policies", r.token(acme, permNodeManage, "rbac.policy.manage:namespace:acme/*"), body)
+		r.expect(201, "POST", rulesPath+"policies", r.token(acme, permNodeManage, "rbac.policy.manage:tenant:acme"), body)
+	}
+}
+
+func TestCursorContinuesAListOfGroupings(t *testing.T) {
+	r := newFixture(t)
+	for _, role := range []string{"role:a", "role:b", "role:c"} {
+		r.propose(metadata.PutGrouping{Grouping: metadata.Grouping{Tenant: acme, User: "p:u", Role: role}})
+	}
+	admin := r.rbacAdminToken(acme)
+	first := r.expect(200, "GET", rulesPath+"groupings?limit=1", admin, "")
+	rest := r.expect(200, "GET", rulesPath+"groupings?cursor="+first.field("next_cursor"), admin, "")
+	if first.values("role") != "role:a" || rest.values("role") != "role:b role:c" {
+		t.Errorf("got the pages %s and %s", first, rest)
+	}
+}

@@ -20,7 +20,6 @@ import (
 	"go.uber.org/zap/zapcore"
 	"go.uber.org/zap/zaptest/observer"
 
-	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/internal/testcert"
 	"github.com/felixlog/felix/metadata"
 )
@@ -166,8 +165,7 @@ func TestSlowRequestCannotAffectRecreatedTenant(t *testing.T) {
 	r := newFixture(t)
 	token := r.token(acme, "tenant.manage:tenant:"+acme, "rbac.policy.manage:tenant:"+acme)
 	w := r.postSlowly(rulesPath+"policies", token, `{"subject":"p:before",`, func() {
-		r.propose(metadata.DeleteTenant{Name: acme})
-		r.propose(metadata.CreateTenant{Name: acme, Key: access.NewSigningKey()})
+		r.recreateTenant(acme)
 	}, `"object":"tenant:`+acme+`","action":"tenant.manage"}`)
 	if w.Code != http.StatusUnauthorized || r.c.Image().PolicyCount() != 0 {
 		t.Errorf("got %d %s, and %d policies", w.Code, w.Body, r.c.Image().PolicyCount())

@@ -109,7 +109,11 @@ func TestManagingUsersGivesNoNewPermissions(t *testing.T) {
 		r.expect(403, "POST", usersPath, token, `{"name":"x","roles":["user:root"]}`)
 		r.expect(403, "POST", usersPath, token, `{"name":"future"}`)
 		r.expect(403, "POST", usersPath+"/root/secrets", token, "")
+		r.expect(403, "DELETE", usersPath+"/root/secrets/previous", token, "")
+		r.expect(403, "DELETE", usersPath+"/root/secrets/next", token, "")
+		r.expect(403, "POST", acmeRevoke, token, `{"principal_id":"user:root"}`)
 		r.expect(403, "DELETE", usersPath+"/root", token, "")
+		r.expect(400, "POST", usersPath, token, `{"name":"x","permissions":["rubbish"]}`)
 		r.expect(400, "POST", usersPath, token, `{"name":"a/b"}`)
 		r.expect(400, "POST", usersPath, token, `{"name":"x","roles":[""]}`)
 		r.expect(404, "GET", usersPath+"/x", token, "")
@@ -202,4 +206,40 @@ func TestResourcesAreChargedToTheCallerUnlessItIsAnOperator(t *testing.T) {
 	if m := r.c.Image(); m.User(acme, "app").Owner != "p:test" || m.User(acme, "other").Owner != "" {
 		t.Errorf("the owners are %q and %q", m.User(acme, "app").Owner, m.User(acme, "other").Owner)
 	}
+}
+
+func TestCursorContinuesAListOfUsers(t *testing.T) {
+	r := newFixture(t)
+	for _, name := range []string{"a", "b", "c"} {
+		r.propose(metadata.CreateUser{User: metadata.User{Tenant: acme, Name: name}})
+	}
+	first := r.expect(200, "GET", usersPath+"?limit=1", r.adminToken(acme), "")
+	rest := r.expect(200, "GET", usersPath+"?cursor="+first.field("next_cursor"), r.adminToken(acme), "")
+	if first.values("name") != "a" || rest.values("name") != "b c" {
+		t.Errorf("got the pages %s and %s", first, rest)
+	}
+}
+
+func TestUserDetailsShowOnlyRulesThatTheCallerMayView(t *testing.T) {
+	r := newFixture(t)
+	r.propose(metadata.CreateUser{User: metadata.User{Tenant: acme, Name: "app"}, Roles: []string{"role:n2", "role:ns"}})
+	r.putPolicy("role:n2", "stream.publish", "stream:acme/n2/s")
+	r.putPolicy("role:ns", "stream.publish", "stream:acme/ns/s")
+	r.putPolicy("user:app", "deny kafka.read", "kafka-topic:acme/t")
+	for scope, want := range map[string]string{
+		"cache:acme/ns/c":   `"roles":[],"permissions":[]`,
+		"namespace:acme/ns": `"roles":["role:ns"],"permissions":["stream.publish:stream:acme/ns/s"]`,
+		"tenant:acme": `"roles":["role:n2","role:ns"],"denials":["deny kafka.read on kafka-topic:acme/t"],
+			"permissions":["stream.publish:stream:acme/n2/s","stream.publish:stream:acme/ns/s"]`,
+	} {
+		checkJSON(t, r.expect(200, "GET", usersPath+"/app", r.token(acme, permTenant, "rbac.view:"+scope), ""),
+			`{"name":"app","principal":"user:app","credentials":[],`+want+`}`)
+	}
+}
+
+func TestRulesOfANewUserAreLimited(t *testing.T) {
+	r := newFixture(t)
+	body := `{"name":"app","permissions":[` + strings.Repeat(`"`+permNS+`",`, maxInitialRules-1) + `"` + permNS + `"]`
+	r.expect(400, "POST", usersPath, r.rbacAdminToken(acme), body+`,"roles":["role:r"]}`)
+	r.expect(201, "POST", usersPath, r.rbacAdminToken(acme), body+`}`)
 }

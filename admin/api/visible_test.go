@@ -1,0 +1,68 @@
+package api
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/metadata"
+)
+
+func TestListsSelectByPermissionAndName(t *testing.T) {
+	const (
+		streams, caches = nsPath + "/streams", nsPath + "/caches"
+		namespaces      = "/v1/tenants/acme/namespaces"
+		visible         = "?visible=true"
+	)
+	r := newFixture(t)
+	r.propose(metadata.CreateNamespace{Tenant: acme, Name: "n2"})
+	r.expect(201, "POST", nsPath+"/resources", r.adminToken(acme),
+		`{"streams":[{"stream":"orders"},{"stream":"users"}],"caches":[{"cache":"carts"},{"cache":"prices"}]}`)
+	manageAndRead := []string{"stream.manage:stream:acme/ns/orders", "stream.subscribe:stream:acme/ns/users"}
+	for _, c := range []struct {
+		permissions []string
+		path        string
+		status      int
+		want        string
+	}{
+		{manageAndRead, streams, 200, "orders"},
+		{manageAndRead, streams + visible, 200, "orders users"},
+		{manageAndRead, streams + visible + "&search=ser", 200, "users"},
+		{manageAndRead, streams + "?search=ser", 200, ""},
+		{manageAndRead, streams + "?search=a&search=b", 400, ""},
+		{manageAndRead, streams + "?visible=maybe", 400, ""},
+		{[]string{"stream.subscribe:stream:acme/ns/users"}, streams, 403, ""},
+		{[]string{"stream.subscribe:stream:acme/ns/users"}, streams + visible, 200, "users"},
+		{[]string{"stream.publish:stream:acme/ns/users"}, streams + visible, 200, "users"},
+		{[]string{"stream.publish:stream:acme/*/*"}, streams + visible, 200, "orders users"},
+		{[]string{"stream.publish:stream:acme/n2/*"}, streams + visible, 403, ""},
+		{[]string{"stream.manage:stream:acme/n2/*"}, streams, 403, ""},
+		{[]string{"cache.read:cache:acme/ns/*"}, streams + visible, 200, ""},
+
+		{[]string{"cache.read:cache:acme/ns/carts"}, caches, 403, ""},
+		{[]string{"cache.read:cache:acme/ns/carts"}, caches + visible, 200, "carts"},
+		{[]string{"cache.write:cache:acme/ns/prices/key"}, caches + visible, 200, "prices"},
+
+		{[]string{"cache.read:cache:acme/ns/carts"}, namespaces + visible, 200, "ns"},
+		{[]string{"cache.read:cache:acme/*/*"}, namespaces + visible, 200, "n2 ns"},
+		{[]string{"rbac.view:namespace:acme/ns"}, namespaces + visible, 200, ""},
+		{[]string{"rbac.policy.manage:namespace:acme/ns"}, namespaces + visible, 200, ""},
+		{[]string{"rbac.assignment.manage:namespace:acme/ns"}, namespaces + visible, 200, ""},
+	} {
+		route, _, _ := strings.Cut(c.path, "?")
+		field := map[string]string{streams: "stream", caches: "cache", namespaces: "namespace"}[route]
+		res := r.do("GET", c.path, r.token(acme, c.permissions...), "")
+		if res.status != c.status || res.values(field) != c.want {
+			t.Errorf("%s with %s: got %s, want %d with %q", c.path, c.permissions, res, c.status, c.want)
+		}
+	}
+}
+
+func TestDenialOfDescribeHidesAStreamFromItsReader(t *testing.T) {
+	r, _ := newPopulatedFixture(t)
+	const path = nsPath + "/streams/s?visible=true"
+	reader := r.token(acme, "stream.subscribe:stream:acme/ns/s")
+	r.expect(200, "GET", path, reader, "")
+	r.putPolicy(auth.AllUsers, "deny kafka.describe", "kafka-topic:acme/ns.s")
+	r.expect(403, "GET", path, reader, "")
+}
