@@ -42,6 +42,7 @@ func (r *request) discover(ctx context.Context) (*oidc.Provider, *oauth2.Config,
 		RedirectURL: r.console.origin(r.http) + Root + callbackPath,
 	}
 	if opts.ClientSecret == "" {
+		// By default, oauth2 first tries basic authentication, which a provider may reject for a public client.
 		conf.Endpoint.AuthStyle = oauth2.AuthStyleInParams
 	}
 	return provider, conf, nil
@@ -80,6 +81,8 @@ func finishOIDC(r *request) error {
 	if cookie, err := r.http.Cookie(r.cookieName(oidcCookie)); err == nil {
 		pending, _ = url.ParseQuery(cookie.Value) // the state check rejects a malformed cookie
 	}
+	// The state ties the response to this browser. Otherwise a link could sign the user in as an attacker.
+	// Without a cookie the state is empty, and would match a callback that omits it.
 	if state := pending.Get("state"); state == "" || state != r.value("state") {
 		return invalid("This sign-in has expired or was started in another browser. Try again.")
 	}

@@ -10,7 +10,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 const testTokenLifetime = 10 * time.Minute
@@ -118,4 +121,86 @@ func TestOneTenantCannotKeepOthersFromSigningIn(t *testing.T) {
 				len(store.sessions), first.ctx.Err(), colleague.ctx.Err())
 		}
 	})
+}
+
+func TestSessionEndsIfItsUserHasLostAllPermissions(t *testing.T) {
+	withStore(t, func(t *testing.T, store *sessionStore) {
+		var failure error
+		s, _ := addSession(t, store, "ann", &failure)
+		failure = &problem{http.StatusForbidden, "no permissions"}
+		time.Sleep(testTokenLifetime / 2)
+		if _, err := s.validTokens(); !errors.Is(err, errSessionEnded) || s.ctx.Err() == nil {
+			t.Errorf("got error %v and session error %v, want an ended session", err, s.ctx.Err())
+		}
+	})
+}
+
+// openKafkaClient gives s a Kafka client, and returns a function that reports whether s still has it.
+func openKafkaClient(t *testing.T, s *session) (isOpen func() bool) {
+	t.Helper()
+	kafka, err := kgo.NewClient(kgo.DisableClientMetrics()) // it connects only on first use
+	testutil.Must(t, err)
+	s.clients.kafkaMu.Lock()
+	defer s.clients.kafkaMu.Unlock()
+	s.clients.kafka = kafka
+	return func() bool {
+		s.clients.kafkaMu.Lock()
+		defer s.clients.kafkaMu.Unlock()
+		return s.clients.kafka != nil
+	}
+}
+
+func TestSessionClosesItsClientsOnlyWhenIdle(t *testing.T) {
+	withStore(t, func(t *testing.T, store *sessionStore) {
+		s, _ := addSession(t, store, "ann", new(error))
+		isOpen := openKafkaClient(t, s)
+		s.trackRequest(+1)
+		time.Sleep(2 * clientIdleTimeout)
+		s.trackRequest(-1)
+		if time.Sleep(clientIdleTimeout - time.Second); !isOpen() {
+			t.Fatal("the client was closed during a request, or soon after it")
+		}
+		if time.Sleep(2 * sweepInterval); isOpen() || s.ctx.Err() != nil {
+			t.Errorf("client open: %t, session error: %v; want a closed client in a live session", isOpen(), s.ctx.Err())
+		}
+	})
+}
+
+func TestCloseEndsSessionsAndWaitsForTheirClients(t *testing.T) {
+	withStore(t, func(t *testing.T, store *sessionStore) {
+		s, _ := addSession(t, store, "ann", new(error))
+		isOpen, start := openKafkaClient(t, s), time.Now()
+		store.close()
+		testutil.ExpectElapsed(t, start, 0)
+		if isOpen() || s.ctx.Err() == nil {
+			t.Errorf("client open: %t, session error: %v; want a closed client and an ended session", isOpen(), s.ctx.Err())
+		}
+	})
+}
+
+func TestClosedConsoleRejectsSignIn(t *testing.T) {
+	b := newFixture(t).newBrowser()
+	b.console.Close()
+	b.signIn().want(http.StatusServiceUnavailable, "shutting down")
+	b.wantSignedOut()
+}
+
+func TestFurtherSignInEndsOnlyASessionOfTheSamePrincipal(t *testing.T) {
+	principal := "user:bob"
+	f := newFixture(t, func(f *fixture, o *Options) {
+		o.Verify = func(context.Context, string, string) (*auth.Identity, error) {
+			return &auth.Identity{Principal: principal, Expires: f.now().Add(testTokenLifetime)}, nil
+		}
+	})
+	bob := f.newBrowser()
+	bob.signIn("user", "bob")
+	principal = "user:ann"
+	oldest := f.newBrowser()
+	oldest.signIn()
+	f.ahead.Add(int64(time.Second))
+	for range maxSessionsPerPrincipal {
+		f.newBrowser().signIn()
+	}
+	oldest.wantSignedOut()
+	bob.wantSignedIn("bob", "default")
 }

@@ -47,6 +47,7 @@ func (l *linkIssuer) renewLocked() error {
 func (l *linkIssuer) redeem(code string) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	// Outside development mode there is no code, and an empty one must not match.
 	if l.code == "" || subtle.ConstantTimeCompare([]byte(code), []byte(l.code)) != 1 {
 		return &problem{http.StatusUnauthorized, "This sign-in link has already been used or is not valid."}
 	}
