@@ -197,19 +197,26 @@ func (c *call) readGrouping() (metadata.Grouping, error) {
 	if err := required("role", g.Role); err != nil {
 		return g, err
 	}
-	scope := c.scopeOf(auth.RBACAssignmentManage)
-	// A principal's members would inherit whatever it is granted later, and whoever grants it does not expect members.
-	if !scope.tenantWide && auth.IsPrincipal(g.Role) {
-		return g, c.forbid(auth.RBACAssignmentManage, "the tenant, because the role names a user or a group")
-	}
-	covered, err := scope.newRoleChecker().coversRole(g.Role)
-	if err != nil {
+	if err := c.authorizeAssignment(c.scopeOf(auth.RBACAssignmentManage).newRoleChecker(), g.Role); err != nil {
 		return g, err
 	}
-	if !covered {
-		return g, c.forbid(auth.RBACAssignmentManage, "every policy of role "+truncate(g.Role))
-	}
 	return g, required("user", g.User)
+}
+
+// authorizeAssignment checks that the caller may assign role. roles has the caller's scope of rbac.assignment.manage.
+func (c *call) authorizeAssignment(roles *roleChecker, role string) error {
+	// A principal's members would inherit whatever it is granted later, and whoever grants it does not expect members.
+	if !roles.scope.tenantWide && auth.IsPrincipal(role) {
+		return c.forbid(auth.RBACAssignmentManage, "the tenant, because the role names a user or a group")
+	}
+	covered, err := roles.coversRole(role)
+	if err != nil {
+		return err
+	}
+	if !covered {
+		return c.forbid(auth.RBACAssignmentManage, "every policy of role "+truncate(role))
+	}
+	return nil
 }
 
 func createGrouping(c *call) (response, error) {

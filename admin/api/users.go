@@ -168,10 +168,8 @@ func (c *call) authorizeInitialRules(req *apitypes.CreateUserRequest) (policies 
 	}
 	roles := c.scopeOf(auth.RBACAssignmentManage).newRoleChecker()
 	for _, role := range req.Roles {
-		if covered, err := roles.coversRole(role); err != nil {
+		if err := c.authorizeAssignment(roles, role); err != nil {
 			return nil, err
-		} else if !covered {
-			return nil, c.forbid(auth.RBACAssignmentManage, "every policy of role "+truncate(role))
 		}
 	}
 	return policies, nil

@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/metadata"
 )
@@ -242,4 +243,22 @@ func TestRulesOfANewUserAreLimited(t *testing.T) {
 	body := `{"name":"app","permissions":[` + strings.Repeat(`"`+permNS+`",`, maxInitialRules-1) + `"` + permNS + `"]`
 	r.expect(400, "POST", usersPath, r.rbacAdminToken(acme), body+`,"roles":["role:r"]}`)
 	r.expect(201, "POST", usersPath, r.rbacAdminToken(acme), body+`}`)
+}
+
+func TestNewUserCannotInheritTheFutureGrantsOfAPrincipal(t *testing.T) {
+	r := newFixture(t)
+	scoped := r.token(acme, permTenant, permAssign)
+	for _, c := range []struct {
+		role   string
+		status int
+	}{
+		{"user:ops", 403},
+		{auth.GroupSubject("i", "ops"), 403},
+		{auth.ExternalPrincipal("i", "ops"), 403},
+		{"role:ops", 201},
+	} {
+		r.putPolicy(c.role, "stream.publish", "stream:acme/ns/s")
+		r.expect(c.status, "POST", usersPath, scoped, `{"name":"app","roles":["`+c.role+`"]}`)
+	}
+	r.expect(201, "POST", usersPath, r.rbacAdminToken(acme), `{"name":"deputy","roles":["user:ops"]}`)
 }
