@@ -1,6 +1,8 @@
 package api
 
 import (
+	"errors"
+	"net/http/httptest"
 	"net/url"
 	"slices"
 	"strings"
@@ -129,15 +131,24 @@ func TestThrottledClientGetsNoSecondReading(t *testing.T) {
 	})
 }
 
-func TestClientCredentialsGrantReportsAnOutageAsTemporary(t *testing.T) {
-	r := newFixture(t)
-	secret := r.expect(201, "POST", "/v1/tenants/bare/users", r.operatorToken(),
-		`{"name":"app","permissions":["tenant.manage:tenant:bare"]}`).field("secret")
-	r.store.Fail(controller.ErrUnknownOutcome) // the tenant's first token requires storing a signing key
-	req := newRequest("POST", "/v1/tenants/bare/token/exchange", "", clientGrant+"&client_id=app&client_secret="+secret)
-	req.Header.Set("Content-Type", formType)
-	if res := r.send(req); res.status != 503 || res.field("error") != "temporarily_unavailable" {
-		t.Errorf("got %s, want 503 temporarily_unavailable", res)
+func TestClientCredentialsGrantDoesNotBlameTheClientForAServerError(t *testing.T) {
+	for _, c := range []struct {
+		failure error
+		status  int
+		code    string
+	}{
+		{controller.ErrUnknownOutcome, 503, "temporarily_unavailable"},
+		{errors.New("unexpected"), 500, "server_error"},
+	} {
+		r := newFixture(t)
+		secret := r.createUserOfBareTenant()
+		r.store.Fail(c.failure)
+		req := newRequest("POST", "/v1/tenants/bare/token/exchange", "", clientGrant+"&client_id=app&client_secret="+secret)
+		req.Header.Set("Content-Type", formType)
+		w := httptest.NewRecorder()
+		if r.s.ServeHTTP(w, req); w.Code != c.status || !strings.Contains(w.Body.String(), `"error":"`+c.code+`"`) {
+			t.Errorf("%v: got %d %s, want %d %s", c.failure, w.Code, w.Body, c.status, c.code)
+		}
 	}
 }
 

@@ -55,6 +55,13 @@ func TestOnlyAnUnrestrictedTokenShortensItsPermissions(t *testing.T) {
 	}
 }
 
+// createUserOfBareTenant creates the user app and returns its secret. Its first exchange must store a signing key.
+func (r *fixture) createUserOfBareTenant() string {
+	r.t.Helper()
+	return r.expect(201, "POST", "/v1/tenants/bare/users", r.operatorToken(),
+		`{"name":"app","permissions":["tenant.manage:tenant:bare"]}`).field("secret")
+}
+
 // interruptedController is a Controller that calls meanwhile after it has activated a signing key.
 type interruptedController struct {
 	Controller
@@ -70,8 +77,7 @@ func (c interruptedController) Propose(ctx context.Context, cmd metadata.Command
 
 func TestExchangeNeverSignsWithTheKeyOfARecreatedTenant(t *testing.T) {
 	r := newFixture(t)
-	secret := r.expect(201, "POST", "/v1/tenants/bare/users", r.operatorToken(),
-		`{"name":"app","permissions":["tenant.manage:tenant:bare"]}`).field("secret")
+	secret := r.createUserOfBareTenant()
 	r.s.opts.Controller = interruptedController{r.c, func() { r.recreateTenant(bare) }}
 	if res := r.exchange(bare, "app", secret, ""); res.status != 401 {
 		t.Errorf("got %s, want 401", res)

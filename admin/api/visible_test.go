@@ -59,10 +59,13 @@ func TestListsSelectByPermissionAndName(t *testing.T) {
 }
 
 func TestDenialOfDescribeHidesAStreamFromItsReader(t *testing.T) {
-	r, _ := newPopulatedFixture(t)
-	const path = nsPath + "/streams/s?visible=true"
-	reader := r.token(acme, "stream.subscribe:stream:acme/ns/s")
-	r.expect(200, "GET", path, reader, "")
-	r.putPolicy(auth.AllUsers, "deny kafka.describe", "kafka-topic:acme/ns.s")
-	r.expect(403, "GET", path, reader, "")
+	for _, path := range []string{nsPath + "/streams?visible=true", "/v1/tenants/acme/streams"} {
+		r, _ := newPopulatedFixture(t)
+		reader := r.token(acme, "stream.subscribe:stream:acme/ns/s")
+		before := r.expect(200, "GET", path, reader, "").values("stream")
+		r.putPolicy(auth.AllUsers, "deny kafka.describe", "kafka-topic:acme/ns.s")
+		if after := r.expect(200, "GET", path, reader, "").values("stream"); before != "s" || after != "" {
+			t.Errorf("%s lists %q before the denial and %q after it", path, before, after)
+		}
+	}
 }
