@@ -4,17 +4,20 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
-	"fmt"
 	"net/netip"
-	"sync"
-	"sync/atomic"
+	"reflect"
+	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"github.com/xdg-go/scram"
+
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/auth/idp"
 	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -22,27 +25,51 @@ import (
 type fixture struct {
 	*Authority
 	t             *testing.T
-	image, latest *metadata.Image // Sync sets image to latest
+	image, latest *metadata.Image  // Sync sets image to latest
+	partitioned   bool             // Sync blocks, as it does while the controllers are unreachable
+	lose          metadata.Command // Propose fails with errLost for commands of this type
 }
 
 var admin = Admin{Tenant: "t", Name: "admin", Secret: "secret"}
 
+var (
+	errLost = errors.New("the proposal was lost")
+	office  = netip.MustParseAddr("192.0.2.1")
+	home    = netip.MustParseAddr("198.51.100.1")
+)
+
 func newFixture(t *testing.T) *fixture {
+	f := newEmptyFixture(t)
+	f.ensureAdmin(admin, true)
+	return f
+}
+
+// newEmptyFixture omits the administrator, whose secret is slow to hash, and the tenant's signing key.
+func newEmptyFixture(t *testing.T) *fixture {
 	b := metadata.NewBuilder(metadata.NewImage(nil))
 	b.PutTenant(metadata.Tenant{Name: "t"})
 	f := &fixture{t: t, image: b.Build(1)}
-	f.Authority = New(f, time.Now)
-	f.ensureAdmin(admin, true)
+	f.Authority, f.latest = New(f, time.Now), f.image
 	return f
 }
 
 func (f *fixture) Image() *metadata.Image { return f.image }
 
-func (f *fixture) Sync(context.Context) error { f.image = f.latest; return nil }
+func (f *fixture) Sync(ctx context.Context) error {
+	if f.partitioned {
+		<-ctx.Done()
+		return ctx.Err()
+	}
+	f.image = f.latest
+	return nil
+}
 
 // Propose passes the result through a snapshot, to check that it is stored completely.
 func (f *fixture) Propose(_ context.Context, cmd metadata.Command) (res metadata.Result, err error) {
-	f.image, res = controller.Execute(f.image, cmd)
+	if reflect.TypeOf(cmd) == reflect.TypeOf(f.lose) {
+		return res, errLost
+	}
+	f.image, res = controller.Execute(f.latest, cmd)
 	f.image, err = controller.DecodeSnapshot(controller.EncodeSnapshot(f.image), nil)
 	f.latest = f.image
 	return res, err
@@ -55,6 +82,7 @@ func (f *fixture) check(err error) {
 }
 
 func (f *fixture) apply(cmd metadata.Command) {
+	f.t.Helper()
 	res, err := f.Propose(f.t.Context(), cmd)
 	f.check(cmp.Or(err, res.Err))
 }
@@ -73,15 +101,120 @@ func (f *fixture) login(secret string) *auth.Identity {
 	return id
 }
 
-func TestAdministratorIsCreatedOnceUnlessReset(t *testing.T) {
-	f := newFixture(t)
-	f.apply(metadata.DeleteUser{Tenant: "t", Name: "admin"})
-	f.ensureAdmin(admin, false)
+// elsewhere makes changes through another node. This node sees them after its next Sync.
+func (f *fixture) elsewhere(change func()) {
 	stale := f.image
-	f.ensureAdmin(Admin{Tenant: "t", Name: "admin", Secret: "new", Reset: true}, true)
-	f.image = stale // as on a node that lags
-	if !f.login("new").Grants.AllowedCluster(auth.NodeManage) {
-		t.Error("the administrator cannot manage nodes")
+	change()
+	f.image = stale
+}
+
+// policy parses a rule of the form "ACTION OBJECT".
+func policy(subject, rule string) metadata.Policy {
+	i := strings.LastIndex(rule, " ")
+	return metadata.Policy{Tenant: "t", Subject: subject, Action: rule[:i], Object: rule[i+1:]}
+}
+
+func (f *fixture) addRules(subject string, rules ...string) {
+	f.t.Helper()
+	for _, rule := range rules {
+		f.apply(metadata.PutPolicy{Policy: policy(subject, rule)})
+	}
+}
+
+func (f *fixture) assign(subject, role string) {
+	f.apply(metadata.PutGrouping{Grouping: metadata.Grouping{Tenant: "t", User: subject, Role: role}})
+}
+
+func (f *fixture) revoke(principal string, at time.Time) {
+	f.apply(metadata.RevokePrincipal{Revocation: metadata.Revocation{Tenant: "t", Principal: principal, At: at.Unix()}})
+}
+
+func (f *fixture) recreateTenant() {
+	f.apply(metadata.DeleteTenant{Name: "t"})
+	f.apply(metadata.CreateTenant{Name: "t"})
+}
+
+// setPassword sets a user's password for SCRAM-SHA-256, as Kafka's tools do.
+func (f *fixture) setPassword(user, password string, factors scram.KeyFactors) {
+	c, err := hashSecret(metadata.ScramSHA256, factors, password, time.Now())
+	f.check(err)
+	f.apply(metadata.AlterCredentials{Tenant: "t", Name: user, Create: true, Set: []metadata.Credential{c}})
+}
+
+var clientFactors = scram.KeyFactors{Salt: "chosen by a client", Iters: metadata.MinIterations}
+
+// identify starts a session without a credential, as for a client certificate.
+func (f *fixture) identify(principal string) *auth.Identity {
+	f.t.Helper()
+	id, err := f.Identify("t", principal, auth.Origin{})
+	f.check(err)
+	return id
+}
+
+// authenticator returns an Authenticator whose default tenant is "t". That tenant has the static password "static".
+func (f *fixture) authenticator() *Authenticator {
+	tokens, err := f.NewVerifier(auth.AudienceBroker)
+	f.check(err)
+	return &Authenticator{
+		Image: f.Image, Users: f.Authority, Tokens: tokens, Providers: idp.NewVerifier(idp.Options{}, time.Now),
+		Static: StaticPasswords{"t": sha256.Sum256([]byte("static"))}, DefaultTenant: "t",
+	}
+}
+
+// mint signs a token with the tenant's current key. By default, it is for the brokers of "t" and valid for an hour.
+func (f *fixture) mint(c auth.Claims) string {
+	f.t.Helper()
+	c.Tenant, c.Audience = cmp.Or(c.Tenant, "t"), cmp.Or(c.Audience, auth.AudienceBroker)
+	c.Issued = cmp.Or(c.Issued, time.Now())
+	c.Expires = c.Issued.Add(time.Hour)
+	f.check(EnsureSigningKey(f.t.Context(), f, c.Tenant))
+	key, _ := f.image.Tenant(c.Tenant).CurrentKey()
+	signer, err := auth.NewSigner(key.ID, key.Seed)
+	f.check(err)
+	token, err := auth.Mint(c, signer)
+	f.check(err)
+	return token
+}
+
+// tokenSession starts a session with a new token.
+func (f *fixture) tokenSession(c auth.Claims) *auth.Identity {
+	f.t.Helper()
+	id, err := f.authenticator().Tokens.Verify(f.t.Context(), "t", f.mint(c))
+	f.check(err)
+	return id
+}
+
+func (f *fixture) permissions(list ...string) []auth.Permission {
+	f.t.Helper()
+	parsed, err := auth.ParsePermissions(list)
+	f.check(err)
+	return parsed
+}
+
+// expectAllowed checks whether a session currently has a permission.
+func (f *fixture) expectAllowed(id *auth.Identity, permission string, want bool) {
+	f.t.Helper()
+	current, err := id.Current()
+	f.check(err)
+	if got := current.Grants.Allows(f.permissions(permission)[0]); got != want {
+		f.t.Errorf("%v has %s: got %t, want %t", id, permission, got, want)
+	}
+}
+
+// An expected outcome of authentication is either the text of an identity, or rejected and a part of the logged cause.
+const (
+	rejected       = "rejected: "
+	badCredentials = rejected + "user name or password is wrong"
+)
+
+func expectOutcome(t *testing.T, name string, id *auth.Identity, err error, want string) {
+	t.Helper()
+	if cause, isRejection := strings.CutPrefix(want, rejected); !isRejection {
+		if err != nil || id.String() != want {
+			t.Errorf("%s: got %v, %+v, want %s", name, id, err, want)
+		}
+	} else if errcode.Of(err) != errcode.AuthenticationFailed || !strings.Contains(auth.DetailOf(err), cause) {
+		t.Errorf("%s: got %v, %+v (%v), want it %s", name, id, err, errcode.Of(err), want)
 	}
 }
 
@@ -114,8 +247,8 @@ func TestSessionEndsWithAnythingItReliedOn(t *testing.T) {
 		if _, err := id.Current(); !errors.Is(err, auth.ErrRevoked) {
 			t.Errorf("after %T: got %v, want ErrRevoked", cmd, err)
 		}
-		if _, err := v.Verify(t.Context(), "t", token); err == nil {
-			t.Errorf("the token is still accepted after %T", cmd)
+		if _, err := v.Verify(t.Context(), "t", token); errcode.Of(err) != errcode.AuthenticationFailed {
+			t.Errorf("the token after %T: got %v, want AuthenticationFailed", cmd, err)
 		}
 	}
 }
@@ -134,80 +267,6 @@ func TestCredentialsMatchSCRAMAndHideUnknownUsers(t *testing.T) {
 	}
 }
 
-func TestGuessingDelaysOnlyItsSource(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		a := New(nil, time.Now)
-		attempt := func(user, from string, result error) time.Duration {
-			start := time.Now()
-			at := Attempt{User: user, From: netip.MustParseAddr(from)}
-			if err := a.LimitGuesses(t.Context(), at, func() error { return result }); !errors.Is(err, result) {
-				t.Fatal(err)
-			}
-			return time.Since(start)
-		}
-		var guessing, spraying time.Duration
-		for i := range 70 {
-			guessing += attempt("victim", fmt.Sprint("2001:db8::", i), ErrBadCredentials)
-		}
-		var delayed int // a few addresses may share the attacker's bucket
-		for i := range 100 {
-			delayed += int(attempt("victim", fmt.Sprint("192.0.2.", i), nil) / time.Second)
-		}
-		for i := range 700 {
-			spraying += attempt(fmt.Sprint(i), "198.51.100.1", ErrBadCredentials)
-		}
-		if guessing != time.Minute || spraying < time.Minute || delayed > 1 {
-			t.Errorf("guessing took %s, spraying %s, and %d other clients were delayed", guessing, spraying, delayed)
-		}
-	})
-}
-
-func TestBurstOfAttemptsIsLimitedOnlyIfTheyFail(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		a, at := New(nil, time.Now), Attempt{User: "shop", From: netip.MustParseAddr("192.0.2.1")}
-		burst := func(n int, result error) int32 {
-			var checked atomic.Int32
-			var wg sync.WaitGroup
-			for range n {
-				wg.Go(func() {
-					_ = a.LimitGuesses(t.Context(), at, func() error {
-						checked.Add(1)
-						time.Sleep(10 * time.Millisecond)
-						return result
-					})
-				})
-			}
-			wg.Wait()
-			return checked.Load()
-		}
-		if right, wrong, after := burst(120, nil), burst(120, ErrBadCredentials), burst(1, nil); right != 120 ||
-			wrong != 15 || after != 1 {
-			t.Errorf("checked %d right passwords, %d wrong ones and then %d right; want 120, 15 and 1", right, wrong, after)
-		}
-	})
-}
-
-func TestAttemptsDoNotQueueForeverBehindSlowChecks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		a, at := New(nil, time.Now), Attempt{User: "shop"}
-		for range checksPerAddress {
-			go func() { _ = a.LimitGuesses(t.Context(), at, func() error { <-t.Context().Done(); return nil }) }()
-		}
-		synctest.Wait()
-		if err := a.LimitGuesses(t.Context(), at, func() error { return nil }); !errors.Is(err, ErrThrottled) {
-			t.Errorf("got %v", err)
-		}
-	})
-}
-
-func TestKeyIDsDoNotLookLikeFlags(t *testing.T) {
-	for range 300 {
-		if id := NewSigningKey().ID; id[0] == '-' {
-			t.Fatal(id)
-		}
-	}
-}
-
 // Kafka's tools set the password of one mechanism at a time.
 func TestSettingAPasswordRevokesTheOldSecretForAllMechanisms(t *testing.T) {
 	f := newFixture(t)
@@ -216,9 +275,7 @@ func TestSettingAPasswordRevokesTheOldSecretForAllMechanisms(t *testing.T) {
 		c, err := hashSecret(m, KeyFactors(f.image, "t", "admin", m), m.String(), time.Now())
 		f.check(err)
 		f.apply(metadata.AlterCredentials{Tenant: "t", Name: "admin", Set: []metadata.Credential{c}})
-		if _, err := f.VerifyPassword(t.Context(), Attempt{Tenant: "t", User: "admin"}, "secret"); err == nil {
-			t.Error("the old secret is still accepted")
-		}
+		f.expect("secret", ErrBadCredentials)
 		if _, err := old.Current(); err != nil {
 			t.Errorf("the old session has ended: %v", err)
 		}

@@ -83,6 +83,8 @@ func (v *Authenticator) verifyStatic(
 		return id, ErrBadCredentials
 	}
 	id, mismatch := v.Static.verify(tenant, password)
+	// A chosen password is limited even if it is right. Otherwise a throttled client could keep guessing, because the
+	// right guess would succeed at once.
 	if mismatch != nil || !generatedSecret.MatchString(password) {
 		at := Attempt{Tenant: tenant, From: from}
 		err = v.Users.limitNewGuesses(ctx, at, v.Users.passwords.hash("static", at, password),
@@ -140,6 +142,7 @@ func (v *Authenticator) VerifyCertificate(cert *x509.Certificate) (id Client, er
 		return id, errcode.New(errcode.AuthenticationFailed, "the certificate's subject names no user")
 	}
 	id.Source, err = v.Users.Identify(at.Tenant, metadata.UserPrefix+at.User, auth.Origin{})
+	// RevokedAt is 0 for a user that was never revoked, and a certificate can be valid from 1970 or earlier.
 	if err == nil && id.Source.Origin.RevokedAt >= max(1, cert.NotBefore.Unix()) {
 		err = errcode.New(errcode.AuthenticationFailed, "the user was revoked after the certificate was issued")
 	}

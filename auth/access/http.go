@@ -66,6 +66,8 @@ func (a *HTTPAuthenticator) Authenticate(
 	default:
 		return nil, id.Credential, errNoCredential
 	}
+	// Without this, a stolen password or token would work with any certificate that the listener trusts. A client
+	// without a scheme has sent neither.
 	if err == nil && scheme != "" && a.listener.BindCertificates &&
 		(!hasCertificate || id.Source.CheckCertificate(r.TLS.PeerCertificates[0]) != nil) {
 		err = errcode.New(errcode.AuthenticationFailed, "the client certificate was issued to a different principal")

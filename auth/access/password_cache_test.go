@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
+	"strconv"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,6 +17,7 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/felixlog/felix/internal/audit"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -32,8 +35,10 @@ func (f *fixture) expect(secret string, want error) {
 }
 
 // useUpAllowance makes the limiter reject the administrator's next attempts.
-func (f *fixture) useUpAllowance() {
-	user, address, _ := f.guesses.bucketsOf(adminAttempt)
+func (f *fixture) useUpAllowance() { f.useUpAllowanceOf(adminAttempt) }
+
+func (f *fixture) useUpAllowanceOf(at Attempt) {
+	user, address, _ := f.guesses.bucketsOf(at)
 	for range 100 {
 		f.guesses.reserve(user, address)
 	}
@@ -91,7 +96,7 @@ func TestRepeatedWrongPasswordIsFreeUntilTheCredentialsChange(t *testing.T) {
 
 func TestSecretInPlaceOfAUserNameIsNotLogged(t *testing.T) {
 	f := newFixture(t)
-	a := NewHTTPAuthenticator(&Authenticator{Image: f.Image, Users: f.Authority, DefaultTenant: "t"}, HTTPListener{})
+	a := NewHTTPAuthenticator(f.authenticator(), HTTPListener{})
 	for user, password := range map[string]string{"chosen/password": "", NewSecret(): "admin"} {
 		r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", http.NoBody)
 		r.SetBasicAuth(user, password)
@@ -102,5 +107,51 @@ func TestSecretInPlaceOfAUserNameIsNotLogged(t *testing.T) {
 		if got := logs.All()[0].ContextMap(); got["principal"] != "user:[redacted]" || got["tenant"] != "t" {
 			t.Errorf("got %v", got)
 		}
+	}
+}
+
+func TestConcurrentRepeatsOfAWrongPasswordAreRejectedAndCountOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		v, start := newEmptyFixture(t).authenticator(), time.Now()
+		guess := func(password string) {
+			c, err := v.verifyStatic(t.Context(), office, "t", password)
+			expectOutcome(t, password, c.Source, err, badCredentials)
+		}
+		for i := range 10 { // each further guess waits one second longer
+			guess(strconv.Itoa(i))
+		}
+		var wg sync.WaitGroup
+		for range 2 {
+			wg.Go(func() { guess("repeated") })
+		}
+		wg.Wait()
+		guess("another")
+		testutil.ExpectElapsed(t, start, 2*time.Second)
+	})
+}
+
+func TestWrongPasswordIsRememberedOnlyForItsAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		_, err := f.VerifyPassword(t.Context(), Attempt{Tenant: "t", User: "admin", From: office}, "wrong")
+		expectOutcome(t, "first attempt", nil, err, badCredentials)
+		f.useUpAllowance()
+		f.expect("wrong", ErrThrottled)
+	})
+}
+
+func TestPasswordCacheHasALimitedSize(t *testing.T) {
+	c := newPasswordCache()
+	var last passwordHash
+	for i := range maxCachedPasswords + 10 {
+		last = c.hash("user", adminAttempt, strconv.Itoa(i))
+		c.putKey(last, "key")
+		c.putWrong(wrongPassword{hash: last}, nil)
+	}
+	if len(c.keys) != maxCachedPasswords || len(c.wrong) != maxCachedPasswords {
+		t.Errorf("got %d keys and %d wrong passwords, want %d of each", len(c.keys), len(c.wrong), maxCachedPasswords)
+	}
+	if c.key(last) != "key" || !c.isWrong(wrongPassword{hash: last}, nil) {
+		t.Error("the newest entry was evicted")
 	}
 }

@@ -1,10 +1,12 @@
 package access
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -61,6 +63,80 @@ func TestConnectionSurvivesPasswordChangesUntilARevocation(t *testing.T) {
 		_, tokenErr := token.Current()
 		if (connectionErr == nil) != tt.connection || (tokenErr == nil) != tt.token {
 			t.Errorf("%+v: got %v for the connection and %v for the token", tt, connectionErr, tokenErr)
+		}
+	}
+}
+
+func TestSessionFollowsTheAccessRules(t *testing.T) {
+	f := newEmptyFixture(t)
+	id := f.identify("user:shop")
+	f.expectAllowed(id, mayReadA, false)
+	f.addRules("user:shop", readA)
+	f.expectAllowed(id, mayReadA, true)
+	f.addRules(auth.AllUsers, "deny "+readA)
+	f.expectAllowed(id, mayReadA, false)
+	f.apply(metadata.DeletePolicy{Policy: policy(auth.AllUsers, "deny "+readA)})
+	f.expectAllowed(id, mayReadA, true)
+	f.apply(metadata.DeletePolicy{Policy: policy("user:shop", readA)})
+	f.expectAllowed(id, mayReadA, false)
+}
+
+func TestSessionDoesNotEnterARecreatedTenant(t *testing.T) {
+	f := newEmptyFixture(t)
+	old := f.identify("user:shop")
+	f.recreateTenant()
+	f.addRules("user:shop", readA)
+	if _, err := old.Current(); !errors.Is(err, auth.ErrRevoked) {
+		t.Errorf("got %v, want ErrRevoked", err)
+	}
+	f.expectAllowed(f.identify("user:shop"), mayReadA, true)
+}
+
+func TestRevocationEndsTheTokensThatItNames(t *testing.T) {
+	login := &auth.Origin{Login: "login:app:1"}
+	for _, tt := range []struct {
+		name    string
+		origin  *auth.Origin
+		revoked string
+		offset  time.Duration // of the revocation from the token's issue time
+		want    error
+	}{
+		{"principal, later", nil, "app", time.Second, auth.ErrRevoked},
+		{"principal, in the same second", nil, "app", 0, auth.ErrRevoked},
+		{"principal, earlier", nil, "app", -time.Second, nil},
+		{"another principal", nil, "other", time.Second, nil},
+		{"actor, later", login, "gateway", time.Second, auth.ErrRevoked},
+		{"actor, in the same second", login, "gateway", 0, auth.ErrRevoked},
+		{"actor, earlier", login, "gateway", -time.Second, nil},
+		{"principal, by a clock that is behind", login, "app", -time.Minute, auth.ErrRevoked},
+		{"login", login, "login:app:1", -time.Minute, auth.ErrRevoked},
+		{"another login", login, "login:app:2", time.Second, nil},
+	} {
+		f, issued := newEmptyFixture(t), time.Now()
+		id := f.tokenSession(auth.Claims{Principal: "app", Actor: "gateway", Issued: issued, Origin: tt.origin})
+		f.revoke(tt.revoked, issued.Add(tt.offset))
+		if _, err := id.Current(); !errors.Is(err, tt.want) {
+			t.Errorf("%s: got %v for the session, want %v", tt.name, err, tt.want)
+		}
+		want := "t/app by gateway"
+		if tt.want != nil {
+			want = rejected + "revoked"
+		}
+		id, err := f.authenticator().Tokens.Verify(t.Context(), "t", id.Token)
+		expectOutcome(t, tt.name, id, err, want)
+	}
+}
+
+func TestRevokedSessionStaysRevoked(t *testing.T) {
+	f := newEmptyFixture(t)
+	trust := metadata.PutIssuer{Tenant: "t", Issuer: metadata.Issuer{URL: issuerURL}}
+	f.apply(trust)
+	id, err := f.Identify("t", "subject", auth.Origin{Issuer: issuerURL})
+	f.check(err)
+	for _, cmd := range []metadata.Command{metadata.DeleteIssuer{Tenant: "t", URL: issuerURL}, trust} {
+		f.apply(cmd)
+		if _, err := id.Current(); !errors.Is(err, auth.ErrRevoked) {
+			t.Errorf("after %T: got %v, want ErrRevoked", cmd, err)
 		}
 	}
 }
