@@ -1,6 +1,7 @@
 package felixproto
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -14,8 +15,11 @@ import (
 
 	"github.com/quic-go/quic-go"
 
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/groups/queue"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testcert"
 	"github.com/felixlog/felix/internal/testutil"
@@ -36,8 +40,9 @@ func TestClientCertificates(t *testing.T) {
 		certs []tls.Certificate
 		bound bool
 		actor string
-		in    bool // the handshake succeeds
-		ok    bool // the token is accepted
+		token string // "admin" if empty
+		in    bool   // the handshake succeeds
+		ok    bool   // the token is accepted
 	}{
 		{name: "none"},
 		{name: "untrusted CA", certs: issue(theirs, "admin", time.Hour)},
@@ -45,6 +50,7 @@ func TestClientCertificates(t *testing.T) {
 		{name: "good", certs: issue(ours, "other", time.Hour), in: true, ok: true},
 		{name: "names another principal", certs: issue(ours, "other", time.Hour), bound: true, in: true},
 		{name: "names the principal", certs: issue(ours, "admin", time.Hour), bound: true, in: true, ok: true},
+		{name: "invalid token", certs: issue(ours, "admin", time.Hour), bound: true, token: "forged", in: true},
 		{
 			name: "names the actor", certs: issue(ours, "gateway", time.Hour), bound: true, actor: "gateway", in: true,
 			ok: true,
@@ -77,7 +83,7 @@ func TestClientCertificates(t *testing.T) {
 			}
 			must(t, err)
 			s := conn.openUnauthenticated()
-			a := &wire.Auth{TenantID: "t1", Token: "admin", ClientFlags: wire.Some(defaultFlags)}
+			a := &wire.Auth{TenantID: "t1", Token: cmp.Or(c.token, "admin"), ClientFlags: wire.Some(defaultFlags)}
 			a.SetFeatures(defaultFeatures)
 			s.send(a)
 			if got, _ := responseCode(s.message()); c.ok != (got == "*wire.AuthOK") || !c.ok && got != "unauthenticated" {
@@ -120,6 +126,88 @@ func TestAuthDeadline(t *testing.T) {
 		good.send(&wire.Topology{})
 		expect[*wire.TopologyView](good)
 	})
+	memnet.Run(t, "disabled", func(t *testing.T) {
+		r := newTestServer(t, testOptions{server: func(o *Options) { o.AuthTimeout = 0 }})
+		s := r.connect().openUnauthenticated()
+		frame := wire.AppendMessage(nil, &wire.Auth{TenantID: "t1", Token: "admin"})
+		s.write(frame[:1])
+		time.Sleep(2 * DefaultLimits().AuthTimeout)
+		s.write(frame[1:])
+		expect[*wire.OK](s)
+	})
+}
+
+// silentStream is a stream on which the client sends nothing.
+type silentStream struct {
+	transport.ReceiveStream
+	pipe net.Conn
+}
+
+func (s silentStream) Read(b []byte) (int, error)        { return s.pipe.Read(b) }
+func (s silentStream) SetReadDeadline(t time.Time) error { return s.pipe.SetReadDeadline(t) }
+
+// Shutdown can stop a stream before its goroutine has started. It must not then wait for the authentication timeout.
+func TestStoppedStreamDoesNotWaitForAuth(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		r := newTestServer(t, testOptions{})
+		r.connect().open("admin")
+		pipe, _ := net.Pipe()
+		st := newStream(r.server.connList()[0], silentStream{pipe: pipe}, nil)
+		st.startTime = time.Now()
+		st.stop()
+		if err := st.authenticate(t.Context()); !errors.Is(err, errStop) {
+			t.Errorf("got %v after %v, want errStop", err, time.Since(st.startTime))
+		}
+	})
+}
+
+func TestRejectedTokenIsAuditedWithTheClaimedNames(t *testing.T) {
+	signer, err := auth.NewSigner("unknown", make([]byte, 32))
+	must(t, err)
+	forged, err := auth.Mint(auth.Claims{
+		Tenant: "t1", Principal: "mallory", Audience: auth.AudienceBroker, Issued: time.Now(),
+		Expires: time.Now().Add(time.Hour),
+	}, signer)
+	must(t, err)
+	memnet.Test(t, func(t *testing.T) {
+		r := newTestServer(t, testOptions{})
+		c := r.connect()
+		c.open("admin")
+		r.expectAudit()
+		s := c.openUnauthenticated()
+		s.send(&wire.Auth{TenantID: "t1", Token: forged})
+		expect[*wire.Error](s)
+		r.expectAudit("authentication failed: t1/mallory reason=no such token")
+	})
+}
+
+// Access rules can name hosts, so they need the client's address.
+func TestIdentityHasTheClientAddress(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		addresses := make(chan string, 1)
+		r := newTestServer(t, testOptions{server: func(o *Options) {
+			o.Caller = func(id *auth.Identity) *broker.Caller {
+				addresses <- id.Address.String()
+				return &broker.Caller{Tenant: id.Tenant}
+			}
+		}})
+		r.connect().open("admin")
+		if got := <-addresses; got != "127.0.0.1" {
+			t.Errorf("got %s, want 127.0.0.1", got)
+		}
+	})
+}
+
+func TestQueuesAreAdvertisedOnlyIfServed(t *testing.T) {
+	for name, queues := range map[string]*queue.Service{"served": new(queue.Service), "not served": nil} {
+		memnet.Run(t, name, func(t *testing.T) {
+			r := newTestServer(t, testOptions{server: func(o *Options) { o.Queues = queues }})
+			features := r.connect().open("admin").ok.Features()
+			if got, want := features.Has(wire.FeatureConsumerGroup), queues != nil; got != want {
+				t.Errorf("advertised: %t, want %t", got, want)
+			}
+		})
+	}
 }
 
 func TestInvalidFirstFrameEndsStream(t *testing.T) {
@@ -139,6 +227,8 @@ func TestInvalidFirstFrameEndsStream(t *testing.T) {
 		a.SetFeatures(defaultFeatures)
 		return wire.AppendMessage(nil, a)
 	}
+	binaryLogin := append(wire.BeginFrame(nil, wire.FlagPublishBatch), `{"type":"auth","tenant_id":"t1","token":"admin"}`...)
+	wire.EndFrame(binaryLogin)
 	for _, c := range []struct {
 		name string
 		send []byte
@@ -156,6 +246,9 @@ func TestInvalidFirstFrameEndsStream(t *testing.T) {
 			want: "unauthenticated", bare: true,
 		},
 		{name: "binary publish", send: publish, want: "unauthenticated", bare: true},
+		{name: "auth in a binary frame", send: binaryLogin, want: "unauthenticated", bare: true},
+		{name: "unknown type", send: jsonFrame(`{"type":"login"}`), want: "unauthenticated", bare: true},
+		{name: "incomplete publish", send: jsonFrame(`{"type":"publish"}`), want: "unauthenticated", bare: true},
 		{name: "invalid JSON", send: jsonFrame(`{"type":"auth",`), want: "invalid_request", bare: true},
 		{
 			name: "invalid UTF-8", send: jsonFrame("{\"type\":\"auth\",\"tenant_id\":\"\xff\",\"token\":\"x\"}"),
@@ -181,12 +274,55 @@ func TestInvalidFirstFrameEndsStream(t *testing.T) {
 				if c.bare && (e.Code != "" || e.Message == "") || !c.bare && e.Code != c.want {
 					t.Errorf("got %+v, want %s", e, c.want)
 				}
+				// Without a code, only the message shows whether the client has to authenticate first.
+				if c.bare && strings.Contains(e.Message, "must be auth") != (c.want == "unauthenticated") {
+					t.Errorf("got %q, want the message for %s", e.Message, c.want)
+				}
 			}
 			s.expectEnd()
 			other.send(&wire.Topology{})
 			expect[*wire.TopologyView](other)
 		})
 	}
+}
+
+// A unidirectional stream has no response in which the server could accept flags, so its features apply without them.
+func TestUnidirectionalStreamUsesTheOfferedFeatures(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		r := newTestServer(t, testOptions{})
+		r.createStream("demo", 1, true)
+		c := r.connect()
+		_, events := c.subscribe("admin", &wire.Subscribe{StreamScope: scope("demo")})
+		a := &wire.Auth{TenantID: "t1", Token: "admin"}
+		a.SetFeatures(defaultFeatures | wire.FeatureRecords)
+		frames, err := wire.AppendBinaryPublish(wire.AppendMessage(nil, a), &wire.BinaryPublish{
+			TenantID: []byte("t1"), Namespace: []byte("default"), Stream: []byte("demo"), Whole: true,
+			Payloads: wire.MakePayloads([]byte(encodeRecord(wire.Record{Value: []byte("x")}))),
+		})
+		must(t, err)
+		out, err := c.q.OpenUniStream()
+		must(t, err)
+		_, err = out.Write(frames)
+		must(t, err)
+		if got := events.next().Payload; string(got) != "x" {
+			t.Errorf("got %q, want x", got)
+		}
+	})
+}
+
+func TestOversizedFirstFrameStopsUnidirectionalStream(t *testing.T) {
+	testutil.RequireQUIC(t) // TCP carries no error code
+	memnet.Test(t, func(t *testing.T) {
+		out, err := newTestServer(t, testOptions{}).connect().q.OpenUniStream()
+		must(t, err)
+		_, err = out.Write(wire.AppendHeader(nil, wire.Header{Length: wire.PreAuthMaxFrameBytes + 1}))
+		must(t, err)
+		<-out.Context().Done()
+		var stopped *transport.StreamError
+		if err := context.Cause(out.Context()); !errors.As(err, &stopped) || stopped.ErrorCode != streamNoError {
+			t.Errorf("got %v, want the stream to be stopped without an error code", err)
+		}
+	})
 }
 
 func TestAuthRejectedWhileDraining(t *testing.T) {

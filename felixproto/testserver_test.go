@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"net"
 	"slices"
 	"sync"
@@ -15,12 +16,15 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/broker/route"
 	"github.com/felixlog/felix/cache"
 	"github.com/felixlog/felix/cache/service"
+	"github.com/felixlog/felix/internal/audit"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/errcode"
@@ -138,6 +142,7 @@ type testServer struct {
 	router   *route.Router
 	server   *Server
 	registry *prometheus.Registry
+	audited  *observer.ObservedLogs
 	addr     *net.UDPAddr
 	roots    *x509.CertPool
 	served   chan error
@@ -193,9 +198,11 @@ func newTestServer(t testing.TB, o testOptions) *testServer {
 
 	ca := testcert.NewCA()
 	r.roots = ca.Pool()
+	auditCore, audited := observer.New(zap.InfoLevel)
+	r.audited = audited
 	so := Options{
 		Broker: r.broker, Pool: r.shared.Pool, NodeID: "n1", Limits: DefaultLimits(),
-		Registerer: r.registry,
+		Registerer: r.registry, Audit: audit.New(zap.New(auditCore), nil, time.Now),
 		AckTimeout: cmp.Or(bo.AckWait, 5500*time.Millisecond),
 		Caller: func(id *auth.Identity) *broker.Caller {
 			return &broker.Caller{
@@ -273,6 +280,29 @@ func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
+	}
+}
+
+// expectAudit checks the audit entries since its previous call. Each has the form "message: tenant/principal", followed
+// by its other fields as key=value.
+func (r *testServer) expectAudit(want ...string) {
+	r.t.Helper()
+	var got []string
+	for _, e := range r.audited.TakeAll() {
+		fields := e.ContextMap()
+		if fields["protocol"] != "native" || fields["address"] != "127.0.0.1" {
+			r.t.Errorf("audit entry with the wrong source: %v", fields)
+		}
+		line := fmt.Sprintf("%s: %s/%s", e.Message, fields["tenant"], fields["principal"])
+		for _, key := range []string{"reason", "action", "object"} {
+			if value, ok := fields[key]; ok {
+				line += fmt.Sprintf(" %s=%s", key, value)
+			}
+		}
+		got = append(got, line)
+	}
+	if !slices.Equal(got, want) {
+		r.t.Errorf("audited %q, want %q", got, want)
 	}
 }
 
