@@ -72,6 +72,7 @@ func (c *Controller) serveProposal(
 // maySend reports whether a broker may send cmd without a client's credential. isOwn reports that cmd speaks for a
 // node, so that no other node may send it, whatever its role.
 func maySend(m *metadata.Image, from ids.NodeID, cmd metadata.Command) (allowed, isOwn bool) {
+	// Without known, a node that has not registered would match commands that name the zero broker ID.
 	sender, known := m.NodeByID(from)
 	switch c := cmd.(type) {
 	case metadata.Guarded:

@@ -106,3 +106,11 @@ func TestActivateFirstKey(t *testing.T) {
 		t.Errorf("%v: %s", res.Err, formatKeys(s.image, "default"))
 	}
 }
+
+func TestSigningKeyIDLengthIsLimited(t *testing.T) {
+	f := newTestFleet(t, 0, "")
+	key := metadata.NewSigningKey{ID: strings.Repeat("k", maxKeyIDLength+1), Seed: keySeed(1)}
+	f.reject(errcode.Internal, "signing key ID", metadata.PutSigningKey{Tenant: "default", Key: key})
+	key.ID = key.ID[1:]
+	f.run(errcode.OK, metadata.PutSigningKey{Tenant: "default", Key: key})
+}

@@ -140,6 +140,7 @@ func revokePrincipal(b *metadata.Builder, c metadata.RevokePrincipal) error {
 	if err := checkRuleBytes(b.Current(), r.Bytes()); err != nil {
 		return err
 	}
+	// The proposer's clock may be slow. An earlier time would make revoked tokens valid again.
 	r.At = max(r.At, b.Current().RevokedAt(r.Tenant, r.Principal)+1)
 	b.PutRevocation(r)
 	for _, superseded := range loginRevocations(b.Current(), r.Tenant, r.Principal) {

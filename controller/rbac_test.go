@@ -118,3 +118,102 @@ func TestPerTenantRuleLimits(t *testing.T) {
 		t.Errorf("groupings: %v", res.Err)
 	}
 }
+
+// acl returns a Kafka ACL for a topic of the default tenant.
+func acl(subject, action, topic string) metadata.Policy {
+	return metadata.Policy{Tenant: "default", Subject: subject, Action: action, Object: "kafka-topic:default/" + topic}
+}
+
+// expectPolicies checks all policies of the default tenant, in their stored order.
+func (f testFleet) expectPolicies(want ...metadata.Policy) {
+	f.t.Helper()
+	var got []metadata.Policy
+	for p := range f.image.PoliciesAfter(metadata.Policy{Tenant: "default"}) {
+		got = append(got, *p)
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		f.t.Errorf("policies (-want +got):\n%s", diff)
+	}
+}
+
+func TestACLsChangeAtomically(t *testing.T) {
+	f := newTestFleet(t, 0, "")
+	a, b, c := acl("user:u", "kafka.read", "a"), acl("user:u", "kafka.read", "b"), acl("user:u", "kafka.read", "c")
+	f.run(errcode.OK, metadata.ChangeACLs{Add: []metadata.Policy{a, b}})
+	f.reject(errcode.InvalidRequest, "subject is empty",
+		metadata.ChangeACLs{Remove: []metadata.Policy{a}, Add: []metadata.Policy{c, acl("", "kafka.read", "d")}})
+	f.run(errcode.OK, metadata.ChangeACLs{Remove: []metadata.Policy{a}, Add: []metadata.Policy{b, c}})
+	f.expectPolicies(b, c)
+}
+
+func TestChangingACLsCannotChangeOtherPolicies(t *testing.T) {
+	f := newTestFleet(t, 0, "")
+	held := metadata.Policy{Tenant: "default", Subject: "user:admin", Action: "tenant.manage", Object: "tenant:default"}
+	f.run(errcode.OK, metadata.PutPolicy{Policy: held})
+	wanted, ordinary := held, acl("user:u", "kafka.read", "a")
+	wanted.Subject = "user:u"
+	f.reject(errcode.InvalidRequest, "not a Kafka resource", metadata.ChangeACLs{Add: []metadata.Policy{ordinary, wanted}})
+	f.reject(errcode.InvalidRequest, "not a Kafka resource", metadata.ChangeACLs{Remove: []metadata.Policy{held}})
+	f.run(errcode.OK, metadata.ChangeACLs{Add: []metadata.Policy{ordinary}})
+}
+
+func TestRepeatedRoleAssignmentIsUnchanged(t *testing.T) {
+	s := newTestState(t)
+	put := metadata.PutGrouping{Grouping: metadata.Grouping{
+		Tenant: "default", User: "u", Role: strings.Repeat("r", metadata.MaxSubjectLength),
+	}}
+	for _, want := range []bool{false, true} {
+		if res := s.applyNext(put); res.Err != nil || res.Unchanged != want {
+			t.Errorf("got %+v, want Unchanged to be %t", res, want)
+		}
+	}
+}
+
+func TestAccessCommandsRequireAnExistingTenant(t *testing.T) {
+	f := newTestFleet(t, 0, "")
+	for _, cmd := range []metadata.Command{
+		metadata.PutGrouping{Grouping: metadata.Grouping{Tenant: "none", User: "u", Role: "r"}},
+		metadata.CreateUser{User: metadata.User{Tenant: "none", Name: "u"}},
+		metadata.AlterCredentials{Tenant: "none", Name: "u", Create: true, Set: hashesOf("a")},
+		metadata.PutIssuer{Tenant: "none", Issuer: metadata.Issuer{URL: testIssuer}},
+		metadata.DeleteIssuer{Tenant: "none", URL: testIssuer},
+		metadata.CreateLogin{Login: metadata.Login{Tenant: "none", Principal: "p", ID: "1", Issuer: testIssuer}},
+		metadata.RevokePrincipal{Revocation: metadata.Revocation{Tenant: "none", Principal: "p", At: 1}},
+		metadata.RetireSigningKey{Tenant: "none", ID: "k"},
+	} {
+		f.reject(errcode.ResourceNotFound, "", cmd)
+	}
+}
+
+func TestAllKindsOfRulesShareOneSizeLimit(t *testing.T) {
+	f := newLoginFleet(t)
+	f.run(errcode.OK, newUser("alice", hashesOf("a")...))
+	b, padding := metadata.NewBuilder(f.image), make([]byte, metadata.MaxLoginBytes/2)
+	free := func() int { return metadata.MaxRuleBytes - b.Current().RuleBytes() }
+	grouping := metadata.Grouping{Tenant: "default", User: "u", Role: "r"}
+	for i := 0; free() > grouping.Bytes(); i++ {
+		l := newTestLogin(fmt.Sprint(i), "1")
+		l.Request = padding[:min(len(padding), free()-grouping.Bytes()-l.Bytes())]
+		b.PutLogin(&l)
+	}
+	f.image = b.Build(f.image.Version() + 1)
+	if res := f.applyNext(metadata.PutGrouping{Grouping: grouping}); res.Err != nil {
+		t.Errorf("a rule that just fits: %v", res.Err)
+	}
+	grouping.Role = "s"
+	for _, cmd := range []metadata.Command{
+		metadata.PutGrouping{Grouping: grouping},
+		metadata.PutPolicy{Policy: acl("user:u", "kafka.read", "a")},
+		newUser("bob"),
+		metadata.CreateLogin{Login: newTestLogin("bob", "1")},
+		revoke("bob", 1),
+	} {
+		res := f.applyNext(cmd)
+		if errcode.Of(res.Err) != errcode.PolicyViolation || f.image.RuleBytes() != metadata.MaxRuleBytes {
+			t.Errorf("%T: got %v, and the rules have %d bytes", cmd, res.Err, f.image.RuleBytes())
+		}
+	}
+	if res := f.applyNext(forAlice(metadata.AlterCredentials{Add: hashesOf("b")})); res.Err != nil {
+		t.Errorf("a rotation needs no further space, but got %v", res.Err)
+	}
+}

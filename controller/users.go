@@ -71,6 +71,8 @@ func alterCredentials(b *metadata.Builder, c metadata.AlterCredentials) error {
 	if hadSecret {
 		u.SessionEpoch, u.Retained = old.SessionEpoch, old.Retained
 	}
+	// The first secret also begins an epoch. The epoch of a user without secrets contains no random ID, so a deleted
+	// user of the same name may have had it too, and its connections would stay open.
 	if !hadSecret || len(c.Delete) > 0 || c.RetireOld || c.DiscardNew {
 		beginSessionEpoch(u)
 	}
@@ -117,6 +119,7 @@ func putUser(b *metadata.Builder, u *metadata.User) error {
 	if err := cmp.Or(checkUserName(u.Name), checkCredentials(u)); err != nil {
 		return err
 	}
+	// An existing user's size does not depend on its credentials, so it can change them even at the limit.
 	if err := checkRuleBytes(b.Current(), u.Bytes()); err != nil && b.Current().User(u.Tenant, u.Name) == nil {
 		return err
 	}
