@@ -33,6 +33,7 @@ func IssueTime(cert *x509.Certificate) time.Time {
 func (t *Transport) SetRevocations(revoked map[ids.NodeID]time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	// Once the context is canceled, Close may be waiting for t.wg, so no goroutine may be added to it.
 	if t.ctx.Err() != nil || maps.EqualFunc(revoked, t.revocations, time.Time.Equal) {
 		return
 	}
