@@ -56,6 +56,9 @@ func TestGroupAPIsSupportEveryVersion(t *testing.T) {
 func TestGroupAPIsDisabledWithoutCoordinator(t *testing.T) {
 	h := newHarness(t, nil)
 	resp := h.dial().roundTrip(withVersion(kmsg.NewPtrApiVersionsRequest(), 3)).(*kmsg.ApiVersionsResponse)
+	if len(resp.ApiKeys) == 0 {
+		t.Fatalf("no API is advertised: %+v", resp)
+	}
 	for _, k := range resp.ApiKeys {
 		for _, a := range groupAPIs() {
 			if k.ApiKey == a.key {

@@ -16,6 +16,9 @@ func TestDescribeLogDirs(t *testing.T) {
 			t.Fatalf("version %d: %+v", v, resp)
 		}
 		for _, topic := range resp.Dirs[0].Topics {
+			if len(topic.Partitions) != 2 {
+				t.Errorf("version %d: %+v, want two partitions", v, topic)
+			}
 			for _, p := range topic.Partitions {
 				if written := topic.Topic == "t" && p.Partition == 1; (p.Size > 0) != written {
 					t.Errorf("size of %s/%d is %d", topic.Topic, p.Partition, p.Size)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 )
 
@@ -29,8 +30,12 @@ func TestDescribeQuorum(t *testing.T) {
 		t.Errorf("got %+v", resp)
 	}
 	for _, topics := range [][]string{{"a"}, {"__cluster_metadata", "a"}} {
-		for _, m := range send(topics...).Topics {
-			if m.Partitions[0].ErrorCode != 3 {
+		got := send(topics...).Topics
+		if len(got) != len(topics) {
+			t.Fatalf("%v: %+v", topics, got)
+		}
+		for i, m := range got {
+			if m.Topic != topics[i] || m.Partitions[0].ErrorCode != 3 {
 				t.Errorf("%v: %+v", topics, m)
 			}
 		}
@@ -54,7 +59,5 @@ func TestDescribeQuorumListsControllersThatAreNotBrokers(t *testing.T) {
 		p.CurrentVoters[1].ReplicaID != p.LeaderID || p.CurrentVoters[1].LogEndOffset != p.HighWatermark {
 		t.Errorf("got %+v", p)
 	}
-	if p := describe(""); p.ErrorCode == 0 {
-		t.Errorf("without a leader, got %+v", p)
-	}
+	wantCode(t, "without a leader", describe("").ErrorCode, errcode.NoLeader)
 }

@@ -28,6 +28,10 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
+// testAuthWait is the harnesses' AuthTimeout. It is longer than wantClosed waits. Otherwise that check would pass for
+// every connection that has not authenticated.
+const testAuthWait = 5 * time.Minute
+
 // brokerHarness runs a server on a real broker and controller with an in-memory file system. It embeds a connected
 // client.
 type brokerHarness struct {
@@ -118,7 +122,8 @@ func newPipeHarness(t *testing.T, quotas broker.PublishQuotas, change func(*Opti
 	}
 	opts := Options{
 		Broker: b, Pool: buf.NewPool(64 << 20), AutoCreate: true, Registerer: prometheus.NewRegistry(),
-		Listener: Listener{Anonymous: &Caller{Tenant: "default", Principal: "anonymous"}},
+		Listener:    Listener{Anonymous: &Caller{Tenant: "default", Principal: "anonymous"}},
+		AuthTimeout: testAuthWait,
 	}
 	if change != nil {
 		change(&opts)
@@ -240,7 +245,9 @@ func newHarness(t testing.TB, change func(*Options)) *harness {
 // newFakePipeHarness is like newHarness but has no listener, so it can run under synctest. Connect with pipe.
 func newFakePipeHarness(t testing.TB, change func(*Options)) *harness {
 	t.Helper()
-	opts := Options{Pool: buf.NewPool(64 << 20), AutoCreate: true, Registerer: prometheus.NewRegistry()}
+	opts := Options{
+		Pool: buf.NewPool(64 << 20), AutoCreate: true, Registerer: prometheus.NewRegistry(), AuthTimeout: testAuthWait,
+	}
 	if change != nil {
 		change(&opts)
 	}

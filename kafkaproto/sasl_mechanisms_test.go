@@ -12,6 +12,7 @@ import (
 	"github.com/xdg-go/scram"
 
 	"github.com/felixlog/felix/auth/access"
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -80,15 +81,17 @@ func TestSCRAMExchange(t *testing.T) {
 	}
 	c.wantClosed()
 
-	for name, req := range map[string]kmsg.Request{
-		"replayed proof":       &kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte(sent[1])},
-		"request before proof": kmsg.NewPtrMetadataRequest(),
-	} {
-		t.Log(name)
-		c = h.dial()
+	begin := func() *client {
+		c := h.dial()
 		handshake(c, 1, "SCRAM-SHA-256")
-		authenticate(c, 1, sent[0])
-		c.roundTrip(req)
-		c.wantClosed()
+		wantCode(t, "first message", authenticate(c, 1, sent[0]).ErrorCode, errcode.OK)
+		return c
 	}
+	c = begin()
+	wantCode(t, "replayed proof", authenticate(c, 1, sent[1]).ErrorCode, errcode.AuthenticationFailed)
+	c.wantClosed()
+	c = begin()
+	early := c.roundTrip(newMetadataRequest(13)).(*kmsg.MetadataResponse)
+	wantCode(t, "request before proof", early.ErrorCode, errcode.IllegalSASLState)
+	c.wantClosed()
 }

@@ -94,9 +94,7 @@ func TestConnectionBeyondTheShareIsClosedDuringAuthentication(t *testing.T) {
 	extra := h.dial()
 	handshake(extra, 1, "PLAIN")
 	extra.send(&kmsg.SASLAuthenticateRequest{Version: 1, SASLAuthBytes: []byte(token)})
-	if _, err := extra.nc.Read(make([]byte, 1)); err == nil {
-		t.Error("the connection beyond the share got a response")
-	}
+	extra.wantClosed()
 	for _, c := range established {
 		c.roundTrip(kmsg.NewPtrMetadataRequest())
 	}

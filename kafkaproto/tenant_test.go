@@ -6,7 +6,6 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -123,11 +122,9 @@ func TestStaleConnectionCannotWriteToRecreatedTenant(t *testing.T) {
 	img := h.backend.deleteTenant(testTenant, true)
 	req := newProduceRequest("t", 0, slices.Clone(oneRecord))
 	c.write(encode(req, 99))
-	_ = c.nc.SetReadDeadline(time.Now().Add(time.Minute))
-	result := make([]byte, 1<<10)
-	n, _ := c.nc.Read(result) // an error response and a close are both acceptable
+	c.wantClosed()
 	if s := h.backend.shard(img.Topic(testTenant, "default", "t"), 0); s.Bounds().HighWatermark != 0 {
-		t.Errorf("the new tenant's topic has records: %+v, response %x", s.Bounds(), result[:n])
+		t.Errorf("the new tenant's topic has records: %+v", s.Bounds())
 	}
 }
 
