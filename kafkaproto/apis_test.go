@@ -55,7 +55,7 @@ func TestGroupAPIsSupportEveryVersion(t *testing.T) {
 
 func TestGroupAPIsDisabledWithoutCoordinator(t *testing.T) {
 	h := newHarness(t, nil)
-	resp := h.dial().roundTrip(withVersion(kmsg.NewPtrApiVersionsRequest(), 3)).(*kmsg.ApiVersionsResponse)
+	resp := h.dial().roundTrip(kmsg.NewPtrApiVersionsRequest()).(*kmsg.ApiVersionsResponse)
 	if len(resp.ApiKeys) == 0 {
 		t.Fatalf("no API is advertised: %+v", resp)
 	}
