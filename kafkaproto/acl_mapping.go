@@ -29,6 +29,7 @@ func subjectOf(principal string) string {
 	if user, ok := strings.CutPrefix(principal, userPrincipal); ok {
 		return metadata.UserPrefix + user
 	}
+	// "Subject:" cannot name a subject that another principal maps to. The ACL would be listed under that principal.
 	s, ok := strings.CutPrefix(principal, subjectPrincipal)
 	if ok && s != "" && !strings.HasPrefix(s, metadata.UserPrefix) && !strings.HasPrefix(s, foreignSubject) {
 		return s

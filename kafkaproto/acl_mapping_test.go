@@ -67,20 +67,46 @@ func TestACLOperationsImplyOnlyWhatTheyDoInKafka(t *testing.T) {
 func TestMalformedACLsAreRejected(t *testing.T) {
 	type creation = kmsg.CreateACLsRequestCreation
 	for name, change := range map[string]func(*creation){
-		"any permission":    func(a *creation) { a.PermissionType = kmsg.ACLPermissionTypeAny },
-		"any operation":     func(a *creation) { a.Operation = kmsg.ACLOperationAny },
-		"any resource":      func(a *creation) { a.ResourceType = kmsg.ACLResourceTypeAny },
-		"empty host":        func(a *creation) { a.Host = "" },
-		"bad block":         func(a *creation) { a.Host = "10.0.0.0/33" },
-		"no principal type": func(a *creation) { a.Principal = "alice" },
-		"cluster name":      func(a *creation) { a.ResourceType = kmsg.ACLResourceTypeCluster },
-		"empty prefix":      func(a *creation) { a.ResourceName, a.ResourcePatternType = "", prefixed },
-		"match":             func(a *creation) { a.ResourcePatternType = kmsg.ACLResourcePatternTypeMatch },
+		"any permission":     func(a *creation) { a.PermissionType = kmsg.ACLPermissionTypeAny },
+		"any operation":      func(a *creation) { a.Operation = kmsg.ACLOperationAny },
+		"any resource":       func(a *creation) { a.ResourceType = kmsg.ACLResourceTypeAny },
+		"negative resource":  func(a *creation) { a.ResourceType = -1 },
+		"unknown resource":   func(a *creation) { a.ResourceType = kmsg.ACLResourceTypeUser + 1 },
+		"negative operation": func(a *creation) { a.Operation = -1 },
+		"unknown operation":  func(a *creation) { a.Operation = operationTwoPhaseCommit + 1 },
+		"empty host":         func(a *creation) { a.Host = "" },
+		"bad block":          func(a *creation) { a.Host = "10.0.0.0/33" },
+		"no principal type":  func(a *creation) { a.Principal = "alice" },
+		"cluster name":       func(a *creation) { a.ResourceType = kmsg.ACLResourceTypeCluster },
+		"empty prefix":       func(a *creation) { a.ResourceName, a.ResourcePatternType = "", prefixed },
+		"match":              func(a *creation) { a.ResourcePatternType = kmsg.ACLResourcePatternTypeMatch },
 	} {
 		a := topicACL("pay", literal, kmsg.ACLOperationWrite)
 		change(a)
 		if p, err := policyOf("t", a); errcode.Of(err) != errcode.InvalidRequest {
 			t.Errorf("%s: got %+v, %v", name, p, err)
+		}
+	}
+}
+
+// Each principal has its own subject, so an ACL for another type of principal never applies to a user or a role.
+func TestACLPrincipalsMapToDistinctSubjects(t *testing.T) {
+	for principal, subject := range map[string]string{
+		"User:billing":                    "user:billing",
+		"User:*":                          "user:*",
+		"Subject:role:readers":            "role:readers",
+		"Group:staff":                     "kafka-principal:Group:staff",
+		"role:readers":                    "kafka-principal:role:readers",
+		"user:billing":                    "kafka-principal:user:billing",
+		"Subject:":                        "kafka-principal:Subject:",
+		"Subject:user:billing":            "kafka-principal:Subject:user:billing",
+		"Subject:kafka-principal:Group:a": "kafka-principal:Subject:kafka-principal:Group:a",
+	} {
+		if got := subjectOf(principal); got != subject {
+			t.Errorf("%s is stored as %s, want %s", principal, got, subject)
+		}
+		if got := principalOf(subject); got != principal {
+			t.Errorf("%s is listed as %s, want %s", subject, got, principal)
 		}
 	}
 }

@@ -153,7 +153,7 @@ func (c *call) changeACLs(cmd metadata.ChangeACLs) error {
 	for _, p := range slices.Concat(cmd.Remove, cmd.Add) {
 		descriptions = append(descriptions, p.Action+" on "+p.Object+" for "+p.Subject)
 	}
-	if len(descriptions) == 0 {
+	if len(descriptions) == 0 { // this includes a denied DeleteAcls, which must not reach the controller
 		return nil
 	}
 	return c.changeAccess(cmd, descriptions...)
@@ -183,6 +183,7 @@ func handleDeleteACLs(c *call) {
 				cmd.Remove = append(cmd.Remove, *a.policy)
 			}
 		}
+		// Otherwise each repeated filter would add every ACL to the response, the command and the audit log again.
 		remaining = slices.DeleteFunc(remaining, filter.matches)
 	}
 	// One command removes them all, so that a failure cannot leave an ALLOW without its accompanying DENY.

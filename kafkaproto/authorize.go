@@ -29,7 +29,7 @@ func (c *call) authorizeTopic(image *metadata.Image, name string, action broker.
 	if t == nil {
 		return nil, errNoTopic
 	}
-	if t.Internal && changesTopic(action) {
+	if t.Internal && changesTopic(action) { // all tenants share it, so one tenant's permission is not enough
 		return nil, errInternalTopic
 	}
 	return t, nil

@@ -1,15 +1,19 @@
 package kafkaproto
 
 import (
+	"context"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 )
@@ -278,5 +282,142 @@ func TestTopicAPIsRequirePermission(t *testing.T) {
 		c := h.dial()
 		c.send(req)
 		c.wantClosed()
+	}
+}
+
+// tryProduce writes a record to partition 0 and returns the error code.
+func tryProduce(c *client, topic string) int16 {
+	c.t.Helper()
+	req := newProduceRequest(topic, 0, makeBatch(c.t, 1, []byte("x")))
+	return c.roundTrip(req).(*kmsg.ProduceResponse).Topics[0].Partitions[0].ErrorCode
+}
+
+// tryFetch reads partition 0 without waiting and returns the error code.
+func tryFetch(c *client, topic string) int16 {
+	c.t.Helper()
+	req := newFetchRequest(topic, 0)
+	req.MaxWaitMillis = 0
+	return c.roundTrip(req).(*kmsg.FetchResponse).Topics[0].Partitions[0].ErrorCode
+}
+
+// A connection caches its latest successful check.
+func TestAllowedRequestDoesNotAuthorizeADifferentOne(t *testing.T) {
+	h := newHarness(t, func(o *Options) {
+		o.Anonymous = &Caller{Tenant: testTenant, Permissions: permissionSet{"stream.publish n/a": true}}
+	})
+	h.backend.addTopic("n", "a", 1)
+	h.backend.addTopic("n", "b", 1)
+	h.backend.addTopic("m", "a", 1)
+	c := h.dial()
+	for _, tc := range []struct {
+		name, topic string
+		send        func(*client, string) int16
+	}{
+		{"another stream", "n.b", tryProduce},
+		{"another namespace", "m.a", tryProduce},
+		{"another operation", "n.a", tryFetch},
+	} {
+		wantCode(t, "allowed request", tryProduce(c, "n.a"), errcode.OK)
+		wantCode(t, tc.name, tc.send(c, tc.topic), errcode.UnauthorizedTopic)
+		wantCode(t, tc.name+", repeated", tc.send(c, tc.topic), errcode.UnauthorizedTopic)
+	}
+}
+
+// moveToLogDir sends AlterReplicaLogDirs for partition 0 and returns the error code.
+func moveToLogDir(c *client, topic string) int16 {
+	c.t.Helper()
+	req := &kmsg.AlterReplicaLogDirsRequest{Version: 2, Dirs: []kmsg.AlterReplicaLogDirsRequestDir{
+		{Dir: "/felix", Topics: []kmsg.AlterReplicaLogDirsRequestDirTopic{{Topic: topic, Partitions: []int32{0}}}},
+	}}
+	return c.roundTrip(req).(*kmsg.AlterReplicaLogDirsResponse).Topics[0].Partitions[0].ErrorCode
+}
+
+func TestMovingAReplicaRequiresAlterOnTheCluster(t *testing.T) {
+	for rule, want := range map[string]errcode.Kind{
+		"kafka.alter" + onCluster:         errcode.OK,
+		"kafka.describe" + onCluster:      errcode.UnauthorizedCluster,
+		"kafka.all kafka-topic:default/a": errcode.UnauthorizedCluster,
+	} {
+		memnet.Run(t, rule, func(t *testing.T) {
+			h := newUserHarness(t, nil)
+			h.createTopics(1, "a")
+			wantCode(t, "move", moveToLogDir(h.connectAs("app", rule), "a"), want)
+		})
+	}
+}
+
+// All tenants share the topic behind __consumer_offsets, so no permission allows changing it.
+func TestOffsetsTopicCannotBeManaged(t *testing.T) {
+	h := newBrokerHarness(t, func(o *Options) { o.Groups = newFakeGroups() })
+	h.propose(metadata.CreateTopics{Topics: []metadata.NewTopic{metadata.GroupsTopic()}})
+	h.createTopics(1, "ordinary")
+	const internal = "__consumer_offsets"
+	for name, send := range map[string]func(c *client, topic string) int16{
+		"AlterReplicaLogDirs": moveToLogDir,
+		"CreatePartitions": func(c *client, topic string) int16 {
+			req := &kmsg.CreatePartitionsRequest{
+				ValidateOnly: true, Topics: []kmsg.CreatePartitionsRequestTopic{{Topic: topic, Count: 100}},
+			}
+			return c.roundTrip(req).(*kmsg.CreatePartitionsResponse).Topics[0].ErrorCode
+		},
+		"AlterConfigs": func(c *client, topic string) int16 {
+			req := &kmsg.AlterConfigsRequest{Resources: []kmsg.AlterConfigsRequestResource{
+				{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic},
+			}}
+			return c.roundTrip(req).(*kmsg.AlterConfigsResponse).Resources[0].ErrorCode
+		},
+		"DeleteRecords": func(c *client, topic string) int16 {
+			req := &kmsg.DeleteRecordsRequest{Topics: []kmsg.DeleteRecordsRequestTopic{
+				{Topic: topic, Partitions: make([]kmsg.DeleteRecordsRequestTopicPartition, 1)},
+			}}
+			return c.roundTrip(req).(*kmsg.DeleteRecordsResponse).Topics[0].Partitions[0].ErrorCode
+		},
+	} {
+		wantCode(t, name+" of an ordinary topic", send(h.client, "ordinary"), errcode.OK)
+		wantCode(t, name, send(h.client, internal), errcode.InvalidTopic)
+	}
+	described := describeConfigs(t, h, 4, kmsg.ConfigResourceTypeTopic, internal, false)
+	wantCode(t, "DescribeConfigs", described.ErrorCode, errcode.OK)
+}
+
+func TestOnlyUnknownTopicsWaitForTheController(t *testing.T) {
+	var syncs atomic.Int32
+	h := newBrokerHarness(t, func(o *Options) {
+		o.SyncMetadata = func(context.Context) error { syncs.Add(1); return nil }
+	})
+	h.createTopics(1, "a")
+	wantCode(t, "known topic", moveToLogDir(h.client, "a"), errcode.OK)
+	if n := syncs.Load(); n != 0 {
+		t.Errorf("%d waits for a known topic", n)
+	}
+	wantCode(t, "unknown topic", moveToLogDir(h.client, "b"), errcode.UnknownShard)
+	if n := syncs.Load(); n != 1 {
+		t.Errorf("%d waits for an unknown topic, want 1", n)
+	}
+}
+
+func TestOnlyOperatorsSeeTheDataDirectory(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		h := newUserHarness(t, nil)
+		h.grant("operator", "node.manage cluster:*")
+		for user, want := range map[string]string{"admin": "/felix", "operator": adaptBroker(h.b).LogDir()} {
+			resp := h.connectAs(user).roundTrip(&kmsg.DescribeLogDirsRequest{Version: 4}).(*kmsg.DescribeLogDirsResponse)
+			if len(resp.Dirs) != 1 || resp.Dirs[0].Dir != want {
+				t.Errorf("%s got %+v, want the directory %s", user, resp, want)
+			}
+		}
+	})
+}
+
+// As in Kafka, a caller that may not describe the cluster is not told what else it may do.
+func TestClusterOperationsRequireDescribe(t *testing.T) {
+	for op, want := range map[kmsg.ACLOperation]int32{
+		kmsg.ACLOperationCreate: 0, kmsg.ACLOperationAlter: opAlter | opDescribe,
+	} {
+		a := topicACL(auth.KafkaClusterName, literal, op)
+		a.ResourceType = kmsg.ACLResourceTypeCluster
+		if got := clusterOperations(callerWithACL(t, a)); got != want {
+			t.Errorf("%s: got %b, want %b", op, got, want)
+		}
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -13,11 +15,15 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 	"go.uber.org/goleak"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/storetest"
+	"github.com/felixlog/felix/internal/audit"
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/network"
 	"github.com/felixlog/felix/internal/network/memnet"
@@ -156,6 +162,25 @@ func (h *harness) pipe() *client {
 	return &client{t: h.t, nc: near}
 }
 
+// pipeFrom is like pipe for a client with the given IP address.
+func (h *harness) pipeFrom(ip string) *client {
+	near, far := net.Pipe()
+	h.srv.admit(remoteIPConn{far, ip}, &h.srv.opts.Listener)
+	return &client{t: h.t, nc: near}
+}
+
+// onlyCaller returns the identity of the server's only connection.
+func (h *harness) onlyCaller() *Caller {
+	h.t.Helper()
+	h.srv.mu.Lock()
+	defer h.srv.mu.Unlock()
+	all := slices.Collect(h.srv.conns.All())
+	if len(all) != 1 {
+		h.t.Fatalf("%d connections, want 1", len(all))
+	}
+	return all[0].currentCaller()
+}
+
 func newBrokerHarness(t *testing.T, change func(*Options)) *brokerHarness {
 	t.Helper()
 	var serving sync.WaitGroup
@@ -164,6 +189,122 @@ func newBrokerHarness(t *testing.T, change func(*Options)) *brokerHarness {
 	h.listen(&serving)
 	h.client = h.dial()
 	return h
+}
+
+// userHarness is a brokerHarness whose clients are users, to which the stored access rules apply. Every user has the
+// PLAIN password "secret". The harness runs under memnet.Test.
+type userHarness struct {
+	*brokerHarness
+	t     *testing.T
+	audit *auditTrail
+}
+
+// The objects of rules about the whole default tenant. Append them to an action.
+const (
+	onTenant  = " tenant:default"
+	onCluster = " kafka-cluster:default/kafka-cluster"
+)
+
+// newUserHarness returns a harness whose user "admin" manages the default tenant and its access rules.
+func newUserHarness(t *testing.T, change func(*Options)) *userHarness {
+	t.Helper()
+	h := &userHarness{t: t}
+	h.brokerHarness = newBrokerHarness(t, func(o *Options) {
+		o.Access, h.audit = access.New(localMetadata{o.Broker}, time.Now), recordAudit(o)
+		o.Anonymous, o.Verifier = nil, anyUserVerifier{o.Access}
+		if change != nil {
+			change(o)
+		}
+	})
+	h.grant("admin", "tenant.manage"+onTenant, "rbac.view"+onTenant, "rbac.policy.manage"+onTenant)
+	return h
+}
+
+// localMetadata is the access.Metadata of a standalone broker.
+type localMetadata struct{ *broker.Broker }
+
+func (localMetadata) Sync(context.Context) error { return nil }
+
+// anyUserVerifier accepts the password "secret" for every user of the default tenant, without the cost of hashing it.
+type anyUserVerifier struct{ users *access.Authority }
+
+func (v anyUserVerifier) VerifyPlain(_ context.Context, _ netip.Addr, user, password string) (Identity, error) {
+	if password != "secret" {
+		return Identity{}, access.ErrBadCredentials
+	}
+	source, err := v.users.Identify("default", metadata.UserPrefix+user, auth.Origin{})
+	return Identity{Source: source}, err
+}
+
+// realVerifiers returns the verifiers that a node would use with the options of a userHarness.
+func realVerifiers(o *Options) Verifiers {
+	return Verifiers{&access.Authenticator{Image: o.Broker.Image, Users: o.Access, DefaultTenant: "default"}}
+}
+
+// propose changes the metadata. It does not call Server.Apply.
+func (h *brokerHarness) propose(cmd metadata.Command) {
+	t := h.harness.t
+	t.Helper()
+	if res, err := h.meta.Propose(t.Context(), cmd); err != nil || res.Err != nil {
+		t.Fatal(err, res.Err)
+	}
+}
+
+// grant stores a user's rules, each of which has the form "ACTION OBJECT".
+func (h *userHarness) grant(user string, rules ...string) {
+	h.t.Helper()
+	for _, rule := range rules {
+		i := strings.LastIndex(rule, " ")
+		h.propose(metadata.PutPolicy{Policy: metadata.Policy{
+			Tenant: "default", Subject: metadata.UserPrefix + user, Action: rule[:i], Object: rule[i+1:],
+		}})
+	}
+}
+
+// revoke ends a user's sessions. It does not call Server.Apply.
+func (h *userHarness) revoke(user string) {
+	h.t.Helper()
+	h.propose(metadata.RevokePrincipal{Revocation: metadata.Revocation{
+		Tenant: "default", Principal: metadata.UserPrefix + user, At: time.Now().Unix(),
+	}})
+}
+
+// connectAs grants the rules to a user and returns a connection that has authenticated as that user.
+func (h *userHarness) connectAs(user string, rules ...string) *client {
+	h.t.Helper()
+	h.grant(user, rules...)
+	c := h.dial()
+	c.authenticateAs(user)
+	return c
+}
+
+// auditTrail holds the entries of a server's audit log.
+type auditTrail struct{ logs *observer.ObservedLogs }
+
+// recordAudit enables the audit log in o.
+func recordAudit(o *Options) *auditTrail {
+	core, logs := observer.New(zap.InfoLevel)
+	o.Audit = audit.New(zap.New(core), nil, time.Now)
+	return &auditTrail{logs}
+}
+
+// want checks the entries since the previous call. An entry has the form "MESSAGE: PRINCIPAL", followed by the request
+// and the object of a change or denial.
+func (a *auditTrail) want(t *testing.T, want ...string) {
+	t.Helper()
+	var got []string
+	for _, entry := range a.logs.TakeAll() {
+		text, fields := entry.Message+":", entry.ContextMap()
+		for _, key := range []string{"principal", "operation", "action", "object"} {
+			if value, _ := fields[key].(string); value != "" {
+				text += " " + value
+			}
+		}
+		got = append(got, text)
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("audit log has %q, want %q", got, want)
+	}
 }
 
 // permissionSet grants the permissions listed as "action namespace/stream", or "action /group".

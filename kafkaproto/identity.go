@@ -194,6 +194,7 @@ func (c *conn) authenticateCertificate(chain []*x509.Certificate) error {
 
 // identifyByListener gives a new connection the identity that its listener assigns, if there is one.
 func (c *conn) identifyByListener() error {
+	// serve calls this again after an idle period. A new identity would then replace one that has been revoked.
 	if c.authenticated || c.listener.Identify == nil {
 		return nil
 	}

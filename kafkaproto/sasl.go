@@ -112,6 +112,7 @@ func (c *conn) handleRawToken(token []byte) {
 // the session's lifetime, or 0 if it never expires.
 func (c *conn) authenticate(message []byte) (challenge []byte, lifetime time.Duration, err error) {
 	var result saslResult
+	// The limit on a request's size does not cover this if the connection is anonymous or is reauthenticating.
 	if len(message) > maxUnauthenticatedBytes {
 		err = errcode.New(errcode.AuthenticationFailed, "the SASL message is too large")
 	} else if result, err = c.sasl.step(message); err == nil && result.next == nil {
@@ -132,6 +133,7 @@ func (c *conn) startSession(id Identity) (lifetime time.Duration, err error) {
 		who.CheckCertificate(tc.ConnectionState().PeerCertificates[0]) != nil {
 		return 0, errcode.New(errcode.AuthenticationFailed, "the client certificate was issued to a different principal")
 	}
+	// A connection stays charged to its first owner, and its requests in flight were authorized for that principal.
 	if old := c.identity.Load().source(); old.Tenant != "" &&
 		(who.Tenant != old.Tenant || who.Principal != old.Principal || who.Incarnation != old.Incarnation) {
 		return 0, errcode.New(errcode.AuthenticationFailed, "the principal changed during reauthentication")

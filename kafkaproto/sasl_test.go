@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/network/memnet"
 )
 
 // fakeVerifier accepts any user with the password "secret". For the user "unreachable" it returns an internal error.
@@ -165,6 +166,16 @@ func TestSASLOutOfOrder(t *testing.T) {
 	c.wantClosed()
 
 	c = h.dial()
+	handshake(c, 1, "PLAIN")
+	wantCode(t, "second handshake before the token", handshake(c, 1, "PLAIN").ErrorCode, errcode.IllegalSASLState)
+	c.wantClosed()
+
+	c = h.dial()
+	handshake(c, 1, "PLAIN")
+	c.send(newFetchRequest("a", 0))
+	c.wantClosed()
+
+	c = h.dial()
 	if resp := handshake(c, 1, "SCRAM-SHA-256"); resp.ErrorCode != 33 || len(resp.SupportedMechanisms) != 1 {
 		t.Errorf("SCRAM: %+v", resp)
 	}
@@ -294,4 +305,109 @@ func TestSASLRejectsInvalidTokens(t *testing.T) {
 	if topics := c.roundTrip(kmsg.NewPtrMetadataRequest()).(*kmsg.MetadataResponse).Topics; len(topics) != 1 {
 		t.Errorf("%d topics", len(topics))
 	}
+}
+
+// verifierFunc adapts a function to Verifier.
+type verifierFunc func(user, password string) (Identity, error)
+
+func (f verifierFunc) VerifyPlain(_ context.Context, _ netip.Addr, user, password string) (Identity, error) {
+	return f(user, password)
+}
+
+// plainExchange runs a whole PLAIN exchange and returns its last response.
+func plainExchange(c *client, message string) *kmsg.SASLAuthenticateResponse {
+	c.t.Helper()
+	handshake(c, 1, "PLAIN")
+	return authenticate(c, 2, message)
+}
+
+func TestFailedSASLAuthenticationIsAudited(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		h := newUserHarness(t, nil)
+		wantCode(t, "right password", plainExchange(h.dial(), "\x00app\x00secret").ErrorCode, errcode.OK)
+		h.audit.want(t)
+		wantCode(t, "wrong password", plainExchange(h.dial(), "\x00app\x00guess").ErrorCode, errcode.AuthenticationFailed)
+		h.audit.want(t, "authentication failed: app")
+	})
+}
+
+// A connection that is anonymous or has authenticated before may send large requests, but no large SASL message.
+func TestSASLMessageSizeIsLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newFakePipeHarness(t, func(o *Options) {
+			o.Verifier, o.Anonymous = acceptAllVerifier{}, &Caller{Tenant: testTenant}
+		})
+		const prefix = "\x00t1\x00"
+		largest := prefix + strings.Repeat("x", 64<<10-len(prefix))
+		wantCode(t, "64 KiB", plainExchange(h.pipe(), largest).ErrorCode, errcode.OK)
+		wantCode(t, "one more byte", plainExchange(h.pipe(), largest+"x").ErrorCode, errcode.AuthenticationFailed)
+	})
+}
+
+func TestSessionEndsWithItsCredentialOrAtTheLimit(t *testing.T) {
+	for _, tc := range []struct {
+		name                    string
+		credential, limit, want time.Duration // zero is unlimited
+	}{
+		{"neither", 0, 0, 0},
+		{"only a credential", time.Hour, 0, time.Hour},
+		{"only a limit", 0, time.Minute, time.Minute},
+		{"earlier limit", time.Hour, time.Minute, time.Minute},
+		{"earlier credential", time.Second, time.Minute, time.Second},
+		{"shortest lifetime", time.Millisecond, 0, time.Millisecond},
+	} {
+		memnet.Run(t, tc.name, func(t *testing.T) {
+			h := newHarness(t, func(o *Options) { o.Verifier, o.MaxSessionLifetime = fakeVerifier{tc.credential}, tc.limit })
+			resp := plainExchange(h.dial(), "\x00t1\x00secret")
+			if resp.ErrorCode != 0 || resp.SessionLifetimeMillis != tc.want.Milliseconds() {
+				t.Errorf("got %+v, want a lifetime of %v", resp, tc.want)
+			}
+		})
+	}
+}
+
+func TestReauthenticationCannotChangeThePrincipal(t *testing.T) {
+	verifier := tokenVerifier{
+		"same":             {identity: Identity{Caller: Caller{Tenant: "t1", Principal: "p"}}},
+		"other principal":  {identity: Identity{Caller: Caller{Tenant: "t1", Principal: "q"}}},
+		"other tenant":     {identity: Identity{Caller: Caller{Tenant: "t2", Principal: "p"}}},
+		"recreated tenant": {identity: Identity{Caller: Caller{Tenant: "t1", Principal: "p", Incarnation: 2}}},
+	}
+	for token := range verifier {
+		memnet.Run(t, token, func(t *testing.T) {
+			c := newHarness(t, func(o *Options) { o.Verifier, o.MaxSessionLifetime = verifier, time.Hour }).dial()
+			wantCode(t, "first session", plainExchange(c, "\x00t1\x00same").ErrorCode, errcode.OK)
+			code := plainExchange(c, "\x00t1\x00"+token).ErrorCode
+			if token == "same" {
+				wantCode(t, "second session", code, errcode.OK)
+				return
+			}
+			wantCode(t, "second session", code, errcode.AuthenticationFailed)
+			c.wantClosed()
+		})
+	}
+}
+
+// Apply does not see the identity of a connection whose credential is still being verified.
+func TestRevocationDuringAuthenticationClosesTheConnection(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		resume := make(chan struct{})
+		h := newUserHarness(t, func(o *Options) {
+			users := o.Verifier
+			o.Verifier = verifierFunc(func(user, password string) (Identity, error) {
+				id, err := users.VerifyPlain(t.Context(), netip.Addr{}, user, password)
+				<-resume
+				return id, err
+			})
+		})
+		req := &kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte("\x00app\x00secret")}
+		handshake(h.client, 1, "PLAIN")
+		id := h.send(req)
+		synctest.Wait()
+		h.revoke("app")
+		h.srv.Apply(h.b.Image())
+		close(resume)
+		h.receive(req, id)
+		h.wantClosed()
+	})
 }

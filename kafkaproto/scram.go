@@ -135,6 +135,7 @@ func handleAlterSCRAM(c *call) {
 // authorizeUser checks that id, which may be nil, may apply cmd.
 func (id *Identity) authorizeUser(m *metadata.Image, cmd *metadata.AlterCredentials) error {
 	source, principal := id.source(), metadata.UserPrefix+cmd.Name
+	// A forwarded command can name any tenant, and MayAlterSCRAM does not check the tenant of the caller's ACLs.
 	if cmd.Tenant != source.Tenant || !access.MayAlterSCRAM(m, source.Grants, cmd.Tenant, principal) {
 		return errAlterUser
 	}

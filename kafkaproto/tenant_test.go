@@ -154,3 +154,11 @@ func TestGroupKeyIncludesTenantIncarnation(t *testing.T) {
 		t.Errorf("coordinator received keys %+v, want %+v", requested, want)
 	}
 }
+
+func TestApplyLeavesUnauthenticatedConnectionsOpen(t *testing.T) {
+	h := newSASLHarness(t, nil)
+	c := h.dial()
+	c.roundTrip(kmsg.NewPtrApiVersionsRequest())
+	h.srv.Apply(h.backend.deleteTenant("t2", false))
+	c.authenticateAs(testTenant)
+}
