@@ -99,6 +99,20 @@ func TestRevocationClosesOnlyTheNodesConnectionsAfterAGracePeriod(t *testing.T) 
 	})
 }
 
+// Each accepted change starts a goroutine, which must not happen while Close is waiting for the goroutines.
+func TestClosedTransportIgnoresRevocations(t *testing.T) {
+	inCluster(t, func(t *testing.T, c cluster) {
+		open, closed := c.start("a", controller), c.start("b", controller)
+		testutil.Must(t, closed.Close())
+		revoke(open, "c")
+		revoke(closed, "c")
+		if open.RevokedNodes() != 1 || closed.RevokedNodes() != 0 {
+			t.Errorf("the open transport has %d revocations and the closed one %d, want 1 and 0",
+				open.RevokedNodes(), closed.RevokedNodes())
+		}
+	})
+}
+
 // A node stops when it is notified, so only a controller in good standing may cause that.
 func TestOnlyAValidControllerCanReportARevocation(t *testing.T) {
 	for name, tc := range map[string]struct {
