@@ -39,9 +39,11 @@ func (o Object) Contains(b Object) bool {
 	case TenantObject:
 		return true
 	case NamespaceObject:
-		// The wildcard also matches objects that have no namespace. Of those, it must contain only topics: otherwise a
-		// manager of the namespaces' rules could grant itself Alter on the Kafka cluster, which is the whole tenant.
-		return namespace && (b.Namespace != "" || b.Kind == KafkaTopicObject)
+		// The wildcard also matches objects that have no namespace. It contains those that Kafka's producers and
+		// consumers use, so that a token for all namespaces works for them. It must not contain the others: a manager
+		// of the namespaces' rules could then grant itself Alter on the Kafka cluster, which is the whole tenant.
+		usedByClients := b.Kind == KafkaTopicObject || b.Kind == KafkaGroupObject || b.Kind == KafkaTxnObject
+		return namespace && (b.Namespace != "" || usedByClients)
 	case StreamObject:
 		return name && (b.Kind == StreamObject || b.Kind == GroupObject)
 	case CacheObject:

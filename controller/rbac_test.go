@@ -170,19 +170,24 @@ func TestRepeatedRoleAssignmentIsUnchanged(t *testing.T) {
 }
 
 func TestAccessCommandsRequireAnExistingTenant(t *testing.T) {
+	const noTenant, noUser, noIssuer = `tenant "none" does not exist`, `user "u" does not exist`, "does not trust this issuer"
 	f := newTestFleet(t, 0, "")
-	for _, cmd := range []metadata.Command{
-		metadata.PutGrouping{Grouping: metadata.Grouping{Tenant: "none", User: "u", Role: "r"}},
-		metadata.CreateUser{User: metadata.User{Tenant: "none", Name: "u"}},
-		metadata.AlterCredentials{Tenant: "none", Name: "u", Create: true, Set: hashesOf("a")},
-		metadata.PutIssuer{Tenant: "none", Issuer: metadata.Issuer{URL: testIssuer}},
-		metadata.DeleteIssuer{Tenant: "none", URL: testIssuer},
-		metadata.CreateLogin{Login: metadata.Login{Tenant: "none", Principal: "p", ID: "1", Issuer: testIssuer}},
-		metadata.RevokePrincipal{Revocation: metadata.Revocation{Tenant: "none", Principal: "p", At: 1}},
-		metadata.RetireSigningKey{Tenant: "none", ID: "k"},
+	for _, c := range []struct {
+		want string
+		cmd  metadata.Command
+	}{
+		{noTenant, metadata.PutGrouping{Grouping: metadata.Grouping{Tenant: "none", User: "u", Role: "r"}}},
+		{noTenant, metadata.CreateUser{User: metadata.User{Tenant: "none", Name: "u"}}},
+		{noUser, metadata.AlterCredentials{Tenant: "none", Name: "u", Create: true, Set: hashesOf("a")}},
+		{noTenant, metadata.PutIssuer{Tenant: "none", Issuer: metadata.Issuer{URL: testIssuer}}},
+		{noIssuer, metadata.DeleteIssuer{Tenant: "none", URL: testIssuer}},
+		{noIssuer, metadata.CreateLogin{Login: metadata.Login{Tenant: "none", Principal: "p", ID: "1", Issuer: testIssuer}}},
+		{noTenant, metadata.RevokePrincipal{Revocation: metadata.Revocation{Tenant: "none", Principal: "p", At: 1}}},
+		{noTenant, metadata.RetireSigningKey{Tenant: "none", ID: "k"}},
 	} {
-		f.reject(errcode.ResourceNotFound, "", cmd)
+		f.reject(errcode.ResourceNotFound, c.want, c.cmd)
 	}
+	f.run(errcode.OK, metadata.PutGrouping{Grouping: metadata.Grouping{Tenant: "default", User: "u", Role: "r"}})
 }
 
 func TestAllKindsOfRulesShareOneSizeLimit(t *testing.T) {

@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"encoding/base64"
 	"encoding/json"
 	"net"
 	"net/http"
@@ -189,6 +190,19 @@ func TestUnknownAndForeignTenantsAreIndistinguishable(t *testing.T) {
 	}
 	r.expect(http.StatusNotFound, http.MethodGet, "/v1/tenants/nobody/.well-known/jwks.json", "", "")
 	r.expect(http.StatusUnauthorized, http.MethodGet, "/v1/tenants/bare/namespaces", token, "")
+}
+
+func TestTokenWhoseClaimsAreNotReadIsNotCountedAsAnotherTenants(t *testing.T) {
+	r := newFixture(t)
+	foreign := r.adminToken(other)
+	_, claimsAndSignature, _ := strings.Cut(foreign, ".")
+	wrongAlgorithm := base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"RS256"}`)) + "." + claimsAndSignature
+	for token, reason := range map[string]string{foreign: rejectTenant, wrongAlgorithm: rejectInvalid} {
+		r.expect(http.StatusUnauthorized, http.MethodGet, nsPath, token, "")
+		if got := r.counter("felix_controlplane_auth_rejected_total", reason); got != 1 {
+			t.Errorf("%v requests counted as %s, want 1", got, reason)
+		}
+	}
 }
 
 func TestForbiddenDoesNotRevealExistence(t *testing.T) {

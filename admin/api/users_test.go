@@ -258,7 +258,10 @@ func TestNewUserCannotInheritTheFutureGrantsOfAPrincipal(t *testing.T) {
 		{"role:ops", 201},
 	} {
 		r.putPolicy(c.role, "stream.publish", "stream:acme/ns/s")
-		r.expect(c.status, "POST", usersPath, scoped, `{"name":"app","roles":["`+c.role+`"]}`)
+		res := r.expect(c.status, "POST", usersPath, scoped, `{"name":"app","roles":["`+c.role+`"]}`)
+		if c.status == 403 && !strings.Contains(res.text, "the role names a user or a group") {
+			t.Errorf("%s was rejected for another reason: %s", c.role, res)
+		}
 	}
 	r.expect(201, "POST", usersPath, r.rbacAdminToken(acme), `{"name":"deputy","roles":["user:ops"]}`)
 }

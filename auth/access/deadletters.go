@@ -46,7 +46,7 @@ func readsByOwnRules(m *metadata.Image, id *auth.Identity, source *metadata.Topi
 	patterns := own.ReadableTopics()
 	return slices.Contains(patterns, auth.Any) || !slices.ContainsFunc(id.Grants.ReadableTopics(), func(p string) bool {
 		_, found := slices.BinarySearch(patterns, p)
-		// A denial ("!") that only id has lets it read less, not more.
+		// A pattern that starts with "!" is a denial. An additional denial cannot let id read more topics.
 		return !found && !strings.HasPrefix(p, "!")
 	})
 }

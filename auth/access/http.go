@@ -66,8 +66,8 @@ func (a *HTTPAuthenticator) Authenticate(
 	default:
 		return nil, id.Credential, errNoCredential
 	}
-	// Without this, a stolen password or token would work with any certificate that the listener trusts. A client
-	// without a scheme has sent neither.
+	// Without this, a stolen password or token would work with any certificate that the listener trusts. A request
+	// without an Authorization header has no password or token to check.
 	if err == nil && scheme != "" && a.listener.BindCertificates &&
 		(!hasCertificate || id.Source.CheckCertificate(r.TLS.PeerCertificates[0]) != nil) {
 		err = errcode.New(errcode.AuthenticationFailed, "the client certificate was issued to a different principal")
