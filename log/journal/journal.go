@@ -90,6 +90,13 @@ func Open(fsys vfs.FS, dir string, opts Options) (*Journal, error) {
 	}
 	j.idle.L = &j.mu
 	j.clean = l.state.clean
+	if l.found {
+		// The previous process may have exited between renaming the file and syncing the directory. A power loss could
+		// then undo the rename, after the old file has been removed or updates have been appended to the new one.
+		if err := fsys.SyncDir(dir); err != nil {
+			return nil, err
+		}
+	}
 	for _, name := range append(l.temps, l.old...) {
 		if err := fsys.Remove(name); err != nil {
 			return nil, err

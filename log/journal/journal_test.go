@@ -17,6 +17,7 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 )
@@ -65,6 +66,29 @@ func overwriteFile(t testing.TB, fs vfs.FS, name string, b []byte) {
 	_, err = f.WriteAt(b, 0)
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
 		t.Fatal(err)
+	}
+}
+
+func expectEntry(t *testing.T, got, want Entry) {
+	t.Helper()
+	if got != want {
+		t.Fatalf("got  %+v\nwant %+v", got, want)
+	}
+}
+
+// powerLosses returns several of the states in which a power loss could leave disk.
+func powerLosses(disk *vfstest.Mem) (images []*vfstest.Mem) {
+	for seed := range uint64(16) {
+		images = append(images, disk.CrashImage(rand.New(rand.NewPCG(seed, 0))))
+	}
+	return images
+}
+
+// expectDurable checks the entry that shard 1 has after a power loss.
+func expectDurable(t *testing.T, disk *vfstest.Mem, want Entry) {
+	t.Helper()
+	for _, crashed := range powerLosses(disk) {
+		expectEntry(t, open(t, crashed, Options{}).Get(shard(1)), want)
 	}
 }
 
@@ -611,4 +635,36 @@ func TestBufferedUpdatesPreserveFlags(t *testing.T) {
 	if !j.Get(shard(2)).SyncFailed {
 		t.Error("an earlier mark cleared the sync failure")
 	}
+}
+
+// If a process is killed before it has synced the directory, the next one sees a file name that a power loss can undo.
+func TestUpdatesAreDurableAfterAProcessWasKilledDuringCreation(t *testing.T) {
+	disk := newDisk(t)
+	killed := killAfterRename(t, disk, func() { open(t, disk, Options{}) })
+	testutil.Must(t, open(t, killed, Options{}).SetCommit(shard(1), 5))
+	expectDurable(t, killed, Entry{MarkKnown: true, Commit: 5, StartEpoch: -1})
+}
+
+func TestOpenKeepsTheOldFileUntilTheNewOneIsDurable(t *testing.T) {
+	disk := newDisk(t)
+	j := open(t, disk, Options{RewriteBytes: 1})
+	killed := killAfterRename(t, disk, func() { testutil.Must(t, j.SetCommit(shard(1), 5)) })
+	want := Entry{MarkKnown: true, Commit: 5, StartEpoch: -1}
+	killed.SetHook(func(vfstest.Op) { expectDurable(t, killed, want) })
+	expectEntry(t, open(t, killed, Options{}).Get(shard(1)), want)
+}
+
+// killAfterRename returns the state of disk if the process had been killed right after run has renamed a file.
+func killAfterRename(t *testing.T, disk *vfstest.Mem, run func()) (killed *vfstest.Mem) {
+	t.Helper()
+	disk.SetHook(func(op vfstest.Op) {
+		if op.Kind == vfstest.OpRename {
+			killed = disk.ProcessKillImage()
+		}
+	})
+	run()
+	if killed == nil {
+		t.Fatal("no file was renamed")
+	}
+	return killed
 }
