@@ -28,6 +28,7 @@ func (j *Journal) commit(sync, marks bool, records ...record) error {
 	}
 	b := j.pending
 	b.records = append(b.records, records...)
+	// A later caller must not cancel the sync or the marks that an earlier one is waiting for.
 	b.sync = b.sync || sync
 	b.marks = b.marks || marks
 	for !b.done {
@@ -65,6 +66,7 @@ func (j *Journal) commitPendingLocked() {
 			j.st.apply(r)
 		}
 		for _, sl := range taken {
+			// A shard that is dirty again has received updates during the write, and those are not in the file.
 			if !sl.isDirty {
 				sl.buffered = bufferedUpdates{}
 			}
@@ -101,9 +103,10 @@ func (j *Journal) takeDirtyLocked(b *batch) []*shardState {
 	for _, sl := range taken {
 		sl.isDirty = false
 		if j.st.shards[sl.shard] != sl {
-			continue // the topic was deleted
+			continue // the topic was deleted, and a record would bring its entry back
 		}
 		u := &sl.buffered
+		// Even an unchanged mark must be written if it sets MarkKnown or clears SyncFailed.
 		if u.hasMark && (u.mark != sl.mark() || !sl.MarkKnown || sl.SyncFailed) {
 			b.records = append(b.records, record{kind: kindMark, shard: sl.shard, mark: u.mark})
 		}
@@ -120,6 +123,7 @@ func (j *Journal) takeDirtyLocked(b *batch) []*shardState {
 // restoreDirtyLocked marks shards dirty again after a failed write, so that their buffered values are retried.
 func (j *Journal) restoreDirtyLocked(taken []*shardState) {
 	for _, sl := range taken {
+		// A shard that was updated during the write is in the list already, which would grow with each failure.
 		if !sl.isDirty && j.st.shards[sl.shard] == sl {
 			sl.isDirty = true
 			j.dirty = append(j.dirty, sl)
@@ -204,6 +208,8 @@ func (j *Journal) rewrite() error {
 		_ = old.Close() // the new file has all of its contents
 	}
 	err = j.finishRewrite()
+	// Without a descriptor the sync was not attempted, so the next write can retry it. A sync that has failed cannot be
+	// retried, because it may then succeed without making the rename durable.
 	if err != nil && !vfs.IsOutOfDescriptors(err) {
 		j.fail(err)
 	}
@@ -242,6 +248,7 @@ func (j *Journal) stateRecordsLocked() []byte {
 		if sl.Dropped {
 			b = appendRecord(b, record{kind: kindDrop, shard: sl.shard})
 		} else if sl.MarkKnown && (sl.mark() != Mark{} || !j.st.marksKnown) {
+			// A zero mark is stored only if missing marks are unknown. Otherwise its absence means the same.
 			b = appendRecord(b, record{kind: kindMark, shard: sl.shard, mark: sl.mark()})
 		}
 		if sl.SyncFailed {

@@ -280,6 +280,7 @@ func (j *Journal) SetMarker(shard ids.ShardID, m Marker, sync bool) error {
 func (j *Journal) Drop(shard ids.ShardID) error {
 	j.mu.Lock()
 	if sl := j.st.shards[shard]; sl != nil {
+		// A buffered mark would clear Dropped, and the discarded files would be opened as the log.
 		sl.buffered = bufferedUpdates{}
 	}
 	j.mu.Unlock()
@@ -347,6 +348,7 @@ func (j *Journal) Close() error {
 	for j.writing {
 		j.idle.Wait()
 	}
+	// A concurrent Close may have finished while the lock was released.
 	if j.closed {
 		return nil
 	}

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"testing/synctest"
 
 	"github.com/google/go-cmp/cmp"
 	"go.uber.org/goleak"
@@ -76,6 +77,16 @@ func expectEntry(t *testing.T, got, want Entry) {
 	}
 }
 
+func listFiles(t *testing.T, fs vfs.FS) (names []string) {
+	t.Helper()
+	entries, err := fs.ReadDir(dir)
+	testutil.Must(t, err)
+	for _, e := range entries {
+		names = append(names, dir+"/"+e.Name)
+	}
+	return names
+}
+
 // powerLosses returns several of the states in which a power loss could leave disk.
 func powerLosses(disk *vfstest.Mem) (images []*vfstest.Mem) {
 	for seed := range uint64(16) {
@@ -90,6 +101,36 @@ func expectDurable(t *testing.T, disk *vfstest.Mem, want Entry) {
 	for _, crashed := range powerLosses(disk) {
 		expectEntry(t, open(t, crashed, Options{}).Get(shard(1)), want)
 	}
+}
+
+// failFirst returns a rule that fails the next call of one kind.
+func failFirst(kind vfstest.OpKind, err error) vfstest.Rule {
+	return vfstest.Rule{Match: func(op vfstest.Op) bool { return op.Kind == kind }, Nth: 1, Err: err}
+}
+
+// blockWriter starts an update of shard 2 and blocks its sync. release lets it continue, and waits until the journal is
+// idle. It requires synctest.
+func blockWriter(t *testing.T, j *Journal, disk *vfstest.Fault) (release func()) {
+	gate := make(chan struct{})
+	rule := failFirst(vfstest.OpDatasync, nil)
+	rule.Block = gate
+	disk.Add(rule)
+	inBackground(t, func() error { return j.SetCommit(shard(2), 1) })
+	return func() {
+		synctest.Wait()
+		close(gate)
+		synctest.Wait()
+	}
+}
+
+// inBackground starts a call that must succeed, and waits until it has blocked. It requires synctest.
+func inBackground(t *testing.T, call func() error) {
+	go func() {
+		if err := call(); err != nil {
+			t.Error(err)
+		}
+	}()
+	synctest.Wait()
 }
 
 func TestEntriesSurviveReopenAndRewrite(t *testing.T) {
@@ -529,7 +570,7 @@ func TestCorruptionIsNeverSilent(t *testing.T) {
 func TestFailedSyncIsPermanent(t *testing.T) {
 	disk := vfstest.NewFault(newDisk(t))
 	j := open(t, disk, Options{})
-	disk.Add(vfstest.Rule{Match: func(op vfstest.Op) bool { return op.Kind == vfstest.OpDatasync }, Nth: 1, Err: syscall.EIO})
+	disk.Add(failFirst(vfstest.OpDatasync, syscall.EIO))
 	if err := j.SetCommit(shard(1), 5); !errors.Is(err, ErrFailed) || !errors.Is(err, syscall.EIO) {
 		t.Fatalf("%v", err)
 	}
@@ -637,6 +678,161 @@ func TestBufferedUpdatesPreserveFlags(t *testing.T) {
 	}
 }
 
+func TestDurableUpdatesSurviveAPowerLoss(t *testing.T) {
+	s, marker := shard(1), Marker{Epoch: 4, LastEpoch: 3, End: 20}
+	for name, tc := range map[string]struct {
+		update func(*Journal) error
+		change func(*Entry)
+	}{
+		"start":        {func(j *Journal) error { return j.SetStart(s, 7) }, func(e *Entry) { e.Start = 7 }},
+		"lower_start":  {func(j *Journal) error { return j.SetStart(s, 4) }, func(*Entry) {}},
+		"commit":       {func(j *Journal) error { return j.SetCommit(s, 11) }, func(e *Entry) { e.Commit = 11 }},
+		"lower_commit": {func(j *Journal) error { return j.SetCommit(s, 9) }, func(*Entry) {}},
+		"purged_end":   {func(j *Journal) error { return j.SetPurgedEnd(s, 9) }, func(e *Entry) { e.PurgedEnd = 9 }},
+		"marker":       {func(j *Journal) error { return j.SetMarker(s, marker, true) }, func(e *Entry) { e.Marker = marker }},
+		"start_and_epoch": {
+			func(j *Journal) error { return j.SetStartWithEpoch(s, 7, 3) },
+			func(e *Entry) { e.Start, e.StartEpoch = 7, 3 },
+		},
+		"lower_start_and_epoch": {func(j *Journal) error { return j.SetStartWithEpoch(s, 4, 1) }, func(*Entry) {}},
+		"rewound_mark": {
+			func(j *Journal) error { return j.RewindMark(s, Mark{End: 12}) },
+			func(e *Entry) { e.Mark = 12 },
+		},
+		"synced_marks": {
+			func(j *Journal) error { j.SetMark(s, Mark{End: 30}); j.RaiseCommit(s, 25); return j.SyncMarks() },
+			func(e *Entry) { e.Mark, e.Commit = 30, 25 },
+		},
+		"close": {
+			func(j *Journal) error { j.SetMark(s, Mark{End: 30}); return j.Close() },
+			func(e *Entry) { e.Mark = 30 },
+		},
+		"drop": {
+			func(j *Journal) error { return j.Drop(s) },
+			func(e *Entry) { *e = Entry{MarkKnown: true, StartEpoch: -1, Dropped: true} },
+		},
+		"recreate": {
+			func(j *Journal) error { return errors.Join(j.Drop(s), j.Recreate(s, Mark{End: 3, Segment: 3}, 1)) },
+			func(e *Entry) { *e = Entry{MarkKnown: true, Mark: 3, MarkSegment: 3, Start: 3, StartEpoch: 1} },
+		},
+		"deleted_topic": {
+			func(j *Journal) error { return j.DeleteTopic(s.Topic) },
+			func(e *Entry) { *e = Entry{MarkKnown: true, StartEpoch: -1} },
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			disk := newDisk(t)
+			j := open(t, disk, Options{})
+			testutil.Must(t, errors.Join(
+				j.RewindMark(s, Mark{End: 20}), j.SetStartWithEpoch(s, 5, 2), j.SetCommit(s, 10), j.SetPurgedEnd(s, 8),
+			))
+			want := Entry{MarkKnown: true, Mark: 20, Start: 5, StartEpoch: 2, Commit: 10, PurgedEnd: 8}
+			tc.change(&want)
+			testutil.Must(t, tc.update(j))
+			expectEntry(t, j.Get(s), want)
+			expectDurable(t, disk, want)
+		})
+	}
+}
+
+func TestBufferedOffsetsAndEpochsOnlyIncrease(t *testing.T) {
+	disk := newDisk(t)
+	j := open(t, disk, Options{})
+	j.RaiseStart(shard(1), 10, 2)
+	j.RaiseStart(shard(1), 10, ids.NoEpoch)
+	j.RaiseStart(shard(1), 9, 1)
+	j.RaiseCommit(shard(1), 20)
+	j.RaiseCommit(shard(1), 19)
+	want := Entry{MarkKnown: true, Start: 10, StartEpoch: 2, Commit: 20}
+	expectEntry(t, j.Get(shard(1)), want)
+	testutil.Must(t, j.WriteMarks())
+	expectEntry(t, open(t, disk.ProcessKillImage(), Options{}).Get(shard(1)), want)
+}
+
+func TestDropDiscardsBufferedUpdates(t *testing.T) {
+	disk := newDisk(t)
+	j := open(t, disk, Options{})
+	j.SetMark(shard(1), Mark{End: 9})
+	j.RaiseStart(shard(1), 3, 1)
+	j.RaiseCommit(shard(1), 8)
+	testutil.Must(t, errors.Join(j.Drop(shard(1)), j.Drop(shard(2)), j.SyncMarks()))
+	dropped := Entry{MarkKnown: true, StartEpoch: -1, Dropped: true}
+	expectEntry(t, j.Get(shard(2)), dropped) // it had no entry
+	expectDurable(t, disk, dropped)
+}
+
+func TestUpdatesThatChangeNothingDoNotWaitForTheDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := vfstest.NewFault(newDisk(t))
+		j := open(t, disk, Options{})
+		testutil.Must(t, j.SetPurgedEnd(shard(1), 5))
+		release := blockWriter(t, j, disk)
+		testutil.Must(t, errors.Join(j.WriteMarks(), j.SetPurgedEnd(shard(1), 5), j.DeleteTopic(shard(3).Topic)))
+		release()
+	})
+}
+
+func TestConcurrentClosesBothSucceed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := vfstest.NewFault(newDisk(t))
+		j := open(t, disk, Options{})
+		release := blockWriter(t, j, disk)
+		inBackground(t, j.Close)
+		inBackground(t, j.Close)
+		release()
+	})
+}
+
+func TestCleanShutdownFlagStaysUntilItIsConsumed(t *testing.T) {
+	disk := newDisk(t)
+	j := open(t, disk, Options{})
+	testutil.Must(t, errors.Join(j.MarkCleanShutdown(), j.Close()))
+	testutil.Must(t, open(t, disk, Options{}).Close())
+	faulty := vfstest.NewFault(disk)
+	j = open(t, faulty, Options{})
+	faulty.Add(failFirst(vfstest.OpWrite, syscall.ENOSPC))
+	if j.ConsumeCleanShutdown() {
+		t.Error("a clean shutdown was reported although the flag could not be cleared")
+	}
+	if !open(t, disk, Options{}).ConsumeCleanShutdown() {
+		t.Error("the flag was lost")
+	}
+}
+
+func TestOpenTruncatesATornWriteDurably(t *testing.T) {
+	disk := newDisk(t)
+	j := open(t, disk, Options{})
+	testutil.Must(t, errors.Join(j.MarkCleanShutdown(), j.Close()))
+	name := newestFile(t, disk)
+	good, err := readFile(disk, name)
+	testutil.Must(t, err)
+	overwriteFile(t, disk, name, append(good, 1, 2, 3))
+	if view, err := Load(disk, dir); err != nil || view.TornBytes != 3 {
+		t.Fatalf("got %+v, %v; want 3 torn bytes", view, err)
+	}
+	open(t, disk, Options{})
+	for _, crashed := range powerLosses(disk) {
+		if view, err := Load(crashed, dir); err != nil || view.TornBytes != 0 {
+			t.Fatalf("got %+v, %v; want no torn bytes", view, err)
+		}
+	}
+}
+
+// After a failed sync, the next process reads records from the page cache that will never reach the disk.
+func TestUpdatesAreDurableAfterTheSyncOfAnEarlierProcessFailed(t *testing.T) {
+	disk := newDisk(t)
+	j := open(t, vfstest.NewFault(disk, failFirst(vfstest.OpDatasync, syscall.EIO)), Options{})
+	for n := range 100 { // more than a page
+		j.SetMark(shard(n), Mark{End: 9})
+	}
+	if err := j.SyncMarks(); !errors.Is(err, ErrFailed) {
+		t.Fatalf("got %v, want ErrFailed", err)
+	}
+	j = open(t, disk, Options{})
+	testutil.Must(t, j.RewindMark(shard(1), Mark{End: 5}))
+	expectDurable(t, disk, Entry{MarkKnown: true, Mark: 5, StartEpoch: -1})
+}
+
 // If a process is killed before it has synced the directory, the next one sees a file name that a power loss can undo.
 func TestUpdatesAreDurableAfterAProcessWasKilledDuringCreation(t *testing.T) {
 	disk := newDisk(t)
@@ -667,4 +863,31 @@ func killAfterRename(t *testing.T, disk *vfstest.Mem, run func()) (killed *vfste
 		t.Fatal("no file was renamed")
 	}
 	return killed
+}
+
+func TestFailedOpenClosesItsFile(t *testing.T) {
+	files := &openFiles{}
+	secondDirSync := failFirst(vfstest.OpSyncDir, syscall.EIO) // the first is that of the parent
+	secondDirSync.Nth = 2
+	_, err := Open(vfstest.NewFault(newDisk(t), files.rule(), secondDirSync), dir, Options{})
+	if !errors.Is(err, syscall.EIO) || *files != (openFiles{opened: 1, closed: 1}) {
+		t.Errorf("got %v with files %+v, want EIO and one closed file", err, *files)
+	}
+}
+
+// openFiles counts the calls that open and close files.
+type openFiles struct{ opened, closed int }
+
+// rule returns a rule that counts calls and fails none.
+func (f *openFiles) rule() vfstest.Rule {
+	return vfstest.Rule{Err: syscall.EIO, Match: func(op vfstest.Op) bool {
+		switch op.Kind {
+		case vfstest.OpOpen:
+			f.opened++
+		case vfstest.OpClose:
+			f.closed++
+		default:
+		}
+		return false
+	}}
 }

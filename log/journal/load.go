@@ -130,6 +130,7 @@ func readFile(fsys vfs.FS, name string) ([]byte, error) {
 		}
 	}
 	b := make([]byte, size)
+	// Bytes that were not read must not reach replay, which could take them for a torn write and have them truncated.
 	if n, err := f.ReadAt(b, 0); err != nil && !(errors.Is(err, io.EOF) && n == len(b)) {
 		return nil, err
 	}
@@ -153,6 +154,7 @@ func replay(name string, b []byte, seq uint64, st *state) (int64, error) {
 		if err == nil && r.synced > pos {
 			err = errCorrupt // the synced length cannot exceed the record's position
 		}
+		// The checksum is valid, so another release wrote this record. Truncating it as a torn write would lose it.
 		if errors.Is(err, errUnknown) || errors.Is(err, ErrOldFormat) {
 			return 0, &CorruptionError{File: name, Position: pos, Reason: err}
 		}
@@ -182,6 +184,8 @@ func maxSyncedAfter(b []byte, pos int64) int64 {
 		if !ids.LogKind(b[at+7]).Valid() || b[at+4] > maxPayload>>8 {
 			continue
 		}
+		// A record with a synced length beyond its own position was not written here. It is stale data that a crash
+		// has exposed, and must not turn a torn write into an error.
 		if r, _, err := parseRecord(b[at:]); err == nil && r.synced <= at {
 			synced = max(synced, r.synced)
 		}

@@ -138,6 +138,12 @@ func TestHeaderRoundTrip(t *testing.T) {
 	if _, err := parseHeader(flags); !errors.Is(err, ErrVersion) {
 		t.Errorf("unknown flags: %v", err)
 	}
+	foreign := bytes.Clone(b)
+	copy(foreign, "FELIXSEG")
+	rechecksum(foreign)
+	if _, err := parseHeader(foreign); !errors.Is(err, errHeader) {
+		t.Errorf("the magic of another file type: %v", err)
+	}
 	small := appendHeader(nil, fileHeader{seq: 1, initialBytes: 3})
 	if _, err := parseHeader(small); !errors.Is(err, errHeader) {
 		t.Errorf("initial records that end inside the header: %v", err)
@@ -152,6 +158,7 @@ func TestReplayDistinguishesTornWriteFromCorruption(t *testing.T) {
 	one := int64(len(record(0, 0)))
 	join := func(parts ...[]byte) []byte { return bytes.Join(parts, nil) }
 	broken := func(b []byte) []byte { c := bytes.Clone(b); c[20] ^= 1; return c }
+	ofKind := func(k kind, b []byte) []byte { b[6] = byte(k); rechecksumRecord(b); return b }
 	tests := []struct {
 		name   string
 		file   []byte
@@ -169,6 +176,10 @@ func TestReplayDistinguishesTornWriteFromCorruption(t *testing.T) {
 			"truncated_first_record", join(head, record(0, 1), record(headerBytes+one, 2))[:headerBytes+one-3],
 			headerBytes, 0,
 		},
+		{
+			"stale_record_after_torn_write", join(head, broken(record(0, 1)), record(headerBytes+9*one, 2)),
+			headerBytes, 0,
+		},
 		{"trailing_zeros", join(head, record(0, 1), make([]byte, 900)), headerBytes + one, 1},
 		{"wrong_number", join(appendHeader(nil, fileHeader{seq: 4, initialBytes: headerBytes}), record(0, 1)), -1, 0},
 		{
@@ -179,12 +190,12 @@ func TestReplayDistinguishesTornWriteFromCorruption(t *testing.T) {
 			"corrupt_initial_records", join(appendHeader(nil, fileHeader{seq: 3, initialBytes: headerBytes + 2*one}),
 				record(0, 1), broken(record(0, 2))), -1, 0,
 		},
-		{"unknown_kind", join(head, func() []byte {
-			b := record(0, 1)
-			b[6] = 77
-			rechecksumRecord(b)
-			return b
-		}()), -1, 0},
+		{"unknown_kind", join(head, ofKind(77, record(0, 1))), -1, 0},
+		{"unknown_kind_with_any_synced_length", join(head, ofKind(77, record(headerBytes+9*one, 1))), -1, 0},
+		{
+			"synced_length_in_malformed_record",
+			join(head, broken(record(0, 1)), ofKind(kindMark, record(headerBytes+one, 2))), headerBytes, 0,
+		},
 	}
 	for _, tc := range tests {
 		t.Run(tc.name, func(t *testing.T) {
@@ -221,5 +232,17 @@ func TestJournalFormat(t *testing.T) {
 	}
 	for k := range missing {
 		t.Errorf("kind %d has no fixture", k)
+	}
+}
+
+// A later release may add kinds of records with up to 512 bytes of payload. Anything longer is damage.
+func TestUnknownRecordIsRecognizedUpToThePayloadLimit(t *testing.T) {
+	for size, want := range map[int]error{512: ErrVersion, 513: errCorrupt} {
+		b := make([]byte, recordHeaderBytes+size)
+		b[4], b[5], b[6] = byte(size>>8), byte(size), 99
+		rechecksumRecord(b)
+		if _, _, err := parseRecord(b); !errors.Is(err, want) {
+			t.Errorf("payload of %d bytes: got %v, want %v", size, err, want)
+		}
 	}
 }
