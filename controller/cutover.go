@@ -49,6 +49,7 @@ func failOver(b *metadata.Builder, mirror *metadata.Mirror, topics []*metadata.T
 		editMirroredTopic(b, t, func(m *metadata.MirroredTopic) { m.State, m.FailedOver = metadata.MirrorStopping, true })
 	}
 	editCutover(b, mirror, func(c *metadata.Cutover) {
+		// A repeated failover stops nothing, and is not counted.
 		if len(topics) > 0 || all && !c.FailedOver {
 			c.Stops++
 		}
@@ -164,12 +165,14 @@ func reportStop(b *metadata.Builder, t *metadata.Topic, c *metadata.ReportMirror
 	switch {
 	case !t.InMirrorState(metadata.MirrorStopping, metadata.MirrorStopped):
 		return errcode.New(errcode.PolicyViolation, "the topic is not stopping")
+	// Shards is indexed only while the topic is read-only: partitions that were added after the stop are not in it.
 	case !t.ReadOnly() || t.Mirror.Shards[c.Partition].Stopped:
 		return nil // a stop offset never changes
 	}
 	editMirroredTopic(b, t, func(m *metadata.MirroredTopic) {
 		shard := &m.Shards[c.Partition]
 		for _, open := range c.Aborting {
+			// A repeated report, such as that of a new leader, may list the same transactions.
 			if len(shard.Aborted) < metadata.MaxAbortedTransactions && !slices.Contains(shard.Aborted, open) {
 				shard.Aborted = append(slices.Clip(shard.Aborted), open)
 			}

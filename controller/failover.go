@@ -47,6 +47,7 @@ func (e *partitionEditor) best(t *metadata.Topic, p *metadata.Partition, candida
 func (e *partitionEditor) promote(t *metadata.Topic, p *metadata.Partition, candidates []ids.BrokerID) bool {
 	candidates = without(candidates, p.Leader)
 	if !t.UsesQuorum(p) {
+		// Only a follower that has every committed record may lead, because no fence of a majority recovers the rest.
 		candidates = without(without(candidates, p.Withdrawn()...), p.Recovering()...)
 	} else if mustKeepLeader(t, p) {
 		return false
@@ -54,6 +55,7 @@ func (e *partitionEditor) promote(t *metadata.Topic, p *metadata.Partition, cand
 	if len(candidates) == 0 {
 		return false
 	}
+	// The old leader stays a replica, but is not in sync until its successor reports that.
 	p.SetLagging(with(p.Lagging(), p.Leader))
 	startTerm(p, e.best(t, p, candidates))
 	return true
@@ -110,6 +112,7 @@ func (s suspicions) hasMajority(p *metadata.Partition, b ids.BrokerID) bool {
 // replaceIsolatedLeader fails a Quorum shard over if its leader has no majority and another replica has one. It does
 // not wait for the lease, because the successor's fence stops the old leader even if the suspicion is false.
 func (e *partitionEditor) replaceIsolatedLeader(t *metadata.Topic, p *metadata.Partition, s suspicions) {
+	// No fence stops a leader that commits or reads under its lease, so that leader is replaced only once it is down.
 	if len(s) == 0 || !t.UsesQuorum(p) || s.hasMajority(p, p.Leader) || e.node(p.Leader).ReadsOnLease(t) {
 		return
 	}
@@ -129,12 +132,14 @@ func updateFleet(b *metadata.Builder, c metadata.UpdateFleet, position uint64) {
 	var current []ids.BrokerID
 	for _, state := range c.Nodes {
 		n, ok := b.Current().Node(state.Broker)
+		// The state was observed before the node restarted, expired or returned. Applying it could expire a lease that
+		// was granted since, and two leaders could serve.
 		if !ok || n.Incarnation != state.Incarnation || n.LiveChanged != state.LiveChanged {
 			continue
 		}
 		current = append(current, n.Broker)
 		if !n.Live && (n.Stopping || n.Removed) {
-			continue
+			continue // a late heartbeat must not make a node live that has left
 		}
 		if state.Live != n.Live {
 			n.Live, n.LiveChanged = state.Live, position
@@ -175,9 +180,11 @@ func (e *partitionEditor) stranded(t *metadata.Topic, p *metadata.Partition) boo
 		return t.AwaitsDirectory(p) || !p.CanFence(e.live)
 	}
 	survivors := filter(p.Replicas, e.live)
+	// Such a shard commits only with a majority, so even a live leader cannot serve it.
 	if t.ConsistencyOf(p) == metadata.ConsistencyReported && len(survivors) <= len(p.Replicas)/2 {
 		return true
 	}
+	// A promotable follower that is live but unreachable may yet take over without a loss. promote changes only a copy.
 	return !e.live(p.Leader) && !e.promote(t, new(*p), survivors)
 }
 
@@ -213,6 +220,7 @@ func abandonShard(b *metadata.Builder, c metadata.AbandonShard) error {
 		case !e.placeAfresh(t, p):
 			return errcode.New(errcode.EligibleLeadersNotAvailable, "no broker is available")
 		}
+		// The brokers that leave keep their logs, which may have the only copies of committed records.
 		p.SetAbandoned(without(holders, p.Replicas...))
 		e.expireDirectories(t, p)
 		return nil

@@ -118,6 +118,7 @@ func intersect(set, other []ids.BrokerID) []ids.BrokerID {
 // startTerm begins a shard's next term by naming the leader of a new epoch.
 func startTerm(p *metadata.Partition, leader ids.BrokerID) {
 	if leader != p.Leader {
+		// A successor that was taken for complete could serve without the records that only replaced replicas had.
 		p.SetLeaderComplete(false)
 	}
 	p.Epoch++
@@ -155,8 +156,11 @@ func (e *partitionEditor) checkChange(from ids.BrokerID, p *metadata.Partition, 
 	switch {
 	case p.Leader != from:
 		return errcode.Newf(errcode.NotLeader, "broker %d does not lead the shard", from)
+	// A delayed request could otherwise reinstate a follower that has since been withdrawn, and lacks committed records.
 	case p.Version != c.Version:
 		return errcode.Newf(errcode.InvalidUpdateVersion, "the assignment has version %d, not %d", p.Version, c.Version)
+	// The sets may differ by one member, so that any majority of the old one overlaps any majority of the new one. The
+	// second condition rejects duplicates, which would count twice. The third requires a step toward the target.
 	case len(added)+len(removed) > min(1, len(p.Target())),
 		len(c.Replicas) != len(p.Replicas)+len(added)-len(removed),
 		len(without(added, p.Target()...))+len(intersect(removed, p.Target())) > 0:
@@ -238,6 +242,7 @@ func deferCommitRule(t *metadata.Topic, former metadata.Consistency) {
 	t.Partitions = slices.Clone(t.Partitions)
 	for i := range t.Partitions {
 		p := &t.Partitions[i]
+		// If an earlier change is still pending, the leader commits under the rule from before that one.
 		if p.SetFormer(cmp.Or(p.Former(), former)); p.Former() == t.CommitRule() || len(p.Replicas) == 1 {
 			p.SetFormer(metadata.ConsistencyDefault)
 		}

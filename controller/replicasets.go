@@ -81,6 +81,7 @@ func extendSet(m *metadata.Image, brokers []*candidate, set []ids.BrokerID, fact
 	available := availableOnly(brokers)
 	target := addFollowers(m, available, slices.Clone(set), factor)
 	if len(target) == len(set) {
+		// Choosing a leader for a set that does not grow could reorder what an operator has assigned.
 		return nil
 	}
 	// Choose the preferred leader again, so that new brokers get their share.
@@ -146,6 +147,7 @@ func (e *partitionEditor) checkTarget(t *metadata.Topic, p *metadata.Partition, 
 		if slices.Contains(target[:i], b) {
 			return errcode.Newf(errcode.InvalidReplicaAssignment, "broker %d is listed twice", b)
 		}
+		// A new member must be able to copy the records and to keep them. A current replica may stay in any state.
 		if (!e.live(b) || e.node(b).Draining) && !slices.Contains(p.Replicas, b) {
 			return errcode.Newf(errcode.InvalidReplicaAssignment, "broker %d is not live, or is draining", b)
 		}
