@@ -52,6 +52,7 @@ func markersFrom(list []AbortedTransaction, from ids.Offset) []AbortedTransactio
 func (l *Log) Aborted(from, end ids.Offset) (list []AbortedTransaction, err error) {
 	for range readAttempts {
 		v := l.view.Load()
+		// If the view has changed, the error may come from a file that was replaced or deleted, so try again.
 		if list, err = l.collectAborted(v, from, end); err == nil || v == l.view.Load() {
 			break
 		}
@@ -71,6 +72,8 @@ func (l *Log) collectAborted(v *view, from, end ids.Offset) (list []AbortedTrans
 		if err != nil {
 			return nil, err
 		}
+		// If s has left the log, its index may list a truncated marker, or may have been rebuilt from the file that
+		// replaced it. A roll also changes the view, but needs no retry.
 		if now := l.view.Load(); now != v && !slices.Contains(now.segments, s) {
 			return nil, errSegmentReplaced
 		}
@@ -88,6 +91,8 @@ func (l *Log) collectAborted(v *view, from, end ids.Offset) (list []AbortedTrans
 
 // indexMarker adds a control batch to the segment's index if it aborts records.
 func (s *segment) indexMarker(h *recordbatch.Header, batch []byte) {
+	// A marker without records has First -1. As an entry, it would cover the earlier batches of its producer, even
+	// committed ones.
 	if m, ok := recordbatch.ParseMarker(h, batch); ok && !m.Commit && m.First >= 0 {
 		x := s.idx.Load()
 		x.aborted.Store(new(append(x.abortedView(), AbortedTransaction{

@@ -147,6 +147,7 @@ func (l *Log) Append(in AppendInput) (AppendResult, error) {
 			return AppendResult{}, err
 		}
 	}
+	// These checks follow the one for duplicates, so that the retry of a stored batch is not reported as unwritten.
 	if in.RejectNew != nil {
 		return AppendResult{}, in.RejectNew
 	}
@@ -235,6 +236,7 @@ func (l *Log) recordAppendLocked(in *AppendInput) {
 	l.producers.countGenerationStarts(h)
 	if h.HasProducer() {
 		before := l.producers.evicted
+		// Only a client's batch comes with its full sequence number.
 		if in.Origin == OriginClient && IsNativeProducer(h.ProducerID) {
 			l.producers.appendNative(h, in.Sequence, base, l.shared.stampMs())
 		} else {
@@ -242,6 +244,7 @@ func (l *Log) recordAppendLocked(in *AppendInput) {
 		}
 		l.producers.chargeUser(in)
 		if h.IsTransactional() {
+			// SetFloor ignores the transactions unless this is set, and would then pass the start of this one.
 			l.unstable.Store(true)
 		}
 		if in.End != nil {
@@ -301,6 +304,7 @@ func (l *Log) maybeRollLocked(h *recordbatch.Header, n int, end ids.Offset) erro
 		// be appended to.
 		return l.rollLocked()
 	}
+	// An empty segment takes any batch, because its successor would have the same base offset and file name.
 	if size := s.size.Load(); size == segmentHeaderBytes || l.fitsActiveLocked(h, size+int64(n), end) {
 		return nil
 	}
@@ -312,6 +316,7 @@ func (l *Log) fitsActiveLocked(h *recordbatch.Header, size int64, base ids.Offse
 	s := l.active
 	full := size > l.cfg.SegmentBytes
 	offsetOverflow := int64(base-s.base)+int64(h.LastOffsetDelta) > math.MaxInt32
+	// A negative timestamp means none, so it says nothing about the age of the segment.
 	old := s.firstTimestamp >= 0 && h.MaxTimestamp >= 0 &&
 		h.MaxTimestamp-s.firstTimestamp > l.cfg.SegmentAge.Milliseconds()
 	return !full && !offsetOverflow && !old

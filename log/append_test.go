@@ -3,14 +3,19 @@ package log
 import (
 	"bytes"
 	"errors"
+	"math"
 	"math/rand/v2"
 	"path"
+	"slices"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
@@ -368,5 +373,348 @@ func TestSegmentRollsBeforeOffsetOverflow(t *testing.T) {
 		if err != nil || ids.Offset(h.BaseOffset) != at&^(1<<30-1) {
 			t.Errorf("at %d: batch at %d, %v", at, h.BaseOffset, err)
 		}
+	}
+}
+
+func wantSegments(t *testing.T, l *Log, bases ...ids.Offset) {
+	t.Helper()
+	var got []ids.Offset
+	for _, s := range l.view.Load().segments {
+		got = append(got, s.base)
+	}
+	if !slices.Equal(got, bases) {
+		t.Errorf("the segments start at %v, want %v", got, bases)
+	}
+}
+
+// rollWithoutSync rolls the active segment, and leaves it to be synced and sealed.
+func rollWithoutSync(t testing.TB, l *Log) {
+	t.Helper()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if err := l.rollLocked(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestOnlyAClientsBatchMustFitInASegment(t *testing.T) {
+	size := int64(len(batchSpec{}.input(t).Batch))
+	for _, tc := range []struct {
+		origin       Origin
+		segmentBytes int64
+		want         error
+	}{
+		{OriginClient, size, nil},
+		{OriginClient, size - 1, ErrRecordListTooLarge},
+		{OriginReplica, size - 1, nil},
+		{OriginCoordinator, size - 1, nil},
+		{OriginMirror, size - 1, nil},
+	} {
+		l := newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) { c.SegmentBytes = tc.segmentBytes })).open()
+		in := batchSpec{}.input(t)
+		in.Origin = tc.origin
+		wantAppendError(t, l, in, tc.want)
+	}
+}
+
+func TestOversizedBatchGetsItsOwnSegment(t *testing.T) {
+	l := newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) { c.SegmentBytes = 500 })).open()
+	mustAppend(t, l, batchSpec{})
+	rollAndSeal(t, l)
+	in := batchSpec{size: 1000}.input(t)
+	in.Origin = OriginCoordinator
+	wantAppendError(t, l, in, nil)
+	mustAppend(t, l, batchSpec{})
+	wantSegments(t, l, 0, 1, 2)
+}
+
+func TestSegmentIsFilledToItsExactSize(t *testing.T) {
+	size := int64(len(batchSpec{}.input(t).Batch))
+	l := newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) { c.SegmentBytes = segmentHeaderBytes + 2*size })).open()
+	for range 3 {
+		mustAppend(t, l, batchSpec{})
+	}
+	wantSegments(t, l, 0, 2)
+}
+
+func TestSegmentAgeCountsFromTheFirstTimestamp(t *testing.T) {
+	for _, tc := range []struct {
+		name       string
+		timestamps []int64
+		want       []ids.Offset
+	}{
+		{"0 is a timestamp", []int64{0, 60_000, 60_001}, []ids.Offset{0, 2}},
+		{"first batch has none", []int64{-1, 90_000, 150_000, 150_001}, []ids.Offset{0, 3}},
+		{"later batches have none", []int64{1000, -1, math.MinInt64}, []ids.Offset{0}},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			l := newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) { c.SegmentAge = time.Minute })).open()
+			for _, ts := range tc.timestamps {
+				in := batchSpec{}.input(t)
+				in.Header.BaseTimestamp, in.Header.MaxTimestamp = ts, ts
+				recordbatch.AppendHeader(in.Batch[:0], in.Header)
+				recordbatch.UpdateCRC(in.Batch)
+				wantAppendError(t, l, in, nil)
+			}
+			wantSegments(t, l, tc.want...)
+		})
+	}
+}
+
+func TestCompactedSegmentIsNotAppendedToAfterACrashLostItsSuccessor(t *testing.T) {
+	disk := vfstest.NewMem()
+	e := newEnv(t, disk, withConfig(enableCompaction))
+	l := e.open()
+	mustAppend(t, l, batchSpec{key: "k", value: "old"})
+	mustAppend(t, l, batchSpec{key: "k", value: "new"})
+	e.syncAndMaintain(l)
+	rollWithoutSync(t, l)
+	e.syncAndMaintain(l)
+	disk = disk.ProcessKillImage()
+	overwriteFile(t, disk, offsetName(testDir, 2, segmentSuffix), nil) // its header was never synced
+
+	e = newEnv(t, disk)
+	l = e.open()
+	wantSegments(t, l, 0)
+	mustAppend(t, l, batchSpec{key: "k", value: "later"})
+	wantSegments(t, l, 0, 2)
+	_, l = e.restart(l, false)
+	want := []testRecord{{1, 1000, "k", "new", false}, {2, 1000, "k", "later", false}}
+	if got := mustReadRecords(t, l, 0); !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func TestRejectNewAllowsOnlyDuplicates(t *testing.T) {
+	l := newEnv(t, vfstest.NewMem()).open()
+	stored := batchSpec{producer: &recordbatch.Producer{ID: 1}}
+	mustAppend(t, l, stored)
+	retry, next := stored.input(t), batchSpec{producer: &recordbatch.Producer{ID: 1, BaseSequence: 1}}.input(t)
+	cause := errors.New("too few replicas")
+	retry.RejectNew, next.RejectNew = cause, cause
+	wantAppendResult(t, l, retry, 0, true)
+	wantAppendError(t, l, next, cause)
+}
+
+func TestFullProducerMemoryRejectsOnlyTheNewProducersOfItsUser(t *testing.T) {
+	node := budget.NewNode(1 << 20)
+	e := newEnv(t, vfstest.NewMem(), withShared(func(s *Shared) { s.Memory = node }))
+	l, err := Open(Options{
+		Shared: e.shared, Dir: testDir, Shard: testShard, Config: e.config, Owner: budget.Owner{Tenant: "t"},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	batch := func(p *recordbatch.Producer) AppendInput {
+		in := batchSpec{producer: p}.input(t)
+		in.User = "sender"
+		return in
+	}
+	for id := range int64(guaranteedProducers) {
+		wantAppendError(t, l, batch(&recordbatch.Producer{ID: id}), nil)
+	}
+	account := node.Share(budget.Producers).For(budget.Owner{Tenant: "t", User: "sender"})
+	if got := account.Used(); got != guaranteedProducers*producerMemoryBytes {
+		t.Errorf("the user is charged %d bytes for %d producers", got, guaranteedProducers)
+	}
+	account.Charge(1 << 20)
+	wantAppendError(t, l, batch(&recordbatch.Producer{ID: guaranteedProducers}), ErrProducerMemoryFull)
+	wantAppendError(t, l, batch(&recordbatch.Producer{ID: 0, BaseSequence: 1}), nil)
+	wantAppendError(t, l, batch(nil), nil)
+}
+
+func TestLogThatLeadsAgainReadsWhatItReplicated(t *testing.T) {
+	e := newEnv(t, vfstest.NewMem(), withShared(func(s *Shared) { s.Tail = NewTailCache(nil, 1<<20, s.Pool, nil) }))
+	l, other := e.open(), newEnv(t, vfstest.NewMem()).open()
+	mustAppend(t, l, batchSpec{value: "own"})
+	mustAppend(t, other, batchSpec{value: "own"})
+	mustAppend(t, other, batchSpec{value: "replicated", epoch: 1})
+	if err := receive(t, l, other); err != nil {
+		t.Fatal(err)
+	}
+	mustAppend(t, l, batchSpec{value: "own again", epoch: 2})
+	mustAppend(t, other, batchSpec{value: "own again", epoch: 2})
+	for from := range ids.Offset(3) {
+		wantBatches(t, mustReadAll(t, l, from), mustReadAll(t, other, from))
+	}
+}
+
+func TestSyncEndFollowsTheBatchesThatAffectTransactions(t *testing.T) {
+	for enabled, want := range map[bool][]ids.Offset{false: {0, 0, 0, 0}, true: {1, 1, 3, 4}} {
+		l := newEnv(t, vfstest.NewMem(), withShared(func(s *Shared) { s.SyncTransactions = enabled })).open()
+		var got []ids.Offset
+		for _, in := range []AppendInput{
+			transactionalBatch(t, l, recordbatch.Producer{ID: 1}, "k", "v"),
+			batchSpec{}.input(t),
+			{End: &EndTransaction{ProducerID: 1}},
+			keyedBatch(t, recordbatch.BuilderOptions{TransactionState: true}, 1000, "k", "v"),
+		} {
+			wantAppendError(t, l, in, nil)
+			got = append(got, l.Bounds().SyncEnd)
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("SyncTransactions = %v: got %v, want %v", enabled, got, want)
+		}
+	}
+}
+
+func TestAppendIsSyncedAfterSyncAge(t *testing.T) {
+	for age, want := range map[time.Duration]ids.Offset{0: 0, time.Second: 1, time.Second + 1: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			e := newEnv(t, vfstest.NewMem(), withMode(SyncNone), withConfig(func(c *Config) { c.SyncAge = age }))
+			l := e.open()
+			mustAppend(t, l, batchSpec{})
+			time.Sleep(time.Second)
+			synctest.Wait()
+			e.shared.Syncer.RunQueued()
+			if got := l.Bounds().DurableEnd; got != want {
+				t.Errorf("SyncAge %v: the durable end is %d after a second, want %d", age, got, want)
+			}
+		})
+	}
+}
+
+func TestRollNotifiesTheOwnerIfThereIsCleanupToDo(t *testing.T) {
+	for _, tc := range []struct {
+		name          string
+		config        Config
+		excess, dirty int
+	}{
+		{name: "no limit", config: Config{Delete: true}},
+		{name: "size limit", config: Config{Delete: true, RetentionBytes: 1}, excess: 1},
+		{name: "compacted", config: Config{Compact: true}, dirty: 1},
+	} {
+		excess, dirty := 0, 0
+		l, err := Open(Options{
+			Shared: newEnv(t, vfstest.NewMem()).shared, Dir: testDir, Shard: testShard, Config: tc.config,
+			OnExcess: func() { excess++ }, OnDirty: func() { dirty++ },
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		mustAppend(t, l, batchSpec{})
+		rollWithoutSync(t, l)
+		if excess != tc.excess || dirty != tc.dirty {
+			t.Errorf("%s: %d calls of OnExcess and %d of OnDirty, want %d and %d", tc.name, excess, dirty, tc.excess, tc.dirty)
+		}
+	}
+}
+
+func TestRolledSegmentIsSyncedAndSealedInTheBackground(t *testing.T) {
+	e := newEnv(t, vfstest.NewMem(), withMode(SyncNone), withConfig(func(c *Config) { c.SegmentBytes = 1000 }))
+	l := e.open()
+	mustAppend(t, l, batchSpec{size: 600})
+	mustAppend(t, l, batchSpec{size: 600})
+	e.shared.Syncer.RunQueued()
+	if _, err := e.fs.Stat(offsetName(testDir, 0, indexSuffix)); err != nil || l.Bounds().DurableEnd == 0 {
+		t.Errorf("index file: %v; durable end %d", err, l.Bounds().DurableEnd)
+	}
+}
+
+func TestFirstRollOfAnUnsyncedLogSyncsItsDirectory(t *testing.T) {
+	for _, tc := range []struct {
+		name        string
+		synced      bool
+		rolled      bool
+		cause       error
+		want, later error
+	}{
+		{name: "I/O error", cause: syscall.EIO, want: ErrFailed, later: ErrFailed},
+		{name: "no descriptors", cause: syscall.EMFILE, want: ErrNothingWritten},
+		{name: "already synced", synced: true, cause: syscall.EIO},
+		{name: "second roll", rolled: true, cause: syscall.EIO},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			disk := vfstest.NewFault(vfstest.NewMem())
+			e := newEnv(t, disk, withConfig(func(c *Config) { c.SegmentBytes = 1000 }))
+			l, large := e.open(), batchSpec{size: 600}
+			mustAppend(t, l, large)
+			if tc.synced {
+				e.syncAndMaintain(l)
+			}
+			if tc.rolled {
+				mustAppend(t, l, large)
+			}
+			disk.Add(vfstest.Rule{Match: opIn(vfstest.OpSyncDir), Err: tc.cause})
+			wantAppendError(t, l, large.input(t), tc.want)
+			disk.Clear()
+			wantAppendError(t, l, large.input(t), tc.later)
+		})
+	}
+}
+
+func TestFailedWriteIsClassifiedByItsCause(t *testing.T) {
+	for _, tc := range []struct {
+		cause         error
+		full, failing bool
+	}{
+		{cause: syscall.EIO, failing: true},
+		{cause: syscall.ENOSPC, full: true},
+		{cause: syscall.EMFILE},
+	} {
+		disk, reserve := vfstest.NewFault(vfstest.NewMem()), newReserve(t, &vfs.Space{})
+		l := newEnv(t, disk, withShared(func(s *Shared) { s.Reserve = reserve })).open()
+		disk.Add(vfstest.Rule{Match: segmentCalls(vfstest.OpOpen), Nth: 1, Err: tc.cause})
+		wantAppendError(t, l, batchSpec{}.input(t), ErrNothingWritten)
+		if reserve.Full() != tc.full || l.WritesFailing() != tc.failing {
+			t.Errorf("%v: disk full = %v, writes failing = %v", tc.cause, reserve.Full(), l.WritesFailing())
+		}
+		reserve.Check()
+		mustAppend(t, l, batchSpec{})
+		if l.WritesFailing() {
+			t.Errorf("%v: writes are still failing after a successful one", tc.cause)
+		}
+	}
+}
+
+// Otherwise a power loss could restore records that the caller was told were not written.
+func TestRollbackIsCoveredByThePeriodicSync(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := vfstest.NewFault(vfstest.NewMem())
+		e := newEnv(t, disk)
+		l := e.open()
+		e.shared.Syncer.Start()
+		defer e.shared.Syncer.Close()
+		mustAppend(t, l, batchSpec{})
+		time.Sleep(2 * time.Hour)
+		disk.Add(vfstest.Rule{Match: isSegmentWrite, Err: syscall.EIO, ShortWrite: true})
+		wantAppendError(t, l, batchSpec{}.input(t), ErrNothingWritten)
+		disk.Add(vfstest.Rule{Match: isSegmentSync, Err: syscall.EIO})
+		time.Sleep(2 * time.Hour)
+		if !slices.ContainsFunc(disk.Fired(), isSegmentSync) {
+			t.Error("the segment was not synced")
+		}
+	})
+}
+
+func TestPreallocationNeedsTheSettingAndSpaceInTheSegment(t *testing.T) {
+	in := batchSpec{size: preallocateThreshold}.input(t)
+	for _, tc := range []struct {
+		enabled bool
+		spare   int64
+		want    bool
+	}{{true, 1, true}, {true, 0, false}, {false, 1, false}} {
+		disk := vfstest.NewFault(vfstest.NewMem(), vfstest.Rule{Match: opIn(vfstest.OpPreallocate), Err: syscall.EINVAL})
+		l := newEnv(t, disk, withConfig(func(c *Config) {
+			c.Preallocate, c.SegmentBytes = tc.enabled, segmentHeaderBytes+int64(len(in.Batch))+tc.spare
+		})).open()
+		wantAppendError(t, l, in, nil)
+		if got := disk.Fired(); len(got) > 0 != tc.want {
+			t.Errorf("%+v: got calls %v", tc, got)
+		}
+	}
+}
+
+// The disk can return an older batch with valid offsets and a valid CRC if it has lost a write.
+func TestReplacedBatchIsDetectedInTheLastBlockOfARolledSegment(t *testing.T) {
+	e := newEnv(t, vfstest.NewMem())
+	l, other := e.open(), newEnv(t, vfstest.NewMem()).open()
+	sealAfter(t, l, plainBatch(t, "k", "new"))
+	sealAfter(t, other, plainBatch(t, "k", "old"))
+	name := offsetName(testDir, 0, segmentSuffix)
+	mustReadAll(t, l, 0)
+	overwriteFile(t, e.fs, name, readFile(t, other.shared.FS, name))
+	if _, err := readAll(l, 0, 1<<20); errcode.Of(err) != errcode.CorruptBatch {
+		t.Errorf("got %v, want a CorruptionError", err)
 	}
 }

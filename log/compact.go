@@ -160,10 +160,14 @@ func (c *cleaner) buildOffsetMap(segments []*segment) error {
 			continue
 		}
 		err := c.scan(s, func(_ int64, h *recordbatch.Header, batch []byte) error {
+			// An aborted record must not supersede a committed one. Nor must a marker, whose key a user's record may
+			// have too.
 			if ids.Offset(h.NextOffset()) <= c.dirtyStart || h.IsControl() || c.aborted.Contains(h) {
 				return nil
 			}
 			return c.eachRecord(h, batch, func(r *recordbatch.Record) error {
+				// An earlier pass may have ended inside this batch. Its keys could fill the map again, and then no pass
+				// would advance. A null key would hash like an empty one and supersede it.
 				if ids.Offset(r.Offset) >= c.dirtyStart && r.Key != nil && !c.keys.put(r.Key, ids.Offset(r.Offset)) {
 					return errFull
 				}
@@ -213,6 +217,7 @@ func (c *cleaner) scan(s *segment, visit visitor) error {
 		if err == nil && bad != nil {
 			err = l.corruptionAt(s, bad.suspect, "%v", bad.reason)
 		}
+		// Only this checksum reveals a corrupt base offset that falls into a gap. A rewrite would make it look valid.
 		if err == nil && seen.prefixCRC != x.prefixCRC {
 			err = l.corruptionAt(s, segmentHeaderBytes, "%v", errPrefixCRC)
 		}
@@ -287,6 +292,7 @@ func checkRecords(h *recordbatch.Header, records []byte) error {
 
 // markUndecodable protects the tombstones after the batch h.
 func (c *cleaner) markUndecodable(h *recordbatch.Header, cause error) {
+	// A batch below the log start offset cannot be read, so it cannot bring back a deleted key.
 	if base := ids.Offset(h.BaseOffset); base < c.undecodable && h.NextOffset() > c.l.start.Load() {
 		c.undecodable, c.purgeFloor = base, min(c.purgeFloor, base)
 		c.l.logger().Warn("compaction cannot decode a batch; keeping it and all later tombstones",
@@ -357,6 +363,8 @@ func (c *cleaner) rewriteGroup(group []*segment) error {
 		err = w.finish()
 	}
 	if err == nil {
+		// Store this before the rename. After a crash, a follower that missed a dropped tombstone would otherwise not
+		// be reset, and would keep the deleted key.
 		err = c.l.shared.Journal.SetPurgedEnd(c.l.shard, c.purgedEnd)
 	}
 	if err != nil {
@@ -383,6 +391,7 @@ func (c *cleaner) needsRewrite(s *segment) bool {
 			}
 			return nil
 		}
+		// An empty batch alone is not worth a rewrite, unless it keeps the marker of its transaction from expiring.
 		if h.IsTransactional() && h.RecordCount == 0 && !c.keepsHeader(h) {
 			return errChanged
 		}
@@ -432,6 +441,8 @@ func (c *cleaner) replaceSegments(group []*segment, w *cleanedWriter) error {
 	syncErr := l.syncDir() // even after an error, the view must match the files
 	l.unsyncedRename = syncErr != nil
 	l.mu.Lock()
+	// Close has already released the segments of the view, and would never release the new one. Recovery finishes the
+	// replacement.
 	if l.closed {
 		l.mu.Unlock()
 		return ErrClosed
@@ -479,6 +490,8 @@ func (c *cleaner) replaceSegments(group []*segment, w *cleanedWriter) error {
 // It keeps native commits, because each one holds only part of its entity's state.
 func (c *cleaner) shouldRetain(r *recordbatch.Record, hasHorizon bool, horizon int64) bool {
 	off := ids.Offset(r.Offset)
+	// The map does not cover the keys from c.mapEnd on. Dropping a tombstone there could leave the value that it
+	// deletes.
 	if off >= c.mapEnd || r.IsCommit() {
 		return true
 	}

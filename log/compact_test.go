@@ -1,9 +1,11 @@
 package log
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -14,6 +16,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs"
@@ -120,12 +123,7 @@ func (e *env) syncAndMaintain(l *Log) MaintainResult {
 // rollAndSeal rolls the active segment, syncs it and writes its index and producer snapshot.
 func rollAndSeal(t testing.TB, l *Log) {
 	t.Helper()
-	l.mu.Lock()
-	err := l.rollLocked()
-	l.mu.Unlock()
-	if err != nil {
-		t.Fatal(err)
-	}
+	rollWithoutSync(t, l)
 	if err := l.Sync(); err != nil {
 		t.Fatal(err)
 	}
@@ -729,4 +727,444 @@ func TestCorruptHeaderInACompactedSegmentNeverMovesOrHidesRecords(t *testing.T) 
 			releaseChunks(chunks)
 		}
 	}
+}
+
+// plainBatch is a keyedBatch without a producer or compression.
+func plainBatch(t testing.TB, pairs ...string) AppendInput {
+	t.Helper()
+	return keyedBatch(t, recordbatch.BuilderOptions{}, 1000, pairs...)
+}
+
+// sealAfter appends the batches, and then rolls and seals their segment.
+func sealAfter(t *testing.T, l *Log, batches ...AppendInput) {
+	t.Helper()
+	for _, in := range batches {
+		wantAppendError(t, l, in, nil)
+	}
+	rollAndSeal(t, l)
+}
+
+// fillerBatch returns a batch that is never superseded. With enableCompaction, two of them do not fit in one segment.
+func fillerBatch(t *testing.T, l *Log) AppendInput {
+	t.Helper()
+	in := plainBatch(t, fmt.Sprint("filler", l.Bounds().End), strings.Repeat("x", 400))
+	in.Epoch = max(0, l.Bounds().Epoch)
+	return in
+}
+
+// wantRecordsBelow checks the offsets of the records and markers below end.
+func wantRecordsBelow(t *testing.T, l *Log, end int64, want ...int64) {
+	t.Helper()
+	var got []int64
+	for _, r := range mustReadRecords(t, l, l.Bounds().Start) {
+		if r.Offset < end {
+			got = append(got, r.Offset)
+		}
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("the log has offsets %v below %d, want %v", got, end, want)
+	}
+}
+
+func TestSegmentIsCompactedOnlyOnceItIsSealed(t *testing.T) {
+	e := newEnv(t, vfstest.NewMem(), withConfig(enableCompaction))
+	l := e.open()
+	wantAppendError(t, l, plainBatch(t, "a", "1", "a", "2"), nil)
+	rollWithoutSync(t, l)
+	l.SetFloor(2)
+	if res, err := l.Maintain(t.Context()); err != nil || res.Compacted != 0 {
+		t.Errorf("before the sync: %+v, %v", res, err)
+	}
+	e.syncAndMaintain(l)
+	wantRecordsBelow(t, l, 2, 1)
+}
+
+// A repair can leave a segment less compacted than the ones after it.
+func TestDirtyRangeStartsAtTheFirstOffsetThatIsNotClean(t *testing.T) {
+	compacted := func(base, cleanEnd ids.Offset) *segment {
+		s := newSegment(base)
+		s.compacted, s.cleanEnd = true, cleanEnd
+		s.setEnd(base + 10)
+		return s
+	}
+	for _, tc := range []struct{ firstCleanEnd, start, want ids.Offset }{{10, 0, 20}, {9, 0, 9}, {5, 7, 7}} {
+		if got := dirtyStart([]*segment{compacted(0, tc.firstCleanEnd), compacted(10, 20)}, tc.start); got != tc.want {
+			t.Errorf("%+v: got %d", tc, got)
+		}
+	}
+}
+
+func TestWhenACompactionPassStarts(t *testing.T) {
+	const noTimestamps = -1
+	now := newEnv(t, vfstest.NewMem()).now.UnixMilli()
+	// The log has a clean segment, followed by a dirty one of the same size.
+	for _, tc := range []struct {
+		name      string
+		ratio     float64
+		maxLag    time.Duration
+		timestamp int64 // of the dirty record
+		after     time.Duration
+		full      bool
+		want      bool
+	}{
+		{name: "ratio reached", ratio: 0.5, want: true},
+		{name: "ratio not reached", ratio: 0.51},
+		{name: "full disk", ratio: 1, full: true, want: true},
+		{name: "at the maximum lag", ratio: 1, maxLag: time.Second, timestamp: now - 1000},
+		{name: "past the maximum lag", ratio: 1, maxLag: time.Second, timestamp: now - 1001, want: true},
+		{name: "timestamp 0", ratio: 1, maxLag: time.Second, timestamp: 0, want: true},
+		{name: "new segment without timestamps", ratio: 1, maxLag: time.Second, timestamp: noTimestamps},
+		{
+			name: "old segment without timestamps", ratio: 1, maxLag: time.Second, timestamp: noTimestamps,
+			after: 2 * time.Second, want: true,
+		},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			e, reserve := newEnvWithReserve(t)
+			enableCompaction(&e.config)
+			l, value := e.open(), strings.Repeat("x", 400) // too large for a merge
+			sealAfter(t, l, plainBatch(t, "k", value))
+			e.syncAndMaintain(l)
+			sealAfter(t, l, keyedBatch(t, recordbatch.BuilderOptions{}, tc.timestamp, "k", value))
+			e.config.MinCleanableRatio, e.config.MaxCompactionLag = tc.ratio, tc.maxLag
+			l.SetConfig(e.config)
+			e.now = e.now.Add(tc.after)
+			if tc.full {
+				reserve.Release()
+			}
+			if res := e.syncAndMaintain(l); res.Compacted > 0 != tc.want {
+				t.Errorf("got %+v, want a pass: %v", res, tc.want)
+			}
+		})
+	}
+}
+
+// Merging frees inodes and partly used blocks.
+func TestCleanSegmentsAreMergedOnlyOnAFullDisk(t *testing.T) {
+	e, reserve := newEnvWithReserve(t)
+	enableCompaction(&e.config)
+	l, large := e.open(), strings.Repeat("x", 740)
+	sealAfter(t, l, plainBatch(t, "a", large))
+	sealAfter(t, l, plainBatch(t, "b", large, "b", "small"))
+	sealAfter(t, l, plainBatch(t, "c", large, "c", "small"))
+	e.syncAndMaintain(l)
+	wantIdle := func(bases ...ids.Offset) {
+		t.Helper()
+		if res := e.syncAndMaintain(l); res != (MaintainResult{}) {
+			t.Errorf("a pass ran: %+v", res)
+		}
+		wantSegments(t, l, bases...)
+	}
+	wantIdle(0, 1, 3, 5)
+	reserve.Release()
+	e.syncAndMaintain(l)
+	wantIdle(0, 1, 5)
+	wantRecordsBelow(t, l, 5, 0, 2, 4)
+}
+
+func TestMergedSegmentStaysWithinTheSizeLimit(t *testing.T) {
+	size := segmentHeaderBytes + 2*int64(len(plainBatch(t, "a", "1").Batch))
+	for limit, want := range map[int64][]ids.Offset{size: {0, 2}, size - 1: {0, 1, 2}} {
+		e := newEnv(t, vfstest.NewMem(), withConfig(enableCompaction), withConfig(func(c *Config) { c.SegmentBytes = limit }))
+		l := e.open()
+		sealAfter(t, l, plainBatch(t, "a", "1"))
+		sealAfter(t, l, plainBatch(t, "b", "1"))
+		e.syncAndMaintain(l)
+		wantSegments(t, l, want...)
+	}
+}
+
+// The index stores relative offsets in 32 bits.
+func TestMergedSegmentStaysWithinTheOffsetLimit(t *testing.T) {
+	for end, want := range map[ids.Offset][]ids.Offset{math.MaxInt32: {0}, math.MaxInt32 + 2: {0, 1 << 30}} {
+		e := newEnv(t, vfstest.NewMem(), withConfig(enableCompaction))
+		l := e.open()
+		for _, to := range []ids.Offset{1 << 30, end} {
+			if err := l.AppendTransfer(&Transfer{From: l.Bounds().End, End: to, CompactedEnd: to}); err != nil {
+				t.Fatal(err)
+			}
+			rollAndSeal(t, l)
+		}
+		e.syncAndMaintain(l)
+		wantSegments(t, l, append(want, end)...)
+	}
+}
+
+func TestRecordIsSupersededOnlyByARecordWithItsKey(t *testing.T) {
+	for name, tc := range map[string]struct {
+		key   string
+		later AppendInput
+	}{
+		"no key":            {"", batchSpec{}.input(t)},
+		"key of the marker": {"\x00\x00\x00\x01", AppendInput{End: &EndTransaction{ProducerID: 1, Commit: true}}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			e := newEnv(t, vfstest.NewMem(), withConfig(enableCompaction))
+			l := e.open()
+			sealAfter(t, l, plainBatch(t, tc.key, "old", tc.key, "new"), tc.later)
+			e.syncAndMaintain(l)
+			wantRecordsBelow(t, l, 2, 1)
+		})
+	}
+}
+
+// withOneKeyPerPass makes the offset map of a compaction pass full after one key.
+func withOneKeyPerPass(e *env) { e.shared.MaxCompactionKeys = 1 }
+
+func TestNextPassContinuesInsideABatch(t *testing.T) {
+	e := newEnv(t, vfstest.NewMem(), withConfig(enableCompaction), withOneKeyPerPass)
+	l := e.open()
+	sealAfter(t, l, plainBatch(t, "a", "1", "a", "2", "b", "1", "b", "2"))
+	e.syncAndMaintain(l)
+	wantRecordsBelow(t, l, 4, 1, 2, 3)
+	e.syncAndMaintain(l)
+	wantRecordsBelow(t, l, 4, 1, 3)
+}
+
+func TestPassRewritesOnlyTheSegmentsThatItsOffsetMapReaches(t *testing.T) {
+	e := newEnv(t, vfstest.NewMem(), withConfig(enableCompaction), withOneKeyPerPass)
+	l := e.open()
+	sealAfter(t, l, fillerBatch(t, l))
+	sealAfter(t, l, fillerBatch(t, l))
+	for pass, want := range []int{1, 1, 0} {
+		if res := e.syncAndMaintain(l); res.Compacted != want {
+			t.Errorf("pass %d rewrote %d segments, want %d", pass, res.Compacted, want)
+		}
+	}
+}
+
+// Dropping it earlier would bring back the value that it deletes.
+func TestExpiredTombstoneStaysUntilTheOffsetMapReachesIt(t *testing.T) {
+	e := newEnv(t, vfstest.NewMem(), withConfig(enableCompaction), withOneKeyPerPass)
+	l := e.open()
+	sealAfter(t, l, plainBatch(t, "a", "1"), plainBatch(t, "b", "1"), plainBatch(t, "a", ""))
+	for _, want := range [][]int64{{0, 1, 2}, {0, 1, 2}, {1}} {
+		e.syncAndMaintain(l)
+		wantRecordsBelow(t, l, 3, want...)
+		e.now = e.now.Add(2 * time.Hour)
+	}
+}
+
+func TestTombstoneIsDroppedOnlyIfExpiredPermittedAndBelowThePurgeFloor(t *testing.T) {
+	horizon := newEnv(t, vfstest.NewMem()).now.Add(time.Hour).UnixMilli()
+	// The tombstone has offset 1.
+	for _, tc := range []struct {
+		name       string
+		now        int64
+		permit     Permit
+		purgeFloor ids.Offset
+		dropped    bool
+	}{
+		{"permitted by time", horizon, Permit{PurgeTime: horizon}, 2, true},
+		{"permitted by offset", horizon, Permit{PurgeEnd: 2}, 2, true},
+		{"not permitted", horizon, Permit{PurgeTime: horizon - 1, PurgeEnd: 1}, 2, false},
+		{"not expired", horizon - 1, Permit{PurgeTime: horizon}, 2, false},
+		{"at the purge floor", horizon, Permit{PurgeTime: horizon}, 1, false},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			e := newEnv(t, vfstest.NewMem(), withConfig(enableCompaction))
+			l := e.open()
+			l.RequirePermits()
+			l.SetPurgeFloor(tc.purgeFloor)
+			l.Grant(Permit{CompactEnd: 100})
+			sealAfter(t, l, plainBatch(t, "a", "1", "a", ""), fillerBatch(t, l))
+			e.syncAndMaintain(l)
+			sealAfter(t, l, fillerBatch(t, l))
+			e.now = time.UnixMilli(tc.now)
+			l.Grant(tc.permit)
+			e.syncAndMaintain(l)
+			want, purgedEnd := []int64{1}, ids.Offset(0)
+			if tc.dropped {
+				want, purgedEnd = nil, 2
+			}
+			if wantRecordsBelow(t, l, 2, want...); l.PurgedEnd() != purgedEnd {
+				t.Errorf("the purged end is %d, want %d", l.PurgedEnd(), purgedEnd)
+			}
+		})
+	}
+}
+
+func TestUndecodableBatchProtectsOnlyLaterTombstones(t *testing.T) {
+	// Offsets 1 and 2 cannot be decoded, and 0 and 3 are tombstones. No segment is merged with another.
+	for start, want := range map[ids.Offset][]int64{0: {3}, 2: {3}, 3: nil} {
+		e := newEnv(t, vfstest.NewMem(), withConfig(enableCompaction))
+		l := e.open()
+		sealAfter(t, l, plainBatch(t, "earlier", ""), undecodableBatches(t)["malformed"],
+			plainBatch(t, "later", ""), fillerBatch(t, l))
+		if err := l.AdvanceStart(start); err != nil {
+			t.Fatal(err)
+		}
+		for range 3 {
+			sealAfter(t, l, fillerBatch(t, l))
+			e.syncAndMaintain(l)
+			e.now = e.now.Add(2 * time.Hour)
+		}
+		got := slices.DeleteFunc(batchOffsets(t, l), func(off int64) bool { return off != 0 && off != 3 })
+		if !slices.Equal(got, want) {
+			t.Errorf("log start %d: tombstones %v are left, want %v", start, got, want)
+		}
+	}
+}
+
+// batchOffsets returns the base offsets of the batches of l, including the empty ones.
+func batchOffsets(t *testing.T, l *Log) (offsets []int64) {
+	t.Helper()
+	for _, batch := range mustReadAll(t, l, l.Bounds().Start) {
+		h, _ := recordbatch.ParseHeader(batch) // mustReadAll has parsed it
+		offsets = append(offsets, h.BaseOffset)
+	}
+	return offsets
+}
+
+func TestUndecodableBatchInAnUnchangedSegmentProtectsTombstones(t *testing.T) {
+	for name, raiseLimit := range map[string]bool{"still undecodable": false, "decodable in the next pass": true} {
+		t.Run(name, func(t *testing.T) {
+			e := newEnv(t, vfstest.NewMem(), withConfig(enableCompaction),
+				withShared(func(s *Shared) { s.MaxDecodedBytes = 1 << 10 }))
+			l := e.open()
+			sealAfter(t, l, undecodableBatches(t)["oversized"], fillerBatch(t, l))
+			e.syncAndMaintain(l)
+			sealAfter(t, l, fillerBatch(t, l), plainBatch(t, "deleted", ""))
+			e.syncAndMaintain(l)
+			if raiseLimit {
+				e.shared.MaxDecodedBytes = 1 << 20
+			}
+			for range 2 {
+				sealAfter(t, l, plainBatch(t, "other", "1"))
+				e.syncAndMaintain(l)
+				e.now = e.now.Add(2 * time.Hour)
+			}
+			if got := mustReadRecords(t, l, 4)[0]; got != (testRecord{4, 1000, "deleted", "", true}) {
+				t.Errorf("got %+v instead of the tombstone", got)
+			}
+		})
+	}
+}
+
+// The batch CRC does not cover these fields, and a rewrite would compute valid checksums for the wrong values.
+func TestCompactionReportsACorruptBatchPrefix(t *testing.T) {
+	second := segmentHeaderBytes + int64(len(plainBatch(t, "a", "1").Batch))
+	for name, tc := range map[string]struct {
+		corrupt  func(batch []byte)
+		position int64
+	}{
+		"base offset in a gap": {func(b []byte) { recordbatch.SetBaseOffset(b, 1) }, segmentHeaderBytes},
+		"leader epoch":         {func(b []byte) { recordbatch.SetLeaderEpoch(b, 1) }, second},
+		"checksum":             {func(b []byte) { b[batchPrefixBytes-1]++ }, second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			e := newEnv(t, vfstest.NewMem(), withConfig(enableCompaction))
+			l := e.open()
+			sealAfter(t, l, plainBatch(t, "a", "1"), plainBatch(t, "b", "1"), plainBatch(t, "b", "2"))
+			e.syncAndMaintain(l)
+			file := segmentFiles(t, e.fs)[0]
+			bad := readFile(t, e.fs, file)
+			tc.corrupt(bad[second:])
+			overwriteFile(t, e.fs, file, bad)
+			sealAfter(t, l, plainBatch(t, "a", "2"))
+			l.SetFloor(4)
+			_, err := l.Maintain(t.Context())
+			if d, ok := errors.AsType[*CorruptionError](err); !ok || d.File != file || d.Position != tc.position {
+				t.Errorf("got %v, want corruption at byte %d", err, tc.position)
+			}
+			if unchanged := bytes.Equal(readFile(t, e.fs, file), bad); !unchanged || !l.Damaged() {
+				t.Errorf("file unchanged = %v, Damaged = %v", unchanged, l.Damaged())
+			}
+		})
+	}
+}
+
+func TestSegmentIsVerifiedAgainWhileCompactionScansIt(t *testing.T) {
+	f := newRegionFixture(t)
+	f.region(true).Ref.Release()
+	c, stop := &cleaner{l: f.log, ctx: t.Context(), res: &MaintainResult{}}, errors.New("stop")
+	err := c.scan(f.log.view.Load().segments[0], func(int64, *recordbatch.Header, []byte) error {
+		f.corrupt() // as if the scan had reloaded a bad page
+		f.wantCorruptionFound()
+		return stop
+	})
+	if !errors.Is(err, stop) {
+		t.Error(err)
+	}
+}
+
+func TestInterruptedPassLeavesTheSegmentsOfTheLogUnchanged(t *testing.T) {
+	for _, tc := range []struct {
+		name      string
+		at        vfstest.OpKind // on the new segment's temporary file
+		interrupt func(l *Log, cancel func())
+		want      error
+	}{
+		{"canceled", vfstest.OpOpen, func(_ *Log, cancel func()) { cancel() }, nil},
+		{"failed", vfstest.OpOpen, func(l *Log, _ func()) { l.fail(syscall.EIO) }, ErrFailed},
+		{"closed", vfstest.OpRename, func(l *Log, _ func()) { _ = l.Close(false) }, ErrClosed},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			disk := vfstest.NewMem()
+			l := newEnv(t, disk, withConfig(enableCompaction)).open()
+			sealAfter(t, l, plainBatch(t, "a", "1"))
+			sealAfter(t, l, plainBatch(t, "b", "1"))
+			l.SetFloor(2)
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			disk.SetHook(func(op vfstest.Op) {
+				if opOn(tc.at, cleanedSuffix)(op) {
+					tc.interrupt(l, cancel)
+				}
+			})
+			if res, err := l.Maintain(ctx); !errors.Is(err, tc.want) || res.Compacted != 0 {
+				t.Errorf("got %+v, %v, want %v", res, err, tc.want)
+			}
+			wantSegments(t, l, 0, 1, 2)
+			wantRecordsBelow(t, newEnv(t, copyDisk(t, disk)).open(), 2, 0, 1)
+		})
+	}
+}
+
+func TestCompactionClosesTheFilesThatItReplaces(t *testing.T) {
+	disk := &countingFS{FS: vfstest.NewMem()}
+	e := newEnv(t, disk, withConfig(enableCompaction))
+	l := e.open()
+	sealAfter(t, l, plainBatch(t, "a", "1"))
+	sealAfter(t, l, plainBatch(t, "a", "2"))
+	e.syncAndMaintain(l)
+	wantSegments(t, l, 0, 2)
+	closeAll(t, e, l)
+	if n := disk.open.Load(); n != 0 {
+		t.Errorf("%d files are still open", n)
+	}
+}
+
+func TestIndexOfACompactedSegmentIsChargedToTheBudget(t *testing.T) {
+	node := budget.NewNode(64 << 20)
+	memory := node.Share(budget.SegmentIndexes)
+	e := newEnv(t, vfstest.NewMem(), withConfig(enableCompaction), withShared(func(s *Shared) { s.Memory = node }))
+	l := e.open()
+	sealAfter(t, l, plainBatch(t, "a", "1"))
+	replaced := memory.Used() // stays charged until the cache evicts it
+	e.syncAndMaintain(l)
+	if got, want := memory.Used()-replaced, l.view.Load().segments[0].idx.Load().memory(); got != want {
+		t.Errorf("%d bytes are charged for an index of %d", got, want)
+	}
+}
+
+func TestTombstoneStaysIfThePurgedEndCannotBeStored(t *testing.T) {
+	disk := vfstest.NewFault(vfstest.NewMem())
+	e := newEnv(t, disk, withConfig(enableCompaction))
+	l := e.open()
+	sealAfter(t, l, plainBatch(t, "a", ""))
+	e.syncAndMaintain(l)
+	sealAfter(t, l, plainBatch(t, "b", "1"))
+	e.now = e.now.Add(2 * time.Hour)
+	l.SetFloor(2)
+	disk.Add(vfstest.Rule{Err: syscall.ENOSPC, Match: func(op vfstest.Op) bool {
+		return op.Kind == vfstest.OpWrite && !strings.HasPrefix(op.Path, testDir) // the journal
+	}})
+	if _, err := l.Maintain(t.Context()); !errors.Is(err, syscall.ENOSPC) {
+		t.Errorf("got %v, want ENOSPC", err)
+	}
+	wantRecordsBelow(t, l, 2, 0, 1)
+	disk.Clear()
+	e.syncAndMaintain(l)
+	wantRecordsBelow(t, l, 2, 1)
 }

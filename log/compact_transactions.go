@@ -20,7 +20,10 @@ func (c *cleaner) retainBatch(h *recordbatch.Header) {
 func (c *cleaner) markerAction(h *recordbatch.Header, batch []byte) (setHorizon, drop bool) {
 	m, ok := recordbatch.ParseMarker(h, batch)
 	last, retained := c.retained[h.ProducerID]
+	// Without its marker, a batch that stays would look like an open transaction. A batch below m.First belongs to an
+	// earlier transaction, and First is -1 if this one has no records.
 	needed := retained && m.First >= 0 && last >= m.First
+	// The last batch of a pass and the first of a leader epoch stay too; see keepsHeader and startsEpoch.
 	if !ok || needed || ids.Offset(h.NextOffset()) >= c.mapEnd || c.l.startsEpoch(h) {
 		return false, false
 	}
@@ -42,7 +45,8 @@ func (c *cleaner) appendControlBatch(dst []byte, h *recordbatch.Header, batch []
 	return dst, err
 }
 
-// fencesProducer reports whether the marker h may be the only batch with its producer's current epoch.
+// fencesProducer reports whether the marker h may be the only batch with its producer's current epoch. Without it, a
+// replica that rebuilds its producer state from the batches would accept the producer's older epochs.
 func (l *Log) fencesProducer(h *recordbatch.Header) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -137,6 +137,7 @@ func (t *producerTable) check(in *AppendInput) (dup *batchMetadata, err error) {
 		return nil, nil
 	}
 	last := h.LastSequence()
+	// The batches below stopOffset are another cluster's, so a match with one of them is not a duplicate; see local.
 	for i := len(p.recent) - 1; i >= 0 && p.recent[i].base >= t.stopOffset; i-- {
 		if p.recent[i].first == h.BaseSequence && p.recent[i].last == last {
 			p.retried = true
@@ -276,6 +277,8 @@ func (t *producerTable) insert(id int64, epoch int16) *producer {
 	t.byID[id] = p
 	t.memory.Charge(producerMemoryBytes)
 	t.lru.PushBack(p, &p.node)
+	// Once p is at the front, all other producers have open transactions. The table then exceeds its limit, because the
+	// caller still needs p.
 	for len(t.byID) > t.limit && t.lru.Front() != p {
 		if oldest := t.lru.Front(); oldest.inTransaction() {
 			t.lru.MoveToBack(&oldest.node)
@@ -298,6 +301,8 @@ func (t *producerTable) expire(before int64) int {
 	n := 0
 	for t.lru.Len() > 0 && t.lru.Front().lastWrite < before {
 		if p := t.lru.Front(); p.inTransaction() {
+			// Forgetting the producer would lose its transaction. Move it out of the way, so that the loop reaches the
+			// others and ends.
 			p.lastWrite = before
 			t.lru.MoveToBack(&p.node)
 		} else {

@@ -3,8 +3,13 @@ package log
 import (
 	"errors"
 	"math"
+	"slices"
 	"testing"
+	"time"
 
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
@@ -370,4 +375,248 @@ func TestNativeProducerStateSurvivesRestarts(t *testing.T) {
 		e, l = e.restart(l, run%2 == 0)
 	}
 	_ = e
+}
+
+// nativeBatch returns a native producer's batch of two records.
+func nativeBatch(t *testing.T, id int64, seq uint64) AppendInput {
+	t.Helper()
+	in := batchSpec{records: 2, producer: &recordbatch.Producer{ID: id, BaseSequence: NativeSequence(seq)}}.input(t)
+	in.Sequence = seq
+	return in
+}
+
+func wantAppendResult(t *testing.T, l *Log, in AppendInput, base ids.Offset, duplicate bool) {
+	t.Helper()
+	if res, err := l.Append(in); err != nil || res.Base != base || res.Duplicate != duplicate {
+		t.Errorf("got %+v, %v; want offset %d, duplicate = %v", res, err, base, duplicate)
+	}
+}
+
+func TestOnlyPositiveIDsWithTheNativeBitAreNative(t *testing.T) {
+	for id, want := range map[int64]bool{-1: false, 0: false, NativeProducer - 1: false, NativeProducer: true} {
+		if IsNativeProducer(id) != want {
+			t.Errorf("IsNativeProducer(%d) = %v", id, !want)
+		}
+	}
+}
+
+func TestLeaderChecksAllBitsOfANativeSequence(t *testing.T) {
+	l := newEnv(t, vfstest.NewMem()).open()
+	wantAppendResult(t, l, nativeBatch(t, nativeID, 0), 0, false)
+	_, err := l.Append(nativeBatch(t, nativeID, 1<<31+1))
+	if !cmp.Equal(sequenceError(err), &errcode.SequenceError{Reason: errcode.SequenceGap, Expected: 1}) {
+		t.Errorf("got %v, want a gap at 1", err)
+	}
+	wantAppendResult(t, l, nativeBatch(t, nativeID, 1), 2, false)
+}
+
+func TestNewLeaderContinuesANativeProducer(t *testing.T) {
+	leader, follower := newEnv(t, vfstest.NewMem()).open(), newEnv(t, vfstest.NewMem()).open()
+	wantAppendError(t, follower, nativeBatch(t, nativeID, 0), nil) // as the previous leader
+	for seq := range uint64(3) {
+		wantAppendError(t, leader, nativeBatch(t, nativeID, seq), nil)
+	}
+	if err := receive(t, follower, leader); err != nil {
+		t.Fatal(err)
+	}
+	wantAppendResult(t, follower, nativeBatch(t, nativeID, 1), 2, true)
+	wantAppendResult(t, follower, nativeBatch(t, nativeID, 3), 6, false)
+}
+
+func TestLocalProducerDoesNotContinueMirroredBatches(t *testing.T) {
+	for name, batch := range map[string]func(seq int32) AppendInput{
+		"Kafka": func(seq int32) AppendInput {
+			return batchSpec{records: 2, producer: &recordbatch.Producer{ID: 1, BaseSequence: 2 * seq}}.input(t)
+		},
+		"native": func(seq int32) AppendInput { return nativeBatch(t, nativeID, uint64(seq)) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newEnv(t, vfstest.NewMem()).open()
+			for seq := range int32(2) {
+				in := batch(seq)
+				in.Origin = OriginMirror
+				wantAppendError(t, l, in, nil)
+			}
+			local := func(seq int32) AppendInput {
+				in := batch(seq)
+				in.StopOffset = 4
+				return in
+			}
+			wantAppendResult(t, l, local(0), 4, false)
+			wantAppendResult(t, l, local(0), 4, true)
+			wantAppendResult(t, l, local(1), 6, false)
+		})
+	}
+}
+
+func TestProducerThatIsKnownOnlyFromAMarkerMayResume(t *testing.T) {
+	for _, tc := range []struct {
+		name         string
+		earlierBatch bool
+		epoch        int16
+		resume       bool
+		want         error
+	}{
+		{name: "resumes", epoch: 1, resume: true},
+		{name: "not requested", epoch: 1, want: ErrOutOfOrderSequence},
+		{name: "has a batch", earlierBatch: true, epoch: 1, resume: true, want: ErrOutOfOrderSequence},
+		{name: "older epoch", epoch: 0, resume: true, want: ErrInvalidProducerEpoch},
+		{name: "newer epoch", epoch: 2, resume: true, want: ErrOutOfOrderSequence},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			l := newEnv(t, vfstest.NewMem()).open()
+			if tc.earlierBatch {
+				mustAppend(t, l, batchSpec{producer: &recordbatch.Producer{ID: 1, Epoch: 1}})
+			}
+			endTransaction(t, l, 1, true)
+			in := batchSpec{producer: &recordbatch.Producer{ID: 1, Epoch: tc.epoch, BaseSequence: 5}}.input(t)
+			in.ResumeAfterMarker = tc.resume
+			wantAppendError(t, l, in, tc.want)
+		})
+	}
+}
+
+func TestMarkerDoesNotResetTheSequenceOfItsEpoch(t *testing.T) {
+	e := newEnv(t, vfstest.NewMem())
+	l := e.open()
+	beginTransaction(t, l, 1, "k", "v")
+	appendMarker(t, l, EndTransaction{ProducerID: 1, CoordinatorEpoch: 3})
+	appendMarker(t, l, EndTransaction{ProducerID: 2, ProducerEpoch: 4})
+	now := e.now.UnixMilli()
+	want := []ProducerState{
+		{ID: 1, LastSequence: 0, LastTimestamp: 1000, LastWrite: now, CoordinatorEpoch: 3, TxnStart: -1},
+		{ID: 2, Epoch: 4, LastSequence: -1, LastTimestamp: -1, LastWrite: now, TxnStart: -1},
+	}
+	if diff := cmp.Diff(want, slices.Collect(l.Producers)); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
+
+func TestStartStateHasTheSequencesAsOfTheStartOffset(t *testing.T) {
+	e := newEnv(t, vfstest.NewMem())
+	leader, follower := e.open(), newEnv(t, vfstest.NewMem()).open()
+	for seq := range int32(4) {
+		mustAppend(t, leader, batchSpec{records: 2, producer: &recordbatch.Producer{ID: 1, BaseSequence: 2 * seq}})
+		wantAppendError(t, leader, nativeBatch(t, nativeID, uint64(seq)), nil)
+	}
+	mustAppend(t, leader, batchSpec{producer: &recordbatch.Producer{ID: 2}})
+	advanceErr := leader.AdvanceStart(12)
+	state, err := leader.StartState()
+	if err := errors.Join(advanceErr, err, follower.Reset(state)); err != nil {
+		t.Fatal(err)
+	}
+	now := e.now.UnixMilli()
+	want := []ProducerState{
+		{ID: 1, LastSequence: 5, LastTimestamp: 1001, LastWrite: now, CoordinatorEpoch: -1, TxnStart: -1},
+		{ID: nativeID, LastSequence: 2, LastTimestamp: 1001, LastWrite: now, CoordinatorEpoch: -1, TxnStart: -1},
+	}
+	if diff := cmp.Diff(want, slices.Collect(follower.Producers)); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
+
+func TestIdleProducerIsEvictedInsteadOfAnOlderOneWithATransaction(t *testing.T) {
+	l := newEnv(t, vfstest.NewMem(), withShared(func(s *Shared) { s.MaxProducers = 2 })).open()
+	beginTransaction(t, l, 1, "k", "v")
+	mustAppend(t, l, batchSpec{producer: &recordbatch.Producer{ID: 2}})
+	mustAppend(t, l, batchSpec{producer: &recordbatch.Producer{ID: 3}})
+	var got []int64
+	for p := range l.Producers {
+		got = append(got, p.ID)
+	}
+	if slices.Sort(got); !slices.Equal(got, []int64{1, 3}) {
+		t.Errorf("the log has producers %v, want 1 and 3", got)
+	}
+}
+
+func TestOpenTransactionDoesNotDelayTheExpiryOfOtherProducers(t *testing.T) {
+	e := newEnv(t, vfstest.NewMem())
+	l := e.open()
+	beginTransaction(t, l, 1, "k", "v")
+	mustAppend(t, l, batchSpec{producer: &recordbatch.Producer{ID: 2}})
+	e.now = e.now.Add(DefaultProducerExpiry + time.Millisecond)
+	res := e.syncAndMaintain(l)
+	if got := slices.Collect(l.Producers); res.ExpiredProducers != 1 || len(got) != 1 || got[0].ID != 1 {
+		t.Errorf("%d producers expired and %+v are left, want only producer 1", res.ExpiredProducers, got)
+	}
+}
+
+func TestProducerTableLimits(t *testing.T) {
+	// Two producers send two batches each. Then the first producer retries its first batch.
+	for _, tc := range []struct {
+		name               string
+		producers, batches int
+		want               AppendResult
+		wantErr            *errcode.SequenceError
+	}{
+		{name: "defaults", want: AppendResult{Base: 10, Next: 12, Duplicate: true, MaxTimestamp: 1001}},
+		{name: "one producer", producers: 1}, // the producer is new again
+		{name: "one batch", batches: 1, wantErr: &errcode.SequenceError{Reason: errcode.SequenceExpired}},
+	} {
+		table, base := NewProducerTable(tc.producers, tc.batches), ids.Offset(10)
+		for _, id := range []int64{nativeID, nativeID + 1} {
+			for seq := range uint64(2) {
+				table.Append(new(nativeBatch(t, id, seq)), base, 0)
+				base += 2
+			}
+		}
+		got, dup, err := table.Check(new(nativeBatch(t, nativeID, 0)))
+		if got != tc.want || dup != tc.want.Duplicate || !cmp.Equal(sequenceError(err), tc.wantErr) {
+			t.Errorf("%s: got %+v, %v, %v", tc.name, got, dup, err)
+		}
+	}
+}
+
+func TestProducerTableChargesItsUsersUntilTheProducersExpire(t *testing.T) {
+	memory, table := budget.New(1<<20), NewProducerTable(0, 0)
+	table.SetMemory(memory, budget.Owner{Tenant: "t", User: "creator"})
+	in := nativeBatch(t, nativeID, 0)
+	in.User = "sender"
+	table.Append(&in, 0, 0)
+	account := memory.For(budget.Owner{Tenant: "t", User: "sender"})
+	for _, step := range []struct {
+		idle      time.Duration
+		producers int64
+	}{{time.Hour, 1}, {time.Hour + time.Millisecond, 0}} {
+		table.Expire(time.UnixMilli(0).Add(step.idle), time.Hour)
+		if n := int64(len(table.States())); n != step.producers || account.Used() != n*producerMemoryBytes {
+			t.Errorf("after %v: %d producers and %d bytes, want %d producers", step.idle, n, account.Used(), step.producers)
+		}
+	}
+}
+
+func TestOpenTransactionsMayExceedTheProducerLimit(t *testing.T) {
+	l := newEnv(t, vfstest.NewMem(), withShared(func(s *Shared) { s.MaxProducers = 1 })).open()
+	beginTransaction(t, l, 1, "k", "v")
+	beginTransaction(t, l, 2, "k", "v")
+	endTransaction(t, l, 1, true)
+	wantLastStable(t, l, 3, 1)
+	endTransaction(t, l, 2, true)
+	wantLastStable(t, l, 4, 4)
+}
+
+func TestProducerTableRejectsANewProducerIfMemoryIsFull(t *testing.T) {
+	table := NewProducerTable(0, 0)
+	table.SetMemory(budget.New(guaranteedProducers*producerMemoryBytes), budget.Owner{})
+	for id := range int64(guaranteedProducers) {
+		table.Append(new(nativeBatch(t, nativeID+id, 0)), ids.Offset(2*id), 0)
+	}
+	if _, _, err := table.Check(new(nativeBatch(t, nativeID, 1))); err != nil {
+		t.Errorf("known producer: %v", err)
+	}
+	if _, _, err := table.Check(new(nativeBatch(t, nativeID-1, 0))); !errors.Is(err, ErrProducerMemoryFull) {
+		t.Errorf("new producer: %v", err)
+	}
+}
+
+// Another cluster may use any producer ID for its transactions.
+func TestMirroredMarkerDoesNotMakeANativeProducerKnown(t *testing.T) {
+	l := newEnv(t, vfstest.NewMem()).open()
+	end := EndTransaction{ProducerID: nativeID, CoordinatorEpoch: MirrorCoordinatorEpoch}
+	wantAppendError(t, l, AppendInput{Origin: OriginMirror, End: &end}, nil)
+	_, err := l.Append(nativeBatch(t, nativeID, 1))
+	if !cmp.Equal(sequenceError(err), &errcode.SequenceError{Reason: errcode.SequenceUnknownProducer}) {
+		t.Errorf("got %v, want an unknown producer", err)
+	}
+	wantAppendResult(t, l, nativeBatch(t, nativeID, 0), 1, false)
 }

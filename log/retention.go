@@ -101,6 +101,7 @@ const fullDiskSegmentAge = 10 * time.Second
 // rollAgedLocked rolls the active segment if it is too old or all its records may be deleted.
 func (l *Log) rollAgedLocked(cfg *Config, now int64) (bool, error) {
 	s := l.active
+	// The successor of an empty segment would have the same base offset and file name.
 	if s.size.Load() == segmentHeaderBytes {
 		return false, nil
 	}
@@ -111,6 +112,7 @@ func (l *Log) rollAgedLocked(cfg *Config, now int64) (bool, error) {
 	if cfg.Compact && l.shared.Reserve.Full() {
 		age = min(age, fullDiskSegmentAge)
 	}
+	// A roll for age alone frees nothing by itself, so it must not use the space that is reserved for metadata.
 	aged := now-s.created >= age.Milliseconds() && l.shared.Reserve.AdmitBackground() == nil
 	if !aged && !l.mayDelete(s) {
 		return false, nil
@@ -169,6 +171,7 @@ func (l *Log) applyRetention(ctx context.Context, res *MaintainResult) error {
 		}
 		if next := v.segments[1]; next.synced < segmentHeaderBytes || next != l.active && next.unsynced() {
 			// Sync the next segment before deleting this one, or a crash could leave the log with no segments.
+			// The header suffices for the active segment, whose records may never all be synced under steady appends.
 			l.mu.Unlock()
 			if forced == s {
 				return nil // appends are faster than syncs; the next pass tries again
@@ -252,6 +255,7 @@ func (l *Log) cancelPendingWorkLocked(s *segment) {
 // the directory after each, so a crash leaves no gap. The next call retries failed deletions.
 func (l *Log) deleteObsoleteSegments() error {
 	if l.unsyncedRename { // a compacted segment must be durable before the segments it replaces are deleted
+		// After a failed sync, another one may succeed without having written the rename.
 		if l.isStopped() {
 			return ErrFailed
 		}
