@@ -368,3 +368,96 @@ func TestLossOfTheLeadersOldestSegmentDoesNotSpread(t *testing.T) {
 	s.models = models
 	m.writeCommitted()
 }
+
+// denyRepair advances broker b by one tick. Each replica responds to its requests that it lacks the batch, and reports
+// the given health.
+func (m *logModel) denyRepair(b ids.BrokerID, health map[ids.BrokerID]Health) {
+	p := m.sim.node(b).process
+	p.manager.Tick()
+	for p.manager.RunJob() {
+		for _, n := range m.sim.nodes {
+			for _, request := range p.pull(n.broker) {
+				if request.Type != MsgRepairRequest {
+					continue
+				}
+				r, from := n.process.replica(m.id), request.Transfer.From
+				response := r.shard.message(MsgRepairResponse, m.id.Kind)
+				response.Transfer, response.Commit = log.Transfer{From: from, End: from}, r.highWatermark
+				response.Logs, response.Health = r.shard.logStates(), health[n.broker]
+				p.receive(n.broker, &response)
+			}
+		}
+	}
+}
+
+// newDeniedRepairScenario starts the repair of a batch on broker 2, which the test then drives with denyRepair.
+func newDeniedRepairScenario(t *testing.T) (*simulation, *logModel, *Manager, storedBatch) {
+	s, m := newRepairScenario(t)
+	damaged, manager := m.damage(2, 2), s.node(2).process.manager
+	s.scrub()
+	manager.RepairDamage(m.id)
+	return s, m, manager, damaged
+}
+
+func TestFailedRepairAsksForARebuildIfAnyReplicaIsHealthy(t *testing.T) {
+	for _, healthy := range []ids.BrokerID{1, 3, ids.NoBroker} {
+		s, m, manager, damaged := newDeniedRepairScenario(t)
+		health := map[ids.BrokerID]Health{1: Unavailable, 3: Unavailable}
+		health[healthy] = Healthy
+		var (
+			lost                  ids.Offset
+			rebuild, unrepairable bool
+		)
+		for i := 0; !rebuild && !unrepairable; i++ {
+			s.require(i < 100, "the repair reaches no conclusion")
+			m.denyRepair(2, health)
+			rebuild = len(manager.Proposals().Lost) > 0
+			lost, unrepairable = manager.Unrepairable(m.id)
+		}
+		if want := healthy != ids.NoBroker; rebuild != want || unrepairable == want || unrepairable && lost != damaged.base {
+			t.Errorf("healthy broker %d: rebuild %t, unrepairable %t at offset %d", healthy, rebuild, unrepairable, lost)
+		}
+	}
+}
+
+func TestDamageIsUnrepairableOnlyAfterManyRejectedRebuilds(t *testing.T) {
+	s, m, manager, _ := newDeniedRepairScenario(t)
+	requests := 0
+	for i, unrepairable := 0, false; !unrepairable; i++ {
+		s.require(i < 1000, "the damage never counts as unrepairable")
+		m.denyRepair(2, nil)
+		requests += len(manager.Proposals().Lost)
+		_, unrepairable = manager.Unrepairable(m.id)
+	}
+	s.require(requests > maxRefusals, fmt.Sprint("the damage is unrepairable after ", requests, " requests"))
+}
+
+// The repair asks each replica a second time before it copies an accepted loss. That pass can fail too.
+func TestRepairSurvivesAReplicaThatStopsOfferingAnAcceptedLoss(t *testing.T) {
+	s, m := newRepairScenario(t)
+	var lost storedBatch
+	for _, b := range s.brokers() {
+		lost = m.damage(b, 2)
+	}
+	s.isolate(2, 3) // so that only broker 1 learns of the loss
+	m.salvage(3)
+	s.scrub()
+	s.models = nil // they would report the loss
+	p := s.node(1).process
+	r := p.replica(m.id)
+	s.runUntil("the offer", time.Minute, func() bool { return r.repair != nil && r.repair.round.lossy })
+	for range 100 {
+		m.denyRepair(1, map[ids.BrokerID]Health{2: Unavailable, 3: Unavailable})
+	}
+	offset, unrepairable := p.manager.Unrepairable(m.id)
+	s.require(unrepairable && offset == lost.base, "the loss is not reported")
+}
+
+func TestOpenLogWhoseFilesHaveVanishedIsRestored(t *testing.T) {
+	s, m := newRepairScenario(t)
+	p := s.node(2).process
+	m.damage(2, 2)
+	s.scrub()
+	s.must(errors.Join(p.disk.RemoveAll(simDir(m.id)), p.disk.MkdirAll(simDir(m.id), 0o700)))
+	s.runUntil("the repair", time.Minute, func() bool { return len(p.storedBatches(m.id)) > 0 })
+}
