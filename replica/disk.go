@@ -231,9 +231,14 @@ func (s *shard) health() Health {
 func (m *Manager) MarkDamaged(id ids.ShardID) { m.update(id, (*shard).markDamaged) }
 
 func (s *shard) markDamaged() {
+	if !s.held {
+		// The report is late, and the files are deleted anyway. If they are gone already, nothing would clear the mark,
+		// and this node could never copy the shard again.
+		return
+	}
 	s.disk.damaged = true
 	s.scheduleState()
-	if s.held && !slices.Contains(s.assignment.Replicas, s.self()) {
+	if !slices.Contains(s.assignment.Replicas, s.self()) {
 		s.discard() // a learner needs no permission
 	}
 }

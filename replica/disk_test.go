@@ -540,6 +540,17 @@ func TestDamagedLearnerIsDeletedWithoutARequest(t *testing.T) {
 	s.require(p.replica(m.id).position.End == m.end(), "the learner has not copied the log again")
 }
 
+// The broker lists its faults before it reports them, so a report can arrive after the replica's files were deleted.
+func TestLateDamageReportDoesNotStopAFormerReplicaFromReturning(t *testing.T) {
+	s, m := newManualScenario(t)
+	m.reassign(1, 2)
+	s.converge()
+	s.node(3).process.manager.MarkDamaged(m.id)
+	m.reassign(1, 2, 3)
+	s.runUntil("the end of the move", 10*time.Second, func() bool { return len(m.partition().Replicas) == 3 })
+	s.converge()
+}
+
 // In the new epoch, the learner may be a member that commits wait for.
 func TestDamagedLearnerWithOutdatedMetadataKeepsItsLog(t *testing.T) {
 	s, m, p := newLearnerScenario(t, 1)
