@@ -46,6 +46,7 @@ func (c Cleanup) Issue(policy log.Config) error {
 	r, s := c.r, c.r.shard
 	s.mu.Lock()
 	defer s.unlock()
+	// In a later epoch, another leader may have replaced the log. Under another policy, the records may not be due.
 	if s.epoch != c.epoch || r.closeErr != nil || policy != c.policy {
 		return nil
 	}
@@ -68,6 +69,8 @@ func (r *Replica) advanceStart() error {
 		r.startMu.Lock()
 		defer r.startMu.Unlock()
 		err := r.store.AdvanceStart(to)
+		// An offset beyond the end means that a reset came first. Granting it would let retention delete the records
+		// that are copied next.
 		if err != nil && r.log != nil && to <= r.log.Bounds().End {
 			r.log.Grant(log.Permit{Start: to}) // on a full disk, only deleting the segments lets a retry succeed
 		}
@@ -102,6 +105,7 @@ func (r *Replica) compactionLimits() CompactionLimits {
 
 // adoptCleanup applies the decisions in a MsgAppend. The log must be a prefix of the sender's.
 func (r *Replica) adoptCleanup(msg *Message) {
+	// The sender's limits hold only for its own records. Beyond this log's end, a later leader may write other ones.
 	end := r.position.End
 	r.wantStart = max(r.wantStart, min(msg.Transfer.Start, end))
 	r.raisePurgeFloor(min(msg.PurgeFloor, r.highWatermark))

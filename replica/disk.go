@@ -61,9 +61,11 @@ func (m *Manager) RunJob() bool {
 // nextJob returns the shard's most urgent disk operation, or nil. A job releases the lock while it does I/O.
 func (s *shard) nextJob() func(*shard) {
 	switch d := &s.disk; {
-	case d.write != nil && d.write.Type != MsgAppend:
+	case d.write != nil && d.write.Type != MsgAppend: // an append is performed by the caller of Receive
 		return (*shard).repairLog
 	case s.held && d.files != dropping && slices.ContainsFunc(s.logs[:], (*Replica).startDue):
+		// A new offset does not wait for the backoff, because it may free the space that the failed operation needs. A
+		// deleted topic's shard is no longer held, and must not write to the journal again.
 		return (*shard).advanceStarts
 	case s.wantsToAnswerRepair():
 		return (*shard).answerRepairs
@@ -73,9 +75,10 @@ func (s *shard) nextJob() func(*shard) {
 		return nil
 	case d.files == unloaded && s.mayForgetMissing():
 		return (*shard).forgetMissing
-	case d.files == dropping && d.write == nil:
+	case d.files == dropping && d.write == nil: // an append in progress still uses the log
 		return (*shard).deleteFiles
 	case d.files == unloaded && (len(s.links) > 0 || s.tier.Load() != nil): // other shards are opened on demand
+		// Without open logs, a replica cannot take part in a fence, and restoreFromTier keeps a leader from serving.
 		return (*shard).loadFiles
 	case s.held && slices.ContainsFunc(s.logs[:], (*Replica).needsMarker):
 		return (*shard).storeMarkers
@@ -118,6 +121,7 @@ func (s *shard) loadFiles() {
 	})
 	switch {
 	case s.disk.files != unloaded:
+		// The replica was dropped meanwhile. Marking it as loaded would cancel the deletion of its files.
 	case err != nil:
 		s.disk.backoff = backoffTicks // Storage logs the error
 	default:
@@ -131,6 +135,7 @@ func (s *shard) dropLogs() {
 		r.close(ErrClosed)
 	}
 	s.initLogs()
+	// An append stays registered, so that the deletion waits for it.
 	if w := s.disk.write; w != nil && w.Type != MsgAppend {
 		s.disk.write = nil // if the repair is already running, it finishes before the next job
 	}
@@ -218,6 +223,8 @@ func (s *shard) health() Health {
 		if s.disk.damaged || s.disk.missing != notMissing || r.closeErr != nil {
 			return Unavailable
 		}
+		// WritesFailing lasts until the log's end changes, and a former leader may receive no record for a long time. A
+		// follower's failed appends count through the backoff instead.
 		appendsFailing := r.log != nil && s.phase != following && r.log.WritesFailing()
 		if s.disk.backoff > 0 || r.stopped || appendsFailing {
 			h = max(h, DiskFailing)
@@ -262,6 +269,8 @@ func (m *Manager) Discard(id ids.ShardID) {
 }
 
 func (s *shard) discard() {
+	// Since the request for a rebuild, the log may have been repaired, or this node may have become the leader. And the
+	// assignment of an earlier epoch does not prove that the shard can still do without this log.
 	if s.disk.damaged && s.phase == following && s.assignment.Epoch == s.epoch {
 		s.logger().Warn("discarding a damaged replica to copy it from the leader")
 		s.dropLogs()

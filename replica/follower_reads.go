@@ -76,6 +76,7 @@ func (r *Replica) advanceFollower() {
 	s, f := r.shard, &r.shard.follow
 	// This runs before the job that truncates or resets the log, so no read of a term can overlap that job.
 	shrinking := s.disk.write != nil && s.disk.write.Type != MsgAppend
+	// After a conflict, the records that this replica has committed are not those of its leader.
 	readable := s.held && !s.inMemory && !shrinking && !r.conflict && !r.stopped && !s.disk.damaged
 	consumers := ConsumersRejected
 	if readable && r.servesConsumers() {
@@ -84,6 +85,8 @@ func (r *Replica) advanceFollower() {
 			consumers = ConsumersActive
 		}
 	}
+	// Consumers and other readers share one term. It ends only at the change to ConsumersRejected, so that the other
+	// readers can then continue in a new one.
 	outdated := consumers == ConsumersRejected && f.consumers != ConsumersRejected
 	if !readable || outdated {
 		r.endFollowerTerm()
@@ -101,6 +104,8 @@ func (r *Replica) advanceFollower() {
 // it, because a follower serves only committed records.
 func (r *Replica) servesConsumers() bool {
 	s := r.shard
+	// The assignment of an earlier epoch does not show whether this replica is in sync now, and it never does for a
+	// learner.
 	if s.assignment.Epoch != s.epoch || !slices.Contains(s.assignment.Replicas, s.self()) {
 		return false
 	}

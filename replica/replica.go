@@ -146,6 +146,7 @@ func (r *Replica) attach(store Store, commitOnSync bool) {
 	r.store, r.commitOnSync = store, commitOnSync
 	r.log, _ = store.(*log.Log)
 	if r.log != nil {
+		// Until a leader has raised the floor, any replica may still need any tombstone.
 		r.log.SetPurgeFloor(0)
 		r.log.RequirePermits()
 		r.marker = r.log.Marker()
@@ -201,6 +202,7 @@ func (r *Replica) state() LogState {
 func (r *Replica) append(in log.AppendInput) (log.AppendResult, error) {
 	in.Epoch = r.shard.epoch
 	res, err := r.store.Append(in)
+	// A duplicate has the offsets of the original batch, which would move the position back.
 	if err == nil && !res.Duplicate {
 		r.syncFrom, r.syncEnd = r.storedEnd(), r.store.Bounds().SyncEnd
 		r.position = Position{in.Epoch, res.Next}
@@ -240,6 +242,7 @@ func (r *Replica) readLimit() ids.Offset {
 }
 
 func (r *Replica) raisePurgeFloor(to ids.Offset) {
+	// Lowering the log's floor would wait for a running compaction, under the shard's lock.
 	if to > r.purgeFloor && r.log != nil {
 		r.purgeFloor = to
 		r.log.SetPurgeFloor(to)
@@ -284,6 +287,7 @@ func (r *Replica) failWaiters(err error) {
 
 // waitList returns the wait list for a level, creating it if necessary.
 func (r *Replica) waitList(level Level) *waitList {
+	// These waiters stay out of others, because shard.drained would make a handover wait for idle consumers.
 	if level == Committed {
 		return &r.waiters
 	}
@@ -310,9 +314,10 @@ func (r *Replica) publish() {
 	t := cmp.Or(r.followerTerm, r.Term())
 	v := t.view.load()
 	if v.ended != nil {
-		return
+		return // later commits may be of another leader's records
 	}
 	limit := r.readLimit()
+	// Only a failed sync lowers the limit. Readers that saw the earlier one must get an error instead of a gap.
 	if limit < v.readLimit {
 		v.hiddenEnd = v.readLimit
 	}
@@ -323,6 +328,7 @@ func (r *Replica) publish() {
 		if l.waiters.Len() > 0 {
 			l.take(r.reached(l.level), nil, &r.shard.ready)
 			if int(l.level) > t.InSync() {
+				// Too few replicas are in sync to reach this level, so the writers would wait until they time out.
 				l.take(limit, ErrTooFewCopies, &r.shard.ready)
 			}
 		}

@@ -135,6 +135,7 @@ func (s *shard) assign(t *metadata.Topic, p *metadata.Partition) {
 	s.readOnly, s.stopOffset = t.CheckWritable(), t.StopOffset(s.id.Partition)
 	s.mirroring = t.Copying() || t.InMirrorState(metadata.MirrorStopping) // the stop aborts open transactions
 	s.rule, s.awaitsDirectory = commitRuleOf(t, p), t.AwaitsDirectory(p)
+	// A report covers offsets, so it cannot commit a marker, which has none.
 	s.dense = s.hasFeature(metadata.DenseOffsets) && s.rule != commitReported
 	self, _ := s.m.image.Load().Node(s.self())
 	s.readsOnLease = self.ReadsOnLease(t)
@@ -150,7 +151,8 @@ func (s *shard) assign(t *metadata.Topic, p *metadata.Partition) {
 	case p.Leader != s.self():
 		s.becomeFollower(p.Epoch, p.Leader)
 	case s.phase > fencing && p.TermStart <= s.epoch:
-		// The controller has named no leader since an epoch in which this node had completed its fence.
+		// The controller has named no leader since an epoch in which this node had completed its fence. An unfinished
+		// fence starts over instead, and so does its wait for the followers.
 		s.continueTerm(p.Epoch)
 	default:
 		// Even if this node was the last leader that it knows of, another may have led in metadata that it has
@@ -159,6 +161,7 @@ func (s *shard) assign(t *metadata.Topic, p *metadata.Partition) {
 	}
 	s.publishRoles() // only now, so that a term that the assignment ends never shows the new epoch
 	obsolete := !s.held || recordsReplaced
+	// A shard that was not held has nothing to drop. A new in-memory one would reject Attach until the job had run.
 	if wasHeld && obsolete {
 		s.dropLogs()
 	}
@@ -216,7 +219,7 @@ func (s *shard) notLeader() error {
 	if l := s.lead.handover.successor; l != nil {
 		return &errcode.NotLeaderError{Leader: int32(l.broker), Epoch: int32(s.epoch)}
 	}
-	if s.leader == s.self() {
+	if s.leader == s.self() { // naming this node would send the client straight back
 		return &errcode.NotLeaderError{Leader: int32(ids.NoBroker), Epoch: int32(s.epoch)}
 	}
 	return &errcode.NotLeaderError{Leader: int32(s.leader), Epoch: int32(s.epoch)}
