@@ -74,6 +74,7 @@ func (s *shard) nextJob() func(*shard) {
 	case d.backoff > 0:
 		return nil
 	case d.files == unloaded && s.mayForgetMissing():
+		// This job clears the damage, which deleteFiles needs in order to set a discarded replica's other log aside.
 		return (*shard).forgetMissing
 	case d.files == dropping && d.write == nil: // an append in progress still uses the log
 		return (*shard).deleteFiles
@@ -239,8 +240,8 @@ func (m *Manager) MarkDamaged(id ids.ShardID) { m.update(id, (*shard).markDamage
 
 func (s *shard) markDamaged() {
 	if !s.held {
-		// The report is late, and the files are deleted anyway. If they are gone already, nothing would clear the mark,
-		// and this node could never copy the shard again.
+		// The report is late, and the files are deleted anyway. A mark that outlasted them would keep this node from
+		// copying the shard again.
 		return
 	}
 	s.disk.damaged = true

@@ -422,6 +422,28 @@ func TestFilesFromBeforeARebuildOutlastTheRemovalByAbandon(t *testing.T) {
 	s.require(len(dirs) == 1 && strings.HasPrefix(dirs[0], "0.lost-"), fmt.Sprint("the directories are ", dirs))
 }
 
+func TestDiscardOfAReplicaWithAMissingLogSetsItsOtherLogAside(t *testing.T) {
+	s, m := newRepairScenario(t)
+	queue := s.models[ids.QueueLog]
+	queue.writeCommitted()
+	s.converge()
+	s.models, s.monitorPaused = nil, true
+	s.isolate(3, ids.NoBroker) // the test delivers the requests and their results
+	m.loseLog(3)
+	s.runFor(time.Second)
+	missing := []metadata.MissingLog{{Shard: m.id, Epoch: m.partition().Epoch}}
+	s.must(s.execute(metadata.ReportMissingLogs{Broker: 3, Logs: missing}).Items[0].Err)
+	p := s.node(3).process
+	p.manager.MarkDamaged(queue.id)
+	s.runUntil("the leader's report", 10*time.Second, func() bool { return !m.partition().RemembersDirectory(3) })
+	m.markRecovering(3)
+	p.manager.ConfirmMissing(m.id)
+	p.manager.Discard(m.id)
+	s.isolateOnly(3) // so that the rebuild does not finish
+	s.runFor(3 * time.Second)
+	s.require(log.HasSetAside(p.LogOptions(queue.id)), "the other log was deleted")
+}
+
 func TestOfflineShardLeavesTheWorkersIdle(t *testing.T) {
 	s, _, _, _ := newLossScenario(t)
 	s.require(!s.node(3).process.manager.RunJob(), "the shard has a job")
