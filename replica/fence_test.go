@@ -3,6 +3,8 @@ package replica
 import (
 	"fmt"
 	"slices"
+	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -161,4 +163,466 @@ func TestRestartedLeaderWaitsForItsSourceToReconnect(t *testing.T) {
 	s.require(sh.phase == fencing, "the leader gave up records that it knows to lack")
 	s.heal()
 	s.converge()
+}
+
+// messageTypes returns the type of each message.
+func messageTypes(msgs []Message) (types []MessageType) {
+	for _, msg := range msgs {
+		types = append(types, msg.Type)
+	}
+	return types
+}
+
+// wantSent takes the pending messages of a route, and checks their types.
+func (e elections) wantSent(from, to ids.BrokerID, want ...MessageType) []Message {
+	e.sim.t.Helper()
+	msgs := e.take(from, to)
+	if got := messageTypes(msgs); !slices.Equal(got, want) {
+		e.sim.fail("broker %d sent the message types %v to broker %d, want %v", from, got, to, want)
+	}
+	return msgs
+}
+
+func (e elections) fencing() bool { return e.leader().replica(e.id).shard.phase == fencing }
+
+// expire cuts b off from the controller until that has declared it down.
+func (s *simulation) expire(b ids.BrokerID) {
+	s.isolate(b, ids.NoBroker)
+	s.monitorPaused = false
+	s.runUntil("the expiry", time.Minute, func() bool {
+		n, _ := s.image.Node(b)
+		return !n.Live
+	})
+	s.monitorPaused = true
+}
+
+// setTier publishes metadata in which the topic is tiered, and the object store has the records in tier.
+func (e elections) setTier(tier metadata.Tier) {
+	s, topic := e.sim, *e.topic()
+	topic.Partitions = slices.Clone(topic.Partitions)
+	topic.TierGeneration, tier.Generation, tier.Version = 1, 1, 1
+	topic.Partitions[0].Tier = &tier
+	b := metadata.NewBuilder(s.image)
+	b.ReplaceTopic(e.topic(), &topic)
+	s.image = b.Build(s.image.Version() + 1)
+	e.spreadImage()
+}
+
+// newDivergence returns a shard whose replicas have committed different records at offset 1. Brokers 2 and 3 have lost
+// the first of them unnoticed, and broker 3 has written the other. Broker 1 has been cut off since.
+func newDivergence(t *testing.T, level metadata.Consistency) elections {
+	e := newEmptyElections(t, metadata.AllFeatures, level)
+	s := e.sim
+	e.reassign(2, 1, 3) // so that broker 1 has also been a follower
+	s.converge()
+	e.commitOne()
+	e.reassign(1, 2, 3)
+	s.converge()
+	disks := []*vfstest.Mem{s.node(2).disk.ProcessKillImage(), s.node(3).disk.ProcessKillImage()}
+	e.writeOne()
+	e.replicate(2)
+	e.replicate(3)
+	e.appoint(metadata.PartitionChange{Leader: 2})
+	s.models = nil
+	s.isolateOnly(1)
+	for i, n := range s.nodes[1:3] {
+		s.rollBack(n, func() { n.disk = disks[i] })
+	}
+	e.appoint(metadata.PartitionChange{Leader: 3})
+	s.runUntil("a term", time.Minute, e.serving)
+	e.writeOne()
+	s.runUntil("a commit", time.Minute, func() bool { return e.on(2).highWatermark == 2 })
+	return e
+}
+
+// preservedLogs returns the number of directories that b has kept for an operator.
+func (e elections) preservedLogs(b ids.BrokerID) (n int) {
+	dirs, err := e.sim.node(b).disk.ReadDir("data/shards/" + e.id.Topic.String())
+	e.sim.must(err)
+	for _, d := range dirs {
+		if strings.Contains(d.Name, ".lost-") {
+			n++
+		}
+	}
+	return n
+}
+
+func TestNewLeaderWaitsBrieflyForAReplicaThatItDoesNotNeed(t *testing.T) {
+	for name, c := range map[string]struct {
+		restarted, connected, down bool
+		want                       ticks
+	}{
+		"connected":                       {connected: true, want: graceTicks},
+		"not connected":                   {want: 0},
+		"after a restart, not connected":  {restarted: true, want: restartTicks},
+		"after a restart, down":           {restarted: true, down: true, want: 0},
+		"after a restart, down but heard": {restarted: true, down: true, connected: true, want: restartTicks},
+	} {
+		t.Run(name, func(t *testing.T) {
+			e := newElections(t, false)
+			s := e.sim
+			if c.down {
+				s.expire(3)
+			}
+			if c.restarted {
+				s.restart(2, keepDisk)
+				e.work(2)
+				e.reconnect()
+			}
+			e.appoint(metadata.PartitionChange{Leader: 2})
+			e.leader().manager.SetPeer(3, c.connected)
+			e.exchange(1)
+			var waited ticks
+			for ; e.fencing() && waited <= restartTicks; waited++ {
+				e.tick(1)
+			}
+			if waited != c.want {
+				t.Errorf("the leader waited %d ticks for broker 3, want %d", waited, c.want)
+			}
+		})
+	}
+}
+
+func TestFirstLeaderWaitsOnlyForAMajority(t *testing.T) {
+	s := newElections(t, false).sim
+	e := elections{s.createTopic(metadata.ConsistencyQuorum, 3, true)}
+	e.spreadImage()
+	e.work(1)
+	s.require(e.fencing(), "the leader did not wait for a majority")
+	e.replicate(2)
+	s.require(!e.fencing(), "the leader waits for the records of a predecessor that does not exist")
+}
+
+func TestRecoveringLeaderWaitsForTheWithdrawnFollowersThatAreUp(t *testing.T) {
+	for _, up := range []bool{true, false} {
+		e := newEmptyElections(t, metadata.AllFeatures, metadata.ConsistencyLeader)
+		s := e.sim
+		s.isolateOnly(1)
+		e.writeCommitted() // withdraws both followers
+		s.expire(2)
+		if !up {
+			s.expire(3)
+		}
+		s.must(e.on(1).log.Sync())
+		s.restart(1, loseUnsynced)
+		e.spreadImage()
+		s.node(2).process.applyImage(s.image)
+		delete(s.network.cut, route{1, 2}) // the response of a follower that is down is no substitute
+		delete(s.network.cut, route{2, 1})
+		s.runFor(10 * time.Second)
+		s.require(e.on(1).shard.recovering() == up && e.fencing() == up, fmt.Sprint("wrong decision with up=", up))
+	}
+}
+
+func TestFenceSkipsADamagedFollowerOnlyIfAnotherReplicaHasItsRecords(t *testing.T) {
+	// Broker 1 is damaged, broker 2 becomes the leader, and broker 3 is recovering.
+	for name, c := range map[string]struct {
+		copies        []ids.BrokerID // of broker 1's last record
+		laterMarker   bool           // only broker 1 has it
+		missingTail   bool           // broker 1 has synced a further record, which it cannot find
+		damagedLeader bool
+		wantWait      bool
+	}{
+		"the leader has them":               {copies: []ids.BrokerID{2}},
+		"the other follower has them":       {copies: []ids.BrokerID{3}},
+		"only its marker is newer":          {copies: []ids.BrokerID{2, 3}, laterMarker: true},
+		"no other replica has them":         {wantWait: true},
+		"only a damaged leader has them":    {copies: []ids.BrokerID{2}, damagedLeader: true, wantWait: true},
+		"no replica has its missing record": {copies: []ids.BrokerID{2, 3}, missingTail: true, wantWait: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			e := newElections(t, false)
+			e.writeOne()
+			for _, b := range c.copies {
+				e.exchange(b)
+			}
+			if c.laterMarker {
+				e.elect(1, 2)
+				e.work(1)
+			}
+			e.appoint(metadata.PartitionChange{Leader: 2, Recovering: []ids.BrokerID{3}})
+			e.exchange(1) // what it reports before it finds the damage must not count
+			e.sim.node(1).process.manager.MarkDamaged(e.id)
+			state := e.wantSent(1, 2, MsgState)[0]
+			if c.missingTail {
+				state.Logs[ids.RecordLog].Commit = 3
+			}
+			e.give(1, 2, state)
+			if c.damagedLeader {
+				e.leader().manager.MarkDamaged(e.id)
+			}
+			e.tick(graceTicks)
+			e.replicate(3)
+			e.sim.require(e.fencing() == c.wantWait, fmt.Sprint("the leader waits: ", e.fencing()))
+			e.sim.require(c.wantWait || e.on(2).position.End == 2, "the leader lacks the record")
+		})
+	}
+}
+
+func TestNewLeaderSendsOneFetchToTheBestLogOfACompleteFence(t *testing.T) {
+	e := newElections(t, false)
+	e.writeOne()
+	e.appoint(metadata.PartitionChange{Leader: 2})
+	e.exchange(1)
+	e.wantSent(2, 1) // broker 3 may have a better log
+	e.exchange(3)
+	e.wantSent(2, 3)
+	e.wantSent(2, 1, MsgFetch)
+}
+
+func TestNewLeaderIgnoresAFetchedChangeOnceABetterLogAppears(t *testing.T) {
+	for _, better := range []bool{false, true} {
+		e := newElections(t, false)
+		e.writeOne()
+		e.exchange(3)
+		e.writeOne()
+		e.appoint(metadata.PartitionChange{Leader: 2})
+		e.exchange(3)
+		e.tick(graceTicks)
+		e.give(2, 3, e.wantSent(2, 3, MsgFetch)...)
+		want := ids.Offset(2)
+		if better {
+			e.exchange(1)
+			want = 1
+		}
+		e.give(3, 2, e.take(3, 2)...)
+		e.sim.require(e.on(2).position.End == want, fmt.Sprint("wrong log end offset with better=", better))
+	}
+}
+
+func TestRepeatedResponseDoesNotCauseAnotherFetch(t *testing.T) {
+	e := newEmptyElections(t, metadata.AllFeatures, metadata.ConsistencyQuorum)
+	for range 6 { // two transfers
+		e.writeOne()
+	}
+	e.queue().writeOne()
+	e.appoint(metadata.PartitionChange{Leader: 2})
+	e.exchange(1)
+	e.exchange(3)
+	e.give(2, 1, e.wantSent(2, 1, MsgFetch)...)
+	first := e.wantSent(1, 2, MsgState, MsgAppend)
+	e.give(1, 2, first...)
+	for range 2 { // the remaining records, and then the queue log, which is empty like the record log was
+		fetch := e.wantSent(2, 1, MsgFetch)
+		e.give(1, 2, first...)
+		e.wantSent(2, 1)
+		e.give(2, 1, fetch...)
+		e.give(1, 2, e.take(1, 2)...)
+	}
+	e.sim.require(!e.fencing() && e.on(2).shard.ends() == offsets{6, 1}, "the leader lacks records")
+}
+
+func TestUncommittedHistoryOfAWithdrawnFollowerDoesNotTruncateTheLeader(t *testing.T) {
+	for name, c := range map[string]struct {
+		withdrawn []ids.BrokerID
+		want      ids.Offset
+	}{
+		"promotable": {want: 1},
+		"withdrawn":  {withdrawn: []ids.BrokerID{2}, want: 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			e := newEmptyElections(t, metadata.AllFeatures, metadata.ConsistencyLeader)
+			e.commitOne()
+			e.writeOne()
+			e.appoint(metadata.PartitionChange{Leader: 2})
+			e.tick(graceTicks)
+			e.work(2) // its marker outranks the second record of broker 1
+			e.appoint(metadata.PartitionChange{Leader: 1, Withdrawn: c.withdrawn})
+			e.exchange(2)
+			e.exchange(3)
+			e.fenceWith(2)
+			if got := e.on(1).position.End; got != c.want {
+				t.Errorf("the leader's log ends at %d, want %d", got, c.want)
+			}
+		})
+	}
+}
+
+func TestNewLeaderFetchesUncommittedRecordsFromAWithdrawnFollower(t *testing.T) {
+	e := newEmptyElections(t, metadata.AllFeatures, metadata.ConsistencyLeader)
+	e.writeOne()
+	e.appoint(metadata.PartitionChange{Leader: 2, Withdrawn: []ids.BrokerID{1}})
+	e.exchange(1)
+	e.exchange(3)
+	e.fenceWith(1)
+	e.sim.require(e.on(2).position.End == 1, "the leader ignored a record that extends its log")
+}
+
+func TestNewLeaderWhoseCommittedRecordsConflictWithTheBestLog(t *testing.T) {
+	for name, c := range map[string]struct {
+		level      metadata.Consistency
+		change     metadata.PartitionChange
+		wantServes bool
+		wantReset  bool
+	}{
+		"stays offline": {level: metadata.ConsistencyQuorum},
+		"sets them aside if it is recovering": {
+			level: metadata.ConsistencyQuorum, change: metadata.PartitionChange{Recovering: []ids.BrokerID{1}},
+			wantServes: true, wantReset: true,
+		},
+		"ignores that log if it is withdrawn": {
+			level: metadata.ConsistencyLeader, change: metadata.PartitionChange{Withdrawn: []ids.BrokerID{2, 3}},
+			wantServes: true,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			e := newDivergence(t, c.level)
+			s, want, preserved := e.sim, e.on(1).position, 0
+			if c.wantReset {
+				want, preserved = e.on(3).position, 1
+			}
+			clear(s.network.cut)
+			e.reconnect()
+			c.change.Leader = 1
+			e.appoint(c.change)
+			s.runFor(5 * time.Second)
+			s.require(e.serving() == c.wantServes, fmt.Sprint("the leader serves: ", e.serving()))
+			s.require(e.on(1).position == want, "the leader has the wrong records")
+			s.require(e.preservedLogs(1) == preserved, "the wrong number of logs was set aside")
+		})
+	}
+}
+
+func TestNewLeaderAdoptsTheHighestStartOffset(t *testing.T) {
+	for name, c := range map[string]struct {
+		level     metadata.Consistency
+		withdrawn []ids.BrokerID
+		diverged  bool
+	}{
+		"of a follower":                       {level: metadata.ConsistencyQuorum},
+		"of a follower with a diverging tail": {level: metadata.ConsistencyQuorum, diverged: true},
+		"of a withdrawn follower":             {level: metadata.ConsistencyLeader, withdrawn: []ids.BrokerID{1}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			e := newEmptyElections(t, metadata.AllFeatures, c.level)
+			e.commitOne()
+			e.deletable = 1
+			e.sim.must(e.term(e.leader()).AdvanceStart(1))
+			if c.diverged {
+				e.writeOne()
+				e.elect(2, 3)
+				e.replicate(3)
+			}
+			e.appoint(metadata.PartitionChange{Leader: 2, Withdrawn: c.withdrawn})
+			e.exchange(1)
+			e.exchange(3)
+			e.work(2)
+			e.sim.require(!e.fencing() && e.on(2).log.Bounds().Start == 1, "the deleted record has reappeared")
+		})
+	}
+}
+
+func TestNewLeaderIgnoresTheLogOfALearner(t *testing.T) {
+	e := newEmptyElections(t, metadata.AllFeatures, metadata.ConsistencyQuorum)
+	e.commitOne()
+	e.reassign(1, 2, 4)
+	e.spreadImage()
+	e.writeOne()
+	e.replicate(4)
+	e.deletable = 1
+	e.sim.must(e.term(e.leader()).AdvanceStart(1))
+	e.replicate(4)
+	e.sim.require(e.on(4).start == 1 && e.on(4).position.End == 2, "the learner is not ahead")
+
+	e.appoint(metadata.PartitionChange{Leader: 2})
+	e.exchange(4)
+	e.fenceWith(3)
+	e.sim.require(e.on(2).wantStart == 0 && e.on(2).position.End == 1, "the leader adopted the learner's log")
+}
+
+// newTierLoss returns a new leader, broker 2, that is about to reset its log. The object store has records up to offset
+// 5 that all replicas have lost, and that are older than the marker of broker 3. Only broker 1 has a queue record.
+func newTierLoss(t *testing.T) elections {
+	e := newElections(t, false)
+	first := e.partition().Epoch
+	e.queue().writeOne()
+	e.elect(2, 3)
+	e.replicate(3)
+	e.sim.models = nil
+	e.appoint(metadata.PartitionChange{Leader: 2})
+	e.setTier(metadata.Tier{End: 5, Epochs: []metadata.EpochStart{{Epoch: first}}})
+	e.exchange(3)
+	e.tick(graceTicks)
+	return e
+}
+
+func TestNewLeaderContinuesAfterTheObjectStoreDespiteALogOfHigherRank(t *testing.T) {
+	e := newTierLoss(t)
+	e.replicate(3)
+	e.sim.require(e.serving() && e.on(2).position.End == 5, "the leader does not continue after the uploaded records")
+}
+
+func TestNewLeaderThatContinuesAfterTheObjectStoreStillFetchesTheQueueLog(t *testing.T) {
+	e := newTierLoss(t)
+	e.exchange(1)
+	e.fenceWith(1)
+	e.sim.require(e.on(2).shard.ends() == offsets{5, 1}, "the leader lacks records")
+}
+
+func TestNewLeaderPausesAfterAFailedWrite(t *testing.T) {
+	for name, fetches := range map[string]bool{"of fetched records": true, "of the generation start": false} {
+		t.Run(name, func(t *testing.T) {
+			e := newEmptyElections(t, modeSparse, metadata.ConsistencyQuorum)
+			e.commitOne()
+			if fetches {
+				e.writeOne()
+			}
+			e.appoint(metadata.PartitionChange{Leader: 2})
+			fs := e.leader().fs
+			fs.Add(vfstest.Rule{Match: func(op vfstest.Op) bool { return op.Kind == vfstest.OpWrite }, Err: syscall.ENOSPC})
+			e.exchange(3)
+			e.replicate(1)
+			fs.Clear()
+			e.tick(backoffTicks - 1)
+			e.replicate(1)
+			e.sim.require(e.fencing() && e.on(2).position.End == 1, "the leader repeated the write too early")
+			e.tick(1)
+			e.replicate(1)
+			e.sim.require(e.on(2).shard.established(), "the leader did not repeat the write")
+		})
+	}
+}
+
+func TestGenerationStartIsSyncedIfCommitsAre(t *testing.T) {
+	s := newSimulation(t, 1, 3, true)
+	s.startWithFeatures(modeSparse)
+	e := elections{s.createTopic(metadata.ConsistencyQuorum, 3, true)}
+	s.converge()
+	e.commitOne()
+	e.elect(2, 3)
+	e.leader().shared.Syncer.RunQueued()
+	s.require(e.on(2).durableEnd == 2, "the generation start cannot commit before a client writes")
+}
+
+func TestRetryOfAFailedGenerationStartSkipsTheLogThatHasOne(t *testing.T) {
+	e := newEmptyElections(t, modeSparse, metadata.ConsistencyQuorum)
+	e.queue().writeOne()
+	e.commitOne()
+	e.appoint(metadata.PartitionChange{Leader: 2})
+	inQueueLog := func(op vfstest.Op) bool {
+		return op.Kind == vfstest.OpWrite && strings.HasPrefix(op.Path, simDir(e.queue().id))
+	}
+	e.leader().fs.Add(vfstest.Rule{Match: inQueueLog, Nth: 1, Err: syscall.ENOSPC})
+	e.exchange(1)
+	e.exchange(3)
+	e.sim.require(e.on(2).shard.ends() == offsets{2, 1}, "the first attempt did not fail halfway")
+	e.tick(backoffTicks)
+	e.sim.require(e.on(2).shard.ends() == offsets{2, 2}, "each log must get one generation start")
+}
+
+func TestSoleSuccessorServesOnlyAfterItsLastAppendAsAFollower(t *testing.T) {
+	s := newSimulation(t, 1, 2, false)
+	e := elections{s.createTopic(metadata.ConsistencyLeader, 2, true)}
+	s.converge()
+	e.commitOne()
+	e.writeOne()
+	e.reassign(2)
+	s.node(2).disk.SetHook(func(vfstest.Op) {
+		if e.partition().Leader == 1 {
+			e.appoint(metadata.PartitionChange{Leader: 2, Replicas: []ids.BrokerID{2}})
+			s.require(e.fencing(), "a client could append at the offset that is being written")
+		}
+	})
+	e.give(1, 2, e.take(1, 2)...)
+	s.require(e.partition().Leader == 2 && e.serving() && e.on(2).highWatermark == 2, "the successor does not serve")
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"syscall"
 	"testing"
 	"time"
 
@@ -12,6 +13,8 @@ import (
 	"github.com/felixlog/felix/internal/diskreserve"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
+	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
@@ -34,6 +37,19 @@ func newElections(t testing.TB, commitOnSync bool) elections {
 	return e
 }
 
+// newEmptyElections is like newElections, but for any features and level, and without a record. Node 4 is a spare.
+func newEmptyElections(t testing.TB, f metadata.Features, level metadata.Consistency) elections {
+	s := newSimulation(t, 1, 4, false)
+	s.startWithFeatures(f)
+	s.monitorPaused = true
+	e := elections{s.createTopic(level, 3, true)}
+	s.converge()
+	return e
+}
+
+// queue returns the elections for the shard's other log.
+func (e elections) queue() elections { return elections{e.sim.models[ids.QueueLog]} }
+
 func (e elections) on(b ids.BrokerID) *Replica { return e.sim.node(b).process.replica(e.id) }
 
 func (e elections) serving() bool { return e.leader().replica(e.id).shard.phase == serving }
@@ -43,14 +59,79 @@ func (e elections) writeOne() {
 	e.sim.must(err)
 }
 
+// commitOne writes a record, and runs the clock until every replica has committed it.
+func (e elections) commitOne() {
+	e.writeOne()
+	e.sim.converge()
+}
+
+// appoint starts a term with the leader and the standings in c. Its fence has not begun.
+func (e elections) appoint(c metadata.PartitionChange) {
+	p := e.partition()
+	c.Topic, c.Version, c.NewTerm = e.id.Topic, p.Version, true
+	if c.Replicas == nil {
+		c.Replicas = p.Replicas
+	}
+	e.alter(c)
+}
+
+// alter commits changes in the leader's name.
+func (e elections) alter(changes ...metadata.PartitionChange) {
+	e.sim.must(e.sim.execute(metadata.AlterPartitions{Broker: e.partition().Leader, Changes: changes}).Items[0].Err)
+	e.spreadImage()
+}
+
+// storeProposals commits the leader's pending proposals, and returns their number.
+func (e elections) storeProposals() int {
+	changes := e.leader().manager.Proposals().Changes
+	if len(changes) > 0 {
+		e.alter(changes...)
+	}
+	return len(changes)
+}
+
+// spreadImage applies the latest metadata on the nodes that the controller can reach.
+func (e elections) spreadImage() {
+	for _, n := range e.sim.nodes {
+		if e.sim.network.connects(ids.NoBroker, n.broker) {
+			n.process.applyImage(e.sim.image)
+		}
+	}
+}
+
+// tick advances only the leader's timers.
+func (e elections) tick(n ticks) {
+	for range n {
+		e.leader().manager.Tick()
+	}
+}
+
+// take removes the pending messages of a route, so that the test can drop, delay or repeat them.
+func (e elections) take(from, to ids.BrokerID) []Message { return e.sim.node(from).process.pull(to) }
+
+func (e elections) give(from, to ids.BrokerID, msgs ...Message) {
+	for _, msg := range msgs {
+		e.sim.node(to).process.receive(from, &msg)
+	}
+}
+
+// reconnect gives a node that has just started its connections, and the others its registration.
+func (e elections) reconnect() {
+	e.spreadImage()
+	for _, n := range e.sim.nodes {
+		n.process.ping()
+	}
+}
+
 // elect starts a term of leader, and completes its fence with one other replica.
 func (e elections) elect(leader, voter ids.BrokerID) {
-	s, change := e.sim, e.proposal(leader)
-	change.Changes[0].NewTerm = true
-	s.must(s.execute(change).Items[0].Err)
-	for _, n := range s.nodes {
-		n.process.applyImage(s.image)
-	}
+	e.appoint(metadata.PartitionChange{Leader: leader})
+	e.fenceWith(voter)
+}
+
+// fenceWith completes the leader's fence with one other replica.
+func (e elections) fenceWith(voter ids.BrokerID) {
+	s, leader := e.sim, e.partition().Leader
 	sh := e.on(leader).shard
 	sh.lead.fencing = restartTicks // the third replica has not responded in time
 	for i := 0; sh.phase == fencing; i++ {
@@ -95,6 +176,9 @@ func (e elections) replicate(follower ids.BrokerID) {
 }
 
 func (e elections) check() {
+	if e.sim.models == nil {
+		return // the test loses records on purpose
+	}
 	for _, n := range e.sim.nodes {
 		e.checkReplica(n.process)
 	}
@@ -203,27 +287,28 @@ func TestLeaderChangesWhileNoRecordCanBeWritten(t *testing.T) {
 	s.runUntil("a term", time.Second, func() bool { return m.term(m.leader()) != nil })
 }
 
+// leaveOnlyTheReserve fills b's disk, except for the part of the reserve that a start releases.
+func (s *simulation) leaveOnlyTheReserve(b ids.BrokerID) {
+	p := s.node(b).process
+	reserve, err := diskreserve.Open(diskreserve.Options{
+		FS: p.fs, Dir: "reserve", Logger: zap.NewNop(),
+		Space: func() (vfs.Space, error) { return vfs.Space{TotalBytes: 256, FreeBytes: 8, FreeInodes: 8}, nil },
+	})
+	s.must(err)
+	p.shared.Reserve = reserve
+	p.manager.SetHealth(DiskFailing)
+}
+
 func TestUncommittedTailDoesNotStopANewLeaderOnFullDisks(t *testing.T) {
 	for _, leader := range []ids.BrokerID{2, 3} {
 		s, m := newManualScenario(t)
-		fill := func(b ids.BrokerID) {
-			p := s.node(b).process
-			reserve, err := diskreserve.Open(diskreserve.Options{
-				FS: p.fs, Dir: "reserve", Logger: zap.NewNop(),
-				// Only the part of the reserve that a start releases is free.
-				Space: func() (vfs.Space, error) { return vfs.Space{TotalBytes: 256, FreeBytes: 8, FreeInodes: 8}, nil },
-			})
-			s.must(err)
-			p.shared.Reserve = reserve
-			p.manager.SetHealth(DiskFailing)
-		}
 		m.failOver(2)
 		m.writeCommitted()
 		s.runFor(time.Second)
-		fill(1)
-		fill(3)
+		s.leaveOnlyTheReserve(1)
+		s.leaveOnlyTheReserve(3)
 		end := m.write()
-		fill(2)
+		s.leaveOnlyTheReserve(2)
 		s.runFor(time.Second)
 		s.require(m.end() < end, "an ordinary record used the reserve")
 
@@ -245,5 +330,94 @@ func TestMarkerThatCommitsATransactionIsSynced(t *testing.T) {
 		view, err := journal.Load(p.disk.CrashImage(s.rnd), "data/journal")
 		s.must(err)
 		s.require(view.Get(e.id).Marker.End == 2, "a power failure would lose the marker")
+	}
+}
+
+func TestMarkerIsSyncedIfTheTopicLimitsUnsyncedRecords(t *testing.T) {
+	e := newElections(t, false)
+	s, p := e.sim, e.leader()
+	e.on(1).SetSyncRecords(100)
+	e.elect(1, 2)
+	e.work(1)
+	for range 10 {
+		view, err := journal.Load(p.disk.CrashImage(s.rnd), "data/journal")
+		s.must(err)
+		s.require(view.Get(e.id).Marker.End == 1, "a power failure would lose the marker")
+	}
+}
+
+func TestMarkerThatCannotBeStoredIsNotRetriedAtOnce(t *testing.T) {
+	e := newElections(t, true)
+	p := e.leader()
+	e.writeOne() // must be synced before the marker
+	e.elect(1, 2)
+	p.fs.Add(vfstest.Rule{Err: syscall.EIO})
+	e.work(1)
+	e.sim.require(e.on(1).marker == log.Marker{}, "the marker counts as stored")
+	e.sim.require(!p.manager.RunJob(), "the worker repeats the failed write without a pause")
+}
+
+func TestLeaderAnnouncesOnlyTheMarkerOfItsOwnTerm(t *testing.T) {
+	e := newElections(t, false)
+	e.elect(2, 3)
+	want := [LogsPerShard]LogState{ids.RecordLog: {Position: e.on(2).position, Marker: e.partition().Epoch}}
+	e.sim.require(e.take(2, 1)[0].Logs == want, "the probe lacks the term's marker")
+	e.appoint(metadata.PartitionChange{Leader: 2})
+	e.sim.require(e.take(2, 1)[0].Logs == [LogsPerShard]LogState{}, "the probe has the marker of an earlier term")
+}
+
+func TestRankUsesTheLaterOfTheRecordsAndTheMarkersEpoch(t *testing.T) {
+	for _, c := range []struct{ record, marker, want ids.LeaderEpoch }{
+		{record: 2, marker: 0, want: 2},
+		{record: 2, marker: 3, want: 3},
+		{record: ids.NoEpoch, marker: 0, want: ids.NoEpoch}, // 0 stands for no marker, and not for the first epoch
+	} {
+		if got := rank(Position{c.record, 5}, c.marker); got != (Position{c.want, 5}) {
+			t.Errorf("rank with record epoch %d and marker %d = %v, want epoch %d", c.record, c.marker, got, c.want)
+		}
+	}
+}
+
+func TestTruncationStoresAMarkerOnceTheClusterUsesThem(t *testing.T) {
+	finalize := func(e elections) {
+		e.sim.must(e.sim.execute(metadata.FinalizeFeature{Feature: metadata.DenseOffsets}).Err)
+	}
+	follow := func(e elections) {
+		e.elect(1, 3)
+		e.exchange(2)
+		e.exchange(2)
+		e.work(2)
+	}
+	for name, c := range map[string]struct {
+		truncate func(elections) // removes the last batch of broker 2
+		stores   bool
+	}{
+		"before the feature": {truncate: follow},
+		"only the leader's marker reveals the feature": {stores: true, truncate: func(e elections) {
+			e.sim.isolate(2, ids.NoBroker)
+			finalize(e)
+			follow(e)
+		}},
+		"only the metadata reveals the feature": {stores: true, truncate: func(e elections) {
+			finalize(e)
+			e.elect(1, 3)
+			e.replicate(3)
+			e.elect(2, 3)
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			e := newEmptyElections(t, modeSparse, metadata.ConsistencyQuorum)
+			e.commitOne()
+			kept := e.on(2).position
+			e.elect(2, 3) // the generation start is the only batch of this epoch
+			var want log.Marker
+			if c.stores {
+				want = markerAt(kept, e.partition().Epoch)
+			}
+			c.truncate(e)
+			if r := e.on(2); r.position != kept || r.marker != want || r.log.Marker() != want {
+				t.Errorf("got position %v and marker %v, want %v and %v", r.position, r.log.Marker(), kept, want)
+			}
+		})
 	}
 }

@@ -153,5 +153,83 @@ func TestLeaseDoesNotConfirmReadsWhileAHandoverMaySucceed(t *testing.T) {
 	s.wantError(*outcome(term.Confirm, 0, Committed), errPending)
 }
 
+// newReportElections returns an idle shard with one record, whose commits wait for reports.
+func newReportElections(t *testing.T) elections {
+	e := newEmptyElections(t, modeG, metadata.ConsistencyQuorum)
+	e.commitOne()
+	return e
+}
+
+func TestLeaderReportsOnceEvenIfAllFollowersHaveTheRecords(t *testing.T) {
+	e := newReportElections(t)
+	e.writeOne()
+	e.sim.require(e.storeProposals() == 0, "the leader reported before a majority had the record")
+	e.exchange(2)
+	e.exchange(3)
+	e.sim.require(e.storeProposals() == 1 && e.on(1).highWatermark == 2, "no report has committed the record")
+	e.sim.require(e.storeProposals() == 0, "the leader reported again")
+}
+
+func TestReportedCommitRequiresAMajorityThatMayLead(t *testing.T) {
+	for want, withdrawn := range map[ids.Offset][]ids.BrokerID{2: {3}, 1: {2, 3}} {
+		e := newReportElections(t)
+		e.writeOne()
+		e.exchange(2)
+		e.exchange(3)
+		change := e.leader().manager.Proposals().Changes[0]
+		change.Withdrawn = withdrawn // as if another change had overtaken the report
+		e.alter(change)
+		if got := e.on(1).highWatermark; got != want {
+			t.Errorf("with %v withdrawn, the high watermark is %d, want %d", withdrawn, got, want)
+		}
+	}
+}
+
+func TestReportWithdrawsTheFollowersThatMustNotLead(t *testing.T) {
+	disconnect := func(e elections, wait ticks, brokers ...ids.BrokerID) {
+		for _, b := range brokers {
+			e.leader().manager.SetPeer(b, false)
+		}
+		e.tick(wait)
+	}
+	// These leave broker 3 withdrawn, but with all committed records.
+	restartTerm := func(e elections) {
+		e.appoint(metadata.PartitionChange{Leader: 1, Withdrawn: []ids.BrokerID{3}})
+		e.exchange(2)
+		e.exchange(3)
+	}
+	catchUp := func(e elections) {
+		restartTerm(e)
+		e.replicate(2)
+		e.storeProposals()
+		e.replicate(3)
+	}
+	for name, c := range map[string]struct {
+		script func(elections)
+		want   []ids.BrokerID
+	}{
+		"lacks a record that a majority has": {func(e elections) { e.writeOne(); e.exchange(2) }, []ids.BrokerID{3}},
+		"briefly absent from an idle shard":  {func(e elections) { disconnect(e, 1, 3) }, nil},
+		"lagging":                            {func(e elections) { disconnect(e, 2*graceTicks, 3) }, []ids.BrokerID{3}},
+		"lagging like all others":            {func(e elections) { disconnect(e, 2*graceTicks, 2, 3) }, nil},
+		"lacks inherited records":            {restartTerm, []ids.BrokerID{3}},
+		"has caught up":                      {catchUp, nil},
+		"lacks a deletion": {func(e elections) {
+			catchUp(e)
+			e.deletable = 1
+			e.sim.must(e.term(e.leader()).AdvanceStart(1))
+		}, []ids.BrokerID{3}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			e := newReportElections(t)
+			c.script(e)
+			e.storeProposals()
+			if got := e.partition().Withdrawn(); !slices.Equal(got, c.want) {
+				t.Errorf("withdrawn = %v, want %v", got, c.want)
+			}
+		})
+	}
+}
+
 // modeSparse has every feature except dense offsets.
 const modeSparse = metadata.AllFeatures &^ metadata.DenseOffsets

@@ -1,9 +1,11 @@
 package replica
 
 import (
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -36,4 +38,51 @@ func TestBusyLeaderStreamWithdrawsItsFollowersWithinAMinute(t *testing.T) {
 		s.runFor(500 * time.Millisecond)
 	}
 	s.require(len(m.partition().Withdrawn()) == 2, "commits still wait for the followers")
+}
+
+func TestOnlyASlowCommitOfAClientWithdrawsHealthyFollowers(t *testing.T) {
+	for name, c := range map[string]struct {
+		script    func(elections)
+		withdraws bool
+	}{
+		"a write waits for a whole tick": {withdraws: true, script: func(e elections) {
+			e.writeOne()
+			e.tick(2)
+		}},
+		"a follower of an idle shard is disconnected": {script: func(e elections) {
+			e.leader().manager.SetPeer(3, false)
+			e.tick(2)
+		}},
+		"only a withdrawn follower is slow": {script: func(e elections) {
+			e.leader().manager.SetPeer(3, false)
+			e.tick(2 * graceTicks)
+			e.storeProposals()
+			e.writeOne()
+			e.tick(1)
+		}},
+		"inherited records wait": {script: func(e elections) {
+			e.writeOne()
+			e.elect(1, 2)
+			e.tick(2)
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, m, _ := newScenario(t, metadata.ConsistencyLeader, false)
+			e := elections{m}
+			e.commitOne() // for the next minute, a write does not start a withdrawal by itself
+			c.script(e)
+			e.storeProposals()
+			s.require(slices.Contains(m.partition().Withdrawn(), 2) == c.withdraws, "broker 2 has the wrong standing")
+		})
+	}
+}
+
+func TestEphemeralShardCommitsAloneEvenWithSeveralReplicas(t *testing.T) {
+	p := &metadata.Partition{Replicas: []ids.BrokerID{1, 2}}
+	for durable, want := range map[bool]commitRule{false: commitAlone, true: commitAfterWithdrawal} {
+		topic := &metadata.Topic{Durable: durable, Consistency: metadata.ConsistencyLeader}
+		if got := commitRuleOf(topic, p); got != want {
+			t.Errorf("rule with durable=%t is %d, want %d", durable, got, want)
+		}
+	}
 }
