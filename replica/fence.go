@@ -56,11 +56,13 @@ func (l *link) coveredByOthers() bool {
 		lost := &l.lost[k]
 		covers := func(st LogState) bool {
 			outranked := rank(lost.Position, lost.Marker).after(rank(st.Position, st.Marker))
+			// At the same position the records are the same, so a later marker protects nothing that st lacks.
 			asRecent := lost.Position == st.Position || !outranked
 			// Records that are missing count too, because an operator may still be able to put their files back.
 			return asRecent && st.End >= lost.Commit
 		}
 		elsewhere := func(o *link) bool { return o.informsFence() && covers(o.logs[k].state) }
+		// A damaged leader may be unable to read the records that its position claims.
 		here := !s.disk.damaged && covers(r.state())
 		if !here && s.countFollowers(elsewhere) == 0 {
 			return false
@@ -143,6 +145,7 @@ func (l *link) isCandidate() bool {
 // mayCatchUp reports whether the fence is complete and the logs can be changed.
 func (s *shard) mayCatchUp() bool {
 	ok, _ := s.fenced()
+	// Until the logs are open they look empty, and without the backoff a failed write would be repeated in a busy loop.
 	return ok && s.countFollowers((*link).awaited) == 0 && s.disk.writable() && s.disk.backoff == 0
 }
 
@@ -172,6 +175,7 @@ func (s *shard) handleFetched(l *link, msg *Message) bool {
 
 // maybeFinishFence starts to replicate once no fenced follower is ahead of this node.
 func (s *shard) maybeFinishFence() {
+	// mayCatchUp checks this too, but a shard can shrink to one replica while its new leader is still appending.
 	if s.disk.write != nil {
 		return // the log is still changing, so its end is not known
 	}
@@ -250,6 +254,7 @@ func (r *Replica) appendGenerationStart() error {
 	if _, err := r.append(log.AppendInput{Batch: batch, Header: h, Origin: log.OriginCoordinator}); err != nil {
 		return err
 	}
+	// No client calls Term.Commit for this batch, and the term cannot start until it is stored.
 	if r.awaitsSync() {
 		r.store.RequestSync()
 	}

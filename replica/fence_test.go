@@ -165,19 +165,15 @@ func TestRestartedLeaderWaitsForItsSourceToReconnect(t *testing.T) {
 	s.converge()
 }
 
-// messageTypes returns the type of each message.
-func messageTypes(msgs []Message) (types []MessageType) {
-	for _, msg := range msgs {
-		types = append(types, msg.Type)
-	}
-	return types
-}
-
 // wantSent takes the pending messages of a route, and checks their types.
 func (e elections) wantSent(from, to ids.BrokerID, want ...MessageType) []Message {
 	e.sim.t.Helper()
 	msgs := e.take(from, to)
-	if got := messageTypes(msgs); !slices.Equal(got, want) {
+	var got []MessageType
+	for _, msg := range msgs {
+		got = append(got, msg.Type)
+	}
+	if !slices.Equal(got, want) {
 		e.sim.fail("broker %d sent the message types %v to broker %d, want %v", from, got, to, want)
 	}
 	return msgs
@@ -305,10 +301,6 @@ func TestRecoveringLeaderWaitsForTheWithdrawnFollowersThatAreUp(t *testing.T) {
 		}
 		s.must(e.on(1).log.Sync())
 		s.restart(1, loseUnsynced)
-		e.spreadImage()
-		s.node(2).process.applyImage(s.image)
-		delete(s.network.cut, route{1, 2}) // the response of a follower that is down is no substitute
-		delete(s.network.cut, route{2, 1})
 		s.runFor(10 * time.Second)
 		s.require(e.on(1).shard.recovering() == up && e.fencing() == up, fmt.Sprint("wrong decision with up=", up))
 	}

@@ -41,6 +41,7 @@ func (s *shard) scheduleState() {
 
 // stepFollower processes a message from the current leader. Its result is that of step.
 func (s *shard) stepFollower(l *link, msg *Message) (mustAppend bool) {
+	// A log that is not open looks empty, so the response would make the leader truncate its own. It will retry.
 	if msg.Type == MsgFetch && s.disk.writable() {
 		s.follow.fetch = &Message{Shard: msg.Shard, Logs: msg.Logs}
 	}
@@ -48,6 +49,7 @@ func (s *shard) stepFollower(l *link, msg *Message) (mustAppend bool) {
 	s.follow.committed[msg.Shard.Kind] = max(s.follow.committed[msg.Shard.Kind], msg.Commit)
 	s.learnMarkers(msg)
 	for k, r := range s.logs {
+		// Only a probe confirms that the leader has the missing records. In a MsgFetch, LostHead is its own loss.
 		if msg.Type == MsgProbe && r.lostHead > 0 && msg.Logs[k].LostHead == r.lostHead {
 			s.markHeadLost()
 		}
@@ -79,6 +81,8 @@ func (s *shard) stateMessage() Message {
 	}
 	msg.Logs, msg.NoFailback = s.logStates(), s.m.failback.active.Load()
 	msg.Consumers, msg.Loading = s.follow.consumers, s.logs[ids.RecordLog].loading
+	// A new leader may stop waiting for a Lost replica because of these positions; see coveredByOthers. If they were
+	// too low, it could start without committed records, so a replica that does not know them stays Unavailable.
 	measured := s.disk.files == unloaded && s.disk.unopened != nil
 	extentKnown := s.disk.files == loaded || measured
 	if s.disk.damaged && extentKnown {
@@ -102,7 +106,8 @@ func (s *shard) logStates() (states [LogsPerShard]LogState) {
 // acceptChange reserves the logs for a change that fits their position. It returns true for a MsgAppend, which the
 // caller performs. Truncations and resets are slow, so they become jobs.
 func (s *shard) acceptChange(msg *Message) bool {
-	// This is Raft's log matching check. It also makes a duplicated or reordered change harmless.
+	// This is Raft's log matching check. It also makes a duplicated or reordered change harmless. The position
+	// is unreliable during another change or before the log is open: an old reset for an empty log would then match.
 	if !s.disk.writable() || msg.Expect != s.logs[msg.Shard.Kind].position {
 		return false
 	}
@@ -162,7 +167,7 @@ func (s *shard) repairLog() {
 	r := s.logs[msg.Shard.Kind]
 	committed, preserve := r.highWatermark, s.disk.preserve
 	if msg.Type == MsgReset {
-		r.resets++
+		r.resets++ // invalidates cursors, whose offsets may now belong to other records
 	}
 	// A leader's marker may reveal the feature before the metadata does.
 	dense := s.dense || r.wantMarker.Epoch > 0
@@ -187,7 +192,7 @@ func (s *shard) repairLog() {
 		zap.Int64("end", int64(r.position.End)), zap.Int64("committed", int64(committed)))
 	switch {
 	case errors.Is(err, log.ErrBelowCommit):
-		r.conflict = msg.Epoch == s.epoch
+		r.conflict = msg.Epoch == s.epoch // a later leader may have the records, and must not halt or reset this log
 		s.m.count(&s.m.stats.Conflicts)
 		logger.Error("committed records differ from the leader's; not truncating them")
 	case err != nil:

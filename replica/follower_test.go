@@ -32,7 +32,7 @@ func newPendingTruncation(t *testing.T) (_ elections, truncation Message) {
 
 func TestFollowerDescribesItsLogsToANewLeaderWithoutAProbe(t *testing.T) {
 	e := newElections(t, false)
-	e.appoint(metadata.PartitionChange{Leader: 2})
+	e.appoint(metadata.PartitionChange{Leader: 2, Lagging: []ids.BrokerID{3}})
 	state := e.wantSent(3, 2, MsgState)[0]
 	e.sim.require(state.Epoch == e.partition().Epoch && state.Logs[ids.RecordLog].End == 1, "the state is wrong")
 }
@@ -91,8 +91,19 @@ func TestFollowerIgnoresAChangeUntilItsLogsAreOpen(t *testing.T) {
 	e.sim.require(e.on(3).position.End == 2, "a repeated reset has deleted an acknowledged record")
 }
 
+func TestResetThatIsPendingDoesNotUseTheMessagesMemory(t *testing.T) {
+	e := newEmptyElections(t, metadata.AllFeatures, metadata.ConsistencyQuorum)
+	e.deleteAll()
+	reset := e.wantSent(1, 3, MsgReset)[0]
+	e.give(1, 3, reset)
+	clear(reset.Reset.Producers) // the connection reuses its buffer
+	e.work(3)
+	e.sim.require(e.on(3).position == e.on(1).position, "the reset failed")
+}
+
 func TestFollowerThatCannotOpenItsLogReportsAFailingDiskAndRecovers(t *testing.T) {
-	for change, prepare := range map[MessageType]func(elections){MsgAppend: elections.writeOne, MsgReset: elections.deleteAll} {
+	causes := map[MessageType]func(elections){MsgAppend: elections.writeOne, MsgReset: elections.deleteAll}
+	for change, prepare := range causes {
 		e := newEmptyElections(t, metadata.AllFeatures, metadata.ConsistencyQuorum)
 		fs := e.sim.node(3).process.fs
 		prepare(e)
@@ -155,7 +166,7 @@ func TestFollowerThatCannotOpenALogDescribesHowFarItsLogsWent(t *testing.T) {
 	s.require(state.Health == Lost, "the replica does not report its loss")
 	s.require(state.Logs[ids.RecordLog].Position == e.on(1).position, "the state lacks the log that is open")
 	lost := state.Logs[ids.QueueLog]
-	s.require(lost.End > 0 && lost.End < 20 && lost.Commit == 20, fmt.Sprintf("the damaged log is described as %+v", lost))
+	s.require(lost.End > 0 && lost.End < 20 && lost.Commit == 20, fmt.Sprintf("the damaged log is %+v", lost))
 
 	s.must(s.execute(metadata.ReportLostReplicas{Broker: 3, Shards: []ids.ShardID{e.id}}).Items[0].Err)
 	e.spreadImage()
@@ -193,12 +204,11 @@ func TestCursorSurvivesATruncationButNotAReset(t *testing.T) {
 
 func TestResetKeepsTheOldFilesOnlyIfTheyMayHaveLostRecords(t *testing.T) {
 	for name, c := range map[string]struct {
-		prepare func(elections) // leaves broker 3 cut off
+		prepare func(elections) // restarts broker 3
 		want    int
 	}{
 		"an ordinary follower": {prepare: func(e elections) { e.sim.restart(3, keepDisk) }},
 		"a directory that has returned": {want: 1, prepare: func(e elections) {
-			e.sim.runFor(20 * time.Second) // the commit offset reaches the journal
 			e.sim.copyDisk(3)()
 		}},
 		"a directory that has returned without records": {prepare: func(e elections) {
@@ -216,6 +226,7 @@ func TestResetKeepsTheOldFilesOnlyIfTheyMayHaveLostRecords(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			e := newElections(t, false)
+			e.sim.runFor(20 * time.Second) // the commit offset reaches the journals
 			c.prepare(e)
 			e.work(3)
 			e.reconnect()

@@ -75,11 +75,13 @@ func (t *Term) History() History {
 			m.start = max(m.start, previousEnd)
 		}
 		// An unreadable record only weakens the mark. It must not stop clients that read other records.
+		// If compaction has emptied the epoch, the next record belongs to a later one and says nothing about this one.
 		if offset, sum, err := t.sumRecord(m.start); err == nil && offset < end {
 			m.offset, m.sum = offset, sum
 		}
 		marks = append(marks, m)
 	}
+	// Retention has emptied the log. Without a mark, the token would match every log, even one that was rolled back.
 	if last := l.Bounds().Epoch; len(marks) == 0 && last != ids.NoEpoch {
 		marks = append(marks, mark{epoch: last, start: b.HighWatermark, offset: ids.NoOffset})
 	}
@@ -123,6 +125,7 @@ func (t *Term) hasMark(m mark, end ids.Offset) (bool, error) {
 	case m.offset == ids.NoOffset:
 		return m.start <= end, nil
 	case m.offset >= end:
+		// This log lacks the record, or has one of a later epoch there. Reading nothing would pass for a compaction.
 		return false, nil
 	}
 	offset, sum, err := t.sumRecord(m.offset)

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"encoding/base64"
 	"errors"
 	"slices"
@@ -21,7 +22,7 @@ import (
 
 // scriptLog returns a shard with one replica after the given steps, which are separated by spaces:
 //
-//	a, a+b   append a batch with these keys
+//	a, a+b   append a batch with these keys; a=x also sets the value
 //	|        start the next leader epoch; the first is 0
 //	restart  likewise, in a new process, which has no records in its cache
 //	deleteN  delete the records below offset N
@@ -38,10 +39,11 @@ func scriptLog(t *testing.T, steps string) (elections, *Term) {
 		s.runUntil("a term", time.Minute, func() bool { return e.term(e.leader()) != nil })
 		return e.term(e.leader())
 	}
-	write := func(keys string) {
+	write := func(records string) {
 		var batch []simRecord
-		for key := range strings.SplitSeq(keys, "+") {
-			batch = append(batch, simRecord{key: key, value: "v"})
+		for record := range strings.SplitSeq(records, "+") {
+			key, value, _ := strings.Cut(record, "=")
+			batch = append(batch, simRecord{key: key, value: cmp.Or(value, "v")})
 		}
 		_, err := e.append(e.leader(), term(), batch, nil)
 		s.must(err)
@@ -101,6 +103,8 @@ func TestSharedEndFindsWhereTwoLogsDiverge(t *testing.T) {
 		{"the tail was replaced", "a b c d", "a b | c d e", 2},
 		{"epochs were repeated", "a | b | c | d", "a | x | y | z", 1},
 		{"the first record differs", "a b", "x b", 0},
+		{"only the value differs", "a=x", "a=y", 0},
+		{"only the batch differs", "a+b", "a b", 0},
 		{"only the timestamp differs", "a", "wait a", 0},
 		{"the log differs and lacks the newest epoch", "a | b", "x", 0},
 		{"the log has more epochs than a token", many, many + " | k", 10},
@@ -150,7 +154,9 @@ func TestHistoryOmitsAnEpochThatIsDeletedDuringTheCall(t *testing.T) {
 }
 
 func TestHistoryNamesTheEpochOfTheLastCommittedRecord(t *testing.T) {
-	for steps, want := range map[string]ids.LeaderEpoch{"": ids.NoEpoch, "a |": 0, "a | b": 1, "a | b delete2": ids.NoEpoch} {
+	for steps, want := range map[string]ids.LeaderEpoch{
+		"": ids.NoEpoch, "a |": 0, "a | b": 1, "a | b delete2": ids.NoEpoch,
+	} {
 		_, term := scriptLog(t, steps)
 		if got, h := term.CommittedEpoch(), term.History(); got != want || h.Epoch != want {
 			t.Errorf("after %q, the committed epoch is %d and that of the history %d, want %d", steps, got, h.Epoch, want)
@@ -174,10 +180,13 @@ func TestHistoryReadsTheLogOncePerEpoch(t *testing.T) {
 func TestEphemeralShardHasNoHistory(t *testing.T) {
 	e, durable := scriptLog(t, "a")
 	s := e.sim
-	topic := metadata.NewTopic{Tenant: "t", Namespace: "n", Name: "ephemeral", ID: ids.TopicID{9}, Assignment: [][]ids.BrokerID{{1}}}
+	topic := metadata.NewTopic{
+		Tenant: "t", Namespace: "n", Name: "ephemeral", ID: ids.TopicID{9}, Assignment: [][]ids.BrokerID{{1}},
+	}
 	s.must(s.execute(metadata.CreateTopics{Topics: []metadata.NewTopic{topic}}).Items[0].Err)
 	e.spreadImage()
-	r, err := e.leader().manager.Attach(ids.ShardID{Topic: topic.ID}, ring.New(ring.Options{Budget: budget.New(1 << 20), Pool: e.leader().shared.Pool}), false)
+	store := ring.New(ring.Options{Budget: budget.New(1 << 20), Pool: e.leader().shared.Pool})
+	r, err := e.leader().manager.Attach(ids.ShardID{Topic: topic.ID}, store, false)
 	s.must(err)
 	term, err := r.Serving()
 	s.must(err)

@@ -103,10 +103,11 @@ func (s *shard) storeMarkers() {
 // them. It does not require the lock.
 func keepRank(l *log.Log, end ids.Offset) error {
 	kept := Position{l.StartEpoch(), end}
-	if end > l.Bounds().Start {
+	if end > l.Bounds().Start { // otherwise the previous record is deleted, and EpochAt does not know its epoch
 		kept.Epoch = l.EpochAt(end - 1)
 	}
 	removed := l.EpochAt(end)
+	// An empty log has no committed records to protect, and a log that keeps a record of the epoch keeps its rank.
 	if end == 0 || removed <= kept.Epoch {
 		return nil
 	}

@@ -14,7 +14,7 @@ import (
 // of src, it returns p. Otherwise it returns an upper limit for their common records, and the comparison must be
 // repeated after truncating to it. known is false if src has deleted the records that it would need to compare.
 func commonPrefix(src *log.Log, p Position) (keep Position, known bool) {
-	if p.End == 0 {
+	if p.End == 0 { // an empty log has no epoch to compare, and is a prefix whatever src has deleted
 		return p, true
 	}
 	if src == nil {
@@ -29,6 +29,7 @@ func commonPrefix(src *log.Log, p Position) (keep Position, known bool) {
 	if epochEnded && end <= start {
 		epoch, end = src.StartEpoch(), start
 		// Of the deleted records, src remembers at most the last epoch. It cannot tell where an earlier one ended.
+		// It has no records of an epoch between that one and its first remaining one, so p diverges at start or before.
 		laterEpoch := p.Epoch > epoch && epoch != ids.NoEpoch
 		known = start == 0 || p.Epoch == epoch || laterEpoch
 	}
@@ -43,7 +44,9 @@ func truncate(l *log.Log, keep Position, denseOffsets bool) error {
 	if end >= b.End {
 		return log.ErrBelowCommit // the logs differ in records that were already deleted
 	}
-	if denseOffsets && end >= max(b.Start, l.Commit()) { // otherwise TruncateTo rejects the offset
+	// TruncateTo rejects a lower offset. A log has only one marker, so storing one for a truncation that does not
+	// happen could replace the marker that applies, and lower the log's rank.
+	if denseOffsets && end >= max(b.Start, l.Commit()) {
 		if err := keepRank(l, end); err != nil {
 			return err
 		}
@@ -71,6 +74,8 @@ func (r *Replica) nextChange(src *log.Log, dst *LogState, msg *Message) error {
 		// conflicting follower nothing unless its records may be discarded; see link.halted.
 		return r.resetChange(src, msg)
 	case !known || keep != dst.Position:
+		// If the logs cannot be compared, dst has committed records beyond keep. A reset would delete them unnoticed,
+		// whereas dst rejects the truncation and reports a conflict.
 		msg.Type, msg.Keep = MsgTruncate, keep
 		return nil
 	case src == nil:

@@ -6,6 +6,7 @@ import (
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/log/journal"
 )
 
 // The logs in these tests are written in the notation of scriptLog.
@@ -15,29 +16,30 @@ func TestCommonPrefixComparesLeaderEpochs(t *testing.T) {
 	for _, c := range []struct {
 		name, src   string
 		other, want Position
-		unknown     bool
+		known       bool
 	}{
-		{name: "a prefix", src: "a b | c", other: Position{0, 1}, want: Position{0, 1}},
-		{name: "an empty log", src: "a b delete1", other: empty, want: empty},
-		{name: "a longer epoch", src: "a b | c", other: Position{0, 3}, want: Position{0, 2}},
-		{name: "an epoch that the source skipped", src: "a | | b", other: Position{1, 3}, want: Position{0, 1}},
-		{name: "an epoch before the source's first", src: "| a", other: Position{0, 2}, want: empty},
-		{name: "the last deleted epoch", src: "a b | c delete2", other: Position{0, 2}, want: Position{0, 2}},
-		{name: "a skipped epoch after the deleted ones", src: "a | | b delete1", other: Position{1, 3}, want: Position{0, 1}},
-		{name: "the epoch of an emptied log", src: "a b delete2", other: Position{0, 2}, want: Position{0, 2}},
-		{name: "an earlier deleted epoch", src: "a | b | c delete2", other: Position{0, 2}, want: Position{1, 2}, unknown: true},
-		{name: "a source without epochs", src: "expire5 |", other: Position{0, 5}, want: Position{ids.NoEpoch, 5}, unknown: true},
+		{"a prefix", "a b | c", Position{0, 1}, Position{0, 1}, true},
+		{"an empty log", "a b delete1", empty, empty, true},
+		{"a longer epoch", "a b | c", Position{0, 3}, Position{0, 2}, true},
+		{"an epoch that the source skipped", "a | | b", Position{1, 3}, Position{0, 1}, true},
+		{"an epoch before the source's first", "| a", Position{0, 2}, empty, true},
+		{"the last deleted epoch", "a b | c delete2", Position{0, 2}, Position{0, 2}, true},
+		{"a skipped epoch after the deleted ones", "a | | b delete1", Position{1, 3}, Position{0, 1}, true},
+		{"the epoch of an emptied log", "a b delete2", Position{0, 2}, Position{0, 2}, true},
+		{"an earlier deleted epoch", "a | b | c delete2", Position{0, 2}, Position{1, 2}, false},
+		{"a source without epochs", "expire5 |", Position{0, 5}, Position{ids.NoEpoch, 5}, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			_, term := scriptLog(t, c.src)
-			if got, known := commonPrefix(term.r.log, c.other); got != c.want || known == c.unknown {
-				t.Errorf("got %v, known=%t; want %v, known=%t", got, known, c.want, !c.unknown)
+			if got, known := commonPrefix(term.r.log, c.other); got != c.want || known != c.known {
+				t.Errorf("got %v, known=%t; want %v, known=%t", got, known, c.want, c.known)
 			}
 		})
 	}
 }
 
 func TestTruncateRemovesOnlyUncommittedRecordsAndKeepsTheRank(t *testing.T) {
+	marker, rejected := markerAt(Position{0, 1}, 1), log.ErrBelowCommit
 	for _, c := range []struct {
 		name, log  string
 		commit     ids.Offset
@@ -49,15 +51,15 @@ func TestTruncateRemovesOnlyUncommittedRecordsAndKeepsTheRank(t *testing.T) {
 	}{
 		{name: "part of an epoch", log: "a | b c", keep: Position{1, 2}, wantEnd: 2},
 		{name: "all records", log: "| a", keep: Position{ids.NoEpoch, 0}, wantEnd: 0},
-		{name: "an epoch", log: "a | b", commit: 1, keep: Position{0, 1}, wantEnd: 1, wantMarker: markerAt(Position{0, 1}, 1)},
-		{name: "an epoch that starts earlier", log: "a | b c", keep: Position{0, 2}, wantEnd: 1, wantMarker: markerAt(Position{0, 1}, 1)},
-		{name: "an epoch at the start offset", log: "a | b delete1", keep: Position{0, 1}, wantEnd: 1, wantMarker: markerAt(Position{0, 1}, 1)},
+		{name: "an epoch", log: "a | b", commit: 1, keep: Position{0, 1}, wantEnd: 1, wantMarker: marker},
+		{name: "an epoch that starts earlier", log: "a | b c", keep: Position{0, 2}, wantEnd: 1, wantMarker: marker},
+		{name: "the first epoch", log: "a | b delete1", keep: Position{0, 1}, wantEnd: 1, wantMarker: marker},
 		{name: "an epoch without dense offsets", log: "a | b", keep: Position{0, 1}, sparse: true, wantEnd: 1},
 
-		{name: "a committed epoch", log: "a | b", commit: 2, keep: Position{0, 1}, wantEnd: 2, wantErr: log.ErrBelowCommit},
-		{name: "deleted records", log: "a | b c delete2", keep: Position{0, 1}, wantEnd: 3, wantErr: log.ErrBelowCommit},
-		{name: "only deleted records", log: "a | b delete2", keep: Position{0, 2}, wantEnd: 2, wantErr: log.ErrBelowCommit},
-		{name: "compacted records", log: "b c compact", keep: Position{0, 1}, wantEnd: 32, wantErr: log.ErrBelowCommit},
+		{name: "a committed epoch", log: "a | b", commit: 2, keep: Position{0, 1}, wantEnd: 2, wantErr: rejected},
+		{name: "deleted records", log: "a | b c delete2", keep: Position{0, 1}, wantEnd: 3, wantErr: rejected},
+		{name: "only deleted records", log: "a | b delete2", keep: Position{0, 2}, wantEnd: 2, wantErr: rejected},
+		{name: "compacted records", log: "b c compact", keep: Position{0, 1}, wantEnd: 32, wantErr: rejected},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			_, term := scriptLog(t, c.log)
@@ -69,6 +71,17 @@ func TestTruncateRemovesOnlyUncommittedRecordsAndKeepsTheRank(t *testing.T) {
 					err, end, l.Marker(), c.wantErr, c.wantEnd, c.wantMarker)
 			}
 		})
+	}
+}
+
+func TestMarkerOfATruncationSurvivesAPowerFailure(t *testing.T) {
+	e, term := scriptLog(t, "a | b")
+	s := e.sim
+	s.must(truncate(term.r.log, Position{0, 1}, true))
+	for range 10 {
+		view, err := journal.Load(e.leader().disk.CrashImage(s.rnd), "data/journal")
+		s.must(err)
+		s.require(view.Get(e.id).Marker == markerAt(Position{0, 1}, 1), "a power failure would lower the rank")
 	}
 }
 
@@ -85,7 +98,7 @@ func TestNextChangeResetsOnlyALogThatCannotBeContinued(t *testing.T) {
 		{"a prefix below the start offset", LogState{Position: Position{ids.NoEpoch, 0}}, MsgReset},
 		{"a deleted epoch", LogState{Position: Position{0, 3}, Commit: 2}, MsgReset},
 		// The rejection of the truncation reveals the conflict. A reset would delete committed records without a trace.
-		{"a deleted epoch that is committed beyond the start offset", LogState{Position: Position{0, 3}, Commit: 3}, MsgTruncate},
+		{"a deleted epoch with later commits", LogState{Position: Position{0, 3}, Commit: 3}, MsgTruncate},
 	} {
 		var msg Message
 		err := term.r.nextChange(term.r.log, &c.dst, &msg)
@@ -114,6 +127,13 @@ func TestResetAfterAMissedTombstoneReleasesTheRecordsThatWereRead(t *testing.T) 
 		e.sim.require(msg.Type == want, "the change has the wrong type")
 		msg.Transfer.Release()
 		return shared.Pool.IdleBytes()
+	}
+	var transfers [3]log.Transfer // leave enough idle buffers that a lost one is not replaced by a new one
+	for i := range transfers {
+		transfers[i], _ = r.log.ReadTransfer(1, 300)
+	}
+	for i := range transfers {
+		transfers[i].Release()
 	}
 	before := next(MsgAppend)
 	e.sim.must(shared.Journal.SetPurgedEnd(e.id, 2))

@@ -14,6 +14,7 @@ package replica
 func (s *shard) majorityEnds() (ends offsets) {
 	for k, r := range s.logs {
 		ends[k] = r.highWatermark
+		// Below inheritedEnd, a majority does not make a record safe; see maybeCommit.
 		if end := s.reachedBy(s.majority(), r.storedEnd(), r.matchOf); end >= s.lead.inheritedEnd[k] {
 			ends[k] = max(ends[k], end)
 		}
