@@ -99,13 +99,6 @@ func (e elections) spreadImage() {
 	}
 }
 
-// tick advances only the leader's timers.
-func (e elections) tick(n ticks) {
-	for range n {
-		e.leader().manager.Tick()
-	}
-}
-
 // take removes the pending messages of a route, so that the test can drop, delay or repeat them.
 func (e elections) take(from, to ids.BrokerID) []Message { return e.sim.node(from).process.pull(to) }
 
@@ -144,6 +137,13 @@ func (e elections) fenceWith(voter ids.BrokerID) {
 		default:
 			e.exchange(voter)
 		}
+	}
+}
+
+// tick advances only the leader's timers.
+func (e elections) tick(n ticks) {
+	for range n {
+		e.leader().manager.Tick()
 	}
 }
 
