@@ -2,6 +2,7 @@ package replica
 
 import (
 	"errors"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -11,6 +12,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -42,6 +44,8 @@ func TestOnlySyncedRecordsCommitInOnCommitMode(t *testing.T) {
 	unsynced := outcome(term.Await, m.write(), Committed)
 	term.r.OnDurable(end, syscall.EIO)
 	s.wantError(*unsynced, ErrStopped)
+	s.wantError(*outcome(term.Await, end+1, Committed), ErrStopped)
+	s.wantError(*outcome(term.Await, end, Committed), nil)
 	_, err := term.Append(log.AppendInput{})
 	s.wantError(err, ErrStopped)
 	s.runFor(time.Second)
@@ -60,6 +64,8 @@ func TestReadOfRecordsHiddenByAFailedSyncFails(t *testing.T) {
 	s.require(term.ReadLimit() < end, "unsynced records are still visible")
 	reader := term.Reader(ReadOptions{})
 	_, _, err := reader.Read(t.Context(), end-1, 1<<20, true, nil)
+	s.wantError(err, ErrStopped)
+	_, _, err = reader.Read(t.Context(), term.ReadLimit(), 1<<20, true, nil)
 	s.wantError(err, ErrStopped)
 	_, _, err = reader.ReadCommitted(t.Context(), end-1, 1<<20, true, nil)
 	s.wantError(err, ErrStopped)
@@ -115,7 +121,11 @@ func TestHandoverAcknowledgesWritesInFlight(t *testing.T) {
 		return old.PendingHandovers() == 0 && m.term(m.leader()) != nil
 	})
 	s.wantError(*inFlight, nil)
-	s.wantError(*outcome(term.Await, end, Committed), nil)
+	for level, want := range map[Level]error{
+		Local: nil, Committed: nil, Copies(3): nil, Copies(4): term.Ended(), Deleted: term.Ended(), Stable: term.Ended(),
+	} {
+		s.wantError(*outcome(term.Await, end, level), want)
+	}
 	s.wantError(*outcome(term.Await, end+1, Committed), term.Ended())
 	var notLeader *errcode.NotLeaderError
 	s.require(errors.As(term.Ended(), &notLeader) && notLeader.Leader == 2, "the term does not name its successor")
@@ -181,5 +191,235 @@ func TestReadFailsIfTheTermEndsMeanwhile(t *testing.T) {
 	chunks, n, err := term.Reader(ReadOptions{}).Read(t.Context(), 0, 1, true, nil)
 	if err == nil || n != 0 || len(chunks) != 0 {
 		t.Errorf("read %d bytes in %d chunks, %v", n, len(chunks), err)
+	}
+}
+
+// newInput returns a batch of one record with a value of the given size.
+func (s *simulation) newInput(opts recordbatch.BuilderOptions, valueBytes int) log.AppendInput {
+	b := recordbatch.NewBuilder(nil, opts)
+	b.Append(s.clock().UnixMilli(), []byte("key"), make([]byte, valueBytes))
+	data, err := b.Build()
+	s.must(err)
+	h, err := recordbatch.ParseHeader(data)
+	s.must(err)
+	return log.AppendInput{Batch: data, Header: h}
+}
+
+// appendPlain appends one record without a producer. It neither calls Commit nor tells the model.
+func (s *simulation) appendPlain(term *Term, valueBytes int) {
+	_, err := term.Append(s.newInput(recordbatch.BuilderOptions{}, valueBytes))
+	s.must(err)
+}
+
+// queueTerm returns the leader's term for the queue log of m's shard.
+func (m *logModel) queueTerm() *Term {
+	return newLogModel(m.sim, m.id.WithKind(ids.QueueLog)).term(m.leader())
+}
+
+func TestOnlyTheCurrentLeadersTermAppends(t *testing.T) {
+	s, m := newManualScenario(t)
+	old := m.term(m.leader())
+	m.failOver(2)
+	current := m.awaitTerm()
+	s.runFor(time.Second)
+	for name, term := range map[string]*Term{"ended": old, "follower's": m.following(3)} {
+		_, err := term.Append(oneRecord(s))
+		if notLeader, ok := errors.AsType[*errcode.NotLeaderError](err); !ok || notLeader.Leader != 2 {
+			t.Errorf("%s term: got %v, want an error that names broker 2", name, err)
+		}
+		s.require(term.Bounds().End == m.end(), "the log has changed")
+	}
+	s.appendPlain(current, 1)
+}
+
+func TestQueueLogNeedsTheLeaseIfReadsDo(t *testing.T) {
+	for features, want := range map[metadata.Features]error{modeM: ErrLeaseExpired, metadata.AllFeatures: nil} {
+		s, m := newModeScenario(t, features, false)
+		m.leader().expireLease()
+		s.appendPlain(m.term(m.leader()), 1)
+		_, err := m.queueTerm().Append(oneRecord(s))
+		s.wantError(err, want)
+	}
+}
+
+func TestRejectedAppendDoesNotWithdrawTheFollowers(t *testing.T) {
+	for expected, accepted := range map[ids.Offset]bool{0: true, 1: false} {
+		s, m, term := newScenario(t, metadata.ConsistencyLeader, false)
+		in := oneRecord(s)
+		in.Conditional, in.Expected = true, expected
+		_, err := term.Append(in)
+		withdraws := len(m.leader().manager.Proposals().Changes) > 0
+		if (err == nil) != accepted || withdraws != accepted {
+			t.Errorf("expecting offset %d: got %v, withdraws = %t", expected, err, withdraws)
+		}
+	}
+}
+
+func TestMirrorAndClientsNeverShareTheRecordLog(t *testing.T) {
+	const readOnly, soonWritable = errcode.PolicyViolation, errcode.NotEnoughReplicas
+	for state, c := range map[metadata.MirrorState]struct {
+		mirror error
+		client errcode.Kind // 0 if the client may write
+	}{
+		metadata.Mirroring:       {nil, readOnly},
+		metadata.MirrorFailed:    {ErrNotMirroring, readOnly},
+		metadata.MirrorPromoting: {nil, soonWritable},
+		metadata.MirrorStopping:  {nil, soonWritable},
+		metadata.MirrorStopped:   {mirror: ErrNotMirroring},
+	} {
+		t.Run(fmt.Sprint(state), func(t *testing.T) {
+			s, m, term := newReadScenario(t, 1)
+			m.editTopic(func(t *metadata.Topic) { t.Mirror = &metadata.MirroredTopic{Name: "m", State: state} })
+			m.leader().applyImage(s.image)
+			copied := oneRecord(s)
+			copied.Origin = log.OriginMirror
+			_, err := term.Append(copied)
+			s.wantError(err, c.mirror)
+			s.wantError(term.AdvanceMirroredStart(0), c.mirror)
+
+			_, err = term.Append(oneRecord(s))
+			for _, err := range []error{err, term.AdvanceStart(0)} {
+				if (err == nil) != (state == metadata.MirrorStopped) || err != nil && errcode.Of(err) != c.client {
+					t.Errorf("a client got %v, want the kind %v", err, c.client)
+				}
+			}
+			s.require(term.Bounds().End <= 1, "both have written")
+			s.appendPlain(m.queueTerm(), 1)
+		})
+	}
+}
+
+// A producer of this cluster may have the ID of one whose batches a mirror has copied.
+func TestBatchIsNoDuplicateOfOneThatAMirrorHasCopied(t *testing.T) {
+	s, m, records := newReadScenario(t, 1)
+	isDuplicate := func(term *Term) bool {
+		res, err := term.Append(s.newInput(recordbatch.BuilderOptions{Producer: &recordbatch.Producer{ID: 7}}, 1))
+		s.must(err)
+		return res.Duplicate
+	}
+	queue := m.queueTerm()
+	s.require(!isDuplicate(records) && !isDuplicate(queue), "a first batch is a duplicate")
+	m.editTopic(func(t *metadata.Topic) {
+		t.Mirror = &metadata.MirroredTopic{State: metadata.MirrorStopped, Shards: []metadata.MirroredShard{{Stop: 1}}}
+	})
+	m.leader().applyImage(s.image)
+	s.require(!isDuplicate(records), "a local batch was acknowledged without being stored")
+	s.require(isDuplicate(records), "a local batch was stored twice")
+	s.require(isDuplicate(queue), "the stop offset applies to the queue log")
+}
+
+func TestCommitSyncsOnlyIfRecordsWaitForThat(t *testing.T) {
+	for _, c := range []struct {
+		syncRecords                  int64
+		now, atOnce, inTheBackground bool
+	}{
+		{now: true},
+		{syncRecords: 1, now: true, atOnce: true, inTheBackground: true},
+		{syncRecords: 1, inTheBackground: true},
+	} {
+		s, m, term := newReadScenario(t, 1)
+		synced := func() bool { return term.r.log.Bounds().DurableEnd == 1 }
+		term.r.SetSyncRecords(c.syncRecords)
+		s.appendPlain(term, 1)
+		term.Commit(c.now)
+		s.require(synced() == c.atOnce, fmt.Sprintf("%+v: wrong result of Commit", c))
+		m.leader().shared.Syncer.RunQueued()
+		s.require(synced() == c.inTheBackground, fmt.Sprintf("%+v: wrong result of the syncer", c))
+	}
+}
+
+func TestCancelledWaiterIsNotNotified(t *testing.T) {
+	for _, level := range []Level{Committed, Copies(2)} {
+		s, m := newManualScenario(t)
+		term, end, notified := m.term(m.leader()), m.write(), 0
+		var cancelled, kept Waiter
+		for _, w := range []*Waiter{&cancelled, &kept} {
+			w.Until, w.Level, w.Notify = end, level, func(error) { notified++ }
+			_, err := term.Await(w)
+			s.must(err)
+		}
+		s.require(term.CancelWait(&cancelled), "a registered waiter could not be cancelled")
+		m.roundTrips(2)
+		s.require(notified == 1, "not exactly one waiter was notified")
+		s.require(!term.CancelWait(&kept), "a notified waiter was cancelled")
+	}
+}
+
+func TestConfirmOnAnIdleShard(t *testing.T) {
+	for level, probes := range map[metadata.Consistency]int{metadata.ConsistencyQuorum: 1, metadata.ConsistencyLeader: 0} {
+		s, m, term := newScenario(t, level, true)
+		leader, follower := m.leader(), s.node(2).process
+		result := outcome(term.Confirm, 0, 0)
+		s.require(errors.Is(*result, errPending) == (probes > 0), "only a Quorum shard waits for its followers")
+		s.require(len(leader.pull(3)) == probes, "wrong number of probes")
+		deliver(leader, follower)
+		deliver(follower, leader)
+		s.wantError(*result, nil)
+	}
+}
+
+func TestLeaseConfirmsAQuorumReadOnlyWhileItRulesOutASuccessor(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(*logModel)
+		want   error
+	}{
+		"valid lease":   {func(*logModel) {}, nil},
+		"expired lease": {func(m *logModel) { m.leader().expireLease() }, errPending},
+		"damaged log":   {func(m *logModel) { m.leader().manager.MarkDamaged(m.id) }, errPending},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, m := newModeScenario(t, metadata.AllFeatures, true)
+			s.runFor(time.Second)
+			term := m.term(m.leader())
+			term.r.shard.readsOnLease = true
+			m.setFollowers(false)
+			c.change(m)
+			s.wantError(*outcome(term.Confirm, 0, 0), c.want)
+		})
+	}
+}
+
+func TestConfirmedNeedsATermThatTheLeaseProtects(t *testing.T) {
+	s, _, quorum := newScenario(t, metadata.ConsistencyQuorum, true)
+	s.require(!quorum.Confirmed(), "a Quorum shard is confirmed without its followers")
+
+	s, m, term := newScenario(t, metadata.ConsistencyLeader, true)
+	p := m.leader()
+	s.require(term.Confirmed(), "a valid lease does not confirm the term")
+	p.leaseEnd = s.now
+	s.require(!term.Confirmed(), "an expired lease confirms the term")
+	p.leaseEnd = s.now + time.Second
+	p.manager.Tick()
+	s.require(!term.Confirmed() && m.term(p).Confirmed(), "a renewed lease must confirm only the new term")
+}
+
+func TestAdvanceStartReachesTheFollowers(t *testing.T) {
+	s, m := newManualScenario(t)
+	term, to := m.term(m.leader()), m.end()
+	m.deletable = to
+	s.must(term.AdvanceStart(to))
+	deleted := outcome(term.Await, to, Deleted)
+	s.wantError(*deleted, errPending)
+	m.roundTrips(3)
+	s.wantError(*deleted, nil)
+	s.require(term.Bounds().Start == to && m.following(3).Bounds().Start == to, "a replica has kept the records")
+}
+
+func TestAdvanceStartKeepsRecordsThatAreNotUploaded(t *testing.T) {
+	s, m, term, _ := newTieredScenario(t)
+	s.wantError(term.AdvanceStart(5), ErrNotUploaded)
+	want := Bounds{Start: 1, LocalStart: 3, LastStable: 6, HighWatermark: 6, End: 6, Epoch: m.partition().Epoch}
+	s.require(term.Bounds() == want, "the rejected call has changed the bounds")
+	s.must(term.AdvanceStart(4))
+	want.LocalStart = 4
+	s.require(term.Bounds() == want, "not just the local start has changed")
+}
+
+func TestEndedTermDeletesNothing(t *testing.T) {
+	s, m, term, _ := newTieredScenario(t)
+	m.leader().expireLease()
+	for _, to := range []ids.Offset{4, 5} { // uploaded or not
+		err := term.AdvanceStart(to)
+		s.require(errcode.Of(err) == errcode.NotLeader && term.Bounds().LocalStart == 3, fmt.Sprint("got ", err))
 	}
 }
