@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"errors"
 	"slices"
 	"syscall"
 	"testing"
@@ -241,17 +242,46 @@ func TestIdleFollowerLearnsThePurgeFloor(t *testing.T) {
 	s.runUntil("the purge floor", 2*time.Second, func() bool { return r.purgeFloor == m.end() })
 }
 
-func TestIdleFollowerLearnsTheCompactionLimits(t *testing.T) {
-	s, m := newRetainedScenario(t)
-	leader, policy := m.leader().replica(m.id), log.Config{Compact: true}
-	plan, ok := leader.PlanCleanup(policy, s.clock())
-	s.require(ok, "there is nothing to compact")
-	s.must(plan.Issue(policy))
-	elections{m}.tick(1)
-	m.roundTrips(3)
-	want := leader.compactionLimits()
-	if got := s.node(3).process.replica(m.id).compactionLimits(); got != want || got.End == 0 {
-		t.Errorf("limits %+v, want %+v", got, want)
+func TestIdleFollowerLearnsWhatItMayCleanUp(t *testing.T) {
+	for name, policy := range map[string]log.Config{"retention": {Delete: true}, "compaction": {Compact: true}} {
+		t.Run(name, func(t *testing.T) {
+			s, m := newRetainedScenario(t)
+			leader, follower := m.leader().replica(m.id), s.node(3).process.replica(m.id)
+			plan, ok := leader.PlanCleanup(policy, s.clock())
+			s.require(ok, "there is nothing to clean up")
+			s.must(plan.Issue(policy))
+			elections{m}.tick(1)
+			m.roundTrips(3)
+			s.require(follower.start == leader.start, "the start offsets differ")
+			s.require(follower.compactionLimits() == leader.compactionLimits(), "the limits differ")
+		})
+	}
+}
+
+func TestRestartedFollowerLearnsThePurgeFloorAgain(t *testing.T) {
+	s, m := newManualScenario(t)
+	s.must(errors.Join(s.node(3).process.logs[m.id].Sync(), s.node(3).process.shared.Journal.SetCommit(m.id, m.end())))
+	s.restart(3, keepDisk)
+	s.runUntil("the purge floor", 2*time.Second, func() bool { return s.node(3).process.replica(m.id).purgeFloor == m.end() })
+}
+
+func TestLeaderDoesNotProbeForAFailbackThatNoFollowerDeclines(t *testing.T) {
+	for name, change := range map[string]func(*simulation, *logModel){
+		"a follower that is not preferred has a delay": func(s *simulation, _ *logModel) {
+			s.node(2).process.manager.DelayFailback()
+			s.node(2).process.manager.SetPeer(1, true)
+		},
+		"no node has the object store": func(s *simulation, m *logModel) {
+			m.editTopic(func(t *metadata.Topic) { t.TierGeneration = 1 })
+			m.leader().applyImage(s.image)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, m := newManualScenario(t)
+			change(s, m)
+			s.runFor(time.Second)
+			s.require(m.leader().manager.ticking.len() == 0, "the shard is not idle")
+		})
 	}
 }
 

@@ -46,6 +46,7 @@ func (r Reader) Aborted(from ids.Offset, chunks []log.Chunk) ([]log.AbortedTrans
 				return nil, err
 			}
 			rest = tail
+			// Other batches are never aborted, so a read without transactional ones needs no lookup.
 			if h.IsTransactional() {
 				end = ids.Offset(h.NextOffset())
 			}
@@ -55,6 +56,8 @@ func (r Reader) Aborted(from ids.Offset, chunks []log.Chunk) ([]log.AbortedTrans
 		return nil, nil
 	}
 	list, err := t.r.log.Aborted(from, end)
+	// The records came from the object store, or have left the disk since. An empty list would expose the aborted ones,
+	// so the read must be repeated if the cache has lost them too.
 	if tier := t.Tier(); errcode.Of(err) == errcode.OffsetOutOfRange && tier != nil {
 		var cached bool
 		if list, cached = t.r.shard.m.opts.Remote.Aborted(t.r.id(), tier, from, end); !cached {
@@ -100,6 +103,7 @@ func (r Reader) tryReadCommitted(
 	_, err = yieldBatches(chunks, from, func(batch []byte) error {
 		h, err := recordbatch.ParseHeader(batch)
 		if aborted.Contains(&h) {
+			// The empty batch lets a reader advance even if all that it has read is aborted.
 			batch = recordbatch.Empty(h.BaseOffset, h.LastOffsetDelta+1, h.LeaderEpoch)
 		}
 		data = append(data, batch...)

@@ -52,7 +52,7 @@ func (t *Term) Append(in log.AppendInput) (log.AppendResult, error) {
 	if err := cmp.Or(t.checkAppend(), t.checkWriter(in.Origin == log.OriginMirror)); err != nil {
 		return log.AppendResult{}, err
 	}
-	if t.r.kind == ids.RecordLog {
+	if t.r.kind == ids.RecordLog { // a mirror copies no other log
 		in.StopOffset = s.stopOffset
 	}
 	res, err := t.r.append(in)
@@ -136,6 +136,7 @@ func (t *Term) Commit(now bool) {
 func (t *Term) Await(w *Waiter) (waiting bool, err error) {
 	t.r.shard.mu.Lock()
 	defer t.r.shard.mu.Unlock()
+	// handedOver counts only copies of records. It proves nothing about the levels below Local, such as Deleted.
 	if n := max(1, int(w.Level)); w.Level >= Local && n <= len(t.handedOver) && w.Until <= t.handedOver[n-1] {
 		return false, nil
 	}
@@ -149,7 +150,7 @@ func (t *Term) await(w *Waiter) (waiting bool, err error) {
 	case t.r.reached(w.Level) >= w.Until:
 		return false, nil
 	case t.r.stopped:
-		return false, ErrStopped
+		return false, ErrStopped // the other waiters have already failed, and this one might never be notified
 	}
 	t.r.waitList(w.Level).add(w)
 	return true, nil
@@ -224,6 +225,7 @@ func (t *Term) advanceStart(to ids.Offset, isMirror bool) error {
 	}
 	r.shard.mu.Lock()
 	defer r.shard.unlock()
+	// If the term has ended meanwhile, another leader may have reset the log, and the offset would not apply to it.
 	if t.Ended() == nil {
 		r.start, r.wantStart, r.highWatermark = max(r.start, to), max(r.wantStart, to), max(r.highWatermark, to)
 		for _, l := range r.shard.links {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
@@ -94,6 +95,7 @@ func TestTermSurvivesAReplicaSetChange(t *testing.T) {
 		m.reassign(replicas...)
 		s.converge()
 		s.wantError(term.Ended(), nil)
+		s.require(term.FirstEpoch() == 0 && term.Bounds().Epoch == m.partition().Epoch, "the term has the wrong epochs")
 		s.require(s.node(3).process.Exists(m.id) == (len(replicas) == 3), "the files do not match the replica set")
 	}
 }
@@ -403,6 +405,19 @@ func TestAdvanceStartReachesTheFollowers(t *testing.T) {
 	m.roundTrips(3)
 	s.wantError(*deleted, nil)
 	s.require(term.Bounds().Start == to && m.following(3).Bounds().Start == to, "a replica has kept the records")
+}
+
+func TestStartOffsetThatCannotBeStoredDoesNotReachTheFollowers(t *testing.T) {
+	s, m := newManualScenario(t)
+	term := m.term(m.leader())
+	m.write()
+	m.roundTrips(3)
+	m.leader().failAll(vfstest.OpDatasync)
+	m.leader().failAll(vfstest.OpSync)
+	err := term.AdvanceStart(term.ReadLimit())
+	s.require(errcode.Of(err) == errcode.StorageFailed, fmt.Sprint("got ", err))
+	m.roundTrips(3)
+	s.require(term.Bounds().Start == 0 && m.following(3).Bounds().Start == 0, "records were deleted")
 }
 
 func TestAdvanceStartKeepsRecordsThatAreNotUploaded(t *testing.T) {
