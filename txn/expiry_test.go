@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -37,6 +38,9 @@ func (f *fixture) flood(user string) (keys []Key) {
 		keys = append(keys, k)
 	}
 }
+
+// fill uses up a user's account, as the offsets of its groups would.
+func (f *fixture) fill(user string) { f.account(user).Charge(f.account(user).Available()) }
 
 func (f *fixture) exists(k Key) bool { return errorOf(f.Describe(f.t.Context(), k)) == nil }
 
@@ -94,7 +98,7 @@ func TestFloodOfIDsExpiresNoOpenRecentOrForeignID(t *testing.T) {
 				t.Errorf("the ID %s has expired", k.ID)
 			}
 		}
-		if account := f.opts.Memory.For(budget.Owner{Tenant: key.Tenant, User: "flood"}); account.Available() < 0 {
+		if account := f.account("flood"); account.Available() < 0 {
 			t.Errorf("the account has %d of %d bytes", account.Used(), account.Limit())
 		}
 	})
@@ -103,10 +107,13 @@ func TestFloodOfIDsExpiresNoOpenRecentOrForeignID(t *testing.T) {
 func TestNoIDExpiresIfThatWouldNotMakeSpace(t *testing.T) {
 	run(t, func(ctx context.Context, f *fixture) {
 		idle, _ := f.initNew("u")
-		account := f.opts.Memory.For(budget.Owner{Tenant: key.Tenant, User: "u"})
+		account := f.account("u")
 		account.Charge(account.Available() + 2*entryBytes) // as the offsets of its groups would
 		time.Sleep(2 * time.Hour)
 		f.want(errorOf(f.Init(ctx, f.newKey(), "u", NoProducer, timeoutMs)), ErrMemoryFull)
+		if account.Denied() != 1 {
+			t.Errorf("the account has counted %d rejections, want 1", account.Denied())
+		}
 		if !f.exists(idle) || len(f.Warnings()) > 0 {
 			t.Errorf("the idle ID exists: %t; warnings: %q", f.exists(idle), f.Warnings())
 		}
@@ -142,7 +149,7 @@ func TestExistingIDMakesSpaceForItsTransaction(t *testing.T) {
 		running, p := f.initNew("flink")
 		f.must(f.Init(ctx, running, "flink", p, timeoutMs))
 		f.flood("flink")
-		account := f.opts.Memory.For(budget.Owner{Tenant: key.Tenant, User: "flink"})
+		account := f.account("flink")
 		account.Charge(account.Limit() / 2)
 		time.Sleep(2 * time.Hour)
 		f.want(f.Add(ctx, running, bumped(p), partitions), nil)
@@ -166,7 +173,7 @@ func TestFloodCostsAnotherLargeUserOnlyTheIDsThatItReplaces(t *testing.T) {
 func TestLoadIntoAFullAccountExpiresIdleIDs(t *testing.T) {
 	run(t, func(_ context.Context, f *fixture) {
 		keys := f.flood("flink")
-		account := f.opts.Memory.For(budget.Owner{Tenant: key.Tenant, User: "flink"})
+		account := f.account("flink")
 		account.Charge(account.Available()) // what the next leader holds already
 		f.failOver()
 		time.Sleep(minIdleTime / 2)
@@ -184,8 +191,210 @@ func TestLoadThatFitsExpiresNoID(t *testing.T) {
 	run(t, func(_ context.Context, f *fixture) {
 		keys := f.flood("flink")
 		f.failOver()
+		time.Sleep(time.Minute)
+		f.fill("flink") // it is not the load that fills the account
 		if time.Sleep(2 * minIdleTime); !f.exists(keys[0]) {
 			t.Error("an ID has expired")
 		}
 	})
+}
+
+// A shard that is still loading may have older IDs, which must expire first.
+func TestLoadExpiresNoIDWhileAnotherShardIsLoading(t *testing.T) {
+	run(t, func(_ context.Context, f *fixture) {
+		idle, _ := f.initNew("flink")
+		f.fill("flink")
+		time.Sleep(minIdleTime)
+		f.loading.Store(true)
+		f.failOver()
+		if time.Sleep(10 * time.Minute); !f.exists(idle) {
+			t.Fatal("an ID has expired during the load")
+		}
+		f.loading.Store(false)
+		if time.Sleep(2 * time.Minute); f.exists(idle) {
+			t.Error("the ID remains after the load")
+		}
+	}, withAccountLimit(8<<10))
+}
+
+func TestLoadDoesNotExpireAnIDThatIsUsedAfterIt(t *testing.T) {
+	run(t, func(ctx context.Context, f *fixture) {
+		k, p := f.initNew("flink")
+		f.fill("flink")
+		f.failOver()
+		time.Sleep(minIdleTime / 2)
+		f.must(f.Init(ctx, k, "flink", p, timeoutMs))
+		if time.Sleep(2 * minIdleTime); !f.exists(k) {
+			t.Error("the ID has expired")
+		}
+	}, withAccountLimit(8<<10))
+}
+
+func TestNothingExpiresEarlyOrWarnsWithoutAMemoryLimit(t *testing.T) {
+	run(t, func(_ context.Context, f *fixture) {
+		f.failOver()
+		if time.Sleep(2 * minIdleTime); !f.exists(key) || len(f.Warnings()) > 0 {
+			t.Errorf("the ID exists: %t; warnings: %q", f.exists(key), f.Warnings())
+		}
+	}, withoutMemoryLimit)
+}
+
+func TestNewIDReplacesOneIdleIDOfTheSameSize(t *testing.T) {
+	run(t, func(_ context.Context, f *fixture) {
+		f.keys = 1000 // both IDs have four digits
+		idle, _ := f.initNew("flink")
+		f.fill("flink")
+		time.Sleep(minIdleTime)
+		if f.initNew("flink"); f.exists(idle) {
+			t.Error("the idle ID remains")
+		}
+	}, withAccountLimit(8<<10))
+}
+
+// A limit rises when other users release memory.
+func TestRequestIsRepeatedIfItFitsBeforeTheScan(t *testing.T) {
+	for name, c := range map[string]struct {
+		canceled bool
+		want     error
+	}{
+		"waiting caller":  {},
+		"canceled caller": {canceled: true, want: ErrMemoryFull},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var nextLimit, laterLimit atomic.Int64
+			nextLimit.Store(8 << 10)
+			laterLimit.Store(8 << 10)
+			limit := func(budget.Owner) int64 { return nextLimit.Swap(laterLimit.Load()) }
+			run(t, func(ctx context.Context, f *fixture) {
+				idle, _ := f.initNew("flink")
+				time.Sleep(2 * minIdleTime)
+				k, p := f.initNew("flink")
+				nextLimit.Store(f.account("flink").Used())
+				laterLimit.Store(f.account("flink").Used() + entryPartitionBytes)
+				ctx, cancel := context.WithCancel(ctx)
+				defer cancel()
+				if c.canceled {
+					cancel()
+				}
+				if f.want(f.Add(ctx, k, p, partitions[:1]), c.want); !f.exists(idle) {
+					t.Error("an ID has expired although the request fits")
+				}
+			}, func(o *Options) { o.Memory.SetAccountLimit(limit) })
+		})
+	}
+}
+
+func TestAccountIsNotScannedAgainRightAfterAScanInVain(t *testing.T) {
+	run(t, func(ctx context.Context, f *fixture) {
+		f.flood("flink")
+		f.flood("other")
+		f.nowOffset.Store(int64(2 * minIdleTime))
+		f.want(errorOf(f.Init(ctx, f.newKey(), "flink", NoProducer, timeoutMs)), ErrMemoryFull)
+		time.Sleep(rescanDelay)
+		f.initNew("flink")
+	}, withAccountLimit(8<<10))
+}
+
+func TestOldScansAreForgotten(t *testing.T) {
+	run(t, func(_ context.Context, f *fixture) {
+		for _, user := range []string{"a", "b", "c"} {
+			f.flood(user)
+			time.Sleep(2 * rescanDelay)
+		}
+		if n := len(f.expiry.scans); n != 1 {
+			t.Errorf("%d scans are remembered, want only the last", n)
+		}
+	}, withAccountLimit(2<<10))
+}
+
+func TestSelectVictims(t *testing.T) {
+	// Each ID has 10 bytes, and is identified by the time of its last use.
+	once := func(updatedAt int64) idleID { return idleID{updatedAt: updatedAt, bytes: 10} }
+	reused := func(updatedAt int64) idleID { return idleID{updatedAt: updatedAt, bytes: 10, reused: true} }
+	idle := []idleID{reused(2), once(5), reused(3), once(4), reused(1)}
+	for name, c := range map[string]struct {
+		needed, extra int64
+		want          []int64
+	}{
+		"the oldest that was used once":         {needed: 10, want: []int64{4}},
+		"extra bytes":                           {needed: 10, extra: 1, want: []int64{4, 5}},
+		"no reused ID only for the extra bytes": {needed: 20, extra: 20, want: []int64{4, 5}},
+		"a reused ID if it is needed":           {needed: 21, want: []int64{4, 5, 1}},
+		"then also for the extra bytes":         {needed: 21, extra: 10, want: []int64{4, 5, 1, 2}},
+		"all":                                   {needed: 50, extra: 10, want: []int64{4, 5, 1, 2, 3}},
+		"none if all do not suffice":            {needed: 51},
+	} {
+		victims, bytes := selectVictims(slices.Clone(idle), c.needed, c.extra)
+		var got []int64
+		for _, v := range victims {
+			got = append(got, v.updatedAt)
+		}
+		if !slices.Equal(got, c.want) || bytes != 10*int64(len(c.want)) {
+			t.Errorf("%s: got %v with %d bytes, want %v", name, got, bytes, c.want)
+		}
+	}
+}
+
+func TestIDThatChangesAfterTheScanDoesNotExpire(t *testing.T) {
+	for name, c := range map[string]struct {
+		change  func(context.Context, *fixture)
+		expires bool
+	}{
+		"unchanged": {change: func(context.Context, *fixture) {}, expires: true},
+		"initialized": {change: func(ctx context.Context, f *fixture) {
+			f.must(f.Init(ctx, key, "", NoProducer, timeoutMs))
+		}},
+		"deleted and created again": {change: func(ctx context.Context, f *fixture) {
+			f.purge(key.Incarnation + 1)
+			f.must(f.Init(ctx, key, "", NoProducer, timeoutMs))
+		}},
+		"opened after the clock has stepped back": {change: func(ctx context.Context, f *fixture) {
+			f.nowOffset.Store(int64(-minIdleTime))
+			f.latestOffset.Store(int64(-minIdleTime))
+			f.want(f.Add(ctx, key, f.producer, partitions), nil)
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(ctx context.Context, f *fixture) {
+				time.Sleep(minIdleTime)
+				victims := f.expiry.idleIDs(budget.Owner{Tenant: key.Tenant})
+				c.change(ctx, f)
+				_, freed := f.expiry.expire(victims)
+				if f.failOver(); len(victims) != 1 || (freed > 0) != c.expires || f.exists(key) == c.expires {
+					t.Errorf("%d victims, %d bytes freed, and the ID exists: %t", len(victims), freed, f.exists(key))
+				}
+			})
+		})
+	}
+}
+
+func TestWarningShowsTheAgeOfItsOwnUsersIDs(t *testing.T) {
+	run(t, func(_ context.Context, f *fixture) {
+		f.flood("a")
+		time.Sleep(3 * time.Hour)
+		f.flood("a") // its last scan expires nothing
+		time.Sleep(2 * rescanDelay)
+		f.flood("b")
+		w := f.Warnings()
+		if len(w) != 2 || !strings.Contains(w[0], "after 3 hours") || !strings.Contains(w[1], "may soon expire") {
+			t.Errorf("got %q, want an age only for the first user", w)
+		}
+	}, withAccountLimit(8<<10))
+}
+
+func TestWarningsNameTheFirstThreeUsersAtSixtyPercent(t *testing.T) {
+	run(t, func(_ context.Context, f *fixture) {
+		for user, used := range map[string]int64{"a": 1199, "b": 1200, "c": 1300, "d": 1300, "e": 1300, "f": 1300} {
+			f.initNew(user)
+			f.account(user).Charge(used - f.account(user).Used())
+		}
+		var got []string
+		for _, w := range f.Warnings() {
+			user, _, _ := strings.Cut(w, " of tenant t has 1 transactional IDs")
+			got = append(got, user)
+		}
+		if want := []string{`"b"`, `"c"`, `"d"`}; !slices.Equal(got, want) {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}, withAccountLimit(2000))
 }

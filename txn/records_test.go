@@ -1,6 +1,7 @@
 package txn
 
 import (
+	"errors"
 	"testing"
 
 	"github.com/felixlog/felix/internal/ids"
@@ -42,4 +43,45 @@ func TestLaterFormatIsNotDamage(t *testing.T) {
 	testutil.ExpectNewerFormat(t, err)
 	_, err = parseValue(encodeValue(&Transaction{Status: Status{State: 99}}))
 	testutil.ExpectNewerFormat(t, err)
+}
+
+func TestMalformedKeyIsRejected(t *testing.T) {
+	valid := encodeKey(Key{Tenant: "t"})
+	for name, c := range map[string]struct {
+		key  []byte
+		want error
+	}{
+		"valid":                 {valid, nil},
+		"empty":                 {nil, errBadRecord},
+		"version 0":             {append([]byte{0}, valid[1:]...), errBadRecord},
+		"truncated incarnation": {valid[:keyPrefixBytes-1], errBadRecord},
+		"no zero byte":          {valid[:len(valid)-1], errBadRecord},
+	} {
+		if _, err := parseKey(c.key); !errors.Is(err, c.want) {
+			t.Errorf("%s: got %v, want %v", name, err, c.want)
+		}
+	}
+}
+
+func TestMalformedValueIsRejected(t *testing.T) {
+	valid := encodeValue(&Transaction{Partitions: partitions, User: "user"})
+	afterUser := valid[userPrefixBytes+len("user"):]
+	for name, c := range map[string]struct {
+		value []byte
+		want  error
+	}{
+		"valid":                 {valid, nil},
+		"empty":                 {[]byte{}, errBadRecord},
+		"version 0":             {append([]byte{0}, valid[1:]...), errBadRecord},
+		"version 3":             {append([]byte{3}, valid[1:]...), errUnknownRecord},
+		"truncated user length": {valid[:userPrefixBytes-1], errBadRecord},
+		"empty user":            {append([]byte{userVersion, 0, 0, 0, 0}, afterUser...), errBadRecord},
+		"truncated user":        {valid[:userPrefixBytes+1], errBadRecord},
+		"truncated status":      {valid[:len(valid)-len(afterUser)+partitionBytes], errBadRecord},
+		"truncated partition":   {valid[:len(valid)-1], errBadRecord},
+	} {
+		if _, err := parseValue(c.value); !errors.Is(err, c.want) {
+			t.Errorf("%s: got %v, want %v", name, err, c.want)
+		}
+	}
 }

@@ -2,12 +2,14 @@ package txn
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -46,20 +48,66 @@ func TestReleaseKeepsAnIDWhileItsOutcomeMayBeNeeded(t *testing.T) {
 	})
 }
 
-func TestIDsOfADeletedTenantAreAbortedAndDeleted(t *testing.T) {
+func TestReleaseDeletesAtOnceAnIDThatHasEndedNoTransaction(t *testing.T) {
 	run(t, func(ctx context.Context, f *fixture) {
-		purge := func(lastDeletion uint64) {
-			b := metadata.NewBuilder(metadata.NewImage(nil))
-			b.SetLastTenantDeletion(lastDeletion)
-			f.purgeDeletedTenants(b.Build(lastDeletion))
+		f.wantRelease(budget.Release{Owner: budget.Owner{Tenant: key.Tenant}}, "payments: ")
+		f.want(errorOf(f.Describe(ctx, key)), ErrNotFound)
+	})
+}
+
+func TestConcurrentReleasesDeleteEachIDOnce(t *testing.T) {
+	run(t, func(ctx context.Context, f *fixture) {
+		keys := f.initLong(2) // one tombstone fills the write queue, so that a release waits before the next
+		reported, results := make(chan string, 4), make(chan error)
+		f.log.Pause()
+		for range 2 {
+			go func() {
+				results <- f.Release(ctx, shardID(ShardOf(key)), &budget.Release{
+					Owner: budget.Owner{Tenant: key.Tenant, User: "long"}, Report: func(name, _ string) { reported <- name },
+				})
+			}()
 			synctest.Wait()
 		}
-		purge(key.Incarnation - 1) // the image is older than the tenant
+		f.log.Resume()
+		f.want(<-results, nil)
+		f.want(<-results, nil)
+		if len(reported) != len(keys) || slices.ContainsFunc(keys, f.exists) {
+			t.Errorf("%d IDs were reported, want %d, or one remains", len(reported), len(keys))
+		}
+	}, withAccountLimit(1<<20))
+}
+
+// purge applies metadata that has no tenants, and whose latest deletion of one has the given version.
+func (f *fixture) purge(lastDeletion uint64) {
+	b := metadata.NewBuilder(metadata.NewImage(nil))
+	b.SetLastTenantDeletion(lastDeletion)
+	f.purgeDeletedTenants(b.Build(lastDeletion))
+	synctest.Wait()
+}
+
+func TestIDsOfADeletedTenantAreAbortedAndDeleted(t *testing.T) {
+	run(t, func(ctx context.Context, f *fixture) {
+		start := time.Now()
+		f.purge(key.Incarnation - 1) // the image is older than the tenant
 		f.want(f.Add(ctx, key, f.producer, partitions), nil)
-		purge(key.Incarnation + 1)
+		f.purge(key.Incarnation + 1)
 		f.wantMarker(bumped(f.producer), false)
-		purge(key.Incarnation + 1)
+		testutil.ExpectElapsed(t, start, 0)
+		f.purge(key.Incarnation + 1)
 		f.failOver()
 		f.want(errorOf(f.Describe(ctx, key)), ErrNotFound)
+	})
+}
+
+func TestIDOfADeletedTenantStaysUntilItsMarkersAreWritten(t *testing.T) {
+	run(t, func(ctx context.Context, f *fixture) {
+		f.unreachable.Store(true)
+		f.want(f.Add(ctx, key, f.producer, partitions), nil)
+		f.must(f.End(ctx, key, f.producer, true, false))
+		f.purge(key.Incarnation + 1)
+		f.failOver()
+		f.wantState(PrepareCommit, f.producer)
+		f.unreachable.Store(false)
+		f.wantMarker(f.producer, true)
 	})
 }
