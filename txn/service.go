@@ -71,7 +71,12 @@ func NewService(opts ServiceOptions) *Service {
 			}
 			return s.writeLocalMarkers(ctx, req), nil
 		}),
-		resolveMethod.Handle(opts.RPC, func(_ context.Context, _ ids.NodeID, req *resolveRequest) ([]verdict, error) {
+		resolveMethod.Handle(opts.RPC, func(ctx context.Context, from ids.NodeID, req *resolveRequest) ([]verdict, error) {
+			// Only the leader of a partition asks to abort. Any other broker could otherwise abort every transaction.
+			isForeign := func(o replica.OpenTransaction) bool { return !hasReplica(opts.Image(), from, o.Shard) }
+			if req.Abort && rpc.FromBroker(ctx) && slices.ContainsFunc(req.Open, isForeign) {
+				return nil, errNoReplica
+			}
 			return s.resolve(req)
 		}),
 	}

@@ -56,6 +56,7 @@ var access = map[string]role{
 	"catch-up/1":                broker, // likewise
 	"Transactions.Enlist":       broker, // only partitions of which the sender has a replica
 	"Transactions.WriteMarkers": broker, // only if the sender has a replica of a coordinator's shard
+	"Transactions.Resolve":      broker, // aborts only for a partition of which the sender has a replica
 	"Queues.Seek":               broker, // only if the sender coordinates groups
 	"Queues.Follow":             broker, // likewise
 	"Queues.Delete":             broker, // likewise
@@ -64,27 +65,26 @@ var access = map[string]role{
 	"Queues.LockWorker":         broker, // can only postpone the retries of jobs
 
 	// These change nothing, and return no records, private keys or tokens.
-	"Controller.Feed":      broker, // the metadata without signing keys and logins
-	"Controller.Sync":      broker,
-	"Controller.Leader":    broker,
-	"Controller.Members":   broker,
-	"Liveness.Clock":       broker,
-	"ping/1":               broker,
-	"Health.Report":        broker,
-	"Health.Accounts":      broker,
-	"Health.ImageVersion":  broker,
-	"Health.Disk":          broker,
-	"Health.CheckTier":     broker,
-	"Broker.Usage":         broker,
-	"Broker.Watermarks":    broker,
-	"Transactions.Resolve": broker,
-	"Queues.Describe":      broker,
-	"Queues.Groups":        broker,
-	"Queues.DeadLetters":   broker, // without their records
-	"Mirrors.Status":       broker,
-	"Console.Activity":     broker,
-	"Console.Lag":          broker,
-	"Console.Certificate":  broker,
+	"Controller.Feed":     broker, // the metadata without signing keys and logins
+	"Controller.Sync":     broker,
+	"Controller.Leader":   broker,
+	"Controller.Members":  broker,
+	"Liveness.Clock":      broker,
+	"ping/1":              broker,
+	"Health.Report":       broker,
+	"Health.Accounts":     broker,
+	"Health.ImageVersion": broker,
+	"Health.Disk":         broker,
+	"Health.CheckTier":    broker,
+	"Broker.Usage":        broker,
+	"Broker.Watermarks":   broker,
+	"Queues.Describe":     broker,
+	"Queues.Groups":       broker,
+	"Queues.DeadLetters":  broker, // without their records
+	"Mirrors.Status":      broker,
+	"Console.Activity":    broker,
+	"Console.Lag":         broker,
+	"Console.Certificate": broker,
 }
 
 // BrokerMayDial implements peer.Options.BrokerMayDial. Every lane is open, because calls are checked one by one.
