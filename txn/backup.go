@@ -14,7 +14,7 @@ import (
 // committed in between.
 func (c *Coordinator) Pause(ctx context.Context, partition int32, limit time.Duration) (ids.Offset, error) {
 	commitsEnd, err := c.changePause(partition, func(s *shard) {
-		if s.pause.Err() != nil {
+		if s.pause.Err() != nil { // a pause that is running keeps its limit
 			s.pause, s.resume = context.WithTimeout(s.ctx, limit)
 		}
 	})

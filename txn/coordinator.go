@@ -203,6 +203,7 @@ func (c *Coordinator) do(
 		case needsSpace:
 			// This locks other shards, so it cannot run under the lock of this one.
 			replaces = c.expiry.makeSpace(need)
+			// Another request may have made the space, or may take it first. Only ctx limits how often that repeats.
 			if fits := replaces || need.missing() <= 0; fits && ctx.Err() == nil {
 				continue
 			}
@@ -217,6 +218,7 @@ func (c *Coordinator) do(
 			}
 			err = ErrNotAvailable
 		case errors.Is(err, ErrConcurrent) && !waited:
+			// A request waits only once, so that a series of pauses and transactions cannot block it indefinitely.
 			select {
 			case <-completed:
 				waited = true

@@ -111,7 +111,7 @@ func (x *earlyExpiry) makeSpace(need needsSpaceError) (freed bool) {
 		scan.retryAt = time.Now().Add(rescanDelay)
 	}
 	age, freedBytes := x.expire(victims)
-	if freedBytes > 0 {
+	if freedBytes > 0 { // otherwise age is only Options.IDExpiry, which would hide a recent early expiry from status
 		scan.expiredAt, scan.age = time.Now(), age
 	}
 	x.mu.Lock()

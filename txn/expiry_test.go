@@ -384,10 +384,11 @@ func TestWarningShowsTheAgeOfItsOwnUsersIDs(t *testing.T) {
 
 func TestWarningsNameTheFirstThreeUsersAtSixtyPercent(t *testing.T) {
 	run(t, func(_ context.Context, f *fixture) {
-		for user, used := range map[string]int64{"a": 1199, "b": 1200, "c": 1300, "d": 1300, "e": 1300, "f": 1300} {
+		for _, user := range []string{"f", "e", "d", "c", "b", "a"} {
 			f.initNew(user)
-			f.account(user).Charge(used - f.account(user).Used())
+			f.account(user).Charge(1200 - f.account(user).Used())
 		}
+		f.account("a").Release(1)
 		var got []string
 		for _, w := range f.Warnings() {
 			user, _, _ := strings.Cut(w, " of tenant t has 1 transactional IDs")

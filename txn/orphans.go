@@ -90,7 +90,7 @@ func (s *Service) EndOrphans(ctx context.Context) error {
 	defer s.checkMu.Unlock()
 	old := s.oldTransactions()
 	if len(old) == 0 {
-		return nil
+		return nil // askCoordinators would create the transactions topic, even in a cluster that never uses it
 	}
 	verdicts, failure := s.askCoordinators(ctx, old, false)
 	for i, v := range verdicts {
@@ -170,6 +170,7 @@ func (s *Service) askCoordinators(ctx context.Context, open []*suspect, abort bo
 		for j, i := range call.indexes {
 			switch {
 			case call.err != nil || len(call.verdicts) != len(call.indexes):
+				// A call to this node returns verdicts even with an error. They may rest on a state that is lost.
 				errs[i] = cmp.Or(call.err, errBadMessage)
 			case call.verdicts[j] == verdictUnknown:
 				denials[i]++
@@ -238,7 +239,9 @@ func (s *shard) resolve(tx *projection.Tx, e *entry, o *replica.OpenTransaction,
 	case t.State == CompleteCommit && t.Bumped && t.Marker.Epoch-1 == o.ProducerEpoch:
 		return verdictCommit // only with KIP-890 does the epoch identify the transaction
 	case t.lacks(o.Shard):
+		// This coordinator will send the partition no marker, so its readers would stay blocked.
 	case !abort || t.State == PrepareCommit:
+		// Even an operator cannot abort a decided commit, because other partitions may already show its records.
 		return verdictActive
 	case t.State == Ongoing:
 		t.fence(t.Producer)

@@ -31,7 +31,7 @@ func (c *Coordinator) Release(ctx context.Context, id ids.ShardID, r *budget.Rel
 		e, inUse := s.entries[k], ""
 		switch {
 		case !owned(e):
-			return
+			return // it was deleted, or initialized by another user, while Sweep waited for a commit
 		case e.State.open():
 			// Its partitions need their markers, and only this entry has the outcome.
 			r.Report(k.ID, "has an open transaction; see felixctl txn abort")
@@ -58,6 +58,7 @@ func (c *Coordinator) purgeDeletedTenants(m *metadata.Image) {
 		for k, e := range s.entries {
 			switch t := e.Transaction; {
 			case !m.TenantDeleted(k.Tenant, k.Incarnation), t.State.preparing():
+				// A decided transaction keeps its ID, or the next coordinator would not write its missing markers.
 			case t.State == Ongoing:
 				t.fence(NoProducer) // the marker discards its offsets in the groups topic
 				s.put(tx, k, t)

@@ -77,7 +77,7 @@ func (s *shard) count(account *budget.Budget, n int64) {
 		s.counts = map[*budget.Budget]int64{}
 	}
 	if s.counts[account] += n; s.counts[account] == 0 {
-		delete(s.counts, account)
+		delete(s.counts, account) // the key would keep the account from being garbage collected
 	}
 }
 
@@ -119,6 +119,8 @@ func (s *shard) set(k Key, t Transaction) *entry {
 	bytes, markers := s.memoryBytes(k, &t)
 	e.memory.Release(e.bytes)
 	memory.Charge(bytes)
+	// A replay may see two transactions without the records between them, which compaction has removed. The second must
+	// not inherit the deadline of the first.
 	continues := e.State == Ongoing && t.State == Ongoing && e.StartedAt == t.StartedAt
 	if !continues {
 		s.clearDeadline(e)
@@ -194,7 +196,7 @@ func (s *shard) update(
 	bytes, _ := s.memoryBytes(k, &t)
 	owner := budget.Owner{Tenant: k.Tenant, User: t.User}
 	need := needsSpaceError{owner: owner, bytes: bytes - oldBytes, isNew: oldBytes == 0 && !replaces}
-	if need.bytes > 0 {
+	if need.bytes > 0 { // a transaction must be able to end even if its account is over the limit
 		need.account = s.accountOf(k, &t)
 	}
 	switch {
@@ -340,6 +342,7 @@ func (s *shard) writeMarkers(k Key, marker replica.EndTransaction, partitions []
 	for backoff := minMarkerBackoff; ; backoff = min(2*backoff, maxMarkerBackoff) {
 		var err error
 		partitions, err = s.c.opts.WriteMarkers(s.ctx, marker, partitions)
+		// A partition that has reported a later epoch is not asked again, so only one attempt returns that error.
 		epochLost = epochLost || errors.Is(err, errEpochLost)
 		if len(partitions) == 0 {
 			return true, epochLost

@@ -107,8 +107,10 @@ func (t *Transaction) reused() bool {
 func (t *Transaction) check(p Producer) error {
 	switch {
 	case p.ID < 0 || p.ID != t.Producer.ID:
+		// A transactional ID that does not exist has NoProducer, which a request must not match.
 		return ErrUnknownProducer
 	case p.Epoch != t.Producer.Epoch || p.Epoch > maxClientEpoch:
+		// A transaction in the highest epoch could not be fenced, because the epoch would overflow.
 		return ErrFenced
 	}
 	return nil
@@ -139,6 +141,7 @@ func (t *Transaction) init(p Producer, timeoutMs int32, newID int64) error {
 		t.fence(p)
 		return ErrConcurrent
 	case t.State.preparing():
+		// The Empty state would erase the decision, which the next coordinator needs to write the missing markers.
 		return ErrConcurrent
 	}
 	// If p is the previous producer, a fence or a request whose response was lost has already raised the epoch for it.
@@ -207,6 +210,7 @@ func (t *Transaction) endWithBump(p Producer, commit bool, newID int64) error {
 	// The decision raises the epoch, so a retry carries the previous one. So does a request that arrives after the
 	// timeout, which has decided to abort. In the Empty state, it was init that raised the epoch.
 	alreadyEnded := p == t.Previous && p != NoProducer && t.State != Empty
+	// Success would give the client t.Producer. If that epoch is too high for a client, it must recover with init.
 	if alreadyEnded && t.Producer.Epoch <= maxClientEpoch {
 		switch {
 		case t.State.decided(commit):
