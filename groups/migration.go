@@ -25,6 +25,7 @@ func (s *shard) upgradeLocked(env *consumer.Env, e *groupEntry, r *consumer.Hear
 		return res, err
 	}
 	var fx effects
+	// The classic group is replaced below, so nothing else would respond to its pending joins and syncs.
 	e.g.abort(ErrRebalanceInProgress, &fx)
 	s.respondLocked(fx.responses)
 	if e.hasRecord {

@@ -234,7 +234,7 @@ func (c *Coordinator) Offset(k Key, topic ids.TopicID, partition int32) (Committ
 	found := false
 	err := c.visit(shardOf(k), func(s *shard) {
 		n, ok := s.topics.index[topic]
-		if e := s.findLocked(k); e != nil && ok {
+		if e := s.findLocked(k); e != nil && ok { // without ok, n is 0, which is the index of another topic
 			o, found = e.offsets[newOffsetKey(n, partition)]
 		}
 	})
@@ -308,10 +308,11 @@ func (s *shard) deleteOffsetsLocked(k Key, list []TopicPartition, done func(erro
 		case subscribed(tp.Topic):
 			itemErrs[i] = ErrSubscribedToTopic
 		case known && exists || pending && tp.Partition >= 0:
+			// parseKey rejects a negative partition, so its tombstone would make the shard unavailable.
 			s.queueOffsetLocked(e, tp.Topic, tp.Partition, nil)
 		}
 		if itemErrs[i] == nil {
-			s.supersedeLocked(k, tp)
+			s.supersedeLocked(k, tp) // or the commit of an open transaction would restore the offset
 		}
 	}
 	s.tx.Reply(func(err error) { done(clientError(err), itemErrs) })

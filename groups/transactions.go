@@ -56,6 +56,8 @@ func (c *Coordinator) verifyAndCommit(r *TxnCommitRequest) (itemErrs []error, _ 
 	result := make(chan error, 1)
 	err = c.do(r.Key, func(s *shard) error {
 		if s != verified || s.txns.forgotten > markers {
+			// A reload or an expiry may have erased a marker that arrived during the verification. Offsets that
+			// follow their marker would stay open, and the producer's next transaction could commit them.
 			return ErrNotAvailable
 		}
 		if err := s.checkTxnCommitLocked(r, markers); err != nil {
@@ -78,8 +80,10 @@ func (s *shard) checkTxnCommitLocked(r *TxnCommitRequest, markers uint64) error 
 	case r.ProducerEpoch < p.epoch:
 		return errProducerEpoch
 	case p.lastMarker > markers:
+		// That marker may have ended the transaction that was verified.
 		return errMarkerArrived
 	case p.offsets > 0 && r.ProducerEpoch != p.epoch:
+		// The earlier epoch's marker is still missing. The offsets of two transactions must not share one outcome.
 		return errTxnOpen
 	}
 	if err := checkCommitKeys(s.findLocked(r.Key), &r.CommitRequest); err != nil {
@@ -161,6 +165,7 @@ func (c *Coordinator) WriteMarker(
 	result := make(chan error, 1)
 	unavailable := c.visit(id.Partition, func(s *shard) {
 		if s.term.Bounds().Epoch != epoch {
+			// The marker may be a delayed copy from an earlier term, whose serials this term does not know.
 			err = ErrNotCoordinator
 		} else if err = s.txnProducerLocked(m.ProducerID).checkMarker(&m); err == nil {
 			s.endTxnLocked(&m)
@@ -173,12 +178,15 @@ func (c *Coordinator) WriteMarker(
 func (p *txnProducer) checkMarker(m *replica.EndTransaction) error {
 	switch open := p.offsets > 0; {
 	case m.Start != nil && (!open || p.start != *m.Start):
+		// The transaction that was taken for an orphan has ended, and its verdict does not apply to a later one.
 		return errTxnEnded
 	case m.ProducerEpoch < p.epoch, m.Bumped && m.ProducerEpoch == p.epoch && open:
+		// A bumped marker ends the epoch before its own, so offsets in its own epoch belong to the next transaction.
 		return errProducerEpoch
 	case m.CoordinatorEpoch < p.coordinatorEpoch:
 		return errTxnFenced
 	case m.CoordinatorEpoch == p.coordinatorEpoch && 0 < m.Serial && m.Serial <= p.serial && open:
+		// This is a copy of an earlier transaction's marker. In the classic flow, only the serial shows that.
 		return errTxnEnded
 	}
 	return nil
@@ -187,6 +195,7 @@ func (p *txnProducer) checkMarker(m *replica.EndTransaction) error {
 // endTxnLocked queues the effects of a marker as one batch.
 func (s *shard) endTxnLocked(m *replica.EndTransaction) {
 	p := s.txnProducerLocked(m.ProducerID)
+	// A delayed marker must not lower the serial, or a copy of a later marker could end the next transaction.
 	if m.CoordinatorEpoch > p.coordinatorEpoch || m.Serial > p.serial {
 		p.coordinatorEpoch, p.serial = m.CoordinatorEpoch, m.Serial
 	}
