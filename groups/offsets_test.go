@@ -7,9 +7,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
+
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
-	"github.com/google/go-cmp/cmp"
 )
 
 // The offset is neither acknowledged nor readable before its record is committed.

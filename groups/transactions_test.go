@@ -8,11 +8,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
+
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
-	"github.com/google/go-cmp/cmp"
 )
 
 // txnRequest returns a request for partition 0 of topicA that names no member, and whose coordinator has epoch 1.
