@@ -254,16 +254,6 @@ func (e elections) duringAppend(b ids.BrokerID, f func(*Message)) {
 	s.require(called, "the follower wrote nothing")
 }
 
-// orderTruncation makes broker 1 a follower that has accepted a truncation, but has not run the job yet.
-func (e elections) orderTruncation() {
-	e.writeOne()
-	e.elect(2, 3)
-	for i := 0; e.on(1).shard.disk.write == nil; i++ {
-		e.sim.require(i < 10, "the leader does not truncate the follower")
-		e.exchange(1)
-	}
-}
-
 // newLearnerScenario returns a shard with the given number of replicas, and the process of a learner that has all
 // records. The learner does not become a member, because the leader's proposals are lost.
 func newLearnerScenario(t *testing.T, replicas int) (*simulation, *logModel, *simProcess) {
@@ -302,8 +292,7 @@ func TestRemovedReplicaIsDeletedOnlyAfterItsAppend(t *testing.T) {
 }
 
 func TestRemovedReplicaIsDeletedInsteadOfTruncated(t *testing.T) {
-	e := newElections(t, false)
-	e.orderTruncation()
+	e, _ := newPendingTruncation(t)
 	e.removeReplica(1)
 	e.sim.node(1).process.manager.RunJob()
 	e.sim.require(len(e.directories(1)) == 0, "the files remain")

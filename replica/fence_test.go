@@ -194,13 +194,8 @@ func (s *simulation) expire(b ids.BrokerID) {
 
 // setTier publishes metadata in which the topic is tiered, and the object store has the records in tier.
 func (e elections) setTier(tier metadata.Tier) {
-	s, topic := e.sim, *e.topic()
-	topic.Partitions = slices.Clone(topic.Partitions)
-	topic.TierGeneration, tier.Generation, tier.Version = 1, 1, 1
-	topic.Partitions[0].Tier = &tier
-	b := metadata.NewBuilder(s.image)
-	b.ReplaceTopic(e.topic(), &topic)
-	s.image = b.Build(s.image.Version() + 1)
+	tier.Generation, tier.Version = 1, 1
+	e.editTopic(func(t *metadata.Topic) { t.TierGeneration, t.Partitions[0].Tier = 1, &tier })
 	e.spreadImage()
 }
 
@@ -233,10 +228,8 @@ func newDivergence(t *testing.T, level metadata.Consistency) elections {
 
 // preservedLogs returns the number of directories that b has kept for an operator.
 func (e elections) preservedLogs(b ids.BrokerID) (n int) {
-	dirs, err := e.sim.node(b).disk.ReadDir("data/shards/" + e.id.Topic.String())
-	e.sim.must(err)
-	for _, d := range dirs {
-		if strings.Contains(d.Name, ".lost-") {
+	for _, name := range e.directories(b) {
+		if strings.Contains(name, ".lost-") {
 			n++
 		}
 	}

@@ -168,8 +168,7 @@ func TestFollowerTermOutlastsAnAppend(t *testing.T) {
 }
 
 func TestOnChangeReportsOnceThatAFollowerIsReadableAgain(t *testing.T) {
-	e := newElections(t, false)
-	e.orderTruncation()
+	e, _ := newPendingTruncation(t)
 	s, manager := e.sim, e.sim.node(1).process.manager
 	var changed []ids.ShardID
 	manager.opts.OnChange = func(id ids.ShardID) { changed = append(changed, id) }

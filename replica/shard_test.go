@@ -66,15 +66,7 @@ func (p *simProcess) attachRing(id ids.ShardID) (*Replica, error) {
 	return p.manager.Attach(id, ring.New(ring.Options{Budget: budget.New(1 << 20), Pool: p.shared.Pool}), false)
 }
 
-func oneRecord(s *simulation) log.AppendInput {
-	b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{})
-	b.Append(s.clock().UnixMilli(), []byte("key"), []byte("value"))
-	data, err := b.Build()
-	s.must(err)
-	h, err := recordbatch.ParseHeader(data)
-	s.must(err)
-	return log.AppendInput{Batch: data, Header: h}
-}
+func oneRecord(s *simulation) log.AppendInput { return s.newInput(recordbatch.BuilderOptions{}, 5) }
 
 func (s *simulation) wantNotLeader(err error, leader ids.BrokerID, epoch ids.LeaderEpoch) {
 	s.t.Helper()
