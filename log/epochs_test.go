@@ -51,6 +51,10 @@ func TestEpochTable(t *testing.T) {
 		{"from_start", table.from(0), table},
 		{"from_end", table.from(90), epochTable{{7, 90}}},
 		{"between", table.between(5, 15), epochTable{{2, 5}, {4, 10}}},
+		{"between_without_epochs", epochTable{}.between(0, 5), epochTable{}},
+		// All records were deleted in epoch 3, and epoch 5 wrote the next one.
+		{"from_epoch_without_records", epochTable{{3, 4}, {5, 4}}.from(4), epochTable{{5, 4}}},
+		{"between_epoch_without_records", epochTable{{3, 4}, {5, 4}}.between(0, 9), epochTable{{5, 4}}},
 	}
 	for _, tc := range changes {
 		if diff := cmp.Diff(tc.want, tc.got, all); diff != "" {
@@ -136,5 +140,14 @@ func TestStartEpochIsCurrentDuringRetention(t *testing.T) {
 	e.syncAndMaintain(l)
 	if l.Bounds().Start == 0 {
 		t.Error("retention deleted nothing")
+	}
+}
+
+// As in Kafka, an epoch that precedes the whole history ends where the log starts.
+func TestEpochBeforeTheFirstEndsAtTheLogStart(t *testing.T) {
+	l := newEnv(t, vfstest.NewMem()).open()
+	mustAppend(t, l, batchSpec{epoch: 2})
+	if epoch, end := l.EndOfEpoch(1); epoch != 1 || end != 0 {
+		t.Errorf("EndOfEpoch(1) = %d, %d, want 1, 0", epoch, end)
 	}
 }

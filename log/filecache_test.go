@@ -114,13 +114,14 @@ func TestFileCacheRejectsOpenAtHardLimit(t *testing.T) {
 	handles := make([]fileHandle, overflowFactor*minMaxFiles+1)
 	for i := range handles {
 		overwriteFile(t, disk, offsetName("", ids.Offset(i), segmentSuffix), nil)
+		notified = 0
 		_, err := c.acquire(&handles[i], disk, "", ids.Offset(i))
 		if last := i == len(handles)-1; last != errors.Is(err, errTooManyFiles) {
 			t.Fatalf("file %d: %v", i, err)
 		}
 	}
 	if notified == 0 {
-		t.Error("onPressure was not called")
+		t.Error("the rejected open did not call onPressure")
 	}
 	c.release(&handles[0])
 	if _, err := c.acquire(&handles[len(handles)-1], disk, "", ids.Offset(len(handles)-1)); err != nil {

@@ -239,6 +239,7 @@ func (r *recovery) dropSuperseded() {
 			r.removeSegment(f.base, "superseded by a compacted segment", 0)
 			continue
 		}
+		// A header with another base offset belongs to another file. Its range would discard intact segments.
 		if f.headerErr == nil && f.header.compacted {
 			compactedEnd = f.header.end
 		}
@@ -319,6 +320,7 @@ func (r *recovery) finish() (*recoveredState, error) {
 	}
 	r.recoveredState.start = max(r.recoveredState.start, r.entry.Start)
 	if r.recoveredState.start > r.recoveredState.end {
+		// The next batch could not follow these segments without a gap.
 		for i := len(r.segments) - 1; i >= 0; i-- {
 			r.removeSegment(r.segments[i].base, "below the log start offset", 0)
 		}
@@ -335,6 +337,8 @@ func (r *recovery) finish() (*recoveredState, error) {
 // restoreStartEpoch extends the epoch history back to the log start offset if the batches there no longer exist.
 func (r *recovery) restoreStartEpoch() {
 	first := epochStart{ids.NoEpoch, r.start}
+	// A reset to offset 0 stores an epoch if the leader's log starts inside its first batch. But no record precedes
+	// that offset, so the empty log has no epoch.
 	if r.entry.Start > 0 {
 		first.epoch = r.entry.StartEpoch
 	}

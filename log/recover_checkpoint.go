@@ -35,7 +35,7 @@ func (r *recovery) resume(f *segmentFile) (*segment, error) {
 		}
 		r.order, r.recoveredState = order, state
 		if vfs.IsExhausted(err) {
-			return nil, err
+			return nil, err // the checkpoint may be valid, and the next Open can use it
 		}
 	}
 	return nil, nil

@@ -73,7 +73,7 @@ func (r *recovery) replayProducers(s *segment, from ids.Offset) error {
 	c := orderChecker{next: s.base, epoch: ids.NoEpoch, allowGaps: s.compacted}
 	good, bad, err := scanFile(file, s.size.Load(), &c, func(_ int64, h *recordbatch.Header, batch []byte) error {
 		if ids.Offset(h.BaseOffset) < from {
-			return nil
+			return nil // the snapshot covers it; compaction can merge the segments on both sides of a snapshot
 		}
 		r.recoveredState.producers.countGenerationStarts(h)
 		if h.HasProducer() {

@@ -129,6 +129,7 @@ func (r *recovery) scan(f *segmentFile, s *segment, visit visitor) (*badBatch, e
 		if r.compactedTailMissing(f) {
 			return badBatchAt(good, recordbatch.ErrShort), nil
 		}
+		// Gaps are legal here, so the scan accepts a last batch whose base offset was raised into the next segment.
 		if r.order.next > f.header.end {
 			return badBatchAt(good, errOffsetGap), nil
 		}
@@ -250,6 +251,8 @@ func (r *recovery) activate(s *segment) error {
 		return nil
 	}
 	head, x, err := readIndexFile(r.fs, r.path(s.base, indexSuffix))
+	// Recovery has checked only the header of the index so far. If the entries are damaged, they are rebuilt, because
+	// appends need an index.
 	if err == nil && head.identity == s.identity && head.fileBytes == s.size.Load() && head.end == s.endOffset() {
 		s.idx.Store(x)
 		return nil
@@ -267,7 +270,7 @@ func (r *recovery) activate(s *segment) error {
 		return nil
 	})
 	r.scanned += good
-	s.setEnd(end)
+	s.setEnd(end) // a compacted segment can end after its last batch
 	if err == nil && bad != nil {
 		err = r.corruptionAt(r.path(s.base, segmentSuffix), bad.suspect, "%v", bad.reason)
 	}

@@ -70,7 +70,7 @@ func (r *recovery) repairable(i int, bad *badBatch) (string, bool) {
 	name := r.path(f.base, segmentSuffix)
 	end := f.size
 	if bad.complete {
-		end = bad.end
+		end = bad.end // zeros after a complete batch do not explain its damage
 	}
 	if zero, err := r.zeroTail(name, bad.pos, end, f.size); err == nil && zero {
 		return "zeros to the end of the file", true
@@ -143,6 +143,7 @@ func (r *recovery) batchFollows(name string, from, size int64) (bool, error) {
 	b = b[:n]
 	for at := range b {
 		h, batch, _, err := recordbatch.Next(b[at:])
+		// A record's value can look like a batch. Only an intact one with an unused offset can be a later append.
 		if err == nil && ids.Offset(h.BaseOffset) >= r.order.next && recordbatch.CheckCRC(batch) == nil {
 			return true, nil
 		}

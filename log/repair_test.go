@@ -20,6 +20,9 @@ func TestRecoveryRemovesOrphanedFiles(t *testing.T) {
 		keep bool
 	}{
 		{"compaction_temp_file", offsetName(testDir, 0, cleanedSuffix), false},
+		{"repair_temp_file", offsetName(testDir, 0, repairSuffix), false},
+		{"entries_of_sealed_segment", offsetName(testDir, 0, entriesSuffix), false},
+		{"entries_without_segment", offsetName(testDir, 999, entriesSuffix), false},
 		{"index_without_segment", offsetName(testDir, 999, indexSuffix), false},
 		{"snapshot_from_beyond_the_end", offsetName(testDir, 9999, producersSuffix), false},
 		{"unrelated_file", testDir + "/README", true},

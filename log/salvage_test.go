@@ -117,3 +117,27 @@ func TestInterruptedSalvageCanBeRepeated(t *testing.T) {
 		checkSalvaged(t, crashed, original, plan.Lost)
 	}
 }
+
+// A negative epoch is damage, so it is no evidence that the epochs before it are too high.
+func TestSalvageKeepsEpochsBeforeANegativeOne(t *testing.T) {
+	disk := vfstest.NewMem()
+	e := newEnv(t, disk)
+	l := e.open()
+	var lastPos int64
+	for epoch := range ids.LeaderEpoch(3) {
+		lastPos = l.Bounds().SizeBytes
+		mustAppend(t, l, batchSpec{epoch: epoch + 1})
+	}
+	closeAll(t, e, l)
+	name := segmentFiles(t, disk)[0]
+	b := readFile(t, disk, name)
+	recordbatch.SetLeaderEpoch(b[lastPos:], -5)
+	overwriteFile(t, disk, name, b)
+
+	salvage(t, disk, func() {})
+	l = newEnv(t, disk).open()
+	got, want := []ids.LeaderEpoch{l.EpochAt(0), l.EpochAt(1), l.EpochAt(2)}, []ids.LeaderEpoch{1, 2, 2}
+	if !slices.Equal(got, want) {
+		t.Errorf("the epochs are %v, want %v", got, want)
+	}
+}

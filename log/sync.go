@@ -144,6 +144,8 @@ func (l *Log) endSync() {
 	st.running = false
 	kept := st.waiting[:0] // filter in place; this is the on_commit hot path
 	leader := false
+	// Only a waiter that still needs a sync may be the leader. Any other could return without one, and nothing would
+	// wake the rest.
 	for _, w := range st.waiting {
 		switch {
 		case all || w.target <= durable || int64(w.target) > l.end.Load(): // truncated, or in beginSync
@@ -157,6 +159,7 @@ func (l *Log) endSync() {
 	}
 	clear(st.waiting[len(kept):])
 	st.waiting = kept
+	// The leader's sync also serves a request that arrived during this one.
 	enqueue := st.rerun && !leader && !st.queued && !all
 	st.queued = st.queued || enqueue
 	st.rerun = false
@@ -272,6 +275,8 @@ func (l *Log) finishSync(job *syncJob, failed bool, err error) error {
 		l.logger().Error("sync failed; stopping the log", zap.Int64("durable_end", l.durable.Load()), zap.Error(err))
 		err = l.failLocked(err)
 	default: // a file could not be opened; no data was lost, so retry later
+		// planSyncLocked has cleared these flags. Without them, the retry would skip new directory entries and the
+		// rollback of a failed write.
 		l.dirtyDir = l.dirtyDir || job.dir
 		for _, s := range job.segments {
 			s.unsyncedTruncate = true
@@ -286,7 +291,7 @@ func (l *Log) finishSync(job *syncJob, failed bool, err error) error {
 	report := l.onDurable != nil && (failed || moved && l.appended)
 	unpin := l.pinned
 	if l.dirty && !failed {
-		unpin = nil
+		unpin = nil // another sync is due, and must see any write-back error; see markDirtyLocked
 	}
 	if unpin != nil {
 		l.pinned = nil
@@ -378,13 +383,15 @@ func (l *Log) recordSyncLocked(job *syncJob) bool {
 	if job.appends > 0 {
 		l.shared.Metrics.SyncBatchAppends.Observe(float64(job.appends))
 	}
-	if l.dirCreatedAt == job.dirCreatedAt {
+	if l.dirCreatedAt == job.dirCreatedAt { // otherwise the directory is newer than the job, and still needs a sync
 		l.dirCreatedAt = 0
 	}
 	for i, s := range job.segments {
 		s.synced = max(s.synced, job.sizes[i])
 	}
 	l.unsynced = slices.DeleteFunc(l.unsynced, func(s *segment) bool { return !s.unsynced() })
+	// A log without segments has no mark. Any other mark is stored even if its offset is not new, because a roll changes
+	// its segment, and the mark of a truncation may lack its checksum.
 	if int64(job.mark.End) <= l.durable.Load() && job.mark.Bytes == 0 {
 		return false
 	}
@@ -399,6 +406,7 @@ func (l *Log) recordSyncLocked(job *syncJob) bool {
 // markDirtyLocked schedules the log for the next periodic sync. It also tries to pin the active file open until then,
 // because Linux may forget a write-back error once no descriptor refers to the file.
 func (l *Log) markDirtyLocked() {
+	// A sync can finish after Close. No later one would unpin the file.
 	if l.dirty || l.shared.Syncer.mode != SyncPeriodic || l.closed {
 		return
 	}

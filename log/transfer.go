@@ -104,6 +104,7 @@ func (l *Log) ReadTransferBelow(from, limit ids.Offset, maxBytes int) (Transfer,
 		first, t.End = min(first, ids.Offset(h.BaseOffset)), ids.Offset(h.NextOffset())
 		return nil
 	})
+	// A follower may end below the log start offset, as long as it ends in the batch that contains that offset.
 	if err == nil && from < first {
 		err = &errcode.RangeError{Requested: int64(from), Start: int64(b.Start), End: int64(b.End)}
 	}
@@ -140,6 +141,8 @@ func (l *Log) AppendTransfer(t *Transfer) error {
 	if err := l.checkTransfer(t); err != nil {
 		return err
 	}
+	// Tombstones may be missing from the rest of the leader's log, and so from this one. Store that before the batches,
+	// or after a crash this log could lead a replica that keeps the deleted keys.
 	if t.PurgedEnd > t.From {
 		if err := l.shared.Journal.SetPurgedEnd(l.shard, t.PurgedEnd); err != nil {
 			return err
@@ -153,7 +156,7 @@ func (l *Log) AppendTransfer(t *Transfer) error {
 	if err := l.fillGap(t.End, t.Inherited); err != nil || t.Start == 0 {
 		return err
 	}
-	return l.AdvanceStart(min(t.Start, t.End))
+	return l.AdvanceStart(min(t.Start, t.End)) // AdvanceStart rejects an offset beyond the log end
 }
 
 // checkTransfer validates the offsets, leader epochs and checksums of t.

@@ -85,6 +85,7 @@ func (l *Log) TruncateTo(end ids.Offset) error {
 	if err != nil {
 		return err
 	}
+	// The whole batch that contains end is removed, so the limits apply to mark.End, which can be lower.
 	switch start := l.start.Load(); {
 	case int64(mark.End) < start:
 		return &errcode.RangeError{Requested: int64(mark.End), Start: start, End: l.end.Load()}
@@ -103,6 +104,7 @@ func (l *Log) TruncateTo(end ids.Offset) error {
 func (l *Log) truncationPoint(v *view, end ids.Offset) (journal.Mark, error) {
 	s := v.segments[v.find(end)]
 	m := journal.Mark{End: end, Segment: s.base, Bytes: segmentHeaderBytes}
+	// TruncateTo rejects a compacted segment, and a segment that loses all its batches need not be readable.
 	if s.compacted || end == s.base {
 		return m, nil
 	}
@@ -113,6 +115,7 @@ func (l *Log) truncationPoint(v *view, end ids.Offset) (journal.Mark, error) {
 	defer b.ref.Release()
 	w := batchIterator{blockRange: b, epochs: v.epochs, order: b.newOrderChecker(s)}
 	m.End, m.Bytes = w.order.next, b.pos
+	// Do not read the batch that starts at end. It is removed anyway, so its damage must not prevent the truncation.
 	for m.End < end && w.next() && ids.Offset(w.h.NextOffset()) <= end {
 		m.End, m.Bytes = ids.Offset(w.h.NextOffset()), b.pos+int64(w.nextAt)
 	}
@@ -174,6 +177,7 @@ func (l *Log) reload() error {
 //   - It then deletes later producer snapshots, which would be wrong once their offsets are reused.
 //   - It deletes segments newest first, so that the log never has a gap.
 func (l *Log) truncateFiles(v *view, m journal.Mark) error {
+	// A mark at or below m.End stays. Raising it would claim that unsynced records are durable.
 	if l.durable.Load() > int64(m.End) || l.shared.Journal.Get(l.shard).Mark > m.End {
 		rewound, ok := l.checkpoints.addChecksum(m)
 		if !ok {

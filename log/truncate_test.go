@@ -1,15 +1,23 @@
 package log
 
 import (
+	"bytes"
 	"errors"
+	"maps"
+	"path"
+	"reflect"
 	"runtime"
+	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
 	"testing/synctest"
 
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
@@ -206,5 +214,269 @@ func TestCorruptEpochIsDetectedAfterATruncationAndACrash(t *testing.T) {
 	p.flip(segmentFiles(t, p.fs)[0], segmentHeaderBytes+len(batches[0])+14)
 	if _, err := p.tryOpen(); !errors.As(err, new(*CorruptionError)) {
 		t.Errorf("got %v, want a CorruptionError", err)
+	}
+}
+
+func TestAdvanceStartIsDurableAndPermitsDeletion(t *testing.T) {
+	disk := vfstest.NewFault(newStoredLog(t, 12).Mem)
+	e := newEnv(t, disk)
+	l := e.open()
+	disk.Add(vfstest.Rule{Match: opIn(vfstest.OpWrite), Nth: 1, Err: syscall.ENOSPC})
+	if err := l.AdvanceStart(4); !errors.Is(err, syscall.ENOSPC) || l.Bounds().Start != 0 || l.Permit().Start != 0 {
+		t.Fatalf("without a journal write: %v, %+v, %+v", err, l.Bounds(), l.Permit())
+	}
+	testutil.Must(t, l.AdvanceStart(4))
+	if got := e.journal.Get(testShard); got.Start != 4 || got.StartEpoch != 1 || l.Permit().Start != 4 {
+		t.Errorf("the journal has %+v, and the permit is %+v", got, l.Permit())
+	}
+	// A follower repeats the call for every transfer.
+	calls := disk.Calls()
+	if err := l.AdvanceStart(4); err != nil || disk.Calls() != calls {
+		t.Errorf("repeating it: %v, and %d file system calls", err, disk.Calls()-calls)
+	}
+}
+
+func TestAdvanceStartAcceptsTheLossOfLeadingSegments(t *testing.T) {
+	d := newStoredLog(t, 12)
+	d.remove(segmentSuffix, 0)
+	e := newEnv(t, d.Mem)
+	l, err := Open(Options{Shared: e.shared, Dir: testDir, Shard: testShard, Replicated: func() bool { return true }})
+	testutil.Must(t, err)
+	if l.Bounds().Start != 4 || l.Permit().Start != 0 {
+		t.Fatalf("got %+v and %+v, want a start offset that is not permitted", l.Bounds(), l.Permit())
+	}
+	testutil.Must(t, l.AdvanceStart(4))
+	if got := storedEntry(t, d.Mem).Start; got != 4 || l.Permit().Start != 4 {
+		t.Errorf("the stored start offset is %d and the permit %+v, want 4", got, l.Permit())
+	}
+}
+
+// logWithLingeringSegment returns a log with the offsets [8, 20). Retention has failed to delete the segment at 4, and
+// the journal file still has that start offset.
+func logWithLingeringSegment(t *testing.T) (*vfstest.Mem, *Log) {
+	t.Helper()
+	mem := vfstest.NewMem()
+	disk := vfstest.NewFault(mem)
+	e := newEnv(t, disk)
+	l := fiveSegmentLog(t, e)
+	testutil.Must(t, l.AdvanceStart(4))
+	e.syncAndMaintain(l)
+	disk.Add(vfstest.Rule{Match: opIn(vfstest.OpRemove), Nth: 1, Err: syscall.EIO})
+	l.Grant(Permit{Start: 8})
+	if _, err := l.EnforceRetention(t.Context()); !errors.Is(err, syscall.EIO) || storedEntry(t, mem).Start != 4 {
+		t.Fatalf("retention returned %v, and the journal has %+v", err, storedEntry(t, mem))
+	}
+	return mem, l
+}
+
+func TestAdvanceStartHidesSegmentsThatRetentionFailedToDelete(t *testing.T) {
+	disk, l := logWithLingeringSegment(t)
+	testutil.Must(t, l.AdvanceStart(8))
+	if b := newEnv(t, disk.ProcessKillImage()).open().Bounds(); b.Start != 8 {
+		t.Errorf("after a crash: %+v, want the start offset 8", b)
+	}
+}
+
+func TestTruncationDoesNotRestoreSegmentsThatRetentionFailedToDelete(t *testing.T) {
+	disk, l := logWithLingeringSegment(t)
+	testutil.Must(t, l.TruncateTo(16))
+	if files := segmentFiles(t, disk); files[0] != segmentPath(8) || l.Bounds().Start != 8 {
+		t.Errorf("got %+v with the segments %v", l.Bounds(), files)
+	}
+}
+
+// The batches of a storedLog begin at even offsets, so an odd offset also removes the record before it.
+func TestTruncationKeepsCommittedRecordsAndTheLogStart(t *testing.T) {
+	for name, tc := range map[string]struct {
+		start, commit, to ids.Offset
+		want              error
+	}{
+		"at_the_start":            {start: 6, to: 6},
+		"below_the_start":         {start: 6, to: 5, want: &errcode.RangeError{Requested: 5, Start: 6, End: 12}},
+		"batch_with_the_start":    {start: 7, to: 7, want: &errcode.RangeError{Requested: 6, Start: 7, End: 12}},
+		"at_the_commit":           {commit: 6, to: 6},
+		"below_the_commit":        {commit: 6, to: 4, want: ErrBelowCommit},
+		"batch_with_the_commit":   {commit: 7, to: 7, want: ErrBelowCommit},
+		"nothing_left_to_remove":  {start: 12, commit: 12, to: 12},
+		"below_start_of_no_batch": {start: 12, to: 10, want: &errcode.RangeError{Requested: 10, Start: 12, End: 12}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := newStoredLog(t, 12)
+			l := newEnv(t, d.Mem).open()
+			testutil.Must(t, l.AdvanceStart(tc.start))
+			l.SetCommit(tc.commit)
+			before, wantEnd := goldenFiles(t, d.Mem, testDir), ids.Offset(12)
+			if tc.want == nil {
+				wantEnd = tc.to
+			}
+			err := l.TruncateTo(tc.to)
+			if !reflect.DeepEqual(err, tc.want) || l.Bounds().End != wantEnd {
+				t.Errorf("got %v and %+v, want %v and the end offset %d", err, l.Bounds(), tc.want, wantEnd)
+			}
+			if wantEnd == 12 && !maps.EqualFunc(before, goldenFiles(t, d.Mem, testDir), bytes.Equal) {
+				t.Error("the files have changed")
+			}
+		})
+	}
+}
+
+func TestTruncationAtTheEndDoesNoIO(t *testing.T) {
+	disk := vfstest.NewFault(newStoredLog(t, 12).Mem)
+	l := newEnv(t, disk).open()
+	disk.Add(vfstest.Rule{Err: syscall.EIO})
+	testutil.Must(t, l.TruncateTo(12))
+}
+
+// ErrCompacted tells the replica to reset its log, so damage in the segment must not replace it with another error.
+func TestTruncationDoesNotReadACompactedSegment(t *testing.T) {
+	d, _ := newCompactedLog(t)
+	disk := vfstest.NewFault(d.Mem)
+	l := newEnv(t, disk).open()
+	disk.Add(vfstest.Rule{Match: readsBatches(0), Err: syscall.EIO})
+	if err := l.TruncateTo(2); !errors.Is(err, ErrCompacted) {
+		t.Errorf("got %v, want ErrCompacted", err)
+	}
+}
+
+func TestTruncationRemovesADamagedBatchOnlyFromItsStart(t *testing.T) {
+	for name, tc := range map[string]struct {
+		pos      int
+		to       ids.Offset
+		rejected bool
+	}{
+		"first_of_segment":  {pos: firstBatchPos, to: 4},
+		"second_of_segment": {pos: secondBatchPos, to: 6},
+		"inside":            {pos: secondBatchPos, to: 7, rejected: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := newStoredLog(t, 12)
+			l := newEnv(t, d.Mem).open()
+			d.flip(4, segmentSuffix, tc.pos) // the base offset
+			err := l.TruncateTo(tc.to)
+			if !tc.rejected {
+				testutil.Must(t, err)
+				wantStoredPrefix(t, l, tc.to)
+			} else if !errors.As(err, new(*CorruptionError)) || l.Bounds().End != 12 {
+				t.Errorf("got %v and %+v, want a CorruptionError and the whole log", err, l.Bounds())
+			}
+		})
+	}
+}
+
+func TestTruncationRemovesAnUnreadableSegmentOnlyAsAWhole(t *testing.T) {
+	disk := vfstest.NewFault(newStoredLog(t, 12).Mem)
+	l := newEnv(t, disk).open()
+	disk.Add(vfstest.Rule{Match: readsBatches(8), Err: syscall.EIO})
+	if err := l.TruncateTo(10); !errors.Is(err, syscall.EIO) || errors.Is(err, ErrFailed) || l.Bounds().End != 12 {
+		t.Errorf("inside the segment: got %v and %+v, want EIO and the whole log", err, l.Bounds())
+	}
+	if err := l.TruncateTo(8); err != nil || l.Bounds().End != 8 {
+		t.Errorf("at its base: got %v and %+v", err, l.Bounds())
+	}
+}
+
+// The reader's block extends past the new end of the file, which looks like corruption.
+func TestReadBelowTheNewEndSucceedsDuringATruncation(t *testing.T) {
+	disk := vfstest.NewMem()
+	l := newEnv(t, disk).open()
+	first := batchSpec{}.input(t)
+	wantAppendError(t, l, first, nil)
+	mustAppend(t, l, batchSpec{})
+	var chunks []Chunk
+	read := make(chan error, 1)
+	disk.SetHook(func(op vfstest.Op) {
+		if op.Kind != vfstest.OpTruncate {
+			return
+		}
+		go func() {
+			var err error
+			chunks, _, err = l.Read(0, 1, 1<<20, true, nil)
+			read <- err
+		}()
+		testutil.Eventually(t, "the read returns or waits", func() bool {
+			return len(read) > 0 || l.preemptors.Load() > 0
+		})
+	})
+	testutil.Must(t, errors.Join(l.TruncateTo(1), <-read))
+	if len(chunks) != 1 || !bytes.Equal(chunks[0].Data, first.Batch) {
+		t.Errorf("read %v, want the first batch", chunks)
+	}
+}
+
+func TestTruncatedRecordsAreNotServedFromTheTailCache(t *testing.T) {
+	l := newEnv(t, vfstest.NewMem(), withShared(func(s *Shared) { s.Tail = nil })).open()
+	mustAppend(t, l, storedBatch(0))
+	mustAppend(t, l, batchSpec{records: 2, value: "old", epoch: 1})
+	testutil.Must(t, l.TruncateTo(2))
+	wantStoredPrefix(t, l, 2)
+}
+
+func TestTruncationReleasesTheFilesAndIndexesOfOldSegments(t *testing.T) {
+	memory := budget.NewNode(1 << 30)
+	e := newEnv(t, vfstest.NewMem(), withShared(func(s *Shared) { s.Memory = memory }))
+	l := e.open()
+	appendMany(t, l, 50)
+	testutil.Must(t, errors.Join(l.TruncateTo(1), l.Close(true)))
+	if files, used := e.shared.Files.Open(), memory.Share(budget.SegmentIndexes).Used(); files != 0 || used != 0 {
+		t.Errorf("%d files are open and %d bytes are charged after Close", files, used)
+	}
+}
+
+func TestTruncationChangesFilesInACrashSafeOrder(t *testing.T) {
+	d := newStoredLog(t, 12)
+	l := newEnv(t, d.Mem).open()
+	var got []string
+	d.SetHook(func(op vfstest.Op) {
+		changesLog := op.Kind == vfstest.OpRemove || op.Kind == vfstest.OpTruncate || op.Kind == vfstest.OpSyncDir
+		switch {
+		case isSync(op) && strings.HasPrefix(op.Path, testData+"/journal"):
+			got = append(got, "sync journal")
+		case changesLog || isSync(op):
+			got = append(got, op.Kind.String()+" "+strings.TrimLeft(path.Base(op.Path), "0"))
+		}
+	})
+	testutil.Must(t, l.TruncateTo(2))
+	const dir = "sync dir "
+	want := []string{
+		"sync journal",
+		"remove 4.producers", dir, "remove 8.producers", dir,
+		"remove 8.log", dir, "remove 4.index", "remove 4.log", dir,
+		"remove .index", dir, "truncate .log", "sync .log",
+	}
+	if len(got) < len(want) || !slices.Equal(got[:len(want)], want) {
+		t.Errorf("got %q, want it to begin with %q", got, want)
+	}
+}
+
+func TestTruncationKeepsTheSnapshotAtTheNewEnd(t *testing.T) {
+	d := newStoredLog(t, 12)
+	testutil.Must(t, newEnv(t, d.Mem).open().TruncateTo(4))
+	if !d.exists(4, producersSuffix) || d.exists(8, producersSuffix) {
+		t.Errorf("snapshots at 4: %v, and at 8: %v", d.exists(4, producersSuffix), d.exists(8, producersSuffix))
+	}
+}
+
+func TestErrorWhileTruncatingFilesFailsTheLog(t *testing.T) {
+	intact := newStoredLog(t, 12)
+	changesFiles := opIn(vfstest.OpRemove, vfstest.OpTruncate, vfstest.OpReadDir,
+		vfstest.OpSync, vfstest.OpDatasync, vfstest.OpSyncDir)
+	for n := int64(1); ; n++ {
+		mem := copyDisk(t, intact.Mem)
+		disk := vfstest.NewFault(mem)
+		l := newEnv(t, disk).open()
+		disk.Add(vfstest.Rule{Match: changesFiles, Nth: n, Err: syscall.EIO})
+		err := l.TruncateTo(2)
+		if len(disk.Fired()) == 0 {
+			if err != nil || n < 15 {
+				t.Errorf("got %v after %d calls", err, n-1)
+			}
+			return
+		}
+		if !errors.Is(err, ErrFailed) || !errors.Is(err, syscall.EIO) {
+			t.Fatalf("%v failed: got %v, want ErrFailed", disk.Fired(), err)
+		}
+		wantAppendError(t, l, storedBatch(12).input(t), ErrFailed)
+		l = newEnv(t, mem.ProcessKillImage()).open()
+		wantStoredPrefix(t, l, max(2, l.Bounds().End))
 	}
 }
