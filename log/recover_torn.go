@@ -68,9 +68,11 @@ func (r *recovery) repairable(i int, bad *badBatch) (string, bool) {
 	// Without a mark, any record may have been acknowledged. Accept only the two patterns of a torn write: zeros from
 	// a batch or sector boundary to the end of the file, and an incomplete last batch.
 	name := r.path(f.base, segmentSuffix)
-	end := f.size
+	// Zeros explain the damage only if they begin in the invalid batch. Otherwise intact batches may lie in between.
+	// The length of an incomplete batch cannot be trusted, so only its header is known to belong to it.
+	end := min(bad.pos+recordbatch.HeaderSize, f.size)
 	if bad.complete {
-		end = bad.end // zeros after a complete batch do not explain its damage
+		end = bad.end
 	}
 	if zero, err := r.zeroTail(name, bad.pos, end, f.size); err == nil && zero {
 		return "zeros to the end of the file", true
@@ -87,13 +89,9 @@ func (r *recovery) repairable(i int, bad *badBatch) (string, bool) {
 // end. Disks write entire sectors, so zeros that start elsewhere do not indicate a lost write.
 func (r *recovery) zeroTail(name string, pos, end, size int64) (bool, error) {
 	const sector = 512
-	for at := pos; at < end; at = (at/sector + 1) * sector {
-		zero, err := r.zeroFrom(name, at, size)
-		if err != nil || zero {
-			return zero, err
-		}
-	}
-	return false, nil
+	// Zeros from any of these positions include the last one, so one pass over the file suffices.
+	lastBoundary := (end - 1) / sector * sector
+	return r.zeroFrom(name, max(pos, lastBoundary), size)
 }
 
 // zeroFrom reports whether the file contains only zeros in [pos, size). For an empty range it returns true only if

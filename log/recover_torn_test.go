@@ -2,6 +2,8 @@ package log
 
 import (
 	"bytes"
+	"errors"
+	"slices"
 	"syscall"
 	"testing"
 
@@ -91,6 +93,26 @@ func TestWithoutAMarkOnlyATornEndIsTruncated(t *testing.T) {
 			d.damageBatch(8, secondBatchPos)
 			d.resize(8, 2*segmentEndPos)
 		}, want: rejectedAt(8, secondBatchPos)},
+		{name: "zeros_from_inside_a_batch_header", damage: func(d storedLog) {
+			const sectorInHeader = 1536 // 10 bytes into the second of these batches
+			filler, _ := batchSpec{size: 432}.build(d.t)
+			recordbatch.SetBaseOffset(filler, 12)
+			recordbatch.SetLeaderEpoch(filler, 3)
+			d.write(8, slices.Concat(d.read(8), filler, recordbatch.Empty(13, 1, 3))[:sectorInHeader])
+			d.resize(8, 2*segmentEndPos)
+		}, want: func(d storedLog, setup envOption) {
+			if b := newEnv(d.t, d.Mem, setup).open().Bounds(); b.End != 13 {
+				d.t.Errorf("got %+v, want the end offset 13", b)
+			}
+		}},
+		{name: "zeros_long_after_a_damaged_length", damage: func(d storedLog) {
+			d.flip(8, segmentSuffix, firstBatchPos+8)
+			d.resize(8, segmentEndPos+1)
+		}, want: rejectedAt(8, firstBatchPos)},
+		{name: "zeros_long_after_a_damaged_magic_byte", damage: func(d storedLog) {
+			d.flip(8, segmentSuffix, firstBatchPos+16)
+			d.resize(8, segmentEndPos+1)
+		}, want: rejectedAt(8, firstBatchPos)},
 		{name: "followed_by_the_next_batch", damage: tornWith(12, true), want: rejectedAt(8, segmentEndPos)},
 		{name: "contains_an_earlier_batch", damage: tornWith(11, true), want: opensWith(12, 0, 4, 8)},
 		{name: "contains_a_damaged_batch", damage: tornWith(12, false), want: opensWith(12, 0, 4, 8)},
@@ -103,6 +125,21 @@ func TestWithoutAMarkOnlyATornEndIsTruncated(t *testing.T) {
 		cases[i].mark, cases[i].verifyAll = lostMark, true
 	}
 	runRecoveryCases(t, cases)
+}
+
+func TestHoleInTheLastSegmentIsNotReadOncePerSector(t *testing.T) {
+	const hole = 64 << 10
+	batch, _ := batchSpec{size: hole + 100}.build(t)
+	for _, from := range []int{0, recordbatch.HeaderSize} {
+		d := newStoredLog(t, lostMark)
+		torn := slices.Clone(batch)
+		clear(torn[from : from+hole])
+		d.write(8, slices.Concat(d.read(8), torn, []byte{1}))
+		disk, read := segmentReads(d.Mem)
+		if _, err := newEnv(t, disk).tryOpen(); !errors.As(err, new(*CorruptionError)) || *read > 3*len(d.read(8)) {
+			t.Errorf("zeros from byte %d of a batch: read %d bytes, and got %v", from, *read, err)
+		}
+	}
 }
 
 func TestIncompleteBatchIsKeptIfTheSearchForLaterOnesFails(t *testing.T) {
