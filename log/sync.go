@@ -406,7 +406,7 @@ func (l *Log) recordSyncLocked(job *syncJob) bool {
 // markDirtyLocked schedules the log for the next periodic sync. It also tries to pin the active file open until then,
 // because Linux may forget a write-back error once no descriptor refers to the file.
 func (l *Log) markDirtyLocked() {
-	// A sync can finish after Close. No later one would unpin the file.
+	// A sync attempt that ends after Close must not pin the file, because no later sync would unpin it.
 	if l.dirty || l.shared.Syncer.mode != SyncPeriodic || l.closed {
 		return
 	}

@@ -115,7 +115,7 @@ func (l *Log) truncationPoint(v *view, end ids.Offset) (journal.Mark, error) {
 	defer b.ref.Release()
 	w := batchIterator{blockRange: b, epochs: v.epochs, order: b.newOrderChecker(s)}
 	m.End, m.Bytes = w.order.next, b.pos
-	// Do not read the batch that starts at end. It is removed anyway, so its damage must not prevent the truncation.
+	// Do not check the batch that starts at end. It is removed anyway, so its damage must not prevent the truncation.
 	for m.End < end && w.next() && ids.Offset(w.h.NextOffset()) <= end {
 		m.End, m.Bytes = ids.Offset(w.h.NextOffset()), b.pos+int64(w.nextAt)
 	}

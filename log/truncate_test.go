@@ -448,6 +448,18 @@ func TestTruncationChangesFilesInACrashSafeOrder(t *testing.T) {
 	}
 }
 
+// A rewound mark may lack its checksum, and a raised one would cover unsynced records.
+func TestTruncationOfUnsyncedRecordsKeepsTheStoredMark(t *testing.T) {
+	for _, end := range []ids.Offset{6, 10} {
+		d := newStoredLog(t, 6)
+		l, want := newEnv(t, d.Mem).open(), storedEntry(t, d.Mem)
+		testutil.Must(t, l.TruncateTo(end))
+		if got := storedEntry(t, d.Mem); got != want {
+			t.Errorf("after truncating to %d, the journal has %+v, want %+v", end, got, want)
+		}
+	}
+}
+
 func TestTruncationKeepsTheSnapshotAtTheNewEnd(t *testing.T) {
 	d := newStoredLog(t, 12)
 	testutil.Must(t, newEnv(t, d.Mem).open().TruncateTo(4))
