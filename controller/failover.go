@@ -47,7 +47,7 @@ func (e *partitionEditor) best(t *metadata.Topic, p *metadata.Partition, candida
 func (e *partitionEditor) promote(t *metadata.Topic, p *metadata.Partition, candidates []ids.BrokerID) bool {
 	candidates = without(candidates, p.Leader)
 	if !t.UsesQuorum(p) {
-		// Only a follower that has every committed record may lead, because no fence of a majority recovers the rest.
+		// The new leader does not fetch missing records from a majority, so it must already have every committed record.
 		candidates = without(without(candidates, p.Withdrawn()...), p.Recovering()...)
 	} else if mustKeepLeader(t, p) {
 		return false

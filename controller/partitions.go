@@ -118,7 +118,8 @@ func intersect(set, other []ids.BrokerID) []ids.BrokerID {
 // startTerm begins a shard's next term by naming the leader of a new epoch.
 func startTerm(p *metadata.Partition, leader ids.BrokerID) {
 	if leader != p.Leader {
-		// A successor that was taken for complete could serve without the records that only replaced replicas had.
+		// The flag describes the old leader. If the successor inherited it, it could serve without the records that only
+		// replaced replicas had.
 		p.SetLeaderComplete(false)
 	}
 	p.Epoch++

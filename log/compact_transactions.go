@@ -45,8 +45,8 @@ func (c *cleaner) appendControlBatch(dst []byte, h *recordbatch.Header, batch []
 	return dst, err
 }
 
-// fencesProducer reports whether the marker h may be the only batch with its producer's current epoch. Without it, a
-// replica that rebuilds its producer state from the batches would accept the producer's older epochs.
+// fencesProducer reports whether the marker h may be the only batch with its producer's current epoch. Without that
+// marker, a replica that rebuilds its producer state from the batches would accept the producer's older epochs.
 func (l *Log) fencesProducer(h *recordbatch.Header) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -239,7 +239,7 @@ func (r *recovery) dropSuperseded() {
 			r.removeSegment(f.base, "superseded by a compacted segment", 0)
 			continue
 		}
-		// A header with another base offset belongs to another file. Its range would discard intact segments.
+		// headerErr is also set for an intact header of another segment, whose end offset would discard intact segments.
 		if f.headerErr == nil && f.header.compacted {
 			compactedEnd = f.header.end
 		}

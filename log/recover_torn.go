@@ -89,7 +89,7 @@ func (r *recovery) repairable(i int, bad *badBatch) (string, bool) {
 // end. Disks write entire sectors, so zeros that start elsewhere do not indicate a lost write.
 func (r *recovery) zeroTail(name string, pos, end, size int64) (bool, error) {
 	const sector = 512
-	// Zeros from any of these positions include the last one, so one pass over the file suffices.
+	// If the file is zero from any of these positions on, it is also zero from the last one, so check only that.
 	lastBoundary := (end - 1) / sector * sector
 	return r.zeroFrom(name, max(pos, lastBoundary), size)
 }

@@ -359,15 +359,21 @@ func TestEnforceRetentionInterruptsAPassOnlyIfCompactionWasTurnedOff(t *testing.
 
 func TestRetentionAgeAfterARestart(t *testing.T) {
 	// The segment was rolled 59 minutes before the restart. Timestamp 0 is long ago, but -1 means none.
-	for timestamp, want := range map[int64][]ids.Offset{0: {1, 1}, -1: {0, 1}} {
+	for _, tc := range []struct {
+		timestamp int64
+		starts    []ids.Offset // of the log at the restart, and two minutes later
+	}{
+		{timestamp: 0, starts: []ids.Offset{1, 1}},
+		{timestamp: -1, starts: []ids.Offset{0, 1}},
+	} {
 		e := newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) { c.RetentionAge = time.Hour }))
 		l := e.open()
-		sealAfter(t, l, keyedBatch(t, recordbatch.BuilderOptions{}, timestamp, "k", "v"))
+		sealAfter(t, l, keyedBatch(t, recordbatch.BuilderOptions{}, tc.timestamp, "k", "v"))
 		e.now = e.now.Add(59 * time.Minute)
 		e, l = e.restart(l, true)
-		for i, want := range want {
+		for i, want := range tc.starts {
 			if e.syncAndMaintain(l); l.Bounds().Start != want {
-				t.Errorf("timestamp %d, pass %d: the log starts at %d, want %d", timestamp, i, l.Bounds().Start, want)
+				t.Errorf("timestamp %d, pass %d: the log starts at %d, want %d", tc.timestamp, i, l.Bounds().Start, want)
 			}
 			e.now = e.now.Add(2 * time.Minute)
 		}

@@ -141,8 +141,8 @@ func (l *Log) AppendTransfer(t *Transfer) error {
 	if err := l.checkTransfer(t); err != nil {
 		return err
 	}
-	// Tombstones may be missing from the rest of the leader's log, and so from this one. Store that before the batches,
-	// or after a crash this log could lead a replica that keeps the deleted keys.
+	// This log will lack the tombstones that the leader has purged. Store the purged end before the batches. Otherwise
+	// this replica could become the leader after a crash, and fail to reset a follower that still has the deleted keys.
 	if t.PurgedEnd > t.From {
 		if err := l.shared.Journal.SetPurgedEnd(l.shard, t.PurgedEnd); err != nil {
 			return err

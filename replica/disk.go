@@ -74,7 +74,8 @@ func (s *shard) nextJob() func(*shard) {
 	case d.backoff > 0:
 		return nil
 	case d.files == unloaded && s.mayForgetMissing():
-		// This job clears the damage, which deleteFiles needs in order to set a discarded replica's other log aside.
+		// This must not run while the files are being dropped. It clears disk.damaged, and deleteFiles would then delete
+		// the replica's other log instead of setting it aside.
 		return (*shard).forgetMissing
 	case d.files == dropping && d.write == nil: // an append in progress still uses the log
 		return (*shard).deleteFiles

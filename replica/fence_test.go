@@ -577,6 +577,7 @@ func TestGenerationStartIsSyncedIfCommitsAre(t *testing.T) {
 	e.elect(2, 3)
 	e.leader().shared.Syncer.RunQueued()
 	s.require(e.on(2).durableEnd == 2, "the generation start cannot commit before a client writes")
+	s.runUntil("a term without a write", time.Minute, e.serving)
 }
 
 func TestRetryOfAFailedGenerationStartSkipsTheLogThatHasOne(t *testing.T) {

@@ -49,7 +49,8 @@ func (s *shard) stepFollower(l *link, msg *Message) (mustAppend bool) {
 	s.follow.committed[msg.Shard.Kind] = max(s.follow.committed[msg.Shard.Kind], msg.Commit)
 	s.learnMarkers(msg)
 	for k, r := range s.logs {
-		// Only a probe confirms that the leader has the missing records. In a MsgFetch, LostHead is its own loss.
+		// In a MsgProbe, LostHead confirms that the leader has the records that this replica lacks. In a MsgFetch, it
+		// describes the leader's own log.
 		if msg.Type == MsgProbe && r.lostHead > 0 && msg.Logs[k].LostHead == r.lostHead {
 			s.markHeadLost()
 		}

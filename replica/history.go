@@ -125,7 +125,8 @@ func (t *Term) hasMark(m mark, end ids.Offset) (bool, error) {
 	case m.offset == ids.NoOffset:
 		return m.start <= end, nil
 	case m.offset >= end:
-		// This log lacks the record, or has one of a later epoch there. Reading nothing would pass for a compaction.
+		// This log lacks the record, or has one of a later epoch there. The code below would mistake a missing record
+		// for one that compaction has removed, and report a match.
 		return false, nil
 	}
 	offset, sum, err := t.sumRecord(m.offset)

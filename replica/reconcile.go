@@ -29,7 +29,8 @@ func commonPrefix(src *log.Log, p Position) (keep Position, known bool) {
 	if epochEnded && end <= start {
 		epoch, end = src.StartEpoch(), start
 		// Of the deleted records, src remembers at most the last epoch. It cannot tell where an earlier one ended.
-		// It has no records of an epoch between that one and its first remaining one, so p diverges at start or before.
+		// If p's epoch is later than that of the last deleted record, src never had a record of p's epoch. The logs then
+		// diverge at or before start.
 		laterEpoch := p.Epoch > epoch && epoch != ids.NoEpoch
 		known = start == 0 || p.Epoch == epoch || laterEpoch
 	}

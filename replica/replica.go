@@ -242,7 +242,7 @@ func (r *Replica) readLimit() ids.Offset {
 }
 
 func (r *Replica) raisePurgeFloor(to ids.Offset) {
-	// Lowering the log's floor would wait for a running compaction, under the shard's lock.
+	// Lowering the purge floor would wait for a running compaction, under the shard's lock.
 	if to > r.purgeFloor && r.log != nil {
 		r.purgeFloor = to
 		r.log.SetPurgeFloor(to)
@@ -287,7 +287,7 @@ func (r *Replica) failWaiters(err error) {
 
 // waitList returns the wait list for a level, creating it if necessary.
 func (r *Replica) waitList(level Level) *waitList {
-	// These waiters stay out of others, because shard.drained would make a handover wait for idle consumers.
+	// Consumers wait at this level. They are not in r.others, because shard.drained delays a handover for those lists.
 	if level == Committed {
 		return &r.waiters
 	}

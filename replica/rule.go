@@ -75,8 +75,8 @@ func (w *withdrawal) extend(now int64) {
 // tickWithdrawal ends a withdrawal on an idle shard, or starts one if a commit has waited for a follower for a tick.
 func (s *shard) tickWithdrawal() {
 	s.lead.withdrawal.remaining.countDown()
-	// A withdrawal leaves the shard without a successor, so it is only for writes that wait during a term.
-	// lag.behind alone also counts for a follower that no commit waits for, or that is disconnected from an idle shard.
+	// A withdrawal leaves the shard without a successor, so it starts only if a write is waiting for a follower.
+	// lag.behind does not show that: it also grows if the follower is not required, or the shard is idle.
 	slow := func(l *link) bool { return l.required() && l.lag.behind > 0 }
 	if s.rule == commitAfterWithdrawal && s.phase == serving && s.highWatermarks() != s.ends() &&
 		s.countFollowers(slow) > 0 {

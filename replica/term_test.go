@@ -333,16 +333,21 @@ func TestCommitSyncsOnlyIfRecordsWaitForThat(t *testing.T) {
 func TestCancelledWaiterIsNotNotified(t *testing.T) {
 	for _, level := range []Level{Committed, Copies(2)} {
 		s, m := newManualScenario(t)
-		term, end, notified := m.term(m.leader()), m.write(), 0
+		term, end := m.term(m.leader()), m.write()
 		var cancelled, kept Waiter
+		var notified []*Waiter
 		for _, w := range []*Waiter{&cancelled, &kept} {
-			w.Until, w.Level, w.Notify = end, level, func(error) { notified++ }
+			w.Until, w.Level = end, level
+			w.Notify = func(err error) {
+				s.must(err)
+				notified = append(notified, w)
+			}
 			_, err := term.Await(w)
 			s.must(err)
 		}
 		s.require(term.CancelWait(&cancelled), "a registered waiter could not be cancelled")
 		m.roundTrips(2)
-		s.require(notified == 1, "not exactly one waiter was notified")
+		s.require(len(notified) == 1 && notified[0] == &kept, "not exactly the other waiter was notified")
 		s.require(!term.CancelWait(&kept), "a notified waiter was cancelled")
 	}
 }

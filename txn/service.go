@@ -72,7 +72,7 @@ func NewService(opts ServiceOptions) *Service {
 			return s.writeLocalMarkers(ctx, req), nil
 		}),
 		resolveMethod.Handle(opts.RPC, func(ctx context.Context, from ids.NodeID, req *resolveRequest) ([]verdict, error) {
-			// Only the leader of a partition asks to abort. Any other broker could otherwise abort every transaction.
+			// A broker may abort only in partitions of which it has a replica, or it could abort every transaction.
 			isForeign := func(o replica.OpenTransaction) bool { return !hasReplica(opts.Image(), from, o.Shard) }
 			if req.Abort && rpc.FromBroker(ctx) && slices.ContainsFunc(req.Open, isForeign) {
 				return nil, errNoReplica

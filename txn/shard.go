@@ -342,7 +342,7 @@ func (s *shard) writeMarkers(k Key, marker replica.EndTransaction, partitions []
 	for backoff := minMarkerBackoff; ; backoff = min(2*backoff, maxMarkerBackoff) {
 		var err error
 		partitions, err = s.c.opts.WriteMarkers(s.ctx, marker, partitions)
-		// A partition that has reported a later epoch is not asked again, so only one attempt returns that error.
+		// A partition that has reported a later epoch is not asked again, so the last attempt may not return that error.
 		epochLost = epochLost || errors.Is(err, errEpochLost)
 		if len(partitions) == 0 {
 			return true, epochLost

@@ -123,7 +123,8 @@ func (j *Journal) takeDirtyLocked(b *batch) []*shardState {
 // restoreDirtyLocked marks shards dirty again after a failed write, so that their buffered values are retried.
 func (j *Journal) restoreDirtyLocked(taken []*shardState) {
 	for _, sl := range taken {
-		// A shard that was updated during the write is in the list already, which would grow with each failure.
+		// A shard that was updated during the write is already in j.dirty. Adding it again would grow that list with
+		// each failure.
 		if !sl.isDirty && j.st.shards[sl.shard] == sl {
 			sl.isDirty = true
 			j.dirty = append(j.dirty, sl)
