@@ -77,7 +77,7 @@ type producer struct {
 
 	txnStart         ids.Offset // NoOffset outside a transaction
 	markerEnd        ids.Offset // after the last marker that invalidates a Verification; not stored
-	markerSerial     int64      // the highest EndTransaction.Serial; not stored
+	markerSerial     int64      // the highest EndTransaction.Serial in coordinatorEpoch; not stored
 	coordinatorEpoch int32
 
 	memory *budget.Budget // the account of the user that added it, or nil for producerTable.memory

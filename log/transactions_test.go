@@ -274,6 +274,31 @@ func TestMarkerValidation(t *testing.T) {
 	}
 }
 
+// A serial is an offset in the coordinator's log. If that log has lost records, the next coordinator's serials are lower.
+func TestSerialsAreComparedOnlyWithinOneCoordinatorEpoch(t *testing.T) {
+	l := newEnv(t, vfstest.NewMem()).open()
+	for sequence, tc := range []struct {
+		coordinatorEpoch int32
+		serial           int64
+		want             error
+	}{{5, 7, nil}, {6, 1, nil}, {6, 2, nil}, {6, 2, ErrTransactionEnded}} {
+		producer := recordbatch.Producer{ID: 1, BaseSequence: int32(sequence)}
+		wantAppendError(t, l, transactionalBatch(t, l, producer, "k", "v"), nil)
+		end := EndTransaction{ProducerID: 1, CoordinatorEpoch: tc.coordinatorEpoch, Serial: tc.serial, Commit: true}
+		wantAppendError(t, l, AppendInput{End: &end}, tc.want)
+	}
+}
+
+func TestLateMarkerDoesNotLowerTheSerial(t *testing.T) {
+	l := newEnv(t, vfstest.NewMem()).open()
+	withSerial := func(serial int64) EndTransaction { return EndTransaction{ProducerID: 1, Serial: serial} }
+	appendMarker(t, l, withSerial(7))
+	appendMarker(t, l, withSerial(6)) // harmless, because no transaction is open
+	beginTransaction(t, l, 1, "k", "v")
+	wantAppendError(t, l, AppendInput{End: new(withSerial(7))}, ErrTransactionEnded)
+	appendMarker(t, l, withSerial(8))
+}
+
 func TestMarkerOfAnInvalidProducerIsRejected(t *testing.T) {
 	l := newEnv(t, vfstest.NewMem()).open()
 	for _, end := range []EndTransaction{{ProducerID: -1}, {ProducerEpoch: -1}, {ProducerID: nativeID}} {
