@@ -362,6 +362,7 @@ func TestOneUserCannotHoldAllConnections(t *testing.T) {
 				in.conns <- fakeConn{from: "192.0.2.1", closed: make(chan struct{})}
 				conn, err := ln.Accept()
 				testutil.Must(t, err)
+				t.Cleanup(func() { conn.Close() }) // an account lasts only as long as something refers to it
 				return r.send(req.WithContext(connlimit.ConnContext(t.Context(), conn)))
 			}
 			secret := r.createUser("app")

@@ -195,6 +195,7 @@ func TestOneUserCannotHoldAllConnections(t *testing.T) {
 		testutil.Must(t, in.Offer(t.Context(), conn))
 		conn, err := ln.Accept()
 		testutil.Must(t, err)
+		t.Cleanup(func() { conn.Close() }) // an account lasts only as long as something refers to it
 		return b.send(b.newRequest(http.MethodGet, "/unknown").WithContext(connlimit.ConnContext(t.Context(), conn)))
 	}
 	f := newFixture(t)
