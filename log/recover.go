@@ -53,6 +53,7 @@ type recoveredState struct {
 	end              ids.Offset
 	transactionsEnd  ids.Offset // end of the last scanned batch that affects a transaction
 	actions          []repairAction
+	superseded       bool // some actions remove the inputs of a compacted segment
 	seals            []pendingSeal
 	rebuilt          []*segment  // sealed segments whose index files must be rewritten
 	producersRebuilt bool        // sealed segments were replayed because a snapshot was missing
@@ -237,6 +238,7 @@ func (r *recovery) dropSuperseded() {
 		// within its range is one of its inputs.
 		if f.base < compactedEnd {
 			r.removeSegment(f.base, "superseded by a compacted segment", 0)
+			r.superseded = true
 			continue
 		}
 		// headerErr is also set for an intact header of another segment, whose end offset would discard intact segments.

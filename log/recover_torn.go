@@ -75,7 +75,9 @@ func (r *recovery) repairable(i int, bad *badBatch) (string, bool) {
 		end = bad.end
 	}
 	if zero, err := r.zeroTail(name, bad.pos, end, f.size); err == nil && zero {
-		return "zeros to the end of the file", true
+		// A damaged length can also end inside the file, and the batch then seems to contain the intact ones after it.
+		follows, err := r.batchFollows(name, bad.pos+1, end)
+		return "zeros to the end of the file", err == nil && !follows
 	}
 	if !bad.complete && errors.Is(bad.reason, recordbatch.ErrShort) {
 		if follows, err := r.batchFollows(name, bad.pos+1, f.size); err == nil && !follows {

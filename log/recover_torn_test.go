@@ -109,6 +109,10 @@ func TestWithoutAMarkOnlyATornEndIsTruncated(t *testing.T) {
 			d.flip(8, segmentSuffix, firstBatchPos+8)
 			d.resize(8, segmentEndPos+1)
 		}, want: rejectedAt(8, firstBatchPos)},
+		{name: "zeros_within_a_damaged_length", damage: func(d storedLog) {
+			d.flip(8, segmentSuffix, firstBatchPos+9) // the batch now seems to include the next one, and 64 KiB more
+			d.resize(8, 128<<10)
+		}, want: rejectedAt(8, firstBatchPos)},
 		{name: "zeros_long_after_a_damaged_magic_byte", damage: func(d storedLog) {
 			d.flip(8, segmentSuffix, firstBatchPos+16)
 			d.resize(8, segmentEndPos+1)
@@ -142,18 +146,29 @@ func TestHoleInTheLastSegmentIsNotReadOncePerSector(t *testing.T) {
 	}
 }
 
-func TestIncompleteBatchIsKeptIfTheSearchForLaterOnesFails(t *testing.T) {
-	d := newStoredLog(t, lostMark)
-	d.resize(8, segmentEndPos-3)
-	disk := vfstest.NewFault(d.Mem, vfstest.Rule{Err: syscall.EIO, Match: func(op vfstest.Op) bool {
-		return op.Kind == vfstest.OpRead && op.Path == segmentPath(8) && op.Off > secondBatchPos
-	}})
-	_, err := newEnv(t, disk).tryOpen()
-	if errcode.Of(err) != errcode.StorageFailed || len(d.read(8)) != segmentEndPos-3 {
-		t.Errorf("Open = %v, and the segment has %d bytes", err, len(d.read(8)))
+func TestTornBatchIsKeptIfTheSearchForLaterOnesFails(t *testing.T) {
+	for name, tear := range map[string]func(storedLog){
+		"incomplete": func(d storedLog) { d.resize(8, segmentEndPos-3) },
+		"zeroed": func(d storedLog) {
+			d.resize(8, secondBatchPos)
+			d.resize(8, segmentEndPos)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := newStoredLog(t, lostMark)
+			tear(d)
+			size := len(d.read(8))
+			disk := vfstest.NewFault(d.Mem, vfstest.Rule{Err: syscall.EIO, Match: func(op vfstest.Op) bool {
+				return op.Kind == vfstest.OpRead && op.Path == segmentPath(8) && op.Off > secondBatchPos
+			}})
+			_, err := newEnv(t, disk).tryOpen()
+			if errcode.Of(err) != errcode.StorageFailed || len(d.read(8)) != size {
+				t.Errorf("Open = %v, and the segment has %d of %d bytes", err, len(d.read(8)), size)
+			}
+			disk.Clear()
+			wantStoredPrefix(t, newEnv(t, disk).open(), 10)
+		})
 	}
-	disk.Clear()
-	wantStoredPrefix(t, newEnv(t, disk).open(), 10)
 }
 
 func TestSearchForLaterBatchesIsLimited(t *testing.T) {

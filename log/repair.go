@@ -178,6 +178,13 @@ func (l *Log) writeRebuiltIndexes(r *recoveredState) {
 // repair applies the actions planned by recovery. Each is made durable before the next, so recovery can resume after
 // a crash.
 func (l *Log) repair(r *recoveredState) error {
+	if r.superseded {
+		// The previous process may have exited before it synced the compacted segment's name. A power loss could then
+		// undo that rename, but keep the removal of its inputs.
+		if err := l.shared.FS.SyncDir(l.dir); err != nil {
+			return err
+		}
+	}
 	for _, a := range r.actions {
 		l.logger().Warn("repairing log", zap.String("file", a.file), zap.String("reason", a.reason),
 			zap.Int64("size", a.size), zap.Int64("bytes_cut", a.lost))

@@ -2,6 +2,7 @@ package log
 
 import (
 	"errors"
+	"math/rand/v2"
 	"os"
 	"strings"
 	"testing"
@@ -42,6 +43,46 @@ func TestRecoveryRemovesOrphanedFiles(t *testing.T) {
 				t.Errorf("Stat after recovery: %v", err)
 			}
 		})
+	}
+}
+
+// A process that is killed right after compaction has renamed its output leaves a name that a power loss can undo.
+func TestRecoveryKeepsSupersededSegmentsUntilTheirReplacementIsDurable(t *testing.T) {
+	d := storedLog{vfstest.NewMem(), t}
+	e := newEnv(t, d.Mem, withConfig(enableCompaction))
+	l := e.open()
+	for _, key := range []string{"a", "b"} {
+		mustAppend(t, l, batchSpec{key: key})
+		rollAndSeal(t, l)
+	}
+	d.remove(indexSuffix, 1) // or the sync after its removal would cover the rename
+	var killed *vfstest.Mem
+	d.SetHook(func(op vfstest.Op) {
+		if op.Kind == vfstest.OpRename && killed == nil && strings.HasPrefix(op.Path, testDir) {
+			killed = d.ProcessKillImage()
+		}
+	})
+	e.syncAndMaintain(l)
+	if killed == nil {
+		t.Fatal("compaction renamed no file")
+	}
+	var powerLosses []*vfstest.Mem
+	killed.SetHook(func(op vfstest.Op) {
+		if op.Kind == vfstest.OpRemove && op.Path == segmentPath(1) {
+			for seed := range uint64(32) {
+				powerLosses = append(powerLosses, killed.CrashImage(rand.New(rand.NewPCG(seed, 0))))
+			}
+		}
+	})
+	newEnv(t, killed, withConfig(enableCompaction)).open()
+	killed.SetHook(nil)
+	if len(powerLosses) == 0 {
+		t.Fatal("recovery did not remove the superseded segment")
+	}
+	for seed, disk := range powerLosses {
+		if got := mustReadRecords(t, newEnv(t, disk, withConfig(enableCompaction)).open(), 0); len(got) != 2 {
+			t.Errorf("seed %d: the log has %d of its 2 records", seed, len(got))
+		}
 	}
 }
 
