@@ -67,9 +67,13 @@ type AppendResult struct {
 	size int // stored size of the batch in bytes
 }
 
+// NeedsWait reports whether the producer must not be acknowledged before a Wait at r.Level. That is so for acks=all,
+// and for acks=1 if the batch must be synced first.
+func (r *AppendResult) NeedsWait() bool { return r.NeedsSync || r.Level != replica.Local }
+
 // Append validates a Kafka producer's batch and writes it to the shard. It returns once the batch is written, which
-// may be before it is committed. For acks=all, and for acks=1 if the result has NeedsSync, the caller must Wait for
-// the result's Next offset before responding.
+// may be before it is committed. If the result's NeedsWait is true, the caller must Wait for its Next offset at its
+// Level before it acknowledges the batch.
 //
 // Append shares the publish queue with native publishes. If the queue stays full for Options.PublishQueueWait, it
 // returns an *OverloadError. Invalid records yield an *errcode.RecordError or an error from package recordbatch.

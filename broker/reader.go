@@ -223,6 +223,3 @@ func (v Reader) DeleteRecords(ctx context.Context, to ids.Offset) (ids.Offset, e
 
 // Confirmed reports whether Confirm would succeed immediately.
 func (v Reader) Confirmed() bool { return v.term.Confirmed() }
-
-// NeedsWait reports whether the producer must not be acknowledged before a Wait at r.Level.
-func (r *AppendResult) NeedsWait() bool { return r.NeedsSync || r.Level != replica.Local }

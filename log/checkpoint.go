@@ -231,6 +231,15 @@ func (c *logCheckpoints) completeIndex(s *segment) error {
 
 // load extends the entries of x back to the relative offset rel. If pin is set, it must load all entries, and they can
 // no longer be evicted. The caller must hold c.mu.
+//
+// The entries of the segment are numbered from 0. The file has a prefix of them, and memory has a suffix, e:
+//
+//	0               e.omitted              x.stored
+//	|--- file only ---|--- file and memory ---|--- memory only ---|
+//	                  e.list[0]              e.list[x.stored-e.omitted]
+//
+// load builds a longer list of the entries below x.stored, and then joins it with those that are only in memory. c.mu
+// keeps x.stored fixed meanwhile, but appends add entries at the right, and evictions raise omitted up to x.stored.
 func (c *logCheckpoints) load(s *segment, x *index, rel int64, pin bool) (*entryList, error) {
 	l := c.l
 	l.mu.Lock()
@@ -248,16 +257,19 @@ func (c *logCheckpoints) load(s *segment, x *index, rel int64, pin bool) (*entry
 	}
 	stored, err := c.readStored(s, e, rel, e.view()[:x.stored-e.omitted])
 	if vfs.IsExhausted(err) {
-		return nil, err
+		return nil, err // the file may well be intact, so a later attempt can read it
 	}
 	var rebuilt *index
 	if err != nil {
+		// The file is missing or damaged. Scan the segment instead, up to the first entry that is only in memory. There
+		// is one, because capture never stores the newest entries.
 		first := &e.list[x.stored-e.omitted]
 		fresh, err := l.rebuildIndex(s, int64(first.pos), s.base+ids.Offset(first.rel))
 		if err != nil {
 			return nil, err
 		}
-		// The next checkpoint writes the file again.
+		// Evicted entries could not be read back, so they must stay in memory until the next checkpoint has written the
+		// file again.
 		rebuilt, pin = fresh.idx.Load(), true
 		stored = rebuilt.entries.Load()
 	}
@@ -266,20 +278,22 @@ func (c *logCheckpoints) load(s *segment, x *index, rel int64, pin bool) (*entry
 	now := x.entries.Load()
 	merged := newEntryList(stored.omitted, stored.chain, 0, stored.view(), now.view()[x.stored-now.omitted:])
 	if rebuilt != nil {
-		// The blocks differ from the original ones if the index interval has changed.
+		// The first entry that was only in memory has the checksum of the block before it. That is now the last rebuilt
+		// block, which differs from the original one if the index interval has changed.
 		merged.list[len(stored.view())].prevBlockCRC = rebuilt.blockCRC
 	}
 	if pin {
-		x.stored, x.storedChain = 0, 0
+		x.stored, x.storedChain = 0, 0 // only stored entries can be evicted
 	}
 	x.replaceLocked(merged)
 	x.mu.Unlock()
 	if !pin {
-		l.shared.indexes.trackStored(x, len(stored.view()))
+		l.shared.indexes.trackStored(x, len(stored.view())) // so that the cache can evict them again
 		return merged, nil
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	// Only a backlog causes another checkpoint, which makes the pinned entries evictable again.
 	if s == l.active && !l.closed {
 		c.addBacklogLocked(int64(len(stored.view())) * DefaultIndexIntervalBytes) // see entrySurcharge
 	}

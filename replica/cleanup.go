@@ -45,7 +45,7 @@ func (r *Replica) PlanCleanup(policy log.Config, now time.Time) (Cleanup, bool) 
 func (c Cleanup) Issue(policy log.Config) error {
 	r, s := c.r, c.r.shard
 	s.mu.Lock()
-	defer s.unlock()
+	defer s.advanceAndUnlock()
 	// In a later epoch, another leader may have replaced the log. Under another policy, the records may not be due.
 	if s.epoch != c.epoch || r.closeErr != nil || policy != c.policy {
 		return nil

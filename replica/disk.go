@@ -49,7 +49,7 @@ func (m *Manager) RunJob() bool {
 		return false
 	}
 	s.mu.Lock()
-	defer s.unlock()
+	defer s.advanceAndUnlock()
 	if job := s.nextJob(); job != nil {
 		job(s)
 		s.scheduleState()

@@ -16,6 +16,68 @@
 // replicas a commit waits for (Replica.maybeCommit), and thereby which of them may lead next. A leader that full disks
 // keep from committing may serve earlier; see shard.blockedByFullDisks.
 //
+// # The path of a record
+//
+// This section follows one batch that a Kafka producer sends with acks=all to a topic with three replicas. By default,
+// such a topic uses commitMajority: a record is committed once the leader and one follower have stored it. The comment
+// of commitRule lists the rules for other topics.
+//
+// No goroutine waits for the batch. Each step changes the shard under its lock, and leaves the next step to a queue or
+// to a callback:
+//
+//	producer               leader                                follower
+//	   | -- Produce -----> 1. Term.Append
+//	   |                   2. Manager.Pull ----- MsgAppend ----> 3. Manager.Receive
+//	   |                   4. Manager.Receive <-- MsgState -----    Manager.Pull
+//	   |                      Replica.maybeCommit
+//	   | <-- response ---- 5. Waiter.Notify
+//	consumer <-- Fetch --- 6. Reader.Read
+//
+// Step 1, the append. handleProduce in package kafkaproto passes the batch to broker.Shard.Append, which validates it
+// and calls [Term.Append]. log.Log.Append assigns the offsets and writes the batch to the page cache. Consumers cannot
+// see it yet, because it is above the high watermark. The front end then registers a [Waiter] for the batch's end
+// with [Term.Await], and goes on to the connection's next request.
+//
+// Step 2, the send. Term.Append sends nothing itself. It ends with shard.advanceAndUnlock, where link.schedule finds
+// that each follower lacks records, and puts the follower's link into the queue of its peer. That wakes the peer's
+// sender in package replica/transport, which calls [Manager.Pull]. Only now does link.pullChange read the log and build
+// a MsgAppend, so one message can carry several batches that were appended in the meantime.
+//
+// Step 3, the follower. The transport passes the message to [Manager.Receive]. shard.step ignores it if its leader
+// epoch is obsolete, and shard.acceptChange if it does not continue the follower's log exactly. shard.appendTransfer
+// writes the batches. The follower's own sender then pulls a MsgState (shard.stateMessage), which reports how much of
+// the log is stored. If records count only after a sync, as in on_commit mode, [Replica.OnDurable] causes another
+// MsgState then. The leader syncs at the same time as its followers; see [Term.Commit].
+//
+// Step 4, the commit. On the leader, shard.handleState records the follower's progress. Replica.maybeCommit asks
+// shard.agreed for the highest offset that a majority has stored, and raises the high watermark to it. The followers
+// learn the new high watermark from the leader's next message.
+//
+// Step 5, the response. Replica.publish makes the high watermark visible to readers, and collects the waiters that
+// it satisfies. They are notified once the lock has been released. The producer's waiter calls produceOp.onCommit in
+// package kafkaproto, which responds when all the batches of the request are committed. If min.insync.replicas exceeds
+// the majority, the waiter also needs that many copies; see [Copies].
+//
+// Step 6, the fetch. A consumer at the end of the log has a Waiter too, which the same call of Replica.publish
+// collects. Its fetch then calls [Reader.Read], which stops at the high watermark. Consumers therefore see only
+// committed records.
+//
+// Step 7, a failover. If the leader fails, the controller names another replica and raises the leader epoch. That
+// replica may be the follower that never received the batch, so it does not serve at once (shard.becomeLeader):
+//
+//   - It waits until a majority, including itself, has accepted the new epoch (shard.fenced). Those replicas ignore the
+//     old leader from then on, so that leader can commit nothing more.
+//   - The batch was stored by a majority, and any two majorities share a replica. One of the replicas that have
+//     responded therefore has the batch. The new leader copies the best of their logs, which contains every committed
+//     record (shard.source).
+//   - It commits that log together with a mark of its own epoch (shard.markTermStart), and then serves. The other
+//     replicas truncate the records that its log lacks (Replica.nextChange). No producer with acks=all has had those
+//     acknowledged.
+//
+// That is why an acknowledged record survives a failover. It relies on the shared replica still having what it has
+// stored. A replica that may have lost unsynced records, as in a power failure, is recovering, and does not count
+// toward the majority of a fence.
+//
 // # Vocabulary
 //
 //   - A term is a period in which one node serves a shard. The counterpart of a Raft term is the leader epoch.
@@ -46,6 +108,6 @@
 // Each shard has one lock for all of its logs. It is held while a leader writes to the page cache, but never during a
 // sync, read or notification. Replica.startMu is acquired before it, and the Manager's locks are leaves.
 //
-// Every input follows the same pattern: lock the shard, record the event, and call shard.unlock, which derives all
-// consequences. Unexported methods require the shard's lock unless they acquire it or say otherwise.
+// Every input follows the same pattern: lock the shard, record the event, and call shard.advanceAndUnlock, which
+// derives all consequences. Unexported methods require the shard's lock unless they acquire it or say otherwise.
 package replica

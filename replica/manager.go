@@ -170,7 +170,7 @@ func (m *Manager) SetPeer(peer ids.BrokerID, up bool) {
 	for _, l := range links {
 		l.shard.mu.Lock()
 		l.reconnect()
-		l.shard.unlock()
+		l.shard.advanceAndUnlock()
 	}
 }
 
@@ -219,7 +219,7 @@ func (m *Manager) Tick() {
 		s.ticking.queued = false
 		active := s.tick()
 		if active {
-			s.unlock()
+			s.advanceAndUnlock()
 		} else {
 			s.mu.Unlock()
 		}
@@ -287,7 +287,7 @@ func (m *Manager) update(id ids.ShardID, change func(*shard)) {
 	if s := m.shard(id); s != nil {
 		s.mu.Lock()
 		change(s)
-		s.unlock()
+		s.advanceAndUnlock()
 	}
 }
 
@@ -295,7 +295,7 @@ func (m *Manager) updateAll(change func(*shard)) {
 	for _, s := range m.sortedShards() {
 		s.mu.Lock()
 		change(s)
-		s.unlock()
+		s.advanceAndUnlock()
 	}
 }
 

@@ -84,7 +84,7 @@ func (r *Replica) NeedsSync() bool { return r.needsSync.Load() }
 func (r *Replica) SetSyncRecords(n int64) {
 	r.shard.mu.Lock()
 	r.syncRecords = n
-	r.shard.unlock()
+	r.shard.advanceAndUnlock()
 	if n > 0 && r.NeedsSync() {
 		r.store.RequestSync() // for records appended under a higher limit
 	}
@@ -105,7 +105,7 @@ func (r *Replica) OnDurable(end ids.Offset, err error) {
 		r.shard.mu.Unlock() // nothing depends on a periodic sync, which may cover thousands of shards
 		return
 	}
-	r.shard.unlock()
+	r.shard.advanceAndUnlock()
 }
 
 // Epoch returns the highest leader epoch that the replica has accepted.
@@ -128,7 +128,7 @@ func (r *Replica) CheckEpoch(known ids.LeaderEpoch) error {
 func (r *Replica) Close(clean bool) error {
 	r.shard.mu.Lock()
 	r.close(ErrClosed)
-	r.shard.unlock()
+	r.shard.advanceAndUnlock()
 	return r.store.Close(clean)
 }
 
@@ -136,7 +136,7 @@ func (r *Replica) Close(clean bool) error {
 func (r *Replica) Delete() error {
 	r.shard.mu.Lock()
 	r.close(ErrDeleted)
-	r.shard.unlock()
+	r.shard.advanceAndUnlock()
 	return r.store.Delete()
 }
 

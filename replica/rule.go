@@ -6,6 +6,15 @@ import "github.com/felixlog/felix/metadata"
 // serving. Every rule ensures that the next leader has, or can fetch, each committed record. shard.agreed has the
 // arguments. See also docs/design/replication.md and docs/design/quorum-modes.md.
 //
+// A topic that a Kafka client, felixctl or the console creates with default settings gets one of three rules:
+//
+//   - With one replica, commitAlone.
+//   - With two, commitPromotable. Its level is Leader, because a majority of two could not tolerate any failure.
+//   - With three or more, commitMajority. Its level is Quorum.
+//
+// commitAfterWithdrawal is for caches and for the topics of the control API at the Leader level. commitReported is
+// used only in a cluster that has not enabled the features that commitMajority needs; a new one has them by default.
+//
 // Where a rule needs the lease, the lease protects what a leader does without its followers: serving reads, and
 // acknowledging at level Local (acks=1).
 type commitRule uint8

@@ -277,8 +277,9 @@ func (s *shard) tick() (active bool) {
 	return active
 }
 
-// unlock derives the consequences of the changes made under the lock, releases it and notifies waiters.
-func (s *shard) unlock() {
+// advanceAndUnlock derives the consequences of the changes made under the lock: it commits what it can, and schedules
+// messages, proposals and disk jobs. It then releases the lock, and calls the waiters that have been satisfied.
+func (s *shard) advanceAndUnlock() {
 	s.advance()
 	s.schedule()
 	notify(s.release())

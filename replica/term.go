@@ -48,7 +48,7 @@ func (t *Term) FirstEpoch() ids.LeaderEpoch { return t.firstEpoch }
 func (t *Term) Append(in log.AppendInput) (log.AppendResult, error) {
 	s := t.r.shard
 	s.mu.Lock()
-	defer s.unlock()
+	defer s.advanceAndUnlock()
 	if err := cmp.Or(t.checkAppend(), t.checkWriter(in.Origin == log.OriginMirror)); err != nil {
 		return log.AppendResult{}, err
 	}
@@ -162,7 +162,7 @@ func (t *Term) await(w *Waiter) (waiting bool, err error) {
 func (t *Term) Confirm(w *Waiter) (waiting bool, err error) {
 	s := t.r.shard
 	s.mu.Lock()
-	defer s.mu.Unlock() // not s.unlock: the caller may hold a lock that Notify acquires
+	defer s.mu.Unlock() // not s.advanceAndUnlock: the caller may hold a lock that Notify acquires
 	if err := cmp.Or(t.Ended(), t.CheckRead()); err != nil || s.leaseOnly() {
 		return false, err
 	}
@@ -224,7 +224,7 @@ func (t *Term) advanceStart(to ids.Offset, isMirror bool) error {
 		return err
 	}
 	r.shard.mu.Lock()
-	defer r.shard.unlock()
+	defer r.shard.advanceAndUnlock()
 	// If the term has ended meanwhile, another leader may have reset the log, and the offset would not apply to it.
 	if t.Ended() == nil {
 		r.start, r.wantStart, r.highWatermark = max(r.start, to), max(r.wantStart, to), max(r.highWatermark, to)

@@ -188,7 +188,7 @@ func (l TieredLog) CheckWriter(isMirror bool) error {
 func (l TieredLog) Trim(to ids.Offset) error {
 	r, s := l.r, l.r.shard
 	s.mu.Lock()
-	defer s.unlock()
+	defer s.advanceAndUnlock()
 	switch {
 	case l.Ended() != nil:
 		return l.Ended()

@@ -22,7 +22,14 @@ func (g *group) countRemoved(n int64) {
 	}
 }
 
-// trimJobs finishes the jobs below the log start offset.
+// trimJobs finishes the jobs below the log start offset, whose records have been deleted, and adds the unfinished ones
+// to each group's count of removals. For one group, the deleted offsets have up to two parts:
+//
+//	                   g.next                  start
+//	---- already read ---|------ never read ------|---- still in the log ----
+//
+// Below the cursor, the group tracks each unfinished job, so those are counted one by one. From the cursor on it tracks
+// only cancellations, so the count is the length of that range without the cancelled offsets.
 func (m *machine) trimJobs() {
 	start := m.bounds().Start
 	if start <= m.trimmed {
@@ -30,6 +37,7 @@ func (m *machine) trimJobs() {
 	}
 	m.trimmed = start
 	for _, g := range m.groups {
+		// An unfinished job below the cursor is pending behind its key, is waiting for its time, or is in g.jobs.
 		jobs := g.dropPending(start, 0) + g.dropWaiting(0, start, 0)
 		for _, j := range g.jobs {
 			if j.offset < start {
@@ -39,15 +47,19 @@ func (m *machine) trimJobs() {
 			}
 		}
 		m.s.metrics.skipped.Add(float64(jobs))
+		// The cursor may stay below start until the next poll. The offsets below removed.end are left out, because an
+		// earlier call has counted them, or they were deleted before the group existed. If the cursor is beyond start,
+		// unread is negative.
 		unread, cancelled := int64(start-max(g.next, g.removed.end)), g.cancelled.Len()
 		if first, _, ok := g.cancelled.Min(); ok && first < start {
 			// The cursor must replace these cancellations, because the next leader's log may start earlier.
 			g.skipTo(start)
 			g.putCursor(start)
+			// putCursor has deleted the cancellations below start. Those jobs were finished, and are no loss.
 			unread -= int64(cancelled - g.cancelled.Len())
 		}
 		g.countRemoved(jobs + max(unread, 0))
-		if g.dead.Len() > g.dead.uncopied.Len() {
+		if g.dead.Len() > g.dead.uncopied.Len() { // some dead letters have been copied to the dead-letter topic
 			g.updateTarget()
 			// These can no longer be redriven, and the dead-letter topic keeps the record of their failure.
 			g.discardWhere(func(l DeadLetter) bool { return l.Copied && l.Offset < start })
