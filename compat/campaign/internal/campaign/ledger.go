@@ -71,15 +71,28 @@ func AppendLedger(o Options, v Result) error {
 }
 
 // relativePaths removes this machine's directories from the paths in text. A path becomes relative to the repository,
-// or else starts with the name of the output directory or of an entry in the temporary directory.
+// or else starts with the name of the output directory or of an entry in the temporary directory. Any other absolute
+// path below the home directory starts with "~", and one in Go's installation or caches with the name of that variable.
 func relativePaths(text string, o Options) string {
 	dirs := []string{filepath.Dir(harness.ModuleDir())}
 	if out, err := filepath.Abs(o.Out); err == nil && o.Out != "" {
 		dirs = append(dirs, filepath.Dir(out))
 	}
+	const pathStart = `(^|[^\w./-])`
 	for _, dir := range append(dirs, filepath.Clean(os.TempDir())) {
-		text = regexp.MustCompile(`(^|[^\w./-])`+regexp.QuoteMeta(dir+"/")).ReplaceAllString(text, "$1")
+		text = regexp.MustCompile(pathStart+regexp.QuoteMeta(dir+"/")).ReplaceAllString(text, "$1")
 	}
+	abbreviate := func(dir, name string) {
+		if filepath.IsAbs(dir) && dir != "/" {
+			text = regexp.MustCompile(pathStart+regexp.QuoteMeta(dir)+`($|[^\w-])`).ReplaceAllString(text, "${1}"+name+"$2")
+		}
+	}
+	for _, name := range []string{"GOMODCACHE", "GOCACHE", "GOROOT"} { // the compiler's messages have these paths
+		if dir, err := exec.Command("go", "env", name).Output(); err == nil {
+			abbreviate(strings.TrimSpace(string(dir)), name)
+		}
+	}
+	abbreviate(os.Getenv("HOME"), "~")
 	return text
 }
 

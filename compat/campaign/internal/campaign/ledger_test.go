@@ -21,3 +21,13 @@ func TestLedgerHasOnlyRelativePaths(t *testing.T) {
 		t.Errorf("got %q, %v; want %q", page, err, want)
 	}
 }
+
+func TestLedgerHasNoPathsOfGoOrTheHomeDirectory(t *testing.T) {
+	t.Setenv("GOMODCACHE", "/mnt/go/mod")
+	t.Setenv("HOME", "/dev/null/ann") // go cannot create its directories there
+	const text = "/mnt/go/mod/time.go is beneath (/mnt/go/mod); see /dev/null/ann/log, /dev/null/anna and GET /v1/nodes"
+	const want = "GOMODCACHE/time.go is beneath (GOMODCACHE); see ~/log, /dev/null/anna and GET /v1/nodes"
+	if got := relativePaths(text, Options{}); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
