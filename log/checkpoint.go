@@ -268,8 +268,7 @@ func (c *logCheckpoints) load(s *segment, x *index, rel int64, pin bool) (*entry
 		if err != nil {
 			return nil, err
 		}
-		// Evicted entries could not be read back, so they must stay in memory until the next checkpoint has written the
-		// file again.
+		// The file is unusable, so these entries must stay in memory until the next checkpoint has written it again.
 		rebuilt, pin = fresh.idx.Load(), true
 		stored = rebuilt.entries.Load()
 	}

@@ -22,8 +22,7 @@
 // such a topic uses commitMajority: a record is committed once the leader and one follower have stored it. The comment
 // of commitRule lists the rules for other topics.
 //
-// No goroutine waits for the batch. Each step changes the shard under its lock, and leaves the next step to a queue or
-// to a callback:
+// No goroutine waits for the followers. Each step leaves the next one to a queue or to a callback:
 //
 //	producer               leader                                follower
 //	   | -- Produce -----> 1. Term.Append
@@ -50,8 +49,8 @@
 // MsgState then. The leader syncs at the same time as its followers; see [Term.Commit].
 //
 // Step 4, the commit. On the leader, shard.handleState records the follower's progress. Replica.maybeCommit asks
-// shard.agreed for the highest offset that a majority has stored, and raises the high watermark to it. The followers
-// learn the new high watermark from the leader's next message.
+// shard.agreed for the highest offset that a majority, including the leader, has stored, and raises the high watermark
+// to it. The followers learn the new high watermark from the leader's next message.
 //
 // Step 5, the response. Replica.publish makes the high watermark visible to readers, and collects the waiters that
 // it satisfies. They are notified once the lock has been released. The producer's waiter calls produceOp.onCommit in
@@ -70,13 +69,14 @@
 //   - The batch was stored by a majority, and any two majorities share a replica. One of the replicas that have
 //     responded therefore has the batch. The new leader copies the best of their logs, which contains every committed
 //     record (shard.source).
-//   - It commits that log together with a mark of its own epoch (shard.markTermStart), and then serves. The other
+//   - It commits that log together with a marker of its own epoch (shard.markTermStart), and then serves. The other
 //     replicas truncate the records that its log lacks (Replica.nextChange). No producer with acks=all has had those
 //     acknowledged.
 //
 // That is why an acknowledged record survives a failover. It relies on the shared replica still having what it has
 // stored. A replica that may have lost unsynced records, as in a power failure, is recovering, and does not count
-// toward the majority of a fence.
+// toward the majority of a fence. If too few replicas are intact, the new leader waits for all of them and takes the
+// best log, which may lack acknowledged records.
 //
 // # Vocabulary
 //
@@ -109,5 +109,6 @@
 // sync, read or notification. Replica.startMu is acquired before it, and the Manager's locks are leaves.
 //
 // Every input follows the same pattern: lock the shard, record the event, and call shard.advanceAndUnlock, which
-// derives all consequences. Unexported methods require the shard's lock unless they acquire it or say otherwise.
+// derives all consequences. Manager.Receive does the same, but returns the satisfied waiters in [Completions], for the
+// transport to notify. Unexported methods require the shard's lock unless they acquire it or say otherwise.
 package replica

@@ -9,11 +9,12 @@ import "github.com/felixlog/felix/metadata"
 // A topic that a Kafka client, felixctl or the console creates with default settings gets one of three rules:
 //
 //   - With one replica, commitAlone.
-//   - With two, commitPromotable. Its level is Leader, because a majority of two could not tolerate any failure.
-//   - With three or more, commitMajority. Its level is Quorum.
+//   - With two, commitPromotable. Its consistency is Leader, because a majority of two tolerates no failure.
+//   - With three or more, commitMajority. Its consistency is Quorum.
 //
-// commitAfterWithdrawal is for caches and for the topics of the control API at the Leader level. commitReported is
-// used only in a cluster that has not enabled the features that commitMajority needs; a new one has them by default.
+// commitAfterWithdrawal is for caches and native streams (topics without KafkaSemantics) with Leader consistency.
+// commitReported is used only in a cluster that has not enabled the features that commitMajority needs. A new cluster
+// has them by default.
 //
 // Where a rule needs the lease, the lease protects what a leader does without its followers: serving reads, and
 // acknowledging at level Local (acks=1).

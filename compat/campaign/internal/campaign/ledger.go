@@ -71,8 +71,8 @@ func AppendLedger(o Options, v Result) error {
 }
 
 // relativePaths removes this machine's directories from the paths in text. A path becomes relative to the repository,
-// or else starts with the name of the output directory or of an entry in the temporary directory. Any other absolute
-// path below the home directory starts with "~", and one in Go's installation or caches with the name of that variable.
+// or else starts with the name of the output directory or of an entry in the temporary directory. In other paths,
+// GOMODCACHE, GOCACHE, GOROOT and "~" replace the directories that they name.
 func relativePaths(text string, o Options) string {
 	dirs := []string{filepath.Dir(harness.ModuleDir())}
 	if out, err := filepath.Abs(o.Out); err == nil && o.Out != "" {
