@@ -74,3 +74,17 @@ func TestLeaseConfirmsAPendingReadOnceTheShardReliesOnIt(t *testing.T) {
 		e.sim.wantError(*read, want)
 	}
 }
+
+// A new leader's fence ignores learners, so it would not find a record that only the old leader and a learner have.
+func TestLearnerDoesNotCountTowardTheMajorityOfACommit(t *testing.T) {
+	e := newEmptyElections(t, metadata.AllFeatures, metadata.ConsistencyQuorum)
+	e.commitOne()
+	e.reassign(1, 2, 4)
+	e.spreadImage()
+	e.writeOne()
+	e.replicate(4)
+	e.sim.require(e.on(4).storedEnd() == 2, "the learner lacks the record")
+	e.sim.require(e.on(1).highWatermark == 1, "the leader and a learner have committed the record")
+	e.replicate(2)
+	e.sim.require(e.on(1).highWatermark == 2, "the leader and a member have not committed the record")
+}

@@ -83,6 +83,7 @@ var mutants = []mutant{
 	{
 		name: "commit counts learners", file: "replica/quorum.go",
 		correct: "if l.member && ok(l) {", faulty: "if ok(l) {",
+		test: "LearnerDoesNotCountTowardTheMajority",
 	},
 	{
 		name: "commit ignores promotable followers", file: "replica/quorum.go",
@@ -264,6 +265,7 @@ var mutants = []mutant{
 	{
 		name: "reset drops the producer state", file: "log/reset.go",
 		correct: "l.producers.below(st.Base)", faulty: "l.producers.below(0)",
+		pkg: "./log", test: "StartStateHasTheSequences",
 	},
 	{
 		name: "only the planner checks the move limits", file: "controller/moves.go",
