@@ -14,8 +14,10 @@ func (l *Log) Marker() Marker { return l.shared.Journal.Get(l.shard).Marker }
 func (l *Log) SetMarker(m Marker, sync bool) error {
 	// Sync the records first. A power failure could otherwise cut the log back to the previous marker after that marker
 	// has been replaced, and neither would apply.
+	//
+	// Sync would not do: it skips the rollback of a failed write, whose batches could then return and move the log's end.
 	if sync {
-		if err := l.Sync(); err != nil {
+		if err := l.forceSync(); err != nil {
 			return err
 		}
 	}
