@@ -139,7 +139,8 @@ type ReplicationSummary struct {
 	StalledMoves int64 // changes of a replica set that make no progress
 	MaxLag       int64 // records that the slowest follower lacks
 
-	waiting map[ids.ShardID]bool // the candidates for Stuck
+	waiting         map[ids.ShardID]bool // the candidates for Stuck
+	awaitingCatchUp int64                // shards with replica.Status.AwaitsCatchUp
 }
 
 // summaryInterval is long because each summary visits every shard.
@@ -164,6 +165,9 @@ func (st *Status) summarize() {
 		if led.MoveStalled {
 			sum.StalledMoves++
 		}
+		if led.AwaitsCatchUp {
+			sum.awaitingCatchUp++
+		}
 		for _, f := range led.Followers {
 			sum.MaxLag = max(sum.MaxLag, f.Lag)
 			if f.Reason == replica.ReasonDiverged {
@@ -175,6 +179,10 @@ func (st *Status) summarize() {
 		}
 	}
 	st.summary.Store(&sum)
+	if sum.awaitingCatchUp > 0 && previous.awaitingCatchUp == 0 {
+		st.logger.Warn("writes wait for a replica to catch up; see felixctl cluster status",
+			zap.Int64("shards", sum.awaitingCatchUp))
+	}
 	if sum.StalledMoves > 0 && previous.StalledMoves == 0 {
 		st.logger.Warn("shard moves are stalled; see felixctl placement moves", zap.Int64("moves", sum.StalledMoves))
 	}

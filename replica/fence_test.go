@@ -37,6 +37,7 @@ func (s *simulation) remountVolume() {
 	n := pick(s, s.nodes)
 	s.rollBack(n, func() { n.disk = n.disk.CrashImage(s.rnd) })
 	s.counts["remount"]++
+	s.runFor(time.Second) // the cluster looks healthy and idle until the new process has connected
 	s.converge()
 	n.unnoticedLoss = false
 }

@@ -40,6 +40,34 @@ func rank(p Position, marker ids.LeaderEpoch) Position {
 
 func (r *Replica) rank() Position { return rank(r.position, markerEpoch(r.marker, r.position)) }
 
+// ranks holds the rank of each log of a replica.
+type ranks [LogsPerShard]Position
+
+// after compares the first log in which two replicas differ. That is a total order, even if each is ahead in one log.
+func (a ranks) after(b ranks) bool {
+	for k := range a {
+		if a[k] != b[k] {
+			return a[k].after(b[k])
+		}
+	}
+	return false
+}
+
+func (s *shard) ranks() (all ranks) {
+	for k, r := range s.logs {
+		all[k] = r.rank()
+	}
+	return all
+}
+
+func (l *link) ranks() (all ranks) {
+	for k := range l.logs {
+		st := &l.logs[k].state
+		all[k] = rank(st.Position, st.Marker)
+	}
+	return all
+}
+
 // countedEnd returns the end of the records that a replica contributes to a commit, given the end that it has stored
 // and the epoch of the marker at its position.
 func (r *Replica) countedEnd(stored ids.Offset, marker ids.LeaderEpoch) ids.Offset {

@@ -20,6 +20,9 @@ type simNetwork struct {
 	cut map[route]bool
 	// narrow holds the routes that drop messages with records. Pings and other messages pass.
 	narrow map[route]bool
+	// slow is a broker that receives only slowRate bytes of records per second on each connection, or NoBroker.
+	slow     ids.BrokerID
+	slowRate int
 	// unreliability is the percentage of messages that are lost, duplicated and delayed. At 0, routes are FIFO.
 	unreliability int
 	arrival       [Lanes]map[route]time.Duration // of the last message
@@ -32,18 +35,21 @@ func (n *simNetwork) connects(a, b ids.BrokerID) bool {
 
 func (s *simulation) latency() time.Duration {
 	if s.chance(s.network.unreliability) {
-		return s.upTo(pick(s, []time.Duration{50 * time.Millisecond, 500 * time.Millisecond, 4 * time.Second}))
+		delay := s.upTo(pick(s, []time.Duration{50 * time.Millisecond, 500 * time.Millisecond, 4 * time.Second}))
+		s.recordFault(delay)
+		return delay
 	}
 	return s.upTo(10 * time.Millisecond)
 }
 
 // transmit sends a message between two processes. Nil stands for the controller.
 func (s *simulation) transmit(from, to *simProcess, deliver func()) {
-	s.transmitOn(Live, from, to, deliver)
+	s.transmitOn(Live, 0, from, to, deliver)
 }
 
-// transmitOn is like transmit. Even a reliable network keeps the order only within a lane.
-func (s *simulation) transmitOn(lane Lane, from, to *simProcess, deliver func()) {
+// transmitOn is like transmit, for a message that takes transferTime in addition to the latency. Even a reliable network
+// keeps the order only within a lane.
+func (s *simulation) transmitOn(lane Lane, transferTime time.Duration, from, to *simProcess, deliver func()) {
 	net, r := &s.network, route{ids.NoBroker, ids.NoBroker}
 	if from != nil {
 		r.from = from.broker
@@ -54,14 +60,14 @@ func (s *simulation) transmitOn(lane Lane, from, to *simProcess, deliver func())
 	if from != nil && from.dead || net.cut[r] || s.chance(net.unreliability) {
 		return
 	}
-	delay := s.latency()
+	delay := transferTime + s.latency()
 	if net.unreliability == 0 {
 		delay = max(delay, net.arrival[lane][r]-s.now)
 		net.arrival[lane][r] = s.now + delay
 	}
 	s.after(delay, to, deliver)
 	if s.chance(net.unreliability) {
-		s.after(s.latency(), to, deliver)
+		s.after(transferTime+s.latency(), to, deliver)
 	}
 }
 
@@ -87,6 +93,7 @@ func (s *simulation) injectFault() {
 	}
 	fault := s.rnd.IntN(100)
 	s.trace("fault %d on broker %d", fault, p.broker)
+	s.recordFault(0)
 	switch {
 	case fault < 15:
 		s.crash(p)
@@ -203,10 +210,12 @@ func (s *simulation) shutDown(p *simProcess) {
 func (s *simulation) fillDisk(p *simProcess) {
 	isWrite := func(op vfstest.Op) bool { return op.Kind == vfstest.OpWrite }
 	p.fs.Add(vfstest.Rule{Match: isWrite, Err: syscall.ENOSPC, ShortWrite: true})
+	p.diskFull = true
 	s.after(s.upTo(time.Second), p, func() {
 		p.manager.SetHealth(DiskFailing)
 		s.after(s.upTo(3*time.Second), p, func() {
 			p.fs.Clear()
+			p.diskFull = false
 			p.manager.SetHealth(Healthy)
 			for _, m := range s.models {
 				if l := p.logs[m.id]; l != nil && errors.Is(l.Sync(), log.ErrFailed) {
@@ -222,7 +231,7 @@ func (s *simulation) heal() {
 	s.trace("heal")
 	clear(s.network.cut)
 	clear(s.network.narrow)
-	s.network.unreliability = 0
+	s.network.unreliability, s.network.slow = 0, ids.NoBroker
 	for _, n := range s.nodes {
 		n.disk.SetHook(nil)
 	}

@@ -37,6 +37,7 @@ type simProcess struct {
 	logs    map[ids.ShardID]*log.Log
 
 	dead        bool
+	diskFull    bool
 	pausedUntil time.Duration
 	clockRate   float64 // real time per unit of local time
 	wallOffset  time.Duration
@@ -52,6 +53,7 @@ type simPeer struct {
 	connected *simProcess // nil while the peer is suspected
 	silence   int
 	sending   [Lanes]bool
+	busyUntil [Lanes]time.Duration // while the connection is carrying records to a slow node
 }
 
 // diskFate is the change to a node's disk while it is down.
@@ -82,6 +84,7 @@ func (n *simNode) start(fate diskFate) {
 	s := n.sim
 	res := s.execute(n.registration(fate))
 	s.must(res.Err)
+	s.recordFault(0)
 	n.broker, n.incarnation = res.Node.Broker, res.Node.Incarnation
 	s.countIf(fate != keepDisk, "amnesia")
 	switch fate {
@@ -109,7 +112,7 @@ func (n *simNode) start(fate diskFate) {
 	}
 	s.must(p.shared.Init())
 	p.manager = NewManager(ManagerOptions{
-		Self: n.broker, Storage: p, LeaseDuration: simTiming.Lease(), MaxLag: 2 * time.Second, TransferBytes: 300,
+		Self: n.broker, Storage: p, LeaseDuration: simTiming.Lease(), MaxLag: s.maxLag, TransferBytes: 300,
 		LeaseValid: func() bool { return s.now < p.leaseEnd },
 		WakeSender: func(b ids.BrokerID, lane Lane, _ int) {
 			p.wake(&p.peer(b).sending[lane], func() bool { return p.send(b, lane) })
@@ -128,6 +131,7 @@ func (p *simProcess) kill() {
 		p.sim.trace("kill %d", p.broker)
 		p.dead, p.disk = true, p.disk.ProcessKillImage()
 		p.countStats()
+		p.sim.recordFault(0)
 	}
 }
 
@@ -251,7 +255,14 @@ func (p *simProcess) propose() bool {
 		})
 	}
 	if changes := pending.Changes; len(changes) > 0 {
-		s.transmit(p, nil, func() { s.execute(metadata.AlterPartitions{Broker: p.broker, Changes: changes}) })
+		proposedAt := p.ticks
+		s.transmit(p, nil, func() {
+			before := s.image
+			s.execute(metadata.AlterPartitions{Broker: p.broker, Changes: changes})
+			for _, m := range s.models {
+				m.checkReturns(p, proposedAt, before.TopicByID(m.id.Topic).Partitions[0].TermStart)
+			}
+		})
 	}
 	for _, id := range pending.Lost {
 		cmd := metadata.ReportLostReplicas{Broker: p.broker, Shards: []ids.ShardID{id}}
@@ -273,6 +284,15 @@ func (p *simProcess) pull(to ids.BrokerID) []Message {
 
 func (p *simProcess) send(to ids.BrokerID, lane Lane) (more bool) {
 	s, receiver := p.sim, p.sim.node(to).process
+	peer, transferTime := p.peer(to), time.Duration(0)
+	if wait := peer.busyUntil[lane] - s.now; wait > 0 { // backpressure, as from a full socket buffer
+		peer.sending[lane] = true
+		s.after(wait, p, func() {
+			peer.sending[lane] = false
+			p.manager.opts.WakeSender(to, lane, 0)
+		})
+		return false
+	}
 	for _, msg := range p.manager.Pull(to, lane, 0, nil) {
 		var data []byte
 		for _, c := range msg.Transfer.Chunks {
@@ -284,8 +304,10 @@ func (p *simProcess) send(to ids.BrokerID, lane Lane) (more bool) {
 		if len(data) > 0 && s.network.narrow[route{p.broker, to}] {
 			continue
 		}
-		s.transmitOn(lane, p, receiver, func() { receiver.receive(p.broker, &msg) })
+		transferTime += s.network.transferTime(to, len(data))
+		s.transmitOn(lane, transferTime, p, receiver, func() { receiver.receive(p.broker, &msg) })
 	}
+	peer.busyUntil[lane] = s.now + transferTime
 	queues := p.manager.peer(to)
 	if lane == Live {
 		return queues.live[0].len() > 0

@@ -10,7 +10,8 @@ import (
 // Reason explains why a shard does not serve or a follower is not in sync. It is empty if nothing is wrong.
 type Reason string
 
-// Reasons for a shard. It has ReasonDiskFailing if too few of its replicas can store records.
+// Reasons for a shard. It has ReasonDiskFailing if too few of its replicas can store records, and ReasonCatchingUp if
+// its term cannot start before the leader or a follower has copied a backlog.
 const (
 	ReasonOpening       Reason = "opening"
 	ReasonFencing       Reason = "fencing"
@@ -41,6 +42,8 @@ type Status struct {
 	Followers          []FollowerStatus
 	MoveStalled        bool // a change of the replica set has made no progress for ten seconds
 	ChangingLeader     bool // Reason is a normal step of a change of leader, which began less than three seconds ago
+	// AwaitsCatchUp is set if no write can commit until a replica has copied its backlog. The shard may still serve reads.
+	AwaitsCatchUp bool
 }
 
 // FollowerStatus is a leader's view of a follower.
@@ -150,7 +153,7 @@ func (s *shard) status() Status {
 	st := Status{
 		Shard: s.id, Epoch: s.epoch, Reason: s.reason(),
 		HighWatermark: records.highWatermark, End: records.position.End,
-		MoveStalled: s.lead.move.elapsed >= moveStallTicks, ChangingLeader: changing,
+		MoveStalled: s.lead.move.elapsed >= moveStallTicks, ChangingLeader: changing, AwaitsCatchUp: s.awaitsCatchUp(),
 	}
 	for _, l := range s.links {
 		f := FollowerStatus{Broker: l.broker, Learner: !l.member, Reason: l.reason()}
@@ -200,9 +203,21 @@ func (s *shard) reason() Reason {
 		return ReasonNoQuorum
 	case s.rule.needsMajority() && s.lacksSpace():
 		return ReasonDiskFailing
+	case s.awaitsCatchUp():
+		return ReasonCatchingUp
 	default:
 		return ReasonFencing
 	}
+}
+
+// awaitsCatchUp reports whether commits wait for the leader, or for a follower of its majority, to copy a backlog.
+func (s *shard) awaitsCatchUp() bool {
+	if s.phase == fencing {
+		return s.farBehind()
+	}
+	copying := s.countFollowers(func(l *link) bool { return l.replicating() && l.lag.trailing() })
+	withoutThem := 1 + s.countFollowers((*link).replicating) - copying
+	return s.rule.needsMajority() && withoutThem < s.majority() && withoutThem+copying >= s.majority()
 }
 
 func (l *link) reason() Reason {

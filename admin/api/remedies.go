@@ -16,6 +16,12 @@ const lastResort = "as a last resort, give up records with felixctl placement ab
 
 // shardRemedy returns the advice for shard s, whose state is r, or "" if it is healthy.
 func (h *healthView) shardRemedy(s shard, r *apitypes.Replication) string {
+	if h.awaitsCatchUp(s, r) {
+		if len(r.Unavailable) > 0 {
+			return "writes wait for a replica to catch up; restart the unavailable node to resume them sooner"
+		}
+		return "writes wait for a replica to catch up; if that is slow, check its node's network and disk"
+	}
 	switch metadata.OfflineReason(r.Offline) {
 	case metadata.Online:
 	case metadata.DirectoryLost:
@@ -42,6 +48,19 @@ func (h *healthView) shardRemedy(s shard, r *apitypes.Replication) string {
 		return "check the log and the disk of the halted node; do not delete its files, which may be the only good copy"
 	}
 	return h.replicaCountRemedy(s)
+}
+
+// awaitsCatchUp reports whether shard s, whose state is r, commits nothing until a replica has copied its backlog.
+func (h *healthView) awaitsCatchUp(s shard, r *apitypes.Replication) bool {
+	p := s.partition()
+	if reason := metadata.OfflineReason(r.Offline); reason != metadata.Online {
+		return reason == notServing && h.problems[replicaID{s.id(), p.Leader}] == "catching_up"
+	}
+	// A majority is available, or the shard would be offline.
+	absent := func(b ids.BrokerID) bool { return h.unavailable(b) || slices.Contains(p.Lagging(), b) }
+	current := slices.DeleteFunc(slices.Clone(p.Replicas), absent)
+	needsMajority := s.topic.ConsistencyOf(p) != metadata.ConsistencyLeader
+	return needsMajority && len(r.Halted) == 0 && len(current) <= len(p.Replicas)/2
 }
 
 // replicaCountRemedy returns the advice for a shard that serves with too few replicas in sync.

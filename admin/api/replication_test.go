@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -56,6 +57,56 @@ func TestStalledMoveAndSlowDiskAreReportedWithARemedy(t *testing.T) {
 	nodes := r.expect(200, "GET", "/v1/placement/replication", r.operatorToken(), "").body["nodes"].([]any)
 	if got := fmt.Sprint(nodes[0].(map[string]any)["problems"]); got != "[disk is slow]" {
 		t.Errorf("got %s", got)
+	}
+}
+
+func TestPartitionThatWaitsForACatchUpHasARemedy(t *testing.T) {
+	const (
+		restart = "writes wait for a replica to catch up; restart the unavailable node to resume them sooner"
+		check   = "writes wait for a replica to catch up; if that is slow, check its node's network and disk"
+	)
+	id := ids.ShardID{Topic: ids.TopicID{9}}
+	for name, tc := range map[string]struct {
+		level    string
+		lagging  []ids.BrokerID
+		down     bool // node-2
+		problems []ReplicaReport
+		want     string
+	}{
+		"one follower lags":        {lagging: []ids.BrokerID{3}, want: "wait for the replicas to catch up"},
+		"both followers lag":       {lagging: []ids.BrokerID{2, 3}, want: check},
+		"one lags and one is down": {lagging: []ids.BrokerID{3}, down: true, want: restart},
+		"the leader commits alone": {level: "leader", lagging: []ids.BrokerID{2, 3}, want: "wait for the replicas to catch up"},
+		"a follower is halted": {
+			lagging: []ids.BrokerID{2, 3}, problems: []ReplicaReport{{Shard: id, Broker: 2, Problem: "diverged"}},
+			want: "check the log and the disk of the halted node",
+		},
+		"the term waits": {problems: []ReplicaReport{{Shard: id, Broker: 1, Problem: "catching_up"}}, want: check},
+		"the term waits for another reason": {
+			problems: []ReplicaReport{{Shard: id, Broker: 1, Problem: "opening"}}, want: "if this persists",
+		},
+	} {
+		r := newFixtureWithDownNode(t, func(o *Options) {
+			o.Reports = func(context.Context) []NodeReport {
+				return []NodeReport{{Node: "node-1", Responding: true, Replicas: tc.problems}}
+			}
+		})
+		r.propose(metadata.RegisterNode{ID: "node-2"})
+		replicas := []ids.BrokerID{1, 2, 3}
+		r.propose(metadata.CreateTopics{Topics: []metadata.NewTopic{{
+			ID: id.Topic, Tenant: acme, Namespace: "ns", Name: "s9", Durable: true, Assignment: [][]ids.BrokerID{replicas},
+			Overrides: map[string]string{metadata.ConfigConsistency: cmp.Or(tc.level, "quorum")},
+		}}})
+		r.propose(metadata.AlterPartitions{Broker: 1, Changes: []metadata.PartitionChange{
+			{Topic: id.Topic, Leader: 1, Replicas: replicas, Lagging: tc.lagging},
+		}})
+		if tc.down {
+			r.propose(metadata.StopNode{Broker: 2, Incarnation: 2, Surrender: true})
+		}
+		items := r.expect(200, "GET", "/v1/placement/replication", r.operatorToken(), "").body["items"].([]any)
+		if got := fmt.Sprint(items[3].(map[string]any)["remedy"]); !strings.HasPrefix(got, tc.want) {
+			t.Errorf("%s: got the remedy %q, want %q", name, got, tc.want)
+		}
 	}
 }
 

@@ -72,6 +72,11 @@ var mutants = []mutant{
 		test: "MarkersSurviveAPowerFailure",
 	},
 	{
+		name: "marker: is synced before the rollback of a failed write", file: "log/marker.go",
+		correct: "l.forceSync()", faulty: "l.Sync()",
+		pkg: "./log", test: "SyncedMarkerStillApplies",
+	},
+	{
 		name: "restart: the leader does not wait for reachable replicas", file: "replica/fence.go",
 		correct: " && s.countFollowers((*link).awaited) == 0", faulty: "",
 	},
@@ -123,6 +128,19 @@ var mutants = []mutant{
 	{
 		name: "withdrawn follower is promoted", file: "controller/failover.go",
 		correct: "without(candidates, p.Withdrawn()...)", faulty: "candidates",
+	},
+	{
+		name: "slow replica: returns in sync when the leader changes", file: "replica/leader.go",
+		correct: "if l.recorded.lagging || !l.member {",
+		faulty:  "if l.lag.lagging = l.recorded.lagging || !l.member; l.replaced && l.recorded.lagging {",
+	},
+	{
+		name: "slow replica: returns in sync by leading for a moment", file: "replica/propose.go",
+		correct: "c.NewTerm && s.phase == fencing", faulty: "false",
+	},
+	{
+		name: "slow replica: copies its backlog instead of handing over", file: "replica/handover.go",
+		correct: "s.lead.copying < catchUpTicks", faulty: "true",
 	},
 	{
 		name: "fence is skipped", file: "replica/fence.go",
