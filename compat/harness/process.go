@@ -19,7 +19,7 @@ import (
 // The timeouts allow for a JVM that recovers 10 GiB of logs on a busy two-core machine.
 const (
 	startTimeout        = 120 * time.Second
-	stopTimeout         = 30 * time.Second
+	defaultStopTimeout  = 30 * time.Second
 	defaultPollInterval = 5 * time.Millisecond
 )
 
@@ -35,6 +35,8 @@ type Command struct {
 	Credential *syscall.Credential
 	// PollInterval is how often WaitReady checks for readiness. The default is 5 ms.
 	PollInterval time.Duration
+	// StopTimeout limits the wait for an exit. The default is 30 seconds.
+	StopTimeout time.Duration
 }
 
 // Process is a child process, such as a server or a Connect worker. It is not safe for concurrent use.
@@ -102,13 +104,14 @@ func (p *Process) Stop() (code int, err error) {
 // Kill sends SIGKILL and waits for the process to exit.
 func (p *Process) Kill() error { return p.signalAndWait(syscall.SIGKILL) }
 
-// signalAndWait sends sig and waits for the process to exit. After stopTimeout it kills the process and returns an
+// signalAndWait sends sig and waits for the process to exit. After StopTimeout it kills the process and returns an
 // error.
 func (p *Process) signalAndWait(sig syscall.Signal) error {
 	if err := p.process.Signal(sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return err
 	}
-	t := time.NewTimer(stopTimeout)
+	timeout := cmp.Or(p.StopTimeout, defaultStopTimeout)
+	t := time.NewTimer(timeout)
 	defer t.Stop()
 	select {
 	case <-p.done:
@@ -116,7 +119,7 @@ func (p *Process) signalAndWait(sig syscall.Signal) error {
 	case <-t.C:
 		_ = p.process.Kill()
 		<-p.done
-		return fmt.Errorf("%s did not stop within %v of signal %v:\n%s", p.Argv[0], stopTimeout, sig, p.LogTail())
+		return fmt.Errorf("%s did not stop within %v of signal %v:\n%s", p.Argv[0], timeout, sig, p.LogTail())
 	}
 }
 

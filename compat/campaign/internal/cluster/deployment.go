@@ -257,18 +257,26 @@ func avoid(unavailable []*node) kgo.Opt {
 	})
 }
 
-// probe writes to every partition of probeTopic without using the unavailable nodes. A record exceeds one packet.
+// probe writes to every partition of probeTopic without using the unavailable nodes.
 func (d *deployment) probe(ctx context.Context, unavailable []*node) error {
+	_, err := d.writeToAll(ctx, probeTopic, len(d.nodes), unavailable)
+	return err
+}
+
+// writeToAll writes a record to every partition of a topic, and returns the records. A record exceeds one packet.
+func (d *deployment) writeToAll(
+	ctx context.Context, topic string, partitions int, unavailable []*node,
+) ([]*kgo.Record, error) {
 	cl, err := d.dialKafka(avoid(unavailable), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.DisableIdempotentWrite(), kgo.ProducerBatchCompression(kgo.NoCompression()))
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer cl.Close()
-	return await(ctx, "writes during the fault", func(ctx context.Context) error {
-		records := make([]*kgo.Record, len(d.nodes))
+	records := make([]*kgo.Record, partitions)
+	return records, await(ctx, "writes during the fault", func(ctx context.Context) error {
 		for p := range records {
-			records[p] = &kgo.Record{Topic: probeTopic, Partition: int32(p), Value: make([]byte, 2000)}
+			records[p] = &kgo.Record{Topic: topic, Partition: int32(p), Value: make([]byte, 2000)}
 		}
 		return cl.ProduceSync(ctx, records...).FirstErr()
 	})

@@ -1,5 +1,5 @@
-// Package cluster injects faults into a cluster of real servers under load. It requires root, iproute2, nftables and
-// loop devices.
+// Package cluster injects faults into a cluster of real servers under load. It requires root, iproute2, nftables,
+// loop devices and the kernel's traffic control (htb, tbf and u32).
 //
 // Each node has its own network namespace and ext4 volume. The campaign itself runs in private network and mount
 // namespaces, so concurrent runs cannot conflict, and the kernel removes the links and mounts however a run ends.

@@ -87,6 +87,8 @@ var faults = []fault{
 	{name: "connection-stall", scope: degraded, inject: cutConnection("drop"), during: outlastConnection},
 	{name: "stalled-disk", inject: stallDisk(time.Hour)},
 	{name: "slow-disk", scope: degraded, inject: stallDisk(475 * time.Millisecond)},
+	{name: "backlog-kill", scope: allNodes, inject: slowDown, during: killLeaderOfBacklog, after: deleteBacklog},
+	{name: "backlog-restart", scope: allNodes, inject: slowDown, during: restartWithBacklog, after: deleteBacklog},
 	{name: "store-outage", scope: noNode, inject: disturbStore((*harness.S3Proxy).Cut)},
 	{name: "store-stall", scope: noNode, inject: disturbStore((*harness.S3Proxy).Stall)},
 }

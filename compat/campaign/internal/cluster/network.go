@@ -36,6 +36,21 @@ func (h host) dropLargeFrom(ip string) error {
 	return netns.Run(h.enter() + "nft add rule ip faults in ip saddr " + ip + " meta length > 1400 drop")
 }
 
+// limitInbound limits the rate of the traffic to the host, at the bridge's end of its link. Packets below 512 bytes
+// bypass the queue. It would otherwise drop pings, and the other nodes would sometimes treat the host as unreachable.
+func (h host) limitInbound(bytesPerSecond int) error {
+	dev, rate := "dev "+h.name, fmt.Sprintf("rate %dbit", 8*bytesPerSecond)
+	return netns.Run("tc qdisc add "+dev+" root handle 1: htb default 1",
+		"tc class add "+dev+" parent 1: classid 1:1 htb "+rate+" burst 16k cburst 16k",
+		// Unlike a plain queue, tbf splits the kernel's large segments into packets.
+		"tc qdisc add "+dev+" parent 1:1 tbf "+rate+" burst 16k latency 100ms",
+		// This matches the length in the IP header. Class 1:0 has no limit.
+		"tc filter add "+dev+" parent 1: protocol ip u32 match u16 0 0xfe00 at 2 flowid 1:0")
+}
+
+// liftLimit undoes limitInbound.
+func (h host) liftLimit() error { return netns.Run("tc qdisc del dev " + h.name + " root") }
+
 // connection is a TCP connection of a host.
 type connection struct{ Local, Remote netip.AddrPort }
 

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -154,6 +155,7 @@ func (l *storedLog) contains(other *storedLog) error {
 // replicaChecker compares the segment files of running nodes.
 type replicaChecker struct {
 	dataDirs []string
+	topic    string // if set, the ID of the only topic to compare
 	// copies lists the directories in which each log has ever been seen, so that a copy that is not rebuilt is noticed.
 	copies map[string][]string
 	// required holds the number of copies that each log had when they first agreed.
@@ -174,7 +176,7 @@ func (c *replicaChecker) discover() {
 		c.copies, c.required = map[string][]string{}, map[string]int{}
 	}
 	for _, dataDir := range c.dataDirs {
-		dirs, _ := filepath.Glob(filepath.Join(dataDir, "shards", "*", "*")) // the pattern is valid
+		dirs, _ := filepath.Glob(filepath.Join(dataDir, "shards", cmp.Or(c.topic, "*"), "*")) // the pattern is valid
 		for _, dir := range dirs {
 			name := strings.TrimPrefix(dir, dataDir)
 			// A node that returns with an older disk sets a log aside if the leader has deleted its offsets, and so cannot
