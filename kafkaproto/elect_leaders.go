@@ -22,7 +22,8 @@ import (
 // topics. As in Kafka, the response then lists every topic but omits partitions that need no election.
 //
 // Differences from Kafka: leadership returns to the preferred replica by itself, a few seconds after that replica is in
-// sync. A preferred election waits for this. An unclean election fails with ELIGIBLE_LEADERS_NOT_AVAILABLE.
+// sync, once it is less than a second behind. A preferred election waits for this. An unclean election fails with
+// ELIGIBLE_LEADERS_NOT_AVAILABLE.
 
 const (
 	preferredElection int8 = 0

@@ -215,7 +215,11 @@ func (s *shard) awaitsCatchUp() bool {
 	if s.phase == fencing {
 		return s.farBehind()
 	}
-	copying := s.countFollowers(func(l *link) bool { return l.replicating() && l.lag.trailing() })
+	copying := s.countFollowers(func(l *link) bool {
+		// While the shard serves, a follower that trails but is in sync is the ordinary backpressure of busy producers.
+		delaysTerm := s.phase < serving && l.lag.trailing()
+		return l.replicating() && (l.lag.lagging || delaysTerm)
+	})
 	withoutThem := 1 + s.countFollowers((*link).replicating) - copying
 	return s.rule.needsMajority() && withoutThem < s.majority() && withoutThem+copying >= s.majority()
 }

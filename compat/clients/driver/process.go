@@ -37,7 +37,10 @@ func Java(ctx context.Context) (*Client, error) {
 
 // JVMFlags returns flags that reduce the memory use and startup time of a short-lived JVM.
 func JVMFlags() []string {
-	return []string{"-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"}
+	return []string{
+		"-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
+		"-XX:-UsePerfData", // a JVM prints a warning on standard output if another one has locked its file
+	}
 }
 
 // JavaClasspath returns a class path with the Java agent and the Apache Kafka jars.
