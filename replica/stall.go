@@ -92,17 +92,9 @@ func (p *peer) carry(now int64, bytes int) {
 
 // skipStalledSource treats the follower with the furthest log as disconnected if its records do not arrive, and the
 // fence is complete without it. The records that only it has are then not committed.
-//
-// It does the same instead of a handover if this leader is far behind only that follower, which producers with acks=1
-// can cause. As the leader, the follower could not serve until it had copied those records to a majority.
 func (s *shard) skipStalledSource() {
 	l, kind := s.source()
-	if l == nil {
-		return
-	}
-	stalled := l.delivery.elapsed >= fetchStallTicks
-	wouldTakeOver := s.rule.needsMajority() && l.mayRelieve()
-	if !stalled && !wouldTakeOver {
+	if l == nil || l.delivery.elapsed < fetchStallTicks {
 		return
 	}
 	// The fence proves nothing if a replica has silently lost records. That is possible if this process has just
@@ -114,11 +106,7 @@ func (s *shard) skipStalledSource() {
 		return
 	}
 	l.heard = false
-	ok, lossy := s.fenced()
-	next, _ := s.source()
-	// If another follower is ahead too, this node is probably the slow one, and a handover loses nothing.
-	preferHandover := !stalled && next != nil
-	if !ok || lossy || preferHandover {
+	if ok, lossy := s.fenced(); !ok || lossy {
 		l.heard = true
 	}
 }
