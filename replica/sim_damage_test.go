@@ -3,11 +3,13 @@ package replica
 import (
 	"errors"
 	"os"
+	"path"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
 )
@@ -134,6 +136,13 @@ func (s *simulation) scrubUntilClean() {
 // foundDamage emulates the broker's reaction to a damaged log.
 func (p *simProcess) foundDamage(id ids.ShardID) {
 	interruptedDiscard := log.HasSetAside(p.LogOptions(id))
-	p.sim.require(p.sim.damaged || p.dead || interruptedDiscard, "a log is corrupt, although no fault has damaged it")
+	// A crash in Log.PreserveAndReset can leave only the renamed directory.
+	siblings, _ := p.disk.ReadDir(path.Dir(simDir(id)))
+	_, err := p.disk.Stat(simDir(id))
+	interruptedReset := err != nil && slices.ContainsFunc(siblings, func(d vfs.DirEntry) bool {
+		return strings.HasPrefix(d.Name, path.Base(simDir(id))+".lost-")
+	})
+	p.sim.require(p.sim.damaged || p.dead || interruptedDiscard || interruptedReset,
+		"a log is corrupt, although no fault has damaged it")
 	p.sim.after(p.sim.latency()/4, p, func() { p.manager.RepairDamage(id) })
 }
