@@ -39,7 +39,7 @@ func Load(dir string, m controller.Machine) (stored Stored, err error) {
 	} else if info.Size() == 0 {
 		return Stored{}, fmt.Errorf("%w: %s is empty", errCorrupt, dbName)
 	}
-	if _, err := verifySeal(dir); err != nil {
+	if err := verifySeal(dir); err != nil {
 		return Stored{}, err
 	}
 	snapshot, err := loadSnapshot(filepath.Join(dir, snapshotsName), m)

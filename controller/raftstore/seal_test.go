@@ -44,3 +44,14 @@ func TestSealIsRemovedOnOpen(t *testing.T) {
 		}
 	}
 }
+
+// A killed process may have removed the seal without a sync. Only a failure shows that its successor syncs.
+func TestDirectoryIsSyncedEvenWithoutASeal(t *testing.T) {
+	dir := t.TempDir()
+	if err := verifyAndRemoveSeal(dir); err != nil {
+		t.Error(err)
+	}
+	if err := verifyAndRemoveSeal(filepath.Join(dir, "missing")); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("got %v, want the error of the sync", err)
+	}
+}
