@@ -72,7 +72,8 @@ func createLogin(b *metadata.Builder, c metadata.CreateLogin) error {
 		return errcode.Newf(errcode.AuthenticationFailed, "the subject was revoked after the provider issued this token")
 	}
 	if l.Bytes() > metadata.MaxLoginBytes {
-		return errcode.Newf(errcode.InvalidRequest, "the groups and restrictions exceed %d bytes", metadata.MaxLoginBytes)
+		return errcode.Newf(errcode.InvalidRequest, "the groups and restrictions exceed %d bytes: request fewer "+
+			"permissions, or have the identity provider send fewer groups", metadata.MaxLoginBytes)
 	}
 	deleteLogins(b, l.Tenant, func(o *metadata.Login) bool { return o.Expires <= c.Now })
 	if err := checkRuleBytes(b.Current(), l.Bytes()); err != nil {

@@ -84,6 +84,9 @@ func (c *call) initialize() (response, error) {
 		}
 		cmd.Issuers = append(cmd.Issuers, issuer)
 	}
+	if err := c.revokeAbsentIssuers(&cmd); err != nil {
+		return response{}, err
+	}
 	if _, err := c.propose(cmd); err != nil {
 		return response{}, err
 	}
@@ -97,6 +100,20 @@ func (c *call) initialize() (response, error) {
 		KeyID:     k.ID,
 		KeySetURL: c.server.opts.Bootstrap.APIURL + "/v1/tenants/" + url.PathEscape(t.Name) + "/.well-known/jwks.json",
 	}), nil
+}
+
+// revokeAbsentIssuers calls revokeIfAbsent for the issuers of cmd. A tenant can have had issuers before it is
+// initialized.
+func (c *call) revokeAbsentIssuers(cmd *metadata.InitializeTenant) error {
+	if err := c.syncImage(); err != nil || c.image.Tenant(cmd.Name) == nil {
+		return err
+	}
+	for _, i := range cmd.Issuers {
+		if err := c.revokeIfAbsent(i.URL); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // validateInitialize checks the fields of req other than its access rules.
@@ -131,6 +148,11 @@ func addInitialRules(cmd *metadata.InitializeTenant, req *apitypes.InitializeReq
 			return err
 		}
 		cmd.Groupings = append(cmd.Groupings, metadata.Grouping{User: g.User, Role: g.Role})
+	}
+	for _, g := range cmd.Groupings {
+		if err := checkAssignee(g); err != nil {
+			return err
+		}
 	}
 	return nil
 }

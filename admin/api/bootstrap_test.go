@@ -228,6 +228,8 @@ func TestInitializeRejectsInvalidRequests(t *testing.T) {
 		"foreign_object":        `{"display_name":"N","initial_admin_principals":["p:a"],"policies":[{"subject":"p:a","object":"tenant:acme","action":"tenant.manage"}]}`,
 		"unknown_action":        `{"display_name":"N","initial_admin_principals":["p:a"],"policies":[{"subject":"p:a","object":"tenant:new","action":"fly"}]}`,
 		"grouping_without_role": `{"display_name":"N","initial_admin_principals":["p:a"],"groupings":[{"user":"p:a"}]}`,
+		"role_of_all_users":     `{"display_name":"N","initial_admin_principals":["p:a"],"groupings":[{"user":"user:*","role":"role:r"}]}`,
+		"all_users_as_admins":   `{"display_name":"N","initial_admin_principals":["user:*"]}`,
 		"no_object":             `[]`,
 	} {
 		if res := r.bootstrap(initializePath("new"), "secret", text); res.status != http.StatusBadRequest {

@@ -149,8 +149,9 @@ func revokeNode(c *call) (response, error) {
 	if err := c.authorizeCluster(auth.NodeManage); err != nil {
 		return response{}, err
 	}
-	if err := metadata.ValidateName("node", c.params["node"]); err != nil {
-		return response{}, badRequest("%s", err)
+	if !c.nodeInPath().Valid() {
+		return response{}, badRequest("%q is not a node ID, so no certificate can be used under that name",
+			truncate(c.params["node"]))
 	}
 	return c.execute(metadata.RevokeNode{ID: c.nodeInPath(), AtMs: c.server.opts.LatestNow().UnixMilli()})
 }

@@ -46,3 +46,10 @@ func TestRemovalKeepsTheControllerMajority(t *testing.T) {
 	r.operate("DELETE /v1/nodes/node-3?dry_run=true", 200, "")
 	r.operate("DELETE /v1/nodes/node-3", 204, "")
 }
+
+func TestEveryNameThatANodeCanUseCanBeRevoked(t *testing.T) {
+	r := newFixture(t)
+	operator := r.token(ops, permNodeManage)
+	r.expect(204, "POST", "/v1/nodes/_felix.example.com/revoke", operator, "")
+	r.expect(400, "POST", "/v1/nodes/*.example.com/revoke", operator, "")
+}

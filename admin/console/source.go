@@ -93,7 +93,7 @@ func (r *request) source(s apitypes.Stream) (recordSource, error) {
 		}, err
 	}
 	native, err := r.nativeFor(auth.KafkaRead, nativeName(s))
-	return &nativeSource{client: native, stream: s}, err
+	return &nativeSource{request: r, client: native, stream: s}, err
 }
 
 // read is recordSource.read within the node's limits, for records with their schemas attached.
@@ -180,8 +180,14 @@ func inParallel[T any](items []T, f func(int, T)) {
 
 // nativeSource reads through the native protocol.
 type nativeSource struct {
-	client *client.Client
-	stream apitypes.Stream
+	request *request
+	client  *client.Client
+	stream  apitypes.Stream
+}
+
+// checkDenials repeats the check of request.source. A tail or a search can outlast a change of the ACLs.
+func (n *nativeSource) checkDenials() error {
+	return n.request.checkDenials(auth.KafkaRead, nativeName(n.stream))
 }
 
 func nativeName(s apitypes.Stream) client.Stream {
@@ -189,6 +195,9 @@ func nativeName(s apitypes.Stream) client.Stream {
 }
 
 func (n *nativeSource) describe(ctx context.Context) ([]shardState, error) {
+	if err := n.checkDenials(); err != nil {
+		return nil, err
+	}
 	owners, err := n.client.Owners(ctx, nativeName(n.stream))
 	if err != nil {
 		return nil, err
@@ -226,6 +235,9 @@ func (n *nativeSource) offsetsAt(ctx context.Context, t time.Time) []*int64 {
 func (n *nativeSource) read(
 	ctx context.Context, s *shardState, from int64, maxBytes int32, visit func(*record) bool,
 ) (next int64, size int, err error) {
+	if err := n.checkDenials(); err != nil {
+		return from, 0, err
+	}
 	page, err := n.client.Read(ctx, nativeName(n.stream), uint32(s.Shard), //nolint:gosec // not negative
 		client.ReadOptions{From: from, MaxBytes: int(maxBytes)})
 	if errors.Is(err, context.DeadlineExceeded) && n.stream.Tiered { // this protocol waits for the download

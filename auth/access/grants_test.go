@@ -47,6 +47,7 @@ func TestDenialsOfIncludesThoseOfRolesAndOfAllUsers(t *testing.T) {
 	for subject, topic := range map[string]string{"user:shop": "a", "role:ops": "b", auth.AllUsers: "c", "user:other": "d"} {
 		f.addRules(subject, "deny kafka.read kafka-topic:t/"+topic, "kafka.write kafka-topic:t/"+topic)
 	}
+	f.assign(auth.AllUsers, "user:other") // an earlier version accepted this, although it has no effect
 	var got []auth.Permission
 	for _, r := range DenialsOf(f.image, "t", "user:shop") {
 		got = append(got, r.Permission)

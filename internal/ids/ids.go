@@ -27,6 +27,13 @@ const NoEpoch LeaderEpoch = -1
 // NodeID is the stable name of a node, chosen by the operator.
 type NodeID string
 
+// Valid reports whether id has 1 to MaxNameLength bytes, and no space, slash, NUL or wildcard. The same rule must
+// decide which names in a peer certificate are usable and which can be revoked.
+func (id NodeID) Valid() bool {
+	fitsInPath := strings.Trim(string(id), ".") != "" // a segment of a URL's path cannot be empty, "." or ".."
+	return fitsInPath && len(id) <= MaxNameLength && !strings.ContainsAny(string(id), " /\\\x00*")
+}
+
 // BrokerID is the non-negative number that identifies a node to Kafka clients. The controller assigns it at
 // registration and never reuses it for another NodeID.
 type BrokerID int32

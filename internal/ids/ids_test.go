@@ -2,6 +2,7 @@ package ids_test
 
 import (
 	"errors"
+	"strings"
 	"testing"
 
 	"github.com/felixlog/felix/internal/ids"
@@ -51,6 +52,18 @@ func TestShardDirNames(t *testing.T) {
 	for _, name := range []string{"", "-1", "03", ".queue", "3.removed", "3.queue.removed", "2147483648"} {
 		if _, ok := ids.ParseShardDir(s.Topic, name); ok {
 			t.Errorf("ParseShardDir accepted %q", name)
+		}
+	}
+}
+
+func TestValidNodeID(t *testing.T) {
+	longest := ids.NodeID(strings.Repeat("n", ids.MaxNameLength))
+	for id, want := range map[ids.NodeID]bool{
+		"node-1": true, "_a.example.com": true, longest: true,
+		"": false, "..": false, "*.example.com": false, "a/b": false, longest + "n": false,
+	} {
+		if id.Valid() != want {
+			t.Errorf("%q: got %t, want %t", id, !want, want)
 		}
 	}
 }

@@ -4,6 +4,9 @@
 import { createServer } from "node:http";
 import Provider from "oidc-provider";
 
+// In a large organisation, a person also has hundreds of groups that no access rule names.
+const groupsOfAlice = ["devs", ...Array.from({ length: 200 }, (_, i) => String(i).padStart(36, "0"))];
+
 const server = createServer().listen(0, "127.0.0.1", () => {
   const issuer = `http://127.0.0.1:${server.address().port}`;
   const provider = new Provider(issuer, {
@@ -30,7 +33,7 @@ const server = createServer().listen(0, "127.0.0.1", () => {
         getResourceServerInfo: () => ({ audience: "kafka", scope: "", accessTokenFormat: "jwt", accessTokenTTL: 10 }),
       },
     },
-    findAccount: (_, sub) => ({ accountId: sub, claims: () => ({ sub, groups: sub === "alice" ? ["devs"] : [] }) }),
+    findAccount: (_, sub) => ({ accountId: sub, claims: () => ({ sub, groups: sub === "alice" ? groupsOfAlice : [] }) }),
   });
   server.on("request", provider.callback());
   console.log(issuer);

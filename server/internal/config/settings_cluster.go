@@ -63,7 +63,8 @@ func peerSettings() []setting {
 			Key: "peer_tls.cert", Env: "FELIX_INTERNAL_TLS_CERT", Kind: "path", Default: "", DisablesDevMode: true,
 			Doc: "Certificate chain (PEM) that identifies this node to other nodes. It must list `node_id` as a DNS name " +
 				"and be valid for both servers and clients. Give it no other DNS name, because each is a node ID that " +
-				"its holder may use. It is reloaded when the file changes.",
+				"its holder may use. With the organizational unit (OU) `felix-broker-only`, its holder cannot be a " +
+				"controller or read signing keys. It is reloaded when the file changes.",
 			bind: func(c *Config) binding { return bindString(&c.Cluster.CertFile) },
 		},
 		{

@@ -309,6 +309,9 @@ func (c *ControlClient) transportError(ctx context.Context, err error) error {
 // responseError converts a non-2xx response into a user-facing error with a hint and an exit status.
 func (c *ControlClient) responseError(path string, resp *http.Response, text []byte) error {
 	var body apitypes.Error
+	if resp.StatusCode == http.StatusRequestHeaderFieldsTooLarge {
+		return RejectedErrorf("%s rejected the token as too large: have the identity provider send fewer groups", c.base)
+	}
 	if err := json.Unmarshal(text, &body); err != nil || body.Message == "" {
 		// The response probably came from a proxy or an unrelated server.
 		return RejectedErrorf("%s returned %s, which is not a control API response: check --controlplane-url", c.base,

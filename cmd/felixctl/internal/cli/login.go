@@ -33,7 +33,8 @@ func (a *App) SaveLogin(ctx context.Context, l *contexts.Login, idToken, path st
 		l.Tokens[audience], err = api.requestToken(ctx, "exchange", apitypes.TokenRequest{Audience: &audience})
 		if e, ok := errors.AsType[*APIError](err); ok && e.Status == http.StatusUnauthorized {
 			return RejectedErrorf("the server rejected the provider's token: check that the client ID is an audience in " +
-				"felixctl issuer ls and that the token has the audience claim shown there, or see the server's audit log")
+				"felixctl issuer ls, that the token has the audience claim shown there and that it is newer than any " +
+				"revocation of your account, or see the server's audit log")
 		} else if err != nil {
 			return err
 		}

@@ -157,6 +157,11 @@ func TestUnexpectedHTTPResponses(t *testing.T) {
 			cli.ExitRejected, "not a control API response",
 		},
 		{
+			"large_token",
+			func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusRequestHeaderFieldsTooLarge) },
+			cli.ExitRejected, "send fewer groups",
+		},
+		{
 			"text", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "hello") }, cli.ExitFailure,
 			"cannot decode the response",
 		},
