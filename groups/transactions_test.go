@@ -364,24 +364,43 @@ func TestTransactionalOffsetKeepsItsFieldsUnlessItsMetadataIsTooLarge(t *testing
 	})
 }
 
-func TestTransactionalCommitNeedsMemoryForItsGroupOnlyOnce(t *testing.T) {
-	memory := budget.New(1 << 20)
-	memory.SetAccountLimit(func(budget.Owner) int64 { return 1 << 16 })
-	h := newHarness(t, func(o *Options) { o.OffsetMemory = memory })
-	account := memory.For(budget.Owner{Tenant: testKey.Tenant})
-	leave := func(bytes int64) { account.Charge(account.Available() - bytes) }
-	h.mustCommit(testKey, 4)
-	offsetBytes := txnOffsetCost(testKey, "")
+// Accepting a commit with much less memory would let a tenant exceed its limit, and requiring more would fail a
+// transaction that fits.
+func TestTransactionalCommitIsAcceptedOnlyIfTheMemoryThatItUsesIsAvailable(t *testing.T) {
+	const producer = 7
+	commit := func(h *harness, partition int32) error {
+		r := txnRequest(producer, 0, 5)
+		r.Offsets[0].Partition = partition
+		return h.sendInTxn(r)
+	}
+	for name, before := range map[string]func(*harness) error{
+		"a producer's first transaction":     func(*harness) error { return nil },
+		"a later transaction":                func(h *harness) error { return h.commitMarker(producer, 1, 1) },
+		"a second commit in one transaction": func(h *harness) error { return commit(h, 1) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			start := func() (*harness, *budget.Budget) {
+				memory := budget.New(1 << 20)
+				memory.SetAccountLimit(func(budget.Owner) int64 { return 1 << 16 })
+				h := newHarness(t, func(o *Options) { o.OffsetMemory = memory })
+				account := memory.For(budget.Owner{Tenant: testKey.Tenant})
+				h.mustCommit(testKey, 4)
+				wantErr(t, before(h), nil)
+				return h, account
+			}
+			h, account := start()
+			available := account.Available()
+			wantErr(t, commit(h, 0), nil)
+			uses := available - account.Available()
 
-	wantErr(t, h.commitMarker(8, 1, 1), nil) // the shard knows this producer, but not the other
-	leave(groupCost(testKey) + offsetBytes - 1)
-	wantErr(t, h.txnCommit(7, 5, verified), ErrOffsetMemoryFull)
-	wantErr(t, h.txnCommit(8, 5, verified), ErrOffsetMemoryFull)
-	h.wantOffset(4, true)
-	leave(groupCost(testKey) + offsetBytes)
-	wantErr(t, h.txnCommit(7, 5, verified), nil)
-	leave(offsetBytes)
-	wantErr(t, h.txnCommit(7, 6, verified), nil)
+			h, account = start()
+			shortfall := uses / 2
+			account.Charge(account.Available() - uses + shortfall)
+			wantErr(t, commit(h, 0), ErrOffsetMemoryFull)
+			account.Release(shortfall)
+			wantErr(t, commit(h, 0), nil)
+		})
+	}
 }
 
 func TestLimitOnGroupsAllowsTransactionsInExistingOnes(t *testing.T) {

@@ -296,7 +296,9 @@ func TestRecoveringLeaderWaitsForTheWithdrawnFollowersThatAreUp(t *testing.T) {
 		s.must(e.on(1).log.Sync())
 		s.restart(1, loseUnsynced)
 		s.runFor(10 * time.Second)
-		s.require(e.on(1).shard.recovering() == up && e.fencing() == up, fmt.Sprint("wrong decision with up=", up))
+		if recovering := e.on(1).shard.recovering(); recovering != up || e.fencing() != up {
+			t.Errorf("the leader is recovering: %t, and waiting: %t; want %t for both", recovering, e.fencing(), up)
+		}
 	}
 }
 
