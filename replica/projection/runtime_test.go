@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"runtime"
 	"slices"
 	"strconv"
 	"sync"
@@ -13,10 +14,12 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"weak"
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
@@ -71,6 +74,7 @@ type fixture struct {
 	log  *projectiontest.Log
 	host *projection.Host
 	skew atomic.Int64 // of the runtime's clock, in nanoseconds
+	do   func(request func(*counters, *projection.Tx) error) error
 }
 
 // open returns a runtime with a counters machine loaded from l. It is closed when the test ends.
@@ -88,6 +92,7 @@ func open(t *testing.T, l *projectiontest.Log) *fixture {
 		},
 	}).Runtime(ids.ShardID{})
 	f.wantErr(err, nil)
+	f.do = f.Do
 	t.Cleanup(func() {
 		if f.host.Close(t.Context()); memory.Used() != 0 {
 			t.Errorf("%d bytes are still charged after Close", memory.Used())
@@ -111,7 +116,7 @@ func run(t *testing.T, test func(*testing.T, *fixture)) {
 // submit runs a request and returns the channel for its reply.
 func (f *fixture) submit(request func(*counters, *projection.Tx)) <-chan error {
 	done := make(chan error, 1)
-	if err := f.Do(func(m *counters, tx *projection.Tx) error {
+	if err := f.do(func(m *counters, tx *projection.Tx) error {
 		if err := tx.CheckCapacity(); err != nil {
 			return err
 		}
@@ -138,7 +143,7 @@ func (f *fixture) add(n int) (replies []<-chan error) {
 func (f *fixture) values() (values map[string]int) {
 	f.t.Helper()
 	synctest.Wait()
-	f.wantErr(f.Do(func(m *counters, _ *projection.Tx) error { values = maps.Clone(m.values); return nil }), nil)
+	f.wantErr(f.do(func(m *counters, _ *projection.Tx) error { values = maps.Clone(m.values); return nil }), nil)
 	return values
 }
 
@@ -174,6 +179,61 @@ func (f *fixture) wantPending(replies ...<-chan error) {
 			f.t.Fatalf("reply %d arrived early: %v", i, <-reply)
 		}
 	}
+}
+
+// batch returns a batch that sets the counter "a".
+func (f *fixture) batch(value string, opts recordbatch.BuilderOptions) []byte {
+	f.t.Helper()
+	b := recordbatch.NewBuilder(nil, opts)
+	b.Append(1, []byte("a"), []byte(value))
+	batch, err := b.Build()
+	f.wantErr(err, nil)
+	return batch
+}
+
+// store sets the counter "a" to each value in turn, in batches that bypass the runtime.
+func (f *fixture) store(values ...string) {
+	f.t.Helper()
+	for _, value := range values {
+		f.log.Append(f.t, f.batch(value, recordbatch.BuilderOptions{}))
+	}
+}
+
+// addFollowers gives the log two followers, so that a read needs the acknowledgement of broker 2.
+func (f *fixture) addFollowers() {
+	f.log.Assign(metadata.Partition{Leader: 1, Epoch: f.log.Replica.Epoch() + 1, Replicas: []ids.BrokerID{1, 2, 3}})
+	f.log.Manager.SetPeer(2, true)
+}
+
+// fillPipeline pauses the log and writes until further requests have to wait for their append.
+func (f *fixture) fillPipeline() []<-chan error {
+	f.log.Pause()
+	return f.add(projection.MaxInFlight)
+}
+
+// pass lets d elapse, and waits for the work that became due.
+func pass(d time.Duration) {
+	time.Sleep(d)
+	synctest.Wait()
+}
+
+// isCollected reports whether nothing refers to p's value any more.
+func isCollected[T any](p weak.Pointer[T]) bool {
+	pass(time.Millisecond) // a stopped timer keeps its function until the clock moves
+	runtime.GC()
+	return p.Value() == nil
+}
+
+// heapGrowth returns how much more memory is reachable after work than before.
+func heapGrowth(work func()) int64 {
+	var before, after runtime.MemStats
+	runtime.GC()
+	runtime.ReadMemStats(&before)
+	work()
+	synctest.Wait()
+	runtime.GC()
+	runtime.ReadMemStats(&after)
+	return int64(after.HeapAlloc) - int64(before.HeapAlloc)
 }
 
 func TestWritesArePipelinedAndRepliesFollowTheCommit(t *testing.T) {
@@ -240,8 +300,7 @@ func TestEndOfTermDistinguishesWrittenFromUnwritten(t *testing.T) {
 
 func TestReadWaitsForAQuorumToConfirmTheLeader(t *testing.T) {
 	run(t, func(_ *testing.T, f *fixture) {
-		f.log.Assign(metadata.Partition{Leader: 1, Epoch: f.log.Replica.Epoch() + 1, Replicas: []ids.BrokerID{1, 2, 3}})
-		f.log.Manager.SetPeer(2, true)
+		f.addFollowers()
 		first := f.read()
 		ack := f.log.Manager.Pull(2, replica.Live, 0, nil)[0]
 		ack.Type = replica.MsgState
@@ -297,13 +356,9 @@ func TestTickRunsSoonAfterTheClockJumpsPastTheDeadline(t *testing.T) {
 }
 
 func TestForeignRecordReloadsAndUnknownRecordStopsTheLoad(t *testing.T) {
-	run(t, func(t *testing.T, f *fixture) {
+	run(t, func(_ *testing.T, f *fixture) {
 		write := func(value string) {
-			b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{})
-			b.Append(1, []byte("a"), []byte(value))
-			batch, err := b.Build()
-			f.wantErr(err, nil)
-			f.log.Append(t, batch)
+			f.store(value)
 			f.want(errcode.StorageFailed, f.add(1)...)
 			time.Sleep(time.Minute)
 			synctest.Wait()
@@ -413,5 +468,107 @@ func TestHandoverAcknowledgesCommittedWrites(t *testing.T) {
 		f.log.Resume()
 		f.want(errcode.OK, written...)
 		f.want(errcode.NotLeader, rejected)
+	})
+}
+
+// The caller of a request that fails must not see it run twice.
+func TestLoadAndDoRunsARequestOnceAndReturnsItsError(t *testing.T) {
+	run(t, func(t *testing.T, f *fixture) {
+		for _, result := range []error{nil, projection.ErrFull} {
+			runs := 0
+			f.wantErr(f.LoadAndDo(t.Context(), func(*counters, *projection.Tx) error { runs++; return result }), result)
+			if runs != 1 {
+				t.Errorf("a request that returned %v ran %d times", result, runs)
+			}
+		}
+	})
+}
+
+func TestDeadlineAndReplyTimeoutDoNotDelayEachOther(t *testing.T) {
+	for _, deadline := range []time.Duration{time.Second, 20 * time.Second} {
+		runLeader(t, func(f *hostFixture) {
+			start := time.Now()
+			f.on("Tick", func() error {
+				testutil.ExpectElapsed(f.t, start, deadline)
+				return nil
+			})
+			f.want(errcode.OK, f.submit(func(m *counters, tx *projection.Tx) { m.resetAt = tx.Now().Add(deadline) }))
+			f.log.Pause()
+			f.wantErr(<-f.add(1)[0], projection.ErrTimeout)
+			testutil.ExpectElapsed(f.t, start, commitTimeout)
+			pass(time.Minute)
+			f.wantCalls("New", "Start", "Tick")
+		})
+	}
+}
+
+// A node can have thousands of runtimes, most of which have nothing to do.
+func TestRuntimeWithoutADeadlineNeverWakesUp(t *testing.T) {
+	for name, finish := range map[string]func(*hostFixture){
+		"after a commit":  func(f *hostFixture) { f.log.Resume() },
+		"after a timeout": func(*hostFixture) { time.Sleep(commitTimeout) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			runLeader(t, func(f *hostFixture) {
+				f.log.Pause()
+				f.add(1)
+				finish(f)
+				synctest.Wait()
+				f.forbid("Deadline", "an idle runtime woke up", func() { pass(10 * time.Second) })
+				f.wantCalls("New", "Start")
+			})
+		})
+	}
+}
+
+func TestCloseGivesUpOnAStalledLog(t *testing.T) {
+	for limit, want := range map[time.Duration]time.Duration{time.Second: time.Second, time.Hour: commitTimeout} {
+		runLeader(t, func(f *hostFixture) {
+			written, queued := f.fillPipeline(), f.add(1)
+			ctx, cancel := context.WithTimeout(f.t.Context(), limit)
+			defer cancel()
+			start := time.Now()
+			f.host.Close(ctx)
+			testutil.ExpectElapsed(f.t, start, want)
+			f.wantCalls("New", "Start", "Stop")
+			if limit < commitTimeout { // otherwise the replies time out at the same moment
+				f.want(errcode.LeadershipLost, written...)
+				f.wantErr(<-queued[0], projection.ErrClosed)
+			}
+			if !isCollected(f.latestMachine()) {
+				f.t.Error("the stalled log keeps the memory of a closed machine")
+			}
+		})
+	}
+}
+
+func TestCloseWaitsNoLongerThanThePendingWrites(t *testing.T) {
+	for _, commitAfter := range []time.Duration{0, time.Second} {
+		runLeader(t, func(f *hostFixture) {
+			if commitAfter > 0 {
+				f.log.Pause()
+				time.AfterFunc(commitAfter, f.log.Resume)
+			}
+			start, replies := time.Now(), f.add(1)
+			f.host.Close(f.t.Context())
+			testutil.ExpectElapsed(f.t, start, commitAfter)
+			f.want(errcode.OK, replies...)
+		})
+	}
+}
+
+func TestCompletedRequestIsNotKeptInMemory(t *testing.T) {
+	run(t, func(t *testing.T, f *fixture) {
+		var request weak.Pointer[[1024]byte]
+		f.wantErr(f.Do(func(m *counters, tx *projection.Tx) error {
+			buffer := new([1024]byte)
+			request = weak.Make(buffer)
+			m.increment(tx, "a")
+			tx.Reply(func(error) { buffer[0]++ })
+			return nil
+		}), nil)
+		if !isCollected(request) {
+			t.Error("the runtime still refers to a request that has had its reply")
+		}
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sort"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/felixlog/felix/internal/errcode"
@@ -26,6 +27,8 @@ type Log struct {
 
 	image *metadata.Image // the metadata that Manager has applied
 
+	leaseExpired atomic.Bool
+
 	mu         sync.Mutex
 	batches    []storedBatch
 	start, end ids.Offset
@@ -43,7 +46,9 @@ func NewLog() *Log { return new(Log).open() }
 
 // open creates l's replica and makes it the leader.
 func (l *Log) open() *Log {
-	l.Manager = replica.NewManager(replica.ManagerOptions{Self: Self, Storage: noFiles{}})
+	l.Manager = replica.NewManager(replica.ManagerOptions{
+		Self: Self, Storage: noFiles{}, LeaseValid: func() bool { return !l.leaseExpired.Load() },
+	})
 	l.image = metadata.NewImage(nil)
 	l.Assign(metadata.Partition{Leader: Self, Epoch: 1, Replicas: []ids.BrokerID{Self}})
 	var err error
@@ -95,6 +100,9 @@ func (l *Log) Resign() {
 	const other = Self + 1
 	l.Assign(metadata.Partition{Leader: other, Epoch: l.Replica.Epoch() + 1, Replicas: []ids.BrokerID{Self, other}})
 }
+
+// SetLease lets the node's lease expire, or renews it. An expiry ends the term only at the next Manager.Tick.
+func (l *Log) SetLease(valid bool) { l.leaseExpired.Store(!valid) }
 
 // Pause leaves later appends uncommitted until Commit or Resume.
 func (l *Log) Pause() {
