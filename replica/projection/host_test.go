@@ -320,7 +320,8 @@ func (f *hostFixture) wantLoaded(s *projection.Shards[*resumable], want ...ids.S
 	synctest.Wait()
 	var got []ids.ShardID
 	s.EachLoaded(func(m *resumable, _ *projection.Tx) { got = append(got, m.id) })
-	if slices.SortFunc(got, ids.ShardID.Compare); !slices.Equal(got, want) {
+	slices.SortFunc(got, ids.ShardID.Compare)
+	if !slices.Equal(got, want) {
 		f.t.Errorf("the loaded logs are %v, want %v", got, want)
 	}
 }

@@ -83,7 +83,7 @@ func (r *Runtime[M]) load() {
 	if err == nil {
 		err = s.machine.Start(&s.Tx)
 	}
-	if !isNotLeader(err) {
+	if !isNotLeader(err) { // finding that another node leads is neither a load nor a failure
 		r.opts.OnLoad(r.opts.Now().Sub(start), err)
 	}
 	if err == nil {
@@ -104,6 +104,7 @@ func (r *Runtime[M]) build() (*session[M], error) {
 		err = errUnknownTopic
 	}
 	if err != nil {
+		// A suspended machine is obsolete once another node leads, unless it continues as the standby.
 		if stillAssigned := errcode.Of(err) == errcode.NotReady; !stillAssigned && r.follower == nil {
 			r.discardSuspended(err)
 		}
@@ -190,7 +191,7 @@ func (r *Runtime[M]) newSession(m M, term *replica.Term, end ids.Offset) *sessio
 	s.ended.Until = replica.Never
 	s.ended.Notify = func(err error) {
 		r.mu.Lock()
-		if s != r.session {
+		if s != r.session { // it was unloaded while this notification was pending, and must not be stopped twice
 			r.mu.Unlock()
 			return
 		}

@@ -46,7 +46,8 @@ func TestChangeOfLeadershipDuringALoadIsNotMissed(t *testing.T) {
 		runHost(t, options{}, func(f *hostFixture) {
 			release := f.block("Term")
 			f.notify()
-			if f.assign(leader, 1); leader != self {
+			f.assign(leader, 1)
+			if leader != self {
 				f.log.Resign()
 			}
 			f.notify()
@@ -268,6 +269,20 @@ func TestFailedSyncDiscardsTheMachine(t *testing.T) {
 			f.wantMachines(f.created.Load(), 0)
 		})
 	}
+}
+
+func TestFailedSyncStopsTheMachineEvenIfItHasCommittedRecordsToApply(t *testing.T) {
+	runLeader(t, func(f *hostFixture) {
+		f.log.Pause()
+		first := f.submit(func(m *counters, tx *projection.Tx) {
+			m.increment(tx, "a")
+			tx.Reply(func(error) { f.log.Replica.OnDurable(0, errIO) })
+		})
+		second := f.add(1)
+		f.log.Resume()
+		f.want(errcode.OK, first)
+		f.want(errcode.StorageFailed, second...)
+	})
 }
 
 func TestMachineThatRejectsACommittedRecordIsReplaced(t *testing.T) {

@@ -46,7 +46,7 @@ func (s *Shards[M]) Each(visit func(m M, tx *Tx)) (incomplete error) {
 	// The metadata may name this node as a leader before the host has been notified.
 	for _, id := range s.service.topicShards() {
 		if _, err := s.Runtime(id); errors.Is(err, ErrClosed) {
-			return ErrLoading
+			return ErrLoading // a closed service has no runtimes, and must not appear to have no state
 		}
 	}
 	for _, state := range s.service.states() {
@@ -58,6 +58,7 @@ func (s *Shards[M]) Each(visit func(m M, tx *Tx)) (incomplete error) {
 		if isNotLeader(err) {
 			err = r.checkUnloaded()
 		}
+		// ErrLoading takes precedence, because it tells the caller that a retry will soon see more.
 		if err != nil && !errors.Is(incomplete, ErrLoading) {
 			incomplete = err
 		}

@@ -97,10 +97,11 @@ func (r *Runtime[M]) updateStandby(ctx context.Context, s *session[M]) (*session
 		}
 		s = r.newSession(m, term, 0)
 	}
+	// In its first update, a new machine or that of a replaced leader learns that it is a standby.
 	if m, ok := any(s.machine).(Resumable); ok && s.standby.term == nil {
 		m.Resume(nil)
 	}
-	s.standby.cancelWait()
+	s.standby.cancelWait() // or every notification from the host would add a waiter to an idle log
 	s.standby.term = term
 	if term.ReadLimit()-s.standby.cursor.Next > loadingOffsets {
 		term.SetLoading(true)
@@ -136,8 +137,11 @@ func (r *Runtime[M]) finishUpdate(s *session[M], err error) {
 	switch {
 	case err == nil:
 	case errors.Is(err, replica.ErrNotFollowing), errors.Is(err, context.Canceled):
+		// The update was only interrupted, so the standby remains valid. If the log cannot be read now, the host
+		// reports when it can. That report may have arrived since the check above, so due must not be cleared.
 		r.follower.due = r.follower.due || unavailable == nil
 	case errors.Is(err, replica.ErrCursorLost), errors.Is(err, replica.ErrClosed), errors.Is(err, replica.ErrDeleted):
+		// The standby may no longer match the log. Nothing suggests that a new one would fail, so there is no backoff.
 		r.follower.due = r.follower.due || unavailable == nil
 		r.discardSuspendedLocked(err)
 	default:

@@ -21,6 +21,7 @@ func Sweep[M Machine, K any](
 		return err
 	}
 	var keys []K
+	// The first round always runs, because it lists the keys. Even an empty list may depend on pending records.
 	for first := true; first || len(keys) > 0; first = false {
 		committed := make(chan error, 1)
 		if err := r.LoadAndDo(ctx, func(m M, tx *Tx) error {

@@ -36,6 +36,9 @@ func TestSweepVisitsEveryKeyOnce(t *testing.T) {
 			if len(values) != n || int(f.applied.Load()) != n {
 				f.t.Errorf("the sweep succeeded after %d writes to %d of %d keys", f.applied.Load(), len(values), n)
 			}
+			if batches := f.log.Batches(); batches > 10 {
+				f.t.Errorf("the sweep waited for %d commits instead of writing many keys in each", batches)
+			}
 		})
 	}
 }
@@ -86,6 +89,7 @@ func TestSweepFailsUnlessItsWritesAreCommitted(t *testing.T) {
 		cancel()
 		f.wantErr(<-done, context.Canceled)
 		f.log.Resign()
+		synctest.Wait()
 		f.want(errcode.NotLeader, f.sweep(f.t.Context(), 1, 1))
 		f.shards.Close(f.t.Context())
 		f.wantErr(<-f.sweep(f.t.Context(), 1, 1), projection.ErrClosed)

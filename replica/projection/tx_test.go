@@ -157,7 +157,8 @@ func TestPendingFromYieldsTheUnappliedRecordsInOrder(t *testing.T) {
 			for from, want := range map[ids.Offset][]ids.Offset{0: {1, 2, 3}, 5: {5, 6}, 7: nil} {
 				var got []ids.Offset
 				for r := range tx.PendingFrom(from) {
-					if got = append(got, r.Offset); len(got) == 3 {
+					got = append(got, r.Offset)
+					if len(got) == 3 {
 						break
 					}
 				}
@@ -183,6 +184,28 @@ func TestTimeStandsStillDuringARequest(t *testing.T) {
 	})
 }
 
+func TestHookDoesNotSeeTheTimeOfAnEarlierBatch(t *testing.T) {
+	run(t, func(t *testing.T, f *fixture) {
+		var seen []time.Time
+		f.log.Pause()
+		for range 2 {
+			f.wantErr(f.Do(func(m *counters, tx *projection.Tx) error {
+				m.increment(tx, "a")
+				tx.OnResult(func(tx *projection.Tx, _ error) {
+					seen = append(seen, tx.Now())
+					f.skew.Add(int64(time.Second))
+				})
+				return nil
+			}), nil)
+		}
+		f.log.Resume()
+		synctest.Wait()
+		if len(seen) != 2 || !seen[1].After(seen[0]) {
+			t.Errorf("the hooks saw the times %v, although the clock moved in between", seen)
+		}
+	})
+}
+
 func TestOnResultReportsTheOutcomeUnlessTheMachineHasStopped(t *testing.T) {
 	for name, c := range map[string]struct {
 		outcome func(*fixture)
@@ -203,7 +226,8 @@ func TestOnResultReportsTheOutcomeUnlessTheMachineHasStopped(t *testing.T) {
 					return nil
 				}), nil)
 				c.outcome(f)
-				if synctest.Wait(); !slices.Equal(got, c.want) {
+				synctest.Wait()
+				if !slices.Equal(got, c.want) {
 					t.Errorf("the hook got %v, want %v", got, c.want)
 				}
 			})

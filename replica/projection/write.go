@@ -87,7 +87,8 @@ func (r *Runtime[M]) stepLocked(s *session[M]) bool {
 		r.resetTimerLocked()
 		return false
 	}
-	// Run the callbacks before the next step, so that they stay in log order.
+	// Run the callbacks before the next step, so that they stay in log order. Unlocking also resets the state of the
+	// current request, whose batch, time and charge must not carry over to the hooks of the next batch.
 	if len(s.calls) > 0 || s.current != nil || !s.now.IsZero() || s.admitted.account != nil {
 		r.unlock(s)
 		r.mu.Lock()
@@ -117,7 +118,7 @@ func (r *Runtime[M]) sendLocked(s *session[M]) {
 	err := s.append(b.records, b.transactionState)
 	r.appending.Done()
 	r.mu.Lock()
-	if err == nil || s != r.session {
+	if err == nil || s != r.session { // an unloaded session has already failed its batches
 		return
 	}
 	r.opts.OnWriteFailure()
@@ -206,6 +207,7 @@ func (r *Runtime[M]) finishHeadLocked(s *session[M]) {
 	if err == nil {
 		err = s.apply(b)
 	}
+	// An expired lease can fail a barrier before the term ends. That is no handover, so the machine is unloaded at once.
 	termEnded := isNotLeader(err) && s.term.Ended() != nil
 	if b.isBarrier() && termEnded {
 		s.resigned = err // a handover does not wait for reads, so later batches may be committed
@@ -214,7 +216,7 @@ func (r *Runtime[M]) finishHeadLocked(s *session[M]) {
 		r.unloadLocked(s, err)
 		return
 	}
-	if !b.isBarrier() {
+	if !b.isBarrier() { // a read does not show that the log accepts writes again
 		r.failures = 0
 	}
 	s.batches, s.sent, s.headState = slices.Delete(s.batches, 0, 1), s.sent-1, headIdle

@@ -108,6 +108,7 @@ func TestMachineThatRanAheadOfAHandoverServesNothingUntilItIsReloaded(t *testing
 		f.log.FailAppends(replica.ErrHandover)
 		rejected := f.add(1)
 		f.log.FailAppends(nil)
+		f.wantPending(rejected...)
 		f.wantErr(f.shards.Do(stateLog, doNothing), replica.ErrHandover)
 		f.log.Resume()
 		f.want(errcode.OK, written...)
