@@ -1,9 +1,12 @@
 package cache
 
 import (
+	"errors"
+	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/felixlog/felix/replica/projection/projectiontest"
 )
@@ -64,4 +67,53 @@ func TestConcurrentWritersShareSyncs(t *testing.T) {
 			t.Errorf("two syncs completed %d of %d writes", len(results), cap(results))
 		}
 	})
+}
+
+func TestBurstLeavesToTheCallerWhatItCannotFinish(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var clock skewedClock
+		c := newCluster(t, 2).nodes[0].table(t, 1<<20, clock.option)
+		c.run(Request{Op: Put, Key: "expired", TTL: time.Minute})
+		c.run(Request{Op: Put, Key: "large", Value: []byte("value")})
+		clock.setAhead(time.Hour)
+		calls := c.burst(
+			Request{Op: Get, Key: "expired"}, // its deletion has to be committed first
+			Request{Op: Get, Key: "large", MaxBytes: 1},
+			Request{Op: Delete, Key: "large"},
+			Request{Op: Put, Key: "invalid", TTL: -1},
+			Request{Op: Put, Key: "valid"},
+		)
+		for _, call := range calls[:3] {
+			if call.Done {
+				t.Errorf("got %+v, want it skipped", call)
+			}
+		}
+		if invalid, valid := calls[3], calls[4]; !errors.Is(invalid.Err, errTTL) || !invalid.Done || !valid.Result.Applied {
+			t.Errorf("got %+v and %+v, want only the invalid call to fail", invalid, valid)
+		}
+	})
+}
+
+func TestBurstsKeepAnInMemoryCacheWithinItsBudget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTable(t, projectiontest.NewLog(), false, 100_000)
+		c.run(Request{Op: Get})
+		for i := range 30 {
+			c.burst(Request{Op: Put, Key: strconv.Itoa(i), Value: make([]byte, 1000)})
+		}
+		if memory := c.store.opts.EvictableMemory; memory.Used() > memory.Limit() || memory.Used() == 0 {
+			t.Errorf("the cache uses %d of %d bytes", memory.Used(), memory.Limit())
+		}
+	})
+}
+
+// burst runs requests as one burst and waits for those that it does not skip.
+func (c testTable) burst(requests ...Request) (calls []*Call) {
+	for _, r := range requests {
+		calls = append(calls, &Call{Request: r})
+	}
+	var pending sync.WaitGroup
+	c.StartBurst(calls, &pending)
+	pending.Wait()
+	return calls
 }

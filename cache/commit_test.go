@@ -33,7 +33,7 @@ func TestCommitRoundTrip(t *testing.T) {
 
 func TestParseCommitRejectsMalformedInput(t *testing.T) {
 	for name, b := range map[string][]byte{
-		"nothing": {}, "version": {2}, "operation": {1, 3, 0}, "no key": {1, 1}, "key too long": {1, 2, 5, 'a'},
+		"nothing": {}, "version": {2}, "operation": {1, 3, 0, 0}, "no key": {1, 1}, "key too long": {1, 2, 5, 'a'},
 		"no value": {1, 1, 1, 'a'}, "value too long": {1, 1, 1, 'a', 9, 'b'},
 		"length of 2^63": {1, 2, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1},
 	} {

@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -158,4 +159,190 @@ func TestReadWaitsForARenewalThatPrecededTheExpiry(t *testing.T) {
 			t.Errorf("responded before the commit: %t; found: %t; scanned: %q", early, exists, scanned)
 		}
 	})
+}
+
+func TestQuorumCacheCommitsAnExpiryBeforeItRevealsIt(t *testing.T) {
+	for name, r := range map[string]Request{
+		"get":         {Op: Get},
+		"delete":      {Op: Delete},
+		"transaction": transaction(Request{Op: Put, Key: "other"}, Request{Op: CheckAbsent}),
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var clock skewedClock
+			c := newCluster(t, 2).nodes[0].table(t, 1<<20, clock.option)
+			c.run(Request{Op: Put, TTL: time.Minute})
+			clock.setAhead(time.Hour)
+			res := c.run(r)
+			if res.Exists || res.Applied != (r.Op == Transaction) {
+				t.Errorf("%s: got %+v for an expired key", name, res)
+			}
+			clock.setAhead(0)
+			if c.run(Request{Op: Get}).Exists {
+				t.Errorf("%s: a key that was reported as missing returned when the clock was set back", name)
+			}
+			if r.Op == Transaction && c.run(Request{Key: "other"}).Version != res.Steps[0].Version {
+				t.Error("the transaction returned a version that its put does not have")
+			}
+		})
+	}
+}
+
+func TestReplacingAnExpiredKeyIsOneChange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var clock skewedClock
+		c := newCluster(t, 2).nodes[0].table(t, 1<<20, clock.option)
+		c.run(Request{Op: Put, TTL: time.Minute})
+		w := c.watch(WatchRequest{From: ids.NoOffset})
+		clock.setAhead(time.Hour)
+		res := c.run(Request{Op: PutIfAbsent})
+		if got := c.drain(w); !res.Applied || len(got) != 1 || got[0].Version != res.Version {
+			t.Errorf("got %+v and the events %+v, want only the put", res, got)
+		}
+	})
+}
+
+func TestTransactionReturnsItsVersionsIfTheLeaseLapsesMeanwhile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var clock skewedClock
+		n := newCluster(t, 1).nodes[0]
+		c := n.table(t, 1<<20, clock.option, func(o *StoreOptions) {
+			// The lease lapses during a put with a TTL, and is renewed before the append.
+			o.LatestNow = func() time.Time { n.leaseLost.Store(true); return o.Now() }
+			o.DiskFull = func() bool { n.leaseLost.Store(false); return false }
+		})
+		c.run(Request{Op: Put, Key: "expired", TTL: time.Minute})
+		clock.setAhead(time.Hour)
+		res := c.run(transaction(Request{Op: Put, Key: "lock", TTL: time.Minute}, Request{Op: Get, Key: "expired"}))
+		if got := c.run(Request{Key: "lock"}).Version; !res.Applied || got != res.Steps[0].Version {
+			t.Errorf("got %+v, but the lock has version %d, so its holder cannot renew it", res, got)
+		}
+	})
+}
+
+func TestKeyIsMissingFromTheMomentThatItExpires(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var clock skewedClock
+		l := projectiontest.NewLog()
+		c := newTable(t, l, true, 1<<20, clock.option)
+		c.run(Request{Op: Put, TTL: time.Second})
+		clock.setAhead(time.Second - time.Millisecond)
+		c.want(Request{Op: Get}, "false true 0 1ms")
+		clock.setAhead(time.Second)
+		l.Pause()
+		defer l.Resume()
+		c.start(Request{Op: Put, Key: "other"})
+		for _, deletion := range []string{"not written", "pending"} {
+			if read := c.start(Request{Op: Get}); len(read) == 0 || (<-read).Exists {
+				t.Errorf("deletion %s: the read did not report a miss without waiting for other writes", deletion)
+			}
+			if keys := c.run(Request{Op: Scan}).Keys; len(keys) > 0 {
+				t.Errorf("deletion %s: a scan lists %q", deletion, keys)
+			}
+			time.Sleep(time.Second)
+		}
+	})
+}
+
+func TestLockThatExpiresBeforeItIsCommittedIsFree(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := projectiontest.NewLog()
+		c := newTable(t, l, true, 1<<20)
+		c.run(Request{Op: Get})
+		l.Pause()
+		c.start(Request{Op: PutIfAbsent, TTL: time.Second})
+		time.Sleep(2 * time.Second)
+		calls := []*Call{{Request: Request{Op: PutIfAbsent}}}
+		var pending sync.WaitGroup
+		c.StartBurst(calls, &pending)
+		l.Resume()
+		if pending.Wait(); !calls[0].Done || !calls[0].Result.Applied {
+			t.Errorf("got %+v, want the lock", calls[0])
+		}
+	})
+}
+
+func TestInMemoryCacheDoesNotAcceptAnOffsetAsAVersion(t *testing.T) {
+	c := newTable(t, projectiontest.NewLog(), false, 1<<20)
+	put := c.run(Request{Op: Put})
+	if c.run(Request{Op: DeleteIfVersion, Version: 0}).Applied {
+		t.Error("the offset matched, although each restart reuses it")
+	}
+	if !c.run(Request{Op: DeleteIfVersion, Version: put.Version}).Applied {
+		t.Error("the version of the put did not match")
+	}
+}
+
+func TestWriterIsToldNoLongerATTLThanItSet(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTable(t, projectiontest.NewLog(), true, 1<<20, func(o *StoreOptions) {
+			o.LatestNow = func() time.Time { return time.Now().Add(time.Hour) }
+		})
+		c.want(Request{Op: Put}, "true true 0 0s")
+		c.want(Request{Op: Expire, TTL: time.Minute}, "true true 0 1m0s")
+		c.want(Request{Op: CounterAdd, Delta: 1, TTL: time.Minute}, "true true 1 1m0s")
+		// An add to an existing counter sets no TTL. A rate limiter needs the time until the counter is really reset.
+		c.want(Request{Op: CounterAdd, Delta: 1, TTL: time.Minute}, "true true 2 1h1m0s")
+	})
+}
+
+func TestOnlyAnAddCanOverflowACounter(t *testing.T) {
+	c := newTable(t, projectiontest.NewLog(), true, 1<<20)
+	c.want(Request{Op: CounterAdd, Delta: math.MaxInt64}, "true true 9223372036854775807 0s")
+	c.wantError("add", Request{Op: CounterAdd, Delta: 1}, errOverflow)
+	c.want(Request{Op: CounterGet, Delta: 1}, "false true 9223372036854775807 0s")
+}
+
+func TestRequestSucceedsWithTheMemoryThatItAskedFor(t *testing.T) {
+	c := newTable(t, projectiontest.NewLog(), true, 1<<20)
+	c.run(Request{Op: Put, Value: []byte("value")})
+	for _, r := range []Request{{Op: Get}, {Op: Expire}, transaction(Request{Op: Get}), {Op: Delete}} {
+		r.MaxBytes = 1
+		r.MaxBytes = c.run(r).NeedBytes
+		if res := c.run(r); r.MaxBytes < len("value") || res.NeedBytes > 0 {
+			t.Errorf("operation %d asked for %d bytes, and then for %d", r.Op, r.MaxBytes, res.NeedBytes)
+		}
+	}
+}
+
+func TestTransactionCanReturnOneMiB(t *testing.T) {
+	c := newTable(t, projectiontest.NewLog(), true, 1<<20)
+	c.run(Request{Op: Put, Value: make([]byte, 4096)})
+	c.run(Request{Op: Put, Key: "larger", Value: make([]byte, 4097)})
+	steps := slices.Repeat([]Request{{Op: Get}}, 256)
+	c.wantError("1 MiB", transaction(steps...), nil)
+	steps[0].Key = "larger"
+	c.wantError("one more byte", transaction(steps...), errTransactionSize)
+}
+
+func TestScanOfLongKeysReturnsSmallPages(t *testing.T) {
+	c := newTable(t, projectiontest.NewLog(), true, 1<<20)
+	var want, got []string
+	for i := range 40 {
+		want = append(want, fmt.Sprintf("%04096d", i))
+		c.run(Request{Op: Put, Key: want[i]})
+	}
+	for start, more := "", true; more; {
+		page := c.run(Request{Op: Scan, Start: start})
+		if size := len(page.Keys) * MaxKeyBytes; size == 0 || size > maxScanBytes {
+			t.Fatalf("a page has %d bytes of keys, want 1 to %d", size, maxScanBytes)
+		}
+		got, start, more = append(got, page.Keys...), page.Next, page.Next != ""
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("the pages have %d keys, want each of the %d once", len(got), len(want))
+	}
+}
+
+func TestFullDiskRejectsOnlyWritesThatAddToIt(t *testing.T) {
+	for durable, want := range map[bool]error{true: errDiskFull, false: nil} {
+		full := false
+		c := newTable(t, projectiontest.NewLog(), durable, 1<<20, func(o *StoreOptions) {
+			o.DiskFull = func() bool { return full }
+		})
+		c.run(Request{Op: Put})
+		full = true
+		c.wantError("put", Request{Op: Put}, want)
+		c.want(Request{Op: Get}, "false true 0 0s")
+		c.want(Request{Op: Delete}, "true false 0 0s")
+	}
 }

@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"errors"
 	"testing"
 
 	"github.com/felixlog/felix/internal/testutil"
@@ -31,4 +32,29 @@ func TestRecordFormats(t *testing.T) {
 func TestLaterFormatIsNotDamage(t *testing.T) {
 	_, err := decodeRecord(&projection.Record{Key: []byte{99}})
 	testutil.ExpectNewerFormat(t, err)
+}
+
+func TestMalformedRecordIsNotServed(t *testing.T) {
+	zeroBase := appendValue(nil, nil, 0, 1)
+	zeroBase[len(zeroBase)-1] = 0
+	for name, c := range map[string]struct {
+		key   string
+		value []byte
+		want  error
+	}{
+		"empty value":         {valueSpace, appendValue(nil, nil, 0, 0), nil},
+		"empty value, base":   {valueSpace, appendValue(nil, nil, 0, 1), nil},
+		"counter":             {counterSpace, appendValue(nil, make([]byte, 8), 0, 1), nil},
+		"no key":              {"", appendValue(nil, nil, 0, 0), errMalformedRecord},
+		"truncated expiry":    {valueSpace, make([]byte, 7), errMalformedRecord},
+		"missing base":        {valueSpace, appendValue(nil, nil, 0, 1)[:8], errMalformedRecord},
+		"base of 0":           {valueSpace, zeroBase, errMalformedRecord},
+		"truncated counter":   {counterSpace, appendValue(nil, make([]byte, 7), 0, 1), errMalformedRecord},
+		"counter of 72 bits":  {counterSpace, appendValue(nil, make([]byte, 9), 0, 1), errMalformedRecord},
+		"counter without sum": {counterSpace, appendValue(nil, nil, 0, 1), errMalformedRecord},
+	} {
+		if _, err := decodeRecord(&projection.Record{Key: []byte(c.key), Value: c.value}); !errors.Is(err, c.want) {
+			t.Errorf("%s: got %v, want %v", name, err, c.want)
+		}
+	}
 }

@@ -8,8 +8,11 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/recordbatch"
@@ -21,45 +24,60 @@ import (
 type memoryShard struct {
 	start, next ids.Offset
 	batches     [][]byte
-	bases       []ids.Offset
 	err         error
+	onRead      func(from ids.Offset) // runs before each read, unless it is nil
 }
 
 func (m *memoryShard) Committed() (start, highWatermark ids.Offset) { return m.start, m.next }
 
 func (m *memoryShard) Batches(from ids.Offset, yield func([]byte) error) error {
+	if m.onRead != nil {
+		m.onRead(from)
+	}
 	if m.err != nil {
 		return m.err
 	}
-	for i, b := range m.batches {
-		end := m.next
-		if i+1 < len(m.bases) {
-			end = m.bases[i+1]
+	if from < m.start {
+		return &errcode.RangeError{Requested: int64(from), Start: int64(m.start), End: int64(m.next)}
+	}
+	for _, b := range m.batches {
+		if h, err := recordbatch.ParseHeader(b); err != nil || ids.Offset(h.NextOffset()) > from {
+			return yield(b) // one batch per page
 		}
-		if end <= from || m.bases[i] < m.start {
-			continue
-		}
-		return yield(b) // one batch per page
 	}
 	return nil
 }
 
+func commitHeader(changes ...Change) recordbatch.RecordHeader {
+	return recordbatch.RecordHeader{Key: []byte(CommitHeader), Value: AppendCommit(nil, changes)}
+}
+
 func (m *memoryShard) commit(t *testing.T, entity string, changes ...Change) ids.Offset {
 	t.Helper()
-	return m.append(t, entity, recordbatch.RecordHeader{Key: []byte(CommitHeader), Value: AppendCommit(nil, changes)})
+	return m.append(t, entity, commitHeader(changes...))
 }
 
 func (m *memoryShard) append(t *testing.T, key string, headers ...recordbatch.RecordHeader) ids.Offset {
 	t.Helper()
-	b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{BaseOffset: int64(m.next)})
-	b.Append(1, []byte(key), []byte("event"), headers...)
+	return m.appendBatch(t, recordbatch.BuilderOptions{}, key, headers)
+}
+
+// appendBatch appends one record for each list of headers, and returns the offset of the first.
+func (m *memoryShard) appendBatch(
+	t *testing.T, o recordbatch.BuilderOptions, key string, records ...[]recordbatch.RecordHeader,
+) ids.Offset {
+	t.Helper()
+	at := m.next
+	o.BaseOffset = int64(at)
+	b := recordbatch.NewBuilder(nil, o)
+	for _, headers := range records {
+		b.Append(1, []byte(key), []byte("event"), headers...)
+	}
 	built, err := b.Build()
 	if err != nil {
 		t.Fatal(err)
 	}
-	at := m.next
-	m.batches, m.bases = append(m.batches, built), append(m.bases, at)
-	m.next++
+	m.batches, m.next = append(m.batches, built), at+ids.Offset(len(records))
 	return at
 }
 
@@ -337,6 +355,278 @@ func TestGetSkipsMalformedBatchButNotOversizedBatch(t *testing.T) {
 			if malformed && string(v.Value) != "v" || !malformed && !errors.Is(err, recordbatch.ErrDecodedTooLarge) {
 				t.Errorf("malformed = %v: got %+v, %v", malformed, v, err)
 			}
+		}
+	}
+}
+
+func set(key, value string) Change { return Change{Key: key, Value: []byte(value)} }
+
+// withAndWithoutView runs test with enough memory for a view, and with none, so that each lookup searches the log.
+func withAndWithoutView(t *testing.T, test func(*testing.T, *States, *memoryShard)) {
+	for name, limit := range map[string]int64{"view": 1 << 20, "search": 2} {
+		t.Run(name, func(t *testing.T) { test(t, newStates(t, Options{Memory: budget.New(limit)}), &memoryShard{}) })
+	}
+}
+
+func wantState(t *testing.T, what string, got State, value string, version, asOf ids.Offset) {
+	t.Helper()
+	if string(got.Value) != value || got.Version != version || got.AsOf != asOf {
+		t.Errorf("%s: got %.10q of commit %d as of %d, want %.10q of %d as of %d",
+			what, got.Value, got.Version, got.AsOf, value, version, asOf)
+	}
+}
+
+func TestOnlyAnEntitysOwnCommitsChangeItsState(t *testing.T) {
+	withAndWithoutView(t, func(t *testing.T, s *States, m *memoryShard) {
+		m.append(t, "e", recordbatch.RecordHeader{Key: []byte("trace"), Value: []byte("1")}, commitHeader(set("k", "v")))
+		m.commit(t, "f", set("k", "another entity"))
+		m.commit(t, "e", set("l", "another key"))
+		m.append(t, "e", recordbatch.RecordHeader{Key: []byte("other"), Value: commitHeader(set("k", "header")).Value})
+		forged := []recordbatch.RecordHeader{commitHeader(set("k", "may abort"))}
+		m.appendBatch(t, recordbatch.BuilderOptions{Transactional: true, Producer: &recordbatch.Producer{}}, "e", forged)
+		m.appendBatch(t, recordbatch.BuilderOptions{Control: true}, "e", forged)
+		wantState(t, "key", get(t, s, m, "e", "k"), "v", 0, 2)
+	})
+}
+
+func TestStateHasOnlyTheCommitsOfABatchThatAreStillInTheLog(t *testing.T) {
+	withAndWithoutView(t, func(t *testing.T, s *States, m *memoryShard) {
+		m.appendBatch(t, recordbatch.BuilderOptions{}, "e",
+			[]recordbatch.RecordHeader{commitHeader(set("a", "1"))}, []recordbatch.RecordHeader{commitHeader(set("b", "2"))})
+		wantState(t, "before the trim", get(t, s, m, "e", "a"), "1", 0, 1)
+		m.start = 1
+		wantState(t, "trimmed", get(t, s, m, "e", "a"), "", ids.NoOffset, 1)
+		wantState(t, "kept", get(t, s, m, "e", "b"), "2", 1, 1)
+	})
+}
+
+func TestLookupEndsIfCompactionHasRemovedTheLastBatch(t *testing.T) {
+	withAndWithoutView(t, func(t *testing.T, s *States, m *memoryShard) {
+		m.commit(t, "e", set("k", "v"))
+		m.append(t, "tombstone")
+		reads := 0
+		m.batches, m.onRead = m.batches[:1], func(ids.Offset) {
+			if reads++; reads > 10 {
+				m.err = errors.New("the lookup keeps reading")
+			}
+		}
+		wantState(t, "key", get(t, s, m, "e", "k"), "v", 0, 0)
+	})
+}
+
+func TestNewLeaderDoesNotUseTheViewOfAnotherLog(t *testing.T) {
+	s := newStates(t, Options{})
+	for _, value := range []string{"lost in a failover", "current"} {
+		m := &memoryShard{}
+		m.commit(t, "e", set("k", value))
+		wantState(t, "key", get(t, s, m, "e", "k"), value, 0, 0)
+	}
+}
+
+func TestViewReadsEachCommitOnceAndALargeValueOnDemand(t *testing.T) {
+	s, m := newStates(t, Options{}), &memoryShard{}
+	small, large := strings.Repeat("s", maxInlineBytes), string(largeValue('l'))
+	m.commit(t, "e", set("small", small))
+	m.commit(t, "e", set("large", large))
+	get(t, s, m, "e", "small")
+	m.commit(t, "e", set("new", "v"))
+	var reads []ids.Offset
+	m.onRead = func(from ids.Offset) { reads = append(reads, from) }
+	wantState(t, "missing", get(t, s, m, "e", "missing"), "", ids.NoOffset, 2)
+	wantState(t, "small", get(t, s, m, "e", "small"), small, 0, 2)
+	wantState(t, "large", get(t, s, m, "e", "large"), large, 1, 2)
+	if want := []ids.Offset{2, 1}; !slices.Equal(reads, want) {
+		t.Errorf("the lookups read the log at %v, want %v", reads, want)
+	}
+	m.err = errors.New("disk")
+	if _, err := s.Get(t.Context(), "t1", ids.ShardID{}, m, []byte("e"), "large"); !errors.Is(err, m.err) {
+		t.Errorf("unreadable value: got %v, want %v", err, m.err)
+	}
+}
+
+func TestLargeValueThatIsReplacedDuringALookupIsNotMissing(t *testing.T) {
+	for name, remove := range map[string]func(*memoryShard){
+		"compaction": func(m *memoryShard) { m.batches = m.batches[1:] },
+		"retention":  func(m *memoryShard) { m.start = 1 },
+	} {
+		s, m := newStates(t, Options{}), &memoryShard{}
+		m.commit(t, "e", Change{Key: "k", Value: largeValue(0)})
+		get(t, s, m, "e", "k")
+		m.onRead = func(ids.Offset) {
+			m.onRead = nil
+			m.commit(t, "e", set("k", "new"))
+			remove(m)
+		}
+		wantState(t, name, get(t, s, m, "e", "k"), "new", 1, 1)
+	}
+}
+
+func TestSearchThatRetentionOvertakesContinuesAtTheNewStart(t *testing.T) {
+	// At start 2, the search has missed the delete, so it must not return the value that it has seen.
+	for _, c := range []struct {
+		key     string
+		value   string
+		version ids.Offset
+	}{{"deleted", "", ids.NoOffset}, {"kept", "v", 2}} {
+		s, m := newStates(t, Options{Memory: budget.New(2)}), &memoryShard{}
+		m.commit(t, "e", set("deleted", "v"))
+		m.commit(t, "e", Change{Key: "deleted", Delete: true})
+		m.commit(t, "e", set("kept", "v"))
+		m.onRead = func(from ids.Offset) {
+			if from == 1 {
+				m.start = 2
+			}
+		}
+		wantState(t, c.key, get(t, s, m, "e", c.key), c.value, c.version, 2)
+	}
+}
+
+func TestSearchReportsAFailedRead(t *testing.T) {
+	s, m := newStates(t, Options{Memory: budget.New(2)}), &memoryShard{}
+	m.commit(t, "e", set("k", "v"))
+	get(t, s, m, "e", "k")
+	m.err = errors.New("disk")
+	if _, err := s.Get(t.Context(), "t1", ids.ShardID{}, m, []byte("e"), "k"); !errors.Is(err, m.err) {
+		t.Errorf("got %v, want %v instead of a missing key", err, m.err)
+	}
+}
+
+func TestViewThatDidNotFitIsBuiltAgainLater(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, m := newStates(t, Options{Memory: budget.New(1000)}), &memoryShard{}
+		m.commit(t, "e", Change{Key: "k", Value: make([]byte, 900)})
+		m.commit(t, "e", set("k", "v"))
+		get(t, s, m, "e", "k")
+		m.start = 1
+		time.Sleep(tooLargeBackoff)
+		if wantState(t, "key", get(t, s, m, "e", "k"), "v", 1, 1); s.UsedBytes() == 0 {
+			t.Error("each lookup still searches the log, although the state now fits")
+		}
+	})
+}
+
+// startGet starts a lookup in shard id of tenant t1, whose read of the log at blockAt waits until resume is called.
+func startGet(
+	ctx context.Context, s *States, id ids.ShardID, m *memoryShard, blockAt ids.Offset,
+) (result <-chan error, resume func()) {
+	done, resumed := make(chan error, 1), make(chan struct{})
+	m.onRead = func(from ids.Offset) {
+		if from == blockAt {
+			<-resumed
+		}
+	}
+	go func() {
+		v, err := s.Get(ctx, "t1", id, m, []byte("e"), "0")
+		if err == nil && v.Value == nil {
+			err = errors.New("the key is missing")
+		}
+		done <- err
+	}()
+	synctest.Wait()
+	return done, func() {
+		close(resumed)
+		synctest.Wait()
+	}
+}
+
+// shardWithKeys returns a shard with one commit for each of n keys. Each takes about 1,000 bytes in a view.
+func shardWithKeys(t *testing.T, n int) *memoryShard {
+	m := &memoryShard{}
+	for i := range n {
+		m.commit(t, "e", Change{Key: strconv.Itoa(i), Value: make([]byte, 1000-itemOverhead-3)})
+	}
+	return m
+}
+
+func TestRefreshStopsWhenItsLastCallerLeaves(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, m := newStates(t, Options{}), shardWithKeys(t, 3)
+		ctx, cancel := context.WithCancel(t.Context())
+		result, resume := startGet(ctx, s, ids.ShardID{}, m, 1)
+		if cancel(); !errors.Is(<-result, context.Canceled) {
+			t.Error("the lookup was not cancelled")
+		}
+		if resume(); s.UsedBytes() != 1000 {
+			t.Errorf("the view has %d bytes, want only the commit that was applied before the cancellation", s.UsedBytes())
+		}
+		wantState(t, "next lookup", get(t, s, m, "e", "missing"), "", ids.NoOffset, 2)
+	})
+}
+
+func TestViewThatIsReleasedDuringARefreshKeepsNoMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, m := newStates(t, Options{}), shardWithKeys(t, 3)
+		result, resume := startGet(t.Context(), s, ids.ShardID{}, m, 1)
+		s.opts.Host.TermChanged(ids.ShardID{})
+		synctest.Wait()
+		resume()
+		testutil.Must(t, <-result)
+		if s.Close(); s.UsedBytes() != 0 {
+			t.Errorf("%d bytes are charged after Close", s.UsedBytes())
+		}
+	})
+}
+
+func TestCloseWaitsUntilNoRefreshReadsTheLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, closed := newStates(t, Options{}), make(chan bool, 1)
+		_, resume := startGet(t.Context(), s, ids.ShardID{}, shardWithKeys(t, 2), 0)
+		go func() { s.Close(); closed <- true }()
+		if synctest.Wait(); len(closed) > 0 {
+			t.Error("Close returned during a read, so the node could close the log under it")
+		}
+		_, err := s.Get(t.Context(), "t1", ids.ShardID{Partition: 1}, shardWithKeys(t, 1), []byte("e"), "0")
+		if !errors.Is(err, projection.ErrClosed) {
+			t.Errorf("lookup during Close: got %v, want %v", err, projection.ErrClosed)
+		}
+		resume()
+		<-closed
+	})
+}
+
+func TestViewIsNotEvictedDuringItsRefresh(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStates(t, Options{Memory: budget.New(6000)})
+		result, resume := startGet(t.Context(), s, ids.ShardID{Partition: 1}, shardWithKeys(t, 3), 2)
+		wantState(t, "other shard", get(t, s, shardWithKeys(t, 2), "e", "missing"), "", ids.NoOffset, 1)
+		if s.UsedBytes() != 2000 {
+			t.Errorf("the views have %d bytes, want the 2000 that the refresh has read", s.UsedBytes())
+		}
+		resume()
+		testutil.Must(t, <-result)
+	})
+}
+
+func TestEvictionTakesTheLeastRecentlyUsedViewOfTheTenantThatHasTooMuch(t *testing.T) {
+	// Each step looks up a shard, which is named by its tenant and a number. Each view has one unit of memory, and a
+	// tenant may use half of the units.
+	for _, c := range []struct {
+		units          int64
+		steps, evicted string
+	}{
+		{6, "a1 a2 a3 b1 b2 b3", ""},
+		{6, "b1 a1 a2 a3 a1 a4", "a2"},
+		{7, "b1 c1 c2 a1 a2 a3 d1 a1 d2", "a2"},
+		{6, "b1 b2 a1 a2 c1 c2 d1", "a1"}, // the first name among equals
+	} {
+		s, shards := newStates(t, Options{Memory: budget.New(c.units * 1000)}), map[string]*memoryShard{}
+		id := func(name string) ids.ShardID { return ids.ShardID{Topic: ids.TopicID{name[0], name[1]}} }
+		for name := range strings.FieldsSeq(c.steps) {
+			if shards[name] == nil {
+				shards[name] = shardWithKeys(t, 1)
+			}
+			_, err := s.lookUp(t.Context(), name[:1], id(name), shards[name], stateKey{"e", "0"})
+			testutil.Must(t, err)
+		}
+		var evicted []string
+		for name, m := range shards {
+			m.err = errors.New("the view was evicted")
+			if _, err := s.lookUp(t.Context(), name[:1], id(name), m, stateKey{"e", "0"}); err != nil {
+				evicted = append(evicted, name)
+			}
+		}
+		if got := strings.Join(evicted, " "); got != c.evicted {
+			t.Errorf("%s: evicted %q, want %q", c.steps, got, c.evicted)
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"math"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -28,26 +29,68 @@ type testTable struct {
 	t *testing.T
 }
 
-func newTable(t *testing.T, l *projectiontest.Log, durable bool, limit int64) testTable {
+// newStore returns a Store with limit bytes of memory, of which in-memory caches can use a fifth.
+func newStore(t *testing.T, host *projection.Host, limit int64, options ...func(*StoreOptions)) *Store {
 	t.Helper()
 	memory := budget.New(limit)
-	s := NewStore(StoreOptions{
-		Host:     projectiontest.NewHost(1, durable, func(ids.ShardID) (*replica.Term, error) { return l.Term() }),
+	opts := StoreOptions{
+		Host:     host,
 		Owner:    func(ids.TopicID) budget.Owner { return budget.Owner{Tenant: "t1"} },
 		DiskFull: func() bool { return false },
 		Memory:   memory, EvictableMemory: memory.Child(limit / 5),
 		MaxValueBytes: 1 << 16, Logger: zap.NewNop(), Now: time.Now,
-	})
+	}
+	for _, set := range options {
+		set(&opts)
+	}
+	s := NewStore(opts)
 	t.Cleanup(func() {
 		if s.Close(context.Background()); memory.Used() != 0 {
 			t.Errorf("%d bytes are charged after Close", memory.Used())
 		}
 	})
-	table, err := s.Table(ids.ShardID{}, durable)
+	return s
+}
+
+func tableOf(t *testing.T, s *Store, id ids.ShardID, durable bool) testTable {
+	t.Helper()
+	table, err := s.Table(id, durable)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return testTable{table, t}
+}
+
+func newTable(t *testing.T, l *projectiontest.Log, durable bool, limit int64, options ...func(*StoreOptions)) testTable {
+	t.Helper()
+	host := projectiontest.NewHost(1, durable, func(ids.ShardID) (*replica.Term, error) { return l.Term() })
+	return tableOf(t, newStore(t, host, limit, options...), ids.ShardID{}, durable)
+}
+
+// skewedClock is a Store's clock that a test can set. Setting it fires no timer, so an entry that expires as a result
+// is not deleted until the test sleeps.
+type skewedClock struct{ ahead atomic.Int64 }
+
+func (c *skewedClock) setAhead(d time.Duration) { c.ahead.Store(int64(d)) }
+
+func (c *skewedClock) option(o *StoreOptions) {
+	o.Now = func() time.Time { return time.Now().Add(time.Duration(c.ahead.Load())) }
+}
+
+// start runs r in the background until it completes or blocks.
+func (c testTable) start(r Request) <-chan Result {
+	result := make(chan Result, 1)
+	go func() { result <- c.run(r) }()
+	synctest.Wait()
+	return result
+}
+
+// wantError expects r to fail with want, or to succeed if want is nil.
+func (c testTable) wantError(what string, r Request, want error) {
+	c.t.Helper()
+	if _, err := c.Do(c.t.Context(), r); !errors.Is(err, want) {
+		c.t.Errorf("%s: got %v, want %v", what, err, want)
+	}
 }
 
 // offsetOf removes the base from a version that c has issued.
