@@ -88,7 +88,8 @@ func TestBurstLeavesToTheCallerWhatItCannotFinish(t *testing.T) {
 				t.Errorf("got %+v, want it skipped", call)
 			}
 		}
-		if invalid, valid := calls[3], calls[4]; !errors.Is(invalid.Err, errTTL) || !invalid.Done || !valid.Result.Applied {
+		invalid, valid := calls[3], calls[4]
+		if !errors.Is(invalid.Err, errTTL) || !invalid.Done || !valid.Result.Applied {
 			t.Errorf("got %+v and %+v, want only the invalid call to fail", invalid, valid)
 		}
 	})

@@ -2,7 +2,6 @@ package cache
 
 import (
 	"errors"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -169,7 +168,8 @@ func (c *testCluster) replicate() {
 }
 
 func (n *testNode) send(to *testNode) (sent bool) {
-	messages := slices.Concat(n.manager.Pull(to.id, replica.Live, 0, nil), n.manager.Pull(to.id, replica.CatchUp, 0, nil))
+	messages := n.manager.Pull(to.id, replica.Live, 0, nil)
+	messages = n.manager.Pull(to.id, replica.CatchUp, 0, messages)
 	for _, m := range messages {
 		var done replica.Completions
 		to.manager.Receive(n.id, &m, &done)

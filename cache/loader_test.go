@@ -48,7 +48,8 @@ func TestReadOfBusyKeysFinishesAndIsConsistent(t *testing.T) {
 		}}
 		res, err := c.Do(ctx, transaction(Request{Op: Get, Key: "large"}, Request{Op: Get, Key: "small"}))
 		testutil.Must(t, err)
-		if large, small := res.Steps[0].Value, res.Steps[1].Value; len(small) != 1 || !bytes.Equal(large, largeValue(small[0])) {
+		large, small := res.Steps[0].Value, res.Steps[1].Value
+		if len(small) != 1 || !bytes.Equal(large, largeValue(small[0])) {
 			t.Errorf("got %.1x and %x, want the values of one transaction", large, small)
 		}
 	})
@@ -97,7 +98,8 @@ func TestRequestEndsWithItsContext(t *testing.T) {
 				cancel()
 			}
 		}}
-		if _, err := c.Do(ctx, Request{Op: Delete}); !errors.Is(err, context.Canceled) || !c.run(Request{Op: Stat}).Exists {
+		_, err := c.Do(ctx, Request{Op: Delete})
+		if !errors.Is(err, context.Canceled) || !c.run(Request{Op: Stat}).Exists {
 			t.Errorf("cancelled at check %d: got %v, want the key kept and %v", cancelAt, err, context.Canceled)
 		}
 		cancel()

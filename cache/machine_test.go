@@ -255,7 +255,7 @@ func TestInMemoryCacheKeepsItsKeysIfNoOtherNodeHasLed(t *testing.T) {
 		l.Lead()
 		synctest.Wait()
 		if got := c.run(Request{Op: Get}); got.Version != put.Version || !bytes.Equal(got.Value, largeValue(0)) {
-			t.Errorf("got %d bytes with version %d, want the put with version %d", len(got.Value), got.Version, put.Version)
+			t.Errorf("got %d bytes with version %d, want version %d", len(got.Value), got.Version, put.Version)
 		}
 		if got := c.store.opts.EvictableMemory.Used(); got != used {
 			t.Errorf("%d of %d bytes are still evictable", got, used)

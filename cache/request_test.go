@@ -13,6 +13,7 @@ import (
 func TestRequestsAreLimitedAsDocumented(t *testing.T) {
 	const century = 100 * 365 * 24 * time.Hour
 	key, get := strings.Repeat("k", 4096), Request{Op: Get}
+	gets := slices.Repeat([]Request{get}, 257)
 	for name, c := range map[string]struct {
 		allowed, rejected Request
 		want              error
@@ -21,9 +22,8 @@ func TestRequestsAreLimitedAsDocumented(t *testing.T) {
 		"scan start": {Request{Op: Scan, Start: key}, Request{Op: Scan, Start: key + "k"}, errKeyTooLong},
 		"TTL":        {Request{Op: Put, TTL: century}, Request{Op: Put, TTL: century + 1}, errTTL},
 		"no steps":   {transaction(get), transaction(), errSteps},
-		"many steps": {
-			transaction(slices.Repeat([]Request{get}, 256)...), transaction(slices.Repeat([]Request{get}, 257)...), errSteps,
-		},
+		"many steps": {transaction(gets[:256]...), transaction(gets...), errSteps},
+
 		"steps outside a transaction": {get, Request{Op: Get, Steps: []Request{get}}, errSteps},
 		"scan as a step":              {Request{Op: Scan}, transaction(Request{Op: Scan}), errSteps},
 		"counter scan as a step":      {Request{Op: CounterScan}, transaction(Request{Op: CounterScan}), errSteps},
@@ -48,7 +48,8 @@ func TestInMemoryCacheRejectsCountersAndValuesThatWouldEmptyIt(t *testing.T) {
 	c.wantError("counter", Request{Op: CounterAdd}, errNotDurable)
 	half := c.store.opts.EvictableMemory.Limit() / 2
 	c.wantError("half of the memory", Request{Op: Put, Value: make([]byte, half)}, nil)
-	if _, err := c.Do(t.Context(), Request{Op: Put, Value: make([]byte, half+1)}); errcode.Of(err) != errcode.InvalidRequest {
+	_, err := c.Do(t.Context(), Request{Op: Put, Value: make([]byte, half+1)})
+	if errcode.Of(err) != errcode.InvalidRequest {
 		t.Errorf("more than half of the memory: got %v, want an InvalidRequest error", err)
 	}
 }

@@ -378,12 +378,13 @@ func wantState(t *testing.T, what string, got State, value string, version, asOf
 
 func TestOnlyAnEntitysOwnCommitsChangeItsState(t *testing.T) {
 	withAndWithoutView(t, func(t *testing.T, s *States, m *memoryShard) {
-		m.append(t, "e", recordbatch.RecordHeader{Key: []byte("trace"), Value: []byte("1")}, commitHeader(set("k", "v")))
+		m.append(t, "e", recordbatch.RecordHeader{Key: []byte("trace")}, commitHeader(set("k", "v")))
 		m.commit(t, "f", set("k", "another entity"))
 		m.commit(t, "e", set("l", "another key"))
 		m.append(t, "e", recordbatch.RecordHeader{Key: []byte("other"), Value: commitHeader(set("k", "header")).Value})
 		forged := []recordbatch.RecordHeader{commitHeader(set("k", "may abort"))}
-		m.appendBatch(t, recordbatch.BuilderOptions{Transactional: true, Producer: &recordbatch.Producer{}}, "e", forged)
+		producer := &recordbatch.Producer{}
+		m.appendBatch(t, recordbatch.BuilderOptions{Transactional: true, Producer: producer}, "e", forged)
 		m.appendBatch(t, recordbatch.BuilderOptions{Control: true}, "e", forged)
 		wantState(t, "key", get(t, s, m, "e", "k"), "v", 0, 2)
 	})
@@ -392,7 +393,8 @@ func TestOnlyAnEntitysOwnCommitsChangeItsState(t *testing.T) {
 func TestStateHasOnlyTheCommitsOfABatchThatAreStillInTheLog(t *testing.T) {
 	withAndWithoutView(t, func(t *testing.T, s *States, m *memoryShard) {
 		m.appendBatch(t, recordbatch.BuilderOptions{}, "e",
-			[]recordbatch.RecordHeader{commitHeader(set("a", "1"))}, []recordbatch.RecordHeader{commitHeader(set("b", "2"))})
+			[]recordbatch.RecordHeader{commitHeader(set("a", "1"))},
+			[]recordbatch.RecordHeader{commitHeader(set("b", "2"))})
 		wantState(t, "before the trim", get(t, s, m, "e", "a"), "1", 0, 1)
 		m.start = 1
 		wantState(t, "trimmed", get(t, s, m, "e", "a"), "", ids.NoOffset, 1)
@@ -462,7 +464,7 @@ func TestLargeValueThatIsReplacedDuringALookupIsNotMissing(t *testing.T) {
 }
 
 func TestSearchThatRetentionOvertakesContinuesAtTheNewStart(t *testing.T) {
-	// At start 2, the search has missed the delete, so it must not return the value that it has seen.
+	// The search reads the first put and misses its delete, so it must not return that value.
 	for _, c := range []struct {
 		key     string
 		value   string
@@ -547,7 +549,7 @@ func TestRefreshStopsWhenItsLastCallerLeaves(t *testing.T) {
 			t.Error("the lookup was not cancelled")
 		}
 		if resume(); s.UsedBytes() != 1000 {
-			t.Errorf("the view has %d bytes, want only the commit that was applied before the cancellation", s.UsedBytes())
+			t.Errorf("the view has %d bytes, want only the commit from before the cancellation", s.UsedBytes())
 		}
 		wantState(t, "next lookup", get(t, s, m, "e", "missing"), "", ids.NoOffset, 2)
 	})
@@ -575,7 +577,7 @@ func TestCloseWaitsUntilNoRefreshReadsTheLog(t *testing.T) {
 		if synctest.Wait(); len(closed) > 0 {
 			t.Error("Close returned during a read, so the node could close the log under it")
 		}
-		_, err := s.Get(t.Context(), "t1", ids.ShardID{Partition: 1}, shardWithKeys(t, 1), []byte("e"), "0")
+		_, err := s.Get(t.Context(), "t1", ids.ShardID{Partition: 1}, &memoryShard{}, []byte("e"), "0")
 		if !errors.Is(err, projection.ErrClosed) {
 			t.Errorf("lookup during Close: got %v, want %v", err, projection.ErrClosed)
 		}

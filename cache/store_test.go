@@ -13,6 +13,9 @@ import (
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/replica"
+	"github.com/felixlog/felix/replica/projection"
 	"github.com/felixlog/felix/replica/projection/projectiontest"
 )
 
@@ -45,7 +48,8 @@ func TestFollowerTakesOverWithItsIndex(t *testing.T) {
 		wantRoles := func(leader, follower testTable) {
 			t.Helper()
 			follow()
-			if o := leader.store.opts; o.EvictableMemory.Used() != 0 || o.Memory.For(o.Owner(clusterShard.Topic)).Used() == 0 {
+			o := leader.store.opts
+			if o.EvictableMemory.Used() != 0 || o.Memory.For(o.Owner(clusterShard.Topic)).Used() == 0 {
 				t.Error("the leader's index is not charged to the cache's owner")
 			}
 			if o := follower.store.opts; o.Memory.Used() == 0 || o.EvictableMemory.Used() != o.Memory.Used() {
@@ -195,4 +199,34 @@ func TestMetricsCountEachOutcomeOnce(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestStoreLoadsOnlyTheLogsOfCaches(t *testing.T) {
+	for name, c := range map[string]struct {
+		internal bool
+		kind     ids.LogKind
+		want     bool
+	}{
+		"cache":                  {true, ids.RecordLog, true},
+		"stream":                 {false, ids.RecordLog, false},
+		"other log of its shard": {true, ids.QueueLog, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			l, opened := projectiontest.NewLog(), false
+			host := projection.NewHost(projection.HostOptions{
+				Self: projectiontest.Self,
+				Term: func(ids.ShardID) (*replica.Term, error) { opened = true; return l.Term() },
+				Topic: func(id ids.TopicID) *metadata.Topic {
+					partitions := []metadata.Partition{{Leader: projectiontest.Self}}
+					return &metadata.Topic{ID: id, Internal: c.internal, Partitions: partitions}
+				},
+			})
+			newStore(t, host, 1<<20)
+			host.Start()
+			host.TermChanged(ids.ShardID{Topic: ids.TopicID{1}, Kind: c.kind})
+			if synctest.Wait(); opened != c.want {
+				t.Errorf("%s: the store took over the log: %t, want %t", name, opened, c.want)
+			}
+		})
+	}
 }

@@ -61,7 +61,9 @@ func tableOf(t *testing.T, s *Store, id ids.ShardID, durable bool) testTable {
 	return testTable{table, t}
 }
 
-func newTable(t *testing.T, l *projectiontest.Log, durable bool, limit int64, options ...func(*StoreOptions)) testTable {
+func newTable(
+	t *testing.T, l *projectiontest.Log, durable bool, limit int64, options ...func(*StoreOptions),
+) testTable {
 	t.Helper()
 	host := projectiontest.NewHost(1, durable, func(ids.ShardID) (*replica.Term, error) { return l.Term() })
 	return tableOf(t, newStore(t, host, limit, options...), ids.ShardID{}, durable)

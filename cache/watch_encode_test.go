@@ -7,6 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/replica/projection/projectiontest"
@@ -126,6 +127,9 @@ func TestEncodingsKeepRecentEventsWithinTheirBudget(t *testing.T) {
 		if share(1 << 16) {
 			t.Error("an encoding that exceeds the budget was kept")
 		}
+		if kept := len(first.encodings.slots); kept > 0 && memory.Used() == 0 {
+			t.Errorf("%d encodings are kept, although their memory was released", kept)
+		}
 		share(0)
 		var event Event
 		testutil.Must(t, slow.Read(t.Context(), func(e Event) { event = e }))
@@ -136,4 +140,29 @@ func TestEncodingsKeepRecentEventsWithinTheirBudget(t *testing.T) {
 			t.Errorf("after the term: got %q, and the encodings keep %d bytes", got, memory.Used())
 		}
 	})
+}
+
+func TestEncodingsStayChargedIfTheirMemoryIsTakenMeanwhile(t *testing.T) {
+	// Another component takes all memory after the limit has been checked a number of times.
+	for checks := range 4 {
+		left, memory := 100, budget.New(1<<20)
+		memory.SetAccountLimit(func(budget.Owner) int64 {
+			if left--; left < 0 {
+				return 0
+			}
+			return 1 << 20
+		})
+		w := &Watch{encodings: newEncodings(memory.For(budget.Owner{Tenant: "t1"}))}
+		encode := func(Event) []byte { return make([]byte, 100) }
+		w.Encode(Event{Offset: 0}, encode)
+		left = checks
+		w.Encode(Event{Offset: sharedEvents}, encode)
+		var kept int64
+		for _, e := range w.encodings.slots {
+			kept += e.bytes()
+		}
+		if kept != memory.Used() {
+			t.Errorf("after %d checks: %d bytes are kept, but %d are charged", checks, kept, memory.Used())
+		}
+	}
 }

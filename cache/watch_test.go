@@ -17,8 +17,8 @@ import (
 	"github.com/felixlog/felix/replica/projection/projectiontest"
 )
 
-// wantEvents reads w as a client's stream does, until it is idle. want has the key and the offset of each event, with a
-// minus sign before a delete. It must be called under synctest.
+// wantEvents reads w as a client's stream does, until it is idle. want has the key and the offset of each event,
+// with a minus sign before a delete. It must be called under synctest.
 func (c testTable) wantEvents(what string, w *Watch, want string) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), time.Microsecond)
@@ -73,14 +73,17 @@ func TestWatchDeliversEachMatchingChangeOnce(t *testing.T) {
 			{r: WatchRequest{Key: "a", From: 5}, future: "-a@5"},
 			{r: WatchRequest{Key: "a", From: ids.NoOffset, Retained: true}, past: "a@2", future: "-a@5"},
 			{r: WatchRequest{Key: "a", Prefix: true, From: 1}, past: "a@2 ac@3", future: "-a@5 ac@8"},
-			{r: WatchRequest{Key: "a", Prefix: true, From: ids.NoOffset, Retained: true}, past: "ab@0 a@2", future: "-a@5 ac@8"},
+			{
+				r:    WatchRequest{Key: "a", Prefix: true, From: ids.NoOffset, Retained: true},
+				past: "ab@0 a@2", future: "-a@5 ac@8",
+			},
 			{r: WatchRequest{Key: "c", Prefix: true, From: ids.NoOffset, Retained: true}},
 		}
 		for i := range cases {
 			test := &cases[i]
 			test.w = c.watch(test.r)
 			if test.w.ResumeOffset != 5 || test.w.Resnapshot {
-				t.Errorf("%+v: live changes start at %d, with Resnapshot %t", test.r, test.w.ResumeOffset, test.w.Resnapshot)
+				t.Errorf("%+v: ResumeOffset %d, Resnapshot %t", test.r, test.w.ResumeOffset, test.w.Resnapshot)
 			}
 			if want := strings.Count(test.past, "@"); test.r.Retained && test.w.SnapshotCount != want {
 				t.Errorf("%+v: %d current values are announced, want %d", test.r, test.w.SnapshotCount, want)
@@ -93,7 +96,7 @@ func TestWatchDeliversEachMatchingChangeOnce(t *testing.T) {
 		))
 		for _, test := range cases {
 			c.wantEvents(fmt.Sprintf("%+v", test.r), test.w, test.future)
-			testutil.Must(t, test.w.Read(t.Context(), func(e Event) { t.Errorf("%+v: an idle watch read %+v", test.r, e) }))
+			testutil.Must(t, test.w.Read(t.Context(), func(e Event) { t.Errorf("%+v: then read %+v", test.r, e) }))
 		}
 	})
 }
@@ -143,7 +146,10 @@ func TestReadLoadsNoMoreThanWaitAnnounced(t *testing.T) {
 				reserved, err := w.Wait(t.Context())
 				testutil.Must(t, err)
 				var loaded int64
-				testutil.Must(t, w.Read(t.Context(), func(e Event) { loaded += int64(len(e.Key) + len(e.Value)); events-- }))
+				testutil.Must(t, w.Read(t.Context(), func(e Event) {
+					loaded += int64(len(e.Key) + len(e.Value))
+					events--
+				}))
 				if loaded > reserved {
 					t.Errorf("%s: a page has %d bytes, but only %d were reserved for it", what, loaded, reserved)
 				}
@@ -151,7 +157,8 @@ func TestReadLoadsNoMoreThanWaitAnnounced(t *testing.T) {
 		}
 		var puts []Request
 		for i := range 40 {
-			puts = append(puts, Request{Op: Put, Key: fmt.Sprintf("%02000d", i), Value: make([]byte, 4000), TTL: time.Second})
+			key := fmt.Sprintf("%02000d", i)
+			puts = append(puts, Request{Op: Put, Key: key, Value: make([]byte, 4000), TTL: time.Second})
 		}
 		c.burst(puts...)
 		readAll("burst", len(puts))
@@ -320,7 +327,7 @@ func TestWatchReleasesItsMemory(t *testing.T) {
 		}
 		testutil.Must(t, c.runtime.Do(func(m *machine, _ *projection.Tx) error {
 			if memory.Used() != idle || len(m.watches) > 0 {
-				t.Errorf("closed and failed watches keep %d bytes and %d registrations", memory.Used()-idle, len(m.watches))
+				t.Errorf("ended watches keep %d bytes and %d registrations", memory.Used()-idle, len(m.watches))
 			}
 			return nil
 		}))
