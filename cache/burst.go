@@ -28,11 +28,12 @@ func (t Table) StartBurst(calls []*Call, pending *sync.WaitGroup) {
 		var skipped []string
 		afterWrite := false
 		for _, c := range calls {
+			// A read that follows a write in the burst must see it, so it waits for that write to be committed.
 			afterWrite = afterWrite || !c.IsRead()
 			if slices.Contains(skipped, c.Key) || !m.startCall(tx, c, !afterWrite, pending) {
 				skipped = append(skipped, c.Key)
 			}
-			tx.Split()
+			tx.Split() // the calls are independent, and a reader of the log loads a whole batch at once
 		}
 		return nil
 	})

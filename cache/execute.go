@@ -55,6 +55,7 @@ func (m *machine) execute(
 	case r.MaxBytes > 0 && e.resultBytes+e.rewriteBytes > r.MaxBytes:
 		return Result{NeedBytes: e.resultBytes + e.rewriteBytes}, nil
 	case len(loader.wanted) > 0:
+		// Only a read may keep the entries that it has seen. A write must decide on the latest ones.
 		if appliedOnly {
 			loader.pin(m.items, r, e.nowMs)
 		}
@@ -168,6 +169,7 @@ func (e *execution) step(r *Request, key []byte, op operation, res *Result) (hel
 			}
 		}
 	}
+	// The sum has wrapped around if it moves in the opposite direction from the delta.
 	if op.effect == adds && (res.Counter+r.Delta < res.Counter) != (r.Delta < 0) {
 		return false, errOverflow
 	}
@@ -227,6 +229,7 @@ func (e *execution) change(effect effect, r *Request, key []byte, it *item, res 
 		res.Exists, res.Version, res.TTL = false, 0, 0
 	} else {
 		e.describe(res, w.offset, w.expires)
+		// An add to an existing counter sets no TTL, and reports the time that the counter has left.
 		if w.expires != 0 && (effect != adds || it == nil) {
 			res.TTL = min(res.TTL, max(r.TTL, time.Millisecond)) // the writer may rely only on the TTL that it set
 		}
@@ -267,12 +270,14 @@ func (e *execution) admit() error {
 	}
 	switch {
 	case size == 0 || !m.table.durable:
+		// Either there are only deletes, or the cache is in memory, where it uses no disk and evicts entries to fit.
 		return nil
 	case m.table.store.opts.DiskFull():
 		return errDiskFull
 	case size <= m.index.Available():
 		return nil
 	}
+	// The keys would not fit if all of them were new. Those that are already indexed need no more memory.
 	var growth int64
 	for _, w := range e.writes {
 		if w.value != nil {
@@ -303,6 +308,7 @@ func (e *execution) scan(r *Request) (res Result) {
 			res.Next = key
 			return false
 		}
+		// A pending put may have renewed an expired entry in time, so that key is listed; see find.
 		if left--; it.liveAt(e.nowMs) || e.hasPendingPut(it.key()) {
 			res.Keys = append(res.Keys, key)
 		}

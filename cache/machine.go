@@ -143,10 +143,12 @@ func (m *machine) Apply(_ *projection.Tx, r *projection.Record) error {
 		return errNoStandbyMemory // early, so that no in-memory cache is evicted for it
 	}
 	size := int64(len(rec.value))
+	// A tombstone stores no version base.
 	if rec.value != nil && rec.base != m.lastBase() {
 		m.bases = append(m.bases, versionBase{rec.offset, rec.base})
 	}
-	// Counters always stay in memory.
+	// An in-memory shard cannot read a value again, because its ring buffer drops old records. Counters always stay in
+	// memory, because requests never load them from the log.
 	inline := !m.table.durable || size <= counterBytes || size <= maxInlineBytes && size <= m.valueCapacity()
 	added, removed := m.items.apply(rec, inline)
 	m.account(added, removed)

@@ -104,6 +104,7 @@ func readBatch(data []byte, from, end ids.Offset, yield func(record)) (next ids.
 	records := recordbatch.Records(h, batch[recordbatch.HeaderSize:]) // projections never compress
 	for from < end && records.Next() {
 		r := &records.Record
+		// The batch may begin before from. After a gap, no record matches, so the caller gets the missing offset.
 		if ids.Offset(r.Offset) != from {
 			continue
 		}

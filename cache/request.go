@@ -163,6 +163,7 @@ var (
 
 func (t Table) validate(r *Request) error {
 	limit := t.store.opts.MaxValueBytes
+	// A larger value would evict most other entries, and perhaps itself.
 	if !t.durable && len(r.Value) > 0 {
 		limit = min(limit, int(t.store.ephemeral.Limit()/2))
 	}

@@ -173,6 +173,7 @@ func (s *States) search(ctx context.Context, shard Shard, k stateKey, from, end 
 		}
 		return context.Cause(ctx)
 	}
+	// A read makes no progress if compaction has removed all the remaining batches.
 	for previous := ids.NoOffset; previous < from && from < end; {
 		previous = from
 		err := shard.Batches(from, func(batch []byte) (err error) {
@@ -199,6 +200,8 @@ func (s *States) lookUp(ctx context.Context, tenant string, id ids.ShardID, shar
 			return State{}, err
 		}
 		v.mu.Lock()
+		// A view of another instance of the shard may have commits that a failover has removed. A view with an earlier
+		// start may have commits that retention has removed.
 		if v.shard == shard && v.start >= start && v.next >= end && !v.removed {
 			out := State{Version: ids.NoOffset, AsOf: v.asOf}
 			if it := v.keys.find(k.encode()); it != nil {

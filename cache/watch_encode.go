@@ -63,6 +63,7 @@ func (w *Watch) Encode(e Event, encode func(Event) []byte) []byte {
 		return old.frame
 	}
 	encoded := encodedEvent{offset: e.Offset, key: []byte(valueSpace + e.Key), frame: encode(e)}
+	// A slow watch must not displace the newer event that the other watches are about to send.
 	if s.memory == nil || old.offset > e.Offset {
 		return encoded.frame
 	}
@@ -86,6 +87,7 @@ func (w *Watch) ReadEncoded(maxBytes int) []byte {
 	w.encodings.mu.Lock()
 	e, ok := w.encodings.slots[next%sharedEvents]
 	w.encodings.mu.Unlock()
+	// A watch that was resumed at an offset has changes to other keys in its unread range.
 	if !ok || e.offset != next || !w.matches(e.key) || len(e.frame) > maxBytes {
 		return nil
 	}
