@@ -346,3 +346,13 @@ func TestFullDiskRejectsOnlyWritesThatAddToIt(t *testing.T) {
 		c.want(Request{Op: Delete}, "true false 0 0s")
 	}
 }
+
+func TestQuorumCacheWritesNoDeletionForAMissingKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 2).nodes[0].table(t, 1<<20)
+		w := c.watch(WatchRequest{From: ids.NoOffset})
+		c.want(Request{Op: Get}, "false false 0 0s")
+		c.want(Request{Op: Delete}, "false false 0 0s")
+		c.wantEvents("a key that never existed", w, "")
+	})
+}
