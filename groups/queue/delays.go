@@ -50,6 +50,8 @@ func (s *Span) Withhold(r *recordbatch.Record) bool {
 	}
 	switch {
 	case dueMs == invalidTime || dueMs > w.nowMs:
+		// Retention measures a record's age from its timestamp, so the delay counts from there too. A negative
+		// timestamp means that the record has none.
 		since := w.nowMs
 		if r.Timestamp >= 0 {
 			since = r.Timestamp
@@ -77,13 +79,17 @@ func (s *Span) Full() bool {
 func (s *Span) AddBatch(h *recordbatch.Header, batch []byte, limit int) (added int) {
 	end, before := min(ids.Offset(h.NextOffset()), s.End), len(s.Records)
 	if s.Next >= end {
+		// The batch has no offset that the span still needs. Decoding it could move s.Next backwards.
 		return 0
 	}
 	mayBeDelayed := func() bool {
+		// A search of the bytes cannot find the header's name in a compressed batch. A false match, such as one in a
+		// value, costs only the decoding.
 		return h.Codec() != recordbatch.CodecNone || bytes.Contains(batch, []byte(recordbatch.DeliverAtHeader))
 	}
 	// An offset without a record must not be claimed, because some clients never acknowledge it.
 	hasGaps := int64(h.RecordCount) < h.NextOffset()-h.BaseOffset
+	// A scan needs the keys. Delivery times matter only in a fresh span; see Withhold.
 	decode := hasGaps || s.withheld.scan || s.fresh && mayBeDelayed()
 	// The consumer decides what happens to the rest of a batch that cannot be decoded, unless its keys are needed.
 	if !decode || s.addDecoded(batch, end, before+limit) != nil {
@@ -112,6 +118,8 @@ func (s *Span) addDecoded(batch []byte, end ids.Offset, maxRecords int) error {
 		}
 		s.Next = offset + 1
 	}
+	// Compaction may have removed the batch's last records, and the span must pass their offsets too. After an error,
+	// s.Next stays at the first offset that was not decoded, where AddBatch continues.
 	if r.Err() == nil {
 		s.Next = end
 	}
@@ -126,6 +134,7 @@ func (g *group) withhold(records []withheldRecord, end ids.Offset) []withheldRec
 		r := records[0]
 		g.pass(r.offset)
 		if g.isCancelled(r.offset) {
+			// A cancelled record needs no state, and putCursor then deletes its cancellation.
 			continue
 		}
 		switch r.dueMs {
@@ -147,7 +156,7 @@ func (g *group) delay(j *job, d time.Duration) {
 		dueMs:        g.m.s.opts.LatestNow().Add(d + time.Millisecond - 1).UnixMilli(), // rounded up
 		deliverySize: uint16(j.deliverySize), nacked: j.nacked, connection: j.holder.Connection,
 	})
-	g.finish(j)
+	g.finish(j) // only now, or it would free the key, whose next job would then overtake this one
 }
 
 func (g *group) addWaiting(offset ids.Offset, w waitingJob) {
@@ -171,6 +180,7 @@ func (g *group) removeWaiting(offset ids.Offset) {
 func (g *group) dropWaiting(from, end, deadBelow ids.Offset) (n int64) {
 	for offset := g.waiting.first(from); offset < end; offset = g.waiting.first(offset) {
 		if w, _ := g.waiting.get(offset); w.redriven && offset < deadBelow {
+			// The redrive has removed it from the list, so it would otherwise be neither delivered nor listed.
 			g.addDeadLetter(offset, w.attempts, SkippedBySeek)
 		}
 		g.removeWaiting(offset)
@@ -196,14 +206,17 @@ func (g *group) resumeDue(limit int, nowMs int64) bool {
 		}
 		j := g.ensureJob(offset)
 		j.storedJob, j.deliverySize, j.nacked = w.storedJob, uint32(w.deliverySize), w.nacked
+		// The next claim copies this to j.previous, by which checkRejection recognizes a late request.
 		j.holder.Connection = w.connection
 		g.removeWaiting(offset)
 		offsets = append(offsets, offset)
 	}
 	// There is no split in between, so each job is stored in the same batch as the tombstone of its waiting record.
+	// In offset order, each block of jobs is written only once.
 	slices.Sort(offsets)
 	for _, offset := range offsets {
 		g.saveJob(offset)
+		// This makes the job a dead letter if the queue's limit of attempts was lowered while it waited.
 		g.release(g.jobs[offset], 0)
 	}
 	return len(offsets) > 0

@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"slices"
@@ -8,7 +9,10 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 // in returns the header value for a delivery after d.
@@ -152,4 +156,179 @@ func TestGapInACompactedBatchIsNeverAJob(t *testing.T) {
 			})
 		}
 	}
+}
+
+// delayedBatch returns a batch with the given timestamp, and a record for each delivery time.
+func (h *harness) delayedBatch(codec recordbatch.Codec, timestamp int64, times ...string) []byte {
+	b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{Codec: codec})
+	for _, at := range times {
+		var headers []recordbatch.RecordHeader
+		if at != "" {
+			headers = append(headers, recordbatch.RecordHeader{Key: []byte(recordbatch.DeliverAtHeader), Value: []byte(at)})
+		}
+		// The value repeats a part of the header's name, so that no codec stores that name as it is.
+		b.Append(timestamp, nil, bytes.Repeat([]byte(recordbatch.DeliverAtHeader[:12]), 20), headers...)
+	}
+	batch, err := b.Build()
+	h.ok(err)
+	return batch
+}
+
+func TestDelayedJobIsNotDeliveredEarlyWithAnyCompression(t *testing.T) {
+	for _, codec := range []recordbatch.Codec{recordbatch.CodecNone, recordbatch.CodecSnappy, recordbatch.CodecGzip} {
+		run(t, Options{}, 0, func(ctx context.Context, h *harness) {
+			batch := h.delayedBatch(codec, 1, in(time.Millisecond), in(0), "")
+			h.equal(bytes.Contains(batch, []byte(recordbatch.DeliverAtHeader)), codec == recordbatch.CodecNone)
+			h.stream.Append(h.t, batch)
+			h.wantPoll(upTo(9), "1/1 2/1")
+			h.wantAfter(time.Millisecond, "0/1")
+		})
+	}
+}
+
+func TestPollTakesOnlyItsPartOfABatch(t *testing.T) {
+	for _, codec := range []recordbatch.Codec{recordbatch.CodecNone, recordbatch.CodecSnappy} {
+		run(t, Options{}, 0, func(ctx context.Context, h *harness) {
+			h.stream.Append(h.t, h.delayedBatch(codec, 1, make([]string, 5)...))
+			h.wantPoll(upTo(2), "0/1 1/1")
+			h.ok(h.Nack(ctx, 0, 1, 0))
+			h.wantPoll(upTo(3), "0/2 2/1 3/1")
+		})
+	}
+}
+
+func TestAddBatchStaysWithinItsSpan(t *testing.T) {
+	run(t, Options{}, 0, func(_ context.Context, h *harness) {
+		batch := h.delayedBatch(recordbatch.CodecSnappy, 1, make([]string, 4)...)
+		header, err := recordbatch.ParseHeader(batch)
+		h.ok(err)
+		for _, c := range []struct {
+			from, end ids.Offset
+			added     int
+			next      ids.Offset
+		}{{1, 3, 2, 3}, {1, 9, 3, 4}, {6, 9, 0, 6}} {
+			s := Span{From: c.from, Next: c.from, End: c.end, fresh: true, withheld: withholding{maxDecodedBytes: 1 << 20}}
+			added := s.AddBatch(&header, batch, 9)
+			h.equal(results(added, s.Next), results(c.added, c.next))
+		}
+	})
+}
+
+// Kafka's share consumers report such a batch themselves, and may have a higher limit.
+func TestBatchThatCannotBeDecodedIsLeftToTheConsumer(t *testing.T) {
+	run(t, Options{MaxDecodedBytes: 100}, 0, func(_ context.Context, h *harness) {
+		h.stream.Append(h.t, h.delayedBatch(recordbatch.CodecSnappy, 1, "", ""))
+		h.wantPoll(upTo(9), "0/1 1/1")
+	})
+}
+
+// nativeReader returns a Reader that decodes every record of one batch, as that of the native protocol does.
+func nativeReader(batch []byte) Reader {
+	return readFunc(func(spans []Span, _ int) error {
+		r, err := recordbatch.NewRecordReader(batch, 1<<20)
+		if err != nil {
+			return err
+		}
+		defer r.Close()
+		for s := &spans[0]; s.Next < s.End && r.Next(); s.Next++ {
+			if !s.Withhold(&r.Record) {
+				s.Records = append(s.Records, Record{Offset: s.Next})
+			}
+		}
+		return r.Err()
+	})
+}
+
+func TestRedrivenJobIsDeliveredWhateverItsHeaderSays(t *testing.T) {
+	run(t, Options{}, 0, func(ctx context.Context, h *harness) {
+		batch := h.delayedBatch(recordbatch.CodecNone, 1, "soon")
+		h.stream.Append(h.t, batch)
+		req := PollRequest{MaxRecords: 1, Reader: nativeReader(batch)}
+		h.equal(h.pollOutcome(ctx, req), "")
+		h.ok(h.Redrive(ctx, 0, req.Reader))
+		h.equal(h.pollOutcome(ctx, req), "0/1")
+	})
+}
+
+// A range read shares the code of a poll's Reader, but has no Span.
+func TestNilSpanWithholdsNothing(t *testing.T) {
+	if (*Span)(nil).Withhold(new(recordbatch.Record)) {
+		t.Error("got a withheld record, want none")
+	}
+}
+
+// The read holds the group's slot, so the other polls wait for it.
+func TestOneReadPassesOverALimitedSizeOfDelayedJobs(t *testing.T) {
+	run(t, Options{}, 1, func(ctx context.Context, h *harness) {
+		const recordBytes = 128 << 10
+		b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{})
+		b.Append(1, nil, make([]byte, recordBytes),
+			recordbatch.RecordHeader{Key: []byte(recordbatch.DeliverAtHeader), Value: []byte(in(time.Hour))})
+		batch, err := b.Build()
+		h.ok(err)
+		r, err := recordbatch.NewRecordReader(batch, 1<<20)
+		h.ok(err)
+		defer r.Close()
+		r.Next()
+		withheld := 0
+		h.pollOutcome(ctx, PollRequest{MaxRecords: 1, Reader: readFunc(func(spans []Span, _ int) error {
+			for !spans[0].Full() && spans[0].Withhold(&r.Record) {
+				withheld++
+			}
+			return context.Canceled
+		})})
+		h.equal(withheld, maxWithheldBytes/recordBytes)
+	})
+}
+
+func TestRetentionWarningCountsTheAgeThatAJobHasWhenItIsDue(t *testing.T) {
+	for name, c := range map[string]struct {
+		timestamp func() int64
+		want      int
+	}{
+		"written an hour ago": {func() int64 { return time.Now().Add(-time.Hour).UnixMilli() }, 50},
+		"without a timestamp": {func() int64 { return -1 }, 25},
+		"written in 1970":     {func() int64 { return 0 }, 100},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, Options{}, 0, func(_ context.Context, h *harness) {
+				h.updateTopicImage(func(t *metadata.Topic) {
+					t.Config = &kafkaconfig.TopicConfig{
+						CleanupDelete: true, RetentionMs: (4 * time.Hour).Milliseconds(), RetentionBytes: -1,
+					}
+				})
+				h.stream.Append(h.t, h.delayedBatch(recordbatch.CodecNone, c.timestamp(), in(time.Hour)))
+				h.wantPoll(upTo(1), "")
+				h.equal(min(h.info().RetentionPercent, 100), c.want)
+			})
+		})
+	}
+}
+
+func TestJobThatWasDueFirstIsDeliveredFirst(t *testing.T) {
+	run(t, Options{}, 0, func(_ context.Context, h *harness) {
+		h.schedule(in(2*time.Second), in(time.Second))
+		h.wantPoll(upTo(1), "")
+		time.Sleep(2 * time.Second)
+		h.wantPoll(upTo(1), "1/1")
+		h.wantPoll(upTo(1), "0/1")
+	})
+}
+
+func TestDelayedJobsUseMemoryUntilTheyAreCancelled(t *testing.T) {
+	runV2(t, Options{Memory: budget.New(1 << 20)}, 0, func(_ context.Context, h *harness) {
+		used := func() int64 { return h.opts.Memory.Used() - groupBytes }
+		h.schedule(slices.Repeat([]string{in(time.Hour)}, blockOffsets)...)
+		h.wantPoll(upTo(1), "")
+		h.info()
+		all := used()
+		for offset := range ids.Offset(blockOffsets - 1) {
+			h.wantCancel(Cancelled, offset)
+		}
+		if one := used(); all < blockOffsets*waitingJobBytes || one > all/4 {
+			h.t.Errorf("%d delayed jobs use %d bytes, and the last of them uses %d", blockOffsets, all, one)
+		}
+		h.wantCancel(Cancelled, blockOffsets-1)
+		h.equal(used(), 0)
+	})
 }

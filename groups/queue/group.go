@@ -98,6 +98,7 @@ func (g *group) refreshSettings() {
 	g.own, g.ownVersion = metadata.QueueConfig(image, g.m.topic, g.name).QueueSettings(), image.Version()
 	if byKey := metadata.QueueOrderOf(image, g.m.topic, g.name) == metadata.OrderKey; byKey != g.byKey {
 		g.byKey = byKey
+		// Blocked jobs become deliverable when the order is turned off, and no other event would wake their polls.
 		g.changed.Broadcast()
 	}
 }
@@ -105,6 +106,8 @@ func (g *group) refreshSettings() {
 // update runs change under the runtime's lock, unless g has been deleted or unloaded.
 func (g *group) update(change func()) error {
 	return g.m.s.shards.Do(g.m.shard.WithKind(ids.QueueLog), func(m *machine, _ *projection.Tx) error {
+		// A write after the group's tombstone would create it again at the next load. The name may also belong to a
+		// new group by now, so compare the pointers.
 		if m.groups[g.name] != g {
 			return ErrNoGroup
 		}
@@ -125,6 +128,7 @@ func (g *group) position() ids.Offset {
 		}
 	}
 	for offset, w := range g.waiting.from(0) {
+		// The iteration is in offset order, so the first match is the lowest.
 		if !w.redriven {
 			return min(position, offset)
 		}
@@ -160,6 +164,7 @@ func (g *group) setState(j *job, to jobState) {
 		g.ready = slices.Insert(g.ready, i, j.offset)
 		g.changed.Broadcast()
 	case to != ready && listed && i == 0:
+		// Polls take the lowest offsets, so this is the usual case, and it needs no copy.
 		g.ready = g.ready[1:]
 	case to != ready && listed:
 		g.ready = slices.Delete(g.ready, i, i+1)
@@ -175,11 +180,14 @@ func (g *group) endDelivery(j *job) {
 
 func (g *group) setTimer(j *job, d time.Duration) {
 	g.m.timers.Set(j, &j.timer, g.m.tx.Now().Add(d))
+	// A renewal shows that the worker has found this leader, so the attempt counts if the claim expires after all.
 	j.carried = false
 	j.saveClaim()
 }
 
 func (g *group) removeJob(j *job) {
+	// Removing a job frees memory and may free a place in flight. Usually no poll waits for either, and waking all
+	// idle polls for each ack would be expensive.
 	if g.capped {
 		g.capped = false
 		g.changed.Broadcast()
@@ -194,6 +202,7 @@ func (g *group) removeJob(j *job) {
 func (g *group) shrink() {
 	const minEntries = 32
 	n := len(g.jobs)
+	// At least three quarters of the entries were removed since the peak, which pays for copying the others.
 	if g.peakEntries = max(g.peakEntries, n); g.peakEntries > max(4*n, minEntries) {
 		g.jobs = maps.Collect(maps.All(g.jobs))
 		g.ready, g.peakEntries = append([]ids.Offset(nil), g.ready...), n
@@ -217,6 +226,7 @@ func (g *group) exhausted(j *job) bool { return j.counted() >= g.maxAttempts(j) 
 func (g *group) fail(j *job, delay time.Duration) {
 	const maxDoublings = 10
 	if delay == 0 {
+		// The first failure waits for the backoff itself. Limiting the doublings keeps the shift from overflowing.
 		delay = g.settings(metadata.QueueSettings{}).Backoff << min(max(j.counted()-1, 0), maxDoublings)
 	}
 	g.release(j, min(delay, g.m.s.opts.MaxVisibility))
@@ -226,6 +236,7 @@ func (g *group) fail(j *job, delay time.Duration) {
 func (g *group) release(j *job, delay time.Duration) {
 	switch {
 	case g.exhausted(j):
+		// A job that will not be retried must not wait for the delay, and hold its key meanwhile.
 		g.deadLetter(j, AttemptsExhausted)
 	case delay > 0:
 		g.delay(j, delay)
@@ -240,20 +251,25 @@ func (g *group) seek(to ids.Offset) {
 	g.putCursor(to)
 	g.dropPending(math.MaxInt64, to)
 	for _, j := range g.jobs {
+		// A redriven job at or after the new cursor needs no dead letter, because the cursor delivers it again.
 		if j.redriven && j.offset < to {
 			g.deadLetter(j, SkippedBySeek) // otherwise it would be neither delivered nor listed
 		} else {
 			g.finish(j)
 		}
+		// The jobs are independent, and a large backlog must not become one huge batch.
 		g.m.split()
 	}
 	g.dropWaiting(0, math.MaxInt64, to)
+	// The skipped offsets preceded the old cursor, and say nothing about the next record.
 	g.skipped = 0
 	g.changed.Broadcast()
 }
 
 // delete removes the group and queues tombstones for all its records.
 func (g *group) delete() {
+	// Every record needs its own tombstone. Compaction eventually removes that of the cursor, and a load would then
+	// create the group again from any record that remained.
 	g.seek(0) // also deletes the stored claims
 	g.dropCancellations(math.MaxInt64)
 	g.discardWhere(func(DeadLetter) bool { return true })
@@ -272,6 +288,7 @@ func (g *group) delete() {
 	if g.user != "" {
 		g.put(userRecord, 0, nil)
 	}
+	// This comes last, because it is the record that removes the group during a replay.
 	g.put(cursorRecord, 0, nil)
 	g.m.removeGroup(g)
 }

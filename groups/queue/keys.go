@@ -32,10 +32,12 @@ const noKey keyHash = 0
 
 // hashKey is stored, so it must never change. Finding another key with a given hash takes 2^64 attempts.
 func hashKey(key []byte) keyHash {
+	// An empty key is a key like any other, as it is for compaction.
 	if key == nil {
 		return noKey
 	}
 	sum := sha256.Sum256(key)
+	// The hash of a real key must not be noKey.
 	return max(keyHash(binary.BigEndian.Uint64(sum[:])), 1)
 }
 
@@ -147,6 +149,7 @@ func (x *keyIndex) setHashes(b *keyBlock, hashed uint64, hashes []keyHash) {
 // forget removes an offset from its block.
 func (x *keyIndex) forget(b *keyBlock, bit uint64) {
 	b.pending, b.active, b.redriven = b.pending&^bit, b.active&^bit, b.redriven&^bit
+	// After a repair, a block can list a job whose hash was lost. The index would then be that of another job's hash.
 	if b.hashed&bit != 0 {
 		i := b.index(bit)
 		x.setHashes(b, b.hashed&^bit, trimmed(slices.Delete(b.hashes, i, i+1)))
@@ -221,6 +224,7 @@ func (x *keyIndex) take(offset ids.Offset, activate bool) (redriven bool) {
 	hash, redriven := b.hashes[b.index(bit)], b.redriven&bit != 0
 	x.pending--
 	x.runnable.Delete(offset)
+	// A job without a key holds nothing once it is activated, so the index need not remember it.
 	if activate && hash != noKey {
 		b.pending, b.redriven, b.active = b.pending&^bit, b.redriven&^bit, b.active|bit
 	} else {
@@ -230,6 +234,7 @@ func (x *keyIndex) take(offset ids.Offset, activate bool) (redriven bool) {
 		return redriven
 	}
 	k := x.keys[hash]
+	// Remove it from the heap by moving the last element into its place.
 	i, last := slices.Index(k.pending, offset), len(k.pending)-1
 	k.pending[i] = k.pending[last]
 	x.setPending(k, trimmed(k.pending[:last]))
@@ -277,6 +282,8 @@ func (x *keyIndex) firstPending(from ids.Offset, skipRedriven bool) ids.Offset {
 func (x *keyIndex) blocker() (offset ids.Offset, blocked int) {
 	for _, k := range x.keys {
 		n := len(k.pending)
+		// A key without an active job waits only for a poll. The lower offset wins a tie, so that the result does not
+		// depend on the order of the map.
 		if k.active != ids.NoOffset && n > 0 && (n > blocked || n == blocked && k.active < offset) {
 			offset, blocked = k.active, n
 		}
@@ -289,6 +296,7 @@ func (x *keyIndex) blocker() (offset ids.Offset, blocked int) {
 func (b block) putKeys() {
 	g := b.g
 	keys, ok := g.keys.blocks.Get(b.base)
+	// An unordered queue has no blocks of keys, and so writes none of these records.
 	if !ok {
 		return
 	}
@@ -325,6 +333,7 @@ func (b block) applyKeys(t recordType, value []byte) error {
 		}
 		return binary.BigEndian.Uint64(value[8*i:])
 	}
+	// Apply has checked the size of a keyStatesRecord, which is fixed.
 	wrongSize := t == keyHashesRecord && value != nil && (len(value) < 8 || len(value) != 8+8*bits.OnesCount64(word(0)))
 	if b.base%blockOffsets != 0 || wrongSize {
 		return errInvalidKeys
@@ -332,6 +341,7 @@ func (b block) applyKeys(t recordType, value []byte) error {
 	defer b.g.chargeJobs()
 	keys := x.ensureBlock(b.base)
 	if t == keyStatesRecord {
+		// The masks restore the block's invariants if the record is damaged.
 		keys.pending, keys.active, keys.redriven = word(0), word(1)&^word(0), word(2)&word(0)
 	} else {
 		hashes := make([]keyHash, bits.OnesCount64(word(0)))
@@ -340,6 +350,7 @@ func (b block) applyKeys(t recordType, value []byte) error {
 		}
 		x.setHashes(keys, word(0), hashes)
 	}
+	// Both records are deleted. Keeping the block would make the replay's memory grow with the finished jobs.
 	if keys.pending|keys.active|keys.hashed == 0 {
 		x.deleteBlock(b.base)
 	}

@@ -71,9 +71,11 @@ func (m *machine) ensureGroup(name, user string) (*group, error) {
 			return nil, err
 		}
 		g = m.addGroup(name)
+		// Store the group now, so that it survives a restart even if no poll finds a record.
 		g.putCursor(0)
 		g.setPartitions(m.partitionCount())
 		if m.trimmed > 0 {
+			// These records were deleted before the group existed, so they must not count as jobs that it has lost.
 			g.putRemovals(removals{end: m.trimmed})
 		}
 		if user != "" {
@@ -89,11 +91,13 @@ func (m *machine) ensureGroup(name, user string) (*group, error) {
 func (m *machine) admitGroup(user string) error {
 	memory, own := m.accountOf(user), int64(0)
 	for _, g := range m.groups {
+		// Anonymous clients cannot be told apart, so only the shard's limit applies to them.
 		if user != "" && g.user == user {
 			own++
 		}
 	}
 	if free := int64(maxGroupsPerShard - len(m.groups)); own >= budget.FairShare(free+own) {
+		// This reports the account to operators, as for a rejection that is due to memory.
 		memory.Reject()
 		return errTooManyGroups
 	}
@@ -113,6 +117,8 @@ func (g *group) setUser(user string) {
 func (m *machine) removeGroup(g *group) {
 	delete(m.groups, g.name)
 	for _, j := range g.jobs {
+		// The table of suspects outlives the machine. A delivery that stayed in it would keep its consumer from
+		// getting any further suspect of this group.
 		g.endDelivery(j)
 	}
 	g.memory.Release(g.memory.Used())
@@ -128,10 +134,13 @@ func (m *machine) Start(tx *projection.Tx) error {
 		claims := g.claims.timesLeft() // before a write deletes them
 		// New records reuse the offsets that the stream has lost. A cursor beyond them would skip those records.
 		end := m.bounds().End
+		// The log may have grown past the cursor again, so its end does not show the loss. The end of the cursor's
+		// epoch does. It is NoOffset if the stream has no history of epochs.
 		if _, epochEnd := m.stream.EndOfEpoch(g.epoch); epochEnd != ids.NoOffset {
 			end = min(end, epochEnd)
 		}
 		g.discardWhere(func(l DeadLetter) bool { return l.Offset >= end })
+		// The following steps drop the state at or above the cursor, so it must move first.
 		if g.next > end {
 			g.putCursor(end)
 		}
@@ -148,6 +157,7 @@ func (m *machine) Start(tx *projection.Tx) error {
 			case j.mayStillRun(): // the log does not show whether it was claimed
 				j.holdKey()
 			default:
+				// The interrupted attempt counts, because the job may have caused the crash.
 				g.release(j, 0)
 			}
 			m.split()
@@ -160,6 +170,8 @@ func (m *machine) Start(tx *projection.Tx) error {
 
 // Deadline returns when the next claim ends, or when claims stop being stored.
 func (m *machine) Deadline() time.Time {
+	// A zero time means that no claim has a timer. Stored claims must be deleted on time even without a request, or a
+	// much later crash would be taken for a planned change of leader.
 	if next := m.timers.Next(); !m.storing() || !next.IsZero() && next.Before(m.storingUntil) {
 		return next
 	}
@@ -171,6 +183,7 @@ func (m *machine) Tick(tx *projection.Tx) {
 	for j := m.timers.PopExpired(tx.Now()); j != nil; j = m.timers.PopExpired(tx.Now()) {
 		m.s.metrics.expired.Inc()
 		if j.carried {
+			// The worker has not reached this leader since a planned change, so the expiry is not the job's fault.
 			j.refund()
 		} else {
 			j.group.fail(j, 0)

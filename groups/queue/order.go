@@ -52,6 +52,7 @@ func (p *Poller) planScan(wanted int) (mayActivate bool) {
 	}
 	due, complete := g.waiting.dueForFirstDelivery(p.round.dueMs, maxDueScan)
 	if len(due) > 0 {
+		// The schedule lists the jobs by time, but a Reader passes over the stream once, in offset order.
 		slices.Sort(due)
 		next.add(due, len(due))
 		for i := range next.spans {
@@ -62,10 +63,14 @@ func (p *Poller) planScan(wanted int) (mayActivate bool) {
 	// One scan for each round lets other keys overtake a busy one, and fast producers cannot keep the poll scanning.
 	available := g.keys.runnable.Len() + len(p.selectReady(wanted).offsets)
 	if g.waiting.nextDueMs() <= p.round.dueMs || len(g.reservedFor(p.req.Consumer)) > 0 {
+		// A retry that is due, or a job that is reserved for this consumer, can be delivered without a scan.
 		available++
 	}
+	// A poll without any job keeps scanning, because a free key may follow any number of blocked jobs. New records can
+	// wait while due jobs remain to be examined.
 	enough := available >= wanted || available > 0 && p.round.scanned || !complete
 	if end := g.m.bounds().HighWatermark; !enough && g.next < end {
+		// A limit of 0 must not reach the span, where it would select the default.
 		if scan.maxRecords = g.scanLimit(); scan.maxRecords > 0 {
 			p.round.scanned = true
 			next.spans = []Span{{From: g.next, Next: g.next, End: end, fresh: true, withheld: scan}}
@@ -102,6 +107,7 @@ func (g *group) queueScanned(span Span) {
 			}
 			scanned = scanned[1:]
 		case len(unreadable) > 0 && unreadable[0].Offset == o:
+			// Without its key, the job cannot be ordered. As a dead letter, it blocks nothing and is visible.
 			if unchanged {
 				g.addDeadLetter(o, 0, Undeliverable)
 			}
@@ -120,6 +126,8 @@ func (g *group) addPending(offset ids.Offset, key keyHash, redriven bool) {
 	before := g.keys.runnable.Len()
 	g.keys.add(offset, key, redriven)
 	g.saveJob(offset)
+	// A poll that waits for memory is not woken by new records, and the poll that has scanned this job may end without
+	// taking it. If a job was runnable already, the polls were woken for that one.
 	if before == 0 && g.keys.runnable.Len() > 0 {
 		g.changed.Broadcast()
 	}
@@ -139,6 +147,7 @@ func (g *group) activate(limit int) (activated bool) {
 			break
 		}
 		j := g.ensureJob(offset)
+		// With the order turned off, the job does not take its key, which an earlier job may still hold.
 		j.redriven = g.keys.take(offset, g.byKey)
 		g.setState(j, ready)
 		g.saveJob(offset)
@@ -158,6 +167,7 @@ func (g *group) releaseKey(offset ids.Offset) {
 	before := g.keys.runnable.Len()
 	g.keys.release(offset)
 	g.saveJob(offset)
+	// A waiting poll has something to gain only if the key has a next job.
 	if g.keys.runnable.Len() > before {
 		g.changed.Broadcast()
 	}
@@ -168,10 +178,12 @@ func (g *group) releaseKey(offset ids.Offset) {
 func (g *group) dropPending(end, deadBelow ids.Offset) (n int64) {
 	for offset := g.keys.firstPending(0, false); offset < end; n++ {
 		if g.keys.take(offset, false) && offset < deadBelow {
+			// It was redriven, and would otherwise be neither delivered nor listed.
 			g.addDeadLetter(offset, 0, SkippedBySeek)
 		}
 		g.saveJob(offset)
 		next := g.keys.firstPending(offset, false)
+		// A split writes the block, so one for each job would write the same block up to 64 times.
 		if blockBase(next) != blockBase(offset) {
 			g.m.split()
 		}
@@ -195,6 +207,8 @@ func (g *group) loadKeys() {
 				x.forget(b, bitOf(offset))
 			}
 		}
+		// Store what was dropped, or a later load could apply it to the jobs that reuse these offsets. A block that
+		// has only hashes is left by a repair, and this deletes it.
 		if after := b.pending | b.active; after != before || after == 0 {
 			g.saveJob(base)
 			g.m.split()
@@ -256,10 +270,12 @@ func (g *group) longestVisibility() time.Duration {
 // addOrder adds the fields about blocked jobs to s.
 func (g *group) addOrder(s *status) {
 	s.oldest = min(s.oldest, g.keys.firstPending(0, false))
+	// The pending jobs of a queue whose order was turned off are unfinished, but no longer wait for their keys.
 	if !g.ordered() {
 		return
 	}
 	s.Blocked = g.keys.pending - g.keys.runnable.Len()
 	s.Blocker, s.BehindBlocker = g.keys.blocker()
+	// The warning blames blocked jobs for delaying later ones, so there must be some of each.
 	s.scanStopped = s.Blocked > 0 && g.next < s.HighWatermark && g.scanLimit() == 0
 }

@@ -1,7 +1,9 @@
 package queue
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -336,5 +338,331 @@ func TestBlockedJobsLeaveMemoryForTheirUsersOtherQueues(t *testing.T) {
 		if free := h.opts.Memory.Available(); free < limit*3/10 {
 			t.Errorf("only %d bytes are free", free)
 		}
+	})
+}
+
+func TestTurningTheOrderOffReleasesBlockedJobsToAWaitingPoll(t *testing.T) {
+	runOrdered(t, Options{}, "a a a", func(_ context.Context, h *harness) {
+		h.wantPoll(PollRequest{MaxRecords: 9, Visibility: time.Hour}, "0/1")
+		outcome := h.blockedPoll()
+		h.configure(metadata.QueueOrder, metadata.OrderNone)
+		h.wantBlocked(0, 0, 0)
+		h.equal(outcome(), "1/1 2/1")
+	})
+}
+
+func TestPollLetsNewKeysOvertakeABusyOne(t *testing.T) {
+	runOrdered(t, Options{}, "a a", func(ctx context.Context, h *harness) {
+		h.wantPoll(upTo(9), "0/1")
+		h.ok(h.Ack(ctx, 0))
+		h.publishKeys("b")
+		h.wantPoll(upTo(9), "1/1 2/1")
+	})
+}
+
+// A backlog of blocked jobs must neither delay a job that is known nor hide one of another key.
+func TestPollScansABacklogOnlyUntilItHasAJob(t *testing.T) {
+	const thousands = maxWithheldRecords/1000 + 1
+	worker := func(connection uint64, n int) PollRequest {
+		return PollRequest{MaxRecords: n, Reclaim: true, Consumer: Consumer{Name: "w", Connection: connection}}
+	}
+	for name, c := range map[string]struct {
+		nackAfter   time.Duration // negative for no nack
+		poll        PollRequest
+		want        string
+		wantBlocked int
+	}{
+		"no job":        {-1, upTo(1), fmt.Sprint(thousands*1000+1, "/1"), thousands * 1000},
+		"too few jobs":  {0, upTo(2), "0/2", maxWithheldRecords},
+		"ready job":     {0, upTo(1), "0/2", 0},
+		"due job":       {time.Millisecond, upTo(1), "0/2", 0},
+		"reclaimed job": {-1, worker(2, 1), "0/2", 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runOrdered(t, Options{}, "a", func(ctx context.Context, h *harness) {
+				h.wantPoll(worker(1, 1), "0/1")
+				if c.nackAfter >= 0 {
+					h.ok(h.Nack(ctx, 0, 1, c.nackAfter))
+					time.Sleep(c.nackAfter)
+				}
+				h.publishBusyKey(thousands)
+				h.publishKeys("b")
+				h.wantPoll(c.poll, c.want)
+				h.equal(h.info().Blocked, c.wantBlocked)
+				h.skipReplayCheck()
+			})
+		})
+	}
+}
+
+// The reader of a share consumer passes over the stream once, and would report an earlier job as compacted.
+func TestDueJobsAreScannedInOffsetOrder(t *testing.T) {
+	jobs := "a@2ms " + strings.Repeat("x@1h ", blockOffsets) + "b@1ms"
+	runOrdered(t, Options{}, jobs, func(ctx context.Context, h *harness) {
+		h.wantPoll(upTo(9), "")
+		time.Sleep(2 * time.Millisecond)
+		h.equal(h.pollOutcome(ctx, PollRequest{MaxRecords: 9, Reader: readFunc(func(spans []Span, n int) error {
+			if !slices.IsSortedFunc(spans, func(a, b Span) int { return cmp.Compare(a.From, b.From) }) {
+				return errors.New("the spans are not in offset order")
+			}
+			return h.Read(spans, n)
+		})}), "0/1 65/1")
+	})
+}
+
+func TestScanOfDueJobsHandlesEachByItsOwnRecord(t *testing.T) {
+	for _, cancelled := range []bool{false, true} {
+		runOrdered(t, Options{MaxDecodedBytes: 1000}, "compacted@1s", func(ctx context.Context, h *harness) {
+			h.publishKeys(strings.Repeat("unreadable", 200))
+			h.publishKeys("readable@1s")
+			h.wantPoll(upTo(9), "")
+			h.equal(results(h.RedriveAll(ctx)), "[1 <nil>]")
+			h.reader[0] = true
+			time.Sleep(time.Second)
+			got := h.pollOutcome(ctx, PollRequest{MaxRecords: 9, Reader: h.interruptedReader(func() {
+				if cancelled {
+					h.wantCancel(Cancelled, 0, 1, 2)
+				}
+			})})
+			dead, err := h.deadOffsets(0, 9)
+			h.ok(err)
+			want := "[2/1 [1] 1 1]"
+			if cancelled {
+				want = "[ [] 0 0]"
+			}
+			h.equal(results(got, dead, h.info().Removed, h.info().Lag), want)
+		})
+	}
+}
+
+func TestDueJobIsDeliveredWithoutMemoryButNeverBeforeItsKeyIsKnown(t *testing.T) {
+	runOrdered(t, Options{Memory: budget.New(1 << 20)}, "a a@1ms b c@1ms", func(_ context.Context, h *harness) {
+		h.wantPoll(upTo(1), "0/1")
+		time.Sleep(time.Millisecond)
+		defer h.leaveMemory(0)()
+		h.wantPoll(upTo(9), "2/1")
+		h.wantPoll(upTo(9), "3/1")
+		h.wantBlocked(1, 0, 1)
+	})
+}
+
+// distinctKeys returns n jobs for publishKeys, each with a key of its own and with the given suffix.
+func distinctKeys(n int, suffix string) string {
+	var jobs strings.Builder
+	for i := range n {
+		fmt.Fprint(&jobs, i, suffix, " ")
+	}
+	return jobs.String()
+}
+
+// A pending job with a key of its own needs several times the memory of a waiting one.
+func TestBacklogThatBecomesDueStaysWithinTheMemoryLimit(t *testing.T) {
+	const limit, jobs = 400 << 10, 4000
+	runOrdered(t, Options{Memory: budget.New(limit)}, distinctKeys(jobs, "@1s"), func(_ context.Context, h *harness) {
+		h.wantPoll(upTo(1), "")
+		time.Sleep(time.Second)
+		h.wantPoll(upTo(1), "0/1")
+		if used := h.opts.Memory.Used(); used > limit {
+			h.t.Errorf("got %d bytes in use, want at most %d", used, limit)
+		}
+		h.skipReplayCheck()
+	})
+}
+
+// One plan examines only some of the due jobs. Until it has seen them all, any key may have an earlier job.
+func TestDueJobBehindManyRetriesIsNotOvertaken(t *testing.T) {
+	const retries = (maxDueScan/blockOffsets + 1) * blockOffsets
+	jobs := strings.Repeat("- ", retries) + "a@1s a"
+	runOrdered(t, Options{Memory: budget.New(1 << 20)}, jobs, func(ctx context.Context, h *harness) {
+		h.pollOutcome(ctx, upTo(retries/2))
+		h.pollOutcome(ctx, upTo(retries/2))
+		for offset := range ids.Offset(retries) {
+			h.ok(h.Nack(ctx, offset, 1, time.Second))
+		}
+		time.Sleep(time.Second)
+		defer h.leaveMemory(2 * jobBytes)() // so that the retries do not fill the poll
+		h.wantPoll(upTo(9), "0/2 1/2")
+		h.skipReplayCheck()
+	})
+}
+
+// The memory of running jobs is limited by the in-flight limit, and must not count against that of blocked jobs.
+func TestOrderedQueueWithoutBlockedJobsCanUseAllItsMemory(t *testing.T) {
+	const running = 400
+	for available, want := range map[int64]string{jobBytes: fmt.Sprint(running, "/1"), jobBytes - 1: ""} {
+		jobs := distinctKeys(running, "")
+		runOrdered(t, Options{Memory: budget.New(1 << 20)}, jobs, func(ctx context.Context, h *harness) {
+			h.pollOutcome(ctx, upTo(running))
+			h.publishKeys("next")
+			defer h.leaveMemory(available)()
+			h.wantPoll(upTo(1), want)
+		})
+	}
+}
+
+func TestWarningAboutBlockedJobsRequiresThatTheyStopTheScan(t *testing.T) {
+	for name, c := range map[string]struct {
+		read, unread string
+		available    int64
+		want         int
+	}{
+		"stopped":        {"a a", "b", 0, 1},
+		"enough memory":  {"a a", "b", 512 << 10, 0},
+		"nothing unread": {"a a", "", 0, 0},
+		"none blocked":   {"a", "b", 0, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runOrdered(t, Options{Memory: budget.New(1 << 20)}, c.read, func(_ context.Context, h *harness) {
+				h.wantPoll(upTo(1), "0/1")
+				h.publishKeys(c.unread)
+				defer h.leaveMemory(c.available)()
+				h.equal(len(h.info().Warnings), c.want)
+			})
+		})
+	}
+}
+
+func TestPollThatWaitsForMemoryWakesWhenRetentionRemovesBlockedJobs(t *testing.T) {
+	runOrdered(t, Options{Memory: budget.New(16 << 10)}, "", func(ctx context.Context, h *harness) {
+		h.publishBusyKey(1)
+		h.publishKeys("b")
+		h.wantPoll(upTo(1), "0/1")
+		h.ok(h.Nack(ctx, 0, 1, time.Hour))
+		outcome := h.blockedPoll()
+		h.ok(h.Term().AdvanceStart(1000))
+		h.info()
+		h.equal(outcome(), "1000/1")
+	})
+}
+
+// The poll that has scanned a job may fail or time out before it takes the job.
+func TestPollThatWaitsForMemoryWakesWhenAnotherHasScannedAJob(t *testing.T) {
+	runOrdered(t, Options{Memory: budget.New(1 << 20)}, "a", func(ctx context.Context, h *harness) {
+		h.wantPoll(upTo(1), "0/1")
+		release := h.leaveMemory(0)
+		h.publishKeys(strings.Repeat("b ", 2*uncommittedScanRecords))
+		p := h.idlePoller()
+		woken := h.blockedCall(func() string { return fmt.Sprint(Wait(ctx, p)) })
+		release()
+		h.state.Pause()
+		scanner := h.blockedPoll()
+		h.equal(woken(), true)
+		h.state.Resume()
+		h.equal(scanner(), "1/1")
+	})
+}
+
+func TestNewLeaderKeepsOnlyTheKeysOfJobsThatWereDelivered(t *testing.T) {
+	runOrdered(t, Options{}, "a b -", func(_ context.Context, h *harness) {
+		h.wantPoll(upTo(1), "0/1")
+		h.wantPoll(PollRequest{WaitOnly: true}, "") // activates the next job, but does not deliver it
+		h.restart()
+		h.wantPoll(upTo(9), "1/1 2/1")
+		h.restart()
+		h.wantPoll(upTo(9), "2/2")
+	})
+}
+
+func TestRunningJobStillBlocksAnEarlierDueJobAfterARestart(t *testing.T) {
+	runOrdered(t, Options{}, "a@1ms a", func(ctx context.Context, h *harness) {
+		h.wantPoll(upTo(9), "1/1")
+		time.Sleep(time.Millisecond)
+		h.wantPoll(upTo(9), "")
+		h.restart()
+		h.wantPoll(upTo(9), "")
+		h.ok(h.Ack(ctx, 1))
+		h.wantPoll(upTo(9), "0/1")
+	})
+}
+
+// Its stored hash remains until another job is added to its block.
+func TestJobThatWasDeliveredWithoutOrderHoldsNoKeyAfterARestart(t *testing.T) {
+	runOrdered(t, Options{}, "a a a", func(ctx context.Context, h *harness) {
+		h.wantPoll(upTo(1), "0/1")
+		h.ok(h.Ack(ctx, 0))
+		h.configure(metadata.QueueOrder, metadata.OrderNone)
+		h.wantPoll(upTo(1), "1/1")
+		h.configure(metadata.QueueOrder, metadata.OrderKey)
+		h.restart()
+		h.ok(h.Ack(ctx, 1))
+		h.wantPoll(upTo(1), "2/1")
+	})
+}
+
+func TestBlockedJobsAreChargedAgainAfterARestart(t *testing.T) {
+	runOrdered(t, Options{Memory: budget.New(1 << 20)}, distinctKeys(100, ""), func(ctx context.Context, h *harness) {
+		h.wantPoll(upTo(1), "0/1")
+		h.ok(h.Ack(ctx, 0))
+		before := h.opts.Memory.Used()
+		h.restart()
+		h.info()
+		if after := h.opts.Memory.Used(); after < before*3/4 {
+			h.t.Errorf("got %d bytes in use after the restart, want about %d", after, before)
+		}
+	})
+}
+
+func TestKeyOfALostRecordDoesNotApplyToTheJobThatReplacesIt(t *testing.T) {
+	runOrdered(t, Options{}, "a a a", func(ctx context.Context, h *harness) {
+		h.wantPoll(upTo(9), "0/1")
+		h.replaceRecordsFrom(1)
+		h.equal(h.info().Lag, 3)
+		h.wantPoll(upTo(9), "")
+		h.wantBlocked(2, 0, 2)
+	})
+}
+
+// A repair may make a queue repeat or skip jobs, but it must not stop a key forever, or deliver one job to two workers.
+func TestRepairOfTheStateLogLeavesNoKeyBlocked(t *testing.T) {
+	for name, c := range map[string]struct {
+		lost       []recordType
+		onlyLatest bool     // only the records of the delivery are lost, and not those of the scan
+		want       []string // the results of successive polls, each of which is acknowledged
+	}{
+		"nothing":           {nil, false, []string{"0/2", "1/1", "2/1"}},
+		"hashes":            {[]recordType{keyHashesRecord}, false, []string{"0/2 1/1", "2/1"}},
+		"key states":        {[]recordType{keyStatesRecord}, false, []string{"0/2"}},
+		"latest key states": {[]recordType{keyStatesRecord}, true, []string{"0/2 1/1", "2/1"}},
+		"jobs":              {[]recordType{jobRecord}, false, []string{"1/1", "2/1"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runOrdered(t, Options{}, "a a a", func(ctx context.Context, h *harness) {
+				h.wantPoll(upTo(9), "0/1")
+				var from ids.Offset
+				h.eachStateRecord(func(r *recordbatch.Record) {
+					if c.onlyLatest && recordType(r.Key[0]) == keyHashesRecord {
+						from = ids.Offset(r.Offset) + 2 // after the key states that were written with it
+					}
+				})
+				h.repairState(from, h.stateLogEnd(), c.lost...)
+				h.info()
+				time.Sleep(time.Second)
+				for _, want := range c.want {
+					h.wantPoll(upTo(9), want)
+					for _, job := range strings.Fields(want) {
+						h.ok(h.Ack(ctx, ids.Offset(job[0]-'0')))
+					}
+				}
+				h.equal(h.info(), Info{Position: 3, HighWatermark: 3})
+				h.equal(h.liveRecordTypes(), []recordType{cursorRecord, partitionsRecord})
+			})
+		})
+	}
+}
+
+func TestRepairThatDropsAnAckLeavesAKeyOneActiveJob(t *testing.T) {
+	jobs := "a " + strings.Repeat("x@1h ", blockOffsets-1) + "a"
+	runOrdered(t, Options{}, jobs, func(ctx context.Context, h *harness) {
+		h.wantPoll(upTo(9), "0/1")
+		from := h.stateLogEnd()
+		h.ok(h.Ack(ctx, 0))
+		end := h.stateLogEnd()
+		h.wantPoll(upTo(9), "64/1")
+		h.repairState(from, end, jobRecord, keyStatesRecord, keyHashesRecord)
+		h.publishKeys("a a")
+		h.ok(h.Ack(ctx, 64))
+		h.wantPoll(upTo(9), "")
+		h.ok(h.Ack(ctx, 0))
+		h.wantPoll(upTo(9), "65/1")
 	})
 }

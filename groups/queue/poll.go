@@ -76,6 +76,7 @@ func (q Queue) Poll(ctx context.Context, req PollRequest) ([]Record, error) {
 	defer p.g.noteWorker(-1)
 	waitCtx, cancel := context.WithTimeout(ctx, min(req.Wait, q.s.opts.MaxWait))
 	defer cancel()
+	// Any other poll for no records only creates the group.
 	for req.MaxRecords > 0 || req.WaitOnly {
 		var records []Record
 		if req.WaitOnly {
@@ -86,15 +87,18 @@ func (q Queue) Poll(ctx context.Context, req PollRequest) ([]Record, error) {
 		}
 		switch {
 		case len(records) > 0:
+			// If a job crashed the node before its attempt was committed, it would never become a dead letter.
 			if err := p.Committed(); err != nil {
 				return nil, err
 			}
 			return records, nil
 		case errors.Is(err, ErrNoGroup) || errors.Is(err, errSuperseded) || ctx.Err() != nil:
+			// The group was deleted or reloaded, or the consumer has gone. Neither is a failure of the poll.
 			return nil, nil
 		case err != nil:
 			return nil, err
 		case req.WaitOnly && len(p.plan.spans) > 0:
+			// There are records to read, although another poll may find that they are delayed or blocked.
 			return nil, nil
 		case p.plan.downloaded != nil && !req.WaitOnly:
 			// A job is ready, so even a poll that does not wait must not come back empty.
@@ -130,12 +134,14 @@ func (q Queue) NewPoller(ctx context.Context, req PollRequest) (*Poller, error) 
 		if err := admitPoll(m, q.name); err != nil {
 			return err
 		}
+		// All anonymous consumers have the same empty name, so they would take each other's jobs.
 		if p.g, err = m.ensureGroup(q.name, q.User); err == nil && req.Reclaim && req.Consumer.Name != "" {
 			err = p.g.reclaim(req.Consumer)
 		}
 		if err == nil {
 			p.g.markLocal()
 			p.reclaimer = p.g.reclaimerOf(req.Consumer)
+			// A share consumer is known from its group's membership instead; see workerActivity.
 			if req.Consumer.ShareSession == 0 {
 				p.g.noteWorker(0)
 			}
@@ -159,6 +165,7 @@ func (p *Poller) Claim(ctx context.Context, maxRecords int) ([]Record, error) {
 			p.plan.until, p.plan.dueMs = replica.Never, never
 			return nil, p.plan.downloadErr
 		}
+		// If records were deleted between the plan and the read, the next plan starts after them.
 		if err != nil && !isTrimmed(err) {
 			return nil, err
 		}
@@ -169,6 +176,7 @@ func (p *Poller) Claim(ctx context.Context, maxRecords int) ([]Record, error) {
 			}
 		}
 		// Otherwise the spans had no records or have changed during the read, and there may be more after them.
+		// A Reader that has made no progress has a full response, so reading again would never end.
 		if spans := p.plan.spans; err == nil && (len(spans) == 0 || spans[0].Next == spans[0].From) {
 			return nil, p.plan.downloadErr
 		}
@@ -180,12 +188,14 @@ func (p *Poller) startRound() { p.round = claimRound{dueMs: p.q.s.nowMs()} }
 // wroteMuch reports whether the plan has withheld delayed records, has scanned more than a few, or may have passed
 // cancelled ones.
 func (p *plan) wroteMuch() bool {
+	// A plan without spans claims nothing, so there is no commit that Committed could wait for.
 	if p.cancellations && len(p.spans) > 0 {
 		return true
 	}
 	withheld, allowed := 0, 0
 	for i := range p.spans {
 		if withheld += len(p.spans[i].withheld.records); p.spans[i].withheld.scan {
+			// An ordered queue scans every job first, so always waiting would cost each poll a second commit.
 			allowed = uncommittedScanRecords
 		}
 	}
@@ -202,6 +212,7 @@ func isTrimmed(err error) bool {
 
 func (p *Poller) do(ctx context.Context, request func() error) error {
 	return p.q.do(ctx, func(m *machine) error {
+		// The name may belong to a new group by now, of which p's plan and read slot know nothing.
 		if m.groups[p.q.name] != p.g {
 			return ErrNoGroup
 		}
@@ -229,6 +240,7 @@ func (p *Poller) tryClaim(ctx context.Context, maxRecords int) (records []Record
 	for i := range p.plan.spans {
 		p.plan.spans[i].withheld.maxDecodedBytes = p.q.s.opts.MaxDecodedBytes
 	}
+	// If the consumer has gone during the read, claiming the records would only use up an attempt of each.
 	if err := cmp.Or(p.req.Reader.Read(p.plan.spans, p.plan.maxRecords), ctx.Err()); err != nil {
 		return nil, err
 	}
@@ -276,6 +288,8 @@ func (p *Poller) claimSpans(suspects *suspectDelivery) []Record {
 // Wait blocks until one of the pollers may have records. The latest Claim of each must have been empty. Wait returns
 // false if ctx or a shard's term ends first.
 func Wait(ctx context.Context, pollers ...*Poller) bool {
+	// wait returns true at once if a record has arrived, so a steady supply of records that this poll cannot take
+	// would otherwise keep it running past its deadline.
 	if ctx.Err() == nil && wait(ctx, pollers) {
 		return true
 	}
@@ -289,6 +303,7 @@ func wait(ctx context.Context, pollers []*Poller) bool {
 	receive := func(channel any) reflect.SelectCase {
 		return reflect.SelectCase{Dir: reflect.SelectRecv, Chan: reflect.ValueOf(channel)}
 	}
+	// Each waiter is notified at most once, so notify never blocks the replica.
 	appended := make(chan bool, len(pollers))
 	notify := func(err error) { appended <- err == nil }
 	cases := []reflect.SelectCase{receive(appended), receive(ctx.Done())}
@@ -296,6 +311,7 @@ func wait(ctx context.Context, pollers []*Poller) bool {
 	registered := 0
 	defer func() {
 		for i := range registered {
+			// Otherwise an idle shard would keep a waiter for every poll that has timed out.
 			pollers[i].g.m.stream.Term().CancelWait(&waiters[i])
 		}
 	}()
@@ -304,6 +320,7 @@ func wait(ctx context.Context, pollers []*Poller) bool {
 		dueMs = min(dueMs, p.plan.dueMs)
 		waiters[i] = replica.Waiter{Until: p.plan.until, Level: replica.Stable, Notify: notify}
 		if waiting, err := p.g.m.stream.Term().Await(&waiters[i]); !waiting {
+			// A record has arrived since the plan was made, or the term has ended.
 			return err == nil
 		}
 		registered++
@@ -315,6 +332,7 @@ func wait(ctx context.Context, pollers []*Poller) bool {
 		cases = append(cases, receive(timer.C))
 	}
 	if chosen, value, _ := reflect.Select(cases); chosen == 0 {
+		// This is false if the waiter was notified because the term has ended.
 		return value.Bool()
 	}
 	return ctx.Err() == nil
@@ -339,6 +357,7 @@ func (g *group) pass(offset ids.Offset) (skipped int64) {
 // claimFresh appends the first deliveries of span's records to dst.
 func (g *group) claimFresh(dst []Record, span Span, d *delivery) []Record {
 	// After a seek or a trim during the read, these records are no longer the next ones, and could be delivered twice.
+	// If the Reader has made no progress, there is nothing to write.
 	if g.next != span.From || span.From < g.m.trimmed || span.Next == span.From {
 		return dst
 	}
@@ -357,6 +376,7 @@ func (g *group) claimFresh(dst []Record, span Span, d *delivery) []Record {
 		r.Attempts, r.Nonce = g.claim(g.ensureJob(r.Offset), d)
 		dst = append(dst, r)
 	}
+	// Withheld records and offsets without a record can also follow the last record that was delivered.
 	g.withhold(withheld, span.Next)
 	g.skipTo(span.Next)
 	g.putCursor(span.Next)
@@ -398,11 +418,13 @@ func (g *group) claim(j *job, d *delivery) (attempt, nonce uint32) {
 	j.previous, j.holder = j.holder.Connection, d.consumer
 	j.maxAttempts, j.deliverySize, j.suspects = d.maxAttempts, d.size, d.suspects
 	if d.suspects != nil {
+		// The delivery lasts until its last claim has ended, which is after the poll has released its own reference.
 		d.suspects.refs.Add(1)
 	}
 	j.attempts++ // also identifies the delivery, so that a late ack of an earlier one is rejected
 	j.nacked = false
 	g.saveJob(j.offset)
+	// A nonce of 0 would mean that the delivery began under an earlier leader.
 	j.nonce = rand.Uint32() | 1
 	return j.attempts, j.nonce
 }

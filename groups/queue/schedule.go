@@ -49,6 +49,7 @@ type schedule struct {
 }
 
 func newSchedule() *schedule {
+	// The base breaks ties, because the tree would treat buckets with the same time as one.
 	earlier := func(a, b *bucket) bool { return cmp.Or(cmp.Compare(a.dueMs, b.dueMs), cmp.Compare(a.base, b.base)) < 0 }
 	return &schedule{byOffset: sorted.NewMap[ids.Offset, *bucket](), byTime: sorted.NewTree(earlier)}
 }
@@ -92,6 +93,7 @@ func (s *schedule) remove(offset ids.Offset) {
 		return
 	}
 	if len(b.jobs) == 1 {
+		// Keep the time, because it is the key by which byTime finds the bucket.
 		s.update(b, nil, b.dueMs)
 		s.byOffset.Delete(b.base)
 		s.byTime.Delete(b)
@@ -99,6 +101,7 @@ func (s *schedule) remove(offset ids.Offset) {
 		return
 	}
 	jobs, dueMs := slices.Delete(b.jobs, i, i+1), int64(math.MaxInt64)
+	// The memory is charged by capacity. One job with a long delay must not keep that of a full bucket.
 	if len(jobs) <= cap(jobs)/4 {
 		jobs = slices.Clone(jobs)
 	}
@@ -113,6 +116,7 @@ func (s *schedule) update(b *bucket, jobs []waitingJob, dueMs int64) {
 	s.bytes += int64(cap(jobs)-cap(b.jobs)) * waitingJobBytes
 	b.jobs = jobs
 	if dueMs != b.dueMs {
+		// The time is the bucket's key, so it must not change while the bucket is in the tree.
 		s.byTime.Delete(b)
 		b.dueMs = dueMs
 		s.byTime.Set(b)
@@ -141,12 +145,14 @@ func (s *schedule) earliest() ids.Offset {
 func (s *schedule) dueForFirstDelivery(nowMs int64, limit int) (offsets []ids.Offset, complete bool) {
 	complete = true
 	s.byTime.Scan(func(b *bucket) bool {
+		// The buckets are in the order of their earliest jobs, so none after one that is not due has a due job.
 		if b.dueMs > nowMs || limit <= 0 {
 			complete = b.dueMs > nowMs
 			return false
 		}
 		for i := range b.jobs {
 			if w := &b.jobs[i]; w.dueMs <= nowMs {
+				// A retry needs no scan, but it counts toward the limit, which is on the time spent under the lock.
 				if limit--; w.attempts == 0 {
 					offsets = append(offsets, b.offsetOf(w))
 				}
@@ -162,6 +168,7 @@ func (s *schedule) from(offset ids.Offset) iter.Seq2[ids.Offset, *waitingJob] {
 	return func(yield func(ids.Offset, *waitingJob) bool) {
 		s.byOffset.Ascend(offset-offset%blockOffsets, func(_ ids.Offset, b *bucket) bool {
 			for i := range b.jobs {
+				// The first bucket can also have jobs below offset.
 				if w := &b.jobs[i]; b.offsetOf(w) >= offset && !yield(b.offsetOf(w), w) {
 					return false
 				}
