@@ -83,8 +83,8 @@ func (s *Span) AddBatch(h *recordbatch.Header, batch []byte, limit int) (added i
 		return 0
 	}
 	mayBeDelayed := func() bool {
-		// A search of the bytes cannot find the header's name in a compressed batch. A false match, such as one in a
-		// value, costs only the decoding.
+		// Compression can hide the header's name from a search of the bytes, so a compressed batch must be decoded. A
+		// false match, such as one in a value, costs only the decoding.
 		return h.Codec() != recordbatch.CodecNone || bytes.Contains(batch, []byte(recordbatch.DeliverAtHeader))
 	}
 	// An offset without a record must not be claimed, because some clients never acknowledge it.
@@ -93,6 +93,7 @@ func (s *Span) AddBatch(h *recordbatch.Header, batch []byte, limit int) (added i
 	decode := hasGaps || s.withheld.scan || s.fresh && mayBeDelayed()
 	// The consumer decides what happens to the rest of a batch that cannot be decoded, unless its keys are needed.
 	if !decode || s.addDecoded(batch, end, before+limit) != nil {
+		// A scan gets here only if decoding has failed. Without its key, a job cannot be delivered in order.
 		for ; s.Next < end && len(s.Records) < before+limit; s.Next++ {
 			s.Records = append(s.Records, Record{Offset: s.Next, Undeliverable: s.withheld.scan})
 		}
@@ -110,6 +111,7 @@ func (s *Span) addDecoded(batch []byte, end ids.Offset, maxRecords int) error {
 		offset := ids.Offset(r.Record.Offset)
 		switch {
 		case offset < s.Next:
+			// A span can begin in the middle of a batch, whose earlier records belong to other deliveries.
 			continue
 		case len(s.Records) >= maxRecords || s.Full():
 			return nil
@@ -139,8 +141,9 @@ func (g *group) withhold(records []withheldRecord, end ids.Offset) []withheldRec
 		}
 		switch r.dueMs {
 		case invalidTime:
+			// The producer wanted a delay, so running the job now could be too early. A dead letter shows the mistake.
 			g.addDeadLetter(r.offset, 0, InvalidDeliveryTime)
-		case 0:
+		case 0: // only a scan withholds a record that is due
 			g.addPending(r.offset, r.key, false)
 		default:
 			g.addWaiting(r.offset, waitingJob{dueMs: r.dueMs, delaySeconds: toSeconds(r.delayMs)})

@@ -164,7 +164,7 @@ func (h *harness) delayedBatch(codec recordbatch.Codec, timestamp int64, times .
 	for _, at := range times {
 		var headers []recordbatch.RecordHeader
 		if at != "" {
-			headers = append(headers, recordbatch.RecordHeader{Key: []byte(recordbatch.DeliverAtHeader), Value: []byte(at)})
+			headers = []recordbatch.RecordHeader{{Key: []byte(recordbatch.DeliverAtHeader), Value: []byte(at)}}
 		}
 		// The value repeats a part of the header's name, so that no codec stores that name as it is.
 		b.Append(timestamp, nil, bytes.Repeat([]byte(recordbatch.DeliverAtHeader[:12]), 20), headers...)
@@ -207,7 +207,8 @@ func TestAddBatchStaysWithinItsSpan(t *testing.T) {
 			added     int
 			next      ids.Offset
 		}{{1, 3, 2, 3}, {1, 9, 3, 4}, {6, 9, 0, 6}} {
-			s := Span{From: c.from, Next: c.from, End: c.end, fresh: true, withheld: withholding{maxDecodedBytes: 1 << 20}}
+			s := Span{From: c.from, Next: c.from, End: c.end, fresh: true}
+			s.withheld.maxDecodedBytes = 1 << 20
 			added := s.AddBatch(&header, batch, 9)
 			h.equal(results(added, s.Next), results(c.added, c.next))
 		}

@@ -92,6 +92,7 @@ func (g *group) settings(defaults metadata.QueueSettings) metadata.QueueSettings
 
 func (g *group) refreshSettings() {
 	image := g.m.s.opts.Image()
+	// Every poll gets here, so the settings are parsed only after a change of the metadata.
 	if image.Version() == g.ownVersion {
 		return
 	}
@@ -123,6 +124,8 @@ func (g *group) inFlight() int { return len(g.jobs) - len(g.ready) }
 func (g *group) position() ids.Offset {
 	position := min(g.next, g.keys.firstPending(0, true))
 	for _, j := range g.jobs {
+		// A redriven job may be far below the others. If it moved the position back, a standby cluster that continues
+		// from the position would repeat all the jobs in between.
 		if !j.redriven {
 			position = min(position, j.offset)
 		}
@@ -148,6 +151,7 @@ func (g *group) ensureJob(offset ids.Offset) *job {
 // chargeJobs updates the memory that the jobs are charged. Doing so for each job would contend on the shared budget.
 func (g *group) chargeJobs() {
 	bytes := int64(len(g.jobs)*jobBytes+g.cancelled.Len()*cancellationBytes) + g.waiting.bytes + g.keys.totalBytes()
+	// Charge does not reject, because these jobs exist already. A poll checks the limit before it reads new ones.
 	if bytes != g.chargedBytes {
 		g.memory.Charge(bytes - g.chargedBytes)
 		g.chargedBytes = bytes

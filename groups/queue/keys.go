@@ -179,6 +179,7 @@ func (x *keyIndex) advance(hash keyHash, k *keyState) {
 	const minKeys = 32
 	switch {
 	case k.active != ids.NoOffset:
+		// The key's pending jobs stay blocked until release calls this again.
 	case len(k.pending) > 0:
 		x.runnable.Insert(k.pending[0])
 	default:
@@ -204,6 +205,7 @@ func (x *keyIndex) add(offset ids.Offset, hash keyHash, redriven bool) {
 
 func (x *keyIndex) enqueue(offset ids.Offset, hash keyHash) {
 	x.pending++
+	// Jobs without a key never wait for each other, so they share no keyState.
 	if hash == noKey {
 		x.runnable.Insert(offset)
 		return
@@ -244,6 +246,7 @@ func (x *keyIndex) take(offset ids.Offset, activate bool) (redriven bool) {
 	if activate {
 		k.active = offset
 	}
+	// If the job was dropped while its key was free, no release will follow to make the key's next job runnable.
 	x.advance(hash, k)
 	return redriven
 }
@@ -300,6 +303,7 @@ func (b block) putKeys() {
 	if !ok {
 		return
 	}
+	// Without the tombstones, compaction would keep two records for every block that has ever had a job.
 	if keys.pending|keys.active == 0 {
 		g.keys.deleteBlock(b.base)
 		g.put(keyStatesRecord, b.base, nil)

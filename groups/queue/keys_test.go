@@ -28,6 +28,17 @@ func TestJobsOfAKeyStayInOrderWhenSomeAreCancelled(t *testing.T) {
 	})
 }
 
+func TestCancellingTheNextJobOfAFreeKeyLetsTheFollowingOneRun(t *testing.T) {
+	runOrdered(t, Options{}, "a a a", func(ctx context.Context, h *harness) {
+		h.wantPoll(upTo(9), "0/1")
+		h.ok(h.Ack(ctx, 0))
+		h.wantCancel(Cancelled, 1)
+		if got := h.pollOutcome(ctx, upTo(9)); got != "2/1" {
+			h.t.Errorf("got %q, want job 2: its key would stay blocked although none of its jobs is running", got)
+		}
+	})
+}
+
 func TestDueJobReplacesALaterJobAsTheNextOfItsKey(t *testing.T) {
 	runOrdered(t, Options{}, "a@1ms b a", func(_ context.Context, h *harness) {
 		h.wantPoll(upTo(1), "1/1")
@@ -93,6 +104,7 @@ func TestDamagedBlockOfKeysFailsTheLoad(t *testing.T) {
 		want  error
 	}{
 		"valid":           {blockOffsets, oneHash, nil},
+		"no hashes":       {blockOffsets, make([]byte, 8), nil},
 		"unaligned":       {blockOffsets + 1, oneHash, errInvalidKeys},
 		"short bitmap":    {blockOffsets, oneHash[:7], errInvalidKeys},
 		"hash is missing": {blockOffsets, oneHash[:8], errInvalidKeys},

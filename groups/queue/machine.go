@@ -78,6 +78,7 @@ func (m *machine) ensureGroup(name, user string) (*group, error) {
 			// These records were deleted before the group existed, so they must not count as jobs that it has lost.
 			g.putRemovals(removals{end: m.trimmed})
 		}
+		// The next leader must charge the group to its creator, and not to the first user who polls there.
 		if user != "" {
 			g.setUser(user)
 			g.put(userRecord, 0, []byte(user))
@@ -135,10 +136,11 @@ func (m *machine) Start(tx *projection.Tx) error {
 		// New records reuse the offsets that the stream has lost. A cursor beyond them would skip those records.
 		end := m.bounds().End
 		// The log may have grown past the cursor again, so its end does not show the loss. The end of the cursor's
-		// epoch does. It is NoOffset if the stream has no history of epochs.
+		// epoch does. That is NoOffset if no record has this epoch or a later one, and then no offset has been reused.
 		if _, epochEnd := m.stream.EndOfEpoch(g.epoch); epochEnd != ids.NoOffset {
 			end = min(end, epochEnd)
 		}
+		// A redrive of such a dead letter would deliver the unrelated record that now has its offset.
 		g.discardWhere(func(l DeadLetter) bool { return l.Offset >= end })
 		// The following steps drop the state at or above the cursor, so it must move first.
 		if g.next > end {
@@ -162,6 +164,7 @@ func (m *machine) Start(tx *projection.Tx) error {
 			}
 			m.split()
 		}
+		// The previous leader may have stopped before it had copied every dead letter to the dead-letter topic.
 		g.scheduleCopy()
 	}
 	m.deleteStoredClaims() // if this leader crashes, the attempts count
@@ -188,6 +191,7 @@ func (m *machine) Tick(tx *projection.Tx) {
 		} else {
 			j.group.fail(j, 0)
 		}
+		// Thousands of claims can expire together, and their records must not become one huge batch.
 		m.split()
 	}
 	if m.storing() && !tx.Now().Before(m.storingUntil) {

@@ -110,6 +110,19 @@ func TestGroupIsChargedToItsCreator(t *testing.T) {
 	})
 }
 
+func TestRecordsThatWereDeletedBeforeAGroupExistedAreNotItsLoss(t *testing.T) {
+	run(t, Options{}, 4, func(_ context.Context, h *harness) {
+		h.ok(h.Term().AdvanceStart(2))
+		h.wantPoll(upTo(0), "")
+		h.restart()
+		if removed := h.info().Removed; removed != 0 {
+			h.t.Errorf("a new group warns that it has lost %d jobs, want none", removed)
+		}
+		h.ok(h.Term().AdvanceStart(3))
+		h.equal(h.info().Removed, 1)
+	})
+}
+
 func TestNewGroupNeedsMemory(t *testing.T) {
 	run(t, Options{Memory: budget.New(1 << 20)}, 0, func(ctx context.Context, h *harness) {
 		release := h.leaveMemory(groupBytes / 2)
@@ -288,7 +301,8 @@ func TestBulkChangesAreWrittenInBatchesOfLimitedSize(t *testing.T) {
 					}
 				})
 				if largest > maxBatchBytes || total <= maxBatchBytes {
-					h.t.Errorf("the largest batch has %d of %d bytes, want at most %d of more", largest, total, maxBatchBytes)
+					h.t.Errorf("got %d bytes in batches of up to %d, want more than %d in batches below that size",
+						total, largest, maxBatchBytes)
 				}
 				h.skipReplayCheck()
 			})

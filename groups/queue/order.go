@@ -95,6 +95,8 @@ func (g *group) scanLimit() int {
 
 // queueScanned makes the due jobs of a scanned span pending, unless they have changed during the read.
 func (g *group) queueScanned(span Span) {
+	// Both lists are in offset order. The Reader may have stopped at span.Next, so nothing is known about the records
+	// from there on, and their jobs keep waiting for the next scan.
 	scanned, unreadable := span.withheld.records, span.Records
 	for o := span.From; o < span.Next; o++ {
 		w, waiting := g.waiting.get(o)
@@ -144,7 +146,7 @@ func (g *group) activate(limit int) (activated bool) {
 			offset = g.keys.firstPending(offset, false)
 		}
 		if !found {
-			break
+			break // all pending jobs are blocked
 		}
 		j := g.ensureJob(offset)
 		// With the order turned off, the job does not take its key, which an earlier job may still hold.
@@ -166,6 +168,7 @@ func (g *group) releaseKey(offset ids.Offset) {
 	}
 	before := g.keys.runnable.Len()
 	g.keys.release(offset)
+	// If this was a waiting job, the caller writes only its tombstone, and not the block that stores the key.
 	g.saveJob(offset)
 	// A waiting poll has something to gain only if the key has a next job.
 	if g.keys.runnable.Len() > before {

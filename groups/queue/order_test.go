@@ -435,6 +435,24 @@ func TestScanOfDueJobsHandlesEachByItsOwnRecord(t *testing.T) {
 	}
 }
 
+// The jobs after the point where a Reader stops must not be mistaken for records that compaction has removed.
+func TestScanOfDueJobsThatStopsEarlyLosesNoJob(t *testing.T) {
+	runOrdered(t, Options{}, "a@1s b@1s compacted@1s", func(ctx context.Context, h *harness) {
+		h.wantPoll(upTo(9), "")
+		time.Sleep(time.Second)
+		h.reader[2] = true
+		got := h.pollOutcome(ctx, PollRequest{MaxRecords: 9, Reader: readFunc(func(spans []Span, n int) error {
+			if spans[0].withheld.scan {
+				spans[0].End = spans[0].From + 1
+			}
+			return h.Read(spans, n)
+		})})
+		if removed := h.info().Removed; got != "0/1 1/1" || removed != 1 {
+			h.t.Errorf("got %q and %d removed jobs, want jobs 0 and 1, and only job 2 removed", got, removed)
+		}
+	})
+}
+
 func TestDueJobIsDeliveredWithoutMemoryButNeverBeforeItsKeyIsKnown(t *testing.T) {
 	runOrdered(t, Options{Memory: budget.New(1 << 20)}, "a a@1ms b c@1ms", func(_ context.Context, h *harness) {
 		h.wantPoll(upTo(1), "0/1")
@@ -537,10 +555,11 @@ func TestPollThatWaitsForMemoryWakesWhenRetentionRemovesBlockedJobs(t *testing.T
 
 // The poll that has scanned a job may fail or time out before it takes the job.
 func TestPollThatWaitsForMemoryWakesWhenAnotherHasScannedAJob(t *testing.T) {
-	runOrdered(t, Options{Memory: budget.New(1 << 20)}, "a", func(ctx context.Context, h *harness) {
-		h.wantPoll(upTo(1), "0/1")
+	runOrdered(t, Options{Memory: budget.New(1 << 20)}, "a x@1m", func(ctx context.Context, h *harness) {
+		h.wantPoll(upTo(1), "0/1") // job 1 is due before the later delayed jobs, which therefore wake no poll
 		release := h.leaveMemory(0)
-		h.publishKeys(strings.Repeat("b ", 2*uncommittedScanRecords))
+		// The delayed jobs make the scan so large that its poll waits for the commit before it takes the first job.
+		h.publishKeys("b " + strings.Repeat("x@1h ", 2*uncommittedScanRecords))
 		p := h.idlePoller()
 		woken := h.blockedCall(func() string { return fmt.Sprint(Wait(ctx, p)) })
 		release()
@@ -548,7 +567,7 @@ func TestPollThatWaitsForMemoryWakesWhenAnotherHasScannedAJob(t *testing.T) {
 		scanner := h.blockedPoll()
 		h.equal(woken(), true)
 		h.state.Resume()
-		h.equal(scanner(), "1/1")
+		h.equal(scanner(), "2/1")
 	})
 }
 
@@ -560,6 +579,31 @@ func TestNewLeaderKeepsOnlyTheKeysOfJobsThatWereDelivered(t *testing.T) {
 		h.wantPoll(upTo(9), "1/1 2/1")
 		h.restart()
 		h.wantPoll(upTo(9), "2/2")
+	})
+}
+
+// A ready job takes several times the memory of a pending one, and no poll may follow that claims it.
+func TestJobThatIsActivatedButNotClaimedIsChargedAndStored(t *testing.T) {
+	runOrdered(t, Options{Memory: budget.New(1 << 20)}, "a b", func(_ context.Context, h *harness) {
+		h.wantPoll(upTo(1), "0/1")
+		h.info() // waits until the writes have returned their memory
+		pending := h.opts.Memory.Used()
+		h.wantPoll(PollRequest{WaitOnly: true}, "")
+		h.equal(h.info().Ready, 1)
+		if ready := h.opts.Memory.Used(); ready <= pending {
+			h.t.Errorf("%d bytes are charged with a ready job, and %d with a pending one", ready, pending)
+		}
+		h.restart()
+		h.equal(h.info().Ready, 1)
+	})
+}
+
+// A record about its key would outlive the group's deletion, and create the group again at the next load.
+func TestJobThatIsFinishedWhileItAwaitsARetryLeavesNoKeyStored(t *testing.T) {
+	runOrdered(t, Options{}, "a", func(ctx context.Context, h *harness) {
+		h.wantPoll(upTo(1), "0/1")
+		h.ok(h.Nack(ctx, 0, 1, time.Hour), h.Ack(ctx, 0))
+		h.equal(h.liveRecordTypes(), []recordType{cursorRecord, partitionsRecord})
 	})
 }
 
@@ -612,6 +656,20 @@ func TestKeyOfALostRecordDoesNotApplyToTheJobThatReplacesIt(t *testing.T) {
 	})
 }
 
+func TestBlockedJobOfALostRecordDoesNotReturnAtALaterRestart(t *testing.T) {
+	runOrdered(t, Options{}, "a a", func(ctx context.Context, h *harness) {
+		h.wantPoll(upTo(9), "0/1")
+		h.replaceRecordsFrom(1)
+		h.wantCancel(Cancelled, 1)
+		h.wantPoll(upTo(9), "")
+		h.restart()
+		h.ok(h.Ack(ctx, 0))
+		if got := h.pollOutcome(ctx, upTo(9)); got != "" {
+			h.t.Errorf("got %q, want nothing: the job that has replaced the lost one was cancelled", got)
+		}
+	})
+}
+
 // A repair may make a queue repeat or skip jobs, but it must not stop a key forever, or deliver one job to two workers.
 func TestRepairOfTheStateLogLeavesNoKeyBlocked(t *testing.T) {
 	for name, c := range map[string]struct {
@@ -624,6 +682,7 @@ func TestRepairOfTheStateLogLeavesNoKeyBlocked(t *testing.T) {
 		"key states":        {[]recordType{keyStatesRecord}, false, []string{"0/2"}},
 		"latest key states": {[]recordType{keyStatesRecord}, true, []string{"0/2 1/1", "2/1"}},
 		"jobs":              {[]recordType{jobRecord}, false, []string{"1/1", "2/1"}},
+		"all but hashes":    {[]recordType{jobRecord, keyStatesRecord}, false, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runOrdered(t, Options{}, "a a a", func(ctx context.Context, h *harness) {

@@ -128,6 +128,7 @@ type Poller struct {
 func (q Queue) NewPoller(ctx context.Context, req PollRequest) (*Poller, error) {
 	p := &Poller{q: q, req: req}
 	return p, q.do(ctx, func(m *machine) (err error) {
+		// A share consumer chooses where its new group starts, so it creates the group with a seek instead.
 		if req.MustExist && m.groups[q.name] == nil {
 			return ErrNoGroup
 		}
@@ -139,6 +140,7 @@ func (q Queue) NewPoller(ctx context.Context, req PollRequest) (*Poller, error) 
 			err = p.g.reclaim(req.Consumer)
 		}
 		if err == nil {
+			// Once a queue on a mirrored topic has a worker here, the mirror must stop moving its position.
 			p.g.markLocal()
 			p.reclaimer = p.g.reclaimerOf(req.Consumer)
 			// A share consumer is known from its group's membership instead; see workerActivity.
@@ -226,6 +228,7 @@ func (p *Poller) do(ctx context.Context, request func() error) error {
 
 // tryClaim makes a plan, reads its spans and claims the records.
 func (p *Poller) tryClaim(ctx context.Context, maxRecords int) (records []Record, err error) {
+	// A plan reserves nothing, so two concurrent polls would read the same records, and only one could claim them.
 	select {
 	case p.g.readSlot <- struct{}{}:
 		defer func() { <-p.g.readSlot }()
@@ -326,6 +329,7 @@ func wait(ctx context.Context, pollers []*Poller) bool {
 		registered++
 		cases = append(cases, receive(p.plan.changed), receive(p.plan.unblocked), receive(p.plan.downloaded))
 	}
+	// No event occurs when a job becomes due. Its time is on the cluster's clock, which may differ from this node's.
 	if dueMs != never {
 		timer := time.NewTimer(time.UnixMilli(dueMs).Sub(pollers[0].q.s.opts.ClusterNow()))
 		defer timer.Stop()
@@ -347,6 +351,7 @@ func (g *group) skipTo(offset ids.Offset) {
 
 // pass advances the cursor in memory past a record, and returns its Record.SkippedBefore.
 func (g *group) pass(offset ids.Offset) (skipped int64) {
+	// The offsets in between have no record, because of compaction, transaction markers or aborted transactions.
 	if offset > g.next {
 		g.skipTo(offset)
 	}
@@ -369,6 +374,7 @@ func (g *group) claimFresh(dst []Record, span Span, d *delivery) []Record {
 		if g.isCancelled(r.Offset) { // checked only now, because it can happen during the read
 			continue
 		}
+		// Every further attempt would fail in the same way, and the cursor must not stop at this record.
 		if r.Undeliverable {
 			g.addDeadLetter(r.Offset, 0, Undeliverable)
 			continue
@@ -403,6 +409,7 @@ func (g *group) claimAgain(dst []Record, span Span, d *delivery) []Record {
 		default:
 			r.Attempts, r.Nonce = g.claim(j, d)
 			dst = append(dst, *r)
+			// Delayed jobs and those of an ordered queue get here for their first delivery too.
 			if r.Attempts > 1 || j.redriven {
 				g.m.s.metrics.redelivered.Inc()
 			}

@@ -432,14 +432,13 @@ func TestPollThatPassesOverJobsWaitsForItsWrites(t *testing.T) {
 				h.reader[0] = len(c.cancel) > 0 // so that the cursor cannot pass the cancellation without a read
 				h.state.Pause()
 				reads := 0
-				outcome := h.blockedCall(func() string {
-					return h.pollOutcome(ctx, PollRequest{MaxRecords: 1, Reader: readFunc(func(spans []Span, n int) error {
-						if reads++; reads == 1 {
-							spans[0].End-- // a Reader may stop early
-						}
-						return h.Read(spans, n)
-					})})
-				})
+				req := PollRequest{MaxRecords: 1, Reader: readFunc(func(spans []Span, n int) error {
+					if reads++; reads == 1 {
+						spans[0].End-- // a Reader may stop early
+					}
+					return h.Read(spans, n)
+				})}
+				outcome := h.blockedCall(func() string { return h.pollOutcome(ctx, req) })
 				h.equal(reads, c.wantReads)
 				h.state.Resume()
 				h.equal(strings.HasSuffix(outcome(), "/1"), true)
@@ -468,7 +467,9 @@ func TestUndeliverableRecordBecomesADeadLetter(t *testing.T) {
 				spans[0].Records[1].Undeliverable = true
 				return err
 			})}), want)
-			letter := DeadLetter{Offset: 1, UnixMs: time.Now().UnixMilli(), Attempts: uint32(attempts), Reason: Undeliverable}
+			letter := DeadLetter{
+				Offset: 1, UnixMs: time.Now().UnixMilli(), Attempts: uint32(attempts), Reason: Undeliverable,
+			}
 			h.equal(results(h.DeadLetters(ctx, 0, 9)), results([]DeadLetter{letter}, nil))
 			h.equal(h.info().Lag, 2)
 		})
