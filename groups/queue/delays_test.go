@@ -333,3 +333,27 @@ func TestDelayedJobsUseMemoryUntilTheyAreCancelled(t *testing.T) {
 		h.equal(used(), 0)
 	})
 }
+
+// Their records go into one batch, which would otherwise have a whole block of jobs for each of them.
+func TestJobsThatBecomeDueOutOfOrderShareTheirWrites(t *testing.T) {
+	run(t, Options{}, 0, func(ctx context.Context, h *harness) {
+		var times []string
+		for i := range time.Duration(blockOffsets) {
+			times = append(times, in((i+1)*time.Millisecond))
+		}
+		h.schedule(slices.Concat(times, times)...) // by time, the jobs alternate between two blocks
+		h.wantPoll(upTo(1), "")
+		time.Sleep(time.Second)
+		records, err := h.Poll(ctx, PollRequest{Reader: h.reader, MaxRecords: 2 * blockOffsets})
+		h.equal(results(len(records), err), results(2*blockOffsets, nil))
+		written := 0
+		h.eachStateRecord(func(r *recordbatch.Record) {
+			if recordType(r.Key[0]) == jobRecord {
+				written++
+			}
+		})
+		if written > 10 {
+			h.t.Errorf("one poll has written its two blocks of jobs %d times", written)
+		}
+	})
+}

@@ -641,3 +641,27 @@ func TestPollerOfADeletedGroupDoesNotClaimFromItsSuccessor(t *testing.T) {
 		h.equal(results(p.Claim(ctx, 1)), results("[]", ErrNoGroup))
 	})
 }
+
+// The group has forgotten the consumer by then, so only the job shows that it belongs to a newer connection.
+func TestVerySlowPollDoesNotClaimAJobThatItsConsumerHasReclaimedAgain(t *testing.T) {
+	as := func(name string, connection uint64, n int) PollRequest {
+		consumer := Consumer{Name: name, Connection: connection}
+		return PollRequest{MaxRecords: n, Visibility: time.Hour, Reclaim: true, Consumer: consumer}
+	}
+	for reconnects, want := range map[bool]string{false: "0/2", true: ""} {
+		run(t, Options{}, 1, func(ctx context.Context, h *harness) {
+			h.wantPoll(as("w", 1, 1), "0/1")
+			slow := as("w", 2, 1)
+			slow.Reader = h.interruptedReader(func() {
+				if reconnects {
+					h.wantPoll(as("w", 3, 0), "")
+				}
+				time.Sleep(memberIdleTimeout)
+				h.wantPoll(as("other", 4, 0), "") // a new member makes the group forget the idle ones
+			})
+			if got := h.pollOutcome(ctx, slow); got != want {
+				h.t.Errorf("got %q, want %q: only the newest connection may use an attempt of the job", got, want)
+			}
+		})
+	}
+}
