@@ -6,6 +6,7 @@ package kafkaproto
 
 import (
 	"testing"
+	"time"
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
@@ -122,5 +123,20 @@ func TestFetchSessionAllocations(t *testing.T) {
 func TestTopicNameAllocations(t *testing.T) {
 	if allocs := testing.AllocsPerRun(10, func() { _, _, _ = splitTopicName("shop.orders") }); allocs != 0 {
 		t.Errorf("split allocates %v times, want 0", allocs)
+	}
+}
+
+// A session is charged less for a partition than a long topic name needs, so its partitions must share the name.
+func TestFetchSessionStoresATopicNameOnce(t *testing.T) {
+	allocs := func(name string) float64 {
+		parts := make([]fetchPart, 100)
+		for i := range parts {
+			parts[i].name, parts[i].index = name, int32(i)
+		}
+		s := newFetchSessionCache(maxFetchSessions, nil, time.Now)
+		return testing.AllocsPerRun(10, func() { s.create(sessionOwner{}, name == "", parts) })
+	}
+	if byName, byID := allocs("orders"), allocs(""); byName > byID+1 {
+		t.Errorf("%v allocations with a name and %v without, want one more", byName, byID)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 )
@@ -25,6 +26,7 @@ const testTenant = "t1"
 type fakeBackend struct {
 	stranded     atomic.Bool
 	peersLostFor atomic.Int64 // a time.Duration
+	latencies    atomic.Int32 // number of ObservePublishLatency calls
 
 	mu         sync.Mutex
 	image      *metadata.Image
@@ -34,6 +36,7 @@ type fakeBackend struct {
 	lastID     byte
 	throttles  map[metadata.QuotaRate]time.Duration
 	charges    []quotaCharge
+	debts      map[string]time.Duration // the results of PublishDebt, by namespace
 	changed    chan struct{}
 	onAwait    atomic.Pointer[func() error] // stands in for the wait of AwaitShard
 }
@@ -100,7 +103,13 @@ func (n *fakeBackend) Shard(t *metadata.Topic, partition int32) (shard, error) {
 	if p := t.Partitions[partition]; p.Leader != 1 {
 		return nil, &errcode.NotLeaderError{Leader: int32(p.Leader), Epoch: int32(p.Epoch)}
 	}
-	return n.shard(t, partition), nil
+	s := n.shard(t, partition)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.openErr != nil {
+		return nil, s.openErr
+	}
+	return s, nil
 }
 
 func (n *fakeBackend) Self() ids.BrokerID { return 1 }
@@ -171,7 +180,11 @@ func (n *fakeBackend) ChargeClientQuota(_ *Caller, client string, rate metadata.
 	return n.throttles[rate]
 }
 
-func (n *fakeBackend) PublishDebt(metadata.Scope) time.Duration { return 0 }
+func (n *fakeBackend) PublishDebt(scope metadata.Scope) time.Duration {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.debts[scope.Namespace]
+}
 
 // quotaCharge records the arguments of a ChargeClientQuota call.
 type quotaCharge struct {
@@ -182,7 +195,7 @@ type quotaCharge struct {
 
 func (n *fakeBackend) Offline(ids.ShardID) bool { return false }
 
-func (n *fakeBackend) ObservePublishLatency(time.Duration) {}
+func (n *fakeBackend) ObservePublishLatency(time.Duration) { n.latencies.Add(1) }
 
 func (n *fakeBackend) CreateTopic(_ context.Context, caller *Caller, namespace, stream string) error {
 	n.mu.Lock()
@@ -221,6 +234,20 @@ type fakeShard struct {
 	reads          atomic.Int32
 	availableCalls atomic.Int32
 	onWait         func() // runs before the next waiter is registered
+
+	inSync        bool       // the shard serves consumers while another broker leads it
+	openErr       error      // fails the lookup of the shard
+	localStart    ids.Offset // if above start, the offsets in between are only in the object store
+	deletedGap    ids.Offset // the number of offsets directly below start that had no records
+	firstEpochEnd ids.Offset // the log has epoch 1 below this offset, and the current epoch from it on
+	inlineCommits atomic.Int32
+	confirms      atomic.Int32
+	delivered     atomic.Int64 // bytes
+	unreleased    atomic.Int32 // chunks that Read has returned
+
+	// Set these before the first request. They run without the lock.
+	onAppend, onCancelWait func()
+	search                 func(context.Context) error // stands in for the object store in a lookup by time
 }
 
 type fakeBatch struct {
@@ -237,6 +264,8 @@ func (s *fakeShard) set(change func()) {
 }
 
 func (s *fakeShard) CheckEpoch(known ids.LeaderEpoch) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	switch {
 	case known == ids.NoEpoch || known == s.epoch:
 		return nil
@@ -252,12 +281,16 @@ func (s *fakeShard) EpochAt(ids.Offset) ids.LeaderEpoch { return 0 }
 func (s *fakeShard) Confirmed() bool { return false }
 
 func (s *fakeShard) Confirm(context.Context) error {
+	s.confirms.Add(1)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.confirmErr
 }
 
 func (s *fakeShard) Append(in broker.AppendInput) (broker.AppendResult, error) {
+	if s.onAppend != nil {
+		s.onAppend()
+	}
 	s.mu.Lock()
 	if s.err != nil {
 		defer s.mu.Unlock()
@@ -289,7 +322,32 @@ func (s *fakeShard) Append(in broker.AppendInput) (broker.AppendResult, error) {
 }
 
 // Commit only counts the call.
-func (s *fakeShard) Commit(bool) { s.commits.Add(1) }
+func (s *fakeShard) Commit(now bool) {
+	s.commits.Add(1)
+	if now {
+		s.inlineCommits.Add(1)
+	}
+}
+
+// OffsetForTime finds offset 0, unless search fails.
+func (s *fakeShard) OffsetForTime(ctx context.Context, _ int64) (broker.TimeOffset, bool, error) {
+	err := s.search(ctx)
+	return broker.TimeOffset{}, err == nil, err
+}
+
+func (s *fakeShard) MaxTimestamp(ctx context.Context) (broker.TimeOffset, bool, error) {
+	return s.OffsetForTime(ctx, 0)
+}
+
+func (s *fakeShard) InDeletedGap(from ids.Offset) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.inDeletedGapLocked(from)
+}
+
+func (s *fakeShard) inDeletedGapLocked(from ids.Offset) bool {
+	return s.start-s.deletedGap <= from && from < s.start
+}
 
 // commitLocked sets the high watermark, and removes and returns the waiters that it satisfies.
 func (s *fakeShard) commitLocked(to ids.Offset) (ready []*broker.Waiter) {
@@ -360,6 +418,9 @@ func (s *fakeShard) Wait(w *broker.Waiter) (bool, error) {
 }
 
 func (s *fakeShard) CancelWait(w *broker.Waiter) bool {
+	if s.onCancelWait != nil {
+		s.onCancelWait()
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	_, ok := s.waiters[w]
@@ -367,12 +428,15 @@ func (s *fakeShard) CancelWait(w *broker.Waiter) bool {
 	return ok
 }
 
-func (*fakeShard) CountDelivered(int) {}
+func (s *fakeShard) CountDelivered(bytes int) { s.delivered.Add(int64(bytes)) }
 
 func (s *fakeShard) Bounds() broker.Bounds {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return broker.Bounds{Start: s.start, LastStable: s.hw, HighWatermark: s.hw, End: s.end, Epoch: s.epoch}
+	return broker.Bounds{
+		Start: s.start, LocalStart: max(s.start, s.localStart), LastStable: s.hw, HighWatermark: s.hw, End: s.end,
+		Epoch: s.epoch,
+	}
 }
 
 func (s *fakeShard) Read(
@@ -383,6 +447,10 @@ func (s *fakeShard) Read(
 	defer s.mu.Unlock()
 	if s.readErr != nil {
 		return dst, 0, s.readErr
+	}
+	if s.inDeletedGapLocked(from) {
+		batch := recordbatch.Empty(int64(from), int32(s.start-from), int32(ids.NoEpoch))
+		return append(dst, broker.Chunk{Data: batch, Ref: buf.Wrap(batch)}), len(batch), nil
 	}
 	if from < s.start || from > s.end {
 		return dst, 0, &errcode.RangeError{Requested: int64(from), Start: int64(s.start), End: int64(s.end)}
@@ -395,7 +463,8 @@ func (s *fakeShard) Read(
 		if total+len(b.data) > maxBytes && (!firstWhole || total > 0) {
 			break
 		}
-		dst = append(dst, broker.Chunk{Data: b.data, Ref: b.ref.Retain()})
+		s.unreleased.Add(1)
+		dst = append(dst, broker.Chunk{Data: b.data, Ref: buf.OnRelease(func() { s.unreleased.Add(-1) })})
 		total += len(b.data)
 	}
 	return dst, total, nil
@@ -415,10 +484,16 @@ func (s *fakeShard) Available(from ids.Offset, limit int) int {
 }
 
 func (s *fakeShard) EndOfEpoch(e ids.LeaderEpoch) (ids.LeaderEpoch, ids.Offset) {
-	if e == s.epoch {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case e > s.epoch:
+		return ids.NoEpoch, ids.NoOffset
+	case e == s.epoch:
 		return e, s.end
+	default:
+		return 1, s.firstEpochEnd
 	}
-	return s.epoch - 1, s.start
 }
 
 // makeBatch builds a v2 batch of n records with the given value.
@@ -456,4 +531,18 @@ func (*fakeShard) BeginVerification(int64, int16) (v broker.Verification, needed
 	return v, true
 }
 
-func (*fakeBackend) InSyncFollower(*metadata.Topic, int32) (shard, error) { return nil, errAskLeader }
+func (n *fakeBackend) InSyncFollower(t *metadata.Topic, partition int32) (shard, error) {
+	if partition < 0 || int(partition) >= len(t.Partitions) || t.Partitions[partition].Leader == n.Self() {
+		return nil, replica.ErrNotFollowing
+	}
+	s := n.shard(t, partition)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.inSync {
+		return nil, replica.ErrNotFollowing
+	}
+	return s, nil
+}
+
+// topicA returns the current metadata of topic "a".
+func (n *fakeBackend) topicA() *metadata.Topic { return n.Image().Topic(testTenant, "default", "a") }

@@ -2,7 +2,10 @@ package kafkaproto
 
 import (
 	"bytes"
+	"io/fs"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,8 +13,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -211,5 +217,156 @@ func TestRepeatedPartitionIsSearchedForRecordsOnce(t *testing.T) {
 	}
 	if h.dial().roundTrip(req); sh.reads.Load() > repeats+10 {
 		t.Errorf("%d reads", sh.reads.Load())
+	}
+}
+
+// batchOfHeaderSizes returns a batch of one record that is as large as n empty batches.
+func batchOfHeaderSizes(t *testing.T, n int) []byte {
+	t.Helper()
+	size := n * recordbatch.HeaderSize
+	for valueBytes := size - recordbatch.HeaderSize; ; valueBytes-- {
+		if batch := makeBatch(t, 1, make([]byte, valueBytes)); len(batch) == size {
+			return batch
+		}
+	}
+}
+
+func TestKafkaJSGetsABatchThatIsAsLargeAsTwoEmptyOnes(t *testing.T) {
+	runFake(t, 1, nil, func(t *testing.T, _ *harness, c *client, shards []*fakeShard) {
+		batch := batchOfHeaderSizes(t, 2)
+		c.roundTrip(newProduceRequest("a", 0, batch))
+		got := onlyPartition(c.roundTrip(newKafkaJSFetch(0))).RecordBatches
+		if reads := shards[0].reads.Load(); !bytes.Equal(got, batch) || reads != 1 {
+			t.Errorf("got %x after %d reads, want %x after one", got, reads, batch)
+		}
+	})
+}
+
+func TestFetchThatIsWokenByAnEmptyBatchDoesNotWaitAgain(t *testing.T) {
+	runFake(t, 1, nil, func(t *testing.T, _ *harness, c *client, shards []*fakeShard) {
+		sh, req, began := shards[0], newKafkaJSFetch(0), time.Now()
+		sh.disableAutoCommit()
+		appendEmptied(t, sh, 1)
+		id := c.send(req)
+		synctest.Wait()
+		sh.commitTo(1)
+		got, want := onlyPartition(c.receive(req, id)).RecordBatches, recordbatch.Empty(0, 1, -1)
+		if !bytes.Equal(got, want) || time.Since(began) > 0 {
+			t.Errorf("got %x after %v, want %x at once", got, time.Since(began), want)
+		}
+	})
+}
+
+func TestKafkaJSGetsNoEmptyBatchWithAnError(t *testing.T) {
+	runFake(t, 1, nil, func(t *testing.T, _ *harness, c *client, shards []*fakeShard) {
+		appendEmptied(t, shards[0], 2)
+		req := newKafkaJSFetch(0)
+		id := c.send(req)
+		synctest.Wait()
+		shards[0].failWaiters(broker.ErrUnknownShard)
+		p := onlyPartition(c.receive(req, id))
+		wantCode(t, "deleted topic", p.ErrorCode, errcode.UnknownShard)
+		if len(p.RecordBatches) > 0 {
+			t.Errorf("got %x, want no batch", p.RecordBatches)
+		}
+	})
+}
+
+// appendUnchecked appends copies of batch to a real shard without a producer's checks, so it may be empty.
+func appendUnchecked(t *testing.T, s *broker.Shard, copies int, batch []byte) {
+	t.Helper()
+	header, err := recordbatch.ParseHeader(batch)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for range copies {
+		if _, err := s.Term().Append(log.AppendInput{Batch: slices.Clone(batch), Header: header}); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// cachedFS reports all files as being in the page cache, so that large reads return regions.
+type cachedFS struct {
+	vfs.FS
+	sends *atomic.Int32 // attempts to send a region
+}
+
+func (c cachedFS) OpenFile(name string, flag int, perm fs.FileMode) (vfs.File, error) {
+	f, err := c.FS.OpenFile(name, flag, perm)
+	if err != nil {
+		return nil, err
+	}
+	return cachedFile{f, c.sends}, nil
+}
+
+type cachedFile struct {
+	vfs.File
+	sends *atomic.Int32
+}
+
+func (f cachedFile) PageCache() vfs.PageCache { return f }
+func (cachedFile) Contains(_, _ int64) bool   { return true }
+func (cachedFile) ModTime() time.Time         { return time.Time{} }
+
+func (f cachedFile) ReadCached(p []byte, off int64) int {
+	n, _ := f.ReadAt(p, off)
+	return n
+}
+
+// SendTo makes the server copy the region after all, because the file has no descriptor.
+func (f cachedFile) SendTo(int, int64, int) (int, error) {
+	f.sends.Add(1)
+	return 0, broker.ErrEvicted
+}
+
+// newSendfileHarness returns a harness with topic "a" of two partitions, and the number of regions that it has sent.
+func newSendfileHarness(t *testing.T) (*brokerHarness, *atomic.Int32) {
+	t.Helper()
+	var serving sync.WaitGroup
+	t.Cleanup(serving.Wait)
+	sends, now := new(atomic.Int32), time.Now()
+	h := startNode(t, openController(t), onlyNode, func(o *broker.Options) {
+		o.Shared.FS, o.Shared.Now = cachedFS{o.Shared.FS, sends}, func() time.Time { return now }
+		o.Shared.Tail = log.NewTailCache(nil, -1, o.Shared.Pool, nil)
+	}, nil)
+	h.listen(&serving)
+	h.client = h.dial()
+	h.createTopics(2, "a")
+	return h, sends
+}
+
+// The server does not read the batches of a region, so it must not mistake them for records or for empty batches.
+func TestEmptyBatchesInRegions(t *testing.T) {
+	const empty = 2500 // enough for a region
+	h, _ := newSendfileHarness(t)
+	large := batchOfHeaderSizes(t, 100)
+	// Partition 0 has records at 0, 2501 and 5002.
+	appendUnchecked(t, h.leaderOf(0), 1, large)
+	for range 2 {
+		appendUnchecked(t, h.leaderOf(0), empty, recordbatch.Empty(0, 1, 0))
+		appendUnchecked(t, h.leaderOf(0), 1, large)
+	}
+	// Partition 1 has records at 0 and 1. The region that begins with the second has more offsets than its size suggests.
+	appendUnchecked(t, h.leaderOf(1), 2, large)
+	appendUnchecked(t, h.leaderOf(1), empty, recordbatch.Empty(0, 10, 0))
+
+	for _, tc := range []struct {
+		name      string
+		partition int32
+		limit     int
+	}{
+		{"only empty batches", 0, empty * recordbatch.HeaderSize},
+		{"a record among long empty batches", 1, 1 << 20},
+	} {
+		req := newKafkaJSFetch(tc.partition)
+		req.Topics[0].Partitions[0].FetchOffset, req.Topics[0].Partitions[0].PartitionMaxBytes = 1, int32(tc.limit)
+		if records, _ := scanBatchHeaders(onlyPartition(h.dial().roundTrip(req)).RecordBatches); records != 1 {
+			t.Errorf("KafkaJS, %s: got %d records, want 1", tc.name, records)
+		}
+	}
+	got := onlyPartition(h.roundTrip(newKafkaGoFetch(0, 1<<20))).RecordBatches
+	if records, _ := scanBatchHeaders(got); records != 3 || len(got) != 3*len(large) {
+		t.Errorf("kafka-go: got %d records in %d bytes, want 3 in %d", records, len(got), 3*len(large))
 	}
 }

@@ -1,8 +1,14 @@
 package kafkaproto
 
 import (
+	"bytes"
+	"crypto/rand"
+	"io"
+	"runtime"
+	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -83,7 +89,7 @@ func TestFetchSessionReturnsOnlyChanges(t *testing.T) {
 	sh.epoch = 4
 	sh.mu.Unlock()
 
-	if resp := fetchIncremental(c, id, 9, nil); resp.ErrorCode != 71 || len(resp.Topics) != 0 {
+	if resp := fetchIncremental(c, id, 9, withPartitions(0)); resp.ErrorCode != 71 || len(resp.Topics) != 0 {
 		t.Errorf("wrong epoch: %+v", resp)
 	}
 	if resp := fetchIncremental(c, id+1, 1, nil); resp.ErrorCode != 70 {
@@ -158,7 +164,8 @@ func TestFetchSessionRotatesPartitions(t *testing.T) {
 	id := c.roundTrip(req).(*kmsg.FetchResponse).SessionID
 	served := map[int32]int{}
 	for epoch := int32(1); epoch <= 6; epoch++ {
-		resp := fetchIncremental(c, id, epoch, func(r *kmsg.FetchRequest) { r.MaxBytes = 1 })
+		// Like a client that has advanced, the request updates a partition. That must not restart the rotation.
+		resp := fetchIncremental(c, id, epoch, func(r *kmsg.FetchRequest) { withPartitions(0)(r); r.MaxBytes = 1 })
 		for _, p := range resp.Topics[0].Partitions {
 			if len(p.RecordBatches) > 0 {
 				served[p.Partition]++
@@ -220,7 +227,6 @@ func TestFetchSessionEpochWraps(t *testing.T) {
 }
 
 func TestFetchSessionSizeLimits(t *testing.T) {
-	testutil.Slow(t)
 	h := newHarness(t, nil)
 	h.backend.addTopic("default", "a", 1)
 	c := h.dial()
@@ -238,13 +244,11 @@ func TestFetchSessionSizeLimits(t *testing.T) {
 	grow := func(epoch, from, n int32) *kmsg.FetchResponse {
 		return fetchIncremental(c, id, epoch, func(req *kmsg.FetchRequest) { req.Topics = many("a", from, n).Topics })
 	}
+	// Partition 0 is only updated, so it does not count twice.
 	if resp := grow(1, 0, maxFetchParts); resp.ErrorCode != 0 {
 		t.Fatalf("a session of %d partitions: error %d", maxFetchParts, resp.ErrorCode)
 	}
-	if resp := grow(2, 0, 10); resp.ErrorCode != 0 {
-		t.Fatalf("updating existing partitions: error %d", resp.ErrorCode)
-	}
-	if resp := grow(3, maxFetchParts, 1); resp.ErrorCode != 70 {
+	if resp := grow(2, maxFetchParts, 1); resp.ErrorCode != 70 {
 		t.Errorf("one partition over the limit: error %d, want 70", resp.ErrorCode)
 	}
 	if n := h.srv.sessions.len(); n != 0 {
@@ -255,10 +259,14 @@ func TestFetchSessionSizeLimits(t *testing.T) {
 	}
 
 	long := strings.Repeat("x", 250)
-	req := newFetchRequest(long, 0)
-	req.SessionEpoch = 0
-	if resp := c.roundTrip(req).(*kmsg.FetchResponse); resp.ErrorCode != 0 || resp.SessionID != 0 {
-		t.Errorf("overlong topic name: got %+v, want no session", resp)
+	startSession(t, c, long[1:], 0)
+	for name, req := range map[string]*kmsg.FetchRequest{
+		"overlong topic name": newFetchRequest(long, 0), "no partitions": newFetchRequest("a"),
+	} {
+		req.SessionEpoch = 0
+		if resp := c.roundTrip(req).(*kmsg.FetchResponse); resp.ErrorCode != 0 || resp.SessionID != 0 {
+			t.Errorf("%s: got %+v, want no session", name, resp)
+		}
 	}
 	id = startSession(t, c, "a", 0)
 	if resp := fetchIncremental(c, id, 1, func(req *kmsg.FetchRequest) {
@@ -294,8 +302,196 @@ func TestFetchSessionReportsDeletedAndRecreatedTopic(t *testing.T) {
 		req.SessionEpoch++
 		return h.roundTrip(req).(*kmsg.FetchResponse).Topics[0].Partitions[0].ErrorCode
 	}
+	h.appendRecords("a", 0, nil, time.Now().UnixMilli())
+	wantCode(t, "existing", next(), errcode.OK)
 	h.roundTrip(&kmsg.DeleteTopicsRequest{Version: 4, TopicNames: []string{"a"}})
 	wantCode(t, "deleted", next(), errcode.UnknownShard)
 	h.createTopics(1, "a")
 	wantCode(t, "recreated", next(), errcode.InconsistentTopicID)
+}
+
+// withPartitions makes an incremental fetch add or update partitions of topic "a".
+func withPartitions(partitions ...int32) func(*kmsg.FetchRequest) {
+	return func(req *kmsg.FetchRequest) { req.Topics = newFetchRequest("a", partitions...).Topics }
+}
+
+func wantPartitions(t *testing.T, desc string, resp *kmsg.FetchResponse, want ...int32) {
+	t.Helper()
+	if got := slices.Sorted(slices.Values(responsePartitions(resp))); resp.ErrorCode != 0 || !slices.Equal(got, want) {
+		t.Errorf("%s: error %d and partitions %v, want %v", desc, resp.ErrorCode, got, want)
+	}
+}
+
+func TestFullFetchClosesTheSessionThatItNames(t *testing.T) {
+	runFake(t, 1, nil, func(t *testing.T, _ *harness, c *client, _ []*fakeShard) {
+		replaced, kept := startSession(t, c, "a", 0), startSession(t, c, "a", 0)
+		for range 2 { // the second time, the session does not exist
+			resp := fetchIncremental(c, replaced, 0, withPartitions(0))
+			if wantPartitions(t, "full fetch", resp, 0); resp.SessionID == 0 {
+				t.Error("the full fetch has created no session")
+			}
+		}
+		wantCode(t, "replaced session", fetchIncremental(c, replaced, 1, nil).ErrorCode, errcode.FetchSessionIDNotFound)
+		wantCode(t, "other session", fetchIncremental(c, kept, 1, nil).ErrorCode, errcode.OK)
+	})
+}
+
+// Kafka would merge the repeated entries. Felix responds to each, as it does without a session.
+func TestFullFetchOmitsNoPartition(t *testing.T) {
+	runFake(t, 1, nil, func(t *testing.T, _ *harness, c *client, _ []*fakeShard) {
+		wantPartitions(t, "full fetch", fetchIncremental(c, 0, 0, withPartitions(0, 0)), 0, 0)
+	})
+}
+
+func TestForgottenPartitionCanRejoinItsSession(t *testing.T) {
+	runFake(t, 2, nil, func(t *testing.T, _ *harness, c *client, shards []*fakeShard) {
+		id := startSession(t, c, "a", 0, 1)
+		appendValues(t, shards[1], "x")
+		wantPartitions(t, "forgotten", fetchIncremental(c, id, 1, func(req *kmsg.FetchRequest) {
+			req.ForgottenTopics = []kmsg.FetchRequestForgottenTopic{{Topic: "a", Partitions: []int32{1}}}
+		}))
+		wantPartitions(t, "added again", fetchIncremental(c, id, 2, withPartitions(1)), 1)
+	})
+}
+
+func TestFetchSessionKeepsItsTopicsApart(t *testing.T) {
+	runFake(t, 1, nil, func(t *testing.T, h *harness, c *client, _ []*fakeShard) {
+		b := h.backend.shard(h.backend.addTopic("default", "b", 1), 0)
+		id := fetchIncremental(c, 0, 0, func(req *kmsg.FetchRequest) {
+			req.Topics = slices.Concat(newFetchRequest("a", 0).Topics, newFetchRequest("b", 0).Topics)
+		}).SessionID
+		appendValues(t, b, "x")
+		if got := fetchIncremental(c, id, 1, nil).Topics; len(got) != 1 || got[0].Topic != "b" {
+			t.Errorf("got %+v, want only topic b", got)
+		}
+	})
+}
+
+func TestIncrementalFetchListsAChangedPartitionThatHasNoRecords(t *testing.T) {
+	runFake(t, 1, nil, func(t *testing.T, _ *harness, c *client, shards []*fakeShard) {
+		sh := shards[0]
+		sh.disableAutoCommit()
+		appendValues(t, sh, "a", "b")
+		atEnd := func(req *kmsg.FetchRequest) { withPartitions(0)(req); req.Topics[0].Partitions[0].FetchOffset = 2 }
+		id, epoch := fetchIncremental(c, 0, 0, atEnd).SessionID, int32(0)
+		next := func(change func(*kmsg.FetchRequest)) *kmsg.FetchResponse {
+			epoch++
+			return fetchIncremental(c, id, epoch, change)
+		}
+		wantPartitions(t, "no change", next(nil))
+		sh.commitTo(2)
+		wantPartitions(t, "new high watermark", next(nil), 0)
+		sh.set(func() { sh.start = 1 })
+		wantPartitions(t, "new log start", next(nil), 0)
+
+		// The error has replaced the client's offsets with -1.
+		go func() { synctest.Wait(); sh.failWaiters(errDiskFailure) }()
+		wantPartitions(t, "error", next(func(req *kmsg.FetchRequest) { req.MaxWaitMillis = 1000 }), 0)
+		wantPartitions(t, "after the error", next(nil), 0)
+		wantPartitions(t, "no further change", next(nil))
+
+		wantPartitions(t, "diverging epoch", next(func(req *kmsg.FetchRequest) {
+			atEnd(req)
+			req.Topics[0].Partitions[0].LastFetchedEpoch = 1
+		}), 0)
+	})
+}
+
+func TestFetchSessionReportsATopicIDThatNeverExisted(t *testing.T) {
+	runFake(t, 1, nil, func(t *testing.T, h *harness, c *client, _ []*fakeShard) {
+		req := withVersion(newFetchRequest("a", 0), 13)
+		req.Topics = append(req.Topics, req.Topics[0])
+		req.SessionEpoch, req.Topics[0].TopicID, req.Topics[1].TopicID = 0, h.backend.topicA().ID, [16]byte{9}
+		got := c.roundTrip(req).(*kmsg.FetchResponse).Topics
+		wantCode(t, "existing ID", got[0].Partitions[0].ErrorCode, errcode.OK)
+		wantCode(t, "unknown ID", got[1].Partitions[0].ErrorCode, errcode.UnknownTopicID)
+	})
+}
+
+func TestFetchSessionsStayWithinTheirMemory(t *testing.T) {
+	withMemory := func(o *Options) { o.Memory = budget.NewNode(1 << 30) }
+	runFake(t, 2, withMemory, func(t *testing.T, h *harness, c *client, _ []*fakeShard) {
+		account := h.srv.opts.Memory.Share(budget.FetchSessions).For(budget.Owner{Tenant: testTenant})
+		defer runtime.KeepAlive(account)
+		const others = 1 << 30
+		account.Charge(others)
+		resp := fetchIncremental(c, 0, 0, withPartitions(0))
+		if wantPartitions(t, "full fetch without memory", resp, 0); resp.SessionID != 0 {
+			t.Error("a session was created without memory")
+		}
+		account.Release(others)
+
+		id := startSession(t, c, "a", 0)
+		account.Charge(others)
+		wantCode(t, "update", fetchIncremental(c, id, 1, withPartitions(0)).ErrorCode, errcode.OK)
+		wantCode(t, "growth", fetchIncremental(c, id, 2, withPartitions(1)).ErrorCode, errcode.FetchSessionIDNotFound)
+		account.Release(others)
+		wantCode(t, "after the growth", fetchIncremental(c, id, 3, nil).ErrorCode, errcode.FetchSessionIDNotFound)
+		if used := account.Used(); used != 0 {
+			t.Errorf("%d bytes are charged without a session, want 0", used)
+		}
+	})
+}
+
+// Another connection can close a session between its lookup and its growth. Nothing would release that charge.
+func TestClosedFetchSessionIsNotChargedForGrowth(t *testing.T) {
+	memory := budget.New(1 << 20)
+	s := newFetchSessionCache(1, memory, time.Now)
+	f, _ := s.create(sessionOwner{}, false, []fetchPart{{name: "a"}})
+	s.drop(sessionOwner{}, f.id)
+	if s.resize(f, 1); memory.Used() != 0 {
+		t.Errorf("%d bytes are charged, want 0", memory.Used())
+	}
+}
+
+func TestClosingAFetchSessionReturnsOneSlotToItsUser(t *testing.T) {
+	s := newFetchSessionCache(10, nil, time.Now)
+	owner := sessionOwner{account: budget.Owner{Tenant: "t", User: "heavy"}}
+	createAll := func() (created []*fetchSession) {
+		for {
+			f, _ := s.create(owner, false, []fetchPart{{name: "a"}})
+			if f == nil {
+				return created
+			}
+			created = append(created, f)
+		}
+	}
+	s.drop(owner, createAll()[0].id)
+	if n := len(createAll()); n != 1 {
+		t.Errorf("the user has created %d more sessions, want 1", n)
+	}
+}
+
+// ID 0 means that there is no session.
+func TestFetchSessionIDIsNeitherZeroNorInUse(t *testing.T) {
+	runFake(t, 1, nil, func(t *testing.T, _ *harness, c *client, _ []*fakeShard) {
+		defer func(r io.Reader) { rand.Reader = r }(rand.Reader)
+		rand.Reader = io.MultiReader(bytes.NewReader([]byte{0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 7}), rand.Reader)
+		if first, second := startSession(t, c, "a", 0), startSession(t, c, "a", 0); first == second {
+			t.Errorf("two sessions have the ID %d", first)
+		}
+	})
+}
+
+// The request is tiny, but the fetch has all the partitions of its session.
+func TestLargeFetchSessionWaitsForRequestMemory(t *testing.T) {
+	const partitions = 2 * maxPooledFetchParts
+	for overtaken, want := range map[bool]errcode.Kind{false: errcode.OK, true: errcode.InvalidFetchSessionEpoch} {
+		runFake(t, 1, nil, func(t *testing.T, h *harness, c *client, _ []*fakeShard) {
+			req := newFetchRequest("a")
+			req.SessionID, req.SessionEpoch = startSession(t, c, "a", sequence(partitions)...), 1
+			synctest.Wait()
+			release := h.fillRequestMemory()
+			id := c.send(req)
+			c.wantSilent()
+			if overtaken { // the client gives up, and adds a partition that the first request has no memory for
+				later, other := newFetchRequest("a", partitions), h.pipe()
+				later.SessionID, later.SessionEpoch = req.SessionID, 2
+				defer other.receive(later, other.send(later))
+				synctest.Wait()
+			}
+			release()
+			wantCode(t, "first request", c.receive(req, id).(*kmsg.FetchResponse).ErrorCode, want)
+		})
+	}
 }

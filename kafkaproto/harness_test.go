@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -24,14 +25,19 @@ import (
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/storetest"
 	"github.com/felixlog/felix/internal/audit"
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/network"
 	"github.com/felixlog/felix/internal/network/memnet"
+	objectstoretest "github.com/felixlog/felix/internal/objectstore/storetest"
+	"github.com/felixlog/felix/internal/peer/peertest"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/tier"
 )
 
 // testAuthWait is the harnesses' AuthTimeout. It is longer than wantClosed waits. Otherwise that check would pass for
@@ -100,11 +106,32 @@ func (h *brokerHarness) appendRecords(
 // newPipeHarness returns a harness without a listener or client, which can run under synctest. Connect with pipe.
 func newPipeHarness(t *testing.T, quotas broker.PublishQuotas, change func(*Options)) *brokerHarness {
 	t.Helper()
+	return startNode(t, openController(t), onlyNode, func(o *broker.Options) { o.Quotas = quotas }, change)
+}
+
+var onlyNode = metadata.RegisterNode{ID: "n", KafkaHost: "127.0.0.1", KafkaPort: 9092}
+
+func openController(t *testing.T) *controller.Controller {
+	t.Helper()
 	meta, err := controller.Open(t.Context(), controller.Options{Store: storetest.OpenMemory})
 	if err != nil {
 		t.Fatal(err)
 	}
-	res, err := meta.Propose(t.Context(), metadata.RegisterNode{ID: "n", KafkaHost: "127.0.0.1", KafkaPort: 9092})
+	t.Cleanup(func() {
+		if err := meta.Close(); err != nil {
+			t.Errorf("close the controller: %v", err)
+		}
+	})
+	return meta
+}
+
+// startNode registers a node and starts its broker and server, whose options configure and change modify.
+func startNode(
+	t *testing.T, meta *controller.Controller, node metadata.RegisterNode, configure func(*broker.Options),
+	change func(*Options),
+) *brokerHarness {
+	t.Helper()
+	res, err := meta.Propose(t.Context(), node)
 	if err != nil || res.Err != nil {
 		t.Fatal(err, res.Err)
 	}
@@ -115,11 +142,13 @@ func newPipeHarness(t *testing.T, quotas broker.PublishQuotas, change func(*Opti
 	}
 	syncer := log.NewSyncer(log.SyncPeriodic, time.Second, 1)
 	syncer.Start()
-	b, err := broker.New(broker.Options{
+	brokerOpts := broker.Options{
 		Metadata: meta, Self: res.Node.Broker, Dir: "data/shards", AutoCreateNamespaces: true, DefaultPartitions: 2,
-		Quotas: quotas, MaintenanceInterval: 24 * time.Hour,
-		Shared: &log.Shared{FS: fs, Journal: j, Syncer: syncer, Pool: buf.NewPool(1 << 20), Now: time.Now},
-	})
+		MaintenanceInterval: 24 * time.Hour,
+		Shared:              &log.Shared{FS: fs, Journal: j, Syncer: syncer, Pool: buf.NewPool(1 << 20), Now: time.Now},
+	}
+	configure(&brokerOpts)
+	b, err := broker.New(brokerOpts)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -144,7 +173,7 @@ func newPipeHarness(t *testing.T, quotas broker.PublishQuotas, change func(*Opti
 		if err := srv.Close(ctx); err != nil {
 			t.Errorf("close: %v", err)
 		}
-		if err := errors.Join(b.Close(ctx), meta.Close()); err != nil {
+		if err := b.Close(ctx); err != nil {
 			t.Errorf("close: %v", err)
 		}
 		syncer.Close()
@@ -153,6 +182,97 @@ func newPipeHarness(t *testing.T, quotas broker.PublishQuotas, change func(*Opti
 		}
 	})
 	return &brokerHarness{harness: &harness{t: t, srv: srv}, b: b, meta: meta, self: int32(res.Node.Broker)}
+}
+
+// clusterHarness runs brokers that replicate to each other and share an object store. It needs synctest.
+type clusterHarness struct {
+	*brokerHarness // broker 1
+	t              *testing.T
+	nodes          map[ids.BrokerID]*brokerHarness // each has a connected client
+	store          *objectstoretest.Memory
+}
+
+// validLease is a broker.Lease that never expires.
+type validLease struct{}
+
+func (validLease) Valid() bool              { return true }
+func (validLease) Remaining() time.Duration { return time.Minute }
+
+// newClusterHarness starts one broker for each zone. Their IDs count from 1.
+func newClusterHarness(t *testing.T, zones ...string) *clusterHarness {
+	t.Helper()
+	h := &clusterHarness{t: t, nodes: map[ids.BrokerID]*brokerHarness{}, store: objectstoretest.NewMemory()}
+	meta, peers := openController(t), peertest.NewNetwork(t)
+	for i, zone := range zones {
+		id := ids.NodeID(fmt.Sprint("n", i+1))
+		node := metadata.RegisterNode{
+			ID: id, KafkaHost: string(id), KafkaPort: 9092, Rack: zone, PeerAddr: peertest.Addr(id),
+			MaxMetadataVersion: metadata.MetadataLatest,
+		}
+		if zone == zoneWithoutListener {
+			node.KafkaHost, node.KafkaPort = "", 0
+		}
+		n := startNode(t, meta, node, func(o *broker.Options) {
+			o.MaintenanceInterval, o.HoldTime, o.MaxHeld = time.Second, time.Second, 8
+			o.Tier = tier.Config{Store: h.store, CacheDir: "data/cache", CacheBytes: 1 << 30}
+			o.Cluster = &broker.ClusterOptions{
+				Peers: peers.Start(id), Lease: validLease{}, LeaseDuration: time.Minute, Cores: 1,
+				DiskStalled: func() bool { return false }, OnHung: func(bool) {}, OnSuspects: func([]ids.BrokerID) {},
+				Sync:           func(context.Context) error { return nil },
+				ConfirmCleanup: func(context.Context, time.Time) error { return nil },
+			}
+		}, nil)
+		n.client = n.pipe()
+		h.nodes[ids.BrokerID(n.self)] = n
+	}
+	h.brokerHarness = h.nodes[1]
+	time.Sleep(time.Second) // the nodes connect and check the store
+	return h
+}
+
+// zoneWithoutListener is the zone of a node that has no Kafka listener.
+const zoneWithoutListener = "no-listener"
+
+// createAssigned creates topic "a" with the given replicas for each partition, leader first.
+func (h *clusterHarness) createAssigned(configs map[string]string, replicas ...[]ids.BrokerID) {
+	h.t.Helper()
+	topics := []broker.NewTopic{{Namespace: "default", Stream: "a", Assignment: replicas, Configs: configs}}
+	if res := h.b.Admin().CreateTopics(h.t.Context(), &Caller{Tenant: "default"}, topics, false); res[0].Err != nil {
+		h.t.Fatal(res[0].Err)
+	}
+	time.Sleep(time.Second) // the followers come into sync
+}
+
+// leaderOf returns a partition of topic "a", which the node must lead.
+func (h *brokerHarness) leaderOf(partition int32) *broker.Shard {
+	h.harness.t.Helper()
+	s, err := h.b.Shard(h.findTopic("a"), partition)
+	if err != nil {
+		h.harness.t.Fatal(err)
+	}
+	return s
+}
+
+// hookedBackend lets a test act in the middle of a request to a real broker.
+type hookedBackend struct {
+	brokerAdapter
+	wrapShard func(sh shard, partition int32) shard // if not nil, replaces the shards of this leader
+	afterRead func()                                // if not nil, runs when records are charged to a client quota
+}
+
+func (b hookedBackend) Shard(t *metadata.Topic, partition int32) (shard, error) {
+	sh, err := b.brokerAdapter.Shard(t, partition)
+	if err == nil && b.wrapShard != nil {
+		sh = b.wrapShard(sh, partition)
+	}
+	return sh, err
+}
+
+func (b hookedBackend) ChargeClientQuota(c *Caller, client string, rate metadata.QuotaRate, bytes int) time.Duration {
+	if bytes > 0 && b.afterRead != nil {
+		b.afterRead()
+	}
+	return b.brokerAdapter.ChargeClientQuota(c, client, rate, bytes)
 }
 
 // pipe opens an in-memory connection.
@@ -416,8 +536,64 @@ func newFakePipeHarness(t testing.TB, change func(*Options)) *harness {
 		if used := srv.responseMemory.Used(); used != 0 {
 			t.Errorf("leaked %d bytes of response memory", used)
 		}
+		for id, s := range node.shards {
+			if n := s.unreleased.Load(); n != 0 {
+				t.Errorf("leaked %d chunks of partition %d", n, id.Partition)
+			}
+		}
 	})
 	return h
+}
+
+// runFake runs test under synctest, against a fake backend that leads topic "a" with the given number of partitions.
+func runFake(
+	t *testing.T, partitions int, change func(*Options), test func(*testing.T, *harness, *client, []*fakeShard),
+) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		h := newFakePipeHarness(t, change)
+		topic := h.backend.addTopic("default", "a", partitions)
+		var shards []*fakeShard
+		for i := range int32(partitions) {
+			shards = append(shards, h.backend.shard(topic, i))
+		}
+		test(t, h, h.pipe(), shards)
+	})
+}
+
+// fillRequestMemory leaves only enough memory to read small requests, until release is called.
+func (h *harness) fillRequestMemory() (release func()) {
+	h.t.Helper()
+	var held budget.Reservation
+	if err := h.srv.requestMemory.Acquire(h.t.Context(), &held, h.srv.opts.memoryBytes/2-8<<10); err != nil {
+		h.t.Fatal(err)
+	}
+	return func() { h.srv.requestMemory.Release(&held) }
+}
+
+// wantMetrics checks the values of counters, and the number of observations of histograms. A key is the name of a
+// metric, followed by its label values in the order of the label names.
+func (h *harness) wantMetrics(want map[string]float64) {
+	h.t.Helper()
+	families, err := h.srv.opts.Registerer.(prometheus.Gatherer).Gather()
+	if err != nil {
+		h.t.Fatal(err)
+	}
+	got := map[string]float64{}
+	for _, family := range families {
+		for _, m := range family.GetMetric() {
+			key := family.GetName()
+			for _, label := range m.GetLabel() {
+				key += " " + label.GetValue()
+			}
+			got[key] = m.GetCounter().GetValue() + float64(m.GetHistogram().GetSampleCount())
+		}
+	}
+	for key, value := range want {
+		if got[key] != value {
+			h.t.Errorf("%s is %v, want %v", key, got[key], value)
+		}
+	}
 }
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

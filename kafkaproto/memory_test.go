@@ -2,6 +2,7 @@ package kafkaproto
 
 import (
 	"encoding/binary"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -247,4 +248,56 @@ func TestOneUsersWaitingFetchesLeaveMemoryForThoseOfOthers(t *testing.T) {
 			t.Errorf("one user's fetches hold %d bytes, or another's cannot wait", used)
 		}
 	})
+}
+
+// pooledBytes returns the size of the objects that only a sync.Pool keeps alive, which it does for one collection.
+func pooledBytes() int64 {
+	var first, second runtime.MemStats
+	runtime.GC()
+	runtime.ReadMemStats(&first)
+	runtime.GC()
+	runtime.ReadMemStats(&second)
+	return int64(first.HeapAlloc) - int64(second.HeapAlloc)
+}
+
+// No budget is charged for the requests in a pool, so they must neither be large nor refer to records.
+func TestPooledRequestsKeepLittleMemory(t *testing.T) {
+	const large = 1 << 20
+	longName := strings.Repeat("x", large/64)
+	for name, prepare := range map[string]func(*testing.T, *fakeShard) kmsg.Request{
+		"Fetch of many partitions": func(*testing.T, *fakeShard) kmsg.Request { return repeatedPartitionFetch(4000) },
+		"Fetch of long names": func(*testing.T, *fakeShard) kmsg.Request {
+			req := newFetchRequest(longName, 0)
+			req.Topics = slices.Repeat(req.Topics, 64)
+			return req
+		},
+		"Fetch of many batches": func(t *testing.T, sh *fakeShard) kmsg.Request {
+			appendValues(t, sh, make([]string, 100)...)
+			return repeatedPartitionFetch(250)
+		},
+		"Fetch of a large batch": func(t *testing.T, sh *fakeShard) kmsg.Request {
+			appendValues(t, sh, string(make([]byte, large)))
+			return newFetchRequest("a", 0)
+		},
+		"Produce to many partitions": func(*testing.T, *fakeShard) kmsg.Request {
+			return produceToEach(make([][]byte, 5000)...)
+		},
+		"Produce to long names": func(*testing.T, *fakeShard) kmsg.Request {
+			req := newProduceRequest(longName, 0, nil)
+			req.Topics = slices.Repeat(req.Topics, 64)
+			return req
+		},
+	} {
+		withoutIdleBuffers := func(o *Options) { o.Pool = buf.NewPool(0) }
+		runFake(t, 1, withoutIdleBuffers, func(t *testing.T, _ *harness, c *client, shards []*fakeShard) {
+			req := prepare(t, shards[0])
+			pooledBytes() // empties the pools
+			c.roundTrip(req)
+			synctest.Wait()
+			shards[0].set(func() { shards[0].batches = nil })
+			if got := pooledBytes(); got > large/2 {
+				t.Errorf("%s: the pools keep %d bytes, want at most %d", name, got, large/2)
+			}
+		})
+	}
 }

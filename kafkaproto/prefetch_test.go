@@ -2,11 +2,14 @@ package kafkaproto
 
 import (
 	"bytes"
+	"fmt"
+	"slices"
 	"testing"
 	"testing/synctest"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
 )
@@ -128,5 +131,44 @@ func TestPrefetchBacksOffWhenUnused(t *testing.T) {
 			t.Fatal("backed off after a prefetch was used")
 		}
 		tr.unused = false
+	}
+}
+
+// runPrefetched runs test after two fetches of three batches each, when the batches 6 to 8 have been prefetched.
+func runPrefetched(t *testing.T, test func(t *testing.T, c *client, sh *fakeShard, batchBytes int)) {
+	t.Helper()
+	runFake(t, 1, nil, func(t *testing.T, _ *harness, c *client, shards []*fakeShard) {
+		const batches = 9
+		stored := appendValues(t, shards[0], slices.Repeat([]string{string(make([]byte, 100<<10))}, batches)...)
+		fetchFrom(c, "a", 0)
+		fetchFrom(c, "a", 3)
+		synctest.Wait()
+		if n := shards[0].reads.Load(); n != 3 {
+			t.Fatalf("%d reads, want two fetches and a prefetch", n)
+		}
+		test(t, c, shards[0], len(stored)/batches)
+	})
+}
+
+func TestPrefetchDoesNotExceedALoweredLimit(t *testing.T) {
+	runPrefetched(t, func(t *testing.T, c *client, _ *fakeShard, batchBytes int) {
+		req := newFetchRequest("a", 0)
+		req.Topics[0].Partitions[0].FetchOffset, req.Topics[0].Partitions[0].PartitionMaxBytes = 6, int32(batchBytes)
+		if got := len(onlyPartition(c.roundTrip(req)).RecordBatches); got != batchBytes {
+			t.Errorf("got %d bytes, want %d", got, batchBytes)
+		}
+	})
+}
+
+func TestPrefetchDoesNotReturnRecordsThatAreDeletedWhileTheFetchWaits(t *testing.T) {
+	for start, want := range map[ids.Offset]errcode.Kind{6: errcode.OK, 7: errcode.OffsetOutOfRange} {
+		runPrefetched(t, func(t *testing.T, c *client, sh *fakeShard, _ int) {
+			req := newFetchRequest("a", 0)
+			req.MinBytes, req.MaxWaitMillis, req.Topics[0].Partitions[0].FetchOffset = 1<<20, 100, 6
+			id := c.send(req)
+			synctest.Wait()
+			sh.set(func() { sh.start = start })
+			wantCode(t, fmt.Sprint("log start ", start), onlyPartition(c.receive(req, id)).ErrorCode, want)
+		})
 	}
 }

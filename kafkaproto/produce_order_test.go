@@ -2,6 +2,7 @@ package kafkaproto
 
 import (
 	"math"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -121,6 +122,32 @@ func TestLibrdkafkaBatchThatMayHaveOvertakenAnotherIsDeferred(t *testing.T) {
 			c.expect(batchDeferred, 1)
 			c.expect(batchStored, 0, 1)
 		},
+		"expired producer with a new epoch": func(c *sequenceClient) {
+			c.expect(batchDeferred, 10)
+			c.producer.Epoch++
+			c.expect(batchDeferred, 10)
+			c.expect(batchStored, 10)
+		},
+		"another error does not count as a deferral": func(c *sequenceClient) {
+			c.corrupt = true
+			c.expect(errcode.CorruptBatch, 10)
+			c.corrupt = false
+			c.expect(batchDeferred, 10)
+		},
+		"a stored batch ends the earlier deferrals": func(c *sequenceClient) {
+			c.expect(batchDeferred, 10, 11)
+			c.expect(batchStored, 11)
+			c.expect(batchDeferred, 10)
+		},
+		"longest retry backoff long after another deferral": func(c *sequenceClient) {
+			c.expect(batchDeferred, 1)
+			c.expect(batchStored, 0)
+			time.Sleep(deferralExpiry - time.Minute)
+			c.partition++
+			c.expect(batchDeferred, 10)
+			time.Sleep(5 * time.Minute)
+			c.expect(batchStored, 10)
+		},
 		"true gap": func(c *sequenceClient) {
 			c.expect(batchStored, 0)
 			c.expect(batchDeferred, 2, 3, 4, 5, 6)
@@ -145,7 +172,7 @@ func TestLibrdkafkaBatchThatMayHaveOvertakenAnotherIsDeferred(t *testing.T) {
 			c.expect(batchStored, 10)
 		},
 	} {
-		t.Run(name, func(t *testing.T) { runSequenceClient(t, "librdkafka", 1, test) })
+		t.Run(name, func(t *testing.T) { runSequenceClient(t, "librdkafka", 2, test) })
 	}
 }
 
@@ -182,4 +209,46 @@ func TestDeferredBatchIsNotCountedAsAChangeOfLeader(t *testing.T) {
 			}
 		}
 	})
+}
+
+// The producer would never learn of a deferral, so the batch would be lost.
+func TestBatchWithAcksZeroIsNotDeferred(t *testing.T) {
+	runSequenceClient(t, "librdkafka", 1, func(c *sequenceClient) {
+		req := produceToEach(newBatch(c.harness.t, &recordbatch.Producer{ID: 7, BaseSequence: 10}, false))
+		req.Acks = 0
+		c.send(req)
+		synctest.Wait()
+		if end := c.leaderOf(0).Bounds().End; end != 1 {
+			c.harness.t.Errorf("%d records are stored, want 1", end)
+		}
+	})
+}
+
+func TestSecondBatchCannotOvertakeTheRetryOfARejectedFirstBatch(t *testing.T) {
+	runSequenceClient(t, "apache-kafka-java", 2, func(c *sequenceClient) {
+		c.corrupt = true
+		c.expect(errcode.CorruptBatch, 0)
+		c.corrupt = false
+		c.expect(batchOutOfOrder, 1)
+		c.partition = 1 // where no first batch was rejected
+		c.expect(batchStored, 1)
+		c.partition = 0
+		c.expect(batchStored, 0, 1)
+	})
+}
+
+// A batch without a producer may have sequence 0 instead of -1.
+func TestOnlyFirstBatchesOfIdempotentProducersCountTowardsTheLimit(t *testing.T) {
+	for _, producerID := range []int64{-1, 7} {
+		runFake(t, 0, nil, func(t *testing.T, _ *harness, c *client, _ []*fakeShard) {
+			batch := makeBatch(t, 1, nil)
+			recordbatch.SetProducer(batch, recordbatch.Producer{ID: producerID})
+			c.roundTrip(produceToEach(slices.Repeat([][]byte{batch}, maxFailedFirstBatches+1)...))
+			if producerID >= 0 {
+				c.wantClosed()
+			} else {
+				c.wantSilent()
+			}
+		})
+	}
 }

@@ -3,14 +3,18 @@ package kafkaproto
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -86,6 +90,8 @@ func TestProduceErrors(t *testing.T) {
 		{"another tenant's topic", "theirs", 0, -1, makeBatch(t, 1, nil), 3},
 		{"illegal name", "a/b", 0, -1, makeBatch(t, 1, nil), 17},
 		{"default namespace as prefix", "default.a", 0, -1, makeBatch(t, 1, nil), 3},
+		{"reserved name", "__transaction_state", 0, -1, makeBatch(t, 1, nil), 17},
+		{"acks -2", "a", 0, -2, makeBatch(t, 1, nil), 21},
 		{"acks 2", "a", 0, 2, makeBatch(t, 1, nil), 21},
 		{"not the leader", "moved", 0, -1, makeBatch(t, 1, nil), 6},
 		{"not a batch", "a", 0, -1, []byte("x"), 87},
@@ -293,4 +299,234 @@ func TestProduceDecodesLikeKmsg(t *testing.T) {
 			t.Errorf("v%d: part %+v", version, got)
 		}
 	}
+}
+
+// newBatch returns a batch of one record with the current time. producer may be nil.
+func newBatch(t testing.TB, producer *recordbatch.Producer, transactional bool) []byte {
+	t.Helper()
+	return buildBatch(t, recordbatch.BuilderOptions{Producer: producer, Transactional: transactional})
+}
+
+func buildBatch(t testing.TB, opts recordbatch.BuilderOptions) []byte {
+	t.Helper()
+	b := recordbatch.NewBuilder(nil, opts)
+	b.Append(time.Now().UnixMilli(), nil, bytes.Repeat([]byte("value"), 20))
+	batch, err := b.Build()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return batch
+}
+
+// produceToEach returns a request like newProduceRequest, with the batches for partitions 0, 1 and so on of topic "a".
+func produceToEach(batches ...[]byte) *kmsg.ProduceRequest {
+	req := newProduceRequest("a", 0, nil)
+	req.Topics[0].Partitions = nil
+	for i, batch := range batches {
+		req.Topics[0].Partitions = append(req.Topics[0].Partitions,
+			kmsg.ProduceRequestTopicPartition{Partition: int32(i), Records: batch})
+	}
+	return req
+}
+
+// wantProduced checks the outcome of each partition in the first topic of resp.
+func wantProduced(t testing.TB, desc string, resp kmsg.Response, kinds ...errcode.Kind) {
+	t.Helper()
+	var got, want []int16
+	for _, p := range resp.(*kmsg.ProduceResponse).Topics[0].Partitions {
+		got = append(got, p.ErrorCode)
+	}
+	for _, kind := range kinds {
+		want = append(want, kind.Kafka())
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("%s: error codes %v, want %v %v", desc, got, want, kinds)
+	}
+}
+
+func TestOffsetsTopicCannotBeWrittenByID(t *testing.T) {
+	withGroups := func(o *Options) { o.Groups = newFakeGroups() }
+	runFake(t, 1, withGroups, func(t *testing.T, h *harness, c *client, _ []*fakeShard) {
+		h.backend.putGroupsTopic(1)
+		req := withVersion(produceToEach(makeBatch(t, 1, nil)), 13)
+		req.Topics[0].TopicID = h.backend.topicA().ID
+		wantProduced(t, "ordinary topic", c.roundTrip(req), errcode.OK)
+		req.Topics[0].TopicID = metadata.GroupsTopicID
+		wantProduced(t, "offsets topic", c.roundTrip(req), errcode.Of(errInternalTopic))
+	})
+}
+
+func TestZstdRequiresProduceVersion7(t *testing.T) {
+	runSequenceClient(t, "test", 1, func(c *sequenceClient) {
+		t := c.harness.t
+		req := produceToEach(buildBatch(t, recordbatch.BuilderOptions{Codec: recordbatch.CodecZstd}))
+		wantProduced(t, "version 6", c.roundTrip(withVersion(req, 6)), errcode.UnsupportedCodec)
+		wantProduced(t, "version 7", c.roundTrip(withVersion(req, 7)), errcode.OK)
+	})
+}
+
+func TestAcksOneWaitsOnlyForASync(t *testing.T) {
+	for _, needsSync := range []bool{false, true} {
+		runFake(t, 2, nil, func(t *testing.T, _ *harness, c *client, shards []*fakeShard) {
+			sh := shards[0]
+			sh.set(func() { sh.autoCommit, sh.needsSync = false, needsSync })
+			// The second partition needs no sync, which must not cancel that of the first.
+			req := produceToEach(makeBatch(t, 1, nil), makeBatch(t, 1, nil))
+			req.Acks = 1
+			id := c.send(req)
+			if needsSync {
+				c.wantSilent()
+				sh.commitTo(1)
+			}
+			wantProduced(t, fmt.Sprint("needs a sync: ", needsSync), c.receive(req, id), errcode.OK, errcode.OK)
+			if synced := sh.commits.Load() > 0; synced != needsSync {
+				t.Errorf("sync requested = %v, want %v", synced, needsSync)
+			}
+		})
+	}
+}
+
+// An inline sync stops the connection from reading, so it would limit a producer to one batch per sync.
+func TestOnlyASmallBatchThatItsClientAwaitsIsSyncedInline(t *testing.T) {
+	small := func() []byte { return makeBatch(t, 1, nil) }
+	for _, tc := range []struct {
+		name      string
+		batches   [][]byte
+		acks      int16
+		pipelined bool
+		want      int32
+	}{
+		{name: "one small batch", batches: [][]byte{small()}, acks: 1, want: 1},
+		{name: "acks 0", batches: [][]byte{small()}},
+		{name: "pipelined", batches: [][]byte{small()}, acks: 1, pipelined: true},
+		{name: "two batches", batches: [][]byte{small(), small()}, acks: 1},
+		{name: "large batch", batches: [][]byte{makeBatch(t, 1, make([]byte, maxInlineSyncBytes))}, acks: 1},
+	} {
+		runFake(t, 2, nil, func(t *testing.T, _ *harness, c *client, shards []*fakeShard) {
+			defer c.nc.Close()
+			sh := shards[0]
+			sh.set(func() { sh.needsSync = true })
+			if tc.pipelined {
+				waiting := newFetchRequest("a", 1)
+				waiting.MaxWaitMillis = 1000
+				c.send(waiting)
+			}
+			req := produceToEach(tc.batches...)
+			req.Acks = tc.acks
+			c.send(req)
+			synctest.Wait()
+			if all, inline := sh.commits.Load(), sh.inlineCommits.Load(); all != 1 || inline != tc.want {
+				t.Errorf("%s: %d syncs, %d of them inline; want 1 and %d", tc.name, all, inline, tc.want)
+			}
+		})
+	}
+}
+
+// A handover waits until the appended batches are committed, so the request and the handover would await each other.
+func TestProduceSyncsItsEarlierBatchesBeforeItWaitsForALeader(t *testing.T) {
+	runFake(t, 2, nil, func(t *testing.T, h *harness, c *client, shards []*fakeShard) {
+		shards[0].set(func() { shards[0].needsSync = true })
+		shards[1].set(func() { shards[1].err = broker.ErrNotReady })
+		h.backend.onAwait.Store(new(func() error {
+			if shards[0].commits.Load() == 0 {
+				t.Error("the request waits without having requested a sync")
+			}
+			shards[1].set(func() { shards[1].err = nil })
+			return nil
+		}))
+		resp := c.roundTrip(produceToEach(makeBatch(t, 1, nil), makeBatch(t, 1, nil)))
+		wantProduced(t, "Produce", resp, errcode.OK, errcode.OK)
+	})
+}
+
+func TestProduceFindsAPartitionThatWasAddedThroughAnotherNode(t *testing.T) {
+	addPartition := func(n *fakeBackend) error { n.assign(n.topicA(), ledBy(1, 3), ledBy(1, 3)); return nil }
+	runAsClusterNode(t, addPartition, func(t *testing.T, n *fakeBackend, c *client) {
+		n.addTopic("default", "a", 1)
+		batch := makeBatch(t, 1, nil)
+		resp := c.roundTrip(produceToEach(batch, batch, batch))
+		wantProduced(t, "Produce", resp, errcode.OK, errcode.OK, errcode.UnknownShard)
+	})
+}
+
+func TestProduceWithManyPartitionsWaitsForRequestMemory(t *testing.T) {
+	for partitions, waits := range map[int]bool{maxPooledProduceParts / 2: false, 2 * maxPooledProduceParts: true} {
+		runFake(t, 1, nil, func(t *testing.T, h *harness, c *client, _ []*fakeShard) {
+			release := h.fillRequestMemory()
+			defer release()
+			req := produceToEach(make([][]byte, partitions)...)
+			id := c.send(req)
+			if waits {
+				c.wantSilent()
+				release()
+			}
+			if got := len(c.receive(req, id).(*kmsg.ProduceResponse).Topics[0].Partitions); got != partitions {
+				t.Errorf("got %d partitions, want %d", got, partitions)
+			}
+		})
+	}
+}
+
+// rskafka needs the throttle time of a rejected batch, because it takes that as the signal to send it again.
+func TestBatchOverItsNamespaceQuotaIsRejectedWithAThrottleTime(t *testing.T) {
+	runFake(t, 1, nil, func(t *testing.T, h *harness, c *client, _ []*fakeShard) {
+		limited := h.backend.shard(h.backend.addTopic("limited", "a", 1), 0)
+		h.backend.update(func(b *metadata.Builder) {
+			b.PutNamespace(metadata.Namespace{Tenant: testTenant, Name: "limited", Quota: metadata.Quota{PublishBytes: 1}})
+			h.backend.debts = map[string]time.Duration{"limited": time.Minute}
+		})
+		c.roundTrip(&kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: "rskafka", ClientSoftwareVersion: "1"})
+		wantCode(t, "other namespace", c.produceToA().ErrorCode, errcode.OK)
+		resp := c.roundTrip(newProduceRequest("limited.a", 0, makeBatch(t, 1, nil))).(*kmsg.ProduceResponse)
+		if code := resp.Topics[0].Partitions[0].ErrorCode; code != wireCode(errcode.ThrottlingQuotaExceeded, keyProduce, 9) ||
+			resp.ThrottleMillis != 60_000 || limited.Bounds().End != 0 {
+			t.Errorf("error %d, throttled for %d ms, %d records stored; want a rejection, a minute and none",
+				code, resp.ThrottleMillis, limited.Bounds().End)
+		}
+	})
+}
+
+func TestOnlyAProduceThatStoresRecordsIsThrottledByItsClientQuota(t *testing.T) {
+	runFake(t, 1, nil, func(t *testing.T, h *harness, c *client, _ []*fakeShard) {
+		h.backend.update(func(b *metadata.Builder) {
+			everyone := metadata.QuotaEntity{Tenant: testTenant, User: metadata.QuotaName{Kind: metadata.QuotaDefault}}
+			b.PutQuota(metadata.ClientQuota{Entity: everyone, Producer: 1})
+			h.backend.throttles = map[metadata.QuotaRate]time.Duration{metadata.ProducerByteRate: 70 * time.Millisecond}
+		})
+		for want, batch := range map[int32][]byte{70: makeBatch(t, 1, nil), 0: []byte("broken")} {
+			if got := c.roundTrip(produceToEach(batch)).(*kmsg.ProduceResponse).ThrottleMillis; got != want {
+				t.Errorf("batch of %d bytes: throttled for %d ms, want %d", len(batch), got, want)
+			}
+		}
+	})
+}
+
+func TestProduceMetrics(t *testing.T) {
+	runSequenceClient(t, "test", 2, func(c *sequenceClient) {
+		batch := newBatch(c.harness.t, &c.producer, false)
+		for range 3 {
+			c.roundTrip(produceToEach(batch))
+		}
+		corrupt := slices.Clone(batch)
+		corrupt[len(corrupt)-2]++
+		c.roundTrip(produceToEach(corrupt, batch, batch))
+		c.wantMetrics(map[string]float64{
+			"felix_kafka_produce_records_total":                                   2,
+			"felix_kafka_produce_bytes_total":                                     float64(2 * len(batch)),
+			"felix_kafka_produce_duplicate_records_total":                         2,
+			"felix_kafka_requests_total Produce none":                             3,
+			"felix_kafka_requests_total Produce " + errcode.CorruptBatch.String(): 1,
+		})
+	})
+}
+
+func TestPublishLatencyCoversOnlyAcknowledgedRequests(t *testing.T) {
+	runFake(t, 1, nil, func(t *testing.T, h *harness, c *client, _ []*fakeShard) {
+		for want, batch := range map[int32][]byte{1: makeBatch(t, 1, nil), 0: []byte("broken")} {
+			c.roundTrip(produceToEach(batch))
+			if got := h.backend.latencies.Swap(0); got != want {
+				t.Errorf("batch of %d bytes: %d observations, want %d", len(batch), got, want)
+			}
+		}
+	})
 }
