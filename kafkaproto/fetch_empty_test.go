@@ -347,7 +347,7 @@ func TestEmptyBatchesInRegions(t *testing.T) {
 		appendUnchecked(t, h.leaderOf(0), empty, recordbatch.Empty(0, 1, 0))
 		appendUnchecked(t, h.leaderOf(0), 1, large)
 	}
-	// Partition 1 has records at 0 and 1. The region that begins with the second has more offsets than its size suggests.
+	// Partition 1 has records at 0 and 1. The region from offset 1 has more offsets than its size suggests.
 	appendUnchecked(t, h.leaderOf(1), 2, large)
 	appendUnchecked(t, h.leaderOf(1), empty, recordbatch.Empty(0, 10, 0))
 

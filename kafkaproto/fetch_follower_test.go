@@ -28,15 +28,16 @@ func TestFollowerServesConsumersFromVersion11(t *testing.T) {
 		stored := appendValues(t, shards[0], "a")
 		req := newFetchRequest("a", 0)
 		wantCode(t, "version 10", onlyPartition(c.roundTrip(withVersion(req, 10))).ErrorCode, errcode.NotLeader)
-		if p := onlyPartition(c.roundTrip(withVersion(req, 11))); p.ErrorCode != 0 || !bytes.Equal(p.RecordBatches, stored) {
+		p := onlyPartition(c.roundTrip(withVersion(req, 11)))
+		if p.ErrorCode != 0 || !bytes.Equal(p.RecordBatches, stored) {
 			t.Errorf("version 11: got %+v, want the record", p)
 		}
 		h.wantMetrics(map[string]float64{"felix_kafka_follower_fetch_bytes_total": float64(len(stored))})
 	})
 }
 
-// Kafka's followers return OFFSET_OUT_OF_RANGE and diverging epochs. Felix leaves both to the leader, because they move
-// the consumer's position and a follower's log may only be shorter.
+// Kafka's followers return OFFSET_OUT_OF_RANGE and diverging epochs. Felix leaves both to the leader, because they
+// move the consumer's position and a follower's log may only be shorter.
 func TestFollowerSendsTheConsumerToTheLeaderForWhatItCannotServe(t *testing.T) {
 	for _, tc := range []struct {
 		name                          string
@@ -76,7 +77,8 @@ func TestFollowerSendsTheConsumerToTheLeaderForWhatItCannotServe(t *testing.T) {
 				}
 				p, name := onlyPartition(c.roundTrip(req)), fmt.Sprintf("%s, rack %q", tc.name, rack)
 				wantCode(t, name, p.ErrorCode, kind)
-				if p.PreferredReadReplica != replica || tc.served != (len(p.RecordBatches) > 0) || p.DivergingEpoch.Epoch != -1 {
+				if p.PreferredReadReplica != replica || tc.served != (len(p.RecordBatches) > 0) ||
+					p.DivergingEpoch.Epoch != -1 {
 					t.Errorf("%s: got %+v, want read replica %d and batches = %v", name, p, replica, tc.served)
 				}
 			}
@@ -124,12 +126,13 @@ func TestFollowerAsksTheControllerOnlyAboutAnUnknownEpoch(t *testing.T) {
 			h.backend.assign(h.backend.topicA(), ledBy(1, 4))
 			shards[0].set(func() { shards[0].epoch = 4 })
 		}
+		// The offset is beyond the log, which only a leader reports as out of range.
 		for _, tc := range []struct {
 			epoch, syncs int32
 			want         errcode.Kind
-		}{{2, 0, errcode.FencedEpoch}, {3, 0, errcode.OK}, {4, 1, errcode.OK}} {
+		}{{2, 0, errcode.FencedEpoch}, {3, 0, errcode.NotLeader}, {4, 1, errcode.OffsetOutOfRange}} {
 			req := newFetchRequest("a", 0)
-			req.Topics[0].Partitions[0].CurrentLeaderEpoch = tc.epoch
+			req.Topics[0].Partitions[0].CurrentLeaderEpoch, req.Topics[0].Partitions[0].FetchOffset = tc.epoch, 1
 			wantCode(t, fmt.Sprint("epoch ", tc.epoch), onlyPartition(c.roundTrip(req)).ErrorCode, tc.want)
 			if got := syncs.Swap(0); got != tc.syncs {
 				t.Errorf("epoch %d: asked the controller %d times, want %d", tc.epoch, got, tc.syncs)
@@ -141,7 +144,8 @@ func TestFollowerAsksTheControllerOnlyAboutAnUnknownEpoch(t *testing.T) {
 func TestLeaderRedirectsAConsumerToAFollowerInItsZone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newClusterHarness(t, "a", "a", "", zoneWithoutListener, "b", "c")
-		h.createAssigned(nil, []ids.BrokerID{1, 2, 3, 4, 5}, []ids.BrokerID{1, 2, 3, 4, 6}, []ids.BrokerID{5, 1, 2, 3, 4})
+		h.createAssigned(nil,
+			[]ids.BrokerID{1, 2, 3, 4, 5}, []ids.BrokerID{1, 2, 3, 4, 6}, []ids.BrokerID{5, 1, 2, 3, 4})
 		for partition := range int32(2) {
 			h.roundTrip(newProduceRequest("a", partition, newBatch(t, nil, false)))
 		}

@@ -46,7 +46,8 @@ func TestEachTopicOfAFetchOrProduceIsAuthorizedAndAudited(t *testing.T) {
 					o.SyncMetadata = func(context.Context) error { syncs.Add(1); return nil }
 				})
 				h.createTopics(1, "a", "b")
-				c := h.connectAs("app", "stream.subscribe stream:default/default/a", "stream.publish stream:default/default/a")
+				const onA = " stream:default/default/a"
+				c := h.connectAs("app", "stream.subscribe"+onA, "stream.publish"+onA)
 				h.audit.logs.TakeAll()
 				syncs.Store(0)
 				got := send(t, c, version, h.findTopic("a").ID, h.findTopic("b").ID)
@@ -119,7 +120,8 @@ func TestOffsetsTopicIsFetchedThroughItsView(t *testing.T) {
 	withGroups := func(o *Options) { o.Groups = newFakeGroups() }
 	runFake(t, 1, withGroups, func(t *testing.T, h *harness, c *client, _ []*fakeShard) {
 		h.backend.putGroupsTopic(1)
-		appendEmptied(t, h.backend.shard(h.backend.Image().TopicByID(metadata.GroupsTopicID), 0), 1)
+		sh := h.backend.shard(h.backend.Image().TopicByID(metadata.GroupsTopicID), 0)
+		appendEmptied(t, sh, 1)
 		req := newFetchRequest(metadata.GroupsKafkaName, 0, 0)
 		req.Rack, req.IsolationLevel = "r2", 1
 		for range 5 { // a repetition in a later request is not a duplicate
@@ -132,6 +134,8 @@ func TestOffsetsTopicIsFetchedThroughItsView(t *testing.T) {
 			}
 			wantCode(t, "duplicate", got[1].ErrorCode, errcode.Internal) // consumers do not expect INVALID_REQUEST
 		}
+		sh.set(func() { sh.start = 1 })
+		wantCode(t, "below the log start", onlyPartition(c.roundTrip(req)).ErrorCode, errcode.OffsetOutOfRange)
 	})
 }
 

@@ -175,10 +175,11 @@ func TestFetchDivergingEpoch(t *testing.T) {
 			{name: "in an epoch that the log lacks", lastEpoch: 2, offset: 2, epoch: 1, endOffset: 2},
 			{name: "in the current epoch", lastEpoch: 3, offset: 3, epoch: -1, endOffset: -1},
 			{name: "past the end of the log", lastEpoch: 3, offset: 5, epoch: 3, endOffset: 4},
-			{name: "in a future epoch", lastEpoch: 4, offset: 3, epoch: -1, endOffset: -1, kind: errcode.OffsetOutOfRange},
+			{name: "future epoch", lastEpoch: 4, offset: 3, epoch: -1, endOffset: -1, kind: errcode.OffsetOutOfRange},
 		} {
 			req := newFetchRequest("a", 0, 1)
-			req.Topics[0].Partitions[0].FetchOffset, req.Topics[0].Partitions[0].LastFetchedEpoch = tc.offset, tc.lastEpoch
+			asked := &req.Topics[0].Partitions[0]
+			asked.FetchOffset, asked.LastFetchedEpoch = tc.offset, tc.lastEpoch
 			p := onlyPartition(c.roundTrip(req))
 			wantCode(t, tc.name, p.ErrorCode, tc.kind)
 			wantRecords := tc.epoch == -1 && tc.kind == errcode.OK
@@ -372,11 +373,13 @@ func TestWaitingFetchIsFencedWhenTheEpochRises(t *testing.T) {
 	}
 }
 
-// TestWaitingFetchIsEmptyUntilTheSuccessorIsKnown has the case without an error.
+// For the case without an error, see TestWaitingFetchIsEmptyUntilTheSuccessorIsKnown.
 func TestWaitingFetchFailsIfTheMetadataShowsThatItsTermHasEnded(t *testing.T) {
 	for name, change := range map[string]func(*fakeBackend, *metadata.Topic){
 		"successor": func(n *fakeBackend, a *metadata.Topic) { n.assign(a, ledBy(2, 4)) },
-		"deletion":  func(n *fakeBackend, a *metadata.Topic) { n.update(func(b *metadata.Builder) { b.DeleteTopic(a) }) },
+		"deletion": func(n *fakeBackend, a *metadata.Topic) {
+			n.update(func(b *metadata.Builder) { b.DeleteTopic(a) })
+		},
 	} {
 		runFake(t, 1, nil, func(t *testing.T, h *harness, c *client, shards []*fakeShard) {
 			req := newFetchRequest("a", 0)

@@ -118,8 +118,8 @@ func (s slowToRegister) Wait(w *broker.Waiter) (bool, error) {
 func TestFetchNoticesADownloadThatEndsBeforeItsWaitBegins(t *testing.T) {
 	runTiered(t, func(t *testing.T, h *clusterHarness) {
 		h.slowDownloads(time.Millisecond, nil)
-		h.srv.backend = hookedBackend{brokerAdapter: adaptBroker(h.b), wrapShard: func(sh shard, partition int32) shard {
-			if partition == 1 {
+		h.srv.backend = hookedBackend{brokerAdapter: adaptBroker(h.b), wrapShard: func(sh shard, index int32) shard {
+			if index == 1 {
 				return slowToRegister{sh}
 			}
 			return sh

@@ -162,7 +162,8 @@ func TestListOffsetsOfATieredPartition(t *testing.T) {
 		now := time.Now().UnixMilli()
 		h.roundTrip(newProduceRequest("a", 0, newBatch(t, nil, false)))
 		check("after the upload", map[int64]int64{
-			tsLatestTiered: 1, tsEarliestPending: 2, tsEarliestLocal: 2, tsEarliest: 0, tsLatest: 3, tsMax: 2, 0: 0, now: 2,
+			tsLatestTiered: 1, tsEarliestPending: 2, tsEarliestLocal: 2, tsEarliest: 0,
+			tsLatest: 3, tsMax: 2, 0: 0, now: 2,
 		})
 		wantOffset(t, "unknown partition", h.client, newListOffsetsRequest(0, 1), -1, errcode.UnknownShard)
 	})
@@ -249,7 +250,8 @@ func TestSearchesOfOneRequestRunConcurrentlyUpToALimit(t *testing.T) {
 }
 
 func TestDeposedLeaderOfATieredPartitionReportsOnlyItsStart(t *testing.T) {
-	runTieredSearch(t, 1, func(context.Context) error { return nil }, func(t *testing.T, c *client, shards []*fakeShard) {
+	succeed := func(context.Context) error { return nil }
+	runTieredSearch(t, 1, succeed, func(t *testing.T, c *client, shards []*fakeShard) {
 		wantOffset(t, "leader", c, newListOffsetsRequest(0, 0), 0, errcode.OK)
 		shards[0].set(func() { shards[0].confirmErr = broker.ErrNoLeader })
 		wantOffset(t, "deposed", c, newListOffsetsRequest(0, 0), -1, errcode.NoLeader)

@@ -15,6 +15,7 @@ import (
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/log/recordbatch"
 )
 
 func TestAcquireUpTo(t *testing.T) {
@@ -264,6 +265,12 @@ func pooledBytes() int64 {
 func TestPooledRequestsKeepLittleMemory(t *testing.T) {
 	const large = 1 << 20
 	longName := strings.Repeat("x", large/64)
+	appendEmptyInLargeBuffer := func(t *testing.T, sh *fakeShard) {
+		batch := append(make([]byte, 0, large), recordbatch.Empty(0, 1, 0)...)
+		if _, err := sh.Append(appendInput(buf.Wrap(batch))); err != nil {
+			t.Fatal(err)
+		}
+	}
 	for name, prepare := range map[string]func(*testing.T, *fakeShard) kmsg.Request{
 		"Fetch of many partitions": func(*testing.T, *fakeShard) kmsg.Request { return repeatedPartitionFetch(4000) },
 		"Fetch of long names": func(*testing.T, *fakeShard) kmsg.Request {
@@ -278,6 +285,16 @@ func TestPooledRequestsKeepLittleMemory(t *testing.T) {
 		"Fetch of a large batch": func(t *testing.T, sh *fakeShard) kmsg.Request {
 			appendValues(t, sh, string(make([]byte, large)))
 			return newFetchRequest("a", 0)
+		},
+		"Fetch that skips empty batches": func(t *testing.T, sh *fakeShard) kmsg.Request {
+			appendEmptied(t, sh, 1)
+			appendEmptyInLargeBuffer(t, sh)
+			return newKafkaJSFetch(0)
+		},
+		"Fetch that omits an empty batch": func(t *testing.T, sh *fakeShard) kmsg.Request {
+			appendValues(t, sh, "x")
+			appendEmptyInLargeBuffer(t, sh)
+			return newKafkaGoFetch(0, 1000)
 		},
 		"Produce to many partitions": func(*testing.T, *fakeShard) kmsg.Request {
 			return produceToEach(make([][]byte, 5000)...)

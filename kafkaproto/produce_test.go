@@ -472,14 +472,15 @@ func TestBatchOverItsNamespaceQuotaIsRejectedWithAThrottleTime(t *testing.T) {
 	runFake(t, 1, nil, func(t *testing.T, h *harness, c *client, _ []*fakeShard) {
 		limited := h.backend.shard(h.backend.addTopic("limited", "a", 1), 0)
 		h.backend.update(func(b *metadata.Builder) {
-			b.PutNamespace(metadata.Namespace{Tenant: testTenant, Name: "limited", Quota: metadata.Quota{PublishBytes: 1}})
+			quota := metadata.Quota{PublishBytes: 1}
+			b.PutNamespace(metadata.Namespace{Tenant: testTenant, Name: "limited", Quota: quota})
 			h.backend.debts = map[string]time.Duration{"limited": time.Minute}
 		})
 		c.roundTrip(&kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: "rskafka", ClientSoftwareVersion: "1"})
 		wantCode(t, "other namespace", c.produceToA().ErrorCode, errcode.OK)
 		resp := c.roundTrip(newProduceRequest("limited.a", 0, makeBatch(t, 1, nil))).(*kmsg.ProduceResponse)
-		if code := resp.Topics[0].Partitions[0].ErrorCode; code != wireCode(errcode.ThrottlingQuotaExceeded, keyProduce, 9) ||
-			resp.ThrottleMillis != 60_000 || limited.Bounds().End != 0 {
+		code, rejected := resp.Topics[0].Partitions[0].ErrorCode, produceCode(errcode.ThrottlingQuotaExceeded)
+		if code != rejected || resp.ThrottleMillis != 60_000 || limited.Bounds().End != 0 {
 			t.Errorf("error %d, throttled for %d ms, %d records stored; want a rejection, a minute and none",
 				code, resp.ThrottleMillis, limited.Bounds().End)
 		}

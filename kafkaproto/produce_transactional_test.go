@@ -106,7 +106,8 @@ func TestOnlyTheFirstBatchOfATransactionInAPartitionIsVerified(t *testing.T) {
 			topic := c.findTopic("a")
 			if got := c.enlistments; len(got) != 1 || got[0].Key.ID != "pay-1" || got[0].Producer.ID != c.producer.ID ||
 				got[0].Add != adds || !slices.Equal(got[0].Partitions, []ids.ShardID{topic.Shard(0), topic.Shard(1)}) {
-				t.Errorf("version %d: the coordinator got %+v, want both partitions once with Add = %v", version, got, adds)
+				t.Errorf("version %d: the coordinator got %+v, want both partitions once with Add = %v",
+					version, got, adds)
 			}
 		})
 	}
@@ -117,7 +118,9 @@ func TestBatchOutsideItsTransactionIsRejected(t *testing.T) {
 	for version, want := range map[int16]errcode.Kind{10: errcode.InvalidTxnState, 11: errcode.TransactionAbortable} {
 		runTransactional(t, func(t *testing.T, c *transactionalClient) {
 			c.version = version
-			c.enlist = func(e *txn.Enlistment) (txn.Enlisted, error) { return txn.Enlisted{Missing: e.Partitions[:1]}, nil }
+			c.enlist = func(e *txn.Enlistment) (txn.Enlisted, error) {
+				return txn.Enlisted{Missing: e.Partitions[:1]}, nil
+			}
 			req := c.request(c.batch(0), c.batch(0), newBatch(t, nil, false))
 			req.Topics[0].Partitions[2].Partition = 0 // a batch that is not transactional needs no transaction
 			wantProduced(t, fmt.Sprint("version ", version), c.roundTrip(req), want, errcode.OK, errcode.OK)
@@ -204,7 +207,8 @@ func TestTransactionOfProduceVersion12StartsAtSequenceZero(t *testing.T) {
 		runTransactional(t, func(t *testing.T, c *transactionalClient) {
 			c.version = version
 			idempotent := newBatch(t, &recordbatch.Producer{ID: 8, BaseSequence: 5}, false)
-			wantProduced(t, fmt.Sprint("version ", version), c.roundTrip(c.request(c.batch(5), idempotent)), want, errcode.OK)
+			resp := c.roundTrip(c.request(c.batch(5), idempotent))
+			wantProduced(t, fmt.Sprint("version ", version), resp, want, errcode.OK)
 		})
 	}
 }
@@ -224,7 +228,9 @@ func TestSecondBatchCannotOvertakeAFirstBatchThatWasNotVerified(t *testing.T) {
 func TestDeferralDoesNotCarryOverToTheNextTransaction(t *testing.T) {
 	for _, aborted := range []bool{false, true} {
 		runTransactional(t, func(_ *testing.T, c *transactionalClient) {
-			c.roundTrip(&kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: "librdkafka", ClientSoftwareVersion: "1"})
+			c.roundTrip(&kmsg.ApiVersionsRequest{
+				Version: 3, ClientSoftwareName: "librdkafka", ClientSoftwareVersion: "1",
+			})
 			c.expect(batchDeferred, 10)
 			if aborted {
 				c.abort(0)
