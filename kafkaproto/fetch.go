@@ -377,6 +377,7 @@ func (f *fetchOp) read() int {
 				f.readPartition(p, left, total == 0, prefetched)
 			}
 		}
+		// A batch that exceeds only its partition's own limit does not show that the response is full.
 		if didNotFit := p.bytes == 0 && p.err == nil && p.offset < p.end(p.bounds); didNotFit && left < p.maxBytes {
 			if misses++; misses == maxEmptyReads {
 				left = 0 // treat the response as full; the next fetch serves the remaining partitions
@@ -520,6 +521,7 @@ func (f *fetchOp) release() {
 	f.resetParts()
 	clear(f.chunks)
 	f.chunks, f.names = f.chunks[:0], f.names[:0]
+	// No budget is charged for a pooled fetch, so a large one is left to the garbage collector.
 	if cap(f.parts) > maxPooledFetchParts || cap(f.chunks) > maxPooledChunks || cap(f.names) > maxPooledResponseBytes {
 		return
 	}

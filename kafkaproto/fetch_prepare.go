@@ -73,7 +73,7 @@ func (f *fetchOp) resolveName(caller *Caller, name string) (*metadata.Topic, err
 // openPartition looks up p's shard, validates the leader epoch and fetch offset, and checks for log divergence.
 func (f *fetchOp) openPartition(c *call, p *fetchPart) (err error) {
 	var sh shard
-	if p.topic.Internal {
+	if p.topic.Internal { // its records belong to all tenants, and the view shows only those that the caller may see
 		sh, err = f.openOffsetsView(c, p)
 	} else {
 		sh, err = f.openReplica(c, p)
@@ -96,6 +96,7 @@ func (f *fetchOp) openPartition(c *call, p *fetchPart) (err error) {
 		if epoch == ids.NoEpoch || end == ids.NoOffset {
 			return outOfRange(c, p)
 		}
+		// The consumer has read an epoch that this log lacks, or more of an epoch than this log has (KIP-320).
 		if epoch < p.lastEpoch || end < p.offset {
 			if p.follower {
 				return errAskLeader // this log may only be shorter

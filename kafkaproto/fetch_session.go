@@ -188,7 +188,7 @@ func (s *fetchSessionCache) dropLocked(f *fetchSession) {
 // fitsLocked reports whether the cache can hold the new session f within its user's share.
 func (s *fetchSessionCache) fitsLocked(f *fetchSession) bool {
 	own := 0
-	if f.owner.account.User != "" {
+	if f.owner.account.User != "" { // anonymous clients share an account, so they have no limit of their own
 		own = s.owned[f.owner.account]
 	}
 	return int64(own) < budget.FairShare(int64(s.limit-len(s.byID)+own)) && f.memory.Admit(f.bytes)
@@ -200,6 +200,7 @@ func (s *fetchSessionCache) resize(f *fetchSession, by int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !f.node.Linked() {
+		// The session was closed or evicted after its lookup, so nothing would release a further charge.
 		return true
 	}
 	bytes := int64(by) * sessionPartBytes
@@ -351,6 +352,8 @@ func (f *fetchSession) omitUnchanged(parts []fetchPart, full bool) {
 			hw == part.highWatermark && start == part.start
 		part.highWatermark, part.start = hw, start
 	}
+	// served is a position in parts. It is meaningless if another request has changed the session's size meanwhile, or
+	// if a full fetch has repeated a partition.
 	if n := len(f.parts); served >= 0 && n > 0 && n == len(parts) {
 		f.first = (f.first + served + 1) % n
 	}

@@ -29,6 +29,8 @@ func (p *fetchPart) download() (tiered bool, _ error) {
 func (f *fetchOp) awaitDownloadLocked(p *fetchPart) (waiting, needsCheck bool) {
 	tiered, err := p.download()
 	if tiered && err == nil && !p.downloaded {
+		// The download may have ended after the last completion check, and then nothing would wake the fetch. One more
+		// check is enough: a fetch that is still below min_bytes waits for new records as usual.
 		p.downloaded = true
 		return false, true
 	}

@@ -257,6 +257,7 @@ func offsetWithEpoch(s replicaView, b broker.Bounds, offset ids.Offset) broker.T
 // uploadOffset returns the result for tsLatestTiered or tsEarliestPending.
 func uploadOffset(s replicaView, b broker.Bounds, timestamp int64) broker.TimeOffset {
 	leader, ok := s.(broker.Reader)
+	// Only the leader reports uploads. A log that has never had a record has none pending.
 	if !ok || !leader.Topic().Tiered() || b.End == 0 {
 		return noOffset
 	}

@@ -153,6 +153,7 @@ func TestListOffsetsOfATieredPartition(t *testing.T) {
 				wantOffset(t, desc, h.client, newListOffsetsRequest(timestamp, 0), offset, errcode.OK)
 			}
 		}
+		// Kafka reports no offset at the high watermark for any of these.
 		check("empty", map[int64]int64{tsLatestTiered: -1, tsEarliestPending: -1, tsMax: -1, 0: -1})
 		for range 2 {
 			h.roundTrip(newProduceRequest("a", 0, newBatch(t, nil, false)))
@@ -221,6 +222,16 @@ func TestSearchOfTheObjectStoreEndsAtTheTimeout(t *testing.T) {
 				t.Errorf("%+v: took %v", tc, took)
 			}
 		}
+	})
+}
+
+// As in Kafka, timeout_ms covers only the object store. A retry would repeat a local search from its beginning.
+func TestSearchOfALocalLogHasNoTimeout(t *testing.T) {
+	runFake(t, 1, nil, func(t *testing.T, _ *harness, c *client, shards []*fakeShard) {
+		shards[0].search = func(ctx context.Context) error { time.Sleep(2 * time.Second); return ctx.Err() }
+		req := newListOffsetsRequest(0, 0)
+		req.TimeoutMillis = 1000
+		wantOffset(t, "slow disk", c, req, 0, errcode.OK)
 	})
 }
 

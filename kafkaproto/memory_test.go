@@ -279,8 +279,8 @@ func TestPooledRequestsKeepLittleMemory(t *testing.T) {
 			return req
 		},
 		"Fetch of many batches": func(t *testing.T, sh *fakeShard) kmsg.Request {
-			appendValues(t, sh, make([]string, 100)...)
-			return repeatedPartitionFetch(250)
+			appendValues(t, sh, make([]string, 250)...)
+			return repeatedPartitionFetch(100)
 		},
 		"Fetch of a large batch": func(t *testing.T, sh *fakeShard) kmsg.Request {
 			appendValues(t, sh, string(make([]byte, large)))

@@ -134,6 +134,7 @@ const maxInlineSyncBytes = 16 << 10
 func (p *produceOp) commit() {
 	now := len(p.parts) == 1 && p.bytes <= maxInlineSyncBytes && p.acks != 0 && p.conn.hasSingleRequest()
 	for i := range p.parts {
+		// retryAppend calls this in the middle of a request, when the later partitions have no shard and no error.
 		if part := &p.parts[i]; part.shard != nil && part.err == nil {
 			part.shard.Commit(now)
 		}

@@ -424,7 +424,7 @@ func TestOnlyASmallBatchThatItsClientAwaitsIsSyncedInline(t *testing.T) {
 
 // A handover waits until the appended batches are committed, so the request and the handover would await each other.
 func TestProduceSyncsItsEarlierBatchesBeforeItWaitsForALeader(t *testing.T) {
-	runFake(t, 2, nil, func(t *testing.T, h *harness, c *client, shards []*fakeShard) {
+	runFake(t, 3, nil, func(t *testing.T, h *harness, c *client, shards []*fakeShard) {
 		shards[0].set(func() { shards[0].needsSync = true })
 		shards[1].set(func() { shards[1].err = broker.ErrNotReady })
 		h.backend.onAwait.Store(new(func() error {
@@ -434,8 +434,9 @@ func TestProduceSyncsItsEarlierBatchesBeforeItWaitsForALeader(t *testing.T) {
 			shards[1].set(func() { shards[1].err = nil })
 			return nil
 		}))
-		resp := c.roundTrip(produceToEach(makeBatch(t, 1, nil), makeBatch(t, 1, nil)))
-		wantProduced(t, "Produce", resp, errcode.OK, errcode.OK)
+		// The last partition has no shard yet when the sync is requested.
+		resp := c.roundTrip(produceToEach(makeBatch(t, 1, nil), makeBatch(t, 1, nil), makeBatch(t, 1, nil)))
+		wantProduced(t, "Produce", resp, errcode.OK, errcode.OK, errcode.OK)
 	})
 }
 
