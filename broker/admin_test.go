@@ -3,12 +3,14 @@ package broker
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"sync"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/storetest"
 	"github.com/felixlog/felix/internal/buf"
@@ -62,6 +64,38 @@ func newAdminFixture(t *testing.T, change func(*Options)) *adminFixture {
 		t.Fatal(err)
 	}
 	return f
+}
+
+// execute commits a command without the broker.
+func (f *adminFixture) execute(t *testing.T, cmd metadata.Command) {
+	t.Helper()
+	res, err := f.b.opts.Metadata.Propose(t.Context(), cmd)
+	err = errors.Join(err, res.Err)
+	for _, item := range res.Items {
+		err = errors.Join(err, item.Err)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// createTopic creates a topic with the broker's defaults in the default tenant.
+func (f *adminFixture) createTopic(t *testing.T, name string) *metadata.Topic {
+	t.Helper()
+	if err := f.b.Admin().CreateTopic(t.Context(), f.admin, "default", name); err != nil {
+		t.Fatal(err)
+	}
+	return f.b.Image().Topic("default", "default", name)
+}
+
+// createCache creates a cache in the default tenant.
+func (f *adminFixture) createCache(t *testing.T, name string) *metadata.Cache {
+	t.Helper()
+	f.execute(t, metadata.CreateResources{Caches: []metadata.NewCache{{
+		TopicRef: metadata.TopicRef{ID: ids.NewTopicID(), Tenant: "default", Namespace: "default", Name: name},
+		Shards:   1, ReplicationFactor: 1,
+	}}})
+	return f.b.Image().Cache("default", "default", name)
 }
 
 // permissionSet holds a caller's permissions, keyed by "action namespace/stream".
@@ -171,6 +205,11 @@ func TestAuthorizationPrecedesExistenceCheck(t *testing.T) {
 	if f.b.Image().TopicByID(have.ID) == nil {
 		t.Error("an unauthorized caller deleted the topic")
 	}
+	wantKinds(t, "delete, no caller", remove(nil, byName, byID), errcode.UnauthorizedTopic, errcode.UnknownTopicID)
+	wantKinds(t, "delete, unknown id", remove(f.admin, TopicName{ID: ids.NewTopicID()}), errcode.UnknownTopicID)
+	// An authorization error would reveal the name of another tenant's topic.
+	wantKinds(t, "delete by id, reader in another tenant",
+		remove(&Caller{Tenant: "elsewhere", Permissions: reader.Permissions}, byID), errcode.UnknownTopicID)
 	wantKinds(t, "mixed", remove(f.admin, TopicName{Namespace: "default", Stream: "none"}, byID, byName),
 		errcode.UnknownShard, errcode.OK, errcode.UnknownShard)
 }
@@ -249,6 +288,13 @@ func TestRedundantConfigChangesAreAccepted(t *testing.T) {
 	}}, false), errcode.OK)
 	if o := f.b.Image().Topic("default", "default", "t").Overrides; len(o) != 1 || o["cleanup.policy"] != "delete,compact" {
 		t.Errorf("configured: %v", o)
+	}
+	res := f.b.Admin().AlterTopicConfigs(t.Context(), f.admin, []ConfigChanges{{
+		Topic:   TopicName{Namespace: "default", Stream: "t"},
+		Changes: []kafkaconfig.ConfigChange{{Name: "cleanup.policy", Op: kafkaconfig.ConfigDelete}},
+	}}, false)
+	if res[0].Err != nil || len(res[0].Topic.Overrides) != 0 {
+		t.Errorf("deleting a known config returned %+v, want no overrides", res[0])
 	}
 }
 
@@ -346,4 +392,257 @@ func TestTopicsAreChargedToRestrictedCallers(t *testing.T) {
 			t.Errorf("%s: the owner is %q, want %q", name, got, tt.owner)
 		}
 	}
+}
+
+func TestSingleNodeCreatesNamespacesForAnyCreatorOfATopic(t *testing.T) {
+	for auto, want := range map[bool]errcode.Kind{true: errcode.OK, false: errcode.PolicyViolation} {
+		f := newAdminFixture(t, func(o *Options) { o.AutoCreateNamespaces = auto })
+		err := f.b.Admin().CreateTopic(t.Context(), kafkaUser(t, onCluster("kafka.create")), "new", "orders")
+		wantKind(t, fmt.Sprint("with AutoCreateNamespaces ", auto), err, want)
+	}
+}
+
+// A mirror never takes over an existing topic, so a consumer that starts early must not create it.
+func TestTopicThatAMirrorReservesIsNotAutoCreated(t *testing.T) {
+	runCluster(t, log.SyncNone, quorumStream, func(t *testing.T, c *testCluster) {
+		c.update(func(b *metadata.Builder) {
+			b.PutMirror(&metadata.Mirror{Name: "m", Tenant: "t", Reserved: []string{"ns.orders"}})
+		})
+		for name, want := range map[string]errcode.Kind{"orders": errcode.NoLeader, "bills": errcode.OK} {
+			wantKind(t, name, c.nodes[1].b.Admin().CreateTopic(t.Context(), &Caller{Tenant: "t"}, "ns", name), want)
+		}
+	})
+}
+
+func TestTopicChangesRequireTheirOwnPermission(t *testing.T) {
+	f := newAdminFixture(t, nil)
+	a, ctx := f.b.Admin(), t.Context()
+	remove := func(c *Caller, name TopicName) []TopicResult { return a.DeleteTopics(ctx, c, []TopicName{name}) }
+	grow := func(c *Caller, name TopicName) []TopicResult {
+		return a.CreatePartitions(ctx, c, []NewPartitions{{Topic: name, Count: 5}}, true)
+	}
+	configure := func(c *Caller, name TopicName) []TopicResult {
+		return a.AlterTopicConfigs(ctx, c, []ConfigChanges{{Topic: name, Replace: true}}, false)
+	}
+	reassign := func(c *Caller, name TopicName) []TopicResult {
+		return a.ReassignPartitions(ctx, c, []metadata.Reassignment{{Topic: name.ID, Replicas: []ids.BrokerID{1}}})
+	}
+	onTopic := func(operation string) string { return operation + " kafka-topic:default/t" }
+	const manageAll, ok, denied = "stream.manage:stream:default/*/*", errcode.OK, errcode.UnauthorizedTopic
+	for _, tt := range []struct {
+		name    string
+		request func(*Caller, TopicName) []TopicResult
+		rules   []string
+		want    errcode.Kind
+	}{
+		{"delete", remove, []string{manageAll}, ok},
+		{"delete", remove, []string{manageAll, onTopic("deny kafka.delete")}, denied},
+		{"delete", remove, []string{onTopic("kafka.delete"), onTopic("deny kafka.describe")}, ok},
+		{"delete", remove, []string{onCluster("kafka.delete")}, ok},
+		{"grow", grow, []string{onTopic("kafka.alter")}, ok},
+		{"grow", grow, []string{onTopic("kafka.describe"), onCluster("kafka.delete")}, denied},
+		{"configure", configure, []string{onTopic("kafka.alter_configs")}, ok},
+		{"configure", configure, []string{onTopic("kafka.alter")}, denied},
+		{"reassign", reassign, []string{onCluster("kafka.alter")}, ok},
+		{"reassign", reassign, []string{onTopic("kafka.alter")}, denied},
+	} {
+		results := tt.request(kafkaUser(t, tt.rules...), TopicName{ID: f.createTopic(t, "t").ID})
+		wantKinds(t, fmt.Sprint(tt.name, " with ", tt.rules), results, tt.want)
+	}
+
+	cache, err := a.CacheTopic(ctx, f.admin, f.createCache(t, "c"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	wantKinds(t, "delete the topic of a cache", remove(f.admin, TopicName{ID: cache.ID}), errcode.UnknownTopicID)
+	viewer := &Caller{Tenant: "default", Permissions: permissionSet{
+		fmt.Sprintf("%s %s/%s", TopicDescribe, cache.Namespace, cache.Name): true,
+	}}
+	wantKinds(t, "a denial must not name it", remove(viewer, TopicName{ID: cache.ID}), errcode.UnknownTopicID)
+	wantKinds(t, "reassign the topic of a cache", reassign(f.admin, TopicName{ID: cache.ID}), errcode.UnknownTopicID)
+}
+
+func TestDeniedItemIsLeftOutOfTheRequest(t *testing.T) {
+	f := newAdminFixture(t, nil)
+	var request []ConfigChanges
+	for _, name := range []string{"denied", "allowed"} {
+		request = append(request, ConfigChanges{
+			Topic:   TopicName{Namespace: "default", Stream: f.createTopic(t, name).Name},
+			Changes: []kafkaconfig.ConfigChange{{Name: "retention.ms", Value: "5"}},
+		})
+	}
+	caller := kafkaUser(t, "kafka.alter_configs kafka-topic:default/allowed")
+	wantKinds(t, "configure", f.b.Admin().AlterTopicConfigs(t.Context(), caller, request, false),
+		errcode.UnauthorizedTopic, errcode.OK)
+}
+
+// During an upgrade, the controller may run a release that rejects the name of a newer config.
+func TestDeletionOfAConfigIsProposedOnceTheClusterKnowsIt(t *testing.T) {
+	const name = "max.decompressed.message.bytes" // added in metadata version 2
+	for version, want := range map[metadata.MetadataVersion]int{metadata.MetadataV1: 0, metadata.MetadataV2: 1} {
+		meta, got := newStubMetadata(), -1
+		meta.update(func(b *metadata.Builder) { b.SetMetadataVersion(version) })
+		f := newAdminFixture(t, func(o *Options) {
+			o.Metadata = hookedMetadata{meta, func(_ context.Context, cmd metadata.Command) (metadata.Result, error) {
+				got = len(cmd.(metadata.Guarded).Command.(metadata.SetTopicConfigs).Topics[0].Changes)
+				return metadata.Result{Items: make([]metadata.ItemResult, 1)}, nil
+			}}
+		})
+		f.b.Admin().AlterTopicConfigs(t.Context(), f.admin, []ConfigChanges{{
+			Topic:   TopicName{Namespace: "default", Stream: "t"},
+			Changes: []kafkaconfig.ConfigChange{{Name: name, Op: kafkaconfig.ConfigDelete}},
+		}}, false)
+		if got != want {
+			t.Errorf("at metadata version %d, %d changes were proposed, want %d", version, got, want)
+		}
+	}
+}
+
+// The fixture's broker does not watch the metadata, like one whose watcher has not been scheduled yet.
+func TestConfigChangeIsInEffectOnReturn(t *testing.T) {
+	f := newAdminFixture(t, nil)
+	t.Cleanup(func() { _ = f.b.Close(context.Background()) })
+	s, err := f.b.Shard(f.createTopic(t, "t"), 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	set := func(name, value string) []kafkaconfig.ConfigChange {
+		return []kafkaconfig.ConfigChange{{Name: name, Value: value}}
+	}
+	f.admin.ManagesCluster = true
+	err = f.b.Admin().AlterTopicDefaults(t.Context(), f.admin,
+		metadata.SetTopicDefaults{Changes: set("log.retention.ms", "7")})
+	if got := s.Topic().Config.RetentionMs; err != nil || got != 7 {
+		t.Errorf("after a new default, the shard has retention.ms %d, %v; want 7", got, err)
+	}
+	res := f.b.Admin().AlterTopicConfigs(t.Context(), f.admin,
+		[]ConfigChanges{{Topic: TopicName{ID: s.ID().Topic}, Changes: set("retention.ms", "5")}}, false)
+	if got := s.Topic().Config.RetentionMs; res[0].Err != nil || got != 5 {
+		t.Errorf("after an override, the shard has retention.ms %d, %v; want 5", got, res[0].Err)
+	}
+}
+
+func TestOnlyAManagerOfTheClusterThrottlesANode(t *testing.T) {
+	f := newAdminFixture(t, nil)
+	manager := &Caller{Tenant: "default", ManagesCluster: true}
+	for _, tt := range []struct {
+		name         string
+		caller       *Caller
+		validateOnly bool
+		want         errcode.Kind
+		wantRate     int64
+	}{
+		{"no caller", nil, false, errcode.UnauthorizedCluster, 0},
+		{"administrator of a tenant", f.admin, false, errcode.UnauthorizedCluster, 0},
+		{"validation by an administrator of a tenant", f.admin, true, errcode.UnauthorizedCluster, 0},
+		{"validation by a manager", manager, true, errcode.OK, 0},
+		{"manager", manager, false, errcode.OK, 1000},
+	} {
+		cmd := metadata.ThrottleNode{Broker: f.b.Self(), SendRate: new(int64(1000))}
+		wantKind(t, tt.name, f.b.Admin().ThrottleNode(t.Context(), tt.caller, cmd, tt.validateOnly), tt.want)
+		if node, _ := f.b.Image().Node(f.b.Self()); node.SendRate != tt.wantRate {
+			t.Errorf("%s: the rate is %d, want %d", tt.name, node.SendRate, tt.wantRate)
+		}
+	}
+}
+
+func TestGroupConfigAppliesOnlyToTopicsThatItsAuthorMayRead(t *testing.T) {
+	runCluster(t, log.SyncNone, quorumStream, func(t *testing.T, c *testCluster) {
+		c.update(func(b *metadata.Builder) { b.SetMetadataVersion(metadata.MetadataV2) })
+		add := func(name string) *metadata.Topic {
+			return c.addStream(t, "default", name, true, 1, withOverride(metadata.ConfigAcceptsDeadLetters, "true"))
+		}
+		jobs, secret, _ := add("jobs"), add("secret"), add("dlq")
+		id := identityWith(t, "kafka.alter_configs kafka-group:default/g", "kafka.read kafka-topic:default/ns.jobs",
+			"kafka.write kafka-topic:default/ns.dlq")
+		id.Origin = &auth.Origin{}
+		set := func(group, name, value string, validateOnly bool) error {
+			return c.nodes[1].b.Admin().AlterGroupConfig(t.Context(), KafkaCallerOf(id), metadata.SetGroupConfig{
+				Group: group, Changes: []kafkaconfig.ConfigChange{{Name: name, Value: value}},
+			}, validateOnly)
+		}
+		wantOrder := func(topic *metadata.Topic, want string) {
+			t.Helper()
+			if got := metadata.QueueOrderOf(c.Image(), topic, "g"); got != want {
+				t.Errorf("the queue on %s has the order %s, want %s", topic.Name, got, want)
+			}
+		}
+		wantKind(t, "another group", set("h", metadata.GroupOrder, "key", false), errcode.UnauthorizedGroup)
+		wantKind(t, "validation of a bad value", set("g", metadata.GroupOrder, "x", true), errcode.InvalidConfig)
+		wantKind(t, "validation", set("g", metadata.GroupOrder, "key", true), errcode.OK)
+		wantOrder(jobs, metadata.OrderNone)
+		wantKind(t, "order", set("g", metadata.GroupOrder, "key", false), errcode.OK)
+		wantOrder(jobs, metadata.OrderKey)
+		wantOrder(secret, metadata.OrderNone)
+
+		// The author is stored so that the copies stop when the author loses the permission to read.
+		wantKind(t, "dead letters", set("g", metadata.ShareDeadLetterTopic, "ns.dlq", false), errcode.OK)
+		got, err := metadata.DeadLetterTargetOf(c.Image(), jobs, "g")
+		if err != nil || !strings.HasSuffix(got.Author, id.Principal) {
+			t.Errorf("the dead-letter setting has the author %q, %v; want %s", got.Author, err, id.Principal)
+		}
+	})
+}
+
+func TestClientQuotasRequirePermissionsOnTheClustersConfigs(t *testing.T) {
+	f := newAdminFixture(t, nil)
+	viewer, editor := kafkaUser(t, onCluster("kafka.describe_configs")), kafkaUser(t, onCluster("kafka.alter_configs"))
+	alter := func(caller *Caller, rate int64) error {
+		return f.b.Admin().AlterClientQuotas(t.Context(), caller, []metadata.QuotaChange{{
+			Entity: metadata.QuotaEntity{User: metadata.QuotaName{Kind: metadata.QuotaDefault}},
+			Rates:  []metadata.RateChange{{Rate: metadata.ProducerByteRate, Value: rate}},
+		}}, false)[0]
+	}
+	wantKind(t, "change by a viewer", alter(viewer, 1), errcode.UnauthorizedCluster)
+	wantKind(t, "negative rate", alter(editor, -1), errcode.InvalidRequest)
+	wantKind(t, "change by an editor", alter(editor, 1), errcode.OK)
+	if list, err := f.b.Admin().ClientQuotas(viewer); err != nil || len(list) != 1 {
+		t.Errorf("a viewer got %v, %v; want one quota", list, err)
+	}
+	_, err := f.b.Admin().ClientQuotas(kafkaUser(t, onCluster("kafka.describe")))
+	wantKind(t, "listing without permission", err, errcode.UnauthorizedCluster)
+}
+
+// A malformed response must neither crash the broker nor look like a success.
+func TestResponseOfTheControllerWithoutItemsIsAnInternalError(t *testing.T) {
+	f := newAdminFixture(t, func(o *Options) {
+		o.Metadata = hookedMetadata{o.Metadata, func(context.Context, metadata.Command) (metadata.Result, error) {
+			return metadata.Result{}, nil
+		}}
+	})
+	wantKind(t, "topic", f.b.Admin().CreateTopic(t.Context(), f.admin, "default", "t"), errcode.Internal)
+	errs := f.b.Admin().AlterClientQuotas(t.Context(), f.admin, make([]metadata.QuotaChange, 1), false)
+	wantKind(t, "quota", errs[0], errcode.Internal)
+}
+
+func TestCacheTopicIsCreatedOnFirstUse(t *testing.T) {
+	proposals := 0
+	f := newAdminFixture(t, func(o *Options) {
+		meta := o.Metadata
+		o.Metadata = hookedMetadata{meta, func(ctx context.Context, cmd metadata.Command) (metadata.Result, error) {
+			proposals++
+			return meta.Propose(ctx, cmd)
+		}}
+	})
+	f.createTopic(t, "t") // creates the namespace
+	cache := f.createCache(t, "c")
+	use := func(desc string, want errcode.Kind) {
+		t.Helper()
+		topic, err := f.b.Admin().CacheTopic(t.Context(), f.admin, cache)
+		if wantKind(t, desc, err, want); err == nil && (topic == nil || topic.ID != cache.ID) {
+			t.Errorf("%s: got the topic %+v, want the cache's", desc, topic)
+		}
+	}
+	f.store.Fail(controller.ErrUnknownOutcome)
+	use("without a controller", errcode.QuorumTimeout)
+	f.store.Fail(nil)
+	use("first use", errcode.OK)
+	proposals = 0
+	if use("second use", errcode.OK); proposals != 0 {
+		t.Error("a cache that has its topic depends on the controller")
+	}
+	f.execute(t, metadata.DeleteCache{Tenant: "default", Namespace: "default", Name: "c", ID: cache.ID})
+	use("deleted", errcode.UnknownShard)
+	f.createCache(t, "c")
+	use("deleted, with a new cache of that name", errcode.UnknownShard)
 }

@@ -146,6 +146,7 @@ func (s *Shard) append(in AppendInput) (AppendResult, error) {
 	h := checked.Header
 	switch {
 	case h.IsTransactional() && in.Verification.term != s.term:
+		// Another leader may have ended the transaction since a verification in an earlier term.
 		return AppendResult{}, in.Verification.mismatch()
 	case log.IsNativeProducer(h.ProducerID):
 		return AppendResult{}, ErrNativeProducer

@@ -1,13 +1,17 @@
 package broker
 
 import (
+	"bytes"
 	"context"
+	"fmt"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
 )
@@ -117,6 +121,143 @@ func TestTopicSettingsAreHonoured(t *testing.T) {
 				t.Errorf("log end offset = %d after a rejected append, want 0", b.End)
 			}
 		})
+	}
+}
+
+func TestProducerWaitsForAcksAllOrARequiredSync(t *testing.T) {
+	for _, tt := range []struct {
+		flushMessages string
+		acksAll, want bool
+	}{{"100", false, false}, {"100", true, true}, {"1", false, true}} {
+		f := newFixture(t, log.SyncNone)
+		s := f.shard(t, f.meta.addTopic(t, "t", 1, map[string]string{"flush.messages": tt.flushMessages}), 0)
+		res, err := s.Append(AppendInput{
+			Records: f.batch(t, recordbatch.CodecNone, "a"), RequireAll: tt.acksAll, DeferCommit: true,
+		})
+		if err != nil || res.NeedsWait() != tt.want {
+			t.Errorf("%+v: got %+v, %v", tt, res, err)
+		}
+	}
+}
+
+// If a producer's first batch failed and its second were accepted, the first would be lost or out of order.
+func TestUnknownProducerStartsAtAnySequenceUnlessOrderIsRequired(t *testing.T) {
+	tb := newTestBroker(t, newStubMetadata(), vfstest.NewMem(), log.SyncNone)
+	s := tb.shard(t, tb.meta.addTopic(t, "t", 1, nil), 0)
+	for i, tt := range []struct {
+		in       AppendInput
+		sequence int32
+		want     errcode.Kind
+	}{
+		{AppendInput{}, 1, errcode.OK},
+		{AppendInput{RequireFirstSequence: true}, 0, errcode.OK},
+		{AppendInput{RequireFirstSequence: true}, 1, errcode.OutOfOrderSequence},
+		{AppendInput{DeferOutOfOrder: true}, 0, errcode.OK},
+		{AppendInput{DeferOutOfOrder: true}, 1, errcode.BatchDeferred},
+	} {
+		producer, in := &recordbatch.Producer{ID: int64(i), BaseSequence: tt.sequence}, tt.in
+		in.Records = buildBatch(t, recordbatch.BuilderOptions{Producer: producer}, "v", time.Now().UnixMilli())
+		_, err := s.Append(in)
+		wantKind(t, fmt.Sprintf("sequence %d with %+v", tt.sequence, tt.in), err, tt.want)
+	}
+	for result, want := range map[string]float64{"ok": 3, "error": 1, "deferred": 1, "not_owner": 0} {
+		if got := tb.counter(t, "felix_publish_requests_total", result); got != want {
+			t.Errorf("%v batches are counted as %s, want %v", got, result, want)
+		}
+	}
+}
+
+func TestTransactionalBatchRequiresAVerificationOfItsTerm(t *testing.T) {
+	runWithFakeTime(t, log.SyncNone, func(t *testing.T, tb *testBroker) {
+		topic := tb.meta.addTopic(t, "t", 1, nil)
+		send := func(s *Shard, v Verification) error {
+			options := recordbatch.BuilderOptions{Producer: &recordbatch.Producer{ID: 7}, Transactional: true}
+			_, err := s.Append(AppendInput{Records: buildBatch(t, options, "v", time.Now().UnixMilli()), Verification: v})
+			return err
+		}
+		old := tb.shard(t, topic, 0)
+		outdated, _ := old.BeginVerification(7, 0)
+		tb.setLeader(t, topic, 2, 1)
+		synctest.Wait()
+		wantKind(t, "deposed leader", send(old, outdated), errcode.NotLeader)
+		if got := tb.counter(t, "felix_publish_requests_total", "not_owner"); got != 1 {
+			t.Errorf("%v batches are counted as not_owner, want 1", got)
+		}
+
+		// The other leader may have written the marker of the transaction that was verified.
+		tb.setLeader(t, topic, self, 2)
+		synctest.Wait()
+		s := tb.shard(t, tb.meta.Image().TopicByID(topic.ID), 0)
+		wantKind(t, "earlier term", send(s, outdated), errcode.NotEnoughReplicas)
+		wantKind(t, "no verification", send(s, Verification{}), errcode.UnauthorizedTransactionalID)
+		current, _ := s.BeginVerification(7, 0)
+		wantKind(t, "current term", send(s, current), errcode.OK)
+	})
+}
+
+// withHeader changes the header of a batch.
+func withHeader(t *testing.T, batch []byte, change func(*recordbatch.Header)) []byte {
+	t.Helper()
+	h, err := recordbatch.ParseHeader(batch)
+	if err != nil {
+		t.Fatal(err)
+	}
+	change(&h)
+	batch = append(recordbatch.AppendHeader(nil, h), batch[recordbatch.HeaderSize:]...)
+	recordbatch.UpdateCRC(batch)
+	return batch
+}
+
+// Some clients leave the max timestamp unset. Retention and lookups by time depend on it, so Kafka computes it.
+func TestMissingMaxTimestampIsComputed(t *testing.T) {
+	for _, codec := range []recordbatch.Codec{recordbatch.CodecNone, recordbatch.CodecSnappy} {
+		f := newFixture(t, log.SyncNone)
+		s, now := f.shard(t, f.meta.addTopic(t, "t", 1, nil), 0), f.now.UnixMilli()
+		batch := withHeader(t, buildBatch(t, recordbatch.BuilderOptions{Codec: codec}, "v", now-9, now, now-5),
+			func(h *recordbatch.Header) { h.MaxTimestamp = recordbatch.NoTimestamp })
+		if _, err := s.Append(AppendInput{Records: batch}); err != nil {
+			t.Fatal(err)
+		}
+		if got, _, err := s.MaxTimestamp(t.Context()); err != nil || got.Offset != 1 || got.Timestamp != now {
+			t.Errorf("codec %v: the newest record is %+v, %v; want offset 1 at %d", codec, got, err, now)
+		}
+	}
+}
+
+// As in Kafka, the broker assigns the offsets, whatever deltas the producer has written.
+func TestRecordsWithWrongOffsetDeltasAreRenumbered(t *testing.T) {
+	f := newFixture(t, log.SyncNone)
+	s := f.shard(t, f.meta.addTopic(t, "t", 1, nil), 0)
+	first := f.batch(t, recordbatch.CodecNone, "v")[recordbatch.HeaderSize:]
+	batch := append(f.batch(t, recordbatch.CodecNone, "v", "v")[:recordbatch.HeaderSize], bytes.Repeat(first, 2)...)
+	recordbatch.UpdateCRC(batch)
+	if _, err := s.Append(AppendInput{Records: batch}); err != nil {
+		t.Fatal(err)
+	}
+	if got := readValues(t, s, 1); len(got) != 1 {
+		t.Errorf("offset 1 has the records %q, want one", got)
+	}
+}
+
+// Each decompression must pass the limiter, which counts it. Producers could otherwise occupy all CPUs and memory.
+func TestBatchIsDecompressedOnlyIfItsRecordsMustBeChecked(t *testing.T) {
+	type config = map[string]string
+	for name, tt := range map[string]struct {
+		config config
+		codec  recordbatch.Codec
+		want   float64
+	}{
+		"nothing to check": {config{"retention.ms": "-1"}, recordbatch.CodecSnappy, 0},
+		"keys":             {config{"cleanup.policy": "compact"}, recordbatch.CodecSnappy, 1},
+		"uncompressed":     {config{"cleanup.policy": "compact"}, recordbatch.CodecNone, 0},
+	} {
+		tb := newTestBroker(t, newStubMetadata(), vfstest.NewMem(), log.SyncNone)
+		s := tb.shard(t, tb.meta.addTopic(t, "t", 1, tt.config), 0)
+		batch := buildBatch(t, recordbatch.BuilderOptions{Codec: tt.codec}, "v", time.Now().UnixMilli())
+		_, err := s.Append(AppendInput{Records: batch})
+		if got := tb.counter(t, "felix_broker_batches_decompressed_total", "normal"); err != nil || got != tt.want {
+			t.Errorf("%s: %v decompressions, %v; want %v", name, got, err, tt.want)
+		}
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -23,6 +24,7 @@ import (
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 // testCluster runs three brokers in fake time. They share one image, which the controller's rules update.
@@ -119,6 +121,16 @@ func (c *testCluster) execute(cmd metadata.Command) {
 	for _, item := range res.Items {
 		c.must(item.Err)
 	}
+}
+
+// setConfigs changes the shard's topic. Each config is name=value.
+func (c *testCluster) setConfigs(configs ...string) {
+	change := metadata.TopicConfigChange{Topic: metadata.TopicRef{ID: c.id.Topic}}
+	for _, config := range configs {
+		name, value, _ := strings.Cut(config, "=")
+		change.Changes = append(change.Changes, kafkaconfig.ConfigChange{Name: name, Value: value})
+	}
+	c.execute(metadata.SetTopicConfigs{Topics: []metadata.TopicConfigChange{change}})
 }
 
 func (c *testCluster) must(err error) {

@@ -131,3 +131,26 @@ func TestCommitTimeout(t *testing.T) {
 		})
 	}
 }
+
+// A Publication is reused once it has completed, so the timer must not keep it.
+func TestTimerKeepsNoCompletedPublish(t *testing.T) {
+	runWithFakeTime(t, log.SyncOnCommit, func(t *testing.T, tb *testBroker) {
+		s, timeouts := tb.shard(t, tb.meta.addStream(t, "t", "s", true, 1), 0), &tb.b.writes.leaderTimeouts
+		unblock := tb.b.opts.Shared.FS.(*gateFS).blockSyncs()
+		// Both publishes expire together. The second commits while the timer is still busy with the first.
+		tb.b.Publish(tb.newPublication(t, s, OnCommit, func(PublishResult) {
+			unblock()
+			time.Sleep(time.Millisecond)
+		}, "a"))
+		if r := <-tb.publish(t, s, OnCommit, "b"); r.Err != nil || r.Offset != 1 {
+			t.Errorf("a publish that committed before its wait was canceled got %+v", r)
+		}
+		tb.mustPublish(t, s, "c")
+		synctest.Wait()
+		timeouts.mu.Lock()
+		defer timeouts.mu.Unlock()
+		if n := timeouts.queue.Len(); n != 0 {
+			t.Errorf("%d completed publishes still have a deadline", n)
+		}
+	})
+}

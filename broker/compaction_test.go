@@ -3,6 +3,7 @@ package broker
 import (
 	"fmt"
 	"strings"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -169,4 +170,97 @@ func TestTopicThatIsDeletedDuringMaintenanceIsNoFailure(t *testing.T) {
 			t.Errorf("the error %v counts as %.0f failures", err, failures)
 		}
 	})
+}
+
+// failReads makes the reads of a log fail, or block until gate is closed.
+func (f *compactionFixture) failReads(s *Shard, err error, gate chan struct{}) {
+	f.disk.Add(vfstest.Rule{Err: err, Block: gate, Match: onSegments(vfstest.OpRead, f.b.files.shardDir(s.id))})
+}
+
+// behind is a number of records that makes compaction lag by more than two seconds.
+const behind = 60
+
+func (f *compactionFixture) expectCompacted(desc string, s *Shard, want bool) {
+	f.t.Helper()
+	if got := s.SizeBytes() < behind*compactedRecordBytes/2; got != want {
+		f.t.Errorf("%s: the log has %d bytes, want compacted = %t", desc, s.SizeBytes(), want)
+	}
+}
+
+func TestOnlyALogThatIsFarBehindIsCompactedBeforeThePeriodicPass(t *testing.T) {
+	runCompaction(t, false, func(f *compactionFixture) {
+		s := f.addTopic("t")
+		f.write(s, 20, 1, 0)
+		if time.Sleep(10 * time.Second); f.counter(t, compactionReadsMetric) != 0 {
+			t.Error("a small lag has started a pass")
+		}
+		f.write(s, behind-20, 1, 0)
+		time.Sleep(20 * time.Second)
+		f.expectCompacted("far behind", s, true)
+	})
+}
+
+func TestLogIsCompactedSoonAfterItsPolicyAllowsIt(t *testing.T) {
+	runCompaction(t, true, func(f *compactionFixture) {
+		s := f.addTopic("t", "cleanup.policy=delete", "retention.ms=-1")
+		f.write(s, behind, 1, 0)
+		if time.Sleep(70 * time.Second); f.gauge(compactionLagMetric) != 0 {
+			t.Error("a log that is not compacted has a lag")
+		}
+		f.expectCompacted("cleanup.policy=delete", s, false)
+		f.addTopic("t")
+		time.Sleep(2 * time.Minute)
+		f.expectCompacted("cleanup.policy=compact", s, true)
+	})
+}
+
+func TestFailedPassIsRetriedOnlyByThePeriodicPass(t *testing.T) {
+	runCompaction(t, true, func(f *compactionFixture) {
+		s := f.addTopic("t")
+		f.failReads(s, syscall.EMFILE, nil)
+		f.write(s, behind, 1, 0)
+		time.Sleep(30 * time.Second)
+		if got := f.counter(t, "felix_broker_maintenance_failures_total"); got != 1 {
+			t.Errorf("%v passes have failed in 30 seconds, want 1", got)
+		}
+		f.disk.Clear()
+		time.Sleep(time.Minute)
+		f.expectCompacted("after the periodic pass", s, true)
+		f.write(s, behind, 1, 0)
+		time.Sleep(20 * time.Second)
+		f.expectCompacted("behind again, before the next periodic pass", s, true)
+	})
+}
+
+func TestStuckPassDelaysOnlyLogsOfSimilarSizeAndOnlyUntilThePeriodicPass(t *testing.T) {
+	runCompaction(t, true, func(f *compactionFixture) {
+		stuck, similar, small := f.addTopic("stuck"), f.addTopic("similar"), f.addTopic("little")
+		gate := make(chan struct{})
+		defer close(gate)
+		f.failReads(stuck, nil, gate)
+		f.write(stuck, 120, 1, 0)
+		time.Sleep(5 * time.Second)
+		f.write(similar, behind, 1, 0)
+		f.write(small, 26, 1, 0)
+		time.Sleep(30 * time.Second)
+		f.expectCompacted("similar size", similar, false)
+		if size := small.SizeBytes(); size > 10*compactedRecordBytes {
+			t.Errorf("a much smaller log waits, and has %d bytes", size)
+		}
+		time.Sleep(time.Minute)
+		f.expectCompacted("similar size, after the periodic pass", similar, true)
+	})
+}
+
+func TestRateOfCompactionFollowsItsLagOnlyWithoutAnOperatorsLimit(t *testing.T) {
+	for _, adapt := range []bool{true, false} {
+		runCompaction(t, adapt, func(f *compactionFixture) {
+			stop := f.watchReads()
+			f.write(f.addTopic("t"), 100, 1, 0)
+			time.Sleep(10 * time.Second)
+			if peak := stop(); (peak > 1.5*testCompactionRate) != adapt {
+				t.Errorf("with adaptation = %t, compaction read %.0f bytes in a second", adapt, peak)
+			}
+		})
+	}
 }

@@ -2,12 +2,16 @@ package broker
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
+	"math/rand/v2"
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
@@ -100,4 +104,83 @@ func TestEveryBatchIsCheckedOnceADelayWasSeen(t *testing.T) {
 			produce(recordbatch.CodecZstd, 2*time.Hour)
 		}
 	}
+}
+
+// delayedBatch builds a batch with one job that is due after delay.
+func delayedBatch(t *testing.T, codec recordbatch.Codec, delay time.Duration) []byte {
+	t.Helper()
+	b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{Codec: codec})
+	b.Append(time.Now().UnixMilli(), nil, nil, recordbatch.RecordHeader{
+		Key: []byte(recordbatch.DeliverAtHeader), Value: strconv.AppendInt(nil, time.Now().Add(delay).UnixMilli(), 10),
+	})
+	batch, err := b.Build()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return batch
+}
+
+func TestBusyShardChecksCompressedJobsOnlyIfItHasAQueue(t *testing.T) {
+	noise := make([]byte, 2*delayCheckBurstBytes)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(noise)
+	for name, tt := range map[string]struct {
+		prepare func(*testBroker, *Shard)
+		want    errcode.Kind
+	}{
+		"no queue": {func(*testBroker, *Shard) {}, errcode.OK},
+		"queue":    {func(_ *testBroker, s *Shard) { s.MarkQueue() }, errcode.InvalidRecord},
+		"settings of a queue": {func(tb *testBroker, s *Shard) {
+			tb.meta.update(func(b *metadata.Builder) {
+				b.PutGroupConfig(&metadata.GroupConfig{
+					Tenant: "t", Topic: s.ID().Topic, Group: "g", Values: map[string]string{metadata.QueueOrder: "key"},
+				})
+			})
+		}, errcode.InvalidRecord},
+		"topic that has just been deleted": {func(tb *testBroker, s *Shard) {
+			tb.meta.mu.Lock() // the broker is not notified yet
+			defer tb.meta.mu.Unlock()
+			b := metadata.NewBuilder(tb.meta.img)
+			b.DeleteTopic(s.Topic())
+			tb.meta.img = b.Build(tb.meta.img.Version() + 1)
+		}, errcode.OK},
+	} {
+		runWithFakeTime(t, log.SyncNone, func(t *testing.T, tb *testBroker) {
+			tb.meta.update(func(b *metadata.Builder) { b.SetMetadataVersion(metadata.MetadataV2) })
+			s := tb.shard(t, tb.meta.addTopic(t, "jobs", 1, map[string]string{"retention.ms": "3600000"}), 0)
+			options := recordbatch.BuilderOptions{Codec: recordbatch.CodecSnappy}
+			_, err := s.Append(AppendInput{Records: buildBatch(t, options, string(noise), time.Now().UnixMilli())})
+			wantKind(t, "ordinary record", err, errcode.OK)
+			synctest.Wait()
+			tt.prepare(tb, s)
+			_, err = s.Append(AppendInput{Records: delayedBatch(t, recordbatch.CodecSnappy, 2*time.Hour)})
+			wantKind(t, name, err, tt.want)
+		})
+	}
+}
+
+func TestNativePublishIsRejectedIfItsDelayExceedsRetention(t *testing.T) {
+	runWithFakeTime(t, log.SyncNone, func(t *testing.T, tb *testBroker) {
+		tb.meta.update(func(b *metadata.Builder) { b.SetMetadataVersion(metadata.MetadataV2) })
+		retention := withOverride("retention.ms", "3600000")
+		durable := tb.shard(t, tb.meta.addStream(t, "t", "durable", true, 1, retention), 0)
+		ephemeral := tb.shard(t, tb.meta.addStream(t, "t", "ephemeral", false, 1, retention), 0)
+		for _, tt := range []struct {
+			s     *Shard
+			delay time.Duration
+			want  errcode.Kind
+		}{
+			{durable, time.Minute, errcode.OK},
+			{durable, 2 * time.Hour, errcode.InvalidRecord},
+			{ephemeral, 2 * time.Hour, errcode.OK},
+		} {
+			r := tb.publishWith(t, tt.s, OnAccept, func(p *Publication) {
+				p.Batch.Release()
+				p.Batch, p.HasHeaders = buf.Wrap(delayedBatch(t, recordbatch.CodecNone, tt.delay)), true
+			})
+			wantKind(t, fmt.Sprint(tt.delay, " on ", tt.s.Topic().Name), r.Err, tt.want)
+		}
+		if end := durable.Bounds().End; end != 1 {
+			t.Errorf("%d jobs were stored, want 1", end)
+		}
+	})
 }

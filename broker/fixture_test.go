@@ -97,6 +97,38 @@ func (m *stubMetadata) addTopic(t *testing.T, name string, partitions int, overr
 	return m.Image().TopicByID(topic.ID)
 }
 
+// hookedMetadata is a Metadata whose proposals a test handles.
+type hookedMetadata struct {
+	Metadata
+	propose func(context.Context, metadata.Command) (metadata.Result, error)
+}
+
+func (m hookedMetadata) Propose(ctx context.Context, cmd metadata.Command) (metadata.Result, error) {
+	return m.propose(ctx, cmd)
+}
+
+// changeTopic publishes a new version of a topic and returns it.
+func (m *stubMetadata) changeTopic(t *testing.T, id ids.TopicID, change func(*metadata.Topic)) *metadata.Topic {
+	t.Helper()
+	topic := *m.Image().TopicByID(id)
+	topic.Partitions = slices.Clone(topic.Partitions)
+	change(&topic)
+	m.update(func(b *metadata.Builder) {
+		if err := b.PutTopic(&topic); err != nil {
+			t.Fatal(err)
+		}
+	})
+	return &topic
+}
+
+// wantKind checks the kind of an error.
+func wantKind(t *testing.T, desc string, err error, want errcode.Kind) {
+	t.Helper()
+	if got := errcode.Of(err); got != want {
+		t.Errorf("%s: got %v (%v), want %v", desc, got, err, want)
+	}
+}
+
 // fixture is a running broker with an in-memory file system and a clock that tests set manually.
 type fixture struct {
 	meta   *stubMetadata
@@ -176,6 +208,20 @@ func (f *fixture) append(t *testing.T, s *Shard, values ...string) AppendResult 
 		t.Fatal(err)
 	}
 	return res
+}
+
+// buildBatch builds a batch with one record per timestamp. The records have a key.
+func buildBatch(t *testing.T, options recordbatch.BuilderOptions, value string, timestamps ...int64) []byte {
+	t.Helper()
+	b := recordbatch.NewBuilder(nil, options)
+	for _, timestamp := range timestamps {
+		b.Append(timestamp, []byte("k"), []byte(value))
+	}
+	batch, err := b.Build()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return batch
 }
 
 // readValues returns the record values from an offset up to the high watermark.
@@ -326,6 +372,20 @@ func (tb *testBroker) counter(t testing.TB, name string, labels ...string) float
 	return 0
 }
 
+// expectBuffersBack returns a function that checks that the small buffers taken from the pool meanwhile are back.
+func (tb *testBroker) expectBuffersBack(t *testing.T) (check func()) {
+	for size := 512; size <= 128<<10; size *= 2 {
+		tb.pool.Get(size).Release()
+	}
+	before := tb.pool.IdleBytes()
+	return func() {
+		t.Helper()
+		if missing := before - tb.pool.IdleBytes(); missing > 0 {
+			t.Errorf("buffers of %d bytes were not released", missing)
+		}
+	}
+}
+
 func hasLabelValues(m *dto.Metric, values []string) bool {
 	have := map[string]bool{}
 	for _, l := range m.GetLabel() {
@@ -395,6 +455,16 @@ func (tb *testBroker) publish(t testing.TB, s *Shard, mode PublishMode, values .
 	a := newResultChan()
 	tb.b.Publish(tb.newPublication(t, s, mode, a.complete, values...))
 	return a
+}
+
+// publishWith publishes one record after change has edited the Publication, and waits for the result.
+func (tb *testBroker) publishWith(t testing.TB, s *Shard, mode PublishMode, change func(*Publication)) PublishResult {
+	t.Helper()
+	a := newResultChan()
+	p := tb.newPublication(t, s, mode, a.complete, "v")
+	change(p)
+	tb.b.Publish(p)
+	return <-a
 }
 
 // mustPublish publishes in OnCommit mode and returns the offset, or fails the test.

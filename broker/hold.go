@@ -30,6 +30,7 @@ func (l *Leaders) LeadershipChanged() <-chan struct{} { return l.changed.Next() 
 // and that nothing was written. The request can be repeated after AwaitShard.
 func Holdable(err error) bool {
 	kind := errcode.Of(err)
+	// ErrClosed has the kind NotLeader so that clients go elsewhere, but no wait on this node can resolve it.
 	return kind == errcode.NotReady || kind == errcode.NotLeader && !errors.Is(err, ErrClosed)
 }
 
@@ -96,6 +97,7 @@ func (l *Leaders) latestShard(id ids.ShardID) (*Shard, error) {
 		return nil, ErrUnknownShard
 	}
 	s, err := l.b.shard(t, id)
+	// The replica reports the previous leader until it has applied this image, so that error is only temporary.
 	if Holdable(err) && t.Partitions[id.Partition].Leader == l.b.opts.Self {
 		return nil, ErrNotReady
 	}
@@ -174,6 +176,7 @@ func (l *Leaders) inMinority() bool {
 			}
 		}
 	}
+	// Without the first condition, every node would be in a minority while no broker is available.
 	return lost > 0 && 2*lost >= available
 }
 

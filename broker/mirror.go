@@ -90,7 +90,7 @@ func (w MirrorWriter) HasAmpleDisk() bool {
 		}
 	}
 	total, free := w.b.files.DiskSpace()
-	return total > 0 && free >= total/2
+	return total > 0 && free >= total/2 // total is negative if the capacity is unknown
 }
 
 // IsTiered reports whether the topic uses tiered storage.

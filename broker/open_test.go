@@ -1,9 +1,13 @@
 package broker
 
 import (
+	"context"
+	"errors"
+	"os"
 	"runtime"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,7 +15,10 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
@@ -150,6 +157,156 @@ func TestManyReplicasRunDiskJobsAtOnce(t *testing.T) {
 		synctest.Wait()
 		if got := len(leader.disk.Fired()); got != 32 {
 			t.Errorf("%d jobs wait for the disk, want 32", got)
+		}
+	})
+}
+
+// A request may hold a topic from an image that has been replaced.
+func TestOutdatedTopicOpensNoLog(t *testing.T) {
+	runWithFakeTime(t, log.SyncNone, func(t *testing.T, tb *testBroker) {
+		topic := tb.meta.addTopic(t, "t", 1, nil)
+		open := func(desc string, id ids.ShardID, want errcode.Kind) {
+			t.Helper()
+			if wantKind(t, desc, (*storage)(tb.b).Open(id), want); tb.b.files.HasLog(id) {
+				t.Errorf("%s: files were created", desc)
+			}
+		}
+		open("unknown partition", topic.Shard(1), errcode.UnknownShard)
+		topic = tb.meta.changeTopic(t, topic.ID, func(t *metadata.Topic) {
+			t.Partitions[0] = metadata.Partition{Leader: 2, Epoch: 1, Replicas: []ids.BrokerID{2}}
+		})
+		open("moved away", topic.Shard(0), errcode.NotReady)
+		tb.meta.update(func(b *metadata.Builder) { b.DeleteTopic(topic) })
+		open("deleted", topic.Shard(0), errcode.UnknownShard)
+	})
+}
+
+// descriptorFS counts the open segment files.
+type descriptorFS struct {
+	vfs.FS
+	open atomic.Int64
+}
+
+type countedFile struct {
+	vfs.File
+	fs *descriptorFS
+}
+
+func (f *descriptorFS) OpenFile(name string, flag int, perm os.FileMode) (vfs.File, error) {
+	file, err := f.FS.OpenFile(name, flag, perm)
+	if err != nil || !strings.HasSuffix(name, ".log") {
+		return file, err
+	}
+	f.open.Add(1)
+	return countedFile{file, f}, nil
+}
+
+func (f countedFile) Close() error {
+	f.fs.open.Add(-1)
+	return f.File.Close()
+}
+
+// An old backup of the metadata would otherwise let the node write records in an epoch that it has already used.
+func TestLogThatIsNewerThanTheMetadataStaysClosed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		meta, disk := newStubMetadata(), &descriptorFS{FS: vfstest.NewMem()}
+		topic := meta.addStream(t, "t", "s", true, 1, func(t *metadata.Topic) { t.Partitions[0].Epoch = 1 })
+		tb := newTestBroker(t, meta, disk, log.SyncNone)
+		tb.writeToAll(t, topic)
+		tb.close()
+		topic = meta.addStream(t, "t", "s", true, 1)
+		tb = newTestBroker(t, meta, disk, log.SyncNone)
+		if _, err := tb.b.Shard(topic, 0); !errors.Is(err, errMetadataOutdated) || disk.open.Load() != 0 {
+			t.Errorf("got %v, with %d segments open", err, disk.open.Load())
+		}
+	})
+}
+
+// Neither log of the shard needs a request to be found missing.
+func TestLostDirectoryIsReportedAtStartup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		meta, disk := newStubMetadata(), vfstest.NewMem()
+		tb := newTestBroker(t, meta, disk, log.SyncNone)
+		lost, unused := meta.addTopic(t, "lost", 2, nil), meta.addTopic(t, "unused", 1, nil)
+		tb.writeToAll(t, lost)
+		tb.close()
+		testutil.Must(t, disk.RemoveAll(tb.b.files.topicDir(lost.ID)))
+		tb = newTestBroker(t, meta, disk, log.SyncNone)
+		if got := tb.b.Faults().List(); len(got) != 2 || !tb.b.Faults().Offline(lost.Shard(1)) {
+			t.Errorf("got the faults %v, want two offline shards", got)
+		}
+		if tb.b.files.HasLog(unused.Shard(0)) {
+			t.Error("a shard that was never used got files")
+		}
+	})
+}
+
+func TestStartStopsOpeningLogsWhenItIsCanceled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		meta, disk := newStubMetadata(), &latencyFS{FS: vfstest.NewMem()}
+		tb := newTestBroker(t, meta, disk, log.SyncNone, func(o *Options) { o.DiskConcurrency = 1 })
+		topic := meta.addTopic(t, "t", 10, nil)
+		tb.writeToAll(t, topic)
+		testutil.Must(t, tb.b.Close(t.Context()))
+		opts := tb.b.opts
+		opts.Registerer, disk.latency = nil, time.Second
+		b, err := New(opts)
+		testutil.Must(t, err)
+		defer b.Close(t.Context())
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second/2)
+		defer cancel()
+		if err := b.Start(ctx); !errors.Is(err, context.DeadlineExceeded) || b.ShardIfOpen(topic, 9) != nil {
+			t.Errorf("got %v, with %d logs open", err, len(b.registry.all()))
+		}
+	})
+}
+
+func TestOpenAndFailedShardsAreCounted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := vfstest.NewFault(vfstest.NewMem())
+		tb := newTestBroker(t, newStubMetadata(), disk, log.SyncNone, func(o *Options) { o.MaintenanceInterval = time.Hour })
+		topic := tb.meta.addTopic(t, "t", 1, nil)
+		const metric = "felix_broker_shard_phase"
+		open := func(wantOpen, wantFailed float64) {
+			t.Helper()
+			time.Sleep(openRetryInterval + time.Second)
+			_, _ = tb.b.Shard(topic, 0)
+			open, failed := tb.counter(t, metric, "active"), tb.counter(t, metric, "failed")
+			if open != wantOpen || failed != wantFailed {
+				t.Errorf("%v shards are open and %v failed, want %v and %v", open, failed, wantOpen, wantFailed)
+			}
+		}
+		disk.Add(vfstest.Rule{Err: syscall.EACCES, Match: func(op vfstest.Op) bool { return op.Kind == vfstest.OpReadDir }})
+		open(0, 1)
+		open(0, 1)
+		disk.Clear()
+		open(1, 0)
+	})
+}
+
+func TestEphemeralShardsGiveBorrowedMemoryBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const total = 16 << 20
+		node := budget.NewNode(total)
+		go node.Reclaim(t.Context())
+		tb := newTestBroker(t, newStubMetadata(), vfstest.NewMem(), log.SyncNone, func(o *Options) { o.Memory = node })
+		memory := node.Share(budget.EphemeralStreams)
+		fill := func(name string, internal bool) *Shard {
+			s := tb.shard(t, tb.meta.addStream(t, "t", name, false, 1, func(t *metadata.Topic) { t.Internal = internal }), 0)
+			appendSegments(t, s, int(2*memory.Guarantee())/len(largeValue))
+			return s
+		}
+		// A cache keeps its entries elsewhere, and needs the idle memory for them.
+		if cache := fill("cache", true); cache.SizeBytes() > memory.Guarantee() {
+			t.Errorf("the history of a cache has borrowed memory: %d bytes", cache.SizeBytes())
+		}
+		if stream := fill("stream", false); stream.SizeBytes() <= memory.Guarantee() {
+			t.Errorf("a stream has not borrowed idle memory: %d bytes", stream.SizeBytes())
+		}
+		before := memory.Used()
+		node.Share(budget.Producers).Charge(total)
+		if time.Sleep(time.Second); memory.Used() >= before {
+			t.Errorf("the idle shards still hold %d bytes that another component needs", memory.Used())
 		}
 	})
 }

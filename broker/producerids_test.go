@@ -5,8 +5,11 @@ import (
 	"errors"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
@@ -116,4 +119,65 @@ func TestProducerIDsAreNeverRepeated(t *testing.T) {
 	if id, err := other.AllocateProducerID(t.Context()); err != nil || seen[id] {
 		t.Errorf("second node allocated id %d, %v; want an unused id", id, err)
 	}
+}
+
+// A mirror copies the producer IDs of its source, which a local producer must not get too.
+func TestReservedProducerIDsAreDiscardedOnceTheClusterSkipsThem(t *testing.T) {
+	c := &testCluster{stubMetadata: newStubMetadata()}
+	p := &ProducerIDs{metadata: c}
+	next := func(want int64) {
+		t.Helper()
+		if id, err := p.AllocateProducerID(t.Context()); err != nil || id != want {
+			t.Errorf("got %d, %v; want %d", id, err, want)
+		}
+	}
+	next(0)
+	c.update(func(b *metadata.Builder) { b.SetNextProducerID(metadata.MinRandomProducerID) })
+	next(metadata.MinRandomProducerID)
+	next(metadata.MinRandomProducerID + 1)
+}
+
+func TestSerialOfANativeProducerNeverOverflowsIntoItsOwner(t *testing.T) {
+	const last = 1<<40 - 1
+	p := &ProducerIDs{metadata: &producerIDMetadata{stubMetadata: newStubMetadata(), next: last}}
+	id, err := p.AllocateNativeProducer(t.Context(), testCaller)
+	if err != nil || ProducerSerial(int64(id)) != last || !ownsProducer(testCaller, id) {
+		t.Errorf("the last serial yields %x, %v", id, err)
+	}
+	_, err = p.AllocateNativeProducer(t.Context(), testCaller)
+	wantKind(t, "after the last serial", err, errcode.Internal)
+}
+
+func TestNoProducerIDIsIssuedFromAFailedReservation(t *testing.T) {
+	type response struct {
+		res metadata.Result
+		err error
+	}
+	synctest.Test(t, func(t *testing.T) {
+		responses, results := make(chan response), make(chan error)
+		propose := func(context.Context, metadata.Command) (metadata.Result, error) {
+			r := <-responses
+			return r.res, r.err
+		}
+		p := &ProducerIDs{metadata: hookedMetadata{newStubMetadata(), propose}}
+		for range 3 {
+			go func() {
+				_, err := p.AllocateNativeProducer(t.Context(), testCaller)
+				results <- err
+			}()
+		}
+		synctest.Wait()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := p.AllocateProducerID(ctx); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("a caller that waits for another's reservation got %v, want the error of its context", err)
+		}
+		// Each failure reaches one caller, and the next caller tries again.
+		responses <- response{err: controller.ErrUnknownOutcome}
+		wantKind(t, "unknown outcome", <-results, errcode.QuorumTimeout)
+		responses <- response{res: metadata.Result{Err: errcode.New(errcode.InvalidRequest, "rejected")}}
+		wantKind(t, "rejection", <-results, errcode.InvalidRequest)
+		responses <- response{}
+		wantKind(t, "success", <-results, errcode.OK)
+	})
 }

@@ -170,6 +170,7 @@ func (p *Publication) reset() {
 func (p *Publication) effectiveMode() PublishMode {
 	switch {
 	case p.Producer != 0 || p.Expected != ids.NoOffset:
+		// Only the append can check the sequence or the expected offset, and the client needs that result.
 		return OnCommit
 	case p.Mode == FireAndForget:
 		return FireAndForget

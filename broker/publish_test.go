@@ -467,6 +467,184 @@ func TestQuorumStreamCommitsNothingWithoutMajority(t *testing.T) {
 	})
 }
 
+// An offset in the result shows that the publish waited for its commit.
+func TestPublishWaitsForItsCommitIfAnEarlyAcknowledgementCouldBeWrong(t *testing.T) {
+	leaderStream := func(t *metadata.Topic) { t.Consistency = metadata.ConsistencyLeader }
+	runCluster(t, log.SyncNone, leaderStream, func(t *testing.T, c *testCluster) {
+		n, replicated := c.leader()
+		plain := n.shard(t, c.addStream(t, "t", "plain", true, 1), 0)
+		for _, tt := range []struct {
+			name   string
+			s      *Shard
+			change func(*Publication)
+			waits  bool
+		}{
+			{"conditional", plain, func(p *Publication) { p.Expected = 0 }, true},
+			{"idempotent", plain, func(p *Publication) { p.Producer = producerID(testCaller, 1) }, true},
+			{"plain", plain, func(*Publication) {}, false},
+			{"replicated", replicated, func(*Publication) {}, true},
+			{"never acknowledged", replicated, func(p *Publication) { p.Mode = FireAndForget }, false},
+		} {
+			if r := n.publishWith(t, tt.s, OnAccept, tt.change); r.Err != nil || (r.Offset != ids.NoOffset) != tt.waits {
+				t.Errorf("%s: got %+v, want a wait = %t", tt.name, r, tt.waits)
+			}
+		}
+	})
+}
+
+func TestMinInSyncReplicasAppliesToPublishesThatAskForIt(t *testing.T) {
+	configure := func(t *metadata.Topic) { quorumStream(t); withOverride("min.insync.replicas", "3")(t) }
+	runCluster(t, log.SyncNone, configure, func(t *testing.T, c *testCluster) {
+		n, s := c.leader()
+		publish := func(s *Shard, require bool) error {
+			return n.publishWith(t, s, OnCommit, func(p *Publication) { p.RequireInSync = require }).Err
+		}
+		wantKind(t, "three replicas", publish(s, true), errcode.OK)
+		// The original of a retry already has its copies, so the retry completes without a wait.
+		for _, tt := range []struct{ value, want string }{
+			{"a", "<nil>"}, {"a", "<nil>"}, {"b", errcode.SequenceReused.String()},
+		} {
+			r := n.publishWith(t, s, OnCommit, func(p *Publication) {
+				p.Batch.Release()
+				p.Batch, p.Producer, p.RequireInSync = nativeBatch(t, n.pool, tt.value), producerID(testCaller, 1), true
+			})
+			if got := sequenceErrorText(r.Err); got != tt.want {
+				t.Errorf("sequence 0 with the value %s: got %s, want %s", tt.value, got, tt.want)
+			}
+		}
+		wantKind(t, "admission with three", s.CheckAdmission(), errcode.OK)
+		wantKind(t, "ephemeral", publish(n.shard(t, c.addStream(t, "t", "memory", false, 1), 0), true), errcode.OK)
+		c.nodes[3].stop()
+		// The leader has not noticed the loss, so it writes the record, but must not acknowledge it.
+		wantKind(t, "a replica fails", publish(s, true), errcode.LeadershipLost)
+		end := s.Bounds().End
+		wantKind(t, "two replicas", publish(s, true), errcode.NotEnoughReplicas)
+		wantKind(t, "admission with two", s.CheckAdmission(), errcode.NotEnoughReplicas)
+		wantKind(t, "two replicas suffice", publish(s, false), errcode.OK)
+		if got := s.Bounds().End - end; got != 1 {
+			t.Errorf("%d records were written, want only the acknowledged one", got)
+		}
+	})
+}
+
+func TestPublishThatCannotBeWrittenIsNotAcknowledgedWhenQueued(t *testing.T) {
+	runWithFakeTime(t, log.SyncNone, func(t *testing.T, tb *testBroker) {
+		add := func(name string, change ...func(*metadata.Topic)) *Shard {
+			return tb.shard(t, tb.meta.addStream(t, "t", name, true, 1, change...), 0)
+		}
+		busy := add("busy")
+		defer stallNextWrite(t, busy)()
+		tb.publishAsync(t, busy, OnCommit, "occupies the only worker")
+		for s, want := range map[*Shard]errcode.Kind{
+			add("plain"):          errcode.OK,
+			add("copy", mirrored): errcode.PolicyViolation,
+			add("internal", func(t *metadata.Topic) { t.Internal = true }): errcode.InvalidTopic,
+		} {
+			wantKind(t, s.Topic().Name, (<-tb.publish(t, s, OnAccept, "v")).Err, want)
+			wantKind(t, "admission to "+s.Topic().Name, s.CheckAdmission(), want)
+		}
+	}, withQueue(8, 1))
+}
+
+func TestStorageQuotaStopsOnlyNewRecordsOnDisk(t *testing.T) {
+	runWithFakeTime(t, log.SyncNone, func(t *testing.T, tb *testBroker) {
+		durable := tb.shard(t, tb.meta.addStream(t, "t", "durable", true, 1), 0)
+		ephemeral := tb.shard(t, tb.meta.addStream(t, "t", "ephemeral", false, 1), 0)
+		producer := producerID(testCaller, 1)
+		first := tb.publishIdempotent(t, durable, producer, 0, "v")
+		setQuotas(tb.b, tb.meta, metadata.Quota{StorageBytes: 1}, metadata.Quota{})
+		for s, want := range map[*Shard]errcode.Kind{durable: errcode.LimitExceeded, ephemeral: errcode.OK} {
+			wantKind(t, s.Topic().Name, (<-tb.publish(t, s, OnCommit, "v")).Err, want)
+			wantKind(t, "admission to "+s.Topic().Name, s.CheckAdmission(), want)
+		}
+		admitted := tb.publishWith(t, durable, OnCommit, func(p *Publication) { p.Admitted = true })
+		wantKind(t, "the rest of an admitted request", admitted.Err, errcode.OK)
+		retry := tb.publishIdempotent(t, durable, producer, 0, "v")
+		if first.TimestampMs != time.Now().UnixMilli() || retry != (PublishResult{Duplicate: true}) {
+			t.Errorf("got %+v and then %+v; want the time, and then a duplicate without one", first, retry)
+		}
+	})
+}
+
+func withRecordRate(o *Options) {
+	o.Quotas = PublishQuotas{Default: PublishRate{Messages: 1}, Burst: time.Second}
+}
+
+func TestRequestIsNotAdmittedWhileItsTenantIsOverItsRate(t *testing.T) {
+	runWithFakeTime(t, log.SyncNone, func(t *testing.T, tb *testBroker) {
+		s := tb.shard(t, tb.meta.addStream(t, "t", "s", false, 1), 0)
+		wantKind(t, "within the rate", s.CheckAdmission(), errcode.OK)
+		tb.mustPublish(t, s, "a", "b", "c")
+		o, ok := errors.AsType[*OverloadError](s.CheckAdmission())
+		if !ok || o.Reason != errcode.TenantQuota {
+			t.Fatalf("over the rate: got %v", o)
+		}
+		time.Sleep(o.RetryAfter)
+		wantKind(t, "after the suggested delay", s.CheckAdmission(), errcode.OK)
+	}, withRecordRate)
+}
+
+// A front end reuses a Publication, and repeats it after a leadership change.
+func TestRepeatedPublishKeepsItsBatchAndIsChargedOnce(t *testing.T) {
+	runWithFakeTime(t, log.SyncNone, func(t *testing.T, tb *testBroker) {
+		topic := tb.meta.addStream(t, "t", "s", true, 1)
+		old := tb.shard(t, topic, 0)
+		tb.setLeader(t, topic, 2, 1)
+		synctest.Wait()
+		tb.setLeader(t, topic, self, 2)
+		synctest.Wait()
+		current, result := tb.shard(t, old.Topic(), 0), newResultChan()
+		p := tb.newPublication(t, old, OnCommit, result.complete, "a", "b")
+		publish := func(desc string, s *Shard, want errcode.Kind, wantBatch bool) {
+			t.Helper()
+			if p.Shard = s; p.Batch == nil {
+				p.Batch = nativeBatch(t, tb.pool, "a", "b")
+			}
+			tb.b.Publish(p)
+			if wantKind(t, desc, (<-result).Err, want); (p.Batch != nil) != wantBatch {
+				t.Fatalf("%s: the caller has the batch = %t, want %t", desc, p.Batch != nil, wantBatch)
+			}
+		}
+		p.KeepIfHoldable = true
+		publish("ended term", old, errcode.NotLeader, true)
+		publish("next term, with the quota refunded", current, errcode.OK, false)
+		publish("over the quota", current, errcode.Overloaded, false)
+		p.RequireInSync = true // the term is then checked before the quota
+		publish("ended term, not charged", old, errcode.NotLeader, true)
+		publish("still over the quota", current, errcode.Overloaded, false)
+		p.KeepIfHoldable = false
+		publish("ended term, not to be repeated", old, errcode.NotLeader, false)
+	}, withRecordRate)
+}
+
+func TestPublishReleasesItsBatch(t *testing.T) {
+	for _, mode := range []log.SyncMode{log.SyncNone, log.SyncOnCommit} {
+		runWithFakeTime(t, mode, func(t *testing.T, tb *testBroker) {
+			s := tb.shard(t, tb.meta.addStream(t, "t", "s", true, 1), 0)
+			tb.mustPublish(t, s, "the log keeps a buffer from now on")
+			defer tb.expectBuffersBack(t)()
+			tb.mustPublish(t, s, "v")
+		})
+	}
+}
+
+func TestFailedPublishesAreCountedByCause(t *testing.T) {
+	runWithFakeTime(t, log.SyncNone, func(t *testing.T, tb *testBroker) {
+		topic := tb.meta.addStream(t, "t", "s", true, 1)
+		s := tb.shard(t, topic, 0)
+		tb.publishWith(t, s, OnCommit, func(p *Publication) { p.Records = 0 })
+		tb.setLeader(t, topic, 2, 1)
+		synctest.Wait()
+		<-tb.publish(t, s, OnCommit, "v")
+		<-tb.publish(t, s, FireAndForget, "v")
+		for _, result := range []string{"error", "not_owner", "dropped"} {
+			if got := tb.counter(t, "felix_publish_requests_total", result); got != 1 {
+				t.Errorf("%v publishes are counted as %s, want 1", got, result)
+			}
+		}
+	})
+}
+
 // TestRoute checks Route against the native protocol's test vectors.
 func TestRoute(t *testing.T) {
 	counts := []int{2, 3, 4, 8, 12, 16}
@@ -512,6 +690,9 @@ func TestRoute(t *testing.T) {
 				t.Errorf("with one partition: %d", got)
 			}
 		}
+	}
+	if got := route(16, metadata.RoutingHashTag, "cart:{customer-42}", true); got != 6 {
+		t.Errorf("a key with a hash tag went to shard %d, want the tag's shard 6", got)
 	}
 	// With jump hashing, adding a shard moves keys only to the new shard.
 	for i := range 10_000 {

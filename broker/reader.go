@@ -79,6 +79,7 @@ func (v Reader) Bounds() Bounds {
 // InDeletedGap reports whether from is below the log start offset, but only generation starts were deleted at and after
 // it. A consumer that has read all records of an idle shard waits before those batches.
 func (v Reader) InDeletedGap(from ids.Offset) bool {
+	// The local start of a tiered shard can be above the log start offset. The offsets in between are not deleted.
 	if v.log == nil || from >= v.log.Bounds().Start || from >= v.Shard.Bounds().Start {
 		return false
 	}
@@ -126,6 +127,7 @@ func (v Reader) Wait(w *Waiter) (waiting bool, err error) {
 	}
 	if v.Isolation != ReadCommitted {
 		b := v.Shard.Bounds()
+		// If only generation starts would satisfy the wait, the consumer would wake at once and find nothing to read.
 		if end := v.End(b); w.Until <= end && w.Until > v.recordsEnd(b, end) {
 			w.Until = end + 1
 		}

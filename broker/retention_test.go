@@ -15,6 +15,7 @@ import (
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/diskreserve"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
@@ -105,14 +106,7 @@ func TestSizeLimitIsEnforcedOnceTheRolledSegmentCommits(t *testing.T) {
 func TestRollsShareConfirmationsAndDeleteNothingWithoutOne(t *testing.T) {
 	runSizeLimitedCluster(t, func(t *testing.T, c *testCluster) {
 		n, s := c.leader()
-		var calls atomic.Int64
-		var cutOff atomic.Bool
-		n.b.opts.Cluster.ConfirmCleanup = func(context.Context, time.Time) error {
-			if calls.Add(1); cutOff.Load() {
-				return controller.ErrNotController
-			}
-			return nil
-		}
+		calls, cutOff := n.countConfirmations()
 		for range 5 {
 			appendSegments(t, s, 1)
 			time.Sleep(retentionPause / 10)
@@ -205,6 +199,111 @@ func TestOnlyALowerRetentionTimeFreesTheFirstSegmentOnAFullDisk(t *testing.T) {
 		}
 		if !freedBy("retention.ms") {
 			t.Error("a lower retention.ms freed no space")
+		}
+	})
+}
+
+// countConfirmations counts the calls that a node makes to confirm its cleanups. They fail while cutOff is set.
+func (n *testNode) countConfirmations() (calls *atomic.Int64, cutOff *atomic.Bool) {
+	calls, cutOff = new(atomic.Int64), new(atomic.Bool)
+	n.b.opts.Cluster.ConfirmCleanup = func(context.Context, time.Time) error {
+		if calls.Add(1); cutOff.Load() {
+			return controller.ErrNotController
+		}
+		return nil
+	}
+	return calls, cutOff
+}
+
+func TestLowerRetentionTimeAppliesSoonAfterTheControllerReturns(t *testing.T) {
+	configure := func(t *metadata.Topic) {
+		quorumStream(t)
+		t.Overrides = map[string]string{"segment.bytes": "1048576", "retention.ms": "-1"}
+	}
+	runCluster(t, log.SyncNone, configure, func(t *testing.T, c *testCluster) {
+		n, s := c.leader()
+		appendSegments(t, s, 2)
+		calls, cutOff := n.countConfirmations()
+		c.setConfigs("retention.bytes=100000000")
+		if c.wantSegmentsAfter(2*time.Second, 2); calls.Load() != 0 {
+			t.Errorf("%d calls to the controller for a limit that deletes nothing", calls.Load())
+		}
+		cutOff.Store(true)
+		c.setConfigs("retention.ms=1")
+		c.wantSegmentsAfter(confirmBackoff/2, 2)
+		cutOff.Store(false)
+		c.wantSegmentsAfter(confirmBackoff, 1)
+	})
+}
+
+func TestDeletedRecordsLeaveTheDiskOnceTheirTransactionEnds(t *testing.T) {
+	runWithFakeTime(t, log.SyncNone, func(t *testing.T, tb *testBroker) {
+		config := map[string]string{"segment.bytes": "1048576", "retention.ms": "-1"}
+		s := tb.shard(t, tb.meta.addTopic(t, "t", 1, config), 0)
+		appendTransactional(t, s, 0)
+		appendSegments(t, s, 2)
+		_, err := s.DeleteRecords(t.Context(), 2)
+		testutil.Must(t, err)
+		time.Sleep(2 * time.Second)
+		_, err = s.term.Append(log.AppendInput{End: &log.EndTransaction{ProducerID: 7}})
+		testutil.Must(t, err)
+		if time.Sleep(2 * time.Second); segmentFiles(t, tb.b, s.id)[0] != "00000000000000000002.log" {
+			t.Errorf("the segments %v remain, want none below offset 2", segmentFiles(t, tb.b, s.id))
+		}
+	})
+}
+
+func TestLogThatKeepsRollingOccupiesOneRetentionWorker(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk, gate := vfstest.NewFault(vfstest.NewMem()), make(chan struct{})
+		tb := newTestBroker(t, newStubMetadata(), disk, log.SyncNone, func(o *Options) { o.DiskConcurrency = 2 })
+		topic := tb.meta.addTopic(t, "t", 2, sizeLimited)
+		stuck, other := tb.shard(t, topic, 0), tb.shard(t, topic, 1)
+		disk.Add(vfstest.Rule{Block: gate, Match: onSegments(vfstest.OpRemove, tb.b.files.shardDir(stuck.id))})
+		wantOneSegment := func(s *Shard) {
+			t.Helper()
+			if time.Sleep(2 * time.Second); len(segmentFiles(t, tb.b, s.id)) != 1 {
+				t.Errorf("partition %d has the segments %v, want one", s.id.Partition, segmentFiles(t, tb.b, s.id))
+			}
+		}
+		for _, segments := range []int{2, 1, 1} {
+			appendSegments(t, stuck, segments)
+			time.Sleep(time.Second)
+		}
+		appendSegments(t, other, 2)
+		wantOneSegment(other)
+		close(gate)
+		wantOneSegment(stuck) // including those that rolled during the job
+	})
+}
+
+func TestFailedDeletionIsReportedAndNotRetriedInEachRound(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := vfstest.NewFault(vfstest.NewMem())
+		tb := newTestBroker(t, newStubMetadata(), disk, log.SyncNone)
+		s := tb.shard(t, tb.meta.addTopic(t, "t", 1, sizeLimited), 0)
+		disk.Add(vfstest.Rule{Err: syscall.EACCES, Match: onSegments(vfstest.OpRemove, "")})
+		appendSegments(t, s, 2)
+		time.Sleep(30 * time.Second)
+		if got := tb.counter(t, "felix_broker_maintenance_failures_total"); got < 1 || got > 2 {
+			t.Errorf("%v failures were reported in 30 seconds, want one or two", got)
+		}
+		disk.Clear()
+	})
+}
+
+func TestMaintenanceSkipsEphemeralAndDeletedShards(t *testing.T) {
+	runWithFakeTime(t, log.SyncNone, func(t *testing.T, tb *testBroker) {
+		tb.shard(t, tb.meta.addStream(t, "t", "memory", false, 1, withOverride("cleanup.policy", "compact")), 0)
+		topic := tb.meta.addTopic(t, "t", 1, sizeLimited)
+		s := tb.shard(t, topic, 0)
+		appendSegments(t, s, 2)
+		synctest.Wait()
+		appendSegments(t, s, 1) // the next round will include the log
+		tb.meta.update(func(b *metadata.Builder) { b.DeleteTopic(topic) })
+		time.Sleep(2 * time.Minute)
+		if got := tb.counter(t, "felix_broker_maintenance_failures_total"); got != 0 {
+			t.Errorf("%v failures were reported", got)
 		}
 	})
 }

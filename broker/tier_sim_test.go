@@ -22,7 +22,6 @@ import (
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
-	"github.com/felixlog/felix/metadata/kafkaconfig"
 	"github.com/felixlog/felix/tier"
 )
 
@@ -223,15 +222,6 @@ func (s *tierSim) checkNothingIsLost() {
 	if err != nil || len(report.Damage) > 0 || localStart > report.End {
 		s.t.Errorf("step %d: a replica starts at %d, and the store has %+v, %v", s.steps.Load(), localStart, report, err)
 	}
-}
-
-func (s *tierSim) setConfigs(configs ...string) {
-	change := metadata.TopicConfigChange{Topic: metadata.TopicRef{ID: s.id.Topic}}
-	for _, config := range configs {
-		name, value, _ := strings.Cut(config, "=")
-		change.Changes = append(change.Changes, kafkaconfig.ConfigChange{Name: name, Value: value})
-	}
-	s.execute(metadata.SetTopicConfigs{Topics: []metadata.TopicConfigChange{change}})
 }
 
 // writeLarge appends n records, of which three fill a segment.
