@@ -38,6 +38,7 @@ func validateAcks(ranges []AckRange) error {
 	for _, r := range ranges {
 		ascending := r.First > previous && r.Last >= r.First
 		complete := len(r.Types) == 1 || ids.Offset(len(r.Types)-1) == r.Last-r.First
+		// Ranges that are complete have at least one type, so Min and Max do not panic.
 		if !ascending || !complete || slices.Min(r.Types) < AckGap || slices.Max(r.Types) > AckRenew {
 			return errMalformedAcks
 		}
@@ -57,6 +58,8 @@ func (q Queue) Acknowledge(ctx context.Context, c Consumer, ranges []AckRange) (
 	}
 	return q.start(ctx, func(m *machine) error {
 		g := m.groups[q.name]
+		// The ranges ascend, so the last offset stands for all. This also rejects a group that does not exist, and
+		// offsets so large that counting them would overflow.
 		if err := m.checkPassed(g, ranges[len(ranges)-1].Last); err != nil {
 			return err
 		}
@@ -89,8 +92,12 @@ func (a *jobAck) isStale(g *group) bool {
 	var latest uint32
 	switch w, waiting := g.waiting.get(a.offset); {
 	case a.attempt == 0:
+		// The request names no delivery, as when an operator sends it. It may end any of them, but it must not extend
+		// a claim that may belong to another worker by now.
 		return a.ackType == AckRenew
 	case j != nil && a.nonce != 0 && j.nonce != 0 && a.nonce != j.nonce:
+		// The attempt may match, because a seek or a redrive starts counting again. A nonce of 0 is unknown, and
+		// proves nothing.
 		return true
 	case j != nil:
 		latest = j.attempts
@@ -98,6 +105,8 @@ func (a *jobAck) isStale(g *group) bool {
 		latest = w.attempts
 	default:
 		// The job is finished. The request may be repeating the one that finished it, because the response was lost.
+		// A renewal fails, so that its worker stops. A nack fails because the job will not be retried as it asks,
+		// except below the position, where nacks are ignored.
 		return a.ackType == AckRenew || a.ackType == AckRelease && a.offset >= g.position()
 	}
 	// A worker that is late may still report its outcome, unless the job has been delivered again.
@@ -134,6 +143,7 @@ func (q Queue) acknowledgeJob(j *job, a jobAck) {
 		g.finish(j)
 		q.s.metrics.acked.Inc()
 	case AckRelease:
+		// A ready job's failure has been handled. A repeated nack must not delay it again.
 		if j.state != ready {
 			j.nacked = true
 			g.fail(j, a.duration)
@@ -171,6 +181,7 @@ func (g *group) findJobs(c Consumer, ranges []AckRange) []jobAck {
 	named := countFrom(ranges, 0)
 	acks := make([]jobAck, 0, min(named, int64(len(g.jobs))))
 	add := func(r *AckRange, j *job) {
+		// The binary search below compares only the ends of the ranges, so j may lie before r.
 		if j != nil && j.offset >= r.First {
 			ackType := r.Types[min(j.offset-r.First, ids.Offset(len(r.Types)-1))]
 			acks = append(acks, jobAck{offset: j.offset, ackType: ackType, session: c.ShareSession})
@@ -195,12 +206,14 @@ func (g *group) findJobs(c Consumer, ranges []AckRange) []jobAck {
 
 // coversRanges reports whether each offset of ranges is in acks or below the group's position.
 func (g *group) coversRanges(acks []jobAck, ranges []AckRange) bool {
+	// This is the usual case, and it avoids computing the position, which visits every job.
 	if countFrom(ranges, 0) == int64(len(acks)) {
 		return true
 	}
 	position := g.position()
 	missing := countFrom(ranges, position)
 	for _, a := range acks {
+		// A redriven job can be below the position. It must not make up for a missing job above it.
 		if a.offset >= position {
 			missing--
 		}
@@ -247,10 +260,13 @@ func (s *Service) endClaims(shard ids.ShardID, group string, c Consumer, mayBeRu
 			for _, j := range g.jobs {
 				switch {
 				case j.state != claimed || j.holder != c, mayBeRunning && j.mayStillRun():
+					// A job keeps its holder after its claim has ended, so the state must be checked too.
 					continue
 				case s.stopping.Load() && m.storing() && j.mayStillRun():
 					continue // the next load holds its key, and then refunds the attempt
 				case s.stopping.Load() && m.storing():
+					// The node has ended the session, so the job is not at fault. Before metadata version 2 no claims
+					// are stored, and the attempt counts as it does for all other jobs of a stopping node.
 					j.refund()
 				default:
 					g.fail(j, 0)

@@ -57,6 +57,7 @@ func (q Queue) Cancel(ctx context.Context, offset ids.Offset) (Outcome, error) {
 	case t == nil:
 		return "", errUnknownShard
 	case t.ReadOnly():
+		// The workers run on the source, which would not learn of the cancellation.
 		return "", errcode.Newf(errcode.PolicyViolation, "mirror %s still copies topic %s: cancel the job on the source",
 			t.Mirror.Name, t.FullName())
 	}
@@ -64,6 +65,8 @@ func (q Queue) Cancel(ctx context.Context, offset ids.Offset) (Outcome, error) {
 	if !errors.Is(err, ErrUnknownQueue) {
 		return outcome, err
 	}
+	// This shard lacks the queue. It is created only if there is a sign that the name is right. Otherwise a mistyped
+	// name would report success, and the real queue would still run the job.
 	var others Origin
 	if q.s.opts.Origin != nil {
 		others = q.s.opts.Origin(ctx, t, q.name)
@@ -71,9 +74,11 @@ func (q Queue) Cancel(ctx context.Context, offset ids.Offset) (Outcome, error) {
 	hasSettings := len(metadata.QueueConfig(image, t, q.name).Values)+len(image.GroupConfig(t.Tenant, q.name).Values) > 0
 	switch {
 	case slices.ContainsFunc(others.counts, func(n int) bool { return n > 0 }):
+		// The queue has state on another partition, so only this shard needs to create it.
 	case hasSettings:
 		q.createOnAllShards(ctx, t, others)
 	case errors.Join(others.errs...) != nil:
+		// The queue may exist on that partition, so the client must try again instead of giving up.
 		return "", errcode.New(errcode.NotReady, "another partition is unavailable, so the queue cannot be found yet")
 	default:
 		return "", ErrUnknownQueue
@@ -132,8 +137,10 @@ func (g *group) cancel(offset ids.Offset) (Outcome, error) {
 		g.saveJob(offset)
 		g.changed.Broadcast() // there may be memory for a scan
 	case offset < max(g.next, g.m.trimmed):
+		// The cursor has passed the record and left no job, or the record is deleted.
 		return Finished, nil
 	case g.isCancelled(offset):
+		// This precedes the memory check, so that repeating a successful request cannot fail.
 		return Cancelled, nil
 	case !g.admitCancellation():
 		return "", errCancellationsFull
@@ -150,6 +157,7 @@ func (g *group) cancel(offset ids.Offset) (Outcome, error) {
 // admitCancellation leaves memory for polls, because only they can free that of cancellations.
 func (g *group) admitCancellation() bool {
 	reserved := g.m.accountOf(g.user).Limit() / reservedMemoryDivisor
+	// A few cancellations are always allowed, so that other groups that fill the account cannot prevent them all.
 	if g.cancelled.Len() < blockOffsets || g.memory.Available() > reserved {
 		return true
 	}
@@ -167,6 +175,8 @@ func (g *group) passCancelled() {
 	if !g.isCancelled(g.next) {
 		return
 	}
+	// A cancelled job can be above the limit of polls, in an open transaction or on a new leader that does not know
+	// yet what is committed. The cursor never passes that limit.
 	from, end := g.next, min(g.m.bounds().HighWatermark, g.next+maxPassedCancellations)
 	for g.next < end && g.isCancelled(g.next) {
 		g.pass(g.next)
@@ -199,6 +209,7 @@ func (g *group) loadCancellations() {
 		current := g.m.stream.EpochAt(offset)
 		// A record that has replaced another always has a known epoch.
 		replaced := current != epochs[i] && current != ids.NoEpoch && epochs[i] != ids.NoEpoch
+		// One below the cursor remains if a crash came between the cursor and its tombstone. It would lower the lag.
 		if offset < g.next || offset >= end || replaced {
 			g.dropCancellation(offset)
 		}

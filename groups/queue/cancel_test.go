@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -115,5 +118,245 @@ func TestCancellationsLeaveMemoryForThePollsThatFreeThem(t *testing.T) {
 		h.wantCancel(Cancelled, 5999)
 		_, err = h.Delete(ctx)
 		h.ok(err)
+	})
+}
+
+func TestOnlyACommittedJobOfAnExistingTopicCanBeCancelled(t *testing.T) {
+	runV2(t, Options{}, 2, func(ctx context.Context, h *harness) {
+		h.moveCursor(0)
+		h.stream.Pause()
+		h.publish(1)
+		h.equal(results(h.Cancel(ctx, -1)), results("", errPastEnd))
+		h.expect("another job may get the offset", results(h.Cancel(ctx, 2)), results("", errPastEnd))
+		h.stream.Resume()
+		h.wantCancel(Cancelled, 2)
+
+		b := metadata.NewBuilder(h.image)
+		b.ReplaceTopic(h.image.TopicByID(ids.TopicID{1}), nil)
+		h.image = b.Build(h.image.Version() + 1)
+		h.equal(results(h.Cancel(ctx, 1)), results("", errUnknownShard))
+	})
+}
+
+// A mistyped name must not create a queue and report success while the real queue runs the job.
+func TestCancelCreatesOnlyAQueueThatIsKnownElsewhere(t *testing.T) {
+	down := errors.New("unavailable")
+	ownSettings := func(h *harness) { h.configure(metadata.QueueOrder, metadata.OrderNone) }
+	groupConfig := func(h *harness) {
+		b := metadata.NewBuilder(h.image)
+		b.PutGroupConfig(&metadata.GroupConfig{Group: "g", Values: map[string]string{metadata.ShareDeadLetterCopy: "true"}})
+		h.image = b.Build(h.image.Version() + 1)
+	}
+	for name, c := range map[string]struct {
+		prepare func(*harness)
+		counts  []int
+		errs    []error
+		want    error
+		created string // the partitions
+	}{
+		"unknown":                   {nil, []int{0, 0, 0}, []error{nil, nil, nil}, ErrUnknownQueue, "[]"},
+		"perhaps on another":        {nil, []int{0, 0, 0}, []error{nil, down, nil}, errcode.New(errcode.NotReady, ""), "[]"},
+		"on another partition":      {ownSettings, []int{0, 0, 3}, []error{nil, down, nil}, nil, "[]"},
+		"only settings":             {ownSettings, []int{0, 0, 0}, []error{nil, down, nil}, nil, "[0 2]"},
+		"only a Kafka group config": {groupConfig, []int{0, 0, 0}, []error{nil, nil, nil}, nil, "[0 1 2]"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var mu sync.Mutex
+			var created []int32
+			opts := Options{
+				Origin: func(context.Context, *metadata.Topic, string) Origin { return Origin{counts: c.counts, errs: c.errs} },
+				Extend: func(ctx context.Context, shard ids.ShardID, _, _ string) error {
+					time.Sleep(time.Millisecond)
+					mu.Lock()
+					defer mu.Unlock()
+					created = append(created, shard.Partition)
+					return ctx.Err()
+				},
+			}
+			runV2(t, opts, 1, func(ctx context.Context, h *harness) {
+				if c.prepare != nil {
+					c.prepare(h)
+				}
+				_, err := h.Cancel(ctx, 0)
+				h.equal(errcode.Of(err), errcode.Of(c.want))
+				h.expect("the queue exists only after a success", h.info().Position != ids.NoOffset, c.want == nil)
+				mu.Lock()
+				defer mu.Unlock()
+				slices.Sort(created)
+				h.expect("a new queue starts at the oldest job of every available partition", created, c.created)
+			})
+		})
+	}
+}
+
+func TestCancelWaitsOnlyBrieflyForOtherPartitions(t *testing.T) {
+	var calls atomic.Int32
+	opts := Options{
+		Origin: func(context.Context, *metadata.Topic, string) Origin { return Origin{errs: make([]error, 100)} },
+		Extend: func(ctx context.Context, _ ids.ShardID, _, _ string) error {
+			calls.Add(1)
+			<-ctx.Done()
+			return ctx.Err()
+		},
+	}
+	runV2(t, opts, 2, func(ctx context.Context, h *harness) {
+		h.configure(metadata.QueueOrder, metadata.OrderNone)
+		outcome := h.blockedCall(func() string { return fmt.Sprint(h.Cancel(ctx, 0)) })
+		h.expect("concurrent calls are limited", calls.Load(), maxPartitionCalls)
+		time.Sleep(originTimeout)
+		h.equal(outcome(), "cancelled<nil>")
+
+		h.s.opts.Origin = func(context.Context, *metadata.Topic, string) Origin {
+			h.t.Error("a queue that exists here must not depend on other partitions")
+			return Origin{}
+		}
+		h.wantCancel(Cancelled, 1)
+	})
+}
+
+func TestCancellingADeletedJobReportsThatItIsFinished(t *testing.T) {
+	runV2(t, Options{}, 3, func(_ context.Context, h *harness) {
+		h.moveCursor(0)
+		h.ok(h.Term().AdvanceStart(2))
+		h.wantCancel(Finished, 1)
+		h.wantCancel(Cancelled, 2)
+	})
+}
+
+func TestCancelledBlockedJobStaysCancelledAfterARestart(t *testing.T) {
+	runOrdered(t, Options{}, "a a a", func(ctx context.Context, h *harness) {
+		h.wantPoll(upTo(9), "0/1")
+		h.wantCancel(Cancelled, 1)
+		h.restart()
+		h.ok(h.Ack(ctx, 0))
+		h.wantPoll(upTo(9), "2/1")
+	})
+}
+
+func TestCancellingABlockedJobWakesAPollThatWaitsForMemory(t *testing.T) {
+	runOrdered(t, Options{Memory: budget.New(16 << 10)}, "", func(ctx context.Context, h *harness) {
+		h.publishBusyKey(1)
+		h.publishKeys("b")
+		h.wantPoll(upTo(1), "0/1")
+		h.ok(h.Nack(ctx, 0, 1, time.Hour))
+		outcome := h.blockedPoll()
+		for offset := ids.Offset(1); offset < 1000 && outcome() == stillWaiting; offset++ {
+			h.wantCancel(Cancelled, offset)
+		}
+		h.equal(outcome(), "1000/1")
+	})
+}
+
+func TestFewCancellationsNeedNoFreeMemory(t *testing.T) {
+	runV2(t, Options{Memory: budget.New(1 << 20)}, 100, func(ctx context.Context, h *harness) {
+		h.moveCursor(0)
+		idle := h.opts.Memory.Used()
+		release := h.leaveMemory(1 << 16)
+		for offset := range ids.Offset(blockOffsets) {
+			h.wantCancel(Cancelled, offset)
+		}
+		h.equal(results(h.Cancel(ctx, 99)), results("", errCancellationsFull))
+		h.expect("operators see the account that is at its limit", h.opts.Memory.Denied(), 1)
+		h.wantCancel(Cancelled, 0) // a repeated request needs no memory
+		release()
+
+		charged := h.opts.Memory.Used()
+		h.restart()
+		h.info()
+		h.expect("a load charges the cancellations again", h.opts.Memory.Used(), charged)
+		h.moveCursor(100)
+		h.expect("the cursor frees the cancellations that it passes", h.opts.Memory.Used(), idle)
+		h.restart()
+		h.info()
+		h.expect("a load does not charge deleted cancellations", h.opts.Memory.Used(), idle)
+	})
+}
+
+// The records may be in the object store.
+func TestPollPassesCancelledJobsWithoutReadingThem(t *testing.T) {
+	runV2(t, Options{}, 2, func(ctx context.Context, h *harness) {
+		h.moveCursor(0)
+		h.wantCancel(Cancelled, 0, 1)
+		unreadable := readFunc(func([]Span, int) error { return errors.New("the records were read") })
+		h.equal(h.pollOutcome(ctx, PollRequest{MaxRecords: 9, Reader: unreadable}), "")
+		h.publish(1)
+		h.equal(h.info(), Info{Position: 2, HighWatermark: 3, Lag: 1, OldestUnixMs: 1})
+	})
+}
+
+func TestCursorPassesACancelledJobOnlyBelowTheHighWatermark(t *testing.T) {
+	runV2(t, Options{}, 3, func(_ context.Context, h *harness) {
+		h.moveCursor(0)
+		h.wantCancel(Cancelled, 0, 1)
+		h.failOver(1, 3)
+		h.wantPoll(upTo(9), "")
+		h.equal(h.info().Position, 1)
+		before := h.stateLogEnd()
+		h.wantPoll(upTo(9), "")
+		h.info()
+		h.expect("an empty poll writes nothing", h.stateLogEnd(), before)
+		h.stream.Resume()
+		h.wantPoll(upTo(9), "2/1")
+	})
+}
+
+func TestCancellationIsDroppedWithItsLostRecord(t *testing.T) {
+	runV2(t, Options{}, 3, func(_ context.Context, h *harness) {
+		h.moveCursor(0)
+		h.wantCancel(Cancelled, 1, 2)
+		h.failOver(2, 2)
+		h.stream.Resume()
+		h.info()
+		h.publish(1)
+		h.wantPoll(upTo(9), "0/1 2/1")
+	})
+}
+
+// A crash can come between the batch with the cursor and the one that deletes the cancellations below it.
+func TestCancellationThatTheCursorHasPassedDoesNotHideAJobFromTheLag(t *testing.T) {
+	runV2(t, Options{}, 3, func(_ context.Context, h *harness) {
+		h.moveCursor(0)
+		h.wantCancel(Cancelled, 0)
+		from := h.stateLogEnd()
+		h.moveCursor(1)
+		h.repairState(from, h.stateLogEnd(), cancellationRecord)
+		h.equal(h.info().Lag, 2)
+	})
+}
+
+// streamWithoutEpochs is a stream that does not know the leader epochs of its records.
+type streamWithoutEpochs struct{ *harness }
+
+func (streamWithoutEpochs) EpochAt(ids.Offset) ids.LeaderEpoch { return ids.NoEpoch }
+
+func TestCancellationSurvivesIfALeaderDoesNotKnowTheEpochOfItsRecord(t *testing.T) {
+	for _, leaderWithoutEpochs := range []int{0, 1} {
+		runV2(t, Options{}, 2, func(_ context.Context, h *harness) {
+			for leader := range 2 {
+				h.restart()
+				if leader == leaderWithoutEpochs {
+					h.s.opts.Stream = func(*metadata.Topic, int32) (Stream, error) { return streamWithoutEpochs{h}, nil }
+				}
+				if leader == 0 {
+					h.moveCursor(0)
+					h.wantCancel(Cancelled, 0)
+				}
+			}
+			h.wantPoll(upTo(9), "1/1")
+		})
+	}
+}
+
+func TestDroppingThousandsOfCancellationsWritesBatchesOfLimitedSize(t *testing.T) {
+	runBulk(t, Options{}, func(ctx context.Context, h *harness) {
+		h.moveCursor(0)
+		for offset := range ids.Offset(bulkJobs) {
+			h.wantCancel(Cancelled, offset)
+		}
+		p, err := h.NewPoller(ctx, PollRequest{Reader: readFunc(func([]Span, int) error { return nil })})
+		h.ok(err)
+		h.equal(results(p.Claim(ctx, 1)), "[[] <nil>]")
+		h.expect("one step of a poll passes only some of them", h.info().Position <= maxPollRecords, true)
+		h.wantSplit("seeking", func() { h.moveCursor(bulkJobs) })
 	})
 }

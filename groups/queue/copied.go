@@ -16,6 +16,7 @@ var followMethod = rpc.NewMethod[queueSeek, bool]("Queues.Follow", rpc.Control)
 // admitPoll fails while the first poll of a queue on a mirrored topic could start at an outdated position.
 func admitPoll(m *machine, name string) error {
 	g := m.groups[name]
+	// The mirror no longer moves a local queue, so such a queue has no position to wait for.
 	if isLocal := g != nil && g.local; isLocal || m.s.opts.Admit == nil || m.topic.Mirror == nil {
 		return nil
 	}
@@ -58,14 +59,17 @@ func (h remoteHandler) follow(ctx context.Context, from ids.NodeID, r queueSeek)
 	}
 	err = q.commit(ctx, func(m *machine) (err error) {
 		b, g := m.bounds(), m.groups[q.name]
+		// The mirror may not have copied the source's position yet, or retention may have deleted it here.
 		to := min(max(r.To, b.Start), b.HighWatermark)
 		switch isLocal = m.topic.Mirror == nil || g != nil && g.local; {
 		case isLocal:
+			// Moving or deleting the queue would repeat or skip the jobs of its workers here.
 		case r.To == ids.NoOffset:
 			if g != nil {
 				g.delete()
 			}
 		case g == nil || g.next != to:
+			// A queue that is already in place needs no write.
 			if g, err = m.ensureGroup(q.name, ""); err == nil {
 				g.seek(to)
 			}

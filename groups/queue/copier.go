@@ -48,6 +48,7 @@ func encodeTarget(t metadata.DeadLetterTarget) string {
 // all dead letters have to be copied again.
 func (g *group) updateTarget() metadata.DeadLetterTarget {
 	target, _ := g.target() // status reports the error
+	// Without a usable topic the marks stay, because the same topic may become usable again with all its copies.
 	if target.Topic == nil || encodeTarget(target) == g.dead.target {
 		return target
 	}
@@ -71,9 +72,11 @@ func targetShard(t *metadata.Topic, source ids.ShardID) ids.ShardID {
 
 // scheduleCopy passes g to a worker if it has dead letters to copy.
 func (g *group) scheduleCopy() {
+	// Two passes would copy the same dead letters. The running pass looks for new ones when it ends.
 	if g.dead.copying {
 		return
 	}
+	// In both of the following cases, a pass would end at once and schedule itself again, forever.
 	if g.dead.uncopied.Len() == 0 {
 		g.dead.copyProblem = nil
 		return
@@ -118,6 +121,7 @@ func (p *copyPass) run(ctx context.Context) {
 	}
 	_ = p.g.update(func() { // after an error the group is no longer in use
 		p.g.dead.copying, p.g.dead.copyProblem = false, p.problem
+		// After a failure the periodic check tries again, so that an unavailable topic causes no busy loop.
 		if p.problem == nil {
 			p.g.scheduleCopy() // jobs below p.next may have failed meanwhile
 		}
@@ -131,6 +135,7 @@ func (p *copyPass) step(ctx context.Context) bool {
 	if err != nil {
 		p.problem = err
 	}
+	// The topic may have been deleted, or removed from the settings, since the pass was scheduled.
 	if err != nil || len(letters) == 0 || target.Topic == nil {
 		return false
 	}
@@ -167,6 +172,7 @@ func (p *copyPass) pending() (target metadata.DeadLetterTarget, letters []DeadLe
 		committed = p.g.m.commitResult()
 	})
 	if err == nil {
+		// If a crash undid a dead letter that was already copied, its job could still succeed afterwards.
 		err = <-committed
 	}
 	if err != nil {
@@ -245,9 +251,11 @@ func (b *copyBatch) read(ctx context.Context) error {
 	}()
 	switch {
 	case isTrimmed(err):
+		// Retention has deleted the record, so it is copied with only the error headers.
 	case err != nil:
 		return err
 	case len(chunks) > 0:
+		// If compaction has removed the record's batch, this is a later one, or there is no chunk at all.
 		h, batch, _, err := recordbatch.Next(chunks[0].Data)
 		if err != nil {
 			return err
@@ -268,6 +276,7 @@ func (b *copyBatch) addRecords(batch []byte) {
 	defer r.Close()
 	for !b.done() && r.Next() {
 		offset := ids.Offset(r.Record.Offset)
+		// Compaction may have removed the records of letters that precede this record in the batch.
 		b.addMissing(offset)
 		if !b.done() && b.letters[b.count].Offset == offset {
 			b.add(&r.Record)
@@ -286,6 +295,7 @@ func (b *copyBatch) addMissing(end ids.Offset) {
 func (b *copyBatch) add(r *recordbatch.Record) {
 	const overheadBytes = 2 << 10 // more than the error headers and the batch header
 	size := b.builder.Size() + r.Size() + overheadBytes
+	// The size is an overestimate and ignores compression, so the first record is always tried.
 	if b.count > 0 && size > min(maxCopyBytes, int(b.target.Topic.Config.MaxMessageBytes)) {
 		b.letters = b.letters[:b.count]
 		return
@@ -295,6 +305,8 @@ func (b *copyBatch) add(r *recordbatch.Record) {
 	for h, ok := original.Next(); ok; h, ok = original.Next() {
 		// The server would act on its own headers again in the dead-letter topic.
 		own := string(h.Key) == recordbatch.DeliverAtHeader || string(h.Key) == recordbatch.CommitHeader
+		// A record that comes from another dead-letter topic has error headers already. Those of this failure replace
+		// them.
 		if !own && !bytes.HasPrefix(h.Key, []byte(errorHeaders)) {
 			headers = append(headers, h)
 		}

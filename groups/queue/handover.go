@@ -59,6 +59,7 @@ func (m *machine) storeClaims() {
 	m.storingUntil = m.tx.Now().Add(storeClaimsFor)
 	for _, g := range m.groups {
 		for _, j := range g.jobs {
+			// One write covers all claims of a block, and flush keeps a stored block current.
 			if _, stored := g.claims[blockBase(j.offset)]; j.state == claimed && !stored {
 				g.saveJob(j.offset)
 				m.split()
@@ -97,6 +98,7 @@ func (b block) putClaims() {
 	if g.m.storing() {
 		value = b.appendClaims(nil)
 	}
+	// A block that never had stored claims gets no tombstone, which a node at metadata version 1 could not load.
 	if _, stored := g.claims[b.base]; stored || value != nil {
 		g.claims.set(b.base, value)
 		g.put(claimsRecord, b.base, value)
@@ -106,11 +108,13 @@ func (b block) putClaims() {
 func (b block) appendClaims(dst []byte) []byte {
 	for i := range ids.Offset(blockOffsets) {
 		j := b.g.jobs[b.base+i]
+		// A reserved job has a timer too, but its worker has restarted, so nothing is running it.
 		if j == nil || j.state != claimed || !j.timer.Queued() {
 			continue
 		}
 		var leftMs int64
 		if j.holder.ShareSession == 0 {
+			// At least 1, because 0 marks a share consumer's claim.
 			leftMs = min(max(j.timer.Deadline().Sub(b.g.m.tx.Now()).Milliseconds(), 1), math.MaxUint32)
 		}
 		dst = binary.BigEndian.AppendUint32(append(dst, byte(i)), uint32(leftMs))
@@ -163,6 +167,7 @@ func (j *job) carryOver(left time.Duration) {
 		// The worker needs time to find this leader, however little of its claim was left.
 		g.setTimer(j, max(left, g.settings(metadata.QueueSettings{}).Visibility))
 	case j.mayStillRun():
+		// A share consumer cannot respond to this leader, but the next job of the key must still wait for it.
 		j.holdKey()
 	default:
 		j.refund()

@@ -2,9 +2,12 @@ package queue
 
 import (
 	"context"
+	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -132,5 +135,121 @@ func TestDeletedGroupLeavesNoStoredClaims(t *testing.T) {
 		h.wantPoll(upTo(9), "0/1")
 		h.announceHandover()
 		h.equal(results(h.Delete(ctx)), "[true <nil>]")
+	})
+}
+
+// The replica gives up the shard when done is called.
+func TestHandoverWaitsUntilTheClaimsAreCommittedOrCannotBe(t *testing.T) {
+	runV2(t, Options{}, 1, func(_ context.Context, h *harness) {
+		h.wantPoll(upTo(1), "0/1")
+		h.state.Pause()
+		outcome := h.blockedCall(func() string {
+			h.announceHandover()
+			return "done"
+		})
+		h.state.Resume()
+		h.equal(outcome(), "done")
+
+		h.state.Resign()
+		synctest.Wait()
+		h.announceHandover()
+		h.state.Lead()
+		h.wantPoll(upTo(1), "")
+	})
+}
+
+func TestEveryChangeOfAClaimIsCarriedOver(t *testing.T) {
+	worker := func(connection uint64) PollRequest {
+		return PollRequest{MaxRecords: 1, Reclaim: true, Consumer: Consumer{Name: "w", Connection: connection}}
+	}
+	for name, c := range map[string]struct {
+		change func(context.Context, *harness)
+		after  time.Duration
+		want   string
+	}{
+		"extended": {func(ctx context.Context, h *harness) {
+			h.equal(results(h.Extend(ctx, 0, 1, 9*time.Second)), "[9s <nil>]")
+		}, 9 * time.Second, "0/1"},
+		"released": {func(ctx context.Context, h *harness) { h.ok(h.Nack(ctx, 0, 1, 0)) }, 0, "0/2"},
+		"its worker has restarted": {func(ctx context.Context, h *harness) {
+			_, err := h.NewPoller(ctx, worker(2))
+			h.ok(err)
+			h.info()
+		}, 0, "0/2"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runV2(t, Options{}, 1, func(ctx context.Context, h *harness) {
+				h.wantPoll(worker(1), "0/1")
+				h.announceHandover()
+				c.change(ctx, h)
+				h.restart()
+				h.wantAfter(c.after, c.want)
+			})
+		})
+	}
+}
+
+func TestShareConsumerKeepsItsKeyThroughAnyNumberOfPlannedMoves(t *testing.T) {
+	runOrdered(t, Options{MaxAttempts: 1}, "a a", func(_ context.Context, h *harness) {
+		h.wantPoll(asSession(1, 9), "0/1")
+		for move := 1; move <= maxRefunds+2; move++ {
+			h.handOver()
+			h.wantPoll(upTo(9), "")
+			time.Sleep(time.Second)
+			// Once the stored count of refunds is full, the number of the attempt repeats.
+			h.wantPoll(asSession(1, 9), fmt.Sprint("0/", min(move, maxRefunds)+1))
+		}
+	})
+}
+
+func TestAttemptThatAPlannedMoveRefundedStaysRefundedAfterACrash(t *testing.T) {
+	runV2(t, Options{MaxAttempts: 1}, 1, func(ctx context.Context, h *harness) {
+		h.wantPoll(upTo(1), "0/1")
+		h.handOver()
+		time.Sleep(time.Second)
+		h.info()
+		h.restart()
+		h.wantPoll(upTo(1), "0/1")
+		h.ok(h.Ack(ctx, 0))
+	})
+}
+
+// Only the claims of a planned change are stored, so an ordinary renewal costs no write.
+func TestRenewalWritesNothing(t *testing.T) {
+	runV2(t, Options{}, 1, func(ctx context.Context, h *harness) {
+		h.wantPoll(upTo(1), "0/1")
+		before := h.stateLogEnd()
+		h.equal(results(h.Extend(ctx, 0, 1, time.Second)), "[1s <nil>]")
+		h.equal(h.stateLogEnd(), before)
+	})
+}
+
+// An older release could not load the record, not even as a tombstone.
+func TestNoClaimsAreWrittenBeforeTheUpgradeIsFinalized(t *testing.T) {
+	run(t, Options{}, 1, func(ctx context.Context, h *harness) {
+		h.wantPoll(upTo(1), "0/1")
+		h.announceHandover()
+		h.ok(h.Ack(ctx, 0))
+		h.eachStateRecord(func(r *recordbatch.Record) {
+			h.expect("the type is known at metadata version 1", recordType(r.Key[0]) < partitionsRecord, true)
+		})
+	})
+}
+
+func TestStoringThousandsOfClaimsWritesBatchesOfLimitedSize(t *testing.T) {
+	runBulk(t, Options{}, func(ctx context.Context, h *harness) {
+		// Each job has a block of its own, which is two records.
+		h.stream.Append(h.t, recordbatch.Empty(0, bulkJobs*blockOffsets, 0))
+		sparse := readFunc(func(spans []Span, maxRecords int) error {
+			for s := &spans[0]; len(s.Records) < maxRecords; s.Next += blockOffsets {
+				s.Records = append(s.Records, Record{Offset: s.Next})
+			}
+			return nil
+		})
+		for range 5 {
+			h.pollOutcome(ctx, PollRequest{MaxRecords: bulkJobs / 10, Reader: sparse, Visibility: time.Hour})
+		}
+		h.wantSplit("storing", h.announceHandover)
+		h.wantSplit("deleting", func() { time.Sleep(storeClaimsFor) })
 	})
 }

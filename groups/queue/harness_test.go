@@ -107,9 +107,9 @@ func (h *harness) open(state *projectiontest.Log) Queue {
 
 func (h *harness) Term() *replica.Term { return h.stream.Replica.Term() }
 
-// Available assumes 100 bytes for each record.
 func (*harness) Download(ids.Offset) error { return nil }
 
+// Available assumes 100 bytes for each record.
 func (h *harness) Available(from ids.Offset, _ int) int { return 100 * int(h.Term().Bounds().End-from) }
 
 func (h *harness) EndOfEpoch(e ids.LeaderEpoch) (ids.LeaderEpoch, ids.Offset) {
@@ -245,3 +245,91 @@ func (h *harness) deadOffsets(from ids.Offset, limit int) (offsets []ids.Offset,
 
 // results collects the results of a call for harness.equal.
 func results(values ...any) []any { return values }
+
+// expect is like equal, and states the rule that a difference breaks.
+func (h *harness) expect(rule string, got, want any) {
+	h.t.Helper()
+	if fmt.Sprint(got) != fmt.Sprint(want) {
+		h.t.Fatalf("%s: got %v, want %v", rule, got, want)
+	}
+}
+
+// claim claims up to n jobs without reading their records, and returns how many it got.
+func (h *harness) claim(req PollRequest, n int) (claimed int) {
+	h.t.Helper()
+	for req.Reader = h.reader; claimed < n; {
+		req.MaxRecords = n - claimed
+		records, err := h.Poll(h.t.Context(), req)
+		h.ok(err)
+		if len(records) == 0 {
+			break
+		}
+		claimed += len(records)
+	}
+	return claimed
+}
+
+// rejectNext makes dead letters of the next n jobs.
+func (h *harness) rejectNext(n int) {
+	h.t.Helper()
+	first := max(h.info().Position, 0)
+	h.equal(h.claim(asSession(1, 0), n), n)
+	h.ok(h.acknowledge(1, first, first+ids.Offset(n)-1, AckReject))
+}
+
+// wantDead expects the offsets of the group's dead letters.
+func (h *harness) wantDead(rule, want string) {
+	h.t.Helper()
+	offsets, err := h.deadOffsets(0, MaxListedDeadLetters)
+	h.ok(err)
+	h.expect(rule, offsets, want)
+}
+
+// failOver restarts on a replica that has the stream's batches below end, and knows that those below committed are
+// committed. It learns of the others with h.stream.Resume. The stream must not have been trimmed.
+func (h *harness) failOver(committed, end ids.Offset) {
+	h.s.opts.Host.Close(h.t.Context())
+	next := projectiontest.NewLog()
+	h.ok(h.Term().Scan(h.t.Context(), func(batch []byte) error {
+		if next.Replica.Term().Bounds().End == committed {
+			next.Pause()
+		}
+		if next.Replica.Term().Bounds().End < end {
+			next.Append(h.t, batch)
+		}
+		return nil
+	}))
+	h.stream, h.Queue = next, h.open(h.state)
+}
+
+// bulkJobs is a number of jobs whose state records do not fit into one batch, if their group has the longest name.
+const bulkJobs = 5001
+
+// runBulk is like runV2, for a group with the longest name and bulkJobs jobs, which only h.claim can read.
+func runBulk(t *testing.T, opts Options, test func(context.Context, *harness)) {
+	t.Helper()
+	runV2(t, opts, 0, func(ctx context.Context, h *harness) {
+		h.name = strings.Repeat("g", MaxGroupNameBytes)
+		h.stream.Append(h.t, recordbatch.Empty(0, bulkJobs, 0))
+		test(ctx, h)
+		h.skipReplayCheck()
+	})
+}
+
+// wantSplit expects change to write a lot of state, but no large batch, because a batch is replicated as a whole.
+func (h *harness) wantSplit(what string, change func()) {
+	h.t.Helper()
+	const maxBatchBytes = 1_250_000
+	skipped := h.state.Batches()
+	change()
+	h.ok(h.commit(h.t.Context(), func(*machine) error { return nil }))
+	total, largest := 0, 0
+	h.eachStateBatch(func(batch []byte) {
+		if skipped--; skipped < 0 {
+			total, largest = total+len(batch), max(largest, len(batch))
+		}
+	})
+	if largest > maxBatchBytes || total <= maxBatchBytes {
+		h.t.Fatalf("%s: the largest batch has %d of %d bytes, want at most %d of more", what, largest, total, maxBatchBytes)
+	}
+}

@@ -90,6 +90,7 @@ func (m *machine) Apply(tx *projection.Tx, r *projection.Record) error {
 	if tx != nil {
 		return nil
 	}
+	// This comes first, because a later type may have another layout, which must not be reported as damage.
 	if len(r.Key) > 0 && recordType(r.Key[0]) >= firstUnknownRecord {
 		return fmt.Errorf("a queue record of type %d needs a newer release", r.Key[0])
 	}
@@ -98,6 +99,7 @@ func (m *machine) Apply(tx *projection.Tx, r *projection.Record) error {
 	}
 	t, offset, name := recordType(r.Key[0]), ids.Offset(binary.BigEndian.Uint64(r.Key[1:])), r.Key[keyPrefixBytes:]
 	size, fixed := valueBytes[t]
+	// The blocks check their own lengths, and a user's name has no fixed length.
 	anySize := t == userRecord || t == jobRecord || t == claimsRecord || t == keyHashesRecord
 	valid := anySize || fixed && (r.Value == nil || len(r.Value) == size)
 	if !valid || offset < 0 {
@@ -105,6 +107,7 @@ func (m *machine) Apply(tx *projection.Tx, r *projection.Record) error {
 	}
 	g := m.groups[string(name)]
 	if r.Value == nil {
+		// Compaction may have removed all that the tombstone deletes. It must not create the group again.
 		if g != nil {
 			return g.applyTombstone(t, offset)
 		}

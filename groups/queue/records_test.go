@@ -4,9 +4,11 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
@@ -134,4 +136,74 @@ func TestLaterFormatIsNotDamage(t *testing.T) {
 	} {
 		testutil.ExpectNewerFormat(t, newReplayMachine().Apply(nil, r))
 	}
+}
+
+// A load that accepted such a record would deliver the wrong jobs, or panic.
+func TestMalformedRecordFailsTheLoad(t *testing.T) {
+	key := func(t recordType, offset int64, name string) []byte {
+		return append(appendInt64([]byte{byte(t)}, offset), name...)
+	}
+	longest := strings.Repeat("g", MaxGroupNameBytes)
+	cursor, claim := make([]byte, 12), []byte{blockOffsets - 1, 0, 0, 0, 1}
+	for name, c := range map[string]struct {
+		key, value []byte
+		valid      bool
+	}{
+		"cursor":                  {key(cursorRecord, 0, "g"), cursor, true},
+		"longest name":            {key(cursorRecord, 0, longest), cursor, true},
+		"name too long":           {key(cursorRecord, 0, longest+"g"), cursor, false},
+		"no name":                 {key(cursorRecord, 0, ""), cursor, false},
+		"no key":                  {nil, cursor, false},
+		"type 0":                  {key(0, 0, "g"), nil, false},
+		"short value":             {key(cursorRecord, 0, "g"), cursor[1:], false},
+		"long value":              {key(cursorRecord, 0, "g"), make([]byte, 13), false},
+		"negative cursor":         {key(cursorRecord, 0, "g"), []byte{0x80, 11: 0}, false},
+		"dead letter":             {key(deadLetterRecord, 0, "g"), make([]byte, 14), true},
+		"negative offset":         {key(deadLetterRecord, -1, "g"), make([]byte, 14), false},
+		"tombstone without group": {key(deadLetterRecord, 0, "g"), nil, true},
+		"claim":                   {key(claimsRecord, blockOffsets, "g"), claim, true},
+		"claim inside a block":    {key(claimsRecord, 1, "g"), claim, false},
+		"claim beyond its block":  {key(claimsRecord, 0, "g"), []byte{blockOffsets, 0, 0, 0, 1}, false},
+		"part of a claim":         {key(claimsRecord, 0, "g"), claim[:4], false},
+		"no claims":               {key(claimsRecord, 0, "g"), []byte{}, false},
+	} {
+		if err := newReplayMachine().Apply(nil, &projection.Record{Key: c.key, Value: c.value}); (err == nil) != c.valid {
+			t.Errorf("%s: got %v, want valid=%t", name, err, c.valid)
+		}
+	}
+}
+
+// FORMAT.md defines a null value as the deletion of its key, whatever the type.
+func TestTombstoneUndoesItsRecord(t *testing.T) {
+	for kind, value := range map[recordType][]byte{
+		deadLetterRecord: make([]byte, 14), userRecord: []byte("ann"), waitingRecord: {0: 0, 7: 1, 18: 1},
+		removalsRecord: {7: 1, 23: 1}, copyTargetRecord: {1, 16: 1}, partitionsRecord: {3: 9}, claimsRecord: {4: 1},
+		localRecord: {1}, cancellationRecord: {3: 1},
+	} {
+		m := newReplayMachine()
+		apply := func(kind recordType, value []byte) string {
+			key := []byte{byte(kind), keyPrefixBytes: 'g'}
+			if err := m.Apply(nil, &projection.Record{Key: key, Value: value}); err != nil {
+				t.Fatalf("type %d: %v", kind, err)
+			}
+			g := m.groups["g"]
+			return fmt.Sprint(storedState(g), g.waiting.count, g.claims, m.s.opts.Memory.Used())
+		}
+		before := apply(cursorRecord, make([]byte, 12))
+		if with, after := apply(kind, value), apply(kind, nil); with == before || after != before {
+			t.Errorf("type %d: the state is %s, then %s, and after the tombstone %s", kind, before, with, after)
+		}
+	}
+}
+
+func TestDelayedJobsAreChargedAgainAfterARestart(t *testing.T) {
+	run(t, Options{Memory: budget.New(1 << 20)}, 0, func(_ context.Context, h *harness) {
+		h.schedule(in(time.Hour))
+		h.wantPoll(upTo(1), "")
+		h.info()
+		charged := h.opts.Memory.Used()
+		h.restart()
+		h.info()
+		h.equal(h.opts.Memory.Used(), charged)
+	})
 }

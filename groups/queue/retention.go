@@ -16,6 +16,7 @@ type removals struct {
 }
 
 func (g *group) countRemoved(n int64) {
+	// The time of the latest loss decides how long its warning lasts, so it must not change without a loss.
 	if n > 0 {
 		g.m.s.metrics.removed.Add(float64(n))
 		g.putRemovals(removals{g.removed.count + n, g.m.s.nowMs(), max(g.removed.end, g.m.trimmed)})
@@ -60,7 +61,7 @@ func (m *machine) trimJobs() {
 		}
 		g.countRemoved(jobs + max(unread, 0))
 		if g.dead.Len() > g.dead.uncopied.Len() { // some dead letters have been copied to the dead-letter topic
-			g.updateTarget()
+			g.updateTarget() // if that topic was replaced, its copies are gone, and the dead letters must stay
 			// These can no longer be redriven, and the dead-letter topic keeps the record of their failure.
 			g.discardWhere(func(l DeadLetter) bool { return l.Copied && l.Offset < start })
 		}
@@ -73,6 +74,7 @@ func (m *machine) maintain(*projection.Tx) {
 	m.trimJobs()
 	for _, g := range m.groups {
 		g.refreshSettings() // wakes the polls if the order was turned off
+		// No other event notices that the dead-letter topic was replaced while all dead letters are marked as copied.
 		if g.dead.Len() > 0 {
 			g.updateTarget()
 		}
@@ -93,8 +95,11 @@ func (s *status) retentionPercent() int {
 		return 0
 	}
 	var used float64
+	// A negative limit means that there is none.
 	if limit := t.Config.RetentionMs; limit >= 0 {
+		// A delayed job will be at least as old as its delay when it runs, so warn before it has reached that age.
 		ageMs := (time.Duration(s.longestDelay) * time.Second).Milliseconds()
+		// A timestamp of 0 is unknown, and would make the job seem decades old.
 		if s.OldestUnixMs != 0 {
 			ageMs = max(ageMs, m.s.nowMs()-s.OldestUnixMs)
 		}

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
@@ -34,6 +35,7 @@ type Log struct {
 	start, end ids.Offset
 	paused     bool
 	appendErr  error
+	heldChunks *atomic.Int64 // see CountHeldChunks
 }
 
 type storedBatch struct {
@@ -136,6 +138,21 @@ func (l *Log) Batches() int {
 	return len(l.batches)
 }
 
+// CountHeldChunks returns a counter of the chunks that later reads have returned, and that have not been released.
+func (l *Log) CountHeldChunks() *atomic.Int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.heldChunks = new(atomic.Int64)
+	return l.heldChunks
+}
+
+// DropBatch removes the batch that ends at the offset next, as compaction does when it keeps none of its records.
+func (l *Log) DropBatch(next ids.Offset) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.batches = slices.DeleteFunc(l.batches, func(b storedBatch) bool { return b.next == next })
+}
+
 // Append appends an encoded batch directly, bypassing any runtime.
 func (l *Log) Append(tb testing.TB, batch []byte) {
 	tb.Helper()
@@ -182,7 +199,12 @@ func (s *store) Read(from, limit ids.Offset, _ int, _ bool, dst []log.Chunk) ([]
 	if i == len(s.batches) || s.batches[i].next > limit {
 		return dst, 0, nil
 	}
-	return append(dst, log.Chunk{Data: s.batches[i].data}), len(s.batches[i].data), nil
+	chunk := log.Chunk{Data: s.batches[i].data}
+	if held := s.heldChunks; held != nil {
+		held.Add(1)
+		chunk.Ref = buf.OnRelease(func() { held.Add(-1) })
+	}
+	return append(dst, chunk), len(chunk.Data), nil
 }
 
 func (s *store) RequestSync() {

@@ -1,0 +1,120 @@
+package queue
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+)
+
+// loadAsMirrored makes the current Service load the topic as one that a mirror has created.
+func (h *harness) loadAsMirrored() {
+	h.loadTopicAs(func(t *metadata.Topic) { t.Mirror = &metadata.MirroredTopic{Name: "m"} })
+}
+
+// followFrom sends a mirror's request from a node. Only the node "coordinator" leads a shard of the groups topic.
+func (h *harness) followFrom(from ids.NodeID, to ids.Offset) []any {
+	b := metadata.NewBuilder(h.image)
+	b.PutNode(metadata.Node{ID: "coordinator", Broker: 1})
+	b.PutNode(metadata.Node{ID: "other", Broker: 2})
+	b.ReplaceTopic(nil, &metadata.Topic{
+		ID: metadata.GroupsTopicID, Name: "groups", Partitions: []metadata.Partition{{Leader: 1}},
+	})
+	handler := remoteHandler{s: h.s}
+	handler.remote.Image = b.Current
+	request := queueSeek{Shard: ids.ShardID{Topic: ids.TopicID{1}}, Group: "g", To: to}
+	return results(handler.follow(h.t.Context(), from, request))
+}
+
+// follow expects the mirror's request to succeed, and the queue to be at position afterwards.
+func (h *harness) follow(to ids.Offset, wantLocal bool, position ids.Offset) {
+	h.t.Helper()
+	h.expect("the queue is local", h.followFrom("coordinator", to), results(wantLocal, nil))
+	h.expect(fmt.Sprint("the position after following to ", to), h.info().Position, position)
+}
+
+func TestMirrorMovesAQueueWithinTheRecordsOfItsShard(t *testing.T) {
+	runV2(t, Options{}, 5, func(_ context.Context, h *harness) {
+		h.loadAsMirrored()
+		h.ok(h.Term().AdvanceStart(1))
+		h.follow(ids.NoOffset, false, ids.NoOffset)
+		h.equal(h.followFrom("other", 3), results(false, errNotCoordinator))
+		h.follow(3, false, 3)
+		before := h.stateLogEnd()
+		h.follow(3, false, 3)
+		h.expect("an idle queue costs no writes", h.stateLogEnd(), before)
+		h.follow(9, false, 5)
+		h.follow(0, false, 1)
+		h.follow(ids.NoOffset, false, ids.NoOffset)
+	})
+}
+
+func TestMirrorLearnsThatItCannotCreateAQueue(t *testing.T) {
+	runV2(t, Options{Memory: budget.New(1 << 20)}, 1, func(_ context.Context, h *harness) {
+		h.loadAsMirrored()
+		release := h.leaveMemory(groupBytes / 2)
+		h.equal(h.followFrom("coordinator", 1), results(false, errMemoryFull))
+		release()
+		h.follow(1, false, 1)
+	})
+}
+
+// Moving it would repeat or skip the jobs of the workers that run here.
+func TestMirrorLeavesAQueueAloneThatIsUsedHere(t *testing.T) {
+	for name, use := range map[string]func(*harness){
+		"polled": func(h *harness) { h.wantPoll(upTo(1), "0/1") },
+		"moved":  func(h *harness) { h.moveCursor(0) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			runV2(t, Options{}, 2, func(_ context.Context, h *harness) {
+				h.loadAsMirrored()
+				h.follow(0, false, 0)
+				use(h)
+				h.info()
+				h.restart()
+				h.loadAsMirrored()
+				h.follow(2, true, 0)
+				h.follow(ids.NoOffset, true, 0)
+				before := h.stateLogEnd()
+				h.wantPoll(upTo(0), "")
+				h.info()
+				h.expect("further polls do not write the mark again", h.stateLogEnd(), before)
+			})
+		})
+	}
+}
+
+func TestMirrorIgnoresTheQueuesOfOtherTopics(t *testing.T) {
+	runV2(t, Options{}, 2, func(ctx context.Context, h *harness) {
+		h.follow(1, true, ids.NoOffset)
+		h.equal(results(h.Seek(ctx, 0, true)), results(0, true, nil))
+		h.s.EachCopied(func(_ ids.TopicID, group string) { h.t.Errorf("the mirror would delete queue %s", group) })
+	})
+}
+
+func TestFirstPollOfAMirroredQueueWaitsForItsPosition(t *testing.T) {
+	var denial error
+	opts := Options{Admit: func(_ ids.TopicID, _, _ string, hasOffset bool) error {
+		if denial == nil {
+			return nil
+		}
+		return fmt.Errorf("%w, hasOffset=%t", denial, hasOffset)
+	}}
+	runV2(t, opts, 3, func(ctx context.Context, h *harness) {
+		h.loadAsMirrored()
+		denial = errors.New("outdated")
+		h.equal(h.pollOutcome(ctx, upTo(1)), "outdated, hasOffset=false")
+		h.follow(1, false, 1)
+		h.equal(h.pollOutcome(ctx, upTo(1)), "outdated, hasOffset=true")
+		denial = nil
+		h.wantPoll(upTo(1), "1/1")
+		denial = errors.New("a queue that is in use must not stop")
+		h.wantPoll(upTo(1), "2/1")
+	})
+	denial = errors.New("a topic without a mirror has no position to wait for")
+	runV2(t, opts, 1, func(_ context.Context, h *harness) { h.wantPoll(upTo(1), "0/1") })
+}
