@@ -297,3 +297,21 @@ func TestEndingThousandsOfClaimsWritesBatchesOfLimitedSize(t *testing.T) {
 		h.wantSplit("abandoning", func() { h.s.Abandon(h.rt.ID(), h.name, Consumer{ShareSession: 1}) })
 	})
 }
+
+func TestAcknowledgingABlockOfJobsWritesOneRecord(t *testing.T) {
+	run(t, Options{}, blockOffsets, func(_ context.Context, h *harness) {
+		h.claim(asSession(1, 0), blockOffsets)
+		before := h.stateLogEnd()
+		h.ok(h.acknowledge(1, 0, blockOffsets-1, AckAccept))
+		h.expect("the jobs share their write", h.stateLogEnd()-before, 1)
+	})
+}
+
+func TestJobOfASessionThatAStopHasClosedIsAvailableAtOnce(t *testing.T) {
+	runV2(t, Options{}, 1, func(_ context.Context, h *harness) {
+		h.wantPoll(asSession(1, 1), "0/1")
+		h.s.PrepareStop()
+		h.s.Abandon(h.rt.ID(), "g", Consumer{ShareSession: 1})
+		h.wantPoll(upTo(1), "0/1")
+	})
+}

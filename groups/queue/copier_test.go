@@ -269,6 +269,10 @@ func TestCopyHasOnlyTheFailedRecordsOfABatch(t *testing.T) {
 		h.ok(h.DeadLetter(ctx, 1, 1, 0), h.DeadLetter(ctx, 3, 1, 0))
 		defer h.startService()()
 		topic.want("the other records are not copied", "1b 3d")
+		h.stream.Append(h.t, recordbatch.Select(h.keyedBatch("compacted f"), []int64{1}, 1<<10))
+		h.claim(upTo(0), 2)
+		h.ok(h.DeadLetter(ctx, 5, 1, 0))
+		topic.want("the next record does not take the place of a compacted one", "1b 3d 5")
 	})
 }
 

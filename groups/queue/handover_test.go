@@ -253,3 +253,15 @@ func TestStoringThousandsOfClaimsWritesBatchesOfLimitedSize(t *testing.T) {
 		h.wantSplit("deleting", func() { time.Sleep(storeClaimsFor) })
 	})
 }
+
+// The replica waits only a second for these writes.
+func TestHandoverWritesOnlyTheBlocksWithClaimsAndEachOnce(t *testing.T) {
+	runV2(t, Options{}, 2*blockOffsets, func(_ context.Context, h *harness) {
+		h.claim(asSession(1, 0), 2*blockOffsets)
+		h.ok(h.acknowledge(1, 0, blockOffsets-1, AckRelease))
+		before := h.stateLogEnd()
+		h.announceHandover()
+		h.expect("the jobs and the claims of one block are written", h.stateLogEnd()-before, 2)
+		h.restart()
+	})
+}

@@ -132,6 +132,7 @@ func TestRecordFormats(t *testing.T) {
 func TestLaterFormatIsNotDamage(t *testing.T) {
 	for _, r := range []*projection.Record{
 		{Key: []byte{99}},
+		{Key: []byte{byte(firstUnknownRecord)}},
 		{Key: []byte{byte(deadLetterRecord), keyPrefixBytes: 'g'}, Value: []byte{12: byte(numReasons), 0}},
 	} {
 		testutil.ExpectNewerFormat(t, newReplayMachine().Apply(nil, r))
@@ -205,5 +206,18 @@ func TestDelayedJobsAreChargedAgainAfterARestart(t *testing.T) {
 		h.restart()
 		h.info()
 		h.equal(h.opts.Memory.Used(), charged)
+	})
+}
+
+// The machine runs ahead of its log, so a record is outdated by the time it is committed.
+func TestCommitOfAnEarlierChangeDoesNotUndoALaterOne(t *testing.T) {
+	run(t, Options{}, 1, func(ctx context.Context, h *harness) {
+		h.moveCursor(0)
+		h.state.Pause()
+		deleted := h.blockedCall(func() string { return fmt.Sprint(h.Delete(ctx)) })
+		polled := h.blockedPoll()
+		h.state.Resume()
+		h.equal(results(deleted(), polled()), "[true <nil> 0/1]")
+		h.wantAfter(time.Second, "0/2")
 	})
 }

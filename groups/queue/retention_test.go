@@ -191,3 +191,33 @@ func TestJobOfUnknownAgeOrOfADeletedTopicCausesNoRetentionWarning(t *testing.T) 
 		h.equal(h.info().RetentionPercent, 0)
 	})
 }
+
+func TestPollReportsTheDeletedOffsetsAlthoughOneWasCancelled(t *testing.T) {
+	runV2(t, Options{}, 4, func(_ context.Context, h *harness) {
+		h.moveCursor(0)
+		h.wantCancel(Cancelled, 1)
+		h.ok(h.Term().AdvanceStart(3))
+		h.wantPoll(upTo(9), "3/1+3")
+	})
+}
+
+func TestPeriodicCheckWritesNothingForAQueueWithoutDeadLetters(t *testing.T) {
+	runCopying(t, Options{}, 0, func(_ context.Context, h *harness, _ *deadLetterTopic) {
+		defer h.startService()()
+		h.moveCursor(0)
+		before := h.stateLogEnd()
+		runMaintenance()
+		h.equal(h.stateLogEnd(), before)
+	})
+}
+
+// A change of the settings is no event for the shard, and the poll may be the only request.
+func TestPeriodicCheckWakesAPollWhenTheOrderIsTurnedOff(t *testing.T) {
+	runOrdered(t, Options{}, "a a", func(_ context.Context, h *harness) {
+		h.wantPoll(upTo(9), "0/1")
+		outcome := h.blockedPoll()
+		h.configure(metadata.QueueOrder, metadata.OrderNone)
+		h.s.shards.EachLoaded((*machine).maintain)
+		h.equal(outcome(), "1/1")
+	})
+}
