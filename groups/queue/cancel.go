@@ -175,8 +175,7 @@ func (g *group) passCancelled() {
 	if !g.isCancelled(g.next) {
 		return
 	}
-	// A cancelled job can be above the limit of polls, in an open transaction or on a new leader that does not know
-	// yet what is committed. The cursor never passes that limit.
+	// A cancelled job can be in an open transaction. The cursor never passes the last stable offset.
 	from, end := g.next, min(g.m.bounds().HighWatermark, g.next+maxPassedCancellations)
 	for g.next < end && g.isCancelled(g.next) {
 		g.pass(g.next)

@@ -284,7 +284,8 @@ func TestPollPassesCancelledJobsWithoutReadingThem(t *testing.T) {
 	})
 }
 
-func TestCursorPassesACancelledJobOnlyBelowTheHighWatermark(t *testing.T) {
+// The in-memory log has no transactions, so the high watermark stands in for the start of an open one.
+func TestCursorPassesACancelledJobOnlyBelowTheLastStableOffset(t *testing.T) {
 	runV2(t, Options{}, 3, func(_ context.Context, h *harness) {
 		h.moveCursor(0)
 		h.wantCancel(Cancelled, 0, 1)
