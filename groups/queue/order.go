@@ -45,7 +45,9 @@ func (g *group) ordered() bool {
 // while due jobs with unknown keys may remain, because one of them may be the next job of its key.
 func (p *Poller) planScan(wanted int) (mayActivate bool) {
 	g, next := p.g, &p.plan
-	scan := withholding{nowMs: g.m.s.nowMs(), scan: true}
+	// The cluster's clock can go back. The scan must still accept the jobs that this round counts as due, or the poll
+	// would read them again and again until the clock has caught up.
+	scan := withholding{nowMs: max(g.m.s.nowMs(), p.round.dueMs), scan: true}
 	if g.keys.runnable.Len() > 0 && g.scanLimit() == 0 {
 		// Due jobs with new keys would exceed the memory limit. They can wait, because the runnable jobs will free memory.
 		return true

@@ -453,6 +453,28 @@ func TestScanOfDueJobsThatStopsEarlyLosesNoJob(t *testing.T) {
 	})
 }
 
+// The cluster's clock is corrected when a node's own clock turns out to be ahead.
+func TestPollEndsAlthoughTheClockGoesBackWhileItScansDueJobs(t *testing.T) {
+	var correction time.Duration
+	opts := Options{ClusterNow: func() time.Time { return time.Now().Add(correction) }}
+	runOrdered(t, opts, "a@1s b@1s", func(ctx context.Context, h *harness) {
+		h.wantPoll(upTo(9), "")
+		time.Sleep(time.Second)
+		start := time.Now()
+		got := h.pollOutcome(ctx, PollRequest{MaxRecords: 9, Reader: readFunc(func(spans []Span, n int) error {
+			if correction == 0 { // the first read stops early, so that another must follow
+				correction, spans[0].End = -time.Minute, spans[0].From+1
+			}
+			time.Sleep(10 * time.Millisecond)
+			return h.Read(spans, n)
+		})})
+		if took := time.Since(start); took > time.Second {
+			h.t.Errorf("the poll kept reading for %v, until the clock had caught up", took)
+		}
+		h.expect("the jobs that were due when the poll began are delivered", got, "0/1 1/1")
+	})
+}
+
 func TestDueJobIsDeliveredWithoutMemoryButNeverBeforeItsKeyIsKnown(t *testing.T) {
 	runOrdered(t, Options{Memory: budget.New(1 << 20)}, "a a@1ms b c@1ms", func(_ context.Context, h *harness) {
 		h.wantPoll(upTo(1), "0/1")
