@@ -327,20 +327,26 @@ func TestDeadLetterThatIsTooLargeHoldsUpNoOther(t *testing.T) {
 }
 
 func TestCopyMayFillTheTopicsLimitExactly(t *testing.T) {
-	runCopying(t, Options{}, 0, func(_ context.Context, h *harness, topic *deadLetterTopic) {
-		topic.recreate(4 << 10)
-		h.publishValues(recordbatch.CodecSnappy, make([]byte, 8<<10))
-		defer h.startService()()
-		h.rejectNext(1)
-		topic.want("it is copied", "0a")
-		size := len(topic.batches[0])
-		topic.recreate(size)
-		runMaintenance()
-		topic.want("it fits exactly", "0a")
-		topic.recreate(size - 1)
-		runMaintenance()
-		topic.want("it is a byte too large", "")
-	})
+	for name, value := range map[string][]byte{
+		"fits only with compression":    make([]byte, 1<<20),
+		"fits only without compression": incompressible(512 << 10),
+	} {
+		t.Run(name, func(t *testing.T) {
+			runCopying(t, Options{}, 0, func(_ context.Context, h *harness, topic *deadLetterTopic) {
+				h.publishValues(recordbatch.CodecSnappy, value)
+				defer h.startService()()
+				h.rejectNext(1)
+				topic.want("it is copied", "0a")
+				size := len(topic.batches[0])
+				topic.recreate(size)
+				runMaintenance()
+				topic.want("it fits exactly", "0a")
+				topic.recreate(size - 1)
+				runMaintenance()
+				topic.want("it is a byte too large", "")
+			})
+		})
+	}
 }
 
 func TestFailedCopyIsRepeatedOnlyByThePeriodicCheck(t *testing.T) {

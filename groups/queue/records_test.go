@@ -197,6 +197,23 @@ func TestTombstoneUndoesItsRecord(t *testing.T) {
 	}
 }
 
+// A long replay must not hide its memory from the requests that other shards admit meanwhile.
+func TestReplayChargesEachRecordAtOnce(t *testing.T) {
+	for _, kind := range []recordType{deadLetterRecord, waitingRecord, cancellationRecord} {
+		m := newReplayMachine()
+		apply := func(kind recordType) (used int64) {
+			r := projection.Record{Key: []byte{byte(kind), keyPrefixBytes: 'g'}, Value: make([]byte, valueBytes[kind])}
+			if err := m.Apply(nil, &r); err != nil {
+				t.Fatalf("type %d: %v", kind, err)
+			}
+			return m.s.opts.Memory.Used()
+		}
+		if before, after := apply(cursorRecord), apply(kind); after <= before {
+			t.Errorf("a record of type %d is not charged: %d bytes are in use, as before", kind, after)
+		}
+	}
+}
+
 func TestDelayedJobsAreChargedAgainAfterARestart(t *testing.T) {
 	run(t, Options{Memory: budget.New(1 << 20)}, 0, func(_ context.Context, h *harness) {
 		h.schedule(in(time.Hour))

@@ -202,10 +202,11 @@ func TestPollReportsTheDeletedOffsetsAlthoughOneWasCancelled(t *testing.T) {
 }
 
 func TestPeriodicCheckWritesNothingForAQueueWithoutDeadLetters(t *testing.T) {
-	runCopying(t, Options{}, 0, func(_ context.Context, h *harness, _ *deadLetterTopic) {
+	runCopying(t, Options{}, 1, func(_ context.Context, h *harness, _ *deadLetterTopic) {
 		defer h.startService()()
-		h.moveCursor(0)
+		h.moveCursor(1)
 		before := h.stateLogEnd()
+		h.ok(h.Term().AdvanceStart(1))
 		runMaintenance()
 		h.equal(h.stateLogEnd(), before)
 	})
