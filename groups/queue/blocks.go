@@ -87,6 +87,7 @@ func (b block) encode(value []byte) []byte {
 		if j == nil {
 			continue
 		}
+		// The first job always starts a run, even if it equals the zero value of run.
 		if bitmap == 0 || j.storedJob != run {
 			run, value = j.storedJob, j.encode(append(value, 0))
 		}
@@ -117,6 +118,7 @@ func (b block) apply(value []byte) error {
 			b.g.removeJob(b.g.jobs[b.base+i])
 		}
 	}
+	// The runs must have exactly one job for each bit. A run that is too long ends the loop, and is reported below.
 	for ; len(value) > 0 && int(value[0]) <= bits.OnesCount64(bitmap); value = value[runBytes:] {
 		run := decodeJob(value[1:])
 		for range value[0] {

@@ -148,7 +148,8 @@ func (p *copyPass) step(ctx context.Context) bool {
 	}
 	switch name := target.Topic.FullName(); {
 	case errcode.Of(err) == errcode.BatchTooLarge && len(letters) > 0:
-		// It must not hold up the later ones.
+		// The pass continues, so that this dead letter does not block the later ones. It stays unmarked, and the
+		// periodic check tries it again.
 		p.problem = fmt.Errorf("dead letter %d:%d is too large for %s: raise its max.message.bytes",
 			g.m.shard.Partition, letters[0].Offset, name)
 	case err != nil:
@@ -221,7 +222,9 @@ func (b *copyBatch) send(ctx context.Context) error {
 	}
 	batch, err := b.builder.Build()
 	limit := int(topic.Config.MaxMessageBytes)
-	if err == nil && len(batch) > limit { // the original may have fit only because it was compressed
+	// The original may have fit only because it was compressed. A batch that fits stays as it is, because compression
+	// can also make it larger.
+	if err == nil && len(batch) > limit {
 		batch, err = recordbatch.Recompress(nil, batch,
 			recordbatch.RecompressOptions{Codec: recordbatch.CodecGzip, MaxDecodedBytes: len(batch)})
 	}

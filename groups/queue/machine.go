@@ -194,6 +194,7 @@ func (m *machine) Tick(tx *projection.Tx) {
 		// Thousands of claims can expire together, and their records must not become one huge batch.
 		m.split()
 	}
+	// Without stored claims, storingUntil is zero and so has always passed. Every request would then visit all groups.
 	if m.storing() && !tx.Now().Before(m.storingUntil) {
 		m.deleteStoredClaims() // the handover was cancelled
 	}

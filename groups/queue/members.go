@@ -37,6 +37,7 @@ func (g *group) reclaim(c Consumer) error {
 	now := g.m.tx.Now()
 	mem := g.members[c.memberID()]
 	if mem == nil {
+		// Only a new member needs more memory, so idle members are deleted here and need no timer.
 		for old := g.idleMembers.PopExpired(now); old != nil; old = g.idleMembers.PopExpired(now) {
 			delete(g.members, old.latest.memberID())
 			g.memory.Release(memberBytes)
@@ -53,6 +54,7 @@ func (g *group) reclaim(c Consumer) error {
 	mem.latest, mem.reserved = c, nil
 	for _, j := range g.jobs {
 		held := j.state == claimed || j.state == reserved
+		// A ready job keeps its last holder, but any consumer may take it. Only an older connection loses its claims.
 		if !held || j.holder.memberID() != c.memberID() || j.holder.Connection >= c.Connection {
 			continue
 		}
@@ -85,7 +87,7 @@ func (g *group) reservedFor(c Consumer) []ids.Offset {
 	}
 	g.idleMembers.Set(mem, &mem.idle, g.m.tx.Now().Add(memberIdleTimeout))
 	mem.reserved = slices.DeleteFunc(mem.reserved, func(o ids.Offset) bool { return !g.jobs[o].isReservedFor(c) })
-	if len(mem.reserved) == 0 {
+	if len(mem.reserved) == 0 { // free the array, which is not charged to the budget
 		mem.reserved = nil
 	}
 	return mem.reserved

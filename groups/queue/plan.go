@@ -45,6 +45,7 @@ type selection struct {
 // isDownloaded reports whether a job below the local start can be read now. Otherwise it starts the download.
 func (s *selection) isDownloaded(stream Stream, offset ids.Offset) bool {
 	const maxDownloads = 16
+	// Each further job could start another download, so one plan tries only a few.
 	if s.unavailable >= maxDownloads {
 		return false
 	}
@@ -69,6 +70,7 @@ func (s *selection) awaitDownload(err error) {
 // makePlan replaces p.plan. It may make waiting and pending jobs ready, but claims none.
 func (p *Poller) makePlan(maxRecords int) error {
 	g := p.g
+	// Retention has deleted the records at the cursor, so a read there would fail. trimJobs has counted them as lost.
 	if g.next < g.m.trimmed {
 		g.skipTo(g.m.trimmed)
 		g.putCursor(g.m.trimmed)
@@ -90,6 +92,7 @@ func (p *Poller) planUnordered(maxRecords, capacity int) error {
 	// A suspect that crashes its worker would cost each new job in its delivery an attempt.
 	if end := g.m.bounds().HighWatermark; left > 0 && g.next < end && !next.suspects {
 		if g.memory.Admit(jobBytes) {
+			// Each new job takes a place in flight and memory. Admit has allowed at least one.
 			limit := int(max(min(int64(capacity-len(next.offsets)), g.memory.Available()/jobBytes), 1))
 			span, n := Span{From: g.next, Next: g.next, End: end, fresh: true}, min(left, limit)
 			span.withheld = withholding{nowMs: g.m.s.nowMs()}
@@ -98,6 +101,7 @@ func (p *Poller) planUnordered(maxRecords, capacity int) error {
 			}
 			next.spans, next.maxRecords = append(next.spans, span), next.maxRecords+n
 		} else if len(next.spans) == 0 {
+			// Known jobs are delivered even without memory, because finishing them is what frees it.
 			return errMemoryFull
 		}
 	}
@@ -150,6 +154,7 @@ func (p *Poller) planWait(capacity int) {
 	g, next := p.g, &p.plan
 	next.changed, next.until, next.dueMs = g.changed.Next(), g.next+1, g.waiting.nextDueMs()
 	if capacity == 0 {
+		// New records and due jobs cannot be claimed at the in-flight limit, so they must not wake the poll.
 		next.until, next.dueMs, next.capped, g.capped = replica.Never, never, true, true
 	}
 }
@@ -158,6 +163,7 @@ func (p *Poller) planWait(capacity int) {
 func (p *plan) add(offsets []ids.Offset, limit int) int {
 	offsets = offsets[:min(len(offsets), limit)]
 	for _, o := range offsets {
+		// Consecutive offsets share a span, so that the Reader can read them together.
 		if n := len(p.spans); n > 0 && p.spans[n-1].End == o {
 			p.spans[n-1].End++
 		} else {

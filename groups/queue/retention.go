@@ -33,6 +33,7 @@ func (g *group) countRemoved(n int64) {
 // only cancellations, so the count is the length of that range without the cancelled offsets.
 func (m *machine) trimJobs() {
 	start := m.bounds().Start
+	// Every request gets here, so the jobs are visited only after the log start offset has moved.
 	if start <= m.trimmed {
 		return
 	}
