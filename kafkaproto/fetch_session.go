@@ -294,7 +294,7 @@ func (f *fetchSession) updateLocked(changed []fetchPart, forgotten []partKey) in
 	return len(f.parts) - before
 }
 
-// loadLocked copies the session's partitions into a fetch, starting after the last one that returned records.
+// loadLocked copies the session's partitions into a fetch, in the order that nextFirst has chosen.
 func (f *fetchSession) loadLocked(into *fetchOp) {
 	n := len(f.parts)
 	for i := range n {
@@ -334,7 +334,6 @@ func (f *fetchSession) explainDeleted(
 func (f *fetchSession) omitUnchanged(parts []fetchPart, full bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	served := -1
 	for i := range parts {
 		p := &parts[i]
 		part := p.session
@@ -345,16 +344,35 @@ func (f *fetchSession) omitUnchanged(parts []fetchPart, full bool) {
 		if p.err != nil {
 			hw, start = ids.NoOffset, ids.NoOffset
 		}
-		if p.bytes > 0 {
-			served = i
-		}
 		p.omitted = !full && p.err == nil && p.bytes == 0 && !p.diverges && !p.redirected &&
 			hw == part.highWatermark && start == part.start
 		part.highWatermark, part.start = hw, start
 	}
-	// served is a position in parts. It is meaningless if another request has changed the session's size meanwhile, or
-	// if a full fetch has repeated a partition.
-	if n := len(f.parts); served >= 0 && n > 0 && n == len(parts) {
-		f.first = (f.first + served + 1) % n
+	// A position in parts is meaningless if another request has changed the session's size meanwhile, or if a full
+	// fetch has repeated a partition.
+	if n := len(f.parts); n > 0 && n == len(parts) {
+		f.first = (f.first + nextFirst(parts)) % n
 	}
+}
+
+// nextFirst returns the position in parts at which the next response should start. That is the first partition whose
+// records did not fit, or else the position after the last partition that returned records.
+//
+// Only the first batch of a response may exceed the limits (KIP-74). If the rotation passed over a partition with such
+// a batch, that partition would return nothing for as long as those before and after it have records.
+func nextFirst(parts []fetchPart) int {
+	next := 0
+	for i := range parts {
+		p := &parts[i]
+		if p.bytes > 0 {
+			next = i + 1
+			continue
+		}
+		// Until a partition has returned records, size is not the reason. A partition that waits for a download, for
+		// example, must not stop the rotation.
+		if next > 0 && p.offset < p.end(p.bounds) {
+			return i
+		}
+	}
+	return next
 }

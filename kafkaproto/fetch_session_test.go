@@ -180,6 +180,34 @@ func TestFetchSessionRotatesPartitions(t *testing.T) {
 	}
 }
 
+// Only the first batch of a response may exceed the limits, so each partition with records must get to be first.
+func TestBusyPartitionsOfASessionDoNotStarveALargeBatch(t *testing.T) {
+	for name, limit := range map[string]struct{ partition, response int32 }{
+		"over partition_max_bytes": {1000, 1 << 20},
+		"over max_bytes":           {1 << 20, 1000},
+	} {
+		runFake(t, 5, nil, func(t *testing.T, _ *harness, c *client, shards []*fakeShard) {
+			// Partition 0 is unreadable and 2 is empty. The client never advances, so 1 and 4 always have records.
+			const large = 3
+			for _, i := range []int{0, 1, 4} {
+				appendValues(t, shards[i], "small")
+			}
+			shards[0].set(func() { shards[0].readErr = errDiskFailure })
+			appendValues(t, shards[large], string(make([]byte, 2000)))
+			req := newFetchRequest("a", sequence(len(shards))...)
+			req.SessionEpoch, req.MaxBytes = 0, limit.response
+			req.Topics[0].Partitions[large].PartitionMaxBytes = limit.partition
+			id := c.roundTrip(req).(*kmsg.FetchResponse).SessionID
+			got := allPartitions(fetchIncremental(c, id, 1, func(r *kmsg.FetchRequest) { r.MaxBytes = limit.response }))
+			if !slices.ContainsFunc(got, func(p kmsg.FetchResponseTopicPartition) bool {
+				return p.Partition == large && len(p.RecordBatches) > 0
+			}) {
+				t.Errorf("%s: the second response lacks the batch too, so its partition stalls", name)
+			}
+		})
+	}
+}
+
 func TestFetchSessionCacheEvictsLeastRecentlyUsed(t *testing.T) {
 	now := time.Unix(1000, 0)
 	s := newFetchSessionCache(2, nil, func() time.Time { return now })
