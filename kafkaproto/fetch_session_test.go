@@ -186,10 +186,10 @@ func TestBusyPartitionsOfASessionDoNotStarveALargeBatch(t *testing.T) {
 		"over partition_max_bytes": {1000, 1 << 20},
 		"over max_bytes":           {1 << 20, 1000},
 	} {
-		runFake(t, 5, nil, func(t *testing.T, _ *harness, c *client, shards []*fakeShard) {
-			// Partition 0 is unreadable and 2 is empty. The client never advances, so 1 and 4 always have records.
-			const large = 3
-			for _, i := range []int{0, 1, 4} {
+		runFake(t, 6, nil, func(t *testing.T, _ *harness, c *client, shards []*fakeShard) {
+			// Partition 0 is unreadable and 2 is empty. The client never advances, so 1, 3 and 5 always have records.
+			const large = 4
+			for _, i := range []int{0, 1, 3, 5} {
 				appendValues(t, shards[i], "small")
 			}
 			shards[0].set(func() { shards[0].readErr = errDiskFailure })
@@ -198,8 +198,8 @@ func TestBusyPartitionsOfASessionDoNotStarveALargeBatch(t *testing.T) {
 			req.SessionEpoch, req.MaxBytes = 0, limit.response
 			req.Topics[0].Partitions[large].PartitionMaxBytes = limit.partition
 			id := c.roundTrip(req).(*kmsg.FetchResponse).SessionID
-			got := allPartitions(fetchIncremental(c, id, 1, func(r *kmsg.FetchRequest) { r.MaxBytes = limit.response }))
-			if !slices.ContainsFunc(got, func(p kmsg.FetchResponseTopicPartition) bool {
+			resp := fetchIncremental(c, id, 1, func(r *kmsg.FetchRequest) { r.MaxBytes = limit.response })
+			if !slices.ContainsFunc(allPartitions(resp), func(p kmsg.FetchResponseTopicPartition) bool {
 				return p.Partition == large && len(p.RecordBatches) > 0
 			}) {
 				t.Errorf("%s: the second response lacks the batch too, so its partition stalls", name)
@@ -379,6 +379,16 @@ func TestForgottenPartitionCanRejoinItsSession(t *testing.T) {
 			req.ForgottenTopics = []kmsg.FetchRequestForgottenTopic{{Topic: "a", Partitions: []int32{1}}}
 		}))
 		wantPartitions(t, "added again", fetchIncremental(c, id, 2, withPartitions(1)), 1)
+	})
+}
+
+func TestFetchSessionSurvivesWithoutPartitions(t *testing.T) {
+	runFake(t, 1, nil, func(t *testing.T, _ *harness, c *client, _ []*fakeShard) {
+		id := startSession(t, c, "a", 0)
+		wantPartitions(t, "forgotten", fetchIncremental(c, id, 1, func(req *kmsg.FetchRequest) {
+			req.ForgottenTopics = []kmsg.FetchRequestForgottenTopic{{Topic: "a", Partitions: []int32{0}}}
+		}))
+		wantPartitions(t, "added again", fetchIncremental(c, id, 2, withPartitions(0)), 0)
 	})
 }
 

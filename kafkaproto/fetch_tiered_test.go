@@ -132,6 +132,35 @@ func TestFetchNoticesADownloadThatEndsBeforeItsWaitBegins(t *testing.T) {
 	})
 }
 
+// slowToMeasure is a shard that takes a second to report its available bytes.
+type slowToMeasure struct{ shard }
+
+func (s slowToMeasure) Available(from ids.Offset, limit int) int {
+	time.Sleep(time.Second)
+	return s.shard.Available(from, limit)
+}
+
+func TestFetchNoticesADownloadThatOutlastsItsFirstCheck(t *testing.T) {
+	runTiered(t, func(t *testing.T, h *clusterHarness) {
+		ends := time.Now().Add(1500 * time.Millisecond)
+		h.store.SetHook(func(_ context.Context, _ storetest.Op, _ string, do func() error) error {
+			time.Sleep(time.Until(ends))
+			return do()
+		})
+		h.srv.backend = hookedBackend{brokerAdapter: adaptBroker(h.b), wrapShard: func(sh shard, index int32) shard {
+			if index == 1 {
+				return slowToMeasure{sh}
+			}
+			return sh
+		}}
+		req := newFetchRequest("a", 0, 1)
+		req.MaxWaitMillis = 10_000
+		if records, took := timeFetch(t, h.client, req); records != 1 || took >= 10*time.Second {
+			t.Errorf("got %d records after %v, want 1 before max_wait_ms", records, took)
+		}
+	})
+}
+
 // The client would otherwise retry in a tight loop.
 func TestFailedDownloadIsReportedOnlyAfterMaxWait(t *testing.T) {
 	runTiered(t, func(t *testing.T, h *clusterHarness) {

@@ -3,6 +3,7 @@ package kafkaproto
 import (
 	"encoding/binary"
 	"runtime"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
@@ -263,6 +264,7 @@ func pooledBytes() int64 {
 
 // No budget is charged for the requests in a pool, so they must neither be large nor refer to records.
 func TestPooledRequestsKeepLittleMemory(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // any other collection would empty the pools too early
 	const large = 1 << 20
 	longName := strings.Repeat("x", large/64)
 	appendEmptyInLargeBuffer := func(t *testing.T, sh *fakeShard) {
