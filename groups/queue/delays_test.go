@@ -338,8 +338,8 @@ func TestDelayedJobsUseMemoryUntilTheyAreCancelled(t *testing.T) {
 func TestJobsThatBecomeDueOutOfOrderShareTheirWrites(t *testing.T) {
 	run(t, Options{}, 0, func(ctx context.Context, h *harness) {
 		var times []string
-		for i := range time.Duration(blockOffsets) {
-			times = append(times, in((i+1)*time.Millisecond))
+		for i := range blockOffsets {
+			times = append(times, in(time.Duration(i+1)*time.Millisecond))
 		}
 		h.schedule(slices.Concat(times, times)...) // by time, the jobs alternate between two blocks
 		h.wantPoll(upTo(1), "")

@@ -167,12 +167,12 @@ func TestFailedLoadIsRetriedWithBackoff(t *testing.T) {
 				f.on(call, func() error { attempts <- struct{}{}; return errIO })
 				f.notify()
 				<-attempts
-				for _, seconds := range []time.Duration{1, 2, 4, 8, 16, 30, 30} {
+				for _, seconds := range []int{1, 2, 4, 8, 16, 30, 30} {
 					start := time.Now()
 					f.notify()
 					f.wantErr(<-f.read(), projection.ErrUnavailable)
 					<-attempts
-					testutil.ExpectElapsed(f.t, start, seconds*time.Second)
+					testutil.ExpectElapsed(f.t, start, time.Duration(seconds)*time.Second)
 				}
 				f.on(call, nil)
 				pass(30 * time.Second)

@@ -229,7 +229,7 @@ func TestFailedStandbyIsRebuiltWithBackoff(t *testing.T) {
 				f.notify()
 				f.wantMachines(f.created.Load(), 0)
 				<-attempts
-				testutil.ExpectElapsed(f.t, start, minutes*time.Minute)
+				testutil.ExpectElapsed(f.t, start, time.Duration(minutes)*time.Minute)
 			}
 			synctest.Wait()
 		}

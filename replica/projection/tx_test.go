@@ -172,11 +172,11 @@ func TestPendingFromYieldsTheUnappliedRecordsInOrder(t *testing.T) {
 
 func TestTimeStandsStillDuringARequest(t *testing.T) {
 	run(t, func(t *testing.T, f *fixture) {
-		for i := range time.Duration(2) {
+		for i := range 2 {
 			f.submit(func(_ *counters, tx *projection.Tx) {
 				before := tx.Now()
 				f.skew.Add(int64(time.Hour))
-				if want := time.Now().Add(i * time.Hour); !before.Equal(want) || !tx.Now().Equal(want) {
+				if want := time.Now().Add(time.Duration(i) * time.Hour); !before.Equal(want) || !tx.Now().Equal(want) {
 					t.Errorf("the request saw %v and then %v, want %v", before, tx.Now(), want)
 				}
 			})
