@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
@@ -257,6 +258,20 @@ func TestBatchIsDecompressedOnlyIfItsRecordsMustBeChecked(t *testing.T) {
 		_, err := s.Append(AppendInput{Records: batch})
 		if got := tb.counter(t, "felix_broker_batches_decompressed_total", "normal"); err != nil || got != tt.want {
 			t.Errorf("%s: %v decompressions, %v; want %v", name, got, err, tt.want)
+		}
+	}
+}
+
+// The front end releases the buffer of a request. After a second release, another request could overwrite the batch.
+func TestAppendDoesNotReleaseTheCallersBuffer(t *testing.T) {
+	for _, compression := range []string{"producer", "snappy"} {
+		f := newFixture(t, log.SyncNone)
+		s := f.shard(t, f.meta.addTopic(t, "t", 1, map[string]string{"compression.type": compression}), 0)
+		released := false
+		owner := buf.OnRelease(func() { released = true })
+		_, err := s.Append(AppendInput{Records: f.batch(t, recordbatch.CodecNone, "v"), Owner: owner})
+		if err != nil || released {
+			t.Errorf("compression.type=%s: released = %t, %v", compression, released, err)
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
 )
 
 // The tests scale all sizes and rates by 1/32. A record then stands for a tenth of a second at 40 MB/s.
@@ -223,12 +224,35 @@ func TestFailedPassIsRetriedOnlyByThePeriodicPass(t *testing.T) {
 		if got := f.counter(t, "felix_broker_maintenance_failures_total"); got != 1 {
 			t.Errorf("%v passes have failed in 30 seconds, want 1", got)
 		}
+		time.Sleep(time.Minute)
+		if got := f.counter(t, "felix_broker_maintenance_failures_total"); got != 2 {
+			t.Errorf("%v passes have failed after one periodic pass, want 2", got)
+		}
 		f.disk.Clear()
 		time.Sleep(time.Minute)
 		f.expectCompacted("after the periodic pass", s, true)
 		f.write(s, behind, 1, 0)
 		time.Sleep(20 * time.Second)
 		f.expectCompacted("behind again, before the next periodic pass", s, true)
+	})
+}
+
+func TestCompactorKeepsNoStateOfADeletedLog(t *testing.T) {
+	runCompaction(t, true, func(f *compactionFixture) {
+		s := f.addTopic("t")
+		f.failReads(s, syscall.EMFILE, nil)
+		f.write(s, 10, 1, 0)
+		if time.Sleep(90 * time.Second); f.counter(t, "felix_broker_maintenance_failures_total") == 0 {
+			t.Fatal("the pass did not fail")
+		}
+		f.meta.update(func(b *metadata.Builder) { b.DeleteTopic(s.Topic()) })
+		time.Sleep(time.Minute)
+		c := f.b.compactor
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if n := len(c.failed) + len(c.running) + len(c.waiting); n != 0 {
+			t.Errorf("%d entries remain, so memory grows with each deleted topic", n)
+		}
 	})
 }
 

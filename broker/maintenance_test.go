@@ -66,6 +66,17 @@ func TestInternalLogsAreCompactedWhileATopicsCompactionIsStuck(t *testing.T) {
 		if fill(groups); groups.SizeBytes() > 1_300_000 {
 			t.Errorf("the internal log has %d bytes, want two batches", groups.SizeBytes())
 		}
+
+		id := tb.meta.addTopic(t, "jobs", 1, nil).Shard(0)
+		id.Kind = ids.QueueLog
+		queue, err := tb.b.Leaders().AwaitShard(t.Context(), id, time.Time{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		appendSegments(t, queue, queueSegmentBytes/len(largeValue)+1)
+		if time.Sleep(3 * time.Second); queue.SizeBytes() > 1_300_000 {
+			t.Errorf("the state log of a queue has %d bytes, want two batches", queue.SizeBytes())
+		}
 	})
 }
 

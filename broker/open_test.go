@@ -222,6 +222,32 @@ func TestLogThatIsNewerThanTheMetadataStaysClosed(t *testing.T) {
 	})
 }
 
+// A log that stayed open without a replica would be opened a second time when the shard returns.
+func TestShardThatMovesAwayWhileItOpensIsClosedAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		slow, gate := vfstest.NewFault(vfstest.NewMem()), make(chan struct{})
+		disk := &descriptorFS{FS: slow}
+		tb := newTestBroker(t, newStubMetadata(), disk, log.SyncNone)
+		topic := tb.meta.addTopic(t, "t", 1, nil)
+		synctest.Wait()
+		slow.Add(vfstest.Rule{Block: gate, Match: func(op vfstest.Op) bool { return op.Kind == vfstest.OpReadDir }})
+		result := make(chan error)
+		go func() {
+			_, err := tb.b.Shard(topic, 0)
+			result <- err
+		}()
+		synctest.Wait()
+		tb.meta.changeTopic(t, topic.ID, func(t *metadata.Topic) {
+			t.Partitions[0] = metadata.Partition{Leader: 2, Epoch: 1, Replicas: []ids.BrokerID{2}}
+		})
+		synctest.Wait()
+		close(gate)
+		if wantKind(t, "request", <-result, errcode.NotReady); disk.open.Load() != 0 {
+			t.Errorf("%d segments are still open", disk.open.Load())
+		}
+	})
+}
+
 // Neither log of the shard needs a request to be found missing.
 func TestLostDirectoryIsReportedAtStartup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -27,6 +27,7 @@ type tierFixture struct {
 	t          *testing.T
 	controller *testCluster // has no nodes
 	disk       *vfstest.Fault
+	store      *storetest.Memory
 	s          *Shard
 
 	rejectUploads, rejectReads atomic.Bool
@@ -40,6 +41,7 @@ func runTiered(t *testing.T, test func(*tierFixture)) {
 		meta.update(func(b *metadata.Builder) { b.SetMetadataVersion(metadata.MetadataV2) })
 		f := &tierFixture{
 			t: t, controller: &testCluster{stubMetadata: meta, t: t}, disk: vfstest.NewFault(vfstest.NewMem()),
+			store: store,
 		}
 		store.SetHook(func(_ context.Context, op storetest.Op, name string, do func() error) error {
 			switch {
@@ -263,5 +265,60 @@ func TestTimeLookupFindsARecordThatLeavesTheDiskMeanwhile(t *testing.T) {
 		if b := f.s.Bounds(); err != nil || got.Offset != 1 || b.LocalStart != 2 {
 			t.Errorf("got %+v, %v with the bounds %+v; want offset 1 from the store", got, err, b)
 		}
+	})
+}
+
+// deleteUploads removes everything but the cluster's claim from a store.
+func deleteUploads(t *testing.T, store *storetest.Memory) {
+	t.Helper()
+	for name := range store.Objects() {
+		if !strings.Contains(name, "/store/") {
+			testutil.Must(t, store.Delete(t.Context(), name))
+		}
+	}
+}
+
+// To a node whose metadata lags, an object that has expired or has been replaced would look lost.
+func TestMissingObjectIsReportedOnlyWithCurrentMetadata(t *testing.T) {
+	wantDamage := func(t *testing.T, b *Broker, id ids.ShardID, want bool) {
+		t.Helper()
+		report, err := b.Tier().Check(t.Context(), id, false)
+		if (len(report.Damage) > 0) != want || (err == nil) != want {
+			t.Errorf("got %+v, %v; want damage = %t", report, err, want)
+		}
+	}
+	runTiered(t, func(f *tierFixture) { // the metadata of a standalone node is always current
+		f.upload(1, 2)
+		deleteUploads(f.t, f.store)
+		wantDamage(f.t, f.b, f.s.id, true)
+	})
+	runCluster(t, log.SyncNone, quorumStream, func(t *testing.T, c *testCluster) {
+		store := storetest.NewMemory()
+		var cutOff atomic.Bool
+		c.update(func(b *metadata.Builder) { b.SetMetadataVersion(metadata.MetadataV2) })
+		c.configureBroker = func(o *Options) {
+			o.Tier = tier.Config{Store: store, CacheDir: "data/cache", CacheBytes: 1 << 30}
+			o.Cluster.Sync = func(context.Context) error {
+				if cutOff.Load() {
+					return controller.ErrNotController
+				}
+				return nil
+			}
+		}
+		for b := ids.BrokerID(1); b <= 3; b++ {
+			c.nodes[b].stop()
+			c.start(b)
+			c.converge()
+		}
+		c.setConfigs("remote.storage.enable=true", "segment.bytes=1048576", "retention.ms=-1")
+		_, s := c.leader()
+		synctest.Wait()
+		appendSegments(t, s, 2)
+		c.await("an upload", func() bool { _, ok := s.UploadedEnd(); return ok })
+		deleteUploads(t, store)
+		cutOff.Store(true)
+		wantDamage(t, c.nodes[2].b, c.id, false)
+		cutOff.Store(false)
+		wantDamage(t, c.nodes[2].b, c.id, true)
 	})
 }
