@@ -456,7 +456,7 @@ func TestTopicChangesRequireTheirOwnPermission(t *testing.T) {
 	}
 	wantKinds(t, "delete the topic of a cache", remove(f.admin, TopicName{ID: cache.ID}), errcode.UnknownTopicID)
 	viewer := &Caller{Tenant: "default", Permissions: permissionSet{
-		fmt.Sprintf("%s %s/%s", TopicDescribe, cache.Namespace, cache.Name): true,
+		"stream.subscribe " + cache.Namespace + "/" + cache.Name: true,
 	}}
 	wantKinds(t, "a denial must not name it", remove(viewer, TopicName{ID: cache.ID}), errcode.UnknownTopicID)
 	wantKinds(t, "reassign the topic of a cache", reassign(f.admin, TopicName{ID: cache.ID}), errcode.UnknownTopicID)

@@ -166,7 +166,7 @@ func (c *compactor) checkLag(ctx context.Context) bool {
 		c.b.opts.Shared.CompactionLimiter.SetRate(rate * min(max(1, steps), maxRateSteps))
 	}
 	if steps == 0 {
-		return len(behind) > 0
+		return len(behind) > 0 // too small a lag for the workers, but it may grow
 	}
 
 	confirmed := c.b.issueCleanups(ctx, behind, confirmTimeout)
@@ -190,6 +190,7 @@ func (c *compactor) catchUp(ctx context.Context) bool {
 	c.mu.Lock()
 	i := slices.IndexFunc(c.waiting, func(next laggingLog) bool {
 		for s, sizeBytes := range c.running {
+			// A periodic pass has the size 0. It delays no other log, because it may be stuck or take hours.
 			similar := sizeBytes > 0 && sizeBytes < largeLogFactor*next.sizeBytes
 			if s == next.localShard || similar {
 				return false
@@ -204,7 +205,7 @@ func (c *compactor) catchUp(ctx context.Context) bool {
 	next := c.waiting[i]
 	c.waiting, c.running[next.localShard] = slices.Delete(c.waiting, i, i+1), next.sizeBytes
 	c.mu.Unlock()
-	c.work.fire()
+	c.work.fire() // another worker may be able to start a smaller log
 	c.compact(ctx, next.localShard)
 	return true
 }

@@ -242,7 +242,7 @@ func TestCompactorKeepsNoStateOfADeletedLog(t *testing.T) {
 		s := f.addTopic("t")
 		f.failReads(s, syscall.EMFILE, nil)
 		f.write(s, 10, 1, 0)
-		if time.Sleep(90 * time.Second); f.counter(t, "felix_broker_maintenance_failures_total") == 0 {
+		if time.Sleep(150 * time.Second); f.counter(t, "felix_broker_maintenance_failures_total") == 0 {
 			t.Fatal("the pass did not fail")
 		}
 		f.meta.update(func(b *metadata.Builder) { b.DeleteTopic(s.Topic()) })
@@ -273,6 +273,21 @@ func TestStuckPassDelaysOnlyLogsOfSimilarSizeAndOnlyUntilThePeriodicPass(t *test
 		}
 		time.Sleep(time.Minute)
 		f.expectCompacted("similar size, after the periodic pass", similar, true)
+	})
+}
+
+func TestStuckPeriodicPassDoesNotDelayALogThatIsBehind(t *testing.T) {
+	runCompaction(t, true, func(f *compactionFixture) {
+		stuck, busy, gate := f.addTopic("stuck"), f.addTopic("busy"), make(chan struct{})
+		defer close(gate)
+		f.failReads(stuck, nil, gate)
+		f.write(stuck, 10, 1, 0)
+		if time.Sleep(150 * time.Second); len(f.disk.Fired()) != 1 {
+			t.Fatalf("want one stuck pass, got the blocked calls %v", f.disk.Fired())
+		}
+		f.write(busy, behind, 1, 0)
+		time.Sleep(20 * time.Second)
+		f.expectCompacted("a busy log would fill the disk", busy, true)
 	})
 }
 

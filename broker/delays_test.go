@@ -33,6 +33,7 @@ func TestDelayBeyondRetentionIsRejected(t *testing.T) {
 		"already due":       {age: 2 * time.Hour, delay: -time.Minute},
 		"before finalizing": {version: metadata.MetadataV1, delay: 2 * time.Hour},
 		"no retention":      {config: config{"retention.ms": "-1"}, delay: 2 * time.Hour},
+		"zero retention":    {config: config{"retention.ms": "0"}, delay: time.Minute, rejected: true},
 		"compaction only":   {config: config{"cleanup.policy": "compact"}, delay: 2 * time.Hour},
 		"both policies":     {config: config{"cleanup.policy": "compact,delete"}, delay: 2 * time.Hour, rejected: true},
 		"append time": {

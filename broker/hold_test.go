@@ -85,18 +85,19 @@ func markUnreachable(n *metadata.Node) { n.Unreachable = true }
 func TestOnlyAPendingFailoverIsAwaited(t *testing.T) {
 	runCluster(t, log.SyncNone, quorumStream, func(t *testing.T, c *testCluster) {
 		time.Sleep(time.Second)
+		const failover = 120 * time.Millisecond
 		observer := c.nodes[2]
 		lose := func(b ids.BrokerID, suspects int, want time.Duration) {
 			t.Helper()
 			c.nodes[b].stop()
 			c.await("suspicion", func() bool { return len(*observer.suspects.Load()) == suspects })
 			start := time.Now()
-			time.AfterFunc(time.Millisecond, func() { c.changeNodes(markUnreachable, b) })
+			time.AfterFunc(failover, func() { c.changeNodes(markUnreachable, b) })
 			observer.b.Leaders().AwaitFailover(t.Context())
 			testutil.ExpectElapsed(t, start, want)
 		}
 		lose(3, 1, 0) // a follower
-		lose(1, 2, time.Millisecond)
+		lose(1, 2, failover)
 	})
 }
 

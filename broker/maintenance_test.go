@@ -63,6 +63,9 @@ func TestInternalLogsAreCompactedWhileATopicsCompactionIsStuck(t *testing.T) {
 		if fill(topic); len(disk.Fired()) != 1 {
 			t.Fatalf("the compaction of the topic is not stuck: blocked calls %v", disk.Fired())
 		}
+		second := addShard(ids.TopicID{10}) // must not occupy the loop of the internal logs
+		disk.Add(vfstest.Rule{Block: gate, Match: onSegments(vfstest.OpRead, tb.b.files.shardDir(second.id))})
+		fill(second)
 		if fill(groups); groups.SizeBytes() > 1_300_000 {
 			t.Errorf("the internal log has %d bytes, want two batches", groups.SizeBytes())
 		}

@@ -141,7 +141,16 @@ func TestMirrorWaitsForUploadsOnlyIfTheTopicUploads(t *testing.T) {
 		f.rejectUploads.Store(true)
 		wantExcess(0, "local.retention.bytes=1")
 		wantExcess(2, "remote.storage.enable=true")
-		wantExcess(0, "remote.log.copy.disable=true", "local.retention.bytes=-2", "retention.bytes=1")
+		f.meta.changeTopic(t, f.s.id.Topic, func(t *metadata.Topic) {
+			mirrored(t) // a copy keeps the segments that exceed its own retention
+			t.Overrides = map[string]string{
+				"remote.storage.enable": "true", "remote.log.copy.disable": "true", "retention.bytes": "1",
+			}
+		})
+		time.Sleep(time.Second)
+		if got := (MirrorWriter{f.s}).ExcessSegments(); got != 0 {
+			t.Errorf("with uploads disabled, %d segments are in excess", got)
+		}
 	})
 }
 

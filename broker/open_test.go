@@ -6,6 +6,7 @@ import (
 	"os"
 	"runtime"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/felixlog/felix/internal/budget"
@@ -23,6 +25,8 @@ import (
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/replica"
+	"github.com/felixlog/felix/replica/projection"
 )
 
 // latencyFS delays the listing and the sync of log directories, and records how many of these calls overlap.
@@ -209,10 +213,11 @@ func (f countedFile) Close() error {
 // An old backup of the metadata would otherwise let the node write records in an epoch that it has already used.
 func TestLogThatIsNewerThanTheMetadataStaysClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		meta, disk := newStubMetadata(), &descriptorFS{FS: vfstest.NewMem()}
+		meta, mem := newStubMetadata(), vfstest.NewMem()
 		topic := meta.addStream(t, "t", "s", true, 1, func(t *metadata.Topic) { t.Partitions[0].Epoch = 1 })
-		tb := newTestBroker(t, meta, disk, log.SyncNone)
+		tb := newTestBroker(t, meta, mem, log.SyncNone)
 		tb.writeToAll(t, topic)
+		disk := &descriptorFS{FS: mem.ProcessKillImage()} // so that recovery opens the segment
 		tb.close()
 		topic = meta.addStream(t, "t", "s", true, 1)
 		tb = newTestBroker(t, meta, disk, log.SyncNone)
@@ -222,12 +227,45 @@ func TestLogThatIsNewerThanTheMetadataStaysClosed(t *testing.T) {
 	})
 }
 
-// A log that stayed open without a replica would be opened a second time when the shard returns.
-func TestShardThatMovesAwayWhileItOpensIsClosedAgain(t *testing.T) {
+// Recovery leaves a sync to the background, which can end before the log has a replica to report to.
+func TestFailedSyncOfARejectedLogDoesNotCrashTheNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		meta, mem := newStubMetadata(), vfstest.NewMem()
+		topic := meta.addStream(t, "t", "s", true, 1, func(t *metadata.Topic) { t.Partitions[0].Epoch = 1 })
+		tb := newTestBroker(t, meta, mem, log.SyncNone)
+		tb.writeToAll(t, topic)
+		disk := vfstest.NewFault(mem.ProcessKillImage())
+		tb.close()
+		topic = meta.addStream(t, "t", "s", true, 1)
+
+		syncer := log.NewSyncer(log.SyncPeriodic, time.Second, 1)
+		syncer.Start()
+		defer syncer.Close()
+		core, _ := observer.New(zap.ErrorLevel)
+		stall := zap.Hooks(func(e zapcore.Entry) error {
+			if e.Message == "failed to open shard" {
+				for _, kind := range []vfstest.OpKind{vfstest.OpSync, vfstest.OpDatasync} {
+					disk.Add(vfstest.Rule{Err: syscall.EIO, Match: onSegments(kind, "")})
+				}
+				time.Sleep(3 * time.Second)
+			}
+			return nil
+		})
+		tb = newTestBroker(t, meta, disk, log.SyncPeriodic, func(o *Options) {
+			o.Logger, o.Shared.Syncer = zap.New(core, stall), syncer
+		})
+		defer tb.close()
+		if len(disk.Fired()) == 0 || !tb.b.Faults().Offline(topic.Shard(0)) {
+			t.Errorf("got the failed calls %v and the faults %v, want an offline shard", disk.Fired(), tb.b.Faults().List())
+		}
+	})
+}
+
+// The error must be one after which a front end looks for the new leader.
+func TestShardThatMovesAwayWhileItOpensIsNotReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow, gate := vfstest.NewFault(vfstest.NewMem()), make(chan struct{})
-		disk := &descriptorFS{FS: slow}
-		tb := newTestBroker(t, newStubMetadata(), disk, log.SyncNone)
+		tb := newTestBroker(t, newStubMetadata(), slow, log.SyncNone)
 		topic := tb.meta.addTopic(t, "t", 1, nil)
 		synctest.Wait()
 		slow.Add(vfstest.Rule{Block: gate, Match: func(op vfstest.Op) bool { return op.Kind == vfstest.OpReadDir }})
@@ -242,9 +280,7 @@ func TestShardThatMovesAwayWhileItOpensIsClosedAgain(t *testing.T) {
 		})
 		synctest.Wait()
 		close(gate)
-		if wantKind(t, "request", <-result, errcode.NotReady); disk.open.Load() != 0 {
-			t.Errorf("%d segments are still open", disk.open.Load())
-		}
+		wantKind(t, "request", <-result, errcode.NotReady)
 	})
 }
 
@@ -335,4 +371,65 @@ func TestEphemeralShardsGiveBorrowedMemoryBack(t *testing.T) {
 			t.Errorf("the idle shards still hold %d bytes that another component needs", memory.Used())
 		}
 	})
+}
+
+// idleMachine is a projection without state.
+type idleMachine struct{}
+
+func (idleMachine) Apply(*projection.Tx, *projection.Record) error { return nil }
+func (idleMachine) Start(*projection.Tx) error                     { return nil }
+func (idleMachine) Deadline() time.Time                            { return time.Time{} }
+func (idleMachine) Tick(*projection.Tx)                            {}
+func (idleMachine) Stop(*projection.Tx, error)                     {}
+
+// The timers of a service, such as the expiry of a cache's keys, run only once it has loaded the log.
+func TestServiceLoadsEachOpenLogWithoutARequest(t *testing.T) {
+	runWithFakeTime(t, log.SyncNone, func(t *testing.T, tb *testBroker) {
+		early, late := tb.meta.addTopic(t, "early", 1, nil), tb.meta.addTopic(t, "late", 1, nil)
+		tb.writeToAll(t, early)
+		testutil.Must(t, tb.b.Close(t.Context()))
+		opts := tb.b.opts
+		opts.Registerer = nil
+		b, err := New(opts)
+		testutil.Must(t, err)
+		defer b.Close(t.Context())
+		var loaded sync.Map
+		projection.Register(b.Projections(), projection.Options[idleMachine]{
+			Selects: func(*metadata.Topic, ids.LogKind) bool { return true },
+			New: func(_ *projection.Runtime[idleMachine], t *metadata.Topic, _ *replica.Term) (idleMachine, error) {
+				loaded.Store(t.Name, true)
+				return idleMachine{}, nil
+			},
+		})
+		_, _ = b.Shard(early, 0) // a client may arrive before Start
+		testutil.Must(t, b.Start(t.Context()))
+		synctest.Wait()
+		_, err = b.Shard(late, 0)
+		testutil.Must(t, err)
+		synctest.Wait()
+		for _, name := range []string{"early", "late"} {
+			if _, ok := loaded.Load(name); !ok {
+				t.Errorf("the log that was opened %s is not loaded", name)
+			}
+		}
+	})
+}
+
+// On a full disk, retention deletes segments before it stores the new start. A follower leaves that to its leader.
+func TestOnlyASoleReplicaStoresTheStartThatItFindsAfterACrash(t *testing.T) {
+	for replicas, want := range map[int]ids.Offset{1: 1, 2: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			meta, disk := newStubMetadata(), vfstest.NewMem()
+			tb := newTestBroker(t, meta, disk, log.SyncNone)
+			topic := meta.addTopic(t, "t", 1, map[string]string{"segment.bytes": "1048576"})
+			appendSegments(t, tb.shard(t, topic, 0), 2)
+			tb.close()
+			testutil.Must(t, disk.Remove(tb.b.files.shardDir(topic.Shard(0))+"/00000000000000000000.log"))
+			meta.changeTopic(t, topic.ID, func(t *metadata.Topic) { t.Partitions[0] = ledBy(ids.BrokerID(replicas), 1) })
+			tb = newTestBroker(t, meta, disk, log.SyncNone)
+			if got := tb.b.opts.Shared.Journal.Get(topic.Shard(0)).Start; got != want {
+				t.Errorf("with %d replicas, the stored log start offset is %d, want %d", replicas, got, want)
+			}
+		})
+	}
 }

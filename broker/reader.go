@@ -90,6 +90,7 @@ func (v Reader) InDeletedGap(from ids.Offset) bool {
 // recordsEnd returns hw, which is b's high watermark or last stable offset, less the generation-start batches directly
 // before it.
 func (v Reader) recordsEnd(b Bounds, hw ids.Offset) ids.Offset {
+	// Each of the two offsets has its own cache, so that they do not evict each other while a transaction is open.
 	cached := &v.lastRun
 	if hw < b.HighWatermark {
 		cached = &v.stableRun

@@ -171,6 +171,36 @@ func TestUploadedGenerationStartIsNoGap(t *testing.T) {
 		if (Reader{Shard: f.s}).InDeletedGap(1) {
 			t.Error("an offset that is in the object store counts as deleted")
 		}
+		_, err := f.s.DeleteRecords(f.t.Context(), 1)
+		if err != nil || (Reader{Shard: f.s}).InDeletedGap(1) {
+			t.Errorf("the log start offset counts as deleted: %v", err)
+		}
+	})
+}
+
+// All consumers of a shard share a cache, which one of them may update after another has read the bounds.
+func TestGenerationStartStaysHiddenFromAConsumerThatWasOvertaken(t *testing.T) {
+	runWithFakeTime(t, log.SyncNone, func(t *testing.T, tb *testBroker) {
+		s := tb.shard(t, tb.meta.addTopic(t, "t", 1, nil), 0)
+		tb.mustPublish(t, s, "a")
+		v := Reader{Shard: tb.startGeneration(t, s)}
+		earlier := v.Shard.Bounds()
+		tb.mustPublish(t, v.Shard, "b")
+		v.Bounds()
+		if got := v.recordsEnd(earlier, earlier.HighWatermark); got != 1 {
+			t.Errorf("the high watermark is %d, want the end of the first record", got)
+		}
+	})
+}
+
+func TestSearchForGenerationStartsReleasesItsBuffers(t *testing.T) {
+	runWithFakeTime(t, log.SyncNone, func(t *testing.T, tb *testBroker) {
+		s := tb.shard(t, tb.meta.addTopic(t, "t", 1, nil), 0)
+		tb.mustPublish(t, s, "the first batch of an epoch must be read")
+		defer tb.expectBuffersBack(t)()
+		if b := (Reader{Shard: s}).Bounds(); b.HighWatermark != 1 {
+			t.Errorf("got %+v, want high watermark 1", b)
+		}
 	})
 }
 

@@ -64,7 +64,7 @@ func (w *retentionWatcher) pendingBytes() int64 {
 // watch includes a log in the next round. It does not block.
 func (w *retentionWatcher) watch(id ids.ShardID, limitsChanged bool) {
 	w.mu.Lock()
-	w.watched[id] = w.watched[id] || limitsChanged
+	w.watched[id] = w.watched[id] || limitsChanged // a later call must not hide a change of the limits
 	w.mu.Unlock()
 	w.pending.fire()
 }

@@ -253,6 +253,28 @@ func TestDeletedRecordsLeaveTheDiskOnceTheirTransactionEnds(t *testing.T) {
 	})
 }
 
+func TestExcessThatADeletionLeavesNeedsNoFurtherRoll(t *testing.T) {
+	runWithFakeTime(t, log.SyncNone, func(t *testing.T, tb *testBroker) {
+		config := map[string]string{"segment.bytes": "1048576", "retention.ms": "-1"}
+		s := tb.shard(t, tb.meta.addTopic(t, "t", 1, config), 0)
+		wantSegments := func(desc string, want int) {
+			t.Helper()
+			if time.Sleep(2 * time.Second); len(segmentFiles(t, tb.b, s.id)) != want {
+				t.Errorf("%s: got the segments %v, want %d", desc, segmentFiles(t, tb.b, s.id), want)
+			}
+		}
+		appendSegments(t, s, 2)
+		appendTransactional(t, s, 0)
+		appendSegments(t, s, 1)
+		wantSegments("without a limit", 3)
+		tb.meta.addTopic(t, "t", 1, sizeLimited)
+		wantSegments("during the transaction", 2)
+		_, err := s.term.Append(log.AppendInput{End: &log.EndTransaction{ProducerID: 7}})
+		testutil.Must(t, err)
+		wantSegments("after the transaction", 1)
+	})
+}
+
 func TestLogThatKeepsRollingOccupiesOneRetentionWorker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk, gate := vfstest.NewFault(vfstest.NewMem()), make(chan struct{})

@@ -203,6 +203,9 @@ func TestRecordsInTheObjectStoreAreAvailable(t *testing.T) {
 			}
 		}
 		wantUploaded("no tiering", 0)
+		if got := f.s.AvailableBelow(0, 0, 1000); got != 0 {
+			t.Errorf("an empty log without tiering has %d bytes", got)
+		}
 		f.upload(1, 2, 3, 4)
 		_, err := f.s.DeleteRecords(f.t.Context(), 1)
 		testutil.Must(t, err)
@@ -252,18 +255,31 @@ func TestTimeLookupsCoverBothTiers(t *testing.T) {
 }
 
 func TestTimeLookupFindsARecordThatLeavesTheDiskMeanwhile(t *testing.T) {
-	runTiered(t, func(f *tierFixture) {
-		f.upload(10, 20)
-		got, _, err := f.s.lookUp(func(localStart ids.Offset) (TimeOffset, bool, error) {
-			found, ok, err := f.b.tier.OffsetForTime(f.t.Context(), f.s.id, f.s.term, 20, localStart)
-			if ok || err != nil {
-				return found, ok, err
+	for _, next := range []int64{30, 5} { // the search of the disk finds a later record, or none
+		runTiered(t, func(f *tierFixture) {
+			f.upload(10, 20)
+			got, _, err := f.s.lookUp(func(localStart ids.Offset) (TimeOffset, bool, error) {
+				found, ok, err := f.b.tier.OffsetForTime(f.t.Context(), f.s.id, f.s.term, 20, localStart)
+				if ok || err != nil {
+					return found, ok, err
+				}
+				f.upload(next) // between the searches of the two tiers
+				return f.s.store.OffsetForTime(20, f.s.term.ReadLimit())
+			})
+			if b := f.s.Bounds(); err != nil || got.Offset != 1 || b.LocalStart != 2 {
+				t.Errorf("got %+v, %v with the bounds %+v; want offset 1 from the store", got, err, b)
 			}
-			f.upload(30) // between the searches of the two tiers
-			return f.s.store.OffsetForTime(20, f.s.term.ReadLimit())
 		})
-		if b := f.s.Bounds(); err != nil || got.Offset != 1 || b.LocalStart != 2 {
-			t.Errorf("got %+v, %v with the bounds %+v; want offset 1 from the store", got, err, b)
+	}
+}
+
+func TestTieredShardThatWasNeverOpenedHasNoDamage(t *testing.T) {
+	runTiered(t, func(f *tierFixture) {
+		id := f.meta.addTopic(t, "unused", 1, nil).Shard(0)
+		f.controller.id = id
+		f.setConfigs("remote.storage.enable=true")
+		if report, err := f.b.Tier().Check(f.t.Context(), id, false); err != nil || len(report.Damage) > 0 {
+			t.Errorf("got %+v, %v", report, err)
 		}
 	})
 }
