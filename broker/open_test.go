@@ -3,7 +3,6 @@ package broker
 import (
 	"context"
 	"errors"
-	"os"
 	"runtime"
 	"strings"
 	"sync"
@@ -185,44 +184,22 @@ func TestOutdatedTopicOpensNoLog(t *testing.T) {
 	})
 }
 
-// descriptorFS counts the open segment files.
-type descriptorFS struct {
-	vfs.FS
-	open atomic.Int64
-}
-
-type countedFile struct {
-	vfs.File
-	fs *descriptorFS
-}
-
-func (f *descriptorFS) OpenFile(name string, flag int, perm os.FileMode) (vfs.File, error) {
-	file, err := f.FS.OpenFile(name, flag, perm)
-	if err != nil || !strings.HasSuffix(name, ".log") {
-		return file, err
-	}
-	f.open.Add(1)
-	return countedFile{file, f}, nil
-}
-
-func (f countedFile) Close() error {
-	f.fs.open.Add(-1)
-	return f.File.Close()
-}
-
 // An old backup of the metadata would otherwise let the node write records in an epoch that it has already used.
 func TestLogThatIsNewerThanTheMetadataStaysClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		meta, mem := newStubMetadata(), vfstest.NewMem()
+		meta, disk := newStubMetadata(), vfstest.NewMem()
 		topic := meta.addStream(t, "t", "s", true, 1, func(t *metadata.Topic) { t.Partitions[0].Epoch = 1 })
-		tb := newTestBroker(t, meta, mem, log.SyncNone)
-		tb.writeToAll(t, topic)
-		disk := &descriptorFS{FS: mem.ProcessKillImage()} // so that recovery opens the segment
+		tb := newTestBroker(t, meta, disk, log.SyncNone)
+		testutil.Must(t, tb.publishIdempotent(t, tb.shard(t, topic, 0), producerID(testCaller, 1), 0, "v").Err)
 		tb.close()
 		topic = meta.addStream(t, "t", "s", true, 1)
-		tb = newTestBroker(t, meta, disk, log.SyncNone)
-		if _, err := tb.b.Shard(topic, 0); !errors.Is(err, errMetadataOutdated) || disk.open.Load() != 0 {
-			t.Errorf("got %v, with %d segments open", err, disk.open.Load())
+		node := budget.NewNode(16 << 20)
+		tb = newTestBroker(t, meta, disk, log.SyncNone, func(o *Options) { o.Shared.Memory = node })
+		if _, err := tb.b.Shard(topic, 0); !errors.Is(err, errMetadataOutdated) {
+			t.Errorf("got %v, want %v", err, errMetadataOutdated)
+		}
+		if n := node.Share(budget.Producers).Used(); n != 0 {
+			t.Errorf("the rejected log holds %d bytes, which each retry would add to", n)
 		}
 	})
 }

@@ -178,6 +178,19 @@ func TestUploadedGenerationStartIsNoGap(t *testing.T) {
 	})
 }
 
+// A deletion in a tiered shard reaches the metadata before the log. A consumer must not skip those records unnoticed.
+func TestRecordsThatAreDeletedOnlyInTheMetadataAreNoGap(t *testing.T) {
+	runTiered(t, func(f *tierFixture) {
+		f.write(1, 2, 3)
+		f.setConfigs("remote.storage.enable=true")
+		l, _ := f.s.term.Tiered()
+		testutil.Must(t, f.b.tier.AdvanceStart(f.t.Context(), l, 2))
+		if v := (Reader{Shard: f.s}); v.Bounds().Start != 2 || v.InDeletedGap(1) {
+			t.Errorf("with the bounds %+v, a deleted record counts as a gap", v.Bounds())
+		}
+	})
+}
+
 // All consumers of a shard share a cache, which one of them may update after another has read the bounds.
 func TestGenerationStartStaysHiddenFromAConsumerThatWasOvertaken(t *testing.T) {
 	runWithFakeTime(t, log.SyncNone, func(t *testing.T, tb *testBroker) {
@@ -201,7 +214,7 @@ func TestSearchForGenerationStartsReleasesItsBuffers(t *testing.T) {
 		if b := (Reader{Shard: s}).Bounds(); b.HighWatermark != 1 {
 			t.Errorf("got %+v, want high watermark 1", b)
 		}
-	})
+	}, func(o *Options) { o.Shared.Tail = log.NewTailCache(nil, -1, o.Shared.Pool, nil) }) // a cache would keep them
 }
 
 func TestHighWatermarkOfALogWithoutRecordsIsItsStart(t *testing.T) {

@@ -263,9 +263,9 @@ func TestExcessThatADeletionLeavesNeedsNoFurtherRoll(t *testing.T) {
 				t.Errorf("%s: got the segments %v, want %d", desc, segmentFiles(t, tb.b, s.id), want)
 			}
 		}
-		appendSegments(t, s, 2)
-		appendTransactional(t, s, 0)
 		appendSegments(t, s, 1)
+		appendTransactional(t, s, 0) // its timestamp is much later, so it starts a segment
+		appendSegments(t, s, 2)
 		wantSegments("without a limit", 3)
 		tb.meta.addTopic(t, "t", 1, sizeLimited)
 		wantSegments("during the transaction", 2)
