@@ -86,14 +86,14 @@ func TestLastBatchFailsIfItCannotBeTrusted(t *testing.T) {
 	})
 }
 
-// fixedDisk reports a fixed capacity, or an error if that is zero.
+// fixedDisk reports a fixed capacity, or an error if that is negative.
 type fixedDisk struct {
 	vfs.Disk
 	space vfs.Space
 }
 
 func (d *fixedDisk) Space(string) (vfs.Space, error) {
-	if d.space.TotalBytes == 0 {
+	if d.space.TotalBytes < 0 {
 		return vfs.Space{}, os.ErrPermission
 	}
 	return d.space, nil
@@ -115,7 +115,8 @@ func TestMirrorLeavesDiskSpaceForOtherTopics(t *testing.T) {
 		{totalMiB: 1000, freeMiB: 99, nearlyFull: true},
 		{totalMiB: 100_000, freeMiB: 2048},
 		{totalMiB: 100_000, freeMiB: 2047, nearlyFull: true},
-		{}, // the capacity is unknown
+		{totalMiB: -1}, // the capacity is unknown
+		{},             // some network file systems report none
 	} {
 		disk.space = vfs.Space{TotalBytes: tt.totalMiB << 20, FreeBytes: tt.freeMiB << 20}
 		node, _ := tb.b.Image().Node(self)

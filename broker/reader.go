@@ -80,6 +80,7 @@ func (v Reader) Bounds() Bounds {
 // it. A consumer that has read all records of an idle shard waits before those batches.
 func (v Reader) InDeletedGap(from ids.Offset) bool {
 	// The local start of a tiered shard can be above the log start offset. The offsets in between are not deleted.
+	// It can also be below, because a deletion reaches the metadata first. StartGap does not describe those offsets.
 	if v.log == nil || from >= v.log.Bounds().Start || from >= v.Shard.Bounds().Start {
 		return false
 	}

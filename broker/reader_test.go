@@ -185,7 +185,7 @@ func TestRecordsThatAreDeletedOnlyInTheMetadataAreNoGap(t *testing.T) {
 		f.setConfigs("remote.storage.enable=true")
 		l, _ := f.s.term.Tiered()
 		testutil.Must(t, f.b.tier.AdvanceStart(f.t.Context(), l, 2))
-		if v := (Reader{Shard: f.s}); v.Bounds().Start != 2 || v.InDeletedGap(1) {
+		if v := (Reader{Shard: f.s}); v.Bounds().Start != 2 || v.InDeletedGap(0) || v.InDeletedGap(1) {
 			t.Errorf("with the bounds %+v, a deleted record counts as a gap", v.Bounds())
 		}
 	})

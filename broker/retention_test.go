@@ -240,15 +240,16 @@ func TestDeletedRecordsLeaveTheDiskOnceTheirTransactionEnds(t *testing.T) {
 	runWithFakeTime(t, log.SyncNone, func(t *testing.T, tb *testBroker) {
 		config := map[string]string{"segment.bytes": "1048576", "retention.ms": "-1"}
 		s := tb.shard(t, tb.meta.addTopic(t, "t", 1, config), 0)
+		appendSegments(t, s, 1) // can be deleted at once
 		appendTransactional(t, s, 0)
 		appendSegments(t, s, 2)
-		_, err := s.DeleteRecords(t.Context(), 2)
+		_, err := s.DeleteRecords(t.Context(), 3)
 		testutil.Must(t, err)
 		time.Sleep(2 * time.Second)
 		_, err = s.term.Append(log.AppendInput{End: &log.EndTransaction{ProducerID: 7}})
 		testutil.Must(t, err)
-		if time.Sleep(2 * time.Second); segmentFiles(t, tb.b, s.id)[0] != "00000000000000000002.log" {
-			t.Errorf("the segments %v remain, want none below offset 2", segmentFiles(t, tb.b, s.id))
+		if time.Sleep(2 * time.Second); segmentFiles(t, tb.b, s.id)[0] != "00000000000000000003.log" {
+			t.Errorf("the segments %v remain, want none below offset 3", segmentFiles(t, tb.b, s.id))
 		}
 	})
 }
