@@ -29,6 +29,7 @@ func (h *clusterHarness) awaitUpload() {
 			h.t.Fatalf("the records are still local: %+v", s.Bounds())
 		}
 	}
+	synctest.Wait() // a retention pass that is due at this instant must not roll and upload the caller's next record
 }
 
 // slowDownloads makes each read from the object store take d, and then fail with err unless that is nil.
