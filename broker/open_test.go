@@ -213,7 +213,7 @@ func TestFailedSyncOfARejectedLogDoesNotCrashTheNode(t *testing.T) {
 		tb.writeToAll(t, topic)
 		disk := vfstest.NewFault(mem.ProcessKillImage())
 		tb.close()
-		topic = meta.addStream(t, "t", "s", true, 1)
+		topic = meta.addStream(t, "t", "s", true, 1) // the log is rejected, because its epoch is ahead of this one
 
 		syncer := log.NewSyncer(log.SyncPeriodic, time.Second, 1)
 		syncer.Start()

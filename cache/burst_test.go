@@ -79,7 +79,7 @@ func TestBurstLeavesToTheCallerWhatItCannotFinish(t *testing.T) {
 		calls := c.burst(
 			Request{Op: Get, Key: "expired"}, // its deletion has to be committed first
 			Request{Op: Get, Key: "large", MaxBytes: 1},
-			Request{Op: Delete, Key: "large"},
+			Request{Op: Delete, Key: "large"}, // it must not overtake the skipped call for its key
 			Request{Op: Put, Key: "invalid", TTL: -1},
 			Request{Op: Put, Key: "valid"},
 		)

@@ -173,7 +173,7 @@ func (s *States) search(ctx context.Context, shard Shard, k stateKey, from, end 
 		}
 		return context.Cause(ctx)
 	}
-	// A read makes no progress if compaction has removed all the remaining batches.
+	// Stop when a read makes no progress, which means that compaction has removed the remaining batches.
 	for previous := ids.NoOffset; previous < from && from < end; {
 		previous = from
 		err := shard.Batches(from, func(batch []byte) (err error) {

@@ -69,7 +69,7 @@ func (h remoteHandler) follow(ctx context.Context, from ids.NodeID, r queueSeek)
 				g.delete()
 			}
 		case g == nil || g.next != to:
-			// A queue that is already in place needs no write.
+			// Create or move the queue. One that is already at this position needs no write.
 			if g, err = m.ensureGroup(q.name, ""); err == nil {
 				g.seek(to)
 			}

@@ -236,7 +236,7 @@ func (x *keyIndex) take(offset ids.Offset, activate bool) (redriven bool) {
 		return redriven
 	}
 	k := x.keys[hash]
-	// Remove it from the heap by moving the last element into its place.
+	// Remove offset from the key's heap by moving the last element into its place.
 	i, last := slices.Index(k.pending, offset), len(k.pending)-1
 	k.pending[i] = k.pending[last]
 	x.setPending(k, trimmed(k.pending[:last]))

@@ -135,7 +135,7 @@ func (q Queue) NewPoller(ctx context.Context, req PollRequest) (*Poller, error) 
 		if err := admitPoll(m, q.name); err != nil {
 			return err
 		}
-		// All anonymous consumers have the same empty name, so they would take each other's jobs.
+		// Only a named consumer can reclaim. Anonymous ones share the empty name, and would take each other's jobs.
 		if p.g, err = m.ensureGroup(q.name, q.User); err == nil && req.Reclaim && req.Consumer.Name != "" {
 			err = p.g.reclaim(req.Consumer)
 		}

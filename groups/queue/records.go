@@ -107,7 +107,7 @@ func (m *machine) Apply(tx *projection.Tx, r *projection.Record) error {
 	}
 	g := m.groups[string(name)]
 	if r.Value == nil {
-		// Compaction may have removed all that the tombstone deletes. It must not create the group again.
+		// Compaction may have removed the group's earlier records. A tombstone must not create the group again.
 		if g != nil {
 			return g.applyTombstone(t, offset)
 		}

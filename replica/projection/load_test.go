@@ -57,8 +57,8 @@ func TestChangeOfLeadershipDuringALoadIsNotMissed(t *testing.T) {
 	}
 }
 
-// A client that gets ErrLoading retries at the same node.
-func TestFollowerNeverClaimsToBeLoading(t *testing.T) {
+// During a load, clients get ErrLoading and retry at the same node. A follower must send them to the leader instead.
+func TestFollowerDoesNotBeginToLoad(t *testing.T) {
 	for _, standby := range []bool{false, true} {
 		runHost(t, options{Standby: standby}, func(f *hostFixture) {
 			f.durable = true

@@ -304,6 +304,7 @@ func TestRequestAboveAUsersLimitIsAdmittedOnlyAlone(t *testing.T) {
 	})
 }
 
+// Two requests of this size exceed the user's limit. The unused admission must not be charged to the next write.
 func TestAdmittedRequestThatWritesNothingCostsNothing(t *testing.T) {
 	run(t, func(_ *testing.T, f *fixture) {
 		f.log.Pause()
@@ -312,5 +313,6 @@ func TestAdmittedRequestThatWritesNothingCostsNothing(t *testing.T) {
 		}), nil)
 		f.add(1)
 		f.wantErr(f.admit("acme", "a", 40<<10), nil)
+		f.wantErr(f.admit("acme", "a", 40<<10), projection.ErrFull)
 	})
 }

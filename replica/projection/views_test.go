@@ -92,6 +92,7 @@ func TestSlowReleaseDelaysCloseButNotTheBroker(t *testing.T) {
 func TestConcurrentNotificationsReleaseAViewOnce(t *testing.T) {
 	runViews(t, func(f *viewFixture) {
 		v := f.get(0)
+		// Get calls this under the host's lock, so all notifications find the view before any of them can remove it.
 		_, err := f.Get(ids.ShardID{Partition: 1}, func() *view {
 			queueUp(func(int) { f.host.TermChanged(ids.ShardID{}) })
 			return new(view)
