@@ -205,10 +205,13 @@ const stillWaiting = "still waiting"
 // blockedCall starts call, which must block. outcome returns its result, or stillWaiting. No time passes in either.
 func (h *harness) blockedCall(call func() string) (outcome func() string) {
 	h.t.Helper()
-	result := stillWaiting
-	go func() { result = call() }()
+	result, done := stillWaiting, make(chan string, 1)
+	go func() { done <- call() }()
 	outcome = func() string {
 		synctest.Wait()
+		if len(done) > 0 {
+			result = <-done
+		}
 		return result
 	}
 	h.equal(outcome(), stillWaiting)
