@@ -29,6 +29,10 @@ const (
 
 // claimRound is the state of one attempt of a poll to find records.
 type claimRound struct {
+	planned bool // the round's first plan has set end and dueMs
+	// end is the high watermark just before dueMs, and limits the scans. A later record may have been written after a job
+	// of its key became due, and must not overtake that job.
+	end ids.Offset
 	// dueMs is the time up to which jobs count as due. It is fixed, or a steady supply of due jobs could keep the poll
 	// scanning.
 	dueMs   int64
@@ -45,9 +49,10 @@ func (g *group) ordered() bool {
 // while due jobs with unknown keys may remain, because one of them may be the next job of its key.
 func (p *Poller) planScan(wanted int) (mayActivate bool) {
 	g, next := p.g, &p.plan
-	// The cluster's clock can go back. The scan must still accept the jobs that this round counts as due, or the poll
-	// would read them again and again until the clock has caught up.
-	scan := withholding{nowMs: max(g.m.s.nowMs(), p.round.dueMs), scan: true}
+	// Scans use the round's time, like the schedule. With a later time, a new record would overtake a waiting job of its
+	// key that is due as well. With an earlier one, after the cluster's clock has gone back, the poll would read the due
+	// jobs again and again.
+	scan := withholding{nowMs: p.round.dueMs, scan: true}
 	if g.keys.runnable.Len() > 0 && g.scanLimit() == 0 {
 		// Due jobs with new keys would exceed the memory limit. They can wait, because the runnable jobs will free memory.
 		return true
@@ -71,7 +76,7 @@ func (p *Poller) planScan(wanted int) (mayActivate bool) {
 	// A poll without any job keeps scanning, because a free key may follow any number of blocked jobs. New records can
 	// wait while due jobs remain to be examined.
 	enough := available >= wanted || available > 0 && p.round.scanned || !complete
-	if end := g.m.bounds().HighWatermark; !enough && g.next < end {
+	if end := p.scanEnd(); !enough && g.next < end {
 		// A limit of 0 must not reach the span, where it would select the default.
 		if scan.maxRecords = g.scanLimit(); scan.maxRecords > 0 {
 			p.round.scanned = true
@@ -81,6 +86,9 @@ func (p *Poller) planScan(wanted int) (mayActivate bool) {
 	}
 	return complete
 }
+
+// scanEnd returns the offset before which this round may scan new records.
+func (p *Poller) scanEnd() ids.Offset { return min(p.round.end, p.g.m.bounds().HighWatermark) }
 
 // scanLimit returns how many more pending jobs fit in half of the memory that g can use.
 func (g *group) scanLimit() int {

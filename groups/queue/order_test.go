@@ -475,6 +475,28 @@ func TestPollEndsAlthoughTheClockGoesBackWhileItScansDueJobs(t *testing.T) {
 	})
 }
 
+func TestJobThatBecomesDueDuringAPollIsNotOvertakenByALaterJobOfItsKey(t *testing.T) {
+	for name, tc := range map[string]struct{ before, meanwhile, want string }{
+		"with the same delivery time":         {"a@1s a@1s", "", "0/1"},
+		"that is written after it became due": {"a@1s b@1h", "a", "0/1"},
+		"if both are written during the poll": {"b@1h b@1h", "a@0s a", "2/1"},
+		"but by one that was written earlier": {"a@1s a", "", "1/1"},
+	} {
+		runOrdered(t, Options{}, tc.before, func(ctx context.Context, h *harness) {
+			first := true
+			reader := readFunc(func(spans []Span, n int) error {
+				if first { // the first read stops early, and the delivery time passes during it
+					first, spans[0].End = false, spans[0].From+1
+					time.Sleep(2 * time.Second)
+					h.publishKeys(tc.meanwhile)
+				}
+				return h.Read(spans, n)
+			})
+			h.expect(name, h.pollOutcome(ctx, PollRequest{MaxRecords: 9, Wait: time.Minute, Reader: reader}), tc.want)
+		})
+	}
+}
+
 func TestDueJobIsDeliveredWithoutMemoryButNeverBeforeItsKeyIsKnown(t *testing.T) {
 	runOrdered(t, Options{Memory: budget.New(1 << 20)}, "a a@1ms b c@1ms", func(_ context.Context, h *harness) {
 		h.wantPoll(upTo(1), "0/1")

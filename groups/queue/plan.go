@@ -70,6 +70,9 @@ func (s *selection) awaitDownload(err error) {
 // makePlan replaces p.plan. It may make waiting and pending jobs ready, but claims none.
 func (p *Poller) makePlan(maxRecords int) error {
 	g := p.g
+	if !p.round.planned {
+		p.round = claimRound{planned: true, end: g.m.bounds().HighWatermark, dueMs: g.m.s.nowMs()}
+	}
 	// Retention has deleted the records at the cursor, so a read there would fail. trimJobs has counted them as lost.
 	if g.next < g.m.trimmed {
 		g.skipTo(g.m.trimmed)
@@ -121,7 +124,7 @@ func (p *Poller) planOrdered(maxRecords, capacity int) error {
 	}
 	p.planKnownJobs(maxRecords, capacity, mayActivate)
 	p.planWait(capacity)
-	if capacity > 0 && len(next.spans) == 0 && g.next < g.m.bounds().HighWatermark {
+	if capacity > 0 && len(next.spans) == 0 && g.next < p.scanEnd() {
 		// There are new records, but no memory to scan them until a job is finished.
 		if len(g.jobs)+g.keys.pending == 0 && !g.memory.Admit(jobBytes) {
 			return errMemoryFull

@@ -185,7 +185,7 @@ func (p *Poller) Claim(ctx context.Context, maxRecords int) ([]Record, error) {
 	}
 }
 
-func (p *Poller) startRound() { p.round = claimRound{dueMs: p.q.s.nowMs()} }
+func (p *Poller) startRound() { p.round = claimRound{} }
 
 // wroteMuch reports whether the plan has withheld delayed records, has scanned more than a few, or may have passed
 // cancelled ones.
