@@ -221,7 +221,7 @@ func TestFailedStandbyIsRebuiltWithBackoff(t *testing.T) {
 		f.store("1")
 		attempts := make(chan struct{}, 100)
 		fail := func() error { attempts <- struct{}{}; return errIO }
-		wantDelays := func(delays ...time.Duration) {
+		wantDelays := func(delays ...int) {
 			f.t.Helper()
 			<-attempts
 			for _, minutes := range delays {
