@@ -30,11 +30,11 @@ const (
 // claimRound is the state of one attempt of a poll to find records.
 type claimRound struct {
 	planned bool // the round's first plan has set end and dueMs
-	// end is the high watermark just before dueMs, and limits the scans. A later record may have been written after a job
-	// of its key became due, and must not overtake that job.
+	// end is the high watermark at the first plan, and limits the scans. A later record may have been written after
+	// dueMs, when a waiting job of its key had become due, and must not overtake that job.
 	end ids.Offset
-	// dueMs is the time up to which jobs count as due. It is fixed, or a steady supply of due jobs could keep the poll
-	// scanning.
+	// dueMs is the time up to which jobs count as due. It advances only after a scan of new records, or a steady supply
+	// of due jobs could keep the poll scanning.
 	dueMs   int64
 	scanned bool // the round has scanned new records
 }

@@ -480,7 +480,7 @@ func TestJobThatBecomesDueDuringAPollIsNotOvertakenByALaterJobOfItsKey(t *testin
 		"with the same delivery time":         {"a@1s a@1s", "", "0/1"},
 		"that is written after it became due": {"a@1s b@1h", "a", "0/1"},
 		"if both are written during the poll": {"b@1h b@1h", "a@0s a", "2/1"},
-		"but by one that was written earlier": {"a@1s a", "", "1/1"},
+		"unless it is not due yet":            {"a@1h a", "", "1/1"},
 	} {
 		runOrdered(t, Options{}, tc.before, func(ctx context.Context, h *harness) {
 			first := true
@@ -495,6 +495,22 @@ func TestJobThatBecomesDueDuringAPollIsNotOvertakenByALaterJobOfItsKey(t *testin
 			h.expect(name, h.pollOutcome(ctx, PollRequest{MaxRecords: 9, Wait: time.Minute, Reader: reader}), tc.want)
 		})
 	}
+}
+
+func TestPollThatBeginsJustBeforeABacklogIsDueDeliversWithoutReadingAllOfIt(t *testing.T) {
+	runOrdered(t, Options{}, strings.Repeat("a@1s ", 100), func(ctx context.Context, h *harness) {
+		var read ids.Offset
+		reader := readFunc(func(spans []Span, n int) error {
+			spans[0].End = min(spans[0].End, spans[0].From+10)
+			read = max(read, spans[0].End)
+			time.Sleep(time.Second)
+			return h.Read(spans, n)
+		})
+		h.expect("the first job is due", h.pollOutcome(ctx, PollRequest{MaxRecords: 1, Reader: reader}), "0/1")
+		if read > 50 {
+			h.t.Errorf("the poll read %d of 100 jobs before it delivered one", read)
+		}
+	})
 }
 
 func TestDueJobIsDeliveredWithoutMemoryButNeverBeforeItsKeyIsKnown(t *testing.T) {

@@ -72,6 +72,10 @@ func (p *Poller) makePlan(maxRecords int) error {
 	g := p.g
 	if !p.round.planned {
 		p.round = claimRound{planned: true, end: g.m.bounds().HighWatermark, dueMs: g.m.s.nowMs()}
+	} else if spans := p.plan.spans; g.byKey && len(spans) > 0 && spans[0].fresh {
+		// Jobs may have become due during the last scan of new records. With the old time, the round would turn a whole
+		// backlog into waiting jobs before it delivered one. It still ends, because round.end limits such scans.
+		p.round.dueMs = max(p.round.dueMs, g.m.s.nowMs())
 	}
 	// Retention has deleted the records at the cursor, so a read there would fail. trimJobs has counted them as lost.
 	if g.next < g.m.trimmed {
