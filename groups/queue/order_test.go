@@ -513,6 +513,25 @@ func TestPollThatBeginsJustBeforeABacklogIsDueDeliversWithoutReadingAllOfIt(t *t
 	})
 }
 
+func TestSteadySupplyOfDueJobsDoesNotKeepAPollScanning(t *testing.T) {
+	runOrdered(t, Options{}, "", func(ctx context.Context, h *harness) {
+		for second := range 60 {
+			h.publishKeys(fmt.Sprintf("a@%ds", second+1))
+		}
+		h.wantPoll(upTo(1), "")
+		time.Sleep(time.Second)
+		start := time.Now()
+		reader := readFunc(func(spans []Span, n int) error {
+			time.Sleep(time.Second) // another job becomes due during each read
+			return h.Read(spans, n)
+		})
+		h.expect("the first job is due", h.pollOutcome(ctx, PollRequest{MaxRecords: 1, Reader: reader}), "0/1")
+		if took := time.Since(start); took > 5*time.Second {
+			h.t.Errorf("the first job was delivered %v late", took)
+		}
+	})
+}
+
 func TestDueJobIsDeliveredWithoutMemoryButNeverBeforeItsKeyIsKnown(t *testing.T) {
 	runOrdered(t, Options{Memory: budget.New(1 << 20)}, "a a@1ms b c@1ms", func(_ context.Context, h *harness) {
 		h.wantPoll(upTo(1), "0/1")
