@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -92,6 +93,76 @@ func TestLaterFormatIsNotDamage(t *testing.T) {
 		testutil.ExpectNewerFormat(t, err)
 		if !errors.Is(err, errIncompatible) {
 			t.Errorf("%s: got %v, want errIncompatible", text, err)
+		}
+	}
+}
+
+func TestInconsistentManifestIsRejected(t *testing.T) {
+	const badName, badEntry = "invalid object name", "invalid entry"
+	// The sample has base 2, start 3, chunks that end at 10 and 19, and a local part from 16.
+	for _, c := range []struct {
+		name   string
+		change func(*Manifest, *Log)
+		want   string
+	}{
+		{"metadata outside the location", func(m *Manifest, _ *Log) { m.Metadata.Name = "../secret" }, badName},
+		{"no producer state", func(_ *Manifest, l *Log) { l.Producers = Object{} }, badName},
+		{"no local producer state", func(_ *Manifest, l *Log) { l.Local.Producers = Object{} }, badName},
+		{"chunk outside the location", func(_ *Manifest, l *Log) { l.Chunks[0].Name = "../secret" }, badName},
+		{"log listed twice", func(m *Manifest, l *Log) { m.Logs = append(m.Logs, *l) }, badEntry},
+		{"negative base", func(_ *Manifest, l *Log) { l.Base = -1 }, badEntry},
+		{"base 0", func(_ *Manifest, l *Log) { l.Base, l.Producers = 0, Object{} }, ""},
+		{"base after start", func(_ *Manifest, l *Log) { l.Base = 4 }, badEntry},
+		{"base at start", func(_ *Manifest, l *Log) { l.Base = 3 }, ""},
+		{"start after end", func(_ *Manifest, l *Log) { l.Start, l.Local = 20, LocalPart{} }, badEntry},
+		{"start at end", func(_ *Manifest, l *Log) { l.Start, l.Local = 19, LocalPart{} }, ""},
+		{"local part at start", func(_ *Manifest, l *Log) { l.Local.Base = 3 }, badEntry},
+		{"local part after start", func(_ *Manifest, l *Log) { l.Local.Base = 4 }, ""},
+		{"local part after end", func(_ *Manifest, l *Log) { l.Local.Base = 20 }, badEntry},
+		{"local part at end", func(_ *Manifest, l *Log) { l.Local.Base = 19 }, ""},
+		{"chunk without offsets", func(_ *Manifest, l *Log) { l.Chunks[0].End = 19 }, badEntry},
+		{"chunk with one offset", func(_ *Manifest, l *Log) { l.Chunks[0].End = 18 }, ""},
+		{"last chunk missing", func(_ *Manifest, l *Log) { l.Chunks = l.Chunks[:1] }, badEntry},
+	} {
+		m := sampleManifest(tieredFormatVersion)
+		c.change(m, &m.Logs[0])
+		b, err := Seal(m)
+		testutil.Must(t, err)
+		_, err = decodeManifest(b)
+		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s: got error %v, want %q", c.name, err, c.want)
+		}
+	}
+}
+
+func TestLogIDNeedsATopicAndAShard(t *testing.T) {
+	const topic = "01000000-0000-0000-0000-000000000000"
+	for text, valid := range map[string]bool{
+		topic + "/7": true, topic + "/7.queue": true, topic: false, topic + "/x": false, "orders/7": false,
+	} {
+		var id LogID
+		if err := id.UnmarshalText([]byte(text)); (err == nil) != valid || valid && id.String() != text {
+			t.Errorf("%s was decoded as log %s, with error %v", text, id, err)
+		}
+	}
+}
+
+func TestSizeCountsSharedObjectsOnlyInTheTotal(t *testing.T) {
+	m := sampleManifest(tieredFormatVersion) // its objects have 11, 12, 13, 14 and 17 bytes
+	m.Logs[0].Chunks[0].Name = dataDir + "20250101T000000.000Z/" + checksum(nil)
+	if total, added := m.Size(); total != 67 || added != 55 {
+		t.Errorf("got %d bytes, of which %d are new; want 67 and 55", total, added)
+	}
+}
+
+// A restore uses this size to check that the records fit on the disks.
+func TestRestoredSizeHasEveryChunkWithLocalRecordsOnDisk(t *testing.T) {
+	// The first chunk has 12 bytes and ends at offset 10. The second has 13 bytes and ends at 19.
+	for base, want := range map[ids.Offset][2]int64{0: {25, 0}, 9: {25, 0}, 10: {13, 12}, 19: {0, 25}} {
+		m := sampleManifest(tieredFormatVersion)
+		m.Logs[0].Local.Base = base
+		if local, tiered := m.RestoredSize(); [2]int64{local, tiered} != want {
+			t.Errorf("local part from %d: got %d bytes on disk and %d in the store, want %v", base, local, tiered, want)
 		}
 	}
 }
