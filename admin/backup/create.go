@@ -173,6 +173,7 @@ func (c *creation) copyCluster(ctx context.Context, first Catalog) (*Manifest, e
 	}
 	m := &Manifest{Version: FormatVersion, ID: c.id, ClusterID: last.ClusterID, Development: last.Development}
 	for _, id := range slices.Concat(last.State, last.Records, last.Transactions, last.Schemas) {
+		// A log that is not listed was created after its pass, or was empty at the cut. It is restored empty.
 		if l, listed := copies[id]; listed && l == nil {
 			return nil, fmt.Errorf("log %s was reported as deleted, but it exists", id)
 		} else if listed && l.End > 0 {
@@ -263,6 +264,8 @@ func (c *creation) copyLog(ctx context.Context, id LogID, l Log, cut Cut) (*Log,
 	}
 	l.Chunks = slices.DeleteFunc(slices.Clone(l.Chunks), func(k Chunk) bool { return k.End <= head.Start })
 	oversized := cut.Ends == nil && l.Bytes() > maxGrowth*head.Bytes // a new copy of compacted records would pass the cut
+	// A log that begins before the copy has records that cannot be appended to it. One that ends before the copy has
+	// lost records, which a restore must not bring back.
 	startsOver := len(l.Chunks) == 0 || head.Base < l.Base || l.End > head.Committed || oversized
 	if startsOver {
 		l = Log{ID: id, End: head.Base, Epoch: head.BaseEpoch}
@@ -273,6 +276,7 @@ func (c *creation) copyLog(ctx context.Context, id LogID, l Log, cut Cut) (*Log,
 		}
 	}
 	target := head.Committed
+	// If retention or the copy has already passed the cut, the copy is brought up to date for the next cut.
 	if end, ok := cut.Ends[id]; ok && end >= max(l.Start, l.End) {
 		target = min(target, end)
 	}
@@ -284,10 +288,10 @@ func (c *creation) copyLog(ctx context.Context, id LogID, l Log, cut Cut) (*Log,
 		}
 	}
 	if l.Local.Base <= l.Start {
-		l.Local = LocalPart{}
+		l.Local = LocalPart{} // retention has deleted all records that were only in the object store
 	}
 	if head.Base == target {
-		return &l, nil
+		return &l, nil // there is nothing to copy, and a read with a target of 0 would have no limit
 	}
 	return &l, c.extend(ctx, &l, target)
 }
@@ -328,6 +332,7 @@ func (c *creation) readChunks(ctx context.Context, l *Log, target ids.Offset, st
 			return nil
 		}
 		store(batches, r.End)
+		// Keep the lowest value. After a failover, a chunk may hold values that the previous leader had purged.
 		if empty || r.PurgedEnd < l.PurgedEnd {
 			l.PurgedEnd = r.PurgedEnd
 		}
@@ -340,6 +345,8 @@ func (c *creation) readChunks(ctx context.Context, l *Log, target ids.Offset, st
 // canContinue reports whether r, which was read at the end of l, can be appended to its chunks.
 func (l *Log) canContinue(r *Range) bool {
 	diverged := r.PreviousEpoch != l.Epoch || !r.PreviousTail.matches(l.Tail)
+	// A purged tombstone is harmless if it is below End, where it was copied, or below PurgedEnd, where the value that
+	// it deleted was not copied either.
 	missedTombstones := r.PurgedEnd > max(l.End, l.PurgedEnd)
 	return !diverged && !missedTombstones
 }

@@ -90,7 +90,7 @@ type inventory map[string]int64
 
 func (v inventory) has(o Object) bool {
 	size, ok := v[o.Name]
-	return ok && size == o.Bytes
+	return ok && size == o.Bytes // an object may be empty, so the size alone does not show that it exists
 }
 
 func (v inventory) check(m *Manifest) error {
@@ -184,6 +184,7 @@ func (r *Repository) unusedObjects(ctx context.Context, kept []string) (inventor
 		return nil, err
 	}
 	unused := maps.Clone(stored)
+	// Keep the files that no backup wrote, and the objects of the newest backup and of any that started after it.
 	maps.DeleteFunc(unused, func(name string, _ int64) bool {
 		owner := strings.TrimPrefix(path.Dir(name), dataDir)
 		return !manifestName.MatchString(manifestDir+owner) || owner >= kept[len(kept)-1]
