@@ -217,6 +217,7 @@ func TestNextChunkIsReadWhileOneIsStored(t *testing.T) {
 // scriptedLog is a log with one letter for each record, and "-" for each offset that compaction has emptied.
 type scriptedLog struct {
 	records   string
+	pending   string // the records after them, which are on disk but not committed
 	start     ids.Offset
 	local     ids.Offset // the records below it are only in the object store
 	purgedEnd ids.Offset
@@ -239,7 +240,7 @@ func producersAt(off ids.Offset) []byte { return fmt.Append(nil, "producers at "
 func (l *scriptedLog) head() ([]byte, error) {
 	l.lag = 0
 	head := backup.Head{Origin: backup.Origin{Start: l.start, Base: l.start}, Committed: l.committed()}
-	head.Bytes = int64(2 * len(strings.ReplaceAll(l.records[l.start:], "-", "")))
+	head.Bytes = int64(2 * len(strings.ReplaceAll(l.records[l.start:]+l.pending, "-", "")))
 	if l.local > l.start {
 		head.Local = &backup.LocalStart{Base: l.local, Producers: producersAt(l.local)}
 	}
@@ -286,6 +287,7 @@ type scriptedSource struct {
 
 func newScriptedSource(t *testing.T, logs map[string]*scriptedLog) *scriptedSource {
 	f := &fixture{Repository: backup.Repository{Store: storetest.NewMemory()}, t: t, now: time.Unix(1e9, 0)}
+	f.version = backup.FormatVersion
 	return &scriptedSource{fixture: f, logs: logs}
 }
 
@@ -321,7 +323,7 @@ func (s *scriptedSource) serve(request string, respond func() ([]byte, error)) (
 
 func (s *scriptedSource) Metadata(context.Context) ([]byte, error) {
 	return s.serve("metadata", func() ([]byte, error) {
-		c := backup.Catalog{Version: backup.FormatVersion, ClusterID: "a", TieredBytes: s.tieredBytes}
+		c := backup.Catalog{Version: s.version, ClusterID: "a", TieredBytes: s.tieredBytes}
 		names := slices.Sorted(maps.Keys(s.logs))
 		for _, name := range names {
 			switch id := namedLog(name); name {
@@ -436,6 +438,7 @@ func TestNextBackupReusesChunksOnlyIfTheyStillMatchTheLog(t *testing.T) {
 		{"new records", state{records: "abcd"}, state{records: "abcdef"}, "abcdef", 2},
 		{"failover", state{records: "abcd"}, state{records: "abcde", failovers: 1}, "abcde", 2},
 		{"lost records", state{records: "abcd"}, state{records: "abc", failovers: 1}, "abc", 0},
+		{"lost all records", state{records: "abcd"}, state{pending: "xyz", failovers: 1}, "", 0},
 		{"replaced records", state{records: "abcd"}, state{records: "abxy", failovers: 1}, "abxy", 0},
 		{"failover without a checksum", state{records: "abc-"}, state{records: "abx-e", failovers: 1}, "abx-e", 0},
 		{"same term without a checksum", state{records: "abc-"}, state{records: "abc-e"}, "abc-e", 2},
@@ -690,6 +693,23 @@ func TestEveryFailedRequestFailsTheBackupAndLeavesNothing(t *testing.T) {
 			}
 		}
 	})
+}
+
+// During a rolling upgrade, any request may reach a controller of another build.
+func TestAnyResponseOfAnotherBuildFailsTheBackup(t *testing.T) {
+	s := newScriptedSource(t, map[string]*scriptedLog{"txn": {records: "t"}, "schemas": {records: "s"}})
+	s.takeBackup()
+	for other := range s.count("metadata") {
+		s.before = func(string) error {
+			s.version = backup.FormatVersion
+			if s.count("metadata") == other+1 {
+				s.version++
+			}
+			return nil
+		}
+		_, err := s.tryBackup()
+		s.expect(err, "use the felixctl of that build")
+	}
 }
 
 func (f *fixture) stored(dir string) []string {
