@@ -32,7 +32,8 @@ func TestMissingOrTruncatedObjectMakesABackupIncomplete(t *testing.T) {
 	s := newScriptedSource(t, map[string]*scriptedLog{"a": {records: "a--def", start: 1, local: 3}})
 	m, ctx := s.takeBackup(), t.Context()
 	l := m.Logs[0]
-	for _, o := range []backup.Object{m.Metadata, l.Producers, l.Local.Producers, l.Chunks[0].Object, l.Chunks[1].Object} {
+	objects := []backup.Object{m.Metadata, l.Producers, l.Local.Producers, l.Chunks[0].Object, l.Chunks[1].Object}
+	for _, o := range objects {
 		content := []byte(s.object(o))
 		testutil.Must(t, s.Store.Delete(ctx, o.Name))
 		s.expect(s.CheckComplete(ctx, m), o.Name+" is missing")
