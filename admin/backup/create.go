@@ -123,6 +123,8 @@ func (c *creation) loadPrevious(ctx context.Context, id, clusterID string) error
 	stored, err := c.Store.List(ctx, dataDir)
 	for _, l := range m.Logs {
 		damaged := slices.ContainsFunc(l.Chunks, func(k Chunk) bool { return !inventory(stored).has(k.Object) })
+		// Like the chunks, the producer state at the local start can be carried over into the next backup.
+		damaged = damaged || l.IsTiered() && !inventory(stored).has(l.Local.Producers)
 		if !damaged && l.Tail != (Tail{}) { // without a tail, the copy cannot be compared with the log
 			c.previous[l.ID] = l
 		}

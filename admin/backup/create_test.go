@@ -664,6 +664,17 @@ func TestOnlyBackupsWithTieredRecordsHaveVersion5(t *testing.T) {
 	}
 }
 
+func TestLogWhoseLocalProducerStateIsMissingIsCopiedAgain(t *testing.T) {
+	l := &scriptedLog{records: "abcdef", local: 2}
+	s := newScriptedSource(t, map[string]*scriptedLog{"a": l})
+	copied := s.expectRestored(s.takeBackup(), "a", "abcdef")
+	if err := s.Store.Delete(t.Context(), copied.Local.Producers.Name); err != nil {
+		t.Fatal(err)
+	}
+	l.local = 0 // all records are on disk again, so the log has no new state that would replace the missing one
+	s.expectRestored(s.takeBackup(), "a", "abcdef")
+}
+
 func TestEveryFailedRequestFailsTheBackupAndLeavesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		errUnavailable := errors.New("unavailable")
