@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/felixlog/felix/internal/errcode"
@@ -138,11 +139,211 @@ func TestRetentionDefaultIsTheHighestOfAllBrokers(t *testing.T) {
 
 func TestNumberedNodeGetsItsNumberAsBrokerID(t *testing.T) {
 	f := newTestFleet(t, 0, "")
-	want := brokerSet{3, 1, 4, 5, 2, 6, 7}
-	for i, id := range []ids.NodeID{"node-3", "node-1", "other", "node-4", "node-2", "node-0", "node-99999"} {
+	want := brokerSet{3, 1, 4, 5, 2, 6, 7, 8}
+	for i, id := range []ids.NodeID{"node-3", "node-1", "other", "node-4", "node-2", "node-0", "node-99999", "20"} {
 		f.run(errcode.OK, metadata.RegisterNode{ID: id})
 		if n, _ := f.image.NodeByID(id); n.Broker != want[i] {
 			t.Errorf("%s is broker %d, want %d", id, n.Broker, want[i])
 		}
+	}
+}
+
+func TestRegistrationLimits(t *testing.T) {
+	f, longest := newTestFleet(t, 0, ""), ids.NodeID(strings.Repeat("n", metadata.MaxNameLength))
+	f.reject(errcode.InvalidRequest, "node ID", metadata.RegisterNode{ID: longest + "n"})
+	f.reject(errcode.InvalidRequest, "port", metadata.RegisterNode{ID: longest, KafkaPort: -1})
+	f.reject(errcode.InvalidRequest, "port", metadata.RegisterNode{ID: longest, KafkaPort: 65536})
+	f.run(errcode.OK, metadata.RegisterNode{ID: longest, KafkaPort: 65535})
+}
+
+func TestStandaloneNodeKeepsItsShardsWhenItBecomesAMember(t *testing.T) {
+	f := newTestFleet(t, 0, "")
+	f.run(errcode.OK, metadata.RegisterNode{ID: "n1"})
+	f.createAssigned("", brokerSet{1})
+	f.startOn(1, "n1", 0)
+	f.expect("leader 1 of [1], epoch 1 since 1")
+}
+
+func TestDirectoryThatMissedAStartIsReplaced(t *testing.T) {
+	for incarnation, want := range map[uint64]string{
+		2: "",
+		1: "lagging [2], replaced [2], remembered [2]",
+		0: "", // it was repaired, and has kept its synced records
+	} {
+		f := newTestFleet(t, 3, "quorum", brokerSet{1, 2, 3})
+		f.startOn(2, "n2", 1)
+		f.startOn(2, "n2", incarnation)
+		f.expectDetails(want)
+	}
+}
+
+func TestNodeThatIsKilledWhileStoppingHasLostNothing(t *testing.T) {
+	f := newTestFleet(t, 3, "quorum", brokerSet{1, 2, 3})
+	f.stop(2)
+	f.run(errcode.OK, f.registration(2))
+	f.expect("leader 1 of [1 2 3], epoch 0 since 0")
+}
+
+func TestLiveNodeMayRestartAtAnotherAddressWithItsDirectory(t *testing.T) {
+	f := newTestFleet(t, 1, "")
+	cmd := f.registration(1)
+	cmd.PeerAddr = "other"
+	f.run(errcode.OK, cmd)
+}
+
+func TestNewDirectoryReplacesOnlyDurableReplicas(t *testing.T) {
+	f := newTestFleet(t, 3, "", brokerSet{1})
+	f.reassign(errcode.OK, 2)
+	f.startOn(3, "new", 0) // it has no copy
+	f.expect("leader 1 of [1], epoch 0 since 0, target [2]")
+	f.startOn(2, "new", 0) // the new epoch makes the leader forget the learner's progress
+	f.expect("leader 1 of [1], epoch 1 since 0, target [2]")
+	f.expectDetails("")
+
+	f = newInMemoryFleet(t, 2, 1, 2)
+	f.startOn(1, "new", 0)
+	f.expect("leader 1 of [1 2], epoch 1 since 1")
+}
+
+func TestRebootedLeaderWithoutASuccessorStartsANewTerm(t *testing.T) {
+	f := newTestFleet(t, 3, "quorum", brokerSet{1, 2, 3})
+	f.update(nil, 2, 3)
+	f.reboot(1)
+	f.expect("leader 1 of [1 2 3], epoch 1 since 1, recovering [1], no_majority")
+}
+
+func TestAbandonedOnlyCopyServesFromItsNewDirectory(t *testing.T) {
+	f := newTestFleet(t, 1, "", brokerSet{1})
+	f.startOn(1, "new", 0)
+	f.run(errcode.OK, metadata.AbandonShard{Topic: topicID(1)})
+	f.expect("leader 1 of [1], epoch 2 since 2")
+	f.expectDetails("") // a replaced replica would fail /caught-up forever
+}
+
+// lostReplica returns the command with which broker b asks to empty its replica of partition 0.
+func (f testFleet) lostReplica(b ids.BrokerID) metadata.ReportLostReplicas {
+	return metadata.ReportLostReplicas{Broker: b, Shards: []ids.ShardID{f.topic().Shard(0)}}
+}
+
+// confirmComplete reports that the leader of partition 0 has finished its fence, and that no follower has caught up.
+func (f testFleet) confirmComplete() {
+	f.t.Helper()
+	p := f.topic().Partitions[0]
+	f.alter(errcode.OK, metadata.PartitionChange{Recovering: p.Recovering(), Lagging: p.Lagging(), LeaderComplete: true})
+}
+
+func TestReplicaThatIsRebuiltIsReplacedAndOutOfSync(t *testing.T) {
+	f := newTestFleet(t, 4, "quorum", brokerSet{1, 2, 3})
+	f.run(errcode.OK, f.lostReplica(4)) // its copy has moved away
+	f.expect("leader 1 of [1 2 3], epoch 0 since 0")
+	f.run(errcode.OK, f.lostReplica(3))
+	f.expect("leader 1 of [1 2 3], epoch 1 since 0, recovering [3]")
+	f.expectDetails("lagging [3], replaced [3]")
+}
+
+func TestLeaderShardRebuildsAllFollowersButNotItsLeader(t *testing.T) {
+	f := newTestFleet(t, 3, "leader", brokerSet{1, 2, 3})
+	f.reject(errcode.EligibleLeadersNotAvailable, "hand over", f.lostReplica(1))
+	f.run(errcode.OK, f.lostReplica(2))
+	f.run(errcode.OK, f.lostReplica(3))
+	f.expect("leader 1 of [1 2 3], epoch 2 since 0, withdrawn [2 3], recovering [2 3]")
+}
+
+func TestRebuildNeverEmptiesWhatMayBeTheLastCopyOfARecord(t *testing.T) {
+	// Only brokers 2 and 3 may have a committed record, and the power failure may have cost broker 2 its copy.
+	f := newTestFleet(t, 3, "quorum", brokerSet{1, 2, 3})
+	f.reboot(2)
+	f.reject(errcode.EligibleLeadersNotAvailable, "no other replica", f.lostReplica(3))
+	f.run(errcode.OK, f.lostReplica(2))
+
+	// A set that has just grown to four may have a committed record on only two.
+	f = newTestFleet(t, 4, "quorum", brokerSet{1, 2, 3, 4})
+	f.startOn(4, "new", 0)
+	f.reject(errcode.EligibleLeadersNotAvailable, "no other replica", f.lostReplica(3))
+	f.confirmComplete()
+	f.run(errcode.OK, f.lostReplica(3))
+}
+
+func TestLeaderThatLosesItsLogIsNoLongerComplete(t *testing.T) {
+	for name, lose := range map[string]func(testFleet){
+		"rebuild":       func(f testFleet) { f.run(errcode.OK, f.lostReplica(1)) },
+		"new directory": func(f testFleet) { f.startOn(1, "new", 0) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newTestFleet(t, 5, "quorum", brokerSet{1, 2, 3, 4, 5})
+			f.startOn(5, "new", 0)
+			f.confirmComplete()
+			f.update(nil, 2, 3, 4, 5) // so that it has no successor
+			lose(f)
+			if p := f.topic().Partitions[0]; p.Leader != 1 || p.LeaderComplete() {
+				t.Errorf("leader %d, complete %v: broker 1 must fetch the committed records", p.Leader, p.LeaderComplete())
+			}
+		})
+	}
+}
+
+func TestCommandsForAnUnknownOrRemovedNodeAreRejected(t *testing.T) {
+	f := newTestFleet(t, 2, "")
+	f.update(nil, 2)
+	f.run(errcode.OK, metadata.RemoveNode{ID: "n2"})
+	for _, cmd := range []metadata.Command{
+		metadata.DrainNode{ID: "n2", Draining: true},
+		metadata.DrainNode{ID: "n3", Draining: true},
+		metadata.RemoveNode{ID: "n2"},
+		metadata.RemoveNode{ID: "n3"},
+		metadata.ReportTierStore{Broker: 2},
+		metadata.ReportTierStore{Broker: 3},
+		metadata.SetNodeSettings{ID: "n3"},
+	} {
+		f.reject(errcode.ResourceNotFound, "does not exist", cmd)
+	}
+	f.reject(errcode.FencedEpoch, "", metadata.StopNode{Broker: 3})
+}
+
+func TestLateShutdownNoticeDoesNotBringBackANodeThatIsDown(t *testing.T) {
+	f := newTestFleet(t, 1, "", brokerSet{1})
+	f.update(nil, 1)
+	f.stop(1)
+	f.expect("leader 1 of [1], epoch 0 since 0, leader_down")
+}
+
+func TestLiveNodeIsRemovedOnlyOnceItIsDrained(t *testing.T) {
+	f := newTestFleet(t, 3, "", brokerSet{1})
+	f.conflict(metadata.ConflictNodeLive, metadata.RemoveNode{ID: "n3"}) // it may yet receive a shard
+	f.reassign(errcode.OK, 2)
+	for b := range ids.BrokerID(2) { // the replica and the learner
+		f.drain(b + 1)
+		f.conflict(metadata.ConflictNodeLive, metadata.RemoveNode{ID: f.node(b + 1).ID})
+	}
+	f.reassign(errcode.OK)
+	f.run(errcode.OK, metadata.RemoveNode{ID: "n2"})
+}
+
+func TestOfflineShardBlocksOnlyTheRemovalOfItsDurableReplicas(t *testing.T) {
+	f := newTestFleet(t, 2, "", brokerSet{1})
+	f.update(nil, 1, 2)
+	f.conflict(metadata.ConflictLastReplica, metadata.RemoveNode{ID: "n1"})
+	f.run(errcode.OK, metadata.RemoveNode{ID: "n2"})
+
+	f = newInMemoryFleet(t, 1, 1)
+	f.update(nil, 1)
+	f.run(errcode.OK, metadata.RemoveNode{ID: "n1"})
+}
+
+func TestConcurrentRemovalsCannotRelyOnEachOtherForTheMajority(t *testing.T) {
+	f := newTestFleet(t, 4, "")
+	f.drain(1)
+	f.drain(2)
+	f.run(errcode.OK, metadata.RemoveNode{ID: "n1", Witnesses: []ids.NodeID{"n2", "n3"}})
+	f.conflict(metadata.ConflictStalePlan, metadata.RemoveNode{ID: "n2", Witnesses: []ids.NodeID{"n1", "n3"}})
+	f.run(errcode.OK, metadata.RemoveNode{ID: "n2", Witnesses: []ids.NodeID{"n3", "n4"}})
+}
+
+func TestRemovalRevokesTheCertificatesOfTheNode(t *testing.T) {
+	f := newTestFleet(t, 2, "")
+	f.drain(2)
+	f.run(errcode.OK, metadata.RemoveNode{ID: "n2", AtMs: 100})
+	if got := f.image.RevokedAt(metadata.SystemTenant, "n2"); got != 100 {
+		t.Errorf("the certificates are revoked at %d, want 100: the removed node could still connect", got)
 	}
 }

@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 
@@ -53,9 +54,7 @@ func TestShardWithoutACompleteLeaderAwaitsEveryDirectory(t *testing.T) {
 
 func TestVersion1AwaitsOnlyTheDirectoriesThatLeaveAnOfflineShard(t *testing.T) {
 	f := newTestFleet(t, 3, "quorum", brokerSet{1, 2, 3})
-	b := metadata.NewBuilder(f.image)
-	b.SetMetadataVersion(metadata.MetadataV1)
-	f.image = b.Build(f.image.Version())
+	f.useVersion1()
 	for _, b := range (brokerSet{1, 3, 2}) {
 		f.startOn(b, "new", 0)
 	}
@@ -92,12 +91,7 @@ func TestOnlyCompleteReplicaKeepsTheLeadership(t *testing.T) {
 func TestRestoredShardNeedsOneRestoredReplica(t *testing.T) {
 	for _, order := range []brokerSet{{1, 2, 3}, {3, 2, 1}, {1, 3, 2}} {
 		f := newTestFleet(t, 3, "quorum", brokerSet{1, 2, 3})
-		b := metadata.NewBuilder(f.image)
-		for _, n := range f.image.Nodes() {
-			n.PeerAddr, n.Live = metadata.RestoredPeerAddr, false
-			b.PutNode(n)
-		}
-		f.image = b.Build(f.image.Version())
+		f.markRestored()
 		f.startOn(order[0], "empty", 0)
 		f.startOn(order[1], "empty", 0)
 		f.expectAwaited()
@@ -124,4 +118,167 @@ func TestShardAwaitsADirectoryIfAnotherReplicaLostItsJournal(t *testing.T) {
 		}
 		f.expectAwaited(2)
 	}
+}
+
+// missingLog returns the command with which broker b reports that its log of partition 0 has no files.
+func (f testFleet) missingLog(b ids.BrokerID) metadata.ReportMissingLogs {
+	l := metadata.MissingLog{Shard: f.topic().Shard(0), Epoch: f.topic().Partitions[0].Epoch}
+	return metadata.ReportMissingLogs{Broker: b, Logs: []metadata.MissingLog{l}}
+}
+
+// loseJournal registers broker b after its journal was replaced.
+func (f testFleet) loseJournal(b ids.BrokerID) {
+	f.t.Helper()
+	cmd := f.registration(b)
+	cmd.PreviousIncarnation, cmd.JournalLost = 0, true
+	f.run(errcode.OK, cmd)
+}
+
+// markRestored makes f a cluster that was restored from a backup, and whose nodes have not started yet.
+func (f testFleet) markRestored() {
+	b := metadata.NewBuilder(f.image)
+	for _, n := range f.image.Nodes() {
+		n.PeerAddr, n.Live = metadata.RestoredPeerAddr, false
+		b.PutNode(n)
+	}
+	f.image = b.Build(f.image.Version())
+}
+
+func TestSecondNewDirectoryOfABrokerIsNoFurtherLoss(t *testing.T) {
+	f := newTestFleet(t, 3, "quorum", brokerSet{1, 2, 3})
+	f.startOn(3, "new", 0)
+	f.startOn(3, "newer", 0)
+	f.expectAwaited()
+	f.startOn(3, "new", 2) // it never had the committed records
+	f.expectDetails("lagging [3], replaced [3], remembered [3]")
+	f.startOn(3, "n3", 1)
+	f.expectDetails("lagging [3]")
+}
+
+func TestLeaderShardAwaitsOnlyTheDirectoryOfItsLastLeader(t *testing.T) {
+	f := newTestFleet(t, 2, "leader", brokerSet{1, 2})
+	f.alter(errcode.OK, metadata.PartitionChange{Withdrawn: brokerSet{2}})
+	f.startOn(1, "new", 0)
+	f.reboot(2)
+	f.expect("leader -1 of [1 2], epoch 1 since 1, withdrawn [2], recovering [1], directory_lost")
+	f.startOn(2, "new", 0)
+	f.expect("leader -1 of [1 2], epoch 1 since 1, withdrawn [2], recovering [1 2], directory_lost")
+	f.expectDetails("lagging [1 2], replaced [1 2], remembered [1]")
+	f.startOn(2, "n2", 2) // the follower's directory may lack committed records
+	f.expectAwaited(1)
+	f.startOn(1, "n1", 1)
+	f.expectAwaited()
+}
+
+func TestLeaderShardThatServesForgetsTheDirectoryOfAFollower(t *testing.T) {
+	f := newTestFleet(t, 2, "leader", brokerSet{1, 2})
+	f.startOn(2, "new", 0)
+	f.expectDetails("lagging [2], replaced [2]")
+}
+
+func TestOfflineQuorumShardDoesNotFailOver(t *testing.T) {
+	f := newTestFleet(t, 3, "quorum", brokerSet{1, 2, 3})
+	f.startOn(2, "new", 0)
+	f.startOn(3, "new", 0)
+	f.update(nil, 1)
+	f.expect("leader 1 of [1 2 3], epoch 2 since 0, recovering [2 3], directory_lost")
+}
+
+func TestSkippedRestoreTrustsOtherReplicasOnlyIfItTakesAQuorumShardOffline(t *testing.T) {
+	t.Run("the shard stays online", func(t *testing.T) {
+		f := newTestFleet(t, 3, "quorum", brokerSet{1, 2, 3})
+		f.markRestored()
+		f.startOn(1, "n1", 1)
+		f.startOn(3, "empty", 0)
+		f.expectDetails("lagging [3], replaced [3], remembered [3]")
+	})
+	t.Run("records from after the restore are lost already", func(t *testing.T) {
+		f := newTestFleet(t, 5, "quorum", brokerSet{1, 2, 3, 4, 5})
+		f.markRestored()
+		for b := range ids.BrokerID(3) {
+			f.startOn(b+1, fmt.Sprint("n", b+1), 1)
+		}
+		for b := range ids.BrokerID(4) {
+			f.startOn(b+1, "empty", 0)
+		}
+		f.expectAwaited(1, 2, 3, 4)
+	})
+	t.Run("a Leader shard has no promotable follower", func(t *testing.T) {
+		f := newTestFleet(t, 2, "leader", brokerSet{1, 2})
+		f.markRestored()
+		f.reboot(2)
+		f.startOn(1, "empty", 0)
+		f.expectAwaited(1)
+	})
+}
+
+// The cases follow the table "Replicas that may have lost records" in docs/design/failover.md.
+func TestWhenALostJournalReplacesAReplica(t *testing.T) {
+	nothing := func(testFleet) {}
+	wipe3 := func(f testFleet) { f.startOn(3, "new", 0) }
+	for name, c := range map[string]struct {
+		level             string
+		before            func(testFleet)
+		broker            ids.BrokerID
+		replaced, offline bool
+	}{
+		"first loss":               {"quorum", nothing, 2, true, false},
+		"not a replica":            {"quorum", nothing, 4, false, false},
+		"metadata version 1":       {"quorum", testFleet.useVersion1, 2, false, false},
+		"second lost journal":      {"quorum", func(f testFleet) { f.loseJournal(3) }, 2, false, false},
+		"complete leader":          {"quorum", func(f testFleet) { wipe3(f); f.confirmComplete() }, 1, true, true},
+		"leader":                   {"leader", nothing, 1, false, false},
+		"follower":                 {"leader", wipe3, 2, false, false},
+		"leader of a replaced one": {"leader", wipe3, 1, true, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newTestFleet(t, 4, c.level, brokerSet{1, 2, 3})
+			c.before(f)
+			f.loseJournal(c.broker)
+			p := &f.topic().Partitions[0]
+			if replaced, offline := p.IsReplaced(c.broker), f.topic().AwaitsDirectory(p); replaced != c.replaced ||
+				offline != c.offline {
+				t.Errorf("replaced %v and offline %v, want %v and %v", replaced, offline, c.replaced, c.offline)
+			}
+		})
+	}
+}
+
+func TestOnlyADurableReplicaReportsAMissingLog(t *testing.T) {
+	f := newInMemoryFleet(t, 1, 1)
+	f.reject(errcode.FencedEpoch, "", f.missingLog(1))
+
+	f = newTestFleet(t, 2, "", brokerSet{1})
+	f.reassign(errcode.OK, 2)
+	f.reject(errcode.FencedEpoch, "", f.missingLog(2)) // a learner
+	f.run(errcode.OK, f.missingLog(1))
+}
+
+func TestRepeatedReportOfAMissingLogLeavesTheReplicaReplaced(t *testing.T) {
+	f := newTestFleet(t, 3, "quorum", brokerSet{1, 2, 3})
+	f.run(errcode.OK, f.missingLog(3))
+	f.confirmComplete()
+	f.run(errcode.OK, f.missingLog(3))
+	f.expectDetails("lagging [3], replaced [3], complete")
+}
+
+// A replica whose files may return responds to no fence, so the shard would wait forever for a fence that needs it.
+func TestMissingLogIsGivenUpOnceTheFenceNeedsItsReplica(t *testing.T) {
+	f := newTestFleet(t, 3, "quorum", brokerSet{1, 2, 3})
+	f.run(errcode.OK, f.missingLog(3))
+	f.expectDetails("lagging [3], replaced [3], remembered [3]")
+	f.reboot(2)
+	f.expectDetails("lagging [3], replaced [3]")
+
+	f = newTestFleet(t, 6, "quorum", brokerSet{1, 2, 3, 4, 5, 6})
+	f.run(errcode.OK, f.missingLog(6))
+	f.reboot(5)
+	f.run(errcode.OK, f.lostReplica(4))
+	f.expectDetails("lagging [6 4], replaced [4 6]")
+
+	// A replica on another directory does respond.
+	f = newTestFleet(t, 3, "quorum", brokerSet{1, 2, 3})
+	f.startOn(3, "new", 0)
+	f.reboot(2)
+	f.expectDetails("lagging [3], replaced [3], remembered [3]")
 }

@@ -203,6 +203,9 @@ func TestTopicIsEitherTieredOrHasCommits(t *testing.T) {
 func TestFirstClaimRequiresASharedStore(t *testing.T) {
 	f := newUnclaimedFleet(t)
 	f.reject(errcode.PolicyViolation, "not in the cluster's object store", f.upload())
+	withoutStore := f.upload()
+	withoutStore.StoreID = ""
+	f.reject(errcode.PolicyViolation, "not in the cluster's object store", withoutStore)
 	cmd := f.claim(metadata.Claim{})
 	cmd.StoreID = "other"
 	f.reject(errcode.PolicyViolation, "has not reported", cmd)
@@ -472,4 +475,178 @@ func TestControllerPrefersLeadersThatHaveTheStore(t *testing.T) {
 			}
 		})
 	}
+}
+
+func (f testFleet) reportStore(b ids.BrokerID, id string) {
+	f.t.Helper()
+	f.run(errcode.OK, metadata.ReportTierStore{Broker: b, Store: metadata.TierStore{ID: id}})
+}
+
+func setDefault(name, value string) metadata.SetTopicDefaults {
+	return metadata.SetTopicDefaults{Changes: []kafkaconfig.ConfigChange{{Name: name, Value: value}}}
+}
+
+func TestLowerDefaultRetentionDoesNotBlockOtherChangesOfATieredTopic(t *testing.T) {
+	f := newTieredFleet(t)
+	f.run(errcode.OK, setConfigs("local.retention.ms=2000"))
+	f.run(errcode.OK, setDefault("log.retention.ms", "1000"))
+	f.run(errcode.OK, metadata.UpdateStream{Stream: metadata.TopicRef{ID: topicID(1)}, ReplicationFactor: 4})
+	f.reject(errcode.InvalidConfig, "local.retention.ms", setConfigs("local.retention.ms=3000"))
+}
+
+func TestOnlyTieredTopicsPreventCompactionByDefault(t *testing.T) {
+	f := newTieredFleet(t)
+	f.run(errcode.OK, tieringOff)
+	f.run(errcode.OK, setDefault("log.cleanup.policy", "compact"))
+}
+
+func TestTieredCopyFollowsASourceThatLowersItsRetention(t *testing.T) {
+	retain := func(ms string) metadata.SyncMirror {
+		source := metadata.SourceTopic{ID: copyA, Configs: map[string]string{"retention.ms": ms}}
+		return metadata.SyncMirror{Name: "m", Topics: []metadata.SourceTopic{source}}
+	}
+	f := newMirrorFleet(t, retain("3000"))
+	f.reportStore(1, "s")
+	f.run(errcode.OK, setConfigs("remote.storage.enable=true", "local.retention.ms=2000"))
+	f.run(errcode.OK, retain("1000"))
+	if got := f.topic().Config; got.RetentionMs != 1000 || got.LocalRetentionMs != 2000 {
+		t.Errorf("the copy retains %d ms, and %d ms locally, want 1000 and 2000", got.RetentionMs, got.LocalRetentionMs)
+	}
+	// Without uploads, that limit would delete the only copies of records once the source raises its retention again.
+	f.reject(errcode.InvalidConfig, "local.retention.ms", setConfigs("remote.log.copy.disable=true"))
+	f.run(errcode.OK, setConfigs("remote.log.copy.disable=true", "local.retention.ms"))
+}
+
+func TestInternalTopicCannotBeTiered(t *testing.T) {
+	f, n := newTieredFleet(t), metadata.GroupsTopic()
+	n.Overrides = map[string]string{"remote.storage.enable": "true"}
+	f.reject(errcode.InvalidConfig, "internal topics", metadata.CreateTopics{Topics: []metadata.NewTopic{n}})
+}
+
+func TestPendingTierDeletionsAreLimited(t *testing.T) {
+	f := newTieredFleet(t)
+	b := metadata.NewBuilder(f.image)
+	for i := range metadata.MaxTierDeletions - 1 {
+		b.RecordTierDeletion(&metadata.Topic{ID: topicID(i + 2), TierGeneration: 1})
+	}
+	f.image = b.Build(f.image.Version())
+	f.run(errcode.OK, tieringOff)
+	f.reject(errcode.InvalidConfig, "have yet to be deleted", tieringOn)
+	f.run(errcode.OK, metadata.FinishTierDeletion{TierDeletion: f.image.Tiering().Deletions[0]})
+	f.run(errcode.OK, tieringOn)
+}
+
+func TestStoreOfABrokerThatIsDownDoesNotPreventTiering(t *testing.T) {
+	for _, store := range []metadata.TierStore{{ID: "other"}, {Failure: "access was denied"}} {
+		f := newTestFleet(t, 2, "", brokerSet{2})
+		f.run(errcode.OK, metadata.ReportTierStore{Broker: 1, Store: store})
+		f.reportStore(2, "s")
+		f.reject(errcode.InvalidConfig, "n1", tieringOn)
+		f.update(nil, 1)
+		f.run(errcode.OK, tieringOn)
+	}
+}
+
+func TestStoreReportIsLimitedInSize(t *testing.T) {
+	f := newTestFleet(t, 1, "")
+	name, location := strings.Repeat("n", metadata.MaxTierNameLength), strings.Repeat("l", metadata.MaxTierLocationLength)
+	for _, store := range []metadata.TierStore{{ID: name + "n"}, {Failure: name + "n"}, {Location: location + "l"}} {
+		f.reject(errcode.InvalidRequest, "too long", metadata.ReportTierStore{Broker: 1, Store: store})
+	}
+	f.run(errcode.OK, metadata.ReportTierStore{Broker: 1, Store: metadata.TierStore{ID: name, Location: location}})
+}
+
+func TestEmptyBrokerThatFindsTheStoreOfTieredTopicsSchedulesARebalance(t *testing.T) {
+	f := newTestFleet(t, 2, "", brokerSet{1})
+	f.reportStore(1, "s")
+	f.reportStore(2, "s")
+	f.run(errcode.OK, tieringOn)
+	f.reportStore(2, "")
+	f.expectRebalance(metadata.RebalanceIdle)
+	f.reportStore(2, "s")
+	f.expectRebalance(metadata.RebalancePending)
+}
+
+func TestTierIsUpdatedOnlyWhileTheTopicIsTiered(t *testing.T) {
+	f := newTieredFleet(t)
+	late := f.upload()
+	f.run(errcode.OK, tieringOff)
+	f.reject(errcode.InvalidUpdateVersion, "generation", late)
+	f.reject(errcode.InvalidUpdateVersion, "generation", f.upload())
+}
+
+func TestTierMayBeEmptyAndNeedsNoStoreToBecomeSo(t *testing.T) {
+	f := newTieredFleet(t)
+	cmd := f.upload()
+	cmd.StoreID, cmd.Tier = "", metadata.Tier{Generation: cmd.Tier.Generation, Version: 1}
+	f.run(errcode.OK, cmd)
+	cmd = f.upload()
+	cmd.Tier.Manifest = strings.Repeat("m", metadata.MaxTierNameLength)
+	f.run(errcode.OK, cmd)
+	cmd = f.upload() // all records are deleted while the store is down
+	cmd.StoreID, cmd.Tier.Manifest, cmd.Tier.Start = "", "", cmd.Tier.End
+	f.run(errcode.OK, cmd)
+}
+
+func TestExpiredEndOfATierOnlyRisesAndStaysWithinTheDeletedRecords(t *testing.T) {
+	f := newTieredFleet(t)
+	expire := func(end ids.Offset) metadata.UpdateTier {
+		cmd := f.upload()
+		cmd.Tier.Start, cmd.Tier.ExpiredEnd = 5, end
+		return cmd
+	}
+	f.reject(errcode.InvalidRequest, "expired end", expire(6))
+	f.run(errcode.OK, expire(5))
+	f.reject(errcode.InvalidRequest, "expired end", expire(4))
+}
+
+func TestTakeoverReplacesAnOutdatedClaimButNotTheClustersOwn(t *testing.T) {
+	f := newTieredFleet(t)
+	takeOver := func(found metadata.Claim, want uint32) {
+		t.Helper()
+		cmd := f.claim(found)
+		cmd.TakeOver = true
+		f.run(errcode.OK, cmd)
+		if got := f.image.Tiering().Claim.Takeover; got != want {
+			t.Errorf("after finding %+v, the takeover number is %d, want %d", found, got, want)
+		}
+	}
+	takeOver(f.image.Tiering().Claim, 0)
+	takeOver(metadata.Claim{}, 1) // the store has gone back in time
+}
+
+func TestStoreIsClaimedOnlyWhileTheClusterHasObjects(t *testing.T) {
+	f := newUnclaimedFleet(t)
+	f.run(errcode.OK, tieringOff)
+	expectStore := func(found metadata.Claim, want string) {
+		t.Helper()
+		f.run(errcode.OK, f.claim(found))
+		if got := f.image.Tiering().StoreID; got != want {
+			t.Errorf("the cluster is tied to store %q, want %q", got, want)
+		}
+	}
+	expectStore(metadata.Claim{}, "s") // the deletion waits for a claim
+	f.run(errcode.OK, metadata.FinishTierDeletion{TierDeletion: f.image.Tiering().Deletions[0]})
+	expectStore(f.image.Tiering().Claim, "") // nothing would release the store again
+}
+
+func TestOnlyTheClustersStoreCanBeClaimed(t *testing.T) {
+	f := newTieredFleet(t)
+	f.reportStore(1, "other")
+	cmd := f.claim(f.image.Tiering().Claim)
+	cmd.StoreID = "other"
+	f.conflict(metadata.ConflictTierStore, cmd)
+
+	f = newUnclaimedFleet(t)
+	for b := range ids.BrokerID(4) {
+		f.reportStore(b+1, "")
+	}
+	f.conflict(metadata.ConflictTierStore, metadata.ClaimTierStore{Broker: 1})
+}
+
+func TestFirstClaimDoesNotWaitForABrokerThatHasNeverReported(t *testing.T) {
+	f := newUnclaimedFleet(t)
+	f.run(errcode.OK, f.registration(5))
+	f.run(errcode.OK, f.claim(metadata.Claim{}))
+	f.run(errcode.OK, f.upload())
 }
