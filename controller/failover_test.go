@@ -208,10 +208,7 @@ func TestLeaderShardWaitsForPromotableFollower(t *testing.T) {
 }
 
 func TestEphemeralShardIsPlacedAfresh(t *testing.T) {
-	f := newTestFleet(t, 2, "")
-	ref := metadata.TopicRef{ID: topicID(1), Tenant: "default", Namespace: "default", Name: "s"}
-	f.run(errcode.OK, metadata.CreateStreams{Streams: []metadata.NewStream{{TopicRef: ref, Shards: 1, ReplicationFactor: 1}}})
-	f.expect("leader 1 of [1], epoch 0 since 0")
+	f := newInMemoryFleet(t, 2)
 	f.update(nil, 1)
 	f.expect("leader 2 of [2], epoch 1 since 1")
 }

@@ -78,6 +78,7 @@ func setRebalance(b *metadata.Builder, state metadata.RebalanceState) {
 // rebalance.
 func scheduleRebalance(b *metadata.Builder, n metadata.Node) {
 	m := b.Current()
+	// A node without a peer address is standalone, so no shard can be copied to it.
 	acceptsShards := n.Live && !n.Draining && n.PeerAddr != ""
 	lacksShards := m.PartitionCount() > 0 && m.Load(n.Broker).Replicas == 0
 	if acceptsShards && lacksShards {
@@ -133,7 +134,7 @@ func (e *partitionEditor) checkMove(t *metadata.Topic, p *metadata.Partition, mo
 	m := e.b.Current()
 	lastReason := metadata.MoveDisk
 	if m.MetadataVersion() < metadata.MetadataV2 {
-		lastReason = metadata.MoveRollback
+		lastReason = metadata.MoveRollback // the reason is stored, and older nodes do not know MoveDisk
 	}
 	respectsPin := move.Reason == metadata.MoveBalance || move.Reason == metadata.MoveDisk
 	switch {
@@ -159,6 +160,9 @@ func (e *partitionEditor) checkMove(t *metadata.Topic, p *metadata.Partition, mo
 				"node %s is unavailable, is draining or lacks a listener that the shard needs", n.ID)
 		}
 	}
+	// A broker without the object store cannot serve a tiered shard's older records. An operator's move is rejected if
+	// its only purpose is to make such a broker the leader, or if it takes the shard from a leader that has the store to
+	// a set in which no member has it. An automatic move must go ahead, or it would hold up a drain or a repair.
 	onlyChangesLeader := move.Reason == metadata.MoveOperator && len(without(move.To, p.Replicas...)) == 0
 	reader := m.FirstWithStore(t, move.To)
 	passesOverReader := onlyChangesLeader && reader != move.To[0]
@@ -208,6 +212,7 @@ func drainNode(b *metadata.Builder, c metadata.DrainNode) error {
 	case !ok || n.Removed:
 		return errcode.Newf(errcode.ResourceNotFound, "node %.64q does not exist", c.ID)
 	case n.Draining == c.Draining:
+		// A retry succeeds even if no other broker is left, and starts no rebalance.
 		return nil
 	case !c.Draining:
 		// The rebalance moves shards back to the broker.

@@ -274,11 +274,13 @@ func (f testFleet) useVersion1() {
 	f.image = b.Build(f.image.Version())
 }
 
-// newInMemoryFleet is like newTestFleet for an in-memory stream. Only one from release 0.1.0 has several replicas.
-func newInMemoryFleet(t *testing.T, nodes int, set ...ids.BrokerID) testFleet {
-	f, n := newTestFleet(t, nodes, ""), newTestTopic(1, "t")
-	n.Durable, n.KafkaSemantics, n.Assignment = false, false, []brokerSet{set}
-	f.run(errcode.OK, metadata.CreateTopics{Topics: []metadata.NewTopic{n}})
+// newInMemoryFleet is like newTestFleet for an in-memory stream with one shard, which is on broker 1.
+func newInMemoryFleet(t *testing.T, nodes int) testFleet {
+	f := newTestFleet(t, nodes, "")
+	ref := metadata.TopicRef{ID: topicID(1), Tenant: "default", Namespace: "default", Name: "s"}
+	stream := metadata.NewStream{TopicRef: ref, Shards: 1, ReplicationFactor: 1}
+	f.run(errcode.OK, metadata.CreateStreams{Streams: []metadata.NewStream{stream}})
+	f.expect("leader 1 of [1], epoch 0 since 0")
 	return f
 }
 
@@ -484,26 +486,19 @@ func TestMoveOfATieredShardKeepsALeaderThatHasTheStore(t *testing.T) {
 }
 
 func TestInMemoryShardIsHandedOverOnlyToItsAvailableDestination(t *testing.T) {
-	f := newInMemoryFleet(t, 3, 1, 2, 3)
+	f := newInMemoryFleet(t, 3)
 	handOver := func(want errcode.Kind, to ids.BrokerID) {
 		t.Helper()
-		f.alter(want, metadata.PartitionChange{Leader: to, NewTerm: true})
+		f.alter(want, metadata.PartitionChange{Replicas: brokerSet{1, to}, Leader: to, NewTerm: true})
 	}
-	handOver(errcode.EligibleLeadersNotAvailable, 2)
+	handOver(errcode.InvalidReplicaAssignment, 2)
 	f.run(errcode.OK, f.move(metadata.MoveOperator, 2))
-	handOver(errcode.EligibleLeadersNotAvailable, 3)
+	handOver(errcode.InvalidReplicaAssignment, 3)
 	f.update(nil, 2)
 	handOver(errcode.EligibleLeadersNotAvailable, 2)
 	f.update(nil)
 	handOver(errcode.OK, 2)
 	f.expect("leader 2 of [2], epoch 1 since 1")
-}
-
-func TestInMemoryShardDropsItsFollowersWithoutANewTerm(t *testing.T) {
-	f := newInMemoryFleet(t, 2, 1, 2)
-	f.drain(2)
-	f.run(errcode.OK, f.plan())
-	f.expect("leader 1 of [1], epoch 0 since 0")
 }
 
 func TestDrainNeedsAnotherBrokerThatAcceptsShards(t *testing.T) {

@@ -20,6 +20,7 @@ const (
 )
 
 func lossSince(old metadata.Node, c metadata.RegisterNode) dataLoss {
+	// A standalone node registers no directory, so there is nothing to compare when it first starts as a member.
 	wasMember := old.Directory != "" && old.PeerAddr != ""
 	// Incarnation 0 means that the directory has its logs, but cannot vouch for them, as after a repair.
 	missedRun := c.PreviousIncarnation != 0 && c.PreviousIncarnation < old.Incarnation
@@ -28,7 +29,9 @@ func lossSince(old metadata.Node, c metadata.RegisterNode) dataLoss {
 		return lostDirectory
 	case c.Rebooted, old.Directory != "" && c.PeerAddr != "" && c.PreviousIncarnation != old.Incarnation:
 		return lostTail
-	case old.Stopping && !old.Live && !c.Clean: // the directory predates the shutdown
+	case old.Stopping && !old.Live && !c.Clean:
+		// The node has left, but the directory records no clean shutdown, so it may be a copy from before that. A node
+		// that is still live was killed before it surrendered its lease.
 		return lostTail
 	}
 	return lostNothing
@@ -57,6 +60,7 @@ func applyRegisterNode(b *metadata.Builder, c metadata.RegisterNode) metadata.Re
 	case c.Process != 0 && c.Process == old.Process:
 		return metadata.Result{Node: old, Unchanged: true}
 	case loss == lostDirectory && old.Live && old.PeerAddr != c.PeerAddr:
+		// With the same directory or the same address, this is a restart. With neither, it may be a second node.
 		return errorResult(errcode.DuplicateResource,
 			"node ID %s is in use by a live node at %s: choose another ID, or stop that node", c.ID, old.PeerAddr)
 	}
@@ -77,7 +81,7 @@ func applyRegisterNode(b *metadata.Builder, c metadata.RegisterNode) metadata.Re
 			e.changeDirectory(t, p, metadata.Node{Broker: n.Broker}, c) // there is no previous directory to remember
 		} else if p.HasCopy(n.Broker) {
 			e.restartReplica(t, p, n.Broker, loss)
-			e.expireDirectories(t, p)
+			e.expireDirectories(t, p) // with one more recovering replica, the fence may need one whose log is missing
 		}
 		e.replaceDownLeader(t, p)
 	})
@@ -101,6 +105,7 @@ func newBrokerID(m *metadata.Image, node ids.NodeID) ids.BrokerID {
 func (e *partitionEditor) restartReplica(t *metadata.Topic, p *metadata.Partition, b ids.BrokerID, loss dataLoss) {
 	switch {
 	case p.Leader == ids.NoBroker:
+		// The shard awaits a directory. When that returns, all followers become recovering anyway; see restartFrom.
 	case loss == lostNothing || !t.Durable:
 		// Only the fence of a majority is certain to find the records that a successor lacks, so a Leader shard stays
 		// where it is.
@@ -168,7 +173,7 @@ func reportLostReplicas(b *metadata.Builder, c metadata.ReportLostReplicas) []me
 			// Every majority that committed a record must keep a member with an intact copy.
 			lost := intersect(p.Replicas, with(p.Recovering(), c.Broker))
 			if p.Leader == c.Broker {
-				p.SetLeaderComplete(false)
+				p.SetLeaderComplete(false) // it stays the leader if there is no successor, but its log will be empty
 			}
 			if p.Leader == ids.NoBroker || t.UsesQuorum(p) && len(lost) > len(p.Replicas)/2 ||
 				!e.markRecovering(t, p, c.Broker) {
@@ -178,6 +183,7 @@ func reportLostReplicas(b *metadata.Builder, c metadata.ReportLostReplicas) []me
 			markReplaced(p, c.Broker)
 			p.SetLagging(intersect(with(p.Lagging(), c.Broker), without(p.Replicas, p.Leader)))
 			if t.AwaitsDirectory(p) {
+				// Half of an even number of replicas passes the check above, but may have a record's only copies.
 				return errOnlyCopy
 			}
 			e.expireDirectories(t, p)
@@ -204,6 +210,7 @@ func stopNode(b *metadata.Builder, c metadata.StopNode) error {
 		return errcode.Newf(errcode.FencedEpoch, "broker %d has registered again", c.Broker)
 	}
 	e := newPartitionEditor(b)
+	// A node that is down stays down, because its shards may have failed over already.
 	n.Stopping, n.Unreachable, n.Live = true, true, n.Live && !c.Surrender
 	b.PutNode(n)
 	e.editAll(e.replaceDownLeader)

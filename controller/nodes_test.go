@@ -200,9 +200,9 @@ func TestNewDirectoryReplacesOnlyDurableReplicas(t *testing.T) {
 	f.expect("leader 1 of [1], epoch 1 since 0, target [2]")
 	f.expectDetails("")
 
-	f = newInMemoryFleet(t, 2, 1, 2)
+	f = newInMemoryFleet(t, 2)
 	f.startOn(1, "new", 0)
-	f.expect("leader 1 of [1 2], epoch 1 since 1")
+	f.expect("leader 1 of [1], epoch 1 since 1")
 }
 
 func TestRebootedLeaderWithoutASuccessorStartsANewTerm(t *testing.T) {
@@ -325,7 +325,7 @@ func TestOfflineShardBlocksOnlyTheRemovalOfItsDurableReplicas(t *testing.T) {
 	f.conflict(metadata.ConflictLastReplica, metadata.RemoveNode{ID: "n1"})
 	f.run(errcode.OK, metadata.RemoveNode{ID: "n2"})
 
-	f = newInMemoryFleet(t, 1, 1)
+	f = newInMemoryFleet(t, 1)
 	f.update(nil, 1)
 	f.run(errcode.OK, metadata.RemoveNode{ID: "n1"})
 }

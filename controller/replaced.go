@@ -43,7 +43,8 @@ func (e *partitionEditor) changeDirectory(
 		startTerm(p, ids.NoBroker)
 		p.SetRecovering(with(p.Recovering(), b))
 	}
-	// A node that skipped its restore has acknowledged nothing, and every restored replica has the whole backup.
+	// A node that skipped its restore has acknowledged nothing, and every restored replica has the whole backup. A shard
+	// that was offline already may have lost records from after the restore, so it keeps waiting.
 	skippedRestore := old.PeerAddr == metadata.RestoredPeerAddr && !wasOffline && t.UsesQuorum(p)
 	remaining := filter(p.Replicas, func(b ids.BrokerID) bool { return !p.IsReplaced(b) })
 	if skippedRestore && t.AwaitsDirectory(p) && len(remaining) > 0 {
@@ -97,7 +98,8 @@ func reportMissingLogs(b *metadata.Builder, c metadata.ReportMissingLogs) ([]met
 
 // isAwaited reports whether broker b registers with a directory that p awaits.
 func isAwaited(p *metadata.Partition, b ids.BrokerID, c metadata.RegisterNode) bool {
-	// An older copy of that directory has the same ID, but an earlier incarnation.
+	// An older copy of that directory has the same ID, but an earlier incarnation. A report of a missing log names no
+	// directory, and must not match a replacement whose directory was forgotten.
 	return c.Directory != "" && slices.Contains(p.Replaced(),
 		metadata.Replacement{Broker: b, Directory: c.Directory, Incarnation: c.PreviousIncarnation})
 }

@@ -245,7 +245,7 @@ func TestWhenALostJournalReplacesAReplica(t *testing.T) {
 }
 
 func TestOnlyADurableReplicaReportsAMissingLog(t *testing.T) {
-	f := newInMemoryFleet(t, 1, 1)
+	f := newInMemoryFleet(t, 1)
 	f.reject(errcode.FencedEpoch, "", f.missingLog(1))
 
 	f = newTestFleet(t, 2, "", brokerSet{1})

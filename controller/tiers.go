@@ -30,6 +30,7 @@ func switchTiering(b *metadata.Builder, t *metadata.Topic) error {
 	}
 	if t.Mirror != nil && !config.RemoteCopyDisable {
 		// The source decides the retention, and may lower it for a while. The local limits must outlast that.
+		// Without uploads they must equal the retention, or they would delete records that are only on disk.
 		config.LocalRetentionMs, config.LocalRetentionBytes = config.LocalRetention()
 	}
 	if err := config.CheckTiering(t.Tiered()); err != nil {
@@ -280,6 +281,7 @@ func claimTierStore(b *metadata.Builder, c *metadata.ClaimTierStore) error {
 	case next.StoreID == "" && (len(next.Deletions) > 0 || hasTieredTopic(m)):
 		// This is the first claim. Nothing refers to the store yet, so it may hold an outdated claim or none.
 	case next.StoreID == "" || c.Found != next.Claim:
+		// A cluster without objects claims no store, because only the end of a deletion releases it.
 		// A claim must reach the store before the next is made. The store could otherwise hold any earlier one.
 		return nil
 	}

@@ -518,9 +518,11 @@ func TestTieredCopyFollowsASourceThatLowersItsRetention(t *testing.T) {
 }
 
 func TestInternalTopicCannotBeTiered(t *testing.T) {
-	f, n := newTieredFleet(t), metadata.GroupsTopic()
-	n.Overrides = map[string]string{"remote.storage.enable": "true"}
-	f.reject(errcode.InvalidConfig, "internal topics", metadata.CreateTopics{Topics: []metadata.NewTopic{n}})
+	f := newGroupsFleet(t, 1)
+	f.reportStore(1, "s")
+	cmd := setConfigs("remote.storage.enable=true", "cleanup.policy=delete")
+	cmd.Topics[0].Topic.ID = metadata.GroupsTopicID
+	f.reject(errcode.InvalidConfig, "internal topics", cmd)
 }
 
 func TestPendingTierDeletionsAreLimited(t *testing.T) {
