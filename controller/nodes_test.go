@@ -347,3 +347,10 @@ func TestRemovalRevokesTheCertificatesOfTheNode(t *testing.T) {
 		t.Errorf("the certificates are revoked at %d, want 100: the removed node could still connect", got)
 	}
 }
+
+func TestRebootOfItsDestinationLeavesAnInMemoryShardUnchanged(t *testing.T) {
+	f := newInMemoryFleet(t, 2)
+	f.run(errcode.OK, f.move(metadata.MoveOperator, 2))
+	f.reboot(2) // it starts empty in any case
+	f.expect("leader 1 of [1], epoch 0 since 0, target [2]")
+}
