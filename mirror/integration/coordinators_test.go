@@ -9,33 +9,23 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/mirror/mirrortest"
 	"github.com/felixlog/felix/server/servertest"
 )
 
 const unlistedGroups = "groups that the source cannot list"
 
 // startSourceWithGroup returns a source on which the group "g" is at offset 1 of "orders".
-func startSourceWithGroup(t *testing.T) *fakeSource {
+func startSourceWithGroup(t *testing.T) *mirrortest.Source {
 	s := startLastingSource(t, "orders", metadata.GroupsKafkaName)
-	s.write("orders", "a", "b", "c")
-	s.commit("g", "orders", 1)
+	s.Write("orders", "a", "b", "c")
+	s.Commit("g", "orders", 1)
 	return s
-}
-
-// setCoordinatorOffline stops or starts the coordinator of the group "g".
-func (s *fakeSource) setCoordinatorOffline(offline bool) {
-	s.edit(metadata.GroupsKafkaName, func(t *fakeTopic) {
-		t.leaderless, s.failGroups = offline, nil
-		if offline {
-			s.failGroups = map[string]*kerr.Error{"g": kerr.CoordinatorNotAvailable}
-		}
-	})
 }
 
 func (m *mirrorTarget) awaitOffsetsError(text string) {
@@ -51,16 +41,16 @@ func (m *mirrorTarget) awaitOffsetsError(text string) {
 func TestOfflineCoordinatorDelaysThePromotionAndOnlyItsOwnGroups(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		source := startSourceWithGroup(t)
-		source.setCoordinatorOffline(true)
-		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		source.SetCoordinatorOffline(true)
+		m := startTarget(t, 1).create(source.Addr, apitypes.MirrorSettings{})
 		m.promote(5 * time.Minute)
 		m.expectPromotionWaits(unlistedGroups)
 		m.expectNext("g", "orders", 20*time.Second, "")
 		m.expectNext("new", "orders", 20*time.Second, "0=a")
-		source.commit("other", "orders", 2)
+		source.Commit("other", "orders", 2)
 		m.expectNext("other", "orders", 20*time.Second, "2=c")
 
-		source.setCoordinatorOffline(false)
+		source.SetCoordinatorOffline(false)
 		m.awaitState("orders", apitypes.MirrorStopped)
 		m.expectOffset("g", "orders", 1)
 	})
@@ -69,10 +59,10 @@ func TestOfflineCoordinatorDelaysThePromotionAndOnlyItsOwnGroups(t *testing.T) {
 func TestFailoverWarnsOfAnOfflineCoordinatorWithoutTheSource(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		source := startSourceWithGroup(t)
-		source.setCoordinatorOffline(true)
-		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		source.SetCoordinatorOffline(true)
+		m := startTarget(t, 1).create(source.Addr, apitypes.MirrorSettings{})
 		m.awaitOffsetsError(unlistedGroups)
-		source.stop()
+		source.Stop()
 		testutil.Eventually(t, "the source is unreachable", func() bool { return m.describe().Error != "" })
 		m.awaitFindings("failover", apitypes.MirrorFailoverRequest{}, func(f apitypes.MirrorFinding) bool {
 			return strings.Contains(f.Text, unlistedGroups)
@@ -85,10 +75,10 @@ func TestFailoverWarnsOfAnOfflineCoordinatorWithoutTheSource(t *testing.T) {
 func TestPromotionWaitsForACopiedGroupThatIsNoLongerListed(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		source := startSourceWithGroup(t)
-		source.edit(metadata.GroupsKafkaName, func(t *fakeTopic) { t.hidden = true })
-		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		source.Edit(metadata.GroupsKafkaName, func(t *mirrortest.Topic) { t.Hidden = true })
+		m := startTarget(t, 1).create(source.Addr, apitypes.MirrorSettings{})
 		m.awaitOffset("g", "orders", 1)
-		source.setCoordinatorOffline(true)
+		source.SetCoordinatorOffline(true)
 		m.promote(time.Minute)
 		m.expectPromotionWaits(`group "g"`)
 		m.expectOffset("g", "orders", 1)
@@ -98,8 +88,8 @@ func TestPromotionWaitsForACopiedGroupThatIsNoLongerListed(t *testing.T) {
 func TestPromotionIgnoresACoordinatorThatNoSelectedGroupNeeds(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		source := startSourceWithGroup(t)
-		source.setCoordinatorOffline(true)
-		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{IncludeGroups: &[]string{"other"}})
+		source.SetCoordinatorOffline(true)
+		m := startTarget(t, 1).create(source.Addr, apitypes.MirrorSettings{IncludeGroups: &[]string{"other"}})
 		m.promote(time.Minute)
 		m.awaitState("orders", apitypes.MirrorStopped)
 	})
@@ -108,11 +98,11 @@ func TestPromotionIgnoresACoordinatorThatNoSelectedGroupNeeds(t *testing.T) {
 func TestDeadSourceBrokerDoesNotDelayTheGroupsOfOthers(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		source := startSourceWithGroup(t)
-		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		m := startTarget(t, 1).create(source.Addr, apitypes.MirrorSettings{})
 		m.awaitOffset("g", "orders", 1)
-		source.change(func() { source.deadBroker = true })
+		source.Change(func() { source.DeadBroker = true })
 		m.awaitOffsetsError(unlistedGroups)
-		source.commit("g", "orders", 2)
+		source.Commit("g", "orders", 2)
 		m.awaitOffset("g", "orders", 2)
 		m.expectNext("new", "orders", 30*time.Second, "0=a")
 		m.promote(time.Minute)
@@ -123,10 +113,10 @@ func TestDeadSourceBrokerDoesNotDelayTheGroupsOfOthers(t *testing.T) {
 func TestPromotedPartitionThatCannotBeWatchedIsReported(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		source := startSourceWithGroup(t)
-		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		m := startTarget(t, 1).create(source.Addr, apitypes.MirrorSettings{})
 		m.promote(time.Minute)
 		m.awaitState("orders", apitypes.MirrorStopped)
-		source.edit("orders", func(t *fakeTopic) { t.leaderless = true })
+		source.Edit("orders", func(t *mirrortest.Topic) { t.Leaderless = true })
 		m.awaitOffsetsError("partition 0 of orders")
 	})
 }

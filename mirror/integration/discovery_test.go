@@ -1,7 +1,6 @@
 package integration
 
 import (
-	"encoding/binary"
 	"encoding/json"
 	"maps"
 	"net/http"
@@ -17,6 +16,7 @@ import (
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/mirror/mirrortest"
 )
 
 const streamsPath = "/v1/tenants/default/namespaces/default/streams"
@@ -78,37 +78,26 @@ func TestCopyKeepsThePartitionerOfAFelixSource(t *testing.T) {
 	})
 }
 
-// appendClaiming adds a batch of one record whose header claims count records in span offsets.
-func (t *fakeTopic) appendClaiming(codec recordbatch.Codec, count, span int32) {
-	const lastOffsetDeltaPosition, countPosition = 23, 57
-	t.append(recordbatch.BuilderOptions{Codec: codec}, "x")
-	b := t.batches[len(t.batches)-1]
-	binary.BigEndian.PutUint32(b[lastOffsetDeltaPosition:], uint32(span-1))
-	binary.BigEndian.PutUint32(b[countPosition:], uint32(count))
-	recordbatch.UpdateCRC(b)
-	t.end += int64(span) - 1
-}
-
 func TestBatchThatClaimsMissingRecordsFailsItsTopic(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
-		invalid := map[string]func(*fakeTopic){
-			"huge":         func(s *fakeTopic) { s.appendClaiming(recordbatch.CodecGzip, 1<<31-1, 1<<31-1) },
-			"large":        func(s *fakeTopic) { s.appendClaiming(recordbatch.CodecZstd, 100_000, 100_000) },
-			"uncompressed": func(s *fakeTopic) { s.appendClaiming(recordbatch.CodecNone, 2, 2) },
-			"overlapping":  func(s *fakeTopic) { s.appendClaiming(recordbatch.CodecGzip, 2, 1) },
+		invalid := map[string]func(*mirrortest.Topic){
+			"huge":         func(s *mirrortest.Topic) { s.AppendClaiming(recordbatch.CodecGzip, 1<<31-1, 1<<31-1) },
+			"large":        func(s *mirrortest.Topic) { s.AppendClaiming(recordbatch.CodecZstd, 100_000, 100_000) },
+			"uncompressed": func(s *mirrortest.Topic) { s.AppendClaiming(recordbatch.CodecNone, 2, 2) },
+			"overlapping":  func(s *mirrortest.Topic) { s.AppendClaiming(recordbatch.CodecGzip, 2, 1) },
 		}
 		source := startLastingSource(t, append(slices.Collect(maps.Keys(invalid)), "valid")...)
 		for name, write := range invalid {
-			source.write(name, "a")
-			source.edit(name, write)
+			source.Write(name, "a")
+			source.Edit(name, write)
 		}
-		source.edit("valid", func(s *fakeTopic) {
-			s.appendClaiming(recordbatch.CodecGzip, 1, 1000) // compacted
-			s.appendClaiming(recordbatch.CodecNone, 1, 1000)
-			s.batches, s.end = append(s.batches, recordbatch.Empty(s.end, 1000, 0)), s.end+1000
-			s.append(recordbatch.BuilderOptions{Codec: recordbatch.CodecZstd}, make([]string, 10_000)...)
+		source.Edit("valid", func(s *mirrortest.Topic) {
+			s.AppendClaiming(recordbatch.CodecGzip, 1, 1000) // compacted
+			s.AppendClaiming(recordbatch.CodecNone, 1, 1000)
+			s.Batches, s.End = append(s.Batches, recordbatch.Empty(s.End, 1000, 0)), s.End+1000
+			s.Append(recordbatch.BuilderOptions{Codec: recordbatch.CodecZstd}, make([]string, 10_000)...)
 		})
-		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		m := startTarget(t, 1).create(source.Addr, apitypes.MirrorSettings{})
 		for name := range invalid {
 			m.awaitError(name, apitypes.MirrorFailed, "batch at offset 1 is invalid")
 			m.expect(name, "0=a")
@@ -135,12 +124,12 @@ func TestAutoCreationLeavesTheSourcesTopicsToTheMirror(t *testing.T) {
 		source := startLastingSource(t, "copy", "shop.copy", "taken", "excluded", "gone")
 		m := startTarget(t, 1)
 		m.nodes[0].CreateStream("taken", 1)
-		m.create(source.addr, apitypes.MirrorSettings{}).awaitEnd("gone", 0)
+		m.create(source.Addr, apitypes.MirrorSettings{}).awaitEnd("gone", 0)
 		m.expectAutoCreation(true, "late", "local")
-		source.edit("copy", func(s *fakeTopic) { source.topics["late"] = &fakeTopic{configs: s.configs} })
+		source.Edit("copy", func(s *mirrortest.Topic) { source.Topics["late"] = &mirrortest.Topic{Configs: s.Configs} })
 		wanted := []string{"copy", "shop.copy", "taken", "late"}
 		for _, name := range wanted {
-			source.write(name, "a")
+			source.Write(name, "a")
 		}
 		time.Sleep(10 * time.Second)
 
@@ -154,14 +143,14 @@ func TestAutoCreationLeavesTheSourcesTopicsToTheMirror(t *testing.T) {
 		m.expectAutoCreation(false, wanted...)
 		m.expectAutoCreation(true, "local", "excluded", "new")
 
-		source.edit("gone", func(*fakeTopic) { delete(source.topics, "gone") })
-		source.stop()
+		source.Edit("gone", func(*mirrortest.Topic) { delete(source.Topics, "gone") })
+		source.Stop()
 		m.call(http.MethodPost, mirrorPath+"/resume", nil)
 		time.Sleep(10 * time.Second)
 		m.expectAutoCreation(false, wanted...)
 		m.expectAutoCreation(true, "another")
 
-		source.start()
+		source.Start()
 		for _, name := range wanted {
 			m.awaitEnd(name, 1)
 		}
@@ -178,24 +167,24 @@ func TestPlanNamesUncopyableTopicsWithRemediesThatWork(t *testing.T) {
 		}
 		source := startLastingSource(t, slices.Collect(maps.Keys(want))...)
 		compact := func(name, retentionMs string) {
-			source.edit(name, func(s *fakeTopic) {
-				s.configs = map[string]string{"cleanup.policy": "compact", "delete.retention.ms": retentionMs}
+			source.Edit(name, func(s *mirrortest.Topic) {
+				s.Configs = map[string]string{"cleanup.policy": "compact", "delete.retention.ms": retentionMs}
 			})
 		}
 		compact("short", "1")
 		compact("large", "100000")
 		compact("compacted", "86400000")
-		source.topics["deleting"].configs["delete.retention.ms"] = "1"
-		source.topics["denied"].unreadable = true
+		source.Topics["deleting"].Configs["delete.retention.ms"] = "1"
+		source.Topics["denied"].Unreadable = true
 		for name := range want {
-			source.write(name, strings.Repeat("a", 100_000), "b")
+			source.Write(name, strings.Repeat("a", 100_000), "b")
 		}
-		source.edit("large", func(s *fakeTopic) { s.end += 100_000 })
-		source.write("large", "c")
-		source.edit("v1", func(s *fakeTopic) { s.batches[0][16], s.batches[0][17] = 1, ^s.batches[0][17] })
+		source.Edit("large", func(s *mirrortest.Topic) { s.End += 100_000 })
+		source.Write("large", "c")
+		source.Edit("v1", func(s *mirrortest.Topic) { s.Batches[0][16], s.Batches[0][17] = 1, ^s.Batches[0][17] })
 
 		m, req := startTarget(t, 1), apitypes.MirrorRequest{Name: "m"}
-		req.Addresses, req.Include = &[]string{source.addr}, &[]string{".*", "ord"}
+		req.Addresses, req.Include = &[]string{source.Addr}, &[]string{".*", "ord"}
 		for _, query := range []string{"?dry_run=true", ""} {
 			var plan apitypes.MirrorPlan
 			testutil.Must(t, json.Unmarshal(m.call(http.MethodPost, "/v1/mirrors"+query, req), &plan))
@@ -212,12 +201,12 @@ func TestPlanNamesUncopyableTopicsWithRemediesThatWork(t *testing.T) {
 		}
 
 		m.awaitError("v1", apitypes.MirrorFailed, want["v1"])
-		source.edit("v1", func(s *fakeTopic) { s.start = 1 })
+		source.Edit("v1", func(s *mirrortest.Topic) { s.Start = 1 })
 		m.awaitEnd("short", 2)
 		m.call(http.MethodPost, mirrorPath+"/pause", nil)
 		time.Sleep(10 * time.Second)
-		source.edit("short", func(s *fakeTopic) { s.end++ })
-		source.write("short", "c")
+		source.Edit("short", func(s *mirrortest.Topic) { s.End++ })
+		source.Write("short", "c")
 		m.call(http.MethodPost, mirrorPath+"/resume", nil)
 		m.awaitError("short", apitypes.MirrorFailed, "raise that config on the source, and then delete the copy")
 		compact("short", "86400000")

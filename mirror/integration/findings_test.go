@@ -9,21 +9,22 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/mirror/mirrortest"
 )
 
 func TestDryRunNamesOtherTopicsThatDelayAPromotionAndSkippingThemWorks(t *testing.T) {
 	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		source := startLastingSource(t, "orders", "history", "open", "retired")
-		source.write("orders", "a", "b")
-		source.write("history", "a")
-		source.edit("history", func(s *fakeTopic) { s.stalled = true })
-		source.edit("open", func(s *fakeTopic) { s.appendInTransaction(1, "a") })
-		source.commit("g", "orders", 1)
-		source.commit("g", "history", 1)
-		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		source.Write("orders", "a", "b")
+		source.Write("history", "a")
+		source.Edit("history", func(s *mirrortest.Topic) { s.Stalled = true })
+		source.Edit("open", func(s *mirrortest.Topic) { s.AppendInTransaction(1, "a") })
+		source.Commit("g", "orders", 1)
+		source.Commit("g", "history", 1)
+		m := startTarget(t, 1).create(source.Addr, apitypes.MirrorSettings{})
 		m.awaitEnd("retired", 0)
-		source.edit("retired", func(s *fakeTopic) { s.unreadable, s.hidden = true, true })
+		source.Edit("retired", func(s *mirrortest.Topic) { s.Unreadable, s.Hidden = true, true })
 
 		all := func(apitypes.MirrorFinding) bool { return true }
 		var wave apitypes.MirrorPromoteRequest
@@ -39,8 +40,8 @@ func TestDryRunNamesOtherTopicsThatDelayAPromotionAndSkippingThemWorks(t *testin
 		m.expectOffset("g", "orders", 1)
 		m.expectOffset("g", "history", -1)
 
-		source.edit("history", func(s *fakeTopic) { s.stalled = false })
-		source.edit("open", func(s *fakeTopic) { s.appendControl(1, commitMarker) })
+		source.Edit("history", func(s *mirrortest.Topic) { s.Stalled = false })
+		source.Edit("open", func(s *mirrortest.Topic) { s.AppendControl(1, mirrortest.CommitMarker) })
 		m.failOver("retired")
 		m.awaitOffset("g", "history", 1)
 		m.awaitFindings("promote", apitypes.MirrorPromoteRequest{}, all)
@@ -53,15 +54,15 @@ func TestDryRunForgetsASolvedProblemWhileOffsetsAreDelayed(t *testing.T) {
 	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		source := startLastingSource(t, "orders")
-		source.change(func() { source.denyGroups = true })
-		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{IncludeGroups: &[]string{"billing"}})
+		source.Change(func() { source.DenyGroups = true })
+		m := startTarget(t, 1).create(source.Addr, apitypes.MirrorSettings{IncludeGroups: &[]string{"billing"}})
 		match := func(f apitypes.MirrorFinding) bool {
 			return strings.Contains(f.Text, "billing") || strings.Contains(f.Text, "the promotion waits")
 		}
 		m.awaitFindings("promote", apitypes.MirrorPromoteRequest{}, match, "billing")
-		source.edit("orders", func(s *fakeTopic) { s.unreadable, s.hidden = true, true })
+		source.Edit("orders", func(s *mirrortest.Topic) { s.Unreadable, s.Hidden = true, true })
 		m.awaitFindings("promote", apitypes.MirrorPromoteRequest{}, match, "no longer lists", "billing")
-		source.change(func() { source.denyGroups = false })
+		source.Change(func() { source.DenyGroups = false })
 		m.awaitFindings("promote", apitypes.MirrorPromoteRequest{}, match, "no longer lists")
 	})
 }

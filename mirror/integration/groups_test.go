@@ -16,34 +16,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
-	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/mirror/mirrortest"
 	"github.com/felixlog/felix/server/servertest"
 )
-
-// change changes the source atomically.
-func (s *fakeSource) change(change func()) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	change()
-}
-
-// deleteTopic also drops the offsets of the topic, as Kafka does.
-func (s *fakeSource) deleteTopic(name string) {
-	s.change(func() {
-		delete(s.topics, name)
-		for _, offsets := range s.groups {
-			delete(offsets, name)
-		}
-	})
-}
-
-func (s *fakeSource) createTopic(name string) {
-	s.change(func() {
-		s.topics[name] = &fakeTopic{id: ids.NewTopicID(), configs: map[string]string{"retention.ms": "-1"}}
-	})
-}
 
 func (m *mirrorTarget) createLocal(topic string) {
 	m.t.Helper()
@@ -72,15 +49,15 @@ func TestGroupNeverWaitsForATopicThatIsNotMirrored(t *testing.T) {
 	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		source := startLastingSource(t, "orders")
-		source.write("orders", "a", "b")
-		source.commit("copied", "orders", 1)
-		m := startTarget(t, 3).create(source.addr, apitypes.MirrorSettings{})
+		source.Write("orders", "a", "b")
+		source.Commit("copied", "orders", 1)
+		m := startTarget(t, 3).create(source.Addr, apitypes.MirrorSettings{})
 		m.createLocal("local")
 		m.awaitOffset("copied", "orders", 1)
 		m.call(http.MethodPost, mirrorPath+"/pause", nil)
 		m.expectNext("paused", "local", 4*time.Second, "0=local")
 		m.call(http.MethodPost, mirrorPath+"/resume", nil)
-		source.stop()
+		source.Stop()
 		m.expectNext("down", "local", 4*time.Second, "0=local")
 		m.expectNext("copied", "local", 4*time.Second, "0=local")
 		m.expectOffset("copied", "orders", 1) // a monitor does not wait either
@@ -93,18 +70,18 @@ func TestTopicThatFailsOrIsDeletedHoldsBackNoOther(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		source := startLastingSource(t, "orders", "deleted", "truncated")
 		for _, topic := range []string{"orders", "deleted", "truncated"} {
-			source.write(topic, "a", "b", "c")
-			source.commit("g", topic, 1)
+			source.Write(topic, "a", "b", "c")
+			source.Commit("g", topic, 1)
 		}
-		source.edit("deleted", func(s *fakeTopic) { s.configs["retention.ms"] = "60000" })
+		source.Edit("deleted", func(s *mirrortest.Topic) { s.Configs["retention.ms"] = "60000" })
 		m := startTarget(t, 3, servertest.WithSetting("storage.retention_interval_seconds", "10"))
-		m.create(source.addr, apitypes.MirrorSettings{}).awaitOffset("g", "deleted", 1)
-		source.deleteTopic("deleted")
-		source.edit("truncated", func(s *fakeTopic) { s.truncate(1) })
-		source.commit("g", "truncated", 0)
-		source.commit("g", "orders", 2)
-		source.commit("later", "orders", 2)
-		source.edit("orders", func(s *fakeTopic) { s.start = 1 })
+		m.create(source.Addr, apitypes.MirrorSettings{}).awaitOffset("g", "deleted", 1)
+		source.DeleteTopic("deleted")
+		source.Edit("truncated", func(s *mirrortest.Topic) { s.Truncate(1) })
+		source.Commit("g", "truncated", 0)
+		source.Commit("g", "orders", 2)
+		source.Commit("later", "orders", 2)
+		source.Edit("orders", func(s *mirrortest.Topic) { s.Start = 1 })
 		m.expectNext("g", "orders", time.Minute, "2=c")
 		m.awaitOffset("later", "orders", 2)
 		m.awaitStart("orders", 1)
@@ -115,12 +92,12 @@ func TestTopicThatFailsOrIsDeletedHoldsBackNoOther(t *testing.T) {
 
 		var all apitypes.MirrorPromoteRequest
 		m.awaitFindings("promote", all, isBlocking, "topic truncated has failed")
-		source.createTopic("deleted")
+		source.CreateTopic("deleted")
 		m.awaitFindings("promote", all, isBlocking, "topic deleted has failed", "--skip-topics truncated")
 		m.awaitFindings("failover", apitypes.MirrorFailoverRequest{}, func(f apitypes.MirrorFinding) bool {
 			return f.Kind == "failed" || f.Blocks
 		}, "passed input whose output it lacks", "passed input whose output it lacks")
-		source.deleteTopic("deleted")
+		source.DeleteTopic("deleted")
 		all.SkipTopics = []string{"truncated"}
 		m.awaitFindings("promote", all, isBlocking)
 		m.call(http.MethodPost, mirrorPath+"/promote", all)
@@ -139,10 +116,10 @@ func TestGroupMovesWithEachWaveOfTopics(t *testing.T) {
 	testutil.Slow(t)
 	memnet.Test(t, func(t *testing.T) {
 		source := startLastingSource(t, "first", "second")
-		source.write("first", "a", "b", "c")
-		source.write("second", "a", "b", "c")
-		source.commit("g", "first", 1)
-		m := startTarget(t, 3).create(source.addr, apitypes.MirrorSettings{})
+		source.Write("first", "a", "b", "c")
+		source.Write("second", "a", "b", "c")
+		source.Commit("g", "first", 1)
+		m := startTarget(t, 3).create(source.Addr, apitypes.MirrorSettings{})
 		m.promote(time.Minute, "first")
 		m.awaitState("first", apitypes.MirrorStopped)
 		m.expectNext("g", "first", time.Minute, "1=b")
@@ -150,7 +127,7 @@ func TestGroupMovesWithEachWaveOfTopics(t *testing.T) {
 
 		m.kafka(kgo.ConsumerGroup("g"), kgo.ConsumeTopics("first"), kgo.DisableAutoCommit())
 		for i := range int64(4) { // its other members keep committing
-			source.commit("g", "second", i%2)
+			source.Commit("g", "second", i%2)
 			time.Sleep(5 * time.Second)
 			if i == 3 {
 				m.awaitFindings("promote", apitypes.MirrorPromoteRequest{}, func(f apitypes.MirrorFinding) bool {
@@ -160,7 +137,7 @@ func TestGroupMovesWithEachWaveOfTopics(t *testing.T) {
 		}
 		m.promote(time.Minute)
 		m.awaitState("second", apitypes.MirrorStopped)
-		source.commit("g", "second", 2)
+		source.Commit("g", "second", 2)
 		m.awaitOffset("g", "second", 2)
 		m.expectOffset("g", "first", 2)
 	})
@@ -169,15 +146,15 @@ func TestGroupMovesWithEachWaveOfTopics(t *testing.T) {
 func TestWaitForAStoppedTopicEndsWithTheNewestOffsets(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		source := startLastingSource(t, "stopped", "lagging")
-		source.write("stopped", "a", "b", "c")
-		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		source.Write("stopped", "a", "b", "c")
+		m := startTarget(t, 1).create(source.Addr, apitypes.MirrorSettings{})
 		m.promote(time.Minute, "stopped")
 		m.awaitState("stopped", apitypes.MirrorStopped)
-		source.edit("lagging", func(s *fakeTopic) { s.stalled = true })
-		source.write("lagging", "x")
+		source.Edit("lagging", func(s *mirrortest.Topic) { s.Stalled = true })
+		source.Write("lagging", "x")
 		time.Sleep(10 * time.Second)
-		source.commit("g", "stopped", 1)
-		source.commit("h", "stopped", 2)
+		source.Commit("g", "stopped", 1)
+		source.Commit("h", "stopped", 2)
 		m.expectNext("g", "stopped", 35*time.Second, "1=b")
 		m.call(http.MethodPost, mirrorPath+"/pause", nil)
 		m.expectNext("h", "stopped", 35*time.Second, "2=c")
@@ -189,23 +166,23 @@ func TestCopiedOffsetsAreDeletedOnlyIfTheSourceConfirmsIt(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		source := startLastingSource(t, "orders", "stopped", "other")
 		for _, topic := range []string{"orders", "stopped", "other"} {
-			source.write(topic, "a", "b", "c")
+			source.Write(topic, "a", "b", "c")
 		}
 		for _, group := range []string{"deleted", "failing", "joined", "kept"} {
-			source.commit(group, "orders", 1)
+			source.Commit(group, "orders", 1)
 		}
-		source.commit("kept", "stopped", 1)
+		source.Commit("kept", "stopped", 1)
 		m := startTarget(t, 3, servertest.WithSetting("kafka.offsets_retention_minutes", "2"),
 			servertest.WithSetting("kafka.offsets_retention_check_interval_ms", "5000"))
-		m.create(source.addr, apitypes.MirrorSettings{}).promote(time.Minute, "stopped")
+		m.create(source.Addr, apitypes.MirrorSettings{}).promote(time.Minute, "stopped")
 		m.awaitState("stopped", apitypes.MirrorStopped)
 		member := m.kafka(kgo.ConsumerGroup("joined"), kgo.ConsumeTopics("orders"), kgo.DisableAutoCommit())
 		testutil.Must(t, member.PollRecords(t.Context(), 1).Err())
 		member.Close()
 
-		source.change(func() {
-			source.groups, source.failGroups = nil, map[string]*kerr.Error{"failing": kerr.UnknownServerError}
-			source.topics["orders"].start, source.topics["other"].start = 2, 2
+		source.Change(func() {
+			source.Groups, source.FailGroups = nil, map[string]*kerr.Error{"failing": kerr.UnknownServerError}
+			source.Topics["orders"].Start, source.Topics["other"].Start = 2, 2
 		})
 		m.awaitOffset("deleted", "orders", -1)
 		m.awaitOffset("kept", "orders", -1)
@@ -262,9 +239,9 @@ func TestShareGroupThatTheSourceDeletesIsDeletedHere(t *testing.T) {
 func TestCopiedRetentionAppliesWhileNoSnapshotDoes(t *testing.T) {
 	testutil.Slow(t)
 	memnet.Test(t, func(t *testing.T) {
-		source := startFakeSource(t, "orders")
-		source.write("orders", "a")
-		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		source := mirrortest.StartSource(t, "orders")
+		source.Write("orders", "a")
+		m := startTarget(t, 1).create(source.Addr, apitypes.MirrorSettings{})
 		m.awaitEnd("orders", 1)
 		m.call(http.MethodPost, mirrorPath+"/pause", nil)
 		time.Sleep(58 * time.Minute)
@@ -273,7 +250,7 @@ func TestCopiedRetentionAppliesWhileNoSnapshotDoes(t *testing.T) {
 		m.awaitStart("orders", 1)
 		m.call(http.MethodPost, mirrorPath+"/resume", nil)
 		time.Sleep(15 * time.Second)
-		source.write("orders", "b")
+		source.Write("orders", "b")
 		time.Sleep(6 * time.Minute)
 		m.expect("orders", "1=b")
 	})
@@ -282,15 +259,15 @@ func TestCopiedRetentionAppliesWhileNoSnapshotDoes(t *testing.T) {
 func TestPromotionLeavesNoSelectedTopicBehind(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		source := startLastingSource(t, "orders", "taken")
-		source.edit("orders", func(s *fakeTopic) { s.appendInTransaction(1, "open") })
+		source.Edit("orders", func(s *mirrortest.Topic) { s.AppendInTransaction(1, "open") })
 		m := startTarget(t, 1)
 		m.createLocal("taken")
 		m.createLocal("late")
-		m.create(source.addr, apitypes.MirrorSettings{})
+		m.create(source.Addr, apitypes.MirrorSettings{})
 		var req apitypes.MirrorPromoteRequest
 		m.awaitFindings("promote", req, isBlocking, "topic taken is not being copied")
 		m.awaitFindings("promote", req, func(f apitypes.MirrorFinding) bool { return f.Topic == "orders" }, "open transaction")
-		source.edit("orders", func(s *fakeTopic) { s.appendControl(1, commitMarker) })
+		source.Edit("orders", func(s *mirrortest.Topic) { s.AppendControl(1, mirrortest.CommitMarker) })
 		m.awaitFindings("promote", req, func(f apitypes.MirrorFinding) bool { return f.Topic == "orders" }, "still being written")
 
 		req.SkipTopics = []string{"taken"}
@@ -301,10 +278,10 @@ func TestPromotionLeavesNoSelectedTopicBehind(t *testing.T) {
 
 		// The checks are repeated before the topics stop.
 		m.call(http.MethodPost, mirrorPath+"/promote", req)
-		source.createTopic("late")
+		source.CreateTopic("late")
 		m.expectPromotionWaits("topic late is not being copied")
-		source.deleteTopic("late")
-		source.edit("orders", func(s *fakeTopic) { s.configs["retention.ms"] = "123456789" })
+		source.DeleteTopic("late")
+		source.Edit("orders", func(s *mirrortest.Topic) { s.Configs["retention.ms"] = "123456789" })
 		m.awaitState("orders", apitypes.MirrorStopped)
 		configs, err := kadm.NewClient(m.kafka()).DescribeTopicConfigs(t.Context(), "orders")
 		testutil.Must(t, err)
@@ -320,9 +297,9 @@ func TestPromotionLeavesNoSelectedTopicBehind(t *testing.T) {
 func TestWaitForOffsetsIsHiddenOrReportedOnEachPartition(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		source := startLastingSource(t, "orders")
-		source.write("orders", "a", "b", "c")
-		source.commit("g", "orders", 1)
-		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		source.Write("orders", "a", "b", "c")
+		source.Commit("g", "orders", 1)
+		m := startTarget(t, 1).create(source.Addr, apitypes.MirrorSettings{})
 		m.createLocal("local")
 		m.awaitOffset("g", "orders", 1)
 		fetch := func(version int16, clientID string) (*kmsg.OffsetFetchResponse, kmsg.OffsetFetchResponseTopicPartition) {
@@ -337,7 +314,7 @@ func TestWaitForOffsetsIsHiddenOrReportedOnEachPartition(t *testing.T) {
 			}
 			return resp, resp.Topics[0].Partitions[0]
 		}
-		source.commit("g", "orders", 2)
+		source.Commit("g", "orders", 2)
 		if resp, p := fetch(3, "first"); resp.ErrorCode != 0 || p.ErrorCode != 0 || p.Offset != 2 {
 			t.Errorf("a single request has got %+v", resp)
 		}
@@ -355,7 +332,7 @@ func TestWaitForOffsetsIsHiddenOrReportedOnEachPartition(t *testing.T) {
 func TestGroupThatCannotBeCopiedDelaysOnlyItsOwnTopics(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		source := startLastingSource(t, "orders", "other")
-		source.commit("g", "orders", 0)
+		source.Commit("g", "orders", 0)
 		m := startTarget(t, 1)
 		m.createLocal("jobs")
 		req := &kmsg.AlterShareGroupOffsetsRequest{GroupID: "g", Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{{
@@ -363,7 +340,7 @@ func TestGroupThatCannotBeCopiedDelaysOnlyItsOwnTopics(t *testing.T) {
 		}}}
 		resp, err := req.RequestWith(t.Context(), m.kafka())
 		testutil.Must(t, errors.Join(err, kerr.ErrorForCode(resp.ErrorCode)))
-		m.create(source.addr, apitypes.MirrorSettings{}).promote(time.Minute, "other")
+		m.create(source.Addr, apitypes.MirrorSettings{}).promote(time.Minute, "other")
 		m.awaitState("other", apitypes.MirrorStopped)
 		if problems := fmt.Sprint(m.describe().Offsets); !strings.Contains(problems, "felixctl group delete") {
 			t.Errorf("got %s", problems)
@@ -375,17 +352,17 @@ func TestGroupWhoseOffsetsTheSourceWithholdsKeepsWaitingAfterThePromotion(t *tes
 	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		source := startLastingSource(t, "orders")
-		source.write("orders", "a", "b", "c")
-		source.commit("copied", "orders", 1)
-		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		source.Write("orders", "a", "b", "c")
+		source.Commit("copied", "orders", 1)
+		m := startTarget(t, 1).create(source.Addr, apitypes.MirrorSettings{})
 		m.promote(time.Minute)
 		m.awaitState("orders", apitypes.MirrorStopped)
-		source.change(func() {
+		source.Change(func() {
 			denied := kerr.GroupAuthorizationFailed
-			source.failGroups, source.garbledGroup = map[string]*kerr.Error{"denied": denied, "copied": denied}, "garbled"
+			source.FailGroups, source.GarbledGroup = map[string]*kerr.Error{"denied": denied, "copied": denied}, "garbled"
 		})
 		for group, offset := range map[string]int64{"denied": 1, "garbled": 1, "negative": -7, "other": 2} {
-			source.commit(group, "orders", offset)
+			source.Commit(group, "orders", offset)
 		}
 		for _, group := range []string{"denied", "garbled", "negative"} {
 			m.expectNext(group, "orders", 45*time.Second, "")
@@ -401,7 +378,7 @@ func TestGroupWhoseOffsetsTheSourceWithholdsKeepsWaitingAfterThePromotion(t *tes
 		m.call(http.MethodPost, mirrorPath+"/pause", nil)
 		waiting.Wait()
 		m.call(http.MethodPost, mirrorPath+"/resume", nil)
-		source.change(func() { source.failGroups = nil })
+		source.Change(func() { source.FailGroups = nil })
 		m.expectNext("denied", "orders", 15*time.Second, "1=b")
 	})
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/mirror/mirrortest"
 )
 
 // resolveSlowly makes every lookup take as long as with a silent first name server. They fail while failing is set.
@@ -36,15 +37,15 @@ func byName(addr string) string { return strings.Replace(addr, "127.0.0.1", "sou
 
 func TestMirrorWaitsForSlowLookupsAndReportsFailedOnes(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
-		failing, source := resolveSlowly(t), startFakeSource(t, "orders")
-		source.advertisedHost = "source.example"
-		source.write("orders", "a", "b")
-		m := startTarget(t, 1).create(byName(source.addr), apitypes.MirrorSettings{})
+		failing, source := resolveSlowly(t), mirrortest.StartSource(t, "orders")
+		source.AdvertisedHost = "source.example"
+		source.Write("orders", "a", "b")
+		m := startTarget(t, 1).create(byName(source.Addr), apitypes.MirrorSettings{})
 		m.awaitEnd("orders", 2)
 
 		failing.Store(true)
-		source.stop()
-		source.start()
+		source.Stop()
+		source.Start()
 		m.awaitError("orders", apitypes.Mirroring, "lookup source.example: no such host")
 	})
 }

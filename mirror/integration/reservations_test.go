@@ -19,8 +19,8 @@ func TestNameBelongsToTheMirrorUntilItsTopicHasStopped(t *testing.T) {
 	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		source := startLastingSource(t, "shop.stopped", "copy")
-		source.write("shop.stopped", "old")
-		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		source.Write("shop.stopped", "old")
+		m := startTarget(t, 1).create(source.Addr, apitypes.MirrorSettings{})
 		m.promote(time.Minute, "shop.stopped")
 		m.awaitState("shop.stopped", apitypes.MirrorStopped)
 		admin := kadm.NewClient(m.kafka())

@@ -32,6 +32,7 @@ import (
 	"github.com/felixlog/felix/internal/testcert"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/mirror/mirrortest"
 	"github.com/felixlog/felix/server/servertest"
 	"github.com/felixlog/felix/server/testcluster"
 )
@@ -148,20 +149,20 @@ func (m *mirrorTarget) native() *client.Client {
 func TestMirrorKeepsOffsetsForEveryKindOfReader(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		const base = 5<<32 + 100
-		source, ctx := startFakeSource(t, "shop.orders"), t.Context()
-		source.edit("shop.orders", func(s *fakeTopic) {
-			s.epoch, s.start, s.end = 50, base+1, base // the start is inside the first batch
-			s.append(recordbatch.BuilderOptions{Codec: recordbatch.CodecGzip}, "deleted", "a")
-			s.end += 3 << 30 // compacted
-			s.appendInTransaction(1, "aborted")
-			s.appendInTransaction(2, "b")
-			s.appendControl(1, abortMarker)
-			s.appendControl(2, unknownControl)
-			s.appendControl(2, commitMarker)
-			s.appendInTransaction(1, "open")
+		source, ctx := mirrortest.StartSource(t, "shop.orders"), t.Context()
+		source.Edit("shop.orders", func(s *mirrortest.Topic) {
+			s.Epoch, s.Start, s.End = 50, base+1, base // the start is inside the first batch
+			s.Append(recordbatch.BuilderOptions{Codec: recordbatch.CodecGzip}, "deleted", "a")
+			s.End += 3 << 30 // compacted
+			s.AppendInTransaction(1, "aborted")
+			s.AppendInTransaction(2, "b")
+			s.AppendControl(1, mirrortest.AbortMarker)
+			s.AppendControl(2, mirrortest.UnknownControl)
+			s.AppendControl(2, mirrortest.CommitMarker)
+			s.AppendInTransaction(1, "open")
 		})
 		const next = base + 2 + 3<<30
-		m := startTarget(t, 3).create(source.addr, apitypes.MirrorSettings{})
+		m := startTarget(t, 3).create(source.Addr, apitypes.MirrorSettings{})
 		if state := m.awaitEnd("shop.orders", next+6); state.MissedOffsets != 0 || state.FirstCopyPercent != nil {
 			t.Errorf("got %+v", state)
 		}
@@ -175,7 +176,7 @@ func TestMirrorKeepsOffsetsForEveryKindOfReader(t *testing.T) {
 			time.Sleep(20 * time.Second)
 			n.Restart()
 		}
-		source.edit("shop.orders", func(s *fakeTopic) { s.appendControl(1, commitMarker) })
+		source.Edit("shop.orders", func(s *mirrortest.Topic) { s.AppendControl(1, mirrortest.CommitMarker) })
 		m.awaitEnd("shop.orders", next+7)
 		want = append(want, fmt.Sprint(next+5, "=open"))
 		m.expect("shop.orders", want...)
@@ -209,11 +210,11 @@ func TestMirrorKeepsOffsetsForEveryKindOfReader(t *testing.T) {
 
 func TestMirroredTopicRejectsLocalChanges(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
-		source, ctx := startFakeSource(t, "orders", "taken"), t.Context()
-		source.write("orders", "a")
+		source, ctx := mirrortest.StartSource(t, "orders", "taken"), t.Context()
+		source.Write("orders", "a")
 		m := startTarget(t, 1)
 		m.nodes[0].CreateStream("taken", 1)
-		m.create(source.addr, apitypes.MirrorSettings{}).awaitEnd("orders", 1)
+		m.create(source.Addr, apitypes.MirrorSettings{}).awaitEnd("orders", 1)
 		if state := m.describe(); len(state.Topics) != 1 || len(state.Skipped) != 1 || state.Skipped[0].Topic != "taken" {
 			t.Errorf("an existing topic must be skipped: %+v", state)
 		}
@@ -249,7 +250,7 @@ func TestMirroredTopicRejectsLocalChanges(t *testing.T) {
 		rejected("copied config", alter("retention.ms"))
 		testutil.Must(t, alter("min.insync.replicas"))
 
-		source.write("orders", "b")
+		source.Write("orders", "b")
 		m.awaitEnd("orders", 2)
 		m.expect("orders", "0=a", "1=b")
 	})
@@ -270,38 +271,38 @@ func TestMirroredTopicsFailByNameAndKeepTheirRecords(t *testing.T) {
 				names = append(names, name)
 			}
 			source := startLastingSource(t, names...)
-			source.fetchVersion = version
+			source.FetchVersion = version
 			for _, name := range names {
-				source.write(name, "a", "b", "c")
+				source.Write(name, "a", "b", "c")
 			}
 			for _, name := range []string{"compacted", "idle"} {
-				source.topics[name].configs = map[string]string{"cleanup.policy": "compact", "delete.retention.ms": "20000"}
+				source.Topics[name].Configs = map[string]string{"cleanup.policy": "compact", "delete.retention.ms": "20000"}
 			}
-			m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+			m := startTarget(t, 1).create(source.Addr, apitypes.MirrorSettings{})
 			for _, name := range names {
 				m.awaitEnd(name, 3)
 			}
 			m.call(http.MethodPost, mirrorPath+"/pause", nil)
 			time.Sleep(30 * time.Second)
-			source.edit("regrown", func(s *fakeTopic) { s.truncate(1) })
-			source.write("regrown", "x", "y", "z")
-			source.edit("truncated", func(s *fakeTopic) { s.truncate(1) })
-			source.edit("one-short", func(s *fakeTopic) { s.truncate(2) })
-			source.edit("recreated", func(s *fakeTopic) { *s = fakeTopic{id: ids.NewTopicID()} })
-			source.edit("deleted", func(*fakeTopic) { delete(source.topics, "deleted") })
-			source.edit("v1", func(s *fakeTopic) {
-				s.append(recordbatch.BuilderOptions{}, "old")
-				s.batches[3][16], s.batches[3][17] = 1, ^s.batches[3][17]
+			source.Edit("regrown", func(s *mirrortest.Topic) { s.Truncate(1) })
+			source.Write("regrown", "x", "y", "z")
+			source.Edit("truncated", func(s *mirrortest.Topic) { s.Truncate(1) })
+			source.Edit("one-short", func(s *mirrortest.Topic) { s.Truncate(2) })
+			source.Edit("recreated", func(s *mirrortest.Topic) { *s = mirrortest.Topic{ID: ids.NewTopicID()} })
+			source.Edit("deleted", func(*mirrortest.Topic) { delete(source.Topics, "deleted") })
+			source.Edit("v1", func(s *mirrortest.Topic) {
+				s.Append(recordbatch.BuilderOptions{}, "old")
+				s.Batches[3][16], s.Batches[3][17] = 1, ^s.Batches[3][17]
 			})
-			source.edit("compacted", func(s *fakeTopic) { s.end++ }) // a tombstone that has been removed
-			source.write("compacted", "d")
-			source.write("healthy", "d")
+			source.Edit("compacted", func(s *mirrortest.Topic) { s.End++ }) // a tombstone that has been removed
+			source.Write("compacted", "d")
+			source.Write("healthy", "d")
 			m.nodes[0].Restart()
 			m.expect("healthy", "0=a", "1=b", "2=c")
 			m.call(http.MethodPost, mirrorPath+"/resume", nil)
 
 			m.awaitEnd("idle", 3) // it has missed nothing, however long the pause was
-			source.write("idle", "d")
+			source.Write("idle", "d")
 			for name, reason := range reasons {
 				if reason == "" {
 					m.awaitEnd(name, 4)
@@ -317,10 +318,10 @@ func TestMirroredTopicsFailByNameAndKeepTheirRecords(t *testing.T) {
 			m.awaitEnd("regrown", 4)
 			m.expect("regrown", "0=a", "1=x", "2=y", "3=z")
 
-			source.stop()
-			source.clusterID = "another"
-			source.write("healthy", "foreign")
-			source.start()
+			source.Stop()
+			source.ClusterID = "another"
+			source.Write("healthy", "foreign")
+			source.Start()
 			m.awaitError("healthy", apitypes.MirrorFailed, "another cluster")
 			m.expect("healthy", "0=a", "1=b", "2=c", "3=d")
 		})
@@ -328,27 +329,27 @@ func TestMirroredTopicsFailByNameAndKeepTheirRecords(t *testing.T) {
 }
 
 func TestMirrorComparesTheLastBatchAfterEveryChangeOfTheSource(t *testing.T) {
-	for name, change := range map[string]func(s *fakeSource, rewrite func(*fakeTopic)){
-		"leader epoch": func(s *fakeSource, rewrite func(*fakeTopic)) {
-			s.edit("orders", func(t *fakeTopic) { t.epoch++; rewrite(t) })
+	for name, change := range map[string]func(s *mirrortest.Source, rewrite func(*mirrortest.Topic)){
+		"leader epoch": func(s *mirrortest.Source, rewrite func(*mirrortest.Topic)) {
+			s.Edit("orders", func(t *mirrortest.Topic) { t.Epoch++; rewrite(t) })
 		},
-		"connection": func(s *fakeSource, rewrite func(*fakeTopic)) {
-			s.stop()
-			s.edit("orders", rewrite)
-			s.start()
+		"connection": func(s *mirrortest.Source, rewrite func(*mirrortest.Topic)) {
+			s.Stop()
+			s.Edit("orders", rewrite)
+			s.Start()
 		},
 	} {
 		memnet.Run(t, name, func(t *testing.T) {
-			source := startFakeSource(t, "orders")
-			source.write("orders", "a", "b")
-			m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+			source := mirrortest.StartSource(t, "orders")
+			source.Write("orders", "a", "b")
+			m := startTarget(t, 1).create(source.Addr, apitypes.MirrorSettings{})
 			m.awaitEnd("orders", 2)
-			change(source, func(s *fakeTopic) { s.append(recordbatch.BuilderOptions{}, "c") })
+			change(source, func(s *mirrortest.Topic) { s.Append(recordbatch.BuilderOptions{}, "c") })
 			m.awaitEnd("orders", 3)
-			change(source, func(s *fakeTopic) {
-				s.truncate(2)
-				s.append(recordbatch.BuilderOptions{}, "x")
-				s.append(recordbatch.BuilderOptions{}, "y")
+			change(source, func(s *mirrortest.Topic) {
+				s.Truncate(2)
+				s.Append(recordbatch.BuilderOptions{}, "x")
+				s.Append(recordbatch.BuilderOptions{}, "y")
 			})
 			m.awaitError("orders", apitypes.MirrorFailed, "truncated and written again")
 			m.expect("orders", "0=a", "1=b", "2=c")
@@ -358,24 +359,24 @@ func TestMirrorComparesTheLastBatchAfterEveryChangeOfTheSource(t *testing.T) {
 
 func TestMirrorCountsWhatTheSourceDeletedWhileItWasDown(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
-		source := startFakeSource(t, "orders")
-		source.write("orders", "a", "b")
-		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		source := mirrortest.StartSource(t, "orders")
+		source.Write("orders", "a", "b")
+		m := startTarget(t, 1).create(source.Addr, apitypes.MirrorSettings{})
 		m.awaitEnd("orders", 2)
-		source.edit("orders", func(s *fakeTopic) { s.start = 1 })
+		source.Edit("orders", func(s *mirrortest.Topic) { s.Start = 1 })
 		m.awaitStart("orders", 1)
-		source.edit("orders", func(s *fakeTopic) { s.appendInTransaction(1, "ended unseen") })
+		source.Edit("orders", func(s *mirrortest.Topic) { s.AppendInTransaction(1, "ended unseen") })
 		m.awaitEnd("orders", 3)
 
-		source.stop()
+		source.Stop()
 		time.Sleep(time.Minute)
 		m.awaitError("orders", apitypes.Mirroring, "cannot connect")
 		if state := m.describe(); state.Error == "" || state.Topics[0].LagMillis < 60_000 {
 			t.Errorf("got %+v", state)
 		}
-		source.edit("orders", func(s *fakeTopic) { s.start, s.end = 10, 10 })
-		source.write("orders", "c")
-		source.start()
+		source.Edit("orders", func(s *mirrortest.Topic) { s.Start, s.End = 10, 10 })
+		source.Write("orders", "c")
+		source.Start()
 		if state := m.awaitEnd("orders", 11); state.MissedOffsets != 7 {
 			t.Errorf("missed %d offsets, want 7", state.MissedOffsets)
 		}
@@ -386,12 +387,12 @@ func TestMirrorCountsWhatTheSourceDeletedWhileItWasDown(t *testing.T) {
 
 func TestMirrorStoresNothingOfACorruptResponse(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
-		source := startFakeSource(t, "orders")
-		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		source := mirrortest.StartSource(t, "orders")
+		m := startTarget(t, 1).create(source.Addr, apitypes.MirrorSettings{})
 		var want []string
 		flip := func(position int) func([]byte) []byte {
 			return func(frame []byte) []byte {
-				batches := source.topics["orders"].batches
+				batches := source.Topics["orders"].Batches
 				if at := bytes.Index(frame, batches[len(batches)-1]); at >= 0 {
 					frame[at+position] ^= 2
 				}
@@ -404,14 +405,14 @@ func TestMirrorStoresNothingOfACorruptResponse(t *testing.T) {
 			func(frame []byte) []byte { return append(frame[:12], bytes.Repeat([]byte{0xff}, len(frame)-12)...) },
 		} {
 			m.awaitEnd("orders", int64(i))
-			source.edit("orders", func(s *fakeTopic) {
-				source.tamper = tamper
-				s.append(recordbatch.BuilderOptions{}, "value")
+			source.Edit("orders", func(s *mirrortest.Topic) {
+				source.Tamper = tamper
+				s.Append(recordbatch.BuilderOptions{}, "value")
 			})
 			m.await("orders", func(s apitypes.MirroredTopic) bool { return s.Error != "" })
 			time.Sleep(15 * time.Second)
 			m.expect("orders", want...)
-			source.edit("orders", func(*fakeTopic) { source.tamper = nil })
+			source.Edit("orders", func(*mirrortest.Topic) { source.Tamper = nil })
 			want = append(want, fmt.Sprint(i, "=value"))
 		}
 		m.awaitEnd("orders", int64(len(want)))
@@ -423,21 +424,21 @@ func TestMirrorKeepsItsRateAndServesCaughtUpPartitionsFirst(t *testing.T) {
 	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		const rate, batchBytes, batches = 100_000, 10_000, 300
-		source := startFakeSource(t, "history", "large", "live")
-		source.write("history", slices.Repeat([]string{strings.Repeat("x", batchBytes)}, batches)...)
-		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{BytesPerSecond: new(int64(rate))})
+		source := mirrortest.StartSource(t, "history", "large", "live")
+		source.Write("history", slices.Repeat([]string{strings.Repeat("x", batchBytes)}, batches)...)
+		m := startTarget(t, 1).create(source.Addr, apitypes.MirrorSettings{BytesPerSecond: new(int64(rate))})
 		start := time.Now()
 		m.await("history", func(s apitypes.MirroredTopic) bool {
 			return s.FirstCopyPercent != nil && *s.FirstCopyPercent > 10
 		})
 		for i := range int64(5) {
 			written := time.Now()
-			source.write("live", "a")
+			source.Write("live", "a")
 			if m.awaitEnd("live", i+1); time.Since(written) > time.Second {
 				t.Errorf("a caught-up partition waited %v", time.Since(written))
 			}
 		}
-		source.write("large", strings.Repeat("x", rate/2)) // larger than a request
+		source.Write("large", strings.Repeat("x", rate/2)) // larger than a request
 		if m.awaitEnd("large", 1); time.Since(start) > 15*time.Second {
 			t.Error("a large batch waited for the first copy of another topic")
 		}
@@ -528,10 +529,10 @@ func tlsDialer(t *testing.T, ca *testcert.Cert) func(context.Context, string, st
 
 func TestDeletedCopyIsCopiedAgainFromItsStart(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
-		source := startFakeSource(t, "orders")
-		source.write("orders", "a")
+		source := mirrortest.StartSource(t, "orders")
+		source.Write("orders", "a")
 		want := []string{"0=a"}
-		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		m := startTarget(t, 1).create(source.Addr, apitypes.MirrorSettings{})
 		for i := range 3 {
 			m.awaitEnd("orders", int64(len(want)))
 			_, err := kadm.NewClient(m.kafka()).DeleteTopic(t.Context(), "orders")
@@ -539,12 +540,12 @@ func TestDeletedCopyIsCopiedAgainFromItsStart(t *testing.T) {
 			time.Sleep(2 * time.Second)
 			m.awaitEnd("orders", int64(len(want)))
 			time.Sleep(2 * time.Second)
-			source.write("orders", "b")
+			source.Write("orders", "b")
 			want = append(want, fmt.Sprint(i+1, "=b"))
 			m.awaitEnd("orders", int64(len(want)))
 			m.expect("orders", want...)
-			source.edit("orders", func(*fakeTopic) {
-				if source.repeatedPartition { // Kafka would respond only once, for either offset
+			source.Edit("orders", func(*mirrortest.Topic) {
+				if source.RepeatedPartition { // Kafka would respond only once, for either offset
 					t.Error("a fetch had the partition twice")
 				}
 			})
@@ -554,16 +555,16 @@ func TestDeletedCopyIsCopiedAgainFromItsStart(t *testing.T) {
 
 func TestCompactedCopyThatKeepsUpSurvivesNewLeaders(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
-		source := startFakeSource(t, "state")
-		source.topics["state"].configs = map[string]string{"cleanup.policy": "compact", "delete.retention.ms": "0"}
-		source.write("state", "a")
-		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		source := mirrortest.StartSource(t, "state")
+		source.Topics["state"].Configs = map[string]string{"cleanup.policy": "compact", "delete.retention.ms": "0"}
+		source.Write("state", "a")
+		m := startTarget(t, 1).create(source.Addr, apitypes.MirrorSettings{})
 		for i := range int64(3) {
 			m.awaitEnd("state", 2*i+1)
-			source.write("state", "b")
+			source.Write("state", "b")
 			m.awaitEnd("state", 2*i+2)
 			m.nodes[0].Stop()
-			source.write("state", "c")
+			source.Write("state", "c")
 			m.nodes[0].Restart()
 		}
 		m.awaitEnd("state", 7)
@@ -572,18 +573,18 @@ func TestCompactedCopyThatKeepsUpSurvivesNewLeaders(t *testing.T) {
 
 func TestOversizedBatchDelaysOnlyItsOwnTopic(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
-		source := startFakeSource(t, "huge", "fine")
-		source.write("huge", "a")
-		source.tamper = func(frame []byte) []byte {
+		source := mirrortest.StartSource(t, "huge", "fine")
+		source.Write("huge", "a")
+		source.Tamper = func(frame []byte) []byte {
 			if bytes.Contains(frame, []byte("enormous")) {
 				return binary.BigEndian.AppendUint32(nil, 1<<31-1)
 			}
 			return frame
 		}
-		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		m := startTarget(t, 1).create(source.Addr, apitypes.MirrorSettings{})
 		m.awaitEnd("huge", 1)
-		source.write("huge", "enormous")
-		source.write("fine", "a")
+		source.Write("huge", "enormous")
+		source.Write("fine", "a")
 		m.awaitError("huge", apitypes.Mirroring, "memory_budget_bytes")
 		m.awaitEnd("fine", 1)
 	})

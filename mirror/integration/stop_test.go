@@ -27,15 +27,16 @@ import (
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/mirror/mirrortest"
 	"github.com/felixlog/felix/server/servertest"
 	"github.com/felixlog/felix/server/testcluster"
 )
 
 // startLastingSource is like startFakeSource, but its topics keep their records when their own retention applies.
-func startLastingSource(t *testing.T, topics ...string) *fakeSource {
-	s := startFakeSource(t, topics...)
+func startLastingSource(t *testing.T, topics ...string) *mirrortest.Source {
+	s := mirrortest.StartSource(t, topics...)
 	for _, name := range topics {
-		s.edit(name, func(t *fakeTopic) { t.configs["retention.ms"] = "-1" })
+		s.Edit(name, func(t *mirrortest.Topic) { t.Configs["retention.ms"] = "-1" })
 	}
 	return s
 }
@@ -151,19 +152,19 @@ func TestFailoverAbortsOpenTransactionsAndForgetsTheSourcesProducers(t *testing.
 	memnet.Test(t, func(t *testing.T) {
 		source, ctx := startLastingSource(t, "orders"), t.Context()
 		const idempotent = 6
-		source.edit("orders", func(s *fakeTopic) {
-			s.epoch = 50
+		source.Edit("orders", func(s *mirrortest.Topic) {
+			s.Epoch = 50
 			for id := range int64(idempotent) {
-				s.append(recordbatch.BuilderOptions{Producer: &recordbatch.Producer{ID: id, Epoch: int16(id % 2)}}, "old")
+				s.Append(recordbatch.BuilderOptions{Producer: &recordbatch.Producer{ID: id, Epoch: int16(id % 2)}}, "old")
 			}
-			s.appendInTransaction(10, "open")
-			s.appendInTransaction(11, "committed")
-			s.appendControl(11, commitMarker)
-			s.append(recordbatch.BuilderOptions{Transactional: true, Producer: &recordbatch.Producer{ID: 12, Epoch: 9}}, "open")
+			s.AppendInTransaction(10, "open")
+			s.AppendInTransaction(11, "committed")
+			s.AppendControl(11, mirrortest.CommitMarker)
+			s.Append(recordbatch.BuilderOptions{Transactional: true, Producer: &recordbatch.Producer{ID: 12, Epoch: 9}}, "open")
 		})
-		m := startTarget(t, 3).create(source.addr, apitypes.MirrorSettings{})
+		m := startTarget(t, 3).create(source.Addr, apitypes.MirrorSettings{})
 		m.awaitEnd("orders", 10)
-		source.stop()
+		source.Stop()
 		m.failOver()
 		p := m.awaitState("orders", apitypes.MirrorStopped).Partitions[0]
 		aborted := []apitypes.AbortedTransaction{{ProducerID: 10, FirstOffset: 6}, {ProducerID: 12, FirstOffset: 9}}
@@ -223,12 +224,12 @@ func TestFailoverAbortsOpenTransactionsAndForgetsTheSourcesProducers(t *testing.
 func TestMirroredProducerIDsDoNotMakeTheMetadataOutdated(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		source := startLastingSource(t, "orders")
-		source.edit("orders", func(s *fakeTopic) {
+		source.Edit("orders", func(s *mirrortest.Topic) {
 			aboveAnyStart := &recordbatch.Producer{ID: metadata.MaxRandomProducerID + 1<<30}
-			s.append(recordbatch.BuilderOptions{Producer: aboveAnyStart}, "old")
+			s.Append(recordbatch.BuilderOptions{Producer: aboveAnyStart}, "old")
 		})
 		node := servertest.Start(t)
-		m := (&mirrorTarget{t, []*servertest.Server{node}}).create(source.addr, apitypes.MirrorSettings{})
+		m := (&mirrorTarget{t, []*servertest.Server{node}}).create(source.Addr, apitypes.MirrorSettings{})
 		m.awaitEnd("orders", 1)
 		restartWithoutCatalog := func() {
 			node.Stop()
@@ -250,12 +251,12 @@ func TestMirroredProducerIDsDoNotMakeTheMetadataOutdated(t *testing.T) {
 func TestPromotionWaitsForEverythingOnTheSource(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		source, ctx := startLastingSource(t, "orders", "idle"), t.Context()
-		source.write("orders", "a")
-		m := startTarget(t, 3).create(source.addr, apitypes.MirrorSettings{})
+		source.Write("orders", "a")
+		m := startTarget(t, 3).create(source.Addr, apitypes.MirrorSettings{})
 		m.awaitEnd("orders", 1)
 
-		source.edit("orders", func(s *fakeTopic) { s.stalled = true })
-		source.write("orders", "b")
+		source.Edit("orders", func(s *mirrortest.Topic) { s.Stalled = true })
+		source.Write("orders", "b")
 		m.promote(40 * time.Second)
 		m.expectPromotionWaits("behind")
 		m.awaitState("orders", apitypes.Mirroring)
@@ -264,9 +265,9 @@ func TestPromotionWaitsForEverythingOnTheSource(t *testing.T) {
 			t.Fatalf("a write after the timeout: %v", err)
 		}
 
-		source.edit("orders", func(s *fakeTopic) {
-			s.stalled = false
-			s.appendInTransaction(1, "c")
+		source.Edit("orders", func(s *mirrortest.Topic) {
+			s.Stalled = false
+			s.AppendInTransaction(1, "c")
 		})
 		m.promote(time.Hour)
 		time.Sleep(time.Second)
@@ -282,20 +283,20 @@ func TestPromotionWaitsForEverythingOnTheSource(t *testing.T) {
 			})
 		}
 		m.expectPromotionWaits("open transaction")
-		source.edit("orders", func(s *fakeTopic) { s.appendControl(1, commitMarker) })
+		source.Edit("orders", func(s *mirrortest.Topic) { s.AppendControl(1, mirrortest.CommitMarker) })
 		want := []string{"0=a", "1=b", "2=c"}
 		for i := range 8 {
-			source.write("orders", "d")
+			source.Write("orders", "d")
 			want = append(want, fmt.Sprint(4+i, "=d"))
 			time.Sleep(4 * time.Second)
 		}
-		source.edit("idle", func(*fakeTopic) { source.topics["late"] = &fakeTopic{id: ids.NewTopicID()} })
-		source.write("late", "x")
+		source.Edit("idle", func(*mirrortest.Topic) { source.Topics["late"] = &mirrortest.Topic{ID: ids.NewTopicID()} })
+		source.Write("late", "x")
 		m.awaitState("idle", apitypes.MirrorPromoting) // the topics of one promotion stop together
-		source.stop()
+		source.Stop()
 		m.expectPromotionWaits("connect")
-		source.commit("g", "orders", 2)
-		source.start()
+		source.Commit("g", "orders", 2)
+		source.Start()
 
 		for _, topic := range []string{"orders", "idle", "late"} {
 			m.awaitState(topic, apitypes.MirrorStopped)
@@ -307,13 +308,13 @@ func TestPromotionWaitsForEverythingOnTheSource(t *testing.T) {
 		m.expect("orders", append(want, "12=early0", "13=early1", "14=early2")...)
 		m.expect("late", "0=x")
 
-		source.write("orders", "too late")
-		source.commit("g", "orders", 13)
+		source.Write("orders", "too late")
+		source.Commit("g", "orders", 13)
 		m.awaitError("orders", apitypes.MirrorStopped, "written on the source after the promotion")
 		m.awaitOffset("g", "orders", 12)
 
 		// The source may be shut down before the mirror is deleted.
-		source.stop()
+		source.Stop()
 		if got := m.consumeOne("new", "late", time.Minute); got != "0=x" {
 			t.Errorf("a new group got %q", got)
 		}
@@ -329,12 +330,12 @@ func TestStopSurvivesACrashAtAnyStep(t *testing.T) {
 				testutil.Slow(t)
 			}
 			source := startLastingSource(t, "orders")
-			source.edit("orders", func(s *fakeTopic) {
-				s.appendInTransaction(1, "open")
-				s.appendInTransaction(2, "open")
-				s.append(recordbatch.BuilderOptions{}, "a")
+			source.Edit("orders", func(s *mirrortest.Topic) {
+				s.AppendInTransaction(1, "open")
+				s.AppendInTransaction(2, "open")
+				s.Append(recordbatch.BuilderOptions{}, "a")
 			})
-			m := startTarget(t, 3).create(source.addr, apitypes.MirrorSettings{})
+			m := startTarget(t, 3).create(source.Addr, apitypes.MirrorSettings{})
 			m.awaitEnd("orders", 3)
 			m.failOver()
 			time.Sleep(delay)
@@ -355,15 +356,15 @@ func TestStopSurvivesACrashAtAnyStep(t *testing.T) {
 
 func TestRetentionAppliesOnceATopicHasStopped(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
-		source := startFakeSource(t, "stopped", "mirrored")
-		source.write("stopped", "a")
-		source.write("mirrored", "a")
-		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		source := mirrortest.StartSource(t, "stopped", "mirrored")
+		source.Write("stopped", "a")
+		source.Write("mirrored", "a")
+		m := startTarget(t, 1).create(source.Addr, apitypes.MirrorSettings{})
 		m.awaitEnd("stopped", 1)
 		time.Sleep(5 * time.Second)
 		m.failOver("stopped")
 		m.awaitStart("stopped", 1)
-		source.write("mirrored", "b")
+		source.Write("mirrored", "b")
 		m.awaitEnd("mirrored", 2)
 		m.expect("mirrored", "0=a", "1=b")
 	})
@@ -371,11 +372,11 @@ func TestRetentionAppliesOnceATopicHasStopped(t *testing.T) {
 
 func TestFailoverLeavesExpiredRecordsToThePeriodicRetentionCheck(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
-		source := startFakeSource(t, "kept", "expired")
-		source.write("kept", "a")
-		source.write("expired", "a")
+		source := mirrortest.StartSource(t, "kept", "expired")
+		source.Write("kept", "a")
+		source.Write("expired", "a")
 		m := startTarget(t, 1, servertest.WithSetting("storage.retention_interval_seconds", "120"))
-		m.create(source.addr, apitypes.MirrorSettings{})
+		m.create(source.Addr, apitypes.MirrorSettings{})
 		m.awaitEnd("kept", 1)
 		m.awaitEnd("expired", 1)
 		time.Sleep(5 * time.Second) // the records outlive their retention
@@ -419,18 +420,18 @@ func TestCopiedOffsetsNeverOvertakeAnyTopic(t *testing.T) {
 	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		source := startLastingSource(t, "input", "output")
-		source.write("input", "a", "b", "c")
-		source.write("output", "A")
-		source.commit("app", "input", 1)
-		source.commit("ahead", "input", 1000)
-		m := startTarget(t, 3).create(source.addr, apitypes.MirrorSettings{})
+		source.Write("input", "a", "b", "c")
+		source.Write("output", "A")
+		source.Commit("app", "input", 1)
+		source.Commit("ahead", "input", 1000)
+		m := startTarget(t, 3).create(source.Addr, apitypes.MirrorSettings{})
 		m.awaitOffset("app", "input", 1)
 		m.awaitOffset("ahead", "input", 3)
 
-		source.edit("output", func(s *fakeTopic) { s.stalled = true })
-		source.write("output", "B")
-		source.commit("app", "input", 2)
-		source.edit("input", func(s *fakeTopic) { s.start = 2 })
+		source.Edit("output", func(s *mirrortest.Topic) { s.Stalled = true })
+		source.Write("output", "B")
+		source.Commit("app", "input", 2)
+		source.Edit("input", func(s *mirrortest.Topic) { s.Start = 2 })
 		if got := m.consumeOne("app", "input", 20*time.Second); got != "" {
 			t.Fatalf("the group started with %s while its offsets were outdated", got)
 		}
@@ -441,7 +442,7 @@ func TestCopiedOffsetsNeverOvertakeAnyTopic(t *testing.T) {
 			t.Errorf("a group that the source does not have got %q", got)
 		}
 		m.restartAll()
-		source.stop()
+		source.Stop()
 		m.failOver()
 		m.awaitState("input", apitypes.MirrorStopped)
 		m.expect("output", "0=A")
@@ -455,7 +456,7 @@ func TestOffsetThatWasCommittedHereIsNeverOverwritten(t *testing.T) {
 	testutil.Slow(t)
 	memnet.Test(t, func(t *testing.T) {
 		source, ctx := startLastingSource(t, "orders"), t.Context()
-		source.write("orders", "a", "b", "c", "d", "e")
+		source.Write("orders", "a", "b", "c", "d", "e")
 		m := startTarget(t, 3, servertest.WithSetting("kafka.offsets_retention_minutes", "5"),
 			servertest.WithSetting("kafka.offsets_retention_check_interval_ms", "10000"))
 		_, err := kadm.NewClient(m.kafka()).CreateTopic(ctx, 1, 3, nil, "local")
@@ -463,18 +464,18 @@ func TestOffsetThatWasCommittedHereIsNeverOverwritten(t *testing.T) {
 		m.produce("local", "x")
 		m.consumeOne("older", "local", time.Minute)
 		for _, group := range []string{"older", "moved", "idle", "excluded"} {
-			source.commit(group, "orders", 1)
+			source.Commit(group, "orders", 1)
 		}
-		m.create(source.addr, apitypes.MirrorSettings{ExcludeGroups: &[]string{"ex.*"}})
+		m.create(source.Addr, apitypes.MirrorSettings{ExcludeGroups: &[]string{"ex.*"}})
 		m.awaitOffset("moved", "orders", 1)
 
-		source.commit("moved", "orders", 2) // its last commit before the move
+		source.Commit("moved", "orders", 2) // its last commit before the move
 		if got := m.consumeOne("moved", "orders", time.Minute); got != "2=c" {
 			t.Errorf("the group continues with %q", got)
 		}
 		m.restartAll()
-		source.commit("moved", "orders", 5)
-		source.commit("idle", "orders", 4)
+		source.Commit("moved", "orders", 5)
+		source.Commit("idle", "orders", 4)
 		m.awaitOffset("idle", "orders", 4)
 		for group, want := range map[string]int64{"moved": 3, "older": 1, "excluded": -1} {
 			if got := m.offset(group, "orders"); got != want {
@@ -495,8 +496,8 @@ func TestOffsetThatWasCommittedHereIsNeverOverwritten(t *testing.T) {
 func TestGroupNeverStartsWithoutOffsetsThatTheSourceMayHave(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		source := startLastingSource(t, "orders", "other")
-		source.write("orders", "a", "b")
-		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		source.Write("orders", "a", "b")
+		m := startTarget(t, 1).create(source.Addr, apitypes.MirrorSettings{})
 		m.awaitEnd("orders", 2)
 		expectWait := func(when string) {
 			t.Helper()
@@ -506,8 +507,8 @@ func TestGroupNeverStartsWithoutOffsetsThatTheSourceMayHave(t *testing.T) {
 		}
 		m.failOver("other")
 		m.call(http.MethodPost, mirrorPath+"/pause", nil)
-		source.edit("orders", func(*fakeTopic) { source.denyGroups = true })
-		source.commit("g", "orders", 1)
+		source.Edit("orders", func(*mirrortest.Topic) { source.DenyGroups = true })
+		source.Commit("g", "orders", 1)
 		expectWait("while the mirror is paused")
 
 		// A consumer with assigned partitions need not join, or ask for stable offsets.
@@ -517,7 +518,7 @@ func TestGroupNeverStartsWithoutOffsetsThatTheSourceMayHave(t *testing.T) {
 		}
 		m.call(http.MethodPost, mirrorPath+"/resume", nil)
 		expectWait("while the source denies access")
-		source.edit("orders", func(*fakeTopic) { source.denyGroups = false })
+		source.Edit("orders", func(*mirrortest.Topic) { source.DenyGroups = false })
 		if got := m.consumeOne("g", "orders", time.Minute); got != "1=b" {
 			t.Errorf("the group continues with %q", got)
 		}

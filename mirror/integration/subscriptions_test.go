@@ -9,6 +9,7 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/mirror/mirrortest"
 )
 
 func isAboutGroups(f apitypes.MirrorFinding) bool { return f.Kind == "group" }
@@ -18,15 +19,15 @@ func TestRunningGroupGetsTheStopOffsetOnlyOfAnEmptyPartition(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
 		source := startLastingSource(t, "busy", "empty", "expired", "quiet", "unrelated")
 		for _, topic := range []string{"busy", "expired", "quiet"} {
-			source.write(topic, "a", "b")
+			source.Write(topic, "a", "b")
 		}
-		source.commit("g", "busy", 1)
-		source.change(func() { source.members = map[string][]string{"g": {"busy", "empty", "expired", "quiet"}} })
-		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		source.Commit("g", "busy", 1)
+		source.Change(func() { source.Members = map[string][]string{"g": {"busy", "empty", "expired", "quiet"}} })
+		m := startTarget(t, 1).create(source.Addr, apitypes.MirrorSettings{})
 		m.awaitEnd("expired", 2)
-		source.edit("expired", func(s *fakeTopic) { s.start = 2 })
+		source.Edit("expired", func(s *mirrortest.Topic) { s.Start = 2 })
 		m.awaitFindings("promote", apitypes.MirrorPromoteRequest{}, isAboutGroups, `"g" has no offset in partition 0 of quiet`)
-		source.change(func() { source.members = nil }) // applications are often stopped first
+		source.Change(func() { source.Members = nil }) // applications are often stopped first
 		time.Sleep(10 * time.Second)
 		m.awaitFindings("promote", apitypes.MirrorPromoteRequest{}, isAboutGroups, "partition 0 of quiet")
 		m.promote(time.Minute)
@@ -42,8 +43,8 @@ func TestPromotionWarnsIfNewGroupsWouldWait(t *testing.T) {
 	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		source := startLastingSource(t, "orders")
-		source.change(func() { source.denyGroups = true })
-		m := startTarget(t, 1).create(source.addr, apitypes.MirrorSettings{})
+		source.Change(func() { source.DenyGroups = true })
+		m := startTarget(t, 1).create(source.Addr, apitypes.MirrorSettings{})
 		m.awaitFindings("promote", apitypes.MirrorPromoteRequest{}, isAboutGroups, "--groups")
 		m.call(http.MethodPatch, mirrorPath, apitypes.MirrorSettings{IncludeGroups: &[]string{"billing"}})
 		m.awaitFindings("promote", apitypes.MirrorPromoteRequest{}, isAboutGroups)

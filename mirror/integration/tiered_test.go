@@ -15,17 +15,18 @@ import (
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/mirror/mirrortest"
 	"github.com/felixlog/felix/server/testcluster"
 )
 
 // startLargeSource returns a source whose topics each have the given number of large values, and small segments.
-func startLargeSource(t *testing.T, records int64, topics ...string) *fakeSource {
+func startLargeSource(t *testing.T, records int64, topics ...string) *mirrortest.Source {
 	source := startLastingSource(t, topics...)
 	for _, name := range topics {
-		source.edit(name, func(topic *fakeTopic) {
-			topic.configs["segment.bytes"] = "1048576"
+		source.Edit(name, func(topic *mirrortest.Topic) {
+			topic.Configs["segment.bytes"] = "1048576"
 			for n := range records {
-				topic.append(recordbatch.BuilderOptions{}, string(testcluster.Value(n)))
+				topic.Append(recordbatch.BuilderOptions{}, string(testcluster.Value(n)))
 			}
 		})
 	}
@@ -61,17 +62,17 @@ func TestMirrorCopiesTenTimesTheDisksIntoTieredTopics(t *testing.T) {
 			n.Restart()
 		}
 		m, tiered := tieredTarget(c), apitypes.MirrorSettings{Tiered: new(true), LocalRetentionBytes: new(int64(1 << 20))}
-		source.edit("a", func(topic *fakeTopic) { topic.configs["remote.storage.enable"] = "true" })
-		warnings := strings.Join(m.plan(source.addr, apitypes.MirrorSettings{}).Warnings, "\n")
+		source.Edit("a", func(topic *mirrortest.Topic) { topic.Configs["remote.storage.enable"] = "true" })
+		warnings := strings.Join(m.plan(source.Addr, apitypes.MirrorSettings{}).Warnings, "\n")
 		if !strings.Contains(warnings, "may not fit") || !strings.Contains(warnings, "the source tiers 1 of the topics") {
 			t.Errorf("without tiering: %s", warnings)
 		}
-		if plan := m.plan(source.addr, tiered); len(plan.Warnings) > 0 || !plan.Topics[0].Tiered {
+		if plan := m.plan(source.Addr, tiered); len(plan.Warnings) > 0 || !plan.Topics[0].Tiered {
 			t.Errorf("with tiering: %+v", plan)
 		}
 
 		c.DelayStore(100 * time.Millisecond) // the source responds at once
-		m.create(source.addr, tiered)
+		m.create(source.Addr, tiered)
 		copied := func(topic apitypes.MirroredTopic) bool { return topic.FirstCopyPercent == nil }
 		for round, deadline := 0, time.Now().Add(time.Hour); ; round++ {
 			time.Sleep(time.Second) // fake time
@@ -111,19 +112,19 @@ func TestFirstCopyWaitsForUploadsButNotForItsOwnTransaction(t *testing.T) {
 		node := c.Cluster.Nodes[0]
 		node.SetDisk(vfstest.NewDisk(node.DataDir(), 27<<20))
 		node.Restart()
-		source.edit("open", func(topic *fakeTopic) {
+		source.Edit("open", func(topic *mirrortest.Topic) {
 			for n := range int64(records) {
-				topic.appendInTransaction(7, string(testcluster.Value(n)))
+				topic.AppendInTransaction(7, string(testcluster.Value(n)))
 			}
 		})
-		m := tieredTarget(c).create(source.addr, apitypes.MirrorSettings{
+		m := tieredTarget(c).create(source.Addr, apitypes.MirrorSettings{
 			Tiered: new(true), LocalRetentionBytes: new(int64(1)), Include: &[]string{"open"},
 		})
 		m.awaitEnd("open", records)
 
 		c.FailStore()
 		for n := range int64(records) {
-			source.write("plain", string(testcluster.Value(n)))
+			source.Write("plain", string(testcluster.Value(n)))
 		}
 		m.call(http.MethodPatch, mirrorPath, apitypes.MirrorSettings{Include: &[]string{".*"}})
 		time.Sleep(time.Minute) // fake time
@@ -150,19 +151,19 @@ func TestCopyThatDoesNotFitSparesOtherTopicsAndItsRemedyWorks(t *testing.T) {
 			memnet.Test(t, func(t *testing.T) {
 				target, source := testcluster.StartTiered(t, 1), startLastingSource(t, "t")
 				inTransaction := strings.HasPrefix(name, "transaction")
-				source.edit("t", func(topic *fakeTopic) { // its segments are larger than the disk
+				source.Edit("t", func(topic *mirrortest.Topic) { // its segments are larger than the disk
 					for n := range int64(records) {
 						if inTransaction {
-							topic.appendInTransaction(7, string(testcluster.Value(n)))
+							topic.AppendInTransaction(7, string(testcluster.Value(n)))
 						} else {
-							topic.append(recordbatch.BuilderOptions{}, string(testcluster.Value(n)))
+							topic.Append(recordbatch.BuilderOptions{}, string(testcluster.Value(n)))
 						}
 					}
 				})
 				node := target.Cluster.Nodes[0]
 				node.SetDisk(vfstest.NewDisk(node.DataDir(), 32<<20))
 				node.Restart()
-				m := tieredTarget(target).create(source.addr, c.settings)
+				m := tieredTarget(target).create(source.Addr, c.settings)
 				if c.remedy != "" {
 					time.Sleep(time.Minute) // fake time
 					m.awaitError("t", apitypes.Mirroring, c.remedy)
@@ -190,11 +191,11 @@ func TestTieredCopyFollowsTheRetentionOfItsSourceButNotCompaction(t *testing.T) 
 	memnet.Test(t, func(t *testing.T) {
 		c, source := testcluster.StartTiered(t, 1), startLargeSource(t, 1, "compacted", "small", "t")
 		setConfig := func(topic, name, value string) {
-			source.edit(topic, func(topic *fakeTopic) { topic.configs[name] = value })
+			source.Edit(topic, func(topic *mirrortest.Topic) { topic.Configs[name] = value })
 		}
 		setConfig("compacted", "cleanup.policy", "compact")
 		setConfig("small", "retention.bytes", "1000000")
-		m := tieredTarget(c).create(source.addr, apitypes.MirrorSettings{Tiered: new(true)})
+		m := tieredTarget(c).create(source.Addr, apitypes.MirrorSettings{Tiered: new(true)})
 		expectConfigs := func(topic string, want ...string) {
 			t.Helper()
 			m.awaitEnd(topic, 1)
@@ -228,12 +229,12 @@ func TestMirroredTopicCanBeTiered(t *testing.T) {
 	testutil.SlowWithRace(t)
 	memnet.Test(t, func(t *testing.T) {
 		c, source := testcluster.StartTiered(t, 1), startLastingSource(t, "t")
-		m := (&mirrorTarget{t, c.Cluster.Nodes}).create(source.addr, apitypes.MirrorSettings{})
+		m := (&mirrorTarget{t, c.Cluster.Nodes}).create(source.Addr, apitypes.MirrorSettings{})
 		m.awaitEnd("t", 0)
 		c.Alter("t", "remote.storage.enable=true", "local.retention.ms=1000")
 		write := func(from, end int64) {
 			for n := from; n < end; n++ {
-				source.write("t", string(testcluster.Value(n)))
+				source.Write("t", string(testcluster.Value(n)))
 			}
 			m.awaitEnd("t", end)
 			c.AwaitOffset("t", testcluster.AtLocalStart, end)
@@ -242,7 +243,7 @@ func TestMirroredTopicCanBeTiered(t *testing.T) {
 		c.Cluster.Nodes[0].Restart() // no record is left to compare with the source
 		write(10, 20)
 		c.Expect("t", 0, 20)
-		source.edit("t", func(s *fakeTopic) { s.start = 12 })
+		source.Edit("t", func(s *mirrortest.Topic) { s.Start = 12 })
 		c.AwaitOffset("t", testcluster.AtStart, 12)
 		m.failOver()
 		m.awaitState("t", apitypes.MirrorStopped)
