@@ -50,6 +50,9 @@ type Source struct {
 	DeadBroker        bool                   // the metadata lists a second broker, which rejects connections
 	// Tamper, if set, changes each encoded fetch response, including its length.
 	Tamper func([]byte) []byte
+	// Intercept, if set, responds to each request. next returns the usual response. It is called without the lock, so it
+	// may block or call Change.
+	Intercept func(req kmsg.Request, next func() kmsg.Response) kmsg.Response
 }
 
 // Topic is a topic of a Source, and its only partition.
@@ -188,9 +191,9 @@ func (s *Source) serve(conn net.Conn) {
 		if req.ReadFrom(r.Src) != nil {
 			return
 		}
-		out = s.respond(req).AppendTo(out)
+		out = s.respondOrIntercept(req).AppendTo(out)
 		s.mu.Lock()
-		if fetch, ok := req.(*kmsg.OffsetFetchRequest); ok && fetch.Group == s.GarbledGroup {
+		if fetch, ok := req.(*kmsg.OffsetFetchRequest); ok && s.GarbledGroup != "" && fetch.Group == s.GarbledGroup {
 			out = out[:len(out)-3]
 		}
 		binary.BigEndian.PutUint32(out, uint32(len(out)-4))
@@ -202,6 +205,16 @@ func (s *Source) serve(conn net.Conn) {
 			return
 		}
 	}
+}
+
+func (s *Source) respondOrIntercept(req kmsg.Request) kmsg.Response {
+	s.mu.Lock()
+	intercept := s.Intercept
+	s.mu.Unlock()
+	if intercept == nil {
+		return s.respond(req)
+	}
+	return intercept(req, func() kmsg.Response { return s.respond(req) })
 }
 
 func (s *Source) respond(req kmsg.Request) kmsg.Response {
@@ -274,7 +287,8 @@ func (s *Source) respond(req kmsg.Request) kmsg.Response {
 	case *kmsg.ListOffsetsResponse:
 		for _, r := range req.(*kmsg.ListOffsetsRequest).Topics {
 			t := cmp.Or(s.Topics[r.Topic], &Topic{})
-			p := kmsg.ListOffsetsResponseTopicPartition{Offset: map[int64]int64{-1: t.End, -2: t.Start}[r.Partitions[0].Timestamp]}
+			offsets := map[int64]int64{-1: t.End, -2: t.Start}
+			p := kmsg.ListOffsetsResponseTopicPartition{Offset: offsets[r.Partitions[0].Timestamp]}
 			if t.Leaderless {
 				p.ErrorCode = kerr.NotLeaderForPartition.Code
 			}
@@ -372,7 +386,7 @@ func (s *Source) fetch(req *kmsg.FetchRequest) (_ *kmsg.FetchResponse, ready boo
 			p.ErrorCode = kerr.OffsetOutOfRange.Code
 		default:
 			p.LogStartOffset, p.HighWatermark, p.LastStableOffset = t.Start, t.End, t.End
-			p.RecordBatches = t.read(want.FetchOffset, int(req.MaxBytes)-total, total == 0)
+			p.RecordBatches = t.Read(want.FetchOffset, int(req.MaxBytes)-total, total == 0)
 			total += len(p.RecordBatches)
 		}
 		ready = ready || p.ErrorCode != 0 || total > 0
@@ -382,8 +396,8 @@ func (s *Source) fetch(req *kmsg.FetchRequest) (_ *kmsg.FetchResponse, ready boo
 	return resp, ready
 }
 
-// read cuts the last batch short, as Kafka does.
-func (t *Topic) read(from int64, maxBytes int, firstWhole bool) (data []byte) {
+// Read returns the records of a fetch response. It cuts the last batch short, as Kafka does.
+func (t *Topic) Read(from int64, maxBytes int, firstWhole bool) (data []byte) {
 	first := slices.IndexFunc(t.Batches, func(b []byte) bool {
 		return int64(binary.BigEndian.Uint64(b))+int64(binary.BigEndian.Uint32(b[23:])) >= from
 	})
