@@ -1,10 +1,12 @@
 package mirror
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -13,6 +15,7 @@ import (
 
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/pace"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/mirror/mirrortest"
@@ -122,6 +125,62 @@ func TestOverdueGroupTakesTheNewestOffsetsOnlyOfAStoppedTopic(t *testing.T) {
 	}
 }
 
+// The gate can learn of new settings before the tracker does.
+func TestGroupThatTheTrackerStillExcludesIsNotAdmitted(t *testing.T) {
+	runFixture(t, []string{"a"}, func(f *fixture) {
+		f.start()
+		f.stop()
+		f.opts.Leading = func() bool { return false }
+		f.start()
+		control, err := f.service.connect(f.mirror(), new(pace.Clock))
+		testutil.Must(f.t, err)
+		defer control.Close()
+		outdated, tr := *f.mirror(), &tracker{opts: &f.opts, logger: f.opts.Logger}
+		outdated.ExcludeGroups = []string{"g"}
+		f.retryFor(time.Second, "g", "a")
+		if tr.track(f.t.Context(), &outdated, control, new(round)); f.retryFor(time.Second, "g", "a") {
+			f.t.Error("the group may start, although its offsets were not read")
+		}
+		if tr.track(f.t.Context(), f.mirror(), control, new(round)); !f.retryFor(time.Second, "g", "a") {
+			f.t.Error("the group still waits after its offsets were read")
+		}
+	})
+}
+
+func TestGroupThatWasNeverReadStartsOnAPromotedTopicWhoseSourceIsGone(t *testing.T) {
+	runFixture(t, []string{"a"}, func(f *fixture) {
+		f.start()
+		f.beginPromotion("a")
+		f.wait(16 * time.Second)
+		f.source.Stop()
+		if f.retryFor(25*time.Second, "g", "a") || !f.retryFor(5*time.Second, "g", "a") {
+			f.t.Error("the group did not wait for about 30 seconds")
+		}
+	})
+}
+
+func TestTrackerLimitsItsConcurrentCallsToCoordinators(t *testing.T) {
+	runFixture(t, nil, func(f *fixture) {
+		var calls atomic.Int64
+		defer copyGroupMethod.Handle(f.opts.RPC, func(context.Context, ids.NodeID, copiedGroup) (groups.CopyResult, error) {
+			calls.Add(1)
+			time.Sleep(time.Second)
+			return groups.CopyResult{}, nil
+		})()
+		snap, requests := &sourceSnapshot{groups: map[string]*sourceGroup{}}, map[string]copiedGroup{}
+		for i := range 100 {
+			name := fmt.Sprint("g", i)
+			snap.groups[name], requests[name] = &sourceGroup{}, copiedGroup{Offsets: []copiedOffset{{}}}
+		}
+		atFirst := make(chan int64, 1)
+		time.AfterFunc(time.Millisecond, func() { atFirst <- calls.Load() })
+		results, _ := (&tracker{opts: &f.opts}).copyGroups(f.t.Context(), &metadata.Mirror{Tenant: testTenant}, snap, requests)
+		if n := <-atFirst; n > maxConcurrentCalls || len(results) != len(requests) {
+			f.t.Errorf("%d calls ran at once, and %d groups were copied", n, len(results))
+		}
+	})
+}
+
 func TestDeniedGroupKeepsWaitingAfterAPromotion(t *testing.T) {
 	runFixture(t, []string{"a"}, func(f *fixture) {
 		f.start()
@@ -159,7 +218,8 @@ func TestPromotionWaitsForAGroupThatTheSourceDenies(t *testing.T) {
 		f.start()
 		f.beginPromotion("a")
 		f.wait(16 * time.Second)
-		if p := f.describe().Promotion; p == nil || !strings.Contains(p.WaitingFor, `some offsets cannot be copied: group "g"`) {
+		p := f.describe().Promotion
+		if p == nil || !strings.Contains(p.WaitingFor, `some offsets cannot be copied: group "g"`) {
 			f.t.Fatalf("the promotion is %+v", p)
 		}
 		f.denyGroupOnSource("another")
@@ -281,19 +341,28 @@ func TestLogStartFollowsTheSourceWithTheNextSnapshot(t *testing.T) {
 
 // An announcement can be late, so the topic may have changed in any way.
 func TestAnnouncedStartDeletesOnlyStableRecordsOfATopicThatIsBeingCopied(t *testing.T) {
-	runFixture(t, []string{"a", "failed", "moved"}, func(f *fixture) {
-		for _, name := range []string{"a", "failed", "moved"} {
+	topics := []string{"a", "failed", "stopping", "moved"}
+	runFixture(t, topics, func(f *fixture) {
+		for _, name := range topics {
 			f.source.Write(name, "x", "y")
 		}
 		f.holdSnapshots("a")
 		f.start()
 		f.propose(metadata.ReportMirroredShard{Broker: 1, Topic: f.topic("failed").ID, Failure: "diverged"})
+		f.meta.intercept(func(cmd metadata.Command) error {
+			if _, ok := cmd.(metadata.ReportMirroredShard); ok {
+				return errors.New("the stop offset cannot be stored yet")
+			}
+			return nil
+		})
+		f.propose(metadata.StopMirror{Name: testMirror, Topics: []ids.TopicID{f.topic("stopping").ID}})
 		f.moveLeader("moved", ids.NoBroker)
-		a := f.topic("a")
-		applied := appliedSnapshot{}
-		for _, shard := range []ids.ShardID{
-			{Topic: ids.TopicID{9}}, a.Shard(-1), a.Shard(1), f.topic("failed").Shard(0), f.topic("moved").Shard(0), a.Shard(0),
-		} {
+		shards := []ids.ShardID{{Topic: ids.TopicID{9}}, f.topic("a").Shard(-1), f.topic("a").Shard(1)}
+		for _, name := range topics {
+			shards = append(shards, f.topic(name).Shard(0))
+		}
+		var applied appliedSnapshot
+		for _, shard := range shards {
 			applied.Starts = append(applied.Starts, copiedOffset{Shard: shard, Offset: 3})
 		}
 		controllerOnly := f.opts
@@ -304,7 +373,8 @@ func TestAnnouncedStartDeletesOnlyStableRecordsOfATopicThatIsBeingCopied(t *test
 		}
 		f.moveLeader("moved", 1)
 		f.expectRecords("a", "2=open")
-		f.expectRecords("failed", "0=x", "1=y")
-		f.expectRecords("moved", "0=x", "1=y")
+		for _, name := range topics[1:] {
+			f.expectRecords(name, "0=x", "1=y")
+		}
 	})
 }

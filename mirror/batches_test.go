@@ -129,7 +129,7 @@ func TestOnlyValidBatchesAreTakenFromAResponse(t *testing.T) {
 		"no offsets":                  {records: one.claiming(0, 0).data, outcome: fails, text: "before offset 3"},
 		"negative count":              {records: zipped("a").claiming(-1, 1).data, outcome: fails, text: "record count"},
 		"more records than offsets":   {records: zipped("a", "b").claiming(2, 1).data, outcome: fails, text: "record count"},
-		"missing record":              {records: at(2, "long enough").claiming(2, 2).data, outcome: fails, text: "is invalid"},
+		"missing record":              {records: at(2, "long").claiming(2, 2).data, outcome: fails, text: "is invalid"},
 		"implausible count":           {records: zipped("a").claiming(1000, 1000).data, outcome: fails, text: "offset 1002"},
 		"large once it is decoded":    {records: repetitive.data, taken: true},
 		"offsets that repeat":         {records: reordered(first, first), outcome: fails, text: "is invalid"},

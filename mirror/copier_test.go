@@ -1,11 +1,14 @@
 package mirror
 
 import (
+	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,6 +20,7 @@ import (
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/mirror/mirrortest"
 	"github.com/felixlog/felix/mirror/mirrortypes"
@@ -55,7 +59,8 @@ func (f *fixture) moveLeader(name string, to ids.BrokerID) {
 // expectCopyState checks the state of a copy, and that its error contains text. It must have none if text is empty.
 func (f *fixture) expectCopyState(name, state, text string) {
 	f.t.Helper()
-	if got := f.describeTopic(name); got.State != state || !strings.Contains(got.Error, text) || text == "" && got.Error != "" {
+	got := f.describeTopic(name)
+	if got.State != state || !strings.Contains(got.Error, text) || text == "" && got.Error != "" {
 		f.t.Errorf("%s is %s with the error %q, want %s with %q", name, got.State, got.Error, state, text)
 	}
 }
@@ -223,7 +228,8 @@ func TestFailedPartitionCopiesNothingWhileItsFailureCannotBeStored(t *testing.T)
 		f.expectCopyState("a", mirrortypes.MirrorFailed, "written again")
 		f.expectRecords("a", "0=x")
 		if reports.Load() != 1 || failures() != 1 || f.topic("a").Mirror.SourceDeleted {
-			f.t.Errorf("the failure was reported %d times and logged %d times: %+v", reports.Load(), failures(), f.topic("a").Mirror)
+			f.t.Errorf("the failure was reported %d times and logged %d times: %+v",
+				reports.Load(), failures(), f.topic("a").Mirror)
 		}
 		f.stop()
 		f.start()
@@ -279,6 +285,92 @@ func TestCopyRecoversFromAnAdvertisedAddressThatIsInvalid(t *testing.T) {
 		f.source.Change(func() { f.source.AdvertisedHost = "" })
 		f.wait(10 * time.Second)
 		f.expectRecords("a", "0=x")
+	})
+}
+
+func TestCopyBeginsOnceItsLogCanBeOpened(t *testing.T) {
+	runFixture(t, []string{"a"}, func(f *fixture) {
+		f.source.Write("a", "x")
+		f.files.Add(vfstest.Rule{Err: syscall.EMFILE, Match: func(op vfstest.Op) bool {
+			return strings.HasPrefix(op.Path, "data/shards")
+		}})
+		f.start()
+		f.expectCopyState("a", mirrortypes.Mirroring, "not serving")
+		announced := appliedSnapshot{Starts: []copiedOffset{{Shard: f.topic("a").Shard(0), Offset: 1}}}
+		_, err := f.service.serveApplied(f.t.Context(), "n1", announced)
+		testutil.Must(f.t, err)
+		f.files.Clear()
+		f.wait(10 * time.Second)
+		f.expectRecords("a", "0=x")
+	})
+}
+
+func TestOversizedBatchDoesNotDelayTheOtherTopicsOfItsFetcher(t *testing.T) {
+	for _, lastBatchCompacted := range []bool{false} {
+		runFixture(t, []string{"large", "busy", "idle"}, func(f *fixture) {
+			f.source.Write("idle", "x", "y")
+			f.start()
+			f.source.Change(func() {
+				if idle := f.source.Topics["idle"]; lastBatchCompacted {
+					idle.Batches = idle.Batches[:1]
+				}
+				f.source.Tamper = func(response []byte) []byte {
+					if bytes.Contains(response, []byte("oversized")) {
+						binary.BigEndian.PutUint32(response, 100<<20)
+					}
+					return response
+				}
+			})
+			f.source.Write("large", "oversized")
+			f.wait(5 * time.Second)
+			f.source.Write("busy", "x")
+			f.wait(3 * time.Second)
+			f.expectRecords("busy", "0=x")
+			f.expectCopyState("busy", mirrortypes.Mirroring, "")
+			f.expectCopyState("large", mirrortypes.Mirroring, "raise memory_budget_bytes")
+		})
+	}
+}
+
+func TestLookupThatAPauseInterruptsIsNoError(t *testing.T) {
+	runFixture(t, []string{"a"}, func(f *fixture) {
+		f.start()
+		f.stop()
+		resume := make(chan struct{})
+		defer close(resume)
+		f.source.Change(func() {
+			f.source.Intercept = func(_ kmsg.Request, next func() kmsg.Response) kmsg.Response {
+				<-resume
+				return next()
+			}
+		})
+		f.start()
+		f.propose(metadata.PauseMirror{Name: testMirror, Paused: true})
+		f.wait(time.Second)
+		if n := errorsCounted(f); n > 0 {
+			f.t.Errorf("%v errors were counted", n)
+		}
+	})
+}
+
+func TestFailureOfACopyThatWasJustDeletedIsNotReported(t *testing.T) {
+	runFixture(t, []string{"a", "b"}, func(f *fixture) {
+		f.start()
+		f.stop()
+		c := newCopier(&f.opts, f.mirror(), f.service.metrics)
+		c.assign(f.mirror())
+		claimed := claimAll(c)
+		for _, p := range claimed {
+			c.finish(p, errRewritten())
+		}
+		c.release(claimed)
+		deleted := f.topic("a")
+		f.meta.edit(func(b *metadata.Builder) { b.DeleteTopic(deleted) })
+		c.reportFailures(f.t.Context())
+		logged := f.logs.FilterMessageSnippet("topic has failed").Len()
+		if logged != 1 || !f.topic("b").InMirrorState(metadata.MirrorFailed) {
+			f.t.Errorf("%d failures were logged, and the remaining copy is %+v", logged, f.topic("b").Mirror)
+		}
 	})
 }
 
@@ -387,7 +479,8 @@ func TestFetcherClaimsThePartitionsThatCanTakeRecords(t *testing.T) {
 		c := newRoutedCopier(t, tt.change)
 		first, wait, _ := c.claim(firstBroker)
 		next, _, needed := c.claim(firstBroker)
-		if claimedNames(first) != tt.first || claimedNames(next) != tt.next || (wait < fetchWait) != tt.shortWait || !needed {
+		if claimedNames(first) != tt.first || claimedNames(next) != tt.next ||
+			(wait < fetchWait) != tt.shortWait || !needed {
 			t.Errorf("%s: claimed %q with a wait of %v, and then %q; needed is %v",
 				name, claimedNames(first), wait, claimedNames(next), needed)
 		}
@@ -401,7 +494,8 @@ func TestEachSourceBrokerHasAFetcherWhileItHasPartitionsToCopy(t *testing.T) {
 		"stopping":   func(p *partition) { p.shard.Topic().Mirror.State = metadata.MirrorStopping },
 	} {
 		c := newRoutedCopier(t, func(*partition, *checkedLog) {})
-		if got := c.addFetchers(); len(got) != 2 || !slices.Contains(got, firstBroker) || !slices.Contains(got, secondBroker) {
+		got := c.addFetchers()
+		if len(got) != 2 || !slices.Contains(got, firstBroker) || !slices.Contains(got, secondBroker) {
 			t.Fatalf("fetchers were started for %v", got)
 		}
 		claimed, _, _ := c.claim(secondBroker)
@@ -448,9 +542,11 @@ func TestRouteLeadsOnlyToTheTopicThatWasCopied(t *testing.T) {
 		want     string
 		deleted  bool
 	}{
-		"same ID":          {sourceID: copied, change: func(*topic) {}, want: "k:9092 by name false, epoch 3"},
-		"ID is new":        {sourceID: none, change: func(*topic) {}, want: "k:9092 by name false, epoch 3"},
-		"ID is not known":  {sourceID: copied, change: func(t *topic) { t.TopicID = none }, want: "k:9092 by name true, epoch 3"},
+		"same ID":   {sourceID: copied, change: func(*topic) {}, want: "k:9092 by name false, epoch 3"},
+		"ID is new": {sourceID: none, change: func(*topic) {}, want: "k:9092 by name false, epoch 3"},
+		"ID is not known": {
+			sourceID: copied, change: func(t *topic) { t.TopicID = none }, want: "k:9092 by name true, epoch 3",
+		},
 		"another ID":       {sourceID: other, change: func(*topic) {}, want: "created again", deleted: true},
 		"fewer partitions": {change: func(t *topic) { t.Partitions = nil }, want: "created again", deleted: true},
 		"unknown": {

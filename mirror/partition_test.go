@@ -128,6 +128,7 @@ type partitionTest struct {
 
 	maxBytes    int    // of a response; the first batch is always whole
 	unconfirmed int64  // offsets that the source has above its high watermark
+	rewind      int64  // offsets before the requested one with which a response begins
 	inFlight    func() // if set, runs between the next request and its response
 	reportErr   error
 	missed      []string // the reported ranges
@@ -171,7 +172,8 @@ func (c *partitionTest) fetch() (err error) {
 		_, err = c.p.store(c.t.Context(), &fetched{
 			offset: offset, conn: c.conn, sent: sent, received: c.now, maxBatchBytes: 1 << 20, reportMissed: c.reportMissed,
 		}, &kmsg.FetchResponseTopicPartition{
-			LogStartOffset: s.Start, HighWatermark: s.End, RecordBatches: s.Read(int64(offset), c.maxBytes, true),
+			LogStartOffset: s.Start, HighWatermark: s.End,
+			RecordBatches: s.Read(int64(offset)-c.rewind, c.maxBytes, true),
 		})
 	}
 	c.p.finish(err, c.now)
@@ -302,6 +304,17 @@ func TestCopyHasEachRecordAtItsOffsetOnTheSource(t *testing.T) {
 	}
 }
 
+// Compaction keeps the header of a producer's last batch, which has its sequence number.
+func TestBatchThatCompactionHasEmptiedIsStoredUnchanged(t *testing.T) {
+	c := newPartitionTest(t)
+	emptied := buildBatch(recordbatch.BuilderOptions{Producer: &recordbatch.Producer{ID: 7}}, "a").compacted(t)
+	c.source.Batches, c.source.End = [][]byte{emptied.data}, 1
+	c.copy()
+	if last, _ := c.log.LastBatch(); !slices.Equal(last, emptied.data) {
+		t.Errorf("the copy has %x, want %x", last, emptied.data)
+	}
+}
+
 func TestFailedAppendIsRepeatedWithoutSkippingAnything(t *testing.T) {
 	for failed := 1; failed <= 5; failed++ {
 		c := newPartitionTest(t)
@@ -329,6 +342,7 @@ func TestCopyContinuesOnlyASourceWithTheSameLastBatch(t *testing.T) {
 		"local term":      func(c *partitionTest) { c.log = new(*c.log); c.p.shard = c.log },
 		"source's leader": func(c *partitionTest) { c.p.route.epoch++ },
 		"connection":      func(c *partitionTest) { c.conn = new(net.Conn) },
+		"connection, with earlier batches in each response": func(c *partitionTest) { c.conn, c.rewind = new(net.Conn), 2 },
 		"connection, during a request": func(c *partitionTest) {
 			c.inFlight = func() { c.conn = new(net.Conn) }
 		},
@@ -408,6 +422,19 @@ func TestCopyWaitsWhileItsLastBatchCannotBeCompared(t *testing.T) {
 	c.source.Stalled = false
 	c.copy()
 	c.expect("0: 0=a 1=b :2", "")
+}
+
+func TestLastBatchThatIsTooLargeToCompareDoesNotFailTheCopy(t *testing.T) {
+	c := newPartitionTest(t)
+	large := buildBatch(recordbatch.BuilderOptions{Codec: recordbatch.CodecGzip}, strings.Repeat("x", 2<<20), "a")
+	c.source.Batches, c.source.End = [][]byte{large.data}, 2
+	c.copy()
+	c.source.Batches[0] = large.compacted(t, 1).data
+	c.changeLeader()
+	c.copyFor(2 * time.Second)
+	if c.p.failure != "" || !errors.Is(c.p.err, recordbatch.ErrDecodedTooLarge) {
+		t.Errorf("more memory would let the copy continue, but its error is %v, and its failure %q", c.p.err, c.p.failure)
+	}
 }
 
 func TestShorterSourceFailsTheCopyOnlyIfItStaysTruncatedForTenSeconds(t *testing.T) {
@@ -534,7 +561,7 @@ func TestBatchesBeforeACorruptOneAreCopied(t *testing.T) {
 
 func TestCompactedCopyFailsIfItMayHaveMissedATombstone(t *testing.T) {
 	const retention = time.Hour
-	gap := func(c *partitionTest) { c.source.End++ }
+	gap, nothing := func(c *partitionTest) { c.source.End++ }, func(*partitionTest) {}
 	for name, tt := range map[string]struct {
 		retention, away time.Duration // the first defaults to an hour
 		meanwhile       func(*partitionTest)
@@ -542,7 +569,7 @@ func TestCompactedCopyFailsIfItMayHaveMissedATombstone(t *testing.T) {
 	}{
 		"within the retention":    {away: retention, meanwhile: gap},
 		"beyond the retention":    {away: retention + time.Millisecond, meanwhile: gap, fails: true},
-		"beyond it, without gaps": {away: 2 * retention, meanwhile: func(*partitionTest) {}, fails: true},
+		"beyond it, without gaps": {away: 2 * retention, meanwhile: nothing, fails: true},
 		"not compacted": {away: 2 * retention, meanwhile: func(c *partitionTest) {
 			gap(c)
 			c.log.topic.Config.CleanupCompact = false
@@ -568,7 +595,7 @@ func TestCompactedCopyFailsIfItMayHaveMissedATombstone(t *testing.T) {
 			c.changeLeader()
 			c.source.AppendClaiming(recordbatch.CodecNone, 1, 2)
 		}},
-		"one fetch behind, nothing removed": {retention: time.Millisecond, away: time.Second, meanwhile: func(*partitionTest) {}},
+		"one fetch behind, nothing removed": {retention: time.Millisecond, away: time.Second, meanwhile: nothing},
 		"one fetch behind, a batch removed": {retention: time.Millisecond, away: time.Second, meanwhile: gap, fails: true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -615,8 +642,8 @@ func TestLagIsTheAgeOfTheLastEndThatTheCopyHasReached(t *testing.T) {
 				i+1, got.synced.Sub(began), got.copied, want)
 		}
 	}
-	c.now = c.now.Add(time.Second)
-	c.copy()
+	c.now, c.maxBytes = c.now.Add(time.Second), 1<<20
+	_ = c.fetch()
 	if lag := c.now.Sub(c.p.progress.synced); lag != 0 {
 		t.Errorf("a complete copy lags by %v", lag)
 	}
@@ -628,21 +655,28 @@ func TestCopyWaitsForDiskSpaceAndNamesTheRemedy(t *testing.T) {
 		copied bool
 		remedy string // empty if it must not wait
 	}{
-		"first copy, uploads lag":             {log: checkedLog{tiered: true, halfFull: true, excessSegments: 2}, remedy: "uploads"},
+		"first copy, uploads lag": {
+			log: checkedLog{tiered: true, halfFull: true, excessSegments: 2}, remedy: "uploads",
+		},
 		"first copy, uploads keep up":         {log: checkedLog{tiered: true, halfFull: true, excessSegments: 1}},
 		"first copy, uploads lag, ample disk": {log: checkedLog{tiered: true, excessSegments: 9}},
-		"later, uploads lag":                  {log: checkedLog{tiered: true, halfFull: true, excessSegments: 9}, copied: true},
-		"nearly full":                         {log: checkedLog{nearlyFull: true}, copied: true, remedy: "tier the copy"},
-		"nearly full, tiered":                 {log: checkedLog{nearlyFull: true, tiered: true}, remedy: "keep less on disk"},
+		"later, uploads lag": {
+			log: checkedLog{tiered: true, halfFull: true, excessSegments: 9}, copied: true,
+		},
+		"nearly full":         {log: checkedLog{nearlyFull: true}, copied: true, remedy: "tier the copy"},
+		"nearly full, tiered": {log: checkedLog{nearlyFull: true, tiered: true}, remedy: "keep less on disk"},
 		"nearly full, tiered, long transaction": {
-			log:    checkedLog{nearlyFull: true, tiered: true, committed: 5, end: 5, open: []broker.ProducerState{{TxnStart: 3}}},
+			log: checkedLog{
+				nearlyFull: true, tiered: true, committed: 5, end: 5, open: []broker.ProducerState{{TxnStart: 3}},
+			},
 			remedy: "from offset 3",
 		},
 	} {
 		tt.log.topic = newCheckedLog(t).topic
 		tt.log.topic.Mirror.Copied = tt.copied
 		p := newPartition(ids.ShardID{}, &tt.log)
-		if waits := p.awaitSpace(time.Unix(1, 0)); waits != (tt.remedy != "") || !strings.Contains(p.spaceProblem, tt.remedy) {
+		waits := p.awaitSpace(time.Unix(1, 0))
+		if waits != (tt.remedy != "") || !strings.Contains(p.spaceProblem, tt.remedy) {
 			t.Errorf("%s: waits is %v, because of %q; want the remedy %q", name, waits, p.spaceProblem, tt.remedy)
 		}
 	}
