@@ -306,7 +306,7 @@ func TestCopyBeginsOnceItsLogCanBeOpened(t *testing.T) {
 }
 
 func TestOversizedBatchDoesNotDelayTheOtherTopicsOfItsFetcher(t *testing.T) {
-	for _, lastBatchCompacted := range []bool{false} {
+	for _, lastBatchCompacted := range []bool{false, true} {
 		runFixture(t, []string{"large", "busy", "idle"}, func(f *fixture) {
 			f.source.Write("idle", "x", "y")
 			f.start()

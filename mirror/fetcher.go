@@ -140,7 +140,10 @@ func (f *fetcher) fetch(ctx context.Context, claimed []*partition, wait time.Dur
 			p.route = route{}
 			c.finish(p, sourceError(r.ErrorCode))
 		default:
-			if round.offset = offsets[i]; round.offset >= p.shard.Bounds().End {
+			round.offset = offsets[i]
+			// An idle partition whose last batch the source has compacted is never fetched at its end. It has no new
+			// batch at all, and would keep the other partitions out of every request if it stayed alone.
+			if end := p.shard.Bounds().End; round.offset >= end || ids.Offset(r.HighWatermark) == end {
 				p.alone, p.oversized = false, false
 			}
 			bytes, err := p.store(ctx, &round, r)

@@ -85,8 +85,8 @@ type partition struct {
 
 	checked link // over which the last batch was found to match the source
 	probing bool // the next fetch only tests whether the source has the log end offset
-	// alone is set after a response was too large, until a fetch at the log end offset succeeds. oversized is set if that
-	// response was for this partition only.
+	// alone is set after a response was too large, until a fetch shows that this partition's next batch is not the
+	// cause. oversized is set if that response was for this partition only.
 	alone, oversized bool
 
 	sourceStart, sourceEnd ids.Offset // as last reported; sourceEnd is NoOffset before that
