@@ -94,6 +94,7 @@ func (g *sourceGroup) delaysPromotion(usable map[string]*metadata.Topic, copied 
 			return true
 		}
 	}
+	// The offsets of an unread group are unknown, so its earlier copies show which topics it reads.
 	for _, t := range usable {
 		hadOffsets := slices.Contains(copied.Topics, t.ID) || slices.Contains(copied.Queues, t.ID)
 		if g.err != nil && hadOffsets && isPromoting(t) {
@@ -206,6 +207,7 @@ func (s *Service) serveApplied(_ context.Context, _ ids.NodeID, applied appliedS
 		return none, nil
 	}
 	for _, start := range applied.Starts {
+		// Every node receives all starts, and its metadata may be older or newer than the tracker's.
 		t, p := b.Image().TopicByID(start.Shard.Topic), start.Shard.Partition
 		if t == nil || !t.Copying() || p < 0 || int(p) >= len(t.Partitions) || t.Partitions[p].Leader != b.Self() {
 			continue

@@ -94,7 +94,7 @@ func (b *batch) checkRecords(maxDecodedBytes int) error {
 	case b.LastOffsetDelta < 0 || count < 0 || count > int64(b.LastOffsetDelta)+1:
 		return errors.New("its record count does not fit its offsets")
 	case count == 0 || b.IsControl():
-		return nil // it is stored as a gap or as a new marker
+		return nil // readers find no records in it, or it is replaced by a gap or a new marker
 	case b.Codec() != recordbatch.CodecNone && count*minCompressedRecordBytes <= storedBytes:
 		// Like Produce, trust a plausible count, because decompressing every batch would slow the copy down.
 		return nil
@@ -135,6 +135,7 @@ func (b *batch) isEmpty() bool {
 // sameBatch reports whether two batches that share an offset can be copies of each other. Either side may have been
 // compacted, so it compares only the records that both have.
 func sameBatch(local, remote *batch, maxDecodedBytes int) (bool, error) {
+	// A gap may span other offsets than the batches that it replaces, so not even those can be compared.
 	if local.isEmpty() || remote.isEmpty() {
 		return true, nil
 	}
@@ -147,6 +148,7 @@ func sameBatch(local, remote *batch, maxDecodedBytes int) (bool, error) {
 	case local.CRC == remote.CRC:
 		return true, nil
 	case local.IsControl():
+		// Markers are written anew here, so their bytes differ from the source's.
 		ours, _ := local.marker()
 		theirs, _ := remote.marker()
 		return ours == theirs, nil

@@ -204,6 +204,7 @@ func (c *copier) claim(to endpoint) (claimed []*partition, wait time.Duration, n
 		}
 		return false
 	})
+	// A request for only one partition shows whether that has the oversized batch. The others wait meanwhile.
 	if i := slices.IndexFunc(claimed, func(p *partition) bool { return p.alone }); i >= 0 {
 		claimed, backlogged, wait = []*partition{claimed[i]}, slices.Concat(backlogged, claimed[:i], claimed[i+1:]), shortWait
 	}
@@ -213,6 +214,7 @@ func (c *copier) claim(to endpoint) (claimed []*partition, wait time.Duration, n
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	// The fetcher keeps its connection for the partitions that are only delayed.
 	for _, s := range c.slots {
 		if s.route.endpoint == to && s.failure == "" && s.latest.Topic().Copying() {
 			return nil, wait, true
@@ -277,7 +279,7 @@ func (c *copier) findLeaders(ctx context.Context, control *client) {
 	defer cancel()
 	resp, err := control.metadata(limited, slices.Compact(names))
 	if ctx.Err() != nil {
-		return
+		return // the copier is stopping, so err says nothing about the source
 	}
 	var leaders leaderTable
 	if err == nil {
@@ -359,6 +361,7 @@ func (c *copier) reportFailures(ctx context.Context) {
 	}
 	c.mu.Unlock()
 	for _, p := range failed {
+		// A shard can have an older version of its topic than the metadata.
 		if t := c.opts.Broker.Image().TopicByID(p.id.Topic); t == nil || !t.Copying() {
 			continue
 		}

@@ -218,6 +218,7 @@ func (p *partition) store(ctx context.Context, f *fetched, r *kmsg.FetchResponse
 	}
 	b := p.shard.Bounds()
 	p.progress.observe(b.End, p.sourceEnd, f.received)
+	// The log start offset must not pass the high watermark, so it may take several fetches to get there.
 	if start := min(p.firstCopied(), b.HighWatermark); start > b.Start {
 		return bytes, p.shard.AdvanceStart(start)
 	}
@@ -342,6 +343,7 @@ func isComplete(from ids.Offset, batches []batch) bool {
 // skipDeleted fills the offsets [from, to), which the source has deleted.
 func (p *partition) skipDeleted(ctx context.Context, f *fetched, from, to ids.Offset) error {
 	open := p.shard.OpenTransactions()
+	// Each abort marker below takes one of the deleted offsets.
 	if ids.Offset(len(open)) > to-from {
 		return failf("the source has deleted offsets that may have ended %d open transactions", len(open))
 	}
@@ -378,6 +380,7 @@ func (p *partition) appendBatch(end ids.Offset, b *batch) error {
 		// Clients skip unknown control batches. Replicas of a Felix source may divide a gap differently.
 		return p.fillGap(end, b.next())
 	case b.base() < end:
+		// The copy ends at a batch boundary, which the source no longer has.
 		return errRewritten()
 	}
 	if err := p.fillGap(end, b.base()); err != nil {
@@ -417,6 +420,7 @@ func (p *partition) outOfRange(start, highWatermark ids.Offset) error {
 	case highWatermark < p.shard.Bounds().End:
 		return suspectf("the source ends at offset %d, before the copy: it was truncated", highWatermark)
 	case !moved:
+		// The next fetch may be rejected too. An error delays it.
 		return errors.New("the source rejected an offset that it has")
 	}
 	return nil
@@ -424,6 +428,7 @@ func (p *partition) outOfRange(start, highWatermark ids.Offset) error {
 
 // finish records the outcome of an attempt to copy.
 func (p *partition) finish(err error, now time.Time) {
+	// The attempts in between succeed, because they only compare the last batch. They must not hide the problem.
 	if p.oversized {
 		err = errOversized
 	}
