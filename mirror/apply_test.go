@@ -174,7 +174,8 @@ func TestTrackerLimitsItsConcurrentCallsToCoordinators(t *testing.T) {
 		}
 		atFirst := make(chan int64, 1)
 		time.AfterFunc(time.Millisecond, func() { atFirst <- calls.Load() })
-		results, _ := (&tracker{opts: &f.opts}).copyGroups(f.t.Context(), &metadata.Mirror{Tenant: testTenant}, snap, requests)
+		tr := &tracker{opts: &f.opts}
+		results, _ := tr.copyGroups(f.t.Context(), &metadata.Mirror{Tenant: testTenant}, snap, requests)
 		if n := <-atFirst; n > maxConcurrentCalls || len(results) != len(requests) {
 			f.t.Errorf("%d calls ran at once, and %d groups were copied", n, len(results))
 		}
