@@ -15,8 +15,13 @@ import (
 	"github.com/felixlog/felix/mirror/mirrortypes"
 )
 
-// quietTime is how long the source's ends must stay the same before a promotion completes.
-const quietTime = 10 * time.Second
+const (
+	// quietTime is how long the source's ends must stay the same before a promotion completes.
+	quietTime = 10 * time.Second
+	// quietSlack is how much of quietTime may have passed before the first of those ends arrived. quietTime is a multiple
+	// of trackInterval, so without it every promotion would keep the producers waiting for another round.
+	quietSlack = time.Second
+)
 
 // promotion holds the ends of the promoting topics, and the earliest snapshot since which they have not moved.
 type promotion struct {
@@ -47,6 +52,10 @@ func (p *promotion) observe(
 	}
 	if waitingFor != "" || !maps.Equal(ends, p.ends) {
 		p.ends, p.since = ends, snap.read
+		// A slow reading proves nothing about the time before it reached the ends.
+		if earliest := snap.endsRead.Add(-quietSlack); p.since.Before(earliest) {
+			p.since = earliest
+		}
 	}
 	if waitingFor == "" && snap.read.Sub(p.since) < quietTime {
 		return fmt.Sprintf("everything is copied; checking that the source stays idle for %v", quietTime)

@@ -394,3 +394,26 @@ func TestTransactionThatAPromotionAbortsRaisesTheAlert(t *testing.T) {
 		}
 	})
 }
+
+func TestSlowReadingOfTheSourceDoesNotCountAsIdleTime(t *testing.T) {
+	runFixture(t, []string{"orders"}, func(f *fixture) {
+		f.start()
+		var stalled atomic.Bool
+		f.source.Change(func() {
+			f.source.Intercept = func(req kmsg.Request, next func() kmsg.Response) kmsg.Response {
+				if req.Key() == kmsg.ListGroups.Int16() && !stalled.Swap(true) {
+					time.Sleep(9 * time.Second) // as while a broker restarts
+				}
+				return next()
+			}
+		})
+		f.promote(time.Hour)
+		for range 10 {
+			f.source.Write("orders", "a")
+			f.wait(4 * time.Second)
+			f.expectMirrorState("orders", metadata.MirrorPromoting)
+		}
+		f.wait(2 * quietTime)
+		f.expectMirrorState("orders", metadata.MirrorStopped)
+	})
+}

@@ -29,6 +29,8 @@ type sourceSnapshot struct {
 	found  map[string]bool
 	stable map[topicPartition]ids.Offset // only during a promotion
 	ends   map[topicPartition]ids.Offset // high watermarks
+	// endsRead is when the ends had arrived. It is long after read if the source was slow to respond.
+	endsRead time.Time
 	// unknown holds the reason for each topic of which an end or the queues are missing.
 	unknown map[string]string
 	// postponed lists the topics that are probably about to be copied. A group's output may be in them.

@@ -310,6 +310,7 @@ func (t *tracker) read(ctx context.Context, m *metadata.Mirror, control *client,
 	topics := m.TopicsIn(t.opts.Controller.Image())
 	t.publishUncopied(d, topics)
 	snap.readEnds(limited, control, topics, d.found)
+	snap.endsRead = t.opts.Now()
 	t.compareWithNewest(snap)
 	t.admitEarly(ctx, m, snap, nil)
 	snap.unwatched = t.watchPromoted(limited, control, topics, d.found)
