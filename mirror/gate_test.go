@@ -296,6 +296,12 @@ func TestLimitOnWaitsLastsUntilTheyExpire(t *testing.T) {
 			if !isRecorded(c.request(c.requests)) {
 				t.Errorf("%s: expired waits keep new clients from ever being admitted", name)
 			}
+			for i := range c.requests {
+				isRecorded(c.request(c.requests + i))
+			}
+			if isRecorded(c.request(0)) {
+				t.Errorf("%s: a group whose waits have expired is kept outside the limit", name)
+			}
 		})
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -76,8 +77,8 @@ func (s *groupSource) respond(req kmsg.Request, next func() kmsg.Response) (resp
 		for key, version := range map[kmsg.Key]int16{
 			kmsg.ListGroups: 4, kmsg.OffsetFetch: 8, kmsg.DescribeShareGroupOffsets: 0,
 		} {
-			versions.ApiKeys = append(
-				slices.DeleteFunc(versions.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool { return k.ApiKey == key.Int16() }),
+			replaced := func(k kmsg.ApiVersionsResponseApiKey) bool { return k.ApiKey == key.Int16() }
+			versions.ApiKeys = append(slices.DeleteFunc(versions.ApiKeys, replaced),
 				kmsg.ApiVersionsResponseApiKey{ApiKey: key.Int16(), MaxVersion: version})
 		}
 		resp = versions
@@ -122,8 +123,10 @@ func (s *groupSource) consumerOffsets(req *kmsg.OffsetFetchRequest) kmsg.Respons
 		out := kmsg.OffsetFetchResponseGroup{Group: r.Group, ErrorCode: g.code}
 		for _, o := range g.offsets {
 			out.Topics = append(out.Topics, kmsg.OffsetFetchResponseGroupTopic{
-				Topic:      o.topic,
-				Partitions: []kmsg.OffsetFetchResponseGroupTopicPartition{{Partition: o.partition, Offset: o.offset, ErrorCode: o.code}},
+				Topic: o.topic,
+				Partitions: []kmsg.OffsetFetchResponseGroupTopicPartition{
+					{Partition: o.partition, Offset: o.offset, ErrorCode: o.code},
+				},
 			})
 		}
 		if !g.omitted {
@@ -246,7 +249,8 @@ func TestCopiedPositionChangesOnlyAfterASoundResponse(t *testing.T) {
 			}
 			f.wait(trackInterval)
 			for name, c := range cases {
-				if got, reported := f.positionInOrders(name, isShare), f.isReported(name); got != c.want || reported != c.reported {
+				got, reported := f.positionInOrders(name, isShare), f.isReported(name)
+				if got != c.want || reported != c.reported {
 					t.Errorf("%s (share: %t): the group would start at %d, and is reported: %t; want %d and %t",
 						name, isShare, got, reported, c.want, c.reported)
 				}
@@ -269,6 +273,28 @@ func TestGroupThatSpoilsAResponseHoldsBackNoOther(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestManyGroupsOfADistantSourceAreReadInTime(t *testing.T) {
+	runWithGroups(t, func(f *fixture, source *groupSource) {
+		for i := range 30 {
+			source.set(fmt.Sprint("g", i), remoteGroup{offsets: ordersAt(1)})
+			source.set(fmt.Sprint("just deleted ", i), remoteGroup{code: kerr.GroupIDNotFound.Code})
+		}
+		source.Change(func() {
+			source.Intercept = func(req kmsg.Request, next func() kmsg.Response) kmsg.Response {
+				if req.Key() == kmsg.OffsetFetch.Int16() {
+					time.Sleep(500 * time.Millisecond)
+				}
+				return source.respond(req, next)
+			}
+		})
+		f.start()
+		f.wait(2 * trackInterval)
+		if got := f.describe().Offsets; got.Groups != 30 || len(got.Errors) != 0 {
+			t.Errorf("%d of 30 groups are copied, with the errors %q", got.Groups, got.Errors)
+		}
+	})
 }
 
 func TestNoOffsetsApplyWhileTheSourceCannotListAnyGroup(t *testing.T) {
@@ -323,7 +349,9 @@ func TestGroupWaitsWhileOnlyItsOwnCoordinatorCannotListGroups(t *testing.T) {
 		first.set("g", remoteGroup{offsets: ordersAt(2)})
 		second.set("workers", remoteGroup{share: true, offsets: ordersAt(3)})
 		f.start()
-		waits := func(group string) bool { return mustWait(f.t, f.opts.Gate.Admit(f.topic("orders").ID, group, "", false)) }
+		waits := func(group string) bool {
+			return mustWait(f.t, f.opts.Gate.Admit(f.topic("orders").ID, group, "", false))
+		}
 		waits("workers")
 		waits("new")
 		f.wait(trackInterval)
@@ -349,6 +377,19 @@ func TestOnlyGroupsWithMembersCountAsRunningOnTheSource(t *testing.T) {
 		source.set("unlisted", remoteGroup{unlisted: true, offsets: ordersAt(1)})
 		f.start(func(m *metadata.Mirror) { m.Groups = []string{".*", "unlisted"} })
 		if got := f.describe().Offsets.OnSource; !slices.Equal(got, []string{"PreparingRebalance", "Stable"}) {
+			t.Errorf("the operator is told that %q have yet to move", got)
+		}
+	})
+}
+
+func TestGroupOfAnOldKafkaCountsAsRunningOnlyIfItHasMembers(t *testing.T) {
+	runFixture(t, []string{"orders"}, func(f *fixture) {
+		f.start()
+		f.source.Commit("idle", "orders", 0)
+		f.source.Commit("running", "orders", 0)
+		f.source.Change(func() { f.source.Members = map[string][]string{"running": {"orders"}} })
+		f.wait(trackInterval)
+		if got := f.describe().Offsets.OnSource; !slices.Equal(got, []string{"running"}) {
 			t.Errorf("the operator is told that %q have yet to move", got)
 		}
 	})
@@ -509,14 +550,16 @@ func TestOffsetsAreCopiedToATenantThatWasCreatedAgain(t *testing.T) {
 			t.Errorf("the tenant's group is at %d, want 2", got)
 		}
 		// A tracker may outlive its tenant for a moment.
-		if got := f.opts.collectCopied(f.t.Context(), &metadata.Mirror{Name: "old", Tenant: "deleted"}); len(got.groups) != 0 {
+		got := f.opts.collectCopied(f.t.Context(), &metadata.Mirror{Name: "old", Tenant: "deleted"})
+		if len(got.groups) != 0 {
 			t.Errorf("a deleted tenant has the groups %v", got.groups)
 		}
 	})
 }
 
 func TestCopiedGroupsAreMergedFromAllNodes(t *testing.T) {
-	mirroring, other, promoted, foreign, deleted := ids.TopicID{1}, ids.TopicID{2}, ids.TopicID{3}, ids.TopicID{4}, ids.TopicID{5}
+	mirroring, other := ids.TopicID{1}, ids.TopicID{2}
+	promoted, foreign, deleted := ids.TopicID{3}, ids.TopicID{4}, ids.TopicID{5}
 	only := func(id ids.TopicID) []ids.TopicID { return []ids.TopicID{id} }
 	type reply struct {
 		groups []groups.CopiedGroup
@@ -569,5 +612,23 @@ func TestCopiedGroupsAreMergedFromAllNodes(t *testing.T) {
 				slices.Reverse(replies)
 			}
 		}
+	})
+}
+
+func TestQueuesOfAWideTopicAreNotAllMovedAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var calls atomic.Int64
+		proceed, s := make(chan struct{}), new(Service)
+		s.opts.Queues.Image = func() *metadata.Image { // each call begins by looking up the leader
+			calls.Add(1)
+			<-proceed
+			return metadata.NewImage(nil)
+		}
+		go func() { _, _ = s.followQueues(t.Context(), "g", make([]copiedOffset, 1000)) }()
+		synctest.Wait()
+		if n := calls.Load(); n == 0 || n > 100 {
+			t.Errorf("%d calls are in flight for one group", n)
+		}
+		close(proceed)
 	})
 }

@@ -55,9 +55,12 @@ func (f *fixture) loggedCount(message string) int { return f.logs.FilterMessageS
 
 func TestPromotionCompletesOnceTheSourceHasBeenIdleForTenSeconds(t *testing.T) {
 	runFixture(t, []string{"orders", "other"}, func(f *fixture) {
+		f.source.Write("orders", "a")
 		f.start()
 		f.promote(time.Hour, "orders")
-		f.wait(9 * time.Second)
+		f.wait(time.Second)
+		f.expectPromotionWaitsFor("stays idle")
+		f.wait(8 * time.Second)
 		f.expectPromotionWaitsFor("stays idle")
 		for range 4 {
 			f.source.Write("orders", "a")
@@ -70,8 +73,8 @@ func TestPromotionCompletesOnceTheSourceHasBeenIdleForTenSeconds(t *testing.T) {
 		f.wait(2 * trackInterval)
 		f.expectMirrorState("orders", metadata.MirrorStopped)
 		f.expectMirrorState("other", metadata.Mirroring)
-		if got := f.topic("orders").StopOffset(0); got != 4 {
-			t.Errorf("the stop offset is %d, want 4", got)
+		if got := f.topic("orders").StopOffset(0); got != 5 {
+			t.Errorf("the stop offset is %d, want 5", got)
 		}
 	})
 }
@@ -329,6 +332,25 @@ func TestSourceIsReadAgainAfterASlowCopyOfTheSchemas(t *testing.T) {
 	})
 }
 
+func TestTopicThatIsCreatedAgainOnTheSourceAfterTheLastCheckStopsAPromotion(t *testing.T) {
+	runFixture(t, []string{"orders", "recreated"}, func(f *fixture) {
+		var failed atomic.Bool
+		f.startWithRegistry(func() bool {
+			if !failed.Swap(true) {
+				f.source.CreateTopic("recreated")
+				f.propose(metadata.ReportMirroredShard{
+					Broker: 1, Topic: f.topic("recreated").ID, Failure: "test", SourceDeleted: true,
+				})
+			}
+			return true
+		})
+		f.promote(time.Hour)
+		f.wait(31 * time.Second)
+		// The new topic may hold the output of records in the other.
+		f.expectPromotionWaitsFor("--skip-topics recreated")
+	})
+}
+
 func (f *fixture) writtenAfterPromotion() (topics []string) {
 	for _, t := range f.describe().Topics {
 		if strings.Contains(t.Error, "written on the source after the promotion") {
@@ -371,6 +393,28 @@ func TestOnlyAPromotedTopicThatGrowsOnTheSourceRaisesALastingAlert(t *testing.T)
 		}
 		if n := f.loggedCount("a promoted topic was written"); n != 1 {
 			t.Errorf("the alert was logged %d times, want once", n)
+		}
+	})
+}
+
+func TestAlertEndsWhenThePromotedTopicIsCopiedAnew(t *testing.T) {
+	runFixture(t, []string{"orders"}, func(f *fixture) {
+		f.start()
+		f.promote(time.Hour, "orders")
+		f.wait(2 * quietTime)
+		f.source.Write("orders", "late")
+		f.wait(trackInterval)
+		if got := f.writtenAfterPromotion(); len(got) != 1 {
+			t.Fatalf("the alert names %q", got)
+		}
+		settings := *f.mirror() // they undo the exclusion that the deletion adds
+		f.propose(metadata.PauseMirror{Name: testMirror, Paused: true},
+			metadata.DeleteTopics{Topics: []metadata.TopicRef{{ID: f.topic("orders").ID}}},
+			metadata.PutMirror{Mirror: settings}, metadata.PauseMirror{Name: testMirror})
+		f.wait(2 * trackInterval)
+		f.expectRecords("orders", "0=late")
+		if got := f.writtenAfterPromotion(); len(got) != 0 {
+			t.Errorf("the alert names %q, although no record is missing", got)
 		}
 	})
 }

@@ -9,6 +9,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/felixlog/felix/groups"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/mirror/mirrortest"
 	"github.com/felixlog/felix/mirror/mirrortypes"
@@ -70,7 +73,7 @@ func TestCopiedQueueFollowsItsPositionOnTheSource(t *testing.T) {
 		"deleted in a partition":  {positions: "-1", want: -1},
 		"no number":               {positions: "x", want: 1},
 		"negative":                {positions: "-2", want: 1},
-		"denied":                  {namesake: &remoteGroup{code: kerr.GroupAuthorizationFailed.Code, unlisted: true}, want: 1},
+		"denied":                  {namesake: &remoteGroup{code: kerr.GroupAuthorizationFailed.Code}, want: 1},
 		"beside consumers":        {positions: "2", namesake: &remoteGroup{offsets: ordersAt(4)}, want: 2},
 		"deleted beside consumer": {namesake: &remoteGroup{offsets: ordersAt(4)}, want: -1},
 		// The start offset of a share group passes the jobs that were redriven.
@@ -137,6 +140,24 @@ func TestCopiedQueueIsKeptUnlessTheSourceProvesItsDeletion(t *testing.T) {
 				t.Errorf("%s: the queue is at %d, want 1; in the other topic it is at %d, want -1", name, kept, deleted)
 			}
 		})
+	}
+}
+
+// The moves and deletions of one request run concurrently, so a queue must not get both.
+func TestQueueIsDeletedOnlyInThePartitionsThatLackIt(t *testing.T) {
+	snap := &sourceSnapshot{
+		groups: map[string]*sourceGroup{},
+		queues: map[string]topicQueues{"jobs": {extent: "all", positions: map[string]string{"q": "-1,3"}}},
+	}
+	usable := promotedJobs(snap)
+	jobs := usable["jobs"]
+	jobs.Mirror.State = metadata.Mirroring
+	snap.ends = map[topicPartition]ids.Offset{{"jobs", 0}: 5, {"jobs", 1}: 5}
+	snap.copied.groups = map[string]groups.CopiedGroup{"q": {Queues: []ids.TopicID{jobs.ID}}}
+	testutil.Must(t, snap.addQueues(t.Context(), new(metadata.Mirror)))
+	want := []copiedOffset{{Shard: jobs.Shard(1), Offset: 3}, {Shard: jobs.Shard(0), Offset: ids.NoOffset}}
+	if got := snap.request("q", usable).Queues; !slices.Equal(got, want) {
+		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
 
@@ -224,9 +245,10 @@ func TestDryRunWarnsOfQueuesThatTheSourceDoesNotReport(t *testing.T) {
 
 func TestDryRunCountsTheJobsAfterEachQueuesOldestUnfinishedOne(t *testing.T) {
 	runWithGroups(t, func(f *fixture, source *groupSource) {
-		f.setSourceQueues("orders", "all", map[string]string{"at start": "0", "at last job": "4", "finished": "5"})
+		f.setSourceQueues("orders", "all",
+			map[string]string{"at start": "0", "at last job": "4", "finished": "5", "share": "2"})
 		f.setSourceQueues("other", "all", nil)
-		source.set("share", remoteGroup{share: true, offsets: append(ordersAt(2), remoteOffset{topic: "not copied"})})
+		source.set("share", remoteGroup{share: true, offsets: append(ordersAt(3), remoteOffset{topic: "not copied"})})
 		source.set("consumers", remoteGroup{offsets: ordersAt(0)})
 		f.start()
 		f.wait(trackInterval)
