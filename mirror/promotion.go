@@ -1,8 +1,8 @@
 package mirror
 
 import (
-	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -23,110 +23,160 @@ const (
 	quietSlack = time.Second
 )
 
-// promotion holds the ends of the promoting topics, and the earliest snapshot since which they have not moved.
+// promotion holds the ends of the promoting topics on the source, and the time since which they have not moved.
 type promotion struct {
 	ends  map[topicPartition]ids.Offset
 	since time.Time
 }
 
-// observe returns what the promotion of topics waits for after snap has applied, or "" if it can complete.
-func (p *promotion) observe(
-	snap *sourceSnapshot, topics []*metadata.Topic, shards map[ids.ShardID]shardStatus,
-) (waitingFor string) {
+// observe records the ends in snap, which has just applied. It returns nil if all records of topics are here and the
+// source has been idle for quietTime. Otherwise the error describes what the promotion waits for.
+func (p *promotion) observe(snap *sourceSnapshot, topics []*metadata.Topic, shards map[ids.ShardID]shardStatus) error {
 	ends := map[topicPartition]ids.Offset{}
+	var obstacle error
 	for _, t := range topics {
 		for i := range int32(len(t.Partitions)) {
 			tp := topicPartition{t.FullName(), i}
-			end, read := snap.ends[tp]
-			stable, stableRead := snap.stable[tp]
-			before, seen := p.ends[tp]
-			switch ends[tp] = end; {
-			case !read || !stableRead:
-				waitingFor = cmp.Or(waitingFor, fmt.Sprintf("the end of %v is not known yet", tp))
-			case shards[t.Shard(i)].End != end || seen && before != end:
-				waitingFor = fmt.Sprintf("%v is still being written on the source: stop or move its producers", tp)
+			end, hasEnd := snap.ends[tp]
+			stable, hasStable := snap.stable[tp]
+			previous, hasPrevious := p.ends[tp]
+			ends[tp] = end
+			movedSincePrevious := hasPrevious && previous != end
+			// snap has applied, so the copy has reached end. If it is longer, the source has grown since snap was read.
+			movedSinceSnap := shards[t.Shard(i)].End != end
+			switch {
+			case !hasEnd || !hasStable:
+				// The next reading usually resolves this, so it must not hide an obstacle that needs the operator.
+				if obstacle == nil {
+					obstacle = fmt.Errorf("the end of %v is not known yet", tp)
+				}
+			case movedSincePrevious || movedSinceSnap:
+				obstacle = fmt.Errorf("%v is still being written on the source: stop or move its producers", tp)
 			case stable != end:
-				waitingFor = fmt.Sprintf("%v has an open transaction on the source", tp)
+				// The stop would abort a transaction that the source may yet commit.
+				obstacle = fmt.Errorf("%v has an open transaction on the source", tp)
 			}
 		}
 	}
-	if waitingFor != "" || !maps.Equal(ends, p.ends) {
-		p.ends, p.since = ends, snap.read
-		// A slow reading proves nothing about the time before it reached the ends.
-		if earliest := snap.endsRead.Add(-quietSlack); p.since.Before(earliest) {
-			p.since = earliest
-		}
+	// Without an obstacle, the ends differ in the first reading, and if a topic or partition has joined or left.
+	if obstacle != nil || !maps.Equal(ends, p.ends) {
+		p.restart(snap, ends)
 	}
-	if waitingFor == "" && snap.read.Sub(p.since) < quietTime {
-		return fmt.Sprintf("everything is copied; checking that the source stays idle for %v", quietTime)
+	if obstacle != nil {
+		return obstacle
 	}
-	return waitingFor
+	if snap.read.Sub(p.since) < quietTime {
+		return fmt.Errorf("everything is copied; checking that the source stays idle for %v", quietTime)
+	}
+	return nil
 }
 
-// promote completes the promotion of m if it can. snap has just applied.
+// restart begins the idle time anew, with the ends that snap has found.
+func (p *promotion) restart(snap *sourceSnapshot, ends map[topicPartition]ids.Offset) {
+	p.ends, p.since = ends, snap.read
+	// A slow reading proves nothing about the time before it reached the ends.
+	if earliest := snap.endsRead.Add(-quietSlack); p.since.Before(earliest) {
+		p.since = earliest
+	}
+}
+
+// promote completes the promotion of m, or returns what it waits for. snap has just applied.
 func (t *tracker) promote(
 	ctx context.Context, m *metadata.Mirror, control *client, r *round, snap *sourceSnapshot,
 	shards map[ids.ShardID]shardStatus,
-) (waitingFor string) {
+) error {
 	all, status := m.TopicsIn(t.opts.Controller.Image()), t.current()
-	topics := slices.DeleteFunc(slices.Clone(all), func(t *metadata.Topic) bool { return !isPromoting(t) })
-	if waitingFor := r.promotion.observe(snap, topics, shards); waitingFor != "" {
-		return waitingFor
+	promoting := slices.DeleteFunc(slices.Clone(all), func(t *metadata.Topic) bool { return !isPromoting(t) })
+	if err := r.promotion.observe(snap, promoting, shards); err != nil {
+		return err
 	}
-	// The source has gone on since the check that preceded the promotion.
-	stop := mirrortypes.Stop{LeftOut: m.LeftOut}
-	for i := 0; !m.Cutover.PromoteAll && i < len(topics); i++ {
-		stop.Topics = append(stop.Topics, topics[i].FullName())
+	// Repeat the check that preceded the promotion. Since then, a topic may have appeared that cannot be copied.
+	for _, finding := range checkStop(m, all, status, shards, requestedStop(m, promoting), t.opts.Now()).Findings {
+		if finding.Blocks {
+			return errors.New(finding.Text)
+		}
 	}
-	check := checkStop(m, all, status, shards, stop, t.opts.Now())
-	if i := slices.IndexFunc(check.Findings, func(f mirrortypes.MirrorFinding) bool { return f.Blocks }); i >= 0 {
-		return check.Findings[i].Text
-	}
-	// The schemas are read after the records, so none that a record refers to is missing.
 	if m.Registry.URL != "" {
-		t.update(func(s *trackerStatus) { s.Promotion = "copying the schemas" })
-		if err := t.copySchemas(ctx, m, control.confirmCluster); err != nil {
-			return "the schemas cannot be copied: " + err.Error()
-		}
-		// That may have taken long, so the ends must be read once more.
-		if t.opts.Now().Sub(snap.read) > quietTime && !r.schemasCopied.After(r.promotion.since) {
-			r.schemasCopied = t.opts.Now()
-			return "checking the source once more"
+		if err := t.copyLastSchemas(ctx, m, control, r, snap); err != nil {
+			return err
 		}
 	}
+	if err := t.opts.propose(ctx, completion(m, all, status.Deleted)); err != nil {
+		return fmt.Errorf("the promotion cannot be stored: %w", err)
+	}
+	t.logger.Info("promoted topics", zap.Int("topics", len(promoting)))
+	return nil
+}
+
+// requestedStop describes the running promotion of m as its request did.
+func requestedStop(m *metadata.Mirror, promoting []*metadata.Topic) mirrortypes.Stop {
+	stop := mirrortypes.Stop{LeftOut: m.LeftOut}
+	if m.Cutover.PromoteAll {
+		return stop // without names, the check also covers the topics that have failed or have no copy
+	}
+	for _, topic := range promoting {
+		stop.Topics = append(stop.Topics, topic.FullName())
+	}
+	return stop
+}
+
+// copyLastSchemas copies the schemas after the records in snap, so that none that a record refers to is missing. It
+// returns what the promotion waits for, or nil.
+func (t *tracker) copyLastSchemas(
+	ctx context.Context, m *metadata.Mirror, control *client, r *round, snap *sourceSnapshot,
+) error {
+	t.update(func(s *trackerStatus) { s.Promotion = "copying the schemas" })
+	if err := t.copySchemas(ctx, m, control.confirmCluster); err != nil {
+		return fmt.Errorf("the schemas cannot be copied: %w", err)
+	}
+	// A producer may have written during a slow copy, so the ends must be read again. That happens only once in each idle
+	// time, because a promotion could never complete if every copy is slow.
+	endsOutdated := t.opts.Now().Sub(snap.read) > quietTime
+	alreadyReadAgain := r.schemasCopied.After(r.promotion.since)
+	if endsOutdated && !alreadyReadAgain {
+		r.schemasCopied = t.opts.Now()
+		return errors.New("checking the source once more")
+	}
+	return nil
+}
+
+// completion returns the command that stops the promoting ones among topics. deleted is trackerStatus.Deleted. The
+// controller rejects the command if a topic has joined the promotion or has failed since topics was read.
+func completion(m *metadata.Mirror, topics []*metadata.Topic, deleted []string) metadata.EndPromotion {
 	cmd := metadata.EndPromotion{Name: m.Name, Observed: m.Cutover}
 	for _, topic := range topics {
-		cmd.Complete = append(cmd.Complete, topic.ID)
-	}
-	for _, topic := range all {
+		if isPromoting(topic) {
+			cmd.Complete = append(cmd.Complete, topic.ID)
+		}
+		// A topic that the source has deleted has no records to wait for, so a promotion of all topics stops it too.
 		name := topic.FullName()
-		if m.Cutover.PromoteAll && slices.Contains(status.Deleted, name) && !slices.Contains(m.LeftOut, name) {
+		included := m.Cutover.PromoteAll && !slices.Contains(m.LeftOut, name)
+		if included && slices.Contains(deleted, name) {
 			cmd.Deleted = append(cmd.Deleted, topic.ID)
 		}
 	}
-	if err := t.opts.propose(ctx, cmd); err != nil {
-		return "the promotion cannot be stored: " + err.Error()
-	}
-	t.logger.Info("promoted topics", zap.Int("topics", len(topics)))
-	return ""
+	return cmd
 }
 
 // expirePromotion returns the promoting topics to mirroring if their time is up, or if none is left.
 func (t *tracker) expirePromotion(ctx context.Context, m *metadata.Mirror) {
 	deadline := m.Cutover.PromoteByMs
 	if deadline == 0 {
-		return
+		return // no promotion is running
 	}
+	// A promotion of all topics may yet stop a failed topic, if the source has deleted it.
 	mayStop := func(t *metadata.Topic) bool {
 		return isPromoting(t) || m.Cutover.PromoteAll && t.InMirrorState(metadata.MirrorFailed)
 	}
-	if t.opts.Now().UnixMilli() < deadline && slices.ContainsFunc(m.TopicsIn(t.opts.Controller.Image()), mayStop) {
+	hasTime := t.opts.Now().UnixMilli() < deadline
+	if hasTime && slices.ContainsFunc(m.TopicsIn(t.opts.Controller.Image()), mayStop) {
 		return
 	}
 	waitingFor := t.current().Promotion
-	if t.opts.propose(ctx, metadata.EndPromotion{Name: m.Name, Observed: m.Cutover}) == nil {
-		t.logger.Warn("abandoned a promotion; its topics are read-only again", zap.String("waiting_for", waitingFor))
+	if err := t.opts.propose(ctx, metadata.EndPromotion{Name: m.Name, Observed: m.Cutover}); err != nil {
+		return // the next call repeats it, unless the promotion has ended meanwhile
 	}
+	t.logger.Warn("abandoned a promotion; its topics are read-only again", zap.String("waiting_for", waitingFor))
 }
 
 // watchPromoted lists the promoted topics that have grown on the source. Nothing can stop its producers from here.
@@ -134,6 +184,7 @@ func (t *tracker) expirePromotion(ctx context.Context, m *metadata.Mirror) {
 func (t *tracker) watchPromoted(
 	ctx context.Context, control *client, topics []*metadata.Topic, found map[string]bool,
 ) (unwatched []string) {
+	// If the source has created a topic again, its offsets are unrelated to the stop offsets.
 	watched := func(t *metadata.Topic) bool { return wasPromoted(t) && found[t.FullName()] }
 	partitions := partitionsOf(topics, watched)
 	ends, _ := listOffsets(ctx, control, latestOffset, partitions) // the source may be gone
@@ -143,23 +194,37 @@ func (t *tracker) watchPromoted(
 				fmt.Sprintf("%v: it is unavailable on the source, and may have been written there after the promotion", tp))
 		}
 	}
-	before := t.current().WrittenLater
+	reported := t.current().WrittenLater
 	var written []string
 	for _, topic := range topics {
 		name := topic.FullName()
-		grown := wasPromoted(topic) && slices.Contains(before, name)
-		for p, s := range topic.Mirror.Shards {
-			end := ends[topicPartition{name, int32(p)}]
-			grown = grown || wasPromoted(topic) && (end > s.Stop || len(s.Aborted) > 0)
-		}
-		if !grown {
-			continue
-		}
-		if written = append(written, name); !slices.Contains(before, name) {
+		switch {
+		case !wasPromoted(topic):
+			// This also ends the alert for a topic that was deleted here and is being copied anew.
+		case slices.Contains(reported, name):
+			// The records are still missing, even if the source no longer reports its end.
+			written = append(written, name)
+		case wasWrittenLater(topic, ends):
+			written = append(written, name)
 			t.logger.Error("a promoted topic was written on the source, and those records are not here: move its producers",
 				zap.String("topic", name))
 		}
 	}
 	t.update(func(s *trackerStatus) { s.WrittenLater = written })
 	return unwatched
+}
+
+// wasWrittenLater reports whether the source has records that a promoted topic lacks. ends may omit partitions.
+func wasWrittenLater(topic *metadata.Topic, ends map[topicPartition]ids.Offset) bool {
+	for p, shard := range topic.Mirror.Shards {
+		if ends[topicPartition{topic.FullName(), int32(p)}] > shard.Stop {
+			return true
+		}
+		// No transaction was open in the promotion's last reading, so one that the stop has aborted began later. Its
+		// marker takes an offset here, which can hide that the source has grown.
+		if len(shard.Aborted) > 0 {
+			return true
+		}
+	}
+	return false
 }

@@ -196,7 +196,10 @@ func (t *tracker) advance(
 			if problems := t.apply(ctx, m, snap, ready); len(problems) > 0 {
 				t.update(func(s *trackerStatus) { s.Promotion = "some offsets cannot be copied: " + problems[0] })
 			} else if m.Cutover.PromoteByMs != 0 {
-				waitingFor := t.promote(ctx, m, control, r, snap, shards)
+				var waitingFor string
+				if err := t.promote(ctx, m, control, r, snap, shards); err != nil {
+					waitingFor = err.Error()
+				}
 				t.update(func(s *trackerStatus) { s.Promotion = waitingFor })
 			}
 			return shards
