@@ -143,6 +143,7 @@ func (g *Gate) admit(
 		return time.Time{}, false // the next call of waiting frees the waits that have expired
 	}
 	if w == nil || now.After(w.expires) {
+		// A new ticket keeps the readings that began before this request from admitting it.
 		g.lastTicket++
 		w = &wait{ticket: g.lastTicket, since: now}
 		g.groups[group][key] = w
@@ -214,6 +215,8 @@ func (g *Gate) release(collected []waitingGroup) {
 	for _, in := range collected {
 		for key, w := range g.groups[groupKey{in.Mirror, in.Group}] {
 			readAfterRequest := in.Gate == g.id && w.ticket <= in.Ticket
+			// A repeated admission must not prolong the first. The client of an expired wait may return much later, when
+			// these offsets are outdated.
 			if readAfterRequest && !w.admitted && now.Before(w.expires) && !slices.Contains(in.Except, key.topic) {
 				w.admitted, w.expires = true, now.Add(waitLifetime)
 			}

@@ -162,6 +162,7 @@ func (snap *sourceSnapshot) readGroups(ctx context.Context, c *client, m *metada
 	for _, name := range slices.Sorted(maps.Keys(selected)) {
 		listing, isListed := listed[name]
 		g := &sourceGroup{listed: isListed, share: listing.ProtocolType == "share", err: errNoResult}
+		// Only the list reveals a group's kind. Read as a consumer group, a share group seems to have no offsets.
 		g.share = g.share || !isListed && snap.copied.groups[name].Share
 		g.hasState = listing.State != ""
 		g.active = g.hasState && listing.State != "Empty" && listing.State != "Dead"
@@ -176,7 +177,7 @@ func (snap *sourceSnapshot) readGroups(ctx context.Context, c *client, m *metada
 	readSubscriptions(ctx, c.clock, admin, listed, found)
 	for _, g := range found {
 		if errors.Is(g.err, kerr.GroupIDNotFound) {
-			g.err = nil
+			g.err = nil // the source confirms that the group has no offsets
 		}
 	}
 	snap.groups, snap.noneListed = found, len(listed) == 0
@@ -199,6 +200,7 @@ func readInChunks(
 	var failed []string
 	for chunk := range slices.Chunk(names, groupsPerRequest) {
 		limited, cancel := clock.WithTimeout(ctx, groupsTimeout)
+		// A single suspect has caused its own failure.
 		if suspects := read(limited, admin, chunk, found); len(suspects) > 1 {
 			failed = append(failed, suspects...)
 		}
@@ -224,6 +226,7 @@ func readConsumerGroups(
 		g := found[name]
 		g.err = fetched.Err
 		fetched.Fetched.Each(func(o kadm.OffsetResponse) { g.add(o.Topic, o.Partition, o.At, o.Metadata, o.Err) })
+		// An error code concerns only this group. Any other error has failed the whole request.
 		if fetched.Err != nil && !errors.As(fetched.Err, new(*kerr.Error)) {
 			suspects = append(suspects, name)
 		}
@@ -350,6 +353,7 @@ func (s *Service) deleteShareGroup(ctx context.Context, g *copiedGroup) error {
 			}
 		}
 	}
+	// The group keeps its topics while a queue may remain, so that Kafka's tools and the next reading still find that.
 	if kept, err := s.followQueues(ctx, g.Group, queues); kept > 0 || err != nil {
 		return err
 	}

@@ -141,7 +141,7 @@ func (t *tracker) copyLastSchemas(
 }
 
 // completion returns the command that stops the promoting ones among topics. deleted is trackerStatus.Deleted. The
-// controller rejects the command if a topic has joined the promotion or has failed since topics was read.
+// controller rejects the command if a topic of the promotion has appeared or failed since topics was read.
 func completion(m *metadata.Mirror, topics []*metadata.Topic, deleted []string) metadata.EndPromotion {
 	cmd := metadata.EndPromotion{Name: m.Name, Observed: m.Cutover}
 	for _, topic := range topics {

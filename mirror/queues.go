@@ -53,7 +53,7 @@ func readQueues(ctx context.Context, c *client, topics []*metadata.Topic) (_ map
 				isFelix = true
 			case r.ErrorCode == kerr.CoordinatorNotAvailable.Code: // only Felix responds with this
 				isFelix, q.err = true, errors.New("one of its partitions is unavailable on the source")
-			case q.err == nil:
+			case q.err == nil: // Felix describes every topic with metadata.ConfigConsistency
 				return nil, true
 			default:
 				rejected = append(rejected, r.ResourceName)
@@ -114,7 +114,7 @@ func (g *sourceGroup) addQueue(topic, positions string) {
 		case err != nil || offset < -1:
 			g.err = errMalformedOffsets
 			return
-		case offset == -1:
+		case offset == -1: // the queue does not exist in this partition
 		case g.share && hasOffset:
 			// It is the same queue, but a share group's start offset passes the jobs that were redriven.
 			g.offsets[tp] = copiedOffset{Offset: ids.Offset(offset)}

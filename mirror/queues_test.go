@@ -228,6 +228,25 @@ func TestOffsetsWaitOnlyForUnreadableQueuesOfAFelixSource(t *testing.T) {
 	}
 }
 
+func TestKafkaSourceIsAskedForQueuesOnlyOnce(t *testing.T) {
+	runFixture(t, []string{"orders"}, func(f *fixture) {
+		f.start()
+		f.wait(trackInterval)
+		f.source.Change(func() {
+			f.source.Intercept = func(req kmsg.Request, next func() kmsg.Response) kmsg.Response {
+				if req.Key() == kmsg.DescribeConfigs.Int16() {
+					return emptyResponse{next()}
+				}
+				return next()
+			}
+		})
+		f.wait(trackInterval)
+		if got := f.describe().Offsets.DelayedBy; got != "" {
+			t.Errorf("the offsets wait for queues that Kafka cannot have: %s", got)
+		}
+	})
+}
+
 func TestDryRunWarnsOfQueuesThatTheSourceDoesNotReport(t *testing.T) {
 	for extent, remedy := range map[string]string{"some": "permission Describe", "": "upgrade the source"} {
 		runWithGroups(t, func(f *fixture, _ *groupSource) {
