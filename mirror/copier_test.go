@@ -22,7 +22,7 @@ import (
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/metadata"
-	"github.com/felixlog/felix/mirror/mirrortest"
+	"github.com/felixlog/felix/mirror/internal/mirrortest"
 	"github.com/felixlog/felix/mirror/mirrortypes"
 )
 

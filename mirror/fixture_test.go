@@ -31,7 +31,7 @@ import (
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
-	"github.com/felixlog/felix/mirror/mirrortest"
+	"github.com/felixlog/felix/mirror/internal/mirrortest"
 	"github.com/felixlog/felix/mirror/mirrortypes"
 )
 

@@ -25,7 +25,7 @@ import (
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
-	"github.com/felixlog/felix/mirror/mirrortest"
+	"github.com/felixlog/felix/mirror/internal/mirrortest"
 )
 
 // remoteGroup is a group of a groupSource.

@@ -17,7 +17,7 @@ import (
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
-	"github.com/felixlog/felix/mirror/mirrortest"
+	"github.com/felixlog/felix/mirror/internal/mirrortest"
 )
 
 // promote starts a promotion of the given topics, or of all.

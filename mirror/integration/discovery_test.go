@@ -16,7 +16,7 @@ import (
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/recordbatch"
-	"github.com/felixlog/felix/mirror/mirrortest"
+	"github.com/felixlog/felix/mirror/internal/mirrortest"
 )
 
 const streamsPath = "/v1/tenants/default/namespaces/default/streams"

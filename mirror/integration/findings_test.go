@@ -9,7 +9,7 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
-	"github.com/felixlog/felix/mirror/mirrortest"
+	"github.com/felixlog/felix/mirror/internal/mirrortest"
 )
 
 func TestDryRunNamesOtherTopicsThatDelayAPromotionAndSkippingThemWorks(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
-	"github.com/felixlog/felix/mirror/mirrortest"
+	"github.com/felixlog/felix/mirror/internal/mirrortest"
 )
 
 // resolveSlowly makes every lookup take as long as with a silent first name server. They fail while failing is set.

@@ -32,7 +32,7 @@ import (
 	"github.com/felixlog/felix/internal/testcert"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/recordbatch"
-	"github.com/felixlog/felix/mirror/mirrortest"
+	"github.com/felixlog/felix/mirror/internal/mirrortest"
 	"github.com/felixlog/felix/server/servertest"
 	"github.com/felixlog/felix/server/testcluster"
 )
