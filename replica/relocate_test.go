@@ -2,6 +2,7 @@ package replica
 
 import (
 	"testing"
+	"time"
 
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/ids"
@@ -91,5 +92,28 @@ func TestInMemoryShardStopsServingBeforeItMoves(t *testing.T) {
 		if got := m.shard(id).phase; got != want || p.Leader != leader || p.Moving() || len(p.Replicas) != 1 {
 			t.Errorf("cancelled %v: phase %d, assignment %+v", cancelled, got, p)
 		}
+	}
+}
+
+// relocate requests the move of an in-memory shard from broker 1 to broker 2.
+func (m *logModel) relocate() {
+	m.sim.must(m.sim.execute(metadata.MoveShards{Moves: []metadata.ShardMove{
+		{Topic: m.id.Topic, From: []ids.BrokerID{1}, To: []ids.BrokerID{2}, Reason: metadata.MoveOperator},
+	}}).Items[0].Err)
+}
+
+// The leader ends its term before it proposes the destination, so the shard is offline until a proposal succeeds. After
+// three seconds the leader cancels the handover, and must start another one.
+func TestInMemoryShardMovesAlthoughProposalsAreLost(t *testing.T) {
+	for _, lost := range []int{1, 3} {
+		s, m, _ := newInMemoryScenario(t)
+		p := m.leader()
+		p.proposing = true // the test drops the first proposals
+		m.relocate()
+		for range lost {
+			s.runUntil("a proposal", 2*time.Second, func() bool { return len(p.manager.Proposals().Changes) > 0 })
+		}
+		p.proposing = false
+		s.runUntil("the move of the offline shard", time.Minute, func() bool { return m.partition().Leader == 2 })
 	}
 }

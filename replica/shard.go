@@ -317,7 +317,10 @@ func (s *shard) advance() {
 // schedule queues the shard for the next tick and for any work that it has.
 func (s *shard) schedule() {
 	leadsFollowers := s.phase != following && len(s.links) > 0
-	if leadsFollowers || s.disk.timerRunning() || s.repairing() {
+	// These timers also run on a shard without followers. An in-memory shard does not serve between the proposal of its
+	// move and the result, so it would stay offline if a lost proposal were not repeated.
+	awaitsRetry := s.lead.proposal.retry > 0 || s.lead.handover.cooldown > 0
+	if leadsFollowers || awaitsRetry || s.disk.timerRunning() || s.repairing() {
 		s.m.ticking.push(s, &s.ticking)
 	}
 	for _, l := range s.links {
