@@ -3,6 +3,7 @@ package replica
 import (
 	"fmt"
 	"slices"
+	"syscall"
 	"testing"
 	"time"
 
@@ -368,6 +369,20 @@ func TestFullMemberIsRemovedWithoutAWorkingMajorityOnlyWhileItIsKnownToBeFull(t 
 	e.wantStep("the move cannot free the disk", 1, 3)
 }
 
+func TestAbsentMemberIsNotRemovedWhileTheOtherFollowerIsFull(t *testing.T) {
+	e := newQuorumProposals(t)
+	s := e.sim
+	s.node(3).process.kill()
+	s.exhaustDisks(2)
+	e.writeOne()
+	s.runFor(2 * time.Second)
+	e.moveTo(1, 2)
+	e.wantStep("the return of broker 3 would no longer let writes commit", 1, 2, 3)
+	s.freeDisks()
+	s.runFor(3 * time.Second)
+	e.wantStep("the move does not continue", 1, 2)
+}
+
 func TestReplicaSetChangesOnlyOnceAMajorityHasTheDeletions(t *testing.T) {
 	e := newQuorumProposals(t)
 	e.deleteOnLeader()
@@ -423,6 +438,30 @@ func TestLeaderThatCannotCommitRemovesAMemberOnlyOnceItHasStoredItsMarker(t *tes
 	e.wantStep("no remaining replica would have the rank that protects the commits", 1, 2, 3)
 	e.work(1)
 	e.wantStep("the move cannot free the disk", 1, 2)
+}
+
+func TestLeaderThatCannotCommitRemovesAMemberOnlyOnceItHasTheDeletionsOfItsPredecessor(t *testing.T) {
+	for _, fails := range []bool{true, false} {
+		e := newProposalScenario(t, metadata.AllFeatures, metadata.ConsistencyQuorum, 5)
+		s := e.sim
+		s.exhaustDisks(3, 4, 5)
+		e.writeOne()
+		s.runFor(time.Second)
+		e.deleteOnLeader()
+		e.appoint(metadata.PartitionChange{Leader: 2})
+		s.exhaustDisks(1) // so that it cannot take over
+		e.leader().proposing = true
+		if fails {
+			beforeAdvanceStart(e.on(2), func() error { return syscall.ENOSPC })
+		}
+		s.runFor(3 * time.Second)
+		e.moveTo(1, 2, 3, 4)
+		if fails {
+			e.wantStep("deleted records could reappear", 1, 2, 3, 4, 5)
+		} else {
+			e.wantStep("the move cannot free the disk", 1, 2, 3, 4)
+		}
+	}
 }
 
 // Its successor would not search a majority for the committed records, which the steps without a commit rely on.

@@ -108,6 +108,7 @@ func (m *Manager) Starting() map[ids.ShardID]Reason {
 		s.mu.Lock()
 		reason, p := s.syncProblem(), s.assignment
 		s.mu.Unlock()
+		// ApplyImage publishes an image before it removes the shards of deleted topics.
 		if t := img.TopicByID(s.id.Topic); reason != "" && t != nil && img.Offline(t, &p) == metadata.Online {
 			waiting[s.id] = reason
 		}

@@ -296,6 +296,15 @@ func TestRestartedNodeReportsEachReplicaThatCouldNotStandInForAnother(t *testing
 			e.startNewTerm(3)
 			e.sim.runFor(time.Second)
 		}, ""},
+		"it serves after a reboot, and has since lost its followers": {func(e elections) {
+			restart(e, loseUnsynced, 0)
+			e.startNewTerm(3)
+			e.sim.runFor(time.Second)
+			e.leader().manager.SetPeer(1, false)
+			e.leader().manager.SetPeer(2, false)
+			e.tick(toTicks(time.Second))
+			e.storeProposals()
+		}, ""},
 		"it is only a learner": {func(e elections) {
 			e.moveTo(1, 2)
 			e.storeProposals()
@@ -325,4 +334,20 @@ func TestRestartedNodeDoesNotReportAShardWithoutOtherReplicas(t *testing.T) {
 	e := newProposalScenario(t, metadata.AllFeatures, metadata.ConsistencyLeader, 1)
 	e.sim.restart(1, keepDisk)
 	e.sim.require(len(e.leader().manager.Starting()) == 0, "a rolling restart waits for a log that opens only on demand")
+}
+
+// A health check can run while the metadata is being applied.
+func TestRestartedNodeDoesNotReportTheReplicasOfDeletedTopics(t *testing.T) {
+	s, m := newManualScenario(t)
+	other := s.createTopic(metadata.ConsistencyQuorum, 3, true)
+	s.isolateOnly(3)
+	s.restart(3, keepDisk)
+	s.runFor(time.Second)
+	p := s.node(3).process
+	reported := len(p.manager.Starting())
+	s.require(reported == 2, "the replicas are not reported")
+	p.manager.opts.OnChange = func(ids.ShardID) { reported = len(p.manager.Starting()) }
+	s.must(s.execute(metadata.DeleteTopics{Topics: []metadata.TopicRef{{ID: other.id.Topic}}}).Items[0].Err)
+	m.deleteTopic(p)
+	s.require(reported == 0, "a rolling restart waits for a deleted topic")
 }
