@@ -141,7 +141,7 @@ func TestLeaderRecordsItselfAsLaggingOnlyIfItHandsOverDuringItsFence(t *testing.
 	s.require(c.Leader == 1 && len(c.Lagging) == 0, "a leader that continues is not among its own in-sync replicas")
 }
 
-// The controller assumes that each replica of a Quorum pair is complete, which a commit by two of three does not ensure.
+// The controller assumes that each replica of a Quorum pair is complete. A commit by two of three is not enough.
 func TestOnlyAQuorumShardThatShrinksToAPairMarksItsFollowerAsRecovering(t *testing.T) {
 	for level, want := range map[metadata.Consistency]bool{
 		metadata.ConsistencyQuorum: true, metadata.ConsistencyLeader: false,
@@ -305,7 +305,7 @@ func TestLeaderAdoptsALevelOnlyIfTheShardStaysAvailableAndKeepsItsCommits(t *tes
 	}{
 		"a pair":                         {leader, quorum, 2, func(elections) {}, ""},
 		"a pair that replaces a member":  {leader, quorum, 2, moveTo(1, 3), ""},
-		"a pair that grows":              {leader, quorum, 2, moveTo(1, 2, 3), "one failure would stop the shard and its move"},
+		"a pair that grows":              {leader, quorum, 2, moveTo(1, 2, 3), "one failure would stop the move"},
 		"three replicas that grow":       {leader, quorum, 3, moveTo(1, 2, 3, 4), ""},
 		"lagging followers":              {leader, quorum, 3, slowFollowers, "writes would wait for a backlog"},
 		"lagging followers, less strict": {quorum, leader, 3, slowFollowers, ""},
@@ -440,28 +440,21 @@ func TestLeaderThatCannotCommitRemovesAMemberOnlyOnceItHasStoredItsMarker(t *tes
 	e.wantStep("the move cannot free the disk", 1, 2)
 }
 
-func TestLeaderThatCannotCommitRemovesAMemberOnlyOnceItHasTheDeletionsOfItsPredecessor(t *testing.T) {
-	for _, fails := range []bool{true, false} {
-		e := newProposalScenario(t, metadata.AllFeatures, metadata.ConsistencyQuorum, 5)
-		s := e.sim
-		s.exhaustDisks(3, 4, 5)
-		e.writeOne()
-		s.runFor(time.Second)
-		e.deleteOnLeader()
-		e.appoint(metadata.PartitionChange{Leader: 2})
-		s.exhaustDisks(1) // so that it cannot take over
-		e.leader().proposing = true
-		if fails {
-			beforeAdvanceStart(e.on(2), func() error { return syscall.ENOSPC })
-		}
-		s.runFor(3 * time.Second)
-		e.moveTo(1, 2, 3, 4)
-		if fails {
-			e.wantStep("deleted records could reappear", 1, 2, 3, 4, 5)
-		} else {
-			e.wantStep("the move cannot free the disk", 1, 2, 3, 4)
-		}
+func TestLeaderThatCannotCommitRemovesAMemberOnlyOnceItHasStoredItsDeletions(t *testing.T) {
+	e := newQuorumProposals(t)
+	e.setRetention("-1")
+	for range 18 { // enough for a sealed segment
+		e.writeCommitted()
 	}
+	e.restartOnFullFollowers()
+	var failure error = syscall.ENOSPC
+	beforeAdvanceStart(e.on(1), func() error { return failure })
+	e.sim.wantError(e.planExpiry().Issue(expireAll), failure)
+	e.moveTo(1, 2)
+	e.wantStep("deleted records could reappear", 1, 2, 3)
+	failure = nil
+	e.sim.runFor(2 * time.Second)
+	e.wantStep("the move cannot free the disk", 1, 2)
 }
 
 // Its successor would not search a majority for the committed records, which the steps without a commit rely on.

@@ -102,8 +102,8 @@ func (m *logModel) relocate() {
 	}}).Items[0].Err)
 }
 
-// The leader ends its term before it proposes the destination, so the shard is offline until a proposal succeeds. After
-// three seconds the leader cancels the handover, and must start another one.
+// The leader ends its term before it proposes the destination, so the shard is offline until a proposal succeeds.
+// After three seconds the leader cancels the handover, and must start another one.
 func TestInMemoryShardMovesAlthoughProposalsAreLost(t *testing.T) {
 	for _, lost := range []int{1, 3} {
 		s, m, _ := newInMemoryScenario(t)

@@ -99,8 +99,8 @@ func TestLagDuringAFenceCountsWhatAFollowerHasNotCommitted(t *testing.T) {
 	e.wantLag(t, 3, 1)
 }
 
-// newQueueDivergence returns a Leader shard whose leader has lost its logs unnoticed. The followers have halted, because
-// they have committed a queue record.
+// newQueueDivergence returns a Leader shard whose leader has lost its logs unnoticed. The followers have halted,
+// because they have committed a queue record.
 func newQueueDivergence(t *testing.T) elections {
 	s, m, _ := newScenario(t, metadata.ConsistencyLeader, true)
 	queue := elections{m}.queue()
@@ -145,9 +145,9 @@ func TestStatusNamesWhatKeepsAShardFromServing(t *testing.T) {
 			e.setFollowers(false)
 			e.tick(toTicks(time.Second))
 		}, ReasonNoQuorum},
-		"no follower has responded to the fence": {quorum, newTerm, ReasonNoQuorum},
-		"a Leader shard needs no majority":       {leader, newTerm, ReasonFencing},
-		"the lease has expired":                  {leader, func(e elections) { e.leader().expireLease() }, ReasonLeaseExpired},
+		"the fence has no response": {quorum, newTerm, ReasonNoQuorum},
+		"no majority is required":   {leader, newTerm, ReasonFencing},
+		"no lease":                  {leader, func(e elections) { e.leader().expireLease() }, ReasonLeaseExpired},
 		"a Quorum shard needs no lease": {quorum, func(e elections) {
 			e.leader().expireLease()
 			newTerm(e)
