@@ -567,8 +567,10 @@ func TestCopiedGroupsAreMergedFromAllNodes(t *testing.T) {
 	}
 	replies := []reply{
 		{groups: []groups.CopiedGroup{
-			{Name: "share", Share: true, Topics: only(mirroring)}, {Name: "consumer", Topics: only(mirroring)},
-			{Name: "promoted", Topics: only(promoted)}, {Name: "foreign", Topics: only(foreign)},
+			{Name: "share", Share: true, Topics: only(mirroring)},
+			{Name: "consumer", Topics: only(mirroring)},
+			{Name: "promoted", Topics: only(promoted)},
+			{Name: "foreign", Topics: only(foreign)},
 			{Name: "deleted", Topics: only(deleted)},
 		}},
 		{groups: []groups.CopiedGroup{{Name: "share", Queues: only(other)}, {Name: "queue", Queues: only(other)}}},

@@ -45,12 +45,13 @@ func newCheckedLog(t *testing.T) *checkedLog {
 	}}
 }
 
-func (l *checkedLog) Topic() *metadata.Topic                     { return l.topic }
-func (l *checkedLog) OpenTransactions() []broker.ProducerState   { return slices.Clone(l.open) }
-func (l *checkedLog) ExcessSegments() int                        { return l.excessSegments }
-func (l *checkedLog) IsDiskNearlyFull() bool                     { return l.nearlyFull }
-func (l *checkedLog) IsTiered() bool                             { return l.tiered }
-func (l *checkedLog) HasAmpleDisk() bool                         { return !l.halfFull && !l.nearlyFull }
+func (l *checkedLog) Topic() *metadata.Topic                   { return l.topic }
+func (l *checkedLog) OpenTransactions() []broker.ProducerState { return slices.Clone(l.open) }
+func (l *checkedLog) ExcessSegments() int                      { return l.excessSegments }
+func (l *checkedLog) IsDiskNearlyFull() bool                   { return l.nearlyFull }
+func (l *checkedLog) IsTiered() bool                           { return l.tiered }
+func (l *checkedLog) HasAmpleDisk() bool                       { return !l.halfFull && !l.nearlyFull }
+
 func (l *checkedLog) UncommittedBytes(limit int) int             { return min(l.uncommittedBytes, limit) }
 func (l *checkedLog) Settle(context.Context) (ids.Offset, error) { return l.end, nil }
 

@@ -309,15 +309,19 @@ func TestLeaderAdoptsALevelOnlyIfTheShardStaysAvailableAndKeepsItsCommits(t *tes
 		"three replicas that grow":       {leader, quorum, 3, moveTo(1, 2, 3, 4), ""},
 		"lagging followers":              {leader, quorum, 3, slowFollowers, "writes would wait for a backlog"},
 		"lagging followers, less strict": {quorum, leader, 3, slowFollowers, ""},
-		"followers that have just left": {leader, quorum, 3, func(e elections) { e.setFollowers(false) },
-			"the shard would stop"},
+		"followers that have just left": {
+			leader, quorum, 3, func(e elections) { e.setFollowers(false) },
+			"the shard would stop",
+		},
 		"a deletion is pending": {quorum, leader, 3, elections.deleteOnLeader, "deleted records could reappear"},
 		"a handover is pending": {quorum, leader, 3, func(e elections) {
 			e.writeOne()
 			e.leader().manager.SetHealth(Draining)
 		}, "the new epoch would cancel the handover"},
-		"inherited records cannot commit": {quorum, leader, 3, elections.restartOnFullFollowers,
-			"the level would change before the leader knows what is committed"},
+		"inherited records cannot commit": {
+			quorum, leader, 3, elections.restartOnFullFollowers,
+			"the level would change before the leader knows what is committed",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			e := newProposalScenario(t, metadata.AllFeatures, c.from, c.replicas)

@@ -567,24 +567,40 @@ func TestCopiesEndAtACut(t *testing.T) {
 		cuts                  int
 		local                 ids.Offset
 	}{
-		{name: "later records are left out", want: "abc", cuts: 1,
-			first: state{records: "ab"}, atCut: state{records: "abc"}, further: state{records: "abcde"}},
-		{name: "first records", want: "a", cuts: 1,
-			atCut: state{records: "a"}, further: state{records: "abc"}},
-		{name: "copied records are compacted", want: "abcdefghi", cuts: 1,
-			first: state{records: "abcdefgh"}, atCut: state{records: "--------i"}, further: state{records: "--------ij"}},
-		{name: "a record is replaced after the cut", want: "ab-dC", cuts: 2,
-			first: state{records: "ab"}, atCut: state{records: "abcd"}, further: state{records: "ab-dC"}},
-		{name: "retention reaches the cut", want: "---", cuts: 1,
-			first: state{records: "ab"}, atCut: state{records: "abc"}, further: state{records: "abcde", start: 3}},
-		{name: "retention passes the cut", want: "----e", cuts: 2,
-			first: state{records: "ab"}, atCut: state{records: "abc"}, further: state{records: "abcde", start: 4}},
-		{name: "the local start passes the cut", want: "abcde", cuts: 1, local: 2,
+		{
+			name: "later records are left out", want: "abc", cuts: 1,
+			first: state{records: "ab"}, atCut: state{records: "abc"}, further: state{records: "abcde"},
+		},
+		{
+			name: "first records", want: "a", cuts: 1,
+			atCut: state{records: "a"}, further: state{records: "abc"},
+		},
+		{
+			name: "copied records are compacted", want: "abcdefghi", cuts: 1,
+			first: state{records: "abcdefgh"}, atCut: state{records: "--------i"}, further: state{records: "--------ij"},
+		},
+		{
+			name: "a record is replaced after the cut", want: "ab-dC", cuts: 2,
+			first: state{records: "ab"}, atCut: state{records: "abcd"}, further: state{records: "ab-dC"},
+		},
+		{
+			name: "retention reaches the cut", want: "---", cuts: 1,
+			first: state{records: "ab"}, atCut: state{records: "abc"}, further: state{records: "abcde", start: 3},
+		},
+		{
+			name: "retention passes the cut", want: "----e", cuts: 2,
+			first: state{records: "ab"}, atCut: state{records: "abc"}, further: state{records: "abcde", start: 4},
+		},
+		{
+			name: "the local start passes the cut", want: "abcde", cuts: 1, local: 2,
 			first: state{records: "abcd", local: 2}, atCut: state{records: "abcde", local: 2},
-			further: state{records: "abcdefg", local: 6}},
-		{name: "a tiered log starts over", want: "----efgh", cuts: 2, local: 7,
+			further: state{records: "abcdefg", local: 6},
+		},
+		{
+			name: "a tiered log starts over", want: "----efgh", cuts: 2, local: 7,
 			first: state{records: "abcd", local: 2}, atCut: state{records: "abcdef", local: 2},
-			further: state{records: "abcdefgh", start: 4, local: 7}},
+			further: state{records: "abcdefgh", start: 4, local: 7},
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := newScriptedSource(t, map[string]*scriptedLog{"a": &c.first, "txn": {records: "t"}})
