@@ -16,6 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/controller"
@@ -52,6 +53,7 @@ type testMetadata struct {
 	image   atomic.Pointer[metadata.Image]
 	changed await.Signal
 	hook    atomic.Pointer[proposeHook]
+	resumed atomic.Pointer[chan struct{}] // see nodeFixture.suspend
 }
 
 // proposeHook runs around each Propose, and calls do to execute the command.
@@ -63,7 +65,13 @@ func newTestMetadata(img *metadata.Image) *testMetadata {
 	return m
 }
 
-func (m *testMetadata) Image() *metadata.Image   { return m.image.Load() }
+func (m *testMetadata) Image() *metadata.Image {
+	if resumed := m.resumed.Load(); resumed != nil {
+		<-*resumed
+	}
+	return m.image.Load()
+}
+
 func (m *testMetadata) Changed() <-chan struct{} { return m.changed.Next() }
 func (m *testMetadata) setHook(h proposeHook)    { m.hook.Store(&h) }
 
@@ -107,6 +115,8 @@ type nodeFixture struct {
 
 	options     fixtureOptions
 	clockOffset atomic.Int64
+	confirmHook atomic.Pointer[func() error]
+	registry    *prometheus.Registry
 	manager     *replica.Manager
 	shared      *log.Shared
 	applyMu     sync.Mutex
@@ -187,7 +197,7 @@ func newNodeFixture(t *testing.T, opts fixtureOptions) *nodeFixture {
 	})
 	f.start()
 	f.configure(append([]string{"remote.storage.enable=true", "retention.ms=-1"}, opts.configs...)...)
-	f.sleep(3 * time.Second)
+	f.sleep(claimInterval + 3*tickInterval) // the first audit may have to wait for the second claim
 	return f
 }
 
@@ -228,7 +238,8 @@ func (s fixtureStorage) LogOptions(id ids.ShardID) log.Options {
 // before it changes the store.
 func (f *nodeFixture) start() {
 	f.Service = f.newService(1, f.metadata, func(o *Options) {
-		o.ApplyImage, o.Term = f.applyImage, f.termOf
+		f.registry = prometheus.NewRegistry()
+		o.ApplyImage, o.Term, o.Confirm, o.Registerer = f.applyImage, f.termOf, f.confirmMetadata, f.registry
 		if f.options.adjust != nil {
 			f.options.adjust(o)
 		}
@@ -485,4 +496,148 @@ func (f *nodeFixture) expectProblems(when string, want ...Operation) []Problem {
 		f.t.Fatalf("%s: the status has the problems %+v, want those of %v", when, problems, want)
 	}
 	return problems
+}
+
+// onConfirm replaces Options.Confirm, which precedes each deletion of records. With nil it succeeds again.
+func (f *nodeFixture) onConfirm(hook func() error) { f.confirmHook.Store(&hook) }
+
+func (f *nodeFixture) confirmMetadata(context.Context, time.Time) error {
+	if hook := f.confirmHook.Load(); hook != nil && *hook != nil {
+		return (*hook)()
+	}
+	return nil
+}
+
+// suspend lets d pass while the idle Service is paused, which costs far less CPU than sleep. It then runs for a tick.
+func (f *nodeFixture) suspend(d time.Duration) {
+	resumed := make(chan struct{})
+	f.metadata.resumed.Store(&resumed)
+	f.sleep(d)
+	f.metadata.resumed.Store(nil)
+	close(resumed)
+	f.sleep(tickInterval)
+}
+
+// expectCount checks the counter felix_tier_NAME_total. For errors, the name is that of the operation.
+func (f *nodeFixture) expectCount(name string, want int) {
+	f.t.Helper()
+	if got := f.count(name); got != want {
+		f.t.Errorf("the metric for %s is %d, want %d", name, got, want)
+	}
+}
+
+func (f *nodeFixture) count(name string) int {
+	families, err := f.registry.Gather()
+	must(f.t, err)
+	for _, family := range families {
+		for _, m := range family.GetMetric() {
+			if l := m.GetLabel(); family.GetName() == "felix_tier_"+name+"_total" || len(l) > 0 && l[0].GetValue() == name {
+				return int(m.GetCounter().GetValue())
+			}
+		}
+	}
+	f.t.Fatalf("there is no metric for %s", name)
+	return 0
+}
+
+// onRequest replaces the store's hook with one that applies only to the requests that failStore would select. It
+// returns their number.
+func (f *nodeFixture) onRequest(op storetest.Op, part string, hook requestHook) *atomic.Int64 {
+	return hookRequests(f.store, op, part, hook)
+}
+
+// requestHook calls do to perform a request. Nil does only that.
+type requestHook func(ctx context.Context, do func() error) error
+
+func hookRequests(store *storetest.Memory, op storetest.Op, part string, hook requestHook) *atomic.Int64 {
+	n := new(atomic.Int64)
+	store.SetHook(func(ctx context.Context, o storetest.Op, name string, do func() error) error {
+		if op != "" && o != op || !strings.Contains(name, part) {
+			return do()
+		}
+		if n.Add(1); hook == nil {
+			return do()
+		}
+		return hook(ctx, do)
+	})
+	return n
+}
+
+func failRequest(context.Context, func() error) error { return errStoreDown }
+
+func stallRequest(ctx context.Context, _ func() error) error {
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+// expectTidyStore checks that the store has exactly the objects that the manifest lists.
+func (f *nodeFixture) expectTidyStore(when string) {
+	f.t.Helper()
+	m, err := f.storedManifest(f.t.Context(), f.bucket(f.shard), f.tier())
+	must(f.t, err)
+	damage, unlisted, err := f.findDamage(
+		f.t.Context(), f.bucket(f.shard), f.tier(), m, Range{f.tier().Start, f.tier().End}, false)
+	if err != nil || len(damage) > 0 || unlisted > 0 {
+		f.t.Fatalf("%s: the store has the damage %v and %d unlisted objects, %v", when, damage, unlisted, err)
+	}
+}
+
+func (f *nodeFixture) hasObject(name string) bool {
+	_, ok := f.store.Objects()[name]
+	return ok
+}
+
+// newObjectName returns the full name that the leader could give to an object of the shard now.
+func (f *nodeFixture) newObjectName(off ids.Offset, suffix string) string {
+	return f.bucket(f.shard).dir + objectID{
+		Offset: off, Epoch: f.term().FirstEpoch(), Generation: f.topic().TierGeneration,
+		Owner: tagsOf(f.tiering()).current(), Nonce: newNonce(f.now()),
+	}.name(suffix)
+}
+
+func (f *nodeFixture) tiering() *metadata.Tiering { return f.metadata.Image().Tiering() }
+
+// claimName is the full name of the object that holds the claim.
+func (f *nodeFixture) claimName() string { return f.layout().storeDir() + f.tiering().StoreID }
+
+// loseClaim makes the store hold the claim of another history, which has stopped since.
+func (f *nodeFixture) loseClaim() {
+	c := f.tiering().Claim
+	f.store.Set(f.claimName(), encodeClaim(metadata.Claim{Takeover: c.Takeover, Count: c.Count + 9, Released: true}))
+}
+
+// takeOverAgain lets another history claim the store, and takes it back.
+func (f *nodeFixture) takeOverAgain() {
+	f.t.Helper()
+	f.loseClaim()
+	o, err := f.Ownership(f.t.Context())
+	must(f.t, err)
+	_, err = f.TakeOver(f.t.Context(), o.FoundID())
+	must(f.t, err)
+}
+
+// setLive records that a broker is up or down.
+func (f *nodeFixture) setLive(b ids.BrokerID, live bool) {
+	n, _ := f.metadata.Image().Node(b)
+	f.execute(metadata.UpdateFleet{Nodes: []metadata.NodeState{
+		{Broker: b, Incarnation: n.Incarnation, LiveChanged: n.LiveChanged, Live: live},
+	}})
+}
+
+// onTierUpdate replaces the metadata's hook with one that applies only to UpdateTier.
+func (f *nodeFixture) onTierUpdate(hook func(next metadata.Tier, do func() metadata.Result) (metadata.Result, error)) {
+	f.metadata.setHook(func(cmd metadata.Command, do func() metadata.Result) (metadata.Result, error) {
+		if update, ok := cmd.(metadata.UpdateTier); ok {
+			return hook(update.Tier, do)
+		}
+		return do(), nil
+	})
+}
+
+func (f *nodeFixture) deleteTopic() {
+	f.execute(metadata.DeleteTopics{Topics: []metadata.TopicRef{{ID: f.shard.Topic}}})
+}
+
+func (f *nodeFixture) switchTieringOff() {
+	f.configure("remote.storage.enable", "remote.log.delete.on.disable=true")
 }
