@@ -84,19 +84,22 @@ func TestPurgeLeavesTheObjectsOfTieringThatWasSwitchedOnAgain(t *testing.T) {
 	}
 }
 
+func (f *nodeFixture) createAndDeleteTopic(id ids.TopicID) {
+	f.execute(metadata.CreateTopics{Topics: []metadata.NewTopic{{
+		ID: id, Tenant: "default", Namespace: "default", Name: "other", Durable: true, Partitions: 1,
+		ReplicationFactor: 1, Overrides: map[string]string{"remote.storage.enable": "true"},
+	}}})
+	f.execute(metadata.DeleteTopics{Topics: []metadata.TopicRef{{ID: id}}})
+}
+
 func TestFailingPurgeIsReportedAndDelaysNoOther(t *testing.T) {
 	for _, op := range []storetest.Op{storetest.OpList, storetest.OpDelete} {
 		withNode(t, func(t *testing.T, f *nodeFixture) {
 			f.produce(25)
 			f.settle()
-			other := ids.TopicID{8}
-			f.execute(metadata.CreateTopics{Topics: []metadata.NewTopic{{
-				ID: other, Tenant: "default", Namespace: "default", Name: "other", Durable: true, Partitions: 1,
-				ReplicationFactor: 1, Overrides: map[string]string{"remote.storage.enable": "true"},
-			}}})
 			f.store.SetPageSize(1)
 			f.deleteTopic()
-			f.execute(metadata.DeleteTopics{Topics: []metadata.TopicRef{{ID: other}}})
+			f.createAndDeleteTopic(ids.TopicID{8})
 			// The first page succeeds, and the second fails.
 			var attempts int
 			f.onRequest(op, f.shard.Topic.String(), func(_ context.Context, do func() error) error {
@@ -205,6 +208,35 @@ func TestFullDeletionQueuePausesRetentionAndLeavesTheRestToAnAudit(t *testing.T)
 		f.expectTidyStore("when the queue has drained")
 		if f.count("orphans") == 0 {
 			t.Error("the replaced head was queued beyond the limit")
+		}
+	})
+}
+
+func TestStalledPurgesAreReportedFromTheFirstTimeoutOn(t *testing.T) {
+	withNode(t, func(_ *testing.T, f *nodeFixture) {
+		for _, id := range []ids.TopicID{{8}, {9, 9, 1}, {9, 9, 2}} {
+			f.createAndDeleteTopic(id)
+		}
+		f.onRequest(storetest.OpList, "/0909", stallRequest)
+		f.sleep(requestTimeout)
+		for range 8 {
+			f.settle()
+			f.expectProblems("while two of three purges stall", OpDelete)
+		}
+		failures := f.count(string(OpDelete))
+		f.stop()
+		f.expectCount(string(OpDelete), failures) // a shutdown is no failure
+	})
+}
+
+func TestFinishedPurgesLeaveNoStateBehind(t *testing.T) {
+	withNode(t, func(t *testing.T, f *nodeFixture) {
+		f.deleteTopic()
+		states := map[metadata.TierDeletion]*purgeState{}
+		f.purgeRound(t.Context(), states)
+		f.sleep(purgeGrace + settleTime)
+		if f.purgeRound(t.Context(), states); len(states) > 0 {
+			t.Errorf("%v remains, so memory grows with each deleted topic", states)
 		}
 	})
 }

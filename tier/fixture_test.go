@@ -641,3 +641,10 @@ func (f *nodeFixture) deleteTopic() {
 func (f *nodeFixture) switchTieringOff() {
 	f.configure("remote.storage.enable", "remote.log.delete.on.disable=true")
 }
+
+// failProposals makes the controller unreachable, until f.metadata.setHook(nil).
+func (f *nodeFixture) failProposals() {
+	f.metadata.setHook(func(metadata.Command, func() metadata.Result) (metadata.Result, error) {
+		return metadata.Result{}, errControllerDown
+	})
+}

@@ -1,12 +1,14 @@
 package tier
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/felixlog/felix/internal/errcode"
@@ -87,7 +89,7 @@ func TestClusterClaimsTheStoreOnlyWhileItUsesIt(t *testing.T) {
 	})
 }
 
-func TestNewProcessWatchesTheClaimUnlessItWasReleased(t *testing.T) {
+func TestNewProcessWatchesTheClaimWithoutInterruptionBeforeItsFirst(t *testing.T) {
 	withNode(t, func(t *testing.T, f *nodeFixture) {
 		f.restart()
 		select {
@@ -104,6 +106,20 @@ func TestNewProcessWatchesTheClaimUnlessItWasReleased(t *testing.T) {
 		f.store.SetHook(nil)
 		f.expectNextClaim("after a failed read", 15, 16)
 
+		other := f.register("n2")
+		f.restart()
+		f.sleep(10 * time.Second)
+		claim := f.store.Objects()[f.claimName()]
+		f.store.Set(f.claimName(), nil)
+		f.execute(metadata.ReportTierStore{Broker: other}) // this makes the node check its store
+		synctest.Wait()
+		f.store.Set(f.claimName(), claim)
+		f.expectNextClaim("after the store was unmounted", 15, 21)
+	})
+}
+
+func TestOnlyTheSoleBrokerReleasesTheClaimWhenItStops(t *testing.T) {
+	withNode(t, func(t *testing.T, f *nodeFixture) {
 		f.Release(t.Context())
 		f.expectNextClaim("after the release", -1, -1)
 		f.restart()
@@ -257,13 +273,19 @@ func TestCopyChangesNothingUntilItTakesOver(t *testing.T) {
 	withNode(t, func(t *testing.T, f *nodeFixture) {
 		f.produce(25)
 		f.settle()
+		must(t, f.deleteRecords(10))
+		f.settle()
+		f.secondsToNextClaim()
 		f.loseClaim()
+		f.produce(10)
+		f.sleep(2 * tickInterval)
+		f.expectProblems("when only an upload has seen the claim")
+		f.expectCount(string(OpUpload), 0)
 		f.sleep(claimInterval)
 		requests := f.onRequest("", f.bucket(f.shard).dir, nil)
-		f.produce(10)
 		f.configure("retention.bytes=1")
 		f.settle()
-		f.expectOffsets("in a copy", 0, 0, 20)
+		f.expectOffsets("in a copy", 10, 10, 20)
 		if expectClaimProblem(t, f.Service, Copy); requests.Load() > 0 || f.count(string(OpClaim)) == 0 {
 			t.Errorf("the copy made %d requests and counted %d errors", requests.Load(), f.count(string(OpClaim)))
 		}
@@ -322,7 +344,12 @@ func TestEarlierClaimIsALateWriteOnlyForTheRunningOwner(t *testing.T) {
 		f.stop()
 		f.store.Set(name, earlier)
 		f.configure("remote.storage.enable=true")
+		f.failProposals()
 		f.start()
+		if !bytes.Equal(f.store.Objects()[name], earlier) {
+			t.Error("the node has written to a store that the controller has not accepted")
+		}
+		f.metadata.setHook(nil)
 		f.expectNextClaim("without objects", 1, 6)
 		f.expectProblems("without objects")
 	})
@@ -366,11 +393,7 @@ func TestFailingClaimIsReportedOnceItLasts(t *testing.T) {
 		"every write conflicts": {func(f *nodeFixture) {
 			f.onRequest(storetest.OpPut, "", func(context.Context, func() error) error { return objectstore.ErrChanged })
 		}, StuckClaim},
-		"no controller": {func(f *nodeFixture) {
-			f.metadata.setHook(func(metadata.Command, func() metadata.Result) (metadata.Result, error) {
-				return metadata.Result{}, errControllerDown
-			})
-		}, Failure},
+		"no controller": {(*nodeFixture).failProposals, Failure},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withNode(t, func(t *testing.T, f *nodeFixture) {
@@ -520,4 +543,61 @@ func TestEachChangeChecksTheClaimInTheStore(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestClusterWithoutObjectsIsNeverReportedAsACopy(t *testing.T) {
+	for name, prepare := range map[string]func(f *nodeFixture){
+		"the store is down": func(f *nodeFixture) { f.failStore("", "") },
+		"a clone has claimed the ID, and no new one can be written": func(f *nodeFixture) {
+			f.store.Set(f.layout().storeDir()+f.tiering().Nodes[1].ID, encodeClaim(metadata.Claim{Count: 1000}))
+			f.failStore(storetest.OpPut, "")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withNode(t, func(t *testing.T, f *nodeFixture) {
+				f.switchTieringOff()
+				f.sleep(purgeGrace + settleTime)
+				f.stop()
+				f.configure("remote.storage.enable=true")
+				prepare(f)
+				f.start()
+				if err := f.AcceptLoss(t.Context(), f.shard, Range{0, 1}); !errors.Is(err, errUnclaimed) {
+					t.Errorf("accepting a loss returned %v", err)
+				}
+				for _, p := range f.Status().Problems {
+					if p.Kind == Copy {
+						t.Errorf("the status has %+v, which asks for a takeover from a healthy cluster", p)
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestTakeoverFailsIfTheOwnerReturnsAtTheLastMoment(t *testing.T) {
+	withNode(t, func(t *testing.T, f *nodeFixture) {
+		f.loseClaim()
+		o, err := f.Ownership(t.Context())
+		must(t, err)
+		f.onRequest(storetest.OpPut, f.claimName(), func(_ context.Context, do func() error) error {
+			f.store.Set(f.claimName(), encodeClaim(metadata.Claim{Count: o.Found.Count + 1}))
+			return do()
+		})
+		if _, err := f.TakeOver(t.Context(), o.FoundID()); !errors.Is(err, ErrOwnerRunning) {
+			t.Errorf("the takeover returned %v", err)
+		}
+	})
+}
+
+func TestRunEndsWithItsContextBeforeClose(t *testing.T) {
+	withNode(t, func(t *testing.T, f *nodeFixture) {
+		for _, store := range []objectstore.Store{f.store, nil} {
+			s := f.newService(f.register("n2"), f.metadata, func(o *Options) { o.Store = store })
+			ctx, cancel := context.WithTimeout(t.Context(), settleTime)
+			s.Run(ctx)
+			cancel()
+			s.Release(t.Context())
+			s.Close()
+		}
+	})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/felixlog/felix/internal/objectstore/storetest"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 const (
@@ -374,6 +375,10 @@ func TestIdleShardReadsNothingFromTheStore(t *testing.T) {
 		must(t, f.deleteRecords(10))
 		f.settle()
 		requests, version := f.onRequest("", f.bucket(f.shard).dir, nil), f.tier().Version
+		f.onConfirm(func() error {
+			t.Error("an idle shard makes requests to the controller")
+			return nil
+		})
 		f.suspend(2 * cacheIdleTime)
 		f.settle()
 		if requests.Load() > 0 || f.tier().Version != version {
@@ -473,4 +478,42 @@ func TestLocalRetentionContinuesAfterAnInterruptedDeletion(t *testing.T) {
 		f.expectOffsets("after one pass", 10, 30, 30)
 		f.expectCount(string(OpTrim), 0)
 	})
+}
+
+func TestLocalRecordsAreNotDeletedForObjectsOfAnEndedGeneration(t *testing.T) {
+	withNode(t, func(_ *testing.T, f *nodeFixture) {
+		f.produce(25)
+		f.settle()
+		// Tiering is switched off and on, which the replica has yet to apply.
+		f.metadata.execute(metadata.SetTopicConfigs{Topics: []metadata.TopicConfigChange{{
+			Topic: metadata.TopicRef{ID: f.shard.Topic},
+			Changes: []kafkaconfig.ConfigChange{
+				{Name: "remote.storage.enable", Value: "false"}, {Name: "remote.log.delete.on.disable", Value: "true"},
+				{Name: "local.retention.bytes", Value: "1"},
+			},
+		}}})
+		f.metadata.execute(metadata.SetTopicConfigs{Topics: []metadata.TopicConfigChange{{
+			Topic:   metadata.TopicRef{ID: f.shard.Topic},
+			Changes: []kafkaconfig.ConfigChange{{Name: "remote.storage.enable", Value: "true"}},
+		}}})
+		f.sleep(2 * tickInterval)
+		f.applyImage()
+		f.sleep(purgeGrace + settleTime)
+		f.expectRecords(0, 25)
+	})
+}
+
+func TestRetentionContinuesOnceAnObjectFromTheFutureIsGivenUp(t *testing.T) {
+	withNode(t, func(t *testing.T, f *nodeFixture) {
+		f.produceTo(f.shard, 10, f.now().Add(1000*time.Hour).UnixMilli(), recordbatch.BuilderOptions{})
+		f.produce(15)
+		f.settle()
+		f.advanceClock(2 * time.Hour)
+		f.settle()
+		f.expectOffsets("behind a timestamp in the future", 0, 25, 25)
+		f.store.Set(f.objects(recordsSuffix)[0], nil)
+		must(t, f.AcceptLoss(t.Context(), f.shard, Range{0, 10}))
+		f.settle()
+		f.expectOffsets("after its loss", 25, 25, 25)
+	}, retainAnHour, keepLittleLocally)
 }

@@ -11,6 +11,8 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/objectstore/storetest"
+	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -264,4 +266,42 @@ func TestDeletionOfRecordsMayOvertakeTheirUpload(t *testing.T) {
 			f.expectCount(string(OpUpload), 0)
 		}, keepLittleLocally)
 	}
+}
+
+func TestDeletionOfRecordsInTheMiddleOfTheirObjectIsNoFailure(t *testing.T) {
+	opts := fixtureOptions{segmentBytes: 3 << 20, adjust: func(o *Options) { o.UploadBytesPerSecond = 100 << 10 }}
+	withNodeOptions(t, opts, func(t *testing.T, f *nodeFixture) {
+		f.produceMebibytes(3)
+		f.sleep(3 * time.Second)
+		must(t, f.deleteRecords(3))
+		f.sleep(2 * settleTime)
+		f.expectCount("uploaded_objects", 0)
+		f.expectCount(string(OpUpload), 0)
+	})
+}
+
+// produceMebibytes appends n records of 1 MiB each.
+func (f *nodeFixture) produceMebibytes(n int) {
+	b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{})
+	b.Append(f.now().UnixMilli(), nil, make([]byte, 1<<20))
+	batch, err := b.Build()
+	must(f.t, err)
+	for range n {
+		f.appendTo(f.shard, log.AppendInput{Batch: slices.Clone(batch)})
+	}
+}
+
+func TestLargeBacklogIsCommittedInPartsSoThatItsSegmentsCanLeaveTheDisk(t *testing.T) {
+	withNodeOptions(t, fixtureOptions{segmentBytes: 3 << 20}, func(t *testing.T, f *nodeFixture) {
+		var ends []ids.Offset
+		f.onTierUpdate(func(next metadata.Tier, do func() metadata.Result) (metadata.Result, error) {
+			ends = append(ends, next.End)
+			return do(), nil
+		})
+		f.produceMebibytes(35)
+		f.settle()
+		if want := []ids.Offset{32, 34}; !slices.Equal(ends, want) {
+			t.Errorf("the commits end at %v MiB, want %v", ends, want)
+		}
+	})
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -15,6 +16,7 @@ import (
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/replica"
 )
 
 func TestActiveSegmentIsUploadedAnHourAfterItsFirstUnsentRecord(t *testing.T) {
@@ -37,6 +39,9 @@ func TestActiveSegmentIsUploadedAnHourAfterItsFirstUnsentRecord(t *testing.T) {
 		f.settle()
 		f.suspend(10 * time.Minute)
 		f.expectOffsets("ten minutes after the segment has rolled", 0, 0, 10)
+		must(f.t, f.deleteRecords(10))
+		f.suspend(51 * time.Minute)
+		f.expectOffsets("an hour after the roll, with a deletion in between", 10, 10, 11)
 	})
 }
 
@@ -48,16 +53,16 @@ func TestRecordsOfAnOpenTransactionAreNeitherUploadedNorExcess(t *testing.T) {
 				t.Errorf("%d segments count as excess, want %d: a mirror pauses for them", got, want)
 			}
 		}
-		f.produce(15)
+		f.produce(10)
 		b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{
 			Producer: &recordbatch.Producer{ID: 1}, Transactional: true,
 		})
-		b.Append(f.now().UnixMilli(), nil, recordValue(15))
+		b.Append(f.now().UnixMilli(), nil, recordValue(10))
 		batch, err := b.Build()
 		must(t, err)
 		verified, _ := f.logs[0].BeginVerification(1, 0)
 		f.appendTo(f.shard, log.AppendInput{Batch: batch, Verification: verified})
-		f.produce(19)
+		f.produce(24)
 		expectExcess(0)
 		f.settle()
 		f.expectOffsets("while the transaction is open", 0, 0, 10)
@@ -308,9 +313,7 @@ func TestChangesWaitForAClaimThatFollowsTheirCause(t *testing.T) {
 		f.newTerm()
 		f.produce(10)
 		requests := f.onRequest("", f.bucket(f.shard).dir, nil)
-		f.metadata.setHook(func(metadata.Command, func() metadata.Result) (metadata.Result, error) {
-			return metadata.Result{}, errControllerDown
-		})
+		f.failProposals()
 		f.settle()
 		f.expectOffsets("without a claim after the new epoch", 0, 10, 20)
 		if requests.Load() > 0 {
@@ -462,6 +465,14 @@ func TestLargeShardIsAuditedInFullOnlyForAReason(t *testing.T) {
 				must(t, f.deleteRecords(1))
 				failOnce(storetest.OpGet, recordsSuffix)
 			}, true, true},
+			{"a rejected commit whose objects cannot be deleted", func() {
+				f.onTierUpdate(func(metadata.Tier, func() metadata.Result) (metadata.Result, error) {
+					f.metadata.setHook(nil)
+					return metadata.Result{Err: errcode.New(errcode.NotReady, "rejected")}, nil
+				})
+				f.failStore(storetest.OpDelete, recordsSuffix)
+				f.produce(1)
+			}, true, true},
 			{"a takeover", f.takeOverAgain, true, true},
 			{"a new term before the first upload since", f.newTerm, true, true},
 			{"a new term after that upload", func() {
@@ -485,6 +496,27 @@ func TestLargeShardIsAuditedInFullOnlyForAReason(t *testing.T) {
 			f.store.Set(recent, nil)
 		}
 
+		// The other owner may have changed the part that the audit has already seen.
+		var listings atomic.Int64
+		lastPage, resume := make(chan struct{}, 1), make(chan struct{})
+		f.onRequest(storetest.OpList, "", func(_ context.Context, do func() error) error {
+			if listings.Add(1) == 2 {
+				lastPage <- struct{}{}
+				<-resume
+			}
+			return do()
+		})
+		f.requestAudit(f.shard)
+		f.settle()
+		old := f.newObjectName(5, manifestSuffix)
+		f.store.Set(old, []byte("left by the other owner"))
+		f.takeOverAgain()
+		f.sleep(claimInterval + tickInterval)
+		close(resume)
+		if f.sleep(2 * settleTime); len(lastPage) == 0 || f.hasObject(old) {
+			t.Error("no full audit has followed a takeover during the last step of an audit")
+		}
+
 		f.onTierUpdate(func(next metadata.Tier, do func() metadata.Result) (metadata.Result, error) {
 			if n := f.tier().Objects - next.Objects; n > maxExpiredEntries {
 				t.Errorf("one step of retention holds %d entries, a number that grows with the shard", n)
@@ -493,7 +525,7 @@ func TestLargeShardIsAuditedInFullOnlyForAReason(t *testing.T) {
 		})
 		must(t, f.deleteRecords(f.tier().End))
 		f.settle()
-		if left := f.objects(""); len(left) > 0 {
+		if left := f.objects(""); len(left) > 2 { // the failed uploads keep theirs for minOrphanAge
 			t.Errorf("%d objects remain after all records were deleted", len(left))
 		}
 	})
@@ -526,6 +558,13 @@ func TestOperatorsCommandWaitsForThePassAndForAClaim(t *testing.T) {
 			t.Errorf("without a claim in the new term, the command returned %v", err)
 		}
 		f.store.SetHook(nil)
+		f.settle()
+		f.secondsToNextClaim()
+		f.newTerm()
+		began := time.Now()
+		if must(t, f.AcceptLoss(t.Context(), f.shard, Range{})); time.Since(began) > claimInterval {
+			t.Errorf("the command took %v, longer than until the next claim", time.Since(began))
+		}
 		f.restart()
 		must(t, acceptWithin(time.Hour))
 		for range maxPasses {
@@ -534,5 +573,130 @@ func TestOperatorsCommandWaitsForThePassAndForAClaim(t *testing.T) {
 		f.produce(10)
 		f.settle()
 		f.expectOffsets("after the commands", 0, 50, 50)
+	})
+}
+
+func TestRolledSegmentStaysOnDiskWhileTheLocalLimitNeedsIt(t *testing.T) {
+	withNodeOptions(t, fixtureOptions{segmentBytes: 2200 * recordBytes}, func(t *testing.T, f *nodeFixture) {
+		f.produce(2100)
+		f.configure("segment.bytes=1048576", "local.retention.bytes=1048576")
+		if f.settle(); f.tier().End == 0 || f.bounds().LocalStart > 0 {
+			t.Errorf("the log is %+v with uploads up to %d, so it keeps less than its limit", f.bounds(), f.tier().End)
+		}
+	})
+}
+
+func TestLagIgnoresAnEmptyActiveSegment(t *testing.T) {
+	withNode(t, func(t *testing.T, f *nodeFixture) {
+		f.failStore(storetest.OpPut, recordsSuffix)
+		f.produce(5)
+		size := f.activeSegmentBytes()
+		f.advanceClock(2000 * 24 * time.Hour) // beyond segment.ms
+		_, err := f.logs[0].Maintain(t.Context())
+		must(t, err)
+		f.settle()
+		if got := f.Status().Shards; got[0].LagBytes != size {
+			t.Errorf("the status is %+v, want a lag of %d bytes", got, size)
+		}
+	})
+}
+
+func TestMetadataThatHasLostUploadsFindsThemBeforeItUploadsMore(t *testing.T) {
+	for _, lostFirstTier := range []bool{false, true} {
+		withNode(t, func(_ *testing.T, f *nodeFixture) {
+			recovered := f.tier()
+			if lostFirstTier {
+				recovered = nil
+			}
+			f.produce(25)
+			f.settle()
+			f.stop()
+			f.editTopic(func(topic *metadata.Topic) { topic.Partitions[0].Tier = recovered })
+			f.newTerm()
+			f.produce(10)
+			f.failStore(storetest.OpList, "")
+			f.start()
+			f.sleep(2 * settleTime)
+			f.expectProblems("while the store cannot be listed", OpAudit)
+			f.store.SetHook(nil)
+			f.sleep(2 * settleTime)
+			f.expectOffsets("after the audit", 0, 30, 30)
+			f.expectRecords(0, 35)
+		}, keepLittleLocally)
+	}
+}
+
+func TestTopicMayBeDeletedWhileItsWorkIsPlanned(t *testing.T) {
+	var onClock atomic.Pointer[func()]
+	opts := fixtureOptions{adjust: func(o *Options) {
+		o.Now = func() time.Time {
+			if hook := onClock.Swap(nil); hook != nil {
+				(*hook)()
+			}
+			return time.Now()
+		}
+	}}
+	withNodeOptions(t, opts, func(t *testing.T, f *nodeFixture) {
+		f.secondsToNextClaim() // a claim reads the clock too
+		deleteTopic := f.deleteTopic
+		onClock.Store(&deleteTopic)
+		if f.sleep(2 * tickInterval); f.topic() != nil || len(f.Status().Shards) > 0 {
+			t.Errorf("the status is %+v for the topic %+v", f.Status(), f.topic())
+		}
+	})
+}
+
+func TestUploadMayFailWhileTheLeadersLeaseHasLapsed(t *testing.T) {
+	var lapsed atomic.Bool
+	opts := fixtureOptions{adjust: func(o *Options) {
+		term := o.Term
+		o.Term = func(id ids.ShardID) *replica.Term {
+			if lapsed.Load() {
+				return nil
+			}
+			return term(id)
+		}
+	}}
+	withNodeOptions(t, opts, func(t *testing.T, f *nodeFixture) {
+		f.onRequest(storetest.OpPut, recordsSuffix, stallRequest)
+		f.produce(11)
+		f.sleep(2 * tickInterval)
+		goroutines := runtime.NumGoroutine()
+		if f.sleep(20 * time.Second); runtime.NumGoroutine() > goroutines+5 {
+			t.Error("goroutines pile up behind a stalled upload")
+		}
+		lapsed.Store(true)
+		f.store.SetHook(nil)
+		f.settle()
+		f.expectProblems("without the lease")
+		lapsed.Store(false)
+		f.settle()
+		f.expectOffsets("with the lease", 0, 0, 10)
+	})
+}
+
+func TestReadersCauseALimitedNumberOfAuditsInAnHour(t *testing.T) {
+	opts := fixtureOptions{configs: []string{keepLittleLocally}, segmentBytes: 2 * recordBytes}
+	withNodeOptions(t, opts, func(t *testing.T, f *nodeFixture) {
+		f.produce(maxReportedDamage + 5)
+		f.settle()
+		for _, name := range f.objects(recordsSuffix) {
+			f.store.Set(name, nil)
+		}
+		expectAudit := func(from, to ids.Offset, want bool) {
+			t.Helper()
+			before := f.count(string(OpAudit))
+			for off := from; off < to; off++ {
+				_, _ = f.consume(off) // it fails
+			}
+			if f.sleep(2 * minAuditInterval); (f.count(string(OpAudit)) > before) != want {
+				t.Errorf("after reads from %d to %d, want an audit: %t", from, to, want)
+			}
+		}
+		expectAudit(0, maxReportedDamage, true)
+		expectAudit(maxReportedDamage, maxReportedDamage+1, false)
+		f.suspend(maxDamagePause)
+		f.settle()
+		expectAudit(0, 1, true)
 	})
 }
