@@ -161,10 +161,11 @@ func (s *Service) purgePage(ctx context.Context, d metadata.TierDeletion, st *pu
 		return err
 	}
 	t := s.opts.Metadata.Image().TopicByID(d.Topic)
-	uploading := t != nil && t.Tiered()
+	uploading := t != nil && t.Tiered() // a temporary file may then belong to an upload of the new generation
 	var names []string
 	for _, o := range objects {
 		id, _, ok := parseName(o.Name)
+		// Another restore of the same backup uses the same directory, with other tags.
 		deleted := ok && b.tags.has(id) && id.Generation <= d.Generation
 		if deleted || isTemporary(o.Name) && !uploading {
 			names = append(names, o.Name)

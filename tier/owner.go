@@ -95,6 +95,7 @@ func hasTieredTopic(img *metadata.Image) bool {
 func (s *Service) isCopy() bool {
 	t := s.opts.Metadata.Image().Tiering()
 	id, err := s.store.current()
+	// Without a StoreID, the cluster has no objects. It then creates another ID instead of becoming a copy.
 	return err == nil && t.ForeignStoreID == id && t.StoreID == id
 }
 
@@ -199,7 +200,7 @@ func (o *owner) run(ctx context.Context) {
 			err = note.annotate(err)
 		}
 		o.report(ctx, err)
-		o.pause(ctx, err == nil)
+		o.pause(ctx, err == nil) // after a failure, the claims of other brokers must not hasten the retries
 	}
 }
 
@@ -241,7 +242,7 @@ func (o *owner) round(ctx context.Context, release bool) error {
 	before := img.Tiering()
 	hasNoObjects := before.StoreID == ""
 	maxAge := claimInterval + o.stagger(img, storeID)
-	if release || hasNoObjects {
+	if release || hasNoObjects { // the first upload waits for the first claim
 		maxAge = 0
 	}
 	o.state.onCommitted(before.Claim, time.Now())
@@ -306,6 +307,7 @@ func (o *owner) accept(ctx context.Context, storeID string, before *metadata.Tie
 
 // renew brings the metadata's claim into the store if it is not there yet, and then commits and writes the next one.
 func (o *owner) renew(ctx context.Context, cmd metadata.ClaimTierStore) error {
+	// The controller commits a claim only once its predecessor is in the store. The first claim and a takeover are exempt.
 	if t := o.s.opts.Metadata.Image().Tiering(); t.StoreID != "" && t.Claim != cmd.Found && !cmd.TakeOver {
 		if written, err := o.write(ctx, cmd.StoreID, cmd.Found, t.Claim); !written {
 			return err
@@ -336,6 +338,7 @@ func (o *owner) write(ctx context.Context, storeID string, old, next metadata.Cl
 	name := o.s.layout().storeDir() + storeID
 	switch err := o.s.opts.Store.Replace(ctx, name, encodeClaim(old), encodeClaim(next)); {
 	case errors.Is(err, objectstore.ErrChanged):
+		// If the claim is unchanged, no other writer has won, and a store that keeps rejecting the write must be reported.
 		if found, readErr := o.s.store.readClaim(ctx, storeID); readErr != nil || found != old {
 			return false, readErr
 		}

@@ -115,7 +115,7 @@ func (x *expiry) unusedObjects(ctx context.Context, m manifest) (names []string,
 		}
 	}
 	for _, r := range x.pages {
-		if r.End <= x.end {
+		if r.End <= x.end { // the walk has also entered the pages of the first entry that remains
 			names = append(names, r.name())
 		}
 	}
@@ -142,7 +142,7 @@ func (p *pass) applyRetention(ctx context.Context) error {
 		return readErr
 	}
 	start := x.end
-	if p.tier.Manifest == "" {
+	if p.tier.Manifest == "" { // local records expire only after all objects, which have the older records
 		start = p.expiredLocalEnd()
 	}
 	if start > p.tier.Start {
@@ -177,7 +177,7 @@ func (p *pass) removeExpired(ctx context.Context, m manifest, x *expiry) error {
 	if err != nil {
 		return err
 	}
-	if x.oldest == nil {
+	if x.oldest == nil { // no entry remains, so the head is not needed either
 		names = append(names, p.tier.Manifest)
 	}
 	err = p.s.commit(ctx, p.log, "", func(next *metadata.Tier) error {

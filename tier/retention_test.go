@@ -369,22 +369,24 @@ func TestObjectsStayWhileTheirExpiryCannotBeCommitted(t *testing.T) {
 }
 
 func TestIdleShardReadsNothingFromTheStore(t *testing.T) {
-	withNode(t, func(t *testing.T, f *nodeFixture) {
-		f.produce(25)
-		f.settle()
-		must(t, f.deleteRecords(10))
-		f.settle()
-		requests, version := f.onRequest("", f.bucket(f.shard).dir, nil), f.tier().Version
-		f.onConfirm(func() error {
-			t.Error("an idle shard makes requests to the controller")
-			return nil
-		})
-		f.suspend(2 * cacheIdleTime)
-		f.settle()
-		if requests.Load() > 0 || f.tier().Version != version {
-			t.Errorf("an idle shard made %d requests and %d commits", requests.Load(), f.tier().Version-version)
-		}
-	}, retainAnHour, keepLittleLocally)
+	for _, local := range []string{keepLittleLocally, "local.retention.bytes=-2"} {
+		withNode(t, func(t *testing.T, f *nodeFixture) {
+			f.produce(25)
+			f.settle()
+			must(t, f.deleteRecords(10))
+			f.settle()
+			requests, version := f.onRequest("", f.bucket(f.shard).dir, nil), f.tier().Version
+			f.onConfirm(func() error {
+				t.Error("an idle shard makes requests to the controller")
+				return nil
+			})
+			f.suspend(2 * cacheIdleTime)
+			f.settle()
+			if requests.Load() > 0 || f.tier().Version != version {
+				t.Errorf("an idle shard made %d requests and %d commits", requests.Load(), f.tier().Version-version)
+			}
+		}, retainAnHour, local)
+	}
 }
 
 func TestLocalRecordsStayUnlessEveryReplicaCanGetThemFromTheStore(t *testing.T) {

@@ -97,7 +97,7 @@ func (p *pass) uploadRange(
 	}
 	for bytes := int64(0); from < to && bytes < maxCommitBytes && len(added) < maxCommitObjects; {
 		end := to
-		for s := range p.log.Local().Segments(from) {
+		for s := range p.log.Local().Segments(from) { // only the segment that has the offset from
 			end = min(end, s.End)
 			break
 		}
@@ -149,6 +149,7 @@ func (p *pass) uploadObject(ctx context.Context, id objectID, to ids.Offset) (*i
 	})
 	err = p.bucket.upload(ctx, e.name(), r, e.Bytes, [md5.Size]byte(hash.Sum(nil)))
 	stalled := errors.Is(context.Cause(ctx), errStalled)
+	// If the request has not read the whole body, the goroutine may be waiting for the rate limit or for the pipe.
 	cancel(nil)
 	_ = r.Close()
 	readErr := body.Wait()

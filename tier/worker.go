@@ -163,6 +163,8 @@ func (w *worker) plan(wait bool) *plan {
 	if term == nil || topic == nil {
 		return nil
 	}
+	// The replica may lag behind the image. The objects of an ended generation are being deleted, so they must not
+	// justify the deletion of local records.
 	l, tiered := term.Tiered()
 	if !tiered || l.Generation != topic.TierGeneration {
 		return nil
@@ -171,7 +173,7 @@ func (w *worker) plan(wait bool) *plan {
 	b := l.Bounds()
 	p := &plan{log: l, topic: topic, tier: l.Tier(), now: w.s.opts.Now()}
 	p.delaysExpiry = time.Since(w.s.created) < w.s.opts.ExpiryDelay
-	if p.tier == nil {
+	if p.tier == nil { // this placeholder has no generation, so it serves only for scheduling
 		p.tier = &metadata.Tier{Start: b.LocalStart, End: b.LocalStart}
 	}
 	if wait {
@@ -237,7 +239,7 @@ func (w *worker) planLocked(p *plan, b replica.Bounds) {
 		p.trimTo = start
 	}
 	hasGap := b.LocalStart > t.End
-	if hasGap {
+	if hasGap { // only an audit's repair accounts for the offsets in between, and uploads wait for it
 		w.requestRecentAuditLocked()
 	}
 	p.audit = w.audits.isDue(time.Now())
@@ -246,6 +248,7 @@ func (w *worker) planLocked(p *plan, b replica.Bounds) {
 		p.expire = p.expiredLocalEnd() > t.Start
 	case w.s.deletions.isBusy():
 	default:
+		// If the remembered entry has left the manifest, a pass must find the new oldest one.
 		p.expire = w.oldest.End <= t.ExpiredEnd || p.isExpired(&w.oldest, p.totalBytes())
 	}
 
@@ -270,7 +273,7 @@ func (w *worker) planLocked(p *plan, b replica.Bounds) {
 			due = max(due, s.End)
 		}
 		p.early = !s.Rolled && due > s.Base
-		if unsent := min(s.End, due) - max(s.Base, t.End); unsent > 0 {
+		if unsent := min(s.End, due) - max(s.Base, t.End); unsent > 0 { // an empty segment would divide by zero
 			w.lagBytes += int64(float64(s.Bytes) * float64(unsent) / float64(s.End-s.Base))
 		}
 	}
@@ -426,7 +429,7 @@ func (w *worker) finish(ctx context.Context, op Operation, p *plan, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.log != p.log {
-		return
+		return // begin or plan has reset the worker meanwhile, and failures may be nil
 	}
 	if continues {
 		if !isDamage(w.failures[op].err) { // damage is reported until a whole audit finds none
@@ -439,9 +442,11 @@ func (w *worker) finish(ctx context.Context, op Operation, p *plan, err error) {
 		if op == OpAudit {
 			w.audits.damagePause = 0
 		}
+		// After only a part of the backlog, the rest keeps its age.
 		if op == OpUpload && t.End >= p.uploadTo {
 			w.unsentSince, w.dueSince = time.Time{}, time.Time{}
 			if p.early {
+				// The pause starts small again only after a quiet time that it cannot have caused itself.
 				if time.Since(w.earlyAt) > 2*maxEarlyPause {
 					w.earlyPause = 0
 				}

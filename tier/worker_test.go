@@ -40,6 +40,7 @@ func TestActiveSegmentIsUploadedAnHourAfterItsFirstUnsentRecord(t *testing.T) {
 		f.suspend(10 * time.Minute)
 		f.expectOffsets("ten minutes after the segment has rolled", 0, 0, 10)
 		must(f.t, f.deleteRecords(10))
+		f.settle()
 		f.suspend(51 * time.Minute)
 		f.expectOffsets("an hour after the roll, with a deletion in between", 10, 10, 11)
 	})
@@ -698,5 +699,23 @@ func TestReadersCauseALimitedNumberOfAuditsInAnHour(t *testing.T) {
 		f.suspend(maxDamagePause)
 		f.settle()
 		expectAudit(0, 1, true)
+	})
+}
+
+func TestAuditThatAnOutageInterruptsIsNoDamage(t *testing.T) {
+	withNode(t, func(t *testing.T, f *nodeFixture) {
+		f.produce(25)
+		f.settle()
+		f.failStore(storetest.OpList, "")
+		f.newTerm()
+		f.settle()
+		f.expectProblems("during the outage", OpAudit)
+		f.requestAudit(f.shard)
+		f.sleep(time.Minute)
+		listings := f.onRequest(storetest.OpList, "", nil)
+		f.sleep(2 * settleTime)
+		if f.expectProblems("after the outage"); listings.Load() < 2 {
+			t.Error("the audit that was requested meanwhile has been postponed, as if only an operator could help")
+		}
 	})
 }
