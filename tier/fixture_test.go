@@ -422,8 +422,8 @@ func (f *nodeFixture) deleteRecords(to ids.Offset) error {
 	return l.AdvanceStart(to)
 }
 
-// consume reads from offset from up to the high watermark or the first error. It returns the offsets that have a record
-// of produce, and fails the test if one has a wrong value.
+// consume reads from offset from up to the high watermark or the first error. It returns the offsets that have a
+// record of produce, and fails the test if one has a wrong value.
 func (f *nodeFixture) consume(from ids.Offset) (offsets []ids.Offset, _ error) {
 	f.t.Helper()
 	for reader := f.term().Reader(replica.ReadOptions{}); ; {
@@ -508,7 +508,7 @@ func (f *nodeFixture) confirmMetadata(context.Context, time.Time) error {
 	return nil
 }
 
-// suspend lets d pass while the idle Service is paused, which costs far less CPU than sleep. It then runs for a tick.
+// suspend lets d pass while the idle Service is paused, which costs less CPU than sleep. It then runs for a tick.
 func (f *nodeFixture) suspend(d time.Duration) {
 	resumed := make(chan struct{})
 	f.metadata.resumed.Store(&resumed)

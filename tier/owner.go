@@ -307,7 +307,7 @@ func (o *owner) accept(ctx context.Context, storeID string, before *metadata.Tie
 
 // renew brings the metadata's claim into the store if it is not there yet, and then commits and writes the next one.
 func (o *owner) renew(ctx context.Context, cmd metadata.ClaimTierStore) error {
-	// The controller commits a claim only once its predecessor is in the store. The first claim and a takeover are exempt.
+	// The controller commits a claim only once its predecessor is in the store, except the first and a takeover.
 	if t := o.s.opts.Metadata.Image().Tiering(); t.StoreID != "" && t.Claim != cmd.Found && !cmd.TakeOver {
 		if written, err := o.write(ctx, cmd.StoreID, cmd.Found, t.Claim); !written {
 			return err

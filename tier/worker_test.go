@@ -453,6 +453,19 @@ func TestLargeShardIsAuditedInFullOnlyForAReason(t *testing.T) {
 			f.sleep(2 * claimInterval)
 			f.store.SetHook(nil)
 		}
+		// auditsAfter reports whether unlisted objects at the end and at the start of the shard are deleted.
+		auditsAfter := func(cause func()) (recent, full bool) {
+			first, last := f.newObjectName(5, manifestSuffix), f.newObjectName(f.tier().End, manifestSuffix)
+			for _, name := range []string{first, last} {
+				f.store.Set(name, []byte("left by a crash"))
+			}
+			cause()
+			f.sleep(3 * settleTime)
+			recent, full = !f.hasObject(last), !f.hasObject(first)
+			f.store.Set(first, nil)
+			f.store.Set(last, nil)
+			return recent, full
+		}
 		for _, c := range []struct {
 			event        string
 			cause        func()
@@ -481,20 +494,16 @@ func TestLargeShardIsAuditedInFullOnlyForAReason(t *testing.T) {
 				f.settle()
 				f.newTerm()
 			}, true, false},
-			{"a day", func() { f.suspend(auditInterval) }, true, true},
+			{"30 hours", func() { f.suspend(30 * time.Hour) }, true, true},
 			{"a further hour", func() { f.suspend(time.Hour) }, false, false},
 		} {
-			old, recent := f.newObjectName(5, manifestSuffix), f.newObjectName(f.tier().End, manifestSuffix)
-			f.store.Set(old, []byte("left by a crash"))
-			f.store.Set(recent, []byte("left by a crash"))
-			c.cause()
-			f.sleep(3 * settleTime)
-			// The daily audit begins at a random time, so it may come at any step.
-			if c.recent && f.hasObject(recent) || c.full && f.hasObject(old) {
-				t.Errorf("after %s, unlisted objects remain: old %t, recent %t", c.event, f.hasObject(old), f.hasObject(recent))
+			recent, full := auditsAfter(c.cause)
+			if full && !c.full { // the daily audit comes at a random time, which may be just now
+				recent, full = auditsAfter(c.cause)
 			}
-			f.store.Set(old, nil)
-			f.store.Set(recent, nil)
+			if recent != c.recent || full != c.full {
+				t.Errorf("after %s, the newest objects were audited: %t, and the oldest: %t", c.event, recent, full)
+			}
 		}
 
 		// The other owner may have changed the part that the audit has already seen.
