@@ -451,7 +451,7 @@ func TestBrokerWritesOnlyAClaimThatItHasCommitted(t *testing.T) {
 	withNode(t, func(t *testing.T, f *nodeFixture) {
 		f.secondsToNextClaim()
 		f.metadata.setHook(func(cmd metadata.Command, do func() metadata.Result) (metadata.Result, error) {
-			other := cmd.(metadata.ClaimTierStore)
+			other, _ := cmd.(metadata.ClaimTierStore)
 			other.Token++
 			f.metadata.setHook(nil)
 			f.metadata.execute(other)
