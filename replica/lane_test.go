@@ -160,3 +160,33 @@ func TestPartitionsOfOneLeaderUseAllConnections(t *testing.T) {
 		}
 	}
 }
+
+// wantOnLane requires that the leader's next message for a follower has the given type and lane.
+func (e elections) wantOnLane(follower ids.BrokerID, lane Lane, want MessageType, risk string) {
+	e.sim.t.Helper()
+	got := e.leader().manager.Pull(follower, lane, 0, nil)
+	e.sim.require(len(got) > 0 && got[0].Type == want, risk)
+}
+
+func TestFollowerThatTrailsGetsEvenCachedRecordsOnTheCatchUpLane(t *testing.T) {
+	e := newElections(t, false)
+	e.sim.converge()
+	e.writeOne()
+	e.wantOnLane(2, Live, MsgAppend, "a commit waits behind other shards' catch-up")
+	e.tick(toTicks(800 * time.Millisecond))
+	e.take(1, 2)
+	e.sim.require(len(e.leader().manager.Pull(3, Live, 0, nil)) == 0, "a slow follower may delay other shards' commits")
+	e.wantOnLane(3, CatchUp, MsgAppend, "the slow follower gets no records")
+
+	e.leader().manager.SetPeer(3, true)
+	e.wantOnLane(3, Live, MsgProbe, "the probe after a reconnection waits behind other shards' catch-up")
+}
+
+func TestDivergedFollowerIsTruncatedOnTheCatchUpLane(t *testing.T) {
+	e := newElections(t, false)
+	e.writeOne()
+	e.elect(2, 3)
+	e.exchange(1)
+	e.sim.require(len(e.leader().manager.Pull(1, Live, 0, nil)) == 0, "disk reads may delay other shards' commits")
+	e.wantOnLane(1, CatchUp, MsgTruncate, "the follower is not truncated")
+}

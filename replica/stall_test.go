@@ -195,3 +195,250 @@ func TestReplicaMovesOffFullDisks(t *testing.T) {
 		}
 	}
 }
+
+// loseMessages advances the leader's clock by d. All that it sends is lost, but its connections stay up.
+func (e elections) loseMessages(d time.Duration) {
+	leader := e.leader()
+	for range toTicks(d) {
+		for _, b := range e.sim.brokers() {
+			leader.pull(b)
+		}
+		leader.manager.Tick()
+	}
+}
+
+func (e elections) gaveWay() bool { return e.leader().manager.FailbackDelay() > 0 }
+
+// setFollowerHealth changes the health of follower b, and tells the leader.
+func (e elections) setFollowerHealth(b ids.BrokerID, h Health) {
+	e.sim.node(b).process.manager.SetHealth(h)
+	e.give(b, e.partition().Leader, e.take(b, e.partition().Leader)...)
+}
+
+// Without this leader, the shard needs both followers.
+func TestCutOffLeaderGivesWayOnlyIfTheFollowersCanServeWithoutIt(t *testing.T) {
+	for name, fault := range map[string]func(elections){
+		"both can":       nil,
+		"one is failing": func(e elections) { e.setFollowerHealth(3, Draining) },
+		"one is stopping": func(e elections) {
+			e.sim.must(e.sim.execute(metadata.StopNode{Broker: 3, Incarnation: e.sim.node(3).incarnation}).Err)
+			e.spreadImage()
+		},
+		"one is recovering": func(e elections) {
+			e.markRecovering(3)
+			e.spreadImage()
+			e.exchange(2)
+			e.exchange(3)
+		},
+		"one is down, and a learner is up": func(e elections) {
+			e.reassign(1, 2, 3, 4)
+			e.spreadImage()
+			e.leader().manager.SetPeer(3, false)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			e := newEmptyElections(t, metadata.AllFeatures, metadata.ConsistencyQuorum)
+			e.commitOne()
+			e.writeOne()
+			if fault != nil {
+				fault(e)
+			}
+			e.writeOne()
+			e.loseMessages(4 * time.Second)
+			e.sim.require(!e.gaveWay(), "a short delay causes a change of leader")
+			e.loseMessages(2 * time.Second)
+			e.sim.require(fault != nil || e.gaveWay(), "writes stay blocked, although the followers could serve")
+			e.sim.require(fault == nil || !e.gaveWay(), "the leader gave way to followers that cannot serve without it")
+		})
+	}
+}
+
+func TestLeaderWhoseProbesAreLostGivesWay(t *testing.T) {
+	for name, start := range map[string]func(elections){
+		"in its fence":         func(e elections) { e.appoint(metadata.PartitionChange{Leader: 2}) },
+		"after a reconnection": func(e elections) { e.leader().manager.SetPeer(2, true); e.leader().manager.SetPeer(3, true) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			e := newElections(t, false)
+			start(e)
+			e.tick(toTicks(6 * time.Second))
+			e.sim.require(!e.gaveWay(), "a shard that only waits for its turn on the connection changes its leader")
+			e.loseMessages(6 * time.Second)
+			e.sim.require(e.gaveWay(), "the shard keeps a leader that reaches no follower")
+		})
+	}
+}
+
+func TestLeaderStaysIfItsFollowersLackNoRecord(t *testing.T) {
+	e := newElections(t, false)
+	e.writeOne()
+	e.exchange(2)
+	e.exchange(3)
+	e.loseMessages(8 * time.Second) // they carry only the high watermark
+	e.sim.require(!e.gaveWay(), "the leader gave way, although no write was waiting")
+}
+
+func TestLeaderIsNotBlamedForTheTimeInWhichItsFollowersDisksFailed(t *testing.T) {
+	e := newElections(t, false)
+	e.writeOne()
+	for _, h := range []Health{DiskFailing, Healthy} {
+		e.setFollowerHealth(2, h)
+		e.setFollowerHealth(3, h)
+		e.loseMessages(4 * time.Second)
+	}
+	e.sim.require(!e.gaveWay(), "the leader gave way before its followers had had time to receive the records")
+}
+
+func TestLeaderWaitsForABusySlowLinkOnlyForAMinute(t *testing.T) {
+	e := newElections(t, false)
+	e.writeOne()
+	leader := e.leader().manager
+	for range 65 {
+		for _, follower := range []ids.BrokerID{2, 3} {
+			leader.peer(follower).carry(leader.now.Load(), 1<<20) // for other shards
+		}
+		e.loseMessages(time.Second)
+		if e.gaveWay() {
+			return
+		}
+	}
+	t.Error("the traffic of other shards keeps a leader whose records never arrive")
+}
+
+func TestLeasedLeaderThatMostBrokersCannotReachStaysWhileAFollowerDoes(t *testing.T) {
+	s := newSimulation(t, 1, 7, false)
+	m := s.createTopic(metadata.ConsistencyLeader, 3, true)
+	m.writeCommitted()
+	s.isolate(1, 4, 5, 6, 7)
+	s.runFor(5 * time.Second)
+	self, _ := s.image.Node(1)
+	s.require(self.Unreachable, "the leader is not marked as unreachable")
+	s.require(s.node(1).process.manager.FailbackDelay() == 0, "the leader gave way, although it replicates its records")
+}
+
+// Broker 1 has the longest log, but its records do not reach the new leader, broker 2.
+func TestNewLeaderIgnoresAStalledSourceOnlyIfNoCommittedRecordCanBeLost(t *testing.T) {
+	// restart starts b again, on the given image of its disk, and opens its log.
+	restart := func(e elections, b ids.BrokerID, disk *vfstest.Mem) {
+		n := e.sim.node(b)
+		e.sim.rollBack(n, func() { n.disk = disk })
+		e.reconnect()
+		n.process.runJobs()
+	}
+	commitOn3 := func(e elections) {
+		e.writeOne()
+		e.replicate(3)
+	}
+	for name, c := range map[string]struct {
+		prepare func(elections)
+		wantEnd ids.Offset // 0 if the leader must wait
+	}{
+		"only uncommitted records are missing": {func(elections) {}, 1},
+		"broker 3 has the committed ones":      {commitOn3, 2},
+		"the leader has the committed ones": {func(e elections) {
+			e.writeOne()
+			e.replicate(2)
+		}, 2},
+		"broker 3 is silent": {func(e elections) { e.sim.node(2).process.manager.SetPeer(3, false) }, 0},
+		"broker 3 has lost the committed ones unnoticed": {func(e elections) {
+			before := e.sim.node(3).disk.ProcessKillImage()
+			commitOn3(e)
+			restart(e, 3, before)
+		}, 0},
+		"the leader has just started": {func(e elections) { restart(e, 2, e.sim.node(2).disk.ProcessKillImage()) }, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			e := newElections(t, false)
+			e.sim.models = nil
+			c.prepare(e)
+			e.writeOne()
+			e.appoint(metadata.PartitionChange{Leader: 2})
+			e.exchange(1)
+			for range 40 {
+				e.replicate(3)
+				e.take(2, 1)
+				e.tick(1)
+			}
+			if c.wantEnd == 0 {
+				e.sim.require(e.fencing(), "the leader started without records that may be committed")
+			} else {
+				e.sim.require(e.serving() && e.on(2).position.End == c.wantEnd, "the leader waits for uncommitted records")
+			}
+		})
+	}
+}
+
+func TestPausedMoveIsNotReportedAsStalled(t *testing.T) {
+	s := newSimulation(t, 1, 4, false)
+	m := s.createTopic(metadata.ConsistencyQuorum, 3, true)
+	m.writeCommitted()
+	s.must(s.execute(metadata.ThrottleMoves{CopiesPaused: new(true)}).Err)
+	m.reassign(1, 2, 4)
+	s.runFor(20 * time.Second)
+	s.require(m.partition().Moving() && !m.leader().manager.Status()[0].MoveStalled, "a pause fails the health check")
+}
+
+func TestNewWritesDoNotHideAStalledMove(t *testing.T) {
+	s := newSimulation(t, 1, 4, false)
+	m := s.createTopic(metadata.ConsistencyQuorum, 3, true)
+	m.writeCommitted()
+	m.leader().proposing = true // the move cannot take its next step
+	m.reassign(1, 2, 4)
+	for range 15 {
+		m.writeCommitted()
+		s.runFor(time.Second)
+	}
+	s.require(m.leader().manager.Status()[0].MoveStalled, "the health check passes while the move is stuck")
+}
+
+func TestNodeThatReachesNoPeerProposesInSmallBatches(t *testing.T) {
+	const shards = 20
+	for _, up := range []bool{true, false} {
+		s := newSimulation(t, 1, 2, false)
+		for range shards {
+			s.createTopic(metadata.ConsistencyQuorum, 2, true)
+		}
+		models, manager := s.models, s.node(2).process.manager
+		s.models = nil
+		s.runFor(time.Second)
+		manager.SetPeer(1, up)
+		for _, m := range models {
+			manager.MarkDamaged(m.id)
+		}
+		n := len(manager.Proposals().Lost)
+		s.require(up || n > 0 && n < shards, "the proposals may be lost with this node's other large packets")
+		s.require(!up || n == shards, "a connected node needs several metadata writes for its proposals")
+	}
+}
+
+func TestFailbackDelayGrowsOnlyIfTheFaultRecursAfterAFailback(t *testing.T) {
+	m := NewManager(ManagerOptions{})
+	wait := func(d time.Duration) {
+		for range toTicks(d) {
+			m.Tick()
+		}
+	}
+	wantDelay := func(when string, want time.Duration) {
+		t.Helper()
+		if got := m.FailbackDelay(); got != want {
+			t.Fatalf("%s, the leadership stays away for %v, want %v", when, got, want)
+		}
+	}
+	m.DelayFailback()
+	wait(time.Second)
+	m.DelayFailback()
+	wantDelay("after two shards have given way for one fault", 5*time.Second)
+
+	m.SetHealth(DiskFailing)
+	wait(time.Minute)
+	m.SetHealth(Healthy)
+	wantDelay("when the node is healthy again", 5*time.Second)
+
+	wait(14 * time.Minute)
+	m.DelayFailback()
+	wantDelay("after the fault has recurred", 20*time.Second)
+
+	wait(16 * time.Minute)
+	m.DelayFailback()
+	wantDelay("after a quarter of an hour without a fault", 5*time.Second)
+}
