@@ -33,6 +33,7 @@ func (r *Replica) checkMissing() (missing bool) {
 		missing = log.IsMissing(s.m.opts.Storage.LogOptions(r.id()))
 		return nil
 	})
+	// Each failed attempt to open the log leads here again, and must not undo the confirmation of the report.
 	if missing && s.disk.missing == notMissing && s.disk.files == unloaded {
 		s.logger().Warn("the files of a log are missing; it is copied again if other replicas have all its records")
 		s.disk.missing = missingFound

@@ -105,6 +105,7 @@ func (l *link) receiveRepair(msg *Message) {
 		l.repair.requests[msg.Shard.Kind] = new(msg.Transfer.From)
 		return
 	}
+	// A late response to an earlier request must not count as one from the replica that is being asked now.
 	if st := l.shard.logs[msg.Shard.Kind].repair; st != nil && st.asked == l && st.from == msg.Transfer.From {
 		var data []byte
 		for _, c := range msg.Transfer.Chunks {
@@ -142,6 +143,7 @@ func (s *shard) answerRepairs() {
 			})
 			msg.Logs, msg.Health = s.logStates(), s.health()
 			damaged := src != nil && src.Damaged()
+			// Healthy lets the requester give up its own log, so this replica must have no known fault.
 			if s.disk.files != loaded || s.recovering() || s.repairing() || damaged {
 				msg.Health = Unavailable
 			}
@@ -255,6 +257,8 @@ func (r *Replica) beginRepair() error {
 	if open == nil {
 		s.disk.backoff = 0 // the log has opened
 	}
+	// The rebuild is no longer needed. Once the files are being dropped, the mark must stay: without it, deleteFiles
+	// would delete them instead of setting them aside.
 	if st.gaveUp && s.disk.files != dropping {
 		s.disk.damaged, s.disk.refusals = false, 0
 		s.scheduleState()
@@ -341,7 +345,7 @@ func (r *Replica) failRepair(err error) {
 	// After a mismatch, another replica does have the records. It can replace the log once it has repaired its own.
 	mayResolve := errors.Is(err, log.ErrMismatch) && st.failures < mismatchAttempts
 	hopeless := exhausted && !rebuild && !st.round.silent && !mayResolve
-	st.hopeless = st.hopeless && hopeless
+	st.hopeless = st.hopeless && hopeless // set only below, once the repairable batches are stored
 	switch {
 	case rebuild:
 		st.warn(s.logger().Warn, "cannot repair a damaged log in place; asking to rebuild the replica", fields)

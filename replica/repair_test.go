@@ -565,7 +565,9 @@ func (m *logModel) canRead(b ids.BrokerID, x storedBatch) bool {
 }
 
 func writesTo(suffix string) func(vfstest.Op) bool {
-	return func(op vfstest.Op) bool { return op.Kind == vfstest.OpWrite && strings.HasSuffix(op.Path, suffix) }
+	return func(op vfstest.Op) bool {
+		return op.Kind == vfstest.OpWrite && op.Len > 0 && strings.HasSuffix(op.Path, suffix)
+	}
 }
 
 // A rebuild costs the shard a vote, and a dropped log loses its intact records too.
@@ -749,12 +751,14 @@ func TestLateRepairResponseIsNotTakenForTheAwaitedOne(t *testing.T) {
 }
 
 func TestRepairPassesOverAReplicaWhoseResponsesAreLost(t *testing.T) {
-	s, m := newRepairScenario(t)
-	damaged := m.damage(2, 2)
-	s.dropRecordsFrom(1)
-	s.scrub()
-	s.runUntil("the copy from broker 3", 10*time.Second, func() bool { return !s.node(2).process.logs[m.id].Damaged() })
-	s.require(m.canRead(2, damaged) && s.node(2).process.manager.Stats().Repairs == 1, "the repair is not counted once")
+	for _, silent := range []ids.BrokerID{1, 3} {
+		s, m := newRepairScenario(t)
+		damaged, p := m.damage(2, 2), s.node(2).process
+		s.dropRecordsFrom(silent)
+		s.scrub()
+		s.runUntil("a copy from the other replica", 10*time.Second, func() bool { return !p.logs[m.id].Damaged() })
+		s.require(m.canRead(2, damaged) && p.manager.Stats().Repairs == 1, "the repair is not counted once")
+	}
 }
 
 func TestRepairedLogOpensDespiteItsEarlierFailure(t *testing.T) {
@@ -789,13 +793,13 @@ func TestRepairEndsWithItsLog(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s, m, manager, _ := newDeniedRepairScenario(t)
 			p := s.node(2).process
+			p.runJobs()
 			end(m, p)
 			before := p.fs.Calls()
 			for range 100 {
-				manager.Tick()
-				p.runJobs()
+				m.denyRepair(2, nil)
 			}
-			s.require(p.fs.Calls() == before, "the repair still uses the files")
+			s.require(p.fs.Calls() == before && len(manager.Proposals().Lost) == 0, "the repair still works on the log")
 			s.require(name == "closed" || manager.ticking.len() == 0, "the timer keeps a deleted shard in memory")
 		})
 	}
@@ -873,6 +877,7 @@ func TestAcceptedLossIsNotCopiedWhileAReplicaIsSilent(t *testing.T) {
 	s.scrub()
 	s.models = nil // they would report the loss
 	s.runFor(20 * time.Second)
+	s.require(len(m.partition().Recovering()) == 0 && m.partition().Leader == 1, "a rebuild would copy the loss")
 	s.require(s.node(1).process.logs[m.id].Damaged(), "the loss was copied, although broker 3 has the records")
 	clear(s.network.cut)
 	s.runUntil("the records of broker 3", 10*time.Second, func() bool { return m.canRead(1, lost) })
@@ -885,26 +890,17 @@ func offerLoss(r *Message, lost storedBatch, epoch ids.LeaderEpoch) {
 }
 
 func TestAcceptedLossIsCopiedOnceAllReplicasHaveResponded(t *testing.T) {
-	for _, salvaged := range []ids.BrokerID{1, 3} {
-		s, m, manager, lost := newDeniedRepairScenario(t)
-		m.denyRepairWith(2, func(from ids.BrokerID, r *Message) {
+	for _, salvaged := range []ids.BrokerID{1, 2} {
+		s, m := newRepairScenario(t)
+		lost := m.damage(3, 2)
+		p := m.startRepair(3, true)
+		m.denyRepairWith(3, func(from ids.BrokerID, r *Message) {
 			if from == salvaged {
-				offerLoss(r, lost, s.node(1).process.logs[m.id].EpochAt(lost.base))
+				offerLoss(r, lost, p.logs[m.id].EpochAt(lost.base))
 			}
 		})
-		s.require(manager.Stats().Repairs == 1, fmt.Sprint("the loss that broker ", salvaged, " has accepted is not copied"))
+		s.require(p.manager.Stats().Repairs == 1, fmt.Sprint("the loss accepted on broker ", salvaged, " is not copied"))
 	}
-}
-
-func TestReplicaIsNotRebuiltFromAnAcceptedLossWhileAnotherIsSilent(t *testing.T) {
-	s, m, manager, lost := newDeniedRepairScenario(t)
-	manager.SetPeer(3, false)
-	for range 100 {
-		m.denyRepairWith(2, func(_ ids.BrokerID, r *Message) {
-			offerLoss(r, lost, s.node(1).process.logs[m.id].EpochAt(lost.base))
-		})
-	}
-	s.require(len(manager.Proposals().Lost) == 0, "a rebuild would copy the loss, although broker 3 may have the records")
 }
 
 func TestAttemptsWithoutAResponseDoNotHastenARebuild(t *testing.T) {
@@ -1074,7 +1070,8 @@ func TestUnopenedLogIsDescribedByAllThatItMayHaveAcknowledged(t *testing.T) {
 				for range 50 {
 					m.denyRepairWith(2, func(ids.BrokerID, *Message) {
 						if !readable {
-							p.fs.Add(vfstest.Rule{Err: syscall.EIO})
+							inLog := func(op vfstest.Op) bool { return strings.HasPrefix(op.Path, simDir(m.id)+"/") }
+							p.fs.Add(vfstest.Rule{Match: inLog, Err: syscall.EIO})
 						}
 					})
 					p.fs.Clear()
@@ -1134,6 +1131,10 @@ func TestLeaderWithoutItsOldestSegmentsIsRebuiltOnlyFromAReplicaThatHasThemAll(t
 		m.startNewTerm(1)
 		s.runFor(10 * time.Second)
 		clear(s.network.cut)
+		s.network.narrow[route{1, 3}] = true // so that broker 3 does not catch up first
+		s.runFor(2 * time.Second)
+		s.require(!rebuilt || s.counts["discard"] > 0, "the leader overlooks a replica that has just the lost records")
+		clear(s.network.narrow)
 		s.runFor(20 * time.Second)
 		s.require(!rebuilt || s.node(1).process.logs[m.id].Bounds().Start == 0, "the oldest records were not restored")
 		s.require(rebuilt || s.counts["discard"] == 0 && m.term(m.leader()) != nil,
@@ -1160,4 +1161,45 @@ func TestFollowerWithoutItsOldestSegmentIsNotRebuiltWhileAnotherRecovers(t *test
 	s.runFor(10 * time.Second)
 	s.require(s.counts["discard"] == 0 && s.node(2).process.replica(m.id).shard.health() == Healthy,
 		"the only complete follower stopped acknowledging")
+}
+
+func TestFollowerWithoutItsOldestSegmentIsNotRebuiltBeforeTheTermStarts(t *testing.T) {
+	s, m := newHeadScenario(t, 4)
+	clear(s.network.cut)
+	s.runFor(2 * time.Second)
+	s.dropRecordsFrom(1)
+	s.appendPlain(m.awaitTerm(), 1)
+	m.loseOldestSegment(2)
+	m.startNewTerm(1)
+	s.runFor(3 * time.Second)
+	s.require(s.counts["discard"] == 0, "a follower was rebuilt from a leader whose log is not committed yet")
+}
+
+func TestFollowerWithoutItsOldestSegmentsStillSuppliesANewLeader(t *testing.T) {
+	s, m := newHeadScenario(t, 1)
+	m.loseOldestSegment(1, 2, 1, 2)
+	m.startNewTerm(3)
+	clear(s.network.cut)
+	s.runUntil("a term of the replica that was behind", 5*time.Second, func() bool {
+		return m.term(s.node(3).process) != nil
+	})
+}
+
+func TestSingleReplicaIsUnrepairableOnceItsRepairGivesUp(t *testing.T) {
+	for _, givesUp := range []bool{true, false} {
+		s, m, _ := newLearnerScenario(t, 1)
+		s.must(errors.Join(m.leader().logs[m.id].Sync(), m.leader().shared.Journal.WriteMarks()))
+		s.isolateOnly(2)
+		if givesUp {
+			s.setMetadataVersion(metadata.MetadataV2 - 1) // a missing log then needs a rebuild
+			s.models = nil
+			m.loseLog(1)
+		} else {
+			m.damage(1, 0)
+			m.startRepair(1, true).manager.MarkDamaged(m.id)
+		}
+		s.runFor(3 * time.Second)
+		s.require(!givesUp || m.unrepairableOn(1), "the operator waits for a rebuild that has no source")
+		s.require(givesUp || !m.unrepairableOn(1), "a loss is reported while the learner may have the records")
+	}
 }

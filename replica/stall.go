@@ -60,6 +60,7 @@ func (l *link) tickDelivery() (changed bool) {
 		waiting = waiting || len(p.inflight) > 0
 		complete = complete && p.state.Position == r.position
 	}
+	// A follower that has every record waits for none, and one with a failing disk is no sign of a network fault.
 	if complete || l.health >= DiskFailing {
 		changed, l.delivery = l.delivery.elapsed > 0, stallTimer{value: received}
 		return changed
@@ -114,6 +115,7 @@ func (s *shard) skipStalledSource() {
 // tickMove measures for how long a change of the replica set has neither taken a step nor copied records.
 func (s *shard) tickMove() (changed bool) {
 	before := s.lead.move
+	// A move that waits for a throttle, or that an operator has paused, is not stalled.
 	if len(s.assignment.Target()) == 0 || slices.ContainsFunc(s.links, (*link).throttled) {
 		s.lead.move = stallTimer{}
 		return before.elapsed > 0
@@ -136,6 +138,7 @@ func (s *shard) cutOff() bool {
 		if s.countFollowers(func(l *link) bool { return l.peer.up.Load() }) > 0 {
 			return false
 		}
+		// The controller also marks a stopping node as unreachable, which says nothing about its network.
 		self, _ := s.m.image.Load().Node(s.self())
 		return self.Live && self.Unreachable && !self.Stopping
 	}

@@ -354,7 +354,7 @@ func TestNewLeaderIgnoresAStalledSourceOnlyIfNoCommittedRecordCanBeLost(t *testi
 			e.writeOne()
 			e.appoint(metadata.PartitionChange{Leader: 2})
 			e.exchange(1)
-			for range 40 {
+			for range 80 {
 				e.replicate(3)
 				e.take(2, 1)
 				e.tick(1)
@@ -378,10 +378,12 @@ func TestPausedMoveIsNotReportedAsStalled(t *testing.T) {
 	s.require(m.partition().Moving() && !m.leader().manager.Status()[0].MoveStalled, "a pause fails the health check")
 }
 
-func TestNewWritesDoNotHideAStalledMove(t *testing.T) {
+func TestNewWritesAndTheCatchUpOfAMemberDoNotHideAStalledMove(t *testing.T) {
 	s := newSimulation(t, 1, 4, false)
 	m := s.createTopic(metadata.ConsistencyQuorum, 3, true)
 	m.writeCommitted()
+	m.buildBacklog(3)
+	s.setMaxLag(time.Second)
 	m.leader().proposing = true // the move cannot take its next step
 	m.reassign(1, 2, 4)
 	for range 15 {
@@ -441,4 +443,55 @@ func TestFailbackDelayGrowsOnlyIfTheFaultRecursAfterAFailback(t *testing.T) {
 	wait(16 * time.Minute)
 	m.DelayFailback()
 	wantDelay("after a quarter of an hour without a fault", 5*time.Second)
+}
+
+func TestNewLeaderDoesNotRelyOnAFollowerThatHasGoneSinceItResponded(t *testing.T) {
+	s := newSimulation(t, 1, 5, false)
+	s.monitorPaused = true
+	e := elections{s.createTopic(metadata.ConsistencyQuorum, 5, true)}
+	s.converge()
+	e.commitOne()
+	s.models = nil
+	before := s.node(5).disk.ProcessKillImage()
+	e.writeOne()
+	e.replicate(4)
+	e.replicate(5)
+	s.rollBack(s.node(5), func() { s.node(5).disk = before })
+	e.reconnect()
+	s.node(5).process.runJobs()
+
+	e.appoint(metadata.PartitionChange{Leader: 2})
+	for _, b := range []ids.BrokerID{1, 3, 4, 5} {
+		e.exchange(b)
+	}
+	e.leader().manager.SetPeer(4, false)
+	for range 40 {
+		e.take(2, 1)
+		e.tick(1)
+	}
+	s.require(e.fencing(), "the leader started without a record that only brokers 1 and 4 still have")
+}
+
+func TestLeasedLeaderThatIsCutOffKeepsTheShardIfOnlyItHasAllRecords(t *testing.T) {
+	s, m, term := newScenario(t, metadata.ConsistencyLeader, false)
+	m.writeCommitted()
+	s.require(len(m.partition().Withdrawn()) == 2, "the followers were not withdrawn")
+	s.isolate(1, 2, 3)
+	for range 10 {
+		m.writeCommitted()
+		s.runFor(500 * time.Millisecond)
+	}
+	s.wantError(term.Ended(), nil)
+}
+
+// A node that shuts down is marked as unreachable too.
+func TestLeasedLeaderThatShutsDownWithoutFollowersDoesNotBlameItsNetwork(t *testing.T) {
+	e := newEmptyElections(t, metadata.AllFeatures, metadata.ConsistencyLeader)
+	e.commitOne()
+	leader, term := e.leader(), e.awaitTerm()
+	e.sim.must(e.sim.execute(metadata.StopNode{Broker: 1, Incarnation: leader.incarnation}).Err)
+	e.spreadImage()
+	leader.manager.SetPeer(2, false)
+	leader.manager.SetPeer(3, false)
+	e.sim.require(term.Ended() == nil, "the leader stopped serving in favour of followers that may be down")
 }

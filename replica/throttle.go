@@ -12,6 +12,7 @@ type copyBucket struct {
 	rate, tokens atomic.Int64 // in bytes; a rate of 0 means no limit
 }
 
+// exhausted ignores a debt once the limit is lifted, because refill would then repay only one byte per tick.
 func (b *copyBucket) exhausted() bool { return b.rate.Load() > 0 && b.tokens.Load() <= 0 }
 
 func (b *copyBucket) spend(bytes int) {
@@ -20,6 +21,7 @@ func (b *copyBucket) spend(bytes int) {
 	}
 }
 
+// refill adds the tokens of one tick. Unused ones expire, so an idle period does not permit a burst.
 func (b *copyBucket) refill() {
 	perTick := max(1, b.rate.Load()/int64(time.Second/TickInterval))
 	b.tokens.Add(perTick - max(0, b.tokens.Load()))

@@ -165,3 +165,21 @@ func TestFollowerThatWasMerelyAbsentIsNotThrottled(t *testing.T) {
 	clear(s.network.cut)
 	s.runUntil("the catch-up", 5*time.Second, m.isRefilled)
 }
+
+func TestLiftingTheThrottleForgivesTheOverdraft(t *testing.T) {
+	s, m := newRefillScenario(t, metadata.ConsistencyQuorum, 3)
+	s.must(s.execute(metadata.ThrottleMoves{BytesPerSecond: new(int64(0))}).Err)
+	s.runUntil("the unthrottled copy", 2*time.Second, m.isRefilled)
+}
+
+func TestReplacedReplicaThatIsInSyncIsNoLongerThrottled(t *testing.T) {
+	s, m := newRefillScenario(t, metadata.ConsistencyQuorum, 3)
+	m.leader().proposing = true // so that the metadata still lists it as replaced
+	s.must(s.execute(metadata.ThrottleMoves{BytesPerSecond: new(int64(0))}).Err)
+	s.runFor(5 * time.Second)
+	s.must(s.execute(metadata.ThrottleMoves{BytesPerSecond: new(int64(10))}).Err)
+	for range 20 {
+		m.writeCommitted()
+	}
+	s.runUntil("the new records on the replaced replica", time.Second, m.isRefilled)
+}

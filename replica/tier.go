@@ -228,7 +228,7 @@ func (s *shard) restoreFromTier() (pending bool) {
 	short := r.position.End < tier.End
 	// A longer log may end with records of a deposed leader that were never committed.
 	diverged := false
-	if !short && r.highWatermark < tier.End {
+	if !short && r.highWatermark < tier.End { // only committed records are uploaded, so a committed prefix agrees
 		found := r.log.EpochAt(tier.End - 1)
 		diverged = found != epoch && found != ids.NoEpoch && epoch != ids.NoEpoch
 	}

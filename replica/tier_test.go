@@ -198,14 +198,35 @@ func TestFirstTierWaitsWhileAnotherReplicaMayHaveTheOldestRecords(t *testing.T) 
 	}
 }
 
-func TestReadBelowTheLogStartOffsetIsOutOfRangeInATieredShard(t *testing.T) {
-	s, m, term, _ := newTieredScenario(t)
-	reader := term.Reader(ReadOptions{})
-	s.wantRead(reader, 1, 1, 2, 3)
-	s.wantOutOfRange(reader, 0, 1, 6)
-	m.editTopic(func(t *metadata.Topic) { t.TierGeneration, t.Partitions[0].Tier = 0, nil })
-	m.leader().applyImage(s.image)
-	s.wantOutOfRange(reader, 1, 3, 6)
+func TestRecordsThatLeaveTheDiskDuringAReadComeFromTheObjectStoreUnlessDeleted(t *testing.T) {
+	for name, c := range map[string]struct {
+		tier     *metadata.Tier
+		uploaded bool
+	}{
+		"trimmed":                 {&metadata.Tier{Generation: 1, Version: 2, Start: 3, End: 4}, true},
+		"deleted":                 {&metadata.Tier{Generation: 1, Version: 2, Start: 4, End: 4}, false},
+		"deleted without tiering": {nil, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, m, term, _ := newTieredScenario(t)
+			r := m.leader().replica(m.id)
+			r.store = interruptedStore{r.store, func() {
+				m.editTopic(func(t *metadata.Topic) {
+					t.Partitions[0].Tier = c.tier
+					if c.tier == nil {
+						t.TierGeneration = 0
+					}
+				})
+				m.leader().applyImage(s.image)
+				s.must(term.AdvanceStart(4))
+			}}
+			if c.uploaded {
+				s.wantRead(term.Reader(ReadOptions{}), 3, 3)
+			} else {
+				s.wantOutOfRange(term.Reader(ReadOptions{}), 3, 4, 6)
+			}
+		})
+	}
 }
 
 func TestFollowerDoesNotServeFromTheObjectStore(t *testing.T) {
@@ -249,12 +270,19 @@ func TestNewLeaderKeepsItsLogUnlessItContradictsTheObjectStore(t *testing.T) {
 	}
 }
 
-func TestNewLeaderPausesAfterFailingToContinueFromTheObjectStore(t *testing.T) {
-	e := newTierLoss(t)
-	p := e.leader()
-	p.fs.Add(vfstest.Rule{Err: syscall.EMFILE})
+func TestSingleReplicaContinuesAfterTheObjectStoreOnceItsDiskWorks(t *testing.T) {
+	e, _ := newSingleReplica(t, false)
+	s, p := e.sim, e.leader()
+	s.models = nil
+	e.setTier(metadata.Tier{End: 5})
 	p.runJobs()
-	e.sim.require(!e.serving(), "the leader would reuse the offsets of uploaded records")
+	p.fs.Add(vfstest.Rule{Err: syscall.EMFILE})
+	e.appoint(metadata.PartitionChange{Leader: 1})
+	p.runJobs()
+	s.require(!e.serving(), "the leader would reuse the offsets of uploaded records")
+	p.fs.Clear()
+	s.require(e.awaitTerm().Bounds().End == 5, "the leader does not continue after the uploaded records")
+	s.require(e.preservedLogs(1) == 0, "an operator is left with the files of a log that had no records")
 }
 
 func TestRestartedLeaderOfATieredShardComparesItsLogOnlyOnceThatIsOpen(t *testing.T) {
