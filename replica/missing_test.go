@@ -123,3 +123,16 @@ func TestEvidenceOfAMissingLogIsKeptWhileTheShardIsOffline(t *testing.T) {
 	s.runFor(5 * time.Second)
 	s.require(m.awaitsDirectory() && log.IsMissing(p.LogOptions(m.id)), "the replica forgot that it had records")
 }
+
+func TestLogThatIsDiscardedMeanwhileIsNotReportedAsMissing(t *testing.T) {
+	s, m := newRepairScenario(t)
+	s.models = nil
+	m.loseLog(2)
+	p := s.node(2).process
+	p.manager.MarkDamaged(m.id)
+	p.manager.RepairDamage(m.id)
+	m.markRecovering(2)
+	p.watchStorage().onLogOptions = func() { p.manager.Discard(m.id) }
+	p.manager.RunJob()
+	s.require(len(p.manager.Proposals().Missing) == 0, "the controller would await files that are being discarded")
+}

@@ -477,12 +477,22 @@ type watchedStorage struct {
 	drops            int
 	dropErr, openErr error
 	afterReopen      func()
+	// onLogOptions runs once, when a job next locates a log's files. The shard is not locked then.
+	onLogOptions func()
 }
 
 func (p *simProcess) watchStorage() *watchedStorage {
 	w := &watchedStorage{Storage: p}
 	p.manager.opts.Storage = w
 	return w
+}
+
+func (w *watchedStorage) LogOptions(id ids.ShardID) log.Options {
+	if hook := w.onLogOptions; hook != nil {
+		w.onLogOptions = nil
+		hook()
+	}
+	return w.Storage.LogOptions(id)
 }
 
 func (w *watchedStorage) Drop(id ids.ShardID) error {
@@ -635,6 +645,24 @@ func TestLogIsNotDroppedAsObsoleteIfItsEndCannotBeRead(t *testing.T) {
 		p.fs.Clear()
 	}
 	s.require(storage.drops == 0, "a log of unknown length was dropped, although a commit may rely on it")
+}
+
+func TestLogThatOpensMeanwhileIsNotDroppedAsObsolete(t *testing.T) {
+	s, m := newActiveSegmentScenario(t)
+	x := m.damage(2, -2)
+	p := m.startRepair(2, false)
+	storage := p.watchStorage()
+	m.denyRepairWith(2, func(from ids.BrokerID, r *Message) {
+		if from != 1 {
+			return
+		}
+		r.Logs[m.id.Kind].Start = m.end() + 1
+		storage.onLogOptions = func() {
+			p.flip(x.file, x.pos+x.size-1, 1) // the fault was transient
+			s.must(p.Open(m.id))
+		}
+	})
+	s.require(p.logs[m.id] != nil && storage.drops == 0, "the files of an open replica were deleted")
 }
 
 func TestClosedLogSkipsDamagedRecordsOnlyIfTheLeaderHasDeletedThem(t *testing.T) {
@@ -923,9 +951,11 @@ func TestRepairOutlastsFailingWritesWithoutGivingUp(t *testing.T) {
 		m.damage(2, batch)
 		p := s.node(2).process
 		p.fs.Add(vfstest.Rule{Match: writesTo(".repair"), Err: syscall.EIO, ShortWrite: true})
+		p.proposing = true // the test collects the proposals
 		s.scrub()
 		s.runFor(20 * time.Second)
 		s.require(!m.unrepairableOn(2), "a local write error is reported as a loss")
+		s.require(len(p.manager.Proposals().Lost) == 0, "a local write error costs the replica its log")
 		p.fs.Clear()
 		s.wantHealed()
 	}
@@ -1202,4 +1232,32 @@ func TestSingleReplicaIsUnrepairableOnceItsRepairGivesUp(t *testing.T) {
 		s.require(!givesUp || m.unrepairableOn(1), "the operator waits for a rebuild that has no source")
 		s.require(givesUp || !m.unrepairableOn(1), "a loss is reported while the learner may have the records")
 	}
+}
+
+// A log that cannot be compared with the leader's is no source for the lost records, so waiting would gain nothing.
+func TestLeaderWithoutItsOldestSegmentsStillResetsADivergedFollower(t *testing.T) {
+	s := newSimulation(t, 1, 3, true)
+	m := s.createTopic(metadata.ConsistencyQuorum, 3, true)
+	m.setRetention("-1")
+	s.converge()
+	s.models, s.monitorPaused = nil, true
+	for _, leader := range []ids.BrokerID{3, 1} {
+		m.startNewTerm(leader)
+		term := m.awaitTerm()
+		s.isolateOnly(3)
+		for range 3 {
+			s.appendPlain(term, 900)
+		}
+		s.runFor(2 * time.Second)
+	}
+	for _, n := range s.nodes {
+		s.must(n.process.shared.Journal.WriteMarks())
+	}
+	m.loseOldestSegment(1, 2)
+	m.startNewTerm(1)
+	leader := m.awaitTerm()
+	clear(s.network.cut)
+	s.runUntil("the third copy", 10*time.Second, func() bool {
+		return s.node(3).process.logs[m.id].EpochAt(2) == leader.EpochAt(2)
+	})
 }

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -271,18 +270,23 @@ func TestNewLeaderKeepsItsLogUnlessItContradictsTheObjectStore(t *testing.T) {
 }
 
 func TestSingleReplicaContinuesAfterTheObjectStoreOnceItsDiskWorks(t *testing.T) {
-	e, _ := newSingleReplica(t, false)
-	s, p := e.sim, e.leader()
+	s := newSimulation(t, 1, 1, false)
+	s.runFor(time.Second) // until the node has its lease
+	e := elections{s.createTopic(metadata.ConsistencyLeader, 1, true)}
 	s.models = nil
+	p := e.leader()
+	storage := p.watchStorage()
+	storage.openErr = syscall.EMFILE
 	e.setTier(metadata.Tier{End: 5})
 	p.runJobs()
-	p.fs.Add(vfstest.Rule{Err: syscall.EMFILE})
-	e.appoint(metadata.PartitionChange{Leader: 1})
-	p.runJobs()
 	s.require(!e.serving(), "the leader would reuse the offsets of uploaded records")
-	p.fs.Clear()
+	storage.openErr = nil
 	s.require(e.awaitTerm().Bounds().End == 5, "the leader does not continue after the uploaded records")
-	s.require(e.preservedLogs(1) == 0, "an operator is left with the files of a log that had no records")
+
+	e.setTier(metadata.Tier{End: 9})
+	e.appoint(metadata.PartitionChange{Leader: 1})
+	s.require(e.awaitTerm().Bounds().End == 9 && e.preservedLogs(1) == 0,
+		"a log without records must be replaced without leaving its files to an operator")
 }
 
 func TestRestartedLeaderOfATieredShardComparesItsLogOnlyOnceThatIsOpen(t *testing.T) {
