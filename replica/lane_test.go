@@ -175,7 +175,8 @@ func TestFollowerThatTrailsGetsEvenCachedRecordsOnTheCatchUpLane(t *testing.T) {
 	e.wantOnLane(2, Live, MsgAppend, "a commit waits behind other shards' catch-up")
 	e.tick(toTicks(800 * time.Millisecond))
 	e.take(1, 2)
-	e.sim.require(len(e.leader().manager.Pull(3, Live, 0, nil)) == 0, "a slow follower may delay other shards' commits")
+	e.sim.require(len(e.leader().manager.Pull(3, Live, 0, nil)) == 0,
+		"a slow follower may delay other shards' commits")
 	e.wantOnLane(3, CatchUp, MsgAppend, "the slow follower gets no records")
 
 	e.leader().manager.SetPeer(3, true)

@@ -545,8 +545,8 @@ func newActiveSegmentScenario(t *testing.T) (*simulation, *logModel) {
 	return s, m
 }
 
-// startRepair starts the repair of b's damaged log, which the test then drives by hand. Unless open is true, b restarts
-// first, and fails to open the log.
+// startRepair starts the repair of b's damaged log, which the test then drives by hand. Unless open is true,
+// b restarts first, and fails to open the log.
 func (m *logModel) startRepair(b ids.BrokerID, open bool) *simProcess {
 	s := m.sim
 	if open {
@@ -681,7 +681,8 @@ func TestClosedLogSkipsDamagedRecordsOnlyIfTheLeaderHasDeletedThem(t *testing.T)
 			})
 		}
 		s.require(!skips || p.logs[m.id] != nil, "the log waits for records that the leader has deleted")
-		s.require(skips || p.shared.Journal.Get(m.id).Start == 0, "records were deleted without the leader's permission")
+		s.require(skips || p.shared.Journal.Get(m.id).Start == 0,
+			"records were deleted without the leader's permission")
 	}
 }
 
@@ -718,7 +719,8 @@ func TestRepairSourceIsHealthyOnlyIfItCouldReplaceTheWholeLog(t *testing.T) {
 			s.require(len(response) == 1 && response[0].Transfer.End > 0, "the intact batches are not offered")
 			s.require((response[0].Health == Healthy) == (fault == nil),
 				fmt.Sprint("the requester would decide on a rebuild from the wrong health ", response[0].Health))
-			s.require(response[0].Commit >= response[0].Transfer.End, "the requester cannot tell that they are committed")
+			s.require(response[0].Commit >= response[0].Transfer.End,
+				"the requester cannot tell that they are committed")
 		})
 	}
 }
@@ -759,7 +761,8 @@ func TestLateRepairResponseIsNotTakenForTheAwaitedOne(t *testing.T) {
 			p := s.node(2).process
 			denial := func(at ids.Offset) *Message {
 				return &Message{
-					Type: MsgRepairResponse, Shard: m.id, Health: Unavailable, Transfer: log.Transfer{From: at, End: at},
+					Type: MsgRepairResponse, Shard: m.id, Health: Unavailable,
+					Transfer: log.Transfer{From: at, End: at},
 				}
 			}
 			s.node(3).process.receive(1, denial(0)) // it has no repair, as after a restart
@@ -773,7 +776,8 @@ func TestLateRepairResponseIsNotTakenForTheAwaitedOne(t *testing.T) {
 					p.receive(c.from, denial(damaged.base-c.earlier))
 				}
 			}
-			s.require(m.unrepairableOn(2) == c.unrepairable, "a loss must be reported exactly if all replicas lack the record")
+			s.require(m.unrepairableOn(2) == c.unrepairable,
+				"a loss must be reported exactly if all replicas lack the record")
 		})
 	}
 }
@@ -827,7 +831,8 @@ func TestRepairEndsWithItsLog(t *testing.T) {
 			for range 100 {
 				m.denyRepair(2, nil)
 			}
-			s.require(p.fs.Calls() == before && len(manager.Proposals().Lost) == 0, "the repair still works on the log")
+			s.require(p.fs.Calls() == before && len(manager.Proposals().Lost) == 0,
+				"the repair still works on the log")
 			s.require(name == "closed" || manager.ticking.len() == 0, "the timer keeps a deleted shard in memory")
 		})
 	}
@@ -890,7 +895,8 @@ func TestCopiesThatNeverFitCountAsLostOnlyAfterMinutes(t *testing.T) {
 		s.restart(b, keepDisk)
 	}
 	s.runFor(time.Minute)
-	s.require(!m.unrepairableOn(2), "an operator is told to accept a loss while the others may still repair their logs")
+	s.require(!m.unrepairableOn(2),
+		"an operator is told to accept a loss while the others may still repair their logs")
 	s.runUntil("the report", 10*time.Minute, func() bool { return m.unrepairableOn(2) })
 	lost, _ := s.node(2).process.manager.Unrepairable(m.id)
 	s.require(lost == ids.NoOffset, "the report names an offset, although it is unknown which batch is wrong")
@@ -914,7 +920,8 @@ func TestAcceptedLossIsNotCopiedWhileAReplicaIsSilent(t *testing.T) {
 // offerLoss makes a response carry an empty batch, as from a replica on which an operator has accepted the loss.
 func offerLoss(r *Message, lost storedBatch, epoch ids.LeaderEpoch) {
 	r.Transfer.End = lost.next
-	r.Transfer.Chunks = []log.Chunk{{Data: recordbatch.Empty(int64(lost.base), int32(lost.next-lost.base), int32(epoch))}}
+	gap := recordbatch.Empty(int64(lost.base), int32(lost.next-lost.base), int32(epoch))
+	r.Transfer.Chunks = []log.Chunk{{Data: gap}}
 }
 
 func TestAcceptedLossIsCopiedOnceAllReplicasHaveResponded(t *testing.T) {
@@ -927,7 +934,8 @@ func TestAcceptedLossIsCopiedOnceAllReplicasHaveResponded(t *testing.T) {
 				offerLoss(r, lost, p.logs[m.id].EpochAt(lost.base))
 			}
 		})
-		s.require(p.manager.Stats().Repairs == 1, fmt.Sprint("the loss accepted on broker ", salvaged, " is not copied"))
+		s.require(p.manager.Stats().Repairs == 1,
+			fmt.Sprint("the loss accepted on broker ", salvaged, " is not copied"))
 	}
 }
 
@@ -1012,8 +1020,19 @@ func TestLossIsReportedOnlyWhileItIsCertain(t *testing.T) {
 			s.require(m.unrepairableOn(2), "the loss is not reported")
 			doubt(p)
 			deny()
-			s.require(!m.unrepairableOn(2), "an operator is told to accept a loss that the last attempt did not confirm")
+			s.require(!m.unrepairableOn(2),
+				"an operator is told to accept a loss that the last attempt did not confirm")
 		})
+	}
+}
+
+func TestReportOfALossEndsOnceAReplicaCanReplaceTheLog(t *testing.T) {
+	s, m, _, _ := newDeniedRepairScenario(t)
+	for _, health := range []Health{Unavailable, Healthy} {
+		for range 50 {
+			m.denyRepair(2, map[ids.BrokerID]Health{1: Unavailable, 3: health})
+		}
+		s.require(m.unrepairableOn(2) == (health != Healthy), "a loss must be reported exactly if no rebuild can help")
 	}
 }
 
@@ -1025,7 +1044,8 @@ func TestLossIsReportedOnlyAfterTheRepairableBatchesAreStored(t *testing.T) {
 	}
 	p := m.startRepair(2, true)
 	p.fs.Add(vfstest.Rule{Err: syscall.EIO, Match: func(op vfstest.Op) bool {
-		s.require(!writesTo(".log")(op) || !m.unrepairableOn(2), "accepting the loss now would lose a repairable batch")
+		s.require(!writesTo(".log")(op) || !m.unrepairableOn(2),
+			"accepting the loss now would lose a repairable batch")
 		return writesTo(".log")(op)
 	}})
 	s.runUntil("the disk's failure to be announced", 20*time.Second, func() bool {
@@ -1109,7 +1129,8 @@ func TestUnopenedLogIsDescribedByAllThatItMayHaveAcknowledged(t *testing.T) {
 				p.manager.SetPeer(1, true)
 				return p.pullOfType(1, MsgState)[0]
 			}
-			s.require(state(false).Health == Unavailable, "a log that could not be read is described as if it were empty")
+			s.require(state(false).Health == Unavailable,
+				"a log that could not be read is described as if it were empty")
 			msg := state(true)
 			got := msg.Logs[m.id.Kind]
 			s.require(msg.Health == Lost && got.End == wantEnd && got.Commit == wantCommit,
@@ -1176,7 +1197,8 @@ func TestFollowerWithoutItsOldestSegmentIsNotRebuiltWhileCommitsNeedIt(t *testin
 	s, m := newHeadScenario(t, 4)
 	m.loseOldestSegment(2)
 	s.runFor(10 * time.Second)
-	s.require(s.counts["discard"] == 0 && m.follower(2).Reason == "", "the only reachable follower stopped acknowledging")
+	s.require(s.counts["discard"] == 0 && m.follower(2).Reason == "",
+		"the only reachable follower stopped acknowledging")
 	clear(s.network.cut)
 	s.runUntil("the rebuild", 20*time.Second, func() bool { return s.counts["discard"] > 0 })
 }

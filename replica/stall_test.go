@@ -248,15 +248,19 @@ func TestCutOffLeaderGivesWayOnlyIfTheFollowersCanServeWithoutIt(t *testing.T) {
 			e.sim.require(!e.gaveWay(), "a short delay causes a change of leader")
 			e.loseMessages(2 * time.Second)
 			e.sim.require(fault != nil || e.gaveWay(), "writes stay blocked, although the followers could serve")
-			e.sim.require(fault == nil || !e.gaveWay(), "the leader gave way to followers that cannot serve without it")
+			e.sim.require(fault == nil || !e.gaveWay(),
+				"the leader gave way to followers that cannot serve without it")
 		})
 	}
 }
 
 func TestLeaderWhoseProbesAreLostGivesWay(t *testing.T) {
 	for name, start := range map[string]func(elections){
-		"in its fence":         func(e elections) { e.appoint(metadata.PartitionChange{Leader: 2}) },
-		"after a reconnection": func(e elections) { e.leader().manager.SetPeer(2, true); e.leader().manager.SetPeer(3, true) },
+		"in its fence": func(e elections) { e.appoint(metadata.PartitionChange{Leader: 2}) },
+		"after a reconnection": func(e elections) {
+			e.leader().manager.SetPeer(2, true)
+			e.leader().manager.SetPeer(3, true)
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			e := newElections(t, false)
@@ -313,7 +317,8 @@ func TestLeasedLeaderThatMostBrokersCannotReachStaysWhileAFollowerDoes(t *testin
 	s.runFor(5 * time.Second)
 	self, _ := s.image.Node(1)
 	s.require(self.Unreachable, "the leader is not marked as unreachable")
-	s.require(s.node(1).process.manager.FailbackDelay() == 0, "the leader gave way, although it replicates its records")
+	s.require(s.node(1).process.manager.FailbackDelay() == 0,
+		"the leader gave way, although it replicates its records")
 }
 
 // Broker 1 has the longest log, but its records do not reach the new leader, broker 2.
@@ -362,7 +367,8 @@ func TestNewLeaderIgnoresAStalledSourceOnlyIfNoCommittedRecordCanBeLost(t *testi
 			if c.wantEnd == 0 {
 				e.sim.require(e.fencing(), "the leader started without records that may be committed")
 			} else {
-				e.sim.require(e.serving() && e.on(2).position.End == c.wantEnd, "the leader waits for uncommitted records")
+				e.sim.require(e.serving() && e.on(2).position.End == c.wantEnd,
+					"the leader waits for uncommitted records")
 			}
 		})
 	}

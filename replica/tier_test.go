@@ -192,7 +192,8 @@ func TestFirstTierWaitsWhileAnotherReplicaMayHaveTheOldestRecords(t *testing.T) 
 			l, _ := m.awaitTerm().Tiered()
 			_, err := l.Current()
 			s.wantError(err, c.want)
-			s.require(l.OthersMayHaveHead() == (c.want != nil), "the uploader must wait exactly if the records may return")
+			s.require(l.OthersMayHaveHead() == (c.want != nil),
+				"the uploader must wait exactly if the records may return")
 		})
 	}
 }
@@ -242,7 +243,9 @@ func TestNewLeaderKeepsItsLogUnlessItContradictsTheObjectStore(t *testing.T) {
 		epochOf func(written ids.LeaderEpoch) []metadata.EpochStart
 		wantEnd ids.Offset
 	}{
-		"same epoch":    {func(e ids.LeaderEpoch) []metadata.EpochStart { return []metadata.EpochStart{{Epoch: e}} }, 3},
+		"same epoch": {func(e ids.LeaderEpoch) []metadata.EpochStart {
+			return []metadata.EpochStart{{Epoch: e}}
+		}, 3},
 		"unknown epoch": {func(ids.LeaderEpoch) []metadata.EpochStart { return nil }, 3},
 		"later epoch": {func(e ids.LeaderEpoch) []metadata.EpochStart {
 			return []metadata.EpochStart{{Epoch: e}, {Epoch: e + 1, Offset: 1}}
