@@ -2,16 +2,23 @@ package log
 
 import (
 	"bytes"
+	"cmp"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"io/fs"
 	"math"
+	"math/rand/v2"
 	"slices"
+	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
@@ -437,5 +444,567 @@ func TestScrubRebuildsADamagedIndex(t *testing.T) {
 	}
 	if !bytes.Equal(readFile(t, p.fs, name), readFile(t, disk, name)) {
 		t.Error("the index is still damaged")
+	}
+}
+
+// placed returns the batch as a log stores it at base.
+func placed(t *testing.T, spec batchSpec, base ids.Offset) []byte {
+	b, _ := spec.build(t)
+	binary.BigEndian.PutUint64(b, uint64(base))
+	recordbatch.SetLeaderEpoch(b, int32(spec.epoch))
+	return b
+}
+
+// storedCopy returns the batch of a storedLog that starts at base.
+func storedCopy(t *testing.T, base ids.Offset) []byte { return placed(t, storedBatch(base), base) }
+
+// offer returns the response of a replica that has the given batches.
+func offer(from, end, compactedEnd ids.Offset, batches ...[]byte) *Transfer {
+	return &Transfer{From: from, End: end, CompactedEnd: compactedEnd, Chunks: []Chunk{{Data: slices.Concat(batches...)}}}
+}
+
+// beginRepair starts the repair of the first damaged segment, and copies the local batches up to the damage.
+func (p *testReplica) beginRepair() *SegmentRepair {
+	p.t.Helper()
+	if p.l != nil {
+		testutil.Must(p.t, p.l.Scrub(noPace))
+	}
+	r, err := NextRepair(p.options(), p.l, ids.NoOffset)
+	if r == nil {
+		p.t.Fatalf("no repair is planned: %v", err)
+	}
+	for copied := true; copied && !r.Complete(); {
+		copied, err = r.CopyLocal()
+		testutil.Must(p.t, err)
+	}
+	return r
+}
+
+func mustAdd(t *testing.T, r *SegmentRepair, transfer *Transfer, commit ids.Offset) {
+	t.Helper()
+	if added, _, err := r.Add(transfer, commit, true); !added || err != nil {
+		t.Fatalf("the copy of offset %d was not used: %v", transfer.From, err)
+	}
+}
+
+// wantLayout opens the log on disk with full verification, and checks its batches.
+func wantLayout(t *testing.T, disk vfs.FS, want string) *Log {
+	t.Helper()
+	l := newEnv(t, disk, withShared(func(s *Shared) { s.VerifyAllOnOpen = true })).open()
+	if got := layout(mustReadAll(t, l, l.Bounds().Start)); got != want {
+		t.Errorf("the log has the batches %q, want %q", got, want)
+	}
+	return l
+}
+
+// powerLosses returns several states in which a power loss may leave disk.
+func powerLosses(disk *vfstest.Mem) (images []*vfstest.Mem) {
+	for seed := range uint64(12) {
+		images = append(images, disk.CrashImage(rand.New(rand.NewPCG(seed, 1))))
+	}
+	return images
+}
+
+const storedLayout = "0-2 2-4 4-6 6-8 8-10 10-12"
+
+func TestSegmentRepairTakesOnlyBatchesThatFit(t *testing.T) {
+	original, following, gap := storedCopy(t, 4), storedCopy(t, 6), recordbatch.Empty(4, 2, 2)
+	corrupt := func(b []byte) []byte { b = slices.Clone(b); b[len(b)-1] ^= 1; return b }
+	other := func(base ids.Offset, records int, epoch ids.LeaderEpoch) []byte {
+		return placed(t, batchSpec{records: records, epoch: epoch}, base)
+	}
+	for _, tc := range []struct {
+		name                       string
+		offer                      *Transfer
+		acceptLoss, compact, lossy bool
+		want                       string // the repaired segment, if the offer is used
+	}{
+		{name: "original", offer: offer(4, 6, 0, original), want: "4-6 6-8"},
+		{
+			name: "more than is damaged", want: "4-6 6-8",
+			offer: offer(4, 8, 8, original, recordbatch.Empty(6, 2, 2)),
+		},
+		{name: "after a corrupt batch", offer: offer(4, 6, 8, corrupt(storedCopy(t, 2)), original), want: "4-6 6-8"},
+		{name: "nothing", offer: offer(4, 4, 0)},
+		{name: "corrupt", offer: offer(4, 6, 0, corrupt(original))},
+		{name: "corrupt in a compacted segment", offer: offer(4, 8, 8, corrupt(original), following)},
+		{name: "later epoch", offer: offer(4, 6, 0, other(4, 2, 3))},
+		{name: "earlier epoch", offer: offer(4, 6, 0, other(4, 2, 1))},
+		{name: "starts earlier", offer: offer(4, 6, 0, other(3, 3, 2))},
+		{name: "ends after the segment", offer: offer(4, 9, 0, other(4, 5, 2))},
+		{name: "unexplained gap", offer: offer(4, 8, 0, following)},
+		{name: "unexplained gap without batches", offer: offer(4, 6, 0)},
+		{name: "gap at a later offset", offer: offer(6, 8, 8)},
+		{name: "compacted gap", offer: offer(4, 8, 6, following), want: "(4-6) 6-8"},
+		{name: "compacted gap without batches", offer: offer(4, 6, 6), want: "(4-6) 6-8"},
+		{name: "compacted gap past the segment", offer: offer(4, 12, 12, storedCopy(t, 10)), want: "(4-8)"},
+		{name: "compacted gap up to the next segment", offer: offer(4, 12, 12, recordbatch.Empty(8, 4, 3)), want: "(4-8)"},
+		{name: "compacted empty batch", offer: offer(4, 6, 6, gap), want: "(4-6) 6-8"},
+		{name: "empty batch that starts earlier", offer: offer(4, 6, 6, recordbatch.Empty(2, 4, 2)), want: "(4-6) 6-8"},
+		{name: "empty batch that ends later", offer: offer(4, 10, 10, recordbatch.Empty(4, 6, 2)), want: "(4-8)"},
+		{name: "empty batch that ends earlier", offer: offer(4, 4, 0, recordbatch.Empty(2, 2, 2)), acceptLoss: true},
+		{name: "loss", offer: offer(4, 6, 0, gap), lossy: true},
+		{name: "accepted loss", offer: offer(4, 6, 0, gap), acceptLoss: true, want: "(4-6) 6-8"},
+		{name: "filler in a compacted topic", offer: offer(4, 6, 0, gap), compact: true, want: "(4-6) 6-8"},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			d := newStoredLog(t, 12)
+			p := replicaOn(t, d.Mem, false)
+			p.config.Compact = tc.compact
+			p.l = p.open()
+			d.damageBatch(4, firstBatchPos)
+			r := p.beginRepair()
+			added, lossy, err := r.Add(tc.offer, 0, tc.acceptLoss)
+			if err != nil || added != (tc.want != "") || lossy != tc.lossy {
+				t.Fatalf("added=%t, lossy=%t, error %v; want lossy=%t and the batches %q", added, lossy, err, tc.lossy, tc.want)
+			}
+			if !added {
+				mustAdd(t, r, offer(4, 6, 0, original), 0)
+			}
+			testutil.Must(t, r.Finish())
+			wantLayout(t, copyDisk(t, d.Mem), "0-2 2-4 "+cmp.Or(tc.want, "4-6 6-8")+" 8-10 10-12")
+		})
+	}
+}
+
+func TestSegmentRepairRequiresProofOfTheSameHistory(t *testing.T) {
+	for _, tc := range []struct {
+		name               string
+		base               ids.Offset
+		noIndex, different bool
+		commit, peerCommit ids.Offset
+		want               error
+	}{
+		{name: "checksum in the index", base: 4},
+		{name: "other checksum than the index", base: 4, different: true, commit: 12, peerCommit: 12, want: ErrMismatch},
+		{name: "checksum in the mark", base: 8},
+		{name: "other checksum than the mark", base: 8, different: true, commit: 12, peerCommit: 12, want: ErrMismatch},
+		{name: "committed after a committed prefix", base: 4, noIndex: true, commit: 4, peerCommit: 8},
+		{name: "uncommitted prefix", base: 4, noIndex: true, commit: 2, peerCommit: 8, want: ErrMismatch},
+		{name: "uncommitted copy", base: 4, noIndex: true, commit: 4, peerCommit: 6, want: ErrMismatch},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			d := newStoredLog(t, 12)
+			d.resize(tc.base, firstBatchPos+10)
+			if tc.noIndex {
+				d.remove(indexSuffix, tc.base)
+			}
+			p := replicaOn(t, d.Mem, false)
+			testutil.Must(t, p.journal.SetCommit(testShard, tc.commit))
+			r := p.beginRepair()
+			if got := r.Committed(); got != (tc.commit > tc.base) {
+				t.Errorf("offset %d counts as committed=%t with the commit offset %d", tc.base, got, tc.commit)
+			}
+			last := storedBatch(tc.base + 2)
+			if tc.different {
+				last.key = "x"
+			}
+			mustAdd(t, r, offer(tc.base, tc.base+2, 0, storedCopy(t, tc.base)), tc.peerCommit)
+			mustAdd(t, r, offer(tc.base+2, tc.base+4, 0, placed(t, last, tc.base+2)), tc.peerCommit)
+			if err := r.Finish(); !errors.Is(err, tc.want) {
+				t.Fatalf("got %v, want %v: only the original records may replace the lost ones", err, tc.want)
+			}
+			if tc.want == nil {
+				wantLayout(t, d.Mem, storedLayout)
+				return
+			}
+			r.Abort()
+			if len(d.read(tc.base)) != firstBatchPos+10 || d.exists(tc.base, repairSuffix) {
+				t.Error("the rejected repair has changed the segment, or left its file")
+			}
+		})
+	}
+}
+
+func TestSegmentRepairOfAClosedLogRequestsOnlyTheLostRecords(t *testing.T) {
+	lose := func(bases ...ids.Offset) func(storedLog) {
+		return func(d storedLog) {
+			for _, base := range bases {
+				d.remove(segmentSuffix, base)
+				_ = d.Remove(offsetName(testDir, base, indexSuffix))
+			}
+		}
+	}
+	cut := func(base ids.Offset, size int) func(storedLog) { return func(d storedLog) { d.resize(base, size) } }
+	first := func(base ids.Offset) func(storedLog) { return func(d storedLog) { d.damageBatch(base, firstBatchPos) } }
+	header := func(base ids.Offset) func(storedLog) { return func(d storedLog) { d.flip(base, segmentSuffix, 20) } }
+	noIndex := func(base ids.Offset) func(storedLog) { return func(d storedLog) { d.remove(indexSuffix, base) } }
+	type damage = []func(storedLog)
+	for _, tc := range []struct {
+		name   string
+		mark   ids.Offset
+		damage damage
+		// For each repair, the segment and the offsets that it requests.
+		want string
+		end  ids.Offset
+	}{
+		{"intact", 12, nil, "", 12},
+		{"cut", 12, damage{cut(4, secondBatchPos)}, "4:6", 12},
+		{"cut without an index", 12, damage{cut(4, secondBatchPos), noIndex(4)}, "4:6", 12},
+		{"cut without a mark", lostMark, damage{cut(4, secondBatchPos)}, "4:6", 12},
+		{"header", 12, damage{header(4)}, "4:", 12},
+		{"header of the last segment", 12, damage{header(8)}, "8:", 12},
+		{"header of the first segment", 12, damage{header(0), noIndex(0)}, "0:", 12},
+		{"missing", 12, damage{lose(4)}, "4:4,6", 12},
+		{"missing without a mark", lostMark, damage{lose(4)}, "4:4,6", 12},
+		{"missing after a segment without an index", 12, damage{lose(4), noIndex(0)}, "0:4,6", 12},
+		{"missing last", 12, damage{lose(8)}, "8:8,10", 12},
+		{"blank last", 12, damage{cut(8, 0)}, "8:8,10", 12},
+		{"cut before a blank last", 12, damage{cut(4, secondBatchPos), cut(8, 0)}, "4:6 8:8,10", 12},
+		{"cut before a missing last", 12, damage{cut(4, secondBatchPos), lose(8)}, "4:6 8:8,10", 12},
+		{"missing with unsynced records", 10, damage{lose(8)}, "8:8", 10},
+		{"intact unsynced records", 10, damage{first(8)}, "8:8", 12},
+		{"torn unsynced records", 10, damage{first(8), cut(8, secondBatchPos+100)}, "8:8", 10},
+		{"sealed after the mark", 6, damage{first(4)}, "4:4", 12},
+		{"rolled after the mark", 6, damage{first(4), noIndex(4)}, "4:4", 12},
+		{"rolled at the mark", 8, damage{cut(4, secondBatchPos), noIndex(4)}, "4:6", 12},
+		{"rolled and torn after the mark", 6, damage{cut(4, firstBatchPos), noIndex(4)}, "4:4", 6},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			d := newStoredLog(t, tc.mark)
+			for _, apply := range tc.damage {
+				apply(d)
+			}
+			p := replicaOn(t, d.Mem, false)
+			testutil.Must(t, p.journal.SetCommit(testShard, tc.end))
+			var repairs []string
+			for range 3 {
+				r, err := NextRepair(p.options(), nil, ids.NoOffset)
+				if testutil.Must(t, err); r == nil {
+					break
+				}
+				var requests []string
+				for !r.Complete() {
+					copied, err := r.CopyLocal()
+					if testutil.Must(t, err); !copied {
+						requests = append(requests, fmt.Sprint(r.Next()))
+						mustAdd(t, r, offer(r.Next(), r.Next()+2, 0, storedCopy(t, r.Next())), 12)
+					}
+				}
+				testutil.Must(t, r.Finish())
+				repairs = append(repairs, fmt.Sprintf("%d:%s", r.Base(), strings.Join(requests, ",")))
+			}
+			if got := strings.Join(repairs, " "); got != tc.want {
+				t.Errorf("repaired %q, want %q", got, tc.want)
+			}
+			for _, disk := range powerLosses(d.Mem) {
+				wantLayout(t, disk, strings.Join(strings.Fields(storedLayout)[:tc.end/2], " "))
+			}
+		})
+	}
+}
+
+func TestSegmentRepairIsRejectedIfTheLostOffsetsAreUnknown(t *testing.T) {
+	for name, prepare := range map[string]func() *testReplica{
+		"no files": func() *testReplica {
+			d := newStoredLog(t, 12)
+			d.remove(segmentSuffix, 0, 4, 8)
+			return replicaOn(t, d.Mem, false)
+		},
+		"last segment without a mark": func() *testReplica {
+			d := newStoredLog(t, lostMark)
+			d.damageBatch(8, firstBatchPos)
+			return replicaOn(t, d.Mem, false)
+		},
+		"oldest segment": func() *testReplica {
+			d := newStoredLog(t, 12)
+			d.remove(segmentSuffix, 0)
+			e := newEnv(t, d.Mem, withShared(func(s *Shared) { s.AfterCleanShutdown = true }))
+			return &testReplica{env: e, l: e.open()}
+		},
+	} {
+		p := prepare()
+		if r, err := NextRepair(p.options(), p.l, ids.NoOffset); r != nil || !errors.Is(err, ErrNotRepairable) {
+			t.Errorf("%s: got %v, want ErrNotRepairable, so that the replica is rebuilt", name, err)
+		}
+	}
+}
+
+func TestSegmentRepairsTakeTurnsAndResume(t *testing.T) {
+	d := newStoredLog(t, 12)
+	p := replicaOn(t, d.Mem, true)
+	if r, err := NextRepair(p.options(), p.l, ids.NoOffset); r != nil || err != nil {
+		t.Fatalf("an intact log has the repair %v and the error %v", r, err)
+	}
+	d.damageBatch(0, secondBatchPos)
+	d.damageBatch(8, secondBatchPos)
+	p.beginRepair()
+	next := func(after, base, needs ids.Offset) *SegmentRepair {
+		t.Helper()
+		r, err := NextRepair(p.options(), p.l, after)
+		testutil.Must(t, err)
+		if r.Base() != base || r.Next() != needs {
+			t.Fatalf("after segment %d comes offset %d of segment %d, want %d of %d", after, r.Next(), r.Base(), needs, base)
+		}
+		return r
+	}
+	next(0, 8, 8) // a segment that no replica can repair must not block the others
+	next(8, 0, 2).Abort()
+	next(8, 0, 0)
+}
+
+func TestSegmentRepairEndsWhenATruncationRemovesTheDamage(t *testing.T) {
+	d := newStoredLog(t, 12)
+	p := replicaOn(t, d.Mem, true)
+	d.damageBatch(8, firstBatchPos)
+	testutil.Must(t, errors.Join(p.l.Scrub(noPace), p.l.TruncateTo(8)))
+	if r, err := NextRepair(p.options(), p.l, ids.NoOffset); r != nil || err != nil || p.l.Damaged() {
+		t.Errorf("got the repair %v, the error %v and damaged=%t, want a healthy log", r, err, p.l.Damaged())
+	}
+}
+
+func TestSegmentRepairDoesNotChangeALogThatHasMovedOn(t *testing.T) {
+	for name, tc := range map[string]struct {
+		change func(*Log) error
+		want   string
+	}{
+		"truncated": {func(l *Log) error { return l.TruncateTo(4) }, "0-2 2-4"},
+		"reset":     {func(l *Log) error { return l.Reset(StartStateAt(4, 1)) }, ""},
+		"deleted": {func(l *Log) error {
+			l.SetFloor(12)
+			err := l.AdvanceStart(8)
+			_, maintainErr := l.Maintain(t.Context())
+			return errors.Join(err, maintainErr)
+		}, "8-10 10-12"},
+	} {
+		for _, end := range []func(*SegmentRepair) error{(*SegmentRepair).Finish, (*SegmentRepair).SetLost} {
+			t.Run(name, func(t *testing.T) {
+				d := newStoredLog(t, 12)
+				p := replicaOn(t, d.Mem, true)
+				d.damageBatch(4, secondBatchPos)
+				r := p.beginRepair()
+				mustAdd(t, r, offer(6, 8, 0, storedCopy(t, 6)), 0)
+				testutil.Must(t, tc.change(p.l))
+				if err := end(r); !errors.Is(err, errSegmentReplaced) && !errors.Is(err, fs.ErrNotExist) {
+					t.Errorf("got %v, want the repair to be obsolete", err)
+				}
+				r.Abort()
+				if name == "deleted" && d.exists(4, segmentSuffix) {
+					t.Error("the deleted segment is back")
+				}
+				wantLayout(t, copyDisk(t, d.Mem), tc.want)
+			})
+		}
+	}
+}
+
+func TestSegmentRepairKeepsTheRecordOfAFailedSync(t *testing.T) {
+	for _, open := range []bool{false, true} {
+		d := newStoredLog(t, 12)
+		disk := vfstest.NewFault(d.Mem)
+		p := replicaOn(t, disk, open)
+		d.resize(8, secondBatchPos)
+		r := p.beginRepair()
+		mustAdd(t, r, offer(10, 12, 0, storedCopy(t, 10)), 0)
+		var want error
+		if open {
+			mustAppend(t, p.l, storedBatch(12))
+			disk.Add(vfstest.Rule{Match: isSegmentSync, Nth: 1, Err: syscall.EIO})
+			_ = p.l.Sync()
+			want = errSegmentReplaced
+		} else {
+			testutil.Must(t, p.journal.RecordSyncFailure(testShard))
+		}
+		if err := r.Finish(); !errors.Is(err, want) || !storedEntry(t, d.Mem).SyncFailed {
+			t.Errorf("open=%t: got %v and %+v; the next start must rewrite the unsynced records",
+				open, err, storedEntry(t, d.Mem))
+		}
+	}
+}
+
+func TestSegmentRepairStoresTheCopiesItHasWhenTheRestIsLost(t *testing.T) {
+	for _, tc := range []struct {
+		name            string
+		open, noIndex   bool
+		missing, stored bool
+		offer           *Transfer
+	}{
+		{name: "open", open: true, offer: offer(4, 6, 0, storedCopy(t, 4)), stored: true},
+		{name: "closed", offer: offer(4, 6, 0, storedCopy(t, 4)), stored: true},
+		{name: "missing file", missing: true, offer: offer(4, 6, 0, storedCopy(t, 4)), stored: true},
+		{name: "no copies", missing: true},
+		{name: "unproven copy", noIndex: true, offer: offer(4, 6, 0, storedCopy(t, 4))},
+		{name: "compacted copy", offer: offer(4, 6, 6, placed(t, batchSpec{records: 2, epoch: 2}, 4))},
+		{name: "accepted loss", offer: offer(4, 6, 0, recordbatch.Empty(4, 2, 2))},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			d := newStoredLog(t, 12)
+			disk := vfstest.NewFault(d.Mem)
+			files := &countingFS{FS: disk}
+			p := replicaOn(t, files, tc.open)
+			d.damageBatch(4, firstBatchPos)
+			d.resize(4, secondBatchPos+100)
+			if tc.noIndex {
+				d.remove(indexSuffix, 4)
+			}
+			damaged := d.read(4)
+			if tc.missing {
+				d.remove(segmentSuffix, 4)
+			}
+			r := p.beginRepair()
+			if tc.offer != nil {
+				mustAdd(t, r, tc.offer, 0)
+			}
+			before := files.open.Load()
+			disk.Add(vfstest.Rule{Match: isSegmentWrite, Nth: 1, Err: syscall.ENOSPC})
+			if err := r.SetLost(); errors.Is(err, syscall.ENOSPC) != tc.stored {
+				t.Errorf("on a full disk: got %v", err)
+			}
+			testutil.Must(t, r.SetLost())
+			if n := files.open.Load() - before; n != 0 {
+				t.Errorf("%d files stay open", n)
+			}
+			if tc.stored {
+				for _, image := range powerLosses(d.Mem) {
+					replicaOn(t, image, false).wantSupplied(4, 1<<20, "4-6", 6)
+				}
+			} else if d.exists(4, segmentSuffix) && (tc.missing || !bytes.Equal(d.read(4), damaged)) {
+				t.Error("the segment was overwritten with batches that may not be its own")
+			}
+		})
+	}
+}
+
+func TestSegmentRepairSkipsOnlyCommittedRecordsThatTheLeaderHasDeleted(t *testing.T) {
+	for _, tc := range []struct {
+		name                      string
+		open, noIndex             bool
+		commit, leaderStart, want ids.Offset
+	}{
+		{name: "deleted", commit: 12, leaderStart: 6, want: 6},
+		{name: "deleted beyond the segment", commit: 12, leaderStart: 10, want: 8},
+		{name: "partly committed", commit: 6, leaderStart: 8, want: 6},
+		{name: "uncommitted", commit: 4, leaderStart: 8},
+		{name: "still needed", commit: 12, leaderStart: 4},
+		{name: "unknown epochs", noIndex: true, commit: 12, leaderStart: 6},
+		{name: "open log", open: true, commit: 12, leaderStart: 6},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			d := newStoredLog(t, 12)
+			p := replicaOn(t, d.Mem, tc.open)
+			d.resize(4, firstBatchPos+10)
+			if tc.noIndex {
+				d.remove(indexSuffix, 4)
+			}
+			testutil.Must(t, p.journal.SetCommit(testShard, tc.commit))
+			r := p.beginRepair()
+			testutil.Must(t, r.SetDeleted(tc.leaderStart))
+			if e := storedEntry(t, d.Mem); e.Start != tc.want || tc.want > 0 && e.StartEpoch != 2 {
+				t.Fatalf("the log starts at %d after epoch %d, want %d", e.Start, e.StartEpoch, tc.want)
+			}
+			if tc.want == 6 {
+				mustAdd(t, r, offer(6, 8, 0, storedCopy(t, 6)), 0)
+				testutil.Must(t, r.Finish())
+				wantLayout(t, d.Mem, "6-8 8-10 10-12")
+			}
+		})
+	}
+}
+
+func TestSegmentRepairMixesReplicasOnlyIfNoDeletedKeyCanReturn(t *testing.T) {
+	for _, tc := range []struct {
+		name               string
+		passes, peerPasses int
+		damaged            ids.Offset
+		want               error
+		purgedEnd          ids.Offset
+	}{
+		{"the value remains", 0, 2, 1, ErrMismatch, 0},
+		{"the value is gone", 1, 2, 1, nil, 2},
+		{"the peer has the value of a purged tombstone", 2, 0, 0, ErrMismatch, 2},
+		{"the peer has applied the tombstone", 2, 1, 0, nil, 2},
+		{"records after the tombstone", 2, 0, 2, nil, 2},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			p, peer := purgedLog(t, tc.passes), purgedLog(t, tc.peerPasses)
+			base, _ := lastNamedOffset(p.fs, testDir, segmentSuffix, tc.damaged)
+			overwriteFile(t, p.fs, segmentPath(base), nil)
+			if tc.passes == 2 && tc.damaged == 0 {
+				testutil.Must(t, errors.Join(p.l.Close(true), p.fs.Remove(offsetName(testDir, base, indexSuffix))))
+				testutil.Must(t, p.journal.SetCommit(testShard, 5))
+				p.l = nil
+			}
+			r := p.beginRepair()
+			for !r.Complete() {
+				mustAdd(t, r, peer.supply(r.Next(), 1), 5)
+			}
+			if err := r.Finish(); !errors.Is(err, tc.want) {
+				t.Fatalf("got %v, want %v", err, tc.want)
+			}
+			if got := p.journal.Get(testShard).PurgedEnd; got != tc.purgedEnd {
+				t.Errorf("the purged end is %d, want %d: it decides which followers must be reset", got, tc.purgedEnd)
+			}
+		})
+	}
+}
+
+func TestSegmentRepairOfACompactedSegmentLeavesSupersededCopiesToCompaction(t *testing.T) {
+	for _, open := range []bool{false, true} {
+		d := keyedLog(t, "aabbccd", 150, true)
+		peer := replicaOn(t, keyedLog(t, "aabbccd", 4096, false).Mem, true)
+		p := replicaOn(t, d.Mem, open)
+		damaged := d.read(0)
+		clear(damaged[batchPos(0):batchPos(2)]) // the first index block
+		d.write(0, damaged)
+		r := p.beginRepair()
+		mustAdd(t, r, peer.supply(0, 1), 0)
+		testutil.Must(t, r.SetLost())
+		if !bytes.Equal(d.read(0), damaged) {
+			t.Error("the compacted segment was overwritten with batches that it did not have")
+		}
+		testutil.Must(t, p.runRepair(r, []*testReplica{peer}, false))
+		p = replicaOn(t, copyDisk(t, d.Mem), false)
+		p.config.Compact = true
+		l := p.open()
+		p.syncAndMaintain(l)
+		if got, want := layout(mustReadAll(t, l, 0)), "1-2 3-4 5-6 6-7 7-8"; got != want {
+			t.Errorf("open=%t: after compaction the log has %q, want %q", open, got, want)
+		}
+	}
+}
+
+func TestSegmentRepairCanBeRepeatedAfterAnyFailedCall(t *testing.T) {
+	intact := newStoredLog(t, 12)
+	j := newEnv(t, intact.Mem).journal
+	testutil.Must(t, errors.Join(j.SetCommit(testShard, 12), j.Close()))
+	peer := newTestReplica(t, intact.Mem)
+	for _, open := range []bool{false, true} {
+		for n, fired := int64(1), true; fired; n++ {
+			d := storedLog{copyDisk(t, intact.Mem), t}
+			disk := vfstest.NewFault(d.Mem)
+			files := &countingFS{FS: disk}
+			p := replicaOn(t, files, open)
+			d.resize(8, secondBatchPos+10)
+			if open {
+				testutil.Must(t, p.l.Scrub(noPace))
+			}
+			disk.Add(vfstest.Rule{Nth: n, Err: syscall.ENOSPC, Match: func(op vfstest.Op) bool {
+				return strings.HasPrefix(op.Path, testDir) && (op.Kind.Mutates() || op.Kind == vfstest.OpReadDir)
+			}})
+			r, err := NextRepair(p.options(), p.l, ids.NoOffset)
+			if r != nil {
+				if err = p.runRepair(r, []*testReplica{peer}, false); err != nil {
+					r.Abort()
+				}
+			}
+			fired = len(disk.Fired()) > 0
+			disk.Clear()
+			if err != nil && !errors.Is(err, syscall.ENOSPC) || d.exists(8, repairSuffix) {
+				t.Fatalf("open=%t, %v failed: got %v, want that error and no temporary file", open, disk.Fired(), err)
+			}
+			if err == nil {
+				wantLayout(t, worstCaseCrash(d.Mem), storedLayout)
+			}
+			if open && p.l.isStopped() {
+				testutil.Must(t, p.l.Close(false))
+				p.l = nil
+			}
+			testutil.Must(t, p.repairFrom(peer))
+			testutil.Must(t, p.l.Close(true))
+			if n := files.open.Load(); n != 1 {
+				t.Errorf("open=%t, %v failed: %d files are open, want only the journal", open, disk.Fired(), n)
+			}
+			wantLayout(t, copyDisk(t, d.Mem), storedLayout)
+		}
 	}
 }

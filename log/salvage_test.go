@@ -2,8 +2,11 @@ package log
 
 import (
 	"bytes"
+	"encoding/binary"
+	"errors"
 	"fmt"
 	"math/rand/v2"
+	"path"
 	"slices"
 	"sync"
 	"testing"
@@ -139,5 +142,205 @@ func TestSalvageKeepsEpochsBeforeANegativeOne(t *testing.T) {
 	got, want := []ids.LeaderEpoch{l.EpochAt(0), l.EpochAt(1), l.EpochAt(2)}, []ids.LeaderEpoch{1, 2, 2}
 	if !slices.Equal(got, want) {
 		t.Errorf("the epochs are %v, want %v", got, want)
+	}
+}
+
+func planSalvage(t *testing.T, disk *vfstest.Mem) *Salvage {
+	t.Helper()
+	s, err := PlanSalvage(disk, &inspect(t, disk, InspectOptions{VerifyAll: true}).Shards[0], 3)
+	testutil.Must(t, err)
+	return s
+}
+
+// applySalvage applies s and returns the base offsets of the segments that it has offered for quarantine.
+func applySalvage(t *testing.T, disk *vfstest.Mem, s *Salvage) (preserved []ids.Offset) {
+	t.Helper()
+	j := newEnv(t, disk).journal
+	testutil.Must(t, s.Apply(j, func(file string) error {
+		base, _ := parseOffsetName(path.Base(file), segmentSuffix)
+		preserved = append(preserved, base)
+		return nil
+	}))
+	testutil.Must(t, j.Close())
+	return preserved
+}
+
+func (d storedLog) setStart(start ids.Offset) {
+	j := newEnv(d.t, d.Mem).journal
+	testutil.Must(d.t, errors.Join(j.SetStart(testShard, start), j.Close()))
+}
+
+func (d storedLog) setBaseOffset(base ids.Offset, pos int, to uint64) {
+	b := d.read(base)
+	binary.BigEndian.PutUint64(b[pos:], to)
+	d.write(base, b)
+}
+
+func TestSalvageReportsWhatItLosesAndReplacesOnlyDamagedSegments(t *testing.T) {
+	for _, tc := range []struct {
+		name            string
+		mark            ids.Offset
+		damage          func(storedLog)
+		lost, preserved string
+		unknownTail     bool
+		want            string
+	}{
+		{"intact", 12, func(storedLog) {}, "[]", "[]", false, storedLayout},
+		{
+			"one batch", 12, func(d storedLog) { d.damageBatch(4, firstBatchPos) },
+			"[{4 6}]", "[4]", false, "0-2 2-4 (4-6) 6-8 8-10 10-12",
+		},
+		{
+			"adjacent batches", 12, func(d storedLog) { d.damageBatch(0, secondBatchPos); d.damageBatch(4, firstBatchPos) },
+			"[{2 6}]", "[0 4]", false, "0-2 (2-4) (4-6) 6-8 8-10 10-12",
+		},
+		{
+			"separate batches", 12, func(d storedLog) { d.damageBatch(0, firstBatchPos); d.damageBatch(4, firstBatchPos) },
+			"[{0 2} {4 6}]", "[0 4]", false, "(0-2) 2-4 (4-6) 6-8 8-10 10-12",
+		},
+		{
+			"whole segment", 12, func(d storedLog) { d.resize(4, firstBatchPos) },
+			"[{4 8}]", "[4]", false, "0-2 2-4 (4-8) 8-10 10-12",
+		},
+		{"header", 12, func(d storedLog) { d.flip(4, segmentSuffix, 20) }, "[]", "[4]", false, storedLayout},
+		{
+			"raised base offset", 12, func(d storedLog) { d.setBaseOffset(4, firstBatchPos, 5) },
+			"[{4 6}]", "[4]", false, "0-2 2-4 (4-6) 6-8 8-10 10-12",
+		},
+		{
+			"base offset that overlaps the next segment", 12,
+			func(d storedLog) { d.damageBatch(4, firstBatchPos); d.setBaseOffset(4, secondBatchPos, 7) },
+			"[{4 8}]", "[4]", false, "0-2 2-4 (4-8) 8-10 10-12",
+		},
+		{ // Inspect attributes the gap to the segment before it.
+			"missing segment", 12, func(d storedLog) { d.remove(segmentSuffix, 4) },
+			"[{4 8}]", "[0]", false, "0-2 2-4 (4-8) 8-10 10-12",
+		},
+		{
+			"blank segments", 12, func(d storedLog) { d.resize(4, 0); d.resize(8, 0) },
+			"[{4 12}]", "[]", false, "0-2 2-4 (4-12)",
+		},
+		{
+			"missing oldest segment", 12, func(d storedLog) { d.remove(segmentSuffix, 0) },
+			"[{0 4}]", "[]", false, "4-6 6-8 8-10 10-12",
+		},
+		{
+			"deleted oldest segment", 12, func(d storedLog) { d.setStart(4); d.remove(segmentSuffix, 0) },
+			"[]", "[]", false, "4-6 6-8 8-10 10-12",
+		},
+		{
+			"oldest segment without a journal", lostMark, func(d storedLog) { d.remove(segmentSuffix, 0) },
+			"[]", "[]", false, "4-6 6-8 8-10 10-12",
+		},
+		{"all segments", 12, func(d storedLog) { d.remove(segmentSuffix, 0, 4, 8) }, "[{0 12}]", "[]", false, "(0-12)"},
+		{
+			"all segments of an empty log", 12, func(d storedLog) { d.setStart(12); d.remove(segmentSuffix, 0, 4, 8) },
+			"[]", "[]", false, "",
+		},
+		{
+			"synced tail", 12, func(d storedLog) { d.damageBatch(8, secondBatchPos) },
+			"[{10 12}]", "[8]", false, "0-2 2-4 4-6 6-8 8-10 (10-12)",
+		},
+		{
+			"tail after the mark", 10, func(d storedLog) { d.damageBatch(8, secondBatchPos) },
+			"[]", "[8]", true, "0-2 2-4 4-6 6-8 8-10",
+		},
+		{
+			"tail in a segment after the mark", 6, func(d storedLog) { d.damageBatch(8, secondBatchPos) },
+			"[]", "[8]", true, "0-2 2-4 4-6 6-8 8-10",
+		},
+		{
+			"tail without a mark", lostMark, func(d storedLog) { d.damageBatch(8, secondBatchPos) },
+			"[]", "[8]", true, "0-2 2-4 4-6 6-8 8-10",
+		},
+		{
+			"tail before the missing segment of the mark", 10,
+			func(d storedLog) { d.damageBatch(4, secondBatchPos); d.remove(segmentSuffix, 8) },
+			"[{6 10}]", "[4]", false, "0-2 2-4 4-6 (6-10)",
+		},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			d := newStoredLog(t, tc.mark)
+			tc.damage(d)
+			s := planSalvage(t, d.Mem)
+			if got := fmt.Sprint(s.Lost); got != tc.lost || s.UnknownTail != tc.unknownTail {
+				t.Errorf("the operator is asked to accept the loss of %s and of an unknown tail=%t, want %s and %t",
+					got, s.UnknownTail, tc.lost, tc.unknownTail)
+			}
+			hasFiles := len(segmentFiles(t, d.Mem)) > 0
+			if _, used := s.ProducerIDs[7]; s.HasFiles() != hasFiles || used != hasFiles {
+				t.Errorf("has files=%t, with the producer IDs %v", s.HasFiles(), s.ProducerIDs)
+			}
+			if got := fmt.Sprint(applySalvage(t, d.Mem, s)); got != tc.preserved {
+				t.Errorf("the segments %s were quarantined, want %s", got, tc.preserved)
+			}
+			if l := wantLayout(t, worstCaseCrash(d.Mem), tc.want); l.Bounds().End != s.End {
+				t.Errorf("the log ends at %d, but the plan said %d", l.Bounds().End, s.End)
+			}
+		})
+	}
+}
+
+func TestSalvageCountsGapsOfACompactedSegmentAsLostOnlyBesideDamage(t *testing.T) {
+	for _, tc := range []struct {
+		name       string
+		damage     func(storedLog)
+		lost, want string
+	}{
+		{"intact", func(storedLog) {}, "[]", "1-2 3-4 5-6 6-7 7-8"},
+		{"batch", func(d storedLog) { d.damageBatch(0, batchPos(1)) }, "[{2 5}]", "1-2 (2-5) 5-6 6-7 7-8"},
+		{"last batch", func(d storedLog) { d.damageBatch(0, batchPos(3)) }, "[{6 7}]", "1-2 3-4 5-6 (6-7) 7-8"},
+		{"cut", func(d storedLog) { d.resize(0, batchPos(2)) }, "[{4 7}]", "1-2 3-4 (4-7) 7-8"},
+		{
+			"last batch without an index", func(d storedLog) { d.damageBatch(0, batchPos(3)); d.remove(indexSuffix, 0) },
+			"[{6 7}]", "1-2 3-4 5-6 (6-7) 7-8",
+		},
+		{
+			"offset beyond the last segment",
+			func(d storedLog) { d.setBaseOffset(0, batchPos(3), 7); d.remove(segmentSuffix, 7) },
+			"[{6 8}]", "1-2 3-4 5-6 (6-7) (7-8)",
+		},
+		{
+			"header", func(d storedLog) { d.flip(0, segmentSuffix, 20) },
+			"[{0 1} {2 3} {4 5}]", "(0-1) 1-2 (2-3) 3-4 (4-5) 5-6 6-7 7-8",
+		},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			d := keyedLog(t, "aabbccd", 4096, true)
+			tc.damage(d)
+			s := planSalvage(t, d.Mem)
+			if got := fmt.Sprint(s.Lost); got != tc.lost || len(s.ProducerIDs) > 0 {
+				t.Errorf("loses %s and has the producer IDs %v, want %s and none", got, s.ProducerIDs, tc.lost)
+			}
+			applySalvage(t, d.Mem, s)
+			wantLayout(t, d.Mem, tc.want)
+		})
+	}
+}
+
+func TestSalvageChangesOnlyTheEpochsThatAreCorrupt(t *testing.T) {
+	for _, tc := range []struct {
+		name   string
+		damage func(storedLog)
+		want   string
+	}{
+		{"gap", func(d storedLog) { d.damageBatch(4, firstBatchPos) }, "[1 1 1 2 3 3]"},
+		{"gap after one batch", func(d storedLog) { d.damageBatch(4, secondBatchPos) }, "[1 1 2 2 3 3]"},
+		{"above a later one", func(d storedLog) { d.setEpoch(4, 3, firstBatchPos) }, "[1 1 1 2 3 3]"},
+		{"above the shard's", func(d storedLog) { d.setEpoch(8, 4, secondBatchPos) }, "[1 1 2 2 3 3]"},
+		{"too low", func(d storedLog) { d.setEpoch(8, 1, firstBatchPos) }, "[1 1 2 2 2 3]"},
+		{"too low in a whole segment", func(d storedLog) { d.setEpoch(8, 1, firstBatchPos, secondBatchPos) }, "[1 1 2 2 2 2]"},
+	} {
+		d := newStoredLog(t, 12)
+		tc.damage(d)
+		applySalvage(t, d.Mem, planSalvage(t, d.Mem))
+		var epochs []int32
+		for _, b := range mustReadAll(t, newEnv(t, d.Mem).open(), 0) {
+			h, _ := recordbatch.ParseHeader(b)
+			epochs = append(epochs, h.LeaderEpoch)
+		}
+		if got := fmt.Sprint(epochs); got != tc.want {
+			t.Errorf("%s: the epochs are %s, want %s; followers truncate by them", tc.name, got, tc.want)
+		}
 	}
 }

@@ -1,0 +1,66 @@
+package log
+
+import (
+	"bytes"
+	"errors"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
+	"github.com/felixlog/felix/log/recordbatch"
+)
+
+func TestSalvageReportsEveryFailedCallAndCanBeRepeated(t *testing.T) {
+	const want = "(0-2) 2-4 (4-12)"
+	damaged := newStoredLog(t, 12)
+	damaged.damageBatch(0, firstBatchPos)
+	damaged.resize(4, 0)
+	damaged.resize(8, 0)
+	report := &inspect(t, damaged.Mem, InspectOptions{VerifyAll: true}).Shards[0]
+	for n, fired := int64(1), true; fired; n++ {
+		d := storedLog{copyDisk(t, damaged.Mem), t}
+		j := newEnv(t, d.Mem).journal
+		disk := vfstest.NewFault(d.Mem, vfstest.Rule{Nth: n, Err: syscall.EIO, Match: func(op vfstest.Op) bool {
+			return op.Kind != vfstest.OpClose
+		}})
+		files := &countingFS{FS: disk}
+		s, err := PlanSalvage(files, report, 3)
+		if err == nil {
+			err = s.Apply(j, func(string) error { return nil })
+		}
+		testutil.Must(t, j.Close())
+		fired = len(disk.Fired()) > 0
+		if err != nil && !errors.Is(err, syscall.EIO) || files.open.Load() != 0 {
+			t.Fatalf("%v failed: got %v, with %d open files", disk.Fired(), err, files.open.Load())
+		}
+		if err != nil {
+			applySalvage(t, d.Mem, planSalvage(t, d.Mem))
+		} else if fired && strings.HasSuffix(disk.Fired()[0].Path, cleanedSuffix) {
+			t.Errorf("the failure of %v was ignored", disk.Fired())
+		}
+		wantLayout(t, d.Mem, want)
+	}
+}
+
+func TestSalvageKeepsASegmentThatItCannotReplaceSafely(t *testing.T) {
+	errQuarantine := errors.New("no quarantine")
+	for _, want := range []error{errQuarantine, syscall.ENOSPC, recordbatch.ErrCRC} {
+		d := newStoredLog(t, 12)
+		d.damageBatch(4, firstBatchPos)
+		disk := vfstest.NewFault(d.Mem)
+		s, err := PlanSalvage(disk, &inspect(t, d.Mem, InspectOptions{VerifyAll: true}).Shards[0], 3)
+		testutil.Must(t, err)
+		if errors.Is(want, syscall.ENOSPC) {
+			disk.Add(vfstest.Rule{Match: opIn(vfstest.OpWrite), Err: want})
+		} else if errors.Is(want, recordbatch.ErrCRC) {
+			d.damageBatch(4, secondBatchPos) // a loss that the operator has not accepted
+		}
+		before := d.read(4)
+		err = s.Apply(newEnv(t, d.Mem).journal, func(string) error { return errQuarantine })
+		if !errors.Is(err, want) || !bytes.Equal(d.read(4), before) || d.exists(4, cleanedSuffix) {
+			t.Errorf("got %v, want %v, an unchanged segment and no temporary file", err, want)
+		}
+	}
+}
