@@ -946,6 +946,10 @@ func TestSegmentRepairOfACompactedSegmentLeavesSupersededCopiesToCompaction(t *t
 		damaged := d.read(0)
 		clear(damaged[batchPos(0):batchPos(2)]) // the first index block
 		d.write(0, damaged)
+		if !open {
+			damaged = append(damaged, 0) // Open notices only a change of size
+			d.write(0, damaged)
+		}
 		r := p.beginRepair()
 		mustAdd(t, r, peer.supply(0, 1), 0)
 		testutil.Must(t, r.SetLost())

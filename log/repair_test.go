@@ -5,10 +5,16 @@ import (
 	"math/rand/v2"
 	"os"
 	"strings"
+	"syscall"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
@@ -221,5 +227,163 @@ func TestFailedRepairIsRetriedOnNextOpen(t *testing.T) {
 			t.Fatalf("%d batches are left", len(got))
 		}
 		wantBatches(t, got[:3], want)
+	}
+}
+
+// killedLog returns a log with the batches of a storedLog, whose process was killed when only the records below mark
+// had been synced.
+func killedLog(t *testing.T, mark ids.Offset) storedLog {
+	t.Helper()
+	disk := vfstest.NewMem()
+	e := newEnv(t, disk, withConfig(func(c *Config) { c.SegmentBytes = segmentEndPos }))
+	l := e.open()
+	for base := ids.Offset(0); base < 12; base += 2 {
+		if mustAppend(t, l, storedBatch(base)); base+2 == mark {
+			testutil.Must(t, errors.Join(l.Sync(), l.sealPending(), e.journal.WriteMarks()))
+		}
+	}
+	return storedLog{disk.ProcessKillImage(), t}
+}
+
+func TestReopenedLogMakesItsRecordsDurableAsConfigured(t *testing.T) {
+	for name, tc := range map[string]struct {
+		option       envOption
+		mark         ids.Offset
+		atOpen, soon bool
+	}{
+		"on commit":               {withMode(SyncOnCommit), 10, true, true},
+		"sync on open":            {withConfig(func(c *Config) { c.SyncOnOpen = true }), 10, true, true},
+		"periodic":                {withMode(SyncPeriodic), 10, false, true},
+		"never":                   {withMode(SyncNone), 10, false, false},
+		"never, with a roll":      {withMode(SyncNone), 6, false, true},
+		"on commit, with a roll":  {withMode(SyncOnCommit), 6, true, true},
+		"on commit, without mark": {withMode(SyncOnCommit), 10, true, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				d := killedLog(t, tc.mark)
+				if strings.HasSuffix(name, "without mark") {
+					loseJournal(t, d.Mem)
+				}
+				e := newEnv(t, d.Mem, tc.option)
+				l := e.open()
+				if got := l.Bounds().DurableEnd; (got == 12) != tc.atOpen {
+					t.Errorf("the durable end is %d after Open", got)
+				}
+				e.shared.Syncer.Start()
+				defer e.shared.Syncer.Close()
+				time.Sleep(time.Hour)
+				synctest.Wait()
+				if got := l.Bounds().DurableEnd; (got == 12) != tc.soon {
+					t.Errorf("the durable end is %d after a sync interval", got)
+				}
+				if tc.soon {
+					wantLayout(t, worstCaseCrash(d.Mem), storedLayout)
+				}
+			})
+		})
+	}
+}
+
+func TestReopenedLogSyncsRolledSegmentsEvenIfTheLastIsSynced(t *testing.T) {
+	disk := vfstest.NewMem()
+	e := newEnv(t, disk)
+	l := e.open()
+	mustAppend(t, l, storedBatch(0))
+	testutil.Must(t, errors.Join(l.Sync(), e.journal.WriteMarks()))
+	mustAppend(t, l, storedBatch(2))
+	rollWithoutSync(t, l)
+	disk = disk.ProcessKillImage()
+	newEnv(t, disk, withMode(SyncOnCommit)).open()
+	wantLayout(t, worstCaseCrash(disk), "0-2 2-4")
+}
+
+// After a failed sync, the kernel may keep serving pages that it will never write.
+func TestReopenedLogRewritesTheRecordsOfAFailedSync(t *testing.T) {
+	for _, unreadable := range []bool{false, true} {
+		d := killedLog(t, 6)
+		disk := vfstest.NewFault(d.Mem)
+		e := newEnv(t, disk, withMode(SyncNone))
+		testutil.Must(t, e.journal.RecordSyncFailure(testShard))
+		if unreadable {
+			disk.Add(vfstest.Rule{Err: syscall.EIO, Match: func(op vfstest.Op) bool {
+				return readsBatches(4)(op) && op.Off == secondBatchPos
+			}})
+			if _, err := e.tryOpen(); !errors.Is(err, syscall.EIO) {
+				t.Errorf("got %v, want the read error", err)
+			}
+			disk.Clear()
+		}
+		written := map[string]int64{}
+		d.SetHook(func(op vfstest.Op) {
+			if isSegmentWrite(op) {
+				written[op.Path] += op.Len
+			}
+		})
+		l := e.open()
+		want := map[string]int64{segmentPath(4): segmentEndPos - secondBatchPos, segmentPath(8): segmentEndPos}
+		if diff := cmp.Diff(want, written); diff != "" {
+			t.Errorf("rewritten bytes (-want +got):\n%s", diff)
+		}
+		if got := e.journal.Get(testShard); l.Bounds().DurableEnd != 12 || got.SyncFailed {
+			t.Errorf("the log has %+v and the journal %+v, want all records synced", l.Bounds(), got)
+		}
+		wantLayout(t, worstCaseCrash(d.Mem), storedLayout)
+	}
+}
+
+func TestReopenedLogWithoutSegmentsHasNothingToSync(t *testing.T) {
+	d := newStoredLog(t, 0)
+	d.remove(segmentSuffix, 0, 4, 8)
+	testutil.Must(t, d.RemoveAll(testDir))
+	e := newEnv(t, d.Mem)
+	testutil.Must(t, e.journal.RecordSyncFailure(testShard))
+	if b := e.open().Bounds(); b.End != 0 || b.DurableEnd != 0 {
+		t.Errorf("got %+v, want an empty log", b)
+	}
+}
+
+func TestReopenedLogDeletesTheSegmentsBelowItsStoredStart(t *testing.T) {
+	d := newStoredLog(t, 12)
+	d.setStart(4)
+	l := newEnv(t, d.Mem).open()
+	l.RequirePermits()
+	if _, err := l.Maintain(t.Context()); err != nil || d.exists(0, segmentSuffix) || !d.exists(4, segmentSuffix) {
+		t.Errorf("the segments %v remain, error %v; deleted records must free their space", segmentFiles(t, d), err)
+	}
+}
+
+func TestReopenedLogIsChargedForItsProducersAndIndexes(t *testing.T) {
+	open := func(d storedLog) (*Log, func() (producers, indexes int64)) {
+		e := newEnv(t, d.Mem, withShared(func(s *Shared) { s.Memory = budget.NewNode(1 << 30) }))
+		l := e.open()
+		return l, func() (int64, int64) { return e.shared.producerMemory.Used(), e.shared.indexes.memory.Used() }
+	}
+	l, used := open(newStoredLog(t, 12))
+	producers, activeIndex := used()
+	if producers == 0 || activeIndex == 0 {
+		t.Errorf("%d bytes of producers and %d of the active index count against the memory limit", producers, activeIndex)
+	}
+	testutil.Must(t, l.TruncateTo(10))
+	if got, _ := used(); got != producers {
+		t.Errorf("the same producer costs %d bytes after a truncation, and %d before", got, producers)
+	}
+	rebuilt := newStoredLog(t, 12)
+	rebuilt.remove(indexSuffix, 0)
+	for name, d := range map[string]storedLog{"rebuilt": rebuilt, "unsealed": killedLog(t, 6)} {
+		_, used := open(d)
+		if _, got := used(); got <= activeIndex {
+			t.Errorf("the index of a %s segment does not count against the memory limit", name)
+		}
+	}
+}
+
+func TestReopenedSegmentsStayDamagedAfterATruncation(t *testing.T) {
+	d := newStoredLog(t, 12)
+	p := replicaOn(t, d.Mem, true)
+	d.damageBatch(4, firstBatchPos)
+	testutil.Must(t, errors.Join(p.l.Scrub(noPace), p.l.TruncateTo(10)))
+	if r, err := NextRepair(p.options(), p.l, ids.NoOffset); r == nil || r.Base() != 4 {
+		t.Errorf("got the repair %v and the error %v, want a repair of segment 4", r, err)
 	}
 }
