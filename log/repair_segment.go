@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/log/recordbatch"
 )
@@ -230,7 +231,7 @@ func (r *SegmentRepair) SetLost() error {
 	if r.old != nil {
 		r.old.lost.Store(true)
 	}
-	// Only then are the batches the original ones, at their original positions. An interruption therefore does no harm.
+	// Only the original batches may be written in place. An interruption then does no harm.
 	if !r.hasCopies || r.mayDiffer || r.unproven || r.header.compacted {
 		return nil
 	}
@@ -257,12 +258,43 @@ func (r *SegmentRepair) patchSegment() (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, dst.Close()) }()
+	if moves, err := r.movesIntactBatch(src, dst); moves || err != nil {
+		return err
+	}
 	batches := io.NewSectionReader(src, segmentHeaderBytes, r.w.pos-segmentHeaderBytes)
 	content := io.MultiReader(bytes.NewReader(appendSegmentHeader(nil, r.header)), batches)
 	if _, err := io.Copy(io.NewOffsetWriter(dst, 0), content); err != nil {
 		return err
 	}
 	return errors.Join(dst.Sync(), fsys.SyncDir(r.l.dir))
+}
+
+// movesIntactBatch reports whether the new file has other contents in the place of an intact batch of the damaged one.
+// That happens if a copy is longer than the damage that it replaces, such as a placeholder written by Salvage. All
+// later batches are then displaced too, so it is enough to compare the last one.
+func (r *SegmentRepair) movesIntactBatch(repaired, damaged vfs.File) (bool, error) {
+	size, err := damaged.Size()
+	if err != nil {
+		return false, err
+	}
+	lastPos, lastCRC := int64(0), uint32(0)
+	f := segmentFile{base: r.header.base, size: size}
+	err = newRecovery(r.l.recoveryInput()).scanPastDamage(&f, func(pos int64, h *recordbatch.Header, _ []byte) error {
+		if pos >= r.w.pos {
+			return errStopVisit
+		}
+		lastPos, lastCRC = pos, h.CRC
+		return nil
+	})
+	// An unreadable sector must not keep the copies from being written over it.
+	if err != nil && !errors.Is(err, errStopVisit) && !isMediaError(err) {
+		return false, err
+	}
+	if lastPos == 0 {
+		return false, nil
+	}
+	h, _, err := batchAt(repaired, lastPos, r.w.pos)
+	return h.CRC != lastCRC, err
 }
 
 // SetDeleted tells the repair of a log that is not open that the leader has deleted the records below start, so that

@@ -1012,3 +1012,53 @@ func TestSegmentRepairCanBeRepeatedAfterAnyFailedCall(t *testing.T) {
 		}
 	}
 }
+
+func TestSegmentRepairStoresCopiesBetweenIntactBatches(t *testing.T) {
+	for _, readErr := range []error{nil, syscall.EIO, syscall.ENOMEM} {
+		d := keyedLog(t, "abcdef", 4096, false)
+		peer := newTestReplica(t, d.Mem)
+		disk := vfstest.NewFault(d.Mem)
+		p := replicaOn(t, disk, true)
+		d.damageBatch(0, batchPos(1))
+		d.damageBatch(0, batchPos(3))
+		r := p.beginRepair()
+		mustAdd(t, r, peer.supply(1, 1), 0)
+		if readErr != nil {
+			disk.Add(vfstest.Rule{Match: readsBatches(0), Nth: 1, Err: readErr})
+		}
+		if errors.Is(readErr, syscall.ENOMEM) {
+			if err := r.SetLost(); !errors.Is(err, readErr) {
+				t.Errorf("got %v, want the transient error, so that the caller retries", err)
+			}
+		}
+		testutil.Must(t, r.SetLost())
+		p.wantSupplied(1, 1, "1-2", 2)
+		p.wantSupplied(4, 1<<20, "4-5 5-6", 6)
+	}
+}
+
+// A limited salvage replaces the batches that it defers with short placeholders, so their copies no longer fit in.
+func TestSegmentRepairDoesNotStoreCopiesOverIntactBatches(t *testing.T) {
+	d := storedLog{vfstest.NewMem(), t}
+	e := newEnv(t, d.Mem)
+	l := e.open()
+	var batches [][]byte
+	for base := range ids.Offset(5) {
+		mustAppend(t, l, batchSpec{size: 500})
+		batches = append(batches, placed(t, batchSpec{size: 500}, base))
+	}
+	closeAll(t, e, l)
+	for _, n := range []int{0, 1, 3} {
+		d.damageBatch(0, firstBatchPos+n*len(batches[0]))
+	}
+	s := planSalvage(t, d.Mem)
+	testutil.Must(t, s.LimitTo([]ids.Offset{3}))
+	applySalvage(t, d.Mem, s)
+
+	r := replicaOn(t, d.Mem, false).beginRepair()
+	mustAdd(t, r, offer(0, 1, 0, batches[0]), 4)
+	testutil.Must(t, r.SetLost()) // no replica has offset 1
+	if !bytes.Contains(d.read(0), batches[2]) {
+		t.Error("the intact batch at offset 2 was overwritten, although it may be the last copy")
+	}
+}
