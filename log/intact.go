@@ -69,6 +69,7 @@ func (r *IntactReader) readDirectory(opts Options, from ids.Offset, maxBytes int
 	s.size.Store(f.size)
 	s.setEnd(math.MaxInt64)
 	head, x, err := readIndexFile(l.shared.FS, rec.path(base, indexSuffix))
+	// A sealed segment becomes active again if a crash loses the next one. It may then have batches after head.end.
 	if err == nil && head.describes(&f) && from < head.end {
 		// Without a header, gaps must be assumed to be legal. The index's checksums verify them.
 		s.compacted, epochs = s.compacted || f.headerErr != nil, head.epochs
@@ -99,6 +100,7 @@ func (r *IntactReader) read(l *Log, from ids.Offset, maxBytes int, open bool) (t
 	if open {
 		_, _ = l.loadIndex(s) // a scan does without it
 	}
+	// A scan takes gaps for damage, so a compacted segment needs an index. An open log rebuilds a missing one.
 	if s.idx.Load() != nil || open && s.compacted {
 		if err = l.readIndexed(s, &t, maxBytes); err != nil {
 			err = l.readIndexed(s, &t, 1) // an I/O error fails a read as a whole

@@ -183,14 +183,17 @@ func TestIntactReaderWithholdsABatchWhoseEpochMayBeCorrupt(t *testing.T) {
 	p.wantSupplied(3, 1<<20, "3-4", 4)
 	d.remove(indexSuffix, 0)
 	p.wantSupplied(0, 1<<20, "0-1 1-2", 2)
+	p.wantSupplied(3, 1<<20, "3-4", 4)
 
-	// The index shows which of two conflicting epochs is the right one.
+	// The index or the open log shows which of two conflicting epochs is the right one.
 	d = newStoredLog(t, 12)
+	open := replicaOn(t, d.Mem, true)
 	d.setEpoch(4, 1, secondBatchPos)
 	p = replicaOn(t, d.Mem, false)
 	p.wantSupplied(4, 1<<20, "4-6", 6)
 	d.remove(indexSuffix, 4)
 	p.wantSupplied(4, 1<<20, "", 4)
+	open.wantSupplied(4, 1<<20, "4-6", 6)
 }
 
 func TestIntactReaderServesRequestsInAnyOrder(t *testing.T) {
@@ -274,6 +277,8 @@ func TestIntactReaderConfirmsTheOffsetsOfACompactedSegment(t *testing.T) {
 		{"gap after damage", oneBlock, damage(1), 4, "3? 5-6 6-7", 7},
 		{"after damage", oneBlock, damage(1), 5, "5-6 6-7", 7},
 		{"first block", twoBatchesPerBlock, damage(1), 0, "1-2", 2},
+		{"gap in the first block", twoBatchesPerBlock, damage(1), 2, "", 3},
+		{"at damage after damage", oneBlock, func(d storedLog) { damage(1)(d); damage(2)(d) }, 5, "", 5},
 		{"last block", twoBatchesPerBlock, damage(3), 5, "5-6", 6},
 		{"one bit of an offset", oneBlock, flip(batchPos(1) + 7), 0, "1-2 3-4 5-6 6-7", 7},
 		{"one bit of the last offset", oneBlock, flip(batchPos(3) + 6), 0, "1-2 3-4 5-6 6-7", 7},
@@ -316,4 +321,63 @@ func TestIntactReaderReportsHowFarTombstonesArePurged(t *testing.T) {
 	check("set aside beside a new log", 2, 2)
 	testutil.Must(t, p.fs.Remove(offsetName(testDir+discardedSuffix, 2, purgedSuffix)))
 	check("set aside without its purged end", p.supply(2, 1).CompactedEnd, 0)
+}
+
+// regrownLog returns a storedLog whose last segment was lost in a crash. The sealed segment before it became active
+// again, and has received the offsets [8, 12), which its index does not cover.
+func regrownLog(t *testing.T) storedLog {
+	t.Helper()
+	d := newStoredLog(t, 8)
+	d.remove(segmentSuffix, 8)
+	e := newEnv(t, d.Mem)
+	l := e.open()
+	mustAppend(t, l, storedBatch(8))
+	mustAppend(t, l, storedBatch(10))
+	testutil.Must(t, errors.Join(l.Sync(), l.Close(false), e.journal.Close()))
+	if !d.exists(4, indexSuffix) || d.exists(8, segmentSuffix) {
+		t.Fatal("the segment has not outgrown its index")
+	}
+	return d
+}
+
+func TestIntactReaderIgnoresAnIndexThatDoesNotDescribeTheBatches(t *testing.T) {
+	replicaOn(t, regrownLog(t).Mem, false).wantSupplied(8, 1<<20, "8-10 10-12", 12)
+
+	d := newStoredLog(t, 12)
+	index := readFile(t, d, offsetName(testDir, 4, indexSuffix))
+	d.damageBatch(4, firstBatchPos)
+	salvage(t, d.Mem, func() {})
+	overwriteFile(t, d, offsetName(testDir, 4, indexSuffix), index) // a crash has undone its removal
+	replicaOn(t, d.Mem, false).wantSupplied(6, 1<<20, "6-8", 8)
+
+	overwriteFile(t, d, offsetName(testDir, 0, indexSuffix), index) // a misdirected write
+	d.flip(0, segmentSuffix, 20)
+	replicaOn(t, d.Mem, false).wantSupplied(0, 1<<20, "0-2 2-4", 4)
+}
+
+func TestIntactReaderDoesNotReportDeletedRecordsAsCompacted(t *testing.T) {
+	d, _ := newCompactedLog(t)
+	p := replicaOn(t, d.Mem, true)
+	d.remove(indexSuffix, 0) // an open log rebuilds it
+	p.wantSupplied(0, 1<<20, "1-2", 2)
+	testutil.Must(t, p.l.AdvanceStart(3))
+	p.syncAndMaintain(p.l)
+	p.wantSupplied(0, 1<<20, "", 0)
+	p.wantSupplied(3, 1<<20, "3-4", 4)
+}
+
+func TestIntactReaderSearchesPastDamageOnAFailingDisk(t *testing.T) {
+	d := keyedLog(t, "abcdef", 150, false)
+	d.flip(0, segmentSuffix, batchPos(2)+9)
+	disk := vfstest.NewFault(d.Mem, vfstest.Rule{Err: syscall.EIO, Match: func(op vfstest.Op) bool {
+		return readsBatches(0)(op) && op.Off < int64(batchPos(2)) // the first index block
+	}})
+	p := replicaOn(t, disk, false)
+	p.wantSupplied(3, 1<<20, "3-4 4-5 5-6", 6)
+
+	// The search must end if the disk fails in the middle of it.
+	d.remove(indexSuffix, 0)
+	disk.Clear()
+	disk.Add(vfstest.Rule{Err: syscall.EIO, Match: readsBatches(0), Nth: 2, Sticky: true})
+	replicaOn(t, disk, false).wantSupplied(3, 1<<20, "", 3)
 }

@@ -71,7 +71,7 @@ func NextRepair(opts Options, l *Log, after ids.Offset) (r *SegmentRepair, err e
 		r, err = planClosedRepair(detached(opts))
 	}
 	if r == nil || r.w.segment != nil {
-		return r, err
+		return r, err // a resumed repair already has its file
 	}
 	base := r.header.base
 	r.opts, r.next, r.cleanEnd = opts, base, math.MaxInt64
@@ -155,7 +155,7 @@ func planClosedRepair(l *Log) (*SegmentRepair, error) {
 	}
 	i := slices.IndexFunc(rec.files, func(f segmentFile) bool { return rec.path(f.base, segmentSuffix) == d.File })
 	if d.followsGap {
-		i--
+		i-- // the error names the segment after the lost offsets
 	}
 	if i < 0 {
 		return nil, ErrNotRepairable
@@ -183,6 +183,7 @@ func planClosedRepair(l *Log) (*SegmentRepair, error) {
 	if indexEndsEarly || headerEndsEarly {
 		f = segmentFile{base: cmp.Or(f.header.end, head.end), headerErr: errBlankHeader}
 	} else if complete && head.end == e.MarkSegment && head.end < e.Mark && i == len(rec.files)-1 {
+		// The last file is intact, and the segment of the mark, which followed it, is missing.
 		f, r.end, r.limit = segmentFile{base: head.end, headerErr: errBlankHeader}, e.Mark, math.MaxInt64
 	}
 	r.header = f.header
@@ -194,13 +195,14 @@ func planClosedRepair(l *Log) (*SegmentRepair, error) {
 	if err == nil && head.describes(&f) && head.end <= r.limit && (head.end >= r.end || head.fileBytes >= f.size) {
 		r.end, r.epochs, r.checksum, r.hasChecksum = head.end, head.epochs, head.prefixCRC, true
 	} else if e.MarkKnown && e.MarkSegment == f.base && e.MarkBytes > segmentHeaderBytes && !r.header.compacted {
+		// A mark that covers no batches has no checksum, and one in a compacted segment may predate the compaction.
 		r.checksum, r.hasChecksum = e.MarkHeaders, true
 	}
 	if r.header.compacted {
 		r.end, r.limit = r.header.end, r.header.end
 	}
 	if r.end == math.MaxInt64 {
-		return nil, ErrNotRepairable
+		return nil, ErrNotRepairable // no mark, index, header or later segment shows where this one ended
 	}
 	r.epoch = max(0, rec.epochs.at(f.base-1))
 	return r, nil
@@ -399,6 +401,7 @@ func (r *SegmentRepair) copy(t *Transfer, count int, acceptEmpty bool) (lossy bo
 		return lossy, nil
 	}
 	r.mayDiffer, r.cleanEnd = r.mayDiffer || t.CompactedEnd > before, min(r.cleanEnd, t.CleanEnd)
+	// The new segment may lack the tombstones that the source has purged, but only among the offsets copied from it.
 	if t.PurgedEnd > before {
 		r.purgedEnd = max(r.purgedEnd, min(t.PurgedEnd, r.next))
 	}
@@ -534,7 +537,7 @@ func (r *SegmentRepair) installClosed() error {
 		return err
 	}
 	if e := j.Get(l.shard); e.MarkKnown && e.MarkSegment == base {
-		return forgetMarkPosition(j, l.shard)
+		return forgetMarkPosition(j, l.shard) // copies may differ in size from the batches that they replace
 	}
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/felixlog/felix/internal/errcode"
@@ -20,6 +21,7 @@ import (
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
+	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -543,6 +545,10 @@ func TestSegmentRepairTakesOnlyBatchesThatFit(t *testing.T) {
 		{name: "empty batch that starts earlier", offer: offer(4, 6, 6, recordbatch.Empty(2, 4, 2)), want: "(4-6) 6-8"},
 		{name: "empty batch that ends later", offer: offer(4, 10, 10, recordbatch.Empty(4, 6, 2)), want: "(4-8)"},
 		{name: "empty batch that ends earlier", offer: offer(4, 4, 0, recordbatch.Empty(2, 2, 2)), acceptLoss: true},
+		{
+			name: "accepted loss that starts earlier", offer: offer(4, 6, 0, recordbatch.Empty(2, 4, 2)),
+			acceptLoss: true, want: "(4-6) 6-8",
+		},
 		{name: "loss", offer: offer(4, 6, 0, gap), lossy: true},
 		{name: "accepted loss", offer: offer(4, 6, 0, gap), acceptLoss: true, want: "(4-6) 6-8"},
 		{name: "filler in a compacted topic", offer: offer(4, 6, 0, gap), compact: true, want: "(4-6) 6-8"},
@@ -572,11 +578,14 @@ func TestSegmentRepairRequiresProofOfTheSameHistory(t *testing.T) {
 		name               string
 		base               ids.Offset
 		noIndex, different bool
+		open               bool
 		commit, peerCommit ids.Offset
 		want               error
 	}{
 		{name: "checksum in the index", base: 4},
 		{name: "other checksum than the index", base: 4, different: true, commit: 12, peerCommit: 12, want: ErrMismatch},
+		{name: "checksum of an open log", base: 8, open: true},
+		{name: "other checksum than an open log", base: 8, open: true, different: true, want: ErrMismatch},
 		{name: "checksum in the mark", base: 8},
 		{name: "other checksum than the mark", base: 8, different: true, commit: 12, peerCommit: 12, want: ErrMismatch},
 		{name: "committed after a committed prefix", base: 4, noIndex: true, commit: 4, peerCommit: 8},
@@ -585,11 +594,11 @@ func TestSegmentRepairRequiresProofOfTheSameHistory(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			d := newStoredLog(t, 12)
+			p := replicaOn(t, d.Mem, tc.open)
 			d.resize(tc.base, firstBatchPos+10)
 			if tc.noIndex {
 				d.remove(indexSuffix, tc.base)
 			}
-			p := replicaOn(t, d.Mem, false)
 			testutil.Must(t, p.journal.SetCommit(testShard, tc.commit))
 			r := p.beginRepair()
 			if got := r.Committed(); got != (tc.commit > tc.base) {
@@ -605,7 +614,7 @@ func TestSegmentRepairRequiresProofOfTheSameHistory(t *testing.T) {
 				t.Fatalf("got %v, want %v: only the original records may replace the lost ones", err, tc.want)
 			}
 			if tc.want == nil {
-				wantLayout(t, d.Mem, storedLayout)
+				wantLayout(t, copyDisk(t, d.Mem), storedLayout)
 				return
 			}
 			r.Abort()
@@ -629,6 +638,9 @@ func TestSegmentRepairOfAClosedLogRequestsOnlyTheLostRecords(t *testing.T) {
 	first := func(base ids.Offset) func(storedLog) { return func(d storedLog) { d.damageBatch(base, firstBatchPos) } }
 	header := func(base ids.Offset) func(storedLog) { return func(d storedLog) { d.flip(base, segmentSuffix, 20) } }
 	noIndex := func(base ids.Offset) func(storedLog) { return func(d storedLog) { d.remove(indexSuffix, base) } }
+	markAt := func(end, segment ids.Offset) func(storedLog) {
+		return func(d storedLog) { d.setMark(journal.Mark{End: end, Segment: segment, Bytes: segmentHeaderBytes}) }
+	}
 	type damage = []func(storedLog)
 	for _, tc := range []struct {
 		name   string
@@ -645,6 +657,12 @@ func TestSegmentRepairOfAClosedLogRequestsOnlyTheLostRecords(t *testing.T) {
 		{"header", 12, damage{header(4)}, "4:", 12},
 		{"header of the last segment", 12, damage{header(8)}, "8:", 12},
 		{"header of the first segment", 12, damage{header(0), noIndex(0)}, "0:", 12},
+		{"header before a missing segment", 12, damage{header(0), lose(4)}, "0: 4:4,6", 12},
+		{"cut before a missing segment", 12, damage{cut(0, secondBatchPos), lose(4)}, "0:2 4:4,6", 12},
+		{"first segment without a mark", lostMark, damage{cut(0, secondBatchPos)}, "0:2", 12},
+		{"mark of a truncation", 12, damage{markAt(12, 8), cut(8, secondBatchPos)}, "8:10", 12},
+		{"verified before the last", 12, damage{first(4)}, "4:4", 12},
+		{"verified before a lost empty segment", 8, damage{markAt(8, 8), first(4), lose(8)}, "4:4", 8},
 		{"missing", 12, damage{lose(4)}, "4:4,6", 12},
 		{"missing without a mark", lostMark, damage{lose(4)}, "4:4,6", 12},
 		{"missing after a segment without an index", 12, damage{lose(4), noIndex(0)}, "0:4,6", 12},
@@ -667,6 +685,7 @@ func TestSegmentRepairOfAClosedLogRequestsOnlyTheLostRecords(t *testing.T) {
 			}
 			p := replicaOn(t, d.Mem, false)
 			testutil.Must(t, p.journal.SetCommit(testShard, tc.end))
+			p.shared.VerifyAllOnOpen = strings.HasPrefix(tc.name, "verified")
 			var repairs []string
 			for range 3 {
 				r, err := NextRepair(p.options(), nil, ids.NoOffset)
@@ -681,7 +700,15 @@ func TestSegmentRepairOfAClosedLogRequestsOnlyTheLostRecords(t *testing.T) {
 						mustAdd(t, r, offer(r.Next(), r.Next()+2, 0, storedCopy(t, r.Next())), 12)
 					}
 				}
+				before := p.journal.Get(testShard)
 				testutil.Must(t, r.Finish())
+				after := p.journal.Get(testShard)
+				if before.MarkKnown && before.MarkSegment == r.Base() {
+					before.MarkBytes, before.MarkHeaders = after.MarkBytes, after.MarkHeaders
+				}
+				if after != before {
+					t.Errorf("the journal changed from %+v to %+v, so recovery may miss or invent damage", before, after)
+				}
 				repairs = append(repairs, fmt.Sprintf("%d:%s", r.Base(), strings.Join(requests, ",")))
 			}
 			if got := strings.Join(repairs, " "); got != tc.want {
@@ -914,6 +941,7 @@ func TestSegmentRepairMixesReplicasOnlyIfNoDeletedKeyCanReturn(t *testing.T) {
 		{"the peer has the value of a purged tombstone", 2, 0, 0, ErrMismatch, 2},
 		{"the peer has applied the tombstone", 2, 1, 0, nil, 2},
 		{"records after the tombstone", 2, 0, 2, nil, 2},
+		{"records after the peer's tombstone", 0, 2, 2, nil, 0},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			p, peer := purgedLog(t, tc.passes), purgedLog(t, tc.peerPasses)
@@ -1060,5 +1088,254 @@ func TestSegmentRepairDoesNotStoreCopiesOverIntactBatches(t *testing.T) {
 	testutil.Must(t, r.SetLost()) // no replica has offset 1
 	if !bytes.Contains(d.read(0), batches[2]) {
 		t.Error("the intact batch at offset 2 was overwritten, although it may be the last copy")
+	}
+}
+
+func TestSegmentRepairKeepsAcceptingRecords(t *testing.T) {
+	for base, segments := range map[ids.Offset]int{4: 3, 8: 4} {
+		d := newStoredLog(t, 12)
+		p := replicaOn(t, d.Mem, true)
+		d.damageBatch(base, firstBatchPos)
+		r := p.beginRepair()
+		mustAppend(t, p.l, storedBatch(12))
+		mustAdd(t, r, offer(base, base+2, 0, storedCopy(t, base)), 0)
+		testutil.Must(t, r.Finish())
+		mustAppend(t, p.l, storedBatch(14))
+		testutil.Must(t, p.l.Sync())
+		wantLayout(t, copyDisk(t, d.Mem), storedLayout+" 12-14 14-16")
+		if got := segmentFiles(t, d); len(got) != segments {
+			t.Errorf("the segments are %v, want a roll only if the active one is damaged", got)
+		}
+	}
+}
+
+func TestSegmentRepairStartsOnlyIfTheLogCanBeWritten(t *testing.T) {
+	d := newStoredLog(t, 12)
+	disk := vfstest.NewFault(d.Mem)
+	p := replicaOn(t, disk, true)
+	d.damageBatch(4, secondBatchPos)
+	d.damageBatch(8, secondBatchPos)
+	testutil.Must(t, p.l.Scrub(noPace))
+	disk.Add(vfstest.Rule{Nth: 1, Err: syscall.ENOSPC, Match: func(op vfstest.Op) bool {
+		return strings.HasSuffix(op.Path, repairSuffix)
+	}})
+	if _, err := NextRepair(p.options(), p.l, ids.NoOffset); !errors.Is(err, syscall.ENOSPC) {
+		t.Errorf("on a full disk: got %v", err)
+	}
+	p.beginRepair()
+	testutil.Must(t, p.l.Close(false))
+	if _, err := NextRepair(p.options(), p.l, 4); !errors.Is(err, ErrClosed) || d.exists(12, segmentSuffix) {
+		t.Errorf("after Close: got %v and the segments %v, want ErrClosed and no roll", err, segmentFiles(t, d))
+	}
+}
+
+func TestSegmentRepairWaitsForTheResultOfARunningSync(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newStoredLog(t, 12)
+		disk := vfstest.NewFault(d.Mem)
+		p := replicaOn(t, disk, true)
+		d.damageBatch(4, secondBatchPos)
+		r := p.beginRepair()
+		mustAdd(t, r, offer(6, 8, 0, storedCopy(t, 6)), 0)
+		mustAppend(t, p.l, storedBatch(12))
+		release, synced, finished := make(chan struct{}), make(chan error, 1), make(chan error, 1)
+		disk.Add(vfstest.Rule{Match: isSegmentSync, Block: release})
+		disk.Add(vfstest.Rule{Match: opIn(vfstest.OpSyncDir), Nth: 1, Err: syscall.EIO})
+		go func() { synced <- p.l.Sync() }()
+		synctest.Wait()
+		go func() { finished <- r.Finish() }()
+		synctest.Wait()
+		close(release)
+		syncErr, err := <-synced, <-finished
+		if !errors.Is(syncErr, ErrFailed) || !errors.Is(err, errSegmentReplaced) || !storedEntry(t, d.Mem).SyncFailed {
+			t.Errorf("sync: %v, repair: %v; the journal must keep the record of the failure", syncErr, err)
+		}
+	})
+}
+
+func TestSegmentRepairOfTheLastSegmentCanCopyAnAcceptedLoss(t *testing.T) {
+	d := newStoredLog(t, 12)
+	d.damageBatch(8, firstBatchPos)
+	p := replicaOn(t, d.Mem, false)
+	testutil.Must(t, p.journal.SetCommit(testShard, 12))
+	r := p.beginRepair()
+	mustAdd(t, r, offer(8, 10, 0, recordbatch.Empty(8, 2, 3)), 12)
+	testutil.Must(t, r.Finish())
+	if e := storedEntry(t, d.Mem); e.MarkBytes > int64(len(d.read(8))) {
+		t.Errorf("the mark %+v lies beyond the file, so the next records would count as synced or damaged", e)
+	}
+	wantLayout(t, d.Mem, "0-2 2-4 4-6 6-8 (8-10) 10-12")
+}
+
+func TestSegmentRepairKeepsTheEpochsInOrderAndInPlace(t *testing.T) {
+	d := newStoredLog(t, 12)
+	d.resize(4, firstBatchPos)
+	d.remove(indexSuffix, 4)
+	r := replicaOn(t, d.Mem, false).beginRepair()
+	if added, _, _ := r.Add(offer(4, 6, 0, placed(t, batchSpec{records: 2}, 4)), 12, false); added {
+		t.Error("took a batch with a lower epoch than the previous segment's, which recovery would reject")
+	}
+	mustAdd(t, r, offer(4, 6, 0, storedCopy(t, 4)), 12)
+
+	d = storedLog{vfstest.NewMem(), t}
+	p := replicaOn(t, d.Mem, true)
+	mustAppend(t, p.l, batchSpec{epoch: 1})
+	mustAppend(t, p.l, batchSpec{epoch: 2})
+	testutil.Must(t, p.l.Sync())
+	d.damageBatch(0, firstBatchPos)
+	r = p.beginRepair()
+	if added, _, _ := r.Add(offer(0, 2, 2, placed(t, batchSpec{records: 2, epoch: 2}, 0)), 0, false); added {
+		t.Error("took a batch that starts before its epoch does in this log")
+	}
+	mustAdd(t, r, offer(0, 1, 0, placed(t, batchSpec{epoch: 1}, 0)), 0)
+}
+
+func TestSegmentRepairDoesNotRelyOnAnOutdatedIndex(t *testing.T) {
+	peer := newTestReplica(t, newStoredLog(t, 12).Mem)
+	testutil.Must(t, peer.journal.SetCommit(testShard, 12))
+	for name, tc := range map[string]struct {
+		prepare func() storedLog
+		want    string
+	}{
+		"synced records after it": {func() storedLog {
+			d := regrownLog(t)
+			d.resize(4, segmentEndPos+100)
+			return d
+		}, storedLayout},
+		"unsynced records after it": {func() storedLog {
+			d := regrownLog(t)
+			d.setMark(journal.Mark{End: 8, Segment: 4, Bytes: segmentHeaderBytes})
+			d.damageBatch(4, firstBatchPos)
+			return d
+		}, storedLayout},
+		"of the segment before its compaction": {func() storedLog {
+			d := mergedLog(t)
+			name := offsetName(testDir, 0, indexSuffix)
+			overwriteFile(t, d, name, readFile(t, peer.fs, name))
+			d.resize(0, firstBatchPos+10)
+			return d
+		}, storedLayout},
+		"of a merged segment whose inputs remain": {func() storedLog {
+			d := mergedLog(t)
+			d.resize(0, 10)
+			return d
+		}, storedLayout},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := tc.prepare()
+			p := replicaOn(t, d.Mem, false)
+			testutil.Must(t, p.journal.SetCommit(testShard, 12))
+			testutil.Must(t, p.runRepair(p.beginRepair(), []*testReplica{peer}, false))
+			wantLayout(t, d.Mem, tc.want)
+		})
+	}
+}
+
+func TestSegmentRepairEndsASegmentWhereTheMarkShowsThatTheNextBegan(t *testing.T) {
+	d := newStoredLog(t, 12)
+	d.resize(4, secondBatchPos)
+	d.remove(indexSuffix, 4)
+	d.remove(segmentSuffix, 8)
+	r := replicaOn(t, d.Mem, false).beginRepair()
+	if mustAdd(t, r, offer(6, 8, 0, storedCopy(t, 6)), 12); !r.Complete() {
+		t.Error("the repair would merge two segments, whose size may exceed the limit")
+	}
+}
+
+func TestSegmentRepairTakesTheEndOfACompactedSegmentFromItsOwnHeader(t *testing.T) {
+	d, _ := newCompactedLog(t)
+	d.remove(indexSuffix, 0, 3)
+	d.remove(segmentSuffix, 3)
+	if r := replicaOn(t, d.Mem, false).beginRepair(); r.Base() != 3 {
+		t.Errorf("repairs segment %d instead of the missing one", r.Base())
+	}
+
+	d, _ = newCompactedLog(t)
+	e := newEnv(t, d.Mem)
+	l := e.open()
+	mustAppend(t, l, batchSpec{epoch: 2})
+	closeAll(t, e, l)
+	d.write(4, d.read(0)) // a misdirected write
+	if r := replicaOn(t, d.Mem, false).beginRepair(); r.Base() != 4 {
+		t.Errorf("repairs segment %d instead of the overwritten one", r.Base())
+	}
+
+	// The stored mark is older than the compaction.
+	d = keyedLog(t, "aabbccd", 4096, true)
+	peer := newTestReplica(t, keyedLog(t, "aabbccd", 4096, false).Mem)
+	d.setMark(journal.Mark{End: 3, Bytes: int64(batchPos(3)), Headers: 1})
+	d.resize(0, firstBatchPos+10)
+	d.remove(indexSuffix, 0)
+	p := replicaOn(t, d.Mem, false)
+	testutil.Must(t, peer.journal.SetCommit(testShard, 8))
+	testutil.Must(t, p.runRepair(p.beginRepair(), []*testReplica{peer}, false))
+	wantLayout(t, d.Mem, "0-1 1-2 2-3 3-4 4-5 5-6 6-7 7-8")
+}
+
+func TestSegmentRepairRestoresACompactedSegmentWithItsGaps(t *testing.T) {
+	d, _ := newCompactedLog(t)
+	peer, p, original := newTestReplica(t, d.Mem), replicaOn(t, d.Mem, true), d.read(0)
+	mustReadAll(t, p.l, 0)
+	d.remove(indexSuffix, 0) // the open log still has it in memory
+	d.damageBatch(0, firstBatchPos)
+	r := p.beginRepair()
+	if r.Next() != 1 {
+		t.Errorf("the repair requests offset %d, although it is known to be compacted", r.Next())
+	}
+	testutil.Must(t, p.runRepair(r, []*testReplica{peer}, false))
+	if !bytes.Equal(d.read(0), original) {
+		t.Error("the segment differs from the original")
+	}
+	p.wantSupplied(2, 1<<20, "", 3)
+	d.setBaseOffset(0, firstBatchPos, 2)
+	if _, err := readAll(p.l, 0, 1<<20); !errors.As(err, new(*CorruptionError)) {
+		t.Errorf("reading a batch with a corrupt offset from the repaired segment: got %v", err)
+	}
+}
+
+func TestSegmentRepairRequiresProofForAGapToo(t *testing.T) {
+	for commit, want := range map[ids.Offset]error{0: ErrMismatch, 3: nil} {
+		d, _ := newCompactedLog(t)
+		d.resize(0, firstBatchPos+10)
+		d.remove(indexSuffix, 0)
+		r := replicaOn(t, d.Mem, false).beginRepair()
+		mustAdd(t, r, offer(0, 3, 3), commit)
+		if err := r.Finish(); !errors.Is(err, want) {
+			t.Errorf("the source has committed up to %d: got %v, want %v", commit, err, want)
+		}
+	}
+}
+
+func TestSegmentRepairNeedsNoCopyOfDeletedRecords(t *testing.T) {
+	for _, want := range []error{nil, syscall.EMFILE} {
+		d := newStoredLog(t, 8)
+		d.resize(4, secondBatchPos)
+		d.resize(8, firstBatchPos)
+		disk := vfstest.NewFault(d.Mem)
+		p := replicaOn(t, disk, false)
+		testutil.Must(t, p.journal.SetCommit(testShard, 8))
+		r := p.beginRepair()
+		testutil.Must(t, r.SetDeleted(8))
+		if want != nil {
+			disk.Add(noDescriptors)
+		}
+		if err := r.Finish(); !errors.Is(err, want) {
+			t.Fatalf("got %v, want %v", err, want)
+		}
+		if want == nil {
+			wantLayout(t, d.Mem, "")
+		}
+	}
+}
+
+// An index stores offsets in 32 bits, relative to its segment.
+func TestSegmentRepairRejectsMoreOffsetsThanASegmentCanHold(t *testing.T) {
+	const end = 1 << 33
+	d := newStoredLog(t, 12)
+	d.setMark(journal.Mark{End: end, Segment: end, Bytes: segmentHeaderBytes}) // the later segments are missing
+	r := replicaOn(t, d.Mem, false).beginRepair()
+	mustAdd(t, r, offer(12, r.Base()+math.MaxUint32, end), end)
+	if _, _, err := r.Add(offer(r.Next(), r.Next()+1, end), end, false); !errors.Is(err, ErrMismatch) {
+		t.Errorf("got %v, want ErrMismatch", err)
 	}
 }

@@ -21,6 +21,8 @@ func (s *Salvage) findBoundaries(file vfs.File, from, to int64) error {
 			s.boundaries = append(s.boundaries, ids.Offset(h.BaseOffset))
 		}
 		pos += int64(h.Size())
+		// The batch's last offset may be the corrupt field, so it is used only if more damage follows. In a compacted
+		// segment, the next batch need not start there.
 		if pos < to && !s.segments[len(s.segments)-1].header.compacted {
 			s.boundaries = append(s.boundaries, ids.Offset(h.NextOffset())) // the next header may be unreadable
 		}

@@ -49,7 +49,11 @@ func TestLimitedSalvageGivesUpOnlyTheNamedBatches(t *testing.T) {
 			"before an unreadable header", damage{records(1), headers(2)}, nil,
 			"[{1 2}]", "[{2 3}]", "0-1 (1-2) 2-3 3-4 4-5 5-6",
 		},
-		{"unreadable headers", damage{headers(1, 2)}, nil, "[{1 3}]", "[]", "0-1 (1-3) 3-4 4-5 5-6"},
+		{"unreadable headers", damage{headers(0, 1)}, nil, "[{0 2}]", "[]", "(0-2) 2-3 3-4 4-5 5-6"},
+		{
+			"with a corrupt offset", damage{records(1, 2, 3), func(d storedLog) { d.setBaseOffset(0, batchPos(2), 99) }},
+			[]ids.Offset{2}, "[{2 3}]", "[{1 2} {3 4}]", "0-1 1-2 (2-3) 3-4 4-5 5-6",
+		},
 		{"another segment", damage{records(1), last}, nil, "[{1 2}]", "[{5 6}]", "0-1 (1-2) 2-3 3-4 4-5 5-6"},
 		{
 			"after a deleted one", damage{records(0, 3), func(d storedLog) { d.setStart(1) }}, nil,
@@ -133,5 +137,14 @@ func TestLimitedSalvageReportsAnUnknownTailOnlyIfItRemovesIt(t *testing.T) {
 		if s.UnknownTail != tc.want {
 			t.Errorf("%+v: the operator is warned of a lost tail=%t", tc, s.UnknownTail)
 		}
+	}
+}
+
+func TestLimitedSalvageGivesUpAllOffsetsOfABatchWithACorruptLastOffset(t *testing.T) {
+	d := newStoredLog(t, 12)
+	d.flip(4, segmentSuffix, firstBatchPos+26)
+	s := planSalvage(t, d.Mem)
+	if err := s.LimitTo(nil); err != nil || fmt.Sprint(s.Lost, s.Deferred) != "[{4 6}] []" {
+		t.Errorf("gives up %v and defers %v, error %v; no replica can supply half a batch", s.Lost, s.Deferred, err)
 	}
 }

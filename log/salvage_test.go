@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"path"
 	"slices"
@@ -290,6 +291,11 @@ func TestSalvageCountsGapsOfACompactedSegmentAsLostOnlyBesideDamage(t *testing.T
 		{"intact", func(storedLog) {}, "[]", "1-2 3-4 5-6 6-7 7-8"},
 		{"batch", func(d storedLog) { d.damageBatch(0, batchPos(1)) }, "[{2 5}]", "1-2 (2-5) 5-6 6-7 7-8"},
 		{"last batch", func(d storedLog) { d.damageBatch(0, batchPos(3)) }, "[{6 7}]", "1-2 3-4 5-6 (6-7) 7-8"},
+		{"lowered offset", func(d storedLog) { d.setBaseOffset(0, batchPos(2), 2) }, "[{4 6}]", "1-2 3-4 (4-6) 6-7 7-8"},
+		{
+			"highest offset", func(d storedLog) { d.setBaseOffset(0, batchPos(2), math.MaxInt64) },
+			"[{4 6}]", "1-2 3-4 (4-6) 6-7 7-8",
+		},
 		{"cut", func(d storedLog) { d.resize(0, batchPos(2)) }, "[{4 7}]", "1-2 3-4 (4-7) 7-8"},
 		{
 			"last batch without an index", func(d storedLog) { d.damageBatch(0, batchPos(3)); d.remove(indexSuffix, 0) },
@@ -328,8 +334,12 @@ func TestSalvageChangesOnlyTheEpochsThatAreCorrupt(t *testing.T) {
 		{"gap after one batch", func(d storedLog) { d.damageBatch(4, secondBatchPos) }, "[1 1 2 2 3 3]"},
 		{"above a later one", func(d storedLog) { d.setEpoch(4, 3, firstBatchPos) }, "[1 1 1 2 3 3]"},
 		{"above the shard's", func(d storedLog) { d.setEpoch(8, 4, secondBatchPos) }, "[1 1 2 2 3 3]"},
+		{
+			"two that agree", func(d storedLog) { d.setEpoch(8, 4, firstBatchPos, secondBatchPos) },
+			"[1 1 2 2 4 4]",
+		},
 		{"too low", func(d storedLog) { d.setEpoch(8, 1, firstBatchPos) }, "[1 1 2 2 2 3]"},
-		{"too low in a whole segment", func(d storedLog) { d.setEpoch(8, 1, firstBatchPos, secondBatchPos) }, "[1 1 2 2 2 2]"},
+		{"two too low", func(d storedLog) { d.setEpoch(8, 1, firstBatchPos, secondBatchPos) }, "[1 1 2 2 2 2]"},
 	} {
 		d := newStoredLog(t, 12)
 		tc.damage(d)
@@ -342,5 +352,48 @@ func TestSalvageChangesOnlyTheEpochsThatAreCorrupt(t *testing.T) {
 		if got := fmt.Sprint(epochs); got != tc.want {
 			t.Errorf("%s: the epochs are %s, want %s; followers truncate by them", tc.name, got, tc.want)
 		}
+	}
+}
+
+func TestSalvageDiscardsAHighEpochOnlyInADamagedSegment(t *testing.T) {
+	d := keyedLog(t, "abc", 4096, false)
+	d.setEpoch(0, 2, batchPos(0))
+	s := planSalvage(t, d.Mem)
+	if replaced := applySalvage(t, d.Mem, s); s.Epoch != 0 || !slices.Equal(replaced, []ids.Offset{0}) {
+		t.Errorf("one corrupt epoch has raised the log's to %d, and replaced the segments %v", s.Epoch, replaced)
+	}
+
+	// The metadata is older than the log, which the caller recognizes by the epoch.
+	e := newEnv(t, d.Mem)
+	l := e.open()
+	mustAppend(t, l, batchSpec{epoch: 9})
+	closeAll(t, e, l)
+	if got := planSalvage(t, d.Mem).Epoch; got != 9 {
+		t.Errorf("the epoch of an intact batch has changed from 9 to %d", got)
+	}
+}
+
+// mergedLog returns a storedLog whose compaction was interrupted after it had merged the first two segments, but
+// before it had deleted the second.
+func mergedLog(t *testing.T) storedLog {
+	t.Helper()
+	d := newStoredLog(t, 12)
+	input := d.read(4)
+	e := newEnv(t, d.Mem, withConfig(func(c *Config) { c.Compact = true }))
+	l := e.open()
+	e.syncAndMaintain(l)
+	closeAll(t, e, l)
+	if d.exists(4, segmentSuffix) {
+		t.Fatal("the segments were not merged")
+	}
+	d.write(4, input)
+	return d
+}
+
+func TestSalvageIgnoresTheInputsOfAnInterruptedCompaction(t *testing.T) {
+	d := mergedLog(t)
+	d.damageBatch(8, firstBatchPos)
+	if s := planSalvage(t, d.Mem); fmt.Sprint(s.Lost, applySalvage(t, d.Mem, s)) != "[{8 10}] [8]" {
+		t.Errorf("loses %v, want only the damaged batch, and only its segment replaced", s.Lost)
 	}
 }

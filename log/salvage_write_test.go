@@ -12,7 +12,7 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-func TestSalvageReportsEveryFailedCallAndCanBeRepeated(t *testing.T) {
+func TestSalvageCanBeRepeatedAfterAnyFailedCall(t *testing.T) {
 	const want = "(0-2) 2-4 (4-12)"
 	damaged := newStoredLog(t, 12)
 	damaged.damageBatch(0, firstBatchPos)
@@ -37,8 +37,12 @@ func TestSalvageReportsEveryFailedCallAndCanBeRepeated(t *testing.T) {
 		}
 		if err != nil {
 			applySalvage(t, d.Mem, planSalvage(t, d.Mem))
-		} else if fired && strings.HasSuffix(disk.Fired()[0].Path, cleanedSuffix) {
-			t.Errorf("the failure of %v was ignored", disk.Fired())
+		}
+		for _, op := range disk.Fired() {
+			removesIndex := op.Kind == vfstest.OpRemove && strings.HasSuffix(op.Path, indexSuffix)
+			if err == nil && (removesIndex || strings.HasSuffix(op.Path, cleanedSuffix)) {
+				t.Errorf("the failure of %v was ignored", op)
+			}
 		}
 		wantLayout(t, d.Mem, want)
 	}
