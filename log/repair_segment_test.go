@@ -1193,40 +1193,43 @@ func TestSegmentRepairKeepsTheEpochsInOrderAndInPlace(t *testing.T) {
 func TestSegmentRepairDoesNotRelyOnAnOutdatedIndex(t *testing.T) {
 	peer := newTestReplica(t, newStoredLog(t, 12).Mem)
 	testutil.Must(t, peer.journal.SetCommit(testShard, 12))
-	for name, tc := range map[string]struct {
-		prepare func() storedLog
-		want    string
-	}{
-		"synced records after it": {func() storedLog {
+	for name, prepare := range map[string]func() storedLog{
+		"synced records after it": func() storedLog {
 			d := regrownLog(t)
 			d.resize(4, segmentEndPos+100)
 			return d
-		}, storedLayout},
-		"unsynced records after it": {func() storedLog {
+		},
+		"unsynced records after it": func() storedLog {
 			d := regrownLog(t)
 			d.setMark(journal.Mark{End: 8, Segment: 4, Bytes: segmentHeaderBytes})
 			d.damageBatch(4, firstBatchPos)
 			return d
-		}, storedLayout},
-		"of the segment before its compaction": {func() storedLog {
+		},
+		"of the segment before its compaction": func() storedLog {
 			d := mergedLog(t)
 			name := offsetName(testDir, 0, indexSuffix)
 			overwriteFile(t, d, name, readFile(t, peer.fs, name))
 			d.resize(0, firstBatchPos+10)
 			return d
-		}, storedLayout},
-		"of a merged segment whose inputs remain": {func() storedLog {
+		},
+		"of another segment": func() storedLog {
+			d := newStoredLog(t, 12)
+			overwriteFile(t, d, offsetName(testDir, 8, indexSuffix), readFile(t, d, offsetName(testDir, 0, indexSuffix)))
+			d.damageBatch(8, secondBatchPos)
+			return d
+		},
+		"of a merged segment whose inputs remain": func() storedLog {
 			d := mergedLog(t)
 			d.resize(0, 10)
 			return d
-		}, storedLayout},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			d := tc.prepare()
+			d := prepare()
 			p := replicaOn(t, d.Mem, false)
 			testutil.Must(t, p.journal.SetCommit(testShard, 12))
 			testutil.Must(t, p.runRepair(p.beginRepair(), []*testReplica{peer}, false))
-			wantLayout(t, d.Mem, tc.want)
+			wantLayout(t, d.Mem, storedLayout)
 		})
 	}
 }
@@ -1337,5 +1340,19 @@ func TestSegmentRepairRejectsMoreOffsetsThanASegmentCanHold(t *testing.T) {
 	mustAdd(t, r, offer(12, r.Base()+math.MaxUint32, end), end)
 	if _, _, err := r.Add(offer(r.Next(), r.Next()+1, end), end, false); !errors.Is(err, ErrMismatch) {
 		t.Errorf("got %v, want ErrMismatch", err)
+	}
+}
+
+func TestSegmentRepairIsNotAffectedByTombstonesPurgedBeforeTheCopies(t *testing.T) {
+	for purgedEnd, want := range map[ids.Offset]error{6: nil, 7: ErrMismatch} {
+		d := newStoredLog(t, 12)
+		p := replicaOn(t, d.Mem, true)
+		d.damageBatch(4, secondBatchPos)
+		r, gap := p.beginRepair(), offer(6, 8, 8)
+		gap.PurgedEnd, gap.CleanEnd = purgedEnd, 8
+		mustAdd(t, r, gap, 0)
+		if err := r.Finish(); !errors.Is(err, want) {
+			t.Errorf("offset 6 from a source that has purged up to %d: got %v, want %v", purgedEnd, err, want)
+		}
 	}
 }

@@ -57,11 +57,12 @@ func TestResetKeepsProducersAcrossTruncationAndRestart(t *testing.T) {
 
 func TestResetRejectsAnInvalidStartStateAndChangesNothing(t *testing.T) {
 	valid := StartStateAt(20, 5)
+	later := withLaterFormat("0"+producersSuffix, valid.Producers, versionByte)
 	for name, st := range map[string]StartState{
 		"other offset":     {Base: 21, Epoch: 5, Producers: valid.Producers},
 		"invalid epoch":    {Base: 20, Epoch: -2, Producers: valid.Producers},
 		"missing snapshot": {},
-		"later format":     {Base: 20, Epoch: 5, Producers: withLaterFormat("0"+producersSuffix, valid.Producers, versionByte)},
+		"later format":     {Base: 20, Epoch: 5, Producers: later},
 	} {
 		d := newStoredLog(t, 12)
 		l := newEnv(t, d.Mem).open()
