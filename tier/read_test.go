@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -240,6 +241,109 @@ func TestCloseWaitsForARequestThatNoReaderAwaits(t *testing.T) {
 		}
 		if f.Close(); requests.Load() != 0 {
 			t.Error("a request is still running")
+		}
+	})
+}
+
+// download waits until the record at off is cached, and for any downloads in advance.
+func (f *readFixture) download(t *testing.T, off ids.Offset) {
+	t.Helper()
+	if _, ok := errors.AsType[*replica.DownloadPending](f.Download(testShard, f.tier, off)); !ok {
+		t.Fatalf("no download has started for offset %d", off)
+	}
+	synctest.Wait()
+	if err := f.Download(testShard, f.tier, off); err != nil {
+		t.Fatalf("offset %d is not cached after its download: %v", off, err)
+	}
+}
+
+func TestReadThatFitsNoBatchReturnsNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newReadFixture(t, 1, 0)
+		f.download(t, 0)
+		for maxBytes, want := range map[int]int{testValueBytes: 0, 2 * testValueBytes: 1} {
+			chunks, _, err := f.Read(testShard, f.tier, 0, replica.RemoteLimits{End: f.tier.End, MaxBytes: maxBytes}, nil)
+			if err != nil || len(chunks) != want {
+				t.Errorf("within %d bytes: got %d chunks (%v), want %d", maxBytes, len(chunks), err, want)
+			}
+			(&log.Transfer{Chunks: chunks}).Release()
+		}
+	})
+}
+
+func TestReaderDownloadsAgainIfItsCacheFileIsGone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newReadFixture(t, 1, 0)
+		f.download(t, 0)
+		must(t, f.disk.Remove("cache/1"))
+		if err := f.read(t.Context(), 0); err != nil {
+			t.Errorf("the reader got %v", err)
+		}
+	})
+}
+
+func TestOnlyASequentialReaderCausesDownloadsInAdvance(t *testing.T) {
+	const second, third = recordsPerObject, 2 * recordsPerObject
+	for name, c := range map[string]struct {
+		firstIsCached bool
+		from          ids.Offset
+		maxBytes      int
+		want          bool
+	}{
+		"start of a chunk":           {false, second, testValueBytes, false},
+		"second half of a chunk":     {false, third - 2, testValueBytes, true},
+		"after the previous chunk":   {true, second, testValueBytes, true},
+		"lookup of a single batch":   {true, third - 2, 1, false},
+		"lookup of a record by time": {true, third - 2, blockBytes, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newReadFixture(t, 3, 0)
+			if c.firstIsCached {
+				f.download(t, 0)
+			}
+			f.download(t, second)
+			limits := replica.RemoteLimits{End: f.tier.End, MaxBytes: c.maxBytes, FirstWhole: true, LocalStart: f.tier.End}
+			chunks, _, err := f.Read(testShard, f.tier, c.from, limits, nil)
+			must(t, err)
+			(&log.Transfer{Chunks: chunks}).Release()
+			synctest.Wait()
+			if got := f.Download(testShard, f.tier, third) == nil; got != c.want {
+				t.Errorf("%s: the next chunk was downloaded: %v, want %v", name, got, c.want)
+			}
+		})
+	}
+}
+
+func TestAbortedListsTheTransactionsThatOverlapACachedRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newReadFixture(t, 0, 0)
+		h, dir := newScriptedHistory(t, "- 1 1 a1 - 2 | a2"), f.bucket(testShard).dir
+		for name, data := range h.store.Objects() {
+			f.store.Set(dir+name, data)
+		}
+		w := newTestWriter(f.store, dir, defaultPageEntries)
+		w.head = h.head
+		must(t, w.finish(t.Context()))
+		w.describe(f.tier)
+		f.tier.End = h.head.end()
+		if _, ok := f.Aborted(testShard, f.tier, 0, 1); ok {
+			t.Error("records that are not cached count as committed")
+		}
+		f.download(t, 0)
+		for r, want := range map[Range][]int64{
+			{0, 1}: nil, {0, 2}: {1}, {2, 3}: {1}, {3, 4}: {1}, {4, 5}: nil, {4, 6}: {2}, {0, 6}: {1, 2},
+		} {
+			list, ok := f.Aborted(testShard, f.tier, r.Start, r.End)
+			var got []int64
+			for _, a := range list {
+				got = append(got, a.ProducerID)
+			}
+			if !ok || !slices.Equal(got, want) {
+				t.Errorf("a reader of %v would drop the records of the producers %v (%v), want %v", r, got, ok, want)
+			}
+		}
+		if _, ok := f.Aborted(testShard, f.tier, 0, 7); ok {
+			t.Error("the list of one chunk was used for records beyond it")
 		}
 	})
 }
