@@ -190,6 +190,10 @@ func TestGapGetsAMarkerForEachTransactionThatIsOpenBeforeIt(t *testing.T) {
 		h.store.Set(name, data)
 	}
 	unlist := func(h *scriptedHistory) { h.head.entries = slices.Delete(h.head.entries, 1, 2) }
+	stepClock := func(h *scriptedHistory) {
+		e := &h.head.entries[1]
+		e.Created, e.MaxTimestamp = 1<<40, 1<<40
+	}
 	unlistRest := func(h *scriptedHistory) { h.head.entries = h.head.entries[:1] }
 	for name, c := range map[string]struct {
 		script, want string
@@ -218,6 +222,7 @@ func TestGapGetsAMarkerForEachTransactionThatIsOpenBeforeIt(t *testing.T) {
 		"corrupt chunk is not believed":   {script: "- | 1 | [ c1 ]", damage: corruptChunk},
 		"abort in another damaged object": {script: "1 | a1 | [ - ]", damage: deleteObject},
 		"up to another gap":               {script: "- | - | 1 | [ a1 ]", damage: unlist, want: "a1@3"},
+		"nearby, whatever the times":      {script: "1 | - | [ a1 ]", damage: stepClock, want: "a1@2"},
 		"after the last entry":            {script: "- | - | [ - ]", damage: unlistRest},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -234,10 +239,12 @@ func TestGapGetsAMarkerForEachTransactionThatIsOpenBeforeIt(t *testing.T) {
 
 // After a repair, an entry can end within a chunk.
 func TestSearchForLostMarkersIgnoresBatchesBeyondAnEntry(t *testing.T) {
-	h := newScriptedHistory(t, "1 | - a1 2 c2")
-	h.head.entries[1].End, h.lost = 2, Range{2, 5}
-	if got, err := h.lostMarkers(t.Context(), 0); err != nil || got != "a1@2" {
-		t.Errorf("got %q (%v), want the abort marker", got, err)
+	for script, want := range map[string]string{"1 | - a1 2 c2": "a1@2", "- | 1 c1 1 a1": "c1@2"} {
+		h := newScriptedHistory(t, script)
+		h.head.entries[1].End, h.lost = 2, Range{2, 5}
+		if got, err := h.lostMarkers(t.Context(), 0); err != nil || got != want {
+			t.Errorf("%s: got %q (%v), want %q", script, got, err, want)
+		}
 	}
 }
 

@@ -384,7 +384,8 @@ func TestStoredManifestReadsEachPageOnceAndRejectsAnotherInItsPlace(t *testing.T
 			m, err := f.storedManifest(t.Context(), b, f.tier)
 			for off := ids.Offset(0); err == nil && off < f.tier.End; off++ {
 				var p part
-				if p, _, err = m.first(t.Context(), off); err == nil && p.End <= off {
+				want := repairedPartsWhere(func(p part) bool { return p.End > off })[0]
+				if p, _, err = m.first(t.Context(), off); err == nil && p != want {
 					t.Fatalf("offset %d has the entry %+v", off, p)
 				}
 			}
@@ -457,4 +458,39 @@ func BenchmarkManifestBytesPerUpload(b *testing.B) {
 		b.ReportMetric(young, "bytes-at-100")
 		b.ReportMetric(old, "bytes-at-1M")
 	}
+}
+
+func TestOnlyACopyMakesUpALostManifestFromTheListing(t *testing.T) {
+	withSevenObjects(t, 70, func(t *testing.T, f repairFixture) {
+		readHead := func() error {
+			_, err := f.cachedManifest(t.Context(), f.bucket(f.shard), f.tier())
+			return err
+		}
+		f.loseHead()
+		if err := readHead(); !errors.Is(err, errMissing) {
+			t.Fatalf("the owner got %v, want the loss reported", err)
+		}
+		tiering := f.metadata.Image().Tiering()
+		foreign := tiering.Claim
+		foreign.Count, foreign.Token = foreign.Count+10, foreign.Token+1
+		f.store.Set(f.layout().storeDir()+tiering.StoreID, encodeClaim(foreign))
+		f.settle()
+
+		f.failStore(storetest.OpGet, manifestSuffix)
+		if err := readHead(); !errors.Is(err, errStoreDown) {
+			t.Errorf("during an outage, the copy got %v", err)
+		}
+		f.store.SetHook(nil)
+		f.expectRecords(0, 71)
+
+		o, err := f.Ownership(t.Context())
+		for i := 0; err == nil && o.Obstacle != nil && i < 100; i++ {
+			f.sleep(tickInterval)
+			o, err = f.TakeOver(t.Context(), o.FoundID())
+		}
+		must(t, errors.Join(err, o.Obstacle))
+		if err := readHead(); !errors.Is(err, errMissing) {
+			t.Errorf("after the takeover, an upload would build on the made-up head: got %v", err)
+		}
+	})
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -344,6 +345,189 @@ func TestAbortedListsTheTransactionsThatOverlapACachedRead(t *testing.T) {
 		}
 		if _, ok := f.Aborted(testShard, f.tier, 0, 7); ok {
 			t.Error("the list of one chunk was used for records beyond it")
+		}
+	})
+}
+
+// expectLookups compares the lookups by time below end with the timestamps of the records, from the log start on.
+func (f repairFixture) expectLookups(timestamps []int64, end ids.Offset) {
+	f.t.Helper()
+	start := f.bounds().Start
+	remaining := timestamps[min(start, end):end]
+	check := func(kind string, ts int64, want int, got log.TimeOffset, ok bool, err error) {
+		f.t.Helper()
+		if err != nil || ok != (want >= 0) || ok && (got.Offset != start+ids.Offset(want) || got.Timestamp != remaining[want]) {
+			f.t.Fatalf("%s %d in the offsets %d to %d: got %+v, %v, %v; want position %d of %v",
+				kind, ts, start, end-1, got, ok, err, want, remaining)
+		}
+	}
+	largest := slices.Max(append([]int64{-1}, remaining...))
+	for ts := range slices.Max(timestamps) + 2 {
+		got, ok, err := f.OffsetForTime(f.t.Context(), f.shard, f.term(), ts, end)
+		check("time", ts, slices.IndexFunc(remaining, func(stamp int64) bool { return stamp >= ts }), got, ok, err)
+	}
+	for _, atLeast := range []int64{0, max(largest, 0), largest + 1} {
+		want := -1
+		if largest >= atLeast {
+			want = slices.Index(remaining, largest)
+		}
+		got, ok, err := f.MaxTimestamp(f.t.Context(), f.shard, f.term(), atLeast, end)
+		check("largest time from", atLeast, want, got, ok, err)
+	}
+}
+
+func TestLookupsByTimeFindTheFirstMatchAmongTheRecordsThatRemain(t *testing.T) {
+	// Each object has two batches of two records.
+	for _, timestamps := range [][]int64{
+		{1, 2, 3, 3, 2, 4, 4, 5, 6, 1, 1, 1, 1, 1, 1, 7, 8, 8, 2, 9, 3, 3, 3, 3, 1, 10, 1, 1},
+		{12, 1, 11, 11, 2, 3, 10, 1, 1, 9, 2, 9, 8, 1, 7, 1, 2, 2, 2, 2, 1, 6, 5, 1, 4, 3, 2, 1},
+	} {
+		withSmallPages(t, fixtureOptions{segmentBytes: 2 * recordBytes}, func(t *testing.T, f repairFixture) {
+			f.expectLookups(timestamps, 0)
+			for pair := range slices.Chunk(timestamps, 2) {
+				f.appendTimestamps(400, pair...)
+			}
+			f.appendTimestamps(400, 0, 0)
+			f.uploadAndTrim(28)
+			for start := range ids.Offset(29) {
+				must(t, f.deleteRecords(start))
+				for end := ids.Offset(0); end <= 28; end += 4 {
+					f.expectLookups(timestamps, end)
+				}
+			}
+		})
+	}
+}
+
+func TestLookupsByTimeInALargeObjectReadOnlyTheChunksThatCanMatch(t *testing.T) {
+	timestamps := [8]int64{1, 2, 6, 3, 5, 1, 4, 2}
+	withLargeObject(t, timestamps, func(t *testing.T, f repairFixture) {
+		lookUp := func(ts int64, want ids.Offset) {
+			t.Helper()
+			got, ok, err := f.OffsetForTime(t.Context(), f.shard, f.term(), ts, 8)
+			if err != nil || !ok || got.Offset != want {
+				t.Errorf("time %d: got %+v, %v, %v; want offset %d", ts, got, ok, err, want)
+			}
+		}
+		largest := func(start, want ids.Offset) {
+			t.Helper()
+			must(t, f.deleteRecords(start))
+			got, ok, err := f.MaxTimestamp(t.Context(), f.shard, f.term(), 0, 8)
+			if err != nil || !ok || got.Offset != want {
+				t.Errorf("largest time from offset %d: got %+v, %v, %v; want offset %d", start, got, ok, err, want)
+			}
+		}
+		object := f.objectAt(0, recordsSuffix)
+		f.flipByte(object, 300)
+		if got, _, err := f.OffsetForTime(t.Context(), f.shard, f.term(), 2, 8); errcode.Of(err) != errcode.StorageFailed {
+			t.Errorf("the lookup has skipped a corrupt chunk: got %+v and %v", got, err)
+		}
+		lookUp(3, 2)
+		largest(1, 2)
+		largest(3, 4)
+		largest(5, 6)
+		largest(7, 7)
+
+		f.lose(object)
+		if got, _, err := f.MaxTimestamp(t.Context(), f.shard, f.term(), 0, 8); errcode.Of(err) != errcode.StorageFailed {
+			t.Errorf("without the object: got %+v and %v", got, err)
+		}
+	})
+}
+
+// withRisingTimes runs test on seven objects, in which each record's timestamp is its offset.
+func withRisingTimes(t *testing.T, test func(t *testing.T, f repairFixture)) {
+	t.Helper()
+	withSmallPages(t, fixtureOptions{}, func(t *testing.T, f repairFixture) {
+		for off := range int64(71) {
+			f.produceTo(f.shard, 1, off, recordbatch.BuilderOptions{})
+		}
+		f.uploadAndTrim(70)
+		test(t, f)
+	})
+}
+
+func TestLookupByTimeFailsOnlyIfDamageCouldHideItsResult(t *testing.T) {
+	const fails, none = -2, -1
+	type lookup struct {
+		ts        int64
+		end, want ids.Offset
+	}
+	loseEntry := func(off ids.Offset) func(repairFixture) {
+		return func(f repairFixture) {
+			f.loseRecords(off)
+			f.loseHead()
+			_ = f.repairRange(Range{0, 70}) // it returns the gap
+		}
+	}
+	for name, c := range map[string]struct {
+		damage  func(repairFixture)
+		lookups []lookup
+	}{
+		"object": {func(f repairFixture) { f.loseRecords(20) }, []lookup{
+			{19, 70, 19}, {20, 70, fails}, {29, 70, fails}, {30, 70, 30}, {20, 20, none},
+		}},
+		"page": {func(f repairFixture) { f.losePage(Range{20, 40}) }, []lookup{
+			{19, 70, 19}, {39, 70, fails}, {40, 70, 40}, {25, 20, none},
+		}},
+		"head": {repairFixture.loseHead, []lookup{{69, 70, fails}, {70, 70, none}, {0, 0, none}}},
+		"gap": {loseEntry(20), []lookup{
+			{19, 70, 19}, {25, 70, fails}, {65, 70, fails}, {25, 20, none},
+		}},
+		"gap at the end": {loseEntry(60), []lookup{{59, 70, 59}}},
+		"lost commits": {func(f repairFixture) {
+			f.produceTo(f.shard, 10, 75, recordbatch.BuilderOptions{})
+			old := f.tier()
+			f.uploadAndTrim(80)
+			f.restoreTier(old)
+		}, []lookup{{75, 80, fails}, {75, 70, none}}},
+	} {
+		withRisingTimes(t, func(t *testing.T, f repairFixture) {
+			c.damage(f)
+			for _, l := range c.lookups {
+				found, ok, err := f.OffsetForTime(t.Context(), f.shard, f.term(), l.ts, l.end)
+				got := found.Offset
+				if errcode.Of(err) == errcode.StorageFailed {
+					got = fails
+				} else if must(t, err); !ok {
+					got = none
+				}
+				if got != l.want {
+					t.Errorf("%s: the lookup %+v returned %+v, %v, %v", name, l, found, ok, err)
+				}
+			}
+		})
+	}
+}
+
+func TestLookupThatFindsDamageHasItRepaired(t *testing.T) {
+	withRisingTimes(t, func(t *testing.T, f repairFixture) {
+		f.losePage(Range{20, 40})
+		if got, ok, err := f.MaxTimestamp(t.Context(), f.shard, f.term(), 0, 70); err != nil || !ok || got.Offset != 69 {
+			t.Errorf("the largest timestamp does not depend on the page: got %+v, %v, %v", got, ok, err)
+		}
+		if _, _, err := f.MaxTimestamp(t.Context(), f.shard, f.term(), 0, 30); errcode.Of(err) != errcode.StorageFailed {
+			t.Errorf("without the page: got %v", err)
+		}
+		f.settle()
+		if got, ok, err := f.MaxTimestamp(t.Context(), f.shard, f.term(), 0, 30); err != nil || !ok || got.Offset != 29 {
+			t.Errorf("after the time for a repair: got %+v, %v, %v", got, ok, err)
+		}
+	})
+}
+
+func TestLookupByTimeContinuesAfterRecordsThatAreDeletedMeanwhile(t *testing.T) {
+	withRisingTimes(t, func(t *testing.T, f repairFixture) {
+		f.store.SetHook(func(_ context.Context, _ storetest.Op, name string, do func() error) error {
+			if strings.HasSuffix(name, recordsSuffix) {
+				if err := f.deleteRecords(25); err != nil {
+					return err
+				}
+			}
+			return do()
+		})
+		if got, ok, err := f.OffsetForTime(t.Context(), f.shard, f.term(), 5, 70); err != nil || !ok || got.Offset != 25 {
+			t.Errorf("got %+v, %v, %v; want the new log start, 25", got, ok, err)
 		}
 	})
 }
