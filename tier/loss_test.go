@@ -125,30 +125,30 @@ func TestAcceptLossIgnoresOffsetsThatWereDeletedMeanwhile(t *testing.T) {
 }
 
 func TestFailedRequestNeverMakesAcceptLossGiveUpOtherRecords(t *testing.T) {
+	accept := func(f repairFixture, lost Range) {
+		f.failEachRequest(func() error { return f.acceptLoss(lost) }, func(err error) bool {
+			// The store's own message can name accounts and hosts.
+			return errcode.Of(err) == errcode.StorageFailed && !strings.Contains(err.Error(), errStoreDown.Error())
+		})
+		f.expectLost("after the loss was accepted")
+	}
 	withSevenObjects(t, 70, func(t *testing.T, f repairFixture) {
 		f.loseRecords(10)
-		before, objects := f.tier(), f.objects("")
-		for n := int32(1); ; n++ {
-			hasFailed := f.failNthRequest(n)
-			err := f.acceptLoss(Range{10, 20})
-			if !hasFailed() {
-				must(t, err)
-				break
-			}
-			if errcode.Of(err) != errcode.StorageFailed || !f.tier().Equal(before) {
-				t.Fatalf("request %d has failed, and the command returned %v and left %+v", n, err, f.tier())
-			}
-			if strings.Contains(err.Error(), errStoreDown.Error()) {
-				t.Fatalf("a user sees the store's own message: %v", err)
-			}
-			// The next attempt must begin anew. Its repair would otherwise list the object that this one has uploaded.
-			for _, name := range f.objects("") {
-				if !slices.Contains(objects, name) {
-					f.lose(name)
-				}
-			}
-		}
+		accept(f, Range{10, 20})
 		f.expectAllBut(Range{10, 20})
+	})
+	// The third of five objects loses its second chunk, which has offset 3.
+	withSmallPages(t, fixtureOptions{segmentBytes: 2 * chunkBytes}, func(t *testing.T, f repairFixture) {
+		for i := range int64(6) {
+			ts := i * (2000 * 24 * time.Hour).Milliseconds() // each starts a segment
+			if i == 2 {
+				f.appendTimestamps(chunkBytes, ts)
+			}
+			f.appendTimestamps(recordBytes, ts)
+		}
+		f.uploadAndTrim(6)
+		f.flipByte(f.objectAt(2, recordsSuffix), chunkBytes+300)
+		accept(f, Range{3, 4})
 	})
 }
 

@@ -119,7 +119,11 @@ func (f repairFixture) restoreTier(old *metadata.Tier) {
 // expectLost checks that exactly the given offsets are lost, and that the store has no other damage.
 func (f repairFixture) expectLost(when string, want ...Range) {
 	f.t.Helper()
+	head := f.tier().Manifest
 	report, err := f.Check(f.t.Context(), f.shard, true)
+	if f.tier().Manifest != head {
+		f.t.Fatalf("%s: the manifest was damaged, and the check had to repair it", when)
+	}
 	if err != nil || !slices.Equal(report.Lost, want) || len(report.Damage) != len(want) {
 		f.t.Fatalf("%s: the check returned %+v and %v, want the lost offsets %v", when, report, err, want)
 	}
@@ -148,19 +152,34 @@ func (f repairFixture) expectReaderStopsAt(off ids.Offset, text string) {
 	}
 }
 
-// failNthRequest lets one request for the shard's objects fail. It returns whether that has happened.
-func (f repairFixture) failNthRequest(n int32) (hasFailed func() bool) {
-	var requests atomic.Int32
-	dir := f.bucket(f.shard).dir
-	f.store.SetHook(func(_ context.Context, _ storetest.Op, name string, do func() error) error {
-		if strings.HasPrefix(name, dir) && requests.Add(1) == n {
-			return errStoreDown
+// failEachRequest repeats an operation, and lets another of its requests for the shard's objects fail each time. It must
+// then return an expected error and leave the Tier alone. The last attempt has no failure, and must succeed.
+func (f repairFixture) failEachRequest(operation func() error, isExpected func(error) bool) {
+	f.t.Helper()
+	defer f.store.SetHook(nil)
+	before, objects, dir := f.tier(), f.objects(""), f.bucket(f.shard).dir
+	for failing := int32(1); ; failing++ {
+		var requests atomic.Int32
+		f.store.SetHook(func(_ context.Context, _ storetest.Op, name string, do func() error) error {
+			if strings.HasPrefix(name, dir) && requests.Add(1) == failing {
+				return errStoreDown
+			}
+			return do()
+		})
+		err := operation()
+		if requests.Load() < failing {
+			must(f.t, err)
+			return
 		}
-		return do()
-	})
-	return func() bool {
-		f.store.SetHook(nil)
-		return requests.Load() >= n
+		if !isExpected(err) || !f.tier().Equal(before) {
+			f.t.Fatalf("request %d has failed, and the operation returned %v and left %+v", failing, err, f.tier())
+		}
+		// The next attempt would otherwise use the objects of this one, and make fewer requests.
+		for _, name := range f.objects("") {
+			if !slices.Contains(objects, name) {
+				f.lose(name)
+			}
+		}
 	}
 }
 
@@ -176,11 +195,12 @@ func TestRepairRestoresAllRecordsAndUploadsOnlyThoseThatTheStoreLacks(t *testing
 		"first page, in a late range": {
 			func(f repairFixture) { f.losePage(Range{0, 20}) }, Range{40, 50}, 0,
 		},
-		"later page":               {func(f repairFixture) { f.losePage(Range{20, 40}) }, Range{0, 70}, 0},
-		"range within a lost page": {func(f repairFixture) { f.losePage(Range{20, 40}) }, Range{30, 35}, 0},
-		"first local object":       {func(f repairFixture) { f.loseRecords(40) }, Range{40, 50}, 1},
-		"range within an object":   {func(f repairFixture) { f.loseRecords(40) }, Range{45, 46}, 1},
-		"last object":              {func(f repairFixture) { f.loseRecords(60) }, Range{0, 70}, 1},
+		"later page":                        {func(f repairFixture) { f.losePage(Range{20, 40}) }, Range{0, 70}, 0},
+		"range within a lost page":          {func(f repairFixture) { f.losePage(Range{20, 40}) }, Range{30, 35}, 0},
+		"page after the first of the range": {func(f repairFixture) { f.losePage(Range{20, 40}) }, Range{0, 21}, 0},
+		"first local object":                {func(f repairFixture) { f.loseRecords(40) }, Range{40, 50}, 1},
+		"range within an object":            {func(f repairFixture) { f.loseRecords(40) }, Range{45, 46}, 1},
+		"last object":                       {func(f repairFixture) { f.loseRecords(60) }, Range{0, 70}, 1},
 		"truncated object": {func(f repairFixture) {
 			f.store.Set(f.objectAt(50, recordsSuffix), []byte("short"))
 		}, Range{0, 70}, 1},
@@ -303,30 +323,52 @@ func TestRepairNeverReplacesAnIntactListedObject(t *testing.T) {
 }
 
 func TestFailedRequestNeverMakesARepairDropRecords(t *testing.T) {
-	for name, damage := range map[string]func(repairFixture){
-		"page": func(f repairFixture) { f.losePage(Range{20, 40}) },
-		"object": func(f repairFixture) {
+	for _, loseEntries := range []bool{false, true} {
+		withSevenObjects(t, 20, func(t *testing.T, f repairFixture) {
 			f.store.Set(f.objectAt(20, recordsSuffix), []byte("the object is truncated"))
 			f.loseRecords(30)
-		},
-	} {
-		withSevenObjects(t, 20, func(t *testing.T, f repairFixture) {
-			damage(f)
-			before := f.tier()
-			for n := int32(1); ; n++ {
-				hasFailed := f.failNthRequest(n)
-				err := f.repairRange(Range{0, 70})
-				if !hasFailed() {
-					must(t, err)
-					break
-				}
-				if !errors.Is(err, errStoreDown) || !f.tier().Equal(before) {
-					t.Fatalf("%s: request %d has failed, and the repair returned %v and left %+v", name, n, err, f.tier())
-				}
+			if loseEntries {
+				f.losePage(Range{20, 40})
 			}
+			f.failEachRequest(func() error { return f.repairRange(Range{0, 70}) }, func(err error) bool {
+				return errors.Is(err, errStoreDown)
+			})
 			f.expectLost("after the repair")
 		})
 	}
+}
+
+func TestRepairFindsAReplacementThatBeginsBeforeItsRange(t *testing.T) {
+	withSevenObjects(t, 0, func(t *testing.T, f repairFixture) {
+		f.addUnlisted(Range{20, 40})
+		f.addUnlisted(Range{20, 40})
+		f.uploadAndTrim(70)
+		// The first unlisted object replaces the original one, and the second replaces the first.
+		for _, offsets := range []Range{{0, 70}, {30, 40}} {
+			m, err := f.storedManifest(t.Context(), f.bucket(f.shard), f.tier())
+			must(t, err)
+			listed, _, err := m.first(t.Context(), 30)
+			must(t, err)
+			f.lose(f.bucket(f.shard).dir + listed.name())
+			must(t, f.repairRange(offsets))
+		}
+		f.expectRecords(0, 71)
+	})
+}
+
+func TestRepairReplacesALostHeadEvenIfNoObjectRemains(t *testing.T) {
+	withSevenObjects(t, 70, func(t *testing.T, f repairFixture) {
+		for _, name := range f.objects("") {
+			f.lose(name)
+		}
+		if err := f.repairRange(Range{0, 70}); !errors.Is(err, errMissing) {
+			t.Errorf("got %v, want missing offsets", err)
+		}
+		f.expectLost("after the repair", Range{0, 70})
+		f.produce(10)
+		f.settle()
+		f.expectOffsets("uploads must continue", 0, 70, 80)
+	})
 }
 
 func TestRepairChangesNothingWhileTheStoreLooksEmpty(t *testing.T) {
@@ -342,7 +384,7 @@ func TestRepairChangesNothingWhileTheStoreLooksEmpty(t *testing.T) {
 }
 
 func TestRepairDropsADamagedPageOfDeletedRecords(t *testing.T) {
-	for _, start := range []ids.Offset{20, 25, 40} {
+	for _, start := range []ids.Offset{20, 25, 40, 70} {
 		withSevenObjects(t, 70, func(t *testing.T, f repairFixture) {
 			f.losePage(Range{0, 20})
 			must(t, f.deleteRecords(start))
