@@ -258,3 +258,19 @@ func TestOnlyTheCorruptChunksOfAnObjectAreGivenUp(t *testing.T) {
 		})
 	}
 }
+
+// A lifecycle rule of the bucket has this effect.
+func TestLossOfAPageWithAllOfItsObjectsCanBeAccepted(t *testing.T) {
+	for _, lost := range []Range{{0, 20}, {20, 40}, {40, 60}} {
+		withSevenObjects(t, 70, func(t *testing.T, f repairFixture) {
+			f.losePage(lost)
+			f.loseRecords(lost.Start)
+			f.loseRecords(lost.Start + 10)
+			if report, err := f.Check(t.Context(), f.shard, false); err != nil || !slices.Equal(report.Lost, []Range{lost}) {
+				t.Fatalf("the check returned %+v and %v, so an operator cannot give up the offsets %v", report, err, lost)
+			}
+			must(t, f.acceptLoss(lost))
+			f.expectAllBut(lost)
+		})
+	}
+}

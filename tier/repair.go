@@ -118,6 +118,13 @@ func (r *repairer) step(ctx context.Context, end ids.Offset) error {
 	if err != nil {
 		return err
 	}
+	// The rewrite shares the pages that end at or below r.next. It must therefore begin before r.next passes a damaged
+	// page, even if no object is found for any of that page's offsets.
+	if r.lostPages {
+		if err := r.beginRewrite(ctx); err != nil {
+			return err
+		}
+	}
 	covered := found && listed.Offset <= r.next
 	var damage error
 	switch {
@@ -172,7 +179,7 @@ func (r *repairer) step(ctx context.Context, end ids.Offset) error {
 
 // keep adds a listed entry unchanged.
 func (r *repairer) keep(ctx context.Context, e entry) error {
-	if r.out == nil && !r.lostPages {
+	if r.out == nil {
 		r.next = e.End
 		return nil
 	}

@@ -280,7 +280,7 @@ func TestUploadedOffsetsWithoutAnEntryStayAnErrorUntilTheirObjectIsBack(t *testi
 		withSevenObjects(t, 70, func(t *testing.T, f repairFixture) {
 			f.loseHead()
 			putBack := f.loseRecords(lost.Start)
-			if err := f.repairRange(Range{0, 70}); !errors.Is(err, errMissing) {
+			if err := f.repairRange(lost); !errors.Is(err, errMissing) {
 				t.Errorf("got %v, want missing offsets", err)
 			}
 			f.expectLost("after the repair", lost)
