@@ -137,18 +137,28 @@ func TestFailedRequestNeverMakesAcceptLossGiveUpOtherRecords(t *testing.T) {
 		accept(f, Range{10, 20})
 		f.expectAllBut(Range{10, 20})
 	})
-	// The third of five objects loses its second chunk, which has offset 3.
-	withSmallPages(t, fixtureOptions{segmentBytes: 2 * chunkBytes}, func(t *testing.T, f repairFixture) {
-		for i := range int64(6) {
-			ts := i * (2000 * 24 * time.Hour).Milliseconds() // each starts a segment
-			if i == 2 {
-				f.appendTimestamps(chunkBytes, ts)
-			}
-			f.appendTimestamps(recordBytes, ts)
-		}
-		f.uploadAndTrim(6)
+	withLargeAmongSmallObjects(t, func(t *testing.T, f repairFixture) {
 		f.flipByte(f.objectAt(2, recordsSuffix), chunkBytes+300)
 		accept(f, Range{3, 4})
+	})
+}
+
+// segmentTimeStep is a difference of timestamps, in milliseconds, that starts a new segment.
+const segmentTimeStep = 2000 * 24 * 3600 * 1000
+
+// withLargeAmongSmallObjects runs test on five objects for the offsets 0 to 5. The third has two chunks, with the offsets
+// 2 and 3. The timestamps of object i are i times segmentTimeStep.
+func withLargeAmongSmallObjects(t *testing.T, test func(t *testing.T, f repairFixture)) {
+	t.Helper()
+	withSmallPages(t, fixtureOptions{segmentBytes: 2 * chunkBytes}, func(t *testing.T, f repairFixture) {
+		for i := range int64(6) {
+			if i == 2 {
+				f.appendTimestamps(chunkBytes, i*segmentTimeStep)
+			}
+			f.appendTimestamps(recordBytes, i*segmentTimeStep)
+		}
+		f.uploadAndTrim(6)
+		test(t, f)
 	})
 }
 

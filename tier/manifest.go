@@ -144,7 +144,7 @@ func (m manifest) walk(
 			if e.End > max(from, previousEnd) && !visit(part{e, max(previousEnd, e.Offset)}) {
 				return false, nil
 			}
-			previousEnd = max(previousEnd, e.End)
+			previousEnd = max(previousEnd, e.End) // where entries overlap, the earlier one is read
 		}
 		return true, nil
 	}

@@ -460,6 +460,15 @@ func BenchmarkManifestBytesPerUpload(b *testing.B) {
 	}
 }
 
+// becomeCopy lets another history of the cluster claim the store.
+func (f repairFixture) becomeCopy() {
+	tiering := f.metadata.Image().Tiering()
+	foreign := tiering.Claim
+	foreign.Count, foreign.Token = foreign.Count+10, foreign.Token+1
+	f.store.Set(f.layout().storeDir()+tiering.StoreID, encodeClaim(foreign))
+	f.settle()
+}
+
 func TestOnlyACopyMakesUpALostManifestFromTheListing(t *testing.T) {
 	withSevenObjects(t, 70, func(t *testing.T, f repairFixture) {
 		readHead := func() error {
@@ -470,11 +479,7 @@ func TestOnlyACopyMakesUpALostManifestFromTheListing(t *testing.T) {
 		if err := readHead(); !errors.Is(err, errMissing) {
 			t.Fatalf("the owner got %v, want the loss reported", err)
 		}
-		tiering := f.metadata.Image().Tiering()
-		foreign := tiering.Claim
-		foreign.Count, foreign.Token = foreign.Count+10, foreign.Token+1
-		f.store.Set(f.layout().storeDir()+tiering.StoreID, encodeClaim(foreign))
-		f.settle()
+		f.becomeCopy()
 
 		f.failStore(storetest.OpGet, manifestSuffix)
 		if err := readHead(); !errors.Is(err, errStoreDown) {

@@ -39,7 +39,7 @@ func (s *Service) Read(
 		return dst, 0, nil
 	}
 	if next >= ch.end.offset {
-		ch.finished.Store(true)
+		ch.finished.Store(true) // the cache evicts such a chunk first
 	}
 	// A lookup or a delayed job needs one batch, and must not download much more.
 	if b.MaxBytes > blockBytes && !ch.readAhead.Load() {
@@ -239,6 +239,7 @@ func (q search) chunks(ctx context.Context, e *entry) ([]chunkInfo, error) {
 
 // eachRecord calls visit for the remaining records of a chunk whose timestamp is at least ts, until it returns false.
 func (q search) eachRecord(ctx context.Context, c chunkInfo, ts int64, visit func(log.TimeOffset) bool) error {
+	// The term's reader uses the manifest, so it also gets past a chunk that was replaced or given up.
 	reader, more := q.term.Reader(replica.ReadOptions{}), true
 	for next := max(c.Base, q.start); more && next < c.End; {
 		chunks, _, err := reader.Read(ctx, next, blockBytes, true, nil)

@@ -7,6 +7,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -21,6 +22,7 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/objectstore/storetest"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
@@ -422,9 +424,16 @@ func TestLookupsByTimeInALargeObjectReadOnlyTheChunksThatCanMatch(t *testing.T) 
 		if got, _, err := f.OffsetForTime(t.Context(), f.shard, f.term(), 2, 8); errcode.Of(err) != errcode.StorageFailed {
 			t.Errorf("the lookup has skipped a corrupt chunk: got %+v and %v", got, err)
 		}
+		const thirdChunk = 2*chunkBytes + 300
+		f.flipByte(object, thirdChunk)
 		lookUp(3, 2)
 		largest(1, 2)
-		largest(3, 4)
+		must(t, f.deleteRecords(5))
+		if got, _, err := f.MaxTimestamp(t.Context(), f.shard, f.term(), 0, 8); errcode.Of(err) != errcode.StorageFailed {
+			t.Errorf("the largest timestamp may be in a corrupt chunk: got %+v and %v", got, err)
+		}
+		f.flipByte(object, thirdChunk) // it is intact again
+		f.sleep(downloadBackoff)
 		largest(5, 6)
 		largest(7, 7)
 
@@ -506,6 +515,10 @@ func TestLookupThatFindsDamageHasItRepaired(t *testing.T) {
 		if got, ok, err := f.MaxTimestamp(t.Context(), f.shard, f.term(), 0, 70); err != nil || !ok || got.Offset != 69 {
 			t.Errorf("the largest timestamp does not depend on the page: got %+v, %v, %v", got, ok, err)
 		}
+		must(t, f.deleteRecords(5))
+		if got, ok, err := f.MaxTimestamp(t.Context(), f.shard, f.term(), 0, 20); err != nil || !ok || got.Offset != 19 {
+			t.Errorf("the page is for local records: got %+v, %v, %v", got, ok, err)
+		}
 		if _, _, err := f.MaxTimestamp(t.Context(), f.shard, f.term(), 0, 30); errcode.Of(err) != errcode.StorageFailed {
 			t.Errorf("without the page: got %v", err)
 		}
@@ -528,6 +541,74 @@ func TestLookupByTimeContinuesAfterRecordsThatAreDeletedMeanwhile(t *testing.T) 
 		})
 		if got, ok, err := f.OffsetForTime(t.Context(), f.shard, f.term(), 5, 70); err != nil || !ok || got.Offset != 25 {
 			t.Errorf("got %+v, %v, %v; want the new log start, 25", got, ok, err)
+		}
+	})
+}
+
+func TestLookupsByTimeDoNotNeedALargeObjectOfOlderRecords(t *testing.T) {
+	withLargeAmongSmallObjects(t, func(t *testing.T, f repairFixture) {
+		f.loseRecords(2)
+		must(t, f.deleteRecords(3))
+		got, ok, err := f.OffsetForTime(t.Context(), f.shard, f.term(), 3*segmentTimeStep, 6)
+		if err != nil || !ok || got.Offset != 4 {
+			t.Errorf("got %+v, %v, %v; want offset 4", got, ok, err)
+		}
+		if got, ok, err := f.MaxTimestamp(t.Context(), f.shard, f.term(), 0, 6); err != nil || !ok || got.Offset != 5 {
+			t.Errorf("largest time: got %+v, %v, %v; want offset 5", got, ok, err)
+		}
+	})
+}
+
+func TestLookupByTimeFindsNothingInTheStoreOnceTieringIsOff(t *testing.T) {
+	withRisingTimes(t, func(t *testing.T, f repairFixture) {
+		f.configure("remote.storage.enable=false", "remote.log.delete.on.disable=true")
+		if got, ok, err := f.OffsetForTime(t.Context(), f.shard, f.term(), 0, 70); ok || err != nil {
+			t.Errorf("got %+v, %v, %v", got, ok, err)
+		}
+	})
+}
+
+// The pages that a copy makes up do not know their timestamps.
+func TestCopyFindsTheLargestTimestampWithoutAManifest(t *testing.T) {
+	const objects = rebuiltPageObjects + 10
+	withNode(t, func(t *testing.T, node *nodeFixture) {
+		f := repairFixture{node}
+		for i := range int64(objects + 1) {
+			f.appendTimestamps(1, i*segmentTimeStep)
+		}
+		f.uploadAndTrim(objects)
+		f.becomeCopy()
+		f.loseHead()
+		got, ok, err := f.MaxTimestamp(t.Context(), f.shard, f.term(), 0, objects)
+		if err != nil || !ok || got.Offset != objects-1 {
+			t.Errorf("got %+v, %v, %v; want the last uploaded record", got, ok, err)
+		}
+	})
+}
+
+// openHookFS calls beforeRead before a file is opened for reading.
+type openHookFS struct {
+	vfs.FS
+	beforeRead func()
+}
+
+func (h *openHookFS) OpenFile(name string, flag int, perm os.FileMode) (vfs.File, error) {
+	if flag == os.O_RDONLY {
+		h.beforeRead()
+	}
+	return h.FS.OpenFile(name, flag, perm)
+}
+
+func TestReaderDownloadsAgainIfItsChunkIsEvictedDuringTheRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newReadFixture(t, 2, 0)
+		opts, disk := f.opts, &openHookFS{FS: f.disk}
+		opts.FS, opts.CacheBytes = disk, recordsPerObject*testValueBytes*3/2 // the second chunk reuses the file
+		f.Close()
+		f.Service = New(opts)
+		disk.beforeRead = sync.OnceFunc(func() { f.download(t, recordsPerObject) })
+		if err := f.read(t.Context(), 0); err != nil {
+			t.Errorf("the reader got %v", err)
 		}
 	})
 }

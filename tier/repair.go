@@ -35,6 +35,7 @@ func (p *pass) repair(ctx context.Context, offsets Range, cause error) error {
 			return p.s.AdvanceStart(ctx, p.log, end)
 		}
 	}
+	// A rewrite must add every later entry, also beyond the given range.
 	for r.next < end && (r.next < offsets.End || r.out != nil || r.lostPages) {
 		if err := r.step(ctx, end); err != nil {
 			return err
@@ -102,7 +103,7 @@ func (p *pass) newRepairer(ctx context.Context, from, end ids.Offset) (*repairer
 	case r.lostPages:
 		from = 0 // the lost entries may begin anywhere below
 	case found && first.base <= from:
-		r.next, from = first.base, first.Offset
+		r.next, from = first.base, first.Offset // the listing must include the entry's object
 	default:
 		r.next = min(from, p.tier.End)
 		from = r.next
@@ -168,6 +169,7 @@ func (r *repairer) step(ctx context.Context, end ids.Offset) error {
 		}
 		return r.add(ctx, e, nil)
 	case r.next < r.tier.End:
+		// These records were uploaded, and their object may come back. Only AcceptLoss lets readers skip them.
 		end = min(end, r.tier.End)
 		r.damage = cmp.Or(r.damage, gapError(r.next, end))
 		r.next = end
@@ -192,6 +194,7 @@ func (r *repairer) add(ctx context.Context, e entry, epochs []metadata.EpochStar
 		return err
 	}
 	if e.End > r.tier.End {
+		// The commit of this object was lost, and with it the Tier's record of its takeover and epochs.
 		r.takeovers = withTakeover(r.takeovers, r.bucket.tags.takeoverOf(e.objectID), e.Offset)
 		for _, s := range epochs {
 			if s.Offset < e.End {

@@ -3,17 +3,21 @@ package tier
 import (
 	"context"
 	"errors"
+	"path"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/objectstore/storetest"
+	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/replica"
 )
 
 // repairFixture is a node whose manifests have two entries in each page.
@@ -503,4 +507,54 @@ func TestLogStartFollowsTheLogIfNothingWasEverUploaded(t *testing.T) {
 		f.expectRecords(40, 41)
 		f.expectProblems("after the repair")
 	})
+}
+
+// loseFirstSegment stops the Service, and opens the log again without its first segment.
+func (f repairFixture) loseFirstSegment() {
+	f.t.Helper()
+	f.stop()
+	must(f.t, f.replicas[0].Close(true))
+	synctest.Wait()
+	opts := fixtureStorage{f.nodeFixture}.LogOptions(f.shard)
+	files, err := f.disk.ReadDir(opts.Dir)
+	must(f.t, err)
+	for _, file := range files {
+		if strings.HasPrefix(file.Name, strings.Repeat("0", 20)) {
+			must(f.t, f.disk.Remove(path.Join(opts.Dir, file.Name)))
+		}
+	}
+	opts.Replicated = func() bool { return true }
+	must(f.t, f.shared.Journal.WriteMarks())
+	f.logs[0], err = log.Open(opts)
+	must(f.t, err)
+	f.manager = replica.NewManager(replica.ManagerOptions{
+		Self: 1, Storage: fixtureStorage{f.nodeFixture}, Remote: f, WakeWorker: func() {},
+	})
+	f.newTerm()
+	f.replicas[0], err = f.manager.Attach(f.shard, f.logs[0], false)
+	must(f.t, err)
+	for f.manager.RunJob() {
+	}
+}
+
+func TestRepairGivesUpNoRecordsThatAnotherReplicaMayHave(t *testing.T) {
+	for uploaded, want := range map[bool]error{false: errMissing, true: nil} {
+		withSmallPages(t, fixtureOptions{}, func(t *testing.T, f repairFixture) {
+			f.produce(21)
+			if uploaded {
+				f.settle()
+			}
+			f.loseFirstSegment()
+			replicas := []ids.BrokerID{1, f.register("n2")}
+			f.editTopic(func(t *metadata.Topic) {
+				p := &t.Partitions[0]
+				p.Replicas, p.Epoch, p.Version = replicas, p.Epoch+1, p.Version+1
+			})
+			f.start()
+			err := f.repairRange(Range{0, 20})
+			if f.tier().Start != 0 || !errors.Is(err, want) {
+				t.Errorf("with uploads %v: the repair returned %v and left %+v", uploaded, err, f.tier())
+			}
+		})
+	}
 }
