@@ -429,7 +429,7 @@ func TestLookupsByTimeInALargeObjectReadOnlyTheChunksThatCanMatch(t *testing.T) 
 		lookUp(3, 2)
 		largest(1, 2)
 		must(t, f.deleteRecords(5))
-		if got, _, err := f.MaxTimestamp(t.Context(), f.shard, f.term(), 0, 8); errcode.Of(err) != errcode.StorageFailed {
+		if got, _, err := f.MaxTimestamp(t.Context(), f.shard, f.term(), 5, 8); errcode.Of(err) != errcode.StorageFailed {
 			t.Errorf("the largest timestamp may be in a corrupt chunk: got %+v and %v", got, err)
 		}
 		f.flipByte(object, thirdChunk) // it is intact again

@@ -402,6 +402,15 @@ func TestRepairDropsADamagedPageOfDeletedRecords(t *testing.T) {
 	}
 }
 
+func TestRepairAmongDeletedOffsetsKeepsAllLaterRecords(t *testing.T) {
+	withSevenObjects(t, 70, func(t *testing.T, f repairFixture) {
+		must(t, f.deleteRecords(25))
+		f.loseHead()
+		must(t, f.repairRange(Range{0, 20}))
+		f.expectRecords(25, 71)
+	})
+}
+
 func TestReplacedPagesAreDeletedSoonAfterARepair(t *testing.T) {
 	withSevenObjects(t, 0, func(t *testing.T, f repairFixture) {
 		pages := len(f.objects(pageSuffix))
