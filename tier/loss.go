@@ -96,8 +96,8 @@ func (p *pass) replaceWithGap(ctx context.Context, m manifest, lost Range) error
 		return err
 	}
 	w, err := p.rewriteFrom(ctx, m, lost.Start)
-	// If the loss begins within an entry, as a corrupt chunk can, its earlier records keep an entry of their own. The walk
-	// below adds the entry again if it also has records after the loss.
+	// If the loss begins within an entry, as a corrupt chunk can, its earlier records keep an entry of their own.
+	// The walk below adds the entry again if it also has records after the loss.
 	if err == nil && hasBefore && max(before.base, p.tier.Start) < lost.Start {
 		before.End, before.Continued = lost.Start, before.Continued || before.End > lost.End
 		err = w.add(ctx, before.entry)

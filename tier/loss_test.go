@@ -146,8 +146,8 @@ func TestFailedRequestNeverMakesAcceptLossGiveUpOtherRecords(t *testing.T) {
 // segmentTimeStep is a difference of timestamps, in milliseconds, that starts a new segment.
 const segmentTimeStep = 2000 * 24 * 3600 * 1000
 
-// withLargeAmongSmallObjects runs test on five objects for the offsets 0 to 5. The third has two chunks, with the offsets
-// 2 and 3. The timestamps of object i are i times segmentTimeStep.
+// withLargeAmongSmallObjects runs test on five objects for the offsets 0 to 5. The third has two chunks, with the
+// offsets 2 and 3. The timestamps of object i are i times segmentTimeStep.
 func withLargeAmongSmallObjects(t *testing.T, test func(t *testing.T, f repairFixture)) {
 	t.Helper()
 	withSmallPages(t, fixtureOptions{segmentBytes: 2 * chunkBytes}, func(t *testing.T, f repairFixture) {

@@ -176,8 +176,8 @@ func TestManifestWithPagesEqualsAPlainList(t *testing.T) {
 	}
 }
 
-// repairedParts are the entries of a manifest after repairs. No object has the offsets 8, 9 and 24. The second object at
-// 14 also has the records of its two predecessors, and the one at 26 has lost its middle.
+// repairedParts are the entries of a manifest after repairs. No object has the offsets 8, 9 and 24. The second
+// object at 14 also has the records of its two predecessors, and the one at 26 has lost its middle.
 var repairedParts = func() (parts []part) {
 	for i, p := range [][3]ids.Offset{ // the object's first offset, the first that is read from it, and the end
 		{0, 0, 2}, {2, 2, 4}, {4, 4, 6}, {6, 6, 8}, {10, 10, 12}, {12, 12, 14}, {14, 14, 16}, {16, 16, 17},
@@ -215,7 +215,7 @@ func newPagedManifest(t *testing.T) *pagedManifest {
 	return m
 }
 
-// takeLoaded returns the offsets of each page that was read since the last call, including a gap before its first entry.
+// takeLoaded returns the offsets of each page that was read since the last call, with any gap before it.
 func (m *pagedManifest) takeLoaded() (pages []Range) {
 	for _, r := range m.loaded {
 		offsets := Range{End: r.End}

@@ -358,7 +358,8 @@ func (f repairFixture) expectLookups(timestamps []int64, end ids.Offset) {
 	remaining := timestamps[min(start, end):end]
 	check := func(kind string, ts int64, want int, got log.TimeOffset, ok bool, err error) {
 		f.t.Helper()
-		if err != nil || ok != (want >= 0) || ok && (got.Offset != start+ids.Offset(want) || got.Timestamp != remaining[want]) {
+		isRight := want >= 0 && got.Offset == start+ids.Offset(want) && got.Timestamp == remaining[want]
+		if err != nil || ok != (want >= 0) || ok && !isRight {
 			f.t.Fatalf("%s %d in the offsets %d to %d: got %+v, %v, %v; want position %d of %v",
 				kind, ts, start, end-1, got, ok, err, want, remaining)
 		}

@@ -156,8 +156,8 @@ func (f repairFixture) expectReaderStopsAt(off ids.Offset, text string) {
 	}
 }
 
-// failEachRequest repeats an operation, and lets another of its requests for the shard's objects fail each time. It must
-// then return an expected error and leave the Tier alone. The last attempt has no failure, and must succeed.
+// failEachRequest repeats an operation, and lets another of its requests for the shard's objects fail each time.
+// It must then return an expected error and leave the Tier alone. The last attempt has no failure, and must succeed.
 func (f repairFixture) failEachRequest(operation func() error, isExpected func(error) bool) {
 	f.t.Helper()
 	defer f.store.SetHook(nil)
