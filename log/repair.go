@@ -49,7 +49,8 @@ func (l *Log) applyRecovery(r *recoveredState, sync func() error) error {
 	l.floor.Store(min(max(l.floor.Load(), int64(r.start)), int64(r.end)))
 	l.commit.Store(min(max(l.commit.Load(), int64(entry.Commit)), int64(r.end)))
 	// Reading a record back does not prove that it is on disk, because the page cache survives a process crash. Only
-	// the mark does, so without one all records count as unsynced.
+	// the mark does, so without one the durable offset is the start. Recovery then still takes all segments but the last
+	// to be synced; see firstSegmentToScan.
 	durable := r.start
 	if entry.MarkKnown {
 		durable = max(min(entry.Mark, r.end), r.start)
