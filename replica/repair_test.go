@@ -590,22 +590,38 @@ func TestRepairGivesUpALogOnlyIfNothingIsLostByThat(t *testing.T) {
 		describe func(st *LogState, health *Health, damaged, end ids.Offset)
 		want     string
 	}{
-		"a healthy replica ends just before the record": {true, 3,
-			func(st *LogState, h *Health, damaged, _ ids.Offset) { st.End, *h = damaged, Healthy }, kept},
-		"a healthy replica ends just after the record": {true, 3,
-			func(st *LogState, h *Health, damaged, _ ids.Offset) { st.End, *h = damaged+1, Healthy }, rebuilt},
-		"the leader starts at the record": {false, 1,
-			func(st *LogState, _ *Health, damaged, _ ids.Offset) { st.Start = damaged }, kept},
-		"the leader has deleted the record": {false, 1,
-			func(st *LogState, _ *Health, damaged, _ ids.Offset) { st.Start = damaged + 1 }, rebuilt},
-		"an open log, which can delete the record too": {true, 1,
-			func(st *LogState, _ *Health, damaged, _ ids.Offset) { st.Start = damaged + 1 }, kept},
-		"the leader starts at the end, so a commit may rely on this log": {false, 1,
-			func(st *LogState, _ *Health, _, end ids.Offset) { st.Start, st.End = end, end }, rebuilt},
-		"the leader starts after the end": {false, 1,
-			func(st *LogState, _ *Health, _, end ids.Offset) { st.Start, st.End = end+1, end+1 }, dropped},
-		"only a follower starts after the end": {false, 3,
-			func(st *LogState, _ *Health, _, end ids.Offset) { st.Start, st.End = end+1, end+1 }, kept},
+		"a healthy replica ends just before the record": {
+			true, 3,
+			func(st *LogState, h *Health, damaged, _ ids.Offset) { st.End, *h = damaged, Healthy }, kept,
+		},
+		"a healthy replica ends just after the record": {
+			true, 3,
+			func(st *LogState, h *Health, damaged, _ ids.Offset) { st.End, *h = damaged+1, Healthy }, rebuilt,
+		},
+		"the leader starts at the record": {
+			false, 1,
+			func(st *LogState, _ *Health, damaged, _ ids.Offset) { st.Start = damaged }, kept,
+		},
+		"the leader has deleted the record": {
+			false, 1,
+			func(st *LogState, _ *Health, damaged, _ ids.Offset) { st.Start = damaged + 1 }, rebuilt,
+		},
+		"an open log, which can delete the record too": {
+			true, 1,
+			func(st *LogState, _ *Health, damaged, _ ids.Offset) { st.Start = damaged + 1 }, kept,
+		},
+		"the leader starts at the end, so a commit may rely on this log": {
+			false, 1,
+			func(st *LogState, _ *Health, _, end ids.Offset) { st.Start, st.End = end, end }, rebuilt,
+		},
+		"the leader starts after the end": {
+			false, 1,
+			func(st *LogState, _ *Health, _, end ids.Offset) { st.Start, st.End = end+1, end+1 }, dropped,
+		},
+		"only a follower starts after the end": {
+			false, 3,
+			func(st *LogState, _ *Health, _, end ids.Offset) { st.Start, st.End = end+1, end+1 }, kept,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, m := newActiveSegmentScenario(t)

@@ -576,7 +576,8 @@ func (f *nodeFixture) expectTidyStore(when string) {
 	m, err := f.storedManifest(f.t.Context(), f.bucket(f.shard), f.tier())
 	must(f.t, err)
 	damage, unlisted, err := f.findDamage(
-		f.t.Context(), f.bucket(f.shard), f.tier(), m, Range{f.tier().Start, f.tier().End}, false)
+		f.t.Context(), f.bucket(f.shard), f.tier(), m, Range{f.tier().Start, f.tier().End}, false,
+	)
 	if err != nil || len(damage) > 0 || unlisted > 0 {
 		f.t.Fatalf("%s: the store has the damage %v and %d unlisted objects, %v", when, damage, unlisted, err)
 	}

@@ -180,9 +180,26 @@ func TestManifestWithPagesEqualsAPlainList(t *testing.T) {
 // object at 14 also has the records of its two predecessors, and the one at 26 has lost its middle.
 var repairedParts = func() (parts []part) {
 	for i, p := range [][3]ids.Offset{ // the object's first offset, the first that is read from it, and the end
-		{0, 0, 2}, {2, 2, 4}, {4, 4, 6}, {6, 6, 8}, {10, 10, 12}, {12, 12, 14}, {14, 14, 16}, {16, 16, 17},
-		{14, 17, 20}, {20, 20, 21}, {21, 21, 22}, {22, 22, 24}, {25, 25, 26}, {26, 26, 27}, {27, 27, 28}, {26, 28, 30},
-		{30, 30, 32}, {32, 32, 33}, {33, 33, 35}, {35, 35, 36},
+		{0, 0, 2},
+		{2, 2, 4},
+		{4, 4, 6},
+		{6, 6, 8},
+		{10, 10, 12},
+		{12, 12, 14},
+		{14, 14, 16},
+		{16, 16, 17},
+		{14, 17, 20},
+		{20, 20, 21},
+		{21, 21, 22},
+		{22, 22, 24},
+		{25, 25, 26},
+		{26, 26, 27},
+		{27, 27, 28},
+		{26, 28, 30},
+		{30, 30, 32},
+		{32, 32, 33},
+		{33, 33, 35},
+		{35, 35, 36},
 	} {
 		id := objectID{Offset: p[0], Generation: 1, Nonce: uint64(i)}
 		parts = append(parts, part{entry{objectID: id, End: p[2], Bytes: 1 << i}, p[1]})

@@ -490,7 +490,8 @@ func TestLocalRecordsAreNotDeletedForObjectsOfAnEndedGeneration(t *testing.T) {
 		f.metadata.execute(metadata.SetTopicConfigs{Topics: []metadata.TopicConfigChange{{
 			Topic: metadata.TopicRef{ID: f.shard.Topic},
 			Changes: []kafkaconfig.ConfigChange{
-				{Name: "remote.storage.enable", Value: "false"}, {Name: "remote.log.delete.on.disable", Value: "true"},
+				{Name: "remote.storage.enable", Value: "false"},
+				{Name: "remote.log.delete.on.disable", Value: "true"},
 				{Name: "local.retention.bytes", Value: "1"},
 			},
 		}}})
