@@ -99,7 +99,7 @@ func (s *Source) Start() {
 // Stop closes the listener and all connections.
 func (s *Source) Stop() {
 	_ = s.listener.Close()
-	time.Sleep(time.Millisecond) // fake time advances only after the accept loop has ended
+	time.Sleep(time.Millisecond) //nolint:forbidigo // fake time advances only after the accept loop has ended
 	s.mu.Lock()
 	for _, conn := range s.conns {
 		_ = conn.Close()
@@ -220,7 +220,7 @@ func (s *Source) respondOrIntercept(req kmsg.Request) kmsg.Response {
 func (s *Source) respond(req kmsg.Request) kmsg.Response {
 	if fetch, ok := req.(*kmsg.FetchRequest); ok {
 		deadline := time.Now().Add(time.Duration(fetch.MaxWaitMillis) * time.Millisecond)
-		for ; ; time.Sleep(50 * time.Millisecond) {
+		for ; ; time.Sleep(50 * time.Millisecond) { //nolint:forbidigo // a long poll in fake time
 			if resp, ready := s.fetch(fetch); ready || !time.Now().Before(deadline) {
 				return resp
 			}
