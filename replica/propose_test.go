@@ -123,6 +123,27 @@ func TestLeaderVouchesOnlyForASuccessorThatHasEveryRecord(t *testing.T) {
 	}
 }
 
+// A leader passes on only the statement that it could make about itself.
+func TestLeaderVouchesForASuccessorOnlyOnceItIsCompleteItself(t *testing.T) {
+	for _, stored := range []bool{true, false} {
+		e := newQuorumProposals(t)
+		e.elect(2, 1)
+		if stored {
+			e.work(2) // its marker
+		}
+		e.exchange(1)
+		e.work(1)
+		e.exchange(1)
+		e.leader().manager.SetHealth(DiskFailing)
+		c := e.proposed()
+		e.sim.require(c.Leader == 1, "broker 1 is not the successor")
+		if c.LeaderComplete != stored {
+			t.Errorf("the leader has stored its marker: %t, but lets its successor serve as the only copy: %t",
+				stored, c.LeaderComplete)
+		}
+	}
+}
+
 func TestLeaderRecordsItselfAsLaggingOnlyIfItHandsOverDuringItsFence(t *testing.T) {
 	e := newQuorumProposals(t)
 	s, manager := e.sim, e.leader().manager

@@ -702,6 +702,27 @@ func TestClosedLogSkipsDamagedRecordsOnlyIfTheLeaderHasDeletedThem(t *testing.T)
 	}
 }
 
+func TestClosedLogIsNotRebuiltForFailingToStoreTheLeadersDeletion(t *testing.T) {
+	s, m := newRepairScenario(t)
+	lost := m.damage(2, 1)
+	f, err := s.node(2).disk.OpenFile(lost.file, os.O_RDWR, 0)
+	s.must(err)
+	s.must(errors.Join(f.Truncate(lost.pos), f.Close()))
+	p := m.startRepair(2, false)
+	respondDeleted := func() {
+		for range 100 {
+			m.denyRepairWith(2, func(_ ids.BrokerID, r *Message) { r.Logs[m.id.Kind].Start = m.end() - 1 })
+		}
+	}
+	p.journalFS.Add(vfstest.Rule{Match: writesTo(""), Err: syscall.EIO})
+	respondDeleted()
+	s.require(p.logs[m.id] == nil, "the log opened without a stored start offset")
+	s.require(len(p.manager.Proposals().Lost) == 0, "a local write error costs the replica its log")
+	p.journalFS.Clear()
+	respondDeleted()
+	s.require(p.logs[m.id] != nil, "the repair does not resume once the journal accepts writes")
+}
+
 // The requester gives up its own files if a source is healthy, so a source with a fault must not claim that.
 func TestRepairSourceIsHealthyOnlyIfItCouldReplaceTheWholeLog(t *testing.T) {
 	for name, fault := range map[string]func(m *logModel){

@@ -31,10 +31,11 @@ type simNode struct {
 // simProcess is one run of a node. It plays the part of the broker and implements Storage.
 type simProcess struct {
 	*simNode
-	manager *Manager
-	fs      *vfstest.Fault
-	shared  *log.Shared
-	logs    map[ids.ShardID]*log.Log
+	manager   *Manager
+	fs        *vfstest.Fault
+	journalFS *vfstest.Fault // separate, so that the faults of fs spare the journal
+	shared    *log.Shared
+	logs      map[ids.ShardID]*log.Log
 
 	dead        bool
 	diskFull    bool
@@ -96,10 +97,10 @@ func (n *simNode) start(fate diskFate) {
 	}
 	p := &simProcess{
 		simNode: n, fs: vfstest.NewFault(n.disk), logs: map[ids.ShardID]*log.Log{}, peers: map[ids.BrokerID]*simPeer{},
-		clockRate: 0.8 + 0.45*s.rnd.Float64(),
+		journalFS: vfstest.NewFault(n.disk), clockRate: 0.8 + 0.45*s.rnd.Float64(),
 	}
 	s.must(errors.Join(p.fs.MkdirAll("data", 0o700), p.fs.SyncDir(".")))
-	j, err := journal.Open(n.disk, "data/journal", journal.Options{})
+	j, err := journal.Open(p.journalFS, "data/journal", journal.Options{})
 	s.must(err)
 	pool, mode := buf.NewPool(1<<20), log.SyncNone // maintain stands in for periodic syncs
 	if s.commitOnSync {

@@ -273,6 +273,24 @@ func TestLeaderWhoseProbesAreLostGivesWay(t *testing.T) {
 	}
 }
 
+func TestLeaderIsNotBlamedForRecordsThatItHasNotSent(t *testing.T) {
+	for _, sent := range []bool{false, true} {
+		e := newElections(t, false)
+		_, err := e.term(e.leader()).Confirm(&Waiter{Notify: func(error) {}})
+		e.sim.must(err)
+		e.wantSent(1, 2, MsgProbe) // no response arrives
+		e.wantSent(1, 3, MsgProbe)
+		e.writeOne()
+		if sent {
+			e.loseMessages(6 * time.Second)
+			e.sim.require(e.gaveWay(), "the shard keeps a leader whose records reach no follower")
+		} else {
+			e.tick(toTicks(6 * time.Second))
+			e.sim.require(!e.gaveWay(), "a shard that only waits for its turn on the connection changes its leader")
+		}
+	}
+}
+
 func TestLeaderStaysIfItsFollowersLackNoRecord(t *testing.T) {
 	e := newElections(t, false)
 	e.writeOne()
@@ -371,6 +389,27 @@ func TestNewLeaderIgnoresAStalledSourceOnlyIfNoCommittedRecordCanBeLost(t *testi
 					"the leader waits for uncommitted records")
 			}
 		})
+	}
+}
+
+// A recovering leader cannot tell whether it has lost the records that only the source has.
+func TestRecoveringLeaderKeepsWaitingForAStalledSourceThatIsDeclaredDown(t *testing.T) {
+	for _, recovering := range [][]ids.BrokerID{nil, {2}} {
+		e := newProposalScenario(t, metadata.AllFeatures, metadata.ConsistencyLeader, 2)
+		s := e.sim
+		s.models = nil
+		s.dropRecordsFrom(1)
+		e.writeOne()
+		e.appoint(metadata.PartitionChange{Leader: 2, Withdrawn: []ids.BrokerID{1}, Recovering: recovering})
+		s.expire(1)
+		s.runFor(10 * time.Second)
+		if recovering == nil {
+			s.require(e.serving(), "an intact leader waits for uncommitted records")
+			continue
+		}
+		s.require(e.fencing(), "the leader started without records that may be committed")
+		s.heal()
+		s.runUntil("the missing record", 10*time.Second, func() bool { return e.on(2).position.End == 2 })
 	}
 }
 
