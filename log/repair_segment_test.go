@@ -9,8 +9,10 @@ import (
 	"io/fs"
 	"math"
 	"math/rand/v2"
+	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -1329,6 +1331,42 @@ func TestSegmentRepairNeedsNoCopyOfDeletedRecords(t *testing.T) {
 			wantLayout(t, d.Mem, "")
 		}
 	}
+}
+
+func TestRepairThatWaitsForRetentionEndsIfThatDeletesTheDamage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk, gate := vfstest.NewFault(vfstest.NewMem()), make(chan struct{})
+		p := replicaOn(t, disk, true)
+		mustAppend(t, p.l, storedBatch(0))
+		rollAndSeal(t, p.l)
+		p.flip(offsetName(testDir, 0, segmentSuffix), secondBatchPos-1)
+		_ = p.l.Scrub(noPace) // the damage is checked below
+		mustAppend(t, p.l, storedBatch(2))
+		if !p.l.Damaged() {
+			t.Fatal("the scrub has missed the damage")
+		}
+		// Retention rolls the active segment, which it may delete too. It is held before it has deleted any.
+		p.l.SetFloor(4)
+		p.l.Grant(Permit{Start: 4})
+		disk.Add(vfstest.Rule{Match: func(vfstest.Op) bool { return true }, Block: gate})
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			if _, err := p.l.EnforceRetention(t.Context()); err != nil {
+				t.Error(err)
+			}
+		})
+		synctest.Wait()
+		wg.Go(func() {
+			if r, err := NextRepair(p.options(), p.l, ids.NoOffset); r != nil || err != nil {
+				t.Errorf("got a repair: %v, and the error %v, although the damaged segment is deleted", r != nil, err)
+			}
+		})
+		for p.l.preemptors.Load() == 0 { // synctest.Wait does not return during a wait for a mutex
+			runtime.Gosched()
+		}
+		close(gate)
+		wg.Wait()
+	})
 }
 
 // An index stores offsets in 32 bits, relative to its segment.
