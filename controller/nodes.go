@@ -60,7 +60,7 @@ func applyRegisterNode(b *metadata.Builder, c metadata.RegisterNode) metadata.Re
 	case c.Process != 0 && c.Process == old.Process:
 		return metadata.Result{Node: old, Unchanged: true}
 	case loss == lostDirectory && old.Live && old.PeerAddr != c.PeerAddr:
-		// With the same directory or the same address, this is a restart. With neither, it may be a second node.
+		// A different or outdated directory at a different address may be a second node that uses a live node's ID.
 		return errorResult(errcode.DuplicateResource,
 			"node ID %s is in use by a live node at %s: choose another ID, or stop that node", c.ID, old.PeerAddr)
 	}

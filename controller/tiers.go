@@ -281,7 +281,7 @@ func claimTierStore(b *metadata.Builder, c *metadata.ClaimTierStore) error {
 	case next.StoreID == "" && (len(next.Deletions) > 0 || hasTieredTopic(m)):
 		// This is the first claim. Nothing refers to the store yet, so it may hold an outdated claim or none.
 	case next.StoreID == "" || c.Found != next.Claim:
-		// A cluster without objects claims no store, because only the end of a deletion releases it.
+		// Without a tiered topic or a pending deletion, claim nothing: only the end of a deletion releases a store.
 		// A claim must reach the store before the next is made. The store could otherwise hold any earlier one.
 		return nil
 	}

@@ -639,6 +639,7 @@ func TestOnlyTheClustersStoreCanBeClaimed(t *testing.T) {
 	cmd.StoreID = "other"
 	f.conflict(metadata.ConflictTierStore, cmd)
 
+	// Brokers that all lack a store agree on the empty ID, but that is no store to claim.
 	f = newUnclaimedFleet(t)
 	for b := range ids.BrokerID(4) {
 		f.reportStore(b+1, "")

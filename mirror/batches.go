@@ -148,7 +148,7 @@ func sameBatch(local, remote *batch, maxDecodedBytes int) (bool, error) {
 	case local.CRC == remote.CRC:
 		return true, nil
 	case local.IsControl():
-		// Markers are written anew here, so their bytes differ from the source's.
+		// The mirror writes its own markers, so their bytes differ from the source's.
 		ours, _ := local.marker()
 		theirs, _ := remote.marker()
 		return ours == theirs, nil

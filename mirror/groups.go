@@ -353,7 +353,7 @@ func (s *Service) deleteShareGroup(ctx context.Context, g *copiedGroup) error {
 			}
 		}
 	}
-	// The group keeps its topics while a queue may remain, so that Kafka's tools and the next reading still find that.
+	// While a queue may remain, keep the group's topics, so that Kafka's tools and the next snapshot still find it.
 	if kept, err := s.followQueues(ctx, g.Group, queues); kept > 0 || err != nil {
 		return err
 	}

@@ -29,8 +29,9 @@ type promotion struct {
 	since time.Time
 }
 
-// observe records the ends in snap, which has just applied. It returns nil if all records of topics are here and the
-// source has been idle for quietTime. Otherwise the error describes what the promotion waits for.
+// observe records the source's ends from snap, whose group offsets have just been stored. It returns nil if all records
+// of topics are copied, no transaction is open, and the source has been idle for quietTime. Otherwise the error
+// describes what the promotion waits for.
 func (p *promotion) observe(snap *sourceSnapshot, topics []*metadata.Topic, shards map[ids.ShardID]shardStatus) error {
 	ends := map[topicPartition]ids.Offset{}
 	var obstacle error
