@@ -3,6 +3,7 @@ package log
 import (
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"strings"
 	"syscall"
 	"testing"
@@ -381,4 +382,66 @@ func TestIntactReaderSearchesPastDamageOnAFailingDisk(t *testing.T) {
 	disk.Clear()
 	disk.Add(vfstest.Rule{Err: syscall.EIO, Match: readsBatches(0), Nth: 2, Sticky: true})
 	replicaOn(t, disk, false).wantSupplied(3, 1<<20, "", 3)
+}
+
+// Only its header identifies a segment, so the reader cannot tell two segments with corrupt headers apart.
+func TestIntactReaderScansASegmentWithACorruptHeaderFromItsFirstBatch(t *testing.T) {
+	d := newStoredLog(t, 12)
+	d.remove(indexSuffix, 0, 4)
+	d.flip(0, segmentSuffix, 20)
+	d.flip(4, segmentSuffix, 20)
+	p := replicaOn(t, d.Mem, false)
+	p.wantSupplied(2, 1<<20, "2-4", 4)
+	p.wantSupplied(4, 1<<20, "4-6 6-8", 8)
+
+	// The name of the file still shows where the first batch must start.
+	d.setBaseOffset(0, firstBatchPos, 1)
+	replicaOn(t, d.Mem, false).wantSupplied(1, 1<<20, "", 1)
+}
+
+func TestIntactReaderTreatsADamagedIndexAsMissing(t *testing.T) {
+	d := regrownLog(t)
+	replicaOn(t, d.Mem, false).wantSupplied(4, 1<<20, "4-6 6-8", 8)
+	d.damageIndexEntries(4)
+	replicaOn(t, d.Mem, false).wantSupplied(4, 1<<20, "4-6 6-8 8-10 10-12", 12)
+}
+
+// After a restart, only the last index entries of the active segment are in memory.
+func TestIntactReaderSearchesTheActiveSegmentPastAnUnreadableSector(t *testing.T) {
+	const batches, twoBatchesPerBlock = 200, 150
+	interval := withConfig(func(c *Config) { c.IndexIntervalBytes = twoBatchesPerBlock })
+	stored := vfstest.NewMem()
+	e := newEnv(t, stored, interval)
+	l := e.open()
+	for range batches {
+		mustAppend(t, l, batchSpec{key: "k"})
+	}
+	closeAll(t, e, l)
+	for damaged := batches - 6; damaged < batches; damaged += 2 {
+		d := storedLog{copyDisk(t, stored), t}
+		disk := vfstest.NewFault(d.Mem)
+		p := replicaOn(t, disk, true)
+		d.flip(0, segmentSuffix, batchPos(damaged)+9) // its length, so that an ordinary read cannot skip it
+		disk.Add(vfstest.Rule{Err: syscall.EIO, Match: func(op vfstest.Op) bool {
+			return readsBatches(0)(op) && op.Off < int64(batchPos(1))
+		}})
+		from := ids.Offset(damaged + 1)
+		p.wantSupplied(from, 1, fmt.Sprintf("%d-%d", from, from+1), from+1)
+	}
+}
+
+// The search takes quadratic time, and a large index interval allows thousands of batches in a block.
+func TestCorruptPrefixIsCorrectedOnlyInABlockOfLimitedSize(t *testing.T) {
+	for batches, want := range map[int64]bool{maxCorrectedBatches: true, 2 * maxCorrectedBatches: false} {
+		var block []byte
+		var checksum uint32
+		for base := range batches {
+			batch := recordbatch.Empty(base, 1, 0)
+			block, checksum = append(block, batch...), crc32.Update(checksum, castagnoli, batch[:batchPrefixBytes])
+		}
+		block[8] ^= 1 // the length of the first batch
+		if got := correctPrefixes(block, checksum); got != want {
+			t.Errorf("a block of %d batches: corrected=%t, want %t", batches, got, want)
+		}
+	}
 }

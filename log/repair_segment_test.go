@@ -1394,3 +1394,64 @@ func TestSegmentRepairIsNotAffectedByTombstonesPurgedBeforeTheCopies(t *testing.
 		}
 	}
 }
+
+func TestSegmentRepairIsObsoleteEvenIfRetentionCannotRemoveItsFile(t *testing.T) {
+	for _, end := range []func(*SegmentRepair) error{(*SegmentRepair).Finish, (*SegmentRepair).SetLost} {
+		for start, want := range map[ids.Offset]error{4: nil, 8: errSegmentReplaced} {
+			d := newStoredLog(t, 12)
+			disk := vfstest.NewFault(d.Mem)
+			p := replicaOn(t, disk, true)
+			d.damageBatch(4, secondBatchPos)
+			damaged, r := d.read(4), p.beginRepair()
+			mustAdd(t, r, offer(6, 8, 0, storedCopy(t, 6)), 0)
+			p.l.SetFloor(12)
+			testutil.Must(t, p.l.AdvanceStart(start))
+			disk.Add(vfstest.Rule{Err: syscall.EIO, Match: func(op vfstest.Op) bool {
+				return op.Kind == vfstest.OpRemove && op.Path == offsetName(testDir, 4, repairSuffix)
+			}})
+			if _, err := p.l.Maintain(t.Context()); errors.Is(err, syscall.EIO) != (start == 8) {
+				t.Fatalf("start=%d: retention returned %v", start, err)
+			}
+			disk.Clear()
+			err := end(r)
+			if written := !bytes.Equal(d.read(4), damaged); !errors.Is(err, want) || written != (want == nil) {
+				t.Errorf("start=%d: got %v and written=%t, want %v; only a retained segment may be written",
+					start, err, written, want)
+			}
+		}
+	}
+}
+
+// The checksum that proves a repair covers the deleted batches of the segment too.
+func TestSegmentRepairKeepsIntactDeletedBatches(t *testing.T) {
+	d := newStoredLog(t, 12)
+	p, original := replicaOn(t, d.Mem, true), d.read(4)
+	testutil.Must(t, p.l.AdvanceStart(6))
+	d.damageBatch(4, secondBatchPos)
+	r := p.beginRepair()
+	mustAdd(t, r, offer(6, 8, 0, storedCopy(t, 6)), 0)
+	testutil.Must(t, r.Finish())
+	if !bytes.Equal(d.read(4), original) {
+		t.Error("the segment differs from the original, so its checksum has not verified the copy")
+	}
+}
+
+// A salvage gives a gap the epoch of the batch before it, which the history omits once that batch is deleted.
+func TestSegmentRepairTakesAnOlderEpochAcrossTheLogStartOnlyForAGap(t *testing.T) {
+	for name, tc := range map[string]struct {
+		batch []byte
+		want  bool
+	}{
+		"gap":     {recordbatch.Empty(4, 2, 1), true},
+		"records": {placed(t, batchSpec{records: 2, epoch: 1}, 4), false},
+	} {
+		d := newStoredLog(t, 12)
+		p := replicaOn(t, d.Mem, true)
+		testutil.Must(t, p.l.AdvanceStart(5))
+		d.damageBatch(4, firstBatchPos)
+		added, _, err := p.beginRepair().Add(offer(5, 6, 0, tc.batch), 12, true)
+		if added != tc.want || err != nil {
+			t.Errorf("%s: got added=%t and %v, want added=%t", name, added, err, tc.want)
+		}
+	}
+}

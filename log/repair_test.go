@@ -387,3 +387,49 @@ func TestReopenedSegmentsStayDamagedAfterATruncation(t *testing.T) {
 		t.Errorf("got the repair %v and the error %v, want a repair of segment 4", r, err)
 	}
 }
+
+func TestReopenedLogSyncsNewRecordsAlthoughAnOldSegmentIsLost(t *testing.T) {
+	for _, mark := range []ids.Offset{12, lostMark} {
+		d := newStoredLog(t, mark)
+		l := newEnv(t, d.Mem, withMode(SyncNone)).open()
+		d.remove(segmentSuffix, 0)
+		mustAppend(t, l, storedBatch(12))
+		if end, err := l.SyncNow(); end != 14 || err != nil {
+			t.Errorf("mark=%d: synced up to %d with %v; damage in an old segment must not stop appends", mark, end, err)
+		}
+	}
+}
+
+// A scrub reads only synced bytes.
+func TestReopenedLogScrubsAnUnsealedSegmentBelowTheMark(t *testing.T) {
+	d := newStoredLog(t, 12)
+	d.remove(indexSuffix, 0)
+	l := newEnv(t, d.Mem, withMode(SyncNone), withShared(func(s *Shared) { s.VerifyAllOnOpen = true })).open()
+	d.damageBatch(0, firstBatchPos)
+	if err := l.Scrub(noPace); err != nil || !l.Damaged() {
+		t.Errorf("got %v and damaged=%t, want the damage to be found", err, l.Damaged())
+	}
+}
+
+// A log that does not open serves none of its records.
+func TestReopenedLogNeedsAWorkingSyncOnlyForUnsyncedRecords(t *testing.T) {
+	for mark, want := range map[ids.Offset]error{12: nil, 10: ErrFailed} {
+		disk := vfstest.NewFault(killedLog(t, mark).Mem, vfstest.Rule{Match: isSegmentSync, Err: syscall.EIO})
+		if _, err := newEnv(t, disk, withMode(SyncOnCommit)).tryOpen(); !errors.Is(err, want) {
+			t.Errorf("synced up to %d of 12: got %v, want %v", mark, err, want)
+		}
+	}
+}
+
+func TestReopenedLogSyncsATransactionOnlyIfConfigured(t *testing.T) {
+	for _, enabled := range []bool{false, true} {
+		disk := vfstest.NewMem()
+		l := newEnv(t, disk, withMode(SyncNone)).open()
+		beginTransaction(t, l, 1, "k", "v")
+		option := withShared(func(s *Shared) { s.SyncTransactions = enabled })
+		l = newEnv(t, disk.ProcessKillImage(), withMode(SyncNone), option).open()
+		if b := l.Bounds(); b.End != 1 || (b.DurableEnd == 1) != enabled {
+			t.Errorf("SyncTransactions=%t: the log has %+v after Open", enabled, b)
+		}
+	}
+}

@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
@@ -65,6 +66,28 @@ func TestSalvageKeepsASegmentThatItCannotReplaceSafely(t *testing.T) {
 		err = s.Apply(newEnv(t, d.Mem).journal, func(string) error { return errQuarantine })
 		if !errors.Is(err, want) || !bytes.Equal(d.read(4), before) || d.exists(4, cleanedSuffix) {
 			t.Errorf("got %v, want %v, an unchanged segment and no temporary file", err, want)
+		}
+	}
+}
+
+func TestSalvageFailsIfTheMarkOfALogWithAFailedSyncCannotBeStored(t *testing.T) {
+	for _, want := range []error{nil, syscall.ENOSPC} {
+		d := newStoredLog(t, 12)
+		d.damageBatch(4, firstBatchPos)
+		d.damageBatch(8, firstBatchPos)
+		journalDisk := vfstest.NewFault(d.Mem)
+		j := newEnv(t, journalDisk).journal
+		testutil.Must(t, j.RecordSyncFailure(testShard))
+		s := planSalvage(t, d.Mem)
+		testutil.Must(t, s.LimitTo([]ids.Offset{8})) // damage remains, so Apply does not open and sync the log
+		if want != nil {
+			journalDisk.Add(vfstest.Rule{Match: opIn(vfstest.OpWrite), Nth: 1, Err: want})
+		}
+		if err := s.Apply(j, func(string) error { return nil }); !errors.Is(err, want) {
+			t.Errorf("got %v, want %v; a mark that keeps its old position makes the log look corrupt", err, want)
+		}
+		if e := storedEntry(t, d.Mem); !e.SyncFailed || want == nil && e.MarkBytes != 0 {
+			t.Errorf("the journal has %+v, want the failed sync and, after success, a mark without a position", e)
 		}
 	}
 }

@@ -347,7 +347,8 @@ func TestAnnouncedStartDeletesOnlyStableRecordsOfATopicThatIsBeingCopied(t *test
 		for _, name := range topics {
 			f.source.Write(name, "x", "y")
 		}
-		f.holdSnapshots("a")
+		// The open transaction keeps the last stable offset at 2, below the announced start.
+		f.source.Edit("a", func(t *mirrortest.Topic) { t.AppendInTransaction(1, "open") })
 		f.start()
 		f.propose(metadata.ReportMirroredShard{Broker: 1, Topic: f.topic("failed").ID, Failure: "diverged"})
 		f.meta.intercept(func(cmd metadata.Command) error {
@@ -358,19 +359,8 @@ func TestAnnouncedStartDeletesOnlyStableRecordsOfATopicThatIsBeingCopied(t *test
 		})
 		f.propose(metadata.StopMirror{Name: testMirror, Topics: []ids.TopicID{f.topic("stopping").ID}})
 		f.moveLeader("moved", ids.NoBroker)
-		shards := []ids.ShardID{{Topic: ids.TopicID{9}}, f.topic("a").Shard(-1), f.topic("a").Shard(1)}
 		for _, name := range topics {
-			shards = append(shards, f.topic(name).Shard(0))
-		}
-		var applied appliedSnapshot
-		for _, shard := range shards {
-			applied.Starts = append(applied.Starts, copiedOffset{Shard: shard, Offset: 3})
-		}
-		controllerOnly := f.opts
-		controllerOnly.Broker = nil
-		for _, s := range []*Service{New(f.t.Context(), controllerOnly), f.service} {
-			_, err := s.serveApplied(f.t.Context(), "n1", applied)
-			testutil.Must(f.t, err)
+			f.announceStart(f.service, 3, f.topic(name).Shard(0))
 		}
 		f.moveLeader("moved", 1)
 		f.expectRecords("a", "2=open")
@@ -378,4 +368,33 @@ func TestAnnouncedStartDeletesOnlyStableRecordsOfATopicThatIsBeingCopied(t *test
 			f.expectRecords(name, "0=x", "1=y")
 		}
 	})
+}
+
+// Every node receives all starts, and its metadata may be older or newer than the sender's.
+func TestAnnouncedStartIsIgnoredForAShardThatTheNodeDoesNotHave(t *testing.T) {
+	runFixture(t, []string{"a"}, func(f *fixture) {
+		f.source.Write("a", "x", "y")
+		f.start()
+		a, controllerOnly := f.topic("a"), f.opts
+		controllerOnly.Broker = nil
+		f.announceStart(New(f.t.Context(), controllerOnly), 1, a.Shard(0))
+		unknown := []ids.ShardID{{Topic: ids.TopicID{9}}, a.Shard(-1), a.Shard(1)}
+		f.announceStart(f.service, 1, unknown...)
+		f.expectRecords("a", "0=x", "1=y")
+
+		// Unknown shards do not keep the rest of an announcement from being applied.
+		f.announceStart(f.service, 1, append(unknown, a.Shard(0))...)
+		f.expectRecords("a", "1=y")
+	})
+}
+
+// announceStart sends s one announcement that the shards start at the given offset.
+func (f *fixture) announceStart(s *Service, start ids.Offset, shards ...ids.ShardID) {
+	f.t.Helper()
+	var applied appliedSnapshot
+	for _, shard := range shards {
+		applied.Starts = append(applied.Starts, copiedOffset{Shard: shard, Offset: start})
+	}
+	_, err := s.serveApplied(f.t.Context(), "n1", applied)
+	testutil.Must(f.t, err)
 }

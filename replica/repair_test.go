@@ -1040,8 +1040,8 @@ func TestOpenSegmentThatIsDamagedAgainIsRepairedAgain(t *testing.T) {
 
 func TestLossIsReportedOnlyWhileItIsCertain(t *testing.T) {
 	for name, doubt := range map[string]func(*simProcess){
-		"a replica is down": func(p *simProcess) { p.manager.SetPeer(3, false) },
-		"the disk fails":    func(p *simProcess) { p.fs.Add(vfstest.Rule{Err: syscall.EMFILE}) },
+		"a replica is down":       func(p *simProcess) { p.manager.SetPeer(3, false) },
+		"out of file descriptors": func(p *simProcess) { p.fs.Add(vfstest.Rule{Err: syscall.EMFILE}) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, m := newActiveSegmentScenario(t)
@@ -1129,16 +1129,28 @@ func TestRepairThatEndsDuringADiscardDoesNotDeleteTheOldFiles(t *testing.T) {
 }
 
 func TestDamageThatIsReportedDuringADiscardStartsNoRepair(t *testing.T) {
-	s, m := newActiveSegmentScenario(t)
-	m.damage(2, -2)
-	p := m.startRepair(2, false)
-	p.manager.MarkDamaged(m.id)
-	m.markRecovering(2)
-	p.manager.Discard(m.id)
-	p.manager.RepairDamage(m.id)
-	p.runJobs()
-	requests := len(p.pullOfType(1, MsgRepairRequest)) + len(p.pullOfType(3, MsgRepairRequest))
-	s.require(requests == 0, "a repair works on files that are being discarded")
+	for name, tc := range map[string]struct{ discard, wantRepair bool }{
+		"during a discard":  {discard: true},
+		"without a discard": {wantRepair: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			_, m := newActiveSegmentScenario(t)
+			m.damage(2, -2)
+			p := m.startRepair(2, false)
+			p.manager.MarkDamaged(m.id)
+			m.markRecovering(2)
+			if tc.discard {
+				p.manager.Discard(m.id)
+			}
+			p.manager.RepairDamage(m.id)
+			p.runJobs()
+			requests := len(p.pullOfType(1, MsgRepairRequest)) + len(p.pullOfType(3, MsgRepairRequest))
+			if got := requests > 0; got != tc.wantRepair {
+				t.Errorf("repairing=%t, want %t: damaged files are repaired unless they are being discarded",
+					got, tc.wantRepair)
+			}
+		})
+	}
 }
 
 // A new leader stops waiting for a replica that awaits a rebuild if the others have all that it describes.
@@ -1275,21 +1287,39 @@ func TestFollowerWithoutItsOldestSegmentsStillSuppliesANewLeader(t *testing.T) {
 }
 
 func TestSingleReplicaIsUnrepairableOnceItsRepairGivesUp(t *testing.T) {
-	for _, givesUp := range []bool{true, false} {
-		s, m, _ := newLearnerScenario(t, 1)
-		s.must(errors.Join(m.leader().logs[m.id].Sync(), m.leader().shared.Journal.WriteMarks()))
-		s.isolateOnly(2)
-		if givesUp {
-			s.setMetadataVersion(metadata.MetadataV2 - 1) // a missing log then needs a rebuild
-			s.models = nil
-			m.loseLog(1)
-		} else {
-			m.damage(1, 0)
-			m.startRepair(1, true).manager.MarkDamaged(m.id)
-		}
-		s.runFor(3 * time.Second)
-		s.require(!givesUp || m.unrepairableOn(1), "the operator waits for a rebuild that has no source")
-		s.require(givesUp || !m.unrepairableOn(1), "a loss is reported while the learner may have the records")
+	for name, tc := range map[string]struct {
+		damage func(*logModel)
+		want   bool
+		risk   string
+	}{
+		"the log needs a rebuild": {
+			damage: func(m *logModel) {
+				m.sim.setMetadataVersion(metadata.MetadataV2 - 1) // a missing log then needs a rebuild
+				m.sim.models = nil
+				m.loseLog(1)
+			},
+			want: true,
+			risk: "the operator waits for a rebuild that has no source",
+		},
+		"the repair waits for the learner": {
+			damage: func(m *logModel) {
+				m.damage(1, 0)
+				m.startRepair(1, true).manager.MarkDamaged(m.id)
+			},
+			want: false,
+			risk: "a loss is reported while the learner may have the records",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, m, _ := newLearnerScenario(t, 1)
+			s.must(errors.Join(m.leader().logs[m.id].Sync(), m.leader().shared.Journal.WriteMarks()))
+			s.isolateOnly(2)
+			tc.damage(m)
+			s.runFor(3 * time.Second)
+			if got := m.unrepairableOn(1); got != tc.want {
+				t.Errorf("unrepairable=%t, want %t: %s", got, tc.want, tc.risk)
+			}
+		})
 	}
 }
 
