@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"io/fs"
 	"strings"
 	"syscall"
 	"testing"
@@ -444,4 +445,61 @@ func TestCorruptPrefixIsCorrectedOnlyInABlockOfLimitedSize(t *testing.T) {
 			t.Errorf("a block of %d batches: corrected=%t, want %t", batches, got, want)
 		}
 	}
+}
+
+// A rebuild reads the whole segment, and each request would repeat it for as long as the segment is damaged.
+func TestIntactReaderRebuildsAMissingIndexOnlyForACompactedSegment(t *testing.T) {
+	for _, compacted := range []bool{false, true} {
+		d := keyedLog(t, "aab", 4096, compacted)
+		p := replicaOn(t, d.Mem, true)
+		d.remove(indexSuffix, 0)
+		p.wantSupplied(1, 1, "1-2", 2)
+		if rebuilt := d.exists(0, indexSuffix); rebuilt != compacted {
+			t.Errorf("compacted=%t: rebuilt=%t", compacted, rebuilt)
+		}
+	}
+}
+
+// afterReadFS calls afterRead once, when the next read of a file has returned.
+type afterReadFS struct {
+	vfs.FS
+	afterRead func()
+}
+
+type afterReadFile struct {
+	vfs.File
+	fs *afterReadFS
+}
+
+func (a *afterReadFS) OpenFile(name string, flag int, perm fs.FileMode) (vfs.File, error) {
+	f, err := a.FS.OpenFile(name, flag, perm)
+	if err != nil {
+		return nil, err
+	}
+	return afterReadFile{f, a}, nil
+}
+
+func (f afterReadFile) ReadAt(b []byte, pos int64) (int, error) {
+	n, err := f.File.ReadAt(b, pos)
+	if call := f.fs.afterRead; call != nil {
+		f.fs.afterRead = nil
+		call()
+	}
+	return n, err
+}
+
+// A truncation removes a segment whose header is corrupt, even if it is the only one.
+func TestIntactReaderSurvivesATruncationThatRemovesTheLastSegment(t *testing.T) {
+	d := storedLog{vfstest.NewMem(), t}
+	disk := &afterReadFS{FS: d.Mem}
+	p := replicaOn(t, disk, true)
+	mustAppend(t, p.l, storedBatch(0))
+	p.wantSupplied(0, 1<<20, "0-2", 2)
+	d.flip(0, segmentSuffix, 20)
+	disk.afterRead = func() { testutil.Must(t, p.l.TruncateTo(0)) }
+	p.supply(0, 1<<20)
+	if d.exists(0, segmentSuffix) {
+		t.Fatal("the truncation has not removed the segment")
+	}
+	p.wantSupplied(0, 1<<20, "", 0)
 }

@@ -314,6 +314,10 @@ func TestReopenedLogRewritesTheRecordsOfAFailedSync(t *testing.T) {
 			}
 			disk.Clear()
 		}
+		// The sealed segment has no unsynced records, so a fault in its file must not keep the log from opening.
+		disk.Add(vfstest.Rule{Err: syscall.EIO, Match: func(op vfstest.Op) bool {
+			return isSync(op) && op.Path == segmentPath(0)
+		}})
 		written := map[string]int64{}
 		d.SetHook(func(op vfstest.Op) {
 			if isSegmentWrite(op) {
