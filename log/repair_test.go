@@ -399,7 +399,7 @@ func TestReopenedLogSyncsNewRecordsAlthoughAnOldSegmentIsLost(t *testing.T) {
 		d.remove(segmentSuffix, 0)
 		mustAppend(t, l, storedBatch(12))
 		if end, err := l.SyncNow(); end != 14 || err != nil {
-			t.Errorf("mark=%d: synced up to %d with %v; damage in an old segment must not stop appends", mark, end, err)
+			t.Errorf("mark=%d: synced up to %d with %v; old damage must not stop appends", mark, end, err)
 		}
 	}
 }
