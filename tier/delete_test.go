@@ -184,20 +184,26 @@ func TestPurgeWaitsWhileNoBrokerCountsAsLive(t *testing.T) {
 	})
 }
 
+// fillDeletionQueue fills the queue as the retention of another shard would. Claims fail until f.store.SetHook(nil), so
+// the queue stays full.
+func (f *nodeFixture) fillDeletionQueue() {
+	f.t.Helper()
+	f.failStore(storetest.OpPut, f.claimName())
+	f.sleep(claimInterval)
+	b, err := f.own(f.bucket(ids.ShardID{Topic: ids.TopicID{8}}), 0)
+	must(f.t, err)
+	names := make([]string, maxQueuedDeletions)
+	for i := range names {
+		names[i] = fmt.Sprint(i, pageSuffix)
+	}
+	f.deletions.add(b, names)
+}
+
 func TestFullDeletionQueuePausesRetentionAndLeavesTheRestToAnAudit(t *testing.T) {
 	withNode(t, func(t *testing.T, f *nodeFixture) {
 		f.produce(25)
 		f.settle()
-		f.failStore(storetest.OpPut, f.claimName())
-		f.sleep(claimInterval)
-		// The retention of another shard has filled the queue.
-		b, err := f.own(f.bucket(ids.ShardID{Topic: ids.TopicID{8}}), 0)
-		must(t, err)
-		names := make([]string, maxQueuedDeletions)
-		for i := range names {
-			names[i] = fmt.Sprint(i, pageSuffix)
-		}
-		f.deletions.add(b, names)
+		f.fillDeletionQueue()
 		f.produce(10)
 		f.configure("retention.bytes=1")
 		f.sleep(2 * time.Second)
@@ -207,9 +213,23 @@ func TestFullDeletionQueuePausesRetentionAndLeavesTheRestToAnAudit(t *testing.T)
 		f.expectOffsets("when the queue has drained", 30, 30, 30)
 		f.expectTidyStore("when the queue has drained")
 		if f.count("orphans") == 0 {
-			t.Error("the replaced head was queued beyond the limit")
+			t.Error("no audit deleted the manifest head that the upload replaced, so the full queue must have " +
+				"accepted it and can grow without limit")
 		}
 	})
+}
+
+func TestFullDeletionQueueDoesNotPauseTheRetentionOfAShardWithoutObjects(t *testing.T) {
+	withNode(t, func(t *testing.T, f *nodeFixture) {
+		f.configure(disableCopying)
+		f.fillDeletionQueue()
+		f.produce(25)
+		f.advanceClock(2 * time.Hour)
+		f.settle()
+		if start := f.logs[0].Bounds().Start; start != 25 {
+			t.Errorf("the local log starts at %d, want 25: expired records fill the disk during an outage", start)
+		}
+	}, retainAnHour)
 }
 
 func TestStalledPurgesAreReportedFromTheFirstTimeoutOn(t *testing.T) {

@@ -204,6 +204,46 @@ func TestLeaderProceedsOnTheClaimOfAnotherBroker(t *testing.T) {
 	}, keepLittleLocally)
 }
 
+func TestOperatorsCommandProceedsOnTheClaimOfAnotherBroker(t *testing.T) {
+	withNode(t, func(t *testing.T, f *nodeFixture) {
+		other := f.register("n2")
+		f.execute(metadata.ReportTierStore{Broker: other, Store: f.tiering().Nodes[1]})
+		f.secondsToNextClaim()
+		f.newTerm()
+		result := make(chan error, 1)
+		go func() { result <- f.AcceptLoss(t.Context(), f.shard, Range{}) }()
+		if f.sleep(claimInterval / 2); len(result) > 0 {
+			t.Fatalf("the command returned %v before any claim of the new term", <-result)
+		}
+		f.execute(metadata.ClaimTierStore{
+			Broker: other, StoreID: f.tiering().StoreID, Found: f.storedClaim(), Token: 1,
+		})
+		f.store.Set(f.claimName(), encodeClaim(f.tiering().Claim))
+		f.sleep(claimInterval / 2)
+		select {
+		case err := <-result:
+			must(t, err)
+		default:
+			t.Errorf("the command still waits after %v, although the store has a claim of the new term", claimInterval)
+		}
+	})
+}
+
+func TestBrokerReadsTheClaimOnceATickWhileItWatchesOrFails(t *testing.T) {
+	const ticks = 10
+	for name, hook := range map[string]requestHook{"watching": nil, "failing": failRequest} {
+		t.Run(name, func(t *testing.T) {
+			withNode(t, func(t *testing.T, f *nodeFixture) {
+				f.restart()
+				reads := f.onRequest(storetest.OpGet, f.claimName(), hook)
+				if f.sleep(ticks * tickInterval); reads.Load() != ticks {
+					t.Errorf("%d reads in %d ticks, want one in each: stores bill and limit them", reads.Load(), ticks)
+				}
+			})
+		})
+	}
+}
+
 // laggingMetadata serves an old image until it is synced.
 type laggingMetadata struct {
 	*testMetadata

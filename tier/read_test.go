@@ -317,6 +317,26 @@ func TestOnlyASequentialReaderCausesDownloadsInAdvance(t *testing.T) {
 	}
 }
 
+func TestReadsOfACachedChunkDoNotRepeatAFailingDownloadInAdvance(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newReadFixture(t, 2, 0)
+		f.download(t, 0)
+		attempts := hookRequests(f.store, storetest.OpGet, recordsSuffix, failRequest)
+		limits := replica.RemoteLimits{
+			End: f.tier.End, MaxBytes: testValueBytes, FirstWhole: true, LocalStart: f.tier.End,
+		}
+		for range 5 {
+			chunks, _, err := f.Read(testShard, f.tier, recordsPerObject-1, limits, nil)
+			must(t, err)
+			(&log.Transfer{Chunks: chunks}).Release()
+			synctest.Wait()
+		}
+		if n := attempts.Load(); n != 1 {
+			t.Errorf("%d downloads in advance, want 1: during an outage, each read would add goroutines", n)
+		}
+	})
+}
+
 func TestAbortedListsTheTransactionsThatOverlapACachedRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newReadFixture(t, 0, 0)
@@ -508,6 +528,63 @@ func TestLookupByTimeFailsOnlyIfDamageCouldHideItsResult(t *testing.T) {
 			}
 		})
 	}
+}
+
+// expectLargestTime checks the offset that MaxTimestamp finds below end. want is ids.NoOffset if it must find none.
+func (f repairFixture) expectLargestTime(when string, atLeast int64, end, want ids.Offset) {
+	f.t.Helper()
+	got, ok, err := f.MaxTimestamp(f.t.Context(), f.shard, f.term(), atLeast, end)
+	if err != nil || ok != (want != ids.NoOffset) || ok && got.Offset != want {
+		f.t.Errorf("%s: got %+v, %v, %v; want offset %d, which the damage cannot change", when, got, ok, err, want)
+	}
+}
+
+func TestLargestTimestampNeedsNoPageThatCannotChangeIt(t *testing.T) {
+	withRisingTimes(t, func(_ *testing.T, f repairFixture) {
+		f.losePage(Range{0, 20})
+		f.expectLargestTime("without the first page", 0, 70, 69)
+		f.losePage(Range{20, 40})
+		f.expectLargestTime("without the last page, if a local record is later", 40, 40, ids.NoOffset)
+	})
+	withSmallPages(t, fixtureOptions{}, func(_ *testing.T, f repairFixture) {
+		f.produceTo(f.shard, 71, 5, recordbatch.BuilderOptions{})
+		f.uploadAndTrim(30)
+		f.losePage(Range{20, 40})
+		f.expectLargestTime("without a page that only repeats the largest timestamp", 0, 30, 0)
+	})
+}
+
+func TestLargestTimestampNeedsNoRecordsThatAreAllOlderThanALocalOne(t *testing.T) {
+	withLargeObject(t, [8]int64{1, 2, 6, 3, 5, 1, 5, 2}, func(t *testing.T, f repairFixture) {
+		const local = 2 * segmentTimeStep
+		f.appendTimestamps(1, 6)
+		f.appendTimestamps(1, local) // each of these two begins a segment
+		f.appendTimestamps(1, 2*local)
+		f.uploadAndTrim(10)
+		object := f.objectAt(0, recordsSuffix)
+		putBack := f.lose(object)
+		f.expectLargestTime("without an object that begins at the log start", local, 8, ids.NoOffset)
+		must(t, f.deleteRecords(1))
+		f.expectLargestTime("without an object whose maximum the next one has too", local, 10, ids.NoOffset)
+		putBack()
+		f.flipByte(object, chunkBytes+300)
+		f.flipByte(object, 2*chunkBytes+300)
+		must(t, f.deleteRecords(2))
+		f.expectLargestTime("with a corrupt chunk that begins at the log start", local, 8, ids.NoOffset)
+		must(t, f.deleteRecords(5))
+		f.expectLargestTime("with a corrupt chunk whose maximum the next one has too", local, 8, ids.NoOffset)
+	})
+}
+
+func TestLookupByTimeInACachedSmallObjectSucceedsDuringAnOutage(t *testing.T) {
+	withRisingTimes(t, func(t *testing.T, f repairFixture) {
+		f.expectRecords(0, 71)
+		f.failStore("", "")
+		got, ok, err := f.OffsetForTime(t.Context(), f.shard, f.term(), 25, 70)
+		if err != nil || !ok || got.Offset != 25 {
+			t.Errorf("got %+v, %v, %v; want offset 25 from the cache", got, ok, err)
+		}
+	})
 }
 
 func TestLookupThatFindsDamageHasItRepaired(t *testing.T) {

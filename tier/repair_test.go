@@ -462,6 +462,23 @@ func TestRepairListsTheObjectsOfLostCommitsWithTheirEpochs(t *testing.T) {
 	}
 }
 
+// The log may continue differently from the unused rest of an object, and a Tier keeps the first epoch for an offset.
+func TestRepairTakesNoEpochFromTheUnusedRestOfAnObject(t *testing.T) {
+	withSmallPages(t, fixtureOptions{}, func(t *testing.T, f repairFixture) {
+		old, first := f.tier(), f.term().FirstEpoch()
+		f.produce(5)
+		f.newTerm()
+		f.produce(6)
+		f.uploadAndTrim(5)
+		f.restoreTier(old)
+		must(t, f.repairRange(Range{0, 5}))
+		want := []metadata.EpochStart{{Epoch: first, Offset: 0}}
+		if got := f.tier(); got.End != 5 || !slices.Equal(got.Epochs, want) {
+			t.Errorf("the Tier ends at %d with the epochs %v, want 5 and %v", got.End, got.Epochs, want)
+		}
+	})
+}
+
 func TestReadersContinueAfterRecordsThatWereLostBeforeTheirUpload(t *testing.T) {
 	for _, c := range []struct {
 		tieredEnd ids.Offset

@@ -2,6 +2,7 @@ package tier
 
 import (
 	"context"
+	"io"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/objectstore"
 	"github.com/felixlog/felix/internal/objectstore/storetest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
@@ -268,11 +270,30 @@ func TestDeletionOfRecordsMayOvertakeTheirUpload(t *testing.T) {
 	}
 }
 
-func TestDeletionOfRecordsInTheMiddleOfTheirObjectIsNoFailure(t *testing.T) {
-	opts := fixtureOptions{segmentBytes: 3 << 20, adjust: func(o *Options) { o.UploadBytesPerSecond = 100 << 10 }}
+// uploadCountingStore counts the uploads in flight. The hook of storetest.Memory sees one only after its whole body.
+type uploadCountingStore struct {
+	objectstore.Store
+	inFlight atomic.Int64
+}
+
+func (s *uploadCountingStore) Upload(ctx context.Context, name string, r io.Reader, size int64, sum [16]byte) error {
+	s.inFlight.Add(1)
+	defer s.inFlight.Add(-1)
+	return s.Store.Upload(ctx, name, r, size, sum)
+}
+
+func TestDeleteRecordsDuringAnUploadIsNotReportedAsAFailure(t *testing.T) {
+	store := new(uploadCountingStore)
+	opts := fixtureOptions{segmentBytes: 3 << 20, adjust: func(o *Options) {
+		store.Store = o.Store
+		o.Store, o.UploadBytesPerSecond = store, 100<<10
+	}}
 	withNodeOptions(t, opts, func(t *testing.T, f *nodeFixture) {
 		f.produceMebibytes(3)
 		f.sleep(3 * time.Second)
+		if n := store.inFlight.Load(); n != 1 {
+			t.Fatalf("%d uploads are in flight, want one for DeleteRecords to interrupt", n)
+		}
 		must(t, f.deleteRecords(3))
 		f.sleep(2 * settleTime)
 		f.expectCount("uploaded_objects", 0)

@@ -273,7 +273,9 @@ func (w *worker) planLocked(p *plan, b replica.Bounds) {
 			due = max(due, s.End)
 		}
 		p.early = !s.Rolled && due > s.Base
-		if unsent := min(s.End, due) - max(s.Base, t.End); unsent > 0 { // an empty segment would divide by zero
+		// Count only the offsets that are due and not uploaded. This also skips an empty segment, which would divide by
+		// zero.
+		if unsent := min(s.End, due) - max(s.Base, t.End); unsent > 0 {
 			w.lagBytes += int64(float64(s.Bytes) * float64(unsent) / float64(s.End-s.Base))
 		}
 	}
@@ -446,7 +448,8 @@ func (w *worker) finish(ctx context.Context, op Operation, p *plan, err error) {
 		if op == OpUpload && t.End >= p.uploadTo {
 			w.unsentSince, w.dueSince = time.Time{}, time.Time{}
 			if p.early {
-				// The pause starts small again only after a quiet time that it cannot have caused itself.
+				// Reset the pause only after a gap well above maxEarlyPause. A shorter gap may be due to the pause
+				// itself.
 				if time.Since(w.earlyAt) > 2*maxEarlyPause {
 					w.earlyPause = 0
 				}

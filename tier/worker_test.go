@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -612,27 +613,82 @@ func TestLagIgnoresAnEmptyActiveSegment(t *testing.T) {
 }
 
 func TestMetadataThatHasLostUploadsFindsThemBeforeItUploadsMore(t *testing.T) {
-	for _, lostFirstTier := range []bool{false, true} {
-		withNode(t, func(_ *testing.T, f *nodeFixture) {
-			recovered := f.tier()
-			if lostFirstTier {
-				recovered = nil
-			}
-			f.produce(25)
-			f.settle()
-			f.stop()
-			f.editTopic(func(topic *metadata.Topic) { topic.Partitions[0].Tier = recovered })
-			f.newTerm()
-			f.produce(10)
-			f.failStore(storetest.OpList, "")
-			f.start()
-			f.sleep(2 * settleTime)
-			f.expectProblems("while the store cannot be listed", OpAudit)
-			f.store.SetHook(nil)
-			f.sleep(2 * settleTime)
-			f.expectOffsets("after the audit", 0, 30, 30)
-			f.expectRecords(0, 35)
-		}, keepLittleLocally)
+	for name, lostFirstTier := range map[string]bool{"Tier without objects": false, "no Tier": true} {
+		t.Run(name, func(t *testing.T) {
+			withNode(t, func(t *testing.T, f *nodeFixture) {
+				recovered := f.tier()
+				if lostFirstTier {
+					recovered = nil
+				}
+				f.produce(25)
+				f.settle()
+				f.stop()
+				f.editTopic(func(topic *metadata.Topic) { topic.Partitions[0].Tier = recovered })
+				f.newTerm()
+				f.produce(10)
+				before := f.objects("")
+				f.failStore(storetest.OpList, "")
+				f.start()
+				f.sleep(2 * settleTime)
+				f.expectProblems("while the store cannot be listed", OpAudit)
+				if got := f.objects(""); !slices.Equal(got, before) {
+					t.Errorf("the objects changed from %v to %v before a listing found the lost uploads", before, got)
+				}
+				f.store.SetHook(nil)
+				f.sleep(2 * settleTime)
+				f.expectOffsets("after the audit", 0, 30, 30)
+				f.expectRecords(0, 35)
+			}, keepLittleLocally)
+		})
+	}
+}
+
+func TestUploadsResumeSoonAfterNoOtherReplicaCanHaveTheMissingRecords(t *testing.T) {
+	withSmallPages(t, fixtureOptions{}, func(_ *testing.T, f repairFixture) {
+		setReplicas := func(replicas ...ids.BrokerID) {
+			f.editTopic(func(t *metadata.Topic) {
+				p := &t.Partitions[0]
+				p.Replicas, p.Epoch, p.Version = replicas, p.Epoch+1, p.Version+1
+			})
+		}
+		f.produce(21)
+		f.loseFirstSegment()
+		setReplicas(1, f.register("n2"))
+		f.start()
+		f.sleep(4 * minDamagePause) // audits of other damage would be minutes apart by now
+		f.expectOffsets("while the other replica may have the first segment", 0, 10, 0)
+		setReplicas(1)
+		f.sleep(2 * settleTime)
+		f.expectOffsets("after the other replica was removed", 10, 10, 20)
+	})
+}
+
+// A step without a store ID would take the cluster for a copy, and the status would then ask for a takeover.
+func TestStepNamesTheWrongStoreIfThatIsFoundAfterItWasPlanned(t *testing.T) {
+	for name, run := range map[string]func(*pass, context.Context) error{
+		"upload":      (*pass).upload,
+		"retention":   (*pass).applyRetention,
+		"trim":        (*pass).trim,
+		"repair":      (*pass).repairIfPossible,
+		"accept loss": func(p *pass, ctx context.Context) error { return p.acceptLoss(ctx, Range{10, 20}) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withNode(t, func(t *testing.T, f *nodeFixture) {
+				f.produce(35)
+				f.settle()
+				f.produce(10)
+				f.configure(keepLittleLocally)
+				must(t, f.deleteRecords(10))
+				w := f.worker(f.shard)
+				p := w.plan(true)
+				f.store.Set(f.claimName(), nil)
+				_ = f.Service.store.check(t.Context(), f.metadata.Image()) // it fails
+				err := run(w.newPass(p), t.Context())
+				if err == nil || !strings.Contains(err.Error(), "is not the one that holds the cluster's records") {
+					t.Errorf("the step returned %v, want an error that names the wrong store", err)
+				}
+			})
+		})
 	}
 }
 
