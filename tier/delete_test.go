@@ -184,8 +184,8 @@ func TestPurgeWaitsWhileNoBrokerCountsAsLive(t *testing.T) {
 	})
 }
 
-// fillDeletionQueue fills the queue as the retention of another shard would. Claims fail until f.store.SetHook(nil), so
-// the queue stays full.
+// fillDeletionQueue fills the queue as the retention of another shard would. Claims fail until f.store.SetHook(nil),
+// so the queue stays full.
 func (f *nodeFixture) fillDeletionQueue() {
 	f.t.Helper()
 	f.failStore(storetest.OpPut, f.claimName())

@@ -120,7 +120,11 @@ func TestNewProcessWatchesTheClaimWithoutInterruptionBeforeItsFirst(t *testing.T
 
 func TestOnlyTheSoleBrokerReleasesTheClaimWhenItStops(t *testing.T) {
 	withNode(t, func(t *testing.T, f *nodeFixture) {
+		f.secondsToNextClaim() // the release must not depend on a claim being due
 		f.Release(t.Context())
+		if c := f.storedClaim(); !c.Released {
+			t.Errorf("the claim %+v is not released, so the next start must wait for a running owner", c)
+		}
 		f.expectNextClaim("after the release", -1, -1)
 		f.restart()
 		if c := f.storedClaim(); c.Released || c != f.tiering().Claim {
