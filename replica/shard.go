@@ -146,6 +146,10 @@ func (s *shard) assign(t *metadata.Topic, p *metadata.Partition) {
 		peers = slices.Concat(p.Replicas, p.Target())
 	}
 	s.setLinks(peers)
+	if len(p.Target()) == 0 {
+		// This cannot wait for tickMove, because a shard that has just lost its only follower gets no more ticks.
+		s.lead.move = stallTimer{}
+	}
 	switch {
 	case p.Epoch == s.epoch && p.Leader == s.leader:
 	case p.Leader != s.self():

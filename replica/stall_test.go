@@ -103,6 +103,24 @@ func TestMoveIsReportedWhileItIsStalled(t *testing.T) {
 	s.require(!stalled(), "the finished move is still reported")
 }
 
+func TestCancelledMoveIsNoLongerReportedAsStalled(t *testing.T) {
+	for _, replicas := range []int{1, 3} {
+		s := newSimulation(t, 1, 4, false)
+		m := s.createTopic(metadata.ConsistencyQuorum, replicas, true)
+		m.writeCommitted()
+		stalled := func() bool { return m.leader().manager.Status()[0].MoveStalled }
+		original := m.partition().Replicas
+		s.isolate(1, 4)
+		m.reassign(append(slices.Clone(original), 4)...)
+		s.runUntil("the report", 15*time.Second, stalled)
+		s.runFor(5 * time.Second) // the stall lasts, and nothing else happens on the shard
+		m.reassign(original...)
+		s.runFor(time.Second)
+		s.require(!m.partition().Moving(), "the move was not cancelled")
+		s.require(!stalled(), "the health check still fails because of the cancelled move")
+	}
+}
+
 func TestFullLeaderKeepsAMovingShardUntilAllMembersHaveResponded(t *testing.T) {
 	s := newSimulation(t, 1, 6, false)
 	m := s.createTopic(metadata.ConsistencyQuorum, 3, true)
