@@ -78,6 +78,7 @@ func (l *Log) applyRecovery(r *recoveredState, sync func() error) error {
 			}
 		}
 	}
+	l.active = nil // a truncation may have removed the only segment
 	if n := len(r.segments); n > 0 {
 		l.active = r.segments[n-1]
 		// The previous process may have rolled back a failed write and exited before syncing, in any segment that was

@@ -492,3 +492,19 @@ func TestErrorWhileTruncatingFilesFailsTheLog(t *testing.T) {
 		wantStoredPrefix(t, l, max(2, l.Bounds().End))
 	}
 }
+
+func TestLogAcceptsAppendsAfterATruncationHasRemovedItsOnlySegment(t *testing.T) {
+	p := replicaOn(t, vfstest.NewMem(), true)
+	mustAppend(t, p.l, storedBatch(0))
+	testutil.Must(t, p.l.Sync())
+	p.flip(offsetName(testDir, 0, segmentSuffix), 0) // a segment with an intact header would be kept
+	testutil.Must(t, p.l.TruncateTo(0))
+	mustAppend(t, p.l, storedBatch(0))
+	testutil.Must(t, p.l.Sync())
+	want := mustReadAll(t, p.l, 0)
+	if len(want) != 1 {
+		t.Fatalf("read %d batches, want the one that was appended after the truncation", len(want))
+	}
+	_, l := p.restart(p.l, true)
+	wantBatches(t, mustReadAll(t, l, 0), want)
+}
