@@ -10,6 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
+
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
@@ -854,6 +857,30 @@ func TestRepairDoesNotReplaceAFileOfALogThatHasOpenedMeanwhile(t *testing.T) {
 	s.runFor(10 * time.Second)
 }
 
+func TestLogThatOpensDuringAnAttemptIsNotRebuilt(t *testing.T) {
+	for _, opens := range []bool{true, false} {
+		s, m := newActiveSegmentScenario(t)
+		x := m.damage(2, -2)
+		p := m.startRepair(2, false)
+		for range 50 {
+			m.denyRepair(2, map[ids.BrokerID]Health{1: Unavailable, 3: Unavailable})
+		}
+		requested := false
+		for range 50 {
+			m.denyRepairWith(2, func(_ ids.BrokerID, r *Message) {
+				r.Health = Healthy
+				if opens && p.logs[m.id] == nil {
+					p.flip(x.file, x.pos+x.size-1, 1) // the fault was transient
+					s.must(p.Open(m.id))
+				}
+			})
+			requested = requested || len(p.manager.Proposals().Lost) > 0
+		}
+		s.require(!opens || !requested, "an intact log would be discarded because of an outdated attempt")
+		s.require(opens || requested, "a log that stays damaged is not rebuilt")
+	}
+}
+
 func TestRepairEndsWithItsLog(t *testing.T) {
 	for name, end := range map[string]func(*logModel, *simProcess){
 		"closed":  func(m *logModel, p *simProcess) { m.sim.must(p.replica(m.id).Close(true)) },
@@ -922,6 +949,21 @@ func TestClosedLogWithACorruptEpochIsRepairedInPlace(t *testing.T) {
 	s.restart(2, keepDisk)
 	s.runUntil("the repair", 10*time.Second, func() bool { return s.node(2).process.logs[m.id] != nil })
 	s.wantHealed()
+}
+
+func TestClosedLogKeepsItsOwnBatchIfAllOtherCopiesHaveACorruptEpoch(t *testing.T) {
+	s, m := newActiveSegmentScenario(t)
+	s.models = nil
+	damaged := m.damage(2, -2)
+	s.restart(2, keepDisk)
+	for _, b := range []ids.BrokerID{1, 3} {
+		m.corruptEpoch(b)
+		s.restart(b, keepDisk)
+		// It cannot repair its own copy first.
+		s.node(b).process.fs.Add(vfstest.Rule{Match: writesTo(".repair"), Err: syscall.ENOSPC})
+	}
+	s.runUntil("the repair", 20*time.Second, func() bool { return s.node(2).process.logs[m.id] != nil })
+	s.require(m.canRead(2, damaged), "the log opened without the damaged batch")
 }
 
 func TestCopiesThatNeverFitCountAsLostOnlyAfterMinutes(t *testing.T) {
@@ -1016,6 +1058,23 @@ func TestRepairStartsOverAfterAFailedWrite(t *testing.T) {
 		"the repair installed a segment that lacks the bytes of the failed write")
 }
 
+func TestOpenLogIsRepairedFromReplicasThatAreNeverUpTogether(t *testing.T) {
+	s, m := newRepairScenario(t)
+	onlyOn1, onlyOn3 := m.damage(2, 1), m.damage(2, 2)
+	m.damage(3, 1)
+	m.damage(1, 2)
+	s.isolateOnly(3)
+	s.scrub()
+	s.models = nil // they require a majority of the copies
+	s.runFor(10 * time.Second)
+	s.require(s.node(2).process.logs[m.id].Damaged(), "the repair ended without the batch of broker 3")
+	s.node(1).process.kill()
+	clear(s.network.cut)
+	s.runUntil("a repair that keeps the batch from broker 1", 20*time.Second, func() bool {
+		return m.canRead(2, onlyOn1) && m.canRead(2, onlyOn3)
+	})
+}
+
 func TestLostRecordsDoNotBlockTheRepairOfALaterSegment(t *testing.T) {
 	s, m := newRepairScenario(t)
 	later := m.damage(2, -2)
@@ -1060,6 +1119,18 @@ func TestLossIsReportedOnlyWhileItIsCertain(t *testing.T) {
 			s.require(!m.unrepairableOn(2),
 				"an operator is told to accept a loss that the last attempt did not confirm")
 		})
+	}
+}
+
+func TestLossOfAllCopiesIsLoggedOnce(t *testing.T) {
+	_, m, manager, _ := newDeniedRepairScenario(t)
+	core, logs := observer.New(zap.ErrorLevel)
+	manager.opts.Logger = zap.New(core)
+	for range 100 {
+		m.denyRepair(2, map[ids.BrokerID]Health{1: Unavailable, 3: Unavailable})
+	}
+	if n := logs.FilterMessageSnippet("no replica has a usable copy").Len(); n != 1 {
+		t.Errorf("the loss is logged %d times; an operator must learn of it, but not again from each attempt", n)
 	}
 }
 
@@ -1186,6 +1257,28 @@ func TestUnopenedLogIsDescribedByAllThatItMayHaveAcknowledged(t *testing.T) {
 				fmt.Sprintf("a new leader would wait for the wrong records: health %d, %+v", msg.Health, got))
 		})
 	}
+}
+
+// A new leader may have to wait for a replica until that has described its logs.
+func TestOpenLogIsDescribedWithoutReadingItsFiles(t *testing.T) {
+	s, m := newRepairScenario(t)
+	queue := s.models[ids.QueueLog]
+	queue.writeCommitted()
+	s.converge()
+	s.must(s.node(2).process.shared.Journal.WriteMarks())
+	queue.damage(2, -1)
+	end := m.end()
+	p := queue.startRepair(2, false)
+	s.require(p.logs[m.id] != nil, "the record log has not opened")
+	inRecordLog := func(op vfstest.Op) bool { return strings.HasPrefix(op.Path, simDir(m.id)+"/") }
+	p.fs.Add(vfstest.Rule{Match: inRecordLog, Err: syscall.EIO})
+	for range 50 {
+		queue.denyRepair(2, nil)
+	}
+	p.manager.SetPeer(1, true)
+	msg := p.pullOfType(1, MsgState)[0]
+	s.require(msg.Health == Lost && msg.Logs[m.id.Kind].End == end,
+		fmt.Sprintf("a new leader would wait despite a known extent: health %d, %+v", msg.Health, msg.Logs))
 }
 
 // newHeadScenario returns a shard with four segments of one record each. Broker 3 is cut off, and has only the given

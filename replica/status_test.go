@@ -351,3 +351,15 @@ func TestRestartedNodeDoesNotReportTheReplicasOfDeletedTopics(t *testing.T) {
 	m.deleteTopic(p)
 	s.require(reported == 0, "a rolling restart waits for a deleted topic")
 }
+
+func TestStartingReplicaWithAMissingLogIsReportedAsUnavailable(t *testing.T) {
+	s, m := newRepairScenario(t)
+	s.models = nil
+	m.loseLog(2)
+	p := s.node(2).process
+	s.require(p.manager.Starting()[m.id] == ReasonOpening, "a log that was not examined yet is reported as a fault")
+	p.proposing = true // the controller does not learn of the loss
+	s.runFor(3 * time.Second)
+	reason := p.manager.Starting()[m.id]
+	s.require(reason == ReasonUnavailable, "an operator would wait for a log that cannot open: "+string(reason))
+}
