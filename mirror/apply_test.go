@@ -240,6 +240,28 @@ func TestPromotionIgnoresAFailingGroupOfAnotherTopic(t *testing.T) {
 	})
 }
 
+// The status is an operator's evidence for a failover, so it must not blame a group that has nothing to lose.
+func TestOfflineCoordinatorIsAProblemOnlyForGroupsThatReadACopy(t *testing.T) {
+	runFixture(t, []string{"a", "excluded"}, func(f *fixture) {
+		f.source.Commit("reader", "a", 0)
+		f.source.Commit("unrelated", "excluded", 0)
+		f.meta.edit(func(b *metadata.Builder) {
+			coordinators := b.Current().TopicByID(metadata.GroupsTopicID)
+			offline := coordinators.Clone()
+			offline.Partitions = slices.Clone(offline.Partitions)
+			for i := range offline.Partitions {
+				offline.Partitions[i].Leader = ids.NoBroker
+			}
+			b.ReplaceTopic(coordinators, offline)
+		})
+		f.start(func(m *metadata.Mirror) { m.ExcludeTopics = []string{"excluded"} })
+		f.wait(time.Minute)
+		if problems := f.describe().Offsets.Errors; len(problems) != 1 || !strings.Contains(problems[0], `"reader"`) {
+			f.t.Errorf("the problems are %q, want only the group whose offsets are not copied", problems)
+		}
+	})
+}
+
 func TestUncopiedGroupDelaysAPromotionIfItMayReadAPromotingTopic(t *testing.T) {
 	promoting, other := []ids.TopicID{{1}}, []ids.TopicID{{2}}
 	usable := map[string]*metadata.Topic{

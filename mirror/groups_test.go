@@ -15,6 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -22,6 +23,7 @@ import (
 	"github.com/felixlog/felix/groups/share"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/pace"
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
@@ -273,6 +275,43 @@ func TestGroupThatSpoilsAResponseHoldsBackNoOther(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The groups that are read again share one timeout, which a group with a stalled coordinator would use up.
+func TestGroupThatTimesOutAloneLeavesTimeToReadOthersAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		names, found := []string{"stalled"}, map[string]*sourceGroup{}
+		for i := range groupsPerRequest {
+			names = append(names, fmt.Sprint("g", i))
+		}
+		names = append(names, "garbled", "good") // these are in a later request than the stalled one
+		for _, name := range names {
+			found[name] = &sourceGroup{}
+		}
+		read := func(ctx context.Context, _ *kadm.Client, chunk []string, _ map[string]*sourceGroup) (failed []string) {
+			err := ctx.Err()
+			if slices.Contains(chunk, "garbled") {
+				err = errMalformedOffsets
+			}
+			for _, name := range chunk {
+				found[name].err = err
+				if name == "stalled" {
+					<-ctx.Done()
+					found[name].err = ctx.Err()
+				}
+				if found[name].err != nil {
+					failed = append(failed, name)
+				}
+			}
+			return failed
+		}
+		readInChunks(t.Context(), new(pace.Clock), nil, names, found, read)
+		for name, g := range found {
+			if faulty := name == "stalled" || name == "garbled"; (g.err != nil) != faulty {
+				t.Errorf("group %s has the error %v, but only the stalled and the garbled one may lack offsets", name, g.err)
+			}
+		}
+	})
 }
 
 func TestManyGroupsOfADistantSourceAreReadInTime(t *testing.T) {

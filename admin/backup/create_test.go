@@ -437,6 +437,7 @@ func TestNextBackupReusesChunksOnlyIfTheyStillMatchTheLog(t *testing.T) {
 		{"unchanged", state{records: "abcd"}, state{records: "abcd"}, "abcd", 2},
 		{"new records", state{records: "abcd"}, state{records: "abcdef"}, "abcdef", 2},
 		{"failover", state{records: "abcd"}, state{records: "abcde", failovers: 1}, "abcde", 2},
+		{"tiered", state{records: "abcd", local: 2}, state{records: "abcdef", local: 4}, "abcdef", 2},
 		{"lost records", state{records: "abcd"}, state{records: "abc", failovers: 1}, "abc", 0},
 		{"lost all records", state{records: "abcd"}, state{pending: "xyz", failovers: 1}, "", 0},
 		{"replaced records", state{records: "abcd"}, state{records: "abxy", failovers: 1}, "abxy", 0},
