@@ -288,7 +288,8 @@ func TestGroupThatTimesOutAloneLeavesTimeToReadOthersAgain(t *testing.T) {
 		for _, name := range names {
 			found[name] = &sourceGroup{}
 		}
-		read := func(ctx context.Context, _ *kadm.Client, chunk []string, _ map[string]*sourceGroup) (failed []string) {
+		read := func(ctx context.Context, _ *kadm.Client, chunk []string, _ map[string]*sourceGroup) []string {
+			var failed []string
 			err := ctx.Err()
 			if slices.Contains(chunk, "garbled") {
 				err = errMalformedOffsets
@@ -308,7 +309,7 @@ func TestGroupThatTimesOutAloneLeavesTimeToReadOthersAgain(t *testing.T) {
 		readInChunks(t.Context(), new(pace.Clock), nil, names, found, read)
 		for name, g := range found {
 			if faulty := name == "stalled" || name == "garbled"; (g.err != nil) != faulty {
-				t.Errorf("group %s has the error %v, but only the stalled and the garbled one may lack offsets", name, g.err)
+				t.Errorf("group %s has the error %v, but exactly the faulty groups must have one", name, g.err)
 			}
 		}
 	})

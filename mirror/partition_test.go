@@ -33,7 +33,7 @@ type checkedLog struct {
 	followersLag                     bool
 	uncommittedBytes, excessSegments int
 	halfFull, nearlyFull, tiered     bool
-	readErr                          error
+	readErr, startErr                error
 	failedAppend                     int // counts down to an append that fails
 }
 
@@ -114,8 +114,10 @@ func (l *checkedLog) AdvanceStart(to ids.Offset) error {
 	if to < l.start || to > l.committed {
 		l.t.Fatalf("moved the start of [%d, %d) to %d", l.start, l.committed, to)
 	}
-	l.start = to
-	return nil
+	if l.startErr == nil {
+		l.start = to
+	}
+	return l.startErr
 }
 
 // partitionTest copies a partition one fetch at a time.
@@ -333,6 +335,20 @@ func TestFailedAppendIsRepeatedWithoutSkippingAnything(t *testing.T) {
 		c.expect("4: 0=a 1=abort 6=b 7=commit :8", "")
 		if !slices.Equal(c.missed, []string{"1-4"}) {
 			t.Errorf("append %d failed, and the missed offsets are %v, want 1-4 once", failed, c.missed)
+		}
+	}
+}
+
+// Storing a start can fail while appends work, for example on a tiered shard that lacks its oldest segments.
+func TestStartThatCannotBeStoredFailsAFetchOnlyIfItMustRise(t *testing.T) {
+	for start, want := range map[int64]error{0: nil, 1: errDiskFull} {
+		c := newPartitionTest(t)
+		c.log.startErr = errDiskFull
+		c.write("a", "b")
+		c.beginAt(start)
+		c.copy()
+		if err := c.fetch(); !errors.Is(err, want) {
+			t.Errorf("the source starts at %d: got %v, want %v; any error slows the copy down", start, err, want)
 		}
 	}
 }
