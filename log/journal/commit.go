@@ -268,5 +268,8 @@ func (j *Journal) stateRecordsLocked() []byte {
 			b = appendRecord(b, record{kind: kindMarker, shard: sl.shard, marker: sl.Marker})
 		}
 	}
+	if j.st.clean {
+		b = appendRecord(b, record{kind: kindClean}) // last, because a later record would cancel it
+	}
 	return b
 }

@@ -122,12 +122,18 @@ func Open(fsys vfs.FS, dir string, opts Options) (*Journal, error) {
 			return nil, errors.Join(err, j.file.Close())
 		}
 	}
-	if !j.clean && j.size > headerBytes {
-		// The previous process may have exited after a failed sync, leaving pages that are marked clean but are not
-		// on disk. Appending after them would leave a hole, so start a new file.
-		if err := j.rewrite(); err != nil {
-			return nil, errors.Join(err, j.file.Close())
-		}
+	// The previous process may have exited after a failed sync, leaving pages that are marked clean but are not on
+	// disk. Appending after them would leave a hole.
+	switch {
+	case j.clean:
+		// Even the record of a clean shutdown may be in such a page. Writing the same bytes again makes the next sync
+		// cover them, and unlike a new file it needs no free space.
+		_, err = j.file.WriteAt(l.unsynced, j.size-int64(len(l.unsynced)))
+	case j.size > headerBytes:
+		err = j.rewrite()
+	}
+	if err != nil {
+		return nil, errors.Join(err, j.file.Close())
 	}
 	return j, nil
 }

@@ -617,20 +617,20 @@ func FuzzJournalFile(f *testing.F) {
 			rechecksum(b) // so that inputs reach the parser
 		}
 		st := newState(true)
-		n, err := replay("f", b, j.seq, st)
+		n, _, err := replay("f", b, j.seq, st)
 		if err != nil {
 			return
 		}
 		// The valid prefix must replay on its own, and a rewrite must preserve the state.
 		again := newState(true)
-		if m, err := replay("f", b[:n], j.seq, again); err != nil || m != n {
+		if m, _, err := replay("f", b[:n], j.seq, again); err != nil || m != n {
 			t.Fatalf("%d, %v", m, err)
 		}
 		rewritten := newState(true)
 		k := &Journal{st: st}
 		body := k.stateRecordsLocked()
 		file := append(appendHeader(nil, fileHeader{seq: 1, initialBytes: headerBytes + int64(len(body))}), body...)
-		if _, err := replay("g", file, 1, rewritten); err != nil {
+		if _, _, err := replay("g", file, 1, rewritten); err != nil {
 			t.Fatal(err)
 		}
 		for id, sl := range st.shards {
@@ -831,6 +831,53 @@ func TestUpdatesAreDurableAfterTheSyncOfAnEarlierProcessFailed(t *testing.T) {
 	j = open(t, disk, Options{})
 	testutil.Must(t, j.RewindMark(shard(1), Mark{End: 5}))
 	expectDurable(t, disk, Entry{MarkKnown: true, Mark: 5, StartEpoch: -1})
+}
+
+// The page cache shows the next process a clean shutdown, although its sync has failed.
+func TestUpdatesAreDurableAfterTheLastSyncOfAShutdownFailed(t *testing.T) {
+	disk := newDisk(t)
+	j := open(t, vfstest.NewFault(disk, failFirst(vfstest.OpDatasync, syscall.EIO)), Options{})
+	for n := range 100 { // more than a page
+		j.SetMark(shard(n), Mark{End: 9})
+	}
+	if err := j.MarkCleanShutdown(); !errors.Is(err, ErrFailed) {
+		t.Fatalf("got %v, want ErrFailed", err)
+	}
+	j = open(t, disk, Options{})
+	j.ConsumeCleanShutdown()
+	testutil.Must(t, j.RewindMark(shard(1), Mark{End: 5}))
+	expectDurable(t, disk, Entry{MarkKnown: true, Mark: 5, StartEpoch: -1})
+}
+
+func TestOpenAfterACleanShutdownNeedsOnlyAWritableFile(t *testing.T) {
+	disk := newDisk(t)
+	j := open(t, disk, Options{})
+	testutil.Must(t, errors.Join(j.SetCommit(shard(1), 5), j.MarkCleanShutdown(), j.Close()))
+	failing := vfstest.NewFault(disk, failFirst(vfstest.OpWrite, syscall.EIO))
+	if _, err := Open(failing, dir, Options{}); !errors.Is(err, syscall.EIO) {
+		t.Errorf("on a failing disk: got %v, want EIO", err)
+	}
+	before := newestFile(t, disk)
+	open(t, disk, Options{})
+	if after := newestFile(t, disk); after != before {
+		t.Errorf("Open created %s, for which a full disk would have no space", after)
+	}
+}
+
+func TestShutdownIsCleanAlthoughItRewritesTheJournal(t *testing.T) {
+	// With some of these limits, the last record or the sync in Close causes the rewrite.
+	for limit := range int64(300) {
+		disk := newDisk(t)
+		j := open(t, disk, Options{RewriteBytes: limit})
+		j.SetMark(shard(1), Mark{End: 5})
+		testutil.Must(t, errors.Join(j.MarkCleanShutdown(), j.Close()))
+		if !open(t, disk, Options{}).ConsumeCleanShutdown() {
+			t.Fatalf("RewriteBytes %d: a clean shutdown was reported as a crash", limit)
+		}
+		if open(t, disk, Options{}).ConsumeCleanShutdown() {
+			t.Fatalf("RewriteBytes %d: a crash after a clean shutdown was reported as clean", limit)
+		}
+	}
 }
 
 // If a process is killed before it has synced the directory, the next one sees a file name that a power loss can undo.

@@ -34,6 +34,7 @@ type loadResult struct {
 	seq        uint64 // number of the newest file
 	validBytes int64  // length of its valid records
 	fileBytes  int64  // its total size, including any torn tail
+	unsynced   []byte // the last valid records, which are not known to be synced
 	old        []string
 	temps      []string
 }
@@ -107,7 +108,9 @@ func load(fsys vfs.FS, dir string) (*loadResult, error) {
 	}
 	l.fileBytes = int64(len(b))
 	l.state = newState(true)
-	l.validBytes, err = replay(name, b, l.seq, l.state)
+	var synced int64
+	l.validBytes, synced, err = replay(name, b, l.seq, l.state)
+	l.unsynced = b[synced:l.validBytes]
 	if errors.Is(err, ErrOldFormat) || errors.Is(err, ErrVersion) {
 		return nil, fmt.Errorf("%s: %w", name, errors.Unwrap(err)) // not a CorruptionError
 	}
@@ -137,17 +140,17 @@ func readFile(fsys vfs.FS, name string) ([]byte, error) {
 	return b, nil
 }
 
-// replay applies the records in b to st and returns the length of the valid prefix. It returns an error if data that
-// had been synced is corrupt.
-func replay(name string, b []byte, seq uint64, st *state) (int64, error) {
+// replay applies the records in b to st and returns the length of the valid prefix, and how much of that is known to be
+// synced. It returns an error if data that had been synced is corrupt.
+func replay(name string, b []byte, seq uint64, st *state) (valid, synced int64, err error) {
 	h, err := parseHeader(b)
 	if err == nil && h.seq != seq {
 		err = errHeader
 	}
 	if err != nil {
-		return 0, &CorruptionError{File: name, Reason: err}
+		return 0, 0, &CorruptionError{File: name, Reason: err}
 	}
-	synced := h.initialBytes // a crash cannot corrupt data below this position
+	synced = h.initialBytes // a crash cannot corrupt data below this position
 	pos := int64(headerBytes)
 	for pos < int64(len(b)) {
 		r, n, err := parseRecord(b[pos:])
@@ -156,24 +159,24 @@ func replay(name string, b []byte, seq uint64, st *state) (int64, error) {
 		}
 		// The checksum is valid, so another release wrote this record. Truncating it as a torn write would lose it.
 		if errors.Is(err, errUnknown) || errors.Is(err, ErrOldFormat) {
-			return 0, &CorruptionError{File: name, Position: pos, Reason: err}
+			return 0, 0, &CorruptionError{File: name, Position: pos, Reason: err}
 		}
 		if err != nil {
 			if synced = max(synced, maxSyncedAfter(b, pos)); pos < synced {
-				return 0, &CorruptionError{File: name, Position: pos, Reason: err}
+				return 0, 0, &CorruptionError{File: name, Position: pos, Reason: err}
 			}
-			return pos, nil
+			return pos, synced, nil
 		}
 		synced = max(synced, r.synced)
 		st.apply(r)
 		pos += int64(n)
 	}
 	if pos < synced {
-		return 0, &CorruptionError{
+		return 0, 0, &CorruptionError{
 			File: name, Position: pos, Reason: errors.New("file is shorter than its synced length"),
 		}
 	}
-	return pos, nil
+	return pos, synced, nil
 }
 
 // maxSyncedAfter searches for valid records after the corruption at pos and returns the largest synced length they

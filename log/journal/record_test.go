@@ -200,7 +200,7 @@ func TestReplayDistinguishesTornWriteFromCorruption(t *testing.T) {
 	for _, tc := range tests {
 		t.Run(tc.name, func(t *testing.T) {
 			st := newState(true)
-			good, err := replay("file", tc.file, 3, st)
+			good, _, err := replay("file", tc.file, 3, st)
 			var d *CorruptionError
 			if tc.good < 0 {
 				if !errors.As(err, &d) || d.File != "file" {
