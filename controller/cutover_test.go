@@ -162,6 +162,17 @@ func TestPromotionOfAllTopicsClosesAMirrorWhoseTopicsHaveStopped(t *testing.T) {
 	})
 }
 
+// An operator may yet delete a topic that was left out, to have it copied again.
+func TestRepeatedPromotionThatLeavesOutATopicKeepsTheMirrorOpen(t *testing.T) {
+	promoteA, completeA := promoteAllBut("b"), completePromotion(promotingAll, copyA)
+	cutoverCases{
+		"repeated": {commands{promoteA, completeA, promoteA}, "a stopping, b mirroring", cutover{Stops: 1}},
+		"failed_over": {
+			commands{failOverCopies(copyA), promoteA}, "a stopping by failover, b mirroring", cutover{Stops: 1},
+		},
+	}.run(t)
+}
+
 func TestCompletePromotionStopsItsTopicsTogether(t *testing.T) {
 	const deleted = "stopping by failover without source"
 	closed, completeA := cutover{Stops: 1, Closed: true}, completePromotion(promotingAll, copyA)
