@@ -346,6 +346,15 @@ func (c *conn) close(cause error) {
 	c.progress.Signal()
 }
 
+// abort is like close, but sends no TLS alert. The alert waits for a client that does not read, so a goroutine on which
+// other connections depend must call abort instead.
+func (c *conn) abort(cause error) {
+	if secure, ok := c.nc.(*tls.Conn); ok {
+		_ = secure.NetConn().Close()
+	}
+	c.close(cause)
+}
+
 // newSlot appends a slot for the request that is about to be handled.
 func (c *conn) newSlot() *slot {
 	s := slotPool.Get().(*slot)

@@ -78,7 +78,7 @@ func (in *input) closeStalled() {
 	c, caller := in.c, in.c.currentCaller()
 	c.srv.peerLog.Warn("closing a connection whose stalled request holds memory that other requests need",
 		zap.String("tenant", caller.Tenant), zap.String("principal", caller.Principal), zap.Stringer("remote", c.addr))
-	c.close(errStalled)
+	c.abort(errStalled)
 }
 
 // readNonblocking is the RawConn.Read callback. It reads the socket once. If no data is ready, it releases an empty

@@ -118,7 +118,7 @@ func (c *conn) admitResponse(a *api, r *response, size int64) bool {
 	if size > maxPooledResponseBytes {
 		overdrawn := r.memory.Available() < -all.Guarantee()/2 || all.Available() < -all.Guarantee()
 		if overdrawn && !r.memory.Admit(size) {
-			c.close(errResponseMemoryFull)
+			c.abort(errResponseMemoryFull) // the caller may be completing the requests of other connections too
 			return false
 		}
 	}

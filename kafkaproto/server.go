@@ -283,7 +283,7 @@ func (s *Server) Close(ctx context.Context) error {
 			len(left), context.Cause(ctx))
 		s.cancel()
 		for _, c := range left {
-			c.close(ErrServerClosed)
+			c.abort(ErrServerClosed)
 		}
 	}
 	waiter.Wait()

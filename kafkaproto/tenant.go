@@ -61,7 +61,7 @@ func (s *Server) Apply(img *metadata.Image) {
 	closed := 0
 	for _, c := range all {
 		if t := c.tenant.Load(); t != nil && !t.existsIn(img) {
-			c.close(errTenantDeleted)
+			c.abort(errTenantDeleted)
 			closed++
 		} else if changed, _ := c.checkIdentity(); changed != nil {
 			c.completeFetches()
