@@ -339,13 +339,15 @@ func (r *recovery) finish() (*recoveredState, error) {
 // restoreStartEpoch extends the epoch history back to the log start offset if the batches there no longer exist.
 func (r *recovery) restoreStartEpoch() {
 	first := epochStart{ids.NoEpoch, r.start}
-	// A reset to offset 0 stores an epoch if the leader's log starts inside its first batch. But no record precedes
-	// that offset, so the empty log has no epoch.
+	// The journal's StartEpoch is the epoch of the record before the log start offset, so it means nothing if that
+	// offset is 0. It can still be set then. If a leader has deleted only a part of its first batch, it resets a
+	// follower to that batch's base offset, which may be 0, and sends the epoch of the deleted records.
 	if r.entry.Start > 0 {
 		first.epoch = r.entry.StartEpoch
 	}
 	if r.start < r.end {
-		first.epoch = max(first.epoch, 0) // see startsEpoch
+		// Every record has at least epoch 0, but compaction need not keep a batch of that epoch; see Log.startsEpoch.
+		first.epoch = max(first.epoch, 0)
 	}
 	if first.epoch <= r.epochs.at(r.start) {
 		return

@@ -129,7 +129,8 @@ func (r *recovery) scan(f *segmentFile, s *segment, visit visitor) (*badBatch, e
 		if r.compactedTailMissing(f) {
 			return badBatchAt(good, recordbatch.ErrShort), nil
 		}
-		// Gaps are legal here, so the scan accepts a last batch whose base offset was raised into the next segment.
+		// Reject a last batch that ends beyond the segment's offsets. Its checksum does not cover its base offset, and
+		// a compacted segment may have gaps, so the scan above cannot notice that damage has raised that offset.
 		if r.order.next > f.header.end {
 			return badBatchAt(good, errOffsetGap), nil
 		}

@@ -65,18 +65,21 @@
 // replica may be the follower that never received the batch, so it does not serve at once (shard.becomeLeader):
 //
 //   - It waits until a majority, including itself, has accepted the new epoch (shard.fenced). Those replicas ignore the
-//     old leader from then on, so that leader can commit nothing more.
+//     old leader from then on, so that leader can commit nothing more. They need not store the epoch, because the
+//     controller has stored it, and a restarted node reads the current metadata before it receives any message.
 //   - The batch was stored by a majority, and any two majorities share a replica. One of the replicas that have
-//     responded therefore has the batch. The new leader copies the best of their logs, which contains every committed
-//     record (shard.source).
-//   - It commits that log together with a marker of its own epoch (shard.markTermStart), and then serves. The other
-//     replicas truncate the records that its log lacks (Replica.nextChange). No producer with acks=all has had those
-//     acknowledged.
+//     responded therefore has the batch. The new leader copies the best of their logs (shard.source): the one that
+//     ends in the latest leader epoch, and the longest among those. A marker at the end of a log counts like a record
+//     of its epoch; see rank. That log continues the one that has the batch, or comes from a later leader, which began
+//     with the batch by the same argument. So it contains every committed record.
+//   - It commits that log together with a marker of its own epoch (shard.markTermStart), and then serves. It finds the
+//     records that another replica has and its own log lacks (Replica.nextChange), and that replica truncates them
+//     (shard.repairLog). No producer with acks=all has had those acknowledged.
 //
 // That is why an acknowledged record survives a failover. It relies on the shared replica still having what it has
 // stored. A replica that may have lost unsynced records, as in a power failure, is recovering, and does not count
-// toward the majority of a fence. If too few replicas are intact, the new leader waits for all of them and takes the
-// best log, which may lack acknowledged records.
+// toward the majority of a fence. If too few replicas are intact, the new leader waits for all replicas, intact or
+// not, and takes the best log, which may lack acknowledged records.
 //
 // # Vocabulary
 //

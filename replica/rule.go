@@ -85,8 +85,10 @@ func (w *withdrawal) extend(now int64) {
 // tickWithdrawal ends a withdrawal on an idle shard, or starts one if a commit has waited for a follower for a tick.
 func (s *shard) tickWithdrawal() {
 	s.lead.withdrawal.remaining.countDown()
-	// A withdrawal leaves the shard without a successor, so it starts only if a write is waiting for a follower.
-	// lag.behind does not show that: it also grows if the follower is not required, or the shard is idle.
+	// While the followers are withdrawn, none of them can replace a failed leader. That risk is justified only if a
+	// write is waiting for one: there are uncommitted records, and a follower that the commit requires has been
+	// behind for at least a tick. A follower's lag alone does not show that, because it also grows if no commit
+	// requires that follower, or if all records are committed.
 	slow := func(l *link) bool { return l.required() && l.lag.behind > 0 }
 	if s.rule == commitAfterWithdrawal && s.phase == serving && s.highWatermarks() != s.ends() &&
 		s.countFollowers(slow) > 0 {

@@ -64,8 +64,14 @@ var access = map[string]role{
 	"Queues.Extend":             broker, // only if the sender leads a partition of the topic; moves no existing queue
 	"Queues.LockWorker":         broker, // can only postpone the retries of jobs
 
-	// These change nothing, and return no records, private keys or tokens.
-	"Controller.Feed":     broker, // the metadata without signing keys and logins
+	// The feed omits signing keys and logins. It has the passwords and client keys of mirrors, which every broker needs.
+	"Controller.Feed": broker,
+	// A check can make the shard's leader repair its manifest and replace damaged objects. It cannot accept a loss.
+	"Health.CheckTier": broker,
+	// The list has no records. Reading it can open the shard's queue state log.
+	"Queues.DeadLetters": broker,
+
+	// These only report state, and return no records, private keys or tokens.
 	"Controller.Sync":     broker,
 	"Controller.Leader":   broker,
 	"Controller.Members":  broker,
@@ -75,12 +81,10 @@ var access = map[string]role{
 	"Health.Accounts":     broker,
 	"Health.ImageVersion": broker,
 	"Health.Disk":         broker,
-	"Health.CheckTier":    broker,
 	"Broker.Usage":        broker,
 	"Broker.Watermarks":   broker,
 	"Queues.Describe":     broker,
 	"Queues.Groups":       broker,
-	"Queues.DeadLetters":  broker, // without their records
 	"Mirrors.Status":      broker,
 	"Console.Activity":    broker,
 	"Console.Lag":         broker,
