@@ -13,6 +13,7 @@ import (
 	"github.com/felixlog/felix/httpproto"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/connlimit"
+	"github.com/felixlog/felix/internal/httpserver"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/ports"
 )
@@ -47,8 +48,10 @@ func (ls *listeners) bindHTTP(ctx context.Context) (err error) {
 	return err
 }
 
-// serveApplications runs server, which is that of the schema registry or the HTTP API, until it is shut down.
-func (n *Node) serveApplications(name string, server *http.Server, ln net.Listener, limits connlimit.Options) {
+// serveApplications runs server, which is that of the schema registry or the HTTP API, until the result closes it.
+func (n *Node) serveApplications(
+	name string, server *http.Server, ln net.Listener, limits connlimit.Options,
+) *httpserver.Closer {
 	// An anonymous listener relies on the network to keep others out, and a browser is inside that network. One that an
 	// operator has opened to other machines may have any name.
 	local := n.config.Development || config.IsLoopback(ln.Addr().String())
@@ -56,22 +59,21 @@ func (n *Node) serveApplications(name string, server *http.Server, ln net.Listen
 		server.Handler = n.listeners.allowedHosts().Protect(server.Handler)
 	}
 	ln = connlimit.Listen(ln, limits)
-	usesTLS := server.TLSConfig != nil
+	usesTLS, closer := server.TLSConfig != nil, httpserver.NewCloser(server)
 	n.tasks.serve(name, http.ErrServerClosed, func() error {
 		if usesTLS {
 			return server.ServeTLS(ln, "", "")
 		}
 		return server.Serve(ln)
 	})
+	return closer
 }
 
 // shutDownWithin closes server, which may be nil. It waits up to timeout for the requests in flight.
-func shutDownWithin(ctx context.Context, server *http.Server, timeout time.Duration) {
+func shutDownWithin(ctx context.Context, server *httpserver.Closer, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	if server != nil && server.Shutdown(ctx) != nil {
-		_ = server.Close() // the listener is already closed
-	}
+	_ = server.Close(ctx) // a client whose request is aborted gets an error
 }
 
 // openHTTP starts the HTTP API. A broker needs it even without the listener, because other nodes forward to it.
@@ -95,8 +97,8 @@ func (n *Node) openHTTP(now func() time.Time) error {
 	if err != nil {
 		return err
 	}
-	s.http = s.httpAPI.NewHTTPServer(clients.Authenticate, conf)
-	n.serveApplications("the HTTP API", s.http, n.listeners.http, connlimit.Options{
+	server := s.httpAPI.NewHTTPServer(clients.Authenticate, conf)
+	s.http = n.serveApplications("the HTTP API", server, n.listeners.http, connlimit.Options{
 		Max: n.descriptors.httpAPIConnections, Memory: n.memory.Share(budget.HTTPConnections), ConnBytes: httpConnectionBytes,
 	})
 	return nil

@@ -47,8 +47,8 @@ func (n *Node) openSchemas(now func() time.Time) error {
 	if err != nil {
 		return err
 	}
-	n.services.schemas = service.NewServer(clients.Authenticate, conf)
-	n.serveApplications("the schema registry", n.services.schemas, n.listeners.schemas,
+	server := service.NewServer(clients.Authenticate, conf)
+	n.services.schemas = n.serveApplications("the schema registry", server, n.listeners.schemas,
 		connlimit.Options{Max: n.descriptors.httpConnections})
 	return nil
 }

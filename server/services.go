@@ -20,6 +20,7 @@ import (
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/groups/queue"
 	"github.com/felixlog/felix/httpproto"
+	"github.com/felixlog/felix/internal/httpserver"
 	"github.com/felixlog/felix/kafkaproto"
 	"github.com/felixlog/felix/mirror"
 	"github.com/felixlog/felix/schemas"
@@ -55,9 +56,9 @@ type services struct {
 	mirrors       *mirror.Service
 	mirrorGate    *mirror.Gate
 	schemaService *schemas.Service
-	schemas       *http.Server      // nil if the schema registry's listener is disabled
-	httpAPI       *httpproto.Server // nil without the broker role
-	http          *http.Server      // nil if the listener of the HTTP API is disabled
+	schemas       *httpserver.Closer // nil if the schema registry's listener is disabled
+	httpAPI       *httpproto.Server  // nil without the broker role
+	http          *httpserver.Closer // nil if the listener of the HTTP API is disabled
 	// localSchemas is the registry's API for this process. It requires a token.
 	localSchemas http.Handler
 
@@ -73,7 +74,7 @@ func (s *services) acceptKafka(t *tasks, socket net.Listener, l kafkaproto.Liste
 }
 
 // watchMetadata passes each new metadata image to the group coordinator and then to the Kafka server, until
-// ctx is done. This order lets pending group requests of a deleted tenant get a response before their
+// ctx is done. This order gives pending group requests of a deleted tenant a chance to get a response before their
 // connections close.
 func (s *services) watchMetadata(ctx context.Context, b *broker.Broker) {
 	for {

@@ -63,6 +63,7 @@ type Server struct {
 	ready        readinessCache
 
 	httpAPI, httpBootstrap *http.Server
+	closers                [2]*httpserver.Closer
 }
 
 // New returns a Server. It starts no goroutines; call Serve and ServeBootstrap to handle requests.
@@ -87,6 +88,7 @@ func New(opts Options) (*Server, error) {
 	s.httpAPI = s.newHTTP(s.api)
 	s.httpAPI.Handler = s.withConsole(s.httpAPI.Handler)
 	s.httpBootstrap = s.newHTTP(s.bootstrap)
+	s.closers = [2]*httpserver.Closer{httpserver.NewCloser(s.httpAPI), httpserver.NewCloser(s.httpBootstrap)}
 	for h, conf := range map[*http.Server]*tls.Config{s.httpAPI: opts.TLS, s.httpBootstrap: opts.Bootstrap.TLS} {
 		if conf != nil {
 			h.TLSConfig = conf.Clone()
@@ -175,10 +177,10 @@ func (s *Server) Close(ctx context.Context) error {
 	s.Drain()
 	var errs [2]error
 	var wg sync.WaitGroup
-	for i, h := range []*http.Server{s.httpAPI, s.httpBootstrap} {
+	for i, closer := range s.closers {
 		wg.Go(func() {
-			if errs[i] = h.Shutdown(ctx); errs[i] != nil {
-				errs[i] = fmt.Errorf("api: aborted in-flight requests: %w", errors.Join(errs[i], h.Close()))
+			if err := closer.Close(ctx); err != nil {
+				errs[i] = fmt.Errorf("api: aborted in-flight requests: %w", err)
 			}
 		})
 	}
