@@ -330,7 +330,7 @@ func (c *conn) forEachDelayed(fn func(delayedRequest)) {
 }
 
 // close closes the connection immediately, abandoning delayed requests and dropping unwritten responses. Any
-// goroutine may call it.
+// goroutine may call it. With TLS, it can block for up to closeAlertTime.
 func (c *conn) close(cause error) {
 	if c.closed.Swap(true) {
 		return
@@ -339,11 +339,23 @@ func (c *conn) close(cause error) {
 	if ce := c.srv.logger.Check(zap.DebugLevel, "connection closed"); ce != nil {
 		ce.Write(zap.Stringer("remote", c.addr), zap.NamedError("cause", cause))
 	}
-	_ = c.nc.Close()
+	c.closeSocket()
 	c.forEachDelayed(delayedRequest.abandon)
 	c.dropPrefetch()
 	c.flush() // releases completed responses
 	c.progress.Signal()
+}
+
+// closeAlertTime is how long closing a TLS connection may wait for its client.
+const closeAlertTime = 5 * time.Second
+
+func (c *conn) closeSocket() {
+	if secure, ok := c.nc.(*tls.Conn); ok {
+		// crypto/tls limits the write of its alert, but not the wait for a blocked response to a key update.
+		timer := time.AfterFunc(closeAlertTime, func() { _ = secure.NetConn().Close() })
+		defer timer.Stop()
+	}
+	_ = c.nc.Close()
 }
 
 // abort is like close, but sends no TLS alert. The alert waits for a client that does not read, so a goroutine on which

@@ -2,7 +2,6 @@ package kafkaproto
 
 import (
 	"errors"
-	"slices"
 
 	"go.uber.org/zap"
 
@@ -55,15 +54,21 @@ func (s *Server) Apply(img *metadata.Image) {
 	if s.accessVersion.Swap(img.AccessVersion()) == img.AccessVersion() {
 		return
 	}
-	s.mu.Lock()
-	all := slices.Collect(s.conns.All())
-	s.mu.Unlock()
+	var others []*conn
 	closed := 0
-	for _, c := range all {
+	s.mu.Lock()
+	for c := range s.conns.All() {
 		if t := c.tenant.Load(); t != nil && !t.existsIn(img) {
-			c.abort(errTenantDeleted)
+			// Closing a TLS connection can wait for its client, which must not delay the revocations of other tenants.
+			s.wg.Go(func() { c.close(errTenantDeleted) })
 			closed++
-		} else if changed, _ := c.checkIdentity(); changed != nil {
+		} else {
+			others = append(others, c)
+		}
+	}
+	s.mu.Unlock()
+	for _, c := range others {
+		if changed, _ := c.checkIdentity(); changed != nil {
 			c.completeFetches()
 		}
 	}
