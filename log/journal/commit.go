@@ -138,6 +138,12 @@ func (j *Journal) write(b *batch) (fatal bool, err error) {
 	if err := j.finishRewrite(); err != nil {
 		return !vfs.IsOutOfDescriptors(err), err
 	}
+	if len(j.inherited) > 0 {
+		if _, err := j.file.WriteAt(j.inherited, j.size-int64(len(j.inherited))); err != nil {
+			return false, err
+		}
+		j.inherited = nil
+	}
 	j.buf = j.buf[:0]
 	for _, r := range b.records {
 		r.synced = j.synced

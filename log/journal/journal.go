@@ -1,6 +1,7 @@
 package journal
 
 import (
+	"bytes"
 	"errors"
 	"os"
 	"path"
@@ -66,6 +67,8 @@ type Journal struct {
 	buf    []byte
 	// unsyncedRename is true until the directory entry of file is durable. Nothing is appended before that.
 	unsyncedRename bool
+	// inherited is the end of the file that the previous process may have failed to sync. The first write repeats it.
+	inherited []byte
 }
 
 // batch is a group of journal records committed with one write and at most one sync.
@@ -124,16 +127,14 @@ func Open(fsys vfs.FS, dir string, opts Options) (*Journal, error) {
 	}
 	// The previous process may have exited after a failed sync, leaving pages that are marked clean but are not on
 	// disk. Appending after them would leave a hole.
-	switch {
-	case j.clean:
+	if j.clean {
 		// Even the record of a clean shutdown may be in such a page. Writing the same bytes again makes the next sync
-		// cover them, and unlike a new file it needs no free space.
-		_, err = j.file.WriteAt(l.unsynced, j.size-int64(len(l.unsynced)))
-	case j.size > headerBytes:
-		err = j.rewrite()
-	}
-	if err != nil {
-		return nil, errors.Join(err, j.file.Close())
+		// cover them, and avoids a new file, for which a full disk would have no space.
+		j.inherited = bytes.Clone(l.unsynced)
+	} else if j.size > headerBytes {
+		if err := j.rewrite(); err != nil {
+			return nil, errors.Join(err, j.file.Close())
+		}
 	}
 	return j, nil
 }

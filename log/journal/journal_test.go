@@ -843,25 +843,13 @@ func TestUpdatesAreDurableAfterTheLastSyncOfAShutdownFailed(t *testing.T) {
 	if err := j.MarkCleanShutdown(); !errors.Is(err, ErrFailed) {
 		t.Fatalf("got %v, want ErrFailed", err)
 	}
-	j = open(t, disk, Options{})
-	j.ConsumeCleanShutdown()
+	// A full disk must neither prevent the start, nor make the journal forget those pages.
+	j = open(t, vfstest.NewFault(disk, failFirst(vfstest.OpWrite, syscall.ENOSPC)), Options{})
+	if err := j.SetCommit(shard(1), 3); !errors.Is(err, syscall.ENOSPC) {
+		t.Fatalf("got %v, want ENOSPC", err)
+	}
 	testutil.Must(t, j.RewindMark(shard(1), Mark{End: 5}))
 	expectDurable(t, disk, Entry{MarkKnown: true, Mark: 5, StartEpoch: -1})
-}
-
-func TestOpenAfterACleanShutdownNeedsOnlyAWritableFile(t *testing.T) {
-	disk := newDisk(t)
-	j := open(t, disk, Options{})
-	testutil.Must(t, errors.Join(j.SetCommit(shard(1), 5), j.MarkCleanShutdown(), j.Close()))
-	failing := vfstest.NewFault(disk, failFirst(vfstest.OpWrite, syscall.EIO))
-	if _, err := Open(failing, dir, Options{}); !errors.Is(err, syscall.EIO) {
-		t.Errorf("on a failing disk: got %v, want EIO", err)
-	}
-	before := newestFile(t, disk)
-	open(t, disk, Options{})
-	if after := newestFile(t, disk); after != before {
-		t.Errorf("Open created %s, for which a full disk would have no space", after)
-	}
 }
 
 func TestShutdownIsCleanAlthoughItRewritesTheJournal(t *testing.T) {
