@@ -39,7 +39,9 @@ func stopMirror(b *metadata.Builder, c metadata.StopMirror) error {
 	case len(topics) > 0:
 		return startPromotion(b, mirror, topics, &c)
 	case len(c.LeftOut) > 0:
-		// As in endPromotion, the mirror stays open, so that a topic that was left out can be copied again.
+		// As in endPromotion, the mirror stays open, so that a topic that was left out can be copied again. The request
+		// also replaces a running promotion, all of whose topics it leaves out.
+		return cancelPromotion(b, metadata.CancelPromotion{Name: c.Name})
 	case all && mirror.Cutover.Stops > 0: // before the first stop, the mirror may be about to create its topics
 		editCutover(b, mirror, func(c *metadata.Cutover) { c.Closed = true })
 	}

@@ -134,12 +134,13 @@ func TestMirrorFailoverStopsTopicsAtOnce(t *testing.T) {
 func TestPromotionStartsForTheSelectedTopics(t *testing.T) {
 	const leftOut = "a promoting, b mirroring and left out"
 	cutoverCases{
-		"all":               {commands{promoteCopies()}, "a promoting, b promoting", promotingAll},
-		"one":               {commands{promoteCopies(copyA)}, "a promoting, b mirroring", promotingSome},
-		"one_after_another": {commands{promoteCopies(copyA), promoteCopies(copyB)}, "a promoting, b promoting", promotingSome},
-		"left_out":          {commands{promoteAllBut("b")}, leftOut, promotingAll},
-		"left_out_later":    {commands{promoteCopies(), promoteAllBut("b")}, leftOut, promotingAll},
-		"failed_topic":      {commands{failCopy(copyB, false), promoteCopies()}, "a promoting, b failed", promotingAll},
+		"all":                {commands{promoteCopies()}, "a promoting, b promoting", promotingAll},
+		"one":                {commands{promoteCopies(copyA)}, "a promoting, b mirroring", promotingSome},
+		"one_after_another":  {commands{promoteCopies(copyA), promoteCopies(copyB)}, "a promoting, b promoting", promotingSome},
+		"left_out":           {commands{promoteAllBut("b")}, leftOut, promotingAll},
+		"left_out_later":     {commands{promoteCopies(), promoteAllBut("b")}, leftOut, promotingAll},
+		"failed_topic":       {commands{failCopy(copyB, false), promoteCopies()}, "a promoting, b failed", promotingAll},
+		"all_left_out_later": {commands{promoteCopies(), promoteAllBut("a", "b")}, "a mirroring, b mirroring", cutover{}},
 		"stopping_topic": {
 			commands{failOverCopies(copyB), promoteCopies()},
 			"a promoting, b stopping by failover",

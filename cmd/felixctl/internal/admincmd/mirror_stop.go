@@ -20,7 +20,7 @@ const (
 	stopPollInterval = 500 * time.Millisecond
 	// stopPatience is how long a stop may go without a response, or take after its last copy.
 	stopPatience = 2 * time.Minute
-	// readingPatience is how long a promotion that would be refused waits for a new reading of the source.
+	// readingPatience is how long the check of a promotion waits for a new reading of the source.
 	readingPatience = 40 * time.Second
 	cancelTimeout   = 10 * time.Second
 )
@@ -92,7 +92,8 @@ those producers fail.`,
 
 // checkPromotion returns the findings. Those that block may rest on a reading from before the operator's last step,
 // such as the creation of the mirror, so it then waits for the next one. A dry run always does, because producers may
-// be moved on the strength of it.
+// be moved on the strength of it. So does a promotion of all topics that finds none left: it completes at once, and
+// would miss a topic whose copy is about to begin.
 func (s *mirrorStop) checkPromotion(
 	ctx context.Context, req *apitypes.MirrorPromoteRequest, dryRun bool,
 ) (*apitypes.MirrorCheck, error) {
@@ -106,7 +107,8 @@ func (s *mirrorStop) checkPromotion(
 		}
 		isNew := check.ReadAgeMillis != nil && *check.ReadAgeMillis < asked.Milliseconds()
 		predicts := dryRun && len(check.Topics) > 0
-		if needsNew := predicts || slices.ContainsFunc(check.Findings, blocks); isNew || !needsNew {
+		completesAtOnce := len(req.Topics) == 0 && len(check.Topics) == 0
+		if needsNew := predicts || completesAtOnce || slices.ContainsFunc(check.Findings, blocks); isNew || !needsNew {
 			return check, nil
 		}
 		if asked > readingPatience {
@@ -118,7 +120,7 @@ func (s *mirrorStop) checkPromotion(
 		if err != nil {
 			return nil, err
 		}
-		if m.Paused || m.Error != "" { // no reading will follow soon
+		if m.Paused || m.FailedOver || m.Error != "" { // no reading will follow soon
 			return s.check(ctx, "promote", req)
 		}
 		line.Set("reading the source")

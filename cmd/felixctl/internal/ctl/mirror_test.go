@@ -93,6 +93,23 @@ func TestPromoteChecksFirstAndCanBeInterrupted(t *testing.T) {
 	}
 }
 
+func TestPromoteIncludesATopicThatWasJustDeletedToBeCopiedAgain(t *testing.T) {
+	testutil.Slow(t)
+	s, source := newServer(t), newServer(t)
+	source.CreateStream("orders", 1)
+	source.CreateStream("again", 1)
+	run := runner(t, s.configFlag())
+	run(cli.ExitOK, "mirror create old --from "+source.Addrs().Kafka)
+	run(cli.ExitOK, "mirror promote old --skip-topics again")
+	run(cli.ExitOK, "mirror promote old --skip-topics again")
+	run(cli.ExitOK, "topic delete again --yes")
+	run(cli.ExitOK, "mirror promote old", "again")
+	m := decode[apitypes.Mirror](t, run(cli.ExitOK, "mirror describe old -o json"))
+	if len(m.Topics) != 2 || m.Topics[0].State != apitypes.MirrorStopped || m.Topics[1].State != apitypes.MirrorStopped {
+		t.Errorf("got %+v, want both topics promoted", m.Topics)
+	}
+}
+
 func TestRemovingAMirrorListsWhatIsLeftOnTheSource(t *testing.T) {
 	testutil.Slow(t)
 	s, source := newServer(t), newServer(t)
