@@ -92,8 +92,8 @@ those producers fail.`,
 
 // checkPromotion returns the findings. Those that block may rest on a reading from before the operator's last step,
 // such as the creation of the mirror, so it then waits for the next one. A dry run always does, because producers may
-// be moved on the strength of it. So does a promotion of all topics that finds none left: it completes at once, and
-// would miss a topic whose copy is about to begin.
+// be moved on the strength of it. So does a promotion of all topics that finds none left: it closes the mirror at
+// once, and would miss a topic whose copy is about to begin.
 func (s *mirrorStop) checkPromotion(
 	ctx context.Context, req *apitypes.MirrorPromoteRequest, dryRun bool,
 ) (*apitypes.MirrorCheck, error) {
@@ -107,8 +107,8 @@ func (s *mirrorStop) checkPromotion(
 		}
 		isNew := check.ReadAgeMillis != nil && *check.ReadAgeMillis < asked.Milliseconds()
 		predicts := dryRun && len(check.Topics) > 0
-		completesAtOnce := len(req.Topics) == 0 && len(check.Topics) == 0
-		if needsNew := predicts || completesAtOnce || slices.ContainsFunc(check.Findings, blocks); isNew || !needsNew {
+		closes := len(req.Topics) == 0 && len(req.SkipTopics) == 0 && len(check.Topics) == 0
+		if needsNew := predicts || closes || slices.ContainsFunc(check.Findings, blocks); isNew || !needsNew {
 			return check, nil
 		}
 		if asked > readingPatience {
