@@ -92,8 +92,8 @@ those producers fail.`,
 
 // checkPromotion returns the findings. Those that block may rest on a reading from before the operator's last step,
 // such as the creation of the mirror, so it then waits for the next one. A dry run always does, because producers may
-// be moved on the strength of it. So does a promotion of all topics that finds none left: it closes the mirror at
-// once, and would miss a topic whose copy is about to begin.
+// be moved on the strength of it. So does a promotion of all topics that finds none left: it succeeds at once,
+// and would miss a topic whose copy is about to begin.
 func (s *mirrorStop) checkPromotion(
 	ctx context.Context, req *apitypes.MirrorPromoteRequest, dryRun bool,
 ) (*apitypes.MirrorCheck, error) {
@@ -107,8 +107,9 @@ func (s *mirrorStop) checkPromotion(
 		}
 		isNew := check.ReadAgeMillis != nil && *check.ReadAgeMillis < asked.Milliseconds()
 		predicts := dryRun && len(check.Topics) > 0
-		closes := len(req.Topics) == 0 && len(req.SkipTopics) == 0 && len(check.Topics) == 0
-		if needsNew := predicts || closes || slices.ContainsFunc(check.Findings, blocks); isNew || !needsNew {
+		blocked := slices.ContainsFunc(check.Findings, blocks)
+		noneLeft := len(req.Topics) == 0 && len(check.Topics) == 0
+		if needsNew := predicts || blocked || noneLeft; isNew || !needsNew {
 			return check, nil
 		}
 		if asked > readingPatience {
@@ -119,6 +120,10 @@ func (s *mirrorStop) checkPromotion(
 		m, err := s.read(ctx)
 		if err != nil {
 			return nil, err
+		}
+		// The request skips every topic of the running promotion, which could make them writable during the wait.
+		if m.Promotion != nil && noneLeft && !blocked {
+			return check, nil
 		}
 		if m.Paused || m.FailedOver || m.Error != "" { // no reading will follow soon
 			return s.check(ctx, "promote", req)

@@ -2,11 +2,14 @@ package ctl
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -107,6 +110,39 @@ func TestPromoteIncludesATopicThatWasJustDeletedToBeCopiedAgain(t *testing.T) {
 	m := decode[apitypes.Mirror](t, run(cli.ExitOK, "mirror describe old -o json"))
 	if len(m.Topics) != 2 || m.Topics[0].State != apitypes.MirrorStopped || m.Topics[1].State != apitypes.MirrorStopped {
 		t.Errorf("got %+v, want both topics promoted", m.Topics)
+	}
+}
+
+func TestPromoteWithNoTopicLeftWaitsForANewReadingUnlessItEndsAPromotion(t *testing.T) {
+	for name, c := range map[string]struct {
+		flags     string
+		promotion *apitypes.MirrorPromotion
+		wantWait  bool
+	}{
+		"all_topics":        {"", nil, true},
+		"skipped_topics":    {"--skip-topics x", nil, true},
+		"named_topics":      {"--topics x", nil, false},
+		"running_promotion": {"--skip-topics x", &apitypes.MirrorPromotion{}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var checks atomic.Int32
+			flags := fakeAPI(t, func(w http.ResponseWriter, r *http.Request) {
+				var body any = apitypes.Mirror{Promotion: c.promotion}
+				if r.URL.Query().Has("dry_run") {
+					age := int64(0)
+					if checks.Add(1) == 1 {
+						age = 60_000
+					}
+					body = apitypes.MirrorCheck{ReadAgeMillis: &age}
+				}
+				w.Header().Set("Content-Type", "application/json")
+				_ = json.NewEncoder(w).Encode(body)
+			})
+			runner(t, flags...)(cli.ExitOK, "mirror promote old "+c.flags)
+			if waited := checks.Load() > 1; waited != c.wantWait {
+				t.Errorf("waited for a new reading: %t, want %t", waited, c.wantWait)
+			}
+		})
 	}
 }
 
