@@ -113,27 +113,39 @@ func TestPromoteIncludesATopicThatWasJustDeletedToBeCopiedAgain(t *testing.T) {
 	}
 }
 
-func TestPromoteWithNoTopicLeftWaitsForANewReadingUnlessItEndsAPromotion(t *testing.T) {
+func TestPromoteWithNoTopicLeftWaitsForANewReadingUnlessItCancelsAPromotion(t *testing.T) {
+	promotingX := []apitypes.MirroredTopic{{Topic: "x", State: apitypes.MirrorPromoting}}
+	mirroringX := []apitypes.MirroredTopic{{Topic: "x", State: apitypes.Mirroring}}
+	running := &apitypes.MirrorPromotion{}
 	for name, c := range map[string]struct {
-		flags     string
-		promotion *apitypes.MirrorPromotion
-		wantWait  bool
+		flags    string
+		mirror   apitypes.Mirror
+		blocked  bool // by the old reading
+		wantWait bool
 	}{
-		"all_topics":        {"", nil, true},
-		"skipped_topics":    {"--skip-topics x", nil, true},
-		"named_topics":      {"--topics x", nil, false},
-		"running_promotion": {"--skip-topics x", &apitypes.MirrorPromotion{}, false},
+		"all_topics":     {wantWait: true},
+		"named_topics":   {flags: "--topics x"},
+		"skipped_topics": {flags: "--skip-topics x", mirror: apitypes.Mirror{Topics: mirroringX}, wantWait: true},
+		"cancels":        {flags: "--skip-topics x", mirror: apitypes.Mirror{Promotion: running, Topics: promotingX}},
+		"would_be_refused": {
+			flags: "--skip-topics x", mirror: apitypes.Mirror{Promotion: running, Topics: promotingX},
+			blocked: true, wantWait: true,
+		},
+		"promoting_topic_was_deleted": {mirror: apitypes.Mirror{Promotion: running}, wantWait: true},
+		"promoting_topic_was_deleted_and_another_is_skipped": {
+			flags: "--skip-topics x", mirror: apitypes.Mirror{Promotion: running, Topics: mirroringX}, wantWait: true,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var checks atomic.Int32
 			flags := fakeAPI(t, func(w http.ResponseWriter, r *http.Request) {
-				var body any = apitypes.Mirror{Promotion: c.promotion}
+				var body any = c.mirror
 				if r.URL.Query().Has("dry_run") {
-					age := int64(0)
+					check := apitypes.MirrorCheck{ReadAgeMillis: new(int64(0))}
 					if checks.Add(1) == 1 {
-						age = 60_000
+						*check.ReadAgeMillis, check.Findings = 60_000, []apitypes.MirrorFinding{{Blocks: c.blocked}}
 					}
-					body = apitypes.MirrorCheck{ReadAgeMillis: &age}
+					body = check
 				}
 				w.Header().Set("Content-Type", "application/json")
 				_ = json.NewEncoder(w).Encode(body)
