@@ -93,7 +93,7 @@ those producers fail.`,
 // checkPromotion returns the findings. Those that block may rest on a reading from before the operator's last step,
 // such as the creation of the mirror, so it then waits for the next one. A dry run always does, because producers may
 // be moved on the strength of it. So does a promotion of all topics that finds none left: it succeeds at once,
-// and would miss a topic whose copy is about to begin. The exception is a request that cancels a running promotion.
+// and would miss a topic whose copy is about to begin. A request that cancels a running promotion does not wait.
 func (s *mirrorStop) checkPromotion(
 	ctx context.Context, req *apitypes.MirrorPromoteRequest, dryRun bool,
 ) (*apitypes.MirrorCheck, error) {
@@ -121,8 +121,8 @@ func (s *mirrorStop) checkPromotion(
 		if err != nil {
 			return nil, err
 		}
-		// Skipping all topics of a running promotion cancels it. That cannot wait, because it could complete meanwhile.
-		if noneLeft && !blocked && slices.ContainsFunc(m.Topics, s.withdraws) {
+		// Skipping all remaining topics cancels a running promotion, which could make them writable during the wait.
+		if cancels := noneLeft && len(req.SkipTopics) > 0 && m.Promotion != nil; cancels && !blocked {
 			return check, nil
 		}
 		if m.Paused || m.FailedOver || m.Error != "" { // no reading will follow soon
@@ -133,11 +133,6 @@ func (s *mirrorStop) checkPromotion(
 			return nil, err
 		}
 	}
-}
-
-// withdraws reports whether the request takes t out of a running promotion.
-func (s *mirrorStop) withdraws(t apitypes.MirroredTopic) bool {
-	return t.State == apitypes.MirrorPromoting && slices.Contains(s.skipped, t.Topic)
 }
 
 func blocks(f apitypes.MirrorFinding) bool { return f.Blocks }

@@ -114,34 +114,29 @@ func TestPromoteIncludesATopicThatWasJustDeletedToBeCopiedAgain(t *testing.T) {
 }
 
 func TestPromoteWithNoTopicLeftWaitsForANewReadingUnlessItCancelsAPromotion(t *testing.T) {
-	promotingX := []apitypes.MirroredTopic{{Topic: "x", State: apitypes.MirrorPromoting}}
-	mirroringX := []apitypes.MirroredTopic{{Topic: "x", State: apitypes.Mirroring}}
+	const skip = "--skip-topics x"
 	running := &apitypes.MirrorPromotion{}
 	for name, c := range map[string]struct {
-		flags    string
-		mirror   apitypes.Mirror
-		blocked  bool // by the old reading
-		wantWait bool
+		flags     string
+		promotion *apitypes.MirrorPromotion
+		left      []string // the topics that the request would promote
+		blocked   bool     // by the old reading
+		wantWait  bool
 	}{
-		"all_topics":     {wantWait: true},
-		"named_topics":   {flags: "--topics x"},
-		"skipped_topics": {flags: "--skip-topics x", mirror: apitypes.Mirror{Topics: mirroringX}, wantWait: true},
-		"cancels":        {flags: "--skip-topics x", mirror: apitypes.Mirror{Promotion: running, Topics: promotingX}},
-		"would_be_refused": {
-			flags: "--skip-topics x", mirror: apitypes.Mirror{Promotion: running, Topics: promotingX},
-			blocked: true, wantWait: true,
-		},
-		"promoting_topic_was_deleted": {mirror: apitypes.Mirror{Promotion: running}, wantWait: true},
-		"promoting_topic_was_deleted_and_another_is_skipped": {
-			flags: "--skip-topics x", mirror: apitypes.Mirror{Promotion: running, Topics: mirroringX}, wantWait: true,
-		},
+		"all_topics":                  {wantWait: true},
+		"named_topics":                {flags: "--topics x"},
+		"skipped_topics":              {flags: skip, wantWait: true},
+		"cancels":                     {flags: skip, promotion: running},
+		"would_be_refused":            {flags: skip, promotion: running, blocked: true, wantWait: true},
+		"promoting_topic_was_deleted": {promotion: running, wantWait: true},
+		"dry_run_with_a_topic_left":   {flags: skip + " --dry-run", promotion: running, left: []string{"y"}, wantWait: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var checks atomic.Int32
 			flags := fakeAPI(t, func(w http.ResponseWriter, r *http.Request) {
-				var body any = c.mirror
+				var body any = apitypes.Mirror{Promotion: c.promotion}
 				if r.URL.Query().Has("dry_run") {
-					check := apitypes.MirrorCheck{ReadAgeMillis: new(int64(0))}
+					check := apitypes.MirrorCheck{Topics: c.left, ReadAgeMillis: new(int64(0))}
 					if checks.Add(1) == 1 {
 						*check.ReadAgeMillis, check.Findings = 60_000, []apitypes.MirrorFinding{{Blocks: c.blocked}}
 					}
