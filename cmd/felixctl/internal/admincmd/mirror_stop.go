@@ -93,7 +93,8 @@ those producers fail.`,
 // checkPromotion returns the findings. Those that block may rest on a reading from before the operator's last step,
 // such as the creation of the mirror, so it then waits for the next one. A dry run always does, because producers may
 // be moved on the strength of it. So does a promotion of all topics that finds none left: it succeeds at once,
-// and would miss a topic whose copy is about to begin. A request that cancels a running promotion does not wait.
+// and would miss a topic whose copy is about to begin. A request that cancels a running promotion waits only if a
+// finding blocks it.
 func (s *mirrorStop) checkPromotion(
 	ctx context.Context, req *apitypes.MirrorPromoteRequest, dryRun bool,
 ) (*apitypes.MirrorCheck, error) {
@@ -121,7 +122,8 @@ func (s *mirrorStop) checkPromotion(
 		if err != nil {
 			return nil, err
 		}
-		// Skipping all remaining topics cancels a running promotion, which could make them writable during the wait.
+		// Skipping all remaining topics cancels a running promotion. During a wait, that promotion could complete and
+		// make them writable.
 		if cancels := noneLeft && len(req.SkipTopics) > 0 && m.Promotion != nil; cancels && !blocked {
 			return check, nil
 		}

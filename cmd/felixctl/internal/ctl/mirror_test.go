@@ -129,7 +129,9 @@ func TestPromoteWithNoTopicLeftWaitsForANewReadingUnlessItCancelsAPromotion(t *t
 		"cancels":                     {flags: skip, promotion: running},
 		"would_be_refused":            {flags: skip, promotion: running, blocked: true, wantWait: true},
 		"promoting_topic_was_deleted": {promotion: running, wantWait: true},
-		"dry_run_with_a_topic_left":   {flags: skip + " --dry-run", promotion: running, left: []string{"y"}, wantWait: true},
+		"dry_run_with_a_topic_left": {
+			flags: skip + " --dry-run", promotion: running, left: []string{"y"}, wantWait: true,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var checks atomic.Int32
