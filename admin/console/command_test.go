@@ -61,8 +61,9 @@ func TestShownCommandsAreListed(t *testing.T) {
 			commands[readCommand(r, page).String()] = true
 		}
 	}
-	files, _ := fs.Glob(assets, "templates/*")
-	for _, file := range files {
+	files, _ := fs.Glob(assets, "templates/*.html")
+	parts, _ := fs.Glob(assets, "templates/*/*.html")
+	for _, file := range append(files, parts...) {
 		for _, match := range regexp.MustCompile(`"(felixctl [^"]*)"}}`).FindAllStringSubmatch(testutil.ReadFile(t, file), -1) {
 			commands[match[1]] = true
 		}

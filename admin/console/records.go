@@ -34,11 +34,11 @@ const (
 func recordScreens() []screen {
 	const recordPath = streamPath + "/records/{shard}/{id}"
 	return []screen{
-		{path: streamPath, section: "streams", template: "stream", load: loadRecords},
-		{path: streamPath + "/search", section: "streams", template: "stream", serve: search},
-		{path: streamPath + "/tail", section: "streams", template: "stream", load: loadTab("tail")},
-		{path: streamPath + "/tail/events", section: "streams", template: "stream", serve: tail},
-		{path: recordPath, section: "streams", template: "stream", load: loadRecord},
+		{path: streamPath, section: "streams", template: "stream/*", load: loadRecords},
+		{path: streamPath + "/search", section: "streams", template: "stream/*", serve: search},
+		{path: streamPath + "/tail", section: "streams", template: "stream/*", load: loadTab("tail")},
+		{path: streamPath + "/tail/events", section: "streams", template: "stream/*", serve: tail},
+		{path: recordPath, section: "streams", template: "stream/*", load: loadRecord},
 		{path: recordPath + "/{part}", section: "streams", serve: download(downloadRecord)},
 	}
 }

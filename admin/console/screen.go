@@ -29,7 +29,7 @@ const (
 type screen struct {
 	path     string // net/http pattern below Root
 	section  string // the navigation item to highlight
-	template string // file in templates, without its extension; it defines "title" and "content"
+	template string // pattern of files in templates, without .html; they define "title" and "content"
 
 	// load returns the template's data.
 	load func(*request) (any, error)
@@ -171,7 +171,7 @@ func execute(file, name string, data any) (string, error) {
 	t, ok := templates.Load(file)
 	if !ok {
 		parsed, err := template.New("").Funcs(templateFuncs).
-			ParseFS(assets, "templates/layout.html", "templates/"+file+".html")
+			ParseFS(assets, "templates/layout.html", "templates/payload.html", "templates/"+file+".html")
 		if err != nil {
 			return "", err
 		}

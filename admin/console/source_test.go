@@ -20,7 +20,7 @@ func TestOversizedRecordsAreListedWithTheReason(t *testing.T) {
 		}
 		rows = append(rows, rowLayout{}.newRow(rec))
 	}
-	if html, err := execute("stream", "rows", rows); err != nil || strings.Count(html, "<p>This record is too large") != 2 {
+	if html, err := execute("stream/*", "rows", rows); err != nil || strings.Count(html, "<p>This record is too large") != 2 {
 		t.Errorf("got %s, %v", html, err)
 	}
 }

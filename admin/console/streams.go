@@ -32,14 +32,14 @@ func streamScreens() []screen {
 		path: "/streams", section: "streams", template: "streams", load: listStreams,
 		actions: map[string]action{"create": {command: createStreamCommand, run: createStream}},
 	}, {
-		path: streamPath + "/shards", section: "streams", template: "stream", load: loadShards,
+		path: streamPath + "/shards", section: "streams", template: "stream/*", load: loadShards,
 	}, {
-		path: streamPath + "/consumers", section: "streams", template: "stream", load: loadConsumers,
+		path: streamPath + "/consumers", section: "streams", template: "stream/*", load: loadConsumers,
 	}, {
-		path: streamPath + "/publish", section: "streams", template: "stream", load: loadPublish,
+		path: streamPath + "/publish", section: "streams", template: "stream/*", load: loadPublish,
 		actions: map[string]action{"publish": {command: publishCommand, run: publish}},
 	}, {
-		path: streamPath + "/settings", section: "streams", template: "stream", load: loadSettings,
+		path: streamPath + "/settings", section: "streams", template: "stream/*", load: loadSettings,
 		actions: map[string]action{
 			"configure":    {command: configureCommand, run: configureStream},
 			"delete":       {command: deleteStreamCommand, confirm: streamName, run: deleteStream},
@@ -48,7 +48,7 @@ func streamScreens() []screen {
 			"add-shards":   {command: addShardsCommand, run: addShards},
 		},
 	}, {
-		path: streamPath + "/trim", section: "streams", template: "stream", load: loadTrim,
+		path: streamPath + "/trim", section: "streams", template: "stream/*", load: loadTrim,
 		actions: map[string]action{"trim": {command: trimCommand, confirm: streamName, run: trim}},
 	}, {
 		path: "/streams/{name}", section: "streams", serve: openStream,
