@@ -27,7 +27,10 @@ type outcome struct {
 }
 
 // flash is the message about an action on the page that follows it.
-type flash struct{ Message, Secret, Command string }
+type flash struct {
+	Message, Secret, Command string
+	Repeated                 bool // the form was sent again, and the message is about its first submission
+}
 
 // submit handles a form, or returns its command while the user is typing.
 func (r *request) submit() error {
@@ -60,15 +63,13 @@ func (r *request) submit() error {
 	if a.run == nil {
 		return r.show(nil)
 	}
-	restore := r.limitTime()
-	out, err := a.run(r)
-	restore()
+	out, repeated, err := r.runOnce(a)
 	if errors.Is(err, errSessionEnded) {
 		return err
 	} else if err != nil {
 		return r.show(err)
 	}
-	r.session.swapFlash(&flash{Message: out.message, Secret: out.secret, Command: command})
+	r.session.swapFlash(&flash{Message: out.message, Secret: out.secret, Command: command, Repeated: repeated})
 	r.redirect(cmp.Or(out.next, (&view{request: r}).With("dialog", "")))
 	return nil
 }
@@ -81,22 +82,44 @@ type form struct {
 	Action string
 	Failed bool // the form was submitted and failed
 	Risky  bool // the user may override the failure
-	Error  string
 	URL    string
 
 	Label, Text string // set by Submit and Confirm
 
+	view    *view
 	request *request
 }
 
 // Form returns the form of the named action.
 func (v *view) Form(name string) form {
-	f := form{Action: name, URL: v.With(), request: v.request}
+	f := form{Action: name, URL: v.With(), view: v, request: v.request}
 	if v.failure != nil && v.request.http.PostForm.Get("action") == name {
-		f.Failed, f.Error, v.failureShown = true, messageOf(v.failure), true
+		f.Failed = true
 		f.Risky = statusOf(v.failure) == http.StatusPreconditionRequired
 	}
 	return f
+}
+
+// ID returns the value of formIDField, which the forms of a page share. A failed form keeps its ID, so that the
+// browser's history cannot repeat it after a second attempt has succeeded.
+func (f form) ID() string {
+	v := f.view
+	if v.formID == "" && v.failure != nil && !errors.Is(v.failure, errFormOutdated) {
+		v.formID = f.request.http.PostForm.Get(formIDField)
+	}
+	if v.formID == "" {
+		v.formID = f.request.session.submissions.newID()
+	}
+	return v.formID
+}
+
+// Failure returns the form's error, or "". If no template calls it, the layout shows the error.
+func (f form) Failure() string {
+	if !f.Failed {
+		return ""
+	}
+	f.view.failureShown = true
+	return messageOf(f.view.failure)
 }
 
 // Open reports whether the form's dialog is open when the page loads. A link in a table row opens a dialog with the

@@ -45,6 +45,7 @@ type session struct {
 	ctx               context.Context //nolint:containedctx // done when the session ends
 	end               context.CancelFunc
 	clients           clients
+	submissions       submissions
 
 	mu       sync.Mutex
 	tokens   tokens

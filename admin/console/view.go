@@ -15,6 +15,7 @@ type view struct {
 	request      *request
 	failure      error // of the submitted form
 	failureShown bool
+	formID       string // see form.ID
 }
 
 // Query returns a query parameter.

@@ -57,6 +57,38 @@ on("input", "[data-confirm]", (input) => {
   input.setCustomValidity(input.value.trim() === name ? "" : `Type ${name} to confirm.`);
 });
 
+// The server applies a form once for each form_id. Back may load the page again and refill its fields, so it must restore
+// the ID too.
+const formID = (history.state?.formID && performance.getEntriesByType("navigation")[0]?.type === "back_forward")
+  ? history.state.formID : document.querySelector("[name=form_id]")?.value;
+all("[name=form_id]").forEach((field) => (field.value = formID));
+history.replaceState({ formID }, "");
+
+// A data-preview form holds the inputs of a preview, which the page's other forms confirm. An edit withdraws their
+// buttons until the next preview.
+function withdrawConfirmations() {
+  for (const form of all("main form[method=post]:not([data-preview])")) {
+    const dialog = form.closest("dialog");
+    const notice = Object.assign(document.createElement("p"), {
+      className: "notice warn", role: "status",
+      textContent: `The inputs have changed. Choose ${document.querySelector("[data-preview] button:not([type])").textContent} again.`,
+    });
+    if (dialog) all(`[data-dialog="${dialog.id}"]`).forEach((button) => button.replaceWith(notice.cloneNode(true)));
+    (dialog ?? form).replaceWith(dialog ? "" : notice);
+  }
+}
+on("input", "[data-preview]", withdrawConfirmations);
+
+// Back restores edited fields without an input event.
+function isEdited(field) {
+  if (field.options) return field.selectedIndex !== Math.max(0, [...field.options].findIndex((o) => o.defaultSelected));
+  if (field.type === "checkbox" || field.type === "radio") return field.checked !== field.defaultChecked;
+  return field.value !== field.defaultValue;
+}
+addEventListener("pageshow", () => setTimeout(() => {
+  if ([...all("[data-preview] :is(input, select, textarea)")].some(isEdited)) withdrawConfirmations();
+}));
+
 document.addEventListener("keydown", (event) => {
   const search = document.querySelector("input[type=search]");
   if (event.key === "/" && search && !event.target.closest("input, textarea, select")) {
@@ -67,7 +99,7 @@ document.addEventListener("keydown", (event) => {
 
 // A data-refresh element is fetched again from the page's URL. Morphing preserves focus, selection and open details.
 Idiomorph.defaults.callbacks.beforeAttributeUpdated = (name) => name !== "open";
-Idiomorph.defaults.callbacks.beforeNodeMorphed = (node) => !node.dataset?.chart;
+Idiomorph.defaults.callbacks.beforeNodeMorphed = (node) => !node.dataset?.chart && node.name !== "form_id";
 
 // highlight outlines an element whose data-highlight attribute has changed.
 function highlight(element) {
