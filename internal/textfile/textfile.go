@@ -1,25 +1,59 @@
 package textfile
 
 import (
+	"bufio"
 	"bytes"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"unicode/utf8"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
-const byteOrderMark = "\ufeff"
+// ErrInvalidUTF16 means that the result of a conversion from UTF-16 fails IsText.
+var ErrInvalidUTF16 = errors.New("the input starts with the byte order mark of UTF-16, but is not valid UTF-16 text")
 
-var errUTF16 = errors.New("the text is encoded as UTF-16: save it as UTF-8")
+// NewReader returns r without its byte order mark, and converted to UTF-8 if that is a mark of UTF-16. Input without a
+// mark stays unchanged. The conversion replaces invalid data, so check converted text with IsText. NewReader blocks
+// until r has its first byte.
+func NewReader(r io.Reader) (text io.Reader, converted bool, _ error) {
+	in := bufio.NewReader(r)
+	start, err := in.Peek(1)
+	switch {
+	case errors.Is(err, io.EOF):
+		return bytes.NewReader(nil), false, nil // a terminal reports the end only once
+	case err != nil:
+		return nil, false, err
+	case start[0] < 0xef: // there is no mark, and the library would delay a first line of less than three bytes
+		return in, false, nil
+	}
+	start, _ = in.Peek(2) // the next read repeats an error
+	converted = string(start) == "\xff\xfe" || string(start) == "\xfe\xff"
+	return transform.NewReader(in, unicode.BOMOverride(transform.Nop)), converted, nil
+}
 
-// Decode returns text without its UTF-8 byte order mark. It fails if text starts with a mark of UTF-16.
+// IsText reports whether b is UTF-8 without NUL and without U+FFFD, which marks a failed conversion.
+func IsText(b []byte) bool {
+	return utf8.Valid(b) && bytes.IndexByte(b, 0) < 0 && !bytes.Contains(b, []byte("\ufffd"))
+}
+
+// Decode converts text as NewReader does. It fails with ErrInvalidUTF16 instead of replacing data.
 func Decode(text []byte) ([]byte, error) {
-	if bytes.HasPrefix(text, []byte("\xff\xfe")) || bytes.HasPrefix(text, []byte("\xfe\xff")) {
-		return nil, errUTF16
+	r, converted, err := NewReader(bytes.NewReader(text))
+	if err != nil {
+		return nil, err
+	}
+	if text, err = io.ReadAll(r); err != nil {
+		return nil, err
+	}
+	if converted && !IsText(text) {
+		return nil, ErrInvalidUTF16
 	}
 	// Concatenated PEM files have a mark before each part, which encoding/pem would then skip silently.
-	text = bytes.ReplaceAll(text, []byte("\n"+byteOrderMark+"-----BEGIN "), []byte("\n-----BEGIN "))
-	return bytes.TrimPrefix(text, []byte(byteOrderMark)), nil
+	return bytes.ReplaceAll(text, []byte("\n\ufeff-----BEGIN "), []byte("\n-----BEGIN ")), nil
 }
 
 // Read is like os.ReadFile followed by Decode.

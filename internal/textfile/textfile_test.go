@@ -8,9 +8,11 @@ import (
 	"testing"
 )
 
-func TestByteOrderMarkIsSkipped(t *testing.T) {
+func TestOnlyAByteOrderMarkChangesText(t *testing.T) {
 	for text, want := range map[string]string{
 		"": "", "a": "a", "\ufeff": "", "\ufeffa\r\n": "a\r\n", "a\n\ufeffb": "a\n\ufeffb",
+		"\xff\xfea\x00\xe9\x00": "aé", "\xfe\xff\x00a\xd8\x3d\xde\x00": "a😀", "\xff\xfe": "",
+		"caf\xe9": "caf\xe9", "\xff\x00\xe9": "\xff\x00\xe9", "\xff": "\xff", "\ufeff\xe9": "\xe9",
 		"\ufeff-----BEGIN A\n\ufeff-----BEGIN B\n": "-----BEGIN A\n-----BEGIN B\n",
 	} {
 		if got, err := ReadAll(strings.NewReader(text), 100); err != nil || string(got) != want {
@@ -19,13 +21,13 @@ func TestByteOrderMarkIsSkipped(t *testing.T) {
 	}
 }
 
-func TestUTF16IsRejectedWithTheFileName(t *testing.T) {
+func TestInvalidUTF16IsRejectedWithTheFileName(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "secret")
-	for _, text := range []string{"\xff\xfea\x00", "\xfe\xff\x00a"} {
+	for _, text := range []string{"\xff\xfea\x00b", "\xfe\xff\xd8\x3d\x00a", "\xff\xfe\x00\x00a\x00\x00\x00"} {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := Read(path); !errors.Is(err, errUTF16) || !strings.Contains(err.Error(), path) {
+		if _, err := Read(path); !errors.Is(err, ErrInvalidUTF16) || !strings.Contains(err.Error(), path) {
 			t.Errorf("%q: got %v", text, err)
 		}
 	}
