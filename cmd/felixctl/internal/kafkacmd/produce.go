@@ -7,17 +7,17 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/felixlog/felix/admin/kafka"
-	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
-	"github.com/felixlog/felix/internal/routing"
 )
 
 // Protocol implements recordio.Protocol for the Kafka listener.
@@ -34,6 +34,12 @@ type producer struct {
 	window    *sendWindow
 	partition int32          // negative unless all records go to one
 	callbacks sync.WaitGroup // one for each record whose onAck has not returned
+
+	// Only Write and Finish use these.
+	settings   writeSettings
+	partitions int32     // the topic is known to have at least this many
+	oldest     time.Time // of the timestamps in the input
+	warned     bool      // about timestamps
 }
 
 func producerOptions(t *recordio.Target, f *recordio.ProduceFlags) []kgo.Opt {
@@ -45,26 +51,9 @@ func producerOptions(t *recordio.Target, f *recordio.ProduceFlags) []kgo.Opt {
 	if f.Acks != "all" || !f.Idempotent {
 		opts = append(opts, kgo.DisableIdempotentWrite())
 	}
-	if f.Partition >= 0 {
-		opts = append(opts, kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	} else {
-		// Unlike the default partitioner, this one moves keyless records to another partition with each batch.
-		opts = append(opts, kgo.RecordPartitioner(kgo.StickyKeyPartitioner(func(key []byte, n int) int {
-			return int(partitionOf(t.Partitioner, key, n))
-		})))
-	}
-	return opts
-}
-
-func partitionOf(partitioner string, key []byte, n int) uint32 {
-	switch partitioner {
-	case routingModulo:
-		return routing.Modulo(key, uint32(n))
-	case routingJumpHash:
-		return routing.Jump(key, uint32(n))
-	default:
-		return client.KafkaShardOf(key, n)
-	}
+	// Unlike the default partitioner, this one moves keyless records to another partition with each batch.
+	byKey := kgo.StickyKeyPartitioner(func(key []byte, n int) int { return int(partitionOf(t.Partitioner, key, n)) })
+	return append(opts, kgo.RecordPartitioner(partitioner{byKey}))
 }
 
 // NewWriter implements recordio.Protocol.
@@ -82,22 +71,81 @@ func (Protocol) NewWriter(
 	if err != nil {
 		return nil, err
 	}
-	limit, partitioner := a.writeSettings(ctx, c, t.Name.Topic())
-	t.Partitioner = cmp.Or(t.Partitioner, partitioner)
-	if limit > 0 {
-		batch.Store(limit) // must precede the first record, because the client reads the limit only once
+	settings := a.writeSettings(ctx, c, t.Name.Topic())
+	t.Partitioner = cmp.Or(t.Partitioner, settings.partitioner)
+	if settings.batchBytes > 0 {
+		batch.Store(settings.batchBytes) // must precede the first record, because the client reads the limit only once
 	}
-	if err := a.checkPartition(ctx, c, t.Name.Topic(), f.Partition); err != nil {
+	w := &producer{
+		app: a, client: c, acks: acks, window: newSendWindow(), partition: f.Partition, settings: settings,
+		partitions: 1,
+	}
+	if f.Partition < 0 {
+		return w, nil
+	}
+	// A nonexistent topic is accepted, because producing may auto-create it.
+	n, err := a.countPartitions(ctx, c, t.Name.Topic())
+	if err == nil && n > 0 && f.Partition >= n {
+		err = cli.NotFoundErrorf("topic %s has no partition %d (partition count: %d)", t.Name.Topic(), f.Partition, n)
+	}
+	if err != nil {
 		c.Close()
 		return nil, err
 	}
-	return &producer{app: a, client: c, acks: acks, window: newSendWindow(), partition: f.Partition}, nil
+	w.partitions = f.Partition + 1
+	return w, nil
 }
 
-func (w *producer) Write(ctx context.Context, r *kgo.Record) {
+func (w *producer) Write(ctx context.Context, r *kgo.Record, line recordio.Line) error {
+	if r.Partition >= 0 {
+		if err := w.checkPartition(ctx, r.Partition); err != nil {
+			return err
+		}
+		r.Context = keepPartition
+	}
+	if !r.Timestamp.IsZero() {
+		if w.oldest.IsZero() || r.Timestamp.Before(w.oldest) {
+			w.oldest = r.Timestamp
+		}
+		w.warnOfTimestamps()
+	}
 	w.window.acquire(ctx, recordBytes(r))
 	w.callbacks.Add(1)
-	w.client.Produce(ctx, r, w.onAck)
+	w.client.Produce(ctx, r, func(r *kgo.Record, err error) { w.onAck(r, line, err) })
+	return nil
+}
+
+// checkPartition fails if the topic lacks a record's partition. The client would notice that only after it has sent
+// later records.
+func (w *producer) checkPartition(ctx context.Context, partition int32) (err error) {
+	if partition < w.partitions {
+		return nil
+	}
+	if err := w.client.Flush(ctx); err != nil { // the earlier records may create the topic
+		return err
+	}
+	if w.partitions, err = w.app.countPartitions(ctx, w.client, w.acks.Topic); err != nil || partition < w.partitions {
+		return err
+	}
+	return cli.NotFoundErrorf("topic %s has no partition %d (partition count: %d): create it with as many partitions "+
+		"as the source, or pass --partition -1 to choose them by key", w.acks.Topic, partition, w.partitions)
+}
+
+// warnOfTimestamps warns once if the topic will not keep the records' own timestamps, or will soon delete records
+// because of them.
+func (w *producer) warnOfTimestamps() {
+	switch s := w.settings; {
+	case w.warned:
+	case s.usesAppendTime:
+		w.app.Warnf("%s replaces the records' timestamps: to keep them, run felixctl topic set %[1]s "+
+			"-c message.timestamp.type=CreateTime", w.acks.Topic)
+	case s.retentionMs > 0 && time.Since(w.oldest).Milliseconds() > s.retentionMs:
+		w.app.Warnf("records are older than the retention of %s, and may be deleted within minutes: to keep them, "+
+			"run felixctl topic set %[1]s -c retention.ms=-1", w.acks.Topic)
+	default:
+		return
+	}
+	w.warned = true
 }
 
 func (w *producer) Finish(ctx context.Context) error {
@@ -106,6 +154,10 @@ func (w *producer) Finish(ctx context.Context) error {
 	}
 	// Flush does not wait for a record that the client has rejected without buffering it.
 	w.callbacks.Wait()
+	if !w.oldest.IsZero() && w.settings == (writeSettings{}) { // the records may have created the topic
+		w.settings = w.app.writeSettings(ctx, w.client, w.acks.Topic)
+		w.warnOfTimestamps()
+	}
 	return nil
 }
 
@@ -138,7 +190,7 @@ func (w *producer) Diagnose(ctx context.Context, prefix string) error {
 }
 
 // onAck is the produce callback. It records the outcome of one record.
-func (w *producer) onAck(r *kgo.Record, err error) {
+func (w *producer) onAck(r *kgo.Record, line recordio.Line, err error) {
 	defer w.callbacks.Done()
 	w.window.release(recordBytes(r))
 	if err != nil && w.topicWasReplaced(err) {
@@ -156,7 +208,7 @@ func (w *producer) onAck(r *kgo.Record, err error) {
 		}
 		err = kafka.Wrap("produce to "+w.acks.Topic, err, message)
 	}
-	w.acks.Complete(r.Partition, r.Offset, err)
+	w.acks.Complete(r.Partition, r.Offset, line.Wrap(err))
 }
 
 // topicWasReplaced reports whether err, with which the client has given up a record, means that the topic is gone.
@@ -170,41 +222,42 @@ func (w *producer) topicWasReplaced(err error) bool {
 // default.
 const defaultBatchBytes = 1_000_012
 
-// writeSettings returns the topic's max.message.bytes, capped at the maximum request size, and its partitioner. Each is
-// zero if it is unknown.
-func (a *app) writeSettings(ctx context.Context, c *kafka.Client, topic string) (limit int32, partitioner string) {
+// writeSettings holds the configs of a topic that concern a producer. Each is zero if it is unknown.
+type writeSettings struct {
+	batchBytes     int32 // max.message.bytes, capped at the maximum request size
+	partitioner    string
+	retentionMs    int64 // not positive unless records are deleted by age
+	usesAppendTime bool
+}
+
+func (a *app) writeSettings(ctx context.Context, c *kafka.Client, topic string) (s writeSettings) {
 	ctx, cancel := a.WithKafkaTimeout(ctx)
 	defer cancel()
 	configs, err := describeConfigs(ctx, c, topic)
 	if err != nil {
-		return 0, "" // the topic may not exist yet, or permission may be missing
+		return s // the topic may not exist yet, or permission may be missing
 	}
+	values := map[string]string{}
 	for _, e := range configs {
-		if n, err := strconv.ParseInt(e.Value, 10, 64); e.Name == "max.message.bytes" && err == nil && n >= 512 {
-			limit = int32(min(n, recordio.MaxKafkaRecordBytes))
-		} else if e.Name == "felix.partitioner" {
-			partitioner = e.Value
-		}
+		values[e.Name] = e.Value
 	}
-	return limit, partitioner
+	if n, err := strconv.ParseInt(values["max.message.bytes"], 10, 64); err == nil && n >= 512 {
+		s.batchBytes = int32(min(n, recordio.MaxKafkaRecordBytes))
+	}
+	if strings.Contains(values["cleanup.policy"], "delete") {
+		s.retentionMs, _ = strconv.ParseInt(values["retention.ms"], 10, 64)
+	}
+	s.partitioner, s.usesAppendTime = values["felix.partitioner"], values["message.timestamp.type"] == "LogAppendTime"
+	return s
 }
 
-// checkPartition returns an error if --partition is out of range. A nonexistent topic is accepted, because producing
-// may auto-create it.
-func (a *app) checkPartition(ctx context.Context, c *kafka.Client, topic string, partition int32) error {
-	if partition < 0 {
-		return nil
-	}
+// countPartitions returns 0 if the topic does not exist.
+func (a *app) countPartitions(ctx context.Context, c *kafka.Client, topic string) (int32, error) {
 	ctx, cancel := a.WithKafkaTimeout(ctx)
 	defer cancel()
 	details, err := c.Admin.ListTopicsWithInternal(ctx, topic)
 	if err != nil {
-		return kafka.Wrap("look up topics", err, "")
+		return 0, kafka.Wrap("look up topics", err, "")
 	}
-	t, ok := details[topic]
-	if _, has := t.Partitions[partition]; ok && t.Err == nil && !has {
-		return cli.NotFoundErrorf("topic %s has no partition %d (partition count: %d)", topic, partition,
-			len(t.Partitions))
-	}
-	return nil
+	return int32(len(details[topic].Partitions)), nil
 }

@@ -65,7 +65,11 @@ func (Protocol) NewWriter(
 	return w, nil
 }
 
-func (w *publisher) Write(ctx context.Context, r *kgo.Record) {
+func (w *publisher) Write(ctx context.Context, r *kgo.Record, line recordio.Line) error {
+	if !r.Timestamp.IsZero() {
+		return cli.UsageErrorf("the native protocol cannot keep a record's timestamp: use --protocol kafka, " +
+			"or remove the fields timestamp and timestamp_ms")
+	}
 	rec := client.Record{Key: r.Key, Value: r.Value}
 	for _, h := range r.Headers {
 		rec.Headers = append(rec.Headers, client.Header(h))
@@ -74,11 +78,12 @@ func (w *publisher) Write(ctx context.Context, r *kgo.Record) {
 		rec.Shard = new(uint32(r.Partition))
 	}
 	onAck := func(ack client.Ack, err error) {
-		w.acks.Complete(int32(ack.Shard), ack.Offset, w.wrap(ctx, err))
+		w.acks.Complete(int32(ack.Shard), ack.Offset, line.Wrap(w.wrap(ctx, err)))
 	}
 	if err := w.p.PublishAsync(ctx, rec, onAck); err != nil {
 		onAck(client.Ack{}, err)
 	}
+	return nil
 }
 
 func (w *publisher) wrap(ctx context.Context, err error) error {

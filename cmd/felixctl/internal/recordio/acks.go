@@ -86,12 +86,12 @@ func (t *AckTracker) Failure() error {
 	return t.firstErr
 }
 
-// AddPending counts a record that is about to be passed to the client.
-func (t *AckTracker) AddPending() {
+// AddPending counts n records that are about to be passed to the client. A negative n withdraws records.
+func (t *AckTracker) AddPending(n int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.frozen {
-		t.total++
+		t.total += n
 	}
 }
 

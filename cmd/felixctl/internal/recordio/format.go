@@ -164,7 +164,8 @@ type Content struct {
 }
 
 type headerJSON struct {
-	Name        string  `json:"name"`
+	Name        *string `json:"name"`
+	NameBase64  string  `json:"name_base64,omitempty"`
 	Value       *string `json:"value"`
 	ValueBase64 string  `json:"value_base64,omitempty"`
 }
@@ -175,7 +176,7 @@ func ContentOf(r *Record) Content {
 	out.Key, out.KeyBase64 = TextOrBase64(r.Key)
 	out.Value, out.ValueBase64 = TextOrBase64(r.Value)
 	for i, h := range r.Headers {
-		out.Headers[i].Name = h.Key
+		out.Headers[i].Name, out.Headers[i].NameBase64 = TextOrBase64([]byte(h.Key))
 		out.Headers[i].Value, out.Headers[i].ValueBase64 = TextOrBase64(h.Value)
 	}
 	return out
@@ -187,11 +188,13 @@ func appendJSON(dst []byte, r *Record) []byte {
 		out.Offset = &r.Offset
 	}
 	if !r.Timestamp.IsZero() {
-		out.Timestamp, out.TimestampMs = new(r.Timestamp.UTC().Format(time.RFC3339Nano)), new(r.Timestamp.UnixMilli())
+		out.Timestamp, out.TimestampMs = new(formatTime(r.Timestamp)), new(r.Timestamp.UnixMilli())
 	}
 	line, _ := cli.EncodeJSON(out, "", "") // encoding strings and numbers cannot fail
 	return append(dst, line...)
 }
+
+func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339Nano) }
 
 // TextOrBase64 returns b as text if it is valid UTF-8, and base64-encoded otherwise. Both results are zero if b is nil.
 func TextOrBase64(b []byte) (text *string, encoded string) {

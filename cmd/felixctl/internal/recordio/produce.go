@@ -20,8 +20,9 @@ import (
 
 // Writer sends records over one protocol, and reports their outcomes to an AckTracker.
 type Writer interface {
-	// Write sends r asynchronously. A negative partition is chosen by the partitioner.
-	Write(ctx context.Context, r *kgo.Record)
+	// Write sends r asynchronously, and adds line to the error of its outcome. A negative partition is chosen by the
+	// partitioner, and a zero timestamp means now. If Write returns an error, r was not sent and has no outcome.
+	Write(ctx context.Context, r *kgo.Record, line Line) error
 	// Finish waits for the records in flight.
 	Finish(ctx context.Context) error
 	// Diagnose explains why a reachable server acknowledges nothing. The error starts with prefix.
@@ -31,23 +32,31 @@ type Writer interface {
 
 // ProduceFlags holds the flags of the produce command.
 type ProduceFlags struct {
-	InputFlags
 	Compression, Acks string
 	Partition         int32
 	Idempotent        bool
-	headers           []string
-	delivery          deliveryFlags
 
-	keySchema, valueSchema fieldEncoder
+	input        inputFlags
+	hasPartition bool // --partition was given, so it replaces the partitions in the input
+	count        int
+	headers      []string
+	delivery     deliveryFlags
 }
 
 func (a *Commands) produceCommand() *cobra.Command {
-	f := ProduceFlags{InputFlags: InputFlags{MaxRecordBytes: MaxKafkaRecordBytes}}
+	f := ProduceFlags{input: inputFlags{maxRecordBytes: MaxKafkaRecordBytes}}
 	produce := &cobra.Command{
 		Use: "produce TOPIC [MESSAGE]", Short: "Write records to a topic (alias pub)", Args: cli.OneToNArgs(2),
 		Long: `Write MESSAGE as one record, or write one record per line of standard input or --file. With the default
 --acks all, each record is written exactly once and in order within its partition. The command exits
 when all records are acknowledged. Over Kafka, the server may create a missing topic.
+
+A MESSAGE of - means standard input. Lines are UTF-8, or UTF-16 with a byte order mark, and end with LF or CRLF.
+Empty lines at the end are ignored. With --key-delim, --schema or --format json, all blank lines are. For binary
+data, use --whole or --format json. An error names its line and the number of records that were written.
+
+--format json reads what consume -o json prints, and keeps each record's key, value, headers, timestamp and
+partition. Timestamps require the Kafka listener. --partition replaces the partitions, and -1 chooses them by key.
 
 Keys follow the topic's partitioner. Over Kafka, murmur2 is assumed if you may not read the topic's configs.
 
@@ -57,21 +66,21 @@ may or may not have been written.`,
 		Example: `  felixctl produce greetings hello --key anna
   printf 'a:1\nb:2\n' | felixctl produce pairs --key-delim :
   felixctl produce orders '{"item": "tea"}' --schema orders-value
-  felixctl produce images --file cat.png --whole`,
+  felixctl produce images --file cat.png --whole
+  felixctl produce orders-copy --format json --file orders.jsonl`,
 		Aliases: []string{"pub", "publish"},
 	}
 	fl := produce.Flags()
-	f.Register(fl)
+	f.input.register(fl)
 	f.delivery.register(fl)
-	f.valueSchema.register(fl, "schema", "value")
-	f.keySchema.register(fl, "key-schema", "key")
+	fl.IntVar(&f.count, "count", 1, "write each record this many times")
 	fl.StringArrayVarP(&f.headers, "header", "H", nil, "add a `name=value` header to every record (repeatable)")
 	fl.Int32VarP(&f.Partition, "partition", "p", -1,
 		"partition to write to; -1 partitions by key, or picks any partition if there is no key")
-	fl.BoolVar(&f.Null, "null", false, "write a null value (a tombstone in a compacted topic); requires --key")
 	fl.StringVarP(&f.Compression, "compression", "z", "none", "codec (Kafka only): none, gzip, snappy, lz4 or zstd")
 	fl.StringVar(&f.Acks, "acks", "all", "required acknowledgements: all, 1 (the leader; Kafka only) or 0 (none)")
 	cli.CompleteFlag(produce, "compression", slices.Sorted(maps.Keys(Codecs))...)
+	cli.CompleteFlag(produce, "format", "raw", cli.OutputJSON)
 	cli.CompleteFlag(produce, "acks", "all", "1", "0")
 	fl.BoolVar(&f.Idempotent, "idempotent", true, "deduplicate retries; applies only with --acks all")
 	produce.RunE = func(cmd *cobra.Command, args []string) error { return a.produce(cmd, &f, args) }
@@ -84,8 +93,8 @@ var Codecs = map[string]kgo.CompressionCodec{
 	"lz4": kgo.Lz4Compression(), "zstd": kgo.ZstdCompression(),
 }
 
-func (f *ProduceFlags) parse(cmd *cobra.Command, hasMessage bool) error {
-	f.HasKey = cmd.Flags().Changed("key")
+func (f *ProduceFlags) parse(cmd *cobra.Command, message []string) error {
+	f.input.hasKey, f.hasPartition = cmd.Flags().Changed("key"), cmd.Flags().Changed("partition")
 	if f.Acks == "none" {
 		f.Acks = "0"
 	}
@@ -94,10 +103,8 @@ func (f *ProduceFlags) parse(cmd *cobra.Command, hasMessage bool) error {
 	case !ok:
 		return cli.UsageErrorf("invalid --compression %q: must be one of none, gzip, snappy, lz4, zstd",
 			f.Compression)
-	case f.Null && (!f.HasKey || f.File != "" || f.Whole):
-		return cli.UsageErrorf("--null requires --key and cannot be combined with --file or --whole")
-	case f.keySchema.subject != "" && !f.HasKey && f.keyDelim == "":
-		return cli.UsageErrorf("--key-schema requires --key or --key-delim")
+	case f.count < 1:
+		return cli.UsageErrorf("--count must be at least 1")
 	case f.Acks != "all" && f.Acks != "1" && f.Acks != "0":
 		return cli.UsageErrorf("invalid --acks %q: must be one of all, 1, 0", f.Acks)
 	case f.Acks != "all" && f.Idempotent && cmd.Flags().Changed("idempotent"):
@@ -106,7 +113,7 @@ func (f *ProduceFlags) parse(cmd *cobra.Command, hasMessage bool) error {
 	if err := f.delivery.parse(cmd.Flags()); err != nil {
 		return err
 	}
-	return f.Validate(hasMessage)
+	return f.input.validate(message)
 }
 
 func parseHeaders(list []string) ([]kgo.RecordHeader, error) {
@@ -122,14 +129,14 @@ func parseHeaders(list []string) ([]kgo.RecordHeader, error) {
 }
 
 func (a *Commands) produce(cmd *cobra.Command, f *ProduceFlags, args []string) (err error) {
-	if err := f.parse(cmd, len(args) > 1); err != nil {
+	if err := f.parse(cmd, args[1:]); err != nil {
 		return err
 	}
 	w := &producer{flags: f, lastProgress: time.Now()}
 	if w.headers, err = parseHeaders(f.headers); err != nil {
 		return err
 	}
-	for _, e := range []*fieldEncoder{&f.keySchema, &f.valueSchema} {
+	for _, e := range []*fieldEncoder{&f.input.keySchema, &f.input.valueSchema} {
 		if err := e.load(cmd.Context(), a.App, cmd); err != nil {
 			return err
 		}
@@ -170,18 +177,23 @@ func (w *producer) run(ctx context.Context, message []string) error {
 	var wg sync.WaitGroup
 	// Do not wait for this goroutine: it may stay blocked on standard input until the process exits.
 	wg.Go(func() {
-		err := w.flags.EachRecord(ctx, w.app, message,
-			func(line []byte, null bool) error { return w.send(ctx, sendCtx, line, null) })
+		err := w.flags.input.eachRecord(w.app, message,
+			func(r *kgo.Record, line Line) error { return w.send(ctx, sendCtx, r, line) })
 		finished <- errors.Join(err, w.writer.Finish(sendCtx))
 	})
 	err := w.supervise(ctx, finished)
 	w.acks.Freeze()
-	if errors.Is(err, context.Canceled) && ctx.Err() != nil {
-		n, pending := w.acks.Counts()
-		err = cli.InterruptedErrorf("interrupted: %s acknowledged%s", units.CountNoun(n, "record"),
+	n, pending := w.acks.Counts()
+	switch {
+	case errors.Is(err, context.Canceled) && ctx.Err() != nil:
+		return cli.InterruptedErrorf("interrupted: %s acknowledged%s", units.CountNoun(n, "record"),
 			UnacknowledgedSuffix(pending))
+	case err == nil || !w.flags.input.readsLines(message):
+		return err
+	case n > 0 && w.acks.Unacknowledged() > 0: // records are sent without waiting for the earlier ones
+		return fmt.Errorf("%w; wrote %s, not necessarily the first in the input", err, units.CountNoun(n, "record"))
 	}
-	return err
+	return fmt.Errorf("%w; wrote %s before that", err, units.CountNoun(n, "record"))
 }
 
 // supervise waits until producing finishes, a record fails, the command is interrupted, or --timeout passes without an
@@ -230,31 +242,21 @@ func (w *producer) stallError(ctx context.Context, pending int) error {
 }
 
 // send produces one input record asynchronously, --count times. Canceling readCtx stops new sends, and canceling
-// sendCtx aborts records in flight. If null is set, a nil line is sent as a null value instead of an empty one.
-func (w *producer) send(readCtx, sendCtx context.Context, line []byte, null bool) error {
-	key, line, err := w.flags.SplitKey(line)
-	if err != nil {
-		return err
+// sendCtx aborts records in flight.
+func (w *producer) send(readCtx, sendCtx context.Context, r *kgo.Record, line Line) error {
+	if w.flags.hasPartition {
+		r.Partition = w.flags.Partition
 	}
-	if line == nil && !null {
-		line = []byte{}
-	}
-	if key, err = w.flags.keySchema.encode(key); err != nil {
-		return err
-	}
-	if line, err = w.flags.valueSchema.encode(line); err != nil {
-		return err
-	}
-	headers := w.flags.delivery.apply(w.headers)
-	for range w.flags.Count {
-		switch {
-		case readCtx.Err() != nil:
-			return readCtx.Err()
-		case w.acks.Failure() != nil:
-			return nil //nolint:nilerr // the failure is reported once, by supervise
+	r.Headers = w.flags.delivery.apply(append(r.Headers, w.headers...))
+	for range w.flags.count {
+		if err := cmp.Or(readCtx.Err(), w.acks.Failure()); err != nil {
+			return err
 		}
-		w.acks.AddPending()
-		w.writer.Write(sendCtx, &kgo.Record{Key: key, Value: line, Headers: headers, Partition: w.flags.Partition})
+		w.acks.AddPending(1)
+		if err := w.writer.Write(sendCtx, new(*r), line); err != nil {
+			w.acks.AddPending(-1)
+			return line.Wrap(err)
+		}
 	}
 	n, _ := w.acks.Counts()
 	w.app.Progressf(&w.lastProgress, "%s acknowledged", units.CountNoun(n, "record"))

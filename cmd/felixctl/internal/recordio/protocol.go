@@ -92,7 +92,9 @@ func (a *Commands) open(cmd *cobra.Command, arg string, try func(Protocol, Targe
 		return t, err
 	}
 	isTopic := t.Name.Topic() != ""
-	preferKafka := cmd.CalledAs() == cmd.Name()
+	// Only Kafka can write the timestamps that records in JSON usually have.
+	readsJSON := cmd.Name() == "produce" && cmd.Flag("format").Value.String() == cli.OutputJSON
+	preferKafka := cmd.CalledAs() == cmd.Name() || readsJSON
 	if kafka != nil && first.Control != nil {
 		if s, err := first.Control.ProbeStream(cmd.Context(), t.Name); err == nil {
 			isTopic, t.Partitioner = isTopic && s.Durable, s.Partitioner

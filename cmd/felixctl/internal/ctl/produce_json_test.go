@@ -1,0 +1,149 @@
+package ctl
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/testutil"
+)
+
+// randomField returns null, empty, binary or text data. The text has characters that JSON or a line reader could alter.
+func randomField(rng *rand.Rand) []byte {
+	data := []byte{}
+	switch rng.IntN(6) {
+	case 0:
+		return nil
+	case 1:
+	case 2, 3:
+		for range rng.IntN(40) {
+			data = append(data, byte(rng.Uint32()))
+		}
+	default:
+		runes := []rune("a \"\\\n\r\x00\x7f\u0085\u2028\ufeff\ufffd<é😀")
+		for range rng.IntN(20) {
+			data = append(data, string(runes[rng.IntN(len(runes))])...)
+		}
+	}
+	return data
+}
+
+func testRoundTrip(t *testing.T, count int, seed uint64) {
+	const partitions = 3
+	s := newServer(t)
+	run := runner(t, s.configFlag())
+	run(cli.ExitOK, "topic create source -p 3 -c retention.ms=-1")
+	run(cli.ExitOK, "topic create copy -p 3 -c retention.ms=-1")
+	c, err := kgo.NewClient(kgo.SeedBrokers(s.Addrs().Kafka), kgo.DefaultProduceTopic("source"),
+		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ConsumeTopics("copy"))
+	testutil.Must(t, err)
+	defer c.Close()
+
+	rng := rand.New(rand.NewPCG(seed, 0))
+	records := make([]*kgo.Record, count)
+	var want [partitions][]*kgo.Record
+	for i := range records {
+		r := &kgo.Record{
+			Key: randomField(rng), Value: randomField(rng), Partition: rng.Int32N(partitions),
+			Timestamp: time.UnixMilli(rng.Int64N(1_600_000_000_000)),
+		}
+		for range rng.IntN(3) {
+			name := string(randomField(rng))
+			for range 1 + rng.IntN(2) {
+				r.Headers = append(r.Headers, kgo.RecordHeader{Key: name, Value: randomField(rng)})
+			}
+		}
+		records[i], want[r.Partition] = r, append(want[r.Partition], r)
+	}
+	testutil.Must(t, c.ProduceSync(t.Context(), records...).FirstErr())
+
+	exported := run(cli.ExitOK, "consume source --exit -o json").out
+	if got := expectRun(t, cli.ExitOK, exported, []string{"pub", "copy", "--format=json", s.configFlag()},
+		fmt.Sprintf("wrote %d records", count)); strings.Contains(got.err, "warning") {
+		t.Errorf("got %q", got.err)
+	}
+	for read := 0; read < count; {
+		fetches := c.PollFetches(t.Context())
+		testutil.Must(t, fetches.Err())
+		for got := range fetches.RecordsAll() {
+			r := want[got.Partition][got.Offset]
+			sameHeaders := len(got.Headers)+len(r.Headers) == 0 || reflect.DeepEqual(got.Headers, r.Headers)
+			if !reflect.DeepEqual([][]byte{got.Key, got.Value}, [][]byte{r.Key, r.Value}) || !sameHeaders ||
+				!got.Timestamp.Equal(r.Timestamp) {
+				t.Fatalf("seed %d: got %#v, want %#v", seed, got, r)
+			}
+			read++
+		}
+	}
+}
+
+func TestTopicIsEqualAfterARoundTripThroughJSON(t *testing.T) { testRoundTrip(t, 1000, 1) }
+
+func TestLargeTopicIsEqualAfterARoundTripThroughJSON(t *testing.T) {
+	testutil.Slow(t)
+	testRoundTrip(t, 100_000, 2)
+}
+
+func TestProduceErrorNamesItsLineAndTheRecordsWritten(t *testing.T) {
+	config := newServer(t).configFlag()
+	expectRun(t, cli.ExitOK, "", []string{"topic", "create", "t", "-p", "1", "-c", "max.message.bytes=1000", config})
+	for _, command := range []string{"produce", "pub"} {
+		expectRun(t, cli.ExitUsage, "a,1\n\nb,2\noops\nc,3\n", []string{command, "t", "-", "-K", ",", config},
+			`line 4: key delimiter "," not found in "oops"; wrote 2 records before that`)
+		expectRun(t, cli.ExitRejected, strings.Repeat("x", 2000)+"\n", []string{command, "t", config},
+			"line 1: ", "wrote 0 records")
+	}
+}
+
+func TestProduceJSONChoosesPartitions(t *testing.T) {
+	config := newServer(t).configFlag()
+	run := runner(t, config)
+	produce := func(status int, in, flags string, parts ...string) {
+		t.Helper()
+		expectRun(t, status, in, append([]string{"produce", "t", "--format=json", config}, strings.Fields(flags)...), parts...)
+	}
+	run(cli.ExitOK, "topic create t -p 2")
+	const lines = `{"partition":1,"value":"a"}` + "\n" + `{"partition":2,"key":"k","value":"b"}` + "\n" + `{"value":"c"}`
+	produce(cli.ExitNotFound, lines, "", "line 2: topic t has no partition 2", "--partition -1", "wrote 1 record before")
+	produce(cli.ExitOK, lines, "--partition 0", "partition 0: offsets 0 to 2")
+	produce(cli.ExitOK, lines, "--partition -1", "wrote 3 records")
+	produce(cli.ExitOK, `{"partition":1,"value":"n","headers":[{"name":"a","value":"1"}]}`, "--protocol native -H b=2",
+		"partition 1")
+	run(cli.ExitOK, `consume t -p 1 --from -1 --exit --format %s:%h`, "n:a=1,b=2")
+	produce(cli.ExitUsage, lines, "--key k", "cannot be combined")
+}
+
+func TestProduceJSONReportsTimestampsThatWillNotLast(t *testing.T) {
+	run := runner(t, newServer(t).configFlag())
+	const old = ` --format json {"timestamp":"2020-01-01T00:00:00Z","value":"a"}`
+	run(cli.ExitOK, "produce created"+old, "older than the retention of created")
+	run(cli.ExitOK, "produce created"+old, "older than the retention of created")
+	run(cli.ExitUsage, "produce created --protocol native"+old, "cannot keep a record's timestamp")
+	run(cli.ExitOK, "topic create appended -c message.timestamp.type=LogAppendTime")
+	run(cli.ExitOK, "produce appended"+old, "replaces the records' timestamps")
+}
+
+func TestProduceJSONNeverStoresDecodedValues(t *testing.T) {
+	config := newServer(t).configFlag()
+	run := runner(t, config)
+	schema := filepath.Join(t.TempDir(), "n.avsc")
+	testutil.Must(t, os.WriteFile(schema, []byte("\xff\xfe\"\x00i\x00n\x00t\x00\"\x00"), 0o600))
+	expectRun(t, cli.ExitOK, "", []string{"schema", "register", "n", schema, config})
+	expectRun(t, cli.ExitOK, "\ufeff7\r\n", []string{"produce", "source", "--whole", "--schema=n", config})
+	decoded, produce := run(cli.ExitOK, "consume source -e -o json").out, []string{"produce", "copy", "--format=json", config}
+	expectRun(t, cli.ExitUsage, decoded, produce, "line 1: the value was decoded", "--no-decode")
+	expectRun(t, cli.ExitOK, decoded, append(produce, "--schema=n"))
+	expectRun(t, cli.ExitOK, run(cli.ExitOK, "consume source -e -o json --no-decode").out, produce)
+	stored := run(cli.ExitOK, "consume source -e --no-decode").out
+	if got := run(cli.ExitOK, "consume copy -e --no-decode").out; got != stored+stored {
+		t.Errorf("got %q, want twice %q", got, stored)
+	}
+}
