@@ -63,6 +63,10 @@ func (t *avroType) elementKey() string {
 // maxDecimalPrecision is the library's limit.
 const maxDecimalPrecision = 1 << 16
 
+func (t *avroType) isBigDecimal() bool {
+	return t.kind == "bytes" && t.attributes["logicalType"] == "big-decimal"
+}
+
 // isDecimal reports whether t is a valid decimal. The specification treats an invalid one as its underlying type.
 func (t *avroType) isDecimal() bool {
 	if t.attributes["logicalType"] != "decimal" {

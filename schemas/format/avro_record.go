@@ -175,11 +175,21 @@ func (d *avroDecoder) float(f float64, bits int) {
 
 // bytes prints a decimal as a number, and other bytes as one code point each.
 func (d *avroDecoder) bytes(t *avroType, b []byte) {
-	if t.isDecimal() && len(b) > 0 && len(b) <= maxDigits {
-		if scale := t.number("scale"); scale >= 0 && scale <= maxDigits {
-			d.out = append(d.out, avro.RatFromBytes(b, scale).FloatString(scale)...)
-			return
+	var unscaled []byte
+	var scale int64
+	switch {
+	case t.isDecimal():
+		unscaled, scale = b, int64(t.number("scale"))
+	case t.isBigDecimal(): // each value has its own scale, which is negative for trailing zeros
+		inner := avroDecoder{in: b}
+		unscaled = inner.read(inner.long())
+		if scale = inner.long(); !inner.require(len(inner.in) == 0) {
+			unscaled = nil
 		}
+	}
+	if len(unscaled) > 0 && len(unscaled) <= maxDigits && scale >= -maxDigits && scale <= maxDigits {
+		d.out = append(d.out, avro.RatFromBytes(unscaled, int(scale)).FloatString(max(int(scale), 0))...)
+		return
 	}
 	runes := make([]rune, len(b))
 	for i, c := range b {

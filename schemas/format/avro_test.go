@@ -169,3 +169,23 @@ func TestAvroVerdictsMatchJava(t *testing.T) {
 		}
 	}
 }
+
+func TestBigDecimalIsPrintedAsANumber(t *testing.T) {
+	s := mustParse(t, Avro, `{"type":"bytes","logicalType":"big-decimal"}`)
+	for payload, want := range map[string]string{
+		"\x08\x04\x00\xe0\x04": "2.24", "\x06\x02\xfb\x02": "-0.5", "\x06\x02\x07\x03": "700",
+		"\x04ab": `"ab"`, "\x08\x02\x07\x00x": `"\u0002\u0007\u0000x"`, // not decimals
+	} {
+		got, err := s.Decoder().Decode([]byte(payload))
+		if err != nil || string(got) != want {
+			t.Errorf("%q: got %s, %v; want %s", payload, got, err, want)
+		}
+		if want[0] == '"' {
+			continue
+		}
+		encoded, err := s.Encode([]byte(want), "")
+		if again, _ := s.Decode(encoded); err != nil || string(again) != want {
+			t.Errorf("%s: got %s, %v after encoding it", want, again, err)
+		}
+	}
+}

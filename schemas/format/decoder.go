@@ -106,7 +106,7 @@ func (d *Decoder) copyAvroType(t *avroType, copies map[*avroType]*avroType) *avr
 			size += len(as[string](symbol))
 		}
 	}
-	if t.isDecimal() {
+	if t.isDecimal() || t.isBigDecimal() {
 		for _, key := range []string{"logicalType", "precision", "scale"} {
 			if value, ok := t.attributes[key]; ok {
 				keep(key, value)
