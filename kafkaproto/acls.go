@@ -24,8 +24,13 @@ var (
 	errNoAuthorizer = errcode.New(errcode.SecurityDisabled,
 		"ACLs do not apply to anonymous connections: authenticate as an administrator to manage them; "+
 			"felixctl does that on a development node if you omit --brokers")
-	errACLFilter = errcode.New(errcode.InvalidRequest, "the filter has an UNKNOWN element")
+	errACLFilter      = errcode.New(errcode.InvalidRequest, "the filter has an UNKNOWN element")
+	errTooManyMatches = errcode.New(errcode.InvalidRequest,
+		"the filters overlap too much, so nothing was deleted: send fewer filters in one request")
 )
+
+// maxDeleteMatches limits a DeleteAcls response, which repeats an ACL for each filter that matches it.
+const maxDeleteMatches = 2 * metadata.MaxPolicies
 
 // authorizeACLs checks that the caller may list (RBACView) or change (RBACPolicyManage) all ACLs of its tenant. A
 // narrower scope is not enough, because a topic prefix or a group can span namespaces.
@@ -163,12 +168,13 @@ func handleDeleteACLs(c *call) {
 	req := c.req.(*kmsg.DeleteACLsRequest)
 	resp := c.emptyResponse().(*kmsg.DeleteACLsResponse)
 	resp.Results = make([]kmsg.DeleteACLsResponseResult, len(req.Filters))
-	var remaining []acl
+	var stored []acl
 	var cmd metadata.ChangeACLs
 	denied := c.authorizeACLs(auth.RBACPolicyManage)
 	if denied == nil {
-		remaining = c.acls()
+		stored = c.acls()
 	}
+	removed, matches := make([]bool, len(stored)), 0
 	for i := range resp.Results {
 		r, filter, err := &resp.Results[i], (*aclFilter)(&req.Filters[i]), denied
 		if err == nil && !filter.valid() {
@@ -177,17 +183,23 @@ func handleDeleteACLs(c *call) {
 		if r.ErrorCode, r.ErrorMessage = c.errorFields(err); err != nil {
 			continue
 		}
-		for _, a := range remaining {
-			if filter.matches(a) {
-				r.MatchingACLs = append(r.MatchingACLs, a.asMatch())
-				cmd.Remove = append(cmd.Remove, *a.policy)
+		for j := 0; j < len(stored) && matches <= maxDeleteMatches; j++ {
+			if !filter.matches(stored[j]) {
+				continue
+			}
+			matches++
+			r.MatchingACLs = append(r.MatchingACLs, stored[j].asMatch())
+			if !removed[j] {
+				removed[j], cmd.Remove = true, append(cmd.Remove, *stored[j].policy)
 			}
 		}
-		// Otherwise each repeated filter would add every ACL to the response, the command and the audit log again.
-		remaining = slices.DeleteFunc(remaining, filter.matches)
 	}
-	// One command removes them all, so that a failure cannot leave an ALLOW without its accompanying DENY.
-	if err := c.changeACLs(cmd); err != nil {
+	var err error = errTooManyMatches
+	if matches <= maxDeleteMatches {
+		// One command removes them all, so that a failure cannot leave an ALLOW without its accompanying DENY.
+		err = c.changeACLs(cmd)
+	}
+	if err != nil {
 		code, message := c.errorFields(err)
 		for i := range resp.Results {
 			resp.Results[i] = kmsg.DeleteACLsResponseResult{ErrorCode: code, ErrorMessage: message}

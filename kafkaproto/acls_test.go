@@ -272,6 +272,28 @@ func TestACLFiltersSelectWhatIsListedAndDeleted(t *testing.T) {
 	}
 }
 
+func TestDeletedACLIsReportedForEachFilterThatMatchesIt(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		admin := newUserHarness(t, nil).connectAs("admin")
+		var acls []*kmsg.CreateACLsRequestCreation
+		for i := range 100 {
+			acls = append(acls, topicACL(fmt.Sprint("t", i), literal, kmsg.ACLOperationRead))
+		}
+		wantCode(t, "create", createACLs(admin, acls...), errcode.OK)
+		topics := anyACL
+		topics.ResourceType = kmsg.ACLResourceTypeTopic
+
+		deleted, codes := deleteACLs(admin, slices.Repeat([]aclFilter{topics}, maxDeleteMatches/len(acls)+1)...)
+		wantCode(t, "too many matches", codes[0], errcode.InvalidRequest)
+		wantACLs(t, "too many matches", deleted)
+		wantStoredACLs(t, admin, acls...)
+
+		deleted, _ = deleteACLs(admin, topics, topics)
+		wantACLs(t, "deleted", deleted, slices.Concat(acls, acls)...)
+		wantStoredACLs(t, admin)
+	})
+}
+
 func TestACLFilterWithUnknownElementIsRejected(t *testing.T) {
 	for name, change := range map[string]func(*aclFilter){
 		"resource type": func(f *aclFilter) { f.ResourceType = kmsg.ACLResourceTypeUnknown },

@@ -167,6 +167,9 @@ func (c *call) alterTopicDefaults(r *resourceChange, replace, validateOnly bool)
 	if err := r.validate(); err != nil {
 		return err
 	}
+	if slices.ContainsFunc(r.changes, setsThrottle) {
+		return errDefaultThrottle
+	}
 	// Only the defaults of topic configs can be set, so deleting any other config has no effect.
 	changes := slices.DeleteFunc(r.changes, func(ch kafkaconfig.ConfigChange) bool {
 		def, _ := kafkaconfig.TopicConfigBySynonym(ch.Name)

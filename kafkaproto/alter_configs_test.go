@@ -156,6 +156,21 @@ func TestDeletingAnUnsetClusterWideConfigSucceeds(t *testing.T) {
 	wantCode(t, "without permission", code, errcode.UnauthorizedCluster)
 }
 
+func TestDefaultThrottleIsRejectedWithItsReplacement(t *testing.T) {
+	h := newBrokerHarness(t, func(o *Options) { o.Anonymous.ManagesCluster = true })
+	for _, name := range []string{leaderRateConfig, followerRateConfig} {
+		req := &kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
+			ResourceType: kmsg.ConfigResourceTypeBroker,
+			Configs:      []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: name, Value: new("1000")}},
+		}}}
+		got := h.roundTrip(req).(*kmsg.IncrementalAlterConfigsResponse).Resources[0]
+		wantCode(t, name, got.ErrorCode, errcode.InvalidRequest)
+		if got.ErrorMessage == nil || *got.ErrorMessage != errDefaultThrottle.Error() {
+			t.Errorf("%s: got %v", name, got.ErrorMessage)
+		}
+	}
+}
+
 func TestEveryTopicDefaultCanBeSetAndDeleted(t *testing.T) {
 	h := newBrokerHarness(t, func(o *Options) { o.Anonymous.ManagesCluster = true })
 	h.roundTrip(newCreateTopicsRequest(7, topicSpec{name: "t", partitions: 1, factor: 1}))

@@ -238,7 +238,8 @@ func listOffset(
 	case tsEarliestLocal:
 		return offsetWithEpoch(s, b, b.LocalStart), nil
 	case tsLatestTiered, tsEarliestPending:
-		return uploadOffset(s, b, p.Timestamp), nil
+		found := uploadOffset(s, b, p.Timestamp)
+		return visible(found, found.Offset < b.HighWatermark, nil) // Kafka filters these like a lookup by time
 	case tsMax:
 		return visible(s.MaxTimestamp(ctx))
 	default:
@@ -257,8 +258,7 @@ func offsetWithEpoch(s replicaView, b broker.Bounds, offset ids.Offset) broker.T
 // uploadOffset returns the result for tsLatestTiered or tsEarliestPending.
 func uploadOffset(s replicaView, b broker.Bounds, timestamp int64) broker.TimeOffset {
 	leader, ok := s.(broker.Reader)
-	// Only the leader reports uploads. A log that has never had a record has none pending.
-	if !ok || !leader.Topic().Tiered() || b.End == 0 {
+	if !ok || !leader.Topic().Tiered() { // only the leader reports uploads
 		return noOffset
 	}
 	switch end, uploaded := leader.UploadedEnd(); {

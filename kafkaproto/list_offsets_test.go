@@ -160,6 +160,7 @@ func TestListOffsetsOfATieredPartition(t *testing.T) {
 		}
 		check("before the upload", map[int64]int64{tsLatestTiered: -1, tsEarliestPending: 0, tsEarliestLocal: 0})
 		h.awaitUpload()
+		check("all uploaded", map[int64]int64{tsLatestTiered: 1, tsEarliestPending: -1})
 		now := time.Now().UnixMilli()
 		h.roundTrip(newProduceRequest("a", 0, newBatch(t, nil, false)))
 		check("after the upload", map[int64]int64{

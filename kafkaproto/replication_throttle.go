@@ -22,6 +22,13 @@ const (
 var errBrokerConfigsReadOnly = errcode.New(errcode.InvalidRequest, "the configs of one broker are read-only, except "+
 	"for replication throttles: change its settings, or set a topic default with --entity-default")
 
+var errDefaultThrottle = errcode.New(errcode.InvalidRequest, "a replication throttle has no default: set it for each "+
+	"broker, or limit all brokers with felixctl placement throttle")
+
+func setsThrottle(ch kafkaconfig.ConfigChange) bool {
+	return ch.Op != kafkaconfig.ConfigDelete && (ch.Name == leaderRateConfig || ch.Name == followerRateConfig)
+}
+
 // throttleCommand converts the changes to one broker's configs. Deleting any other config has no effect.
 func (r *resourceChange) throttleCommand(replace bool) (cmd metadata.ThrottleNode, err error) {
 	if replace {

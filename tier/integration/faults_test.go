@@ -668,7 +668,7 @@ func TestTieringStartsOnAnExistingTopicAndUploadsHourly(t *testing.T) {
 		c.AwaitOffset("t", testcluster.AtLocalStart, 30)
 		c.AwaitOffset("t", testcluster.AtStart, 5)
 		time.Sleep(time.Hour)
-		c.AwaitOffset("t", testcluster.AtNextUpload, 35)
+		c.AwaitOffset("t", testcluster.AtLastUploaded, 34)
 		c.Produce("t", 35, 45)
 		c.AwaitOffset("t", testcluster.AtLocalStart, 40)
 		c.Expect("t", 5, 45)
