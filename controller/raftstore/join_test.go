@@ -135,6 +135,11 @@ func TestMemberRejoinsOnAnAddressThatTheOthersDoNotList(t *testing.T) {
 		g.converged(1)
 		g.kill("n1") // the majority now needs n3
 		g.propose("n2", increment)
+		for _, m := range g.nodes["n2"].KnownMembers() {
+			if m.ID == "n3" && m.Addr != "elsewhere:5001" {
+				g.t.Errorf("n3 is listed at %s", m.Addr)
+			}
+		}
 		g.start("n1")
 		g.converged(2)
 	})

@@ -46,7 +46,7 @@ func (s *Store) server(id raft.ServerID) (raft.Server, bool) {
 func (s *Store) member(server raft.Server) controller.Member {
 	m := controller.Member{ID: ids.NodeID(server.ID), Voter: server.Suffrage == raft.Voter}
 	if s.opts.Peers != nil {
-		m.Addr = s.address(server.ID, server.Address)
+		m.Addr = s.opts.Peers.CurrentAddr(m.ID, s.address(server.ID, server.Address))
 	}
 	return m
 }

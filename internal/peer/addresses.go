@@ -44,6 +44,11 @@ func (b *addressBook) resolve(node ids.NodeID, given string) string {
 	return given
 }
 
+// CurrentAddr returns the address at which a node is dialed. That is given, unless the node is known to have moved.
+func (t *Transport) CurrentAddr(node ids.NodeID, given string) string {
+	return t.addresses.resolve(node, given)
+}
+
 // failed records that dialed, a result of resolve, did not lead to the node. The next attempt uses the other address.
 func (b *addressBook) failed(node ids.NodeID, given, dialed string) {
 	b.mu.Lock()
