@@ -144,6 +144,9 @@ func (d Deployment) writeServerCert(h Host, own ownCert) error {
 
 // kubernetesNames returns the other names by which clients reach a pod of a StatefulSet, if host has the form
 // POD.SERVICE.NAMESPACE.svc, with or without the cluster's domain. Clients usually bootstrap from the Service.
+//
+// The wildcards cover the other pods. Java caches addresses, so it can meet this pod under another's name after they
+// have restarted, and it treats a mismatch as a permanent error.
 func kubernetesNames(host string) []string {
 	labels := strings.SplitN(host, ".", 5)
 	if len(labels) < 4 || labels[3] != "svc" {
@@ -156,7 +159,7 @@ func kubernetesNames(host string) []string {
 	pod, service, namespace := labels[0], labels[1], labels[2]
 	var names []string
 	for _, suffix := range []string{"", "." + namespace, "." + namespace + ".svc", "." + namespace + ".svc." + domain} {
-		names = append(names, service+suffix, pod+"."+service+suffix)
+		names = append(names, service+suffix, pod+"."+service+suffix, "*."+service+suffix)
 	}
 	return names
 }

@@ -3,6 +3,8 @@ package provision
 import (
 	"slices"
 	"testing"
+
+	"github.com/felixlog/felix/server/internal/certs"
 )
 
 func TestOwnCertificateIsCheckedAndKept(t *testing.T) {
@@ -40,6 +42,17 @@ func TestCertificateOfAPodCoversItsService(t *testing.T) {
 	for _, want := range []string{"felix", "felix.prod.svc", "felix.prod.svc.cluster.local", pod.Name + ".cluster.local"} {
 		if !slices.Contains(names, want) {
 			t.Errorf("%q lacks %s", names, want)
+		}
+	}
+	chain, err := certs.ReadBundle(d.path(pod.Node, serverCertFile))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for host, valid := range map[string]bool{
+		"felix-7.felix.prod.svc": true, "felix-7.felix.prod.svc.cluster.local": true, "felix-0.other.prod.svc": false,
+	} {
+		if err := chain[0].VerifyHostname(host); (err == nil) != valid {
+			t.Errorf("%s: got %v", host, err)
 		}
 	}
 	if names := d.currentNames(other); slices.Contains(names, "b") {
