@@ -167,6 +167,10 @@ func (s ACLs) OpenExcept(tenant string, all []Rule) ACLs {
 	return s
 }
 
+// OnlyACLsNote explains why a rule that is not an ACL would have no effect beside OpenPermissions.
+const OnlyACLsNote = "this container allows everyone, so only ACLs have an effect: use felixctl acl add, or remove " +
+	"KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND"
+
 // OpenPermissions returns the permissions that accompany ACLs.OpenExcept: the use of all streams, caches and schemas.
 // Unlike an administrator's, they include no way around a denial, such as a backup or another user's secret.
 func OpenPermissions(tenant string) []Permission {

@@ -50,8 +50,11 @@ func (a *Authority) Explain(
 	return allowed, nil, nil
 }
 
-// NoteFor returns auth.Grants.Note for the arguments of Explain.
+// NoteFor returns auth.Grants.Note for the arguments of Explain, or auth.OnlyACLsNote if that applies.
 func (a *Authority) NoteFor(m *metadata.Image, tenant, principal string, origin auth.Origin) string {
+	if a.kafka.allowsEveryone(tenant) {
+		return auth.OnlyACLsNote
+	}
 	origin.Unrestricted = true
 	return a.grantsOf(m, &auth.Identity{Tenant: tenant, Principal: principal, Origin: &origin}).Note()
 }

@@ -151,8 +151,7 @@ func (a *Authority) CheckAuthorizer(tenant string) error {
 // checkNewRule returns an error if a new rule on an object would have no effect. The object is empty for a role.
 func (a *Authority) checkNewRule(tenant, object string) error {
 	if o, _ := auth.ParseObject(object); a.kafka.allowsEveryone(tenant) && !o.IsKafka() {
-		return errcode.New(errcode.InvalidRequest, "this container allows everyone, so only ACLs have an effect: use "+
-			"felixctl acl add, or remove KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND")
+		return errcode.New(errcode.InvalidRequest, auth.OnlyACLsNote)
 	}
 	return a.CheckAuthorizer(tenant)
 }

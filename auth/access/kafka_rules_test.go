@@ -149,6 +149,10 @@ func TestAuthorizerOfTheContainerDecidesWhoMayRead(t *testing.T) {
 				want := slices.Contains(strings.Fields(tt.want), topic)
 				f.expectAllowed(id, "kafka.read:kafka-topic:t/"+topic, want)
 			}
+			note := f.NoteFor(f.image, "t", tt.principal, auth.Origin{})
+			if (note == auth.OnlyACLsNote) != (tt.authorizer == AllowEveryone) {
+				t.Errorf("got the note %q", note)
+			}
 			f.expectAllowed(id, "tenant.manage:tenant:t", tt.manages)
 			f.expectAllowed(id, "node.manage:cluster:*", tt.manages)
 

@@ -123,6 +123,8 @@ func reasonFor(e *apitypes.Explanation, want auth.Permission) string {
 		return "a rule denies it; to remove the rule: felixctl rbac policy rm " + quoteArgs(r.Subject, r.Object, r.Action)
 	case e.Allowed:
 		return "several rules together allow it"
+	case e.Note == auth.OnlyACLsNote && !want.Object.IsKafka(): // the server would reject the policy below
+		return "no ACL allows it; to add one: felixctl acl add"
 	default:
 		return "no rule allows it; to add one: felixctl rbac policy add " +
 			quoteArgs(e.Subject, want.Object.String(), want.Action.String())

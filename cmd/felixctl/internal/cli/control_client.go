@@ -186,7 +186,7 @@ func (c *ControlClient) sendWithToken(ctx context.Context, method, path string, 
 	}
 	ctx, cancel := stall.WithTimeout(ctx, c.App.Timeout, context.DeadlineExceeded)
 	defer cancel()
-	return c.send(ctx, method, path, in, out, len(c.fallbacks))
+	return c.send(ctx, method, path, in, out, len(c.fallbacks), nil)
 }
 
 // ChooseAgain makes the next request check which node is ready. Commands that wait for the cluster use it.
@@ -199,7 +199,7 @@ func (c *ControlClient) preferReady(ctx context.Context) {
 	for i, base := range urls {
 		probe := ControlClient{App: c.App, base: base, http: c.http}
 		ctx, cancel := stall.WithTimeout(ctx, min(time.Second, c.App.AttemptTimeout(len(urls))), context.DeadlineExceeded)
-		_, err := probe.send(ctx, http.MethodGet, "/v1/system/ready", nil, nil, 0)
+		_, err := probe.send(ctx, http.MethodGet, "/v1/system/ready", nil, nil, 0, nil)
 		cancel()
 		if err == nil {
 			c.base, c.fallbacks = base, slices.Delete(urls, i, i+1)
@@ -208,8 +208,11 @@ func (c *ControlClient) preferReady(ctx context.Context) {
 	}
 }
 
-// send makes a request to the first URL that accepts a connection. It tries up to retries fallbacks.
-func (c *ControlClient) send(ctx context.Context, method, path string, in, out any, retries int) (int, error) {
+// send makes a request to the first URL that accepts a connection. It tries up to retries fallbacks. If none does,
+// it reports certificateErr, the rejection of an earlier URL's certificate, because the last node may merely be down.
+func (c *ControlClient) send(
+	ctx context.Context, method, path string, in, out any, retries int, certificateErr error,
+) (int, error) {
 	var body io.Reader
 	if in != nil {
 		text, err := json.Marshal(in)
@@ -235,10 +238,18 @@ func (c *ControlClient) send(ctx context.Context, method, path string, in, out a
 	var connected atomic.Bool
 	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }}
 	resp, err := c.http.Do(req.WithContext(httptrace.WithClientTrace(ctx, trace)))
-	if err != nil && !connected.Load() && retries > 0 {
-		// Nothing was sent, so a retry is safe. The URL stays in the list, because its node may be restarting.
-		c.base, c.fallbacks = c.fallbacks[0], append(c.fallbacks[1:], c.base)
-		return c.send(ctx, method, path, in, out, retries-1)
+	if isCertificateError(err) {
+		certificateErr = c.transportError(ctx, err)
+	}
+	if err != nil && !connected.Load() {
+		if retries > 0 {
+			// Nothing was sent, so a retry is safe. The URL stays in the list, because its node may be restarting.
+			c.base, c.fallbacks = c.fallbacks[0], append(c.fallbacks[1:], c.base)
+			return c.send(ctx, method, path, in, out, retries-1, certificateErr)
+		}
+		if certificateErr != nil && !errors.Is(context.Cause(ctx), context.Canceled) {
+			return 0, certificateErr
+		}
 	}
 	if err != nil {
 		return 0, c.transportError(ctx, err)

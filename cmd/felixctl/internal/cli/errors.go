@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -153,6 +154,30 @@ func ExpiredCertificateError(addr string, err error) error {
 	return WithMessage(ExitUnreachable, err, fmt.Sprintf("the certificate %q of %s expired on %s: %s "+
 		"(see docs/guides/runbooks.md)", invalid.Cert.Subject.CommonName, addr,
 		invalid.Cert.NotAfter.UTC().Format("2006-01-02 15:04 UTC"), remedy))
+}
+
+// CertificateFailure remembers that a server's certificate was rejected while a command tried several addresses. The
+// clients return only the last address's error, and that node may merely be down. It is safe for concurrent use.
+type CertificateFailure struct{ err atomic.Pointer[error] }
+
+// Note records the result of one attempt to connect.
+func (f *CertificateFailure) Note(err error) {
+	if isCertificateError(err) {
+		f.err.Store(&err)
+	}
+}
+
+func isCertificateError(err error) bool {
+	return IsUnknownAuthority(err) || errors.As(err, new(x509.CertificateInvalidError)) ||
+		errors.As(err, new(x509.HostnameError))
+}
+
+// Explain returns the noted error if there is one and err means that a server is unreachable. Otherwise it returns err.
+func (f *CertificateFailure) Explain(err error) error {
+	if noted := f.err.Load(); noted != nil && ExitStatusOf(err) == ExitUnreachable {
+		return *noted
+	}
+	return err
 }
 
 func isKafkaNotFound(e *kerr.Error) bool {

@@ -102,3 +102,18 @@ func TestStoppedDrainedNodeIsAwaitedOnlyIfItVotes(t *testing.T) {
 		o.expectAllRecords()
 	})
 }
+
+func TestRejectedCertificateIsReportedAlthoughTheLastNodeIsDown(t *testing.T) {
+	s := newServer(t)
+	secure := httptest.NewTLSServer(http.NotFoundHandler())
+	defer secure.Close()
+	run := runner(t, s.configFlag())
+	for _, line := range []string{
+		"node ls --controlplane-token=x --controlplane-url=" + secure.URL + ",https://" + unusedAddr,
+		"topic ls --tls --brokers=" + secure.Listener.Addr().String() + "," + unusedAddr,
+		"pub t x --transport=tcp --server-name=a.example --token-file=" + filepath.Join(s.devDir(), "token") +
+			" --brokers=" + s.Addrs().Native + "," + unusedAddr,
+	} {
+		run(cli.ExitUnreachable, line, "the certificate of")
+	}
+}

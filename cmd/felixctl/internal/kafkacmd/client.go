@@ -51,7 +51,8 @@ func CompleteTopic(a *cli.App) cobra.CompletionFunc { return (&app{a}).completeT
 
 // connect creates a Kafka client and checks that a broker responds within --timeout. The caller must close the client.
 func (a *app) connect(ctx context.Context, extra ...kgo.Opt) (*kafka.Client, error) {
-	opts, err := a.clientOptions()
+	certificates := new(cli.CertificateFailure)
+	opts, err := a.clientOptions(certificates)
 	if err != nil {
 		return nil, err
 	}
@@ -63,14 +64,14 @@ func (a *app) connect(ctx context.Context, extra ...kgo.Opt) (*kafka.Client, err
 	c := kafka.New(kc)
 	c.WithStepTimeout = a.WithKafkaTimeout
 	c.Admin.SetTimeoutMillis(int32(a.Timeout.Milliseconds()))
-	if err := a.ping(ctx, c); err != nil {
+	if err := a.ping(ctx, c, certificates); err != nil {
 		kc.Close()
 		return nil, err
 	}
 	return c, nil
 }
 
-func (a *app) clientOptions() ([]kgo.Opt, error) {
+func (a *app) clientOptions(certificates *cli.CertificateFailure) ([]kgo.Opt, error) {
 	seeds, err := cli.ParseSeeds(a.Brokers, cli.KafkaPort)
 	if err != nil {
 		return nil, err
@@ -99,9 +100,10 @@ func (a *app) clientOptions() ([]kgo.Opt, error) {
 	// The settings are read here, because the client dials from its own goroutines.
 	limits := newDialLimits(a.Timeout, a.AttemptTimeout(len(seeds)))
 	return append(opts, kgo.Dialer(func(ctx context.Context, _, addr string) (net.Conn, error) {
-		started := time.Now()
-		conn, err := a.dial(ctx, addr, conf, limits.timeout(addr))
-		limits.record(addr, time.Since(started), err)
+		conn, err := limits.dial(addr, func(timeout time.Duration) (net.Conn, error) {
+			return a.dial(ctx, addr, conf, timeout)
+		})
+		certificates.Note(err)
 		if isTimeout(err) && ctx.Err() == nil && !network.IsLookupError(err) {
 			err = fmt.Errorf("%w; if the broker is far away, try a longer --timeout", err)
 		}
@@ -168,7 +170,7 @@ func (a *app) tlsConfig() (*tls.Config, error) {
 
 // ping checks that a seed broker responds, and explains common TLS, SASL and address mistakes. Without this check the
 // client library would retry silently for minutes.
-func (a *app) ping(ctx context.Context, c *kafka.Client) error {
+func (a *app) ping(ctx context.Context, c *kafka.Client, certificates *cli.CertificateFailure) error {
 	wait, cancel := a.WithKafkaTimeout(ctx)
 	defer cancel()
 	err := c.Ping(wait)
@@ -178,6 +180,7 @@ func (a *app) ping(ctx context.Context, c *kafka.Client) error {
 		}
 		err = c.Ping(wait)
 	}
+	err = certificates.Explain(err)
 	switch {
 	case err == nil:
 		return nil

@@ -3,6 +3,7 @@ package kafkacmd
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
@@ -43,4 +45,42 @@ func TestLookupDoesNotCountAgainstTimeout(t *testing.T) {
 			t.Errorf("got %v, want the failed lookup", err)
 		}
 	})
+}
+
+func TestSilentBrokerDoesNotUseUpTheTimeout(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		n, port := memnet.Of(t), 9091
+		fake, err := kfake.NewCluster(kfake.NumBrokers(3), kfake.ListenFn(func(protocol, _ string) (net.Listener, error) {
+			port++
+			ln, err := n.Listen(t.Context(), protocol, fmt.Sprint("127.0.0.1:", port))
+			if port == 9092 {
+				ln = silentListener{ln}
+			}
+			return ln, err
+		}))
+		testutil.Must(t, err)
+		defer fake.Close()
+		for _, brokers := range []string{"127.0.0.1:9093", "127.0.0.1:9092,127.0.0.1:9093"} {
+			a := &app{&cli.App{Settings: cli.Settings{Brokers: brokers, Timeout: 10 * time.Second}}}
+			testutil.Must(t, a.withClient(memnet.Context(t), func(ctx context.Context, c *kafka.Client) (err error) {
+				for i := 0; i < 4 && err == nil; i++ { // each request goes to the next broker
+					_, err = c.Request(ctx, kmsg.NewPtrMetadataRequest())
+				}
+				return err
+			}))
+		}
+	})
+}
+
+// silentListener accepts connections, but never passes them to its server.
+type silentListener struct{ net.Listener }
+
+func (l silentListener) Accept() (net.Conn, error) {
+	for {
+		conn, err := l.Listener.Accept()
+		if err != nil {
+			return nil, err
+		}
+		go io.Copy(io.Discard, conn)
+	}
 }

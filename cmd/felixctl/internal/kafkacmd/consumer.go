@@ -367,7 +367,7 @@ func (r *consumer) handleFetchErrors(ctx context.Context, fetches kgo.Fetches) e
 		}
 		hint := ""
 		if errors.Is(e.Err, kerr.KafkaStorageError) {
-			hint = "a disk or the object store has failed; see felixctl cluster status"
+			hint = "the server cannot read its stored records; see felixctl cluster status for the cause"
 		}
 		transientErr = kafka.Wrap(where, e.Err, hint)
 		if isUnknownTopic(e.Err) { // the usual advice, to create the topic, would not help this command

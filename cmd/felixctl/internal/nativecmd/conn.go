@@ -78,6 +78,7 @@ func dial(ctx context.Context, a *cli.App, monitor *recordio.ConnMonitor) (*Conn
 	if err := cli.LoadTLSFiles(&files, a.CAFile, "ca-file", a.ClientCertFile, a.ClientKeyFile); err != nil {
 		return nil, err
 	}
+	var certificates cli.CertificateFailure
 	conf := client.Config{
 		Addrs: seeds, Tenant: n.tenant, Token: tokens, RootCAs: files.RootCAs,
 		Certificates:   files.Certificates,
@@ -85,11 +86,14 @@ func dial(ctx context.Context, a *cli.App, monitor *recordio.ConnMonitor) (*Conn
 		DialTimeout:    min(dialTimeout, a.AttemptTimeout(len(seeds))),
 		RequestTimeout: a.Timeout,
 		Transport:      client.Transport(a.Transport),
-		OnConnection:   n.monitor.OnConnect,
+		OnConnection: func(addr string, err error) {
+			certificates.Note(&client.ConnectionError{Addr: addr, Err: err})
+			n.monitor.OnConnect(addr, err)
+		},
 	}
 	n.Client, err = client.Connect(contexts.WithDevelopmentNode(ctx, n.node), conf)
 	if err != nil {
-		return nil, n.WrapError(ctx, "connect to "+a.Brokers, err)
+		return nil, n.WrapError(ctx, "connect to "+a.Brokers, certificates.Explain(err))
 	}
 	return n, nil
 }
@@ -154,7 +158,8 @@ func (n *Conn) wrapQueueError(ctx context.Context, op string, err error) error {
 		serverErr.Class == client.ClassFatal { // the queue was deleted, whereas a missing topic may yet appear
 		return cli.NotFoundErrorf("%s: %s", op, cli.EscapeUnprintable(serverErr.Message))
 	}
-	return n.wrapError(ctx, op, err, "grant it with felixctl user grant USER PERMISSION:NAMESPACE/TOPIC/GROUP")
+	return n.wrapError(ctx, op, err,
+		"to see how to grant it, run felixctl user explain USER PERMISSION:NAMESPACE/TOPIC/GROUP")
 }
 
 func (n *Conn) wrapError(ctx context.Context, op string, err error, forbiddenHint string) error {
@@ -225,6 +230,10 @@ func (n *Conn) serverError(op string, serverErr *client.Error, forbiddenHint str
 		hint = forbiddenHint
 	case client.CodeInternal:
 		status = cli.ExitFailure
+	case client.CodeStorage: // a retry does not help with damage, or with an object of a newer release
+		if !strings.Contains(serverErr.Message, "felixctl cluster status") {
+			hint = "see felixctl cluster status for the remedy"
+		}
 	default:
 		if serverErr.Class == client.ClassRetry || serverErr.Class == client.ClassRetryAfter {
 			hint = "try again later"

@@ -1,6 +1,7 @@
 package nativecmd
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/felixlog/felix/client"
@@ -17,5 +18,13 @@ func TestDenialNamesItsSubjectAndCodeOnce(t *testing.T) {
 		if got := new(Conn).serverError("publish to orders", denial, "hint").Error(); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
+	}
+}
+
+func TestStorageErrorDoesNotAdviseARetry(t *testing.T) {
+	err := &client.Error{Code: client.CodeStorage, Class: client.ClassRetry, Message: "the object needs a newer release"}
+	got := new(Conn).serverError("read orders", err, "").Error()
+	if strings.Contains(got, "try again") || !strings.Contains(got, "newer release: see felixctl cluster status") {
+		t.Errorf("got %q", got)
 	}
 }
