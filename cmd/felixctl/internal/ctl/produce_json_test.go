@@ -67,7 +67,7 @@ func testRoundTrip(t *testing.T, count int, seed uint64) {
 
 	exported := run(cli.ExitOK, "consume source --exit -o json").out
 	if got := expectRun(t, cli.ExitOK, exported, []string{"pub", "copy", "--format=json", s.configFlag()},
-		fmt.Sprintf("wrote %d records", count)); strings.Contains(got.err, "warning") {
+		fmt.Sprintf("wrote %d records", count)); strings.Contains(got.err, "retention") {
 		t.Errorf("got %q", got.err)
 	}
 	for read := 0; read < count; {
@@ -98,9 +98,17 @@ func TestProduceErrorNamesItsLineAndTheRecordsWritten(t *testing.T) {
 	for _, command := range []string{"produce", "pub"} {
 		expectRun(t, cli.ExitUsage, "a,1\n\nb,2\noops\nc,3\n", []string{command, "t", "-", "-K", ",", config},
 			`line 4: key delimiter "," not found in "oops"; wrote 2 records before that`)
-		expectRun(t, cli.ExitRejected, strings.Repeat("x", 2000)+"\n", []string{command, "t", config},
-			"line 1: ", "wrote 0 records")
 	}
+	large := strings.Repeat("x", 2000) + "\n"
+	expectRun(t, cli.ExitRejected, "a\n"+large, []string{"produce", "t", config}, "line 2: ", "wrote 1 record, not necessarily")
+	expectRun(t, cli.ExitRejected, large, []string{"pub", "t", config}, "line 1, or a later line", "wrote 0 records")
+
+	expectRun(t, cli.ExitOK, "", []string{"topic", "create", "c", "-c", "cleanup.policy=compact", config})
+	produce := []string{"produce", "c", "--format=json", config}
+	expectRun(t, cli.ExitRejected, `{"key":"","value":""}`+"\n"+`{"value":""}`, produce, "line 2: ", "needs a key",
+		"wrote 1 record before")
+	expectRun(t, cli.ExitRejected, `{"key":"","value":"","timestamp_ms":1700000000000000}`, produce,
+		"line 1, or a later line", "check that it is in milliseconds")
 }
 
 func TestProduceJSONChoosesPartitions(t *testing.T) {

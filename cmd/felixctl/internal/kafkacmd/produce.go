@@ -97,13 +97,16 @@ func (Protocol) NewWriter(
 }
 
 func (w *producer) Write(ctx context.Context, r *kgo.Record, line recordio.Line) error {
+	if r.Key == nil && w.settings.compacts { // the server would reject the whole batch, and hide the line
+		return kafka.Wrap("produce to "+w.acks.Topic, kerr.InvalidRecord, "a compacted topic needs a key in every record")
+	}
 	if r.Partition >= 0 {
 		if err := w.checkPartition(ctx, r.Partition); err != nil {
 			return err
 		}
 		r.Context = keepPartition
 	}
-	if !r.Timestamp.IsZero() {
+	if r.Timestamp.UnixMilli() >= 0 { // neither the zero time nor -1, Kafka's missing timestamp
 		if w.oldest.IsZero() || r.Timestamp.Before(w.oldest) {
 			w.oldest = r.Timestamp
 		}
@@ -205,10 +208,18 @@ func (w *producer) onAck(r *kgo.Record, line recordio.Line, err error) {
 			message = "the record is invalid, probably because its delay exceeds nine tenths of the topic's retention: " +
 				"shorten the delay, or run felixctl topic set " + w.acks.Topic + " -c retention.ms=MILLISECONDS " +
 				"-c felix.retention.jobs.bytes=1073741824; the second config keeps unfinished jobs beyond the retention"
+		case errors.Is(err, kerr.InvalidTimestamp):
+			message = "a timestamp is too far from the server's time: check that it is in milliseconds, or raise the " +
+				"topic's message.timestamp.after.max.ms or message.timestamp.before.max.ms"
 		}
 		err = kafka.Wrap("produce to "+w.acks.Topic, err, message)
 	}
-	w.acks.Complete(r.Partition, r.Offset, line.Wrap(err))
+	if errors.Is(err, kerr.InvalidRecord) || errors.Is(err, kerr.InvalidTimestamp) {
+		err = line.WrapBatch(err)
+	} else {
+		err = line.Wrap(err)
+	}
+	w.acks.Complete(r.Partition, r.Offset, err)
 }
 
 // topicWasReplaced reports whether err, with which the client has given up a record, means that the topic is gone.
@@ -228,6 +239,7 @@ type writeSettings struct {
 	partitioner    string
 	retentionMs    int64 // not positive unless records are deleted by age
 	usesAppendTime bool
+	compacts       bool
 }
 
 func (a *app) writeSettings(ctx context.Context, c *kafka.Client, topic string) (s writeSettings) {
@@ -247,6 +259,7 @@ func (a *app) writeSettings(ctx context.Context, c *kafka.Client, topic string) 
 	if strings.Contains(values["cleanup.policy"], "delete") {
 		s.retentionMs, _ = strconv.ParseInt(values["retention.ms"], 10, 64)
 	}
+	s.compacts = strings.Contains(values["cleanup.policy"], "compact")
 	s.partitioner, s.usesAppendTime = values["felix.partitioner"], values["message.timestamp.type"] == "LogAppendTime"
 	return s
 }

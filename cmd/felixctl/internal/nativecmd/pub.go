@@ -78,7 +78,11 @@ func (w *publisher) Write(ctx context.Context, r *kgo.Record, line recordio.Line
 		rec.Shard = new(uint32(r.Partition))
 	}
 	onAck := func(ack client.Ack, err error) {
-		w.acks.Complete(int32(ack.Shard), ack.Offset, line.Wrap(w.wrap(ctx, err)))
+		addLine := line.Wrap
+		if e, ok := errors.AsType[*client.Error](err); ok && e.Code == client.CodeInvalidRequest {
+			addLine = line.WrapBatch
+		}
+		w.acks.Complete(int32(ack.Shard), ack.Offset, addLine(w.wrap(ctx, err)))
 	}
 	if err := w.p.PublishAsync(ctx, rec, onAck); err != nil {
 		onAck(client.Ack{}, err)

@@ -26,11 +26,17 @@ const standardInput = "-"
 type Line int
 
 // Wrap adds the line to err, which may be nil.
-func (l Line) Wrap(err error) error {
+func (l Line) Wrap(err error) error { return l.wrap("line %d", err) }
+
+// WrapBatch is like Wrap if the server has rejected the record's whole batch because of one invalid record. Only the
+// first failure is reported, so the invalid record cannot be an earlier one.
+func (l Line) WrapBatch(err error) error { return l.wrap("line %d, or a later line in its batch", err) }
+
+func (l Line) wrap(format string, err error) error {
 	if l == 0 || err == nil {
 		return err
 	}
-	return cli.WithOp(fmt.Sprintf("line %d", l), err)
+	return cli.WithOp(fmt.Sprintf(format, l), err)
 }
 
 // inputFlags holds the flags that select the source of records, and how it is parsed.
@@ -164,6 +170,9 @@ func (f *inputFlags) eachLine(a *cli.App, in io.Reader, use func([]byte, Line) e
 			warned = true
 			a.Warnf("line %d is not UTF-8 text, and is stored as it is, without its line ending: "+
 				"save a text as UTF-8, or use --whole for a binary file", line)
+		case !warned && bytes.IndexByte(text, '\r') >= 0:
+			warned = true
+			a.Warnf("line %d contains a CR, which does not end a record: save the file with LF or CRLF line endings", line)
 		}
 		for ; emptyLines > 0; emptyLines-- {
 			if err := use(nil, line-emptyLines); err != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/logpos"
 	"github.com/felixlog/felix/schemas/serde"
 )
 
@@ -160,7 +161,7 @@ func (in *recordInput) time() (t time.Time, err error) {
 	if in.Timestamp == nil {
 		return t, nil
 	}
-	written, err := time.Parse(time.RFC3339Nano, *in.Timestamp)
+	written, err := logpos.ParseDateTime(*in.Timestamp)
 	switch {
 	case err != nil && in.TimestampMs != nil && *in.Timestamp == formatTime(t):
 		return t, nil // RFC 3339 ends with the year 9999

@@ -1,9 +1,13 @@
 package recordio
 
 import (
+	"bytes"
 	"reflect"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/internal/testutil"
@@ -87,4 +91,20 @@ func FuzzParseRecordJSON(f *testing.F) {
 			t.Errorf("%s: got %+v, want %+v", printed, again, r)
 		}
 	})
+}
+
+func BenchmarkReadRecords(b *testing.B) {
+	r := &Record{Record: kgo.Record{
+		Topic: "orders", Key: []byte("\xffcustomer-12"), Value: bytes.Repeat([]byte("0123456789"), 10),
+		Timestamp: time.UnixMilli(1e12), Headers: []kgo.RecordHeader{{Key: "a", Value: []byte("1")}, {Key: "a"}},
+	}}
+	for format, line := range map[string][]byte{"raw": append(r.Value, '\n'), "json": appendJSON(nil, r)} {
+		b.Run(format, func(b *testing.B) {
+			f := inputFlags{format: format, maxRecordBytes: MaxKafkaRecordBytes}
+			a := &cli.App{Proc: cli.Process{In: bytes.NewReader(bytes.Repeat(line, b.N))}}
+			b.ReportAllocs()
+			b.ResetTimer()
+			testutil.Must(b, f.eachRecord(a, nil, func(*kgo.Record, Line) error { return nil }))
+		})
+	}
 }

@@ -64,6 +64,7 @@ func TestBinaryInputIsNeverSilentlyAltered(t *testing.T) {
 		{"a\ncaf\xe9\n", "1:=a 2:=caf\xe9", "line 2 is not UTF-8"},
 		{"a\x00\r\x00\n\x00", "1:=a\x00\r\x00 2:=\x00", "line 1 is not UTF-8"}, // UTF-16 without a mark
 		{"\xff\xd8\xff\n", "1:=\xff\xd8\xff", "line 1 is not UTF-8"},
+		{"a\rb\r", "1:=a\rb", "line 1 contains a CR"},
 		{"\xff\xfea\x00", "1:=a", "from UTF-16"},
 		{"\xff\xfea\x00\n\x00\x00\xd8a\x00", "1:=a", "line 2: the input starts with"},
 	} {
