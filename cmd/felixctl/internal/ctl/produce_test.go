@@ -170,6 +170,8 @@ func TestProduceAndConsume(t *testing.T) {
 		"2 of 11 records matched")
 	expectRun(t, cli.ExitOK, "", []string{"consume", "pairs", "--exit", "--grep", "hell", "-o", "json", b},
 		`"value":"hello"`, `"headers":[{"name":"h","value":"x"}]`)
+	expectRun(t, cli.ExitOK, "", []string{"consume", "pairs", "--exit", "--grep", "x", b}, "5 of 11")
+	expectRun(t, cli.ExitOK, "", []string{"consume", "pairs", "--exit", "--grep", "x", "--grep-headers", b}, "6 of 11")
 	if got := expectRun(t, cli.ExitOK, "", []string{"consume", "pairs", "--from", "-2", "-p", "1", "-e", b}).out; got != "x\nx\n" {
 		t.Errorf("the last two: got %q", got)
 	}

@@ -37,7 +37,7 @@ type Printer struct {
 
 	from, until, format, key, grep, filterText string
 	filter                                     *recordfilter.Filter
-	printsUndecoded                            bool
+	printsUndecoded, grepsHeaders              bool
 	undecoded                                  int64 // records for which the filter has no result
 	warnf                                      func(format string, args ...any)
 	hasKey                                     bool // --key was given, even as ""
@@ -56,7 +56,7 @@ func (f *Printer) Print(stored *kgo.Record) error {
 	if f.hasKey && (rec.Key == nil || string(rec.Key) != f.key) {
 		return nil
 	}
-	if text := []byte(f.grep); !recordfilter.Contains(rec.Value, text) && !recordfilter.Contains(rec.Key, text) {
+	if !f.matchesGrep(rec) {
 		return nil
 	}
 	if f.filter != nil && !f.matchesFilter(rec) {
@@ -65,6 +65,12 @@ func (f *Printer) Print(stored *kgo.Record) error {
 	f.printed++
 	_, err := f.Out.Write(f.Format(f.Out.AvailableBuffer(), rec))
 	return err
+}
+
+func (f *Printer) matchesGrep(rec *Record) bool {
+	in := func(data []byte) bool { return recordfilter.Contains(data, []byte(f.grep)) }
+	inHeader := func(h kgo.RecordHeader) bool { return in([]byte(h.Key)) || in(h.Value) }
+	return in(rec.Value) || in(rec.Key) || f.grepsHeaders && slices.ContainsFunc(rec.Headers, inHeader)
 }
 
 func (f *Printer) matchesFilter(rec *Record) bool {
@@ -151,6 +157,7 @@ template with %t topic, %p partition, %o offset, %k key, %s value, %K key size, 
 	fl.StringVar(&f.format, "format", "raw", "record format: raw, offsets, json or a template")
 	fl.StringVarP(&f.key, "key", "k", "", "print only records with this key")
 	fl.StringVar(&f.grep, "grep", "", "print only records whose key or value contains this text")
+	fl.BoolVar(&f.grepsHeaders, "grep-headers", false, "with --grep, also search the names and values of headers")
 	fl.StringVar(&f.filterText, "filter", "",
 		"print only records whose fields meet this `condition`, such as 'value.after.city = \"Oslo\"'")
 	fl.BoolVar(&f.printsUndecoded, "include-undecoded", false,
@@ -185,6 +192,9 @@ func (f *Printer) parse(now time.Time) (err error) {
 	}
 	if f.printsUndecoded && f.filter == nil {
 		return cli.UsageErrorf("--include-undecoded requires --filter")
+	}
+	if f.grepsHeaders && f.grep == "" {
+		return cli.UsageErrorf("--grep-headers requires --grep")
 	}
 	filtered := f.hasKey || f.grep != "" || f.filter != nil || len(f.Partitions) > 0
 	if f.Group != "" && filtered {
