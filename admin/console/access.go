@@ -20,7 +20,7 @@ func accessScreens() []screen {
 		{path: "/access/users/{user}", section: "access", template: "subject", load: loadUser, actions: userActions()},
 		{
 			path: "/access/roles", section: "access", template: "roles", load: loadRoles,
-			actions: map[string]action{"grant": ruleActions()["grant"]},
+			actions: map[string]action{"grant": createRoleAction()},
 		},
 		{path: "/access/roles/{role}", section: "access", template: "subject", load: loadRole, actions: ruleActions()},
 		{path: "/access/me", section: "access", template: "permissions", load: loadOwnPermissions},
@@ -125,6 +125,9 @@ func createUserCommand(r *request) command {
 func createUser(r *request) (outcome, error) {
 	var created apitypes.UserSecret
 	in := apitypes.CreateUserRequest{Name: r.value("name"), Roles: splitList(r.value("roles"))}
+	if err := r.checkRoles(in.Roles...); err != nil {
+		return outcome{}, err
+	}
 	err := r.rest(http.MethodPost, r.tenantPath("users"), in, &created)
 	return outcome{
 		message: "Created user " + in.Name + ".", secret: created.Secret, next: link("access", "users", in.Name),
@@ -137,17 +140,4 @@ func rotateSecret(r *request) (outcome, error) {
 	return outcome{
 		message: "Generated a new password. The old one works until you revoke it.", secret: created.Secret,
 	}, err
-}
-
-type ownPermissions struct {
-	Principal string
-	Actions   map[string][]string // by object
-}
-
-func loadOwnPermissions(r *request) (any, error) {
-	own := ownPermissions{r.session.principal, map[string][]string{}}
-	for _, p := range r.grants().Permissions() {
-		own.Actions[p.Object.String()] = append(own.Actions[p.Object.String()], p.Action.String())
-	}
-	return own, nil
 }

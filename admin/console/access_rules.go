@@ -22,7 +22,7 @@ func (r *request) subject() string {
 
 // subjectLink returns the page of a user, role or other principal.
 func subjectLink(subject string) string {
-	if name, ok := strings.CutPrefix(subject, userPrefix); ok {
+	if name, ok := strings.CutPrefix(subject, userPrefix); ok && subject != auth.AllUsers {
 		return link("access", "users", name)
 	}
 	return link("access", "roles", subject)
@@ -30,7 +30,7 @@ func subjectLink(subject string) string {
 
 // policy returns the policy in the form. The field "action" names the form, so the policy's action is in "allow".
 func (r *request) policy() apitypes.Policy {
-	return apitypes.Policy{Subject: r.subject(), Object: r.value("object"), Action: r.value("allow")}
+	return apitypes.Policy{Subject: r.subject(), Object: r.ruleObject(), Action: r.value("allow")}
 }
 
 // grouping returns the assignment in the form, which names either a role or a member of the page's subject.
@@ -75,9 +75,16 @@ func ruleActions() map[string]action {
 	unassign.confirm = func(r *request) string { return r.grouping().Role }
 	assign := grouping("add", http.MethodPost, "Assigned %s to %s.")
 	return map[string]action{
-		"grant": policy("add", http.MethodPost, "Granted %s on %s."), "revoke": revoke,
-		"assign": assign, "add-member": assign, "unassign": unassign,
+		"grant": policy("add", http.MethodPost, "Granted %s on %s.").checked((*request).checkRule), "revoke": revoke,
+		"assign":     assign.checked(func(r *request) error { return r.checkRoles(r.value("role")) }),
+		"add-member": assign.checked(func(r *request) error { return r.checkSubject(r.value("member"), userPrefix) }),
+		"unassign":   unassign,
 	}
+}
+
+// createRoleAction grants the first rule of the subject in the form.
+func createRoleAction() action {
+	return ruleActions()["grant"].checked(func(r *request) error { return r.checkSubject(r.subject(), rolePrefix) })
 }
 
 // accessRules indexes the rules that the user may view.
@@ -121,7 +128,8 @@ type effectivePermission struct {
 	ImpliedBy      string // the rule's action, if that is a broader one
 }
 
-// effective returns the permissions of subject, including those of its roles and those that they imply.
+// effective returns the permissions of subject, including those of its roles and those that they imply. Those of a
+// principal also include the ACLs for all users.
 func (a *accessRules) effective(subject string) (list []effectivePermission) {
 	var implied []effectivePermission
 	visited := map[string]bool{subject: true}
@@ -142,6 +150,11 @@ func (a *accessRules) effective(subject string) (list []effectivePermission) {
 			if !visited[next] {
 				visited[next], pending = true, append(pending, next)
 			}
+		}
+	}
+	for _, rule := range a.policies[auth.AllUsers] {
+		if o, err := auth.ParseObject(rule.Object); err == nil && o.IsKafka() && auth.IsPrincipal(subject) {
+			list = append(list, effectivePermission{Action: rule.Action, Object: rule.Object, Role: auth.AllUsers})
 		}
 	}
 	// The sort is stable, so the most direct source of a permission is the one that remains.
@@ -180,7 +193,7 @@ type subjectPage struct {
 	ruleForm
 	Name           string
 	User           *user // nil unless the subject is a user
-	Permissions    []effectivePermission
+	Permissions    []permissionRow
 	Roles, Members []string
 	KnownRoles     []string
 }
@@ -188,7 +201,7 @@ type subjectPage struct {
 func (a *accessRules) describe(subject string, form ruleForm) subjectPage {
 	names := a.names()
 	return subjectPage{
-		ruleForm: form, Name: subject, Permissions: a.effective(subject),
+		ruleForm: form, Name: subject, Permissions: withOverrides(a.effective(subject)),
 		Roles: a.roles[subject], Members: a.members[subject], KnownRoles: names[:min(len(names), pageSize)],
 	}
 }

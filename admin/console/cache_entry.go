@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/units"
 )
@@ -47,7 +48,7 @@ func loadEntry(r *request) (_ any, err error) {
 			page.Text = string(e.Value)
 		}
 	} else if !errors.Is(err, client.ErrCacheMiss) {
-		return nil, err
+		return nil, r.cacheError(err, auth.CacheRead)
 	}
 	switch sum, err := cache.Counter(r.ctx, page.Key); {
 	case err == nil:
@@ -83,12 +84,20 @@ func putCommand(r *request) command {
 	if value == "" || len(value) > maxCommandValueBytes {
 		value = "-"
 	}
-	return r.cacheCommand("cache", "put").arg(cmp.Or(r.raw("key"), "KEY")).arg(value).flag("ttl", r.value("ttl"))
+	return r.cacheCommand("cache", "put").arg(cmp.Or(r.raw("key"), "KEY")).arg(value).flag("ttl", enteredTTL(r))
+}
+
+// enteredTTL returns the TTL in the form, or "" if the key never expires.
+func enteredTTL(r *request) string {
+	if ttl := r.value("ttl"); ttl != "never" && ttl != "unlimited" {
+		return ttl
+	}
+	return ""
 }
 
 // putEntry stores a value unless the key has changed since the form was loaded. Without a version, the key must be new.
 func putEntry(r *request) (outcome, error) {
-	ttl, err := units.ParseDuration(cmp.Or(r.value("ttl"), "0"))
+	ttl, err := units.ParseDuration(cmp.Or(enteredTTL(r), "0"))
 	if err != nil {
 		return outcome{}, invalid("Enter a TTL such as 90s, 30m or 24h, or leave it empty for a key that never expires.")
 	}
@@ -103,7 +112,7 @@ func putEntry(r *request) (outcome, error) {
 	key := r.raw("key")
 	switch applied, _, err := cache.PutIf(r.ctx, key, []byte(r.textArea("value")), ttl, version); {
 	case err != nil:
-		return outcome{}, err
+		return outcome{}, r.cacheError(err, auth.CacheWrite)
 	case !applied && r.value("version") == "":
 		return outcome{}, invalid("The key already exists. Open it to change its value.")
 	case !applied:
@@ -115,10 +124,16 @@ func putEntry(r *request) (outcome, error) {
 
 func deleteEntry(r *request) (outcome, error) {
 	cache, err := r.cache()
-	if err == nil {
-		_, err = cache.Delete(r.ctx, r.raw("key"))
+	if err != nil {
+		return outcome{}, err
 	}
-	return outcome{message: "Deleted key " + r.raw("key") + ".", next: link("caches", r.namespace(), r.path("cache"))}, err
+	switch value, err := cache.Delete(r.ctx, r.raw("key")); {
+	case err != nil:
+		return outcome{}, r.cacheError(err, auth.CacheWrite)
+	case value == nil:
+		return outcome{}, notFound("The key does not exist, so nothing was deleted. It may have expired.")
+	}
+	return outcome{message: "Deleted key " + r.raw("key") + ".", next: link("caches", r.namespace(), r.path("cache"))}, nil
 }
 
 func addToCounter(r *request) (outcome, error) {
@@ -131,7 +146,7 @@ func addToCounter(r *request) (outcome, error) {
 		return outcome{}, err
 	}
 	sum, err := cache.Add(r.ctx, r.raw("key"), delta)
-	return outcome{message: "The counter is now " + formatCount(sum) + "."}, err
+	return outcome{message: "The counter is now " + formatCount(sum) + "."}, r.cacheError(err, auth.CacheWrite)
 }
 
 func downloadEntry(r *request) error {
@@ -144,7 +159,7 @@ func downloadEntry(r *request) error {
 	if errors.Is(err, client.ErrCacheMiss) {
 		return notFound("The key does not exist.")
 	} else if err != nil {
-		return err
+		return r.cacheError(err, auth.CacheRead)
 	}
 	r.attach(r.raw("key"), value)
 	return nil

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/await"
 )
@@ -109,7 +110,7 @@ func loadCacheKeys(r *request) (_ any, err error) {
 	if err == nil {
 		err = page.readValues(r.ctx, cache)
 	}
-	page.Error = messageOf(err)
+	page.Error = messageOf(r.cacheError(err, auth.CacheRead))
 	return page, nil
 }
 
@@ -188,5 +189,5 @@ func watchCache(r *request) error {
 		}
 		return err
 	})
-	return g.Wait()
+	return r.cacheError(g.Wait(), auth.CacheRead)
 }

@@ -89,7 +89,7 @@ func createCache(r *request) (outcome, error) {
 		in.ReplicationFactor = &factor
 	}
 	return outcome{message: "Created cache " + in.Cache + ".", next: link("caches", r.namespace(), in.Cache)},
-		r.rest(http.MethodPost, r.namespacePath("caches"), in, nil)
+		r.create(r.namespacePath("caches"), in, "cache "+in.Cache)
 }
 
 func deleteCache(r *request) (outcome, error) {
@@ -128,6 +128,11 @@ func (r *request) describeCache() (c cacheInfo, err error) {
 
 func (r *request) cacheCommand(name ...string) command {
 	return r.scoped(felixctl(name...).arg(r.path("cache")))
+}
+
+// cacheError names the permission a if err is a denial.
+func (r *request) cacheError(err error, a auth.Action) error {
+	return r.requiring(err, a, auth.CacheObject, r.namespace(), r.path("cache"))
 }
 
 func (r *request) cache() (*client.Cache, error) {

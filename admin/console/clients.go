@@ -40,15 +40,24 @@ func (r *request) apiClient(authorization string) apiClient {
 
 // call sends in and decodes the response into out. Either may be nil. An error response becomes a *problem.
 func (a apiClient) call(ctx context.Context, method, path string, in, out any) error {
+	resp, err := a.send(ctx, method, path, in)
+	if err != nil || out == nil || resp.Len() == 0 {
+		return err
+	}
+	return json.Unmarshal(resp.Bytes(), out)
+}
+
+// send is like call, but returns the response.
+func (a apiClient) send(ctx context.Context, method, path string, in any) (*recorder, error) {
 	var body bytes.Buffer
 	if in != nil {
 		if err := json.NewEncoder(&body).Encode(in); err != nil {
-			return err
+			return nil, err
 		}
 	}
 	req, err := http.NewRequestWithContext(ctx, method, path, &body)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	req.RemoteAddr = a.remoteAddr
 	req.Header = http.Header{"Authorization": {a.authorization}, "Content-Type": {"application/json"}}
@@ -59,12 +68,9 @@ func (a apiClient) call(ctx context.Context, method, path string, in, out any) e
 		if err := json.Unmarshal(resp.Bytes(), &e); err != nil {
 			e.Message = http.StatusText(resp.status)
 		}
-		return &problem{resp.status, e.Message}
+		return nil, &problem{resp.status, e.Message}
 	}
-	if out == nil || resp.Len() == 0 {
-		return nil
-	}
-	return json.Unmarshal(resp.Bytes(), out)
+	return resp, nil
 }
 
 // recorder is an http.ResponseWriter that stores the response.
@@ -84,6 +90,20 @@ func (r *request) rest(method, path string, in, out any) error {
 		return err
 	}
 	return r.apiClient("Bearer "+t.api).call(r.ctx, method, path, in, out)
+}
+
+// create posts a resource that must be new. The REST API itself succeeds if an equal one exists. name describes the
+// resource, as in "cache sessions".
+func (r *request) create(path string, in any, name string) error {
+	t, err := r.session.validTokens()
+	if err != nil {
+		return err
+	}
+	resp, err := r.apiClient("Bearer "+t.api).send(r.ctx, http.MethodPost, path, in)
+	if err == nil && resp.status != http.StatusCreated {
+		return &problem{http.StatusConflict, "The " + name + " already exists."}
+	}
+	return err
 }
 
 func (r *request) get(path string, out any) error { return r.rest(http.MethodGet, path, nil, out) }

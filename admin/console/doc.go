@@ -8,7 +8,8 @@
 // The tokens stay in the node's memory, and the browser holds only a random session ID.
 //
 // Pages are rendered on the server. A form posts to the URL of its page, which is rendered again if the action fails.
-// The content security policy allows only the embedded scripts and styles.
+// A form that is sent twice acts once; see submissions. The content security policy allows only the embedded scripts
+// and styles.
 //
 // A console without sessions has no goroutine or timer. sessionStore.mu is acquired before session.mu.
 package console

@@ -19,6 +19,18 @@ type action struct {
 	run func(*request) (outcome, error)
 }
 
+// checked returns a with a check that must pass before it runs.
+func (a action) checked(check func(*request) error) action {
+	run := a.run
+	a.run = func(r *request) (outcome, error) {
+		if err := check(r); err != nil {
+			return outcome{}, err
+		}
+		return run(r)
+	}
+	return a
+}
+
 // outcome describes a successful action.
 type outcome struct {
 	message string
@@ -64,8 +76,8 @@ func (r *request) submit() error {
 		return r.show(nil)
 	}
 	out, repeated, err := r.runOnce(a)
-	if errors.Is(err, errSessionEnded) {
-		return err
+	if errors.Is(err, errSessionEnded) || err != nil && r.session.ctx.Err() != nil {
+		return errSessionEnded
 	} else if err != nil {
 		return r.show(err)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/felixlog/felix/admin/kafka"
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/client"
 )
 
@@ -78,13 +79,40 @@ func messageOf(err error) string {
 	}
 	text := err.Error()
 	if _, explained := errors.AsType[*problem](err); !explained && statusOf(err) == http.StatusForbidden {
-		text = "you do not have the permission for this operation"
+		text = "you do not have the permission for this operation" + permissionHint(err)
+	} else if kafkaErr, ok := errors.AsType[*kerr.Error](err); ok {
+		text = strings.Replace(text, kafkaErr.Error(), kafkaErr.Description, 1) // without the name of the error code
 	} else if native, ok := errors.AsType[*client.Error](err); ok && native.Message != "" {
 		text = native.Message
 	} else if errors.Is(err, context.DeadlineExceeded) {
 		text = "the cluster did not respond in time. A node may be down, and a change may still take effect"
 	}
 	return sentence(text)
+}
+
+// permissionHint names the permissions on the kind of resource that a Kafka broker has denied.
+func permissionHint(err error) string {
+	switch {
+	case errors.Is(err, kerr.TopicAuthorizationFailed):
+		return ". Reading a topic requires stream.subscribe, and changing it stream.manage. No ACL may deny the operation"
+	case errors.Is(err, kerr.GroupAuthorizationFailed):
+		return ". Viewing a group requires kafka.describe, moving it kafka.read, and deleting it kafka.delete"
+	default:
+		return ""
+	}
+}
+
+// requiring replaces a denial that gives no reason by one that names the permission. Other errors are unchanged.
+func (r *request) requiring(err error, a auth.Action, kind auth.ObjectKind, namespace, name string) error {
+	if _, explained := errors.AsType[*problem](err); explained || statusOf(err) != http.StatusForbidden {
+		return err
+	}
+	object := auth.Object{Kind: kind, Tenant: r.tenant(), Namespace: namespace, Name: name}
+	text := fmt.Sprintf("You do not have the permission %s on %s", a, object)
+	if kind == auth.StreamObject {
+		text += ", or an ACL denies it"
+	}
+	return &problem{http.StatusForbidden, text}
 }
 
 // sentence capitalizes text and ends it with a full stop.

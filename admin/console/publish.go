@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"strings"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/felixlog/felix/auth"
@@ -22,8 +23,12 @@ var keyHashes = map[string]func([]byte, uint32) uint32{"modulo": routing.Modulo,
 // publishValue returns the value to publish. Browsers send the line breaks of a text area as CRLF.
 func publishValue(r *request) string { return r.textArea("value") }
 
+// headerLines returns the lines of the field "headers", without the white space around names and values.
 func headerLines(r *request) (lines []string) {
 	for line := range strings.Lines(r.value("headers")) {
+		if name, value, ok := strings.Cut(line, "="); ok {
+			line = strings.TrimSpace(name) + "=" + strings.TrimSpace(value)
+		}
 		if line = strings.TrimSpace(line); line != "" {
 			lines = append(lines, line)
 		}
@@ -179,12 +184,41 @@ func publish(r *request) (outcome, error) {
 		send = r.produce
 	}
 	ack, err := send(page, rec)
+	if err != nil {
+		return outcome{}, r.explainRejection(err, page, rec)
+	}
 	if ack.Offset == client.NoOffset {
-		return outcome{message: fmt.Sprintf("Published a record to partition %d.", ack.Shard), next: page.Link}, err
+		return outcome{message: fmt.Sprintf("Published a record to partition %d.", ack.Shard), next: page.Link}, nil
 	}
 	return outcome{
 		message: fmt.Sprintf("Published a record to partition %d at offset %d.", ack.Shard, ack.Offset), next: page.Link,
-	}, err
+	}, nil
+}
+
+// explainRejection returns the cause and remedy of a failed publish. The Kafka client drops the broker's message.
+func (r *request) explainRejection(err error, page *streamPage, rec client.Record) error {
+	config := func(name string) topicConfigs {
+		configs, _ := describeConfigs(r, []string{page.Topic}, name) // a publisher may lack the permission
+		return configs[page.Topic]
+	}
+	switch {
+	case errors.Is(err, kerr.MessageTooLarge), errors.Is(err, kerr.RecordListTooLarge):
+		limit := "max.message.bytes"
+		if c := config(limit).Find(limit); c != nil {
+			limit += " of " + c.Readable()
+		}
+		return invalid("The record is larger than the topic's %s. Its value has %s. "+
+			"Publish less, or raise the limit under Settings.", limit, plural(int64(len(rec.Value)), "byte"))
+	case !errors.Is(err, kerr.InvalidRecord):
+		return r.requiring(err, auth.StreamPublish, auth.StreamObject, page.Namespace, page.Stream.Stream)
+	case rec.Key == nil && config(configCleanup).hasPolicy("compact"):
+		return invalid("The topic is compacted, so every record needs a key. Enter one.")
+	case rec.Key == nil:
+		return invalid("The topic rejected the record. A compacted topic needs a key, so enter one, or check the headers.")
+	default:
+		return invalid("The topic rejected the record. Check any headers that delay its delivery, " +
+			"and the topic's max.decompressed.message.bytes.")
+	}
 }
 
 func (r *request) publishNative(page *streamPage, rec client.Record) (client.Ack, error) {

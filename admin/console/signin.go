@@ -66,7 +66,7 @@ func (c *Console) addSignInRoutes(mux *http.ServeMux) {
 			}
 		})
 	}
-	handle("GET /signin", func(r *request) error { r.renderSignIn(nil); return nil })
+	handle("GET /signin", func(r *request) error { r.renderSignIn(interruptions[r.value("ended")]); return nil })
 	handle("POST /signin", signInWithPassword)
 	handle("GET /signin/link", signInWithLink)
 	handle("POST /signout", signOut)
@@ -87,8 +87,11 @@ type signInPage struct {
 func (r *request) renderSignIn(err error) {
 	opts := &r.console.opts
 	p := signInPage{
-		Tenant: cmp.Or(r.value("tenant"), opts.DefaultTenant), User: r.value("user"), Next: localPath(r.value("next")),
+		Tenant: cmp.Or(r.value("tenant"), opts.DefaultTenant), User: r.value("user"), Next: r.nextPage(),
 		Error: messageOf(err),
+	}
+	if r.value("next") != "" {
+		r.setCookie(nextCookie, url.QueryEscape(p.Next), nextCookieSeconds)
 	}
 	if issuer, err := url.Parse(opts.OIDC.Issuer); err == nil {
 		p.Provider = issuer.Host
@@ -97,6 +100,21 @@ func (r *request) renderSignIn(err error) {
 		p.LinkFile, p.LinkInLog = opts.Developer.LinkFile, opts.Developer.LinkInLog
 	}
 	r.render(statusOf(err), &view{request: r, Data: p})
+}
+
+const (
+	// nextCookie holds the page to return to, for a development link and for the retry of a provider's sign-in.
+	nextCookie        = "felix_next"
+	nextCookieSeconds = 3600
+)
+
+// nextPage returns the page to show after the sign-in.
+func (r *request) nextPage() string {
+	next := r.value("next")
+	if cookie, err := r.http.Cookie(r.cookieName(nextCookie)); err == nil && next == "" {
+		next, _ = url.QueryUnescape(cookie.Value) // localPath replaces a malformed one
+	}
+	return localPath(next)
 }
 
 // localPath returns next if it is a page of the console, and otherwise the overview. It prevents an open redirect.
@@ -139,7 +157,7 @@ func signInWithLink(r *request) error {
 		return err
 	}
 	dev := r.console.opts.Developer
-	return r.startSession(dev.Tenant, "developer", r.value("next"), func(context.Context) (t tokens, err error) {
+	return r.startSession(dev.Tenant, "developer", r.nextPage(), func(context.Context) (t tokens, err error) {
 		t.api, t.broker, err = dev.Tokens()
 		return t, err
 	})
@@ -164,6 +182,9 @@ func (r *request) startSession(tenant, name, next string, source tokenSource) er
 		previous.end()
 	}
 	r.setCookie(sessionCookie, id, int(sessionLifetime.Seconds()))
+	if _, err := r.http.Cookie(r.cookieName(nextCookie)); err == nil {
+		r.setCookie(nextCookie, "", -1)
+	}
 	r.redirect(localPath(next))
 	return nil
 }
@@ -221,9 +242,37 @@ func (r *request) authenticate() (err error) {
 	return err
 }
 
+// interruptions explains what the end of a session has prevented, by the sign-in page's parameter "ended". The status
+// keeps a browser from saving that page in place of a download.
+var interruptions = map[string]error{
+	"form": &problem{
+		http.StatusUnauthorized, "Your session has ended, so the form was not applied. Sign in and fill it in again.",
+	},
+	"action": &problem{
+		http.StatusUnauthorized, "Your session ended during the action. Sign in and check whether it took effect.",
+	},
+	"link": &problem{http.StatusUnauthorized, "Your session has ended, so the link did not work. Sign in and try again."},
+}
+
 // redirectToSignIn sends the browser to the sign-in page, which then returns to this one.
 func (r *request) redirectToSignIn() {
-	target := Root + "/signin?" + url.Values{"next": {r.http.URL.RequestURI()}}.Encode()
+	query := url.Values{"next": {r.http.URL.RequestURI()}}
+	isForm := r.http.Method == http.MethodPost
+	switch referrer, err := url.Parse(r.http.Referer()); {
+	case isForm && r.isBackground(): // the user is typing, and leaving the page would lose the text
+		html, _ := execute("signin", "session-ended", nil) // the template has no data
+		r.writeHTML(http.StatusOK, html)
+		return
+	case isForm && r.session == nil:
+		query.Set("ended", "form")
+	case isForm:
+		query.Set("ended", "action")
+	case r.screen.serve != nil && err == nil && referrer.Host == r.http.Host:
+		// A download is not a page, so return to the page that has its link.
+		query.Set("ended", "link")
+		query.Set("next", referrer.RequestURI())
+	}
+	target := Root + "/signin?" + query.Encode()
 	if r.isBackground() {
 		r.writer.Header().Set("HX-Redirect", target)
 		r.writer.WriteHeader(http.StatusUnauthorized)

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"net/url"
 	"strings"
 	"testing"
 
@@ -212,4 +213,29 @@ func TestOneUserCannotHoldAllConnections(t *testing.T) {
 		t.Error("the rejected connection stays open")
 	}
 	getOnNewConnection(other).want(http.StatusNotFound)
+}
+
+func TestEndedSessionIsReportedWithWhatItPrevented(t *testing.T) {
+	b := newFixture(t).newBrowser()
+	follow := func(res testResponse) testResponse {
+		return b.get(strings.TrimPrefix(res.Header().Get("Location"), Root))
+	}
+	const publish = "/streams/default/orders/publish"
+	follow(b.post(publish, "action", "publish")).
+		want(http.StatusUnauthorized, "was not applied", `name="next" value="/console`+publish+`"`)
+
+	download := b.newRequest(http.MethodGet, "/caches/default/c/download?key=k")
+	download.Header.Set("Referer", b.origin+"/console/caches/default/c/entry?key=k")
+	follow(b.send(download)).want(http.StatusUnauthorized, "has ended", `value="/console/caches/default/c/entry?key=k"`)
+
+	typing := b.newRequest(http.MethodPost, publish, "action", "publish", "show_command", "1")
+	typing.Header.Set("HX-Request", "true")
+	b.send(typing).want(http.StatusOK, "in a new tab")
+}
+
+func TestDevelopmentLinkReturnsToTheRequestedPageOnce(t *testing.T) {
+	b := newFixture(t, inDevelopmentMode).newBrowser()
+	b.get("/signin?next=" + url.QueryEscape("/console/streams?search=a;b"))
+	b.get(b.link).wantRedirect("/console/streams?search=a;b")
+	b.get(b.link).wantRedirect("/console/")
 }

@@ -17,12 +17,15 @@ import (
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/units"
+	"github.com/felixlog/felix/metadata"
 )
 
 const (
 	streamPath = "/streams/{ns}/{stream}"
 
 	pageSize = 50
+	// manyShards is the largest number of shards that a topic gets without a question.
+	manyShards = 1000
 	// detailTimeout limits requests for optional details, so that a page still loads while a node is down.
 	detailTimeout = 2 * time.Second
 )
@@ -184,29 +187,44 @@ func createStream(r *request) (outcome, error) {
 		return outcome{}, invalid("Enter a name with only letters, digits, dots, hyphens and underscores.")
 	}
 	s := apitypes.Stream{Namespace: namespace, Stream: stream, Durable: r.value("ephemeral") == ""}
+	shards, err := parseCount[int32](r, "shards", metadata.MaxPartitionsPerTopic)
+	if err == nil {
+		err = r.confirmShardCount(shards)
+	}
+	if err != nil {
+		return outcome{}, err
+	}
 	if r.hasTopic(s) {
-		err = createTopic(r, nameOf(s), settings)
+		err = createTopic(r, nameOf(s), shards, settings)
+		err = r.requiring(err, auth.StreamManage, auth.StreamObject, namespace, stream)
 	} else {
-		err = createNativeStream(r, s, settings)
+		err = createNativeStream(r, s, max(int64(shards), 1), settings)
 	}
 	return outcome{message: "Created the topic " + nameOf(s) + ".", next: link("streams", namespace, stream)}, err
+}
+
+// confirmShardCount asks before a topic gets an unusual number of shards, which is more often a typing error.
+func (r *request) confirmShardCount(shards int32) error {
+	if shards <= manyShards || r.forced() {
+		return nil
+	}
+	return risky("Do you want %s? Each one uses memory and files on its nodes, and a topic's partitions cannot be "+
+		"removed. Most topics need fewer than 100.", plural(int64(shards), "partition"))
 }
 
 // parseCount parses a field with a number from 1 to limit. It returns -1, Kafka's "default", if the field is empty.
 func parseCount[T int16 | int32](r *request, field string, limit T) (T, error) {
 	n, err := r.number(field, -1)
 	if err == nil && r.value(field) != "" && (n < 1 || n > int64(limit)) {
-		err = invalid("The number of %s is out of range.", field)
+		err = invalid("The number of %s must be from 1 to %s.", strings.Replace(field, "shards", "partitions", 1),
+			formatCount(int64(limit)))
 	}
 	return T(n), err
 }
 
 // createTopic uses the Kafka protocol, because the REST API has other defaults and fixes the number of shards.
-func createTopic(r *request, name string, settings apitypes.StreamPatch) (err error) {
-	topic := kmsg.CreateTopicsRequestTopic{Topic: name}
-	if topic.NumPartitions, err = parseCount[int32](r, "shards", math.MaxInt32); err != nil {
-		return err
-	}
+func createTopic(r *request, name string, shards int32, settings apitypes.StreamPatch) (err error) {
+	topic := kmsg.CreateTopicsRequestTopic{Topic: name, NumPartitions: shards}
 	if topic.ReplicationFactor, err = parseCount[int16](r, "replicas", math.MaxInt16); err != nil {
 		return err
 	}
@@ -232,12 +250,8 @@ func createTopic(r *request, name string, settings apitypes.StreamPatch) (err er
 }
 
 // createNativeStream uses the REST API. Like createTopic, it creates a missing namespace.
-func createNativeStream(r *request, s apitypes.Stream, settings apitypes.StreamPatch) error {
-	shards, err := r.number("shards", 1)
-	if err == nil {
-		err = checkNativeRetention(settings.Retention)
-	}
-	if err != nil {
+func createNativeStream(r *request, s apitypes.Stream, shards int64, settings apitypes.StreamPatch) error {
+	if err := checkNativeRetention(settings.Retention); err != nil {
 		return err
 	}
 	path, limits := r.tenantPath("namespaces", s.Namespace, "streams"), settings.Retention
@@ -248,20 +262,25 @@ func createNativeStream(r *request, s apitypes.Stream, settings apitypes.StreamP
 		},
 		Consistency: cmp.Or(settings.Consistency, new(apitypes.ConsistencyAuto)), Routing: new("murmur2"),
 	}
-	if err := r.rest(http.MethodPost, path, in, nil); statusOf(err) != http.StatusNotFound {
+	if err := r.create(path, in, "topic "+nameOf(s)); statusOf(err) != http.StatusNotFound {
 		return err
 	}
-	err = r.rest(http.MethodPost, r.tenantPath("namespaces"), apitypes.NamespaceRequest{Namespace: s.Namespace}, nil)
+	err := r.rest(http.MethodPost, r.tenantPath("namespaces"), apitypes.NamespaceRequest{Namespace: s.Namespace}, nil)
 	if err != nil {
 		return err
 	}
-	return r.rest(http.MethodPost, path, in, nil)
+	return r.create(path, in, "topic "+nameOf(s))
 }
 
 // parseRetention parses a retention limit of a form. It returns nil for the default.
 func parseRetention(q units.Quantity, text string) (*int64, error) {
 	n, err := q.ParseLimit(cmp.Or(text, "default"), kafka.RetentionWords)
 	if n == 0 {
+		return nil, err
+	}
+	// The field's name has no unit. A bare number could be meant as the milliseconds of retention.ms.
+	if _, err := strconv.ParseInt(text, 10, 64); err == nil && q.Unit() == units.Seconds.Unit() {
+		_, err = units.ParseDuration(text)
 		return nil, err
 	}
 	return &n, nil

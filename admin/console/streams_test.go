@@ -1,8 +1,10 @@
 package console
 
 import (
+	"maps"
 	"net/http"
 	"net/url"
+	"strings"
 	"testing"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
@@ -22,7 +24,13 @@ func TestRetentionFieldsAcceptTheSharedSpellings(t *testing.T) {
 		}
 		return *p.MaxSizeBytes.Value, nil
 	})
-	testutil.SecondsSpellings.Check(t, func(text string) (int64, error) {
+	// A bare number would be seconds here, and milliseconds where retention.ms is edited.
+	ages := maps.Clone(testutil.SecondsSpellings)
+	delete(ages, "90")
+	if _, err := parseRetentionField("max_age", "90"); !strings.Contains(messageOf(err), "has no unit") {
+		t.Errorf("a bare number: got %v", err)
+	}
+	ages.Check(t, func(text string) (int64, error) {
 		p, err := parseRetentionField("max_age", text)
 		if err != nil {
 			return 0, err
@@ -32,8 +40,8 @@ func TestRetentionFieldsAcceptTheSharedSpellings(t *testing.T) {
 }
 
 func TestStreamWithoutAKafkaTopicCannotBeUnlimited(t *testing.T) {
-	for _, field := range []string{"max_age", "max_size"} {
-		for text, allowed := range map[string]bool{"": true, "default": true, "5": true, "unlimited": false} {
+	for field, limit := range map[string]string{"max_age": "5s", "max_size": "5"} {
+		for text, allowed := range map[string]bool{"": true, "default": true, limit: true, "unlimited": false} {
 			p, err := parseRetentionField(field, text)
 			if err != nil {
 				t.Fatal(err)

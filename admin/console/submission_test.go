@@ -131,7 +131,7 @@ func TestEndOfTheSessionStopsAnAction(t *testing.T) {
 			return r.ctx.Err()
 		})
 		start := time.Now()
-		f.submit(f.open().formID(), "a")
+		f.submit(f.open().formID(), "a").wantRedirect("/console/signin?ended=action&next=%2Fconsole%2Fform")
 		if elapsed := time.Since(start); elapsed != 0 {
 			t.Errorf("the action went on for %v", elapsed)
 		}

@@ -60,3 +60,26 @@ func TestUsersGetPermissionsThroughRoles(t *testing.T) {
 	p.see("Deleted user dana")
 	p.seeNo("tr", "dana")
 }
+
+func TestRuleFormSuggestsObjectsForItsAction(t *testing.T) {
+	secret := shared.createUser(t, "gus", "--grant 'stream.subscribe:*'")
+	p := shared.admin(t)
+	p.open("/access/users/gus")
+	p.click("Add rule")
+	p.fill("allow", "kafka.read")
+	suggested := p.eval(`document.querySelector("#objects option:not([disabled])").value`)
+	p.fill("object", suggested)
+	p.screenshot("rule")
+	p.submit()
+	p.see("Granted kafka.read on kafka-group:default/*")
+
+	shared.run(t, "felixctl rbac policy add user:gus 'kafka-group:default/*' 'deny kafka.read'\n"+
+		"felixctl rbac policy add user:gus kafka-topic:default/payroll 'deny kafka.all'")
+	gus := signIn(t, shared.url(0), "gus", secret)
+	eventually(t, "the node has the denials", func() bool { return strings.Contains(gus.fetch("/access/me"), "payroll") })
+	gus.open("/access/me")
+	gus.seeRow("kafka-group:default/* denied")
+	gus.screenshot("own-denials")
+	p.open("/access/users/gus")
+	p.screenshot("user-denials")
+}

@@ -75,3 +75,21 @@ func TestCacheWatchShowsChangesAsTheyHappen(t *testing.T) {
 	})
 	p.screenshot("cache-watch")
 }
+
+func TestStoppedCacheWatchDoesNotClaimToBeWatching(t *testing.T) {
+	shared.run(t, "felixctl cache create flags")
+	secret := shared.createUser(t, "wanda", "--grant cache.read:flags --grant stream.subscribe:flags")
+	p := signIn(t, shared.url(0), "wanda", secret)
+	p.open("/caches/default/flags/watch")
+	p.see("Watching.")
+	p.click("Pause")
+	p.see("Not watching.")
+	p.seeNo("main", "Watching.")
+	p.click("Resume")
+	p.see("Watching.")
+	p.seeNo("main", "Not watching.")
+
+	shared.run(t, "felixctl user revoke wanda cache.read:flags")
+	p.see("Not watching.", "permission cache.read")
+	p.seeNo("main", "Watching.")
+}

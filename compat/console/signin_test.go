@@ -3,10 +3,17 @@ package console
 import (
 	"fmt"
 	"math/rand/v2"
+	"net"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/chromedp/cdproto/network"
+	"github.com/chromedp/chromedp"
 
 	"github.com/felixlog/felix/compat/harness"
 	"github.com/felixlog/felix/internal/testutil"
@@ -45,11 +52,47 @@ func TestPasswordSignInReturnsToTheRequestedPage(t *testing.T) {
 	eventually(t, "the session ends", func() bool { return strings.Contains(p.fetch("/streams"), "<h1>Sign in") })
 }
 
-// startProvider starts an OpenID Connect provider and returns its URL.
-func startProvider(t *testing.T) (issuer string) {
+// expireSession removes the session cookie, as the browser does at the end of the session's lifetime.
+func (p *page) expireSession() {
+	p.Helper()
+	_, err := chromedp.Call(p.ctx, network.ClearBrowserCookies, struct{}{})
+	check(p.T, err)
+}
+
+func TestExpiredSessionIsReportedAndReturnsToThePage(t *testing.T) {
+	shared.run(t, "felixctl topic create expiry --partitions 1; felixctl cache create expiry-keys; "+
+		"felixctl cache put expiry-keys k v")
+	p := shared.admin(t)
+	p.open("/streams/default/expiry/publish")
+	p.expireSession()
+	p.fill("value", "lost")
+	p.see("Your session has ended", "in a new tab")
+	p.expectValue("value", "lost")
+	p.click("Publish record")
+	p.seeIn("[role=alert]", "the form was not applied")
+	p.screenshot("session-ended")
+	p.open(shared.link(t))
+	p.fill("value", "stored")
+	p.click("Publish record")
+	p.see("at offset 0")
+
+	p.open("/caches/default/expiry-keys/entry?key=k")
+	p.expireSession()
+	p.click("Download")
+	p.seeIn("[role=alert]", "Your session has ended")
+	p.open(shared.link(t))
+	p.seeIn("a", "Download")
+
+	p.open("/") // it refreshes itself
+	p.expireSession()
+	p.seeIn("h1", "Sign in")
+}
+
+// startProvider starts an OpenID Connect provider from a script with its arguments, and returns its URL.
+func startProvider(t *testing.T, script string, args ...string) (issuer string) {
 	t.Helper()
 	provider, err := harness.StartProcess(filepath.Join(t.TempDir(), "provider.log"),
-		"node", filepath.Join(harness.ModuleDir(), "native", "oidc", "provider.js"))
+		append([]string{"node", filepath.Join(harness.ModuleDir(), "native", "oidc", script)}, args...)...)
 	check(t, err)
 	t.Cleanup(func() { check(t, provider.Kill()) })
 	check(t, provider.WaitReady(t.Context(), func() bool {
@@ -60,7 +103,7 @@ func startProvider(t *testing.T) (issuer string) {
 }
 
 func TestSignInWithIdentityProvider(t *testing.T) {
-	issuer := startProvider(t)
+	issuer := startProvider(t, "provider.js")
 	c := newCluster(t, 3, "FELIX_CONSOLE_OIDC_ISSUER="+issuer, "FELIX_CONSOLE_OIDC_CLIENT_ID=felix",
 		"FELIX_CONSOLE_OIDC_SCOPES=groups")
 	c.run(t, fmt.Sprintf(`felixctl issuer add %s --audience felix --groups-claim groups
@@ -85,6 +128,42 @@ func TestSignInWithIdentityProvider(t *testing.T) {
 
 	c.run(t, "felixctl issuer revoke "+issuer+" alice")
 	eventually(t, "the session ends", func() bool { return strings.Contains(p.fetch("/streams"), "<h1>Sign in") })
+}
+
+func TestSignInWithIdentityProviderBehindATLSProxy(t *testing.T) {
+	proxy := httptest.NewUnstartedServer(nil)
+	defer proxy.Close()
+	_, port, err := net.SplitHostPort(proxy.Listener.Addr().String())
+	check(t, err)
+	origin := "https://felix.localhost:" + port // Chromium resolves it to the loopback address
+	issuer := startProvider(t, "web_provider.js", origin+"/console/signin/callback")
+	c := newCluster(t, 1, "FELIX_CONSOLE_URL="+origin, "FELIX_CONSOLE_OIDC_ISSUER="+issuer,
+		"FELIX_CONSOLE_OIDC_CLIENT_ID=felix", "FELIX_CONSOLE_OIDC_CLIENT_SECRET=felix-secret",
+		"FELIX_CONSOLE_OIDC_SCOPES=groups")
+	proxy.Config.Handler = httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: c.Nodes[0].ListenerAddr("api")})
+	proxy.StartTLS()
+	defer proxy.CloseClientConnections()
+	c.run(t, fmt.Sprintf(`felixctl issuer add %s --audience felix --groups-claim groups
+		felixctl rbac policy add 'group:%[1]s#devs' namespace:default/default ns.manage
+		felixctl topic create orders --partitions 1`, issuer))
+
+	p := newPage(t, origin+"/console")
+	p.open("/streams/default/orders/publish")
+	p.click("Continue with " + strings.TrimPrefix(issuer, "http://"))
+	p.fill("login", "alice", "password", "any")
+	p.click("Sign-in")
+	p.click("Continue")
+	p.fill("value", "through the proxy", "schema", "on")
+	p.click("Publish record")
+	p.see("at offset 0", "alice")
+	if got := p.eval("location.origin"); got != origin {
+		t.Errorf("the browser is at %s, want %s", got, origin)
+	}
+	cookies, err := chromedp.Call(p.ctx, network.GetCookies, network.GetCookiesParams{})
+	check(t, err)
+	if len(cookies.Cookies) != 1 || !cookies.Cookies[0].Secure {
+		t.Errorf("got the cookies %+v, want only a secure session cookie", cookies.Cookies)
+	}
 }
 
 // securedCluster follows docs/guides/production.md. The guide uses fixed ports, so each node has its own loopback

@@ -52,6 +52,31 @@ on("click", "a[data-fields]", (link) => {
   link.href = url;
 });
 
+// A rule form suggests only the objects on which its action can be granted.
+function updateSuggestions() {
+  all("option[data-actions]").forEach((option) => {
+    option.disabled = !option.dataset.actions.split(" ").includes(option.closest("form").elements.allow.value);
+  });
+}
+on("input", "[name=allow]", updateSuggestions);
+updateSuggestions();
+
+// The download attribute would hide an error page or save it. The response itself makes the browser save a file.
+on("click", "a[download]", (link, event) => {
+  event.preventDefault();
+  location.assign(link.href);
+});
+
+// Enter in a field above a text area moves there, instead of sending the form with an empty text.
+on("keydown", "form[method=post] input", (input, event) => {
+  const fields = [...input.form.elements];
+  const next = fields.slice(fields.indexOf(input)).find((field) => field.type === "textarea");
+  if (event.key === "Enter" && !event.isComposing && next) {
+    event.preventDefault();
+    next.focus();
+  }
+});
+
 on("input", "[data-confirm]", (input) => {
   const name = input.dataset.confirm;
   input.setCustomValidity(input.value.trim() === name ? "" : `Type ${name} to confirm.`);
@@ -59,25 +84,34 @@ on("input", "[data-confirm]", (input) => {
 
 // The server applies a form once for each form_id. Back may load the page again and refill its fields, so it must restore
 // the ID too.
-const formID = (history.state?.formID && performance.getEntriesByType("navigation")[0]?.type === "back_forward")
-  ? history.state.formID : document.querySelector("[name=form_id]")?.value;
+const cameBack = performance.getEntriesByType("navigation")[0]?.type === "back_forward";
+const formID = (cameBack && history.state?.formID) || document.querySelector("[name=form_id]")?.value;
 all("[name=form_id]").forEach((field) => (field.value = formID));
 history.replaceState({ formID }, "");
 
 // A data-preview form holds the inputs of a preview, which the page's other forms confirm. An edit withdraws their
 // buttons until the next preview.
 function withdrawConfirmations() {
+  const preview = document.querySelector("[data-preview] button:not([type])").textContent;
+  const notice = () => Object.assign(document.createElement("p"), {
+    className: "notice warn", role: "status", textContent: `The inputs have changed. Choose ${preview} again.`,
+  });
   for (const form of all("main form[method=post]:not([data-preview])")) {
     const dialog = form.closest("dialog");
-    const notice = Object.assign(document.createElement("p"), {
-      className: "notice warn", role: "status",
-      textContent: `The inputs have changed. Choose ${document.querySelector("[data-preview] button:not([type])").textContent} again.`,
-    });
-    if (dialog) all(`[data-dialog="${dialog.id}"]`).forEach((button) => button.replaceWith(notice.cloneNode(true)));
-    (dialog ?? form).replaceWith(dialog ? "" : notice);
+    if (dialog) {
+      all(`[data-dialog="${dialog.id}"]`).forEach((button) => button.replaceWith(notice()));
+      dialog.remove();
+    } else {
+      form.replaceWith(notice());
+    }
   }
 }
 on("input", "[data-preview]", withdrawConfirmations);
+
+// "Proceed anyway" applies only to the values that the warning was about.
+on("input", "form[method=post]", (form, { target }) => {
+  if (!["force", "confirm"].includes(target.name)) form.elements.force?.closest("label").remove();
+});
 
 // Back restores edited fields without an input event.
 function isEdited(field) {
