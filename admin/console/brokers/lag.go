@@ -118,6 +118,38 @@ func (r *LagRecorder) record(slot int64) {
 	r.series = kept
 }
 
+// deletedPoint replaces the points of a deleted group. Its Parts also cancel those of the brokers that had the group
+// earlier, and that do not learn of the deletion.
+var deletedPoint = console.LagPoint{Parts: -1 << 20}
+
+// ForgetGroup removes a group's history on a topic from the charts, so that a new group of that name starts without it.
+// It does not block.
+func (r *LagRecorder) ForgetGroup(topic ids.TopicID, group string) {
+	r.forget(seriesKey{topic, sha256.Sum256([]byte(group)), false})
+}
+
+// ForgetQueue is like ForgetGroup for a queue.
+func (r *LagRecorder) ForgetQueue(topic ids.TopicID, group string) {
+	r.forget(seriesKey{topic, sha256.Sum256([]byte(group)), true})
+}
+
+func (r *LagRecorder) forget(key seriesKey) {
+	slot := slotAt(r.Now())
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.series == nil {
+		r.series = map[seriesKey]*series{}
+	}
+	if r.series[key] == nil && len(r.series) >= maxLagSeries {
+		return
+	}
+	s := &series{last: slot}
+	for i := range s.points {
+		s.points[i] = deletedPoint
+	}
+	r.series[key] = s
+}
+
 // Serve lets the console of every node read the history.
 func (r *LagRecorder) Serve(e *rpc.Endpoint) (stop func()) {
 	return lagMethod.Handle(e, func(_ context.Context, _ ids.NodeID, req lagRequest) (lagResponse, error) {

@@ -47,3 +47,27 @@ func TestRecorderKeepsTheLatestPointsOfTheGroupsWithTheMostLag(t *testing.T) {
 		}
 	})
 }
+
+func TestDeletionCancelsTheHistoryOnEveryBroker(t *testing.T) {
+	topic, slot := ids.TopicID{1}, int64(1000)
+	now := func() time.Time { return time.Unix(0, slot*int64(console.LagInterval)) }
+	source := func(visit func(ids.TopicID, string, int64)) { visit(topic, "g", 7) }
+	former := &LagRecorder{Now: now, Groups: source}
+	current := &LagRecorder{Now: now, Groups: source, Queues: source}
+	former.record(slot - 2)
+	current.record(slot - 1)
+	current.ForgetGroup(topic, "g")
+	current.record(slot + 1)
+
+	req := lagRequest{Group: "g", Topics: []ids.TopicID{topic}, Last: slot + 1}
+	old, points := former.read(req)[0].Points, current.read(req)[0].Points
+	for i, p := range points {
+		if shown, want := p.Parts+old[i].Parts == 1, i == len(points)-1; shown != want {
+			t.Errorf("point %d: got %+v and %+v", i, p, old[i])
+		}
+	}
+	req.Queues = true
+	if got := current.read(req)[0].Points[console.LagPoints-3]; got.Parts != 1 {
+		t.Errorf("the queue of the same name has the point %+v", got)
+	}
+}
