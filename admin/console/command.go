@@ -2,9 +2,12 @@ package console
 
 import (
 	"cmp"
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 )
 
 // command is a felixctl command line. Its methods return a modified copy.
@@ -56,11 +59,29 @@ func (c command) String() string {
 		words = slices.Concat(c.name, c.flags, []string{"--"}, c.args)
 	}
 	for i, w := range words {
-		if !plainWord.MatchString(w) {
-			words[i] = "'" + strings.ReplaceAll(w, "'", `'\''`) + "'"
-		}
+		words[i] = quoteWord(w)
 	}
 	return "felixctl " + strings.Join(words, " ")
+}
+
+func quoteWord(word string) string {
+	// A page or a terminal would alter these characters, or act on them.
+	isUnsafe := func(r rune) bool { return r == utf8.RuneError || unicode.IsControl(r) && r != '\n' }
+	switch {
+	case plainWord.MatchString(word):
+		return word
+	case !strings.ContainsFunc(word, isUnsafe):
+		return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+	}
+	escaped := []byte("$'")
+	for _, b := range []byte(word) {
+		if b < ' ' || b > '~' || b == '\'' || b == '\\' {
+			escaped = fmt.Appendf(escaped, `\%03o`, b)
+		} else {
+			escaped = append(escaped, b)
+		}
+	}
+	return string(escaped) + "'"
 }
 
 var plainWord = regexp.MustCompile(`^[\w@%+:,./-][\w@%+=:,./-]*$`)

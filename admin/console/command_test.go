@@ -10,13 +10,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/internal/testutil"
 )
 
 func TestCommandIsQuotedForAShell(t *testing.T) {
 	got := felixctl("pub").arg("orders").arg("-it's $HOME").flag("key", "a b").flag("unset", "").on("whole", true).String()
 	if want := `felixctl pub --key 'a b' --whole -- orders '-it'\''s $HOME'`; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+	if got, want := quoteWord("a\r\n'\\\x1b\xff1"), `$'a\015\012\047\134\033\3771'`; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
@@ -26,7 +28,7 @@ const sampleForm = "ns=shop&stream=orders&cache=sessions&group=billing&id=id-1&n
 	"&shards=3&replicas=3&replication=3&consistency=Quorum&max_age=7d&max_size=1GiB&key=k&value=5&shard=1&headers=a=b" +
 	"&ttl=1m&delta=2&to=earliest&topic=orders&time=2026-01-31&offset=7&job=1:7&positions=0:5&destination=node-2" +
 	"&source=node-1&role=role:a&roles=role:a&member=user:ann&allow=stream.subscribe&object=cluster:*" +
-	"&config=retention.ms&before=7"
+	"&config=retention.ms&before=7&max-attempts=3&max-in-flight=9&visibility=90s&backoff=&old-backoff=1s&dead-letter-topic=failed&order=key"
 
 var sampleVariants = []string{
 	"", "ephemeral=on&memory=on&kind=cache&to=latest&start=oldest&q=text&filter=key.id=1&schema=orders-value&key-schema=raw",
@@ -56,9 +58,10 @@ func TestShownCommandsAreListed(t *testing.T) {
 				commands[a.command(r).String()] = true
 			}
 		}
-		stream := apitypes.Stream{Stream: "orders", Durable: true}
-		for _, page := range []*streamPage{{Stream: stream}, {Stream: stream, Topic: "orders"}, {Stream: stream, Tab: "tail"}} {
-			commands[readCommand(r, page).String()] = true
+		shown := shownRecords{}.add([]row{{Shard: 1, Offset: 8}, {Shard: 1, Offset: 7}})
+		inMemory, _ := memoryCommand(r, 3)
+		for _, c := range []string{tailCommand(r).String(), shown.commands(r), searchCommand(r, shown, true), inMemory} {
+			commands[c] = true
 		}
 	}
 	files, _ := fs.Glob(assets, "templates/*.html")

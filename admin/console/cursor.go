@@ -54,6 +54,13 @@ func (s *scanner) remaining(c *cursor) int64 {
 	}
 }
 
+func (s *scanner) totalRemaining() (total int64) {
+	for _, c := range s.cursors {
+		total += s.remaining(c)
+	}
+	return total
+}
+
 // step advances c by a limited amount of work, and appends at most limit matching records to c.rows.
 func (s *scanner) step(ctx context.Context, c *cursor, limit int) {
 	if s.backward {

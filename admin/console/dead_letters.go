@@ -87,6 +87,9 @@ func loadDeadLetters(r *request) (any, error) {
 			list.Letters = append(list.Letters, letter)
 		}
 	}
+	if len(list.Letters) == 0 && r.dropCursor() {
+		return loadDeadLetters(r)
+	}
 	return list, nil
 }
 
@@ -188,7 +191,7 @@ func (r *request) updateJobs(
 			return outcome{}, err
 		}
 	}
-	next := (&view{request: r}).With("dialog", "", "job", "")
+	next := (&view{request: r}).With("dialog", "", "job", "", formIDField, "")
 	return outcome{message: fmt.Sprintf(done, describeJobs(names)), next: next}, nil
 }
 

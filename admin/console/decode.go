@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -85,9 +86,20 @@ type schemaCache struct {
 	stopped error // why no more schemas are loaded
 }
 
+// The entries of a schemaCache that record whether the topic has a subject for its keys or its values. They are the
+// suffixes of those subjects, and have no schema.
+const keySubject, valueSubject = "-key", "-value"
+
 // attach finds the schemas of rec without I/O. It adds those that must be loaded first to missing.
 func (c *schemaCache) attach(rec *record, missing []string) []string {
-	find := func(data []byte, headerName string) *encoded {
+	get := func(id string) (loadedSchema, bool) {
+		loaded, ok := c.get(id)
+		if !ok && !slices.Contains(missing, id) {
+			missing = append(missing, id)
+		}
+		return loaded, ok
+	}
+	find := func(data []byte, headerName, subject string) *encoded {
 		var header []byte
 		for _, h := range rec.headers {
 			if string(h.name) == headerName {
@@ -99,13 +111,27 @@ func (c *schemaCache) attach(rec *record, missing []string) []string {
 		if id == "" {
 			return nil
 		}
-		loaded, ok := c.get(id)
-		if !ok && !slices.Contains(missing, id) {
-			missing = append(missing, id)
+		// A 64-bit number or a binary key can start like a schema ID, so the topic's subjects decide.
+		mayBeNumber, status := len(data) == 8, http.StatusOK
+		if header == nil && (mayBeNumber || subject == keySubject) {
+			found, ok := get(subject)
+			if !ok {
+				return nil
+			}
+			status = statusOf(found.err)
 		}
-		return &encoded{loadedSchema: loaded, id: id, payload: payload}
+		if mayBeNumber && (status == http.StatusNotFound || status == http.StatusForbidden) {
+			return nil // an attempt could succeed by chance, and show a wrong value
+		}
+		loaded, ok := get(id)
+		e := &encoded{loadedSchema: loaded, id: id, payload: payload}
+		if ok && status == http.StatusNotFound && e.failed() {
+			return nil // a key that can be decoded has a subject with another name
+		}
+		return e
 	}
-	rec.encodedKey, rec.encodedValue = find(rec.key, serde.KeyHeader), find(rec.value, serde.ValueHeader)
+	rec.encodedKey = find(rec.key, serde.KeyHeader, keySubject)
+	rec.encodedValue = find(rec.value, serde.ValueHeader, valueSubject)
 	return missing
 }
 
@@ -148,7 +174,11 @@ func (c *schemaCache) fetch(ctx context.Context, id string) (*format.Decoder, er
 		return nil, errRegistryUnavailable
 	}
 	defer slots.Release(slot)
-	unparsed, err := serde.Fetch(ctx, newRegistryClient(c.request), id)
+	registry := newRegistryClient(c.request)
+	if id == keySubject || id == valueSubject {
+		return nil, registry.Do(ctx, http.MethodGet, "/subjects"+subjectPath(streamName(c.request)+id)+"/versions", nil, nil)
+	}
+	unparsed, err := serde.Fetch(ctx, registry, id)
 	if err != nil {
 		return nil, err
 	}
@@ -180,7 +210,7 @@ func (c *schemaCache) put(id string, loaded loadedSchema, waited time.Duration) 
 	switch {
 	case errors.Is(loaded.err, errRegistryUnavailable):
 		c.stopped = loaded.err
-	case loaded.err != nil:
+	case loaded.schema == nil:
 	case c.memory.TryAcquire(int64(loaded.schema.MemoryBytes())):
 		c.bytes += int64(loaded.schema.MemoryBytes())
 	default:

@@ -16,6 +16,8 @@ const (
 	maxEventStreams = 64 // per node
 	// heartbeatInterval is how often an event stream checks that the browser and the session still exist.
 	heartbeatInterval = time.Second
+	// heartbeat is an event and not a comment, so that the page can notice when it stops arriving.
+	heartbeat = "event: heartbeat\ndata: 1\n\n"
 )
 
 // eventStream sends HTML fragments as server-sent events. It is safe for concurrent use.
@@ -28,12 +30,14 @@ type eventStream struct {
 	mu sync.Mutex // serializes writes
 }
 
-// event is the message that console.js receives.
+// event is the message that records.js receives.
 type event struct {
 	Mode   string `json:"mode"` // replace, prepend, append, done or error
 	Target string `json:"target,omitempty"`
 	HTML   string `json:"html,omitempty"`
 	Error  string `json:"error,omitempty"`
+	// Position is where the stream can continue after this event, if it can.
+	Position string `json:"position,omitempty"`
 }
 
 // events starts an event stream. If the handler then returns an error, the page shows it.
@@ -52,7 +56,7 @@ func (r *request) events() (*eventStream, error) {
 	r.writer.Header().Set("X-Accel-Buffering", "no") // for nginx
 	s.wg.Go(func() {
 		defer cancel()
-		for s.write(":\n\n") == nil && await.Sleep(ctx, heartbeatInterval) == nil {
+		for s.write(heartbeat) == nil && await.Sleep(ctx, heartbeatInterval) == nil {
 			if _, err := r.session.current(); err != nil {
 				return
 			}
@@ -63,11 +67,15 @@ func (r *request) events() (*eventStream, error) {
 
 // send renders a template of the screen into the element with the ID target. mode is replace, prepend or append.
 func (s *eventStream) send(mode, target, template string, data any) error {
-	html, err := execute(s.request.screen.template, template, data)
-	if err != nil {
+	return s.render(event{Mode: mode, Target: target}, template, data)
+}
+
+// render sends e with the output of a template of the screen.
+func (s *eventStream) render(e event, template string, data any) (err error) {
+	if e.HTML, err = execute(s.request.screen.template, template, data); err != nil {
 		return err
 	}
-	return s.emit(event{Mode: mode, Target: target, HTML: html})
+	return s.emit(e)
 }
 
 // done tells the browser that the stream is complete.

@@ -67,8 +67,15 @@ func (s *selection) match(rec *record) (bool, error) {
 	}
 	in := func(data []byte) bool { return recordfilter.Contains(data, s.text) }
 	inHeader := func(h header) bool { return in(h.name) || in(h.value) }
-	hasText := in(rec.value) || in(rec.key) || slices.ContainsFunc(rec.headers, inHeader) ||
-		in(rec.encodedValue.decode()) || in(rec.encodedKey.decode())
+	// Like felixctl, search the stored bytes only if they have no JSON form.
+	inPart := func(raw []byte, e *encoded) bool {
+		if decoded := e.decode(); decoded != nil {
+			return in(decoded)
+		}
+		return in(raw)
+	}
+	hasText := slices.ContainsFunc(rec.headers, inHeader) ||
+		inPart(rec.key, rec.encodedKey) || inPart(rec.value, rec.encodedValue)
 	switch {
 	case hasText && s.filter != nil:
 		return s.filter.Match(s.ctx, rec.fields())
@@ -160,6 +167,9 @@ func newCell(rec *recordfilter.Record, c column) cell {
 	v, err := rec.Get(c.field)
 	text := v.Text()
 	head := cutText([]byte(text[:min(len(text), cellBytes+1)]), cellBytes)
+	if len(head) < len(text) {
+		head = append(head, "…"...)
+	}
 	return cell{Text: strings.ToValidUTF8(string(head), "\uFFFD"), Null: v.IsNull(), Error: messageOf(err)}
 }
 

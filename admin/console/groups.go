@@ -3,6 +3,7 @@ package console
 import (
 	"cmp"
 	"context"
+	"math"
 	"net/url"
 	"slices"
 	"strings"
@@ -59,11 +60,11 @@ func (r *request) groupAdmin() (*kafka.Client, error) {
 	return c, nil
 }
 
-// group is a Kafka group with its lag. A lag of -1 is unknown.
+// group is a Kafka group with its lag.
 type group struct {
 	kafka.Group
 	Topics []groupTopic
-	Lag    int64
+	Lag    kafka.Lag
 	Error  string // why the offsets are missing
 
 	CoordinatorNode string
@@ -74,22 +75,22 @@ type group struct {
 type groupTopic struct {
 	Name, Link string
 	Offsets    []kafka.GroupOffset
-	Lag        int64
+	Lag        kafka.Lag
 }
 
 func (r *request) describeGroup(c *kafka.Client, described kafka.Group) group {
 	offsets, err := c.GroupOffsets(r.ctx, described)
 	if err != nil {
-		return group{Group: described, Lag: -1, Error: messageOf(err)}
+		return group{Group: described, Error: messageOf(err)}
 	}
-	g := group{Group: described, Lag: kafka.TotalLag(offsets)}
+	g := group{Group: described, Lag: kafka.SumLag(offsets)}
 	for len(offsets) > 0 {
 		name := offsets[0].Topic
 		end := slices.IndexFunc(offsets, func(o kafka.GroupOffset) bool { return o.Topic != name })
 		if end < 0 {
 			end = len(offsets)
 		}
-		g.Topics = append(g.Topics, groupTopic{name, topicLink(name), offsets[:end], kafka.TotalLag(offsets[:end])})
+		g.Topics = append(g.Topics, groupTopic{name, topicLink(name), offsets[:end], kafka.SumLag(offsets[:end])})
 		offsets = offsets[end:]
 	}
 	return g
@@ -108,10 +109,10 @@ func (g group) seriesOf(t groupTopic) string {
 func (g group) Sample() map[string]int64 {
 	sample := map[string]int64{}
 	for _, t := range g.Topics {
-		sample[g.seriesOf(t)] += t.Lag
+		sample[g.seriesOf(t)] += t.Lag.Counted
 	}
 	for _, t := range g.Topics {
-		if t.Lag < 0 {
+		if t.Lag.Total() < 0 {
 			delete(sample, g.seriesOf(t))
 		}
 	}
@@ -128,7 +129,10 @@ func (g group) lagSeries() map[string]lagSeries {
 				parts++
 			}
 		}
-		if parts > 0 {
+		switch {
+		case t.Lag.Uncommitted > 0: // the brokers have recorded only a part of its lag
+			topics[t.Name] = lagSeries{g.seriesOf(t), 0}
+		case parts > 0:
 			topics[t.Name] = lagSeries{g.seriesOf(t), parts}
 		}
 	}
@@ -182,6 +186,18 @@ type groupList struct {
 	Problem    string // why the list is incomplete
 }
 
+// lagRank orders groups by lag. An unknown lag comes first, because it may be the largest.
+func lagRank(lag kafka.Lag, wasRead bool) int64 {
+	switch {
+	case wasRead && lag.Partitions == 0: // the group reads nothing, like the workers of Kafka Connect
+		return -1
+	case lag.Total() < 0:
+		return math.MaxInt64
+	default:
+		return lag.Total()
+	}
+}
+
 func loadGroups(r *request) (any, error) {
 	c, err := r.groupAdmin()
 	if err != nil {
@@ -199,14 +215,20 @@ func loadGroups(r *request) (any, error) {
 	}
 	if r.isSorted() {
 		ctx, cancel := context.WithTimeout(r.ctx, sortTimeout)
-		lags, err := c.TotalLags(ctx, listed, names)
+		lags, err := c.GroupLags(ctx, listed, names, "")
 		if cancel(); err != nil {
 			list.Problem = strings.TrimSpace(list.Problem + " The order may be wrong, because some lag is unknown. " +
 				messageOf(err))
 		}
-		names, list.NextCursor = largestFirst(r, names, func(name string) int64 { return lags[name] })
+		names, list.NextCursor = largestFirst(r, names, func(name string) int64 {
+			lag, ok := lags[name]
+			return lagRank(lag, ok)
+		})
 	} else {
 		first, _ := slices.BinarySearch(names, r.raw("cursor"))
+		if first == len(names) && r.dropCursor() {
+			first = 0
+		}
 		if names = names[first:]; len(names) > pageSize {
 			names, list.NextCursor = names[:pageSize], names[pageSize]
 		}

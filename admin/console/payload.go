@@ -31,7 +31,12 @@ type payload struct {
 	Size      int
 	Null      bool
 	Truncated bool
-	Schema    schemaLabel
+	// Exact is the text to copy, if the page's text differs from it. HTML drops carriage returns, zero bytes and the
+	// first line break of a pre element.
+	Exact string
+	// Copyable is false if the text is only a part of the payload, or has replacement characters.
+	Copyable bool
+	Schema   schemaLabel
 }
 
 // schemaLabel describes the schema that a key or value names.
@@ -52,6 +57,7 @@ func newPayload(b []byte, view string, limit int) payload {
 		p.View = detectView(head, p.Truncated)
 	}
 	const summaryBytes = 160
+	p.Copyable = !p.Truncated && (p.View == viewHex || utf8.Valid(b))
 	if p.View == viewHex {
 		head = b[:min(len(b), limit)]
 		p.Text, p.Summary = hex.Dump(head), hex.EncodeToString(head[:min(len(head), summaryBytes/2)])
@@ -66,6 +72,9 @@ func newPayload(b []byte, view string, limit int) payload {
 			p.Text = indented.String()
 		}
 		p.Tokens = splitJSON(p.Text)
+	}
+	if p.Copyable && (p.Text != string(b) || strings.ContainsAny(p.Text, "\r\x00") || strings.HasPrefix(p.Text, "\n")) {
+		p.Exact = string(b)
 	}
 	return p
 }

@@ -52,3 +52,23 @@ func FuzzDecodePositions(f *testing.F) {
 		}
 	})
 }
+
+func TestOnlyAWholePayloadIsCopiedAndAsStored(t *testing.T) {
+	for _, tc := range []struct {
+		data, view string
+		copyable   bool
+		exact      string
+	}{
+		{"plain", "", true, ""},
+		{"a\r\nb", "", true, "a\r\nb"},
+		{"\na", "", true, "\na"},
+		{"a\x00", viewText, true, "a\x00"},
+		{`{"a":1}`, "", true, `{"a":1}`},
+		{"\xff", viewText, false, ""},
+		{"longer than the limit", "", false, ""},
+	} {
+		if p := newPayload([]byte(tc.data), tc.view, 10); p.Copyable != tc.copyable || p.Exact != tc.exact {
+			t.Errorf("%q: got %t and %q, want %t and %q", tc.data, p.Copyable, p.Exact, tc.copyable, tc.exact)
+		}
+	}
+}

@@ -3,6 +3,7 @@ package console
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"maps"
 	"net/http"
@@ -50,6 +51,10 @@ func queueScreens() []screen {
 			path: path + "/seek", section: "queues", template: "seek", load: loadQueueSeek,
 			actions: map[string]action{"apply": {command: seekQueueCommand, confirm: name, run: seekQueue}},
 		},
+		{
+			path: path + "/settings", section: "queues", template: "queue-settings", load: loadQueueSettings,
+			actions: map[string]action{"configure": {command: configureQueueCommand, run: configureQueue}},
+		},
 		{path: path + "/download", section: "queues", serve: download(downloadJob)},
 		{
 			path: path + "/dead-letters", section: "queues", template: "dead-letters", load: loadDeadLetters,
@@ -74,7 +79,7 @@ type queue struct {
 	ReadOnly                 bool // a mirror copies the topic
 	MayManage                bool
 	Settings                 []apitypes.SettingRow
-	SetCommand               string
+	StreamShards             int // Shards may omit those that the group has not used
 	History                  []chartPoint
 }
 
@@ -122,6 +127,23 @@ func (q queue) Total() (t queueTotals) {
 		}
 	}
 	return t
+}
+
+// Coverage says which part of the stream the totals cover, or returns "" if they cover every shard.
+func (q queue) Coverage() string {
+	if used := q.usedShards(); used < q.StreamShards {
+		return "in " + strconv.Itoa(used) + " of " + plural(int64(q.StreamShards), "partition")
+	}
+	return ""
+}
+
+func (q queue) usedShards() (n int) {
+	for _, s := range q.Shards {
+		if s.Position != client.NoOffset {
+			n++
+		}
+	}
+	return n
 }
 
 // Warnings returns the first few warnings of the shards. One problem often affects all of them.
@@ -203,11 +225,22 @@ func loadQueues(r *request) (_ any, err error) {
 	return list, nil
 }
 
-// getPage gets the page of a REST list that starts at the request's cursor.
+// getPage gets the page of a REST list that starts at the request's cursor, or the first page if that one is empty.
 func (r *request) getPage(path string, query url.Values, out any) error {
 	query.Set("cursor", r.value("cursor"))
 	maps.DeleteFunc(query, func(_ string, values []string) bool { return values[0] == "" })
-	return r.get(path+"?"+query.Encode(), out)
+	var body json.RawMessage
+	if err := r.get(path+"?"+query.Encode(), &body); err != nil {
+		return err
+	}
+	var page apitypes.Page[json.RawMessage]
+	if err := json.Unmarshal(body, &page); err != nil {
+		return err
+	}
+	if len(page.Items) == 0 && page.NextCursor == "" && r.dropCursor() {
+		return r.getPage(path, query, out)
+	}
+	return json.Unmarshal(body, out)
 }
 
 // getAll gets every item of a REST list. pairs holds the names and values of query parameters, which may be empty.
@@ -237,7 +270,7 @@ func (r *request) queuesOf(s apitypes.Stream) (queues []queue, _ error) {
 	slices.SortStableFunc(shards, func(a, b apitypes.QueueGroup) int { return strings.Compare(a.Group, b.Group) })
 	for i, shard := range shards {
 		if i == 0 || shards[i-1].Group != shard.Group {
-			queues = append(queues, queue{Namespace: s.Namespace, Stream: s.Stream, Group: shard.Group})
+			queues = append(queues, queue{Namespace: s.Namespace, Stream: s.Stream, Group: shard.Group, StreamShards: s.Shards})
 		}
 		last := &queues[len(queues)-1]
 		last.Shards = append(last.Shards, shard)
@@ -265,10 +298,16 @@ func (r *request) queue(a auth.Action) (*client.Queue, error) {
 	return c.Queue(r.queueStream(), r.path("group")), nil
 }
 
-// describeQueue uses the native protocol, which unlike the REST API does not require stream.manage.
-func (r *request) describeQueue() (queue, error) {
+// namedQueue returns the queue in the path, without its state.
+func (r *request) namedQueue() queue {
 	q := queue{Namespace: r.namespace(), Stream: r.path("stream"), Group: r.path("group")}
 	q.MayManage = r.grants().AllowedGroup(auth.GroupManage, r.tenant(), q.Namespace, q.Stream, q.Group)
+	return q
+}
+
+// describeQueue uses the native protocol, which unlike the REST API does not require stream.manage.
+func (r *request) describeQueue() (queue, error) {
+	q := r.namedQueue()
 	handle, err := r.queue(auth.GroupConsume)
 	if err != nil {
 		return q, err
@@ -277,7 +316,7 @@ func (r *request) describeQueue() (queue, error) {
 	if err := r.get(r.namespacePath("streams", q.Stream)+"?visible=true", &stream); err != nil {
 		return q, err
 	}
-	q.ReadOnly = stream.Mirror != ""
+	q.ReadOnly, q.StreamShards = stream.Mirror != "", stream.Shards
 	q.Shards = make([]apitypes.QueueGroup, stream.Shards)
 	err = tryInParallel(stream.Shards, func(i int) error {
 		info, err := handle.Describe(r.ctx, uint32(i))
@@ -298,14 +337,11 @@ func (r *request) describeQueue() (queue, error) {
 func loadQueue(r *request) (any, error) {
 	q, err := r.describeQueue()
 	var s apitypes.QueueSettings
-	if err == nil && r.get(r.namespacePath("streams", q.Stream, "queue-groups", q.Group, "settings"), &s) == nil {
-		q.Settings, q.SetCommand = s.Rows(), r.queueCommand("set").flag("max-attempts", "10").String()
+	if err == nil && r.get(r.queueSettingsPath(), &s) == nil {
+		q.Settings = s.Rows()
 	}
 	if err == nil {
-		used := slices.DeleteFunc(slices.Clone(q.Shards), func(s apitypes.QueueGroup) bool {
-			return s.Position == client.NoOffset
-		})
-		q.History = r.lagChart(q.Group, true, map[string]lagSeries{q.StreamName(): {"lag", len(used)}})
+		q.History = r.lagChart(q.Group, true, map[string]lagSeries{q.StreamName(): {"lag", q.usedShards()}})
 	}
 	return q, err
 }

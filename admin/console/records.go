@@ -54,6 +54,7 @@ type recordList struct {
 	Failure        shardFailure
 	Error          string // about the query
 	Command        string
+	CommandNote    string
 }
 
 func loadRecords(r *request) (any, error) {
@@ -61,41 +62,22 @@ func loadRecords(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	list := &recordList{Command: readCommand(r, page).String(), IsSearch: r.isSearch()}
+	list := &recordList{IsSearch: r.isSearch()}
 	search, searchErr := r.selection()
 	_, columnErr := r.columns()
 	switch page.Body, err = list, cmp.Or(searchErr, columnErr); {
 	case err != nil:
 	case !page.Durable:
 		err = r.browseMemory(page.Stream, search, list)
+		list.Command, list.CommandNote = memoryCommand(r, len(list.Rows))
 	case !list.IsSearch: // otherwise, the page connects to the search
 		err = r.browse(page.Stream, list)
+		list.Command = shownRecords{}.add(list.Rows).commands(r)
 	}
 	if statusOf(err) == http.StatusBadRequest || statusOf(err) == http.StatusForbidden { // keep the form and the tabs
 		list.Error, err = messageOf(err), nil
 	}
 	return page, err
-}
-
-// readCommand returns the felixctl command that prints the selected records.
-func readCommand(r *request, page *streamPage) command {
-	c := felixctl("consume").arg(streamName(r)).flag("partition", r.value("shard"))
-	if page.Topic != "" {
-		c = felixctl("consume").arg(page.Topic).flag("partition", r.value("shard"))
-	}
-	if page.Tab == "tail" {
-		return c.flag("from", "latest")
-	}
-	from := "earliest"
-	switch start := cmp.Or(r.value("start"), startNewest); {
-	case start == startOffset:
-		from = r.value("offset")
-	case start == startTime:
-		from = "@" + r.value("time")
-	case start == startNewest && page.Durable && !r.isSearch():
-		from = strconv.Itoa(-pageSize)
-	}
-	return c.flag("from", from).flag("grep", r.raw("q")).flag("filter", r.value("filter")).on("exit", page.Durable)
 }
 
 // newScanner returns a scanner at the position that the query selects.

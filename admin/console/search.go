@@ -27,6 +27,7 @@ type searchProgress struct {
 	Elapsed        time.Duration
 	Finished       bool
 	Continue       string // URL of the rest of the search, if there is one
+	Command        string
 	Failure        shardFailure
 }
 
@@ -40,11 +41,12 @@ func search(r *request) error {
 	if err != nil {
 		return err
 	}
-	started, matches := time.Now(), 0
+	started, matches, shown := time.Now(), 0, shownRecords{}
 	var reported time.Time
 	report := func(finished bool) error {
 		p := r.searchProgress(s)
 		p.Matches, p.Elapsed, p.Finished, reported = matches, time.Since(started), finished, time.Now()
+		p.Command = searchCommand(r, shown, p.Continue == "")
 		return events.send("replace", "progress", "progress", p)
 	}
 	active := slices.Clone(s.cursors)
@@ -57,6 +59,7 @@ func search(r *request) error {
 		before := c.bytes
 		s.step(r.ctx, c, min(searchStepMatches, searchMatches-matches))
 		rows := c.rows
+		shown.add(rows)
 		size, matches, c.rows, active = size+c.bytes-before, matches+len(rows), nil, append(active, c)
 		if err = r.ctx.Err(); err == nil && len(rows) > 0 {
 			err = events.send("append", "rows", "rows", rows)

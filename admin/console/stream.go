@@ -2,12 +2,11 @@ package console
 
 import (
 	"cmp"
-	"maps"
-	"net/http"
 	"slices"
 	"strconv"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/units"
 )
@@ -47,7 +46,7 @@ func (r *request) loadStream(tab string) (*streamPage, error) {
 		p.MayPublish, p.MayGrow, p.MayTrim = false, false, false
 	}
 	p.EffectiveAge, p.EffectiveSize = effectiveLimits(p.Stream)
-	p.TailCommand = readCommand(r, p).String()
+	p.TailCommand = tailCommand(r).String()
 	return p, nil
 }
 
@@ -168,11 +167,10 @@ type consumerList struct {
 
 type consumerRow struct {
 	Group, State string
-	Shards       int   // with a committed offset
-	Lag          int64 // unknown if a shard is unavailable
+	Lag          kafka.Lag
 }
 
-// loadConsumers finds the Kafka groups that have committed offsets for the stream.
+// loadConsumers finds the Kafka groups that read the stream, or have committed offsets for it.
 func loadConsumers(r *request) (any, error) {
 	const maxGroups = 1000
 	page, err := r.loadStream("consumers")
@@ -187,27 +185,15 @@ func loadConsumers(r *request) (any, error) {
 	if err != nil && len(groups) == 0 {
 		return nil, err
 	}
-	shards := measureTopics(r, page.Topic)[page.Topic].shards
-	names := slices.Sorted(maps.Keys(groups))
+	names := groups.Groups()
 	list := consumerList{Omitted: max(0, len(names)-maxGroups)}
 	names = names[:len(names)-list.Omitted]
-	fetched := c.Admin.FetchManyOffsets(r.ctx, names...)
+	lags, lagErr := c.GroupLags(r.ctx, groups, names, page.Topic)
 	for _, name := range names {
-		row := consumerRow{Group: name, State: groups[name].State}
-		if statusOf(fetched[name].Err) == http.StatusServiceUnavailable {
-			err = cmp.Or(err, fetched[name].Err)
-		}
-		for shard, committed := range fetched[name].Fetched[page.Topic] {
-			switch {
-			case committed.Err != nil || int(shard) >= len(shards) || shards[shard].End == unknown:
-				row.Lag = unknown
-			case row.Lag != unknown:
-				row.Lag += max(0, shards[shard].End-committed.At)
-			}
-			row.Shards++
-		}
-		if row.Shards > 0 {
-			list.Groups = append(list.Groups, row)
+		if lag, ok := lags[name]; !ok {
+			err = cmp.Or(err, lagErr)
+		} else if lag.Partitions > 0 {
+			list.Groups = append(list.Groups, consumerRow{name, groups[name].State, lag})
 		}
 	}
 	if err != nil {

@@ -2,28 +2,42 @@ package console
 
 import (
 	"cmp"
+	"fmt"
 	"net/http"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
-	"github.com/felixlog/felix/admin/api/apitypes"
-	"github.com/felixlog/felix/auth"
-	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/await"
 )
 
-// A live tail shows at most tailRecords per tailInterval and skips the rest without reading them. Its cost therefore
-// does not depend on the rate of the stream.
+// A live tail is limited by a token bucket, which gains tailRecords per tailInterval and holds tailBurst. An interval
+// with more records than tokens shows tailRecords of them, skips the rest without reading them, and marks the gap. The
+// cost of a tail therefore does not depend on the rate of the stream.
 const (
 	tailInterval = 500 * time.Millisecond
 	tailRecords  = 20
+	tailBurst    = 200 // the list's data-keep must match
 )
 
-// tailStatus describes the last interval of a live tail.
-type tailStatus struct {
+// tailTokens is the number of records that a tail may show at once.
+type tailTokens int64
+
+// spend ends an interval that has shown n records.
+func (t *tailTokens) spend(n int) { *t = min(max(*t-tailTokens(n), 0)+tailRecords, tailBurst) }
+
+// tailUpdate is the result of one interval of a live tail.
+type tailUpdate struct {
+	Rows []row // oldest first, until it is sent
+	// GapsBefore and GapsAfter describe the records that are missing on either side of Rows.
+	GapsBefore, GapsAfter []string
+
 	Rate    int64 // offsets per second; -1 if unknown
 	Sampled bool
 	Failure shardFailure
+
+	position string // see tailer.position; empty for an in-memory stream
 }
 
 func tail(r *request) error {
@@ -35,14 +49,16 @@ func tail(r *request) error {
 	if err != nil {
 		return err
 	}
-	send := func(rows []row, status tailStatus) error {
+	send := func(u tailUpdate) error {
 		r.schemas.expire(schemaCacheTTL) // the tail of an idle topic must not keep memory that other pages need
-		if slices.Reverse(rows); len(rows) > 0 {
-			if err := events.send("prepend", "rows", "rows", rows); err != nil {
+		if len(u.Rows)+len(u.GapsBefore)+len(u.GapsAfter) > 0 {
+			slices.Reverse(u.Rows)
+			// The rows carry the position too, or a connection that is lost after them would repeat them.
+			if err := events.render(event{Mode: "prepend", Target: "rows", Position: u.position}, "tail-rows", u); err != nil {
 				return err
 			}
 		}
-		return events.send("replace", "tail-status", "tail-status", status)
+		return events.render(event{Mode: "replace", Target: "tail-status", Position: u.position}, "tail-status", u)
 	}
 	if !page.Durable {
 		return r.tailMemory(page.Stream, send)
@@ -51,11 +67,14 @@ func tail(r *request) error {
 	if err != nil {
 		return err
 	}
-	t := &tailer{request: r, source: src, ends: map[int32]int64{}}
+	t := &tailer{request: r, source: src, tokens: tailBurst}
+	if t.next, err = parseTailPosition(r.value("from"), r.value("shard")); err != nil {
+		return err
+	}
 	for ; err == nil; err = await.Sleep(r.ctx, tailInterval) {
-		rows, status, err := t.poll()
+		update, err := t.poll()
 		if err == nil {
-			err = send(rows, status)
+			err = send(update)
 		}
 		if err != nil {
 			return err
@@ -68,101 +87,145 @@ func tail(r *request) error {
 type tailer struct {
 	request *request
 	source  recordSource
-	ends    map[int32]int64 // as of the previous poll
-	polled  time.Time
-	turn    int // rotates the shards that are sampled
+	// next holds the next offset of each selected shard, or unknownPosition. It is nil until a new tail has polled.
+	next   []int64
+	tokens tailTokens
+	polled time.Time
+	turn   int // rotates the shards that are sampled
 }
 
-// poll returns the records since the previous call, or a sample of them, oldest first.
-func (t *tailer) poll() (rows []row, status tailStatus, err error) {
+// position returns the value of the query parameter "from" with which a tail continues after the latest poll. It has
+// the selected shard or "all", and then the elements of t.next, separated by dots. records.js depends on that form.
+func (t *tailer) position() string {
+	parts := []string{cmp.Or(t.request.value("shard"), "all")}
+	for _, offset := range t.next {
+		parts = append(parts, strconv.FormatInt(offset, 10))
+	}
+	return strings.Join(parts, ".")
+}
+
+// parseTailPosition is the inverse of tailer.position. It returns nil if text belongs to another selection of shards.
+func parseTailPosition(text, shard string) (next []int64, _ error) {
+	offsets, ok := strings.CutPrefix(text, cmp.Or(shard, "all")+".")
+	if !ok {
+		return nil, nil
+	}
+	for part := range strings.SplitSeq(offsets, ".") {
+		offset, err := strconv.ParseInt(part, 10, 64)
+		if err != nil || offset < unknownPosition || len(next) == maxMergedShards {
+			return nil, invalid("The position in this link is not valid.")
+		}
+		next = append(next, offset)
+	}
+	return next, nil
+}
+
+// poll returns the records since the previous call, or a sample of them.
+func (t *tailer) poll() (u tailUpdate, _ error) {
 	r := t.request
 	defer r.limitTime()()
 	shards, err := r.selectShards(t.source)
 	if err != nil {
-		return nil, status, err
+		return u, err
 	}
 	s := &scanner{request: r, source: t.source, layout: r.listLayout(previewBytes), maxBytes: browseReadBytes}
-	var grown []*cursor
-	var total int64
-	for i := range shards {
-		previous, known := t.ends[shards[i].Shard]
-		c := &cursor{shard: &shards[i], position: max(previous, shards[i].Start), err: shards[i].Err}
-		if s.cursors = append(s.cursors, c); known && s.remaining(c) > 0 {
-			grown, total = append(grown, c), total+s.remaining(c)
+	s.cursors, u.GapsBefore = t.cursors(shards)
+	total := s.totalRemaining()
+	if total > int64(t.tokens) {
+		if u.Sampled = !t.polled.IsZero(); u.Sampled {
+			t.sample(s)
+		} else { // the page has been loaded again, or resumed
+			keepLatest(s, tailBurst)
 		}
-		if c.err == nil {
-			t.ends[c.shard.Shard] = c.shard.End
-		}
+		u.GapsBefore = append(u.GapsBefore, fmt.Sprintf("Skipped about %s, because there were too many to show.",
+			plural(total-s.totalRemaining(), "record")))
 	}
-	status.Rate, t.polled = int64(float64(total)/time.Since(t.polled).Seconds()+0.5), time.Now()
-	if status.Sampled = total > tailRecords; status.Sampled {
-		grown = t.sample(grown)
-	}
-	inParallel(grown, func(_ int, c *cursor) {
+	u.Rate, t.polled = int64(float64(total)/time.Since(t.polled).Seconds()+0.5), time.Now()
+	inParallel(s.cursors, func(_ int, c *cursor) {
 		for s.remaining(c) > 0 {
-			s.step(r.ctx, c, tailRecords)
+			s.step(r.ctx, c, tailBurst)
 		}
 	})
-	for _, c := range grown {
+	t.next = nil
+	for _, c := range s.cursors {
 		if statusOf(c.err) == http.StatusForbidden { // a user who may only publish can still describe the shards
-			return nil, status, c.err
+			return u, c.err
 		}
-		if rows = append(rows, c.rows...); c.err != nil { // read the rest after the shard recovers
-			t.ends[c.shard.Shard] = c.position
-		}
+		// After a failed read, the next poll continues at the same position.
+		u.Rows, t.next = append(u.Rows, c.rows...), append(t.next, c.position)
 	}
-	slices.SortStableFunc(rows, func(a, b row) int { return a.Time.Compare(b.Time) })
-	status.Failure = s.failure()
-	return rows, status, nil
+	slices.SortStableFunc(u.Rows, func(a, b row) int { return a.Time.Compare(b.Time) })
+	t.tokens.spend(len(u.Rows))
+	u.Failure, u.position = s.failure(), t.position()
+	return u, nil
 }
 
-// sample selects a few cursors and moves them close to the end of their shards.
-func (t *tailer) sample(cursors []*cursor) (selected []*cursor) {
-	count := min(len(cursors), maxParallelShards)
-	for range count {
-		c := cursors[t.turn%len(cursors)]
-		c.position = max(c.position, c.shard.End-int64(tailRecords/count))
-		selected, t.turn = append(selected, c), t.turn+1
+// cursors returns a cursor for each shard, and describes the records that the tail has missed since the previous poll.
+func (t *tailer) cursors(shards []shardState) (cursors []*cursor, gaps []string) {
+	var unknown, rewound []int32
+	var deleted int64
+	for i := range shards {
+		s := &shards[i]
+		c := &cursor{shard: s, err: s.Err} // a shard that was added is read from offset 0
+		if cursors = append(cursors, c); t.next == nil {
+			c.position = unknownPosition
+		} else if i < len(t.next) {
+			c.position = t.next[i]
+		}
+		switch {
+		case s.Err != nil:
+		case t.next == nil:
+			c.position = s.End
+		case c.position == unknownPosition:
+			c.position, unknown = s.End, append(unknown, s.Shard)
+		case c.position > s.End:
+			c.position, rewound = s.Start, append(rewound, s.Shard)
+		case c.position < s.Start:
+			c.position, deleted = s.Start, deleted+s.Start-c.position
+		}
 	}
-	return selected
+	if len(unknown) > 0 {
+		gaps = append(gaps, "Earlier records may be missing, because "+describeShards(unknown)+" could not be read.")
+	}
+	if len(rewound) > 0 {
+		gaps = append(gaps, "Reading "+describeShards(rewound)+" from the start, because the end offset has gone back. "+
+			"The topic may have been restored or created again.")
+	}
+	if deleted > 0 {
+		gaps = append(gaps, "Skipped about "+plural(deleted, "deleted record")+".")
+	}
+	return cursors, gaps
 }
 
-// tailMemory follows an in-memory stream. It samples by unsubscribing for the rest of an interval.
-func (r *request) tailMemory(stream apitypes.Stream, send func([]row, tailStatus) error) error {
-	sub, err := r.subscribe(stream, r.value("shard"), client.Latest())
-	if err != nil {
-		return err
+func describeShards(shards []int32) string {
+	if len(shards) == 1 {
+		return fmt.Sprint("partition ", shards[0])
 	}
-	defer func() { _ = sub.Close() }()
-	layout, status := r.listLayout(previewBytes), tailStatus{Rate: -1}
-	for rows := []row(nil); send(rows, status) == nil; {
-		rows, status.Sampled = nil, false
-		end := time.Now().Add(tailInterval)
-		for !status.Sampled && time.Now().Before(end) {
-			events, err := nextEvents(r.ctx, sub, time.Until(end))
-			if err := cmp.Or(err, r.checkDenials(auth.KafkaRead, nativeName(stream))); err != nil {
-				return err
-			}
-			status.Sampled = len(rows)+len(events) > tailRecords
-			for i := range min(len(events), tailRecords-len(rows)) {
-				rec := r.schemas.resolve(r.ctx, recordOf(&events[i]))
-				release, err := r.acquireRead(r.ctx) // limits the memory for decoding
-				if err != nil {
-					return err
-				}
-				rows = append(rows, layout.newMemoryRow(rec))
-				release()
-			}
+	return plural(int64(len(shards)), "partition")
+}
+
+// sample skips all but tailRecords offsets, which are at the end of a few shards.
+func (t *tailer) sample(s *scanner) {
+	grown := slices.DeleteFunc(slices.Clone(s.cursors), func(c *cursor) bool { return s.remaining(c) == 0 })
+	count := min(len(grown), maxParallelShards)
+	for i := range grown {
+		keep := 0
+		if i < count {
+			keep = tailRecords / count
 		}
-		if status.Sampled {
-			_ = sub.Close()
-			_ = await.Sleep(r.ctx, time.Until(end)) // subscribe reports a cancellation
-			next, err := r.subscribe(stream, r.value("shard"), client.Latest())
-			if err != nil {
-				return err
-			}
-			sub = next
+		c := grown[(t.turn+i)%len(grown)]
+		c.position = max(c.position, c.shard.End-int64(keep))
+	}
+	t.turn += count
+}
+
+// keepLatest skips all but n offsets. Each shard keeps its latest ones, in proportion to those that it has.
+func keepLatest(s *scanner, n int64) {
+	total := s.totalRemaining()
+	for _, c := range s.cursors {
+		if remaining := s.remaining(c); remaining > 0 {
+			keep := n * remaining / total
+			c.position, n, total = c.shard.End-keep, n-keep, total-remaining
 		}
 	}
-	return nil // the browser has disconnected
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/units"
 )
 
 // GroupOffset is a group's position in a partition that has a committed offset or an assigned member. Unknown numbers
@@ -45,6 +46,10 @@ func (c *Client) FetchCommitted(ctx context.Context, group string) (map[Partitio
 	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) { // a nonexistent group simply has no offsets
 		return nil, Wrap("read committed offsets of group "+group, err, "")
 	}
+	return committedOffsets(fetched), nil
+}
+
+func committedOffsets(fetched kadm.OffsetResponses) map[Partition]CommittedOffset {
 	out := map[Partition]CommittedOffset{}
 	fetched.Each(func(o kadm.OffsetResponse) {
 		topic := o.Topic
@@ -55,7 +60,7 @@ func (c *Client) FetchCommitted(ctx context.Context, group string) (map[Partitio
 			out[Partition{topic, o.Partition}] = CommittedOffset{Offset: o.At, Metadata: o.Metadata, Err: o.Err}
 		}
 	})
-	return out, nil
+	return out
 }
 
 // FetchForConsumer returns a group's offsets in one topic, with -1 where it has none. Unlike FetchCommitted, it waits
@@ -98,6 +103,12 @@ func (c *Client) GroupOffsets(ctx context.Context, v Group) ([]GroupOffset, erro
 	if err != nil {
 		return nil, err
 	}
+	rows := offsetRows(commits, v.Members)
+	return withLogRanges(rows, c.PartitionRanges(ctx, SortedPartitions(rows))), interrupted(ctx)
+}
+
+// offsetRows returns a row for each partition that has a committed offset or an owner, without its log range.
+func offsetRows(commits map[Partition]CommittedOffset, members []GroupMember) map[Partition]*GroupOffset {
 	rows := map[Partition]*GroupOffset{}
 	row := func(key Partition) *GroupOffset {
 		if rows[key] == nil {
@@ -114,7 +125,7 @@ func (c *Client) GroupOffsets(ctx context.Context, v Group) ([]GroupOffset, erro
 			r.Committed, r.Error = -1, committed.Err.Error()
 		}
 	}
-	for _, m := range v.Members {
+	for _, m := range members {
 		for _, t := range m.Partitions {
 			for _, p := range t.Partitions {
 				r := row(Partition{t.Topic, p})
@@ -122,84 +133,101 @@ func (c *Client) GroupOffsets(ctx context.Context, v Group) ([]GroupOffset, erro
 			}
 		}
 	}
-	ranges := c.PartitionRanges(ctx, SortedPartitions(rows))
+	return rows
+}
+
+// withLogRanges returns the rows in order, with their log ranges and lag.
+func withLogRanges(rows map[Partition]*GroupOffset, ranges map[Partition]LogRange) []GroupOffset {
 	out := make([]GroupOffset, 0, len(rows))
 	for _, key := range SortedPartitions(rows) {
 		r := rows[key]
 		r.setLogRange(LookupLogRange(ranges, key))
 		out = append(out, *r)
 	}
-	return out, interrupted(ctx)
+	return out
 }
 
-// TotalLags returns the lag of the named groups among listed, with few requests. After an error, it holds what is
-// known.
-func (c *Client) TotalLags(
-	ctx context.Context, listed kadm.ListedGroups, names []string,
-) (_ map[string]int64, err error) {
+// GroupLags returns the lag of the named groups among listed, with few requests. It counts only the given topic, unless
+// that is empty. After an error, it omits the groups whose offsets or members it could not read.
+func (c *Client) GroupLags(
+	ctx context.Context, listed kadm.ListedGroups, names []string, topic string,
+) (_ map[string]Lag, err error) {
 	const groupsPerRequest = 500
-	lags, ends := map[string]int64{}, map[Partition]ListedOffset{}
+	lags, ranges := map[string]Lag{}, map[Partition]LogRange{}
 	for chunk := range slices.Chunk(names, groupsPerRequest) {
 		var shared, others []string
 		for _, name := range chunk {
-			if strings.EqualFold(listed[name].GroupType, "share") {
+			if strings.EqualFold(listed[name].GroupType, GroupTypeShare) {
 				shared = append(shared, name)
 			} else {
 				others = append(others, name)
 			}
 		}
-		err = cmp.Or(err, c.addShareLags(ctx, lags, shared), c.addCommittedLags(ctx, lags, others, ends))
+		groups := map[string]map[Partition]*GroupOffset{}
+		err = cmp.Or(err, c.addShareRows(ctx, groups, shared), c.addCommittedRows(ctx, groups, listed, others))
+		missing := map[Partition]bool{}
+		for _, rows := range groups {
+			for key := range rows {
+				if _, known := ranges[key]; topic != "" && key.Topic != topic {
+					delete(rows, key)
+				} else if !known {
+					missing[key] = true
+				}
+			}
+		}
+		stepCtx, cancel := c.WithStepTimeout(ctx)
+		maps.Copy(ranges, c.PartitionRanges(stepCtx, SortedPartitions(missing)))
+		cancel()
+		for name, rows := range groups {
+			lags[name] = SumLag(withLogRanges(rows, ranges))
+		}
+	}
+	for _, r := range ranges {
+		err = cmp.Or(err, lagError(r.Err))
 	}
 	return lags, Wrap("read the lag of groups", err, "")
 }
 
-func (c *Client) addShareLags(ctx context.Context, lags map[string]int64, groups []string) error {
-	if len(groups) == 0 {
+func (c *Client) addShareRows(ctx context.Context, groups map[string]map[Partition]*GroupOffset, names []string) error {
+	if len(names) == 0 {
 		return nil
 	}
-	described, err := c.Admin.DescribeShareGroupOffsets(ctx, groups...)
+	described, err := c.Admin.DescribeShareGroupOffsets(ctx, names...)
 	for name, g := range described {
-		if !errors.Is(g.Err, kerr.GroupIDNotFound) {
+		if g.Err != nil && !errors.Is(g.Err, kerr.GroupIDNotFound) {
 			err = cmp.Or(err, g.Err)
+			continue
 		}
-		for _, partitions := range g.Offsets {
-			for _, o := range partitions {
-				lags[name] += max(o.Lag, 0)
-				err = cmp.Or(err, lagError(o.Err))
+		groups[name] = map[Partition]*GroupOffset{}
+		for topic, partitions := range g.Offsets {
+			for index, o := range partitions {
+				// Records after the start offset may be finished, so only the broker knows the lag.
+				r := &GroupOffset{Topic: topic, Partition: index, Committed: -1, Lag: o.Lag}
+				if groups[name][Partition{topic, index}] = r; o.Err != nil {
+					r.Error, err = o.Err.Error(), cmp.Or(err, lagError(o.Err))
+				}
 			}
 		}
 	}
 	return err
 }
 
-// addCommittedLags adds the high watermarks that it reads to ends.
-func (c *Client) addCommittedLags(
-	ctx context.Context, lags map[string]int64, groups []string, ends map[Partition]ListedOffset,
-) (err error) {
-	fetched, missing := c.Admin.FetchManyOffsets(ctx, groups...), map[Partition]bool{}
-	for _, g := range fetched {
-		if !errors.Is(g.Err, kerr.GroupIDNotFound) {
+func (c *Client) addCommittedRows(
+	ctx context.Context, groups map[string]map[Partition]*GroupOffset, listed kadm.ListedGroups, names []string,
+) error {
+	// Only the assignments show the partitions that a group reads without having committed.
+	isRunning := func(name string) bool { return listed[name].State != StateEmpty }
+	running := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !isRunning(name) })
+	described, describeErr := c.Groups(ctx, running)
+	err := describeErr
+	for name, g := range c.Admin.FetchManyOffsets(ctx, names...) {
+		switch {
+		case errors.Is(g.Err, kerr.GroupAuthorizationFailed): // the caller may list the group, but not describe it
+		case g.Err != nil && !errors.Is(g.Err, kerr.GroupIDNotFound):
 			err = cmp.Or(err, g.Err)
+		case describeErr == nil || !isRunning(name):
+			groups[name] = offsetRows(committedOffsets(g.Fetched), described[name].Members)
 		}
-		g.Fetched.Each(func(o kadm.OffsetResponse) {
-			key := Partition{o.Topic, o.Partition}
-			if _, known := ends[key]; !known && o.Topic != "" && o.At >= 0 {
-				missing[key] = true
-			}
-		})
-	}
-	ctx, cancel := c.WithStepTimeout(ctx)
-	defer cancel()
-	maps.Copy(ends, c.listOffsets(ctx, SortedPartitions(missing), latestTimestamp, readUncommitted))
-	for name, g := range fetched {
-		g.Fetched.Each(func(o kadm.OffsetResponse) {
-			end := ends[Partition{o.Topic, o.Partition}]
-			if failure := cmp.Or(o.Err, end.Err); failure != nil {
-				err = cmp.Or(err, lagError(failure))
-			} else if o.At >= 0 {
-				lags[name] += max(end.Offset-o.At, 0)
-			}
-		})
 	}
 	return err
 }
@@ -226,16 +254,51 @@ func (r *GroupOffset) setLogRange(s LogRange) {
 	}
 }
 
-// TotalLag returns the sum of the lags, or -1 if any partition has an error, because a partial sum would be misleading.
-func TotalLag(offsets []GroupOffset) int64 {
-	var total int64
+// Lag is the lag of a group over several partitions. The zero value is unknown.
+type Lag struct {
+	// Counted is the sum over the partitions whose lag is known.
+	Counted    int64
+	Partitions int
+	// Unavailable counts the partitions with an error. Uncommitted counts those that have records, but no position.
+	Unavailable, Uncommitted int
+}
+
+// SumLag adds up the lag of offsets. An empty partition has none, even without a committed offset.
+func SumLag(offsets []GroupOffset) Lag {
+	l := Lag{Partitions: len(offsets)}
 	for _, o := range offsets {
-		if o.Error != "" {
-			return -1
+		switch {
+		case o.Error != "":
+			l.Unavailable++
+		case o.Lag >= 0:
+			l.Counted += o.Lag
+		case o.End > o.Start:
+			l.Uncommitted++
 		}
-		total += max(o.Lag, 0)
 	}
-	return total
+	return l
+}
+
+// Total returns the lag, or -1 if it is unknown, because a partial sum would be misleading.
+func (l Lag) Total() int64 {
+	if l.Reason() != "" {
+		return -1
+	}
+	return l.Counted
+}
+
+// Reason returns why the lag is unknown, or "" if it is known.
+func (l Lag) Reason() string {
+	switch {
+	case l.Unavailable > 0:
+		return "a partition is unavailable"
+	case l.Partitions == 0:
+		return "no committed offsets"
+	case l.Uncommitted > 0:
+		return fmt.Sprintf("no committed offset in %d of %s", l.Uncommitted, units.CountNoun(l.Partitions, "partition"))
+	default:
+		return ""
+	}
 }
 
 // FormatRanges formats sorted numbers and collapses consecutive runs, as in "0-2,5".

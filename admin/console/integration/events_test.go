@@ -2,6 +2,7 @@ package integration
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"net/http"
@@ -19,6 +20,8 @@ type listener struct {
 	t     testing.TB
 	lines *bufio.Reader
 	close func()
+
+	position string // of the latest event that had one
 }
 
 func (b *browser) listen(path string) *listener {
@@ -30,7 +33,7 @@ func (b *browser) listen(path string) *listener {
 	if err != nil {
 		b.t.Fatal(err)
 	}
-	l := &listener{b.t, bufio.NewReader(resp.Body), func() { cancel(); _ = resp.Body.Close() }}
+	l := &listener{t: b.t, lines: bufio.NewReader(resp.Body), close: func() { cancel(); _ = resp.Body.Close() }}
 	b.t.Cleanup(l.close)
 	return l
 }
@@ -44,8 +47,9 @@ func (l *listener) until(text string) page {
 		if err != nil {
 			l.t.Fatalf("no event contains %q: %v\n%s%s", text, err, p.main(), line)
 		}
-		var event struct{ Mode, HTML, Error string }
+		var event struct{ Mode, HTML, Error, Position string }
 		if json.Unmarshal([]byte(strings.TrimPrefix(line, "data: ")), &event) == nil {
+			l.position = cmp.Or(event.Position, l.position)
 			content := "[" + event.Mode + "] " + strings.Join(strings.Fields(event.HTML), " ") + event.Error
 			if p.body += content; strings.Contains(content, text) {
 				return p

@@ -281,8 +281,12 @@ func TestTailShowsEveryRecordOrSaysThatItSamples(t *testing.T) {
 		if got := tail.until("third-value").without("Sampling").recordIDs(); len(got) != 3 {
 			t.Errorf("%s: got the records %v, want 3", name, got)
 		}
+		publishValues(t, node, name, append(slices.Repeat([][]byte{[]byte("x")}, 149), []byte("end-of-burst"))...)
+		if got := tail.until("end-of-burst").without("Sampling", "Skipped").recordIDs(); len(got) != 150 {
+			t.Errorf("%s: got %d records of a burst, want 150", name, len(got))
+		}
 		publishValues(t, node, name, slices.Repeat([][]byte{[]byte("x")}, 500)...)
-		if got := tail.until("Sampling").recordIDs(); len(got) < 20 || len(got) > 40 {
+		if got := tail.until("Sampling").want(http.StatusOK, `class="gap">Skipped`).recordIDs(); len(got) < 20 || len(got) > 40 {
 			t.Errorf("%s: got %d records, want the 20 of one interval, or of two if the batch spanned them", name, len(got))
 		}
 	}

@@ -183,11 +183,11 @@ func TestGroupDescribe(t *testing.T) {
 	if diff := cmp.Diff(info.Offsets, offsets, cmp.AllowUnexported(kafka.GroupOffset{})); diff != "" {
 		t.Error(diff)
 	}
-	if info.TotalLag == nil || *info.TotalLag != 6 {
-		t.Errorf("got total lag %v, want 6", info.TotalLag)
+	if info.TotalLag == nil || *info.TotalLag != -1 {
+		t.Errorf("got total lag %v, want -1, because partition 2 has records and no commit", info.TotalLag)
 	}
 	expectRun(t, cli.ExitOK, "", []string{"group", "describe", "billing", c.flag}, "state        Stable", "consumer, ",
-		"orders:0-2", "HIGH WATERMARK", "TOTAL")
+		"orders:0-2", "HIGH WATERMARK", "TOTAL", "the total lag is unknown: no committed offset in 1 of 4 partitions")
 	expectRun(t, cli.ExitNotFound, "", []string{"group", "describe", "none", c.flag}, `group "none" does not exist`)
 	expectRun(t, cli.ExitNotFound, "", []string{"group", "describe", "billing", "none", c.flag},
 		`group "none" does not exist`)

@@ -24,8 +24,8 @@ type GroupInfo struct {
 	MemberCount  int                 `json:"member_count"`
 	Members      []kafka.GroupMember `json:"members,omitzero"`
 	Offsets      []kafka.GroupOffset `json:"offsets,omitzero"`
-	// TotalLag is the sum of the partition lags. It is nil if offsets were not requested, and -1 if any partition
-	// reported an error.
+	// TotalLag is the sum of the partition lags. It is nil if offsets were not requested, and -1 if it is unknown;
+	// see kafka.Lag.
 	TotalLag *int64 `json:"total_lag,omitempty"`
 }
 
@@ -40,7 +40,8 @@ func (a *app) groupDescribeCommand() *cobra.Command {
 		Long: `Show each group's state, protocol, coordinator and members. For each partition, show the committed offset,
 log start offset, high watermark, lag and owner. --state, --members and --offsets select sections.
 
-Lag is the high watermark minus the committed offset. Without a committed offset it is "-" (-1 in JSON).
+Lag is the high watermark minus the committed offset. Without a committed offset it is "-" (-1 in JSON). So is
+the total, unless that partition is empty.
 
 To back up a group's offsets, save the JSON output. Restore them with reset-offsets --from-file.`,
 		Example: `  felixctl group describe billing --offsets
@@ -108,7 +109,7 @@ func describeGroups(
 			if err != nil {
 				return nil, err
 			}
-			total := kafka.TotalLag(info.Offsets)
+			total := kafka.SumLag(info.Offsets).Total()
 			info.TotalLag = &total
 		}
 		infos = append(infos, info)
@@ -210,5 +211,9 @@ func (a *app) printOffsets(info GroupInfo) error {
 		failures = append(failures, "")
 	}
 	header, rows = cli.WithOptionalColumn(header, rows, "ERROR", failures)
-	return a.PrintTable(header, rows)
+	err := a.PrintTable(header, rows)
+	if lag := kafka.SumLag(info.Offsets); lag.Uncommitted > 0 {
+		a.Infof("the total lag is unknown: %s", lag.Reason())
+	}
+	return err
 }
