@@ -71,7 +71,7 @@ type page struct {
 }
 
 // The size of the browser's window, in pixels.
-const windowWidth, windowHeight = 1360, 900
+const windowWidth, windowHeight = 1280, 800
 
 // idleTabs holds the tabs of finished tests, because opening a tab with its own cookies costs as much as a short test.
 // The tests do not run in parallel.

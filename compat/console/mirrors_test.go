@@ -34,3 +34,31 @@ func TestMirrorsPageFollowsCopyingAndFailover(t *testing.T) {
 		p.see("failed over", "Offsets no longer copied")
 	})
 }
+
+func TestMirroredTopicIsReadableAndOffersNoChanges(t *testing.T) {
+	source := newCluster(t, 1)
+	source.run(t, "felixctl topic create shipments --partitions 2; seq -f 'parcel-%g' 60 | felixctl produce shipments")
+	target := newCluster(t, 1)
+	target.run(t, "felixctl mirror create depot --topics shipments --from "+source.Addrs("kafka")[0])
+	p := target.admin(t)
+	p.click("Mirrors")
+	p.seeRow("shipments mirroring 2 0")
+	p.open("/streams/default/shipments")
+	p.see("read-only", "Mirror depot copies this topic", "50 records of about 60")
+	p.seeNo(".tabs a", "Publish")
+	expectCommandPrintsTheList(p, target)
+	p.screenshot("stream-mirrored")
+	p.click("Live tail")
+	p.seeIn("#tail-status", "Live")
+	source.run(t, "felixctl produce shipments copied-later")
+	p.seeIn("#rows", "copied-later")
+	p.click("Settings")
+	p.seeNo("button", "Add partitions")
+	p.seeNo("a", "Trim records")
+
+	target.run(t, "felixctl mirror failover depot --yes")
+	eventually(t, "the topic is writable", func() bool {
+		p.open("/streams/default/shipments")
+		return p.eval(`String(shows(".tabs a", ["Publish"]))`) == "true"
+	})
+}

@@ -101,3 +101,25 @@ func TestRunningJobIsNotCancelledAndGuardsItsQueue(t *testing.T) {
 	p.submit()
 	p.see("Deleted queue group callers", "--force")
 }
+
+func TestQueueSettingsAreChangedInAForm(t *testing.T) {
+	shared.run(t, "felixctl topic create exports; felixctl topic create exports-failed; felixctl queue set exports writers --backoff 3s")
+	p := shared.admin(t)
+	p.open("/queues/default/exports/writers")
+	p.click("Settings")
+	p.expectValue("backoff", "3s")
+	p.fill("max-attempts", "12", "visibility", "90", "backoff", "", "dead-letter-topic", "exports-failed", "order", "key")
+	p.click("Save changes")
+	p.see("90 needs a unit")
+	p.expectValue("max-attempts", "12")
+	p.fill("visibility", "1m 30s")
+	p.click("Save changes")
+	p.see("Changed the maximum attempts to 12")
+	p.expectValue("order", "key")
+	const show = "felixctl queue set exports writers -o json"
+	command, changed := p.command(), shared.run(t, show)
+	shared.run(t, "felixctl queue set exports writers --max-attempts 2 --visibility 1m --backoff 3s --order none; "+command)
+	if got := shared.run(t, show); got != changed || !strings.Contains(got, "90000") {
+		t.Errorf("the form set %s, and its command %s", changed, got)
+	}
+}

@@ -3,6 +3,7 @@ package console
 import (
 	"fmt"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -193,4 +194,86 @@ func TestLagChartsOpenWithTheirHistory(t *testing.T) {
 	if got := p.eval(`String([...document.querySelectorAll("th, .card")].every((e) => e.scrollWidth <= e.clientWidth))`); got != "true" {
 		t.Error("the headings of an ordered queue do not fit")
 	}
+}
+
+// expectCommandPrintsTheList runs the page's command, and compares its records with those in the list.
+func expectCommandPrintsTheList(p *page, c cluster) {
+	p.Helper()
+	want := strings.Fields(p.eval(`[...document.querySelectorAll("#rows > details")].map((e) => e.dataset.record).join(" ")`))
+	command := p.eval(`visible(document, ".command code").at(-1)?.textContent`)
+	got := strings.Fields(c.run(p.T, `felixctl() { command felixctl "$@" --format '%p:%o\n'; }; `+command))
+	slices.Sort(want)
+	if slices.Sort(got); len(want) == 0 || !slices.Equal(got, want) {
+		p.Errorf("%s\nprinted %v\nbut the page has %v", command, got, want)
+	}
+}
+
+func TestEquivalentCommandPrintsTheRecordsOfThePage(t *testing.T) {
+	shared.run(t, "felixctl topic create baskets --partitions 3")
+	produce(t, shared.kafka(t), "baskets", 3, 100)
+	p := shared.admin(t)
+	for _, query := range []string{"", "start=oldest", "start=offset&offset=90", "start=time&time=48h&shard=2"} {
+		p.open("/streams/default/baskets?" + query)
+		expectCommandPrintsTheList(p, shared)
+	}
+	p.click("Newer")
+	expectCommandPrintsTheList(p, shared)
+
+	shared.run(t, "felixctl produce baskets a --header source=web; felixctl produce baskets b --header website=x")
+	for _, query := range []string{"q=web", "q=customer-3", "q=customer-3&start=offset&offset=50", "q=order&filter=value.total>20"} {
+		p.open("/streams/default/baskets?" + query)
+		p.eval(`document.querySelector(".search").dataset.state === "done"`)
+		expectCommandPrintsTheList(p, shared)
+	}
+	p.click("Continue from here")
+	p.eval(`document.querySelector(".search").dataset.state === "done"`)
+	expectCommandPrintsTheList(p, shared)
+}
+
+func TestCopyButtonCopiesTheStoredText(t *testing.T) {
+	shared.run(t, "felixctl topic create letters --partitions 1")
+	producer, p := shared.kafka(t), shared.admin(t)
+	for offset, value := range []string{"Dear Anna,\r\nhello\r\n", "\nafter a line break", "{\"a\":\r\n 1}"} {
+		check(t, producer.ProduceSync(t.Context(), &kgo.Record{Topic: "letters", Value: []byte(value)}).FirstErr())
+		p.open(fmt.Sprint("/streams/default/letters/records/0/", offset))
+		p.eval(`(navigator.clipboard.writeText = async (text) => { window.copied = text }, true)`)
+		p.click("Copy")
+		if got := p.eval("window.copied"); got != value {
+			t.Errorf("copied %q, want %q", got, value)
+		}
+	}
+}
+
+func TestPagesMarkAnOfflinePartition(t *testing.T) {
+	c := newCluster(t, 3)
+	c.run(t, "felixctl topic create orders --partitions 3 --replication 1")
+	producer := c.kafka(t)
+	produce(t, producer, "orders", 3, 10)
+	commit(t, producer, "billing", "orders", 1, 1, 1)
+	p, tail := c.admin(t), c.admin(t)
+	tail.open("/streams/default/orders/tail")
+	tail.seeIn("#tail-status", "Live")
+
+	check(t, c.Nodes[2].Kill())
+	tail.seeIn("#tail-status", "1 partition unavailable")
+	p.open("/streams/default/orders/shards")
+	p.seeRow("unavailable", "none")
+	p.screenshot("offline-partitions")
+	p.click("Records")
+	p.see("Records of 1 partition", "are missing")
+	p.seeRecords(20, 0)
+	p.screenshot("offline-records")
+	p.fill("q", "order")
+	p.click("Show records")
+	p.seeIn("#progress", "20 matches", "The search is incomplete", "are missing")
+	p.click("Consumers")
+	p.seeRow("billing", "unknown at least 18; a partition is unavailable")
+	p.click("billing")
+	p.seeIn(".stat", "unknown", "a partition is unavailable")
+	p.screenshot("offline-group")
+
+	check(t, c.Nodes[2].Restart(t.Context()))
+	p.seeIn(".stat", "Total lag 27")
+	produce(t, producer, "orders", 3, 2)
+	tail.seeRecords(6, 0)
 }

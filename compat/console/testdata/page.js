@@ -56,3 +56,26 @@ async function settled(theme) {
   return matchMedia(`(prefers-color-scheme: ${theme})`).matches &&
     !document.getAnimations().some((a) => a instanceof CSSTransition);
 }
+
+// cutOff describes what does not fit into the open dialog or, without one, into the page. It returns "" if all does.
+function cutOff() {
+  const dialog = document.querySelector("dialog[open]"), root = dialog ?? document.documentElement;
+  const describe = (e, problem) => `${e.localName}.${e.className} ${problem}: ${textOf(e).slice(0, 60)}`;
+  const isAbbreviated = (e) => getComputedStyle(e).textOverflow === "ellipsis";
+  const boxes = [root, ...visible(root, ".card, .stat, .tabs, .notice, .facts > *, th, td, label, h1, h2, p, summary > *")];
+  return [
+    ...boxes.filter((e) => e.scrollWidth > e.clientWidth + 1 && e.clientWidth > 1 && !isAbbreviated(e))
+      .map((e) => describe(e, `is ${e.scrollWidth - e.clientWidth} pixels too narrow`)),
+    ...visible(root, "td, dd, summary > *").filter((e) => textOf(e).length > 16 && e.getBoundingClientRect().width < 90)
+      .map((e) => describe(e, "is squeezed")),
+    ...(dialog?.scrollHeight > dialog?.clientHeight + 1 ? [describe(dialog, "hides its buttons")] : []),
+  ].slice(0, 8).join("\n");
+}
+
+// onOneLine reports whether an element shows exactly text, unbroken and whole.
+const onOneLine = (text) => visible(document, "main *").some((e) => {
+  const range = document.createRange();
+  range.selectNodeContents(e);
+  return e.textContent === text && range.getClientRects().length === 1 &&
+    range.getBoundingClientRect().width <= e.getBoundingClientRect().width;
+});
