@@ -227,6 +227,9 @@ func loadRoles(r *request) (any, error) {
 	rules, err := r.loadRules()
 	list, names := roleList{ruleForm: r.ruleForm(rules)}, rules.names()
 	first, _ := slices.BinarySearch(names, r.raw("cursor"))
+	if first == len(names) && r.dropCursor() {
+		first = 0
+	}
 	if names = names[first:]; len(names) > pageSize {
 		names, list.NextCursor = names[:pageSize], names[pageSize]
 	}

@@ -107,6 +107,9 @@ func loadCacheKeys(r *request) (_ any, err error) {
 	if err == nil {
 		err = page.scan(r.ctx, cache, r.raw("prefix"))
 	}
+	if err == nil && len(page.keys) == 0 && !page.Partial && r.dropCursor() {
+		return loadCacheKeys(r)
+	}
 	if err == nil {
 		err = page.readValues(r.ctx, cache)
 	}

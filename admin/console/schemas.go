@@ -69,11 +69,14 @@ func loadSchemas(r *request) (any, error) {
 	if err := getFromRegistry(r.ctx, r, &names, "subjects"); err != nil {
 		return nil, err
 	}
-	text, first := strings.ToLower(r.value("search")), r.raw("cursor")
-	names = slices.DeleteFunc(names, func(name string) bool {
-		return name < first || !strings.Contains(strings.ToLower(name), text)
-	})
+	text := strings.ToLower(r.value("search"))
+	names = slices.DeleteFunc(names, func(name string) bool { return !strings.Contains(strings.ToLower(name), text) })
 	slices.Sort(names)
+	first, _ := slices.BinarySearch(names, r.raw("cursor"))
+	if first == len(names) && r.dropCursor() {
+		first = 0
+	}
+	names = names[first:]
 	list := schemaList{MayRegister: r.hasAny(auth.SchemaWrite, auth.TenantManage)}
 	if len(names) > pageSize {
 		names, list.NextCursor = names[:pageSize], names[pageSize]

@@ -3,6 +3,7 @@ package console
 import (
 	"context"
 	"fmt"
+	"io/fs"
 	"net/http"
 	"net/http/httptest"
 	"regexp"
@@ -12,6 +13,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // formFixture is a signed-in browser with a page whose form "create" counts how often it runs.
@@ -60,6 +63,19 @@ func (f *formFixture) wantRuns(want int64) {
 
 func (r testResponse) formID() string {
 	return regexp.MustCompile(`name="form_id" value="(.*?)"`).FindStringSubmatch(r.Body.String())[1]
+}
+
+func TestEveryFormOfASessionHasAnID(t *testing.T) {
+	postForm := regexp.MustCompile(`(?s)<form[^>]*method="post".*?</form>`)
+	testutil.Must(t, fs.WalkDir(assets, "templates", func(name string, _ fs.DirEntry, err error) error {
+		text, _ := assets.ReadFile(name) // fails only for a directory
+		for _, form := range postForm.FindAllString(string(text), -1) {
+			if !strings.Contains(form, `{{template "form-start"`) && !strings.Contains(form, `action="{{link "sign`) {
+				t.Errorf("%s has a form without form-start, which could act twice: %s", name, form)
+			}
+		}
+		return err
+	}))
 }
 
 func TestRepeatedFormEndsOnTheFirstResult(t *testing.T) {

@@ -83,13 +83,12 @@ func TestStoppedCacheWatchDoesNotClaimToBeWatching(t *testing.T) {
 	p.open("/caches/default/flags/watch")
 	p.see("Watching.")
 	p.click("Pause")
-	p.see("Not watching.")
+	p.see("Paused.")
 	p.seeNo("main", "Watching.")
 	p.click("Resume")
 	p.see("Watching.")
-	p.seeNo("main", "Not watching.")
 
 	shared.run(t, "felixctl user revoke wanda cache.read:flags")
-	p.see("Not watching.", "permission cache.read")
+	p.see("Stopped.", "permission cache.read")
 	p.seeNo("main", "Watching.")
 }

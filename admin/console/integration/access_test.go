@@ -47,6 +47,9 @@ func TestAccessForms(t *testing.T) {
 		addPolicy("plain", "cache.read", "cache:default/other/*")
 		b.post(nina, "action", "assign", "role", "plain").want(http.StatusOK, "cache:default/other/*")
 	})
+	t.Run("a page of roles that has emptied shows the first page", func(*testing.T) {
+		b.get("/access/roles?cursor=z").want(http.StatusOK, "cache:default/default/*").without("First page")
+	})
 	t.Run("every suggestion is accepted", func(t *testing.T) {
 		const role = "/access/roles/role:all"
 		options := regexp.MustCompile(`data-actions="(.*?)">(.*?)<`).FindAllStringSubmatch(b.get(role).body, -1)

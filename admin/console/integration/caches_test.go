@@ -58,6 +58,7 @@ func TestCaches(t *testing.T) {
 		if got, pages := b.collect("/caches/default/c?prefix=k", `entry\?key=(\w+)`); !slices.Equal(got, want) || pages != 3 {
 			t.Errorf("got %d pages with %v", pages, got)
 		}
+		b.get("/caches/default/c?cursor=z").want(http.StatusOK, "k000").without("First page")
 	})
 	t.Run("an edit does not overwrite an unseen change", func(*testing.T) {
 		const path = "/caches/default/c/entry?key=shared"
