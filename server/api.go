@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/felixlog/felix/admin/action"
 	"github.com/felixlog/felix/admin/api"
 	"github.com/felixlog/felix/admin/backup/archive"
 	"github.com/felixlog/felix/admin/console/brokers"
@@ -19,7 +20,7 @@ import (
 var _ api.Controller = (*controller.Controller)(nil)
 
 // serveAPI starts serving the control-plane API, if it has a listener or brokers can relay requests to it.
-func (n *Node) serveAPI(b *brokers.Client, now func() time.Time) error {
+func (n *Node) serveAPI(consoleBrokers, apiBrokers *brokers.Client, now func() time.Time) error {
 	l := &n.listeners
 	isController := n.config.HasRole(config.RoleController)
 	servesBrokers := isController && n.peers != nil
@@ -35,7 +36,7 @@ func (n *Node) serveAPI(b *brokers.Client, now func() time.Time) error {
 	if err != nil {
 		return err
 	}
-	web, err := n.openConsole(b, n.clock.Corrected) // its sessions renew their tokens before they expire
+	web, err := n.openConsole(consoleBrokers, n.clock.Corrected) // its sessions renew their tokens before they expire
 	if err != nil {
 		return fmt.Errorf("create the console: %w", err)
 	}
@@ -60,7 +61,8 @@ func (n *Node) serveAPI(b *brokers.Client, now func() time.Time) error {
 
 		Mirrors: n.services.mirrors, Queues: n.queueLister(), Console: web, QueueDefaults: n.config.Queues.Defaults(),
 		Release: release.Cluster{Client: leader.Client{RPC: n.rpc, Image: n.controller.Image}}.Release,
-		Access:  n.auth.access, Audit: n.auth.audit, Providers: n.auth.providers,
+		Shards:  action.Cluster{Client: leader.Client{RPC: n.rpc, Image: n.controller.Image}}, Kafka: apiBrokers.Connect,
+		Access: n.auth.access, Audit: n.auth.audit, Providers: n.auth.providers,
 		TokenTTL: c.TokenTTL, RefreshTokenTTL: c.RefreshTokenTTL,
 		Bootstrap: api.BootstrapOptions{
 			Token: c.BootstrapToken, Previous: c.BootstrapPrevious, DevTokens: c.DevTokens, TLS: bootstrapTLS,

@@ -12,17 +12,19 @@ import (
 
 	"github.com/felixlog/felix/admin/console"
 	"github.com/felixlog/felix/admin/console/brokers"
+	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/kafkaproto"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/datadir"
 	"github.com/felixlog/felix/server/internal/devmode"
 )
 
-// connectConsoles lets the console of every node use this node's Kafka server. It returns the connection to the brokers
-// for this node's console.
-func (n *Node) connectConsoles() *brokers.Client {
+// connectBrokers lets the console or the API of every node use this node's Kafka server, with the tokens that verifier
+// accepts. It returns the connection to the brokers for this node.
+func (n *Node) connectBrokers(service string, verifier *access.Verifier) *brokers.Client {
 	b := &brokers.Client{
 		RPC: n.rpc, Peers: n.peers, Image: n.controller.Image, Targets: n.brokers().Targets, Now: n.clock.Now,
+		KafkaService: service,
 	}
 	if n.services.native != nil {
 		b.NativeAddr = config.Dialable(n.listeners.addrs.Native)
@@ -30,7 +32,9 @@ func (n *Node) connectConsoles() *brokers.Client {
 	if n.services.kafka == nil {
 		return b
 	}
-	v := kafkaproto.Verifiers{Authenticator: n.auth.clients(&n.config.Kafka, n.controller.Image)}
+	clients := n.auth.clients(&n.config.Kafka, n.controller.Image)
+	clients.Tokens = verifier
+	v := kafkaproto.Verifiers{Authenticator: clients}
 	security := kafkaproto.Listener{Name: n.listeners.kafka[0].Name, Verifier: v, VerifyToken: v.VerifyToken}
 	local, remote := b.ListenKafka()
 	n.services.acceptKafka(&n.tasks, local, security)

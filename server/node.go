@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
 
+	"github.com/felixlog/felix/admin/action"
 	"github.com/felixlog/felix/admin/backup/archive"
 	"github.com/felixlog/felix/admin/console/brokers"
 	"github.com/felixlog/felix/admin/health"
@@ -192,7 +193,8 @@ func openTierStore(ctx context.Context, c *config.Config) (objectstore.Store, er
 
 // openAPI completes what the API depends on, and serves it.
 func (n *Node) openAPI(ctx context.Context, fresh bool, now func() time.Time) error {
-	consoleBrokers := n.connectConsoles()
+	consoleBrokers := n.connectBrokers(brokers.ConsoleService, n.auth.broker)
+	apiBrokers := n.connectBrokers(brokers.APIService, n.auth.api)
 	if fresh && n.peers == nil { // a member has claimed the directory in RecordCluster
 		err := datadir.Claim(n.config.DataDir, n.config.NodeID, datadir.Membership{})
 		if err != nil {
@@ -205,7 +207,7 @@ func (n *Node) openAPI(ctx context.Context, fresh bool, now func() time.Time) er
 		}
 	}
 	// Serve the API only after the development key is published, so that it never rejects a development token.
-	if err := n.serveAPI(consoleBrokers, now); err != nil {
+	if err := n.serveAPI(consoleBrokers, apiBrokers, now); err != nil {
 		return err
 	}
 	if n.services.console != nil {
@@ -243,6 +245,9 @@ func (n *Node) serveCalls(ctx context.Context) {
 	n.tasks.onStop(release.Node{
 		Broker: n.broker, Transactions: n.services.txns.Coordinator,
 		Groups: n.services.groups, Queues: n.services.queues,
+	}.Serve(n.rpc))
+	n.tasks.onStop(action.Node{
+		Broker: n.broker, Queues: n.services.queues, MaxDecodedBytes: n.maxStoredDecodedBytes(),
 	}.Serve(n.rpc))
 	lags := &brokers.LagRecorder{Queues: n.services.queues.EachLag, Now: n.clock.Now}
 	if n.services.groups != nil {

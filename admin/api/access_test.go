@@ -72,6 +72,7 @@ func TestAuthorizationMatrix(t *testing.T) {
 				// All other permissions combined must not be sufficient.
 				others := slices.DeleteFunc(slices.Clone(all), func(perm string) bool {
 					return perm == e.perm || e.perm == permQueues && perm == permStream ||
+						strings.HasPrefix(e.perm, "kafka.") && (perm == permTenant || strings.HasPrefix(perm, "kafka.")) ||
 						rt.auth == authTenantOrOperator && perm == permOperator ||
 						strings.HasPrefix(perm, "rbac.view:") &&
 							strings.HasPrefix(e.perm, "rbac.view:") ||

@@ -35,7 +35,7 @@ func (s *Server) recordFailure(a audit.Actor, reason, detail string) {
 
 // auditChange records an authenticated write that succeeded or whose outcome is unknown.
 func (c *call) auditChange(a response, err error) {
-	if c.route.method == http.MethodGet || c.identity == nil && !c.route.isBootstrap() {
+	if c.route.method == http.MethodGet || c.previews || c.identity == nil && !c.route.isBootstrap() {
 		return
 	}
 	if err != nil {

@@ -31,7 +31,7 @@ func (c *call) authorizeCache(namespace, cache string) error {
 
 func listCaches(c *call) (response, error) {
 	tenant, namespace := c.params["tenant"], c.params["namespace"]
-	selects, err := c.parseSelection(auth.CacheManage, "cache", c.mayUseCache)
+	selects, err := c.parseSelection(auth.CacheManage, auth.CacheRead, "cache", c.mayUseCache)
 	if err != nil {
 		return response{}, err
 	}
@@ -79,6 +79,8 @@ func getCache(c *call) (response, error) {
 			return ok(cacheOf(k)), nil
 		}
 		return response{}, cacheNotFound(namespace, name)
+	} else if visible && !c.identity.Grants.AllowedCache(auth.CacheManage, c.params["tenant"], namespace, name) {
+		return response{}, c.forbid(auth.CacheRead, "cache:"+c.params["tenant"]+"/"+truncate(namespace)+"/"+truncate(name))
 	}
 	k, err := c.cache()
 	if err != nil {

@@ -184,6 +184,25 @@ var endpoints = map[string]endpoint{
 		exists: "ns s", missing: "ns x", perm: permStream, ok: 204, absent: 404,
 	},
 
+	"POST /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}/trim": { // s is in memory
+		exists: "ns s", missing: "ns x", body: `{}`, perm: permStream, ok: 409, absent: 404,
+	},
+	"POST /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}/delete": {
+		exists: "ns s", missing: "ns x", query: "?dry_run=true", body: `{}`, perm: permStream, ok: 200, absent: 404,
+	},
+	"POST /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}/change": {
+		exists: "ns s", missing: "ns x", body: `{"settings":{}}`, perm: permStream, ok: 200, absent: 404,
+	},
+	"POST /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}/seek-queue": {
+		exists: "ns s", missing: "ns x", body: `{"group":"g"}`, perm: permQueues, ok: 400, absent: 404,
+	},
+	"POST /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}/delete-queue": {
+		exists: "ns s", missing: "ns x", body: `{"group":"g"}`, perm: permQueues, ok: 400, absent: 404,
+	},
+	"POST /v1/tenants/{tenant}/reset-group":  {body: `{"group":""}`, perm: "kafka.read:kafka-group:acme/*", ok: 400},
+	"POST /v1/tenants/{tenant}/delete-group": {body: `{"group":""}`, perm: "kafka.delete:kafka-group:acme/*", ok: 400},
+	"POST /v1/topic-defaults/change":         {body: `{"configs":{}}`, perm: permNodeManage, ok: 200},
+
 	"GET /v1/tenants/{tenant}/namespaces/{namespace}/caches": {
 		exists: "ns", missing: "n2", perm: permCache, ok: 200, absent: 404,
 	},

@@ -65,6 +65,9 @@ func TestHangingStoreFailsOnlyWrites(t *testing.T) {
 		if rt.operationID() == "patchTopicConfigs" { // s is in memory
 			path, body = strings.Replace(path, "/s/", "/idle/", 1), `{"set":{"retention.ms":"-1"}}`
 		}
+		if slices.ContainsFunc(actionRoutes(), func(a route) bool { return a.path == rt.path }) {
+			continue // see TestActionsFailWhileTheStoreHangs
+		}
 		began := time.Now()
 		res := r.do(rt.method, path+e.query, r.tokenFor(rt), body)
 		if elapsed := time.Since(began); elapsed > 30*time.Second {

@@ -80,7 +80,7 @@ func newFixture(t *testing.T, change ...func(*Options)) *fixture {
 	}
 	opts := Options{
 		Controller: r.c, Verifier: verifier, Registerer: r.registry, Now: func() time.Time { return r.now },
-		Queues: fakeQueues{}, Mirrors: fakeMirrors{},
+		Queues: fakeQueues{}, Shards: &fakeShards{}, Mirrors: fakeMirrors{},
 		Backup: fakeBackupSource{},
 		Release: func(context.Context, apitypes.Release, bool) apitypes.Released {
 			return apitypes.Released{Items: []apitypes.ReleasedItem{}}

@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"net/http"
+	"net/netip"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/admin/backup"
+	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/auth/idp"
@@ -91,6 +93,11 @@ type Options struct {
 	Usage func(ctx context.Context, tenant string) (usage metadata.TenantUsage, partial bool)
 	// Queues serves the queue listings. If it is nil, they are unavailable.
 	Queues Queues
+	// Shards serves the destructive actions. Their routes require it.
+	Shards Shards
+	// Kafka returns a client of the Kafka front end that acts with a token of this API, for a caller at an address. If
+	// it is nil, the actions on Kafka groups are unavailable.
+	Kafka func(token string, from netip.Addr) (*kafka.Client, error)
 	// QueueDefaults holds the settings of a queue that has none of its own.
 	QueueDefaults metadata.QueueSettings
 	// Mirrors serves the routes of mirrors. If it is nil, they are unavailable.

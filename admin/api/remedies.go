@@ -20,7 +20,7 @@ func (h *healthView) shardRemedy(s shard, r *apitypes.Replication) string {
 		return remedy
 	}
 	if h.awaitsCatchUp(s, r) {
-		if len(r.Unavailable) > 0 {
+		if slices.ContainsFunc(s.partition().Replicas, h.restartable) {
 			return "writes wait for a replica to catch up; restart the unavailable node to resume them sooner"
 		}
 		return "writes wait for a replica to catch up; if that is slow, check its node's network and disk"
@@ -51,6 +51,12 @@ func (h *healthView) shardRemedy(s shard, r *apitypes.Replication) string {
 		return "check the log and the disk of the halted node; do not delete its files, which may be the only good copy"
 	}
 	return h.replicaCountRemedy(s)
+}
+
+// restartable reports whether b is unavailable, but can return. A node that was removed cannot.
+func (h *healthView) restartable(b ids.BrokerID) bool {
+	n, _ := h.image.Node(b)
+	return h.unavailable(b) && !n.Removed
 }
 
 // readinessRemedy returns the advice for a shard, whose state is r, that waits for a node that has returned, or "".
@@ -88,14 +94,14 @@ func (h *healthView) replicaCountRemedy(s shard) string {
 	const restart = "restart the unavailable node, or add a node and run felixctl node rm"
 	p := s.partition()
 	switch planned := p.Planned(); {
-	case slices.ContainsFunc(planned, h.unavailable):
+	case slices.ContainsFunc(planned, h.restartable):
 		return restart
 	case len(learners(p)) > 0 && h.image.MoveControl().CopiesPaused:
 		return "copying is paused; run felixctl placement resume"
-	case len(planned) >= s.desiredReplicas():
+	case len(planned) >= s.desiredReplicas() && !slices.ContainsFunc(planned, h.unavailable):
 		return "wait for the replicas to catch up"
 	}
-	// The shard needs more replicas than it has been assigned.
+	// The shard needs more replicas than it has been assigned, or one of them is on a node that was removed.
 	var usable int
 	var down []ids.BrokerID
 	for _, n := range h.image.Nodes() {

@@ -40,7 +40,7 @@ var apiRoutes []route
 
 func init() {
 	apiRoutes = slices.Concat(newAPIRoutes(), userRoutes(), tokenRoutes(), issuerRoutes(),
-		scalingRoutes(), queueRoutes(), quotaRoutes(), backupRoutes(), mirrorRoutes(), tierRoutes())
+		scalingRoutes(), queueRoutes(), quotaRoutes(), backupRoutes(), mirrorRoutes(), tierRoutes(), actionRoutes())
 }
 
 // allRoutes returns the routes of both listeners, including optional ones.

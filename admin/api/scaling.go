@@ -2,8 +2,10 @@ package api
 
 import (
 	"cmp"
+	"fmt"
 	"net/http"
 	"slices"
+	"strconv"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
@@ -43,8 +45,12 @@ func scalingRoutes() []route {
 		{
 			method: http.MethodDelete, path: "/v1/nodes/{node}", auth: authAnyTenant, perm: perm,
 			summary: "Remove a broker that is drained or down (a dry run includes the drain)", handle: removeNode,
-			query: dryRun, extraErrors: nodeErrors,
-			responses: map[int]any{http.StatusNoContent: nil, http.StatusOK: apitypes.NodeChange{}},
+			query: append(dryRun, parameter{
+				name: "unplaceable", schema: object{"type": "integer", "minimum": 0},
+				description: "Reject the removal if it leaves more shards without a broker for a replica than this.",
+			}),
+			extraErrors: nodeErrors,
+			responses:   map[int]any{http.StatusNoContent: nil, http.StatusOK: apitypes.NodeChange{}},
 		},
 		{
 			method: http.MethodPost, path: "/v1/placement/rebalance", auth: authAnyTenant, perm: perm,
@@ -135,13 +141,70 @@ func removeNode(c *call) (response, error) {
 			return response{}, err
 		}
 	}
-	switch {
-	case !dryRun:
-		return c.execute(cmd)
-	case n.Live:
-		return c.changeNode(metadata.DrainNode{ID: n.ID, Draining: true}, dryRun)
+	if dryRun {
+		return c.previewRemoval(&n, cmd)
 	}
-	return c.changeNode(cmd, dryRun)
+	if err := c.checkUnplaceable(cmd); err != nil {
+		return response{}, err
+	}
+	return c.execute(cmd)
+}
+
+// previewRemoval includes the drain of a live node.
+func (c *call) previewRemoval(n *metadata.Node, removal metadata.RemoveNode) (_ response, err error) {
+	cmd := metadata.Command(removal)
+	if n.Live {
+		cmd = metadata.DrainNode{ID: n.ID, Draining: true}
+	}
+	if c.image, err = c.applyOrPreview(cmd, true); err != nil {
+		return response{}, err
+	}
+	after, _ := c.image.NodeByID(removal.ID)
+	out := apitypes.NodeChange{PlacedNode: c.nodeOf(after), Forecast: c.forecast(c.image, true)}
+	warn := func(format string, args ...any) { out.Warnings = append(out.Warnings, fmt.Sprintf(format, args...)) }
+	if out.Unplaceable > 0 && n.Live {
+		warn("without node %s, %s: add a node first", n.ID, out.UnplaceableNote())
+	} else if out.Unplaceable > 0 {
+		warn("%s; they will be under-replicated until a node is added", out.UnplaceableNote())
+	}
+	if voters := c.voters(); len(voters) == 3 && slices.Contains(voters, n.ID) {
+		warn(`only two controllers will remain, and Raft needs both of them: see "Add a controller" in docs/guides/cluster.md`)
+	}
+	warn("node %s can never return as it is: it would need a new certificate and an empty data directory", n.ID)
+	return ok(out), nil
+}
+
+// checkUnplaceable rejects a removal that leaves more shards short of a replica than its preview has shown.
+func (c *call) checkUnplaceable(cmd metadata.RemoveNode) error {
+	text, err := c.query("unplaceable")
+	if err != nil || text == "" {
+		return err
+	}
+	accepted, err := strconv.Atoi(text)
+	if err != nil || accepted < 0 {
+		return badRequest("unplaceable must be a number of shards")
+	}
+	after, err := c.applyOrPreview(cmd, true)
+	if err != nil {
+		return err
+	}
+	// The removal of a drained node takes no replica away, whatever the state of the others.
+	if n, _ := c.image.NodeByID(cmd.ID); c.image.Copies(n.Broker) == 0 {
+		return nil
+	}
+	if f := c.forecast(after, true); f.Unplaceable > accepted {
+		return changed("without node %s, %s, which the preview did not show", cmd.ID, f.UnplaceableNote())
+	}
+	return nil
+}
+
+func (c *call) voters() (voters []ids.NodeID) {
+	for _, m := range c.server.opts.Controller.Members(c.ctx) {
+		if m.Voter {
+			voters = append(voters, m.ID)
+		}
+	}
+	return voters
 }
 
 // revokeNode accepts any ID, because a node can have a certificate without having registered.
@@ -159,12 +222,7 @@ func revokeNode(c *call) (response, error) {
 // remainingVoters returns the running controllers other than id, or nil if id is not a voter. It fails unless they are
 // a majority of the current group, which must commit the removal after that node has exited.
 func (c *call) remainingVoters(id ids.NodeID) (running []ids.NodeID, err error) {
-	var voters []ids.NodeID
-	for _, m := range c.server.opts.Controller.Members(c.ctx) {
-		if m.Voter {
-			voters = append(voters, m.ID)
-		}
-	}
+	voters := c.voters()
 	if !slices.Contains(voters, id) {
 		return nil, nil
 	}

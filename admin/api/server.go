@@ -200,6 +200,7 @@ type call struct {
 	identity *auth.Identity  // nil on unauthenticated routes
 	verified *auth.Identity  // as authenticated; refresh derives identity from it
 	body     any             // decoded by readBody and written to the audit log, so it must not hold secrets
+	previews bool            // the call is the dry run of an action, which is not audited
 	releases []func()        // release the slots that the call holds
 	written  func()          // if not nil, called after the response is written
 }

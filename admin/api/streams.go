@@ -102,7 +102,7 @@ func isUserStream(t *metadata.Topic) bool { return t != nil && !t.Internal }
 
 func listStreams(c *call) (response, error) {
 	tenant, namespace := c.params["tenant"], c.params["namespace"]
-	selects, err := c.parseSelection(auth.StreamManage, "stream", func(name string) bool {
+	selects, err := c.parseSelection(auth.StreamManage, auth.StreamSubscribe, "stream", func(name string) bool {
 		return c.mayUseStream(namespace, name)
 	})
 	if err != nil {
@@ -198,15 +198,22 @@ func streamNotFound(namespace, name string) error {
 // visibleStream returns the stream named in the path. With the visible parameter, any permission to use it suffices.
 func visibleStream(c *call) (*metadata.Topic, error) {
 	namespace, name := c.params["namespace"], c.params["stream"]
-	if visible, err := c.boolQuery("visible"); err != nil {
+	tenant, grants := c.params["tenant"], c.identity.Grants
+	object := "stream:" + tenant + "/" + truncate(namespace) + "/" + truncate(name)
+	switch visible, err := c.boolQuery("visible"); {
+	case err != nil:
 		return nil, err
-	} else if visible && c.identity.Grants.MayDescribeStream(c.params["tenant"], namespace, name) {
-		if t := c.image.Topic(c.params["tenant"], namespace, name); isUserStream(t) {
-			return t, nil
-		}
-		return nil, streamNotFound(namespace, name)
+	case !visible:
+		return c.stream(auth.KafkaDescribe)
+	case grants.DeniedTopic(auth.KafkaDescribe, namespace, name):
+		return nil, c.forbid(auth.KafkaDescribe, object+", which an ACL denies")
+	case !grants.MayDescribeStream(tenant, namespace, name):
+		return nil, c.forbid(auth.StreamSubscribe, object) // the least that would be enough
 	}
-	return c.stream(auth.KafkaDescribe)
+	if t := c.image.Topic(tenant, namespace, name); isUserStream(t) {
+		return t, nil
+	}
+	return nil, streamNotFound(namespace, name)
 }
 
 func getStream(c *call) (response, error) {
@@ -337,22 +344,14 @@ func patchStream(c *call) (response, error) {
 		return response{}, err
 	}
 	ref := metadata.TopicRef{Tenant: c.params["tenant"], Namespace: c.params["namespace"], Name: c.params["stream"]}
-	cmd := metadata.UpdateStream{
-		Stream: ref, Durable: req.Durable, ReplicationFactor: int16(valueOr(req.ReplicationFactor, 0)),
-	}
-	if req.Delivery != nil {
-		cmd.Delivery = new(metadata.Delivery)
-	}
-	err := cmp.Or(
+	cmd, err := updateCommand(ref, &req.StreamPatch)
+	err = cmp.Or(
 		immutable("stream", req.Stream),
 		immutable("kind", req.Kind),
 		immutable("shards", req.Shards),
-		checkRange("replication_factor", req.ReplicationFactor, metadata.MaxStreamReplicas),
 		immutable("region", req.Region),
 		immutable("routing", req.Routing),
-		parseEnum(&cmd.Consistency, req.Consistency, parseConsistency),
-		parseRetentionPatch(&cmd, req.Retention),
-		parseEnum(cmd.Delivery, req.Delivery, metadata.ParseDelivery),
+		err,
 	)
 	if err != nil {
 		return response{}, err
@@ -362,6 +361,22 @@ func patchStream(c *call) (response, error) {
 		return response{}, err
 	}
 	return ok(c.streamOf(item.Topic)), nil
+}
+
+func updateCommand(ref metadata.TopicRef, req *apitypes.StreamPatch) (metadata.Command, error) {
+	cmd := metadata.UpdateStream{
+		Stream: ref, Durable: req.Durable, ReplicationFactor: int16(valueOr(req.ReplicationFactor, 0)),
+	}
+	if req.Delivery != nil {
+		cmd.Delivery = new(metadata.Delivery)
+	}
+	err := cmp.Or(
+		checkRange("replication_factor", req.ReplicationFactor, metadata.MaxStreamReplicas),
+		parseEnum(&cmd.Consistency, req.Consistency, parseConsistency),
+		parseRetentionPatch(&cmd, req.Retention),
+		parseEnum(cmd.Delivery, req.Delivery, metadata.ParseDelivery),
+	)
+	return cmd, err
 }
 
 func deleteStream(c *call) (response, error) {

@@ -63,6 +63,13 @@ func (rt *route) decodeOptions() json.Options { return json.RejectUnknownMembers
 // parameter, or a field although the route has no body.
 func (c *call) rejectUnusedInput() error {
 	rt := c.route
+	declares := func(name string) bool {
+		return slices.ContainsFunc(rt.query, func(p parameter) bool { return p.name == name })
+	}
+	// Ignoring this parameter would make the change that the caller only wants to preview.
+	if rt.method != http.MethodGet && !declares("dry_run") && c.request.URL.Query().Has("dry_run") {
+		return badRequest("unknown query parameter dry_run: this route has no dry run")
+	}
 	if !rt.isStrict() {
 		return nil
 	}
@@ -71,7 +78,7 @@ func (c *call) rejectUnusedInput() error {
 		return badRequest("the query string is invalid")
 	}
 	for _, name := range slices.Sorted(maps.Keys(query)) {
-		if !slices.ContainsFunc(rt.query, func(p parameter) bool { return p.name == name }) {
+		if !declares(name) {
 			return badRequest("unknown query parameter %s", truncate(name))
 		}
 	}

@@ -97,24 +97,11 @@ func patchTopicConfigs(c *call) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	if !t.Durable {
-		return response{}, badRequest("%s is in memory, so it has no topic configs", t.FullName())
+	cmd, err := configsCommand(t, &req)
+	if err != nil {
+		return response{}, err
 	}
-	if len(req.Set)+len(req.Reset) > kafkaconfig.MaxOverrides {
-		return response{}, badRequest("a request can change at most %d configs", kafkaconfig.MaxOverrides)
-	}
-	change := metadata.TopicConfigChange{Topic: metadata.TopicRef{ID: t.ID, Tenant: t.Tenant}}
-	for _, name := range slices.Sorted(maps.Keys(req.Set)) {
-		change.Changes = append(change.Changes,
-			kafkaconfig.ConfigChange{Name: name, Op: kafkaconfig.ConfigSet, Value: req.Set[name]})
-	}
-	for _, name := range req.Reset {
-		if _, both := req.Set[name]; both || kafkaconfig.TopicConfigByName(name) == nil {
-			return response{}, badRequest("cannot reset %s: it is unknown, or is also in set", truncate(name))
-		}
-		change.Changes = append(change.Changes, kafkaconfig.ConfigChange{Name: name, Op: kafkaconfig.ConfigDelete})
-	}
-	item, err := c.proposeItem(metadata.SetTopicConfigs{Topics: []metadata.TopicConfigChange{change}})
+	item, err := c.proposeItem(cmd)
 	if err != nil {
 		return response{}, err
 	}
@@ -122,6 +109,32 @@ func patchTopicConfigs(c *call) (response, error) {
 		return ok(apitypes.TopicConfigs{Effective: map[string]string{}}), nil
 	}
 	return ok(topicConfigsOf(item.Topic)), nil
+}
+
+func configsCommand(t *metadata.Topic, req *apitypes.TopicConfigsPatch) (metadata.Command, error) {
+	if !t.Durable {
+		return nil, badRequest("%s is in memory, so it has no topic configs", t.FullName())
+	}
+	changes, err := configChanges(req, func(name string) bool { return kafkaconfig.TopicConfigByName(name) != nil })
+	change := metadata.TopicConfigChange{Topic: metadata.TopicRef{ID: t.ID, Tenant: t.Tenant}, Changes: changes}
+	return metadata.SetTopicConfigs{Topics: []metadata.TopicConfigChange{change}}, err
+}
+
+// configChanges converts req. The controller validates the values, and the names that are set.
+func configChanges(req *apitypes.TopicConfigsPatch, known func(string) bool) (all []kafkaconfig.ConfigChange, _ error) {
+	if len(req.Set)+len(req.Reset) > kafkaconfig.MaxOverrides {
+		return nil, badRequest("a request can change at most %d configs", kafkaconfig.MaxOverrides)
+	}
+	for _, name := range slices.Sorted(maps.Keys(req.Set)) {
+		all = append(all, kafkaconfig.ConfigChange{Name: name, Op: kafkaconfig.ConfigSet, Value: req.Set[name]})
+	}
+	for _, name := range req.Reset {
+		if _, both := req.Set[name]; both || !known(name) {
+			return nil, badRequest("cannot reset %s: it is unknown, or is also in set", truncate(name))
+		}
+		all = append(all, kafkaconfig.ConfigChange{Name: name, Op: kafkaconfig.ConfigDelete})
+	}
+	return all, nil
 }
 
 func getTopicConfigs(c *call) (response, error) {

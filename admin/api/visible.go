@@ -19,12 +19,16 @@ var (
 
 // parseSelection authorizes a list of streams or caches, and returns a function that selects its items.
 func (c *call) parseSelection(
-	manage auth.Action, kind string, mayUse func(name string) bool,
+	manage, read auth.Action, kind string, mayUse func(name string) bool,
 ) (selects func(name string, mayManage bool) bool, err error) {
 	namespace := c.params["namespace"]
 	visible, err := c.boolQuery("visible")
 	if err == nil && (!visible || !c.mayUseNamespace(namespace)) {
-		err = c.authorizeAny(manage, "at least one "+kind+" in namespace "+truncate(namespace),
+		required := manage
+		if visible {
+			required = read // the least that would be enough; the caller has nothing in the namespace
+		}
+		err = c.authorizeAny(required, "at least one "+kind+" in namespace "+truncate(namespace),
 			func(o auth.Object) bool { return o.Namespace == auth.Any || o.Namespace == namespace })
 	}
 	if err != nil {

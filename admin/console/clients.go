@@ -68,6 +68,9 @@ func (a apiClient) send(ctx context.Context, method, path string, in any) (*reco
 		if err := json.Unmarshal(resp.Bytes(), &e); err != nil {
 			e.Message = http.StatusText(resp.status)
 		}
+		if e.Code == apitypes.CodeInUse {
+			return nil, risky("%s", e.Message)
+		}
 		return nil, &problem{resp.status, e.Message}
 	}
 	return resp, nil

@@ -26,7 +26,7 @@ func TestCommandIsQuotedForAShell(t *testing.T) {
 // sampleForm has a value for each field and path parameter of any action. Each of sampleVariants replaces some.
 const sampleForm = "ns=shop&stream=orders&cache=sessions&group=billing&id=id-1&name=new&user=ann&subject=user:ann" +
 	"&shards=3&replicas=3&replication=3&consistency=Quorum&max_age=7d&max_size=1GiB&key=k&value=5&shard=1&headers=a=b" +
-	"&ttl=1m&delta=2&to=earliest&topic=orders&time=2026-01-31&offset=7&job=1:7&positions=0:5&destination=node-2" +
+	"&ttl=1m&delta=2&to=earliest&topic=orders&time=2026-01-31&offset=7&job=1:7&previewed=%7B%22offsets%22:%7B%220%22:5%7D%7D&destination=node-2" +
 	"&source=node-1&role=role:a&roles=role:a&member=user:ann&allow=stream.subscribe&object=cluster:*" +
 	"&config=retention.ms&before=7&max-attempts=3&max-in-flight=9&visibility=90s&backoff=&old-backoff=1s&dead-letter-topic=failed&order=key"
 

@@ -9,10 +9,8 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/auth"
-	"github.com/felixlog/felix/internal/ids"
 )
 
 func groupScreens() []screen {
@@ -69,6 +67,7 @@ type group struct {
 
 	CoordinatorNode string
 	MayDelete       bool
+	Deletion        preview
 	History         []chartPoint
 }
 
@@ -264,41 +263,8 @@ func loadGroup(r *request) (any, error) {
 	g.CoordinatorNode = r.console.opts.NodeName(g.Coordinator.ID)
 	g.History = r.lagChart(g.Name, g.IsShare(), g.lagSeries())
 	g.MayDelete = r.grants().AllowedKafka(auth.KafkaDelete, auth.KafkaGroupObject, r.path("group"))
+	if g.MayDelete && r.screen.template == "group" && !r.isBackground() {
+		g.Deletion = previewGroupDeletion(r)
+	}
 	return g, nil
-}
-
-// claimedJobs counts the claims in the queues of a share group. Native and HTTP workers are not its members.
-func (r *request) claimedJobs(c *kafka.Client, group string) (n int, _ error) {
-	topics, err := c.QueueTopics(r.ctx, group)
-	for _, topic := range topics {
-		var s apitypes.Stream
-		s.Namespace, s.Stream = ids.ParseStreamName(topic)
-		queues, listErr := r.queuesOf(s)
-		err = cmp.Or(err, listErr)
-		for _, q := range queues {
-			if q.Group == group {
-				n += q.Total().InFlight
-			}
-		}
-	}
-	return n, err
-}
-
-func deleteGroup(r *request) (outcome, error) {
-	c, err := r.groupAdmin()
-	if err != nil {
-		return outcome{}, err
-	}
-	name := r.path("group")
-	if !r.forced() {
-		switch n, err := r.claimedJobs(c, name); {
-		case err != nil:
-			return outcome{}, risky("The group may have claimed jobs: %v", err)
-		case n > 0:
-			return outcome{}, risky("The group has %s. Stop its workers first.", plural(int64(n), "claimed job"))
-		}
-	}
-	_, err = c.Admin.DeleteGroup(r.ctx, name)
-	return outcome{message: "Deleted group " + name + ".", next: link("groups")},
-		kafka.Wrap("delete group "+name, err, "")
 }

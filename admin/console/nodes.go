@@ -109,6 +109,13 @@ type nodePage struct {
 	// The progress of a drain. The cluster does not store the initial number of shards, so the URL carries it.
 	Total, Done int64
 	MayManage   bool
+	Removal     nodeRemoval
+}
+
+// nodeRemoval is the preview of a removal.
+type nodeRemoval struct {
+	preview
+	Unplaceable int // the shards that the user accepts to be short of a replica
 }
 
 func loadNode(r *request) (any, error) {
@@ -122,6 +129,9 @@ func loadNode(r *request) (any, error) {
 		return nil, notFound("Node %s does not exist.", id)
 	}
 	page := nodePage{member: members[i], MayManage: r.grants().AllowedNode(auth.NodeManage, id)}
+	if page.MayManage && !r.isBackground() { // a refresh leaves the dialogs alone
+		page.Removal = previewRemoval(r, page.member)
+	}
 	total, _ := r.number("of", 0) // a malformed total only affects the progress bar
 	page.Total = max(total, page.Remaining())
 	page.Done = page.Total - page.Remaining()
@@ -145,8 +155,7 @@ func drainNode(r *request) (outcome, error) {
 	}
 	if change.Unplaceable > 0 {
 		return outcome{},
-			invalid("Without %s, there are too few brokers with disk space for the replicas of %s. Add a node first.",
-				id, plural(int64(change.Unplaceable), "partition"))
+			invalid("Without %s, %s. Add a node first.", id, change.UnplaceableNote())
 	}
 	err = r.rest(http.MethodPost, apiPath("nodes", id, "drain"), nil, &change)
 	next := fmt.Sprintf("%s?of=%d", link("nodes", id), member{PlacedNode: change.PlacedNode}.Remaining())
@@ -165,15 +174,37 @@ func undrainNode(r *request) (outcome, error) {
 	return out, nil
 }
 
+func previewRemoval(r *request, m member) (removal nodeRemoval) {
+	defer r.limitTimeTo(detailTimeout)()
+	var change apitypes.NodeChange
+	err := r.rest(http.MethodDelete, apiPath("nodes", m.NodeID)+"?dry_run=true", nil, &change)
+	removal.Error, removal.Warnings = messageOf(err), change.Warnings
+	switch {
+	case m.Placement.Routable:
+		removal.Summary = "remove " + m.NodeID + " and make it exit, if it has been drained"
+	case change.Total > 0:
+		removal.Summary = "remove " + m.NodeID + ", and rebuild the replicas of " + plural(int64(change.Total), "partition") +
+			" on the other nodes"
+	default:
+		removal.Summary = "remove " + m.NodeID
+	}
+	if !m.Placement.Routable { // otherwise the preview is that of a drain, and must not apply if the node fails meanwhile
+		removal.Unplaceable = change.Unplaceable
+	}
+	return removal
+}
+
 // removeNode removes a broker that is drained or down.
 func removeNode(r *request) (outcome, error) {
 	id := r.path("id")
-	if err := r.rest(http.MethodDelete, apiPath("nodes", id), nil, nil); err != nil {
+	accepted, _ := r.number("unplaceable", 0) // an invalid number accepts none
+	err := r.rest(http.MethodDelete, fmt.Sprintf("%s?unplaceable=%d", apiPath("nodes", id), accepted), nil, nil)
+	if err != nil {
 		return outcome{}, err
 	}
 	out := outcome{message: "Removed " + id + ".", next: link("nodes")}
 	// A conflict means that the process is still running. The cluster removes its controller after it has exited.
-	err := r.rest(http.MethodDelete, apiPath("controllers", id), nil, nil)
+	err = r.rest(http.MethodDelete, apiPath("controllers", id), nil, nil)
 	if !slices.Contains([]int{http.StatusOK, http.StatusNotFound, http.StatusConflict}, statusOf(err)) {
 		out.message += " It may still be a controller: " + err.Error() + "."
 	}

@@ -81,6 +81,7 @@ type queue struct {
 	Settings                 []apitypes.SettingRow
 	StreamShards             int // Shards may omit those that the group has not used
 	History                  []chartPoint
+	Deletion                 preview
 }
 
 // StreamName returns the name of the queue's stream.
@@ -340,68 +341,13 @@ func loadQueue(r *request) (any, error) {
 	if err == nil && r.get(r.queueSettingsPath(), &s) == nil {
 		q.Settings = s.Rows()
 	}
+	if err == nil && q.MayManage && !r.isBackground() { // a refresh leaves the dialogs alone
+		q.Deletion = previewQueueDeletion(r)
+	}
 	if err == nil {
 		q.History = r.lagChart(q.Group, true, map[string]lagSeries{q.StreamName(): {"lag", q.usedShards()}})
 	}
 	return q, err
-}
-
-func deleteQueue(r *request) (outcome, error) {
-	q, err := r.describeQueue()
-	if err != nil {
-		return outcome{}, err
-	}
-	handle, err := r.queue(auth.GroupManage)
-	if err != nil {
-		return outcome{}, err
-	}
-	if err := r.checkIdle(); err != nil {
-		return outcome{}, err
-	}
-	remove, after := handle.Retire, "Its workers fail for seven days, unless you create it again with felixctl queue seek."
-	_, err = remove(r.ctx, 0)
-	switch unfinalized := errors.Is(err, client.ErrInvalidRequest) || errors.Is(err, client.ErrUnsupported); {
-	case unfinalized && r.forced():
-		remove, after = handle.Delete, "A running worker creates it again, and repeats all jobs."
-	case unfinalized:
-		return outcome{}, risky("A running worker would create the queue again, and repeat its finished jobs. Upgrade " +
-			"every node and run felixctl features finalize metadata_v3, or stop the workers first.")
-	case err != nil:
-		return outcome{}, err
-	}
-	err = tryInParallel(len(q.Shards), func(i int) error {
-		_, err := remove(r.ctx, uint32(i))
-		return err
-	})
-	return outcome{message: "Deleted queue group " + q.Group + ". " + after, next: link("queues")}, err
-}
-
-// checkIdle fails if workers use the queue or if that is unknown, unless the form is forced.
-func (r *request) checkIdle() error {
-	if r.forced() {
-		return nil
-	}
-	q, err := r.describeQueue()
-	if err != nil {
-		return err
-	}
-	if n := q.Total().InFlight; n > 0 {
-		return risky("The queue has %s. Stop its workers first.", plural(int64(n), "claimed job"))
-	}
-	if !r.console.opts.HasKafka() {
-		return nil
-	}
-	c, err := r.groupAdmin()
-	if err != nil {
-		return err
-	}
-	switch n, err := c.ShareConsumers(r.ctx, q.Group, q.StreamName()); {
-	case err != nil:
-		return risky("The queue may have share consumers: %v", err)
-	case n > 0:
-		return risky("The queue has %s. Stop its workers first.", plural(int64(n), "share consumer"))
-	}
-	return nil
 }
 
 func cancelJob(r *request) (outcome, error) {

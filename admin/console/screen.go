@@ -171,7 +171,8 @@ func execute(file, name string, data any) (string, error) {
 	t, ok := templates.Load(file)
 	if !ok {
 		parsed, err := template.New("").Funcs(templateFuncs).
-			ParseFS(assets, "templates/layout.html", "templates/payload.html", "templates/"+file+".html")
+			ParseFS(assets, "templates/layout.html", "templates/payload.html", "templates/preview.html",
+				"templates/"+file+".html")
 		if err != nil {
 			return "", err
 		}

@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
-	"github.com/felixlog/felix/admin/kafka"
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/units"
 )
 
@@ -19,6 +19,8 @@ type streamSettings struct {
 	Usage       topicUsage
 	Configs     topicConfigs
 	ConfigError string
+	TopicID     string  // empty if it is unknown
+	Deletion    preview // if the user may manage the stream
 }
 
 func loadSettings(r *request) (any, error) {
@@ -29,12 +31,22 @@ func loadSettings(r *request) (any, error) {
 	var s streamSettings
 	if page.Topic != "" {
 		configs, err := describeConfigs(r, []string{page.Topic})
-		s = streamSettings{measureTopics(r, page.Topic)[page.Topic], configs[page.Topic], messageOf(err)}
+		s.Usage, s.Configs, s.ConfigError = measureTopics(r, page.Topic)[page.Topic], configs[page.Topic], messageOf(err)
+		if id := ids.TopicID(s.Usage.id); !id.IsZero() {
+			s.TopicID = id.String()
+		}
 	} else if page.Durable {
 		s.Usage = measureNative(r, page)
 	}
 	if c := s.Configs.Find(configConsistency); c != nil && c.Value == "" { // the default depends on the replicas
 		c.Value = strings.ToLower(page.Consistency)
+	}
+	if page.MayManage {
+		var out apitypes.TopicDeletion
+		s.Deletion = r.dryRun(r.streamAction("delete"), apitypes.Guard{}, &out, &out.Effect, &out.Request)
+		if s.TopicID = cmp.Or(s.TopicID, out.Request.TopicID); page.Tiered {
+			s.Deletion.Summary += ". It also deletes the topic's " + units.FormatBytes(page.RemoteBytes) + " in the object store"
+		}
 	}
 	page.Body = s
 	return page, nil
@@ -57,21 +69,6 @@ func measureNative(r *request, page *streamPage) (usage topicUsage) {
 	return usage
 }
 
-// Contents describes the records that deleting the stream removes.
-func (s streamSettings) Contents() string {
-	if s.Usage.Records() == unknown {
-		return "all its records"
-	}
-	text := plural(s.Usage.Records(), "record")
-	if s.Configs.hasPolicy("compact") {
-		text = "up to " + text
-	}
-	if size := s.Usage.Bytes(); size != unknown {
-		text += " (" + units.FormatBytes(size) + ")"
-	}
-	return text
-}
-
 func addShardsCommand(r *request) command {
 	return topicCommand(r, "add-partitions").flag("count", cmp.Or(r.value("shards"), "2")) // the lowest total
 }
@@ -82,7 +79,13 @@ func addShards(r *request) (outcome, error) {
 	if err != nil {
 		return outcome{}, err
 	}
+	if seen := r.value("topic_id"); seen != "" && seen != ids.TopicID(measureTopics(r, page.Topic)[page.Topic].id).String() {
+		return outcome{}, invalid("The topic was deleted and created again since this page was loaded. Check it again.")
+	}
 	total, err := parseCount[int32](r, "shards", math.MaxInt32)
+	if err == nil {
+		err = r.confirmShardCount(total)
+	}
 	if err != nil {
 		return outcome{}, err
 	}
@@ -147,53 +150,22 @@ func configureStream(r *request) (outcome, error) {
 	if len(changes) == 0 {
 		return outcome{}, invalid("No setting was changed.")
 	}
-	if patch.Retention != nil {
-		page, err := r.loadStream("settings")
-		if err == nil && page.Retention == nil { // the effect on unfinished jobs would be unknown
-			err = invalid("An ACL denies DescribeConfigs on this topic, so the console cannot change its limits.")
-		}
-		if err == nil {
-			err = r.checkKeepsJobs(kafka.PlanStreamRetention(&page.Stream, patch.Retention))
-		}
-		if err != nil {
-			return outcome{}, err
-		}
-	}
-	err = r.rest(http.MethodPatch, r.namespacePath("streams", r.path("stream")), patch, nil)
+	err = r.changeTopic(apitypes.TopicChangeRequest{Settings: (*apitypes.StreamSettings)(&patch)})
 	return outcome{message: "Changed " + strings.Join(changes, ", ") + "."}, err
 }
 
-// checkConfigKeepsJobs is checkKeepsJobs for a topic config. A nil value resets it.
-func (r *request) checkConfigKeepsJobs(page *streamPage, name string, value *string) error {
-	if r.forced() || !(topicConfig{Name: name}).MayDelete() {
-		return nil
-	}
-	c, err := r.groupAdmin()
-	if err != nil {
+// changeTopic applies req to the topic that the form has shown. If that may delete jobs, it first shows their number,
+// and fails unless the form is forced.
+func (r *request) changeTopic(req apitypes.TopicChangeRequest) error {
+	req.TopicID = r.value("topic_id")
+	var out apitypes.TopicChange
+	if err := r.rest(http.MethodPost, r.streamAction("change")+"?dry_run=true", req, &out); err != nil {
 		return err
 	}
-	configs, err := c.TopicConfigs(r.ctx, page.Topic)
-	if err != nil {
-		return err
+	if out.UnfinishedJobs != 0 && !r.forced() {
+		return risky("This would %s.", out.Summary)
 	}
-	return r.checkKeepsJobs(kafka.PlanRetention(configs, map[string]*string{name: value}))
-}
-
-// checkKeepsJobs fails if a change of retention may delete unfinished jobs, unless the form is forced.
-func (r *request) checkKeepsJobs(plan kafka.RetentionChange) error {
-	if r.forced() || !plan.EndangersJobs() {
-		return nil
-	}
-	queues, err := getAll[apitypes.QueueGroup](r, r.namespacePath("streams", r.path("stream"), "queue-groups"))
-	switch n := kafka.UnfinishedJobs(queues); {
-	case statusOf(err) == http.StatusForbidden:
-		return risky("This may delete unfinished jobs, and you do not have the permission to count them.")
-	case err != nil:
-		return risky("This may delete an unknown number of unfinished jobs: %v", err)
-	case n > 0:
-		return risky("This may permanently delete up to %s: %s.", plural(n, "unfinished job"), kafka.KeepJobsHint)
-	}
-	return nil
+	return r.rest(http.MethodPost, r.streamAction("change"), out.Request, nil)
 }
 
 func deleteStreamCommand(r *request) command {
@@ -201,6 +173,10 @@ func deleteStreamCommand(r *request) command {
 }
 
 func deleteStream(r *request) (outcome, error) {
-	err := r.rest(http.MethodDelete, r.namespacePath("streams", r.path("stream")), nil, nil)
+	var req apitypes.Guard
+	if err := r.previewed(&req); err != nil {
+		return outcome{}, err
+	}
+	err := r.rest(http.MethodPost, r.streamAction("delete"), req, nil)
 	return outcome{message: "Deleted the topic " + streamName(r) + ".", next: link("streams")}, err
 }

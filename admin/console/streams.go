@@ -17,7 +17,6 @@ import (
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/units"
-	"github.com/felixlog/felix/metadata"
 )
 
 const (
@@ -26,6 +25,8 @@ const (
 	pageSize = 50
 	// manyShards is the largest number of shards that a topic gets without a question.
 	manyShards = 1000
+	// maxShards is metadata.MaxPartitionsPerTopic.
+	maxShards = 100_000
 	// detailTimeout limits requests for optional details, so that a page still loads while a node is down.
 	detailTimeout = 2 * time.Second
 )
@@ -187,7 +188,7 @@ func createStream(r *request) (outcome, error) {
 		return outcome{}, invalid("Enter a name with only letters, digits, dots, hyphens and underscores.")
 	}
 	s := apitypes.Stream{Namespace: namespace, Stream: stream, Durable: r.value("ephemeral") == ""}
-	shards, err := parseCount[int32](r, "shards", metadata.MaxPartitionsPerTopic)
+	shards, err := parseCount[int32](r, "shards", maxShards)
 	if err == nil {
 		err = r.confirmShardCount(shards)
 	}

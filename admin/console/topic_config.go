@@ -7,6 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/internal/units"
 )
@@ -61,7 +62,7 @@ func (c topicConfig) Source() string {
 
 // MayDelete reports whether changing the config can delete records.
 func (c topicConfig) MayDelete() bool {
-	return c.isRetentionLimit() || c.Name == configCleanup || c.Name == kafka.ConfigJobBytes
+	return kafka.MayDeleteRecords(c.Name)
 }
 
 // Hint describes the accepted units.
@@ -172,7 +173,7 @@ func setConfig(r *request) (outcome, error) {
 	if err != nil {
 		return outcome{}, invalid("%s", sentence(err.Error()))
 	}
-	return alterConfig(r, "Set", kmsg.IncrementalAlterConfigOpSet, &value)
+	return alterConfig(r, "Set", &apitypes.TopicConfigsPatch{Set: map[string]string{r.value("config"): value}})
 }
 
 func resetConfigCommand(r *request) command {
@@ -180,29 +181,17 @@ func resetConfigCommand(r *request) command {
 }
 
 func resetConfig(r *request) (outcome, error) {
-	return alterConfig(r, "Reset", kmsg.IncrementalAlterConfigOpDelete, nil)
+	return alterConfig(r, "Reset", &apitypes.TopicConfigsPatch{Reset: []string{r.value("config")}})
 }
 
 // alterConfig changes the config in the form, and reports its new effective value.
-func alterConfig(r *request, verb string, op kmsg.IncrementalAlterConfigOp, value *string) (outcome, error) {
+func alterConfig(r *request, verb string, patch *apitypes.TopicConfigsPatch) (outcome, error) {
 	page, err := loadTopic(r, "settings")
 	if err != nil {
 		return outcome{}, err
 	}
 	name := r.value("config")
-	if err := r.checkConfigKeepsJobs(page, name, value); err != nil {
-		return outcome{}, err
-	}
-	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
-	req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
-		ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: page.Topic,
-		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: name, Op: op, Value: value}},
-	}}
-	resp, err := callSeed(r, req.RequestWith)
-	if err == nil {
-		err = kafkaError(resp.Resources[0].ErrorCode, resp.Resources[0].ErrorMessage)
-	}
-	if err != nil {
+	if err := r.changeTopic(apitypes.TopicChangeRequest{Configs: patch}); err != nil {
 		return outcome{}, err
 	}
 	message := verb + " " + name + "."

@@ -69,8 +69,17 @@ func FormatConfig(name, value string, format func(units.Quantity, int64) string)
 
 // unlimitedValue returns the value that turns off the limit of a config.
 func unlimitedValue(name string) int64 {
-	if strings.HasPrefix(strings.TrimPrefix(name, "log."), "retention.") || name == ConfigJobBytes {
+	if strings.HasPrefix(strings.TrimPrefix(name, "log."), "retention.") || name == configJobBytes {
 		return -1
 	}
 	return math.MaxInt64
+}
+
+// configJobBytes limits the expired records that are kept for unfinished jobs.
+const configJobBytes = "felix.retention.jobs.bytes"
+
+// MayDeleteRecords reports whether changing a topic config, or the broker config for it, can delete records.
+func MayDeleteRecords(name string) bool {
+	name = strings.TrimPrefix(name, "log.")
+	return strings.HasPrefix(name, "retention.") || name == "cleanup.policy" || name == configJobBytes
 }

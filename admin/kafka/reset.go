@@ -23,6 +23,7 @@ const (
 	ToShifted
 	ToCurrent
 	ToSaved
+	ToExact // like ToSaved, but an unchanged offset keeps its own metadata
 )
 
 // ResetTarget describes the new offsets of a reset.
@@ -30,7 +31,7 @@ type ResetTarget struct {
 	Kind  TargetKind
 	To    logpos.Position               // used by ToPosition
 	Shift int64                         // used by ToShifted
-	Saved map[Partition]CommittedOffset // used by ToSaved
+	Saved map[Partition]CommittedOffset // used by ToSaved and ToExact
 }
 
 // Reset is a planned offset reset for one group.
@@ -263,10 +264,10 @@ func (r *Reset) planPartition(key Partition, s LogRange, at int64) (*ResetRow, e
 			row.Note = "no committed offset; using the high watermark"
 		}
 		requested = row.New
-	case ToSaved:
+	case ToSaved, ToExact:
 		requested = r.target.Saved[key].Offset
 	}
-	if r.target.Kind == ToShifted || r.target.Kind == ToSaved {
+	if r.target.Kind != ToPosition && r.target.Kind != ToCurrent {
 		row.New = min(max(requested, s.Start), s.End)
 	}
 	if row.New != requested {

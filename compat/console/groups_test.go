@@ -67,8 +67,8 @@ func TestGroupsShowMembersAndLiveLag(t *testing.T) {
 	p.screenshot("group")
 	expectHeadingsFitOnAPhone(p)
 
-	p.confirm("Delete", "fraud-check")
-	p.seeIn("dialog[open] [role=alert]", "has members")
+	p.click("Delete")
+	p.seeIn("dialog[open]", "has 1 member")
 	p.open("/groups/fraud-check/reset?to=earliest")
 	p.seeIn("[role=alert]", "has 1 member")
 }
@@ -83,12 +83,12 @@ func TestOffsetResetIsPreviewedBeforeItApplies(t *testing.T) {
 	p.click(group)
 	p.click("Reset offsets")
 	for _, tt := range []struct{ to, value, want string }{
-		{"earliest", "", "100 records delivered again 0 records skipped"},
-		{"latest", "", "0 records delivered again 100 records skipped"},
+		{"earliest", "", "up to 100 records delivered again 0 records skipped"},
+		{"latest", "", "0 records delivered again up to 100 records skipped"},
 		{"offset", "nonsense", "Enter an offset"},
 		{"offset", "500", "500 is out of range"},
 		{"shift", "-5", "10 records delivered again"},
-		{"time", epoch.Add(45 * time.Minute).Format("2006-01-02T15:04"), "15 records delivered again 5 records skipped"},
+		{"time", epoch.Add(45 * time.Minute).Format("2006-01-02T15:04"), "15 records delivered again up to 5 records skipped"},
 	} {
 		p.fill("to", tt.to, "value", tt.value)
 		p.click("Preview")
@@ -113,6 +113,24 @@ func TestOffsetResetIsPreviewedBeforeItApplies(t *testing.T) {
 	p.submit()
 	p.see("Deleted group " + group)
 	p.seeNo("tr", "audit")
+}
+
+func TestEditWithdrawsAResetAndADoubleClickShiftsOnce(t *testing.T) {
+	shared.run(t, "felixctl stream create refunds --shards 1")
+	producer := shared.kafka(t)
+	produce(t, producer, "refunds", 1, 300)
+	commit(t, producer, "shifted", "refunds", 250)
+	p := shared.admin(t)
+	p.open("/groups/shifted/reset?to=shift&value=-10")
+	p.fill("value", "-100")
+	p.see("Choose Preview again.")
+	p.seeNo("button", "Apply")
+	p.click("Preview")
+	p.click("Apply")
+	p.fill("confirm", "shifted")
+	p.doubleClick("dialog[open]")
+	p.seeIn("#flash", "Reset the offsets")
+	p.seeRow("0 unassigned 0 150 300 150")
 }
 
 func TestOpenTransactionCanBeAborted(t *testing.T) {

@@ -70,7 +70,7 @@ func TestQueueSeekAppliesThePreview(t *testing.T) {
 	p.click("Seek")
 	p.fill("to", "shift", "value", "-50")
 	p.click("Preview")
-	p.see("90 records delivered again")
+	p.see("90 jobs delivered again")
 	p.screenshot("queue-seek")
 	p.confirm("Apply", "resizers")
 	p.see("felixctl queue seek thumbnails resizers 0:0 1:10 --yes")

@@ -16,24 +16,24 @@ const mutations = `
 /streams                                 create    name=other
 /streams/default/tickets/publish         publish   value=x schema=raw
 /streams/default/tickets/settings        configure consistency=Quorum
-/streams/default/tickets/settings        delete    confirm=tickets
+/streams/default/tickets/settings        delete    confirm=tickets previewed={}
 /streams/default/tickets/settings        set-config config=retention.ms value=1h
 /streams/default/tickets/settings        reset-config config=retention.ms
 /streams/default/tickets/settings        add-shards shards=2
-/streams/default/tickets/trim?before=5   trim      confirm=tickets positions=0:5
-/groups/support                          delete    confirm=support
+/streams/default/tickets/trim?before=5   trim      confirm=tickets previewed={"offsets":{"0":5}}
+/groups/support                          delete    confirm=support previewed={}
 /groups/support/reset?to=latest          apply     confirm=support
 /transactions?id=refunds-1               abort     confirm=refunds-1
-/queues/default/tickets/agents           delete    confirm=agents
-/queues/default/tickets/agents/seek      apply     confirm=agents positions=0:5
+/queues/default/tickets/agents           delete    confirm=agents previewed={}
+/queues/default/tickets/agents/seek      apply     confirm=agents previewed={"offsets":{"0":5}}
 /queues/default/tickets/agents/dead-letters redrive job=0:0
 /queues/default/tickets/agents/dead-letters discard job=0:0 confirm=0:0
 /caches                                  create    name=other
 /caches/default/prices                   put       key=pear value=2
-/caches/default/prices                   delete    confirm=prices
+/caches/default/prices                   delete    confirm=prices previewed={}
 /caches/default/prices/entry?key=apple   put       version=0 value=2
 /caches/default/prices/entry?key=apple   add       delta=1
-/caches/default/prices/entry?key=apple   delete    confirm=apple
+/caches/default/prices/entry?key=apple   delete    confirm=apple previewed={}
 /nodes/node-2                            undrain
 /nodes/node-2                            remove    confirm=node-2
 /nodes/node-2/drain                      drain     confirm=node-2
@@ -46,7 +46,7 @@ const mutations = `
 /access/users/viewer                     rotate
 /access/users/viewer                     finish    confirm=viewer
 /access/users/viewer                     cancel    confirm=viewer
-/access/users/viewer                     delete    confirm=viewer
+/access/users/viewer                     delete    confirm=viewer previewed={}
 /access/roles                            grant     subject=user:viewer allow=tenant.manage object=tenant:default
 /access/roles/user:viewer                revoke    allow=node.view object=cluster:* confirm=node.view
 /access/roles/user:viewer                assign    role=role:tenant-admin

@@ -15,31 +15,33 @@ var allowedImports = map[string][]string{
 	"cmd/felix": {"server"},
 	"cmd/felixctl": {
 		"client", "auth", "admin/api/apitypes", "admin/backup", "admin/kafka", "schemas/serde", "schemas/format",
-		"schemas/importer", "mirror/connector", "metadata/mirrorsource", "admin/delayed",
+		"schemas/importer", "mirror/connector", "metadata/mirrorsource",
 	},
 	"client": {"felixproto/wire", "felixproto/transport"},
 
 	"server": {
 		"admin/api", "admin/api/apitypes", "admin/backup", "admin/backup/archive", "admin/console",
-		"admin/console/brokers", "admin/health", "admin/release", "kafkaproto", "felixproto", "httpproto",
+		"admin/console/brokers", "admin/health", "admin/release", "admin/action", "kafkaproto", "felixproto", "httpproto",
 		"schemas", "mirror",
 		"groups", "txn", "cache", "cache/service", "broker", "broker/route/leader", "tier", "log", "log/recordbatch",
 		"controller", "metadata", "auth",
 		"client", // server/servertest returns a client configuration
 	},
 
-	"admin/api": {"admin/api/apitypes", "admin/backup", "controller", "metadata", "auth"},
+	"admin/api": {"admin/api/apitypes", "admin/backup", "admin/kafka", "controller", "metadata", "auth"},
 	"admin/backup/archive": {
 		"admin/backup", "txn", "broker", "broker/route/leader", "replica", "log", "log/recordbatch", "controller",
 		"metadata",
 	},
 	"admin/health":          {"admin/api", "admin/api/apitypes", "broker", "tier", "controller", "metadata"},
 	"admin/release":         {"admin/api/apitypes", "groups", "txn", "broker", "broker/route/leader", "metadata"},
-	"admin/console/brokers": {"admin/console", "client", "metadata"},
+	"admin/console/brokers": {"admin/console", "admin/kafka", "client", "metadata"},
+	"admin/action": {
+		"admin/api", "admin/api/apitypes", "groups", "broker", "broker/route/leader", "log/recordbatch",
+	},
 	// The console is a client of the front ends, so it cannot bypass their authorization.
 	"admin/console": {
 		"admin/api/apitypes", "admin/kafka", "client", "auth", "log/recordbatch", "schemas/serde", "schemas/format",
-		"admin/delayed",
 	},
 
 	"kafkaproto": {"groups", "txn", "broker", "log/recordbatch", "metadata", "auth"},
@@ -74,8 +76,7 @@ var allowedImports = map[string][]string{
 	// parent.
 	"admin/api/apitypes":    {"mirror/mirrortypes", "metadata/mirrorsource"},
 	"admin/backup":          {},
-	"admin/delayed":         {"client", "log/recordbatch"},
-	"admin/kafka":           {"admin/api/apitypes", "log/recordbatch"},
+	"admin/kafka":           {"log/recordbatch"},
 	"felixproto/transport":  {},
 	"felixproto/wire":       {},
 	"log/recordbatch":       {},

@@ -26,6 +26,11 @@ var access = map[string]role{
 	"Controller.MaxMetadataVersion": controller,
 	// This deletes any tenant's groups and transactional IDs.
 	"Release.Shard": controller,
+	// These delete the records and queues of any tenant, and reveal their number.
+	"Actions.Inspect": controller,
+	"Actions.Apply":   controller,
+	// This accepts the tokens of the REST API, which a broker sees when it relays a request.
+	"api-kafka": controller,
 	// These read any log and pause transactions.
 	"Backup.Read": controller,
 	"Backup.Cut":  controller,

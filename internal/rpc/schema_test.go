@@ -27,6 +27,14 @@ var ignorableFields = testutil.Schema{
 	"felix.rpc.HTTPResult: string history = 300":                       testutil.Ignorable,
 }
 
+// optionalCalls holds the calls that were added without a metadata version. If a node lacks one, only the operator's
+// request that needs it fails, and its error asks for the upgrade.
+var optionalCalls = testutil.Schema{
+	"rpc Actions.Inspect(ActionQuery) ActionState": testutil.Ignorable,
+	"rpc Actions.Apply(ActionChange) Empty":        testutil.Ignorable,
+	"stream api-kafka":                             testutil.Ignorable,
+}
+
 func TestCallsAreCompatibleWithTheLastRelease(t *testing.T) {
 	s := testutil.Schema{}
 	s.AddProto(schema())
@@ -44,5 +52,6 @@ func TestCallsAreCompatibleWithTheLastRelease(t *testing.T) {
 	}
 	maps.Copy(s, addedCalls)
 	maps.Copy(s, ignorableFields)
+	maps.Copy(s, optionalCalls)
 	s.CheckAgainstRelease(t, int(metadata.MetadataLatest))
 }

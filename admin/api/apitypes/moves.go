@@ -1,5 +1,11 @@
 package apitypes
 
+import (
+	"fmt"
+
+	"github.com/felixlog/felix/internal/units"
+)
+
 // MoveRequest is a request to move a shard to another node.
 type MoveRequest struct {
 	TenantID    string  `json:"tenant_id"`
@@ -87,6 +93,17 @@ type Forecast struct {
 	InMemory     int           `json:"in_memory" jsonschema_description:"Number of in-memory shards that move and lose their contents."`
 }
 
+// UnplaceableNote explains why some partitions get no new replica.
+func (f *Forecast) UnplaceableNote() string {
+	if f.Waiting == 0 {
+		return "there are too few brokers for the replicas of " + units.CountNoun(f.Unplaceable, "partition")
+	}
+	return fmt.Sprintf(
+		"there are too few brokers with disk space for the replicas of %s (%s would take a disk above 90%%)",
+		units.CountNoun(f.Unplaceable, "partition"), units.FormatBytes(f.WaitingBytes),
+	)
+}
+
 // PlannedMove is a move that has not started.
 type PlannedMove struct {
 	ShardName
@@ -99,4 +116,5 @@ type PlannedMove struct {
 type NodeChange struct {
 	PlacedNode
 	Forecast
+	Warnings []string `json:"warnings,omitzero" jsonschema_description:"What the operator should know before a removal."`
 }

@@ -24,9 +24,6 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-// kafkaService carries the Kafka connections of the consoles on other nodes.
-const kafkaService = "console-kafka"
-
 var (
 	activityMethod    = rpc.NewMethod[rpc.Empty, console.Activity]("Console.Activity", rpc.Control)
 	certificateMethod = rpc.NewMethod[rpc.Empty, []byte]("Console.Certificate", rpc.Control)
@@ -55,6 +52,8 @@ type Client struct {
 	Targets    func() []rpc.Target // the live brokers
 	Now        func() time.Time    // the cluster's time
 	NativeAddr string              // where to dial this node's native listener, or ""
+	// KafkaService is ConsoleService or APIService.
+	KafkaService string
 
 	pipe *pipeListener // nil unless ListenKafka was called
 }
@@ -64,7 +63,7 @@ type Client struct {
 func (c *Client) ListenKafka() (local, remote net.Listener) {
 	c.pipe = &pipeListener{conns: make(chan net.Conn), closed: make(chan struct{})}
 	if c.Peers != nil {
-		remote = browserListener{peerListener{c.Peers.Listen(kafkaService)}}
+		remote = browserListener{peerListener{c.Peers.Listen(c.KafkaService)}}
 	}
 	return browserListener{c.pipe}, remote
 }
@@ -123,7 +122,7 @@ func (c *Client) dialKafka(ctx context.Context, addr string) (net.Conn, error) {
 		case node.ID == c.RPC.Self().ID && c.pipe != nil:
 			return c.pipe.dial(ctx)
 		case c.Peers != nil:
-			conn, err := c.Peers.Dial(ctx, node.ID, node.PeerAddr, kafkaService)
+			conn, err := c.Peers.Dial(ctx, node.ID, node.PeerAddr, c.KafkaService)
 			if err != nil { // Kafka clients retry network errors
 				return nil, &net.OpError{Op: "dial", Net: string(node.ID), Err: err}
 			}

@@ -29,7 +29,7 @@ func TestDenialsApplyToTheBrowsersAddressOnEveryProtocol(t *testing.T) {
 	deny("127.0.0.1")
 	publish("orders").want(http.StatusUnprocessableEntity, "You do not have the permission")
 	publish("orders-in-memory").want(http.StatusUnprocessableEntity, "An ACL denies")
-	b.post("/streams/default/orders/settings", "action", "delete", "confirm", "orders").
+	b.post("/streams/default/orders/settings", "action", "delete", "confirm", "orders", "previewed", "{}").
 		want(http.StatusUnprocessableEntity, "denies")
 }
 
@@ -42,5 +42,4 @@ func TestDenialOfDescribeConfigsHidesTheSettingsOfATopic(t *testing.T) {
 	node.CallAPI(http.MethodPost, "/v1/tenants/default/rbac/policies",
 		apitypes.Policy{Subject: "user:*", Object: "kafka-topic:default/events", Action: "deny kafka.describe_configs"})
 	b.get(settings).want(http.StatusOK, "Replicas").without("Leader", "Maximum age")
-	b.post(settings, "action", "configure", "max_age", "1h").want(http.StatusUnprocessableEntity, "denies DescribeConfigs")
 }

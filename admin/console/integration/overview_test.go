@@ -54,7 +54,7 @@ func TestSecuredClusterIsUsableThroughOneNodeAndShowsAFailover(t *testing.T) {
 	}
 	b.post("/streams/default/positions/publish", "action", "publish", "value", "in-memory").want(http.StatusOK, "Published")
 	b.await("/streams/default/positions", "in-memory")
-	b.post("/streams/default/positions/settings", "action", "delete", "confirm", "positions").want(http.StatusOK)
+	b.confirm("/streams/default/positions/settings", "delete", "confirm", "positions").want(http.StatusOK)
 	b.await("/streams/default/orders/shards", "<td>node-1</td>", "<td>node-2</td>", "<td>node-3</td>")
 	b.await("/", "3 of 3", "A certificate of node node-2 needs attention", "node-2.pem expires on")
 
@@ -71,7 +71,7 @@ func TestSecuredClusterIsUsableThroughOneNodeAndShowsAFailover(t *testing.T) {
 	// An offline shard makes the totals of its own stream unknown.
 	b.await("/streams", ">single<", " B</td>").without(">0 B<")
 	b.await("/streams/default/single/trim?before=end", "is unavailable")
-	b.await("/streams/default/single/settings", "with all its records")
+	b.await("/streams/default/single/settings", "all records of", "an unknown number of unfinished jobs")
 }
 
 func TestOverviewCountsInternalPartitionsSeparately(t *testing.T) {

@@ -101,7 +101,8 @@ func (u *queueUser) console(path string, form ...string) string {
 }
 
 func pageDenial(p page) string {
-	rejectedForm := p.status == http.StatusUnprocessableEntity && strings.Contains(p.body, "requires permission")
+	rejectedForm := p.status == http.StatusUnprocessableEntity &&
+		strings.Contains(strings.ToLower(p.body), "requires permission")
 	if p.status == http.StatusForbidden || rejectedForm {
 		return p.body
 	}
@@ -162,12 +163,12 @@ func queueActions(t *testing.T, topicID [16]byte) []queueAction {
 		console(consumeQueue, ""),
 		console(consumeQueue, "/dead-letters"),
 		console(consumeQueue, "/seek"),
-		console(manageQueue, "/seek", "apply", "confirm", group, "positions", "0:0"),
+		console(manageQueue, "/seek", "apply", "confirm", group, "previewed", `{"offsets":{"0":0},"unfinished_jobs":-1,"repeated_jobs":-1}`),
 		console(manageQueue, "/dead-letters", "redrive", "job", "0:0"),
 		console(manageQueue, "/dead-letters", "discard", "job", "0:0", "confirm", "0:0"),
 		console(manageQueue, "/dead-letters", "redrive-all"),
 		console(manageQueue, "/dead-letters", "discard-all", "confirm", group),
-		console(manageQueue, "", "delete", "confirm", group),
+		console(manageQueue, "", "delete", "previewed", `{"unfinished_jobs":-1}`, "confirm", group),
 
 		share(joinGroup, &kmsg.ShareGroupHeartbeatRequest{GroupID: group, MemberID: member, MemberEpoch: -1}),
 		share(joinGroup, &kmsg.ShareFetchRequest{

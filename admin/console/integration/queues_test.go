@@ -40,15 +40,15 @@ func TestQueues(t *testing.T) {
 	})
 	t.Run("a seek is previewed", func(*testing.T) {
 		for query, want := range map[string]string{
-			"to=earliest":                                `value="0:0 1:0"`,
-			"to=latest&shards=1":                         `value="1:20"`,
-			"to=offset&value=7":                          `value="0:7 1:7"`,
-			"to=time&value=1h":                           `value="0:0 1:0"`,
-			"to=time&value=2999-01-01":                   `value="0:20 1:20"`,
+			"to=earliest":                                `"offsets":{"0":0,"1":0}`,
+			"to=latest&shards=1":                         `"offsets":{"1":20}`,
+			"to=offset&value=7":                          `"offsets":{"0":7,"1":7}`,
+			"to=time&value=1h":                           `"offsets":{"0":0,"1":0}`,
+			"to=time&value=2999-01-01":                   `"offsets":{"0":20,"1":20}`,
 			"to=time&value=noon":                         "Enter a time",
-			"to=latest&shards=2":                         "only partitions 0 to 1",
-			fmt.Sprint("to=shift&value=", math.MaxInt64): `value="0:20 1:20"`,
-			fmt.Sprint("to=shift&value=", math.MinInt64): `value="0:0 1:0"`,
+			"to=latest&shards=2":                         "has no partition 2",
+			fmt.Sprint("to=shift&value=", math.MaxInt64): `"offsets":{"0":20,"1":20}`,
+			fmt.Sprint("to=shift&value=", math.MinInt64): `"offsets":{"0":0,"1":0}`,
 		} {
 			b.get(path+"/seek?"+query).want(http.StatusOK, want)
 		}
@@ -77,7 +77,7 @@ func TestQueues(t *testing.T) {
 		b.get(path).want(http.StatusOK, "Total lag</span><strong>9<", "Oldest job")
 	})
 	t.Run("a seek is rejected while a job is claimed", func(*testing.T) {
-		b.post(path+"/seek?to=earliest", "action", "apply", "confirm", "a/b", "positions", "0:0").
+		b.confirm(path+"/seek?to=earliest", "apply", "confirm", "a/b").
 			want(http.StatusUnprocessableEntity, "1 claimed job", "Proceed anyway")
 	})
 	t.Run("a lower retention asks first", func(*testing.T) {
@@ -93,9 +93,9 @@ func TestQueues(t *testing.T) {
 		b.post(path, "action", "cancel", "job", "1:19").want(http.StatusOK, "Cancelled job 1:19")
 	})
 	t.Run("deletion requires the name", func(*testing.T) {
-		b.post(path, "action", "delete", "confirm", "a").want(http.StatusUnprocessableEntity, "Type a/b to confirm")
-		b.post(path, "action", "delete", "confirm", "a/b").want(http.StatusUnprocessableEntity, "1 claimed job")
-		b.post(path, "action", "delete", "confirm", "a/b", "force", "on").want(http.StatusOK, "No queue groups found")
+		b.confirm(path, "delete", "confirm", "a").want(http.StatusUnprocessableEntity, "Type a/b to confirm")
+		b.confirm(path, "delete", "confirm", "a/b").want(http.StatusUnprocessableEntity, "1 claimed job")
+		b.confirm(path, "delete", "confirm", "a/b", "force", "on").want(http.StatusOK, "No queue groups found")
 	})
 }
 
@@ -136,8 +136,8 @@ func TestShareGroupWithClaimedJobsIsDeletedOnlyByForce(t *testing.T) {
 		},
 	}))
 	must[[]client.Job](t)(q.Poll(ctx, 0, client.PollOptions{}))
-	b.post("/groups/g", "action", "delete", "confirm", "g").want(http.StatusUnprocessableEntity, "1 claimed job")
-	b.post("/groups/g", "action", "delete", "confirm", "g", "force", "on").want(http.StatusOK)
+	b.confirm("/groups/g", "delete", "confirm", "g").want(http.StatusUnprocessableEntity, "1 claimed job")
+	b.confirm("/groups/g", "delete", "confirm", "g", "force", "on").want(http.StatusOK)
 }
 
 func TestSeekPreviewCountsTheDelayedJobsThatItDrops(t *testing.T) {
@@ -146,7 +146,7 @@ func TestSeekPreviewCountsTheDelayedJobsThatItDrops(t *testing.T) {
 	p := must[*client.Publisher](t)(c.NewPublisher(stream, client.PublisherOptions{}))
 	must[client.Ack](t)(p.Publish(ctx, client.Record{DeliverAt: time.Now().Add(time.Hour)}))
 	must[[]client.Job](t)(c.Queue(stream, "g").Poll(ctx, 0, client.PollOptions{}))
-	b.get("/queues/default/jobs/g/seek?to=latest").want(http.StatusOK, "also drops 1 delayed job that is not due yet")
+	b.get("/queues/default/jobs/g/seek?to=latest").want(http.StatusOK, "dropping 1 delayed job that is not due yet")
 }
 
 func TestSeekToLatestStopsAtAnOpenTransaction(t *testing.T) {
@@ -164,6 +164,6 @@ func TestSeekToLatestStopsAtAnOpenTransaction(t *testing.T) {
 	testutil.Must(t, conn.ProduceSync(ctx, &kgo.Record{Topic: "jobs", Partition: 1}).FirstErr())
 
 	const path = "/queues/default/jobs/g/seek?to=latest"
-	b.get(path).want(http.StatusOK, `value="0:1 1:1"`)
-	b.post(path, "action", "apply", "confirm", "g", "positions", "0:1 1:1").want(http.StatusOK)
+	b.get(path).want(http.StatusOK, `"offsets":{"0":1,"1":1}`)
+	b.confirm(path, "apply", "confirm", "g").want(http.StatusOK)
 }

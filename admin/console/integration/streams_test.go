@@ -40,12 +40,12 @@ func TestStreamIsCreatedGrownAndDeletedByItsTopicName(t *testing.T) {
 	b.post(path+"/settings", grow...).want(http.StatusOK, "Partition 4", "topic add-partitions shop.orders --count 5")
 	b.post(path+"/settings", grow...).want(http.StatusUnprocessableEntity, "already has 5", "Keys move")
 
-	b.await(path+"/settings", "deletes shop.orders, with 1 record (", " B) in 5 partitions")
-	b.post(path+"/settings", "action", "delete", "confirm", "orders").
+	b.await(path+"/settings", "permanently delete shop.orders (1 record)")
+	b.confirm(path+"/settings", "delete", "confirm", "orders").
 		want(http.StatusUnprocessableEntity, "Type shop.orders to confirm")
 	b.post(path+"/settings", "action", "delete", "confirm", "shop.orders", "show_command", "1").
 		want(http.StatusOK, "topic delete shop.orders --yes")
-	b.post(path+"/settings", "action", "delete", "confirm", "shop.orders").
+	b.confirm(path+"/settings", "delete", "confirm", "shop.orders").
 		want(http.StatusOK, "Deleted the topic shop.orders", "No topics yet")
 	b.get(path).want(http.StatusNotFound, "does not exist")
 }
@@ -104,11 +104,11 @@ func TestUserHasOnlyItsOwnPermissions(t *testing.T) {
 		{"/streams", "action", "create", "name", "new"},
 		{"/streams/default/orders/publish", "action", "publish", "value", "x"},
 		{"/streams/default/orders/settings", "action", "configure", "max_age", "1s"},
-		{"/streams/default/orders/settings", "action", "delete", "confirm", "orders"},
+		{"/streams/default/orders/settings", "action", "delete", "confirm", "orders", "previewed", "{}"},
 		{"/streams/default/orders/settings", "action", "set-config", "config", "retention.ms", "value", "1"},
 		{"/streams/default/orders/settings", "action", "reset-config", "config", "retention.ms"},
 		{"/streams/default/orders/settings", "action", "add-shards", "shards", "2"},
-		{"/streams/default/orders/trim", "action", "trim", "confirm", "orders", "positions", "0:1"},
+		{"/streams/default/orders/trim", "action", "trim", "confirm", "orders", "previewed", `{"offsets":{"0":1}}`},
 	} {
 		b.post(form[0], form[1:]...).want(http.StatusUnprocessableEntity, `role="alert"`).
 			href(`role="alert">[^<]*(permission)`)

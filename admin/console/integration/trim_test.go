@@ -21,23 +21,21 @@ func TestTrimDeletesOnlyThePreviewedRecords(t *testing.T) {
 		publish("old-value", "0", "0", "1")
 	}
 	create()
-	preview := b.await(path+"/trim?before=end", "3 records to delete", `value="0:2 1:1"`)
+	preview := b.await(path+"/trim?before=end", "3 records to delete", "offsets 0 to 1 of partition 0")
 	for query, want := range map[string]string{
-		"before=1&shard=0": `value="0:1"`, "before=0": "0 records to delete", "before=2": "Partition 1 ends at offset 1",
-		"before=-1": "Enter an offset", "before=1&shard=3": `notice bad`,
+		"before=1&shard=0": "1 record to delete", "before=0": "0 records to delete",
+		"before=2": "Partition 1 of shop.orders ends at offset 1", "before=-1": "Enter an offset",
+		"before=1&shard=3": `notice bad`,
 	} {
 		b.get(path+"/trim?"+query).want(http.StatusOK, want)
 	}
-	apply := func(confirm string) page {
-		return b.post(preview.url, "action", "trim", "confirm", confirm, "positions", "0:2 1:1",
-			"topic_id", preview.href(`name="topic_id" value="(.*?)"`))
-	}
+	apply := func(name string) page { return b.confirmPage(preview, "trim", "confirm", name) }
 	publish("new-value", "0", "2")
 	apply("orders").want(http.StatusUnprocessableEntity, "Type shop.orders to confirm")
 	apply("shop.orders").want(http.StatusOK, "Deleted 3 records from shop.orders")
 	b.get(path).want(http.StatusOK, "2 records of about 2", "new-value").without("old-value")
 
-	b.post(path+"/settings", "action", "delete", "confirm", "shop.orders").want(http.StatusOK)
+	b.confirm(path+"/settings", "delete", "confirm", "shop.orders").want(http.StatusOK)
 	create()
 	apply("shop.orders").want(http.StatusUnprocessableEntity, "created again", "3 records to delete")
 }

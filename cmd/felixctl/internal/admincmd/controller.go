@@ -2,7 +2,6 @@ package admincmd
 
 import (
 	"context"
-	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -33,22 +32,4 @@ func (a *app) controllerCommand() *cobra.Command {
 		}.run(a),
 	}
 	return cli.ParentCommand("controller", "List and remove controllers", []string{"controllers"}, list, remove)
-}
-
-// warnIfTwoControllersRemain warns if removing a node leaves a Raft group that cannot tolerate a failure. The warning
-// is only advice, so a failure to list the controllers is ignored.
-func (a *app) warnIfTwoControllersRemain(ctx context.Context, c *cli.ControlClient, node string) {
-	var voters []string
-	for m, err := range cli.ListItems[apitypes.Controller](ctx, c, cli.JoinPath("v1", "controllers"), nil) {
-		if err != nil {
-			return
-		}
-		if m.Voter {
-			voters = append(voters, m.NodeID)
-		}
-	}
-	if len(voters) == 3 && slices.Contains(voters, node) {
-		a.Warnf("only two controllers will remain, and Raft needs both of them: " +
-			"see \"Add a controller\" in docs/guides/cluster.md")
-	}
 }

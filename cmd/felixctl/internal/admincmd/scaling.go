@@ -147,7 +147,7 @@ func (a *app) rebalance(
 		return a.PrintDone(f, "the rebalance has ended, but %s", sparedNote(&rest))
 	}
 	if err == nil && rest.Waiting > 0 {
-		return a.PrintDone(f, "the rebalance has ended, but %s", unplaceableNote(&rest))
+		return a.PrintDone(f, "the rebalance has ended, but %s", rest.UnplaceableNote())
 	}
 	if err == nil && rest.Total > 0 {
 		return a.PrintDone(f, "the rebalance has ended, but spared nodes that were short of disk space; "+
@@ -159,17 +159,6 @@ func (a *app) rebalance(
 func sparedNote(f *apitypes.Forecast) string {
 	return "a disk above 80% gets no replicas from a rebalance; " + cli.JoinCommas(f.Spared) +
 		" will get more once there is space"
-}
-
-// unplaceableNote explains why some partitions of a forecast get no new replica.
-func unplaceableNote(f *apitypes.Forecast) string {
-	if f.Waiting == 0 {
-		return "there are too few brokers for the replicas of " + units.CountNoun(f.Unplaceable, "partition")
-	}
-	return fmt.Sprintf(
-		"there are too few brokers with disk space for the replicas of %s (%s would take a disk above 90%%)",
-		units.CountNoun(f.Unplaceable, "partition"), units.FormatBytes(f.WaitingBytes),
-	)
 }
 
 func (a *app) nodeDrainCommand() *cobra.Command {
@@ -189,7 +178,7 @@ func (a *app) nodeDrainCommand() *cobra.Command {
 			return err
 		}
 		if change.Unplaceable > 0 {
-			note := fmt.Sprintf("without node %s, %s", name, unplaceableNote(&change.Forecast))
+			note := fmt.Sprintf("without node %s, %s", name, change.UnplaceableNote())
 			if !*force {
 				return cli.RejectedErrorf("%s: add a node first, or pass --force to move its leaders and what fits", note)
 			}
@@ -250,7 +239,8 @@ func (a *app) nodeRemoveCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "rm NODE", Aliases: []string{"remove"}, Short: "Remove a broker from the cluster", Args: cli.ExactArgs(1),
 		Long: `Remove a broker, and its controller if it has one. A running broker is drained first, even with --wait=false,
-and then exits. The replicas of a broker that is down are rebuilt on the others.`,
+and then exits. The replicas of a broker that is down are rebuilt on the others, if there are enough.
+A removed node can return only with a new certificate and an empty data directory.`,
 		ValidArgsFunction: a.completeNodes(), Example: "  felixctl node rm node-3 --yes",
 	}
 	flags := addMoveFlags(cmd)
@@ -260,21 +250,19 @@ and then exits. The replicas of a broker that is down are rebuilt on the others.
 		if err != nil {
 			return err
 		}
-		switch note := unplaceableNote(&change.Forecast); {
-		case change.Unplaceable == 0:
-		case change.Placement.Routable: // its drain could not finish
-			return cli.RejectedErrorf("without node %s, %s: add a node first", name, note)
-		default:
-			a.Warnf("%s; they will be under-replicated until a node is added", note)
+		if change.Unplaceable > 0 && change.Placement.Routable { // its drain could not finish
+			return cli.RejectedErrorf("without node %s, %s: add a node first", name, change.UnplaceableNote())
 		}
-		a.warnIfTwoControllersRemain(ctx, c, name)
+		for _, warning := range change.Warnings {
+			a.Warnf("%s", warning)
+		}
 		if flags.dryRun {
 			return a.printForecast(&change.Forecast)
 		}
 		if err := a.Confirm("remove node " + cli.EscapeUnprintable(name) + inMemoryNote(&change.Forecast)); err != nil {
 			return err
 		}
-		if err := a.removeNode(ctx, c, name, change.Placement.Routable, flags.wait); err != nil {
+		if err := a.removeNode(ctx, c, name, change, flags.wait); err != nil {
 			return cli.WithOp("remove node "+name, err)
 		}
 		var out cli.Results[cli.DeleteResult]
@@ -303,13 +291,17 @@ needs a new certificate from "felix init" to return. "felixctl node rm" includes
 	}
 }
 
-func (a *app) removeNode(ctx context.Context, c *cli.ControlClient, name string, running, wait bool) error {
+func (a *app) removeNode(
+	ctx context.Context, c *cli.ControlClient, name string, preview *apitypes.NodeChange, wait bool,
+) error {
+	running := preview.Placement.Routable
 	if running {
 		if _, err := a.drain(ctx, c, name, true); err != nil {
 			return err
 		}
 	}
-	if err := c.Do(ctx, http.MethodDelete, nodePath(name), nil, nil); err != nil {
+	path := fmt.Sprintf("%s?unplaceable=%d", nodePath(name), preview.Unplaceable)
+	if err := c.Do(ctx, http.MethodDelete, path, nil, nil); err != nil {
 		return err
 	}
 	if running && !wait {

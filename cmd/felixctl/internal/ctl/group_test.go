@@ -368,7 +368,7 @@ func TestGroupDelete(t *testing.T) {
 	c.commit("other", map[string]int64{"orders/0": 4})
 	c.join(t.Context(), "billing", "biller")
 	expectRun(t, cli.ExitUsage, "", []string{"group", "delete", "idle", "other", c.flag},
-		"to permanently delete groups idle, other and all committed offsets, pass --yes")
+		`delete group "idle" and all its committed offsets; permanently delete group "other" and`)
 	expectRun(t, cli.ExitRejected, "", []string{"group", "delete", "idle", "billing", "--yes", c.flag},
 		"nothing was deleted", `group "billing" has 1 member`, "stop them before you delete it")
 	expectRun(t, cli.ExitNotFound, "", []string{"group", "delete", "idle", "none", "--yes", c.flag},

@@ -57,7 +57,7 @@ func TestQueueCommands(t *testing.T) {
 	expectRun(t, cli.ExitUsage, "", queue("seek", "0:0", "soon", "--yes"))
 	expectRun(t, cli.ExitOK, "", queue("seek", "latest", "0:0", "--yes", "--force"))
 	expectRun(t, cli.ExitOK, "", queue("poll"), "0:0@", "  1  ")
-	expectRun(t, cli.ExitUsage, "", queue("delete"))
+	expectRun(t, cli.ExitUsage, "", queue("delete", "--force"))
 	expectRun(t, cli.ExitOK, "", queue("delete", "--yes", "--force"))
 	expectRun(t, cli.ExitNotFound, "", queue("delete", "--yes"))
 }
@@ -253,7 +253,7 @@ func TestCancelCreatesAQueueOnEveryPartition(t *testing.T) {
 	run(cli.ExitOK, "produce jobs b --partition 1")
 	run(cli.ExitOK, "queue cancel jobs g 1:0")
 	run(cli.ExitOK, "queue describe jobs g -o json", "\"position\": 0,\n    \"end\": 3")
-	run(cli.ExitUsage, "queue seek jobs g 1:0", "acknowledged or cancelled")
+	run(cli.ExitUsage, "queue seek jobs g 1:0", "to 1:0")
 }
 
 func TestQueueInUseIsMovedOrDeletedOnlyByForce(t *testing.T) {

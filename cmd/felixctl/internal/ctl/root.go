@@ -97,9 +97,7 @@ Exit status: 0 success, 1 other failure, 2 invalid arguments or settings, 3 serv
 	root.AddCommand(records.List()...)
 	root.AddCommand(admincmd.Commands(a.App)...)
 	root.AddCommand(cli.ForServer(cli.ControlServer, a.loginCommand())...)
-	root.AddCommand(nativecmd.Commands(a.App, nativecmd.QueueHooks{
-		ShareConsumers: kafkacmd.ShareConsumers, Deleted: kafkacmd.DetachDeletedQueue,
-	})...)
+	root.AddCommand(nativecmd.Commands(a.App)...)
 	root.AddCommand(cli.ForServer(cli.NoServer, a.contextCommand(), a.tokenCommand(), a.versionCommand(),
 		a.completionsCommand(), a.manCommand())...)
 	nativecmd.AddCacheCommands(a.App, root)

@@ -60,24 +60,21 @@ func TestScaleCluster(t *testing.T) {
 	await("sub orders --from earliest --exit", "hello")
 }
 
-func TestRemovingOneOfThreeControllersWarns(t *testing.T) {
+func TestNodeRemovalShowsTheWarningsOfItsPreviewAndSendsWhatItSaw(t *testing.T) {
+	var sent atomic.Value
 	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		body := "{}"
-		if r.URL.Path == "/v1/controllers" {
-			body = `{"items": [{"node_id": "a", "voter": true}, {"node_id": "b", "voter": true},
-				{"node_id": "c", "voter": true}, {"node_id": "learner"}]}`
+		if r.URL.Path == "/v1/nodes/a" {
+			sent.Store(r.URL.RawQuery)
 		}
 		w.Header().Set("Content-Type", "application/json")
-		_, _ = io.WriteString(w, body)
+		_, _ = io.WriteString(w, `{"unplaceable": 4, "warnings": ["only two controllers"]}`)
 	}))
 	defer api.Close()
-	for node, want := range map[string]bool{"a": true, "learner": false, "broker": false} {
-		got := expectRun(t, cli.ExitOK, "", []string{
-			"node", "rm", node, "--dry-run", "--controlplane-url=" + api.URL, "--controlplane-token=x", "--tenant=t",
-		})
-		if strings.Contains(got.err, "only two controllers") != want {
-			t.Errorf("%s: got %q, want a warning: %t", node, got.err, want)
-		}
+	expectRun(t, cli.ExitOK, "", []string{
+		"node", "rm", "a", "--yes", "--wait=false", "--controlplane-url=" + api.URL, "--controlplane-token=x", "--tenant=t",
+	}, "only two controllers")
+	if sent.Load() != "unplaceable=4" {
+		t.Errorf("the removal has the query %q", sent.Load())
 	}
 }
 

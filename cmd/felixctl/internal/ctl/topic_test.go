@@ -189,7 +189,7 @@ func TestInMemoryTopicUsesOnlyItsOwnControlAPI(t *testing.T) {
 	run(cli.ExitRejected, "topic create live.cars", "durable is false")
 	run(cli.ExitOK, "topic list", "live.cars", "in memory")
 	run(cli.ExitOK, "topic describe live.cars", "node-1")
-	run(cli.ExitUsage, "topic trim live.cars --before end", "durable topic")
+	run(cli.ExitRejected, "topic trim live.cars --before end", "is in memory")
 	second := newServer(t)
 	other := second.brokersFlag() + " --token-file " + second.devDir() + "/token"
 	run(cli.ExitNotFound, "topic delete live.cars --yes "+other)

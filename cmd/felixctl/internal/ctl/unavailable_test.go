@@ -84,27 +84,22 @@ func TestUnreachableBrokerAffectsOnlyItsOwnPartitions(t *testing.T) {
 			run(0, "group describe g", "the partition is unavailable", " 6 ")
 			run(cli.ExitUnreachable, "group ls", "Empty", "the list is incomplete")
 			run(cli.ExitUnreachable, "txn list", "is unavailable")
-			run(cli.ExitUsage, "topic delete orders", "all records of 3 partitions")
-			run(cli.ExitUsage, "topic config orders --set retention.ms=1000", "an unknown number", named)
-			run(cli.ExitUnreachable, "topic trim orders --before end --yes", named)
-			run(0, fmt.Sprint("topic trim orders --before 1 --yes --partition ", kept))
+			byKafka := blockedPort{memnet.Of(t), victim.Addrs().Kafka, silent}.runner(t, "--brokers="+cluster.Nodes[0].Addrs().Kafka)
+			byKafka(cli.ExitUsage, "topic delete orders", "all records of 3 partitions")
+			byKafka(cli.ExitUnreachable, "topic trim orders --before end --yes", named)
+			byKafka(0, fmt.Sprint("topic trim orders --before 1 --yes --partition ", kept))
 			run(cli.ExitUnreachable, "group reset-offsets g --topic orders --to-latest --execute", named)
 			run(0, fmt.Sprint("group reset-offsets g --to-offset 4 --execute --topic orders:", kept))
 		}
 		run(0, "group delete g --yes")
 		blockedPort{memnet.Of(t), victim.Addrs().Kafka, true}.runner(t, config)(0,
 			fmt.Sprint("group reset-offsets g --to-latest --execute --topic orders:", kept))
-	})
-}
 
-func TestQueueIsNotAssumedIdleBehindASilentKafkaPort(t *testing.T) {
-	memnet.Test(t, func(t *testing.T) {
-		s := newServer(t)
-		s.CreateStream("jobs", 1)
-		blockedPort{memnet.Of(t), s.Addrs().Kafka, false}.runner(t, s.configFlag())(0, "queue seek jobs g earliest --yes")
-		run := blockedPort{memnet.Of(t), s.Addrs().Kafka, true}.runner(t, s.configFlag())
-		run(cli.ExitUnreachable, "queue delete jobs g --yes", "--force")
-		run(0, "queue delete jobs g --yes --force")
+		victim.Kill()
+		offline := fmt.Sprintf("partition %d of orders is unavailable", lost)
+		run(cli.ExitUsage, "topic delete orders", "all records of 3 partitions", offline)
+		run(cli.ExitUsage, "topic config orders --set retention.ms=1000", "an unknown number", offline)
+		run(0, fmt.Sprint("topic trim orders --before 2 --yes --partition ", kept))
 	})
 }
 

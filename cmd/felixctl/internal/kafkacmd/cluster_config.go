@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 )
@@ -140,22 +141,48 @@ func (a *app) alterBrokerConfigs(ctx context.Context, changes []kadm.AlterConfig
 		return err
 	}
 	var names []string
-	mayDelete := false
+	mayDelete, byName := false, configChanges{}
 	for _, change := range changes {
 		names = append(names, change.Name)
-		mayDelete = mayDelete || strings.HasPrefix(change.Name, "log.retention.") || change.Name == "log.cleanup.policy" ||
-			change.Name == kafka.ConfigJobBytes
+		mayDelete, byName[change.Name] = mayDelete || kafka.MayDeleteRecords(change.Name), change.Value
 	}
+	apply := func() error { return send((*kadm.Client).AlterBrokerConfigs) }
+	var err error
 	if mayDelete {
-		if err := a.warnOfJobLoss(ctx, changes); err != nil {
-			a.Warnf("cannot count all unfinished jobs that this may delete: %v", err)
-		}
-		if err := a.Confirm("change which records are deleted, in every topic that has no value of its own"); err != nil {
-			return err
-		}
+		err = a.changeRetentionDefaults(ctx, byName, apply)
+	} else {
+		err = apply()
 	}
-	if err := send((*kadm.Client).AlterBrokerConfigs); err != nil {
+	if err != nil {
 		return err
 	}
 	return a.PrintDone(map[string]any{"changed": names}, "changed %s for the whole cluster", strings.Join(names, ", "))
+}
+
+// changeRetentionDefaults asks for confirmation, and then applies changes. It calls byKafka if it gets no preview.
+func (a *app) changeRetentionDefaults(ctx context.Context, changes configChanges, byKafka func() error) error {
+	const question = "change which records are deleted, in every topic that has no value of its own"
+	control := a.ActionClient(ctx)
+	if control != nil {
+		defer control.Close()
+	}
+	action := a.NewAction(control, func(*cli.ControlClient) string { return cli.JoinPath("v1", "topic-defaults", "change") })
+	var preview apitypes.DefaultsChange
+	served, err := action.Preview(ctx, apitypes.DefaultsChangeRequest{Configs: *configsPatch(changes)}, &preview)
+	if err != nil {
+		return err
+	}
+	if !served {
+		a.Warnf("cannot count the unfinished jobs that this may delete: %v",
+			cmp.Or(action.Rejection(), errors.New("this requires the control API")))
+		if err := a.Confirm(question); err != nil {
+			return err
+		}
+		return byKafka()
+	}
+	if err := action.Confirm(&preview.Effect, false); err != nil {
+		return err
+	}
+	preview.Request.UnfinishedJobs = action.Accepts(preview.Request.UnfinishedJobs)
+	return action.Run(ctx, preview.Request, nil)
 }

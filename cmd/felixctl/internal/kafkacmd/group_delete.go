@@ -1,22 +1,19 @@
 package kafkacmd
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"net"
+	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/units"
 )
 
@@ -37,119 +34,75 @@ func (a *app) groupDeleteCommand() *cobra.Command {
 				return err
 			}
 			defer c.Close()
-			contents, err := a.checkDeletable(ctx, c, names)
-			if err != nil {
-				return err
-			}
-			groups := cli.EscapeUnprintable(kafka.FormatGroupNames(names))
-			if err := a.Confirm("permanently delete " + groups + " and all " + contents); err != nil {
-				return err
-			}
-			ctx, cancel := a.WithKafkaTimeout(ctx)
-			defer cancel()
-			// This follows the confirmation, because a worker may start during the prompt.
-			for i := 0; i < len(names) && !force; i++ {
-				if err := a.checkNoClaims(ctx, c, names[i]); err != nil {
-					return err
-				}
-			}
-			responses, err := c.Admin.DeleteGroups(ctx, names...)
-			if err != nil && len(responses) == 0 {
-				return kafka.Wrap("delete "+kafka.FormatGroupNames(names), err, "")
-			}
-			return a.reportGroupsDeleted(responses, err, names)
+			return a.deleteGroups(ctx, c, names, force)
 		},
 	}
 	del.Flags().BoolVar(&force, "force", false, "proceed although jobs of a share group's queues are claimed")
 	return del
 }
 
-// checkNoClaims fails if a queue of the group has claimed jobs, or if that is unknown. Native and HTTP workers are not
-// members of the group.
-func (a *app) checkNoClaims(ctx context.Context, c *kafka.Client, group string) error {
-	const op = "check for running jobs (--force skips this)"
-	if a.Control == nil {
-		return nil // the server may be Kafka
-	}
-	topics, err := c.QueueTopics(ctx, group)
-	if err != nil || len(topics) == 0 {
-		return cli.WithOp(op, err)
-	}
-	control, err := a.Control.NewControlClient()
-	if err != nil {
-		return cli.WithOp(op, err)
-	}
-	defer control.Close()
-	claimed := 0
-	for _, topic := range topics {
-		var name cli.StreamName
-		name.Namespace, name.Stream = ids.ParseStreamName(topic)
-		for q, err := range cli.ListItems[apitypes.QueueGroup](ctx, control, control.StreamPath(name)+"/queue-groups", nil) {
-			if err != nil {
-				return cli.WithOp(op, err)
-			}
-			if q.Group == group {
-				claimed += q.InFlight
-			}
-		}
-	}
-	if claimed > 0 {
-		return cli.RejectedErrorf("group %q has %s: stop its workers first, or pass --force",
-			group, units.CountNoun(claimed, "claimed job"))
-	}
-	return nil
+// GroupDeleteResult is the output of "group delete" for one group.
+type GroupDeleteResult struct {
+	Group   string `json:"group"`
+	Deleted bool   `json:"deleted"`
+	Error   string `json:"error,omitempty"`
 }
 
-// checkDeletable returns an error if any of the groups does not exist or has members. Otherwise it names the data that
-// will be deleted with them.
-func (a *app) checkDeletable(ctx context.Context, c *kafka.Client, names []string) (contents string, _ error) {
-	ctx, cancel := a.WithKafkaTimeout(ctx)
-	defer cancel()
-	views, err := c.Groups(ctx, names)
-	if err != nil {
-		return "", err
+func (a *app) deleteGroups(ctx context.Context, c *kafka.Client, names []string, force bool) (err error) {
+	control := a.ActionClient(ctx)
+	if control != nil {
+		defer control.Close()
 	}
-	contents = "committed offsets"
-	for _, name := range names {
-		v, ok := views[name]
-		if !ok {
-			err = c.UndescribedGroupError(ctx, name)
-		} else {
-			err = v.RequireEmpty("delete it")
-		}
-		if err != nil {
+	summaries, deletions := make([]string, len(names)), make([]func() error, len(names))
+	for i, name := range names {
+		action := a.NewAction(control, func(c *cli.ControlClient) string { return c.TenantPath("delete-group") })
+		if summaries[i], deletions[i], err = a.planGroupDeletion(ctx, c, action, name, force); err != nil {
 			if len(names) > 1 {
 				a.Infof("nothing was deleted")
 			}
-			return "", err
-		}
-		if v.IsShare() {
-			contents = "offsets, queues and dead letters"
+			return err
 		}
 	}
-	return contents, nil
-}
-
-// reportGroupsDeleted prints the deletion result for each group. cause is the error reported for groups missing from
-// responses.
-func (a *app) reportGroupsDeleted(responses kadm.DeleteGroupResponses, cause error, names []string) error {
-	type deleted struct {
-		Group   string `json:"group"`
-		Deleted bool   `json:"deleted"`
-		Error   string `json:"error,omitempty"`
+	if err := a.Confirm(cli.EscapeUnprintable(strings.Join(summaries, "; "))); err != nil {
+		return err
 	}
-	var out cli.Results[deleted]
-	for _, name := range names {
-		r, ok := responses[name]
-		if !ok {
-			if r.Err = cause; cause == nil {
-				r.Err = errors.New("the group is missing from the server's response")
-			}
-		}
-		err := kafka.Wrap("delete group "+name, r.Err, r.ErrMessage)
-		out.Add(deleted{name, err == nil, cli.ErrorText(err)}, "deleted", err, name)
+	var out cli.Results[GroupDeleteResult]
+	for i, name := range names {
+		err := deletions[i]()
+		out.Add(GroupDeleteResult{name, err == nil, cli.ErrorText(err)}, "deleted", err, name)
 	}
 	return out.Print(a.App, "GROUP")
+}
+
+// planGroupDeletion describes the deletion of a group, and returns the function that runs it.
+func (a *app) planGroupDeletion(
+	ctx context.Context, c *kafka.Client, action *cli.Action, name string, force bool,
+) (summary string, run func() error, _ error) {
+	var preview apitypes.GroupDeletion
+	if served, err := action.Preview(ctx, apitypes.GroupRequest{Group: name, Force: force}, &preview); served {
+		preview.Request.UnfinishedJobs = action.Accepts(preview.Request.UnfinishedJobs)
+		run = func() error { return action.Run(ctx, preview.Request, nil) }
+		return preview.Summary, run, cmp.Or(err, action.Show(&preview.Effect, force))
+	}
+	lookupCtx, cancel := a.WithKafkaTimeout(ctx)
+	defer cancel()
+	g, err := c.Group(lookupCtx, name)
+	if err == nil {
+		err = g.RequireEmpty("delete it")
+	}
+	contents := "committed offsets"
+	if g.IsShare() {
+		contents = "offsets, queues and dead letters"
+		if !force { // native and HTTP workers are not members of the group
+			err = cmp.Or(err, cli.WithOp("check for running jobs (--force skips this)", action.Rejection()))
+		}
+	}
+	return fmt.Sprintf("permanently delete group %q and all its %s", name, contents), func() error {
+		ctx, cancel := a.WithKafkaTimeout(ctx)
+		defer cancel()
+		r, err := c.Admin.DeleteGroup(ctx, name)
+		return kafka.Wrap("delete group "+name, err, r.ErrMessage)
+	}, err
 }
 
 func (a *app) groupDeleteOffsetsCommand() *cobra.Command {
@@ -186,6 +139,11 @@ provided that none of them is subscribed to those topics.`,
 			units.CountNoun(len(commits), "committed offset"), args[0], strings.Join(sc.Topics(), ", "))
 		if err := a.Confirm(cli.EscapeUnprintable(action)); err != nil {
 			return err
+		}
+		if now, err := a.committedInScope(ctx, c, args[0], sc); err != nil {
+			return err
+		} else if !maps.EqualFunc(now, commits, func(x, y kafka.CommittedOffset) bool { return x.Offset == y.Offset }) {
+			return cli.RejectedErrorf("group %q has committed other offsets since the preview; nothing was changed", args[0])
 		}
 		return a.deleteOffsets(ctx, c, args[0], commits)
 	}
@@ -262,54 +220,4 @@ func (a *app) deleteOffsets(
 			fmt.Sprint(key.Index), cli.IntOrDash(before))
 	}
 	return out.Print(a.App, "TOPIC", "PARTITION", "COMMITTED")
-}
-
-// detachTimeout limits how long a command of the native protocol waits for a Kafka listener that it may not have.
-const detachTimeout = 3 * time.Second
-
-// DetachDeletedQueue completes "queue delete" for a queue that a share group has used. It does nothing if the
-// settings do not lead to a Kafka listener.
-func DetachDeletedQueue(shared *cli.App, cmd *cobra.Command, topic, group string) {
-	c, _ := optionalClient(shared, cmd, min(shared.Timeout, detachTimeout))
-	if c == nil {
-		return
-	}
-	ctx, cancel := context.WithTimeout(cmd.Context(), min(shared.Timeout, detachTimeout))
-	defer cancel()
-	defer c.Close()
-	// A user of the native protocol may have no permissions on Kafka's groups.
-	if err := c.DetachDeletedQueue(ctx, group, topic); err != nil && !errors.Is(err, kerr.GroupAuthorizationFailed) {
-		shared.Warnf("an empty share group may remain; see felixctl group ls: %v", err)
-	}
-}
-
-// ShareConsumers counts the share consumers of a queue. It finds none if the settings do not lead to a Kafka listener.
-func ShareConsumers(shared *cli.App, cmd *cobra.Command, topic, group string) (int, error) {
-	c, err := optionalClient(shared, cmd, shared.Timeout)
-	if c == nil {
-		return 0, err
-	}
-	defer c.Close()
-	ctx, cancel := context.WithTimeout(cmd.Context(), shared.Timeout)
-	defer cancel()
-	return c.ShareConsumers(ctx, group, topic)
-}
-
-// optionalClient connects a command of the native protocol to the Kafka listener, or returns nil. It fails only if
-// the listener has an address of its own, and is silent.
-func optionalClient(shared *cli.App, cmd *cobra.Command, timeout time.Duration) (c *kafka.Client, silent error) {
-	settings, _, err := shared.Listeners(cmd)
-	if err == nil && settings != nil {
-		hasOwnAddress := settings.Brokers != shared.Brokers
-		if !hasOwnAddress {
-			timeout = min(timeout, detachTimeout)
-		}
-		ctx, cancel := settings.Clock.WithTimeout(cmd.Context(), timeout)
-		defer cancel()
-		c, err = (&app{settings}).connect(ctx)
-		if netErr, ok := errors.AsType[net.Error](err); ok && netErr.Timeout() && hasOwnAddress {
-			silent = cli.UnreachableErrorf("no response from the Kafka listener at %s", settings.Brokers)
-		}
-	}
-	return c, silent
 }

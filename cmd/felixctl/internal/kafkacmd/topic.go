@@ -4,10 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"net/http"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -18,7 +15,6 @@ import (
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/network"
-	"github.com/felixlog/felix/internal/units"
 )
 
 func (a *app) topicCommand() *cobra.Command {
@@ -160,70 +156,6 @@ func (a *app) resolveTopic(ctx context.Context, arg string) (string, error) {
 		err = cli.UsageErrorf("Kafka clients cannot name the topic %s", name)
 	}
 	return name.Topic(), err
-}
-
-// DeleteResult is the output of "topic delete" for one topic.
-type DeleteResult struct {
-	Topic   string `json:"topic"`
-	Deleted bool   `json:"deleted"`
-	Error   string `json:"error,omitempty"`
-}
-
-func (a *app) topicDeleteCommand() *cobra.Command {
-	return &cobra.Command{
-		Use: "delete NAME...", Aliases: []string{"rm", "remove"}, Short: "Delete topics and their records",
-		Args:              cli.OneToNArgs(0),
-		Example:           "  felixctl topic delete orders --yes",
-		Long:              "Delete topics and all their records. Nothing is deleted if any topic does not exist.",
-		ValidArgsFunction: a.completeTopics,
-		RunE: a.withTopicAdmin(func(ctx context.Context, a *topicAdmin, args []string) error {
-			topics, err := a.find(ctx, args)
-			if err != nil {
-				if len(args) > 1 {
-					a.Infof("nothing was deleted")
-				}
-				return err
-			}
-			var targets []string
-			for _, t := range topics {
-				targets = append(targets, fmt.Sprintf("%s (%s)", t.name, a.describeContents(ctx, t)))
-			}
-			if err := a.Confirm("permanently delete " + strings.Join(targets, ", ")); err != nil {
-				return err
-			}
-			var out cli.Results[DeleteResult]
-			for _, t := range topics {
-				name, err := t.name.String(), a.delete(ctx, t)
-				out.Add(DeleteResult{Topic: name, Deleted: err == nil, Error: cli.ErrorText(err)}, "deleted", err, name)
-			}
-			return out.Print(a.App, "NAME")
-		}),
-	}
-}
-
-// describeContents formats the number of records in t for the confirmation prompt.
-func (a *topicAdmin) describeContents(ctx context.Context, t *topic) string {
-	if t.detail != nil {
-		ctx, cancel := a.WithKafkaTimeout(ctx)
-		defer cancel()
-		rows, err := summarizeTopics(ctx, a.kafka, kadm.TopicDetails{t.detail.Topic: *t.detail})
-		if err == nil && rows[0].Records >= 0 {
-			return units.CountNoun(int(rows[0].Records), "record")
-		}
-	}
-	partitions, _ := t.counts()
-	return "all records of " + units.CountNoun(partitions, "partition")
-}
-
-func (a *topicAdmin) delete(ctx context.Context, t *topic) error {
-	op := "delete topic " + t.name.String()
-	if t.detail == nil {
-		return cli.WithOp(op, a.control.Do(ctx, http.MethodDelete, a.control.StreamPath(t.name), nil, nil))
-	}
-	ctx, cancel := a.WithKafkaTimeout(ctx)
-	defer cancel()
-	r, err := a.kafka.Admin.DeleteTopic(ctx, t.detail.Topic)
-	return kafka.Wrap(op, err, r.ErrMessage)
 }
 
 // lookupTopics returns the metadata of the named topics. It fails if any of them does not exist.

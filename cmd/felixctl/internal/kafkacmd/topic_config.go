@@ -122,8 +122,9 @@ func (a *app) warnIfCompacted(name cli.StreamName, l configList) {
 
 // describeConfigs returns the configuration of a Kafka topic.
 func describeConfigs(ctx context.Context, c *kafka.Client, topic string) (configList, error) {
-	configs, err := c.TopicConfigs(ctx, topic)
-	return newConfigList(configs), err
+	responses, err := c.Admin.DescribeTopicConfigs(ctx, topic)
+	r, missing := responses.On(topic, nil)
+	return newConfigList(r.Configs), kafka.Wrap("read configuration of "+topic, cmp.Or(err, missing, r.Err), r.ErrMessage)
 }
 
 func (a *topicAdmin) configs(ctx context.Context, t *topic) (configList, error) {
@@ -238,11 +239,8 @@ func (a *topicAdmin) update(ctx context.Context, t *topic, changes configChanges
 	if err != nil {
 		return err
 	}
-	if err := a.confirmRetention(ctx, t, before, changes); err != nil {
-		return err
-	}
 	_, oldReplicas := t.counts()
-	if err := a.alter(ctx, t, changes, replicas); err != nil {
+	if err := a.change(ctx, t, before, changes, replicas); err != nil {
 		return err
 	}
 	after, err := a.awaitConfigs(ctx, t, changes)
@@ -293,69 +291,6 @@ func (a *topicAdmin) awaitLevel(ctx context.Context, t *topic, level string) str
 		}
 	}
 	return "a partition keeps its previous level until a majority of its replicas is in sync"
-}
-
-// confirmRetention asks on a terminal before a retention limit is lowered. As with Kafka's tools, a script needs no
-// --yes, unless jobs are at risk.
-func (a *topicAdmin) confirmRetention(ctx context.Context, t *topic, before configList, changes configChanges) error {
-	if jobs := a.describeJobLoss(ctx, t, changes); jobs != "" {
-		return a.Confirm("change the retention, which may permanently delete " + jobs + " (" + kafka.KeepJobsHint + ")")
-	}
-	for _, name := range []string{configMaxAge, configMaxSize} {
-		if changes[name] == nil {
-			continue
-		}
-		if !t.durable() {
-			a.Warnf("%s has no effect on an in-memory topic", name)
-			continue
-		}
-		from, _ := strconv.ParseInt(before.get(name).Value, 10, 64)
-		to, err := strconv.ParseInt(*changes[name], 10, 64)
-		lowers := err == nil && to >= 0 && (from < 0 || to < from)
-		if lowers && a.Proc.InTerminal && a.Proc.OutTerminal {
-			return a.Confirm(fmt.Sprintf("lower %s of %s to %d, and permanently delete the records beyond that",
-				name, t.name, to))
-		}
-	}
-	return nil
-}
-
-// alter applies the changes in one request if either protocol can express them all.
-func (a *topicAdmin) alter(ctx context.Context, t *topic, changes configChanges, replicas *int64) error {
-	if t.detail != nil && replicas == nil {
-		return a.alterConfigs(ctx, t.detail.Topic, changes)
-	}
-	if err := a.requireControl("--replicas"); err != nil {
-		return err
-	}
-	patch, err := streamPatch(changes)
-	if err == nil {
-		patch.ReplicationFactor = replicas
-		return a.patchStream(ctx, t, patch)
-	} else if t.detail == nil {
-		return err
-	}
-	if err := a.alterConfigs(ctx, t.detail.Topic, changes); err != nil {
-		return err
-	}
-	err = a.patchStream(ctx, t, apitypes.StreamPatch{ReplicationFactor: replicas})
-	return cli.WithOp("changed the configs, but not the replicas", err)
-}
-
-func (a *topicAdmin) alterConfigs(ctx context.Context, topic string, changes configChanges) error {
-	var list []kadm.AlterConfig
-	for name, value := range changes {
-		op := kadm.SetConfig
-		if value == nil {
-			op = kadm.DeleteConfig
-		}
-		list = append(list, kadm.AlterConfig{Op: op, Name: name, Value: value})
-	}
-	ctx, cancel := a.WithKafkaTimeout(ctx)
-	defer cancel()
-	responses, err := a.kafka.Admin.AlterTopicConfigs(ctx, list, topic)
-	r, missing := responses.On(topic, nil)
-	return kafka.Wrap("change configuration of "+topic, cmp.Or(err, missing, r.Err), r.ErrMessage)
 }
 
 // awaitConfigs returns the configs of t after a change, which may take a moment to reach the responding broker. It

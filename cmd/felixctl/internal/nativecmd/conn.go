@@ -43,11 +43,11 @@ type Conn struct {
 type app struct{ *cli.App }
 
 // Commands returns the commands that use the native protocol.
-func Commands(shared *cli.App, hooks QueueHooks) []*cobra.Command {
+func Commands(shared *cli.App) []*cobra.Command {
 	a := &app{shared}
 	return cli.ForServer(cli.NativeServer,
 		a.WithNamespaceFlag(a.topologyCommand(), a.inspectCommand(),
-			a.queueCommand(hooks), a.benchCommand())...)
+			a.queueCommand(), a.benchCommand())...)
 }
 
 // Dial connects and authenticates to the native listener. The caller must call Disconnect.

@@ -3263,6 +3263,250 @@ func (x *HTTPResult) GetDiverged() bool {
 	return false
 }
 
+type ActionQuery struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Shard         *ShardID               `protobuf:"bytes,1,opt,name=shard" json:"shard,omitempty"`
+	Position      *ActionQuery_Position  `protobuf:"bytes,2,opt,name=position" json:"position,omitempty"`
+	Queue         *string                `protobuf:"bytes,3,opt,name=queue" json:"queue,omitempty"`
+	CountTime     *int64                 `protobuf:"varint,4,opt,name=count_time,json=countTime" json:"count_time,omitempty"` // nanoseconds
+	CountBytes    *int64                 `protobuf:"varint,5,opt,name=count_bytes,json=countBytes" json:"count_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ActionQuery) Reset() {
+	*x = ActionQuery{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ActionQuery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ActionQuery) ProtoMessage() {}
+
+func (x *ActionQuery) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ActionQuery.ProtoReflect.Descriptor instead.
+func (*ActionQuery) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{52}
+}
+
+func (x *ActionQuery) GetShard() *ShardID {
+	if x != nil {
+		return x.Shard
+	}
+	return nil
+}
+
+func (x *ActionQuery) GetPosition() *ActionQuery_Position {
+	if x != nil {
+		return x.Position
+	}
+	return nil
+}
+
+func (x *ActionQuery) GetQueue() string {
+	if x != nil && x.Queue != nil {
+		return *x.Queue
+	}
+	return ""
+}
+
+func (x *ActionQuery) GetCountTime() int64 {
+	if x != nil && x.CountTime != nil {
+		return *x.CountTime
+	}
+	return 0
+}
+
+func (x *ActionQuery) GetCountBytes() int64 {
+	if x != nil && x.CountBytes != nil {
+		return *x.CountBytes
+	}
+	return 0
+}
+
+type ActionState struct {
+	state         protoimpl.MessageState   `protogen:"open.v1"`
+	Start         *int64                   `protobuf:"varint,1,opt,name=start" json:"start,omitempty"`
+	End           *int64                   `protobuf:"varint,2,opt,name=end" json:"end,omitempty"`
+	Requested     *int64                   `protobuf:"varint,3,opt,name=requested" json:"requested,omitempty"`
+	Offset        *int64                   `protobuf:"varint,4,opt,name=offset" json:"offset,omitempty"`
+	Records       *ActionState_RecordCount `protobuf:"bytes,5,opt,name=records" json:"records,omitempty"`
+	Queues        []*ActionState_Queue     `protobuf:"bytes,6,rep,name=queues" json:"queues,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ActionState) Reset() {
+	*x = ActionState{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ActionState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ActionState) ProtoMessage() {}
+
+func (x *ActionState) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ActionState.ProtoReflect.Descriptor instead.
+func (*ActionState) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{53}
+}
+
+func (x *ActionState) GetStart() int64 {
+	if x != nil && x.Start != nil {
+		return *x.Start
+	}
+	return 0
+}
+
+func (x *ActionState) GetEnd() int64 {
+	if x != nil && x.End != nil {
+		return *x.End
+	}
+	return 0
+}
+
+func (x *ActionState) GetRequested() int64 {
+	if x != nil && x.Requested != nil {
+		return *x.Requested
+	}
+	return 0
+}
+
+func (x *ActionState) GetOffset() int64 {
+	if x != nil && x.Offset != nil {
+		return *x.Offset
+	}
+	return 0
+}
+
+func (x *ActionState) GetRecords() *ActionState_RecordCount {
+	if x != nil {
+		return x.Records
+	}
+	return nil
+}
+
+func (x *ActionState) GetQueues() []*ActionState_Queue {
+	if x != nil {
+		return x.Queues
+	}
+	return nil
+}
+
+type ActionChange struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Kind            *uint32                `protobuf:"varint,1,opt,name=kind" json:"kind,omitempty"`
+	Shard           *ShardID               `protobuf:"bytes,2,opt,name=shard" json:"shard,omitempty"`
+	Offset          *int64                 `protobuf:"varint,3,opt,name=offset" json:"offset,omitempty"`
+	Queue           *string                `protobuf:"bytes,4,opt,name=queue" json:"queue,omitempty"`
+	User            *string                `protobuf:"bytes,5,opt,name=user" json:"user,omitempty"`
+	ReadsKafkaGroup *bool                  `protobuf:"varint,6,opt,name=reads_kafka_group,json=readsKafkaGroup" json:"reads_kafka_group,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *ActionChange) Reset() {
+	*x = ActionChange{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ActionChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ActionChange) ProtoMessage() {}
+
+func (x *ActionChange) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ActionChange.ProtoReflect.Descriptor instead.
+func (*ActionChange) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{54}
+}
+
+func (x *ActionChange) GetKind() uint32 {
+	if x != nil && x.Kind != nil {
+		return *x.Kind
+	}
+	return 0
+}
+
+func (x *ActionChange) GetShard() *ShardID {
+	if x != nil {
+		return x.Shard
+	}
+	return nil
+}
+
+func (x *ActionChange) GetOffset() int64 {
+	if x != nil && x.Offset != nil {
+		return *x.Offset
+	}
+	return 0
+}
+
+func (x *ActionChange) GetQueue() string {
+	if x != nil && x.Queue != nil {
+		return *x.Queue
+	}
+	return ""
+}
+
+func (x *ActionChange) GetUser() string {
+	if x != nil && x.User != nil {
+		return *x.User
+	}
+	return ""
+}
+
+func (x *ActionChange) GetReadsKafkaGroup() bool {
+	if x != nil && x.ReadsKafkaGroup != nil {
+		return *x.ReadsKafkaGroup
+	}
+	return false
+}
+
 type ReleaseRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Shard         *ShardID               `protobuf:"bytes,1,opt,name=shard" json:"shard,omitempty"`
@@ -3276,7 +3520,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3288,7 +3532,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3301,7 +3545,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{52}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ReleaseRequest) GetShard() *ShardID {
@@ -3348,7 +3592,7 @@ type ReleasedItems struct {
 
 func (x *ReleasedItems) Reset() {
 	*x = ReleasedItems{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3360,7 +3604,7 @@ func (x *ReleasedItems) String() string {
 func (*ReleasedItems) ProtoMessage() {}
 
 func (x *ReleasedItems) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3373,7 +3617,7 @@ func (x *ReleasedItems) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleasedItems.ProtoReflect.Descriptor instead.
 func (*ReleasedItems) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{53}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ReleasedItems) GetItems() []*ReleasedItems_Item {
@@ -3395,7 +3639,7 @@ type Enlistment struct {
 
 func (x *Enlistment) Reset() {
 	*x = Enlistment{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3407,7 +3651,7 @@ func (x *Enlistment) String() string {
 func (*Enlistment) ProtoMessage() {}
 
 func (x *Enlistment) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3420,7 +3664,7 @@ func (x *Enlistment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlistment.ProtoReflect.Descriptor instead.
 func (*Enlistment) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{54}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Enlistment) GetKey() *Enlistment_Key {
@@ -3461,7 +3705,7 @@ type Enlisted struct {
 
 func (x *Enlisted) Reset() {
 	*x = Enlisted{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3473,7 +3717,7 @@ func (x *Enlisted) String() string {
 func (*Enlisted) ProtoMessage() {}
 
 func (x *Enlisted) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3486,7 +3730,7 @@ func (x *Enlisted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlisted.ProtoReflect.Descriptor instead.
 func (*Enlisted) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{55}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Enlisted) GetMissing() []*ShardID {
@@ -3513,7 +3757,7 @@ type MarkerRequest struct {
 
 func (x *MarkerRequest) Reset() {
 	*x = MarkerRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3525,7 +3769,7 @@ func (x *MarkerRequest) String() string {
 func (*MarkerRequest) ProtoMessage() {}
 
 func (x *MarkerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3538,7 +3782,7 @@ func (x *MarkerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerRequest.ProtoReflect.Descriptor instead.
 func (*MarkerRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{56}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *MarkerRequest) GetMarker() *MarkerRequest_Marker {
@@ -3564,7 +3808,7 @@ type MarkerResults struct {
 
 func (x *MarkerResults) Reset() {
 	*x = MarkerResults{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3576,7 +3820,7 @@ func (x *MarkerResults) String() string {
 func (*MarkerResults) ProtoMessage() {}
 
 func (x *MarkerResults) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3589,7 +3833,7 @@ func (x *MarkerResults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerResults.ProtoReflect.Descriptor instead.
 func (*MarkerResults) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{57}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *MarkerResults) GetErrors() []*Error {
@@ -3610,7 +3854,7 @@ type ResolveRequest struct {
 
 func (x *ResolveRequest) Reset() {
 	*x = ResolveRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3622,7 +3866,7 @@ func (x *ResolveRequest) String() string {
 func (*ResolveRequest) ProtoMessage() {}
 
 func (x *ResolveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3635,7 +3879,7 @@ func (x *ResolveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveRequest.ProtoReflect.Descriptor instead.
 func (*ResolveRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{58}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ResolveRequest) GetShard() int32 {
@@ -3671,7 +3915,7 @@ type QueueCheckpoint struct {
 
 func (x *QueueCheckpoint) Reset() {
 	*x = QueueCheckpoint{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3683,7 +3927,7 @@ func (x *QueueCheckpoint) String() string {
 func (*QueueCheckpoint) ProtoMessage() {}
 
 func (x *QueueCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3696,7 +3940,7 @@ func (x *QueueCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueCheckpoint.ProtoReflect.Descriptor instead.
 func (*QueueCheckpoint) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{59}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *QueueCheckpoint) GetJournal() uint64 {
@@ -3739,7 +3983,7 @@ type QueuePageQuery struct {
 
 func (x *QueuePageQuery) Reset() {
 	*x = QueuePageQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3751,7 +3995,7 @@ func (x *QueuePageQuery) String() string {
 func (*QueuePageQuery) ProtoMessage() {}
 
 func (x *QueuePageQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3764,7 +4008,7 @@ func (x *QueuePageQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuePageQuery.ProtoReflect.Descriptor instead.
 func (*QueuePageQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{60}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *QueuePageQuery) GetShard() *ShardID {
@@ -3804,7 +4048,7 @@ type QueuePage struct {
 
 func (x *QueuePage) Reset() {
 	*x = QueuePage{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3816,7 +4060,7 @@ func (x *QueuePage) String() string {
 func (*QueuePage) ProtoMessage() {}
 
 func (x *QueuePage) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3829,7 +4073,7 @@ func (x *QueuePage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuePage.ProtoReflect.Descriptor instead.
 func (*QueuePage) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{61}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *QueuePage) GetPage() []byte {
@@ -3852,7 +4096,7 @@ type QueuePageUpdate struct {
 
 func (x *QueuePageUpdate) Reset() {
 	*x = QueuePageUpdate{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3864,7 +4108,7 @@ func (x *QueuePageUpdate) String() string {
 func (*QueuePageUpdate) ProtoMessage() {}
 
 func (x *QueuePageUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3877,7 +4121,7 @@ func (x *QueuePageUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuePageUpdate.ProtoReflect.Descriptor instead.
 func (*QueuePageUpdate) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{62}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *QueuePageUpdate) GetShard() *ShardID {
@@ -3925,7 +4169,7 @@ type QueuePageResult struct {
 
 func (x *QueuePageResult) Reset() {
 	*x = QueuePageResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3937,7 +4181,7 @@ func (x *QueuePageResult) String() string {
 func (*QueuePageResult) ProtoMessage() {}
 
 func (x *QueuePageResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3950,7 +4194,7 @@ func (x *QueuePageResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuePageResult.ProtoReflect.Descriptor instead.
 func (*QueuePageResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{63}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *QueuePageResult) GetLocal() bool {
@@ -3980,7 +4224,7 @@ type ShareSubscriptionQuery struct {
 
 func (x *ShareSubscriptionQuery) Reset() {
 	*x = ShareSubscriptionQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3992,7 +4236,7 @@ func (x *ShareSubscriptionQuery) String() string {
 func (*ShareSubscriptionQuery) ProtoMessage() {}
 
 func (x *ShareSubscriptionQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4005,7 +4249,7 @@ func (x *ShareSubscriptionQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareSubscriptionQuery.ProtoReflect.Descriptor instead.
 func (*ShareSubscriptionQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{64}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ShareSubscriptionQuery) GetTenant() string {
@@ -4053,7 +4297,7 @@ type ShareSubscription struct {
 
 func (x *ShareSubscription) Reset() {
 	*x = ShareSubscription{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4065,7 +4309,7 @@ func (x *ShareSubscription) String() string {
 func (*ShareSubscription) ProtoMessage() {}
 
 func (x *ShareSubscription) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4078,7 +4322,7 @@ func (x *ShareSubscription) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareSubscription.ProtoReflect.Descriptor instead.
 func (*ShareSubscription) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{65}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ShareSubscription) GetPartitions() int64 {
@@ -4107,7 +4351,7 @@ type WorkerLockRequest struct {
 
 func (x *WorkerLockRequest) Reset() {
 	*x = WorkerLockRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4119,7 +4363,7 @@ func (x *WorkerLockRequest) String() string {
 func (*WorkerLockRequest) ProtoMessage() {}
 
 func (x *WorkerLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4132,7 +4376,7 @@ func (x *WorkerLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerLockRequest.ProtoReflect.Descriptor instead.
 func (*WorkerLockRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{66}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *WorkerLockRequest) GetGroup() string {
@@ -4172,7 +4416,7 @@ type WorkerLockResponse struct {
 
 func (x *WorkerLockResponse) Reset() {
 	*x = WorkerLockResponse{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4184,7 +4428,7 @@ func (x *WorkerLockResponse) String() string {
 func (*WorkerLockResponse) ProtoMessage() {}
 
 func (x *WorkerLockResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4197,7 +4441,7 @@ func (x *WorkerLockResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerLockResponse.ProtoReflect.Descriptor instead.
 func (*WorkerLockResponse) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{67}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *WorkerLockResponse) GetRefused() bool {
@@ -4217,7 +4461,7 @@ type QueueRef struct {
 
 func (x *QueueRef) Reset() {
 	*x = QueueRef{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4229,7 +4473,7 @@ func (x *QueueRef) String() string {
 func (*QueueRef) ProtoMessage() {}
 
 func (x *QueueRef) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4242,7 +4486,7 @@ func (x *QueueRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueRef.ProtoReflect.Descriptor instead.
 func (*QueueRef) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{68}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *QueueRef) GetShard() *ShardID {
@@ -4272,7 +4516,7 @@ type QueueSeek struct {
 
 func (x *QueueSeek) Reset() {
 	*x = QueueSeek{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4284,7 +4528,7 @@ func (x *QueueSeek) String() string {
 func (*QueueSeek) ProtoMessage() {}
 
 func (x *QueueSeek) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4297,7 +4541,7 @@ func (x *QueueSeek) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueSeek.ProtoReflect.Descriptor instead.
 func (*QueueSeek) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{69}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *QueueSeek) GetShard() *ShardID {
@@ -4344,7 +4588,7 @@ type QueueGroups struct {
 
 func (x *QueueGroups) Reset() {
 	*x = QueueGroups{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4356,7 +4600,7 @@ func (x *QueueGroups) String() string {
 func (*QueueGroups) ProtoMessage() {}
 
 func (x *QueueGroups) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4369,7 +4613,7 @@ func (x *QueueGroups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueGroups.ProtoReflect.Descriptor instead.
 func (*QueueGroups) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{70}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *QueueGroups) GetGroups() map[string]*QueueInfo {
@@ -4406,7 +4650,7 @@ type QueueInfo struct {
 
 func (x *QueueInfo) Reset() {
 	*x = QueueInfo{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4418,7 +4662,7 @@ func (x *QueueInfo) String() string {
 func (*QueueInfo) ProtoMessage() {}
 
 func (x *QueueInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4431,7 +4675,7 @@ func (x *QueueInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueInfo.ProtoReflect.Descriptor instead.
 func (*QueueInfo) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{71}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *QueueInfo) GetPosition() int64 {
@@ -4580,7 +4824,7 @@ type DeadLetter struct {
 
 func (x *DeadLetter) Reset() {
 	*x = DeadLetter{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4592,7 +4836,7 @@ func (x *DeadLetter) String() string {
 func (*DeadLetter) ProtoMessage() {}
 
 func (x *DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4605,7 +4849,7 @@ func (x *DeadLetter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetter.ProtoReflect.Descriptor instead.
 func (*DeadLetter) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{72}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *DeadLetter) GetOffset() int64 {
@@ -4652,7 +4896,7 @@ type DeadLetterList struct {
 
 func (x *DeadLetterList) Reset() {
 	*x = DeadLetterList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4664,7 +4908,7 @@ func (x *DeadLetterList) String() string {
 func (*DeadLetterList) ProtoMessage() {}
 
 func (x *DeadLetterList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4677,7 +4921,7 @@ func (x *DeadLetterList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterList.ProtoReflect.Descriptor instead.
 func (*DeadLetterList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{73}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *DeadLetterList) GetValues() []*DeadLetter {
@@ -4699,7 +4943,7 @@ type DeadLetterCopy struct {
 
 func (x *DeadLetterCopy) Reset() {
 	*x = DeadLetterCopy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4711,7 +4955,7 @@ func (x *DeadLetterCopy) String() string {
 func (*DeadLetterCopy) ProtoMessage() {}
 
 func (x *DeadLetterCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4724,7 +4968,7 @@ func (x *DeadLetterCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterCopy.ProtoReflect.Descriptor instead.
 func (*DeadLetterCopy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{74}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *DeadLetterCopy) GetSource() *ShardID {
@@ -4767,7 +5011,7 @@ type DeadLetterQuery struct {
 
 func (x *DeadLetterQuery) Reset() {
 	*x = DeadLetterQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4779,7 +5023,7 @@ func (x *DeadLetterQuery) String() string {
 func (*DeadLetterQuery) ProtoMessage() {}
 
 func (x *DeadLetterQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4792,7 +5036,7 @@ func (x *DeadLetterQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterQuery.ProtoReflect.Descriptor instead.
 func (*DeadLetterQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{75}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *DeadLetterQuery) GetShard() *ShardID {
@@ -4834,7 +5078,7 @@ type BackupRead struct {
 
 func (x *BackupRead) Reset() {
 	*x = BackupRead{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4846,7 +5090,7 @@ func (x *BackupRead) String() string {
 func (*BackupRead) ProtoMessage() {}
 
 func (x *BackupRead) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4859,7 +5103,7 @@ func (x *BackupRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRead.ProtoReflect.Descriptor instead.
 func (*BackupRead) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{76}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *BackupRead) GetLog() *ShardID {
@@ -4893,7 +5137,7 @@ type BackupCut struct {
 
 func (x *BackupCut) Reset() {
 	*x = BackupCut{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4905,7 +5149,7 @@ func (x *BackupCut) String() string {
 func (*BackupCut) ProtoMessage() {}
 
 func (x *BackupCut) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4918,7 +5162,7 @@ func (x *BackupCut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupCut.ProtoReflect.Descriptor instead.
 func (*BackupCut) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{77}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *BackupCut) GetLog() *ShardID {
@@ -4947,7 +5191,7 @@ type LagRequest struct {
 
 func (x *LagRequest) Reset() {
 	*x = LagRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4959,7 +5203,7 @@ func (x *LagRequest) String() string {
 func (*LagRequest) ProtoMessage() {}
 
 func (x *LagRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4972,7 +5216,7 @@ func (x *LagRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LagRequest.ProtoReflect.Descriptor instead.
 func (*LagRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{78}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *LagRequest) GetGroup() string {
@@ -5012,7 +5256,7 @@ type LagResponse struct {
 
 func (x *LagResponse) Reset() {
 	*x = LagResponse{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5024,7 +5268,7 @@ func (x *LagResponse) String() string {
 func (*LagResponse) ProtoMessage() {}
 
 func (x *LagResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5037,7 +5281,7 @@ func (x *LagResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LagResponse.ProtoReflect.Descriptor instead.
 func (*LagResponse) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{79}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *LagResponse) GetSeries() []*LagResponse_Series {
@@ -5061,7 +5305,7 @@ type NodeActivity struct {
 
 func (x *NodeActivity) Reset() {
 	*x = NodeActivity{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5073,7 +5317,7 @@ func (x *NodeActivity) String() string {
 func (*NodeActivity) ProtoMessage() {}
 
 func (x *NodeActivity) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5086,7 +5330,7 @@ func (x *NodeActivity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeActivity.ProtoReflect.Descriptor instead.
 func (*NodeActivity) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{80}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *NodeActivity) GetRecordsIn() float64 {
@@ -5142,7 +5386,7 @@ type FeedRequest struct {
 
 func (x *FeedRequest) Reset() {
 	*x = FeedRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5154,7 +5398,7 @@ func (x *FeedRequest) String() string {
 func (*FeedRequest) ProtoMessage() {}
 
 func (x *FeedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5167,7 +5411,7 @@ func (x *FeedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeedRequest.ProtoReflect.Descriptor instead.
 func (*FeedRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{81}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *FeedRequest) GetVersion() uint64 {
@@ -5203,7 +5447,7 @@ type FeedResponse struct {
 
 func (x *FeedResponse) Reset() {
 	*x = FeedResponse{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5215,7 +5459,7 @@ func (x *FeedResponse) String() string {
 func (*FeedResponse) ProtoMessage() {}
 
 func (x *FeedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5228,7 +5472,7 @@ func (x *FeedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeedResponse.ProtoReflect.Descriptor instead.
 func (*FeedResponse) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{82}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *FeedResponse) GetMembers() []*Member {
@@ -5268,7 +5512,7 @@ type MemberList struct {
 
 func (x *MemberList) Reset() {
 	*x = MemberList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5280,7 +5524,7 @@ func (x *MemberList) String() string {
 func (*MemberList) ProtoMessage() {}
 
 func (x *MemberList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5293,7 +5537,7 @@ func (x *MemberList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberList.ProtoReflect.Descriptor instead.
 func (*MemberList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{83}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *MemberList) GetMembers() []*Member {
@@ -5314,7 +5558,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5326,7 +5570,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5339,7 +5583,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{84}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Member) GetId() string {
@@ -5375,7 +5619,7 @@ type Leadership struct {
 
 func (x *Leadership) Reset() {
 	*x = Leadership{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5387,7 +5631,7 @@ func (x *Leadership) String() string {
 func (*Leadership) ProtoMessage() {}
 
 func (x *Leadership) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5400,7 +5644,7 @@ func (x *Leadership) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leadership.ProtoReflect.Descriptor instead.
 func (*Leadership) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{85}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Leadership) GetLeader() string {
@@ -5444,7 +5688,7 @@ type Proposal struct {
 
 func (x *Proposal) Reset() {
 	*x = Proposal{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5456,7 +5700,7 @@ func (x *Proposal) String() string {
 func (*Proposal) ProtoMessage() {}
 
 func (x *Proposal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5469,7 +5713,7 @@ func (x *Proposal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Proposal.ProtoReflect.Descriptor instead.
 func (*Proposal) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{86}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Proposal) GetRequestId() string {
@@ -5521,7 +5765,7 @@ type ClientCredential struct {
 
 func (x *ClientCredential) Reset() {
 	*x = ClientCredential{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5533,7 +5777,7 @@ func (x *ClientCredential) String() string {
 func (*ClientCredential) ProtoMessage() {}
 
 func (x *ClientCredential) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5546,7 +5790,7 @@ func (x *ClientCredential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientCredential.ProtoReflect.Descriptor instead.
 func (*ClientCredential) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{87}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ClientCredential) GetAddress() string {
@@ -5671,7 +5915,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5683,7 +5927,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5696,7 +5940,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{88}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Command) GetCommand() isCommand_Command {
@@ -6755,7 +6999,7 @@ type AbandonShard struct {
 
 func (x *AbandonShard) Reset() {
 	*x = AbandonShard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6767,7 +7011,7 @@ func (x *AbandonShard) String() string {
 func (*AbandonShard) ProtoMessage() {}
 
 func (x *AbandonShard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6780,7 +7024,7 @@ func (x *AbandonShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbandonShard.ProtoReflect.Descriptor instead.
 func (*AbandonShard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{89}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *AbandonShard) GetTopic() []byte {
@@ -6807,7 +7051,7 @@ type ActivateSigningKey struct {
 
 func (x *ActivateSigningKey) Reset() {
 	*x = ActivateSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6819,7 +7063,7 @@ func (x *ActivateSigningKey) String() string {
 func (*ActivateSigningKey) ProtoMessage() {}
 
 func (x *ActivateSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6832,7 +7076,7 @@ func (x *ActivateSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivateSigningKey.ProtoReflect.Descriptor instead.
 func (*ActivateSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{90}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ActivateSigningKey) GetTenant() string {
@@ -6858,7 +7102,7 @@ type AllocateProducerIDs struct {
 
 func (x *AllocateProducerIDs) Reset() {
 	*x = AllocateProducerIDs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6870,7 +7114,7 @@ func (x *AllocateProducerIDs) String() string {
 func (*AllocateProducerIDs) ProtoMessage() {}
 
 func (x *AllocateProducerIDs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6883,7 +7127,7 @@ func (x *AllocateProducerIDs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllocateProducerIDs.ProtoReflect.Descriptor instead.
 func (*AllocateProducerIDs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{91}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *AllocateProducerIDs) GetCount() int32 {
@@ -6909,7 +7153,7 @@ type AlterCredentials struct {
 
 func (x *AlterCredentials) Reset() {
 	*x = AlterCredentials{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6921,7 +7165,7 @@ func (x *AlterCredentials) String() string {
 func (*AlterCredentials) ProtoMessage() {}
 
 func (x *AlterCredentials) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6934,7 +7178,7 @@ func (x *AlterCredentials) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterCredentials.ProtoReflect.Descriptor instead.
 func (*AlterCredentials) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{92}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *AlterCredentials) GetTenant() string {
@@ -7003,7 +7247,7 @@ type AlterPartitions struct {
 
 func (x *AlterPartitions) Reset() {
 	*x = AlterPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7015,7 +7259,7 @@ func (x *AlterPartitions) String() string {
 func (*AlterPartitions) ProtoMessage() {}
 
 func (x *AlterPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7028,7 +7272,7 @@ func (x *AlterPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterPartitions.ProtoReflect.Descriptor instead.
 func (*AlterPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{93}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *AlterPartitions) GetBroker() int32 {
@@ -7055,7 +7299,7 @@ type ChangeACLs struct {
 
 func (x *ChangeACLs) Reset() {
 	*x = ChangeACLs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7067,7 +7311,7 @@ func (x *ChangeACLs) String() string {
 func (*ChangeACLs) ProtoMessage() {}
 
 func (x *ChangeACLs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7080,7 +7324,7 @@ func (x *ChangeACLs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeACLs.ProtoReflect.Descriptor instead.
 func (*ChangeACLs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{94}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ChangeACLs) GetRemove() []*Policy {
@@ -7109,7 +7353,7 @@ type CreateLogin struct {
 
 func (x *CreateLogin) Reset() {
 	*x = CreateLogin{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7121,7 +7365,7 @@ func (x *CreateLogin) String() string {
 func (*CreateLogin) ProtoMessage() {}
 
 func (x *CreateLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7134,7 +7378,7 @@ func (x *CreateLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateLogin.ProtoReflect.Descriptor instead.
 func (*CreateLogin) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{95}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *CreateLogin) GetLogin() *Login {
@@ -7176,7 +7420,7 @@ type CreateNamespace struct {
 
 func (x *CreateNamespace) Reset() {
 	*x = CreateNamespace{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7188,7 +7432,7 @@ func (x *CreateNamespace) String() string {
 func (*CreateNamespace) ProtoMessage() {}
 
 func (x *CreateNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7201,7 +7445,7 @@ func (x *CreateNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateNamespace.ProtoReflect.Descriptor instead.
 func (*CreateNamespace) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{96}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *CreateNamespace) GetTenant() string {
@@ -7235,7 +7479,7 @@ type CreatePartitions struct {
 
 func (x *CreatePartitions) Reset() {
 	*x = CreatePartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7247,7 +7491,7 @@ func (x *CreatePartitions) String() string {
 func (*CreatePartitions) ProtoMessage() {}
 
 func (x *CreatePartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7260,7 +7504,7 @@ func (x *CreatePartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreatePartitions.ProtoReflect.Descriptor instead.
 func (*CreatePartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{97}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *CreatePartitions) GetTopics() []*NewPartitions {
@@ -7287,7 +7531,7 @@ type CreateResources struct {
 
 func (x *CreateResources) Reset() {
 	*x = CreateResources{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7299,7 +7543,7 @@ func (x *CreateResources) String() string {
 func (*CreateResources) ProtoMessage() {}
 
 func (x *CreateResources) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7312,7 +7556,7 @@ func (x *CreateResources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResources.ProtoReflect.Descriptor instead.
 func (*CreateResources) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{98}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *CreateResources) GetStreams() []*NewStream {
@@ -7338,7 +7582,7 @@ type CreateStreams struct {
 
 func (x *CreateStreams) Reset() {
 	*x = CreateStreams{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7350,7 +7594,7 @@ func (x *CreateStreams) String() string {
 func (*CreateStreams) ProtoMessage() {}
 
 func (x *CreateStreams) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7363,7 +7607,7 @@ func (x *CreateStreams) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateStreams.ProtoReflect.Descriptor instead.
 func (*CreateStreams) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{99}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *CreateStreams) GetStreams() []*NewStream {
@@ -7384,7 +7628,7 @@ type CreateTenant struct {
 
 func (x *CreateTenant) Reset() {
 	*x = CreateTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7396,7 +7640,7 @@ func (x *CreateTenant) String() string {
 func (*CreateTenant) ProtoMessage() {}
 
 func (x *CreateTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7409,7 +7653,7 @@ func (x *CreateTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTenant.ProtoReflect.Descriptor instead.
 func (*CreateTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{100}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *CreateTenant) GetName() string {
@@ -7443,7 +7687,7 @@ type CreateTopics struct {
 
 func (x *CreateTopics) Reset() {
 	*x = CreateTopics{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7455,7 +7699,7 @@ func (x *CreateTopics) String() string {
 func (*CreateTopics) ProtoMessage() {}
 
 func (x *CreateTopics) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7468,7 +7712,7 @@ func (x *CreateTopics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTopics.ProtoReflect.Descriptor instead.
 func (*CreateTopics) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{101}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *CreateTopics) GetTopics() []*NewTopic {
@@ -7498,7 +7742,7 @@ type CreateUser struct {
 
 func (x *CreateUser) Reset() {
 	*x = CreateUser{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7510,7 +7754,7 @@ func (x *CreateUser) String() string {
 func (*CreateUser) ProtoMessage() {}
 
 func (x *CreateUser) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7523,7 +7767,7 @@ func (x *CreateUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUser.ProtoReflect.Descriptor instead.
 func (*CreateUser) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{102}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *CreateUser) GetUser() *User {
@@ -7573,7 +7817,7 @@ type DeleteCache struct {
 
 func (x *DeleteCache) Reset() {
 	*x = DeleteCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7585,7 +7829,7 @@ func (x *DeleteCache) String() string {
 func (*DeleteCache) ProtoMessage() {}
 
 func (x *DeleteCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7598,7 +7842,7 @@ func (x *DeleteCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCache.ProtoReflect.Descriptor instead.
 func (*DeleteCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{103}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *DeleteCache) GetTenant() string {
@@ -7638,7 +7882,7 @@ type DeleteGrouping struct {
 
 func (x *DeleteGrouping) Reset() {
 	*x = DeleteGrouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7650,7 +7894,7 @@ func (x *DeleteGrouping) String() string {
 func (*DeleteGrouping) ProtoMessage() {}
 
 func (x *DeleteGrouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7663,7 +7907,7 @@ func (x *DeleteGrouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteGrouping.ProtoReflect.Descriptor instead.
 func (*DeleteGrouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{104}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *DeleteGrouping) GetGrouping() *Grouping {
@@ -7683,7 +7927,7 @@ type DeleteIssuer struct {
 
 func (x *DeleteIssuer) Reset() {
 	*x = DeleteIssuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7695,7 +7939,7 @@ func (x *DeleteIssuer) String() string {
 func (*DeleteIssuer) ProtoMessage() {}
 
 func (x *DeleteIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7708,7 +7952,7 @@ func (x *DeleteIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteIssuer.ProtoReflect.Descriptor instead.
 func (*DeleteIssuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{105}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *DeleteIssuer) GetTenant() string {
@@ -7735,7 +7979,7 @@ type DeleteNamespace struct {
 
 func (x *DeleteNamespace) Reset() {
 	*x = DeleteNamespace{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7747,7 +7991,7 @@ func (x *DeleteNamespace) String() string {
 func (*DeleteNamespace) ProtoMessage() {}
 
 func (x *DeleteNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7760,7 +8004,7 @@ func (x *DeleteNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNamespace.ProtoReflect.Descriptor instead.
 func (*DeleteNamespace) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{106}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *DeleteNamespace) GetTenant() string {
@@ -7786,7 +8030,7 @@ type DeletePolicy struct {
 
 func (x *DeletePolicy) Reset() {
 	*x = DeletePolicy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7798,7 +8042,7 @@ func (x *DeletePolicy) String() string {
 func (*DeletePolicy) ProtoMessage() {}
 
 func (x *DeletePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7811,7 +8055,7 @@ func (x *DeletePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletePolicy.ProtoReflect.Descriptor instead.
 func (*DeletePolicy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{107}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *DeletePolicy) GetPolicy() *Policy {
@@ -7830,7 +8074,7 @@ type DeleteTenant struct {
 
 func (x *DeleteTenant) Reset() {
 	*x = DeleteTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7842,7 +8086,7 @@ func (x *DeleteTenant) String() string {
 func (*DeleteTenant) ProtoMessage() {}
 
 func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7855,7 +8099,7 @@ func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenant.ProtoReflect.Descriptor instead.
 func (*DeleteTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{108}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *DeleteTenant) GetName() string {
@@ -7874,7 +8118,7 @@ type DeleteTopics struct {
 
 func (x *DeleteTopics) Reset() {
 	*x = DeleteTopics{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7886,7 +8130,7 @@ func (x *DeleteTopics) String() string {
 func (*DeleteTopics) ProtoMessage() {}
 
 func (x *DeleteTopics) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7899,7 +8143,7 @@ func (x *DeleteTopics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTopics.ProtoReflect.Descriptor instead.
 func (*DeleteTopics) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{109}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *DeleteTopics) GetTopics() []*TopicRef {
@@ -7919,7 +8163,7 @@ type DeleteUser struct {
 
 func (x *DeleteUser) Reset() {
 	*x = DeleteUser{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7931,7 +8175,7 @@ func (x *DeleteUser) String() string {
 func (*DeleteUser) ProtoMessage() {}
 
 func (x *DeleteUser) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7944,7 +8188,7 @@ func (x *DeleteUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUser.ProtoReflect.Descriptor instead.
 func (*DeleteUser) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{110}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *DeleteUser) GetTenant() string {
@@ -7971,7 +8215,7 @@ type DrainNode struct {
 
 func (x *DrainNode) Reset() {
 	*x = DrainNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7983,7 +8227,7 @@ func (x *DrainNode) String() string {
 func (*DrainNode) ProtoMessage() {}
 
 func (x *DrainNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7996,7 +8240,7 @@ func (x *DrainNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNode.ProtoReflect.Descriptor instead.
 func (*DrainNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{111}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *DrainNode) GetId() string {
@@ -8022,7 +8266,7 @@ type FinalizeFeature struct {
 
 func (x *FinalizeFeature) Reset() {
 	*x = FinalizeFeature{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8034,7 +8278,7 @@ func (x *FinalizeFeature) String() string {
 func (*FinalizeFeature) ProtoMessage() {}
 
 func (x *FinalizeFeature) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8047,7 +8291,7 @@ func (x *FinalizeFeature) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeFeature.ProtoReflect.Descriptor instead.
 func (*FinalizeFeature) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *FinalizeFeature) GetFeature() uint32 {
@@ -8066,7 +8310,7 @@ type FinalizeMetadataVersion struct {
 
 func (x *FinalizeMetadataVersion) Reset() {
 	*x = FinalizeMetadataVersion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8078,7 +8322,7 @@ func (x *FinalizeMetadataVersion) String() string {
 func (*FinalizeMetadataVersion) ProtoMessage() {}
 
 func (x *FinalizeMetadataVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8091,7 +8335,7 @@ func (x *FinalizeMetadataVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeMetadataVersion.ProtoReflect.Descriptor instead.
 func (*FinalizeMetadataVersion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{113}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *FinalizeMetadataVersion) GetVersion() uint32 {
@@ -8115,7 +8359,7 @@ type InitializeTenant struct {
 
 func (x *InitializeTenant) Reset() {
 	*x = InitializeTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8127,7 +8371,7 @@ func (x *InitializeTenant) String() string {
 func (*InitializeTenant) ProtoMessage() {}
 
 func (x *InitializeTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8140,7 +8384,7 @@ func (x *InitializeTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitializeTenant.ProtoReflect.Descriptor instead.
 func (*InitializeTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{114}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *InitializeTenant) GetName() string {
@@ -8195,7 +8439,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8207,7 +8451,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8220,7 +8464,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{115}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *MoveShards) GetMoves() []*ShardMove {
@@ -8246,7 +8490,7 @@ type PausePlacement struct {
 
 func (x *PausePlacement) Reset() {
 	*x = PausePlacement{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8258,7 +8502,7 @@ func (x *PausePlacement) String() string {
 func (*PausePlacement) ProtoMessage() {}
 
 func (x *PausePlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8271,7 +8515,7 @@ func (x *PausePlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PausePlacement.ProtoReflect.Descriptor instead.
 func (*PausePlacement) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{116}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *PausePlacement) GetPaused() bool {
@@ -8292,7 +8536,7 @@ type PlaceCache struct {
 
 func (x *PlaceCache) Reset() {
 	*x = PlaceCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8304,7 +8548,7 @@ func (x *PlaceCache) String() string {
 func (*PlaceCache) ProtoMessage() {}
 
 func (x *PlaceCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8317,7 +8561,7 @@ func (x *PlaceCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceCache.ProtoReflect.Descriptor instead.
 func (*PlaceCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{117}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *PlaceCache) GetTenant() string {
@@ -8350,7 +8594,7 @@ type PutGrouping struct {
 
 func (x *PutGrouping) Reset() {
 	*x = PutGrouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8362,7 +8606,7 @@ func (x *PutGrouping) String() string {
 func (*PutGrouping) ProtoMessage() {}
 
 func (x *PutGrouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8375,7 +8619,7 @@ func (x *PutGrouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutGrouping.ProtoReflect.Descriptor instead.
 func (*PutGrouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{118}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *PutGrouping) GetGrouping() *Grouping {
@@ -8396,7 +8640,7 @@ type PutIssuer struct {
 
 func (x *PutIssuer) Reset() {
 	*x = PutIssuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8408,7 +8652,7 @@ func (x *PutIssuer) String() string {
 func (*PutIssuer) ProtoMessage() {}
 
 func (x *PutIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8421,7 +8665,7 @@ func (x *PutIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutIssuer.ProtoReflect.Descriptor instead.
 func (*PutIssuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{119}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *PutIssuer) GetTenant() string {
@@ -8454,7 +8698,7 @@ type PutPolicy struct {
 
 func (x *PutPolicy) Reset() {
 	*x = PutPolicy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8466,7 +8710,7 @@ func (x *PutPolicy) String() string {
 func (*PutPolicy) ProtoMessage() {}
 
 func (x *PutPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8479,7 +8723,7 @@ func (x *PutPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutPolicy.ProtoReflect.Descriptor instead.
 func (*PutPolicy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{120}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *PutPolicy) GetPolicy() *Policy {
@@ -8499,7 +8743,7 @@ type PutSigningKey struct {
 
 func (x *PutSigningKey) Reset() {
 	*x = PutSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8511,7 +8755,7 @@ func (x *PutSigningKey) String() string {
 func (*PutSigningKey) ProtoMessage() {}
 
 func (x *PutSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8524,7 +8768,7 @@ func (x *PutSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSigningKey.ProtoReflect.Descriptor instead.
 func (*PutSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{121}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *PutSigningKey) GetTenant() string {
@@ -8550,7 +8794,7 @@ type ReassignPartitions struct {
 
 func (x *ReassignPartitions) Reset() {
 	*x = ReassignPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8562,7 +8806,7 @@ func (x *ReassignPartitions) String() string {
 func (*ReassignPartitions) ProtoMessage() {}
 
 func (x *ReassignPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8575,7 +8819,7 @@ func (x *ReassignPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReassignPartitions.ProtoReflect.Descriptor instead.
 func (*ReassignPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{122}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *ReassignPartitions) GetChanges() []*Reassignment {
@@ -8599,7 +8843,7 @@ type RefreshLogin struct {
 
 func (x *RefreshLogin) Reset() {
 	*x = RefreshLogin{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8611,7 +8855,7 @@ func (x *RefreshLogin) String() string {
 func (*RefreshLogin) ProtoMessage() {}
 
 func (x *RefreshLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8624,7 +8868,7 @@ func (x *RefreshLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshLogin.ProtoReflect.Descriptor instead.
 func (*RefreshLogin) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{123}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *RefreshLogin) GetTenant() string {
@@ -8694,7 +8938,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8706,7 +8950,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8719,7 +8963,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{124}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *RegisterNode) GetId() string {
@@ -8852,7 +9096,7 @@ type RemoveNode struct {
 
 func (x *RemoveNode) Reset() {
 	*x = RemoveNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8864,7 +9108,7 @@ func (x *RemoveNode) String() string {
 func (*RemoveNode) ProtoMessage() {}
 
 func (x *RemoveNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8877,7 +9121,7 @@ func (x *RemoveNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNode.ProtoReflect.Descriptor instead.
 func (*RemoveNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{125}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *RemoveNode) GetId() string {
@@ -8911,7 +9155,7 @@ type RevokeNode struct {
 
 func (x *RevokeNode) Reset() {
 	*x = RevokeNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8923,7 +9167,7 @@ func (x *RevokeNode) String() string {
 func (*RevokeNode) ProtoMessage() {}
 
 func (x *RevokeNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8936,7 +9180,7 @@ func (x *RevokeNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeNode.ProtoReflect.Descriptor instead.
 func (*RevokeNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{126}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *RevokeNode) GetId() string {
@@ -8963,7 +9207,7 @@ type ReportLostReplicas struct {
 
 func (x *ReportLostReplicas) Reset() {
 	*x = ReportLostReplicas{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8975,7 +9219,7 @@ func (x *ReportLostReplicas) String() string {
 func (*ReportLostReplicas) ProtoMessage() {}
 
 func (x *ReportLostReplicas) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8988,7 +9232,7 @@ func (x *ReportLostReplicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLostReplicas.ProtoReflect.Descriptor instead.
 func (*ReportLostReplicas) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{127}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *ReportLostReplicas) GetBroker() int32 {
@@ -9015,7 +9259,7 @@ type ReportMissingLogs struct {
 
 func (x *ReportMissingLogs) Reset() {
 	*x = ReportMissingLogs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9027,7 +9271,7 @@ func (x *ReportMissingLogs) String() string {
 func (*ReportMissingLogs) ProtoMessage() {}
 
 func (x *ReportMissingLogs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9040,7 +9284,7 @@ func (x *ReportMissingLogs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMissingLogs.ProtoReflect.Descriptor instead.
 func (*ReportMissingLogs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{128}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *ReportMissingLogs) GetBroker() int32 {
@@ -9067,7 +9311,7 @@ type MissingLog struct {
 
 func (x *MissingLog) Reset() {
 	*x = MissingLog{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9079,7 +9323,7 @@ func (x *MissingLog) String() string {
 func (*MissingLog) ProtoMessage() {}
 
 func (x *MissingLog) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9092,7 +9336,7 @@ func (x *MissingLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MissingLog.ProtoReflect.Descriptor instead.
 func (*MissingLog) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{129}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *MissingLog) GetShard() *ShardID {
@@ -9119,7 +9363,7 @@ type ReportLaterEpochs struct {
 
 func (x *ReportLaterEpochs) Reset() {
 	*x = ReportLaterEpochs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9131,7 +9375,7 @@ func (x *ReportLaterEpochs) String() string {
 func (*ReportLaterEpochs) ProtoMessage() {}
 
 func (x *ReportLaterEpochs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9144,7 +9388,7 @@ func (x *ReportLaterEpochs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLaterEpochs.ProtoReflect.Descriptor instead.
 func (*ReportLaterEpochs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{130}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *ReportLaterEpochs) GetBroker() int32 {
@@ -9171,7 +9415,7 @@ type LaterEpoch struct {
 
 func (x *LaterEpoch) Reset() {
 	*x = LaterEpoch{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9183,7 +9427,7 @@ func (x *LaterEpoch) String() string {
 func (*LaterEpoch) ProtoMessage() {}
 
 func (x *LaterEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9196,7 +9440,7 @@ func (x *LaterEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaterEpoch.ProtoReflect.Descriptor instead.
 func (*LaterEpoch) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{131}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *LaterEpoch) GetShard() *ShardID {
@@ -9223,7 +9467,7 @@ type RetireSigningKey struct {
 
 func (x *RetireSigningKey) Reset() {
 	*x = RetireSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9235,7 +9479,7 @@ func (x *RetireSigningKey) String() string {
 func (*RetireSigningKey) ProtoMessage() {}
 
 func (x *RetireSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9248,7 +9492,7 @@ func (x *RetireSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetireSigningKey.ProtoReflect.Descriptor instead.
 func (*RetireSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{132}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *RetireSigningKey) GetTenant() string {
@@ -9274,7 +9518,7 @@ type RevokePrincipal struct {
 
 func (x *RevokePrincipal) Reset() {
 	*x = RevokePrincipal{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9286,7 +9530,7 @@ func (x *RevokePrincipal) String() string {
 func (*RevokePrincipal) ProtoMessage() {}
 
 func (x *RevokePrincipal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9299,7 +9543,7 @@ func (x *RevokePrincipal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokePrincipal.ProtoReflect.Descriptor instead.
 func (*RevokePrincipal) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{133}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *RevokePrincipal) GetRevocation() *Revocation {
@@ -9319,7 +9563,7 @@ type SetClientQuotas struct {
 
 func (x *SetClientQuotas) Reset() {
 	*x = SetClientQuotas{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9331,7 +9575,7 @@ func (x *SetClientQuotas) String() string {
 func (*SetClientQuotas) ProtoMessage() {}
 
 func (x *SetClientQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9344,7 +9588,7 @@ func (x *SetClientQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetClientQuotas.ProtoReflect.Descriptor instead.
 func (*SetClientQuotas) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{134}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *SetClientQuotas) GetChanges() []*QuotaChange {
@@ -9375,7 +9619,7 @@ type SetGroupConfig struct {
 
 func (x *SetGroupConfig) Reset() {
 	*x = SetGroupConfig{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9387,7 +9631,7 @@ func (x *SetGroupConfig) String() string {
 func (*SetGroupConfig) ProtoMessage() {}
 
 func (x *SetGroupConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9400,7 +9644,7 @@ func (x *SetGroupConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetGroupConfig.ProtoReflect.Descriptor instead.
 func (*SetGroupConfig) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{135}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *SetGroupConfig) GetTenant() string {
@@ -9456,7 +9700,7 @@ type DeadLetterGrant struct {
 
 func (x *DeadLetterGrant) Reset() {
 	*x = DeadLetterGrant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9468,7 +9712,7 @@ func (x *DeadLetterGrant) String() string {
 func (*DeadLetterGrant) ProtoMessage() {}
 
 func (x *DeadLetterGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9481,7 +9725,7 @@ func (x *DeadLetterGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterGrant.ProtoReflect.Descriptor instead.
 func (*DeadLetterGrant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{136}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *DeadLetterGrant) GetTopic() string {
@@ -9515,7 +9759,7 @@ type SetNodeSettings struct {
 
 func (x *SetNodeSettings) Reset() {
 	*x = SetNodeSettings{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9527,7 +9771,7 @@ func (x *SetNodeSettings) String() string {
 func (*SetNodeSettings) ProtoMessage() {}
 
 func (x *SetNodeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9540,7 +9784,7 @@ func (x *SetNodeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeSettings.ProtoReflect.Descriptor instead.
 func (*SetNodeSettings) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{137}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *SetNodeSettings) GetId() string {
@@ -9572,7 +9816,7 @@ type SetQuota struct {
 
 func (x *SetQuota) Reset() {
 	*x = SetQuota{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9584,7 +9828,7 @@ func (x *SetQuota) String() string {
 func (*SetQuota) ProtoMessage() {}
 
 func (x *SetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9597,7 +9841,7 @@ func (x *SetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuota.ProtoReflect.Descriptor instead.
 func (*SetQuota) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{138}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *SetQuota) GetScope() *Scope {
@@ -9659,7 +9903,7 @@ type SetTopicConfigs struct {
 
 func (x *SetTopicConfigs) Reset() {
 	*x = SetTopicConfigs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9671,7 +9915,7 @@ func (x *SetTopicConfigs) String() string {
 func (*SetTopicConfigs) ProtoMessage() {}
 
 func (x *SetTopicConfigs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9684,7 +9928,7 @@ func (x *SetTopicConfigs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTopicConfigs.ProtoReflect.Descriptor instead.
 func (*SetTopicConfigs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{139}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *SetTopicConfigs) GetTopics() []*TopicConfigChange {
@@ -9712,7 +9956,7 @@ type SetTopicDefaults struct {
 
 func (x *SetTopicDefaults) Reset() {
 	*x = SetTopicDefaults{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9724,7 +9968,7 @@ func (x *SetTopicDefaults) String() string {
 func (*SetTopicDefaults) ProtoMessage() {}
 
 func (x *SetTopicDefaults) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9737,7 +9981,7 @@ func (x *SetTopicDefaults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTopicDefaults.ProtoReflect.Descriptor instead.
 func (*SetTopicDefaults) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{140}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *SetTopicDefaults) GetChanges() []*ConfigChange {
@@ -9770,7 +10014,7 @@ type StartRebalance struct {
 
 func (x *StartRebalance) Reset() {
 	*x = StartRebalance{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9782,7 +10026,7 @@ func (x *StartRebalance) String() string {
 func (*StartRebalance) ProtoMessage() {}
 
 func (x *StartRebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9795,7 +10039,7 @@ func (x *StartRebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRebalance.ProtoReflect.Descriptor instead.
 func (*StartRebalance) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{141}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *StartRebalance) GetUnpin() bool {
@@ -9816,7 +10060,7 @@ type StopNode struct {
 
 func (x *StopNode) Reset() {
 	*x = StopNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9828,7 +10072,7 @@ func (x *StopNode) String() string {
 func (*StopNode) ProtoMessage() {}
 
 func (x *StopNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9841,7 +10085,7 @@ func (x *StopNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopNode.ProtoReflect.Descriptor instead.
 func (*StopNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{142}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *StopNode) GetBroker() int32 {
@@ -9875,7 +10119,7 @@ type ThrottleMoves struct {
 
 func (x *ThrottleMoves) Reset() {
 	*x = ThrottleMoves{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9887,7 +10131,7 @@ func (x *ThrottleMoves) String() string {
 func (*ThrottleMoves) ProtoMessage() {}
 
 func (x *ThrottleMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9900,7 +10144,7 @@ func (x *ThrottleMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThrottleMoves.ProtoReflect.Descriptor instead.
 func (*ThrottleMoves) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{143}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *ThrottleMoves) GetBytesPerSecond() int64 {
@@ -9928,7 +10172,7 @@ type ThrottleNode struct {
 
 func (x *ThrottleNode) Reset() {
 	*x = ThrottleNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9940,7 +10184,7 @@ func (x *ThrottleNode) String() string {
 func (*ThrottleNode) ProtoMessage() {}
 
 func (x *ThrottleNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9953,7 +10197,7 @@ func (x *ThrottleNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThrottleNode.ProtoReflect.Descriptor instead.
 func (*ThrottleNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{144}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *ThrottleNode) GetBroker() int32 {
@@ -9991,7 +10235,7 @@ type UpdateCache struct {
 
 func (x *UpdateCache) Reset() {
 	*x = UpdateCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10003,7 +10247,7 @@ func (x *UpdateCache) String() string {
 func (*UpdateCache) ProtoMessage() {}
 
 func (x *UpdateCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10016,7 +10260,7 @@ func (x *UpdateCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateCache.ProtoReflect.Descriptor instead.
 func (*UpdateCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{145}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *UpdateCache) GetTenant() string {
@@ -10076,7 +10320,7 @@ type UpdateStream struct {
 
 func (x *UpdateStream) Reset() {
 	*x = UpdateStream{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10088,7 +10332,7 @@ func (x *UpdateStream) String() string {
 func (*UpdateStream) ProtoMessage() {}
 
 func (x *UpdateStream) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10101,7 +10345,7 @@ func (x *UpdateStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStream.ProtoReflect.Descriptor instead.
 func (*UpdateStream) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{146}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *UpdateStream) GetStream() *TopicRef {
@@ -10168,7 +10412,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10180,7 +10424,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10193,7 +10437,7 @@ func (x *Credential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Credential.ProtoReflect.Descriptor instead.
 func (*Credential) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{147}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *Credential) GetId() string {
@@ -10264,7 +10508,7 @@ type PartitionChange struct {
 
 func (x *PartitionChange) Reset() {
 	*x = PartitionChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10276,7 +10520,7 @@ func (x *PartitionChange) String() string {
 func (*PartitionChange) ProtoMessage() {}
 
 func (x *PartitionChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10289,7 +10533,7 @@ func (x *PartitionChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionChange.ProtoReflect.Descriptor instead.
 func (*PartitionChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{148}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *PartitionChange) GetTopic() []byte {
@@ -10386,7 +10630,7 @@ type Login struct {
 
 func (x *Login) Reset() {
 	*x = Login{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10398,7 +10642,7 @@ func (x *Login) String() string {
 func (*Login) ProtoMessage() {}
 
 func (x *Login) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10411,7 +10655,7 @@ func (x *Login) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Login.ProtoReflect.Descriptor instead.
 func (*Login) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{149}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *Login) GetTenant() string {
@@ -10488,7 +10732,7 @@ type NewPartitions struct {
 
 func (x *NewPartitions) Reset() {
 	*x = NewPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10500,7 +10744,7 @@ func (x *NewPartitions) String() string {
 func (*NewPartitions) ProtoMessage() {}
 
 func (x *NewPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10513,7 +10757,7 @@ func (x *NewPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewPartitions.ProtoReflect.Descriptor instead.
 func (*NewPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{150}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *NewPartitions) GetTopic() *TopicRef {
@@ -10555,7 +10799,7 @@ type NewStream struct {
 
 func (x *NewStream) Reset() {
 	*x = NewStream{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10567,7 +10811,7 @@ func (x *NewStream) String() string {
 func (*NewStream) ProtoMessage() {}
 
 func (x *NewStream) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10580,7 +10824,7 @@ func (x *NewStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewStream.ProtoReflect.Descriptor instead.
 func (*NewStream) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{151}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *NewStream) GetTopicRef() *TopicRef {
@@ -10669,7 +10913,7 @@ type NewCache struct {
 
 func (x *NewCache) Reset() {
 	*x = NewCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10681,7 +10925,7 @@ func (x *NewCache) String() string {
 func (*NewCache) ProtoMessage() {}
 
 func (x *NewCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10694,7 +10938,7 @@ func (x *NewCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewCache.ProtoReflect.Descriptor instead.
 func (*NewCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{152}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *NewCache) GetTopicRef() *TopicRef {
@@ -10763,7 +11007,7 @@ type NewSigningKey struct {
 
 func (x *NewSigningKey) Reset() {
 	*x = NewSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10775,7 +11019,7 @@ func (x *NewSigningKey) String() string {
 func (*NewSigningKey) ProtoMessage() {}
 
 func (x *NewSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10788,7 +11032,7 @@ func (x *NewSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewSigningKey.ProtoReflect.Descriptor instead.
 func (*NewSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{153}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *NewSigningKey) GetId() string {
@@ -10826,7 +11070,7 @@ type NewTopic struct {
 
 func (x *NewTopic) Reset() {
 	*x = NewTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10838,7 +11082,7 @@ func (x *NewTopic) String() string {
 func (*NewTopic) ProtoMessage() {}
 
 func (x *NewTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10851,7 +11095,7 @@ func (x *NewTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewTopic.ProtoReflect.Descriptor instead.
 func (*NewTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{154}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *NewTopic) GetId() []byte {
@@ -10956,7 +11200,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10968,7 +11212,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10981,7 +11225,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{155}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *User) GetTenant() string {
@@ -11017,7 +11261,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11029,7 +11273,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11042,7 +11286,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{156}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *Policy) GetTenant() string {
@@ -11084,7 +11328,7 @@ type Grouping struct {
 
 func (x *Grouping) Reset() {
 	*x = Grouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11096,7 +11340,7 @@ func (x *Grouping) String() string {
 func (*Grouping) ProtoMessage() {}
 
 func (x *Grouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11109,7 +11353,7 @@ func (x *Grouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grouping.ProtoReflect.Descriptor instead.
 func (*Grouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{157}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *Grouping) GetTenant() string {
@@ -11145,7 +11389,7 @@ type TopicRef struct {
 
 func (x *TopicRef) Reset() {
 	*x = TopicRef{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11157,7 +11401,7 @@ func (x *TopicRef) String() string {
 func (*TopicRef) ProtoMessage() {}
 
 func (x *TopicRef) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11170,7 +11414,7 @@ func (x *TopicRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicRef.ProtoReflect.Descriptor instead.
 func (*TopicRef) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{158}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *TopicRef) GetId() []byte {
@@ -11218,7 +11462,7 @@ type Issuer struct {
 
 func (x *Issuer) Reset() {
 	*x = Issuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11230,7 +11474,7 @@ func (x *Issuer) String() string {
 func (*Issuer) ProtoMessage() {}
 
 func (x *Issuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11243,7 +11487,7 @@ func (x *Issuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Issuer.ProtoReflect.Descriptor instead.
 func (*Issuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{159}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *Issuer) GetUrl() string {
@@ -11323,7 +11567,7 @@ type ShardMove struct {
 
 func (x *ShardMove) Reset() {
 	*x = ShardMove{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11335,7 +11579,7 @@ func (x *ShardMove) String() string {
 func (*ShardMove) ProtoMessage() {}
 
 func (x *ShardMove) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11348,7 +11592,7 @@ func (x *ShardMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardMove.ProtoReflect.Descriptor instead.
 func (*ShardMove) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{160}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *ShardMove) GetTopic() []byte {
@@ -11403,7 +11647,7 @@ type MoveLimits struct {
 
 func (x *MoveLimits) Reset() {
 	*x = MoveLimits{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11415,7 +11659,7 @@ func (x *MoveLimits) String() string {
 func (*MoveLimits) ProtoMessage() {}
 
 func (x *MoveLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11428,7 +11672,7 @@ func (x *MoveLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveLimits.ProtoReflect.Descriptor instead.
 func (*MoveLimits) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{161}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *MoveLimits) GetCluster() int64 {
@@ -11456,7 +11700,7 @@ type Reassignment struct {
 
 func (x *Reassignment) Reset() {
 	*x = Reassignment{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11468,7 +11712,7 @@ func (x *Reassignment) String() string {
 func (*Reassignment) ProtoMessage() {}
 
 func (x *Reassignment) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11481,7 +11725,7 @@ func (x *Reassignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reassignment.ProtoReflect.Descriptor instead.
 func (*Reassignment) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{162}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *Reassignment) GetTopic() []byte {
@@ -11517,7 +11761,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11529,7 +11773,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11542,7 +11786,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{163}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *Revocation) GetTenant() string {
@@ -11583,7 +11827,7 @@ type QuotaChange struct {
 
 func (x *QuotaChange) Reset() {
 	*x = QuotaChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11595,7 +11839,7 @@ func (x *QuotaChange) String() string {
 func (*QuotaChange) ProtoMessage() {}
 
 func (x *QuotaChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11608,7 +11852,7 @@ func (x *QuotaChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaChange.ProtoReflect.Descriptor instead.
 func (*QuotaChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{164}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *QuotaChange) GetEntity() *QuotaEntity {
@@ -11636,7 +11880,7 @@ type ConfigChange struct {
 
 func (x *ConfigChange) Reset() {
 	*x = ConfigChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11648,7 +11892,7 @@ func (x *ConfigChange) String() string {
 func (*ConfigChange) ProtoMessage() {}
 
 func (x *ConfigChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11661,7 +11905,7 @@ func (x *ConfigChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigChange.ProtoReflect.Descriptor instead.
 func (*ConfigChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{165}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *ConfigChange) GetName() string {
@@ -11696,7 +11940,7 @@ type NodeSettings struct {
 
 func (x *NodeSettings) Reset() {
 	*x = NodeSettings{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11708,7 +11952,7 @@ func (x *NodeSettings) String() string {
 func (*NodeSettings) ProtoMessage() {}
 
 func (x *NodeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11721,7 +11965,7 @@ func (x *NodeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSettings.ProtoReflect.Descriptor instead.
 func (*NodeSettings) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{166}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *NodeSettings) GetRetentionMs() int64 {
@@ -11755,7 +11999,7 @@ type Scope struct {
 
 func (x *Scope) Reset() {
 	*x = Scope{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11767,7 +12011,7 @@ func (x *Scope) String() string {
 func (*Scope) ProtoMessage() {}
 
 func (x *Scope) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11780,7 +12024,7 @@ func (x *Scope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scope.ProtoReflect.Descriptor instead.
 func (*Scope) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{167}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *Scope) GetTenant() string {
@@ -11808,7 +12052,7 @@ type TopicConfigChange struct {
 
 func (x *TopicConfigChange) Reset() {
 	*x = TopicConfigChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11820,7 +12064,7 @@ func (x *TopicConfigChange) String() string {
 func (*TopicConfigChange) ProtoMessage() {}
 
 func (x *TopicConfigChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11833,7 +12077,7 @@ func (x *TopicConfigChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicConfigChange.ProtoReflect.Descriptor instead.
 func (*TopicConfigChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{168}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *TopicConfigChange) GetTopic() *TopicRef {
@@ -11867,7 +12111,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11879,7 +12123,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11892,7 +12136,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{169}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *Retention) GetMs() int64 {
@@ -11923,7 +12167,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11935,7 +12179,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11948,7 +12192,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{170}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *Result) GetVersion() uint64 {
@@ -12004,7 +12248,7 @@ type QuotaEntity struct {
 
 func (x *QuotaEntity) Reset() {
 	*x = QuotaEntity{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12016,7 +12260,7 @@ func (x *QuotaEntity) String() string {
 func (*QuotaEntity) ProtoMessage() {}
 
 func (x *QuotaEntity) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12029,7 +12273,7 @@ func (x *QuotaEntity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaEntity.ProtoReflect.Descriptor instead.
 func (*QuotaEntity) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{171}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *QuotaEntity) GetTenant() string {
@@ -12063,7 +12307,7 @@ type RateChange struct {
 
 func (x *RateChange) Reset() {
 	*x = RateChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12075,7 +12319,7 @@ func (x *RateChange) String() string {
 func (*RateChange) ProtoMessage() {}
 
 func (x *RateChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12088,7 +12332,7 @@ func (x *RateChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RateChange.ProtoReflect.Descriptor instead.
 func (*RateChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{172}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *RateChange) GetRate() uint32 {
@@ -12117,7 +12361,7 @@ type ItemResult struct {
 
 func (x *ItemResult) Reset() {
 	*x = ItemResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12129,7 +12373,7 @@ func (x *ItemResult) String() string {
 func (*ItemResult) ProtoMessage() {}
 
 func (x *ItemResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12142,7 +12386,7 @@ func (x *ItemResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ItemResult.ProtoReflect.Descriptor instead.
 func (*ItemResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{173}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *ItemResult) GetErr() *Error {
@@ -12205,7 +12449,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12217,7 +12461,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[174]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12230,7 +12474,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{174}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *Node) GetId() string {
@@ -12411,7 +12655,7 @@ type QuotaName struct {
 
 func (x *QuotaName) Reset() {
 	*x = QuotaName{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12423,7 +12667,7 @@ func (x *QuotaName) String() string {
 func (*QuotaName) ProtoMessage() {}
 
 func (x *QuotaName) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[175]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12436,7 +12680,7 @@ func (x *QuotaName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaName.ProtoReflect.Descriptor instead.
 func (*QuotaName) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{175}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *QuotaName) GetKind() uint32 {
@@ -12476,7 +12720,7 @@ type Topic struct {
 
 func (x *Topic) Reset() {
 	*x = Topic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12488,7 +12732,7 @@ func (x *Topic) String() string {
 func (*Topic) ProtoMessage() {}
 
 func (x *Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[176]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12501,7 +12745,7 @@ func (x *Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topic.ProtoReflect.Descriptor instead.
 func (*Topic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{176}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *Topic) GetId() []byte {
@@ -12627,7 +12871,7 @@ type Cache struct {
 
 func (x *Cache) Reset() {
 	*x = Cache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12639,7 +12883,7 @@ func (x *Cache) String() string {
 func (*Cache) ProtoMessage() {}
 
 func (x *Cache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[177]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12652,7 +12896,7 @@ func (x *Cache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cache.ProtoReflect.Descriptor instead.
 func (*Cache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{177}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *Cache) GetId() []byte {
@@ -12739,7 +12983,7 @@ type Partition struct {
 
 func (x *Partition) Reset() {
 	*x = Partition{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12751,7 +12995,7 @@ func (x *Partition) String() string {
 func (*Partition) ProtoMessage() {}
 
 func (x *Partition) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[178]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12764,7 +13008,7 @@ func (x *Partition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Partition.ProtoReflect.Descriptor instead.
 func (*Partition) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{178}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{181}
 }
 
 func (x *Partition) GetLeader() int32 {
@@ -12828,7 +13072,7 @@ type Transient struct {
 
 func (x *Transient) Reset() {
 	*x = Transient{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12840,7 +13084,7 @@ func (x *Transient) String() string {
 func (*Transient) ProtoMessage() {}
 
 func (x *Transient) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[179]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12853,7 +13097,7 @@ func (x *Transient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transient.ProtoReflect.Descriptor instead.
 func (*Transient) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{179}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{182}
 }
 
 func (x *Transient) GetTarget() []int32 {
@@ -12944,7 +13188,7 @@ type Replacement struct {
 
 func (x *Replacement) Reset() {
 	*x = Replacement{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12956,7 +13200,7 @@ func (x *Replacement) String() string {
 func (*Replacement) ProtoMessage() {}
 
 func (x *Replacement) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[180]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12969,7 +13213,7 @@ func (x *Replacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replacement.ProtoReflect.Descriptor instead.
 func (*Replacement) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{180}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{183}
 }
 
 func (x *Replacement) GetBroker() int32 {
@@ -13004,7 +13248,7 @@ type MirrorReport struct {
 
 func (x *MirrorReport) Reset() {
 	*x = MirrorReport{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13016,7 +13260,7 @@ func (x *MirrorReport) String() string {
 func (*MirrorReport) ProtoMessage() {}
 
 func (x *MirrorReport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[181]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13029,7 +13273,7 @@ func (x *MirrorReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorReport.ProtoReflect.Descriptor instead.
 func (*MirrorReport) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{181}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{184}
 }
 
 func (x *MirrorReport) GetShards() []*MirrorShardStatus {
@@ -13067,7 +13311,7 @@ type WaitingGroup struct {
 
 func (x *WaitingGroup) Reset() {
 	*x = WaitingGroup{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13079,7 +13323,7 @@ func (x *WaitingGroup) String() string {
 func (*WaitingGroup) ProtoMessage() {}
 
 func (x *WaitingGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[182]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13092,7 +13336,7 @@ func (x *WaitingGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitingGroup.ProtoReflect.Descriptor instead.
 func (*WaitingGroup) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{182}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{185}
 }
 
 func (x *WaitingGroup) GetMirror() string {
@@ -13153,7 +13397,7 @@ type CopiedGroup struct {
 
 func (x *CopiedGroup) Reset() {
 	*x = CopiedGroup{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13165,7 +13409,7 @@ func (x *CopiedGroup) String() string {
 func (*CopiedGroup) ProtoMessage() {}
 
 func (x *CopiedGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[183]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13178,7 +13422,7 @@ func (x *CopiedGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedGroup.ProtoReflect.Descriptor instead.
 func (*CopiedGroup) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{183}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{186}
 }
 
 func (x *CopiedGroup) GetTenant() string {
@@ -13248,7 +13492,7 @@ type CopyResult struct {
 
 func (x *CopyResult) Reset() {
 	*x = CopyResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13260,7 +13504,7 @@ func (x *CopyResult) String() string {
 func (*CopyResult) ProtoMessage() {}
 
 func (x *CopyResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[184]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13273,7 +13517,7 @@ func (x *CopyResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyResult.ProtoReflect.Descriptor instead.
 func (*CopyResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{184}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{187}
 }
 
 func (x *CopyResult) GetFollowed() int64 {
@@ -13307,7 +13551,7 @@ type CopiedGroupsQuery struct {
 
 func (x *CopiedGroupsQuery) Reset() {
 	*x = CopiedGroupsQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13319,7 +13563,7 @@ func (x *CopiedGroupsQuery) String() string {
 func (*CopiedGroupsQuery) ProtoMessage() {}
 
 func (x *CopiedGroupsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[185]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13332,7 +13576,7 @@ func (x *CopiedGroupsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedGroupsQuery.ProtoReflect.Descriptor instead.
 func (*CopiedGroupsQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{185}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{188}
 }
 
 func (x *CopiedGroupsQuery) GetTenant() string {
@@ -13358,7 +13602,7 @@ type CopiedGroupList struct {
 
 func (x *CopiedGroupList) Reset() {
 	*x = CopiedGroupList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13370,7 +13614,7 @@ func (x *CopiedGroupList) String() string {
 func (*CopiedGroupList) ProtoMessage() {}
 
 func (x *CopiedGroupList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[186]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13383,7 +13627,7 @@ func (x *CopiedGroupList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedGroupList.ProtoReflect.Descriptor instead.
 func (*CopiedGroupList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{186}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{189}
 }
 
 func (x *CopiedGroupList) GetGroups() []*CopiedGroupTopics {
@@ -13405,7 +13649,7 @@ type CopiedGroupTopics struct {
 
 func (x *CopiedGroupTopics) Reset() {
 	*x = CopiedGroupTopics{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13417,7 +13661,7 @@ func (x *CopiedGroupTopics) String() string {
 func (*CopiedGroupTopics) ProtoMessage() {}
 
 func (x *CopiedGroupTopics) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[187]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13430,7 +13674,7 @@ func (x *CopiedGroupTopics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedGroupTopics.ProtoReflect.Descriptor instead.
 func (*CopiedGroupTopics) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{187}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{190}
 }
 
 func (x *CopiedGroupTopics) GetName() string {
@@ -13470,7 +13714,7 @@ type QueueFollowResult struct {
 
 func (x *QueueFollowResult) Reset() {
 	*x = QueueFollowResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13482,7 +13726,7 @@ func (x *QueueFollowResult) String() string {
 func (*QueueFollowResult) ProtoMessage() {}
 
 func (x *QueueFollowResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[188]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13495,7 +13739,7 @@ func (x *QueueFollowResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueFollowResult.ProtoReflect.Descriptor instead.
 func (*QueueFollowResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{188}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{191}
 }
 
 func (x *QueueFollowResult) GetIsLocal() bool {
@@ -13515,7 +13759,7 @@ type WrittenTopic struct {
 
 func (x *WrittenTopic) Reset() {
 	*x = WrittenTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13527,7 +13771,7 @@ func (x *WrittenTopic) String() string {
 func (*WrittenTopic) ProtoMessage() {}
 
 func (x *WrittenTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[189]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13540,7 +13784,7 @@ func (x *WrittenTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WrittenTopic.ProtoReflect.Descriptor instead.
 func (*WrittenTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{189}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{192}
 }
 
 func (x *WrittenTopic) GetTopic() string {
@@ -13568,7 +13812,7 @@ type CopiedOffset struct {
 
 func (x *CopiedOffset) Reset() {
 	*x = CopiedOffset{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13580,7 +13824,7 @@ func (x *CopiedOffset) String() string {
 func (*CopiedOffset) ProtoMessage() {}
 
 func (x *CopiedOffset) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[190]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13593,7 +13837,7 @@ func (x *CopiedOffset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiedOffset.ProtoReflect.Descriptor instead.
 func (*CopiedOffset) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{190}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{193}
 }
 
 func (x *CopiedOffset) GetShard() *ShardID {
@@ -13628,7 +13872,7 @@ type AppliedSnapshot struct {
 
 func (x *AppliedSnapshot) Reset() {
 	*x = AppliedSnapshot{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13640,7 +13884,7 @@ func (x *AppliedSnapshot) String() string {
 func (*AppliedSnapshot) ProtoMessage() {}
 
 func (x *AppliedSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[191]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13653,7 +13897,7 @@ func (x *AppliedSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedSnapshot.ProtoReflect.Descriptor instead.
 func (*AppliedSnapshot) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{191}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{194}
 }
 
 func (x *AppliedSnapshot) GetAdmit() []*WaitingGroup {
@@ -13696,7 +13940,7 @@ type MirrorShardStatus struct {
 
 func (x *MirrorShardStatus) Reset() {
 	*x = MirrorShardStatus{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13708,7 +13952,7 @@ func (x *MirrorShardStatus) String() string {
 func (*MirrorShardStatus) ProtoMessage() {}
 
 func (x *MirrorShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[192]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13721,7 +13965,7 @@ func (x *MirrorShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorShardStatus.ProtoReflect.Descriptor instead.
 func (*MirrorShardStatus) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{192}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *MirrorShardStatus) GetShard() *ShardID {
@@ -13836,7 +14080,7 @@ type MirrorDiscovery struct {
 
 func (x *MirrorDiscovery) Reset() {
 	*x = MirrorDiscovery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13848,7 +14092,7 @@ func (x *MirrorDiscovery) String() string {
 func (*MirrorDiscovery) ProtoMessage() {}
 
 func (x *MirrorDiscovery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[193]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13861,7 +14105,7 @@ func (x *MirrorDiscovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorDiscovery.ProtoReflect.Descriptor instead.
 func (*MirrorDiscovery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{193}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{196}
 }
 
 func (x *MirrorDiscovery) GetMirror() string {
@@ -14064,7 +14308,7 @@ type MirrorNote struct {
 
 func (x *MirrorNote) Reset() {
 	*x = MirrorNote{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14076,7 +14320,7 @@ func (x *MirrorNote) String() string {
 func (*MirrorNote) ProtoMessage() {}
 
 func (x *MirrorNote) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[194]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14089,7 +14333,7 @@ func (x *MirrorNote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorNote.ProtoReflect.Descriptor instead.
 func (*MirrorNote) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{194}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{197}
 }
 
 func (x *MirrorNote) GetTopic() string {
@@ -14124,7 +14368,7 @@ type MirrorSkipped struct {
 
 func (x *MirrorSkipped) Reset() {
 	*x = MirrorSkipped{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14136,7 +14380,7 @@ func (x *MirrorSkipped) String() string {
 func (*MirrorSkipped) ProtoMessage() {}
 
 func (x *MirrorSkipped) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[195]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14149,7 +14393,7 @@ func (x *MirrorSkipped) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSkipped.ProtoReflect.Descriptor instead.
 func (*MirrorSkipped) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{195}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{198}
 }
 
 func (x *MirrorSkipped) GetTopic() string {
@@ -14184,7 +14428,7 @@ type PutMirror struct {
 
 func (x *PutMirror) Reset() {
 	*x = PutMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14196,7 +14440,7 @@ func (x *PutMirror) String() string {
 func (*PutMirror) ProtoMessage() {}
 
 func (x *PutMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[196]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14209,7 +14453,7 @@ func (x *PutMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutMirror.ProtoReflect.Descriptor instead.
 func (*PutMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{196}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{199}
 }
 
 func (x *PutMirror) GetMirror() *Mirror {
@@ -14245,7 +14489,7 @@ type StopMirror struct {
 
 func (x *StopMirror) Reset() {
 	*x = StopMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14257,7 +14501,7 @@ func (x *StopMirror) String() string {
 func (*StopMirror) ProtoMessage() {}
 
 func (x *StopMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[197]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14270,7 +14514,7 @@ func (x *StopMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopMirror.ProtoReflect.Descriptor instead.
 func (*StopMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{197}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{200}
 }
 
 func (x *StopMirror) GetName() string {
@@ -14310,7 +14554,7 @@ type CancelPromotion struct {
 
 func (x *CancelPromotion) Reset() {
 	*x = CancelPromotion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14322,7 +14566,7 @@ func (x *CancelPromotion) String() string {
 func (*CancelPromotion) ProtoMessage() {}
 
 func (x *CancelPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[198]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14335,7 +14579,7 @@ func (x *CancelPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelPromotion.ProtoReflect.Descriptor instead.
 func (*CancelPromotion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{198}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{201}
 }
 
 func (x *CancelPromotion) GetName() string {
@@ -14357,7 +14601,7 @@ type EndPromotion struct {
 
 func (x *EndPromotion) Reset() {
 	*x = EndPromotion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14369,7 +14613,7 @@ func (x *EndPromotion) String() string {
 func (*EndPromotion) ProtoMessage() {}
 
 func (x *EndPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[199]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14382,7 +14626,7 @@ func (x *EndPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndPromotion.ProtoReflect.Descriptor instead.
 func (*EndPromotion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{199}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{202}
 }
 
 func (x *EndPromotion) GetName() string {
@@ -14423,7 +14667,7 @@ type EndSchemaImport struct {
 
 func (x *EndSchemaImport) Reset() {
 	*x = EndSchemaImport{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14435,7 +14679,7 @@ func (x *EndSchemaImport) String() string {
 func (*EndSchemaImport) ProtoMessage() {}
 
 func (x *EndSchemaImport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[200]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14448,7 +14692,7 @@ func (x *EndSchemaImport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndSchemaImport.ProtoReflect.Descriptor instead.
 func (*EndSchemaImport) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{200}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{203}
 }
 
 func (x *EndSchemaImport) GetName() string {
@@ -14479,7 +14723,7 @@ type Cutover struct {
 
 func (x *Cutover) Reset() {
 	*x = Cutover{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14491,7 +14735,7 @@ func (x *Cutover) String() string {
 func (*Cutover) ProtoMessage() {}
 
 func (x *Cutover) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[201]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14504,7 +14748,7 @@ func (x *Cutover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cutover.ProtoReflect.Descriptor instead.
 func (*Cutover) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{201}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{204}
 }
 
 func (x *Cutover) GetPromoteByMs() int64 {
@@ -14560,7 +14804,7 @@ type MirrorRegistry struct {
 
 func (x *MirrorRegistry) Reset() {
 	*x = MirrorRegistry{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14572,7 +14816,7 @@ func (x *MirrorRegistry) String() string {
 func (*MirrorRegistry) ProtoMessage() {}
 
 func (x *MirrorRegistry) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[202]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14585,7 +14829,7 @@ func (x *MirrorRegistry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorRegistry.ProtoReflect.Descriptor instead.
 func (*MirrorRegistry) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{202}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{205}
 }
 
 func (x *MirrorRegistry) GetUrl() string {
@@ -14633,7 +14877,7 @@ type Mirror struct {
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14645,7 +14889,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[203]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14658,7 +14902,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{203}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{206}
 }
 
 func (x *Mirror) GetName() string {
@@ -14792,7 +15036,7 @@ type MirrorSource struct {
 
 func (x *MirrorSource) Reset() {
 	*x = MirrorSource{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14804,7 +15048,7 @@ func (x *MirrorSource) String() string {
 func (*MirrorSource) ProtoMessage() {}
 
 func (x *MirrorSource) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[204]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14817,7 +15061,7 @@ func (x *MirrorSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSource.ProtoReflect.Descriptor instead.
 func (*MirrorSource) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{204}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{207}
 }
 
 func (x *MirrorSource) GetAddrs() []string {
@@ -14907,7 +15151,7 @@ type PauseMirror struct {
 
 func (x *PauseMirror) Reset() {
 	*x = PauseMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14919,7 +15163,7 @@ func (x *PauseMirror) String() string {
 func (*PauseMirror) ProtoMessage() {}
 
 func (x *PauseMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[205]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14932,7 +15176,7 @@ func (x *PauseMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseMirror.ProtoReflect.Descriptor instead.
 func (*PauseMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{205}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{208}
 }
 
 func (x *PauseMirror) GetName() string {
@@ -14960,7 +15204,7 @@ type DeleteMirror struct {
 
 func (x *DeleteMirror) Reset() {
 	*x = DeleteMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14972,7 +15216,7 @@ func (x *DeleteMirror) String() string {
 func (*DeleteMirror) ProtoMessage() {}
 
 func (x *DeleteMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[206]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14985,7 +15229,7 @@ func (x *DeleteMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMirror.ProtoReflect.Descriptor instead.
 func (*DeleteMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{206}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{209}
 }
 
 func (x *DeleteMirror) GetName() string {
@@ -15022,7 +15266,7 @@ type SyncMirror struct {
 
 func (x *SyncMirror) Reset() {
 	*x = SyncMirror{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15034,7 +15278,7 @@ func (x *SyncMirror) String() string {
 func (*SyncMirror) ProtoMessage() {}
 
 func (x *SyncMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[207]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15047,7 +15291,7 @@ func (x *SyncMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncMirror.ProtoReflect.Descriptor instead.
 func (*SyncMirror) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{207}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{210}
 }
 
 func (x *SyncMirror) GetName() string {
@@ -15100,7 +15344,7 @@ type SourceTopic struct {
 
 func (x *SourceTopic) Reset() {
 	*x = SourceTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15112,7 +15356,7 @@ func (x *SourceTopic) String() string {
 func (*SourceTopic) ProtoMessage() {}
 
 func (x *SourceTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[208]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15125,7 +15369,7 @@ func (x *SourceTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceTopic.ProtoReflect.Descriptor instead.
 func (*SourceTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{208}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{211}
 }
 
 func (x *SourceTopic) GetId() []byte {
@@ -15191,7 +15435,7 @@ type NewSourceTopic struct {
 
 func (x *NewSourceTopic) Reset() {
 	*x = NewSourceTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15203,7 +15447,7 @@ func (x *NewSourceTopic) String() string {
 func (*NewSourceTopic) ProtoMessage() {}
 
 func (x *NewSourceTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[209]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15216,7 +15460,7 @@ func (x *NewSourceTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewSourceTopic.ProtoReflect.Descriptor instead.
 func (*NewSourceTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{209}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{212}
 }
 
 func (x *NewSourceTopic) GetName() string {
@@ -15271,7 +15515,7 @@ type ReportTierStore struct {
 
 func (x *ReportTierStore) Reset() {
 	*x = ReportTierStore{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15283,7 +15527,7 @@ func (x *ReportTierStore) String() string {
 func (*ReportTierStore) ProtoMessage() {}
 
 func (x *ReportTierStore) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[210]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15296,7 +15540,7 @@ func (x *ReportTierStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportTierStore.ProtoReflect.Descriptor instead.
 func (*ReportTierStore) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{210}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{213}
 }
 
 func (x *ReportTierStore) GetBroker() int32 {
@@ -15324,7 +15568,7 @@ type RecordCommits struct {
 
 func (x *RecordCommits) Reset() {
 	*x = RecordCommits{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15336,7 +15580,7 @@ func (x *RecordCommits) String() string {
 func (*RecordCommits) ProtoMessage() {}
 
 func (x *RecordCommits) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[211]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15349,7 +15593,7 @@ func (x *RecordCommits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordCommits.ProtoReflect.Descriptor instead.
 func (*RecordCommits) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{211}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{214}
 }
 
 func (x *RecordCommits) GetTopic() []byte {
@@ -15388,7 +15632,7 @@ type ClaimTierStore struct {
 
 func (x *ClaimTierStore) Reset() {
 	*x = ClaimTierStore{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15400,7 +15644,7 @@ func (x *ClaimTierStore) String() string {
 func (*ClaimTierStore) ProtoMessage() {}
 
 func (x *ClaimTierStore) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[212]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15413,7 +15657,7 @@ func (x *ClaimTierStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimTierStore.ProtoReflect.Descriptor instead.
 func (*ClaimTierStore) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{212}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{215}
 }
 
 func (x *ClaimTierStore) GetBroker() int32 {
@@ -15478,7 +15722,7 @@ type UpdateTier struct {
 
 func (x *UpdateTier) Reset() {
 	*x = UpdateTier{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[216]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15490,7 +15734,7 @@ func (x *UpdateTier) String() string {
 func (*UpdateTier) ProtoMessage() {}
 
 func (x *UpdateTier) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[213]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[216]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15503,7 +15747,7 @@ func (x *UpdateTier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateTier.ProtoReflect.Descriptor instead.
 func (*UpdateTier) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{213}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{216}
 }
 
 func (x *UpdateTier) GetShard() *ShardID {
@@ -15550,7 +15794,7 @@ type FinishTierDeletion struct {
 
 func (x *FinishTierDeletion) Reset() {
 	*x = FinishTierDeletion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15562,7 +15806,7 @@ func (x *FinishTierDeletion) String() string {
 func (*FinishTierDeletion) ProtoMessage() {}
 
 func (x *FinishTierDeletion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[214]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15575,7 +15819,7 @@ func (x *FinishTierDeletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishTierDeletion.ProtoReflect.Descriptor instead.
 func (*FinishTierDeletion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{214}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{217}
 }
 
 func (x *FinishTierDeletion) GetTierDeletion() *TierDeletion {
@@ -15606,7 +15850,7 @@ type Tier struct {
 
 func (x *Tier) Reset() {
 	*x = Tier{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15618,7 +15862,7 @@ func (x *Tier) String() string {
 func (*Tier) ProtoMessage() {}
 
 func (x *Tier) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[215]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15631,7 +15875,7 @@ func (x *Tier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tier.ProtoReflect.Descriptor instead.
 func (*Tier) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{215}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{218}
 }
 
 func (x *Tier) GetGeneration() uint64 {
@@ -15735,7 +15979,7 @@ type EpochStart struct {
 
 func (x *EpochStart) Reset() {
 	*x = EpochStart{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[216]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15747,7 +15991,7 @@ func (x *EpochStart) String() string {
 func (*EpochStart) ProtoMessage() {}
 
 func (x *EpochStart) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[216]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15760,7 +16004,7 @@ func (x *EpochStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EpochStart.ProtoReflect.Descriptor instead.
 func (*EpochStart) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{216}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{219}
 }
 
 func (x *EpochStart) GetEpoch() int32 {
@@ -15787,7 +16031,7 @@ type TakeoverStart struct {
 
 func (x *TakeoverStart) Reset() {
 	*x = TakeoverStart{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15799,7 +16043,7 @@ func (x *TakeoverStart) String() string {
 func (*TakeoverStart) ProtoMessage() {}
 
 func (x *TakeoverStart) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[217]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15812,7 +16056,7 @@ func (x *TakeoverStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeoverStart.ProtoReflect.Descriptor instead.
 func (*TakeoverStart) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{217}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{220}
 }
 
 func (x *TakeoverStart) GetTakeover() uint32 {
@@ -15840,7 +16084,7 @@ type TierStore struct {
 
 func (x *TierStore) Reset() {
 	*x = TierStore{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15852,7 +16096,7 @@ func (x *TierStore) String() string {
 func (*TierStore) ProtoMessage() {}
 
 func (x *TierStore) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[218]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15865,7 +16109,7 @@ func (x *TierStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierStore.ProtoReflect.Descriptor instead.
 func (*TierStore) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{218}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{221}
 }
 
 func (x *TierStore) GetId() string {
@@ -15902,7 +16146,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15914,7 +16158,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[219]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15927,7 +16171,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{219}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{222}
 }
 
 func (x *Claim) GetTakeover() uint32 {
@@ -15975,7 +16219,7 @@ type TierDeletion struct {
 
 func (x *TierDeletion) Reset() {
 	*x = TierDeletion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15987,7 +16231,7 @@ func (x *TierDeletion) String() string {
 func (*TierDeletion) ProtoMessage() {}
 
 func (x *TierDeletion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[220]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[223]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16000,7 +16244,7 @@ func (x *TierDeletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierDeletion.ProtoReflect.Descriptor instead.
 func (*TierDeletion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{220}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{223}
 }
 
 func (x *TierDeletion) GetTopic() []byte {
@@ -16035,7 +16279,7 @@ type ReportMirroredShard struct {
 
 func (x *ReportMirroredShard) Reset() {
 	*x = ReportMirroredShard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16047,7 +16291,7 @@ func (x *ReportMirroredShard) String() string {
 func (*ReportMirroredShard) ProtoMessage() {}
 
 func (x *ReportMirroredShard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[221]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[224]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16060,7 +16304,7 @@ func (x *ReportMirroredShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirroredShard.ProtoReflect.Descriptor instead.
 func (*ReportMirroredShard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{221}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{224}
 }
 
 func (x *ReportMirroredShard) GetBroker() int32 {
@@ -16143,7 +16387,7 @@ type AbortedTransaction struct {
 
 func (x *AbortedTransaction) Reset() {
 	*x = AbortedTransaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[225]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16155,7 +16399,7 @@ func (x *AbortedTransaction) String() string {
 func (*AbortedTransaction) ProtoMessage() {}
 
 func (x *AbortedTransaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[222]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[225]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16168,7 +16412,7 @@ func (x *AbortedTransaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortedTransaction.ProtoReflect.Descriptor instead.
 func (*AbortedTransaction) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{222}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{225}
 }
 
 func (x *AbortedTransaction) GetProducerId() int64 {
@@ -16195,7 +16439,7 @@ type PublishRequest_Body struct {
 
 func (x *PublishRequest_Body) Reset() {
 	*x = PublishRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[228]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[231]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16207,7 +16451,7 @@ func (x *PublishRequest_Body) String() string {
 func (*PublishRequest_Body) ProtoMessage() {}
 
 func (x *PublishRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[228]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[231]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16247,7 +16491,7 @@ type PublishResults_Result struct {
 
 func (x *PublishResults_Result) Reset() {
 	*x = PublishResults_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[229]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[232]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16259,7 +16503,7 @@ func (x *PublishResults_Result) String() string {
 func (*PublishResults_Result) ProtoMessage() {}
 
 func (x *PublishResults_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[229]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[232]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16306,7 +16550,7 @@ type CacheRequest_Call struct {
 
 func (x *CacheRequest_Call) Reset() {
 	*x = CacheRequest_Call{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[230]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[233]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16318,7 +16562,7 @@ func (x *CacheRequest_Call) String() string {
 func (*CacheRequest_Call) ProtoMessage() {}
 
 func (x *CacheRequest_Call) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[230]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[233]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16407,7 +16651,7 @@ type CacheRequest_CallWithSteps struct {
 
 func (x *CacheRequest_CallWithSteps) Reset() {
 	*x = CacheRequest_CallWithSteps{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[231]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[234]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16419,7 +16663,7 @@ func (x *CacheRequest_CallWithSteps) String() string {
 func (*CacheRequest_CallWithSteps) ProtoMessage() {}
 
 func (x *CacheRequest_CallWithSteps) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[231]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[234]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16460,7 +16704,7 @@ type CacheRequest_Body struct {
 
 func (x *CacheRequest_Body) Reset() {
 	*x = CacheRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[232]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[235]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16472,7 +16716,7 @@ func (x *CacheRequest_Body) String() string {
 func (*CacheRequest_Body) ProtoMessage() {}
 
 func (x *CacheRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[232]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[235]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16527,7 +16771,7 @@ type CacheOutcomes_Result struct {
 
 func (x *CacheOutcomes_Result) Reset() {
 	*x = CacheOutcomes_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[233]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[236]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16539,7 +16783,7 @@ func (x *CacheOutcomes_Result) String() string {
 func (*CacheOutcomes_Result) ProtoMessage() {}
 
 func (x *CacheOutcomes_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[233]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[236]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16637,7 +16881,7 @@ type CacheOutcomes_Outcome struct {
 
 func (x *CacheOutcomes_Outcome) Reset() {
 	*x = CacheOutcomes_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[234]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[237]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16649,7 +16893,7 @@ func (x *CacheOutcomes_Outcome) String() string {
 func (*CacheOutcomes_Outcome) ProtoMessage() {}
 
 func (x *CacheOutcomes_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[234]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[237]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16704,7 +16948,7 @@ type HTTPRequest_Delivery struct {
 
 func (x *HTTPRequest_Delivery) Reset() {
 	*x = HTTPRequest_Delivery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[235]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[238]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16716,7 +16960,7 @@ func (x *HTTPRequest_Delivery) String() string {
 func (*HTTPRequest_Delivery) ProtoMessage() {}
 
 func (x *HTTPRequest_Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[235]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[238]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16779,7 +17023,7 @@ type HTTPRequest_Operation struct {
 
 func (x *HTTPRequest_Operation) Reset() {
 	*x = HTTPRequest_Operation{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[236]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16791,7 +17035,7 @@ func (x *HTTPRequest_Operation) String() string {
 func (*HTTPRequest_Operation) ProtoMessage() {}
 
 func (x *HTTPRequest_Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[236]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16942,7 +17186,7 @@ type HTTPResult_Outcome struct {
 
 func (x *HTTPResult_Outcome) Reset() {
 	*x = HTTPResult_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[237]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16954,7 +17198,7 @@ func (x *HTTPResult_Outcome) String() string {
 func (*HTTPResult_Outcome) ProtoMessage() {}
 
 func (x *HTTPResult_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[237]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16977,6 +17221,218 @@ func (x *HTTPResult_Outcome) GetErr() *Error {
 	return nil
 }
 
+type ActionQuery_Position struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          *string                `protobuf:"bytes,1,opt,name=kind" json:"kind,omitempty"`
+	Value         *int64                 `protobuf:"varint,2,opt,name=value" json:"value,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ActionQuery_Position) Reset() {
+	*x = ActionQuery_Position{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ActionQuery_Position) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ActionQuery_Position) ProtoMessage() {}
+
+func (x *ActionQuery_Position) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ActionQuery_Position.ProtoReflect.Descriptor instead.
+func (*ActionQuery_Position) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{52, 0}
+}
+
+func (x *ActionQuery_Position) GetKind() string {
+	if x != nil && x.Kind != nil {
+		return *x.Kind
+	}
+	return ""
+}
+
+func (x *ActionQuery_Position) GetValue() int64 {
+	if x != nil && x.Value != nil {
+		return *x.Value
+	}
+	return 0
+}
+
+type ActionState_RecordCount struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Count         *int64                 `protobuf:"varint,1,opt,name=count" json:"count,omitempty"`
+	AtMost        *bool                  `protobuf:"varint,2,opt,name=at_most,json=atMost" json:"at_most,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ActionState_RecordCount) Reset() {
+	*x = ActionState_RecordCount{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ActionState_RecordCount) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ActionState_RecordCount) ProtoMessage() {}
+
+func (x *ActionState_RecordCount) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ActionState_RecordCount.ProtoReflect.Descriptor instead.
+func (*ActionState_RecordCount) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{53, 0}
+}
+
+func (x *ActionState_RecordCount) GetCount() int64 {
+	if x != nil && x.Count != nil {
+		return *x.Count
+	}
+	return 0
+}
+
+func (x *ActionState_RecordCount) GetAtMost() bool {
+	if x != nil && x.AtMost != nil {
+		return *x.AtMost
+	}
+	return false
+}
+
+type ActionState_Queue struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Group         *string                `protobuf:"bytes,1,opt,name=group" json:"group,omitempty"`
+	Position      *int64                 `protobuf:"varint,2,opt,name=position" json:"position,omitempty"`
+	Retired       *bool                  `protobuf:"varint,3,opt,name=retired" json:"retired,omitempty"`
+	Claimed       *int64                 `protobuf:"varint,4,opt,name=claimed" json:"claimed,omitempty"`
+	Unfinished    *int64                 `protobuf:"varint,5,opt,name=unfinished" json:"unfinished,omitempty"`
+	Redriven      *int64                 `protobuf:"varint,6,opt,name=redriven" json:"redriven,omitempty"`
+	DeadLetters   *int64                 `protobuf:"varint,7,opt,name=dead_letters,json=deadLetters" json:"dead_letters,omitempty"`
+	Finished      *int64                 `protobuf:"varint,8,opt,name=finished" json:"finished,omitempty"`
+	Delayed       *int64                 `protobuf:"varint,9,opt,name=delayed" json:"delayed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ActionState_Queue) Reset() {
+	*x = ActionState_Queue{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ActionState_Queue) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ActionState_Queue) ProtoMessage() {}
+
+func (x *ActionState_Queue) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ActionState_Queue.ProtoReflect.Descriptor instead.
+func (*ActionState_Queue) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{53, 1}
+}
+
+func (x *ActionState_Queue) GetGroup() string {
+	if x != nil && x.Group != nil {
+		return *x.Group
+	}
+	return ""
+}
+
+func (x *ActionState_Queue) GetPosition() int64 {
+	if x != nil && x.Position != nil {
+		return *x.Position
+	}
+	return 0
+}
+
+func (x *ActionState_Queue) GetRetired() bool {
+	if x != nil && x.Retired != nil {
+		return *x.Retired
+	}
+	return false
+}
+
+func (x *ActionState_Queue) GetClaimed() int64 {
+	if x != nil && x.Claimed != nil {
+		return *x.Claimed
+	}
+	return 0
+}
+
+func (x *ActionState_Queue) GetUnfinished() int64 {
+	if x != nil && x.Unfinished != nil {
+		return *x.Unfinished
+	}
+	return 0
+}
+
+func (x *ActionState_Queue) GetRedriven() int64 {
+	if x != nil && x.Redriven != nil {
+		return *x.Redriven
+	}
+	return 0
+}
+
+func (x *ActionState_Queue) GetDeadLetters() int64 {
+	if x != nil && x.DeadLetters != nil {
+		return *x.DeadLetters
+	}
+	return 0
+}
+
+func (x *ActionState_Queue) GetFinished() int64 {
+	if x != nil && x.Finished != nil {
+		return *x.Finished
+	}
+	return 0
+}
+
+func (x *ActionState_Queue) GetDelayed() int64 {
+	if x != nil && x.Delayed != nil {
+		return *x.Delayed
+	}
+	return 0
+}
+
 type ReleasedItems_Item struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          *string                `protobuf:"bytes,1,opt,name=kind" json:"kind,omitempty"`
@@ -16989,7 +17445,7 @@ type ReleasedItems_Item struct {
 
 func (x *ReleasedItems_Item) Reset() {
 	*x = ReleasedItems_Item{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[238]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17001,7 +17457,7 @@ func (x *ReleasedItems_Item) String() string {
 func (*ReleasedItems_Item) ProtoMessage() {}
 
 func (x *ReleasedItems_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[238]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[244]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17014,7 +17470,7 @@ func (x *ReleasedItems_Item) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleasedItems_Item.ProtoReflect.Descriptor instead.
 func (*ReleasedItems_Item) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{53, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{56, 0}
 }
 
 func (x *ReleasedItems_Item) GetKind() string {
@@ -17056,7 +17512,7 @@ type Enlistment_Key struct {
 
 func (x *Enlistment_Key) Reset() {
 	*x = Enlistment_Key{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17068,7 +17524,7 @@ func (x *Enlistment_Key) String() string {
 func (*Enlistment_Key) ProtoMessage() {}
 
 func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[239]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17081,7 +17537,7 @@ func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlistment_Key.ProtoReflect.Descriptor instead.
 func (*Enlistment_Key) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{54, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{57, 0}
 }
 
 func (x *Enlistment_Key) GetTenant() string {
@@ -17115,7 +17571,7 @@ type Enlistment_Producer struct {
 
 func (x *Enlistment_Producer) Reset() {
 	*x = Enlistment_Producer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17127,7 +17583,7 @@ func (x *Enlistment_Producer) String() string {
 func (*Enlistment_Producer) ProtoMessage() {}
 
 func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[240]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17140,7 +17596,7 @@ func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlistment_Producer.ProtoReflect.Descriptor instead.
 func (*Enlistment_Producer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{54, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{57, 1}
 }
 
 func (x *Enlistment_Producer) GetId() int64 {
@@ -17172,7 +17628,7 @@ type MarkerRequest_Marker struct {
 
 func (x *MarkerRequest_Marker) Reset() {
 	*x = MarkerRequest_Marker{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17184,7 +17640,7 @@ func (x *MarkerRequest_Marker) String() string {
 func (*MarkerRequest_Marker) ProtoMessage() {}
 
 func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[241]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17197,7 +17653,7 @@ func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerRequest_Marker.ProtoReflect.Descriptor instead.
 func (*MarkerRequest_Marker) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{56, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{59, 0}
 }
 
 func (x *MarkerRequest_Marker) GetProducerId() int64 {
@@ -17259,7 +17715,7 @@ type MarkerRequest_Target struct {
 
 func (x *MarkerRequest_Target) Reset() {
 	*x = MarkerRequest_Target{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17271,7 +17727,7 @@ func (x *MarkerRequest_Target) String() string {
 func (*MarkerRequest_Target) ProtoMessage() {}
 
 func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[242]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17284,7 +17740,7 @@ func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerRequest_Target.ProtoReflect.Descriptor instead.
 func (*MarkerRequest_Target) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{56, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{59, 1}
 }
 
 func (x *MarkerRequest_Target) GetShard() *ShardID {
@@ -17315,7 +17771,7 @@ type ResolveRequest_Transaction struct {
 
 func (x *ResolveRequest_Transaction) Reset() {
 	*x = ResolveRequest_Transaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17327,7 +17783,7 @@ func (x *ResolveRequest_Transaction) String() string {
 func (*ResolveRequest_Transaction) ProtoMessage() {}
 
 func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[243]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[249]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17340,7 +17796,7 @@ func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveRequest_Transaction.ProtoReflect.Descriptor instead.
 func (*ResolveRequest_Transaction) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{58, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{61, 0}
 }
 
 func (x *ResolveRequest_Transaction) GetShard() *ShardID {
@@ -17395,7 +17851,7 @@ type LagResponse_Point struct {
 
 func (x *LagResponse_Point) Reset() {
 	*x = LagResponse_Point{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17407,7 +17863,7 @@ func (x *LagResponse_Point) String() string {
 func (*LagResponse_Point) ProtoMessage() {}
 
 func (x *LagResponse_Point) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[245]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[251]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17420,7 +17876,7 @@ func (x *LagResponse_Point) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LagResponse_Point.ProtoReflect.Descriptor instead.
 func (*LagResponse_Point) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{79, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{82, 0}
 }
 
 func (x *LagResponse_Point) GetRecords() int64 {
@@ -17447,7 +17903,7 @@ type LagResponse_Series struct {
 
 func (x *LagResponse_Series) Reset() {
 	*x = LagResponse_Series{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[252]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17459,7 +17915,7 @@ func (x *LagResponse_Series) String() string {
 func (*LagResponse_Series) ProtoMessage() {}
 
 func (x *LagResponse_Series) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[246]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[252]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17472,7 +17928,7 @@ func (x *LagResponse_Series) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LagResponse_Series.ProtoReflect.Descriptor instead.
 func (*LagResponse_Series) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{79, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{82, 1}
 }
 
 func (x *LagResponse_Series) GetTopic() []byte {
@@ -17499,7 +17955,7 @@ type NodeActivity_Bucket struct {
 
 func (x *NodeActivity_Bucket) Reset() {
 	*x = NodeActivity_Bucket{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17511,7 +17967,7 @@ func (x *NodeActivity_Bucket) String() string {
 func (*NodeActivity_Bucket) ProtoMessage() {}
 
 func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[247]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[253]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17524,7 +17980,7 @@ func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeActivity_Bucket.ProtoReflect.Descriptor instead.
 func (*NodeActivity_Bucket) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{80, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{83, 0}
 }
 
 func (x *NodeActivity_Bucket) GetSeconds() float64 {
@@ -17553,7 +18009,7 @@ type Proposal_Guard struct {
 
 func (x *Proposal_Guard) Reset() {
 	*x = Proposal_Guard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17565,7 +18021,7 @@ func (x *Proposal_Guard) String() string {
 func (*Proposal_Guard) ProtoMessage() {}
 
 func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[248]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[254]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17578,7 +18034,7 @@ func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Proposal_Guard.ProtoReflect.Descriptor instead.
 func (*Proposal_Guard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{86, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{89, 0}
 }
 
 func (x *Proposal_Guard) GetTenant() string {
@@ -17959,7 +18415,47 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\ahistory\x18\xac\x02 \x01(\tR\ahistory\x12\x1b\n" +
 	"\bdiverged\x18\xad\x02 \x01(\bR\bdiverged\x1a-\n" +
 	"\aOutcome\x12\"\n" +
-	"\x03err\x18\x01 \x01(\v2\x10.felix.rpc.ErrorR\x03err\"\x95\x01\n" +
+	"\x03err\x18\x01 \x01(\v2\x10.felix.rpc.ErrorR\x03err\"\x80\x02\n" +
+	"\vActionQuery\x12(\n" +
+	"\x05shard\x18\x01 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12;\n" +
+	"\bposition\x18\x02 \x01(\v2\x1f.felix.rpc.ActionQuery.PositionR\bposition\x12\x14\n" +
+	"\x05queue\x18\x03 \x01(\tR\x05queue\x12\x1d\n" +
+	"\n" +
+	"count_time\x18\x04 \x01(\x03R\tcountTime\x12\x1f\n" +
+	"\vcount_bytes\x18\x05 \x01(\x03R\n" +
+	"countBytes\x1a4\n" +
+	"\bPosition\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value\"\xa2\x04\n" +
+	"\vActionState\x12\x14\n" +
+	"\x05start\x18\x01 \x01(\x03R\x05start\x12\x10\n" +
+	"\x03end\x18\x02 \x01(\x03R\x03end\x12\x1c\n" +
+	"\trequested\x18\x03 \x01(\x03R\trequested\x12\x16\n" +
+	"\x06offset\x18\x04 \x01(\x03R\x06offset\x12<\n" +
+	"\arecords\x18\x05 \x01(\v2\".felix.rpc.ActionState.RecordCountR\arecords\x124\n" +
+	"\x06queues\x18\x06 \x03(\v2\x1c.felix.rpc.ActionState.QueueR\x06queues\x1a<\n" +
+	"\vRecordCount\x12\x14\n" +
+	"\x05count\x18\x01 \x01(\x03R\x05count\x12\x17\n" +
+	"\aat_most\x18\x02 \x01(\bR\x06atMost\x1a\x82\x02\n" +
+	"\x05Queue\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\tR\x05group\x12\x1a\n" +
+	"\bposition\x18\x02 \x01(\x03R\bposition\x12\x18\n" +
+	"\aretired\x18\x03 \x01(\bR\aretired\x12\x18\n" +
+	"\aclaimed\x18\x04 \x01(\x03R\aclaimed\x12\x1e\n" +
+	"\n" +
+	"unfinished\x18\x05 \x01(\x03R\n" +
+	"unfinished\x12\x1a\n" +
+	"\bredriven\x18\x06 \x01(\x03R\bredriven\x12!\n" +
+	"\fdead_letters\x18\a \x01(\x03R\vdeadLetters\x12\x1a\n" +
+	"\bfinished\x18\b \x01(\x03R\bfinished\x12\x18\n" +
+	"\adelayed\x18\t \x01(\x03R\adelayed\"\xba\x01\n" +
+	"\fActionChange\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\rR\x04kind\x12(\n" +
+	"\x05shard\x18\x02 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x16\n" +
+	"\x06offset\x18\x03 \x01(\x03R\x06offset\x12\x14\n" +
+	"\x05queue\x18\x04 \x01(\tR\x05queue\x12\x12\n" +
+	"\x04user\x18\x05 \x01(\tR\x04user\x12*\n" +
+	"\x11reads_kafka_group\x18\x06 \x01(\bR\x0freadsKafkaGroup\"\x95\x01\n" +
 	"\x0eReleaseRequest\x12(\n" +
 	"\x05shard\x18\x01 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x12\n" +
@@ -19124,7 +19620,10 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\aExecute\x12\x17.felix.rpc.CacheRequest\x1a\x18.felix.rpc.CacheOutcomes2w\n" +
 	"\x04HTTP\x128\n" +
 	"\aExecute\x12\x16.felix.rpc.HTTPRequest\x1a\x15.felix.rpc.HTTPResult\x125\n" +
-	"\x04Wait\x12\x16.felix.rpc.HTTPRequest\x1a\x15.felix.rpc.HTTPResult2G\n" +
+	"\x04Wait\x12\x16.felix.rpc.HTTPRequest\x1a\x15.felix.rpc.HTTPResult2x\n" +
+	"\aActions\x129\n" +
+	"\aInspect\x12\x16.felix.rpc.ActionQuery\x1a\x16.felix.rpc.ActionState\x122\n" +
+	"\x05Apply\x12\x17.felix.rpc.ActionChange\x1a\x10.felix.rpc.Empty2G\n" +
 	"\aRelease\x12<\n" +
 	"\x05Shard\x12\x19.felix.rpc.ReleaseRequest\x1a\x18.felix.rpc.ReleasedItems2\xc0\x01\n" +
 	"\fTransactions\x124\n" +
@@ -19182,7 +19681,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP() []byte {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescData
 }
 
-var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 252)
+var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 258)
 var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Empty)(nil),                      // 0: felix.rpc.Empty
 	(*Int64)(nil),                      // 1: felix.rpc.Int64
@@ -19236,211 +19735,217 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*CacheOutcomes)(nil),              // 49: felix.rpc.CacheOutcomes
 	(*HTTPRequest)(nil),                // 50: felix.rpc.HTTPRequest
 	(*HTTPResult)(nil),                 // 51: felix.rpc.HTTPResult
-	(*ReleaseRequest)(nil),             // 52: felix.rpc.ReleaseRequest
-	(*ReleasedItems)(nil),              // 53: felix.rpc.ReleasedItems
-	(*Enlistment)(nil),                 // 54: felix.rpc.Enlistment
-	(*Enlisted)(nil),                   // 55: felix.rpc.Enlisted
-	(*MarkerRequest)(nil),              // 56: felix.rpc.MarkerRequest
-	(*MarkerResults)(nil),              // 57: felix.rpc.MarkerResults
-	(*ResolveRequest)(nil),             // 58: felix.rpc.ResolveRequest
-	(*QueueCheckpoint)(nil),            // 59: felix.rpc.QueueCheckpoint
-	(*QueuePageQuery)(nil),             // 60: felix.rpc.QueuePageQuery
-	(*QueuePage)(nil),                  // 61: felix.rpc.QueuePage
-	(*QueuePageUpdate)(nil),            // 62: felix.rpc.QueuePageUpdate
-	(*QueuePageResult)(nil),            // 63: felix.rpc.QueuePageResult
-	(*ShareSubscriptionQuery)(nil),     // 64: felix.rpc.ShareSubscriptionQuery
-	(*ShareSubscription)(nil),          // 65: felix.rpc.ShareSubscription
-	(*WorkerLockRequest)(nil),          // 66: felix.rpc.WorkerLockRequest
-	(*WorkerLockResponse)(nil),         // 67: felix.rpc.WorkerLockResponse
-	(*QueueRef)(nil),                   // 68: felix.rpc.QueueRef
-	(*QueueSeek)(nil),                  // 69: felix.rpc.QueueSeek
-	(*QueueGroups)(nil),                // 70: felix.rpc.QueueGroups
-	(*QueueInfo)(nil),                  // 71: felix.rpc.QueueInfo
-	(*DeadLetter)(nil),                 // 72: felix.rpc.DeadLetter
-	(*DeadLetterList)(nil),             // 73: felix.rpc.DeadLetterList
-	(*DeadLetterCopy)(nil),             // 74: felix.rpc.DeadLetterCopy
-	(*DeadLetterQuery)(nil),            // 75: felix.rpc.DeadLetterQuery
-	(*BackupRead)(nil),                 // 76: felix.rpc.BackupRead
-	(*BackupCut)(nil),                  // 77: felix.rpc.BackupCut
-	(*LagRequest)(nil),                 // 78: felix.rpc.LagRequest
-	(*LagResponse)(nil),                // 79: felix.rpc.LagResponse
-	(*NodeActivity)(nil),               // 80: felix.rpc.NodeActivity
-	(*FeedRequest)(nil),                // 81: felix.rpc.FeedRequest
-	(*FeedResponse)(nil),               // 82: felix.rpc.FeedResponse
-	(*MemberList)(nil),                 // 83: felix.rpc.MemberList
-	(*Member)(nil),                     // 84: felix.rpc.Member
-	(*Leadership)(nil),                 // 85: felix.rpc.Leadership
-	(*Proposal)(nil),                   // 86: felix.rpc.Proposal
-	(*ClientCredential)(nil),           // 87: felix.rpc.ClientCredential
-	(*Command)(nil),                    // 88: felix.rpc.Command
-	(*AbandonShard)(nil),               // 89: felix.rpc.AbandonShard
-	(*ActivateSigningKey)(nil),         // 90: felix.rpc.ActivateSigningKey
-	(*AllocateProducerIDs)(nil),        // 91: felix.rpc.AllocateProducerIDs
-	(*AlterCredentials)(nil),           // 92: felix.rpc.AlterCredentials
-	(*AlterPartitions)(nil),            // 93: felix.rpc.AlterPartitions
-	(*ChangeACLs)(nil),                 // 94: felix.rpc.ChangeACLs
-	(*CreateLogin)(nil),                // 95: felix.rpc.CreateLogin
-	(*CreateNamespace)(nil),            // 96: felix.rpc.CreateNamespace
-	(*CreatePartitions)(nil),           // 97: felix.rpc.CreatePartitions
-	(*CreateResources)(nil),            // 98: felix.rpc.CreateResources
-	(*CreateStreams)(nil),              // 99: felix.rpc.CreateStreams
-	(*CreateTenant)(nil),               // 100: felix.rpc.CreateTenant
-	(*CreateTopics)(nil),               // 101: felix.rpc.CreateTopics
-	(*CreateUser)(nil),                 // 102: felix.rpc.CreateUser
-	(*DeleteCache)(nil),                // 103: felix.rpc.DeleteCache
-	(*DeleteGrouping)(nil),             // 104: felix.rpc.DeleteGrouping
-	(*DeleteIssuer)(nil),               // 105: felix.rpc.DeleteIssuer
-	(*DeleteNamespace)(nil),            // 106: felix.rpc.DeleteNamespace
-	(*DeletePolicy)(nil),               // 107: felix.rpc.DeletePolicy
-	(*DeleteTenant)(nil),               // 108: felix.rpc.DeleteTenant
-	(*DeleteTopics)(nil),               // 109: felix.rpc.DeleteTopics
-	(*DeleteUser)(nil),                 // 110: felix.rpc.DeleteUser
-	(*DrainNode)(nil),                  // 111: felix.rpc.DrainNode
-	(*FinalizeFeature)(nil),            // 112: felix.rpc.FinalizeFeature
-	(*FinalizeMetadataVersion)(nil),    // 113: felix.rpc.FinalizeMetadataVersion
-	(*InitializeTenant)(nil),           // 114: felix.rpc.InitializeTenant
-	(*MoveShards)(nil),                 // 115: felix.rpc.MoveShards
-	(*PausePlacement)(nil),             // 116: felix.rpc.PausePlacement
-	(*PlaceCache)(nil),                 // 117: felix.rpc.PlaceCache
-	(*PutGrouping)(nil),                // 118: felix.rpc.PutGrouping
-	(*PutIssuer)(nil),                  // 119: felix.rpc.PutIssuer
-	(*PutPolicy)(nil),                  // 120: felix.rpc.PutPolicy
-	(*PutSigningKey)(nil),              // 121: felix.rpc.PutSigningKey
-	(*ReassignPartitions)(nil),         // 122: felix.rpc.ReassignPartitions
-	(*RefreshLogin)(nil),               // 123: felix.rpc.RefreshLogin
-	(*RegisterNode)(nil),               // 124: felix.rpc.RegisterNode
-	(*RemoveNode)(nil),                 // 125: felix.rpc.RemoveNode
-	(*RevokeNode)(nil),                 // 126: felix.rpc.RevokeNode
-	(*ReportLostReplicas)(nil),         // 127: felix.rpc.ReportLostReplicas
-	(*ReportMissingLogs)(nil),          // 128: felix.rpc.ReportMissingLogs
-	(*MissingLog)(nil),                 // 129: felix.rpc.MissingLog
-	(*ReportLaterEpochs)(nil),          // 130: felix.rpc.ReportLaterEpochs
-	(*LaterEpoch)(nil),                 // 131: felix.rpc.LaterEpoch
-	(*RetireSigningKey)(nil),           // 132: felix.rpc.RetireSigningKey
-	(*RevokePrincipal)(nil),            // 133: felix.rpc.RevokePrincipal
-	(*SetClientQuotas)(nil),            // 134: felix.rpc.SetClientQuotas
-	(*SetGroupConfig)(nil),             // 135: felix.rpc.SetGroupConfig
-	(*DeadLetterGrant)(nil),            // 136: felix.rpc.DeadLetterGrant
-	(*SetNodeSettings)(nil),            // 137: felix.rpc.SetNodeSettings
-	(*SetQuota)(nil),                   // 138: felix.rpc.SetQuota
-	(*SetTopicConfigs)(nil),            // 139: felix.rpc.SetTopicConfigs
-	(*SetTopicDefaults)(nil),           // 140: felix.rpc.SetTopicDefaults
-	(*StartRebalance)(nil),             // 141: felix.rpc.StartRebalance
-	(*StopNode)(nil),                   // 142: felix.rpc.StopNode
-	(*ThrottleMoves)(nil),              // 143: felix.rpc.ThrottleMoves
-	(*ThrottleNode)(nil),               // 144: felix.rpc.ThrottleNode
-	(*UpdateCache)(nil),                // 145: felix.rpc.UpdateCache
-	(*UpdateStream)(nil),               // 146: felix.rpc.UpdateStream
-	(*Credential)(nil),                 // 147: felix.rpc.Credential
-	(*PartitionChange)(nil),            // 148: felix.rpc.PartitionChange
-	(*Login)(nil),                      // 149: felix.rpc.Login
-	(*NewPartitions)(nil),              // 150: felix.rpc.NewPartitions
-	(*NewStream)(nil),                  // 151: felix.rpc.NewStream
-	(*NewCache)(nil),                   // 152: felix.rpc.NewCache
-	(*NewSigningKey)(nil),              // 153: felix.rpc.NewSigningKey
-	(*NewTopic)(nil),                   // 154: felix.rpc.NewTopic
-	(*User)(nil),                       // 155: felix.rpc.User
-	(*Policy)(nil),                     // 156: felix.rpc.Policy
-	(*Grouping)(nil),                   // 157: felix.rpc.Grouping
-	(*TopicRef)(nil),                   // 158: felix.rpc.TopicRef
-	(*Issuer)(nil),                     // 159: felix.rpc.Issuer
-	(*ShardMove)(nil),                  // 160: felix.rpc.ShardMove
-	(*MoveLimits)(nil),                 // 161: felix.rpc.MoveLimits
-	(*Reassignment)(nil),               // 162: felix.rpc.Reassignment
-	(*Revocation)(nil),                 // 163: felix.rpc.Revocation
-	(*QuotaChange)(nil),                // 164: felix.rpc.QuotaChange
-	(*ConfigChange)(nil),               // 165: felix.rpc.ConfigChange
-	(*NodeSettings)(nil),               // 166: felix.rpc.NodeSettings
-	(*Scope)(nil),                      // 167: felix.rpc.Scope
-	(*TopicConfigChange)(nil),          // 168: felix.rpc.TopicConfigChange
-	(*Retention)(nil),                  // 169: felix.rpc.Retention
-	(*Result)(nil),                     // 170: felix.rpc.Result
-	(*QuotaEntity)(nil),                // 171: felix.rpc.QuotaEntity
-	(*RateChange)(nil),                 // 172: felix.rpc.RateChange
-	(*ItemResult)(nil),                 // 173: felix.rpc.ItemResult
-	(*Node)(nil),                       // 174: felix.rpc.Node
-	(*QuotaName)(nil),                  // 175: felix.rpc.QuotaName
-	(*Topic)(nil),                      // 176: felix.rpc.Topic
-	(*Cache)(nil),                      // 177: felix.rpc.Cache
-	(*Partition)(nil),                  // 178: felix.rpc.Partition
-	(*Transient)(nil),                  // 179: felix.rpc.Transient
-	(*Replacement)(nil),                // 180: felix.rpc.Replacement
-	(*MirrorReport)(nil),               // 181: felix.rpc.MirrorReport
-	(*WaitingGroup)(nil),               // 182: felix.rpc.WaitingGroup
-	(*CopiedGroup)(nil),                // 183: felix.rpc.CopiedGroup
-	(*CopyResult)(nil),                 // 184: felix.rpc.CopyResult
-	(*CopiedGroupsQuery)(nil),          // 185: felix.rpc.CopiedGroupsQuery
-	(*CopiedGroupList)(nil),            // 186: felix.rpc.CopiedGroupList
-	(*CopiedGroupTopics)(nil),          // 187: felix.rpc.CopiedGroupTopics
-	(*QueueFollowResult)(nil),          // 188: felix.rpc.QueueFollowResult
-	(*WrittenTopic)(nil),               // 189: felix.rpc.WrittenTopic
-	(*CopiedOffset)(nil),               // 190: felix.rpc.CopiedOffset
-	(*AppliedSnapshot)(nil),            // 191: felix.rpc.AppliedSnapshot
-	(*MirrorShardStatus)(nil),          // 192: felix.rpc.MirrorShardStatus
-	(*MirrorDiscovery)(nil),            // 193: felix.rpc.MirrorDiscovery
-	(*MirrorNote)(nil),                 // 194: felix.rpc.MirrorNote
-	(*MirrorSkipped)(nil),              // 195: felix.rpc.MirrorSkipped
-	(*PutMirror)(nil),                  // 196: felix.rpc.PutMirror
-	(*StopMirror)(nil),                 // 197: felix.rpc.StopMirror
-	(*CancelPromotion)(nil),            // 198: felix.rpc.CancelPromotion
-	(*EndPromotion)(nil),               // 199: felix.rpc.EndPromotion
-	(*EndSchemaImport)(nil),            // 200: felix.rpc.EndSchemaImport
-	(*Cutover)(nil),                    // 201: felix.rpc.Cutover
-	(*MirrorRegistry)(nil),             // 202: felix.rpc.MirrorRegistry
-	(*Mirror)(nil),                     // 203: felix.rpc.Mirror
-	(*MirrorSource)(nil),               // 204: felix.rpc.MirrorSource
-	(*PauseMirror)(nil),                // 205: felix.rpc.PauseMirror
-	(*DeleteMirror)(nil),               // 206: felix.rpc.DeleteMirror
-	(*SyncMirror)(nil),                 // 207: felix.rpc.SyncMirror
-	(*SourceTopic)(nil),                // 208: felix.rpc.SourceTopic
-	(*NewSourceTopic)(nil),             // 209: felix.rpc.NewSourceTopic
-	(*ReportTierStore)(nil),            // 210: felix.rpc.ReportTierStore
-	(*RecordCommits)(nil),              // 211: felix.rpc.RecordCommits
-	(*ClaimTierStore)(nil),             // 212: felix.rpc.ClaimTierStore
-	(*UpdateTier)(nil),                 // 213: felix.rpc.UpdateTier
-	(*FinishTierDeletion)(nil),         // 214: felix.rpc.FinishTierDeletion
-	(*Tier)(nil),                       // 215: felix.rpc.Tier
-	(*EpochStart)(nil),                 // 216: felix.rpc.EpochStart
-	(*TakeoverStart)(nil),              // 217: felix.rpc.TakeoverStart
-	(*TierStore)(nil),                  // 218: felix.rpc.TierStore
-	(*Claim)(nil),                      // 219: felix.rpc.Claim
-	(*TierDeletion)(nil),               // 220: felix.rpc.TierDeletion
-	(*ReportMirroredShard)(nil),        // 221: felix.rpc.ReportMirroredShard
-	(*AbortedTransaction)(nil),         // 222: felix.rpc.AbortedTransaction
-	nil,                                // 223: felix.rpc.RelayRequest.HeaderEntry
-	nil,                                // 224: felix.rpc.UsageTotal.UsageEntry
-	nil,                                // 225: felix.rpc.UsageTotal.OwnEntry
-	nil,                                // 226: felix.rpc.UsageReport.TenantsEntry
-	nil,                                // 227: felix.rpc.TenantUsage.NamespacesEntry
-	(*PublishRequest_Body)(nil),        // 228: felix.rpc.PublishRequest.Body
-	(*PublishResults_Result)(nil),      // 229: felix.rpc.PublishResults.Result
-	(*CacheRequest_Call)(nil),          // 230: felix.rpc.CacheRequest.Call
-	(*CacheRequest_CallWithSteps)(nil), // 231: felix.rpc.CacheRequest.CallWithSteps
-	(*CacheRequest_Body)(nil),          // 232: felix.rpc.CacheRequest.Body
-	(*CacheOutcomes_Result)(nil),       // 233: felix.rpc.CacheOutcomes.Result
-	(*CacheOutcomes_Outcome)(nil),      // 234: felix.rpc.CacheOutcomes.Outcome
-	(*HTTPRequest_Delivery)(nil),       // 235: felix.rpc.HTTPRequest.Delivery
-	(*HTTPRequest_Operation)(nil),      // 236: felix.rpc.HTTPRequest.Operation
-	(*HTTPResult_Outcome)(nil),         // 237: felix.rpc.HTTPResult.Outcome
-	(*ReleasedItems_Item)(nil),         // 238: felix.rpc.ReleasedItems.Item
-	(*Enlistment_Key)(nil),             // 239: felix.rpc.Enlistment.Key
-	(*Enlistment_Producer)(nil),        // 240: felix.rpc.Enlistment.Producer
-	(*MarkerRequest_Marker)(nil),       // 241: felix.rpc.MarkerRequest.Marker
-	(*MarkerRequest_Target)(nil),       // 242: felix.rpc.MarkerRequest.Target
-	(*ResolveRequest_Transaction)(nil), // 243: felix.rpc.ResolveRequest.Transaction
-	nil,                                // 244: felix.rpc.QueueGroups.GroupsEntry
-	(*LagResponse_Point)(nil),          // 245: felix.rpc.LagResponse.Point
-	(*LagResponse_Series)(nil),         // 246: felix.rpc.LagResponse.Series
-	(*NodeActivity_Bucket)(nil),        // 247: felix.rpc.NodeActivity.Bucket
-	(*Proposal_Guard)(nil),             // 248: felix.rpc.Proposal.Guard
-	nil,                                // 249: felix.rpc.NewTopic.OverridesEntry
-	nil,                                // 250: felix.rpc.Topic.OverridesEntry
-	nil,                                // 251: felix.rpc.SourceTopic.ConfigsEntry
+	(*ActionQuery)(nil),                // 52: felix.rpc.ActionQuery
+	(*ActionState)(nil),                // 53: felix.rpc.ActionState
+	(*ActionChange)(nil),               // 54: felix.rpc.ActionChange
+	(*ReleaseRequest)(nil),             // 55: felix.rpc.ReleaseRequest
+	(*ReleasedItems)(nil),              // 56: felix.rpc.ReleasedItems
+	(*Enlistment)(nil),                 // 57: felix.rpc.Enlistment
+	(*Enlisted)(nil),                   // 58: felix.rpc.Enlisted
+	(*MarkerRequest)(nil),              // 59: felix.rpc.MarkerRequest
+	(*MarkerResults)(nil),              // 60: felix.rpc.MarkerResults
+	(*ResolveRequest)(nil),             // 61: felix.rpc.ResolveRequest
+	(*QueueCheckpoint)(nil),            // 62: felix.rpc.QueueCheckpoint
+	(*QueuePageQuery)(nil),             // 63: felix.rpc.QueuePageQuery
+	(*QueuePage)(nil),                  // 64: felix.rpc.QueuePage
+	(*QueuePageUpdate)(nil),            // 65: felix.rpc.QueuePageUpdate
+	(*QueuePageResult)(nil),            // 66: felix.rpc.QueuePageResult
+	(*ShareSubscriptionQuery)(nil),     // 67: felix.rpc.ShareSubscriptionQuery
+	(*ShareSubscription)(nil),          // 68: felix.rpc.ShareSubscription
+	(*WorkerLockRequest)(nil),          // 69: felix.rpc.WorkerLockRequest
+	(*WorkerLockResponse)(nil),         // 70: felix.rpc.WorkerLockResponse
+	(*QueueRef)(nil),                   // 71: felix.rpc.QueueRef
+	(*QueueSeek)(nil),                  // 72: felix.rpc.QueueSeek
+	(*QueueGroups)(nil),                // 73: felix.rpc.QueueGroups
+	(*QueueInfo)(nil),                  // 74: felix.rpc.QueueInfo
+	(*DeadLetter)(nil),                 // 75: felix.rpc.DeadLetter
+	(*DeadLetterList)(nil),             // 76: felix.rpc.DeadLetterList
+	(*DeadLetterCopy)(nil),             // 77: felix.rpc.DeadLetterCopy
+	(*DeadLetterQuery)(nil),            // 78: felix.rpc.DeadLetterQuery
+	(*BackupRead)(nil),                 // 79: felix.rpc.BackupRead
+	(*BackupCut)(nil),                  // 80: felix.rpc.BackupCut
+	(*LagRequest)(nil),                 // 81: felix.rpc.LagRequest
+	(*LagResponse)(nil),                // 82: felix.rpc.LagResponse
+	(*NodeActivity)(nil),               // 83: felix.rpc.NodeActivity
+	(*FeedRequest)(nil),                // 84: felix.rpc.FeedRequest
+	(*FeedResponse)(nil),               // 85: felix.rpc.FeedResponse
+	(*MemberList)(nil),                 // 86: felix.rpc.MemberList
+	(*Member)(nil),                     // 87: felix.rpc.Member
+	(*Leadership)(nil),                 // 88: felix.rpc.Leadership
+	(*Proposal)(nil),                   // 89: felix.rpc.Proposal
+	(*ClientCredential)(nil),           // 90: felix.rpc.ClientCredential
+	(*Command)(nil),                    // 91: felix.rpc.Command
+	(*AbandonShard)(nil),               // 92: felix.rpc.AbandonShard
+	(*ActivateSigningKey)(nil),         // 93: felix.rpc.ActivateSigningKey
+	(*AllocateProducerIDs)(nil),        // 94: felix.rpc.AllocateProducerIDs
+	(*AlterCredentials)(nil),           // 95: felix.rpc.AlterCredentials
+	(*AlterPartitions)(nil),            // 96: felix.rpc.AlterPartitions
+	(*ChangeACLs)(nil),                 // 97: felix.rpc.ChangeACLs
+	(*CreateLogin)(nil),                // 98: felix.rpc.CreateLogin
+	(*CreateNamespace)(nil),            // 99: felix.rpc.CreateNamespace
+	(*CreatePartitions)(nil),           // 100: felix.rpc.CreatePartitions
+	(*CreateResources)(nil),            // 101: felix.rpc.CreateResources
+	(*CreateStreams)(nil),              // 102: felix.rpc.CreateStreams
+	(*CreateTenant)(nil),               // 103: felix.rpc.CreateTenant
+	(*CreateTopics)(nil),               // 104: felix.rpc.CreateTopics
+	(*CreateUser)(nil),                 // 105: felix.rpc.CreateUser
+	(*DeleteCache)(nil),                // 106: felix.rpc.DeleteCache
+	(*DeleteGrouping)(nil),             // 107: felix.rpc.DeleteGrouping
+	(*DeleteIssuer)(nil),               // 108: felix.rpc.DeleteIssuer
+	(*DeleteNamespace)(nil),            // 109: felix.rpc.DeleteNamespace
+	(*DeletePolicy)(nil),               // 110: felix.rpc.DeletePolicy
+	(*DeleteTenant)(nil),               // 111: felix.rpc.DeleteTenant
+	(*DeleteTopics)(nil),               // 112: felix.rpc.DeleteTopics
+	(*DeleteUser)(nil),                 // 113: felix.rpc.DeleteUser
+	(*DrainNode)(nil),                  // 114: felix.rpc.DrainNode
+	(*FinalizeFeature)(nil),            // 115: felix.rpc.FinalizeFeature
+	(*FinalizeMetadataVersion)(nil),    // 116: felix.rpc.FinalizeMetadataVersion
+	(*InitializeTenant)(nil),           // 117: felix.rpc.InitializeTenant
+	(*MoveShards)(nil),                 // 118: felix.rpc.MoveShards
+	(*PausePlacement)(nil),             // 119: felix.rpc.PausePlacement
+	(*PlaceCache)(nil),                 // 120: felix.rpc.PlaceCache
+	(*PutGrouping)(nil),                // 121: felix.rpc.PutGrouping
+	(*PutIssuer)(nil),                  // 122: felix.rpc.PutIssuer
+	(*PutPolicy)(nil),                  // 123: felix.rpc.PutPolicy
+	(*PutSigningKey)(nil),              // 124: felix.rpc.PutSigningKey
+	(*ReassignPartitions)(nil),         // 125: felix.rpc.ReassignPartitions
+	(*RefreshLogin)(nil),               // 126: felix.rpc.RefreshLogin
+	(*RegisterNode)(nil),               // 127: felix.rpc.RegisterNode
+	(*RemoveNode)(nil),                 // 128: felix.rpc.RemoveNode
+	(*RevokeNode)(nil),                 // 129: felix.rpc.RevokeNode
+	(*ReportLostReplicas)(nil),         // 130: felix.rpc.ReportLostReplicas
+	(*ReportMissingLogs)(nil),          // 131: felix.rpc.ReportMissingLogs
+	(*MissingLog)(nil),                 // 132: felix.rpc.MissingLog
+	(*ReportLaterEpochs)(nil),          // 133: felix.rpc.ReportLaterEpochs
+	(*LaterEpoch)(nil),                 // 134: felix.rpc.LaterEpoch
+	(*RetireSigningKey)(nil),           // 135: felix.rpc.RetireSigningKey
+	(*RevokePrincipal)(nil),            // 136: felix.rpc.RevokePrincipal
+	(*SetClientQuotas)(nil),            // 137: felix.rpc.SetClientQuotas
+	(*SetGroupConfig)(nil),             // 138: felix.rpc.SetGroupConfig
+	(*DeadLetterGrant)(nil),            // 139: felix.rpc.DeadLetterGrant
+	(*SetNodeSettings)(nil),            // 140: felix.rpc.SetNodeSettings
+	(*SetQuota)(nil),                   // 141: felix.rpc.SetQuota
+	(*SetTopicConfigs)(nil),            // 142: felix.rpc.SetTopicConfigs
+	(*SetTopicDefaults)(nil),           // 143: felix.rpc.SetTopicDefaults
+	(*StartRebalance)(nil),             // 144: felix.rpc.StartRebalance
+	(*StopNode)(nil),                   // 145: felix.rpc.StopNode
+	(*ThrottleMoves)(nil),              // 146: felix.rpc.ThrottleMoves
+	(*ThrottleNode)(nil),               // 147: felix.rpc.ThrottleNode
+	(*UpdateCache)(nil),                // 148: felix.rpc.UpdateCache
+	(*UpdateStream)(nil),               // 149: felix.rpc.UpdateStream
+	(*Credential)(nil),                 // 150: felix.rpc.Credential
+	(*PartitionChange)(nil),            // 151: felix.rpc.PartitionChange
+	(*Login)(nil),                      // 152: felix.rpc.Login
+	(*NewPartitions)(nil),              // 153: felix.rpc.NewPartitions
+	(*NewStream)(nil),                  // 154: felix.rpc.NewStream
+	(*NewCache)(nil),                   // 155: felix.rpc.NewCache
+	(*NewSigningKey)(nil),              // 156: felix.rpc.NewSigningKey
+	(*NewTopic)(nil),                   // 157: felix.rpc.NewTopic
+	(*User)(nil),                       // 158: felix.rpc.User
+	(*Policy)(nil),                     // 159: felix.rpc.Policy
+	(*Grouping)(nil),                   // 160: felix.rpc.Grouping
+	(*TopicRef)(nil),                   // 161: felix.rpc.TopicRef
+	(*Issuer)(nil),                     // 162: felix.rpc.Issuer
+	(*ShardMove)(nil),                  // 163: felix.rpc.ShardMove
+	(*MoveLimits)(nil),                 // 164: felix.rpc.MoveLimits
+	(*Reassignment)(nil),               // 165: felix.rpc.Reassignment
+	(*Revocation)(nil),                 // 166: felix.rpc.Revocation
+	(*QuotaChange)(nil),                // 167: felix.rpc.QuotaChange
+	(*ConfigChange)(nil),               // 168: felix.rpc.ConfigChange
+	(*NodeSettings)(nil),               // 169: felix.rpc.NodeSettings
+	(*Scope)(nil),                      // 170: felix.rpc.Scope
+	(*TopicConfigChange)(nil),          // 171: felix.rpc.TopicConfigChange
+	(*Retention)(nil),                  // 172: felix.rpc.Retention
+	(*Result)(nil),                     // 173: felix.rpc.Result
+	(*QuotaEntity)(nil),                // 174: felix.rpc.QuotaEntity
+	(*RateChange)(nil),                 // 175: felix.rpc.RateChange
+	(*ItemResult)(nil),                 // 176: felix.rpc.ItemResult
+	(*Node)(nil),                       // 177: felix.rpc.Node
+	(*QuotaName)(nil),                  // 178: felix.rpc.QuotaName
+	(*Topic)(nil),                      // 179: felix.rpc.Topic
+	(*Cache)(nil),                      // 180: felix.rpc.Cache
+	(*Partition)(nil),                  // 181: felix.rpc.Partition
+	(*Transient)(nil),                  // 182: felix.rpc.Transient
+	(*Replacement)(nil),                // 183: felix.rpc.Replacement
+	(*MirrorReport)(nil),               // 184: felix.rpc.MirrorReport
+	(*WaitingGroup)(nil),               // 185: felix.rpc.WaitingGroup
+	(*CopiedGroup)(nil),                // 186: felix.rpc.CopiedGroup
+	(*CopyResult)(nil),                 // 187: felix.rpc.CopyResult
+	(*CopiedGroupsQuery)(nil),          // 188: felix.rpc.CopiedGroupsQuery
+	(*CopiedGroupList)(nil),            // 189: felix.rpc.CopiedGroupList
+	(*CopiedGroupTopics)(nil),          // 190: felix.rpc.CopiedGroupTopics
+	(*QueueFollowResult)(nil),          // 191: felix.rpc.QueueFollowResult
+	(*WrittenTopic)(nil),               // 192: felix.rpc.WrittenTopic
+	(*CopiedOffset)(nil),               // 193: felix.rpc.CopiedOffset
+	(*AppliedSnapshot)(nil),            // 194: felix.rpc.AppliedSnapshot
+	(*MirrorShardStatus)(nil),          // 195: felix.rpc.MirrorShardStatus
+	(*MirrorDiscovery)(nil),            // 196: felix.rpc.MirrorDiscovery
+	(*MirrorNote)(nil),                 // 197: felix.rpc.MirrorNote
+	(*MirrorSkipped)(nil),              // 198: felix.rpc.MirrorSkipped
+	(*PutMirror)(nil),                  // 199: felix.rpc.PutMirror
+	(*StopMirror)(nil),                 // 200: felix.rpc.StopMirror
+	(*CancelPromotion)(nil),            // 201: felix.rpc.CancelPromotion
+	(*EndPromotion)(nil),               // 202: felix.rpc.EndPromotion
+	(*EndSchemaImport)(nil),            // 203: felix.rpc.EndSchemaImport
+	(*Cutover)(nil),                    // 204: felix.rpc.Cutover
+	(*MirrorRegistry)(nil),             // 205: felix.rpc.MirrorRegistry
+	(*Mirror)(nil),                     // 206: felix.rpc.Mirror
+	(*MirrorSource)(nil),               // 207: felix.rpc.MirrorSource
+	(*PauseMirror)(nil),                // 208: felix.rpc.PauseMirror
+	(*DeleteMirror)(nil),               // 209: felix.rpc.DeleteMirror
+	(*SyncMirror)(nil),                 // 210: felix.rpc.SyncMirror
+	(*SourceTopic)(nil),                // 211: felix.rpc.SourceTopic
+	(*NewSourceTopic)(nil),             // 212: felix.rpc.NewSourceTopic
+	(*ReportTierStore)(nil),            // 213: felix.rpc.ReportTierStore
+	(*RecordCommits)(nil),              // 214: felix.rpc.RecordCommits
+	(*ClaimTierStore)(nil),             // 215: felix.rpc.ClaimTierStore
+	(*UpdateTier)(nil),                 // 216: felix.rpc.UpdateTier
+	(*FinishTierDeletion)(nil),         // 217: felix.rpc.FinishTierDeletion
+	(*Tier)(nil),                       // 218: felix.rpc.Tier
+	(*EpochStart)(nil),                 // 219: felix.rpc.EpochStart
+	(*TakeoverStart)(nil),              // 220: felix.rpc.TakeoverStart
+	(*TierStore)(nil),                  // 221: felix.rpc.TierStore
+	(*Claim)(nil),                      // 222: felix.rpc.Claim
+	(*TierDeletion)(nil),               // 223: felix.rpc.TierDeletion
+	(*ReportMirroredShard)(nil),        // 224: felix.rpc.ReportMirroredShard
+	(*AbortedTransaction)(nil),         // 225: felix.rpc.AbortedTransaction
+	nil,                                // 226: felix.rpc.RelayRequest.HeaderEntry
+	nil,                                // 227: felix.rpc.UsageTotal.UsageEntry
+	nil,                                // 228: felix.rpc.UsageTotal.OwnEntry
+	nil,                                // 229: felix.rpc.UsageReport.TenantsEntry
+	nil,                                // 230: felix.rpc.TenantUsage.NamespacesEntry
+	(*PublishRequest_Body)(nil),        // 231: felix.rpc.PublishRequest.Body
+	(*PublishResults_Result)(nil),      // 232: felix.rpc.PublishResults.Result
+	(*CacheRequest_Call)(nil),          // 233: felix.rpc.CacheRequest.Call
+	(*CacheRequest_CallWithSteps)(nil), // 234: felix.rpc.CacheRequest.CallWithSteps
+	(*CacheRequest_Body)(nil),          // 235: felix.rpc.CacheRequest.Body
+	(*CacheOutcomes_Result)(nil),       // 236: felix.rpc.CacheOutcomes.Result
+	(*CacheOutcomes_Outcome)(nil),      // 237: felix.rpc.CacheOutcomes.Outcome
+	(*HTTPRequest_Delivery)(nil),       // 238: felix.rpc.HTTPRequest.Delivery
+	(*HTTPRequest_Operation)(nil),      // 239: felix.rpc.HTTPRequest.Operation
+	(*HTTPResult_Outcome)(nil),         // 240: felix.rpc.HTTPResult.Outcome
+	(*ActionQuery_Position)(nil),       // 241: felix.rpc.ActionQuery.Position
+	(*ActionState_RecordCount)(nil),    // 242: felix.rpc.ActionState.RecordCount
+	(*ActionState_Queue)(nil),          // 243: felix.rpc.ActionState.Queue
+	(*ReleasedItems_Item)(nil),         // 244: felix.rpc.ReleasedItems.Item
+	(*Enlistment_Key)(nil),             // 245: felix.rpc.Enlistment.Key
+	(*Enlistment_Producer)(nil),        // 246: felix.rpc.Enlistment.Producer
+	(*MarkerRequest_Marker)(nil),       // 247: felix.rpc.MarkerRequest.Marker
+	(*MarkerRequest_Target)(nil),       // 248: felix.rpc.MarkerRequest.Target
+	(*ResolveRequest_Transaction)(nil), // 249: felix.rpc.ResolveRequest.Transaction
+	nil,                                // 250: felix.rpc.QueueGroups.GroupsEntry
+	(*LagResponse_Point)(nil),          // 251: felix.rpc.LagResponse.Point
+	(*LagResponse_Series)(nil),         // 252: felix.rpc.LagResponse.Series
+	(*NodeActivity_Bucket)(nil),        // 253: felix.rpc.NodeActivity.Bucket
+	(*Proposal_Guard)(nil),             // 254: felix.rpc.Proposal.Guard
+	nil,                                // 255: felix.rpc.NewTopic.OverridesEntry
+	nil,                                // 256: felix.rpc.Topic.OverridesEntry
+	nil,                                // 257: felix.rpc.SourceTopic.ConfigsEntry
 }
 var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	10,  // 0: felix.rpc.Error.details:type_name -> felix.rpc.ErrorDetail
-	223, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
-	87,  // 2: felix.rpc.SchemaRequest.credential:type_name -> felix.rpc.ClientCredential
+	226, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
+	90,  // 2: felix.rpc.SchemaRequest.credential:type_name -> felix.rpc.ClientCredential
 	24,  // 3: felix.rpc.SchemaRequest.verified:type_name -> felix.rpc.SchemaClient
 	26,  // 4: felix.rpc.DiskReport.largest:type_name -> felix.rpc.ReplicaSize
 	8,   // 5: felix.rpc.ReplicaSize.shard:type_name -> felix.rpc.ShardID
@@ -19456,355 +19961,364 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	34,  // 15: felix.rpc.TierCheckRequest.accept:type_name -> felix.rpc.OffsetRange
 	34,  // 16: felix.rpc.TierCheck.lost:type_name -> felix.rpc.OffsetRange
 	8,   // 17: felix.rpc.ReplicaReport.shard:type_name -> felix.rpc.ShardID
-	224, // 18: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
-	225, // 19: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
-	226, // 20: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
-	227, // 21: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
+	227, // 18: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
+	228, // 19: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
+	229, // 20: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
+	230, // 21: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
 	44,  // 22: felix.rpc.WatermarkList.watermarks:type_name -> felix.rpc.Watermark
 	45,  // 23: felix.rpc.PublishRequest.route:type_name -> felix.rpc.Route
-	228, // 24: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
-	229, // 25: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
+	231, // 24: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
+	232, // 25: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
 	45,  // 26: felix.rpc.CacheRequest.route:type_name -> felix.rpc.Route
-	232, // 27: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
-	234, // 28: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
-	87,  // 29: felix.rpc.HTTPRequest.credential:type_name -> felix.rpc.ClientCredential
-	236, // 30: felix.rpc.HTTPRequest.operation:type_name -> felix.rpc.HTTPRequest.Operation
-	237, // 31: felix.rpc.HTTPResult.outcomes:type_name -> felix.rpc.HTTPResult.Outcome
-	233, // 32: felix.rpc.HTTPResult.cache:type_name -> felix.rpc.CacheOutcomes.Result
-	8,   // 33: felix.rpc.ReleaseRequest.shard:type_name -> felix.rpc.ShardID
-	238, // 34: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
-	239, // 35: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
-	240, // 36: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
-	8,   // 37: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
-	8,   // 38: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
-	241, // 39: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
-	242, // 40: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
-	9,   // 41: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
-	243, // 42: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
-	8,   // 43: felix.rpc.QueuePageQuery.shard:type_name -> felix.rpc.ShardID
-	59,  // 44: felix.rpc.QueuePageQuery.since:type_name -> felix.rpc.QueueCheckpoint
-	8,   // 45: felix.rpc.QueuePageUpdate.shard:type_name -> felix.rpc.ShardID
-	59,  // 46: felix.rpc.QueuePageResult.checkpoint:type_name -> felix.rpc.QueueCheckpoint
-	8,   // 47: felix.rpc.QueueRef.shard:type_name -> felix.rpc.ShardID
-	8,   // 48: felix.rpc.QueueSeek.shard:type_name -> felix.rpc.ShardID
-	244, // 49: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
-	72,  // 50: felix.rpc.DeadLetterList.values:type_name -> felix.rpc.DeadLetter
-	8,   // 51: felix.rpc.DeadLetterCopy.source:type_name -> felix.rpc.ShardID
-	8,   // 52: felix.rpc.DeadLetterCopy.target:type_name -> felix.rpc.ShardID
-	8,   // 53: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
-	8,   // 54: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
-	8,   // 55: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
-	246, // 56: felix.rpc.LagResponse.series:type_name -> felix.rpc.LagResponse.Series
-	247, // 57: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
-	84,  // 58: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
-	84,  // 59: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
-	88,  // 60: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
-	248, // 61: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
-	87,  // 62: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
-	89,  // 63: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
-	90,  // 64: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
-	91,  // 65: felix.rpc.Command.allocate_producer_ids:type_name -> felix.rpc.AllocateProducerIDs
-	92,  // 66: felix.rpc.Command.alter_credentials:type_name -> felix.rpc.AlterCredentials
-	93,  // 67: felix.rpc.Command.alter_partitions:type_name -> felix.rpc.AlterPartitions
-	95,  // 68: felix.rpc.Command.create_login:type_name -> felix.rpc.CreateLogin
-	96,  // 69: felix.rpc.Command.create_namespace:type_name -> felix.rpc.CreateNamespace
-	97,  // 70: felix.rpc.Command.create_partitions:type_name -> felix.rpc.CreatePartitions
-	98,  // 71: felix.rpc.Command.create_resources:type_name -> felix.rpc.CreateResources
-	99,  // 72: felix.rpc.Command.create_streams:type_name -> felix.rpc.CreateStreams
-	100, // 73: felix.rpc.Command.create_tenant:type_name -> felix.rpc.CreateTenant
-	101, // 74: felix.rpc.Command.create_topics:type_name -> felix.rpc.CreateTopics
-	102, // 75: felix.rpc.Command.create_user:type_name -> felix.rpc.CreateUser
-	103, // 76: felix.rpc.Command.delete_cache:type_name -> felix.rpc.DeleteCache
-	104, // 77: felix.rpc.Command.delete_grouping:type_name -> felix.rpc.DeleteGrouping
-	105, // 78: felix.rpc.Command.delete_issuer:type_name -> felix.rpc.DeleteIssuer
-	106, // 79: felix.rpc.Command.delete_namespace:type_name -> felix.rpc.DeleteNamespace
-	107, // 80: felix.rpc.Command.delete_policy:type_name -> felix.rpc.DeletePolicy
-	108, // 81: felix.rpc.Command.delete_tenant:type_name -> felix.rpc.DeleteTenant
-	109, // 82: felix.rpc.Command.delete_topics:type_name -> felix.rpc.DeleteTopics
-	110, // 83: felix.rpc.Command.delete_user:type_name -> felix.rpc.DeleteUser
-	111, // 84: felix.rpc.Command.drain_node:type_name -> felix.rpc.DrainNode
-	112, // 85: felix.rpc.Command.finalize_feature:type_name -> felix.rpc.FinalizeFeature
-	113, // 86: felix.rpc.Command.finalize_metadata_version:type_name -> felix.rpc.FinalizeMetadataVersion
-	114, // 87: felix.rpc.Command.initialize_tenant:type_name -> felix.rpc.InitializeTenant
-	115, // 88: felix.rpc.Command.move_shards:type_name -> felix.rpc.MoveShards
-	116, // 89: felix.rpc.Command.pause_placement:type_name -> felix.rpc.PausePlacement
-	117, // 90: felix.rpc.Command.place_cache:type_name -> felix.rpc.PlaceCache
-	118, // 91: felix.rpc.Command.put_grouping:type_name -> felix.rpc.PutGrouping
-	119, // 92: felix.rpc.Command.put_issuer:type_name -> felix.rpc.PutIssuer
-	120, // 93: felix.rpc.Command.put_policy:type_name -> felix.rpc.PutPolicy
-	121, // 94: felix.rpc.Command.put_signing_key:type_name -> felix.rpc.PutSigningKey
-	122, // 95: felix.rpc.Command.reassign_partitions:type_name -> felix.rpc.ReassignPartitions
-	123, // 96: felix.rpc.Command.refresh_login:type_name -> felix.rpc.RefreshLogin
-	124, // 97: felix.rpc.Command.register_node:type_name -> felix.rpc.RegisterNode
-	125, // 98: felix.rpc.Command.remove_node:type_name -> felix.rpc.RemoveNode
-	127, // 99: felix.rpc.Command.report_lost_replicas:type_name -> felix.rpc.ReportLostReplicas
-	132, // 100: felix.rpc.Command.retire_signing_key:type_name -> felix.rpc.RetireSigningKey
-	126, // 101: felix.rpc.Command.revoke_node:type_name -> felix.rpc.RevokeNode
-	133, // 102: felix.rpc.Command.revoke_principal:type_name -> felix.rpc.RevokePrincipal
-	134, // 103: felix.rpc.Command.set_client_quotas:type_name -> felix.rpc.SetClientQuotas
-	135, // 104: felix.rpc.Command.set_group_config:type_name -> felix.rpc.SetGroupConfig
-	137, // 105: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
-	138, // 106: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
-	139, // 107: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
-	140, // 108: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
-	141, // 109: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
-	142, // 110: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
-	143, // 111: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
-	144, // 112: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
-	145, // 113: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
-	146, // 114: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
-	94,  // 115: felix.rpc.Command.change_acls:type_name -> felix.rpc.ChangeACLs
-	196, // 116: felix.rpc.Command.put_mirror:type_name -> felix.rpc.PutMirror
-	205, // 117: felix.rpc.Command.pause_mirror:type_name -> felix.rpc.PauseMirror
-	206, // 118: felix.rpc.Command.delete_mirror:type_name -> felix.rpc.DeleteMirror
-	207, // 119: felix.rpc.Command.sync_mirror:type_name -> felix.rpc.SyncMirror
-	221, // 120: felix.rpc.Command.report_mirrored_shard:type_name -> felix.rpc.ReportMirroredShard
-	197, // 121: felix.rpc.Command.stop_mirror:type_name -> felix.rpc.StopMirror
-	199, // 122: felix.rpc.Command.end_promotion:type_name -> felix.rpc.EndPromotion
-	200, // 123: felix.rpc.Command.end_schema_import:type_name -> felix.rpc.EndSchemaImport
-	210, // 124: felix.rpc.Command.report_tier_store:type_name -> felix.rpc.ReportTierStore
-	213, // 125: felix.rpc.Command.update_tier:type_name -> felix.rpc.UpdateTier
-	214, // 126: felix.rpc.Command.finish_tier_deletion:type_name -> felix.rpc.FinishTierDeletion
-	212, // 127: felix.rpc.Command.claim_tier_store:type_name -> felix.rpc.ClaimTierStore
-	211, // 128: felix.rpc.Command.record_commits:type_name -> felix.rpc.RecordCommits
-	198, // 129: felix.rpc.Command.cancel_promotion:type_name -> felix.rpc.CancelPromotion
-	128, // 130: felix.rpc.Command.report_missing_logs:type_name -> felix.rpc.ReportMissingLogs
-	130, // 131: felix.rpc.Command.report_later_epochs:type_name -> felix.rpc.ReportLaterEpochs
-	147, // 132: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
-	147, // 133: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
-	148, // 134: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
-	156, // 135: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
-	156, // 136: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
-	149, // 137: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
-	150, // 138: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
-	151, // 139: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
-	152, // 140: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
-	151, // 141: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
-	153, // 142: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
-	154, // 143: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
-	155, // 144: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
-	156, // 145: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
-	157, // 146: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
-	156, // 147: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
-	158, // 148: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
-	153, // 149: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
-	156, // 150: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
-	157, // 151: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
-	159, // 152: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
-	160, // 153: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
-	161, // 154: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
-	157, // 155: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
-	159, // 156: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
-	156, // 157: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
-	153, // 158: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
-	162, // 159: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
-	8,   // 160: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
-	129, // 161: felix.rpc.ReportMissingLogs.logs:type_name -> felix.rpc.MissingLog
-	8,   // 162: felix.rpc.MissingLog.shard:type_name -> felix.rpc.ShardID
-	131, // 163: felix.rpc.ReportLaterEpochs.logs:type_name -> felix.rpc.LaterEpoch
-	8,   // 164: felix.rpc.LaterEpoch.shard:type_name -> felix.rpc.ShardID
-	163, // 165: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
-	164, // 166: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
-	165, // 167: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
-	136, // 168: felix.rpc.SetGroupConfig.grant:type_name -> felix.rpc.DeadLetterGrant
-	166, // 169: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
-	167, // 170: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
-	168, // 171: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
-	165, // 172: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
-	158, // 173: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
-	158, // 174: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
-	7,   // 175: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
-	158, // 176: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
-	169, // 177: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
-	158, // 178: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
-	7,   // 179: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
-	249, // 180: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
-	147, // 181: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
-	7,   // 182: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
-	171, // 183: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
-	172, // 184: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
-	158, // 185: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
-	165, // 186: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
-	173, // 187: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
-	174, // 188: felix.rpc.Result.node:type_name -> felix.rpc.Node
-	9,   // 189: felix.rpc.Result.err:type_name -> felix.rpc.Error
-	175, // 190: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
-	175, // 191: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
-	9,   // 192: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
-	176, // 193: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
-	177, // 194: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
-	166, // 195: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
-	250, // 196: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
-	178, // 197: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
-	179, // 198: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
-	180, // 199: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
-	192, // 200: felix.rpc.MirrorReport.shards:type_name -> felix.rpc.MirrorShardStatus
-	193, // 201: felix.rpc.MirrorReport.discoveries:type_name -> felix.rpc.MirrorDiscovery
-	182, // 202: felix.rpc.MirrorReport.waiting:type_name -> felix.rpc.WaitingGroup
-	190, // 203: felix.rpc.CopiedGroup.offsets:type_name -> felix.rpc.CopiedOffset
-	190, // 204: felix.rpc.CopiedGroup.queues:type_name -> felix.rpc.CopiedOffset
-	8,   // 205: felix.rpc.CopiedGroup.with_state:type_name -> felix.rpc.ShardID
-	187, // 206: felix.rpc.CopiedGroupList.groups:type_name -> felix.rpc.CopiedGroupTopics
-	8,   // 207: felix.rpc.CopiedOffset.shard:type_name -> felix.rpc.ShardID
-	182, // 208: felix.rpc.AppliedSnapshot.admit:type_name -> felix.rpc.WaitingGroup
-	190, // 209: felix.rpc.AppliedSnapshot.starts:type_name -> felix.rpc.CopiedOffset
-	182, // 210: felix.rpc.AppliedSnapshot.unreadable:type_name -> felix.rpc.WaitingGroup
-	8,   // 211: felix.rpc.MirrorShardStatus.shard:type_name -> felix.rpc.ShardID
-	195, // 212: felix.rpc.MirrorDiscovery.skipped:type_name -> felix.rpc.MirrorSkipped
-	195, // 213: felix.rpc.MirrorDiscovery.uncopied:type_name -> felix.rpc.MirrorSkipped
-	189, // 214: felix.rpc.MirrorDiscovery.written:type_name -> felix.rpc.WrittenTopic
-	194, // 215: felix.rpc.MirrorDiscovery.delays:type_name -> felix.rpc.MirrorNote
-	194, // 216: felix.rpc.MirrorDiscovery.risks:type_name -> felix.rpc.MirrorNote
-	203, // 217: felix.rpc.PutMirror.mirror:type_name -> felix.rpc.Mirror
-	201, // 218: felix.rpc.EndPromotion.observed:type_name -> felix.rpc.Cutover
-	201, // 219: felix.rpc.EndSchemaImport.observed:type_name -> felix.rpc.Cutover
-	204, // 220: felix.rpc.Mirror.source:type_name -> felix.rpc.MirrorSource
-	202, // 221: felix.rpc.Mirror.registry:type_name -> felix.rpc.MirrorRegistry
-	201, // 222: felix.rpc.Mirror.cutover:type_name -> felix.rpc.Cutover
-	208, // 223: felix.rpc.SyncMirror.topics:type_name -> felix.rpc.SourceTopic
-	251, // 224: felix.rpc.SourceTopic.configs:type_name -> felix.rpc.SourceTopic.ConfigsEntry
-	209, // 225: felix.rpc.SourceTopic.new:type_name -> felix.rpc.NewSourceTopic
-	218, // 226: felix.rpc.ReportTierStore.store:type_name -> felix.rpc.TierStore
-	219, // 227: felix.rpc.ClaimTierStore.found:type_name -> felix.rpc.Claim
-	8,   // 228: felix.rpc.UpdateTier.shard:type_name -> felix.rpc.ShardID
-	215, // 229: felix.rpc.UpdateTier.tier:type_name -> felix.rpc.Tier
-	220, // 230: felix.rpc.FinishTierDeletion.tier_deletion:type_name -> felix.rpc.TierDeletion
-	216, // 231: felix.rpc.Tier.epochs:type_name -> felix.rpc.EpochStart
-	217, // 232: felix.rpc.Tier.takeovers:type_name -> felix.rpc.TakeoverStart
-	222, // 233: felix.rpc.ReportMirroredShard.aborting:type_name -> felix.rpc.AbortedTransaction
-	41,  // 234: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
-	41,  // 235: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
-	41,  // 236: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
-	42,  // 237: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
-	9,   // 238: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
-	230, // 239: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
-	230, // 240: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
-	231, // 241: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
-	9,   // 242: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
-	233, // 243: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
-	233, // 244: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
-	235, // 245: felix.rpc.HTTPRequest.Operation.deliveries:type_name -> felix.rpc.HTTPRequest.Delivery
-	230, // 246: felix.rpc.HTTPRequest.Operation.call:type_name -> felix.rpc.CacheRequest.Call
-	9,   // 247: felix.rpc.HTTPResult.Outcome.err:type_name -> felix.rpc.Error
-	8,   // 248: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
-	8,   // 249: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
-	71,  // 250: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
-	245, // 251: felix.rpc.LagResponse.Series.points:type_name -> felix.rpc.LagResponse.Point
-	17,  // 252: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
-	0,   // 253: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
-	0,   // 254: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
-	19,  // 255: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
-	0,   // 256: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
-	21,  // 257: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
-	23,  // 258: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
-	0,   // 259: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
-	27,  // 260: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
-	0,   // 261: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
-	33,  // 262: felix.rpc.Health.CheckTier:input_type -> felix.rpc.TierCheckRequest
-	33,  // 263: felix.rpc.Health.AcceptTierLoss:input_type -> felix.rpc.TierCheckRequest
-	35,  // 264: felix.rpc.Health.TakeOverTier:input_type -> felix.rpc.TierTakeoverRequest
-	0,   // 265: felix.rpc.Health.Disk:input_type -> felix.rpc.Empty
-	6,   // 266: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
-	39,  // 267: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
-	5,   // 268: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
-	46,  // 269: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
-	48,  // 270: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
-	50,  // 271: felix.rpc.HTTP.Execute:input_type -> felix.rpc.HTTPRequest
-	50,  // 272: felix.rpc.HTTP.Wait:input_type -> felix.rpc.HTTPRequest
-	52,  // 273: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
-	54,  // 274: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
-	56,  // 275: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
-	58,  // 276: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
-	8,   // 277: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
-	75,  // 278: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
-	68,  // 279: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
-	69,  // 280: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
-	68,  // 281: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
-	74,  // 282: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
-	69,  // 283: felix.rpc.Queues.Follow:input_type -> felix.rpc.QueueSeek
-	69,  // 284: felix.rpc.Queues.Extend:input_type -> felix.rpc.QueueSeek
-	66,  // 285: felix.rpc.Queues.LockWorker:input_type -> felix.rpc.WorkerLockRequest
-	60,  // 286: felix.rpc.Queues.ReadPage:input_type -> felix.rpc.QueuePageQuery
-	62,  // 287: felix.rpc.Queues.ApplyPage:input_type -> felix.rpc.QueuePageUpdate
-	69,  // 288: felix.rpc.Queues.CreateIfEmpty:input_type -> felix.rpc.QueueSeek
-	64,  // 289: felix.rpc.ShareGroups.Subscription:input_type -> felix.rpc.ShareSubscriptionQuery
-	76,  // 290: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
-	77,  // 291: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
-	0,   // 292: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
-	0,   // 293: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
-	78,  // 294: felix.rpc.Console.Lag:input_type -> felix.rpc.LagRequest
-	86,  // 295: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
-	0,   // 296: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
-	81,  // 297: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
-	2,   // 298: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
-	0,   // 299: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
-	3,   // 300: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
-	0,   // 301: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
-	0,   // 302: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
-	0,   // 303: felix.rpc.Mirrors.Status:input_type -> felix.rpc.Empty
-	183, // 304: felix.rpc.Mirrors.CopyGroup:input_type -> felix.rpc.CopiedGroup
-	185, // 305: felix.rpc.Mirrors.CopiedGroups:input_type -> felix.rpc.CopiedGroupsQuery
-	191, // 306: felix.rpc.Mirrors.Applied:input_type -> felix.rpc.AppliedSnapshot
-	0,   // 307: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
-	1,   // 308: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
-	18,  // 309: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
-	20,  // 310: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
-	0,   // 311: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
-	22,  // 312: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
-	22,  // 313: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
-	30,  // 314: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
-	28,  // 315: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
-	2,   // 316: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
-	37,  // 317: felix.rpc.Health.CheckTier:output_type -> felix.rpc.TierCheck
-	37,  // 318: felix.rpc.Health.AcceptTierLoss:output_type -> felix.rpc.TierCheck
-	36,  // 319: felix.rpc.Health.TakeOverTier:output_type -> felix.rpc.TierTakeover
-	25,  // 320: felix.rpc.Health.Disk:output_type -> felix.rpc.DiskReport
-	40,  // 321: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
-	0,   // 322: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
-	43,  // 323: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
-	47,  // 324: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
-	49,  // 325: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
-	51,  // 326: felix.rpc.HTTP.Execute:output_type -> felix.rpc.HTTPResult
-	51,  // 327: felix.rpc.HTTP.Wait:output_type -> felix.rpc.HTTPResult
-	53,  // 328: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
-	55,  // 329: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
-	57,  // 330: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
-	4,   // 331: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
-	70,  // 332: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
-	73,  // 333: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
-	71,  // 334: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
-	1,   // 335: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
-	0,   // 336: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
-	0,   // 337: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
-	188, // 338: felix.rpc.Queues.Follow:output_type -> felix.rpc.QueueFollowResult
-	0,   // 339: felix.rpc.Queues.Extend:output_type -> felix.rpc.Empty
-	67,  // 340: felix.rpc.Queues.LockWorker:output_type -> felix.rpc.WorkerLockResponse
-	61,  // 341: felix.rpc.Queues.ReadPage:output_type -> felix.rpc.QueuePage
-	63,  // 342: felix.rpc.Queues.ApplyPage:output_type -> felix.rpc.QueuePageResult
-	0,   // 343: felix.rpc.Queues.CreateIfEmpty:output_type -> felix.rpc.Empty
-	65,  // 344: felix.rpc.ShareGroups.Subscription:output_type -> felix.rpc.ShareSubscription
-	4,   // 345: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
-	1,   // 346: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
-	4,   // 347: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
-	80,  // 348: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
-	79,  // 349: felix.rpc.Console.Lag:output_type -> felix.rpc.LagResponse
-	170, // 350: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
-	2,   // 351: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
-	82,  // 352: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
-	4,   // 353: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
-	83,  // 354: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
-	0,   // 355: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
-	85,  // 356: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
-	2,   // 357: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
-	181, // 358: felix.rpc.Mirrors.Status:output_type -> felix.rpc.MirrorReport
-	184, // 359: felix.rpc.Mirrors.CopyGroup:output_type -> felix.rpc.CopyResult
-	186, // 360: felix.rpc.Mirrors.CopiedGroups:output_type -> felix.rpc.CopiedGroupList
-	0,   // 361: felix.rpc.Mirrors.Applied:output_type -> felix.rpc.Empty
-	307, // [307:362] is the sub-list for method output_type
-	252, // [252:307] is the sub-list for method input_type
-	252, // [252:252] is the sub-list for extension type_name
-	252, // [252:252] is the sub-list for extension extendee
-	0,   // [0:252] is the sub-list for field type_name
+	235, // 27: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
+	237, // 28: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
+	90,  // 29: felix.rpc.HTTPRequest.credential:type_name -> felix.rpc.ClientCredential
+	239, // 30: felix.rpc.HTTPRequest.operation:type_name -> felix.rpc.HTTPRequest.Operation
+	240, // 31: felix.rpc.HTTPResult.outcomes:type_name -> felix.rpc.HTTPResult.Outcome
+	236, // 32: felix.rpc.HTTPResult.cache:type_name -> felix.rpc.CacheOutcomes.Result
+	8,   // 33: felix.rpc.ActionQuery.shard:type_name -> felix.rpc.ShardID
+	241, // 34: felix.rpc.ActionQuery.position:type_name -> felix.rpc.ActionQuery.Position
+	242, // 35: felix.rpc.ActionState.records:type_name -> felix.rpc.ActionState.RecordCount
+	243, // 36: felix.rpc.ActionState.queues:type_name -> felix.rpc.ActionState.Queue
+	8,   // 37: felix.rpc.ActionChange.shard:type_name -> felix.rpc.ShardID
+	8,   // 38: felix.rpc.ReleaseRequest.shard:type_name -> felix.rpc.ShardID
+	244, // 39: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
+	245, // 40: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
+	246, // 41: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
+	8,   // 42: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
+	8,   // 43: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
+	247, // 44: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
+	248, // 45: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
+	9,   // 46: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
+	249, // 47: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
+	8,   // 48: felix.rpc.QueuePageQuery.shard:type_name -> felix.rpc.ShardID
+	62,  // 49: felix.rpc.QueuePageQuery.since:type_name -> felix.rpc.QueueCheckpoint
+	8,   // 50: felix.rpc.QueuePageUpdate.shard:type_name -> felix.rpc.ShardID
+	62,  // 51: felix.rpc.QueuePageResult.checkpoint:type_name -> felix.rpc.QueueCheckpoint
+	8,   // 52: felix.rpc.QueueRef.shard:type_name -> felix.rpc.ShardID
+	8,   // 53: felix.rpc.QueueSeek.shard:type_name -> felix.rpc.ShardID
+	250, // 54: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
+	75,  // 55: felix.rpc.DeadLetterList.values:type_name -> felix.rpc.DeadLetter
+	8,   // 56: felix.rpc.DeadLetterCopy.source:type_name -> felix.rpc.ShardID
+	8,   // 57: felix.rpc.DeadLetterCopy.target:type_name -> felix.rpc.ShardID
+	8,   // 58: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
+	8,   // 59: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
+	8,   // 60: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
+	252, // 61: felix.rpc.LagResponse.series:type_name -> felix.rpc.LagResponse.Series
+	253, // 62: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
+	87,  // 63: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
+	87,  // 64: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
+	91,  // 65: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
+	254, // 66: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
+	90,  // 67: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
+	92,  // 68: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
+	93,  // 69: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
+	94,  // 70: felix.rpc.Command.allocate_producer_ids:type_name -> felix.rpc.AllocateProducerIDs
+	95,  // 71: felix.rpc.Command.alter_credentials:type_name -> felix.rpc.AlterCredentials
+	96,  // 72: felix.rpc.Command.alter_partitions:type_name -> felix.rpc.AlterPartitions
+	98,  // 73: felix.rpc.Command.create_login:type_name -> felix.rpc.CreateLogin
+	99,  // 74: felix.rpc.Command.create_namespace:type_name -> felix.rpc.CreateNamespace
+	100, // 75: felix.rpc.Command.create_partitions:type_name -> felix.rpc.CreatePartitions
+	101, // 76: felix.rpc.Command.create_resources:type_name -> felix.rpc.CreateResources
+	102, // 77: felix.rpc.Command.create_streams:type_name -> felix.rpc.CreateStreams
+	103, // 78: felix.rpc.Command.create_tenant:type_name -> felix.rpc.CreateTenant
+	104, // 79: felix.rpc.Command.create_topics:type_name -> felix.rpc.CreateTopics
+	105, // 80: felix.rpc.Command.create_user:type_name -> felix.rpc.CreateUser
+	106, // 81: felix.rpc.Command.delete_cache:type_name -> felix.rpc.DeleteCache
+	107, // 82: felix.rpc.Command.delete_grouping:type_name -> felix.rpc.DeleteGrouping
+	108, // 83: felix.rpc.Command.delete_issuer:type_name -> felix.rpc.DeleteIssuer
+	109, // 84: felix.rpc.Command.delete_namespace:type_name -> felix.rpc.DeleteNamespace
+	110, // 85: felix.rpc.Command.delete_policy:type_name -> felix.rpc.DeletePolicy
+	111, // 86: felix.rpc.Command.delete_tenant:type_name -> felix.rpc.DeleteTenant
+	112, // 87: felix.rpc.Command.delete_topics:type_name -> felix.rpc.DeleteTopics
+	113, // 88: felix.rpc.Command.delete_user:type_name -> felix.rpc.DeleteUser
+	114, // 89: felix.rpc.Command.drain_node:type_name -> felix.rpc.DrainNode
+	115, // 90: felix.rpc.Command.finalize_feature:type_name -> felix.rpc.FinalizeFeature
+	116, // 91: felix.rpc.Command.finalize_metadata_version:type_name -> felix.rpc.FinalizeMetadataVersion
+	117, // 92: felix.rpc.Command.initialize_tenant:type_name -> felix.rpc.InitializeTenant
+	118, // 93: felix.rpc.Command.move_shards:type_name -> felix.rpc.MoveShards
+	119, // 94: felix.rpc.Command.pause_placement:type_name -> felix.rpc.PausePlacement
+	120, // 95: felix.rpc.Command.place_cache:type_name -> felix.rpc.PlaceCache
+	121, // 96: felix.rpc.Command.put_grouping:type_name -> felix.rpc.PutGrouping
+	122, // 97: felix.rpc.Command.put_issuer:type_name -> felix.rpc.PutIssuer
+	123, // 98: felix.rpc.Command.put_policy:type_name -> felix.rpc.PutPolicy
+	124, // 99: felix.rpc.Command.put_signing_key:type_name -> felix.rpc.PutSigningKey
+	125, // 100: felix.rpc.Command.reassign_partitions:type_name -> felix.rpc.ReassignPartitions
+	126, // 101: felix.rpc.Command.refresh_login:type_name -> felix.rpc.RefreshLogin
+	127, // 102: felix.rpc.Command.register_node:type_name -> felix.rpc.RegisterNode
+	128, // 103: felix.rpc.Command.remove_node:type_name -> felix.rpc.RemoveNode
+	130, // 104: felix.rpc.Command.report_lost_replicas:type_name -> felix.rpc.ReportLostReplicas
+	135, // 105: felix.rpc.Command.retire_signing_key:type_name -> felix.rpc.RetireSigningKey
+	129, // 106: felix.rpc.Command.revoke_node:type_name -> felix.rpc.RevokeNode
+	136, // 107: felix.rpc.Command.revoke_principal:type_name -> felix.rpc.RevokePrincipal
+	137, // 108: felix.rpc.Command.set_client_quotas:type_name -> felix.rpc.SetClientQuotas
+	138, // 109: felix.rpc.Command.set_group_config:type_name -> felix.rpc.SetGroupConfig
+	140, // 110: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
+	141, // 111: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
+	142, // 112: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
+	143, // 113: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
+	144, // 114: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
+	145, // 115: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
+	146, // 116: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
+	147, // 117: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
+	148, // 118: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
+	149, // 119: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
+	97,  // 120: felix.rpc.Command.change_acls:type_name -> felix.rpc.ChangeACLs
+	199, // 121: felix.rpc.Command.put_mirror:type_name -> felix.rpc.PutMirror
+	208, // 122: felix.rpc.Command.pause_mirror:type_name -> felix.rpc.PauseMirror
+	209, // 123: felix.rpc.Command.delete_mirror:type_name -> felix.rpc.DeleteMirror
+	210, // 124: felix.rpc.Command.sync_mirror:type_name -> felix.rpc.SyncMirror
+	224, // 125: felix.rpc.Command.report_mirrored_shard:type_name -> felix.rpc.ReportMirroredShard
+	200, // 126: felix.rpc.Command.stop_mirror:type_name -> felix.rpc.StopMirror
+	202, // 127: felix.rpc.Command.end_promotion:type_name -> felix.rpc.EndPromotion
+	203, // 128: felix.rpc.Command.end_schema_import:type_name -> felix.rpc.EndSchemaImport
+	213, // 129: felix.rpc.Command.report_tier_store:type_name -> felix.rpc.ReportTierStore
+	216, // 130: felix.rpc.Command.update_tier:type_name -> felix.rpc.UpdateTier
+	217, // 131: felix.rpc.Command.finish_tier_deletion:type_name -> felix.rpc.FinishTierDeletion
+	215, // 132: felix.rpc.Command.claim_tier_store:type_name -> felix.rpc.ClaimTierStore
+	214, // 133: felix.rpc.Command.record_commits:type_name -> felix.rpc.RecordCommits
+	201, // 134: felix.rpc.Command.cancel_promotion:type_name -> felix.rpc.CancelPromotion
+	131, // 135: felix.rpc.Command.report_missing_logs:type_name -> felix.rpc.ReportMissingLogs
+	133, // 136: felix.rpc.Command.report_later_epochs:type_name -> felix.rpc.ReportLaterEpochs
+	150, // 137: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
+	150, // 138: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
+	151, // 139: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
+	159, // 140: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
+	159, // 141: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
+	152, // 142: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
+	153, // 143: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
+	154, // 144: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
+	155, // 145: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
+	154, // 146: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
+	156, // 147: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
+	157, // 148: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
+	158, // 149: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
+	159, // 150: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
+	160, // 151: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
+	159, // 152: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
+	161, // 153: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
+	156, // 154: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
+	159, // 155: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
+	160, // 156: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
+	162, // 157: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
+	163, // 158: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
+	164, // 159: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
+	160, // 160: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
+	162, // 161: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
+	159, // 162: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
+	156, // 163: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
+	165, // 164: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
+	8,   // 165: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
+	132, // 166: felix.rpc.ReportMissingLogs.logs:type_name -> felix.rpc.MissingLog
+	8,   // 167: felix.rpc.MissingLog.shard:type_name -> felix.rpc.ShardID
+	134, // 168: felix.rpc.ReportLaterEpochs.logs:type_name -> felix.rpc.LaterEpoch
+	8,   // 169: felix.rpc.LaterEpoch.shard:type_name -> felix.rpc.ShardID
+	166, // 170: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
+	167, // 171: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
+	168, // 172: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
+	139, // 173: felix.rpc.SetGroupConfig.grant:type_name -> felix.rpc.DeadLetterGrant
+	169, // 174: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
+	170, // 175: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
+	171, // 176: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
+	168, // 177: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
+	161, // 178: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
+	161, // 179: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
+	7,   // 180: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
+	161, // 181: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
+	172, // 182: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
+	161, // 183: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
+	7,   // 184: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
+	255, // 185: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
+	150, // 186: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
+	7,   // 187: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
+	174, // 188: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
+	175, // 189: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
+	161, // 190: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
+	168, // 191: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
+	176, // 192: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
+	177, // 193: felix.rpc.Result.node:type_name -> felix.rpc.Node
+	9,   // 194: felix.rpc.Result.err:type_name -> felix.rpc.Error
+	178, // 195: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
+	178, // 196: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
+	9,   // 197: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
+	179, // 198: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
+	180, // 199: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
+	169, // 200: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
+	256, // 201: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
+	181, // 202: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
+	182, // 203: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
+	183, // 204: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
+	195, // 205: felix.rpc.MirrorReport.shards:type_name -> felix.rpc.MirrorShardStatus
+	196, // 206: felix.rpc.MirrorReport.discoveries:type_name -> felix.rpc.MirrorDiscovery
+	185, // 207: felix.rpc.MirrorReport.waiting:type_name -> felix.rpc.WaitingGroup
+	193, // 208: felix.rpc.CopiedGroup.offsets:type_name -> felix.rpc.CopiedOffset
+	193, // 209: felix.rpc.CopiedGroup.queues:type_name -> felix.rpc.CopiedOffset
+	8,   // 210: felix.rpc.CopiedGroup.with_state:type_name -> felix.rpc.ShardID
+	190, // 211: felix.rpc.CopiedGroupList.groups:type_name -> felix.rpc.CopiedGroupTopics
+	8,   // 212: felix.rpc.CopiedOffset.shard:type_name -> felix.rpc.ShardID
+	185, // 213: felix.rpc.AppliedSnapshot.admit:type_name -> felix.rpc.WaitingGroup
+	193, // 214: felix.rpc.AppliedSnapshot.starts:type_name -> felix.rpc.CopiedOffset
+	185, // 215: felix.rpc.AppliedSnapshot.unreadable:type_name -> felix.rpc.WaitingGroup
+	8,   // 216: felix.rpc.MirrorShardStatus.shard:type_name -> felix.rpc.ShardID
+	198, // 217: felix.rpc.MirrorDiscovery.skipped:type_name -> felix.rpc.MirrorSkipped
+	198, // 218: felix.rpc.MirrorDiscovery.uncopied:type_name -> felix.rpc.MirrorSkipped
+	192, // 219: felix.rpc.MirrorDiscovery.written:type_name -> felix.rpc.WrittenTopic
+	197, // 220: felix.rpc.MirrorDiscovery.delays:type_name -> felix.rpc.MirrorNote
+	197, // 221: felix.rpc.MirrorDiscovery.risks:type_name -> felix.rpc.MirrorNote
+	206, // 222: felix.rpc.PutMirror.mirror:type_name -> felix.rpc.Mirror
+	204, // 223: felix.rpc.EndPromotion.observed:type_name -> felix.rpc.Cutover
+	204, // 224: felix.rpc.EndSchemaImport.observed:type_name -> felix.rpc.Cutover
+	207, // 225: felix.rpc.Mirror.source:type_name -> felix.rpc.MirrorSource
+	205, // 226: felix.rpc.Mirror.registry:type_name -> felix.rpc.MirrorRegistry
+	204, // 227: felix.rpc.Mirror.cutover:type_name -> felix.rpc.Cutover
+	211, // 228: felix.rpc.SyncMirror.topics:type_name -> felix.rpc.SourceTopic
+	257, // 229: felix.rpc.SourceTopic.configs:type_name -> felix.rpc.SourceTopic.ConfigsEntry
+	212, // 230: felix.rpc.SourceTopic.new:type_name -> felix.rpc.NewSourceTopic
+	221, // 231: felix.rpc.ReportTierStore.store:type_name -> felix.rpc.TierStore
+	222, // 232: felix.rpc.ClaimTierStore.found:type_name -> felix.rpc.Claim
+	8,   // 233: felix.rpc.UpdateTier.shard:type_name -> felix.rpc.ShardID
+	218, // 234: felix.rpc.UpdateTier.tier:type_name -> felix.rpc.Tier
+	223, // 235: felix.rpc.FinishTierDeletion.tier_deletion:type_name -> felix.rpc.TierDeletion
+	219, // 236: felix.rpc.Tier.epochs:type_name -> felix.rpc.EpochStart
+	220, // 237: felix.rpc.Tier.takeovers:type_name -> felix.rpc.TakeoverStart
+	225, // 238: felix.rpc.ReportMirroredShard.aborting:type_name -> felix.rpc.AbortedTransaction
+	41,  // 239: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
+	41,  // 240: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
+	41,  // 241: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
+	42,  // 242: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
+	9,   // 243: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
+	233, // 244: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
+	233, // 245: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
+	234, // 246: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
+	9,   // 247: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
+	236, // 248: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
+	236, // 249: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
+	238, // 250: felix.rpc.HTTPRequest.Operation.deliveries:type_name -> felix.rpc.HTTPRequest.Delivery
+	233, // 251: felix.rpc.HTTPRequest.Operation.call:type_name -> felix.rpc.CacheRequest.Call
+	9,   // 252: felix.rpc.HTTPResult.Outcome.err:type_name -> felix.rpc.Error
+	8,   // 253: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
+	8,   // 254: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
+	74,  // 255: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
+	251, // 256: felix.rpc.LagResponse.Series.points:type_name -> felix.rpc.LagResponse.Point
+	17,  // 257: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
+	0,   // 258: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
+	0,   // 259: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
+	19,  // 260: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
+	0,   // 261: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
+	21,  // 262: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
+	23,  // 263: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
+	0,   // 264: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
+	27,  // 265: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
+	0,   // 266: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
+	33,  // 267: felix.rpc.Health.CheckTier:input_type -> felix.rpc.TierCheckRequest
+	33,  // 268: felix.rpc.Health.AcceptTierLoss:input_type -> felix.rpc.TierCheckRequest
+	35,  // 269: felix.rpc.Health.TakeOverTier:input_type -> felix.rpc.TierTakeoverRequest
+	0,   // 270: felix.rpc.Health.Disk:input_type -> felix.rpc.Empty
+	6,   // 271: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
+	39,  // 272: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
+	5,   // 273: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
+	46,  // 274: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
+	48,  // 275: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
+	50,  // 276: felix.rpc.HTTP.Execute:input_type -> felix.rpc.HTTPRequest
+	50,  // 277: felix.rpc.HTTP.Wait:input_type -> felix.rpc.HTTPRequest
+	52,  // 278: felix.rpc.Actions.Inspect:input_type -> felix.rpc.ActionQuery
+	54,  // 279: felix.rpc.Actions.Apply:input_type -> felix.rpc.ActionChange
+	55,  // 280: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
+	57,  // 281: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
+	59,  // 282: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
+	61,  // 283: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
+	8,   // 284: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
+	78,  // 285: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
+	71,  // 286: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
+	72,  // 287: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
+	71,  // 288: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
+	77,  // 289: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
+	72,  // 290: felix.rpc.Queues.Follow:input_type -> felix.rpc.QueueSeek
+	72,  // 291: felix.rpc.Queues.Extend:input_type -> felix.rpc.QueueSeek
+	69,  // 292: felix.rpc.Queues.LockWorker:input_type -> felix.rpc.WorkerLockRequest
+	63,  // 293: felix.rpc.Queues.ReadPage:input_type -> felix.rpc.QueuePageQuery
+	65,  // 294: felix.rpc.Queues.ApplyPage:input_type -> felix.rpc.QueuePageUpdate
+	72,  // 295: felix.rpc.Queues.CreateIfEmpty:input_type -> felix.rpc.QueueSeek
+	67,  // 296: felix.rpc.ShareGroups.Subscription:input_type -> felix.rpc.ShareSubscriptionQuery
+	79,  // 297: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
+	80,  // 298: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
+	0,   // 299: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
+	0,   // 300: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
+	81,  // 301: felix.rpc.Console.Lag:input_type -> felix.rpc.LagRequest
+	89,  // 302: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
+	0,   // 303: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
+	84,  // 304: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
+	2,   // 305: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
+	0,   // 306: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
+	3,   // 307: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
+	0,   // 308: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
+	0,   // 309: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
+	0,   // 310: felix.rpc.Mirrors.Status:input_type -> felix.rpc.Empty
+	186, // 311: felix.rpc.Mirrors.CopyGroup:input_type -> felix.rpc.CopiedGroup
+	188, // 312: felix.rpc.Mirrors.CopiedGroups:input_type -> felix.rpc.CopiedGroupsQuery
+	194, // 313: felix.rpc.Mirrors.Applied:input_type -> felix.rpc.AppliedSnapshot
+	0,   // 314: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
+	1,   // 315: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
+	18,  // 316: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
+	20,  // 317: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
+	0,   // 318: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
+	22,  // 319: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
+	22,  // 320: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
+	30,  // 321: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
+	28,  // 322: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
+	2,   // 323: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
+	37,  // 324: felix.rpc.Health.CheckTier:output_type -> felix.rpc.TierCheck
+	37,  // 325: felix.rpc.Health.AcceptTierLoss:output_type -> felix.rpc.TierCheck
+	36,  // 326: felix.rpc.Health.TakeOverTier:output_type -> felix.rpc.TierTakeover
+	25,  // 327: felix.rpc.Health.Disk:output_type -> felix.rpc.DiskReport
+	40,  // 328: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
+	0,   // 329: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
+	43,  // 330: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
+	47,  // 331: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
+	49,  // 332: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
+	51,  // 333: felix.rpc.HTTP.Execute:output_type -> felix.rpc.HTTPResult
+	51,  // 334: felix.rpc.HTTP.Wait:output_type -> felix.rpc.HTTPResult
+	53,  // 335: felix.rpc.Actions.Inspect:output_type -> felix.rpc.ActionState
+	0,   // 336: felix.rpc.Actions.Apply:output_type -> felix.rpc.Empty
+	56,  // 337: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
+	58,  // 338: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
+	60,  // 339: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
+	4,   // 340: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
+	73,  // 341: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
+	76,  // 342: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
+	74,  // 343: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
+	1,   // 344: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
+	0,   // 345: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
+	0,   // 346: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
+	191, // 347: felix.rpc.Queues.Follow:output_type -> felix.rpc.QueueFollowResult
+	0,   // 348: felix.rpc.Queues.Extend:output_type -> felix.rpc.Empty
+	70,  // 349: felix.rpc.Queues.LockWorker:output_type -> felix.rpc.WorkerLockResponse
+	64,  // 350: felix.rpc.Queues.ReadPage:output_type -> felix.rpc.QueuePage
+	66,  // 351: felix.rpc.Queues.ApplyPage:output_type -> felix.rpc.QueuePageResult
+	0,   // 352: felix.rpc.Queues.CreateIfEmpty:output_type -> felix.rpc.Empty
+	68,  // 353: felix.rpc.ShareGroups.Subscription:output_type -> felix.rpc.ShareSubscription
+	4,   // 354: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
+	1,   // 355: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
+	4,   // 356: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
+	83,  // 357: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
+	82,  // 358: felix.rpc.Console.Lag:output_type -> felix.rpc.LagResponse
+	173, // 359: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
+	2,   // 360: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
+	85,  // 361: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
+	4,   // 362: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
+	86,  // 363: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
+	0,   // 364: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
+	88,  // 365: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
+	2,   // 366: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
+	184, // 367: felix.rpc.Mirrors.Status:output_type -> felix.rpc.MirrorReport
+	187, // 368: felix.rpc.Mirrors.CopyGroup:output_type -> felix.rpc.CopyResult
+	189, // 369: felix.rpc.Mirrors.CopiedGroups:output_type -> felix.rpc.CopiedGroupList
+	0,   // 370: felix.rpc.Mirrors.Applied:output_type -> felix.rpc.Empty
+	314, // [314:371] is the sub-list for method output_type
+	257, // [257:314] is the sub-list for method input_type
+	257, // [257:257] is the sub-list for extension type_name
+	257, // [257:257] is the sub-list for extension extendee
+	0,   // [0:257] is the sub-list for field type_name
 }
 
 func init() { file_internal_rpc_internal_rpcpb_rpc_proto_init() }
@@ -19812,7 +20326,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 	if File_internal_rpc_internal_rpcpb_rpc_proto != nil {
 		return
 	}
-	file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88].OneofWrappers = []any{
+	file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91].OneofWrappers = []any{
 		(*Command_AbandonShard)(nil),
 		(*Command_ActivateSigningKey)(nil),
 		(*Command_AllocateProducerIds)(nil),
@@ -19889,9 +20403,9 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc), len(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   252,
+			NumMessages:   258,
 			NumExtensions: 0,
-			NumServices:   18,
+			NumServices:   19,
 		},
 		GoTypes:           file_internal_rpc_internal_rpcpb_rpc_proto_goTypes,
 		DependencyIndexes: file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs,

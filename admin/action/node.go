@@ -1,0 +1,162 @@
+package action
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/felixlog/felix/admin/api"
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/groups/queue"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/rpc"
+)
+
+var (
+	errUnknownShard = errcode.New(errcode.NotReady, "its leader has different metadata")
+	errUnknownKind  = errcode.New(errcode.InvalidRequest, "its leader needs a newer release for this request")
+)
+
+// Node holds the services of a broker.
+type Node struct {
+	Broker *broker.Broker
+	Queues *queue.Service
+	// MaxDecodedBytes limits the decompressed size of a stored batch.
+	MaxDecodedBytes int
+}
+
+type handler struct {
+	Node
+	counters chan struct{} // semaphore; see maxCounters
+}
+
+// Serve lets controllers inspect and change the shards that this node leads.
+func (n Node) Serve(e *rpc.Endpoint) (stop func()) {
+	h := handler{n, make(chan struct{}, maxCounters)}
+	stopInspect, stopApply := inspectMethod.Handle(e, h.inspect), applyMethod.Handle(e, h.apply)
+	return func() {
+		stopInspect()
+		stopApply()
+	}
+}
+
+func (h handler) shard(id ids.ShardID) (*broker.Shard, error) {
+	t := h.Broker.Image().TopicByID(id.Topic)
+	if t == nil || id.Partition < 0 || int(id.Partition) >= len(t.Partitions) {
+		return nil, errUnknownShard
+	}
+	return h.Broker.Shard(t, id.Partition)
+}
+
+func (h handler) inspect(ctx context.Context, _ ids.NodeID, q api.ShardQuery) (s api.ShardState, _ error) {
+	shard, err := h.shard(q.Shard)
+	if err != nil {
+		return s, err
+	}
+	b := shard.Bounds()
+	s.Start, s.End = b.Start, b.HighWatermark
+	if q.Queue != "" {
+		s.End = max(b.LastStable, b.Start)
+	}
+	if s.Requested, err = h.resolve(ctx, shard, &q, &s); err != nil {
+		return s, err
+	}
+	s.Offset = min(max(s.Requested, s.Start), s.End)
+	tallies, err := h.tallies(ctx, shard, s.Offset)
+	if err != nil {
+		return s, err
+	}
+	countCtx, cancel := context.WithTimeout(ctx, q.CountTime)
+	defer cancel()
+	if q.Queue == "" {
+		s.Records = h.countRecords(countCtx, shard, s.Start, s.Offset, q.CountBytes)
+		for _, name := range slices.Sorted(maps.Keys(tallies)) {
+			s.Queues = append(s.Queues, stateOf(name, tallies[name]))
+		}
+		return s, nil
+	}
+	t, exists := tallies[q.Queue]
+	if !exists || t.Retired {
+		t = queue.Tally{Position: ids.NoOffset, Retired: t.Retired, Cursor: s.Start}
+	}
+	if !exists { // a worker's poll would start it at the oldest record
+		t.Unfinished = int64(s.Offset - s.Start)
+	}
+	state := stateOf(q.Queue, t)
+	if delayed, complete := h.countDelayed(countCtx, shard, t.Cursor, s.Offset); complete {
+		state.Delayed = t.Delayed + delayed
+	}
+	s.Queues = []api.QueueState{state}
+	return s, nil
+}
+
+func stateOf(group string, t queue.Tally) api.QueueState {
+	return api.QueueState{
+		Group: group, Position: t.Position, Retired: t.Retired, Claimed: t.Claimed, Unfinished: t.Unfinished,
+		Redriven: t.Redriven, DeadLetters: t.DeadLetters, Finished: t.Finished, Delayed: apitypes.AnyJobs,
+	}
+}
+
+// tallies requires a serving shard, because only its leader is sure to have the state log if that exists.
+func (h handler) tallies(ctx context.Context, shard *broker.Shard, end ids.Offset) (map[string]queue.Tally, error) {
+	// Most shards have no queues, and loading them would create their log.
+	if !h.Broker.Files().HasLog(shard.ID().WithKind(ids.QueueLog)) {
+		return map[string]queue.Tally{}, nil
+	}
+	return h.Queues.Tallies(ctx, shard.ID(), end)
+}
+
+// resolve returns the offset of a query's position, which may be outside the range in s.
+func (h handler) resolve(
+	ctx context.Context, shard *broker.Shard, q *api.ShardQuery, s *api.ShardState,
+) (ids.Offset, error) {
+	switch value := q.Position.Value; q.Position.Kind {
+	case apitypes.PositionEarliest:
+		return s.Start, nil
+	case apitypes.PositionLatest:
+		return s.End, nil
+	case apitypes.PositionOffset:
+		return ids.Offset(value), nil
+	case apitypes.PositionTime:
+		found, ok, err := shard.OffsetForTime(ctx, value)
+		if !ok { // after an error, the caller must not use the end: a trim would delete everything
+			return s.End, err
+		}
+		return min(found.Offset, s.End), err
+	case apitypes.PositionShift:
+		tallies, err := h.tallies(ctx, shard, s.Start)
+		// The limit prevents an overflow.
+		return max(tallies[q.Queue].Position, s.Start) + min(ids.Offset(value), s.End+1), err
+	default:
+		return 0, errUnknownKind
+	}
+}
+
+func (h handler) apply(ctx context.Context, _ ids.NodeID, c api.ShardChange) (none rpc.Empty, _ error) {
+	shard, err := h.shard(c.Shard)
+	if err != nil {
+		return none, err
+	}
+	if c.Kind == api.ShardTrim {
+		_, err = shard.DeleteRecords(ctx, c.Offset)
+		return none, err
+	}
+	q, err := h.Queues.Queue(shard.ID(), c.Queue)
+	if err != nil {
+		return none, err
+	}
+	switch c.Kind {
+	case api.QueueSeek:
+		q.User, q.ReadsKafkaGroup = c.User, c.ReadsKafkaGroup
+		_, _, err = q.Seek(ctx, c.Offset, false)
+	case api.QueueRetire:
+		_, err = q.Retire(ctx)
+	case api.QueueDelete:
+		_, err = q.Delete(ctx)
+	default:
+		err = errUnknownKind
+	}
+	return none, err
+}

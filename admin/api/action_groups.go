@@ -1,0 +1,243 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/admin/kafka"
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/logpos"
+	"github.com/felixlog/felix/internal/units"
+	"github.com/felixlog/felix/metadata"
+)
+
+// The actions on Kafka groups are a client of the Kafka front end, with the caller's token. That authorizes them, and
+// its coordinator rejects them atomically if the group has members.
+
+const codeRejected = "rejected"
+
+var errNoKafka = newError(http.StatusServiceUnavailable, codeUnavailable, "no broker has a Kafka listener")
+
+// withKafka calls work with a client that acts as the caller.
+func (c *call) withKafka(ctx context.Context, work func(context.Context, *kafka.Client) error) error {
+	hasListener := func(n metadata.Node) bool { return n.KafkaHost != "" }
+	if c.server.opts.Kafka == nil || !slices.ContainsFunc(c.image.Nodes(), hasListener) {
+		return errNoKafka
+	}
+	token, _ := bearerToken(c.request.Header) // the caller has authenticated with it
+	k, err := c.server.opts.Kafka(token, c.actor().Address)
+	if err != nil {
+		return err
+	}
+	defer k.Close()
+	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
+	defer cancel()
+	return work(ctx, k)
+}
+
+// fromKafka converts an error of package kafka.
+func fromKafka(err error) error {
+	_, converted := errors.AsType[*apiError](err)
+	code, hasCode := errors.AsType[*kerr.Error](err)
+	switch {
+	case err == nil, converted:
+		return err
+	case hasCode && strings.HasSuffix(code.Message, "_AUTHORIZATION_FAILED"):
+		return newError(http.StatusForbidden, codeForbidden, "%v", err)
+	case errors.Is(err, kafka.ErrNotFound), errors.Is(err, kerr.GroupIDNotFound):
+		return notFound("%v", err)
+	case errors.Is(err, kafka.ErrRejected), hasCode && !code.Retriable:
+		return newError(http.StatusConflict, codeRejected, "%v", err)
+	default:
+		return newError(http.StatusServiceUnavailable, codeUnavailable, "%v", err)
+	}
+}
+
+func (c *call) authorizeKafkaGroup(op auth.Action, group string) error {
+	if c.identity.Grants.AllowedKafka(op, auth.KafkaGroupObject, group) {
+		return required("group", group)
+	}
+	return c.forbid(op, "kafka-group:"+c.params["tenant"]+"/"+truncate(group))
+}
+
+func resetGroup(c *call) (response, error) {
+	var req apitypes.ResetRequest
+	var out apitypes.Reset
+	if err := c.readAction(&req, &out.Effect); err != nil {
+		return response{}, err
+	}
+	if err := c.authorizeKafkaGroup(auth.KafkaRead, req.Group); err != nil {
+		return response{}, err
+	}
+	scope, target, err := parseReset(&req)
+	if err != nil {
+		return response{}, err
+	}
+	err = c.withKafka(c.ctx, func(ctx context.Context, k *kafka.Client) error {
+		plan, err := k.PlanReset(ctx, req.Group, scope, target)
+		if err == nil {
+			err = c.describeReset(&req, plan, &out)
+		}
+		if err != nil || out.DryRun {
+			return err
+		}
+		ctx, cancel := c.writeContext()
+		defer cancel()
+		return plan.Commit(ctx) //nolint:contextcheck // see writeContext
+	})
+	return ok(out), fromKafka(err)
+}
+
+func parseReset(req *apitypes.ResetRequest) (scope kafka.Scope, target kafka.ResetTarget, _ error) {
+	scope = kafka.Scope{}
+	target = kafka.ResetTarget{Kind: kafka.ToExact, Saved: map[kafka.Partition]kafka.CommittedOffset{}}
+	for _, t := range req.Topics {
+		if _, repeated := scope[t.Topic]; repeated || t.Topic == "" {
+			return nil, target, badRequest("each of topics needs a name of its own")
+		}
+		if hasOffsets := len(t.Offsets) > 0; hasOffsets == (req.Position != nil) || hasOffsets && len(t.Partitions) > 0 {
+			return nil, target, badRequest("a reset has either a position and partitions, or offsets for each topic")
+		}
+		scope[t.Topic] = append([]int32(nil), t.Partitions...) // nil selects all
+		for p, offset := range t.Offsets {
+			scope[t.Topic] = append(scope[t.Topic], p)
+			target.Saved[kafka.Partition{Topic: t.Topic, Index: p}] = kafka.CommittedOffset{Offset: offset}
+		}
+	}
+	p := req.Position
+	switch {
+	case p == nil && len(scope) == 0:
+		return nil, target, badRequest("position or topics is required")
+	case p == nil:
+		return scope, target, nil
+	case p.Kind == apitypes.PositionShift:
+		return scope, kafka.ResetTarget{Kind: kafka.ToShifted, Shift: p.Value}, nil
+	}
+	kinds := map[string]logpos.Kind{
+		apitypes.PositionEarliest: logpos.FromEarliest, apitypes.PositionLatest: logpos.FromLatest,
+		apitypes.PositionOffset: logpos.FromOffset, apitypes.PositionTime: logpos.FromTime,
+	}
+	return scope, kafka.ResetTarget{To: logpos.Position{Kind: kinds[p.Kind], Value: p.Value}}, checkPosition(*p)
+}
+
+// describeReset completes out. It fails if plan differs from what the caller has seen.
+func (c *call) describeReset(req *apitypes.ResetRequest, plan *kafka.Reset, out *apitypes.Reset) error {
+	seen := map[string]apitypes.ResetTopic{}
+	for _, t := range req.Topics {
+		seen[t.Topic] = t
+	}
+	out.Request.Group = req.Group
+	for _, row := range plan.Rows { // sorted by topic
+		if n := len(out.Request.Topics); n == 0 || out.Request.Topics[n-1].Topic != row.Topic {
+			next, err := c.resetTopic(row.Topic, seen[row.Topic].TopicID)
+			if err != nil {
+				return err
+			}
+			out.Request.Topics = append(out.Request.Topics, next)
+		}
+		if old, saw := seen[row.Topic].Committed[row.Partition]; saw && old != row.Old {
+			return changed("the group has committed another offset in partition %d of %s since the preview",
+				row.Partition, row.Topic)
+		}
+		if offset, exact := seen[row.Topic].Offsets[row.Partition]; exact && offset != row.New {
+			return changed("the offset in partition %d of %s must be between %d and %d",
+				row.Partition, row.Topic, row.Start, row.End)
+		}
+		next := out.Request.Topics[len(out.Request.Topics)-1]
+		next.Offsets[row.Partition], next.Committed[row.Partition] = row.New, row.Old
+		out.Partitions = append(out.Partitions, apitypes.MovedPartition{
+			Topic: row.Topic, Partition: row.Partition, Old: row.Old, New: row.New, Start: row.Start, End: row.End,
+			Note: row.Note,
+		})
+	}
+	out.Summary = fmt.Sprintf("reset the offsets of group %q in %s", req.Group, units.CountNoun(len(plan.Rows), "partition"))
+	if !plan.GroupExists {
+		out.Warnings = append(out.Warnings, fmt.Sprintf("group %q does not exist, so this creates it", req.Group))
+	}
+	return nil
+}
+
+// resetTopic starts the part of a reset's request for a topic that the caller may describe.
+func (c *call) resetTopic(topic, seenID string) (next apitypes.ResetTopic, _ error) {
+	namespace, name := ids.ParseStreamName(topic)
+	// The commit is not atomic over topics, so a missing permission must stop it beforehand.
+	if !c.identity.Grants.AllowedTopic(auth.KafkaRead, namespace, name) {
+		return next, c.forbid(auth.KafkaRead, "the topic "+topic)
+	}
+	t, err := c.seenTopic(namespace, name, seenID)
+	if err != nil {
+		return next, err
+	}
+	return apitypes.ResetTopic{
+		Topic: topic, TopicID: t.ID.String(), Offsets: map[int32]int64{}, Committed: map[int32]int64{},
+	}, nil
+}
+
+func deleteGroup(c *call) (response, error) {
+	var req apitypes.GroupRequest
+	var out apitypes.GroupDeletion
+	if err := c.readAction(&req, &out.Effect); err != nil {
+		return response{}, err
+	}
+	if err := c.authorizeKafkaGroup(auth.KafkaDelete, req.Group); err != nil {
+		return response{}, err
+	}
+	err := c.withKafka(c.ctx, func(ctx context.Context, k *kafka.Client) error {
+		err := c.describeGroupDeletion(ctx, k, req.Group, &out.Effect)
+		if err != nil || out.DryRun {
+			return err
+		}
+		if err := permit(&out.Effect, req.UnfinishedJobs, req.Force); err != nil {
+			return err
+		}
+		ctx, cancel := c.writeContext()
+		defer cancel()
+		r, err := k.Admin.DeleteGroup(ctx, req.Group) //nolint:contextcheck // see writeContext
+		return kafka.Wrap("delete group "+req.Group, err, r.ErrMessage)
+	})
+	out.Request = apitypes.GroupRequest{Group: req.Group, Force: req.Force, UnfinishedJobs: anyIfSome(out.UnfinishedJobs)}
+	return ok(out), fromKafka(err)
+}
+
+func (c *call) describeGroupDeletion(ctx context.Context, k *kafka.Client, group string, e *apitypes.Effect) error {
+	g, err := k.Group(ctx, group)
+	if err == nil {
+		err = g.RequireEmpty("delete it")
+	}
+	e.Summary = fmt.Sprintf("permanently delete group %q and all its committed offsets", group)
+	if err != nil || !g.IsShare() {
+		return err
+	}
+	topics, err := k.QueueTopics(ctx, group)
+	if err != nil {
+		return err
+	}
+	var queries []ShardQuery
+	for _, topic := range topics {
+		namespace, name := ids.ParseStreamName(topic)
+		if t := c.image.Topic(c.params["tenant"], namespace, name); isUserStream(t) {
+			queries = append(queries, wholeTopic(t, ShardQuery{Queue: group})...)
+		}
+	}
+	states, err := c.inspect(queries)
+	if err != nil {
+		return err
+	}
+	sum := total(states)
+	e.UnfinishedJobs = sum.Unfinished
+	e.Summary = fmt.Sprintf("permanently delete group %q and its queues, also for native and HTTP workers%s", group,
+		describeQueueContents(sum.Unfinished, sum.DeadLetters))
+	// Native and HTTP workers are not members of the group.
+	if sum.Claimed > 0 {
+		e.InUse = fmt.Sprintf("group %q has %s: stop its workers first", group, units.CountNoun(sum.Claimed, "claimed job"))
+	}
+	return nil
+}

@@ -1,0 +1,156 @@
+package api
+
+import (
+	"fmt"
+	"net/http"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/units"
+	"github.com/felixlog/felix/metadata"
+)
+
+// The bytes that a preview reads from all shards together, to count their records.
+const (
+	trimCountBytes   = 64 << 20
+	deleteCountBytes = 4 << 20
+)
+
+const codeNotTrimmable = "not_trimmable"
+
+func trimStream(c *call) (response, error) {
+	var req apitypes.TrimRequest
+	var out apitypes.Trim
+	if err := c.readAction(&req, &out.Effect); err != nil {
+		return response{}, err
+	}
+	t, err := c.actionTopic(auth.KafkaDelete, req.TopicID)
+	if err != nil {
+		return response{}, err
+	}
+	changes, err := c.planTrim(t, req.Selection, &out)
+	if err != nil || out.DryRun {
+		return ok(out), err
+	}
+	if err := permit(&out.Effect, req.UnfinishedJobs, false); err != nil {
+		return response{}, err
+	}
+	return ok(out), c.apply(changes)
+}
+
+func checkTrimmable(t *metadata.Topic) error {
+	switch {
+	case !t.Durable:
+		return newError(http.StatusConflict, codeNotTrimmable, "%s is in memory, so it cannot be trimmed", t.FullName())
+	case t.ReadOnly():
+		return newError(http.StatusConflict, codeNotTrimmable,
+			"mirror %s still copies %s: trim the topic on the source", t.Mirror.Name, t.FullName())
+	case t.Config.CleanupCompact && !t.Config.CleanupDelete:
+		return newError(http.StatusConflict, codeNotTrimmable,
+			"a compacted topic cannot be trimmed: set cleanup.policy to compact,delete first")
+	}
+	return nil
+}
+
+// planTrim completes out, and returns the changes that have this effect.
+func (c *call) planTrim(t *metadata.Topic, s apitypes.Selection, out *apitypes.Trim) (changes []ShardChange, _ error) {
+	if err := checkTrimmable(t); err != nil {
+		return nil, err
+	}
+	if s.Position != nil && s.Position.Kind == apitypes.PositionShift {
+		return nil, badRequest("a trim has no position to shift")
+	}
+	queries, err := selectShards(t, s, ShardQuery{CountTime: countTime, CountBytes: trimCountBytes / len(t.Partitions)})
+	if err != nil {
+		return nil, err
+	}
+	states, err := c.inspect(queries)
+	if err != nil {
+		return nil, err
+	}
+	var ranges []string
+	out.Request.Offsets = map[int32]int64{}
+	for i, state := range states {
+		shard := queries[i].Shard
+		// Trimming to the end instead would turn a mistyped offset into the deletion of everything.
+		if state.Requested > state.End {
+			return nil, badRequest("partition %d of %s ends at offset %d: choose a lower offset or other partitions",
+				shard.Partition, t.FullName(), state.End)
+		}
+		out.Partitions = append(out.Partitions, apitypes.TrimPartition{
+			Partition: shard.Partition, Start: int64(state.Start), Before: int64(state.Offset), End: int64(state.End),
+			Records: state.Records,
+		})
+		// A partition that loses nothing stays out of the request, so that it need not be available then.
+		if state.Offset > state.Start {
+			out.Records, out.Request.Offsets[shard.Partition] = out.Records.Add(state.Records), int64(state.Offset)
+			changes = append(changes, ShardChange{Kind: ShardTrim, Shard: shard, Offset: state.Offset})
+			ranges = append(ranges,
+				fmt.Sprintf("offsets %d to %d of partition %d", state.Start, state.Offset-1, shard.Partition))
+		}
+	}
+	if len(changes) == 0 {
+		out.Summary = "delete nothing from " + t.FullName()
+		out.Request.Selection = apitypes.Selection{Position: &apitypes.Position{Kind: apitypes.PositionEarliest}}
+	} else {
+		out.Summary = fmt.Sprintf("permanently delete %s from %s (%s)", out.Records, t.FullName(), listSome(ranges))
+		c.addQueueLoss(&out.Effect, t, states)
+	}
+	out.Request.Guard = apitypes.Guard{TopicID: t.ID.String(), UnfinishedJobs: out.UnfinishedJobs}
+	return changes, nil
+}
+
+// addQueueLoss adds the jobs and dead letters whose records an action deletes to its effect.
+func (c *call) addQueueLoss(e *apitypes.Effect, t *metadata.Topic, states []ShardState) {
+	jobs, deadLetters := c.queueLoss(t, states)
+	joiner := ", including "
+	if e.UnfinishedJobs = jobs; jobs != 0 {
+		e.Summary, joiner = e.Summary+joiner+apitypes.DescribeJobs(jobs), " and "
+	}
+	if deadLetters > 0 {
+		e.Summary += joiner + units.CountNoun(deadLetters, "dead letter")
+	}
+}
+
+func deleteTopic(c *call) (response, error) {
+	var req apitypes.Guard
+	var out apitypes.TopicDeletion
+	if err := c.readAction(&req, &out.Effect); err != nil {
+		return response{}, err
+	}
+	t, err := c.actionTopic(auth.KafkaDelete, req.TopicID)
+	if err != nil {
+		return response{}, err
+	}
+	c.describeDeletion(t, &out.Effect)
+	out.Request = apitypes.Guard{TopicID: t.ID.String(), UnfinishedJobs: anyIfSome(out.UnfinishedJobs)}
+	if out.DryRun {
+		return ok(out), nil
+	}
+	if err := permit(&out.Effect, req.UnfinishedJobs, false); err != nil {
+		return response{}, err
+	}
+	_, err = c.proposeItem(metadata.DeleteTopics{Topics: []metadata.TopicRef{{ID: t.ID, Tenant: t.Tenant}}})
+	return ok(out), err
+}
+
+// describeDeletion does not fail, because a topic with an offline partition must remain deletable.
+func (c *call) describeDeletion(t *metadata.Topic, e *apitypes.Effect) {
+	const format = "permanently delete %s (%s)"
+	e.Summary = fmt.Sprintf(format, t.FullName(), "all records of "+units.CountNoun(len(t.Partitions), "partition"))
+	if !t.Durable {
+		return
+	}
+	states, err := c.inspect(wholeTopic(t, ShardQuery{CountTime: countTime, CountBytes: deleteCountBytes / len(t.Partitions)}))
+	if err != nil {
+		e.Summary += ", including " + apitypes.DescribeJobs(apitypes.AnyJobs)
+		e.UnfinishedJobs, e.Warnings = apitypes.AnyJobs, []string{err.Error()}
+		return
+	}
+	var records apitypes.RecordCount
+	for _, s := range states {
+		records = records.Add(s.Records)
+	}
+	e.Summary = fmt.Sprintf(format, t.FullName(), records)
+	c.addQueueLoss(e, t, states)
+}
