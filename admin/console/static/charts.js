@@ -36,7 +36,7 @@ function createPlot(element, names) {
     return value == null ? "–" : text(value);
   };
   return new uPlot({
-    width: element.clientWidth, height: 170, padding: [8, 4, 0, 0], cursor: { y: false, drag: { x: false } },
+    width: element.clientWidth, height: 170, padding: [8, 26, 0, 0], cursor: { y: false, drag: { x: false } },
     scales: {
       x: { range: ({ data: [times = []] }) => [Math.min(times[0], times.at(-1) - 60), times.at(-1)] },
       y: { range: (_, min, max) => [0, Math.max(max * 1.15, unit === "seconds" ? 0.0001 : 4)] },

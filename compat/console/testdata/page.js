@@ -61,14 +61,15 @@ async function settled(theme) {
 function cutOff() {
   const dialog = document.querySelector("dialog[open]"), root = dialog ?? document.documentElement;
   const describe = (e, problem) => `${e.localName}.${e.className} ${problem}: ${textOf(e).slice(0, 60)}`;
-  const isAbbreviated = (e) => getComputedStyle(e).textOverflow === "ellipsis";
+  const isAbbreviated = (e) => e.matches("td.clip"); // the preview of a value
   const boxes = [root, ...visible(root, ".card, .stat, .tabs, .notice, .facts > *, th, td, label, h1, h2, p, summary > *")];
   return [
     ...boxes.filter((e) => e.scrollWidth > e.clientWidth + 1 && e.clientWidth > 1 && !isAbbreviated(e))
       .map((e) => describe(e, `is ${e.scrollWidth - e.clientWidth} pixels too narrow`)),
     ...visible(root, "td, dd, summary > *").filter((e) => textOf(e).length > 16 && e.getBoundingClientRect().width < 90)
       .map((e) => describe(e, "is squeezed")),
-    ...(dialog?.scrollHeight > dialog?.clientHeight + 1 ? [describe(dialog, "hides its buttons")] : []),
+    ...visible(root, "dialog .buttons > *").filter((e) => e.getBoundingClientRect().bottom > root.getBoundingClientRect().bottom)
+      .map((e) => describe(e, "is below the dialog's edge")),
   ].slice(0, 8).join("\n");
 }
 
